@@ -281,7 +281,7 @@ fn reserve(end: u64) -> Result<u64, u32> {
             _ => {}
         }
         let slept = syscall::futex_wait(&slot.reply, reply, Some(PATIENCE_MS));
-        if slept == syscall::ETIMEDOUT && !syscall::process_exists(control.launcher) {
+        if slept == syscall::ETIMEDOUT && runtime::has_lost_launcher() {
             return Err(stop::NO_LAUNCHER);
         }
     }

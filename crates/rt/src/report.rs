@@ -127,7 +127,7 @@ pub fn hold_unknown() -> ! {
 
 /// Ends a replay that is over, or whose launcher died: nobody else would, and what it waits for may never come.
 pub fn end_without_launcher() {
-    if runtime::is_over() || !syscall::process_exists(runtime::session().launcher) {
+    if runtime::is_over() || runtime::has_lost_launcher() {
         syscall::exit_group(125);
     }
 }

@@ -99,6 +99,11 @@ pub fn has_flag(bit: u32) -> bool {
     session().flags & bit != 0
 }
 
+/// Whether the launcher has ended. Its parent may not have waited for it: it may be reading our output to the end first.
+pub fn has_lost_launcher() -> bool {
+    relive_sys::proc::has_ended(session().launcher)
+}
+
 /// Why a process can't take part in its session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AttachError {

@@ -40,7 +40,7 @@ pub(super) fn each(key: u64, descriptor: u32, mut visit: impl FnMut(u64)) {
 /// Whether the launcher answers: it lives, and records.
 fn is_heard() -> bool {
     let session = runtime::session();
-    session.mode.load(Ordering::Acquire) == mode::RECORD && syscall::process_exists(session.launcher)
+    session.mode.load(Ordering::Acquire) == mode::RECORD && !runtime::has_lost_launcher()
 }
 
 /// Whether `has_come` is so, once the state changes; a program with much debug information takes seconds.
