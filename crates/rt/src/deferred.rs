@@ -15,7 +15,7 @@
 //! past its last operation.
 //!
 //! A thread that has left its start routine may come to no operation any more. It
-//! gets the signal at once, and a replay runs the handler behind its last operation.
+//! gets the signal at once, and a replay treats that like one whose patience ran out.
 //! One that finds it in our own code is left to other threads, if it was sent to the
 //! process; should the thread come to an operation after all, and nobody have taken
 //! it, it is handled there.
@@ -118,6 +118,9 @@ pub fn arrived(thread: &mut Thread, info: &mut Info, context: &mut Context, now:
     if thread.finished {
         // Behind its start routine there may be no next operation.
         if !inside {
+            if environment::is_on() {
+                environment::keep_stand(thread, context);
+            }
             note_at(thread, info, COMPUTING);
             return Arrival::Run;
         }

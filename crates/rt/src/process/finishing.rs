@@ -36,7 +36,10 @@ pub fn thread_finished() -> bool {
     // Others may have come meanwhile, and there may be no next operation.
     match runtime::mode() {
         Mode::Record => deferred::deliver_put_off(thread),
-        Mode::Replay => replay::deliver_before_operation(),
+        Mode::Replay => {
+            replay::deliver_due();
+            replay::deliver_computing();
+        }
         Mode::Off => {}
     }
     if runtime::mode() != Mode::Replay {
