@@ -78,6 +78,7 @@ unsafe fn start(thread: &mut Thread, number: usize, arguments: &[usize; 6]) -> i
         let list = arguments[if number == EXECVE { 1 } else { 2 }];
         let count = each_pointer(list, |_, _| true);
         let Some((desk, words)) = desk::borrow(count.unwrap_or(0)) else { return ENOMEM };
+        desk.is_static = 0;
         if count.is_none() || file::find(number, arguments, desk).is_none() {
             desk.file[0] = 0;
         }
@@ -101,9 +102,12 @@ unsafe fn record(
     unsafe {
         let mut stack = stack_limit().min(isize::MAX as usize);
         let mut starter = None;
-        if let Some(handover) = itself::handover().filter(|_| desk.file[0] != 0) {
-            let found =
-                if desk.is_go != 0 { Err(Obstacle::Go) } else { reach::starter(CStr::from_ptr(handover.starter)) };
+        if let Some(handover) = itself::handover().filter(|_| desk.file[0] != 0 || desk.is_static != 0) {
+            let found = match (desk.is_static, desk.is_go) {
+                (0, 0) => reach::starter(CStr::from_ptr(handover.starter)),
+                (0, _) => Err(Obstacle::Go),
+                _ => Err(Obstacle::Static),
+            };
             match found {
                 Ok(reached) => starter = Some(reached),
                 Err(why) => {
@@ -142,6 +146,7 @@ unsafe fn replay(
     }
     replayed::say_if_done();
     let is_own = syscall::getpid() == runtime::pid();
+    // What the kernel started may be recorded all the same: by the loader as a program, or before format 13 by a static one.
     if desk.file[0] == 0 && !process::has_recorded_image(thread) {
         leave_out(text(&desk.name), is_own);
     }
@@ -161,8 +166,7 @@ unsafe fn replay(
 }
 
 /// A program that could not be recorded is not started again: what it did outside happened once, and a replay has the
-/// rights of its own user. Whoever waits for the process is told what was recorded. A static program is started
-/// nevertheless if what it started in turn was recorded, which nobody else would start.
+/// rights of its own user. Whoever waits for the process is told what was recorded.
 fn leave_out(name: &CStr, is_own: bool) -> ! {
     const SIGKILL: u32 = 9;
     if is_own {

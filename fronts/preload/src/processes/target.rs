@@ -5,6 +5,7 @@ use core::ffi::{CStr, c_char};
 use relive_rt::link::value_of;
 use relive_rt::path::join;
 use relive_rt::{Mode, environment, report, runtime};
+use relive_sys::outside::is_loader;
 use relive_sys::syscall;
 
 /// Says by name if the program at `path` will run unrecorded: static, or set-uid.
@@ -77,6 +78,8 @@ fn unrecordable(path: &CStr) -> Option<&'static str> {
     }
     let head = &head[..usize::try_from(got).unwrap_or(0)];
     match interpreter(head) {
+        // That is said where the call is made, which knows the interpreters of scripts, too.
+        Some(false) if environment::records_attempts() && !is_loader(file.to_bytes()) => None,
         Some(false) => Some("it is statically linked; the order of its threads can't be interposed"),
         _ => None,
     }

@@ -35,7 +35,9 @@ pub(super) struct Desk {
     /// The start of that file.
     pub(super) head: [u8; HEAD_BYTES],
     /// Not 0 if a Go compiler made it.
-    pub(super) is_go: usize,
+    pub(super) is_go: u32,
+    /// Not 0 if it needs no loader, and is none.
+    pub(super) is_static: u32,
 }
 
 impl Desk {

@@ -8,6 +8,7 @@ use crate::environment::itself;
 use crate::path::join;
 use crate::runtime::{self, Mode};
 use relive_sys::elf::{Elf, is_go, script};
+use relive_sys::outside::is_loader;
 use relive_sys::syscall::number::{EXECVE, EXECVEAT, FACCESSAT, FCNTL, FGETXATTR};
 use relive_sys::syscall::{self, syscall6};
 
@@ -97,7 +98,9 @@ fn look(fd: u32, desk: &mut Desk) -> Next {
         return if join(&mut desk.next, [interpreter]).is_some() { Next::Interpreter } else { Next::No };
     }
     let read = |into: &mut [u8], at| usize::try_from(syscall::read_at(fd, into, at as u64)).unwrap_or(0);
-    desk.is_go = usize::from(is_go(head, read));
+    desk.is_go = u32::from(is_go(head, read));
+    let has_no_loader = Elf::read(head).is_some_and(|elf| elf.interpreter(head).is_none());
+    desk.is_static = u32::from(has_no_loader && !is_loader(text(&desk.next).to_bytes()));
     let loader = Elf::read(head).and_then(|elf| elf.interpreter(head)).filter(|&(_, length)| length < PATH_MAX);
     let Some((offset, length)) = loader else { return Next::No };
     desk.next[length] = 0;

@@ -34,12 +34,16 @@ pub enum Obstacle {
     /// It makes calls on stacks of two kilobytes, of which it keeps eight hundred bytes free: neither we nor the kernel's
     /// frame of a signal have room there.
     Go,
+    /// No loader brings our library. What it starts could be recorded, but a replay would come there only through this
+    /// program, which would act on the outside once more.
+    Static,
 }
 
 impl core::fmt::Display for Obstacle {
     fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
         match self {
             Self::Secure => f.write_str("real and effective user or group differ, so preloading is switched off"),
+            Self::Static => f.write_str("it is statically linked; what it starts needs a `relive record` of its own"),
             Self::Go => f.write_str("it is a Go program, whose stacks have no room for what records its calls"),
             Self::OutOfReach(user) => write!(f, "user {user} can't open the recorder's files"),
         }
