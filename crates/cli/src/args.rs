@@ -61,6 +61,7 @@ pub(crate) enum Command {
 #[derive(Debug, Args)]
 #[command(after_help = "The exit status is the program's; 128+S if signal S killed it; 125 if recording failed, \
 126 if the program can't be executed, 127 if it wasn't found.")]
+#[expect(clippy::struct_excessive_bools, reason = "each is a flag of the command line")]
 pub(crate) struct RecordArgs {
     #[arg(
         short,
@@ -69,12 +70,19 @@ pub(crate) struct RecordArgs {
         help = "Folder to create for the trace [default: PROGRAM-N in $RELIVE_TRACE_DIR or the user's data folder]"
     )]
     pub(crate) output: Option<PathBuf>,
-    /// Record what the program takes from outside, too, so that a replay needs none of it (experimental)
+    /// Record the order of synchronisation and no inputs: a replay reads and writes files and sockets again
+    ///
+    /// The trace is smaller, and holds nothing of what the program read. It can't be packed or searched for races.
+    #[arg(long, conflicts_with_all = ["environment", "level", "learn", "learnt", "then"])]
+    pub(crate) order_only: bool,
+    /// Fail if the program's inputs can't be recorded, instead of recording the order only
+    ///
+    /// They can't on Linux before 5.11, nor for a Go program.
     #[arg(long)]
     pub(crate) environment: bool,
     /// What is ordered
     ///
-    /// sync: synchronisation by calls, and with --environment what the kernel carries from thread to thread. atomics: also
+    /// sync: synchronisation by calls, and what the kernel carries from thread to thread. atomics: also
     /// each instruction that changes memory indivisibly, in program and libraries, and each access that debug information says
     /// is one to an atomic or volatile variable, for locks and queues that are made of these; implies --environment.
     #[arg(long, value_name = "LEVEL", default_value = "sync", hide_possible_values = true)]
@@ -98,8 +106,8 @@ pub(crate) struct RecordArgs {
     ///
     /// The pattern is a shell's, on the variable's name: --redact-env '*TOKEN*'. The program has the values while it is
     /// recorded; in a replay it finds as many letters x in their place, so that addresses stay the same. What it does
-    /// with a value (prints it, writes it to a file, hands it on as an argument) is not redacted. With --environment whoever
-    /// opens /proc/PID/environ finds the letters while it is recorded, too.
+    /// with a value (prints it, writes it to a file, hands it on as an argument) is not redacted. Whoever opens
+    /// /proc/PID/environ finds the letters while it is recorded, too, except with --order-only.
     #[arg(long, value_name = "PATTERN", value_parser = OsStringValueParser::new().try_map(Pattern::new))]
     pub(crate) redact_env: Vec<Pattern>,
     /// Stop recording after this time, such as 90s or 10m; the program goes on
@@ -127,6 +135,7 @@ impl RecordArgs {
     pub(crate) fn of_environment(program: Vec<OsString>, quiet: bool) -> Self {
         Self {
             output: None,
+            order_only: false,
             environment: true,
             level: Level::Sync,
             learn: false,
@@ -172,7 +181,7 @@ way than the recording or the recording can't be used."
 )]
 #[expect(clippy::struct_excessive_bools, reason = "each is a flag of the command line")]
 pub(crate) struct RacesArgs {
-    /// The trace, recorded with --environment: a folder, a packed file, or a name in the trace folder [default: the latest]
+    /// The trace: a folder, a packed file, or a name in the trace folder [default: the latest]
     pub(crate) trace: Option<PathBuf>,
     /// How to print what was found
     #[arg(long, value_name = "FORMAT", default_value = "text")]
@@ -255,7 +264,7 @@ pub(crate) struct ReplayArgs {
     pub(crate) trace: Option<PathBuf>,
     /// Of a recorded tree of processes, replay only this one; `relive stats` lists them with their numbers
     ///
-    /// It must have been recorded with --environment. What the process wrote to its standard output and error is shown,
+    /// What the process wrote to its standard output and error is shown,
     /// wherever that led; the exit status is its own. Its ancestors run up to the fork that leads to it, and show
     /// nothing; no other process is started, its own children neither. With --gdb, gdb is attached to it at its first
     /// moment: set breakpoints and `continue`, where a replay of everything begins with `run`.
@@ -280,7 +289,7 @@ pub(crate) struct ReplayArgs {
     /// Replay N times and check that output and exit status agree
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..), conflicts_with = "gdb")]
     pub(crate) repeat: Option<u32>,
-    /// Replay although the program or a library was rebuilt
+    /// Replay although the program or a library was rebuilt, with prints added to standard output or error
     #[arg(long)]
     pub(crate) allow_rebuilt: bool,
     /// Replay although this processor lacks features that the recording's had

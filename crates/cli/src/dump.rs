@@ -66,6 +66,8 @@ enum RecordKind {
     Wait,
     /// The event before began an operation on a stream
     Stream,
+    /// The call or event before was on standard output or error
+    Print,
     /// A lock follows an old event of another thread
     Behind,
     /// Locks follow the thread's own events
@@ -88,6 +90,7 @@ impl RecordKind {
             Record::Cancelled { .. } => Self::Cancelled,
             Record::Wait { .. } => Self::Wait,
             Record::Stream => Self::Stream,
+            Record::Print(_) => Self::Print,
             Record::Behind { .. } => Self::Behind,
             Record::Own => Self::Own,
             Record::Tally { .. } => Self::Tally,
@@ -106,6 +109,7 @@ impl RecordKind {
             Self::Cancelled => "cancelled",
             Self::Wait => "wait",
             Self::Stream => "stream",
+            Self::Print => "print",
             Self::Behind => "behind",
             Self::Own => "own",
             Self::Tally => "tally",
@@ -262,6 +266,7 @@ fn record_fields(record: &Record) -> Fields {
         Record::Cancelled { calls } => vec![("calls", calls.into())],
         Record::Wait { thread, events } => vec![("for_thread", thread.into()), ("for_events", events.into())],
         Record::Stream | Record::Own => Vec::new(),
+        Record::Print(print) => vec![("which", print.name().into())],
         Record::Behind { gap } => vec![("gap", gap.into())],
         Record::Tally { family, count } => vec![("family", family.name().into()), ("count", count.into())],
         Record::Call { number, result, bytes, .. } => {

@@ -98,7 +98,7 @@ fn look(folder: &Path, options: &RacesArgs) -> Result<OrEnded<(Report, KnownRace
     if !replayer.recording().manifest.environment_recorded {
         bail!(
             "look for races in {}: the recording does not hold what the program took from outside, so its addresses \
-             may be others in each replay; record it with --environment",
+             may be others in each replay; record it without --order-only",
             folder.display()
         );
     }

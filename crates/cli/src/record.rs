@@ -40,10 +40,7 @@ pub(crate) fn record_to_folder(options: &RecordArgs) -> Result<(PathBuf, u8)> {
     let program = Program::find(&options.program).map_err(with_exit_code)?;
     let learns = options.learn || options.learnt.is_some();
     let level = if learns { Level::Atomics } else { options.level.into() };
-    let environment = options.environment || options.then.is_some() || level != Level::Sync;
-    if environment {
-        program.check_environment()?;
-    }
+    let environment = records_environment(options, &program, level)?;
     let runtime = embedded::runtime()?;
     let lists = Lists::of(&runtime, options.learnt.as_deref());
     let mut learnt = match level {
@@ -85,6 +82,23 @@ pub(crate) fn record_to_folder(options: &RecordArgs) -> Result<(PathBuf, u8)> {
     report(&recorded, &folder, options.quiet);
     let status = recorded.outcome.exit_status();
     Ok((folder, status))
+}
+
+/// Whether the environment is recorded: always, unless the user or an obstacle says no.
+fn records_environment(options: &RecordArgs, program: &Program, level: Level) -> Result<bool> {
+    if options.order_only {
+        return Ok(false);
+    }
+    let Some(why) = program.obstacle_to_environment() else { return Ok(true) };
+    let path = program.path.display();
+    if options.environment || options.then.is_some() || level != Level::Sync {
+        bail!("record {path}: {why}; record it with --order-only");
+    }
+    // Also with --quiet: a replay of this recording will touch the outside.
+    message::say(format_args!(
+        "the inputs of {path} are not recorded: {why}; a replay will read and write files again"
+    ));
+    Ok(false)
 }
 
 /// What was learnt before of the program and of whatever it may load.

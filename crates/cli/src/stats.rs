@@ -174,6 +174,7 @@ fn thread(
             Record::Hash(_)
             | Record::Wait { .. }
             | Record::Stream
+            | Record::Print(_)
             | Record::Behind { .. }
             | Record::Own
             | Record::Tally { .. }

@@ -42,7 +42,7 @@ fn relive_in(surroundings: &Surroundings, unpersonal: &Path) -> Command {
 
 fn record(trace: &Path, command: &[&str]) -> Command {
     let mut record = Command::new(RELIVE);
-    record.args(["record", "--environment", "-o"]).arg(trace).arg("--").args(command);
+    record.args(["record", "-o"]).arg(trace).arg("--").args(command);
     record
 }
 
@@ -63,14 +63,7 @@ fn addresses_depend_on_nothing_but_the_program() {
     for (number, surroundings) in SURROUNDINGS.iter().enumerate() {
         let trace = scratch.path().join("t".repeat(1 + 40 * number));
         let mut record = relive_in(surroundings, &unpersonal);
-        record.args(["record", "--environment", "-o"]).arg(&trace).args([
-            "--",
-            "env",
-            "-i",
-            "A=b",
-            text(&program),
-            "x",
-        ]);
+        record.args(["record", "-o"]).arg(&trace).args(["--", "env", "-i", "A=b", text(&program), "x"]);
         let recorded = run(&mut record, LIMIT).expect_code(7);
         is_complete(&recorded);
         for other in &SURROUNDINGS {

@@ -19,7 +19,7 @@ fn check(desk: &Desk, varies: bool, command: &[&str]) {
     const RECORDINGS_MAX: usize = 20;
     let mut printed = BTreeSet::new();
     for _ in 0..RECORDINGS_MAX {
-        let options = ["record", "-q", "--environment", "--level", "atomics", "--"];
+        let options = ["record", "-q", "--level", "atomics", "--"];
         let recorded = desk.relive([&options, command].concat());
         assert_eq!((recorded.status, &*recorded.stderr), (Some(0), ""), "{command:?}");
         for _ in 0..REPLAYS {
@@ -75,7 +75,7 @@ fn whoever_is_killed_within_an_instruction_holds_nobody_up() {
 fn plain_flags_of_shared_memory_are_learnt() {
     let desk = Desk::new();
     desk.build("flags", FLAGS);
-    let lesson = desk.relive(["record", "--learn", "--environment", "./flags"]);
+    let lesson = desk.relive(["record", "--learn", "./flags"]);
     assert!(lesson.status == Some(0) && lesson.stderr.contains("; recording again with "), "{lesson:?}");
     check(&desk, true, &["./flags"]);
 }

@@ -129,7 +129,7 @@ int main(void) {
 /// What gdb says to `commands` before each of the two accesses of race 1.
 fn at_both(desk: &Desk, source: &str, commands: &[&str]) -> [String; 2] {
     desk.build("program", source);
-    desk.relive(["record", "-q", "--environment", "--", "./program"]);
+    desk.relive(["record", "-q", "--", "./program"]);
     let found = desk.relive(["races", "-q"]);
     assert_eq!(found.status, Some(66), "{found:?}");
     let mut arguments = vec!["replay", "--gdb", "--gdb-batch", "--at-race", "1"];
@@ -220,7 +220,7 @@ fn a_race_of_another_process_is_met_there() {
 fn a_packed_race_is_met_without_the_program() {
     let desk = Desk::new();
     let program = desk.build("program", ROUND);
-    desk.relive(["record", "-q", "--environment", "--", "./program"]);
+    desk.relive(["record", "-q", "--", "./program"]);
     assert_eq!(desk.relive(["pack", "-q", "-o", "program.relive"]).status, Some(0));
     std::fs::remove_file(program).unwrap();
     let command = ["replay", "-q", "--gdb", "--gdb-batch", "--at-race", "1", "--gdb-command", "print round"];
@@ -232,7 +232,7 @@ fn a_packed_race_is_met_without_the_program() {
 fn a_race_is_looked_for_where_that_was_not_done_and_refused_where_there_is_none() {
     let desk = Desk::new();
     desk.build("program", ROUND);
-    desk.relive(["record", "-q", "--environment", "--", "./program"]);
+    desk.relive(["record", "-q", "--", "./program"]);
     let asked = |options: &[&str]| -> Run {
         desk.relive([&["replay", "--gdb", "--gdb-batch", "--gdb-command", "print round"], options].concat())
     };
@@ -255,6 +255,6 @@ fn a_race_is_looked_for_where_that_was_not_done_and_refused_where_there_is_none(
     let usage = desk.relive(["replay", "--at-race", "1"]);
     assert_eq!(usage.status, Some(125));
     has(&usage.stderr, "--gdb");
-    desk.relive(["record", "-q", "--", "./program"]);
-    has(&asked(&["--at-race", "1"]).stderr, "record it with --environment");
+    desk.relive(["record", "--order-only", "-q", "--", "./program"]);
+    has(&asked(&["--at-race", "1"]).stderr, "record it without --order-only");
 }

@@ -179,7 +179,7 @@ fn semaphores_are_told_of_once() {
     let folder = tempfile::tempdir().expect("a folder");
     for (trace, quiet, times) in [("t", None, 1), ("u", Some("--quiet"), 0)] {
         let mut record = Command::new(RELIVE);
-        record.args(["record", "--environment", "-o", trace]).args(quiet);
+        record.args(["record", "-o", trace]).args(quiet);
         record.args(["/usr/bin/python3", "-c", TEXT]).current_dir(folder.path());
         let recorded = run(&mut record, LIMIT).expect_code(0);
         assert_eq!(recorded.stderr.matches("shared memory").count(), times, "{}", recorded.stderr);
@@ -197,7 +197,7 @@ fn a_segment_that_was_there_before() {
     let (program, trace) = (guest(scratch.path(), "segment_left"), scratch.path().join("trace"));
     run(Command::new(&program).arg("make"), LIMIT).expect_code(0);
     let mut record = Command::new(RELIVE);
-    let recorded = run(record.args(["record", "--environment", "-o"]).arg(&trace).args([&program]).arg("read"), LIMIT);
+    let recorded = run(record.args(["record", "-o"]).arg(&trace).args([&program]).arg("read"), LIMIT);
     run(Command::new(&program).arg("remove"), LIMIT).expect_code(0);
     let recorded = recorded.expect_code(0);
     assert!(recorded.stderr.contains("was there before"), "{}", recorded.stderr);
@@ -247,7 +247,7 @@ fn a_program_has_the_processor_of_the_recording() {
     let (program, trace) = (guest(scratch.path(), "outside"), scratch.path().join("trace"));
     // A replay that finds another processor prints something else, which is not held against it where variables are hidden.
     let mut record = Command::new(RELIVE);
-    record.args(["record", "--environment", "--redact-env", "NONE", "-o"]);
+    record.args(["record", "--redact-env", "NONE", "-o"]);
     let recorded = run(record.arg(&trace).arg(&program), LIMIT).expect_code(0);
     // Another recording would have had another processor: here what says which kind it is.
     let mut manifest = Manifest::read(&trace).expect("a manifest");
@@ -379,6 +379,11 @@ fn signals_strike_threads_that_compute_together_where_they_did() {
     ] {
         check_struck(&[], "strikes_threads", arguments);
     }
+}
+
+#[test]
+fn signals_strike_destructors_of_threads_where_they_did() {
+    check_struck(&[], "strikes_destructor", &["4"]);
 }
 
 #[test]

@@ -60,7 +60,7 @@ fn check(arguments: &[&str], page: &[u8], up: bool, status: i32) -> Asked {
     }
     let arguments: Vec<String> = arguments.iter().map(|word| word.replace(PORT, &port)).collect();
     let mut record = Command::new(RELIVE);
-    record.args(["record", "--environment", "-q", "-o"]).arg(&trace).args(["--", "curl"]).args(arguments);
+    record.args(["record", "-q", "-o"]).arg(&trace).args(["--", "curl"]).args(arguments);
     // No settings of the user's, and no proxy.
     record.env("HOME", &here).env("no_proxy", "*").current_dir(&here);
     let recorded = run(&mut record, LIMIT).expect_code(status);

@@ -35,7 +35,7 @@ fn recorded(options: &[&str]) -> Desk {
 
 #[test]
 fn a_quiet_replay_shows_nothing() {
-    for options in [&[][..], &["--environment"]] {
+    for options in [&["--order-only"][..], &[]] {
         let desk = recorded(options);
         let loud = desk.relive(["replay"]);
         assert_eq!((loud.status, &*loud.stdout), (Some(3), "begins\n"));

@@ -61,7 +61,7 @@ fn script(path: &Path, content: &str) {
 /// Records the shell's work in `folder`, the trace beside it.
 fn record(folder: &Path, command: &[&str]) -> (PathBuf, Ended) {
     let trace = folder.with_extension("trace");
-    let mut record = relive(&["record", "-q", "--environment", "-o", text(&trace), "--"]);
+    let mut record = relive(&["record", "-q", "-o", text(&trace), "--"]);
     let recorded = run(record.args(command).current_dir(folder).env("LD_LIBRARY_PATH", folder), LIMIT).expect_code(0);
     assert_eq!(recorded.stderr, "", "{}", recorded.line);
     (trace, recorded)

@@ -31,7 +31,7 @@ int main(void) {
 fn check(signal: &str, status: i32) {
     let desk = Desk::new();
     desk.build("deaf", DEAF);
-    assert_eq!(desk.relive(["record", "-q", "./deaf"]).stdout, "waits\nends\n");
+    assert_eq!(desk.relive(["record", "-q", "--order-only", "./deaf"]).stdout, "waits\nends\n");
     let mut child = desk.start(["replay"], Stdio::piped());
     let input = child.stdin.take();
     let mut stdout = BufReader::new(child.stdout.take().unwrap());
@@ -76,7 +76,7 @@ int main(void) {
 fn gdb_stops_where_a_replay_stands_still() {
     let desk = Desk::new();
     desk.build("looks", LOOKS);
-    assert_eq!(desk.relive(["record", "-q", "./looks"]).status, Some(3));
+    assert_eq!(desk.relive(["record", "-q", "--order-only", "./looks"]).status, Some(3));
     desk.build("flag", "int main(void) { return 0; }");
     for (first, shown) in [("set confirm off", "$1 = 0"), ("set follow-fork-mode child", "$1 = 7")] {
         let mut arguments = vec!["replay", "--gdb", "--gdb-batch"];
@@ -113,7 +113,7 @@ int main(void) {
 fn a_child_that_crashes_where_the_recorded_one_ended_is_a_divergence() {
     let desk = Desk::new();
     desk.build("child", &format!("#define CRASHES 0\n{CRASHES}"));
-    assert_eq!(desk.relive(["record", "-q", "--environment", "./child"]).status, Some(0));
+    assert_eq!(desk.relive(["record", "-q", "./child"]).status, Some(0));
     assert_eq!(desk.relive(["replay"]).status, Some(0));
     desk.build("child", &format!("#define CRASHES 1\n{CRASHES}"));
     let replayed = desk.relive(["replay", "--allow-rebuilt"]);

@@ -52,7 +52,7 @@ fn a_race_that_makes_the_replay_diverge_is_told_though_its_second_access_comes_l
     let desk = Desk::new();
     desk.build("stop", STOP);
     for _ in 0..3 {
-        assert_eq!(desk.relive(["record", "-q", "--environment", "./stop"]).status, Some(0));
+        assert_eq!(desk.relive(["record", "-q", "./stop"]).status, Some(0));
         let search = desk.relive(["races"]);
         let between =
             ["work() stop.c:26 reads stop, main() stop.c:50", "main() stop.c:50 writes stop, work() stop.c:26"];
@@ -67,7 +67,7 @@ fn a_race_that_makes_the_replay_diverge_is_told_though_its_second_access_comes_l
 fn a_flag_is_learnt_that_makes_the_replay_diverge_before_it_is_set() {
     let desk = Desk::new();
     desk.build("stop", STOP);
-    let recorded = desk.relive(["record", "-q", "--environment", "--learn", "./stop"]);
+    let recorded = desk.relive(["record", "-q", "--learn", "./stop"]);
     assert_eq!((recorded.status, &*recorded.stderr), (Some(0), ""));
     for _ in 0..3 {
         let replayed = desk.relive(["replay"]);
@@ -111,7 +111,7 @@ fn search_team(flags: &[&str]) -> Run {
     let desk = Desk::new();
     desk.build_with("team", TEAM, &[&["-fopenmp"], flags].concat());
     let mut lessons = (0..LESSONS_MAX).map(|_| {
-        let recorded = desk.relive(["record", "-q", "--environment", "--learn", "./team"]);
+        let recorded = desk.relive(["record", "-q", "--learn", "./team"]);
         assert_eq!((recorded.status, &*recorded.stderr), (Some(0), ""));
         desk.relive(["races"])
     });
@@ -150,15 +150,15 @@ puts Array.new(q.size) { q.pop }.inspect";
 fn what_a_collector_finds_on_stacks_is_the_same_whatever_is_ordered_or_looked_for() {
     const LESSONS_MAX: usize = 4;
     let desk = Desk::new();
-    let recorded = desk.relive(["record", "-q", "--environment", "--level", "atomics", "--", "ruby", "-e", "puts 1"]);
+    let recorded = desk.relive(["record", "-q", "--level", "atomics", "--", "ruby", "-e", "puts 1"]);
     assert_eq!((recorded.status, &*recorded.stderr), (Some(0), ""));
     let replayed = desk.relive(["replay"]);
     assert_eq!((replayed.status, &*replayed.stdout, &*replayed.stderr), (Some(0), "1\n", ""));
     // What its threads did not do while it was learnt the next lesson may have.
     let is_right = (0..LESSONS_MAX).any(|_| {
-        let learnt = desk.relive(["record", "-q", "--environment", "--learn", "--", "ruby", "-e", RUBY]);
+        let learnt = desk.relive(["record", "-q", "--learn", "--", "ruby", "-e", RUBY]);
         assert_eq!((learnt.status, &*learnt.stderr), (Some(0), ""));
-        let recorded = desk.relive(["record", "-q", "--environment", "--", "ruby", "-e", RUBY]);
+        let recorded = desk.relive(["record", "-q", "--", "ruby", "-e", RUBY]);
         let replays = [desk.relive(["replay"]), desk.relive(["replay"])];
         replays.iter().all(|replay| (replay.status, &replay.stdout) == (Some(0), &recorded.stdout))
     });

@@ -79,7 +79,7 @@ impl Site {
     }
 
     fn record(&self, script: &str) -> Ended {
-        self.relive(&["record", "--environment", "-o", "trace", "--", "sh", "-c", script])
+        self.relive(&["record", "-o", "trace", "--", "sh", "-c", script])
     }
 
     fn marks(&self) -> u64 {
@@ -149,16 +149,27 @@ fn a_go_program_runs_once() {
     assert_eq!(site.marks(), 2);
     let refused = site.relive(&["record", "--environment", "-o", "itself", "./go"]).expect_code(125);
     assert!(refused.stderr.starts_with("relive: record ./go: it is a Go program"), "{}", refused.stderr);
-    assert_eq!(site.relive(&["record", "-o", "itself", "./go"]).code, 5);
+    let ordered = site.relive(&["record", "-q", "-o", "itself", "./go"]).expect_code(5);
+    assert!(
+        ordered.stderr.starts_with("relive: the inputs of ./go are not recorded: it is a Go"),
+        "{}",
+        ordered.stderr
+    );
+    assert_eq!(site.relive(&["record", "-q", "--order-only", "-o", "asked", "./go"]).expect_code(5).stderr, "");
 }
 
 #[test]
-fn a_static_program_runs_again_for_what_it_started() {
+fn a_static_program_that_starts_others_runs_once() {
     let site = Site::build();
-    let recorded = site.record("./fixed date +%N; echo $?").expect_code(0);
-    assert_eq!(site.marks(), 1);
-    replays_say(&site, &recorded, "");
+    fs::write(site.path("script"), "#!./fixed cat\n").expect("a script");
+    fs::set_permissions(site.path("script"), Permissions::from_mode(0o755)).expect("it is ours");
+    let inner = format!("./fixed {RELIVE} record -q -o inner date +%N");
+    let recorded = site.record(&format!("echo $(./fixed date +%N) $(./script); echo $({inner})")).expect_code(0);
+    assert_eq!(recorded.stderr.matches("is not recorded: it is statically linked").count(), 3, "{}", recorded.stderr);
+    replays_say(&site, &recorded, "fixed was not recorded and is not started");
     assert_eq!(site.marks(), 3);
+    let inner = site.relive(&["replay", "inner"]).expect_code(0);
+    assert_eq!(recorded.text().lines().last(), inner.text().lines().next());
 }
 
 #[test]
@@ -175,7 +186,7 @@ fn a_set_uid_program_that_changes_nobody_is_not_left_out() {
 fn valgrind_runs_once() {
     let site = Site::build();
     let recorded = site.record("date +%N; valgrind -q sh -c 'echo x >> seen; exit 5'; echo $?").expect_code(0);
-    assert!(recorded.stderr.contains("is not recorded: Valgrind carries it out"), "{}", recorded.stderr);
+    assert!(recorded.stderr.contains("is not recorded: it is statically linked"), "{}", recorded.stderr);
     assert!(recorded.text().ends_with("\n5\n"), "{}", recorded.text());
     replays_say(&site, &recorded, "was not recorded and is not started");
     assert_eq!(fs::read_to_string(site.path("seen")).expect("it ran"), "x\n");
@@ -187,7 +198,7 @@ fn a_process_that_shares_its_makers_memory_ends_the_recording_and_spoils_nothing
     fs::write(site.path("shares.c"), SHARES).expect("a source");
     run(Command::new("cc").args(["-o", "shares", "shares.c"]).current_dir(&site.0), LIMIT).expect_code(0);
     for _ in 0..5 {
-        let recorded = site.relive(&["record", "--environment", "-o", "trace", "./shares"]).expect_code(0);
+        let recorded = site.relive(&["record", "-o", "trace", "./shares"]).expect_code(0);
         assert_eq!(recorded.text(), "before\nafter\n");
         assert!(recorded.stderr.contains("uses clone"), "{}", recorded.stderr);
         let replayed = site.relive(&["replay", "trace"]).expect_code(0);

@@ -65,7 +65,7 @@ fn replays_the_beginning(desk: &Desk, recorded: &Run) -> String {
 
 #[test]
 fn a_recording_ends_after_its_time_and_the_program_does_not() {
-    for environment in [&[][..], &["--environment"]] {
+    for environment in [&["--order-only"][..], &[]] {
         let desk = Desk::new();
         let source = "#include <stdio.h>\n#include <unistd.h>\n#include <pthread.h>\n
             static pthread_mutex_t lock = PTHREAD_MUTEX_INITIALIZER;
@@ -91,7 +91,7 @@ fn a_recording_ends_after_its_time_and_the_program_does_not() {
 fn a_recording_ends_at_its_size_and_the_program_does_not() {
     // The loader reads this, and what is read counts: where many packages are installed, much.
     let cache = fs::metadata("/etc/ld.so.cache").map_or(0, |cache| cache.len());
-    for (environment, room) in [(&[][..], 64 << 10), (&["--environment"], (64 << 10) + cache)] {
+    for (environment, room) in [(&["--order-only"][..], 64 << 10), (&[], (64 << 10) + cache)] {
         let desk = Desk::new();
         desk.build("counters", COUNTERS);
         let limit = room.to_string();
@@ -115,7 +115,7 @@ fn what_a_program_reads_counts_and_processes_that_come_later_run_unrecorded() {
     let desk = Desk::new();
     fs::write(desk.path("large"), vec![b'x'; 3 << 20]).unwrap();
     let script = "echo begins; cat large | wc -c; cat large | wc -c; echo ends";
-    let recorded = desk.relive(["record", "--environment", "--max-size", "2M", "sh", "-c", script]);
+    let recorded = desk.relive(["record", "--max-size", "2M", "sh", "-c", script]);
     assert_eq!(recorded.stdout, "begins\n3145728\n3145728\nends\n");
     assert!(recorded.stderr.starts_with("relive: recording stopped at a size of 2.0 MiB; the program goes on"));
     assert_eq!(recorded.stderr.lines().count(), 2, "{}", recorded.stderr);
@@ -127,7 +127,7 @@ fn what_a_program_reads_counts_and_processes_that_come_later_run_unrecorded() {
 
 #[test]
 fn values_that_are_hidden_stand_nowhere_in_the_trace_and_keep_their_length() {
-    for environment in ["", "--environment"] {
+    for environment in ["--order-only", ""] {
         let desk = Desk::new();
         let record = format!(
             "MY_TOKEN=hunter2-hunter2 PIN=8844991 OPEN=seen exec $RELIVE record {environment} --redact-env '*_TOK[DE]N' \
@@ -156,9 +156,8 @@ fn values_that_are_hidden_are_not_read_from_proc_either() {
     let desk = Desk::new();
     let script = "tr '\\0' '\\n' < /proc/self/environ | grep TOKEN; cd /proc/self; grep -z TOKEN environ | tr -d '\\0'; \
                   OTHER_TOKEN=a1b2c3 cat /proc/thread-self/environ | tr '\\0' '\\n' | grep OTHER";
-    let recorded = desk.shell(&format!(
-        "MY_TOKEN=hunter2-hunter2 exec $RELIVE record -q --environment --redact-env '*_TOKEN' bash -c \"{script}\""
-    ));
+    let recorded = desk
+        .shell(&format!("MY_TOKEN=hunter2-hunter2 exec $RELIVE record -q --redact-env '*_TOKEN' bash -c \"{script}\""));
     let shown = format!("MY_TOKEN={0}\nMY_TOKEN={0}OTHER_TOKEN=xxxxxx\n", "x".repeat(15));
     assert_eq!((recorded.stdout.as_str(), recorded.stderr.as_str()), (shown.as_str(), ""));
     for file in fs::read_dir(desk.latest()).unwrap() {
@@ -173,7 +172,7 @@ fn values_that_are_hidden_are_not_read_from_proc_either() {
 #[test]
 fn a_limit_on_files_is_the_programs_and_not_ours() {
     let desk = Desk::new();
-    for environment in ["", "--environment"] {
+    for environment in ["--order-only", ""] {
         let run = desk.shell(&format!(
             "ulimit -S -f 16; $RELIVE record -q {environment} sh -c 'ulimit -f; head -c 100000 /dev/zero > large; wc -c < large'"
         ));
@@ -189,9 +188,7 @@ fn a_trace_is_its_owners_alone_whatever_the_mask() {
         let desk = Desk::new();
         fs::write(desk.path("large"), vec![b'x'; 1 << 20]).unwrap();
         let program = format!("sh -c 'umask {mask}; cat large large | wc -c'");
-        let run = desk.shell(&format!(
-            "umask {mask}; $RELIVE record --environment {program}; $RELIVE record --environment -o named {program}"
-        ));
+        let run = desk.shell(&format!("umask {mask}; $RELIVE record {program}; $RELIVE record -o named {program}"));
         assert_eq!(run.stdout, "2097152\n2097152\n", "{}", run.stderr);
         assert_eq!(desk.shell(&format!("umask {mask}; $RELIVE replay named")).stdout, "2097152\n");
         for trace in [desk.latest(), desk.path("named")] {
@@ -233,7 +230,7 @@ fn a_call_that_cannot_be_recorded_ends_the_recording_and_its_replays() {
     for (how, said) in
         [("gate", "call 20 of 32 bits (int 0x80)"), ("ioctl", "system call 16 (ioctl, request 0xc0ffee77)")]
     {
-        let recorded = desk.relive(["record", "-q", "--environment", "./refused", how]);
+        let recorded = desk.relive(["record", "-q", "./refused", how]);
         assert_eq!((recorded.status, recorded.stdout.as_str()), (Some(3), "before\nbehind\n"));
         let expected = format!(
             "relive: recording stopped: {said} can't be recorded; the program goes on, the trace is valid up to here"

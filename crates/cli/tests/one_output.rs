@@ -21,7 +21,7 @@ fn check(lines: &str, to: &str) {
         if differ && recording >= RECORDINGS_MIN {
             return;
         }
-        let recorded = desk.shell(&format!("$RELIVE record -q --environment -- ./lines {lines} {to}"));
+        let recorded = desk.shell(&format!("$RELIVE record -q -- ./lines {lines} {to}"));
         let replayed = desk.shell("$RELIVE replay 2>&1");
         assert_eq!((replayed.status, &*replayed.stderr), (Some(0), ""));
         let at =
@@ -54,8 +54,7 @@ const KILLED: &str = "sh -c 'head -c 300000 /dev/zero & victim=$!; sleep 0.3; ki
 #[test]
 fn whoever_is_killed_while_it_writes_holds_nobody_up() {
     let desk = Desk::new();
-    let recorded =
-        desk.shell(&format!("$RELIVE record -q --environment -- {KILLED} | {{ sleep 0.6; cat; }} | tail -c 10"));
+    let recorded = desk.shell(&format!("$RELIVE record -q -- {KILLED} | {{ sleep 0.6; cat; }} | tail -c 10"));
     assert_eq!((recorded.status, &*recorded.stdout, &*recorded.stderr), (Some(0), "behind it\n", ""));
     let replayed = desk.shell("$RELIVE replay | tail -c 10");
     assert_eq!((replayed.status, &*replayed.stdout), (Some(0), "behind it\n"), "{}", replayed.stderr);

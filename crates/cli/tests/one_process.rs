@@ -25,7 +25,7 @@ const REPLAYS: usize = 3;
 
 fn record(trace: &Path, here: &Path, command: &[&str]) -> Ended {
     let mut record = Command::new(RELIVE);
-    record.args(["record", "--environment", "-q", "-o"]).arg(trace).arg("--").args(command).current_dir(here);
+    record.args(["record", "-q", "-o"]).arg(trace).arg("--").args(command).current_dir(here);
     let recorded = run(&mut record, LIMIT);
     assert_eq!(recorded.stderr, "", "{}", recorded.line);
     recorded
@@ -209,6 +209,14 @@ fn what_cannot_be_replayed_alone_is_refused_with_the_reason() {
     assert_eq!(refusal(&sharing, 1, here), refused, "the child shares it with its parent");
     assert_snapshot!(refusal(&sharing, 2, here), @"relive: replay FOLDER/sharing --process 2: there is no such process, only 0 (tree), 1 (tree, fork of 0)");
     let plain = here.join("plain");
-    run(Command::new(RELIVE).args(["record", "-q", "-o"]).arg(&plain).args(["--", "sh", "-c", "date; date"]), LIMIT);
-    assert_snapshot!(refusal(&plain, 1, here), @"relive: replay FOLDER/plain --process 1: what its processes take from one another is not recorded; record with --environment");
+    run(
+        Command::new(RELIVE).args(["record", "-q", "--order-only", "-o"]).arg(&plain).args([
+            "--",
+            "sh",
+            "-c",
+            "date; date",
+        ]),
+        LIMIT,
+    );
+    assert_snapshot!(refusal(&plain, 1, here), @"relive: replay FOLDER/plain --process 1: what its processes take from one another is not recorded; record without --order-only");
 }

@@ -18,7 +18,7 @@ const LIMIT: Duration = Duration::from_secs(60);
 /// Records the guest with these arguments in the folder, where it exits with this code; what it printed.
 fn record<const N: usize>(folder: &Path, trace: &Path, arguments: [&str; N], code: i32) -> String {
     let mut record = Command::new(RELIVE);
-    record.args(["record", "--environment", "-o"]).arg(trace).arg(guest(folder, "overtaken")).args(arguments);
+    record.args(["record", "-o"]).arg(trace).arg(guest(folder, "overtaken")).args(arguments);
     run(record.current_dir(folder), LIMIT).expect_code(code).text()
 }
 
@@ -78,7 +78,7 @@ fn gdb_stops_in_a_child_that_it_follows_where_that_writes_something_else() {
     let (program, trace) = (guest(scratch.path(), "overtaken"), scratch.path().join("trace"));
     let line = format!("{} -; exit 4", program.display());
     let mut record = Command::new(RELIVE);
-    record.args(["record", "--environment", "-o"]).arg(&trace).args(["sh", "-c", &line]);
+    record.args(["record", "-o"]).arg(&trace).args(["sh", "-c", &line]);
     assert_eq!(run(&mut record, LIMIT).expect_code(4).text(), "c was first\n");
     let mut gdb = Command::new(RELIVE);
     gdb.args(["replay", "--gdb", "--gdb-batch"]);

@@ -68,7 +68,7 @@ impl Place {
     }
 }
 
-const ENVIRONMENT: &[&str] = &["--environment"];
+const ENVIRONMENT: &[&str] = &[];
 const OTHER: &[&str] = &["setpriv", "--reuid=65534", "--regid=65534", "--clear-groups"];
 
 #[test]
@@ -140,7 +140,7 @@ fn who_waits_for_what_is_not_recorded_goes_on() {
     let (program, secret) = (place.path("other_user"), place.path("secret"));
     let script = "setpriv --euid=65534 --clear-groups $0 $1 child; echo $? $(head -c 1000 /dev/urandom | cksum)";
     let trace = place.path("trace");
-    let record = ["record", "-q", "--environment", "-o", &trace, "--", "sh", "-c", script, &program, &secret];
+    let record = ["record", "-q", "-o", &trace, "--", "sh", "-c", script, &program, &secret];
     let recorded = place.relive(&record).expect_code(0);
     let (text, first) = (recorded.text(), "child: user 65534 group 0 secret Permission denied");
     let (child, rest) = text.split_once('\n').expect("two lines");
@@ -156,7 +156,7 @@ fn who_waits_for_what_is_not_recorded_goes_on() {
 #[test]
 fn without_the_environment_forks_are_recorded_and_programs_are_not() {
     let place = Place::new();
-    let recorded = place.record(&[], &[], &[]).expect_code(7);
+    let recorded = place.record(&["--order-only"], &[], &[]).expect_code(7);
     let line = "relive: : the program that it starts is not recorded: user 65534 can't open the recorder's files";
     // The calls by their numbers pass us by.
     assert_eq!(said(&recorded), [line; 5], "{}", recorded.line);
@@ -196,7 +196,7 @@ fn what_is_made_for_another_user_and_removed_is_kept() {
         other = OTHER.join(" ")
     );
     let trace = place.path("trace");
-    let record = ["record", "-q", "--environment", "-o", &trace, "--", "sh", "-c", &script];
+    let record = ["record", "-q", "-o", &trace, "--", "sh", "-c", &script];
     let recorded = place.relive(&record).expect_code(0);
     assert_eq!(recorded.text(), "a made program\n3\na script\n42\n");
     place.replays_as(&recorded);

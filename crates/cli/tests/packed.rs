@@ -46,7 +46,7 @@ fn record(scratch: &Path, options: &[&str], command: &[&str]) -> Ended {
 /// A recording of a process tree on a site that is gone afterwards, packed.
 fn packed(scratch: &Path) -> (PathBuf, Ended) {
     let site = Site::build(&scratch.join("site"));
-    let recorded = record(scratch, &["--environment"], &["sh", "-c", site.script()]).expect_code(35);
+    let recorded = record(scratch, &[], &["sh", "-c", site.script()]).expect_code(35);
     let file = scratch.join("file.relive");
     let done = run(&mut relive(&["pack", text(&scratch.join("trace")), "-o", text(&file)]), LIMIT).expect_code(0);
     assert!(done.stderr.starts_with("relive: packed ") && done.stderr.lines().count() == 1, "{}", done.stderr);
@@ -100,7 +100,7 @@ fn reading_commands_take_a_packed_trace() {
 fn gdb_finds_symbols_in_a_packed_trace_and_nothing_of_the_machine_is_mapped() {
     let scratch = tempfile::tempdir().expect("a folder");
     let site = Site::build(&scratch.path().join("site"));
-    let recorded = record(scratch.path(), &["--environment"], &site.program()).expect_code(35);
+    let recorded = record(scratch.path(), &[], &site.program()).expect_code(35);
     let file = scratch.path().join("file.relive");
     run(&mut relive(&["pack", text(&scratch.path().join("trace")), "-o", text(&file)]), LIMIT).expect_code(0);
     fs::remove_dir_all(scratch.path().join("site")).expect("the site is gone");
@@ -132,10 +132,10 @@ fn what_would_not_replay_is_not_packed() {
     let site = Site::build(&folder.join("site"));
     let (trace, file) = (folder.join("trace"), folder.join("file.relive"));
     let pack = || said(&["pack", text(&trace), "-o", text(&file)], folder);
-    record(folder, &[], &["true"]);
-    assert_snapshot!(pack(), @"relive: pack FOLDER/trace: it was recorded without --environment, so a replay reads this machine's files again; record with it");
+    record(folder, &["--order-only"], &["true"]);
+    assert_snapshot!(pack(), @"relive: pack FOLDER/trace: it was recorded with --order-only, so a replay reads this machine's files again; record without it");
     fs::remove_dir_all(&trace).expect("a trace");
-    record(folder, &["--environment"], &site.program());
+    record(folder, &[], &site.program());
     let (library, plugin) = (folder.join("site/lib/libtwice.so"), folder.join("site/lib/plugin.so"));
     fs::File::options().append(true).open(&library).and_then(|file| file.set_len(40_000)).expect("a library");
     assert_snapshot!(pack(), @"relive: pack FOLDER/trace: FOLDER/site/bin/../lib/libtwice.so was rebuilt or replaced since the recording; restore it or record again");
@@ -152,7 +152,7 @@ fn what_would_not_replay_is_not_packed() {
 fn a_damaged_packed_trace_is_refused_before_anything_is_unpacked() {
     let scratch = tempfile::tempdir().expect("a folder");
     let folder = scratch.path();
-    record(folder, &["--environment"], &["true"]);
+    record(folder, &[], &["true"]);
     let file = folder.join("file.relive");
     run(&mut relive(&["pack", text(&folder.join("trace")), "-o", text(&file)]), LIMIT).expect_code(0);
     let whole = fs::read(&file).expect("a packed trace");
@@ -201,7 +201,7 @@ fn a_recording_of_a_better_processor_is_refused_unless_wanted() {
     let scratch = tempfile::tempdir().expect("a folder");
     let folder = scratch.path();
     let trace = folder.join("trace");
-    for (options, refused) in [(&["--environment"][..], true), (&[], false)] {
+    for (options, refused) in [(&[][..], true), (&["--order-only"], false)] {
         record(folder, options, &["true"]);
         let mut manifest = Manifest::read(&trace).expect("a manifest");
         manifest.host.processor = "Better".to_owned();
@@ -225,7 +225,7 @@ fn a_replay_is_told_of_the_machine_what_the_recording_was() {
     let scratch = tempfile::tempdir().expect("a folder");
     let (trace, site) = (scratch.path().join("trace"), Site::build(&scratch.path().join("site")));
     // What the program prints of it is not held against the recording where variables are hidden.
-    let options = ["--environment", "--redact-env", "NONE"];
+    let options = ["--redact-env", "NONE"];
     let recorded = record(scratch.path(), &options, &site.program()).expect_code(35);
     let mut manifest = Manifest::read(&trace).expect("a manifest");
     let told = &mut manifest.start.as_mut().expect("a start").told;

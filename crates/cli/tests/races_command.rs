@@ -66,7 +66,7 @@ fn a_recording_can_be_followed_by_the_search() {
 fn threads_and_blocks_are_told_with_where_they_were_made() {
     let desk = Desk::new();
     desk.build("block", BLOCK);
-    desk.relive(["record", "-q", "--environment", "--", "./block"]);
+    desk.relive(["record", "-q", "--", "./block"]);
     let found = desk.relive(["races", "-q"]);
     let text = races(&found);
     let told = text.replace("\n    ", " ").replace("\n  ", " ");
@@ -86,7 +86,7 @@ fn threads_and_blocks_are_told_with_where_they_were_made() {
 fn of_wide_accesses_the_bytes_that_race_are_told() {
     let desk = Desk::new();
     desk.build("wide", WIDE);
-    desk.relive(["record", "-q", "--environment", "--", "./wide"]);
+    desk.relive(["record", "-q", "--", "./wide"]);
     let found = desk.relive(["races", "-q"]);
     let text = races(&found);
     for words in [
@@ -104,7 +104,7 @@ fn of_wide_accesses_the_bytes_that_race_are_told() {
 fn a_race_that_made_the_replay_diverge_is_told_although_its_second_access_came_later() {
     let desk = Desk::new();
     desk.build("late", LATE);
-    let recorded = desk.relive(["record", "-q", "--environment", "--", "./late"]);
+    let recorded = desk.relive(["record", "-q", "--", "./late"]);
     assert_eq!(recorded.stdout, "ready\n");
     let found = desk.relive(["races", "-q"]);
     let text = races(&found);
@@ -120,7 +120,7 @@ fn a_race_that_made_the_replay_diverge_is_told_although_its_second_access_came_l
 fn threads_that_need_not_wait_lead_nowhere_else_although_others_unlock_their_mutex() {
     let desk = Desk::new();
     desk.build("handed", HANDED);
-    assert_eq!(desk.relive(["record", "-q", "--environment", "--", "./handed"]).status, Some(0));
+    assert_eq!(desk.relive(["record", "-q", "--", "./handed"]).status, Some(0));
     let found = desk.relive(["races"]);
     assert_eq!(found.stderr, "relive: looking for races: first replay, which bytes race");
     assert_eq!((found.status, &*found.stdout), (Some(0), "no data races\n"));
@@ -131,7 +131,7 @@ fn where_reads_that_were_noted_once_leave_it_open_the_replay_is_done_again() {
     let desk = Desk::new();
     desk.build("often", OFTEN);
     for (recording, again) in [(&["./often"][..], 0), (&["./often", "meanwhile"][..], 1)] {
-        desk.relive([&["record", "-q", "--environment", "--"], recording].concat());
+        desk.relive([&["record", "-q", "--"], recording].concat());
         let found = desk.relive(["races"]);
         assert_eq!((found.status, &*found.stdout), (Some(0), "no data races\n"));
         let told = found.stderr.matches("first replay again, with each read of what is written, too").count();
@@ -143,7 +143,7 @@ fn where_reads_that_were_noted_once_leave_it_open_the_replay_is_done_again() {
 fn values_locks_and_variables_of_stacks_are_told() {
     let desk = Desk::new();
     desk.build("held", HELD);
-    desk.relive(["record", "-q", "--environment", "--", "./held"]);
+    desk.relive(["record", "-q", "--", "./held"]);
     let found = desk.relive(["races", "-q"]);
     let text = races(&found);
     let told = text.split_whitespace().collect::<Vec<_>>().join(" ");
@@ -162,7 +162,7 @@ fn values_locks_and_variables_of_stacks_are_told() {
 fn callers_of_what_was_not_optimised_and_locks_that_are_no_mutexes_are_told() {
     let desk = Desk::new();
     desk.build_with("readers", READERS, &["-O0"]);
-    desk.relive(["record", "-q", "--environment", "--", "./readers"]);
+    desk.relive(["record", "-q", "--", "./readers"]);
     let found = desk.relive(["races", "-q"]);
     let told = races(&found).split_whitespace().collect::<Vec<_>>().join(" ");
     for words in ["holds table for reading, taken at", "read-lock of table (event 1)"] {
@@ -176,7 +176,7 @@ fn callers_of_what_was_not_optimised_and_locks_that_are_no_mutexes_are_told() {
 fn what_is_suppressed_is_counted_and_no_failure() {
     let desk = Desk::new();
     build_tally(&desk);
-    desk.relive(["record", "-q", "--environment", "--", "./tally"]);
+    desk.relive(["record", "-q", "--", "./tally"]);
     std::fs::write(desk.path("known"), "# the count is only a hint\nrace_top:^count$\n").unwrap();
     let hidden = desk.relive(["races", "-q", "--suppressions", "known"]);
     assert_eq!((hidden.status, &*hidden.stdout), (Some(0), "no data races; 1 suppressed\n"));
@@ -190,7 +190,7 @@ fn what_is_suppressed_is_counted_and_no_failure() {
 fn a_rule_for_one_variable_hides_no_other_of_the_same_lines() {
     let desk = Desk::new();
     desk.build("named", NAMED);
-    desk.relive(["record", "-q", "--environment", "--", "./named"]);
+    desk.relive(["record", "-q", "--", "./named"]);
     std::fs::write(desk.path("known"), "race:^cold$\nrace:^share$\n").unwrap();
     let text = desk.relive(["races", "-q", "--suppressions", "known"]);
     let text = races(&text);
@@ -202,7 +202,7 @@ fn a_rule_for_one_variable_hides_no_other_of_the_same_lines() {
 fn threads_thread_local_variables_and_values_are_told_as_the_program_calls_them() {
     let desk = Desk::new();
     desk.build("named", NAMED);
-    desk.relive(["record", "-q", "--environment", "--", "./named"]);
+    desk.relive(["record", "-q", "--", "./named"]);
     let found = desk.relive(["races", "-q"]);
     let text = races(&found);
     assert!(text.starts_with("3 data races"), "{text}");
@@ -238,7 +238,7 @@ fn thread_local_variables_of_libraries_are_told_as_they_call_them() {
         library.to_str().expect("a path").to_owned()
     });
     desk.build_with("lent", LENT, &[&libraries[0], &libraries[1]]);
-    desk.relive(["record", "-q", "--environment", "--", "./lent"]);
+    desk.relive(["record", "-q", "--", "./lent"]);
     let found = desk.relive(["races", "-q"]);
     let text = races(&found).replace("\n    ", " ");
     assert!(text.starts_with("2 data races"), "{text}");
@@ -254,7 +254,7 @@ fn without_symbols_places_are_named_and_atomics_are_not_told_apart() {
     let desk = Desk::new();
     let program = desk.build("named", NAMED);
     assert!(std::process::Command::new("strip").arg(&program).status().is_ok_and(|status| status.success()));
-    desk.relive(["record", "-q", "--environment", "--", "./named"]);
+    desk.relive(["record", "-q", "--", "./named"]);
     let found = desk.relive(["races", "-q"]);
     let text = races(&found);
     assert!(text.contains("; but without debug information, atomic loads and"), "{text}");
@@ -270,7 +270,7 @@ fn without_symbols_places_are_named_and_atomics_are_not_told_apart() {
 fn what_is_annotated_as_atomic_orders_what_it_guards() {
     let desk = Desk::new();
     desk.build("flag", FLAG);
-    desk.relive(["record", "-q", "--environment", "--", "./flag"]);
+    desk.relive(["record", "-q", "--", "./flag"]);
     let plain = desk.relive(["races", "-q"]);
     assert!(races(&plain).starts_with("2 data races\n"), "{}", plain.stdout);
     for known in ["atomic:^ready$\n", "# both of its sides\natomic_in:^reader$\natomic_in:^writer$\n"] {
@@ -291,7 +291,7 @@ fn members_of_blocks_are_named_and_their_values_are_of_their_types() {
     let desk = Desk::new();
     for level in ["-O0", "-O2"] {
         desk.build_with("items", ITEMS, &[level]);
-        desk.relive(["record", "-q", "--environment", "--", "./items"]);
+        desk.relive(["record", "-q", "--", "./items"]);
         let found = desk.relive(["races", "-q"]);
         let text = races(&found);
         for (member, size, value) in [("weight", 8, "1.5"), ("color", 4, "GREEN (5)"), ("tags[]", 2, "-7")] {
@@ -305,7 +305,7 @@ fn members_of_blocks_are_named_and_their_values_are_of_their_types() {
     let mapped = "mmap(0, 4096, PROT_READ | PROT_WRITE, MAP_PRIVATE | MAP_ANONYMOUS, -1, 0)";
     let mapped = ITEMS.replace("calloc(1, sizeof(struct item))", mapped).replace("<stdlib.h>", "<sys/mman.h>");
     desk.build("items", &mapped);
-    desk.relive(["record", "-q", "--environment", "--", "./items"]);
+    desk.relive(["record", "-q", "--", "./items"]);
     let found = desk.relive(["races", "-q"]);
     let text = races(&found);
     assert!(text.contains("writes item.color at 0x") && text.contains("\n  item.color: 4 bytes at "), "{text}");
@@ -317,7 +317,7 @@ fn blocks_are_handed_over_by_members_that_are_atomic() {
     let desk = Desk::new();
     for level in ["-O0", "-O2"] {
         desk.build_with("boxes", BOXES, &[level]);
-        desk.relive(["record", "-q", "--environment", "--", "./boxes"]);
+        desk.relive(["record", "-q", "--", "./boxes"]);
         let told = desk.relive(["races", "-q"]);
         assert_eq!(told.status, Some(0), "{told:?}");
         assert!(
@@ -336,7 +336,7 @@ fn blocks_are_handed_over_by_members_that_are_atomic() {
         .zip(["int ready", "__atomic_store_n", "__atomic_load_n", "__ATOMIC_RELEASE", "__ATOMIC_ACQUIRE"])
         .fold(BOXES.to_owned(), |source, (from, to)| source.replace(from, to));
         desk.build_with("boxes", &plain, &[level]);
-        desk.relive(["record", "-q", "--environment", "--", "./boxes"]);
+        desk.relive(["record", "-q", "--", "./boxes"]);
         assert_eq!(desk.relive(["races", "-q"]).status, Some(66), "nothing tells that it is atomic");
     }
 }
@@ -345,7 +345,7 @@ fn blocks_are_handed_over_by_members_that_are_atomic() {
 fn fields_of_blocks_and_lines_can_be_annotated() {
     let desk = Desk::new();
     desk.build("nodes", NODES);
-    desk.relive(["record", "-q", "--environment", "--", "./nodes"]);
+    desk.relive(["record", "-q", "--", "./nodes"]);
     let plain = desk.relive(["races", "-q"]);
     assert!(races(&plain).starts_with("2 data races\n"), "{}", plain.stdout);
     for known in ["atomic_heap:^make$+4,4\n", "atomic_at:nodes.c:9\natomic_at:nodes.c:18\n"] {
@@ -369,7 +369,7 @@ fn fields_of_blocks_and_lines_can_be_annotated() {
 fn other_programs_get_json_and_sarif() {
     let desk = Desk::new();
     build_tally(&desk);
-    desk.relive(["record", "-q", "--environment", "--", "./tally"]);
+    desk.relive(["record", "-q", "--", "./tally"]);
     let parsed = |format: &str| {
         let run = desk.relive(["races", "-q", "--format", format]);
         serde_json::from_str::<serde_json::Value>(races(&run)).expect("one JSON value")
@@ -385,19 +385,9 @@ fn other_programs_get_json_and_sarif() {
 fn files_have_their_recorded_names_wherever_a_replay_finds_them() {
     let desk = Desk::new();
     build_tally(&desk);
-    desk.relive(["record", "-q", "--environment", "-o", "old", "--", "./tally"]);
+    desk.relive(["record", "-q", "-o", "old", "--", "./tally"]);
     // Of a program that is made while it is recorded, the trace has a copy.
-    desk.relive([
-        "record",
-        "-q",
-        "--environment",
-        "-o",
-        "young",
-        "--",
-        "sh",
-        "-c",
-        "mkdir sub && cp tally sub && exec sub/tally",
-    ]);
+    desk.relive(["record", "-q", "-o", "young", "--", "sh", "-c", "mkdir sub && cp tally sub && exec sub/tally"]);
     assert_eq!(desk.relive(["pack", "-q", "-o", "young.relive", "young"]).status, Some(0));
     let searched = |trace: &str| {
         let run = desk.relive(["races", "-q", "--format", "json", trace]);
@@ -421,7 +411,7 @@ fn files_have_their_recorded_names_wherever_a_replay_finds_them() {
 fn a_search_that_is_ended_leaves_nothing_behind() {
     let desk = Desk::new();
     desk.build("long", "int main(void) { for (volatile long i = 0; i < 1000000000; i++); return 0; }");
-    desk.relive(["record", "-q", "--environment", "--", "./long"]);
+    desk.relive(["record", "-q", "--", "./long"]);
     let ended = desk.shell(
         "mkdir tmp; export TMPDIR=\"$PWD/tmp\"
          \"$RELIVE\" races -q & searcher=$!
@@ -434,7 +424,7 @@ fn a_search_that_is_ended_leaves_nothing_behind() {
 #[test]
 fn of_processes_that_outlive_the_first_all_is_told() {
     let desk = Desk::new();
-    let left = desk.relive(["record", "-q", "--environment", "--", "sh", "-c", "sleep 1000 >/dev/null 2>&1 & echo $!"]);
+    let left = desk.relive(["record", "-q", "--", "sh", "-c", "sleep 1000 >/dev/null 2>&1 & echo $!"]);
     let killed = desk.shell(&format!("kill {}", left.stdout));
     let found = desk.relive(["races", "-q"]);
     assert_eq!(
@@ -449,7 +439,7 @@ fn of_processes_that_outlive_the_first_all_is_told() {
 fn a_reader_that_goes_away_is_no_error_and_a_full_disk_is() {
     let desk = Desk::new();
     build_tally(&desk);
-    desk.relive(["record", "-q", "--environment", "--", "./tally"]);
+    desk.relive(["record", "-q", "--", "./tally"]);
     let unread = desk.shell("{ \"$RELIVE\" races -q; echo $? >&2; } | true");
     assert_eq!((unread.status, unread.stderr.as_str()), (Some(0), "66"));
     let full = desk.shell("exec \"$RELIVE\" races -q > /dev/full");
@@ -461,11 +451,11 @@ fn a_reader_that_goes_away_is_no_error_and_a_full_disk_is() {
 fn what_cannot_be_searched_is_refused_with_the_remedy() {
     let desk = Desk::new();
     let program = build_tally(&desk);
-    desk.relive(["record", "-q", "--", "./tally"]);
+    desk.relive(["record", "--order-only", "-q", "--", "./tally"]);
     let plain = desk.relive(["races"]);
     assert_eq!((plain.status, &*plain.stdout), (Some(125), ""));
-    assert!(plain.stderr.ends_with("record it with --environment"), "{}", plain.stderr);
-    desk.relive(["record", "-q", "--environment", "--", "./tally"]);
+    assert!(plain.stderr.ends_with("record it without --order-only"), "{}", plain.stderr);
+    desk.relive(["record", "-q", "--", "./tally"]);
     std::fs::remove_file(&program).unwrap();
     desk.build("tally", ORDERED);
     let rebuilt = desk.relive(["races"]);

@@ -25,7 +25,7 @@ const INPUT_BYTES: usize = 400_000;
 fn expect_none(folder: &Path, program: &[&str]) {
     let trace = folder.join("trace");
     let mut record = Command::new(RELIVE);
-    record.args(["record", "-q", "--environment", "-o"]).arg(&trace).arg("--").args(program).current_dir(folder);
+    record.args(["record", "-q", "-o"]).arg(&trace).arg("--").args(program).current_dir(folder);
     let recorded = run(&mut record, LIMIT).expect_code(0);
     assert!(!recorded.stdout.is_empty(), "{program:?} wrote nothing");
     let found = run(Command::new(RELIVE).args(["races", "-q"]).arg(&trace), LIMIT).expect_code(0);

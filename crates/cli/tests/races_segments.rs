@@ -47,7 +47,7 @@ fn expected() -> (u64, u64) {
 fn segments_are_those_of_the_programs_text() {
     let desk = Desk::new();
     desk.build("apart", &APART.replace("ROUNDS", &ROUNDS.to_string()));
-    desk.relive(["record", "-q", "--environment", "--", "./apart"]);
+    desk.relive(["record", "-q", "--", "./apart"]);
     let json = desk.relive(["races", "-q", "--segments", "--format", "json"]);
     assert_eq!(json.status, Some(0), "{json:?}");
     let report: Value = serde_json::from_str(&json.stdout).expect("JSON");
@@ -71,7 +71,7 @@ fn segments_are_those_of_the_programs_text() {
 fn nobody_is_told_of_segments_who_did_not_ask() {
     let desk = Desk::new();
     desk.build("apart", &APART.replace("ROUNDS", "1"));
-    desk.relive(["record", "-q", "--environment", "--", "./apart"]);
+    desk.relive(["record", "-q", "--", "./apart"]);
     assert_eq!(desk.relive(["races", "-q"]).stdout, "no data races\n");
     let json: Value = serde_json::from_str(&desk.relive(["races", "-q", "--format", "json"]).stdout).expect("JSON");
     assert_eq!(json["segments"], Value::Null);

@@ -77,7 +77,7 @@ fn a_folder_that_is_gone_and_a_recording_within_another_are_refused_with_the_rem
     assert!(gone.stderr.contains("record in the current folder: "), "{}", gone.stderr);
     assert!(gone.stderr.ends_with("; go to one that is there"), "{}", gone.stderr);
     let own = env!("CARGO_BIN_EXE_relive");
-    for options in [&["record", "-q"][..], &["record", "-q", "--environment"]] {
+    for options in [&["record", "-q"][..], &["record", "-q", "--order-only"]] {
         for inner in [&["record", "-q", "true"][..], &["races", "--live", "--", "true"], &["replay"]] {
             let nested = desk.relive(options.iter().copied().chain(["--", own]).chain(inner.iter().copied()));
             let line = "relive: start a program: relive itself is being recorded or replayed, which can't be nested; \
@@ -287,8 +287,8 @@ fn waits_that_this_level_does_not_order_are_told() {
         assert_eq!(run.status, Some(0), "{run:?}");
         run.stderr.lines().nth(1).map(str::to_owned)
     };
-    let line = told(&[]);
+    let line = told(&["--order-only"]);
     assert_snapshot!(line.as_deref().unwrap_or_default(), @"relive: its threads waited for each other 1 time by futex calls of their own, which this level does not order: if it doesn't replay, --level atomics or --learn will help");
-    assert_eq!(told(&["--environment"]), line);
+    assert_eq!(told(&[]), line);
     assert_eq!((told(&["--quiet"]), told(&["--level", "atomics"])), (None, None));
 }

@@ -110,13 +110,14 @@ fn a_replay_has_the_recordings_output_and_exit_status_as_often_as_wanted() {
     let recorded = desk.relive(["record", "./order"]);
     assert_eq!(recorded.status, Some(3));
     assert!(!desk.latest().join("derived.order").exists());
+    let files = fs::read_dir(desk.latest()).unwrap().count();
     for _ in 0..3 {
         let replayed = desk.relive(["replay"]);
         assert_eq!(replayed, Run { status: Some(3), stdout: recorded.stdout.clone(), stderr: String::new() });
         assert!(desk.latest().join("derived.order").is_file());
     }
     let left: Vec<_> = fs::read_dir(desk.latest()).unwrap().map(|entry| entry.unwrap().file_name()).collect();
-    assert_eq!(left.len(), 3, "{left:?}");
+    assert_eq!(left.len(), files + 1, "{left:?}");
     let repeated = desk.relive(["replay", "order-1", "--repeat", "4"]);
     assert_eq!((repeated.status, repeated.stdout), (Some(3), recorded.stdout));
     assert_snapshot!(repeated.stderr, @"relive: 4 replays, same output and exit status");
@@ -190,7 +191,7 @@ fn a_debugger_that_is_not_there_is_told() {
 #[test]
 fn what_cannot_be_shown_is_told() {
     let desk = Desk::new();
-    desk.relive(["record", "-q", "--environment", "seq", "100000"]);
+    desk.relive(["record", "-q", "seq", "100000"]);
     let full = desk.shell("exec \"$RELIVE\" replay > /dev/full");
     assert_eq!(full.status, Some(125));
     assert_snapshot!(full.stderr, @"relive: replay DESK/traces/seq-1: show what the program wrote: No space left on device (os error 28); check where the output leads");
@@ -205,7 +206,7 @@ fn every_other_way_has_its_own_report() {
     let mut seen = String::new();
     for way in 1..=8 {
         let _ = fs::remove_file(desk.path("switch"));
-        let recorded = desk.relive(["record", "-q", "./switch-program", &way.to_string()]);
+        let recorded = desk.relive(["record", "--order-only", "-q", "./switch-program", &way.to_string()]);
         assert_eq!((recorded.status, recorded.stdout.as_str()), (Some(0), "done\n"));
         fs::write(desk.path("switch"), "").unwrap();
         let replayed = desk.relive(["replay"]);
@@ -215,28 +216,28 @@ fn every_other_way_has_its_own_report() {
     1: 125
     relive: replay DESK/traces/switch-program-1 diverged: thread 0.0, lock after the last of its 40 recorded events, at DESK/switch-program.c:8 (step)
     relive:   thread 0: 1 of 7 events, is blocked, at DESK/switch-program.c:31 (main)
-    relive: likely cause: an order that this level does not record (inline atomics, a hand-made lock, raw futex calls), or a data race; `relive record --level atomics` orders atomics, `--learn` data races as well; or an input (time, files, sockets, signals): record it with --environment
+    relive: likely cause: an order that this level does not record (inline atomics, a hand-made lock, raw futex calls), or a data race; `relive record --level atomics` orders atomics, `--learn` data races as well; or an input (time, files, sockets, signals): record it without --order-only
     2: 125
     relive: replay DESK/traces/switch-program-2 diverged: thread 0.0, after event 20 of 40: spins outside any recorded operation, at DESK/switch-program.c:13 (other_way)
     relive:   thread 0: 1 of 7 events, is blocked, at DESK/switch-program.c:31 (main)
-    relive: likely cause: thread 0.0 spins at DESK/switch-program.c:13 (other_way): this order was not recorded at this level; `relive record --level atomics` orders atomics, `--learn` data races as well; or an input (time, files, sockets, signals): record it with --environment
+    relive: likely cause: thread 0.0 spins at DESK/switch-program.c:13 (other_way): this order was not recorded at this level; `relive record --level atomics` orders atomics, `--learn` data races as well; or an input (time, files, sockets, signals): record it without --order-only
     3: 125
     relive: replay DESK/traces/switch-program-3 diverged: thread 0.0, event 21 of 40: create of a thread that the recording does not have, at DESK/switch-program.c:14 (other_way)
     relive:   thread 0: 1 of 7 events, is blocked, at DESK/switch-program.c:31 (main)
-    relive: likely cause: an order that this level does not record (inline atomics, a hand-made lock, raw futex calls), or a data race; `relive record --level atomics` orders atomics, `--learn` data races as well; or an input (time, files, sockets, signals): record it with --environment
+    relive: likely cause: an order that this level does not record (inline atomics, a hand-made lock, raw futex calls), or a data race; `relive record --level atomics` orders atomics, `--learn` data races as well; or an input (time, files, sockets, signals): record it without --order-only
     4: 125
     relive: replay DESK/traces/switch-program-4 diverged: thread 0.0, after event 20 of 40: blocks outside any recorded operation, at DESK/switch-program.c:15 (other_way)
     relive:   thread 0: 1 of 7 events, is blocked, at DESK/switch-program.c:31 (main)
-    relive: likely cause: thread 0.0 blocks at DESK/switch-program.c:15 (other_way): this order was not recorded at this level; `relive record --level atomics` orders atomics, `--learn` data races as well; or an input (time, files, sockets, signals): record it with --environment
+    relive: likely cause: thread 0.0 blocks at DESK/switch-program.c:15 (other_way): this order was not recorded at this level; `relive record --level atomics` orders atomics, `--learn` data races as well; or an input (time, files, sockets, signals): record it without --order-only
     5: 125
     relive: replay DESK/traces/switch-program-5 diverged: thread 0.0, after event 23 of 40: it waits with libc-leave for event 7 of thread 0, and nobody can go on, at DESK/switch-program.c:16 (other_way)
     relive:   thread 0: 1 of 7 events, is blocked, at DESK/switch-program.c:31 (main)
-    relive: likely cause: an order that this level does not record (inline atomics, a hand-made lock, raw futex calls), or a data race; `relive record --level atomics` orders atomics, `--learn` data races as well; or an input (time, files, sockets, signals): record it with --environment
+    relive: likely cause: an order that this level does not record (inline atomics, a hand-made lock, raw futex calls), or a data race; `relive record --level atomics` orders atomics, `--learn` data races as well; or an input (time, files, sockets, signals): record it without --order-only
     6: 125
     relive: replay DESK/traces/switch-program-6 diverged: it was killed by SIGABRT, the recording exited with 0
     relive:   thread 0: 1 of 7 events, is blocked
     relive:   thread 0.0: 20 of 40 events, runs
-    relive: likely cause: an order that this level does not record (inline atomics, a hand-made lock, raw futex calls), or a data race; `relive record --level atomics` orders atomics, `--learn` data races as well; or an input (time, files, sockets, signals): record it with --environment
+    relive: likely cause: an order that this level does not record (inline atomics, a hand-made lock, raw futex calls), or a data race; `relive record --level atomics` orders atomics, `--learn` data races as well; or an input (time, files, sockets, signals): record it without --order-only
     7: 125
     relive: replay DESK/traces/switch-program-7 diverged: thread 0.0, event 22 of 40: lock, but the object 0x5555555580a0 is not free, at DESK/switch-program.c:8 (step)
     relive:   thread 0: 1 of 7 events, is blocked, at DESK/switch-program.c:31 (main)
@@ -244,7 +245,7 @@ fn every_other_way_has_its_own_report() {
     8: 125
     relive: replay DESK/traces/switch-program-8 diverged: thread 0.0, it ended after 20 of 40 recorded events, at DESK/switch-program.c:31 (main)
     relive:   thread 0: 1 of 7 events, runs, at DESK/switch-program.c:31 (main)
-    relive: likely cause: an order that this level does not record (inline atomics, a hand-made lock, raw futex calls), or a data race; `relive record --level atomics` orders atomics, `--learn` data races as well; or an input (time, files, sockets, signals): record it with --environment
+    relive: likely cause: an order that this level does not record (inline atomics, a hand-made lock, raw futex calls), or a data race; `relive record --level atomics` orders atomics, `--learn` data races as well; or an input (time, files, sockets, signals): record it without --order-only
     ");
 }
 
@@ -264,7 +265,10 @@ int main() {
 }"#;
     let desk = Desk::new();
     fs::write(desk.path("spins.cc"), source).unwrap();
-    assert_eq!(desk.shell("g++ -g -O1 -pthread -o spins spins.cc && \"$RELIVE\" record -q ./spins").status, Some(0));
+    assert_eq!(
+        desk.shell("g++ -g -O1 -pthread -o spins spins.cc && \"$RELIVE\" record -q --order-only ./spins").status,
+        Some(0)
+    );
     fs::write(desk.path("switch"), "").unwrap();
     let replayed = desk.relive(["replay"]);
     assert_eq!(replayed.status, Some(125));
@@ -275,7 +279,7 @@ int main() {
 fn a_learnt_order_that_leads_elsewhere_is_tried_by_timestamps_before_the_report() {
     let desk = Desk::new();
     desk.build("switch-program", SWITCH);
-    desk.relive(["record", "-q", "./switch-program", "3"]);
+    desk.relive(["record", "--order-only", "-q", "./switch-program", "3"]);
     assert_eq!(desk.relive(["replay"]).status, Some(0));
     fs::write(desk.path("switch"), "").unwrap();
     let replayed = desk.relive(["replay"]);
@@ -336,7 +340,7 @@ int main(void) {
 fn a_learnt_order_that_led_elsewhere_is_not_tried_again() {
     let desk = Desk::new();
     desk.build("late", &(WAITS.to_owned() + LATE));
-    desk.relive(["record", "-q", "--environment", "-o", "seen", "./late"]);
+    desk.relive(["record", "-q", "-o", "seen", "./late"]);
     let replays: Vec<_> = (0..3).map(|_| desk.relive(["replay", "seen"])).collect();
     assert!(replays.iter().all(|replay| replay.status == Some(0) && replay.stdout == "then set\n"), "{replays:#?}");
     assert_eq!([0, 2].map(|number: usize| &*replays[number].stderr), ["", ""]);
@@ -370,7 +374,7 @@ int main(void) {
 fn a_first_replay_that_goes_ahead_and_leads_elsewhere_is_tried_by_timestamps() {
     let desk = Desk::new();
     desk.build("early", &(WAITS.to_owned() + EARLY));
-    desk.relive(["record", "-q", "--environment", "-o", "seen", "./early"]);
+    desk.relive(["record", "-q", "-o", "seen", "./early"]);
     let replays: Vec<_> = (0..3).map(|_| desk.relive(["replay", "seen"])).collect();
     assert!(replays.iter().all(|replay| replay.status == Some(0) && replay.stdout == "then set\n"), "{replays:#?}");
     // What was learnt by timestamps does not hold, either: nothing of what was recorded orders the look.
@@ -386,7 +390,7 @@ fn a_first_replay_that_goes_ahead_and_leads_elsewhere_is_tried_by_timestamps() {
 fn a_rebuilt_program_is_replayed_only_on_request() {
     let desk = Desk::new();
     desk.build("order", ORDER);
-    let recorded = desk.relive(["record", "-q", "./order"]);
+    let recorded = desk.relive(["record", "--order-only", "-q", "./order"]);
     desk.build("order", &ORDER.replace("return 3;", "puts(\"added\"); return 3;"));
     let refused = desk.relive(["replay"]);
     assert_eq!((refused.status, refused.stdout.as_str()), (Some(125), ""));
@@ -411,7 +415,7 @@ fn replays_that_disagree_are_told() {
         "clock",
         "#include <stdio.h>\n#include <unistd.h>\nint main(void) { printf(\"%d\\n\", getpid()); return 0; }",
     );
-    desk.relive(["record", "-q", "./clock"]);
+    desk.relive(["record", "--order-only", "-q", "./clock"]);
     let repeated = desk.relive(["replay", "--repeat", "2"]);
     assert_eq!(repeated.status, Some(125));
     assert!(repeated.stderr.starts_with("relive: replay 2 of 2 differs from the first"), "{}", repeated.stderr);
@@ -484,7 +488,7 @@ fn an_environment_recorded_with_less_order_is_refused_and_can_be_read() {
 
 #[test]
 fn a_replay_that_nobody_reads_ends_like_other_tools() {
-    for environment in ["", "--environment"] {
+    for environment in ["--order-only", ""] {
         let desk = Desk::new();
         let run = desk.shell(&format!(
             "$RELIVE record -q {environment} seq 200000 | tail -1; {{ $RELIVE replay; echo $? >&2; }} | head -1"

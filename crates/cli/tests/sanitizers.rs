@@ -39,9 +39,9 @@ const SAID: &str = "2000 1\n";
 fn a_program_with_address_sanitizer_is_recorded_and_replayed() {
     let desk = Desk::new();
     desk.build_with("counts", COUNTS, &["-fsanitize=address,undefined"]);
-    let plain = desk.relive(["record", "-q", "./counts"]);
+    let plain = desk.relive(["record", "-q", "--order-only", "./counts"]);
     assert_eq!((plain.status, &*plain.stdout, &*plain.stderr), (Some(0), SAID, ""));
-    let without_leaks = desk.shell("ASAN_OPTIONS=detect_leaks=0 \"$RELIVE\" record -q --environment ./counts");
+    let without_leaks = desk.shell("ASAN_OPTIONS=detect_leaks=0 \"$RELIVE\" record -q ./counts");
     assert_eq!((without_leaks.status, &*without_leaks.stdout, &*without_leaks.stderr), (Some(0), SAID, ""));
     for trace in ["counts-1", "counts-2"] {
         for _ in 0..3 {
@@ -55,7 +55,7 @@ fn a_program_with_address_sanitizer_is_recorded_and_replayed() {
 fn what_address_sanitizer_finds_ends_the_program_as_without_us() {
     let desk = Desk::new();
     desk.build_with("counts", &COUNTS.replace("getpid() > 0", "getpid() > 0 ? 10 : 0"), &["-fsanitize=address"]);
-    for options in [&["record", "-q", "./counts"][..], &["record", "-q", "--environment", "./counts"]] {
+    for options in [&["record", "-q", "./counts"][..], &["record", "-q", "--order-only", "./counts"]] {
         let recorded = desk.relive(options);
         assert!(recorded.stderr.contains("heap-buffer-overflow"), "{}", recorded.stderr);
         assert_eq!(recorded.status, Some(1), "{}", recorded.stderr);
@@ -69,7 +69,7 @@ fn a_search_for_leaks_ends_the_recording_of_the_environment_and_is_made() {
     desk.build_with("counts", COUNTS, &["-fsanitize=address"]);
     desk.build_with("leaks", &COUNTS.replace("free(room);", "room = 0;"), &["-fsanitize=address"]);
     for (program, status) in [("./counts", 0), ("./leaks", 1)] {
-        let recorded = desk.relive(["record", "--environment", program]);
+        let recorded = desk.relive(["record", program]);
         assert_eq!((recorded.status, &*recorded.stdout), (Some(status), SAID), "{}", recorded.stderr);
         assert!(recorded.stderr.contains("uses clone"), "{}", recorded.stderr);
         assert_eq!(recorded.stderr.contains("detected memory leaks"), status == 1, "{}", recorded.stderr);
@@ -82,7 +82,7 @@ fn a_program_with_thread_sanitizer_is_refused() {
     desk.build_with("counts", COUNTS, &["-fsanitize=thread"]);
     let line = "relive: record ./counts: it is built with ThreadSanitizer, which has no room for what records it; build it \
                 without, and `relive races` finds its races";
-    for options in [&["record", "./counts"][..], &["record", "--environment", "./counts"]] {
+    for options in [&["record", "./counts"][..], &["record", "--order-only", "./counts"]] {
         let refused = desk.relive(options);
         assert_eq!((refused.status, &*refused.stdout, &*refused.stderr), (Some(125), "", line));
     }

@@ -47,7 +47,7 @@ fn terminate(recorder: &Running) {
 fn once(server: &[&str], port: u16, folder: &Path, clients: &dyn Fn()) -> usize {
     let trace = folder.join("trace");
     let mut record = Command::new(RELIVE);
-    record.args(["record", "--environment", "-o"]).arg(&trace).arg("--").args(server).current_dir(folder);
+    record.args(["record", "-o"]).arg(&trace).arg("--").args(server).current_dir(folder);
     let mut recorder = start(&mut record);
     let listens = recorder.wait_until(START, |_| TcpStream::connect(("127.0.0.1", port)).is_ok());
     assert!(listens, "{server:?} does not listen");

@@ -119,7 +119,7 @@ int main(void) {
 fn check(source: &str, expected: &str) {
     let desk = Desk::new();
     desk.build("maps", source);
-    let recorded = desk.relive(["record", "-q", "--environment", "./maps"]);
+    let recorded = desk.relive(["record", "-q", "./maps"]);
     assert_eq!((recorded.status, recorded.stdout.as_str()), (Some(0), expected));
     for _ in 0..2 {
         let replayed = desk.relive(["replay"]);

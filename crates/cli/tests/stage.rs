@@ -87,7 +87,7 @@ impl Program {
     pub(crate) fn record(&self, arguments: &[&str], stage: &Stage) -> Recording {
         let folder = tempfile::tempdir_in(scratch()).expect("a folder for the trace");
         let mut command = relive();
-        command.arg("record").args(stage.environment.then_some("--environment"));
+        command.arg("record").args((!stage.environment && !stage.atomics).then_some("--order-only"));
         command.args(stage.atomics.then_some("--level=atomics"));
         if stage.untaught {
             let lists = folder.path().join("nothing");

@@ -97,13 +97,13 @@ fn check(recording: &[&str], how: &[&str], expected: &str) {
 #[test]
 fn a_signal_that_was_put_off_to_a_wait_ends_it() {
     for how in ["poll", "select", "epoll", "sleep", "usleep", "nanosleep", "clock_nanosleep", "read", "recv"] {
-        check(&["--environment"], &[how], "was woken");
         check(&[], &[how], "was woken");
+        check(&["--order-only"], &[how], "was woken");
     }
 }
 
 #[test]
 fn it_ends_no_call_that_would_be_made_again() {
-    check(&["--environment"], &["poll", "restarts"], "was woken");
-    check(&["--environment"], &["recv", "restarts"], "slept");
+    check(&[], &["poll", "restarts"], "was woken");
+    check(&[], &["recv", "restarts"], "slept");
 }

@@ -64,7 +64,8 @@ mod written;
 pub use images::{Bare, Obstacle, library, on_bare_exec, records_attempts};
 pub use itself::file_behind;
 pub use ordered::{give_to, take_from};
-pub use unseen::{child_made, in_turn_to_fork, unseen};
+pub use output::prints;
+pub use unseen::{child_made, in_turn_to_fork, set_unseen, unseen};
 
 use crate::replay::calls as replayed;
 use crate::report;

@@ -27,6 +27,7 @@ mod end;
 mod entering;
 pub mod lapse;
 mod learning;
+mod results;
 pub mod signals;
 mod stops;
 pub mod strike;
@@ -47,6 +48,7 @@ pub use entering::{await_next, enter, enter_apart, enter_at, enter_holding, ente
 use relive_order::{CheckHash, Kind};
 use relive_trace::control::{TurnSlot, cause, flag, turn as state};
 use relive_trace::record::{Record, instruction};
+pub use results::{fails, failure, failure_of_last, is_added_operation, take, value};
 pub use signals::{deliver_before_event, deliver_before_operation, deliver_computing, deliver_due, is_due};
 pub use stops::tell_if_due;
 pub use turn::joined;
@@ -339,52 +341,6 @@ pub fn is_last() -> bool {
     r.events + 1 == r.total
 }
 
-/// Whether the next attempt of `kind` failed in the recording, and with which result.
-#[inline]
-pub fn failure(kind: Kind) -> Option<i32> {
-    if acting().replay.is_plain() {
-        return None;
-    }
-    signals::deliver_before_operation();
-    failure_of_last(kind)
-}
-
-/// Whether the effect of the event just completed failed in the recording. The program is not yet at its next
-/// operation, so no signal handler runs here.
-pub fn failure_of_last(kind: Kind) -> Option<i32> {
-    let r = &mut acting().replay;
-    r.skip_hashes();
-    match r.values.at(r.events) {
-        Some(Record::Run { kind: recorded, result, count }) if recorded == kind => {
-            r.values.consume_one_of(count);
-            Some(result as i32)
-        }
-        _ => None,
-    }
-}
-
-/// Whether the event that was entered failed in the recording.
-pub fn fails(kind: Kind) -> bool {
-    let r = &acting().replay;
-    r.values.fails_at(r.events + 1, kind)
-}
-
-/// The recorded value of the next event, if one was stored.
-#[inline]
-pub fn value() -> Option<i64> {
-    let r = &mut acting().replay;
-    if r.is_plain() { None } else { r.recorded_value() }
-}
-
-/// Takes the record before the next event if `wanted` says so.
-pub fn take(wanted: impl Fn(Record) -> bool) -> Option<Record> {
-    let r = &mut acting().replay;
-    r.skip_hashes();
-    let found = r.values.at(r.events).filter(|&f| wanted(f))?;
-    r.values.advance();
-    Some(found)
-}
-
 /// Says which number the calling thread's next write to the session's output has.
 pub fn expect_shown(number: u64) {
     acting().replay.shown = number;
@@ -393,15 +349,6 @@ pub fn expect_shown(number: u64) {
 /// That number.
 pub fn expected_shown() -> u64 {
     acting().replay.shown
-}
-
-/// Whether an operation on a stream is one that the recording does not have: a print added to a rebuilt program.
-pub fn is_added_operation() -> bool {
-    if !runtime::has_flag(flag::REBUILT) {
-        return false;
-    }
-    let r = &acting().replay;
-    !r.values.has_at(r.events + 1, Record::Stream)
 }
 
 /// Says that the calling thread is, or no longer is, blocked in a real primitive without time limit.
@@ -423,25 +370,15 @@ impl Replay {
         slot.place.store(place as u64, Ordering::Relaxed);
     }
 
-    #[inline(never)]
-    fn recorded_value(&mut self) -> Option<i64> {
-        self.skip_hashes();
-        match self.values.at(self.events) {
-            Some(Record::Value(v)) => {
-                self.values.advance();
-                Some(v)
-            }
-            _ => None,
-        }
-    }
-
     /// Passes over check hashes at the present event number. They are compared in `settle`, which runs
     /// at every event; a mismatch can't be missed by being passed over here.
     fn skip_hashes(&mut self) {
         loop {
             match self.values.at(self.events) {
                 Some(Record::Hash(expected)) if expected != self.hash.0 => self.hash_mismatch(expected),
-                Some(Record::Hash(_) | Record::Stream | Record::Tally { .. }) => self.values.advance(),
+                Some(Record::Hash(_) | Record::Stream | Record::Print(_) | Record::Tally { .. }) => {
+                    self.values.advance()
+                }
                 found => match found.or_else(|| self.values.at(self.events + 1)) {
                     Some(Record::Call { number: instruction::FORBIDDEN, .. }) => {
                         self.values.advance();

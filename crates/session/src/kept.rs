@@ -96,6 +96,15 @@ impl Images {
         Self { kept: Kept::of(folder), files }
     }
 
+    /// Images start from the machine's file at `path`, although the trace may hold a copy of what was there: of a program
+    /// that was built just before it was recorded, it does.
+    pub(crate) fn prefer_machines(&mut self, path: &Path) {
+        let Ok(real) = fs::canonicalize(path) else { return };
+        for files in self.files.values_mut() {
+            files.retain(|file| !self.kept.has_file(file) || !fs::canonicalize(&file.path).is_ok_and(|it| it == real));
+        }
+    }
+
     /// Whether the trace holds copies.
     pub(crate) fn has_kept(&self) -> bool {
         !self.kept.is_empty()

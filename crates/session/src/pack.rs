@@ -126,7 +126,7 @@ fn check_level(folder: &Path, manifest: &Manifest) -> Result<(), PackError> {
     let refuse = |why| Err(PackError::NotSelfContained { folder: folder.to_owned(), why });
     if !manifest.environment_recorded {
         return refuse(
-            "it was recorded without --environment, so a replay reads this machine's files again; record with it",
+            "it was recorded with --order-only, so a replay reads this machine's files again; record without it",
         );
     }
     if manifest.start.is_none() {

@@ -89,15 +89,14 @@ impl Program {
         Ok(Self { path, executable, loader, command: command.to_vec() })
     }
 
-    /// Whether it can be recorded together with its environment, too.
-    ///
-    /// # Errors
-    /// [`ProgramError::NotRecordable`] for a Go program: its system calls come on stacks where the runtime has no room.
-    pub fn check_environment(&self) -> Result<(), ProgramError> {
-        let why = "it is a Go program, whose stacks have no room for what records its calls; record it without its environment";
-        let (Ok(head), Ok(file)) = (read_head(&self.executable), File::open(&self.executable)) else { return Ok(()) };
-        let is_go = is_go(&head, |into, at| file.read_at(into, at as u64).unwrap_or(0));
-        if is_go { Err(ProgramError::NotRecordable { path: self.path.clone(), why }) } else { Ok(()) }
+    /// Why its environment can't be recorded on this machine, if so. The order of its synchronisation still can.
+    pub fn obstacle_to_environment(&self) -> Option<&'static str> {
+        if !relive_sys::dispatch::is_supported() {
+            return Some("this system has no Syscall User Dispatch (Linux 5.11)");
+        }
+        let (head, file) = (read_head(&self.executable).ok()?, File::open(&self.executable).ok()?);
+        is_go(&head, |into, at| file.read_at(into, at as u64).unwrap_or(0))
+            .then_some("it is a Go program, whose stacks have no room for what records its calls")
     }
 }
 

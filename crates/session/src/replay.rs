@@ -23,11 +23,8 @@ use crate::watch::{Proc, Stuck, TICK, Verdict, Watch};
 use relive_sys::slice::Short;
 use relive_trace::control::{IN_USE, flag, mode};
 use relive_trace::derived::{DerivedError, DerivedOrder};
-use relive_trace::layout::{
-    ATOMICS_TELL_SINCE, BACKTRACES_SINCE, ENVIRONMENT_SINCE, FILES_SINCE, FORKS_SINCE, FOUND_SINCE, HANDLERS_SINCE,
-    HIGH_HEAP_SINCE, LAPSES_SINCE, LOCKS_SINCE, LOOK_UPS_SINCE, MODULES_SINCE, NEAR_BREAK_SINCE,
-};
-use relive_trace::manifest::{self, Level, Manifest};
+use relive_trace::layout::ENVIRONMENT_SINCE;
+use relive_trace::manifest::{self, Manifest};
 use relive_trace::plan_builder::PlanBuilder;
 use relive_trace::recording::{End, Recording};
 use rustix::process::Signal;
@@ -47,6 +44,7 @@ mod cast;
 mod debugging;
 mod ending;
 mod error;
+mod flags;
 mod known;
 mod learning;
 mod meeting;
@@ -161,7 +159,9 @@ impl Replayer {
             fits.map_err(|cause| ReplayError::Processor { folder: folder.to_owned(), cause })?;
         }
         let packed = Packed::open(folder)?;
-        let mut rebuilt = false;
+        let mut images = Images::of(folder);
+        // What a script starts may be another build, too.
+        let mut rebuilt = allow.rebuilt && packed.is_none() && images.wrong(|_| true, &BTreeSet::new()).is_some();
         for file in std::iter::once(&manifest.program).chain(&manifest.libraries) {
             let path = file.path.as_path();
             let found = packed.as_ref().map_or(path.to_owned(), |packed| packed.find(path));
@@ -169,12 +169,14 @@ impl Replayer {
                 return Err(missing(path));
             }
             let changed = !binary::is_same(file, &found);
-            rebuilt |= changed;
             if changed && !allow.rebuilt {
                 return Err(ReplayError::Rebuilt { folder: folder.to_owned(), path: path.to_owned() });
             }
+            if changed {
+                rebuilt = true;
+                images.prefer_machines(path);
+            }
         }
-        let images = Images::of(folder);
         let name = manifest.start.as_ref().map(|start| start.name.as_path());
         let program = match (&packed, name) {
             (_, Some(name)) if images.first_has(&manifest.folder.as_path().join(name)) => {
@@ -375,33 +377,6 @@ impl Replayer {
             Some(Wrong::Missing(path)) => Err(ReplayError::Missing { folder, path }),
             Some(Wrong::Changed(path)) => Err(ReplayError::Rebuilt { folder, path }),
         }
-    }
-
-    fn own_flags(&self) -> u32 {
-        let environment = if self.recording.manifest.environment_recorded { flag::ENVIRONMENT } else { 0 };
-        let packed = if self.packed.is_some() { flag::PACKED } else { 0 };
-        let kept = if self.images.has_kept() { flag::KEPT } else { 0 };
-        let alone = if self.cast.only().is_some() { flag::ALONE } else { 0 };
-        let format = self.recording.manifest.format;
-        let since = [
-            (LOCKS_SINCE, flag::LOCKS),
-            (ATOMICS_TELL_SINCE, flag::ATOMICS_TELL),
-            (LAPSES_SINCE, flag::LAPSES),
-            (FILES_SINCE, flag::FILES),
-            (LOOK_UPS_SINCE, flag::LOOK_UPS),
-            (HANDLERS_SINCE, flag::HANDLERS),
-            (MODULES_SINCE, flag::MODULES),
-            (FORKS_SINCE, flag::FORKS),
-            (BACKTRACES_SINCE, flag::BACKTRACES),
-            (FOUND_SINCE, flag::FOUND),
-        ];
-        let until = [(HIGH_HEAP_SINCE, flag::LOW_HEAP), (NEAR_BREAK_SINCE, flag::FAR_BREAK)];
-        let since = since.into_iter().filter(|&(version, _)| format >= version);
-        let until = until.into_iter().filter(|&(version, _)| format < version);
-        let by_format = since.chain(until).fold(0, |flags, (_, flag)| flags | flag);
-        let atomics = if self.recording.manifest.level == Level::Atomics { flag::ATOMICS } else { 0 };
-        let rebuilt = if self.rebuilt { flag::REBUILT } else { 0 };
-        environment | atomics | packed | kept | alone | by_format | self.instrument.flags | rebuilt
     }
 
     fn start(&self, shared: &Shared, held: &Held, capture: bool) -> Result<Child, ReplayError> {

@@ -28,7 +28,7 @@ const REMEDIES: [&str; 2] = [
     "; `relive record --learn` orders both",
 ];
 /// What a recording without its environment does not have.
-const NO_INPUTS: &str = "; or an input (time, files, sockets, signals): record it with --environment";
+const NO_INPUTS: &str = "; or an input (time, files, sockets, signals): record it without --order-only";
 
 /// A divergence in words.
 #[derive(Clone, Debug, PartialEq, Eq)]

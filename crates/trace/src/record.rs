@@ -21,6 +21,7 @@
 //! 0xCB         call: varint steps, varint number, zigzag result, varint bytes, varint offset in the inputs file
 //! 0xCC         behind: varint steps, varint gap
 //! 0xCD         own: varint steps
+//! 0xCE         print: varint steps, which
 //! 0xD0..=0xDF  stream: steps = byte & 15
 //! 0xE0..=0xFF  behind: steps = byte & 7, gap = 0, 4, 16 or 256 by (byte >> 3) & 3
 //! ```
@@ -28,6 +29,9 @@
 //! A pair is one event: `steps` unit events, then one whose clock jumped by
 //! `1 + extra`. Every other record stands between events. Varints are LEB128.
 
+mod decode;
+
+pub use decode::{Decoder, Malformed};
 use relive_order::Kind;
 use relive_order::kind::Family;
 
@@ -124,6 +128,9 @@ pub enum Record {
     /// The event before began an operation on a stdio stream. A replay of a rebuilt program tells by it
     /// the recorded prints from added ones.
     Stream,
+    /// The call right before was on standard output or error; if there is none, the event before began such an operation
+    /// on a stream. Only with the environment, where it takes the place of [`Record::Stream`].
+    Print(Print),
     /// So many of the events so far, or since the last tally, were on objects of this family. Mutexes are the rest:
     /// their fast path counts nothing.
     Tally {
@@ -153,6 +160,34 @@ pub enum Record {
     },
 }
 
+/// What a [`Record::Print`] marks. Two operations with the same mark have the same events.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Print {
+    /// A write to standard output, or a look at what that is.
+    Output,
+    /// Likewise, of standard error.
+    Error,
+    /// `fflush(stdout)`
+    FlushOutput,
+    /// `fflush(stderr)`
+    FlushError,
+}
+
+impl Print {
+    /// All of them, by their codes.
+    pub const ALL: [Self; 4] = [Self::Output, Self::Error, Self::FlushOutput, Self::FlushError];
+
+    /// What `relive dump` calls it.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Output => "output",
+            Self::Error => "error",
+            Self::FlushOutput => "flush-output",
+            Self::FlushError => "flush-error",
+        }
+    }
+}
+
 /// Where the bytes stand that a system call took in.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Place {
@@ -176,6 +211,7 @@ const TAG_CALL: u8 = 0xCA;
 const TAG_CALL_INPUTS: u8 = 0xCB;
 const TAG_BEHIND: u8 = 0xCC;
 const TAG_OWN: u8 = 0xCD;
+const TAG_PRINT: u8 = 0xCE;
 const TAG_STREAM_COMPACT: u8 = 0xD0;
 const TAG_BEHIND_COMPACT: u8 = 0xE0;
 const STEPS_COMPACT_MAX: u64 = 15;
@@ -288,6 +324,7 @@ pub fn encode(steps: u64, record: Record) -> Encoded {
         Record::Tally { .. } => TAG_TALLY,
         Record::Behind { .. } => TAG_BEHIND,
         Record::Own => TAG_OWN,
+        Record::Print(_) => TAG_PRINT,
         Record::Call { place: Place::Stream, .. } => TAG_CALL,
         Record::Call { .. } => TAG_CALL_INPUTS,
     };
@@ -316,6 +353,7 @@ pub fn encode(steps: u64, record: Record) -> Encoded {
             e.varint(events);
         }
         Record::Stream | Record::Own => {}
+        Record::Print(print) => e.byte(print as u8),
         Record::Behind { gap } => e.varint(gap),
         Record::Tally { family, count } => {
             e.byte(family as u8);
@@ -348,146 +386,4 @@ pub fn encode_call(into: &mut [u8; RECORD_BYTES_MAX], steps: u64, number: u16, r
         length += 1;
     }
     length
-}
-
-/// Why a stream can't be decoded further.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Malformed {
-    /// The stream ends inside a record.
-    Truncated,
-    /// A tag or kind that this version does not know.
-    Unknown(u8),
-    /// A field is out of its range.
-    Range,
-}
-
-/// Reads records from one thread's stream (the payloads of its chunks, in sequence).
-#[derive(Clone, Debug)]
-pub struct Decoder<'a> {
-    rest: &'a [u8],
-    payload: &'a [u8],
-}
-
-impl<'a> Decoder<'a> {
-    /// A decoder at the start of `stream`.
-    pub const fn new(stream: &'a [u8]) -> Self {
-        Self { rest: stream, payload: &[] }
-    }
-
-    /// The bytes behind the record just decoded, if it is a call with its bytes in the stream.
-    pub const fn payload(&self) -> &'a [u8] {
-        self.payload
-    }
-
-    /// Bytes not yet decoded.
-    pub const fn remaining(&self) -> usize {
-        self.rest.len()
-    }
-
-    /// The next record and its steps; `None` at the end of the stream.
-    ///
-    /// # Errors
-    /// [`Malformed`] if the bytes are not a record; the decoder stays where it was.
-    #[inline]
-    pub fn next_record(&mut self) -> Result<Option<(u64, Record)>, Malformed> {
-        let Some((&first, rest)) = self.rest.split_first() else { return Ok(None) };
-        if first < TAG_PAIR {
-            self.rest = rest;
-            let extra = (first >> 4) as u64 + 1;
-            return Ok(Some(((first & 15) as u64, Record::Pair { extra })));
-        }
-        if first & !15 == TAG_STREAM_COMPACT {
-            self.rest = rest;
-            return Ok(Some(((first & 15) as u64, Record::Stream)));
-        }
-        if first >= TAG_BEHIND_COMPACT {
-            self.rest = rest;
-            let gap = GAPS_COMPACT[(first >> 3 & 3) as usize];
-            return Ok(Some(((first & 7) as u64, Record::Behind { gap })));
-        }
-        let mut r = Reader { rest };
-        let steps = r.varint()?;
-        let record = r.fields(first)?;
-        (self.payload, self.rest) = match record {
-            Record::Call { bytes, place: Place::Stream, .. } => {
-                r.rest.split_at_checked(bytes as usize).ok_or(Malformed::Truncated)?
-            }
-            _ => (&[][..], r.rest),
-        };
-        Ok(Some((steps, record)))
-    }
-}
-
-struct Reader<'a> {
-    rest: &'a [u8],
-}
-
-impl Reader<'_> {
-    fn byte(&mut self) -> Result<u8, Malformed> {
-        let (&b, rest) = self.rest.split_first().ok_or(Malformed::Truncated)?;
-        self.rest = rest;
-        Ok(b)
-    }
-
-    fn varint(&mut self) -> Result<u64, Malformed> {
-        let mut v = 0u64;
-        for shift in (0..64).step_by(7) {
-            let b = self.byte()?;
-            let part = (b & 0x7F) as u64;
-            if shift == 63 && part > 1 {
-                return Err(Malformed::Range);
-            }
-            v |= part << shift;
-            if b & 0x80 == 0 {
-                return Ok(v);
-            }
-        }
-        Err(Malformed::Range)
-    }
-
-    fn narrow(&mut self) -> Result<u32, Malformed> {
-        u32::try_from(self.varint()?).map_err(|_| Malformed::Range)
-    }
-
-    fn positive(&mut self) -> Result<u32, Malformed> {
-        self.narrow().and_then(|v| if v == 0 { Err(Malformed::Range) } else { Ok(v) })
-    }
-
-    fn fields(&mut self, tag: u8) -> Result<Record, Malformed> {
-        Ok(match tag {
-            TAG_PAIR => match self.varint()? {
-                0 => return Err(Malformed::Range),
-                extra => Record::Pair { extra },
-            },
-            TAG_HASH => Record::Hash(u32::from_le_bytes([self.byte()?, self.byte()?, self.byte()?, self.byte()?])),
-            TAG_VALUE => Record::Value(unzigzag(self.varint()?)),
-            TAG_RUN => {
-                let code = self.byte()?;
-                let kind = Kind::from_code(code).ok_or(Malformed::Unknown(code))?;
-                let result = i16::try_from(unzigzag(self.varint()?)).map_err(|_| Malformed::Range)?;
-                Record::Run { kind, result, count: self.positive()? }
-            }
-            TAG_WON => Record::Won { key: self.varint()?, attempt: self.narrow()? },
-            TAG_SIGNAL => Record::Signal { number: self.byte()?, calls: self.narrow()? },
-            TAG_CANCELLED => Record::Cancelled { calls: self.narrow()? },
-            TAG_WAIT => Record::Wait { thread: self.narrow()?, events: self.varint()? },
-            TAG_STREAM => Record::Stream,
-            TAG_BEHIND => Record::Behind { gap: self.varint()? },
-            TAG_OWN => Record::Own,
-            TAG_TALLY => {
-                let family = *Family::ALL.get(self.byte()? as usize).ok_or(Malformed::Range)?;
-                Record::Tally { family, count: self.positive()? }
-            }
-            TAG_CALL | TAG_CALL_INPUTS => {
-                let number = u16::try_from(self.varint()?).map_err(|_| Malformed::Range)?;
-                let (result, bytes) = (unzigzag(self.varint()?), self.narrow()?);
-                let place = if tag == TAG_CALL { Place::Stream } else { Place::Inputs(self.varint()?) };
-                if place == Place::Stream && bytes > CALL_BYTES_MAX {
-                    return Err(Malformed::Range);
-                }
-                Record::Call { number, result, bytes, place }
-            }
-            other => return Err(Malformed::Unknown(other)),
-        })
-    }
 }

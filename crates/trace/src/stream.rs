@@ -94,7 +94,8 @@ impl ThreadStream {
                 // These belong to the events before.
                 Some(Entry {
                     event,
-                    record: Record::Hash(_) | Record::Stream | Record::Tally { .. } | Record::Call { .. },
+                    record:
+                        Record::Hash(_) | Record::Stream | Record::Print(_) | Record::Tally { .. } | Record::Call { .. },
                     ..
                 }) if event == kept => {}
                 _ => break,

@@ -19,6 +19,7 @@ mod life;
 pub(crate) mod list;
 mod memory;
 mod message;
+mod print;
 mod real;
 mod stream;
 mod symbols;
@@ -31,7 +32,7 @@ use crate::variadic::{Call, steps};
 use core::sync::atomic::Ordering;
 use list::Filter;
 use relive_order::Kind;
-use relive_rt::environment::carried;
+use relive_rt::environment::{carried, prints};
 use relive_rt::object::{Internal, internal};
 use relive_rt::{Mode, outside, replay, thread};
 use relive_sys::trampoline::{FORCED, Frame};
@@ -42,6 +43,8 @@ use stream::File;
 enum Shape {
     /// Works on one stream.
     On(Which),
+    /// Writes bytes to one stream.
+    Prints(Which),
     /// Works on one stream that the program holds or owns.
     Bare(Which),
     /// Makes a stream, by the name of a file or not.
@@ -123,7 +126,7 @@ unsafe extern "C" fn step(call: *mut Operating) -> usize {
     // SAFETY: the assembly's frame.
     let call = unsafe { &mut *call };
     match call.subject.shape {
-        Shape::On(which) => on(call, which),
+        Shape::On(which) | Shape::Prints(which) => on(call, which),
         Shape::Bare(which) => bare(call, which),
         Shape::Opens { by_name } => life::opens(call, by_name),
         Shape::Closes(argument) => life::closes(call, argument),
@@ -139,6 +142,12 @@ unsafe extern "C" fn step(call: *mut Operating) -> usize {
 
 #[inline(always)]
 fn on(call: &mut Operating, which: Which) -> usize {
+    if prints::may_be_added()
+        && taking_part() == Mode::Replay
+        && let Some(print) = print::mark_of(call, stream_of(call, which))
+    {
+        return print::step(call, stream_of(call, which), print);
+    }
     if call.state == START {
         call.state = RUNNING;
         begin(call, stream_of(call, which));
@@ -168,7 +177,7 @@ fn begin(call: &mut Operating, stream: File) {
     call.own[STREAM] = 0;
     if among_others() != Mode::Off && stream::is_ordered(stream) && !stream::is_added() {
         stream::lock(stream, call.frame.place);
-        stream::mark();
+        stream::mark(print::mark_of(call, stream));
         call.own[STREAM] = stream as usize;
     }
     begin_alone(call, stream);

@@ -41,7 +41,7 @@ fn tried(command: &[&str], flags: &[&str], scratch: &Path) -> Result<Ended, Ende
     let (here, trace) = (scratch.join("inputs"), scratch.join("trace"));
     inputs(&here);
     let mut record = Command::new(RELIVE);
-    record.args(["record", "--environment", "-o"]).arg(&trace).arg("--").args(command).current_dir(&here);
+    record.args(["record", "-o"]).arg(&trace).arg("--").args(command).current_dir(&here);
     let recorded = run(&mut record, LIMIT);
     let said = recorded.stderr.lines().find(|line| line.contains("recording stopped") || line.contains("not recorded"));
     assert!(said.is_none(), "{}: {said:?}", recorded.line);
@@ -108,7 +108,7 @@ pub(crate) fn check_at_once(command: impl Fn(&Path) -> Vec<String>) {
 /// One recording of `words` and its replays; what the first said that had something to say.
 fn replayed_at_once(words: &[String], trace: &Path) -> Result<(), String> {
     let mut record = Command::new(RELIVE);
-    let recorded = run(record.args(["record", "-q", "--environment", "-o"]).arg(trace).arg("--").args(words), LIMIT);
+    let recorded = run(record.args(["record", "-q", "-o"]).arg(trace).arg("--").args(words), LIMIT);
     let replays = (1..=REPLAYS).map(|_| run(Command::new(RELIVE).arg("replay").arg(trace), LIMIT));
     let said = replays.map(|replayed| {
         if replayed.stderr.is_empty() {

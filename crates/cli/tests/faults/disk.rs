@@ -82,7 +82,7 @@ fn where_there_is_no_space_for_a_new_process_the_replay_ends_in_front_of_it() {
     // No limit on files of the launcher is like this: each of them is small enough.
     let Some(way) = mounting() else { return };
     let script = format!(
-        "mount -t tmpfs -o size={SMALL} none {small} && {RELIVE} record --environment -o {small}/trace -- \
+        "mount -t tmpfs -o size={SMALL} none {small} && {RELIVE} record -o {small}/trace -- \
          sh -c 'echo 1000 passed; cat /dev/null | cksum; echo done, all'; code=$?; cp -r {small}/trace {}; exit $code",
         trace.display(),
         small = small.display(),

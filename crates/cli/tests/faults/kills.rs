@@ -17,9 +17,21 @@ fn kills() -> usize {
     if timed::long() { KILLS_LONG } else { KILLS }
 }
 
+/// Recordings hold the order alone, and the environment, by turns.
+fn options(number: usize) -> &'static [&'static str] {
+    if number.is_multiple_of(2) { &[] } else { &["--order-only"] }
+}
+
+/// What a replay must show of what was `written`. A kill may come between a write and its record: where writes are
+/// recorded, the last one may be missing.
+fn certain(written: &[u8], number: usize) -> &[u8] {
+    let last = written.split_inclusive(|&byte| byte == b'\n').next_back().filter(|_| options(number).is_empty());
+    &written[..written.len() - last.map_or(0, <[u8]>::len)]
+}
+
 /// Starts to record a program that would run for minutes, and lets it run for a random time.
-fn recording(program: &Path, trace: &Path, dice: &mut Dice) -> (Running, u32) {
-    let mut running = timed::start(timed::record(trace, program).args(["4", "100000000"]));
+fn recording(program: &Path, trace: &Path, number: usize, dice: &mut Dice) -> (Running, u32) {
+    let mut running = timed::start(timed::record_with(options(number), trace, program).args(["4", "100000000"]));
     let launcher = running.pid();
     assert!(running.wait_until(START, |_| !timed::children(launcher).is_empty()), "nothing was started");
     let program = timed::children(launcher)[0];
@@ -67,11 +79,11 @@ fn a_killed_program_leaves_a_correct_prefix() {
     let mut dice = Dice::new(7);
     for number in 0..kills() {
         let trace = folder.path().join(format!("killed-{number}"));
-        let (running, pid) = recording(&program, &trace, &mut dice);
+        let (running, pid) = recording(&program, &trace, number, &mut dice);
         timed::kill(&pid.to_string());
         let recorded = running.wait(LIMIT).expect_code(128 + 9);
         recorded.expect_clean_report();
-        expect_prefix_again(&trace, &recorded.stdout, 128 + 9);
+        expect_prefix_again(&trace, certain(&recorded.stdout, number), 128 + 9);
         std::fs::remove_dir_all(&trace).expect("the trace");
     }
 }
@@ -83,14 +95,14 @@ fn program_and_launcher_killed_together_leave_a_correct_prefix() {
     let mut dice = Dice::new(8);
     for number in 0..kills() / 4 {
         let trace = folder.path().join(format!("both-{number}"));
-        let (running, pid) = recording(&program, &trace, &mut dice);
+        let (running, pid) = recording(&program, &trace, number, &mut dice);
         running.kill_group();
         timed::kill(&pid.to_string());
         let recorded = running.wait(LIMIT).expect_code(128 + 9);
         if !trace.exists() {
             continue;
         }
-        expect_prefix_of_the_unfinished(&trace, &recorded.stdout);
+        expect_prefix_of_the_unfinished(&trace, certain(&recorded.stdout, number));
     }
 }
 
@@ -116,7 +128,7 @@ fn a_program_goes_on_when_its_launcher_is_killed() {
     let mut survivors = 0;
     for number in 0..kills() / 8 {
         let trace = folder.path().join(format!("orphan-{number}"));
-        let mut running = timed::start(timed::record(&trace, &program).args(["4", "400000"]));
+        let mut running = timed::start(timed::record_with(options(number), &trace, &program).args(["4", "400000"]));
         let launcher = running.pid();
         assert!(running.wait_until(START, |r| !r.stdout_so_far().is_empty()), "the program wrote nothing");
         let orphan = timed::children(launcher);

@@ -145,8 +145,13 @@ pub(crate) fn children(pid: u32) -> Vec<u32> {
 
 /// `relive record -o TRACE -- PROGRAM …`, arguments still to be added.
 pub(crate) fn record(trace: &Path, program: &Path) -> Command {
+    record_with(&[], trace, program)
+}
+
+/// The same with options.
+pub(crate) fn record_with(options: &[&str], trace: &Path, program: &Path) -> Command {
     let mut command = Command::new(RELIVE);
-    command.arg("record").arg("-o").arg(trace).arg("--").arg(program);
+    command.arg("record").args(options).arg("-o").arg(trace).arg("--").arg(program);
     command
 }
 

@@ -55,6 +55,7 @@ unsafe fn take_in(
                 visit(address, length);
             }
         });
+        output::prints::mark(thread, number, arguments);
         lapses::note_look(thread, number);
         output::wrote(thread, number, arguments, result);
         drop(writing);
@@ -82,6 +83,10 @@ pub(super) unsafe fn emulate(thread: &mut Thread, number: usize, arguments: &[us
     if replayed::is_sleep(number) && replayed::sleep(number) {
         thread.count_call(false);
         return 0;
+    }
+    // SAFETY: the caller's promise.
+    if let Some(result) = unsafe { output::prints::write(number, arguments, true) } {
+        return result;
     }
     let taken = replayed::take(number);
     let result = taken.result;

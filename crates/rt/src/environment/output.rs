@@ -5,6 +5,7 @@
 mod given;
 mod opened;
 mod order;
+pub mod prints;
 mod writing;
 
 pub(super) use given::{check, compare};
@@ -118,15 +119,24 @@ pub(super) unsafe fn show(number: usize, arguments: &[usize; 6], result: isize) 
         replayed::diverge(number);
     }
     let turn = descriptors::shown_by(descriptor).is_some().then(order::enter);
-    let Some(shown) = alone::shown_by(descriptor, descriptors::shown_by(descriptor)) else { return };
+    // SAFETY: the caller's promise.
+    unsafe { show_at_once(number, arguments, result) };
+    if let Some(number) = turn {
+        order::leave(number);
+    }
+}
+
+/// [`show`] without a look at what others wrote before.
+///
+/// # Safety
+/// As for that.
+unsafe fn show_at_once(number: usize, arguments: &[usize; 6], result: isize) {
+    let Some(shown) = alone::shown_by(arguments[0], descriptors::shown_by(arguments[0])) else { return };
     // SAFETY: the caller's promise.
     unsafe {
         each_piece(number, arguments, result, &mut |address, length| {
             write_all(shown, news(shown, core::slice::from_raw_parts(address as *const u8, length)));
         });
-    }
-    if let Some(number) = turn {
-        order::leave(number);
     }
 }
 

@@ -132,6 +132,7 @@ unsafe extern "C" fn keep(number: usize, arguments: usize, result: usize, _: usi
             });
         } else {
             writer::append_single(thread, number, result, piece);
+            output::prints::mark(thread, number, arguments);
             lapses::note_look(thread, number);
         }
         if row.class == Class::Descriptor {

@@ -4,7 +4,7 @@
 //! Apart because these calls go another way than all others: they are made in the
 //! recording and in a replay, but neither noted nor looked for.
 
-use super::{Program, alone, heap, images, is_on, memory, own_id, processes};
+use super::{Program, alone, heap, images, is_on, memory, own_id, prints, processes};
 use crate::runtime::{self, Mode};
 use crate::thread;
 use relive_calls::Resolved;
@@ -29,7 +29,7 @@ pub(super) unsafe fn carry_out(number: usize, arguments: &[usize; 6]) -> isize {
             if runtime::process_mode() == Mode::Replay
                 && let Ok(Resolved::Emulate(_)) = relive_calls::resolve(number, arguments, &Program)
             {
-                return pretended(number, arguments);
+                return prints::write(number, arguments, false).unwrap_or_else(|| pretended(number, arguments));
             }
         }
         dispatch::program_call(number, arguments)
@@ -55,12 +55,17 @@ fn pretended(number: usize, arguments: &[usize; 6]) -> isize {
 /// Runs what libc does for an operation that the recording knows as a whole: the calls that it makes are none of the
 /// program's, and how many there are may depend on what other threads do at that moment.
 pub fn unseen<R>(operation: impl FnOnce() -> R) -> R {
-    let Some(thread) = thread::current_if_known().filter(|_| is_on()) else { return operation() };
-    let before = core::mem::replace(&mut thread.unseen, true);
-    heap::ask();
+    let before = set_unseen(true);
     let result = operation();
-    thread.unseen = before;
+    set_unseen(before);
     result
+}
+
+/// Begins or ends what [`unseen`] does, for who has no frame meanwhile. Returns how it was before.
+pub fn set_unseen(now: bool) -> bool {
+    let Some(thread) = thread::current_if_known().filter(|_| is_on()) else { return false };
+    heap::ask();
+    core::mem::replace(&mut thread.unseen, now)
 }
 
 /// Runs a fork of libc's: its own locks, and the handlers of `pthread_atfork` that it runs, come in order. Handlers of signals

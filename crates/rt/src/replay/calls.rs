@@ -4,6 +4,7 @@
 //! events of its thread, and only that thread's stream decides.
 
 use super::{Replay, acting, lapse, past_the_end_of_calls, signals};
+use crate::environment::prints;
 use crate::inputs::Recorded;
 use crate::process;
 use crate::races;
@@ -33,6 +34,12 @@ pub struct Taken {
 ///
 /// Never returns if the recording ends before, or if the replay has diverged.
 pub fn take(number: usize) -> Taken {
+    prints::pass_over();
+    take_next(number)
+}
+
+/// [`take`] for the writes of prints themselves.
+pub fn take_next(number: usize) -> Taken {
     signals::deliver_before_operation();
     let thread = acting();
     let r = &mut thread.replay;

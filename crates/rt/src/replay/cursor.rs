@@ -68,28 +68,20 @@ impl Cursor {
         self.ahead.map(|(at, _)| at)
     }
 
-    /// Whether the stream has `wanted` at event number `event` or, before that, goes on until there.
-    pub fn has_at(&self, event: u64, wanted: Record) -> bool {
-        let mut ahead = self.clone();
-        while ahead.position().is_some_and(|at| at <= event) {
-            if ahead.at(event) == Some(wanted) {
-                return true;
-            }
-            ahead.advance();
-        }
-        false
+    /// The records that the stream has yet at event number `event`. The cursor stays where it is.
+    pub fn all_at(&self, event: u64) -> impl Iterator<Item = Record> + use<> {
+        let mut cursor = self.clone();
+        let up_to_there = core::iter::from_fn(move || {
+            let next = cursor.ahead.filter(|&(at, _)| at <= event)?;
+            cursor.advance();
+            Some(next)
+        });
+        up_to_there.filter_map(move |(at, record)| (at == event).then_some(record))
     }
 
     /// Whether the stream has a run of failures of `kind` at event number `event`.
     pub fn fails_at(&self, event: u64, kind: Kind) -> bool {
-        let mut ahead = self.clone();
-        while let Some((at, record)) = ahead.ahead.filter(|&(at, _)| at <= event) {
-            if at == event && matches!(record, Record::Run { kind: failed, .. } if failed == kind) {
-                return true;
-            }
-            ahead.advance();
-        }
-        false
+        self.all_at(event).any(|record| matches!(record, Record::Run { kind: failed, .. } if failed == kind))
     }
 
     /// Whether the stream could not be decoded to its end.

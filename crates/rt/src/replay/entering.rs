@@ -33,6 +33,7 @@
 use super::end::past_the_end;
 use super::turn::{Follows, Past, Sooner};
 use super::{Replay, Rule, acting, deliver_before_event, turn};
+use crate::environment::prints;
 use crate::object::Cell;
 use crate::{races, runtime};
 use core::sync::atomic::Ordering;
@@ -142,6 +143,7 @@ fn enter_recorded(kind: Kind, place: usize, or: Else<'_>) {
 /// Does what was recorded to happen before the next event, if there is one.
 #[inline(never)]
 fn come_to(kind: Kind, place: usize) {
+    prints::pass_over();
     deliver_before_event();
     let thread = acting();
     thread.settle(kind, place);

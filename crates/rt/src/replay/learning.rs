@@ -4,6 +4,7 @@
 //! Apart from the gate because by the learnt order none of it is done.
 
 use super::{KNOWN, Rule};
+use crate::environment::prints;
 use crate::object::{Cell, unpack};
 use crate::report::{self, Met};
 use crate::thread::Thread;
@@ -20,7 +21,7 @@ impl Thread {
         let object = cell.clock.load(Ordering::Acquire);
         let jumped = time > self.replay.clock + 1;
         let slept = self.replay.order.passed_over_at(self.replay.events) > 0;
-        let may_have_joined = self.replay.joined || self.finished || slept;
+        let may_have_joined = self.replay.joined || self.finished || slept || prints::may_be_added();
         // Only a replay that learns knows whom an event follows.
         let last = unpack(cell.last.load(Ordering::Acquire)).filter(|_| self.replay.rule == Rule::Learning);
         let follows_other = last.is_some_and(|(thread, _)| thread != self.index);

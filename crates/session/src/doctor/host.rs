@@ -118,9 +118,9 @@ fn addresses() -> Check {
 
 fn dispatch() -> Check {
     if relive_sys::dispatch::is_supported() {
-        check("dispatch", State::Fine, "system calls can be handed over: `relive record --environment` works")
+        check("dispatch", State::Fine, "system calls can be handed over: inputs are recorded")
     } else {
-        let found = "no Syscall User Dispatch (Linux 5.11): `relive record --environment` does not work";
+        let found = "no Syscall User Dispatch (Linux 5.11): only the order is recorded, no inputs";
         check("dispatch", State::Lacking, found)
     }
 }

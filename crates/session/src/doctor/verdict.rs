@@ -83,7 +83,7 @@ fn of_module(module: &Module, say: &mut impl FnMut(Level, &'static str, String))
         let what = counted(module.unsure.into(), "instruction");
         let text = format!(
             "{name} may read the time, the processor or random numbers by {what} in code that nothing describes: \
-             --environment records the time only"
+             a recording holds the time only"
         );
         say(Level::Note, "instructions", text);
     }

@@ -72,7 +72,7 @@ pub enum ReplayError {
     },
     /// The recording does not have what the process took from the others.
     #[error(
-        "replay {} --process {number}: what its processes take from one another is not recorded; record with --environment",
+        "replay {} --process {number}: what its processes take from one another is not recorded; record without --order-only",
         folder.display()
     )]
     NotByItself {

@@ -10,7 +10,7 @@ use relive_order::kind::Family;
 use relive_trace::layout::{NONE, end};
 use relive_trace::manifest::{Binary, FileEntry, Manifest, Outcome, State};
 use relive_trace::reader::{DataFile, Series, checksum};
-use relive_trace::record::{Place, Record, told_gap};
+use relive_trace::record::{Place, Print, Record, told_gap};
 use relive_trace::recording::Recording;
 use std::path::Path;
 
@@ -135,6 +135,7 @@ pub(crate) fn notes() -> impl Strategy<Value = Record> {
         (any::<u8>(), any::<u32>()).prop_map(|(number, calls)| Record::Signal { number, calls }),
         any::<u32>().prop_map(|calls| Record::Cancelled { calls }),
         Just(Record::Stream),
+        proptest::sample::select(&Print::ALL[..]).prop_map(Record::Print),
         Just(Record::Own),
         (0..20_000u64, any::<bool>())
             .prop_map(|(gap, told)| Record::Behind { gap: if told { told_gap(gap) } else { gap } }),

@@ -73,7 +73,7 @@ proptest! {
             if kept.len() == made.oracle.len() {
                 prop_assert_eq!(&thread, &whole);
             } else {
-                let behind = |record: &Record| matches!(record, Record::Stream | Record::Tally { .. } | Record::Call { .. });
+                let behind = |record: &Record| matches!(record, Record::Stream | Record::Print(_) | Record::Tally { .. } | Record::Call { .. });
                 prop_assert!(trailing.iter().all(behind));
                 prop_assert_eq!(thread.clock, kept.last().map_or(thread.start_clock, |(time, _)| *time));
             }

@@ -40,6 +40,7 @@ fn plainly(steps: u64, record: Record) -> Vec<u8> {
         Record::Wait { thread, events } => (199, [varint(thread.into()), varint(events.into())].concat()),
         Record::Stream if steps <= 15 => return vec![208 + steps as u8],
         Record::Stream => (200, Vec::new()),
+        Record::Print(print) => (206, vec![print as u8]),
         Record::Behind { gap: gap @ (0 | 4 | 16 | 256) } if steps <= 7 => {
             let class = [0, 4, 16, 256].iter().position(|&of| of == gap).unwrap();
             return vec![224 + 8 * class as u8 + steps as u8];
@@ -146,7 +147,8 @@ proptest! {
 #[test]
 fn numbers_out_of_range_are_refused() {
     let refused = |bytes: &[u8]| Decoder::new(bytes).next_record();
-    assert_eq!(refused(&[0xCE, 0]), Err(Malformed::Unknown(0xCE)));
+    assert_eq!(refused(&[0xCF, 0]), Err(Malformed::Unknown(0xCF)));
+    assert_eq!(refused(&[0xCE, 0, 4]), Err(Malformed::Range), "a print that is none");
     assert_eq!(refused(&[0xCA, 0, 0, 0, 129, 4]), Err(Malformed::Range), "more bytes than a stream may hold");
     assert_eq!(refused(&[0xCB, 0, 128, 128, 4, 0, 0, 0]), Err(Malformed::Range), "a number of more than 16 bits");
     assert_eq!(refused(&[0xC0, 0, 0]), Err(Malformed::Range), "a pair without a jump");

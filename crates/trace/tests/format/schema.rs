@@ -6,7 +6,7 @@ use relive_order::hash::CHECK_INTERVAL;
 use relive_order::kind::Family;
 use relive_trace::derived::DERIVED_MAGIC;
 use relive_trace::layout::{self, ChunkHeader, FileHeader, end, stop};
-use relive_trace::record::{CALL_BYTES_MAX, Place, Record, encode};
+use relive_trace::record::{CALL_BYTES_MAX, Place, Print, Record, encode};
 use std::mem::offset_of;
 
 const DOCUMENT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/trace-format.md");
@@ -105,6 +105,7 @@ fn the_record_tags_are_as_published() {
         ("call, apart", Record::Call { number: 0, result: 0, bytes: 0, place: Place::Inputs(0) }),
         ("behind", Record::Behind { gap: 0 }),
         ("own", Record::Own),
+        ("print", Record::Print(Print::Error)),
     ];
     let rows = table("Records");
     assert_eq!((rows[0][0].as_str(), rows[0][1].as_str()), ("00 to BF", "pair, compact"));

@@ -8,7 +8,7 @@ use super::{enter, interruption, leave, note_interruption, strike, unwound, wait
 use crate::real::{self, Real, look_up_early};
 use core::ffi::c_int;
 use relive_rt::environment::carried::{self, Carries};
-use relive_rt::environment::without_ours;
+use relive_rt::environment::{prints, without_ours};
 use relive_rt::{Mode, mode, outside};
 use relive_sys::trampoline::Frame;
 use relive_sys::{detour, syscall, trampoline};
@@ -23,6 +23,7 @@ const WOKEN: usize = 4;
 
 /// What there is to know of a point besides its name.
 #[derive(Clone, Copy, Debug)]
+#[expect(clippy::struct_excessive_bools, reason = "columns of a table")]
 pub(crate) struct Nature {
     /// It returns what is left of a sleep.
     sleeps: bool,
@@ -30,6 +31,8 @@ pub(crate) struct Nature {
     waits: bool,
     /// It takes the end of a child.
     reaps: bool,
+    /// It may be a print that was added to a rebuilt program.
+    prints: bool,
     /// What it hands to other threads, or takes from them.
     carries: Carries,
     /// That is said by the flags in this argument.
@@ -43,12 +46,14 @@ const PLAIN: Nature = Nature {
     sleeps: false,
     waits: false,
     reaps: false,
+    prints: false,
     carries: Carries::NOTHING,
     opens: None,
     mask: None,
     woken: Woken::Never,
 };
 pub(crate) const GIVE: Nature = Nature { carries: Carries::GIVES, ..PLAIN };
+const PRINT: Nature = Nature { prints: true, ..GIVE };
 const TAKE: Nature = Nature { carries: Carries::TAKES, ..PLAIN };
 const BOTH: Nature = Nature { carries: Carries::EXCHANGES, ..PLAIN };
 const READY: Nature = Nature { carries: Carries::AWAITS, woken: Woken::Fails, ..PLAIN };
@@ -82,6 +87,13 @@ pub(crate) unsafe fn before(frame: *mut Frame, real: &Real, nature: &Nature) -> 
     outside::may_wake();
     // SAFETY: the trampoline's frame.
     unsafe {
+        if nature.prints && prints::may_be_added() && carried::is_ordered() && prints::is_added_write((*frame).args[0])
+        {
+            // It is no event, and does not count itself.
+            ((*frame).scratch[CARRIES], (*frame).scratch[ENDS]) = (Carries::NOTHING.as_word(), 0);
+            (*frame).watch(unwound);
+            return real.address();
+        }
         let carries = nature.opens.map_or(nature.carries, |flags| Carries::of_opening((*frame).args[flags]));
         // Before the call counts itself within the event number.
         carries.before((*frame).place);
@@ -174,7 +186,7 @@ points! {
     preadv64v2 = c"preadv64v2": TAKE, eventfd_read = c"eventfd_read": TAKE, __read_chk = c"__read_chk": HEAR,
     __pread_chk = c"__pread_chk": TAKE, __pread64_chk = c"__pread64_chk": TAKE, __read = c"__read": HEAR,
     __pread64 = c"__pread64": TAKE,
-    write = c"write": GIVE, writev = c"writev": GIVE, pwrite = c"pwrite": GIVE, pwrite64 = c"pwrite64": GIVE,
+    write = c"write": PRINT, writev = c"writev": PRINT, pwrite = c"pwrite": GIVE, pwrite64 = c"pwrite64": GIVE,
     pwritev = c"pwritev": GIVE, pwritev64 = c"pwritev64": GIVE, pwritev2 = c"pwritev2": GIVE,
     pwritev64v2 = c"pwritev64v2": GIVE, eventfd_write = c"eventfd_write": GIVE, vdprintf = c"vdprintf": GIVE,
     __vdprintf_chk = c"__vdprintf_chk": GIVE, __write = c"__write": GIVE,

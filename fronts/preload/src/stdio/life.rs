@@ -8,6 +8,7 @@ use super::stream::File;
 use super::{Operating, RUNNING, START, STREAM, WAITS, end, list, stream, waiting, watch};
 use crate::libc_state::among_others;
 use crate::processes::popen;
+use relive_order::Kind;
 use relive_rt::environment::carried::{self, Carries};
 use relive_rt::{Mode, outside};
 
@@ -52,7 +53,7 @@ pub(super) fn closes(call: &mut Operating, argument: usize) -> usize {
     }
     let stream = parted(call);
     if !stream.is_null() {
-        stream::gone(stream, call.frame.place);
+        stream::event(Kind::StreamUnlock, stream, call.frame.place);
     }
     0
 }

@@ -11,7 +11,7 @@ use relive_order::Kind;
 use relive_rt::object::{self, Cell};
 use relive_rt::{Mode, mode, record, replay};
 use relive_sys::front;
-use relive_trace::record::Record;
+use relive_trace::record::{Print, Record};
 
 /// `FILE *`.
 pub(super) type File = Object;
@@ -57,9 +57,9 @@ pub(super) fn is_added() -> bool {
 
 /// Marks the lock just recorded as that of an operation.
 #[inline]
-pub(super) fn mark() {
+pub(super) fn mark(print: Option<Print>) {
     if mode() == Mode::Record {
-        record::note_quietly(Record::Stream);
+        record::note_quietly(print.map_or(Record::Stream, Record::Print));
     }
 }
 
@@ -78,13 +78,13 @@ pub(super) fn unlock(stream: File, place: usize) {
     }
 }
 
-/// The event of an unlock that came with the end of the stream, whose memory may be another's by now.
-pub(super) fn gone(stream: File, place: usize) {
+/// The event alone, without the lock: an unlock may come with the end of the stream, whose memory is another's by now.
+pub(super) fn event(kind: Kind, stream: File, place: usize) {
     if mode() == Mode::Replay {
-        replay::enter(Kind::StreamUnlock, place);
-        replay::leave(Kind::StreamUnlock, &[cell(stream)], false);
+        replay::enter(kind, place);
+        replay::leave(kind, &[cell(stream)], false);
     } else {
-        record::shared(&cell(stream).clock, Kind::StreamUnlock);
+        record::shared(&cell(stream).clock, kind);
     }
 }
 

@@ -38,20 +38,28 @@ const fn on(argument: usize) -> Shape {
     Shape::On(Which::Argument(argument))
 }
 
+const fn prints(argument: usize) -> Shape {
+    Shape::Prints(Which::Argument(argument))
+}
+
 const fn bare(argument: usize) -> Shape {
     Shape::Bare(Which::Argument(argument))
 }
 
+const PRINTS: Shape = Shape::Prints(Which::Output);
 const INPUT: Shape = Shape::On(Which::Input);
 const OUTPUT: Shape = Shape::On(Which::Output);
 const ERROR: Shape = Shape::On(Which::Error);
 
 operations! {
     // Writing.
-    on(0) => vfprintf _IO_vfprintf __vfprintf_chk vfwprintf __vfwprintf_chk;
-    on(1) => fputs _IO_fputs fputc putc _IO_putc putw fputwc putwc fputws;
-    on(3) => fwrite _IO_fwrite;
-    OUTPUT => puts _IO_puts putchar putwchar vprintf __vprintf_chk vwprintf __vwprintf_chk;
+    prints(0) => vfprintf _IO_vfprintf __vfprintf_chk;
+    prints(1) => fputs _IO_fputs fputc putc _IO_putc putw;
+    prints(3) => fwrite _IO_fwrite;
+    PRINTS => puts _IO_puts putchar vprintf __vprintf_chk;
+    on(0) => vfwprintf __vfwprintf_chk;
+    on(1) => fputwc putwc fputws;
+    OUTPUT => putwchar vwprintf __vwprintf_chk;
     ERROR => perror psignal psiginfo vwarn vwarnx;
 
     // Reading.
@@ -99,10 +107,14 @@ entry!(
 );
 
 variadic! {
-    OUTPUT, 1 => printf = vprintf _IO_printf = vprintf wprintf = vwprintf;
-    OUTPUT, 2 => __printf_chk = __vprintf_chk __wprintf_chk = __vwprintf_chk;
-    on(0), 2 => fprintf = vfprintf _IO_fprintf = vfprintf fwprintf = vfwprintf;
-    on(0), 3 => __fprintf_chk = __vfprintf_chk __fwprintf_chk = __vfwprintf_chk;
+    PRINTS, 1 => printf = vprintf _IO_printf = vprintf;
+    PRINTS, 2 => __printf_chk = __vprintf_chk;
+    prints(0), 2 => fprintf = vfprintf _IO_fprintf = vfprintf;
+    prints(0), 3 => __fprintf_chk = __vfprintf_chk;
+    OUTPUT, 1 => wprintf = vwprintf;
+    OUTPUT, 2 => __wprintf_chk = __vwprintf_chk;
+    on(0), 2 => fwprintf = vfwprintf;
+    on(0), 3 => __fwprintf_chk = __vfwprintf_chk;
     INPUT, 1 => scanf = vscanf wscanf = vwscanf __isoc99_scanf = __isoc99_vscanf __isoc99_wscanf = __isoc99_vwscanf;
     on(0), 2 => fscanf = vfscanf fwscanf = vfwscanf __isoc99_fscanf = __isoc99_vfscanf;
     on(0), 2 => __isoc99_fwscanf = __isoc99_vfwscanf;

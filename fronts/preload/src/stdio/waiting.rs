@@ -14,6 +14,8 @@ use relive_sys::syscall::number::FSTAT;
 
 /// Offset of `_fileno` in a `FILE`.
 const FILENO: usize = 112;
+const USER_BUFFER: u32 = 1;
+const UNBUFFERED: u32 = 2;
 const CURRENTLY_PUTTING: u32 = 0x800;
 const KEPT: usize = 256;
 /// Bits below a stream's address, which is a multiple of 8.
@@ -115,6 +117,7 @@ pub(super) fn forget(stream: File) {
 }
 
 /// The part of glibc's `FILE` that its buffer is described by.
+#[derive(Default)]
 #[repr(C)]
 struct Buffer {
     flags: u32,
@@ -123,12 +126,34 @@ struct Buffer {
     read_base: usize,
     write_base: usize,
     write_ptr: usize,
+    write_end: usize,
+    base: usize,
+    end: usize,
 }
 
 /// Whether the next operation on a stream, null for one that is about to be opened, allocates its buffer.
 pub(super) fn has_no_buffer(stream: File) -> bool {
     // SAFETY: null, or a live stream that the calling thread holds; its layout is part of glibc's ABI.
     unsafe { stream.cast::<Buffer>().as_ref() }.is_none_or(|buffer| buffer.read_base == 0 && buffer.write_base == 0)
+}
+
+/// Whether the next write to a stream takes a buffer from the heap.
+pub(super) fn wants_buffer(stream: File) -> bool {
+    // SAFETY: a live stream; its layout is part of glibc's ABI.
+    stream::flags(stream) & UNBUFFERED == 0 && unsafe { (*stream.cast::<Buffer>()).base == 0 }
+}
+
+/// Such a stream, which the calling thread holds, writes at once until [`want_buffer_again`].
+pub(super) fn do_without_buffer(stream: File) {
+    // SAFETY: as above; nobody else changes the flags of a stream that is held.
+    unsafe { (*stream.cast::<Buffer>()).flags |= UNBUFFERED };
+}
+
+/// Makes it a stream that was never written to.
+pub(super) fn want_buffer_again(stream: File) {
+    let flags = stream::flags(stream) & !(UNBUFFERED | USER_BUFFER | CURRENTLY_PUTTING);
+    // SAFETY: as above. Meanwhile its buffer was one byte within the stream itself, and that is empty.
+    unsafe { stream.cast::<Buffer>().write(Buffer { flags, ..Buffer::default() }) };
 }
 
 /// The state of a stream's buffer before an operation.

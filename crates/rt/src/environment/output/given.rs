@@ -47,7 +47,7 @@ pub(in crate::environment) unsafe fn check(number: usize, arguments: &[usize; 6]
 }
 
 #[inline(never)]
-unsafe fn value(number: usize, arguments: &[usize; 6], result: isize) -> Option<u32> {
+pub(super) unsafe fn value(number: usize, arguments: &[usize; 6], result: isize) -> Option<u32> {
     // A replay finds other letters in hidden variables, and prints those.
     if runtime::session().redacted_len > 0 {
         return None;

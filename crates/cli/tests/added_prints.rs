@@ -1,0 +1,87 @@
+//! Prints added to a program whose inputs are gone: `relive replay --allow-rebuilt`.
+//!
+//! Apart from `replay.rs` because each test builds its program twice. `ADDED` stands between all
+//! operations of `added_prints/program.cc`, so that an added print meets every kind of record.
+
+#[path = "launching/desk.rs"]
+mod desk;
+
+use desk::Desk;
+use std::fs;
+
+/// What each added print says.
+const SAID: &str = "<added>\n";
+
+/// Records the program without `added` and replays it with: the same output, and as many prints as the program counted.
+fn check(added: &str, flags: &str) {
+    let desk = Desk::new();
+    fs::write(desk.path("program.cc"), include_str!("added_prints/program.cc")).unwrap();
+    let build = |added: &str| {
+        fs::write(desk.path("added.h"), format!("#define PRINT {added}\n#define SAID {SAID:?}\n")).unwrap();
+        let built = desk.shell(&format!("g++ {flags} -pthread -o program program.cc"));
+        assert_eq!(built.status, Some(0), "{}", built.stderr);
+    };
+    build("");
+    fs::write(desk.path("input"), "first\nsecond\n").unwrap();
+    let recordings = [("alone", "0"), ("threads", "3")]
+        .map(|(trace, threads)| (trace, desk.relive(["record", "-q", "-o", trace, "./program", threads])));
+    fs::remove_file(desk.path("input")).unwrap();
+    fs::remove_file(desk.path("log")).unwrap();
+    build(added);
+    for (trace, recorded) in recordings {
+        let places: usize = recorded.stdout.lines().last().unwrap().parse().unwrap();
+        // The second one goes by what the first has learnt.
+        for _ in 0..2 {
+            let replayed = desk.relive(["replay", "--allow-rebuilt", trace]);
+            let errors = replayed.stderr + "\n";
+            assert_eq!(sorted(&errors), sorted(&recorded.stderr), "{trace}");
+            assert_eq!(replayed.stdout.replace(SAID, ""), recorded.stdout, "{trace}");
+            assert_eq!(replayed.stdout.matches(SAID).count() + errors.matches(SAID).count(), places, "{trace}");
+            assert_eq!(replayed.status, Some(7));
+        }
+    }
+    assert!(!desk.path("log").exists(), "a replay writes no file");
+}
+
+/// The recorded lines. Threads print them under no lock, so one that changes places with an added one may come later.
+fn sorted(text: &str) -> Vec<&str> {
+    let mut lines: Vec<&str> = text.lines().filter(|&line| line != SAID.trim_end()).collect();
+    lines.sort_unstable();
+    lines
+}
+
+#[test]
+fn fprintf_to_standard_error() {
+    check(r#"fprintf(stderr, "%.20s", SAID)"#, "-O2 -D_FORTIFY_SOURCE=2");
+}
+
+#[test]
+fn printf_into_the_buffer_of_standard_output() {
+    check(r#"printf("%.20s", SAID)"#, "-O1");
+}
+
+#[test]
+fn a_print_that_flushes() {
+    check("fputs(SAID, stdout); fflush(stdout)", "-O0 -no-pie");
+}
+
+#[test]
+fn a_stream_of_cpp() {
+    check("std::cerr << SAID", "-O1");
+}
+
+#[test]
+fn a_write_as_rust_makes_it() {
+    check("if (write(2, SAID, sizeof SAID - 1) != sizeof SAID - 1) abort()", "-O1");
+}
+
+#[test]
+fn another_change_is_a_divergence() {
+    let desk = Desk::new();
+    desk.build("program", "int main(void) { return 0; }");
+    desk.relive(["record", "-q", "./program"]);
+    desk.build("program", "#include <stdio.h>\nint main(void) { return !fopen(\"made\", \"w\"); }");
+    let replayed = desk.relive(["replay", "--allow-rebuilt"]);
+    assert_eq!(replayed.status, Some(125), "{}", replayed.stderr);
+    assert!(!desk.path("made").exists());
+}

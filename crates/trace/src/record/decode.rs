@@ -1,0 +1,154 @@
+//! Reads the records of a stream.
+//!
+//! Apart from the encoder because these bytes come from outside: each field is checked.
+
+use super::{
+    CALL_BYTES_MAX, GAPS_COMPACT, Place, Print, Record, TAG_BEHIND, TAG_BEHIND_COMPACT, TAG_CALL, TAG_CALL_INPUTS,
+    TAG_CANCELLED, TAG_HASH, TAG_OWN, TAG_PAIR, TAG_PRINT, TAG_RUN, TAG_SIGNAL, TAG_STREAM, TAG_STREAM_COMPACT,
+    TAG_TALLY, TAG_VALUE, TAG_WAIT, TAG_WON, unzigzag,
+};
+use relive_order::Kind;
+use relive_order::kind::Family;
+
+/// Why a stream can't be decoded further.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Malformed {
+    /// The stream ends inside a record.
+    Truncated,
+    /// A tag or kind that this version does not know.
+    Unknown(u8),
+    /// A field is out of its range.
+    Range,
+}
+
+/// Reads records from one thread's stream (the payloads of its chunks, in sequence).
+#[derive(Clone, Debug)]
+pub struct Decoder<'a> {
+    rest: &'a [u8],
+    payload: &'a [u8],
+}
+
+impl<'a> Decoder<'a> {
+    /// A decoder at the start of `stream`.
+    pub const fn new(stream: &'a [u8]) -> Self {
+        Self { rest: stream, payload: &[] }
+    }
+
+    /// The bytes behind the record just decoded, if it is a call with its bytes in the stream.
+    pub const fn payload(&self) -> &'a [u8] {
+        self.payload
+    }
+
+    /// Bytes not yet decoded.
+    pub const fn remaining(&self) -> usize {
+        self.rest.len()
+    }
+
+    /// The next record and its steps; `None` at the end of the stream.
+    ///
+    /// # Errors
+    /// [`Malformed`] if the bytes are not a record; the decoder stays where it was.
+    #[inline]
+    pub fn next_record(&mut self) -> Result<Option<(u64, Record)>, Malformed> {
+        let Some((&first, rest)) = self.rest.split_first() else { return Ok(None) };
+        if first < TAG_PAIR {
+            self.rest = rest;
+            let extra = (first >> 4) as u64 + 1;
+            return Ok(Some(((first & 15) as u64, Record::Pair { extra })));
+        }
+        if first & !15 == TAG_STREAM_COMPACT {
+            self.rest = rest;
+            return Ok(Some(((first & 15) as u64, Record::Stream)));
+        }
+        if first >= TAG_BEHIND_COMPACT {
+            self.rest = rest;
+            let gap = GAPS_COMPACT[(first >> 3 & 3) as usize];
+            return Ok(Some(((first & 7) as u64, Record::Behind { gap })));
+        }
+        let mut r = Reader { rest };
+        let steps = r.varint()?;
+        let record = r.fields(first)?;
+        (self.payload, self.rest) = match record {
+            Record::Call { bytes, place: Place::Stream, .. } => {
+                r.rest.split_at_checked(bytes as usize).ok_or(Malformed::Truncated)?
+            }
+            _ => (&[][..], r.rest),
+        };
+        Ok(Some((steps, record)))
+    }
+}
+
+struct Reader<'a> {
+    rest: &'a [u8],
+}
+
+impl Reader<'_> {
+    fn byte(&mut self) -> Result<u8, Malformed> {
+        let (&b, rest) = self.rest.split_first().ok_or(Malformed::Truncated)?;
+        self.rest = rest;
+        Ok(b)
+    }
+
+    fn varint(&mut self) -> Result<u64, Malformed> {
+        let mut v = 0u64;
+        for shift in (0..64).step_by(7) {
+            let b = self.byte()?;
+            let part = (b & 0x7F) as u64;
+            if shift == 63 && part > 1 {
+                return Err(Malformed::Range);
+            }
+            v |= part << shift;
+            if b & 0x80 == 0 {
+                return Ok(v);
+            }
+        }
+        Err(Malformed::Range)
+    }
+
+    fn narrow(&mut self) -> Result<u32, Malformed> {
+        u32::try_from(self.varint()?).map_err(|_| Malformed::Range)
+    }
+
+    fn positive(&mut self) -> Result<u32, Malformed> {
+        self.narrow().and_then(|v| if v == 0 { Err(Malformed::Range) } else { Ok(v) })
+    }
+
+    fn fields(&mut self, tag: u8) -> Result<Record, Malformed> {
+        Ok(match tag {
+            TAG_PAIR => match self.varint()? {
+                0 => return Err(Malformed::Range),
+                extra => Record::Pair { extra },
+            },
+            TAG_HASH => Record::Hash(u32::from_le_bytes([self.byte()?, self.byte()?, self.byte()?, self.byte()?])),
+            TAG_VALUE => Record::Value(unzigzag(self.varint()?)),
+            TAG_RUN => {
+                let code = self.byte()?;
+                let kind = Kind::from_code(code).ok_or(Malformed::Unknown(code))?;
+                let result = i16::try_from(unzigzag(self.varint()?)).map_err(|_| Malformed::Range)?;
+                Record::Run { kind, result, count: self.positive()? }
+            }
+            TAG_WON => Record::Won { key: self.varint()?, attempt: self.narrow()? },
+            TAG_SIGNAL => Record::Signal { number: self.byte()?, calls: self.narrow()? },
+            TAG_CANCELLED => Record::Cancelled { calls: self.narrow()? },
+            TAG_WAIT => Record::Wait { thread: self.narrow()?, events: self.varint()? },
+            TAG_STREAM => Record::Stream,
+            TAG_BEHIND => Record::Behind { gap: self.varint()? },
+            TAG_PRINT => Record::Print(*Print::ALL.get(self.byte()? as usize).ok_or(Malformed::Range)?),
+            TAG_OWN => Record::Own,
+            TAG_TALLY => {
+                let family = *Family::ALL.get(self.byte()? as usize).ok_or(Malformed::Range)?;
+                Record::Tally { family, count: self.positive()? }
+            }
+            TAG_CALL | TAG_CALL_INPUTS => {
+                let number = u16::try_from(self.varint()?).map_err(|_| Malformed::Range)?;
+                let (result, bytes) = (unzigzag(self.varint()?), self.narrow()?);
+                let place = if tag == TAG_CALL { Place::Stream } else { Place::Inputs(self.varint()?) };
+                if place == Place::Stream && bytes > CALL_BYTES_MAX {
+                    return Err(Malformed::Range);
+                }
+                Record::Call { number, result, bytes, place }
+            }
+            other => return Err(Malformed::Unknown(other)),
+        })
+    }
+}

@@ -1,0 +1,106 @@
+//! Prints to `stdout` and `stderr` in a replay of a rebuilt program, whose environment was
+//! recorded. `relive_rt::environment::prints` says why this works.
+//!
+//! Apart from other operations because only these may be there without having been recorded.
+
+use super::stream::{self, File};
+use super::{Operating, RUNNING, START, STREAM, Shape, begin_alone, end, real, stderr, stdout, waiting};
+use crate::libc_state::among_others;
+use relive_order::Kind;
+use relive_rt::environment::{self, prints};
+use relive_rt::{Mode, replay};
+use relive_sys::trampoline::Frame;
+use relive_trace::record::Print;
+
+/// Slots of `Call::own`: the stream whose pair of events has begun, or 0; the one that a print without records holds, or 0;
+/// and whether that one was kept from getting a buffer.
+const ORDERED: usize = super::NEXT;
+const ADDED: usize = super::WORST;
+const BARE: usize = super::LIST;
+
+/// The mark of this operation on `stream`, if it is a print.
+#[inline]
+pub(super) fn mark_of(call: &Operating, stream: File) -> Option<Print> {
+    let [output, error] = match call.subject.shape {
+        Shape::Prints(_) => [Print::Output, Print::Error],
+        Shape::Flushes if call.state <= RUNNING => [Print::FlushOutput, Print::FlushError],
+        _ => return None,
+    };
+    // SAFETY: libc's variables, which the real operation reads as well.
+    let known = unsafe { [(stdout, output), (stderr, error)] };
+    known.into_iter().find(|&(known, _)| known == stream && environment::is_on()).map(|(_, print)| print)
+}
+
+/// The steps of a print that may have been added.
+#[cold]
+pub(super) fn step(call: &mut Operating, stream: File, print: Print) -> usize {
+    if call.state == START {
+        call.state = RUNNING;
+        begin(call, stream, print);
+        return call.subject.real.address();
+    }
+    if call.own[ADDED] == 0 {
+        end(call);
+    } else {
+        end_added(call);
+    }
+    if call.own[ORDERED] != 0 {
+        stream::event(Kind::StreamUnlock, call.own[ORDERED] as File, call.frame.place);
+    }
+    0
+}
+
+fn begin(call: &mut Operating, stream: File, print: Print) {
+    (call.own[STREAM], call.own[ORDERED], call.own[ADDED]) = (0, 0, 0);
+    let has_events = among_others() != Mode::Off && stream::is_ordered(stream);
+    let is_recorded = if has_events {
+        prints::is_next_operation(print)
+    } else {
+        // Nothing but its calls tells of it, and writes may come at any time.
+        !waiting::wants_buffer(stream) || prints::is_next_buffer(print)
+    };
+    if !is_recorded {
+        return begin_added(call, stream);
+    }
+    if has_events {
+        // The order keeps other recorded operations out. The lock would keep added ones out, too, while this thread waits
+        // for what their threads do next.
+        stream::event(Kind::StreamLock, stream, call.frame.place);
+        call.own[ORDERED] = stream.addr();
+    }
+    begin_alone(call, stream);
+}
+
+fn begin_added(call: &mut Operating, stream: File) {
+    unsafe extern "C" fn unwound(frame: *mut Frame) {
+        // SAFETY: a frame that is watched here is the first member of its call.
+        end_added(unsafe { &mut *frame.cast::<Operating>() });
+    }
+    // SAFETY: `stdout` or `stderr`, which the program is about to use.
+    unsafe {
+        if real::ftrylockfile(stream) != 0 {
+            replay::set_blocked(true, call.frame.place);
+            real::flockfile(stream);
+            replay::set_blocked(false, call.frame.place);
+        }
+    }
+    // The buffer is a block of the heap: it must be taken where the recording took it.
+    let bare = waiting::wants_buffer(stream);
+    if bare {
+        waiting::do_without_buffer(stream);
+    }
+    (call.own[ADDED], call.own[BARE]) = (stream.addr(), usize::from(bare));
+    environment::set_unseen(true);
+    call.frame.watch(unwound);
+}
+
+fn end_added(call: &mut Operating) {
+    let stream = call.own[ADDED] as File;
+    call.frame.unwatch();
+    environment::set_unseen(false);
+    if call.own[BARE] != 0 {
+        waiting::want_buffer_again(stream);
+    }
+    // SAFETY: `begin_added` locked it.
+    unsafe { real::funlockfile(stream) };
+}
