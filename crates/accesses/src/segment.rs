@@ -120,15 +120,11 @@ impl<S: Sink> Segment<'_, '_, '_, S> {
 
     /// Tells what is new of `lines`, of which these bytes were kept: what else was read of them; and, where something was
     /// written, what was, from where on the line is noted as others are. Before the rest is taken.
-    pub fn recall(&mut self, lines: impl Iterator<Item = (u64, u64)>, mut each: impl FnMut(Line)) {
-        for (number, kept) in lines {
-            let index = index(number << LINE_BITS);
-            let (all, changed) = (self.memory.load(touched(index)), self.memory.load(written(index)));
-            if all != kept || changed != 0 {
-                each(Line { number, read: all & !changed & !kept, written: changed });
-            }
-            if changed != 0 {
-                self.let_go(number);
+    pub fn recall(&mut self, mut lines: impl Iterator<Item = (u64, u64)>, mut each: impl FnMut(Line)) {
+        while let Some(line) = first_news(self.memory, &mut lines) {
+            each(line);
+            if line.written != 0 {
+                self.let_go(line.number);
             }
         }
     }
@@ -152,7 +148,10 @@ impl<S: Sink> Segment<'_, '_, '_, S> {
         // A line whose logging was interrupted by a signal is there twice.
         if all != 0 {
             self.memory.store(touched(index), 0);
-            self.memory.store(written(index), 0);
+            // The page of a line that is only read stays the kernel's page of zeros.
+            if changed != 0 {
+                self.memory.store(written(index), 0);
+            }
             if *claimed != Some(entry >> PLACE_BITS) {
                 self.accesses.tables.claim(entry);
                 *claimed = Some(entry >> PLACE_BITS);
@@ -290,6 +289,16 @@ impl<S: Sink> Segment<'_, '_, '_, S> {
         self.memory.store(next.wrapping_sub(self.memory.address()) as isize, bytes.key());
         self.memory.set_word(word::LOCKED_NEXT, next + 8);
     }
+}
+
+/// What is new of the first of such lines that has something. Hardly any has: by itself this loop stays in registers.
+#[inline(never)]
+fn first_news(memory: &ToolMemory<'_>, lines: &mut impl Iterator<Item = (u64, u64)>) -> Option<Line> {
+    lines.find_map(|(number, kept)| {
+        let index = index(number << LINE_BITS);
+        let (all, changed) = (memory.load(touched(index)), memory.load(written(index)));
+        (all ^ kept | changed != 0).then_some(Line { number, read: all & !changed & !kept, written: changed })
+    })
 }
 
 /// No place is known to be plain: there is none with this number.

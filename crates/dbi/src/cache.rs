@@ -18,6 +18,7 @@ mod views;
 
 use crate::arena::{Arena, Array};
 use crate::assembler::Assembler;
+use crate::cold::Cold;
 use crate::decode::Block;
 use crate::error::Error;
 use crate::host::Host;
@@ -147,6 +148,8 @@ pub(crate) struct Cache {
     pub(crate) table: Table,
     pub(crate) stubs: Stubs,
     factory: InstructionInfoFactory,
+    /// Kept from block to block: to make it anew takes as long as to translate a small one.
+    cold: Cold,
     /// The tool's view of the program.
     view: u8,
     /// How often everything was emptied.
@@ -194,6 +197,7 @@ impl Cache {
             table,
             stubs: Stubs::NONE,
             factory: factory_with_room(),
+            cold: Cold::new(),
             view: 0,
             emptied: 0,
         };
@@ -261,12 +265,13 @@ impl Cache {
             first_exit: self.exits.len() as u32,
             whole,
             checked,
+            fixed: whole && nature == Nature::Fixed,
             kept: GprSet::NONE,
         };
         loop {
             // SAFETY: nothing from `used` on has been handed out since the cache was empty.
             let assembler = unsafe { writable(self.code, code, self.capacity) };
-            let done = translate(&around, &block, assembler, &mut self.marks, &mut self.factory);
+            let done = translate(&around, &block, assembler, &mut self.marks, &mut self.cold, &mut self.factory);
             // What a loop wants put away is known when it was written once.
             if let Ok(translated) = &done
                 && around.kept == GprSet::NONE

@@ -153,6 +153,11 @@ impl Cold {
         Self { bytes, used: 0, fixups, fixup_count: 0, parts, count: 0 }
     }
 
+    /// Forgets all parts.
+    pub(crate) fn clear(&mut self) {
+        (self.used, self.fixup_count, self.count) = (0, 0, 0);
+    }
+
     /// Keeps a part. `false` if it does not fit.
     pub(crate) fn keep(&mut self, part: &Part<'_>, origin: Origin) -> bool {
         let bytes = self.used..self.used + part.bytes.len();

@@ -9,11 +9,15 @@
 //!
 //! A branch back into the block itself, as loops have, leads to what is live there:
 //! the walk is repeated until nothing becomes live any more. What lies outside the
-//! block is not looked at, because a change of it would not be noticed here.
+//! block is looked at only where a change of it would flush the block (`beyond.rs`).
 //!
 //! What is dead may hold garbage for a while, which a signal handler could see; the
 //! program itself can't. rbp is never dead: code without optimisation finds its frame
 //! by it until the very instruction that pops it, and so does who looks at the stack.
+
+mod beyond;
+
+pub(crate) use beyond::Page;
 
 use crate::decode::{Block, Flow, INSTRUCTIONS, flow};
 use crate::register::{FLAGS, Gpr, GprSet};
@@ -33,6 +37,10 @@ const NOTHING: Live = Live { registers: GprSet::NONE, flags: 0 };
 impl Live {
     fn or(self, other: Self) -> Self {
         Self { registers: self.registers.union(other.registers), flags: self.flags | other.flags }
+    }
+
+    fn minus(self, other: Self) -> Self {
+        Self { registers: self.registers.minus(other.registers), flags: self.flags & !other.flags }
     }
 }
 
@@ -55,6 +63,9 @@ enum Way {
     /// To this instruction of the block.
     Within(usize),
     Either(usize),
+    /// To code outside, where this is live.
+    Beyond(Live),
+    NextOrBeyond(Live),
     Outside,
 }
 
@@ -66,14 +77,14 @@ pub(crate) struct Liveness {
 }
 
 impl Liveness {
-    pub(crate) fn of(block: &Block, factory: &mut InstructionInfoFactory) -> Self {
+    pub(crate) fn of(block: &Block, mut page: Option<&mut Page>, factory: &mut InstructionInfoFactory) -> Self {
         let nothing = Effect { read: NOTHING, written: NOTHING, used: GprSet::NONE, flags: false };
         let count = block.instructions().len();
         let mut all = Self { live: [NOTHING; INSTRUCTIONS + 1], effects: [nothing; INSTRUCTIONS], count };
         let mut ways = [Way::Next; INSTRUCTIONS];
         for (index, instruction) in block.instructions().iter().enumerate() {
             all.effects[index] = effect(instruction, factory);
-            ways[index] = way(block, instruction);
+            ways[index] = way(block, instruction, |target| Some(page.as_mut()?.live_at(target, factory)));
         }
         all.live[count] = ALL;
         while all.walk(&ways[..count]) {}
@@ -89,6 +100,8 @@ impl Liveness {
                 Way::Next => Some(next),
                 Way::Within(to) => Some(self.live[to]),
                 Way::Either(to) => Some(self.live[to].or(next)),
+                Way::Beyond(live) => Some(live),
+                Way::NextOrBeyond(live) => Some(live.or(next)),
                 // Whoever takes the program over at such an instruction may look at all of it.
                 Way::Outside => None,
             };
@@ -121,12 +134,16 @@ impl Liveness {
 }
 
 /// How the block goes on behind the instruction.
-fn way(block: &Block, instruction: &Instruction) -> Way {
+fn way(block: &Block, instruction: &Instruction, beyond: impl FnOnce(u64) -> Option<Live>) -> Way {
     let within = |target| block.instructions().iter().position(|i| i.ip() == target);
     match flow(instruction) {
         Ok(Flow::Next) => Way::Next,
-        Ok(Flow::Conditional(target)) => within(target).map_or(Way::Outside, Way::Either),
-        Ok(Flow::Jump(target)) => within(target).map_or(Way::Outside, Way::Within),
+        Ok(Flow::Conditional(target)) => {
+            within(target).map_or_else(|| beyond(target).map_or(Way::Outside, Way::NextOrBeyond), Way::Either)
+        }
+        Ok(Flow::Jump(target)) => {
+            within(target).map_or_else(|| beyond(target).map_or(Way::Outside, Way::Beyond), Way::Within)
+        }
         _ => Way::Outside,
     }
 }
@@ -220,7 +237,7 @@ mod tests {
         write(&mut assembler);
         assembler.ret().unwrap();
         let block = Block::read(&Code(assembler.assemble(0x1000).unwrap()), 0x1000).unwrap();
-        Liveness::of(&block, &mut InstructionInfoFactory::new()).before(0)
+        Liveness::of(&block, None, &mut InstructionInfoFactory::new()).before(0)
     }
 
     #[test]

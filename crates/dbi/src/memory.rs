@@ -80,9 +80,9 @@ impl Elsewhere {
 /// Where the word at `offset` in the reserve is. The area has it by the contracts of those who call.
 #[inline]
 fn place(area: NonNull<u8>, reserve: Reserve, offset: isize) -> NonNull<u64> {
-    let before = offset < 0 && offset.unsigned_abs() <= reserve.before;
-    let behind = offset >= AREA_BYTES as isize && offset as usize + 8 <= AREA_BYTES + reserve.behind;
-    assert!((before || behind) && offset % 8 == 0, "a tool's word lies in what it has reserved");
+    let behind = (offset as usize).wrapping_sub(AREA_BYTES) < reserve.behind & !7;
+    let before = || offset < 0 && offset.unsigned_abs() <= reserve.before;
+    assert!((behind || before()) && offset % 8 == 0, "a tool's word lies in what it has reserved");
     // SAFETY: just checked against the reserve, which is mapped with the area.
     unsafe { area.byte_offset(offset).cast() }
 }

@@ -31,7 +31,7 @@ use crate::decode::{Block, Flow, INSTRUCTIONS};
 use crate::error::Error;
 use crate::host::Host;
 use crate::inserter::Inserter;
-use crate::liveness::Liveness;
+use crate::liveness::{Liveness, Page};
 use crate::process::SYSCALL_BYTES;
 use crate::register::{Gpr, GprSet};
 use crate::state::Mark;
@@ -59,6 +59,8 @@ pub(crate) struct Surroundings<'a, H, T> {
     pub(crate) whole: bool,
     /// Whether the block is to look before it runs whether its code is still the same.
     pub(crate) checked: bool,
+    /// Whether it is flushed, and never used again, when anything in its page changes.
+    pub(crate) fixed: bool,
     /// Registers that are put away all along if the block is a loop; none if that is not known yet.
     pub(crate) kept: GprSet,
 }
@@ -143,11 +145,12 @@ pub(crate) fn translate<'a, H: Host, T: Tool>(
     block: &'a Block,
     code: Assembler<'a>,
     marks: &'a mut Array<Mark>,
+    cold: &'a mut Cold,
     factory: &mut InstructionInfoFactory,
 ) -> Result<Translated, Error> {
     let nowhere = WayOut { way: Way::Native, ip: 0, target: 0, stub: 0 };
-    let mut cold = Cold::new();
-    let w = Writer::of_block(code, marks, &mut cold, around.stubs.routines.addresses());
+    cold.clear();
+    let w = Writer::of_block(code, marks, cold, around.stubs.routines.addresses());
     let mut translation = Translation {
         around,
         block,
@@ -158,10 +161,13 @@ pub(crate) fn translate<'a, H: Host, T: Tool>(
         compared: [None; check::WORDS],
         late: Late::new(),
     };
-    let live = Liveness::of(block, factory);
     let mut notes = [Note::default(); INSTRUCTIONS];
     let notes = &mut notes[..block.instructions().len()];
     around.tool.survey(&mut Survey { instructions: block.instructions(), factory, notes });
+    // Where the tool has planned nothing it needs no registers.
+    let looks_beyond = around.fixed && notes.iter().any(|note| *note != Note::default());
+    let page = if looks_beyond { Some(&mut Page::read(around.host, block.start)) } else { None };
+    let live = Liveness::of(block, page, factory);
     stubs::entry(&mut translation.w);
     let body = translation.w.code.offset() as u32;
     if around.checked {
@@ -218,7 +224,7 @@ impl<H: Host, T: Tool> Translation<'_, '_, H, T> {
     }
 
     /// Writes what stands behind the body.
-    fn finish(mut self, body: u32, round: u32) -> Result<Translated, Error> {
+    fn finish(&mut self, body: u32, round: u32) -> Result<Translated, Error> {
         self.w.place_cold();
         self.place_late();
         // Offsets mean nothing once something did not fit.
@@ -259,7 +265,7 @@ impl<H: Host, T: Tool> Translation<'_, '_, H, T> {
             }
         }
         self.w.code.align(8, 0);
-        for reference in natives.into_iter().chain([self.pushed]).chain(self.compared).flatten() {
+        for reference in natives[..self.count].iter().chain([&self.pushed]).chain(&self.compared).flatten() {
             let here = self.w.code.offset();
             self.w.code.patch(reference.at, (here - reference.at - 4) as i32);
             self.w.code.bytes(&reference.word.to_le_bytes());

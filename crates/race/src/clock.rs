@@ -94,6 +94,7 @@ impl Clock {
     }
 
     /// Whether all that `other` knows is known here.
+    #[inline]
     pub(crate) fn covers(&self, other: &Clock) -> bool {
         if other.epoch != Epoch::NONE {
             // Who knows a time of a thread learnt it from something that held all that the thread knew.

@@ -166,7 +166,7 @@ impl Clocks {
     }
 
     /// What a release of an object will write to, if that is known: it can be fetched beforehand.
-    #[inline]
+    #[inline(always)]
     pub fn place_of(&self, key: u64) -> Option<*const u8> {
         self.objects.place_of(key)
     }

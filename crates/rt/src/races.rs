@@ -72,6 +72,8 @@ enum Act<'a> {
     Robust { cell: &'a Cell, taken: bool },
     /// An initialiser that another thread has run is done.
     Done(&'a Cell),
+    /// The thread has to wait for a moment at least.
+    Pauses,
     /// The thread is about to wait, perhaps for good.
     Waits,
     /// Other processes see memory of this one from here on.
@@ -190,8 +192,15 @@ pub fn done(cell: &Cell) {
     }
 }
 
-/// The calling thread is about to wait for its turn, or diverged. What it did until then must not be lost if nothing more
-/// comes of it; and what it waits for is new to it, so that its segment ends there in most cases.
+/// It is not yet the calling thread's turn. What it waits for is new to it, so its segment ends there in most cases.
+pub fn pauses() {
+    if is_on() {
+        act(&Act::Pauses);
+    }
+}
+
+/// The calling thread is about to wait for long, or diverged. What it did until then must not be lost if nothing more
+/// comes of it.
 pub fn waits() {
     if is_on() {
         act(&Act::Waits);
@@ -297,7 +306,7 @@ fn range(start: usize, bytes: usize) -> Range<u64> {
     start as u64..start.saturating_add(bytes) as u64
 }
 
-#[inline(never)]
+#[inline(always)]
 fn act(act: &Act<'_>) {
     // A thread that nobody announced takes no part.
     if thread::current_if_known().is_some() {

@@ -57,7 +57,7 @@ const KNOWN: usize = 32;
 
 /// The calling thread. In a fork child the handlers of other libraries run before ours: it gets its own identity
 /// with the first of their events.
-#[inline]
+#[inline(always)]
 fn acting() -> &'static mut Thread {
     let thread = thread::current();
     if thread.forking.is_some() {
@@ -235,6 +235,34 @@ pub fn leave(kind: Kind, cells: &[&Cell], exact: bool) {
     if !leave_quietly(kind) {
         leave_recorded(kind, cells, exact);
     }
+}
+
+/// [`leave`] of an event on a mutex. Most of these are a step of one with nothing recorded on either side, and make no call.
+#[inline(always)]
+pub fn leave_mutex(kind: Kind, cell: &Cell, exact: bool) {
+    races::event(kind, &[cell], exact);
+    if !(leave_quietly(kind) || exact && leave_by_a_step(kind, cell)) {
+        leave_recorded(kind, &[cell], exact);
+    }
+}
+
+/// What [`leave_recorded`] comes to for such a step, where nothing is learnt. `false` if it is none.
+#[inline(always)]
+fn leave_by_a_step(kind: Kind, cell: &Cell) -> bool {
+    let r = &mut acting().replay;
+    let time = r.next_time;
+    let is_step = r.rule == Rule::Timestamps
+        && r.is_plain()
+        && r.order.position().is_none_or(|at| at > r.events + 1)
+        && r.is_far_from_lapses()
+        && cell.clock.load(Ordering::Acquire) < time;
+    if is_step {
+        cell.clock.store(time, Ordering::Release);
+        (r.hash, r.clock, r.next_time, r.joined) = (r.hash.then(kind), time, time + 1, false);
+        r.events += 1;
+        turn::publish(r.slot(), r.next_time, r.events, false);
+    }
+    is_step
 }
 
 /// The calling thread has diverged, and is held for good.

@@ -68,3 +68,15 @@ fn look_up() -> LookUp {
     // SAFETY: it is that function.
     unsafe { core::mem::transmute::<usize, LookUp>(known) }
 }
+
+/// Whether libc says that the process has never had a second thread. Before glibc 2.32 it does not say.
+#[inline(always)]
+pub fn is_single_threaded() -> bool {
+    let flag: *const u8;
+    // SAFETY: the loader leaves null or the flag's address there; only the one thread writes it, before it makes another.
+    unsafe {
+        core::arch::asm!(".weak __libc_single_threaded", "mov {}, [rip + __libc_single_threaded@GOTPCREL]",
+            out(reg) flag, options(nostack, pure, nomem, preserves_flags));
+        !flag.is_null() && flag.read_volatile() != 0
+    }
+}

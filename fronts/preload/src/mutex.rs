@@ -6,6 +6,8 @@
 //! mutex. Before the unlock of a mutex that knows its owner we look whether the
 //! caller is it: a thread whose unlock fails must not touch the clock.
 
+mod plain;
+
 use crate::real::{self, Deadline};
 use crate::sharing;
 use core::ffi::c_int;
@@ -60,6 +62,7 @@ impl Mutex {
     }
 
     /// The clock of a mutex.
+    #[inline(always)]
     pub(crate) fn cell<'a>(m: *mut Mutex) -> &'a Cell {
         if Self::has_inline_clock(m) {
             // SAFETY: sixteen free bytes of the mutex, aligned to eight.
@@ -164,7 +167,7 @@ unsafe fn replay_acquire(m: *mut Mutex, place: usize) -> c_int {
     if met != result {
         replay::failed(Kind::Lock, place, result as i64, met as i64);
     }
-    replay::leave(Kind::Lock, &[Mutex::cell(m)], Mutex::exact(m));
+    replay::leave_mutex(Kind::Lock, Mutex::cell(m), Mutex::exact(m));
     if Mutex::is_robust(m) {
         races::robust(Mutex::cell(m), true);
     }
@@ -172,12 +175,15 @@ unsafe fn replay_acquire(m: *mut Mutex, place: usize) -> c_int {
 }
 
 /// Takes a mutex that the turn implies to be free, or left by an owner that died, as `result` says.
+#[inline(always)]
 unsafe fn take_free(m: *mut Mutex, kind: Kind, result: c_int, place: usize) -> c_int {
     // SAFETY: the program passed a mutex.
     let met = unsafe {
         if result == EOWNERDEAD {
             // The dead owner's kernel thread may not be gone yet.
             real::mutex_lock(m.cast())
+        } else if plain::try_take(m) {
+            0
         } else {
             real::mutex_trylock(m.cast())
         }
@@ -213,6 +219,18 @@ pub(crate) unsafe extern "C" fn lock(m: *mut Mutex, place: usize) -> c_int {
         if record::header().is_null() || !Mutex::has_inline_clock(m) {
             return lock_slow(m, place);
         }
+        if !plain::try_take(m) {
+            return lock_by_libc(m);
+        }
+        if record::try_locked(Mutex::inline_cell(m), Kind::Lock) { 0 } else { lock_done(m, 0) }
+    }
+}
+
+/// [`lock`] of a mutex that is held, or not of the default kind.
+#[inline(never)]
+unsafe extern "C" fn lock_by_libc(m: *mut Mutex) -> c_int {
+    // SAFETY: as there.
+    unsafe {
         if (&raw const (*m).lock).read_volatile() != 0 {
             wait_briefly(m);
         }
@@ -333,7 +351,7 @@ pub(crate) unsafe extern "C" fn unlock(m: *mut Mutex, place: usize) -> c_int {
     // SAFETY: the program passed a mutex; a thread with a header runs after our constructor.
     unsafe {
         if (*m).kind & !(SHARED | 256 | 512) == 0 && record::try_own(Mutex::inline_cell(m), Kind::Unlock) {
-            return real::known::mutex_unlock(m.cast());
+            return if plain::try_free(m) { 0 } else { real::known::mutex_unlock(m.cast()) };
         }
         unlock_slow(m, place)
     }
@@ -347,7 +365,7 @@ unsafe fn unlock_slow(m: *mut Mutex, place: usize) -> c_int {
             // An unlock that fails is the program's own doing and fails alike in a replay.
             return real::mutex_unlock(m.cast());
         }
-        release(m, Kind::Unlock, place, || real::mutex_unlock(m.cast()))
+        release(m, Kind::Unlock, place, || if plain::try_free(m) { 0 } else { real::mutex_unlock(m.cast()) })
     }
 }
 
@@ -372,7 +390,7 @@ pub(crate) unsafe fn release(m: *mut Mutex, kind: Kind, place: usize, effect: im
             // nobody can take the mutex before this event is complete, so the order of the two is free.
             let (cell, exact) = (Mutex::cell(m), Mutex::exact(m));
             let result = effect();
-            replay::leave(kind, &[cell], exact);
+            replay::leave_mutex(kind, cell, exact);
             if let Some(cell) = robust {
                 races::robust(cell, false);
             }

@@ -33,6 +33,7 @@ pub(crate) const SYSCALL_BYTES: u64 = 2;
 ///
 /// # Panics
 /// If the process is not translated.
+#[inline(always)]
 pub fn native(function: extern "C" fn(usize), data: usize) {
     // SAFETY: the number means nothing to the kernel.
     let done = unsafe { border::native(function, data) };

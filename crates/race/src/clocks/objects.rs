@@ -160,7 +160,7 @@ impl Objects {
     }
 
     /// Where an object's record begins, if it has one.
-    #[inline]
+    #[inline(always)]
     pub(super) fn place_of(&self, key: u64) -> Option<*const u8> {
         self.records.find(key).map(|record| core::ptr::from_ref(record).cast())
     }

@@ -72,7 +72,7 @@ impl Records {
     }
 
     /// Where the record of an object is, if it has one.
-    #[inline]
+    #[inline(always)]
     pub(super) fn find(&self, key: u64) -> Option<&Record> {
         for place in self.places(key) {
             let word = place.load(Ordering::Acquire);

@@ -127,7 +127,7 @@ impl Threads {
     }
 
     /// Uses one that has not ended either, as that thread.
-    #[inline]
+    #[inline(always)]
     fn running<R>(&self, number: u32, use_it: impl FnOnce(&mut Thread) -> R) -> R {
         let mut seat = self.seats.get(number as usize).map(|seat| seat.0.lock_often());
         let thread = announced(number, &mut seat);

@@ -351,11 +351,14 @@ impl Lasting {
 
     /// Lines of which is not known whether somebody else read them unordered with a write, since this was last called.
     pub fn take_unsure(&self) -> Vec<u64> {
-        if self.unsure.load(Relaxed) == 0 {
-            return Vec::new();
-        }
         self.unsure.store(0, Relaxed);
         core::mem::take(&mut self.lines.lock().unsure).into_iter().collect()
+    }
+
+    /// Whether [`Lasting::take_unsure`] has any.
+    #[inline]
+    pub fn is_unsure(&self) -> bool {
+        self.unsure.load(Relaxed) != 0
     }
 
     /// Nothing lasts any more: in a child, whose one thread has taken its reads back.

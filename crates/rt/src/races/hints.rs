@@ -39,7 +39,7 @@ static ON: AtomicBool = AtomicBool::new(false);
 
 /// Whether it brings the calling thread nothing that an object is acquired whose clock this is, as far as it can see by
 /// itself.
-#[inline]
+#[inline(always)]
 pub(super) fn brings_nothing(cells: &[&Cell]) -> bool {
     let ([cell], true) = (cells, ON.load(Relaxed)) else { return false };
     let (Some(last), Some(thread)) = (last(cell), thread::current_if_known()) else { return false };

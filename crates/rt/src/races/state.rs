@@ -134,7 +134,7 @@ impl State {
     }
 
     /// An object will be released soon.
-    #[inline]
+    #[inline(always)]
     pub(super) fn fetch(&self, cell: &Cell) {
         if let Some(place) = self.clocks.place_of(key(cell)) {
             memory::fetch(place);
@@ -174,10 +174,12 @@ impl State {
             Act::Robust { cell, taken: true } => self.robust.lock().taken(me, key(cell)),
             Act::Robust { cell, taken: false } => self.robust.lock().left(me, key(cell)),
             Act::Done(cell) => self.ended(self.clocks.acquire(me, key(cell))),
-            Act::Waits => {
+            Act::Pauses | Act::Waits => {
                 self.settle(me);
                 self.hand_over(me);
-                self.clocks.show(me);
+                if let Act::Waits = act {
+                    self.clocks.show(me);
+                }
             }
             Act::Forked => self.fork(me),
             Act::Fresh(range) => {

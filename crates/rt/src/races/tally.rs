@@ -40,6 +40,7 @@ impl Tally {
     }
 
     /// Lines of the segment with this clock.
+    #[inline]
     pub(super) fn touched(&self, clock: &Clock, lines: &[Line]) {
         let Some(counter) = &self.counter else { return };
         let mut counter = counter.lock();

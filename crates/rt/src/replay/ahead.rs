@@ -43,6 +43,12 @@ impl Replay {
         self.events + 1 < self.plain_until
     }
 
+    /// Whether it is plain, and its timestamp says when it runs.
+    #[inline(always)]
+    pub(super) fn is_plain_by_time(&self) -> bool {
+        self.is_plain() && self.rule != Rule::Derived
+    }
+
     /// Whether a plain event waits for nobody either.
     #[inline(always)]
     pub(super) fn is_quiet(&self) -> bool {

@@ -64,7 +64,7 @@ pub fn enter(kind: Kind, place: usize) {
 }
 
 /// The same for an event on an object that shares its clock with no other one, and on no other object.
-#[inline]
+#[inline(always)]
 pub fn enter_at(kind: Kind, place: usize, cell: &Cell) {
     enter_on(kind, place, Else::Next(cell));
 }
@@ -76,7 +76,7 @@ pub fn enter_told(kind: Kind, place: usize) {
 }
 
 /// The same for an event on nothing but what the thread holds and nobody else may touch before.
-#[inline]
+#[inline(always)]
 pub fn enter_holding(kind: Kind, place: usize) {
     enter_on(kind, place, Else::Held);
 }
@@ -106,7 +106,7 @@ pub fn await_next() {
 #[inline(always)]
 fn enter_on(kind: Kind, place: usize, or: Else<'_>) {
     let r = &acting().replay;
-    if r.is_quiet() {
+    if r.is_quiet() || matches!(or, Else::Next(_) | Else::Held) && r.has_turn_at_once(kind, or) {
         r.stand_at(kind, place);
     } else {
         enter_recorded(kind, place, or);
@@ -181,6 +181,7 @@ impl Locks {
 impl Replay {
     /// If the next event follows another thread's on its object, that one's timestamp is at least so much below this
     /// thread's clock; `u64::MAX` if it follows none.
+    #[inline(always)]
     pub(super) fn gap(&self, kind: Kind) -> u64 {
         match self.order.at(self.events) {
             Some(Record::Behind { gap }) => gap,
@@ -188,6 +189,18 @@ impl Replay {
             None if kind == Kind::Atomic && runtime::has_flag(flag::ATOMICS_TELL) => self.locks.gap(),
             _ => 0,
         }
+    }
+
+    /// Whether [`enter_recorded`] would find nothing to do. Most locks end here, without a call: translated, each return is
+    /// a look-up.
+    #[inline(always)]
+    fn has_turn_at_once(&self, kind: Kind, or: Else<'_>) -> bool {
+        let is_due =
+            |(time, follows): (u64, Option<Follows<'_>>)| time <= self.safe || follows.is_some_and(|it| it.is_next());
+        self.is_plain_by_time()
+            && runtime::has_flag(flag::AHEAD)
+            && self.minds_no_lapse()
+            && self.awaited(kind, or).is_none_or(is_due)
     }
 
     /// The waits of the learnt order for the next event.
@@ -211,6 +224,7 @@ impl Replay {
 
     /// Below which timestamp no other thread may have an event left when the next event runs, and what ends the wait for
     /// that sooner; `None` if it need not wait at all.
+    #[inline(always)]
     fn awaited<'a>(&self, kind: Kind, or: Else<'a>) -> Option<(u64, Option<Follows<'a>>)> {
         let time = self.next_time;
         match or {

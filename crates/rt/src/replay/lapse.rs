@@ -84,6 +84,25 @@ impl Replay {
         }
     }
 
+    /// Whether none of them stands right before the next event or behind it.
+    #[inline(always)]
+    pub(super) fn is_far_from_lapses(&self) -> bool {
+        self.stand.at == 0 && self.lapses.position().is_none_or(|at| at > self.events + 1)
+    }
+
+    /// Whether that is so, and those of other threads are known not to hold the event up.
+    #[inline(always)]
+    pub(super) fn minds_no_lapse(&self) -> bool {
+        self.is_far_from_lapses() && self.is_before_others_lapses()
+    }
+
+    #[inline(always)]
+    fn is_before_others_lapses(&self) -> bool {
+        let (control, (until, births)) = (runtime::session(), self.stand.none_until);
+        control.lapses.load(Ordering::Relaxed) == 0
+            || self.next_time <= until && control.births.load(Ordering::Acquire) == births
+    }
+
     /// The thread goes on from the last of them.
     fn leave_last(&mut self) {
         self.stand.at = 0;
@@ -179,13 +198,8 @@ impl Thread {
     /// later replays do so, too.
     #[inline]
     pub(super) fn wait_for_lapses(&mut self) {
-        let control = runtime::session();
-        if control.lapses.load(Ordering::Relaxed) == 0 {
-            return;
-        }
-        let births = control.births.load(Ordering::Acquire);
-        let (time, known) = (self.replay.next_time, self.replay.stand.none_until);
-        if time > known.0 || births != known.1 {
+        if !self.replay.is_before_others_lapses() {
+            let (time, births) = (self.replay.next_time, runtime::session().births.load(Ordering::Acquire));
             let until = turn::wait_for_lapses(self.replay.slot(), self.index, time, |other, left| {
                 if self.replay.rule == Rule::Learning && left > 0 {
                     self.learn_lapses(other, left);

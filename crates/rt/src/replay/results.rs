@@ -10,11 +10,13 @@ use relive_trace::control::flag;
 use relive_trace::record::Record;
 
 /// Whether the next attempt of `kind` failed in the recording, and with which result.
-#[inline]
+#[inline(always)]
 pub fn failure(kind: Kind) -> Option<i32> {
-    if acting().replay.is_plain() {
-        return None;
-    }
+    if acting().replay.is_plain() { None } else { recorded_failure(kind) }
+}
+
+#[inline(never)]
+fn recorded_failure(kind: Kind) -> Option<i32> {
     prints::pass_over();
     signals::deliver_before_operation();
     failure_of_last(kind)
@@ -41,7 +43,7 @@ pub fn fails(kind: Kind) -> bool {
 }
 
 /// The recorded value of the next event, if one was stored.
-#[inline]
+#[inline(always)]
 pub fn value() -> Option<i64> {
     let r = &mut acting().replay;
     if r.is_plain() { None } else { r.recorded_value() }

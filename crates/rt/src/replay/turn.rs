@@ -46,7 +46,7 @@ fn progress<'a>(slot: &'a TurnSlot, reached: &'a AtomicU64) -> Progress<'a> {
 }
 
 /// Makes progress visible and wakes those it satisfies.
-#[inline]
+#[inline(always)]
 pub fn publish(slot: &TurnSlot, next: u64, events: u64, derived: bool) {
     slot.events.store(events, Ordering::Release);
     slot.awaited.handed_over.store(events, Ordering::Release);
@@ -151,13 +151,9 @@ pub fn wait_for_time(own: &TurnSlot, index: u32, time: u64, sooner: Sooner<'_>) 
         let mut waited = false;
         for (other, slot) in others(turns, index, settled, born) {
             let mut next = slot.awaited.next.load(Ordering::Acquire);
-            if next < time && sooner.passes(slot) {
-                passed = true;
-                continue;
-            }
             if next < time {
                 if !wait_until(own, slot, other, (&slot.awaited.next, &slot.awaited.next), time, sooner) {
-                    if !sooner.passes(slot) {
+                    if sooner.is_next() || !sooner.passes(slot) {
                         return None;
                     }
                     passed = true;
@@ -296,20 +292,21 @@ pub fn wait_for_end(own: &TurnSlot, other: u32, total: u64) {
     }
 }
 
-/// Looks so many rounds long whether `word` has reached `wanted`, or `is_next` says that it does not matter: then `false`.
+/// Looks so many rounds long whether `word` has reached `wanted`, or something is `sooner`: then `false`.
 #[inline]
 fn poll(
     rounds: u32,
+    slot: &TurnSlot,
     (polled, word): (&AtomicU64, &AtomicU64),
     wanted: u64,
-    is_next: impl Fn() -> bool,
+    sooner: Sooner<'_>,
 ) -> Option<bool> {
     for _ in 0..rounds {
         for spin in 0..SPINS {
             if polled.load(Ordering::Acquire) >= wanted {
                 return Some(true);
             }
-            if spin % LOOKS == 0 && is_next() {
+            if spin % LOOKS == 0 && sooner.is_next() {
                 return Some(false);
             }
             core::hint::spin_loop();
@@ -319,7 +316,8 @@ fn poll(
         }
         syscall::sched_yield();
     }
-    None
+    // Not before: the state is on a line that the other thread writes at each event.
+    sooner.passes(slot).then_some(false)
 }
 
 /// Waits for `word` to reach `wanted`; `polled` is never ahead of it and cheaper for its writer to have polled. `false` if
@@ -333,41 +331,35 @@ fn wait_until(
     wanted: u64,
     sooner: Sooner<'_>,
 ) -> bool {
-    let is_next = || sooner.is_next() || sooner.passes(slot);
-    if is_next() {
+    if sooner.is_next() {
         return false;
     }
     // Whoever waits behind this thread's next release need not wait for that, too.
-    races::waits();
-    if let Some(ended) = poll(ROUNDS_OF_MANY, (polled, word), wanted, is_next) {
+    races::pauses();
+    if let Some(ended) = poll(ROUNDS_OF_MANY, slot, (polled, word), wanted, sooner) {
         return ended;
     }
+    races::waits();
     own.waits_for.store(other, Ordering::Relaxed);
     own.wants.store(wanted, Ordering::Relaxed);
     own.state.store(state::WAITING, Ordering::Release);
-    let reached = wait_long(slot, (polled, word), wanted, is_next, sooner.follows.is_some());
+    let reached = wait_long(slot, (polled, word), wanted, sooner);
     own.state.store(state::RUNNING, Ordering::Release);
     reached
 }
 
 /// [`wait_until`] where others were not quick.
-fn wait_long(
-    slot: &TurnSlot,
-    (polled, word): (&AtomicU64, &AtomicU64),
-    wanted: u64,
-    is_next: impl Fn() -> bool,
-    looks: bool,
-) -> bool {
+fn wait_long(slot: &TurnSlot, (polled, word): (&AtomicU64, &AtomicU64), wanted: u64, sooner: Sooner<'_>) -> bool {
     let is_one_of_many = POLLING.fetch_add(1, Ordering::Relaxed) >= POLLING_MAX && runtime::has_flag(flag::DERIVED);
     let rounds = if is_one_of_many { 0 } else { ROUNDS - ROUNDS_OF_MANY };
-    let ended = poll(rounds, (polled, word), wanted, &is_next);
+    let ended = poll(rounds, slot, (polled, word), wanted, sooner);
     POLLING.fetch_sub(1, Ordering::Relaxed);
     if let Some(ended) = ended {
         return ended;
     }
     let stands = Cell::new(coming::Stands::default());
     let sleep_ms = match runtime::session().lapses.load(Ordering::Relaxed) {
-        _ if looks => LOOK_MS,
+        _ if sooner.follows.is_some() => LOOK_MS,
         0 => SLEEP_MS,
         _ => coming::LOOK_MS,
     };
@@ -377,7 +369,7 @@ fn wait_long(
             report::end_without_launcher();
         }
         stands.set(stands.get().or_passed(slot));
-        !is_next()
+        !sooner.is_next() && !sooner.passes(slot)
     })
 }
 

@@ -16,7 +16,7 @@ use alloc::vec::Vec;
 use core::ops::Range;
 use relive_order::{Family, Kind};
 use relive_race::{Clock, Line, Often, Open, Reads};
-use relive_sys::lock::{Guard, Lock};
+use relive_sys::lock::{Favoured, FavouredGuard};
 use relive_trace::control::flag;
 use relive_trace::races::{WATCH, word};
 
@@ -34,7 +34,7 @@ pub(super) struct Again {
 
 /// One thread's, on a line of its own: it alone takes this, but for who ends the process or forks.
 #[repr(align(128))]
-struct Mine(Lock<Reads>);
+struct Mine(Favoured<Reads>);
 
 impl Again {
     /// For so many threads.
@@ -44,12 +44,18 @@ impl Again {
     pub(super) fn new(pass: Pass, threads: u32) -> Self {
         let without = [flag::ATOMICS, flag::SEGMENTS, flag::EACH_READ].into_iter().any(runtime::has_flag);
         let may = pass == Pass::First && !without && runtime::session().in_vain == 0;
-        let one = |_| Mine(Lock::new(nothing_read()));
+        let one = |_| Mine(Favoured::new(nothing_read()));
         let threads = if may { threads } else { 0 };
         Self { threads: (0..threads).map(one).collect(), may, unsure: if may { unsure() } else { Vec::new() } }
     }
 
-    fn of(&self, thread: u32) -> Option<Guard<'_, Reads>> {
+    /// Those of the calling thread.
+    #[inline]
+    fn of(&self, me: u32) -> Option<FavouredGuard<'_, Reads>> {
+        self.may.then(|| self.threads[me as usize].0.lock_often())
+    }
+
+    fn of_other(&self, thread: u32) -> Option<FavouredGuard<'_, Reads>> {
         self.may.then(|| self.threads[thread as usize].0.lock())
     }
 }
@@ -165,8 +171,9 @@ impl State {
     /// The thread ends.
     pub(super) fn end_reads(&self, me: u32) {
         self.close(me);
-        if let Some(mut reads) = self.again.of(me) {
-            *reads = nothing_read();
+        if let Some(Mine(reads)) = self.again.threads.get(me as usize) {
+            *reads.lock() = nothing_read();
+            reads.retire();
         }
     }
 
@@ -204,7 +211,7 @@ impl State {
 
     /// What another thread did in the segment with this clock, at which nobody is within.
     pub(super) fn hold_others(&self, clock: &Clock, memory: &Elsewhere) {
-        let reads = self.again.of(clock.epoch().thread());
+        let reads = self.again.of_other(clock.epoch().thread());
         let kept = reads.as_deref().map_or(&[][..], Reads::open);
         self.gather(|found| {
             translation::look(
@@ -217,8 +224,9 @@ impl State {
     }
 
     /// Lines of which the first pass does not know, by reads that last, whether they race: the launcher has it done again.
+    #[inline(always)]
     pub(super) fn tell_unsure(&self, words: &mut Vec<u64>) {
-        if let Some((history, _)) = &self.history {
+        if let Some((history, _)) = self.history.as_ref().filter(|(history, _)| history.lasting().is_unsure()) {
             words.extend(history.lasting().take_unsure().into_iter().flat_map(|line| [word::UNSURE, line, 0]));
         }
     }

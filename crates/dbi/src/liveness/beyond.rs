@@ -1,0 +1,150 @@
+//! What is live where a block leads to.
+//!
+//! Loops with a branch in them are several blocks, and each would put two registers away
+//! and bring them back, although most loops leave some unused. So the code behind an exit is
+//! followed along all its ways, until each register was read or written. Whatever can't be
+//! followed (a call, a return, another page, too long a way) may read all of them.
+//!
+//! Only the block's own page is looked at: a file's code changes by calls on whole pages, so
+//! the block goes when what it counts on does. Registers that a function keeps for its caller
+//! stay live: an exception that a fault raises may come to a handler that reads them.
+//!
+//! Apart from the block's own walk, which goes backwards over instructions that are at hand.
+
+use super::{ALL, Live, NOTHING, effect};
+use crate::decode::{Flow, flow};
+use crate::host::Host;
+use crate::register::{Gpr, GprSet};
+use iced_x86::{Decoder, DecoderOptions, InstructionInfoFactory};
+
+const PAGE: usize = 4096;
+/// Instructions that are looked at for one exit, and for all of a block.
+const STEPS: usize = 128;
+const STEPS_OF_BLOCK: usize = 512;
+/// Ways that are followed for one exit.
+const WAYS: usize = 24;
+/// rbx, rsp, rbp, r12 to r15.
+const KEPT: [u8; 7] = [3, 4, 5, 12, 13, 14, 15];
+
+/// The page that a block begins in.
+pub(crate) struct Page {
+    start: u64,
+    bytes: [u8; PAGE],
+    length: usize,
+    steps: usize,
+}
+
+/// Ways that were met: where each begins, and what may still hold the value that it had at the exit.
+struct Ways {
+    met: [(u64, Live); WAYS],
+    count: usize,
+    live: Live,
+}
+
+impl Ways {
+    fn add(&mut self, start: u64, open: Live) {
+        let same = self.met[..self.count].iter().filter(|way| way.0 == start);
+        let new = same.fold(open, |new, way| new.minus(way.1));
+        if self.count == WAYS {
+            self.live = self.live.or(new);
+        } else if new != NOTHING {
+            self.met[self.count] = (start, new);
+            self.count += 1;
+        }
+    }
+}
+
+impl Page {
+    pub(crate) fn read(host: &impl Host, address: u64) -> Self {
+        let mut page = Self { start: address & !(PAGE as u64 - 1), bytes: [0; PAGE], length: 0, steps: STEPS_OF_BLOCK };
+        page.length = host.read(page.start, &mut page.bytes).min(PAGE);
+        page
+    }
+
+    /// What is live before the instruction at `target`; rather more.
+    pub(super) fn live_at(&mut self, target: u64, factory: &mut InstructionInfoFactory) -> Live {
+        let kept = KEPT.into_iter().map(Gpr::numbered).fold(GprSet::NONE, GprSet::with);
+        let mut ways = Ways { met: [(0, NOTHING); WAYS], count: 0, live: Live { registers: kept, flags: 0 } };
+        ways.add(target, ALL);
+        let (mut next, last_step) = (0, self.steps.saturating_sub(STEPS));
+        while next < ways.count {
+            let undecided = self.follow(ways.met[next], &mut ways, last_step, factory);
+            ways.live = ways.live.or(undecided);
+            next += 1;
+        }
+        ways.live
+    }
+
+    /// Follows one way. Returns what is still open where it can't be followed any further.
+    fn follow(
+        &mut self,
+        (start, mut open): (u64, Live),
+        ways: &mut Ways,
+        last_step: usize,
+        factory: &mut InstructionInfoFactory,
+    ) -> Live {
+        let Some(bytes) = self.bytes.get(start.wrapping_sub(self.start) as usize..self.length) else { return open };
+        for instruction in Decoder::with_ip(64, bytes, start, DecoderOptions::NONE) {
+            open = open.minus(ways.live);
+            if open == NOTHING || self.steps == last_step {
+                break;
+            }
+            self.steps -= 1;
+            let Ok(flow @ (Flow::Next | Flow::Conditional(_) | Flow::Jump(_))) = flow(&instruction) else { break };
+            let effect = effect(&instruction, factory);
+            ways.live = ways.live.or(open.minus(ALL.minus(effect.read)));
+            open = open.minus(effect.written);
+            if let Flow::Conditional(target) | Flow::Jump(target) = flow {
+                ways.add(target, open);
+            }
+            if let Flow::Jump(_) = flow {
+                return NOTHING;
+            }
+        }
+        open
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{ALL, PAGE, Page, STEPS, STEPS_OF_BLOCK};
+    use crate::register::Gpr;
+    use iced_x86::InstructionInfoFactory;
+    use iced_x86::code_asm::{CodeAssembler, eax, ebx, ecx, edx, rax, rcx};
+
+    /// Which registers are dead at the beginning of the code, which ends where its page does.
+    fn check(write: impl FnOnce(&mut CodeAssembler) -> Result<(), iced_x86::IcedError>, dead: &[Gpr]) {
+        let mut code = CodeAssembler::new(64).unwrap();
+        write(&mut code).unwrap();
+        let code = code.assemble(0).unwrap();
+        let mut page = Page { start: 0, bytes: [0; PAGE], length: code.len(), steps: STEPS_OF_BLOCK };
+        page.bytes[..code.len()].copy_from_slice(&code);
+        let live = page.live_at(0, &mut InstructionInfoFactory::new());
+        assert_eq!(ALL.minus(live).registers.registers().collect::<Vec<_>>(), dead);
+    }
+
+    #[test]
+    fn a_register_is_dead_if_every_way_writes_it_first() {
+        let write = |code: &mut CodeAssembler| {
+            let (mut round, mut other) = (code.create_label(), code.create_label());
+            code.set_label(&mut round)?;
+            code.jc(round)?;
+            code.mov(ebx, 1)?;
+            code.jz(other)?;
+            [eax, ecx, edx].into_iter().try_for_each(|register| code.mov(register, 1))?;
+            code.ret()?;
+            code.set_label(&mut other)?;
+            code.mov(rax, rcx)?;
+            code.mov(ecx, 1)
+        };
+        check(write, &[Gpr::RAX]);
+    }
+
+    #[test]
+    fn what_is_not_followed_reads_everything() {
+        check(|code| code.call(0).and_then(|()| code.mov(eax, 1)), &[]);
+        check(|code| code.syscall().and_then(|()| code.mov(edx, 1)), &[]);
+        check(|code| code.jz(PAGE as u64 + 8).and_then(|()| code.mov(eax, 1)), &[]);
+        check(|code| (0..STEPS).try_for_each(|_| code.nop()).and_then(|()| code.mov(eax, 1)), &[]);
+    }
+}
