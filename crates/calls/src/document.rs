@@ -56,13 +56,16 @@ type Is = fn(&Treatment) -> bool;
 
 fn treatments(f: &mut Formatter<'_>) -> fmt::Result {
     f.write_str("| treatment | meaning | calls |\n|---|---|---:|\n")?;
-    let rows: [(&str, &str, Is); 4] = [
+    let rows: [(&str, &str, Is); 5] = [
         ("emulate", "result and written memory come from the trace; the kernel is not asked in a replay", |t| {
             matches!(t, Treatment::Emulate(_))
         }),
         ("execute", "really done in a replay too", |t| matches!(t, Treatment::Execute(_))),
         ("refuse", "not done at all: fails so that programs fall back, in both runs", |t| {
             matches!(t, Treatment::Refuse(_))
+        }),
+        ("pretend", "not done at all: the program is told that it was, its user that it was not", |t| {
+            matches!(t, Treatment::Pretend)
         }),
         ("by request", "depends on an argument: see the lists below", |t| matches!(t, Treatment::ByRequest(_))),
     ];
@@ -86,6 +89,7 @@ fn call_row(f: &mut Formatter<'_>, number: usize, call: &Call) -> fmt::Result {
     match call.treatment {
         Treatment::Emulate(outputs) => treated(f, Resolved::Emulate(outputs))?,
         Treatment::Execute(effect) => treated(f, Resolved::Execute(effect))?,
+        Treatment::Pretend => treated(f, Resolved::Pretend)?,
         Treatment::Refuse(errno) => treated(f, Resolved::Refuse(errno))?,
         Treatment::ByRequest(request) => write!(f, "by request in argument {}", request.argument())?,
     }
@@ -93,7 +97,7 @@ fn call_row(f: &mut Formatter<'_>, number: usize, call: &Call) -> fmt::Result {
     match call.treatment {
         Treatment::Emulate(outputs) => places(f, outputs)?,
         Treatment::Execute(_) => places(f, execute_outputs(number))?,
-        Treatment::Refuse(_) | Treatment::ByRequest(_) => {}
+        Treatment::Refuse(_) | Treatment::Pretend | Treatment::ByRequest(_) => {}
     }
     f.write_str(" |\n")
 }
@@ -135,6 +139,7 @@ fn treated(f: &mut Formatter<'_>, resolved: Resolved) -> fmt::Result {
     match resolved {
         Resolved::Emulate(_) => f.write_str("emulate"),
         Resolved::Execute(effect) => write!(f, "execute: {}", effect.name()),
+        Resolved::Pretend => f.write_str("pretend"),
         Resolved::Refuse(errno) => write!(f, "refuse: {}", Errno(errno)),
     }
 }

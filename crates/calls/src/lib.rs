@@ -33,6 +33,8 @@ pub enum Treatment {
     Execute(Effect),
     /// Not done at all: fails with this (positive) errno so that programs fall back, in both runs.
     Refuse(u16),
+    /// Not done at all, and said to have succeeded, in both runs: a seccomp filter would judge the runtime's calls, too.
+    Pretend,
     /// The treatment depends on an argument: [`resolve`] says which it is.
     ByRequest(Request),
 }
@@ -46,6 +48,8 @@ pub enum Resolved {
     Execute(Effect),
     /// Not done at all: fails with this (positive) errno, in both runs.
     Refuse(u16),
+    /// Not done at all, and said to have succeeded, in both runs: a seccomp filter would judge the runtime's calls, too.
+    Pretend,
 }
 
 /// Why a call has to be done in a replay as well: what of the process it changes.

@@ -159,6 +159,7 @@ pub fn resolve(number: usize, arguments: &[usize; 6], memory: &impl Memory) -> R
     match call.treatment {
         Treatment::Emulate(outputs) => Ok(Resolved::Emulate(outputs)),
         Treatment::Execute(effect) => Ok(Resolved::Execute(effect)),
+        Treatment::Pretend => Ok(Resolved::Pretend),
         Treatment::Refuse(errno) => Ok(Resolved::Refuse(errno)),
         Treatment::ByRequest(request) => {
             let number = arguments[usize::from(request.argument())] as u32;

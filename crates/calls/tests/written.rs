@@ -66,6 +66,7 @@ fn outputs(name: &str, arguments: &[usize; 6], memory: &Process) -> &'static [Ou
     match resolve(number(name), arguments, memory).expect("a known call") {
         Resolved::Emulate(outputs) => outputs,
         Resolved::Execute(_) => execute_outputs(number(name)),
+        Resolved::Pretend => panic!("{name} is not made"),
         Resolved::Refuse(errno) => panic!("{name} is refused with {errno}"),
     }
 }

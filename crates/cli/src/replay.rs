@@ -161,7 +161,7 @@ fn why_it_ends(recording: &Recording, outcome: Option<Outcome>) -> String {
     let lacks = |file: &FileEntry| recording.process(file.process).is_none();
     match (stopped, outcome) {
         (None, Some(Outcome::Exited(_))) if recording.manifest.files.iter().any(lacks) => {
-            "there was no space to record one of its processes".to_owned()
+            "one of its processes had no space for its trace, or no way to it".to_owned()
         }
         (Some(stop::NO_SPACE), _) => "the disk was full".to_owned(),
         (Some(stop::NO_LAUNCHER), _) => "the recorder was killed".to_owned(),

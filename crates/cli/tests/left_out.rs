@@ -206,3 +206,22 @@ fn a_process_that_shares_its_makers_memory_ends_the_recording_and_spoils_nothing
         fs::remove_dir_all(site.path("trace")).expect("the trace");
     }
 }
+
+#[test]
+fn a_program_whose_sandbox_hides_the_recorder_runs_once() {
+    let site = Site::build();
+    let inner = "sh -c 'echo >> mark; date +%N'";
+    let recorded =
+        site.record(&format!("echo $(unshare -rn {inner}) $(unshare -rpf --mount-proc {inner})")).expect_code(0);
+    assert_eq!(recorded.stderr.matches("or outside its sandbox").count(), 2, "{}", recorded.stderr);
+    replays_say(&site, &recorded, "sh was not recorded and is not started");
+    assert_eq!(site.marks(), 2);
+}
+
+#[test]
+fn a_program_that_sees_the_trace_read_only_is_not_left_out() {
+    let site = Site::build();
+    let recorded = site.record("unshare -rm sh -c 'mount --bind -o ro trace trace && date +%N'").expect_code(0);
+    assert!(!recorded.text().is_empty());
+    replays_say(&site, &recorded, "");
+}

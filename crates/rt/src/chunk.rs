@@ -8,6 +8,7 @@
 //! open: programs close descriptors that they don't know.
 
 use crate::handed;
+use crate::handed::{EACCES, EROFS};
 use crate::held::{self, Held};
 use crate::inputs;
 use crate::limit;
@@ -323,10 +324,19 @@ fn map(offset: u64) -> Result<usize, u32> {
 }
 
 fn open() -> Result<u32, u32> {
+    const ENOENT: isize = -2;
     let (path, wanted) = (Path::data(runtime::process()), Wanted::Data(runtime::process()));
     let mut fd = handed::open(path.as_bytes(), syscall::O_RDWR, wanted);
     if fd < 0 {
         fd = handed::open(path.as_bytes(), syscall::O_RDWR | syscall::O_CREATE_NEW, wanted);
+    }
+    if matches!(fd, ENOENT | EACCES | EROFS) && runtime::mode() == Mode::Record {
+        report::line(format_args!(
+            "recording of process {} stopped: the trace's folder was removed, or is outside its sandbox; the program goes on, \
+             the trace is valid up to here",
+            runtime::pid()
+        ));
+        return Err(stop::REFUSED);
     }
     u32::try_from(fd).map_err(|_| stop::NO_SPACE)
 }

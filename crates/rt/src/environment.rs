@@ -17,7 +17,8 @@
 //! clock, held across the call: an address may be free for one thread only
 //! because another gave it back.
 //!
-//! *Refused*: an errno that makes programs fall back to other calls.
+//! *Refused*: an errno that makes programs fall back to other calls. A seccomp filter
+//! is not installed either, but said to be.
 //!
 //! *Unknown*: a request whose shape the table does not know ends the recording
 //! with a message. Guessing what the kernel wrote would replay something else.
@@ -58,6 +59,7 @@ mod told;
 mod unknown;
 mod unseen;
 mod visible;
+mod withheld;
 mod words;
 mod written;
 
@@ -353,7 +355,8 @@ pub unsafe fn call(number: usize, arguments: [usize; 6]) -> isize {
             Ok(Resolved::Refuse(_)) if runtime::mode() == Mode::Record && !writer::is_recorded(thread) => {
                 dispatch::program_call(number, &arguments)
             }
-            Ok(Resolved::Refuse(errno)) => -(errno as isize),
+            Ok(Resolved::Refuse(errno)) => withheld::refuse(number, errno),
+            Ok(Resolved::Pretend) => withheld::pretend_filter(number, &arguments),
             Ok(Resolved::Execute(effect)) => execute(thread, number, &arguments, effect),
             Err(named) => unknown::refuse(thread, number, &arguments, &named),
         };

@@ -1,5 +1,5 @@
 //! Files of the session that this process may not open by name, because it has
-//! become another user: the launcher hands them over.
+//! become another user or sees the trace on a read-only mount: the launcher hands them over.
 //!
 //! Apart from [`crate::held`] because a new image holds nothing yet.
 
@@ -8,7 +8,8 @@ use relive_sys::handed::ask;
 use relive_sys::syscall;
 use relive_trace::handed::{Wanted, launcher_of, name};
 
-const EACCES: isize = -13;
+pub(crate) const EACCES: isize = -13;
+pub(crate) const EROFS: isize = -30;
 
 /// Opens a file of the session, by its path or else as the launcher hands it over. As [`syscall::open`].
 pub fn open(path: &[u8], flags: u32, wanted: Wanted) -> isize {
@@ -31,5 +32,5 @@ fn from(launcher: u32, wanted: Wanted) -> Option<u32> {
 }
 
 fn or_handed(opened: isize, handed: impl FnOnce() -> Option<u32>) -> isize {
-    if opened == EACCES { handed().map_or(EACCES, |fd| fd as isize) } else { opened }
+    if matches!(opened, EACCES | EROFS) { handed().map_or(opened, |fd| fd as isize) } else { opened }
 }

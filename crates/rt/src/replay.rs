@@ -47,6 +47,7 @@ use entering::Locks;
 pub use entering::{await_next, enter, enter_apart, enter_at, enter_holding, enter_told};
 use relive_order::{CheckHash, Kind};
 use relive_trace::control::{TurnSlot, cause, flag, turn as state};
+use relive_trace::layout::LAPSES_SINCE;
 use relive_trace::record::{Record, instruction};
 pub use results::{fails, failure, failure_of_last, is_added_operation, take, value};
 pub use signals::{deliver_before_event, deliver_before_operation, deliver_computing, deliver_due, is_due};
@@ -173,7 +174,7 @@ impl Replay {
         self.slot = Some(&runtime::turns()[index as usize]);
         self.values = Cursor::new(stream, |r| !cursor::is_order(r) && !calls::is_full_sleep(r));
         self.derived = Cursor::new(plan.derived(recorded), |_| true);
-        if runtime::has_flag(flag::LAPSES) && runtime::has_flag(flag::ENVIRONMENT) {
+        if runtime::is_since(LAPSES_SINCE) && runtime::has_flag(flag::ENVIRONMENT) {
             self.lapses = Cursor::new(stream, calls::is_lapse);
         }
         self.total = recorded.events;
@@ -405,7 +406,7 @@ impl Replay {
             match self.values.at(self.events) {
                 Some(Record::Hash(expected)) if expected != self.hash.0 => self.hash_mismatch(expected),
                 Some(Record::Hash(_) | Record::Stream | Record::Print(_) | Record::Tally { .. }) => {
-                    self.values.advance()
+                    self.values.advance();
                 }
                 found => match found.or_else(|| self.values.at(self.events + 1)) {
                     Some(Record::Call { number: instruction::FORBIDDEN, .. }) => {

@@ -99,6 +99,12 @@ pub fn has_flag(bit: u32) -> bool {
     session().flags & bit != 0
 }
 
+/// Whether the recording has this format or a later one: a replay does what the runtime did that recorded it.
+#[inline]
+pub fn is_since(version: u32) -> bool {
+    session().recorded_version >= version
+}
+
 /// Whether the launcher has ended. Its parent may not have waited for it: it may be reading our output to the end first.
 pub fn has_lost_launcher() -> bool {
     relive_sys::proc::has_ended(session().launcher)

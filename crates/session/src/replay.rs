@@ -24,7 +24,7 @@ use relive_sys::slice::Short;
 use relive_trace::control::{IN_USE, flag, mode};
 use relive_trace::derived::{DerivedError, DerivedOrder};
 use relive_trace::layout::ENVIRONMENT_SINCE;
-use relive_trace::manifest::{self, Manifest};
+use relive_trace::manifest::{self, Level, Manifest};
 use relive_trace::plan_builder::PlanBuilder;
 use relive_trace::recording::{End, Recording};
 use rustix::process::Signal;
@@ -44,7 +44,6 @@ mod cast;
 mod debugging;
 mod ending;
 mod error;
-mod flags;
 mod known;
 mod learning;
 mod meeting;
@@ -348,6 +347,7 @@ impl Replayer {
             races: self.instrument.races.as_deref(),
             cpuid: &leaves,
         })?;
+        shared.replays_format(self.recording.manifest.format)?;
         known_code::Kept::load(&self.runtime, &shared);
         shared.tell(self.recording.manifest.start.as_ref().map_or(&[], |start| &start.told))?;
         shared.order(&Learnt::from_manifest(&self.recording.manifest.accesses))?;
@@ -377,6 +377,18 @@ impl Replayer {
             Some(Wrong::Missing(path)) => Err(ReplayError::Missing { folder, path }),
             Some(Wrong::Changed(path)) => Err(ReplayError::Rebuilt { folder, path }),
         }
+    }
+
+    fn own_flags(&self) -> u32 {
+        let flags = [
+            (flag::ENVIRONMENT, self.recording.manifest.environment_recorded),
+            (flag::ATOMICS, self.recording.manifest.level == Level::Atomics),
+            (flag::PACKED, self.packed.is_some()),
+            (flag::KEPT, self.images.has_kept()),
+            (flag::ALONE, self.cast.only().is_some()),
+            (flag::REBUILT, self.rebuilt),
+        ];
+        flags.into_iter().filter(|&(_, holds)| holds).fold(self.instrument.flags, |all, (flag, _)| all | flag)
     }
 
     fn start(&self, shared: &Shared, held: &Held, capture: bool) -> Result<Child, ReplayError> {

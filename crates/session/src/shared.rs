@@ -88,6 +88,7 @@ impl Shared {
         let head = Head { file: &file };
         head.u64(offset_of!(Control, magic), CONTROL_MAGIC)?;
         head.u32(offset_of!(Control, version), FORMAT_VERSION)?;
+        head.u32(offset_of!(Control, recorded_version), FORMAT_VERSION)?;
         head.u32(offset_of!(Control, mode), setup.mode)?;
         head.u32(offset_of!(Control, launcher), std::process::id())?;
         head.u32(offset_of!(Control, flags), setup.flags)?;
@@ -224,6 +225,14 @@ impl Shared {
         head.u64(offset_of!(Control, kept_count), kept as u64)?;
         head.u64(offset_of!(Control, files_offset), kept_offset - (files * size_of::<[u64; 4]>()) as u64)?;
         head.u64(offset_of!(Control, files_count), files as u64)
+    }
+
+    /// Says which format the recording has that is replayed.
+    ///
+    /// # Errors
+    /// What the system says.
+    pub fn replays_format(&self, version: u32) -> io::Result<()> {
+        Head { file: &self.file }.u32(offset_of!(Control, recorded_version), version)
     }
 
     /// The memory's file.

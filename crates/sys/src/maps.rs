@@ -48,6 +48,28 @@ pub fn each(mut visit: impl FnMut(Range<usize>)) {
     syscall::close(fd as u32);
 }
 
+/// Copies an open `maps` or `smaps` without the mappings that are `hidden`, by where they start and by their rights.
+pub fn copy_without(from: u32, to: u32, hidden: impl Fn(usize, &[u8]) -> bool) {
+    let (mut kept, mut used, mut hides) = ([0; PATH_MAX], 0, false);
+    each_line(from, |text| {
+        let mut fields = text.split(|&b| b == b' ');
+        // Other lines tell more of the mapping before.
+        if let Some(start) = fields.next()?.split(|&b| b == b'-').next().and_then(hexadecimal) {
+            hides = hidden(start as usize, fields.next()?);
+        }
+        if used + text.len() >= kept.len() {
+            syscall::write(to, &kept[..core::mem::take(&mut used)]);
+        }
+        if !hides {
+            kept[used..][..text.len()].copy_from_slice(text);
+            kept[used + text.len()] = b'\n';
+            used += text.len() + 1;
+        }
+        None::<()>
+    });
+    syscall::write(to, &kept[..used]);
+}
+
 /// Calls `visit` with range, rights and name of each mapping, which may have none. `false` if they can't be known.
 pub fn each_with_rights(mut visit: impl FnMut(Range<usize>, &[u8], &[u8])) -> bool {
     let fd = syscall::open(b"/proc/thread-self/maps\0", 0);

@@ -256,6 +256,14 @@ fn replace(place: usize, bytes: &[u8]) -> bool {
     write_code(place, &ITSELF) && write_code(place + 2, &bytes[2..]) && write_code(place, &bytes[..2])
 }
 
+/// Writes at most a page of memory that may be read-only, or code. `false` if the kernel does not.
+///
+/// # Safety
+/// What stands there must be the caller's to change.
+pub unsafe fn write_protected(place: usize, bytes: &[u8]) -> bool {
+    write_code(place, bytes)
+}
+
 /// By the kernel, because the code is not writable.
 fn write_code(place: usize, bytes: &[u8]) -> bool {
     let fd = syscall::open(b"/proc/self/mem\0", syscall::O_RDWR);

@@ -55,6 +55,7 @@ pub mod number {
     pub const SENDMSG: usize = 46;
     pub const RECVFROM: usize = 45;
     pub const RECVMSG: usize = 47;
+    pub const RECVMMSG: usize = 299;
     pub const GETSOCKOPT: usize = 55;
     pub const CLONE: usize = 56;
     pub const FORK: usize = 57;

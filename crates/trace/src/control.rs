@@ -91,6 +91,8 @@ pub struct Control {
     pub magic: u64,
     /// [`crate::layout::FORMAT_VERSION`].
     pub version: u32,
+    /// The version of the recording, which in a replay may be older.
+    pub recorded_version: u32,
     /// One of [`mode`].
     pub mode: AtomicU32,
     /// Process id of the launcher.

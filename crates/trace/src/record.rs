@@ -55,6 +55,24 @@ pub const COMPUTING: u32 = 1 << 31;
 /// stands there if the write before was another thread's.
 pub const SHOWN: u16 = 0xFFF6;
 
+/// Number by which [`Record::Call`] says that the call before changed memory which none of its arguments names: the result is
+/// the address, the bytes are what stands there now. An event of the address space follows.
+pub const CHANGED: u16 = 0xFFF7;
+
+/// Number by which [`Record::Call`] says that a descriptor which was inherited or received is the session's output: the result
+/// is four times the descriptor, plus 1 for standard output or 2 for standard error.
+pub const OUTPUT: u16 = 0xFFF8;
+
+/// What a number of [`Record::Call`] stands for that is no system call.
+pub fn name_of(number: u16) -> Option<&'static str> {
+    match number {
+        SHOWN => Some("shown"),
+        CHANGED => Some("changed"),
+        OUTPUT => Some("output"),
+        _ => instruction::name(number),
+    }
+}
+
 /// Numbers by which [`Record::Call`] tells instructions that read the outside from system calls.
 pub mod instruction {
     /// `rdtsc`; its result is the time.

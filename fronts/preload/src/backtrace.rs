@@ -17,10 +17,10 @@ mod unwind;
 
 use crate::real::real;
 use core::ffi::c_int;
-use relive_rt::runtime::has_flag;
+use relive_rt::runtime::is_since;
 use relive_rt::{Mode, mode};
 use relive_sys::{aside, front, syscall};
-use relive_trace::control::flag;
+use relive_trace::layout::BACKTRACES_SINCE;
 use scan::Scan;
 
 mod call {
@@ -29,9 +29,9 @@ mod call {
     real! { backtrace = c"backtrace", fn(places: *mut usize, count: c_int) -> c_int; }
 }
 
-/// Whether our frames are left out, which replays know by this flag; else only those of the front itself are.
-fn leaves_out(known_by: u32) -> bool {
-    mode() != Mode::Off && (mode() != Mode::Replay || has_flag(known_by))
+/// Whether our frames are left out, as they are since this format; else only those of the front itself are.
+fn leaves_out(since: u32) -> bool {
+    mode() != Mode::Off && is_since(since)
 }
 
 front!(
@@ -86,7 +86,7 @@ fn take(places: &mut [usize], caller: usize) -> usize {
         scan.see(place, caller);
     }
     scan.again();
-    let (mut kept, leaves_out) = (0, leaves_out(flag::BACKTRACES));
+    let (mut kept, leaves_out) = (0, leaves_out(BACKTRACES_SINCE));
     for at in 0..count {
         let place = places[at];
         if scan.shows(place, caller, leaves_out) {

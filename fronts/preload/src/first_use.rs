@@ -18,10 +18,10 @@ use crate::real::Real;
 use crate::variadic::{Call, entry, steps};
 use core::ffi::CStr;
 use relive_rt::object::Internal;
-use relive_rt::runtime::has_flag;
+use relive_rt::runtime::is_since;
 use relive_rt::{Mode, environment, mode};
 use relive_sys::trampoline::Frame;
-use relive_trace::control::flag;
+use relive_trace::layout::MODULES_SINCE;
 
 pub(crate) use settled::settle_before_threads;
 
@@ -46,7 +46,7 @@ enum Needs {
 
 /// Whether modules that libc opens come in turn with libraries that the program opens, and with new threads.
 fn opens_modules() -> bool {
-    mode() != Mode::Replay || has_flag(flag::MODULES)
+    mode() != Mode::Replay || is_since(MODULES_SINCE)
 }
 
 impl Needs {

@@ -20,11 +20,11 @@ use core::sync::atomic::{AtomicU32, AtomicUsize, Ordering};
 use relive_order::Kind;
 use relive_rt::environment::{give_to, take_from};
 use relive_rt::object::{self, Cell, Internal, internal};
-use relive_rt::runtime::has_flag;
+use relive_rt::runtime::is_since;
 use relive_rt::{Mode, arena, process, record, replay, thread};
 use relive_sys::trampoline::Frame;
 use relive_sys::{front, trampoline};
-use relive_trace::control::flag;
+use relive_trace::layout::HANDLERS_SINCE;
 
 mod call {
     use super::{c_int, real};
@@ -53,7 +53,7 @@ fn holds() -> bool {
 /// What the calling thread is doing as far as `exit` is concerned.
 fn in_exit() -> Mode {
     match among_others() {
-        Mode::Replay if !has_flag(flag::HANDLERS) => Mode::Off,
+        Mode::Replay if !is_since(HANDLERS_SINCE) => Mode::Off,
         mode => mode,
     }
 }

@@ -17,10 +17,10 @@ use core::mem::MaybeUninit;
 use core::sync::atomic::{AtomicU32, Ordering};
 use relive_order::Kind;
 use relive_rt::object::{Internal, internal};
-use relive_rt::runtime::has_flag;
+use relive_rt::runtime::is_since;
 use relive_rt::{Mode, mode, record, replay, report, thread};
 use relive_sys::trampoline::Frame;
-use relive_trace::control::flag;
+use relive_trace::layout::{FOUND_SINCE, LOOK_UPS_SINCE};
 
 /// Large enough for `struct dl_find_object`, whose content is of no interest here.
 type Found = [usize; 16];
@@ -109,7 +109,7 @@ impl Operation {
         match taking_part() {
             Mode::Off => false,
             Mode::Record => true,
-            Mode::Replay => !self.looks_up || has_flag(flag::LOOK_UPS),
+            Mode::Replay => !self.looks_up || is_since(LOOK_UPS_SINCE),
         }
     }
 }
@@ -182,7 +182,7 @@ pub(crate) fn is_since_found() -> bool {
     match taking_part() {
         Mode::Off => false,
         Mode::Record => true,
-        Mode::Replay => has_flag(flag::FOUND),
+        Mode::Replay => is_since(FOUND_SINCE),
     }
 }
 

@@ -27,7 +27,7 @@ use relive_rt::link::Link;
 use relive_rt::{Mode, chunk, environment as calls, mode, process, record, replay, report, runtime, thread};
 use relive_sys::syscall::number::EXECVE;
 use relive_sys::{aside, front};
-use relive_trace::control::flag;
+use relive_trace::layout::FORKS_SINCE;
 use relive_trace::layout::end;
 
 pub(crate) use environment::remember;
@@ -71,7 +71,7 @@ pub(crate) fn arrange() {
     let handler = match (mode(), calls::is_on()) {
         (Mode::Record, false) => prepare as *const (),
         (Mode::Record, true) => prepare_streams as *const (),
-        (Mode::Replay, true) if runtime::has_flag(flag::FORKS) => prepare_streams as *const (),
+        (Mode::Replay, true) if runtime::is_since(FORKS_SINCE) => prepare_streams as *const (),
         _ => return,
     };
     // SAFETY: a handler that keeps to what one may do, of a library that stays.

@@ -8,10 +8,10 @@
 
 use core::ffi::{CStr, c_char, c_int, c_uint, c_void};
 use core::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use relive_rt::runtime::has_flag;
+use relive_rt::runtime::is_since;
 use relive_rt::{Mode, environment, mode};
 use relive_sys::lookup::{self, next_symbol};
-use relive_trace::control::flag;
+use relive_trace::layout::LOOK_UPS_SINCE;
 
 /// A function of the next library, by name and, where it has several, version.
 #[derive(Debug)]
@@ -84,7 +84,7 @@ pub(crate) fn look_up_all() {
         return;
     }
     // What is not there takes memory of the program's heap, which a replay has as it was.
-    let is_known = mode() != Mode::Replay || !environment::is_on() || has_flag(flag::LOOK_UPS);
+    let is_known = mode() != Mode::Replay || !environment::is_on() || is_since(LOOK_UPS_SINCE);
     if !is_known || DONE.swap(true, Ordering::Relaxed) {
         return;
     }

@@ -17,7 +17,8 @@ use relive_sys::signal::{Context, Info};
 use relive_sys::start::{CONTROL, HANDOVER, Handover};
 use relive_sys::syscall::number::MMAP;
 use relive_sys::syscall::{self, syscall6};
-use relive_trace::control::{CONTROL_MAGIC, Control, ENV_CONTROL, flag, mode};
+use relive_trace::control::{CONTROL_MAGIC, Control, ENV_CONTROL, mode};
+use relive_trace::layout::NEAR_BREAK_SINCE;
 
 /// What lies between two times that the loader asks for.
 const TICK: u64 = 1000;
@@ -56,7 +57,8 @@ pub(crate) fn start(passed: &Passed) -> Option<&'static Places> {
     let control = map(fd);
     syscall::close(fd);
     let control = control?;
-    IS_BREAK_FAR.store(control.magic == CONTROL_MAGIC && control.flags & flag::FAR_BREAK != 0, Ordering::Relaxed);
+    IS_BREAK_FAR
+        .store(control.magic == CONTROL_MAGIC && control.recorded_version < NEAR_BREAK_SINCE, Ordering::Relaxed);
     let Some(leaves) = described(control) else {
         // SAFETY: what was just mapped, of which nothing is kept.
         unsafe { syscall::munmap(CONTROL, size_of::<Control>()) };

@@ -5,6 +5,7 @@
 use super::{EINVAL, ENODEV, EPERM, Row, executed, plain, refused, writes};
 use crate::Bytes::{Capped, Fixed};
 use crate::Effect::ThreadState;
+use crate::Resolved;
 use crate::table::out;
 
 /// Options that other architectures have are kept: the kernel answers, and writes nothing.
@@ -29,8 +30,7 @@ pub(super) const OPTIONS: &[Row] = &[
     writes("PR_GET_ENDIAN", 19, &[out(1, Fixed(4))]),
     plain("PR_SET_ENDIAN", 20),
     plain("PR_GET_SECCOMP", 21),
-    // A filter would be asked about the calls of the runtime.
-    refused("PR_SET_SECCOMP", 22, EINVAL),
+    Row { number: 22, name: "PR_SET_SECCOMP", resolved: Resolved::Pretend },
     plain("PR_CAPBSET_READ", 23),
     plain("PR_CAPBSET_DROP", 24),
     writes("PR_GET_TSC", 25, &[out(1, Fixed(4))]),

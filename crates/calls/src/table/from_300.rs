@@ -2,12 +2,12 @@
 //!
 //! Apart so that no file of the table is too long to read.
 
-use super::{E2BIG, EINVAL, ENOSYS, EOVERFLOW, EPERM, PLAIN, call, on, out};
+use super::{E2BIG, ENOSYS, EOVERFLOW, EPERM, PLAIN, call, on, out};
 use crate::Bytes::{Buffers, Counted, Fixed, Flagged, Handle, Result as Returned, Room};
 use crate::Call;
 use crate::Effect::{Exec, Memory, Schedule};
 use crate::Request::Prlimit;
-use crate::Treatment::{ByRequest, Emulate, Execute, Refuse};
+use crate::Treatment::{ByRequest, Emulate, Execute, Pretend};
 use crate::When::{Error, SuccessOr};
 
 #[rustfmt::skip]
@@ -40,8 +40,7 @@ pub(super) static CALLS: [Call; 35] = [
     // Newer kernels clear what is left of the room.
     call("sched_getattr", Emulate(&[out(1, Room { length: 2 })])),
     call("renameat2", PLAIN),
-    // A filter would be asked about the calls of the runtime.
-    call("seccomp", Refuse(EINVAL)),
+    call("seccomp", Pretend),
     call("getrandom", Emulate(&[out(0, Returned)])),
     call("memfd_create", PLAIN),
     /* 320 */

@@ -2,6 +2,7 @@
 //!
 //! Apart from telling how a call is treated because this is what nearly all come to that are not made again.
 
+use super::memory::changes;
 use super::program::Program;
 use super::shared::changed::Change;
 use super::{generated, itself, lapses, output, signals, told};
@@ -59,6 +60,8 @@ unsafe fn take_in(
         lapses::note_look(thread, number);
         output::wrote(thread, number, arguments, result);
         drop(writing);
+        output::received(thread, number, arguments, result);
+        changes::after(thread, number, arguments, result);
         output::follow(number, arguments, result);
         if result == 0 && replayed::is_sleep(number) {
             // A replay does not see it; what strikes before or after must be told apart.
@@ -124,6 +127,8 @@ pub(super) unsafe fn emulate(thread: &mut Thread, number: usize, arguments: &[us
         }
         output::show(number, arguments, result);
     }
+    output::received_again(number);
+    changes::make_again();
     // No timer of the program's runs: what struck while it computed on after the call strikes at its end.
     replay::deliver_computing();
     result

@@ -18,7 +18,7 @@ use relive_sys::lock::Lock;
 use relive_sys::syscall::number::{MADVISE, MMAP, MREMAP};
 use relive_sys::syscall::syscall6;
 use relive_sys::tls;
-use relive_trace::control::flag;
+use relive_trace::layout::HIGH_HEAP_SINCE;
 
 const READ_WRITE: usize = 3;
 /// `MAP_PRIVATE | MAP_ANONYMOUS | MAP_NORESERVE | MAP_FIXED_NOREPLACE`
@@ -49,7 +49,7 @@ const APART_START: usize = RANGE.end - (1 << 40) + (28 << 30);
 const HIGH_START: usize = RANGE.start + (2 << 30);
 
 fn start() -> usize {
-    if runtime::has_flag(flag::LOW_HEAP) { RANGE.start } else { HIGH_START }
+    if runtime::is_since(HIGH_HEAP_SINCE) { HIGH_START } else { RANGE.start }
 }
 
 fn is_apart(pointer: *const u8) -> bool {

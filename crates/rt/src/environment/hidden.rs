@@ -1,9 +1,15 @@
-//! `/proc/*/environ` where values of variables are kept out of the trace: whoever
-//! opens it gets a copy with letters in their place, the same that a replay has.
+//! Files of `/proc` of which the program gets a copy with something left out.
 //!
-//! Only a recording has to do with it, and only one that hides something.
+//! `environ`, where values of variables are kept out of the trace, has letters in their place,
+//! the same that a replay has. Its own `maps` and `smaps` are without our memory: collectors
+//! look through all that is listed there, a replay has other such memory, and the trace's
+//! mapping is longer than its file.
+//!
+//! Only a recording has to do with it.
 
 use crate::runtime;
+use relive_sys::maps;
+use relive_sys::start::{OWN, PIECES, SCRATCH};
 use relive_sys::syscall::number::{DUP3, FCNTL, LSEEK, MEMFD_CREATE};
 use relive_sys::syscall::{self, syscall6};
 use relive_trace::pattern::{self, PLACEHOLDER};
@@ -25,9 +31,7 @@ fn cover(descriptor: u32) {
     if !syscall::path_of(descriptor, &mut path).is_some_and(is_environment) {
         return;
     }
-    // SAFETY: a literal with its zero.
-    let copy = unsafe { syscall6(MEMFD_CREATE, c"environ".as_ptr().addr(), 0, 0, 0, 0, 0) };
-    let Ok(copy) = u32::try_from(copy) else { return };
+    let Some(copy) = empty_file() else { return };
     let (mut chunk, mut variable) = ([0; PATH_MAX], Variable::new());
     while let Ok(length @ 1..) = usize::try_from(syscall::read(descriptor, &mut chunk)) {
         chunk[..length].iter_mut().for_each(|byte| variable.pass(byte, is_hidden));
@@ -35,6 +39,27 @@ fn cover(descriptor: u32) {
     }
     replace(descriptor, copy);
     syscall::close(copy);
+}
+
+/// The program has opened the list of its own mappings.
+#[inline(never)]
+pub(super) fn cover_mappings(descriptor: u32) {
+    /// Under a lower limit on file size a long copy would end the program.
+    const ROOM: u64 = 64 << 20;
+    let Some(copy) = (syscall::file_limit()[0] >= ROOM).then(empty_file).flatten() else { return };
+    maps::copy_without(descriptor, copy, |start, rights| {
+        // Our code stays: unwinders that come through it look for its file.
+        (SCRATCH..relive_heap::RANGE.start).contains(&start)
+            || (OWN.start..PIECES.end).contains(&start) && rights.contains(&b'w')
+    });
+    replace(descriptor, copy);
+    syscall::close(copy);
+}
+
+fn empty_file() -> Option<u32> {
+    const MFD_CLOEXEC: usize = 1;
+    // SAFETY: a string.
+    u32::try_from(unsafe { syscall6(MEMFD_CREATE, c"proc".as_ptr().addr(), MFD_CLOEXEC, 0, 0, 0, 0) }).ok()
 }
 
 /// `/proc/N/environ`, `/proc/N/task/N/environ`.

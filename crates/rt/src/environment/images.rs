@@ -72,7 +72,8 @@ unsafe fn start(thread: &mut Thread, number: usize, arguments: &[usize; 6]) -> i
         if itself::handover().is_none() {
             return program_call(number, arguments);
         }
-        if !bare.is_null() && syscall::getpid() == runtime::pid() && has_control(environment) == Some(false) {
+        let control = control_in(environment);
+        if !bare.is_null() && syscall::getpid() == runtime::pid() && control == Some(0) {
             return core::mem::transmute::<*mut (), Bare>(bare)(number, arguments);
         }
         let list = arguments[if number == EXECVE { 1 } else { 2 }];
@@ -82,9 +83,10 @@ unsafe fn start(thread: &mut Thread, number: usize, arguments: &[usize; 6]) -> i
         if count.is_none() || file::find(number, arguments, desk).is_none() {
             desk.file[0] = 0;
         }
+        let control = control.filter(|&path| path != 0).map(|path| CStr::from_ptr(path as *const _));
         let result = match runtime::mode() {
             Mode::Replay => replay(thread, number, arguments, desk, words),
-            _ => record(thread, number, arguments, desk, words),
+            _ => record(thread, number, arguments, control, desk, words),
         };
         release(syscall::getpid());
         result
@@ -95,6 +97,7 @@ unsafe fn record(
     thread: &mut Thread,
     number: usize,
     arguments: &[usize; 6],
+    control: Option<&CStr>,
     desk: &mut Desk,
     words: &mut [usize],
 ) -> isize {
@@ -104,7 +107,7 @@ unsafe fn record(
         let mut starter = None;
         if let Some(handover) = itself::handover().filter(|_| desk.file[0] != 0 || desk.is_static != 0) {
             let found = match (desk.is_static, desk.is_go) {
-                (0, 0) => reach::starter(CStr::from_ptr(handover.starter)),
+                (0, 0) => reach::starter(CStr::from_ptr(handover.starter), control),
                 (0, _) => Err(Obstacle::Go),
                 _ => Err(Obstacle::Static),
             };
@@ -235,14 +238,16 @@ unsafe fn attempt(
     }
 }
 
-/// Whether an environment names the session; `None` if it is not readable.
-fn has_control(environment: usize) -> Option<bool> {
+/// Where an environment has the path of the session's memory: 0 if it has none, `None` if it is not readable.
+fn control_in(environment: usize) -> Option<usize> {
     const BYTES: usize = ENV_CONTROL.len() + 1;
-    let mut found = false;
+    let mut found = 0;
     each_pointer(environment, |_, entry| {
         let mut start = [0u8; BYTES];
-        found = memory::read(entry, &mut start) && start.strip_suffix(b"=") == Some(ENV_CONTROL.as_bytes());
-        !found
+        if memory::read(entry, &mut start) && start.strip_suffix(b"=") == Some(ENV_CONTROL.as_bytes()) {
+            found = entry + BYTES;
+        }
+        found == 0
     })?;
     Some(found)
 }

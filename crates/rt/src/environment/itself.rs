@@ -37,6 +37,16 @@ pub fn file_behind(path: &CStr) -> Option<&'static CStr> {
     handover().filter(|_| own).map(|handover| unsafe { CStr::from_ptr(handover.file) })
 }
 
+/// Whether a descriptor is of a file with one of these names in this process's folder of `/proc`, or in one of its threads'.
+pub(super) fn is_open_as(descriptor: u32, names: &[&[u8]]) -> bool {
+    let mut path = [0; 64];
+    let Some(rest) = syscall::path_of(descriptor, &mut path).and_then(|path| path.strip_prefix(b"/proc/")) else {
+        return false;
+    };
+    let mut parts = rest.split(|&byte| byte == b'/');
+    parts.next().and_then(decimal) == Some(own_id()) && parts.next_back().is_some_and(|name| names.contains(&name))
+}
+
 fn decimal(text: &[u8]) -> Option<u32> {
     text.iter().try_fold(0u32, |value, &byte| value.checked_mul(10)?.checked_add((byte as char).to_digit(10)?))
 }
@@ -132,8 +142,12 @@ unsafe fn is_in_proc(path: *const u8) -> bool {
 unsafe fn answer_by_name(number: usize, arguments: &[usize; 6], result: isize, index: usize) -> isize {
     // SAFETY: the kernel has just read it.
     let path = unsafe { CStr::from_ptr(arguments[index] as *const c_char) };
+    let is_opened = matches!(number, OPEN | OPENAT | OPENAT2) && result >= 0;
+    if is_opened && path.to_bytes().ends_with(b"maps") && is_open_as(result as u32, &[b"maps", b"smaps"]) {
+        hidden::cover_mappings(result as u32);
+    }
     let Some(file) = file_behind(path) else { return result };
-    if matches!(number, OPEN | OPENAT | OPENAT2) && result >= 0 {
+    if is_opened {
         syscall::close(result as u32);
     }
     let mut given = *arguments;

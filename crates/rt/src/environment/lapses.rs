@@ -26,7 +26,7 @@ use crate::replay::lapse::{self, OTHERS_MAX};
 use crate::runtime;
 use crate::thread::{self, Thread};
 use relive_sys::syscall::number::{EPOLL_PWAIT, EPOLL_WAIT, POLL};
-use relive_trace::control::flag;
+use relive_trace::layout::LAPSES_SINCE;
 
 /// In a process with more threads nobody is asked how far it is.
 const THREADS_MAX: usize = 1000;
@@ -106,7 +106,7 @@ pub(super) fn note_look(thread: &mut Thread, number: usize) {
 
 /// The end of such a call in a replay, which counts it; `filler` comes to what stands with it.
 pub(super) fn end_again(filler: &mut Filler) {
-    if runtime::has_flag(flag::LAPSES) {
+    if runtime::is_since(LAPSES_SINCE) {
         filler.skip(filler.left());
         lapse::end_counted();
     }

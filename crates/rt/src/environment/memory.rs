@@ -6,31 +6,32 @@
 //! back. What a mapped file holds is input: it is kept in the recording, except
 //! for programs and libraries, which stand there by name, size and time.
 
-use super::alone;
+mod again;
+pub(super) mod changes;
+mod copies;
+
 use super::generated;
 use super::instructions;
 use super::ordered::Ordered;
 use super::packed;
 use super::segments;
-use super::shared::{self, SHARED};
+use super::shared;
 use super::space::Space;
 use super::unknown;
 use super::visible;
 use crate::object::{self, Cell, Internal, internal};
-use crate::races;
-use crate::replay::calls::{self as replayed, Filler, Taken};
+use crate::replay::calls as replayed;
 use crate::runtime::{self, Mode};
 use crate::thread::Thread;
-use crate::{record, replay, report, writer};
+use crate::{record, report, writer};
 use relive_order::Kind;
 use relive_sys::dispatch;
 use relive_sys::lock::Guard;
 use relive_sys::start::Handover;
 use relive_sys::syscall::number::{
-    BRK, MMAP, MPROTECT, MREMAP, MUNMAP, PKEY_MPROTECT, PROCESS_VM_READV, PROCESS_VM_WRITEV, SHMAT, SHMDT,
+    BRK, MADVISE, MMAP, MPROTECT, MREMAP, MUNMAP, PKEY_MPROTECT, PROCESS_VM_READV, PROCESS_VM_WRITEV, SHMAT, SHMDT,
 };
 use relive_sys::syscall::{self, Stat, syscall6};
-use relive_trace::control::flag;
 use relive_trace::opened::NAMED;
 
 const PAGE: usize = 4096;
@@ -45,8 +46,6 @@ const MAP_PRIVATE: usize = 2;
 const MAP_FIXED: usize = 0x10;
 const MAP_ANONYMOUS: usize = 0x20;
 const MAP_FIXED_NOREPLACE: usize = 0x10_0000;
-const MREMAP_MAYMOVE: usize = 1;
-const MREMAP_FIXED: usize = 2;
 
 /// First byte of what is kept of a mapped file: its contents follow.
 const CONTENTS: u8 = b'C';
@@ -118,6 +117,10 @@ pub(super) unsafe fn carry_out(thread: &mut Thread, number: usize, arguments: &[
         // SAFETY: the caller's promise.
         return unsafe { segments::carry_out(thread, number, arguments) };
     }
+    if number == MADVISE {
+        // SAFETY: the caller's promise.
+        return unsafe { changes::advise(thread, arguments) };
+    }
     if !matches!(number, MMAP | MUNMAP | BRK | MREMAP) {
         // No address is chosen. What is a mapping of a file in the recording, with the file's own rights, is none in a
         // replay: so the answer is the recorded one.
@@ -130,14 +133,22 @@ pub(super) unsafe fn carry_out(thread: &mut Thread, number: usize, arguments: &[
                 writer::append_call(thread, number, result, &|_| {});
             }
             if matches!(number, MPROTECT | PKEY_MPROTECT) && result == 0 {
-                generated::appears(&(arguments[0]..arguments[0].saturating_add(arguments[1])), arguments[2]);
+                let range = arguments[0]..arguments[0].saturating_add(arguments[1]);
+                generated::appears(&range, arguments[2]);
+                if runtime::mode() == Mode::Record && arguments[2] & PROT_WRITE != 0 {
+                    copies::hold(&mut space()).may_be_written(&range);
+                }
             }
             return result;
         }
     }
     match runtime::mode() {
-        // SAFETY: the caller's promise.
-        Mode::Replay => unsafe { replay(number, arguments) },
+        Mode::Replay => {
+            // SAFETY: the caller's promise.
+            let result = unsafe { again::replay(number, arguments) };
+            changes::make_again();
+            result
+        }
         // SAFETY: the caller's promise.
         _ => unsafe { record(thread, number, arguments) },
     }
@@ -171,9 +182,14 @@ unsafe fn record(thread: &mut Thread, number: usize, arguments: &[usize; 6]) -> 
             MREMAP => space.remap(arguments),
             _ => space.set_break(arguments),
         };
+        let is_zeros = number == MMAP
+            && arguments[3] & MAP_ANONYMOUS == 0
+            && syscall::file_stat(arguments[4] as u32).is_some_and(|it| it.is_zeros());
+        let arguments = &if is_zeros { as_anonymous(arguments) } else { *arguments };
+        let grown = copies::hold(&mut space).follow(number, arguments, result);
         let mut file = None;
         if number == MMAP && result > 0 && arguments[3] & MAP_ANONYMOUS == 0 {
-            file = record_file(thread, arguments, result);
+            file = record_file(thread, &mut space, arguments, result);
             mapped_code(arguments, result, arguments[4] as u32);
         } else {
             writer::append_call(thread, number, result, &|_| {});
@@ -190,8 +206,14 @@ unsafe fn record(thread: &mut Thread, number: usize, arguments: &[usize; 6]) -> 
             // In a replay the lock on the address space is held until then.
             record::raise(&internal(Internal::Memory).clock);
         }
+        changes::keep(thread, grown);
         result
     }
+}
+
+/// The arguments of an `mmap` without its file.
+fn as_anonymous(&[address, length, protection, flags, ..]: &[usize; 6]) -> [usize; 6] {
+    [address, length, protection, flags | MAP_ANONYMOUS, usize::MAX, 0]
 }
 
 /// Changes code that was just mapped from a file.
@@ -238,15 +260,14 @@ fn replaced(number: usize, arguments: &[usize; 6], result: isize) {
     }
 }
 
-unsafe fn syscall6_of(number: usize, arguments: &[usize; 6]) -> isize {
-    let a = arguments;
-    // SAFETY: the caller's promise.
-    unsafe { syscall6(number, a[0], a[1], a[2], a[3], a[4], a[5]) }
-}
-
 /// Keeps what a file shows in the memory just mapped. Returns its clock if it is shared.
 #[inline(never)] // Its buffers would weigh on the stack of every call.
-unsafe fn record_file(thread: &mut Thread, arguments: &[usize; 6], result: isize) -> Option<&'static Cell> {
+unsafe fn record_file(
+    thread: &mut Thread,
+    space: &mut Space,
+    arguments: &[usize; 6],
+    result: isize,
+) -> Option<&'static Cell> {
     let [_, length, protection, flags, fd, offset] = *arguments;
     let fd = fd as u32;
     let Some(size) = syscall::file_size(fd) else {
@@ -291,6 +312,8 @@ unsafe fn record_file(thread: &mut Thread, arguments: &[usize; 6], result: isize
                 refuse(thread, "more shared memory than a replay has room for");
             }
         } else {
+            copies::hold(space).add(arguments, result as usize);
+            changes::forget_descriptors();
             writer::append_call(thread, MMAP, result, &|visit| {
                 visit(tag.as_ptr().addr(), 1);
                 if held_at > 0 && held > 0 {
@@ -316,64 +339,6 @@ pub(super) fn refuse(thread: &mut Thread, what: &str) {
     unknown::end_here(thread);
 }
 
-unsafe fn replay(number: usize, arguments: &[usize; 6]) -> isize {
-    let taken = replayed::take(number);
-    replay::enter(Kind::LibcCall, 0);
-    let mut space = SPACE.in_any_order();
-    if number == MMAP && runtime::has_flag(flag::FILES) && is_shared_file(arguments, &taken) {
-        replay::leave(Kind::LibcCall, &[internal(Internal::Memory)], false);
-        replay::enter(Kind::LibcCall, 0);
-        // SAFETY: the caller's promise; the recording had the memory at the same address.
-        let file = unsafe { replay_shared(arguments, taken.result as usize, taken.filler().as_new()) };
-        races::fresh(taken.result as usize, arguments[1]);
-        replay::leave(Kind::LibcCall, &[file], false);
-        return taken.result;
-    }
-    // SAFETY: the caller's promise; the recording had the memory at the same addresses.
-    unsafe {
-        match (number, taken.result) {
-            (_, error) if error < 0 => {}
-            (MMAP, _) => {
-                replay_mmap(arguments, &taken);
-                races::fresh(taken.result as usize, arguments[1]);
-            }
-            (MREMAP, _) => replay_mremap(arguments, taken.result as usize),
-            (BRK, end) => {
-                // Not what the program asked for: a limit that forbade it may allow it now.
-                let found = space.set_break(&[end as usize, 0, 0, 0, 0, 0]);
-                if found != end {
-                    replayed::misplaced(end as usize, found);
-                }
-            }
-            _ => {
-                let found = syscall6_of(number, arguments);
-                if found != taken.result {
-                    replayed::misplaced(taken.result as usize, found);
-                }
-                replaced(number, arguments, found);
-            }
-        }
-    }
-    replay::leave(Kind::LibcCall, &[internal(Internal::Memory)], false);
-    drop(space);
-    taken.result
-}
-
-unsafe fn replay_mremap(arguments: &[usize; 6], recorded: usize) {
-    let [old, old_length, new_length, flags, ..] = *arguments;
-    let flags = if recorded == old { flags & !MREMAP_MAYMOVE } else { flags | MREMAP_MAYMOVE | MREMAP_FIXED };
-    // SAFETY: the caller's promise.
-    let found = unsafe { syscall6(MREMAP, old, old_length, new_length, flags, recorded, 0) };
-    if found != recorded as isize {
-        replayed::misplaced(recorded, found);
-    }
-    let stays = if recorded == old { old_length.next_multiple_of(PAGE).min(new_length) } else { 0 };
-    if new_length > stays {
-        races::fresh(recorded + stays, new_length - stays);
-    }
-    replaced(MREMAP, arguments, found);
-}
-
 /// The program's own choice of an address may replace what is there, the kernel's never does.
 pub(super) fn placed(flags: usize) -> usize {
     if flags & MAP_FIXED != 0 { flags } else { flags | MAP_FIXED_NOREPLACE }
@@ -388,90 +353,5 @@ pub(super) unsafe fn map_at(address: usize, length: usize, protection: usize, fl
     let found = unsafe { syscall6(MMAP, address, length, protection, flags, fd, offset) };
     if found != address as isize {
         replayed::misplaced(address, found);
-    }
-}
-
-/// Whether this is a mapping of a file that is written and shared.
-fn is_shared_file(arguments: &[usize; 6], taken: &Taken) -> bool {
-    let mut tag = [0u8];
-    if taken.result > 0 && arguments[3] & MAP_ANONYMOUS == 0 {
-        // SAFETY: a local array.
-        unsafe { taken.filler().fill(tag.as_mut_ptr().addr(), 1) };
-    }
-    tag[0] == SHARED
-}
-
-/// Such a mapping; returns the file's clock.
-///
-/// # Safety
-/// The recording had it at this address.
-unsafe fn replay_shared(arguments: &[usize; 6], address: usize, mut filler: Filler) -> &'static Cell {
-    let mut tag = [0u8];
-    alone::has_shared_memory();
-    // SAFETY: the caller's promise, and a local array.
-    let file = unsafe {
-        filler.fill(tag.as_mut_ptr().addr(), 1);
-        shared::replay(arguments, address, filler)
-    };
-    generated::may_change(arguments[2]);
-    file
-}
-
-unsafe fn replay_mmap(arguments: &[usize; 6], taken: &Taken) {
-    let (address, mut filler) = (taken.result as usize, taken.filler().as_new());
-    let [_, length, protection, flags, fd, offset] = *arguments;
-    let none = usize::MAX;
-    let mut tag = [0u8];
-    // SAFETY: the caller's promise, and local arrays.
-    unsafe {
-        if flags & MAP_ANONYMOUS != 0 {
-            if flags & MAP_TYPE == MAP_SHARED {
-                alone::has_shared_memory();
-            }
-            map_at(address, length, protection, placed(flags), fd, offset);
-            mapped_empty(MMAP, arguments, address as isize);
-            return filler.finish(MMAP);
-        }
-        if is_shared_file(arguments, taken) {
-            replay_shared(arguments, address, filler);
-            return;
-        }
-        filler.fill(tag.as_mut_ptr().addr(), 1);
-        if tag[0] == NAMED {
-            return replay_named(arguments, address, filler);
-        }
-        let anonymous = placed(flags & MAP_FIXED) | MAP_PRIVATE | MAP_ANONYMOUS;
-        map_at(address, length, PROT_READ | PROT_WRITE, anonymous, none, 0);
-        filler.fill(address, filler.left());
-        filler.finish(MMAP);
-        syscall6(MPROTECT, address, length, protection, 0, 0, 0);
-        generated::may_change(protection);
-    }
-}
-
-/// A program or library must be the one that was mapped in the recording.
-#[inline(never)] // Its buffers would weigh on the stack of every call.
-unsafe fn replay_named(arguments: &[usize; 6], address: usize, mut filler: Filler) {
-    let [_, length, protection, flags, _, offset] = *arguments;
-    let mut recorded: Identity = [0; 3];
-    let mut path = [0u8; PATH_MAX + 1];
-    // SAFETY: local arrays; the caller's promise.
-    unsafe {
-        filler.fill(recorded.as_mut_ptr().addr(), IDENTITY_BYTES);
-        let length_of_path = filler.left().min(PATH_MAX);
-        filler.fill(path.as_mut_ptr().addr(), length_of_path);
-        filler.finish(MMAP);
-        let found = packed::open_kept(&path[..length_of_path], recorded).or_else(|| {
-            let fd = u32::try_from(packed::open(&path[..=length_of_path])).ok()?;
-            (syscall::file_stat(fd).map(|stat| identity_of(&stat)) == Some(recorded)).then_some(fd)
-        });
-        let Some(fd) = found else {
-            let name = core::str::from_utf8(&path[..length_of_path]).unwrap_or("a library");
-            report::line(format_args!("{name} is not the file that was mapped in the recording; restore it"));
-            replayed::diverge(MMAP);
-        };
-        map_at(address, length, protection, placed(flags), fd as usize, offset);
-        mapped_code(arguments, address as isize, fd);
-        syscall::close(fd);
     }
 }

@@ -12,7 +12,7 @@ use crate::{process, record, replay, thread};
 use core::sync::atomic::Ordering;
 use relive_order::Kind;
 use relive_sys::lock::{Guard, Lock};
-use relive_trace::control::flag;
+use relive_trace::layout::FORKS_SINCE;
 
 /// A value that threads use in the recorded order.
 #[derive(Debug)]
@@ -89,7 +89,7 @@ pub(super) fn hold_both<A, B>(
             record::raise(&cells[1].clock);
             held
         }
-        Mode::Replay if !runtime::has_flag(flag::FORKS) => (first.enter(), second.enter()),
+        Mode::Replay if !runtime::is_since(FORKS_SINCE) => (first.enter(), second.enter()),
         Mode::Replay => {
             replay::enter_apart(Kind::LibcCall, 0);
             let held = (first.lock.lock(), second.lock.lock());

@@ -5,17 +5,19 @@
 mod given;
 mod opened;
 mod order;
+mod passed;
 pub mod prints;
 mod writing;
 
 pub(super) use given::{check, compare};
 pub(super) use opened::opened;
+pub(super) use passed::{received, received_again};
 pub(super) use writing::begin;
 
 use super::{alone, descriptors};
 use crate::replay::calls as replayed;
 use crate::runtime::{self, Mode};
-use crate::thread::Thread;
+use crate::thread::{self, Thread};
 use crate::{record, replay};
 use core::sync::atomic::{AtomicU32, Ordering};
 use relive_sys::syscall::number::{
@@ -27,6 +29,8 @@ use relive_trace::control::flag;
 /// Descriptors that an image may start with, the standard ones and those that a shell has duplicated: as many as have
 /// room in the value that a recording keeps.
 const INHERITED: usize = size_of::<i64>();
+/// Further ones are looked at up to here, a call for each: bash counts its own from 10 up and from 63 down.
+const INHERITED_MAX: u32 = 128;
 
 /// Finds out, or is told by the recording, which of the first descriptors are the session's: in a pipeline the first
 /// program's output is not.
@@ -36,8 +40,14 @@ pub(super) fn start() {
             let shown = (0..INHERITED).fold(0, |bits, fd| bits | i64::from(session_output(fd as u32)) << (8 * fd));
             record::value(shown);
             begin_with(shown);
+            if let Some(thread) = thread::current_if_known() {
+                (INHERITED as u32..INHERITED_MAX).for_each(|fd| passed::keep(thread, fd));
+            }
         }
-        Mode::Replay => begin_with(replay::value().unwrap_or(0)),
+        Mode::Replay => {
+            begin_with(replay::value().unwrap_or(0));
+            passed::recall();
+        }
         Mode::Off => {}
     }
 }

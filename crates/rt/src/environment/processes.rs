@@ -30,6 +30,8 @@ const CLONE_VM: usize = 0x100;
 const CLONE_VFORK: usize = 0x4000;
 const CLONE_SETTLS: usize = 0x8_0000;
 const CLONE_THREAD: usize = 0x1_0000;
+/// `CLONE_NEWNS` to `CLONE_NEWNET`. What a process saw in such is recorded, and whoever replays may not have the right.
+const NAME_SPACES: usize = 0x7E02_0000;
 /// Held while a process is made.
 static FORKS: Ordered<()> = Ordered::new(Internal::Processes, ());
 
@@ -121,7 +123,8 @@ pub(super) unsafe fn create_directly(number: usize, arguments: &[usize; 6]) -> O
     match number {
         // Without a stack of its own a child that shares memory would run on its parent's, and on our handler's frame.
         CLONE if arguments[0] & CLONE_THREAD == 0 => {
-            let given = [arguments[0] & !CLONE_VM, arguments[1], arguments[2], arguments[3], arguments[4], 0];
+            let without = if runtime::mode() == Mode::Replay { CLONE_VM | NAME_SPACES } else { CLONE_VM };
+            let given = [arguments[0] & !without, arguments[1], arguments[2], arguments[3], arguments[4], 0];
             // SAFETY: the program's own call.
             Some(unsafe { fork(CLONE, &given) })
         }

@@ -1,6 +1,7 @@
 //! Calls that only ask or read, in a recording: most of all calls are of these few
 //! kinds, and what is special about the others need not be looked for.
 
+use super::memory::changes;
 use super::shared::changed;
 use super::{descriptors, generated, identity, itself, lapses, output, signals, system_v};
 use crate::replay::calls as replayed;
@@ -138,6 +139,7 @@ unsafe extern "C" fn keep(number: usize, arguments: usize, result: usize, _: usi
         if row.class == Class::Descriptor {
             descriptors::follow(number, arguments, result);
         }
+        changes::after(thread, number, arguments, result);
         output::opened(number, arguments, result);
         if generated::is_owed(thread) {
             generated::pay(thread);

@@ -39,6 +39,7 @@ use crate::{races, runtime};
 use core::sync::atomic::Ordering;
 use relive_order::Kind;
 use relive_trace::control::flag;
+use relive_trace::layout::{ATOMICS_TELL_SINCE, LOCKS_SINCE};
 use relive_trace::record::{GAP_UNTOLD, Record};
 
 /// What makes it a thread's turn by timestamps, other than that all others are behind its event.
@@ -166,7 +167,7 @@ pub(super) enum Locks {
 impl Locks {
     /// At a thread's start.
     pub(super) fn at_start() -> Self {
-        if runtime::has_flag(flag::LOCKS) { Self::Own } else { Self::Unknown }
+        if runtime::is_since(LOCKS_SINCE) { Self::Own } else { Self::Unknown }
     }
 
     fn gap(self) -> u64 {
@@ -186,7 +187,7 @@ impl Replay {
         match self.order.at(self.events) {
             Some(Record::Behind { gap }) => gap,
             None if kind == Kind::Lock => self.locks.gap(),
-            None if kind == Kind::Atomic && runtime::has_flag(flag::ATOMICS_TELL) => self.locks.gap(),
+            None if kind == Kind::Atomic && runtime::is_since(ATOMICS_TELL_SINCE) => self.locks.gap(),
             _ => 0,
         }
     }

@@ -13,6 +13,8 @@ pub struct Stat {
     pub mode: u32,
     /// User and group.
     pub owner: [u32; 2],
+    /// The device that it stands for, if it is one.
+    pub device: u64,
     /// Bytes.
     pub size: u64,
     /// Last change of its contents: seconds and nanoseconds.
@@ -30,6 +32,7 @@ pub fn file_stat(fd: u32) -> Option<Stat> {
         identity: [stat[0], stat[1]],
         mode: stat[3] as u32,
         owner: [(stat[3] >> 32) as u32, stat[4] as u32],
+        device: stat[5],
         size: stat[6],
         changed: [stat[11], stat[12]],
         status_changed: [stat[13], stat[14]],
@@ -121,12 +124,19 @@ impl Stat {
 
     /// Whether it is a regular file.
     pub fn is_regular(&self) -> bool {
-        const TYPE: u32 = 0o170_000;
         const REGULAR: u32 = 0o100_000;
         self.mode & TYPE == REGULAR
     }
+
+    /// Whether it is `/dev/zero`, which maps as anonymous memory does.
+    pub fn is_zeros(&self) -> bool {
+        const CHARACTERS: u32 = 0o020_000;
+        const ZERO: u64 = 0x105;
+        self.mode & TYPE == CHARACTERS && self.device == ZERO
+    }
 }
 
+const TYPE: u32 = 0o170_000;
 const PRIME: u64 = 0x9E37_79B9_7F4A_7C15;
 
 fn mixed(name: u64, part: u64) -> u64 {

@@ -12,8 +12,6 @@ pub const DEBUGGER: u32 = 4;
 pub const MEMBARRIER: u32 = 8;
 /// The program may be another build: operations on streams that the recording does not have run without an event.
 pub const REBUILT: u32 = 16;
-/// Besides [`REBUILT`]: the recording marks its prints, so others may be added; see [`crate::layout::PRINTS_SINCE`].
-pub const PRINTS: u32 = 1 << 31;
 /// What the program takes from outside is part of the recording.
 pub const ENVIRONMENT: u32 = 32;
 /// The files of a packed trace stand for those of the machine.
@@ -35,32 +33,8 @@ pub const KEPT: u32 = 1 << 16;
 /// By timestamps, events need not wait for smaller ones that can't matter to them. Only where a replay that diverges is
 /// tried again without.
 pub const AHEAD: u32 = 1 << 17;
-/// The recording tells of locks whom they follow; see [`crate::layout::LOCKS_SINCE`].
-pub const LOCKS: u32 = 1 << 19;
 /// Instructions that change memory indivisibly are events.
 pub const ATOMICS: u32 = 1 << 20;
-/// The recording tells of them whom they follow; see [`crate::layout::ATOMICS_TELL_SINCE`].
-pub const ATOMICS_TELL: u32 = 1 << 21;
-/// The heap begins where it did before [`crate::layout::HIGH_HEAP_SINCE`].
-pub const LOW_HEAP: u32 = 1 << 23;
-/// The break of every program lies where it did before [`crate::layout::NEAR_BREAK_SINCE`].
-pub const FAR_BREAK: u32 = 1 << 26;
-/// With calls in which time passed stands which clock they joined; see [`crate::layout::LAPSES_SINCE`].
-pub const LAPSES: u32 = 1 << 27;
-/// Who maps a file to write to it and share it comes behind those who did so before; see [`crate::layout::FILES_SINCE`].
-pub const FILES: u32 = 1 << 28;
-/// `dlsym` and kin are in order with `dlopen`; see [`crate::layout::LOOK_UPS_SINCE`].
-pub const LOOK_UPS: u32 = 1 << 29;
-/// `exit` is in order with registrations of handlers; see [`crate::layout::HANDLERS_SINCE`].
-pub const HANDLERS: u32 = 1 << 30;
-/// Forks are in order with streams that are opened; see [`crate::layout::FORKS_SINCE`].
-pub const FORKS: u32 = 1 << 6;
-/// Look-ups of users and the like are in order with `dlopen`; see [`crate::layout::MODULES_SINCE`].
-pub const MODULES: u32 = 1 << 7;
-/// Backtraces are without our own frames; see [`crate::layout::BACKTRACES_SINCE`].
-pub const BACKTRACES: u32 = 1 << 9;
-/// Functions looked up in libc are the recorded ones, stacks without our frames; see [`crate::layout::FOUND_SINCE`].
-pub const FOUND: u32 = 1 << 15;
 /// What is worth knowing and no error is not told.
 pub const QUIET: u32 = 1 << 18;
 /// Nobody is to see what the program writes to its standard error.

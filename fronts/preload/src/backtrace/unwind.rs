@@ -13,7 +13,7 @@ use core::ffi::{CStr, c_char, c_int, c_void};
 use relive_sys::lookup::{next_symbol, symbol_in};
 use relive_sys::trampoline;
 use relive_sys::trampoline::Frame;
-use relive_trace::control::flag;
+use relive_trace::layout::FOUND_SINCE;
 
 /// What the entry is about.
 #[derive(Debug)]
@@ -104,7 +104,7 @@ unsafe extern "C" fn before_shown(frame: *mut Frame) -> usize {
         let call = &mut *((*frame).args[1] as *mut Running);
         let (place, caller) = (counter((*frame).args[0]), call.frame.place);
         (*frame).result = 0;
-        if !(*scan(call)).shows(place, caller, leaves_out(flag::FOUND)) {
+        if !(*scan(call)).shows(place, caller, leaves_out(FOUND_SINCE)) {
             return 0;
         }
         (*frame).args[1] = call.own[ARGUMENT];

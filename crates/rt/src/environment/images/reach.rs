@@ -37,6 +37,8 @@ pub enum Obstacle {
     /// No loader brings our library. What it starts could be recorded, but a replay would come there only through this
     /// program, which would act on the outside once more.
     Static,
+    /// In its name spaces neither `/proc` nor a socket leads to the launcher.
+    Sandbox,
 }
 
 impl core::fmt::Display for Obstacle {
@@ -44,6 +46,7 @@ impl core::fmt::Display for Obstacle {
         match self {
             Self::Secure => f.write_str("real and effective user or group differ, so preloading is switched off"),
             Self::Static => f.write_str("it is statically linked; what it starts needs a `relive record` of its own"),
+            Self::Sandbox => f.write_str("the recorder is gone, or outside its sandbox; start `relive record` inside"),
             Self::Go => f.write_str("it is a Go program, whose stacks have no room for what records its calls"),
             Self::OutOfReach(user) => write!(f, "user {user} can't open the recorder's files"),
         }
@@ -51,8 +54,13 @@ impl core::fmt::Display for Obstacle {
 }
 
 /// Looks for the starter before it is needed: what can't be recorded must not be begun as if it were.
-pub(super) fn starter(named: &CStr) -> Result<Starter<'_>, Obstacle> {
+pub(super) fn starter<'a>(named: &'a CStr, control: Option<&CStr>) -> Result<Starter<'a>, Obstacle> {
     let user = one_user()?;
+    let reaches =
+        |path: &CStr| u32::try_from(handed::open_control(path.to_bytes_with_nul())).map(syscall::close).is_ok();
+    if may(X_OK, named) != EACCES && !control.is_none_or(reaches) {
+        return Err(Obstacle::Sandbox);
+    }
     // In another root folder it has no such name, but names lead to other files there, and a replay has the machine's.
     match usual(named).filter(|_| may(X_OK, named) != EACCES) {
         Some(starter) => Ok(starter),

@@ -21,12 +21,16 @@ use crate::thread::{self, Thread};
 use crate::writer;
 use relive_sys::syscall::number::{FSTAT, NEWFSTATAT};
 use relive_trace::control::flag;
+use relive_trace::layout::PRINTS_SINCE;
 use relive_trace::record::{Print, Record, SHOWN};
 
 /// Whether this is a replay in which prints may have been added.
 #[inline]
 pub fn may_be_added() -> bool {
-    runtime::mode() == Mode::Replay && runtime::has_flag(flag::PRINTS)
+    runtime::mode() == Mode::Replay
+        && runtime::has_flag(flag::REBUILT)
+        && crate::environment::is_on()
+        && runtime::is_since(PRINTS_SINCE)
 }
 
 /// The mark of calls on a descriptor.

@@ -51,7 +51,8 @@ fn is_change(number: usize, arguments: &[usize; 6]) -> bool {
     }
 }
 
-const fn writes(number: usize) -> bool {
+/// Whether a call writes to a file.
+pub(in crate::environment) const fn writes(number: usize) -> bool {
     matches!(number, WRITE | WRITEV | PWRITE64 | PWRITEV | PWRITEV2)
 }
 
@@ -165,7 +166,7 @@ unsafe fn opened(name: usize) -> Option<u32> {
 }
 
 /// Where the call, which wrote so many bytes, began, or behind which offset nothing is left.
-fn offset(number: usize, arguments: &[usize; 6], written: u64) -> Option<u64> {
+pub(in crate::environment) fn offset(number: usize, arguments: &[usize; 6], written: u64) -> Option<u64> {
     const RWF_APPEND: usize = 0x10;
     let [fd, second, third, fourth, _, sixth] = *arguments;
     let at_end = |appends: bool| if appends { syscall::file_size(fd as u32) } else { Some(fourth as u64 + written) };

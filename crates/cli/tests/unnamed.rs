@@ -1,0 +1,75 @@
+//! What the kernel does besides what a call's arguments say: the cases of `guests/environment/unnamed.c`.
+//!
+//! Apart from `calls.rs` because a plain run is the oracle here, for the recording, too.
+
+#[path = "environment/guest.rs"]
+mod guest;
+#[path = "trial/timed.rs"]
+mod timed;
+
+use std::process::Command;
+use std::time::Duration;
+use timed::run;
+
+const LIMIT: Duration = Duration::from_secs(60);
+
+/// A plain run, the recording and its replays print the same. The recorder says `said` of the process, and nothing else.
+fn check(case: &str, said: &str) {
+    let (folder, inputs) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let (program, trace) = (guest::guest(folder.path(), "unnamed"), folder.path().join("trace"));
+    let plain = run(Command::new(&program).arg(case).current_dir(&inputs), LIMIT).expect_code(0);
+    let recorded =
+        run(timed::record_with(&["-q"], &trace, &program).arg(case).current_dir(&inputs), LIMIT).expect_code(0);
+    assert_eq!(recorded.text(), plain.text());
+    assert_eq!(recorded.stderr.trim_end().splitn(3, ": ").last(), Some(said));
+    drop(inputs);
+    for options in [&[][..], &[], &["--dbi"]] {
+        let replayed = run(timed::replay(&trace).args(options), LIMIT).expect_code(0);
+        assert_eq!((replayed.text(), replayed.stderr.as_str()), (plain.text(), ""), "{options:?}");
+    }
+}
+
+#[test]
+fn writes_to_a_file_show_in_its_mappings() {
+    check("written", "");
+}
+
+#[test]
+fn dropped_pages_of_a_file_come_back() {
+    check("dropped", "");
+}
+
+#[test]
+fn a_mapping_that_grows_shows_more_of_its_file() {
+    check("grown", "");
+}
+
+#[test]
+fn the_device_of_zeros_is_memory() {
+    check("zeros", "");
+}
+
+#[test]
+fn writes_to_its_own_memory_change_data_and_code() {
+    check("own_memory", "");
+}
+
+#[test]
+fn all_listed_mappings_are_the_programs() {
+    check("listed", "");
+}
+
+#[test]
+fn output_is_followed_through_messages_and_images() {
+    check("passed", "");
+}
+
+#[test]
+fn a_seccomp_filter_is_said_not_to_be_in_force() {
+    check("filtered", "its seccomp filter is not in force while it is recorded; with --order-only it is");
+}
+
+#[test]
+fn a_forbidden_call_is_named_once() {
+    check("traced", "its call of ptrace can't be recorded and fails with EPERM; with --order-only it is made");
+}

@@ -1,0 +1,155 @@
+//! Memory that a call changes although no argument names it as an output.
+//!
+//! A replay has a mapped file as a copy (`copies.rs`), and the file shows through where the
+//! copy would not: when the process writes to it, when the mapping grows, when pages that
+//! were written are dropped. A write to `/proc/self/mem` changes memory, too. In each case the
+//! recording keeps what stands there afterwards ([`CHANGED`]), as an event of the address
+//! space, so that a replay lays it into the same mapping.
+//!
+//! Apart from files that are mapped to be shared, which a replay shares as well.
+
+use super::copies::{self, pages};
+use super::{PAGE, read, space};
+use crate::environment::itself;
+use crate::environment::shared::changed::{offset, writes};
+use crate::object::{Internal, internal};
+use crate::replay::calls as replayed;
+use crate::runtime::{self, Mode};
+use crate::thread::Thread;
+use crate::{record, replay, writer};
+use core::ops::Range;
+use core::sync::atomic::{AtomicU32, AtomicU64, Ordering};
+use relive_order::Kind;
+use relive_sys::syscall::number::{CLOSE, CLOSE_RANGE, DUP2, DUP3, MADVISE};
+use relive_sys::{dispatch, passage, syscall};
+use relive_trace::record::CHANGED;
+
+/// Bytes of one record at most.
+const PIECE: usize = 1 << 30;
+
+/// Descriptors by which a write changes no memory, each with the [`AGE`] at which that was found: so nearly no write costs
+/// a further call.
+static HARMLESS: [AtomicU64; 512] = [const { AtomicU64::new(0) }; 512];
+static AGE: AtomicU32 = AtomicU32::new(1);
+
+fn place_of(descriptor: usize) -> &'static AtomicU64 {
+    &HARMLESS[descriptor % HARMLESS.len()]
+}
+
+/// No descriptor is known to be harmless any more.
+pub(super) fn forget_descriptors() {
+    AGE.fetch_add(1, Ordering::AcqRel);
+}
+
+/// After an emulated call of a recording, which stands in the thread's stream.
+#[inline]
+pub(in crate::environment) fn after(thread: &mut Thread, number: usize, arguments: &[usize; 6], result: isize) {
+    match number {
+        CLOSE => place_of(arguments[0]).store(0, Ordering::Relaxed),
+        DUP2 | DUP3 => place_of(arguments[1]).store(0, Ordering::Relaxed),
+        CLOSE_RANGE => forget_descriptors(),
+        _ if writes(number) && result > 0 => {
+            let key = u64::from(AGE.load(Ordering::Acquire)) << 32 | u64::from(arguments[0] as u32);
+            let place = place_of(arguments[0]);
+            if place.load(Ordering::Relaxed) != key && !wrote(thread, number, arguments, result as usize) {
+                place.store(key, Ordering::Relaxed);
+            }
+        }
+        _ => {}
+    }
+}
+
+/// Keeps what a write of so many bytes has changed. `false` if none to its file changes anything.
+#[inline(never)]
+fn wrote(thread: &mut Thread, number: usize, arguments: &[usize; 6], bytes: usize) -> bool {
+    let descriptor = arguments[0] as u32;
+    let Some(stat) = syscall::file_stat(descriptor).filter(syscall::Stat::is_regular) else { return false };
+    let written = || offset(number, arguments, bytes as u64).map_or(0..0, |at| at as usize..at as usize + bytes);
+    let mut space = space();
+    // A file that is empty behind a write is the kernel's.
+    if stat.size == 0 && itself::is_open_as(descriptor, &[b"mem"]) {
+        keep(thread, written());
+        return true;
+    }
+    let copies = copies::hold(&mut space);
+    let is_mapped = copies.showing(stat.identity, 0..usize::MAX).next().is_some();
+    if is_mapped {
+        copies.showing(stat.identity, written()).for_each(|range| keep(thread, range));
+    }
+    is_mapped
+}
+
+/// Keeps what stands in a range, up to the end of its file. The caller holds the address space.
+pub(super) fn keep(thread: &mut Thread, range: Range<usize>) {
+    let end = readable_end(&range);
+    for start in (range.start..end).step_by(PIECE) {
+        // SAFETY: it was readable a moment ago, and nobody unmaps it meanwhile.
+        unsafe {
+            writer::append_call(thread, CHANGED.into(), start as isize, &|visit| visit(start, PIECE.min(end - start)));
+        };
+        record::shared_quietly(&internal(Internal::Memory).clock, Kind::LibcCall);
+    }
+}
+
+fn readable_end(range: &Range<usize>) -> usize {
+    (range.start & !(PAGE - 1)..range.end).step_by(PAGE).find(|&page| !read(page, &mut [0])).unwrap_or(range.end)
+}
+
+/// After a call of a replay: changes what the recording says that it changed.
+#[inline]
+pub(in crate::environment) fn make_again() {
+    while replayed::is_next(CHANGED.into()) {
+        lay_next();
+    }
+}
+
+#[cold]
+#[inline(never)] // Its buffer would weigh on the stack of every call.
+fn lay_next() {
+    let taken = replayed::take(CHANGED.into());
+    replay::enter(Kind::LibcCall, 0);
+    let (mut filler, mut at, mut page) = (taken.filler().as_new(), taken.result as usize, [0; PAGE]);
+    while let length @ 1.. = filler.left().min(PAGE) {
+        // SAFETY: a local array of at least this length; the kernel wrote the same bytes there in the recording.
+        let laid = unsafe {
+            filler.fill(page.as_mut_ptr().addr(), length);
+            passage::write_protected(at, &page[..length])
+        };
+        if !laid {
+            replayed::misplaced(at, -1);
+        }
+        at += length;
+    }
+    filler.finish(CHANGED.into());
+    replay::leave(Kind::LibcCall, &[internal(Internal::Memory)], false);
+}
+
+/// `madvise`. A byte with its record says that a replay must not follow the advice: it would wipe a copy.
+///
+/// # Safety
+/// As for the call itself.
+pub(super) unsafe fn advise(thread: &mut Thread, arguments: &[usize; 6]) -> isize {
+    /// `MADV_DONTNEED`, `MADV_FREE`, `MADV_DONTNEED_LOCKED`
+    const DROPS: [u32; 3] = [4, 8, 24];
+    // SAFETY: the caller's promise.
+    let make = || unsafe { dispatch::program_call(MADVISE, arguments) };
+    if runtime::mode() == Mode::Replay {
+        let taken = replayed::take(MADVISE);
+        if taken.bytes == 0 {
+            make();
+        }
+        make_again();
+        return taken.result;
+    }
+    let result = make();
+    let dropped = if DROPS.contains(&(arguments[2] as u32)) { pages(arguments[0], arguments[1]) } else { 0..0 };
+    let mut space = space();
+    let copies = copies::hold(&mut space);
+    let is_same = !dropped.is_empty() && copies.is_unwritten(&dropped);
+    // SAFETY: a local variable.
+    unsafe { writer::append_single(thread, MADVISE, result, [(&raw const is_same).addr(), is_same.into()]) };
+    if !is_same {
+        copies.parts(&dropped).for_each(|part| keep(thread, part));
+    }
+    result
+}

@@ -1,0 +1,158 @@
+//! The mappings of a recorded process that a replay has as copies: anonymous memory, filled
+//! with what the file held.
+//!
+//! Apart from the address space because only a recording needs them, to know when the file
+//! shows through (`changes.rs`). One that finds no room here is not followed; if that
+//! matters, its replay diverges.
+
+use super::{PAGE, PROT_WRITE};
+use crate::environment::space::Space;
+use core::ops::Range;
+use relive_sys::lock::{Guard, Lock};
+use relive_sys::syscall;
+use relive_sys::syscall::number::{MMAP, MREMAP, MUNMAP};
+
+const COUNT: usize = 1024;
+
+/// A mapping, or what is left of one.
+#[derive(Clone, Copy, Debug)]
+struct Mapping {
+    start: usize,
+    end: usize,
+    /// Device and inode, and where in the file it starts.
+    file: [u64; 2],
+    offset: usize,
+    /// Whether it was ever writable, and so may differ from its file.
+    written: bool,
+}
+
+impl Mapping {
+    /// Its part within a range.
+    fn within(&self, range: &Range<usize>) -> Option<Self> {
+        let (start, end) = (self.start.max(range.start), self.end.min(range.end));
+        (start < end).then(|| Self { start, end, offset: self.offset + (start - self.start), ..*self })
+    }
+}
+
+/// All of them, in no order.
+pub(super) struct Copies {
+    all: [Mapping; COUNT],
+    count: usize,
+}
+
+static COPIES: Lock<Copies> = Lock::new(Copies::NONE);
+
+/// Those of this process. Whoever forks holds the address space, too, so that a child never finds them locked.
+pub(super) fn hold(_space: &mut Space) -> Guard<'_, Copies> {
+    COPIES.lock()
+}
+
+/// The whole pages that a call means by an address and a length.
+pub(super) fn pages(start: usize, bytes: usize) -> Range<usize> {
+    start..start.saturating_add(bytes).checked_next_multiple_of(PAGE).unwrap_or(usize::MAX)
+}
+
+impl Copies {
+    #[expect(clippy::large_stack_arrays, reason = "it is the value of a static")]
+    const NONE: Self =
+        Self { all: [Mapping { start: 0, end: 0, file: [0; 2], offset: 0, written: false }; COUNT], count: 0 };
+
+    fn within(&self, range: &Range<usize>) -> impl Iterator<Item = Mapping> {
+        self.all[..self.count].iter().filter_map(|mapping| mapping.within(range))
+    }
+
+    fn push(&mut self, mapping: Mapping) {
+        if let Some(free) = self.all.get_mut(self.count) {
+            *free = mapping;
+            self.count += 1;
+        }
+    }
+
+    fn remove(&mut self, range: &Range<usize>) {
+        for index in (0..self.count).rev() {
+            let mapping = self.all[index];
+            if mapping.within(range).is_some() {
+                self.count -= 1;
+                self.all[index] = self.all[self.count];
+                [0..range.start, range.end..usize::MAX]
+                    .iter()
+                    .filter_map(|rest| mapping.within(rest))
+                    .for_each(|rest| self.push(rest));
+            }
+        }
+    }
+
+    /// An `mmap` has made one at `start`.
+    pub(super) fn add(&mut self, &[_, length, protection, _, fd, offset]: &[usize; 6], start: usize) {
+        if let Some(file) = syscall::file_identity(fd as u32) {
+            self.push(Mapping {
+                start,
+                end: pages(start, length).end,
+                file,
+                offset,
+                written: protection & PROT_WRITE != 0,
+            });
+        }
+    }
+
+    /// A call has changed the address space. Returns where one shows more of its file now.
+    pub(super) fn follow(&mut self, number: usize, arguments: &[usize; 6], result: isize) -> Range<usize> {
+        let given = pages(arguments[0], arguments[1]);
+        match (number, usize::try_from(result)) {
+            (MMAP, Ok(start)) => self.remove(&pages(start, arguments[1])),
+            (MUNMAP, Ok(_)) => self.remove(&given),
+            (MREMAP, Ok(start)) => {
+                let (moved, now) = (self.within(&given).min_by_key(|part| part.start), pages(start, arguments[2]));
+                self.remove(&given);
+                self.remove(&now);
+                if let Some(moved) = moved {
+                    self.push(Mapping { start, end: now.end, ..moved });
+                    return start + given.len()..now.end;
+                }
+            }
+            _ => {}
+        }
+        0..0
+    }
+
+    /// A range was made writable.
+    pub(super) fn may_be_written(&mut self, range: &Range<usize>) {
+        self.all[..self.count].iter_mut().for_each(|mapping| mapping.written |= mapping.within(range).is_some());
+    }
+
+    /// Their parts within a range.
+    pub(super) fn parts(&self, range: &Range<usize>) -> impl Iterator<Item = Range<usize>> {
+        self.within(range).map(|part| part.start..part.end)
+    }
+
+    /// Whether all of a range holds what its files do.
+    pub(super) fn is_unwritten(&self, range: &Range<usize>) -> bool {
+        self.within(range).filter(|part| !part.written).map(|part| part.end - part.start).sum::<usize>() == range.len()
+    }
+
+    /// Where these bytes of a file are seen.
+    pub(super) fn showing(&self, file: [u64; 2], bytes: Range<usize>) -> impl Iterator<Item = Range<usize>> {
+        self.all[..self.count].iter().filter(move |mapping| mapping.file == file).filter_map(move |mapping| {
+            let address = |offset: usize| mapping.start.saturating_add(offset.saturating_sub(mapping.offset));
+            mapping.within(&(address(bytes.start)..address(bytes.end))).map(|part| part.start..part.end)
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Copies, MREMAP, MUNMAP, Mapping};
+
+    #[test]
+    fn parts_keep_their_places_in_the_file() {
+        let (mut copies, file) = (Copies::NONE, [1, 2]);
+        copies.push(Mapping { start: 0x10000, end: 0x14000, file, offset: 0x1000, written: false });
+        assert!(copies.follow(MUNMAP, &[0x11000, 1, 0, 0, 0, 0], 0).is_empty());
+        assert_eq!(copies.follow(MREMAP, &[0x12000, 0x2000, 0x3000, 1, 0, 0], 0x50000), 0x52000..0x53000);
+        assert_eq!(copies.showing(file, 0x1FFF..0x3002).collect::<Vec<_>>(), [0x10FFF..0x11000, 0x50000..0x50002]);
+        assert_eq!(copies.showing(file, 0..0x1000).chain(copies.showing([1, 3], 0..0x9000)).count(), 0);
+        assert!(copies.is_unwritten(&(0x50000..0x53000)) && !copies.is_unwritten(&(0x10000..0x12000)));
+        copies.may_be_written(&(0x51000..0x52000));
+        assert!(!copies.is_unwritten(&(0x51000..0x52000)));
+    }
+}
