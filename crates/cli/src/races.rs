@@ -244,7 +244,7 @@ fn tell(pass: Pass, options: &RacesArgs) {
     match pass {
         Pass::Plain => message::say("looking for races: a replay by itself, which shows whether it goes as recorded"),
         Pass::First => message::say("looking for races: first replay, which bytes race"),
-        Pass::Unsure => message::say("looking for races: first replay again, with each read of what is written, too"),
+        Pass::Unsure => message::say("looking for races: first replay again, with accesses that it had passed over"),
         Pass::EachRead => {
             message::say("looking for races: first replay again, with each read of all that is read often");
         }

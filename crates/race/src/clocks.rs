@@ -122,7 +122,12 @@ impl Clocks {
 
     /// Whether this thread is the only one that runs, and all that the others did happened before what it does now.
     pub fn knows_all(&self, thread: u32) -> bool {
-        self.threads.count() == 1 && self.threads.are_known(&self.threads.clock(thread))
+        self.threads.count() == 1 && self.knows_all_ended(thread)
+    }
+
+    /// Whether all segments that have ended happened before what this thread does now.
+    pub fn knows_all_ended(&self, thread: u32) -> bool {
+        self.threads.are_known(&self.threads.clock(thread))
     }
 
     /// A mutex, spin lock or write lock was acquired, a semaphore lowered, a signal or a finished once seen.

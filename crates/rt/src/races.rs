@@ -25,6 +25,7 @@ mod ending;
 mod hints;
 mod labels;
 mod ledger;
+mod lull;
 mod memory;
 mod open;
 mod passage;
@@ -390,6 +391,7 @@ extern "C" fn carry_out(act: usize) {
     // SAFETY: `act` waits for this with its argument borrowed.
     let act = unsafe { &*(act as *const Act<'_>) };
     if let Act::Created(_) = act {
+        State::get().end_lull(thread::current().index);
         alone::ends();
     }
     State::get().act(thread::current().index, act);

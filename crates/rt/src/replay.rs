@@ -25,6 +25,7 @@ mod creation;
 pub mod cursor;
 mod end;
 mod entering;
+pub(crate) mod foresight;
 pub mod lapse;
 mod learning;
 mod results;

@@ -119,7 +119,8 @@ pub mod word {
     /// Threads waited by the kernel at these bytes of a line, or were let go on: as [`VARIABLE`].
     pub const WAITED: u64 = 14;
 
-    /// Whether the line races is not known: a thread's reads of it were not noted one by one.
+    /// Whether the line races is not known: a thread's reads of it were not noted one by one. Line 0: segments that
+    /// were not looked at had a concurrent one.
     pub const UNSURE: u64 = 15;
 
     /// The process has read these bytes, which other processes see.

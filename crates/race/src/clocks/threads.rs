@@ -202,13 +202,17 @@ impl Threads {
         self.running.load(Relaxed)
     }
 
-    /// Whether all that any thread did is known in a segment with this clock, or done by it.
+    /// Whether all segments that have ended are known in one with this clock.
     ///
     /// Whoever joins a hundred thousand threads asks as often: the one that was not known the last time is looked at first.
     pub(super) fn are_known(&self, clock: &Clock) -> bool {
         let first = self.unknown.load(Relaxed);
         let (before, behind) = self.seats.split_at(first.min(self.seats.len()));
-        let is_unknown = |seat: &Seat| seat.0.lock().as_ref().is_some_and(|thread| !clock.knows(thread.clock.epoch));
+        let has_news = |thread: &Thread| {
+            let epoch = thread.clock.epoch;
+            clock.time_of(epoch.thread()) + u64::from(!thread.has_ended) < epoch.time()
+        };
+        let is_unknown = |seat: &Seat| seat.0.lock().as_ref().is_some_and(has_news);
         let found = behind.iter().chain(before).position(is_unknown);
         if let Some(found) = found {
             self.unknown.store((first + found) % self.seats.len(), Relaxed);

@@ -56,7 +56,20 @@ pub(crate) fn has_one_thread() -> bool {
 ///
 /// That one goes on in our own code, of which nothing is ever looked at; what is behind that is seen in the other way.
 pub(super) fn ends() {
-    let (since, was_alone) = (SINCE.swap(NEVER, Ordering::Relaxed), ALONE.swap(false, Ordering::Relaxed));
+    lull_ends(SINCE.swap(NEVER, Ordering::Relaxed));
+}
+
+/// The other threads wait (`lull.rs`): the calling one is not looked at, if that was worth it the last time. Returns when that was.
+pub(super) fn lull_begins() -> u64 {
+    if WORTH.load(Ordering::Relaxed) && !ALONE.swap(true, Ordering::Relaxed) {
+        look_anew();
+    }
+    computed()
+}
+
+/// The calling thread gets company, which it has not had `since` then. Whether it was not looked at.
+pub(super) fn lull_ends(since: u64) -> bool {
+    let was_alone = ALONE.swap(false, Ordering::Relaxed);
     if since != NEVER {
         let took = computed().saturating_sub(since) / if was_alone { 1 } else { SLOWER };
         WORTH.store(took > PRICES * PRICE.load(Ordering::Relaxed), Ordering::Relaxed);
@@ -64,6 +77,7 @@ pub(super) fn ends() {
     if was_alone {
         look_anew();
     }
+    was_alone
 }
 
 fn look_anew() {

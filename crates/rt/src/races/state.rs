@@ -8,6 +8,7 @@ use super::edges::{self, Edge};
 use super::ending::Ending;
 use super::hints::{self, Hints};
 use super::ledger::Ledger;
+use super::lull::Lulls;
 use super::memory::{self, Here, Mapped};
 use super::open::Open;
 use super::passage::Passage;
@@ -22,23 +23,23 @@ use crate::thread;
 use crate::translation;
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
-use alloc::vec::Vec;
 use core::ops::Range;
 use core::sync::atomic::{AtomicPtr, AtomicU64, Ordering};
 use hands::Hands;
 pub(super) use hands::Ordered;
 use relive_accesses::Remembered;
 use relive_order::Kind;
-use relive_race::{Clock, Clocks, History, Line, Race, Touch, pieces};
+use relive_race::{Clock, Clocks, History, Line, Touch, pieces};
 use relive_sys::lock::Lock;
 use relive_trace::control::flag;
 use relive_trace::races::FOUND;
-use relive_trace::races::word::{self, not_translated};
+use relive_trace::races::word;
 use taking::{Again, closes};
 
 mod hands;
 mod in_vain;
 mod taking;
+mod telling;
 mod variables;
 
 /// The history is told what all threads know each time that a thread has had so many segments, or as many lines in them.
@@ -66,6 +67,7 @@ pub(super) struct State {
     open: Open,
     hints: Hints,
     again: Again,
+    lulls: Lulls,
     hands: Option<Hands>,
 }
 
@@ -99,6 +101,7 @@ impl State {
         let history = if pass == Pass::First { memory::history() } else { None };
         let begun = (pass == Pass::Second || history.is_some()) && object::exact::begin();
         let threads = runtime::session().thread_count;
+        let again = Again::new(pass, threads);
         let state = Box::new(Self {
             pass,
             clocks: Clocks::new(threads),
@@ -113,7 +116,8 @@ impl State {
             ending: Ending::new(),
             open: Open::new(),
             hints: Hints::new(pass),
-            again: Again::new(pass, threads),
+            lulls: Lulls::new(again.is_first_try()),
+            again,
             hands: Hands::given(pass),
         });
         start(&state.clocks, first);
@@ -203,6 +207,7 @@ impl State {
 
     fn event(&self, me: u32, kind: Kind, cells: &[&Cell], exact: bool) {
         self.settle(me);
+        self.lulls.before(me, &self.clocks);
         let first = edges::of(kind, cells.first().copied());
         if matches!(first, Edge::Release | Edge::ReleaseEither | Edge::Transfer | Edge::Arrive | Edge::Flush) {
             self.hand_over(me);
@@ -213,43 +218,18 @@ impl State {
         for (index, cell) in cells.iter().enumerate() {
             self.edge(me, edges::of(kind, Some(cell)), cell, exact && index == 0);
         }
+        if self.lulls.behind(me, kind, &self.clocks).is_err() {
+            self.gather(|found| found.extend([word::UNSURE, 0, 0]));
+        }
         if self.pass == Pass::Second {
             self.second.lock().event(me, kind, cells.first().map_or(0, |cell| key(cell)));
         }
-    }
-
-    /// The process image begins, or has told all that it did.
-    fn say_of_image(&self, what: u64) {
-        if self.pass == Pass::First {
-            self.found.lock().ledger.append(&[what, u64::from(runtime::process()), 0]);
-        }
-    }
-
-    /// The process is about to end: what it did unobserved.
-    fn say_what_was_missed(&self) {
-        let found = self.found.lock();
-        let [pieces, threads] = translation::not_translated();
-        for (what, count) in [(not_translated::PIECE, pieces), (not_translated::THREAD, threads)] {
-            if count > 0 {
-                found.ledger.append(&[word::NATIVE, what, count]);
-            }
-        }
-        translation::not_told(|reason, count| found.ledger.append(&[word::NATIVE, reason, count]));
-        translation::unknown(|mnemonic, count| found.ledger.append(&[word::UNKNOWN, mnemonic, count]));
-        self.tally.tell(&found.ledger);
     }
 
     /// What the thread has read of synchronisation variables counts before whatever it does next.
     fn settle(&self, me: u32) {
         if self.pass == Pass::Second {
             self.second.lock().settle(me, &self.clocks);
-        }
-    }
-
-    /// Nothing of the process was observed.
-    pub(super) fn say_it_ran_natively(&self) {
-        if self.pass == Pass::First {
-            self.found.lock().ledger.append(&[word::NATIVE, not_translated::PROCESS, 1]);
         }
     }
 
@@ -332,31 +312,6 @@ impl State {
         }
     }
 
-    /// Tells the launcher what is found meanwhile, in one write: a program may touch each word of a large table by locked
-    /// instructions.
-    fn gather(&self, meanwhile: impl FnOnce(&mut Vec<u64>)) {
-        let mut found = Vec::new();
-        meanwhile(&mut found);
-        self.tell_unsure(&mut found);
-        if !found.is_empty() {
-            self.found.lock().ledger.append(&found);
-        }
-    }
-
-    /// What the launcher is to be told of a racing line: each byte once.
-    fn tell(&self, race: Race, words: &mut Vec<u64>) {
-        if race.older.thread() == race.newer.thread() {
-            return;
-        }
-        let mut found = self.found.lock();
-        let told = found.racing.entry(race.line).or_default();
-        let new = race.bytes() & !*told;
-        *told |= new;
-        if new != 0 {
-            words.extend([word::RACING, race.line, new]);
-        }
-    }
-
     fn fresh(&self, me: u32, range: &Range<u64>) {
         if translation::covers(range) {
             self.hand_over(me);
@@ -374,6 +329,7 @@ impl State {
         let clock = self.clocks.current(me);
         match &self.history {
             Some((history, _)) => {
+                self.lulls.frees(me);
                 self.check(&clock);
                 self.gather(|found| history.free(&clock, range.clone(), &mut |race| self.tell(race, found)));
                 self.take_ended(me);
@@ -423,16 +379,23 @@ impl State {
         self.writers.lock().clear();
         self.robust.lock().clear();
         self.tally.fork();
+        self.lulls.fork();
         self.ending.fork();
         self.say_of_image(word::BEGUN);
         self.second.lock().fork(self.pass, me);
         alone::forked();
     }
 
+    /// The thread makes another one, or ends.
+    pub(super) fn end_lull(&self, me: u32) {
+        self.lulls.end(me, &self.clocks);
+    }
+
     /// The thread's last call.
     pub(super) fn ends(&self, me: u32) {
         let _within = self.passage.enter(me);
         let _counted = self.tally.one_act();
+        self.end_lull(me);
         self.ending.is_over(me);
         self.settle(me);
         self.hand_over(me);

@@ -152,7 +152,7 @@ fn noting() -> &'static Noting {
 const ALONE: u8 = 0;
 const LOOKED_AT: u8 = 1;
 
-/// Whether accesses matter is another thing from here on. Natively, in the only thread.
+/// Whether accesses matter is another thing from here on. Natively, in the only thread that runs.
 pub(crate) fn look_anew() {
     let (engine, alone) = (noting(), races::is_alone());
     if !alone {

@@ -49,6 +49,11 @@ impl Again {
         Self { threads: (0..threads).map(one).collect(), may, unsure: if may { unsure() } else { Vec::new() } }
     }
 
+    /// Whether accesses may be passed over, and no replay before was unsure for that.
+    pub(super) fn is_first_try(&self) -> bool {
+        self.may && self.unsure.is_empty()
+    }
+
     /// Those of the calling thread.
     #[inline]
     fn of(&self, me: u32) -> Option<FavouredGuard<'_, Reads>> {

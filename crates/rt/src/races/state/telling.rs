@@ -1,0 +1,65 @@
+//! What the first pass tells the launcher.
+//!
+//! Apart from the state because none of this changes what the detector knows.
+
+use super::State;
+use crate::races::Pass;
+use crate::{runtime, translation};
+use alloc::vec::Vec;
+use relive_race::Race;
+use relive_trace::races::word::{self, not_translated};
+
+impl State {
+    /// The process image begins, or has told all that it did.
+    pub(super) fn say_of_image(&self, what: u64) {
+        if self.pass == Pass::First {
+            self.found.lock().ledger.append(&[what, u64::from(runtime::process()), 0]);
+        }
+    }
+
+    /// The process is about to end: what it did unobserved.
+    pub(super) fn say_what_was_missed(&self) {
+        let found = self.found.lock();
+        let [pieces, threads] = translation::not_translated();
+        for (what, count) in [(not_translated::PIECE, pieces), (not_translated::THREAD, threads)] {
+            if count > 0 {
+                found.ledger.append(&[word::NATIVE, what, count]);
+            }
+        }
+        translation::not_told(|reason, count| found.ledger.append(&[word::NATIVE, reason, count]));
+        translation::unknown(|mnemonic, count| found.ledger.append(&[word::UNKNOWN, mnemonic, count]));
+        self.tally.tell(&found.ledger);
+    }
+
+    /// Tells the launcher what is found meanwhile, in one write: a program may touch each word of a large table by locked
+    /// instructions.
+    pub(super) fn gather(&self, meanwhile: impl FnOnce(&mut Vec<u64>)) {
+        let mut found = Vec::new();
+        meanwhile(&mut found);
+        self.tell_unsure(&mut found);
+        if !found.is_empty() {
+            self.found.lock().ledger.append(&found);
+        }
+    }
+
+    /// What the launcher is to be told of a racing line: each byte once.
+    pub(super) fn tell(&self, race: Race, words: &mut Vec<u64>) {
+        if race.older.thread() == race.newer.thread() {
+            return;
+        }
+        let mut found = self.found.lock();
+        let told = found.racing.entry(race.line).or_default();
+        let new = race.bytes() & !*told;
+        *told |= new;
+        if new != 0 {
+            words.extend([word::RACING, race.line, new]);
+        }
+    }
+
+    /// Nothing of the process was observed.
+    pub(in crate::races) fn say_it_ran_natively(&self) {
+        if self.pass == Pass::First {
+            self.found.lock().ledger.append(&[word::NATIVE, not_translated::PROCESS, 1]);
+        }
+    }
+}
