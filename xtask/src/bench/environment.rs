@@ -11,8 +11,10 @@ use super::{Options, Place};
 use serde::Serialize;
 use std::fmt::Write as _;
 use std::fs;
+use std::io::{self, Write as _};
 use std::path::Path;
 use std::process::Command;
+use std::time::Instant;
 
 /// Bytes that are copied.
 const COPIED: u64 = 1 << 30;
@@ -30,6 +32,8 @@ pub(super) struct Measured {
     of_call: bool,
     /// Recorded over native.
     record: Option<Estimate>,
+    /// Native and one write of as many bytes as the trace has, over native: what no recorder can go below without a spare core.
+    written: Option<Estimate>,
     /// Replayed over native.
     replay: Option<Estimate>,
     /// Bytes of the trace.
@@ -99,10 +103,14 @@ pub(super) fn measure(place: &Place, options: &Options) -> Result<Vec<Measured>,
 fn one(place: &Place, case: &Case, options: &Options) -> Measured {
     eprintln!("{}", case.name);
     let (mut walls, mut trace_bytes, mut failure, mut failed) = ([const { Vec::new() }; 3], 0, None, 0);
+    let mut written = Vec::new();
     for _ in 0..options.runs {
         let round = if server::is(case) { server::round(place, case, options.small) } else { round(place, case) };
+        place.forget_trace();
         match round {
             Ok((times, bytes)) => {
+                let write = one_write(place, bytes).ok().filter(|_| case.field.is_none());
+                written.push(times[0] + write.unwrap_or(f64::NAN));
                 for (wall, time) in walls.iter_mut().zip(times) {
                     wall.push(time);
                 }
@@ -112,7 +120,6 @@ fn one(place: &Place, case: &Case, options: &Options) -> Measured {
                 (failure, failed) = (Some(super::report::without_folders(&what)), failed + 1);
             }
         }
-        place.forget_trace();
     }
     let [native, recorded, replayed] = walls;
     Measured {
@@ -120,6 +127,7 @@ fn one(place: &Place, case: &Case, options: &Options) -> Measured {
         native: super::statistics::median(&native),
         of_call: case.field.is_some(),
         record: estimate(&ratios(&recorded, &native)),
+        written: estimate(&ratios(&written, &native)),
         replay: estimate(&ratios(&replayed, &native)),
         trace_bytes,
         failure,
@@ -132,14 +140,34 @@ fn round(place: &Place, case: &Case) -> Result<([f64; 3], u64), String> {
         Some(name) => field(printed.lines().find(|line| line.contains(name)).unwrap_or_default(), name),
         None => Ok(sample.wall),
     };
+    clear(place);
     let native = value(run(Command::new(&case.command[0]).args(&case.command[1..]))?)?;
     let mut record = place.relive(&["record", "--environment", "-q", "-o"]);
+    clear(place);
     let recorded = value(run(record.arg(place.trace()).arg("--").args(&case.command))?)?;
     let bytes = folder_bytes(&place.trace());
     // A clock that the program reads is the recorded one: of a replay only the whole counts.
     let (_, replayed) = run(&mut place.replay())?;
     let whole = if case.field.is_some() { f64::NAN } else { replayed.wall };
     Ok(([native, recorded, whole], bytes))
+}
+
+/// Removes what a run made. To write over it would wait for the disk, and longer in whichever mode comes second.
+fn clear(place: &Place) {
+    for made in ["copy", "o", "text.gz"] {
+        let _ = fs::remove_file(place.scratch.join(made));
+    }
+}
+
+/// Seconds that it takes to write so many bytes to a new file, in large pieces.
+fn one_write(place: &Place, bytes: u64) -> io::Result<f64> {
+    const PIECE: usize = 128 << 10;
+    let (path, piece) = (place.scratch.join("written"), vec![1; PIECE]);
+    let mut file = fs::File::create(&path)?;
+    let begin = Instant::now();
+    (0..bytes / PIECE as u64).try_for_each(|_| file.write_all(&piece))?;
+    let took = begin.elapsed();
+    fs::remove_file(path).map(|()| took.as_secs_f64())
 }
 
 fn folder_bytes(folder: &Path) -> u64 {
@@ -151,7 +179,7 @@ fn folder_bytes(folder: &Path) -> u64 {
 pub(super) fn markdown(measured: &[Measured], machine: &str) -> String {
     let mut text = format!(
         "# What recording the environment costs\n\n{machine}\n\nMedians of paired ratios with their intervals.\n\n\
-         | program | native | recorded | replayed | trace |\n|---|---|---|---|---|\n"
+         | program | native | recorded | native and one write of the trace's size | replayed | trace |\n|---|---|---|---|---|---|\n"
     );
     let show = |estimate: &Option<Estimate>| match estimate {
         Some(e) if e.median.is_finite() => format!("{:.2} [{:.2}, {:.2}]", e.median, e.low, e.high),
@@ -160,8 +188,8 @@ pub(super) fn markdown(measured: &[Measured], machine: &str) -> String {
     for row in measured {
         let native = if row.of_call { format!("{:.1} ns", row.native) } else { format!("{:.3} s", row.native) };
         let trace = row.trace_bytes as f64 / f64::from(1 << 20);
-        let (record, replay) = (show(&row.record), show(&row.replay));
-        let _ = writeln!(text, "| {} | {native} | {record} | {replay} | {trace:.1} MiB |", row.name);
+        let [record, written, replay] = [&row.record, &row.written, &row.replay].map(show);
+        let _ = writeln!(text, "| {} | {native} | {record} | {written} | {replay} | {trace:.1} MiB |", row.name);
     }
     for row in measured {
         if let Some(failure) = &row.failure {
