@@ -19,6 +19,12 @@ static void ask(long calls)
         (void)getppid();
 }
 
+static void look(long calls)
+{
+    for (long i = 0; i < calls; i++)
+        (void)now();
+}
+
 static pthread_mutex_t mutex = PTHREAD_MUTEX_INITIALIZER;
 
 static void lock(long calls)
@@ -56,7 +62,9 @@ int main(int argc, char **argv)
     static const struct {
         const char *name;
         void (*run)(long);
-    } operations[] = { { "getppid", ask }, { "lock", lock }, { "malloc", allocate }, { "sleep", sleep_shortly } };
+    } operations[] = {
+        { "getppid", ask }, { "clock", look }, { "lock", lock }, { "malloc", allocate }, { "sleep", sleep_shortly },
+    };
     long calls = 1000000;
     int option, which = 0;
     while ((option = getopt(argc, argv, "n:w:")) != -1) {

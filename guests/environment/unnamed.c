@@ -13,7 +13,9 @@
 #include <sys/ptrace.h>
 #include <sys/socket.h>
 #include <sys/syscall.h>
+#include <sys/time.h>
 #include <sys/wait.h>
+#include <time.h>
 #include <unistd.h>
 
 #define PAGE 4096
@@ -163,6 +165,44 @@ static void traced(void)
 	printf("%ld %ld\n", ptrace(PTRACE_ATTACH, getpid()), ptrace(PTRACE_ATTACH, getpid()));
 }
 
+static long by_call(clockid_t clock)
+{
+	struct timespec now;
+	MUST(syscall(SYS_clock_gettime, clock, &now) == 0);
+	return now.tv_sec * 1000000000 + now.tv_nsec;
+}
+
+static volatile sig_atomic_t rang;
+
+static void ring(int number)
+{
+	rang = number;
+}
+
+/* What needs no call lies between two calls, and a signal gets through to who does nothing else. */
+static void clocks(void)
+{
+	struct timespec fine;
+	for (clockid_t clock = CLOCK_REALTIME; clock <= CLOCK_BOOTTIME; clock++) {
+		long before = by_call(clock);
+		MUST(clock_gettime(clock, &fine) == 0);
+		long now = fine.tv_sec * 1000000000 + fine.tv_nsec;
+		MUST(before <= now && now <= by_call(clock));
+	}
+	struct timeval day;
+	long before = by_call(CLOCK_REALTIME) / 1000;
+	MUST(gettimeofday(&day, NULL) == 0);
+	long now = day.tv_sec * 1000000 + day.tv_usec;
+	MUST(before <= now && now <= by_call(CLOCK_REALTIME) / 1000);
+	time_t kept[2] = {0, 7}, first = syscall(SYS_time, NULL), told = time(kept), again = time(NULL);
+	MUST(first <= told && told == kept[0] && kept[1] == 7 && told <= again && again <= syscall(SYS_time, NULL));
+	signal(SIGALRM, ring);
+	ualarm(2000, 0);
+	while (!rang)
+		clock_gettime(CLOCK_MONOTONIC, &fine);
+	puts("in order");
+}
+
 int main(int argc, char **argv)
 {
 #define CASE(name) if (argc == 2 && strcmp(argv[1], #name) == 0) return name(), 0
@@ -175,5 +215,6 @@ int main(int argc, char **argv)
 	CASE(passed);
 	CASE(filtered);
 	CASE(traced);
+	CASE(clocks);
 	return 2;
 }

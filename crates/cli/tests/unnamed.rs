@@ -73,3 +73,8 @@ fn a_seccomp_filter_is_said_not_to_be_in_force() {
 fn a_forbidden_call_is_named_once() {
     check("traced", "its call of ptrace can't be recorded and fails with EPERM; with --order-only it is made");
 }
+
+#[test]
+fn clocks_that_need_no_call_agree_with_the_kernel() {
+    check("clocks", "");
+}

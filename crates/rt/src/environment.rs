@@ -63,6 +63,7 @@ mod withheld;
 mod words;
 mod written;
 
+pub use clock::is_in_clock;
 pub use images::{Bare, Obstacle, library, on_bare_exec, records_attempts};
 pub use itself::file_behind;
 pub use ordered::{give_to, take_from};
@@ -285,6 +286,10 @@ unsafe extern "C" fn on_call_aside(info: usize, context: usize, _: usize, _: usi
     if info.is_of_gate() {
         // SAFETY: the context of such a call.
         return unsafe { unknown::refuse_gate(context) };
+    }
+    if is_in_clock(context.place()) {
+        // SAFETY: nothing else runs there: the image's other functions are redirected.
+        return unsafe { clock::falls_back(context) };
     }
     if passage::is_stub(context.place()) {
         // SAFETY: the context of a stub's call.

@@ -17,7 +17,7 @@ use crate::races::Knows;
 use crate::replay::Replay;
 use core::ptr::null_mut;
 use core::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use registry::{BUCKETS, REGISTRY, bucket};
+use registry::{REGISTRY, Registry, bucket};
 use relive_order::kind::Family;
 use relive_sys::{aside, syscall, tls};
 use relive_trace::layout::{ChunkHeader, NONE, THREAD_FINISHED};
@@ -50,6 +50,8 @@ pub struct Thread {
     pub joined: u64,
     /// How many events it had when it looked at the clock last, and how often it had done so since.
     pub looks: (u64, u32),
+    /// The millisecond in which it last did so without a system call, and how often in that one.
+    pub quick_looks: (u32, u32),
     /// Index in the recording.
     pub index: u32,
     /// Index of its parent, or [`NONE`].
@@ -246,6 +248,7 @@ pub fn allocate(index: u32, parent: u32, child_number: u32) -> Option<*mut Threa
         stored: 0,
         joined: 0,
         looks: (0, 0),
+        quick_looks: (0, 0),
         index,
         parent,
         child_number,
@@ -310,13 +313,9 @@ pub unsafe fn announce(block: *mut Thread, handle: usize) {
     let mut r = REGISTRY.lock();
     // SAFETY: the caller's promise; the list is the registry's.
     unsafe {
-        if (*block).handle != 0 {
-            return;
+        if (*block).handle == 0 {
+            r.link(block, handle);
         }
-        (*block).handle = handle;
-        let slot = &mut r.buckets[bucket(handle)];
-        (*block).next = *slot;
-        *slot = block;
     }
 }
 
@@ -418,7 +417,7 @@ pub unsafe fn detach(block: *mut Thread) {
 /// Calls `visit` for each known thread of this process until it returns `false`.
 pub fn each(mut visit: impl FnMut(&Thread) -> bool) {
     let r = REGISTRY.lock();
-    for &first in &r.buckets {
+    for first in r.firsts() {
         let mut at = first;
         while !at.is_null() {
             // SAFETY: blocks in the registry are live.
@@ -441,7 +440,7 @@ pub unsafe fn reset_after_fork() {
     unsafe { REGISTRY.reset_after_fork() };
     let mut r = REGISTRY.lock();
     // Blocks of threads that exist only in the parent are not reused: their stacks may still name them.
-    (r.buckets, r.free, r.unclaimed) = ([null_mut(); BUCKETS], null_mut(), 0);
+    *r = Registry::EMPTY;
 }
 
 /// Makes `block` the calling thread's.

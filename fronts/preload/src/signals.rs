@@ -178,7 +178,8 @@ unsafe fn decide(number: u32, info: &mut Info, context: &mut Context) -> Arrival
         return Arrival::Run;
     }
     // A replay can't watch a piece of code that stands for a changed instruction: it is ours, too.
-    let inside = (is_own_code(context.place()) && !is_program_call(context.place())) || is_piece(context.place());
+    let place = context.place();
+    let inside = (is_own_code(place) && !is_program_call(place)) || is_piece(place) || environment::is_in_clock(place);
     // SAFETY: the kernel's context. In our own code such registers are left from sending a signal again.
     let call = if inside { None } else { unsafe { context.system_call() } };
     if mode == Mode::Off || is_sent_here(info, thread, call) {

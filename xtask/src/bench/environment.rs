@@ -64,6 +64,8 @@ fn cases(place: &Place, small: bool) -> Vec<Case> {
     };
     let mut cases = vec![
         many("getppid", "getppid", 1_000_000),
+        many("clock_gettime, 2000 in a row", "clock", 2000),
+        many("clock_gettime, nothing else", "clock", 1_000_000),
         many("lock and unlock", "lock", 20_000_000),
         many("malloc and free", "malloc", 20_000_000),
         // A replay does not sleep, however often the program did.

@@ -98,8 +98,14 @@ pub(super) fn is_simple(number: usize, arguments: &[usize; 6]) -> bool {
         // Before it is made others' writes are waited for; behind it a mapping shows what it wrote.
         return false;
     }
-    let Some(thread) = thread::current_if_known() else { return false };
-    thread.forking.is_none() && !thread.unseen && runtime::mode() == Mode::Record
+    recording().is_some()
+}
+
+/// The calling thread, if its calls are recorded and nothing else is to be done for them.
+#[inline(always)]
+pub(super) fn recording() -> Option<&'static mut thread::Thread> {
+    thread::current_if_known()
+        .filter(|thread| thread.forking.is_none() && !thread.unseen && runtime::mode() == Mode::Record)
 }
 
 /// Keeps such a call, which the kernel answered by `result`. Returns what the program is told.
