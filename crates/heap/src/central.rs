@@ -5,6 +5,7 @@ use crate::cache::{Cache, Node};
 use crate::class::{self, CLASSES};
 use crate::runs::{Run, Runs};
 use crate::segment::{PAGE, Use};
+use crate::spare::Spare;
 use crate::units::Units;
 use crate::{Ground, Shared};
 use core::ops::Range;
@@ -35,6 +36,7 @@ pub struct Central {
     batches: [*mut Node; CLASSES],
     pub(crate) runs: Runs,
     pub(crate) units: Units,
+    pub(crate) spare: Spare,
     /// For threads that have none of their own.
     own: Cache,
     /// Caches of threads that ended.
@@ -51,6 +53,7 @@ impl Central {
             batches: [null_mut(); CLASSES],
             runs: Runs::new(),
             units: Units::new(range),
+            spare: Spare::new(),
             own: Cache::new(),
             left: null_mut(),
         }
@@ -59,6 +62,25 @@ impl Central {
     /// Leaves out what lies before `start`, a multiple of four megabytes, as far as it was not used yet.
     pub fn begin_at(&mut self, start: usize) {
         self.units.begin_at(start);
+    }
+
+    /// Whether freed blocks of some megabytes are kept for the next of their size, as they are at first.
+    pub fn keep_spare(&mut self, wanted: bool) {
+        self.spare.wanted = wanted;
+    }
+
+    /// What `take` gets; if there is no memory, with that of the spare blocks.
+    pub(crate) fn insist<T>(
+        &mut self,
+        ground: &mut dyn Ground,
+        take: impl Fn(&mut Self, &mut dyn Ground) -> Option<T>,
+    ) -> Option<T> {
+        take(self, ground).or_else(|| self.spare.trim(0, &mut self.units, ground).then(|| take(self, ground))?)
+    }
+
+    /// A run of pages.
+    pub(crate) fn take_run(&mut self, pages: usize, align: usize, ground: &mut dyn Ground) -> Option<Run> {
+        self.insist(ground, |central, ground| central.runs.take(pages, align, &mut central.units, ground))
     }
 
     /// The cache of a thread that ended.
@@ -83,7 +105,7 @@ impl Central {
             return Refill::Batch(batch);
         }
         let bytes = class::run_bytes(class);
-        let Some(Run { address, clean }) = self.runs.take(bytes / PAGE, 1, &mut self.units, ground) else {
+        let Some(Run { address, clean }) = self.take_run(bytes / PAGE, 1, ground) else {
             return Refill::None;
         };
         // SAFETY: the run that was just taken.

@@ -55,7 +55,7 @@ impl Central {
         if pages.checked_add(align_pages - 1)? > USABLE {
             return self.take_whole(size, align, ground);
         }
-        let run = self.runs.take(pages.max(1), align_pages, &mut self.units, ground)?;
+        let run = self.take_run(pages.max(1), align_pages, ground)?;
         // SAFETY: the run that was just taken.
         unsafe { Runs::mark(run.address, pages.max(1), Use::Large, 0) };
         Some(Block { address: run.address as *mut u8, zero: run.clean })
@@ -66,7 +66,11 @@ impl Central {
         // A block that begins with a segment has its table in the one in front.
         let (front, align_units) = if align < SEGMENT { (offset, 1) } else { (SEGMENT, align / SEGMENT) };
         let units = front.checked_add(size)?.checked_next_multiple_of(SEGMENT)? / SEGMENT;
-        let start = self.units.take_aligned(units, usize::from(front == SEGMENT), align_units, ground)?;
+        let spare = if align_units == 1 { self.spare.take(units) } else { None };
+        let first = usize::from(front == SEGMENT);
+        let start = spare.or_else(|| {
+            self.insist(ground, |central, ground| central.units.take_aligned(units, first, align_units, ground))
+        })?;
         let segment = start as *mut Segment;
         // SAFETY: segments of our own.
         unsafe {
@@ -75,7 +79,7 @@ impl Central {
             (*segment).block = start + front;
             (*segment).bytes = units * SEGMENT - front;
         }
-        Some(Block { address: (start + front) as *mut u8, zero: true })
+        Some(Block { address: (start + front) as *mut u8, zero: spare.is_none() })
     }
 
     /// Takes back what [`Self::take_large`] gave out.
@@ -89,9 +93,9 @@ impl Central {
                 Found::Small(_) => {}
                 Found::Pages(count) => self.runs.put(pointer.addr(), count, &mut self.units, ground),
                 Found::Whole(segment) => {
-                    let units = (*segment).units;
-                    ground.discard(segment.addr(), units * SEGMENT);
-                    self.units.put(segment.addr(), units);
+                    // To free it again is a misuse.
+                    (*segment).block = 0;
+                    self.spare.put(segment.addr(), (*segment).units, &mut self.units, ground);
                 }
             }
         }

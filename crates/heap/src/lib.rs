@@ -36,6 +36,7 @@ mod large;
 mod operations;
 mod runs;
 mod segment;
+mod spare;
 #[cfg(test)]
 mod tests;
 mod units;

@@ -312,3 +312,20 @@ fn what_is_no_block_is_refused() {
         }
     }
 }
+
+#[test]
+fn a_large_block_keeps_its_pages_until_their_room_is_needed() {
+    Heap::new(0, 32 << 20).on(0, |_, shared| {
+        let first = allocate(None, shared, 20 << 20).unwrap().address;
+        // SAFETY: blocks of this heap, in use where they are read or written.
+        unsafe {
+            first.write(7);
+            free(None, shared, first).unwrap();
+            assert!(free(None, shared, first).is_err());
+            let again = allocate(None, shared, 20 << 20).unwrap();
+            assert_eq!((again.address, again.zero, again.address.read()), (first, false, 7));
+            free(None, shared, first).unwrap();
+        }
+        assert!(allocate(None, shared, 30 << 20).unwrap().zero);
+    });
+}

@@ -61,6 +61,15 @@ pub fn left_at() -> Option<usize> {
     Some(tls::get::<{ tls::OUTER }>()).filter(|&outer| outer != 0)
 }
 
+/// Whether so many bytes can be read and written for sure: they lie on the stack aside, or in the page where the thread left the
+/// program's. Most masks and lengths that calls name do, and to ask the kernel takes two calls more.
+pub fn is_at_hand(address: usize, bytes: usize) -> bool {
+    const PAGE: usize = 4096;
+    let (ends, top) = ([address, address.saturating_add(bytes)], tls::get::<{ tls::TOP }>());
+    ends.iter().all(|&end| holds(top, end))
+        || left_at().is_some_and(|left| ends.iter().all(|end| end / PAGE == left / PAGE))
+}
+
 /// Of a thread that is aside, with its stack pointer at `pointer`: where that part of the stack ends, and where the thread left the
 /// program's.
 pub fn bounds(pointer: usize) -> Option<[usize; 2]> {

@@ -31,10 +31,13 @@ pub use find::{Asked, Site, Sites};
 /// `syscall`.
 const CALL: [u8; 2] = [0x0F, 0x05];
 /// What may stand behind it, and the routine that makes up for it.
-const BEHIND: [(&[u8], unsafe extern "C" fn()); 3] = [
+const BEHIND: [(&[u8], unsafe extern "C" fn()); 5] = [
     (&[0x48, 0x3D, 0x00, 0xF0, 0xFF, 0xFF], relive_site_4096),
     (&[0x48, 0x3D, 0x01, 0xF0, 0xFF, 0xFF], relive_site_4095),
     (&[0x3D, 0x00, 0xF0, 0xFF, 0xFF], relive_site_4096_short),
+    // glibc's `ioctl` and `pthread_sigmask`.
+    (&[0x89, 0xC2, 0x3D, 0x00, 0xF0, 0xFF, 0xFF], relive_site_copied),
+    (&[0x89, 0xC2, 0xF7, 0xDA], relive_site_negated),
 ];
 const JUMP_BYTES: usize = 5;
 const RET: u8 = 0xC3;
@@ -177,6 +180,8 @@ global_asm!(
     routine!("relive_site_4096", "cmp rax, -4096"),
     routine!("relive_site_4095", "cmp rax, -4095"),
     routine!("relive_site_4096_short", "cmp eax, -4096"),
+    routine!("relive_site_copied", "mov edx, eax\ncmp eax, -4096"),
+    routine!("relive_site_negated", "mov edx, eax\nneg edx"),
     handler = sym HANDLER,
 );
 
@@ -184,9 +189,13 @@ unsafe extern "C" {
     fn relive_site_4096();
     fn relive_site_4095();
     fn relive_site_4096_short();
+    fn relive_site_copied();
+    fn relive_site_negated();
     static relive_site_4096_call: [u8; CALL.len()];
     static relive_site_4095_call: [u8; CALL.len()];
     static relive_site_4096_short_call: [u8; CALL.len()];
+    static relive_site_copied_call: [u8; CALL.len()];
+    static relive_site_negated_call: [u8; CALL.len()];
 }
 
 /// What carries out a call, or says that it is to be made: its number, its arguments, and for [`caller`] where the code
@@ -218,8 +227,13 @@ impl Answer {
 
 /// Whether a thread at `place` is in, or just behind, a call that a [`Handler`] left to be made.
 pub fn is_call(place: usize) -> bool {
-    let calls =
-        [&raw const relive_site_4096_call, &raw const relive_site_4095_call, &raw const relive_site_4096_short_call];
+    let calls = [
+        &raw const relive_site_4096_call,
+        &raw const relive_site_4095_call,
+        &raw const relive_site_4096_short_call,
+        &raw const relive_site_copied_call,
+        &raw const relive_site_negated_call,
+    ];
     calls.iter().any(|call| place == call.addr() || place == call.addr() + CALL.len())
 }
 

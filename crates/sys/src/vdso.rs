@@ -71,7 +71,9 @@ impl Vdso {
             let free = self.end_of_file()..self.range().end;
             let kept = kept.filter(|_| free.end == self.start + length);
             let entry = kept.and_then(|at| beginning(&*(at as *const [u8; JUMP.len() + LONGEST]), at, &free));
-            entry.iter().for_each(|code| code.write());
+            if let Some(code) = &entry {
+                code.write();
+            }
             for (address, target) in functions {
                 let mut code = JUMP;
                 code[2..10].copy_from_slice(&target.to_le_bytes());

@@ -55,6 +55,8 @@ pub const FOUND_SINCE: u32 = 12;
 pub const PRINTS_SINCE: u32 = 13;
 /// Since then a program is told that its seccomp filter is installed.
 pub const FILTERS_SINCE: u32 = 13;
+/// Since then the heap keeps freed blocks of some megabytes for the next of their size.
+pub const SPARE_SINCE: u32 = 13;
 /// Versions that a reader takes. Version 1 has no system calls, version 2 less order in them than
 /// [`ENVIRONMENT_SINCE`] says, version 3 no check values of what writes gave away,
 /// version 4 not what [`LOCKS_SINCE`] says, version 5 no level but the first, version 6 not what [`ATOMICS_TELL_SINCE`] says,
@@ -62,7 +64,7 @@ pub const FILTERS_SINCE: u32 = 13;
 /// [`LAPSES_SINCE`] and [`FILES_SINCE`] say, version 9 not where calls change files that are
 /// mapped, nor what [`LOOK_UPS_SINCE`] says, version 10 not what
 /// [`HANDLERS_SINCE`], [`MODULES_SINCE`], [`FORKS_SINCE`] and [`BACKTRACES_SINCE`] say, version 11 not what [`FOUND_SINCE`] says,
-/// version 12 not what [`PRINTS_SINCE`] and [`FILTERS_SINCE`] do.
+/// version 12 not what [`PRINTS_SINCE`], [`FILTERS_SINCE`] and [`SPARE_SINCE`] do.
 pub const READABLE: RangeInclusive<u32> = 1..=FORMAT_VERSION;
 /// Unit of mapping and of growth, in bytes. A chunk never crosses a multiple of it.
 pub const WINDOW_BYTES: u64 = 1 << 20;

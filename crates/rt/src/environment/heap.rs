@@ -18,7 +18,7 @@ use relive_sys::lock::Lock;
 use relive_sys::syscall::number::{MADVISE, MMAP, MREMAP};
 use relive_sys::syscall::syscall6;
 use relive_sys::tls;
-use relive_trace::layout::HIGH_HEAP_SINCE;
+use relive_trace::layout::{HIGH_HEAP_SINCE, SPARE_SINCE};
 
 const READ_WRITE: usize = 3;
 /// `MAP_PRIVATE | MAP_ANONYMOUS | MAP_NORESERVE | MAP_FIXED_NOREPLACE`
@@ -112,6 +112,7 @@ impl Ground for System {
 pub(super) fn with<R>(operation: impl FnOnce(&mut Whole) -> R) -> R {
     WHOLE.with(|whole| {
         whole.central.begin_at(start());
+        whole.central.keep_spare(runtime::is_since(SPARE_SINCE));
         operation(whole)
     })
 }

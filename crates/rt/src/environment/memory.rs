@@ -93,16 +93,18 @@ pub(super) fn write(address: usize, bytes: &[u8]) -> bool {
 }
 
 fn copy(number: usize, remote: usize, local: usize, length: usize) -> bool {
-    let (ours, theirs) = ([local, length], [remote, length]);
-    let (ours, theirs) = (ours.as_ptr().addr(), theirs.as_ptr().addr());
-    // SAFETY: the kernel checks the program's side; ours is as long as stated.
-    let copied = unsafe { syscall6(number, syscall::gettid() as usize, ours, 1, theirs, 1, 0) };
-    if copied == EFAULT || copied >= 0 {
-        return copied == length as isize;
+    if !relive_sys::aside::is_at_hand(remote, length) {
+        let (ours, theirs) = ([local, length], [remote, length]);
+        let (ours, theirs) = (ours.as_ptr().addr(), theirs.as_ptr().addr());
+        // SAFETY: the kernel checks the program's side; ours is as long as stated.
+        let copied = unsafe { syscall6(number, syscall::gettid() as usize, ours, 1, theirs, 1, 0) };
+        if copied == EFAULT || copied >= 0 {
+            return copied == length as isize;
+        }
+        // A filter forbids the call. The address is the program's own argument: as good as in its own call.
     }
-    // A filter forbids the call. The address is the program's own argument: as good as in its own call.
     let (from, to) = if number == PROCESS_VM_READV { (remote, local) } else { (local, remote) };
-    // SAFETY: as good as the program's own use of its argument.
+    // SAFETY: a stack that is in use, or as good as the program's own use of its argument.
     unsafe { core::ptr::copy(from as *const u8, to as *mut u8, length) };
     true
 }

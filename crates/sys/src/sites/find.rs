@@ -24,7 +24,7 @@ pub struct Site {
 }
 
 /// Bits of a packed site that tell its form.
-const FORM_BITS: u32 = 2;
+const FORM_BITS: u32 = 3;
 const _: () = assert!(RETURNS < 1 << FORM_BITS);
 
 impl Site {
