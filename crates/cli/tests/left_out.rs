@@ -225,3 +225,11 @@ fn a_program_that_sees_the_trace_read_only_is_not_left_out() {
     assert!(!recorded.text().is_empty());
     replays_say(&site, &recorded, "");
 }
+
+#[test]
+fn the_loader_is_not_taken_for_a_static_program() {
+    let site = Site::build();
+    let recorded = site.record("/lib64/ld-linux-x86-64.so.2 /bin/date +%N").expect_code(0);
+    assert!(!recorded.stderr.contains("is not recorded"), "{}", recorded.stderr);
+    replays_say(&site, &recorded, "");
+}

@@ -78,8 +78,8 @@ fn unrecordable(path: &CStr) -> Option<&'static str> {
     }
     let head = &head[..usize::try_from(got).unwrap_or(0)];
     match interpreter(head) {
-        // That is said where the call is made, which knows the interpreters of scripts, too.
-        Some(false) if environment::records_attempts() && !is_loader(file.to_bytes()) => None,
+        // A loader preloads as ever. Of others it is said where the call is made, which knows the interpreters of scripts, too.
+        Some(false) if is_loader(file.to_bytes()) || environment::records_attempts() => None,
         Some(false) => Some("it is statically linked; the order of its threads can't be interposed"),
         _ => None,
     }
