@@ -25,7 +25,7 @@
 //!
 //! A stack is aligned to its size, so that a stack pointer tells whether it is in
 //! there. It lies below all stacks of the program, as a callee's frame is expected to.
-//! Without one, as in a plain recording, nothing goes aside, for one comparison.
+//! Without one, as with `--order-only`, nothing goes aside, for one comparison.
 
 use crate::{syscall, tls};
 

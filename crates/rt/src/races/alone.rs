@@ -17,6 +17,8 @@
 //! Whether it was turned makes no difference to what is found: what the only thread reads and writes counts in neither way,
 //! or a use of freed memory would be told in one run and not in the next.
 //!
+//! A thread whose pool waits takes the same turns; `lull.rs` says when it may.
+//!
 //! Apart from the detector, whose answers on races are the same with and without this.
 
 use crate::runtime;
@@ -47,7 +49,7 @@ const PRICES: u64 = 4;
 /// So much longer a part takes at least whose accesses are looked at.
 const SLOWER: u64 = 2;
 
-/// Whether the process has one thread, which may make others.
+/// Whether the process has one thread, which may make others, or is in a lull that is passed over.
 pub(crate) fn has_one_thread() -> bool {
     is_alone() || SINCE.load(Ordering::Relaxed) != NEVER
 }
