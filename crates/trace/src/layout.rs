@@ -43,6 +43,8 @@ pub const FILES_SINCE: u32 = 9;
 pub const LOOK_UPS_SINCE: u32 = 10;
 /// Since then each handler that `exit` runs comes behind what other threads registered before it was chosen.
 pub const HANDLERS_SINCE: u32 = 11;
+/// The first version in which `exit` is in order with registrations behind the loader's handler, too.
+pub const LAST_HANDLERS_SINCE: u32 = 13;
 /// Since then look-ups of users and the like, for which libc opens modules, come behind libraries that others open, and before.
 pub const MODULES_SINCE: u32 = 11;
 /// Since then the program's backtraces are without our own frames.

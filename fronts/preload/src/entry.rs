@@ -138,7 +138,7 @@ pub unsafe extern "C" fn __libc_start_main(
     MAIN.store(main, Ordering::Relaxed);
     // SAFETY: forwarded; our main runs the program's.
     unsafe {
-        let loaders = handlers::in_place_of(rtld_fini);
+        let loaders = handlers::last::in_place_of(rtld_fini);
         real::libc_start_main(run_main as *const () as usize, count, arguments, init, fini, loaders, stack_end)
     }
 }

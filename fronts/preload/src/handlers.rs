@@ -10,8 +10,10 @@
 //! ```
 //!
 //! For that the program's handler is replaced by ours and a [`Handler`]. The loader's own, which runs the destructors of
-//! libraries, is the last one: behind it nothing is seen any more. Those of `quick_exit` get no argument by which ours
+//! libraries, is the last one: see [`last`]. Those of `quick_exit` get no argument by which ours
 //! could tell them apart, so they are not replaced; only their registrations come in order.
+
+pub(crate) mod last;
 
 use crate::libc_state::{OwnLock, among_others};
 use crate::real::{self, real};
@@ -123,7 +125,7 @@ fn registration(place: usize, effect: impl FnOnce() -> c_int) -> c_int {
             replay::leave(Kind::LibcCall, &[cell], false);
         }
     }
-    let result = effect();
+    let result = if last::is_too_late() { -1 } else { effect() };
     if relive_rt::mode() == Mode::Record {
         record::raise(&cell.clock);
     }
@@ -190,7 +192,7 @@ front!(
 
 unsafe extern "C" fn register(function: usize, argument: usize, module: usize, place: usize) -> c_int {
     // SAFETY: forwarded; ours has the signature of the program's.
-    let register = |function, argument| unsafe { call::register(function, argument, module) };
+    let register = |function, argument| unsafe { call::register(function, argument, last::module_for(module)) };
     registered(function, argument, run as *const () as usize, place, register)
 }
 
@@ -251,24 +253,4 @@ pub(crate) fn exits(code: c_int, place: usize) {
     process::exiting(code as u32, place);
     PLACE.store(place, Ordering::Relaxed);
     enter();
-}
-
-static LOADERS: AtomicUsize = AtomicUsize::new(0);
-
-/// What to register instead of the loader's handler.
-pub(crate) fn in_place_of(loaders: usize) -> usize {
-    LOADERS.store(loaders, Ordering::Relaxed);
-    if loaders == 0 { 0 } else { run_last as *const () as usize }
-}
-
-trampoline!(private run_last, before_last, after_last);
-
-unsafe extern "C" fn before_last(_frame: *mut Frame) -> usize {
-    leave();
-    LOADERS.load(Ordering::Relaxed)
-}
-
-unsafe extern "C" fn after_last(frame: *mut Frame) -> usize {
-    // SAFETY: the trampoline's frame.
-    unsafe { (*frame).result }
 }
