@@ -1,6 +1,5 @@
 // Threads register handlers while exit runs the destructors, and behind that: which of them run, in which order, and who is
 // told that it is too late. A stream that exit flushes at its very end tells.
-#define _GNU_SOURCE
 #include "../transcript.h"
 
 #include <semaphore.h>

@@ -118,7 +118,9 @@ unsafe fn auxiliary_vector(environment: Strings) -> *const [usize; 2] {
 }
 
 extern "C" fn destructor() {
-    process::ended();
+    if !crate::handlers::last::is_to_come() {
+        process::ended();
+    }
 }
 
 static MAIN: AtomicUsize = AtomicUsize::new(0);

@@ -12,8 +12,8 @@
 
 use super::{CHOSEN, after, call, holds, in_exit, leave, own_id};
 use core::sync::atomic::{AtomicBool, AtomicU32, AtomicUsize, Ordering::Relaxed};
-use relive_rt::Mode;
 use relive_rt::runtime::is_since;
+use relive_rt::{Mode, process};
 use relive_sys::trampoline;
 use relive_sys::trampoline::Frame;
 use relive_trace::layout::LAST_HANDLERS_SINCE;
@@ -27,6 +27,12 @@ static IS_CLOSED: AtomicBool = AtomicBool::new(false);
 pub(crate) fn in_place_of(loaders: usize) -> usize {
     LOADERS.store(loaders, Relaxed);
     if loaders == 0 { 0 } else { run_loaders as *const () as usize }
+}
+
+/// Whether `exit` will yet come to the handler that closes the list. That one ends the process's part then: a parent that waits
+/// must come behind its events.
+pub(crate) fn is_to_come() -> bool {
+    ENDING.load(Relaxed) != 0
 }
 
 fn another_thread_ends() -> bool {
@@ -65,6 +71,7 @@ unsafe extern "C" fn before_closing(frame: *mut Frame) -> usize {
     extern "C" fn nothing() {}
     IS_CLOSED.store(true, Relaxed);
     leave();
+    process::ended();
     // SAFETY: the trampoline's frame.
     unsafe { (*frame).scratch[CHOSEN] = 0 };
     nothing as *const () as usize
