@@ -130,8 +130,14 @@ fn run_environment(
 ) -> Result<(), Box<dyn Error>> {
     let measured = environment::measure(place, options)?;
     let about = format!(
-        "{} × {}, Linux {}, revision {}, load average before {}; {} rounds: `cargo xtask bench --environment`.",
-        machine.processors, machine.processor, machine.kernel, machine.revision, machine.load, options.runs
+        "{} × {}, Linux {}, revision {}, load average before {}; {} rounds: `cargo xtask bench {}`.",
+        machine.processors,
+        machine.processor,
+        machine.kernel,
+        machine.revision,
+        machine.load,
+        options.runs,
+        options.given
     );
     let text = environment::markdown(&measured, &about);
     println!("{text}");

@@ -5,8 +5,8 @@
 
 mod server;
 
-use super::measure::{Sample, field, run};
-use super::statistics::{Estimate, estimate, ratios};
+use super::measure::{field, run};
+use super::statistics::{Estimate, estimate, median};
 use super::{Options, Place};
 use serde::Serialize;
 use std::fmt::Write as _;
@@ -38,9 +38,9 @@ pub(super) struct Measured {
     replay: Option<Estimate>,
     /// Bytes of the trace.
     trace_bytes: u64,
-    /// Why a round does not count, of the last that does not.
+    /// Why a run failed, of the last that did.
     failure: Option<String>,
-    /// How many do not.
+    /// How many did.
     failed: usize,
 }
 
@@ -102,56 +102,76 @@ pub(super) fn measure(place: &Place, options: &Options) -> Result<Vec<Measured>,
     Ok(cases(place, options.small).iter().map(|case| one(place, case, options)).collect())
 }
 
+/// What one round gave: seconds, or nanoseconds a call.
+struct Round {
+    native: f64,
+    recorded: f64,
+    /// A replay that diverges says nothing against what its recording cost.
+    replayed: Result<f64, String>,
+    trace_bytes: u64,
+}
+
 fn one(place: &Place, case: &Case, options: &Options) -> Measured {
     eprintln!("{}", case.name);
-    let (mut walls, mut trace_bytes, mut failure, mut failed) = ([const { Vec::new() }; 3], 0, None, 0);
-    let mut written = Vec::new();
-    for _ in 0..options.runs {
-        let round = if server::is(case) { server::round(place, case, options.small) } else { round(place, case) };
+    let [mut native, mut recorded, mut written, mut replayed] = [const { Vec::new() }; 4];
+    let (mut trace_bytes, mut failures) = (0, Vec::new());
+    for number in 0..options.runs {
+        let round = round(place, case, options.small, number % 2 == 0);
         place.forget_trace();
-        match round {
-            Ok((times, bytes)) => {
-                let write = one_write(place, bytes).ok().filter(|_| case.field.is_none());
-                written.push(times[0] + write.unwrap_or(f64::NAN));
-                for (wall, time) in walls.iter_mut().zip(times) {
-                    wall.push(time);
-                }
-                trace_bytes = bytes;
+        let counted = round.and_then(|round| {
+            trace_bytes = round.trace_bytes;
+            native.push(round.native);
+            recorded.push(round.recorded / round.native);
+            // A clock that the program reads is the recorded one: of a replay only the whole could count.
+            if case.field.is_none() {
+                written.extend(one_write(place, trace_bytes).map(|write| 1.0 + write / round.native));
+                replayed.extend(round.replayed.as_ref().map(|time| time / round.native));
             }
-            Err(what) => {
-                (failure, failed) = (Some(super::report::without_folders(&what)), failed + 1);
-            }
-        }
+            round.replayed
+        });
+        failures.extend(counted.err());
     }
-    let [native, recorded, replayed] = walls;
     Measured {
         name: case.name,
-        native: super::statistics::median(&native),
+        native: median(&native),
         of_call: case.field.is_some(),
-        record: estimate(&ratios(&recorded, &native)),
-        written: estimate(&ratios(&written, &native)),
-        replay: estimate(&ratios(&replayed, &native)),
+        record: estimate(&recorded),
+        written: estimate(&written),
+        replay: estimate(&replayed),
         trace_bytes,
-        failure,
-        failed,
+        failure: failures.last().map(|what| super::report::without_folders(what)),
+        failed: failures.len(),
     }
 }
 
-fn round(place: &Place, case: &Case) -> Result<([f64; 3], u64), String> {
-    let value = |(printed, sample): (String, Sample)| match case.field {
+/// Which mode comes first changes from round to round: the second finds the machine as the first has left it.
+fn round(place: &Place, case: &Case, small: bool, is_native_first: bool) -> Result<Round, String> {
+    let mut native = Command::new(&case.command[0]);
+    native.args(&case.command[1..]);
+    let mut record = place.relive(&["record", "--environment", "-q", "-o"]);
+    record.arg(place.trace()).arg("--").args(&case.command);
+    let time = |command| time(place, case, command, small);
+    let (native, recorded) = if is_native_first {
+        (time(native)?, time(record)?)
+    } else {
+        let recorded = time(record)?;
+        (time(native)?, recorded)
+    };
+    let trace_bytes = folder_bytes(&place.trace());
+    Ok(Round { native, recorded, replayed: run(&mut place.replay()).map(|(_, sample)| sample.wall), trace_bytes })
+}
+
+/// What counts of one run.
+fn time(place: &Place, case: &Case, mut command: Command, small: bool) -> Result<f64, String> {
+    if server::is(case) {
+        return server::serve(place, case, command, small);
+    }
+    clear(place);
+    let (printed, sample) = run(&mut command)?;
+    match case.field {
         Some(name) => field(printed.lines().find(|line| line.contains(name)).unwrap_or_default(), name),
         None => Ok(sample.wall),
-    };
-    clear(place);
-    let native = value(run(Command::new(&case.command[0]).args(&case.command[1..]))?)?;
-    let mut record = place.relive(&["record", "--environment", "-q", "-o"]);
-    clear(place);
-    let recorded = value(run(record.arg(place.trace()).arg("--").args(&case.command))?)?;
-    let bytes = folder_bytes(&place.trace());
-    // A clock that the program reads is the recorded one: of a replay only the whole counts.
-    let (_, replayed) = run(&mut place.replay())?;
-    let whole = if case.field.is_some() { f64::NAN } else { replayed.wall };
-    Ok(([native, recorded, whole], bytes))
+    }
 }
 
 /// Removes what a run made. To write over it would wait for the disk, and longer in whichever mode comes second.
@@ -195,7 +215,11 @@ pub(super) fn markdown(measured: &[Measured], machine: &str) -> String {
     }
     for row in measured {
         if let Some(failure) = &row.failure {
-            let _ = writeln!(text, "\n{}, {} rounds that do not count: {failure}", row.name, row.failed);
+            let _ = writeln!(
+                text,
+                "\n{}, runs that failed and do not count: {}; the last: {failure}",
+                row.name, row.failed
+            );
         }
     }
     text

@@ -3,9 +3,8 @@
 //! Apart from the other programs because they do not end by themselves, and what counts
 //! is what their clients see.
 
-use super::{Case, folder_bytes};
+use super::Case;
 use crate::bench::Place;
-use crate::bench::measure::run;
 use crate::run::child_of;
 use crate::soak::Connection;
 use nix::sys::signal::{Signal, kill};
@@ -50,22 +49,9 @@ pub(super) fn is(case: &Case) -> bool {
     [MEMCACHED, REDIS].contains(&case.name)
 }
 
-/// Seconds of the requests natively and recorded, and of the whole replay; bytes of the trace.
-pub(super) fn round(place: &Place, case: &Case, small: bool) -> Result<([f64; 3], u64), String> {
+/// Starts the server, asks it, and ends it as its service manager would. Seconds of the requests.
+pub(super) fn serve(place: &Place, case: &Case, mut command: Command, small: bool) -> Result<f64, String> {
     let requests = if small { REQUESTS_SMALL } else { REQUESTS };
-    let mut native = Command::new(&case.command[0]);
-    native.args(&case.command[1..]);
-    let native = serve(place, case, native, requests)?;
-    let mut record = place.relive(&["record", "--environment", "-q", "-o"]);
-    record.arg(place.trace()).arg("--").args(&case.command);
-    let recorded = serve(place, case, record, requests)?;
-    let bytes = folder_bytes(&place.trace());
-    let (_, replayed) = run(&mut place.replay())?;
-    Ok(([native, recorded, replayed.wall], bytes))
-}
-
-/// Starts the server, asks it, and ends it as its service manager would.
-fn serve(place: &Place, case: &Case, mut command: Command, requests: u64) -> Result<f64, String> {
     let program = &case.command[0];
     let what = |what: &str, cause: io::Error| format!("{what} {program}: {cause}");
     // What an earlier one left would be read first.
