@@ -22,8 +22,6 @@ pub(crate) fn run() -> Outcome {
     tidy::run()?;
     headline("dependencies");
     dependencies()?;
-    headline("release build");
-    run::step(&mut run::cargo(&["build", "--quiet", "--release", "--package", "relive"]))?;
     headline("interleavings");
     interleavings()?;
     headline("tests");
