@@ -164,7 +164,7 @@ mod tests {
         assert!(leaves.len() < 250, "{}", leaves.len());
         for &[leaf, part, ..] in &leaves {
             // Numbers of the processor that happens to run this, and what the kernel has changed since.
-            if !matches!(leaf, 1 | 0xB | 0xD | 0x1F | u32::MAX) {
+            if !matches!(leaf, 1 | 0xB | 0xD | 0x1F | 0x8000_001E | 0x8000_0026 | u32::MAX) {
                 let part = if part == WHOLE { 0 } else { part };
                 assert_eq!(answer(&leaves, leaf, part), ask(leaf, part), "{leaf:x} {part}");
             }
