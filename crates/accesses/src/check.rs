@@ -377,10 +377,15 @@ fn fetch_remembered(code: &mut Assembler<'_>, borrowed: &Borrowed, third: Gpr) {
     if free == third {
         code.copy(third, address);
     }
-    code.and(free, tool(word::REMEMBERED_MASK));
-    code.add_from(free, tool(word::REMEMBERED));
-    code.fetch(Operand::at(free, 0));
+    fetch_for(code, free);
     code.bind(later);
+}
+
+/// Fetches what the sink remembers of the line whose address the register has, and loses.
+pub(crate) fn fetch_for(code: &mut Assembler<'_>, address: Gpr) {
+    code.and(address, tool(word::REMEMBERED_MASK));
+    code.add_from(address, tool(word::REMEMBERED));
+    code.fetch(Operand::at(address, 0));
 }
 
 /// Writes code that leaves what a visit needs to find the bytes, and asks for the visit.

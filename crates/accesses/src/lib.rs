@@ -85,6 +85,13 @@ pub trait Sink: Sync + Sized {
         true
     }
 
+    /// Whether the instruction at `ip`, which names these bytes by their address, reads what nobody writes whose accesses
+    /// count: that need not be noted. Asked when it is translated.
+    fn is_constant(&self, ip: u64, range: &Range<u64>) -> bool {
+        let _ = (ip, range);
+        false
+    }
+
     /// Whether the process has one thread, whose accesses race with nobody's: of what is translated meanwhile only locked
     /// instructions are looked at. Whoever says so turns the engine to another view, and back when it is over.
     fn is_alone(&self) -> bool {
@@ -283,7 +290,7 @@ impl<'t, S: Sink> Accesses<'t, S> {
 impl<S: Sink> Tool for Accesses<'_, S> {
     fn survey(&self, survey: &mut Survey<'_>) {
         if !self.exact && !self.sink.is_alone() {
-            plan::survey(survey, |ip| self.sink.observes(ip) && self.sink.observes_reads(ip));
+            plan::survey(survey, &self.sink);
         }
     }
 

@@ -8,7 +8,7 @@
 pub(crate) mod run;
 
 use crate::calls::FLOATING;
-use crate::check::{Manner, index_of, line_at, to_written, written_at};
+use crate::check::{Manner, fetch_for, index_of, line_at, to_written, written_at};
 use crate::layout::{LINE_BITS, RECENT, plain_at, span_word, tool, word};
 use crate::processor::Bits;
 use crate::tables::{FILTER_BITS, PLACE_BITS, SOME_CONTESTED, SOME_WATCHED};
@@ -158,6 +158,11 @@ fn mark(code: &mut Assembler<'_>, how: Manner, kind: Kind, leaves: &mut [Option<
     code.store(Operand::at(TEMPORARY, 0), ADDRESS);
     code.lea(TEMPORARY, Operand::at(TEMPORARY, 8));
     code.store(tool(word::LOG_NEXT), TEMPORARY);
+    code.compare(TEMPORARY, tool(word::SOON));
+    let later = code.jump_if(Condition::AboveOrEqual);
+    code.copy(TEMPORARY, ADDRESS);
+    fetch_for(code, TEMPORARY);
+    code.bind(later);
     code.bind(known);
     code.or_to(line_at(INDEX), MASK);
     if kind == Kind::Write {

@@ -50,6 +50,7 @@ pub(crate) struct Block {
     pub(crate) start: u64,
     bytes: [u8; INSTRUCTIONS * LONGEST],
     instructions: [Instruction; INSTRUCTIONS],
+    flows: [Flow; INSTRUCTIONS],
     count: usize,
 }
 
@@ -60,6 +61,7 @@ impl Block {
             start,
             bytes: [0; INSTRUCTIONS * LONGEST],
             instructions: [Instruction::default(); INSTRUCTIONS],
+            flows: [Flow::Next; INSTRUCTIONS],
             count: 0,
         };
         let length = host.read(start, &mut block.bytes).min(INSTRUCTIONS * LONGEST);
@@ -71,19 +73,17 @@ impl Block {
             let instruction = decoder.decode();
             let at = (instruction.ip() - start) as usize;
             let short = is_short_branch(&instruction, &block.bytes[at..at + instruction.len()]);
-            if let Err(why) = if short { Err(Refusal::ShortOperand) } else { flow(&instruction) } {
+            let flow = match if short { Err(Refusal::ShortOperand) } else { flow(&instruction) } {
+                Ok(flow) => flow,
                 // What comes before it runs; whether this one is ever reached nobody knows yet.
-                if block.count > 0 {
-                    break;
-                }
+                Err(_) if block.count > 0 => break,
                 // An instruction whose end can't be read faults natively as it should.
-                let cut = why == Refusal::Invalid && length < LONGEST;
-                let ip = start;
-                return Err(if cut { Error::Unreadable { ip } } else { Error::Refused { ip, why } });
-            }
-            block.instructions[block.count] = instruction;
+                Err(Refusal::Invalid) if length < LONGEST => return Err(Error::Unreadable { ip: start }),
+                Err(why) => return Err(Error::Refused { ip: start, why }),
+            };
+            (block.instructions[block.count], block.flows[block.count]) = (instruction, flow);
             block.count += 1;
-            if ends(&instruction) {
+            if ends(flow) {
                 break;
             }
         }
@@ -125,6 +125,11 @@ impl Block {
         &self.instructions[..self.count]
     }
 
+    /// How each of them goes on.
+    pub(crate) fn flows(&self) -> &[Flow] {
+        &self.flows[..self.count]
+    }
+
     /// The instruction's bytes in the program.
     pub(crate) fn bytes_of(&self, instruction: &Instruction) -> &[u8] {
         let at = (instruction.ip() - self.start) as usize;
@@ -147,15 +152,14 @@ fn writes(instruction: &Instruction, factory: &mut InstructionInfoFactory) -> bo
     })
 }
 
-/// Whether a block goes no further than this instruction.
-fn ends(instruction: &Instruction) -> bool {
-    use Flow as F;
-    matches!(flow(instruction), Ok(F::Jump(_) | F::Call(_) | F::IndirectJump | F::IndirectCall | F::Return(_)) | Err(_))
+/// Whether a block goes no further than such an instruction.
+fn ends(flow: Flow) -> bool {
+    matches!(flow, Flow::Jump(_) | Flow::Call(_) | Flow::IndirectJump | Flow::IndirectCall | Flow::Return(_))
 }
 
 /// Whether what comes behind the block's last instruction may be next.
 pub(crate) fn goes_on(block: &Block) -> bool {
-    !block.instructions().last().is_some_and(ends)
+    !block.flows().last().copied().is_some_and(ends)
 }
 
 /// How an instruction goes on, or why it is refused.

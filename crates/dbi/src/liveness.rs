@@ -19,7 +19,7 @@ mod beyond;
 
 pub(crate) use beyond::Page;
 
-use crate::decode::{Block, Flow, INSTRUCTIONS, flow};
+use crate::decode::{Block, Flow, INSTRUCTIONS};
 use crate::register::{FLAGS, Gpr, GprSet};
 use iced_x86::{Instruction, InstructionInfoFactory, Mnemonic, OpAccess, OpKind, Register, RflagsBits};
 
@@ -84,7 +84,7 @@ impl Liveness {
         let mut ways = [Way::Next; INSTRUCTIONS];
         for (index, instruction) in block.instructions().iter().enumerate() {
             all.effects[index] = effect(instruction, factory);
-            ways[index] = way(block, instruction, |target| Some(page.as_mut()?.live_at(target, factory)));
+            ways[index] = way(block, block.flows()[index], |target| Some(page.as_mut()?.live_at(target, factory)));
         }
         all.live[count] = ALL;
         while all.walk(&ways[..count]) {}
@@ -133,15 +133,15 @@ impl Liveness {
     }
 }
 
-/// How the block goes on behind the instruction.
-fn way(block: &Block, instruction: &Instruction, beyond: impl FnOnce(u64) -> Option<Live>) -> Way {
+/// How the block goes on behind such an instruction.
+fn way(block: &Block, flow: Flow, beyond: impl FnOnce(u64) -> Option<Live>) -> Way {
     let within = |target| block.instructions().iter().position(|i| i.ip() == target);
-    match flow(instruction) {
-        Ok(Flow::Next) => Way::Next,
-        Ok(Flow::Conditional(target)) => {
+    match flow {
+        Flow::Next => Way::Next,
+        Flow::Conditional(target) => {
             within(target).map_or_else(|| beyond(target).map_or(Way::Outside, Way::NextOrBeyond), Way::Either)
         }
-        Ok(Flow::Jump(target)) => {
+        Flow::Jump(target) => {
             within(target).map_or_else(|| beyond(target).map_or(Way::Outside, Way::Beyond), Way::Within)
         }
         _ => Way::Outside,

@@ -95,6 +95,14 @@ impl Survey<'_> {
         self.instructions.len()
     }
 
+    /// Where the instruction `index` stands in the program.
+    ///
+    /// # Panics
+    /// If there is no such instruction.
+    pub fn ip(&self, index: usize) -> u64 {
+        self.instructions[index].ip()
+    }
+
     /// The instruction `index`, and the general registers that it may change.
     ///
     /// # Panics

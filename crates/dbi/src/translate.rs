@@ -38,7 +38,7 @@ use crate::state::Mark;
 use crate::stubs::{self, Stubs};
 use crate::tool::{Note, Site, Survey, Tool, Treatment};
 use crate::writer::Writer;
-use iced_x86::InstructionInfoFactory;
+use iced_x86::{InstructionInfoFactory, InstructionInfoOptions};
 use late::Late;
 
 /// Each instruction may be handed over and then leave the block; its beginning and its end leave as well.
@@ -177,8 +177,8 @@ pub(crate) fn translate<'a, H: Host, T: Tool>(
     let round = translation.begin_rounds(live.before(0).registers);
     for (index, instruction) in block.instructions().iter().enumerate() {
         translation.w.at_instruction((instruction.ip() - block.start) as u16);
-        let info = factory.info(instruction);
-        let flow = crate::decode::flow(instruction).map_err(|why| Error::Refused { ip: instruction.ip(), why })?;
+        let info = factory.info_options(instruction, InstructionInfoOptions::NO_REGISTER_USAGE);
+        let flow = block.flows()[index];
         let site = Site { instruction, flow, memory: info.used_memory(), note: notes[index] };
         let treatment = around.tool.treatment(&site);
         let stays = translation.is_round(flow) || matches!(flow, Flow::Next | Flow::Conditional(_));

@@ -115,6 +115,9 @@ impl<'a> Writer<'a> {
 
     /// Brings those registers of `set` back that were spilled, or with `value` false only says that they hold nothing.
     pub(crate) fn bring_back(&mut self, set: GprSet, value: bool) {
+        if self.state == State::EXACT {
+            return;
+        }
         for (word, register) in self.state.spilled().rev().filter(|(_, register)| set.contains(*register)) {
             if value {
                 self.code.load(register, Operand::area(SPILL + word * 8));

@@ -16,11 +16,13 @@ use relive_order::vector;
 /// Vectors of so many components are copied: cheaper than the count of a shared one, whose line would wander between the
 /// threads' caches with each lock that they hand on. With one more an object would take another line of it.
 const FEW: usize = 5;
+/// Those of up to so many are copied, too, at objects that go from thread to thread, into memory that the object keeps.
+const SOME: usize = 32;
 
 /// What is known of other threads, by their numbers.
 #[derive(Clone, Debug)]
 pub(crate) enum Known {
-    /// The first so many components count.
+    /// The first so many components count, the others are 0.
     Few(u32, [u64; FEW]),
     Many(Arc<[u64]>),
 }
@@ -36,9 +38,17 @@ impl Known {
         Known::Few(width as u32, core::array::from_fn(|index| if index < width { of(index) } else { 0 }))
     }
 
-    /// Whether both are one shared vector.
-    pub(crate) fn is_shared_with(&self, other: &Self) -> bool {
-        matches!((self, other), (Known::Many(one), Known::Many(two)) if Arc::ptr_eq(one, two))
+    /// The components, if there are `width` of them or room for so many, and nobody shares them.
+    #[inline]
+    fn in_place(&mut self, width: usize) -> Option<&mut [u64]> {
+        match self {
+            Known::Few(used, components) if width <= FEW => {
+                *used = width as u32;
+                Some(&mut components[..width])
+            }
+            Known::Many(vector) if vector.len() == width => Arc::get_mut(vector),
+            _ => None,
+        }
     }
 
     /// Bytes outside, this holder's share of them.
@@ -84,7 +94,13 @@ impl Clock {
     /// How much is known of a thread: its segments up to this number happened before, or are, this one.
     #[inline]
     pub fn time_of(&self, thread: u32) -> u64 {
-        if thread == self.epoch.thread() { self.epoch.time() } else { vector::component(&self.others, thread as usize) }
+        let others = match &self.others {
+            Known::Few(_, components) => &components[..],
+            Known::Many(vector) => vector,
+        };
+        // Whose entry a line has, or whose release an object, a processor can't guess.
+        let of_other = vector::component(others, thread as usize);
+        core::hint::select_unpredictable(thread == self.epoch.thread(), self.epoch.time(), of_other)
     }
 
     /// Whether a segment happened before this one, or is this one.
@@ -94,7 +110,7 @@ impl Clock {
     }
 
     /// Whether all that `other` knows is known here.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn covers(&self, other: &Clock) -> bool {
         if other.epoch != Epoch::NONE {
             // Who knows a time of a thread learnt it from something that held all that the thread knew.
@@ -114,6 +130,31 @@ impl Clock {
         Known::new(self.width().max(other.width()) as usize, |thread| {
             self.time_of(thread as u32).max(other.time_of(thread as u32))
         })
+    }
+
+    /// Becomes the clock of its thread's next segment, which knows what `other` does.
+    pub(crate) fn learn(&mut self, other: &Clock) {
+        match self.others.in_place(self.width().max(other.width()) as usize) {
+            Some(known) => (0..).zip(known).for_each(|(thread, time)| *time = other.time_of(thread).max(*time)),
+            None => self.others = self.both(other),
+        }
+        self.epoch = self.epoch.next();
+    }
+
+    /// Becomes `clock`, as what is left at an object.
+    #[inline(always)]
+    pub(crate) fn take_over(&mut self, clock: &Clock) {
+        match (&mut self.others, &clock.others) {
+            (Known::Few(width, to), Known::Few(other, from)) => (*width, *to) = (*other, *from),
+            (Known::Many(to), Known::Many(from)) if Arc::ptr_eq(to, from) => {}
+            (to, Known::Many(from)) if from.len() <= SOME => match to.in_place(from.len()) {
+                Some(to) => to.copy_from_slice(from),
+                None if self.epoch.thread() == clock.epoch.thread() => *to = clock.others.clone(),
+                None => *to = Known::Many(Arc::from(&**from)),
+            },
+            (to, from) => *to = from.clone(),
+        }
+        self.epoch = clock.epoch;
     }
 
     /// Bytes of the vector, this holder's share of them.

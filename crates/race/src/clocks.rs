@@ -110,6 +110,12 @@ impl Clocks {
         self.threads.clock(thread)
     }
 
+    /// Looks at it where it is. `look` must not use the clocks.
+    #[inline(always)]
+    pub fn with_current<R>(&self, thread: u32, look: impl FnOnce(&Clock) -> R) -> R {
+        self.threads.with_clock(thread, |clock| look(clock))
+    }
+
     /// The clocks of the current segments of all threads that run.
     pub fn running(&self) -> Vec<Clock> {
         self.threads.running_clocks()
@@ -136,6 +142,18 @@ impl Clocks {
         self.acquire_of(&*self.objects.get(key)?, thread)
     }
 
+    /// The same by a thread that has handed over all that it did: the clock of what ends is not kept.
+    pub fn acquire_afresh(&self, thread: u32, key: u64) {
+        let Some(object) = self.objects.get(key) else { return };
+        for left in [&object.exclusive, &object.shared].into_iter().flatten() {
+            self.threads.with_clock(thread, |own| {
+                if !own.covers(left) {
+                    own.learn(left);
+                }
+            });
+        }
+    }
+
     #[inline]
     fn acquire_of(&self, object: &Object, thread: u32) -> Option<Clock> {
         let exclusive = object.exclusive.as_ref().and_then(|clock| self.threads.acquire(thread, clock));
@@ -155,19 +173,23 @@ impl Clocks {
     ///
     /// Returns the segment that ended, if all that was left at the object is known to whoever [knows](Clock::knows) it:
     /// until another release there, an acquire of such a thread would change nothing.
+    #[inline]
     pub fn release(&self, thread: u32, key: u64) -> Option<Epoch> {
         self.release_of(&mut self.objects.make(key), thread)
     }
 
-    #[inline]
+    #[inline(always)]
     fn release_of(&self, object: &mut Object, thread: u32) -> Option<Epoch> {
-        let clock = self.threads.advance(thread);
-        if object.shared.as_ref().is_some_and(|shared| clock.covers(shared)) {
-            object.shared = None;
-        }
-        objects::accumulate(&mut object.exclusive, &clock);
-        let all = object.shared.is_none() && object.exclusive.as_ref().is_some_and(|left| left.epoch == clock.epoch);
-        all.then_some(clock.epoch)
+        self.threads.with_clock(thread, |clock| {
+            if object.shared.as_ref().is_some_and(|shared| clock.covers(shared)) {
+                object.shared = None;
+            }
+            objects::accumulate(&mut object.exclusive, clock);
+            let ended = clock.epoch;
+            clock.epoch = ended.next();
+            let all = object.shared.is_none() && object.exclusive.as_ref().is_some_and(|left| left.epoch == ended);
+            all.then_some(ended)
+        })
     }
 
     /// What a release of an object will write to, if that is known: it can be fetched beforehand.

@@ -137,8 +137,23 @@ pub fn begin() -> bool {
 /// An event takes effect: in its turn, before another one of its objects may. `exact` as for [`crate::replay::leave`].
 #[inline(always)]
 pub fn event(kind: Kind, cells: &[&Cell], exact: bool) {
-    if is_on() && !(kind == Kind::Lock && hints::brings_nothing(cells)) {
+    if is_on() {
         act(&Act::Event { kind, cells, exact });
+    }
+}
+
+/// [`event`] on a mutex that shares its clock with nothing.
+#[inline(always)]
+pub fn mutex(kind: Kind, cell: &Cell) {
+    let by = |function| relive_dbi::native(function, core::ptr::from_ref(cell).addr());
+    match kind {
+        Kind::Lock if hints::are_enough() => {
+            if !hints::brings_nothing(cell) {
+                by(state::mutexes::locks);
+            }
+        }
+        Kind::Unlock if hints::are_enough() => by(state::mutexes::unlocks),
+        _ => event(kind, &[cell], true),
     }
 }
 
@@ -364,6 +379,7 @@ pub(crate) fn remembered() -> Option<Remembered> {
 /// The process is not translated after all.
 pub(crate) fn give_up() {
     if ON.swap(false, Ordering::AcqRel) {
+        hints::end();
         State::get().say_it_ran_natively();
     }
 }

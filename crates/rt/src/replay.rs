@@ -30,6 +30,7 @@ pub mod lapse;
 mod learning;
 mod results;
 pub mod signals;
+mod step;
 mod stops;
 pub mod strike;
 pub mod turn;
@@ -52,6 +53,7 @@ use relive_trace::layout::LAPSES_SINCE;
 use relive_trace::record::{Record, instruction};
 pub use results::{fails, failure, failure_of_last, is_added_operation, take, value};
 pub use signals::{deliver_before_event, deliver_before_operation, deliver_computing, deliver_due, is_due};
+pub use step::{at_once, leave_mutex};
 pub use stops::tell_if_due;
 pub use turn::joined;
 
@@ -208,6 +210,19 @@ impl Replay {
         self.slot.expect("a thread in a replay has a slot")
     }
 
+    /// Goes on from what the order says of the event just completed.
+    #[inline(never)]
+    fn pass_order(&mut self) {
+        if let Some(told) = self.order.at(self.events - 1) {
+            if matches!(told, Record::Behind { .. }) && self.locks == Locks::Own {
+                self.locks = Locks::OwnOrOld;
+            }
+            self.order.advance();
+        }
+        self.foresee();
+    }
+
+    #[inline(always)]
     fn foresee(&mut self) {
         while self.order.at(self.events) == Some(Record::Own) {
             self.locks = Locks::at_start();
@@ -234,37 +249,9 @@ impl Replay {
 #[inline]
 pub fn leave(kind: Kind, cells: &[&Cell], exact: bool) {
     races::event(kind, cells, exact);
-    if !leave_quietly(kind) {
+    if !acting().replay.leave_quietly(kind) {
         leave_recorded(kind, cells, exact);
     }
-}
-
-/// [`leave`] of an event on a mutex. Most of these are a step of one with nothing recorded on either side, and make no call.
-#[inline(always)]
-pub fn leave_mutex(kind: Kind, cell: &Cell, exact: bool) {
-    races::event(kind, &[cell], exact);
-    if !(leave_quietly(kind) || exact && leave_by_a_step(kind, cell)) {
-        leave_recorded(kind, &[cell], exact);
-    }
-}
-
-/// What [`leave_recorded`] comes to for such a step, where nothing is learnt. `false` if it is none.
-#[inline(always)]
-fn leave_by_a_step(kind: Kind, cell: &Cell) -> bool {
-    let r = &mut acting().replay;
-    let time = r.next_time;
-    let is_step = r.rule == Rule::Timestamps
-        && r.is_plain()
-        && r.order.position().is_none_or(|at| at > r.events + 1)
-        && r.is_far_from_lapses()
-        && cell.clock.load(Ordering::Acquire) < time;
-    if is_step {
-        cell.clock.store(time, Ordering::Release);
-        (r.hash, r.clock, r.next_time, r.joined) = (r.hash.then(kind), time, time + 1, false);
-        r.events += 1;
-        turn::publish(r.slot(), r.next_time, r.events, false);
-    }
-    is_step
 }
 
 /// The calling thread has diverged, and is held for good.
@@ -279,7 +266,7 @@ pub fn stands() {
 /// The same for an event that follows the object's last one and leaves nothing there.
 pub fn leave_untouched(kind: Kind, cell: &Cell) {
     races::event(kind, &[cell], false);
-    if leave_quietly(kind) {
+    if acting().replay.leave_quietly(kind) {
         return;
     }
     let thread = acting();
@@ -287,19 +274,6 @@ pub fn leave_untouched(kind: Kind, cell: &Cell) {
         thread.learn(cell.last.load(Ordering::Acquire));
     }
     complete(thread, kind);
-}
-
-/// Completes an event by the learnt order of which nothing is recorded.
-#[inline(always)]
-fn leave_quietly(kind: Kind) -> bool {
-    let r = &mut acting().replay;
-    if !r.is_quiet() {
-        return false;
-    }
-    r.hash = r.hash.then(kind);
-    r.events += 1;
-    turn::publish_events(r.slot(), r.events, kind == Kind::Lock);
-    true
 }
 
 #[inline(never)]
@@ -335,20 +309,10 @@ fn complete(thread: &mut Thread, kind: Kind) {
     r.clock = time;
     r.events += 1;
     r.joined = false;
-    if let Some(told) = r.order.at(r.events - 1) {
-        if matches!(told, Record::Behind { .. }) && r.locks == Locks::Own {
-            r.locks = Locks::OwnOrOld;
-        }
-        r.order.advance();
-    }
     r.pass_lapses();
-    r.foresee();
-    if r.rule == Rule::Learning && !thread.header.is_null() {
-        // SAFETY: the thread's own chunk of the learn file.
-        unsafe {
-            (*thread.header).events = thread.replay.events;
-            (*thread.header).clock = time;
-        }
+    r.pass_order();
+    if r.rule == Rule::Learning {
+        thread.note_learnt();
     }
     thread.replay.publish();
     if plain && !thread.replay.is_malformed() {

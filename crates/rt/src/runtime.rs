@@ -346,6 +346,7 @@ impl Plan {
 }
 
 /// Whether publishers may leave out the fence because sleepers run one for them.
+#[inline(always)]
 pub fn asymmetric() -> bool {
     has_flag(flag::MEMBARRIER)
 }

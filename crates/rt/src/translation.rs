@@ -15,6 +15,7 @@ use crate::runtime::{self, Mode};
 use core::ptr::NonNull;
 use core::sync::atomic::{AtomicU64, Ordering};
 use relive_dbi::{AREA_BYTES, Engine, Error, Host, Memory, Plain, Reserve, Tool, data_bytes, read_own_memory};
+use relive_sys::signal::is_own_code;
 use relive_sys::syscall::{self, number::MPROTECT, syscall6};
 use relive_trace::control::flag;
 
@@ -37,7 +38,14 @@ struct Process;
 
 impl Host for Process {
     fn read(&self, address: u64, into: &mut [u8]) -> usize {
-        read_own_memory(address, into)
+        // Half of what a short program runs is ours, and to ask the kernel is a tenth of a block's translation.
+        let start = address as usize;
+        if !is_own_code(start) || !is_own_code(start + into.len()) {
+            return read_own_memory(address, into);
+        }
+        // SAFETY: both ends lie in our own library's first segments, which follow each other, stay and can be read.
+        into.copy_from_slice(unsafe { core::slice::from_raw_parts(start as *const u8, into.len()) });
+        into.len()
     }
 
     fn is_outside(&self, _address: u64) -> bool {

@@ -217,7 +217,7 @@ pub(crate) unsafe extern "C" fn lock(m: *mut Mutex, place: usize) -> c_int {
     // SAFETY: the program passed a mutex; a thread with a header runs after our constructor.
     unsafe {
         if record::header().is_null() || !Mutex::has_inline_clock(m) {
-            return lock_slow(m, place);
+            return lock_at_once(m, place);
         }
         if !plain::try_take(m) {
             return lock_by_libc(m);
@@ -271,6 +271,16 @@ unsafe fn wait_briefly(m: *mut Mutex) {
                 return;
             }
         }
+    }
+}
+
+/// Most locks of a replay.
+#[inline(never)]
+unsafe fn lock_at_once(m: *mut Mutex, place: usize) -> c_int {
+    // SAFETY: the program passed a mutex; one of the default kind has its cell in itself.
+    unsafe {
+        let done = (*m).kind == 0 && replay::at_once(Kind::Lock, place, Mutex::cell(m), |_| plain::try_take(m));
+        if done { 0 } else { lock_slow(m, place) }
     }
 }
 
@@ -353,7 +363,18 @@ pub(crate) unsafe extern "C" fn unlock(m: *mut Mutex, place: usize) -> c_int {
         if (*m).kind & !(SHARED | 256 | 512) == 0 && record::try_own(Mutex::inline_cell(m), Kind::Unlock) {
             return if plain::try_free(m) { 0 } else { real::known::mutex_unlock(m.cast()) };
         }
-        unlock_slow(m, place)
+        unlock_at_once(m, place)
+    }
+}
+
+/// Most unlocks of a replay.
+#[inline(never)]
+unsafe fn unlock_at_once(m: *mut Mutex, place: usize) -> c_int {
+    // SAFETY: as in `lock_at_once`; nobody can take the mutex, and do away with it, before the event is complete.
+    unsafe {
+        let frees = |tid| (*m).owner as u32 == tid && plain::try_free(m);
+        let done = (*m).kind == 0 && replay::at_once(Kind::Unlock, place, Mutex::cell(m), frees);
+        if done { 0 } else { unlock_slow(m, place) }
     }
 }
 

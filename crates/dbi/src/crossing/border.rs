@@ -269,9 +269,15 @@ fn address(label: unsafe extern "C" fn()) -> u64 {
 ///
 /// # Safety
 /// As for calling it.
+#[inline(always)]
 pub(crate) unsafe fn native(function: extern "C" fn(usize), data: usize) -> isize {
-    // SAFETY: the caller's promise; the kernel knows no such call.
-    unsafe { relive_dbi_native(function, data) }
+    let result;
+    // SAFETY: the caller's promise; the kernel knows no such call. It keeps what a function of C's keeps.
+    unsafe {
+        // The compiler would call it by a pointer, which is a look-up where the caller is translated.
+        core::arch::asm!("call {}", sym relive_dbi_native, in("rdi") function, in("rsi") data, lateout("rax") result, clobber_abi("C"));
+    }
+    result
 }
 
 /// The instruction by which [`native`] asks.

@@ -59,16 +59,12 @@ pub(super) struct Object {
 }
 
 /// Adds what a releasing thread knows to what was left before.
+#[inline(always)]
 pub(super) fn accumulate(left: &mut Option<Clock>, clock: &Clock) {
     match left {
-        // The same thread has learnt nothing since.
-        Some(before)
-            if before.others.is_shared_with(&clock.others) && before.epoch.thread() == clock.epoch.thread() =>
-        {
-            before.epoch = clock.epoch;
-        }
-        Some(before) if !clock.covers(before) => *before = Clock::new(Epoch::NONE, clock.both(before)),
-        _ => *left = Some(clock.clone()),
+        Some(before) if clock.covers(before) => before.take_over(clock),
+        Some(before) => *before = Clock::new(Epoch::NONE, clock.both(before)),
+        None => *left = Some(clock.clone()),
     }
 }
 
@@ -176,7 +172,7 @@ impl Objects {
     }
 
     /// An object that is about to be released.
-    #[inline]
+    #[inline(always)]
     pub(super) fn make(&self, key: u64) -> Held<'_> {
         if let Some(record) = self.records.find(key) {
             let kept = record.lock();

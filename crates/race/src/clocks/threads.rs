@@ -141,6 +141,12 @@ impl Threads {
         self.running(number, |thread| thread.clock.clone())
     }
 
+    /// Uses it where it is.
+    #[inline(always)]
+    pub(super) fn with_clock<R>(&self, number: u32, use_it: impl FnOnce(&mut Clock) -> R) -> R {
+        self.running(number, |thread| use_it(&mut thread.clock))
+    }
+
     /// What a thread has left by now.
     pub(super) fn left(&self, number: u32) -> Clock {
         self.with(number, |thread| thread.clock.clone())
@@ -164,8 +170,9 @@ impl Threads {
             if own.covers(clock) {
                 return None;
             }
-            let next = Clock::new(own.epoch.next(), own.both(clock));
-            Some(core::mem::replace(own, next))
+            let ended = own.clone();
+            own.learn(clock);
+            Some(ended)
         })
     }
 

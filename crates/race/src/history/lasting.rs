@@ -36,11 +36,13 @@ pub struct Often {
     pub gap: u64,
     /// After so many segments a thread closes its reads, and begins with those that it still makes.
     pub segments: u64,
+    /// In so many of these reads may begin to last: to look for them costs each line that is read.
+    pub looking: u64,
 }
 
 impl Often {
     /// A segment that reads a line once more pays for about ten that look whether anything else was done to it.
-    pub const USUAL: Self = Self { enough: 24, gap: 8, segments: 256 };
+    pub const USUAL: Self = Self { enough: 24, gap: 8, segments: 256, looking: 64 };
 }
 
 /// Lines of a thread whose reads last: it looks through them after each segment.
@@ -86,6 +88,8 @@ pub struct Reads {
     begun: Vec<Open>,
     /// The segment in which it last had none.
     since: u64,
+    /// Whether it looks for lines that it reads often: in the first segments behind that one only.
+    is_looking: bool,
     /// How often what may last had changed when it last asked.
     changes: u64,
     /// How often reads were ended by others when the thread last asked.
@@ -96,7 +100,7 @@ impl Reads {
     /// Of a thread that has read nothing. Reads of a line last only where `may_last` says that they may.
     pub fn new(often: Often, may_last: fn(u64) -> bool) -> Self {
         let (seen, open, begun) = (Vec::new(), Vec::new(), Vec::new());
-        Self { often, may_last, seen, open, begun, since: 0, changes: 0, ends: 0 }
+        Self { often, may_last, seen, open, begun, since: 0, is_looking: true, changes: 0, ends: 0 }
     }
 
     /// Lines of which the thread does not note those bytes any more.
@@ -114,6 +118,9 @@ impl Reads {
     /// The thread reads a line in a segment, which was written so often before: whether its reads last from here on.
     #[inline]
     pub(super) fn lasts(&mut self, line: u64, time: u64, writes: u32) -> bool {
+        if !self.is_looking {
+            return false;
+        }
         if self.seen.is_empty() {
             // Most threads of a program that makes many are gone before.
             if time < u64::from(self.often.enough) / 2 {
@@ -156,7 +163,8 @@ impl Reads {
     #[inline]
     pub fn is_time(&mut self, time: u64, changes: u64) -> bool {
         let changed = core::mem::replace(&mut self.changes, changes) != changes;
-        self.is_any() && (changed || time >= self.since + self.often.segments)
+        self.is_looking = time < self.since + self.often.looking;
+        changed || time >= self.since + self.often.segments
     }
 
     /// What lasted was read up to this segment.
@@ -319,7 +327,7 @@ impl Lasting {
 
     /// A thread takes back, in its segment with this number, what lasts of its reads. `each` is told of the lines.
     pub fn close(&self, thread: u32, reads: &mut Reads, time: u64, each: impl FnMut(u64)) {
-        reads.since = time;
+        (reads.since, reads.is_looking) = (time, true);
         if !reads.is_any() {
             return;
         }

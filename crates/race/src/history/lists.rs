@@ -5,13 +5,15 @@
 //! first word says which is the next free one of its size. A lock guards what is free,
 //! for a moment; lists themselves belong to who holds their line's cell.
 //!
+//! Lines get a list and lose it all the time, and threads would meet at that lock. So each keeps a spare chunk of each small size.
+//!
 //! Apart from the cells so that a line with few entries, the common case, pays nothing
 //! for it.
 
 use super::entry::Slot;
 use super::memory::Host;
 use core::sync::atomic::AtomicU64;
-use core::sync::atomic::Ordering::{Acquire, Relaxed, Release};
+use core::sync::atomic::Ordering::{AcqRel, Acquire, Relaxed, Release};
 
 /// Entries of the smallest chunk.
 const SMALLEST: usize = 2;
@@ -24,7 +26,12 @@ const LOCK: usize = 0;
 const CUT: usize = 1;
 const UNUSED: usize = 2;
 const FREE: usize = 3;
-pub(super) const LISTS_WORDS: usize = FREE + CLASSES;
+/// Behind them the spare chunks of the first classes: a row for each thread, modulo their number, lines of the cache apart.
+const SPARE: usize = FREE + CLASSES + ROW_WORDS;
+const SPARE_CLASSES: usize = 4;
+const ROWS: usize = 64;
+const ROW_WORDS: usize = 16;
+pub(super) const LISTS_WORDS: usize = SPARE + ROWS * ROW_WORDS;
 
 /// A chunk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -76,9 +83,19 @@ impl<'m> Lists<'m> {
         &self.slots[list.place as usize - 1 + index]
     }
 
+    /// Makes the chunk at `place`, or none for 0, the calling thread's spare one of its class. Returns the one that is left over.
+    fn exchange(&self, host: &impl Host, class: usize, place: u64) -> Option<List> {
+        let spare = || &self.state[SPARE + host.thread() as usize % ROWS * ROW_WORDS + class];
+        let place = if class < SPARE_CLASSES { spare().swap(place, AcqRel) } else { place };
+        (place != 0).then_some(List { class, place })
+    }
+
     /// A chunk of this class, whose entries may hold anything.
     pub(super) fn take(&self, class: usize, host: &impl Host) -> List {
         assert!(class < CLASSES, "a line has an entry for each thread and byte at most");
+        if let Some(spare) = self.exchange(host, class, 0) {
+            return spare;
+        }
         self.alone(host, |state| {
             let free = state[FREE + class].load(Relaxed);
             if free != 0 {
@@ -96,6 +113,7 @@ impl<'m> Lists<'m> {
 
     /// Gives a chunk back.
     pub(super) fn give_back(&self, list: List, host: &impl Host) {
+        let Some(list) = self.exchange(host, list.class, list.place) else { return };
         self.alone(host, |state| {
             let first = &state[FREE + list.class];
             self.slots[list.place as usize - 1].store_word(first.load(Relaxed));
@@ -107,7 +125,9 @@ impl<'m> Lists<'m> {
     /// Bytes of the lists in use.
     pub(super) fn used_bytes(&self) -> usize {
         let words = [CUT, UNUSED].map(|word| self.state[word].load(Relaxed) as usize);
-        words[0].saturating_sub(words[1]) * size_of::<Slot>()
+        let spare = self.state[SPARE..].iter().enumerate().filter(|(_, place)| place.load(Relaxed) != 0);
+        let spare: usize = spare.map(|(word, _)| capacity(word % ROW_WORDS)).sum();
+        words[0].saturating_sub(words[1] + spare) * size_of::<Slot>()
     }
 
     fn alone<R>(&self, host: &impl Host, act: impl FnOnce(&[AtomicU64]) -> R) -> R {

@@ -18,6 +18,11 @@ pub trait Host {
         let _ = place;
     }
 
+    /// A number of the calling thread. Threads that have the same are in each other's way, no more.
+    fn thread(&self) -> u32 {
+        0
+    }
+
     /// Another thread holds what is wanted, as it did when this was called `times` times before.
     fn pause(&self, times: u32);
 }

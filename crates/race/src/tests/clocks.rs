@@ -2,10 +2,11 @@
 
 use super::detect::known_by_all;
 use crate::{Clocks, Epoch, Refusal, THREADS_MAX};
+use alloc::{vec, vec::Vec};
 
 /// Threads 0 to `count - 1`, created by the first one.
 fn threads(count: u32) -> Clocks {
-    let clocks = Clocks::new(16);
+    let clocks = Clocks::new(count.max(16));
     clocks.start(0).unwrap();
     for child in 1..count {
         clocks.create(0, child).unwrap();
@@ -274,4 +275,33 @@ fn the_floor_is_what_all_running_threads_have_shown() {
     clocks.create(0, 3).unwrap();
     clocks.show(1);
     assert!(clocks.floor().knows(second));
+}
+
+proptest::proptest! {
+    /// Vectors are copied, shared or changed in place by their width: no way may change what somebody else holds.
+    #[test]
+    fn clocks_of_any_width_are_those_of_plain_vectors(
+        count in proptest::sample::select(vec![3usize, 5, 6, 32, 33]),
+        steps in proptest::collection::vec((0..4usize, 0..3usize, 0..3u8), 1..120),
+    ) {
+        let clocks = threads(count as u32);
+        let vector = |thread: usize| -> Vec<u64> {
+            clocks.with_current(thread as u32, |clock| (0..count as u32).map(|other| clock.time_of(other)).collect())
+        };
+        let joined = |one: &[u64], other: &[u64]| -> Vec<u64> { one.iter().zip(other).map(|(a, b)| *a.max(b)).collect() };
+        let (mut own, mut left): (Vec<_>, _) = ((0..count).map(vector).collect(), vec![vec![0; count]; 3]);
+        for (who, object, how) in steps {
+            let thread = [0, 1, count - 2, count - 1][who];
+            match how {
+                0 => drop(clocks.release(thread as u32, object as u64)),
+                1 => drop(clocks.acquire(thread as u32, object as u64)),
+                _ => clocks.acquire_afresh(thread as u32, object as u64),
+            }
+            let both = joined(&own[thread], &left[object]);
+            let ends = how == 0 || both != own[thread];
+            *(if how == 0 { &mut left[object] } else { &mut own[thread] }) = both;
+            own[thread][thread] += u64::from(ends);
+            proptest::prop_assert_eq!(&vector(thread), &own[thread]);
+        }
+    }
 }

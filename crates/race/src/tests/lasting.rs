@@ -11,7 +11,7 @@ use std::vec;
 use std::vec::Vec;
 
 /// So little that short executions have reads that last.
-const SOON: Often = Often { enough: 1, gap: 8, segments: 5 };
+const SOON: Often = Often { enough: 1, gap: 8, segments: 5, looking: 3 };
 const CELLS: usize = 128;
 
 fn judge(events: &[Event]) -> Result<(), TestCaseError> {

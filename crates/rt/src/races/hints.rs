@@ -13,13 +13,12 @@
 //! Apart from the clocks, which know objects by keys and have no place in them.
 
 use super::Pass;
-use super::state::State;
 use crate::object::Cell;
 use crate::runtime;
 use crate::thread;
 use core::sync::atomic::AtomicBool;
 use core::sync::atomic::Ordering::Relaxed;
-use relive_race::{Clock, Clocks, Epoch};
+use relive_race::{Clock, Epoch};
 use relive_trace::control::flag;
 
 /// Of some threads, how many of their segments happened before this one's: at least so many, as it found when it asked.
@@ -37,65 +36,52 @@ impl Knows {
 /// Whether threads may find out by themselves that an acquire brings nothing.
 static ON: AtomicBool = AtomicBool::new(false);
 
+/// Whether that is so: in a first pass that neither learns nor counts.
+#[inline(always)]
+pub(super) fn are_enough() -> bool {
+    ON.load(Relaxed)
+}
+
+/// No races are looked for after all.
+pub(super) fn end() {
+    ON.store(false, Relaxed);
+}
+
 /// Whether it brings the calling thread nothing that an object is acquired whose clock this is, as far as it can see by
 /// itself.
 #[inline(always)]
-pub(super) fn brings_nothing(cells: &[&Cell]) -> bool {
-    let ([cell], true) = (cells, ON.load(Relaxed)) else { return false };
+pub(super) fn brings_nothing(cell: &Cell) -> bool {
     let (Some(last), Some(thread)) = (last(cell), thread::current_if_known()) else { return false };
     let known = thread.knows.0[last.thread() as usize % KNOWN];
-    let nothing = last.thread() == thread.index || known.0 == last.thread() && last.time() <= known.1;
-    if nothing {
-        // What it is about to do with the object gives the line time to come.
-        State::get().fetch(cell);
-    }
-    nothing
+    // Who had a mutex last is hard to guess, for a processor too: so no branch asks that alone.
+    (last.thread() == thread.index) | (known.0 == last.thread()) & (last.time() <= known.1)
 }
 
 /// The segment that released the object last, if all that was left there is known to whoever knows that.
 #[inline]
-fn last(cell: &Cell) -> Option<Epoch> {
+pub(super) fn last(cell: &Cell) -> Option<Epoch> {
     // The order of the replay is that of the two threads: it published the release.
     let word = cell.last.load(Relaxed);
     (word != 0).then(|| Epoch::from_bits(word))
 }
 
-/// Whether the words are there to be used.
-#[derive(Debug)]
-pub(super) struct Hints {
-    on: bool,
+/// At the start: the words are used if the replay leaves them alone.
+pub(super) fn begin(pass: Pass) {
+    // Who counts segments wants to be told of each acquire.
+    ON.store(pass == Pass::First && !runtime::has_flag(flag::LEARN | flag::SEGMENTS), Relaxed);
 }
 
-impl Hints {
-    pub(super) fn new(pass: Pass) -> Self {
-        let on = pass == Pass::First && !runtime::has_flag(flag::LEARN);
-        // Who counts segments wants to be told of each acquire.
-        ON.store(on && !runtime::has_flag(flag::SEGMENTS), Relaxed);
-        Self { on }
-    }
+/// The calling thread, whose clock this is, has asked what it knows of `other`.
+#[inline]
+pub(super) fn note_known(clock: &Clock, other: u32) {
+    thread::current().knows.0[other as usize % KNOWN] = (other, clock.time_of(other));
+}
 
-    /// The calling thread, `me`, acquires an object; `look_up` does that by the clocks.
-    #[inline]
-    pub(super) fn acquire(
-        &self,
-        clocks: &Clocks,
-        me: u32,
-        cell: &Cell,
-        look_up: impl FnOnce() -> Option<Clock>,
-    ) -> Option<Clock> {
-        let Some(last) = last(cell).filter(|_| self.on) else { return look_up() };
-        let ended = if clocks.current(me).knows(last) { None } else { look_up() };
-        let time = clocks.current(me).time_of(last.thread());
-        thread::current().knows.0[last.thread() as usize % KNOWN] = (last.thread(), time);
-        ended
-    }
-
-    /// The object was released: with this segment, if it is one process's own and whoever knows that knows all.
-    #[inline]
-    pub(super) fn released(&self, cell: &Cell, known: Option<Epoch>) {
-        if self.on {
-            cell.last.store(known.map_or(0, Epoch::bits), Relaxed);
-        }
+/// The object was released: with this segment, if it is one process's own and whoever knows that knows all.
+#[inline]
+pub(super) fn released(cell: &Cell, known: Option<Epoch>) {
+    if are_enough() {
+        cell.last.store(known.map_or(0, Epoch::bits), Relaxed);
     }
 }
 

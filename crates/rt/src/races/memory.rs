@@ -27,6 +27,10 @@ impl Host for Here {
         fetch(core::ptr::from_ref(place).cast());
     }
 
+    fn thread(&self) -> u32 {
+        crate::thread::current().index
+    }
+
     fn pause(&self, times: u32) {
         const LOOKS: u32 = 50;
         if times < LOOKS { core::hint::spin_loop() } else { syscall::sched_yield() }

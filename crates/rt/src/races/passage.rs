@@ -64,7 +64,7 @@ impl Passage {
     }
 
     /// The calling thread comes into the detector. Never returns once another one ends the process.
-    #[inline]
+    #[inline(always)]
     pub(super) fn enter(&self, me: u32) -> Within<'_> {
         let seat = &self.seats[me as usize];
         loop {

@@ -6,7 +6,6 @@
 
 use super::edges::{self, Edge};
 use super::ending::Ending;
-use super::hints::{self, Hints};
 use super::ledger::Ledger;
 use super::lull::Lulls;
 use super::memory::{self, Here, Mapped};
@@ -15,7 +14,7 @@ use super::passage::Passage;
 use super::robust::Holders;
 use super::second::Second;
 use super::tally::Tally;
-use super::{Act, Pass, alone, labels};
+use super::{Act, Pass, alone, hints, labels};
 use crate::environment;
 use crate::object::{self, Cell};
 use crate::runtime;
@@ -38,6 +37,7 @@ use taking::{Again, closes};
 
 mod hands;
 mod in_vain;
+pub(super) mod mutexes;
 mod taking;
 mod telling;
 mod variables;
@@ -65,7 +65,6 @@ pub(super) struct State {
     passage: Passage,
     ending: Ending,
     open: Open,
-    hints: Hints,
     again: Again,
     lulls: Lulls,
     hands: Option<Hands>,
@@ -115,11 +114,11 @@ impl State {
             passage: Passage::new(threads),
             ending: Ending::new(),
             open: Open::new(),
-            hints: Hints::new(pass),
             lulls: Lulls::new(again.is_first_try()),
             again,
             hands: Hands::given(pass),
         });
+        hints::begin(pass);
         start(&state.clocks, first);
         state.say_of_image(word::BEGUN);
         STATE.store(Box::leak(state), Ordering::Release);
@@ -135,14 +134,6 @@ impl State {
     /// Where the history remembers each line.
     pub(super) fn remembered(&self) -> Option<Remembered> {
         self.history.as_ref().map(|(_, memory)| memory.cells())
-    }
-
-    /// An object will be released soon.
-    #[inline(always)]
-    pub(super) fn fetch(&self, cell: &Cell) {
-        if let Some(place) = self.clocks.place_of(key(cell)) {
-            memory::fetch(place);
-        }
     }
 
     /// What the thread `me` does.
@@ -240,7 +231,7 @@ impl State {
         }
         let mut known = None;
         let ended = match edge {
-            Edge::Acquire => self.hints.acquire(clocks, me, cell, || clocks.acquire(me, key)),
+            Edge::Acquire => clocks.acquire(me, key),
             Edge::AcquireShared => clocks.acquire_shared(me, key),
             Edge::AcquireAsWriter => {
                 self.writers.lock().insert((me, key));
@@ -267,7 +258,7 @@ impl State {
             Edge::Flush | Edge::Nothing => None,
         };
         if !matches!(edge, Edge::Acquire | Edge::AcquireShared | Edge::Flush | Edge::Nothing) {
-            self.hints.released(cell, known);
+            hints::released(cell, known);
         }
         self.ended(ended);
     }
@@ -284,10 +275,10 @@ impl State {
 
     /// Tells the history what all threads know, once in a while: before a thread hands over so many `lines`
     /// of this one of its segments, which then need no room beside what goes.
+    #[cold]
     fn raise(&self, me: u32, segment: u64, lines: u64) {
         let Some((history, _)) = &self.history else { return };
-        if !segment.is_multiple_of(SEGMENTS) && (lines < LONG || self.lines.fetch_add(lines, Ordering::Relaxed) < LINES)
-        {
+        if !segment.is_multiple_of(SEGMENTS) && self.lines.fetch_add(lines, Ordering::Relaxed) < LINES {
             return;
         }
         let running = self.clocks.running_count() as u64;
@@ -304,9 +295,11 @@ impl State {
 
     /// Holds what the thread did since its last synchronisation against what others did.
     fn hand_over(&self, me: u32) {
-        let clock = self.clocks.current(me);
-        self.raise(me, clock.time_of(me), translation::touched_lines());
-        self.check(&clock);
+        let (segment, lines) = (self.clocks.with_current(me, Clock::epoch).time(), translation::touched_lines());
+        if segment.is_multiple_of(SEGMENTS) || lines >= LONG {
+            self.raise(me, segment, lines);
+        }
+        self.clocks.with_current(me, |clock| self.check(clock));
         if self.pass == Pass::Second {
             self.second.lock().flush(true);
         }

@@ -44,7 +44,7 @@ use relive_trace::record::{GAP_UNTOLD, Record};
 
 /// What makes it a thread's turn by timestamps, other than that all others are behind its event.
 #[derive(Clone, Copy, Debug)]
-enum Else<'a> {
+pub(super) enum Else<'a> {
     Nothing,
     /// The event is the next one of its one object.
     Next(&'a Cell),
@@ -195,7 +195,7 @@ impl Replay {
     /// Whether [`enter_recorded`] would find nothing to do. Most locks end here, without a call: translated, each return is
     /// a look-up.
     #[inline(always)]
-    fn has_turn_at_once(&self, kind: Kind, or: Else<'_>) -> bool {
+    pub(super) fn has_turn_at_once(&self, kind: Kind, or: Else<'_>) -> bool {
         let is_due =
             |(time, follows): (u64, Option<Follows<'_>>)| time <= self.safe || follows.is_some_and(|it| it.is_next());
         self.is_plain_by_time()

@@ -17,16 +17,17 @@ use relive_trace::record::{LAPSES, Record};
 impl Thread {
     /// What costs nothing and catches a wrong object: its clock must explain the recorded jump, and be as far behind as the
     /// recording says of a lock.
+    #[inline(always)]
     pub(super) fn check_clock(&self, kind: Kind, cell: &Cell, time: u64) {
         let object = cell.clock.load(Ordering::Acquire);
         let jumped = time > self.replay.clock + 1;
-        let slept = self.replay.order.passed_over_at(self.replay.events) > 0;
-        let may_have_joined = self.replay.joined || self.finished || slept || prints::may_be_added();
+        let slept = || self.replay.order.passed_over_at(self.replay.events) > 0;
+        let may_have_joined = || self.replay.joined || self.finished || slept() || prints::may_be_added();
         // Only a replay that learns knows whom an event follows.
         let last = unpack(cell.last.load(Ordering::Acquire)).filter(|_| self.replay.rule == Rule::Learning);
         let follows_other = last.is_some_and(|(thread, _)| thread != self.index);
         let gap = if follows_other { self.replay.gap(kind) } else { 0 };
-        let wrong = object.saturating_add(gap) >= time || (jumped && !may_have_joined && object + 1 != time);
+        let wrong = object.saturating_add(gap) >= time || (jumped && object + 1 != time && !may_have_joined());
         if wrong {
             report::diverge(Met {
                 cause: cause::CLOCK,
@@ -41,6 +42,15 @@ impl Thread {
         }
     }
 
+    /// Says up to where the order is learnt.
+    #[inline(always)]
+    pub(super) fn note_learnt(&mut self) {
+        if !self.header.is_null() {
+            // SAFETY: the thread's own chunk of the learn file.
+            unsafe { ((*self.header).events, (*self.header).clock) = (self.replay.events, self.replay.clock) };
+        }
+    }
+
     /// Writes down that this event waits until so many calls in which time passed have ended in another thread.
     pub(super) fn learn_lapses(&mut self, other: u32, left: u64) {
         let known = &mut self.replay.known_lapses[other as usize % KNOWN];
@@ -51,6 +61,7 @@ impl Thread {
     }
 
     /// Writes down that this event follows the object's last one, unless that is known already.
+    #[inline(always)]
     pub(super) fn learn(&mut self, before: u64) {
         let Some((other, events)) = unpack(before) else { return };
         if other == self.index {

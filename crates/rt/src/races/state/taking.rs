@@ -112,6 +112,7 @@ impl State {
         self.take(&self.clocks.current(me), self.again.of(me).as_deref_mut(), segment);
     }
 
+    #[inline(always)]
     fn take(&self, clock: &Clock, mut reads: Option<&mut Reads>, segment: &mut impl Touched) {
         self.gather(|found| {
             if let Some(reads) = reads.as_deref_mut().filter(|reads| !reads.open().is_empty()) {
@@ -226,13 +227,5 @@ impl State {
                 |range: Range<u64>| self.variable(word::VARIABLE, &range, found),
             );
         });
-    }
-
-    /// Lines of which the first pass does not know, by reads that last, whether they race: the launcher has it done again.
-    #[inline(always)]
-    pub(super) fn tell_unsure(&self, words: &mut Vec<u64>) {
-        if let Some((history, _)) = self.history.as_ref().filter(|(history, _)| history.lasting().is_unsure()) {
-            words.extend(history.lasting().take_unsure().into_iter().flat_map(|line| [word::UNSURE, line, 0]));
-        }
     }
 }

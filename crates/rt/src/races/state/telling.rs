@@ -33,13 +33,22 @@ impl State {
 
     /// Tells the launcher what is found meanwhile, in one write: a program may touch each word of a large table by locked
     /// instructions.
+    #[inline(always)]
     pub(super) fn gather(&self, meanwhile: impl FnOnce(&mut Vec<u64>)) {
         let mut found = Vec::new();
         meanwhile(&mut found);
-        self.tell_unsure(&mut found);
-        if !found.is_empty() {
-            self.found.lock().ledger.append(&found);
+        if !found.is_empty() || self.history.as_ref().is_some_and(|(history, _)| history.lasting().is_unsure()) {
+            self.tell_gathered(found);
         }
+    }
+
+    /// With lines of which the first pass does not know, by reads that last, whether they race: the launcher has it done again.
+    #[cold]
+    fn tell_gathered(&self, mut words: Vec<u64>) {
+        if let Some((history, _)) = &self.history {
+            words.extend(history.lasting().take_unsure().into_iter().flat_map(|line| [word::UNSURE, line, 0]));
+        }
+        self.found.lock().ledger.append(&words);
     }
 
     /// What the launcher is to be told of a racing line: each byte once.

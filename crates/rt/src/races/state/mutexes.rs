@@ -1,0 +1,44 @@
+//! Locks and unlocks of mutexes in a first pass.
+//!
+//! Apart from other events because in a program that has many they are nearly all: nothing is asked here that only others
+//! need, and no clock is copied.
+
+use super::{State, key};
+use crate::object::Cell;
+use crate::races::{hints, memory};
+use crate::thread;
+
+/// Runs `act` for the calling thread and the mutex whose cell is at this address, with its key.
+#[inline(always)]
+fn within(cell: usize, act: impl FnOnce(&State, u32, &Cell, u64)) {
+    // SAFETY: `races::mutex` waits for this with the cell borrowed.
+    let cell = unsafe { &*(cell as *const Cell) };
+    let (state, me, key) = (State::get(), thread::current().index, key(cell));
+    let _within = state.passage.enter(me);
+    state.lulls.before(me, &state.clocks);
+    // Another processor mostly has it, and it comes while the segment is handed over.
+    if let Some(place) = state.clocks.place_of(key) {
+        memory::fetch(place);
+    }
+    act(state, me, cell, key);
+}
+
+/// The calling thread has locked the mutex, which may bring something new. Natively.
+pub(in crate::races) extern "C" fn locks(cell: usize) {
+    within(cell, |state, me, cell, key| {
+        let Some(last) = hints::last(cell) else { return state.ended(state.clocks.acquire(me, key)) };
+        if !state.clocks.with_current(me, |clock| clock.knows(last)) {
+            state.hand_over(me);
+            state.clocks.acquire_afresh(me, key);
+        }
+        state.clocks.with_current(me, |clock| hints::note_known(clock, last.thread()));
+    });
+}
+
+/// It unlocks it. Natively.
+pub(in crate::races) extern "C" fn unlocks(cell: usize) {
+    within(cell, |state, me, cell, key| {
+        state.hand_over(me);
+        hints::released(cell, state.clocks.release(me, key));
+    });
+}
