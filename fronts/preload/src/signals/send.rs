@@ -57,7 +57,8 @@ fn send(number: c_int, target: Target, place: usize, effect: impl FnOnce() -> c_
             if !strikes {
                 leave();
             }
-            let error = replay::failure_of_last(Kind::Kill).unwrap_or(if suppressed { 0 } else { error });
+            // Whoever takes the signal from the recording has gone on behind the event, and may have ended by now.
+            let error = replay::failure_of_last(Kind::Kill).unwrap_or(if environment::is_on() { 0 } else { error });
             wait_if_stopped(number);
             replay::deliver_due();
             error

@@ -1,0 +1,42 @@
+//! A thread takes a signal as the last thing that it does. In a replay it does not wait for the kernel, and may be gone before
+//! the signal is sent: the sender is told what it was told in the recording.
+//!
+//! Apart from the guests because it must be so at the first try: a replay that diverges is made again.
+
+#[path = "launching/desk.rs"]
+mod desk;
+
+use desk::Desk;
+
+const TAKERS: &str = r"
+#include <pthread.h>
+#include <signal.h>
+
+static sigset_t wanted;
+
+static void *taker(void *argument) { sigwaitinfo(&wanted, 0); return argument; }
+
+int main(void) {
+    pthread_t takers[32];
+    sigaddset(&wanted, SIGUSR1);
+    pthread_sigmask(SIG_BLOCK, &wanted, 0);
+    for (int round = 0; round < 40; round++) {
+        for (int who = 0; who < 32; who++) pthread_create(&takers[who], 0, taker, 0);
+        for (int who = 0; who < 32; who++)
+            if (pthread_sigqueue(takers[who], SIGUSR1, (union sigval){0})) return 1;
+        for (int who = 0; who < 32; who++) pthread_join(takers[who], 0);
+    }
+}
+";
+
+#[test]
+fn a_signal_that_was_sent_does_not_fail_in_a_replay() {
+    let desk = Desk::new();
+    let program = desk.build_with("takers", TAKERS, &["-D_GNU_SOURCE"]);
+    let recorded = desk.relive(["record", "-q", &*program.to_string_lossy()]);
+    assert_eq!(recorded.status, Some(0), "{recorded:?}");
+    for _ in 0..5 {
+        let replayed = desk.relive(["replay"]);
+        assert!(replayed.status == Some(0) && !replayed.stderr.contains("diverged"), "{replayed:?}");
+    }
+}
