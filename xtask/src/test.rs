@@ -22,6 +22,8 @@ pub(crate) fn run() -> Outcome {
     tidy::run()?;
     headline("dependencies");
     dependencies()?;
+    headline("release build");
+    run::step(&mut run::cargo(&["build", "--quiet", "--release", "--package", "relive"]))?;
     headline("interleavings");
     interleavings()?;
     headline("tests");
