@@ -25,8 +25,6 @@ const SPINS: u32 = 60;
 /// (50 µs in a virtual machine), the other one reaches its own next wait and falls asleep, and from then on the
 /// replay goes from one wake-up to the next.
 const ROUNDS: u32 = 1000;
-/// Under the race detector all that is waited for takes several times as long, and a wake-up does not.
-const ROUNDS_LOOKED_AT: u32 = 64;
 /// Threads that may do so at a time by the learnt order. The others sleep after the first rounds: with a thousand of them,
 /// each would look a thousand times before the one that they wait for, one after the other, has run. (By timestamps
 /// each waits for all others, and who slept would be woken by each of them.)
@@ -354,8 +352,7 @@ fn wait_until(
 /// [`wait_until`] where others were not quick.
 fn wait_long(slot: &TurnSlot, (polled, word): (&AtomicU64, &AtomicU64), wanted: u64, sooner: Sooner<'_>) -> bool {
     let is_one_of_many = POLLING.fetch_add(1, Ordering::Relaxed) >= POLLING_MAX && runtime::has_flag(flag::DERIVED);
-    let in_all = if races::is_on() && sooner.follows.is_none() { ROUNDS_LOOKED_AT } else { ROUNDS };
-    let rounds = if is_one_of_many { 0 } else { in_all - ROUNDS_OF_MANY };
+    let rounds = if is_one_of_many { 0 } else { ROUNDS - ROUNDS_OF_MANY };
     let ended = poll(rounds, slot, (polled, word), wanted, sooner);
     POLLING.fetch_sub(1, Ordering::Relaxed);
     if let Some(ended) = ended {
