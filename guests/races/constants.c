@@ -1,12 +1,12 @@
 // What looks like a constant and is none: a pointer that is jumped through as a PLT's is, and a variable that is
-// read-only when its reader first runs.
+// read-only from the loader's time until its reader has run once.
 #include "twins.h"
 #include <sys/mman.h>
 
 work hook = idle;
 static struct {
     _Alignas(4096) volatile long value;
-} page = {1};
+} page __attribute__((section(".data.rel.ro"))) = {1};
 
 __attribute__((aligned(16))) static void *jumps(void *argument)
 {
@@ -34,7 +34,6 @@ static void *writes(void *argument)
 int main(int argc, char **argv)
 {
     static const struct twins cases[] = {{"hook", jumps, hooks}, {"protected", reads, writes}};
-    must_be(mprotect(&page, sizeof page, PROT_READ) == 0);
     side_by_side(reads, reads, NULL);
     must_be(mprotect(&page, sizeof page, PROT_READ | PROT_WRITE) == 0);
     run_chosen(cases);

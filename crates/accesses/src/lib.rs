@@ -57,7 +57,7 @@ use layout::{INDEX_MASK, LINE_BITS, LOCKED_LOG, LOCKED_LOG_END, LOG, LOG_END, RE
 use plan::Decision;
 use processor::Processor;
 use relive_dbi::{
-    AREA_BYTES, Context, Inserter, Operand, Reserve, RoutineWriter, Site, Survey, Tool, ToolMemory, Visit,
+    AREA_BYTES, Context, Flow, Inserter, Operand, Reserve, RoutineWriter, Site, Survey, Tool, ToolMemory, Visit,
 };
 use tables::{SPREAD, Watched};
 use what::Class;
@@ -85,11 +85,10 @@ pub trait Sink: Sync + Sized {
         true
     }
 
-    /// Whether the instruction at `ip`, which names these bytes by their address, reads what nobody writes whose accesses
-    /// count: that need not be noted. Asked when it is translated.
-    fn is_constant(&self, ip: u64, range: &Range<u64>) -> bool {
-        let _ = (ip, range);
-        false
+    /// Whether it counts that such an instruction, an indirect jump, reads where it leads.
+    fn observes_jump(&self, ip: u64) -> bool {
+        let _ = ip;
+        true
     }
 
     /// Whether the process has one thread, whose accesses race with nobody's: of what is translated meanwhile only locked
@@ -290,7 +289,7 @@ impl<'t, S: Sink> Accesses<'t, S> {
 impl<S: Sink> Tool for Accesses<'_, S> {
     fn survey(&self, survey: &mut Survey<'_>) {
         if !self.exact && !self.sink.is_alone() {
-            plan::survey(survey, &self.sink);
+            plan::survey(survey, |ip| self.sink.observes(ip) && self.sink.observes_reads(ip));
         }
     }
 
@@ -300,6 +299,9 @@ impl<S: Sink> Tool for Accesses<'_, S> {
             calls::insert(&self.sink, site, insert);
         }
         if self.sink.is_alone() && !site.is_locked() || !self.sink.observes(site.ip()) {
+            return;
+        }
+        if site.flow() == Flow::IndirectJump && !self.sink.observes_jump(site.ip()) {
             return;
         }
         let decision = Decision::of(site.note());

@@ -3,7 +3,6 @@
 //! Apart from the plain one: here is what the detector asks of it.
 
 mod calls;
-mod constants;
 mod observed;
 
 use super::{Process, engine, map};
@@ -52,8 +51,8 @@ impl Sink for Watcher {
         observed::is_read(ip)
     }
 
-    fn is_constant(&self, ip: u64, range: &Range<u64>) -> bool {
-        constants::is_read(ip, range)
+    fn observes_jump(&self, ip: u64) -> bool {
+        !observed::is_stub(ip)
     }
 
     fn is_alone(&self) -> bool {
@@ -136,7 +135,6 @@ pub(super) unsafe fn begin(dispatched: bool) -> Result<(), Error> {
     }
     observed::look_up();
     calls::look_up();
-    constants::look_up();
     maps::each(|range| {
         // The program has nothing there, and the heap begins at the same place of the shadow.
         if !PIECES.contains(&range.start) {

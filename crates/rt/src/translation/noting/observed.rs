@@ -135,6 +135,14 @@ pub(super) fn is_read(ip: u64) -> bool {
     KNOWN.lock().function(ip).is_none_or(|counted| counted == Counted::All)
 }
 
+/// Whether the jump at `ip` is that of a stub of a PLT, which reads a word of the loader's: `jmp [rip + slot]`, `push number`, `jmp`.
+pub(super) fn is_stub(ip: u64) -> bool {
+    let mut code = [0; 12];
+    ip.is_multiple_of(16)
+        && relive_dbi::read_own_memory(ip, &mut code) == code.len()
+        && matches!(code, [0xFF, 0x25, _, _, _, _, 0x68, _, _, _, _, 0xE9])
+}
+
 impl Known {
     /// Whether the code at `ip` does.
     fn counts(&mut self, ip: u64) -> bool {
