@@ -52,7 +52,9 @@ pub fn exactly(address: usize) -> Option<&'static Cell> {
 /// Which object has this clock; where several share it, or several processes, a number that is nobody else's.
 pub fn address(found: &Cell) -> u64 {
     let own = core::ptr::from_ref(found).addr();
-    let is_shared = OURS.contains(&own) || TABLE.as_ptr_range().contains(&core::ptr::from_ref(found));
+    // The program's heap lies among our mappings.
+    let is_ours = OURS.contains(&own) && !relive_heap::RANGE.contains(&own);
+    let is_shared = is_ours || TABLE.as_ptr_range().contains(&core::ptr::from_ref(found));
     exact::address(found).unwrap_or(if is_shared { own } else { own - IN_MUTEX }) as u64
 }
 
