@@ -1,6 +1,6 @@
 //! The short way through the gate: a plain event (`ahead.rs`) on a mutex that has its clock in itself.
 //!
-//! Apart from the general way because these are nearly all events of a program that has many. Nothing is called
+//! Apart from the general way because these are nearly all events of a program that has many. Hardly anything is called
 //! on it: translated, each return is a look-up.
 
 use super::entering::Else;
