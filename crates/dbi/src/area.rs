@@ -59,7 +59,8 @@ pub(crate) struct Area {
     /// Flags, as `lahf; seto al` leaves them, and rax meanwhile.
     pub(crate) flags: u64,
     pub(crate) flags_rax: u64,
-    pub(crate) spills: [u64; SPILLS],
+    /// Registers that are put away, by their numbers.
+    pub(crate) spills: [u64; 16],
     /// rcx, r10 and r11 while an indirect branch is looked up.
     pub(crate) lookup: [u64; 3],
     /// Where a tool's routine goes back to in its block.

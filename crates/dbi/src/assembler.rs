@@ -148,6 +148,23 @@ impl<'a> Assembler<'a> {
         }
     }
 
+    /// Pads so that a displacement of four bytes which comes `ahead` bytes from here lies in one aligned word of eight.
+    pub(crate) fn align_displacement(&mut self, ahead: usize) {
+        if (self.here() as usize + ahead) % 8 > 4 {
+            self.align(8, ahead);
+        }
+    }
+
+    /// A branch that one store can send elsewhere while it runs; `operation` is all of it before its displacement. Where that
+    /// stands.
+    pub(crate) fn joinable(&mut self, operation: &[u8]) -> u32 {
+        self.align_displacement(operation.len());
+        self.bytes(operation);
+        let at = self.offset() as u32;
+        self.bytes(&[0; 4]);
+        at
+    }
+
     /// Overwrites the four bytes at `offset`.
     pub(crate) fn patch(&mut self, offset: usize, value: i32) {
         if let Some(place) = self.code.get_mut(offset..offset + 4).filter(|_| !self.full) {

@@ -6,13 +6,14 @@
 //! its own, and no slot of the table. A thread that is in it runs it to its end and
 //! comes out. Room comes back only when everything is emptied at once.
 //!
-//! A jump between blocks is changed by storing its displacement, aligned, as a whole:
+//! A jump between blocks is changed by storing the aligned word that has its displacement:
 //! a thread that runs it goes one way or the other.
 
 mod find;
 mod join;
 #[cfg(test)]
 mod tests;
+mod variants;
 mod versions;
 mod views;
 
@@ -28,7 +29,7 @@ use crate::register::GprSet;
 use crate::state::Mark;
 use crate::stubs::Stubs;
 use crate::tool::Tool;
-use crate::translate::{BLOCK_BYTES, Surroundings, Translated, Way, WayOut, translate};
+use crate::translate::{BLOCK_BYTES, Surroundings, Translated, WayOut, translate};
 use core::ptr::NonNull;
 use find::{Index, Pages, Recent};
 use iced_x86::{Decoder, DecoderOptions, InstructionInfoFactory};
@@ -83,8 +84,9 @@ pub(crate) struct Piece {
     length: u32,
     /// Behind what only indirect branches need.
     body: u32,
-    /// Where its own rounds begin, if it is a loop that has registers put away.
-    round: u32,
+    /// The registers that this variant begins without, and where those begin that have them put away.
+    away: GprSet,
+    handed: u32,
     first_exit: u32,
     exit_count: u32,
     first_mark: u32,
@@ -114,6 +116,8 @@ struct Exit {
     to: u32,
     /// The next exit that is joined to the same.
     next: u32,
+    /// How often it was taken while no variant suited it.
+    taken: u8,
 }
 
 /// Where a thread goes on.
@@ -233,7 +237,7 @@ impl Cache {
         Place { piece, entry, body: entry + u64::from(found.body) }
     }
 
-    /// The block that begins at `start`, translated now if it is not there.
+    /// The variant of the block at `start` that begins with `away` put away, translated now if it is not there.
     /// `whole` says whether system calls are looked at.
     pub(crate) fn block(
         &mut self,
@@ -241,8 +245,9 @@ impl Cache {
         tool: &impl Tool,
         whole: bool,
         start: u64,
+        away: GprSet,
     ) -> Result<Place, Error> {
-        if let Some(piece) = self.index.find(start, &self.pieces) {
+        if let Some(piece) = self.variant(start, away) {
             return Ok(self.place(piece));
         }
         if self.layout.nature(start).is_none() {
@@ -251,13 +256,15 @@ impl Cache {
         let mut block = Block::read(host, start)?;
         let nature = self.settle(&mut block)?;
         let checked = nature == Nature::Writable;
+        // What compares the code needs registers of its own choice.
+        let away = if checked { GprSet::NONE } else { away };
         if nature != Nature::Fixed
-            && let Some(piece) = self.take_back(&block, checked)
+            && let Some(piece) = self.take_back(&block, checked, away)
         {
             return Ok(self.place(piece));
         }
         let (marks, code) = (self.marks.len(), self.room()?);
-        let mut around = Surroundings {
+        let around = Surroundings {
             host,
             tool,
             stubs: self.stubs,
@@ -266,23 +273,13 @@ impl Cache {
             whole,
             checked,
             fixed: whole && nature == Nature::Fixed,
-            kept: GprSet::NONE,
+            away,
         };
         loop {
             // SAFETY: nothing from `used` on has been handed out since the cache was empty.
             let assembler = unsafe { writable(self.code, code, self.capacity) };
             let done = translate(&around, &block, assembler, &mut self.marks, &mut self.cold, &mut self.factory);
-            // What a loop wants put away is known when it was written once.
-            if let Ok(translated) = &done
-                && around.kept == GprSet::NONE
-                && translated.wanted != GprSet::NONE
-            {
-                around.kept = translated.wanted;
-                self.marks.truncate(marks);
-                continue;
-            }
-            around.kept = GprSet::NONE;
-            let done = done.and_then(|translated| self.keep(&block, code, marks, &translated, nature));
+            let done = done.and_then(|translated| self.keep(&block, code, marks, &translated, nature, away));
             if done.is_err() {
                 self.marks.truncate(marks);
             }
@@ -324,6 +321,7 @@ impl Cache {
         first_mark: usize,
         done: &Translated,
         nature: Nature,
+        away: GprSet,
     ) -> Result<Place, Error> {
         let (piece, first_exit) = (self.pieces.len() as u32, self.exits.len());
         let source = match nature {
@@ -331,7 +329,7 @@ impl Cache {
             Nature::Made | Nature::Writable => self.keep_source(block).ok_or(Error::DataFull)?,
         };
         for &out in done.ways() {
-            let pushed = self.exits.push(Exit { out, piece, to: NONE, next: NONE });
+            let pushed = self.exits.push(Exit { out, piece, to: NONE, next: NONE, taken: 0 });
             pushed.map_err(|_| {
                 self.exits.truncate(first_exit);
                 Error::DataFull
@@ -343,7 +341,8 @@ impl Cache {
             code: code as u32,
             length: done.length,
             body: done.body,
-            round: done.round,
+            away,
+            handed: done.handed,
             first_exit: first_exit as u32,
             exit_count: done.ways().len() as u32,
             first_mark: first_mark as u32,
@@ -364,10 +363,8 @@ impl Cache {
         self.index.insert(piece, &self.pieces);
         self.pages.add(&(block.start..block.end()));
         for exit in first_exit..self.exits.len() {
-            let target = self.exits[exit].out.target;
-            if let (Way::Block(_) | Way::Round { .. }, Some(to)) =
-                (self.exits[exit].out.way, self.index.find(target, &self.pieces))
-            {
+            let out = self.exits[exit].out;
+            if let Some(to) = self.variant(out.target, out.handing.away) {
                 self.join(exit as u32, to);
             }
         }
@@ -395,7 +392,8 @@ impl Cache {
             code: code as u32,
             length,
             body: length,
-            round: length,
+            away: GprSet::NONE,
+            handed: length,
             first_exit: 0,
             exit_count: 0,
             first_mark,

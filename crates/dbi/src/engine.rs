@@ -12,6 +12,7 @@ use crate::host::{After, Host};
 use crate::layout::Rights;
 use crate::memory::{Elsewhere, ToolMemory};
 use crate::process::Process;
+use crate::register::GprSet;
 use crate::routine::{VISIT, VISIT_PLAINLY};
 use crate::stubs::INDIRECT;
 use crate::tool::Tool;
@@ -261,13 +262,12 @@ impl<H: Host, T: Tool> Engine<H, T> {
             }
             return Ok(ip);
         }
-        let place = cache.block(&Inside(self), &self.tool, self.whole, ip)?;
-        match from {
-            Some(INDIRECT) => {
-                cache.table.insert(ip, place.entry);
-            }
-            Some(exit) => cache.join_to(exit, place),
-            None => {}
+        let place = match from {
+            None | Some(INDIRECT) => cache.block(&Inside(self), &self.tool, self.whole, ip, GprSet::NONE)?,
+            Some(exit) => cache.follow(&Inside(self), &self.tool, self.whole, exit)?,
+        };
+        if from == Some(INDIRECT) {
+            cache.table.insert(ip, place.entry);
         }
         Ok(place.body)
     }
@@ -307,7 +307,7 @@ impl<H: Host, T: Tool> Engine<H, T> {
         let back = match out.way {
             Way::Event(back) => back,
             Way::SystemCall(back) => return self.system_call(area, &out, code + u64::from(back)),
-            Way::Block(_) | Way::Round { .. } | Way::Native | Way::Visit(_) | Way::Changed(_) => {
+            Way::Block(_) | Way::Native | Way::Visit(_) | Way::Changed(_) => {
                 return self.find(area, out.target, Some(number));
             }
         };

@@ -2,9 +2,9 @@
 //! borrows from the program.
 //!
 //! What is borrowed goes back as late as may be: a register when an instruction of the
-//! block uses it or the block is left, the flags when an instruction reads or changes
-//! some. So a tool that wants registers at each instruction of a loop takes them from
-//! those that the loop leaves alone, and pays for that once a round.
+//! block or of one that follows uses it, or at a call or a return; the flags when an
+//! instruction reads or changes some, or branches. So a tool that wants registers at each
+//! instruction of a loop takes them from those that the loop leaves alone, and pays once.
 
 use crate::area::SPILLS;
 use crate::assembler::{Assembler, Condition, Operand};

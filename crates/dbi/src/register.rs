@@ -93,7 +93,8 @@ impl GprSet {
 
     /// Its registers, by number.
     pub(crate) fn registers(self) -> impl Iterator<Item = Gpr> {
-        (0..16).map(Gpr::numbered).filter(move |&register| self.contains(register))
+        let rests = core::iter::successors(Some(self.0), |rest| Some(rest & rest.wrapping_sub(1)));
+        rests.take_while(|&rest| rest != 0).map(|rest| Gpr::numbered(rest.trailing_zeros() as u8))
     }
 
     /// Whether the register is in the set.

@@ -7,11 +7,9 @@
 //! its instructions. A branch that has begun is taken back, or was done: nothing in
 //! between can be seen.
 
-use crate::area::{Area, Context, SPILLS};
-use crate::register::Gpr;
+use crate::area::{Area, Context};
+use crate::register::{Gpr, GprSet};
 
-/// No register is in a spill word.
-const NOBODY: u8 = 0xFF;
 /// The six arithmetic flags in the flags register.
 const ARITHMETIC: u64 = 0x8D5;
 const OVERFLOW: u64 = 0x800;
@@ -19,8 +17,8 @@ const OVERFLOW: u64 = 0x800;
 /// Which of the program's values are elsewhere.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct State {
-    /// Whose value a spill word has.
-    spilled: [u8; SPILLS],
+    /// Registers that are put away, each in its own word.
+    pub(crate) spilled: GprSet,
     /// rcx, r10, r11 in the words of the lookup, as bits 0, 1 and 2.
     pub(crate) lookup: u8,
     /// The arithmetic flags are in the area.
@@ -43,22 +41,7 @@ pub(crate) const R11: u8 = 4;
 impl State {
     /// Everything is where the program has it.
     pub(crate) const EXACT: Self =
-        Self { spilled: [NOBODY; SPILLS], lookup: 0, flags: false, flags_rax: false, exit: false, stack: 0 };
-
-    pub(crate) fn set_spilled(&mut self, word: usize, register: Option<Gpr>) {
-        self.spilled[word] = register.map_or(NOBODY, Gpr::number);
-    }
-
-    /// A spill word that nobody uses.
-    pub(crate) fn free_word(&self) -> Option<usize> {
-        self.spilled.iter().position(|&register| register == NOBODY)
-    }
-
-    /// The spill words that are used, and whose values they have.
-    pub(crate) fn spilled(&self) -> impl DoubleEndedIterator<Item = (usize, Gpr)> + use<> {
-        let spilled = self.spilled;
-        (0..SPILLS).filter(move |&word| spilled[word] != NOBODY).map(move |word| (word, Gpr::numbered(spilled[word])))
-    }
+        Self { spilled: GprSet::NONE, lookup: 0, flags: false, flags_rax: false, exit: false, stack: 0 };
 
     /// Makes `context`, as the processor has it, what the program has.
     pub(crate) fn restore(&self, context: &mut Context, area: &Area) {
@@ -69,8 +52,8 @@ impl State {
         if self.flags_rax {
             general[usize::from(Gpr::RAX.number())] = area.flags_rax;
         }
-        for (word, register) in self.spilled() {
-            general[usize::from(register.number())] = area.spills[word];
+        for number in self.spilled.registers().map(|register| usize::from(register.number())) {
+            general[number] = area.spills[number];
         }
         for (bit, register) in [Gpr::RCX, Gpr::R10, Gpr::R11].into_iter().enumerate() {
             if self.lookup >> bit & 1 != 0 {

@@ -4,7 +4,8 @@
 //!
 //! ```text
 //! entry    restores r11 for indirect branches (see stubs)
-//! body     what compares the program's code, if it may change unnoticed
+//! body     puts away the registers that this variant begins without
+//! handed   what compares the program's code, if it may change unnoticed
 //!          for each instruction: what the tool inserts, then its copy
 //! cold     what inserted code seldom comes to
 //! late     for branches that leave with registers put away: brings those back
@@ -13,7 +14,7 @@
 //! ```
 //!
 //! A way out is a jump with a displacement of 32 bits that does not cross a word of
-//! four bytes, so that one store can send it to the next block while other threads
+//! eight bytes, so that one store can send it to the next block while other threads
 //! run it. A call pushes the program's own return address out of the words behind the
 //! block: the stack always holds what the program would have put there, so that
 //! backtraces, exceptions and `longjmp` find what they expect.
@@ -39,7 +40,7 @@ use crate::stubs::{self, Stubs};
 use crate::tool::{Note, Site, Survey, Tool, Treatment};
 use crate::writer::Writer;
 use iced_x86::{InstructionInfoFactory, InstructionInfoOptions};
-use late::Late;
+use late::Handing;
 
 /// Each instruction may be handed over and then leave the block; its beginning and its end leave as well.
 pub(crate) const WAYS: usize = 2 * INSTRUCTIONS + 2;
@@ -61,8 +62,8 @@ pub(crate) struct Surroundings<'a, H, T> {
     pub(crate) checked: bool,
     /// Whether it is flushed, and never used again, when anything in its page changes.
     pub(crate) fixed: bool,
-    /// Registers that are put away all along if the block is a loop; none if that is not known yet.
-    pub(crate) kept: GprSet,
+    /// Registers that are put away where this variant of the block begins.
+    pub(crate) away: GprSet,
 }
 
 /// How a way out leads on.
@@ -70,9 +71,6 @@ pub(crate) struct Surroundings<'a, H, T> {
 pub(crate) enum Way {
     /// To another block, by the jump whose displacement stands at this offset.
     Block(u32),
-    /// To this block's own next round, with registers put away, by the jump whose displacement stands at `at`; what
-    /// brings them back on the way to the dispatcher is at `parted`.
-    Round { at: u32, parted: u32 },
     /// To native code.
     Native,
     /// To the host, which may come back at this offset.
@@ -95,16 +93,15 @@ pub(crate) struct WayOut {
     pub(crate) target: u64,
     /// Where its piece of code begins.
     pub(crate) stub: u32,
+    pub(crate) handing: Handing,
 }
 
 /// A block of the cache, not yet in use.
 pub(crate) struct Translated {
     /// Where direct branches begin.
     pub(crate) body: u32,
-    /// Where its own rounds begin, behind what puts registers away for them.
-    pub(crate) round: u32,
-    /// Registers that were put away where it went on to its next round.
-    pub(crate) wanted: GprSet,
+    /// Where those begin that have the variant's registers put away.
+    pub(crate) handed: u32,
     /// Bytes of code.
     pub(crate) length: u32,
     pub(crate) marks: u32,
@@ -136,7 +133,6 @@ struct Translation<'a, 'w, H, T> {
     pushed: Option<Reference>,
     /// The program's bytes, which the block compares.
     compared: [Option<Reference>; check::WORDS],
-    late: Late,
 }
 
 /// Translates the block into `code`.
@@ -148,19 +144,11 @@ pub(crate) fn translate<'a, H: Host, T: Tool>(
     cold: &'a mut Cold,
     factory: &mut InstructionInfoFactory,
 ) -> Result<Translated, Error> {
-    let nowhere = WayOut { way: Way::Native, ip: 0, target: 0, stub: 0 };
+    let nowhere = WayOut { way: Way::Native, ip: 0, target: 0, stub: 0, handing: Handing::default() };
     cold.clear();
     let w = Writer::of_block(code, marks, cold, around.stubs.routines.addresses());
-    let mut translation = Translation {
-        around,
-        block,
-        w,
-        ways: [nowhere; WAYS],
-        count: 0,
-        pushed: None,
-        compared: [None; check::WORDS],
-        late: Late::new(),
-    };
+    let mut translation =
+        Translation { around, block, w, ways: [nowhere; WAYS], count: 0, pushed: None, compared: [None; check::WORDS] };
     let mut notes = [Note::default(); INSTRUCTIONS];
     let notes = &mut notes[..block.instructions().len()];
     around.tool.survey(&mut Survey { instructions: block.instructions(), factory, notes });
@@ -170,18 +158,17 @@ pub(crate) fn translate<'a, H: Host, T: Tool>(
     let live = Liveness::of(block, page, factory);
     stubs::entry(&mut translation.w);
     let body = translation.w.code.offset() as u32;
+    let handed = translation.begin_variant();
     if around.checked {
-        translation.w.at_instruction(0);
         translation.check();
     }
-    let round = translation.begin_rounds(live.before(0).registers);
     for (index, instruction) in block.instructions().iter().enumerate() {
         translation.w.at_instruction((instruction.ip() - block.start) as u16);
         let info = factory.info_options(instruction, InstructionInfoOptions::NO_REGISTER_USAGE);
         let flow = block.flows()[index];
         let site = Site { instruction, flow, memory: info.used_memory(), note: notes[index] };
         let treatment = around.tool.treatment(&site);
-        let stays = translation.is_round(flow) || matches!(flow, Flow::Next | Flow::Conditional(_));
+        let stays = matches!(flow, Flow::Next | Flow::Conditional(_) | Flow::Jump(_));
         let mut insert = Inserter::new(&mut translation.w, &live, index);
         around.tool.instrument(&site, &mut insert);
         let visits = insert.finish(!stays || treatment == Treatment::Event, flow != Flow::Next);
@@ -189,42 +176,33 @@ pub(crate) fn translate<'a, H: Host, T: Tool>(
             translation.hand_over(Way::Visit, instruction.ip(), instruction.next_ip());
         }
         // What a branch needs comes in front of the comparison before it: the processor takes the two as one.
-        if let Some(next) = block.instructions().get(index + 1).filter(|next| next.is_jcc_short_or_near()) {
-            translation.before_branch(instruction, next);
+        if matches!(block.flows().get(index + 1), Some(Flow::Conditional(_))) {
+            translation.w.code.align_displacement(instruction.len() + 2);
         }
         let dead = GprSet::ALL.minus(live.before(index).registers);
         translation.instruction(&site, treatment, live.effect(index).used, dead);
     }
     if crate::decode::goes_on(block) {
         translation.w.at_instruction((block.end() - block.start) as u16);
-        translation.w.bring_all_back();
+        translation.w.bring_flags_back();
         translation.jump_out(block.end(), block.end());
     }
-    translation.finish(body, round)
+    translation.finish(body, handed)
 }
 
 impl<H: Host, T: Tool> Translation<'_, '_, H, T> {
     fn way_out(&mut self, way: Way, ip: u64, target: u64) -> u16 {
-        self.ways[self.count] = WayOut { way, ip, target, stub: 0 };
+        self.ways[self.count] = WayOut { way, ip, target, stub: 0, handing: Handing::default() };
         self.count += 1;
         (self.count - 1) as u16
     }
 
-    /// A jump out of the block; `operation` is all of it before its displacement.
-    fn leave_by(&mut self, operation: &[u8], ip: u64, target: u64) {
-        self.w.code.align(4, operation.len());
-        self.w.code.bytes(operation);
-        let at = self.w.code.offset() as u32;
-        self.w.code.bytes(&[0; 4]);
-        self.way_out(Way::Block(at), ip, target);
-    }
-
     fn jump_out(&mut self, ip: u64, target: u64) {
-        self.leave_by(&[0xE9], ip, target);
+        self.branch_out(&[0xE9], ip, target);
     }
 
     /// Writes what stands behind the body.
-    fn finish(&mut self, body: u32, round: u32) -> Result<Translated, Error> {
+    fn finish(&mut self, body: u32, handed: u32) -> Result<Translated, Error> {
         self.w.place_cold();
         self.place_late();
         // Offsets mean nothing once something did not fit.
@@ -236,9 +214,6 @@ impl<H: Host, T: Tool> Translation<'_, '_, H, T> {
             let way_out = self.ways[number];
             let stub = self.w.code.offset();
             self.ways[number].stub = stub as u32;
-            if let Way::Round { .. } = way_out.way {
-                self.end_round(number as u16, stub);
-            }
             if let Way::Block(at) | Way::Event(at) | Way::Visit(at) | Way::SystemCall(at) | Way::Changed(at) =
                 way_out.way
             {
@@ -278,7 +253,6 @@ impl<H: Host, T: Tool> Translation<'_, '_, H, T> {
         }
         let length = self.w.code.offset() as u32;
         let marks = self.w.mark_count() as u32;
-        let wanted = self.late.wanted;
-        Ok(Translated { body, round, wanted, length, marks, ways: self.ways, count: self.count })
+        Ok(Translated { body, handed, length, marks, ways: self.ways, count: self.count })
     }
 }

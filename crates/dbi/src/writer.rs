@@ -3,7 +3,7 @@
 //! Apart from the assembler, which knows nothing of the program whose code this is,
 //! so that whatever is saved or restored through the writer is marked as well.
 
-use crate::area::{FLAGS, FLAGS_RAX, SPILL};
+use crate::area::{FLAGS, FLAGS_RAX, SPILL, SPILLS};
 use crate::arena::Array;
 use crate::assembler::{Assembler, Condition, Operand};
 use crate::cold::{Aside, Cold, Origin};
@@ -104,41 +104,24 @@ impl<'a> Writer<'a> {
         }
     }
 
-    /// Puts the program's value of `register` away. `false` if there is no word left.
+    /// Puts the program's value of `register` away. `false` if as many are away as may be.
     pub(crate) fn spill(&mut self, register: Gpr) -> bool {
-        let Some(word) = self.state.free_word() else { return false };
-        self.code.store(Operand::area(SPILL + word * 8), register);
-        self.state.set_spilled(word, Some(register));
+        if self.spilled().registers().count() == SPILLS {
+            return false;
+        }
+        self.code.store(word_of(register), register);
+        self.state.spilled = self.spilled().with(register);
         self.mark();
         true
     }
 
     /// Brings those registers of `set` back that were spilled, or with `value` false only says that they hold nothing.
     pub(crate) fn bring_back(&mut self, set: GprSet, value: bool) {
-        if self.state == State::EXACT {
-            return;
-        }
-        for (word, register) in self.state.spilled().rev().filter(|(_, register)| set.contains(*register)) {
+        for register in self.spilled().registers().filter(|&register| set.contains(register)) {
             if value {
-                self.code.load(register, Operand::area(SPILL + word * 8));
+                self.code.load(register, word_of(register));
             }
-            self.state.set_spilled(word, None);
-            self.mark();
-        }
-    }
-
-    /// Brings registers back and puts others away until they are where `other` has them.
-    pub(crate) fn exchange(&mut self, other: &State) {
-        let now = self.state;
-        for (word, register) in now.spilled().filter(|&pair| !other.spilled().any(|place| place == pair)) {
-            self.code.load(register, Operand::area(SPILL + word * 8));
-            self.state.set_spilled(word, None);
-            self.mark();
-        }
-        let now = self.state;
-        for (word, register) in other.spilled().filter(|&pair| !now.spilled().any(|place| place == pair)) {
-            self.code.store(Operand::area(SPILL + word * 8), register);
-            self.state.set_spilled(word, Some(register));
+            self.state.spilled = self.spilled().without(register);
             self.mark();
         }
     }
@@ -151,18 +134,17 @@ impl<'a> Writer<'a> {
         self.bring_back(GprSet::ALL, true);
     }
 
-    /// Brings everything back, the flags too.
-    pub(crate) fn bring_all_back(&mut self) {
+    /// Brings the flags back if they are away.
+    pub(crate) fn bring_flags_back(&mut self) {
         if self.state.flags {
             let rax_is_free = self.spilled().contains(Gpr::RAX);
             self.restore_flags(rax_is_free);
         }
-        self.bring_back(GprSet::ALL, true);
     }
 
     /// The registers that are spilled.
     pub(crate) fn spilled(&self) -> GprSet {
-        self.state.spilled().fold(GprSet::NONE, |set, (_, register)| set.with(register))
+        self.state.spilled
     }
 
     /// Puts the arithmetic flags away; `rax_is_free` if its value is not needed.
@@ -205,4 +187,9 @@ impl<'a> Writer<'a> {
             self.mark();
         }
     }
+}
+
+/// Where a register is put away.
+fn word_of(register: Gpr) -> Operand {
+    Operand::area(SPILL + usize::from(register.number()) * 8)
 }

@@ -55,10 +55,15 @@ impl Index {
         (0..=mask).map(move |n| (first + n) & mask)
     }
 
-    pub(super) fn find(&self, start: u64, pieces: &[Piece]) -> Option<u32> {
+    /// All blocks that begin at `start`.
+    pub(super) fn all(&self, start: u64, pieces: &[Piece]) -> impl Iterator<Item = u32> {
         let used = self.probes(start).map(|at| self.0[at]).take_while(|&place| place != FREE);
-        let mut blocks = used.filter(|&place| place != GONE).map(|place| place - 1);
-        blocks.find(|&block| pieces[block as usize].start == start)
+        let blocks = used.filter(|&place| place != GONE).map(|place| place - 1);
+        blocks.filter(move |&block| pieces[block as usize].start == start)
+    }
+
+    pub(super) fn find(&self, start: u64, pieces: &[Piece]) -> Option<u32> {
+        self.all(start, pieces).next()
     }
 
     pub(super) fn insert(&mut self, block: u32, pieces: &[Piece]) {

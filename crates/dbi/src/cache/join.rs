@@ -3,19 +3,21 @@
 //! Apart from the cache because here is the code that changes what other threads may
 //! run at the moment.
 
-use super::{Cache, NONE, Place};
+use super::{Cache, NONE};
+use crate::register::GprSet;
 use crate::translate::Way;
 use core::ops::Range;
-use core::sync::atomic::{AtomicI32, Ordering};
+use core::sync::atomic::{AtomicU64, Ordering};
 
 impl Cache {
     /// Lets the exit jump to the block without the dispatcher.
     pub(super) fn join(&mut self, exit: u32, to: u32) {
         let leaving = self.exits[exit as usize];
         let destination = self.pieces[to as usize];
+        let handing = leaving.out.handing;
         let (at, behind) = match leaving.out.way {
+            Way::Block(_) if handing.away == destination.away => (u32::from(handing.at), destination.handed),
             Way::Block(at) => (at, destination.body),
-            Way::Round { at, .. } if leaving.piece == to => (at, destination.round),
             _ => return,
         };
         if leaving.to != NONE || self.pieces[leaving.piece as usize].flushed {
@@ -27,35 +29,28 @@ impl Cache {
         (joined.to, joined.next) = (to, first);
     }
 
-    /// As [`Self::join`], for what the dispatcher knows.
-    pub(crate) fn join_to(&mut self, exit: u32, place: Place) {
-        self.join(exit, place.piece);
-    }
-
     /// Sends the exit's jump, whose displacement stands at `at` in its block, to `to` in the cache.
     fn aim(&self, exit: u32, at: u32, to: u32) {
         let from = self.pieces[self.exits[exit as usize].piece as usize].code + at;
-        assert!(
-            (self.code.as_ptr().addr() + from as usize).is_multiple_of(4),
-            "a displacement is one word to the others"
-        );
-        // SAFETY: the displacement is in a block of this cache and aligned (`Translation::leave_by`); running threads
+        let within = (self.code.as_ptr().addr() + from as usize) % 8;
+        assert!(within <= 4, "a displacement is in one word to the others");
+        // SAFETY: the word is aligned, and in a block of this cache, which begins and ends with whole words; running threads
         // fetch it as a whole, and nobody writes it but under the cache's lock.
-        let displacement = unsafe { AtomicI32::from_ptr(self.code.as_ptr().add(from as usize).cast()) };
-        displacement.store((to as i32).wrapping_sub(from as i32 + 4), Ordering::Release);
+        let word = unsafe { AtomicU64::from_ptr(self.code.as_ptr().add(from as usize - within).cast()) };
+        let mut bytes = word.load(Ordering::Relaxed).to_le_bytes();
+        bytes[within..within + 4].copy_from_slice(&to.wrapping_sub(from + 4).to_le_bytes());
+        word.store(u64::from_le_bytes(bytes), Ordering::Release);
     }
 
     /// Lets the exit go to the dispatcher again.
     fn part(&mut self, exit: u32) {
         let out = self.exits[exit as usize].out;
-        let ends = match out.way {
-            Way::Block(at) => Some((at, out.stub)),
-            Way::Round { at, parted } => Some((at, parted)),
-            _ => None,
-        };
-        if let Some((at, to)) = ends {
-            let code = self.pieces[self.exits[exit as usize].piece as usize].code;
-            self.aim(exit, at, code + to);
+        let code = self.pieces[self.exits[exit as usize].piece as usize].code;
+        if let Way::Block(at) = out.way {
+            self.aim(exit, at, code + out.stub);
+        }
+        if out.handing.away != GprSet::NONE {
+            self.aim(exit, u32::from(out.handing.at), code + u32::from(out.handing.late));
         }
         self.exits[exit as usize].to = NONE;
     }

@@ -8,7 +8,7 @@ use crate::decode::Flow;
 use crate::error::Error;
 use crate::host::Host;
 use crate::inserter::Inserter;
-use crate::register::Gpr;
+use crate::register::{Gpr, GprSet};
 use crate::tool::{Plain, Site, Tool, Treatment};
 use iced_x86::{Decoder, DecoderOptions, Instruction};
 use proptest::prelude::*;
@@ -115,7 +115,7 @@ fn random_bytes_become_valid_code_or_an_error() {
         let start = if far { 0x1000 } else { cache.address() + (1 << 28) };
         let host = Bytes { start, bytes };
         let before = (cache.used, cache.pieces.len(), cache.exits.len(), cache.marks.len());
-        match cache.block(&host, &Everything, false, start) {
+        match cache.block(&host, &Everything, false, start, GprSet::NONE) {
             Ok(place) => {
                 *translated.borrow_mut() += 1;
                 prop_assert!(place.entry >= cache.address() && place.body > place.entry);
@@ -153,7 +153,7 @@ fn what_is_remembered_of_a_place_goes_with_its_block() {
     for start in [0x1000, 0x2000] {
         // mov rax, rbx; ret: the same code at the same places.
         let host = Bytes { start, bytes: vec![0x48, 0x89, 0xD8, 0xC3] };
-        cache.block(&host, &Plain, false, start).expect("there is room");
+        cache.block(&host, &Plain, false, start, GprSet::NONE).expect("there is room");
         let [once, again, anew] = restored(&mut cache);
         assert!(once.iter().flatten().any(|context| context.ip == start));
         assert_eq!([&once, &again], [&anew, &anew]);
@@ -180,7 +180,7 @@ fn what_little_room_is_left_suffices_or_is_said_not_to() {
         for (number, bytes) in programs.into_iter().enumerate() {
             let start = 0x1000 + 0x100 * number as u64;
             cache.used = CODE_BYTES - left;
-            let done = cache.block(&Bytes { start, bytes: bytes.to_vec() }, &Everything, false, start);
+            let done = cache.block(&Bytes { start, bytes: bytes.to_vec() }, &Everything, false, start, GprSet::NONE);
             outcomes[usize::from(done.is_ok())] += 1;
             assert!(done.is_ok() || done == Err(Error::CodeFull), "{left} bytes: {done:?}");
             // SAFETY: nobody ever ran in this cache.

@@ -6,6 +6,7 @@
 
 use super::{Cache, NONE};
 use crate::decode::Block;
+use crate::register::GprSet;
 
 /// Versions of one block that are remembered.
 const VERSIONS: usize = 16;
@@ -36,13 +37,14 @@ impl Cache {
     }
 
     /// Makes a version of the block reachable again that was made from the same bytes, in the same way.
-    pub(super) fn take_back(&mut self, block: &Block, checked: bool) -> Option<u32> {
+    pub(super) fn take_back(&mut self, block: &Block, checked: bool, away: GprSet) -> Option<u32> {
         let newest = self.old.find(block.start, &self.pieces)?;
         let (mut newer, mut number) = (NONE, newest);
         while number != NONE {
             let piece = self.pieces[number as usize];
             let source = &self.sources[piece.source as usize..][..(piece.end - piece.start) as usize];
-            let is_alike = piece.checked == checked && piece.view == self.view && piece.end == block.end();
+            let is_alike =
+                (piece.checked, piece.view, piece.end, piece.away) == (checked, self.view, block.end(), away);
             if is_alike && source == block.bytes(piece.start, piece.end) {
                 break;
             }

@@ -13,4 +13,5 @@ mod random;
 mod signals;
 mod threads;
 mod tools;
+mod variants;
 mod visits;

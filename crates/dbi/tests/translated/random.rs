@@ -7,11 +7,12 @@
 use crate::process::{Code, Distance, Here, attach, call, engine, watching};
 use crate::program::{Program, Step, differences, steps};
 use crate::tools::{CountAccesses, EachEighth, Greedy};
+use crate::variants::WARM;
 use proptest::prelude::*;
 use proptest::test_runner::{Config, TestRunner};
 use relive_dbi::{Engine, Plain, Tool};
 
-/// Runs the program twice from each engine, and compares with `native`.
+/// Runs the program from each engine until it is warm, and compares with `native`.
 fn compare<T: Tool>(
     name: &str,
     engines: &[&'static Engine<Here, T>],
@@ -24,7 +25,7 @@ fn compare<T: Tool>(
             engine.flush(&program.code.range());
         }
         let mut thread = attach(engine);
-        for round in 0..2 {
+        for round in 0..WARM {
             let run = program.run(flags, |code: Code| call(&mut thread, code, [0; 6]));
             prop_assert_eq!(differences(&run, native), [], "{}, round {}", name, round);
         }

@@ -9,6 +9,7 @@
 use crate::process::{Code, Distance, Here, INDEX, attach, call, engine};
 use crate::program::{FLAGS_STEP, Program, Step, differences, steps};
 use crate::tools::{CountAccesses, EachEighth, Greedy};
+use crate::variants::WARM;
 use proptest::test_runner::{Config, TestRunner};
 use relive_dbi::{Context, Engine, Plain, Tool};
 use std::cell::Cell;
@@ -105,7 +106,9 @@ fn step_translated<T: Tool + 'static>(
 ) -> (Vec<u64>, Stepping) {
     let mut thread = attach(engine);
     // All blocks are there before the first trap.
-    program.run(0x202, |code| call(&mut thread, code, [0; 6]));
+    for _ in 0..WARM {
+        program.run(0x202, |code| call(&mut thread, code, [0; 6]));
+    }
     // SAFETY: the handler runs on the thread that is attached.
     let recover = Box::new(move |context: &mut Context| unsafe { engine.recover(context) });
     let cache = Box::new(move |pc| engine.contains(pc));
