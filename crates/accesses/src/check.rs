@@ -4,7 +4,7 @@
 //!
 //! ```text
 //! lea a, [rdi + 8]
-//! pext b, a, [mask]            the line's index; behind this, `bts b, 31` for a write,
+//! pext b, a, [mask]            the line's index; behind this, 2^31 more for a write,
 //!                              and below another displacement
 //! shrx b, [touched + b*8], a   the bits from the first byte on, zeroes behind the line
 //! cmp bl, -1
@@ -49,7 +49,8 @@ pub(crate) fn written_at(index: Gpr) -> Operand {
 
 /// Makes the index of a line that of its written bits, for [`written_at`].
 pub(crate) fn to_written(code: &mut Assembler<'_>, index: Gpr) {
-    code.set_bit(index, WRITTEN_BIT - 3);
+    // One operation to every processor, which `bts` is not.
+    code.lea_short(index, Operand::at(index, 1 << (WRITTEN_BIT - 3)));
 }
 
 /// Writes code that makes `to` the index of the line with the address in `from`. Changes flags.
@@ -100,6 +101,11 @@ impl Wanted {
         64 - self.span.leading_zeros()
     }
 
+    /// At this address its bits are one or two whole bytes of a line's shadow.
+    fn fills_shadow_at(&self, address: u64) -> bool {
+        matches!(self.bytes(), Some(bytes @ (8 | 16)) if address.is_multiple_of(u64::from(bytes)))
+    }
+
     /// It seldom crosses into another line.
     fn is_small(&self) -> bool {
         match self.bytes() {
@@ -142,34 +148,43 @@ pub(crate) fn insert(how: Manner, insert: &mut Inserter<'_, '_>, piece: &Piece<'
     let place = Place::of(&piece.access, wanted.offset).expect("an address that no vector has");
     let own = place.bare().is_none().then(|| insert.scratch().expect("the first of four registers"));
     let address = own.or(place.bare()).expect("one or the other");
-    if own.is_some() {
+    let checked = wanted.kind != Kind::Locked && bits != Bits::Plain;
+    let fixed = place.fixed().filter(|&address| checked && wanted.fills_shadow_at(address));
+    if own.is_some() && fixed.is_none() {
         let written = insert.write_place(&place, address);
         assert!(written, "one of four registers");
     }
     let bits_register = insert.scratch().expect("one of four registers");
     insert.clobber_flags();
-    let checked = wanted.kind != Kind::Locked && bits != Bits::Plain;
     let wide = checked && !wanted.is_small() && (how.exact || !wanted.may_cross());
     // The address can be computed once more where it is needed.
-    let lost = wide && own.is_some() && !place.of_fs();
+    let lost = (wide || fixed.is_some()) && own.is_some() && !place.of_fs();
     let count = wide.then(|| if lost { address } else { insert.scratch().expect("one of four registers") });
     let third = count.or(own).or_else(|| insert.scratch_for_nothing());
     let third = third.or_else(|| if checked && wanted.may_cross() { insert.scratch() } else { None });
     let borrowed = Borrowed { place, address, lost, bits: bits_register, third };
     let code = insert.code();
-    let condition = match count {
+    let condition = match (fixed, count) {
         _ if !checked => {
             // Always: no thread has its stack at 0.
             code.test_with(Gpr::RSP, Gpr::RSP);
             Condition::NotEqual
         }
-        Some(count) => test_wide(code, bits, &borrowed, count, &wanted),
-        None => test_small(code, bits, &borrowed, &wanted),
+        (Some(address), _) => test_fixed(code, bits_register, address, &wanted),
+        (_, Some(count)) => test_wide(code, bits, &borrowed, count, &wanted),
+        _ => test_small(code, bits, &borrowed, &wanted),
     };
     insert.aside(condition, |aside| slow(aside, how, &borrowed, &wanted));
     for register in [Some(bits_register), third, own].into_iter().flatten() {
         insert.give_back(register);
     }
+}
+
+/// The condition on which a check did not pass whose bytes of the shadow are known now.
+fn test_fixed(code: &mut Assembler<'_>, register: Gpr, address: u64, wanted: &Wanted) -> Condition {
+    code.constant(register, (address & BYTE_MASK) >> 3 | u64::from(wanted.kind == Kind::Write) << WRITTEN_BIT);
+    code.compare_memory_with_ones(Operand::area_at(register, begin(wanted.kind)), wanted.extent() as u8);
+    Condition::NotEqual
 }
 
 /// The condition on which the check of a small access did not pass.

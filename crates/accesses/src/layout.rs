@@ -15,7 +15,7 @@
 //! Where they would come to the end of the window, they come to the gap.
 //!
 //! From the touched bits to the written ones it is a power of two that the index does
-//! not have, and [`ASKEW`]: a `bts` leads there, and another displacement. A line's
+//! not have, and [`ASKEW`]: one instruction leads there, and another displacement. A line's
 //! index is what is left of its number modulo the window of 64 GiB; `tables.rs` says
 //! what becomes of lines that share an index.
 //!

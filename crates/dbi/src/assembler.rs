@@ -148,17 +148,14 @@ impl<'a> Assembler<'a> {
         }
     }
 
-    /// Pads so that a displacement of four bytes which comes `ahead` bytes from here lies in one aligned word of eight.
-    pub(crate) fn align_displacement(&mut self, ahead: usize) {
-        if (self.here() as usize + ahead) % 8 > 4 {
-            self.align(8, ahead);
-        }
-    }
-
     /// A branch that one store can send elsewhere while it runs; `operation` is all of it before its displacement. Where that
     /// stands.
     pub(crate) fn joinable(&mut self, operation: &[u8]) -> u32 {
-        self.align_displacement(operation.len());
+        // The displacement lies in one aligned word of eight bytes. A prefix that means nothing moves it there: unlike a
+        // no-operation it is not executed, and lets the processor take comparison and branch as one.
+        while !self.full && (self.here() as usize + operation.len()) % 8 > 4 {
+            self.bytes(&[0x2E]);
+        }
         self.bytes(operation);
         let at = self.offset() as u32;
         self.bytes(&[0; 4]);

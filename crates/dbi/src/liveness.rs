@@ -54,6 +54,8 @@ pub(crate) struct Effect {
     pub(crate) used: GprSet,
     /// It reads or changes arithmetic flags.
     pub(crate) flags: bool,
+    /// It names memory, or uses some without saying.
+    pub(crate) memory: bool,
 }
 
 /// How the block goes on behind an instruction.
@@ -78,7 +80,7 @@ pub(crate) struct Liveness {
 
 impl Liveness {
     pub(crate) fn of(block: &Block, mut page: Option<&mut Page>, factory: &mut InstructionInfoFactory) -> Self {
-        let nothing = Effect { read: NOTHING, written: NOTHING, used: GprSet::NONE, flags: false };
+        let nothing = Effect { read: NOTHING, written: NOTHING, used: GprSet::NONE, flags: false, memory: false };
         let count = block.instructions().len();
         let mut all = Self { live: [NOTHING; INSTRUCTIONS + 1], effects: [nothing; INSTRUCTIONS], count };
         let mut ways = [Way::Next; INSTRUCTIONS];
@@ -151,7 +153,8 @@ fn way(block: &Block, flow: Flow, beyond: impl FnOnce(u64) -> Option<Live>) -> W
 /// What the instruction reads and writes.
 fn effect(instruction: &Instruction, factory: &mut InstructionInfoFactory) -> Effect {
     let (mut read, mut written, mut all) = (GprSet::NONE, GprSet::NONE, GprSet::NONE);
-    for used in factory.info(instruction).used_registers() {
+    let info = factory.info(instruction);
+    for used in info.used_registers() {
         let register = used.register();
         let Some(whole) = Gpr::containing(register) else { continue };
         all = all.with(whole);
@@ -171,6 +174,7 @@ fn effect(instruction: &Instruction, factory: &mut InstructionInfoFactory) -> Ef
         read: Live { registers: read, flags: instruction.rflags_read() & FLAGS },
         written: Live { registers: written, flags },
         used: all,
+        memory: !info.used_memory().is_empty(),
         flags: (instruction.rflags_read() | instruction.rflags_modified()) & FLAGS != 0,
     }
 }

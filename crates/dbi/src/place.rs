@@ -56,6 +56,11 @@ impl Place {
         self.bare
     }
 
+    /// The address, if it is the same each time: that of a global variable or a constant.
+    pub fn fixed(&self) -> Option<u64> {
+        (self.operand.is_none() && !self.of_fs).then_some(self.displacement)
+    }
+
     /// Whether the base of fs belongs to it.
     pub fn of_fs(&self) -> bool {
         self.of_fs

@@ -5,16 +5,16 @@
 //! and nothing else. What lies in the lowest two gigabytes, as programs do that were
 //! linked to a fixed address, is addressed absolutely, by an operand that is one byte
 //! longer. Elsewhere the operand byte is rewritten: a displacement of 32
-//! bits from rip (mode 00, register 101) has the same length as one from a low
-//! register (mode 10), so a register that the instruction does not use is given the
+//! bits from rip (mode 00, register 101) has the same length as one from a
+//! register (mode 10), so a register that the instruction does not need is given the
 //! address, and the displacement is zero.
 
 use crate::decode::{Block, LONGEST};
 use crate::register::{Gpr, GprSet};
 use crate::writer::Writer;
-use iced_x86::{Code, Decoder, DecoderOptions, Instruction};
+use iced_x86::{Code, Decoder, DecoderOptions, Instruction, Register};
 
-/// Copies the instruction. `used` are its registers, `dead` those that nobody needs before or behind it.
+/// Copies the instruction. `used` are its registers, `dead` those that nobody needs before it.
 pub(crate) fn copy(w: &mut Writer<'_>, block: &Block, instruction: &Instruction, used: GprSet, dead: GprSet) {
     let bytes = block.bytes_of(instruction);
     if !instruction.is_ip_rel_memory_operand() {
@@ -40,10 +40,10 @@ pub(crate) fn copy(w: &mut Writer<'_>, block: &Block, instruction: &Instruction,
         let mut longer = [0; LONGEST];
         return w.code.bytes(point_absolutely(bytes, at, absolute, &mut longer));
     }
-    // rsp can't stand in an operand without a further byte.
-    let low = || (0..8).map(Gpr::numbered).filter(|&r| r != Gpr::RSP && !used.contains(r));
+    // rsp and r12 can't stand in an operand without a further byte.
+    let bases = || (0..bases_of(instruction, bytes)).map(Gpr::numbered).filter(|r| r.low() != Gpr::RSP.low());
     let free = dead.union(w.spilled());
-    let base = low().find(|&r| free.contains(r)).or_else(|| low().next());
+    let base = bases().find(|&r| free.contains(r)).or_else(|| bases().find(|&r| !used.contains(r)));
     let base = base.expect("no instruction with a rip-relative operand uses all low registers");
     // It comes back when the block needs it.
     if !free.contains(base) && !w.spill(base) {
@@ -52,8 +52,19 @@ pub(crate) fn copy(w: &mut Writer<'_>, block: &Block, instruction: &Instruction,
         assert!(spilled, "all words are free");
     }
     w.code.constant(base, target);
-    point_at(moved, at, base);
-    w.code.bytes(moved);
+    w.code.bytes(point_at(bytes, at, base, &mut [0; LONGEST]));
+}
+
+/// How many registers the instruction can have as its base: the upper eight take a bit of a prefix.
+fn bases_of(instruction: &Instruction, bytes: &[u8]) -> u8 {
+    let is_high_byte = |n| (Register::AH..=Register::BH).contains(&instruction.op_register(n));
+    match bytes[legacy_prefixes(bytes)] {
+        0x40..=0x4F | 0xC4 | 0x62 => 16,
+        // The short prefix of AVX has no such bit, and REX may stand neither before that nor before XOP.
+        0xC5 | 0x8F => 8,
+        _ if bytes.len() == LONGEST || (0..instruction.op_count()).any(is_high_byte) => 8,
+        _ => 16,
+    }
 }
 
 /// Where the displacement of a rip-relative operand stands.
@@ -76,11 +87,25 @@ fn point_absolutely<'a>(bytes: &[u8], at: usize, address: i32, into: &'a mut [u8
     into
 }
 
-/// Turns the rip-relative operand whose displacement stands at `at` into one at `base`, which is one of the low eight.
-fn point_at(bytes: &mut [u8], at: usize, base: Gpr) {
-    bytes[at - 1] = bytes[at - 1] & 0x38 | 0x80 | base.low();
-    bytes[at..at + 4].fill(0);
-    clear_upper(bytes);
+/// The instruction with `base`, which [`bases_of`] allows, in place of the rip-relative operand whose displacement stands
+/// at `at`.
+fn point_at<'a>(bytes: &[u8], at: usize, base: Gpr, into: &'a mut [u8; LONGEST]) -> &'a [u8] {
+    let (prefixes, length) = (legacy_prefixes(bytes), bytes.len());
+    into[..length].copy_from_slice(bytes);
+    into[at - 1] = into[at - 1] & 0x38 | 0x80 | base.low();
+    into[at..at + 4].fill(0);
+    clear_upper(into);
+    match into[prefixes] {
+        _ if base.high() == 0 => {}
+        0x40..=0x4F => into[prefixes] |= 1,
+        0xC4 | 0x62 => into[prefixes + 1] &= !0x20,
+        _ => {
+            into.copy_within(prefixes..length, prefixes + 1);
+            into[prefixes] = 0x41;
+            return &into[..=length];
+        }
+    }
+    &into[..length]
 }
 
 /// The bits for the upper eight of base and index meant nothing with rip.
@@ -108,7 +133,7 @@ pub(crate) fn operation(bytes: &[u8]) -> usize {
 
 #[cfg(test)]
 mod tests {
-    use super::{LONGEST, displacement_of, point_absolutely, point_at};
+    use super::{LONGEST, bases_of, displacement_of, point_absolutely, point_at};
     use crate::register::Gpr;
     use iced_x86::{Decoder, DecoderOptions, Instruction, Register};
 
@@ -120,7 +145,8 @@ mod tests {
 
     #[test]
     fn an_operand_becomes_another_in_every_encoding() {
-        let cases: [&[u8]; 8] = [
+        let cases: [&[u8]; 9] = [
+            &[0x8A, 0x25, 1, 2, 3, 4],                            // mov ah, [rip]
             &[0x8B, 0x05, 1, 2, 3, 4],                            // mov eax, [rip]
             &[0x4F, 0x8B, 0x3D, 1, 2, 3, 4],                      // mov r15, [rip], with the bits that mean nothing
             &[0x66, 0x41, 0x81, 0x05, 1, 2, 3, 4, 9, 8],          // add word [rip], 0809h
@@ -133,11 +159,11 @@ mod tests {
         for bytes in cases {
             let before = Decoder::new(64, bytes, DecoderOptions::NONE).decode();
             assert!(before.is_ip_rel_memory_operand(), "{bytes:x?}");
-            for base in [Gpr::RAX, Gpr::RBP, Gpr::RDI] {
-                let mut moved = bytes.to_vec();
-                point_at(&mut moved, displacement_of(bytes), base);
-                let after = Decoder::new(64, &moved, DecoderOptions::NONE).decode();
-                assert_eq!((after.code(), after.len()), (before.code(), before.len()), "{bytes:x?}");
+            for base in (0..bases_of(&before, bytes)).filter(|n| n % 8 != 4).map(Gpr::numbered) {
+                let mut room = [0; LONGEST];
+                let moved = point_at(bytes, displacement_of(bytes), base, &mut room);
+                let after = Decoder::new(64, moved, DecoderOptions::NONE).decode();
+                assert_eq!((after.code(), after.len()), (before.code(), moved.len()), "{bytes:x?}");
                 assert_eq!(Gpr::containing(after.memory_base()), Some(base), "{bytes:x?}");
                 assert_eq!((after.memory_index(), after.memory_displacement64()), (Register::None, 0));
                 same_registers(&before, &after);

@@ -164,9 +164,13 @@ pub(crate) fn translate<'a, H: Host, T: Tool>(
     }
     for (index, instruction) in block.instructions().iter().enumerate() {
         translation.w.at_instruction((instruction.ip() - block.start) as u16);
-        let info = factory.info_options(instruction, InstructionInfoOptions::NO_REGISTER_USAGE);
+        let memory = if live.effect(index).memory {
+            factory.info_options(instruction, InstructionInfoOptions::NO_REGISTER_USAGE).used_memory()
+        } else {
+            &[]
+        };
         let flow = block.flows()[index];
-        let site = Site { instruction, flow, memory: info.used_memory(), note: notes[index] };
+        let site = Site { instruction, flow, memory, note: notes[index] };
         let treatment = around.tool.treatment(&site);
         let stays = matches!(flow, Flow::Next | Flow::Conditional(_) | Flow::Jump(_));
         let mut insert = Inserter::new(&mut translation.w, &live, index);
@@ -174,10 +178,6 @@ pub(crate) fn translate<'a, H: Host, T: Tool>(
         let visits = insert.finish(!stays || treatment == Treatment::Event, flow != Flow::Next);
         if visits {
             translation.hand_over(Way::Visit, instruction.ip(), instruction.next_ip());
-        }
-        // What a branch needs comes in front of the comparison before it: the processor takes the two as one.
-        if matches!(block.flows().get(index + 1), Some(Flow::Conditional(_))) {
-            translation.w.code.align_displacement(instruction.len() + 2);
         }
         let dead = GprSet::ALL.minus(live.before(index).registers);
         translation.instruction(&site, treatment, live.effect(index).used, dead);

@@ -12,6 +12,7 @@ mod process;
 mod program;
 
 mod calls;
+mod fixed;
 mod functions;
 mod instructions;
 mod observe;

@@ -145,6 +145,15 @@ impl Assembler<'_> {
         self.bytes(&[0xFF]);
     }
 
+    /// `cmp byte [at], -1`, or with a word if `bits` is 16. Changes flags.
+    pub fn compare_memory_with_ones(&mut self, at: Operand, bits: u8) {
+        if bits == 16 {
+            self.bytes(&[0x66]);
+        }
+        self.with_memory(false, &[if bits == 16 { 0x83 } else { 0x80 }], 7, at);
+        self.bytes(&[0xFF]);
+    }
+
     /// `cmp qword [at], 0`. Changes flags.
     pub fn compare_with_zero(&mut self, at: Operand) {
         self.with_memory(true, &[0x83], 7, at);
