@@ -4,7 +4,7 @@
 //! Apart because `ld.so` and the kernel want files: they are unpacked once by
 //! content hash, so that several versions of the tool can live beside each other.
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, bail};
 use relive_session::launch::Runtime;
 use std::env;
 use std::fs::{self, DirBuilder, OpenOptions, Permissions};
@@ -15,6 +15,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 /// A recorded process that has become another user gets the files by descriptors, and must be allowed to execute them.
 const FOR_ALL: u32 = 0o755;
+const WRITTEN_BY_OTHERS: u32 = 0o022;
 
 /// A file inside this binary.
 struct Embedded {
@@ -82,7 +83,7 @@ impl Embedded {
     }
 
     fn unpack(&self, folder: &Path, path: &Path) -> Result<()> {
-        DirBuilder::new().recursive(true).mode(0o700).create(folder)?;
+        make(folder)?;
         let fresh = folder.join(format!(".{}.{}", self.name, std::process::id()));
         let written = OpenOptions::new()
             .write(true)
@@ -106,10 +107,30 @@ impl Embedded {
     }
 }
 
+/// Where the user's cache has our files. Services, and containers that run as an arbitrary user, have no home that can be
+/// written: theirs is among the temporary files.
 pub(crate) fn cache_folder() -> Result<PathBuf> {
     let absolute = |name| env::var_os(name).map(PathBuf::from).filter(|path| path.is_absolute());
-    absolute("XDG_CACHE_HOME")
-        .or_else(|| absolute("HOME").map(|home| home.join(".cache")))
-        .map(|cache| cache.join("relive"))
-        .context("find the cache folder: neither XDG_CACHE_HOME nor HOME is set; set one of them")
+    if let Some(cache) = absolute("XDG_CACHE_HOME") {
+        return Ok(cache.join("relive"));
+    }
+    if let Some(folder) = absolute("HOME").map(|home| home.join(".cache/relive")).filter(|folder| make(folder).is_ok())
+    {
+        return Ok(folder);
+    }
+    let user = rustix::process::geteuid().as_raw();
+    let folder = absolute("TMPDIR").unwrap_or_else(|| "/tmp".into()).join(format!("relive-cache-{user}"));
+    // Anybody may have made it, and what is in it is executed.
+    let cause = match make(&folder).and_then(|()| fs::symlink_metadata(&folder)) {
+        Ok(found) if found.is_dir() && found.uid() == user && found.mode() & WRITTEN_BY_OTHERS == 0 => {
+            return Ok(folder);
+        }
+        Ok(_) => "others can change it".to_owned(),
+        Err(cause) => cause.to_string(),
+    };
+    bail!("use {} as the cache: {cause}; set XDG_CACHE_HOME to a folder of your own", folder.display())
+}
+
+fn make(folder: &Path) -> io::Result<()> {
+    DirBuilder::new().recursive(true).mode(0o700).create(folder)
 }

@@ -201,3 +201,23 @@ fn what_is_made_for_another_user_and_removed_is_kept() {
     assert_eq!(recorded.text(), "a made program\n3\na script\n42\n");
     place.replays_as(&recorded);
 }
+
+#[test]
+fn issue_3_who_has_no_home_has_a_cache_of_their_own_among_temporary_files() {
+    let place = Place::new();
+    let (trace, cache) = (place.path("trace"), place.path("relive-cache-0"));
+    let with = |home: &[(&str, &str)], arguments: &[&str]| {
+        run(
+            Command::new(RELIVE).args(arguments).env_clear().envs(home.iter().copied()).env("TMPDIR", place.path("")),
+            LIMIT,
+        )
+    };
+    let recorded = with(&[], &["record", "-o", &trace, "/bin/date", "+%N"]).expect_code(0);
+    assert_eq!(with(&[("HOME", "/proc")], &["replay", &trace]).expect_code(0).text(), recorded.text());
+    for (owner, mode) in [(0, 0o777), (65534, 0o700)] {
+        std::os::unix::fs::chown(&cache, Some(owner), None).expect("its owner");
+        fs::set_permissions(&cache, Permissions::from_mode(mode)).expect("its mode");
+        let refused = with(&[], &["replay", &trace]).expect_code(125);
+        assert!(refused.stderr.contains("as the cache: others can change it"), "{}", refused.stderr);
+    }
+}
