@@ -138,7 +138,7 @@ fn what_was_there_before_is_not_copied_and_missed_by_name() {
         replayed.stderr.replace(text(scratch.path()), "FOLDER")
     };
     fs::copy("/bin/cat", folder.join("tool")).expect("another program");
-    let rebuilt = "FOLDER/work/tool was rebuilt or replaced since; restore it, or try --allow-rebuilt";
+    let rebuilt = "FOLDER/work/tool was rebuilt or replaced since; restore it, or try `relive replay --allow-rebuilt`";
     assert_eq!(said(125), format!("relive: replay FOLDER/work.trace: {rebuilt}\n"));
     fs::remove_file(folder.join("tool")).expect("it is gone");
     let missing = "FOLDER/work/tool is not there any more; restore it";

@@ -394,7 +394,7 @@ fn a_rebuilt_program_is_replayed_only_on_request() {
     desk.build("order", &ORDER.replace("return 3;", "puts(\"added\"); return 3;"));
     let refused = desk.relive(["replay"]);
     assert_eq!((refused.status, refused.stdout.as_str()), (Some(125), ""));
-    assert_snapshot!(refused.stderr, @"relive: replay DESK/traces/order-1: DESK/order was rebuilt or replaced since; restore it, or try --allow-rebuilt");
+    assert_snapshot!(refused.stderr, @"relive: replay DESK/traces/order-1: DESK/order was rebuilt or replaced since; restore it, or try `relive replay --allow-rebuilt`");
     let printing = ORDER
         .replace("return 3;", "fprintf(stderr, \"x\\n\"); return 3;")
         .replace("x = x * 31", "if (i % 1000 == 0) fprintf(stderr, \"%d\\n\", i); x = x * 31");

@@ -45,7 +45,7 @@ pub enum ReplayError {
         cause: Lacks,
     },
     /// The program or a library is another one.
-    #[error("replay {}: {} was rebuilt or replaced since; restore it, or try --allow-rebuilt", folder.display(), path.display())]
+    #[error("replay {}: {} was rebuilt or replaced since; restore it, or try `relive replay --allow-rebuilt`", folder.display(), path.display())]
     Rebuilt {
         /// The trace.
         folder: PathBuf,
