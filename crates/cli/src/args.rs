@@ -275,9 +275,7 @@ pub(crate) struct ReplayArgs {
     pub(crate) gdb: bool,
     /// Stop in gdb right before the first access of a data race, by its number or fingerprint in what `relive races` printed
     ///
-    /// `continue` then leads to right before the second access. Without a search for races before, there is one now. gdb
-    /// counts how often the thread comes to the instruction since its last event, which takes a tenth of a millisecond or
-    /// more each time.
+    /// `continue` then leads to right before the second access. Without a search for races before, there is one now.
     #[arg(long, value_name = "RACE", requires = "gdb", conflicts_with = "process")]
     pub(crate) at_race: Option<String>,
     /// A command for gdb to run at its start, or with --at-race when it is there; may be repeated

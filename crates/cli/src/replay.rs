@@ -20,8 +20,6 @@ use std::io::{self, Write};
 
 /// Exit status of a replay that went another way.
 const DIVERGED: u8 = 125;
-/// gdb takes a second or more for so many passes of a breakpoint.
-const MANY: u64 = 10_000;
 /// A shell's way to say that a signal ended something.
 const SIGNAL_BASE: i32 = 128;
 /// Ends a tool whose output nobody reads.
@@ -228,12 +226,6 @@ fn at_race(replayer: Replayer, name: &str, options: &ReplayArgs) -> Result<u8> {
         None => replayer,
         Some(process) => replayer.only(process)?,
     };
-    if !options.quiet && meeting.passes() > MANY {
-        message::say(format_args!(
-            "gdb counts up to {} passes of its instructions; this takes a while",
-            meeting.passes()
-        ));
-    }
     debug(&replayer, Some(&meeting), options)
 }
 

@@ -125,6 +125,35 @@ int main(void) {
     return status;
 }
 ";
+/// Each thread does `BEFORE`, then `WITHIN` in each round; the second one races in round `LATE`, the first in round `EARLY`.
+const LONG: &str = "#include <pthread.h>
+#include <setjmp.h>
+#include <signal.h>
+#include <unistd.h>
+static long cells[2], shared;
+static pthread_barrier_t barrier;
+static __thread sigjmp_buf back;
+static void handler(int number) { if (number == SIGILL) siglongjmp(back, 1); }
+static void *worker(void *own) {
+    long last = own == cells ? EARLY : LATE;
+    BEFORE;
+    for (volatile long round = 0; round < last + 9; round++) {
+        WITHIN;
+        long *cell = round == last ? &shared : own;
+        __asm__ volatile(\"\" : \"+r\"(cell));
+        *cell += 1;
+    }
+    return own;
+}
+int main(void) {
+    pthread_t threads[2];
+    signal(SIGILL, handler);
+    pthread_barrier_init(&barrier, NULL, 2);
+    for (int n = 0; n < 2; n++) pthread_create(&threads[n], NULL, worker, &cells[n]);
+    for (int n = 0; n < 2; n++) pthread_join(threads[n], NULL);
+    return 0;
+}
+";
 
 /// What gdb says to `commands` before each of the two accesses of race 1.
 fn at_both(desk: &Desk, source: &str, commands: &[&str]) -> [String; 2] {
@@ -139,7 +168,7 @@ fn at_both(desk: &Desk, source: &str, commands: &[&str]) -> [String; 2] {
     let (first, rest) =
         divided(&said, "relive: right before the first access of race 1; continue leads to the second\n");
     let (between, second) = divided(rest, "relive: right before the second access of race 1\n");
-    assert!(!first.contains("the second access"), "{said}");
+    assert!(!first.contains("the second access") && !said.contains("gdb counts"), "{said}");
     [between.to_owned(), second.to_owned()]
 }
 
@@ -164,6 +193,37 @@ fn of_all_rounds_of_a_loop_it_is_the_one_that_races() {
     }
     let listed = |said: &str| said.lines().filter(|line| line.contains(" Thread 0x")).count();
     assert!(listed(&stops[0]) >= 2, "all threads are there: {}", stops[0]);
+}
+
+/// Both threads of [`LONG`] are met in their rounds, and gdb did not have to count up to there.
+fn check_long(early: u32, before: &str, within: &str) {
+    const LATE: u32 = 2_000_000;
+    let source =
+        format!("#define EARLY {early}\n#define LATE {LATE}\n#define BEFORE {before}\n#define WITHIN {within}\n{LONG}");
+    let stops = at_both(&Desk::new(), &source, &["print round", "print cell == &shared", "bt"]);
+    for said in &stops {
+        has(said, " = 1\n");
+        has(said, "start_thread (");
+    }
+    for round in [early, LATE] {
+        has(&stops.concat(), &format!(" = {round}\n"));
+    }
+}
+
+#[test]
+fn issue_4_a_race_behind_millions_of_rounds_is_met() {
+    check_long(1_900_000, "", "");
+}
+
+#[test]
+fn the_breakpoint_of_one_thread_does_not_stop_the_others_counting() {
+    check_long(300, "pthread_barrier_wait(&barrier)", "");
+}
+
+#[test]
+fn counting_goes_on_through_calls_traps_and_handlers() {
+    let within = "if (round == 5) { getppid(); __builtin_ia32_rdtsc(); if (!sigsetjmp(back, 1)) __asm__(\"ud2\"); }";
+    check_long(1_900_000, "signal(SIGUSR2, handler); raise(SIGUSR2); usleep(10)", within);
 }
 
 #[test]

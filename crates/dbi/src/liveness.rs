@@ -93,6 +93,11 @@ impl Liveness {
         all
     }
 
+    /// Nothing counts as dead.
+    pub(crate) fn keep_all(&mut self) {
+        self.live.fill(ALL);
+    }
+
     /// One walk to the beginning. Whether anything changed.
     fn walk(&mut self, ways: &[Way]) -> bool {
         let mut changed = false;

@@ -36,7 +36,7 @@ use crate::error::Error;
 use crate::host::Host;
 use crate::tool::Tool;
 use core::ptr::NonNull;
-use core::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use core::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use relive_sys::lock::Lock;
 use relive_sys::syscall;
 
@@ -49,6 +49,8 @@ pub(crate) struct Process {
     handlers: [AtomicUsize; SIGNALS],
     /// Signals whose handler asked for information, by number.
     informed: AtomicU64,
+    /// Whether the kernel is told handlers of ours in their place.
+    has_handlers: AtomicBool,
     /// The first of all areas.
     areas: Lock<Areas>,
 }
@@ -63,6 +65,7 @@ impl Process {
         Self {
             handlers: [const { AtomicUsize::new(0) }; SIGNALS],
             informed: AtomicU64::new(0),
+            has_handlers: AtomicBool::new(false),
             areas: Lock::new(Areas(core::ptr::null_mut())),
         }
     }
@@ -80,6 +83,31 @@ impl<H: Host, T: Tool> Engine<H, T> {
     /// # Errors
     /// If there is no memory for the thread, or the system refuses to set gs.
     pub unsafe fn begin(&'static self, dispatched: bool) -> Result<(), Error> {
+        self.attach_caller(dispatched)?;
+        self.take_handlers_over();
+        self.take_mappings_over();
+        // SAFETY: the area is attached and complete.
+        unsafe { crossing::border::begin(Self::begin_area) };
+        Ok(())
+    }
+
+    /// From the return of this call on, the calling thread runs translated and no other, until its host lets it
+    /// [`Leave`](crate::After::Leave). Handlers of signals begin natively, and code that is not [watched](Self::watch) is taken to stay.
+    ///
+    /// # Safety
+    /// The engine is [`Self::of_process`]. The thread leaves before it makes a thread or a process,
+    /// and a handler calls [`Self::take_handler`] before it looks at where the thread was.
+    ///
+    /// # Errors
+    /// As for [`Self::begin`].
+    pub unsafe fn begin_alone(&'static self, dispatched: bool) -> Result<(), Error> {
+        self.attach_caller(dispatched)?;
+        // SAFETY: the area is attached and complete.
+        unsafe { crossing::border::begin(Self::begin_area) };
+        Ok(())
+    }
+
+    fn attach_caller(&self, dispatched: bool) -> Result<(), Error> {
         let area = self.new_area().ok_or(Error::NoThreadArea)?;
         // SAFETY: the area is this thread's from here on.
         unsafe { ((*area).tid, (*area).dispatched) = (syscall::gettid(), dispatched) };
@@ -87,10 +115,6 @@ impl<H: Host, T: Tool> Engine<H, T> {
             return Err(Error::NoThreadArea);
         }
         self.threads.fetch_add(1, Ordering::AcqRel);
-        self.take_handlers_over();
-        self.take_mappings_over();
-        // SAFETY: the area is attached and complete.
-        unsafe { crossing::border::begin(Self::begin_area) };
         Ok(())
     }
 

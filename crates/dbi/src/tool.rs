@@ -27,6 +27,11 @@ pub trait Tool: Sync {
         Treatment::Copy
     }
 
+    /// Whether registers and flags that the program does not read any more keep their values, too: a debugger shows them.
+    fn keeps_dead_values(&self) -> bool {
+        false
+    }
+
     /// Looks at a block before anything is inserted into it. Bound as [`Self::instrument`] is.
     fn survey(&self, survey: &mut Survey<'_>) {
         let _ = survey;

@@ -155,7 +155,10 @@ pub(crate) fn translate<'a, H: Host, T: Tool>(
     // Where the tool has planned nothing it needs no registers.
     let looks_beyond = around.fixed && notes.iter().any(|note| *note != Note::default());
     let page = if looks_beyond { Some(&mut Page::read(around.host, block.start)) } else { None };
-    let live = Liveness::of(block, page, factory);
+    let mut live = Liveness::of(block, page, factory);
+    if around.tool.keeps_dead_values() {
+        live.keep_all();
+    }
     stubs::entry(&mut translation.w);
     let body = translation.w.code.offset() as u32;
     let handed = translation.begin_variant();

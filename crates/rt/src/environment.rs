@@ -276,7 +276,8 @@ unsafe extern "C" fn on_call(_signal: i32, info: *mut Info, context: *mut Contex
 
 unsafe extern "C" fn on_call_aside(info: usize, context: usize, _: usize, _: usize, _: usize) {
     // SAFETY: the kernel's information and context.
-    let (info, context) = unsafe { (&*(info as *const Info), &mut *(context as *mut Context)) };
+    let (info, context) = unsafe { (&mut *(info as *mut Info), &mut *(context as *mut Context)) };
+    crate::translation::counting::in_handler(info, context, info.code == SYS_USER_DISPATCH);
     if alone::is_over() {
         alone::rest();
     }

@@ -5,6 +5,7 @@
 //! threads mean what they meant. The tool is the one that notes accesses where races
 //! are looked for, and none elsewhere.
 
+pub mod counting;
 mod noting;
 
 use crate::allocator;
@@ -129,7 +130,7 @@ pub unsafe fn begin(dispatched: bool) {
         } else if races::is_on() {
             noting::begin(dispatched)
         } else {
-            engine(Plain).and_then(|engine| engine.begin(dispatched))
+            engine(Process, Plain).and_then(|engine| engine.begin(dispatched))
         }
     };
     if let Err(why) = begun {
@@ -139,11 +140,11 @@ pub unsafe fn begin(dispatched: bool) {
 }
 
 /// An engine for the whole process, which stays.
-fn engine<T: Tool + 'static>(tool: T) -> Result<&'static Engine<Process, T>, Error> {
-    let place = map(size_of::<Engine<Process, T>>()).ok_or(Error::Memory)?.cast::<Engine<Process, T>>();
+fn engine<H: Host, T: Tool>(host: H, tool: T) -> Result<&'static Engine<H, T>, Error> {
+    let place = map(size_of::<Engine<H, T>>()).ok_or(Error::Memory)?.cast::<Engine<H, T>>();
     // SAFETY: the mappings are new and nobody else's.
     unsafe {
-        let engine = Engine::new(memory().ok_or(Error::Memory)?, Process, tool)?;
+        let engine = Engine::new(memory().ok_or(Error::Memory)?, host, tool)?;
         place.write(engine.of_process());
         Ok(place.as_ref())
     }

@@ -182,12 +182,15 @@ impl Shared {
     ///
     /// # Errors
     /// What the system says.
-    pub fn stop_at(&self, stops: &[(u32, u64)]) -> io::Result<()> {
+    pub fn stop_at(&self, stops: &[Stop; STOPS]) -> io::Result<()> {
         let head = Head { file: &self.file };
-        for (index, &(thread, event)) in stops.iter().take(STOPS).enumerate() {
-            let stop = offset_of!(Control, stops) + index * size_of::<Stop>();
-            head.u64(stop + offset_of!(Stop, thread), u64::from(thread) + 1)?;
-            head.u64(stop + offset_of!(Stop, event), event)?;
+        for (index, stop) in stops.iter().enumerate() {
+            let at = offset_of!(Control, stops) + index * size_of::<Stop>();
+            head.u64(at + offset_of!(Stop, thread), stop.thread)?;
+            head.u64(at + offset_of!(Stop, event), stop.event)?;
+            head.u64(at + offset_of!(Stop, instruction), stop.instruction)?;
+            head.u64(at + offset_of!(Stop, counted), stop.counted)?;
+            head.u64(at + offset_of!(Stop, count), stop.count)?;
         }
         Ok(())
     }

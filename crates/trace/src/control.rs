@@ -48,6 +48,8 @@ pub const SHARED_FILES: usize = 2048;
 pub const CPUID_LEAVES: usize = 256;
 /// Places at which a debugger is told of a thread: the two accesses of a race.
 pub const STOPS: usize = 2;
+/// Passes of an instruction that gdb counts within a second or so.
+pub const FEW_PASSES: u64 = 2000;
 /// Bytes of the folder's path, at most.
 pub const FOLDER_BYTES_MAX: usize = 4096;
 
@@ -242,13 +244,20 @@ pub struct Accesses {
 }
 
 /// A place in the recorded order at which a thread of a replay calls a function that a debugger knows.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(C)]
 pub struct Stop {
     /// The thread's index and one more; 0 for none.
     pub thread: u64,
     /// So many events of it are complete.
     pub event: u64,
+    /// The instruction before which it is to be stopped.
+    pub instruction: u64,
+    /// The one whose passes are counted: that one, or the one behind a repeated one.
+    pub counted: u64,
+    /// How often the thread comes to the counted instruction after the event: 0 if it is within the call that does it by
+    /// then, or if the counted one stands behind it.
+    pub count: u64,
 }
 
 /// What the recording's processor says of itself: programs get it from here.

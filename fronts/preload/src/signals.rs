@@ -165,6 +165,7 @@ pub(crate) fn leave_frames(target: usize) {
 }
 
 unsafe fn decide(number: u32, info: &mut Info, context: &mut Context) -> Arrival {
+    relive_rt::translation::counting::in_handler(info, context, is_fault(info));
     let Some(thread) = thread::current_if_known() else { return Arrival::Run };
     let mode = mode();
     if thread.signals.is_ours(number) {

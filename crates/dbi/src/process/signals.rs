@@ -71,6 +71,7 @@ impl Process {
 impl<H: Host, T: Tool> Engine<H, T> {
     /// Stands before the handlers that are installed already.
     pub(super) fn take_handlers_over(&self) {
+        self.process.has_handlers.store(true, Ordering::Relaxed);
         for number in 1..SIGNALS {
             let mut action = [0usize; ACTION_WORDS];
             // SAFETY: the kernel writes the action, four words.
@@ -91,10 +92,11 @@ impl<H: Host, T: Tool> Engine<H, T> {
         }
     }
 
-    /// `rt_sigaction` of the program. `None` for what the kernel refuses anyway.
+    /// `rt_sigaction` of the program. `None` for what the kernel refuses anyway, or gets as it is.
     pub(super) fn action(&self, area: &Area) -> Option<i64> {
         let [number, new, old, bytes] = [0, 1, 2, 3].map(|index| area.argument(index));
-        if bytes != MASK_BYTES || number == 0 || number as usize >= SIGNALS {
+        let is_ours = self.process.has_handlers.load(Ordering::Relaxed);
+        if !is_ours || bytes != MASK_BYTES || number == 0 || number as usize >= SIGNALS {
             return None;
         }
         let (mut wanted, mut before) = ([0usize; ACTION_WORDS], [0usize; ACTION_WORDS]);
@@ -210,6 +212,37 @@ impl<H: Host, T: Tool> Engine<H, T> {
         now
     }
 
+    /// In a handler that the kernel has called natively, of a thread that was [begun alone](Self::begin_alone): if the signal
+    /// struck the program, its frame says where from now on, and the handler is translated from the return of this call on.
+    ///
+    /// # Safety
+    /// The calling thread is attached to this engine, and has not left it.
+    pub unsafe fn take_handler(&self, info: &mut Info, context: &mut signal::Context) {
+        let place = context.place() as u64;
+        if self.contains(place) || matches!(border::whereabouts(place), Where::Going | Where::Calling | Where::Called) {
+            // SAFETY: at such a place nothing of the area is needed but what goes into the frame.
+            unsafe {
+                self.put_right(info.number, info, context);
+                border::begin(Self::begin_area);
+            }
+        }
+    }
+
+    /// Makes the frame of the signal `number` say where the program was, with its registers.
+    ///
+    /// # Safety
+    /// The calling thread is attached to this engine, and the signal struck it outside of the translator's own code.
+    unsafe fn put_right(&self, number: i32, info: &mut Info, context: &mut signal::Context) {
+        let place = context.place();
+        // SAFETY: the thread is attached, and nobody writes its area while it is here.
+        let now = self.struck(context, unsafe { &*crate::crossing::area() });
+        give_program(context, &now);
+        // Of some faults the address is that of the instruction.
+        if info.code > 0 && is_fault(number) && info.address() == place {
+            info.set_address(now.ip as usize);
+        }
+    }
+
     /// Ends the process by a signal that the program leaves to the kernel. On the thread's stack of ours.
     pub(crate) unsafe extern "C" fn die(
         number: i32,
@@ -239,16 +272,11 @@ impl<H: Host, T: Tool> Engine<H, T> {
         area: *mut Area,
     ) {
         // SAFETY: the kernel's frame; the area is the thread's, and names the engine that it was attached to.
-        let (program, area, engine) = unsafe { (&mut *context, &mut *area, &*(*area).engine.cast::<Self>()) };
-        let place = program.place() as u64;
-        let now = engine.struck(program, area);
-        give_program(program, &now);
-        // SAFETY: the kernel's information, on the same frame.
-        let told = unsafe { &mut *info };
-        // Of some faults the address is that of the instruction.
-        if told.code > 0 && is_fault(number) && told.address() as u64 == place {
-            told.set_address(now.ip as usize);
-        }
+        let (area, engine) = unsafe {
+            let engine = &*(*area).engine.cast::<Self>();
+            engine.put_right(number, &mut *info, &mut *context);
+            (&mut *area, engine)
+        };
         let handler = engine.process.handlers[number as usize].load(Ordering::Acquire) as u64;
         area.context = Context { flags: FLAGS, ..Context::default() };
         area.set_general(Gpr::RDI, number as u64);

@@ -155,6 +155,7 @@ pub(super) unsafe extern "C" fn decide(signal: i32, info: *mut Info, context: *m
 unsafe fn decide_aside(signal: u32, info: *mut Info, context: *mut Context) -> usize {
     // SAFETY: the kernel's information and context.
     let (info, context) = unsafe { (&mut *info, &mut *context) };
+    crate::translation::counting::in_handler(info, context, info.code > 0);
     if signal == SIGILL
         && info.code > 0
         && let Some(piece) = piece_of(context.place())

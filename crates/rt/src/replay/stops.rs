@@ -2,11 +2,14 @@
 //!
 //! A debugger knows instructions, not events. Where the session names an event, the
 //! thread that has completed it calls a function here that does nothing: a breakpoint
-//! there is the event's. From then on the debugger counts by itself.
+//! there is the event's. From then on the debugger counts passes of an instruction; where those
+//! are many, the thread counts them first and calls the function for the last one.
 
 use super::Replay;
 use crate::runtime;
+use crate::translation::counting;
 use core::hint::black_box;
+use relive_trace::control::FEW_PASSES;
 
 /// The event after which the thread is to be told of.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,23 +36,31 @@ impl Due {
 #[inline]
 pub fn tell_if_due(replay: &mut Replay) {
     if let Some(due) = replay.stop.take_if(|due| due.event == replay.events) {
-        match due.which {
-            0 => relive_at_first_access(),
-            _ => relive_at_second_access(),
-        }
+        come_near(due.which);
     }
 }
 
-/// Where a debugger waits for the thread of a race's first access.
+#[cold]
+fn come_near(which: usize) {
+    let tell = [relive_at_first_access, relive_at_second_access][which];
+    // Before the debugger can have a breakpoint there.
+    counting::remember_code();
+    let count = runtime::session().stops[which].count;
+    if count <= FEW_PASSES || counting::begin(which, tell).is_none() {
+        tell(count);
+    }
+}
+
+/// Where a debugger waits for the thread of a race's first access, which has so many passes before it.
 #[unsafe(no_mangle)]
 #[inline(never)]
-extern "C" fn relive_at_first_access() {
-    black_box(1);
+extern "C" fn relive_at_first_access(passes: u64) {
+    black_box((1, passes));
 }
 
 /// Likewise of its second.
 #[unsafe(no_mangle)]
 #[inline(never)]
-extern "C" fn relive_at_second_access() {
-    black_box(2);
+extern "C" fn relive_at_second_access(passes: u64) {
+    black_box((2, passes));
 }

@@ -141,7 +141,7 @@ pub(super) unsafe fn begin(dispatched: bool) -> Result<(), Error> {
             TABLES.cover(&(range.start as u64..range.end as u64));
         }
     });
-    let engine = engine(tool)?;
+    let engine = engine(Process, tool)?;
     ENGINE.store(core::ptr::from_ref(engine).cast_mut(), Ordering::Release);
     // SAFETY: the caller's promise.
     unsafe { engine.begin(dispatched) }

@@ -115,7 +115,7 @@ impl Replayer {
 /// Lays ready what leads to a race, if that is wanted; the commands for it begin the replay with `start`.
 fn script(shared: &Shared, debugger: &Debugger<'_>, start: &str) -> Result<Option<PathBuf>, ReplayError> {
     let Some(meeting) = debugger.meeting else { return Ok(None) };
-    shared.stop_at(&meeting.events())?;
+    shared.stop_at(meeting.stops())?;
     meeting.script(start).map(Some)
 }
 

@@ -1,10 +1,10 @@
 //! The way to one race under gdb: where its two threads have to be stopped.
 //!
 //! A replay under gdb runs natively, at full speed, up to the last event before each
-//! access. There the thread calls a function of our library that does nothing, at which
-//! gdb has a breakpoint; from there on gdb counts how often this thread comes to the
-//! instruction. How often it has to, one more replay like the second of a search has
-//! counted.
+//! access. How often the thread comes to the instruction from there on, one more replay like
+//! the second of a search has counted. If it is often, the thread counts by itself, translated
+//! (`rt/translation/counting.rs`). Then it calls a function of our library that does nothing,
+//! at which gdb has a breakpoint, and gdb counts the passes that are left.
 //!
 //! The two are not ordered, so whichever comes first is the first: nobody is held back,
 //! which could keep the other from coming there at all.
@@ -13,7 +13,7 @@ use super::known::{KnownRace, KnownRaces, Place, counter_of};
 use super::races::Scratch;
 use super::{Ending, ReplayError, Replayer};
 use relive_findings::raw::{RawAccess, RawRace, RawReport};
-use relive_trace::control::{STOPS, flag};
+use relive_trace::control::{FEW_PASSES, STOPS, Stop, flag};
 use std::fmt::Write as _;
 use std::fs;
 use std::path::PathBuf;
@@ -26,18 +26,6 @@ pub struct Meeting {
     /// The number that the race was printed with.
     number: usize,
     folder: Scratch,
-}
-
-/// Before an access.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Stop {
-    thread: u32,
-    event: u64,
-    instruction: u64,
-    counted: u64,
-    /// How often the thread comes to the counted instruction after the event: 0 if it is within the call that does it by
-    /// then, or if the counted one stands behind it.
-    count: u64,
 }
 
 /// The program's own signals are no reason to stop on the way; those that end most programs are.
@@ -82,7 +70,7 @@ impl Replayer {
 
     /// The process in which the race is, if it is another one than the program itself.
     pub fn process_of(&self, meeting: &Meeting) -> Option<u32> {
-        let process = self.recording.process_of(meeting.stops[0].thread)?;
+        let process = self.recording.process_of(meeting.stops[0].thread as u32 - 1)?;
         let first = self.recording.process(0)?;
         (process.pid != first.pid).then_some(process.index)
     }
@@ -105,20 +93,15 @@ fn stops(raw: &RawRace, race: &KnownRace) -> Option<[Stop; STOPS]> {
         // One that both have is counted once.
         let first = race.places.iter().position(|place| place.counted == counted).unwrap_or(number);
         let count = access.count_since_event >> (32 * first) & u64::from(u32::MAX);
-        Stop { thread: access.thread, event: access.event, instruction, counted, count }
+        Stop { thread: u64::from(access.thread) + 1, event: access.event, instruction, counted, count }
     };
     Some([stop(first, order[0]), stop(second, order[1])])
 }
 
 impl Meeting {
-    /// Threads and events at which the runtime calls its functions.
-    pub(crate) fn events(&self) -> [(u32, u64); STOPS] {
-        self.stops.map(|stop| (stop.thread, stop.event))
-    }
-
-    /// How often gdb will have to look, at most.
-    pub fn passes(&self) -> u64 {
-        self.stops.iter().map(|stop| stop.count).sum()
+    /// Where the runtime calls its functions.
+    pub(crate) fn stops(&self) -> &[Stop; STOPS] {
+        &self.stops
     }
 
     /// Writes gdb's commands, that end with `start`.
@@ -143,17 +126,21 @@ impl Meeting {
         text
     }
 
-    /// What gdb does when the thread has completed the event.
+    /// What gdb does when the thread calls its function, with the passes that are left as the argument.
     fn behind_event(&self, stop: &Stop) -> String {
         let &Stop { instruction, counted, count, .. } = stop;
         let here = self.words();
+        let ignore = format!(
+            "if $rdi > 1\nignore $bpnum $rdi - 1\nend\nif $rdi > {FEW_PASSES}\n\
+             printf \"relive: gdb counts %lu passes of an instruction; this takes a while\\n\", $rdi\nend\n"
+        );
         match count {
             0 if counted == instruction => here,
-            0 => format!("{}continue\n", stop_at(instruction, 1, &here)),
-            _ if counted == instruction => format!("{}continue\n", stop_at(instruction, count, &here)),
+            0 => format!("{}continue\n", stop_at(instruction, "", &here)),
+            _ if counted == instruction => format!("{}continue\n", stop_at(instruction, &ignore, &here)),
             _ => {
-                let last = format!("silent\n{}continue\n", stop_at(instruction, 1, &here));
-                format!("{}continue\n", stop_at(counted, count, &last))
+                let last = format!("silent\n{}continue\n", stop_at(instruction, "", &here));
+                format!("{}continue\n", stop_at(counted, &ignore, &last))
             }
         }
     }
@@ -169,9 +156,8 @@ impl Meeting {
     }
 }
 
-/// Commands for a breakpoint of the present thread alone, that stops it at pass `count` and runs `then`.
-fn stop_at(address: u64, count: u64, then: &str) -> String {
-    let ignored = if count > 1 { format!("ignore $bpnum {}\n", count - 1) } else { String::new() };
+/// Commands for a breakpoint of the present thread alone, that stops it behind the `ignored` passes and runs `then`.
+fn stop_at(address: u64, ignored: &str, then: &str) -> String {
     format!("eval \"tbreak *{address:#x} thread %d\", $_thread\n{ignored}commands $bpnum\n{then}end\n")
 }
 
@@ -195,7 +181,13 @@ mod tests {
     fn each_access_gets_the_count_of_its_own_instruction() {
         let raw = |accesses| RawRace { accesses, ..RawRace::default() };
         let race = known([(0x10, 0x10), (0x25, 0x20)]);
-        let stop = |thread, instruction, count| Stop { thread, event: 7, instruction, counted: instruction, count };
+        let stop = |index: u64, instruction, count| Stop {
+            thread: index + 1,
+            event: 7,
+            instruction,
+            counted: instruction,
+            count,
+        };
         let same = raw([access(1, 0x10, [3, 9]), access(2, 0x25, [4, 5])]);
         assert_eq!(stops(&same, &race), Some([stop(1, 0x10, 3), stop(2, 0x20, 5)]));
         let turned = raw([access(2, 0x25, [4, 5]), access(1, 0x10, [3, 9])]);
