@@ -227,6 +227,17 @@ fn counting_goes_on_through_calls_traps_and_handlers() {
 }
 
 #[test]
+fn issue_4_a_system_call_is_met_in_its_own_round() {
+    let desk = Desk::new();
+    let asks = ROUND.replace("*cell += 1;", "getresuid((uid_t *)cell, (uid_t *)own, (uid_t *)own);");
+    desk.build("program", &format!("#include <unistd.h>\nint getresuid(uid_t *, uid_t *, uid_t *);\n{asks}"));
+    desk.relive(["record", "-q", "--", "./program"]);
+    let met = desk.relive(["replay", "--gdb", "--gdb-batch", "--at-race", "1", "--gdb-command", "bt full"]);
+    has(&met.stdout, "right behind the first access");
+    has(&met.stdout, "round = 57");
+}
+
+#[test]
 fn the_thread_that_races_is_told_from_others_in_the_same_function_of_the_library() {
     let desk = Desk::new();
     let stops = at_both(&desk, COPY, &["bt", "thread apply 1 -q bt"]);

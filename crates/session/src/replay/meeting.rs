@@ -23,6 +23,8 @@ use std::path::PathBuf;
 pub struct Meeting {
     /// Thread and event, of each access.
     stops: [Stop; STOPS],
+    /// Whether each is met [behind its call](is_behind).
+    behind: [bool; STOPS],
     /// The number that the race was printed with.
     number: usize,
     folder: Scratch,
@@ -60,12 +62,13 @@ impl Replayer {
         }
         let mut found = RawReport::default();
         folder.told(&mut found, &self.recorded()).map_err(ReplayError::Races)?;
-        let stops = found
+        let (stops, raw) = found
             .all_images()
             .flat_map(|image| &image.races)
-            .find_map(|raw| stops(raw, race))
+            .find_map(|raw| Some((stops(raw, race)?, raw)))
             .ok_or(MeetError::NotMet(race.number))?;
-        Ok(Meeting { stops, number: race.number, folder })
+        let behind = [0, 1].map(|which| is_behind(&raw.accesses[which], stops[which].instruction));
+        Ok(Meeting { stops, behind, number: race.number, folder })
     }
 
     /// The process in which the race is, if it is another one than the program itself.
@@ -74,6 +77,12 @@ impl Replayer {
         let first = self.recording.process(0)?;
         (process.pid != first.pid).then_some(process.index)
     }
+}
+
+/// Whether the instruction is where a call returns that made the access: a system call, or one through a register, whose own
+/// place is not known.
+fn is_behind(access: &RawAccess, instruction: u64) -> bool {
+    !access.stack.exact.contains(&0) && counter_of(access) == Some(instruction)
 }
 
 /// Where the accesses of a race are, if it is this one.
@@ -93,6 +102,8 @@ fn stops(raw: &RawRace, race: &KnownRace) -> Option<[Stop; STOPS]> {
         // One that both have is counted once.
         let first = race.places.iter().position(|place| place.counted == counted).unwrap_or(number);
         let count = access.count_since_event >> (32 * first) & u64::from(u32::MAX);
+        // The pass that follows the access had not been counted by then.
+        let count = count + u64::from(is_behind(access, instruction));
         Stop { thread: u64::from(access.thread) + 1, event: access.event, instruction, counted, count }
     };
     Some([stop(first, order[0]), stop(second, order[1])])
@@ -117,8 +128,8 @@ impl Meeting {
     fn commands(&self, start: &str) -> String {
         const FUNCTIONS: [&str; STOPS] = ["relive_at_first_access", "relive_at_second_access"];
         let mut text = format!("{SIGNALS}set breakpoint pending on\nset $relive_met = 0\n");
-        for (stop, function) in self.stops.iter().zip(FUNCTIONS) {
-            let _ = writeln!(text, "tbreak {function}\ncommands\nsilent\n{}end", self.behind_event(stop));
+        for (which, function) in FUNCTIONS.iter().enumerate() {
+            let _ = writeln!(text, "tbreak {function}\ncommands\nsilent\n{}end", self.behind_event(which));
         }
         text.push_str("set breakpoint pending auto\n");
         text.push_str(start);
@@ -127,9 +138,9 @@ impl Meeting {
     }
 
     /// What gdb does when the thread calls its function, with the passes that are left as the argument.
-    fn behind_event(&self, stop: &Stop) -> String {
-        let &Stop { instruction, counted, count, .. } = stop;
-        let here = self.words();
+    fn behind_event(&self, which: usize) -> String {
+        let Stop { instruction, counted, count, .. } = self.stops[which];
+        let here = self.words(if self.behind[which] { "behind" } else { "before" });
         let ignore = format!(
             "if $rdi > 1\nignore $bpnum $rdi - 1\nend\nif $rdi > {FEW_PASSES}\n\
              printf \"relive: gdb counts %lu passes of an instruction; this takes a while\\n\", $rdi\nend\n"
@@ -146,12 +157,12 @@ impl Meeting {
     }
 
     /// What gdb says when it is there.
-    fn words(&self) -> String {
+    fn words(&self, side: &str) -> String {
         let number = self.number;
         format!(
             "set $relive_met = $relive_met + 1\nif $relive_met == 1\n\
-             echo relive: right before the first access of race {number}; continue leads to the second\\n\n\
-             else\necho relive: right before the second access of race {number}\\n\nend\n"
+             echo relive: right {side} the first access of race {number}; continue leads to the second\\n\n\
+             else\necho relive: right {side} the second access of race {number}\\n\nend\n"
         )
     }
 }
