@@ -56,7 +56,9 @@ impl<'a> Namer<'a> {
         // Of others the variable is known, and its type.
         let mut typed = Typed::default();
         if matches!(object, Object::Heap(_) | Object::Unknown) {
-            let types = accesses.each_mut().map(|access| {
+            let types = [0, 1].map(|which| {
+                // Of what a call does the counter is where it returns, and the instruction there accesses something else.
+                let access = raw.accesses[which].stack.exact.contains(&0).then_some(&mut accesses[which])?;
                 let within = raw.address.checked_sub(access.address).filter(|within| *within < access.size)?;
                 let typed = self.symbols.by_type(access.counter, access.size, within)?;
                 access.typed_atomic = raw.kind == RaceKind::Data && typed.is_atomic;

@@ -1,0 +1,78 @@
+//! What lies on the heap and has no name is told by the address or the type that the program knows it by.
+//!
+//! Apart from the reports that are compared whole, because the address is the recording's.
+
+#[path = "launching/desk.rs"]
+mod desk;
+
+use desk::Desk;
+
+const ON_THE_HEAP: &str = r#"
+#include <pthread.h>
+#include <stdio.h>
+#include <stdlib.h>
+
+int shared;
+
+static void *locking(void *mutex) {
+    pthread_mutex_lock(mutex);
+    shared = 1;
+    pthread_mutex_unlock(mutex);
+    return 0;
+}
+
+int main(void) {
+    pthread_t thread;
+    void *mutex = calloc(1, sizeof(pthread_mutex_t));
+    printf("%p", mutex);
+    pthread_create(&thread, 0, locking, mutex);
+    shared = 2;
+    return pthread_join(thread, 0);
+}
+"#;
+
+#[test]
+fn a_mutex_on_the_heap_is_told_by_its_own_address() {
+    let desk = Desk::new();
+    desk.build("heap", ON_THE_HEAP);
+    let address = desk.relive(["record", "-q", "--", "./heap"]).stdout;
+    let found = desk.relive(["races", "-q"]);
+    assert!(found.stdout.contains(&format!("holds {address},")), "{address}: {found:?}");
+}
+
+/// The instruction behind the call of `free` accesses another type.
+const FREED: &str = "
+#include <pthread.h>
+#include <stdlib.h>
+#include <unistd.h>
+
+struct job { long id, cost; };
+struct tally { long done, left; } tally;
+
+static void *work(void *argument) {
+    struct job *job = argument;
+    usleep(20000);
+    return (void *)job->cost;
+}
+
+__attribute__((noipa)) void finish(struct job *job, struct tally *tally) {
+    free(job);
+    tally->done = 1;
+}
+
+int main(void) {
+    pthread_t thread;
+    struct job *job = calloc(1, sizeof *job);
+    pthread_create(&thread, 0, work, job);
+    finish(job, &tally);
+    return pthread_join(thread, 0);
+}
+";
+
+#[test]
+fn issue_4_a_freed_block_is_not_named_by_what_follows_the_call() {
+    let desk = Desk::new();
+    desk.build("freed", FREED);
+    let found = desk.relive(["races", "-q", "--live", "--", "./freed"]);
+    assert!(found.stdout.contains("job.cost: 8 bytes"), "{found:?}");
+}
