@@ -3,7 +3,8 @@
 //! Apart because nothing else of the runtime knows whether it does: the runtime and
 //! the fronts are translated like the program, whose system calls, signals and
 //! threads mean what they meant. The tool is the one that notes accesses where races
-//! are looked for, and none elsewhere.
+//! are looked for, and none elsewhere. One thread alone is translated only on its way to
+//! a race under gdb ([`counting`]), and of that our handlers of signals do know.
 
 pub mod counting;
 mod noting;
@@ -139,7 +140,7 @@ pub unsafe fn begin(dispatched: bool) {
     }
 }
 
-/// An engine for the whole process, which stays.
+/// An engine that looks at system calls, and stays.
 fn engine<H: Host, T: Tool>(host: H, tool: T) -> Result<&'static Engine<H, T>, Error> {
     let place = map(size_of::<Engine<H, T>>()).ok_or(Error::Memory)?.cast::<Engine<H, T>>();
     // SAFETY: the mappings are new and nobody else's.

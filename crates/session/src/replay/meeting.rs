@@ -21,7 +21,7 @@ use std::path::PathBuf;
 /// Where gdb stops for a race, as a script of gdb's.
 #[derive(Debug)]
 pub struct Meeting {
-    /// Thread and event, of each access.
+    /// Where each access is.
     stops: [Stop; STOPS],
     /// Whether each is met [behind its call](is_behind).
     behind: [bool; STOPS],
@@ -73,6 +73,7 @@ impl Replayer {
 
     /// The process in which the race is, if it is another one than the program itself.
     pub fn process_of(&self, meeting: &Meeting) -> Option<u32> {
+        // A stop counts threads from 1.
         let process = self.recording.process_of(meeting.stops[0].thread as u32 - 1)?;
         let first = self.recording.process(0)?;
         (process.pid != first.pid).then_some(process.index)
