@@ -337,17 +337,26 @@ static NEXT: AtomicUsize = AtomicUsize::new(OURS.start);
 pub const OURS: core::ops::Range<usize> = 0x2000_0000_0000..0x4000_0000_0000;
 
 /// Maps readable and writable memory among our own; the address or a negative errno.
+///
+/// What is large is touched here and there (shadows, tables by address), so it gets no huge pages: where the kernel gives
+/// those unasked, each such touch would take two megabytes.
 pub fn mmap(len: usize, flags: u32, fd: i32, offset: u64) -> isize {
     const READ_WRITE: usize = 3;
     const MAP_FIXED_NOREPLACE: usize = 0x10_0000;
     const EEXIST: isize = -17;
     const PAGE: usize = 4096;
+    const HUGE_PAGE: usize = 2 << 20;
+    const MADV_NOHUGEPAGE: usize = 15;
     loop {
         let at = NEXT.fetch_add(len.next_multiple_of(PAGE) + PAGE, Ordering::Relaxed);
         let flags = flags as usize | MAP_FIXED_NOREPLACE;
         // SAFETY: a new mapping, at a free address or not at all, aliases nothing.
         let found =
             unsafe { syscall6(number::MMAP, at, len, READ_WRITE, flags, fd as isize as usize, offset as usize) };
+        if found >= 0 && fd < 0 && len >= HUGE_PAGE {
+            // SAFETY: the new mapping; the advice changes none of its bytes.
+            unsafe { syscall3(number::MADVISE, found as usize, len, MADV_NOHUGEPAGE) };
+        }
         if found != EEXIST {
             return found;
         }
@@ -470,4 +479,17 @@ pub fn set_signal_mask(mask: u64) -> u64 {
         syscall6(number::RT_SIGPROCMASK, SIG_SETMASK, new, old, 8, 0, 0);
     }
     old
+}
+
+#[cfg(all(test, not(loom)))]
+mod tests {
+    #[test]
+    fn large_memory_of_ours_gets_no_huge_pages() {
+        let start = super::mmap(1 << 30, super::MAP_PRIVATE_ANONYMOUS, -1, 0);
+        let all = std::fs::read_to_string("/proc/self/smaps").unwrap();
+        let mut lines = all.lines().skip_while(|line| !line.starts_with(&std::format!("{start:x}-")));
+        let flags = lines.find(|line| line.starts_with("VmFlags:")).expect("the mapping");
+        let has_any = std::fs::exists("/sys/kernel/mm/transparent_hugepage").unwrap();
+        assert!(flags.contains(" nh") || !has_any, "{flags}");
+    }
 }
