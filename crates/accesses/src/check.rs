@@ -163,7 +163,15 @@ pub(crate) fn insert(how: Manner, insert: &mut Inserter<'_, '_>, piece: &Piece<'
     let third = count.or(own).or_else(|| insert.scratch_for_nothing());
     let third = third.or_else(|| if checked && wanted.may_cross() { insert.scratch() } else { None });
     let borrowed = Borrowed { place, address, lost, bits: bits_register, third };
+    // Each access that runs has this instruction, and it is cheapest with its mask beside the code.
+    let mask = insert.word(if wide { Routine::ByteMask } else { Routine::IndexMask }.number());
     let code = insert.code();
+    match bits {
+        _ if !checked || fixed.is_some() => {}
+        Bits::Extract => code.extract_near(bits_register, address, mask),
+        _ if wide => byte_of(code, bits, bits_register, address),
+        _ => index_of(code, bits, bits_register, address),
+    }
     let condition = match (fixed, count) {
         _ if !checked => {
             // Always: no thread has its stack at 0.
@@ -171,8 +179,8 @@ pub(crate) fn insert(how: Manner, insert: &mut Inserter<'_, '_>, piece: &Piece<'
             Condition::NotEqual
         }
         (Some(address), _) => test_fixed(code, bits_register, address, &wanted),
-        (_, Some(count)) => test_wide(code, bits, &borrowed, count, &wanted),
-        _ => test_small(code, bits, &borrowed, &wanted),
+        (_, Some(count)) => test_wide(code, &borrowed, count, &wanted),
+        _ => test_small(code, &borrowed, &wanted),
     };
     insert.aside(condition, |aside| slow(aside, how, &borrowed, &wanted));
     for register in [Some(bits_register), third, own].into_iter().flatten() {
@@ -187,10 +195,9 @@ fn test_fixed(code: &mut Assembler<'_>, register: Gpr, address: u64, wanted: &Wa
     Condition::NotEqual
 }
 
-/// The condition on which the check of a small access did not pass.
-fn test_small(code: &mut Assembler<'_>, how: Bits, borrowed: &Borrowed, wanted: &Wanted) -> Condition {
+/// The condition on which the check of a small access did not pass; `bits` has the index of its line.
+fn test_small(code: &mut Assembler<'_>, borrowed: &Borrowed, wanted: &Wanted) -> Condition {
     let (address, bits) = (borrowed.address, borrowed.bits);
-    index_of(code, how, bits, address);
     let at = if wanted.kind == Kind::Write {
         to_written(code, bits);
         written_at(bits)
@@ -215,10 +222,9 @@ fn test_small(code: &mut Assembler<'_>, how: Bits, borrowed: &Borrowed, wanted: 
     }
 }
 
-/// The condition on which another check did not pass; `count` is a further register.
-fn test_wide(code: &mut Assembler<'_>, how: Bits, borrowed: &Borrowed, count: Gpr, wanted: &Wanted) -> Condition {
+/// The condition on which another check did not pass; `bits` says which byte of the shadow, `count` is a further register.
+fn test_wide(code: &mut Assembler<'_>, borrowed: &Borrowed, count: Gpr, wanted: &Wanted) -> Condition {
     let (address, place) = (borrowed.address, borrowed.bits);
-    byte_of(code, how, place, address);
     if wanted.kind == Kind::Write {
         code.set_bit(place, WRITTEN_BIT);
     }
@@ -311,7 +317,8 @@ fn add_to_line(aside: &mut Aside, how: Bits, borrowed: &Borrowed, third: Gpr, wa
     {
         leave[0] = Some(aside.write(|code| {
             code.bind(crosses);
-            let condition = test_wide(code, how, borrowed, third, wanted);
+            byte_of(code, how, bits, address);
+            let condition = test_wide(code, borrowed, third, wanted);
             code.jump_if(condition)
         }));
         aside.resume();

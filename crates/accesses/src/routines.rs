@@ -9,7 +9,7 @@ pub(crate) mod run;
 
 use crate::calls::FLOATING;
 use crate::check::{Manner, fetch_for, index_of, line_at, to_written, written_at};
-use crate::layout::{LINE_BITS, RECENT, plain_at, span_word, tool, word};
+use crate::layout::{BYTE_MASK, INDEX_MASK, LINE_BITS, RECENT, plain_at, span_word, tool, word};
 use crate::processor::Bits;
 use crate::tables::{FILTER_BITS, PLACE_BITS, SOME_CONTESTED, SOME_WATCHED};
 use crate::what::{Class, Kind, What};
@@ -32,6 +32,9 @@ pub(crate) enum Routine {
     Left,
     /// A repeated store.
     Run,
+    /// No code, but the masks by which `pext` finds a line's word of the shadow, and a byte of it.
+    IndexMask,
+    ByteMask,
 }
 
 impl Routine {
@@ -53,6 +56,8 @@ impl Routine {
             Self::Returned => 2 * SIZES + 3,
             Self::Left => 2 * SIZES + 4,
             Self::Run => 2 * SIZES + 5,
+            Self::IndexMask => 2 * SIZES + 6,
+            Self::ByteMask => 2 * SIZES + 7,
         }
     }
 }
@@ -71,6 +76,9 @@ pub(crate) fn write(w: &mut RoutineWriter<'_, '_>, how: Manner) {
     returned(w, how);
     left(w);
     run::write(w, how);
+    for (routine, mask) in [(Routine::IndexMask, INDEX_MASK), (Routine::ByteMask, BYTE_MASK)] {
+        assert_eq!(w.word(mask), routine.number(), "routines are written in the order of their numbers");
+    }
 }
 
 const ADDRESS: Gpr = Gpr::RAX;

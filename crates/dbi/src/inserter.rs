@@ -122,6 +122,12 @@ impl<'w, 'a> Inserter<'w, 'a> {
         true
     }
 
+    /// The address of the word that [`RoutineWriter::word`](crate::RoutineWriter::word) gave this number. It lies near
+    /// what [`Self::code`] writes; the place of what stands aside is not known yet.
+    pub fn word(&self, number: usize) -> u64 {
+        self.writer.routines[number]
+    }
+
     /// The writer of code. It may change registers from [`Self::scratch`], flags after [`Self::clobber_flags`], and
     /// memory that is the tool's; not the stack, and not below rsp. It ends where it comes to its end: it may branch
     /// forward only.

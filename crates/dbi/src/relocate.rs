@@ -10,12 +10,14 @@
 //! address, and the displacement is zero.
 
 use crate::decode::{Block, LONGEST};
+use crate::liveness::Liveness;
 use crate::register::{Gpr, GprSet};
 use crate::writer::Writer;
 use iced_x86::{Code, Decoder, DecoderOptions, Instruction, Register};
 
-/// Copies the instruction. `used` are its registers, `dead` those that nobody needs before it.
-pub(crate) fn copy(w: &mut Writer<'_>, block: &Block, instruction: &Instruction, used: GprSet, dead: GprSet) {
+/// Copies the block's instruction `index`.
+pub(crate) fn copy(w: &mut Writer<'_>, block: &Block, live: &Liveness, index: usize) {
+    let instruction = &block.instructions()[index];
     let bytes = block.bytes_of(instruction);
     if !instruction.is_ip_rel_memory_operand() {
         return w.code.bytes(bytes);
@@ -42,8 +44,9 @@ pub(crate) fn copy(w: &mut Writer<'_>, block: &Block, instruction: &Instruction,
     }
     // rsp and r12 can't stand in an operand without a further byte.
     let bases = || (0..bases_of(instruction, bytes)).map(Gpr::numbered).filter(|r| r.low() != Gpr::RSP.low());
-    let free = dead.union(w.spilled());
-    let base = bases().find(|&r| free.contains(r)).or_else(|| bases().find(|&r| !used.contains(r)));
+    let free = GprSet::ALL.minus(live.before(index).registers).union(w.spilled());
+    let unused = bases().filter(|&r| !live.effect(index).used.contains(r));
+    let base = bases().find(|&r| free.contains(r)).or_else(|| live.idle_longest(index, unused));
     let base = base.expect("no instruction with a rip-relative operand uses all low registers");
     // It comes back when the block needs it.
     if !free.contains(base) && !w.spill(base) {

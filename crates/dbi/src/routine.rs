@@ -90,6 +90,16 @@ impl<'w, 'a> RoutineWriter<'w, 'a> {
         number
     }
 
+    /// Lays a word among the routines, in the place of one; its number, for [`Inserter::word`](crate::Inserter::word).
+    ///
+    /// # Panics
+    /// As [`Self::begin`].
+    pub fn word(&mut self, value: u64) -> usize {
+        let number = self.begin(0);
+        self.code.bytes(&value.to_le_bytes());
+        number
+    }
+
     /// The writer of code. It may branch forward, and change the routine's registers and memory that is the tool's.
     pub fn code(&mut self) -> &mut Assembler<'a> {
         self.code

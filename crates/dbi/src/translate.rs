@@ -182,8 +182,7 @@ pub(crate) fn translate<'a, H: Host, T: Tool>(
         if visits {
             translation.hand_over(Way::Visit, instruction.ip(), instruction.next_ip());
         }
-        let dead = GprSet::ALL.minus(live.before(index).registers);
-        translation.instruction(&site, treatment, live.effect(index).used, dead);
+        translation.instruction(&site, treatment, &live, index);
     }
     if crate::decode::goes_on(block) {
         translation.w.at_instruction((block.end() - block.start) as u16);

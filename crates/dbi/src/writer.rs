@@ -20,7 +20,7 @@ pub(crate) struct Writer<'a> {
     /// Where rare parts go until the body is whole.
     cold: Option<&'a mut Cold>,
     /// The tool's routines.
-    routines: &'a [u64],
+    pub(crate) routines: &'a [u64],
 }
 
 impl<'a> Writer<'a> {

@@ -24,6 +24,16 @@ impl Assembler<'_> {
         self.three(2, 0xF5, to, from, mask);
     }
 
+    /// The same with the mask at this address, which lies within two gigabytes of the code: shorter, and without a segment.
+    ///
+    /// # Panics
+    /// If it does not.
+    pub fn extract_near(&mut self, to: Gpr, from: Gpr, mask: u64) {
+        self.bytes(&[0xC4, !(to.high() << 7) & 0xE0 | 2, 0x82 | (!from.number() & 15) << 3, 0xF5, to.low() << 3 | 5]);
+        let distance = i32::try_from(mask.wrapping_sub(self.here() + 4) as i64).expect("a word near the code");
+        self.bytes(&distance.to_le_bytes());
+    }
+
     /// `pdep to, from, [mask]`: the bits of `from` where the mask has some. BMI2; flags stay.
     pub fn deposit(&mut self, to: Gpr, from: Gpr, mask: Operand) {
         self.three(3, 0xF5, to, from, mask);

@@ -30,6 +30,16 @@ fn register(gpr: Gpr) -> Register {
 }
 
 #[test]
+fn a_mask_near_the_code_is_found_from_either_side() {
+    for (number, mask) in (0..16).zip([8, ADDRESS + 0x1234].into_iter().cycle()) {
+        let (to, from) = (Gpr::numbered(number), Gpr::numbered(15 - number));
+        let i = one(|a| a.extract_near(to, from, mask));
+        assert_eq!((i.code(), i.op0_register()), (C::VEX_Pext_r64_r64_rm64, register(to)));
+        assert_eq!((i.op1_register(), i.ip_rel_memory_address()), (register(from), mask));
+    }
+}
+
+#[test]
 fn every_shape_of_operand_with_every_register() {
     for number in 0..16 {
         let (r, base) = (Gpr::numbered(15 - number), Gpr::numbered(number));

@@ -11,8 +11,8 @@ use core::ops::Range;
 
 /// Odd, and near 2^64 divided by the golden ratio (Knuth, *The Art of Computer Programming* 3, 6.4).
 const SPREAD: u64 = 0x9E37_79B9_7F4A_7C15;
-/// Bytes of the program to a place, as a power of two: few blocks begin closer to each other.
-const PLACE_BITS: u32 = 2;
+/// Places of an empty index.
+const PLACES_MIN: usize = 1024;
 /// A place that was never used.
 const FREE: u32 = 0;
 /// A place whose block is gone.
@@ -20,44 +20,47 @@ const GONE: u32 = u32::MAX;
 
 /// Blocks by where they begin: open addressing, each place a block's number plus one.
 ///
-/// What is near in the program is near here: the index is large and touched at each way out of a block, so places
-/// all over it would cost a page each.
+/// It doubles when half of it is used: with room for a full cache from the start, it took a page for each few blocks. An
+/// index of n places has those from n to 2n.
 #[derive(Debug)]
-pub(super) struct Index(Array<u32>);
+pub(super) struct Index {
+    all: Array<u32>,
+    places: usize,
+    /// Places that are not free.
+    used: usize,
+}
 
 impl Index {
-    const fn places(blocks: usize) -> usize {
-        (blocks * 2).next_power_of_two()
+    const fn words(blocks: usize) -> usize {
+        2 * (blocks * 2 + PLACES_MIN).next_power_of_two()
     }
 
     /// Memory for so many blocks.
     pub(super) const fn bytes(blocks: usize) -> usize {
-        Self::places(blocks) * size_of::<u32>()
+        Self::words(blocks) * size_of::<u32>()
     }
 
     pub(super) fn new(arena: &mut Arena, blocks: usize) -> Option<Self> {
-        let mut places = arena.array(Self::places(blocks))?;
-        places.adopt_zeroed(FREE);
-        Some(Self(places))
+        let mut all = arena.array(Self::words(blocks))?;
+        all.adopt_zeroed(FREE);
+        Some(Self { all, places: PLACES_MIN, used: 0 })
     }
 
     pub(super) fn clear(&mut self) {
-        self.0.fill(FREE);
+        self.all[..2 * self.places].fill(FREE);
+        (self.places, self.used) = (PLACES_MIN, 0);
     }
 
     /// The places that a block at `start` may have, in the order in which they are tried.
     fn probes(&self, start: u64) -> impl Iterator<Item = usize> + use<> {
-        let mask = self.0.len() - 1;
-        let place = start >> PLACE_BITS;
-        // Parts of the program that would meet are moved apart, by whole pages.
-        let part = place / self.0.len() as u64;
-        let first = (place.wrapping_add(part.wrapping_mul(SPREAD) >> 32 << 10)) as usize;
-        (0..=mask).map(move |n| (first + n) & mask)
+        let places = self.places;
+        let first = (start.wrapping_mul(SPREAD) >> (u64::BITS - places.ilog2())) as usize;
+        (0..places).map(move |n| places | (first + n) & (places - 1))
     }
 
     /// All blocks that begin at `start`.
     pub(super) fn all(&self, start: u64, pieces: &[Piece]) -> impl Iterator<Item = u32> {
-        let used = self.probes(start).map(|at| self.0[at]).take_while(|&place| place != FREE);
+        let used = self.probes(start).map(|at| self.all[at]).take_while(|&place| place != FREE);
         let blocks = used.filter(|&place| place != GONE).map(|place| place - 1);
         blocks.filter(move |&block| pieces[block as usize].start == start)
     }
@@ -67,18 +70,31 @@ impl Index {
     }
 
     pub(super) fn insert(&mut self, block: u32, pieces: &[Piece]) {
-        let start = pieces[block as usize].start;
-        // There are twice as many places as blocks ever.
-        if let Some(at) = self.probes(start).find(|&at| matches!(self.0[at], FREE | GONE)) {
-            self.0[at] = block + 1;
+        if 2 * self.used >= self.places && 2 * self.places < self.all.len() {
+            self.double(pieces);
+        }
+        let mut probes = self.probes(pieces[block as usize].start);
+        let at = probes.find(|&at| matches!(self.all[at], FREE | GONE)).expect("twice as many places as blocks ever");
+        self.used += usize::from(self.all[at] == FREE);
+        self.all[at] = block + 1;
+    }
+
+    #[cold]
+    fn double(&mut self, pieces: &[Piece]) {
+        let before = self.places..2 * self.places;
+        (self.places, self.used) = (2 * self.places, 0);
+        for at in before {
+            if !matches!(self.all[at], FREE | GONE) {
+                self.insert(self.all[at] - 1, pieces);
+            }
         }
     }
 
     pub(super) fn remove(&mut self, block: u32, pieces: &[Piece]) {
         let start = pieces[block as usize].start;
-        let found = self.probes(start).take_while(|&at| self.0[at] != FREE).find(|&at| self.0[at] == block + 1);
+        let found = self.probes(start).take_while(|&at| self.all[at] != FREE).find(|&at| self.all[at] == block + 1);
         if let Some(at) = found {
-            self.0[at] = GONE;
+            self.all[at] = GONE;
         }
     }
 }

@@ -7,15 +7,16 @@ use super::{Reference, Translation, Way};
 use crate::assembler::Operand;
 use crate::decode::Flow;
 use crate::host::Host;
-use crate::register::{Gpr, GprSet};
+use crate::liveness::Liveness;
+use crate::register::Gpr;
 use crate::relocate::{copy, legacy_prefixes, operation};
 use crate::stubs;
 use crate::tool::{Site, Tool, Treatment};
 use iced_x86::{Code, Instruction, OpKind};
 
 impl<H: Host, T: Tool> Translation<'_, '_, H, T> {
-    /// Writes what does the same as the instruction. `used` are its registers, `dead` those that hold nothing before it.
-    pub(super) fn instruction(&mut self, site: &Site<'_>, treatment: Treatment, used: GprSet, dead: GprSet) {
+    /// Writes what does the same as the instruction, which is the block's with this `index`.
+    pub(super) fn instruction(&mut self, site: &Site<'_>, treatment: Treatment, live: &Liveness, index: usize) {
         let instruction = site.instruction;
         let (ip, next) = (instruction.ip(), instruction.next_ip());
         if treatment == Treatment::Event {
@@ -25,9 +26,9 @@ impl<H: Host, T: Tool> Translation<'_, '_, H, T> {
             self.hand_over(Way::SystemCall, ip, next);
         }
         match site.flow {
-            Flow::Next => copy(&mut self.w, self.block, instruction, used, dead),
+            Flow::Next => copy(&mut self.w, self.block, live, index),
             Flow::Trap => {
-                copy(&mut self.w, self.block, instruction, used, dead);
+                copy(&mut self.w, self.block, live, index);
                 if instruction.code() == Code::Syscall {
                     // The processor leaves the address of the next instruction there.
                     self.w.at_instruction((next - self.block.start) as u16);
