@@ -30,6 +30,10 @@ const ROUNDS: u32 = 1000;
 /// each waits for all others, and who slept would be woken by each of them.)
 const POLLING_MAX: u32 = 16;
 const ROUNDS_OF_MANY: u32 = 4;
+/// Under the race detector all takes several times as long, and so do waits for a thread that computes. Who has seen that
+/// one run for so many rounds, twice what it takes to be woken, sleeps. Rounds in which it waits itself do not count: so
+/// no wake-up leads to the next.
+const ROUNDS_OF_A_RUN: u32 = 64;
 /// How many threads of this process are in their further rounds.
 static POLLING: AtomicU32 = AtomicU32::new(0);
 /// How long somebody sleeps at a time, in milliseconds, whom an object may let go on: that wakes nobody.
@@ -116,6 +120,12 @@ impl Sooner<'_> {
         self.follows.is_some_and(|follows| follows.is_next())
     }
 
+    /// Whether a sleeper is woken as soon as it may go on. An object wakes nobody, but if one thread alone has an earlier
+    /// event left, the object's is that one's.
+    fn wakes(&self) -> bool {
+        self.follows.is_none_or(|follows| earlier(super::acting().index, follows.time).nth(1).is_none())
+    }
+
     fn passes(&self, slot: &TurnSlot) -> bool {
         match self.past {
             Past::Never => false,
@@ -179,7 +189,7 @@ pub fn comes_soon(index: u32, time: u64) -> bool {
     const SLEEPS: u32 = 180;
     let never = AtomicU32::new(0);
     for round in 0..YIELDS + SLEEPS {
-        if is_turn(index, time) {
+        if earlier(index, time).next().is_none() {
             return true;
         }
         if round < YIELDS {
@@ -197,13 +207,13 @@ pub fn progress_of_all() -> u64 {
     runtime::turns().iter().fold(0u64, |sum, slot| sum.wrapping_add(done(slot)))
 }
 
-/// Whether no other thread has an event with a timestamp below `time` left, as far as threads are born.
-fn is_turn(index: u32, time: u64) -> bool {
+/// The other threads that have an event with a timestamp below `time` left, as far as threads are born.
+fn earlier(index: u32, time: u64) -> impl Iterator<Item = (u32, &'static TurnSlot)> {
     let control = runtime::session();
     let turns = runtime::turns();
     let born = control.born.load(Ordering::Acquire) as usize;
     let settled = settle(control, turns, born);
-    others(turns, index, settled, born).all(|(_, slot)| slot.awaited.next.load(Ordering::Acquire) >= time)
+    others(turns, index, settled, born).filter(move |(_, slot)| slot.awaited.next.load(Ordering::Acquire) < time)
 }
 
 /// The other threads that may have an event left: the first one, and those from `settled` on.
@@ -321,6 +331,25 @@ fn poll(
     sooner.passes(slot).then_some(false)
 }
 
+/// [`poll`], given up where the thread of `slot` has run for [`ROUNDS_OF_A_RUN`] and will wake a sleeper.
+fn poll_until_it_runs(
+    rounds: u32,
+    slot: &TurnSlot,
+    words: (&AtomicU64, &AtomicU64),
+    wanted: u64,
+    sooner: Sooner<'_>,
+) -> Option<bool> {
+    let runs = || slot.state.load(Ordering::Relaxed) != state::WAITING;
+    for _ in 0..rounds / ROUNDS_OF_A_RUN {
+        let ran = runs();
+        let ended = poll(ROUNDS_OF_A_RUN, slot, words, wanted, sooner);
+        if ended.is_some() || ran && runs() && sooner.wakes() {
+            return ended;
+        }
+    }
+    None
+}
+
 /// Waits for `word` to reach `wanted`; `polled` is never ahead of it and cheaper for its writer to have polled. `false` if
 /// something was sooner.
 #[inline(never)]
@@ -353,7 +382,11 @@ fn wait_until(
 fn wait_long(slot: &TurnSlot, (polled, word): (&AtomicU64, &AtomicU64), wanted: u64, sooner: Sooner<'_>) -> bool {
     let is_one_of_many = POLLING.fetch_add(1, Ordering::Relaxed) >= POLLING_MAX && runtime::has_flag(flag::DERIVED);
     let rounds = if is_one_of_many { 0 } else { ROUNDS - ROUNDS_OF_MANY };
-    let ended = poll(rounds, slot, (polled, word), wanted, sooner);
+    let ended = if races::is_on() {
+        poll_until_it_runs(rounds, slot, (polled, word), wanted, sooner)
+    } else {
+        poll(rounds, slot, (polled, word), wanted, sooner)
+    };
     POLLING.fetch_sub(1, Ordering::Relaxed);
     if let Some(ended) = ended {
         return ended;
