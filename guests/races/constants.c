@@ -33,9 +33,10 @@ static void *writes(void *argument)
 
 int main(int argc, char **argv)
 {
-    static const struct twins cases[] = {{"hook", jumps, hooks}, {"protected", reads, writes}};
+    static const struct twins cases[] = {{"hook", jumps, hooks}, {"protected", reads, writes}, {"kept", reads, reads}};
     side_by_side(reads, reads, NULL);
-    must_be(mprotect(&page, sizeof page, PROT_READ | PROT_WRITE) == 0);
+    if (is(word(argc, argv, 1, ""), "protected"))
+        must_be(mprotect(&page, sizeof page, PROT_READ | PROT_WRITE) == 0);
     run_chosen(cases);
     return 0;
 }

@@ -91,6 +91,13 @@ pub trait Sink: Sync + Sized {
         true
     }
 
+    /// Whether nobody writes these bytes, so that an instruction which names them by their address reads them unnoted. Asked
+    /// when it is translated, and not where accesses are checked [`exactly`](Accesses::exactly).
+    fn is_constant(&self, bytes: &Range<u64>) -> bool {
+        let _ = bytes;
+        false
+    }
+
     /// Whether the process has one thread, whose accesses race with nobody's: of what is translated meanwhile only locked
     /// instructions are looked at. Whoever says so turns the engine to another view, and back when it is over.
     fn is_alone(&self) -> bool {
@@ -289,7 +296,7 @@ impl<'t, S: Sink> Accesses<'t, S> {
 impl<S: Sink> Tool for Accesses<'_, S> {
     fn survey(&self, survey: &mut Survey<'_>) {
         if !self.exact && !self.sink.is_alone() {
-            plan::survey(survey, |ip| self.sink.observes(ip) && self.sink.observes_reads(ip));
+            plan::survey(survey, &self.sink);
         }
     }
 

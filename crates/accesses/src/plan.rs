@@ -11,6 +11,7 @@
 //!
 //! Reads and writes of a group have bits of their own, counted from its lowest byte.
 
+use crate::Sink;
 use crate::classify::{Piece, pieces};
 use crate::layout::ones;
 use crate::what::Kind;
@@ -165,10 +166,12 @@ impl Plan {
         }
     }
 
-    fn look(&mut self, index: usize, site: &Site<'_>, changed: GprSet) {
+    fn look(&mut self, index: usize, site: &Site<'_>, changed: GprSet, sink: &impl Sink) {
         for (number, piece) in pieces(site).enumerate().take(8) {
             let bytes = piece.plain_bytes().filter(|&bytes| u64::from(bytes) <= GROUP_BYTES);
-            if let Some(bytes) = bytes.filter(|_| piece.what.kind != Kind::Locked) {
+            if is_constant(&piece, sink) {
+                self.decisions[index].skipped |= 1 << number;
+            } else if let Some(bytes) = bytes.filter(|_| piece.what.kind != Kind::Locked) {
                 self.decide(index, number, &piece, u64::from(bytes));
             }
         }
@@ -185,6 +188,16 @@ impl Plan {
             _ => self.forget(|_| true),
         }
     }
+}
+
+/// Whether the access reads at a fixed address what nobody writes.
+fn is_constant(piece: &Piece<'_>, sink: &impl Sink) -> bool {
+    let Expression { base: Register::None, index: Register::None, of_fs: false, .. } = Expression::of(piece) else {
+        return false;
+    };
+    let start = piece.access.memory().displacement();
+    let range = piece.plain_bytes().map(|bytes| start..start.saturating_add(bytes.into()));
+    piece.what.kind == Kind::Read && range.is_some_and(|range| sink.is_constant(&range))
 }
 
 /// The register of 64 bits that the instruction increases by a number, if that is all that it does to registers.
@@ -207,13 +220,14 @@ fn step(instruction: &Instruction) -> Option<(Register, u64)> {
 }
 
 /// Decides for a block, and leaves the decisions as notes.
-pub(crate) fn survey(survey: &mut Survey<'_>, observes: impl Fn(u64) -> bool) {
+pub(crate) fn survey(survey: &mut Survey<'_>, sink: &impl Sink) {
+    let observes = |ip| sink.observes(ip) && sink.observes_reads(ip);
     let count = survey.count();
     let Some(first) = (0..count).find(|&index| observes(survey.ip(index))) else { return };
     let mut plan = Plan { groups: [None; OPEN], next: 0, decisions: [Decision::default(); 64] };
     for index in first..count {
         if observes(survey.ip(index)) {
-            survey.look(index, |site, changed| plan.look(index, site, changed));
+            survey.look(index, |site, changed| plan.look(index, site, changed, sink));
         } else {
             plan.forget(|_| true);
         }

@@ -134,6 +134,12 @@ impl<S: Sink> Segment<'_, '_, '_, S> {
         self.memory.store(touched(index(number << LINE_BITS)), bytes);
     }
 
+    /// No access to the line is noted any more, until [`Segment::let_go`]. When all was taken.
+    pub fn pass_over(&mut self, number: u64) {
+        self.keep(number, u64::MAX);
+        self.memory.store(written(index(number << LINE_BITS)), u64::MAX);
+    }
+
     /// Accesses to the line are noted again.
     pub fn let_go(&mut self, number: u64) {
         let index = index(number << LINE_BITS);
@@ -294,9 +300,11 @@ impl<S: Sink> Segment<'_, '_, '_, S> {
 /// What is new of the first of such lines that has something. Hardly any has: by itself this loop stays in registers.
 #[inline(never)]
 fn first_news(memory: &ToolMemory<'_>, lines: &mut impl Iterator<Item = (u64, u64)>) -> Option<Line> {
+    const LINES: usize = index(u64::MAX) as usize + 1;
+    let (touched, written) = (memory.words::<LINES>(touched(0)), memory.words::<LINES>(written(0)));
     lines.find_map(|(number, kept)| {
-        let index = index(number << LINE_BITS);
-        let (all, changed) = (memory.load(touched(index)), memory.load(written(index)));
+        let index = index(number << LINE_BITS) as usize;
+        let (all, changed) = (touched(index), written(index));
         (all ^ kept | changed != 0).then_some(Line { number, read: all & !changed & !kept, written: changed })
     })
 }

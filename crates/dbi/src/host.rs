@@ -6,6 +6,7 @@
 use crate::area::Context;
 use crate::error::Error;
 use crate::memory::Reserve;
+use core::ops::Range;
 use core::ptr::NonNull;
 use relive_sys::syscall::number::{PROCESS_VM_READV, PROCESS_VM_WRITEV};
 use relive_sys::syscall::syscall6;
@@ -65,6 +66,12 @@ pub trait Host: Sync {
     /// this thread alone.
     fn around_fork(&self, fork: &mut dyn FnMut()) {
         fork();
+    }
+
+    /// The calling thread of such a process is about to change what is mapped at these pages, or their protection; there may
+    /// be none. Under the translator's lock, as a tool is asked: no block is translated meanwhile, and nobody forks.
+    fn remaps(&self, pages: &Range<u64>) {
+        let _ = pages;
     }
 
     /// A signal found a thread of such a process outside of the cache at `ip`: something left it unnoticed, or is not

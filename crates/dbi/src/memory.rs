@@ -121,6 +121,21 @@ impl ToolMemory<'_> {
         unsafe { self.place(offset).read() }
     }
 
+    /// Loads one of the `N` words from `offset` on by its index: for loops, which then need not ask where the reserve ends.
+    ///
+    /// # Panics
+    /// As [`Self::load`], and if the words do not lie behind the area, or an index is not below `N`.
+    #[inline]
+    pub fn words<const N: usize>(&self, offset: isize) -> impl Fn(usize) -> u64 {
+        let first = self.place(offset);
+        assert!(offset > 0 && first < self.place(offset + 8 * (N as isize - 1)), "words side by side behind the area");
+        move |index| {
+            assert!(index < N, "one of those words");
+            // SAFETY: between the first and the last of them, which both lie in the reserve behind the area.
+            unsafe { first.add(index).read() }
+        }
+    }
+
     /// Says that the word at `offset` will soon be needed. Nothing happens where there is none.
     #[inline]
     pub fn prefetch(&self, offset: isize) {

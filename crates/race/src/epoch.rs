@@ -5,13 +5,15 @@
 //! knows all that the thread knew by then.
 //!
 //! Apart because clocks and histories pack it in the same way: 18 bits of thread,
-//! one that the history uses for frees, 45 of time.
+//! two that the history uses for frees and leases, 44 of time.
 
 use core::fmt;
 
-const TIME_BITS: u32 = 45;
+const TIME_BITS: u32 = 44;
+pub(crate) const TIME_MAX: u64 = (1 << TIME_BITS) - 1;
 pub(crate) const FREE: u64 = 1 << TIME_BITS;
-const THREAD_SHIFT: u32 = TIME_BITS + 1;
+pub(crate) const LEASE: u64 = FREE << 1;
+const THREAD_SHIFT: u32 = TIME_BITS + 2;
 
 /// Threads are numbered below this.
 pub const THREADS_MAX: u32 = (1 << (64 - THREAD_SHIFT)) - 1;
@@ -22,14 +24,14 @@ pub struct Epoch(u64);
 
 impl Epoch {
     /// Of no thread: a clock that several threads left behind.
-    pub(crate) const NONE: Self = Self(!(FREE | (FREE - 1)));
+    pub(crate) const NONE: Self = Self(u64::MAX << THREAD_SHIFT);
 
-    /// A segment by its thread, below [`THREADS_MAX`], and its number, from 1 and below 2^45.
+    /// A segment by its thread, below [`THREADS_MAX`], and its number, from 1 and below 2^44.
     ///
     /// # Panics
     /// If one of them is out of range.
     pub const fn new(thread: u32, time: u64) -> Self {
-        assert!(thread < THREADS_MAX && time > 0 && time < FREE, "an epoch out of range");
+        assert!(thread < THREADS_MAX && time > 0 && time <= TIME_MAX, "an epoch out of range");
         Self((thread as u64) << THREAD_SHIFT | time)
     }
 
@@ -42,7 +44,7 @@ impl Epoch {
     /// The number of the segment among those of its thread, from 1.
     #[inline]
     pub const fn time(self) -> u64 {
-        self.0 & (FREE - 1)
+        self.0 & TIME_MAX
     }
 
     /// The segment that follows in the same thread.
@@ -55,9 +57,9 @@ impl Epoch {
         self.0
     }
 
-    /// What [`Epoch::bits`] gave, with or without the bit of a free.
+    /// What [`Epoch::bits`] gave, with or without the history's bits.
     pub const fn from_bits(bits: u64) -> Self {
-        Self(bits & !FREE)
+        Self(bits & !(FREE | LEASE))
     }
 }
 
@@ -69,14 +71,14 @@ impl fmt::Debug for Epoch {
 
 #[cfg(test)]
 mod tests {
-    use super::{Epoch, FREE, THREADS_MAX};
+    use super::{Epoch, FREE, LEASE, THREADS_MAX, TIME_MAX};
 
     #[test]
     fn thread_and_time_come_back() {
-        for (thread, time) in [(0, 1), (THREADS_MAX - 1, FREE - 1), (5, 77)] {
+        for (thread, time) in [(0, 1), (THREADS_MAX - 1, TIME_MAX), (5, 77)] {
             let epoch = Epoch::new(thread, time);
             assert_eq!((epoch.thread(), epoch.time()), (thread, time));
-            assert_eq!(Epoch::from_bits(epoch.bits() | FREE), epoch);
+            assert_eq!(Epoch::from_bits(epoch.bits() | FREE | LEASE), epoch);
             assert!(epoch.bits() != 0 && epoch.thread() != Epoch::NONE.thread());
         }
     }

@@ -20,7 +20,8 @@
 //! Lines that are as far apart as the memory is large meet in one cell: it belongs to
 //! the first of them for good, the others look further.
 //!
-//! What a thread reads in one segment after the other comes here once (`lasting.rs`).
+//! What a thread reads in one segment after the other comes here once (`lasting.rs`), and so
+//! does what it writes to frames that are gone by each segment's end (`leases.rs`).
 //!
 //! Threads may check at the same time: each cell has a lock in it. Nobody waits for
 //! another within one but for a list, and for what `report` does.
@@ -30,6 +31,7 @@
 mod cell;
 mod entry;
 mod lasting;
+mod leases;
 mod lists;
 mod memory;
 mod ranges;
@@ -166,6 +168,9 @@ impl<'m, H: Host> History<'m, H> {
                 let some = self.lasting.written(clock, line, bytes, |epoch| self.memory.all_know(epoch));
                 cell.set_lasting(some);
             }
+            if let Lasts::Perhaps(reads) = lasts {
+                reads.wrote(line, clock.epoch().time());
+            }
         } else {
             self.may_last(clock.epoch(), line, newer.read, lasts, &mut cell);
         }
@@ -218,7 +223,9 @@ impl<'m, H: Host> History<'m, H> {
         while index < count {
             let slot = self.entry(cell, index);
             let before = slot.load();
-            let older = before.meet(newer, clock, line, report);
+            let older = before.meet(newer, clock, line, &mut |race| {
+                if before.is_lease() { self.meets_lease(race) } else { report(race) }
+            });
             let goes = older.is_gone() || !older.is_free() && self.memory.all_know(older.epoch());
             if !goes && !older.is_of_same(joined) {
                 if older != before {

@@ -17,7 +17,7 @@ pub struct Line {
 }
 
 /// Bytes of a line.
-pub(crate) const LINE: u64 = 64;
+pub const LINE: u64 = 64;
 /// Lines of a page, by which memory is counted.
 pub(crate) const PAGE_LINES: u64 = 64;
 

@@ -11,6 +11,7 @@ mod detect;
 mod execution;
 mod frontier;
 mod lasting;
+mod leases;
 mod oracle;
 mod owned;
 mod random;

@@ -371,6 +371,16 @@ pub(crate) fn full(segment: &mut impl Touched) {
     }
 }
 
+/// Whether this is a first pass that may pass over accesses on a forecast.
+pub(crate) fn may_pass_over() -> bool {
+    is_on() && State::get().is_first_try()
+}
+
+/// Such a forecast was wrong: the launcher has the pass done again without any. Natively.
+pub(crate) fn passed_over_too_much() {
+    State::get().say_unsure();
+}
+
 /// Where the first pass remembers something of each line.
 pub(crate) fn remembered() -> Option<Remembered> {
     if is_on() { State::get().remembered() } else { None }

@@ -14,6 +14,7 @@ use crate::link::FromEnvironment;
 use crate::races;
 use crate::report;
 use crate::runtime::{self, Mode};
+use core::ops::Range;
 use core::ptr::NonNull;
 use core::sync::atomic::{AtomicU64, Ordering};
 use relive_dbi::{AREA_BYTES, Engine, Error, Host, Memory, Plain, Reserve, Tool, data_bytes, read_own_memory};
@@ -74,6 +75,10 @@ impl Host for Process {
 
     fn around_fork(&self, fork: &mut dyn FnMut()) {
         races::around_fork(&mut || allocator::around_fork(&mut *fork));
+    }
+
+    fn remaps(&self, pages: &Range<u64>) {
+        noting::remaps(pages);
     }
 
     fn escaped(&self, _ip: u64) {

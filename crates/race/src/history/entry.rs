@@ -4,7 +4,7 @@
 //! rule.
 
 use crate::clock::Clock;
-use crate::epoch::{Epoch, FREE};
+use crate::epoch::{Epoch, FREE, LEASE, TIME_MAX};
 use crate::finding::{Kind, Race};
 use core::sync::atomic::AtomicU64;
 use core::sync::atomic::Ordering::Relaxed;
@@ -12,7 +12,7 @@ use core::sync::atomic::Ordering::Relaxed;
 /// A segment's bytes in one line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Entry {
-    /// Bits of an [`Epoch`], with [`FREE`] set if `written` was freed.
+    /// Bits of an [`Epoch`], with [`FREE`] set if `written` was freed, and [`LEASE`] if it only may have been written.
     stamp: u64,
     /// Bytes that were read and not written.
     pub(super) read: u64,
@@ -59,6 +59,25 @@ impl Entry {
 
     pub(super) fn free(epoch: Epoch, freed: u64) -> Self {
         Self { stamp: epoch.bits() | FREE, read: 0, written: freed }
+    }
+
+    /// A lease of a whole line (`leases.rs`) that runs: no clock knows its segment.
+    pub(super) fn lease(thread: u32) -> Self {
+        Self { stamp: Epoch::new(thread, TIME_MAX).bits() | LEASE, read: 0, written: u64::MAX }
+    }
+
+    /// That lease, ended in this segment.
+    pub(super) fn ended(self, epoch: Epoch) -> Self {
+        Self { stamp: epoch.bits() | LEASE, ..self }
+    }
+
+    pub(super) fn is_lease(self) -> bool {
+        self.stamp & LEASE != 0
+    }
+
+    /// Whether it is a lease that runs.
+    pub(super) fn runs(self) -> bool {
+        self.epoch().time() == TIME_MAX
     }
 
     pub(super) fn is_free(self) -> bool {

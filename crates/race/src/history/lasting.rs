@@ -18,6 +18,7 @@
 //!
 //! Apart from the cells because hardly any line comes here.
 
+use super::leases::Leases;
 use crate::clock::Clock;
 use crate::epoch::Epoch;
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -89,23 +90,30 @@ pub struct Reads {
     /// The segment in which it last had none.
     since: u64,
     /// Whether it looks for lines that it reads often: in the first segments behind that one only.
-    is_looking: bool,
+    pub(super) is_looking: bool,
     /// How often what may last had changed when it last asked.
-    changes: u64,
+    pub(super) changes: u64,
     /// How often reads were ended by others when the thread last asked.
     ends: u64,
+    /// What it writes again and again.
+    pub(super) leases: Leases,
 }
 
 impl Reads {
     /// Of a thread that has read nothing. Reads of a line last only where `may_last` says that they may.
     pub fn new(often: Often, may_last: fn(u64) -> bool) -> Self {
-        let (seen, open, begun) = (Vec::new(), Vec::new(), Vec::new());
-        Self { often, may_last, seen, open, begun, since: 0, is_looking: true, changes: 0, ends: 0 }
+        let (seen, open, begun, leases) = (Vec::new(), Vec::new(), Vec::new(), Leases::default());
+        Self { often, may_last, seen, open, begun, since: 0, is_looking: true, changes: 0, ends: 0, leases }
     }
 
     /// Lines of which the thread does not note those bytes any more.
     pub fn open(&self) -> &[Open] {
         &self.open
+    }
+
+    /// Lines of which it notes nothing (`leases.rs`), each by its address divided by 64.
+    pub fn leased(&self) -> &[u64] {
+        &self.leases.held
     }
 
     /// Those that began since this was last called, which from here on belong to [`Reads::open`].
@@ -116,11 +124,12 @@ impl Reads {
     }
 
     /// The thread reads a line in a segment, which was written so often before: whether its reads last from here on.
-    #[inline]
+    #[inline(always)]
     pub(super) fn lasts(&mut self, line: u64, time: u64, writes: u32) -> bool {
-        if !self.is_looking {
-            return false;
-        }
+        self.is_looking && self.is_often(line, time, writes)
+    }
+
+    fn is_often(&mut self, line: u64, time: u64, writes: u32) -> bool {
         if self.seen.is_empty() {
             // Most threads of a program that makes many are gone before.
             if time < u64::from(self.often.enough) / 2 {
@@ -137,6 +146,17 @@ impl Reads {
         };
         *seen = Seen { line: line + 1, time, count, writes };
         count >= self.often.enough && self.open.len() + self.begun.len() < OPEN_MAX && (self.may_last)(line)
+    }
+
+    /// The thread writes a line in a segment.
+    #[inline]
+    pub(super) fn wrote(&mut self, line: u64, time: u64) {
+        // No count of writes is that large, so reads and writes are counted apart.
+        if self.is_looking && self.leases.room.contains(&line) && self.is_often(line, time, u32::MAX) {
+            // A lease that is refused, or ends soon, has to be earned anew.
+            self.seen[line as usize % SEEN] = Seen::default();
+            self.leases.wanted.push(line);
+        }
     }
 
     pub(super) fn begin(&mut self, open: Open) {

@@ -114,6 +114,10 @@ impl<H: Host> History<'_, H> {
         let mut kept = 0;
         for index in 0..cell.count() {
             let mut entry = self.entry(&cell, index).load();
+            // Its thread would not note what it does to the new thing.
+            if entry.runs() {
+                self.lasting.doubt(line);
+            }
             entry.forget(bytes);
             if !entry.is_gone() {
                 self.entry(&cell, kept).store(entry);

@@ -3,7 +3,7 @@
 
 use super::execution::{Event, PARTIES, What};
 use super::owned::{self, Idle};
-use super::shadow::Shadow;
+use super::shadow::{Room, Shadow};
 use crate::{Clock, Clocks, Epoch, Floor, History, Often, Race, pieces};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -18,11 +18,14 @@ pub(super) struct Detect {
     history: History<'static, Idle>,
     shadows: BTreeMap<u32, Shadow>,
     often: Option<Often>,
+    room: Room,
     pub(super) races: Vec<Race>,
     /// Lines of which the detector does not know whether they race.
     pub(super) unsure: BTreeSet<u64>,
     /// How often a thread's reads of a line began to last.
     pub(super) lasted: usize,
+    /// Accesses that were not noted, for a lease.
+    pub(super) leased: usize,
     /// The segment that each event fell into.
     pub(super) segments: Vec<Epoch>,
 }
@@ -46,14 +49,21 @@ pub(super) fn detect_in(cells: usize, events: &[Event]) -> Detect {
 
 /// The same where reads that are made so often last.
 pub(super) fn detect_lasting(cells: usize, events: &[Event], often: Option<Often>) -> Detect {
+    detect_leasing(cells, events, often, |_| 0..0)
+}
+
+/// The same where threads take leases, too.
+pub(super) fn detect_leasing(cells: usize, events: &[Event], often: Option<Often>, room: Room) -> Detect {
     let mut detect = Detect {
         clocks: Clocks::new(16),
         history: owned::history(cells),
         shadows: BTreeMap::new(),
         often,
+        room,
         races: Vec::new(),
         unsure: BTreeSet::new(),
         lasted: 0,
+        leased: 0,
         segments: Vec::new(),
     };
     detect.clocks.start(0).unwrap();
@@ -64,6 +74,7 @@ pub(super) fn detect_lasting(cells: usize, events: &[Event], often: Option<Often
     detect.flush_all();
     detect.unsure.extend(detect.history.lasting().take_unsure());
     detect.lasted = detect.shadows.values().map(|shadow| shadow.lasted).sum();
+    detect.leased = detect.shadows.values().map(|shadow| shadow.leased).sum();
     detect
 }
 
@@ -94,12 +105,15 @@ impl Detect {
                 self.history.raise(&floor);
             }
             _ => {
-                let Self { clocks, history, shadows, often, races, .. } = self;
-                let shadow = shadows.entry(thread).or_insert_with(|| Shadow::new(*often));
+                let Self { clocks, history, shadows, often, room, races, .. } = self;
+                let shadow = shadows.entry(thread).or_insert_with(|| Shadow::new(*often, *room));
                 let ended = synchronise(clocks, event, |clocks| {
                     shadow.hand_over(history, &clocks.current(thread), races);
                     if closes(&event.what) {
                         shadow.close(history, clocks.current(thread).epoch());
+                    }
+                    if event.what == What::End {
+                        shadow.end_leases(history, &clocks.current(thread));
                     }
                 });
                 if let Some(clock) = ended {
@@ -110,8 +124,8 @@ impl Detect {
     }
 
     fn note(&mut self, thread: u32, range: &Range<u64>, read: bool) {
-        let often = self.often;
-        let shadow = self.shadows.entry(thread).or_insert_with(|| Shadow::new(often));
+        let (often, room) = (self.often, self.room);
+        let shadow = self.shadows.entry(thread).or_insert_with(|| Shadow::new(often, room));
         for (line, bytes) in pieces(range.clone()) {
             shadow.note(line, bytes, read);
         }

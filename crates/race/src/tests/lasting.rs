@@ -11,12 +11,16 @@ use std::vec;
 use std::vec::Vec;
 
 /// So little that short executions have reads that last.
-const SOON: Often = Often { enough: 1, gap: 8, segments: 5, looking: 3 };
-const CELLS: usize = 128;
+pub(super) const SOON: Often = Often { enough: 1, gap: 8, segments: 5, looking: 3 };
+pub(super) const CELLS: usize = 128;
 
 fn judge(events: &[Event]) -> Result<(), TestCaseError> {
+    judge_what_is_sure(events, &detect_lasting(CELLS, events, Some(SOON)))
+}
+
+/// Nothing is told that the oracle does not know, and nothing is missed but in lines that are unsure.
+pub(super) fn judge_what_is_sure(events: &[Event], found: &Detect) -> Result<(), TestCaseError> {
     let oracle = Oracle::new(events);
-    let found = detect_lasting(CELLS, events, Some(SOON));
     let same = |kinds: fn(Kind) -> bool, wanted: BTreeSet<u64>| {
         let told = bytes_of(&found.races, kinds);
         let missed = wanted.difference(&told).filter(|byte| !found.unsure.contains(&(*byte / 64))).count();
@@ -26,7 +30,7 @@ fn judge(events: &[Event]) -> Result<(), TestCaseError> {
     same(Kind::is_race, oracle.racing())?;
     same(|kind| kind == Kind::UseAfterFree, oracle.after_free(Touch::Write))?;
     same(|kind| kind == Kind::DoubleFree, oracle.after_free(Touch::Free))?;
-    judge_pairs(events, &found, &oracle)
+    judge_pairs(events, found, &oracle)
 }
 
 proptest! {
@@ -44,7 +48,7 @@ proptest! {
 }
 
 /// An execution in few words: who does what.
-fn events(all: &[(u32, What)]) -> Vec<Event> {
+pub(super) fn events(all: &[(u32, What)]) -> Vec<Event> {
     all.iter().map(|(thread, what)| Event { thread: *thread, what: what.clone() }).collect()
 }
 

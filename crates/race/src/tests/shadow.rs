@@ -4,6 +4,7 @@
 use super::owned::Idle;
 use crate::{Clock, Epoch, History, Line, Often, Open, Race, Reads};
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::vec::Vec;
 
 /// Bytes read or written, and written, by lines.
@@ -15,16 +16,26 @@ pub(super) struct Shadow {
     /// Likewise of lines whose reads last: those bytes are set from the beginning.
     kept: Bits,
     reads: Option<Reads>,
+    room: Room,
     pub(super) lasted: usize,
+    /// Accesses that were not noted, for a lease.
+    pub(super) leased: usize,
 }
 
+/// The lines on which a thread may have leases at the end of a segment.
+pub(super) type Room = fn(Epoch) -> Range<u64>;
+
 impl Shadow {
-    pub(super) fn new(often: Option<Often>) -> Self {
+    pub(super) fn new(often: Option<Often>, room: Room) -> Self {
         let reads = often.map(|often| Reads::new(often, |_| true));
-        Self { log: Bits::new(), kept: Bits::new(), reads, lasted: 0 }
+        Self { log: Bits::new(), kept: Bits::new(), reads, room, lasted: 0, leased: 0 }
     }
 
     pub(super) fn note(&mut self, line: u64, bytes: u64, read: bool) {
+        if self.reads.as_ref().is_some_and(|reads| reads.leased().contains(&line)) {
+            self.leased += 1;
+            return;
+        }
         let (touched, written) = match self.kept.get_mut(&line) {
             Some(bits) => bits,
             None => self.log.entry(line).or_default(),
@@ -53,7 +64,9 @@ impl Shadow {
             }
         }
         self.let_ended_go(history, me);
-        let Self { reads: Some(reads), kept, .. } = self else { return };
+        let Self { reads: Some(reads), kept, room, .. } = self else { return };
+        let told = |line, leased: bool| assert!(!leased || !kept.contains_key(&line), "what is kept is not leased");
+        history.lease(clock, reads, 0, || room(clock.epoch()), told);
         if reads.is_time(clock.epoch().time(), 0) {
             history.lasting().close(me, reads, clock.epoch().time(), |line| _ = kept.remove(&line));
         }
@@ -89,6 +102,12 @@ impl Shadow {
     pub(super) fn close(&mut self, history: &History<'_, Idle>, segment: Epoch) {
         if let Self { reads: Some(reads), kept, .. } = self {
             history.lasting().close(segment.thread(), reads, segment.time(), |line| _ = kept.remove(&line));
+        }
+    }
+
+    pub(super) fn end_leases(&mut self, history: &History<'_, Idle>, clock: &Clock) {
+        if let Some(reads) = &mut self.reads {
+            history.end_leases(clock, reads, |_| {});
         }
     }
 }

@@ -131,6 +131,11 @@ impl State {
         unsafe { STATE.load(Ordering::Acquire).as_ref() }.expect("races are looked for")
     }
 
+    /// Whether accesses may be passed over on a forecast.
+    pub(super) fn is_first_try(&self) -> bool {
+        self.again.is_first_try()
+    }
+
     /// Where the history remembers each line.
     pub(super) fn remembered(&self) -> Option<Remembered> {
         self.history.as_ref().map(|(_, memory)| memory.cells())
@@ -210,7 +215,7 @@ impl State {
             self.edge(me, edges::of(kind, Some(cell)), cell, exact && index == 0);
         }
         if self.lulls.behind(me, kind, &self.clocks).is_err() {
-            self.gather(|found| found.extend([word::UNSURE, 0, 0]));
+            self.say_unsure();
         }
         if self.pass == Pass::Second {
             self.second.lock().event(me, kind, cells.first().map_or(0, |cell| key(cell)));

@@ -3,10 +3,12 @@
 //! Apart from the plain one: here is what the detector asks of it.
 
 mod calls;
+mod constants;
 mod observed;
 
 use super::{Process, engine, map};
 use crate::races::{self, Content, Touch, Touched};
+use constants::Constants;
 use core::mem::MaybeUninit;
 use core::ops::Range;
 use core::ptr::NonNull;
@@ -17,6 +19,7 @@ use relive_accesses::{
 use relive_dbi::{Context, Elsewhere, Engine, Error};
 use relive_race::{Line, Open, pieces};
 use relive_sys::atomics::original;
+use relive_sys::lock::Lock;
 use relive_sys::maps;
 use relive_sys::signal::is_own_code;
 use relive_sys::start::PIECES;
@@ -26,6 +29,7 @@ type Noting = Engine<Process, Accesses<'static, Watcher>>;
 
 static ENGINE: AtomicPtr<Noting> = AtomicPtr::new(core::ptr::null_mut());
 static TABLES: Tables = Tables::new();
+static CONSTANTS: Lock<Constants> = Lock::new(Constants::NONE);
 
 /// Lines that are handed over at a time.
 const BATCH: usize = 32;
@@ -53,6 +57,10 @@ impl Sink for Watcher {
 
     fn observes_jump(&self, ip: u64) -> bool {
         !observed::is_stub(ip)
+    }
+
+    fn is_constant(&self, bytes: &Range<u64>) -> bool {
+        CONSTANTS.lock().pass_over(bytes)
     }
 
     fn is_alone(&self) -> bool {
@@ -135,6 +143,9 @@ pub(super) unsafe fn begin(dispatched: bool) -> Result<(), Error> {
     }
     observed::look_up();
     calls::look_up();
+    if races::may_pass_over() {
+        *CONSTANTS.lock() = Constants::mapped();
+    }
     maps::each(|range| {
         // The program has nothing there, and the heap begins at the same place of the shadow.
         if !PIECES.contains(&range.start) {
@@ -321,6 +332,14 @@ pub(crate) fn is_in_file(address: u64) -> bool {
 /// Whether the code at an address is that of a runtime of OpenMP.
 pub(crate) fn is_of_openmp(address: u64) -> bool {
     observed::is_of_openmp(address)
+}
+
+/// What is mapped at these pages is about to change, or its protection. Natively.
+pub(super) fn remaps(pages: &Range<u64>) {
+    let were_passed_over = CONSTANTS.lock().end(pages);
+    if were_passed_over {
+        races::passed_over_too_much();
+    }
 }
 
 /// Something was mapped there: accesses of the calling thread must be taken first if this says so.

@@ -2,7 +2,8 @@
 //!
 //! A thread's log is taken at the end of each segment. What it reads in one segment after
 //! the other is not in there: such reads last (`relive_race`'s history), and the bits that
-//! say so stay set, so that the code which notes accesses passes them by.
+//! say so stay set, so that the code which notes accesses passes them by. So it is with
+//! what it writes below its stack pointer, where it takes leases.
 //!
 //! Apart from the state because none of this moves a clock.
 
@@ -15,7 +16,8 @@ use alloc::boxed::Box;
 use alloc::vec::Vec;
 use core::ops::Range;
 use relive_order::{Family, Kind};
-use relive_race::{Clock, Line, Often, Open, Reads};
+use relive_race::{Clock, LINE, Line, Often, Open, Reads};
+use relive_sys::aside;
 use relive_sys::lock::{Favoured, FavouredGuard};
 use relive_trace::control::flag;
 use relive_trace::races::{WATCH, word};
@@ -72,6 +74,14 @@ fn nothing_read() -> Reads {
     })
 }
 
+/// Lines of frames that the calling thread has returned from. Where its stack ends sooner (a coroutine's, on the heap), these
+/// are other data: a lease there may cost another pass, and hides nothing.
+fn frames_gone() -> Range<u64> {
+    const LINES: u64 = 128;
+    let end = aside::left_at().map_or(0, |pointer| pointer as u64 / LINE);
+    end.saturating_sub(LINES)..end
+}
+
 /// The lines of which the launcher says so.
 fn unsure() -> Vec<u64> {
     let given = given(WATCH);
@@ -98,7 +108,11 @@ impl State {
             if let (Some((history, _)), Some(reads)) = (&self.history, reads.as_deref_mut()) {
                 let (lasting, time) = (history.lasting(), clock.time_of(me));
                 lasting.take_ended(me, reads, |line| segment.let_line_go(line));
-                if reads.is_time(time, segment.changes()) {
+                let changes = segment.changes();
+                history.lease(clock, reads, changes, frames_gone, |line, leased| {
+                    if leased { segment.pass_over(line) } else { segment.let_line_go(line) }
+                });
+                if reads.is_time(time, changes) {
                     lasting.close(me, reads, time, |line| segment.let_line_go(line));
                 }
                 reads.begun().for_each(|open| segment.keep_open(open));
@@ -174,9 +188,17 @@ impl State {
         });
     }
 
+    fn end_leases(&self, me: u32) {
+        let (Some((history, _)), Some(mut reads)) = (&self.history, self.again.of(me)) else { return };
+        translation::touched(|segment| {
+            history.end_leases(&self.clocks.current(me), &mut reads, |line| segment.let_line_go(line));
+        });
+    }
+
     /// The thread ends.
     pub(super) fn end_reads(&self, me: u32) {
         self.close(me);
+        self.end_leases(me);
         if let Some(Mine(reads)) = self.again.threads.get(me as usize) {
             *reads.lock() = nothing_read();
             reads.retire();
@@ -186,7 +208,8 @@ impl State {
     /// In a child, with this thread alone: what it did in its parent races with nothing here.
     pub(super) fn forget_reads(&self, me: u32) {
         if let Some(reads) = self.again.of(me) {
-            translation::touched(|segment| reads.open().iter().for_each(|open| segment.let_line_go(open.line)));
+            let lines = reads.open().iter().map(|open| &open.line).chain(reads.leased());
+            translation::touched(|segment| lines.for_each(|&line| segment.let_line_go(line)));
         }
         for thread in &self.again.threads {
             *thread.0.lock() = nothing_read();

@@ -31,6 +31,11 @@ impl State {
         self.tally.tell(&found.ledger);
     }
 
+    /// Accesses were passed over that may race, of no line in particular.
+    pub(in crate::races) fn say_unsure(&self) {
+        self.found.lock().ledger.append(&[word::UNSURE, 0, 0]);
+    }
+
     /// Tells the launcher what is found meanwhile, in one write: a program may touch each word of a large table by locked
     /// instructions.
     #[inline(always)]

@@ -1,0 +1,49 @@
+//! What the first pass leaves out on a forecast: lulls, frames that are gone, constants.
+//!
+//! Apart from `races.rs`, where the same programs show that no race is lost by that: here it shows that accesses
+//! are passed over at all, and that the pass is done again only where the forecast was wrong.
+
+#[path = "launching/desk.rs"]
+mod desk;
+
+use desk::Desk;
+
+const GUESTS: &str = concat!("-I", env!("CARGO_MANIFEST_DIR"), "/../../guests/races");
+
+/// How often the first pass is done again for each case of a guest.
+fn check(source: &str, cases: &[(&str, usize)]) {
+    let desk = Desk::new();
+    desk.build_with("guest", source, &[GUESTS]);
+    for &(case, again) in cases {
+        assert_eq!(desk.relive(["record", "-q", "--", "./guest", case]).status, Some(0));
+        let told = desk.relive(["races"]).stderr;
+        assert_eq!(told.matches("first replay again").count(), again, "{case}: {told}");
+    }
+}
+
+#[test]
+fn a_frame_that_is_gone_is_passed_over_until_another_thread_comes_there() {
+    check(include_str!("../../../guests/races/frames.c"), &[("lent", 0), ("gone_in_order", 1)]);
+}
+
+#[test]
+fn constants_are_passed_over_unless_they_are_made_writable() {
+    check(include_str!("../../../guests/races/constants.c"), &[("kept", 0), ("protected", 1)]);
+}
+
+/// The sign is a call of `mbstowcs`, which a report names as not observed only where accesses are looked at.
+#[test]
+fn a_lull_is_passed_over_by_timestamps_and_by_the_learnt_order() {
+    let desk = Desk::new();
+    desk.build_with("pool", include_str!("../../../guests/races/pool.c"), &[GUESTS]);
+    desk.relive(["record", "-q", "--", "./pool", "quiet"]);
+    let is_looked_at = |options: &[&str]| {
+        let found = desk.relive([&["races", "-q"], options].concat());
+        assert_eq!(found.status, Some(0), "{found:?}");
+        found.stdout.contains("mbstowcs")
+    };
+    assert!(is_looked_at(&["--segments"]), "who counts segments looks at all of them");
+    assert!(!is_looked_at(&[]));
+    assert_eq!(desk.relive(["replay"]).status, Some(0));
+    assert!(!is_looked_at(&[]));
+}
