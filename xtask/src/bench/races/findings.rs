@@ -145,7 +145,8 @@ pub(super) fn markdown(findings: &[Finding]) -> String {
          `expected.toml`, but for those that can be argued about; {} with a race, {} without. The tests of relive run on \
          the same programs, so relive was made to pass them, the others were not. Runs of each: {}. A race is found \
          if a report names a line whose access races. The other tools run the program \
-         itself and judge the order that happens then; relive replays a recording that it made before.\n\n\
+         itself and judge the order that happens then; relive replays a recording that it made before. The \
+         programs are written so that the same pairs race in every order that they can take.\n\n\
          | tool | races found | missed | reported where there is none | failed |\n|---|---|---|---|---|\n",
         of(true),
         of(false),

@@ -2,7 +2,7 @@
 //!
 //! Apart from `bench/report.rs`, whose tables hold other tools and other figures.
 
-use super::times::{Kernel, LIMIT, Mode, PROGRAMS, Run, VALGRIND_ROUNDS};
+use super::times::{HELGRIND_NEAR, Kernel, LIMIT, Mode, PROGRAMS, Run, VALGRIND_ROUNDS};
 use super::tools::Peer;
 use super::{Measured, findings};
 use crate::bench::report::flat;
@@ -45,7 +45,8 @@ fn heading(measured: &Measured) -> String {
     }
     format!(
         "# What the race detector costs and finds, {} on {}\n\n\
-         {doubts}`{}`, {:.0} minutes. Rounds: {}, with Helgrind and DRD: {}.\n\n\
+         {doubts}`{}`, {:.0} minutes. Rounds: {}, with Helgrind and DRD: {}; with Helgrind all of them where it took \
+         less than {HELGRIND_NEAR} times as long as `relive races` in those.\n\n\
          - machine: {} × {}, Linux {}\n- tools: {}; {}\n\
          - revision {}, load average before {}, after {}\n\n\
          Processor time, user and system, of all processes of a command, over that of the program itself in the same \

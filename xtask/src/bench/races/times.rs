@@ -6,6 +6,7 @@
 
 use super::tools::{Build, Peer, RACES};
 use crate::bench::alone::{self, Ended};
+use crate::bench::statistics::median;
 use crate::bench::{Options, Place};
 use std::path::Path;
 use std::process::Command;
@@ -15,6 +16,8 @@ use std::time::Duration;
 pub(super) const LIMIT: Duration = Duration::from_secs(240);
 /// Rounds in which Valgrind's tools run: they take most of the time, and are far off.
 pub(super) const VALGRIND_ROUNDS: usize = 3;
+/// Where Helgrind took less than so many times as long as we in those, it runs in all rounds: the bar is near.
+pub(super) const HELGRIND_NEAR: f64 = 15.0;
 
 /// A program and its two sizes.
 #[derive(Debug)]
@@ -157,7 +160,8 @@ pub(super) fn measure(bench: Bench<'_>) -> Kernel {
     let mut kernel = Kernel { name: program.name, bar: program.bar, rounds: Vec::new(), remarks: Vec::new() };
     for round in 0..bench.options.runs {
         let mut runs = Vec::new();
-        for mode in Mode::ROUND.into_iter().filter(|mode| bench.takes_part(*mode, round)) {
+        let is_near = kernel.is_near_helgrind();
+        for mode in Mode::ROUND.into_iter().filter(|mode| bench.takes_part(*mode, round, is_near)) {
             eprintln!("{}, round {} of {}: {mode:?}", program.name, round + 1, bench.options.runs);
             match bench.run(mode) {
                 Ok((run, remark)) => {
@@ -178,6 +182,12 @@ pub(super) fn measure(bench: Bench<'_>) -> Kernel {
 }
 
 impl Kernel {
+    /// Whether Helgrind was near in the rounds that all kernels have.
+    fn is_near_helgrind(&self) -> bool {
+        let (ratios, _) = self.ratios(Mode::SmallPeer(Peer::Helgrind), Mode::SmallRaces, |run| run.cpu);
+        ratios.get(..VALGRIND_ROUNDS).is_some_and(|first| median(first) < HELGRIND_NEAR)
+    }
+
     /// Notes what was not noted before.
     fn remark(&mut self, remark: Option<String>) {
         if let Some(remark) = remark.filter(|remark| !self.remarks.contains(remark)) {
@@ -188,11 +198,13 @@ impl Kernel {
 }
 
 impl Bench<'_> {
-    fn takes_part(&self, mode: Mode, round: usize) -> bool {
+    fn takes_part(&self, mode: Mode, round: usize, is_near: bool) -> bool {
         match mode {
             Mode::Peer(peer) => self.peers.contains(&peer),
-            Mode::SmallPeer(peer) => self.peers.contains(&peer) && round < VALGRIND_ROUNDS,
-            Mode::SmallNative | Mode::SmallRaces => round < VALGRIND_ROUNDS,
+            Mode::SmallPeer(peer) => {
+                self.peers.contains(&peer) && (round < VALGRIND_ROUNDS || is_near && peer == Peer::Helgrind)
+            }
+            Mode::SmallNative | Mode::SmallRaces => round < VALGRIND_ROUNDS || is_near,
             _ => true,
         }
     }
