@@ -78,7 +78,7 @@ impl Block {
                 // What comes before it runs; whether this one is ever reached nobody knows yet.
                 Err(_) if block.count > 0 => break,
                 // An instruction whose end can't be read faults natively as it should.
-                Err(Refusal::Invalid) if length < LONGEST => return Err(Error::Unreadable { ip: start }),
+                Err(Refusal::Invalid) if length < LONGEST => return Err(Error::NotExecutable { ip: start }),
                 Err(why) => return Err(Error::Refused { ip: start, why }),
             };
             (block.instructions[block.count], block.flows[block.count]) = (instruction, flow);

@@ -14,12 +14,13 @@ pub enum Error {
         /// What it does.
         why: Refusal,
     },
-    /// Nothing can be read where the program wants to go.
+    /// Nothing can be read where the program wants to go. It may run all the same: pages can be mapped to be executed only,
+    /// and the kernel's `vsyscall` page is.
     Unreadable {
         /// The address.
         ip: u64,
     },
-    /// What is where the program wants to go may not be executed: it faults there.
+    /// What is where the program wants to go may not be executed, or not to its end: it faults there.
     NotExecutable {
         /// The address.
         ip: u64,
@@ -70,7 +71,7 @@ impl fmt::Display for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Refused { ip, why } => write!(f, "not translated at {ip:#x}: {why}"),
-            Self::Unreadable { ip } => write!(f, "no code at {ip:#x}"),
+            Self::Unreadable { ip } => write!(f, "the code at {ip:#x} can't be read"),
             Self::NotExecutable { ip } => write!(f, "what is at {ip:#x} may not be executed"),
             Self::CodeFull => f.write_str("the code cache is full"),
             Self::DataFull => f.write_str("the translator's data memory is full"),

@@ -87,7 +87,7 @@ impl Host for Process {
 
     fn lost(&self, ip: u64, why: Error) {
         // A jump to nowhere ends in the fault that the program would have had.
-        if matches!(why, Error::NotExecutable { .. } | Error::Unreadable { .. }) {
+        if matches!(why, Error::NotExecutable { .. }) {
             return;
         }
         if LOST.fetch_add(1, Ordering::Relaxed) == 0 {

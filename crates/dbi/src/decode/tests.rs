@@ -95,7 +95,7 @@ fn the_end_of_readable_memory_ends_a_block() {
     // The second instruction is cut.
     let block = Block::read(&Bytes(&[0x90, 0xE8, 0]), START).expect("the first instruction");
     assert_eq!((block.instructions().len(), block.end()), (1, START + 1));
-    assert_eq!(Block::read(&Bytes(&[0xE8, 0]), START).err(), Some(Error::Unreadable { ip: START }));
+    assert_eq!(Block::read(&Bytes(&[0xE8, 0]), START).err(), Some(Error::NotExecutable { ip: START }));
 }
 
 proptest! {
@@ -116,7 +116,7 @@ proptest! {
                 }
                 prop_assert_eq!(block.end(), ip);
             }
-            Err(Error::Refused { ip, .. } | Error::Unreadable { ip }) => prop_assert_eq!(ip, START),
+            Err(Error::Refused { ip, .. } | Error::Unreadable { ip } | Error::NotExecutable { ip }) => prop_assert_eq!(ip, START),
             Err(other) => prop_assert!(false, "{}", other),
         }
     }
