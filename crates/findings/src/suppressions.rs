@@ -187,7 +187,11 @@ pub fn suggestion(stacks: [&[Frame]; 2], variable: Option<&str>) -> Option<Strin
     let rule = |kind: RuleKind, what: &str| format!("{}:^{what}$", kind.name());
     // An access of a function itself hides no more than this function's; a call from it, everything below it.
     let itself = |side: &&Side<'_>| side.kind == RuleKind::RaceTop;
-    let named = |side: &Side<'_>| Some(rule(side.kind, &places::plain(side.frame.function.as_deref()?)));
+    let named = |side: &Side<'_>| {
+        let name = places::plain(side.frame.function.as_deref()?);
+        // So each lambda of C++ is called.
+        (name != "operator()").then(|| rule(side.kind, &name))
+    };
     let placed = |side: &Side<'_>| rule(side.kind, &places::short_place(side.frame));
     let top = sides().filter(itself).find_map(named);
     let top = top.or_else(|| sides().find(itself).map(placed));

@@ -135,7 +135,9 @@ fn random_bytes_become_valid_code_or_an_error() {
                 // SAFETY: nobody ever ran in this cache.
                 unsafe { cache.empty() };
             }
-            Err(Error::Refused { ip, .. } | Error::Unreadable { ip } | Error::NotExecutable { ip }) => prop_assert_eq!(ip, start),
+            Err(Error::Refused { ip, .. } | Error::Unreadable { ip } | Error::NotExecutable { ip }) => {
+                prop_assert_eq!(ip, start);
+            }
             Err(other) => prop_assert!(false, "{}", other),
         }
         Ok(())

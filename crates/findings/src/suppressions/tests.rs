@@ -107,7 +107,9 @@ fn what_is_suggested_hides_the_race_and_not_its_neighbour() {
     let main = Frame { line: Some(7), ..frame("main", "/src/main.cc", "/opt/program") };
     let start = frame("start_thread", "", "/lib/libc.so.6");
     let bare = Frame { offset: 0x1196, ..frame("", "", "/opt/stripped.so") };
-    let cases: [(Vec<Frame>, Option<&str>, &str); 7] = [
+    let lambda = Frame { line: Some(3), ..frame("operator()", "/src/main.cc", "/opt/program") };
+    let cases: [(Vec<Frame>, Option<&str>, &str); 8] = [
+        (vec![lambda.clone(), start.clone()], None, "race_top:^main.cc:3$"),
         (vec![own.clone(), main.clone()], None, "race_top:^store::put$"),
         (vec![libc.clone(), own.clone(), main.clone()], None, "race:^store::put$"),
         (vec![libc.clone(), own.clone(), main.clone()], Some("table"), "race:^table$"),
@@ -121,6 +123,7 @@ fn what_is_suggested_hides_the_race_and_not_its_neighbour() {
     let others = [
         vec![frame("store::put_all(int)", "/src/store.cc", "/opt/program"), start.clone()],
         vec![neighbour, start.clone()],
+        vec![Frame { line: Some(4), ..lambda }, start.clone()],
         vec![libc.clone(), Frame { line: Some(8), ..main }],
     ];
     for (stack, variable, expected) in cases {
