@@ -14,6 +14,8 @@ use core::ops::Range;
 use relive_sys::lock::Lock;
 use relive_sys::lookup::next_symbol;
 use relive_sys::maps;
+use relive_sys::outside::jumps;
+use relive_sys::start::PIECES;
 
 /// Files whose code is not looked at, by the beginnings of their names.
 const RUNTIME: &[&[u8]] =
@@ -172,6 +174,9 @@ impl Known {
 
 /// Whether accesses of the instruction at `ip` count.
 pub(super) fn is_observed(ip: u64) -> bool {
+    // A piece of ours is whose code it stands for: one wipes the stack behind the loader.
+    let original = PIECES.contains(&(ip as usize)).then(|| jumps::original(ip as usize)).flatten();
+    let ip = original.map_or(ip, |place| place as u64);
     let mut known = KNOWN.lock();
     let known = &mut *known;
     known.counts(ip) || known.function(ip).is_some_and(|counted| counted != Counted::Nothing)
