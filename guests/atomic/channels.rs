@@ -3,8 +3,14 @@
 
 use std::sync::{Arc, Condvar, Mutex, OnceLock, mpsc};
 use std::thread;
+use std::time::{Duration, SystemTime};
 
 static FIRST: OnceLock<usize> = OnceLock::new();
+
+/// One of the rounds, by the clock. A thread pauses there, or it may be through with all of them before the next one is made.
+fn one_of(rounds: usize) -> usize {
+    SystemTime::UNIX_EPOCH.elapsed().map_or(0, |time| time.subsec_micros() as usize % rounds)
+}
 
 fn main() {
     let mut arguments = std::env::args().skip(1).map(|text| text.parse::<usize>().expect("a number"));
@@ -16,7 +22,11 @@ fn main() {
             let (sender, shared) = (sender.clone(), Arc::clone(&shared));
             thread::spawn(move || {
                 FIRST.get_or_init(|| who);
+                let pause = one_of(rounds);
                 for round in 0..rounds {
+                    if round == pause {
+                        thread::sleep(Duration::from_millis(2));
+                    }
                     let mut state = shared.0.lock().expect("nobody panics");
                     state.0 = state.0.wrapping_mul(31).wrapping_add(who as u64);
                     drop(state);

@@ -5,7 +5,7 @@
 #include <stdio.h>
 #include <time.h>
 
-enum { ROWS = 256, LINE = 64 };
+enum { ROWS = 256, LINE = 64, STEPS = 100000000 };
 
 static long rows[ROWS * LINE / sizeof(long)];
 static int flag;
@@ -26,8 +26,13 @@ static void *late(void *argument)
         ALL
     }
     long looks = 0;
-    while (ANEW(flag) == 0)
-        looks++;
+    // On a busy machine a replay's thread may catch the moment at which it is set; but not twice, so long apart.
+    for (volatile int seen = 0; seen < 2; seen++) {
+        for (long step = seen * STEPS; step > 0; step--)
+            __asm__ volatile("");
+        while (ANEW(flag) == 0)
+            looks++;
+    }
     printf("%ld after %s looks\n", sum, looks > 1000 ? "many" : "few");
     return argument;
 }
