@@ -28,7 +28,9 @@
 //! for such accesses, which all blocks share.
 
 use crate::classify::Piece;
-use crate::layout::{BYTE_MASK, INDEX_MASK, LINE_BITS, WRITTEN_BIT, begin, ones, plain_at, span_word, tool, word};
+use crate::layout::{
+    BYTE_MASK, INDEX_MASK, LINE_BITS, PLAIN_COUNT, WRITTEN_BIT, begin, ones, plain_at, span_word, tool, word,
+};
 use crate::processor::Bits;
 use crate::routines::Routine;
 use crate::segment::LockedBytes;
@@ -366,7 +368,7 @@ fn log_plain(code: &mut Assembler<'_>, borrowed: &Borrowed, third: Gpr) -> [Forw
     code.copy(bits, address);
     code.shift_right(bits, PLACE_BITS as u8);
     code.copy(third, bits);
-    code.and_short(third, word::PLAIN_COUNT as u32 - 1);
+    code.and_short(third, PLAIN_COUNT as u32 - 1);
     code.compare(bits, plain_at(third));
     let unknown = code.jump_if(Condition::NotEqual);
     code.load(third, tool(word::LOG_NEXT));

@@ -1,6 +1,7 @@
 //! Where a thread's shadow and logs are, seen from the address that gs holds.
 //!
 //! ```text
+//! plain        places where no line is special, by their lowest bits
 //! area         the translator's, with the tool's words
 //! touched      a bit for each byte: read or written
 //! gap          a page that stays zero
@@ -39,11 +40,15 @@ const SHADOW_BYTES: usize = 1 << (WINDOW_BITS - 3);
 pub(crate) const WRITTEN_BIT: u8 = WINDOW_BITS as u8 - 2;
 const GAP_BYTES: usize = 4096;
 /// Room for the lines of a segment: eight gigabytes of them.
-const LOG_BYTES: usize = 1 << 30;
+pub(crate) const LOG_BYTES: usize = 1 << 30;
 /// Keys that are remembered.
 pub(crate) const RECENT: usize = 1024;
 const LOCKED_LOG_BYTES: usize = 1 << 20;
 
+/// Places where no line is watched or contested, as far as the thread knows in this segment. Heaps of threads lie a
+/// multiple of many places apart: with few of these they would put each other out at each lock.
+pub(crate) const PLAIN_COUNT: usize = 512;
+pub(crate) const PLAIN: isize = -8 * PLAIN_COUNT as isize;
 pub(crate) const TOUCHED: isize = AREA_BYTES as isize;
 const WRITTEN: isize = TOUCHED + (1 << WRITTEN_BIT) + ASKEW;
 /// What is between the two words of a line beside that power of two: with the same lowest bits, and so the same set and
@@ -58,7 +63,7 @@ pub(crate) const LOCKED_LOG_END: isize = LOCKED_LOG + LOCKED_LOG_BYTES as isize;
 
 /// What each thread needs around its area; the last bytes are another gap.
 pub(crate) const RESERVE: Reserve =
-    Reserve { before: 0, behind: (1 << WRITTEN_BIT) + ASKEW as usize + SHADOW_BYTES + GAP_BYTES };
+    Reserve { before: PLAIN.unsigned_abs(), behind: (1 << WRITTEN_BIT) + ASKEW as usize + SHADOW_BYTES + GAP_BYTES };
 
 const _: () = assert!(LOCKED_LOG_END <= WRITTEN && WINDOW_BITS < 40);
 const _: () = assert!(ASKEW % 64 == 0 && ASKEW % 4096 != 0, "whole lines, and not the same place in a page");
@@ -99,11 +104,8 @@ pub(crate) mod word {
     pub(crate) const LAST_WITH_BYTES: usize = SPANS + SPAN_COUNT;
     /// How often the thread came to each of the instructions that are counted.
     pub(crate) const PASSES: usize = LAST_WITH_BYTES + 1;
-    /// Places, by their lowest bits, where no line is watched or contested as far as the thread knows in this segment.
-    pub(crate) const PLAIN: usize = PASSES + crate::COUNTED;
-    pub(crate) const PLAIN_COUNT: usize = 16;
-    /// What the tables' count of changes was then.
-    pub(crate) const CHANGES: usize = PLAIN + PLAIN_COUNT;
+    /// What the tables' count of changes was when all [plain](super::PLAIN) places were last forgotten.
+    pub(crate) const CHANGES: usize = PASSES + crate::COUNTED;
     /// From where to where the library's code is whose functions are followed.
     pub(crate) const LIBRARY: usize = CHANGES + 1;
     pub(crate) const LIBRARY_END: usize = LIBRARY + 1;
@@ -151,7 +153,7 @@ pub(crate) const fn tool(word: usize) -> Operand {
 
 /// Where a place with these lowest bits is noted as plain.
 pub(crate) fn plain_at(low: Gpr) -> Operand {
-    Operand::area_indexed(low, 8, relive_dbi::tool_offset(word::PLAIN))
+    Operand::area_indexed(low, 8, PLAIN as i32)
 }
 
 /// `count` bits, the lowest ones; 64 at most.

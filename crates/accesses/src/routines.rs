@@ -9,7 +9,7 @@ pub(crate) mod run;
 
 use crate::calls::FLOATING;
 use crate::check::{Manner, fetch_for, index_of, line_at, to_written, written_at};
-use crate::layout::{BYTE_MASK, INDEX_MASK, LINE_BITS, RECENT, plain_at, span_word, tool, word};
+use crate::layout::{BYTE_MASK, INDEX_MASK, LINE_BITS, PLAIN_COUNT, RECENT, plain_at, span_word, tool, word};
 use crate::processor::Bits;
 use crate::tables::{FILTER_BITS, PLACE_BITS, SOME_CONTESTED, SOME_WATCHED};
 use crate::what::{Class, Kind, What};
@@ -214,7 +214,7 @@ fn note_plain(code: &mut Assembler<'_>) {
     code.copy(TEMPORARY, ADDRESS);
     code.shift_right(TEMPORARY, PLACE_BITS as u8);
     code.copy(OTHER, TEMPORARY);
-    code.and_short(OTHER, word::PLAIN_COUNT as u32 - 1);
+    code.and_short(OTHER, PLAIN_COUNT as u32 - 1);
     code.store(plain_at(OTHER), TEMPORARY);
     code.bind(watched);
 }

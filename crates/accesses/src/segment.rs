@@ -4,11 +4,15 @@
 //! Apart from the emitted code, which does the same for nearly all accesses.
 
 use crate::Later;
-use crate::layout::{LINE_BITS, LOCKED_LOG, LOG, LOG_END, RECENT, RECENT_KEYS, index, ones, touched, word, written};
+use crate::layout::{
+    LINE_BITS, LOCKED_LOG, LOG, LOG_BYTES, LOG_END, PLAIN, PLAIN_COUNT, RECENT, RECENT_KEYS, index, ones, touched,
+    word, written,
+};
 use crate::stored::Stored;
-use crate::tables::PLACE_BITS;
 use crate::what::Kind;
 use crate::{Accesses, Sink};
+use core::cell::Cell;
+use core::hint::select_unpredictable;
 use core::sync::atomic::{Ordering, compiler_fence};
 use relive_dbi::{Context, ToolMemory};
 use relive_race::Line;
@@ -16,10 +20,14 @@ use relive_race::Line;
 /// In the log: the next two words are the bytes read and written of this line, which has no shadow.
 pub(crate) const WITH_BYTES: u64 = 1 << 63;
 
-/// How far ahead of the line that is taken, in bytes of the log, the shadow is fetched.
-const AHEAD: isize = 16 * 8;
-/// From so many bytes of the log on that is worth it: what a short segment touched is still at hand.
-const LONG: isize = 512 * 8;
+/// How far ahead of the line that is taken, in words of the log, the shadow is fetched.
+const AHEAD: usize = 16;
+/// From so many words of the log on that is worth it: what a short segment touched is still at hand.
+const LONG: u64 = 512;
+/// Most short segments have no more lines.
+const FEW: usize = 8;
+/// Lines of the window.
+const LINES: usize = index(u64::MAX) as usize + 1;
 
 /// Words of the longest entry of the log.
 pub(crate) const ENTRY_WORDS: u64 = 3;
@@ -88,25 +96,45 @@ impl<S: Sink> Segment<'_, '_, '_, S> {
 
     /// Takes each line that was touched, in the order of first touches, and begins a new segment. A line may come twice,
     /// with other bytes, where memory of the process shares its index. Costs a few nanoseconds a line.
-    pub fn take(&mut self, mut each: impl FnMut(Line)) {
-        let count = (self.memory.word(word::LOG_NEXT) - self.log()) as isize;
-        let mut at = LOG;
-        let mut claimed = None;
-        let fetched = if count < LONG { 0 } else { LOG + count - AHEAD };
-        while at < LOG + count {
-            let entry = self.memory.load(at);
-            if at < fetched {
-                let index = index(self.memory.load(at + AHEAD));
-                self.memory.prefetch(touched(index));
-                self.memory.prefetch(written(index));
+    #[inline(always)]
+    pub fn take(&mut self, each: impl FnMut(Line)) {
+        self.take_fetching(if self.lines() < LONG { usize::MAX } else { AHEAD }, each);
+    }
+
+    /// The same for who knows that they are few.
+    #[inline(always)]
+    pub fn take_few(&mut self, each: impl FnMut(Line)) {
+        // Of a line that was only read nobody has looked at the written bits. What stands behind the log's end does no harm.
+        for entry in self.memory.words::<FEW>(LOG) {
+            self.memory.prefetch(written(index(entry.get())));
+        }
+        self.take_fetching(usize::MAX, each);
+    }
+
+    /// The shadow is fetched ahead as long as more words of the log are left than `fetched`.
+    #[inline(always)]
+    fn take_fetching(&mut self, fetched: usize, mut each: impl FnMut(Line)) {
+        let (memory, tables) = (&*self.memory, self.accesses.tables);
+        let mut log = &memory.words::<{ LOG_BYTES / 8 }>(LOG)[..self.lines() as usize];
+        let shadow = Shadow::of(memory);
+        while let Some((entry, rest)) = log.split_first() {
+            let entry = entry.get();
+            if rest.len() > fetched {
+                let index = index(rest[AHEAD].get());
+                memory.prefetch(touched(index));
+                memory.prefetch(written(index));
             }
-            at += 8;
-            if entry & WITH_BYTES != 0 {
-                let number = (entry & !WITH_BYTES) >> LINE_BITS;
-                each(Line { number, read: self.memory.load(at), written: self.memory.load(at + 8) });
-                at += 16;
+            log = rest;
+            let (read, written) = if entry & WITH_BYTES == 0 {
+                tables.claim(entry);
+                shadow.take(entry)
             } else {
-                self.take_line(entry, &mut claimed, &mut each);
+                log = &rest[ENTRY_WORDS as usize - 1..];
+                (rest[0].get(), rest[1].get())
+            };
+            // A line whose logging was interrupted by a signal is there twice.
+            if read | written != 0 {
+                each(Line { number: (entry & !WITH_BYTES) >> LINE_BITS, read, written });
             }
         }
         self.memory.set_word(word::LOG_NEXT, self.log());
@@ -147,27 +175,9 @@ impl<S: Sink> Segment<'_, '_, '_, S> {
         self.memory.store(written(index), 0);
     }
 
-    #[inline]
-    fn take_line(&mut self, entry: u64, claimed: &mut Option<u64>, each: &mut impl FnMut(Line)) {
-        let index = index(entry);
-        let (all, changed) = (self.memory.load(touched(index)), self.memory.load(written(index)));
-        // A line whose logging was interrupted by a signal is there twice.
-        if all != 0 {
-            self.memory.store(touched(index), 0);
-            // The page of a line that is only read stays the kernel's page of zeros.
-            if changed != 0 {
-                self.memory.store(written(index), 0);
-            }
-            if *claimed != Some(entry >> PLACE_BITS) {
-                self.accesses.tables.claim(entry);
-                *claimed = Some(entry >> PLACE_BITS);
-            }
-            each(Line { number: entry >> LINE_BITS, read: all & !changed, written: changed });
-        }
-    }
-
     /// Takes what locked instructions touched since this was last called. The same bytes may come more than once, but
     /// seldom do.
+    #[inline]
     pub fn take_locked(&mut self, mut each: impl FnMut(LockedBytes)) {
         let begin = self.memory.address().wrapping_add_signed(LOCKED_LOG as i64);
         let count = (self.memory.word(word::LOCKED_NEXT) - begin) as isize;
@@ -297,21 +307,45 @@ impl<S: Sink> Segment<'_, '_, '_, S> {
     }
 }
 
+/// The bits of all lines, by their indices.
+struct Shadow<'m> {
+    touched: &'m [Cell<u64>; LINES],
+    written: &'m [Cell<u64>; LINES],
+}
+
+impl<'m> Shadow<'m> {
+    #[inline(always)]
+    fn of(memory: &'m ToolMemory<'_>) -> Self {
+        Self { touched: memory.words(touched(0)), written: memory.words(written(0)) }
+    }
+
+    /// Bytes only read, and written, of the line with this address, which has none from here on.
+    #[inline(always)]
+    fn take(&self, address: u64) -> (u64, u64) {
+        let index = index(address) as usize;
+        let (touched, written) = (&self.touched[index], &self.written[index]);
+        let (all, changed) = (touched.replace(0), written.get());
+        // The page of a line that is only read stays the kernel's page of zeros.
+        select_unpredictable(changed == 0, touched, written).set(0);
+        (all & !changed, changed)
+    }
+}
+
 /// What is new of the first of such lines that has something. Hardly any has: by itself this loop stays in registers.
 #[inline(never)]
 fn first_news(memory: &ToolMemory<'_>, lines: &mut impl Iterator<Item = (u64, u64)>) -> Option<Line> {
-    const LINES: usize = index(u64::MAX) as usize + 1;
-    let (touched, written) = (memory.words::<LINES>(touched(0)), memory.words::<LINES>(written(0)));
+    let shadow = Shadow::of(memory);
     lines.find_map(|(number, kept)| {
         let index = index(number << LINE_BITS) as usize;
-        let (all, changed) = (touched(index), written(index));
+        let (all, changed) = (shadow.touched[index].get(), shadow.written[index].get());
         (all ^ kept | changed != 0).then_some(Line { number, read: all & !changed & !kept, written: changed })
     })
 }
 
 /// No place is known to be plain: there is none with this number.
+#[cold]
 pub(crate) fn forget_plain(memory: &mut ToolMemory<'_>) {
-    (0..word::PLAIN_COUNT).for_each(|place| memory.set_word(word::PLAIN + place, u64::MAX));
+    (0..PLAIN_COUNT as isize).for_each(|place| memory.store(PLAIN + 8 * place, u64::MAX));
 }
 
 const _: () = assert!(LOG_END > LOG);

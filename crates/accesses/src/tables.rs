@@ -99,12 +99,14 @@ impl Tables {
     }
 
     /// Whether `address` is in a contested place that was not one before.
+    #[inline(always)]
     pub(crate) fn claim(&self, address: u64) -> bool {
-        let place = place_of(address);
-        let owner = (address >> WINDOW_BITS) as u16 + 1;
-        if self.owners[place].load(Relaxed) == owner {
-            return false;
-        }
+        let (place, owner) = (place_of(address), (address >> WINDOW_BITS) as u16 + 1);
+        self.owners[place].load(Relaxed) != owner && self.claim_for(place, owner)
+    }
+
+    #[cold]
+    fn claim_for(&self, place: usize, owner: u16) -> bool {
         match self.owners[place].compare_exchange(0, owner, Relaxed, Relaxed) {
             Err(other) if other != owner && other != CONTESTED => {
                 self.owners[place].store(CONTESTED, Relaxed);

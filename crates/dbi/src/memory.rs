@@ -6,6 +6,7 @@
 
 use crate::area::{AREA_BYTES, TOOL_WORDS, WORDS};
 use core::arch::x86_64::{_MM_HINT_T0, _mm_prefetch};
+use core::cell::Cell;
 use core::marker::PhantomData;
 use core::ptr::NonNull;
 
@@ -121,19 +122,17 @@ impl ToolMemory<'_> {
         unsafe { self.place(offset).read() }
     }
 
-    /// Loads one of the `N` words from `offset` on by its index: for loops, which then need not ask where the reserve ends.
+    /// The `N` words from `offset` on: for loops, which then need not ask where the reserve ends.
     ///
     /// # Panics
-    /// As [`Self::load`], and if the words do not lie behind the area, or an index is not below `N`.
+    /// As [`Self::load`], and if the words do not lie behind the area.
     #[inline]
-    pub fn words<const N: usize>(&self, offset: isize) -> impl Fn(usize) -> u64 {
+    pub fn words<const N: usize>(&self, offset: isize) -> &[Cell<u64>; N] {
         let first = self.place(offset);
         assert!(offset > 0 && first < self.place(offset + 8 * (N as isize - 1)), "words side by side behind the area");
-        move |index| {
-            assert!(index < N, "one of those words");
-            // SAFETY: between the first and the last of them, which both lie in the reserve behind the area.
-            unsafe { first.add(index).read() }
-        }
+        // SAFETY: the first and the last of them lie in the reserve behind the area, which is this borrow's; and there are no
+        // references to it but to cells.
+        unsafe { first.cast().as_ref() }
     }
 
     /// Says that the word at `offset` will soon be needed. Nothing happens where there is none.

@@ -173,7 +173,7 @@ impl Clocks {
     ///
     /// Returns the segment that ended, if all that was left at the object is known to whoever [knows](Clock::knows) it:
     /// until another release there, an acquire of such a thread would change nothing.
-    #[inline]
+    #[inline(always)]
     pub fn release(&self, thread: u32, key: u64) -> Option<Epoch> {
         self.release_of(&mut self.objects.make(key), thread)
     }

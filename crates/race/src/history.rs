@@ -107,11 +107,48 @@ impl<'m, H: Host> History<'m, H> {
         self.check_each(clock, lines, Some(reads), report);
     }
 
+    /// [`History::check`] of one line, which has some bytes and whose cell was fetched long ago: for short segments, where
+    /// gathering their lines would cost as much as checking them.
+    #[inline(always)]
+    pub fn check_one(&self, clock: &Clock, line: Line, report: &mut impl FnMut(Race)) {
+        let newer = Entry::access(clock.epoch(), line.read, line.written);
+        let home = self.memory.home(line.number).lock(&self.host);
+        let ends = |old: Entry| {
+            !old.is_free()
+                && (self.memory.all_know(old.epoch()) || old.is_covered_by(newer) && clock.knows(old.epoch()))
+        };
+        if !home.renew(line.number, newer, ends) {
+            self.visit_from(home, clock, line.number, (line.read, line.written), report);
+        }
+    }
+
+    #[cold]
+    #[inline(never)]
+    fn visit_from(
+        &self,
+        home: Held<'m>,
+        clock: &Clock,
+        line: u64,
+        (read, written): (u64, u64),
+        report: &mut impl FnMut(Race),
+    ) {
+        let newer = Entry::access(clock.epoch(), read, written);
+        let cell = self.memory.claim_from(home, line, &self.untouched, &self.host);
+        self.visit_in(cell, clock, line, newer, &mut Lasts::Never, report);
+    }
+
     /// A segment reads further bytes of a line, and its thread has reads of the line that last: of those bytes, too.
     pub fn check_more(&self, clock: &Clock, more: Open, reads: &mut Reads, report: &mut impl FnMut(Race)) {
         let newer = Entry::access(clock.epoch(), more.bytes, 0);
         self.visit(clock, more.line, newer, &mut Lasts::Already, report);
         reads.go_on(more);
+    }
+
+    /// Behind the check of a segment's lines: whether reads of its thread may have begun to last or have to end, or leases.
+    /// Else [`History::lease`] and what goes with it can be left out.
+    #[inline(always)]
+    pub fn is_due(&self, clock: &Clock, reads: &Reads, changes: u64) -> bool {
+        !reads.leased().is_empty() || reads.is_due(&self.lasting, clock.epoch().time(), changes)
     }
 
     /// The reads that last.
@@ -158,10 +195,22 @@ impl<'m, H: Host> History<'m, H> {
     /// Holds an access against what its line remembers, and remembers it.
     #[inline]
     fn visit(&self, clock: &Clock, line: u64, newer: Entry, lasts: &mut Lasts<'_>, report: &mut impl FnMut(Race)) {
-        if newer.is_gone() {
-            return;
+        if !newer.is_gone() {
+            self.visit_in(self.memory.claim(line, &self.untouched, &self.host), clock, line, newer, lasts, report);
         }
-        let mut cell = self.memory.claim(line, &self.untouched, &self.host);
+    }
+
+    /// The same by who holds the line's cell.
+    #[inline(always)]
+    fn visit_in(
+        &self,
+        mut cell: Held<'m>,
+        clock: &Clock,
+        line: u64,
+        newer: Entry,
+        lasts: &mut Lasts<'_>,
+        report: &mut impl FnMut(Race),
+    ) {
         if newer.written != 0 {
             if cell.note_write() {
                 let bytes = (newer.written, newer.is_free());

@@ -352,16 +352,18 @@ pub(crate) fn access(access: &Access) -> bool {
 pub(crate) trait Touched {
     /// How many lines that is, rather more than fewer.
     fn count(&self) -> u64;
-    /// Takes all of it: lines, and ranges that locked instructions touched.
-    fn take_all(&mut self, lines: impl FnMut(&[Line]), locked: impl FnMut(Range<u64>));
+    /// Takes all lines, some at a time.
+    fn take_all(&mut self, lines: impl FnMut(&[Line]));
+    /// Takes the ranges that locked instructions touched.
+    fn take_ranges(&mut self, each: impl FnMut(Range<u64>));
     /// Tells what is new of lines whose reads are kept, and of written ones keeps them no longer. Before the rest is taken.
     fn news(&mut self, kept: &[Open], each: impl FnMut(Line));
     /// Reads are not told any more. When all was taken.
     fn keep_open(&mut self, open: Open);
-    /// They are again.
+    /// Nor is anything else of the line. Likewise.
+    fn lease(&mut self, line: u64);
+    /// All of it is again.
     fn let_line_go(&mut self, line: u64);
-    /// How often memory was mapped so that lines can't be kept.
-    fn changes(&self) -> u64;
 }
 
 /// The calling thread's log is full.

@@ -129,6 +129,19 @@ impl<'m> Held<'m> {
         self.head = self.head >> LIST_SHIFT << LIST_SHIFT | (count as u64) << COUNT_SHIFT;
     }
 
+    /// Remembers an access where that is simplest: the cell is this line's, no reads of it last, and it has one entry, which
+    /// `ends`. Whether a line was read or written is hard to guess, for a processor too: so no branch asks that.
+    #[inline(always)]
+    pub(super) fn renew(&self, line: u64, newer: Entry, ends: impl FnOnce(Entry) -> bool) -> bool {
+        let (word, first) = (self.cell.line.load(Relaxed), &self.cell.entries[0]);
+        let is_so = self.head == 1 << COUNT_SHIFT && word % WRITE == line + 1 && ends(first.load());
+        if is_so {
+            first.store(newer);
+            self.cell.line.store(word.wrapping_add(WRITE * u64::from(newer.written != 0)), Relaxed);
+        }
+        is_so
+    }
+
     /// Remembers an access where that is simple: all entries are in the cell, and one `ends`, or there is room. Those that
     /// do not end are not in conflict with it, or it `knows` their segments. They may stay, although they may be covered,
     /// too: whoever races with what is covered races with this one.

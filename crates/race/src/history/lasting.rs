@@ -48,6 +48,8 @@ impl Often {
 
 /// Lines of a thread whose reads last: it looks through them after each segment.
 const OPEN_MAX: usize = 1024;
+/// While as many lines last each time, a thread looks for further ones only each time in so many.
+const SELDOM: u32 = 16;
 /// Lines that a thread remembers to have read.
 const SEEN: usize = 2048;
 /// Lines of which something is remembered here.
@@ -91,6 +93,10 @@ pub struct Reads {
     since: u64,
     /// Whether it looks for lines that it reads often: in the first segments behind that one only.
     pub(super) is_looking: bool,
+    /// In how many.
+    looks: u64,
+    /// How many lines lasted when it closed them last, and how many times in a row before it was as many.
+    steady: (u32, u32),
     /// How often what may last had changed when it last asked.
     pub(super) changes: u64,
     /// How often reads were ended by others when the thread last asked.
@@ -102,13 +108,31 @@ pub struct Reads {
 impl Reads {
     /// Of a thread that has read nothing. Reads of a line last only where `may_last` says that they may.
     pub fn new(often: Often, may_last: fn(u64) -> bool) -> Self {
-        let (seen, open, begun, leases) = (Vec::new(), Vec::new(), Vec::new(), Leases::default());
-        Self { often, may_last, seen, open, begun, since: 0, is_looking: true, changes: 0, ends: 0, leases }
+        Self {
+            often,
+            may_last,
+            seen: Vec::new(),
+            open: Vec::new(),
+            begun: Vec::new(),
+            since: 0,
+            is_looking: true,
+            looks: often.looking,
+            steady: (0, 0),
+            changes: 0,
+            ends: 0,
+            leases: Leases::default(),
+        }
     }
 
     /// Lines of which the thread does not note those bytes any more.
     pub fn open(&self) -> &[Open] {
         &self.open
+    }
+
+    /// Whether it looks for lines that it reads often. Else [`History::check`](super::History::check) does for it, too.
+    #[inline]
+    pub fn is_looking(&self) -> bool {
+        self.is_looking
     }
 
     /// Lines of which it notes nothing (`leases.rs`), each by its address divided by 64.
@@ -117,9 +141,12 @@ impl Reads {
     }
 
     /// Those that began since this was last called, which from here on belong to [`Reads::open`].
+    #[inline]
     pub fn begun(&mut self) -> impl Iterator<Item = Open> {
         let from = self.open.len();
-        self.open.append(&mut self.begun);
+        if !self.begun.is_empty() {
+            self.open.append(&mut self.begun);
+        }
         self.open[from..].iter().copied()
     }
 
@@ -183,8 +210,27 @@ impl Reads {
     #[inline]
     pub fn is_time(&mut self, time: u64, changes: u64) -> bool {
         let changed = core::mem::replace(&mut self.changes, changes) != changes;
-        self.is_looking = time < self.since + self.often.looking;
+        self.is_looking = time < self.since + self.looks;
         changed || time >= self.since + self.often.segments
+    }
+
+    /// Whether, behind the segment with this number, [`Reads::is_time`] or [`Lasting::take_ended`] may have anything to do.
+    #[inline(always)]
+    pub(super) fn is_due(&self, lasting: &Lasting, time: u64, changes: u64) -> bool {
+        self.is_looking
+            || time >= self.since + self.often.segments
+            || changes != self.changes
+            || lasting.ends.load(Acquire) != self.ends
+    }
+
+    /// It closes what lasts in this segment, and looks anew: where that has brought nothing new, only so long that the
+    /// same lines come again.
+    fn look_anew(&mut self, time: u64) {
+        let count = (self.open.len() + self.begun.len() + self.leases.held.len()) as u32;
+        let is_same = count == self.steady.0 && time >= self.since + self.often.segments;
+        self.steady = (count, if is_same { (self.steady.1 + 1) % SELDOM } else { 0 });
+        self.looks = if self.steady.1 == 0 { self.often.looking } else { self.often.looking.min(self.often.gap) };
+        (self.since, self.is_looking) = (time, true);
     }
 
     /// What lasted was read up to this segment.
@@ -347,7 +393,7 @@ impl Lasting {
 
     /// A thread takes back, in its segment with this number, what lasts of its reads. `each` is told of the lines.
     pub fn close(&self, thread: u32, reads: &mut Reads, time: u64, each: impl FnMut(u64)) {
-        (reads.since, reads.is_looking) = (time, true);
+        reads.look_anew(time);
         if !reads.is_any() {
             return;
         }

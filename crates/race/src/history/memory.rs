@@ -78,8 +78,13 @@ impl<'m> Memory<'m> {
     /// The line's cell. One that belongs to none becomes its own, and remembers who freed it `untouched`.
     #[inline]
     pub(super) fn claim(&self, line: u64, untouched: &Untouched, host: &impl Host) -> Held<'m> {
-        let cell = self.home(line).lock(host);
-        if cell.line() == Some(line) { cell } else { self.look_further(line, cell, untouched, host) }
+        self.claim_from(self.home(line).lock(host), line, untouched, host)
+    }
+
+    /// The same by who holds the cell that the line looks at first.
+    #[inline]
+    pub(super) fn claim_from(&self, home: Held<'m>, line: u64, untouched: &Untouched, host: &impl Host) -> Held<'m> {
+        if home.line() == Some(line) { home } else { self.look_further(line, home, untouched, host) }
     }
 
     #[cold]

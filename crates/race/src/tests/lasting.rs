@@ -166,3 +166,28 @@ fn reads_of_what_was_given_back_do_not_last() {
     let kinds = |kind| is_suspicious(&found) && found.races.iter().any(|race| race.kind == kind);
     assert!(kinds(Kind::Freed) && kinds(Kind::UseAfterFree), "{:?}", found.races);
 }
+
+#[test]
+fn a_write_that_covers_all_that_a_line_remembers_meets_reads_that_last() {
+    // In some of its segments the writer looks for what it reads often, in others it takes the short way.
+    for idle in 0..SOON.segments as usize {
+        let locks = vec![[(0, What::Lock(0)), (0, What::Unlock(0))]; idle].concat();
+        let write = [(0, What::Lock(0)), (0, What::Write(0..8)), (0, What::Unlock(0))];
+        let (found, _) = of(&[&reader(12)[1..], &locks, &write].concat());
+        assert!(found.unsure.contains(&0), "behind {idle} locks");
+    }
+}
+
+#[test]
+fn who_has_found_nothing_for_long_looks_seldom_and_finds_all_the_same() {
+    const OFTEN: Often = Often { enough: 4, gap: 2, segments: 16, looking: 8 };
+    let lasted = |idle: usize, reading: usize| {
+        let locks = vec![[(1, What::Lock(0)), (1, What::Unlock(0))]; idle].concat();
+        let mut all = reader(reading);
+        all.splice(2..2, locks);
+        detect_lasting(CELLS, &events(&all), Some(OFTEN)).lasted
+    };
+    assert!(lasted(0, 48) > 0);
+    assert_eq!(lasted(48, 48), 0);
+    assert!(lasted(48, 16 * 16) > 0);
+}

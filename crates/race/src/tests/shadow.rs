@@ -59,9 +59,16 @@ impl Shadow {
         });
         for line in lines {
             match &mut self.reads {
+                Some(reads) if !reads.is_looking() => history.check_one(clock, line, &mut |race| races.push(race)),
+                None if clock.epoch().time().is_multiple_of(2) => {
+                    history.check_one(clock, line, &mut |race| races.push(race));
+                }
                 Some(reads) => history.check_reads(clock, &[line], reads, &mut |race| races.push(race)),
                 None => history.check(clock, &[line], &mut |race| races.push(race)),
             }
+        }
+        if !self.reads.as_ref().is_some_and(|reads| history.is_due(clock, reads, 0)) {
+            return;
         }
         self.let_ended_go(history, me);
         let Self { reads: Some(reads), kept, room, .. } = self else { return };

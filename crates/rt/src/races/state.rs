@@ -26,7 +26,7 @@ use core::ops::Range;
 use core::sync::atomic::{AtomicPtr, AtomicU64, Ordering};
 use hands::Hands;
 pub(super) use hands::Ordered;
-use relive_accesses::Remembered;
+use relive_accesses::{Remembered, SOON_LINES};
 use relive_order::Kind;
 use relive_race::{Clock, Clocks, History, Line, Touch, pieces};
 use relive_sys::lock::Lock;
@@ -174,6 +174,8 @@ impl State {
             Act::Robust { cell, taken: true } => self.robust.lock().taken(me, key(cell)),
             Act::Robust { cell, taken: false } => self.robust.lock().left(me, key(cell)),
             Act::Done(cell) => self.ended(self.clocks.acquire(me, key(cell))),
+            // So few lines hold nobody up later, and would be handed over twice.
+            Act::Pauses if self.pass == Pass::First && translation::touched_lines() <= SOON_LINES => {}
             Act::Pauses | Act::Waits => {
                 self.settle(me);
                 self.hand_over(me);
@@ -299,12 +301,28 @@ impl State {
     }
 
     /// Holds what the thread did since its last synchronisation against what others did.
+    #[inline(never)]
     fn hand_over(&self, me: u32) {
-        let (segment, lines) = (self.clocks.with_current(me, Clock::epoch).time(), translation::touched_lines());
-        if segment.is_multiple_of(SEGMENTS) || lines >= LONG {
+        self.hand_over_by(me, |clock| self.check(clock));
+    }
+
+    #[inline(always)]
+    fn hand_over_by(&self, me: u32, check: impl FnOnce(&Clock)) {
+        let lines = translation::touched_lines();
+        if lines >= LONG {
+            self.raise(me, self.clocks.with_current(me, Clock::epoch).time(), lines);
+        }
+        let segment = self.clocks.with_current(
+            me,
+            #[inline(always)]
+            |clock| {
+                check(clock);
+                clock.epoch().time()
+            },
+        );
+        if segment.is_multiple_of(SEGMENTS) && lines < LONG {
             self.raise(me, segment, lines);
         }
-        self.clocks.with_current(me, |clock| self.check(clock));
         if self.pass == Pass::Second {
             self.second.lock().flush(true);
         }

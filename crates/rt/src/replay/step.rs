@@ -20,14 +20,17 @@ pub fn at_once(kind: Kind, place: usize, cell: &Cell, effect: impl FnOnce(u32) -
     let Some(thread) = thread::current_if_known() else { return false };
     let r = &thread.replay;
     let or = if kind == Kind::Lock { Else::Next(cell) } else { Else::Held };
+    let is_quiet = r.is_quiet();
     let goes = runtime::process_mode() == Mode::Replay
         && thread.forking.is_none()
-        && (r.is_quiet() || r.has_turn_at_once(kind, or))
+        && (is_quiet || r.has_turn_at_once(kind, or))
         && effect(thread.tid);
     if goes {
         r.stand_at(kind, place);
         races::mutex(kind, cell);
-        thread::current().leave_mutex(kind, cell);
+        // What was asked above holds still: the detector moves no cursor.
+        let thread = thread::current();
+        if is_quiet { thread.replay.step_quietly(kind) } else { thread.step(kind, cell) }
     }
     goes
 }
@@ -54,6 +57,13 @@ impl Thread {
         if !(r.is_plain_by_time() && r.is_far_from_lapses()) {
             return leave_recorded(kind, &[cell], true);
         }
+        self.step(kind, cell);
+    }
+
+    /// The same for a plain event by timestamps that is far from lapses.
+    #[inline(always)]
+    fn step(&mut self, kind: Kind, cell: &Cell) {
+        let r = &self.replay;
         let (time, events, learns) = (r.next_time, r.events + 1, r.rule == Rule::Learning);
         self.check_clock(kind, cell, time);
         if learns {
@@ -81,12 +91,17 @@ impl Replay {
     /// Completes an event by the learnt order of which nothing is recorded. `false` if it is none.
     #[inline(always)]
     pub(super) fn leave_quietly(&mut self, kind: Kind) -> bool {
-        if !self.is_quiet() {
-            return false;
+        let is_quiet = self.is_quiet();
+        if is_quiet {
+            self.step_quietly(kind);
         }
+        is_quiet
+    }
+
+    #[inline(always)]
+    fn step_quietly(&mut self, kind: Kind) {
         self.hash = self.hash.then(kind);
         self.events += 1;
         turn::publish_events(self.slot(), self.events, kind == Kind::Lock);
-        true
     }
 }

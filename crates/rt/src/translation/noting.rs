@@ -179,11 +179,26 @@ pub(crate) fn look_anew() {
 }
 
 /// Has what the calling thread touched in its segment looked at. Natively.
+#[inline(always)]
 pub(crate) fn touched<R>(act: impl FnOnce(&mut Segment<'_, '_, '_, Watcher>) -> R) -> R {
     let engine = noting();
     // SAFETY: the calling thread is attached, and outside of the cache.
     let mut memory = unsafe { engine.tool_memory() };
     act(&mut engine.tool().segment(&mut memory))
+}
+
+/// Takes the lines that the calling thread touched, which are few. Natively.
+#[inline(always)]
+pub(crate) fn take_few(each: impl FnMut(Line)) {
+    let engine = noting();
+    // SAFETY: as in `touched`.
+    engine.tool().segment(&mut unsafe { engine.tool_memory() }).take_few(each);
+}
+
+/// How often memory was mapped so that lines can't be kept.
+#[inline(always)]
+pub(crate) fn changes() -> u64 {
+    TABLES.changes()
 }
 
 /// Whether reads of a line may be kept: nothing else shares its bits.
@@ -234,11 +249,15 @@ impl Touched for Segment<'_, '_, '_, Watcher> {
         self.lines()
     }
 
-    fn take_all(&mut self, lines: impl FnMut(&[Line]), mut locked: impl FnMut(Range<u64>)) {
+    fn take_all(&mut self, lines: impl FnMut(&[Line])) {
         let mut batch = Batch::to(lines);
         self.take(|line| batch.push(line));
         batch.give();
-        self.take_locked(|bytes| locked(bytes.address..bytes.address + u64::from(bytes.bytes)));
+    }
+
+    #[inline(always)]
+    fn take_ranges(&mut self, mut each: impl FnMut(Range<u64>)) {
+        self.take_locked(|bytes| each(bytes.address..bytes.address + u64::from(bytes.bytes)));
     }
 
     fn news(&mut self, kept: &[Open], each: impl FnMut(Line)) {
@@ -249,12 +268,12 @@ impl Touched for Segment<'_, '_, '_, Watcher> {
         self.keep(open.line, open.bytes);
     }
 
-    fn let_line_go(&mut self, line: u64) {
-        self.let_go(line);
+    fn lease(&mut self, line: u64) {
+        self.pass_over(line);
     }
 
-    fn changes(&self) -> u64 {
-        TABLES.changes()
+    fn let_line_go(&mut self, line: u64) {
+        self.let_go(line);
     }
 }
 

@@ -38,7 +38,11 @@ pub(in crate::races) extern "C" fn locks(cell: usize) {
 /// It unlocks it. Natively.
 pub(in crate::races) extern "C" fn unlocks(cell: usize) {
     within(cell, |state, me, cell, key| {
-        state.hand_over(me);
+        state.hand_over_by(
+            me,
+            #[inline(always)]
+            |clock| state.check_here(clock),
+        );
         hints::released(cell, state.clocks.release(me, key));
     });
 }

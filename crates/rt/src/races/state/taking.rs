@@ -9,14 +9,16 @@
 
 use super::{State, looked};
 use crate::races::ledger::given;
+use crate::races::memory::Here;
 use crate::races::{Pass, Touched, alone};
 use crate::runtime;
 use crate::translation::{self, Elsewhere};
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 use core::ops::Range;
+use relive_accesses::SOON_LINES;
 use relive_order::{Family, Kind};
-use relive_race::{Clock, LINE, Line, Often, Open, Reads};
+use relive_race::{Clock, History, LINE, Line, Often, Open, Reads};
 use relive_sys::aside;
 use relive_sys::lock::{Favoured, FavouredGuard};
 use relive_trace::control::flag;
@@ -98,26 +100,52 @@ pub(super) fn closes(kind: Kind) -> bool {
         || matches!(kind.family(), Family::Barrier | Family::Semaphore | Family::Thread)
 }
 
+/// Behind a segment's lines: reads begin to last and leases are taken, or they end.
+#[inline(never)]
+fn review(history: &History<'_, Here>, clock: &Clock, reads: &mut Reads, segment: &mut impl Touched) {
+    let (lasting, changes) = (history.lasting(), translation::changes());
+    let (me, time) = (clock.epoch().thread(), clock.epoch().time());
+    lasting.take_ended(me, reads, |line| segment.let_line_go(line));
+    history.lease(clock, reads, changes, frames_gone, |line, leased| {
+        if leased { segment.lease(line) } else { segment.let_line_go(line) }
+    });
+    if reads.is_time(time, changes) {
+        lasting.close(me, reads, time, |line| segment.let_line_go(line));
+    }
+    reads.begun().for_each(|open| segment.keep_open(open));
+}
+
 impl State {
     /// The calling thread's lines, as those of the segment with this clock.
+    #[inline(never)]
     pub(super) fn check(&self, clock: &Clock) {
-        let me = clock.epoch().thread();
-        let mut reads = self.again.of(me);
-        translation::touched(|segment| {
-            self.take(clock, reads.as_deref_mut(), segment);
-            if let (Some((history, _)), Some(reads)) = (&self.history, reads.as_deref_mut()) {
-                let (lasting, time) = (history.lasting(), clock.time_of(me));
-                lasting.take_ended(me, reads, |line| segment.let_line_go(line));
-                let changes = segment.changes();
-                history.lease(clock, reads, changes, frames_gone, |line, leased| {
-                    if leased { segment.pass_over(line) } else { segment.let_line_go(line) }
-                });
-                if reads.is_time(time, changes) {
-                    lasting.close(me, reads, time, |line| segment.let_line_go(line));
-                }
-                reads.begun().for_each(|open| segment.keep_open(open));
+        self.check_here(clock);
+    }
+
+    /// The same without a call, where the segment is short and nothing else is due: as at most unlocks.
+    #[inline(always)]
+    pub(super) fn check_here(&self, clock: &Clock) {
+        let (Some((history, _)), Some(mut reads)) = (&self.history, self.again.of(clock.epoch().thread())) else {
+            return translation::touched(|segment| self.take(clock, None, segment));
+        };
+        // Where reads may last, nobody else wants to see the lines that `hold` gets.
+        if translation::touched_lines() > SOON_LINES || reads.is_looking() || alone::has_one_thread() {
+            translation::touched(|segment| self.take(clock, Some(&mut reads), segment));
+        } else {
+            if !reads.open().is_empty() {
+                translation::touched(|segment| self.recall(clock, &mut reads, segment));
             }
-        });
+            looked();
+            let tell = &mut |race| self.gather(|found| self.tell(race, found));
+            translation::take_few(
+                #[inline(always)]
+                |line| history.check_one(clock, line, tell),
+            );
+            self.gather(|found| translation::touched(|segment| self.take_variables(segment, found)));
+        }
+        if history.is_due(clock, &reads, translation::changes()) {
+            translation::touched(|segment| review(history, clock, &mut reads, segment));
+        }
     }
 
     /// The thread's log is full in the middle of a segment.
@@ -126,21 +154,23 @@ impl State {
         self.take(&self.clocks.current(me), self.again.of(me).as_deref_mut(), segment);
     }
 
-    #[inline(always)]
+    #[inline(never)]
     fn take(&self, clock: &Clock, mut reads: Option<&mut Reads>, segment: &mut impl Touched) {
-        self.gather(|found| {
-            if let Some(reads) = reads.as_deref_mut().filter(|reads| !reads.open().is_empty()) {
-                self.recall(clock, reads, segment);
-            }
-            let mut reads = reads.filter(|_| segment.count() <= SHORT);
-            segment.take_all(
-                |lines| self.hold(clock, lines, reads.as_deref_mut()),
-                |range| self.variable(word::VARIABLE, &range, found),
-            );
-        });
+        if let Some(reads) = reads.as_deref_mut().filter(|reads| !reads.open().is_empty()) {
+            self.recall(clock, reads, segment);
+        }
+        let mut reads = reads.filter(|_| segment.count() <= SHORT);
+        segment.take_all(|lines| self.hold(clock, lines, reads.as_deref_mut()));
+        self.gather(|found| self.take_variables(segment, found));
+    }
+
+    #[inline(always)]
+    fn take_variables(&self, segment: &mut impl Touched, found: &mut Vec<u64>) {
+        segment.take_ranges(|range| self.variable(word::VARIABLE, &range, found));
     }
 
     /// What is new of the lines of which the thread's reads last.
+    #[inline(never)]
     fn recall(&self, clock: &Clock, reads: &mut Reads, segment: &mut impl Touched) {
         let Some((history, _)) = &self.history else { return };
         if alone::has_one_thread() {
