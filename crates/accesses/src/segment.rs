@@ -24,8 +24,6 @@ pub(crate) const WITH_BYTES: u64 = 1 << 63;
 const AHEAD: usize = 16;
 /// From so many words of the log on that is worth it: what a short segment touched is still at hand.
 const LONG: u64 = 512;
-/// Most short segments have no more lines.
-const FEW: usize = 8;
 /// Lines of the window.
 const LINES: usize = index(u64::MAX) as usize + 1;
 
@@ -104,10 +102,6 @@ impl<S: Sink> Segment<'_, '_, '_, S> {
     /// The same for who knows that they are few.
     #[inline(always)]
     pub fn take_few(&mut self, each: impl FnMut(Line)) {
-        // Of a line that was only read nobody has looked at the written bits. What stands behind the log's end does no harm.
-        for entry in self.memory.words::<FEW>(LOG) {
-            self.memory.prefetch(written(index(entry.get())));
-        }
         self.take_fetching(usize::MAX, each);
     }
 

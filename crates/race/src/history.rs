@@ -113,15 +113,12 @@ impl<'m, H: Host> History<'m, H> {
     pub fn check_one(&self, clock: &Clock, line: Line, report: &mut impl FnMut(Race)) {
         let newer = Entry::access(clock.epoch(), line.read, line.written);
         let home = self.memory.home(line.number).lock(&self.host);
-        let ends = |old: Entry| {
-            !old.is_free()
-                && (self.memory.all_know(old.epoch()) || old.is_covered_by(newer) && clock.knows(old.epoch()))
-        };
-        if !home.renew(line.number, newer, ends) {
+        if !home.renew(line.number, newer, |old| self.ends(old, newer, clock)) {
             self.visit_from(home, clock, line.number, (line.read, line.written), report);
         }
     }
 
+    /// [`History::visit`] by who holds the cell that the line looks at first.
     #[cold]
     #[inline(never)]
     fn visit_from(
@@ -223,11 +220,16 @@ impl<'m, H: Host> History<'m, H> {
         } else {
             self.may_last(clock.epoch(), line, newer.read, lasts, &mut cell);
         }
-        let is_known = |old: Entry| !old.is_free() && self.memory.all_know(old.epoch());
-        let is_covered = |old: Entry| old.is_covered_by(newer) && clock.knows(old.epoch());
-        if !cell.replace(newer, |old| is_covered(old) || is_known(old), |epoch| clock.knows(epoch)) {
+        if !cell.replace(newer, |old| self.ends(old, newer, clock), |epoch| clock.knows(epoch)) {
             self.visit_all(clock, line, newer, cell, report);
         }
+    }
+
+    /// Whether an entry can go for a `newer` one with this clock: nothing can race with it any more, or whatever does races
+    /// with that one, too.
+    #[inline(always)]
+    fn ends(&self, old: Entry, newer: Entry, clock: &Clock) -> bool {
+        !old.is_free() && (self.memory.all_know(old.epoch()) || old.is_covered_by(newer) && clock.knows(old.epoch()))
     }
 
     /// A segment reads a line and writes none of it: its thread's reads may last from here on.

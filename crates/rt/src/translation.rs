@@ -24,7 +24,7 @@ use relive_trace::control::flag;
 
 pub(crate) use noting::{
     changes, covers, forget, is_in_file, is_of_openmp, is_of_runtime, lines_of, look, look_anew, may_keep,
-    memory_for_others, not_told, passes, registers, take_few, touched, touched_lines, unknown,
+    memory_for_others, not_told, passes, registers, touched, touched_lines, unknown,
 };
 pub(crate) use relive_dbi::Elsewhere;
 

@@ -95,8 +95,10 @@ pub struct Reads {
     pub(super) is_looking: bool,
     /// In how many.
     looks: u64,
-    /// How many lines lasted when it closed them last, and how many times in a row before it was as many.
-    steady: (u32, u32),
+    /// How many lines lasted when it closed them last.
+    lasted: usize,
+    /// How many times in a row that was as many as before, modulo [`SELDOM`].
+    steady: u32,
     /// How often what may last had changed when it last asked.
     pub(super) changes: u64,
     /// How often reads were ended by others when the thread last asked.
@@ -117,7 +119,8 @@ impl Reads {
             since: 0,
             is_looking: true,
             looks: often.looking,
-            steady: (0, 0),
+            lasted: 0,
+            steady: 0,
             changes: 0,
             ends: 0,
             leases: Leases::default(),
@@ -141,12 +144,9 @@ impl Reads {
     }
 
     /// Those that began since this was last called, which from here on belong to [`Reads::open`].
-    #[inline]
     pub fn begun(&mut self) -> impl Iterator<Item = Open> {
         let from = self.open.len();
-        if !self.begun.is_empty() {
-            self.open.append(&mut self.begun);
-        }
+        self.open.append(&mut self.begun);
         self.open[from..].iter().copied()
     }
 
@@ -226,10 +226,10 @@ impl Reads {
     /// It closes what lasts in this segment, and looks anew: where that has brought nothing new, only so long that the
     /// same lines come again.
     fn look_anew(&mut self, time: u64) {
-        let count = (self.open.len() + self.begun.len() + self.leases.held.len()) as u32;
-        let is_same = count == self.steady.0 && time >= self.since + self.often.segments;
-        self.steady = (count, if is_same { (self.steady.1 + 1) % SELDOM } else { 0 });
-        self.looks = if self.steady.1 == 0 { self.often.looking } else { self.often.looking.min(self.often.gap) };
+        let count = self.open.len() + self.begun.len() + self.leases.held.len();
+        let is_same = count == self.lasted && time >= self.since + self.often.segments;
+        (self.lasted, self.steady) = (count, if is_same { (self.steady + 1) % SELDOM } else { 0 });
+        self.looks = if self.steady == 0 { self.often.looking } else { self.often.looking.min(self.often.gap) };
         (self.since, self.is_looking) = (time, true);
     }
 

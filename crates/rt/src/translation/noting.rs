@@ -187,14 +187,6 @@ pub(crate) fn touched<R>(act: impl FnOnce(&mut Segment<'_, '_, '_, Watcher>) -> 
     act(&mut engine.tool().segment(&mut memory))
 }
 
-/// Takes the lines that the calling thread touched, which are few. Natively.
-#[inline(always)]
-pub(crate) fn take_few(each: impl FnMut(Line)) {
-    let engine = noting();
-    // SAFETY: as in `touched`.
-    engine.tool().segment(&mut unsafe { engine.tool_memory() }).take_few(each);
-}
-
 /// How often memory was mapped so that lines can't be kept.
 #[inline(always)]
 pub(crate) fn changes() -> u64 {

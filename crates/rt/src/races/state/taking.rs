@@ -137,9 +137,14 @@ impl State {
             }
             looked();
             let tell = &mut |race| self.gather(|found| self.tell(race, found));
-            translation::take_few(
+            translation::touched(
                 #[inline(always)]
-                |line| history.check_one(clock, line, tell),
+                |segment| {
+                    segment.take_few(
+                        #[inline(always)]
+                        |line| history.check_one(clock, line, tell),
+                    )
+                },
             );
             self.gather(|found| translation::touched(|segment| self.take_variables(segment, found)));
         }
