@@ -143,7 +143,7 @@ impl State {
                     segment.take_few(
                         #[inline(always)]
                         |line| history.check_one(clock, line, tell),
-                    )
+                    );
                 },
             );
             self.gather(|found| translation::touched(|segment| self.take_variables(segment, found)));
