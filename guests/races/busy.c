@@ -52,6 +52,8 @@ int main(int argc, char **argv)
         { "same", writer, reader },
         { "different", writer, reader_apart },
     };
+    each_unlock_counts(&first);
+    each_unlock_counts(&second);
     run_chosen(all);
     return 0;
 }

@@ -80,6 +80,7 @@ int main(int argc, char **argv)
         { "lent", lends, reads },
     };
     must_be(sem_init(&told, 0, 0) == 0 && sem_init(&done, 0, 0) == 0);
+    each_unlock_counts(&mutex);
     run_chosen(all);
     return 0;
 }

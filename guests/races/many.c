@@ -219,6 +219,10 @@ int main(int argc, char **argv)
     };
     const char *name = word(argc, argv, 1, "");
     must_be(sem_init(&first, 0, 0) == 0 && sem_init(&go, 0, 0) == 0);
+    if (is(name, "segments")) {
+        each_unlock_counts(&mutex);
+        each_unlock_counts(&mutex_of_other);
+    }
     if (is(name, "all_same"))
         crew(THREADS, all_same);
     else if (is(name, "all_apart"))

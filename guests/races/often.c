@@ -177,6 +177,7 @@ int main(int argc, char **argv)
     must_be(sem_init(&half, 0, 0) == 0 && sem_init(&done, 0, 0) == 0);
     must_be((block = malloc(256)) != NULL);
     *block = 7;
+    each_unlock_counts(&mutex);
     run_chosen(all);
     return 0;
 }

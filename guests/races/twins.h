@@ -68,6 +68,16 @@ static inline const struct twins *chosen(const struct twins *all, size_t count, 
         printf("%s\n", it_->name);                                                                   \
     } while (0)
 
+// Once a thread has waited with a mutex, the detector ends a segment at each unlock of it, needed or not.
+static inline void each_unlock_counts(pthread_mutex_t *mutex)
+{
+    static pthread_cond_t never = PTHREAD_COND_INITIALIZER;
+    const struct timespec long_ago = { 0, 0 };
+    must(pthread_mutex_lock(mutex));
+    must_be(pthread_cond_timedwait(&never, mutex, &long_ago) == ETIMEDOUT);
+    must(pthread_mutex_unlock(mutex));
+}
+
 static inline void post(sem_t *semaphore)
 {
     must_be(sem_post(semaphore) == 0);

@@ -394,7 +394,7 @@ impl<S: Sink> Tool for Accesses<'_, S> {
 }
 
 /// Of so many lines of a segment what is remembered is fetched when they are logged.
-pub const SOON_LINES: u64 = 16;
+pub const SOON_LINES: u64 = 64;
 
 /// The register whose bytes' signs say which bytes are accessed.
 fn byte_mask(site: &Site<'_>, class: Class) -> Option<Register> {

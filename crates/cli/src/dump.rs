@@ -70,8 +70,12 @@ enum RecordKind {
     Print,
     /// A lock follows an old event of another thread
     Behind,
-    /// Locks follow the thread's own events
+    /// Locks of which nothing is told follow nothing new
     Own,
+    /// They may follow old events of other threads
+    Untold,
+    /// A lock jumps further than the event that it follows
+    Older,
     /// How many events were on objects of one kind
     Tally,
     /// A system call
@@ -93,6 +97,8 @@ impl RecordKind {
             Record::Print(_) => Self::Print,
             Record::Behind { .. } => Self::Behind,
             Record::Own => Self::Own,
+            Record::Untold => Self::Untold,
+            Record::Older { .. } => Self::Older,
             Record::Tally { .. } => Self::Tally,
             Record::Call { .. } => Self::Call,
         }
@@ -112,6 +118,8 @@ impl RecordKind {
             Self::Print => "print",
             Self::Behind => "behind",
             Self::Own => "own",
+            Self::Untold => "untold",
+            Self::Older => "older",
             Self::Tally => "tally",
             Self::Call => "call",
         }
@@ -265,9 +273,9 @@ fn record_fields(record: &Record) -> Fields {
         Record::Signal { number, calls } => vec![("number", number.into()), ("calls", calls.into())],
         Record::Cancelled { calls } => vec![("calls", calls.into())],
         Record::Wait { thread, events } => vec![("for_thread", thread.into()), ("for_events", events.into())],
-        Record::Stream | Record::Own => Vec::new(),
+        Record::Stream | Record::Own | Record::Untold => Vec::new(),
         Record::Print(print) => vec![("which", print.name().into())],
-        Record::Behind { gap } => vec![("gap", gap.into())],
+        Record::Behind { gap } | Record::Older { gap } => vec![("gap", gap.into())],
         Record::Tally { family, count } => vec![("family", family.name().into()), ("count", count.into())],
         Record::Call { number, result, bytes, .. } => {
             let known = relive_calls::find(number.into()).map(|call| call.name).or_else(|| name_of(number));

@@ -177,6 +177,8 @@ fn thread(
             | Record::Print(_)
             | Record::Behind { .. }
             | Record::Own
+            | Record::Untold
+            | Record::Older { .. }
             | Record::Tally { .. }
             | Record::Call { .. } => {}
         }

@@ -1,4 +1,4 @@
-//! What the first pass leaves out on a forecast: lulls, frames that are gone, constants.
+//! What the first pass leaves out on a forecast: lulls, frames that are gone, constants, unlocks that others imply.
 //!
 //! Apart from `races.rs`, where the same programs show that no race is lost by that: here it shows that accesses
 //! are passed over at all, and that the pass is done again only where the forecast was wrong.
@@ -29,6 +29,12 @@ fn a_frame_that_is_gone_is_passed_over_until_another_thread_comes_there() {
 #[test]
 fn constants_are_passed_over_unless_they_are_made_writable() {
     check(include_str!("../../../guests/races/constants.c"), &[("kept", 0), ("protected", 1)]);
+}
+
+#[test]
+fn unlocks_are_passed_over_unless_another_thread_needs_them() {
+    let right = ["counts", "sleeps", "turns", "forks", "first", "second"].map(|case| (case, 0));
+    check(include_str!("../../../guests/races/stripes.c"), &[&right[..], &[("for_the_other", 1)]].concat());
 }
 
 /// The sign is a call of `mbstowcs`, which a report names as not observed only where accesses are looked at.

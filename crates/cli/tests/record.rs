@@ -238,7 +238,7 @@ fn timestamps(dump: &str, thread: &str) -> Vec<u64> {
     (0..events).map(next).collect()
 }
 
-/// A lock that follows another thread's event says so, unless such locks are frequent; and all others then need not.
+/// A lock that follows something new of another thread says so, however old that is.
 #[test]
 fn a_lock_tells_whether_it_follows_another_thread() {
     let desk = Desk::new();
@@ -251,12 +251,13 @@ fn a_lock_tells_whether_it_follows_another_thread() {
         std::fs::remove_dir_all(desk.path("trace")).unwrap();
         let of_first = dump.lines().filter_map(|line| line.strip_prefix("0 "));
         let records = of_first.map(|line| line.split(' ').skip(2).collect::<Vec<_>>().join(" "));
-        records.filter(|record| record == "own" || record.starts_with("behind")).collect::<Vec<_>>()
+        let gap = |record: String| record.strip_prefix("behind gap=")?.parse::<u64>().ok();
+        // Each lock of its own makes them older by two events; the few others vary with the order.
+        records.filter_map(gap).map(|gap| gap / (2 * ahead.parse::<u64>().unwrap())).collect::<Vec<_>>()
     };
-    // The mutex that was handed on is told because of the `own` before it, the one behind that need not be.
-    assert_eq!(told("1000"), ["behind gap=256", "own", "behind gap=256"]);
-    // Never so many locks without another thread's that it would pay to say so.
-    assert_eq!(told("40"), ["behind gap=16"]);
+    // The mutex that was handed on was unlocked behind the plain one. That which was waited with is its own by then.
+    assert_eq!(told("1000"), [1, 2]);
+    assert_eq!(told("40"), [1, 2]);
 }
 
 #[test]

@@ -23,6 +23,9 @@ pub const THREADS_MAX: u32 = (1 << (64 - THREAD_SHIFT)) - 1;
 pub struct Epoch(u64);
 
 impl Epoch {
+    /// Bits that [`Epoch::bits`] never has and [`Epoch::from_bits`] leaves out, for who keeps an epoch in a word.
+    pub const SPARE: [u64; 2] = [FREE, LEASE];
+
     /// Of no thread: a clock that several threads left behind.
     pub(crate) const NONE: Self = Self(u64::MAX << THREAD_SHIFT);
 
@@ -57,7 +60,7 @@ impl Epoch {
         self.0
     }
 
-    /// What [`Epoch::bits`] gave, with or without the history's bits.
+    /// What [`Epoch::bits`] gave, with or without the [spare](Epoch::SPARE) bits.
     pub const fn from_bits(bits: u64) -> Self {
         Self(bits & !(FREE | LEASE))
     }

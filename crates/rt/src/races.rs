@@ -23,6 +23,7 @@ mod dying;
 mod edges;
 mod ending;
 mod hints;
+mod implied;
 mod labels;
 mod ledger;
 mod lull;
@@ -44,6 +45,7 @@ pub(crate) use content::Content;
 use core::ops::Range;
 use core::sync::atomic::{AtomicBool, Ordering};
 pub(crate) use hints::Knows;
+pub(crate) use implied::Implied;
 use labels::Name;
 use relive_accesses::Remembered;
 use relive_order::Kind;
@@ -152,7 +154,11 @@ pub fn mutex(kind: Kind, cell: &Cell) {
                 by(state::mutexes::locks);
             }
         }
-        Kind::Unlock if hints::are_enough() => by(state::mutexes::unlocks),
+        Kind::Unlock if hints::are_enough() => {
+            if !implied::passes(cell) {
+                by(state::mutexes::unlocks);
+            }
+        }
         _ => event(kind, &[cell], true),
     }
 }

@@ -26,6 +26,7 @@ use crate::runtime::{self, Mode};
 use crate::thread::{self, Thread};
 use crate::writer;
 use core::sync::atomic::{AtomicU64, Ordering};
+pub(crate) use locks::Followed;
 pub use locks::{have, locked, locked_quietly, try_jump, try_locked, try_own};
 use relive_order::hash::CHECK_INTERVAL;
 use relive_order::kind::Family;

@@ -49,7 +49,7 @@ use entering::Locks;
 pub use entering::{await_next, enter, enter_apart, enter_at, enter_holding, enter_told};
 use relive_order::{CheckHash, Kind};
 use relive_trace::control::{TurnSlot, cause, flag, turn as state};
-use relive_trace::layout::LAPSES_SINCE;
+use relive_trace::layout::{LAPSES_SINCE, NEWS_SINCE};
 use relive_trace::record::{Record, instruction};
 pub use results::{fails, failure, failure_of_last, is_added_operation, take, value};
 pub use signals::{deliver_before_event, deliver_before_operation, deliver_computing, deliver_due, is_due};
@@ -109,6 +109,8 @@ pub struct Replay {
     hurries: bool,
     rule: Rule,
     locks: Locks,
+    /// What its locks have followed so far has a smaller timestamp than this, or was not told.
+    followed: u64,
     /// No record but of the order stands before this event, and it is not behind the last one. A lower bound: cursors
     /// only move on.
     plain_until: u64,
@@ -148,6 +150,7 @@ impl Replay {
             hurries: false,
             rule: Rule::Timestamps,
             locks: Locks::Unknown,
+            followed: 0,
             plain_until: 0,
             quiet_until: 0,
             stop: None,
@@ -214,7 +217,9 @@ impl Replay {
     #[inline(never)]
     fn pass_order(&mut self) {
         if let Some(told) = self.order.at(self.events - 1) {
-            if matches!(told, Record::Behind { .. }) && self.locks == Locks::Own {
+            if runtime::is_since(NEWS_SINCE) {
+                self.followed = self.clock;
+            } else if matches!(told, Record::Behind { .. }) && self.locks == Locks::Own {
                 self.locks = Locks::OwnOrOld;
             }
             self.order.advance();
@@ -224,8 +229,8 @@ impl Replay {
 
     #[inline(always)]
     fn foresee(&mut self) {
-        while self.order.at(self.events) == Some(Record::Own) {
-            self.locks = Locks::at_start();
+        while let Some(record @ (Record::Own | Record::Untold | Record::Older { .. })) = self.order.at(self.events) {
+            self.locks = self.locks.behind(record);
             self.order.advance();
         }
         self.next_time = if self.events == self.total {

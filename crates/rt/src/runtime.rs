@@ -337,6 +337,11 @@ impl Plan {
         &self.bytes[thread.derived_offset as usize..][..thread.derived_len as usize]
     }
 
+    /// The events of a thread at which the race detector has to end a segment; empty if that is not known.
+    pub fn sources(&self, thread: &PlanThread) -> &'static [u8] {
+        &self.bytes[thread.sources_offset as usize..][..thread.sources_len as usize]
+    }
+
     /// The index of a thread's child, if the recording has one with this number.
     pub fn child(&self, parent: u32, number: u32) -> Option<u32> {
         let parent = self.thread(parent);

@@ -13,7 +13,8 @@ use crate::deferred::Deferred;
 use crate::environment::carried::Hand;
 use crate::environment::stacks::{Stack, Unused};
 use crate::environment::{self, atomics::Within};
-use crate::races::Knows;
+use crate::races::{Implied, Knows};
+use crate::record::Followed;
 use crate::replay::Replay;
 use core::ptr::null_mut;
 use core::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -129,6 +130,12 @@ pub struct Thread {
     pub(crate) within: Within,
     /// What it knows of others where races are looked for.
     pub(crate) knows: Knows,
+    /// Which of its unlocks the detector need not see.
+    pub(crate) implied: Implied,
+    /// How many rounds of events it had when it last handed a segment to the detector.
+    pub(crate) round: u64,
+    /// How far its locks have followed others, in a recording.
+    pub(crate) followed: Followed,
     /// Where it stands in a replay.
     pub replay: Replay,
     next: *mut Thread,
@@ -223,8 +230,8 @@ pub fn current_if_known() -> Option<&'static mut Thread> {
     unsafe { (tls::get::<{ tls::THREAD }>() as *mut Thread).as_mut() }
 }
 
-/// A fresh block. `None` if memory is exhausted.
-pub fn allocate(index: u32, parent: u32, child_number: u32) -> Option<*mut Thread> {
+/// Memory for a block, and the upper end of the stack aside that goes with it.
+fn room_for_block() -> Option<(*mut Thread, usize)> {
     let reused = {
         let mut r = REGISTRY.lock();
         if r.unclaimed > 256 {
@@ -237,12 +244,17 @@ pub fn allocate(index: u32, parent: u32, child_number: u32) -> Option<*mut Threa
         }
         block
     };
-    let (block, aside) = if reused.is_null() {
+    Some(if reused.is_null() {
         (arena::allocate(size_of::<Thread>())?.cast::<Thread>(), environment::stack_aside())
     } else {
         // SAFETY: a block that was in use, and that nobody else knows any more.
         (reused, unsafe { (*reused).aside })
-    };
+    })
+}
+
+/// A fresh block. `None` if memory is exhausted.
+pub fn allocate(index: u32, parent: u32, child_number: u32) -> Option<*mut Thread> {
+    let (block, aside) = room_for_block()?;
     let fresh = Thread {
         header: null_mut(),
         stored: 0,
@@ -274,6 +286,9 @@ pub fn allocate(index: u32, parent: u32, child_number: u32) -> Option<*mut Threa
         heap: null_mut(),
         heap_quiet: false,
         knows: Knows::NOTHING,
+        implied: Implied::NOTHING,
+        round: 0,
+        followed: Followed::NOBODY,
         stack: None,
         aside,
         stack_unused: Unused::default(),

@@ -2,7 +2,7 @@
 //!
 //! Apart from the gate because replay writes learnt order the same way.
 
-use crate::record::attention;
+use crate::record::{Followed, attention};
 use crate::thread::Thread;
 use crate::{Mode, arena, chunk, inputs, limit, mode, runtime};
 use core::ptr::null_mut;
@@ -35,6 +35,8 @@ pub fn open_stream(thread: &mut Thread, start_clock: u64) -> bool {
         child_number: thread.child_number,
         start_clock,
     };
+    // In a fork child that of the parent, which is in another stream.
+    thread.followed = Followed::NOBODY;
     thread.header = chunk::allocate(&seed).unwrap_or_else(|| scratch(&seed));
     !thread.header.is_null()
 }

@@ -27,6 +27,7 @@ use relive_trace::layout::ENVIRONMENT_SINCE;
 use relive_trace::manifest::{self, Level, Manifest};
 use relive_trace::plan_builder::PlanBuilder;
 use relive_trace::recording::{End, Recording};
+use relive_trace::sources;
 use rustix::process::Signal;
 use std::collections::BTreeSet;
 use std::ffi::OsString;
@@ -333,7 +334,10 @@ impl Replayer {
         self.check_images()?;
         let files = self.packed.as_ref().map_or(&[][..], Packed::identities);
         let kept = self.images.entries(&self.recording);
-        let plan = PlanBuilder::new(&self.recording, rule.derived()).with_parts(self.cast.parts());
+        let is_first_pass = self.instrument.flags & flag::RACES != 0;
+        let sources = is_first_pass.then(|| sources::find(&self.recording)).flatten().unwrap_or_default();
+        let plan =
+            PlanBuilder::new(&self.recording, rule.derived()).with_parts(self.cast.parts()).with_sources(&sources);
         let listed = files.iter().flatten().chain(kept.iter().flatten());
         let listed: Vec<u8> = listed.flat_map(|word| word.to_le_bytes()).collect();
         let leaves = cpuid::from_text(&self.recording.manifest.cpuid);

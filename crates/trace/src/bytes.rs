@@ -96,6 +96,8 @@ structure!(PlanThread, read_plan_thread, write_plan_thread, {
     stream_len: u64,
     derived_offset: u64,
     derived_len: u64,
+    sources_offset: u64,
+    sources_len: u64,
     children_offset: u64,
     children_count: u64,
 });

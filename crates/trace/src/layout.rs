@@ -22,7 +22,7 @@ use core::ops::RangeInclusive;
 /// First eight bytes of a data file.
 pub const FILE_MAGIC: [u8; 8] = *b"RELIVE\x1a\x01";
 /// Version of everything in this crate that is stored; raised with any change.
-pub const FORMAT_VERSION: u32 = 13;
+pub const FORMAT_VERSION: u32 = 14;
 /// Since then the calls that carry something from thread to thread are events where the environment is recorded, and
 /// faults that the program handles are counted: what was recorded with its environment before can't be replayed any more.
 pub const ENVIRONMENT_SINCE: u32 = 3;
@@ -59,6 +59,9 @@ pub const PRINTS_SINCE: u32 = 13;
 pub const FILTERS_SINCE: u32 = 13;
 /// Since then the heap keeps freed blocks of some megabytes for the next of their size.
 pub const SPARE_SINCE: u32 = 13;
+/// Since then recordings tell of each lock that follows what its thread has not followed yet, however old that is, or say that
+/// they do not ([`crate::record::Record::Untold`]).
+pub const NEWS_SINCE: u32 = 14;
 /// Versions that a reader takes. Version 1 has no system calls, version 2 less order in them than
 /// [`ENVIRONMENT_SINCE`] says, version 3 no check values of what writes gave away,
 /// version 4 not what [`LOCKS_SINCE`] says, version 5 no level but the first, version 6 not what [`ATOMICS_TELL_SINCE`] says,
@@ -66,7 +69,7 @@ pub const SPARE_SINCE: u32 = 13;
 /// [`LAPSES_SINCE`] and [`FILES_SINCE`] say, version 9 not where calls change files that are
 /// mapped, nor what [`LOOK_UPS_SINCE`] says, version 10 not what
 /// [`HANDLERS_SINCE`], [`MODULES_SINCE`], [`FORKS_SINCE`] and [`BACKTRACES_SINCE`] say, version 11 not what [`FOUND_SINCE`] says,
-/// version 12 not what [`PRINTS_SINCE`], [`FILTERS_SINCE`] and [`SPARE_SINCE`] do.
+/// version 12 not what [`PRINTS_SINCE`], [`FILTERS_SINCE`] and [`SPARE_SINCE`] do, version 13 not what [`NEWS_SINCE`] does.
 pub const READABLE: RangeInclusive<u32> = 1..=FORMAT_VERSION;
 /// Unit of mapping and of growth, in bytes. A chunk never crosses a multiple of it.
 pub const WINDOW_BYTES: u64 = 1 << 20;
@@ -138,7 +141,7 @@ pub struct FileHeader {
 /// `ChunkHeader::flags`: the thread returned from its start routine, called
 /// `pthread_exit` or was cancelled. Destructors may still run events.
 pub const THREAD_FINISHED: u8 = 1;
-/// `ChunkHeader::flags`: locks that follow an old event of another thread may be untold; see [`crate::record::Record::Behind`].
+/// `ChunkHeader::flags`: locks that follow an old event of another thread may be untold; see [`crate::record::Record::Untold`].
 pub const LOCKS_UNTOLD: u8 = 2;
 /// `ChunkHeader::flags`: there was such a lock since the last check hash.
 pub const LOCKS_MET: u8 = 4;

@@ -7,6 +7,7 @@
 //! - [`opened`]: which files the recorded images were started from.
 //! - [`pattern`]: which variables are kept out of the trace.
 //! - [`plan`]: what the launcher lays ready for the runtime of a replay.
+//! - [`sources`]: at which unlocks the race detector has to end a segment.
 //!
 //! Encoder and decoder need neither std nor an allocator, because they run
 //! inside the recorded program. With the feature `std` come the parts that only
@@ -50,6 +51,7 @@ pub mod reader;
 pub mod record;
 #[cfg(feature = "std")]
 pub mod recording;
+pub mod sources;
 pub mod stand;
 #[cfg(feature = "std")]
 pub mod stream;

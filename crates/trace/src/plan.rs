@@ -53,6 +53,10 @@ pub struct PlanThread {
     pub derived_offset: u64,
     /// Bytes of its derived order.
     pub derived_len: u64,
+    /// Offset of its [`sources`](crate::sources).
+    pub sources_offset: u64,
+    /// Bytes of them; 0 if nothing is forecast.
+    pub sources_len: u64,
     /// Offset of its children: `children_count` thread indices by child number, `NONE` where a number has no thread.
     pub children_offset: u64,
     /// Number of entries there.
@@ -90,5 +94,5 @@ pub struct PlanProcess {
 }
 
 const _: () = assert!(size_of::<PlanHeader>() == 32);
-const _: () = assert!(size_of::<PlanThread>() == 80);
+const _: () = assert!(size_of::<PlanThread>() == 96);
 const _: () = assert!(size_of::<PlanProcess>() == 24);

@@ -17,6 +17,7 @@ pub struct PlanBuilder<'a> {
     recording: &'a Recording,
     derived: Option<&'a DerivedOrder>,
     parts: &'a [u32],
+    sources: &'a [Vec<u8>],
     children_offset: u64,
     streams_offset: u64,
     bytes: u64,
@@ -30,7 +31,15 @@ impl<'a> PlanBuilder<'a> {
         let children: usize = (0..recording.thread_count()).map(|thread| recording.children(thread).len()).sum();
         let children_offset = size_of::<PlanHeader>() as u64 + threads + processes;
         let streams_offset = children_offset + (children * size_of::<u32>()) as u64;
-        let mut plan = Self { recording, derived, parts: &[], children_offset, streams_offset, bytes: streams_offset };
+        let mut plan = Self {
+            recording,
+            derived,
+            parts: &[],
+            sources: &[],
+            children_offset,
+            streams_offset,
+            bytes: streams_offset,
+        };
         plan.bytes += recording.threads().map(|thread| thread.stream.len() as u64).sum::<u64>();
         plan.bytes += recording.threads().map(|thread| plan.waits(thread).len() as u64).sum::<u64>();
         plan
@@ -42,9 +51,15 @@ impl<'a> PlanBuilder<'a> {
         Self { parts, ..self }
     }
 
+    /// Gives each thread, by index, its [`sources`](crate::sources); without, each event is one.
+    #[must_use]
+    pub fn with_sources(self, sources: &'a [Vec<u8>]) -> Self {
+        Self { sources, ..self }
+    }
+
     /// Bytes of the plan.
     pub fn bytes(&self) -> u64 {
-        self.bytes
+        self.bytes + self.recording.threads().map(|thread| self.sources(thread).len() as u64).sum::<u64>()
     }
 
     /// Writes the plan, exactly [`PlanBuilder::bytes`] bytes.
@@ -73,12 +88,17 @@ impl<'a> PlanBuilder<'a> {
         for thread in self.recording.threads() {
             to.write_all(&thread.stream)?;
             to.write_all(self.waits(thread))?;
+            to.write_all(self.sources(thread))?;
         }
         Ok(())
     }
 
     fn waits(&self, thread: &ThreadStream) -> &'a [u8] {
         self.derived.map_or(&[], |order| order.waits(thread.index))
+    }
+
+    fn sources(&self, thread: &ThreadStream) -> &'a [u8] {
+        self.sources.get(thread.index as usize).map_or(&[], Vec::as_slice)
     }
 
     fn write_threads(&self, to: &mut impl Write) -> io::Result<()> {
@@ -92,6 +112,7 @@ impl<'a> PlanBuilder<'a> {
             let thread = self.recording.thread(index as u32);
             let stream_len = thread.map_or(0, |thread| thread.stream.len() as u64);
             let derived_len = thread.map_or(0, |thread| self.waits(thread).len() as u64);
+            let sources_len = thread.map_or(0, |thread| self.sources(thread).len() as u64);
             to.write_all(&write_plan_thread(&PlanThread {
                 parent: thread.and_then(|thread| thread.parent).unwrap_or(NONE),
                 child_number: thread.map_or(0, |thread| thread.child_number),
@@ -103,10 +124,12 @@ impl<'a> PlanBuilder<'a> {
                 stream_len,
                 derived_offset: stream + stream_len,
                 derived_len,
+                sources_offset: stream + stream_len + derived_len,
+                sources_len,
                 children_offset: children,
                 children_count,
             }))?;
-            stream += stream_len + derived_len;
+            stream += stream_len + derived_len + sources_len;
             children += children_count * size_of::<u32>() as u64;
         }
         Ok(())

@@ -22,6 +22,7 @@
 //! 0xCC         behind: varint steps, varint gap
 //! 0xCD         own: varint steps
 //! 0xCE         print: varint steps, which
+//! 0xCF         older: varint steps, varint gap; untold: varint steps, 0
 //! 0xD0..=0xDF  stream: steps = byte & 15
 //! 0xE0..=0xFF  behind: steps = byte & 7, gap = 0, 4, 16 or 256 by (byte >> 3) & 3
 //! ```
@@ -31,6 +32,7 @@
 
 mod decode;
 
+use core::ops::RangeInclusive;
 pub use decode::{Decoder, Malformed};
 use relive_order::Kind;
 use relive_order::kind::Family;
@@ -157,14 +159,22 @@ pub enum Record {
         /// Events, at least 1.
         count: u32,
     },
-    /// The next event, a lock or an indivisible instruction, follows one of another thread, which is so old that the clock does not jump. From here on a
-    /// such an event of which nothing is told may follow another thread's event that is [`GAP_UNTOLD`] or more behind.
+    /// The next event, a lock or an indivisible instruction, follows one of another thread, which is so old that the clock does
+    /// not jump. Before [`crate::layout::NEWS_SINCE`] this said what [`Record::Untold`] does, too.
     Behind {
-        /// The older event's timestamp is at least so much below the thread's clock; see [`told_gap`].
+        /// The older event's timestamp is so much below the thread's clock, or a little more; see [`told_gap`].
         gap: u64,
     },
-    /// From here on, as from the thread's start, such an event of which nothing is told follows no other thread's event.
+    /// From here on, as from the thread's start, such an event of which nothing is told follows no event of another thread
+    /// but one up to which this thread has followed that one already.
     Own,
+    /// From here on it may follow any that is [`GAP_UNTOLD`] or more behind.
+    Untold,
+    /// The next event, a lock, jumps further than the event of another thread that it follows asks for.
+    Older {
+        /// By so much; at least 1.
+        gap: u64,
+    },
     /// A system call was made between the event before and the next one.
     Call {
         /// The kernel's number of it.
@@ -230,6 +240,7 @@ const TAG_CALL_INPUTS: u8 = 0xCB;
 const TAG_BEHIND: u8 = 0xCC;
 const TAG_OWN: u8 = 0xCD;
 const TAG_PRINT: u8 = 0xCE;
+const TAG_OLDER: u8 = 0xCF;
 const TAG_STREAM_COMPACT: u8 = 0xD0;
 const TAG_BEHIND_COMPACT: u8 = 0xE0;
 const STEPS_COMPACT_MAX: u64 = 15;
@@ -237,8 +248,6 @@ const EXTRA_COMPACT_MAX: u64 = 12;
 const BEHIND_STEPS_COMPACT_MAX: u64 = 7;
 /// What one byte tells of a gap: that it is at least so much.
 const GAPS_COMPACT: [u64; 4] = [0, 4, GAP_UNTOLD, 256];
-/// From here on a gap is told exactly.
-const GAP_FAR: u64 = 8192;
 
 /// The encoded bytes of one record.
 #[derive(Clone, Copy, Debug)]
@@ -289,23 +298,41 @@ pub const fn compact_pair(steps: u64, extra: u64) -> Option<u8> {
     }
 }
 
-const fn class_of_gap(gap: u64) -> usize {
-    (gap >= GAPS_COMPACT[1]) as usize + (gap >= GAPS_COMPACT[2]) as usize + (gap >= GAPS_COMPACT[3]) as usize
+/// What [`Record::Behind`] says of a gap, so many `steps` behind the record before. Where such locks come close to each other,
+/// a small gap is rounded down, so that one byte does.
+#[inline]
+pub const fn told_gap(steps: u64, gap: u64) -> u64 {
+    if steps > BEHIND_STEPS_COMPACT_MAX || gap >= GAPS_COMPACT[2] {
+        gap
+    } else {
+        GAPS_COMPACT[(gap >= GAPS_COMPACT[1]) as usize]
+    }
 }
 
-/// What [`Record::Behind`] says of a gap: so much or less, so that one byte does for most. A replay waits until no other
-/// thread has an event before that point left; more exactly it need not be known, because threads that replay are never
-/// exactly where the recorded ones were.
-#[inline]
-pub const fn told_gap(gap: u64) -> u64 {
-    if gap < GAP_FAR { GAPS_COMPACT[class_of_gap(gap)] } else { gap }
+/// The gaps of which [`told_gap`] may have made this one.
+pub fn gaps_meant(told: u64) -> RangeInclusive<u64> {
+    let class = GAPS_COMPACT.windows(2).take(2).find(|class| class[0] == told);
+    told..=class.map_or(told, |class| class[1] - 1)
 }
 
-/// The one byte of [`Record::Behind`] for a gap as it is, if it fits one.
+/// [`Record::Behind`] for a gap as it is, if steps and gap are small, as nearly all are: its bytes, and how many of them count.
 #[inline]
-pub const fn compact_behind(steps: u64, gap: u64) -> Option<u8> {
-    if steps <= BEHIND_STEPS_COMPACT_MAX && gap < GAP_FAR {
-        Some(TAG_BEHIND_COMPACT | (class_of_gap(gap) as u8) << 3 | steps as u8)
+pub const fn short_behind(steps: u64, gap: u64) -> Option<([u8; 3], u32)> {
+    let gap = told_gap(steps, gap);
+    match compact_behind(steps, gap) {
+        Some(byte) => Some(([byte, 0, 0], 1)),
+        None if steps | gap < 0x80 => Some(([TAG_BEHIND, steps as u8, gap as u8], 3)),
+        None => None,
+    }
+}
+
+/// The one byte of [`Record::Behind`], if it fits one.
+#[inline]
+const fn compact_behind(steps: u64, gap: u64) -> Option<u8> {
+    let class =
+        (gap >= GAPS_COMPACT[1]) as usize + (gap >= GAPS_COMPACT[2]) as usize + (gap >= GAPS_COMPACT[3]) as usize;
+    if steps <= BEHIND_STEPS_COMPACT_MAX && gap == GAPS_COMPACT[class] {
+        Some(TAG_BEHIND_COMPACT | (class as u8) << 3 | steps as u8)
     } else {
         None
     }
@@ -315,7 +342,7 @@ pub const fn compact_behind(steps: u64, gap: u64) -> Option<u8> {
 fn compact(steps: u64, record: Record) -> Option<u8> {
     match record {
         Record::Pair { extra } => compact_pair(steps, extra),
-        Record::Behind { gap } if gap == told_gap(gap) => compact_behind(steps, gap),
+        Record::Behind { gap } => compact_behind(steps, gap),
         Record::Stream if steps <= STEPS_COMPACT_MAX => Some(TAG_STREAM_COMPACT | steps as u8),
         _ => None,
     }
@@ -342,6 +369,7 @@ pub fn encode(steps: u64, record: Record) -> Encoded {
         Record::Tally { .. } => TAG_TALLY,
         Record::Behind { .. } => TAG_BEHIND,
         Record::Own => TAG_OWN,
+        Record::Older { .. } | Record::Untold => TAG_OLDER,
         Record::Print(_) => TAG_PRINT,
         Record::Call { place: Place::Stream, .. } => TAG_CALL,
         Record::Call { .. } => TAG_CALL_INPUTS,
@@ -372,7 +400,8 @@ pub fn encode(steps: u64, record: Record) -> Encoded {
         }
         Record::Stream | Record::Own => {}
         Record::Print(print) => e.byte(print as u8),
-        Record::Behind { gap } => e.varint(gap),
+        Record::Behind { gap } | Record::Older { gap } => e.varint(gap),
+        Record::Untold => e.byte(0),
         Record::Tally { family, count } => {
             e.byte(family as u8);
             e.varint(count as u64);

@@ -297,7 +297,8 @@ int main(void)
 ";
 
 /// One thread reads a number in each of its critical sections; the other one writes it in one of its own: if there is an
-/// argument, while the first one goes on, which it does until it sees that; else behind all of them.
+/// argument, while the first one goes on, which it does until it sees that; else behind all of them. By the wait each unlock
+/// ends a segment.
 pub(crate) const OFTEN: &str = "#include <pthread.h>
 #include <stdlib.h>
 static pthread_mutex_t lock = PTHREAD_MUTEX_INITIALIZER;
@@ -325,6 +326,10 @@ static void *reader(void *argument) {
 }
 int main(int count, char **words) {
     pthread_t thread;
+    static pthread_cond_t never = PTHREAD_COND_INITIALIZER;
+    pthread_mutex_lock(&lock);
+    pthread_cond_timedwait(&never, &lock, &(struct timespec){ 0, 0 });
+    pthread_mutex_unlock(&lock);
     if (pthread_create(&thread, NULL, reader, words[1])) abort();
     if (count == 1) pthread_join(thread, NULL);
     for (int n = 1; n <= 5; n++) write_behind(count > 1 ? n * 100 : 0);

@@ -28,6 +28,11 @@ pub(crate) struct Knows([(u32, u64); KNOWN]);
 
 const KNOWN: usize = 16;
 
+/// Beside the segment: it did not end at that release, of which the object's clock has nothing (`implied.rs`).
+const IMPLIED: u64 = Epoch::SPARE[0];
+/// With or without one: a thread has waited at a condition with this mutex.
+const WAITED: u64 = Epoch::SPARE[1];
+
 impl Knows {
     /// As a thread begins.
     pub(crate) const NOTHING: Self = Self([(u32::MAX, 0); KNOWN]);
@@ -62,7 +67,31 @@ pub(super) fn brings_nothing(cell: &Cell) -> bool {
 pub(super) fn last(cell: &Cell) -> Option<Epoch> {
     // The order of the replay is that of the two threads: it published the release.
     let word = cell.last.load(Relaxed);
-    (word != 0).then(|| Epoch::from_bits(word))
+    (word & !WAITED != 0).then(|| Epoch::from_bits(word))
+}
+
+/// That segment, if it did not end there.
+pub(super) fn last_implied(cell: &Cell) -> Option<Epoch> {
+    last(cell).filter(|_| are_enough() && cell.last.load(Relaxed) & IMPLIED != 0)
+}
+
+/// The mutex is unlocked in this segment, which knows all that was left there and goes on.
+#[inline(always)]
+pub(super) fn implied(cell: &Cell, segment: Epoch) {
+    cell.last.store(segment.bits() | IMPLIED, Relaxed);
+}
+
+/// A thread waits at a condition with the mutex.
+pub(super) fn waits_with(cell: &Cell) {
+    if are_enough() {
+        cell.last.fetch_or(WAITED, Relaxed);
+    }
+}
+
+/// Whether one ever has.
+#[inline(always)]
+pub(super) fn was_waited_with(cell: &Cell) -> bool {
+    cell.last.load(Relaxed) & WAITED != 0
 }
 
 /// At the start: the words are used if the replay leaves them alone.
@@ -81,7 +110,7 @@ pub(super) fn note_known(clock: &Clock, other: u32) {
 #[inline]
 pub(super) fn released(cell: &Cell, known: Option<Epoch>) {
     if are_enough() {
-        cell.last.store(known.map_or(0, Epoch::bits), Relaxed);
+        cell.last.store(known.map_or(0, Epoch::bits) | cell.last.load(Relaxed) & WAITED, Relaxed);
     }
 }
 

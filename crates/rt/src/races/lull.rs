@@ -58,10 +58,16 @@ impl Lulls {
         Self { allowed, worker, freer, pool: Lock::new(Pool::default()) }
     }
 
+    /// Whether this thread has one.
+    #[inline(always)]
+    pub(super) fn is_of(&self, thread: u32) -> bool {
+        self.worker.load(Relaxed) == thread
+    }
+
     /// Before the edges of an event of the calling thread.
     #[inline(always)]
     pub(super) fn before(&self, me: u32, clocks: &Clocks) {
-        if self.worker.load(Relaxed) == me && thread::current().replay.now() >= self.pool.lock().until {
+        if self.is_of(me) && thread::current().replay.now() >= self.pool.lock().until {
             self.end(me, clocks);
         }
     }
@@ -105,7 +111,7 @@ impl Lulls {
 
     /// If the calling thread has a lull, it is over.
     pub(super) fn end(&self, me: u32, clocks: &Clocks) {
-        if self.worker.load(Relaxed) == me {
+        if self.is_of(me) {
             let mut pool = self.pool.lock();
             if alone::lull_ends(pool.since) {
                 pool.passed_over = Some(clocks.current(me).epoch());

@@ -14,7 +14,7 @@ use super::passage::Passage;
 use super::robust::Holders;
 use super::second::Second;
 use super::tally::Tally;
-use super::{Act, Pass, alone, hints, labels};
+use super::{Act, Pass, alone, hints, implied, labels};
 use crate::environment;
 use crate::object::{self, Cell};
 use crate::runtime;
@@ -26,7 +26,7 @@ use core::ops::Range;
 use core::sync::atomic::{AtomicPtr, AtomicU64, Ordering};
 use hands::Hands;
 pub(super) use hands::Ordered;
-use relive_accesses::{Remembered, SOON_LINES};
+use relive_accesses::Remembered;
 use relive_order::Kind;
 use relive_race::{Clock, Clocks, History, Line, Touch, pieces};
 use relive_sys::lock::Lock;
@@ -35,6 +35,7 @@ use relive_trace::races::FOUND;
 use relive_trace::races::word;
 use taking::{Again, closes};
 
+mod floor;
 mod hands;
 mod in_vain;
 pub(super) mod mutexes;
@@ -42,11 +43,8 @@ mod taking;
 mod telling;
 mod variables;
 
-/// The history is told what all threads know each time that a thread has had so many segments, or as many lines in them.
-const SEGMENTS: u64 = 64;
-const LINES: u64 = 2048;
-/// Lines of a segment that is worth that by itself.
-const LONG: u64 = 64;
+/// So few lines hold nobody up if they are handed over later.
+const FEW: u64 = 16;
 
 /// The detector of this process.
 pub(super) struct State {
@@ -145,6 +143,7 @@ impl State {
     pub(super) fn act(&self, me: u32, act: &Act<'_>) {
         let _within = self.passage.enter(me);
         let _counted = self.tally.one_act();
+        implied::interrupt();
         match act {
             Act::Started => self.ending.runs(me),
             Act::Seen => alone::counts(),
@@ -174,8 +173,8 @@ impl State {
             Act::Robust { cell, taken: true } => self.robust.lock().taken(me, key(cell)),
             Act::Robust { cell, taken: false } => self.robust.lock().left(me, key(cell)),
             Act::Done(cell) => self.ended(self.clocks.acquire(me, key(cell))),
-            // So few lines hold nobody up later, and would be handed over twice.
-            Act::Pauses if self.pass == Pass::First && translation::touched_lines() <= SOON_LINES => {}
+            // They would be handed over twice.
+            Act::Pauses if self.pass == Pass::First && translation::touched_lines() <= FEW => {}
             Act::Pauses | Act::Waits => {
                 self.settle(me);
                 self.hand_over(me);
@@ -214,7 +213,11 @@ impl State {
             self.close(me);
         }
         for (index, cell) in cells.iter().enumerate() {
+            self.mind_implied(me, cell);
             self.edge(me, edges::of(kind, Some(cell)), cell, exact && index == 0);
+            if kind == Kind::WaitRelease {
+                hints::waits_with(cell);
+            }
         }
         if self.lulls.behind(me, kind, &self.clocks).is_err() {
             self.say_unsure();
@@ -280,26 +283,6 @@ impl State {
         }
     }
 
-    /// Tells the history what all threads know, once in a while: before a thread hands over so many `lines`
-    /// of this one of its segments, which then need no room beside what goes.
-    #[cold]
-    fn raise(&self, me: u32, segment: u64, lines: u64) {
-        let Some((history, _)) = &self.history else { return };
-        if !segment.is_multiple_of(SEGMENTS) && self.lines.fetch_add(lines, Ordering::Relaxed) < LINES {
-            return;
-        }
-        let running = self.clocks.running_count() as u64;
-        // It costs the square of the threads.
-        let square = running * running;
-        let seldom =
-            !(segment / SEGMENTS).is_multiple_of(square / SEGMENTS + 1) && self.lines.load(Ordering::Relaxed) < square;
-        if !seldom {
-            self.lines.store(0, Ordering::Relaxed);
-            self.clocks.show(me);
-            history.raise(&self.clocks.floor());
-        }
-    }
-
     /// Holds what the thread did since its last synchronisation against what others did.
     #[inline(never)]
     fn hand_over(&self, me: u32) {
@@ -309,20 +292,12 @@ impl State {
     #[inline(always)]
     fn hand_over_by(&self, me: u32, check: impl FnOnce(&Clock)) {
         let lines = translation::touched_lines();
-        if lines >= LONG {
-            self.raise(me, self.clocks.with_current(me, Clock::epoch).time(), lines);
-        }
-        let segment = self.clocks.with_current(
+        self.with_floor(
             me,
+            lines,
             #[inline(always)]
-            |clock| {
-                check(clock);
-                clock.epoch().time()
-            },
+            || self.clocks.with_current(me, check),
         );
-        if segment.is_multiple_of(SEGMENTS) && lines < LONG {
-            self.raise(me, segment, lines);
-        }
         if self.pass == Pass::Second {
             self.second.lock().flush(true);
         }
@@ -384,6 +359,7 @@ impl State {
     /// The process has this thread alone, and none of what others did can race with it.
     fn fork(&self, me: u32) {
         hints::forked();
+        implied::forked();
         self.forget_reads(me);
         self.clocks.reset();
         start(&self.clocks, me);

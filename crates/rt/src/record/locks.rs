@@ -5,17 +5,20 @@
 //! it could follow any of their events. Where the clock jumps it need not: what it follows
 //! has the timestamp before. Most locks do not jump, because most follow an event of the
 //! same thread, or another thread's old one. Each mutex therefore has, beside its clock,
-//! the thread of its last event, and a stream tells the locks that follow another thread's
-//! ([`Record::Behind`]), with how far that event is behind. What is not told waits for
-//! nobody.
+//! the thread of its last event, and each thread knows up to which timestamp its locks have
+//! followed each other one ([`Followed`]). A stream tells the locks that follow something
+//! later than that ([`Record::Behind`]), with how far it is behind: what is implied by
+//! them is left out (Netzer 1993, section 3), and waits for nobody. So the race detector
+//! knows, too, which unlocks it needs (`relive_trace::sources`); for its sake a lock tells
+//! whom it follows where the clock jumps for another reason ([`Record::Older`]).
 //!
-//! Where threads take the same many mutexes at random, that would be a byte for every other
-//! lock. So from the first one on that is told, those that are [`GAP_UNTOLD`] and more
-//! behind are not ([`LOCKS_UNTOLD`]): any lock of which nothing is told may be such a one,
-//! and waits for what is that far behind, where threads that run side by side nearly always
-//! are already. When none was met for as many events as are between two check hashes
-//! ([`LOCKS_MET`]), the stream says that from there on nothing untold follows another
-//! thread ([`Record::Own`]).
+//! Where many threads take the same many mutexes at random, that would be three bytes for
+//! most locks. So a thread that has told too many old ones ([`OLD_SHARE`]) says that it
+//! tells none of those that are [`GAP_UNTOLD`] and more behind ([`Record::Untold`],
+//! [`LOCKS_UNTOLD`]): any lock of which nothing is told may be such a one then, and waits
+//! for what is that far behind, where threads that run side by side nearly always are
+//! already. When none was met for as many events as are between two check hashes
+//! ([`LOCKS_MET`]), the stream tells all again ([`Record::Own`]).
 //!
 //! What an instruction changes has its clock and that thread in a table, where two objects may share them:
 //! then more is told than is so, and a replay waits for a little more.
@@ -27,11 +30,45 @@ use super::{commit, finish, header, prepare, quiet_recorder, recorder, try_exclu
 use crate::object::{Cell, mark};
 use crate::thread::{self, Thread};
 use crate::writer;
+use core::hint::select_unpredictable;
 use core::sync::atomic::Ordering;
 use relive_order::hash::CHECK_INTERVAL;
 use relive_order::{CheckHash, Kind, stamp};
 use relive_trace::layout::{CHUNK_HEADER_BYTES, LOCKS_MET, LOCKS_UNTOLD};
-use relive_trace::record::{GAP_UNTOLD, Record, compact_behind, compact_pair, told_gap};
+use relive_trace::record::{GAP_UNTOLD, Record, compact_pair, short_behind, told_gap};
+
+/// Of a thread's events one in so many may tell what a replay could do without.
+const OLD_SHARE: u64 = 10;
+/// So many do beyond that: a short run is told whole.
+const OLD_FREE: u64 = 1 << 12;
+const FOLLOWED: usize = 32;
+
+/// How far a thread's locks have followed other threads.
+#[derive(Debug)]
+pub(crate) struct Followed {
+    /// Of some threads, whose marks agree with their places modulo [`FOLLOWED`]: mark and timestamp.
+    until: [(u64, u64); FOLLOWED],
+    /// How many locks were told that follow an old event, or jump further.
+    old: u64,
+}
+
+impl Followed {
+    /// As a thread begins.
+    pub(crate) const NOBODY: Self = Self { until: [(0, 0); FOLLOWED], old: 0 };
+
+    /// Up to which timestamp the thread with this mark was followed, as far as is remembered.
+    #[inline(always)]
+    fn until(&self, last: u64) -> u64 {
+        let known = self.until[last as usize % FOLLOWED];
+        select_unpredictable(known.0 == last, known.1, 0)
+    }
+
+    /// A lock follows a later event of it.
+    #[inline(always)]
+    fn note(&mut self, last: u64, clock: u64) {
+        self.until[last as usize % FOLLOWED] = (last, clock);
+    }
+}
 
 /// The fast path of [`locked`]: takes the event if nothing need be told of it.
 ///
@@ -41,24 +78,28 @@ use relive_trace::record::{GAP_UNTOLD, Record, compact_behind, compact_pair, tol
 /// As for [`locked`].
 #[inline(always)]
 pub unsafe fn try_locked(cell: *mut Cell, kind: Kind) -> bool {
-    let h = header();
+    let (h, Some(thread)) = (header(), thread::current_if_known()) else { return false };
     if h.is_null() {
         return false;
     }
     // SAFETY: the caller owns the cell; the header is this thread's.
     unsafe {
         let clock = (*cell).clock.as_ptr();
-        let (thread_clock, events, flags) = ((*h).clock, (*h).events + 1, (*h).flags);
-        let other = (*cell).last.load(Ordering::Relaxed) != mark((*h).thread);
-        let untold = if flags & LOCKS_UNTOLD != 0 { GAP_UNTOLD as i64 } else { i64::MAX };
-        // Negative if the object is ahead: then the jump has to be told.
-        let gap = thread_clock.wrapping_sub(*clock) as i64;
-        if gap < if other { untold } else { 0 } || events.is_multiple_of(CHECK_INTERVAL) {
+        let (thread_clock, last) = ((*h).clock, (*cell).last.load(Ordering::Relaxed));
+        // Never above the thread's clock: a jump has to be told.
+        let known = select_unpredictable(last == mark((*h).thread), thread_clock, thread.followed.until(last));
+        if (*h).flags & LOCKS_UNTOLD == 0 {
+            if *clock > known {
+                return false;
+            }
+        } else if *clock > known.max(thread_clock.saturating_sub(GAP_UNTOLD)) {
             return false;
+        } else {
+            (*h).flags |= u8::from(*clock > known) * LOCKS_MET;
         }
-        let met = flags | (u8::from(other) * LOCKS_MET);
-        if met != flags {
-            (*h).flags = met;
+        let events = (*h).events + 1;
+        if events.is_multiple_of(CHECK_INTERVAL) {
+            return false;
         }
         (*cell).last.store(mark((*h).thread), Ordering::Relaxed);
         *clock = thread_clock + 1;
@@ -109,6 +150,7 @@ pub unsafe fn try_jump(cell: *mut Cell, kind: Kind) -> bool {
         h.cast::<u8>().add((CHUNK_HEADER_BYTES + (*h).used) as usize).write(byte);
         (*h).used += 1;
         thread.stored = events;
+        thread.followed.note((*cell).last.load(Ordering::Relaxed), *clock);
         (*cell).last.store(mark((*h).thread), Ordering::Relaxed);
         *clock += 1;
         commit(h, *clock, kind);
@@ -116,7 +158,7 @@ pub unsafe fn try_jump(cell: *mut Cell, kind: Kind) -> bool {
     true
 }
 
-/// The same for a lock that follows another thread's event, if one byte of the stream tells that.
+/// The same for a lock that follows another thread's event, if a few bytes of the stream tell that.
 ///
 /// # Safety
 /// As for [`locked`].
@@ -127,22 +169,30 @@ unsafe fn try_behind(cell: *mut Cell, kind: Kind) -> bool {
         return false;
     }
     let thread = thread::current();
-    // SAFETY: the caller owns the cell; the header is this thread's. The byte lies inside the chunk, as checked.
+    // SAFETY: the caller owns the cell; the header is this thread's. The bytes lie inside the chunk, as checked.
     unsafe {
         let clock = (*cell).clock.as_ptr();
         let (before, events) = ((*h).clock, (*h).events + 1);
-        let own = mark((*h).thread);
-        if *clock > before || *clock == 0 || (*cell).last.load(Ordering::Relaxed) == own {
+        let (own, last) = (mark((*h).thread), (*cell).last.load(Ordering::Relaxed));
+        if *clock > before || *clock == 0 || last == own {
             return false;
         }
-        let Some(byte) = compact_behind((*h).events - thread.stored, before - *clock) else { return false };
-        if (*h).used >= (*h).size - CHUNK_HEADER_BYTES || events.is_multiple_of(CHECK_INTERVAL) {
+        let gap = before - *clock;
+        let Some((bytes, count)) = short_behind((*h).events - thread.stored, gap) else { return false };
+        if (*h).used + count > (*h).size - CHUNK_HEADER_BYTES || events.is_multiple_of(CHECK_INTERVAL) {
             return false;
         }
-        h.cast::<u8>().add((CHUNK_HEADER_BYTES + (*h).used) as usize).write(byte);
-        (*h).used += 1;
+        let to = h.cast::<u8>().add((CHUNK_HEADER_BYTES + (*h).used) as usize);
+        if count == 1 {
+            to.write(bytes[0]);
+        } else {
+            to.cast::<[u8; 3]>().write(bytes);
+        }
+        (*h).used += count;
         thread.stored = events - 1;
-        (*h).flags |= LOCKS_UNTOLD | LOCKS_MET;
+        thread.followed.note(last, *clock);
+        thread.followed.old += u64::from(gap >= GAP_UNTOLD);
+        (*h).flags |= LOCKS_MET;
         (*cell).last.store(own, Ordering::Relaxed);
         *clock = before + 1;
         commit(h, *clock, kind);
@@ -179,8 +229,8 @@ unsafe fn locked_by(recorder: impl FnOnce(u64) -> Option<&'static mut Thread>, c
         let Some(thread) = recorder(*clock) else { return };
         prepare(thread);
         let (base, own, last) = (thread.clock_base(), mark(thread.index), (*cell).last.load(Ordering::Relaxed));
-        if base.max(*clock) == thread.clock() && last != own && *clock != 0 {
-            tell_behind(thread, base - *clock);
+        if last != own && *clock > thread.followed.until(last) {
+            tell(thread, kind, base, (last, *clock));
         }
         (*cell).last.store(own, Ordering::Relaxed);
         let time = stamp(base, *clock).time;
@@ -189,17 +239,32 @@ unsafe fn locked_by(recorder: impl FnOnce(u64) -> Option<&'static mut Thread>, c
     }
 }
 
-/// Tells that the next event follows another thread's one that is `gap` behind, if that has to be told.
-unsafe fn tell_behind(thread: &mut Thread, gap: u64) {
-    // SAFETY: the thread's live chunk, which `append` may replace.
+/// Tells that the next event, which starts from `base`, follows this new one of another thread, if that has to be told.
+fn tell(thread: &mut Thread, kind: Kind, base: u64, (last, clock): (u64, u64)) {
+    let (gap, jumps) = (base.saturating_sub(clock), base.max(clock) != thread.clock());
+    let is_old = if jumps { gap > 0 } else { gap >= GAP_UNTOLD };
+    let untold = set_flags(thread, |flags| flags | if jumps { 0 } else { LOCKS_MET }) & LOCKS_UNTOLD != 0;
+    if is_old && (untold || jumps && kind != Kind::Lock) {
+        return;
+    }
+    if !jumps {
+        writer::append(thread, Record::Behind { gap: told_gap(thread.events() - thread.stored, gap) });
+    } else if is_old {
+        writer::append(thread, Record::Older { gap });
+    }
+    thread.followed.note(last, clock);
+    thread.followed.old += u64::from(is_old);
+}
+
+/// Changes those of the thread's live chunk, if it has one. What they are then.
+fn set_flags(thread: &mut Thread, change: impl FnOnce(u8) -> u8) -> u8 {
+    if thread.header.is_null() {
+        return 0;
+    }
+    // SAFETY: the thread's live chunk, whose flags nobody else writes.
     unsafe {
-        let untold = !thread.header.is_null() && (*thread.header).flags & LOCKS_UNTOLD != 0 && gap >= GAP_UNTOLD;
-        if !untold {
-            writer::append(thread, Record::Behind { gap: told_gap(gap) });
-        }
-        if !thread.header.is_null() {
-            (*thread.header).flags |= LOCKS_UNTOLD | LOCKS_MET;
-        }
+        (*thread.header).flags = change((*thread.header).flags);
+        (*thread.header).flags
     }
 }
 
@@ -212,17 +277,12 @@ pub fn have(cell: &Cell) {
 
 /// A check hash was stored: how it goes on with what need not be told.
 pub(super) fn hash_stored(thread: &mut Thread) {
-    if thread.header.is_null() {
-        return;
+    let flags = set_flags(thread, |flags| flags);
+    let (untold, met) = (flags & LOCKS_UNTOLD != 0, flags & LOCKS_MET != 0);
+    let too_many = thread.followed.old > OLD_FREE + thread.events() / OLD_SHARE;
+    let from_here = if untold { met } else { too_many };
+    if from_here != untold {
+        writer::append(thread, if from_here { Record::Untold } else { Record::Own });
     }
-    // SAFETY: the thread's live chunk.
-    let flags = unsafe { (*thread.header).flags };
-    let over = if flags & LOCKS_MET != 0 { LOCKS_MET } else { flags & LOCKS_UNTOLD };
-    if over == LOCKS_UNTOLD {
-        writer::append(thread, Record::Own);
-    }
-    if !thread.header.is_null() {
-        // SAFETY: as above; `append` may have replaced it.
-        unsafe { (*thread.header).flags &= !over };
-    }
+    set_flags(thread, |flags| flags & !(LOCKS_UNTOLD | LOCKS_MET) | if from_here { LOCKS_UNTOLD } else { 0 });
 }

@@ -9,7 +9,7 @@ use relive_trace::record::{Decoder, Record};
 
 /// What decides when an event runs, and is no result of it.
 pub fn is_order(record: &Record) -> bool {
-    matches!(record, Record::Pair { .. } | Record::Behind { .. } | Record::Own)
+    matches!(record, Record::Pair { .. } | Record::Behind { .. } | Record::Own | Record::Untold | Record::Older { .. })
 }
 
 /// Looks one record ahead.

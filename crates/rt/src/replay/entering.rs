@@ -13,8 +13,8 @@
 //! threads that take tasks from a queue ran by turns.
 //!
 //! - if the recording says of a lock, or of an instruction that changes memory indivisibly,
-//!   that it follows no other thread's event, it waits for nobody; if that it may follow an old one, until others are behind that one
-//!   (`Record::Behind`, `Record::Own`), or until the object's clock shows that it does not.
+//!   that it follows nothing new, it waits for nobody; if that it may follow an old event, until others are behind that one
+//!   (`Record::Behind`, `Record::Untold`), or until the object's clock shows that it is next.
 //!
 //! Behind a call in which time passed nobody comes before its thread has left it, by either rule (`lapse.rs`).
 //!
@@ -156,7 +156,7 @@ fn come_to(kind: Kind, place: usize) {
 /// What a lock follows of which nothing is told.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Locks {
-    /// No other thread's event.
+    /// No other thread's event that an earlier one of this thread does not follow, too.
     Own,
     /// Perhaps one of another thread that is [`GAP_UNTOLD`] or more behind.
     OwnOrOld,
@@ -168,6 +168,15 @@ impl Locks {
     /// At a thread's start.
     pub(super) fn at_start() -> Self {
         if runtime::is_since(LOCKS_SINCE) { Self::Own } else { Self::Unknown }
+    }
+
+    /// Behind a record of the order.
+    pub(super) fn behind(self, record: Record) -> Self {
+        match record {
+            Record::Own => Self::at_start(),
+            Record::Untold => Self::OwnOrOld,
+            _ => self,
+        }
     }
 
     fn gap(self) -> u64 {
@@ -237,10 +246,12 @@ impl Replay {
                 0 => Some((time, Some(Follows { clock: &cell.clock, time }))),
                 u64::MAX => None,
                 // The other thread's event has at most this thread's clock, which is one less than `time`, less the gap. If
-                // the object's last one is not that old, it is the thread's own, and nothing comes in between.
+                // the object's last one is not that old, it is the thread's own, and nothing comes in between;
+                // nor does anything if it is just that old.
                 gap => {
                     let old = time.saturating_sub(gap);
-                    (cell.clock.load(Ordering::Acquire) < old).then_some((old, None))
+                    (cell.clock.load(Ordering::Acquire) < old)
+                        .then_some((old, Some(Follows { clock: &cell.clock, time: old })))
                 }
             },
         }

@@ -26,7 +26,8 @@ impl Thread {
         // Only a replay that learns knows whom an event follows.
         let last = unpack(cell.last.load(Ordering::Acquire)).filter(|_| self.replay.rule == Rule::Learning);
         let follows_other = last.is_some_and(|(thread, _)| thread != self.index);
-        let gap = if follows_other { self.replay.gap(kind) } else { 0 };
+        let may_be_implied = || object < self.replay.followed && self.replay.order.at(self.replay.events).is_none();
+        let gap = if follows_other && !may_be_implied() { self.replay.gap(kind) } else { 0 };
         let wrong = object.saturating_add(gap) >= time || (jumped && object + 1 != time && !may_have_joined());
         if wrong {
             report::diverge(Met {

@@ -4,8 +4,8 @@
 
 use super::{
     CALL_BYTES_MAX, GAPS_COMPACT, Place, Print, Record, TAG_BEHIND, TAG_BEHIND_COMPACT, TAG_CALL, TAG_CALL_INPUTS,
-    TAG_CANCELLED, TAG_HASH, TAG_OWN, TAG_PAIR, TAG_PRINT, TAG_RUN, TAG_SIGNAL, TAG_STREAM, TAG_STREAM_COMPACT,
-    TAG_TALLY, TAG_VALUE, TAG_WAIT, TAG_WON, unzigzag,
+    TAG_CANCELLED, TAG_HASH, TAG_OLDER, TAG_OWN, TAG_PAIR, TAG_PRINT, TAG_RUN, TAG_SIGNAL, TAG_STREAM,
+    TAG_STREAM_COMPACT, TAG_TALLY, TAG_VALUE, TAG_WAIT, TAG_WON, unzigzag,
 };
 use relive_order::Kind;
 use relive_order::kind::Family;
@@ -135,6 +135,10 @@ impl Reader<'_> {
             TAG_BEHIND => Record::Behind { gap: self.varint()? },
             TAG_PRINT => Record::Print(*Print::ALL.get(self.byte()? as usize).ok_or(Malformed::Range)?),
             TAG_OWN => Record::Own,
+            TAG_OLDER => match self.varint()? {
+                0 => Record::Untold,
+                gap => Record::Older { gap },
+            },
             TAG_TALLY => {
                 let family = *Family::ALL.get(self.byte()? as usize).ok_or(Malformed::Range)?;
                 Record::Tally { family, count: self.positive()? }

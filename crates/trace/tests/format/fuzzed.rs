@@ -119,7 +119,8 @@ pub(crate) fn stream(input: &[u8]) {
 }
 
 fn plan(recording: &Recording, order: Option<&DerivedOrder>) {
-    let builder = PlanBuilder::new(recording, order);
+    let sources = relive_trace::sources::find(recording).unwrap_or_default();
+    let builder = PlanBuilder::new(recording, order).with_sources(&sources);
     let mut plan = Vec::new();
     builder.write(&mut plan).expect("memory takes all that is written");
     assert_eq!(plan.len() as u64, builder.bytes());

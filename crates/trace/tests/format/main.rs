@@ -14,4 +14,5 @@ mod plan;
 mod random;
 mod records;
 mod schema;
+mod sources;
 mod writer;

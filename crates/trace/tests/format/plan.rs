@@ -18,7 +18,9 @@ fn every_table_and_stream_stands_where_the_plan_says() {
     let later = waiting.events().find(|event| event.time > first.time).unwrap();
     let order = DerivedOrder::from_waits(&recording, [(2, vec![(later.number, 0, 1)])]).unwrap();
 
-    let builder = PlanBuilder::new(&recording, Some(&order)).with_parts(&[part::AHEAD, part::ALONE]);
+    let sources = [vec![1, 2], Vec::new(), vec![3]];
+    let builder =
+        PlanBuilder::new(&recording, Some(&order)).with_parts(&[part::AHEAD, part::ALONE]).with_sources(&sources);
     let mut plan = Vec::new();
     builder.write(&mut plan).unwrap();
     assert_eq!(plan.len() as u64, builder.bytes());
@@ -32,6 +34,7 @@ fn every_table_and_stream_stands_where_the_plan_says() {
         let part = |offset: u64, length: u64| &plan[offset as usize..][..length as usize];
         assert_eq!(part(thread.stream_offset, thread.stream_len), recorded.stream);
         assert_eq!(part(thread.derived_offset, thread.derived_len), order.waits(index));
+        assert_eq!(part(thread.sources_offset, thread.sources_len), sources[index as usize]);
         let children: Vec<u8> = recording.children(index).iter().flat_map(|child| child.to_le_bytes()).collect();
         assert_eq!(part(thread.children_offset, thread.children_count * 4), children);
         assert_eq!((thread.parent, thread.events), (recorded.parent.unwrap_or(NONE), recorded.events));

@@ -47,6 +47,8 @@ fn plainly(steps: u64, record: Record) -> Vec<u8> {
         }
         Record::Behind { gap } => (204, varint(gap.into())),
         Record::Own => (205, Vec::new()),
+        Record::Untold => (207, vec![0]),
+        Record::Older { gap } => (207, varint(gap.into())),
         Record::Tally { family, count } => (201, [vec![family as u8], varint(count.into())].concat()),
         Record::Call { number, result, bytes, place } => {
             let fields = [varint(number.into()), zigzag(result), varint(bytes.into())].concat();
@@ -147,7 +149,6 @@ proptest! {
 #[test]
 fn numbers_out_of_range_are_refused() {
     let refused = |bytes: &[u8]| Decoder::new(bytes).next_record();
-    assert_eq!(refused(&[0xCF, 0]), Err(Malformed::Unknown(0xCF)));
     assert_eq!(refused(&[0xCE, 0, 4]), Err(Malformed::Range), "a print that is none");
     assert_eq!(refused(&[0xCA, 0, 0, 0, 129, 4]), Err(Malformed::Range), "more bytes than a stream may hold");
     assert_eq!(refused(&[0xCB, 0, 128, 128, 4, 0, 0, 0]), Err(Malformed::Range), "a number of more than 16 bits");

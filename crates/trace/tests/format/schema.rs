@@ -106,6 +106,8 @@ fn the_record_tags_are_as_published() {
         ("behind", Record::Behind { gap: 0 }),
         ("own", Record::Own),
         ("print", Record::Print(Print::Error)),
+        ("older", Record::Older { gap: 1 }),
+        ("untold", Record::Untold),
     ];
     let rows = table("Records");
     assert_eq!((rows[0][0].as_str(), rows[0][1].as_str()), ("00 to BF", "pair, compact"));

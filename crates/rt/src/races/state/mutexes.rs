@@ -5,8 +5,9 @@
 
 use super::{State, key};
 use crate::object::Cell;
-use crate::races::{hints, memory};
+use crate::races::{hints, implied, memory};
 use crate::thread;
+use relive_race::Clock;
 
 /// Runs `act` for the calling thread and the mutex whose cell is at this address, with its key.
 #[inline(always)]
@@ -20,7 +21,23 @@ fn within(cell: usize, act: impl FnOnce(&State, u32, &Cell, u64)) {
     if let Some(place) = state.clocks.place_of(key) {
         memory::fetch(place);
     }
+    state.mind_implied(me, cell);
     act(state, me, cell, key);
+    // A lull ends at an event.
+    if state.is_first_try() && !state.lulls.is_of(me) {
+        implied::goes_on_in(state.clocks.with_current(me, Clock::epoch));
+    }
+}
+
+impl State {
+    /// The thread comes to an object: the pass is done again if it needs an unlock there that was passed over.
+    #[inline(always)]
+    pub(super) fn mind_implied(&self, me: u32, cell: &Cell) {
+        if hints::last_implied(cell).is_some() && self.clocks.with_current(me, |clock| implied::is_missed(cell, clock))
+        {
+            self.say_unsure();
+        }
+    }
 }
 
 /// The calling thread has locked the mutex, which may bring something new. Natively.

@@ -1,0 +1,68 @@
+//! What a recording tells of locks that follow another thread's unlock.
+//!
+//! Apart from the guests, which replay whatever is told: here it shows that no more is told than is new, and how much at most.
+
+#[path = "launching/desk.rs"]
+mod desk;
+
+use desk::Desk;
+
+/// A thread takes each of so many mutexes and ends. Main, whose clock is ahead by the join, takes them in the same order or
+/// the other way round, and then one of its own for a while.
+const ONE_AFTER_THE_OTHER: &str = r#"
+#include <pthread.h>
+#include <stdlib.h>
+#include <string.h>
+static struct { pthread_mutex_t mutex; int count; } all[30000], own;
+static int count;
+static void *take_all(void *backwards) {
+    for (int n = 0; n < count; n++) {
+        int at = backwards ? count - 1 - n : n;
+        pthread_mutex_lock(&all[at].mutex);
+        all[at].count++;
+        pthread_mutex_unlock(&all[at].mutex);
+    }
+    return NULL;
+}
+static void take_own(void) {
+    for (int n = 0; n < 500; n++) {
+        pthread_mutex_lock(&own.mutex);
+        pthread_mutex_unlock(&own.mutex);
+    }
+}
+int main(int argc, char **argv) {
+    pthread_t thread;
+    count = atoi(argv[1]);
+    pthread_create(&thread, NULL, take_all, NULL);
+    pthread_join(thread, NULL);
+    take_own();
+    take_all(strcmp(argv[2], "backwards") == 0 ? argv : NULL);
+    take_own();
+    return argc != 3;
+}
+"#;
+
+/// How many records `behind`, `untold` and `own` a recording has, which replays and is searched for races in one pass.
+fn told(count: &str, way: &str) -> [usize; 3] {
+    let desk = Desk::new();
+    desk.build("program", ONE_AFTER_THE_OTHER);
+    assert_eq!(desk.relive(["record", "-q", "--", "./program", count, way]).status, Some(0));
+    let found = desk.relive(["races"]);
+    assert!(found.status == Some(0) && !found.stderr.contains("again"), "{found:?}");
+    let dump = desk.relive(["dump"]).stdout;
+    assert_eq!(desk.relive(["replay"]).status, Some(0));
+    ["behind", "untold", "own"].map(|kind| dump.lines().filter(|line| line.split(' ').nth(3) == Some(kind)).count())
+}
+
+#[test]
+fn a_lock_is_told_if_it_follows_something_new() {
+    assert_eq!(told("1000", "forwards"), [1000, 0, 0]);
+    assert_eq!(told("1000", "backwards"), [1, 0, 0]);
+}
+
+#[test]
+fn old_ones_are_not_told_while_they_are_too_many() {
+    let [behind, untold, own] = told("30000", "forwards");
+    assert!((4096..6000).contains(&behind), "{behind}");
+    assert_eq!((untold, own), (1, 1));
+}
