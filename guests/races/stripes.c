@@ -12,7 +12,6 @@ static struct {
 static pthread_mutex_t gate = PTHREAD_MUTEX_INITIALIZER;
 static pthread_cond_t turned = PTHREAD_COND_INITIALIZER;
 static volatile int shared;
-static int threads;
 
 static void count_in(int stripe)
 {
@@ -27,11 +26,18 @@ static void count_in_all(int from)
         count_in(stripe);
 }
 
+static int number_of_thread(void)
+{
+    static int threads;
+    must(pthread_mutex_lock(&gate));
+    int number = ++threads;
+    must(pthread_mutex_unlock(&gate));
+    return number;
+}
+
 static void count_at_random(int rounds, void (*between)(int round))
 {
-    must(pthread_mutex_lock(&gate));
-    unsigned seed = (unsigned)++threads;
-    must(pthread_mutex_unlock(&gate));
+    unsigned seed = (unsigned)number_of_thread();
     for (int round = 0; round < rounds; round++) {
         seed = seed * 1103515245 + 12345;
         count_in(seed >> 16 & (STRIPES - 1));
@@ -64,20 +70,23 @@ static void *counts_and_sleeps(void *argument)
     return argument;
 }
 
-// A wake-up follows the last unlock of its mutex, whoever has signalled before.
+// A wake-up follows the last unlock of its mutex, though its clock jumps behind the signal.
 static void *takes_turns(void *argument)
 {
-    static int turns;
+    static int turn;
+    pthread_mutex_t *mutex = &stripes[0].mutex;
+    int me = number_of_thread() % 2;
     for (int round = 0; round < FEW / 10; round++) {
-        must(pthread_mutex_lock(&stripes[0].mutex));
-        int mine = ++turns;
-        must(pthread_cond_signal(&turned));
-        while (turns == mine && turns < 2 * (FEW / 10))
-            must(pthread_cond_wait(&turned, &stripes[0].mutex));
-        must(pthread_mutex_unlock(&stripes[0].mutex));
-        for (int again = 0; again < 3; again++)
-            count_in(0);
+        must(pthread_mutex_lock(mutex));
+        while (turn != me)
+            must(pthread_cond_wait(&turned, mutex));
+        must(pthread_mutex_unlock(mutex));
         usleep(50);
+        count_in(0);
+        must(pthread_mutex_lock(mutex));
+        turn = !me;
+        must(pthread_mutex_unlock(mutex));
+        must(pthread_cond_signal(&turned));
     }
     return argument;
 }
@@ -89,7 +98,8 @@ static void *forks(void *argument)
     count_in_all(0);
     pid_t child = fork();
     if (child == 0) {
-        count_in_all(0);
+        for (int stripe = STRIPES - 1; stripe >= 0; stripe--)
+            count_in(stripe);
         _exit(0);
     }
     must_be(waitpid(child, NULL, 0) == child);
