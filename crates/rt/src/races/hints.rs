@@ -8,7 +8,7 @@
 //!
 //! A word that is older than the process's last release there is never found: each release
 //! writes it, or wipes it out. One that a former object left in its memory says at worst
-//! that nothing was left, or has it looked up.
+//! that nothing was left, has it looked up, or has the pass done again (`implied.rs`).
 //!
 //! Apart from the clocks, which know objects by keys and have no place in them.
 
