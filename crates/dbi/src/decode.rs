@@ -9,7 +9,7 @@
 
 use crate::error::{Error, Refusal};
 use crate::host::Host;
-use crate::relocate::legacy_prefixes;
+use crate::relocate::before_rex;
 use iced_x86::{
     Code, Decoder, DecoderOptions, FlowControl, Instruction, InstructionInfoFactory, Mnemonic, OpAccess, OpKind,
     Register,
@@ -185,7 +185,7 @@ pub(crate) fn flow(instruction: &Instruction) -> Result<Flow, Refusal> {
 /// Whether a branch has the prefix that makes it one of 16 bits on some processors, and means nothing on others. With
 /// REX.W it means nothing anywhere: so compilers pad the calls of `__tls_get_addr`.
 fn is_short_branch(instruction: &Instruction, bytes: &[u8]) -> bool {
-    let prefixes = legacy_prefixes(bytes);
+    let prefixes = before_rex(bytes);
     let wide = bytes.get(prefixes).is_some_and(|b| b & 0xF8 == 0x48);
     let branch = !matches!(
         instruction.flow_control(),

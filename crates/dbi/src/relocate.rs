@@ -61,7 +61,7 @@ pub(crate) fn copy(w: &mut Writer<'_>, block: &Block, live: &Liveness, index: us
 /// How many registers the instruction can have as its base: the upper eight take a bit of a prefix.
 fn bases_of(instruction: &Instruction, bytes: &[u8]) -> u8 {
     let is_high_byte = |n| (Register::AH..=Register::BH).contains(&instruction.op_register(n));
-    match bytes[legacy_prefixes(bytes)] {
+    match bytes[before_rex(bytes)] {
         0x40..=0x4F | 0xC4 | 0x62 => 16,
         // The short prefix of AVX has no such bit, and REX may stand neither before that nor before XOP.
         0xC5 | 0x8F => 8,
@@ -93,7 +93,7 @@ fn point_absolutely<'a>(bytes: &[u8], at: usize, address: i32, into: &'a mut [u8
 /// The instruction with `base`, which [`bases_of`] allows, in place of the rip-relative operand whose displacement stands
 /// at `at`.
 fn point_at<'a>(bytes: &[u8], at: usize, base: Gpr, into: &'a mut [u8; LONGEST]) -> &'a [u8] {
-    let (prefixes, length) = (legacy_prefixes(bytes), bytes.len());
+    let (prefixes, length) = (before_rex(bytes), bytes.len());
     into[..length].copy_from_slice(bytes);
     into[at - 1] = into[at - 1] & 0x38 | 0x80 | base.low();
     into[at..at + 4].fill(0);
@@ -113,7 +113,7 @@ fn point_at<'a>(bytes: &[u8], at: usize, base: Gpr, into: &'a mut [u8; LONGEST])
 
 /// The bits for the upper eight of base and index meant nothing with rip.
 fn clear_upper(bytes: &mut [u8]) {
-    let prefixes = legacy_prefixes(bytes);
+    let prefixes = before_rex(bytes);
     match bytes[prefixes] {
         0x40..=0x4F => bytes[prefixes] &= !3,
         // In these they are inverted.
@@ -122,15 +122,17 @@ fn clear_upper(bytes: &mut [u8]) {
     }
 }
 
-/// How many prefix bytes other than REX an instruction begins with.
-pub(crate) fn legacy_prefixes(bytes: &[u8]) -> usize {
-    let is_prefix = |b: &&u8| matches!(b, 0x66 | 0x67 | 0xF0 | 0xF2 | 0xF3 | 0x2E | 0x36 | 0x3E | 0x26 | 0x64 | 0x65);
-    bytes.iter().take_while(is_prefix).count()
+/// How many prefix bytes stand before the REX that counts, or before the operation if there is none. REX counts only as the
+/// last prefix; the processor passes over any other (Intel SDM 2, 2.2.1), so it is one of these bytes.
+pub(crate) fn before_rex(bytes: &[u8]) -> usize {
+    let is_prefix = |b: &&u8| matches!(b, 0x26 | 0x2E | 0x36 | 0x3E | 0x40..=0x4F | 0x64..=0x67 | 0xF0 | 0xF2 | 0xF3);
+    let all = bytes.iter().take_while(is_prefix).count();
+    all - usize::from(matches!(bytes[..all], [.., 0x40..=0x4F]))
 }
 
 /// The operation byte behind prefixes and REX, as its index.
 pub(crate) fn operation(bytes: &[u8]) -> usize {
-    let at = legacy_prefixes(bytes);
+    let at = before_rex(bytes);
     at + usize::from(bytes[at] & 0xF0 == 0x40)
 }
 

@@ -4,15 +4,14 @@
 //! the program becomes a branch of the cache.
 
 use super::{Reference, Translation, Way};
-use crate::assembler::Operand;
 use crate::decode::Flow;
 use crate::host::Host;
 use crate::liveness::Liveness;
 use crate::register::Gpr;
-use crate::relocate::{copy, legacy_prefixes, operation};
+use crate::relocate::{before_rex, copy, operation};
 use crate::stubs;
 use crate::tool::{Site, Tool, Treatment};
-use iced_x86::{Code, Instruction, OpKind};
+use iced_x86::{Code, Instruction, OpKind, Register};
 
 impl<H: Host, T: Tool> Translation<'_, '_, H, T> {
     /// Writes what does the same as the instruction, which is the block's with this `index`.
@@ -105,30 +104,43 @@ impl<H: Host, T: Tool> Translation<'_, '_, H, T> {
             let from = Gpr::containing(instruction.op0_register()).expect("flow() lets only 64-bit operands pass");
             return self.w.code.copy(Gpr::RCX, from);
         }
+        // Of the prefixes only those of the address mean anything to a load.
+        let segment: &[u8] = if instruction.segment_prefix() == Register::FS { &[0x64] } else { &[] };
         if instruction.is_ip_rel_memory_operand() {
-            let word = instruction.ip_rel_memory_address();
-            // mov rcx, [rip + distance]
-            let distance = word.wrapping_sub(self.w.code.here() + 7) as i64;
-            if let Ok(distance) = i32::try_from(distance) {
-                self.w.code.bytes(&[0x48, 0x8B, 0x0D]);
-                return self.w.code.bytes(&distance.to_le_bytes());
-            }
-            if let Ok(absolute) = i32::try_from(word) {
-                // mov rcx, [absolute]
-                self.w.code.bytes(&[0x48, 0x8B, 0x0C, 0x25]);
-                return self.w.code.bytes(&absolute.to_le_bytes());
-            }
-            self.w.code.constant(Gpr::RCX, word);
-            return self.w.code.load(Gpr::RCX, Operand::at(Gpr::RCX, 0));
+            return self.load_word(segment, instruction.ip_rel_memory_address());
         }
         let bytes = self.block.bytes_of(instruction);
-        let at = operation(bytes);
-        // Of the prefixes only those of the address mean anything to a load.
-        for &prefix in bytes[..legacy_prefixes(bytes)].iter().filter(|b| matches!(b, 0x64 | 0x67)) {
-            self.w.code.bytes(&[prefix]);
+        let (prefixes, at) = (before_rex(bytes), operation(bytes));
+        self.w.code.bytes(segment);
+        if bytes[..prefixes].contains(&0x67) {
+            self.w.code.bytes(&[0x67]);
         }
-        let rex = if bytes[at - usize::from(at > 0)] & 0xF0 == 0x40 && at > 0 { bytes[at - 1] & 3 } else { 0 };
+        let rex = if at > prefixes { bytes[prefixes] & 3 } else { 0 };
         self.w.code.bytes(&[0x48 | rex, 0x8B, bytes[at + 1] & 0xC7 | Gpr::RCX.low() << 3]);
         self.w.code.bytes(&bytes[at + 2..]);
+    }
+
+    /// Brings the word at an address to rcx, behind the prefix of its segment if it has one.
+    fn load_word(&mut self, segment: &[u8], word: u64) {
+        let code = &mut self.w.code;
+        let distance = word.wrapping_sub(code.here() + segment.len() as u64 + 7) as i64;
+        let (operand, displacement): (&[u8], _) = if let Ok(distance) = i32::try_from(distance) {
+            // [rip + distance]
+            (&[0x0D], Some(distance))
+        } else if let Ok(absolute) = i32::try_from(word) {
+            // [absolute]
+            (&[0x0C, 0x25], Some(absolute))
+        } else {
+            code.constant(Gpr::RCX, word);
+            // [rcx]
+            (&[0x09], None)
+        };
+        code.bytes(segment);
+        // mov rcx, …
+        code.bytes(&[0x48, 0x8B]);
+        code.bytes(operand);
+        if let Some(displacement) = displacement {
+            code.bytes(&displacement.to_le_bytes());
+        }
     }
 }

@@ -7,6 +7,7 @@ mod changing;
 mod crossing;
 mod flush;
 mod functions;
+mod prefixes;
 mod process;
 mod program;
 mod random;

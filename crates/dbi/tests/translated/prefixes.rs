@@ -1,0 +1,74 @@
+//! Instructions that are rewritten, behind every short row of prefixes: the processor says what they mean.
+//!
+//! Apart from the branches because no assembler writes these. REX counts only right before the operation; anywhere else
+//! it is a byte to pass over, and was once taken for the operation.
+
+use crate::process::{Code, run, words};
+
+/// A segment that means nothing, and REX with no bit, with B, and with W, R and X.
+const PREFIXES: [u8; 4] = [0x3E, 0x40, 0x41, 0x4E];
+
+/// All rows of up to three.
+fn rows() -> Vec<Vec<u8>> {
+    let row = |length: u32, number: usize| (0..length).map(|at| PREFIXES[number >> (2 * at) & 3]).collect();
+    (0..=3).flat_map(|length| (0..1 << (2 * length)).map(move |number| row(length, number))).collect()
+}
+
+/// A function that does `before`, then the instruction behind the row, then `behind`, for each row; it returns a hash of
+/// what they left in rax, which is 0 before each.
+fn check(before: &[u8], instruction: &[u8], behind: &[u8], arguments: [u64; 6]) -> u64 {
+    // push rbx; xor ebx, ebx
+    let mut bytes = vec![0x53, 0x31, 0xDB];
+    for row in rows() {
+        // xor eax, eax … imul rbx, rbx, 31; add rbx, rax
+        let (clear, fold) = ([0x31, 0xC0], [0x48, 0x6B, 0xDB, 31, 0x48, 0x01, 0xC3]);
+        bytes.extend([&clear, before, &row, instruction, behind, &fold].concat());
+    }
+    // mov rax, rbx; pop rbx; ret
+    bytes.extend([0x48, 0x89, 0xD8, 0x5B, 0xC3]);
+    run(Code::of_bytes(&bytes), arguments)
+}
+
+#[test]
+fn issue_4_a_condition_is_the_operations() {
+    // cmp rdi, rsi; jne over `mov al, 1`
+    for branch in [&[0x75, 2][..], &[0x0F, 0x85, 2, 0, 0, 0]] {
+        let [equal, other] =
+            [1, 2].map(|second| check(&[0x48, 0x39, 0xF7], branch, &[0xB0, 1], [1, second, 0, 0, 0, 0]));
+        assert!(equal != 0 && other == 0);
+    }
+}
+
+#[test]
+fn issue_4_an_indirect_call_goes_by_the_last_rex() {
+    let slots = words(2);
+    for (slot, value) in slots.iter_mut().zip([1, 2]) {
+        // mov al, value; ret
+        *slot = Code::of_bytes(&[0xB0, value, 0xC3]).0 as u64;
+    }
+    let first = slots.as_ptr().addr() as u64;
+    // mov rcx, rdi; mov r9, rsi; call [rcx], or [r9]
+    let through =
+        |second| check(&[0x48, 0x89, 0xF9, 0x49, 0x89, 0xF1], &[0xFF, 0x11], &[], [first, second, 0, 0, 0, 0]);
+    assert_ne!(through(first), through(first + 8));
+}
+
+#[test]
+fn issue_4_an_operand_relative_to_rip_stays_what_it_is() {
+    // xor r8d, r8d; movzx eax (or r8), byte [rip]; add rax, r8: it reads that instruction's first byte.
+    assert_ne!(check(&[0x45, 0x31, 0xC0], &[0x0F, 0xB6, 0x05, 0, 0, 0, 0], &[0x4C, 0x01, 0xC0], [0; 6]), 0);
+}
+
+#[test]
+fn issue_4_a_word_relative_to_rip_may_be_one_of_fs() {
+    let base: u64;
+    // SAFETY: libc keeps the base of fs at its beginning.
+    unsafe { std::arch::asm!("mov {}, fs:[0]", out(reg) base) };
+    thread_local!(static SLOT: std::cell::Cell<u64> = const { std::cell::Cell::new(0) });
+    SLOT.set(Code::of_bytes(&[0xB8, 7, 0, 0, 0, 0xC3]).0 as u64);
+    let offset = SLOT.with(|slot| slot.as_ptr().addr() as u64).wrapping_sub(base);
+    // jmp fs:[rip + distance]
+    let f = Code::of_bytes(&[0x64, 0xFF, 0x25]);
+    f.put(3, &i32::try_from(offset.wrapping_sub(f.0 as u64 + 7) as i64).expect("code is low").to_le_bytes());
+    assert_eq!(run(f, [0; 6]), 7);
+}
