@@ -76,13 +76,18 @@ static inline void pause_for(long nanoseconds)
     syscall(SYS_nanosleep, &span, NULL);
 }
 
+static inline unsigned throw_dice(void)
+{
+    struct timespec now;
+    clock_gettime(CLOCK_MONOTONIC, &now);
+    return (unsigned)(now.tv_nsec * 2654435761u) >> 18;
+}
+
 // Lets the clock decide how long this takes: what is not ordered by a primitive
 // comes out differently from run to run, in recordings and replays alike.
 static inline void jitter(void)
 {
-    struct timespec now;
-    clock_gettime(CLOCK_MONOTONIC, &now);
-    unsigned dice = (unsigned)(now.tv_nsec * 2654435761u) >> 18;
+    unsigned dice = throw_dice();
     if (dice % 16 == 0)
         pause_for(1000 + dice % 30000);
     else if (dice % 16 < 4)
@@ -91,6 +96,14 @@ static inline void jitter(void)
         unsigned left = spin;
         spin = left - 1;
     }
+}
+
+// Lets the clock decide whether the others get ahead here. For threads that are to run at full speed otherwise: a
+// scheduler may put them all on one core and take them in the same turns every time.
+static inline void stumble(void)
+{
+    if (throw_dice() % 2)
+        pause_for(500000);
 }
 
 static inline struct timespec in_microseconds(clockid_t clock, long microseconds)

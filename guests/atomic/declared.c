@@ -133,6 +133,8 @@ static void *work(void *argument)
     while (!go)
         sched_yield();
     for (unsigned long round = 0; round < rounds; round++) {
+        if (round == rounds / 2)
+            stumble();
         lock(all->ticket);
         note(&by_ticket, who);
         unlock(all->ticket);

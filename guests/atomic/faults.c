@@ -38,6 +38,8 @@ static void *worker(void *argument)
     // Those that a jump out of a handler must find as they were.
     volatile uint64_t who = (uint64_t)(uintptr_t)argument, hash = who;
     for (volatile int round = 0; round < rounds; round++) {
+        if (round == rounds / 2)
+            stumble();
         hash = fold(hash, (uint64_t)atomic_fetch_add(&counter, (long)who + 1));
         if (round % 16 == 3) {
             mends = 0;

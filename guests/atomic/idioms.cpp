@@ -1,14 +1,13 @@
 // What programs hand over by with nothing but std::atomic: flags, a ticket lock, a stack, a ring, a
 // sequence lock and shared ownership. Most of their loads and stores are plain instructions; that
 // they are atomic only debug information tells.
+#include "../transcript.h"
 #include <atomic>
 #include <cstdio>
 #include <cstdlib>
 #include <memory>
 #include <thread>
 #include <vector>
-
-static unsigned long fold(unsigned long all, unsigned long next) { return all * 31 + next; }
 
 struct Flag {
     std::atomic_flag taken = ATOMIC_FLAG_INIT;
@@ -82,6 +81,8 @@ static unsigned long by_flag = 1, by_ticket = 1, by_ring = 1;
 static void work(unsigned number, unsigned rounds, unsigned long &seen) {
     while (!go) std::this_thread::yield();
     for (unsigned round = 0; round < rounds; round++) {
+        if (round == rounds / 2)
+            stumble();
         flag.lock();
         by_flag = fold(by_flag, number);
         flag.unlock();

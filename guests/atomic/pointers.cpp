@@ -1,5 +1,6 @@
 // Shared pointers that are copied and dropped by several threads, a flag that is
 // waited for by loads, and counts that go by plain loads and stores of atomics.
+#include "../transcript.h"
 #include <atomic>
 #include <cstdio>
 #include <cstdlib>
@@ -21,6 +22,8 @@ int main(int argc, char **argv)
             while (!go.load(std::memory_order_acquire))
                 ;
             for (int round = 0; round < rounds; round++) {
+                if (round == rounds / 2)
+                    stumble();
                 auto copy = first;
                 sum.store(sum.load(std::memory_order_relaxed) + copy.use_count(), std::memory_order_release);
                 seen[who] = seen[who] * 31 + sum.load();

@@ -15,6 +15,8 @@ int main(int argc, char **argv)
     omp_set_num_threads(threads);
 #pragma omp parallel for schedule(dynamic, 4) reduction(+ : sum)
     for (int i = 0; i < rounds; i++) {
+        if (i == rounds / 2)
+            stumble();
         sum += 1.0 / (i + 1);
         done[omp_get_thread_num()]++;
         if (i % 50 == 0) {

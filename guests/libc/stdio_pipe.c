@@ -16,8 +16,11 @@ static void *worker(void *argument)
 {
     char line[64];
     pthread_cleanup_push(left, NULL);
-    while (fgets(line, sizeof line, input) != NULL)
+    while (fgets(line, sizeof line, input) != NULL) {
+        if (is(line, "line 40\n"))
+            stumble();
         printf("%d %s", (int)(intptr_t)argument, line);
+    }
     pthread_cleanup_pop(0);
     return NULL;
 }

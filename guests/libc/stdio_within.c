@@ -22,6 +22,8 @@ static void *worker(void *argument)
         return NULL;
     }
     for (int round = 0; round < rounds; round++) {
+        if (round == rounds / 2)
+            stumble();
         must(pthread_mutex_lock(&mutexes[who]));
         flockfile(stdout);
         pause_for(1000);

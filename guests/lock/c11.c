@@ -74,6 +74,8 @@ static int worker(void *argument)
     *value = self;
     must_be(tss_set(slot, value) == thrd_success);
     for (int round = 0; round < rounds; round++) {
+        if (round == rounds / 2)
+            stumble();
         call_once(&flags[(self + round) % 8], first);
         take(is(how, "lock") ? 0 : is(how, "try") ? 1 : is(how, "timed") ? 2 : (self + round) % (timed ? 3 : 2));
         note(&transcript, self);

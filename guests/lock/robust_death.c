@@ -46,6 +46,7 @@ static int arrived, wakes;
 
 static void *waiter(void *argument)
 {
+    stumble();
     must(pthread_mutex_lock(&mutex));
     arrived++;
     int error;

@@ -42,6 +42,8 @@ static void *worker(void *argument)
 {
     int who = (int)(intptr_t)argument;
     for (int round = 0; round < 60; round++) {
+        if (round == 30)
+            stumble();
         if (who % 4 == 0)
             made_child(who);
         else if (who % 4 == 1)

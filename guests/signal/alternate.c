@@ -35,8 +35,11 @@ static void *worker(void *argument)
     char room[32768];
     stack_t now, other = {.ss_sp = room, .ss_size = sizeof room}, none = {.ss_flags = SS_DISABLE};
     must_be(sigaltstack(&other, NULL) == 0);
-    for (int round = 0; round < rounds; round++)
+    for (int round = 0; round < rounds; round++) {
+        if (round == rounds / 2)
+            stumble();
         fault((int)(intptr_t)argument);
+    }
     must_be(handled == rounds);
     must_be(sigaltstack(&none, &now) == 0 && now.ss_flags == 0 && now.ss_sp == room);
     return NULL;

@@ -29,6 +29,7 @@ static void *worker(void *argument)
             interrupted[who]++;
         }
     }
+    stumble();
     must(pthread_mutex_lock(&mutex));
     while (!done)
         must(pthread_cond_wait(&condition, &mutex));

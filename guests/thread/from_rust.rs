@@ -5,6 +5,7 @@
 use std::cell::UnsafeCell;
 use std::ffi::{c_int, c_void};
 use std::thread;
+use std::time::{Duration, SystemTime};
 
 unsafe extern "C" {
     fn pthread_mutex_lock(mutex: *mut c_void) -> c_int;
@@ -58,6 +59,10 @@ impl State {
     }
 }
 
+fn micros_of_the_clock() -> u64 {
+    SystemTime::UNIX_EPOCH.elapsed().map_or(0, |time| time.subsec_micros().into())
+}
+
 fn main() {
     let mut arguments = std::env::args().skip(1).map(|text| text.parse::<usize>().expect("a number"));
     let threads = arguments.next().unwrap_or(4);
@@ -69,6 +74,10 @@ fn main() {
             thread::spawn(move || {
                 for round in 0..rounds {
                     SHARED.locked(|_, state| state.note(who));
+                    // Or one core may take the threads in the same turns every time.
+                    if round == rounds / 2 {
+                        thread::sleep(Duration::from_micros(micros_of_the_clock() % 1000));
+                    }
                     if round % 16 == 0 {
                         thread::yield_now();
                     }

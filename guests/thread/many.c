@@ -9,6 +9,7 @@ static void *worker(void *argument)
 {
     int result = pthread_barrier_wait(&all);
     must_be(result == 0 || result == PTHREAD_BARRIER_SERIAL_THREAD);
+    stumble();
     must(pthread_mutex_lock(&mutex));
     note(&transcript, (intptr_t)argument);
     must(pthread_mutex_unlock(&mutex));

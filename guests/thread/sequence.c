@@ -7,6 +7,8 @@ static struct transcript transcript;
 
 static void *worker(void *argument)
 {
+    if ((intptr_t)argument % 100 == 0)
+        stumble();
     must(pthread_mutex_lock(&mutex));
     note(&transcript, (intptr_t)argument);
     must(pthread_mutex_unlock(&mutex));

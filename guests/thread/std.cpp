@@ -19,6 +19,8 @@ static int turn;
 static void work(int who, int threads, int rounds, uint64_t *seen)
 {
     for (int round = 0; round < rounds; round++) {
+        if (round == rounds / 2)
+            stumble();
         {
             std::lock_guard<std::mutex> hold(plain);
             note(&in_plain, who);
