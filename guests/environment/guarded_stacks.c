@@ -27,6 +27,7 @@ static void *worker(void *unused)
     ended++;
     must(pthread_cond_signal(&came));
     must(pthread_mutex_unlock(&guard));
+    stumble();
     return unused;
 }
 
