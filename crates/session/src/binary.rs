@@ -74,6 +74,11 @@ fn listed_path(line: &[u8]) -> Option<PathBuf> {
     path.is_absolute().then_some(path)
 }
 
+/// How many processors this process can use.
+pub(crate) fn processors() -> u32 {
+    std::thread::available_parallelism().map_or(1, |count| count.get() as u32)
+}
+
 /// This machine.
 pub fn host() -> Host {
     let names = rustix::system::uname();
@@ -88,7 +93,7 @@ pub fn host() -> Host {
         name: names.nodename().to_string_lossy().into_owned(),
         kernel: names.release().to_string_lossy().into_owned(),
         processor: field("model name"),
-        processors: std::thread::available_parallelism().map_or(1, |count| count.get() as u32),
+        processors: processors(),
         features,
     }
 }

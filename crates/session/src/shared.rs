@@ -91,6 +91,7 @@ impl Shared {
         head.u32(offset_of!(Control, recorded_version), FORMAT_VERSION)?;
         head.u32(offset_of!(Control, mode), setup.mode)?;
         head.u32(offset_of!(Control, launcher), std::process::id())?;
+        head.u32(offset_of!(Control, processors), crate::binary::processors())?;
         head.u32(offset_of!(Control, flags), setup.flags)?;
         head.u32(offset_of!(Control, thread_count), setup.thread_count)?;
         head.u64(offset_of!(Control, turns_offset), TURNS_OFFSET as u64)?;

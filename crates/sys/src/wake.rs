@@ -9,7 +9,9 @@
 //!
 //! The publisher resets `wake_at` before it raises `sequence`. So a sleeper whose
 //! threshold was wiped out by the reset has read the old `sequence`, does not fall
-//! asleep, and tries again.
+//! asleep, and tries again. One whose time is up and who finds the same `sequence`
+//! need not: its threshold stands, or the wake-up is on its way. That spares it the
+//! barrier, which interrupts all cores.
 
 use crate::barrier::Barrier;
 use crate::primitive::{AtomicU32, AtomicU64, Ordering, futex_wait, futex_wake};
@@ -48,20 +50,22 @@ impl Progress<'_> {
         futex_wake(self.sequence, i32::MAX as u32);
     }
 
-    /// Sleeps until `reached` is at least `wanted`, `sleep_ms` milliseconds at a time at most. `goes_on` is asked before
-    /// each sleep, and again behind one for which [`Progress::wake`] came in between; where it says no, this returns `false`.
-    pub fn sleep_until(&self, wanted: u64, barrier: Barrier, sleep_ms: u32, goes_on: impl Fn() -> bool) -> bool {
+    /// Sleeps until `reached` is at least `wanted`. `next_sleep` says before each sleep how many milliseconds it lasts at
+    /// most, and is asked again behind one for which [`Progress::wake`] came in between; where it says `None`, this returns
+    /// `false`.
+    pub fn sleep_until(&self, wanted: u64, barrier: Barrier, mut next_sleep: impl FnMut() -> Option<u32>) -> bool {
+        let mut told = None;
         loop {
             let sequence = self.sequence.load(Ordering::SeqCst);
-            self.wake_at.fetch_min(wanted, Ordering::SeqCst);
-            barrier.heavy();
+            if told.replace(sequence) != Some(sequence) {
+                self.wake_at.fetch_min(wanted, Ordering::SeqCst);
+                barrier.heavy();
+            }
             if self.reached.load(Ordering::Acquire) >= wanted {
                 return true;
             }
-            if !goes_on() {
-                return false;
-            }
-            futex_wait(self.sequence, sequence, Some(sleep_ms));
+            let Some(milliseconds) = next_sleep() else { return false };
+            futex_wait(self.sequence, sequence, Some(milliseconds));
         }
     }
 }
@@ -84,7 +88,7 @@ mod tests {
             for me in 0..2usize {
                 s.spawn(move || {
                     for round in 1..2000 {
-                        assert!(progress(1 - me).sleep_until(round - 1, barrier, SLEEP_MS, || true));
+                        assert!(progress(1 - me).sleep_until(round - 1, barrier, || Some(SLEEP_MS)));
                         progress(me).reached.store(round, Ordering::Release);
                         progress(me).announce(round, barrier);
                     }
@@ -92,6 +96,22 @@ mod tests {
             }
         });
         assert_eq!(words[0].0.load(Ordering::Relaxed), 1999);
+    }
+
+    #[test]
+    fn a_threshold_stands_behind_a_sleep_that_ended_by_time_and_behind_a_wake_up() {
+        let (reached, wake_at, sequence) = (&AtomicU64::new(0), &AtomicU64::new(u64::MAX), &AtomicU32::new(0));
+        let (progress, mut seen) = (Progress { reached, wake_at, sequence }, Vec::new());
+        assert!(progress.sleep_until(7, Barrier::Symmetric, || {
+            seen.push(wake_at.load(Ordering::Relaxed));
+            match seen.len() {
+                2 => progress.wake(),
+                4 => reached.store(7, Ordering::Release),
+                _ => {}
+            }
+            Some(1)
+        }));
+        assert_eq!(seen, [7; 4]);
     }
 
     #[test]
@@ -139,7 +159,7 @@ mod interleavings {
                 .map(|wanted| {
                     let words = words.clone();
                     loom::thread::spawn(move || {
-                        assert!(words.progress().sleep_until(wanted, Barrier::Symmetric, SLEEP_MS, || true))
+                        assert!(words.progress().sleep_until(wanted, Barrier::Symmetric, || Some(SLEEP_MS)))
                     })
                 })
                 .collect();

@@ -99,6 +99,8 @@ pub struct Control {
     pub mode: AtomicU32,
     /// Process id of the launcher.
     pub launcher: u32,
+    /// How many processors it can use.
+    pub processors: u32,
     /// Bits of [`flag`].
     pub flags: u32,
     /// Futex: raised when a process wants something from the launcher.

@@ -4,11 +4,11 @@
 //! wait for, by either rule.
 
 mod coming;
+mod crowd;
 
 use crate::races;
 use crate::report;
 use crate::runtime;
-use core::cell::Cell;
 use core::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use relive_sys::barrier::Barrier;
 use relive_sys::syscall;
@@ -17,6 +17,7 @@ use relive_trace::control::{TurnSlot, flag, turn as state};
 use relive_trace::record::LAPSES;
 
 pub use coming::{let_come_to, publish_lapses, publish_stand, wait_for_lapses};
+pub use crowd::reset_after_fork;
 
 /// About a microsecond: longer than a hand-over between two running cores takes.
 const SPINS: u32 = 60;
@@ -25,17 +26,12 @@ const SPINS: u32 = 60;
 /// (50 µs in a virtual machine), the other one reaches its own next wait and falls asleep, and from then on the
 /// replay goes from one wake-up to the next.
 const ROUNDS: u32 = 1000;
-/// Threads that may do so at a time by the learnt order. The others sleep after the first rounds: with a thousand of them,
-/// each would look a thousand times before the one that they wait for, one after the other, has run. (By timestamps
-/// each waits for all others, and who slept would be woken by each of them.)
-const POLLING_MAX: u32 = 16;
+/// The first of them, which are all for a thread in a [`crowd`].
 const ROUNDS_OF_MANY: u32 = 4;
 /// Under the race detector all takes several times as long, and so do waits for a thread that computes. Who has seen that
 /// one run for so many rounds, twice what it takes to be woken, sleeps. Rounds in which it waits itself do not count: so
 /// no wake-up leads to the next.
 const ROUNDS_OF_A_RUN: u32 = 64;
-/// How many threads of this process are in their further rounds.
-static POLLING: AtomicU32 = AtomicU32::new(0);
 /// How long somebody sleeps at a time, in milliseconds, whom an object may let go on: that wakes nobody.
 const LOOK_MS: u32 = 2;
 /// In how many looks at others' progress there is one at the object: its line of the cache is its holder's.
@@ -160,7 +156,10 @@ pub fn wait_for_time(own: &TurnSlot, index: u32, time: u64, sooner: Sooner<'_>) 
         let settled = settle(control, turns, born);
         let mut safe = u64::MAX;
         let mut waited = false;
-        for (other, slot) in others(turns, index, settled, born) {
+        let all = || others(turns, index, settled, born);
+        let next_of = |(_, slot): (u32, &TurnSlot)| slot.awaited.next.load(Ordering::Acquire);
+        let latest = crowd::latest_before(time, born.saturating_sub(settled), all(), next_of);
+        for (other, slot) in latest.into_iter().chain(all()) {
             let mut next = slot.awaited.next.load(Ordering::Acquire);
             if next < time {
                 if !wait_until(own, slot, other, (&slot.awaited.next, &slot.awaited.next), time, sooner) {
@@ -171,6 +170,9 @@ pub fn wait_for_time(own: &TurnSlot, index: u32, time: u64, sooner: Sooner<'_>) 
                     continue;
                 }
                 waited = true;
+                if latest.is_some() {
+                    break;
+                }
                 next = slot.awaited.next.load(Ordering::Acquire);
             }
             safe = safe.min(next);
@@ -380,36 +382,31 @@ fn wait_until(
 
 /// [`wait_until`] where others were not quick.
 fn wait_long(slot: &TurnSlot, (polled, word): (&AtomicU64, &AtomicU64), wanted: u64, sooner: Sooner<'_>) -> bool {
-    let is_one_of_many = POLLING.fetch_add(1, Ordering::Relaxed) >= POLLING_MAX && runtime::has_flag(flag::DERIVED);
-    let rounds = if is_one_of_many { 0 } else { ROUNDS - ROUNDS_OF_MANY };
-    let ended = if races::is_on() {
-        poll_until_it_runs(rounds, slot, (polled, word), wanted, sooner)
-    } else {
-        poll(rounds, slot, (polled, word), wanted, sooner)
-    };
-    POLLING.fetch_sub(1, Ordering::Relaxed);
+    let ended = crowd::while_polling(|is_one_of_many| {
+        let rounds = if is_one_of_many { 0 } else { ROUNDS - ROUNDS_OF_MANY };
+        if races::is_on() {
+            poll_until_it_runs(rounds, slot, (polled, word), wanted, sooner)
+        } else {
+            poll(rounds, slot, (polled, word), wanted, sooner)
+        }
+    });
     if let Some(ended) = ended {
         return ended;
     }
-    let stands = Cell::new(coming::Stands::default());
-    let sleep_ms = match runtime::session().lapses.load(Ordering::Relaxed) {
-        _ if sooner.follows.is_some() => LOOK_MS,
-        0 => SLEEP_MS,
-        _ => coming::LOOK_MS,
-    };
-    let slept = Cell::new(false);
-    progress(slot, word).sleep_until(wanted, barrier(), sleep_ms, || {
-        if slept.replace(true) {
+    let (mut stands, mut slept) = (coming::Stands::default(), false);
+    let next_sleep = || {
+        if core::mem::replace(&mut slept, true) {
             report::end_without_launcher();
         }
-        stands.set(stands.get().or_passed(slot));
-        !sooner.is_next() && !sooner.passes(slot)
-    })
-}
-
-/// Who waited in the parent of this fork child does not wait here.
-pub fn reset_after_fork() {
-    POLLING.store(0, Ordering::Relaxed);
+        stands = stands.or_passed(slot);
+        let alone_ms = match runtime::session().lapses.load(Ordering::Relaxed) {
+            _ if sooner.follows.is_some() => LOOK_MS,
+            0 => SLEEP_MS,
+            _ => coming::LOOK_MS,
+        };
+        (!sooner.is_next() && !sooner.passes(slot)).then(|| crowd::sleep_ms(alone_ms))
+    };
+    crowd::while_sleeping(|| progress(slot, word).sleep_until(wanted, barrier(), next_sleep))
 }
 
 /// The program joined a clock without an event: the next jump need not be the object's.

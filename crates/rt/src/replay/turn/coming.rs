@@ -2,7 +2,7 @@
 //!
 //! Apart from the turns because no event follows from it: whoever does not come is not insisted on.
 
-use super::{NEVER, is_elsewhere, others, progress, settle, wait_until};
+use super::{NEVER, crowd, is_elsewhere, others, progress, settle, wait_until};
 use crate::replay::lapse;
 use crate::runtime;
 use core::sync::atomic::{AtomicU32, Ordering};
@@ -37,26 +37,28 @@ pub fn wait_for_lapses(own: &TurnSlot, index: u32, time: u64, mut tell: impl FnM
     let (control, turns) = (runtime::session(), runtime::turns());
     let born = control.born.load(Ordering::Acquire) as usize;
     let process = own.pid.load(Ordering::Relaxed);
-    let mut least = u64::MAX;
-    let mut wait_for = |other: u32, slot: &TurnSlot| {
-        if other == index || slot.pid.load(Ordering::Relaxed) != process {
-            return;
-        }
-        let lapse = &slot.awaited.lapse;
-        let left = || Some(lapse.load(Ordering::Acquire)).filter(|&clock| clock > 0).unwrap_or(u64::MAX);
-        if left() < time {
-            wait_until(own, slot, other, (lapse, lapse), time, NEVER);
+    let settled = settle(control, turns, born);
+    // One of the two parts is empty.
+    let all = || {
+        let (few, many) = if born <= FEW { (born, 0) } else { (0, born) };
+        let threads = (0..).zip(&turns[..few]).chain(others(turns, index, settled, many));
+        threads.filter(|&(other, slot)| other != index && slot.pid.load(Ordering::Relaxed) == process)
+    };
+    let next = |slot: &TurnSlot| {
+        Some(slot.awaited.lapse.load(Ordering::Acquire)).filter(|&clock| clock > 0).unwrap_or(u64::MAX)
+    };
+    let mut wait_for = |(other, slot): (u32, &TurnSlot)| {
+        if next(slot) < time {
+            wait_until(own, slot, other, (&slot.awaited.lapse, &slot.awaited.lapse), time, NEVER);
         }
         tell(other, slot.awaited.lapses_left.load(Ordering::Acquire));
-        least = least.min(left());
+        next(slot)
     };
-    if born <= FEW {
-        (0..).zip(&turns[..born]).for_each(|(other, slot)| wait_for(other, slot));
-    } else {
-        let settled = settle(control, turns, born);
-        others(turns, index, settled, born).for_each(|(other, slot)| wait_for(other, slot));
+    // What is told first later replays wait for first.
+    while let Some(latest) = crowd::latest_before(time, born.saturating_sub(settled), all(), |(_, slot)| next(slot)) {
+        wait_for(latest);
     }
-    least
+    all().map(wait_for).min().unwrap_or(u64::MAX)
 }
 
 /// How long somebody sleeps at a time who may wait for a thread that stands behind a lapse, in milliseconds.
