@@ -25,6 +25,7 @@ const SOURCES: &[&str] = &[
     "crates/order",
     "crates/symbols",
     "crates/calls",
+    "crates/mpi",
     "crates/heap",
     "crates/dbi",
     "crates/race",

@@ -28,6 +28,7 @@ const RULES: &[Rule] = &[
     Rule { package: "relive-trace", workspace: &["relive-order"], outside: Some(&[]) },
     Rule { package: "relive-symbols", workspace: &[], outside: Some(&[]) },
     Rule { package: "relive-calls", workspace: &[], outside: Some(&[]) },
+    Rule { package: "relive-mpi", workspace: &[], outside: Some(&[]) },
     Rule { package: "relive-heap", workspace: &[], outside: Some(&[]) },
     Rule { package: "relive-sys", workspace: &[], outside: Some(&[]) },
     Rule { package: "relive-dbi", workspace: &["relive-sys"], outside: Some(&["iced-x86"]) },

@@ -28,6 +28,7 @@ const FORBID_UNSAFE: &[&str] = &[
     "crates/trace/src/lib.rs",
     "crates/symbols/src/lib.rs",
     "crates/calls/src/lib.rs",
+    "crates/mpi/src/lib.rs",
     "crates/cli/src/main.rs",
     "xtask/src/main.rs",
 ];

@@ -1,0 +1,19 @@
+//! What relive knows about MPI without compiling against an implementation.
+//!
+//! - [`Function`]: one row of the exhaustive table of MPI functions. The runtime intercepts a function by its row, and
+//!   `docs/mpi-functions.md` is generated from the rows.
+//! - [`Abi`]: the constants and layouts of Open MPI, MPICH and the MPI-5 standard ABI.
+//!
+//! The crate runs inside the recorded process, so it has no `std` and no dependency.
+#![no_std]
+#![forbid(unsafe_code)]
+
+mod abi;
+mod function;
+mod table;
+
+pub use abi::{Abi, Combiner, Constant, Family};
+pub use function::{
+    Amount, Argument, Buffer, Callback, Class, Completion, Form, Function, Output, Ranks, Scope, Start,
+};
+pub use table::{Entry, all, find, find_by_id, id_of};
