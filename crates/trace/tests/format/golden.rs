@@ -1,7 +1,7 @@
 //! Recordings that earlier versions made, kept in the tree: every later version must
 //! read the same from them.
 //!
-//! `golden/v1.c` is the recorded program, `golden/record_v1.sh` records it. Versions 2 to 13
+//! `golden/v1.c` is the recorded program, `golden/record_v1.sh` records it. Versions 2 to 14
 //! are of the same program with its environment, those from 6 on at the level of atomics.
 
 use relive_trace::manifest::{Outcome, State, Text};
@@ -107,6 +107,11 @@ fn a_recording_of_version_12_reads_as_ever() {
 #[test]
 fn a_recording_of_version_13_reads_as_ever() {
     check_environment("v13", 13);
+}
+
+#[test]
+fn a_recording_of_version_14_reads_as_ever() {
+    check_environment("v14", 14);
 }
 
 /// What is certain about the recorded program, whatever order its threads ran in.
