@@ -16,4 +16,4 @@ pub use abi::{Abi, Combiner, Constant, Family};
 pub use function::{
     Amount, Argument, Buffer, Callback, Class, Completion, Form, Function, Output, Ranks, Scope, Start,
 };
-pub use table::{Entry, all, find, find_by_id, id_of};
+pub use table::{Entry, all, extensions, find, find_by_id, find_extension, id_of};

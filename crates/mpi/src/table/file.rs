@@ -1,0 +1,68 @@
+//! MPI-IO.
+
+use super::row::{blocking, file_data, nonblocking, refused};
+use crate::function::Function;
+use crate::function::Output::{Handle, Int, Status, String, Word};
+
+const SHARED_POINTER: &str = "the order in which ranks move the shared file pointer is not recorded";
+const SPLIT_COLLECTIVE: &str = "split collective I/O is not supported";
+const DATA_REPRESENTATION: &str = "user-defined data representations are not supported";
+
+pub(super) const ROWS: &[Function] = &[
+    blocking("File_close", &[Word(0)]),
+    blocking("File_delete", &[]),
+    blocking("File_get_amode", &[Int(1)]),
+    blocking("File_get_atomicity", &[Int(1)]),
+    blocking("File_get_byte_offset", &[Word(2)]),
+    blocking("File_get_group", &[Handle(1)]),
+    blocking("File_get_info", &[Handle(1)]),
+    blocking("File_get_position", &[Word(1)]),
+    refused("File_get_position_shared", SHARED_POINTER),
+    blocking("File_get_size", &[Word(1)]),
+    blocking("File_get_type_extent", &[Word(2)]).with_large_form(),
+    blocking("File_get_view", &[Word(1), Handle(2), Handle(3), String(4)]),
+    nonblocking("File_iread", 4, &[file_data(1, 2, 3), Handle(4)]).with_large_form(),
+    nonblocking("File_iread_all", 4, &[file_data(1, 2, 3), Handle(4)]).with_large_form(),
+    nonblocking("File_iread_at", 5, &[file_data(2, 3, 4), Handle(5)]).with_large_form(),
+    nonblocking("File_iread_at_all", 5, &[file_data(2, 3, 4), Handle(5)]).with_large_form(),
+    refused("File_iread_shared", SHARED_POINTER).with_large_form(),
+    nonblocking("File_iwrite", 4, &[Handle(4)]).with_large_form(),
+    nonblocking("File_iwrite_all", 4, &[Handle(4)]).with_large_form(),
+    nonblocking("File_iwrite_at", 5, &[Handle(5)]).with_large_form(),
+    nonblocking("File_iwrite_at_all", 5, &[Handle(5)]).with_large_form(),
+    refused("File_iwrite_shared", SHARED_POINTER).with_large_form(),
+    blocking("File_open", &[Word(4)]),
+    blocking("File_preallocate", &[]),
+    blocking("File_read", &[file_data(1, 2, 3), Status(4)]).with_large_form(),
+    blocking("File_read_all", &[file_data(1, 2, 3), Status(4)]).with_large_form(),
+    refused("File_read_all_begin", SPLIT_COLLECTIVE).with_large_form(),
+    refused("File_read_all_end", SPLIT_COLLECTIVE),
+    blocking("File_read_at", &[file_data(2, 3, 4), Status(5)]).with_large_form(),
+    blocking("File_read_at_all", &[file_data(2, 3, 4), Status(5)]).with_large_form(),
+    refused("File_read_at_all_begin", SPLIT_COLLECTIVE).with_large_form(),
+    refused("File_read_at_all_end", SPLIT_COLLECTIVE),
+    blocking("File_read_ordered", &[file_data(1, 2, 3), Status(4)]).with_large_form(),
+    refused("File_read_ordered_begin", SPLIT_COLLECTIVE).with_large_form(),
+    refused("File_read_ordered_end", SPLIT_COLLECTIVE),
+    refused("File_read_shared", SHARED_POINTER).with_large_form(),
+    blocking("File_seek", &[]),
+    blocking("File_seek_shared", &[]),
+    blocking("File_set_atomicity", &[]),
+    blocking("File_set_info", &[]),
+    blocking("File_set_size", &[]),
+    blocking("File_set_view", &[]),
+    blocking("File_sync", &[]),
+    blocking("File_write", &[Status(4)]).with_large_form(),
+    blocking("File_write_all", &[Status(4)]).with_large_form(),
+    refused("File_write_all_begin", SPLIT_COLLECTIVE).with_large_form(),
+    refused("File_write_all_end", SPLIT_COLLECTIVE),
+    blocking("File_write_at", &[Status(5)]).with_large_form(),
+    blocking("File_write_at_all", &[Status(5)]).with_large_form(),
+    refused("File_write_at_all_begin", SPLIT_COLLECTIVE).with_large_form(),
+    refused("File_write_at_all_end", SPLIT_COLLECTIVE),
+    blocking("File_write_ordered", &[Status(4)]).with_large_form(),
+    refused("File_write_ordered_begin", SPLIT_COLLECTIVE).with_large_form(),
+    refused("File_write_ordered_end", SPLIT_COLLECTIVE),
+    refused("File_write_shared", SHARED_POINTER).with_large_form(),
+    refused("Register_datarep", DATA_REPRESENTATION).with_large_form(),
+];

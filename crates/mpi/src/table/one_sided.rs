@@ -1,0 +1,53 @@
+//! One-sided communication: every function that creates or needs a window.
+
+use super::row::refused;
+use crate::function::Function;
+
+const ONE_SIDED: &str = "one-sided communication changes memory at times that are not recorded";
+
+pub(super) const ROWS: &[Function] = &[
+    refused("Accumulate", ONE_SIDED).with_large_form(),
+    refused("Compare_and_swap", ONE_SIDED),
+    refused("Fetch_and_op", ONE_SIDED),
+    refused("Get", ONE_SIDED).with_large_form(),
+    refused("Get_accumulate", ONE_SIDED).with_large_form(),
+    refused("Put", ONE_SIDED).with_large_form(),
+    refused("Raccumulate", ONE_SIDED).with_large_form(),
+    refused("Rget", ONE_SIDED).with_large_form(),
+    refused("Rget_accumulate", ONE_SIDED).with_large_form(),
+    refused("Rput", ONE_SIDED).with_large_form(),
+    refused("Win_allocate", ONE_SIDED).with_large_form(),
+    refused("Win_allocate_shared", ONE_SIDED).with_large_form(),
+    refused("Win_attach", ONE_SIDED),
+    refused("Win_call_errhandler", ONE_SIDED),
+    refused("Win_complete", ONE_SIDED),
+    refused("Win_create", ONE_SIDED).with_large_form(),
+    refused("Win_create_dynamic", ONE_SIDED),
+    refused("Win_delete_attr", ONE_SIDED),
+    refused("Win_detach", ONE_SIDED),
+    refused("Win_fence", ONE_SIDED),
+    refused("Win_flush", ONE_SIDED),
+    refused("Win_flush_all", ONE_SIDED),
+    refused("Win_flush_local", ONE_SIDED),
+    refused("Win_flush_local_all", ONE_SIDED),
+    refused("Win_free", ONE_SIDED),
+    refused("Win_get_attr", ONE_SIDED),
+    refused("Win_get_errhandler", ONE_SIDED),
+    refused("Win_get_group", ONE_SIDED),
+    refused("Win_get_info", ONE_SIDED),
+    refused("Win_get_name", ONE_SIDED),
+    refused("Win_lock", ONE_SIDED),
+    refused("Win_lock_all", ONE_SIDED),
+    refused("Win_post", ONE_SIDED),
+    refused("Win_set_attr", ONE_SIDED),
+    refused("Win_set_errhandler", ONE_SIDED),
+    refused("Win_set_info", ONE_SIDED),
+    refused("Win_set_name", ONE_SIDED),
+    refused("Win_shared_query", ONE_SIDED).with_large_form(),
+    refused("Win_start", ONE_SIDED),
+    refused("Win_sync", ONE_SIDED),
+    refused("Win_test", ONE_SIDED),
+    refused("Win_unlock", ONE_SIDED),
+    refused("Win_unlock_all", ONE_SIDED),
+    refused("Win_wait", ONE_SIDED),
+];
