@@ -57,11 +57,13 @@ pub enum Family {
     Libc,
     /// Memory that instructions change indivisibly.
     Atomic,
+    /// The MPI library, where several threads of a rank call it at once.
+    Mpi,
 }
 
 impl Family {
     /// Every family; the index of each is its code in a trace.
-    pub const ALL: [Family; 11] = [
+    pub const ALL: [Family; 12] = [
         Family::Mutex,
         Family::Condition,
         Family::RwLock,
@@ -73,6 +75,7 @@ impl Family {
         Family::Stream,
         Family::Libc,
         Family::Atomic,
+        Family::Mpi,
     ];
 
     /// The stable lower-case name used by `stats`.
@@ -89,6 +92,7 @@ impl Family {
             Family::Stream => "stream",
             Family::Libc => "libc",
             Family::Atomic => "atomic",
+            Family::Mpi => "mpi",
         }
     }
 }
@@ -156,6 +160,8 @@ kinds! {
     Deliver = 30, "deliver", Thread;
     /// An instruction is about to change memory indivisibly.
     Atomic = 31, "atomic", Atomic;
+    /// A thread posts an MPI operation, or enters or leaves an MPI call, while other threads may call MPI too.
+    Mpi = 32, "mpi", Mpi;
 }
 
 #[cfg(test)]

@@ -35,6 +35,17 @@ pub(crate) fn around_fork(fork: impl FnOnce()) {
     drop(blocks);
 }
 
+/// Frees the lock in a fork child, and forgets the chunk from which another thread may have been cutting a block.
+///
+/// # Safety
+/// Only in a fork child while it has one thread.
+pub(crate) unsafe fn reset_after_fork() {
+    // SAFETY: the caller's promise.
+    unsafe { BLOCKS.reset_after_fork() };
+    let mut blocks = BLOCKS.lock();
+    (blocks.next, blocks.end) = (0, 0);
+}
+
 /// The power of two of a block's bytes.
 fn class(layout: Layout) -> usize {
     let bytes = layout.size().max(layout.align()).max(1 << SMALLEST);

@@ -98,11 +98,13 @@ pub enum Internal {
     Heap,
     /// Callbacks that were asked for.
     Notifiers,
+    /// The MPI library, as far as the order of calls matters.
+    Mpi,
 }
 
 /// Whether a clock is that of one of libc's inner states, or of an object that shares it.
 pub fn is_internal(found: &Cell) -> bool {
-    (1..=Internal::Notifiers as usize).any(|object| core::ptr::eq(found, cell(object * 64)))
+    (1..=Internal::Mpi as usize).any(|object| core::ptr::eq(found, cell(object * 64)))
 }
 
 /// The clock of one of libc's inner states.

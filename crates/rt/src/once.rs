@@ -19,6 +19,7 @@
 //!            inherits attempts that nobody in it will end
 //! ```
 
+use crate::mpi::guide;
 use crate::object::{self, Cell};
 use crate::replay;
 use crate::report;
@@ -98,6 +99,11 @@ pub fn enter(word: &AtomicU32, key: impl Fn() -> u64, place: usize) -> Entered {
 
 #[inline(never)]
 fn contend(thread: &mut Thread, word: &AtomicU32, key: &dyn Fn() -> u64) -> Entered {
+    if guide::loses(Some(key()).filter(|key| key & PLACE != 0)) {
+        while !is_done(word) {
+            syscall::futex_wait(word, word.load(Ordering::Acquire), Some(1));
+        }
+    }
     let (entered, attempt) = claim(word);
     thread.join_clock(cell(word).clock.load(Ordering::Acquire));
     if entered == Entered::Run {

@@ -12,6 +12,7 @@ mod finishing;
 use crate::environment::{self, alone, stacks};
 use crate::limit;
 use crate::link::{FromEnvironment, Link};
+use crate::mpi::{self, guide};
 use crate::races;
 use crate::record;
 use crate::replay;
@@ -56,7 +57,7 @@ pub fn start(environment: FromEnvironment) {
 fn start_recording(link: Option<Link>) {
     let control = runtime::session();
     let index = match link {
-        Some(_) => control.next_thread.fetch_add(1, Ordering::Relaxed),
+        Some(link) => guide::next_index(link.parent, link.child_number),
         None => 0,
     };
     control.next_thread.fetch_max(1, Ordering::Relaxed);
@@ -209,10 +210,12 @@ fn prepare_child(thread: &mut Thread) -> Option<Child> {
         }
         return Some(child);
     }
-    let index = runtime::session().next_thread.fetch_add(1, Ordering::Relaxed);
-    let child = thread::allocate(index, thread.index, thread.children)?;
+    let child = thread::allocate(guide::next_index(thread.index, thread.children), thread.index, thread.children)?;
     // SAFETY: a block that nobody else knows yet. Its start clock is set by the caller.
-    unsafe { writer::open_stream(&mut *child, thread.clock_base() + 1) };
+    unsafe {
+        writer::open_stream(&mut *child, thread.clock_base() + 1);
+        guide::prepare(&mut *child);
+    }
     Some(child)
 }
 
@@ -254,7 +257,10 @@ pub unsafe fn thread_started(child: Child, handle: usize) {
         thread::announce(child, handle);
         thread::adopt(child);
         match runtime::mode() {
-            Mode::Record => tls::set::<{ tls::HEADER }>((*child).header as usize),
+            Mode::Record => {
+                tls::set::<{ tls::HEADER }>((*child).header as usize);
+                guide::attach();
+            }
             Mode::Replay => {
                 enter_replay(&mut *child);
                 races::started();
@@ -327,7 +333,7 @@ pub fn before_fork(place: usize) {
         Mode::Off => return,
         Mode::Record => {
             let clock = record::alone(Kind::Fork);
-            Heir { index: runtime::session().next_thread.fetch_add(1, Ordering::Relaxed), child_number, clock }
+            Heir { index: guide::next_index(thread.index, child_number), child_number, clock }
         }
         Mode::Replay => {
             replay::enter(Kind::Fork, place);
@@ -484,4 +490,6 @@ fn settle(thread: &mut Thread, heir: Heir) {
         }
         Mode::Off => {}
     }
+    // SAFETY: a fork child that has its identity now.
+    unsafe { mpi::forked(thread) };
 }

@@ -50,6 +50,8 @@ pub mod attention {
     pub const FINISHED: usize = 8;
     /// It has looked at the clock again and again: by its next event it may have waited for another thread (`environment/lapses.rs`).
     pub const LOOKED: usize = 16;
+    /// An order trace guides the thread, and must see each of its events ([`crate::mpi::guide`]).
+    pub const GUIDED: usize = 32;
 
     /// Sets a bit of the calling thread's attention word, and closes the fast path.
     pub fn raise(bit: usize) {
@@ -367,5 +369,8 @@ fn finish(thread: &mut Thread, time: u64, kind: Kind) {
     if !thread.header.is_null() {
         // SAFETY: the thread's live chunk; `append` may have replaced it.
         unsafe { commit(thread.header, time, kind) };
+    }
+    if tls::get::<{ tls::ATTENTION }>() & attention::GUIDED != 0 {
+        crate::mpi::guide::recorded(kind);
     }
 }

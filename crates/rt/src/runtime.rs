@@ -4,7 +4,7 @@
 //! Apart because every other file asks it, and because a fork child starts over
 //! here.
 
-use crate::handed;
+use crate::{handed, opaque};
 use core::ffi::CStr;
 use core::sync::atomic::{AtomicPtr, AtomicU8, AtomicU32, Ordering};
 use relive_sys::{barrier, syscall, tls, valgrind};
@@ -34,10 +34,10 @@ static PID: AtomicU32 = AtomicU32::new(0);
 #[inline(always)]
 pub fn mode() -> Mode {
     match MODE.load(Ordering::Relaxed) {
-        1 => Mode::Record,
+        1 if !opaque::is_on() => Mode::Record,
         // A replay is followed by threads that have a block, and by nobody else.
         2 if tls::get::<{ tls::THREAD }>() != 0 => Mode::Replay,
-        2 => crate::stranger::met_in_replay(),
+        2 if !opaque::is_on() => crate::stranger::met_in_replay(),
         _ => Mode::Off,
     }
 }
@@ -340,6 +340,11 @@ impl Plan {
     /// The events of a thread at which the race detector has to end a segment; empty if that is not known.
     pub fn sources(&self, thread: &PlanThread) -> &'static [u8] {
         &self.bytes[thread.sources_offset as usize..][..thread.sources_len as usize]
+    }
+
+    /// The prepared MPI log of a thread; empty if it has none.
+    pub fn mpi_log(&self, thread: &PlanThread) -> &'static [u8] {
+        &self.bytes[thread.mpi_offset as usize..][..thread.mpi_len as usize]
     }
 
     /// The index of a thread's child, if the recording has one with this number.

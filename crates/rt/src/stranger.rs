@@ -77,6 +77,17 @@ pub fn refuse(what: &str, place: usize) {
             thread.index
         ));
     }
+    go_on_unrecorded(thread);
+}
+
+/// Ends the recording at the calling thread's clock, without a message.
+pub(crate) fn cut_here() {
+    let thread = thread::current();
+    end_recording(thread.clock_base());
+    go_on_unrecorded(thread);
+}
+
+fn go_on_unrecorded(thread: &mut thread::Thread) {
     // Nor may it be: a process that it makes with the memory that it has would write in the same place.
     writer::close_run(thread);
     writer::go_on_unrecorded(thread);

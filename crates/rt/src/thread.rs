@@ -138,6 +138,8 @@ pub struct Thread {
     pub(crate) followed: Followed,
     /// Where it stands in a replay.
     pub replay: Replay,
+    /// What an MPI rank keeps for it, or null.
+    pub(crate) mpi: *mut crate::mpi::PerThread,
     next: *mut Thread,
 }
 
@@ -303,6 +305,7 @@ pub fn allocate(index: u32, parent: u32, child_number: u32) -> Option<*mut Threa
         alternate: None,
         follows: false,
         replay: Replay::idle(),
+        mpi: null_mut(),
         next: null_mut(),
     };
     // SAFETY: a block of the right size that nobody else knows.

@@ -60,8 +60,9 @@ fn every_entry_is_exported_by_glibc_or_a_library_of_gcc_and_stands_once() {
 #[test]
 fn families_have_the_names_that_events_have() {
     let ours: BTreeSet<_> = Family::ALL.iter().map(|family| family.name()).collect();
-    // What instructions do by themselves has no symbol.
-    let by_calls = relive_order::Kind::ALL.iter().filter(|&&kind| kind != relive_order::Kind::Atomic);
+    // Atomic instructions and MPI calls are no symbols of these libraries.
+    let others = [relive_order::Kind::Atomic, relive_order::Kind::Mpi];
+    let by_calls = relive_order::Kind::ALL.iter().filter(|kind| !others.contains(kind));
     let events: BTreeSet<_> = by_calls.map(|kind| kind.family().name()).collect();
     assert_eq!(ours, events);
 }

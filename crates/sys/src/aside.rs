@@ -110,6 +110,22 @@ pub fn left_handler(top: usize) {
     tls::set::<{ tls::TOP }>(top);
 }
 
+/// Runs `call` with the end of a free part of the program's stack, for a callback that the runtime makes from the runtime
+/// stack. Interceptors that the callback reaches use the runtime stack below `in_use`, the lowest address in use there.
+/// Without a runtime stack, `call` gets 0.
+pub fn call_back<R>(in_use: usize, call: impl FnOnce(usize) -> R) -> R {
+    /// More than the red zone, a [`Left`] and the frame of `call`.
+    const GAP: usize = 1024;
+    let Some(outer) = left_at() else { return call(0) };
+    let top = tls::get::<{ tls::TOP }>();
+    tls::set::<{ tls::TOP }>((in_use - GAP) & !63);
+    tls::set::<{ tls::OUTER }>(0);
+    let result = call(outer - GAP);
+    tls::set::<{ tls::OUTER }>(outer);
+    tls::set::<{ tls::TOP }>(top);
+    result
+}
+
 /// What a thread leaves on the program's stack when it goes aside, from below the place that [`left_at`] says.
 #[derive(Clone, Copy, Debug)]
 #[repr(C)]

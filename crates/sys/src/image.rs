@@ -64,6 +64,16 @@ impl Image {
         image
     }
 
+    /// The address of its dynamic symbol table, and the number of entries.
+    pub(crate) fn symbol_table(&self) -> (usize, usize) {
+        (self.symbols, self.count)
+    }
+
+    /// The address of the names in that table.
+    pub(crate) fn string_table(&self) -> usize {
+        self.strings
+    }
+
     /// The address of what it defines by this name; of several versions, of one of them.
     pub fn find(&self, name: &[u8]) -> Option<usize> {
         const SYMBOL_BYTES: usize = 24;

@@ -37,6 +37,8 @@ pub mod jump;
 #[cfg(not(loom))]
 pub mod keep;
 #[cfg(not(loom))]
+pub mod loaded;
+#[cfg(not(loom))]
 pub mod lookup;
 #[cfg(not(loom))]
 pub mod maps;
@@ -62,6 +64,8 @@ pub mod sites;
 pub mod slice;
 #[cfg(not(loom))]
 pub mod start;
+#[cfg(not(loom))]
+pub mod stubs;
 #[cfg(not(loom))]
 mod sweep;
 #[cfg(not(loom))]

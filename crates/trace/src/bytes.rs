@@ -98,6 +98,8 @@ structure!(PlanThread, read_plan_thread, write_plan_thread, {
     derived_len: u64,
     sources_offset: u64,
     sources_len: u64,
+    mpi_offset: u64,
+    mpi_len: u64,
     children_offset: u64,
     children_count: u64,
 });

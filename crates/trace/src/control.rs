@@ -20,6 +20,7 @@ use core::sync::atomic::{AtomicI32, AtomicU32, AtomicU64};
 pub use shared::{SharedFile, SharedLine, SharedObject};
 
 pub mod flag;
+pub mod rank;
 mod shared;
 
 /// Path of the control memory, e.g. `/proc/PID/fd/N`.
@@ -231,6 +232,8 @@ pub struct Control {
     pub accesses: Accesses,
     /// Those that debug information tells of (recording).
     pub declared: DeclaredAccesses,
+    /// What only an MPI rank uses.
+    pub rank: rank::Rank,
 }
 
 /// Instructions whose plain accesses were learnt to race.
@@ -310,6 +313,8 @@ pub mod turn {
     pub const DIVERGED: u32 = 6;
     /// In a call in which time passed: lets others come to where they were, for a while.
     pub const LAPSES: u32 = 7;
+    /// Inside an MPI call, where it may wait for other ranks.
+    pub const IN_MPI: u32 = 8;
 }
 
 /// What others look at again and again while they wait for a thread, apart from what it writes at every step: each
@@ -366,6 +371,12 @@ pub struct TurnSlot {
     pub is_done: AtomicU32,
     /// 1 while it looks for the passage of an instruction at which a signal struck: its computing takes longer.
     pub looks_for_passage: AtomicU32,
+    /// The MPI function that it entered last (`relive_mpi::id_of`).
+    pub mpi_function: AtomicU32,
+    /// The MPI calls that it has entered, as [`crate::mpi::Head::started`] counts them.
+    pub mpi_calls: AtomicU64,
+    /// 1 once it has made, or is inside, its last recorded MPI call.
+    pub mpi_done: AtomicU32,
 }
 
 /// Values of [`Divergence::cause`].
@@ -402,6 +413,8 @@ pub mod cause {
     pub const PASSED: u32 = 14;
     /// A child was killed by the signal that was found, where the recorded one ended by itself.
     pub const KILLED: u32 = 15;
+    /// An MPI call differs from the recorded one; [`super::rank::Rank::text`] says how.
+    pub const MPI: u32 = 16;
 }
 
 /// Values of [`Divergence::claimed`].

@@ -22,7 +22,7 @@ use core::ops::RangeInclusive;
 /// First eight bytes of a data file.
 pub const FILE_MAGIC: [u8; 8] = *b"RELIVE\x1a\x01";
 /// Version of everything in this crate that is stored; raised with any change.
-pub const FORMAT_VERSION: u32 = 14;
+pub const FORMAT_VERSION: u32 = 15;
 /// Since then the calls that carry something from thread to thread are events where the environment is recorded, and
 /// faults that the program handles are counted: what was recorded with its environment before can't be replayed any more.
 pub const ENVIRONMENT_SINCE: u32 = 3;
@@ -69,7 +69,8 @@ pub const NEWS_SINCE: u32 = 14;
 /// [`LAPSES_SINCE`] and [`FILES_SINCE`] say, version 9 not where calls change files that are
 /// mapped, nor what [`LOOK_UPS_SINCE`] says, version 10 not what
 /// [`HANDLERS_SINCE`], [`MODULES_SINCE`], [`FORKS_SINCE`] and [`BACKTRACES_SINCE`] say, version 11 not what [`FOUND_SINCE`] says,
-/// version 12 not what [`PRINTS_SINCE`], [`FILTERS_SINCE`] and [`SPARE_SINCE`] do, version 13 not what [`NEWS_SINCE`] does.
+/// version 12 not what [`PRINTS_SINCE`], [`FILTERS_SINCE`] and [`SPARE_SINCE`] do, version 13 not what [`NEWS_SINCE`] does,
+/// version 14 no MPI logs.
 pub const READABLE: RangeInclusive<u32> = 1..=FORMAT_VERSION;
 /// Unit of mapping and of growth, in bytes. A chunk never crosses a multiple of it.
 pub const WINDOW_BYTES: u64 = 1 << 20;
@@ -145,8 +146,11 @@ pub const THREAD_FINISHED: u8 = 1;
 pub const LOCKS_UNTOLD: u8 = 2;
 /// `ChunkHeader::flags`: there was such a lock since the last check hash.
 pub const LOCKS_MET: u8 = 4;
+/// `ChunkHeader::flags`: the chunk belongs to the thread's MPI log ([`crate::mpi`]), not to its stream. Of its header
+/// only `size`, `thread`, `sequence` and `used` count.
+pub const MPI_LOG: u8 = 8;
 /// All bits of `ChunkHeader::flags`.
-pub const CHUNK_FLAGS: u8 = THREAD_FINISHED | LOCKS_UNTOLD | LOCKS_MET;
+pub const CHUNK_FLAGS: u8 = THREAD_FINISHED | LOCKS_UNTOLD | LOCKS_MET | MPI_LOG;
 
 /// The header of a chunk, one cache line. The live state of the thread stands
 /// here, not in private memory: this is what a kill leaves behind.

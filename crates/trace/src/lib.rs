@@ -4,6 +4,7 @@
 //! - [`record`]: the byte code inside a chunk: encoder and decoder.
 //! - [`control`]: the memory that launcher and recorded processes share.
 //! - [`handed`]: what a process that has become another user asks the launcher for.
+//! - [`mpi`]: the log of a thread's MPI calls.
 //! - [`opened`]: which files the recorded images were started from.
 //! - [`pattern`]: which variables are kept out of the trace.
 //! - [`plan`]: what the launcher lays ready for the runtime of a replay.
@@ -16,6 +17,7 @@
 //! - [`recording`]: a whole trace, verified; [`reader`] reads one data file of it,
 //!   [`stream`] turns a thread's bytes into events.
 //! - [`manifest`]: what was recorded, where, and how it ended.
+//! - [`job`]: the folder of an MPI job, with one trace for each rank.
 //! - [`derived`]: the per-object order that a first replay learns.
 //! - [`packed`]: a trace and its programs in one file.
 //! - [`plan_builder`]: from a recording to the plan of a replay.
@@ -33,11 +35,14 @@ pub mod derived;
 #[cfg(feature = "std")]
 pub mod error;
 pub mod handed;
+#[cfg(feature = "std")]
+pub mod job;
 pub mod kept;
 pub mod known;
 pub mod layout;
 #[cfg(feature = "std")]
 pub mod manifest;
+pub mod mpi;
 pub mod opened;
 #[cfg(feature = "std")]
 pub mod packed;

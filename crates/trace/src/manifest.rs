@@ -63,6 +63,9 @@ pub struct Manifest {
     /// not know the member.
     #[serde(default, skip_serializing_if = "is_default")]
     pub cpuid: Vec<String>,
+    /// Which rank of an MPI job this is. Version 14 does not know the member.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub mpi: Option<Rank>,
     /// Start, in milliseconds since 1970 UTC.
     pub started_ms: u64,
     /// End, likewise; absent while unfinished.
@@ -78,6 +81,22 @@ pub struct Manifest {
     pub notes: Vec<String>,
     /// Checksum of everything above; see [`Manifest::write`].
     checksum: String,
+}
+
+/// One rank of an MPI job.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Rank {
+    /// Its number, by the launcher's environment.
+    pub rank: u32,
+    /// The number of ranks.
+    pub size: u32,
+    /// The same in all ranks of one run of the job; empty if the launcher does not identify its jobs.
+    pub job: String,
+    /// This self-contained trace was derived from an order trace.
+    pub derived: bool,
+    /// The rank was told to end, as a launcher does when another rank has failed.
+    pub terminated: bool,
 }
 
 /// What the addresses of a program depend on, besides arguments and environment.
@@ -230,6 +249,7 @@ impl Manifest {
             accesses: Vec::new(),
             start: None,
             cpuid: Vec::new(),
+            mpi: None,
             started_ms: 0,
             ended_ms: None,
             outcome: None,

@@ -57,6 +57,10 @@ pub struct PlanThread {
     pub sources_offset: u64,
     /// Bytes of them; 0 if nothing is forecast.
     pub sources_len: u64,
+    /// Offset of its prepared MPI log ([`crate::mpi::plan`]).
+    pub mpi_offset: u64,
+    /// Bytes of that; 0 if it has none.
+    pub mpi_len: u64,
     /// Offset of its children: `children_count` thread indices by child number, `NONE` where a number has no thread.
     pub children_offset: u64,
     /// Number of entries there.
@@ -94,5 +98,5 @@ pub struct PlanProcess {
 }
 
 const _: () = assert!(size_of::<PlanHeader>() == 32);
-const _: () = assert!(size_of::<PlanThread>() == 96);
+const _: () = assert!(size_of::<PlanThread>() == 112);
 const _: () = assert!(size_of::<PlanProcess>() == 24);

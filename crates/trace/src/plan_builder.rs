@@ -6,9 +6,11 @@
 use crate::bytes::{write_plan_header, write_plan_process, write_plan_thread};
 use crate::derived::DerivedOrder;
 use crate::layout::{NONE, end};
+use crate::mpi;
 use crate::plan::{PLAN_MAGIC, PlanHeader, PlanProcess, PlanThread, part};
 use crate::recording::{End, Recording};
 use crate::stream::ThreadStream;
+use std::collections::BTreeMap;
 use std::io::{self, Write};
 
 /// Where everything of a plan will stand.
@@ -18,6 +20,8 @@ pub struct PlanBuilder<'a> {
     derived: Option<&'a DerivedOrder>,
     parts: &'a [u32],
     sources: &'a [Vec<u8>],
+    /// The prepared MPI logs, by thread index.
+    logs: BTreeMap<u32, Vec<u8>>,
     children_offset: u64,
     streams_offset: u64,
     bytes: u64,
@@ -36,12 +40,14 @@ impl<'a> PlanBuilder<'a> {
             derived,
             parts: &[],
             sources: &[],
+            logs: mpi::write_plans(recording.threads()),
             children_offset,
             streams_offset,
             bytes: streams_offset,
         };
         plan.bytes += recording.threads().map(|thread| thread.stream.len() as u64).sum::<u64>();
         plan.bytes += recording.threads().map(|thread| plan.waits(thread).len() as u64).sum::<u64>();
+        plan.bytes += plan.logs.values().map(|log| log.len() as u64).sum::<u64>();
         plan
     }
 
@@ -89,6 +95,7 @@ impl<'a> PlanBuilder<'a> {
             to.write_all(&thread.stream)?;
             to.write_all(self.waits(thread))?;
             to.write_all(self.sources(thread))?;
+            to.write_all(self.log(thread.index))?;
         }
         Ok(())
     }
@@ -99,6 +106,10 @@ impl<'a> PlanBuilder<'a> {
 
     fn sources(&self, thread: &ThreadStream) -> &'a [u8] {
         self.sources.get(thread.index as usize).map_or(&[], Vec::as_slice)
+    }
+
+    fn log(&self, thread: u32) -> &[u8] {
+        self.logs.get(&thread).map_or(&[], Vec::as_slice)
     }
 
     fn write_threads(&self, to: &mut impl Write) -> io::Result<()> {
@@ -113,6 +124,7 @@ impl<'a> PlanBuilder<'a> {
             let stream_len = thread.map_or(0, |thread| thread.stream.len() as u64);
             let derived_len = thread.map_or(0, |thread| self.waits(thread).len() as u64);
             let sources_len = thread.map_or(0, |thread| self.sources(thread).len() as u64);
+            let mpi_len = self.log(index as u32).len() as u64;
             to.write_all(&write_plan_thread(&PlanThread {
                 parent: thread.and_then(|thread| thread.parent).unwrap_or(NONE),
                 child_number: thread.map_or(0, |thread| thread.child_number),
@@ -126,10 +138,12 @@ impl<'a> PlanBuilder<'a> {
                 derived_len,
                 sources_offset: stream + stream_len + derived_len,
                 sources_len,
+                mpi_offset: stream + stream_len + derived_len + sources_len,
+                mpi_len,
                 children_offset: children,
                 children_count,
             }))?;
-            stream += stream_len + derived_len + sources_len;
+            stream += stream_len + derived_len + sources_len + mpi_len;
             children += children_count * size_of::<u32>() as u64;
         }
         Ok(())

@@ -14,9 +14,10 @@ mod verify;
 use crate::bytes::{capacity, read_chunk_header, read_file_header};
 use crate::error::{Fault, Problem, ReadError};
 use crate::layout::{
-    CHUNK_HEADER_BYTES, CHUNK_MAGIC, CHUNK_SIZES, ChunkHeader, FILE_HEADER_BYTES, FILE_MAGIC, FileHeader, READABLE,
-    WINDOW_BYTES, end, stop,
+    CHUNK_HEADER_BYTES, CHUNK_MAGIC, CHUNK_SIZES, ChunkHeader, FILE_HEADER_BYTES, FILE_MAGIC, FileHeader, MPI_LOG,
+    READABLE, WINDOW_BYTES, end, stop,
 };
+use crate::mpi::Log;
 use crate::stream::ThreadStream;
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -115,6 +116,8 @@ struct Walk {
     header: FileHeader,
     series: Series,
     threads: BTreeMap<u32, Verifier>,
+    /// By thread: how many chunks of its MPI log were read, and their payloads.
+    logs: BTreeMap<u32, (u32, Vec<u8>)>,
     /// End of the last chunk.
     used: u64,
     /// A window ended without a chunk that would have filled it: nothing may follow.
@@ -124,7 +127,8 @@ struct Walk {
 impl Walk {
     fn start(window: &[u8], series: Series) -> Place<Self> {
         let header = file_header(window)?;
-        let mut walk = Self { header, series, threads: BTreeMap::new(), used: FILE_HEADER_BYTES, ended: false };
+        let (threads, logs) = (BTreeMap::new(), BTreeMap::new());
+        let mut walk = Self { header, series, threads, logs, used: FILE_HEADER_BYTES, ended: false };
         if window.len() < FILE_HEADER_BYTES as usize {
             return Err((window.len() as u64, Problem::Truncated));
         }
@@ -180,6 +184,9 @@ impl Walk {
 
     fn chunk(&mut self, header: ChunkHeader, chunk: &[u8], place: u64) -> Place<()> {
         let payload = &chunk[CHUNK_HEADER_BYTES as usize..][..header.used as usize];
+        if header.flags & MPI_LOG != 0 {
+            return self.log_chunk(&header, payload).map_err(|fault| (place, fault.into()));
+        }
         let added = match self.threads.get_mut(&header.thread) {
             Some(thread) => thread.next_chunk(header, payload),
             None => Verifier::start(header, payload, self.series).map(|thread| {
@@ -189,7 +196,21 @@ impl Walk {
         added.map_err(|fault| (place, fault.into()))
     }
 
-    fn finish(self) -> Place<Vec<ThreadStream>> {
+    fn log_chunk(&mut self, header: &ChunkHeader, payload: &[u8]) -> Result<(), Fault> {
+        let thread = header.thread;
+        if self.series != Series::Recorded || !self.threads.contains_key(&thread) {
+            return Err(field("thread of an MPI log", thread));
+        }
+        let (chunks, bytes) = self.logs.entry(thread).or_default();
+        if header.sequence != *chunks {
+            return Err(Fault::Sequence { thread, expected: *chunks, found: header.sequence });
+        }
+        *chunks += 1;
+        bytes.extend_from_slice(payload);
+        Ok(())
+    }
+
+    fn finish(mut self) -> Place<Vec<ThreadStream>> {
         if self.threads.is_empty() {
             return Err((FILE_HEADER_BYTES, Problem::Empty));
         }
@@ -198,7 +219,13 @@ impl Walk {
             return Err((0, field("main thread", main).into()));
         }
         let end = self.used;
-        self.threads.into_values().map(Verifier::finish).collect::<Result<_, _>>().map_err(|fault| (end, fault.into()))
+        let with_log = |verifier: Verifier| {
+            let mut thread = verifier.finish()?;
+            thread.mpi =
+                self.logs.remove(&thread.index).map(|(_, bytes)| Log::parse(thread.index, bytes)).transpose()?;
+            Ok::<_, Fault>(thread)
+        };
+        self.threads.into_values().map(with_log).collect::<Result<_, _>>().map_err(|fault| (end, fault.into()))
     }
 }
 

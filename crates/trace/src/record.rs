@@ -33,6 +33,7 @@
 mod decode;
 
 use core::ops::RangeInclusive;
+pub(crate) use decode::read_varint;
 pub use decode::{Decoder, Malformed};
 use relive_order::Kind;
 use relive_order::kind::Family;
@@ -65,12 +66,22 @@ pub const CHANGED: u16 = 0xFFF7;
 /// is four times the descriptor, plus 1 for standard output or 2 for standard error.
 pub const OUTPUT: u16 = 0xFFF8;
 
+/// Number by which [`Record::Call`] stands for a call of an MPI function in a self-contained trace: the result is its
+/// return value, and the bytes say which memory it wrote.
+pub const MPI: u16 = 0xFFF9;
+
+/// Number by which [`Record::Call`] says that the MPI library called a function of the program, whose address is the
+/// result. The bytes are its arguments.
+pub const CALLBACK: u16 = 0xFFFA;
+
 /// What a number of [`Record::Call`] stands for that is no system call.
 pub fn name_of(number: u16) -> Option<&'static str> {
     match number {
         SHOWN => Some("shown"),
         CHANGED => Some("changed"),
         OUTPUT => Some("output"),
+        MPI => Some("mpi"),
+        CALLBACK => Some("mpi callback"),
         _ => instruction::name(number),
     }
 }
@@ -284,7 +295,7 @@ const fn zigzag(v: i64) -> u64 {
     ((v << 1) ^ (v >> 63)) as u64
 }
 
-const fn unzigzag(v: u64) -> i64 {
+pub(crate) const fn unzigzag(v: u64) -> i64 {
     (v >> 1) as i64 ^ -((v & 1) as i64)
 }
 

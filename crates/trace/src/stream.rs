@@ -27,6 +27,8 @@ pub struct ThreadStream {
     pub chunks: u32,
     /// Its records, complete and in sequence: the last open run of failures is part of it.
     pub stream: Vec<u8>,
+    /// Its MPI log, if it is a thread of an MPI rank and has called something that is logged.
+    pub mpi: Option<crate::mpi::Log>,
 }
 
 /// A record with its place.

@@ -10,6 +10,7 @@ use super::ordered::{self, Ordered};
 use super::stacks::Stacks;
 use crate::arena;
 use crate::object::Internal;
+use crate::opaque;
 use crate::races;
 use crate::runtime;
 use crate::thread;
@@ -40,9 +41,14 @@ static WHOLE: Ordered<Whole> =
 
 /// What libc takes inside an operation that the recording knows as a whole: how much that is may depend on what other
 /// threads do, so it comes from elsewhere, in any order.
-static APART: Lock<Central> = Lock::new(Central::new(APART_START..RANGE.end));
+static APART: Lock<Central> = Lock::new(Central::new(APART_START..LIBRARY_START));
 /// As far from the rest as the stacks are, modulo 64 GiB.
 const APART_START: usize = RANGE.end - (1 << 40) + (28 << 30);
+
+/// What the MPI library takes ([`crate::opaque`]). The replay of a self-contained trace does not run the library, so the
+/// library must neither take from the program's heap nor give back to it.
+static LIBRARY: Lock<Central> = Lock::new(Central::new(LIBRARY_START..RANGE.end));
+const LIBRARY_START: usize = APART_START + (512 << 30);
 
 /// Where the race detector tells addresses apart by their lower 36 bits, clear of programs that are not
 /// position-independent, and of whatever asks for addresses of 32 bits.
@@ -54,6 +60,19 @@ fn start() -> usize {
 
 fn is_apart(pointer: *const u8) -> bool {
     pointer.addr() >= APART_START
+}
+
+/// Whether the MPI library allocated a block.
+fn is_librarys(pointer: *const u8) -> bool {
+    pointer.addr() >= LIBRARY_START
+}
+
+/// Maps zeros over the first blocks of the MPI library, for the replay of a self-contained trace. Open MPI's Fortran binding
+/// reads flags of the objects that handles point to, and for zeros does what it does for the usual object.
+pub(crate) fn stand_in_for_library() {
+    const BYTES: usize = 1 << 30;
+    // SAFETY: at a free address, or not at all.
+    unsafe { syscall6(MMAP, LIBRARY_START, BYTES, READ_WRITE, FRESH, usize::MAX, 0) };
 }
 
 /// Memory from the kernel, as if the program had asked for it.
@@ -120,7 +139,7 @@ pub(super) fn with<R>(operation: impl FnOnce(&mut Whole) -> R) -> R {
 /// Keeps others out of the shared part and of the address space, from a place in the recorded order on: a fork child must
 /// find them whole, and as that order says.
 pub(super) fn hold_with_memory() -> impl Sized {
-    (ordered::hold_both(&WHOLE, memory::shared()), APART.lock())
+    (ordered::hold_both(&WHOLE, memory::shared()), APART.lock(), LIBRARY.lock())
 }
 
 /// Frees the lock in a fork child.
@@ -132,15 +151,32 @@ pub(super) unsafe fn reset_after_fork() {
     unsafe {
         WHOLE.reset_after_fork();
         APART.reset_after_fork();
+        LIBRARY.reset_after_fork();
     }
     WHOLE.in_any_order().stacks.forget_left();
 }
 
-struct AnyWay;
+/// One of the two heaps whose order is not recorded.
+struct AnyWay(&'static Lock<Central>);
+
+impl AnyWay {
+    /// The one that the calling thread allocates from now, if any.
+    #[inline]
+    fn of_thread() -> Option<Self> {
+        match thread::current_if_known() {
+            Some(thread) => thread.unseen.then_some(Self(&APART)),
+            None => opaque::is_on().then_some(Self(&LIBRARY)),
+        }
+    }
+
+    fn of_block(pointer: *const u8) -> Self {
+        Self(if is_librarys(pointer) { &LIBRARY } else { &APART })
+    }
+}
 
 impl Shared for AnyWay {
     fn with<R>(&mut self, operation: impl FnOnce(&mut Central, &mut dyn Ground) -> R) -> R {
-        operation(&mut APART.lock(), &mut System)
+        operation(&mut self.0.lock(), &mut System)
     }
 }
 
@@ -207,16 +243,11 @@ pub fn set_quiet(quiet: bool) {
     }
 }
 
-#[inline]
-fn is_unseen() -> bool {
-    thread::current_if_known().is_some_and(|thread| thread.unseen)
-}
-
 /// A block of `size` bytes, or `None` if there is no memory.
 #[inline]
 pub fn allocate(size: usize) -> Option<Block> {
-    if is_unseen() {
-        return relive_heap::allocate(None, &mut AnyWay, size);
+    if let Some(mut way) = AnyWay::of_thread() {
+        return relive_heap::allocate(None, &mut way, size);
     }
     told(relive_heap::allocate(cache(), &mut Way, size), size)
 }
@@ -246,8 +277,8 @@ fn freed(block: *mut u8) {
 
 /// The same at a multiple of `align`, a power of two.
 pub fn allocate_aligned(size: usize, align: usize) -> Option<Block> {
-    if is_unseen() {
-        return relive_heap::allocate_aligned(None, &mut AnyWay, size, align);
+    if let Some(mut way) = AnyWay::of_thread() {
+        return relive_heap::allocate_aligned(None, &mut way, size, align);
     }
     told(relive_heap::allocate_aligned(cache(), &mut Way, size, align), size)
 }
@@ -264,7 +295,10 @@ pub unsafe fn free(pointer: *mut u8) -> Result<(), Misuse> {
     // SAFETY: the caller's promise.
     unsafe {
         if is_apart(pointer) {
-            return relive_heap::free(None, &mut AnyWay, pointer);
+            return relive_heap::free(None, &mut AnyWay::of_block(pointer), pointer);
+        }
+        if opaque::is_on() {
+            return Ok(());
         }
         if let Some(thread) = thread::current_if_known().filter(|thread| thread.heap_quiet || thread.unseen) {
             // A thread on a stack of the program's that never used the heap loses what libc frees for it at its end.
@@ -298,8 +332,14 @@ pub unsafe fn free_at_hand(cache: &mut Cache, pointer: *mut u8) -> bool {
 pub unsafe fn reallocate(pointer: *mut u8, size: usize) -> Result<Option<*mut u8>, Misuse> {
     // SAFETY: the caller's promise.
     unsafe {
+        if is_librarys(pointer) != opaque::is_on() {
+            let bytes = usable(pointer)?.min(size);
+            let Some(moved) = allocate(size) else { return Ok(None) };
+            core::ptr::copy_nonoverlapping(pointer, moved.address, bytes);
+            return free(pointer).map(|()| Some(moved.address));
+        }
         if is_apart(pointer) {
-            return relive_heap::reallocate(None, &mut AnyWay, pointer, size);
+            return relive_heap::reallocate(None, &mut AnyWay::of_block(pointer), pointer, size);
         }
         let before = if races::is_on() { room(pointer) } else { 0 };
         let moved = relive_heap::reallocate(cache(), &mut Way, pointer, size);

@@ -6,6 +6,7 @@
 //! runs meanwhile: it could come here, too.
 
 use super::carried::Hand;
+use crate::mpi::guide;
 use crate::object::{Cell, Internal, internal};
 use crate::runtime::{self, Mode};
 use crate::{process, record, replay, thread};
@@ -106,11 +107,13 @@ pub(super) fn event(cell: &Cell, hand: Hand, place: usize) {
 
 /// What the calling thread has done is there for who takes from `cell` later. With or without the environment.
 pub fn give_to(cell: &Cell) {
+    guide::announce();
     event(cell, Hand::Gives, 0);
 }
 
 /// The other end of [`give_to`].
 pub fn take_from(cell: &Cell) {
+    guide::announce();
     event(cell, Hand::Takes, 0);
 }
 

@@ -83,6 +83,8 @@ pub(super) fn of(kind: Kind, cell: Option<&Cell>) -> Edge {
         Kind::LibcEnter | Kind::LibcLeave | Kind::Create | Kind::Join | Kind::Fork | Kind::Spawn | Kind::Atomic => {
             Edge::Nothing
         }
+        // Two MPI calls of one rank are ordered only by chance.
+        Kind::Mpi => Edge::Nothing,
         // What the thread did last counts as well: nothing of it comes behind.
         Kind::Exit => Edge::Flush,
     }

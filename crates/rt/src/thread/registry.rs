@@ -66,6 +66,7 @@ impl Registry {
     pub(super) unsafe fn put_free(&mut self, block: *mut Thread) {
         // SAFETY: the caller's promise: nobody else uses the block.
         unsafe {
+            (*block).free_mpi();
             (*block).handle = 0;
             (*block).next = self.free;
         }

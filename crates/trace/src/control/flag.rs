@@ -41,3 +41,8 @@ pub const QUIET: u32 = 1 << 18;
 pub const SILENT: u32 = 1 << 25;
 /// Replay of one process only: the plan says which part each one has.
 pub const ALONE: u32 = 256;
+/// The processes are one rank of an MPI job: MPI calls are intercepted, and the MPI library is opaque.
+pub const MPI: u32 = 1 << 26;
+/// Besides [`MPI`] and [`ENVIRONMENT`]: the self-contained trace is derived from an order trace. While it is recorded,
+/// the plan of the order trace guides the program.
+pub const GUIDED: u32 = 1 << 27;

@@ -191,6 +191,7 @@ impl Verifier {
             finished: header.flags & THREAD_FINISHED != 0,
             chunks: header.sequence + 1,
             stream: self.stream,
+            mpi: None,
         })
     }
 

@@ -78,6 +78,24 @@ impl<'a> Decoder<'a> {
     }
 }
 
+/// Takes a LEB128 number off the front of `rest`.
+#[inline]
+pub(crate) fn read_varint(rest: &mut &[u8]) -> Result<u64, Malformed> {
+    let mut v = 0u64;
+    for shift in (0..64).step_by(7) {
+        let b = *rest.split_off_first().ok_or(Malformed::Truncated)?;
+        let part = (b & 0x7F) as u64;
+        if shift == 63 && part > 1 {
+            return Err(Malformed::Range);
+        }
+        v |= part << shift;
+        if b & 0x80 == 0 {
+            return Ok(v);
+        }
+    }
+    Err(Malformed::Range)
+}
+
 struct Reader<'a> {
     rest: &'a [u8],
 }
@@ -90,19 +108,7 @@ impl Reader<'_> {
     }
 
     fn varint(&mut self) -> Result<u64, Malformed> {
-        let mut v = 0u64;
-        for shift in (0..64).step_by(7) {
-            let b = self.byte()?;
-            let part = (b & 0x7F) as u64;
-            if shift == 63 && part > 1 {
-                return Err(Malformed::Range);
-            }
-            v |= part << shift;
-            if b & 0x80 == 0 {
-                return Ok(v);
-            }
-        }
-        Err(Malformed::Range)
+        read_varint(&mut self.rest)
     }
 
     fn narrow(&mut self) -> Result<u32, Malformed> {

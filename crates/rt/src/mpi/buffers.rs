@@ -1,0 +1,264 @@
+//! The buffers that MPI calls fill: where they are, and the sampled checksum of what arrived in them.
+
+use super::call::Call;
+use super::datatype::{self, Layout, SAMPLED_BLOCKS};
+use super::library::{Helper, Library, out};
+use super::{log, role};
+use alloc::vec::Vec;
+use relive_mpi::{Abi, Amount, Argument, Buffer, Output, Ranks};
+
+/// A range of up to so many words is hashed whole. Of a longer one, so many are sampled, the first and last among them.
+const SAMPLED_WORDS: usize = 32;
+/// Elements that are sampled of a buffer with gaps, and words of each of their blocks.
+const SAMPLED_ELEMENTS: usize = 4;
+
+/// Consecutive elements of one datatype.
+#[derive(Clone, Debug)]
+pub(super) struct Span {
+    pub(super) address: usize,
+    pub(super) count: usize,
+    layout: Layout,
+    is_checked: bool,
+}
+
+/// Up to `most` numbers below `count`, evenly spaced, with the first and the last.
+#[inline]
+fn spread(count: usize, most: usize) -> impl Iterator<Item = usize> {
+    let (taken, step) = if count <= most { (count, 1) } else { (most, count / most) };
+    (0..taken).map(move |index| if index + 1 == taken { count - 1 } else { index * step })
+}
+
+/// Up to `most` words of the `bytes` at `address`; the last one may be shorter.
+///
+/// # Safety
+/// The bytes must stay readable while the iterator is used.
+#[inline]
+unsafe fn sample(address: usize, bytes: usize, most: usize) -> impl Iterator<Item = u64> {
+    spread(bytes.div_ceil(8), most).map(move |index| {
+        let start = (address + index * 8) as *const u8;
+        // SAFETY: the caller's promise; only bytes of the range are read.
+        unsafe {
+            match bytes - index * 8 {
+                8.. => start.cast::<u64>().read_unaligned(),
+                rest => (0..rest).fold(0, |word, at| word << 8 | u64::from(*start.add(at))),
+            }
+        }
+    })
+}
+
+impl Span {
+    pub(super) const EMPTY: Self = Self { address: 0, count: 0, layout: Layout::EMPTY, is_checked: false };
+
+    /// # Safety
+    /// `datatype` must be valid unless `count` is 0.
+    #[inline]
+    unsafe fn new(library: &Library, address: usize, count: i64, datatype: usize) -> Self {
+        // SAFETY: the caller's promise.
+        let layout = if count > 0 { unsafe { datatype::layout(library, datatype) } } else { Layout::EMPTY };
+        Self { address, count: count.max(0) as usize, layout, is_checked: true }
+    }
+
+    /// The buffer that these arguments of a call describe. The library must have accepted them.
+    #[inline]
+    pub(super) unsafe fn of(call: &Call<'_>, address: Argument, count: Argument, datatype: Argument) -> Self {
+        // SAFETY: the caller's promise.
+        unsafe { Self::new(call.library, call.word(address), call.count(count), call.handle(datatype)) }
+    }
+
+    /// The same without a checksum, for a buffer that the call may not fill.
+    pub(super) fn unchecked(self) -> Self {
+        Self { is_checked: false, ..self }
+    }
+
+    /// A receive has put the message that `status` describes here, and returned `error`.
+    #[inline]
+    pub(super) unsafe fn received(&self, call: &mut Call<'_>, status: usize, error: i32) {
+        if self.layout.size == 0 {
+            return;
+        }
+        let (library, mut bytes) = (call.library, 0i32);
+        // SAFETY: the library has filled the status and the buffer.
+        unsafe {
+            library.call(Helper::GetCount, [status, library.byte, out(&mut bytes)]);
+            // After an error, and for more than 2 GiB, the status does not say how much was written.
+            if error != 0 || bytes == Abi::UNDEFINED {
+                return self.store(call, self.count);
+            }
+            let whole = bytes as usize / self.layout.size;
+            self.check(whole.min(self.count));
+            if role().stores() {
+                self.store(call, (bytes as usize).div_ceil(self.layout.size).min(self.count));
+            }
+        }
+    }
+
+    /// A call has filled the whole buffer.
+    pub(super) unsafe fn filled(&self, call: &mut Call<'_>) {
+        if self.is_checked {
+            // SAFETY: the library has just written the buffer.
+            unsafe { self.check(self.count) };
+        }
+        self.store(call, self.count);
+    }
+
+    fn store(&self, call: &mut Call<'_>, elements: usize) {
+        if role().stores() {
+            datatype::ranges(&self.layout, self.address as isize, elements)
+                .for_each(|(at, bytes)| call.wrote(at as usize, bytes));
+        }
+    }
+
+    /// Adds a sample of the first `elements` to the checksum.
+    #[inline]
+    unsafe fn check(&self, elements: usize) {
+        let (layout, length) = (&self.layout, core::iter::once(elements as u64));
+        // SAFETY: the caller knows that these elements were written; only their blocks are read.
+        unsafe {
+            if layout.is_contiguous() {
+                let start = self.address.wrapping_add_signed(layout.hull.0);
+                return log::add_data(length.chain(sample(start, elements * layout.size, SAMPLED_WORDS)));
+            }
+            let words = spread(elements, SAMPLED_ELEMENTS).flat_map(|element| {
+                let start = self.address.wrapping_add_signed(element as isize * layout.extent);
+                let blocks = layout.exact_blocks().iter().take(SAMPLED_BLOCKS);
+                blocks.flat_map(move |&(offset, bytes)| {
+                    sample(start.wrapping_add_signed(offset), bytes, SAMPLED_ELEMENTS)
+                })
+            });
+            log::add_data(length.chain(words));
+        }
+    }
+}
+
+/// The buffers that a successful call fills on this rank, by its row of the table.
+pub(super) unsafe fn of_call(call: &Call<'_>) -> Vec<Span> {
+    let mut spans = Vec::new();
+    for output in call.target.entry.function.outputs {
+        if let Output::Buffer(buffer) = output {
+            // SAFETY: the library has accepted the arguments.
+            unsafe { each_span(call, buffer, &mut |span| spans.push(span)) };
+        }
+    }
+    spans
+}
+
+/// Calls `visit` for each part of `buffer` that the call fills on this rank.
+pub(super) unsafe fn each_span(call: &Call<'_>, buffer: &Buffer, visit: &mut dyn FnMut(Span)) {
+    let (library, address) = (call.library, call.word(buffer.address));
+    let group = Group { library, communicator: buffer.communicator.map_or(0, |at| call.handle(at)) };
+    // SAFETY: the library has accepted the arguments, and each array has an element for each process or neighbour.
+    unsafe {
+        if address == library.abi.in_place || !group.receives(call, buffer.ranks) {
+            return;
+        }
+        let mut span = |offset: isize, count, datatype| {
+            visit(Span {
+                is_checked: buffer.is_filled,
+                ..Span::new(library, address.wrapping_add_signed(offset), count, datatype)
+            });
+        };
+        let element = |at: Argument, index: usize, is_wide: bool| {
+            if is_wide { *call.pointer::<i64>(at).add(index) } else { (*call.pointer::<i32>(at).add(index)).into() }
+        };
+        let (datatype, is_large) = (call.handle(buffer.datatype), call.target.entry.is_large);
+        let is_of_neighbors = matches!(buffer.amount, Amount::VaryingPerNeighbor(..) | Amount::TypedPerNeighbor(..));
+        let peers = || if is_of_neighbors { group.sources() } else { group.peers() } as usize;
+        match buffer.amount {
+            Amount::Count(count) => span(0, call.count(count), datatype),
+            Amount::PerRank(count) => span(0, call.count(count) * group.peers(), datatype),
+            Amount::PerNeighbor(count) => span(0, call.count(count) * group.sources(), datatype),
+            Amount::Own(counts) => span(0, element(counts, group.ask(Helper::CommRank) as usize, is_large), datatype),
+            Amount::Partitions(parts, count) => span(0, i64::from(call.int(parts)) * call.word(count) as i64, datatype),
+            Amount::Varying(counts, offsets) | Amount::VaryingPerNeighbor(counts, offsets) => {
+                for peer in (0..peers()).filter(|&peer| element(counts, peer, is_large) > 0) {
+                    let offset = element(offsets, peer, is_large) as isize * datatype::layout(library, datatype).extent;
+                    span(offset, element(counts, peer, is_large), datatype);
+                }
+            }
+            Amount::Typed(counts, offsets) | Amount::TypedPerNeighbor(counts, offsets) => {
+                for peer in 0..peers() {
+                    let datatype = library.read_handle(library.element(call.word(buffer.datatype), peer));
+                    span(
+                        element(offsets, peer, is_large || is_of_neighbors) as isize,
+                        element(counts, peer, is_large),
+                        datatype,
+                    );
+                }
+            }
+        }
+    }
+}
+
+/// The processes of a collective. Every method needs a valid communicator.
+struct Group<'a> {
+    library: &'a Library,
+    communicator: usize,
+}
+
+impl Group<'_> {
+    unsafe fn ask(&self, helper: Helper) -> i32 {
+        // SAFETY: the communicator is valid.
+        unsafe { self.library.ask(helper, self.communicator) }
+    }
+
+    /// Whether this rank is one of `ranks`.
+    unsafe fn receives(&self, call: &Call<'_>, ranks: Ranks) -> bool {
+        let (Ranks::Root(root) | Ranks::Receivers(root) | Ranks::Others(root)) = ranks else { return true };
+        let (root, abi) = (call.int(root), self.library.abi);
+        // In an intercommunicator the root passes MPI_ROOT, and the rest of its group MPI_PROC_NULL.
+        if root < 0 {
+            return root == abi.root && matches!(ranks, Ranks::Root(_));
+        }
+        // SAFETY: the communicator is valid.
+        let is_root = unsafe { self.ask(Helper::CommTestInter) == 0 && self.ask(Helper::CommRank) == root };
+        matches!(ranks, Ranks::Receivers(_)) || is_root == matches!(ranks, Ranks::Root(_))
+    }
+
+    /// How many processes send to this one in a collective.
+    unsafe fn peers(&self) -> i64 {
+        // SAFETY: the communicator is valid.
+        unsafe {
+            self.ask(if self.ask(Helper::CommTestInter) == 0 { Helper::CommSize } else { Helper::CommRemoteSize })
+                .into()
+        }
+    }
+
+    /// The same in a neighbourhood collective.
+    unsafe fn sources(&self) -> i64 {
+        let [cartesian, graph, _] = self.library.abi.topologies;
+        let (mut sources, mut unused) = (0i32, 0i32);
+        // SAFETY: the communicator is valid, and has a topology.
+        unsafe {
+            let (communicator, topology) = (self.communicator, self.ask(Helper::TopologyTest));
+            if topology == cartesian {
+                sources = 2 * self.ask(Helper::CartDimensions);
+            } else if topology == graph {
+                self.library.call(
+                    Helper::GraphNeighbors,
+                    [communicator, self.ask(Helper::CommRank) as usize, out(&mut sources)],
+                );
+            } else {
+                self.library.call(
+                    Helper::DistGraphNeighbors,
+                    [communicator, out(&mut sources), out(&mut unused), out(&mut unused)],
+                );
+            }
+        }
+        sources.into()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{sample, spread};
+
+    #[test]
+    fn a_sample_has_both_ends_and_all_of_a_short_range() {
+        assert_eq!(spread(3, 4).collect::<Vec<_>>(), [0, 1, 2]);
+        assert_eq!(spread(100, 4).collect::<Vec<_>>(), [0, 25, 50, 99]);
+        assert_eq!(spread(0, 4).count(), 0);
+        let bytes = [1u8, 0, 0, 0, 0, 0, 0, 0, 2, 3, 9];
+        // SAFETY: a part of the local array.
+        assert_eq!(unsafe { sample(bytes.as_ptr().addr(), 10, 4) }.collect::<Vec<_>>(), [1, 0x0203]);
+    }
+}
