@@ -58,7 +58,7 @@ pub(crate) enum Command {
 }
 
 /// `relive record`
-#[derive(Debug, Args)]
+#[derive(Clone, Debug, Args)]
 #[command(after_help = "The exit status is the program's; 128+S if signal S killed it; 125 if recording failed, \
 126 if the program can't be executed, 127 if it wasn't found.")]
 #[expect(clippy::struct_excessive_bools, reason = "each is a flag of the command line")]
@@ -73,13 +73,21 @@ pub(crate) struct RecordArgs {
     /// Record the order of synchronisation and no inputs: a replay reads and writes files and sockets again
     ///
     /// The trace is smaller, and holds nothing of what the program read. It can't be packed or searched for races.
-    #[arg(long, conflicts_with_all = ["environment", "level", "learn", "learnt", "then"])]
+    #[arg(long, conflicts_with_all = ["environment", "messages", "level", "learn", "learnt", "then"])]
     pub(crate) order_only: bool,
     /// Fail if the program's inputs can't be recorded, instead of recording the order only
     ///
     /// They can't on Linux before 5.11, nor for a Go program.
     #[arg(long)]
     pub(crate) environment: bool,
+    /// Of an MPI job, record the inputs and received messages of every rank, so that each replays alone
+    ///
+    /// Without it the trace of a job holds the order only, and a replay runs the whole job again.
+    #[arg(long)]
+    pub(crate) messages: bool,
+    /// The name of the job, which the relive around a launcher gives to those under it
+    #[arg(long, hide = true)]
+    pub(crate) job: Option<String>,
     /// What is ordered
     ///
     /// sync: synchronisation by calls, and what the kernel carries from thread to thread. atomics: also
@@ -137,6 +145,8 @@ impl RecordArgs {
             output: None,
             order_only: false,
             environment: true,
+            messages: false,
+            job: None,
             level: Level::Sync,
             learn: false,
             learnt: None,
@@ -183,6 +193,9 @@ way than the recording or the recording can't be used."
 pub(crate) struct RacesArgs {
     /// The trace: a folder, a packed file, or a name in the trace folder [default: the latest]
     pub(crate) trace: Option<PathBuf>,
+    /// Of an MPI job, search this rank
+    #[arg(long, value_name = "N", conflicts_with = "live")]
+    pub(crate) rank: Option<u32>,
     /// How to print what was found
     #[arg(long, value_name = "FORMAT", default_value = "text")]
     pub(crate) format: RacesFormat,
@@ -217,6 +230,7 @@ impl RacesArgs {
     pub(crate) fn of_recording(quiet: bool) -> Self {
         Self {
             trace: None,
+            rank: None,
             format: RacesFormat::Text,
             suppressions: Vec::new(),
             annotations: Vec::new(),
@@ -270,6 +284,15 @@ pub(crate) struct ReplayArgs {
     /// moment: set breakpoints and `continue`, where a replay of everything begins with `run`.
     #[arg(long, value_name = "N")]
     pub(crate) process: Option<u32>,
+    /// Of an MPI job, replay only this rank, without a launcher
+    ///
+    /// If the job was recorded without --messages, it is first replayed once as a whole, to derive a self-contained trace of
+    /// the rank. That trace is kept. Under a launcher, only this derivation is done.
+    #[arg(long, value_name = "N")]
+    pub(crate) rank: Option<u32>,
+    /// Where the ranks of a replay meet, which the relive around a launcher gives to those under it
+    #[arg(long, hide = true)]
+    pub(crate) board: Option<PathBuf>,
     /// Start gdb on the replay
     #[arg(long)]
     pub(crate) gdb: bool,
@@ -293,6 +316,9 @@ pub(crate) struct ReplayArgs {
     /// Replay although this processor lacks features that the recording's had
     #[arg(long)]
     pub(crate) allow_processor: bool,
+    /// Replay an MPI job although its messages differ, as they do if they hold addresses or uninitialised bytes
+    #[arg(long)]
+    pub(crate) allow_other_data: bool,
     /// Translate all code of the program, as `races` does, with a tool that inserts nothing
     #[arg(long, conflicts_with = "gdb")]
     pub(crate) dbi: bool,

@@ -3,8 +3,8 @@
 //! One record a line, written as it is decoded: a trace can have many more than
 //! fit into memory as text.
 
+use crate::mpi::{self, Needs};
 use crate::output;
-use crate::pack;
 use crate::stats::end;
 use anyhow::{Result, bail};
 use clap::{Args, ValueEnum};
@@ -28,6 +28,9 @@ timestamp one above the thread's event before. Lines of processes and threads co
 pub(crate) struct DumpArgs {
     /// The trace: a folder, a packed file, or a name in the trace folder [default: the latest]
     trace: Option<PathBuf>,
+    /// Of an MPI job, this rank
+    #[arg(long, value_name = "N")]
+    rank: Option<u32>,
     /// Only this thread, by name such as 0.1; may be repeated
     #[arg(long, value_name = "NAME")]
     thread: Vec<String>,
@@ -148,7 +151,7 @@ impl Filter {
 
 /// Reads, filters and prints.
 pub(crate) fn run(options: &DumpArgs) -> Result<u8> {
-    let folder = pack::find(options.trace.as_deref())?;
+    let folder = mpi::find(options.trace.as_deref(), options.rank, Needs::Recorded)?;
     let recording = Recording::open(&folder)?;
     let filter = Filter {
         threads: if options.thread.is_empty() { None } else { Some(named(&recording, &options.thread)?) },

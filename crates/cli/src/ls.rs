@@ -3,8 +3,10 @@
 use crate::output::{self, Align};
 use anyhow::Result;
 use clap::Args;
+use relive_session::mpi::JobTrace;
 use relive_session::signals;
 use relive_session::store::{Entry, Store};
+use relive_trace::job;
 use relive_trace::manifest::{Manifest, Outcome, State, Text};
 use serde::Serialize;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -80,7 +82,14 @@ fn describe(entry: Entry) -> Trace {
         problem: None,
         changed: entry.changed,
     };
-    match Manifest::read(&entry.path) {
+    let read = if job::is_job(&entry.path) {
+        // A job is listed by the rank that failed first.
+        let first = |job: JobTrace| job.manifests()[job.failed_first().map_or(0, |(rank, _)| rank as usize)].clone();
+        JobTrace::open(&entry.path).map(first)
+    } else {
+        Manifest::read(&entry.path).map_err(Into::into)
+    };
+    match read {
         Ok(manifest) => {
             trace.started_ms = Some(manifest.started_ms);
             trace.ended_ms = manifest.ended_ms;

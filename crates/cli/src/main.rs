@@ -11,6 +11,7 @@ mod embedded;
 mod learn;
 mod ls;
 mod message;
+mod mpi;
 mod output;
 mod pack;
 mod races;

@@ -23,7 +23,8 @@ pub(crate) fn say(line: impl Display) {
 
 /// The error as one line: the chain of causes is joined, line breaks are flattened.
 pub(crate) fn error(error: &Error) {
-    say(flatten(&format!("{error:#}")));
+    // An `ExitWith` without a message stands for a failure that another process has reported.
+    Some(flatten(&format!("{error:#}"))).filter(|line| !line.is_empty()).into_iter().for_each(say);
 }
 
 /// The exit status that the error asks for, if it does.

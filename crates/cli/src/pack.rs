@@ -1,6 +1,8 @@
 //! `relive pack` and `relive unpack`: a trace and its programs in one file, and
 //! back; and the trace that other commands are given, packed or not.
 
+use crate::mpi::replay::Deriving;
+use crate::mpi::{self, Needs};
 use crate::output::{bytes, counted};
 use crate::{embedded, message};
 use anyhow::{Result, bail};
@@ -23,6 +25,9 @@ runs the programs in it: take packed traces only from people whose programs you 
 pub(crate) struct PackArgs {
     /// The trace: a folder, or a name in the trace folder [default: the latest]
     trace: Option<PathBuf>,
+    /// Of an MPI job, pack this rank, which then replays alone
+    #[arg(long, value_name = "N")]
+    rank: Option<u32>,
     /// The file to make [default: NAME.relive in this folder]
     #[arg(short, long, value_name = "FILE")]
     output: Option<PathBuf>,
@@ -47,11 +52,14 @@ pub(crate) struct UnpackArgs {
 /// Packs, and says how much it became.
 pub(crate) fn pack(options: &PackArgs) -> Result<u8> {
     let folder = find(options.trace.as_deref())?;
-    let name = || folder.file_name().unwrap_or_default().to_string_lossy().into_owned();
-    let to = options.output.clone().unwrap_or_else(|| PathBuf::from(format!("{}.{EXTENSION}", name())));
+    let name = folder.file_name().unwrap_or_default().to_string_lossy();
+    let rank = options.rank.map(|rank| format!("-rank-{rank}")).unwrap_or_default();
+    let to = options.output.clone().unwrap_or_else(|| PathBuf::from(format!("{name}{rank}.{EXTENSION}")));
     if std::fs::symlink_metadata(&to).is_ok() {
         bail!("write {}: it exists already; remove it or name another file with -o", to.display());
     }
+    let needs = Needs::SelfContained(Deriving { quiet: options.quiet, ..Deriving::default() });
+    let folder = mpi::select(folder, options.rank, needs)?;
     let bar = bar("packing", options.quiet);
     let done = pack::pack(&folder, &to, &mut |done, all| advance(&bar, done, all));
     bar.finish_and_clear();

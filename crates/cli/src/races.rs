@@ -3,8 +3,9 @@
 use crate::args::{RacesArgs, RacesFormat, RecordArgs};
 use crate::embedded;
 use crate::message::{self, ExitWith};
+use crate::mpi::replay::Deriving;
+use crate::mpi::{self, Needs};
 use crate::output;
-use crate::pack;
 use crate::record::record_to_folder;
 use anyhow::{Context, Result, bail};
 use indicatif::{ProgressBar, ProgressStyle};
@@ -31,11 +32,9 @@ pub(crate) type OrEnded<T> = std::result::Result<T, u8>;
 
 /// Looks for races and prints them.
 pub(crate) fn run(options: &RacesArgs) -> Result<u8> {
-    let folder = match &options.trace {
-        _ if options.live => record_first(options)?,
-        Some(folder) if folder.is_dir() => fs::canonicalize(folder)?,
-        named => pack::find(named.as_deref())?,
-    };
+    let needs = Needs::SelfContained(Deriving { quiet: options.quiet, ..Deriving::default() });
+    let folder =
+        if options.live { record_first(options)? } else { mpi::find(options.trace.as_deref(), options.rank, needs)? };
     let report = match look(&folder, options)? {
         Ok((report, _)) => report,
         Err(status) => return Ok(status),

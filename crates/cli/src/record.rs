@@ -4,13 +4,15 @@ use crate::args::{RecordArgs, Then};
 use crate::embedded;
 use crate::learn;
 use crate::message::{self, ExitWith};
+use crate::mpi;
 use crate::output;
 use crate::races;
 use anyhow::{Context, Result, anyhow, bail};
 use relive_session::learnt::{Learnt, Lists};
 use relive_session::limits::{Limit, Limits};
+use relive_session::mpi::Member;
 use relive_session::program::{Program, ProgramError};
-use relive_session::record::{RecordError, RecordOptions, Recorded, record};
+use relive_session::record::{RecordError, RecordOptions, Recorded, record, record_rank};
 use relive_session::store::Store;
 use relive_trace::manifest::Level;
 use std::fs::{self, DirBuilder, Permissions};
@@ -23,6 +25,9 @@ const NOT_FOUND: u8 = 127;
 
 /// Records; the exit status is the program's.
 pub(crate) fn run(options: &RecordArgs) -> Result<u8> {
+    if let Some(status) = mpi::record::run(options)? {
+        return Ok(status);
+    }
     let (folder, status) = record_to_folder(options)?;
     match options.then {
         None => Ok(status),
@@ -38,22 +43,35 @@ const KEEP: &str = "keep what was learnt";
 /// Records into a folder; where that is, and the program's exit status.
 pub(crate) fn record_to_folder(options: &RecordArgs) -> Result<(PathBuf, u8)> {
     let program = Program::find(&options.program).map_err(with_exit_code)?;
+    let create = || match &options.output {
+        Some(folder) => create_named(folder),
+        None => Ok(Store::from_environment()?.create(&options.program[0])?),
+    };
+    let (folder, recorded) = record_into(options, &program, mpi::record::singleton(&program).as_ref(), create)?;
+    report(&recorded, &folder, options.quiet);
+    Ok((folder, recorded.outcome.exit_status()))
+}
+
+/// Records `program`, as the MPI rank `member` if there is one, into the folder that `create` makes.
+pub(crate) fn record_into(
+    options: &RecordArgs,
+    program: &Program,
+    member: Option<&Member>,
+    create: impl FnOnce() -> Result<PathBuf>,
+) -> Result<(PathBuf, Recorded)> {
     let learns = options.learn || options.learnt.is_some();
     let level = if learns { Level::Atomics } else { options.level.into() };
-    let environment = records_environment(options, &program, level)?;
+    let environment = records_environment(options, program, level)?;
     let runtime = embedded::runtime()?;
     let lists = Lists::of(&runtime, options.learnt.as_deref());
     let mut learnt = match level {
         Level::Sync => Learnt::default(),
-        Level::Atomics => known(&lists, &program, options)?,
+        Level::Atomics => known(&lists, program, options)?,
     };
-    let folder = match &options.output {
-        Some(folder) => create_named(folder)?,
-        None => Store::from_environment()?.create(&options.program[0])?,
-    };
+    let folder = create()?;
     let once = |learnt: &Learnt| {
         let options_of_session = RecordOptions {
-            program: &program,
+            program,
             runtime: &runtime,
             folder: &folder,
             version: env!("CARGO_PKG_VERSION"),
@@ -64,7 +82,12 @@ pub(crate) fn record_to_folder(options: &RecordArgs) -> Result<(PathBuf, u8)> {
             redacted: &options.redact_env,
             limits: Limits { duration: options.duration, bytes: options.max_size },
         };
-        let recorded = record(&options_of_session, &mut |limit| tell_limit(limit, options)).map_err(|error| {
+        let reached = &mut |limit| tell_limit(limit, options);
+        let recorded = match member {
+            Some(member) => record_rank(&options_of_session, member, reached),
+            None => record(&options_of_session, reached),
+        };
+        let recorded = recorded.map_err(|error| {
             let _ = fs::remove_dir_all(&folder);
             start_failure(error)
         })?;
@@ -79,9 +102,7 @@ pub(crate) fn record_to_folder(options: &RecordArgs) -> Result<(PathBuf, u8)> {
             Ok(recorded.ordered)
         })?;
     }
-    report(&recorded, &folder, options.quiet);
-    let status = recorded.outcome.exit_status();
-    Ok((folder, status))
+    Ok((folder, recorded))
 }
 
 /// Whether the environment is recorded: always, unless the user or an obstacle says no.
@@ -91,7 +112,7 @@ fn records_environment(options: &RecordArgs, program: &Program, level: Level) ->
     }
     let Some(why) = program.obstacle_to_environment() else { return Ok(true) };
     let path = program.path.display();
-    if options.environment || options.then.is_some() || level != Level::Sync {
+    if options.environment || options.messages || options.then.is_some() || level != Level::Sync {
         bail!("record {path}: {why}; record it with --order-only");
     }
     // Also with --quiet: a replay of this recording will touch the outside.
@@ -175,7 +196,7 @@ fn report(recorded: &Recorded, folder: &Path, quiet: bool) {
 }
 
 /// A folder that the user named: new, or there and empty.
-fn create_named(folder: &Path) -> Result<PathBuf> {
+pub(crate) fn create_named(folder: &Path) -> Result<PathBuf> {
     let fail = || format!("create trace folder {}", folder.display());
     match fs::read_dir(folder) {
         Ok(mut entries) => {

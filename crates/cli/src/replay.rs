@@ -3,6 +3,7 @@
 use crate::args::{RacesArgs, ReplayArgs};
 use crate::embedded;
 use crate::message;
+use crate::mpi;
 use crate::pack;
 use crate::races;
 use anyhow::{Result, bail};
@@ -11,12 +12,14 @@ use relive_session::replay::{Allow, Ending, Meeting, Note, Passed, Replayed, Rep
 use relive_session::report::Report;
 use relive_session::signals;
 use relive_session::supervise::Outcome;
+use relive_trace::job;
 use relive_trace::layout::stop;
 use relive_trace::manifest::FileEntry;
 use relive_trace::recording::{End, Recording};
 use rustix::io::Errno;
 use std::hash::{DefaultHasher, Hasher};
 use std::io::{self, Write};
+use std::path::Path;
 
 /// Exit status of a replay that went another way.
 const DIVERGED: u8 = 125;
@@ -31,28 +34,51 @@ pub(crate) fn run(options: &ReplayArgs) -> Result<u8> {
         Some(folder) if folder.is_dir() => std::fs::canonicalize(folder)?,
         named => pack::find(named.as_deref())?,
     };
+    if job::is_job(&folder) {
+        return mpi::replay::run(&folder, options);
+    }
+    of_folder(&mpi::select(folder, options.rank, mpi::Needs::Recorded)?, options)
+}
+
+/// Replays the trace of one program or rank.
+pub(crate) fn of_folder(folder: &Path, options: &ReplayArgs) -> Result<u8> {
+    Ok(checked(folder, options)?.0)
+}
+
+/// The same; also returns whether the replay went as recorded.
+pub(crate) fn checked(folder: &Path, options: &ReplayArgs) -> Result<(u8, bool)> {
     let allow = Allow { rebuilt: options.allow_rebuilt, processor: options.allow_processor };
-    let replayer = Replayer::open(&folder, &embedded::runtime()?, allow)?;
+    let replayer = Replayer::open(folder, &embedded::runtime()?, allow)?;
+    let manifest = &replayer.recording().manifest;
+    if let Some(rank) = manifest.mpi.as_ref().filter(|_| !manifest.environment_recorded) {
+        let folder = folder.display();
+        bail!("replay {folder}: it is one rank of an MPI job; name the job's folder and add --rank {}", rank.rank);
+    }
     let replayer = match options.process {
         None => replayer,
         Some(number) => replayer.only(number)?,
     };
     let replayer = if options.dbi { replayer.translated() } else { replayer };
     if let Some(name) = &options.at_race {
-        return at_race(replayer, name, options);
+        return Ok((at_race(replayer, name, options)?, true));
     }
     if options.gdb {
-        return debug(&replayer, None, options);
+        return Ok((debug(&replayer, None, options)?, true));
     }
     let replayer = if options.quiet { replayer.silent() } else { replayer };
     match options.repeat {
         None => {
             let mut nowhere = Tap::new(false);
             let output = options.quiet.then_some(&mut nowhere);
-            Ok(conclude(&replayer, &once(&replayer, options, output)?, options))
+            let ending = once(&replayer, options, output)?;
+            Ok((conclude(&replayer, &ending, options), is_faithful(&ending)))
         }
         Some(count) => repeat(&replayer, options, count),
     }
+}
+
+fn is_faithful(ending: &Ending) -> bool {
+    matches!(ending, Ending::AsRecorded(_) | Ending::RecordingEnds(_))
 }
 
 /// One replay; where the learnt order or going ahead leads elsewhere, another one by timestamps.
@@ -173,8 +199,14 @@ fn why_it_ends(recording: &Recording, outcome: Option<Outcome>) -> String {
     }
 }
 
-fn tell(replayer: &Replayer, report: &Report) {
-    message::say(format_args!("replay {} diverged: {}", replayer.folder().display(), report.headline));
+pub(crate) fn tell(replayer: &Replayer, report: &Report) {
+    let rank =
+        replayer.recording().manifest.mpi.as_ref().map(|rank| format!("rank {}, ", rank.rank)).unwrap_or_default();
+    let (folder, headline) = (replayer.folder().display(), &report.headline);
+    if report.likely.is_empty() {
+        return message::say(format_args!("replay {folder}: {rank}{headline}"));
+    }
+    message::say(format_args!("replay {folder} diverged: {rank}{headline}"));
     for stand in &report.stands {
         message::say(format_args!("  {stand}"));
     }
@@ -182,14 +214,14 @@ fn tell(replayer: &Replayer, report: &Report) {
 }
 
 /// Replays `count` times and compares output and exit status with the first.
-fn repeat(replayer: &Replayer, options: &ReplayArgs, count: u32) -> Result<u8> {
+fn repeat(replayer: &Replayer, options: &ReplayArgs, count: u32) -> Result<(u8, bool)> {
     let mut first = None;
     for number in 1..=count {
         let mut tap = Tap::new(first.is_none() && !options.quiet);
         let ending = once(replayer, options, Some(&mut tap))?;
         let status = conclude(replayer, &ending, options);
-        if matches!(ending, Ending::Diverged(_) | Ending::Interrupted(_) | Ending::Shares { .. } | Ending::Unread(_)) {
-            return Ok(status);
+        if !is_faithful(&ending) {
+            return Ok((status, false));
         }
         let seen = (status, tap.bytes, tap.hash.finish());
         match first {
@@ -212,7 +244,7 @@ fn repeat(replayer: &Replayer, options: &ReplayArgs, count: u32) -> Result<u8> {
     if !options.quiet {
         message::say(format_args!("{count} replays, same output and exit status"));
     }
-    Ok(first.map_or(0, |(status, _, _)| status))
+    Ok((first.map_or(0, |(status, _, _)| status), true))
 }
 
 /// A replay under gdb that stops before the accesses of a race.

@@ -1,12 +1,14 @@
 //! `relive stats`: how much was recorded, by thread and process, and how much they met.
 
 use crate::ls::status;
+use crate::mpi::{self, Needs};
 use crate::output::{self, Align};
 use crate::pack;
 use anyhow::Result;
 use clap::Args;
 use relive_order::kind::Family;
 use relive_session::lineage;
+use relive_trace::job;
 use relive_trace::layout::CHUNK_HEADER_BYTES;
 use relive_trace::manifest::Text;
 use relive_trace::record::Record;
@@ -28,6 +30,9 @@ what `relive replay --process` takes.")]
 pub(crate) struct StatsArgs {
     /// The trace: a folder, a packed file, or a name in the trace folder [default: the latest]
     trace: Option<PathBuf>,
+    /// Of an MPI job, count the threads of this rank instead of listing the ranks
+    #[arg(long, value_name = "N")]
+    rank: Option<u32>,
     /// List every thread, not only those with the most operations
     #[arg(long)]
     all: bool,
@@ -93,6 +98,10 @@ struct ProcessStats {
 /// Counts and prints.
 pub(crate) fn run(options: &StatsArgs) -> Result<u8> {
     let folder = pack::find(options.trace.as_deref())?;
+    if options.rank.is_none() && job::is_job(&folder) {
+        return mpi::stats::run(&folder, options.json);
+    }
+    let folder = mpi::select(folder, options.rank, Needs::Recorded)?;
     let recording = Recording::open(&folder)?;
     let stats = gather(&folder, &recording);
     if options.json {

@@ -9,6 +9,7 @@
 //! - [`file_limit`]: which limit is whose.
 //! - [`shared`]: the memory shared with it; [`service`]: who answers it.
 //! - [`mod@pack`], [`unpack`]: a trace with its programs in one file; [`packed`]: a replay from it.
+//! - [`mpi`]: jobs of several ranks, and their launchers.
 //! - [`processor`]: whether this machine can run what was recorded.
 //! - [`supervise`], [`signals`]: waiting for it.
 //! - [`record`]: a whole recording, within its [`limits`] and with what is to be hidden [`redact`]ed. [`replay`]: a whole replay; [`watch`] notices when it is stuck,
@@ -32,6 +33,7 @@ pub mod learnt;
 pub mod limits;
 pub mod lineage;
 mod locate;
+pub mod mpi;
 pub mod nested;
 pub mod pack;
 pub mod packed;

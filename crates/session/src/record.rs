@@ -12,6 +12,7 @@ use crate::known_code;
 use crate::launch::{self, Launch, Runtime};
 use crate::learnt::{Declared, Learnt};
 use crate::limits::{self, Limit, Limits, recording_now};
+use crate::mpi::Member;
 use crate::program::Program;
 use crate::redact::{self, Pattern};
 use crate::service::Service;
@@ -126,12 +127,25 @@ const STRAGGLERS_STEP_MS: u64 = 2;
 /// # Errors
 /// [`RecordError`] if the program was not started.
 pub fn record(options: &RecordOptions<'_>, reached: &mut dyn FnMut(Limit)) -> Result<Recorded, RecordError> {
-    let RecordOptions { program, runtime, folder, environment, level, limits, .. } = *options;
+    record_as(options, None, reached)
+}
+
+/// Runs the program as a rank of an MPI job, and records it. The trace is self-contained if the environment is recorded.
+///
+/// # Errors
+/// As [`record`].
+pub fn record_rank(
+    options: &RecordOptions<'_>,
+    member: &Member,
+    reached: &mut dyn FnMut(Limit),
+) -> Result<Recorded, RecordError> {
+    record_as(options, Some(member), reached)
+}
+
+/// Starts the trace, and makes the control memory.
+fn begin(options: &RecordOptions<'_>, manifest: &mut Manifest, accesses: &Learnt) -> Result<Shared, RecordError> {
+    let RecordOptions { program, folder, environment, limits, .. } = *options;
     let trace_error = |cause| RecordError::Trace { path: folder.to_owned(), cause };
-    let held = Held::new().map_err(RecordError::Session)?;
-    let mut manifest = begin_manifest(options)?;
-    let declared = (level == Level::Atomics).then(|| Declared::of(runtime));
-    let accesses = ordered(options, declared.as_ref());
     manifest.accesses = accesses.to_manifest();
     // Where the loader is not there the kernel knows best what to say.
     manifest.start = (environment && program.loader.exists()).then(|| starter::choose(&program.path));
@@ -141,7 +155,7 @@ pub fn record(options: &RecordOptions<'_>, reached: &mut dyn FnMut(Limit)) -> Re
     manifest.write(folder).map_err(trace_error)?;
     let setup = Setup {
         mode: mode::RECORD,
-        flags: flags_of(options),
+        flags: flags_of(options) | if manifest.mpi.is_some() { flag::MPI } else { 0 },
         folder,
         source: folder,
         thread_count: 0,
@@ -149,14 +163,35 @@ pub fn record(options: &RecordOptions<'_>, reached: &mut dyn FnMut(Limit)) -> Re
         races: None,
         cpuid: &leaves,
     };
-    let shared = Arc::new(Shared::new(&setup).map_err(RecordError::Session)?);
-    let known = known_code::Kept::load(runtime, &shared);
-    shared.order(&accesses).map_err(RecordError::Session)?;
+    let shared = Shared::new(&setup).map_err(RecordError::Session)?;
+    shared.order(accesses).map_err(RecordError::Session)?;
     shared.redact(options.redacted).map_err(RecordError::Session)?;
     if environment {
         shared.keep_from_now().map_err(RecordError::Session)?;
     }
     limits::start(shared.control(), &limits);
+    shared.control().rank.number.store(manifest.mpi.as_ref().map_or(0, |rank| rank.rank), Relaxed);
+    Ok(shared)
+}
+
+fn record_as(
+    options: &RecordOptions<'_>,
+    member: Option<&Member>,
+    reached: &mut dyn FnMut(Limit),
+) -> Result<Recorded, RecordError> {
+    let RecordOptions { program, runtime, folder, level, limits, .. } = *options;
+    let trace_error = |cause| RecordError::Trace { path: folder.to_owned(), cause };
+    let held = Held::new().map_err(RecordError::Session)?;
+    let mut manifest = begin_manifest(options)?;
+    let declared = (level == Level::Atomics).then(|| Declared::of(runtime));
+    let accesses = ordered(options, declared.as_ref());
+    manifest.mpi = member.map(Member::described);
+    if member.is_some() {
+        // The launcher may kill this process together with the rank.
+        manifest.libraries = binary::libraries(&program.loader, &program.executable);
+    }
+    let shared = Arc::new(begin(options, &mut manifest, &accesses)?);
+    let known = known_code::Kept::load(runtime, &shared);
     let service = Service::start(Arc::clone(&shared), folder.to_owned(), Series::Recorded, declared)
         .map_err(RecordError::Session)?;
     // Only processes that become other users miss it.
@@ -173,16 +208,20 @@ pub fn record(options: &RecordOptions<'_>, reached: &mut dyn FnMut(Limit)) -> Re
     // Beside the program on another core: what it needs is known before the program can end and be rebuilt.
     let mut session = Session { shared: &shared, service: &service, folder, limits, reached: None, living: Vec::new() };
     let (libraries, outcome) = thread::scope(|scope| {
-        let libraries = scope.spawn(|| binary::libraries(&program.loader, &program.executable));
+        let libraries =
+            member.is_none().then(|| scope.spawn(|| binary::libraries(&program.loader, &program.executable)));
         let outcome = session.wait(&watched, &held, reached);
-        (libraries.join().unwrap_or_default(), outcome)
+        (libraries.and_then(|thread| thread.join().ok()), outcome)
     });
     let outcome = outcome.map_err(RecordError::Session)?;
     let living = session.living;
     let left_running = close(&shared);
     drop((service, handing));
     known.save(&shared);
-    manifest.libraries = libraries;
+    manifest.libraries.extend(libraries.into_iter().flatten());
+    if let Some(rank) = &mut manifest.mpi {
+        rank.terminated = held.last().and(held.end()).is_some();
+    }
     let met = shared.met(&accesses);
     manifest.accesses = met.to_manifest();
     manifest.fixed_layout = started.fixed_layout;
@@ -256,7 +295,7 @@ fn begin_manifest(options: &RecordOptions<'_>) -> Result<Manifest, RecordError> 
     Ok(manifest)
 }
 
-fn now_ms() -> u64 {
+pub(crate) fn now_ms() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as u64)
 }
 
@@ -336,7 +375,7 @@ fn close(shared: &Shared) -> usize {
 /// A process that goes on keeps its file under no name: cutting it would kill the process.
 ///
 /// Those of the images that were `living` when the recording reached a limit end there.
-fn finish(
+pub(crate) fn finish(
     shared: &Shared,
     folder: &Path,
     mut manifest: Manifest,

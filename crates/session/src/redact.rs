@@ -27,7 +27,7 @@ impl Pattern {
     }
 
     /// As it was written.
-    pub(crate) fn text(&self) -> &[u8] {
+    pub fn text(&self) -> &[u8] {
         self.0.as_bytes()
     }
 

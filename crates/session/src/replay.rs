@@ -11,7 +11,6 @@ use crate::learnt::Learnt;
 use crate::packed::Packed;
 use crate::processes;
 use crate::processor;
-use crate::program::Program;
 use crate::record::common_flags;
 use crate::report::{Report, Scene};
 use crate::service::Service;
@@ -24,7 +23,7 @@ use relive_sys::slice::Short;
 use relive_trace::control::{IN_USE, flag, mode};
 use relive_trace::derived::{DerivedError, DerivedOrder};
 use relive_trace::layout::ENVIRONMENT_SINCE;
-use relive_trace::manifest::{self, Level, Manifest};
+use relive_trace::manifest::{self, Level};
 use relive_trace::plan_builder::PlanBuilder;
 use relive_trace::recording::{End, Recording};
 use relive_trace::sources;
@@ -49,8 +48,11 @@ mod known;
 mod learning;
 mod meeting;
 mod passing;
+mod paths;
+mod peers;
 mod progress;
 mod races;
+mod rank;
 mod recorded;
 
 use cast::Cast;
@@ -62,8 +64,10 @@ pub use known::{KnownRace, KnownRaces};
 pub use learning::{NotLearnt, Rule};
 pub use meeting::{MeetError, Meeting};
 pub use passing::Passed;
+use paths::{find_program, working_folder};
 pub use progress::Progress;
 pub use races::{Besides, Hunt, Pass};
+pub use rank::RankOptions;
 pub(crate) use recorded::Recorded;
 
 /// A recording that is to be replayed.
@@ -387,6 +391,8 @@ impl Replayer {
         let flags = [
             (flag::ENVIRONMENT, self.recording.manifest.environment_recorded),
             (flag::ATOMICS, self.recording.manifest.level == Level::Atomics),
+            (flag::MPI, self.recording.manifest.mpi.is_some()),
+            (flag::GUIDED, self.recording.manifest.mpi.as_ref().is_some_and(|rank| rank.derived)),
             (flag::PACKED, self.packed.is_some()),
             (flag::KEPT, self.images.has_kept()),
             (flag::ALONE, self.cast.only().is_some()),
@@ -440,26 +446,6 @@ impl Replayer {
         let ended = manifest.ended_ms.unwrap_or(manifest.started_ms);
         Duration::from_millis(ended.saturating_sub(manifest.started_ms))
     }
-}
-
-/// A script must be started as such; anything else by the file that was recorded.
-fn find_program(manifest: &Manifest) -> PathBuf {
-    let command: Vec<OsString> = manifest.command.iter().map(|word| word.0.clone()).collect();
-    let search_path = manifest.environment.iter().find(|(name, _)| name.0 == "PATH").map(|(_, value)| &value.0);
-    match Program::find_as(&command, search_path.map(OsString::as_os_str), manifest.folder.as_path()) {
-        Ok(found) if same_file(&found.executable, manifest.program.path.as_path()) => found.path,
-        _ => manifest.program.path.as_path().to_owned(),
-    }
-}
-
-/// Where the replay runs: with a recorded environment it asks for nothing there, and the folder may be gone.
-fn working_folder(recorded: &Path, packed: Option<&Packed>) -> PathBuf {
-    let (root, folder) = packed.map_or((Path::new("/"), recorded.to_owned()), |p| (p.root(), p.find(recorded)));
-    if folder.is_dir() { folder } else { root.to_owned() }
-}
-
-fn same_file(one: &Path, other: &Path) -> bool {
-    matches!((fs::canonicalize(one), fs::canonicalize(other)), (Ok(one), Ok(other)) if one == other)
 }
 
 /// Reads to the end even if nobody takes it: a full pipe would stop the replay.

@@ -1,6 +1,8 @@
 //! The words of a divergence: what was recorded, what the program did instead,
 //! where each thread stood, and what the likely cause is.
 
+mod mpi;
+
 use crate::locate;
 use crate::place::Places;
 use crate::replay::Recorded;
@@ -37,7 +39,7 @@ pub struct Report {
     pub headline: String,
     /// Where each thread stood.
     pub stands: Vec<String>,
-    /// What the likely cause is.
+    /// What the likely cause is; empty if the program has not diverged, and the headline says why it cannot be replayed.
     pub likely: String,
     /// If a thread waits outside any recorded operation for what does not come: it, and how many events it has completed.
     pub in_vain: Option<(u32, u64)>,
@@ -118,6 +120,7 @@ impl<'a> Scene<'a> {
                 format!("after event {event} of {total}: it writes other bytes to a file than in the recording"),
                 "another thread fills what it writes meanwhile, or a data race",
             ),
+            cause::MPI => self.mpi_text(d),
             cause::KILLED => (crashed(event, total, found), NOT_RECORDED),
             cause::SHARED => (
                 format!("event {number} of {total}: it shares writable memory with the processes that it makes"),
@@ -202,6 +205,10 @@ impl<'a> Scene<'a> {
         if likely != NOT_RECORDED && !likely.ends_with(NOT_AT_THIS_LEVEL) {
             return likely;
         }
+        if manifest.mpi.is_some() && !manifest.environment_recorded {
+            return likely
+                + "; or an input: `relive record --messages` records inputs, and with --level atomics orders atomics";
+        }
         let remedy = REMEDIES[usize::from(manifest.level == Level::Atomics)];
         likely + remedy + if manifest.environment_recorded { "" } else { NO_INPUTS }
     }
@@ -236,6 +243,7 @@ impl<'a> Scene<'a> {
             turn::RUNNING => "runs".to_owned(),
             turn::WAITING => format!("waits with {} {}", kind_name(slot.kind.load(Relaxed)), self.awaited(slot)),
             turn::BLOCKED => "is blocked".to_owned(),
+            turn::IN_MPI => format!("is in {}", crate::mpi::function_name(slot.mpi_function.load(Relaxed))),
             turn::LAPSES => "lets others come to where they were".to_owned(),
             turn::PARKED => "has come to the end of the recording".to_owned(),
             _ => "stands at a divergence".to_owned(),

@@ -7,6 +7,7 @@ mod entries;
 
 pub use entries::Entry;
 
+use relive_trace::job;
 use std::env;
 use std::ffi::OsStr;
 use std::fs::{self, DirBuilder, Permissions};
@@ -120,6 +121,15 @@ impl Store {
         }
     }
 
+    /// The folder for the MPI job with the name `job`, on which its ranks agree without talking. Points `latest` at it.
+    pub fn for_job(&self, program: &OsStr, job: &str) -> PathBuf {
+        let name = Path::new(program).file_name().unwrap_or(program).to_string_lossy();
+        let entry = format!("{name}-job-{:08x}", relive_mpi::id_of(job.as_bytes()));
+        let _ = DirBuilder::new().recursive(true).mode(0o700).create(&self.root);
+        self.point_latest(&entry);
+        self.root.join(entry)
+    }
+
     /// The folder that holds the traces.
     pub fn root(&self) -> &Path {
         &self.root
@@ -165,7 +175,7 @@ const FIRST_FILE: &str = "p00000.trace";
 fn check(path: PathBuf) -> Result<PathBuf, StoreError> {
     let why = match fs::metadata(&path) {
         Ok(metadata) if !metadata.is_dir() => "a file, not a folder",
-        Ok(_) if !path.join(FIRST_FILE).is_file() => "a folder without p00000.trace",
+        Ok(_) if !path.join(FIRST_FILE).is_file() && !job::is_job(&path) => "a folder without p00000.trace",
         Ok(_) => return Ok(path),
         Err(_) => return Err(StoreError::Missing { path }),
     };

@@ -2,7 +2,7 @@
 
 use crate::signals::Held;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
-use rustix::process::{Pid, PidfdFlags, Signal, WaitOptions, pidfd_open, waitpid};
+use rustix::process::{Pid, PidfdFlags, Signal, WaitOptions, pidfd_open, pidfd_send_signal, waitpid};
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::process::Child;
@@ -92,8 +92,10 @@ impl Watched {
 
     /// Kills it and waits for its end.
     pub fn kill(&self) {
-        let _ = rustix::process::kill_process(self.pid, Signal::KILL);
-        let _ = self.reap();
+        // By its descriptor, which cannot name another process once this one has been reaped.
+        if pidfd_send_signal(&self.descriptor, Signal::KILL).is_ok() {
+            let _ = self.reap();
+        }
     }
 
     fn send(&self, number: i32) {

@@ -10,6 +10,7 @@ use crate::real::{self, Object};
 use crate::sharing;
 use core::ffi::c_int;
 use relive_order::Kind;
+use relive_rt::mpi::guide;
 use relive_rt::object::Cell;
 use relive_rt::rounds::Arrival;
 use relive_rt::{Mode, mode, record, replay, thread};
@@ -43,6 +44,7 @@ unsafe extern "C" fn wait(barrier: Object, place: usize) -> c_int {
             let arrival = Arrival::record(barrier as usize, cell, parties, shared);
             // SAFETY: the program passed a barrier. It may be gone when this returns; the clock is ours.
             let result = unsafe { real::barrier_wait(barrier) };
+            let result = guide::result().unwrap_or(result);
             if result != 0 {
                 record::result(result as i64);
             }

@@ -11,7 +11,7 @@ use crate::real::{self, Deadline, Object};
 use crate::signals;
 use crate::threads::{self, CHILD};
 use core::ffi::c_int;
-use relive_rt::{environment, process};
+use relive_rt::{environment, opaque, process};
 use relive_sys::trampoline::Frame;
 use relive_sys::{front, trampoline};
 
@@ -120,7 +120,7 @@ trampoline!(
 );
 
 unsafe extern "C" fn before_create(frame: *mut Frame) -> usize {
-    if environment::is_on() {
+    if environment::is_on() || opaque::is_on() {
         // The other function takes a stack of ours; both make the same thread, whose result is a number in either.
         // SAFETY: the trampoline's frame.
         unsafe {
@@ -134,7 +134,7 @@ unsafe extern "C" fn before_create(frame: *mut Frame) -> usize {
 }
 
 unsafe extern "C" fn after_create(frame: *mut Frame) -> usize {
-    if environment::is_on() {
+    if environment::is_on() || opaque::is_on() {
         // SAFETY: the trampoline's frame.
         return result(unsafe { threads::after_create(frame) } as c_int) as usize;
     }

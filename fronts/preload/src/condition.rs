@@ -13,6 +13,7 @@ use crate::real::{self, Object};
 use crate::sharing;
 use core::ffi::c_int;
 use relive_order::Kind;
+use relive_rt::mpi::guide;
 use relive_rt::object::Cell;
 use relive_rt::{Mode, mode, record, replay};
 use relive_sys::trampoline::Frame;
@@ -48,7 +49,13 @@ pub(crate) unsafe fn before_wait(frame: *mut Frame, real: &real::Real) -> usize 
             Mode::Record => {
                 mutex::record_release(m, Kind::WaitRelease);
                 cancel::enter(frame, unwound);
-                real.address()
+                let Some(result) = guide::result() else { return real.address() };
+                // Under a guide the wait ends as in a replay: when the turn of its second event has come.
+                real::mutex_unlock(m.cast());
+                guide::wait((*frame).place);
+                real::mutex_lock(m.cast());
+                (*frame).result = result as u32 as usize;
+                0
             }
             Mode::Replay => {
                 let place = (*frame).place;

@@ -7,7 +7,7 @@ use crate::handlers;
 use crate::real;
 use core::ffi::{CStr, c_char, c_int, c_void};
 use core::sync::atomic::{AtomicUsize, Ordering};
-use relive_rt::{environment, link, process, translation};
+use relive_rt::{environment, link, mpi, process, translation};
 use relive_sys::trampoline::Frame;
 use relive_sys::{aside, dispatch, front, own_data, start, trampoline};
 
@@ -73,6 +73,7 @@ unsafe fn start_up(strings: Strings) {
         crate::rseq::give_up();
     }
     crate::processes::arrange();
+    mpi::start(&crate::mpi::HOOKS);
     if translate {
         // SAFETY: start-up: one thread.
         unsafe { translation::begin(environment::is_on()) };
@@ -138,6 +139,7 @@ pub unsafe extern "C" fn __libc_start_main(
     stack_end: *mut c_void,
 ) -> c_int {
     MAIN.store(main, Ordering::Relaxed);
+    mpi::values::program_starts();
     // SAFETY: forwarded; our main runs the program's.
     unsafe {
         let loaders = handlers::last::in_place_of(rtld_fini);

@@ -21,9 +21,10 @@ use core::ffi::c_int;
 use core::sync::atomic::{AtomicU32, AtomicUsize, Ordering};
 use relive_order::Kind;
 use relive_rt::environment::{give_to, take_from};
+use relive_rt::mpi::{self, Role, guide};
 use relive_rt::object::{self, Cell, Internal, internal};
 use relive_rt::runtime::is_since;
-use relive_rt::{Mode, arena, process, record, replay, thread};
+use relive_rt::{Mode, arena, opaque, process, record, replay, thread};
 use relive_sys::trampoline::Frame;
 use relive_sys::{front, trampoline};
 use relive_trace::layout::HANDLERS_SINCE;
@@ -70,6 +71,7 @@ fn enter() {
         Mode::Off => return,
         _ if holds() => return,
         Mode::Record => {
+            guide::wait_and_announce(place);
             LOCK.acquire();
             // No handler of a signal's runs here: it may call `exit`.
             record::shared_quietly(&internal(Internal::AtExit).clock, Kind::LibcEnter);
@@ -92,7 +94,10 @@ fn leave() -> bool {
     }
     match mode {
         Mode::Off => {}
-        Mode::Record => record::shared(&internal(Internal::AtExit).clock, Kind::LibcLeave),
+        Mode::Record => {
+            guide::announce();
+            record::shared(&internal(Internal::AtExit).clock, Kind::LibcLeave);
+        }
         Mode::Replay => {
             replay::enter(Kind::LibcLeave, place);
             replay::leave(Kind::LibcLeave, &[internal(Internal::AtExit)], false);
@@ -116,6 +121,7 @@ fn registration(place: usize, effect: impl FnOnce() -> c_int) -> c_int {
     match among_others() {
         Mode::Off => return effect(),
         Mode::Record => {
+            guide::wait_and_announce(place);
             lock();
             record::shared_quietly(&cell.clock, Kind::LibcCall);
         }
@@ -142,6 +148,8 @@ struct Handler {
     argument: usize,
     /// Whether another thread may run it, which then sees what was done before it was registered.
     is_given: bool,
+    /// It is the MPI library's, and runs opaque and without events.
+    is_librarys: bool,
 }
 
 impl Handler {
@@ -159,8 +167,13 @@ fn registered(
     place: usize,
     register: impl Fn(usize, usize) -> c_int,
 ) -> c_int {
-    let memory =
-        if crate::libc_state::taking_part() == Mode::Off { None } else { arena::allocate(size_of::<Handler>()) };
+    if crate::mpi::is_absent_in_replay() {
+        // An entry in libc's list would change when the program's own registrations allocate.
+        return 0;
+    }
+    let is_librarys = opaque::is_on() || mpi::is_library(function);
+    let is_wrapped = is_librarys || crate::libc_state::taking_part() != Mode::Off;
+    let memory = is_wrapped.then(|| arena::allocate(size_of::<Handler>())).flatten();
     let Some(memory) = memory else {
         return registration(place, || register(function, argument));
     };
@@ -168,7 +181,7 @@ fn registered(
     let is_given = in_exit() != Mode::Off;
     // SAFETY: a block of the right size, aligned, of nobody else.
     let known = unsafe {
-        handler.write(Handler { function, argument, is_given });
+        handler.write(Handler { function, argument, is_given, is_librarys });
         &*handler
     };
     if is_given {
@@ -209,6 +222,8 @@ unsafe extern "C" fn register_quick(function: usize, module: usize, place: usize
 
 /// Slot of [`Frame::scratch`]: whether `exit` was seen to choose this handler.
 const CHOSEN: usize = 0;
+/// What the slot holds instead for a handler that runs opaque.
+const OPAQUE: usize = 2;
 
 trampoline!(private run, before::<0>, after);
 trampoline!(private run_with_status, before::<1>, after);
@@ -218,11 +233,17 @@ unsafe extern "C" fn before<const INDEX: usize>(frame: *mut Frame) -> usize {
     // SAFETY: the trampoline's frame; ours was registered with a handler, which stays.
     unsafe {
         let handler = &*((*frame).args[INDEX] as *const Handler);
+        (*frame).args[INDEX] = handler.argument;
+        // A library that `dlopen` loads is known as the MPI library's only after its constructors have run.
+        if handler.is_librarys || mpi::is_library(handler.function) {
+            opaque::enter();
+            (*frame).scratch[CHOSEN] = OPAQUE;
+            return if mpi::role() == Role::ReplayContained { 0 } else { handler.function };
+        }
         (*frame).scratch[CHOSEN] = usize::from(leave());
         if handler.is_given && in_exit() != Mode::Off {
             take_from(handler.cell());
         }
-        (*frame).args[INDEX] = handler.argument;
         handler.function
     }
 }
@@ -230,8 +251,10 @@ unsafe extern "C" fn before<const INDEX: usize>(frame: *mut Frame) -> usize {
 unsafe extern "C" fn after(frame: *mut Frame) -> usize {
     // SAFETY: the trampoline's frame.
     unsafe {
-        if (*frame).scratch[CHOSEN] != 0 {
-            enter();
+        match (*frame).scratch[CHOSEN] {
+            0 => {}
+            OPAQUE => opaque::leave(),
+            _ => enter(),
         }
         (*frame).result
     }

@@ -11,6 +11,8 @@
 // Exported by symbol, not by path.
 #![allow(unreachable_pub)]
 
+extern crate alloc;
+
 mod asynchronous;
 mod backtrace;
 mod barrier;
@@ -33,6 +35,7 @@ mod libc_state;
 mod loader;
 mod lookups;
 mod module;
+mod mpi;
 mod mutex;
 mod notify;
 mod once;

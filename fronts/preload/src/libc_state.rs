@@ -5,12 +5,14 @@
 //! the real call inside. libc's own lock can't be held around event and call; one
 //! of ours is, while recording.
 
+use crate::mpi::{is_absent_in_replay, put_variable, remove_variable, set_variable};
 use crate::real::{Object, real as declare};
-use core::ffi::{c_char, c_int, c_long, c_uint};
+use core::ffi::{CStr, c_char, c_int, c_long, c_uint};
 use core::sync::atomic::{AtomicU32, Ordering};
 use relive_order::Kind;
+use relive_rt::mpi::guide;
 use relive_rt::object::{Internal, internal};
-use relive_rt::{Mode, mode, process, record, replay, runtime, thread};
+use relive_rt::{Mode, mode, opaque, process, record, replay, runtime, thread};
 use relive_sys::front;
 use relive_sys::syscall::{futex_wait, futex_wake};
 
@@ -96,6 +98,7 @@ impl State {
         match among_others() {
             Mode::Off => effect(),
             Mode::Record => {
+                guide::wait_and_announce(place);
                 self.lock.acquire();
                 record::shared(&internal(self.object).clock, Kind::LibcCall);
                 let result = effect();
@@ -122,10 +125,11 @@ static KEYS: State = State::new(Internal::Keys);
 static ENVIRONMENT: State = State::new(Internal::Environment);
 static NAMES: State = State::new(Internal::Names);
 
-/// Declares fronts: the symbol, how many arguments it has, its state and its C signature.
+/// Declares fronts: the symbol, how many arguments it has, its state, its C signature, and when it does something else for
+/// the MPI library.
 macro_rules! calls {
     ($($name:ident, $arity:tt, $state:ident, $symbol:literal $(@ $version:literal)?,
-       $front:ident($($arg:ident: $ty:ty),*) $(-> $ret:ty)?;)*) => {
+       $front:ident($($arg:ident: $ty:ty),*) $(-> $ret:ty)? $(, $when:expr => $instead:expr)?;)*) => {
         mod real {
             use super::*;
             declare! { $($name = $symbol $(@ $version)?, fn($($arg: $ty),*) $(-> $ret)?;)* }
@@ -134,6 +138,10 @@ macro_rules! calls {
             front!(#[doc = concat!("`", stringify!($name), "`")] $name, $arity, $front);
 
             unsafe extern "C" fn $front($($arg: $ty,)* place: usize) $(-> $ret)? {
+                $(if $when {
+                    // SAFETY: the caller keeps the function's contract.
+                    return unsafe { $instead };
+                })?
                 // SAFETY: forwarded; the program keeps the function's contract.
                 $state.call(place, || unsafe { real::$name($($arg),*) })
             }
@@ -156,6 +164,8 @@ mod drand48 {
 
 type Text = *const c_char;
 
+// Handlers and destructors that the MPI library registers would run as the program's code. The destructors of its keys only
+// free memory, and a fork child must not use MPI.
 calls! {
     rand, 0, RANDOM, c"rand", rand_front() -> c_int;
     srand, 1, RANDOM, c"srand", srand_front(seed: c_uint);
@@ -171,19 +181,24 @@ calls! {
     lcong48, 1, DRAND48, c"lcong48", lcong48_front(parameters: Object);
 
     __register_atfork, 4, AT_FORK, c"__register_atfork",
-        atfork_front(prepare: usize, parent: usize, child: usize, module: usize) -> c_int;
+        atfork_front(prepare: usize, parent: usize, child: usize, module: usize) -> c_int,
+        opaque::is_on() => real::__register_atfork(0, 0, 0, module);
     pthread_atfork, 3, AT_FORK, c"pthread_atfork" @ c"GLIBC_2.2.5",
         old_atfork_front(prepare: usize, parent: usize, child: usize) -> c_int;
 
-    pthread_key_create, 2, KEYS, c"pthread_key_create", key_create_front(key: Object, end: usize) -> c_int;
+    pthread_key_create, 2, KEYS, c"pthread_key_create", key_create_front(key: Object, end: usize) -> c_int,
+        opaque::is_on() => real::pthread_key_create(key, 0);
     __pthread_key_create, 2, KEYS, c"__pthread_key_create", old_key_create_front(key: Object, end: usize) -> c_int;
     pthread_key_delete, 1, KEYS, c"pthread_key_delete", key_delete_front(key: c_uint) -> c_int;
     tss_create, 2, KEYS, c"tss_create", tss_create_front(key: Object, end: usize) -> c_int;
     tss_delete, 1, KEYS, c"tss_delete", tss_delete_front(key: c_uint);
 
-    setenv, 3, ENVIRONMENT, c"setenv", setenv_front(name: Text, value: Text, overwrite: c_int) -> c_int;
-    unsetenv, 1, ENVIRONMENT, c"unsetenv", unsetenv_front(name: Text) -> c_int;
-    putenv, 1, ENVIRONMENT, c"putenv", putenv_front(assignment: Text) -> c_int;
+    setenv, 3, ENVIRONMENT, c"setenv", setenv_front(name: Text, value: Text, overwrite: c_int) -> c_int,
+        is_absent_in_replay() => set_variable(CStr::from_ptr(name), CStr::from_ptr(value), overwrite != 0);
+    unsetenv, 1, ENVIRONMENT, c"unsetenv", unsetenv_front(name: Text) -> c_int,
+        is_absent_in_replay() => remove_variable(CStr::from_ptr(name));
+    putenv, 1, ENVIRONMENT, c"putenv", putenv_front(assignment: Text) -> c_int,
+        is_absent_in_replay() => put_variable(CStr::from_ptr(assignment));
     clearenv, 0, ENVIRONMENT, c"clearenv", clearenv_front() -> c_int;
 
     sem_open, 4, NAMES, c"sem_open",

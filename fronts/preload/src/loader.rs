@@ -16,6 +16,7 @@ use core::ffi::{CStr, c_char};
 use core::mem::MaybeUninit;
 use core::sync::atomic::{AtomicU32, Ordering};
 use relive_order::Kind;
+use relive_rt::mpi::{self, guide, values};
 use relive_rt::object::{Internal, internal};
 use relive_rt::runtime::is_since;
 use relive_rt::{Mode, mode, record, replay, report, thread};
@@ -94,11 +95,17 @@ struct Operation {
     section: &'static Section,
     /// Since a later version than the others; see `relive_trace::layout::LOOK_UPS_SINCE`.
     looks_up: bool,
+    /// It loads or unloads modules.
+    loads: bool,
 }
 
 impl Operation {
     const fn new(name: &'static CStr, section: &'static Section) -> Self {
-        Self { real: Real::new(name, None), section, looks_up: false }
+        Self { real: Real::new(name, None), section, looks_up: false, loads: false }
+    }
+
+    const fn load(name: &'static CStr) -> Self {
+        Self { loads: true, ..Self::new(name, &LOADER) }
     }
 
     const fn look_up(name: &'static CStr) -> Self {
@@ -133,25 +140,35 @@ unsafe extern "C" fn step(call: *mut Running) -> usize {
         call.state = 1;
         call.own[INSIDE] = usize::from(call.subject.is_ordered());
         if call.own[INSIDE] != 0 {
+            guide::wait_and_announce(call.frame.place);
             section.enter(call.frame.place);
+        }
+        if call.subject.loads {
+            values::set_loading(true);
         }
         look_up_all();
         call.frame.watch(unwound);
         return call.subject.real.address();
     }
     call.frame.unwatch();
-    if call.own[INSIDE] != 0 {
-        section.leave(call.frame.place);
-    }
+    end(call);
     0
+}
+
+fn end(call: &Running) {
+    if call.subject.loads {
+        values::set_loading(false);
+        mpi::modules_changed();
+    }
+    if call.own[INSIDE] != 0 {
+        guide::announce();
+        call.subject.section.leave(call.frame.place);
+    }
 }
 
 unsafe extern "C" fn unwound(frame: *mut Frame) {
     // SAFETY: a frame watched in `step` is the first member of its call.
-    let call = unsafe { &mut *frame.cast::<Running>() };
-    if call.own[INSIDE] != 0 {
-        call.subject.section.leave(call.frame.place);
-    }
+    end(unsafe { &*frame.cast::<Running>() });
 }
 
 /// A library that looks for its own symbols first would not find ours.
@@ -247,10 +264,10 @@ fn return_in_module(place: usize) -> usize {
     }
 }
 
-entry!(dlclose, section, Operation = Operation::new(c"dlclose", &LOADER));
+entry!(dlclose, section, Operation = Operation::load(c"dlclose"));
 entry!(dl_iterate_phdr, section, Operation = Operation::new(c"dl_iterate_phdr", &IMAGES));
-entry!(dlopen, opening, Operation = Operation::new(c"dlopen", &LOADER));
-entry!(dlmopen, opening_namespace, Operation = Operation::new(c"dlmopen", &LOADER));
+entry!(dlopen, opening, Operation = Operation::load(c"dlopen"));
+entry!(dlmopen, opening_namespace, Operation = Operation::load(c"dlmopen"));
 entry!(dlsym, looking_up, Operation = Operation::look_up(c"dlsym"));
 entry!(dladdr, section, Operation = Operation::look_up(c"dladdr"));
 entry!(dladdr1, section, Operation = Operation::look_up(c"dladdr1"));

@@ -12,6 +12,7 @@ use crate::real::{self, Deadline};
 use crate::sharing;
 use core::ffi::c_int;
 use relive_order::Kind;
+use relive_rt::mpi::guide;
 use relive_rt::object::{self, Cell};
 use relive_rt::{Mode, mode, outside, races, record, replay, thread};
 use relive_sys::front;
@@ -113,6 +114,13 @@ unsafe fn record_held(m: *mut Mutex, kind: Kind) {
     if Mutex::is_robust(m) {
         note_owner(m);
     }
+}
+
+/// Makes an attempt to acquire, and records it.
+#[inline(always)]
+unsafe fn record_attempt(m: *mut Mutex, place: usize, attempt: impl FnOnce() -> c_int) -> c_int {
+    // SAFETY: the program passed a mutex.
+    unsafe { record_acquired(m, guide::acquire(Kind::Lock, place, attempt, || real::mutex_lock(m.cast()))) }
 }
 
 /// The result of an attempt to acquire, recorded.
@@ -290,7 +298,7 @@ unsafe fn lock_slow(m: *mut Mutex, place: usize) -> c_int {
     unsafe {
         match mode() {
             Mode::Off => real::mutex_lock(m.cast()),
-            Mode::Record => record_acquired(m, real::mutex_lock(m.cast())),
+            Mode::Record => record_attempt(m, place, || real::mutex_lock(m.cast())),
             Mode::Replay => replay_acquire(m, place),
         }
     }
@@ -310,7 +318,7 @@ pub(crate) unsafe extern "C" fn trylock(m: *mut Mutex, place: usize) -> c_int {
     unsafe {
         match mode() {
             Mode::Off => real::mutex_trylock(m.cast()),
-            Mode::Record => record_acquired(m, real::mutex_trylock(m.cast())),
+            Mode::Record => record_attempt(m, place, || real::mutex_trylock(m.cast())),
             Mode::Replay => replay_acquire(m, place),
         }
     }
@@ -326,7 +334,7 @@ pub(crate) unsafe extern "C" fn timedlock(m: *mut Mutex, deadline: Deadline, pla
     unsafe {
         match mode() {
             Mode::Off => real::mutex_timedlock(m.cast(), deadline),
-            Mode::Record => record_acquired(m, real::mutex_timedlock(m.cast(), deadline)),
+            Mode::Record => record_attempt(m, place, || real::mutex_timedlock(m.cast(), deadline)),
             Mode::Replay => replay_acquire(m, place),
         }
     }
@@ -342,7 +350,7 @@ unsafe extern "C" fn clocklock(m: *mut Mutex, clock: c_int, deadline: Deadline, 
     unsafe {
         match mode() {
             Mode::Off => real::mutex_clocklock(m.cast(), clock, deadline),
-            Mode::Record => record_acquired(m, real::mutex_clocklock(m.cast(), clock, deadline)),
+            Mode::Record => record_attempt(m, place, || real::mutex_clocklock(m.cast(), clock, deadline)),
             Mode::Replay => replay_acquire(m, place),
         }
     }

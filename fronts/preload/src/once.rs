@@ -6,6 +6,7 @@
 
 use crate::{module, real};
 use core::sync::atomic::{AtomicU32, AtomicUsize, Ordering};
+use relive_rt::mpi::guide;
 use relive_rt::once::{self, Entered};
 use relive_rt::thread;
 use relive_sys::trampoline;
@@ -52,6 +53,7 @@ unsafe extern "C" fn before(frame: *mut Frame) -> usize {
     }
     // Every call is counted, also one that finds the object done: libc has no fast path that could skip it.
     let number = thread::current_if_known().map_or(0, |t| t.count_call(true));
+    guide::count_once();
     // SAFETY: the trampoline's frame and the program's object.
     unsafe {
         let entered = once::enter(control(frame), || number as u64, (*frame).place);

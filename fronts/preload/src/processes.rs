@@ -24,7 +24,7 @@ use relive_order::Kind;
 use relive_rt::environment::alone::spawned_absent;
 use relive_rt::environment::{child_made, in_turn_to_fork, unseen};
 use relive_rt::link::Link;
-use relive_rt::{Mode, chunk, environment as calls, mode, process, record, replay, report, runtime, thread};
+use relive_rt::{Mode, chunk, environment as calls, mode, opaque, process, record, replay, report, runtime, thread};
 use relive_sys::syscall::number::EXECVE;
 use relive_sys::{aside, front};
 use relive_trace::layout::FORKS_SINCE;
@@ -142,9 +142,18 @@ fn starting(place: usize) -> Option<Link> {
     Some(link)
 }
 
+/// The environment for a program that the MPI library starts, which is no part of the session; `None` for another caller.
+unsafe fn for_library(program: Strings) -> Option<Environment> {
+    // SAFETY: the caller passes an environment.
+    opaque::is_on().then(|| unsafe { Environment::build(program, None) }).flatten()
+}
+
 /// Replaces this image. Returns only on failure.
 fn replace(program: Strings, place: usize, effect: impl FnOnce(Strings) -> c_int) -> c_int {
-    let Some(link) = starting(place) else { return effect(program) };
+    let Some(link) = starting(place) else {
+        // SAFETY: the program passed an environment.
+        return effect(unsafe { for_library(program) }.as_ref().map_or(program, Environment::strings));
+    };
     if let Some(error) = recorded_failure() {
         set_errno(error);
         return -1;
@@ -290,6 +299,8 @@ pub(crate) fn spawn(
     }
     // SAFETY: the program passed an environment.
     let child = link.and_then(|link| unsafe { Environment::build(program, is_reachable().then_some(link)) });
+    // SAFETY: as above.
+    let child = child.or_else(|| unsafe { for_library(program) });
     let strings = child.as_ref().map_or(program, Environment::strings);
     let mut made = 0;
     // SAFETY: what the program passed, with another environment.

@@ -9,6 +9,7 @@ use crate::sharing;
 use core::ffi::c_int;
 use core::sync::atomic::Ordering;
 use relive_order::Kind;
+use relive_rt::mpi::guide;
 use relive_rt::object::Cell;
 use relive_rt::{Mode, mode, record, replay, thread};
 use relive_sys::front;
@@ -44,7 +45,11 @@ fn record_acquired(lock: Object, kind: Kind, result: c_int) -> c_int {
 unsafe fn acquire(lock: Object, kind: Kind, place: usize, attempt: impl FnOnce() -> c_int) -> c_int {
     match mode() {
         Mode::Off => attempt(),
-        Mode::Record => record_acquired(lock, kind, attempt()),
+        Mode::Record => {
+            let blocking = if kind == Kind::ReadLock { real::rwlock_rdlock } else { real::rwlock_wrlock };
+            // SAFETY: the program passed a lock.
+            record_acquired(lock, kind, guide::acquire(kind, place, attempt, || unsafe { blocking(lock) }))
+        }
         Mode::Replay => {
             if let Some(error) = replay::failure(kind) {
                 return error;

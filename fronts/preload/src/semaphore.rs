@@ -9,10 +9,11 @@ use crate::real::{self, Object, Real, errno, set_errno};
 use crate::sharing;
 use core::ffi::c_int;
 use relive_order::Kind;
+use relive_rt::mpi::guide::{self, Attempt};
 use relive_rt::object::Cell;
 use relive_rt::{Mode, mode, record, replay};
 use relive_sys::trampoline::Frame;
-use relive_sys::{front, trampoline};
+use relive_sys::{front, syscall, trampoline};
 
 /// Offset of the futex flag in glibc's `sem_t`: 0 if the semaphore is private to the process.
 const SHARED: usize = 8;
@@ -73,6 +74,22 @@ unsafe fn replay_wait(semaphore: Object, place: usize) -> c_int {
     0
 }
 
+/// The result of a wait of any kind under a guide; `None` without one.
+unsafe fn guided_wait(semaphore: Object, place: usize) -> Option<c_int> {
+    match guide::attempt(Kind::SemWait, place) {
+        Attempt::Free => None,
+        Attempt::Fails(error) => Some(fail(error)),
+        Attempt::Blocks => {
+            // The post has had its event, and is about to take effect.
+            // SAFETY: the program passed a semaphore.
+            while unsafe { real::sem_trywait(semaphore) } != 0 {
+                syscall::sched_yield();
+            }
+            Some(0)
+        }
+    }
+}
+
 fn record_waited(semaphore: Object, result: c_int) {
     if result == 0 {
         record::shared(&cell(semaphore).clock, Kind::SemWait);
@@ -94,7 +111,7 @@ unsafe extern "C" fn trywait(semaphore: Object, place: usize) -> c_int {
         match mode() {
             Mode::Off => real::sem_trywait(semaphore),
             Mode::Record => {
-                let result = real::sem_trywait(semaphore);
+                let result = guided_wait(semaphore, place).unwrap_or_else(|| real::sem_trywait(semaphore));
                 record_waited(semaphore, result);
                 result
             }
@@ -109,10 +126,11 @@ unsafe fn before_any(frame: *mut Frame, real: &Real) -> usize {
         if cancel::enter(frame, cancel::unwound) {
             return cancel::strike((*frame).place);
         }
-        if mode() != Mode::Replay {
-            return real.address();
-        }
-        (*frame).result = replay_wait((*frame).args[0] as Object, (*frame).place) as u32 as usize;
+        let (semaphore, place) = ((*frame).args[0] as Object, (*frame).place);
+        let result =
+            if mode() == Mode::Replay { Some(replay_wait(semaphore, place)) } else { guided_wait(semaphore, place) };
+        let Some(result) = result else { return real.address() };
+        (*frame).result = result as u32 as usize;
     }
     0
 }
@@ -170,7 +188,9 @@ unsafe extern "C" fn getvalue(semaphore: Object, out: *mut c_int, place: usize) 
             Mode::Record => {
                 let result = real::sem_getvalue(semaphore, out);
                 if result == 0 {
+                    *out = guide::result().unwrap_or(*out);
                     record::result(*out as i64);
+                    guide::announce();
                     record::alone(Kind::LibcCall);
                 }
                 result

@@ -17,17 +17,18 @@ use crate::cancel;
 use crate::condition;
 use crate::real;
 use core::sync::atomic::{AtomicBool, AtomicU32, AtomicUsize, Ordering};
-pub(crate) use creation::{hold_back, let_through, started};
+pub(crate) use creation::{hold_back, let_through, restore_afterwards, started};
 use relive_rt::deferred::{self, Arrival};
 use relive_rt::environment::{self, alternate};
+use relive_rt::mpi::{self, Role};
 use relive_rt::thread::{self, Thread};
-use relive_rt::{Mode, mode, replay, runtime};
+use relive_rt::{Mode, mode, opaque, replay, runtime};
 use relive_sys::dispatch::is_program_call;
 use relive_sys::signal::{Context, Info, Interrupted, SI_TKILL, is_own_code};
 use relive_sys::sites::is_piece;
 use relive_sys::syscall::number::{FUTEX, RESTART_SYSCALL};
 use relive_sys::trampoline::Frame;
-use relive_sys::{aside, tls, trampoline};
+use relive_sys::{aside, syscall, tls, trampoline};
 
 /// One more than the largest signal number.
 pub(crate) const SIGNALS: usize = 65;
@@ -41,10 +42,13 @@ const SA_RESETHAND: u32 = 0x8000_0000;
 pub(crate) struct Wanted {
     handler: AtomicUsize,
     flags: AtomicU32,
+    /// The handler is the MPI library's.
+    is_librarys: AtomicBool,
 }
 
 static WANTED: [Wanted; SIGNALS] =
-    [const { Wanted { handler: AtomicUsize::new(0), flags: AtomicU32::new(0) } }; SIGNALS];
+    [const { Wanted { handler: AtomicUsize::new(0), flags: AtomicU32::new(0), is_librarys: AtomicBool::new(false) } };
+        SIGNALS];
 
 /// Whether a handler was ever installed.
 static HANDLES: AtomicBool = AtomicBool::new(false);
@@ -61,6 +65,9 @@ const LEFT: usize = 3;
 const ON_STACK: usize = 1;
 const UNSEEN: usize = 2;
 const FIRST_THERE: usize = 4;
+/// The handler was made opaque. The bits above hold what [`opaque::suspend`] returned, if it was made visible.
+const OPAQUE: usize = 8;
+const SUSPENDED: usize = !0xFF;
 
 trampoline!(signal on_signal, before_handler, after_handler);
 
@@ -78,11 +85,17 @@ unsafe extern "C" fn before_handler(frame: *mut Frame) -> usize {
         let [number, info, context, ..] = (*frame).args;
         let was_aside = (*frame).scratch[APART] != 0;
         (*frame).scratch[FRAMES] = tls::get::<{ tls::FRAMES }>();
-        let arrival = decide(number as u32, &mut *(info as *mut Info), &mut *(context as *mut Context));
-        if arrival == Arrival::Leave {
+        let (wanted, info) = (&WANTED[number], &mut *(info as *mut Info));
+        let is_librarys = wanted.is_librarys.load(Ordering::Relaxed);
+        if is_librarys && mpi::role() == Role::ReplayContained {
+            act_by_default(info);
             return 0;
         }
-        let wanted = &WANTED[number];
+        let visibility = change_visibility(is_librarys, info);
+        if decide(number as u32, info, &mut *(context as *mut Context), visibility & SUSPENDED != 0) == Arrival::Leave {
+            restore_visibility(visibility);
+            return 0;
+        }
         let flags = wanted.flags.load(Ordering::Relaxed);
         if let Some(thread) = thread::current_if_known() {
             thread.signals.restarts = flags & SA_RESTART != 0;
@@ -90,7 +103,7 @@ unsafe extern "C" fn before_handler(frame: *mut Frame) -> usize {
         if flags & SA_RESETHAND != 0 {
             install::reset(number as i32);
         }
-        (*frame).scratch[APART] = sees_again();
+        (*frame).scratch[APART] = sees_again() | visibility;
         if flags & SA_ONSTACK != 0 {
             let is_first = alternate::begins(&*(context as *const Context), frame.addr());
             (*frame).scratch[APART] |= ON_STACK | if is_first { FIRST_THERE } else { 0 };
@@ -107,6 +120,32 @@ unsafe extern "C" fn before_handler(frame: *mut Frame) -> usize {
 }
 
 unsafe extern "C" fn nothing(_frame: *mut Frame) {}
+
+/// A handler of the MPI library runs opaque, and one of the program visibly, whatever the signal interrupted. A fault in the
+/// library is the exception: a replay would not repeat it. Returns the bits for [`restore_visibility`].
+fn change_visibility(is_librarys: bool, info: &Info) -> usize {
+    if is_librarys {
+        opaque::enter();
+        return OPAQUE;
+    }
+    if is_fault(info) { 0 } else { opaque::suspend().unwrap_or(0) }
+}
+
+fn restore_visibility(bits: usize) {
+    if bits & OPAQUE != 0 {
+        opaque::leave();
+    } else if bits & SUSPENDED != 0 {
+        opaque::resume(bits & SUSPENDED);
+    }
+}
+
+/// Stands in for a handler of the MPI library where the library does not run. Its handlers report a crash and then die.
+fn act_by_default(info: &Info) {
+    install::reset(info.number);
+    if !is_fault(info) {
+        syscall::tgkill(syscall::getpid(), syscall::gettid(), info.number as u32);
+    }
+}
 
 /// What a handler does is the program's, also where it strikes what libc does for an operation that the recording knows as a
 /// whole: a signal that a thread sends to itself. Leaving the handler by a jump leaves that, too.
@@ -129,6 +168,7 @@ unsafe extern "C" fn after_handler(frame: *mut Frame) -> usize {
         {
             thread.unseen = true;
         }
+        restore_visibility((*frame).scratch[APART]);
     }
     0
 }
@@ -164,7 +204,7 @@ pub(crate) fn leave_frames(target: usize) {
     tls::set::<{ tls::FRAMES }>(top.addr());
 }
 
-unsafe fn decide(number: u32, info: &mut Info, context: &mut Context) -> Arrival {
+unsafe fn decide(number: u32, info: &mut Info, context: &mut Context, in_mpi: bool) -> Arrival {
     relive_rt::translation::counting::in_handler(info, context, is_fault(info));
     let Some(thread) = thread::current_if_known() else { return Arrival::Run };
     let mode = mode();
@@ -188,9 +228,10 @@ unsafe fn decide(number: u32, info: &mut Info, context: &mut Context) -> Arrival
     }
     if mode == Mode::Replay {
         // A timer of the program runs in a replay too.
-        return if !inside && replay::is_due(info) { Arrival::Run } else { Arrival::Leave };
+        return if !inside && !in_mpi && replay::is_due(info) { Arrival::Run } else { Arrival::Leave };
     }
-    let now = call.is_some_and(|c| !c.finished && is_in_front(context.place(), c));
+    // An MPI call may never return, and polls instead of blocking.
+    let now = in_mpi || call.is_some_and(|c| !c.finished && is_in_front(context.place(), c));
     // A replay can't watch a call that is about to come to us: it ends a handler, if it is no operation of its own. One that
     // we make may be waiting, for ever.
     let at_call = environment::is_on() && call.is_some_and(|c| !c.finished) && !is_program_call(context.place());

@@ -4,6 +4,7 @@ use crate::real::{self, Object};
 use crate::sharing;
 use core::ffi::c_int;
 use relive_order::Kind;
+use relive_rt::mpi::guide;
 use relive_rt::{Mode, mode, record, replay};
 use relive_sys::front;
 
@@ -13,7 +14,7 @@ fn acquire(lock: Object, place: usize, attempt: unsafe fn(Object) -> c_int) -> c
         Mode::Off => unsafe { attempt(lock) },
         Mode::Record => {
             // SAFETY: the program passed a spin lock.
-            let result = unsafe { attempt(lock) };
+            let result = unsafe { guide::acquire(Kind::SpinLock, place, || attempt(lock), || real::spin_lock(lock)) };
             if result == 0 {
                 record::shared(&sharing::cell_by_mapping(lock as usize).clock, Kind::SpinLock);
             } else {

@@ -27,12 +27,14 @@ mod waiting;
 
 use crate::cancel;
 use crate::libc_state::{among_others, taking_part};
+use crate::mpi;
 use crate::real::Real;
 use crate::variadic::{Call, steps};
 use core::sync::atomic::Ordering;
 use list::Filter;
 use relive_order::Kind;
 use relive_rt::environment::{carried, prints};
+use relive_rt::mpi::guide;
 use relive_rt::object::{Internal, internal};
 use relive_rt::{Mode, outside, replay, thread};
 use relive_sys::trampoline::{FORCED, Frame};
@@ -125,6 +127,13 @@ unsafe extern "C" fn step_variadic(call: *mut Operating) -> usize {
 unsafe extern "C" fn step(call: *mut Operating) -> usize {
     // SAFETY: the assembly's frame.
     let call = unsafe { &mut *call };
+    if call.state == START
+        && mpi::is_absent_in_replay()
+        && mpi::defers_buffering(call.subject.real.name(), &call.frame.args)
+    {
+        call.frame.result = 0;
+        return 0;
+    }
     match call.subject.shape {
         Shape::On(which) | Shape::Prints(which) => on(call, which),
         Shape::Bare(which) => bare(call, which),
@@ -257,7 +266,7 @@ unsafe extern "C" fn unwound(frame: *mut Frame) {
     }
     give(call, false);
     match call.subject.shape {
-        Shape::Flushes | Shape::All { .. } if call.state == FLUSHED => list::leave(call.own[LIST], call.frame.place),
+        Shape::Flushes | Shape::All { .. } if call.state == FLUSHED => leave_list(call),
         Shape::Reports => message::free(call),
         _ => {}
     }
@@ -266,6 +275,11 @@ unsafe extern "C" fn unwound(frame: *mut Frame) {
     } else if call.own[CANCELLED] != 0 {
         cancelled_again(call.frame.place);
     }
+}
+
+fn leave_list(call: &Operating) {
+    guide::announce();
+    list::leave(call.own[LIST], call.frame.place);
 }
 
 /// The event that the recording has behind a cancellation.
@@ -302,6 +316,7 @@ fn all(call: &mut Operating, filter: Filter, also_real: bool) -> usize {
         START => {
             call.state = FLUSHED;
             call.own = [0; 8];
+            guide::wait_and_announce(call.frame.place);
             call.own[LIST] = list::enter(call.frame.place);
         }
         FLUSHED => {
@@ -324,7 +339,7 @@ fn all(call: &mut Operating, filter: Filter, also_real: bool) -> usize {
         }
         end(call);
     }
-    list::leave(call.own[LIST], call.frame.place);
+    leave_list(call);
     call.frame.result = call.own[WORST];
     call.state = FINISHED;
     if also_real { call.subject.real.address() } else { 0 }

@@ -15,8 +15,9 @@ use core::ffi::{c_char, c_int};
 use relive_order::Kind;
 use relive_rt::environment::heap;
 use relive_rt::environment::stacks;
+use relive_rt::mpi::guide::{self, Attempt};
 use relive_rt::process::Creation;
-use relive_rt::{Mode, environment, mode, process, races, record, replay, thread};
+use relive_rt::{Mode, environment, mode, opaque, process, races, record, replay, thread};
 use relive_sys::trampoline::Frame;
 use relive_sys::{aside, front, trampoline};
 use stack::Choice;
@@ -73,6 +74,11 @@ pub(crate) unsafe extern "C" fn before_create(frame: *mut Frame) -> usize {
 /// call, or 0 with the result in place.
 pub(crate) fn prepare(frame: &mut Frame, start: usize, attributes: Object, real: &Real) -> usize {
     frame.scratch[CHILD] = 0;
+    if opaque::is_on() {
+        let mask = crate::mpi::prepare_thread(frame, start);
+        signals::restore_afterwards(frame, mask);
+        return real.address();
+    }
     settle_before_threads();
     real::look_up_all();
     match process::before_create(frame.place) {
@@ -111,8 +117,10 @@ pub(crate) unsafe extern "C" fn after_create(frame: *mut Frame) -> usize {
     // SAFETY: the trampoline's frame.
     let frame = unsafe { &mut *frame };
     let child = frame.scratch[CHILD] as process::Child;
-    if !child.is_null() {
+    if !child.is_null() || opaque::is_on() {
         signals::let_through(frame);
+    }
+    if !child.is_null() {
         let error = frame.result as c_int;
         // SAFETY: creation stored the handle there if it succeeded.
         let handle = if error == 0 { unsafe { *(frame.args[0] as *const usize) } } else { 0 };
@@ -231,7 +239,14 @@ pub(crate) unsafe fn before_any_join(frame: *mut Frame, real: &Real, blocking: &
         if let Some(thread) = thread::current_if_known() {
             thread.joining = frame.scratch[CHILD] as process::Child;
         }
-        return real.address();
+        return match guide::attempt(Kind::Join, frame.place) {
+            Attempt::Free => real.address(),
+            Attempt::Blocks => blocking.address(),
+            Attempt::Fails(error) => {
+                frame.result = error as usize;
+                0
+            }
+        };
     }
     if let Some(error) = replay::failure(Kind::Join) {
         frame.result = error as usize;

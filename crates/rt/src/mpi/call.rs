@@ -61,11 +61,12 @@ impl Target {
     /// For a test or a non-blocking probe, the argument in which it returns 0 when it fails.
     pub(super) fn flag(&self) -> Option<Argument> {
         match self.class() {
-            Class::Probe(Form::Nonblocking) | Class::MatchedProbe(Form::Nonblocking) => Some(3),
             Class::Complete(_, Completion::Wait) => None,
+            Class::Probe(Form::Nonblocking)
+            | Class::MatchedProbe(Form::Nonblocking)
+            | Class::Complete(Scope::Any, _) => Some(3),
             Class::Complete(Scope::One, _) => Some(1),
             Class::Complete(Scope::Some | Scope::All, _) => Some(2),
-            Class::Complete(Scope::Any, _) => Some(3),
             _ => None,
         }
     }
@@ -199,8 +200,8 @@ impl Call<'_> {
                 Class::Abort => lifecycle::abort(self),
                 Class::Send { form, .. } => send::send(self, form),
                 Class::Receive(form) => receive::receive(self, form),
-                Class::SendReceive(form) => send::exchange(self, form, &receive::OF_SENDRECV),
-                Class::SendReceiveReplace(form) => send::exchange(self, form, &receive::OF_REPLACE),
+                Class::SendReceive(form) => send::exchange(self, form, receive::OF_SENDRECV),
+                Class::SendReceiveReplace(form) => send::exchange(self, form, receive::OF_REPLACE),
                 Class::Probe(form) | Class::MatchedProbe(form) => probe::probe(self, form),
                 Class::MatchedReceive(form) => receive::matched(self, form),
                 Class::Start => request_calls::start(self, 1, self.given[0]),

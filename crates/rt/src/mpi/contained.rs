@@ -212,12 +212,12 @@ pub(super) unsafe fn use_programs_heap(call: &Call<'_>) -> Option<usize> {
     const ALIGN: usize = 64;
     let allocate = |bytes| heap::allocate_aligned(bytes, ALIGN).map(|block| block.address.expose_provenance());
     match call.target.class() {
-        // SAFETY: the caller's promise. If there is no memory, the library reports that.
         Class::AllocateMemory => {
+            // SAFETY: the caller's promise. If there is no memory, the library reports that.
             allocate(call.word(0)).map(|address| unsafe { *call.pointer::<usize>(2) = address }).map(|()| 0)
         }
-        // SAFETY: a block that the branch above gave out.
         Class::FreeMemory => {
+            // SAFETY: a block that the branch above gave out.
             (heap::owns(call.pointer(0)) && unsafe { heap::free(call.pointer(0)) }.is_ok()).then_some(0)
         }
         Class::GetAttribute => {

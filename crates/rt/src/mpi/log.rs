@@ -20,6 +20,7 @@ const FIRST_CHECKS: u64 = 32;
 const WILDCARDS_PER_CHECK: u64 = 256;
 
 #[derive(Debug)]
+#[expect(clippy::large_enum_variant, reason = "there is one for each thread, and it is on the heap")]
 enum Direction {
     Write(Writer),
     Follow(Reader),

@@ -140,8 +140,8 @@ impl Receive {
         match (was_cancelled, lifecycle::has_world()) {
             (false, _) => [source, tag, communicator],
             (true, true) => [0, UNUSED_TAG, call.library.comm_self],
-            // SAFETY: the program's communicator.
             (true, false) => {
+                // SAFETY: the program's communicator.
                 [unsafe { call.library.ask(Helper::CommRank, communicator) } as usize, UNUSED_TAG, communicator]
             }
         }
@@ -184,11 +184,11 @@ pub(super) unsafe fn receive(call: &mut Call<'_>, form: Form) -> i32 {
             return create(call, form == Form::Persistent);
         }
         if !posting::is_concurrent() && !library::yields() {
-            return blocking(call, &OF_RECV, |call| call.real());
+            return blocking(call, OF_RECV, |call| call.real());
         }
-        blocking(call, &OF_RECV, |call| {
+        blocking(call, OF_RECV, |call| {
             let mut request = 0usize;
-            match posting::in_order(call, |call| start(call, &OF_RECV, &mut request)) {
+            match posting::in_order(call, |call| start(call, OF_RECV, &mut request)) {
                 0 => library.wait(out(&mut request), call.arguments[6]),
                 error => error,
             }
@@ -198,11 +198,7 @@ pub(super) unsafe fn receive(call: &mut Call<'_>, form: Form) -> i32 {
 
 /// A blocking call with a receive at `positions`, which `carry_out` performs with [`Call::arguments`].
 #[inline]
-pub(super) unsafe fn blocking(
-    call: &mut Call<'_>,
-    at: &Positions,
-    carry_out: impl FnOnce(&mut Call<'_>) -> i32,
-) -> i32 {
+pub(super) unsafe fn blocking(call: &mut Call<'_>, at: Positions, carry_out: impl FnOnce(&mut Call<'_>) -> i32) -> i32 {
     let mut pattern = Pattern::of(call, at[3]);
     let wanted = pattern.post(call);
     call.arguments[usize::from(at[3])..][..2].copy_from_slice(&wanted);
@@ -220,7 +216,7 @@ pub(super) unsafe fn blocking(
 }
 
 /// Posts the receive of a blocking call as a non-blocking one.
-pub(super) unsafe fn start(call: &Call<'_>, at: &Positions, request: &mut usize) -> i32 {
+pub(super) unsafe fn start(call: &Call<'_>, at: Positions, request: &mut usize) -> i32 {
     let [buffer, count, datatype, source, tag, communicator] = at.map(|at| call.arguments[usize::from(at)]);
     let helper = if call.target.entry.is_large { Helper::IrecvLarge } else { Helper::Irecv };
     // SAFETY: the program's arguments.

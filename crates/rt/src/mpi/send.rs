@@ -43,7 +43,7 @@ pub(super) unsafe fn send(call: &mut Call<'_>, form: Form) -> i32 {
 }
 
 /// `MPI_Sendrecv`, `MPI_Sendrecv_replace` and their non-blocking forms, whose receive is at `positions`.
-pub(super) unsafe fn exchange(call: &mut Call<'_>, form: Form, at: &Positions) -> i32 {
+pub(super) unsafe fn exchange(call: &mut Call<'_>, form: Form, at: Positions) -> i32 {
     // SAFETY: the arguments are those of these functions.
     unsafe {
         if form == Form::Blocking {
@@ -66,7 +66,7 @@ pub(super) unsafe fn exchange(call: &mut Call<'_>, form: Form, at: &Positions) -
 }
 
 /// A blocking exchange as two posts and two waits.
-unsafe fn in_parts(call: &mut Call<'_>, at: &Positions) -> i32 {
+unsafe fn in_parts(call: &mut Call<'_>, at: Positions) -> i32 {
     let library = call.library;
     let [mut buffer, mut count, mut datatype, destination, tag, ..] = *call.given;
     let (communicator, status) = (call.word(at[5]), call.arguments[usize::from(at[5]) + 1]);
@@ -74,7 +74,7 @@ unsafe fn in_parts(call: &mut Call<'_>, at: &Positions) -> i32 {
     let (mut receive, mut send) = (0usize, 0usize);
     // SAFETY: the program's arguments; the copy lives until the send is complete.
     unsafe {
-        if *at == OF_REPLACE {
+        if at == OF_REPLACE {
             let (mut bytes, mut position) = (0i32, 0i32);
             library.call(Helper::PackSize, [count, datatype, communicator, out(&mut bytes)]);
             copy.resize(bytes.max(1) as usize, 0u8);

@@ -192,7 +192,7 @@ pub(super) unsafe fn intercept(source: &'static Source, real: usize, entered: &E
         }
         // `arc4random_buf` returns nothing, and `getentropy` fails only for a bad argument.
         Shape::Requested if source.symbol != c"getentropy" || result as i32 == 0 => written(0, arguments[1]),
-        _ if result as i32 == -1 => {}
+        _ if result as u32 == u32::MAX => {}
         Shape::Time(at, units) => {
             // SAFETY: null, or the two words that the function has written.
             if let Some([seconds, fraction]) = unsafe { (arguments[at] as *mut [i64; 2]).as_mut() } {
@@ -227,6 +227,12 @@ pub unsafe fn opened(path: usize, fd: i32) {
     if matches!(unsafe { CStr::from_ptr(path as *const _) }.to_bytes(), b"/dev/random" | b"/dev/urandom") {
         RANDOM_DEVICE.store(fd, Ordering::Relaxed);
     }
+}
+
+/// Whether the program has such a descriptor open.
+#[inline]
+pub fn reads_random_device() -> bool {
+    RANDOM_DEVICE.load(Ordering::Relaxed) >= 0
 }
 
 /// The program closes `fd`.

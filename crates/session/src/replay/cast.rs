@@ -91,6 +91,10 @@ impl Cast {
 
     /// How the process that the replay is for ended in the recording, if that is known.
     pub(super) fn recorded(&self, recording: &Recording) -> Option<Outcome> {
+        // After `MPI_Abort` the launcher and the rank itself race to end the process.
+        if let Some((code, _)) = crate::mpi::abort_of(recording).filter(|_| self.only.is_none()) {
+            return Some(Outcome::Exited(code & 0xFF));
+        }
         let images = lineage::images_from(recording, self.only.unwrap_or(0));
         let last = recording.process(*images.last()?)?;
         let first_pid = recording.process(0).map(|first| first.pid);

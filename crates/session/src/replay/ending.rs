@@ -1,5 +1,6 @@
 //! From the started program to the end of the replay, and what kind of end it was.
 
+use super::peers::{POLL, Peers};
 use super::{
     BTreeSet, Duration, End, Held, Instant, Outcome, Proc, Replayer, Report, Rule, Scene, Service, Shared, Signal,
     Stuck, TICK, Verdict, Watch, Watched, Woken, io, processes, processes_of,
@@ -8,6 +9,7 @@ use relive_trace::control::{IN_USE, TurnSlot, cause, claim, flag, turn};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::io::Errno;
 use std::cell::OnceCell;
+use std::ops::ControlFlow;
 use std::sync::atomic::Ordering::{Acquire, Relaxed};
 
 /// How a replay ended.
@@ -59,6 +61,8 @@ pub(super) struct Run<'a> {
     pub(super) service: &'a Service,
     pub(super) rule: &'a Rule,
     pub(super) passed: OnceCell<Report>,
+    /// The job, if this is a rank that runs on the real MPI library.
+    pub(super) peers: Option<&'a Peers<'a>>,
 }
 
 impl<'a> Run<'a> {
@@ -70,15 +74,24 @@ impl<'a> Run<'a> {
         service: &'a Service,
         rule: &'a Rule,
     ) -> Self {
-        Self { replayer, shared, watched, held, service, rule, passed: OnceCell::new() }
+        Self { replayer, shared, watched, held, service, rule, passed: OnceCell::new(), peers: None }
     }
 }
 
 impl Run<'_> {
     pub(super) fn to_the_end(&self) -> io::Result<Ending> {
+        let ending = self.until_ending()?;
+        self.watched.kill();
+        Ok(ending)
+    }
+
+    /// Waits until the ending is known. The program may still live then.
+    pub(super) fn until_ending(&self) -> io::Result<Ending> {
         let mut watch = self.watch();
         loop {
-            let ending = match self.watched.wait(self.held, Some(self.service.alarm()), Some(TICK))? {
+            let is_held = self.shared.control().rank.hold.load(Relaxed) != 0;
+            let tick = if is_held && self.behind_in_mpi().next().is_none() { POLL } else { TICK };
+            let ending = match self.watched.wait(self.held, Some(self.service.alarm()), Some(tick))? {
                 Woken::Ended(outcome) => return Ok(self.after_first(outcome, &mut watch)),
                 Woken::Alarm => {
                     if self.replayer.instrument.races.is_some() {
@@ -94,7 +107,6 @@ impl Run<'_> {
                 if self.replayer.instrument.races.is_some() {
                     self.let_them_tell();
                 }
-                self.watched.kill();
                 return Ok(ending);
             }
         }
@@ -135,16 +147,32 @@ impl Run<'_> {
     }
 
     pub(super) fn watch(&self) -> Watch {
-        let totals = self.replayer.cast.totals(self.replayer.recording());
+        let totals = self.totals();
         let slower = match &self.replayer.instrument {
             instrument if instrument.races.is_some() => SEARCHED,
             instrument if instrument.flags & flag::TRANSLATED != 0 => TRANSLATED,
             _ => 1,
         };
         let have_calls = self.replayer.cast.have_calls(self.replayer.recording());
-        let watch = Watch::new(totals, self.replayer.duration() * slower, self.rule.is_derived(), Instant::now());
+        let watch = Watch::new(totals, self.duration() * slower, self.rule.is_derived(), Instant::now());
         let instrument = &self.replayer.instrument;
         watch.with_calls(have_calls).watching(instrument.watched).expecting(instrument.in_vain)
+    }
+
+    /// How many events each thread has to come to. While a trace is derived, the only thread of a process counts none.
+    fn totals(&self) -> Vec<u64> {
+        let recording = self.replayer.recording();
+        let mut totals = self.replayer.cast.totals(recording);
+        for process in recording.processes().filter(|_| self.peers.is_some_and(|peers| peers.derives)) {
+            if let [only] = process.threads[..] {
+                totals[only as usize] = 0;
+            }
+        }
+        totals
+    }
+
+    fn duration(&self) -> Duration {
+        self.peers.map_or_else(|| self.replayer.duration(), |peers| peers.duration)
     }
 
     /// What the watch finds now. At the recording's end it finds something only if what would come then is not in the recording.
@@ -201,23 +229,31 @@ impl Run<'_> {
     }
 
     fn compare(&self, outcome: Outcome, watch: &Watch) -> Ending {
+        // A crash of one thread does not wait for the MPI calls of the others.
+        let has_crashed_at_end = matches!(outcome, Outcome::Killed(_))
+            && self.shared.turns().iter().any(|slot| slot.mpi_done.load(Acquire) != 0);
+        let behind = self.behind_in_mpi().next().filter(|_| !has_crashed_at_end);
         match self.recorded() {
+            // The launcher killed this rank while it was about to end by itself.
+            _ if behind.is_none() && self.peers.is_some_and(Peers::was_terminated) => Ending::AsRecorded(outcome),
             Some(recorded) if recorded != outcome => diverged(self.scene().ended(recorded, outcome)),
+            _ if let Some(thread) = behind => diverged(self.scene().too_few_calls(thread)),
             Some(Outcome::Killed(_)) => Ending::AsRecorded(outcome),
             _ if watch.complete(self.shared.turns()) => Ending::AsRecorded(outcome),
-            _ => {
-                let totals = self.replayer.cast.totals(self.replayer.recording());
-                self.scene().incomplete(&totals).map_or(Ending::AsRecorded(outcome), diverged)
-            }
+            _ => self.scene().incomplete(&self.totals()).map_or(Ending::AsRecorded(outcome), diverged),
         }
     }
 
     fn look(&self, watch: &mut Watch) -> Option<Ending> {
         self.hear();
+        if let Some(ControlFlow::Break(ending)) = self.peers.map(|peers| peers.look(self)) {
+            return ending;
+        }
         let now = Instant::now();
         let turns = self.shared.turns();
         let verdict = watch.look(turns, &Proc, now);
-        let complete = watch.complete(turns) && watch.calls_complete(turns, &Proc);
+        let complete =
+            watch.complete(turns) && watch.calls_complete(turns, &Proc) && self.behind_in_mpi().next().is_none();
         let still = watch.standstill(now);
         let here = || Some(Ending::RecordingEnds(self.recorded()));
         match verdict {
@@ -243,7 +279,7 @@ impl Run<'_> {
             return still;
         }
         let rests = self.rests(watch, now);
-        still && (rests || watch.elapsed(now) >= self.replayer.duration())
+        still && (rests || watch.elapsed(now) >= self.duration())
     }
 
     /// Whether for a while nobody has run, nor written anything.

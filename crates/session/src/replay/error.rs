@@ -87,6 +87,14 @@ pub enum ReplayError {
     /// The session's own means are not to be had.
     #[error("prepare the replay{}", file_limit::remedy(.0))]
     Session(#[from] io::Error),
+    /// The self-contained trace of a rank cannot be written.
+    #[error("write a self-contained trace into {}: {cause}; copy the job's trace to a writable folder with space", folder.display())]
+    Derive {
+        /// The rank's trace.
+        folder: PathBuf,
+        /// What the system said.
+        cause: io::Error,
+    },
     /// gdb could not be started.
     #[error("start gdb: {0}; install it, or have it in $PATH")]
     Gdb(io::Error),

@@ -3,6 +3,7 @@
 //! Apart from making and finding them: only `ls` and `rm` come here.
 
 use super::{FIRST_FILE, LATEST, Store, StoreError, check};
+use relive_trace::job;
 use std::fs;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
@@ -67,9 +68,11 @@ impl Store {
 }
 
 fn describe(path: &Path, latest: Option<&Path>) -> Option<Entry> {
-    let mut changed = fs::metadata(path.join(FIRST_FILE)).ok()?.modified().ok()?;
+    let ranks: Vec<_> = job::ranks_in(path).into_iter().map(|rank| job::rank_folder(path, rank)).collect();
+    let folders = if ranks.is_empty() { vec![path.to_owned()] } else { ranks };
+    let mut changed = fs::metadata(folders[0].join(FIRST_FILE)).ok()?.modified().ok()?;
     let mut bytes = 0;
-    for file in fs::read_dir(path).ok()?.flatten() {
+    for file in folders.iter().flat_map(fs::read_dir).flatten().flatten() {
         let Ok(metadata) = file.metadata() else { continue };
         bytes += metadata.len();
         changed = metadata.modified().map_or(changed, |modified| changed.max(modified));

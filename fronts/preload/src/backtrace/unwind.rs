@@ -10,6 +10,7 @@ use crate::loader::{LOADER, is_since_found};
 use crate::real::{Real, in_time};
 use crate::variadic::{Call, entry, steps};
 use core::ffi::{CStr, c_char, c_int, c_void};
+use relive_rt::mpi::guide;
 use relive_sys::lookup::{next_symbol, symbol_in};
 use relive_sys::trampoline;
 use relive_sys::trampoline::Frame;
@@ -128,6 +129,7 @@ fn find(real: &Real, place: usize) {
     }
     let is_ordered = is_since_found();
     if is_ordered {
+        guide::wait_and_announce(place);
         LOADER.enter(place);
     }
     real.look_up_if_present();
@@ -143,6 +145,7 @@ fn find(real: &Real, place: usize) {
         }
     }
     if is_ordered {
+        guide::announce();
         LOADER.leave(place);
     }
 }

@@ -9,6 +9,7 @@ use crate::real::{self, Real, look_up_early};
 use core::ffi::c_int;
 use relive_rt::environment::carried::{self, Carries};
 use relive_rt::environment::{prints, without_ours};
+use relive_rt::mpi::values;
 use relive_rt::{Mode, mode, outside};
 use relive_sys::trampoline::Frame;
 use relive_sys::{detour, syscall, trampoline};
@@ -20,6 +21,9 @@ const CARRIES: usize = 1;
 const SLEEPS: usize = 1;
 const REAPS: usize = 2;
 const WOKEN: usize = 4;
+/// It is `read`. The bits above hold the position of the flags if it opens a file, whose path stands before them.
+const READS: usize = 8;
+const FLAGS_SHIFT: u32 = 4;
 
 /// What there is to know of a point besides its name.
 #[derive(Clone, Copy, Debug)]
@@ -31,6 +35,9 @@ pub(crate) struct Nature {
     waits: bool,
     /// It takes the end of a child.
     reaps: bool,
+    /// It is `read`, or `close`.
+    reads: bool,
+    closes: bool,
     /// It may be a print that was added to a rebuilt program.
     prints: bool,
     /// What it hands to other threads, or takes from them.
@@ -46,6 +53,8 @@ const PLAIN: Nature = Nature {
     sleeps: false,
     waits: false,
     reaps: false,
+    reads: false,
+    closes: false,
     prints: false,
     carries: Carries::NOTHING,
     opens: None,
@@ -60,6 +69,8 @@ const READY: Nature = Nature { carries: Carries::AWAITS, woken: Woken::Fails, ..
 const MAKE: Nature = Nature { carries: Carries::CHANGES_AND_LOOKS, ..PLAIN };
 const RECEIVE: Nature = Nature { carries: Carries::RECEIVES, ..PLAIN };
 const HEAR: Nature = Nature { woken: Woken::Waits(None), ..TAKE };
+const READ: Nature = Nature { reads: true, ..HEAR };
+const CLOSE: Nature = Nature { closes: true, ..GIVE };
 const SLEEP: Nature = Nature { sleeps: true, ..PLAIN };
 const NAP: Nature = Nature { woken: Woken::Left, ..SLEEP };
 const DOZE: Nature = Nature { woken: Woken::FailsWithout(1), ..PLAIN };
@@ -99,6 +110,10 @@ pub(crate) unsafe fn before(frame: *mut Frame, real: &Real, nature: &Nature) -> 
         carries.before((*frame).place);
         (*frame).scratch[CARRIES] = carries.as_word();
         (*frame).scratch[ENDS] = usize::from(nature.sleeps) | usize::from(nature.reaps) << 1;
+        (*frame).scratch[ENDS] |= usize::from(nature.reads) * READS + (nature.opens.unwrap_or(0) << FLAGS_SHIFT);
+        if nature.closes {
+            values::closed((*frame).args[0] as c_int);
+        }
         let own = replayed_mask(&(*frame).args, nature).map(syscall::set_signal_mask);
         let cancelled = enter(frame, unwound);
         if nature.waits && !cancelled {
@@ -149,6 +164,12 @@ pub(crate) unsafe extern "C" fn after(frame: *mut Frame) -> usize {
         }
         leave(frame);
         note_interruption(frame, ends & SLEEPS != 0, ends & WOKEN != 0);
+        let (arguments, result) = ((*frame).args, (*frame).result);
+        if ends >> FLAGS_SHIFT != 0 {
+            values::opened(arguments[(ends >> FLAGS_SHIFT) - 1], result as c_int);
+        } else if ends & READS != 0 && result as isize > 0 {
+            values::has_read(arguments[0] as c_int, arguments[1], result, (*frame).place);
+        }
         let carries = Carries::from_word((*frame).scratch[CARRIES]);
         carries.behind((*frame).result as c_int as isize, (*frame).place);
         (*frame).result
@@ -181,10 +202,10 @@ macro_rules! points {
 
 #[rustfmt::skip]
 points! {
-    read = c"read": HEAR, readv = c"readv": HEAR, pread = c"pread": TAKE, pread64 = c"pread64": TAKE,
+    read = c"read": READ, readv = c"readv": HEAR, pread = c"pread": TAKE, pread64 = c"pread64": TAKE,
     preadv = c"preadv": TAKE, preadv64 = c"preadv64": TAKE, preadv2 = c"preadv2": TAKE,
-    preadv64v2 = c"preadv64v2": TAKE, eventfd_read = c"eventfd_read": TAKE, __read_chk = c"__read_chk": HEAR,
-    __pread_chk = c"__pread_chk": TAKE, __pread64_chk = c"__pread64_chk": TAKE, __read = c"__read": HEAR,
+    preadv64v2 = c"preadv64v2": TAKE, eventfd_read = c"eventfd_read": TAKE, __read_chk = c"__read_chk": READ,
+    __pread_chk = c"__pread_chk": TAKE, __pread64_chk = c"__pread64_chk": TAKE, __read = c"__read": READ,
     __pread64 = c"__pread64": TAKE,
     write = c"write": PRINT, writev = c"writev": PRINT, pwrite = c"pwrite": GIVE, pwrite64 = c"pwrite64": GIVE,
     pwritev = c"pwritev": GIVE, pwritev64 = c"pwritev64": GIVE, pwritev2 = c"pwritev2": GIVE,
@@ -195,7 +216,7 @@ points! {
     openat64 = c"openat64": opens(2), creat = c"creat": MAKE, creat64 = c"creat64": MAKE, __open_2 = c"__open_2": opens(1),
     __open64_2 = c"__open64_2": opens(1), __openat_2 = c"__openat_2": opens(2), __openat64_2 = c"__openat64_2": opens(2),
     __open = c"__open": opens(1), __open64 = c"__open64": opens(1),
-    close = c"close": GIVE, __close = c"__close": GIVE,
+    close = c"close": CLOSE, __close = c"__close": CLOSE,
     fsync = c"fsync", fdatasync = c"fdatasync", msync = c"msync", tcdrain = c"tcdrain", fallocate = c"fallocate": GIVE,
     fallocate64 = c"fallocate64": GIVE, sync_file_range = c"sync_file_range", splice = c"splice": BOTH, tee = c"tee": BOTH,
     vmsplice = c"vmsplice": BOTH, copy_file_range = c"copy_file_range": BOTH, sendfile = c"sendfile": BOTH, sendfile64 = c"sendfile64": BOTH,

@@ -59,6 +59,11 @@ pub(crate) unsafe fn hold_back(frame: &mut Frame, child: process::Child, attribu
     copy
 }
 
+/// Makes [`let_through`] go back to `mask`.
+pub(crate) fn restore_afterwards(frame: &mut Frame, mask: u64) {
+    (frame.scratch[HELD], frame.scratch[MASK]) = (1, mask as usize);
+}
+
 /// Ends [`hold_back`] in the creator.
 pub(crate) fn let_through(frame: &Frame) {
     if frame.scratch[HELD] != 0 {

@@ -7,7 +7,7 @@ use super::{HANDLES, SA_RESETHAND, SIGNALS, WANTED, on_signal};
 use crate::real::{self, set_errno};
 use core::ffi::c_int;
 use core::sync::atomic::Ordering;
-use relive_rt::{Mode, mode, replay};
+use relive_rt::{Mode, mode, mpi, opaque, replay};
 use relive_sys::front;
 
 /// glibc's `struct sigaction`.
@@ -68,9 +68,12 @@ fn act(number: c_int, new: Option<&Action>, old: Option<&mut Action>) -> c_int {
     let index = number as usize;
     let program = WANTED.get(index).map(|w| (w.handler.load(Ordering::Acquire), w.flags.load(Ordering::Acquire)));
     let result = match new {
-        Some(action) if index < SIGNALS && action.handler > SIG_IGN && mode() != Mode::Off => {
+        Some(action) if index < SIGNALS && action.handler > SIG_IGN && (opaque::is_on() || mode() != Mode::Off) => {
             let wanted = &WANTED[index];
-            HANDLES.store(true, Ordering::Relaxed);
+            // The program may put back a handler of the MPI library that it has replaced.
+            let is_librarys = mpi::is_library(action.handler);
+            wanted.is_librarys.store(is_librarys, Ordering::Relaxed);
+            HANDLES.fetch_or(!is_librarys, Ordering::Relaxed);
             // Before the kernel knows: a signal may strike at once.
             wanted.handler.store(action.handler, Ordering::Release);
             wanted.flags.store(action.flags, Ordering::Release);
@@ -106,7 +109,7 @@ pub(super) fn reset(number: c_int) {
 /// Whether the program handles a signal.
 pub(super) fn is_handled(number: c_int) -> bool {
     let mut now = Action::new(SIG_DFL, 0);
-    act(number, None, Some(&mut now)) == 0 && now.handler > SIG_IGN
+    act(number, None, Some(&mut now)) == 0 && now.handler > SIG_IGN && !mpi::is_library(now.handler)
 }
 
 unsafe fn simple(number: c_int, action: &Action) -> usize {

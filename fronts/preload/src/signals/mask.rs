@@ -7,6 +7,7 @@
 use crate::real::{self, Object};
 use core::ffi::c_int;
 use relive_order::Kind;
+use relive_rt::mpi::guide;
 use relive_rt::{Mode, mode, record, replay};
 use relive_sys::front;
 
@@ -14,6 +15,7 @@ fn change(place: usize, effect: impl FnOnce() -> c_int) -> c_int {
     match mode() {
         Mode::Off => effect(),
         Mode::Record => {
+            guide::announce();
             record::alone(Kind::LibcCall);
             let result = effect();
             // What was pending has struck when the call returns.

@@ -9,6 +9,7 @@ use crate::real::{self, Object, errno, set_errno};
 use core::ffi::c_int;
 use relive_order::Kind;
 use relive_rt::environment::{self, carried};
+use relive_rt::mpi::values::signal_target;
 use relive_rt::object::{Internal, internal};
 use relive_rt::{Mode, mode, outside, record, replay, thread};
 use relive_sys::{detour, front};
@@ -141,8 +142,10 @@ front!(
 );
 
 unsafe extern "C" fn kill_front(pid: c_int, number: c_int, place: usize) -> c_int {
+    let real = signal_target(pid);
     // SAFETY: forwarded.
-    send_or_fail(number, process(pid), place, || unsafe { real::kill(pid, number) })
+    let effect = || real.map_or(0, |pid| unsafe { real::kill(pid, number) });
+    send_or_fail(number, process(real.unwrap_or(pid)), place, effect)
 }
 
 front!(
@@ -151,8 +154,10 @@ front!(
 );
 
 unsafe extern "C" fn group_front(group: c_int, number: c_int, place: usize) -> c_int {
+    let real = signal_target(group);
     // SAFETY: forwarded.
-    send_or_fail(number, process(group), place, || unsafe { real::killpg(group, number) })
+    let effect = || real.map_or(0, |group| unsafe { real::killpg(group, number) });
+    send_or_fail(number, process(real.unwrap_or(group)), place, effect)
 }
 
 front!(
@@ -162,9 +167,10 @@ front!(
 
 unsafe extern "C" fn tgkill_front(pid: c_int, tid: c_int, number: c_int, place: usize) -> c_int {
     let own = thread::current_if_known().is_some_and(|t| t.tid == tid as u32);
-    let target = if own { Target::Caller } else { process(pid) };
+    let real = signal_target(pid);
+    let target = if own { Target::Caller } else { process(real.unwrap_or(pid)) };
     // SAFETY: forwarded.
-    send_or_fail(number, target, place, || unsafe { real::tgkill(pid, tid, number) })
+    send_or_fail(number, target, place, || real.map_or(0, |pid| unsafe { real::tgkill(pid, tid, number) }))
 }
 
 front!(
@@ -173,6 +179,8 @@ front!(
 );
 
 unsafe extern "C" fn queue_front(pid: c_int, number: c_int, value: Object, place: usize) -> c_int {
+    let real = signal_target(pid);
     // SAFETY: forwarded.
-    send_or_fail(number, process(pid), place, || unsafe { real::sigqueue(pid, number, value) })
+    let effect = || real.map_or(0, |pid| unsafe { real::sigqueue(pid, number, value) });
+    send_or_fail(number, process(real.unwrap_or(pid)), place, effect)
 }

@@ -10,6 +10,7 @@ use crate::libc_state::among_others;
 use crate::processes::popen;
 use relive_order::Kind;
 use relive_rt::environment::carried::{self, Carries};
+use relive_rt::mpi::values;
 use relive_rt::{Mode, outside};
 
 /// Slot of [`crate::variadic::Call::own`]: whether the stream that ends could wait.
@@ -31,6 +32,10 @@ pub(super) fn opens(call: &mut Operating, by_name: bool) -> usize {
     end(call);
     let stream = call.frame.result as File;
     if !stream.is_null() {
+        if by_name {
+            // SAFETY: the call has opened the file at this path.
+            unsafe { values::opened(call.frame.args[0], stream::descriptor(stream)) };
+        }
         if waiting::can_wait(stream) {
             outside::may_have_waited();
         }
@@ -86,6 +91,7 @@ fn part(call: &mut Operating, argument: usize) -> usize {
         carried::give(call.frame.place);
     }
     waiting::forget(stream);
+    values::closed(stream::descriptor(stream));
     watch(call, stream);
     call.subject.real.address()
 }

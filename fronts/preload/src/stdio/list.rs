@@ -15,6 +15,7 @@ use super::real;
 use super::stream::{self, File};
 use crate::libc_state::among_others;
 use relive_order::Kind;
+use relive_rt::mpi::guide;
 use relive_rt::object::{Internal, internal};
 use relive_rt::{Mode, mode, record, replay};
 
@@ -82,6 +83,7 @@ fn event(place: usize, effect: impl FnOnce()) {
         effect();
         replay::leave(Kind::LibcCall, &[internal(Internal::Streams)], false);
     } else {
+        guide::announce();
         record::shared(&internal(Internal::Streams).clock, Kind::LibcCall);
         effect();
     }
@@ -99,6 +101,7 @@ pub(crate) fn join(stream: File, place: usize) {
         }
         let recording = mode() == Mode::Record;
         if recording {
+            guide::wait(place);
             real::list_lock();
         }
         event(place, || {
@@ -118,6 +121,7 @@ pub(super) fn part(stream: File, place: usize) {
     unsafe {
         let recording = mode() == Mode::Record;
         if recording {
+            guide::wait(place);
             real::list_lock();
         }
         stream::lock(stream, place);

@@ -5,7 +5,9 @@
 //! functions. What a format asks for is not in it.
 
 use super::Operating;
+use super::stream::{File, descriptor};
 use core::ffi::{CStr, c_char};
+use relive_rt::mpi::values;
 use relive_rt::races;
 
 /// A function's argument that is memory of the caller.
@@ -45,6 +47,11 @@ pub(super) fn begins(call: &Operating) {
 
 /// It is done.
 pub(super) fn ends(call: &Operating) {
+    if values::reads_random_device() && matches!(of(call.subject.real.name()), Some(Memory::MadeElements)) {
+        let [start, size, _, stream, ..] = call.frame.args;
+        // SAFETY: `fread` has read so many elements from this live stream.
+        unsafe { values::has_read(descriptor(stream as File), start, size * call.frame.result, call.frame.place) };
+    }
     if races::is_on() {
         let [start, size, ..] = call.frame.args;
         match (of(call.subject.real.name()), call.frame.result) {

@@ -8,6 +8,7 @@ use crate::libc_state::taking_part;
 use crate::real::Object;
 use core::ffi::c_int;
 use relive_order::Kind;
+use relive_rt::mpi::guide;
 use relive_rt::object::{self, Cell};
 use relive_rt::{Mode, mode, record, replay};
 use relive_sys::front;
@@ -23,6 +24,13 @@ const USER_LOCK: u32 = 0x8000;
 pub(super) fn flags(stream: File) -> u32 {
     // SAFETY: a live stream. The bits asked for change only while nobody else uses it.
     unsafe { stream.cast::<u32>().read_volatile() }
+}
+
+/// `_fileno` of a live stream.
+pub(super) fn descriptor(stream: File) -> c_int {
+    const FILENO: usize = 112;
+    // SAFETY: a live stream.
+    unsafe { stream.cast::<u8>().add(FILENO).cast::<c_int>().read() }
 }
 
 /// Whether stdio itself locks this stream.
@@ -43,6 +51,7 @@ pub(super) fn lock(stream: File, place: usize) {
         unsafe { real::flockfile(stream) };
         replay::leave(Kind::StreamLock, &[cell(stream)], false);
     } else {
+        guide::wait(place);
         // SAFETY: a live stream.
         unsafe { real::flockfile(stream) };
         record::shared(&cell(stream).clock, Kind::StreamLock);
@@ -136,8 +145,13 @@ unsafe extern "C" fn ftrylockfile_front(stream: File, place: usize) -> c_int {
         // SAFETY: the program passed a stream.
         Mode::Off => unsafe { real::ftrylockfile(stream) },
         Mode::Record => {
+            let blocking = || {
+                // SAFETY: as above.
+                unsafe { real::flockfile(stream) };
+                0
+            };
             // SAFETY: as above.
-            let result = unsafe { real::ftrylockfile(stream) };
+            let result = guide::acquire(Kind::StreamLock, place, || unsafe { real::ftrylockfile(stream) }, blocking);
             if result == 0 {
                 record::shared(&cell(stream).clock, Kind::StreamLock);
             } else {

@@ -1,0 +1,73 @@
+//! MPI jobs on the command line. relive runs around the launcher, or under it as one rank.
+//!
+//! Around the launcher it only starts that with `relive record` or `relive replay` before each program, and sums up.
+
+pub(crate) mod record;
+pub(crate) mod replay;
+pub(crate) mod stats;
+
+use crate::pack;
+use anyhow::{Context, Result, bail};
+use relive_session::mpi::{JobTrace, Member};
+use relive_trace::job;
+use std::ffi::OsString;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, SystemTime};
+
+/// The start of the command that the launcher runs for each rank.
+fn own_command(command: &str) -> Result<Vec<OsString>> {
+    Ok(vec![std::env::current_exe().context("find relive's own executable")?.into(), command.into()])
+}
+
+/// A name for one run of a job.
+fn fresh_name() -> String {
+    let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
+    format!("{:x}-{:x}", now.as_nanos(), std::process::id())
+}
+
+/// Lets rank 0 report an error first. All ranks usually meet the same one, and the launcher then kills the others.
+fn after_rank_0<T>(member: &Member, result: Result<T>) -> Result<T> {
+    const GRACE: Duration = Duration::from_secs(2);
+    if result.is_err() && member.rank != 0 {
+        std::thread::sleep(GRACE);
+    }
+    result
+}
+
+/// Which trace of a rank a command needs.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Needs {
+    /// The one that was recorded.
+    Recorded,
+    /// A self-contained one, which is derived if there is none.
+    SelfContained(replay::Deriving),
+}
+
+/// The folder of the trace that `named` and `--rank` mean.
+pub(crate) fn find(named: Option<&Path>, rank: Option<u32>, needs: Needs) -> Result<PathBuf> {
+    let folder = match named {
+        Some(folder) if folder.is_dir() && matches!(needs, Needs::SelfContained(_)) => std::fs::canonicalize(folder)?,
+        named => pack::find(named)?,
+    };
+    select(folder, rank, needs)
+}
+
+/// The same for a trace whose folder is known.
+pub(crate) fn select(folder: PathBuf, rank: Option<u32>, needs: Needs) -> Result<PathBuf> {
+    match (job::is_job(&folder), rank) {
+        (false, None) => Ok(folder),
+        (false, Some(_)) => {
+            bail!("open trace {}: it is not the trace of an MPI job; leave out --rank", folder.display())
+        }
+        (true, None) => {
+            bail!("open trace {}: it is the trace of an MPI job; name a rank with --rank N", folder.display())
+        }
+        (true, Some(rank)) => {
+            let trace = JobTrace::open(&folder)?;
+            match needs {
+                Needs::Recorded => Ok(trace.rank_folder(rank)?),
+                Needs::SelfContained(deriving) => replay::self_contained(&trace, rank, deriving),
+            }
+        }
+    }
+}

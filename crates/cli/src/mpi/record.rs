@@ -1,0 +1,153 @@
+//! `relive record` of an MPI job.
+
+use super::{after_rank_0, fresh_name, own_command};
+use crate::args::{Level, RecordArgs};
+use crate::record::{create_named, record_into, with_exit_code};
+use crate::{message, output};
+use anyhow::{Context, Result, anyhow, bail};
+use relive_session::mpi::{JobTrace, Launcher, Linked, Member, Output, create_rank_folder, linked};
+use relive_session::program::Program;
+use relive_session::store::Store;
+use relive_session::supervise::Outcome;
+use relive_trace::{job, manifest};
+use std::ffi::{OsStr, OsString};
+use std::os::unix::ffi::OsStrExt;
+use std::path::Path;
+use std::time::SystemTime;
+
+/// Records a job or one of its ranks, and returns the exit status; `None` if the command has nothing to do with MPI jobs.
+pub(crate) fn run(options: &RecordArgs) -> Result<Option<u8>> {
+    if let Some(member) = Member::from_environment() {
+        let member = Member { job: options.job.clone().unwrap_or(member.job), ..member };
+        return after_rank_0(&member, rank(options, &member)).map(Some);
+    }
+    if options.job.is_some() {
+        bail!("record the job: the launcher does not tell its processes their ranks; use that of Open MPI or MPICH");
+    }
+    let program = Program::find(&options.program).map_err(with_exit_code)?;
+    if let Some(launcher) = Launcher::of(&program)? {
+        return around(&launcher, options).map(Some);
+    }
+    if options.order_only && linked(&program.executable, false) == Linked::Shared {
+        let member = Member { job: fresh_name(), ..Member::singleton() };
+        return rank(options, &member).map(Some);
+    }
+    Ok(None)
+}
+
+/// The rank that a program is which links with MPI and runs without a launcher.
+pub(crate) fn singleton(program: &Program) -> Option<Member> {
+    (linked(&program.executable, false) == Linked::Shared).then(Member::singleton)
+}
+
+fn check(options: &RecordArgs) -> Result<()> {
+    let unsupported = [
+        (options.learn, "--learn", "run `relive races --rank N --learnt FILE`, then record with --learnt FILE"),
+        (options.then.is_some(), "--then", "run `relive races --rank N` afterwards"),
+        (options.duration.is_some(), "--duration", "its ranks would stop at places that do not fit together"),
+        (options.max_size.is_some(), "--max-size", "its ranks would stop at places that do not fit together"),
+    ];
+    match unsupported.into_iter().find(|(is_given, ..)| *is_given) {
+        Some((_, flag, advice)) => bail!("record the job: {flag} does not work for an MPI job; {advice}"),
+        None => Ok(()),
+    }
+}
+
+fn is_self_contained(options: &RecordArgs) -> bool {
+    options.messages || options.environment || options.level != Level::Sync || options.learnt.is_some()
+}
+
+fn rank(options: &RecordArgs, member: &Member) -> Result<u8> {
+    check(options)?;
+    let program = Program::find(&options.program).map_err(with_exit_code)?;
+    if linked(&program.executable, true) == Linked::Static {
+        bail!("record {}: MPI is linked statically into it; link it with a shared MPI library", program.path.display());
+    }
+    let job = match &options.output {
+        Some(folder) => folder.clone(),
+        None if member.job.is_empty() => {
+            bail!("record the job: its ranks cannot agree on a name; name a folder with -o")
+        }
+        None => Store::from_environment()?.for_job(&options.program[0], &member.job),
+    };
+    let folder = create_rank_folder(&job, member)?;
+    // Only ranks on the launcher's host can see it. With --job, the relive around the launcher has described it.
+    if options.job.is_none()
+        && !job.join(job::JOB).exists()
+        && let Some(launcher) = Launcher::of_ancestor()
+    {
+        let written = launcher.described(&options.redact_env).write(&job, &member.rank.to_string());
+        written.with_context(|| format!("write trace {}", job.display()))?;
+    }
+    let is_self_contained = is_self_contained(options);
+    let of_rank = RecordArgs { order_only: !is_self_contained, environment: is_self_contained, ..options.clone() };
+    if options.job.is_none() && member.rank == 0 && !options.quiet {
+        message::say(format_args!("recording {} to {}", output::counted(member.size.into(), "rank"), job.display()));
+    }
+    let recorded = record_into(&of_rank, &program, Some(member), || Ok(folder))?.1;
+    recorded.incomplete.iter().for_each(message::say);
+    Ok(recorded.outcome.exit_status())
+}
+
+/// The command that records one rank into `folder`, up to the program.
+fn rank_command(options: &RecordArgs, folder: &Path) -> Result<Vec<OsString>> {
+    let mut words = own_command("record")?;
+    let mut add =
+        |flag: &str, value: Option<&OsStr>| words.extend(std::iter::once(flag.into()).chain(value.map(Into::into)));
+    add("--output", Some(folder.as_os_str()));
+    add("--job", Some(fresh_name().as_ref()));
+    for pattern in &options.redact_env {
+        add("--redact-env", Some(OsStr::from_bytes(pattern.text())));
+    }
+    if let Some(learnt) = &options.learnt {
+        add("--learnt", Some(std::path::absolute(learnt)?.as_os_str()));
+    }
+    let flags = [
+        (is_self_contained(options), "--messages"),
+        (options.level == Level::Atomics, "--level=atomics"),
+        (options.quiet, "--quiet"),
+    ];
+    flags.into_iter().filter(|(is_given, _)| *is_given).for_each(|(_, flag)| add(flag, None));
+    add("--", None);
+    Ok(words)
+}
+
+fn around(launcher: &Launcher, options: &RecordArgs) -> Result<u8> {
+    check(options)?;
+    let folder = match &options.output {
+        Some(folder) => create_named(folder)?,
+        None => Store::from_environment()?.create(launcher.program())?,
+    };
+    let (command, mut job) = (rank_command(options, &folder)?, launcher.described(&options.redact_env));
+    let write =
+        |job: &job::Job| job.write(&folder, "launcher").with_context(|| format!("write trace {}", folder.display()));
+    write(&job)?;
+    let ran = launcher.run(|program| [&command, program].concat(), Output::Shown);
+    let status = ran.as_ref().map_or(crate::OWN_FAILURE, |ran| ran.outcome.exit_status());
+    if status != 0 && job::ranks_in(&folder).is_empty() {
+        // The launcher or a rank has said why.
+        let _ = std::fs::remove_dir_all(&folder);
+        return ran.map(|_| status).map_err(|error| anyhow!(error));
+    }
+    job.outcome = Some(match ran?.outcome {
+        Outcome::Exited(code) => manifest::Outcome::Exited(code as u8),
+        Outcome::Killed(signal) => manifest::Outcome::Killed(signal as u8),
+    });
+    job.ended_ms = SystemTime::UNIX_EPOCH.elapsed().ok().map(|now| now.as_millis() as u64);
+    write(&job)?;
+    match JobTrace::open(&folder) {
+        Ok(trace) => {
+            if !options.quiet {
+                let ranks = output::counted(trace.size().into(), "rank");
+                let failure = super::stats::first_failure(&trace).map(|text| format!("; {text}")).unwrap_or_default();
+                message::say(format_args!("recorded to {} ({ranks}{failure})", folder.display()));
+            }
+            // Launchers differ in what they make of the exit statuses of several ranks.
+            Ok(trace.exit_status())
+        }
+        Err(error) => {
+            message::say(error);
+            Ok(status)
+        }
+    }
+}

@@ -1,0 +1,222 @@
+//! `relive replay` of an MPI job.
+
+use super::stats::first_failure;
+use super::{after_rank_0, fresh_name, own_command};
+use crate::args::ReplayArgs;
+use crate::message::{self, ExitWith};
+use crate::{OWN_FAILURE, embedded, replay};
+use anyhow::{Result, bail};
+use relive_session::mpi::{Board, JobTrace, Launcher, Member, Output, Ran, alone_folder};
+use relive_session::replay::{Allow, Ending, RankOptions, Replayer};
+use std::ffi::OsString;
+use std::io::Write;
+use std::path::{Path, PathBuf};
+
+const SIGNAL_BASE: u8 = 128;
+
+/// How a job is replayed, for its own sake or to derive the trace of a rank.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Deriving {
+    pub(crate) allow: Allow,
+    pub(crate) allows_other_data: bool,
+    pub(crate) quiet: bool,
+}
+
+impl Deriving {
+    pub(crate) fn of(options: &ReplayArgs) -> Self {
+        let allow = Allow { rebuilt: options.allow_rebuilt, processor: options.allow_processor };
+        Self { allow, allows_other_data: options.allow_other_data, quiet: options.quiet }
+    }
+}
+
+/// Replays the job in `folder`, or the rank of it that a launcher has started this process as.
+pub(crate) fn run(folder: &Path, options: &ReplayArgs) -> Result<u8> {
+    if let Some(member) = Member::from_environment().or_else(|| options.board.is_some().then(Member::singleton)) {
+        let opened = check(options, true).and_then(|()| {
+            let trace = JobTrace::open(folder)?;
+            trace.check_size(&member)?;
+            options.rank.map(|rank| trace.rank_folder(rank)).transpose()?;
+            Ok(trace)
+        });
+        return under_launcher(&after_rank_0(&member, opened)?, &member, options);
+    }
+    let (trace, how) = (JobTrace::open(folder)?, Deriving::of(options));
+    if let Some(rank) = options.rank {
+        return replay::of_folder(&self_contained(&trace, rank, how)?, options);
+    }
+    check(options, false)?;
+    if trace.is_self_contained() {
+        return each_alone(&trace, 0..trace.size(), options);
+    }
+    launcher(&trace)?;
+    announce(&trace, how);
+    for number in 0..options.repeat.unwrap_or(1) {
+        replay_job(&trace, None, how, if how.quiet || number > 0 { Output::Hidden } else { Output::Shown })?;
+    }
+    if let Some(count) = options.repeat.filter(|_| !how.quiet) {
+        message::say(format_args!("{count} replays, same MPI calls, data and exit status"));
+    }
+    conclude(&trace, how);
+    Ok(trace.exit_status())
+}
+
+fn check(options: &ReplayArgs, is_rank: bool) -> Result<()> {
+    let of_one_rank = [(options.gdb, "--gdb"), (options.dbi, "--dbi"), (options.process.is_some(), "--process")];
+    if let Some((_, flag)) = of_one_rank.into_iter().find(|(is_given, _)| *is_given) {
+        bail!("replay the job: {flag} works on one rank; run `relive replay --rank N {flag}` without a launcher");
+    }
+    if is_rank && options.repeat.is_some() {
+        bail!("replay the job: --repeat does not work under a launcher; start the launcher several times");
+    }
+    Ok(())
+}
+
+fn announce(trace: &JobTrace, how: Deriving) {
+    if !how.quiet {
+        let ranks = crate::output::counted(trace.size().into(), "rank");
+        message::say(format_args!(
+            "replaying {ranks} on the real MPI library: the job reads and writes its files again"
+        ));
+    }
+}
+
+fn conclude(trace: &JobTrace, how: Deriving) {
+    if trace.has_failed() && !how.quiet {
+        let failure = first_failure(trace).map(|text| format!("{text}, as recorded"));
+        message::say(failure.unwrap_or_else(|| "the recording ends here: the job was ended from outside".to_owned()));
+    }
+}
+
+/// Replays self-contained ranks one after the other.
+fn each_alone(trace: &JobTrace, ranks: std::ops::Range<u32>, options: &ReplayArgs) -> Result<u8> {
+    for rank in ranks {
+        let (status, is_faithful) = replay::checked(&trace.rank_folder(rank)?, options)?;
+        if !is_faithful {
+            return Ok(status);
+        }
+    }
+    Ok(trace.exit_status())
+}
+
+/// The folder of a self-contained trace of `rank`. If there is none, replays the job once to derive it.
+pub(crate) fn self_contained(trace: &JobTrace, rank: u32, how: Deriving) -> Result<PathBuf> {
+    let recorded = trace.rank_folder(rank)?;
+    if trace.manifests()[rank as usize].environment_recorded {
+        return Ok(recorded);
+    }
+    let alone = alone_folder(&recorded);
+    if alone.is_dir() {
+        return Ok(alone);
+    }
+    launcher(trace)?;
+    if !how.quiet {
+        message::say(format_args!(
+            "replaying the job once to make rank {rank} self-contained: it reads and writes its files again"
+        ));
+    }
+    replay_job(trace, Some(rank), how, Output::Hidden)?;
+    if !alone.is_dir() {
+        bail!(
+            "replay {}: {} was not written on this host; copy it from the host of rank {rank}",
+            trace.folder().display(),
+            alone.display()
+        );
+    }
+    Ok(alone)
+}
+
+/// The recorded launcher. A single rank can do without one.
+fn launcher(trace: &JobTrace) -> Result<Launcher> {
+    match trace.launcher() {
+        Err(_) if trace.size() == 1 => Ok(Launcher::without(std::env::current_exe()?.as_os_str())),
+        launcher => Ok(launcher?),
+    }
+}
+
+/// Replays the whole job once. Returns an error unless it went as recorded.
+fn replay_job(trace: &JobTrace, derived: Option<u32>, how: Deriving, output: Output) -> Result<()> {
+    // What is wrong with a rank's files is better said once, and before anything runs.
+    for rank in 0..trace.size() {
+        Replayer::open(&trace.rank_folder(rank)?, &embedded::runtime()?, how.allow)?;
+    }
+    let board = Board::named(trace, &fresh_name(), &embedded::cache_folder()?);
+    let mut command = own_command("replay")?;
+    command.extend([trace.folder().into(), "--board".into(), board.folder().into()]);
+    command.extend(derived.map(|rank| OsString::from(format!("--rank={rank}"))));
+    let flags = [(how.allow.rebuilt, "--allow-rebuilt"), (how.allows_other_data, "--allow-other-data")];
+    command.extend(flags.into_iter().filter(|(is_given, _)| *is_given).map(|(_, flag)| flag.into()));
+    let ran = launcher(trace)?.run(|_| command.clone(), output);
+    let judged = ran.map_err(Into::into).and_then(|ran| judge(trace, &board, &ran));
+    board.remove();
+    judged
+}
+
+fn judge(trace: &JobTrace, board: &Board, ran: &Ran) -> Result<()> {
+    let (status, folder) = (ran.outcome.exit_status(), trace.folder().display());
+    let end = |code| Err(ExitWith { code, message: String::new() }.into());
+    if let Some(signal) = ran.interrupted {
+        return end(SIGNAL_BASE + signal as u8);
+    }
+    if board.has_failed() || status == OWN_FAILURE && trace.exit_status() != OWN_FAILURE {
+        ran.errors.lines().filter_map(|line| line.strip_prefix("relive: ")).for_each(message::say);
+        return end(OWN_FAILURE);
+    }
+    // If a rank failed inside the library, the library has the launcher kill the other ranks at once.
+    let ends_abruptly = trace.failed_first().is_some_and(|(_, calls)| calls.is_inside && calls.abort.is_none());
+    let has_run = !board.is_unused() && (board.unfinished().is_empty() || ends_abruptly);
+    if status == trace.exit_status() && board.is_unused() || has_run && (status == 0 || trace.has_failed()) {
+        return Ok(());
+    }
+    let _ = std::io::stderr().write_all(ran.errors.as_bytes());
+    bail!(
+        "replay {folder}: the launcher exited with {status} before the ranks had ended; if it lacks hosts or options here, \
+         run your own `mpirun -n {} relive replay {folder}`",
+        trace.size()
+    )
+}
+
+/// This process is one rank. With `--board`, the relive around the launcher says what concerns the whole job.
+fn under_launcher(trace: &JobTrace, member: &Member, options: &ReplayArgs) -> Result<u8> {
+    if trace.is_self_contained() {
+        return each_alone(trace, member.rank..member.rank + 1, options);
+    }
+    let how = Deriving { quiet: options.quiet || options.board.is_some() || member.rank != 0, ..Deriving::of(options) };
+    let board = match &options.board {
+        Some(folder) => Board::at(folder.clone(), trace.size()),
+        None => Board::named(trace, &member.board_name(), &embedded::cache_folder()?),
+    };
+    announce(trace, how);
+    let folder = trace.rank_folder(member.rank)?;
+    let rank = RankOptions {
+        trace,
+        member,
+        board: &board,
+        derives: options.rank == Some(member.rank) && !alone_folder(&folder).is_dir(),
+        allows_other_data: how.allows_other_data,
+        version: env!("CARGO_PKG_VERSION"),
+    };
+    let replayed = embedded::runtime().and_then(|runtime| {
+        let replayer = Replayer::open(&folder, &runtime, how.allow)?;
+        Ok(replayer.run_rank(&rank, |ending| match ending {
+            Ending::Diverged(report) if board.fail() => replay::tell(&replayer, report),
+            Ending::AsRecorded(_) | Ending::RecordingEnds(_) => conclude(trace, how),
+            _ => {}
+        })?)
+    });
+    match replayed {
+        Err(error) if board.fail() => Err(error),
+        Ok(Ending::AsRecorded(_) | Ending::RecordingEnds(_)) => {
+            if options.board.is_none() {
+                board.remove_if_done();
+            }
+            Ok(trace.exit_status())
+        }
+        Ok(Ending::Interrupted(signal @ 1..)) if !board.has_failed() => Ok(SIGNAL_BASE + signal as u8),
+        _ => {
+            // The launcher kills all ranks when one exits, and the one that gave up may still be writing its report.
+            let is_reporter = matches!(replayed, Ok(Ending::Diverged(_)));
+            std::thread::sleep(std::time::Duration::from_millis(if is_reporter { 100 } else { 500 }));
+            Ok(OWN_FAILURE)
+        }
+    }
+}

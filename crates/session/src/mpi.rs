@@ -1,0 +1,23 @@
+//! MPI jobs. Each rank runs under a relive process of its own, which the MPI launcher starts in place of the program.
+//!
+//! - [`Member`]: whether this process is a rank, by the launcher's environment.
+//! - [`Launcher`]: the command line of `mpirun`, with the programs replaced by relive.
+//! - [`JobTrace`]: the traces of all ranks, and which rank failed first.
+//! - [`Board`]: how the relive processes of a replay learn of each other.
+//!
+//! [`crate::record::record_rank`] records one rank, and [`crate::replay::Replayer::run_rank`] replays one.
+
+mod board;
+mod error;
+mod launcher;
+mod member;
+mod trace;
+
+pub use board::Board;
+pub(crate) use board::{Activity, Stage, Status};
+pub use error::JobError;
+pub use launcher::{Launcher, Output, Ran};
+pub(crate) use member::environment_for_replay;
+pub use member::{Linked, Member, linked};
+pub use trace::{Calls, JobTrace, alone_folder, create_rank_folder};
+pub(crate) use trace::{abort_of, function_name};

@@ -1,0 +1,140 @@
+//! A folder of status files through which the relive processes of one replay learn of each other.
+//!
+//! They cannot use MPI, because their messages would disturb the program's. A rank writes its file only when its status
+//! changes, and reads the others only when it waits. Hosts that share no folder do not see each other's files, so every
+//! wait for an invisible rank has a time limit.
+
+use super::JobTrace;
+use crate::binary;
+use serde::{Deserialize, Serialize};
+use std::fs::{self, DirBuilder, File};
+use std::io::ErrorKind;
+use std::os::unix::fs::DirBuilderExt;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+const PREFIX: &str = ".replay-";
+const FAILED: &str = "failed";
+/// A board that has not changed for this long was left by a replay that was killed.
+const STALE: Duration = Duration::from_secs(7 * 24 * 3600);
+
+/// How far a rank has come.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) enum Stage {
+    /// It has recorded MPI calls left.
+    #[default]
+    Running,
+    /// It has made, or is inside, its last one.
+    AtEnd,
+    /// It has done all that it did in the recording.
+    Done,
+}
+
+/// Whether a rank can go on by itself. The later variants give more reason to think that it cannot.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) enum Activity {
+    /// It makes progress, or its own watchdog judges it.
+    #[default]
+    Busy,
+    /// It is in `MPI_Init`, or one thread waits in MPI while another computes.
+    Unclear,
+    /// Its threads wait in collective operations, or sleep.
+    Waits,
+    /// Its threads wait only for messages or for each other.
+    WaitsForMessage,
+}
+
+/// What a rank says about itself.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Status {
+    pub(crate) stage: Stage,
+    pub(crate) activity: Activity,
+    /// Unless it is busy: the sum of its events and calls, and where it waits.
+    pub(crate) progress: u64,
+    pub(crate) place: String,
+}
+
+/// The status files of one replay.
+#[derive(Clone, Debug)]
+pub struct Board {
+    folder: PathBuf,
+    size: u32,
+}
+
+impl Board {
+    /// The board in `folder`, for `size` ranks.
+    pub fn at(folder: PathBuf, size: u32) -> Self {
+        Self { folder, size }
+    }
+
+    /// The board of the replay with this `name`: in `cache` if the job was recorded on this host alone, else in the trace,
+    /// which the hosts are likely to share.
+    pub fn named(trace: &JobTrace, name: &str, cache: &Path) -> Self {
+        let host = binary::host().name;
+        let is_local = trace.manifests().iter().all(|manifest| manifest.host.name == host);
+        let parent = if is_local { cache } else { trace.folder() };
+        for entry in fs::read_dir(parent).into_iter().flatten().flatten() {
+            let age =
+                entry.metadata().and_then(|metadata| metadata.modified()).ok().and_then(|time| time.elapsed().ok());
+            if entry.file_name().to_string_lossy().starts_with(PREFIX) && age > Some(STALE) {
+                let _ = fs::remove_dir_all(entry.path());
+            }
+        }
+        Self::at(parent.join(format!("{PREFIX}{}", name.replace('/', "-"))), trace.size())
+    }
+
+    /// Its folder.
+    pub fn folder(&self) -> &Path {
+        &self.folder
+    }
+
+    /// Without a folder this rank stays invisible, which the others tolerate.
+    fn create(&self) {
+        let _ = DirBuilder::new().recursive(true).mode(0o700).create(&self.folder);
+    }
+
+    pub(crate) fn publish(&self, rank: u32, status: &Status) {
+        self.create();
+        let (fresh, text) = (self.folder.join(format!("{rank}.new")), serde_json::to_vec(status).unwrap_or_default());
+        let _ = fs::write(&fresh, text).and_then(|()| fs::rename(&fresh, self.folder.join(rank.to_string())));
+    }
+
+    /// The status of each rank; `None` for one that is invisible.
+    pub(crate) fn statuses(&self) -> impl Iterator<Item = Option<Status>> {
+        (0..self.size).map(|rank| serde_json::from_slice(&fs::read(self.folder.join(rank.to_string())).ok()?).ok())
+    }
+
+    /// Tells all ranks to give up. Returns `false` if another rank has done so before, and reports why.
+    pub fn fail(&self) -> bool {
+        self.create();
+        !File::create_new(self.folder.join(FAILED)).is_err_and(|error| error.kind() == ErrorKind::AlreadyExists)
+    }
+
+    /// Whether some rank has called [`Board::fail`].
+    pub fn has_failed(&self) -> bool {
+        self.folder.join(FAILED).exists()
+    }
+
+    /// The ranks that were started, but did not come to the end of their recordings.
+    pub fn unfinished(&self) -> Vec<u32> {
+        let is_unfinished = |status: Option<Status>| status.is_some_and(|status| status.stage < Stage::Done);
+        (0..).zip(self.statuses()).filter_map(|(rank, status)| is_unfinished(status).then_some(rank)).collect()
+    }
+
+    /// Whether no rank has written here.
+    pub fn is_unused(&self) -> bool {
+        !self.folder.exists()
+    }
+
+    /// Removes the folder if all ranks are done.
+    pub fn remove_if_done(&self) {
+        if self.statuses().all(|status| status.is_some_and(|status| status.stage == Stage::Done)) {
+            self.remove();
+        }
+    }
+
+    /// Removes the folder.
+    pub fn remove(&self) {
+        let _ = fs::remove_dir_all(&self.folder);
+    }
+}

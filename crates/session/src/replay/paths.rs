@@ -1,0 +1,28 @@
+//! Which file a replay executes, and in which folder.
+
+use crate::packed::Packed;
+use crate::program::Program;
+use relive_trace::manifest::Manifest;
+use std::ffi::OsString;
+use std::fs;
+use std::path::{Path, PathBuf};
+
+/// A script must be started as such; anything else by the file that was recorded.
+pub(super) fn find_program(manifest: &Manifest) -> PathBuf {
+    let command: Vec<OsString> = manifest.command.iter().map(|word| word.0.clone()).collect();
+    let search_path = manifest.environment.iter().find(|(name, _)| name.0 == "PATH").map(|(_, value)| &value.0);
+    match Program::find_as(&command, search_path.map(OsString::as_os_str), manifest.folder.as_path()) {
+        Ok(found) if same_file(&found.executable, manifest.program.path.as_path()) => found.path,
+        _ => manifest.program.path.as_path().to_owned(),
+    }
+}
+
+/// Where the replay runs: with a recorded environment it asks for nothing there, and the folder may be gone.
+pub(super) fn working_folder(recorded: &Path, packed: Option<&Packed>) -> PathBuf {
+    let (root, folder) = packed.map_or((Path::new("/"), recorded.to_owned()), |p| (p.root(), p.find(recorded)));
+    if folder.is_dir() { folder } else { root.to_owned() }
+}
+
+fn same_file(one: &Path, other: &Path) -> bool {
+    matches!((fs::canonicalize(one), fs::canonicalize(other)), (Ok(one), Ok(other)) if one == other)
+}

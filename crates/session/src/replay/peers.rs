@@ -1,0 +1,200 @@
+//! One rank's view of the job while it is replayed: it waits for the other ranks at its end, and notices a deadlock.
+//!
+//! In the replay of a job that failed, no rank may die before the others have caught up. So all ranks wait at their last MPI
+//! call until all are there. Then they go on to their ends, and the rank that failed first goes last.
+
+use super::ending::{Ending, Run};
+use crate::mpi::{Activity, Board, JobTrace, Member, Stage, Status, function_name};
+use crate::processes;
+use crate::signals::Held;
+use relive_mpi::Class;
+use relive_trace::control::{TurnSlot, turn};
+use std::cell::RefCell;
+use std::ops::ControlFlow::{self, Break, Continue};
+use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
+use std::time::{Duration, Instant};
+
+/// How often a rank looks at the others while the job ends.
+pub(super) const POLL: Duration = Duration::from_millis(10);
+/// A rank says that it waits after this long without progress.
+const QUIET: Duration = Duration::from_millis(500);
+/// After its last recorded call, a rank that rests for this long has come to its end.
+const RESTED: Duration = Duration::from_millis(200);
+/// The least time for which all ranks must wait before that counts as a deadlock.
+const DEADLOCK_MIN: Duration = Duration::from_secs(3);
+/// The most time if they wait only for messages; and the least if a rank starts up, computes, or is invisible.
+const LONG: Duration = Duration::from_secs(60);
+
+/// The job around one replayed rank.
+#[derive(Debug)]
+pub(super) struct Peers<'a> {
+    pub(super) trace: &'a JobTrace,
+    pub(super) member: &'a Member,
+    pub(super) board: &'a Board,
+    /// How long the job may take here without having diverged.
+    pub(super) duration: Duration,
+    /// The rank is recorded into a self-contained trace meanwhile.
+    pub(super) derives: bool,
+    seen: RefCell<Seen>,
+}
+
+#[derive(Debug)]
+struct Seen {
+    own: Status,
+    /// The sum of this rank's events and calls, and since when it has had that value.
+    progress: (u64, Instant),
+    /// The statuses of all ranks, and since when they have been so.
+    all: (Vec<Option<Status>>, Instant),
+}
+
+impl<'a> Peers<'a> {
+    pub(super) fn new(trace: &'a JobTrace, member: &'a Member, board: &'a Board, derives: bool) -> Self {
+        let now = Instant::now();
+        board.publish(member.rank, &Status::default());
+        let seen = RefCell::new(Seen { own: Status::default(), progress: (0, now), all: (Vec::new(), now) });
+        Self { trace, member, board, duration: trace.duration() * member.ranks_per_processor(), derives, seen }
+    }
+
+    fn publish(&self, status: Status) {
+        let own = &mut self.seen.borrow_mut().own;
+        if *own != status {
+            self.board.publish(self.member.rank, &status);
+            *own = status;
+        }
+    }
+
+    /// The statuses of all ranks, and for how long none has changed.
+    fn look_around(&self) -> (Vec<Option<Status>>, Duration) {
+        let (statuses, all) = (self.board.statuses().collect::<Vec<_>>(), &mut self.seen.borrow_mut().all);
+        if all.0 != statuses {
+            *all = (statuses.clone(), Instant::now());
+        }
+        (statuses, all.1.elapsed())
+    }
+
+    /// Whether the launcher ended this rank in the recording.
+    pub(super) fn was_terminated(&self) -> bool {
+        let manifest = &self.trace.manifests()[self.member.rank as usize];
+        let is_first = self.trace.failed_first().is_some_and(|(first, _)| first == self.member.rank);
+        !is_first && (manifest.outcome.is_none() || manifest.mpi.as_ref().is_some_and(|rank| rank.terminated))
+    }
+
+    fn patience(&self) -> Duration {
+        DEADLOCK_MIN + self.duration * 2
+    }
+
+    /// Whether all other ranks have come to `stage`. Invisible ones are assumed to have, after a while.
+    fn others_are(&self, stage: Stage) -> bool {
+        let (statuses, unchanged) = self.look_around();
+        let has_come = |status: Option<Status>| status.map_or(unchanged >= self.patience(), |it| it.stage >= stage);
+        (0..).zip(statuses).all(|(rank, status)| rank == self.member.rank || has_come(status))
+    }
+
+    /// Looks at the job. Breaks unless the watchdog of this rank is to judge: it knows nothing of waits for other ranks.
+    pub(super) fn look(&self, run: &Run<'_>) -> ControlFlow<Option<Ending>> {
+        if self.board.has_failed() {
+            return Break(Some(Ending::Interrupted(0)));
+        }
+        let (turns, rank) = (run.shared.turns(), &run.shared.control().rank);
+        let progress = turns.iter().map(|slot| slot.events.load(Acquire).wrapping_add(slot.calls.load(Relaxed)));
+        let progress = progress.fold(0, u64::wrapping_add);
+        let is_at_end = rank.reached_end.load(Acquire) != 0;
+        let is_first = self.trace.failed_first().is_some_and(|(first, _)| first == self.member.rank);
+        let releases = is_at_end
+            && rank.hold.load(Acquire) != 0
+            && self.others_are(if is_first { Stage::Done } else { Stage::AtEnd });
+        if releases {
+            rank.hold.store(0, Release);
+        }
+        let still = {
+            let seen = &mut self.seen.borrow_mut().progress;
+            if seen.0 != progress || releases {
+                *seen = (progress, Instant::now());
+            }
+            seen.1.elapsed()
+        };
+        let stage = if is_at_end { Stage::AtEnd } else { Stage::Running };
+        let waiting = turns.iter().position(|slot| slot.state.load(Acquire) == turn::IN_MPI);
+        let Some(thread) = waiting.filter(|_| still >= if is_at_end { RESTED } else { QUIET }) else {
+            self.publish(Status { stage, ..Status::default() });
+            return if waiting.is_some() { Break(None) } else { Continue(()) };
+        };
+        let activity = turns.iter().filter_map(activity_of).min().unwrap_or_default();
+        self.publish(Status { stage, activity, progress, place: run.describe_call(thread as u32) });
+        if is_at_end && self.trace.has_failed() {
+            let is_over = rank.hold.load(Acquire) == 0 && (activity > Activity::Unclear || still >= self.duration);
+            return Break(is_over.then(|| Ending::RecordingEnds(run.recorded())));
+        }
+        Break(self.deadlock(run, thread as u32))
+    }
+
+    /// Ends the replay if no rank has been able to go on for long enough.
+    fn deadlock(&self, run: &Run<'_>, thread: u32) -> Option<Ending> {
+        let (statuses, unchanged) = self.look_around();
+        let activity = |status: &Option<Status>| match status {
+            Some(status) if status.stage == Stage::Done => Activity::WaitsForMessage,
+            Some(status) => status.activity,
+            None => Activity::Unclear,
+        };
+        let patience = match statuses.iter().map(activity).min()? {
+            Activity::Busy => return None,
+            Activity::Unclear => self.patience() + LONG,
+            Activity::Waits => self.patience(),
+            Activity::WaitsForMessage => self.patience().min(LONG),
+        };
+        if unchanged < patience {
+            return None;
+        }
+        // A thread may crash before the other threads of its rank have sent all that they sent in the recording.
+        let first = self.trace.failed_first().and_then(|(rank, _)| statuses[rank as usize].as_ref());
+        if first.is_some_and(|status| status.stage == Stage::Done) {
+            return Some(Ending::RecordingEnds(run.recorded()));
+        }
+        let describe = |(rank, status): (u32, Option<Status>)| {
+            let status = status.filter(|_| rank != self.member.rank)?;
+            Some(format!("rank {rank}: {}", if status.stage == Stage::Done { "has ended" } else { &status.place }))
+        };
+        Some(Ending::Diverged(Box::new(run.scene().deadlocked(thread, (0..).zip(statuses).filter_map(describe)))))
+    }
+
+    /// This rank has done all that it did. In a job that failed, waits for the others: the launcher would kill them.
+    pub(super) fn finish(&self, held: &Held) {
+        self.publish(Status { stage: Stage::Done, ..Status::default() });
+        let is_over = || self.board.has_failed() || self.board.is_unused() || held.last().and(held.end()).is_some();
+        while self.trace.has_failed() && !is_over() && !self.others_are(Stage::Done) {
+            std::thread::sleep(POLL);
+        }
+    }
+}
+
+/// What one thread says about its rank; `None` if it has nothing to do or waits for another thread.
+fn activity_of(slot: &TurnSlot) -> Option<Activity> {
+    match slot.state.load(Acquire) {
+        turn::IN_MPI => Some(match relive_mpi::find_by_id(slot.mpi_function.load(Relaxed))?.function.class {
+            Class::Init => Activity::Unclear,
+            Class::Blocking | Class::Finalize => Activity::Waits,
+            _ => Activity::WaitsForMessage,
+        }),
+        turn::RUNNING => {
+            let state = processes::thread_state(slot.pid.load(Relaxed), slot.tid.load(Relaxed))?;
+            Some(if state.letter == 'S' { Activity::Waits } else { Activity::Unclear })
+        }
+        _ => None,
+    }
+}
+
+impl Run<'_> {
+    fn describe_call(&self, thread: u32) -> String {
+        let slot = &self.shared.turns()[thread as usize];
+        let (name, function) = (self.replayer.recording().name(thread), function_name(slot.mpi_function.load(Relaxed)));
+        format!("thread {name} waits in MPI call {}, {function}", slot.mpi_calls.load(Relaxed))
+    }
+
+    /// The threads that follow an MPI log and have calls left.
+    pub(super) fn behind_in_mpi(&self) -> impl Iterator<Item = u32> {
+        let threads = self.replayer.recording().threads().filter(|_| self.peers.is_some());
+        let made = |index: u32| self.shared.turns()[index as usize].mpi_calls.load(Relaxed);
+        let logged = threads.filter_map(|thread| Some((thread.index, thread.mpi.as_ref()?.head.started.calls)));
+        logged.filter(move |&(index, calls)| made(index) < calls).map(|(index, _)| index)
+    }
+}

@@ -1,0 +1,159 @@
+//! Replays one rank of an order trace on the real MPI library, and derives a self-contained trace of it meanwhile if asked.
+
+use super::ending::{Ending, Run};
+use super::peers::Peers;
+use super::{ReplayError, Replayer, Rule, Signal, kill_all, processes_of};
+use crate::data_file::{self, Series};
+use crate::launch::Launch;
+use crate::mpi::{self, Board, JobTrace, Member};
+use crate::record::{self, common_flags};
+use crate::service::Service;
+use crate::shared::{Setup, Shared};
+use crate::signals::Held;
+use crate::starter::{self, Start};
+use crate::supervise::{Outcome, Watched};
+use crate::{cpuid, known_code, processes};
+use relive_trace::control::rank::option;
+use relive_trace::control::{flag, mode};
+use relive_trace::manifest::{Manifest, Text};
+use relive_trace::plan_builder::PlanBuilder;
+use std::ffi::OsString;
+use std::fs::{self, DirBuilder};
+use std::io::{self, Write};
+use std::os::unix::fs::DirBuilderExt;
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+
+/// The prefix of a derived trace that is not complete.
+const DERIVING: &str = "deriving.";
+const SIGKILL: i32 = 9;
+
+/// How to replay a rank.
+#[derive(Clone, Copy, Debug)]
+pub struct RankOptions<'a> {
+    /// The job.
+    pub trace: &'a JobTrace,
+    /// This process in it.
+    pub member: &'a Member,
+    /// Where the ranks meet.
+    pub board: &'a Board,
+    /// Also record a self-contained trace, and keep it in [`mpi::alone_folder`].
+    pub derives: bool,
+    /// Do not compare the data that the rank receives.
+    pub allows_other_data: bool,
+    /// The version of relive, for the derived trace.
+    pub version: &'a str,
+}
+
+impl Replayer {
+    /// Replays this rank of a job. `conclude` gets the ending before the rank is killed and before it waits for the others.
+    /// [`Ending::Interrupted`] with 0 means that another rank has given up.
+    ///
+    /// # Errors
+    /// [`ReplayError`] if the rank could not be started, or the derived trace not be written.
+    pub fn run_rank(&self, options: &RankOptions<'_>, conclude: impl FnOnce(&Ending)) -> Result<Ending, ReplayError> {
+        let held = Held::new()?;
+        let peers = Peers::new(options.trace, options.member, options.board, options.derives);
+        let (arguments, environment) = (self.arguments(), mpi::environment_for_replay(self.environment()));
+        let folder = self.folder.join(format!("{DERIVING}{}", std::process::id()));
+        let failed = |cause| ReplayError::Derive { folder: self.folder.clone(), cause };
+        let derived = options.derives.then(|| self.begin_derived(&folder, &environment, options.version));
+        let derived = derived.transpose().map_err(failed)?;
+        let (shared, series) = match &derived {
+            Some(manifest) => (self.prepare_derived(&folder, manifest)?, Series::Recorded),
+            None => (self.prepare(&Rule::Reference, 0)?, Series::Learnt),
+        };
+        configure(&shared, options);
+        let service = Service::start(Arc::clone(&shared), folder.clone(), series, None)?;
+        let control = shared.path();
+        let start = derived.as_ref().and_then(|manifest| manifest.start.as_ref());
+        let start = start.map(|start| Start::recorded(&self.runtime.starter, start));
+        let launch = Launch { start, ..self.launch(&control, &arguments, &environment) };
+        let started = held.released(|| launch.start());
+        let started = started.map_err(|cause| ReplayError::Start { path: self.program.clone(), cause })?;
+        let watched = Watched::new(started.child)?;
+        let run = Run { peers: Some(&peers), ..Run::new(self, &shared, &watched, &held, &service, &Rule::Reference) };
+        let ending = run.until_ending()?;
+        conclude(&ending);
+        let is_faithful = matches!(ending, Ending::AsRecorded(_) | Ending::RecordingEnds(_));
+        // The trace must be complete before the other ranks may end, because then the launcher kills this process.
+        let kept = derived.filter(|_| is_faithful).map(|manifest| {
+            let killed = run.recorded().filter(|outcome| matches!(outcome, Outcome::Killed(_)));
+            let outcome = if let Ending::AsRecorded(outcome) = ending { Some(outcome) } else { killed };
+            let outcome = outcome.unwrap_or(Outcome::Killed(SIGKILL));
+            keep_derived(&shared, &folder, manifest, outcome)?;
+            fs::rename(&folder, mpi::alone_folder(&self.folder))
+        });
+        if is_faithful && !matches!(kept, Some(Err(_))) {
+            peers.finish(&held);
+        }
+        watched.kill();
+        kill_all(&shared);
+        let _ = fs::remove_dir_all(&folder);
+        kept.transpose().map_err(failed)?;
+        Ok(ending)
+    }
+
+    /// Starts the derived trace in `folder`.
+    fn begin_derived(
+        &self,
+        folder: &Path,
+        environment: &[(OsString, OsString)],
+        version: &str,
+    ) -> io::Result<Manifest> {
+        let recorded = &self.recording.manifest;
+        let program = crate::binary::describe(recorded.program.path.as_path())?;
+        let mut manifest = Manifest::new(version, program, recorded.command.clone(), recorded.folder.clone());
+        let pair = |(name, value): &(OsString, OsString)| (Text::from(name.clone()), Text::from(value.clone()));
+        manifest.environment = environment.iter().map(pair).collect();
+        let libraries = recorded.libraries.iter().map(|library| crate::binary::describe(library.path.as_path()));
+        manifest.libraries = libraries.collect::<io::Result<_>>()?;
+        (manifest.host, manifest.started_ms) = (crate::binary::host(), record::now_ms());
+        (manifest.environment_recorded, manifest.fixed_layout) = (true, true);
+        manifest.start = Some(starter::choose(&self.program));
+        manifest.cpuid = cpuid::to_text(&cpuid::ask());
+        manifest.mpi = recorded.mpi.clone().map(|rank| relive_trace::manifest::Rank { derived: true, ..rank });
+        processes::remove_left(&self.folder, DERIVING);
+        DirBuilder::new().mode(0o700).create(folder)?;
+        data_file::create_first(&Series::Recorded.path(folder, 0))?;
+        Ok(manifest)
+    }
+
+    /// The control memory of a recording that follows the plan of this trace.
+    fn prepare_derived(&self, folder: &Path, manifest: &Manifest) -> io::Result<Arc<Shared>> {
+        let plan = PlanBuilder::new(&self.recording, None);
+        let shared = Shared::new(&Setup {
+            mode: mode::RECORD,
+            flags: common_flags() | flag::ENVIRONMENT | flag::MPI | flag::GUIDED | flag::QUIET,
+            folder,
+            source: folder,
+            thread_count: self.recording.thread_count(),
+            plan_bytes: plan.bytes(),
+            races: None,
+            cpuid: &cpuid::from_text(&manifest.cpuid),
+        })?;
+        shared.control().next_thread.store(self.recording.thread_count(), Relaxed);
+        known_code::Kept::load(&self.runtime, &shared);
+        shared.keep_from_now()?;
+        let mut writer = shared.plan_writer()?;
+        plan.write(&mut writer)?;
+        writer.flush()?;
+        drop(writer);
+        Ok(Arc::new(shared))
+    }
+}
+
+fn configure(shared: &Shared, options: &RankOptions<'_>) {
+    let rank = &shared.control().rank;
+    let yields = if options.member.ranks_per_processor() > 1 { option::YIELD } else { 0 };
+    rank.options.store(yields | if options.allows_other_data { option::ANY_DATA } else { 0 }, Relaxed);
+    rank.hold.store(options.trace.has_failed().into(), Relaxed);
+    rank.number.store(options.member.rank, Relaxed);
+}
+
+/// Completes a derived trace. Its process may still live, at the place where the recorded one was killed.
+fn keep_derived(shared: &Shared, folder: &Path, manifest: Manifest, outcome: Outcome) -> io::Result<()> {
+    processes_of(shared).into_iter().for_each(|pid| processes::signal(pid, Signal::STOP));
+    record::finish(shared, folder, manifest, outcome, &[]).map(drop)
+}

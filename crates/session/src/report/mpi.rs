@@ -1,0 +1,54 @@
+//! The words of a divergence in the MPI calls of a rank.
+
+use super::{Report, Scene};
+use crate::mpi::function_name;
+use relive_trace::control::Divergence;
+use relive_trace::control::rank::likely;
+use std::sync::atomic::Ordering::{Acquire, Relaxed};
+
+const OTHER_CALLS: &str = "the program or its input files changed, it branches on a value that an order trace does not \
+    hold, or it has a data race; `relive record --messages` records all inputs";
+const OTHER_DATA: &str = "an input file changed, a message holds addresses or uninitialised bytes, or the sender has a data \
+    race; --allow-other-data replays without this check";
+/// So many other ranks are listed.
+const RANKS_MAX: usize = 16;
+
+impl Scene<'_> {
+    /// The text that the runtime has left for [`relive_trace::control::cause::MPI`], and its likely cause. That is empty if
+    /// the text says why the replay is impossible.
+    pub(super) fn mpi_text(&self, met: &Divergence) -> (String, &'static str) {
+        let rank = &self.shared.control().rank;
+        let bytes = rank.text.iter().take(rank.text_len.load(Acquire) as usize).map(|byte| byte.load(Relaxed));
+        let text = String::from_utf8_lossy(&bytes.collect::<Vec<_>>()).replace(char::is_control, " ");
+        match met.expected.load(Relaxed) {
+            likely::IMPOSSIBLE => (text, ""),
+            likely::DATA => (text, OTHER_DATA),
+            _ if self.recording.manifest.environment_recorded => (text, super::NOT_RECORDED),
+            _ => (text, OTHER_CALLS),
+        }
+    }
+
+    /// How many MPI calls a thread has made, and how many it made in the recording.
+    fn mpi_calls(&self, thread: u32) -> (u64, u64) {
+        let log = self.recording.thread(thread).and_then(|thread| thread.mpi.as_ref());
+        (self.shared.turns()[thread as usize].mpi_calls.load(Relaxed), log.map_or(0, |log| log.head.started.calls))
+    }
+
+    /// `thread` waits in an MPI call, and no rank can go on. `ranks` describes the others.
+    pub(crate) fn deadlocked(mut self, thread: u32, ranks: impl Iterator<Item = String>) -> Report {
+        let (slot, (made, total)) = (&self.shared.turns()[thread as usize], self.mpi_calls(thread));
+        let (function, place) = (function_name(slot.mpi_function.load(Relaxed)), self.place(slot));
+        let what =
+            format!("MPI call {made} of {total}, {function}, returned in the recording, but now no rank can go on");
+        let mut report = self.finish(thread, &what, place, OTHER_CALLS.to_owned());
+        report.stands.extend(ranks.take(RANKS_MAX));
+        report
+    }
+
+    /// The process has ended, but `thread` has recorded MPI calls left.
+    pub(crate) fn too_few_calls(self, thread: u32) -> Report {
+        let (made, total) = self.mpi_calls(thread);
+        let what = format!("the process ended after {made} of the thread's {total} recorded MPI calls");
+        self.finish(thread, &what, None, OTHER_CALLS.to_owned())
+    }
+}

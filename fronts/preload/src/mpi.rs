@@ -1,0 +1,105 @@
+//! What the interceptors do for the MPI library, which runs opaque (`relive_rt::opaque`): they start its threads, and keep
+//! its changes of libc's state out of a self-contained trace, whose replay does not run the library.
+
+mod environment;
+
+use crate::first_use::settle_before_threads;
+use crate::real::{Object, Real, look_up_all};
+use crate::threads::stack::load_unwinder;
+use alloc::boxed::Box;
+use alloc::vec::Vec;
+use core::ffi::{CStr, c_int};
+use core::sync::atomic::{AtomicU8, Ordering};
+pub(crate) use environment::{put_variable, remove_variable, set_variable};
+use relive_rt::mpi::{self, Hooks};
+use relive_rt::opaque;
+use relive_sys::trampoline::Frame;
+use relive_sys::{syscall, trampoline};
+
+pub(crate) static HOOKS: Hooks = Hooks { keeping_libc_state };
+
+/// Whether the caller is the MPI library, and a self-contained trace is being recorded.
+#[inline]
+pub(crate) fn is_absent_in_replay() -> bool {
+    opaque::is_on() && mpi::role().is_contained()
+}
+
+/// Runs `MPI_Init` or `MPI_Finalize`. Changes that the program can see are made afterwards, as if by the program.
+fn keeping_libc_state(call: &mut dyn FnMut()) {
+    // Otherwise the library would be the first to need these, and in a replay the program.
+    settle_before_threads();
+    look_up_all();
+    load_unwinder();
+    let before = environment::current();
+    call();
+    let mut changes = Vec::from(BUFFERING.each_ref().map(|mode| mode.swap(UNCHANGED, Ordering::Relaxed)));
+    environment::describe_change(before, &mut changes);
+    mpi::exchange(&mut changes);
+    let Some((modes, variables)) = changes.split_first_chunk::<2>() else { return };
+    for (stream, &mode) in standard_streams().into_iter().zip(modes).filter(|&(_, &mode)| mode != UNCHANGED) {
+        static SETVBUF: Real = Real::new(c"setvbuf", None);
+        type SetVBuf = unsafe extern "C" fn(Object, usize, c_int, usize) -> c_int;
+        // SAFETY: libc's function has this signature; a live stream, and no buffer of the caller's.
+        unsafe { core::mem::transmute::<usize, SetVBuf>(SETVBUF.address())(stream, 0, mode.into(), 0) };
+    }
+    environment::apply(variables);
+}
+
+const UNCHANGED: u8 = u8::MAX;
+/// The modes of `setvbuf` that the library has asked for, for `stdout` and `stderr`.
+static BUFFERING: [AtomicU8; 2] = [const { AtomicU8::new(UNCHANGED) }; 2];
+
+fn standard_streams() -> [Object; 2] {
+    unsafe extern "C" {
+        static stdout: Object;
+        static stderr: Object;
+    }
+    // SAFETY: libc's variables.
+    unsafe { [stdout, stderr] }
+}
+
+/// If the library calls the function `name` to change the buffering of a standard stream, notes the change for
+/// [`keeping_libc_state`] and returns `true`. MPICH does that in `MPI_Init`.
+pub(crate) fn defers_buffering(name: &CStr, arguments: &[usize; 6]) -> bool {
+    const BY_LINE: u8 = 1;
+    const NOT_AT_ALL: u8 = 2;
+    let mode = match name.to_bytes() {
+        b"setvbuf" => arguments[2] as u8,
+        b"setbuf" if arguments[1] == 0 => NOT_AT_ALL,
+        b"setlinebuf" => BY_LINE,
+        _ => return false,
+    };
+    let index = standard_streams().iter().position(|stream| stream.addr() == arguments[0]);
+    index.inspect(|&index| BUFFERING[index].store(mode, Ordering::Relaxed)).is_some()
+}
+
+/// The signals that the library's threads block, so that the kernel delivers them to a thread of the program: all but
+/// faults, `SIGABRT`, `SIGSYS`, and the two that glibc uses.
+const PROGRAMS_SIGNALS: u64 = !(0b1_1111 << 3 | 1 << 10 | 0b111 << 30);
+
+/// Makes the thread that the library is about to create opaque. `start` is the argument that holds its start routine.
+/// Returns the signal mask that the creator must go back to.
+pub(crate) fn prepare_thread(frame: &mut Frame, start: usize) -> u64 {
+    let routine = Box::into_raw(Box::new([frame.args[start], frame.args[start + 1]]));
+    (frame.args[start], frame.args[start + 1]) = (run_thread as *const () as usize, routine.expose_provenance());
+    let mask = syscall::block_signals();
+    syscall::set_signal_mask(mask | PROGRAMS_SIGNALS);
+    mask
+}
+
+trampoline!(private run_thread, before_run, after_run);
+
+unsafe extern "C" fn before_run(frame: *mut Frame) -> usize {
+    opaque::enter();
+    // SAFETY: the trampoline's frame; its argument is the box that `prepare_thread` made.
+    unsafe {
+        let [start, argument] = *Box::from_raw((*frame).args[0] as *mut [usize; 2]);
+        (*frame).args[0] = argument;
+        start
+    }
+}
+
+unsafe extern "C" fn after_run(frame: *mut Frame) -> usize {
+    // SAFETY: the trampoline's frame.
+    unsafe { (*frame).result }
+}
