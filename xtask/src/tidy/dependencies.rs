@@ -41,6 +41,7 @@ const RULES: &[Rule] = &[
             "relive-order",
             "relive-trace",
             "relive-calls",
+            "relive-mpi",
             "relive-heap",
             "relive-sys",
             "relive-dbi",
@@ -57,7 +58,15 @@ const RULES: &[Rule] = &[
     Rule { package: "relive-start", workspace: &["relive-order", "relive-trace", "relive-sys"], outside: Some(&[]) },
     Rule {
         package: "relive-session",
-        workspace: &["relive-order", "relive-trace", "relive-symbols", "relive-calls", "relive-sys", "relive-findings"],
+        workspace: &[
+            "relive-order",
+            "relive-trace",
+            "relive-symbols",
+            "relive-calls",
+            "relive-mpi",
+            "relive-sys",
+            "relive-findings",
+        ],
         outside: None,
     },
     Rule {
