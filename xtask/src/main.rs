@@ -22,8 +22,9 @@ usage: cargo xtask COMMAND
 
   demo     build everything, record the bundled example, replay it five times
   test     install what the tests need, then check and test the whole project
-  setup    only install what the tests need (Debian packages of xtask/packages.txt); setup --bench also
-           what benchmarks compare with (xtask/packages_bench.txt)
+  setup    only install what the tests need (Debian packages of xtask/packages.txt, and ruff); under
+           RELIVE_LONG=1 also real MPI programs (xtask/packages_long.txt), MPICH 5 and Open MPI 5;
+           setup --bench also what benchmarks compare with (xtask/packages_bench.txt)
   tidy     only check the project's own rules
   bench    measure what recording and replaying cost; bench --help says more
   soak     record memcached under load for ten minutes: memory stays flat, the trace is valid

@@ -1,6 +1,8 @@
-//! `cargo xtask setup`: installs the Debian packages that the tests need, and with `--bench` those of the benchmarks.
+//! `cargo xtask setup`: installs the packages that the tests need, and with `--bench` those of the benchmarks.
 //!
 //! Apart because a developer may want the packages without the tests.
+
+pub(crate) mod pypi;
 
 use crate::run::{self, Failure, Outcome};
 use std::path::Path;
@@ -8,6 +10,8 @@ use std::process::Command;
 
 /// What the tests need.
 const TESTS: &str = "xtask/packages.txt";
+/// What only the tests under `RELIVE_LONG=1` need.
+const LONG: &str = "xtask/packages_long.txt";
 /// What only benchmarks need.
 const BENCH: &str = "xtask/packages_bench.txt";
 
@@ -22,7 +26,13 @@ pub(crate) fn command(args: &[String]) -> Outcome {
 
 /// Installs what the tests need.
 pub(crate) fn run() -> Outcome {
-    install(TESTS)
+    install(TESTS)?;
+    pypi::install_ruff()?;
+    if std::env::var_os("RELIVE_LONG").is_some_and(|value| value != "0") {
+        install(LONG)?;
+        pypi::install_mpi()?;
+    }
+    Ok(())
 }
 
 /// Installs what the tests and the benchmarks need.
@@ -63,8 +73,7 @@ fn installed(package: &str) -> bool {
 
 /// `program` with the rights to install: itself for root, through sudo otherwise.
 fn as_root(program: &str) -> Command {
-    let is_root = run::capture(Command::new("id").arg("-u")).is_ok_and(|o| o.stdout == b"0\n");
-    let mut command = if is_root {
+    let mut command = if run::is_root() {
         Command::new(program)
     } else {
         let mut sudo = Command::new("sudo");
