@@ -6,6 +6,9 @@
 use crate::run::{self, Outcome};
 use crate::{setup, tidy};
 
+/// The Python files that ruff checks. Add each new one.
+const PYTHON_FILES: &[&str] = &["guests/mpi/workers.py"];
+
 /// Checks, builds and tests the project. The test runner's summary is the last thing printed.
 pub(crate) fn run() -> Outcome {
     headline("packages");
@@ -18,6 +21,8 @@ pub(crate) fn run() -> Outcome {
     run::step(&mut run::cargo(&["clippy", "--quiet", "--all-targets", "--", "-D", "warnings"]))?;
     let apart = ["clippy", "--quiet", "--profile=runtime", "--package=relive-preload", "--", "-D", "warnings"];
     run::step(&mut run::cargo(&apart))?;
+    headline("ruff");
+    ruff()?;
     headline("tidy");
     tidy::run()?;
     headline("dependencies");
@@ -28,6 +33,14 @@ pub(crate) fn run() -> Outcome {
     interleavings()?;
     headline("tests");
     tests()
+}
+
+/// Checks the lints and the format of [`PYTHON_FILES`].
+fn ruff() -> Outcome {
+    for check in [["check"].as_slice(), &["format", "--check"]] {
+        run::step(setup::pypi::ruff().args(check).arg("--no-cache").args(PYTHON_FILES).current_dir(run::root()))?;
+    }
+    Ok(())
 }
 
 /// The runtime's lock and its sleeping and waking, through every interleaving with up to two preemptions.
