@@ -12,6 +12,7 @@ mod kernels;
 mod machine;
 mod measure;
 mod micro;
+mod mpi;
 mod options;
 mod races;
 mod report;
@@ -30,7 +31,7 @@ use std::process::Command;
 struct Place {
     /// The compiled workloads.
     programs: PathBuf,
-    /// The release binary.
+    /// The release binary, or the one given with `--relive`.
     relive: PathBuf,
     /// Traces; removed at the end.
     scratch: PathBuf,
@@ -88,9 +89,9 @@ pub(crate) fn run(args: &[String]) -> Result<(), Box<dyn Error>> {
         Ok(options) => options,
         Err(what) => return Err(format!("bench: {what}\n{}", options::USAGE).into()),
     };
-    setup::bench()?;
+    if options.subject == Subject::Mpi { setup::run() } else { setup::bench() }?;
     let target = target_folder()?;
-    let place = prepare(&target)?;
+    let place = prepare(&target, &options)?;
     let machine = machine::Machine::describe();
     // Only a whole run belongs into the project; the others are for the developer at work.
     let folder = if options.is_whole() { run::root().join("bench") } else { target.join("bench") };
@@ -99,6 +100,7 @@ pub(crate) fn run(args: &[String]) -> Result<(), Box<dyn Error>> {
         Subject::Environment => return run_environment(&place, &options, &machine, &folder),
         // Counts need no repetition.
         Subject::Segments => return segments::run(&place, &options, &machine, &run::root().join("bench")),
+        Subject::Mpi => return mpi::run(&place, &options, &machine, &folder),
         Subject::Races => return races::run(&place, &options, machine, &folder, &target),
     }
     let mut measured = report::Report::new(machine, &options);
@@ -148,22 +150,31 @@ fn run_environment(
     Ok(())
 }
 
-/// Builds the workloads and the release binary.
-fn prepare(target: &Path) -> Result<Place, Box<dyn Error>> {
+/// Builds the threaded workloads and the release binary, where `options` need them.
+fn prepare(target: &Path, options: &Options) -> Result<Place, Box<dyn Error>> {
+    let relive = match &options.relive {
+        Some(given) => fs::canonicalize(given).map_err(|error| format!("--relive {}: {error}", given.display()))?,
+        None => target.join("release/relive"),
+    };
     let place = Place {
         programs: target.join("workloads"),
-        relive: target.join("release/relive"),
+        relive,
         scratch: std::env::temp_dir().join(format!("relive-bench-{}", std::process::id())),
     };
     fs::create_dir_all(&place.programs)?;
     fs::create_dir_all(&place.scratch)?;
+    if options.relive.is_none() {
+        run::step(&mut run::cargo(&["build", "--quiet", "--release", "--package", "relive"]))?;
+    }
+    if options.subject == Subject::Mpi {
+        return Ok(place);
+    }
     let sources = run::root().join("workloads");
     for name in kernels::NAMES.iter().copied().chain(["lockmicro", "idle", "calls"]) {
         let mut cc = Command::new("cc");
         cc.args(["-O2", "-g", "-pthread", "-o"]).arg(place.programs.join(name));
         run::step(cc.arg(sources.join(format!("{name}.c"))).arg("-lm"))?;
     }
-    run::step(&mut run::cargo(&["build", "--quiet", "--release", "--package", "relive"]))?;
     Ok(place)
 }
 

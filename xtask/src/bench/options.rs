@@ -1,29 +1,36 @@
 //! What to measure: the arguments of `cargo xtask bench`.
 
-use super::{kernels, races};
+use super::{kernels, mpi, races};
+use std::path::PathBuf;
 
 /// How to call it.
 pub(super) const USAGE: &str = "\
 usage: cargo xtask bench [--quick] [--small] [--threads 2,4] [--runs N] [--only NAME]
-                         [--environment | --races | --segments]
+                         [--relive PATH] [--environment | --mpi | --races | --segments]
 
   --quick       3 runs, 2 threads: a first impression; the intervals mean little
   --small       the kernels' small sizes: tries the command itself
   --threads L   numbers of threads, separated by commas [2,4]
   --runs N      runs of each kernel in each mode [10]
   --only NAME   one kernel, and none of the other tables
+  --relive PATH measure this binary instead of making a release build
+  --mpi         what recording and replaying MPI jobs costs, and nothing else: 2 ranks on Open MPI
+                and MPICH, 6 runs; --only takes master_worker, particles, halo, receives, polls
+                or memory
   --environment what recording the environment costs, and nothing else
   --races       what the race detector costs and finds, beside other tools, and nothing else:
                 2 threads unless --threads says otherwise; cargo xtask setup --bench installs them
   --segments    what a detector that stores segments would store and compare, and nothing else:
                 small sizes, once each, written to bench/
 
-A whole run (45 minutes; of --races 30 to 70) is written to bench/, any other one to bench/ in the target
-folder; what is measured so far stands there in so-far.md.
+A whole run (45 minutes; of --races 30 to 70; of --mpi 5) is written to bench/, any other one to bench/
+in the target folder; what is measured so far stands there in so-far.md.
 ";
 
 const RUNS: usize = 10;
 const RUNS_QUICK: usize = 3;
+/// The fewest runs that give a median a 95 % interval.
+const RUNS_MPI: usize = 6;
 
 /// Of what.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -32,10 +39,19 @@ pub(super) enum Subject {
     Kernels,
     /// Recordings of the environment.
     Environment,
+    /// Recordings and replays of MPI jobs.
+    Mpi,
     /// The race detector.
     Races,
     /// What a detector would store that keeps segments.
     Segments,
+}
+
+impl Subject {
+    /// The number of runs in a whole benchmark.
+    fn runs(self) -> usize {
+        if self == Self::Mpi { RUNS_MPI } else { RUNS }
+    }
 }
 
 /// What to measure.
@@ -53,6 +69,8 @@ pub(super) struct Options {
     pub(super) only: Option<String>,
     /// Of what.
     pub(super) subject: Subject,
+    /// A binary to measure instead of the release build.
+    pub(super) relive: Option<PathBuf>,
     /// The arguments, to be told with the figures.
     pub(super) given: String,
 }
@@ -68,6 +86,7 @@ impl Options {
             runs: RUNS,
             only: None,
             subject: Subject::Kernels,
+            relive: None,
             given: args.join(" "),
         };
         let mut args = args.iter();
@@ -80,6 +99,8 @@ impl Options {
                     threads = Some(value()?.split(',').map(|n| number(arg, n)).collect::<Result<Vec<_>, _>>()?);
                 }
                 "--environment" => options.subject = Subject::Environment,
+                "--mpi" => options.subject = Subject::Mpi,
+                "--relive" => options.relive = Some(value()?.into()),
                 "--races" => options.subject = Subject::Races,
                 "--segments" => options.subject = Subject::Segments,
                 "--runs" => runs = Some(number(arg, value()?)?),
@@ -87,6 +108,7 @@ impl Options {
                 _ => return Err(format!("unknown argument `{arg}`")),
             }
         }
+        options.runs = options.subject.runs();
         if options.quick {
             (options.threads, options.runs) = (vec![2], RUNS_QUICK);
         }
@@ -105,7 +127,7 @@ impl Options {
 
     /// Whether the figures may stand for the project.
     pub(super) fn is_whole(&self) -> bool {
-        !self.quick && !self.small && self.only.is_none() && self.runs >= RUNS
+        !self.quick && !self.small && self.only.is_none() && self.relive.is_none() && self.runs >= self.subject.runs()
     }
 }
 
@@ -114,8 +136,11 @@ fn number(name: &str, text: &str) -> Result<usize, String> {
 }
 
 fn known(name: &str, subject: Subject) -> Result<(), String> {
-    let of_races = matches!(subject, Subject::Races | Subject::Segments);
-    let names: Vec<&str> = if of_races { races::names().collect() } else { kernels::NAMES.to_vec() };
+    let names: Vec<&str> = match subject {
+        Subject::Races | Subject::Segments => races::names().collect(),
+        Subject::Mpi => mpi::PARTS.to_vec(),
+        Subject::Kernels | Subject::Environment => kernels::NAMES.to_vec(),
+    };
     if names.contains(&name) {
         return Ok(());
     }
@@ -141,7 +166,8 @@ mod tests {
     fn only_a_whole_run_is_whole() {
         assert!(parse("").expect("valid").is_whole());
         assert!(parse("--runs 12").expect("valid").is_whole());
-        for part in ["--quick", "--small", "--runs 9", "--only fft"] {
+        assert!(parse("--mpi").expect("valid").is_whole());
+        for part in ["--quick", "--small", "--runs 9", "--only fft", "--relive old", "--mpi --runs 5"] {
             assert!(!parse(part).expect("valid").is_whole(), "{part}");
         }
     }
@@ -149,6 +175,7 @@ mod tests {
     #[test]
     fn the_kernels_depend_on_what_is_measured() {
         assert!(parse("--only hash").is_err());
+        assert!(parse("--only halo --mpi").is_ok() && parse("--only fft --mpi").is_err());
         assert!(parse("--only hash --races").is_ok_and(|options| options.given == "--only hash --races"));
     }
 

@@ -1,0 +1,103 @@
+//! `cargo xtask bench --mpi`: what recording and replaying an MPI job costs, on Debian's Open MPI and MPICH.
+//!
+//! All times are wall times of the whole command, launcher included, because a replayed program reads the recorded
+//! clocks. A measurement that fails is reported and does not stop the others.
+
+mod calls;
+mod job;
+mod memory;
+mod tables;
+mod workloads;
+
+use super::machine::Machine;
+use super::{Options, Place};
+use job::{IMPLEMENTATIONS, Implementation, Job};
+use std::error::Error;
+use std::fs;
+use std::path::Path;
+
+/// The parts that `--only` can select.
+pub(super) const PARTS: [&str; 6] = ["master_worker", "particles", "halo", "receives", "polls", "memory"];
+
+/// One measurement on one implementation.
+#[derive(serde::Serialize)]
+struct Row<T> {
+    implementation: &'static str,
+    case: &'static str,
+    figures: T,
+}
+
+/// Everything that was measured.
+#[derive(Default, serde::Serialize)]
+struct Results {
+    workloads: Vec<Row<workloads::Rounds>>,
+    receives: Vec<Row<calls::Receives>>,
+    polls: Vec<Row<calls::Polls>>,
+    memory: Vec<Row<memory::Growth>>,
+    failures: Vec<String>,
+}
+
+/// Measures the selected parts, prints the tables and writes them to `folder`.
+pub(super) fn run(place: &Place, options: &Options, machine: &Machine, folder: &Path) -> Result<(), Box<dyn Error>> {
+    let mut results = Results::default();
+    for implementation in &IMPLEMENTATIONS {
+        for part in PARTS.into_iter().filter(|part| options.only.as_ref().is_none_or(|only| only == part)) {
+            eprintln!("{}: {part}", implementation.name);
+            if let Err(failure) = measure(place, options, implementation, part, &mut results) {
+                results.failures.push(format!("{}, {part}: {failure}", implementation.name));
+            }
+            place.forget_trace();
+        }
+    }
+    for failure in &mut results.failures {
+        *failure = super::report::without_folders(failure);
+    }
+    let text = tables::markdown(&results, machine, options);
+    println!("{text}");
+    fs::create_dir_all(folder)?;
+    let file = |extension| folder.join(format!("{}-{}-mpi.{extension}", machine.date, machine.host));
+    let json = serde_json::json!({ "machine": machine, "results": results });
+    fs::write(file("json"), serde_json::to_string_pretty(&json)? + "\n")?;
+    fs::write(file("md"), text)?;
+    eprintln!("written to {}", file("md").display());
+    match results.failures.len() {
+        0 => Ok(()),
+        failures => Err(format!("bench: {failures} of the measurements failed, see above").into()),
+    }
+}
+
+/// Measures one of [`PARTS`] on one implementation and adds it to `results`.
+fn measure(
+    place: &Place,
+    options: &Options,
+    implementation: &'static Implementation,
+    part: &'static str,
+    results: &mut Results,
+) -> Result<(), String> {
+    let build = |source: &str| Job::build(place, implementation, source);
+    let implementation = implementation.name;
+    match part {
+        "receives" => {
+            let job = build("workloads/mpi/wildcard.c")?;
+            for (case, source) in [("wildcard", "any"), ("deterministic", "fixed")] {
+                let figures = calls::receives(&job, source, options)?;
+                results.receives.push(Row { implementation, case, figures });
+            }
+        }
+        "polls" => {
+            let figures = calls::polls(&build("guests/mpi/polls.c")?, options)?;
+            results.polls.push(Row { implementation, case: part, figures });
+        }
+        "memory" => {
+            let figures = memory::measure(&build("workloads/mpi/wildcard.c")?, options)?;
+            results.memory.push(Row { implementation, case: part, figures });
+        }
+        workload => {
+            let job = build(&format!("workloads/mpi/{workload}.c"))?;
+            let (figures, failures) = workloads::measure(&job, options)?;
+            results.workloads.push(Row { implementation, case: part, figures });
+            results.failures.extend(failures.iter().map(|failure| format!("{implementation}, {part}: {failure}")));
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,75 @@
+//! Times one MPI workload in every mode, in interleaved rounds.
+
+use super::job::{Job, Mode};
+use crate::bench::Options;
+
+/// The workloads' SCALE argument. At this scale the largest `--messages` trace, that of `halo`, has about 250 MB.
+const SCALE: &str = "1";
+const SCALE_SMALL: &str = "0.01";
+
+/// Rounds alternate between these orders, so that no mode always runs first. A replay follows its recording.
+const ORDERS: [[Mode; 4]; 2] = [
+    [Mode::Native, Mode::Record, Mode::Replay, Mode::Messages],
+    [Mode::Messages, Mode::Record, Mode::Replay, Mode::Native],
+];
+
+/// One value for each round. A mode that has failed is not run again, so its values still pair with the first rounds.
+#[derive(Default, serde::Serialize)]
+pub(super) struct Rounds {
+    pub(super) native_seconds: Vec<f64>,
+    pub(super) record_seconds: Vec<f64>,
+    pub(super) replay_seconds: Vec<f64>,
+    pub(super) messages_seconds: Vec<f64>,
+    /// The MPI logs of all ranks in the order trace.
+    pub(super) log_bytes: Vec<f64>,
+    /// All files of the `--messages` trace.
+    pub(super) messages_bytes: Vec<f64>,
+}
+
+/// Returns the figures, and a message for each mode that failed. A native run that fails is an error.
+pub(super) fn measure(job: &Job, options: &Options) -> Result<(Rounds, Vec<String>), String> {
+    let scale = if options.small { SCALE_SMALL } else { SCALE };
+    // An untimed run fills the page cache and gives the checksum that every mode must print.
+    let checksum = job.run(Mode::Native, &[scale])?.stdout;
+    let mut rounds = Rounds::default();
+    let (mut skipped, mut failures) = (Vec::new(), Vec::new());
+    for mode in ORDERS.into_iter().cycle().take(options.runs).flatten() {
+        if skipped.contains(&mode) {
+            continue;
+        }
+        let outcome = sample(job, mode, scale, &checksum, &mut rounds);
+        // Delete a trace as soon as possible, or writing it back to disk slows the next run.
+        if mode != Mode::Record {
+            job.delete_trace();
+        }
+        let Err(failure) = outcome else { continue };
+        match mode {
+            Mode::Native => return Err(failure),
+            Mode::Record => skipped.extend([Mode::Record, Mode::Replay]),
+            Mode::Replay | Mode::Messages => skipped.push(mode),
+        }
+        failures.push(failure);
+    }
+    Ok((rounds, failures))
+}
+
+/// Runs the job once, checks its output and adds its figures to `rounds`.
+fn sample(job: &Job, mode: Mode, scale: &str, checksum: &str, rounds: &mut Rounds) -> Result<(), String> {
+    let run = job.run(mode, &[scale])?;
+    if run.stdout != checksum {
+        return Err(format!("mode {mode:?} printed `{}` instead of `{}`", run.stdout.trim(), checksum.trim()));
+    }
+    match mode {
+        Mode::Native => rounds.native_seconds.push(run.seconds),
+        Mode::Record => {
+            rounds.log_bytes.push(job.stats()?.iter().map(|rank| rank.log_bytes as f64).sum());
+            rounds.record_seconds.push(run.seconds);
+        }
+        Mode::Replay => rounds.replay_seconds.push(run.seconds),
+        Mode::Messages => {
+            rounds.messages_bytes.push(job.trace_bytes()? as f64);
+            rounds.messages_seconds.push(run.seconds);
+        }
+    }
+    Ok(())
+}
