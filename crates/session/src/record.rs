@@ -12,7 +12,7 @@ use crate::known_code;
 use crate::launch::{self, Launch, Runtime};
 use crate::learnt::{Declared, Learnt};
 use crate::limits::{self, Limit, Limits, recording_now};
-use crate::mpi::Member;
+use crate::mpi::{Member, without_memory_hooks};
 use crate::program::Program;
 use crate::redact::{self, Pattern};
 use crate::service::Service;
@@ -28,6 +28,7 @@ use relive_trace::layout::{FileHeader, end};
 use relive_trace::manifest::{self, FileEntry, Level, Manifest, State, Text};
 use relive_trace::recording::inputs_name;
 use rustix::thread::{MembarrierQuery, membarrier_query};
+use std::ffi::OsString;
 use std::fs::File;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
@@ -182,7 +183,8 @@ fn record_as(
     let RecordOptions { program, runtime, folder, level, limits, .. } = *options;
     let trace_error = |cause| RecordError::Trace { path: folder.to_owned(), cause };
     let held = Held::new().map_err(RecordError::Session)?;
-    let mut manifest = begin_manifest(options)?;
+    let variables = (member.is_some() && options.environment).then(|| without_memory_hooks(launch::own_environment()));
+    let mut manifest = begin_manifest(options, variables.clone().unwrap_or_else(launch::own_environment))?;
     let declared = (level == Level::Atomics).then(|| Declared::of(runtime));
     let accesses = ordered(options, declared.as_ref());
     manifest.mpi = member.map(Member::described);
@@ -198,9 +200,9 @@ fn record_as(
     let handing = Handing::start(&shared, Series::Recorded, folder, runtime).ok();
     let control = shared.path();
     let chosen = manifest.start.as_ref().map(|chosen| Start::recorded(&runtime.starter, chosen));
-    let started = match launch(options, &control, &held, chosen) {
+    let started = match launch(options, variables.as_deref(), &control, &held, chosen) {
         // Where our own files may not be executed the kernel lays the program out.
-        Err(_) if manifest.start.take().is_some() => launch(options, &control, &held, None),
+        Err(_) if manifest.start.take().is_some() => launch(options, variables.as_deref(), &control, &held, None),
         started => started,
     };
     let started = started.map_err(|cause| RecordError::Start { path: program.path.clone(), cause })?;
@@ -251,6 +253,7 @@ fn flags_of(options: &RecordOptions<'_>) -> u32 {
 
 fn launch(
     options: &RecordOptions<'_>,
+    environment: Option<&[(OsString, OsString)]>,
     control: &Path,
     held: &Held,
     start: Option<Start<'_>>,
@@ -260,7 +263,7 @@ fn launch(
     let launch = Launch {
         path,
         command,
-        environment: None,
+        environment,
         folder: None,
         library,
         control,
@@ -277,13 +280,13 @@ pub(crate) fn common_flags() -> u32 {
     if membarrier_query().contains(both) { flag::MEMBARRIER } else { 0 }
 }
 
-fn begin_manifest(options: &RecordOptions<'_>) -> Result<Manifest, RecordError> {
+fn begin_manifest(options: &RecordOptions<'_>, variables: Vec<(OsString, OsString)>) -> Result<Manifest, RecordError> {
     let RecordOptions { program, version, redacted, .. } = *options;
     let own = binary::describe(&launch::absolute(&program.executable)).map_err(RecordError::Session)?;
     let command = program.command.iter().cloned().map(Text::from).collect();
     let folder = std::env::current_dir().map_err(RecordError::Folder)?;
     let mut manifest = Manifest::new(version, own, command, Text::from(folder));
-    let shown = launch::own_environment().into_iter().map(|(name, value)| {
+    let shown = variables.into_iter().map(|(name, value)| {
         let value = redact::redacted(redacted, &name, value);
         (Text::from(name), Text::from(value))
     });

@@ -191,23 +191,27 @@ impl Module {
         });
     }
 
-    /// Changes each address that the dynamic linker has already bound in this module, if `replacement` names another.
+    /// Changes what this module's references to symbols lead to, where `replacement` names another address. It gets the
+    /// symbol's name and the present address, which is not yet the symbol's if the reference is bound lazily.
     ///
     /// # Safety
     /// As for [`Module::replace_symbols`].
-    pub unsafe fn rebind(&self, replacement: impl Fn(usize) -> Option<usize>) {
+    pub unsafe fn rebind(&self, replacement: impl Fn(&CStr, usize) -> Option<usize>) {
         /// `R_X86_64_64`, `R_X86_64_GLOB_DAT` and `R_X86_64_JUMP_SLOT`.
         const BY_SYMBOL: [u32; 3] = [1, 6, 7];
+        let symbols = self.image.symbol_table().0;
         for (table, bytes) in [(tag::RELA, tag::RELASZ), (tag::JMPREL, tag::PLTRELSZ)] {
             let (Some(table), Some(bytes)) = (self.value(table), self.value(bytes)) else { continue };
             // The dynamic linker makes the address absolute if it can write the dynamic section.
             let table = if table < self.bias { table + self.bias } else { table };
             // SAFETY: the module's mapped relocations: offset, information and addend each.
             let relocations = unsafe { core::slice::from_raw_parts(table as *const [usize; 3], bytes / 24) };
-            for [offset, ..] in relocations.iter().filter(|[_, info, _]| BY_SYMBOL.contains(&(*info as u32))) {
+            for [offset, info, _] in relocations.iter().filter(|[_, info, _]| BY_SYMBOL.contains(&(*info as u32))) {
                 let slot = self.bias.wrapping_add(*offset) as *mut usize;
-                // SAFETY: the dynamic linker has written this word, so it is mapped.
-                if let Some(address) = replacement(unsafe { slot.read_unaligned() }) {
+                let symbol = (symbols as *const RawSymbol).wrapping_add(info >> 32);
+                // SAFETY: the dynamic linker has read this symbol and written this word, so both are mapped.
+                let (name, present) = unsafe { (self.string((*symbol).name as usize), slot.read_unaligned()) };
+                if let Some(address) = replacement(name, present) {
                     // SAFETY: as above, and it is writable now.
                     self.while_writable(slot.addr()..slot.addr() + 8, || unsafe { slot.write_unaligned(address) });
                 }
@@ -323,7 +327,7 @@ mod tests {
         unsafe {
             let switch = |from, to| {
                 libc.replace_symbols(|symbol| (symbol.name == c"getpagesize").then_some(to));
-                all[0].rebind(|bound| (bound == from).then_some(to));
+                all[0].rebind(|_, bound| (bound == from).then_some(to));
             };
             switch(real, other);
             let seen = (getpagesize(), next_symbol(c"getpagesize", None));

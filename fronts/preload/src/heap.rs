@@ -10,7 +10,7 @@ use crate::module::{self, Module};
 use crate::real::{self, errno, set_errno};
 use core::ffi::{CStr, c_int};
 use core::ptr::null_mut;
-use relive_rt::environment::heap;
+use relive_rt::environment::{self, heap};
 use relive_rt::report;
 use relive_sys::image::Image;
 use relive_sys::lookup::next_symbol;
@@ -120,7 +120,9 @@ unsafe extern "C" fn malloc(size: usize) -> *mut u8 {
 }
 
 unsafe extern "C" fn calloc(count: usize, size: usize) -> *mut u8 {
-    let Some(block) = count.checked_mul(size).and_then(heap::allocate) else { return no_memory() };
+    let allocate = || count.checked_mul(size).and_then(heap::allocate);
+    let block = if crate::mpi::sizes_depend_on_library() { environment::unseen(allocate) } else { allocate() };
+    let Some(block) = block else { return no_memory() };
     if !block.zero {
         // SAFETY: the block that was just given out is that large.
         unsafe { block.address.write_bytes(0, count * size) };

@@ -138,9 +138,13 @@ unsafe extern "C" fn step(call: *mut Running) -> usize {
     let section = call.subject.section;
     if call.state == 0 {
         call.state = 1;
-        call.own[INSIDE] = usize::from(call.subject.is_ordered());
+        // What the MPI library's constructors look up depends on its settings, so an order trace leaves that out.
+        let is_in_order_trace = !values::runs_constructors();
+        call.own[INSIDE] = usize::from(call.subject.is_ordered() && (is_in_order_trace || mpi::role().is_contained()));
         if call.own[INSIDE] != 0 {
-            guide::wait_and_announce(call.frame.place);
+            if is_in_order_trace {
+                guide::wait_and_announce(call.frame.place);
+            }
             section.enter(call.frame.place);
         }
         if call.subject.loads {
@@ -161,7 +165,9 @@ fn end(call: &Running) {
         mpi::modules_changed();
     }
     if call.own[INSIDE] != 0 {
-        guide::announce();
+        if !values::runs_constructors() {
+            guide::announce();
+        }
         call.subject.section.leave(call.frame.place);
     }
 }

@@ -12,7 +12,7 @@ use core::ffi::{CStr, c_int};
 use core::sync::atomic::{AtomicU8, Ordering};
 pub(crate) use environment::{put_variable, remove_variable, set_variable};
 use relive_rt::mpi::{self, Hooks};
-use relive_rt::opaque;
+use relive_rt::{opaque, thread};
 use relive_sys::trampoline::Frame;
 use relive_sys::{syscall, trampoline};
 
@@ -22,6 +22,13 @@ pub(crate) static HOOKS: Hooks = Hooks { keeping_libc_state };
 #[inline]
 pub(crate) fn is_absent_in_replay() -> bool {
     opaque::is_on() && mpi::role().is_contained()
+}
+
+/// Whether the calling thread is inside `pthread_create` in a self-contained trace. There libc allocates a table with an
+/// entry for each module that has thread-local variables, and the replay lacks the library's plug-ins.
+#[inline]
+pub(crate) fn sizes_depend_on_library() -> bool {
+    mpi::role().is_contained() && thread::current_if_known().is_some_and(|thread| !thread.newborn.is_null())
 }
 
 /// Runs `MPI_Init` or `MPI_Finalize`. Changes that the program can see are made afterwards, as if by the program.

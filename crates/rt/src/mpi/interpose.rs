@@ -21,6 +21,7 @@ use core::sync::atomic::{AtomicPtr, AtomicUsize, Ordering};
 use relive_mpi::Family;
 use relive_sys::loaded::{Module, Modules, Symbol};
 use relive_sys::lock::Lock;
+use relive_sys::lookup::next_symbol;
 use relive_sys::signal::is_own_code;
 use relive_sys::stubs::{self, Entered};
 
@@ -76,6 +77,9 @@ const SHARED_WITH_PROGRAMS: [&[u8]; 13] = [
     b"libgomp.so",
     b"libomp.so",
 ];
+
+/// Prefixes of the functions that the library calls directly, past the interceptors.
+const LOCKS: [&[u8]; 3] = [b"pthread_mutex_", b"pthread_rwlock_", b"pthread_spin_"];
 
 /// A module that was seen.
 #[derive(Debug)]
@@ -149,7 +153,7 @@ pub fn modules_changed() {
     // Inside the library a stub would only lead back to the real function.
     for module in all.iter().filter(|module| !is_library(module.range().start) && !is_own_code(module.range().start)) {
         // SAFETY: each stub calls the function that it replaces.
-        unsafe { module.rebind(|real| stubs.get(&real).copied()) };
+        unsafe { module.rebind(|_, real| stubs.get(&real).copied()) };
     }
 }
 
@@ -241,6 +245,11 @@ fn give_to_library(module: &Module, all: &[Module]) {
     if !KNOWN.lock().seen.iter_mut().find(|seen| seen.range == module.range()).is_some_and(mark) {
         return;
     }
+    // The library also takes locks outside MPI calls: in its constructors, and in its hooks on `mmap` and `brk`.
+    let is_lock = |name: &CStr| LOCKS.iter().any(|prefix| name.to_bytes().starts_with(prefix));
+    let real = |name: &CStr, _| is_lock(name).then(|| next_symbol(name, None)).filter(|&address| address != 0);
+    // SAFETY: the functions that the preloaded library's interceptors stand in front of.
+    unsafe { module.rebind(real) };
     let mut destructors = Vec::new();
     if role() != Role::ReplayContained {
         destructors.push(opaque::leave as *const () as usize);

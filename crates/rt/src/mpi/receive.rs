@@ -207,6 +207,10 @@ pub(super) unsafe fn blocking(call: &mut Call<'_>, at: Positions, carry_out: imp
     unsafe {
         let status = call.status(at[5] + 1, &mut own);
         let error = carry_out(call);
+        // The call may have been made as `MPI_Irecv`, whose status lacks these values in MPICH 4.
+        if error == 0 && pattern.source == call.library.abi.proc_null {
+            (&mut *call.library.fields(status))[..2].copy_from_slice(&[pattern.source, call.library.abi.any_tag]);
+        }
         pattern.matched(call.library, status, u64::MAX);
         if call.library.envelope(status).is_some() {
             Span::of(call, at[0], at[1], at[2]).received(call, status, error);

@@ -129,6 +129,16 @@ pub(crate) fn environment_for_replay(recorded: Vec<(OsString, OsString)>) -> Vec
     recorded.into_iter().filter(|(name, _)| !has_prefix(name, &LAUNCHERS)).chain(present).collect()
 }
 
+/// `environment` for a rank whose self-contained trace is recorded. The libraries must not hook `munmap` to cache
+/// registered memory: the runtime's heap makes its system calls past these hooks.
+pub(crate) fn without_memory_hooks(mut environment: Vec<(OsString, OsString)>) -> Vec<(OsString, OsString)> {
+    const SETTINGS: [(&str, &str); 3] =
+        [("UCX_MEM_EVENTS", "no"), ("OMPI_MCA_memory", "^patcher"), ("FI_MR_CACHE_MONITOR", "disabled")];
+    environment.retain(|(name, _)| !SETTINGS.iter().any(|(set, _)| name == set));
+    environment.extend(SETTINGS.map(|(name, value)| (name.into(), value.into())));
+    environment
+}
+
 /// How an executable is linked with MPI.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Linked {

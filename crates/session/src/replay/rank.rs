@@ -56,6 +56,7 @@ impl Replayer {
         let held = Held::new()?;
         let peers = Peers::new(options.trace, options.member, options.board, options.derives);
         let (arguments, environment) = (self.arguments(), mpi::environment_for_replay(self.environment()));
+        let environment = if options.derives { mpi::without_memory_hooks(environment) } else { environment };
         let folder = self.folder.join(format!("{DERIVING}{}", std::process::id()));
         let failed = |cause| ReplayError::Derive { folder: self.folder.clone(), cause };
         let derived = options.derives.then(|| self.begin_derived(&folder, &environment, options.version));
