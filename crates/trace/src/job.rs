@@ -9,9 +9,8 @@
 //! No rank needs a file of another rank. Ranks on several hosts may therefore write to local folders, which are joined
 //! by copying.
 
-use crate::error::{Fault, Problem, ReadError};
-use crate::layout::READABLE;
-use crate::manifest::{Outcome, Text, owners_file};
+use crate::error::{Fault, ReadError};
+use crate::manifest::{Outcome, Text, owners_file, parse_versioned};
 use serde::{Deserialize, Serialize};
 use std::fs;
 use std::io::{self, Write};
@@ -60,13 +59,10 @@ impl Job {
     /// # Errors
     /// As [`Job::read`].
     pub fn parse(bytes: &[u8], name: &Path) -> Result<Self, ReadError> {
-        let damaged = |why: String| ReadError::new(name, None, Fault::Manifest(why).into());
-        let job: Self = serde_json::from_slice(bytes).map_err(|error| damaged(error.to_string()))?;
-        if !READABLE.contains(&job.format) {
-            return Err(ReadError::new(name, None, Problem::Newer { found: job.format }));
-        }
+        let job: Self = parse_versioned(bytes, name)?;
         if !matches!(job.words.first(), Some(Some(_))) || !job.words.contains(&None) {
-            return Err(damaged("its command lacks the launcher or the program".to_owned()));
+            let fault = Fault::Manifest("its command lacks the launcher or the program".to_owned());
+            return Err(ReadError::new(name, None, fault.into()));
         }
         Ok(job)
     }
@@ -90,7 +86,9 @@ pub fn rank_folder(job: &Path, rank: u32) -> PathBuf {
 /// The ranks that have a folder in `job`, in ascending order.
 pub fn ranks_in(job: &Path) -> Vec<u32> {
     let names = fs::read_dir(job).into_iter().flatten().flatten().map(|entry| entry.file_name());
-    let mut ranks: Vec<u32> = names.filter_map(|name| name.to_str()?.strip_prefix(RANK_PREFIX)?.parse().ok()).collect();
+    // `parse` also accepts "02" and "+2", which `rank_folder` would not find.
+    let rank_of = |number: &str| number.parse().ok().filter(|rank: &u32| rank.to_string() == number);
+    let mut ranks: Vec<u32> = names.filter_map(|name| rank_of(name.to_str()?.strip_prefix(RANK_PREFIX)?)).collect();
     ranks.sort_unstable();
     ranks
 }

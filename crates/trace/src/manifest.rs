@@ -10,6 +10,7 @@ mod text;
 
 use crate::error::{Fault, Problem, ReadError};
 use crate::layout::{FORMAT_VERSION, READABLE};
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::fs::{self, File, Permissions};
 use std::io::{self, Read, Write};
@@ -230,6 +231,21 @@ struct Versioned {
     format: u32,
 }
 
+fn invalid_json(name: &Path, error: &serde_json::Error) -> ReadError {
+    let problem = if error.is_eof() { Problem::Truncated } else { Fault::Manifest(error.to_string()).into() };
+    ReadError::new(name, None, problem)
+}
+
+/// Parses a JSON file of a trace. Its member `format` is checked first, because a newer format may have other members.
+pub(crate) fn parse_versioned<T: DeserializeOwned>(bytes: &[u8], name: &Path) -> Result<T, ReadError> {
+    let invalid = |error| invalid_json(name, &error);
+    match serde_json::from_slice::<Versioned>(bytes).map_err(invalid)?.format {
+        version if READABLE.contains(&version) => serde_json::from_slice(bytes).map_err(invalid),
+        0 => Err(ReadError::new(name, None, Fault::Manifest("format 0".to_owned()).into())),
+        found => Err(ReadError::new(name, None, Problem::Newer { found })),
+    }
+}
+
 impl Manifest {
     /// An unfinished manifest: a recording of `program` starts.
     pub fn new(relive: &str, program: Binary, command: Vec<Text>, folder: Text) -> Self {
@@ -282,19 +298,9 @@ impl Manifest {
     /// # Errors
     /// As [`Manifest::read`].
     pub fn parse(bytes: &[u8], name: &Path) -> Result<Self, ReadError> {
-        let fail = |problem| Err(ReadError::new(name, None, problem));
-        let invalid = |error: serde_json::Error| match error.classify() {
-            serde_json::error::Category::Eof => ReadError::new(name, None, Problem::Truncated),
-            _ => ReadError::new(name, None, Fault::Manifest(error.to_string()).into()),
-        };
-        match serde_json::from_slice::<Versioned>(bytes).map_err(invalid)?.format {
-            version if READABLE.contains(&version) => {}
-            0 => return fail(Fault::Manifest("format 0".to_owned()).into()),
-            found => return fail(Problem::Newer { found }),
-        }
-        let manifest: Self = serde_json::from_slice(bytes).map_err(invalid)?;
-        if manifest.checksum != manifest.compute_checksum().map_err(invalid)? {
-            return fail(Fault::Checksum.into());
+        let manifest: Self = parse_versioned(bytes, name)?;
+        if manifest.checksum != manifest.compute_checksum().map_err(|error| invalid_json(name, &error))? {
+            return Err(ReadError::new(name, None, Fault::Checksum.into()));
         }
         Ok(manifest)
     }

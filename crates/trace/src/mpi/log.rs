@@ -102,7 +102,7 @@ pub fn write_plans<'a>(threads: impl Iterator<Item = &'a ThreadStream>) -> BTree
                     posts.entry(post.owner.unwrap_or(thread)).or_default().matches.push((post.number, envelope));
                 }
                 Entry::Cancelled(post) => {
-                    posts.entry(post.owner.unwrap_or(thread)).or_default().cancelled.push(post.number)
+                    posts.entry(post.owner.unwrap_or(thread)).or_default().cancelled.push(post.number);
                 }
                 _ => {}
             }
