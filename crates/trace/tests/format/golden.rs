@@ -1,7 +1,7 @@
 //! Recordings that earlier versions made, kept in the tree: every later version must
 //! read the same from them.
 //!
-//! `golden/v1.c` is the recorded program, `golden/record_v1.sh` records it. Versions 2 to 14
+//! `golden/v1.c` is the recorded program, `golden/record_v1.sh` records it. Versions 2 to 15
 //! are of the same program with its environment, those from 6 on at the level of atomics.
 
 use relive_trace::manifest::{Outcome, State, Text};
@@ -9,9 +9,9 @@ use relive_trace::recording::{End, Recording};
 use std::fmt::Write;
 use std::path::Path;
 
-const GOLDEN: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/golden");
+pub(crate) const GOLDEN: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/golden");
 
-fn describe(recording: &Recording) -> String {
+pub(crate) fn describe(recording: &Recording) -> String {
     let mut text = String::new();
     for p in recording.processes() {
         writeln!(text, "process {} main {} {:?} threads {:?}", p.index, p.main_thread, p.end, p.threads).unwrap();
@@ -112,6 +112,11 @@ fn a_recording_of_version_13_reads_as_ever() {
 #[test]
 fn a_recording_of_version_14_reads_as_ever() {
     check_environment("v14", 14);
+}
+
+#[test]
+fn a_recording_of_version_15_reads_as_ever() {
+    check_environment("v15", 15);
 }
 
 /// What is certain about the recorded program, whatever order its threads ran in.
