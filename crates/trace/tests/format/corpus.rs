@@ -19,7 +19,9 @@ fn each(target: &str, run: fn(&[u8])) {
 fn what_fuzzing_kept_does_no_harm() {
     each("data_file", fuzzed::data_file);
     each("derived_order", fuzzed::derived_order);
+    each("job", fuzzed::job);
     each("manifest", fuzzed::manifest);
+    each("mpi_log", fuzzed::mpi_log);
     each("opened", fuzzed::opened);
     each("packed_head", fuzzed::packed_head);
     each("packed_index", fuzzed::packed_index);

@@ -3,11 +3,14 @@
 //!
 //! Apart from the targets so that every test run repeats what fuzzing once found.
 
-use crate::writer::{FileWriter, ThreadWriter};
+use crate::writer::{FileWriter, ThreadWriter, encode_entries};
 use relive_order::Kind;
 use relive_trace::derived::{DERIVED_MAGIC, DerivedOrder};
+use relive_trace::job::Job;
 use relive_trace::layout::{FORMAT_VERSION, NONE};
 use relive_trace::manifest::{Binary, Manifest};
+use relive_trace::mpi::plan::Prepared;
+use relive_trace::mpi::{self, Log};
 use relive_trace::opened;
 use relive_trace::packed::{Head, Index};
 use relive_trace::plan_builder::PlanBuilder;
@@ -71,6 +74,32 @@ pub(crate) fn manifest(input: &[u8]) {
     manifest.format = FORMAT_VERSION;
     let json = manifest.to_json().expect("a manifest can be written");
     assert_eq!(Manifest::parse(json.as_bytes(), Path::new("fuzzed")).expect("what was written"), manifest);
+}
+
+/// A `job.json`: rejected, or it names a launcher and a program, and survives a round trip.
+pub(crate) fn job(input: &[u8]) {
+    let Ok(job) = Job::parse(input, Path::new("fuzzed")) else { return };
+    assert!(job.words[0].is_some() && job.words.contains(&None));
+    let json = serde_json::to_vec(&job).expect("a job can be written");
+    assert_eq!(Job::parse(&json, Path::new("fuzzed")).expect("what was written"), job);
+}
+
+/// An MPI log: rejected, or its entries survive a round trip, and its plan has the same head and entries.
+pub(crate) fn mpi_log(input: &[u8]) {
+    let Ok(log) = Log::parse(0, input.to_vec()) else { return };
+    let entries: Vec<_> = log.entries().collect();
+    let again =
+        Log::parse(0, [&log.head.to_bytes()[..], &encode_entries(&entries)].concat()).expect("what was written");
+    assert!(again.entries().eq(entries) && again.bytes() <= log.bytes());
+    assert_eq!((again.head, again.identity(), again.abort()), (log.head, log.identity(), log.abort()));
+
+    let mut file = FileWriter::new(0, 0);
+    ThreadWriter::new(&mut file, 0, (NONE, 0), 0);
+    file.mpi_log(0, input);
+    let file = DataFile::parse(&file.bytes(), Path::new("fuzzed"), Series::Recorded).expect("a file with a good log");
+    let plans = mpi::write_plans(file.threads.iter());
+    let prepared = Prepared::read(&plans[&0]).expect("the plan of a thread with a log");
+    assert_eq!((prepared.head, prepared.entries), (log.head, &input[mpi::HEAD_BYTES..]));
 }
 
 /// The list of files that images were started from: refused, or every file in it has a full path.

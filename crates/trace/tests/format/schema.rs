@@ -1,12 +1,17 @@
 //! `docs/trace-format.md` is the published schema: its tables are held against
 //! the structures, so that neither can change alone.
 
+use crate::mpi_entries::examples;
 use relive_order::Kind;
 use relive_order::hash::CHECK_INTERVAL;
 use relive_order::kind::Family;
 use relive_trace::derived::DERIVED_MAGIC;
+use relive_trace::job::Job;
 use relive_trace::layout::{self, ChunkHeader, FileHeader, end, stop};
-use relive_trace::record::{CALL_BYTES_MAX, Place, Print, Record, encode};
+use relive_trace::manifest::Rank;
+use relive_trace::mpi::entry::{BYTES_MAX, SERIES};
+use relive_trace::mpi::{Counter, Head};
+use relive_trace::record::{self, CALL_BYTES_MAX, Place, Print, Record, encode};
 use std::mem::offset_of;
 
 const DOCUMENT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/trace-format.md");
@@ -63,6 +68,11 @@ fn the_constants_are_as_published() {
     assert_eq!(value("chunk sizes"), layout::CHUNK_SIZES.map(|size| size.to_string()).join(", "));
     assert_eq!(value("events between check hashes"), CHECK_INTERVAL.to_string());
     assert_eq!(value("bytes of a call in a stream"), CALL_BYTES_MAX.to_string());
+    assert_eq!(value("bytes in an MPI entry"), BYTES_MAX.to_string());
+    assert_eq!(value("MPI number series"), SERIES.to_string());
+    assert_eq!(value("MPI log flag"), layout::MPI_LOG.to_string());
+    assert_eq!(value("MPI call"), format!("{:04X}", record::MPI));
+    assert_eq!(value("MPI callback"), format!("{:04X}", record::CALLBACK));
     assert_eq!(value("no thread"), format!("{:08X}", layout::NONE));
 }
 
@@ -120,4 +130,40 @@ fn the_record_tags_are_as_published() {
         let tag = format!("{:02X}", encode(99, record).as_bytes()[0]);
         assert_eq!((row[0].as_str(), row[1].as_str()), (tag.as_str(), name));
     }
+}
+
+#[test]
+fn the_head_of_an_mpi_log_is_as_published() {
+    let head = fields!(Head: started, finished, wildcards, tests_failed, tests_passed, polling);
+    check_structure("MPI log head", head, size_of::<Head>());
+    check_structure("MPI call counter", fields!(Counter: calls, hash, function), size_of::<Counter>());
+}
+
+#[test]
+fn the_codes_of_mpi_entries_are_as_published() {
+    let rows = table("MPI log entries");
+    assert_eq!(rows.len(), examples().len());
+    let mut unused: Vec<u8> = (0..=255).collect();
+    for (row, (name, _, bytes)) in rows.iter().zip(examples()) {
+        let (first, last) = row[0].split_once(" to ").unwrap_or((&row[0], &row[0]));
+        let [first, last] = [first, last].map(|code| u8::from_str_radix(code, 16).expect("a hexadecimal code"));
+        assert_eq!(row[1], name);
+        assert!((first..=last).contains(&bytes[0]), "{name}");
+        unused.retain(|code| !(first..=last).contains(code));
+    }
+    assert_eq!(unused, (0xC9..=0xCF).collect::<Vec<_>>());
+}
+
+#[test]
+fn the_members_of_a_job_and_a_rank_are_as_published() {
+    let published = |title| {
+        let mut names: Vec<_> = table(title).into_iter().map(|row| row[0].clone()).collect();
+        names.sort();
+        names
+    };
+    let members = |json: serde_json::Value| json.as_object().expect("an object").keys().cloned().collect::<Vec<_>>();
+    let job = Job::read(&std::path::Path::new(crate::golden::GOLDEN).join("job15")).unwrap();
+    assert_eq!(published("job.json"), members(serde_json::to_value(job).unwrap()));
+    let rank = Rank { rank: 0, size: 1, job: String::new(), derived: false, terminated: false };
+    assert_eq!(published("A rank's manifest"), members(serde_json::to_value(rank).unwrap()));
 }

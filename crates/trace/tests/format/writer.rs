@@ -7,8 +7,9 @@ use relive_order::{CheckHash, Kind, hash::CHECK_INTERVAL, stamp};
 use relive_trace::bytes::{write_chunk_header, write_file_header};
 use relive_trace::layout::{
     CHUNK_HEADER_BYTES, CHUNK_MAGIC, CHUNK_SIZES, ChunkHeader, FILE_HEADER_BYTES, FILE_MAGIC, FORMAT_VERSION,
-    FileHeader, NONE, THREAD_FINISHED, WINDOW_BYTES, end, stop,
+    FileHeader, MPI_LOG, NONE, THREAD_FINISHED, WINDOW_BYTES, end, stop,
 };
+use relive_trace::mpi::entry::{Context, ENTRY_BYTES_MAX, Entry};
 use relive_trace::record::{RECORD_BYTES_MAX, Record, encode};
 
 /// A data file in the making.
@@ -30,6 +31,38 @@ pub(crate) struct ThreadWriter {
     pub(crate) open: Vec<Record>,
     /// Children created.
     pub(crate) children: u32,
+}
+
+/// The bytes of an MPI log with these entries, without its head.
+pub(crate) fn encode_entries(entries: &[Entry<'_>]) -> Vec<u8> {
+    let (mut context, mut bytes) = (Context::START, Vec::new());
+    for entry in entries {
+        let mut room = [0; ENTRY_BYTES_MAX];
+        let length = context.encode(entry, &mut room);
+        bytes.extend_from_slice(&room[..length]);
+    }
+    bytes
+}
+
+/// The header of a thread's first chunk, before anything is written.
+fn first_header(thread: u32, parent: (u32, u32), start_clock: u64) -> ChunkHeader {
+    ChunkHeader {
+        magic: CHUNK_MAGIC,
+        size: CHUNK_SIZES[0],
+        thread,
+        sequence: 0,
+        used: 0,
+        hash: 0,
+        events: 0,
+        clock: start_clock,
+        run_kind: 0,
+        flags: 0,
+        run_result: 0,
+        run_count: 0,
+        parent: parent.0,
+        child_number: parent.1,
+        start_clock,
+    }
 }
 
 impl FileWriter {
@@ -64,6 +97,25 @@ impl FileWriter {
         bytes
     }
 
+    /// Appends the head and entries in `bytes` as the MPI log of `thread`, in as many chunks as they need.
+    pub(crate) fn mpi_log(&mut self, thread: u32, mut bytes: &[u8]) {
+        let mut sequence = 0;
+        while !bytes.is_empty() {
+            let room = (CHUNK_SIZES[(sequence as usize).min(3)] - CHUNK_HEADER_BYTES) as usize;
+            let (payload, rest) = bytes.split_at(room.min(bytes.len()));
+            self.mpi_chunk(thread, sequence, payload);
+            (bytes, sequence) = (rest, sequence + 1);
+        }
+    }
+
+    /// Appends one chunk of an MPI log.
+    pub(crate) fn mpi_chunk(&mut self, thread: u32, sequence: u32, payload: &[u8]) {
+        let (size, used) = (CHUNK_SIZES[(sequence as usize).min(3)], payload.len() as u32);
+        let header = ChunkHeader { size, sequence, used, flags: MPI_LOG, ..first_header(thread, (NONE, 0), 0) };
+        let at = self.allocate(&header) + CHUNK_HEADER_BYTES as usize;
+        self.bytes[at..at + payload.len()].copy_from_slice(payload);
+    }
+
     fn allocate(&mut self, header: &ChunkHeader) -> usize {
         let (size, window) = (header.size as usize, WINDOW_BYTES as usize);
         let mut at = self.bytes.len();
@@ -92,23 +144,7 @@ impl FileWriter {
 
 impl ThreadWriter {
     pub(crate) fn new(file: &mut FileWriter, thread: u32, parent: (u32, u32), start_clock: u64) -> Self {
-        let header = ChunkHeader {
-            magic: CHUNK_MAGIC,
-            size: CHUNK_SIZES[0],
-            thread,
-            sequence: 0,
-            used: 0,
-            hash: 0,
-            events: 0,
-            clock: start_clock,
-            run_kind: 0,
-            flags: 0,
-            run_result: 0,
-            run_count: 0,
-            parent: parent.0,
-            child_number: parent.1,
-            start_clock,
-        };
+        let header = first_header(thread, parent, start_clock);
         let at = file.allocate(&header);
         Self { header, at, stored: 0, oracle: Vec::new(), open: Vec::new(), children: 0 }
     }
