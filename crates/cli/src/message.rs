@@ -18,7 +18,8 @@ pub(crate) struct ExitWith {
 
 /// One `relive: …` line. A closed stderr is nobody's concern.
 pub(crate) fn say(line: impl Display) {
-    let _ = writeln!(std::io::stderr().lock(), "relive: {line}");
+    // In one write, because the ranks of a job share their standard error.
+    let _ = std::io::stderr().write_all(format!("relive: {line}\n").as_bytes());
 }
 
 /// The error as one line: the chain of causes is joined, line breaks are flattened.

@@ -6,7 +6,8 @@ pub(crate) mod record;
 pub(crate) mod replay;
 pub(crate) mod stats;
 
-use crate::pack;
+use crate::message::{self, ExitWith};
+use crate::{OWN_FAILURE, pack};
 use anyhow::{Context, Result, bail};
 use relive_session::mpi::{JobTrace, Member};
 use relive_trace::job;
@@ -25,13 +26,21 @@ fn fresh_name() -> String {
     format!("{:x}-{:x}", now.as_nanos(), std::process::id())
 }
 
-/// Lets rank 0 report an error first. All ranks usually meet the same one, and the launcher then kills the others.
-fn after_rank_0<T>(member: &Member, result: Result<T>) -> Result<T> {
-    const GRACE: Duration = Duration::from_secs(2);
-    if result.is_err() && member.rank != 0 {
-        std::thread::sleep(GRACE);
-    }
-    result
+/// Lets the first rank of a host report an error for all, because they usually meet the same one. Another rank waits, so
+/// that the launcher does not kill the first one before it has printed. It then prints only if the first one `has_started`.
+fn reported_once<T>(member: &Member, result: Result<T>, has_started: impl FnOnce() -> bool) -> Result<T> {
+    const GRACE: Duration = Duration::from_secs(1);
+    result.map_err(|error| {
+        let code = message::exit_code(&error).unwrap_or(OWN_FAILURE);
+        if !member.is_first_on_host() {
+            std::thread::sleep(GRACE);
+        }
+        if member.is_first_on_host() || has_started() {
+            message::error(&error);
+            Member::abort_job(code);
+        }
+        ExitWith { code, message: String::new() }.into()
+    })
 }
 
 /// Which trace of a rank a command needs.

@@ -260,17 +260,8 @@ fn launch(
 ) -> io::Result<launch::Started> {
     let RecordOptions { program, runtime, .. } = *options;
     let (path, command, library) = (&program.path, &program.command, &runtime.library);
-    let launch = Launch {
-        path,
-        command,
-        environment,
-        folder: None,
-        library,
-        control,
-        capture: false,
-        silent: false,
-        start,
-    };
+    let launch =
+        Launch { path, command, environment, folder: None, library, control, capture: false, silent: false, start };
     held.released(|| launch.start())
 }
 

@@ -72,11 +72,26 @@ fn look_up() -> LookUp {
 /// Whether libc says that the process has never had a second thread. Before glibc 2.32 it does not say.
 #[inline(always)]
 pub fn is_single_threaded() -> bool {
-    let flag: *const u8;
-    // SAFETY: the loader leaves null or the flag's address there; only the one thread writes it, before it makes another.
+    let flag = single_threaded_flag();
+    // SAFETY: null or libc's flag; only the one thread writes it, before it makes another.
+    !flag.is_null() && unsafe { flag.read_volatile() } != 0
+}
+
+/// Makes libc say from now on that the process may have several threads, as `pthread_create` does.
+pub fn end_single_threaded() {
+    if is_single_threaded() {
+        // SAFETY: libc's flag, which the only thread writes.
+        unsafe { single_threaded_flag().write_volatile(0) };
+    }
+}
+
+#[inline(always)]
+fn single_threaded_flag() -> *mut u8 {
+    let flag: *mut u8;
+    // SAFETY: the loader leaves null or the flag's address there.
     unsafe {
         core::arch::asm!(".weak __libc_single_threaded", "mov {}, [rip + __libc_single_threaded@GOTPCREL]",
             out(reg) flag, options(nostack, pure, nomem, preserves_flags));
-        !flag.is_null() && flag.read_volatile() != 0
     }
+    flag
 }

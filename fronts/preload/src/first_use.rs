@@ -23,7 +23,7 @@ use relive_rt::{Mode, environment, mode};
 use relive_sys::trampoline::Frame;
 use relive_trace::layout::MODULES_SINCE;
 
-pub(crate) use settled::settle_before_threads;
+pub(crate) use settled::{settle_before_mpi, settle_before_threads};
 
 static TIME_ZONE: Section = Section::new(Internal::Locale);
 static LOCALES: Section = Section::new(Internal::Locale);

@@ -5,7 +5,7 @@
 //! the real call inside. libc's own lock can't be held around event and call; one
 //! of ours is, while recording.
 
-use crate::mpi::{is_absent_in_replay, put_variable, remove_variable, set_variable};
+use crate::mpi::{draw_random, is_absent_in_replay, put_variable, remove_variable, seed_random, set_variable};
 use crate::real::{Object, real as declare};
 use core::ffi::{CStr, c_char, c_int, c_long, c_uint};
 use core::sync::atomic::{AtomicU32, Ordering};
@@ -139,6 +139,7 @@ macro_rules! calls {
 
             unsafe extern "C" fn $front($($arg: $ty,)* place: usize) $(-> $ret)? {
                 $(if $when {
+                    #[allow(unused_unsafe, reason = "some replacements take pointers")]
                     // SAFETY: the caller keeps the function's contract.
                     return unsafe { $instead };
                 })?
@@ -167,10 +168,10 @@ type Text = *const c_char;
 // Handlers and destructors that the MPI library registers would run as the program's code. The destructors of its keys only
 // free memory, and a fork child must not use MPI.
 calls! {
-    rand, 0, RANDOM, c"rand", rand_front() -> c_int;
-    srand, 1, RANDOM, c"srand", srand_front(seed: c_uint);
-    random, 0, RANDOM, c"random", random_front() -> c_long;
-    srandom, 1, RANDOM, c"srandom", srandom_front(seed: c_uint);
+    rand, 0, RANDOM, c"rand", rand_front() -> c_int, opaque::is_on() => draw_random();
+    srand, 1, RANDOM, c"srand", srand_front(seed: c_uint), opaque::is_on() => seed_random(seed);
+    random, 0, RANDOM, c"random", random_front() -> c_long, opaque::is_on() => draw_random().into();
+    srandom, 1, RANDOM, c"srandom", srandom_front(seed: c_uint), opaque::is_on() => seed_random(seed);
     initstate, 3, RANDOM, c"initstate", initstate_front(seed: c_uint, state: Object, size: usize) -> Object;
     setstate, 1, RANDOM, c"setstate", setstate_front(state: Object) -> Object;
 

@@ -3,13 +3,13 @@
 
 mod environment;
 
-use crate::first_use::settle_before_threads;
+use crate::first_use::settle_before_mpi;
 use crate::real::{Object, Real, look_up_all};
 use crate::threads::stack::load_unwinder;
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 use core::ffi::{CStr, c_int};
-use core::sync::atomic::{AtomicU8, Ordering};
+use core::sync::atomic::{AtomicU8, AtomicU32, Ordering};
 pub(crate) use environment::{put_variable, remove_variable, set_variable};
 use relive_rt::mpi::{self, Hooks};
 use relive_rt::{opaque, thread};
@@ -33,8 +33,7 @@ pub(crate) fn sizes_depend_on_library() -> bool {
 
 /// Runs `MPI_Init` or `MPI_Finalize`. Changes that the program can see are made afterwards, as if by the program.
 fn keeping_libc_state(call: &mut dyn FnMut()) {
-    // Otherwise the library would be the first to need these, and in a replay the program.
-    settle_before_threads();
+    settle_before_mpi();
     look_up_all();
     load_unwinder();
     let before = environment::current();
@@ -50,6 +49,18 @@ fn keeping_libc_state(call: &mut dyn FnMut()) {
         unsafe { core::mem::transmute::<usize, SetVBuf>(SETVBUF.address())(stream, 0, mode.into(), 0) };
     }
     environment::apply(variables);
+}
+
+static RANDOM: AtomicU32 = AtomicU32::new(1);
+
+/// `srand` for the library, which must not change the sequence that the program draws.
+pub(crate) fn seed_random(seed: u32) {
+    RANDOM.store(seed, Ordering::Relaxed);
+}
+
+/// `rand` for the library.
+pub(crate) fn draw_random() -> c_int {
+    (relive_trace::mpi::mix(RANDOM.fetch_add(1, Ordering::Relaxed), 0) >> 1) as c_int
 }
 
 const UNCHANGED: u8 = u8::MAX;

@@ -1,6 +1,6 @@
 //! `relive record` of an MPI job.
 
-use super::{after_rank_0, fresh_name, own_command};
+use super::{fresh_name, own_command, reported_once};
 use crate::args::{Level, RecordArgs};
 use crate::record::{create_named, record_into, with_exit_code};
 use crate::{message, output};
@@ -9,17 +9,23 @@ use relive_session::mpi::{JobTrace, Launcher, Linked, Member, Output, create_ran
 use relive_session::program::Program;
 use relive_session::store::Store;
 use relive_session::supervise::Outcome;
-use relive_trace::{job, manifest};
+use relive_trace::job;
+use relive_trace::manifest::{self, Manifest};
 use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::OsStrExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
 /// Records a job or one of its ranks, and returns the exit status; `None` if the command has nothing to do with MPI jobs.
 pub(crate) fn run(options: &RecordArgs) -> Result<Option<u8>> {
     if let Some(member) = Member::from_environment() {
         let member = Member { job: options.job.clone().unwrap_or(member.job), ..member };
-        return after_rank_0(&member, rank(options, &member)).map(Some);
+        let is_of_job =
+            |folder: PathBuf| Manifest::read(&folder).is_ok_and(|it| it.mpi.is_some_and(|it| it.job == member.job));
+        let has_rank =
+            |folder: &Path| job::ranks_in(folder).into_iter().any(|rank| is_of_job(job::rank_folder(folder, rank)));
+        let has_started = || options.output.as_deref().is_none_or(has_rank);
+        return reported_once(&member, rank(options, &member), has_started).map(Some);
     }
     if options.job.is_some() {
         bail!("record the job: the launcher does not tell its processes their ranks; use that of Open MPI or MPICH");

@@ -1,7 +1,7 @@
 //! `relive replay` of an MPI job.
 
 use super::stats::first_failure;
-use super::{after_rank_0, fresh_name, own_command};
+use super::{fresh_name, own_command, reported_once};
 use crate::args::ReplayArgs;
 use crate::message::{self, ExitWith};
 use crate::{OWN_FAILURE, embedded, replay};
@@ -38,7 +38,7 @@ pub(crate) fn run(folder: &Path, options: &ReplayArgs) -> Result<u8> {
             options.rank.map(|rank| trace.rank_folder(rank)).transpose()?;
             Ok(trace)
         });
-        return under_launcher(&after_rank_0(&member, opened)?, &member, options);
+        return under_launcher(&reported_once(&member, opened, || false)?, &member, options);
     }
     let (trace, how) = (JobTrace::open(folder)?, Deriving::of(options));
     if let Some(rank) = options.rank {
@@ -157,8 +157,8 @@ fn judge(trace: &JobTrace, board: &Board, ran: &Ran) -> Result<()> {
     if let Some(signal) = ran.interrupted {
         return end(SIGNAL_BASE + signal as u8);
     }
+    ran.errors.lines().filter_map(|line| line.strip_prefix("relive: ")).for_each(message::say);
     if board.has_failed() || status == OWN_FAILURE && trace.exit_status() != OWN_FAILURE {
-        ran.errors.lines().filter_map(|line| line.strip_prefix("relive: ")).for_each(message::say);
         return end(OWN_FAILURE);
     }
     // If a rank failed inside the library, the library has the launcher kill the other ranks at once.

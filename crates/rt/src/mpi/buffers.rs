@@ -116,7 +116,13 @@ impl Span {
         unsafe {
             if layout.is_contiguous() {
                 let start = self.address.wrapping_add_signed(layout.hull.0);
-                return log::add_data(length.chain(sample(start, elements * layout.size, SAMPLED_WORDS)));
+                let bytes = elements * layout.size;
+                // Programs send structs as bytes. One that can have padding has at least two members, one of them aligned.
+                if layout.is_bytes && bytes >= 8 && bytes.is_multiple_of(4) {
+                    log::add_data(length);
+                    return log::add_untyped_data(sample(start, bytes, SAMPLED_WORDS));
+                }
+                return log::add_data(length.chain(sample(start, bytes, SAMPLED_WORDS)));
             }
             let words = spread(elements, SAMPLED_ELEMENTS).flat_map(|element| {
                 let start = self.address.wrapping_add_signed(element as isize * layout.extent);

@@ -27,12 +27,14 @@ pub(super) struct Layout {
     pub(super) extent: isize,
     /// From the first to the last byte of data.
     pub(super) hull: Block,
+    /// It has no gaps and consists of single bytes, as `MPI_BYTE`, `MPI_CHAR` and `MPI_PACKED` do.
+    pub(super) is_bytes: bool,
     /// The blocks, unless the hull has no gaps. Empty if they are not known; then the hull stands for them.
     gaps: Option<Arc<[Block]>>,
 }
 
 impl Layout {
-    pub(super) const EMPTY: Self = Self { size: 0, extent: 0, hull: (0, 0), gaps: None };
+    pub(super) const EMPTY: Self = Self { size: 0, extent: 0, hull: (0, 0), is_bytes: false, gaps: None };
 
     /// The blocks that hold its data and nothing else; none if they are not known.
     pub(super) fn exact_blocks(&self) -> &[Block] {
@@ -103,12 +105,13 @@ pub(super) unsafe fn measure(library: &Library, datatype: usize) -> Layout {
 unsafe fn decode(library: &Library, datatype: usize, most: usize) -> Layout {
     // SAFETY: the caller passes a valid handle.
     let mut layout = unsafe { measure(library, datatype) };
+    // SAFETY: as above.
+    let constructor = unsafe { Constructor::of(library, datatype, most) };
     if layout.size == layout.hull.1 {
+        layout.is_bytes = constructor.map_or(layout.size == 1, |it| it.children.iter().any(|child| child.is_bytes));
         return layout;
     }
-    // SAFETY: as above.
-    let blocks =
-        unsafe { Constructor::of(library, datatype, most) }.and_then(|constructor| constructor.blocks(library, most));
+    let blocks = constructor.and_then(|constructor| constructor.blocks(library, most));
     layout.gaps = Some(blocks.unwrap_or_default().into());
     layout
 }

@@ -6,7 +6,7 @@ use crate::report::{self, Met};
 use crate::{runtime, thread};
 use alloc::format;
 use core::fmt::{self, Display};
-use core::sync::atomic::{AtomicU32, Ordering};
+use core::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use relive_mpi::{Class, Scope};
 use relive_sys::syscall;
 use relive_trace::control::cause;
@@ -126,6 +126,19 @@ pub(super) fn other_data((verified, number): (u64, u64), function: u32, pc: usiz
             "one of the MPI calls {first} to {number} received other data than recorded; call {number} is {name}"
         ),
     )
+}
+
+/// Only messages of plain bytes differ. Says so once, and returns.
+#[cold]
+pub(super) fn warn_of_other_bytes((verified, number): (u64, u64)) {
+    static HAS_WARNED: AtomicBool = AtomicBool::new(false);
+    if !HAS_WARNED.swap(true, Ordering::Relaxed) {
+        let (rank, first) = (runtime::session().rank.number.load(Ordering::Relaxed), (verified + 1).min(number));
+        report::line(format_args!(
+            "rank {rank} received other bytes than recorded in its MPI calls {first} to {number}; they were sent as \
+             MPI_BYTE or MPI_CHAR and may be padding, so the replay goes on"
+        ));
+    }
 }
 
 #[cold]

@@ -16,6 +16,9 @@ use relive_trace::mpi::entry::Entry;
 use relive_trace::mpi::{Counter, Envelope, Head, Signature, mix};
 use writer::Writer;
 
+/// The bits of a data checksum that cover messages of plain bytes. These may hold the padding of structs, which differs
+/// between runs, so a replay only warns if they differ. The other bits cover all other data, and all lengths.
+const UNTYPED: u32 = 0xFFFF;
 const FIRST_CHECKS: u64 = 32;
 const WILDCARDS_PER_CHECK: u64 = 256;
 
@@ -30,8 +33,9 @@ enum Direction {
 #[derive(Debug)]
 pub(super) struct Log {
     head: Head,
-    /// The hash of the data received so far, which enters the head when a call returns.
+    /// The hashes of the data received so far, which enter the head when a call returns: see [`UNTYPED`].
     data_hash: u32,
+    untyped_hash: u32,
     /// The number of the call that was checked last, and the number of wildcards by then.
     checked: (u64, u64),
     /// Non-blocking receives that were posted.
@@ -56,7 +60,7 @@ fn open() -> Log {
     let index = thread::current().index;
     let direction =
         if role().follows() { Direction::Follow(Reader::open(index)) } else { Direction::Write(Writer::open(index)) };
-    Log { head: Head::default(), data_hash: 0, checked: (0, 0), receives: 0, direction }
+    Log { head: Head::default(), data_hash: 0, untyped_hash: 0, checked: (0, 0), receives: 0, direction }
 }
 
 /// Counts a call that is entered. A replay does not return if the call differs, or if the recording ends before it.
@@ -90,11 +94,12 @@ pub(super) fn begin(call: Signature, pc: usize) -> Begun {
 #[inline]
 pub(super) fn finish(begun: Begun, function: u32, pc: usize) -> bool {
     let log = log();
-    log.head.finished = Counter { calls: log.head.finished.calls + 1, hash: log.data_hash, function };
+    let hash = log.data_hash & !UNTYPED | log.untyped_hash & UNTYPED;
+    log.head.finished = Counter { calls: log.head.finished.calls + 1, hash, function };
     match &mut log.direction {
         Direction::Write(writer) => {
             if begun.checked_after.is_some() {
-                writer.append(&Entry::Data(log.data_hash));
+                writer.append(&Entry::Data(hash));
             }
             writer.finished(log.head.finished);
             false
@@ -108,6 +113,13 @@ pub(super) fn finish(begun: Begun, function: u32, pc: usize) -> bool {
 pub(super) fn add_data(words: impl Iterator<Item = u64>) {
     let log = log();
     log.data_hash = words.fold(log.data_hash, mix);
+}
+
+/// The same for a message of plain bytes.
+#[inline]
+pub(super) fn add_untyped_data(words: impl Iterator<Item = u64>) {
+    let log = log();
+    log.untyped_hash = words.fold(log.untyped_hash, mix);
 }
 
 /// Numbers a wildcard post. In a replay, also returns the message that it matched, if the recording knows.

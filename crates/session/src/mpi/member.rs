@@ -4,13 +4,15 @@ use crate::{launch, processes};
 use object::read::elf::{Dyn, ElfFile64};
 use object::{LittleEndian, Object, ObjectSymbol, ReadCache, elf};
 use relive_trace::manifest::Rank;
-use rustix::process::getppid;
+use rustix::net::{SendFlags, send};
+use rustix::process::{PidfdFlags, PidfdGetfdFlags, getpid, getppid, pidfd_getfd, pidfd_open};
 use rustix::thread::sched_getaffinity;
 use std::env;
 use std::ffi::{OsStr, OsString};
 use std::fs::{self, File};
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
+use std::time::Duration;
 
 /// The variables for the rank and the number of ranks: Open MPI's, Hydra's and PMI-2's, and PMIx's under Slurm.
 const PLACES: [[&str; 2]; 3] =
@@ -63,6 +65,26 @@ impl Member {
             return None;
         }
         Some(Self { rank, size, job: job_name(parent).unwrap_or_default() })
+    }
+
+    /// Whether no rank on this host has a lower number, as far as the launcher says.
+    pub fn is_first_on_host(&self) -> bool {
+        let local = ["OMPI_COMM_WORLD_LOCAL_RANK", "MPI_LOCALRANKID", "SLURM_LOCALID"].into_iter().find_map(number);
+        self.rank == 0 || local == Some(0)
+    }
+
+    /// Asks Hydra to end the job. It does not when a rank exits before `MPI_Init`, so the others would wait there for ever.
+    pub fn abort_job(code: u8) {
+        /// Hydra drops the output that it has not yet forwarded.
+        const FORWARDING: Duration = Duration::from_millis(200);
+        let connection = || {
+            let own = pidfd_open(getpid(), PidfdFlags::empty()).ok()?;
+            pidfd_getfd(own, number("PMI_FD")?.try_into().ok()?, PidfdGetfdFlags::empty()).ok()
+        };
+        if let Some(connection) = connection() {
+            std::thread::sleep(FORWARDING);
+            let _ = send(connection, format!("cmd=abort exitcode={code}\n").as_bytes(), SendFlags::NOSIGNAL);
+        }
     }
 
     /// A name for the [`super::Board`] of this run. Launchers reuse the names of their jobs, so the time at which the

@@ -38,8 +38,9 @@ impl Scene<'_> {
     pub(crate) fn deadlocked(mut self, thread: u32, ranks: impl Iterator<Item = String>) -> Report {
         let (slot, (made, total)) = (&self.shared.turns()[thread as usize], self.mpi_calls(thread));
         let (function, place) = (function_name(slot.mpi_function.load(Relaxed)), self.place(slot));
-        let what =
-            format!("MPI call {made} of {total}, {function}, returned in the recording, but now no rank can go on");
+        let what = format!(
+            "MPI call {made} of {total}, {function}, waits and no rank can go on, but the recording goes further"
+        );
         let mut report = self.finish(thread, &what, place, OTHER_CALLS.to_owned());
         report.stands.extend(ranks.take(RANKS_MAX));
         report

@@ -5,7 +5,7 @@
 //! messages belong to a locale, and are read when the first character is converted or
 //! the first message asked for. `qsort` asks for the size of memory once.
 
-use crate::real::real as declare;
+use crate::real::{Real, real as declare};
 use core::ffi::{c_char, c_int};
 use core::mem::MaybeUninit;
 use core::sync::atomic::{AtomicBool, Ordering};
@@ -79,6 +79,19 @@ pub(crate) fn settle_before_threads() {
     unsafe { real::sort(numbers.as_mut_ptr(), SORTED, size_of::<u64>(), equal) };
     own_locale();
     the_locale();
+}
+
+/// Before the MPI library starts, while a self-contained trace is recorded or replayed. Otherwise the library would be the
+/// first to use these parts of libc in the recording, and the program in the replay.
+pub(crate) fn settle_before_mpi() {
+    static GETPWUID: Real = Real::new(c"getpwuid", None);
+    settle_before_threads();
+    time_zone();
+    names();
+    let errno = crate::real::errno();
+    // SAFETY: libc's function has this signature. It allocates its buffer at the first call.
+    unsafe { core::mem::transmute::<usize, unsafe extern "C" fn(u32) -> usize>(GETPWUID.address())(0) };
+    crate::real::set_errno(errno);
 }
 
 /// Whose modules answer for which tables. One that is hardly ever asked for says it as well as any other.

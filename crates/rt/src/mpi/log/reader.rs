@@ -149,8 +149,12 @@ impl Reader {
 
 /// Compares the checksum of the data received so far. The calls after `calls.0` up to `calls.1` are not yet verified.
 fn compare_data(live: &Head, recorded: u32, calls: (u64, u64), pc: usize) {
-    let is_compared = runtime::session().rank.options.load(Ordering::Relaxed) & option::ANY_DATA == 0;
-    if live.finished.hash != recorded && is_compared {
+    let difference = live.finished.hash ^ recorded;
+    if difference == 0 || runtime::session().rank.options.load(Ordering::Relaxed) & option::ANY_DATA != 0 {
+        return;
+    }
+    if difference & !super::UNTYPED != 0 {
         divergence::other_data(calls, live.finished.function, pc);
     }
+    divergence::warn_of_other_bytes(calls);
 }
