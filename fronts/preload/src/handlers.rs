@@ -168,7 +168,7 @@ fn registered(
     register: impl Fn(usize, usize) -> c_int,
 ) -> c_int {
     if crate::mpi::is_absent_in_replay() {
-        // An entry in libc's list would change when the program's own registrations allocate.
+        crate::mpi::keep_exit_handler(function, argument);
         return 0;
     }
     let is_librarys = opaque::is_on() || mpi::is_library(function);

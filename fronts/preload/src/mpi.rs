@@ -13,6 +13,7 @@ use core::sync::atomic::{AtomicU8, AtomicU32, Ordering};
 pub(crate) use environment::{put_variable, remove_variable, set_variable};
 use relive_rt::mpi::{self, Hooks};
 use relive_rt::{opaque, thread};
+use relive_sys::lock::Lock;
 use relive_sys::trampoline::Frame;
 use relive_sys::{syscall, trampoline};
 
@@ -49,6 +50,31 @@ fn keeping_libc_state(call: &mut dyn FnMut()) {
         unsafe { core::mem::transmute::<usize, SetVBuf>(SETVBUF.address())(stream, 0, mode.into(), 0) };
     }
     environment::apply(variables);
+}
+
+/// The exit handlers that the library has registered while a self-contained trace is recorded, with their arguments. Entries
+/// in libc's list would change when the program's own registrations allocate.
+static EXIT_HANDLERS: Lock<Vec<(usize, usize, u32)>> = Lock::new(Vec::new());
+
+/// Registers an exit handler of the library for this process. MPICH says goodbye to its launcher in one.
+pub(crate) fn keep_exit_handler(function: usize, argument: usize) {
+    EXIT_HANDLERS.lock().push((function, argument, syscall::getpid()));
+}
+
+/// Runs these handlers, after the program's. Those of plug-ins that were unloaded are left out.
+pub(crate) fn run_exit_handlers() {
+    if !mpi::role().is_contained() {
+        return;
+    }
+    let handlers = core::mem::take(&mut *EXIT_HANDLERS.lock());
+    opaque::enter();
+    for &(function, argument, pid) in handlers.iter().rev() {
+        if pid == syscall::getpid() && mpi::is_library(function) {
+            // SAFETY: a function that was registered with this argument, in a module that is still loaded.
+            unsafe { core::mem::transmute::<usize, unsafe extern "C" fn(usize)>(function)(argument) };
+        }
+    }
+    opaque::leave();
 }
 
 static RANDOM: AtomicU32 = AtomicU32::new(1);

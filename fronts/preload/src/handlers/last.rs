@@ -52,6 +52,7 @@ pub(super) fn is_too_late() -> bool {
 trampoline!(private run_loaders, before_loaders, after);
 
 unsafe extern "C" fn before_loaders(frame: *mut Frame) -> usize {
+    crate::mpi::run_exit_handlers();
     let goes_on_in_order = in_exit() != Mode::Off && holds() && is_since(LAST_HANDLERS_SINCE);
     if goes_on_in_order {
         ENDING.store(own_id(), Relaxed);

@@ -1,0 +1,16 @@
+//! MPI jobs under Open MPI and MPICH: order traces, failures, ranks that replay alone, and bad input.
+
+#[path = "mpi/alone.rs"]
+mod alone;
+#[path = "mpi/bad_input.rs"]
+mod bad_input;
+#[path = "mpi/failures.rs"]
+mod failures;
+#[path = "mpi/launching.rs"]
+mod launching;
+#[path = "mpi/replays.rs"]
+mod replays;
+#[path = "mpi/site.rs"]
+mod site;
+#[path = "trial/timed.rs"]
+mod timed;

@@ -1,0 +1,43 @@
+//! One rank without its job: under gdb, under the race detector, and packed.
+
+use crate::site::{Mpi, Site, expect_message, for_both, line_of, messages, printed};
+
+fn a_crashed_rank_is_debugged_alone(mpi: Mpi) {
+    let site = Site::with_guest(mpi, "mpi/failures.c");
+    let recorded = site.run("relive record -o T -- $MPIRUN -n 3 ./guest segv").expect_code(139);
+    let ticket = printed(&recorded).rsplit("ticket=").next().expect("a ticket").to_owned();
+    let commands = "--gdb-command run --gdb-command bt --gdb-command 'print ticket'";
+    let debugged = site.run(&format!("relive replay --rank 1 --gdb --gdb-batch {commands} T"));
+    expect_message(&debugged, &["replaying the job once"]);
+    for part in ["SIGSEGV", "in fail_here", &format!("$1 = {ticket}\n")] {
+        assert!(debugged.text().contains(part), "no {part} in {}{}", debugged.text(), debugged.stderr);
+    }
+    // The derived trace is kept, and needs neither the launcher nor its peers.
+    let again = site.run("rm T/job.json; relive replay --rank 1 T").expect_code(139);
+    assert_eq!(messages(&again), ["killed by SIGSEGV, as recorded"]);
+    site.run("relive pack --rank 1 T && rm -r T guest").expect_code(0);
+    site.run("XDG_CACHE_HOME=$PWD/cache relive replay T-rank-1.relive").expect_code(139);
+}
+
+fn a_planted_race_is_found_in_its_rank(mpi: Mpi) {
+    let site = Site::with_guest(mpi, "mpi/race.c");
+    site.run("relive record -o T -- $MPIRUN -n 3 ./guest").expect_code(0);
+    let found = site.run("relive races --rank 1 T").expect_code(66).text();
+    let at = format!("race.c:{}", line_of("mpi/race.c", "/* race */"));
+    assert!(found.starts_with("1 data race\n") && found.contains("threads_started") && found.contains(&at), "{found}");
+    if crate::timed::long() {
+        site.run("relive races --rank 0 T").expect_code(0);
+    }
+}
+
+for_both!(a_crashed_rank_is_debugged_alone, a_planted_race_is_found_in_its_rank);
+
+#[test]
+fn a_self_contained_rank_needs_no_input_file() {
+    let site = Site::with_guest(Mpi::OpenMpi, "mpi/diverges.c");
+    let recorded =
+        site.run("echo data > word; $MPIRUN -n 3 relive record --messages -o T -- ./guest word").expect_code(0);
+    assert_eq!(site.stats("T")["kind"], "self-contained");
+    assert_eq!(site.run("rm word T/job.json; relive replay --rank 0 T").expect_code(0).text(), recorded.text());
+    site.run("relive replay --rank 1 T").expect_code(0);
+}
