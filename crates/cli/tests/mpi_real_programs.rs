@@ -116,9 +116,11 @@ fn cube(dimensions: usize) -> String {
 
 fn check(case: &Case) {
     let Case { name, prepare, command, input, results, shows } = case;
-    let site = Site::new(Mpi::OpenMpi);
+    let site = Site::new(Mpi::Open);
     let files = [("pool.py", POOL), ("sum.frm", FORM), ("yes", "y\n"), ("grid.grf", &grid(24)), ("cube.ine", &cube(9))];
-    files.into_iter().for_each(|(file, text)| site.write(file, text));
+    for (file, text) in files {
+        site.write(file, text);
+    }
     let run = |line: &str| site.run(&format!("set -e; {prepare}; {line} < {input}; cat /dev/null {results}"));
     let recorded = run(&format!("relive record -o T -- $MPIRUN -n 4 {command}")).expect_code(0).text();
     assert!(recorded.contains(shows), "{name}: {recorded}");

@@ -34,7 +34,7 @@ for_both!(a_crashed_rank_is_debugged_alone, a_planted_race_is_found_in_its_rank)
 
 #[test]
 fn a_self_contained_rank_needs_no_input_file() {
-    let site = Site::with_guest(Mpi::OpenMpi, "mpi/diverges.c");
+    let site = Site::with_guest(Mpi::Open, "mpi/diverges.c");
     let recorded =
         site.run("echo data > word; $MPIRUN -n 3 relive record --messages -o T -- ./guest word").expect_code(0);
     assert_eq!(site.stats("T")["kind"], "self-contained");

@@ -26,7 +26,7 @@ fn a_job_of_several_programs_goes_into_the_store() {
 
 #[test]
 fn a_program_without_a_launcher_is_one_rank() {
-    let site = Site::with_guest(Mpi::OpenMpi, "mpi/bytes.c");
+    let site = Site::with_guest(Mpi::Open, "mpi/bytes.c");
     for (options, trace) in [("", "A"), ("--order-only", "B")] {
         // Without a rank 1 the program ends in the library's error handler.
         let recorded = site.run(&format!("relive record {options} -o {trace} -- ./guest word"));
@@ -37,7 +37,7 @@ fn a_program_without_a_launcher_is_one_rank() {
 
 #[test]
 fn ranks_on_two_hosts_write_to_local_folders_that_are_joined() {
-    let site = Site::with_guest(Mpi::OpenMpi, "mpi/receives.c");
+    let site = Site::with_guest(Mpi::Open, "mpi/receives.c");
     let on_two_hosts = |line: &str| site.run(&format!("\"$TESTS\"/mpi/two_hosts.sh {line}"));
     let launcher =
         "$MPIRUN --mca plm_rsh_agent $PWD/remote --mca pml ob1 --mca btl tcp,self --host 10.0.0.1:2,10.0.0.2:2 -n 4";

@@ -90,7 +90,7 @@ fn fortran(mpi: Mpi, compiler: &str, bindings: [&str; 2]) {
 
 #[test]
 fn fortran_with_open_mpi() {
-    fortran(Mpi::OpenMpi, "mpif90.openmpi", ["", "-DF08"]);
+    fortran(Mpi::Open, "mpif90.openmpi", ["", "-DF08"]);
 }
 
 #[test]
@@ -100,7 +100,7 @@ fn fortran_with_mpich() {
 
 #[test]
 fn mpi4py() {
-    check(&Site::new(Mpi::OpenMpi), "/usr/bin/python3 \"$GUESTS\"/mpi/workers.py");
+    check(&Site::new(Mpi::Open), "/usr/bin/python3 \"$GUESTS\"/mpi/workers.py");
 }
 
 #[test]

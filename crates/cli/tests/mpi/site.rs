@@ -13,10 +13,10 @@ pub(crate) const LIMIT: Duration = Duration::from_secs(240);
 /// An MPI implementation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Mpi {
-    OpenMpi,
+    Open,
     Mpich,
     /// These three come from `PyPI`, and are installed only for `RELIVE_LONG=1`.
-    OpenMpi5,
+    Open5,
     Mpich5,
     StandardAbi,
 }
@@ -29,7 +29,7 @@ impl Mpi {
     /// This one, and under `RELIVE_LONG=1` its newer relatives.
     pub(crate) fn with_newer(self) -> Vec<Self> {
         match self {
-            Self::OpenMpi if timed::long() => vec![self, Self::OpenMpi5],
+            Self::Open if timed::long() => vec![self, Self::Open5],
             Self::Mpich if timed::long() => vec![self, Self::Mpich5, Self::StandardAbi],
             _ => vec![self],
         }
@@ -37,9 +37,9 @@ impl Mpi {
 
     fn compiler(self) -> String {
         match self {
-            Self::OpenMpi => "mpicc.openmpi".to_owned(),
+            Self::Open => "mpicc.openmpi".to_owned(),
             Self::Mpich => "mpicc.mpich".to_owned(),
-            Self::OpenMpi5 => repository("target/mpi/openmpi/bin/mpicc"),
+            Self::Open5 => repository("target/mpi/openmpi/bin/mpicc"),
             Self::Mpich5 => repository("target/mpi/mpich/bin/mpicc"),
             Self::StandardAbi => repository("target/mpi/mpich/bin/mpicc_abi"),
         }
@@ -48,9 +48,9 @@ impl Mpi {
     fn launcher(self) -> String {
         const OPTIONS: &str = "--allow-run-as-root --oversubscribe";
         match self {
-            Self::OpenMpi => format!("mpirun.openmpi {OPTIONS}"),
+            Self::Open => format!("mpirun.openmpi {OPTIONS}"),
             Self::Mpich => "mpiexec.mpich".to_owned(),
-            Self::OpenMpi5 => format!("{} {OPTIONS}", repository("target/mpi/openmpi/bin/mpirun")),
+            Self::Open5 => format!("{} {OPTIONS}", repository("target/mpi/openmpi/bin/mpirun")),
             Self::Mpich5 | Self::StandardAbi => repository("target/mpi/mpich/bin/mpiexec"),
         }
     }
@@ -137,7 +137,7 @@ macro_rules! for_both {
         mod $name {
             #[test]
             fn open_mpi() {
-                $crate::site::Mpi::OpenMpi.with_newer().into_iter().for_each(super::$name);
+                $crate::site::Mpi::Open.with_newer().into_iter().for_each(super::$name);
             }
 
             #[test]

@@ -204,13 +204,17 @@ unsafe fn wait_for_all(call: &Call<'_>, set: &Set) -> i32 {
     let (count, statuses) = (call.word(0), set.status(call, 0));
     // SAFETY: the program's array, which holds its own handles again when the call returns.
     unsafe {
-        substitutes.iter().for_each(|&(address, _, substitute)| library.write_handle(address, substitute));
+        for &(address, _, substitute) in &substitutes {
+            library.write_handle(address, substitute);
+        }
         let error = if library::yields() {
             library::poll(|flag| library.call(Helper::Testall, [count, set.array, flag, statuses]))
         } else {
             library.call(Helper::Waitall, [count, set.array, statuses])
         };
-        substitutes.iter().for_each(|&(address, handle, _)| library.write_handle(address, handle));
+        for &(address, handle, _) in &substitutes {
+            library.write_handle(address, handle);
+        }
         if let Some(flag) = call.target.flag() {
             *call.pointer::<i32>(flag) = 1;
         }

@@ -87,7 +87,7 @@ pub(super) unsafe fn store(call: &mut Call<'_>, result: usize) {
     unsafe {
         if ranges.len() > SEPARATE_RANGES_MAX {
             ranges.drain(..).for_each(|range| {
-                head.extend_from_slice(core::slice::from_raw_parts(range.start as *const u8, range.len()))
+                head.extend_from_slice(core::slice::from_raw_parts(range.start as *const u8, range.len()));
             });
         }
         append(MPI, result, &head, &ranges);
@@ -104,7 +104,9 @@ pub(super) unsafe fn append(number: u16, result: usize, head: &[u8], ranges: &[R
     unsafe {
         writer::append_call(thread::current(), number.into(), result as isize, &|visit| {
             visit(head.as_ptr().addr(), head.len());
-            ranges.iter().for_each(|range| visit(range.start, range.len()));
+            for range in ranges {
+                visit(range.start, range.len());
+            }
         });
     }
 }

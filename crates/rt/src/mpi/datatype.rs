@@ -260,7 +260,7 @@ pub(super) fn ranges(layout: &Layout, at: isize, count: usize) -> impl Iterator<
 mod tests {
     use super::{Layout, flatten, subarray_rows};
 
-    const INT: Layout = Layout { size: 4, extent: 4, hull: (0, 4), gaps: None };
+    const INT: Layout = Layout { size: 4, extent: 4, hull: (0, 4), is_bytes: false, gaps: None };
 
     #[test]
     fn runs_of_elements_become_merged_blocks() {

@@ -169,7 +169,7 @@ impl Library {
     pub(super) unsafe fn write_handle(&self, address: usize, handle: usize) {
         // SAFETY: the caller's promise; the machine is little-endian.
         unsafe {
-            core::ptr::copy_nonoverlapping((&raw const handle).cast(), address as *mut u8, self.abi.handle_bytes)
+            core::ptr::copy_nonoverlapping((&raw const handle).cast(), address as *mut u8, self.abi.handle_bytes);
         };
     }
 

@@ -54,7 +54,9 @@ pub(super) unsafe fn after(call: &mut Call<'_>, error: i32, before: &[usize]) {
                     buffers::each_span(call, buffer, &mut |span| spans.push(span));
                     // The log does not count a local call, so it has no checksum for one either.
                     let is_counted = call.target.is_counted();
-                    spans.into_iter().for_each(|span| if is_counted { span } else { span.unchecked() }.filled(call));
+                    for span in spans {
+                        if is_counted { span } else { span.unchecked() }.filled(call);
+                    }
                 }
                 Output::Buffer(_) => {}
                 _ if stores => note(call, *output, error, before[index]),

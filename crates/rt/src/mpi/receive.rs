@@ -266,7 +266,7 @@ pub(super) unsafe fn matched(call: &mut Call<'_>, form: Form) -> i32 {
         let error = call.real();
         match status {
             Some(status) if call.library.envelope(status).is_some() => {
-                Span::of(call, 0, 1, 2).received(call, status, error)
+                Span::of(call, 0, 1, 2).received(call, status, error);
             }
             None if error == 0 => {
                 let request = Request::new(Operation::Matched(Span::of(call, 0, 1, 2)), false);

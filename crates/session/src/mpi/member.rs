@@ -14,7 +14,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 use std::time::Duration;
 
-/// The variables for the rank and the number of ranks: Open MPI's, Hydra's and PMI-2's, and PMIx's under Slurm.
+/// The variables for the rank and the number of ranks: those of Open MPI, of Hydra and PMI-2, and of `PMIx` under Slurm.
 const PLACES: [[&str; 2]; 3] =
     [["OMPI_COMM_WORLD_RANK", "OMPI_COMM_WORLD_SIZE"], ["PMI_RANK", "PMI_SIZE"], ["PMIX_RANK", "SLURM_NTASKS"]];
 

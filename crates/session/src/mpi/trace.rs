@@ -108,7 +108,7 @@ impl JobTrace {
         let mut manifests = Vec::new();
         for rank in 0..first.size {
             let manifest = read(rank)?;
-            if !manifest.mpi.as_ref().is_some_and(|it| (it.rank, it.size, &it.job) == (rank, first.size, &first.job)) {
+            if manifest.mpi.as_ref().is_none_or(|it| (it.rank, it.size, &it.job) != (rank, first.size, &first.job)) {
                 return Err(foreign(rank));
             }
             manifests.push(manifest);

@@ -155,6 +155,8 @@ fn configure(shared: &Shared, options: &RankOptions<'_>) {
 
 /// Completes a derived trace. Its process may still live, at the place where the recorded one was killed.
 fn keep_derived(shared: &Shared, folder: &Path, manifest: Manifest, outcome: Outcome) -> io::Result<()> {
-    processes_of(shared).into_iter().for_each(|pid| processes::signal(pid, Signal::STOP));
+    for pid in processes_of(shared) {
+        processes::signal(pid, Signal::STOP);
+    }
     record::finish(shared, folder, manifest, outcome, &[]).map(drop)
 }
