@@ -10,7 +10,7 @@ use crate::races;
 use anyhow::{Context, Result, anyhow, bail};
 use relive_session::learnt::{Learnt, Lists};
 use relive_session::limits::{Limit, Limits};
-use relive_session::mpi::Member;
+use relive_session::mpi::{Member, has_started_launcher};
 use relive_session::program::{Program, ProgramError};
 use relive_session::record::{RecordError, RecordOptions, Recorded, record, record_rank};
 use relive_session::store::Store;
@@ -171,6 +171,11 @@ fn report(recorded: &Recorded, folder: &Path, quiet: bool) {
     if let Some(why) = &recorded.incomplete {
         message::say(why);
         return;
+    }
+    if recorded.files > 2 && has_started_launcher(folder) {
+        message::say(
+            "the program started an MPI job, which will not replay from this trace; put `relive record --` right before mpirun",
+        );
     }
     if quiet {
         return;

@@ -148,9 +148,15 @@ pub struct PerThread {
 }
 
 impl Thread {
+    #[inline(always)]
     fn mpi(&mut self) -> &'static mut PerThread {
+        #[cold]
+        #[inline(never)]
+        fn allocate() -> *mut PerThread {
+            Box::into_raw(Box::default())
+        }
         if self.mpi.is_null() {
-            self.mpi = Box::into_raw(Box::default());
+            self.mpi = allocate();
         }
         // SAFETY: only this thread uses the box, and it lives as long as the thread's state.
         unsafe { &mut *self.mpi }

@@ -105,6 +105,11 @@ impl Images {
         }
     }
 
+    /// Whether some image was started from a file whose path is `wanted`.
+    pub(crate) fn any_path(&self, wanted: impl Fn(&Path) -> bool) -> bool {
+        self.files.values().flatten().any(|file| wanted(&file.path))
+    }
+
     /// Whether the trace holds copies.
     pub(crate) fn has_kept(&self) -> bool {
         !self.kept.is_empty()

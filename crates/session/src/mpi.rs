@@ -16,7 +16,7 @@ mod trace;
 pub use board::Board;
 pub(crate) use board::{Activity, Stage, Status};
 pub use error::JobError;
-pub use launcher::{Launcher, Output, Ran};
+pub use launcher::{Launcher, Output, Ran, has_started_launcher};
 pub use member::{Linked, Member, linked};
 pub(crate) use member::{environment_for_replay, without_memory_hooks};
 pub use trace::{Calls, JobTrace, alone_folder, create_rank_folder};

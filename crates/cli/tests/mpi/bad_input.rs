@@ -1,6 +1,6 @@
 //! What cannot be recorded or replayed gets one line that says why, and loses nothing.
 
-use crate::site::{Mpi, Site, messages};
+use crate::site::{Mpi, Site, expect_message, messages};
 use crate::timed::TOOL_FAILED;
 
 /// Runs `line`, which must fail with exactly one message besides those that announce a job.
@@ -46,6 +46,13 @@ fn a_job_is_not_replayed_in_another_shape() {
     refused(&site, "relive replay T", "was rebuilt or replaced");
     let other = "mpirun.openmpi --allow-run-as-root --oversubscribe -n 3 relive replay --allow-rebuilt T";
     refused(&site, other, "MPICH");
+}
+
+#[test]
+fn a_job_that_a_script_starts_gets_a_warning() {
+    let site = Site::new(Mpi::Mpich);
+    let recorded = site.run("relive record -q -o T -- sh -c '$MPIRUN -n 2 true; true'").expect_code(0);
+    expect_message(&recorded, &["the program started an MPI job"]);
 }
 
 #[test]

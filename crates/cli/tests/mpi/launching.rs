@@ -43,7 +43,7 @@ fn ranks_on_two_hosts_write_to_local_folders_that_are_joined() {
         "$MPIRUN --mca plm_rsh_agent $PWD/remote --mca pml ob1 --mca btl tcp,self --host 10.0.0.1:2,10.0.0.2:2 -n 4";
     let rank = "sh -c 'exec relive record -o on-$(hostname) -- ./guest'";
     let recorded = on_two_hosts(&format!("{launcher} {rank}")).expect_code(0).text();
-    assert_eq!(site.run("ls on-beta").text(), "rank-2\nrank-3\n");
+    assert_eq!(site.run("ls on-beta | grep rank").text(), "rank-2\nrank-3\n");
     site.run("mkdir T && cp -r on-alpha/* on-beta/* T").expect_code(0);
     let stats = site.stats("T");
     assert_eq!([&stats["ranks"][1]["host"], &stats["ranks"][2]["host"]], ["alpha", "beta"]);

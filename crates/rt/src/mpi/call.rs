@@ -29,6 +29,10 @@ pub(super) struct Target {
     real: usize,
     /// For a send, the address of its non-blocking form.
     pub(super) nonblocking: usize,
+    /// Whether the log counts its calls.
+    pub(super) is_counted: bool,
+    /// For a test or a non-blocking probe, the argument in which it returns 0 when it fails.
+    pub(super) flag: Option<Argument>,
 }
 
 impl Target {
@@ -37,17 +41,25 @@ impl Target {
             Class::Send { nonblocking, .. } => library.function(nonblocking, entry.is_large),
             _ => 0,
         };
-        Self { entry, id: entry.id(), library, real, nonblocking }
+        let class = entry.function.class;
+        Self {
+            entry,
+            id: entry.id(),
+            library,
+            real,
+            nonblocking,
+            is_counted: Self::counts(class),
+            flag: Self::flag_of(class),
+        }
     }
 
     pub(super) fn class(&self) -> Class {
         self.entry.function.class
     }
 
-    /// Whether the log counts its calls.
-    pub(super) fn is_counted(&self) -> bool {
+    fn counts(class: Class) -> bool {
         !matches!(
-            self.class(),
+            class,
             Class::Local
                 | Class::Time
                 | Class::AllocateMemory
@@ -58,9 +70,8 @@ impl Target {
         )
     }
 
-    /// For a test or a non-blocking probe, the argument in which it returns 0 when it fails.
-    pub(super) fn flag(&self) -> Option<Argument> {
-        match self.class() {
+    fn flag_of(class: Class) -> Option<Argument> {
+        match class {
             Class::Complete(_, Completion::Wait) => None,
             Class::Probe(Form::Nonblocking)
             | Class::MatchedProbe(Form::Nonblocking)
@@ -72,7 +83,7 @@ impl Target {
     }
 
     fn result(&self, returned: Returned) -> usize {
-        if self.class() == Class::Time { returned.float } else { returned.word }
+        if matches!(self.class(), Class::Time) { returned.float } else { returned.word }
     }
 }
 
@@ -119,7 +130,7 @@ pub(super) unsafe fn intercept(target: &'static Target, entered: &Entered) -> us
         }
         let call =
             &mut Call { target, library, given, arguments: *given, pc: entered.pc, written: Vec::new(), begun: None };
-        if target.is_counted() {
+        if target.is_counted {
             // A signal handler runs before the same call in a replay.
             thread::current().count_call(false);
             if runtime::mode() == Mode::Replay { replay::deliver_due() } else { record::arrive() }
@@ -161,7 +172,7 @@ pub(super) fn refuse(what: &dyn Display, why: &str, pc: usize) {
 impl Call<'_> {
     /// Carries the call out on the real library.
     unsafe fn run(&mut self) -> usize {
-        let is_test = self.target.flag().is_some();
+        let is_test = self.target.flag.is_some();
         // SAFETY: the arguments are valid for the function.
         unsafe {
             if is_test && role().follows() {
@@ -173,7 +184,7 @@ impl Call<'_> {
                     self.poll_until_killed();
                 }
                 self.passed();
-            } else if !is_test && self.target.is_counted() {
+            } else if !is_test && self.target.is_counted {
                 self.begin();
             }
             let before = if role().stores() { outputs::before(self) } else { Vec::new() };
@@ -275,7 +286,7 @@ impl Call<'_> {
     pub(super) unsafe fn write_failure(&self) {
         // SAFETY: the arguments are valid for the function.
         unsafe {
-            if let Some(flag) = self.target.flag() {
+            if let Some(flag) = self.target.flag {
                 *self.pointer::<i32>(flag) = 0;
             }
             if let Class::Complete(Scope::Any, _) = self.target.class() {
@@ -289,7 +300,7 @@ impl Call<'_> {
     unsafe fn poll_until_killed(&self) -> ! {
         log::check_not_complete(self.signature(), self.pc);
         self.show_state(turn::IN_MPI);
-        let flag = self.target.flag().map_or(0, |flag| self.given[usize::from(flag)]);
+        let flag = self.target.flag.map_or(0, |flag| self.given[usize::from(flag)]);
         // SAFETY: the arguments are valid for the function.
         while unsafe { self.real() == 0 && *(flag as *const i32) == 0 } {
             lifecycle::pause();
@@ -326,7 +337,7 @@ impl Call<'_> {
     }
 
     /// What identifies the call in a replay.
-    #[inline]
+    #[inline(always)]
     pub(super) fn signature(&self) -> Signature {
         let (peer, count) = match self.target.class() {
             Class::Send { .. } | Class::Receive(_) | Class::SendReceive(_) | Class::SendReceiveReplace(_) => {

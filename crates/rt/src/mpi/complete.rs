@@ -109,7 +109,7 @@ unsafe fn record(call: &mut Call<'_>, set: &Set) -> Option<i32> {
     // SAFETY: the arguments are valid, and the call writes its outputs.
     unsafe {
         let error = call.real();
-        if let Some(flag) = call.target.flag() {
+        if let Some(flag) = call.target.flag {
             if error == 0 && *call.pointer::<i32>(flag) == 0 {
                 call.failed();
                 return None;
@@ -168,7 +168,7 @@ unsafe fn replay(call: &mut Call<'_>, set: &Set) -> i32 {
                 error => errors.push((number, error)),
             }
         }
-        if let Some(flag) = call.target.flag().or((set.scope == Scope::Some).then_some(2)) {
+        if let Some(flag) = call.target.flag.or((set.scope == Scope::Some).then_some(2)) {
             *call.pointer::<i32>(flag) = if set.scope == Scope::Some { completed as i32 } else { 1 };
         }
         if errors.is_empty() || matches!(set.scope, Scope::One | Scope::Any) {
@@ -215,7 +215,7 @@ unsafe fn wait_for_all(call: &Call<'_>, set: &Set) -> i32 {
         for &(address, handle, _) in &substitutes {
             library.write_handle(address, handle);
         }
-        if let Some(flag) = call.target.flag() {
+        if let Some(flag) = call.target.flag {
             *call.pointer::<i32>(flag) = 1;
         }
         error
@@ -246,7 +246,7 @@ unsafe fn account(call: &mut Call<'_>, set: &Set, limit: u64, error: i32) {
         }
         if role().stores() {
             let third = matches!(set.scope, Scope::Any | Scope::Some).then_some(2);
-            call.target.flag().into_iter().chain(third).for_each(|at| call.wrote(call.word(at), size_of::<i32>()));
+            call.target.flag.into_iter().chain(third).for_each(|at| call.wrote(call.word(at), size_of::<i32>()));
             if set.scope == Scope::Some {
                 call.wrote(call.word(3), completed * size_of::<i32>());
             }

@@ -43,7 +43,7 @@ fn fingerprint(call: &Call<'_>) -> u32 {
 /// Threads of a rank may hand data over by messages. So calls that may send or wait are ordered by events, which are no
 /// edges for the race detector.
 fn order(call: &Call<'_>) {
-    if !call.target.is_counted() || thread::current().was_always_alone() {
+    if !call.target.is_counted || thread::current().was_always_alone() {
         return;
     }
     let object = internal(Internal::Mpi);
@@ -57,7 +57,7 @@ fn order(call: &Call<'_>) {
 
 /// The event before a call. A test has none, because a recording does not yet know whether it will fail.
 pub(super) fn order_before(call: &Call<'_>) {
-    if call.target.flag().is_none() {
+    if call.target.flag.is_none() {
         order(call);
     }
 }
@@ -140,7 +140,7 @@ pub(super) unsafe fn restore(call: &mut Call<'_>) -> usize {
 /// Runs the callbacks that the library made during the call. Returns `false` if the call is a test that failed.
 unsafe fn run_callbacks(call: &Call<'_>) -> bool {
     loop {
-        if call.target.flag().is_some() && replay::failure(Kind::Mpi).is_some() {
+        if call.target.flag.is_some() && replay::failure(Kind::Mpi).is_some() {
             // SAFETY: the arguments are valid for the function.
             unsafe { call.write_failure() };
             replayed::say_if_done();

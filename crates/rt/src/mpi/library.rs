@@ -294,7 +294,7 @@ pub(super) unsafe fn invoke(function: usize, arguments: &Arguments) -> Returned 
 ///
 /// # Safety
 /// As for [`stubs::call`].
-#[inline]
+#[inline(always)]
 pub(super) unsafe fn invoke_on(function: usize, arguments: &Arguments, end: usize) -> Returned {
     opaque::enter();
     // SAFETY: the caller's promise.

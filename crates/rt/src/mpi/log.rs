@@ -64,12 +64,14 @@ fn open() -> Log {
 }
 
 /// Counts a call that is entered. A replay does not return if the call differs, or if the recording ends before it.
-#[inline]
+#[inline(always)]
 pub(super) fn begin(call: Signature, pc: usize) -> Begun {
     let log = log();
     let Counter { calls: before, hash, .. } = log.head.started;
     let (calls, hash) = (before + 1, call.mix_into(hash ^ log.head.tests_failed as u32));
-    log.head.started = Counter { calls, hash, function: call.function };
+    // Kept in registers: a wide load of fields that were just stored one by one stalls the processor.
+    let started = Counter { calls, hash, function: call.function };
+    log.head.started = started;
     let (last, wildcards) = log.checked;
     let is_due =
         calls <= FIRST_CHECKS || calls > last + last / 4 || log.head.wildcards >= wildcards + WILDCARDS_PER_CHECK;
@@ -82,7 +84,7 @@ pub(super) fn begin(call: Signature, pc: usize) -> Begun {
             if is_due {
                 writer.append(&Entry::Call(call, hash));
             }
-            writer.started(log.head.started);
+            writer.started(started);
         }
         Direction::Follow(reader) => reader.check_call(&log.head, call, is_due, last, pc),
     }
@@ -95,13 +97,14 @@ pub(super) fn begin(call: Signature, pc: usize) -> Begun {
 pub(super) fn finish(begun: Begun, function: u32, pc: usize) -> bool {
     let log = log();
     let hash = log.data_hash & !UNTYPED | log.untyped_hash & UNTYPED;
-    log.head.finished = Counter { calls: log.head.finished.calls + 1, hash, function };
+    let finished = Counter { calls: log.head.finished.calls + 1, hash, function };
+    log.head.finished = finished;
     match &mut log.direction {
         Direction::Write(writer) => {
             if begun.checked_after.is_some() {
                 writer.append(&Entry::Data(hash));
             }
-            writer.finished(log.head.finished);
+            writer.finished(finished);
             false
         }
         Direction::Follow(reader) => reader.check_data(&log.head, begun.checked_after, log.checked.0, pc),

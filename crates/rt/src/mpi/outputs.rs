@@ -41,7 +41,7 @@ pub(super) unsafe fn before(call: &Call<'_>) -> Vec<usize> {
 pub(super) unsafe fn after(call: &mut Call<'_>, error: i32, before: &[usize]) {
     let (function, stores) = (call.target.entry.function, role().stores());
     // The buffers of a request are written when it completes.
-    let has_buffers = error == 0 && (function.class == Class::Blocking || stores && !call.target.is_counted());
+    let has_buffers = error == 0 && (function.class == Class::Blocking || stores && !call.target.is_counted);
     if !stores && !has_buffers {
         return;
     }
@@ -53,7 +53,7 @@ pub(super) unsafe fn after(call: &mut Call<'_>, error: i32, before: &[usize]) {
                     let mut spans = Vec::new();
                     buffers::each_span(call, buffer, &mut |span| spans.push(span));
                     // The log does not count a local call, so it has no checksum for one either.
-                    let is_counted = call.target.is_counted();
+                    let is_counted = call.target.is_counted;
                     for span in spans {
                         if is_counted { span } else { span.unchecked() }.filled(call);
                     }

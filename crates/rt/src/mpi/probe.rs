@@ -62,7 +62,7 @@ pub(super) unsafe fn probe(call: &mut Call<'_>, form: Form) -> i32 {
     unsafe {
         let error = if form == Form::Blocking || role().follows() {
             probe.arguments[..2].copy_from_slice(&pattern.post(call));
-            if let Some(flag) = call.target.flag() {
+            if let Some(flag) = call.target.flag {
                 *call.pointer::<i32>(flag) = 1;
             }
             wait(call, &probe)

@@ -50,7 +50,7 @@ impl Pattern {
     }
 
     /// Numbers the post if it is a wildcard. Returns the source and tag to pass to the library.
-    #[inline]
+    #[inline(always)]
     pub(super) fn post(&mut self, call: &Call<'_>) -> [usize; 2] {
         let mut wanted = Envelope { source: self.source, tag: self.tag };
         if self.is_wildcard(call.library) {
@@ -70,7 +70,7 @@ impl Pattern {
     }
 
     /// Logs the message in `status` if this is a wildcard.
-    #[inline]
+    #[inline(always)]
     unsafe fn resolve(&mut self, library: &Library, status: usize) -> Option<Envelope> {
         // SAFETY: the library has filled the status.
         let found = unsafe { library.envelope(status) };
@@ -200,8 +200,7 @@ pub(super) unsafe fn receive(call: &mut Call<'_>, form: Form) -> i32 {
 #[inline]
 pub(super) unsafe fn blocking(call: &mut Call<'_>, at: Positions, carry_out: impl FnOnce(&mut Call<'_>) -> i32) -> i32 {
     let mut pattern = Pattern::of(call, at[3]);
-    let wanted = pattern.post(call);
-    call.arguments[usize::from(at[3])..][..2].copy_from_slice(&wanted);
+    [call.arguments[usize::from(at[3])], call.arguments[usize::from(at[4])]] = pattern.post(call);
     let mut own = Status::default();
     // SAFETY: the arguments are valid, and the library fills the status.
     unsafe {

@@ -2,6 +2,7 @@
 
 use super::JobError;
 use super::member::{ancestors, has_prefix, variables_of, words_of};
+use crate::kept::Images;
 use crate::launch;
 use crate::program::{Program, ProgramError};
 use crate::redact::{self, Pattern};
@@ -70,6 +71,11 @@ pub struct Ran {
 fn is_launcher(path: &Path) -> bool {
     let stem = path.file_name().and_then(OsStr::to_str).and_then(|name| name.split('.').next());
     stem.is_some_and(|stem| NAMES.contains(&stem))
+}
+
+/// Whether the recording in `folder`, which is not that of a job, has started a launcher.
+pub fn has_started_launcher(folder: &Path) -> bool {
+    Images::of(folder).any_path(is_launcher)
 }
 
 fn link(pid: u32, name: &str) -> Option<PathBuf> {

@@ -1,7 +1,7 @@
 //! Writes a thread's MPI log into chunks of the mapped data file. Nothing is buffered, so a kill loses nothing.
 
 use crate::{chunk, limit, thread};
-use core::arch::x86_64::__m128i;
+use core::arch::x86_64::{__m128i, _mm_set_epi64x};
 use core::ptr::null_mut;
 use core::sync::atomic::{Ordering, compiler_fence};
 use relive_trace::layout::{CHUNK_HEADER_BYTES, CHUNK_SIZES, ChunkHeader, MPI_LOG, NONE};
@@ -51,8 +51,9 @@ fn payload(chunk: *mut ChunkHeader) -> *mut u8 {
 #[inline]
 unsafe fn publish(to: *mut Counter, counter: Counter) {
     compiler_fence(Ordering::SeqCst);
-    // SAFETY: the caller's promise; a counter has 16 bytes without padding.
-    unsafe { to.cast::<__m128i>().write_volatile(core::mem::transmute::<Counter, __m128i>(counter)) };
+    let second = u64::from(counter.hash) | u64::from(counter.function) << 32;
+    // SAFETY: the caller's promise; a counter has these 16 bytes.
+    unsafe { to.cast::<__m128i>().write_volatile(_mm_set_epi64x(second as i64, counter.calls as i64)) };
 }
 
 impl Writer {
