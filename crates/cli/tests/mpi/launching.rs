@@ -44,7 +44,7 @@ fn ranks_on_two_hosts_write_to_local_folders_that_are_joined() {
     let rank = "sh -c 'exec relive record -o on-$(hostname) -- ./guest'";
     let recorded = on_two_hosts(&format!("{launcher} {rank}")).expect_code(0).text();
     assert_eq!(site.run("ls on-beta | grep rank").text(), "rank-2\nrank-3\n");
-    site.run("mkdir T && cp -r on-alpha/* on-beta/* T").expect_code(0);
+    site.run("mkdir T && cp -r on-alpha/* T && cp -r on-beta/* T").expect_code(0);
     let stats = site.stats("T");
     assert_eq!([&stats["ranks"][1]["host"], &stats["ranks"][2]["host"]], ["alpha", "beta"]);
     assert_eq!(on_two_hosts("relive replay T").expect_code(0).text(), recorded);
