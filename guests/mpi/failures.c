@@ -5,6 +5,8 @@
 //                             MPI_Abort with code 7, or exits with status 3,
 //                             while rank 0 waits in a wildcard receive and the
 //                             other ranks poll
+//   error                     likewise, but rank 1 makes a call that the
+//                             library's error handler ends the job for
 //   deadlock                  rank 0 prints "deadlocked"; all wait for ever
 //   window                    one-sided communication, and a normal end
 #include "common.h"
@@ -28,6 +30,8 @@ __attribute__((noinline)) static void fail_here(const char *how, unsigned order)
         MPI_Abort(WORLD, 7);
     else if (strcmp(how, "exit") == 0)
         exit(3);
+    else if (strcmp(how, "error") == 0)
+        MPI_Send(&order, 1, MPI_UNSIGNED, size, GO, WORLD);
     check(!"a known way to fail");
 }
 

@@ -42,7 +42,7 @@ use alloc::vec::Vec;
 pub use contained::exchange;
 use core::sync::atomic::{AtomicU8, Ordering};
 pub use interpose::{is_library, modules_changed};
-pub use lifecycle::Hooks;
+pub use lifecycle::{Hooks, library_writes};
 use relive_trace::control::{TurnSlot, flag};
 
 /// What this process does with MPI calls.

@@ -46,7 +46,7 @@ pub struct Head {
     pub tests_failed: u64,
     /// Tests and non-blocking probes that succeeded.
     pub tests_passed: u64,
-    /// The function of the last failed test, if no call was entered after it; else 0.
+    /// The function of the last failed test, if no call was entered after it; else 0. Or see [`Head::ENDS_JOB`].
     pub polling: u64,
 }
 
@@ -55,6 +55,15 @@ pub const HEAD_BYTES: usize = size_of::<Head>();
 const _: () = assert!(HEAD_BYTES == 64);
 
 impl Head {
+    /// Set in [`Head::polling`] when the library asks the launcher to end the job, after a fatal error in this thread's
+    /// call. The other bits then hold the time in milliseconds since 1970 UTC.
+    pub const ENDS_JOB: u64 = 1 << 63;
+
+    /// When the library asked the launcher to end the job, if it did.
+    pub fn ended_job_ms(&self) -> Option<u64> {
+        self.polling.checked_sub(Self::ENDS_JOB)
+    }
+
     /// Reads a head from the first [`HEAD_BYTES`] of `bytes`.
     pub fn read(bytes: &[u8]) -> Option<Self> {
         let words = bytes.first_chunk::<HEAD_BYTES>()?.as_chunks::<8>().0;

@@ -6,7 +6,7 @@ use crate::args::ReplayArgs;
 use crate::message::{self, ExitWith};
 use crate::{OWN_FAILURE, embedded, replay};
 use anyhow::{Result, bail};
-use relive_session::mpi::{Board, JobTrace, Launcher, Member, Output, Ran, alone_folder};
+use relive_session::mpi::{Board, JobTrace, Launcher, Member, Output, Ran, alone_folder, keep_unfinished};
 use relive_session::replay::{Allow, Ending, RankOptions, Replayer};
 use std::ffi::OsString;
 use std::io::Write;
@@ -56,7 +56,6 @@ pub(crate) fn run(folder: &Path, options: &ReplayArgs) -> Result<u8> {
     if let Some(count) = options.repeat.filter(|_| !how.quiet) {
         message::say(format_args!("{count} replays, same MPI calls, data and exit status"));
     }
-    conclude(&trace, how);
     Ok(trace.exit_status())
 }
 
@@ -80,11 +79,16 @@ fn announce(trace: &JobTrace, how: Deriving) {
     }
 }
 
-fn conclude(trace: &JobTrace, how: Deriving) {
-    if trace.has_failed() && !how.quiet {
-        let failure = first_failure(trace).map(|text| format!("{text}, as recorded"));
-        message::say(failure.unwrap_or_else(|| "the recording ends here: the job was ended from outside".to_owned()));
+/// Says how a job that failed has ended. The rank that failed first does so, because it alone knows whether it has failed again.
+fn conclude(trace: &JobTrace, member: &Member, ending: &Ending) {
+    if !trace.has_failed() || trace.failed_first().map_or(0, |(rank, _)| rank) != member.rank {
+        return;
     }
+    message::say(match (first_failure(trace), ending) {
+        (Some(failure), Ending::AsRecorded(_)) => format!("{failure}, as recorded"),
+        (Some(failure), _) => format!("the recording ends here, and relive ends the job; in the recording {failure}"),
+        (None, _) => "the recording ends here: the job was ended from outside".to_owned(),
+    });
 }
 
 /// Replays self-contained ranks one after the other.
@@ -115,6 +119,9 @@ pub(crate) fn self_contained(trace: &JobTrace, rank: u32, how: Deriving) -> Resu
         ));
     }
     replay_job(trace, Some(rank), how, Output::Hidden)?;
+    if !alone.is_dir() && trace.failed_in_call() == Some(rank) {
+        keep_unfinished(&recorded);
+    }
     if !alone.is_dir() {
         bail!(
             "replay {}: {} was not written on this host; copy it from the host of rank {rank}",
@@ -143,7 +150,11 @@ fn replay_job(trace: &JobTrace, derived: Option<u32>, how: Deriving, output: Out
     let mut command = own_command("replay")?;
     command.extend([trace.folder().into(), "--board".into(), board.folder().into()]);
     command.extend(derived.map(|rank| OsString::from(format!("--rank={rank}"))));
-    let flags = [(how.allow.rebuilt, "--allow-rebuilt"), (how.allows_other_data, "--allow-other-data")];
+    let flags = [
+        (how.allow.rebuilt, "--allow-rebuilt"),
+        (how.allows_other_data, "--allow-other-data"),
+        (output == Output::Hidden, "--quiet"),
+    ];
     command.extend(flags.into_iter().filter(|(is_given, _)| *is_given).map(|(_, flag)| flag.into()));
     let ran = launcher(trace)?.run(|_| command.clone(), output);
     let judged = ran.map_err(Into::into).and_then(|ran| judge(trace, &board, &ran));
@@ -161,10 +172,9 @@ fn judge(trace: &JobTrace, board: &Board, ran: &Ran) -> Result<()> {
     if board.has_failed() || status == OWN_FAILURE && trace.exit_status() != OWN_FAILURE {
         return end(OWN_FAILURE);
     }
-    // If a rank failed inside the library, the library has the launcher kill the other ranks at once.
-    let ends_abruptly = trace.failed_first().is_some_and(|(_, calls)| calls.is_inside && calls.abort.is_none());
-    let has_run = !board.is_unused() && (board.unfinished().is_empty() || ends_abruptly);
-    if status == trace.exit_status() && board.is_unused() || has_run && (status == 0 || trace.has_failed()) {
+    // A launcher's exit status for a job that failed depends on which rank it sees end first.
+    let is_expected = status == trace.exit_status() || trace.has_failed() && !board.is_unused();
+    if is_expected && board.shows_end(trace) {
         return Ok(());
     }
     let _ = std::io::stderr().write_all(ran.errors.as_bytes());
@@ -175,7 +185,7 @@ fn judge(trace: &JobTrace, board: &Board, ran: &Ran) -> Result<()> {
     )
 }
 
-/// This process is one rank. With `--board`, the relive around the launcher says what concerns the whole job.
+/// This process is one rank. With `--board`, the relive around the launcher has announced the job.
 fn under_launcher(trace: &JobTrace, member: &Member, options: &ReplayArgs) -> Result<u8> {
     if trace.is_self_contained() {
         return each_alone(trace, member.rank..member.rank + 1, options);
@@ -199,7 +209,7 @@ fn under_launcher(trace: &JobTrace, member: &Member, options: &ReplayArgs) -> Re
         let replayer = Replayer::open(&folder, &runtime, how.allow)?;
         Ok(replayer.run_rank(&rank, |ending| match ending {
             Ending::Diverged(report) if board.fail() => replay::tell(&replayer, report),
-            Ending::AsRecorded(_) | Ending::RecordingEnds(_) => conclude(trace, how),
+            Ending::AsRecorded(_) | Ending::RecordingEnds(_) if !options.quiet => conclude(trace, member, ending),
             _ => {}
         })?)
     });

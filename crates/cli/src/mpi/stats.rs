@@ -50,6 +50,7 @@ pub(crate) fn first_failure(trace: &JobTrace) -> Option<String> {
         }
         (_, Some(Outcome::Killed(signal))) => format!("was killed by {}", signals::name(signal)),
         (_, Some(Outcome::Exited(code))) => format!("exited with {code}"),
+        (_, None) if calls.ended_job_ms.is_some() => "had a fatal error".to_owned(),
         (_, None) => "exited".to_owned(),
     };
     let when = match (calls.calls, calls.is_inside) {

@@ -7,8 +7,9 @@ use std::time::Duration;
 
 /// Threads alive at the same time.
 const ALIVE: &str = "1000";
-/// Threads created one after the other.
-const IN_SEQUENCE: &str = "100000";
+/// Threads created one after the other, without and with `RELIVE_LONG=1`.
+const IN_SEQUENCE: &str = "20000";
+const IN_SEQUENCE_LONG: &str = "100000";
 /// A slow machine needs a while for a hundred thousand threads.
 const LIMIT: Duration = Duration::from_secs(300);
 
@@ -30,6 +31,6 @@ fn a_thousand_threads_alive_at_once() {
 }
 
 #[test]
-fn a_hundred_thousand_threads_in_sequence() {
-    check("parade", &[IN_SEQUENCE, "1000"]);
+fn very_many_threads_in_sequence() {
+    check("parade", &[if timed::long() { IN_SEQUENCE_LONG } else { IN_SEQUENCE }, "1000"]);
 }

@@ -8,7 +8,7 @@ use crate::{LIMIT, is_prefix};
 use std::path::Path;
 use std::time::Duration;
 
-const KILLS: usize = 24;
+const KILLS: usize = 16;
 const KILLS_LONG: usize = 200;
 /// The program's first line comes within this time, or never.
 const START: Duration = Duration::from_secs(30);

@@ -30,7 +30,22 @@ fn a_planted_race_is_found_in_its_rank(mpi: Mpi) {
     }
 }
 
-for_both!(a_crashed_rank_is_debugged_alone, a_planted_race_is_found_in_its_rank);
+fn a_rank_that_the_library_ends_is_found_at_its_call(mpi: Mpi) {
+    let site = Site::with_guest(mpi, "mpi/failures.c");
+    let recorded = site.run("relive record -o T -- $MPIRUN -n 3 ./guest error");
+    expect_message(&recorded, &["rank 1 ", " in its MPI call ", "MPI_Send"]);
+    let replayed = site.run("relive replay T").expect_code(recorded.code);
+    assert_eq!(printed(&replayed), printed(&recorded));
+    assert_eq!(printed(&site.run("relive replay --rank 0 T")), printed(&recorded));
+    let debugged = site.run("relive replay --rank 1 --gdb --gdb-batch --gdb-command run --gdb-command bt T");
+    assert!(debugged.text().contains("in fail_here"), "{}{}", debugged.text(), debugged.stderr);
+}
+
+for_both!(
+    a_rank_that_the_library_ends_is_found_at_its_call,
+    a_crashed_rank_is_debugged_alone,
+    a_planted_race_is_found_in_its_rank
+);
 
 #[test]
 fn a_self_contained_rank_needs_no_input_file() {

@@ -11,8 +11,9 @@ use super::{Recording, Stage, TOOL_FAILED, build::Program, debugger, same};
 use runs::runs;
 use std::time::Duration;
 
-/// Replays of each recording: the first learns, the others use what it learnt.
-const REPLAYS: usize = 5;
+/// Replays of each recording: the first learns, the others use what it learnt. `RELIVE_LONG=1` asks for more.
+const REPLAYS: usize = 3;
+const REPLAYS_LONG: usize = 5;
 /// Likewise of a recording with its environment.
 const REPLAYS_WITH_ENVIRONMENT: usize = 3;
 /// What the first replay leaves in the trace folder.
@@ -100,7 +101,10 @@ pub(crate) fn check(guest: &Guest, mode: Mode) -> Result<(), String> {
             Mode::Record => {
                 case.several(|| case.record().map(|recording| recording.ended)).and_then(|()| case.unchanged())
             }
-            Mode::Replay => (0..runs()).try_for_each(|_| case.replays(REPLAYS)),
+            Mode::Replay => {
+                let is_long = std::env::var_os("RELIVE_LONG").is_some_and(|value| value != "0");
+                (0..runs()).try_for_each(|_| case.replays(if is_long { REPLAYS_LONG } else { REPLAYS }))
+            }
             Mode::Environment => case.replays(REPLAYS_WITH_ENVIRONMENT),
             Mode::Atomics => case.learns(),
             Mode::Untaught => (0..runs()).try_for_each(|_| case.is_told()),

@@ -134,7 +134,7 @@ fn recorded_index(call: &Call<'_>, limit: usize) -> Option<usize> {
     let index =
         log::take(&described, call.pc, |entry| if let Entry::Index(index) = entry { Some(index) } else { None })??;
     if index as usize >= limit {
-        divergence::report(
+        divergence::diverge(
             likely::CALLS,
             call.pc,
             format_args!("{described} has fewer requests than in the recording"),

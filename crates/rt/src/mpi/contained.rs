@@ -162,7 +162,7 @@ unsafe fn restore_result(call: &mut Call<'_>) -> usize {
     if word(0) != call.target.id || word(1) != fingerprint(call) {
         let (did, recorded) = (Described(call.signature()), Named(word(0)));
         let how = if word(0) == call.target.id { " with other arguments" } else { "" };
-        divergence::report(
+        divergence::diverge(
             likely::CALLS,
             call.pc,
             format_args!("the program calls {did}, but the recording has {recorded}{how}"),

@@ -58,7 +58,7 @@ impl Display for Described {
 
 /// Reports a divergence and holds the calling thread until the launcher ends the process.
 #[cold]
-pub(super) fn report(likely: u64, pc: usize, text: fmt::Arguments<'_>) -> ! {
+pub(super) fn diverge(likely: u64, pc: usize, text: fmt::Arguments<'_>) -> ! {
     let (rank, text) = (&runtime::session().rank, format!("{text}"));
     let length = text.len().min(rank.text.len()) as u32;
     if rank.text_len.compare_exchange(0, length, Ordering::AcqRel, Ordering::Relaxed).is_err() {
@@ -72,7 +72,7 @@ pub(super) fn report(likely: u64, pc: usize, text: fmt::Arguments<'_>) -> ! {
 /// The replay cannot go on, although the program has not diverged.
 #[cold]
 pub(super) fn impossible(pc: usize, text: fmt::Arguments<'_>) -> ! {
-    report(likely::IMPOSSIBLE, pc, text)
+    diverge(likely::IMPOSSIBLE, pc, text)
 }
 
 /// Ends a rank whose MPI library cannot be intercepted. Every rank finds the same, so only rank 0 prints.
@@ -91,7 +91,7 @@ pub(super) fn give_up(text: fmt::Arguments<'_>) -> ! {
 #[cold]
 pub(super) fn other_call(number: u64, call: Signature, recorded: Signature, pc: usize) -> ! {
     let (call, recorded) = (Described(call), Described(recorded));
-    report(likely::CALLS, pc, format_args!("MPI call {number} is {call}, but the recording has {recorded}"))
+    diverge(likely::CALLS, pc, format_args!("MPI call {number} is {call}, but the recording has {recorded}"))
 }
 
 /// The hash of the calls differs. It was right at call `verified`.
@@ -99,13 +99,13 @@ pub(super) fn other_call(number: u64, call: Signature, recorded: Signature, pc: 
 pub(super) fn earlier_call(verified: u64, number: u64, call: Signature, pc: usize) -> ! {
     let (first, call) = (verified + 1, Described(call));
     if first == number {
-        report(
+        diverge(
             likely::CALLS,
             pc,
             format_args!("MPI call {number}, {call}, comes after fewer failed tests than recorded"),
         );
     }
-    report(
+    diverge(
         likely::CALLS,
         pc,
         format_args!("one of the MPI calls {first} to {number} is not the recorded one; call {number} is {call}"),
@@ -117,9 +117,9 @@ pub(super) fn earlier_call(verified: u64, number: u64, call: Signature, pc: usiz
 pub(super) fn other_data((verified, number): (u64, u64), function: u32, pc: usize) -> ! {
     let (first, name) = (verified + 1, Named(function));
     if first >= number {
-        report(likely::DATA, pc, format_args!("MPI call {number}, {name}, received other data than recorded"));
+        diverge(likely::DATA, pc, format_args!("MPI call {number}, {name}, received other data than recorded"));
     }
-    report(
+    diverge(
         likely::DATA,
         pc,
         format_args!(
@@ -144,7 +144,7 @@ pub(super) fn warn_of_other_bytes((verified, number): (u64, u64)) {
 #[cold]
 pub(super) fn other_message(call: Signature, Envelope { source, tag }: Envelope, pc: usize) -> ! {
     let call = Described(call);
-    report(
+    diverge(
         likely::CALLS,
         pc,
         format_args!("{call} cannot match the recorded message, from rank {source} with tag {tag}"),
@@ -153,7 +153,7 @@ pub(super) fn other_message(call: Signature, Envelope { source, tag }: Envelope,
 
 #[cold]
 pub(super) fn after_last_call(what: &dyn Display, calls: u64, pc: usize) -> ! {
-    report(
+    diverge(
         likely::CALLS,
         pc,
         format_args!("the program comes to {what}, but the recording ends after {calls} MPI calls"),
@@ -172,5 +172,5 @@ pub(super) fn other_entry(what: &dyn Display, entry: &Entry<'_>, pc: usize) -> !
         Entry::Abort { .. } => &"MPI_Abort",
         Entry::Data(_) | Entry::Match(..) | Entry::Cancelled(_) | Entry::Failed { .. } => &"the end of an MPI call",
     };
-    report(likely::CALLS, pc, format_args!("the program comes to {what}, but the recording has {recorded} next"))
+    diverge(likely::CALLS, pc, format_args!("the program comes to {what}, but the recording has {recorded} next"))
 }

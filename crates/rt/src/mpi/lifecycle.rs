@@ -7,12 +7,13 @@
 use super::call::Call;
 use super::library::{self, Helper, Library, out};
 use super::{Role, contained, divergence, log, posting, role, turn_slot, values};
-use crate::{process, report, runtime, thread};
+use crate::{opaque, process, report, runtime, thread};
 use alloc::string::String;
 use alloc::vec;
 use core::sync::atomic::{AtomicBool, AtomicPtr, AtomicU32, Ordering};
 use relive_mpi::Family;
 use relive_sys::syscall::{self, number::CLOCK_GETTIME};
+use relive_trace::control::rank::option;
 use relive_trace::control::turn;
 use relive_trace::mpi::entry::{BYTES_MAX, Entry};
 use relive_trace::mpi::plan::Prepared;
@@ -129,11 +130,9 @@ pub(super) unsafe fn finalize(call: &Call<'_>) -> i32 {
 
 /// `MPI_Abort`. A replay does not ask the library, which would kill the other ranks and their launchers at once.
 pub(super) unsafe fn abort(call: &mut Call<'_>) -> i32 {
-    let mut now = [0u64; 2];
-    // SAFETY: the kernel writes a `timespec`; the call has written nothing; the program's arguments.
+    // SAFETY: the call has written nothing; the program's arguments.
     unsafe {
-        syscall::syscall6(CLOCK_GETTIME, 0, out(&mut now), 0, 0, 0, 0);
-        log::append(&Entry::Abort { code: call.int(1), time_ms: now[0] * 1000 + now[1] / 1_000_000 });
+        log::append(&Entry::Abort { code: call.int(1), time_ms: now_ms() });
         if role().stores() {
             contained::store(call, 0);
         }
@@ -142,6 +141,27 @@ pub(super) unsafe fn abort(call: &mut Call<'_>) -> i32 {
             exit_as_aborted(call.int(1));
         }
         call.real()
+    }
+}
+
+fn now_ms() -> u64 {
+    let mut now = [0u64; 2];
+    // SAFETY: the kernel writes a `timespec`.
+    unsafe { syscall::syscall6(CLOCK_GETTIME, 0, out(&mut now), 0, 0, 0, 0) };
+    now[0] * 1000 + now[1] / 1_000_000
+}
+
+/// The library writes `bytes` to a descriptor. After a fatal error MPICH asks Hydra in this way to end the job, and Hydra
+/// kills all ranks and their recorders at once. Only this note then says which rank failed first.
+pub fn library_writes(bytes: &[u8]) {
+    const ABORT: &[u8] = b"cmd=abort";
+    /// PMI-2 puts a length of six characters before the command.
+    const STARTS: [usize; 2] = [0, 6];
+    if STARTS.iter().any(|&start| bytes.get(start..start + ABORT.len()) == Some(ABORT))
+        && let Some(depth) = opaque::suspend()
+    {
+        log::note_end_of_job(now_ms());
+        opaque::resume(depth);
     }
 }
 
@@ -165,7 +185,7 @@ pub(super) unsafe fn time(call: &Call<'_>) -> usize {
 pub(super) enum Hold {
     /// It does, between two calls.
     Yes,
-    /// It does not: it is about to make a call that never returned, and that its peers may need.
+    /// It is about to make a call that never returned, and that its peers may need. It waits only if that call will fail.
     No,
 }
 
@@ -185,7 +205,9 @@ pub(super) fn reached_end(hold: Hold) {
         return;
     }
     rank.reached_end.store(1, Ordering::Release);
-    while hold == Hold::Yes && rank.hold.load(Ordering::Acquire) != 0 {
+    let holds = hold == Hold::Yes || rank.options.load(Ordering::Relaxed) & option::FAILS_IN_CALL != 0;
+    while holds && rank.hold.load(Ordering::Acquire) != 0 {
+        own.state.store(turn::IN_MPI, Ordering::Release);
         make_progress();
     }
 }

@@ -217,6 +217,13 @@ pub(super) fn check_not_complete(call: Signature, pc: usize) {
     }
 }
 
+/// Notes in a recording that the library asks the launcher to end the job.
+pub(super) fn note_end_of_job(time_ms: u64) {
+    if let Direction::Write(writer) = &mut log().direction {
+        writer.update(|head| head.polling = Head::ENDS_JOB | time_ms);
+    }
+}
+
 /// Writes nothing more to the calling thread's log.
 pub(super) fn stop() {
     if let Direction::Write(writer) = &mut log().direction {

@@ -115,10 +115,13 @@ impl Board {
         self.folder.join(FAILED).exists()
     }
 
-    /// The ranks that were started, but did not come to the end of their recordings.
-    pub fn unfinished(&self) -> Vec<u32> {
-        let is_unfinished = |status: Option<Status>| status.is_some_and(|status| status.stage < Stage::Done);
-        (0..).zip(self.statuses()).filter_map(|(rank, status)| is_unfinished(status).then_some(rank)).collect()
+    /// Whether the ranks have done all that they did in the recording of `trace`, as far as that can be seen from this host.
+    pub fn shows_end(&self, trace: &JobTrace) -> bool {
+        let may_be_invisible = self.folder.starts_with(trace.folder());
+        // When a rank fails inside the library, the launcher kills all ranks before they can say more.
+        let is_abrupt = trace.failed_in_call().is_some();
+        let is_at_end = |status: Status| status.stage == Stage::Done || is_abrupt;
+        self.statuses().all(|status| status.map_or(may_be_invisible, is_at_end))
     }
 
     /// Whether no rank has written here.

@@ -38,6 +38,8 @@ pub struct Calls {
     pub is_inside: bool,
     /// The error code and the time in milliseconds, if it called `MPI_Abort`.
     pub abort: Option<(i32, u64)>,
+    /// When the library asked the launcher to end the job, in milliseconds, if it was seen to.
+    pub ended_job_ms: Option<u64>,
     /// The first line of the library's version.
     pub library: Option<String>,
 }
@@ -73,6 +75,7 @@ impl Calls {
             last: last.unwrap_or_default(),
             is_inside: busiest.is_some_and(|head| head.is_inside_call()),
             abort: abort_of(recording),
+            ended_job_ms: logs().filter_map(|log| log.head.ended_job_ms()).min(),
             library: version,
         }
     }
@@ -88,6 +91,18 @@ fn outcome_of(outcome: manifest::Outcome) -> Outcome {
 /// Where the self-contained trace is kept that was derived from the rank's trace in `rank_folder`.
 pub fn alone_folder(rank_folder: &Path) -> PathBuf {
     rank_folder.join("alone")
+}
+
+/// The prefix of a derived trace that is still being recorded; the id of its recorder follows.
+pub(crate) const DERIVING: &str = "deriving.";
+
+/// Keeps the derived trace whose recorder the launcher has killed, when the rank had come to its end. Like any trace, it is
+/// valid without having been completed.
+pub fn keep_unfinished(rank_folder: &Path) {
+    let entries = fs::read_dir(rank_folder).into_iter().flatten().flatten();
+    for entry in entries.filter(|entry| entry.file_name().to_string_lossy().starts_with(DERIVING)) {
+        let _ = fs::rename(entry.path(), alone_folder(rank_folder));
+    }
 }
 
 impl JobTrace {
@@ -132,7 +147,9 @@ impl JobTrace {
             // The launcher may have killed the recorder of a program that had already called `exit`.
             let has_exited = recording.process(0).is_some_and(|it| matches!(it.end, End::Exited { code: 1.., .. }));
             let ended = manifest.ended_ms.filter(|_| !is_terminated && !is_good).or(has_exited.then_some(u64::MAX));
-            failures.extend(calls.abort.map(|(_, time)| time).or(ended).map(|time| (time, rank, calls)));
+            failures.extend(
+                calls.abort.map(|(_, time)| time).or(calls.ended_job_ms).or(ended).map(|time| (time, rank, calls)),
+            );
         }
         Ok(failures.into_iter().min_by_key(|&(time, rank, _)| (time, rank)).map(|(_, rank, calls)| (rank, calls)))
     }
@@ -194,6 +211,14 @@ impl JobTrace {
     /// The rank that failed first; `None` if none failed, or if the whole job was ended from outside.
     pub fn failed_first(&self) -> Option<(u32, &Calls)> {
         self.failed_first.as_ref().map(|(rank, calls)| (*rank, calls))
+    }
+
+    /// The rank that failed first, if it did so by itself inside an MPI call: in an error handler of the library, say.
+    pub fn failed_in_call(&self) -> Option<u32> {
+        const SIGKILL: i32 = 9;
+        let (rank, calls) = self.failed_first()?;
+        (calls.is_inside && calls.abort.is_none() && self.outcome(rank) != Some(Outcome::Killed(SIGKILL)))
+            .then_some(rank)
     }
 
     /// How a rank ended, if its recorder saw that.

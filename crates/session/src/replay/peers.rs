@@ -75,8 +75,32 @@ impl<'a> Peers<'a> {
     /// Whether the launcher ended this rank in the recording.
     pub(super) fn was_terminated(&self) -> bool {
         let manifest = &self.trace.manifests()[self.member.rank as usize];
-        let is_first = self.trace.failed_first().is_some_and(|(first, _)| first == self.member.rank);
-        !is_first && (manifest.outcome.is_none() || manifest.mpi.as_ref().is_some_and(|rank| rank.terminated))
+        !self.is_first() && (manifest.outcome.is_none() || manifest.mpi.as_ref().is_some_and(|rank| rank.terminated))
+    }
+
+    fn is_first(&self) -> bool {
+        self.trace.failed_first().is_some_and(|(first, _)| first == self.member.rank)
+    }
+
+    fn fails_in_call(&self) -> bool {
+        self.trace.failed_in_call() == Some(self.member.rank)
+    }
+
+    /// Whether this rank has been let into the call in which it failed in the recording.
+    pub(super) fn has_entered_failing_call(&self, run: &Run<'_>) -> bool {
+        self.fails_in_call() && run.shared.control().rank.hold.load(Acquire) == 0
+    }
+
+    /// Whether this rank may go on from its last MPI call.
+    fn may_end(&self) -> bool {
+        // Before a call that fails, the others may be waiting for what the call does first.
+        let is_awaited = || {
+            let (statuses, unchanged) = self.look_around();
+            let waits = |status: &Status| status.stage == Stage::Done || status.activity != Activity::Busy;
+            unchanged >= QUIET && statuses.iter().flatten().all(waits)
+        };
+        self.others_are(if self.is_first() { Stage::Done } else { Stage::AtEnd })
+            || self.fails_in_call() && is_awaited()
     }
 
     fn patience(&self) -> Duration {
@@ -99,10 +123,7 @@ impl<'a> Peers<'a> {
         let progress = turns.iter().map(|slot| slot.events.load(Acquire).wrapping_add(slot.calls.load(Relaxed)));
         let progress = progress.fold(0, u64::wrapping_add);
         let is_at_end = rank.reached_end.load(Acquire) != 0;
-        let is_first = self.trace.failed_first().is_some_and(|(first, _)| first == self.member.rank);
-        let releases = is_at_end
-            && rank.hold.load(Acquire) != 0
-            && self.others_are(if is_first { Stage::Done } else { Stage::AtEnd });
+        let releases = is_at_end && rank.hold.load(Acquire) != 0 && self.may_end();
         if releases {
             rank.hold.store(0, Release);
         }
@@ -122,7 +143,8 @@ impl<'a> Peers<'a> {
         let activity = turns.iter().filter_map(activity_of).min().unwrap_or_default();
         self.publish(Status { stage, activity, progress, place: run.describe_call(thread as u32) });
         if is_at_end && self.trace.has_failed() {
-            let is_over = rank.hold.load(Acquire) == 0 && (activity > Activity::Unclear || still >= self.duration);
+            let least = if activity > Activity::Unclear && !self.fails_in_call() { RESTED } else { self.patience() };
+            let is_over = rank.hold.load(Acquire) == 0 && still >= least;
             return Break(is_over.then(|| Ending::RecordingEnds(run.recorded())));
         }
         Break(self.deadlock(run, thread as u32))

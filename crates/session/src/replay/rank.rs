@@ -5,7 +5,7 @@ use super::peers::Peers;
 use super::{ReplayError, Replayer, Rule, Signal, kill_all, processes_of};
 use crate::data_file::{self, Series};
 use crate::launch::Launch;
-use crate::mpi::{self, Board, JobTrace, Member};
+use crate::mpi::{self, Board, DERIVING, JobTrace, Member};
 use crate::record::{self, common_flags};
 use crate::service::Service;
 use crate::shared::{Setup, Shared};
@@ -25,8 +25,6 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
-/// The prefix of a derived trace that is not complete.
-const DERIVING: &str = "deriving.";
 const SIGKILL: i32 = 9;
 
 /// How to replay a rank.
@@ -75,7 +73,11 @@ impl Replayer {
         let started = started.map_err(|cause| ReplayError::Start { path: self.program.clone(), cause })?;
         let watched = Watched::new(started.child)?;
         let run = Run { peers: Some(&peers), ..Run::new(self, &shared, &watched, &held, &service, &Rule::Reference) };
-        let ending = run.until_ending()?;
+        let ending = match run.until_ending()? {
+            // The library has had the launcher end the job, as in the recording.
+            Ending::Interrupted(1..) if peers.has_entered_failing_call(&run) => Ending::RecordingEnds(run.recorded()),
+            ending => ending,
+        };
         conclude(&ending);
         let is_faithful = matches!(ending, Ending::AsRecorded(_) | Ending::RecordingEnds(_));
         // The trace must be complete before the other ranks may end, because then the launcher kills this process.
@@ -118,6 +120,7 @@ impl Replayer {
         processes::remove_left(&self.folder, DERIVING);
         DirBuilder::new().mode(0o700).create(folder)?;
         data_file::create_first(&Series::Recorded.path(folder, 0))?;
+        manifest.write(folder)?;
         Ok(manifest)
     }
 
@@ -148,7 +151,8 @@ impl Replayer {
 fn configure(shared: &Shared, options: &RankOptions<'_>) {
     let rank = &shared.control().rank;
     let yields = if options.member.ranks_per_processor() > 1 { option::YIELD } else { 0 };
-    rank.options.store(yields | if options.allows_other_data { option::ANY_DATA } else { 0 }, Relaxed);
+    let fails = if options.trace.failed_in_call() == Some(options.member.rank) { option::FAILS_IN_CALL } else { 0 };
+    rank.options.store(yields | fails | if options.allows_other_data { option::ANY_DATA } else { 0 }, Relaxed);
     rank.hold.store(options.trace.has_failed().into(), Relaxed);
     rank.number.store(options.member.rank, Relaxed);
 }

@@ -9,8 +9,8 @@ use crate::real::{self, Real, look_up_early};
 use core::ffi::c_int;
 use relive_rt::environment::carried::{self, Carries};
 use relive_rt::environment::{prints, without_ours};
-use relive_rt::mpi::values;
-use relive_rt::{Mode, mode, outside};
+use relive_rt::mpi::{self, values};
+use relive_rt::{Mode, mode, opaque, outside};
 use relive_sys::trampoline::Frame;
 use relive_sys::{detour, syscall, trampoline};
 
@@ -104,6 +104,13 @@ pub(crate) unsafe fn before(frame: *mut Frame, real: &Real, nature: &Nature) -> 
             ((*frame).scratch[CARRIES], (*frame).scratch[ENDS]) = (Carries::NOTHING.as_word(), 0);
             (*frame).watch(unwound);
             return real.address();
+        }
+        if nature.prints && opaque::is_on() && (*frame).args[1] != 0 {
+            // For `writev` these are the first bytes of its array.
+            mpi::library_writes(core::slice::from_raw_parts(
+                (*frame).args[1] as *const u8,
+                (*frame).args[2] as u32 as usize,
+            ));
         }
         let carries = nature.opens.map_or(nature.carries, |flags| Carries::of_opening((*frame).args[flags]));
         // Before the call counts itself within the event number.
