@@ -168,7 +168,8 @@ fn judge(trace: &JobTrace, board: &Board, ran: &Ran) -> Result<()> {
     if let Some(signal) = ran.interrupted {
         return end(SIGNAL_BASE + signal as u8);
     }
-    ran.errors.lines().filter_map(|line| line.strip_prefix("relive: ")).for_each(message::say);
+    // Open MPI 5 ends its own messages with a zero byte.
+    ran.errors.split(['\n', '\0']).filter_map(|line| line.strip_prefix("relive: ")).for_each(message::say);
     if board.has_failed() || status == OWN_FAILURE && trace.exit_status() != OWN_FAILURE {
         return end(OWN_FAILURE);
     }

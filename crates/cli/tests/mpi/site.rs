@@ -114,9 +114,9 @@ pub(crate) fn printed(ended: &Ended) -> String {
     text.split("\n=====").next().unwrap_or_default().trim_end().to_owned()
 }
 
-/// The lines that relive has printed.
+/// The lines that relive has printed. Open MPI 5 ends its own messages with a zero byte.
 pub(crate) fn messages(ended: &Ended) -> Vec<&str> {
-    ended.stderr.lines().filter_map(|line| line.strip_prefix("relive: ")).collect()
+    ended.stderr.lines().filter_map(|line| line.trim_start_matches('\0').strip_prefix("relive: ")).collect()
 }
 
 /// Fails the test unless one of relive's lines has all `parts`.

@@ -140,7 +140,11 @@ pub(super) unsafe fn abort(call: &mut Call<'_>) -> i32 {
             reached_end(Hold::Yes);
             exit_as_aborted(call.int(1));
         }
-        call.real()
+        match call.real() {
+            // MPICH 5 returns if its launcher has not killed the process yet. A replay ends here, and so must the recording.
+            0 => syscall::exit_group(call.int(1) as u32),
+            error => error,
+        }
     }
 }
 
