@@ -48,7 +48,11 @@ pub(crate) fn singleton(program: &Program) -> Option<Member> {
 
 fn check(options: &RecordArgs) -> Result<()> {
     let unsupported = [
-        (options.learn, "--learn", "run `relive races --rank N --learnt FILE`, then record with --learnt FILE"),
+        (
+            options.learn,
+            "--learn",
+            "record with --learnt FILE, run `relive races --rank N --learnt FILE`, and record again",
+        ),
         (options.then.is_some(), "--then", "run `relive races --rank N` afterwards"),
         (options.duration.is_some(), "--duration", "its ranks would stop at places that do not fit together"),
         (options.max_size.is_some(), "--max-size", "its ranks would stop at places that do not fit together"),
