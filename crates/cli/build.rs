@@ -31,6 +31,7 @@ const SOURCES: &[&str] = &[
     "crates/race",
     "crates/accesses",
     "crates/trace",
+    "crates/interface",
 ];
 /// What the outer cargo puts into our environment for its own compiler calls and must not reach the inner one:
 /// a coverage or sanitizer build of the tool must not instrument the library, clippy must not check it.

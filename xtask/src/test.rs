@@ -19,8 +19,8 @@ pub(crate) fn run() -> Outcome {
     // The preloaded library has its own panic handler: it must not meet the
     // `std` feature that the rest of the workspace switches on, nor a profile that unwinds.
     run::step(&mut run::cargo(&["clippy", "--quiet", "--all-targets", "--", "-D", "warnings"]))?;
-    let apart = ["clippy", "--quiet", "--profile=runtime", "--package=relive-preload", "--", "-D", "warnings"];
-    run::step(&mut run::cargo(&apart))?;
+    let runtimes = ["clippy", "--quiet", "--profile=runtime", "--package=relive-preload", "--package=relive-library"];
+    run::step(run::cargo(&runtimes).args(["--", "-D", "warnings"]))?;
     headline("ruff");
     ruff()?;
     headline("tidy");
@@ -62,7 +62,8 @@ fn dependencies() -> Outcome {
 
 fn tests() -> Outcome {
     if run::succeeds(&mut run::cargo(&["nextest", "--version"])) {
-        // It runs no documentation tests; `tidy` sees to it that there are none.
+        // nextest runs no documentation tests.
+        run::step(&mut run::cargo(&["test", "--quiet", "--doc"]))?;
         return run::step(&mut run::cargo(&["nextest", "run", "--no-fail-fast"]));
     }
     run::step(&mut run::cargo(&["test", "--no-fail-fast"]))

@@ -52,9 +52,19 @@ const RULES: &[Rule] = &[
     },
     Rule {
         package: "relive-preload",
-        workspace: &["relive-order", "relive-trace", "relive-symbols", "relive-sys", "relive-rt"],
+        workspace: &["relive-order", "relive-trace", "relive-symbols", "relive-sys", "relive-rt", "relive-interface"],
         outside: Some(&[]),
     },
+    Rule { package: "relive-interface", workspace: &[], outside: Some(&[]) },
+    Rule { package: "relive-tape", workspace: &[], outside: Some(&[]) },
+    Rule {
+        package: "relive-library",
+        workspace: &["relive-interface", "relive-tape", "relive-sys"],
+        outside: Some(&[]),
+    },
+    // Users' programs link these two, so they must not pull in a runtime or the launcher.
+    Rule { package: "relive-sync", workspace: &["relive-interface"], outside: Some(&[]) },
+    Rule { package: "relive-rpc", workspace: &["relive-interface", "relive-tape"], outside: None },
     Rule { package: "relive-start", workspace: &["relive-order", "relive-trace", "relive-sys"], outside: Some(&[]) },
     Rule {
         package: "relive-session",
@@ -65,6 +75,7 @@ const RULES: &[Rule] = &[
             "relive-calls",
             "relive-mpi",
             "relive-sys",
+            "relive-tape",
             "relive-findings",
         ],
         outside: None,
@@ -78,6 +89,7 @@ const RULES: &[Rule] = &[
             "relive-calls",
             "relive-sys",
             "relive-session",
+            "relive-tape",
             "relive-findings",
         ],
         outside: None,

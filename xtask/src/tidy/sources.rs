@@ -29,11 +29,15 @@ const FORBID_UNSAFE: &[&str] = &[
     "crates/symbols/src/lib.rs",
     "crates/calls/src/lib.rs",
     "crates/mpi/src/lib.rs",
+    "crates/tape/src/lib.rs",
     "crates/cli/src/main.rs",
     "xtask/src/main.rs",
 ];
 /// The launcher's few system calls without a safe crate stand in one file that may say so.
 const DENY_UNSAFE: &[&str] = &["crates/session/src/lib.rs"];
+
+/// The libraries for users' programs. `cargo xtask test` runs the examples in their documentation, and no others.
+const WITH_DOCTESTS: &[&str] = &["crates/sync/src/", "crates/rpc/src/"];
 
 /// Checks the file `name` (from the root) with content `text`.
 pub(super) fn check(name: &str, text: &str, findings: &mut Findings) {
@@ -69,7 +73,7 @@ pub(super) fn check(name: &str, text: &str, findings: &mut Findings) {
             error(place(), "unsafe without a SAFETY comment that a reviewer could refute");
         }
     }
-    for index in doctests(&lines) {
+    for index in doctests(&lines).filter(|_| !WITH_DOCTESTS.iter().any(|folder| name.starts_with(folder))) {
         error(
             format!("{name}:{}", index + 1),
             "code in documentation that nothing runs: make it a test, or say `text`",
