@@ -5,7 +5,7 @@
 //! handlers and their own profile: they are built by a nested cargo, always
 //! the same way, and therefore into one folder for all profiles of the outer
 //! build (clippy, tests, release). A packager can name finished ones in
-//! `RELIVE_RUNTIME_LIBRARY` and `RELIVE_STARTER` instead.
+//! `RELIVE_RUNTIME_LIBRARY`, `RELIVE_STARTER` and `RELIVE_LIBRARY_LEVEL_RUNTIME` instead.
 
 use std::collections::hash_map::DefaultHasher;
 use std::env;
@@ -20,6 +20,7 @@ const SOURCES: &[&str] = &[
     "Cargo.lock",
     "fronts/preload",
     "fronts/start",
+    "fronts/library",
     "crates/rt",
     "crates/sys",
     "crates/order",
@@ -32,6 +33,7 @@ const SOURCES: &[&str] = &[
     "crates/accesses",
     "crates/trace",
     "crates/interface",
+    "crates/tape",
 ];
 /// What the outer cargo puts into our environment for its own compiler calls and must not reach the inner one:
 /// a coverage or sanitizer build of the tool must not instrument the library, clippy must not check it.
@@ -65,6 +67,12 @@ const PARTS: &[Part] = &[
         variable: "RELIVE_PRELOAD",
     },
     Part { package: "relive-start", built: "relive-start", finished: "RELIVE_STARTER", variable: "RELIVE_START" },
+    Part {
+        package: "relive-library",
+        built: "librelive_library.so",
+        finished: "RELIVE_LIBRARY_LEVEL_RUNTIME",
+        variable: "RELIVE_LIBRARY",
+    },
 ];
 
 fn main() {

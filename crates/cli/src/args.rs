@@ -12,7 +12,6 @@ use crate::stats::StatsArgs;
 use clap::builder::{OsStringValueParser, TypedValueParser};
 use clap::{Args, Parser, Subcommand};
 use relive_session::redact::Pattern;
-use relive_trace::manifest;
 use std::ffi::OsString;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -90,11 +89,17 @@ pub(crate) struct RecordArgs {
     pub(crate) job: Option<String>,
     /// What is ordered
     ///
-    /// sync: synchronisation by calls, and what the kernel carries from thread to thread. atomics: also
+    /// library: only what the program declares through relive-sync, relive.h or relive-rpc; a replay runs everything else
+    /// for real. sync: synchronisation by calls, and what the kernel carries from thread to thread. atomics: also
     /// each instruction that changes memory indivisibly, in program and libraries, and each access that debug information says
     /// is one to an atomic or volatile variable, for locks and queues that are made of these; implies --environment.
     #[arg(long, value_name = "LEVEL", default_value = "sync", hide_possible_values = true)]
     pub(crate) level: Level,
+    /// With --level library, record one part of a trace whose other parts are started separately, as on other hosts
+    ///
+    /// Give every part its own name and the same folder with -o, or a local folder whose contents you copy together later.
+    #[arg(long, value_name = "NAME", requires = "output", value_parser = part_name)]
+    pub(crate) part: Option<String>,
     /// Record again and again until nothing is left that races unordered, or recordings replay; implies --level atomics
     ///
     /// Threads may hand over by plain loads and stores, of an atomic variable or of one that should be. Each recording is
@@ -148,6 +153,7 @@ impl RecordArgs {
             messages: false,
             job: None,
             level: Level::Sync,
+            part: None,
             learn: false,
             learnt: None,
             redact_env: Vec::new(),
@@ -163,17 +169,9 @@ impl RecordArgs {
 /// What a recording orders.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum Level {
+    Library,
     Sync,
     Atomics,
-}
-
-impl From<Level> for manifest::Level {
-    fn from(level: Level) -> Self {
-        match level {
-            Level::Sync => Self::Sync,
-            Level::Atomics => Self::Atomics,
-        }
-    }
 }
 
 /// What follows a recording.
@@ -282,6 +280,8 @@ pub(crate) struct ReplayArgs {
     /// wherever that led; the exit status is its own. Its ancestors run up to the fork that leads to it, and show
     /// nothing; no other process is started, its own children neither. With --gdb, gdb is attached to it at its first
     /// moment: set breakpoints and `continue`, where a replay of everything begins with `run`.
+    ///
+    /// At the library level all processes run, and this only chooses the one that --gdb attaches to.
     #[arg(long, value_name = "N")]
     pub(crate) process: Option<u32>,
     /// Of an MPI job, replay only this rank, without a launcher
@@ -290,6 +290,15 @@ pub(crate) struct ReplayArgs {
     /// the rank. That trace is kept. Under a launcher, only this derivation is done.
     #[arg(long, value_name = "N")]
     pub(crate) rank: Option<u32>,
+    /// Of a trace that was recorded with --part, replay only this part; start the others elsewhere
+    #[arg(long, value_name = "NAME")]
+    pub(crate) part: Option<String>,
+    /// At the library level, report a divergence after this long without an event, such as 30s or 10m
+    ///
+    /// The default is the recorded duration (at most a minute) plus 2s, or plus 30s with --part; a replay that computes gets
+    /// about ten times as long.
+    #[arg(long, value_name = "TIME", value_parser = humantime::parse_duration)]
+    pub(crate) stall_timeout: Option<Duration>,
     /// Where the ranks of a replay meet, which the relive around a launcher gives to those under it
     #[arg(long, hide = true)]
     pub(crate) board: Option<PathBuf>,
@@ -325,6 +334,10 @@ pub(crate) struct ReplayArgs {
     /// Show nothing of what the program writes (but under gdb), and say nothing but errors
     #[arg(short, long)]
     pub(crate) quiet: bool,
+}
+
+fn part_name(text: &str) -> Result<String, &'static str> {
+    relive_tape::is_valid_name(text).then(|| text.to_owned()).ok_or(relive_tape::NAME_RULE)
 }
 
 /// Less would hold next to nothing.

@@ -23,7 +23,8 @@ use std::path::{Path, PathBuf};
 #[command(
     after_help = "A line is THREAD EVENT CLOCK RECORD FIELD=VALUE…: the thread's name, its event that the record \
 belongs to (counted from 0), its clock there (of a pair: the event's timestamp). Events without a line have a \
-timestamp one above the thread's event before. Lines of processes and threads come before their records."
+timestamp one above the thread's event before. Lines of processes and threads come before their records. \
+At the library level a line is OWNER INDEX RECORD FIELD=VALUE…, and --thread also takes the name of a processor."
 )]
 pub(crate) struct DumpArgs {
     /// The trace: a folder, a packed file, or a name in the trace folder [default: the latest]
@@ -151,11 +152,19 @@ impl Filter {
 
 /// Reads, filters and prints.
 pub(crate) fn run(options: &DumpArgs) -> Result<u8> {
-    let folder = mpi::find(options.trace.as_deref(), options.rank, Needs::Recorded)?;
+    let folder = crate::pack::find(options.trace.as_deref())?;
+    let events = options.from.unwrap_or(0)..=options.to.unwrap_or(u64::MAX);
+    if options.rank.is_none() && relive_trace::library::is_library(&folder) {
+        if !options.kind.is_empty() {
+            bail!("dump {}: --kind does not work for a trace of --level library; filter with grep", folder.display());
+        }
+        return crate::library::dump::run(&folder, &options.thread, &events, options.json);
+    }
+    let folder = mpi::select(folder, options.rank, Needs::Recorded)?;
     let recording = Recording::open(&folder)?;
     let filter = Filter {
         threads: if options.thread.is_empty() { None } else { Some(named(&recording, &options.thread)?) },
-        events: options.from.unwrap_or(0)..=options.to.unwrap_or(u64::MAX),
+        events,
         kinds: options.kind.clone(),
     };
     if options.json {

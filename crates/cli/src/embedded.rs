@@ -31,6 +31,16 @@ static LIBRARY: Embedded = Embedded {
 static STARTER: Embedded =
     Embedded { content: include_bytes!(env!("RELIVE_START_FILE")), name: concat!("start-", env!("RELIVE_START_HASH")) };
 
+static LIBRARY_LEVEL: Embedded = Embedded {
+    content: include_bytes!(env!("RELIVE_LIBRARY_FILE")),
+    name: concat!("library-", env!("RELIVE_LIBRARY_HASH"), ".so"),
+};
+
+/// The runtime of `--level library` as a file.
+pub(crate) fn library_level_runtime() -> Result<PathBuf> {
+    Ok(beside_sanitizers(LIBRARY_LEVEL.file()?))
+}
+
 /// Library and starter as files, unpacked if they weren't yet.
 pub(crate) fn runtime() -> Result<Runtime> {
     Ok(Runtime { library: beside_sanitizers(LIBRARY.file()?), starter: STARTER.file()? })
@@ -50,7 +60,7 @@ fn beside_sanitizers(library: PathBuf) -> PathBuf {
 
 /// Whether this process has such a library itself.
 pub(crate) fn is_recorded() -> bool {
-    relive_session::nested::is_recorded(LIBRARY.name)
+    [&LIBRARY, &LIBRARY_LEVEL].iter().any(|runtime| relive_session::nested::is_recorded(runtime.name))
 }
 
 impl Embedded {

@@ -3,10 +3,12 @@
 use crate::output::{self, Align};
 use anyhow::Result;
 use clap::Args;
+use relive_session::library::LibraryTrace;
 use relive_session::mpi::JobTrace;
 use relive_session::signals;
 use relive_session::store::{Entry, Store};
 use relive_trace::job;
+use relive_trace::library::{self, Part};
 use relive_trace::manifest::{Manifest, Outcome, State, Text};
 use serde::Serialize;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -82,6 +84,20 @@ fn describe(entry: Entry) -> Trace {
         problem: None,
         changed: entry.changed,
     };
+    if library::is_library(&entry.path) {
+        match LibraryTrace::read_parts(&entry.path) {
+            Ok(parts) => {
+                trace.started_ms = Some(parts[0].started_ms);
+                trace.ended_ms = parts.iter().map(|part| part.ended_ms).max().flatten();
+                // A trace of several parts is listed by the first one that did not succeed.
+                let part = parts.iter().find(|part| part.outcome != Some(Outcome::Exited(0))).unwrap_or(&parts[0]);
+                trace.status = status_of_part(part);
+                trace.command = Some(output::command(part.command.iter().map(Text::as_os_str)));
+            }
+            Err(error) => trace.problem = Some(error.to_string()),
+        }
+        return trace;
+    }
     let read = if job::is_job(&entry.path) {
         // A job is listed by the rank that failed first.
         let first = |job: JobTrace| job.manifests()[job.failed_first().map_or(0, |(rank, _)| rank as usize)].clone();
@@ -104,6 +120,11 @@ fn describe(entry: Entry) -> Trace {
 /// How the recording ended, in a few words.
 pub(crate) fn status(manifest: &Manifest) -> String {
     ended(manifest.state, manifest.outcome)
+}
+
+/// The same for a part of a trace of the library level.
+pub(crate) fn status_of_part(part: &Part) -> String {
+    ended(if part.outcome.is_some() { State::Complete } else { State::Unfinished }, part.outcome)
 }
 
 fn ended(state: State, outcome: Option<Outcome>) -> String {

@@ -9,6 +9,7 @@ mod doctor;
 mod dump;
 mod embedded;
 mod learn;
+mod library;
 mod ls;
 mod message;
 mod mpi;

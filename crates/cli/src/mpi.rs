@@ -63,6 +63,12 @@ pub(crate) fn find(named: Option<&Path>, rank: Option<u32>, needs: Needs) -> Res
 
 /// The same for a trace whose folder is known.
 pub(crate) fn select(folder: PathBuf, rank: Option<u32>, needs: Needs) -> Result<PathBuf> {
+    if relive_trace::library::is_library(&folder) {
+        let folder = folder.display();
+        bail!(
+            "open trace {folder}: it was recorded with --level library, so it has no inputs and no ranks; record without that"
+        );
+    }
     match (job::is_job(&folder), rank) {
         (false, None) => Ok(folder),
         (false, Some(_)) => {

@@ -1,8 +1,9 @@
 //! `relive record`: run a program and leave a trace.
 
-use crate::args::{RecordArgs, Then};
+use crate::args::{self, RecordArgs, Then};
 use crate::embedded;
 use crate::learn;
+use crate::library;
 use crate::message::{self, ExitWith};
 use crate::mpi;
 use crate::output;
@@ -25,6 +26,12 @@ const NOT_FOUND: u8 = 127;
 
 /// Records; the exit status is the program's.
 pub(crate) fn run(options: &RecordArgs) -> Result<u8> {
+    if options.level == args::Level::Library {
+        return library::record::run(options);
+    }
+    if options.part.is_some() {
+        bail!("record a part: --part works only at the library level; add --level library");
+    }
     if let Some(status) = mpi::record::run(options)? {
         return Ok(status);
     }
@@ -60,7 +67,7 @@ pub(crate) fn record_into(
     create: impl FnOnce() -> Result<PathBuf>,
 ) -> Result<(PathBuf, Recorded)> {
     let learns = options.learn || options.learnt.is_some();
-    let level = if learns { Level::Atomics } else { options.level.into() };
+    let level = if learns || options.level == args::Level::Atomics { Level::Atomics } else { Level::Sync };
     let environment = records_environment(options, program, level)?;
     let runtime = embedded::runtime()?;
     let lists = Lists::of(&runtime, options.learnt.as_deref());

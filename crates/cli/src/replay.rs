@@ -2,6 +2,7 @@
 
 use crate::args::{RacesArgs, ReplayArgs};
 use crate::embedded;
+use crate::library;
 use crate::message;
 use crate::mpi;
 use crate::pack;
@@ -14,6 +15,7 @@ use relive_session::signals;
 use relive_session::supervise::Outcome;
 use relive_trace::job;
 use relive_trace::layout::stop;
+use relive_trace::library::is_library;
 use relive_trace::manifest::FileEntry;
 use relive_trace::recording::{End, Recording};
 use rustix::io::Errno;
@@ -34,6 +36,12 @@ pub(crate) fn run(options: &ReplayArgs) -> Result<u8> {
         Some(folder) if folder.is_dir() => std::fs::canonicalize(folder)?,
         named => pack::find(named.as_deref())?,
     };
+    if is_library(&folder) {
+        return library::replay::run(&folder, options);
+    }
+    if options.part.is_some() || options.stall_timeout.is_some() {
+        bail!("replay {}: --part and --stall-timeout work only for a trace of --level library", folder.display());
+    }
     if job::is_job(&folder) {
         return mpi::replay::run(&folder, options);
     }

@@ -101,6 +101,9 @@ pub(crate) fn run(options: &StatsArgs) -> Result<u8> {
     if options.rank.is_none() && job::is_job(&folder) {
         return mpi::stats::run(&folder, options.json);
     }
+    if options.rank.is_none() && relive_trace::library::is_library(&folder) {
+        return crate::library::stats::run(&folder, options.json, if options.all { usize::MAX } else { THREADS_SHOWN });
+    }
     let folder = mpi::select(folder, options.rank, Needs::Recorded)?;
     let recording = Recording::open(&folder)?;
     let stats = gather(&folder, &recording);

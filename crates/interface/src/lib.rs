@@ -124,7 +124,7 @@ pub struct Rpc {
     pub append: unsafe extern "C" fn(Tape, records: Slice, events: u64),
     /// In a replay, describes the trace's processor with this index. Returns `false` past the last one.
     pub recorded: unsafe extern "C" fn(index: usize, into: &mut Recorded) -> bool,
-    /// Says what the processor waits for. relive prints this if the replay stalls.
+    /// Says what the processor waits for; an empty text if nothing. relive prints this if the replay stalls.
     pub describe_wait: unsafe extern "C" fn(Tape, text: Slice),
     /// Reports a divergence and ends the run.
     pub diverge: unsafe extern "C" fn(text: Slice) -> !,

@@ -77,7 +77,7 @@ pub fn attach(pid: u32, program: Option<&Path>, script: Option<&Path>, debugger:
 }
 
 /// Those of `script` come before the user's.
-fn add_commands(gdb: &mut Command, script: Option<&Path>, debugger: &Debugger<'_>) {
+pub(crate) fn add_commands(gdb: &mut Command, script: Option<&Path>, debugger: &Debugger<'_>) {
     if let Some(script) = script {
         gdb.arg("-x").arg(script);
     }
@@ -109,6 +109,11 @@ fn wrapper(launch: &Launch<'_>) -> OsString {
         entries.splice(..0, ["env".into(), "-i".into()]);
         entries
     };
+    set_wrapper(words)
+}
+
+/// The command that makes gdb start the program through `words`.
+pub(crate) fn set_wrapper(words: Vec<OsString>) -> OsString {
     let mut line = b"set exec-wrapper".to_vec();
     for word in words {
         line.push(b' ');

@@ -10,6 +10,7 @@
 //! - [`shared`]: the memory shared with it; [`service`]: who answers it.
 //! - [`mod@pack`], [`unpack`]: a trace with its programs in one file; [`packed`]: a replay from it.
 //! - [`mpi`]: jobs of several ranks, and their launchers.
+//! - [`library`]: recording and replay at the library level.
 //! - [`processor`]: whether this machine can run what was recorded.
 //! - [`supervise`], [`signals`]: waiting for it.
 //! - [`record`]: a whole recording, within its [`limits`] and with what is to be hidden [`redact`]ed. [`replay`]: a whole replay; [`watch`] notices when it is stuck,
@@ -30,6 +31,7 @@ mod kept;
 mod known_code;
 pub mod launch;
 pub mod learnt;
+pub mod library;
 pub mod limits;
 pub mod lineage;
 mod locate;

@@ -48,6 +48,22 @@ pub fn parent(pid: u32) -> Option<u32> {
     (parent > 0).then_some(parent)
 }
 
+/// The descendants of `ancestor`, zombies included, each with the state of its main thread and the CPU time of all.
+/// Parents come before their children. The processes in `except` and their descendants are left out.
+pub fn descendants(ancestor: u32, except: &[u32]) -> Vec<(u32, ThreadState)> {
+    let names = fs::read_dir("/proc").into_iter().flatten().flatten().map(|entry| entry.file_name());
+    let pids = names.filter_map(|name| name.to_str()?.parse().ok()).filter(|pid| !except.contains(pid));
+    let all: Vec<(u32, u32)> = pids.filter_map(|pid| Some((pid, parent(pid)?))).collect();
+    let mut family = vec![ancestor];
+    let mut next = 0;
+    // The table is not read at one moment, so a reused process id could make a cycle.
+    while let Some(&member) = family.get(next).filter(|_| next <= all.len()) {
+        family.extend(all.iter().filter(|&&(_, parent)| parent == member).map(|&(pid, _)| pid));
+        next += 1;
+    }
+    family[1..].iter().filter_map(|&pid| Some((pid, parse_stat(&format!("/proc/{pid}/stat"))?))).collect()
+}
+
 /// The fields after the command name, which may hold anything, blanks and brackets included.
 fn fields(path: &str) -> Option<Vec<String>> {
     let text = fs::read(path).ok()?;

@@ -7,7 +7,7 @@ mod entries;
 
 pub use entries::Entry;
 
-use relive_trace::job;
+use relive_trace::{job, library};
 use std::env;
 use std::ffi::OsStr;
 use std::fs::{self, DirBuilder, Permissions};
@@ -175,7 +175,9 @@ const FIRST_FILE: &str = "p00000.trace";
 fn check(path: PathBuf) -> Result<PathBuf, StoreError> {
     let why = match fs::metadata(&path) {
         Ok(metadata) if !metadata.is_dir() => "a file, not a folder",
-        Ok(_) if !path.join(FIRST_FILE).is_file() && !job::is_job(&path) => "a folder without p00000.trace",
+        Ok(_) if !path.join(FIRST_FILE).is_file() && !job::is_job(&path) && !library::is_library(&path) => {
+            "a folder without p00000.trace"
+        }
         Ok(_) => return Ok(path),
         Err(_) => return Err(StoreError::Missing { path }),
     };

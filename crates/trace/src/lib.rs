@@ -18,6 +18,7 @@
 //!   [`stream`] turns a thread's bytes into events.
 //! - [`manifest`]: what was recorded, where, and how it ended.
 //! - [`job`]: the folder of an MPI job, with one trace for each rank.
+//! - [`library`]: the folder of a trace that was recorded at the library level.
 //! - [`derived`]: the per-object order that a first replay learns.
 //! - [`packed`]: a trace and its programs in one file.
 //! - [`plan_builder`]: from a recording to the plan of a replay.
@@ -40,6 +41,8 @@ pub mod job;
 pub mod kept;
 pub mod known;
 pub mod layout;
+#[cfg(feature = "std")]
+pub mod library;
 #[cfg(feature = "std")]
 pub mod manifest;
 pub mod mpi;

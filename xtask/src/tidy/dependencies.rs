@@ -64,7 +64,7 @@ const RULES: &[Rule] = &[
     },
     // Users' programs link these two, so they must not pull in a runtime or the launcher.
     Rule { package: "relive-sync", workspace: &["relive-interface"], outside: Some(&[]) },
-    Rule { package: "relive-rpc", workspace: &["relive-interface", "relive-tape"], outside: None },
+    Rule { package: "relive-rpc", workspace: &["relive-interface", "relive-sync", "relive-tape"], outside: None },
     Rule { package: "relive-start", workspace: &["relive-order", "relive-trace", "relive-sys"], outside: Some(&[]) },
     Rule {
         package: "relive-session",

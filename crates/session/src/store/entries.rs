@@ -3,7 +3,7 @@
 //! Apart from making and finding them: only `ls` and `rm` come here.
 
 use super::{FIRST_FILE, LATEST, Store, StoreError, check};
-use relive_trace::job;
+use relive_trace::{job, library};
 use std::fs;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
@@ -70,7 +70,8 @@ impl Store {
 fn describe(path: &Path, latest: Option<&Path>) -> Option<Entry> {
     let ranks: Vec<_> = job::ranks_in(path).into_iter().map(|rank| job::rank_folder(path, rank)).collect();
     let folders = if ranks.is_empty() { vec![path.to_owned()] } else { ranks };
-    let mut changed = fs::metadata(folders[0].join(FIRST_FILE)).ok()?.modified().ok()?;
+    let first = library::manifests_in(path).pop().unwrap_or_else(|| folders[0].join(FIRST_FILE));
+    let mut changed = fs::metadata(first).ok()?.modified().ok()?;
     let mut bytes = 0;
     for file in folders.iter().flat_map(fs::read_dir).flatten().flatten() {
         let Ok(metadata) = file.metadata() else { continue };

@@ -1,0 +1,19 @@
+//! The commands for traces of `--level library`.
+
+pub(crate) mod dump;
+pub(crate) mod record;
+pub(crate) mod replay;
+pub(crate) mod stats;
+
+use crate::{message, output};
+
+/// Warns of requests that a recording has served but could not order.
+fn warn_of_unrecorded(count: u64) {
+    if count > 0 {
+        message::say(format_args!(
+            "unrecorded: {} from clients without relive-rpc's layer, or from tasks without a history; a replay does not \
+             order them; `relive dump` lists them",
+            output::counted(count, "request")
+        ));
+    }
+}

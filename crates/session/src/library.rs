@@ -1,0 +1,21 @@
+//! The library level: only what a program declares through `relive-sync`, `relive.h` and `relive-rpc` is recorded.
+//!
+//! The runtime in `fronts/library` writes and follows the tapes. The launcher starts the command with that runtime
+//! preloaded, completes the trace, and judges whether a replay went as recorded.
+
+mod command;
+mod control;
+mod debug;
+mod error;
+mod family;
+mod record;
+mod replay;
+mod trace;
+mod watchdog;
+
+pub use debug::debug;
+pub use error::LibraryError;
+pub use record::{RecordOptions, Recorded, record};
+pub use replay::{Output, Replay, Replayed};
+pub use trace::{LibraryTrace, Tape};
+pub use watchdog::{Divergence, Verdict};

@@ -1,0 +1,55 @@
+//! The processes that a recording or replay has started, so that the launcher can watch and end them.
+
+use crate::processes::{self, ThreadState};
+use rustix::process::{Pid, Signal, WaitOptions, getpid, set_child_subreaper, waitpid};
+use std::time::Duration;
+
+/// The descendants of the launcher, except those that it has inherited from the shell that it replaced.
+#[derive(Debug)]
+pub(super) struct Family {
+    inherited: Vec<u32>,
+}
+
+impl Family {
+    /// To be called before the first command starts.
+    pub(super) fn new() -> Self {
+        Self { inherited: processes::descendants(std::process::id(), &[]).into_iter().map(|(pid, _)| pid).collect() }
+    }
+
+    /// Like [`Family::new`], and the launcher adopts orphans from now on, so that they remain members.
+    pub(super) fn with_orphans() -> Self {
+        let _ = set_child_subreaper(Some(getpid()));
+        Self::new()
+    }
+
+    pub(super) fn members(&self) -> Vec<(u32, ThreadState)> {
+        processes::descendants(std::process::id(), &self.inherited)
+    }
+
+    /// Kills and collects all members.
+    pub(super) fn kill(&self) {
+        /// A process that has become another user cannot be killed, and must not hold up relive.
+        const ROUNDS: u32 = 500;
+        for _ in 0..ROUNDS {
+            let left = self.members();
+            if left.is_empty() {
+                return;
+            }
+            // Parents come first, so a script cannot report the death of its children.
+            for &(pid, _) in &left {
+                processes::signal(pid, Signal::KILL);
+            }
+            std::thread::sleep(Duration::from_millis(2));
+            for (pid, _) in left {
+                reap(pid);
+            }
+        }
+    }
+}
+
+/// Collects a child if it has ended.
+pub(super) fn reap(pid: u32) {
+    if let Some(pid) = Pid::from_raw(pid as i32) {
+        let _ = waitpid(Some(pid), WaitOptions::NOHANG);
+    }
+}

@@ -1,0 +1,87 @@
+//! The functions of the interface for RPC processors. `relive-rpc` decides what to record; this file stores it.
+
+use crate::control::{self, Slot};
+use crate::tape::{Exists, Mapped, Writer};
+use crate::text::Text;
+use crate::thread::Name;
+use crate::{libc, process};
+use relive_interface::{Recorded, Rpc, Slice, Tape};
+use relive_tape::control::{slot, text};
+use relive_tape::header::{Ending, Header, Kind};
+
+pub(crate) static FUNCTIONS: Rpc = Rpc { open, append, recorded, describe_wait, diverge };
+
+/// What a [`Tape`] points to. It is never freed.
+struct Processor {
+    writer: Option<Writer>,
+    slot: Option<Slot>,
+}
+
+unsafe extern "C" fn open(name: Slice) -> Tape {
+    // SAFETY: the caller passes its processor's name.
+    let (name, control) = (text(unsafe { name.get() }), control::get());
+    let id = relive_tape::processor_id(name.as_bytes());
+    let taken = || control.refuse(format_args!("two processors are named `{name}`; give each its own name"));
+    process::open(control);
+    let processor = if control.is_replay() {
+        let Some(slot) = control.find(id).filter(|slot| slot.get(slot::PART) == control::part()) else {
+            control.diverge(
+                0,
+                format_args!("processor `{name}` starts, but this command did not start it in the recording"),
+            )
+        };
+        if !slot.claim() {
+            taken();
+        }
+        Processor { writer: None, slot: Some(slot) }
+    } else {
+        let named = Name { text: Text::of(format_args!("{name}")), ..Name::ROOT };
+        match Writer::create(control, &Header { id, ..process::header(Kind::Processor, &named) }) {
+            Ok(writer) => Processor { writer, slot: None },
+            Err(Exists) => taken(),
+        }
+    };
+    let Ok(memory) = libc::map(None, size_of::<Processor>(), true) else {
+        control.refuse(format_args!("there is no memory for processor `{name}`"))
+    };
+    // SAFETY: the fresh mapping has the size of the state.
+    unsafe { memory.cast::<Processor>().write(processor) };
+    memory.cast()
+}
+
+unsafe extern "C" fn append(tape: Tape, records: Slice, events: u64) {
+    // SAFETY: the handle comes from `open`, calls on it do not overlap, and the caller passes its bytes.
+    let (processor, records) = unsafe { (&mut *tape.cast::<Processor>(), records.get()) };
+    if let Some(writer) = &mut processor.writer {
+        writer.append_bytes(records);
+        writer.set_events(events);
+    }
+    processor.slot.iter().for_each(|slot| slot.set(slot::DONE, events));
+}
+
+extern "C" fn recorded(index: usize, into: &mut Recorded) -> bool {
+    let control = control::get();
+    let Some(slot) = control.slots().filter(|slot| slot.is(Kind::Processor)).nth(index) else { return false };
+    let file = Mapped::open(control, slot.get(slot::ID));
+    *into = Recorded {
+        name: Slice::new(file.name()),
+        records: Slice::new(file.records),
+        events: slot.get(slot::EVENTS),
+        has_exited: matches!(slot.recorded_ending(), Ending::Exited(_)),
+    };
+    true
+}
+
+unsafe extern "C" fn describe_wait(tape: Tape, note: Slice) {
+    // SAFETY: the handle comes from `open`, and the caller passes its text.
+    let (processor, note) = unsafe { (&*tape.cast::<Processor>(), text(note.get())) };
+    if let Some(slot) = processor.slot {
+        slot.write_note(format_args!("{note}"));
+        slot.set(slot::WAITERS, (!note.is_empty()).into());
+    }
+}
+
+unsafe extern "C" fn diverge(message: Slice) -> ! {
+    // SAFETY: the caller passes its text.
+    control::get().diverge(0, format_args!("{}", text(unsafe { message.get() })))
+}

@@ -1,0 +1,246 @@
+//! The state of each thread, and the interceptors that name new threads.
+//!
+//! A thread is named by its creator's name and by how many threads and processes that one has created before. The name
+//! is therefore the same in a replay, and leads to the thread's tape.
+
+use crate::control::{self, Control, Slot};
+use crate::libc;
+use crate::process;
+use crate::tape::{Mapped, Writer};
+use crate::text::Text;
+use core::ffi::{CStr, c_int, c_void};
+use core::sync::atomic::{AtomicPtr, AtomicU32, Ordering};
+use relive_sys::syscall;
+use relive_tape::control::slot;
+use relive_tape::header::{Ending, Kind, NAME_BYTES};
+
+/// The pthread key of the state, plus one. 0 before [`set_up`].
+static KEY: AtomicU32 = AtomicU32::new(0);
+
+/// A thread's place in the tree of its program.
+#[derive(Clone, Copy)]
+pub(crate) struct Name {
+    pub(crate) text: Text<NAME_BYTES>,
+    /// A hash of the whole name; `text` may be cut.
+    pub(crate) path: u64,
+    /// The same for its creator.
+    pub(crate) parent: Option<u64>,
+}
+
+/// A thread's tape.
+pub(crate) enum Tape {
+    /// The thread has had no event yet.
+    Unopened,
+    Writing(Writer),
+    Reading(Reader),
+    /// The recording has stopped, or the replay has no tape for this thread.
+    Absent,
+}
+
+/// A tape that is being replayed.
+pub(crate) struct Reader {
+    file: Mapped,
+    pub(crate) rest: &'static [u8],
+    pub(crate) slot: Slot,
+    pub(crate) done: u64,
+}
+
+/// The state of a thread. Only that thread uses it.
+pub(crate) struct Thread {
+    pub(crate) tape: Tape,
+    pub(crate) name: Name,
+    children: u64,
+    /// How often the key's destructor has run.
+    destructions: u32,
+    start: Option<(Start, *mut c_void)>,
+}
+
+/// The start function of a pthread. That of a C11 thread returns an `int` in the same register.
+type Start = unsafe extern "C" fn(*mut c_void) -> *mut c_void;
+
+impl Name {
+    pub(crate) const ROOT: Self = Self { text: Text::letter(b'0'), path: 0, parent: None };
+
+    fn child(&self, number: u64) -> Self {
+        let text = Text::of(format_args!("{}.{number}", self.text.as_str()));
+        Self { text, path: relive_tape::hash(self.path, &number.to_le_bytes()), parent: Some(self.path) }
+    }
+}
+
+impl Thread {
+    fn allocate(name: Name, start: Option<(Start, *mut c_void)>) -> Option<*mut Self> {
+        let state = libc::map(None, size_of::<Self>(), true).ok()?.cast::<Self>();
+        // SAFETY: the fresh mapping has the size of the state.
+        unsafe { state.write(Self { tape: Tape::Unopened, name, children: 0, destructions: 0, start }) };
+        Some(state)
+    }
+
+    /// The id of the thread's tape.
+    pub(crate) fn id(&self) -> u64 {
+        process::tape_id(Kind::Thread, self.name.path)
+    }
+
+    #[cold]
+    fn open_tape(&mut self, control: Control) {
+        process::open(control);
+        self.tape = if control.is_replay() {
+            control.find(self.id()).filter(|slot| slot.claim()).map_or(Tape::Absent, |slot| {
+                let file = Mapped::open(control, self.id());
+                Tape::Reading(Reader { rest: file.records, file, slot, done: 0 })
+            })
+        } else {
+            let created = Writer::create(control, &process::header(Kind::Thread, &self.name));
+            created.ok().flatten().map_or(Tape::Absent, Tape::Writing)
+        };
+    }
+
+    /// Records that the thread has no more events. In a replay, checks that.
+    pub(crate) fn end(&self) {
+        if let Tape::Writing(writer) = &self.tape {
+            writer.set_ending(Ending::Exited(0));
+        } else if process::is_started()
+            && let Some(slot) = control::get().find(self.id())
+        {
+            if !slot.is_drained() {
+                let (done, events) = (slot.get(slot::DONE), slot.get(slot::EVENTS));
+                control::get().diverge(self.id(), format_args!("ends after {done} of its {events} recorded events"));
+            }
+            slot.set(slot::ENDING, Ending::Exited(0).to_word());
+        }
+    }
+}
+
+/// The calling thread's state; `None` if relive has not seen the thread start.
+#[inline]
+pub(crate) fn current() -> Option<&'static mut Thread> {
+    let key = KEY.load(Ordering::Relaxed).checked_sub(1)?;
+    // SAFETY: the key holds null or this thread's state. No caller keeps the reference across another call.
+    unsafe { libc::pthread_getspecific(key).cast::<Thread>().as_mut() }
+}
+
+/// The calling thread's state, with its tape opened.
+#[inline]
+pub(crate) fn with_tape() -> &'static mut Thread {
+    let Some(thread) = current() else {
+        control::get().refuse(format_args!(
+            "a thread that neither pthread_create nor thrd_create has started uses a shared object; let a thread of the \
+             program do that"
+        ))
+    };
+    if matches!(thread.tape, Tape::Unopened) {
+        thread.open_tape(control::get());
+    }
+    thread
+}
+
+/// Makes the calling thread the root of the tree, unless there is one. It runs before the process has a second thread.
+pub(crate) fn set_up() {
+    if KEY.load(Ordering::Relaxed) != 0 {
+        return;
+    }
+    let mut key = 0;
+    let root = Thread::allocate(Name::ROOT, None);
+    // SAFETY: the handlers have the types that libc expects, and this library is never unloaded.
+    unsafe {
+        let Some(root) = root.filter(|_| libc::pthread_key_create(&raw mut key, destroy) == 0) else { return };
+        libc::pthread_setspecific(key, root.cast());
+        libc::pthread_atfork(before_fork, None, in_forked_child);
+    }
+    KEY.store(key + 1, Ordering::Relaxed);
+}
+
+/// The key's destructor. It acts in glibc's last round, because the program's destructors may still have events.
+unsafe extern "C" fn destroy(state: *mut c_void) {
+    const PTHREAD_DESTRUCTOR_ITERATIONS: u32 = 4;
+    // SAFETY: the key held this thread's state, and nothing uses the state or its tape after the last round.
+    unsafe {
+        let thread = &mut *state.cast::<Thread>();
+        thread.destructions += 1;
+        if thread.destructions < PTHREAD_DESTRUCTOR_ITERATIONS {
+            libc::pthread_setspecific(KEY.load(Ordering::Relaxed) - 1, state);
+            return;
+        }
+        thread.end();
+        if let Tape::Reading(reader) = core::mem::replace(&mut thread.tape, Tape::Absent) {
+            reader.file.close();
+        }
+        syscall::munmap(state as usize, size_of::<Thread>());
+    }
+}
+
+extern "C" fn before_fork() {
+    if let Some(thread) = current() {
+        thread.children += 1;
+    }
+}
+
+extern "C" fn in_forked_child() {
+    if let Some(thread) = current() {
+        (thread.name, thread.children, thread.tape) = (thread.name.child(thread.children), 0, Tape::Unopened);
+        process::become_forked_child(thread.name);
+    }
+}
+
+/// The start function of every new thread. `pthread_exit` unwinds through it.
+unsafe extern "C" fn run(state: *mut c_void) -> *mut c_void {
+    // SAFETY: `create` has made the state for this thread, with the program's start function and argument.
+    unsafe {
+        libc::pthread_setspecific(KEY.load(Ordering::Relaxed) - 1, state);
+        let (start, argument) = (*state.cast::<Thread>()).start.unwrap_unchecked();
+        start(argument)
+    }
+}
+
+/// Creates a thread through `real`, which takes a start function and its argument and returns 0 on success.
+fn create(start: Start, argument: *mut c_void, real: impl FnOnce(Start, *mut c_void) -> c_int) -> c_int {
+    set_up();
+    let name = current().map(|creator| {
+        creator.children += 1;
+        creator.name.child(creator.children)
+    });
+    let Some(state) = name.and_then(|name| Thread::allocate(name, Some((start, argument)))) else {
+        return real(start, argument);
+    };
+    let error = real(run, state.cast());
+    if error != 0 {
+        // SAFETY: no thread has got the state.
+        unsafe { syscall::munmap(state as usize, size_of::<Thread>()) };
+    }
+    error
+}
+
+/// The address of the definition of `name` that this library interposes.
+fn next(cache: &AtomicPtr<c_void>, name: &CStr) -> *mut c_void {
+    if cache.load(Ordering::Relaxed).is_null() {
+        // SAFETY: the name is a C string.
+        cache.store(unsafe { libc::dlsym(libc::RTLD_NEXT, name.as_ptr()) }, Ordering::Relaxed);
+    }
+    cache.load(Ordering::Relaxed)
+}
+
+#[unsafe(no_mangle)]
+unsafe extern "C" fn pthread_create(
+    id: *mut c_void,
+    attributes: *mut c_void,
+    start: Start,
+    argument: *mut c_void,
+) -> c_int {
+    type Real = unsafe extern "C" fn(*mut c_void, *mut c_void, Start, *mut c_void) -> c_int;
+    static REAL: AtomicPtr<c_void> = AtomicPtr::new(core::ptr::null_mut());
+    // SAFETY: libc defines the function with this type, and the program keeps its contract.
+    unsafe {
+        let real = core::mem::transmute::<*mut c_void, Real>(next(&REAL, c"pthread_create"));
+        create(start, argument, |start, argument| real(id, attributes, start, argument))
+    }
+}
+
+#[unsafe(no_mangle)]
+unsafe extern "C" fn thrd_create(id: *mut c_void, start: Start, argument: *mut c_void) -> c_int {
+    type Real = unsafe extern "C" fn(*mut c_void, Start, *mut c_void) -> c_int;
+    static REAL: AtomicPtr<c_void> = AtomicPtr::new(core::ptr::null_mut());
+    // SAFETY: libc defines the function with this type, and the program keeps its contract.
+    unsafe {
+        let real = core::mem::transmute::<*mut c_void, Real>(next(&REAL, c"thrd_create"));
+        create(start, argument, |start, argument| real(id, start, argument))
+    }
+}
