@@ -1,0 +1,79 @@
+//! One call in the history of its task: its number, and the order in which concurrent calls of that task end.
+//!
+//! The paper needs no record of that order, because its tasks wait for one result at a time. With `join!` and `select!`
+//! the order decides what a task does next, so a call that ends before an older one leaves a note.
+
+use crate::task::{History, Task, next};
+use crate::tracker;
+use relive_tape::rpc::{Note, RequestId};
+use std::sync::Arc;
+use std::task::{Context, Poll, Waker};
+
+pub(super) struct Call {
+    pub(super) task: Arc<Task>,
+    pub(super) id: RequestId,
+    pub(super) is_open: bool,
+}
+
+impl Call {
+    pub(super) fn begin(task: Arc<Task>) -> Self {
+        let mut history = task.history();
+        let number = next(&mut history.requests);
+        history.open_calls.insert(number);
+        drop(history);
+        tracker::step(1);
+        task.journal.count_event();
+        let id = RequestId { processor: task.journal.name.clone(), task: task.id.clone(), number };
+        Self { task, id, is_open: true }
+    }
+
+    /// Recording: the task sees the call end, by success or with the failure in `note`.
+    pub(super) fn end(&mut self, note: Option<Note>) {
+        let (task, request) = (Arc::clone(&self.task), self.id.number);
+        let mut history = task.history();
+        if history.open_calls.first() != Some(&request) {
+            task.journal.store(&task.record(Note::Overtook { request, position: history.ended_calls }));
+        }
+        history.ended_calls += 1;
+        self.close(&mut history, note);
+        tracker::step(1);
+    }
+
+    /// Replay: ends the call if it is its turn.
+    pub(super) fn poll_end(&mut self, context: &Context<'_>) -> Poll<()> {
+        let task = Arc::clone(&self.task);
+        let mut history = task.history();
+        let position = history.ended_calls;
+        let is_turn = match history.notes.overtook.get(&self.id.number) {
+            Some(&recorded) => recorded == position,
+            None => {
+                history.open_calls.first() == Some(&self.id.number)
+                    && !history.notes.taken_positions.contains(&position)
+            }
+        };
+        if !is_turn {
+            if !history.waiting_calls.iter().any(|waiting| waiting.will_wake(context.waker())) {
+                history.waiting_calls.push(context.waker().clone());
+            }
+            tracker::touch_network();
+            return Poll::Pending;
+        }
+        history.ended_calls += 1;
+        self.close(&mut history, None);
+        tracker::step(1);
+        Poll::Ready(())
+    }
+
+    /// The task drops the call before its end.
+    pub(super) fn abandon(&mut self, note: Option<Note>) {
+        let task = Arc::clone(&self.task);
+        self.close(&mut task.history(), note);
+    }
+
+    fn close(&mut self, history: &mut History, note: Option<Note>) {
+        self.is_open = false;
+        history.open_calls.remove(&self.id.number);
+        history.waiting_calls.drain(..).for_each(Waker::wake);
+        self.task.event(note);
+    }
+}

@@ -1,0 +1,96 @@
+//! A call while it is recorded. One that succeeds leaves no record; one that fails or is dropped notes how far it came.
+
+use super::call::Call;
+use super::{Request, Response, classify, is_trailers_only};
+use crate::body::{self, Next};
+use crate::{BoxFuture, headers, tracker};
+use relive_tape::rpc::{self, Note};
+use std::future::poll_fn;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::task::{Context, Poll, ready};
+use tonic::Status;
+use tonic::body::Body;
+
+/// In the count of bytes sent: the count has been recorded, so no more may be sent.
+const FROZEN: u64 = 1 << 63;
+
+struct Recorder {
+    call: Call,
+    sent: Arc<AtomicU64>,
+    /// Bytes of the reply, once its headers have come.
+    received: Option<u64>,
+}
+
+pub(super) fn start(
+    call: Call,
+    request: Request,
+    send: impl FnOnce(Request) -> BoxFuture<Result<Response, Status>>,
+) -> BoxFuture<Result<Response, Status>> {
+    let mut recorder = Recorder { call, sent: Arc::default(), received: None };
+    let mut response = send(request.map(|body| counted(body, Arc::clone(&recorder.sent))));
+    Box::pin(async move {
+        let result = poll_fn(|context| {
+            tracker::touch_network();
+            response.as_mut().poll(context)
+        });
+        let response = classify(result.await, &recorder.call.task).map_err(|status| recorder.fail(&status))?;
+        if is_trailers_only(&response) {
+            recorder.call.end(None);
+            return Ok(response);
+        }
+        tracker::step(1);
+        recorder.received = Some(0);
+        Ok(response.map(|mut reply| body::from_fn(move |context| recorder.poll_reply(&mut reply, context))))
+    })
+}
+
+fn counted(mut request: Body, sent: Arc<AtomicU64>) -> Body {
+    body::from_fn(move |context| {
+        let next = ready!(body::poll_next(&mut request, context));
+        let is_frozen = sent.fetch_add(body::data_length(&next).unwrap_or(0), Ordering::Relaxed) & FROZEN != 0;
+        Poll::Ready(if is_frozen { Some(Err(Status::cancelled("the call has ended"))) } else { next })
+    })
+}
+
+impl Recorder {
+    fn poll_reply(&mut self, reply: &mut Body, context: &mut Context<'_>) -> Poll<Next> {
+        if !self.call.is_open {
+            return Poll::Ready(None);
+        }
+        tracker::touch_network();
+        let next = ready!(body::poll_next(reply, context));
+        match (body::data_length(&next), &next) {
+            (Some(length), _) => {
+                tracker::step(length);
+                self.received = self.received.map(|received| received + length);
+            }
+            (None, Some(Err(status))) => return Poll::Ready(Some(Err(self.fail(status)))),
+            (None, _) => self.call.end(None),
+        }
+        Poll::Ready(next)
+    }
+
+    fn fail(&mut self, status: &Status) -> Status {
+        let stored = headers::store(status);
+        let shown = headers::restore(&stored);
+        self.call.end(Some(self.note(Some(stored))));
+        shown
+    }
+
+    fn note(&self, status: Option<rpc::Status>) -> Note {
+        let request = self.call.id.number;
+        match self.received {
+            None => Note::Failed { request, sent: self.sent.fetch_or(FROZEN, Ordering::Relaxed), status },
+            Some(received) => Note::ReplyCut { request, received, status },
+        }
+    }
+}
+
+impl Drop for Recorder {
+    fn drop(&mut self) {
+        if self.call.is_open {
+            self.call.abandon(Some(self.note(None)));
+        }
+    }
+}
