@@ -15,7 +15,8 @@ use relive_rt::{Mode, mode, record, replay, thread};
 use relive_sys::front;
 
 const CURRENT_WRITER: usize = 24;
-const SHARED: usize = 28;
+/// Offset of `__shared` in a `pthread_rwlock_t`.
+pub(crate) const SHARED: usize = 28;
 const EBUSY: c_int = 16;
 
 fn field(lock: Object, offset: usize) -> u32 {
@@ -23,16 +24,21 @@ fn field(lock: Object, offset: usize) -> u32 {
     unsafe { lock.cast::<u8>().add(offset).cast::<u32>().read_volatile() }
 }
 
-fn writers(lock: Object) -> &'static Cell {
-    sharing::cell(lock as usize, field(lock, SHARED) != 0)
+/// A lock's two clocks are named by these offsets into the lock.
+const WRITERS: usize = 0;
+const READERS: usize = 8;
+
+/// Finds the clock that an offset into a lock names.
+pub(crate) trait Clocks: Fn(Object, usize) -> &'static Cell {}
+
+impl<F: Fn(Object, usize) -> &'static Cell> Clocks for F {}
+
+fn pthread_clocks(lock: Object, offset: usize) -> &'static Cell {
+    sharing::cell(lock as usize + offset, field(lock, SHARED) != 0)
 }
 
-fn readers(lock: Object) -> &'static Cell {
-    sharing::cell(lock as usize + 8, field(lock, SHARED) != 0)
-}
-
-fn record_acquired(lock: Object, kind: Kind, result: c_int) -> c_int {
-    let (w, r) = (writers(lock), readers(lock));
+fn record_acquired(lock: Object, clocks: impl Clocks, kind: Kind, result: c_int) -> c_int {
+    let (w, r) = (clocks(lock, WRITERS), clocks(lock, READERS));
     match (result, kind) {
         (0, Kind::ReadLock) => record::raising(w.clock.load(Ordering::Acquire), &r.clock, kind),
         (0, _) => record::shared_joining(&w.clock, r.clock.load(Ordering::Acquire), kind),
@@ -42,13 +48,19 @@ fn record_acquired(lock: Object, kind: Kind, result: c_int) -> c_int {
 }
 
 /// An attempt to acquire, by whichever call.
-unsafe fn acquire(lock: Object, kind: Kind, place: usize, attempt: impl FnOnce() -> c_int) -> c_int {
+pub(crate) unsafe fn acquire(
+    lock: Object,
+    clocks: impl Clocks,
+    kind: Kind,
+    place: usize,
+    attempt: impl FnOnce() -> c_int,
+) -> c_int {
     match mode() {
         Mode::Off => attempt(),
         Mode::Record => {
             let blocking = if kind == Kind::ReadLock { real::rwlock_rdlock } else { real::rwlock_wrlock };
             // SAFETY: the program passed a lock.
-            record_acquired(lock, kind, guide::acquire(kind, place, attempt, || unsafe { blocking(lock) }))
+            record_acquired(lock, clocks, kind, guide::acquire(kind, place, attempt, || unsafe { blocking(lock) }))
         }
         Mode::Replay => {
             if let Some(error) = replay::failure(kind) {
@@ -64,7 +76,7 @@ unsafe fn acquire(lock: Object, kind: Kind, place: usize, attempt: impl FnOnce()
                 EBUSY => replay::busy(kind, place, lock as usize),
                 error => replay::failed(kind, place, 0, error as i64),
             }
-            replay::leave(kind, &[writers(lock)], false);
+            replay::leave(kind, &[clocks(lock, WRITERS)], false);
             0
         }
     }
@@ -76,7 +88,7 @@ macro_rules! acquire {
 
         unsafe extern "C" fn $front(lock: Object, $($arg: $ty,)* place: usize) -> c_int {
             // SAFETY: forwarded; the program keeps the function's contract.
-            unsafe { acquire(lock, Kind::$kind, place, || real::$real(lock, $($arg),*)) }
+            unsafe { acquire(lock, pthread_clocks, Kind::$kind, place, || real::$real(lock, $($arg),*)) }
         }
     )*};
 }
@@ -106,12 +118,18 @@ front!(
 );
 
 unsafe extern "C" fn unlock(lock: Object, place: usize) -> c_int {
+    // SAFETY: forwarded; the program keeps the function's contract.
+    unsafe { release_rwlock(lock, pthread_clocks, place) }
+}
+
+/// Releases a read or write lock that the calling thread holds.
+pub(crate) unsafe fn release_rwlock(lock: Object, clocks: impl Clocks, place: usize) -> c_int {
     match mode() {
         Mode::Off => {}
-        Mode::Record => record_release(lock),
+        Mode::Record => record_release(lock, clocks),
         Mode::Replay => {
             replay::enter(Kind::RwUnlock, place);
-            let cell = writers(lock);
+            let cell = clocks(lock, WRITERS);
             // SAFETY: the program passed a lock.
             let result = unsafe { real::rwlock_unlock(lock) };
             replay::leave(Kind::RwUnlock, &[cell], false);
@@ -122,8 +140,8 @@ unsafe extern "C" fn unlock(lock: Object, place: usize) -> c_int {
     unsafe { real::rwlock_unlock(lock) }
 }
 
-fn record_release(lock: Object) {
-    let (w, r) = (writers(lock), readers(lock));
+fn record_release(lock: Object, clocks: impl Clocks) {
+    let (w, r) = (clocks(lock, WRITERS), clocks(lock, READERS));
     let is_writer = thread::current_if_known().is_some_and(|t| field(lock, CURRENT_WRITER) == t.tid);
     if is_writer {
         record::shared_joining(&w.clock, r.clock.load(Ordering::Acquire), Kind::RwUnlock);
