@@ -26,6 +26,7 @@ pub mod limit;
 pub mod link;
 pub mod mpi;
 pub mod object;
+pub mod observed;
 pub mod once;
 pub mod opaque;
 pub mod outside;

@@ -5,14 +5,14 @@
 //! the order trace's timestamps. Attempts that failed there fail again. Releases need not wait.
 //!
 //! Events of the families libc, atomic and MPI exist in both kinds, so an interceptor says which ones count: [`announce`].
-//! A process with one thread needs no guide.
+//! A process with one thread needs no guide, unless the order trace has values that it observed.
 
 use super::{Role, divergence, lifecycle, role};
 use crate::record::attention;
 use crate::replay::cursor::Cursor;
 use crate::replay::turn::{self, Past, Sooner};
 use crate::thread::{self, Thread};
-use crate::{report, runtime};
+use crate::{observed, report, runtime};
 use core::sync::atomic::Ordering;
 use relive_order::kind::Family;
 use relive_order::{CheckHash, Kind};
@@ -92,8 +92,8 @@ pub(crate) fn prepare(thread: &mut Thread) {
     let (plan, control) = (runtime::plan(), runtime::session());
     let recorded = plan.thread(thread.index);
     let is_sibling = |other| other != thread.index && plan.thread(other).process == recorded.process;
-    if (0..control.thread_count).any(is_sibling) {
-        let stream = plan.stream(recorded);
+    let stream = plan.stream(recorded);
+    if (0..control.thread_count).any(is_sibling) || observed::occurs_in(stream) {
         let guide = thread.mpi().guide.insert(Guide {
             slot,
             jumps: Cursor::new(stream, |record| matches!(record, Record::Pair { .. })),
@@ -228,6 +228,14 @@ pub fn result() -> Option<i32> {
     guide().map(|guide| {
         guide.find(|record| if let Record::Value(value) = record { Some(value as i32) } else { None }).unwrap_or(0)
     })
+}
+
+/// If the calling thread has a guide: takes the next of the values that the order trace has for its next event.
+pub(crate) fn take_value() -> Option<i64> {
+    let guide = guide()?;
+    let value = guide.find(|record| if let Record::Value(value) = record { Some(value) } else { None })?;
+    guide.results.advance();
+    Some(value)
 }
 
 /// Counts a call of `pthread_once`, as the order trace counted it.
