@@ -24,7 +24,7 @@ fn the_library_exports_what_the_table_says_it_defines() {
     let missing: Vec<_> = wanted.difference(&found).collect();
     // What is not ordered may be defined all the same, to see cancellations.
     let may_be_defined = |name: &str| find(name).is_some_and(|symbol| symbol.treatment == Treatment::Unordered);
-    let ours = |name: &str| FOR_GDB.contains(&name);
+    let ours = |name: &str| FOR_GDB.contains(&name) || name == "relive_interface";
     let extra: Vec<_> = found.difference(&wanted).filter(|name| !may_be_defined(name) && !ours(name)).collect();
     assert!(
         missing.is_empty() && extra.is_empty(),

@@ -335,6 +335,7 @@ macro_rules! cleared_frame {
 ///
 /// The number is how many arguments the function takes (0 to 5); the target takes one more `usize`. Its result is of one word,
 /// with `number` a floating-point number. With `private` the function is not exported, and the arguments are all.
+/// A private function with a signature passes the return address too, in the named register: that of the next argument.
 #[macro_export]
 macro_rules! front {
     ($(#[$doc:meta])* $name:ident, 0, $target:path) => { $crate::front!(@aside $(#[$doc])* $name, "mov rdi, [rsp]", $target); };
@@ -351,6 +352,12 @@ macro_rules! front {
         #[unsafe(naked)]
         pub(super) unsafe extern "C" fn $name() {
             $crate::front!(@body "", $target, $crate::aside::back)
+        }
+    };
+    (private $name:ident($($argument:ty),*), $register:literal, $target:path) => {
+        #[unsafe(naked)]
+        unsafe extern "C" fn $name($(_: $argument),*) {
+            $crate::front!(@body concat!("mov ", $register, ", [rsp]"), $target, $crate::aside::back)
         }
     };
     (at_hand $name:ident, $quick:path, $target:path) => {
@@ -387,7 +394,7 @@ macro_rules! front {
             $crate::front!(@body $load, $target, $crate::aside::$back)
         }
     };
-    (@body $load:literal, $target:path, $back:path $(, $name:ident = $kind:tt $value:path)*) => {
+    (@body $load:expr, $target:path, $back:path $(, $name:ident = $kind:tt $value:path)*) => {
             core::arch::naked_asm!(
                 ".cfi_startproc",
                 $load,

@@ -44,6 +44,7 @@ mod real;
 mod rseq;
 mod rwlock;
 mod semaphore;
+mod shared_objects;
 mod sharing;
 mod signals;
 mod spin;

@@ -33,7 +33,7 @@ pub(crate) fn cell_by_mapping(address: usize) -> &'static Cell {
 }
 
 /// Names the byte at `address` in every process that maps it; `None` if its memory is private.
-fn identity(address: usize) -> Option<u64> {
+pub(crate) fn identity(address: usize) -> Option<u64> {
     const ADDRESS_BITS: u32 = 47;
     let page = address & !(PAGE - 1);
     let name = page as u64 | object::shared_mappings() << ADDRESS_BITS;
