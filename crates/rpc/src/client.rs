@@ -124,6 +124,8 @@ fn classify(result: Result<Response, Status>, task: &Task) -> Result<Response, S
     const TRANSPORT_CODES: [Code; 4] =
         [Code::Cancelled, Code::DeadlineExceeded, Code::ResourceExhausted, Code::Unavailable];
     let mut response = result?;
+    // hyper adds the time to every reply. It would differ in a replay, and show wherever a reply or status is printed.
+    response.headers_mut().remove(http::header::DATE);
     match response.headers_mut().remove(headers::PROCESSOR) {
         Some(name) => name
             .to_str()

@@ -81,6 +81,16 @@ impl Processor {
         Ok(Remote::new(self.client(Endpoint::from_shared(address.into())?.connect_lazy())))
     }
 
+    /// Wraps the signal for tonic's `serve_with_shutdown`. In a replay, the result completes only when every recorded
+    /// request has arrived at this processor, so that the server does not stop too early.
+    pub fn shutdown_after<F: Future<Output = ()>>(&self, signal: F) -> impl Future<Output = ()> + use<F> {
+        let entries = Arc::clone(&self.entries);
+        async move {
+            signal.await;
+            entries.await_requests(|_| true).await;
+        }
+    }
+
     /// Serves `entry_points` until `shutdown` completes and the running handlers have ended.
     ///
     /// # Errors
@@ -97,6 +107,7 @@ impl Processor {
     {
         let entry_points: Vec<EntryPoint> = entry_points.into_iter().collect();
         let mut layer = self.server_layer(Limit::UNLIMITED);
+        let entries = Arc::clone(&self.entries);
         async move {
             for (index, EntryPoint { name, limit, .. }) in entry_points.iter().enumerate() {
                 if !rpc::is_valid_entry(name) || entry_points[..index].iter().any(|other| other.name == *name) {
@@ -104,6 +115,11 @@ impl Processor {
                 }
                 layer = layer.entry_point(name, *limit, &[name]);
             }
+            let names: Vec<String> = entry_points.iter().map(|entry_point| entry_point.name.clone()).collect();
+            let shutdown = async {
+                shutdown.await;
+                entries.await_requests(|name| names.iter().any(|served| served == name)).await;
+            };
             let incoming = TcpIncoming::from(listener).with_nodelay(Some(true));
             let server = Server::builder().layer(layer);
             Ok(server.serve_with_incoming_shutdown(Router::new(entry_points), incoming, shutdown).await?)

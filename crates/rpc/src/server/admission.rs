@@ -7,6 +7,7 @@ use crate::task::{Task, next};
 use relive_tape::rpc::{self, RequestId, TaskId};
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 
 /// Clients choose the service names, so their number needs a bound. Further ones share [`OTHER`].
@@ -30,6 +31,8 @@ pub(super) struct Entry {
 #[derive(Default)]
 struct State {
     admitted: u64,
+    /// In a replay: how many of the recorded requests have arrived.
+    arrived: usize,
     /// In a replay: the recorded positions of the requests that have not arrived. A retry below the client layer can
     /// give one identifier several positions.
     expected: HashMap<&'static RequestId, VecDeque<u64>>,
@@ -53,6 +56,16 @@ impl Entries {
             }
         }
         Self { journal, by_name: Mutex::default() }
+    }
+
+    /// In a replay, waits until every recorded request has arrived at the entry points that `is_meant` accepts.
+    pub(crate) async fn await_requests(&self, is_meant: impl Fn(&str) -> bool) {
+        let Some(plan) = self.journal.and_then(|journal| journal.plan.as_ref()) else { return };
+        for (name, recorded) in plan.admissions.iter().filter(|(name, _)| is_meant(name)) {
+            while lock(&self.by_name).get(name).is_none_or(|entry| lock(&entry.state).arrived < recorded.len()) {
+                tokio::time::sleep(Duration::from_millis(1)).await;
+            }
+        }
     }
 
     pub(super) fn get(&self, name: &str, limit: Limit) -> Arc<Entry> {
@@ -117,6 +130,7 @@ impl Entry {
         if self.recorded[position as usize].1 != method {
             journal.diverge(describe(&self.name, self.recorded, position, &received()));
         }
+        state.arrived += 1;
         let has_come = (position != state.admitted).then(|| {
             let (sender, receiver) = oneshot::channel();
             state.held.insert(position, sender);

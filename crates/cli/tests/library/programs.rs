@@ -1,0 +1,62 @@
+//! The Rust programs that the tests record: the crates' examples, and programs written for the tests.
+#![allow(clippy::print_stdout, reason = "what they print is what the tests compare")]
+
+#[path = "programs/clients.rs"]
+mod clients;
+#[path = "programs/graph.rs"]
+mod graph;
+#[path = "programs/lab.rs"]
+mod lab;
+
+use relive_sync::{Exclusive, choose, observe};
+use std::time::{Duration, SystemTime};
+
+pub(crate) fn run(name: &str) {
+    let words: Vec<String> = std::env::args().skip(1).collect();
+    let runtime = || tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
+    match (name, &words[..]) {
+        ("panics", []) => panics(),
+        ("lab", [role, name, addresses @ ..]) if role == "serve" => runtime().block_on(lab::serve(name, addresses)),
+        ("lab", [case, name, address]) => runtime().block_on(clients::run(case, name, address)),
+        ("graph", [seed, index]) => runtime().block_on(graph::run(seed.parse().unwrap(), index.parse().unwrap())),
+        _ => panic!("no program {name} {words:?}"),
+    }
+}
+
+/// A number from a file that a test may change between recording and replay.
+fn setting(name: &str) -> u64 {
+    std::fs::read_to_string(name).map_or(0, |text| text.parse().unwrap())
+}
+
+/// Sleeps for a time that relive does not record, so that each run has another timing.
+async fn jitter() {
+    let noise = SystemTime::UNIX_EPOCH.elapsed().unwrap().subsec_nanos() / 1000;
+    tokio::time::sleep(Duration::from_millis(2 + u64::from(noise % 4))).await;
+}
+
+/// The third thread to arrive panics in its guard, and another one in the predicate of a poll.
+fn panics() {
+    let arrivals = Exclusive::new(Vec::new());
+    let outcomes = std::thread::scope(|scope| {
+        let arrive = |worker| {
+            let arrivals = &arrivals;
+            scope.spawn(move || {
+                std::thread::sleep(Duration::from_micros(choose(2000) as u64));
+                let mut arrivals = arrivals.lock();
+                arrivals.push(worker);
+                assert!(arrivals.len() != 3, "in a guard");
+            })
+        };
+        let mut threads: Vec<_> = (0..5).map(arrive).collect();
+        threads.push(
+            scope.spawn(|| drop(arrivals.lock_when(|arrivals| arrivals.len() > 1 && panic_with(arrivals.len())))),
+        );
+        threads.into_iter().map(|thread| thread.join().is_ok()).collect::<Vec<_>>()
+    });
+    println!("{:?} {outcomes:?} {}", arrivals.into_inner(), observe(|| format!("{:?}", SystemTime::now())));
+}
+
+fn panic_with(count: usize) -> bool {
+    println!("the predicate sees {count}");
+    panic!("in a predicate")
+}

@@ -1,0 +1,68 @@
+//! The commands on traces of the library level, and bad input.
+
+use crate::site::{Site, expect_error, expect_message, tests};
+
+tests! {
+    the_store_lists_replays_and_removes_a_trace,
+    redacted_variables_come_from_the_replay,
+    what_the_level_cannot_do_is_refused,
+    a_damaged_trace_is_refused,
+}
+
+fn the_store_lists_replays_and_removes_a_trace() {
+    let site = Site::with_c("");
+    let recorded = site.run("relive record --level library ./objects poll").expect_code(0).text();
+    let listed = &site.json("relive ls --json")["traces"][0];
+    assert_eq!([&listed["name"], &listed["status"], &listed["command"]], ["objects-1", "exited 0", "./objects poll"]);
+    let repeated = site.run("relive replay --repeat 3").expect_code(0);
+    assert_eq!(repeated.text(), recorded);
+    expect_message(&repeated, &["3 replays, same output"]);
+    let quiet = site.run("relive replay -q").expect_code(0);
+    assert_eq!(quiet.text() + &quiet.stderr, "");
+    assert!(site.run("relive stats").expect_code(0).text().contains("\n13 accesses to shared objects"));
+    let dumped = site.json("relive dump --json --thread 0 --from 1");
+    assert_eq!(dumped["tapes"][0]["records"], serde_json::json!([{"index": 1, "record": "read", "version": 4}]));
+    assert_eq!(site.run("relive rm objects-1 && ls store").expect_code(0).text(), "");
+}
+
+fn redacted_variables_come_from_the_replay() {
+    let site = Site::with_c("");
+    site.run("TOKEN=hunter2 KEPT=1 $RECORD T --redact-env TOKEN -- sh -c 'echo $TOKEN $KEPT; ./objects readers'")
+        .expect_code(0);
+    site.run("grep -r hunter2 T").expect_code(1);
+    assert!(site.run("TOKEN=other relive replay T").expect_code(0).text().starts_with("other 1\n"));
+}
+
+fn what_the_level_cannot_do_is_refused() {
+    let site = Site::with_c("");
+    expect_error(site.record("true"), &["no process used relive-sync, relive.h or relive-rpc"]);
+    assert!(!site.path("T").exists());
+    expect_error(site.run("$RECORD T --duration 1s -- true"), &["--duration does not work"]);
+    expect_error(site.run("relive record -o T --part a -- true"), &["add --level library"]);
+    expect_error(site.run("XDG_CACHE_HOME=\"$PWD/a b\" $RECORD T -- ./objects readers"), &["blank or colon"]);
+    site.run("$RECORD T -- ./missing").expect_code(127);
+    site.record("./objects readers").expect_code(0);
+    expect_error(site.run("$RECORD T -- ./objects readers"), &["holds a trace", "--part"]);
+    for command in ["races T", "pack T", "stats T --rank 0"] {
+        expect_error(site.run(&format!("relive {command}")), &["recorded with --level library"]);
+    }
+    expect_error(site.run("relive replay T --process 0"), &["--process without --gdb"]);
+    expect_error(site.run("relive dump T --thread 7"), &["no such thread or processor"]);
+}
+
+fn a_damaged_trace_is_refused() {
+    let site = Site::with_c("");
+    site.record("./objects threads").expect_code(0);
+    for (damage, message) in [
+        ("rm $tape", "the tape is missing"),
+        ("truncate -s -1 $tape", "cut short"),
+        ("printf '\\377\\377\\377\\1' | dd of=$tape bs=1 seek=300 conv=notrunc status=none", "has been changed"),
+        ("truncate -s 100 U/main.part.json", "main.part.json"),
+        ("sed -i 's/\"format\": [0-9]*/\"format\": 9999/' U/main.part.json", "9999"),
+    ] {
+        expect_error(
+            site.run(&format!("rm -rf U; cp -r T U; tape=$(ls -S U/*.tape | head -1); {damage}; relive replay U")),
+            &[message],
+        );
+    }
+}
