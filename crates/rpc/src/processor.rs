@@ -81,8 +81,8 @@ impl Processor {
         Ok(Remote::new(self.client(Endpoint::from_shared(address.into())?.connect_lazy())))
     }
 
-    /// Wraps the signal for tonic's `serve_with_shutdown`. In a replay, the result completes only when every recorded
-    /// request has arrived at this processor, so that the server does not stop too early.
+    /// Wraps the signal for tonic's `serve_with_shutdown`. In a replay, the result completes only when this
+    /// processor has served every recorded request, so that the server does not stop too early.
     pub fn shutdown_after<F: Future<Output = ()>>(&self, signal: F) -> impl Future<Output = ()> + use<F> {
         let entries = Arc::clone(&self.entries);
         async move {

@@ -6,6 +6,7 @@
 use crate::task::{History, Task, next};
 use crate::tracker;
 use relive_tape::rpc::{Note, RequestId};
+use std::future::poll_fn;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
@@ -76,4 +77,29 @@ impl Call {
         history.waiting_calls.drain(..).for_each(Waker::wake);
         self.task.event(note);
     }
+}
+
+/// Awaits `future` as a wait for the network; see [`tracker`].
+///
+/// The result is pending at least once. A call that ended in its first poll would begin its successor before the other
+/// branches of a `join!` have begun theirs, and timing would decide their numbers.
+pub(super) async fn on_network<F: Future>(future: F) -> F::Output {
+    let (mut future, mut was_pending) = (std::pin::pin!(future), false);
+    let output = poll_fn(|context| {
+        tracker::touch_network();
+        let polled = future.as_mut().poll(context);
+        was_pending |= polled.is_pending();
+        polled
+    })
+    .await;
+    poll_fn(|context| {
+        tracker::touch_network();
+        if std::mem::replace(&mut was_pending, true) {
+            return Poll::Ready(());
+        }
+        context.waker().wake_by_ref();
+        Poll::Pending
+    })
+    .await;
+    output
 }

@@ -1,11 +1,10 @@
 //! A call while it is recorded. One that succeeds leaves no record; one that fails or is dropped notes how far it came.
 
-use super::call::Call;
+use super::call::{Call, on_network};
 use super::{Request, Response, classify, is_trailers_only};
 use crate::body::{self, Next};
 use crate::{BoxFuture, headers, tracker};
 use relive_tape::rpc::{self, Note};
-use std::future::poll_fn;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::{Context, Poll, ready};
@@ -28,13 +27,10 @@ pub(super) fn start(
     send: impl FnOnce(Request) -> BoxFuture<Result<Response, Status>>,
 ) -> BoxFuture<Result<Response, Status>> {
     let mut recorder = Recorder { call, sent: Arc::default(), received: None };
-    let mut response = send(request.map(|body| counted(body, Arc::clone(&recorder.sent))));
+    let response = send(request.map(|body| counted(body, Arc::clone(&recorder.sent))));
     Box::pin(async move {
-        let result = poll_fn(|context| {
-            tracker::touch_network();
-            response.as_mut().poll(context)
-        });
-        let response = classify(result.await, &recorder.call.task).map_err(|status| recorder.fail(&status))?;
+        let result = on_network(response).await;
+        let response = classify(result, &recorder.call.task).map_err(|status| recorder.fail(&status))?;
         if is_trailers_only(&response) {
             recorder.call.end(None);
             return Ok(response);

@@ -3,7 +3,7 @@
 //! A call that succeeded is sent without its deadline, and again and again until the server listens. A call that failed
 //! fails with the recorded status, but its request is still delivered if an entry point admitted it in the recording.
 
-use super::call::Call;
+use super::call::{Call, on_network};
 use super::{Request, Response, classify, is_trailers_only};
 use crate::body::{self, Next, Prefetched};
 use crate::plan::Cut;
@@ -201,14 +201,4 @@ impl Drop for Replayer {
             });
         }
     }
-}
-
-/// Awaits `future` as a wait for the network; see [`tracker`].
-async fn on_network<F: Future>(future: F) -> F::Output {
-    let mut future = std::pin::pin!(future);
-    poll_fn(|context| {
-        tracker::touch_network();
-        future.as_mut().poll(context)
-    })
-    .await
 }

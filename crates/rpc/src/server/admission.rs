@@ -31,8 +31,8 @@ pub(super) struct Entry {
 #[derive(Default)]
 struct State {
     admitted: u64,
-    /// In a replay: how many of the recorded requests have arrived.
-    arrived: usize,
+    /// In a replay: how many of the recorded handlers have ended.
+    served: usize,
     /// In a replay: the recorded positions of the requests that have not arrived. A retry below the client layer can
     /// give one identifier several positions.
     expected: HashMap<&'static RequestId, VecDeque<u64>>,
@@ -58,11 +58,11 @@ impl Entries {
         Self { journal, by_name: Mutex::default() }
     }
 
-    /// In a replay, waits until every recorded request has arrived at the entry points that `is_meant` accepts.
+    /// In a replay, waits until the entry points that `is_meant` accepts have served every recorded request.
     pub(crate) async fn await_requests(&self, is_meant: impl Fn(&str) -> bool) {
         let Some(plan) = self.journal.and_then(|journal| journal.plan.as_ref()) else { return };
         for (name, recorded) in plan.admissions.iter().filter(|(name, _)| is_meant(name)) {
-            while lock(&self.by_name).get(name).is_none_or(|entry| lock(&entry.state).arrived < recorded.len()) {
+            while lock(&self.by_name).get(name).is_none_or(|entry| lock(&entry.state).served < recorded.len()) {
                 tokio::time::sleep(Duration::from_millis(1)).await;
             }
         }
@@ -130,7 +130,6 @@ impl Entry {
         if self.recorded[position as usize].1 != method {
             journal.diverge(describe(&self.name, self.recorded, position, &received()));
         }
-        state.arrived += 1;
         let has_come = (position != state.admitted).then(|| {
             let (sender, receiver) = oneshot::channel();
             state.held.insert(position, sender);
@@ -158,6 +157,11 @@ impl Entry {
         }
         self.describe_wait(journal, &state);
         (self.handler_task(journal, turn.position), permit)
+    }
+
+    /// A replayed handler has ended.
+    pub(super) fn count_served(&self) {
+        lock(&self.state).served += 1;
     }
 
     fn describe_wait(&self, journal: &Journal, state: &State) {

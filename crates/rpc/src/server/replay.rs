@@ -67,6 +67,14 @@ async fn run<E, F>(
 ) where
     F: Future<Output = Result<Response, E>>,
 {
+    struct Served<'a>(&'a Entry);
+    impl Drop for Served<'_> {
+        fn drop(&mut self) {
+            self.0.count_served();
+        }
+    }
+    // A guard, because the handler may panic.
+    let _served = Served(&entry);
     let (task, permit) = waiting(&mut request, entry.replay_admission(journal, turn)).await;
     let mut handler = Handler::new(task, permit);
     let request = request.map(|body| handler.watch_request(body));

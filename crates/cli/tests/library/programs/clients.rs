@@ -48,7 +48,8 @@ async fn without_layer(identifier: &str, address: &str) {
         grpc.ready().await.unwrap();
         match grpc.unary(request, "/lab.Lab/Note".parse().unwrap(), Codec::default()).await {
             Err(status) if status.code() == tonic::Code::Unavailable => jitter().await,
-            result => return println!("{:?}", result.map(tonic::Response::into_inner)),
+            Err(status) => return println!("{:?}: {}", status.code(), status.message()),
+            Ok(reply) => return println!("Ok({:?})", reply.get_ref()),
         }
     }
 }

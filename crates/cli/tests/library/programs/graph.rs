@@ -48,6 +48,15 @@ pub(super) async fn run(seed: u64, index: usize) {
             Ok(())
         },
     ));
+    entry_points.push(EntryPoint::concurrent(
+        "connect",
+        Limit::UNLIMITED,
+        Arc::clone(&graph),
+        |graph, ()| async move {
+            graph.connect().await;
+            Ok(())
+        },
+    ));
     let listener = tokio::net::TcpListener::bind(address(index)).await.unwrap();
     let server = tokio::spawn(processor.serve(listener, entry_points, async move { stop.notified().await }));
     if index == 0 {
@@ -87,11 +96,20 @@ impl Graph {
         self.history.lock().unwrap().push(line);
     }
 
-    async fn lead(self: &Arc<Self>, seed: u64) {
+    /// If the first call on a channel is dropped, tonic leaves the connection without a handshake, and the server's
+    /// graceful shutdown then waits for ever. So every channel is connected before the graph runs.
+    async fn connect(&self) {
         for remote in &self.remotes {
             while remote.call::<bool, ()>("control", false).await.is_err() {
                 tokio::time::sleep(Duration::from_millis(10)).await;
             }
+        }
+    }
+
+    async fn lead(self: &Arc<Self>, seed: u64) {
+        self.connect().await;
+        for remote in &self.remotes {
+            remote.call::<(), ()>("connect", ()).await.unwrap();
         }
         let roots = (0..6).map(|root| {
             let graph = Arc::clone(self);
