@@ -9,6 +9,7 @@
 mod alone;
 mod environment;
 mod kernels;
+mod library;
 mod machine;
 mod measure;
 mod micro;
@@ -89,7 +90,11 @@ pub(crate) fn run(args: &[String]) -> Result<(), Box<dyn Error>> {
         Ok(options) => options,
         Err(what) => return Err(format!("bench: {what}\n{}", options::USAGE).into()),
     };
-    if options.subject == Subject::Mpi { setup::run() } else { setup::bench() }?;
+    match options.subject {
+        Subject::Library => {}
+        Subject::Mpi => setup::run()?,
+        _ => setup::bench()?,
+    }
     let target = target_folder()?;
     let place = prepare(&target, &options)?;
     let machine = machine::Machine::describe();
@@ -100,6 +105,7 @@ pub(crate) fn run(args: &[String]) -> Result<(), Box<dyn Error>> {
         Subject::Environment => return run_environment(&place, &options, &machine, &folder),
         // Counts need no repetition.
         Subject::Segments => return segments::run(&place, &options, &machine, &run::root().join("bench")),
+        Subject::Library => return library::run(&place, &options, &machine, &folder, &target),
         Subject::Mpi => return mpi::run(&place, &options, &machine, &folder),
         Subject::Races => return races::run(&place, &options, machine, &folder, &target),
     }
@@ -166,7 +172,7 @@ fn prepare(target: &Path, options: &Options) -> Result<Place, Box<dyn Error>> {
     if options.relive.is_none() {
         run::step(&mut run::cargo(&["build", "--quiet", "--release", "--package", "relive"]))?;
     }
-    if options.subject == Subject::Mpi {
+    if matches!(options.subject, Subject::Library | Subject::Mpi) {
         return Ok(place);
     }
     let sources = run::root().join("workloads");

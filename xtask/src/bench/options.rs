@@ -1,12 +1,12 @@
 //! What to measure: the arguments of `cargo xtask bench`.
 
-use super::{kernels, mpi, races};
+use super::{kernels, library, mpi, races};
 use std::path::PathBuf;
 
 /// How to call it.
 pub(super) const USAGE: &str = "\
 usage: cargo xtask bench [--quick] [--small] [--threads 2,4] [--runs N] [--only NAME]
-                         [--relive PATH] [--environment | --mpi | --races | --segments]
+                         [--relive PATH] [--environment | --library | --mpi | --races | --segments]
 
   --quick       3 runs, 2 threads: a first impression; the intervals mean little
   --small       the kernels' small sizes: tries the command itself
@@ -17,14 +17,16 @@ usage: cargo xtask bench [--quick] [--small] [--threads 2,4] [--runs N] [--only 
   --mpi         what recording and replaying MPI jobs costs, and nothing else: 2 ranks on Open MPI
                 and MPICH, 6 runs; --only takes master_worker, particles, halo, receives, polls
                 or memory
+  --library     what relive-sync and relive-rpc cost, and nothing else: 10 runs; --only takes locks,
+                layers, gauss, divide, search, iteration, master or strassen
   --environment what recording the environment costs, and nothing else
   --races       what the race detector costs and finds, beside other tools, and nothing else:
                 2 threads unless --threads says otherwise; cargo xtask setup --bench installs them
   --segments    what a detector that stores segments would store and compare, and nothing else:
                 small sizes, once each, written to bench/
 
-A whole run (45 minutes; of --races 30 to 70; of --mpi 5) is written to bench/, any other one to bench/
-in the target folder; what is measured so far stands there in so-far.md.
+A whole run (45 minutes; of --races 30 to 70; of --mpi 5; of --library 8) is written to bench/, any
+other one to bench/ in the target folder; what is measured so far stands there in so-far.md.
 ";
 
 const RUNS: usize = 10;
@@ -39,6 +41,8 @@ pub(super) enum Subject {
     Kernels,
     /// Recordings of the environment.
     Environment,
+    /// Programs that use relive-sync or relive-rpc.
+    Library,
     /// Recordings and replays of MPI jobs.
     Mpi,
     /// The race detector.
@@ -99,6 +103,7 @@ impl Options {
                     threads = Some(value()?.split(',').map(|n| number(arg, n)).collect::<Result<Vec<_>, _>>()?);
                 }
                 "--environment" => options.subject = Subject::Environment,
+                "--library" => options.subject = Subject::Library,
                 "--mpi" => options.subject = Subject::Mpi,
                 "--relive" => options.relive = Some(value()?.into()),
                 "--races" => options.subject = Subject::Races,
@@ -138,6 +143,7 @@ fn number(name: &str, text: &str) -> Result<usize, String> {
 fn known(name: &str, subject: Subject) -> Result<(), String> {
     let names: Vec<&str> = match subject {
         Subject::Races | Subject::Segments => races::names().collect(),
+        Subject::Library => library::PARTS.to_vec(),
         Subject::Mpi => mpi::PARTS.to_vec(),
         Subject::Kernels | Subject::Environment => kernels::NAMES.to_vec(),
     };
@@ -175,6 +181,7 @@ mod tests {
     #[test]
     fn the_kernels_depend_on_what_is_measured() {
         assert!(parse("--only hash").is_err());
+        assert!(parse("--only gauss --library").is_ok() && parse("--only halo --library").is_err());
         assert!(parse("--only halo --mpi").is_ok() && parse("--only fft --mpi").is_err());
         assert!(parse("--only hash --races").is_ok_and(|options| options.given == "--only hash --races"));
     }
