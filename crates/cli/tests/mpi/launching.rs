@@ -2,6 +2,9 @@
 
 use crate::site::{Mpi, Site, for_both};
 
+/// The value in Open MPI's `mpi.h`.
+const MPI_ERR_RANK: i32 = 6;
+
 fn relive_runs_under_the_launcher(mpi: Mpi) {
     let site = Site::with_guest(mpi, "mpi/receives.c");
     let recorded = site.run("$MPIRUN -n 4 relive record -o T -- ./guest").expect_code(0).text();
@@ -28,10 +31,9 @@ fn a_job_of_several_programs_goes_into_the_store() {
 fn a_program_without_a_launcher_is_one_rank() {
     let site = Site::with_guest(Mpi::Open, "mpi/bytes.c");
     for (options, trace) in [("", "A"), ("--order-only", "B")] {
-        // Without a rank 1 the program ends in the library's error handler.
-        let recorded = site.run(&format!("relive record {options} -o {trace} -- ./guest word"));
-        assert!(recorded.stderr.contains("MPI_ERR_RANK") && recorded.code != 0, "{}", recorded.stderr);
-        site.run(&format!("relive replay {trace}")).expect_code(recorded.code);
+        // Without a rank 1 the program ends in the library's error handler, which exits with the error class.
+        site.run(&format!("relive record {options} -o {trace} -- ./guest word")).expect_code(MPI_ERR_RANK);
+        site.run(&format!("relive replay {trace}")).expect_code(MPI_ERR_RANK);
     }
 }
 
