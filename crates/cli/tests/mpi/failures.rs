@@ -58,7 +58,9 @@ fn a_divergence_is_named_and_ends_the_job(mpi: Mpi) {
         ("late", &["rank 0, thread 0", "received other data"]),
         ("fewer", &["waits and no rank can go on"]),
     ];
-    for (word, parts) in cases {
+    // Only the way the job is ended depends on the launcher, and Open MPI's takes seconds for it.
+    let count = if mpi == Mpi::Open && !long() { 1 } else { cases.len() };
+    for (word, parts) in cases.into_iter().take(count) {
         let replayed = site.run(&format!("echo {word} > word; relive replay T")).expect_code(TOOL_FAILED);
         expect_message(&replayed, parts);
         assert_eq!(

@@ -5,8 +5,15 @@ use crate::timed::long;
 
 const REPLAYS: usize = 5;
 
-/// Records `command` twice, replays the first recording five times, and then replays its rank 0 alone. Rank 0 prints all.
-fn check(site: &Site, command: &str) -> String {
+/// Every guest replays five times under Open MPI. Repeating that under MPICH is left to the long run.
+fn replays(mpi: Mpi) -> usize {
+    if mpi == Mpi::Open { REPLAYS } else { 1 }
+}
+
+/// Records `command` twice, replays the first recording, and then replays its rank 0 alone. Rank 0 prints all.
+///
+/// The job is replayed `replays` times, or twenty times under `RELIVE_LONG=1`.
+fn check(site: &Site, command: &str, replays: usize) -> String {
     let record =
         |options: &str| site.run(&format!("relive record {options} -- $MPIRUN -n 3 {command}")).expect_code(0).text();
     let first = record("-o T");
@@ -14,7 +21,7 @@ fn check(site: &Site, command: &str) -> String {
     let second = record("--messages -o M");
     assert_ne!(first, second, "two recordings of {command} differ");
     assert_eq!(site.run("relive replay M").expect_code(0).text(), second, "the self-contained replay of {command}");
-    for number in 1..=if long() { 4 * REPLAYS } else { REPLAYS } {
+    for number in 1..=if long() { 4 * REPLAYS } else { replays } {
         let replayed = site.run("relive replay T").expect_code(0);
         assert_eq!(replayed.text(), first, "replay {number} of {command} under {:?}", site.mpi);
         expect_message(&replayed, &["reads and writes its files again"]);
@@ -23,8 +30,8 @@ fn check(site: &Site, command: &str) -> String {
     first
 }
 
-fn guest(mpi: Mpi, sources: &str) -> String {
-    check(&Site::with_guest(mpi, sources), "./guest")
+fn guest(mpi: Mpi, sources: &str) {
+    check(&Site::with_guest(mpi, sources), "./guest", replays(mpi));
 }
 
 fn receives_and_probes(mpi: Mpi) {
@@ -48,7 +55,7 @@ fn several_threads_in_mpi(mpi: Mpi) {
 }
 
 fn athapascan_figures(mpi: Mpi) {
-    let output = guest(mpi, "athapascan/*.c");
+    let output = check(&Site::with_guest(mpi, "athapascan/*.c"), "./guest", REPLAYS);
     for figure in 11..=14 {
         assert!(output.contains(&format!("figure-{figure}: ")), "{output}");
     }
@@ -84,7 +91,7 @@ fn fortran(mpi: Mpi, compiler: &str, bindings: [&str; 2]) {
     for binding in bindings.into_iter().take(if long() { 2 } else { 1 }) {
         let site = Site::new(mpi);
         site.run(&format!("{compiler} -g {binding} -o guest \"$GUESTS\"/mpi/fortran.F90")).expect_code(0);
-        check(&site, "./guest");
+        check(&site, "./guest", replays(mpi));
     }
 }
 
@@ -100,7 +107,7 @@ fn fortran_with_mpich() {
 
 #[test]
 fn mpi4py() {
-    check(&Site::new(Mpi::Open), "/usr/bin/python3 \"$GUESTS\"/mpi/workers.py");
+    check(&Site::new(Mpi::Open), "/usr/bin/python3 \"$GUESTS\"/mpi/workers.py", REPLAYS);
 }
 
 #[test]
