@@ -158,6 +158,11 @@ pub(crate) fn relive() -> Command {
     command
 }
 
+/// Whether `RELIVE_LONG=1` asks for every repetition.
+pub(crate) fn long() -> bool {
+    std::env::var_os("RELIVE_LONG").is_some_and(|value| value != "0")
+}
+
 /// Where tests put what they build and record.
 pub(crate) fn scratch() -> PathBuf {
     let folder = Path::new(env!("CARGO_TARGET_TMPDIR")).join("stage");

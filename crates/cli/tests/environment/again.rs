@@ -16,12 +16,15 @@ use std::process::Command;
 use std::time::Duration;
 
 pub(crate) const LIMIT: Duration = Duration::from_secs(60);
-/// The first replay goes by timestamps and learns, the others go by what it learnt.
-const REPLAYS: usize = 3;
 /// Of one whose recordings did not differ.
 const RECORDINGS_MAX: usize = 8;
 /// How often what signals strike is made to compute for twice as long.
 const LONGER_MAX: u32 = 5;
+
+/// Replays of each recording. The first goes by timestamps and derives an order, which the others follow.
+fn replay_count() -> usize {
+    if long() { 3 } else { 2 }
+}
 
 /// A folder of inputs that is gone when the replay comes.
 pub(crate) fn inputs(folder: &Path) {
@@ -36,8 +39,8 @@ fn once(command: &[&str], flags: &[&str], scratch: &Path) -> Ended {
     tried(command, flags, scratch).unwrap_or_else(|diverged| panic!("{}", diverged.stderr))
 }
 
-/// The same; the replay that said that it diverged, if one did.
-fn tried(command: &[&str], flags: &[&str], scratch: &Path) -> Result<Ended, Ended> {
+/// Records `command` into the folder `trace` of `scratch`, and then removes its inputs.
+fn record(command: &[&str], scratch: &Path) -> Ended {
     let (here, trace) = (scratch.join("inputs"), scratch.join("trace"));
     inputs(&here);
     let mut record = Command::new(RELIVE);
@@ -46,7 +49,14 @@ fn tried(command: &[&str], flags: &[&str], scratch: &Path) -> Result<Ended, Ende
     let said = recorded.stderr.lines().find(|line| line.contains("recording stopped") || line.contains("not recorded"));
     assert!(said.is_none(), "{}: {said:?}", recorded.line);
     std::fs::remove_dir_all(&here).expect("the inputs are gone");
-    for number in 1..=REPLAYS {
+    recorded
+}
+
+/// Like [`once`], but a replay that reports a divergence is returned as the error.
+fn tried(command: &[&str], flags: &[&str], scratch: &Path) -> Result<Ended, Ended> {
+    let (here, trace) = (scratch.join("inputs"), scratch.join("trace"));
+    let recorded = record(command, scratch);
+    for number in 1..=replay_count() {
         let mut replay = Command::new(RELIVE);
         // More environment moves the stack of whoever has it.
         replay.arg("replay").args(flags).arg(&trace).current_dir("/").env("LONGER", "x".repeat(100 * number));
@@ -109,7 +119,7 @@ pub(crate) fn check_at_once(command: impl Fn(&Path) -> Vec<String>) {
 fn replayed_at_once(words: &[String], trace: &Path) -> Result<(), String> {
     let mut record = Command::new(RELIVE);
     let recorded = run(record.args(["record", "-q", "-o"]).arg(trace).arg("--").args(words), LIMIT);
-    let replays = (1..=REPLAYS).map(|_| run(Command::new(RELIVE).arg("replay").arg(trace), LIMIT));
+    let replays = (1..=replay_count()).map(|_| run(Command::new(RELIVE).arg("replay").arg(trace), LIMIT));
     let said = replays.map(|replayed| {
         if replayed.stderr.is_empty() {
             assert_eq!((replayed.code, replayed.text()), (recorded.code, recorded.text()), "{}", recorded.line);
@@ -132,6 +142,11 @@ fn differ(recordings: &[Vec<u8>]) -> bool {
 fn several(varies: bool, flags: &[&str], words: &[String], scratch: &Path) -> (String, bool) {
     let words: Vec<&str> = words.iter().map(String::as_str).collect();
     let mut recordings: Vec<Vec<u8>> = (0..runs()).map(|_| once(&words, flags, scratch).stdout).collect();
+    // This one only has to show that the output varies, so it needs no replay.
+    if varies && recordings.len() == 1 {
+        recordings.push(record(&words, scratch).stdout);
+        std::fs::remove_dir_all(scratch.join("trace")).expect("the trace is ours");
+    }
     // On a busy machine less than usual may happen twice in the same way.
     while varies && !differ(&recordings) && recordings.len() < RECORDINGS_MAX {
         recordings.push(once(&words, flags, scratch).stdout);

@@ -7,15 +7,16 @@ mod runs;
 
 use super::registry::{Guest, Promise};
 use super::run::Ended;
-use super::{Recording, Stage, TOOL_FAILED, build::Program, debugger, same};
+use super::{Recording, Stage, TOOL_FAILED, build::Program, debugger, long, same};
 use runs::runs;
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// Replays of each recording: the first learns, the others use what it learnt. `RELIVE_LONG=1` asks for more.
-const REPLAYS: usize = 3;
+const REPLAYS: usize = 2;
 const REPLAYS_LONG: usize = 5;
-/// Likewise of a recording with its environment.
-const REPLAYS_WITH_ENVIRONMENT: usize = 3;
+/// The same under `RELIVE_LONG=1` for a recording with its environment.
+const REPLAYS_LONG_WITH_ENVIRONMENT: usize = 3;
 /// What the first replay leaves in the trace folder.
 const LEARNT: &str = "derived.order";
 /// Tries until two runs must have differed somewhere.
@@ -84,7 +85,33 @@ impl Mode {
     }
 }
 
-/// Runs a guest with each of its argument lines.
+fn replays_with_environment() -> usize {
+    if long() { REPLAYS_LONG_WITH_ENVIRONMENT } else { REPLAYS }
+}
+
+/// The argument lines that a guest gets in a mode. Under `RELIVE_LONG=1` every mode gets all of them.
+///
+/// Otherwise each line is still recorded and replayed in one mode, but the slower modes skip a line that differs from an
+/// earlier one only in its numbers. gdb takes seconds to start and runs the same commands each time, so it gets one line.
+fn argument_lines(guest: &Guest, mode: Mode) -> Vec<&String> {
+    let is_main_mode = match mode {
+        Mode::Native | Mode::Record | Mode::Replay => true,
+        Mode::Atomics => !guest.plain && !guest.told,
+        Mode::Untaught => !guest.plain,
+        Mode::Gdb | Mode::Environment | Mode::Dbi => false,
+    };
+    if long() || is_main_mode {
+        return guest.args.iter().collect();
+    }
+    if mode == Mode::Gdb {
+        return guest.args.last().into_iter().collect();
+    }
+    let mut seen = BTreeSet::new();
+    let without_numbers = |line: &str| line.replace(|letter: char| letter.is_ascii_digit(), "");
+    guest.args.iter().filter(|line| seen.insert(without_numbers(line))).collect()
+}
+
+/// Runs a guest with its argument lines.
 pub(crate) fn check(guest: &Guest, mode: Mode) -> Result<(), String> {
     let program = guest.program()?;
     let environment = mode == Mode::Environment || mode == Mode::Dbi && guest.environment;
@@ -94,18 +121,17 @@ pub(crate) fn check(guest: &Guest, mode: Mode) -> Result<(), String> {
     if let Some(seconds) = guest.timeout {
         stage.timeout = Duration::from_secs(seconds);
     }
-    for line in &guest.args {
+    for line in argument_lines(guest, mode) {
         let case = Case { guest, program: &program, arguments: line.split(' ').collect(), stage: &stage };
         let outcome = match mode {
             Mode::Native => case.several(|| case.native()),
+            // `unchanged` compares a recording with a native run, and the native mode compares two native runs.
+            Mode::Record if !guest.varies && runs() == 1 => case.unchanged(),
             Mode::Record => {
                 case.several(|| case.record().map(|recording| recording.ended)).and_then(|()| case.unchanged())
             }
-            Mode::Replay => {
-                let is_long = std::env::var_os("RELIVE_LONG").is_some_and(|value| value != "0");
-                (0..runs()).try_for_each(|_| case.replays(if is_long { REPLAYS_LONG } else { REPLAYS }))
-            }
-            Mode::Environment => case.replays(REPLAYS_WITH_ENVIRONMENT),
+            Mode::Replay => (0..runs()).try_for_each(|_| case.replays(if long() { REPLAYS_LONG } else { REPLAYS })),
+            Mode::Environment => case.replays(replays_with_environment()),
             Mode::Atomics => case.learns(),
             Mode::Untaught => (0..runs()).try_for_each(|_| case.is_told()),
             Mode::Dbi => case.translated(),
@@ -134,7 +160,8 @@ impl Case<'_> {
         let first = one()?;
         let mut varied = false;
         for run in 1.. {
-            let enough = run >= runs();
+            // It takes two runs to see whether the output varies.
+            let enough = run >= runs().max(2);
             if enough && (varied || !self.guest.varies) {
                 return Ok(());
             }
@@ -206,7 +233,7 @@ impl Case<'_> {
     /// Debug information tells all accesses that are atomic: each replay is as the recording, whatever the guest promises else.
     fn is_told(&self) -> Result<(), String> {
         let recording = self.record()?;
-        (0..REPLAYS_WITH_ENVIRONMENT).try_for_each(|_| self.as_recorded(&recording, &recording.replay(&[])))
+        (0..replays_with_environment()).try_for_each(|_| self.as_recorded(&recording, &recording.replay(&[])))
     }
 
     /// What races is learnt, and recordings replay then. One in which threads did what they never did before may diverge,
@@ -216,7 +243,7 @@ impl Case<'_> {
             let ended = self.program.learn(&self.arguments, self.stage);
             self.expected(&ended).map_err(|cause| format!("while it was learnt: {cause}"))?;
             let recording = self.record()?;
-            let replayed: Vec<Ended> = (0..REPLAYS_WITH_ENVIRONMENT).map(|_| recording.replay(&[])).collect();
+            let replayed: Vec<Ended> = (0..replays_with_environment()).map(|_| recording.replay(&[])).collect();
             replayed
                 .iter()
                 .filter(|replayed| !reported(replayed))

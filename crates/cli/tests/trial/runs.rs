@@ -2,7 +2,9 @@
 //!
 //! Apart because guests and the environment's cases are judged by different code, and take the same number.
 
-/// Those of each argument line or case: `RELIVE_TEST_RUNS`, or as many as show that they differ.
+/// Recordings of each argument line or case: `RELIVE_TEST_RUNS`, or else one, and two under `RELIVE_LONG=1`.
+/// Callers that need two different recordings make more until they have them.
 pub(crate) fn runs() -> usize {
-    std::env::var("RELIVE_TEST_RUNS").ok().and_then(|text| text.parse().ok()).unwrap_or(2)
+    let default = if super::long() { 2 } else { 1 };
+    std::env::var("RELIVE_TEST_RUNS").ok().and_then(|text| text.parse().ok()).unwrap_or(default)
 }
