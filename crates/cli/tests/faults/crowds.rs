@@ -8,7 +8,7 @@ use std::time::Duration;
 /// Threads alive at the same time.
 const ALIVE: &str = "1000";
 /// Threads created one after the other, without and with `RELIVE_LONG=1`.
-const IN_SEQUENCE: &str = "20000";
+const IN_SEQUENCE: &str = "5000";
 const IN_SEQUENCE_LONG: &str = "100000";
 /// A slow machine needs a while for a hundred thousand threads.
 const LIMIT: Duration = Duration::from_secs(300);

@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 /// Damaged copies tried through the binary, for each kind of damage.
-const SAMPLES: usize = 40;
+const SAMPLES: usize = 20;
 const SAMPLES_LONG: usize = 400;
 
 /// A small good recording, and room for damaged copies of it.

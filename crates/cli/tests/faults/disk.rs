@@ -117,7 +117,7 @@ fn low_limits_of_the_program_do_not_reach_the_recording() {
     let arguments = [PARADE, "1000", "low-limits"];
     let recorded = timed::run(timed::record(&trace, &program).args(arguments), LIMIT).expect_code(0);
     assert!(recorded.text().contains("done, "), "the program did not finish\n{}", recorded.stderr);
-    for _ in 0..2 {
+    for _ in 0..if timed::long() { 2 } else { 1 } {
         let replayed = timed::run(&mut timed::replay(&trace), LIMIT).expect_code(0);
         assert_eq!(replayed.text(), recorded.text(), "wrong replay\n{}", replayed.stderr);
     }

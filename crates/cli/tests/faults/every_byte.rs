@@ -11,6 +11,7 @@ use relive_trace::manifest::Manifest;
 use relive_trace::plan_builder::PlanBuilder;
 use relive_trace::reader::{DataFile, Series};
 use relive_trace::recording::Recording;
+use std::os::unix::fs::FileExt;
 use std::path::Path;
 
 /// One bit low and high, a letter's case, all bits.
@@ -49,8 +50,10 @@ fn no_change_of_a_finished_trace_goes_unnoticed() {
     for name in ["manifest.json", DATA] {
         let path = copy.join(name);
         let bytes = std::fs::read(&path).expect("a file of the trace");
+        // Overwritten in place: ext4 flushes a file to disk each time it is truncated and written again.
+        let file = std::fs::File::options().write(true).open(&path).expect("a file of the trace");
         with_changes(&bytes, |damaged, what| {
-            std::fs::write(&path, damaged).expect("the damage");
+            file.write_all_at(damaged, 0).expect("the damage");
             // White space of the manifest is the only thing that may change.
             if let Ok(read) = complaint(Recording::open(&copy)) {
                 assert_eq!(read.manifest, good.manifest, "{name}: {what}");

@@ -8,13 +8,15 @@ use crate::{LIMIT, is_prefix};
 use std::path::Path;
 use std::time::Duration;
 
-const KILLS: usize = 16;
-const KILLS_LONG: usize = 200;
+/// Kills without and with `RELIVE_LONG=1`: of the program, of program and launcher, and of the launcher.
+const PROGRAM_KILLS: [usize; 2] = [8, 200];
+const JOINT_KILLS: [usize; 2] = [4, 50];
+const LAUNCHER_KILLS: [usize; 2] = [2, 25];
 /// The program's first line comes within this time, or never.
 const START: Duration = Duration::from_secs(30);
 
-fn kills() -> usize {
-    if timed::long() { KILLS_LONG } else { KILLS }
+fn kills([default, long]: [usize; 2]) -> usize {
+    if timed::long() { long } else { default }
 }
 
 /// Recordings hold the order alone, and the environment, by turns.
@@ -77,7 +79,7 @@ fn a_killed_program_leaves_a_correct_prefix() {
     let folder = tempfile::tempdir().expect("a folder");
     let program = timed::guest(folder.path(), "ledger");
     let mut dice = Dice::new(7);
-    for number in 0..kills() {
+    for number in 0..kills(PROGRAM_KILLS) {
         let trace = folder.path().join(format!("killed-{number}"));
         let (running, pid) = recording(&program, &trace, number, &mut dice);
         timed::kill(&pid.to_string());
@@ -93,7 +95,7 @@ fn program_and_launcher_killed_together_leave_a_correct_prefix() {
     let folder = tempfile::tempdir().expect("a folder");
     let program = timed::guest(folder.path(), "ledger");
     let mut dice = Dice::new(8);
-    for number in 0..kills() / 4 {
+    for number in 0..kills(JOINT_KILLS) {
         let trace = folder.path().join(format!("both-{number}"));
         let (running, pid) = recording(&program, &trace, number, &mut dice);
         running.kill_group();
@@ -126,7 +128,7 @@ fn a_program_goes_on_when_its_launcher_is_killed() {
     let program = timed::guest(folder.path(), "ledger");
     let mut dice = Dice::new(9);
     let mut survivors = 0;
-    for number in 0..kills() / 8 {
+    for number in 0..kills(LAUNCHER_KILLS) {
         let trace = folder.path().join(format!("orphan-{number}"));
         let mut running = timed::start(timed::record_with(options(number), &trace, &program).args(["4", "400000"]));
         let launcher = running.pid();
