@@ -6,13 +6,12 @@
 #[path = "launching/desk.rs"]
 mod desk;
 
-use desk::Desk;
+use desk::{Desk, repetitions};
 use std::collections::BTreeSet;
 
 const TICKETS: &str = include_str!("among_processes/tickets.c");
 const TOGETHER: &str = include_str!("among_processes/together.c");
 const FLAGS: &str = include_str!("among_processes/flags.c");
-const REPLAYS: usize = 3;
 
 /// Records the command at the level of atomics, until two recordings differ if it `varies`, and replays each.
 fn check(desk: &Desk, varies: bool, command: &[&str]) {
@@ -22,7 +21,7 @@ fn check(desk: &Desk, varies: bool, command: &[&str]) {
         let options = ["record", "-q", "--level", "atomics", "--"];
         let recorded = desk.relive([&options, command].concat());
         assert_eq!((recorded.status, &*recorded.stderr), (Some(0), ""), "{command:?}");
-        for _ in 0..REPLAYS {
+        for _ in 0..repetitions(2, 3) {
             let replayed = desk.relive(["replay"]);
             assert_eq!((replayed.status, &*replayed.stderr), (Some(0), ""), "{command:?}");
             assert_eq!(replayed.stdout, recorded.stdout, "{command:?}");
@@ -56,7 +55,7 @@ fn files_that_all_map_at_the_same_moment() {
     let desk = Desk::new();
     desk.build("together", TOGETHER);
     // One replay in five had two places for one of the files.
-    for _ in 0..5 {
+    for _ in 0..repetitions(3, 5) {
         check(&desk, false, &["./together"]);
     }
 }

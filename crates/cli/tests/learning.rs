@@ -8,7 +8,7 @@
 #[path = "launching/desk.rs"]
 mod desk;
 
-use desk::{Desk, Run};
+use desk::{Desk, Run, repetitions};
 
 const APART: &str = include_str!("learning/apart.c");
 const HANDED: &str = include_str!("learning/handed.c");
@@ -51,7 +51,7 @@ fn of_a_thread_that_waits_in_vain_its_loop_is_learnt() {
 fn a_race_that_makes_the_replay_diverge_is_told_though_its_second_access_comes_later() {
     let desk = Desk::new();
     desk.build("stop", STOP);
-    for _ in 0..3 {
+    for _ in 0..repetitions(1, 3) {
         assert_eq!(desk.relive(["record", "-q", "./stop"]).status, Some(0));
         let search = desk.relive(["races"]);
         let between =
@@ -69,7 +69,7 @@ fn a_flag_is_learnt_that_makes_the_replay_diverge_before_it_is_set() {
     desk.build("stop", STOP);
     let recorded = desk.relive(["record", "-q", "--learn", "./stop"]);
     assert_eq!((recorded.status, &*recorded.stderr), (Some(0), ""));
-    for _ in 0..3 {
+    for _ in 0..repetitions(2, 3) {
         let replayed = desk.relive(["replay"]);
         assert_eq!((replayed.status, &*replayed.stderr), (Some(0), ""));
         assert!(recorded.stdout.ends_with(&replayed.stdout), "{replayed:?}");

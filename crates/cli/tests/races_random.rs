@@ -18,8 +18,9 @@ mod report;
 mod seeds;
 mod stage;
 
-/// Programs unless the environment says otherwise.
-const CASES: u64 = 120;
+/// Programs without and with `RELIVE_LONG=1`, unless `RELIVE_RANDOM_CASES` is set.
+const CASES: u64 = 24;
+const CASES_LONG: u64 = 120;
 /// Of so many programs …
 const SAMPLE: u64 = 40;
 /// … at least so many race, and at least so many do not.
@@ -27,7 +28,9 @@ const EACH_MIN: usize = 8;
 
 fn races_are_those_of_the_oracle(part: u64) {
     let interpreter = random_trial::interpreter();
-    seeds::try_part(part, CASES, |seed| random_trial::check_seed(&interpreter, seed));
+    seeds::try_part(part, if stage::long() { CASES_LONG } else { CASES }, |seed| {
+        random_trial::check_seed(&interpreter, seed)
+    });
 }
 
 #[test]

@@ -20,8 +20,9 @@ mod trial;
 
 use proptest::strategy::ValueTree;
 
-/// Cases unless the environment says otherwise.
-const CASES: u64 = 500;
+/// Cases without and with `RELIVE_LONG=1`, unless `RELIVE_RANDOM_CASES` is set.
+const CASES: u64 = 48;
+const CASES_LONG: u64 = 500;
 /// Of so many programs …
 const SAMPLE: u64 = 40;
 /// … at least so many show, within a few recordings, that they have more than one outcome.
@@ -31,7 +32,7 @@ const RECORDINGS: usize = 4;
 
 fn replays_keep_the_order(part: u64) {
     let interpreter = trial::interpreter();
-    seeds::try_part(part, CASES, |seed| trial::check_seed(&interpreter, seed));
+    seeds::try_part(part, if stage::long() { CASES_LONG } else { CASES }, |seed| trial::check_seed(&interpreter, seed));
 }
 
 #[test]

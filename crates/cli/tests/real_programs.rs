@@ -23,7 +23,9 @@ use timed::{Ended, TOOL_FAILED, long, run};
 const INPUT_BYTES: usize = 6 << 20;
 const INPUT_BYTES_LONG: usize = 52 << 20;
 /// Replays: the first learns the order at each object, the others follow what it learnt.
-const REPLAYS: usize = 3;
+const REPLAYS: usize = 2;
+/// Under `RELIVE_LONG=1`, and always for a known failure, which needs its chances to diverge.
+const REPLAYS_LONG: usize = 3;
 /// Recordings of a known failure until one of its replays must have diverged.
 const KNOWN_FAILURE_RECORDINGS: usize = 8;
 const KNOWN_FAILURES: &str = include_str!("real_programs_known_failures.tsv");
@@ -43,26 +45,27 @@ fn check(case: &str, arguments: &[&str]) {
 
     match KNOWN_FAILURES.lines().find(|l| l.split('\t').next() == Some(case)) {
         None => {
-            let reports = once(case, arguments, here, &plain);
+            let reports = once(case, arguments, here, &plain, if long() { REPLAYS_LONG } else { REPLAYS });
             assert!(reports.is_empty(), "{case} diverged and is no known failure:\n{}", reports.join("\n"));
         }
         // A data race doesn't strike in every recording.
         Some(line) => {
-            let struck = (0..KNOWN_FAILURE_RECORDINGS).any(|_| !once(case, arguments, here, &plain).is_empty());
+            let struck =
+                (0..KNOWN_FAILURE_RECORDINGS).any(|_| !once(case, arguments, here, &plain, REPLAYS_LONG).is_empty());
             assert!(struck, "{case} works now, take it off the list: {line}");
         }
     }
 }
 
 /// One recording and its replays; hands back the reports of those that diverged.
-fn once(case: &str, arguments: &[&str], here: &Path, plain: &Ended) -> Vec<String> {
+fn once(case: &str, arguments: &[&str], here: &Path, plain: &Ended, replays: usize) -> Vec<String> {
     let trace = here.join("trace");
     let mut command = timed::record(&trace, Path::new(arguments[0]));
     let recorded = run(command.args(&arguments[1..]).current_dir(here), limit());
     assert_eq!(recorded.code, plain.code, "recording changed the exit status\n{}", recorded.stderr);
     assert_same(plain, &recorded, "recorded run");
     let mut reports = Vec::new();
-    for number in 1..=REPLAYS {
+    for number in 1..=replays {
         let replayed = run(timed::replay(&trace).current_dir(here), limit());
         replayed.expect_clean_report();
         if replayed.code == TOOL_FAILED {

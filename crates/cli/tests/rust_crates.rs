@@ -6,15 +6,17 @@
 #[path = "launching/desk.rs"]
 mod desk;
 
-use desk::{Desk, Run};
+use desk::{Desk, Run, repetitions};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// Recordings of each program, of which two must differ.
-const RECORDINGS: usize = 3;
-/// No more are made until two differ.
+/// The most recordings of one program that are made to get two different ones.
 const TRIES: usize = 20;
-const REPLAYS: usize = 5;
+
+/// Replays of each recording: the first derives an order, which the others follow.
+fn replays() -> usize {
+    repetitions(2, 5)
+}
 
 /// A program of `guests/crates`.
 fn program(name: &str) -> PathBuf {
@@ -34,14 +36,14 @@ fn check(name: &str) {
     let mut first: Option<Run> = None;
     let mut differ = false;
     for number in 1..=TRIES {
-        if number > RECORDINGS && differ {
+        if number > repetitions(2, 3) && differ {
             return;
         }
         let trace = format!("trace-{number}");
         let recording = ["record", "-q", "--level", "atomics", "-o", &*trace, &*program.to_string_lossy()];
         let recorded = desk.relive(recording);
         assert_eq!((recorded.status, &*recorded.stderr), (Some(0), ""), "{}", recorded.stdout);
-        for _ in 0..REPLAYS {
+        for _ in 0..replays() {
             let replayed = desk.relive(["replay", &trace]);
             assert_eq!((replayed.status, &*replayed.stdout), (Some(0), &*recorded.stdout), "{}", replayed.stderr);
         }
@@ -58,7 +60,7 @@ fn what_a_script_starts_is_looked_at_as_well_even_if_nobody_ends_the_recording()
         let recorded =
             desk.relive(["record", "-q", "--level", "atomics", "sh", "-c", script, &*program.to_string_lossy()]);
         assert!(!recorded.stdout.is_empty(), "{recorded:?}");
-        for _ in 0..REPLAYS {
+        for _ in 0..replays() {
             let replayed = desk.relive(["replay"]);
             assert_eq!(replayed.stdout, recorded.stdout, "{script}\n{}", replayed.stderr);
             assert!(recorded.status.is_none() || replayed.status == recorded.status, "{script}\n{}", replayed.stderr);

@@ -207,8 +207,12 @@ fn check_apart(used: &[Used], new: Used) {
     }
 }
 
+fn cases() -> u32 {
+    if std::env::var_os("RELIVE_LONG").is_some_and(|value| value != "0") { 24 } else { 6 }
+}
+
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 24, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig::with_cases(cases()))]
 
     #[test]
     fn blocks_keep_apart_and_lie_where_they_lay_before(steps in steps()) {

@@ -19,3 +19,9 @@ mod recplay;
 mod shadow;
 mod single;
 mod variables;
+
+/// Runs all `long` cases of a property under `RELIVE_LONG=1`, and otherwise a tenth of them.
+fn cases(long: u32) -> proptest::test_runner::Config {
+    let is_long = std::env::var_os("RELIVE_LONG").is_some_and(|value| value != "0");
+    proptest::test_runner::Config::with_cases(if is_long { long } else { long / 10 })
+}

@@ -6,7 +6,7 @@
 
 use crate::observe::{Keep, Observed, engine, engines};
 use crate::process::{Code, Distance, Here};
-use crate::program::{FLAGS_STEP, Program, Step, differences, steps};
+use crate::program::{FLAGS_STEP, Program, Step, differences, long, steps};
 use iced_x86::code_asm::{dword_ptr, ptr, rax, rdi, rsi, rsp};
 use proptest::test_runner::{Config, TestRunner};
 use relive_accesses::Followed;
@@ -83,10 +83,11 @@ fn step<T: Tool>(
 
 #[test]
 fn the_program_can_go_on_natively_from_within_checks_and_routines() {
+    const ESCAPES_MIN: usize = 100;
     let _traps = crate::oracle::handle(on_trap);
     let engines = engines();
     let mut escapes = 0;
-    let config = Config { cases: 2, failure_persistence: None, ..Config::default() };
+    let config = Config { cases: 1, failure_persistence: None, ..Config::default() };
     let program = std::cell::RefCell::new((Program::new(), &mut escapes));
     let check = |steps: Vec<Step>| {
         let (program, escapes) = &mut *program.borrow_mut();
@@ -117,10 +118,16 @@ fn the_program_can_go_on_natively_from_within_checks_and_routines() {
         }
         Ok(())
     };
-    if let Err(why) = TestRunner::new(config).run(&steps(5..15), check) {
-        panic!("{why}");
+    // Single-stepping is slow, so the default run takes a second program only if the first had too few escapes.
+    for _ in 0..2 {
+        if let Err(why) = TestRunner::new(config.clone()).run(&steps(5..15), check) {
+            panic!("{why}");
+        }
+        if !long() && *program.borrow().1 > ESCAPES_MIN {
+            break;
+        }
     }
-    assert!(escapes > 100, "{escapes}");
+    assert!(escapes > ESCAPES_MIN, "{escapes}");
 }
 
 #[test]

@@ -92,6 +92,11 @@ impl Desk {
     }
 }
 
+/// How often to repeat something: `default` times, or `long` times under `RELIVE_LONG=1`.
+pub(crate) fn repetitions(default: usize, long: usize) -> usize {
+    if std::env::var_os("RELIVE_LONG").is_some_and(|value| value != "0") { long } else { default }
+}
+
 /// Sizes differ from run to run.
 fn without_sizes(line: &str) -> String {
     let words: Vec<&str> = line.split(' ').collect();

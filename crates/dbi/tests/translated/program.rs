@@ -393,3 +393,8 @@ impl Writer<'_> {
         }
     }
 }
+
+/// Whether `RELIVE_LONG=1` asks for every repetition.
+pub(crate) fn long() -> bool {
+    std::env::var_os("RELIVE_LONG").is_some_and(|value| value != "0")
+}

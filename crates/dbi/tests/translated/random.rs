@@ -49,7 +49,8 @@ fn programs_do_the_same() {
     let (plain, count, greedy) = (three(|| Plain, code), three(|| CountAccesses, code), three(|| Greedy, code));
     let seldom = three(|| EachEighth, code);
     let program = std::cell::RefCell::new(program);
-    let config = Config { cases: 300, failure_persistence: None, ..Config::default() };
+    let cases = if crate::program::long() { 300 } else { 40 };
+    let config = Config { cases, failure_persistence: None, ..Config::default() };
     let arguments = (steps(1..120), 0u64..0x1000);
     let check = |(steps, flags): (Vec<Step>, u64)| {
         // Only the arithmetic flags; interrupts stay on.

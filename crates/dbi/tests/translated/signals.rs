@@ -178,9 +178,14 @@ fn every_state_of_the_program_is_seen_in_its_order() {
 }
 
 fn escape_anywhere<T: Tool + 'static>(tool: impl Fn() -> T) {
+    const ESCAPES_MIN: usize = 150;
     let engines = [Distance::Near, Distance::Far, Distance::Near].map(|distance| engine(distance, tool()));
     let mut escapes = 0;
     programs(3, 5..25, false, |program| {
+        // Single-stepping is slow, so the default run stops once it has seen enough escapes.
+        if escapes > ESCAPES_MIN && !crate::program::long() {
+            return;
+        }
         engines[2].watch(&program.code.range());
         let native = program.run(0x202, |code| code.call([0; 6]));
         for engine in engines {
@@ -199,7 +204,7 @@ fn escape_anywhere<T: Tool + 'static>(tool: impl Fn() -> T) {
             }
         }
     });
-    assert!(escapes > 150, "{escapes}");
+    assert!(escapes > ESCAPES_MIN, "{escapes}");
 }
 
 #[test]

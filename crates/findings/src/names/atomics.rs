@@ -208,8 +208,11 @@ mod tests {
             let of = |name| file.section_by_name(name).and_then(|section| section.file_range()).expect("a section");
             [".debug_info", ".debug_abbrev", ".debug_line", ".debug_str"].map(of)
         });
-        for (start, size) in sections.expect("an ELF file") {
-            for (part, byte) in [(0, 0xFF), (5, 0)] {
+        let is_long = std::env::var_os("RELIVE_LONG").is_some_and(|value| value != "0");
+        for (index, (start, size)) in sections.expect("an ELF file").into_iter().enumerate() {
+            // The sections take turns at the two kinds of damage; the long run gives each section both.
+            let damages = [(0, 0xFF), (5, 0)];
+            for &(part, byte) in if is_long { &damages[..] } else { &damages[index % 2..=index % 2] } {
                 let mut damaged = whole.clone();
                 let from = (start + size * part / 8) as usize;
                 damaged[from..=from + (size / 64) as usize].fill(byte);

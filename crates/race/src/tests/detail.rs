@@ -108,7 +108,7 @@ fn adjacent(events: &[Event], oracle: &Oracle<'_>) -> BTreeSet<(usize, usize, u6
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(1000))]
+    #![proptest_config(super::cases(1000))]
 
     #[test]
     fn the_pairs_are_those_with_nothing_between_them(script in scripts(120), frees: bool) {

@@ -66,7 +66,7 @@ fn judge(events: &[Event]) -> Result<(), TestCaseError> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(1000))]
+    #![proptest_config(super::cases(1000))]
 
     #[test]
     fn first_races_are_those_of_the_definition(script in scripts(120)) {

@@ -34,7 +34,7 @@ pub(super) fn judge_what_is_sure(events: &[Event], found: &Detect) -> Result<(),
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(3000))]
+    #![proptest_config(super::cases(3000))]
 
     #[test]
     fn what_is_not_unsure_is_that_of_the_oracle(script in scripts(240)) {

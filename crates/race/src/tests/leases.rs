@@ -22,7 +22,7 @@ fn found(events: &[Event], room: Room) -> Detect {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(3000))]
+    #![proptest_config(super::cases(3000))]
 
     #[test]
     fn what_is_not_unsure_is_that_of_the_oracle(script in scripts(160), frees in any::<bool>()) {

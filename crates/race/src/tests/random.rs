@@ -70,7 +70,7 @@ fn judge(events: &[Event]) -> Result<(), TestCaseError> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(1500))]
+    #![proptest_config(super::cases(1500))]
 
     #[test]
     fn the_racing_bytes_are_those_of_the_oracle(script in scripts(160)) {

@@ -74,7 +74,7 @@ fn naive(segments: &[(Clock, usize)]) -> (u64, u64, u64) {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(1000))]
+    #![proptest_config(super::cases(1000))]
 
     #[test]
     fn the_same_bytes_race(script in scripts(160)) {
