@@ -5,6 +5,8 @@
 
 #[path = "trial/dice.rs"]
 mod dice;
+#[path = "library/examples.rs"]
+mod examples;
 #[path = "library/objects.rs"]
 mod objects;
 #[path = "library/programs.rs"]
@@ -32,6 +34,7 @@ fn main() -> ExitCode {
             Ok(())
         })
     };
-    let trials = [objects::TESTS, rpc::TESTS, traces::TESTS].into_iter().flatten().map(trial).collect();
+    let trials =
+        [examples::TESTS, objects::TESTS, rpc::TESTS, traces::TESTS].into_iter().flatten().map(trial).collect();
     libtest_mimic::run(&Arguments::from_args(), trials).exit_code()
 }

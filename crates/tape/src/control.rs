@@ -67,16 +67,16 @@ pub mod slot {
     pub const EVENTS: usize = 40;
     /// The ending of its thread or process. For a processor, that of its process.
     pub const RECORDED_ENDING: usize = 48;
-    /// The four words of a process's identity.
+    /// The five words of a process's identity.
     pub const IDENTITY: usize = 56;
     /// The events that have been replayed.
-    pub const DONE: usize = 88;
+    pub const DONE: usize = 96;
     /// The id of the process that replays the tape; 0 until one does.
-    pub const PID: usize = 96;
+    pub const PID: usize = 104;
     /// How many threads are held up by what the note says.
-    pub const WAITERS: usize = 104;
+    pub const WAITERS: usize = 112;
     /// How the thread or process has ended in the replay.
-    pub const ENDING: usize = 112;
+    pub const ENDING: usize = 120;
 }
 
 /// The offset of the slot with this index.

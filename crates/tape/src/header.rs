@@ -74,8 +74,9 @@ impl fmt::Display for Ending {
 }
 
 /// Hashes by which a replay recognises a program that was started by `exec`: of the executable's file name, the
-/// arguments, the environment, and the file of standard output. All are zero for a forked child.
-pub type Identity = [u64; 4];
+/// arguments, the environment, and the file of standard output. The last word has one byte for each argument, so that
+/// commands which differ in a port or a temporary path still look similar. All are zero for a forked child.
+pub type Identity = [u64; 5];
 
 /// The header of a tape.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -136,7 +137,7 @@ impl Header {
             process: word(7),
             parent: word(8),
             program: word(9),
-            identity: [word(10), word(11), word(12), word(13)],
+            identity: [word(10), word(11), word(12), word(13), word(14)],
             name: *bytes.last_chunk().ok_or(Malformed)?,
         };
         Ok((header, rest.get(..header.length as usize).ok_or(Malformed)?))

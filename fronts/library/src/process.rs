@@ -2,14 +2,13 @@
 //!
 //! A forked child is named like a thread. A program that `exec` has started cannot be: a script that waits in a loop
 //! starts another number of commands in each run. Such a program takes the first unclaimed recorded program with the same
-//! executable, and prefers one with the same arguments, environment and standard output.
+//! executable, and prefers one with the most similar arguments, the same environment and the same standard output.
 
 use crate::control::{self, Control, Slot};
 use crate::tape::Writer;
 use crate::thread::Name;
 use crate::{ending, libc};
 use core::cell::UnsafeCell;
-use core::cmp::Reverse;
 use core::ffi::CStr;
 use core::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 use core::sync::atomic::{AtomicU32, AtomicU64};
@@ -86,7 +85,7 @@ pub(crate) fn header(kind: Kind, name: &Name) -> Header {
         process: id(),
         parent: name.parent.map_or(0, |path| tape_id(Kind::Thread, path)),
         program: PROGRAM.load(Relaxed),
-        identity: [0; 4],
+        identity: Identity::default(),
         name: name.text.padded,
     }
 }
@@ -163,20 +162,29 @@ fn identify(command: &[u8]) -> Identity {
             entry = entry.add(1);
         }
     }
-    [executable, hash(0, command), environment, hash(0, libc::read_link(c"/proc/self/fd/1", &mut link))]
+    let mut words = [0; 8];
+    for (index, word) in command.split(|&byte| byte == 0).skip(1).enumerate() {
+        words[index % words.len()] ^= hash(0, word) as u8;
+    }
+    let output = hash(0, libc::read_link(c"/proc/self/fd/1", &mut link));
+    [executable, hash(0, command), environment, output, u64::from_le_bytes(words)]
 }
 
 fn claim(control: Control, identity: Identity) -> Option<Slot> {
-    let matches = |slot: Slot| core::array::from_fn::<_, 4, _>(|at| slot.get(slot::IDENTITY + 8 * at) == identity[at]);
-    let is_candidate = |slot: &Slot| {
+    let difference = |slot: Slot, at: usize| slot.get(slot::IDENTITY + 8 * at) ^ identity[at];
+    let is_candidate = |&slot: &Slot| {
         slot.is(Kind::Process)
             && slot.get(slot::PART) == control::part()
             && slot.get(slot::PID) == 0
-            && matches(*slot)[0]
+            && difference(slot, 0) == 0
+    };
+    let distance = |&slot: &Slot| {
+        let [arguments, environment, output] = [1, 2, 3].map(|at| difference(slot, at) != 0);
+        let words = difference(slot, 4).to_le_bytes().into_iter().filter(|&byte| byte != 0).count();
+        (arguments, words, environment, output, slot.get(slot::PROGRAM))
     };
     loop {
-        let best =
-            control.slots().filter(is_candidate).max_by_key(|&slot| (matches(slot), Reverse(slot.get(slot::PROGRAM))));
+        let best = control.slots().filter(is_candidate).min_by_key(distance);
         if best.is_none_or(Slot::claim) {
             return best;
         }

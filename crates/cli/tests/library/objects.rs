@@ -59,6 +59,12 @@ fn programs_of_a_script_share_an_object() {
         for n in 1 2 3; do WORKER=$n ./objects join & done; wait; ./objects show";
     site.write("run.sh", script);
     site.expect_varied_and_replayed("sh run.sh");
+    // Now they differ in an argument, and have another one that changes from run to run. They start in reverse order.
+    site.write("other.sh", "rm -f board; for n in $(cat order); do WORKER=$n PARENT=$$ ./objects join $$ $n & sleep 0.01; done; wait; ./objects show");
+    site.write("order", "1 2 3");
+    let recorded = site.run("$RECORD U -- sh other.sh").expect_code(0).text();
+    site.write("order", "3 2 1");
+    assert_eq!(site.run("relive replay U").expect_code(0).text(), recorded);
     site.write("run.sh", &script.replace("1 2 3", "1 2"));
     let replayed = site.run("relive replay T --stall-timeout 1s").expect_code(125);
     expect_message(&replayed, &["has replayed 0 of its 400 events"]);

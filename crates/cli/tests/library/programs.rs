@@ -3,10 +3,18 @@
 
 #[path = "programs/clients.rs"]
 mod clients;
+#[path = "../../../sync/examples/gauss.rs"]
+mod gauss;
 #[path = "programs/graph.rs"]
 mod graph;
+#[path = "../../../sync/examples/knight.rs"]
+mod knight;
 #[path = "programs/lab.rs"]
 mod lab;
+#[path = "../../../rpc/examples/models.rs"]
+mod models;
+#[path = "../../../rpc/examples/queens.rs"]
+mod queens;
 
 use relive_sync::{Exclusive, choose, observe};
 use std::time::{Duration, SystemTime};
@@ -15,6 +23,10 @@ pub(crate) fn run(name: &str) {
     let words: Vec<String> = std::env::args().skip(1).collect();
     let runtime = || tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
     match (name, &words[..]) {
+        ("gauss", _) => gauss::main(),
+        ("knight", _) => knight::main(),
+        ("models", _) => models::main(),
+        ("queens", _) => queens::main(),
         ("panics", []) => panics(),
         ("lab", [role, name, addresses @ ..]) if role == "serve" => runtime().block_on(lab::serve(name, addresses)),
         ("lab", [case, name, address]) => runtime().block_on(clients::run(case, name, address)),

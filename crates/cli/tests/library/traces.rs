@@ -1,12 +1,13 @@
 //! The commands on traces of the library level, and bad input.
 
-use crate::site::{Site, expect_error, expect_message, tests};
+use crate::site::{REPOSITORY, Site, expect_error, expect_message, tests};
 
 tests! {
     the_store_lists_replays_and_removes_a_trace,
     redacted_variables_come_from_the_replay,
     what_the_level_cannot_do_is_refused,
     a_damaged_trace_is_refused,
+    the_golden_trace_replays,
 }
 
 fn the_store_lists_replays_and_removes_a_trace() {
@@ -65,4 +66,14 @@ fn a_damaged_trace_is_refused() {
             &[message],
         );
     }
+}
+
+/// `record_library.sh` has recorded it in format 15. Every later version must read and replay it.
+fn the_golden_trace_replays() {
+    let site = Site::with_c("");
+    let golden = format!("{REPOSITORY}/crates/trace/tests/golden/library15");
+    let read = |extension| std::fs::read_to_string(format!("{golden}.{extension}")).unwrap();
+    site.run(&format!("cp -r '{golden}' T && cp '{golden}.sh' run.sh")).expect_code(0);
+    assert_eq!(site.run("relive dump T").expect_code(0).text(), read("txt"));
+    assert_eq!(site.run("relive replay T").expect_code(0).text(), read("stdout"));
 }

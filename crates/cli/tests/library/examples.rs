@@ -1,0 +1,62 @@
+//! The papers' case studies, and a crate outside the workspace.
+
+use crate::site::{Site, tests};
+use crate::timed;
+
+tests! {
+    the_knights_tour,
+    gaussian_elimination,
+    the_queens_farm,
+    the_five_program_models,
+    a_crate_outside_the_workspace,
+}
+
+fn the_knights_tour() {
+    Site::with_rust("knight").expect_varied_and_replayed("./program");
+}
+
+fn gaussian_elimination() {
+    let site = Site::with_rust("gauss");
+    site.expect_varied_and_replayed("./program");
+    let stats = site.json("relive stats --json T");
+    // Each of 120 rows is sent once, and read and acknowledged by three workers.
+    assert_eq!(stats["accesses"], 120 * 7);
+    assert!(stats["bytes_per_access"].as_f64().unwrap() <= 4.0, "{stats}");
+}
+
+fn the_queens_farm() {
+    let site = Site::with_rust("queens");
+    site.expect_varied_and_replayed("./program");
+    assert!(site.run("./program").expect_code(0).text().contains("\nsolution 92: "));
+    assert_eq!(site.json("relive stats --json T")["processors"].as_array().unwrap().len(), 4);
+}
+
+fn the_five_program_models() {
+    let site = Site::with_rust("models");
+    for model in ["divide", "search", "iteration", "master", "strassen"] {
+        site.expect_varied_and_replayed(&format!("./program {model}"));
+    }
+}
+
+/// The crate has generated tonic code and takes the libraries from this repository's last commit. Building it takes
+/// minutes, so by default cargo only resolves its dependencies.
+fn a_crate_outside_the_workspace() {
+    let site = Site::with_rust("");
+    let manifest = "sed \"s|REPOSITORY|file://$(realpath \"$REPOSITORY\")|\" Cargo.toml.in > Cargo.toml";
+    site.run(&format!("cp -r \"$REPOSITORY\"/guests/library/outside/* . && {manifest}")).expect_code(0);
+    // Not through the site, whose commands cannot reach the registry.
+    let cargo = |arguments: &[&str]| {
+        let mut cargo = std::process::Command::new(env!("CARGO"));
+        cargo.args(arguments).current_dir(site.path("")).env("PROTOC", "/nonexistent").env_remove("CARGO_TARGET_DIR");
+        timed::run(&mut cargo, 10 * crate::site::LIMIT).expect_code(0).text()
+    };
+    let tree = cargo(&["tree", "--package", "relive-rpc", "--prefix", "none"]);
+    assert!(
+        tree.contains("relive-sync") && !tree.contains("prost-build") && !tree.contains("relive-session"),
+        "{tree}"
+    );
+    if timed::long() {
+        cargo(&["build"]);
+        site.expect_varied_and_replayed("target/debug/outside");
+    }
+}
