@@ -24,11 +24,16 @@ pub(crate) fn command(args: &[String]) -> Outcome {
     }
 }
 
+/// Whether `RELIVE_LONG` asks for the exhaustive run.
+pub(crate) fn is_long() -> bool {
+    std::env::var_os("RELIVE_LONG").is_some_and(|value| value != "0")
+}
+
 /// Installs what the tests need.
 pub(crate) fn run() -> Outcome {
     install(TESTS)?;
     pypi::install_ruff()?;
-    if std::env::var_os("RELIVE_LONG").is_some_and(|value| value != "0") {
+    if is_long() {
         install(LONG)?;
         pypi::install_mpi()?;
     }

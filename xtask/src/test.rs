@@ -27,8 +27,11 @@ pub(crate) fn run() -> Outcome {
     tidy::run()?;
     headline("dependencies");
     dependencies()?;
-    headline("release build");
-    run::step(&mut run::cargo(&["build", "--quiet", "--release", "--package", "relive"]))?;
+    // No test uses it, and the code that runs inside programs is optimised in every profile.
+    if setup::is_long() {
+        headline("release build");
+        run::step(&mut run::cargo(&["build", "--quiet", "--release", "--package", "relive"]))?;
+    }
     headline("interleavings");
     interleavings()?;
     headline("tests");

@@ -26,13 +26,23 @@ fn main() -> ExitCode {
         Trial::test("registry::known_failures_are_sound", || none(&known::complaints())),
         Trial::test("stage::a_hang_is_a_failure", a_hang_is_a_failure),
     ];
-    for guest in registry::guests() {
-        for &mode in Mode::ALL.iter().filter(|mode| mode.suits(guest)) {
+    for &mode in Mode::ALL {
+        let guests = registry::guests().iter().filter(|guest| mode.suits(guest));
+        for guest in guests.step_by(stride(mode)) {
             let name = format!("{}::{}", mode.name(), guest.name);
             trials.push(Trial::test(name, move || judge(guest, mode)));
         }
     }
     libtest_mimic::run(&arguments, trials).exit_code()
+}
+
+/// Every how many guests a mode runs. Each guest is recorded and replayed in any case; the modes that repeat that in
+/// another way take a sample unless `RELIVE_LONG=1` is set.
+fn stride(mode: Mode) -> usize {
+    match mode {
+        Mode::Native | Mode::Dbi | Mode::Gdb if !stage::long() => 4,
+        _ => 1,
+    }
 }
 
 /// A known failure must fail, everything else must not.

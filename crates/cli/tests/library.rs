@@ -34,7 +34,8 @@ fn main() -> ExitCode {
             Ok(())
         })
     };
+    let long = if timed::long() { examples::LONG_TESTS } else { &[] };
     let trials =
-        [examples::TESTS, objects::TESTS, rpc::TESTS, traces::TESTS].into_iter().flatten().map(trial).collect();
+        [examples::TESTS, objects::TESTS, rpc::TESTS, traces::TESTS, long].into_iter().flatten().map(trial).collect();
     libtest_mimic::run(&Arguments::from_args(), trials).exit_code()
 }

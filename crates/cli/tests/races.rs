@@ -37,8 +37,10 @@ fn trials() -> Vec<Trial> {
         Trial::test("table::known_failures_are_sound", || none(&wrong_known_failures())),
         Trial::test("judge::notices_what_is_wrong", example),
     ];
+    // The runs of a case are variants with the same races, so by default a sample stands for them.
+    let stride = if stage::long() { 1 } else { 4 };
     for case in &Table::of_guests().cases {
-        for run in case.runs.iter().filter(|_| case.suits_this_processor()) {
+        for run in case.runs.iter().step_by(stride).filter(|_| case.suits_this_processor()) {
             trials.push(Trial::test(case.name(run), move || known(&case.name(run), judge::check(case, run))));
         }
     }

@@ -114,7 +114,7 @@ fn low_limits_of_the_program_do_not_reach_the_recording() {
     let folder = tempfile::tempdir().expect("a folder");
     let program = timed::guest(folder.path(), "parade");
     let trace = folder.path().join("trace");
-    let arguments = [PARADE, "1000", "low-limits"];
+    let arguments = [if timed::long() { PARADE } else { "8000" }, "1000", "low-limits"];
     let recorded = timed::run(timed::record(&trace, &program).args(arguments), LIMIT).expect_code(0);
     assert!(recorded.text().contains("done, "), "the program did not finish\n{}", recorded.stderr);
     for _ in 0..if timed::long() { 2 } else { 1 } {

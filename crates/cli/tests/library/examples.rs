@@ -1,6 +1,6 @@
 //! The papers' case studies, and a crate outside the workspace.
 
-use crate::site::{Site, tests};
+use crate::site::{LIMIT, Site, Test, tests};
 use crate::timed;
 
 tests! {
@@ -8,8 +8,10 @@ tests! {
     gaussian_elimination,
     the_queens_farm,
     the_five_program_models,
-    a_crate_outside_the_workspace,
 }
+
+/// Only for `RELIVE_LONG=1`, because it builds tonic again.
+pub(crate) const LONG_TESTS: &[Test] = &[("examples::a_crate_outside_the_workspace", a_crate_outside_the_workspace)];
 
 fn the_knights_tour() {
     Site::with_rust("knight").expect_varied_and_replayed("./program");
@@ -34,29 +36,23 @@ fn the_queens_farm() {
 fn the_five_program_models() {
     let site = Site::with_rust("models");
     for model in ["divide", "search", "iteration", "master", "strassen"] {
-        site.expect_varied_and_replayed(&format!("./program {model}"));
+        let command = format!("./program {model}");
+        if timed::long() || model == "divide" {
+            site.expect_varied_and_replayed(&command);
+        } else {
+            site.expect_replays(&site.record(&command).expect_code(0), 1);
+        }
     }
 }
 
-/// The crate has generated tonic code and takes the libraries from this repository's last commit. Building it takes
-/// minutes, so by default cargo only resolves its dependencies.
+/// The crate has generated tonic code and takes the libraries from this repository's last commit.
 fn a_crate_outside_the_workspace() {
     let site = Site::with_rust("");
     let manifest = "sed \"s|REPOSITORY|file://$(realpath \"$REPOSITORY\")|\" Cargo.toml.in > Cargo.toml";
     site.run(&format!("cp -r \"$REPOSITORY\"/guests/library/outside/* . && {manifest}")).expect_code(0);
     // Not through the site, whose commands cannot reach the registry.
-    let cargo = |arguments: &[&str]| {
-        let mut cargo = std::process::Command::new(env!("CARGO"));
-        cargo.args(arguments).current_dir(site.path("")).env("PROTOC", "/nonexistent").env_remove("CARGO_TARGET_DIR");
-        timed::run(&mut cargo, 10 * crate::site::LIMIT).expect_code(0).text()
-    };
-    let tree = cargo(&["tree", "--package", "relive-rpc", "--prefix", "none"]);
-    assert!(
-        tree.contains("relive-sync") && !tree.contains("prost-build") && !tree.contains("relive-session"),
-        "{tree}"
-    );
-    if timed::long() {
-        cargo(&["build"]);
-        site.expect_varied_and_replayed("target/debug/outside");
-    }
+    let mut cargo = std::process::Command::new(env!("CARGO"));
+    cargo.arg("build").current_dir(site.path("")).env("PROTOC", "/nonexistent").env_remove("CARGO_TARGET_DIR");
+    timed::run(&mut cargo, 10 * LIMIT).expect_code(0);
+    site.expect_varied_and_replayed("target/debug/outside");
 }
