@@ -11,8 +11,8 @@ use crate::{message, output};
 fn warn_of_unrecorded(count: u64) {
     if count > 0 {
         message::say(format_args!(
-            "unrecorded: {} from clients without relive-rpc's layer, or from tasks without a history; a replay does not \
-             order them; `relive dump` lists them",
+            "unrecorded: {} from clients without relive-rpc's layer, or from tasks of tokio::spawn that share a client \
+             or use a primitive; a replay may differ there; `relive dump` lists them",
             output::counted(count, "request")
         ));
     }

@@ -38,7 +38,7 @@ impl<S> Layer<S> for ClientLayer {
 /// A channel whose calls relive can record and replay.
 ///
 /// A call belongs to the history of the task that makes it. A task that `tokio::spawn` has started has no history, so it
-/// uses that of the clone which it calls through: give each such task its own clone.
+/// uses that of the clone which it calls through: clone the client before the spawn, and move the clone in.
 pub struct Client<S> {
     channel: S,
     /// The history for calls from a task that has none.
@@ -50,7 +50,7 @@ fn caller(own_task: Option<&Arc<Task>>) -> Option<Arc<Task>> {
     match Context::current() {
         Context::Task(task) => Some(task),
         Context::Unrecorded => None,
-        Context::Foreign => own_task.cloned(),
+        Context::Foreign => own_task.map(Task::lend),
     }
 }
 

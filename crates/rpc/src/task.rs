@@ -26,6 +26,8 @@ pub(crate) struct History {
     pub(crate) timeouts: u64,
     spawns: u64,
     clones: u64,
+    /// For the history of a client's clone: the tokio task, or else the thread, that has used it last.
+    borrower: Option<Result<tokio::task::Id, ThreadId>>,
     /// The calls that have begun and neither ended nor been dropped.
     pub(crate) open_calls: BTreeSet<u64>,
     pub(crate) ended_calls: u64,
@@ -92,6 +94,16 @@ impl Task {
     pub(crate) fn cloned_child(&self) -> Arc<Self> {
         let number = next(&mut self.history().clones);
         self.child(2 * number + 1)
+    }
+
+    /// Lets a foreign task or thread use this history. Reports a second one, because timing decides their order.
+    pub(crate) fn lend(self: &Arc<Self>) -> Arc<Self> {
+        let borrower = tokio::task::try_id().ok_or_else(|| std::thread::current().id());
+        let previous = self.history().borrower.replace(borrower);
+        if previous.is_some_and(|previous| previous != borrower) {
+            self.journal.store(&Record::Unrecorded("a client that several tasks share".to_owned()));
+        }
+        Arc::clone(self)
     }
 
     fn child(&self, number: u64) -> Arc<Self> {

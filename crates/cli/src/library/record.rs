@@ -38,7 +38,16 @@ pub(crate) fn run(options: &RecordArgs) -> Result<u8> {
     if !options.quiet {
         let processes =
             if recorded.processes > 1 { format!("{} processes, ", recorded.processes) } else { String::new() };
-        message::say(format_args!("recorded to {} ({processes}{})", folder.display(), output::bytes(recorded.bytes)));
+        let rest = if recorded.unfinished > 0 {
+            format!("; {} killed or still running", recorded.unfinished)
+        } else {
+            String::new()
+        };
+        message::say(format_args!(
+            "recorded to {} ({processes}{}{rest})",
+            folder.display(),
+            output::bytes(recorded.bytes)
+        ));
     }
     Ok(recorded.outcome.exit_status())
 }

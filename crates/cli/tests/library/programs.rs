@@ -16,7 +16,10 @@ mod models;
 #[path = "../../../rpc/examples/queens.rs"]
 mod queens;
 
+use relive_rpc::{EntryPoint, Limit, Processor};
 use relive_sync::{Exclusive, choose, observe};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, SystemTime};
 
 pub(crate) fn run(name: &str) {
@@ -27,6 +30,7 @@ pub(crate) fn run(name: &str) {
         ("knight", _) => knight::main(),
         ("models", _) => models::main(),
         ("queens", _) => queens::main(),
+        ("limit", []) => runtime().block_on(limit()),
         ("panics", []) => panics(),
         ("lab", [role, name, addresses @ ..]) if role == "serve" => runtime().block_on(lab::serve(name, addresses)),
         ("lab", [case, name, address]) => runtime().block_on(clients::run(case, name, address)),
@@ -42,7 +46,7 @@ fn setting(name: &str) -> u64 {
 
 /// Sleeps for a time that relive does not record, so that each run has another timing.
 async fn jitter() {
-    let noise = SystemTime::UNIX_EPOCH.elapsed().unwrap().subsec_nanos() / 1000;
+    let noise = SystemTime::UNIX_EPOCH.elapsed().unwrap().subsec_micros();
     tokio::time::sleep(Duration::from_millis(2 + u64::from(noise % 4))).await;
 }
 
@@ -71,4 +75,29 @@ fn panics() {
 fn panic_with(count: usize) -> bool {
     println!("the predicate sees {count}");
     panic!("in a predicate")
+}
+
+/// Prints the most handlers that ran at once. Then two tasks break the rules: they share a client and call `nondet`.
+async fn limit() {
+    let processor = Processor::new("limited").unwrap();
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let remote = Arc::new(processor.connect(format!("http://{}", listener.local_addr().unwrap())).unwrap());
+    let state = (AtomicU32::new(0), tokio::sync::Barrier::new(3));
+    let work = EntryPoint::concurrent("work", Limit::at_most(3), state, |state, ()| async move {
+        let running = state.0.fetch_add(1, Ordering::SeqCst) + 1;
+        state.1.wait().await;
+        jitter().await;
+        state.0.fetch_sub(1, Ordering::SeqCst);
+        Ok(running)
+    });
+    tokio::spawn(processor.serve(listener, [work], std::future::pending()));
+    let mut most = 0;
+    for call in (0..12).map(|_| remote.spawn::<(), u32>("work", ())).collect::<Vec<_>>() {
+        most = most.max(call.wait_spawn().await.unwrap());
+    }
+    println!("at most {most}");
+    for remote in [Arc::clone(&remote), remote] {
+        let call = async move { remote.call::<u32, ()>("absent", relive_rpc::nondet(|| 1)).await };
+        println!("{}", tokio::spawn(call).await.unwrap().unwrap_err().message());
+    }
 }

@@ -7,6 +7,7 @@ tests! {
     requests_are_admitted_in_the_recorded_order,
     nested_and_concurrent_calls_replay,
     streams_replay,
+    a_limit_holds_and_tasks_without_a_history_are_reported,
     waiting_requests_do_not_starve_the_admitted_one,
     failed_tests_are_one_count,
     an_expired_deadline_expires_again,
@@ -14,6 +15,7 @@ tests! {
     retries_replay_whenever_the_server_starts,
     a_handler_that_panics_or_ends_its_processor_does_so_again,
     a_processor_that_is_killed_mid_stream_replays,
+    a_server_that_outlives_the_script_is_ended_by_the_replay,
     a_request_without_the_layer_is_served_and_reported,
     a_divergence_names_the_entry_point_and_ends_all_processors,
     processors_need_distinct_names_and_must_all_replay,
@@ -63,6 +65,17 @@ fn streams_replay() {
     site.expect_varied_and_replayed("sh run.sh");
     let dumped = site.run("relive dump T").text();
     assert!(dumped.contains(" reply-cut ") && dumped.contains(" cancelled "), "{dumped}");
+}
+
+fn a_limit_holds_and_tasks_without_a_history_are_reported() {
+    let site = Site::with_rust("limit");
+    let expected = format!("at most 3\n{}", "this processor has no entry point at /absent/Call\n".repeat(2));
+    assert_eq!(site.run("./program").expect_code(0).text(), expected);
+    let recorded = site.record("./program").expect_code(0);
+    assert_eq!(recorded.text(), expected);
+    site.expect_replays(&recorded, 1);
+    let dumped = site.run("relive dump T").text();
+    assert!(dumped.matches("relive_rpc::nondet").count() == 2 && dumped.contains("several tasks share"), "{dumped}");
 }
 
 fn waiting_requests_do_not_starve_the_admitted_one() {
@@ -144,6 +157,14 @@ fn a_processor_that_is_killed_mid_stream_replays() {
     let recorded = site.record("sh run.sh").expect_code(0);
     assert_eq!(recorded.text().matches("Err(").count(), 2, "{}", recorded.text());
     site.expect_replays(&recorded, 3);
+}
+
+fn a_server_that_outlives_the_script_is_ended_by_the_replay() {
+    let site = Site::with_rust("lab");
+    site.write("run.sh", &format!("{SERVE} & echo $! > pid\n./program notes client 127.0.0.1:5000"));
+    let recorded = site.run("$RECORD T -- sh run.sh && kill $(cat pid)").expect_code(0);
+    expect_message(&recorded, &["1 killed or still running"]);
+    assert_eq!(site.run("relive replay T && ss -Hlt").expect_code(0).text(), "");
 }
 
 fn a_request_without_the_layer_is_served_and_reported() {

@@ -49,6 +49,8 @@ pub struct Recorded {
     pub outcome: Outcome,
     /// The processes that used a library.
     pub processes: u64,
+    /// Those of them that were killed, or still ran when the command ended.
+    pub unfinished: u64,
     /// The bytes of the tapes.
     pub bytes: u64,
     /// Requests that were served without an identifier.
@@ -91,6 +93,7 @@ pub fn record(options: &RecordOptions<'_>) -> Result<Recorded, LibraryError> {
     Ok(Recorded {
         outcome,
         processes: of_kind(Kind::Process).count() as u64,
+        unfinished: of_kind(Kind::Process).filter(|file| file.header.ending == Ending::Unknown).count() as u64,
         bytes: files.iter().map(|file| file.bytes.len() as u64).sum(),
         unrecorded: records.filter(|record| matches!(record, Ok(rpc::Record::Unrecorded(_)))).count() as u64,
         stopped: part.stopped,

@@ -128,7 +128,7 @@ impl LibraryTrace {
         }
         tapes.sort_by_cached_key(|(owner, Tape { header, .. })| {
             let path: Vec<u64> = header.name().split('.').filter_map(|number| number.parse().ok()).collect();
-            (*owner, header.program, path, header.kind, header.name)
+            (*owner, header.program, header.kind == Kind::Processor, path, header.kind, header.name)
         });
         let tapes: Vec<Tape> = tapes.into_iter().map(|(_, tape)| tape).collect();
         let numbers = tapes.iter().filter(|tape| tape.header.kind == Kind::Process).map(|tape| tape.header.id).zip(0..);
