@@ -1,5 +1,8 @@
 //! Records survive encoding, and no bytes make a decoder panic.
 
+#[path = "codes/fuzzed.rs"]
+mod fuzzed;
+
 use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
@@ -100,5 +103,15 @@ fn malformed_identifiers_are_refused() {
         ["", "p/e/1", "p/e/1/2/3", "/e/1/2", "p//1/2", "p/e//2", "p/e/1./2", "p/e/1/+2", "p/e/1/-2", "p q/e/1/2"]
     {
         assert!(text.parse::<RequestId>().is_err(), "{text}");
+    }
+}
+
+#[test]
+fn the_corpus_of_the_fuzzer_survives_round_trips() {
+    let files: Vec<_> =
+        std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../../fuzz/corpus/tape")).unwrap().collect();
+    assert!(!files.is_empty());
+    for file in files {
+        fuzzed::tape(&std::fs::read(file.unwrap().path()).unwrap());
     }
 }
