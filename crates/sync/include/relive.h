@@ -103,7 +103,7 @@ static inline void relive_write_exit(relive_object *object) {
     if (relive_runtime_) relive_runtime_->exit(object, RELIVE_WRITE_);
 }
 
-/* ---- Polling. Only the successful test is recorded, and a replay makes only that one. */
+/* ---- Polling. At the library level only the successful test is recorded, and a replay makes only that one. */
 
 /* Tests `count` objects (at least one) in turn until one is ready. Returns its index with the object entered for
  * reading; call relive_read_exit on it. */

@@ -37,6 +37,7 @@
 //!
 //! A program replays if its threads share state only through these objects, and take every other input that varies
 //! through [`observe`]. Async tasks that move between threads do not meet this condition; see `relive-rpc` for them.
+//! At the other levels of relive the objects are ordered too, but failed polls are recorded.
 //! The manual page is `docs/shared-objects.md` in relive's repository.
 
 mod entry;
