@@ -105,16 +105,20 @@ where
             return Box::pin(async { response.await.map(|response| response.map(Body::new)).map_err(into_status) });
         }
         let channel = self.channel.clone();
-        let send = move |request| -> BoxFuture<Result<Response, Status>> {
-            let response = channel.clone().oneshot(request);
-            Box::pin(async { response.await.map(|response| response.map(Body::new)).map_err(into_status) })
+        let send = |channel: S, request| {
+            let response = channel.oneshot(request);
+            async { response.await.map(|response| response.map(Body::new)).map_err(into_status) }
         };
-        let Some(task) = caller(self.own_task.as_ref()) else { return send(request) };
+        let Some(task) = caller(self.own_task.as_ref()) else { return Box::pin(send(channel, request)) };
         let call = Call::begin(task);
-        if let Ok(identifier) = call.id.to_string().try_into() {
+        if let Some(identifier) = headers::identifier(&call.id) {
             request.headers_mut().insert(headers::REQUEST, identifier);
         }
-        if call.task.is_replayed() { replay::start(call, request, send) } else { record::start(call, request, send) }
+        if call.task.is_replayed() {
+            replay::start(call, request, move |request| -> BoxFuture<_> { Box::pin(send(channel.clone(), request)) })
+        } else {
+            record::start(call, request, |request| send(channel, request))
+        }
     }
 }
 

@@ -1,7 +1,8 @@
 //! The HTTP headers that the layers exchange under relive, and gRPC statuses as they stand in a trace.
 
-use http::HeaderName;
+use http::{HeaderName, HeaderValue};
 use relive_tape::rpc;
+use std::fmt::Write;
 use tonic::{Code, Status};
 
 /// On a request: its identifier.
@@ -14,6 +15,16 @@ pub(crate) const DETACHED: HeaderName = HeaderName::from_static("relive-detached
 pub(crate) const TIMEOUT: HeaderName = HeaderName::from_static("grpc-timeout");
 /// Carries [`TIMEOUT`] in a replay, where tonic must not enforce it but the handler must still see it.
 pub(crate) const HIDDEN_TIMEOUT: HeaderName = HeaderName::from_static("relive-timeout");
+
+/// The value of [`REQUEST`].
+pub(crate) fn identifier(request: &rpc::RequestId) -> Option<HeaderValue> {
+    let mut text = String::with_capacity(64);
+    write!(text, "{request}").ok()?;
+    let mut value = HeaderValue::try_from(text).ok()?;
+    // No value comes twice. This keeps them out of HPACK's table, which they would fill and slow down.
+    value.set_sensitive(true);
+    Some(value)
+}
 
 /// The part of a status that a trace stores.
 pub(crate) fn store(status: &Status) -> rpc::Status {

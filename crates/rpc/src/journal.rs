@@ -15,7 +15,7 @@ use std::time::Duration;
 use tokio::runtime::{Handle, RuntimeFlavor};
 
 pub(crate) struct Journal {
-    pub(crate) name: String,
+    pub(crate) name: &'static str,
     /// What the recording holds, if this is a replay.
     pub(crate) plan: Option<Plan>,
     runtime: &'static Rpc,
@@ -56,7 +56,8 @@ impl Journal {
             owed_replies: plan.as_ref().map_or(0, |plan| plan.cut_replies.len()),
             waits: BTreeMap::new(),
         };
-        let journal = Self { name: name.to_owned(), plan, runtime, writer: Mutex::new(writer), background: 0.into() };
+        let journal =
+            Self { name: name.to_owned().leak(), plan, runtime, writer: Mutex::new(writer), background: 0.into() };
         journal.count_event();
         // Handlers and calls may outlive the `Processor`, and the tape lasts until the process ends.
         Some(Box::leak(Box::new(journal)))

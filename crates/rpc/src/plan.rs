@@ -2,7 +2,7 @@
 
 use crate::lock;
 use relive_tape::rpc::{self, Note, Point, Record, RequestId, Status, TaskId};
-use std::collections::{HashMap, HashSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet, VecDeque};
 use std::sync::Mutex;
 
 /// The tape of one processor. relive has checked that its records decode.
@@ -50,13 +50,13 @@ pub(crate) struct Cancellation {
 #[derive(Default)]
 pub(crate) struct Notes {
     pub(crate) values: VecDeque<Vec<u8>>,
-    pub(crate) test_failures: HashMap<u64, u64>,
+    pub(crate) test_failures: BTreeMap<u64, u64>,
     /// The position of each call that ended before an older one, and all those positions.
-    pub(crate) overtook: HashMap<u64, u64>,
-    pub(crate) taken_positions: HashSet<u64>,
-    pub(crate) failed: HashMap<u64, Cut>,
-    pub(crate) cut_replies: HashMap<u64, Cut>,
-    pub(crate) timed_out: HashMap<u64, Point>,
+    pub(crate) overtook: BTreeMap<u64, u64>,
+    pub(crate) taken_positions: BTreeSet<u64>,
+    pub(crate) failed: BTreeMap<u64, Cut>,
+    pub(crate) cut_replies: BTreeMap<u64, Cut>,
+    pub(crate) timed_out: BTreeMap<u64, Point>,
     pub(crate) cut_request: Option<Cut>,
     pub(crate) cancellation: Option<Cancellation>,
     pub(crate) has_panicked: bool,

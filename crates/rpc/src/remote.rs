@@ -1,6 +1,7 @@
 //! [`Remote`]: the paper's `Call` and `Spawn` on the entry points of another processor.
 
 use crate::entry_point::path_of;
+use crate::task::{Context, main_journal};
 use crate::{Client, Spawned};
 use prost::Message;
 use tonic::Status;
@@ -48,7 +49,10 @@ impl Remote {
         Request: Message + 'static,
         Reply: Message + Default + 'static,
     {
-        // If the caller has no history, neither has the new task. The clone then gives it one.
-        crate::spawn(self.clone().call(entry_point, request))
+        crate::spawn(match Context::current() {
+            // The caller has no history, so the new task gets none from `spawn`. A clone gives it one.
+            Context::Foreign if main_journal().is_some() => self.clone().call(entry_point, request),
+            _ => self.call(entry_point, request),
+        })
     }
 }

@@ -168,9 +168,10 @@ where
 }
 
 fn parse(header: &http::HeaderValue) -> Result<RequestId, Status> {
-    header.to_str().ok().and_then(|text| text.parse().ok()).ok_or_else(|| {
+    let text = String::from_utf8_lossy(header.as_bytes());
+    text.parse().map_err(|_| {
         Status::invalid_argument(format!(
-            "the header relive-request is malformed: {header:?} is not PROCESSOR/ENTRY/TASK/NUMBER; only relive-rpc's client \
+            "the header relive-request is malformed: {text:?} is not PROCESSOR/ENTRY/TASK/NUMBER; only relive-rpc's client \
              layer may set it"
         ))
     })

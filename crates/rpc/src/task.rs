@@ -82,7 +82,7 @@ impl Task {
 
     /// Whether this is a replay that may run past the end of the processor's tape without having diverged.
     pub(crate) fn may_overrun(&self) -> bool {
-        self.journal.plan.as_ref().is_some_and(|plan| !plan.is_orderly(&self.journal.name))
+        self.journal.plan.as_ref().is_some_and(|plan| !plan.is_orderly(self.journal.name))
     }
 
     /// The next spawned child, and its number.
@@ -161,8 +161,9 @@ impl Context {
     }
 
     /// Runs `future` in this context.
-    pub(crate) async fn scope<F: Future>(self, future: F) -> F::Output {
-        let mut future = std::pin::pin!(future);
-        std::future::poll_fn(|waker| self.enter(|| future.as_mut().poll(waker))).await
+    pub(crate) fn scope<F: Future>(self, future: F) -> impl Future<Output = F::Output> {
+        // An `async fn` would hold the future twice, and those of tonic are large.
+        let mut future = Box::pin(future);
+        std::future::poll_fn(move |waker| self.enter(|| future.as_mut().poll(waker)))
     }
 }

@@ -24,7 +24,7 @@ impl Call {
         drop(history);
         tracker::step(1);
         task.journal.count_event();
-        let id = RequestId { processor: task.journal.name.clone(), task: task.id.clone(), number };
+        let id = RequestId { processor: task.journal.name.to_owned(), task: task.id.clone(), number };
         Self { task, id, is_open: true }
     }
 

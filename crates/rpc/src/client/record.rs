@@ -21,10 +21,10 @@ struct Recorder {
     received: Option<u64>,
 }
 
-pub(super) fn start(
+pub(super) fn start<F: Future<Output = Result<Response, Status>> + Send + 'static>(
     call: Call,
     request: Request,
-    send: impl FnOnce(Request) -> BoxFuture<Result<Response, Status>>,
+    send: impl FnOnce(Request) -> F,
 ) -> BoxFuture<Result<Response, Status>> {
     let mut recorder = Recorder { call, sent: Arc::default(), received: None };
     let response = send(request.map(|body| counted(body, Arc::clone(&recorder.sent))));

@@ -91,9 +91,7 @@ impl Handler {
 
     /// Lets the reply keep the handler alive, and names the processor in it.
     pub(super) fn watch_reply(self, mut response: Response) -> Response {
-        if let Ok(name) = self.task.journal.name.as_str().try_into() {
-            response.headers_mut().insert(headers::PROCESSOR, name);
-        }
+        response.headers_mut().insert(headers::PROCESSOR, http::HeaderValue::from_static(self.task.journal.name));
         response.map(|body| Body::new(Reply { body, handler: self }))
     }
 
