@@ -15,11 +15,12 @@ use crate::limit;
 use crate::path::Path;
 use crate::report;
 use crate::runtime::{self, Mode};
-use core::sync::atomic::{AtomicU64, Ordering};
+use core::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use relive_sys::lock::Lock;
 use relive_sys::syscall;
 use relive_trace::control::mode;
 use relive_trace::handed::Wanted;
+use relive_trace::layout::fatal::{self, FatalSignal};
 use relive_trace::layout::{
     CHUNK_MAGIC, ChunkHeader, FILE_HEADER_BYTES, FILE_MAGIC, FORMAT_VERSION, FileHeader, NONE, WINDOW_BYTES, end,
     latest_clock, stop,
@@ -157,6 +158,7 @@ impl Windows {
         };
         // SAFETY: the first page of a mapped and reserved file.
         unsafe { (self.spans[0] as *mut FileHeader).write(header) };
+        HEADER_PAGE.store(self.spans[0], Ordering::Release);
     }
 
     fn file_header(&mut self) -> Option<&mut FileHeader> {
@@ -202,6 +204,8 @@ impl Windows {
 }
 
 static MAIN_THREAD: AtomicU64 = AtomicU64::new(0);
+/// The address of the file's header page until a fatal signal is stored there, or 0.
+static HEADER_PAGE: AtomicUsize = AtomicUsize::new(0);
 
 /// Starts a new data file for this process image, with the given first thread.
 ///
@@ -214,6 +218,7 @@ pub unsafe fn start_file(main_thread: u32) {
     MAIN_THREAD.store(main_thread as u64, Ordering::Relaxed);
     // What the parent mapped stays mapped in a child: 64 MiB of address space a span, no memory.
     w.spans = [0; SPANS_MAX];
+    HEADER_PAGE.store(0, Ordering::Release);
     w.position = FILE_HEADER_BYTES;
     w.reserved = runtime::process_slot().reserved.load(Ordering::Acquire);
     w.stopped = false;
@@ -257,6 +262,18 @@ pub fn note_end(how: u32, code: u32, thread: u32) {
         header.exit_code = code;
         header.exit_thread = thread;
         header.end = how;
+    }
+}
+
+/// Notes in the file which signal is ending this process, unless another one came first. Called from a signal handler,
+/// which may have interrupted the holder of the lock.
+pub fn note_fatal_signal(fatal: FatalSignal) {
+    let Some(page) = core::num::NonZero::new(HEADER_PAGE.swap(0, Ordering::AcqRel)) else { return };
+    let stored = (page.get() + fatal::OFFSET) as *mut FatalSignal;
+    // SAFETY: the mapped and reserved header page; the swap made this thread the only writer of these bytes.
+    unsafe {
+        stored.write_volatile(FatalSignal { signal: 0, ..fatal });
+        (&raw mut (*stored).signal).write_volatile(fatal.signal);
     }
 }
 

@@ -33,7 +33,7 @@ use crate::thread::Thread;
 use core::sync::atomic::{Ordering, compiler_fence};
 use relive_order::Kind;
 use relive_sys::signal::{
-    Context, Info, SI_QUEUE, SI_TIMER, Timer, block, handler_is_own, is_blocked, queue, queue_to_process, take_pending,
+    Context, Info, SI_QUEUE, SI_TIMER, Timer, block, is_blocked, queue, queue_to_process, take_pending,
     unblock,
 };
 use relive_sys::tls;
@@ -288,7 +288,7 @@ fn send(thread: &mut Thread, info: &Info) {
 
 /// Runs the handler of a signal in a replay, where the recording ran it.
 pub fn replay(thread: &mut Thread, number: u32) {
-    if !handler_is_own(number) {
+    if !crate::fatal::is_handled_by_program(number) {
         // The kernel would act on it instead.
         report::diverge_plain(cause::VALUE, thread.index, Some(Kind::Deliver), thread.replay.events(), 0);
     }

@@ -64,6 +64,7 @@ mod words;
 mod written;
 
 pub use clock::is_in_clock;
+pub(crate) use copied::faulting_instruction;
 pub use images::{Bare, Obstacle, library, on_bare_exec, records_attempts};
 pub use itself::file_behind;
 pub use ordered::{give_to, take_from};
@@ -129,6 +130,9 @@ pub unsafe fn begin(auxiliary: *const [usize; 2]) {
     }
     dispatch::after_clone(processes::created, processes::started);
     ON.store(true, Ordering::Relaxed);
+    if runtime::process_mode() == Mode::Replay {
+        syscall::forbid_core_dumps();
+    }
     output::start();
     // SAFETY: the caller's promise; the starter's handover, which nobody else uses any more.
     let handover = unsafe { start::handover(auxiliary).map(|handover| &*handover) };
@@ -235,6 +239,7 @@ unsafe fn fork(number: usize, arguments: &[usize; 6]) -> Option<isize> {
 /// Only in a fork child while it has one thread.
 pub unsafe fn reset_after_fork() {
     images::reset_after_fork();
+    crate::fatal::writes::reset_after_fork();
     system_v::reset_after_fork();
     visible::reset_after_fork();
     // SAFETY: the caller's promise.
@@ -428,12 +433,16 @@ unsafe fn execute(thread: &mut Thread, number: usize, arguments: &[usize; 6], ef
 /// # Safety
 /// As for the call itself.
 unsafe fn limit(thread: &mut Thread, number: usize, arguments: &[usize; 6]) -> isize {
+    const RLIMIT_CORE: u32 = 4;
+    const RLIMIT_NOFILE: u32 = 7;
     let [first, second, third, ..] = *arguments;
+    // A replay must not dump core, and all its descriptors are the runtime's.
+    let is_skipped = matches!(if number == PRLIMIT64 { second } else { first } as u32, RLIMIT_CORE | RLIMIT_NOFILE);
     // SAFETY: the caller's promise; the second time nothing is written.
     unsafe {
         let result = emulate(thread, number, arguments, relive_calls::execute_outputs(number));
         inputs::forget_file_limit();
-        if runtime::mode() == Mode::Replay {
+        if runtime::mode() == Mode::Replay && !is_skipped {
             // Its own id is another one now.
             let first = if number == PRLIMIT64 { 0 } else { first };
             dispatch::program_call(number, &[first, second, third, 0, 0, 0]);

@@ -45,6 +45,7 @@ use core::sync::atomic::Ordering;
 use cursor::Cursor;
 use end::past_the_end_of_calls;
 pub use end::{busy, failed};
+pub(crate) use end::{has_records_left, park};
 use entering::Locks;
 pub use entering::{await_next, enter, enter_apart, enter_at, enter_holding, enter_told};
 use relive_order::{CheckHash, Kind};

@@ -120,6 +120,10 @@ pub struct Thread {
     pub alternate: Option<[u64; 3]>,
     /// It is in a handler of libc's by which it follows another one; see [`crate::environment::identity`].
     pub follows: bool,
+    /// It is between a write to the session's output and the record of it; see [`crate::fatal`].
+    pub(crate) is_writing: bool,
+    /// The return address of its call of `abort`, or 0.
+    pub(crate) abort_site: usize,
     /// It faults at `rdtsc`; see [`crate::environment::generated`].
     pub time_forbidden: bool,
     /// Which way what it hands on goes, in an event of that in a replay.
@@ -304,6 +308,8 @@ pub fn allocate(index: u32, parent: u32, child_number: u32) -> Option<*mut Threa
         unseen: false,
         alternate: None,
         follows: false,
+        is_writing: false,
+        abort_site: 0,
         replay: Replay::idle(),
         mpi: null_mut(),
         next: null_mut(),

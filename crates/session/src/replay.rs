@@ -41,6 +41,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 mod cast;
+mod crashes;
 mod debugging;
 mod ending;
 mod error;
@@ -397,6 +398,7 @@ impl Replayer {
             (flag::KEPT, self.images.has_kept()),
             (flag::ALONE, self.cast.only().is_some()),
             (flag::REBUILT, self.rebuilt),
+            (flag::ENDS_EARLY, self.recording.ends_early()),
         ];
         flags.into_iter().filter(|&(_, holds)| holds).fold(self.instrument.flags, |all, (flag, _)| all | flag)
     }

@@ -1,6 +1,7 @@
 //! The words of a divergence: what was recorded, what the program did instead,
 //! where each thread stood, and what the likely cause is.
 
+mod crash;
 mod mpi;
 
 use crate::locate;
@@ -120,6 +121,7 @@ impl<'a> Scene<'a> {
                 format!("after event {event} of {total}: it writes other bytes to a file than in the recording"),
                 "another thread fills what it writes meanwhile, or a data race",
             ),
+            cause::CRASH => return self.other_crash(d),
             cause::MPI => self.mpi_text(d),
             cause::KILLED => (crashed(event, total, found), NOT_RECORDED),
             cause::SHARED => (
@@ -300,6 +302,9 @@ fn kind_name(code: u32) -> &'static str {
 
 /// What a process did that the recording has end by itself.
 fn crashed(event: u64, total: u64, signal: u64) -> String {
+    if signal == 0 {
+        return format!("after event {event} of {total}: it crashed in the recording, but not in this replay");
+    }
     let signal = signals::name(signal as i32);
     format!("after event {event} of {total}: it was killed by {signal}, which it was not then")
 }

@@ -3,6 +3,7 @@
 //! Apart so that no other file knows an offset, and because nothing here may
 //! trust what it reads: fields come out as they stand.
 
+use crate::layout::fatal::FatalSignal;
 use crate::layout::{CHUNK_HEADER_BYTES, ChunkHeader, FileHeader};
 use crate::plan::{PlanHeader, PlanProcess, PlanThread};
 use std::mem::offset_of;
@@ -59,6 +60,12 @@ structure!(FileHeader, read_file_header, write_file_header, {
     stop_clock: u64,
 });
 
+structure!(FatalSignal, read_fatal_signal, write_fatal_signal, {
+    signal: u32,
+    thread: u32,
+    instruction: u64,
+});
+
 structure!(ChunkHeader, read_chunk_header, write_chunk_header, {
     magic: u32,
     size: u32,
@@ -111,6 +118,9 @@ structure!(PlanProcess, read_plan_process, write_plan_process, {
     exit_thread: u32,
     pid: u32,
     part: u32,
+    signal: u32,
+    crash_thread: u32,
+    crash_instruction: u64,
 });
 
 /// Payload bytes that a chunk has room for.

@@ -377,6 +377,8 @@ pub struct TurnSlot {
     pub mpi_calls: AtomicU64,
     /// 1 once it has made, or is inside, its last recorded MPI call.
     pub mpi_done: AtomicU32,
+    /// 1 once it has received the signal that ends its process, as recorded.
+    pub has_crashed: AtomicU32,
 }
 
 /// Values of [`Divergence::cause`].
@@ -415,6 +417,8 @@ pub mod cause {
     pub const KILLED: u32 = 15;
     /// An MPI call differs from the recorded one; [`super::rank::Rank::text`] says how.
     pub const MPI: u32 = 16;
+    /// A thread crashed with the signal in `found` at the instruction in `place`, which is not the recorded crash.
+    pub const CRASH: u32 = 17;
 }
 
 /// Values of [`Divergence::claimed`].

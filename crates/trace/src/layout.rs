@@ -16,6 +16,8 @@
 //! can be allocated, so a reader walks a window by [`ChunkHeader::size`] until a
 //! zero magic, then goes on at the next window. Everything is little endian.
 
+pub mod fatal;
+
 use core::mem::offset_of;
 use core::ops::RangeInclusive;
 
@@ -62,6 +64,10 @@ pub const SPARE_SINCE: u32 = 13;
 /// Since then recordings tell of each lock that follows what its thread has not followed yet, however old that is, or say that
 /// they do not ([`crate::record::Record::Untold`]).
 pub const NEWS_SINCE: u32 = 14;
+/// The first version whose data files name the signal that ended their process ([`fatal`]).
+pub const CRASHES_SINCE: u32 = 15;
+/// The first version in which a `vfork` child shares its parent's memory, and is recorded in its parent's stream.
+pub const VFORK_SINCE: u32 = 15;
 /// Versions that a reader takes. Version 1 has no system calls, version 2 less order in them than
 /// [`ENVIRONMENT_SINCE`] says, version 3 no check values of what writes gave away,
 /// version 4 not what [`LOCKS_SINCE`] says, version 5 no level but the first, version 6 not what [`ATOMICS_TELL_SINCE`] says,

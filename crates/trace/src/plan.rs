@@ -10,6 +10,8 @@
 //! ```
 //! All offsets count from the start of the plan.
 
+use crate::layout::fatal::FatalSignal;
+
 /// `PlanHeader::magic`.
 pub const PLAN_MAGIC: u64 = u64::from_le_bytes(*b"RLVPLAN\x01");
 
@@ -95,8 +97,22 @@ pub struct PlanProcess {
     pub pid: u32,
     /// One of [`part`].
     pub part: u32,
+    /// The signal that ended it, or 0; see [`PlanProcess::fatal_signal`].
+    pub signal: u32,
+    /// The thread that crashed, or `layout::NONE`.
+    pub crash_thread: u32,
+    /// The instruction at which it crashed, or 0.
+    pub crash_instruction: u64,
+}
+
+impl PlanProcess {
+    /// The signal that ended the process, if the trace has it.
+    pub fn fatal_signal(&self) -> Option<FatalSignal> {
+        let (signal, thread, instruction) = (self.signal, self.crash_thread, self.crash_instruction);
+        (signal != 0).then_some(FatalSignal { signal, thread, instruction })
+    }
 }
 
 const _: () = assert!(size_of::<PlanHeader>() == 32);
 const _: () = assert!(size_of::<PlanThread>() == 112);
-const _: () = assert!(size_of::<PlanProcess>() == 24);
+const _: () = assert!(size_of::<PlanProcess>() == 40);

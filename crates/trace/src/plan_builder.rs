@@ -152,8 +152,21 @@ impl<'a> PlanBuilder<'a> {
     fn process(&self, index: u32) -> PlanProcess {
         let part = self.parts.get(index as usize).copied().unwrap_or(part::WHOLE);
         let (main_thread, exit_thread) = (NONE, NONE);
-        let absent = PlanProcess { main_thread, end: end::LIVE, exit_code: 0, exit_thread, pid: 0, part };
-        let Some(process) = self.recording.process(index) else { return absent };
+        let process = self.recording.process(index);
+        // A replay of a recording that ends early does not reach the signal.
+        let fatal = process.and_then(|process| process.fatal_signal).filter(|_| !self.recording.ends_early());
+        let absent = PlanProcess {
+            main_thread,
+            end: end::LIVE,
+            exit_code: 0,
+            exit_thread,
+            pid: 0,
+            part,
+            signal: fatal.map_or(0, |fatal| fatal.signal),
+            crash_thread: fatal.map_or(NONE, |fatal| fatal.thread),
+            crash_instruction: fatal.map_or(0, |fatal| fatal.instruction),
+        };
+        let Some(process) = process else { return absent };
         let plan = PlanProcess { main_thread: process.main_thread, pid: process.pid, ..absent };
         match process.end {
             End::Live => plan,

@@ -11,10 +11,11 @@
 
 mod verify;
 
-use crate::bytes::{capacity, read_chunk_header, read_file_header};
+use crate::bytes::{capacity, read_chunk_header, read_fatal_signal, read_file_header};
 use crate::error::{Fault, Problem, ReadError};
+use crate::layout::fatal::{self, FatalSignal};
 use crate::layout::{
-    CHUNK_HEADER_BYTES, CHUNK_MAGIC, CHUNK_SIZES, ChunkHeader, FILE_HEADER_BYTES, FILE_MAGIC, FileHeader, MPI_LOG,
+    CHUNK_HEADER_BYTES, CHUNK_MAGIC, CHUNK_SIZES, CRASHES_SINCE, ChunkHeader, FILE_HEADER_BYTES, FILE_MAGIC, FileHeader, MPI_LOG,
     READABLE, WINDOW_BYTES, end, stop,
 };
 use crate::mpi::Log;
@@ -41,6 +42,8 @@ pub enum Series {
 pub struct DataFile {
     /// Its first page.
     pub header: FileHeader,
+    /// The signal that ended the process, if the runtime saw it.
+    pub fatal_signal: Option<FatalSignal>,
     /// The threads that ran in this process image, by ascending index.
     pub threads: Vec<ThreadStream>,
     /// Bytes up to the end of the last chunk.
@@ -104,9 +107,9 @@ impl DataFile {
             offset += window.len() as u64;
         }
         let walk = walk.expect("the first window, even an empty one, starts the walk");
-        let (header, used_bytes) = (walk.header, walk.used);
+        let (header, fatal_signal, used_bytes) = (walk.header, walk.fatal_signal, walk.used);
         let threads = walk.finish().map_err(|(at, problem)| ReadError::new(name, Some(at), problem))?;
-        Ok(Self { header, threads, used_bytes, file_bytes: offset, checksum: hash.finish() })
+        Ok(Self { header, fatal_signal, threads, used_bytes, file_bytes: offset, checksum: hash.finish() })
     }
 }
 
@@ -114,6 +117,7 @@ type Place<T> = Result<T, (u64, Problem)>;
 
 struct Walk {
     header: FileHeader,
+    fatal_signal: Option<FatalSignal>,
     series: Series,
     threads: BTreeMap<u32, Verifier>,
     /// By thread: how many chunks of its MPI log were read, and their payloads.
@@ -128,12 +132,12 @@ impl Walk {
     fn start(window: &[u8], series: Series) -> Place<Self> {
         let header = file_header(window)?;
         let (threads, logs) = (BTreeMap::new(), BTreeMap::new());
-        let mut walk = Self { header, series, threads, logs, used: FILE_HEADER_BYTES, ended: false };
         if window.len() < FILE_HEADER_BYTES as usize {
             return Err((window.len() as u64, Problem::Truncated));
         }
-        let page = &window[size_of::<FileHeader>()..FILE_HEADER_BYTES as usize];
-        expect_zeros(page, size_of::<FileHeader>() as u64)?;
+        let (fatal_signal, rest) = fatal_signal(&header, window)?;
+        expect_zeros(&window[rest..FILE_HEADER_BYTES as usize], rest as u64)?;
+        let mut walk = Self { header, fatal_signal, series, threads, logs, used: FILE_HEADER_BYTES, ended: false };
         walk.window(0, FILE_HEADER_BYTES as usize, window)?;
         Ok(walk)
     }
@@ -218,6 +222,9 @@ impl Walk {
         if !self.threads.contains_key(&main) {
             return Err((0, field("main thread", main).into()));
         }
+        if let Some(crash) = self.fatal_signal.filter(|it| it.is_crash() && !self.threads.contains_key(&it.thread)) {
+            return Err((fatal::OFFSET as u64, field("crashed thread", crash.thread).into()));
+        }
         let end = self.used;
         let with_log = |verifier: Verifier| {
             let mut thread = verifier.finish()?;
@@ -253,6 +260,19 @@ fn check_shape(header: &ChunkHeader) -> Result<usize, Fault> {
         return Err(field("thread flags", header.flags));
     }
     Ok(header.size as usize)
+}
+
+/// Reads the fatal signal from the header page. Also returns the offset from which the page must be zero.
+fn fatal_signal(header: &FileHeader, page: &[u8]) -> Place<(Option<FatalSignal>, usize)> {
+    const SIGNAL_MAX: u32 = 64;
+    let Some(found) = read_fatal_signal(&page[fatal::OFFSET..]).filter(|_| header.version >= CRASHES_SINCE) else {
+        return Ok((None, fatal::OFFSET));
+    };
+    if found.signal > SIGNAL_MAX {
+        return Err((fatal::OFFSET as u64, field("fatal signal", found.signal).into()));
+    }
+    // The runtime writes the number last, and a kill can come before that.
+    Ok(((found.signal != 0).then_some(found), fatal::OFFSET + size_of::<FatalSignal>()))
 }
 
 fn file_header(window: &[u8]) -> Place<FileHeader> {

@@ -7,7 +7,8 @@ mod files;
 mod tree;
 
 use crate::error::{Fault, Problem, ReadError};
-use crate::layout::{self, NONE, end};
+use crate::layout::fatal::FatalSignal;
+use crate::layout::{self, NONE, end, stop};
 use crate::manifest::{Manifest, State};
 use crate::reader::DataFile;
 use crate::stream::ThreadStream;
@@ -42,6 +43,8 @@ pub struct Process {
     pub main_thread: u32,
     /// How its recording ended.
     pub end: End,
+    /// The signal that ended it, if the runtime saw it.
+    pub fatal_signal: Option<FatalSignal>,
     /// Bytes of its chunks.
     pub bytes: u64,
     /// The threads that ran in it, by ascending index.
@@ -191,6 +194,11 @@ impl Recording {
         self.cut
     }
 
+    /// Whether the recording stopped before the first process ended: at a limit, or because of an error.
+    pub fn ends_early(&self) -> bool {
+        self.processes().any(|process| matches!(process.end, End::Stopped { reason, .. } if reason != stop::CLOSED))
+    }
+
     /// Names this recording's order of events; no other recording has the same.
     pub fn digest(&self) -> u128 {
         let mut hash = XxHash3_128::new();
@@ -234,6 +242,7 @@ fn process(file: &DataFile) -> Process {
             end::STOPPED => End::Stopped { reason: header.stop_reason, clock: header.stop_clock },
             _ => End::Live,
         },
+        fatal_signal: file.fatal_signal,
         bytes: file.used_bytes - layout::FILE_HEADER_BYTES,
         threads: file.threads.iter().map(|thread| thread.index).collect(),
     }

@@ -7,9 +7,9 @@ use crate::handlers;
 use crate::real;
 use core::ffi::{CStr, c_char, c_int, c_void};
 use core::sync::atomic::{AtomicUsize, Ordering};
-use relive_rt::{environment, link, mpi, process, translation};
+use relive_rt::{environment, fatal, link, mpi, process, translation};
 use relive_sys::trampoline::Frame;
-use relive_sys::{aside, dispatch, front, own_data, start, trampoline};
+use relive_sys::{aside, detour, dispatch, front, own_data, start, trampoline};
 
 type Strings = *const *const c_char;
 
@@ -72,6 +72,7 @@ unsafe fn start_up(strings: Strings) {
         crate::heap::take_over();
         crate::rseq::give_up();
     }
+    fatal::start();
     crate::processes::arrange();
     mpi::start(&crate::mpi::HOOKS);
     if translate {
@@ -186,4 +187,14 @@ unsafe extern "C" fn exit_now_front(code: c_int, place: usize) {
     process::ended();
     // SAFETY: forwarded; does not return.
     unsafe { real::exit_now(code) }
+}
+
+detour!(
+    /// `abort`
+    abort, before_abort
+);
+
+unsafe extern "C" fn before_abort(_: usize, _: usize, _: usize, _: usize, _: usize, return_address: usize) -> usize {
+    fatal::note_abort(return_address);
+    real::at::abort.address()
 }

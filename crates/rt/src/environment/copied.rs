@@ -22,6 +22,13 @@ pub(super) fn put_right(info: &mut Info, context: &mut Context) {
     }
 }
 
+/// The address of the program's instruction that raised a fault, even if a copy of it ran.
+pub(crate) fn faulting_instruction(info: &Info, context: &Context) -> usize {
+    let (mut info, mut context) = (*info, *context);
+    put_right(&mut info, &mut context);
+    context.place()
+}
+
 /// The handler whose frame has its context at `frame` is about to return.
 pub(super) fn put_back(frame: usize) {
     let mut bytes = [0; size_of::<usize>()];

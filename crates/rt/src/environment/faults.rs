@@ -161,6 +161,7 @@ pub(super) fn pass_on(signal: u32, info: &Info, context: &Context) -> usize {
     let fault = info.code > 0;
     match handler {
         SIG_IGN if !fault => 0,
+        SIG_DFL | SIG_IGN if let Some(handler) = crate::fatal::handler_for(signal) => handler,
         SIG_DFL | SIG_IGN => {
             as_if_unhandled(signal);
             if !fault {

@@ -286,7 +286,8 @@ fn is_left_to_kernel(signal: usize) -> bool {
     let mut action = [0usize; 4];
     // SAFETY: the kernel writes the four words of an action.
     let result = unsafe { dispatch::program_call(RT_SIGACTION, &[signal, 0, action.as_mut_ptr().addr(), 8, 0, 0]) };
-    result == 0 && action[0] <= SIG_IGN && !OF_LIBC.contains(&signal)
+    let is_default = crate::fatal::hidden_action(signal as u32, action[0]).is_some();
+    result == 0 && (action[0] <= SIG_IGN || is_default) && !OF_LIBC.contains(&signal)
 }
 
 /// The end of a thread, or of the process.

@@ -7,7 +7,7 @@
 use super::{Trapped, alternate, copied, faults, memory};
 use crate::replay::calls as replayed;
 use crate::thread::Thread;
-use crate::writer;
+use crate::{fatal, writer};
 use core::sync::atomic::{AtomicUsize, Ordering};
 use relive_sys::aside;
 use relive_sys::dispatch::{self, SIGSYS};
@@ -188,8 +188,24 @@ unsafe fn mask(context: &mut Context, arguments: &[usize; 6]) -> isize {
     0
 }
 
-/// As the program asked, but no handler of its own may run with `SIGSYS` blocked.
+/// `rt_sigaction`. The program does not see the handler that stands for the default action of a fatal signal.
 unsafe fn action(arguments: &[usize; 6]) -> isize {
+    let [number, new, old, ..] = *arguments;
+    // SAFETY: the program's own call.
+    let result = unsafe { exchange_action(arguments) };
+    if result == 0 && old != 0 {
+        let old = old as *mut [usize; ACTION_WORDS];
+        // SAFETY: the call has just written an action there.
+        unsafe { fatal::hidden_action(number as u32, old.read_unaligned()[0]).inspect(|&it| old.write_unaligned(it)) };
+    }
+    if result == 0 && new != 0 {
+        fatal::watch(number as u32);
+    }
+    result
+}
+
+/// As the program asked, but no handler of its own may run with `SIGSYS` blocked.
+unsafe fn exchange_action(arguments: &[usize; 6]) -> isize {
     let [number, new, old, bytes, ..] = *arguments;
     if number as u32 == SIGSYS {
         return own_action(new, old);

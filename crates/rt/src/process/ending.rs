@@ -5,7 +5,7 @@
 use super::check_complete;
 use crate::replay::{self, turn};
 use crate::runtime::{self, Mode};
-use crate::{chunk, outside, races, record, thread, writer};
+use crate::{chunk, fatal, outside, races, record, thread, writer};
 use core::sync::atomic::{AtomicU32, Ordering};
 use relive_order::Kind;
 use relive_sys::{proc, syscall};
@@ -82,6 +82,7 @@ pub fn has_done_all() {
 /// The kernel is about to end a process whose environment is recorded.
 pub fn gone() {
     if runtime::mode() == Mode::Record {
+        fatal::writes::finish_all();
         outside::ending();
         runtime::leave_process();
     }

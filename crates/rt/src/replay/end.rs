@@ -12,6 +12,7 @@ use crate::thread::Thread;
 use core::sync::atomic::Ordering;
 use relive_order::Kind;
 use relive_trace::control::{cause, turn as state};
+use relive_trace::record::Record;
 
 #[cold]
 pub(super) fn past_the_end(thread: &mut Thread, kind: Kind, place: usize) -> ! {
@@ -25,9 +26,19 @@ pub(super) fn past_the_end(thread: &mut Thread, kind: Kind, place: usize) -> ! {
     park(r)
 }
 
+/// Whether the thread did more in the recording than it has done so far. A replay may leave out clock reads and timed waits.
+///
+/// An operation that crashes may have stored its event first, while a replay completes the event last. `in_operation` allows
+/// for that one event.
+pub(crate) fn has_records_left(thread: &Thread, in_operation: bool) -> bool {
+    let r = &thread.replay;
+    let is_call = |it: Record| matches!(it, Record::Call { .. }) && !calls::is_look(&it) && !calls::is_lapse(&it);
+    r.events + u64::from(in_operation) < r.total || r.values.all_at(r.events).any(is_call)
+}
+
 /// The recording ends here.
 #[cold]
-fn park(r: &Replay) -> ! {
+pub(crate) fn park(r: &Replay) -> ! {
     // The process may be ended as soon as all stand here.
     races::waits();
     r.slot().state.store(state::PARKED, Ordering::Release);

@@ -7,7 +7,7 @@
 use super::{acting, strike};
 use crate::deferred;
 use crate::thread::Thread;
-use relive_sys::signal::{Info, handler_is_own, is_blocked};
+use relive_sys::signal::{Info, is_blocked};
 use relive_trace::record::{COMPUTING, Record};
 
 /// Runs the signal handlers that ran here in the recording.
@@ -104,7 +104,7 @@ fn deliver_struck(thread: &mut Thread) {
 fn deliver_missed(thread: &mut Thread) {
     if thread.replay.values.position() == Some(thread.replay.events) {
         while let Some(number) = computing(thread) {
-            if !handler_is_own(number) || is_blocked(number) {
+            if !crate::fatal::is_handled_by_program(number) || is_blocked(number) {
                 return;
             }
             thread.replay.values.advance();

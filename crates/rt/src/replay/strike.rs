@@ -39,7 +39,7 @@ use crowd::Crowd;
 pub use placed::{copy_of, original};
 use relive_sys::lock::Lock;
 use relive_sys::passage::{self, Before, CHECKS, Check, JUMP_BYTES, STUBS, Taken, What};
-use relive_sys::signal::{Context, handler_is_own, is_blocked, is_own_code};
+use relive_sys::signal::{Context, is_blocked, is_own_code};
 use relive_sys::syscall::{self, number::RT_SIGRETURN};
 use relive_sys::tls::thread_pointer;
 use relive_trace::control::flag;
@@ -230,7 +230,7 @@ fn look(context: &mut Context) {
     ahead.advance();
     let Some(Record::Signal { number, .. }) = ahead.at(r.events) else { return give_up(thread) };
     let number = u32::from(number);
-    if !handler_is_own(number) || is_blocked(number) {
+    if !crate::fatal::is_handled_by_program(number) || is_blocked(number) {
         return give_up(thread);
     }
     give_up(thread);

@@ -188,6 +188,7 @@ fn seen(run: &Run<'_>, watch: &mut Watch) -> Option<Note> {
         return None;
     }
     match run.verdict(watch) {
+        Verdict::AtEnd if let Some(report) = run.missing_crash() => Some(Note::Diverged(Box::new(report))),
         Verdict::AtEnd => Some(Note::RecordingEnds(run.recorded())),
         Verdict::Stuck(stuck @ (Stuck::AllWait { .. } | Stuck::Sleeps { .. })) => {
             Some(Note::Diverged(Box::new(run.scene().stuck(stuck))))

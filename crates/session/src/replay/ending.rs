@@ -257,6 +257,9 @@ impl Run<'_> {
         let still = watch.standstill(now);
         let here = || Some(Ending::RecordingEnds(self.recorded()));
         match verdict {
+            Verdict::AtEnd | Verdict::Stuck(_) if let Some(report) = self.missing_crash() => Some(diverged(report)),
+            Verdict::Going if complete && still < watch.patience_outside() * 2 && self.awaits_crash() => None,
+            Verdict::Going if complete && self.is_cut() && self.awaits_crash() => self.missing_crash().map(diverged),
             Verdict::AtEnd if self.cut_short() => here(),
             Verdict::AtEnd if still >= AFTER_EXIT => Some(diverged(self.scene().stuck(self.going_on()))),
             Verdict::Stuck(_) if (complete && self.cut_short()) || self.lacks_processes() => here(),

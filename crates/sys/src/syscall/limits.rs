@@ -29,3 +29,12 @@ pub fn descriptor_limit() -> u64 {
     const RLIMIT_NOFILE: usize = 7;
     limit(RLIMIT_NOFILE)[0]
 }
+
+/// Stops the kernel from dumping the core of this process and of its descendants.
+pub fn forbid_core_dumps() {
+    const RLIMIT_CORE: usize = 4;
+    // One byte is too small for a core file. The kernel also takes it, unlike zero, to forbid a dump to a pipe.
+    let bytes = [limit(RLIMIT_CORE)[1].min(1); 2];
+    // SAFETY: the kernel reads two words.
+    unsafe { syscall6(number::PRLIMIT64, 0, RLIMIT_CORE, bytes.as_ptr().addr(), 0, 0, 0) };
+}

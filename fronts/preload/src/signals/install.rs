@@ -7,7 +7,7 @@ use super::{HANDLES, SA_RESETHAND, SIGNALS, WANTED, on_signal};
 use crate::real::{self, set_errno};
 use core::ffi::c_int;
 use core::sync::atomic::Ordering;
-use relive_rt::{Mode, mode, mpi, opaque, replay};
+use relive_rt::{Mode, environment, fatal, mode, mpi, opaque, replay};
 use relive_sys::front;
 
 /// glibc's `struct sigaction`.
@@ -87,6 +87,14 @@ fn act(number: c_int, new: Option<&Action>, old: Option<&mut Action>) -> c_int {
         }
         other => forward(other, &mut before),
     };
+    // Where system calls are intercepted, `rt_sigaction` has done this.
+    if result == 0 && !environment::is_on() {
+        if let Some([handler, flags, restorer, mask]) = fatal::hidden_action(number as u32, before.handler) {
+            before = Action { restorer, ..Action::new(handler, flags as u32) };
+            before.mask[0] = mask as u64;
+        }
+        fatal::watch(number as u32);
+    }
     if let (0, Some(old)) = (result, old) {
         *old = before;
         // Of the mask the kernel knows one word. In the others libc leaves what its stack, here ours, held.

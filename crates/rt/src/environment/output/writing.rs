@@ -7,8 +7,9 @@
 //! go on then, and it is when the calls return that counts.
 
 use crate::environment::descriptors;
+use crate::fatal::writes;
 use crate::runtime;
-use crate::thread::Thread;
+use crate::thread::{self, Thread};
 use crate::writer;
 use core::sync::atomic::{AtomicU32, Ordering};
 use relive_sys::syscall::{blocks, is_writable};
@@ -18,30 +19,34 @@ const NOBODY: u32 = 0;
 
 /// From before a write until it is numbered.
 #[derive(Debug)]
-pub(in crate::environment) struct Writing(Option<(&'static AtomicU32, u32)>);
+pub(in crate::environment) struct Writing {
+    /// The session's lock on this output, and the holder's id, if the thread got it.
+    lock: Option<(&'static AtomicU32, u32)>,
+}
 
 impl Drop for Writing {
     fn drop(&mut self) {
-        if let Some((word, tid)) = self.0 {
+        if let Some((word, tid)) = self.lock {
             // Others may have taken it for that of a thread that ended, where numbers of threads have several meanings.
             let _ = word.compare_exchange(tid, NOBODY, Ordering::Release, Ordering::Relaxed);
         }
+        writes::end(thread::current());
     }
 }
 
 /// The calling thread is about to make a call; waits for another one's write, if this is one.
 #[inline]
-pub(in crate::environment) fn begin(thread: &Thread, number: usize, arguments: &[usize; 6]) -> Writing {
+pub(in crate::environment) fn begin(thread: &mut Thread, number: usize, arguments: &[usize; 6]) -> Option<Writing> {
     if !super::writes(number) {
-        return Writing(None);
+        return None;
     }
-    match descriptors::shown_by(arguments[0]) {
-        Some(shown) if writer::is_recorded(thread) => take(arguments[0] as u32, shown, thread.tid),
-        _ => Writing(None),
-    }
+    let shown = descriptors::shown_by(arguments[0]).filter(|_| writer::is_recorded(thread))?;
+    let lock = take(arguments[0] as u32, shown, thread.tid);
+    writes::begin(thread);
+    Some(Writing { lock })
 }
 
-fn take(fd: u32, shown: u32, tid: u32) -> Writing {
+fn take(fd: u32, shown: u32, tid: u32) -> Option<(&'static AtomicU32, u32)> {
     const YIELDS: u32 = 100;
     let control = runtime::session();
     let outputs = &control.outputs;
@@ -52,7 +57,7 @@ fn take(fd: u32, shown: u32, tid: u32) -> Writing {
     while let Err(holder) = word.compare_exchange(expected, tid, Ordering::Acquire, Ordering::Relaxed) {
         if holder == tid {
             // It was cancelled in a write, or this is a handler's.
-            return Writing(None);
+            return None;
         }
         looks += 1;
         if looks <= YIELDS || holder == NOBODY {
@@ -62,10 +67,10 @@ fn take(fd: u32, shown: u32, tid: u32) -> Writing {
         }
         expected = if proc::has_ended(holder) { holder } else { NOBODY };
         if expected == NOBODY && patience.ends(holder, fd) {
-            return Writing(None);
+            return None;
         }
     }
-    Writing(Some((word, tid)))
+    Some((word, tid))
 }
 
 /// How often one thread was seen to write while there was room for what others write.

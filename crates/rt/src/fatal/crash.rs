@@ -1,0 +1,117 @@
+//! Identifies a crash, and checks that a replay repeats the recorded one.
+//!
+//! A crash is a fault of an instruction, or a fault signal that a thread sends to itself, as `abort` does. It must recur in the
+//! same thread, at the same instruction, after all records of that thread. The launcher notices a crash that never comes.
+
+use crate::report::{self, Met};
+use crate::thread::{self, Thread};
+use crate::{environment, opaque, replay, runtime};
+use core::sync::atomic::{AtomicU32, Ordering};
+use relive_sys::signal::{Context, Info, SI_TKILL, is_own_code};
+use relive_sys::{passage, sites, syscall};
+use relive_trace::control::{TurnSlot, cause, flag, turn};
+use relive_trace::layout::fatal::{FatalSignal, is_crash_signal};
+use relive_trace::layout::{NONE, end};
+
+/// Remembers where the calling thread calls `abort`, whose signal always arrives at the same instruction of libc.
+pub fn note_abort(return_address: usize) {
+    if let Some(thread) = thread::current_if_known() {
+        thread.abort_site = return_address;
+    }
+}
+
+/// Describes the signal that is about to end the process. `in_runtime` says that it interrupted an interceptor.
+pub(super) fn classify(info: &Info, context: &Context, in_runtime: bool) -> FatalSignal {
+    let signal = info.number as u32;
+    let sent = FatalSignal { signal, thread: NONE, instruction: 0 };
+    // A replay does not repeat what happens inside the MPI library.
+    let Some(thread) = thread::current_if_known().filter(|_| is_crash_signal(signal) && !opaque::is_on()) else {
+        return sent;
+    };
+    let instruction = match info.code {
+        // An interceptor runs other code in a replay than in a recording.
+        1.. if in_runtime => 0,
+        1.. => environment::faulting_instruction(info, context),
+        // A return address minus one lies inside its call instruction.
+        SI_TKILL if is_sent_by(thread, signal, context) => thread.abort_site.saturating_sub(1),
+        _ => return sent,
+    };
+    let is_ours = is_own_code(instruction) || sites::is_piece(instruction) || passage::is_stub(instruction);
+    // Only a recording of the environment fixes all addresses.
+    let is_comparable = environment::is_on() && !is_ours;
+    FatalSignal { signal, thread: thread.index, instruction: if is_comparable { instruction as u64 } else { 0 } }
+}
+
+/// Whether the thread has just returned from the `tgkill` that sent this signal.
+fn is_sent_by(thread: &Thread, signal: u32, context: &Context) -> bool {
+    // SAFETY: the kernel made the context.
+    let call = unsafe { context.system_call() };
+    call.is_some_and(|call| call.finished && call.arguments == [runtime::pid(), thread.tid, signal].map(u64::from))
+}
+
+/// Returns when the replayed process may die of the signal. Reports a divergence for another crash than the recorded one.
+pub(super) fn replay(info: &Info, found: FatalSignal) {
+    let Some(thread) = thread::current_if_known().filter(|_| !opaque::is_on()) else { return };
+    let process = runtime::plan().process(runtime::process());
+    let recorded = process.fatal_signal();
+    // The launcher or the parent reports a process that dies although it exited in the recording.
+    if recorded.is_none() && process.end != end::LIVE {
+        return;
+    }
+    if found.is_crash() {
+        verify(thread, recorded, found);
+    } else if info.pid as u32 != runtime::pid() {
+        return;
+    }
+    thread.replay.slot().has_crashed.store(1, Ordering::Release);
+    // The ranks of a job have their own protocol for a recorded failure.
+    if !runtime::has_flag(flag::MPI) {
+        wait_for_other_threads(thread);
+    }
+}
+
+fn verify(thread: &Thread, recorded: Option<FatalSignal>, found: FatalSignal) {
+    let is_rebuilt = runtime::has_flag(flag::REBUILT);
+    let is_early = !is_rebuilt && replay::has_records_left(thread, found.instruction == 0);
+    let is_same = match recorded {
+        // The trace does not name the thread. It cannot be one that returned from its start routine later.
+        None => thread.finished || runtime::plan().thread(thread.index).finished == 0,
+        Some(recorded) if recorded.thread == thread.index => {
+            let is_known = !is_rebuilt && recorded.instruction != 0 && found.instruction != 0;
+            recorded.signal == found.signal && (!is_known || recorded.instruction == found.instruction)
+        }
+        // This thread has run past the end of its recording. The recorded signal may still come.
+        Some(_) if !is_early => replay::park(&thread.replay),
+        Some(_) => false,
+    };
+    if is_early || !is_same {
+        let (event, place) = (thread.replay.events(), found.instruction as usize);
+        let found = found.signal.into();
+        report::diverge(Met { cause: cause::CRASH, thread: thread.index, event, found, place, ..Met::default() });
+    }
+}
+
+/// In the recording, the other threads had done all their records before the process died. The launcher's watchdog reports a
+/// thread that cannot.
+fn wait_for_other_threads(own: &Thread) {
+    let plan = runtime::plan();
+    let is_done = |index: u32, slot: &TurnSlot| {
+        let recorded = plan.thread(index);
+        let has_no_calls = !environment::is_on() || recorded.stream_len == 0;
+        slot.is_done.load(Ordering::Acquire) != 0
+            || matches!(slot.state.load(Ordering::Acquire), turn::PARKED | turn::ENDED)
+            || has_no_calls && slot.events.load(Ordering::Acquire) >= recorded.events
+    };
+    // The other threads cannot finish if they depend on records that this thread has left.
+    if replay::has_records_left(own, false) {
+        return;
+    }
+    replay::set_blocked(true, 0);
+    let never = AtomicU32::new(0);
+    for (index, slot) in (0..).zip(runtime::turns()) {
+        while index != own.index && plan.thread(index).process == runtime::process() && !is_done(index, slot) {
+            syscall::futex_wait(&never, 0, Some(1));
+            report::end_without_launcher();
+        }
+    }
+}

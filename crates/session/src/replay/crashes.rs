@@ -1,0 +1,66 @@
+//! The crashes that a replay must repeat.
+//!
+//! The runtime checks each crash that happens. This module finds a recorded crash that does not happen: its process has done
+//! all its records and still lives.
+
+use super::ending::Run;
+use crate::lineage;
+use crate::processes;
+use crate::report::Report;
+use crate::supervise::Outcome;
+use relive_trace::layout::NONE;
+use relive_trace::layout::fatal::{FatalSignal, is_crash_signal};
+use relive_trace::recording::{End, Process, Recording};
+use std::sync::atomic::Ordering::Acquire;
+
+/// The crash that ended `process` in the recording. The thread is [`NONE`] if the trace has only the exit status.
+fn recorded_crash(recording: &Recording, process: &Process) -> Option<FatalSignal> {
+    if let Some(fatal) = process.fatal_signal {
+        return fatal.is_crash().then_some(fatal);
+    }
+    if process.end != End::Live {
+        return None;
+    }
+    let is_first = recording.process(0).is_some_and(|first| first.pid == process.pid);
+    let signal = match (is_first, recording.manifest.outcome) {
+        (true, Some(relive_trace::manifest::Outcome::Killed(signal))) => signal.into(),
+        (true, _) => return None,
+        (false, _) => match lineage::outcome(recording, process)? {
+            Outcome::Killed(signal) => signal.cast_unsigned(),
+            Outcome::Exited(_) => return None,
+        },
+    };
+    is_crash_signal(signal).then_some(FatalSignal { signal, thread: NONE, instruction: 0 })
+}
+
+impl Run<'_> {
+    /// Finds a process that is due to crash and has not.
+    fn overdue_crash(&self) -> Option<(&Process, FatalSignal)> {
+        let (recording, turns) = (self.replayer.recording(), self.shared.turns());
+        // The race detector needs only the recorded events. A recording that ends early does not reach the crash.
+        if self.replayer.instrument.races.is_some() || recording.ends_early() {
+            return None;
+        }
+        let is_overdue = |process: &&Process| {
+            let slots = || process.threads.iter().map(|&thread| (thread, &turns[thread as usize]));
+            let total = |thread| recording.thread(thread).map_or(0, |thread| thread.events);
+            slots().all(|(thread, slot)| slot.events.load(Acquire) >= total(thread))
+                && slots().all(|(_, slot)| slot.has_crashed.load(Acquire) == 0)
+                && slots().any(|(_, slot)| {
+                    processes::thread_state(slot.pid.load(Acquire), slot.tid.load(Acquire)).is_some()
+                })
+        };
+        let mut overdue = self.replayer.cast.processes(recording).filter(is_overdue);
+        overdue.find_map(|process| Some((process, recorded_crash(recording, process)?)))
+    }
+
+    /// Whether some process is still due to crash.
+    pub(super) fn awaits_crash(&self) -> bool {
+        self.overdue_crash().is_some()
+    }
+
+    /// The report of a crash that did not recur. Call this only when the replay cannot go on.
+    pub(super) fn missing_crash(&self) -> Option<Report> {
+        self.overdue_crash().map(|(process, crash)| self.scene().missing_crash(process, crash))
+    }
+}
