@@ -181,7 +181,7 @@ static int tree(void)
     pid_t other = spawned("spawned");
     say("the spawned one ended with", ended(other));
     say("the forked one ended with", ended(child));
-    child = vfork();
+    child = fork();
     must_be(child >= 0);
     if (child == 0)
         executed();

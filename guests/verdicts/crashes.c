@@ -8,6 +8,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <sys/random.h>
 #include <sys/resource.h>
 #include <sys/wait.h>
 #include <unistd.h>
@@ -131,6 +132,12 @@ int main(int count, char **arguments)
                 crash_here();
             getppid();
         }
+    if (!strcmp(name, "late")) {
+        static char input[1 << 20];
+        for (int round = 0; round < 4; round++)
+            zero = getrandom(input, sizeof input, 0) < 0;
+        crash_here();
+    }
     if (!strcmp(name, "child"))
         in_child();
     if (!strcmp(name, "output"))

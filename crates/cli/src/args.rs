@@ -123,6 +123,12 @@ pub(crate) struct RecordArgs {
     /// /proc/PID/environ finds the letters while it is recorded, too, except with --order-only.
     #[arg(long, value_name = "PATTERN", value_parser = OsStringValueParser::new().try_map(Pattern::new))]
     pub(crate) redact_env: Vec<Pattern>,
+    /// Record until all processes that the program started have ended
+    ///
+    /// Without it, the recording ends with the first process, and names those that it cut off. Ctrl-C, --duration and
+    /// --max-size end the wait.
+    #[arg(long)]
+    pub(crate) wait: bool,
     /// Stop recording after this time, such as 90s or 10m; the program goes on
     #[arg(long, value_name = "TIME", value_parser = humantime::parse_duration)]
     pub(crate) duration: Option<Duration>,
@@ -157,6 +163,7 @@ impl RecordArgs {
             learn: false,
             learnt: None,
             redact_env: Vec::new(),
+            wait: false,
             duration: None,
             max_size: None,
             quiet,

@@ -12,6 +12,7 @@ mod learn;
 mod library;
 mod ls;
 mod message;
+mod missing;
 mod mpi;
 mod output;
 mod pack;

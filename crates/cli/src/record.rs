@@ -5,6 +5,7 @@ use crate::embedded;
 use crate::learn;
 use crate::library;
 use crate::message::{self, ExitWith};
+use crate::missing;
 use crate::mpi;
 use crate::output;
 use crate::races;
@@ -88,6 +89,7 @@ pub(crate) fn record_into(
             quiet: options.quiet,
             redacted: &options.redact_env,
             limits: Limits { duration: options.duration, bytes: options.max_size },
+            wait: options.wait,
         };
         let reached = &mut |limit| tell_limit(limit, options);
         let recorded = match member {
@@ -184,6 +186,8 @@ fn report(recorded: &Recorded, folder: &Path, quiet: bool) {
             "the program started an MPI job, which will not replay from this trace; put `relive record --` right before mpirun",
         );
     }
+    recorded.hidden_warnings.iter().for_each(message::say);
+    missing::report(&recorded.cut_off, recorded.lost);
     if quiet {
         return;
     }

@@ -4,16 +4,19 @@ use crate::args::{RacesArgs, ReplayArgs};
 use crate::embedded;
 use crate::library;
 use crate::message;
+use crate::missing;
 use crate::mpi;
 use crate::pack;
 use crate::races;
 use anyhow::{Result, bail};
 use relive_session::gdb::Debugger;
+use relive_session::lineage;
 use relive_session::replay::{Allow, Ending, Meeting, Note, Passed, Replayed, Replayer};
 use relive_session::report::Report;
 use relive_session::signals;
 use relive_session::supervise::Outcome;
 use relive_trace::job;
+use relive_trace::layout::fatal::is_crash_signal;
 use relive_trace::layout::stop;
 use relive_trace::library::is_library;
 use relive_trace::manifest::FileEntry;
@@ -142,13 +145,30 @@ fn note_learning(replayed: &Replayed, options: &ReplayArgs) {
     }
 }
 
+/// Reports the ending and what the trace lacks, and returns the exit status.
 fn conclude(replayer: &Replayer, ending: &Ending, options: &ReplayArgs) -> u8 {
+    let status = report_ending(replayer, ending, options);
+    if !is_faithful(ending) || options.process.is_some() {
+        return status;
+    }
+    let lost = replayer.recording().manifest.lost_processes;
+    missing::report(&lineage::cut_off(replayer.recording(), replayer.folder()), lost);
+    if lost > 0 { DIVERGED } else { status }
+}
+
+fn report_ending(replayer: &Replayer, ending: &Ending, options: &ReplayArgs) -> u8 {
     match ending {
         Ending::AsRecorded(outcome) => {
             if let (Outcome::Killed(signal), false) = (outcome, options.quiet) {
                 message::say(format_args!("killed by {}, as recorded", signals::name(*signal)));
             }
             outcome.exit_status()
+        }
+        Ending::RecordingEnds(Some(Outcome::Killed(signal))) if ends_before_crash(replayer.recording(), *signal) => {
+            tell_end(replayer, None);
+            let signal = signals::name(*signal);
+            message::say(format_args!("the program crashed with {signal} later, which this trace cannot replay"));
+            DIVERGED
         }
         Ending::RecordingEnds(outcome) => {
             if !options.quiet {
@@ -179,6 +199,10 @@ fn conclude(replayer: &Replayer, ending: &Ending, options: &ReplayArgs) -> u8 {
             DIVERGED
         }
     }
+}
+
+fn ends_before_crash(recording: &Recording, signal: i32) -> bool {
+    recording.ends_early() && is_crash_signal(signal.cast_unsigned())
 }
 
 fn tell_end(replayer: &Replayer, outcome: Option<Outcome>) {

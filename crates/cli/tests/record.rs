@@ -173,7 +173,10 @@ fn processes_that_outlive_the_first_are_named() {
     let run = desk.relive(["record", "./leaver"]);
     let manifest = Manifest::read(&desk.latest()).unwrap();
     assert!(Command::new("kill").args(["-KILL", run.stdout.trim()]).status().unwrap().success());
-    assert_snapshot!(run.stderr, @"relive: recorded to DESK/traces/leaver-1 (2 processes, SIZE B, 1 still running and recorded up to here)");
+    assert_snapshot!(run.stderr.replace(run.stdout.trim(), "PID"), @r"
+    relive: cut off when the first process ended: leaver (pid PID); `relive record --wait` records until all have ended
+    relive: recorded to DESK/traces/leaver-1 (2 processes, SIZE B, 1 still running and recorded up to here)
+    ");
     assert_eq!(manifest.state, State::Complete);
     let again = desk.relive(["replay"]);
     assert_eq!(again.status, Some(0), "{}", again.stderr);

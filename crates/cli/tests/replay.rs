@@ -171,7 +171,6 @@ fn a_replay_stops_where_a_deadlocked_process_was_killed() {
     let mut stdout = BufReader::new(child.stdout.take().unwrap());
     let mut text = String::new();
     stdout.read_line(&mut text).unwrap();
-    desk::await_deadlock(&child);
     assert!(Command::new("kill").args(["-INT", &child.id().to_string()]).status().unwrap().success());
     stdout.read_to_string(&mut text).unwrap();
     assert_eq!(desk.finish(child).status, Some(130));

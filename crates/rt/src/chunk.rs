@@ -15,9 +15,9 @@ use crate::limit;
 use crate::path::Path;
 use crate::report;
 use crate::runtime::{self, Mode};
-use core::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use core::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use relive_sys::lock::Lock;
-use relive_sys::syscall;
+use relive_sys::{spare_fds, syscall};
 use relive_trace::control::mode;
 use relive_trace::handed::Wanted;
 use relive_trace::layout::fatal::{self, FatalSignal};
@@ -188,6 +188,10 @@ impl Windows {
             // Only what this replay learns is lost; the launcher sees the mark and does not keep it.
             return;
         }
+        if self.spans[0] == 0 {
+            HAS_NO_FILE.store(true, Ordering::Relaxed);
+            runtime::session().children.lost.fetch_add(u32::from(is_lost()), Ordering::Relaxed);
+        }
         // The mode stays: threads go on taking timestamps, so that whatever depends on an event that is not
         // recorded lies behind the cut.
         let cause = match reason {
@@ -207,6 +211,14 @@ static MAIN_THREAD: AtomicU64 = AtomicU64::new(0);
 /// The address of the file's header page until a fatal signal is stored there, or 0.
 static HEADER_PAGE: AtomicUsize = AtomicUsize::new(0);
 
+/// Recording stopped before this process, or an ancestor that forked it, had a data file.
+static HAS_NO_FILE: AtomicBool = AtomicBool::new(false);
+
+/// Whether this process is missing from a recording that is still going on.
+pub fn is_lost() -> bool {
+    HAS_NO_FILE.load(Ordering::Relaxed) && runtime::session().mode.load(Ordering::Acquire) == mode::RECORD
+}
+
 /// Starts a new data file for this process image, with the given first thread.
 ///
 /// # Safety
@@ -221,7 +233,8 @@ pub unsafe fn start_file(main_thread: u32) {
     HEADER_PAGE.store(0, Ordering::Release);
     w.position = FILE_HEADER_BYTES;
     w.reserved = runtime::process_slot().reserved.load(Ordering::Acquire);
-    w.stopped = false;
+    // A replay could not reach the child of a process that has no data file.
+    w.stopped = HAS_NO_FILE.load(Ordering::Relaxed);
     held::start_over();
     inputs::start_file();
 }
@@ -319,18 +332,13 @@ pub fn latest_clock_of(process: u32) -> u64 {
 
 /// Maps one span of this process's file.
 fn map(offset: u64) -> Result<usize, u32> {
-    let fd = match held::get(Held::Data) {
-        Some(fd) => fd,
-        None => open()?,
+    let map = |fd: u32| syscall::mmap(SPAN_BYTES as usize, syscall::MAP_SHARED, fd as i32, offset);
+    let map_and_close = |fd: u32| (map(fd), syscall::close(fd)).0;
+    let address = match held::get(Held::Data) {
+        Some(fd) => map(fd),
+        None if held::applies() && spare_fds::are_available() => map(held::keep(Held::Data, open()?)),
+        None => spare_fds::run(|| open().map(map_and_close)).ok_or(stop::NO_SPACE)??,
     };
-    let address = syscall::mmap(SPAN_BYTES as usize, syscall::MAP_SHARED, fd as i32, offset);
-    if held::applies() {
-        if held::get(Held::Data).is_none() {
-            held::keep(Held::Data, fd);
-        }
-    } else {
-        syscall::close(fd);
-    }
     let address = usize::try_from(address).map_err(|_| stop::NO_SPACE)?;
     if offset == 0 {
         // SAFETY: the beginning of the new mapping. Most processes use a few pages and end: to have the kernel read the

@@ -33,8 +33,7 @@ use crate::thread::Thread;
 use core::sync::atomic::{Ordering, compiler_fence};
 use relive_order::Kind;
 use relive_sys::signal::{
-    Context, Info, SI_QUEUE, SI_TIMER, Timer, block, is_blocked, queue, queue_to_process, take_pending,
-    unblock,
+    Context, Info, SI_QUEUE, SI_TIMER, Timer, block, is_blocked, queue, queue_to_process, take_pending, unblock,
 };
 use relive_sys::tls;
 use relive_trace::control::cause;

@@ -65,10 +65,12 @@ mod written;
 
 pub use clock::is_in_clock;
 pub(crate) use copied::faulting_instruction;
+pub(crate) use descriptors::low_outputs;
 pub use images::{Bare, Obstacle, library, on_bare_exec, records_attempts};
 pub use itself::file_behind;
 pub use ordered::{give_to, take_from};
 pub use output::prints;
+pub(crate) use processes::vfork_returned;
 pub use unseen::{child_made, in_turn_to_fork, set_unseen, unseen};
 
 use crate::replay::calls as replayed;
@@ -110,7 +112,9 @@ pub(crate) fn stack_aside() -> usize {
 
 /// The id of this process as the program knows it: the recorded one, where the environment is replayed.
 pub fn own_id() -> u32 {
-    if is_on() && runtime::process_mode() == Mode::Replay {
+    if let Some(child) = crate::vfork::child() {
+        child.recorded_pid
+    } else if is_on() && runtime::process_mode() == Mode::Replay {
         runtime::plan().process(runtime::process()).pid
     } else {
         runtime::pid()

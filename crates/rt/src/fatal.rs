@@ -12,6 +12,7 @@
 mod crash;
 pub(crate) mod writes;
 
+pub(crate) use crash::before_unlocated_crash;
 pub use crash::note_abort;
 
 use crate::runtime::{self, Mode};

@@ -11,7 +11,7 @@ use crate::path::Path;
 use crate::runtime;
 use core::sync::atomic::{AtomicU64, Ordering};
 use relive_sys::lock::{Guard, Lock};
-use relive_sys::syscall;
+use relive_sys::{spare_fds, syscall};
 use relive_trace::handed::Wanted;
 use relive_trace::layout::stop;
 
@@ -58,20 +58,20 @@ pub unsafe fn keep(total: u64, pieces: crate::writer::Pieces<'_>) -> Result<u64,
     let offset = END.fetch_add(total, Ordering::Relaxed);
     // Writing beyond the program's limit on file size would send it SIGXFSZ.
     let raised = if offset + total > file_limit() { Some(Raised::enter(offset + total)?) } else { None };
-    let held = held::get(Held::Inputs);
-    let Some(fd) = held.or_else(open) else { return Err(stop::NO_SPACE) };
-    let (mut at, mut complete) = (offset, true);
-    pieces(&mut |address, length| {
-        // What lies behind belongs to another call, even if a length has changed meanwhile.
-        let length = length.min((offset + total - at) as usize);
-        // SAFETY: the caller's promise.
-        complete = complete && unsafe { write_all(fd, address, length, at) };
-        at += length as u64;
-    });
+    let write = |fd: u32| {
+        let (mut at, mut complete) = (offset, true);
+        pieces(&mut |address, length| {
+            // What lies behind belongs to another call, even if a length has changed meanwhile.
+            let length = length.min((offset + total - at) as usize);
+            // SAFETY: the caller's promise.
+            complete = complete && unsafe { write_all(fd, address, length, at) };
+            at += length as u64;
+        });
+        complete
+    };
+    let open_and_write = || open().is_some_and(|fd| (write(fd), syscall::close(fd)).0);
+    let complete = held::get(Held::Inputs).map_or_else(|| spare_fds::run(open_and_write) == Some(true), write);
     drop(raised);
-    if held.is_none() {
-        syscall::close(fd);
-    }
     if complete { Ok(offset) } else { Err(stop::NO_SPACE) }
 }
 

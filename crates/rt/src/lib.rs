@@ -42,6 +42,7 @@ pub mod runtime;
 pub mod stranger;
 pub mod thread;
 pub mod translation;
+pub mod vfork;
 pub mod writer;
 
 pub use runtime::{Mode, mode};

@@ -75,10 +75,11 @@ pub struct FromEnvironment {
     pub translate: bool,
 }
 
-/// Looks through an environment.
+/// Looks through an environment, and spoils its link: an image that inherits the variable unchanged must not take this one's
+/// place in the recording.
 ///
 /// # Safety
-/// `environment` must be null or a null-terminated array of strings that stay for good.
+/// `environment` must be null or a null-terminated array of writable strings that stay for good.
 pub unsafe fn read(environment: *const *const core::ffi::c_char) -> FromEnvironment {
     let mut found = FromEnvironment::default();
     let mut at = environment;
@@ -90,6 +91,9 @@ pub unsafe fn read(environment: *const *const core::ffi::c_char) -> FromEnvironm
                 found.control = Some(value);
             } else if let Some(value) = value_of(entry, ENV_LINK) {
                 found.link = Link::parse(value.to_bytes());
+                if found.link.is_some() {
+                    (*at).cast_mut().add(ENV_LINK.len() + 1).write(b'-'.cast_signed());
+                }
             } else if value_of(entry, ENV_TRANSLATE).is_some() {
                 found.translate = true;
             }

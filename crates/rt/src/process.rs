@@ -8,100 +8,31 @@
 mod cloning;
 mod ending;
 mod finishing;
+mod starting;
 
 use crate::environment::{self, alone, stacks};
-use crate::limit;
-use crate::link::{FromEnvironment, Link};
 use crate::mpi::{self, guide};
 use crate::races;
 use crate::record;
 use crate::replay;
 use crate::report;
-use crate::runtime::{self, AttachError, Mode, mode_of_session::SessionMode};
+use crate::runtime::{self, Mode};
 use crate::thread::{self, Thread};
-use crate::{arena, chunk, writer};
+use crate::{arena, chunk, vfork, writer};
 use core::sync::atomic::{AtomicBool, Ordering};
 use relive_order::Kind;
-use relive_sys::{barrier, dispatch, outside, syscall, tls};
+use relive_sys::{barrier, syscall, tls};
 use relive_trace::control::{cause, flag, turn as state};
-use relive_trace::layout::{NONE, stop};
+use relive_trace::layout::NONE;
 
 use cloning::starts_at;
 
 pub use cloning::about_to_clone;
-pub use ending::{ended, exiting, gone, has_done_all, leaves_image, stays_in_image, wait_for_all, wait_until_alone};
+pub use ending::{
+    ended, exit_handlers_ran, exiting, gone, has_done_all, leaves_image, stays_in_image, wait_for_all, wait_until_alone,
+};
 pub use finishing::thread_finished;
-
-/// Joins the session that the environment names, if any. Once, before any other thread exists.
-pub fn start(environment: FromEnvironment) {
-    let Some(path) = environment.control else { return };
-    match runtime::attach(path) {
-        Ok(SessionMode::Record) => start_recording(environment.link),
-        Ok(SessionMode::Replay) => start_replaying(environment.link),
-        Err(why) => {
-            let why = match why {
-                AttachError::Gone => "the recorder is gone",
-                AttachError::Version => "it was started by another version of relive",
-                AttachError::Full => "too many processes record at once",
-                AttachError::Emulated => "Valgrind carries it out, which knows no dispatch of system calls",
-                // Without this image neither may the event be in the recording that began it.
-                AttachError::Enough => {
-                    return limit::end_before(environment.link.map_or(0, |link| link.clock));
-                }
-            };
-            report::line(format_args!("process {} is not recorded: {why}", syscall::getpid()));
-        }
-    }
-}
-
-fn start_recording(link: Option<Link>) {
-    let control = runtime::session();
-    let index = match link {
-        Some(link) => guide::next_index(link.parent, link.child_number),
-        None => 0,
-    };
-    control.next_thread.fetch_max(1, Ordering::Relaxed);
-    let link = link.unwrap_or(Link { parent: NONE, child_number: 0, clock: 0 });
-    let Some(block) = thread::allocate(index, link.parent, link.child_number) else {
-        return chunk::stop_recording(stop::NO_SPACE, 0);
-    };
-    runtime::set_mode(Mode::Record);
-    // SAFETY: start-up: one thread, whose block this is.
-    unsafe {
-        chunk::start_file(index);
-        thread::adopt(block);
-        thread::announce(block, tls::thread_pointer());
-        if writer::open_stream(&mut *block, link.clock) {
-            tls::set::<{ tls::HEADER }>((*block).header as usize);
-        }
-    }
-}
-
-fn start_replaying(link: Option<Link>) {
-    runtime::set_mode(Mode::Replay);
-    let index = match link {
-        None => 0,
-        Some(link) => match heir_in_plan(link.parent, link.child_number, 0) {
-            NONE => {
-                // Whoever ends it first lets it tell of races, and it has none.
-                outside::as_if_unhandled(dispatch::SIGSYS);
-                report::hold()
-            }
-            index => index,
-        },
-    };
-    runtime::set_process(runtime::plan().thread(index).process);
-    let block = thread::allocate(index, NONE, 0).expect("memory for the first thread");
-    // SAFETY: start-up: one thread, whose block this is.
-    unsafe {
-        thread::adopt(block);
-        thread::announce(block, tls::thread_pointer());
-        begin_replay(&mut *block, index);
-        chunk::start_file(index);
-        open_learning(&mut *block);
-        enter_replay(&mut *block);
-    }
-}
+pub use starting::start;
 
 fn open_learning(thread: &mut Thread) {
     if runtime::has_flag(flag::LEARN) {
@@ -264,6 +195,7 @@ pub unsafe fn thread_started(child: Child, handle: usize) {
             Mode::Replay => {
                 enter_replay(&mut *child);
                 races::started();
+                replay::calls::say_if_done();
             }
             Mode::Off => {}
         }
@@ -443,9 +375,10 @@ pub fn settle_fork(thread: &mut Thread) {
 #[cold]
 #[inline(never)]
 fn settle(thread: &mut Thread, heir: Heir) {
-    if syscall::getpid() == runtime::pid() {
+    if syscall::getpid() == vfork::current_pid() {
         return;
     }
+    vfork::reset_after_fork(thread);
     if heir.index == NONE && runtime::mode() == Mode::Replay {
         report::hold_unknown();
     }

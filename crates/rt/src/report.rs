@@ -39,6 +39,18 @@ pub fn line(text: fmt::Arguments<'_>) {
     syscall::write(STDERR, &line.bytes[..=line.len]);
 }
 
+/// Writes a line about a process that is not recorded. If the program has redirected its stderr, the launcher repeats the line.
+pub fn unrecorded(text: fmt::Arguments<'_>) {
+    line(text);
+    let Some(control) = runtime::control() else { return };
+    let launchers = control.outputs[1].each_ref().map(|word| word.load(Ordering::Relaxed));
+    if syscall::file_identity(STDERR) != Some(launchers) {
+        let mut line = Line { bytes: [0; 400], len: 0 };
+        let _ = line.write_fmt(text);
+        control.children.keep_warning(&line.bytes[..line.len]);
+    }
+}
+
 /// A divergence that a thread met.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Met {

@@ -119,17 +119,19 @@ pub enum AttachError {
     Version,
     /// More processes record at once than there are slots.
     Full,
+    /// No interceptor announced this image, and it is not the first one.
+    Unannounced,
     /// The recording has reached its limit.
     Enough,
     /// The session is one of the environment, and no processor runs this program.
     Emulated,
 }
 
-/// Maps the control memory at `path` and takes a slot. The mode stays [`Mode::Off`].
+/// Maps the control memory at `path` and takes a slot. The mode stays [`Mode::Off`]. `has_link` says that a parent announced the image.
 ///
 /// # Errors
 /// [`AttachError`]; the process then runs unrecorded.
-pub fn attach(path: &CStr) -> Result<mode_of_session::SessionMode, AttachError> {
+pub fn attach(path: &CStr, has_link: bool) -> Result<mode_of_session::SessionMode, AttachError> {
     let fd = handed::open_control(path.to_bytes_with_nul());
     if fd < 0 {
         return Err(AttachError::Gone);
@@ -143,6 +145,11 @@ pub fn attach(path: &CStr) -> Result<mode_of_session::SessionMode, AttachError> 
     let mode = mode_of_session::of(session())?;
     if has_flag(flag::ENVIRONMENT) && valgrind::is_emulating() {
         return Err(AttachError::Emulated);
+    }
+    // gdb may start the first image several times.
+    if !has_link && session().next_process.load(Ordering::Relaxed) != 0 && !has_flag(flag::DEBUGGER) {
+        session().children.lost.fetch_add(1, Ordering::Relaxed);
+        return Err(AttachError::Unannounced);
     }
     enter_process(None)?;
     Ok(mode)
@@ -197,7 +204,10 @@ pub mod mode_of_session {
 pub fn enter_process(index: Option<u32>) -> Result<(), AttachError> {
     let control = session();
     let pid = remember_pid();
-    let number = free_slot(&control.processes).ok_or(AttachError::Full)?;
+    let Some(number) = free_slot(&control.processes) else {
+        control.children.lost.fetch_add(1, Ordering::Relaxed);
+        return Err(AttachError::Full);
+    };
     let index = index.unwrap_or_else(|| control.next_process.fetch_add(1, Ordering::Relaxed));
     PROCESS.store(index, Ordering::Relaxed);
     SLOT.store(number as u32, Ordering::Relaxed);
@@ -255,6 +265,13 @@ pub fn leave_process() {
         }
         slot.pid.store(0, Ordering::Relaxed);
         slot.state.store(0, Ordering::Release);
+    }
+}
+
+/// Tells the launcher of a recording about a process that the caller has created.
+pub fn note_child(pid: isize) {
+    if pid > 0 && mode() == Mode::Record {
+        session().children.add(pid as u32);
     }
 }
 

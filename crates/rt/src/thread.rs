@@ -47,6 +47,8 @@ pub struct Thread {
     pub header: *mut ChunkHeader,
     /// Event number at which its last record stands.
     pub stored: u64,
+    /// The records at the end of its stream that its next record replaces.
+    pub(crate) provisional: Option<crate::writer::Provisional>,
     /// A clock it joined since its last event, or 0.
     pub joined: u64,
     /// How many events it had when it looked at the clock last, and how often it had done so since.
@@ -65,6 +67,8 @@ pub struct Thread {
     pub tid: u32,
     /// Set while it is inside `fork`: the identity that the child will take. See `process`.
     pub forking: Option<crate::process::Heir>,
+    /// Set while a child that shares its memory runs in its place.
+    pub(crate) vfork: Option<crate::vfork::Child>,
     /// No front of ours created it.
     pub unannounced: bool,
     /// The thread that it is creating, or null.
@@ -264,6 +268,7 @@ pub fn allocate(index: u32, parent: u32, child_number: u32) -> Option<*mut Threa
     let fresh = Thread {
         header: null_mut(),
         stored: 0,
+        provisional: None,
         joined: 0,
         looks: (0, 0),
         quick_looks: (0, 0),
@@ -273,6 +278,7 @@ pub fn allocate(index: u32, parent: u32, child_number: u32) -> Option<*mut Threa
         children: 0,
         tid: 0,
         forking: None,
+        vfork: None,
         unannounced: false,
         newborn: null_mut(),
         joining: null_mut(),

@@ -113,6 +113,7 @@ pub unsafe fn append_single(thread: &mut Thread, number: usize, result: isize, [
     unsafe {
         let plain = !h.is_null() && (*h).magic != 0 && (*h).run_count == 0 && length <= CALL_BYTES_MAX as usize;
         if !plain
+            || thread.provisional.is_some()
             || (*h).used + (RECORD_BYTES_MAX + length) as u32 > (*h).size - CHUNK_HEADER_BYTES
             || limit::has_enough()
         {
@@ -172,8 +173,43 @@ pub fn go_on_unrecorded(thread: &mut Thread) {
     }
 }
 
+/// Where the provisional records at the end of a stream begin and end.
+#[derive(Clone, Copy, Debug)]
+pub struct Provisional {
+    header: *mut ChunkHeader,
+    used: [u32; 2],
+    stored: u64,
+}
+
+/// Appends up to two records that count only if the thread appends no other: its next record replaces them.
+pub(crate) fn append_provisionally(thread: &mut Thread, records: impl Iterator<Item = Record>) {
+    retract(thread);
+    close_run(thread);
+    if has_ended(thread) || limit::has_enough() || !make_room(thread, 2 * RECORD_BYTES_MAX as u32) {
+        return;
+    }
+    let (header, stored) = (thread.header, thread.stored);
+    // SAFETY: the thread's own live chunk, which has room for both records.
+    let used = || unsafe { (*header).used };
+    let before = used();
+    records.take(2).for_each(|record| append(thread, record));
+    thread.provisional = Some(Provisional { header, used: [before, used()], stored });
+}
+
+/// Removes the provisional records, if they are still the last ones.
+fn retract(thread: &mut Thread) {
+    let Some(Provisional { header, used: [before, after], stored }) = thread.provisional.take() else { return };
+    // SAFETY: the thread's own live chunk.
+    unsafe {
+        if header == thread.header && (*header).used == after {
+            ((*header).used, thread.stored) = (before, stored);
+        }
+    }
+}
+
 /// `fill` puts the bytes behind a call's record there.
 fn append_with(thread: &mut Thread, record: Record, fill: impl FnOnce(*mut u8)) {
+    retract(thread);
     close_run_before(thread, record);
     let behind = match record {
         Record::Call { bytes, place: Place::Stream, .. } => bytes,

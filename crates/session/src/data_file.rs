@@ -4,7 +4,7 @@
 //! raise `SIGXFSZ`, and cutting it under a live mapping would raise `SIGBUS`.
 
 use crate::file_limit;
-use relive_trace::bytes::read_file_header;
+use relive_trace::bytes::{read_file_header, write_file_header};
 use relive_trace::layout::{self, FILE_HEADER_BYTES, FileHeader, WINDOW_BYTES, end, stop};
 use rustix::fs::FallocateFlags;
 use rustix::io::Errno;
@@ -133,14 +133,49 @@ pub fn mark_limit(path: &Path, clock: u64) -> io::Result<()> {
     file.write_all_at(&clock.to_le_bytes(), offset_of!(FileHeader, stop_clock) as u64)
 }
 
-/// Puts a copy in the place of a file that a process still has mapped, so that the copy stands still.
+/// Marks the file of a process that was cut off at `clock`: it `was_living` then, or has recorded something since.
+///
+/// # Errors
+/// What the system says.
+pub(crate) fn mark_closed(path: &Path, clock: u64, was_living: bool) -> io::Result<()> {
+    let file = OpenOptions::new().read(true).write(true).open(path)?;
+    let mut head = [0; size_of::<FileHeader>()];
+    file.read_exact_at(&mut head, 0)?;
+    let Some(header) = read_file_header(&head).filter(|header| header.magic == layout::FILE_MAGIC) else {
+        return Ok(());
+    };
+    // The runtime takes the cut for a limit. Any other reason to stop came earlier.
+    let is_cut_off = match header.end {
+        end::STOPPED => header.stop_reason == stop::LIMIT,
+        _ => was_living || latest_clock(path)? > clock,
+    };
+    if is_cut_off {
+        let marked = FileHeader { end: end::STOPPED, stop_reason: stop::CLOSED, stop_clock: clock, ..header };
+        file.write_all_at(&write_file_header(&marked), 0)?;
+    }
+    Ok(())
+}
+
+/// Puts a copy in the place of a file that a process still writes, so that the copy stands still.
 ///
 /// # Errors
 /// What the system says; the file stays then.
 pub fn detach(path: &Path) -> io::Result<()> {
+    detach_whole(path, |_| true)
+}
+
+/// As [`detach`], but copies the file again, a few times, until the copy `is_whole`.
+pub(crate) fn detach_whole(path: &Path, is_whole: impl Fn(&Path) -> bool) -> io::Result<()> {
+    const ATTEMPTS: u32 = 8;
     let copy = path.with_extension("copy");
-    let replaced = std::fs::copy(path, &copy).and_then(|_| std::fs::rename(&copy, path));
-    replaced.inspect_err(|_| {
+    let mut copied = std::fs::copy(path, &copy);
+    for _ in 1..ATTEMPTS {
+        if copied.is_err() || is_whole(&copy) {
+            break;
+        }
+        copied = std::fs::copy(path, &copy);
+    }
+    copied.and_then(|_| std::fs::rename(&copy, path)).inspect_err(|_| {
         let _ = std::fs::remove_file(&copy);
     })
 }

@@ -45,14 +45,15 @@ pub(crate) fn start(control: &Control, limits: &Limits) {
     control.allowed.store(limits.bytes.unwrap_or(u64::MAX), Release);
 }
 
-/// Ends the recording at what all processes have done by now, unless it has ended.
-pub(crate) fn reach(shared: &Shared, folder: &Path) {
+/// Ends the recording at what all processes have done by now, unless it has ended. Returns the largest timestamp so far.
+pub(crate) fn reach(shared: &Shared, folder: &Path) -> u64 {
     let control = shared.control();
     let files = 0..control.next_process.load(Acquire).max(1);
     let clocks = files.filter_map(|process| data_file::latest_clock(&Series::Recorded.path(folder, process)).ok());
     let latest = clocks.max().unwrap_or(0).max(control.latest.load(Acquire));
     let _ = control.cut.compare_exchange(u64::MAX, latest, AcqRel, Acquire);
     let _ = control.mode.compare_exchange(mode::RECORD, mode::ENOUGH, AcqRel, Acquire);
+    latest
 }
 
 /// Says in the data file of an image that ended how far it belongs to the recording, if that reached a limit before:

@@ -5,7 +5,8 @@
 //! the calls that the parents made.
 
 use crate::supervise::Outcome;
-use relive_trace::layout::NONE;
+use relive_trace::layout::{CUT_OFF_SINCE, NONE, stop};
+use relive_trace::manifest::CutOff;
 use relive_trace::record::{Place, Record};
 use relive_trace::recording::{End, Process, Recording, inputs_name};
 use relive_trace::stream::ThreadStream;
@@ -114,6 +115,22 @@ pub fn members(recording: &Recording, folder: &Path) -> Vec<Member> {
         found.push(Member { index: process.index, origin, program });
     }
     found
+}
+
+/// The processes that still ran when the recording in `folder` ended.
+pub fn cut_off(recording: &Recording, folder: &Path) -> Vec<CutOff> {
+    let manifest = &recording.manifest;
+    if manifest.format >= CUT_OFF_SINCE || !manifest.environment_recorded || manifest.outcome.is_none() {
+        return manifest.cut_off.clone();
+    }
+    // An older trace shows only that a process has no end, and that no parent waited for one.
+    let first = recording.process(0).map(|first| first.pid);
+    let is_open = |process: &Process| matches!(process.end, End::Live | End::Stopped { reason: stop::CLOSED, .. });
+    let open = recording.processes().filter(|process| is_open(process) && Some(process.pid) != first);
+    let open: Vec<&Process> = open.filter(|process| outcome(recording, process).is_none()).collect();
+    let members = if open.is_empty() { Vec::new() } else { members(recording, folder) };
+    let name = |index: u32| members.iter().find(|member| member.index == index).map(Member::name).unwrap_or_default();
+    open.into_iter().map(|process| CutOff { pid: process.pid, name: name(process.index) }).collect()
 }
 
 /// The process that is this image's, from here on: this image, and those that it becomes.

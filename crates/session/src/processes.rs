@@ -18,6 +18,23 @@ pub fn alive(pid: u32) -> bool {
     parse_stat(&format!("/proc/{pid}/stat")).is_some_and(|state| !matches!(state.letter, 'Z' | 'X'))
 }
 
+/// Whether the process runs and did not start before this one, as is true of every recorded process.
+pub(crate) fn runs_and_is_younger(pid: u32) -> bool {
+    let start_time = |fields: &[String]| fields.get(19)?.parse::<u64>().ok();
+    let Some(stat) = fields(&format!("/proc/{pid}/stat")) else { return false };
+    // A process whose main thread has exited is a zombie with more than one thread.
+    let has_ended =
+        matches!(stat.first().map(String::as_str), Some("Z" | "X")) && stat.get(17).is_some_and(|n| n == "1");
+    let is_younger = || start_time(&stat) >= fields("/proc/self/stat").and_then(|own| start_time(&own));
+    !has_ended && pid != std::process::id() && is_younger()
+}
+
+/// The name of a process, as `ps` shows it.
+pub(crate) fn name(pid: u32) -> String {
+    let name = fs::read(format!("/proc/{pid}/comm")).unwrap_or_else(|_| b"?".to_vec());
+    String::from_utf8_lossy(name.strip_suffix(b"\n").unwrap_or(&name)).into_owned()
+}
+
 /// Removes from `folder` the folders that processes made that are gone: their names are `prefix`, the process id, and
 /// perhaps a dot and more.
 pub fn remove_left(folder: &Path, prefix: &str) {

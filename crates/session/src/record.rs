@@ -3,6 +3,10 @@
 //! Whatever goes wrong with the trace once the program runs is reported in
 //! [`Recorded`] and changes nothing for the program.
 
+mod closing;
+
+pub(crate) use closing::{Cut, finish};
+
 use crate::binary;
 use crate::cpuid;
 use crate::data_file::{self, Series};
@@ -11,7 +15,7 @@ use crate::handing::Handing;
 use crate::known_code;
 use crate::launch::{self, Launch, Runtime};
 use crate::learnt::{Declared, Learnt};
-use crate::limits::{self, Limit, Limits, recording_now};
+use crate::limits::{self, Limit, Limits};
 use crate::mpi::{Member, without_memory_hooks};
 use crate::program::Program;
 use crate::redact::{self, Pattern};
@@ -19,21 +23,19 @@ use crate::service::Service;
 use crate::shared::{Setup, Shared};
 use crate::signals::Held;
 use crate::starter::{self, Start};
-use crate::sums;
 use crate::supervise::{Outcome, Watched, Woken};
 use relive_trace::bytes::read_file_header;
 use relive_trace::control::{flag, mode};
 use relive_trace::kept;
 use relive_trace::layout::{FileHeader, end};
-use relive_trace::manifest::{self, FileEntry, Level, Manifest, State, Text};
-use relive_trace::recording::inputs_name;
+use relive_trace::manifest::{CutOff, Level, Manifest, Text};
 use rustix::thread::{MembarrierQuery, membarrier_query};
 use std::ffi::OsString;
 use std::fs::File;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::Ordering::{AcqRel, Acquire, Relaxed};
+use std::sync::atomic::Ordering::{Acquire, Relaxed};
 use std::thread;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
@@ -60,6 +62,8 @@ pub struct RecordOptions<'a> {
     pub redacted: &'a [Pattern],
     /// What the recording may become at most.
     pub limits: Limits,
+    /// Record until all processes have ended, not only the first.
+    pub wait: bool,
 }
 
 /// A finished recording.
@@ -79,6 +83,12 @@ pub struct Recorded {
     pub incomplete: Option<RecordError>,
     /// Recorded processes that went on when the first ended.
     pub left_running: usize,
+    /// Their ids and names.
+    pub cut_off: Vec<CutOff>,
+    /// Processes that ran without a data file.
+    pub lost: u32,
+    /// Warnings about unrecorded processes that went to a redirected standard error.
+    pub hidden_warnings: Vec<String>,
     /// How often threads waited for each other by calls of their own, which are ordered at the level of atomics only.
     pub unordered_waits: u64,
 }
@@ -118,10 +128,6 @@ fn remedy(cause: &io::Error) -> &'static str {
         _ => "name another folder with -o",
     }
 }
-
-/// How long processes that outlive the first may take to end before the recording is closed around them.
-const STRAGGLERS_MS: u64 = 200;
-const STRAGGLERS_STEP_MS: u64 = 2;
 
 /// Runs the program and records it. `reached` hears of the limit at which recording ends before the program, if so.
 ///
@@ -180,7 +186,7 @@ fn record_as(
     member: Option<&Member>,
     reached: &mut dyn FnMut(Limit),
 ) -> Result<Recorded, RecordError> {
-    let RecordOptions { program, runtime, folder, level, limits, .. } = *options;
+    let RecordOptions { program, runtime, folder, level, .. } = *options;
     let trace_error = |cause| RecordError::Trace { path: folder.to_owned(), cause };
     let held = Held::new().map_err(RecordError::Session)?;
     let variables = (member.is_some() && options.environment).then(|| without_memory_hooks(launch::own_environment()));
@@ -208,7 +214,7 @@ fn record_as(
     let started = started.map_err(|cause| RecordError::Start { path: program.path.clone(), cause })?;
     let watched = Watched::new(started.child).map_err(RecordError::Session)?;
     // Beside the program on another core: what it needs is known before the program can end and be rebuilt.
-    let mut session = Session { shared: &shared, service: &service, folder, limits, reached: None, living: Vec::new() };
+    let mut session = Session::new(&shared, &service, options);
     let (libraries, outcome) = thread::scope(|scope| {
         let libraries =
             member.is_none().then(|| scope.spawn(|| binary::libraries(&program.loader, &program.executable)));
@@ -216,8 +222,9 @@ fn record_as(
         (libraries.and_then(|thread| thread.join().ok()), outcome)
     });
     let outcome = outcome.map_err(RecordError::Session)?;
-    let living = session.living;
-    let left_running = close(&shared);
+    let mut cut = session.cut;
+    let cut_off = closing::close(&shared, folder, &mut cut);
+    manifest.cut_off.clone_from(&cut_off);
     drop((service, handing));
     known.save(&shared);
     manifest.libraries.extend(libraries.into_iter().flatten());
@@ -227,14 +234,24 @@ fn record_as(
     let met = shared.met(&accesses);
     manifest.accesses = met.to_manifest();
     manifest.fixed_layout = started.fixed_layout;
-    let finished = finish(&shared, folder, manifest, outcome, &living);
+    let finished = finish(&shared, folder, manifest, outcome, &cut);
     let (files, bytes, incomplete) = match finished {
         Ok(entries) => (entries.len(), folder_bytes(folder), None),
         Err(cause) => (0, 0, Some(trace_error(cause))),
     };
-    let stopped = (0..files as u32).filter(|&process| stopped_early(folder, process)).count();
-    let unordered_waits = shared.control().unordered_waits.load(Relaxed);
-    Ok(Recorded { outcome, files, ordered: met.count(), bytes, stopped, incomplete, left_running, unordered_waits })
+    Ok(Recorded {
+        outcome,
+        files,
+        ordered: met.count(),
+        bytes,
+        stopped: (0..files as u32).filter(|&process| stopped_early(folder, process)).count(),
+        incomplete,
+        left_running: cut_off.len(),
+        cut_off,
+        lost: shared.control().children.lost.load(Relaxed),
+        hidden_warnings: closing::hidden_warnings(&shared),
+        unordered_waits: shared.control().unordered_waits.load(Relaxed),
+    })
 }
 
 /// What is ordered besides what always is.
@@ -299,12 +316,19 @@ struct Session<'a> {
     service: &'a Service,
     folder: &'a Path,
     limits: Limits,
-    /// The limit at which it ended, and the images that were recorded then.
+    /// Whether to wait for all processes.
+    waits_for_all: bool,
+    /// The limit at which it ended.
     reached: Option<Limit>,
-    living: Vec<u32>,
+    cut: Cut,
 }
 
-impl Session<'_> {
+impl<'a> Session<'a> {
+    fn new(shared: &'a Shared, service: &'a Service, options: &RecordOptions<'a>) -> Self {
+        let RecordOptions { folder, limits, wait, .. } = *options;
+        Self { shared, service, folder, limits, waits_for_all: wait, reached: None, cut: Cut::default() }
+    }
+
     /// Waits for the program's end. On the way the recording may reach a limit, which `told` hears of.
     fn wait(&mut self, watched: &Watched, held: &Held, told: &mut dyn FnMut(Limit)) -> io::Result<Outcome> {
         let mut start = Instant::now();
@@ -312,9 +336,10 @@ impl Session<'_> {
             let alarm = self.reached.is_none().then(|| self.service.alarm());
             let limit = match watched.wait(held, alarm, limits::time_left(&self.limits, start, self.reached))? {
                 Woken::Ended(outcome) => {
+                    self.wait_for_others(held, start, told);
                     // It went on unrecorded for so short a time that nobody was told yet.
                     if self.reached.is_none() && limits::is_reached(self.shared.control()) {
-                        told(Limit::Bytes);
+                        self.reach(Limit::Bytes, told);
                     }
                     return Ok(outcome);
                 }
@@ -326,11 +351,29 @@ impl Session<'_> {
                 }
                 Woken::Tick => Limit::Duration,
             };
-            self.reached = Some(limit);
-            self.living = limits::recording_now(self.shared).collect();
-            limits::reach(self.shared, self.folder);
-            told(limit);
+            self.reach(limit, told);
         }
+    }
+
+    /// With `--wait`, waits until the other processes have ended, a limit is reached, or a signal asks for the end.
+    fn wait_for_others(&mut self, held: &Held, start: Instant, report: &mut dyn FnMut(Limit)) {
+        const POLL: Duration = Duration::from_millis(20);
+        while self.waits_for_all && !limits::is_reached(self.shared.control()) {
+            if closing::survivors(self.shared).is_empty() || held.last().and(held.end()).is_some() {
+                return;
+            }
+            if limits::time_left(&self.limits, start, None) == Some(Duration::ZERO) {
+                return self.reach(Limit::Duration, report);
+            }
+            thread::sleep(POLL);
+        }
+    }
+
+    fn reach(&mut self, limit: Limit, report: &mut dyn FnMut(Limit)) {
+        self.reached = Some(limit);
+        self.cut.living = limits::recording_now(self.shared).collect();
+        limits::reach(self.shared, self.folder);
+        report(limit);
     }
 }
 
@@ -350,68 +393,4 @@ fn stopped_early(folder: &Path, process: u32) -> bool {
     let read = File::open(Series::Recorded.path(folder, process)).and_then(|mut file| file.read_exact(&mut head));
     // Without a header there was no space for that.
     read.is_err() || read_file_header(&head).is_none_or(|header| header.end == end::STOPPED)
-}
-
-/// Waits a little for processes that are about to end, then tells the rest to stop recording. Returns their number.
-fn close(shared: &Shared) -> usize {
-    let deadline = Instant::now() + Duration::from_millis(STRAGGLERS_MS);
-    while recording_now(shared).next().is_some() && Instant::now() < deadline {
-        thread::sleep(Duration::from_millis(STRAGGLERS_STEP_MS));
-    }
-    let (control, left) = (shared.control(), recording_now(shared).count());
-    // At a limit they have been told already.
-    let _ = control.mode.compare_exchange(mode::RECORD, mode::CLOSED, AcqRel, Acquire);
-    left
-}
-
-/// Cuts the data files, sums them up and completes the manifest.
-///
-/// A process that goes on keeps its file under no name: cutting it would kill the process.
-///
-/// Those of the images that were `living` when the recording reached a limit end there.
-pub(crate) fn finish(
-    shared: &Shared,
-    folder: &Path,
-    mut manifest: Manifest,
-    outcome: Outcome,
-    living: &[u32],
-) -> io::Result<Vec<FileEntry>> {
-    let running: Vec<u32> = recording_now(shared).collect();
-    let (mut data, mut inputs) = (Vec::new(), Vec::new());
-    let mut files = Vec::new();
-    for process in 0..shared.control().next_process.load(Acquire).max(1) {
-        let path = Series::Recorded.path(folder, process);
-        if process > 0 && !path.exists() {
-            continue;
-        }
-        if running.contains(&process) {
-            data_file::detach(&path)?;
-        }
-        let bytes = data_file::cut(&path)?;
-        limits::mark(shared.control(), &path, living.contains(&process))?;
-        data.push((process, files.len()));
-        files.push((path, bytes));
-        let path = folder.join(inputs_name(process));
-        match path.metadata().map(|metadata| metadata.len()) {
-            Ok(0) => std::fs::remove_file(&path)?,
-            Ok(bytes) => {
-                inputs.push((process, files.len()));
-                files.push((path, bytes));
-            }
-            Err(_) => {}
-        }
-    }
-    let sums = sums::of(&files)?;
-    let entry = |(process, file): (u32, usize)| FileEntry::new(process, files[file].1, sums[file]);
-    manifest.inputs.extend(inputs.into_iter().map(entry));
-    let entries: Vec<_> = data.into_iter().map(entry).collect();
-    manifest.files.clone_from(&entries);
-    manifest.state = State::Complete;
-    manifest.ended_ms = Some(now_ms());
-    manifest.outcome = Some(match outcome {
-        Outcome::Exited(code) => manifest::Outcome::Exited(code as u8),
-        Outcome::Killed(signal) => manifest::Outcome::Killed(signal as u8),
-    });
-    manifest.write(folder)?;
-    Ok(entries)
 }

@@ -341,8 +341,9 @@ impl Replayer {
         let kept = self.images.entries(&self.recording);
         let is_first_pass = self.instrument.flags & flag::RACES != 0;
         let sources = is_first_pass.then(|| sources::find(&self.recording)).flatten().unwrap_or_default();
-        let plan =
-            PlanBuilder::new(&self.recording, rule.derived()).with_parts(self.cast.parts()).with_sources(&sources);
+        let crashes = crashes::unlocated(&self.recording);
+        let plan = PlanBuilder::new(&self.recording, rule.derived()).with_parts(self.cast.parts());
+        let plan = plan.with_sources(&sources).with_unlocated_crashes(&crashes);
         let listed = files.iter().flatten().chain(kept.iter().flatten());
         let listed: Vec<u8> = listed.flat_map(|word| word.to_le_bytes()).collect();
         let leaves = cpuid::from_text(&self.recording.manifest.cpuid);
@@ -398,7 +399,6 @@ impl Replayer {
             (flag::KEPT, self.images.has_kept()),
             (flag::ALONE, self.cast.only().is_some()),
             (flag::REBUILT, self.rebuilt),
-            (flag::ENDS_EARLY, self.recording.ends_early()),
         ];
         flags.into_iter().filter(|&(_, holds)| holds).fold(self.instrument.flags, |all, (flag, _)| all | flag)
     }

@@ -19,8 +19,8 @@ use std::io;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::{AcqRel, Acquire, Relaxed, Release};
+use std::sync::atomic::{AtomicBool, AtomicU32};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
@@ -119,6 +119,7 @@ impl Work {
             if looked.elapsed() >= ROUND {
                 looked = Instant::now();
                 free_dead(&control.processes, &mut suspects, |process| self.died(process));
+                forget_ended(&control.children.newest);
             }
         }
     }
@@ -150,6 +151,16 @@ impl Work {
         }
         slot.reply.fetch_add(1, AcqRel);
         let _ = futex::wake(&slot.reply, futex::Flags::empty(), i32::MAX as u32);
+    }
+}
+
+/// Clears the ids of children that have ended, before the kernel gives them to other processes.
+fn forget_ended(children: &[AtomicU32]) {
+    for child in children {
+        let pid = child.load(Acquire);
+        if pid != 0 && !processes::alive(pid) {
+            let _ = child.compare_exchange(pid, 0, AcqRel, Relaxed);
+        }
     }
 }
 

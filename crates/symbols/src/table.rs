@@ -202,7 +202,7 @@ pub const GROUPS: &[Group] = &[
     group(Seen, Thread, "leaves calls of ours, which are told", &[
         "longjmp", "_longjmp", "siglongjmp", "__longjmp_chk",
     ]),
-    group(PassThrough, Thread, "strikes the calling thread at this very place in every run", &[
+    group(Seen, Thread, "the call site is kept, so that a replay must abort at the same place", &[
         "abort",
     ]),
     group(Seen, Thread, "strikes at this very place in every run; one that stops the process makes it wait for another", &[
@@ -228,7 +228,6 @@ pub const GROUPS: &[Group] = &[
     ]),
     group(Ordered, Thread, "the program's start: the end of main is seen like a call of exit", &["__libc_start_main"]),
     group(Ordered, Thread, "who ends the process, and when, is kept", &["exit", "_exit", "_Exit", "quick_exit"]),
-    group(Seen, Thread, "the call site is kept, so that a replay must abort at the same place", &["abort"]),
     group(Refused, Thread, "makes a thread or process that libc tells nobody about", &[
         "clone", "__clone", "daemon", "forkpty",
     ]),

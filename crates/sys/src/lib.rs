@@ -65,6 +65,8 @@ pub mod sites;
 #[cfg(not(loom))]
 pub mod slice;
 #[cfg(not(loom))]
+pub mod spare_fds;
+#[cfg(not(loom))]
 pub mod start;
 #[cfg(not(loom))]
 pub mod stubs;
@@ -84,3 +86,5 @@ pub mod valgrind;
 pub mod vdso;
 #[cfg(not(loom))]
 mod vectors;
+#[cfg(not(loom))]
+mod vfork;

@@ -19,6 +19,7 @@ use crate::stand::Survey;
 use core::sync::atomic::{AtomicI32, AtomicU32, AtomicU64};
 pub use shared::{SharedFile, SharedLine, SharedObject};
 
+pub mod children;
 pub mod flag;
 pub mod rank;
 mod shared;
@@ -234,6 +235,8 @@ pub struct Control {
     pub declared: DeclaredAccesses,
     /// What only an MPI rank uses.
     pub rank: rank::Rank,
+    /// Recorded processes that have no slot in `processes`.
+    pub children: children::Children,
 }
 
 /// Instructions whose plain accesses were learnt to race.

@@ -68,6 +68,8 @@ pub const NEWS_SINCE: u32 = 14;
 pub const CRASHES_SINCE: u32 = 15;
 /// The first version in which a `vfork` child shares its parent's memory, and is recorded in its parent's stream.
 pub const VFORK_SINCE: u32 = 15;
+/// The first version whose manifest names the processes that outlived the first one.
+pub const CUT_OFF_SINCE: u32 = 15;
 /// Versions that a reader takes. Version 1 has no system calls, version 2 less order in them than
 /// [`ENVIRONMENT_SINCE`] says, version 3 no check values of what writes gave away,
 /// version 4 not what [`LOCKS_SINCE`] says, version 5 no level but the first, version 6 not what [`ATOMICS_TELL_SINCE`] says,

@@ -78,10 +78,26 @@ pub struct Manifest {
     /// The inputs files, of those processes that have one; empty while unfinished. Version 1 does not know the member.
     #[serde(default, skip_serializing_if = "is_default")]
     pub inputs: Vec<FileEntry>,
+    /// The processes that still ran when the recording ended. Version 14 does not know the member.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub cut_off: Vec<CutOff>,
+    /// How many processes ran without a data file. Version 14 does not know the member.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub lost_processes: u32,
     /// What a user should know, one sentence each: children that were not recorded, for example.
     pub notes: Vec<String>,
     /// Checksum of everything above; see [`Manifest::write`].
     checksum: String,
+}
+
+/// A process that outlived the first one, and is recorded only up to there.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct CutOff {
+    /// Its process id.
+    pub pid: u32,
+    /// Its name, as `ps` showed it.
+    pub name: String,
 }
 
 /// One rank of an MPI job.
@@ -271,6 +287,8 @@ impl Manifest {
             outcome: None,
             files: Vec::new(),
             inputs: Vec::new(),
+            cut_off: Vec::new(),
+            lost_processes: 0,
             notes: Vec::new(),
             checksum: String::new(),
         }

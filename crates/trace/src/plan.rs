@@ -10,6 +10,7 @@
 //! ```
 //! All offsets count from the start of the plan.
 
+use crate::layout::end;
 use crate::layout::fatal::FatalSignal;
 
 /// `PlanHeader::magic`.
@@ -89,7 +90,7 @@ pub struct PlanProcess {
     pub main_thread: u32,
     /// One of `layout::end`.
     pub end: u32,
-    /// Exit code, if it exited.
+    /// Exit code, if it exited; otherwise see [`PlanProcess::unlocated_crash`].
     pub exit_code: u32,
     /// Thread that ran exit, or `layout::NONE`.
     pub exit_thread: u32,
@@ -106,6 +107,11 @@ pub struct PlanProcess {
 }
 
 impl PlanProcess {
+    /// The signal of a crash that the trace knows only from the exit status, without its thread and instruction.
+    pub fn unlocated_crash(&self) -> Option<u32> {
+        (self.end == end::LIVE && self.exit_code != 0).then_some(self.exit_code)
+    }
+
     /// The signal that ended the process, if the trace has it.
     pub fn fatal_signal(&self) -> Option<FatalSignal> {
         let (signal, thread, instruction) = (self.signal, self.crash_thread, self.crash_instruction);

@@ -20,6 +20,7 @@ pub struct PlanBuilder<'a> {
     derived: Option<&'a DerivedOrder>,
     parts: &'a [u32],
     sources: &'a [Vec<u8>],
+    unlocated_crashes: &'a [u32],
     /// The prepared MPI logs, by thread index.
     logs: BTreeMap<u32, Vec<u8>>,
     children_offset: u64,
@@ -38,6 +39,7 @@ impl<'a> PlanBuilder<'a> {
         let mut plan = Self {
             recording,
             derived,
+            unlocated_crashes: &[],
             parts: &[],
             sources: &[],
             logs: mpi::write_plans(recording.threads()),
@@ -55,6 +57,12 @@ impl<'a> PlanBuilder<'a> {
     #[must_use]
     pub fn with_parts(self, parts: &'a [u32]) -> Self {
         Self { parts, ..self }
+    }
+
+    /// Gives each process image, by index, its [`PlanProcess::unlocated_crash`].
+    #[must_use]
+    pub fn with_unlocated_crashes(self, unlocated_crashes: &'a [u32]) -> Self {
+        Self { unlocated_crashes, ..self }
     }
 
     /// Gives each thread, by index, its [`sources`](crate::sources); without, each event is one.
@@ -169,7 +177,9 @@ impl<'a> PlanBuilder<'a> {
         let Some(process) = process else { return absent };
         let plan = PlanProcess { main_thread: process.main_thread, pid: process.pid, ..absent };
         match process.end {
-            End::Live => plan,
+            End::Live => {
+                PlanProcess { exit_code: self.unlocated_crashes.get(index as usize).map_or(0, |&it| it), ..plan }
+            }
             End::Exited { code, thread } => {
                 PlanProcess { end: end::EXITED, exit_code: code, exit_thread: thread.unwrap_or(NONE), ..plan }
             }

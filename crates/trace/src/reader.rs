@@ -15,8 +15,8 @@ use crate::bytes::{capacity, read_chunk_header, read_fatal_signal, read_file_hea
 use crate::error::{Fault, Problem, ReadError};
 use crate::layout::fatal::{self, FatalSignal};
 use crate::layout::{
-    CHUNK_HEADER_BYTES, CHUNK_MAGIC, CHUNK_SIZES, CRASHES_SINCE, ChunkHeader, FILE_HEADER_BYTES, FILE_MAGIC, FileHeader, MPI_LOG,
-    READABLE, WINDOW_BYTES, end, stop,
+    CHUNK_HEADER_BYTES, CHUNK_MAGIC, CHUNK_SIZES, CRASHES_SINCE, ChunkHeader, FILE_HEADER_BYTES, FILE_MAGIC,
+    FileHeader, MPI_LOG, READABLE, WINDOW_BYTES, end, stop,
 };
 use crate::mpi::Log;
 use crate::stream::ThreadStream;

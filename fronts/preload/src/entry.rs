@@ -121,7 +121,7 @@ unsafe fn auxiliary_vector(environment: Strings) -> *const [usize; 2] {
 
 extern "C" fn destructor() {
     if !crate::handlers::last::is_to_come() {
-        process::ended();
+        process::exit_handlers_ran();
     }
 }
 

@@ -4,9 +4,6 @@
 //! a fork it inherits the runtime; after an exec the new image must be told who
 //! it is, so it gets three environment variables, also if the program passes an
 //! environment without them (see [`environment`]).
-//!
-//! `vfork` is fork: its child would run on the parent's stack and thread-local
-//! state, and could not be told apart from it.
 
 mod arguments;
 mod call;
@@ -14,6 +11,7 @@ mod environment;
 pub(crate) mod popen;
 mod system;
 mod target;
+mod vfork;
 
 use crate::real::{Object, errno, set_errno};
 use crate::stdio::list;
@@ -43,6 +41,9 @@ fn forked(place: usize, effect: impl FnOnce() -> c_int) -> c_int {
             list::forked(pid == 0);
         }
         process::after_fork(error, place);
+        if !calls::is_on() {
+            runtime::note_child(pid as isize);
+        }
         (pid, error)
     });
     if error != 0 {
@@ -93,8 +94,6 @@ forks! {
     fork, 0, fork_front, fork();
     __fork, 0, fork_alias, fork();
     __libc_fork, 0, fork_second_alias, fork();
-    vfork, 0, vfork_front, fork();
-    __vfork, 0, vfork_alias, fork();
     _Fork, 0, bare_fork_front, bare_fork();
     daemon, 2, daemon_front, daemon(keep_directory: c_int, keep_streams: c_int);
     forkpty, 4, forkpty_front, forkpty(primary: *mut c_int, name: *mut c_char, settings: Object, size: Object);
@@ -161,7 +160,10 @@ fn replace(program: Strings, place: usize, effect: impl FnOnce(Strings) -> c_int
     // SAFETY: the program passed an environment.
     let built = unsafe { Environment::build(program, is_reachable().then_some(link)) };
     let Some(environment) = built else { return no_memory() };
-    match mode() {
+    // The image of a vfork child is its parent's, and stays.
+    let ending = if relive_rt::vfork::is_child() { Mode::Off } else { mode() };
+    relive_rt::vfork::free_after_exec(environment.mapping());
+    match ending {
         Mode::Record => chunk::note_end(end::EXECUTED, 0, link.parent),
         // Whether it fails is known where the call itself is replayed.
         _ if calls::records_attempts() => {}
@@ -170,7 +172,8 @@ fn replace(program: Strings, place: usize, effect: impl FnOnce(Strings) -> c_int
     }
     let result = effect(environment.strings());
     let error = errno();
-    match mode() {
+    relive_rt::vfork::free_after_exec([0; 2]);
+    match ending {
         Mode::Record => chunk::note_end(end::LIVE, 0, relive_trace::layout::NONE),
         Mode::Replay => process::stays_in_image(),
         Mode::Off => {}
@@ -187,7 +190,7 @@ fn is_reachable() -> bool {
     let Err(why) = (if calls::records_attempts() { Ok(()) } else { environment::can_preload() }) else { return true };
     if mode() == Mode::Record {
         let id = relive_sys::syscall::getpid();
-        report::line(format_args!("process {id}: the program that it starts is not recorded: {why}"));
+        report::unrecorded(format_args!("process {id}: the program that it starts is not recorded: {why}"));
     }
     false
 }

@@ -22,7 +22,7 @@ use relive_rt::deferred::{self, Arrival};
 use relive_rt::environment::{self, alternate};
 use relive_rt::mpi::{self, Role};
 use relive_rt::thread::{self, Thread};
-use relive_rt::{Mode, mode, opaque, replay, runtime};
+use relive_rt::{Mode, mode, opaque, replay, runtime, vfork};
 use relive_sys::dispatch::is_program_call;
 use relive_sys::signal::{Context, Info, Interrupted, SI_TKILL, is_own_code};
 use relive_sys::sites::is_piece;
@@ -88,6 +88,11 @@ unsafe extern "C" fn before_handler(frame: *mut Frame) -> usize {
         let (wanted, info) = (&WANTED[number], &mut *(info as *mut Info));
         let is_librarys = wanted.is_librarys.load(Ordering::Relaxed);
         if is_librarys && mpi::role() == Role::ReplayContained {
+            act_by_default(info);
+            return 0;
+        }
+        // The runtime cannot defer a signal in a vfork child, which is about to lose its handlers anyway.
+        if vfork::is_child() && !is_fault(info) {
             act_by_default(info);
             return 0;
         }

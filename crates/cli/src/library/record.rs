@@ -59,6 +59,7 @@ fn check(options: &RecordArgs) -> Result<()> {
         (options.learn, "--learn"),
         (options.learnt.is_some(), "--learnt"),
         (options.then.is_some(), "--then"),
+        (options.wait, "--wait"),
         (options.duration.is_some(), "--duration"),
         (options.max_size.is_some(), "--max-size"),
     ];

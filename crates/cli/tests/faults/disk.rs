@@ -24,7 +24,7 @@ fn expect_unharmed(recorded: &Ended) {
 }
 
 /// The replay goes as far as the recording did.
-fn expect_prefix(trace: &Path, recorded: &Ended) {
+fn expect_prefix(trace: &Path, recorded: &Ended, code: i32) {
     for _ in 0..2 {
         let replayed = timed::run(&mut timed::replay(trace), LIMIT);
         replayed.expect_clean_report();
@@ -36,7 +36,7 @@ fn expect_prefix(trace: &Path, recorded: &Ended) {
             replayed.stderr
         );
         assert!(replayed.text().contains("1000 passed"), "nothing was replayed\n{}", replayed.stderr);
-        let says_so = replayed.code == 0 && replayed.stderr.contains("the recording ends here");
+        let says_so = replayed.code == code && replayed.stderr.contains("the recording ends here");
         assert!(says_so, "exit status {} at the recording's end\n{}", replayed.code, replayed.stderr);
     }
 }
@@ -71,7 +71,7 @@ fn a_full_disk_stops_the_recording_and_not_the_program() {
     );
     let recorded = timed::run(Command::new(before[0]).args(&before[1..]).args(["sh", "-c", &script]), LIMIT);
     expect_unharmed(&recorded);
-    expect_prefix(&trace, &recorded);
+    expect_prefix(&trace, &recorded, 0);
 }
 
 #[test]
@@ -91,7 +91,7 @@ fn where_there_is_no_space_for_a_new_process_the_replay_ends_in_front_of_it() {
     assert_eq!(recorded.code, 0, "the program failed\n{}", recorded.stderr);
     assert!(recorded.stderr.contains("no space left for the trace"), "{}", recorded.stderr);
     assert!(recorded.stderr.contains(", not to the end)"), "{}", recorded.stderr);
-    expect_prefix(&trace, &recorded);
+    expect_prefix(&trace, &recorded, timed::TOOL_FAILED);
 }
 
 #[test]

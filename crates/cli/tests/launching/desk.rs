@@ -108,16 +108,3 @@ fn without_sizes(line: &str) -> String {
     });
     shown.collect::<Vec<_>>().join(" ")
 }
-
-/// Waits until every thread of the program that `relive` records sleeps in `futex`.
-pub(crate) fn await_deadlock(relive: &Child) {
-    const FUTEX: i64 = 202;
-    let is_blocked = |pid: u32| {
-        let threads = fs::read_dir(format!("/proc/{pid}/task")).expect("the program's threads").flatten();
-        let mut ids = threads.map(|thread| thread.file_name().to_string_lossy().parse().expect("a thread id"));
-        ids.all(|tid| relive_session::processes::system_call(pid, tid).is_some_and(|call| call.number == FUTEX))
-    };
-    while !relive_session::processes::descendants(relive.id(), &[]).iter().all(|&(pid, _)| is_blocked(pid)) {
-        std::thread::sleep(std::time::Duration::from_millis(2));
-    }
-}

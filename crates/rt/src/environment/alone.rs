@@ -63,6 +63,22 @@ pub fn spawned_absent(link: Link) -> Option<u32> {
     Some(processes::settle(-1) as u32)
 }
 
+/// Whether the image that the calling thread has just announced is not part of this replay.
+pub(super) fn is_last_child_absent() -> bool {
+    is_on() && last_child().is_none_or(is_absent)
+}
+
+/// Whether the calling thread's vfork child, with the recorded id `pid`, has executed a program that this replay needs.
+pub(super) fn has_spawned_wanted_process(pid: isize) -> bool {
+    let is_that_child = |thread| runtime::plan().process(runtime::plan().thread(thread).process).pid as isize == pid;
+    is_on() && last_child().is_some_and(|thread| !is_absent(thread) && is_that_child(thread))
+}
+
+fn last_child() -> Option<u32> {
+    let thread = thread::current();
+    runtime::plan().child(thread.index, thread.children.checked_sub(1)?)
+}
+
 /// Memory was mapped that fork children share.
 pub(super) fn has_shared_memory() {
     SHARES.store(true, Ordering::Relaxed);

@@ -3,7 +3,7 @@
 //!
 //! Apart from what is written to them because duplicating and closing say it.
 
-use crate::runtime;
+use crate::vfork;
 use core::sync::atomic::{AtomicBool, AtomicU8, Ordering};
 use relive_sys::syscall;
 use relive_sys::syscall::number::{
@@ -33,15 +33,25 @@ pub(super) fn are_told_signals() -> bool {
 
 /// The launcher's descriptor that shows what is written to `descriptor`, if any.
 pub(super) fn shown_by(descriptor: usize) -> Option<u32> {
-    match SHOWN.get(descriptor as u32 as usize)?.load(Ordering::Relaxed) {
-        0 => None,
-        shown => Some(u32::from(shown)),
-    }
+    let index = descriptor as u32 as usize;
+    let shown = match vfork::child().and_then(|child| child.outputs.get(index)) {
+        Some(&shown) => shown,
+        None => SHOWN.get(index)?.load(Ordering::Relaxed),
+    };
+    (shown != 0).then_some(u32::from(shown))
+}
+
+/// The entries of the lowest descriptors, as a vfork child inherits them.
+pub(crate) fn low_outputs<const N: usize>() -> [u8; N] {
+    core::array::from_fn(|descriptor| SHOWN[descriptor].load(Ordering::Relaxed))
 }
 
 /// Says what shows writes to `descriptor`; 0 for nothing.
 pub(super) fn set(descriptor: usize, shown: u8) {
-    if let Some(entry) = SHOWN.get(descriptor as u32 as usize) {
+    let index = descriptor as u32 as usize;
+    if let Some(child) = vfork::child() {
+        child.outputs.get_mut(index).into_iter().for_each(|entry| *entry = shown);
+    } else if let Some(entry) = SHOWN.get(index) {
         entry.store(shown, Ordering::Relaxed);
     }
 }
@@ -95,7 +105,7 @@ pub(super) fn follow(number: usize, arguments: &[usize; 6], result: isize) {
         _ => false,
     };
     // A child that still shares our memory has descriptors of its own.
-    if result < 0 || !concerns || syscall::getpid() != runtime::pid() {
+    if result < 0 || !concerns || syscall::getpid() != vfork::current_pid() {
         return;
     }
     match (number, second) {

@@ -13,11 +13,11 @@ mod file;
 mod reach;
 mod stripped;
 
-use super::{generated, itself, memory};
+use super::{alone, generated, itself, memory};
 use crate::replay::calls as replayed;
 use crate::runtime::{self, Mode};
 use crate::thread::Thread;
-use crate::{process, report, writer};
+use crate::{chunk, process, report, vfork, writer};
 use core::ffi::CStr;
 use core::sync::atomic::{AtomicPtr, Ordering};
 use desk::{Desk, IN_FRONT, PATH_MAX, each_pointer, text};
@@ -25,6 +25,7 @@ pub(super) use desk::{release, reset_after_fork};
 use reach::Starter;
 pub use reach::{Obstacle, library};
 use relive_sys::dispatch::program_call;
+use relive_sys::spare_fds;
 use relive_sys::syscall::number::{EXECVE, PRLIMIT64};
 use relive_sys::syscall::{self, syscall6};
 use relive_trace::control::ENV_CONTROL;
@@ -73,19 +74,19 @@ unsafe fn start(thread: &mut Thread, number: usize, arguments: &[usize; 6]) -> i
             return program_call(number, arguments);
         }
         let control = control_in(environment);
-        if !bare.is_null() && syscall::getpid() == runtime::pid() && control == Some(0) {
+        if !bare.is_null() && syscall::getpid() == vfork::current_pid() && control == Some(0) {
             return core::mem::transmute::<*mut (), Bare>(bare)(number, arguments);
         }
         let list = arguments[if number == EXECVE { 1 } else { 2 }];
         let count = each_pointer(list, |_, _| true);
         let Some((desk, words)) = desk::borrow(count.unwrap_or(0)) else { return ENOMEM };
         desk.is_static = 0;
-        if count.is_none() || file::find(number, arguments, desk).is_none() {
+        if count.is_none() || spare_fds::run(|| file::find(number, arguments, desk)).flatten().is_none() {
             desk.file[0] = 0;
         }
         let control = control.filter(|&path| path != 0).map(|path| CStr::from_ptr(path as *const _));
         let result = match runtime::mode() {
-            Mode::Replay => replay(thread, number, arguments, desk, words),
+            Mode::Replay => replay(thread, number, arguments, control.is_some(), desk, words),
             _ => record(thread, number, arguments, control, desk, words),
         };
         release(syscall::getpid());
@@ -107,6 +108,7 @@ unsafe fn record(
         let mut starter = None;
         if let Some(handover) = itself::handover().filter(|_| desk.file[0] != 0 || desk.is_static != 0) {
             let found = match (desk.is_static, desk.is_go) {
+                _ if chunk::is_lost() => Err(Obstacle::ParentLost),
                 (0, 0) => reach::starter(CStr::from_ptr(handover.starter), control),
                 (0, _) => Err(Obstacle::Go),
                 _ => Err(Obstacle::Static),
@@ -115,7 +117,7 @@ unsafe fn record(
                 Ok(reached) => starter = Some(reached),
                 Err(why) => {
                     let (id, name) = (syscall::getpid(), text(&desk.name).to_str().unwrap_or("(name is not UTF-8)"));
-                    report::line(format_args!("process {id}: {name} is not recorded: {why}"));
+                    report::unrecorded(format_args!("process {id}: {name} is not recorded: {why}"));
                     desk.file[0] = 0;
                     stack = WITHOUT_SESSION;
                 }
@@ -134,6 +136,7 @@ unsafe fn replay(
     thread: &Thread,
     number: usize,
     arguments: &[usize; 6],
+    has_session: bool,
     desk: &mut Desk,
     words: &mut [usize],
 ) -> isize {
@@ -150,7 +153,11 @@ unsafe fn replay(
     replayed::say_if_done();
     let is_own = syscall::getpid() == runtime::pid();
     // What the kernel started may be recorded all the same: by the loader as a program, or before format 13 by a static one.
-    if desk.file[0] == 0 && !process::has_recorded_image(thread) {
+    if vfork::is_child() && alone::is_last_child_absent() {
+        vfork::end_child();
+    }
+    // Before format 15, a program that glibc spawned by itself was started without the session.
+    if !has_session || desk.file[0] == 0 && !process::has_recorded_image(thread) {
         leave_out(text(&desk.name), is_own);
     }
     if is_own {
@@ -171,7 +178,6 @@ unsafe fn replay(
 /// A program that could not be recorded is not started again: what it did outside happened once, and a replay has the
 /// rights of its own user. Whoever waits for the process is told what was recorded.
 fn leave_out(name: &CStr, is_own: bool) -> ! {
-    const SIGKILL: u32 = 9;
     if is_own {
         process::wait_for_all();
     }
@@ -180,7 +186,7 @@ fn leave_out(name: &CStr, is_own: bool) -> ! {
     runtime::session().left_out.store(id, Ordering::Release);
     if !is_own {
         // It shares the memory of a process that goes on: nothing of that may take the end for its own.
-        syscall::tgkill(id, id, SIGKILL);
+        vfork::end_child();
     }
     syscall::exit_group(0)
 }

@@ -2,6 +2,7 @@
 //!
 //! Nothing else that a replayed program writes goes anywhere.
 
+mod anticipated;
 mod given;
 mod opened;
 mod order;

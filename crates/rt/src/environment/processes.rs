@@ -12,7 +12,7 @@ use crate::process::{Child, Creation};
 use crate::replay::calls as replayed;
 use crate::runtime::{self, Mode};
 use crate::thread::{self, Thread};
-use crate::{outside, process, stranger, writer};
+use crate::{outside, process, stranger, vfork, writer};
 use relive_sys::signal::Context;
 use relive_sys::syscall;
 use relive_sys::syscall::number::{
@@ -32,6 +32,9 @@ const CLONE_SETTLS: usize = 0x8_0000;
 const CLONE_THREAD: usize = 0x1_0000;
 /// `CLONE_NEWNS` to `CLONE_NEWNET`. What a process saw in such is recorded, and whoever replays may not have the right.
 const NAME_SPACES: usize = 0x7E02_0000;
+const CLONE_PIDFD: usize = 0x1000;
+/// What [`started`] is given in a child that shares its parent's memory. No thread state has this address.
+const VFORK_CHILD: usize = 1;
 /// Held while a process is made.
 static FORKS: Ordered<()> = Ordered::new(Internal::Processes, ());
 
@@ -69,7 +72,13 @@ pub(super) unsafe fn create(context: &mut Context) -> Trapped {
         } else if arguments[0] & (CLONE_VM | CLONE_VFORK) == CLONE_VM {
             stranger::refuse("clone", context.place());
         }
-        if arguments[0] & (CLONE_VM | CLONE_THREAD) == CLONE_VM && !waits_aside(arguments[0], context) {
+        let shares_memory = arguments[0] & (CLONE_VM | CLONE_THREAD) == CLONE_VM;
+        // A trap on the program's stack has gone to the runtime stack only for its handler.
+        let is_aside = waits_aside(arguments[0], context);
+        let left_at = aside::left_at().filter(|_| is_aside).unwrap_or(0);
+        if shares_memory && arguments[0] & CLONE_VFORK != 0 && vfork::before_clone(left_at, pidfd_address(&arguments)) {
+            given = VFORK_CHILD;
+        } else if shares_memory && !is_aside {
             // It has the same thread-local words, and may end or execute something else in the midst of our code, or run beside
             // this thread: from here on neither goes aside.
             // SAFETY: without a stack there nobody uses one.
@@ -110,6 +119,9 @@ fn announce(handle: usize) -> usize {
 
 /// What such a thread does first.
 pub(super) extern "C" fn started(given: usize) {
+    if given == VFORK_CHILD {
+        return vfork::child_started();
+    }
     // SAFETY: what `announce` returned for this thread.
     unsafe { process::thread_started(given as Child, tls::thread_pointer()) };
 }
@@ -149,19 +161,31 @@ unsafe fn fork(number: usize, arguments: &[usize; 6]) -> isize {
         children::forget_all();
         return 0;
     }
-    let seen = settle(present);
+    let seen = settle_with_pidfd(present, if number == CLONE { pidfd_address(arguments) } else { 0 });
     alone::made(present);
     seen
 }
 
+/// Where a `clone` with these arguments stores a pidfd, or 0.
+fn pidfd_address(arguments: &[usize; 6]) -> usize {
+    if arguments[0] & CLONE_PIDFD == 0 { 0 } else { arguments[2] }
+}
+
 /// The id of a new process, or why there is none, as the program sees it.
 pub(super) fn settle(present: isize) -> isize {
+    settle_with_pidfd(present, 0)
+}
+
+/// The same for a call that has stored a pidfd at `address`, unless that is 0.
+fn settle_with_pidfd(present: isize, address: usize) -> isize {
     let Some(thread) = thread::current_if_known() else { return present };
+    let bytes = |result: isize| if address != 0 && result > 0 { size_of::<u32>() } else { 0 };
     match runtime::mode() {
         Mode::Off => present,
         Mode::Record => {
-            // SAFETY: no pieces.
-            unsafe { writer::append_call(thread, CLONE, present, &|_| {}) };
+            runtime::note_child(present);
+            // SAFETY: the kernel has just written these bytes.
+            unsafe { writer::append_single(thread, CLONE, present, [address, bytes(present)]) };
             present
         }
         Mode::Replay => {
@@ -169,14 +193,42 @@ pub(super) fn settle(present: isize) -> isize {
             if present > 0 && taken.result > 0 {
                 children::remember(taken.result as u32, present as u32);
             }
+            // SAFETY: the kernel wrote there in this run, or in the recording. No descriptor of a replayed program is real.
+            unsafe {
+                if bytes(present) > 0 {
+                    syscall::close((address as *const u32).read_unaligned());
+                }
+                if bytes(taken.result) > 0 && taken.bytes > 0 {
+                    taken.filler().fill(address, size_of::<u32>());
+                }
+            }
             taken.result
         }
     }
 }
 
+/// The parent of a child that shared its memory has resumed. Returns the call's result as the program sees it.
+pub(crate) fn vfork_returned(present: isize, pidfd_address: usize) -> isize {
+    if !super::is_on() {
+        runtime::note_child(present);
+        return present;
+    }
+    if present > 0 {
+        images::release(present as u32);
+    }
+    let seen = settle_with_pidfd(present, pidfd_address);
+    if alone::has_spawned_wanted_process(seen) {
+        alone::made(present);
+    }
+    if runtime::mode() == Mode::Replay {
+        replayed::say_if_done();
+    }
+    seen
+}
+
 /// The parent's side of a `clone` with a stack: of a process, the program sees the recorded id.
 pub(super) extern "C" fn created(flags: usize, result: isize) -> isize {
-    aside::with(|| is_created(flags, result))
+    vfork::parent_resumed(result).unwrap_or_else(|| aside::with(|| is_created(flags, result)))
 }
 
 fn is_created(flags: usize, result: isize) -> isize {

@@ -6,7 +6,7 @@
 
 use super::{Trapped, alternate, copied, faults, memory};
 use crate::replay::calls as replayed;
-use crate::thread::Thread;
+use crate::thread::{self, Thread};
 use crate::{fatal, writer};
 use core::sync::atomic::{AtomicUsize, Ordering};
 use relive_sys::aside;
@@ -191,6 +191,12 @@ unsafe fn mask(context: &mut Context, arguments: &[usize; 6]) -> isize {
 /// `rt_sigaction`. The program does not see the handler that stands for the default action of a fatal signal.
 unsafe fn action(arguments: &[usize; 6]) -> isize {
     let [number, new, old, ..] = *arguments;
+    // A child that shares this memory must not change the actions that the runtime keeps there for its parent.
+    let is_kept = faults::has(number) || number as u32 == SIGSYS;
+    if is_kept && new != 0 && thread::current_if_known().is_some_and(|it| it.unseen || it.vfork.is_some()) {
+        // SAFETY: the program's own call.
+        return unsafe { action_in_borrowed_memory(arguments) };
+    }
     // SAFETY: the program's own call.
     let result = unsafe { exchange_action(arguments) };
     if result == 0 && old != 0 {
@@ -202,6 +208,19 @@ unsafe fn action(arguments: &[usize; 6]) -> isize {
         fatal::watch(number as u32);
     }
     result
+}
+
+/// Returns the parent's action. The new one takes effect unless the runtime needs the signal.
+unsafe fn action_in_borrowed_memory(arguments: &[usize; 6]) -> isize {
+    let [number, new, old, bytes, ..] = *arguments;
+    // SAFETY: the two halves of the program's own call.
+    unsafe {
+        let result = action(&[number, 0, old, bytes, 0, 0]);
+        if result != 0 || ours() >> (number - 1) & 1 != 0 {
+            return result;
+        }
+        dispatch::program_call(RT_SIGACTION, &[number, new, 0, bytes, 0, 0])
+    }
 }
 
 /// As the program asked, but no handler of its own may run with `SIGSYS` blocked.

@@ -88,6 +88,7 @@ pub fn in_turn_to_fork<R>(fork: impl FnOnce() -> R) -> R {
 /// The id, as the program sees it, of a process that was made unseen.
 pub fn child_made(present: u32) -> u32 {
     if !is_on() {
+        runtime::note_child(present as isize);
         return present;
     }
     let seen = processes::settle(present as isize);

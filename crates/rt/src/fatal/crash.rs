@@ -8,7 +8,7 @@ use crate::thread::{self, Thread};
 use crate::{environment, opaque, replay, runtime};
 use core::sync::atomic::{AtomicU32, Ordering};
 use relive_sys::signal::{Context, Info, SI_TKILL, is_own_code};
-use relive_sys::{passage, sites, syscall};
+use relive_sys::{passage, proc, sites, syscall};
 use relive_trace::control::{TurnSlot, cause, flag, turn};
 use relive_trace::layout::fatal::{FatalSignal, is_crash_signal};
 use relive_trace::layout::{NONE, end};
@@ -64,10 +64,32 @@ pub(super) fn replay(info: &Info, found: FatalSignal) {
         return;
     }
     thread.replay.slot().has_crashed.store(1, Ordering::Release);
-    // The ranks of a job have their own protocol for a recorded failure.
-    if !runtime::has_flag(flag::MPI) {
-        wait_for_other_threads(thread);
+    // The other threads cannot finish if they depend on records that this thread has left. Otherwise the launcher's watchdog
+    // reports a thread that cannot.
+    if !replay::has_records_left(thread, false) {
+        wait_for_other_threads(thread, |_| true);
     }
+}
+
+/// Called when a thread has done all its records. If the process crashed in an unknown thread, no handler ran then, and none may
+/// run now: the signal was blocked, or the stack was full. So each thread that may be about to crash waits here.
+pub(crate) fn before_unlocated_crash(thread: &Thread) {
+    /// After so many milliseconds without a running thread, the others are taken to wait for this one.
+    const IDLE_MAX: u32 = 100;
+    /// They may also spin on a variable that this thread is about to set.
+    const WAIT_MAX: u32 = 2000;
+    let plan = runtime::plan();
+    if plan.process(runtime::process()).unlocated_crash().is_none() || plan.thread(thread.index).finished != 0 {
+        return;
+    }
+    let (mut progress, mut waited, mut idle) = (0, 0, 0);
+    wait_for_other_threads(thread, |awaited| {
+        let now = replay::turn::progress_of_all();
+        let has_moved = core::mem::replace(&mut progress, now) != now;
+        waited = if has_moved { 0 } else { waited + 1 };
+        idle = if has_moved || proc::is_running(awaited.tid.load(Ordering::Acquire)) { 0 } else { idle + 1 };
+        idle < IDLE_MAX && waited < WAIT_MAX
+    });
 }
 
 fn verify(thread: &Thread, recorded: Option<FatalSignal>, found: FatalSignal) {
@@ -91,9 +113,13 @@ fn verify(thread: &Thread, recorded: Option<FatalSignal>, found: FatalSignal) {
     }
 }
 
-/// In the recording, the other threads had done all their records before the process died. The launcher's watchdog reports a
-/// thread that cannot.
-fn wait_for_other_threads(own: &Thread) {
+/// In the recording, the other threads had done all their records before the process died. Waits for that while `keeps_waiting`,
+/// which is asked about once a millisecond.
+fn wait_for_other_threads(own: &Thread, mut keeps_waiting: impl FnMut(&TurnSlot) -> bool) {
+    // The ranks of a job have their own protocol for a recorded failure.
+    if runtime::has_flag(flag::MPI) {
+        return;
+    }
     let plan = runtime::plan();
     let is_done = |index: u32, slot: &TurnSlot| {
         let recorded = plan.thread(index);
@@ -102,16 +128,14 @@ fn wait_for_other_threads(own: &Thread) {
             || matches!(slot.state.load(Ordering::Acquire), turn::PARKED | turn::ENDED)
             || has_no_calls && slot.events.load(Ordering::Acquire) >= recorded.events
     };
-    // The other threads cannot finish if they depend on records that this thread has left.
-    if replay::has_records_left(own, false) {
-        return;
-    }
-    replay::set_blocked(true, 0);
+    let is_sibling = |index: u32| index != own.index && plan.thread(index).process == runtime::process();
     let never = AtomicU32::new(0);
-    for (index, slot) in (0..).zip(runtime::turns()) {
-        while index != own.index && plan.thread(index).process == runtime::process() && !is_done(index, slot) {
+    replay::set_blocked(true, 0);
+    for (index, slot) in (0..).zip(runtime::turns()).filter(|&(index, _)| is_sibling(index)) {
+        while !is_done(index, slot) && keeps_waiting(slot) {
             syscall::futex_wait(&never, 0, Some(1));
             report::end_without_launcher();
         }
     }
+    replay::set_blocked(false, 0);
 }

@@ -5,8 +5,8 @@
 use super::check_complete;
 use crate::replay::{self, turn};
 use crate::runtime::{self, Mode};
-use crate::{chunk, fatal, outside, races, record, thread, writer};
-use core::sync::atomic::{AtomicU32, Ordering};
+use crate::{chunk, fatal, outside, races, record, thread, vfork, writer};
+use core::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use relive_order::Kind;
 use relive_sys::{proc, syscall};
 use relive_trace::control::turn as state;
@@ -14,7 +14,7 @@ use relive_trace::layout::{NONE, end};
 
 /// The program called `exit`: one event, so that replay knows who did.
 pub fn exiting(code: u32, place: usize) {
-    let Some(thread) = thread::current_if_known() else { return };
+    let Some(thread) = thread::current_if_known().filter(|_| !vfork::is_child()) else { return };
     match runtime::mode() {
         Mode::Off => {}
         Mode::Record => {
@@ -28,6 +28,18 @@ pub fn exiting(code: u32, place: usize) {
             replay::leave(Kind::Exit, &[], false);
         }
     }
+    if HANDLERS_ARE_GONE.load(Ordering::Relaxed) {
+        ended();
+    }
+}
+
+/// A vfork child has called `exit` and run the process's exit handlers, so none of them will call [`ended`] again.
+static HANDLERS_ARE_GONE: AtomicBool = AtomicBool::new(false);
+
+/// libc has run the exit handlers.
+pub fn exit_handlers_ran() {
+    HANDLERS_ARE_GONE.fetch_or(vfork::is_child(), Ordering::Relaxed);
+    ended();
 }
 
 static EXIT: (AtomicU32, AtomicU32) = (AtomicU32::new(0), AtomicU32::new(NONE));
@@ -35,6 +47,7 @@ static EXIT: (AtomicU32, AtomicU32) = (AtomicU32::new(0), AtomicU32::new(NONE));
 /// The process is at its very end: exit handlers have run, or it called `_exit`.
 pub fn ended() {
     match runtime::mode() {
+        _ if vfork::is_child() => {}
         Mode::Off => {}
         Mode::Record => {
             let by = match EXIT.1.load(Ordering::Relaxed) {

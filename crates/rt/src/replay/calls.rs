@@ -60,7 +60,10 @@ pub fn take_next(number: usize) -> Taken {
             taken
         }
         None if r.values.position().is_none() && r.events == r.total => past_the_end_of_calls(thread, number),
-        _ => diverge(number),
+        _ => {
+            crate::vfork::end_child_if_complete();
+            diverge(number)
+        }
     }
 }
 
@@ -96,7 +99,9 @@ pub fn say_if_done() {
         r.skip_hashes();
     }
     if r.values.position().is_none() && r.events == r.total {
-        r.slot().is_done.store(1, Ordering::Release);
+        if r.slot().is_done.swap(1, Ordering::AcqRel) == 0 {
+            crate::fatal::before_unlocated_crash(acting());
+        }
         process::has_done_all();
     }
 }

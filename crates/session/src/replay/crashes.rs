@@ -33,6 +33,13 @@ fn recorded_crash(recording: &Recording, process: &Process) -> Option<FatalSigna
     is_crash_signal(signal).then_some(FatalSignal { signal, thread: NONE, instruction: 0 })
 }
 
+/// For each process image, the signal of a crash whose thread is unknown, or 0.
+pub(super) fn unlocated(recording: &Recording) -> Vec<u32> {
+    let crash = |index| recorded_crash(recording, recording.process(index)?).filter(|crash| !crash.is_crash());
+    let count = if recording.ends_early() { 0 } else { recording.process_count() };
+    (0..count).map(|index| crash(index).map_or(0, |crash| crash.signal)).collect()
+}
+
 impl Run<'_> {
     /// Finds a process that is due to crash and has not.
     fn overdue_crash(&self) -> Option<(&Process, FatalSignal)> {
@@ -46,9 +53,8 @@ impl Run<'_> {
             let total = |thread| recording.thread(thread).map_or(0, |thread| thread.events);
             slots().all(|(thread, slot)| slot.events.load(Acquire) >= total(thread))
                 && slots().all(|(_, slot)| slot.has_crashed.load(Acquire) == 0)
-                && slots().any(|(_, slot)| {
-                    processes::thread_state(slot.pid.load(Acquire), slot.tid.load(Acquire)).is_some()
-                })
+                && slots()
+                    .any(|(_, slot)| processes::thread_state(slot.pid.load(Acquire), slot.tid.load(Acquire)).is_some())
         };
         let mut overdue = self.replayer.cast.processes(recording).filter(is_overdue);
         overdue.find_map(|process| Some((process, recorded_crash(recording, process)?)))

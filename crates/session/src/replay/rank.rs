@@ -162,5 +162,5 @@ fn keep_derived(shared: &Shared, folder: &Path, manifest: Manifest, outcome: Out
     for pid in processes_of(shared) {
         processes::signal(pid, Signal::STOP);
     }
-    record::finish(shared, folder, manifest, outcome, &[]).map(drop)
+    record::finish(shared, folder, manifest, outcome, &record::Cut::default()).map(drop)
 }

@@ -35,7 +35,10 @@ impl Scene<'_> {
         let recorded = match fatal.filter(FatalSignal::is_crash) {
             Some(crash) => {
                 let how = self.describe_crash(thread, crash.signal, crash.instruction);
-                format!("thread {} crashed with {how} after its last operation", self.recording.name(crash.thread))
+                format!(
+                    "thread {} reached the end of its records and crashed with {how}",
+                    self.recording.name(crash.thread)
+                )
             }
             None => "it ran further".to_owned(),
         };

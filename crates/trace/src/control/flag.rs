@@ -46,5 +46,3 @@ pub const MPI: u32 = 1 << 26;
 /// Besides [`MPI`] and [`ENVIRONMENT`]: the self-contained trace is derived from an order trace. While it is recorded,
 /// the plan of the order trace guides the program.
 pub const GUIDED: u32 = 1 << 27;
-/// The recording stopped before its first process ended, so a replay does not reach recorded crashes.
-pub const ENDS_EARLY: u32 = 1 << 28;

@@ -7,6 +7,7 @@ use relive_order::hash::CHECK_INTERVAL;
 use relive_order::kind::Family;
 use relive_trace::derived::DERIVED_MAGIC;
 use relive_trace::job::Job;
+use relive_trace::layout::fatal::FatalSignal;
 use relive_trace::layout::{self, ChunkHeader, FileHeader, end, stop};
 use relive_trace::manifest::Rank;
 use relive_trace::mpi::entry::{BYTES_MAX, SERIES};
@@ -48,6 +49,7 @@ fn check_structure(title: &str, fields: Vec<(&str, usize)>, size: usize) {
 fn the_headers_are_as_published() {
     let file = fields!(FileHeader: magic, version, process, pid, main_thread, end, stop_reason, exit_code, exit_thread, stop_clock);
     check_structure("File header", file, size_of::<FileHeader>());
+    check_structure("Fatal signal", fields!(FatalSignal: signal, thread, instruction), size_of::<FatalSignal>());
     let chunk = fields!(ChunkHeader: magic, size, thread, sequence, used, hash, events, clock, run_kind, flags, run_result,
         run_count, parent, child_number, start_clock);
     check_structure("Chunk header", chunk, size_of::<ChunkHeader>());

@@ -72,7 +72,7 @@ unsafe extern "C" fn before_closing(frame: *mut Frame) -> usize {
     extern "C" fn nothing() {}
     IS_CLOSED.store(true, Relaxed);
     leave();
-    process::ended();
+    process::exit_handlers_ran();
     // SAFETY: the trampoline's frame.
     unsafe { (*frame).scratch[CHOSEN] = 0 };
     nothing as *const () as usize

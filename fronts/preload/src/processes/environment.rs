@@ -151,6 +151,11 @@ impl Environment {
         Some(built)
     }
 
+    /// The address and length of its memory.
+    pub(crate) fn mapping(&self) -> [usize; 2] {
+        [self.base, self.len]
+    }
+
     pub(crate) fn strings(&self) -> Strings {
         self.base as Strings
     }

@@ -22,7 +22,7 @@ pub(crate) unsafe fn check(path: *const c_char) {
     let path = unsafe { CStr::from_ptr(path) };
     if let Some(why) = unrecordable(path) {
         let name = path.to_str().unwrap_or("(name is not UTF-8)");
-        report::line(format_args!("{name} is not recorded: {why}"));
+        report::unrecorded(format_args!("{name} is not recorded: {why}"));
     }
 }
 

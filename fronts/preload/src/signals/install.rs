@@ -7,7 +7,7 @@ use super::{HANDLES, SA_RESETHAND, SIGNALS, WANTED, on_signal};
 use crate::real::{self, set_errno};
 use core::ffi::c_int;
 use core::sync::atomic::Ordering;
-use relive_rt::{Mode, environment, fatal, mode, mpi, opaque, replay};
+use relive_rt::{Mode, environment, fatal, mode, mpi, opaque, replay, vfork};
 use relive_sys::front;
 
 /// glibc's `struct sigaction`.
@@ -68,6 +68,8 @@ fn act(number: c_int, new: Option<&Action>, old: Option<&mut Action>) -> c_int {
     let index = number as usize;
     let program = WANTED.get(index).map(|w| (w.handler.load(Ordering::Acquire), w.flags.load(Ordering::Acquire)));
     let result = match new {
+        // The table of handlers belongs to the parent.
+        _ if vfork::is_child() => forward(new, &mut before),
         Some(action) if index < SIGNALS && action.handler > SIG_IGN && (opaque::is_on() || mode() != Mode::Off) => {
             let wanted = &WANTED[index];
             // The program may put back a handler of the MPI library that it has replaced.

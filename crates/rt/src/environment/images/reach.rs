@@ -6,6 +6,7 @@
 use crate::handed;
 use core::ffi::CStr;
 use relive_sys::dispatch::program_call;
+use relive_sys::spare_fds;
 use relive_sys::syscall::number::{ACCESS, EXECVE, EXECVEAT, GETRESGID, GETRESUID};
 use relive_sys::syscall::{self, syscall6};
 use relive_trace::handed::Wanted;
@@ -39,6 +40,8 @@ pub enum Obstacle {
     Static,
     /// In its name spaces neither `/proc` nor a socket leads to the launcher.
     Sandbox,
+    /// The process that starts it has no data file, so a replay could not reach it.
+    ParentLost,
 }
 
 impl core::fmt::Display for Obstacle {
@@ -47,6 +50,7 @@ impl core::fmt::Display for Obstacle {
             Self::Secure => f.write_str("real and effective user or group differ, so preloading is switched off"),
             Self::Static => f.write_str("it is statically linked; what it starts needs a `relive record` of its own"),
             Self::Sandbox => f.write_str("the recorder is gone, or outside its sandbox; start `relive record` inside"),
+            Self::ParentLost => f.write_str("the process that starts it is not recorded"),
             Self::Go => f.write_str("it is a Go program, whose stacks have no room for what records its calls"),
             Self::OutOfReach(user) => write!(f, "user {user} can't open the recorder's files"),
         }
@@ -56,8 +60,8 @@ impl core::fmt::Display for Obstacle {
 /// Looks for the starter before it is needed: what can't be recorded must not be begun as if it were.
 pub(super) fn starter<'a>(named: &'a CStr, control: Option<&CStr>) -> Result<Starter<'a>, Obstacle> {
     let user = one_user()?;
-    let reaches =
-        |path: &CStr| u32::try_from(handed::open_control(path.to_bytes_with_nul())).map(syscall::close).is_ok();
+    let open = |path: &CStr| u32::try_from(handed::open_control(path.to_bytes_with_nul())).map(syscall::close).is_ok();
+    let reaches = |path: &CStr| open(path) || spare_fds::run(|| open(path)) == Some(true);
     if may(X_OK, named) != EACCES && !control.is_none_or(reaches) {
         return Err(Obstacle::Sandbox);
     }
@@ -73,6 +77,9 @@ pub(super) fn starter<'a>(named: &'a CStr, control: Option<&CStr>) -> Result<Sta
 /// # Errors
 /// Why not.
 pub fn library(named: &CStr) -> Result<(), Obstacle> {
+    if crate::chunk::is_lost() {
+        return Err(Obstacle::ParentLost);
+    }
     let user = one_user()?;
     if may(R_OK, named) == 0 { Ok(()) } else { Err(Obstacle::OutOfReach(user)) }
 }

@@ -52,6 +52,12 @@ pub(super) fn wrote(thread: &mut Thread) {
     }
 }
 
+/// The number that the thread's next write will keep, if it follows the write of another thread.
+pub(super) fn next_number(thread: &Thread) -> Option<u64> {
+    let last = runtime::session().shown_by.load(Ordering::Acquire);
+    (last >> SHOWN_BITS != u64::from(thread.index) + 1).then_some(last & ((1 << SHOWN_BITS) - 1))
+}
+
 /// Waits until all that was written before the calling thread's present write is shown. Its number.
 pub(super) fn enter() -> u64 {
     if replayed::is_next(usize::from(SHOWN)) {

@@ -43,6 +43,7 @@ pub(in crate::environment) fn begin(thread: &mut Thread, number: usize, argument
     let shown = descriptors::shown_by(arguments[0]).filter(|_| writer::is_recorded(thread))?;
     let lock = take(arguments[0] as u32, shown, thread.tid);
     writes::begin(thread);
+    super::anticipated::record(thread, number, arguments, shown);
     Some(Writing { lock })
 }
 

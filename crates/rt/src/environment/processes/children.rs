@@ -16,8 +16,8 @@ use core::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use relive_sys::dispatch::SIGSYS;
 use relive_sys::syscall::number::{KILL, WAIT4, WAITID};
 use relive_sys::syscall::{self, syscall6};
-use relive_trace::control::{cause, flag, turn};
-use relive_trace::layout::fatal::is_crash_signal;
+use relive_trace::control::{cause, turn};
+use relive_trace::layout::fatal::{FatalSignal, is_crash_signal};
 use relive_trace::layout::{self, NONE};
 
 const WNOHANG: usize = 1;
@@ -74,8 +74,8 @@ fn forget(recorded: u32) {
 enum Change {
     /// It ended by itself.
     Exited,
-    /// This signal ended it; 0 if the parent did not ask which.
-    Killed(u32),
+    /// A signal ended it.
+    Killed,
     /// It stopped, or went on. No process stops in a replay.
     Other,
 }
@@ -86,10 +86,9 @@ enum Change {
 /// # Safety
 /// The outputs of the call must be in place.
 pub(in super::super) unsafe fn waited(number: usize, arguments: &[usize; 6], result: isize) {
-    /// `si_code`, `si_pid` and `si_status`.
+    /// `si_code` and `si_pid`.
     const CODE: usize = 8;
     const PID: usize = 12;
-    const STATUS: usize = 24;
     // SAFETY: what the kernel wrote in the recording, and the replay put there.
     let word = |address: usize| unsafe { (address as *const u32).read_unaligned() };
     match number {
@@ -98,7 +97,7 @@ pub(in super::super) unsafe fn waited(number: usize, arguments: &[usize; 6], res
             let change = match arguments[1] {
                 // Who does not ask for the status waits for the end.
                 0 if ended_by_itself(recorded) => Change::Exited,
-                0 => Change::Killed(0),
+                0 => Change::Killed,
                 address => told(word(address)),
             };
             take(recorded, change, 0);
@@ -107,7 +106,7 @@ pub(in super::super) unsafe fn waited(number: usize, arguments: &[usize; 6], res
             let change = match word(arguments[2] + CODE) {
                 CLD_STOPPED | CLD_CONTINUED => Change::Other,
                 CLD_EXITED => Change::Exited,
-                _ => Change::Killed(word(arguments[2] + STATUS)),
+                _ => Change::Killed,
             };
             take(word(arguments[2] + PID), change, arguments[3] & WNOWAIT);
         }
@@ -120,7 +119,7 @@ fn told(status: u32) -> Change {
     match (status, status & 0x7F) {
         (0xFFFF, _) | (_, 0x7F) => Change::Other,
         (_, 0) => Change::Exited,
-        (_, signal) => Change::Killed(signal),
+        _ => Change::Killed,
     }
 }
 
@@ -133,8 +132,8 @@ fn take(recorded: u32, change: Change, keeps: usize) {
         return;
     }
     replay::set_blocked(true, 0);
-    let expected = if let Change::Killed(signal) = change { expected_crash(recorded, signal) } else { None };
-    if change != Change::Exited && expected.is_none() {
+    let expected = if change == Change::Killed { expected_crash(recorded) } else { None };
+    if change == Change::Killed && expected.is_none() {
         let never = AtomicU32::new(0);
         while !wait(present, WEXITED | WNOHANG | WNOWAIT) && !has_run_all(recorded) {
             syscall::futex_wait(&never, 0, Some(PAUSE_MS));
@@ -160,18 +159,11 @@ fn take(recorded: u32, change: Change, keeps: usize) {
     }
 }
 
-/// The signal with which a child that `signal` killed must crash by itself; `None` if its parent has to end it.
-fn expected_crash(recorded: u32, signal: u32) -> Option<u32> {
-    let plan = runtime::plan();
-    let image = plan.process(last_image(recorded)?);
-    // The race detector needs only the recorded events, and a recording that ends early does not reach the crash.
-    if races::is_on() || runtime::has_flag(flag::ENDS_EARLY) {
-        return None;
-    }
-    match image.fatal_signal() {
-        Some(fatal) => fatal.is_crash().then_some(fatal.signal),
-        None => (image.end == layout::end::LIVE && is_crash_signal(signal)).then_some(signal),
-    }
+/// The signal with which a child must crash by itself; `None` if its parent has to end it.
+fn expected_crash(recorded: u32) -> Option<u32> {
+    // The race detector needs only the recorded events.
+    let image = runtime::plan().process(last_image(recorded).filter(|_| !races::is_on())?);
+    image.fatal_signal().filter(FatalSignal::is_crash).map(|crash| crash.signal).or(image.unlocated_crash())
 }
 
 /// The signal, if a child crashed, as `waitid` tells it. Nobody sends it one of those in a replay.

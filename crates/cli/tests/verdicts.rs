@@ -1,0 +1,36 @@
+//! relive reports success only for a replay that repeats its recording: crashes, children and last writes.
+
+#[path = "verdicts/children.rs"]
+mod children;
+#[path = "verdicts/crashes.rs"]
+mod crashes;
+#[path = "launching/desk.rs"]
+mod desk;
+#[path = "verdicts/last_writes.rs"]
+mod last_writes;
+#[path = "verdicts/released.rs"]
+mod released;
+
+use desk::Desk;
+
+/// The source of `guests/verdicts/NAME.c`.
+fn source(name: &str) -> String {
+    std::fs::read_to_string(format!("{}/../../guests/verdicts/{name}.c", env!("CARGO_MANIFEST_DIR"))).unwrap()
+}
+
+/// A desk with that program built.
+fn desk_with(name: &str) -> Desk {
+    let desk = Desk::new();
+    desk.build(name, &source(name));
+    desk
+}
+
+/// Runs relive with arguments that are separated by blanks.
+fn relive(desk: &Desk, arguments: &str) -> desk::Run {
+    desk.relive(arguments.split_whitespace())
+}
+
+/// Sends a signal to a process.
+fn kill(signal: &str, pid: &str) {
+    assert!(std::process::Command::new("kill").args(["-s", signal, pid.trim()]).status().unwrap().success());
+}

@@ -1,0 +1,31 @@
+//! A trace that the release 714b8da recorded still replays, and its crash must recur although it names no instruction.
+
+use crate::desk::Desk;
+use crate::relive;
+use relive_trace::manifest::{Manifest, Text};
+use std::fs;
+
+const GOLDEN: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../trace/tests/golden/order14");
+
+#[test]
+fn a_trace_of_format_14_replays_to_its_crash_or_diverges() {
+    let desk = Desk::new();
+    let read = |extension| fs::read_to_string(format!("{GOLDEN}.{extension}")).unwrap();
+    let program = desk.build("order14", &read("c"));
+    assert_eq!(desk.shell(&format!("cp -r '{GOLDEN}' trace")).status, Some(0));
+    // The data files stay as they are. The program and its libraries are this machine's.
+    let mut manifest = Manifest::read(&desk.path("trace")).unwrap();
+    assert_eq!(manifest.format, 14);
+    (manifest.program.path, manifest.folder) = (Text::from(program), Text::from(desk.path("")));
+    manifest.libraries.clear();
+    manifest.write(&desk.path("trace")).unwrap();
+
+    let replayed = relive(&desk, "replay trace --allow-rebuilt");
+    assert_eq!((replayed.status, replayed.stdout), (Some(139), read("stdout")), "{}", replayed.stderr);
+    assert_eq!(replayed.stderr, "relive: killed by SIGSEGV, as recorded");
+
+    fs::write(desk.path("no-crash"), "").unwrap();
+    let replayed = relive(&desk, "replay trace --allow-rebuilt");
+    assert_eq!(replayed.status, Some(125));
+    assert!(replayed.stderr.contains("process 0 crashed with SIGSEGV in the recording, but not in this replay"));
+}
