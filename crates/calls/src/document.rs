@@ -3,7 +3,9 @@
 //! Apart from the tables so that these stay data; a test keeps
 //! `docs/system-calls.md` equal to it.
 
+use crate::refusals::is_refused_by_kernels;
 use crate::requests::TIOCLINUX;
+use crate::requests::ethtool::SIOCETHTOOL;
 use crate::{
     Bytes, Call, Effect, FIRST_NUMBERS, LATER_NUMBERS, Output, Request, Resolved, Treatment, When, execute_outputs,
     find,
@@ -19,10 +21,24 @@ This page is made from the closed tables in `crates/calls/src`; to make it again
 RELIVE_WRITE_DOCS=1 cargo test -p relive-calls
 ```
 
-Each system call of x86-64 Linux has one treatment; a test compares names and numbers with the system's header. A call \
-with a number that is not here (`uretprobe` and `uprobe`, which only the kernel's own trampolines call, and what newer \
-kernels have) can't be recorded, and neither can a request that is missing from its list: what the kernel would write \
-for it is not guessed.
+Each system call of x86-64 Linux has one treatment; a test compares names and numbers with the system's header.
+
+A call or request that is not listed here is made, and then:
+
+| case | what is recorded |
+|---|---|
+| it fails | the error |
+| an ioctl whose number encodes a size (`_IOR`, `_IOW`, `_IOWR`) | the result, and that many bytes if the kernel wrote them |
+| an ioctl whose argument is not an address | the result |
+| any other success | nothing: the recording ends with a message |
+
+The recording also ends if the kernel may have written more than the encoded size: the bytes after the structure have \
+changed, or a structure that the kernel reads holds an address.
+
+A recording prints one line for each call that it refuses, once in each process. There is no line where the kernel gives \
+the same error (marked *silent*), for `clone3` with `CLONE_VM` (libc falls back to `clone`), or for `copy_file_range` to relive's own \
+standard output or error. That call fails with EINVAL there, like `sendfile` and `splice`, so that the program writes \
+the bytes itself.
 
 Arguments are counted from zero. Where nothing else is said, memory is written if the call did not fail and the pointer \
 is not null.
@@ -93,7 +109,7 @@ fn call_row(f: &mut Formatter<'_>, number: usize, call: &Call) -> fmt::Result {
         Treatment::Refuse(errno) => treated(f, Resolved::Refuse(errno))?,
         Treatment::ByRequest(request) => write!(f, "by request in argument {}", request.argument())?,
     }
-    f.write_str(" |")?;
+    f.write_str(if is_refused_by_kernels(call.name) { ", silent |" } else { " |" })?;
     match call.treatment {
         Treatment::Emulate(outputs) => places(f, outputs)?,
         Treatment::Execute(_) => places(f, execute_outputs(number))?,
@@ -107,22 +123,25 @@ fn list(f: &mut Formatter<'_>, request: Request) -> fmt::Result {
     f.write_str("| number | request | treatment | memory written |\n|---:|---|---|---|\n")?;
     for row in request.lists().iter().copied().flatten() {
         write!(f, "| {:#x} | `{}`", row.number, row.name)?;
-        request_cells(f, row.resolved)?;
+        request_cells(f, row.name, row.resolved)?;
     }
     if let Some(rest) = request.rest() {
         f.write_str("| | every other")?;
-        request_cells(f, rest)?;
+        request_cells(f, "", rest)?;
     }
     if request == Request::Ioctl {
         writeln!(f, "| {TIOCLINUX:#x} | `TIOCLINUX` | emulate | argument 2: 1 byte if it holds 6 or 7 |")?;
+        write!(f, "| {SIOCETHTOOL:#x} | `SIOCETHTOOL`, its common commands | emulate | argument 2: ")?;
+        shape(f, Bytes::Ethtool)?;
+        f.write_str(" |\n")?;
     }
     Ok(())
 }
 
-fn request_cells(f: &mut Formatter<'_>, resolved: Resolved) -> fmt::Result {
+fn request_cells(f: &mut Formatter<'_>, name: &str, resolved: Resolved) -> fmt::Result {
     f.write_str(" | ")?;
     treated(f, resolved)?;
-    f.write_str(" |")?;
+    f.write_str(if is_refused_by_kernels(name) { ", silent |" } else { " |" })?;
     if let Resolved::Emulate(outputs) = resolved {
         places(f, outputs)?;
     }
@@ -195,11 +214,13 @@ fn shape(f: &mut Formatter<'_>, bytes: Bytes) -> fmt::Result {
         Bytes::Attribute => f.write_str("result bytes where it points to, if they fit"),
         Bytes::Interfaces => f.write_str("the length, and so many bytes where it points to"),
         Bytes::Extents => f.write_str("32 bytes and 56 for each extent"),
+        Bytes::Ethtool => f.write_str("40 bytes, and the command's answer where they point to"),
     }
 }
 
 /// Displays as the name of an error, for those in the tables.
-struct Errno(u16);
+#[derive(Clone, Copy, Debug)]
+pub struct Errno(pub u16);
 
 impl Display for Errno {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {

@@ -13,13 +13,17 @@
 extern crate std;
 
 mod document;
+mod encoded;
 mod output;
+mod refusals;
 mod requests;
 mod table;
 mod written;
 
-pub use document::Document;
+pub use document::{Document, Errno};
+pub use encoded::Encoded;
 pub use output::{Bytes, Output, When};
+pub use refusals::Denied;
 pub use requests::{Request, resolve};
 pub use table::{FIRST_NUMBERS, LATER_NUMBERS, execute_outputs, find};
 pub use written::{Before, Memory, before, is_single, single, written};
@@ -114,7 +118,7 @@ pub struct Call {
     pub treatment: Treatment,
 }
 
-/// A call that can't be recorded: what it does to memory is not known, or not its doing alone.
+/// A call without a row: the table does not know what it does to memory if it succeeds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Unknown {
     /// The call; empty if the number has no row.

@@ -160,6 +160,8 @@ pub enum Bytes {
     Interfaces,
     /// A `fiemap` and the extents behind it.
     Extents,
+    /// An `ifreq` and the answer to the ethtool command that it points to.
+    Ethtool,
 }
 
 impl Bytes {

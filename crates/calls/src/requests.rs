@@ -2,10 +2,11 @@
 //!
 //! Apart from the table of calls because a request has a number of its own, and
 //! because here the table is never complete: a request that stands in no list
-//! is unknown, and what the kernel would write for it is not guessed (the size
-//! in the number of an ioctl is often not the size of what is written).
+//! is unknown. A row takes precedence over the size in the number of an ioctl
+//! ([`crate::Encoded`]), which is often not the size of what is written.
 
 mod devices;
+pub(crate) mod ethtool;
 mod fcntl;
 mod ioctl;
 mod ipc;
@@ -123,27 +124,28 @@ impl Request {
         }
     }
 
-    /// The row of these arguments.
+    /// The treatment of these arguments.
     fn resolve(self, arguments: &[usize; 6], memory: &impl Memory) -> Option<Resolved> {
-        let request = arguments[usize::from(self.argument())] as u32;
-        match self {
-            Request::Ioctl if request == TIOCLINUX => devices::console(arguments[2], memory),
-            // What stands below the 8 bits of the type of quota.
-            Request::Quotactl | Request::QuotactlFd => self.row(request >> 8),
-            // A question, or the limit of another process, of which a replay has none.
-            Request::Prlimit if arguments[2] == 0 || arguments[0] as u32 != 0 => self.rest(),
-            // The numbers of options count from zero at each level.
-            Request::Getsockopt => match options::socket_option(arguments[1] as u32, request) {
-                Some(number) => self.row(number),
-                None => self.rest(),
-            },
-            _ => self.row(request),
+        match (self, arguments[usize::from(self.argument())] as u32) {
+            (Request::Ioctl, TIOCLINUX) => devices::console(arguments[2], memory),
+            (Request::Ioctl, ethtool::SIOCETHTOOL) => ethtool::resolve(arguments[2], memory),
+            _ => self.find(arguments).map(|row| row.resolved).or(self.rest()),
         }
     }
 
-    fn row(self, number: u32) -> Option<Resolved> {
-        let mut rows = self.lists().iter().copied().flatten();
-        rows.find(|row| row.number == number).map(|row| row.resolved).or(self.rest())
+    /// The row of these arguments.
+    pub(crate) fn find(self, arguments: &[usize; 6]) -> Option<&'static Row> {
+        let request = arguments[usize::from(self.argument())] as u32;
+        let number = match self {
+            // What stands below the 8 bits of the type of quota.
+            Request::Quotactl | Request::QuotactlFd => request >> 8,
+            // A question, or the limit of another process, of which a replay has none.
+            Request::Prlimit if arguments[2] == 0 || arguments[0] as u32 != 0 => return None,
+            // The numbers of options count from zero at each level.
+            Request::Getsockopt => options::socket_option(arguments[1] as u32, request)?,
+            _ => request,
+        };
+        self.lists().iter().copied().flatten().find(|row| row.number == number)
     }
 }
 
@@ -151,7 +153,7 @@ impl Request {
 ///
 /// # Errors
 ///
-/// No row for the number, or the kernel's writing for the request is not known: such a call can't be recorded.
+/// No row for the number, or the kernel's writing for the request is not known.
 pub fn resolve(number: usize, arguments: &[usize; 6], memory: &impl Memory) -> Result<Resolved, Unknown> {
     let Some(call) = find(number) else {
         return Err(Unknown { call: "", request: number as u64 });

@@ -29,6 +29,7 @@
 //! remaining time of a [`Bytes::Timeout`], as when it is a constant: [`before`]
 //! finds that out.
 
+use crate::requests::ethtool::{self, Tail};
 use crate::{Bytes, Output};
 
 /// Reads the program's memory.
@@ -100,6 +101,7 @@ pub fn before(outputs: &[Output], arguments: &[usize; 6], memory: &impl Memory) 
             Bytes::Messages { count } if pointer != 0 => {
                 names(&mut words, pointer, argument(arguments, count) as u32 as usize, memory);
             }
+            Bytes::Ethtool => words[index] = ethtool::head(pointer, memory).unwrap_or(0),
             Bytes::Timeout if pointer != 0 => {
                 let seconds = memory.try_u64(pointer);
                 let fraction = memory.try_u64(pointer.wrapping_add(8));
@@ -239,6 +241,7 @@ impl<M: Memory> Returned<'_, M> {
                 self.piece(self.memory.u64(pointer.wrapping_add(8)) as usize, length);
             }
             Bytes::Extents => self.extents(pointer),
+            Bytes::Ethtool => self.ethtool(pointer, self.word(index)),
             _ => {}
         }
     }
@@ -331,6 +334,24 @@ impl<M: Memory> Returned<'_, M> {
             let length = self.memory.u32(pointer).min(LONGEST);
             self.piece(pointer.wrapping_add(8), length as usize);
         }
+    }
+
+    /// `head` is [`ethtool::head`] from before the call.
+    fn ethtool(&mut self, request: usize, head: u64) {
+        const IFREQ: usize = 40;
+        let Some((fixed, tail)) = ethtool::answer(head as u32) else { return };
+        self.piece(request, IFREQ);
+        let data = self.memory.u64(request.wrapping_add(ethtool::DATA)) as usize;
+        self.piece(data, fixed);
+        let word = |at: usize| self.memory.u32(data.wrapping_add(at));
+        let rest = match tail {
+            Tail::None => 0,
+            Tail::Counted { at, each } => word(at) as usize * each,
+            Tail::SetSizes => (word(8).count_ones() + word(12).count_ones()) as usize * 4,
+            Tail::Features => word(4).min((head >> 32) as u32) as usize * 16,
+            Tail::LinkModes => usize::try_from((word(12) >> 24) as i8).unwrap_or(0) * 3 * 4,
+        };
+        self.piece(data.wrapping_add(fixed), rest);
     }
 
     /// The head is written also when the flags were not understood: it says which ones.

@@ -207,15 +207,18 @@ const REFUSED: &str = r#"
 #include <stdio.h>
 #include <string.h>
 #include <sys/ioctl.h>
+#include <sys/syscall.h>
 #include <unistd.h>
 int main(int argc, char **argv) {
     unsigned result = 20;
+    // FS_IOC_RESVSP, with an address in its padding: the kernel might write there.
+    long reservation[6] = {0, 0, 4096, 0, (long)argv};
     puts("before");
     fflush(stdout);
     if (argc > 1 && !strcmp(argv[1], "gate"))
         __asm__ volatile("int $0x80" : "+a"(result) : : "memory");
     else
-        ioctl(0, 0xC0FFEE77, 0);
+        ioctl(syscall(SYS_memfd_create, "file", 0), 0x40305828, reservation);
     // Nothing behind the call may be taken for it.
     close(77);
     puts("behind");
@@ -228,7 +231,7 @@ fn a_call_that_cannot_be_recorded_ends_the_recording_and_its_replays() {
     let desk = Desk::new();
     desk.build("refused", REFUSED);
     for (how, said) in
-        [("gate", "call 20 of 32 bits (int 0x80)"), ("ioctl", "system call 16 (ioctl, request 0xc0ffee77)")]
+        [("gate", "call 20 of 32 bits (int 0x80)"), ("ioctl", "system call 16 (ioctl, request 0x40305828)")]
     {
         let recorded = desk.relive(["record", "-q", "./refused", how]);
         assert_eq!((recorded.status, recorded.stdout.as_str()), (Some(3), "before\nbehind\n"));

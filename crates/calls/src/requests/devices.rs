@@ -12,6 +12,8 @@ use crate::{Memory, Resolved};
 pub(super) const DEVICES: &[Row] = &[
     // Block devices. Some name a size_t in their numbers and write an int.
     writes("HDIO_GETGEO", 0x0301, &[out(2, Fixed(16))]),
+    writes("HDIO_GET_IDENTITY", 0x030d, &[out(2, Fixed(512))]),
+    writes("SG_GET_VERSION_NUM", 0x2282, &[out(2, Fixed(4))]),
     plain("BLKROSET", 0x125d),
     writes("BLKROGET", 0x125e, &[out(2, Fixed(4))]),
     plain("BLKRRPART", 0x125f),
@@ -23,6 +25,7 @@ pub(super) const DEVICES: &[Row] = &[
     writes("BLKFRAGET", 0x1265, &[out(2, Fixed(8))]),
     writes("BLKSECTGET", 0x1267, &[out(2, Fixed(2))]),
     writes("BLKSSZGET", 0x1268, &[out(2, Fixed(4))]),
+    plain("BLKPG", 0x1269),
     writes("BLKBSZGET", 0x8008_1270, &[out(2, Fixed(4))]),
     plain("BLKBSZSET", 0x4008_1271),
     writes("BLKGETSIZE64", 0x8008_1272, &[out(2, Fixed(8))]),
@@ -40,6 +43,8 @@ pub(super) const DEVICES: &[Row] = &[
     // Loop devices.
     plain("LOOP_SET_FD", 0x4c00),
     plain("LOOP_CLR_FD", 0x4c01),
+    plain("LOOP_SET_STATUS", 0x4c02),
+    writes("LOOP_GET_STATUS", 0x4c03, &[out(2, Fixed(168))]),
     plain("LOOP_SET_STATUS64", 0x4c04),
     writes("LOOP_GET_STATUS64", 0x4c05, &[out(2, Fixed(232))]),
     plain("LOOP_CHANGE_FD", 0x4c06),
@@ -52,11 +57,15 @@ pub(super) const DEVICES: &[Row] = &[
     plain("LOOP_CTL_GET_FREE", 0x4c82),
 
     // The console.
+    writes("FBIOGET_VSCREENINFO", 0x4600, &[out(2, Fixed(160))]),
+    writes("FBIOGET_FSCREENINFO", 0x4602, &[out(2, Fixed(80))]),
+    writes("KDGETLED", 0x4b31, &[out(2, Fixed(1))]),
     writes("KDGKBTYPE", 0x4b33, &[out(2, Fixed(1))]),
     plain("KDSETMODE", 0x4b3a),
     writes("KDGETMODE", 0x4b3b, &[out(2, Fixed(4))]),
     writes("KDGKBMODE", 0x4b44, &[out(2, Fixed(4))]),
     plain("KDSKBMODE", 0x4b45),
+    writes("KDGKBLED", 0x4b64, &[out(2, Fixed(1))]),
     writes("VT_OPENQRY", 0x5600, &[out(2, Fixed(4))]),
     writes("VT_GETMODE", 0x5601, &[out(2, Fixed(8))]),
     plain("VT_SETMODE", 0x5602),

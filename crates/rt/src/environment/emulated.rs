@@ -5,14 +5,14 @@
 use super::memory::changes;
 use super::program::Program;
 use super::shared::changed::Change;
-use super::{generated, itself, lapses, output, signals, told};
+use super::{generated, itself, lapses, output, signals, told, withheld};
 use crate::replay::{self, calls as replayed};
 use crate::runtime::{self, Mode};
 use crate::thread::Thread;
 use crate::{held, races, writer};
 use relive_calls::{Before, Output};
 use relive_sys::dispatch;
-use relive_sys::syscall::number::GETTID;
+use relive_sys::syscall::number::{DUP2, DUP3, GETTID};
 
 /// Makes a call, and keeps what it takes in.
 ///
@@ -37,6 +37,9 @@ unsafe fn take_in(
         let writing = output::begin(thread, number, arguments);
         let answered =
             itself::read_link(number, arguments).or_else(|| held::passed_by(number, &given, dispatch::program_call));
+        if answered.is_some() && matches!(number, DUP2 | DUP3) {
+            withheld::report_reserved_descriptor(number);
+        }
         let result =
             answered.unwrap_or_else(|| itself::answer(number, arguments, dispatch::program_call(number, &given)));
         generated::hide(number, arguments, result);

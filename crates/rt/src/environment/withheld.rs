@@ -2,15 +2,18 @@
 //!
 //! Their answers follow from their arguments, so nothing of them is recorded. Apart from the
 //! other ways of a call because here the recorded program differs from a plain run, which its
-//! user must hear of where the program has nothing to fall back to.
+//! user must hear of.
 
-use crate::report;
+use super::Program;
 use crate::runtime::{self, Mode};
-use core::sync::atomic::{AtomicBool, Ordering};
-use relive_sys::syscall::number::PRCTL;
+use crate::thread::Thread;
+use crate::{report, writer};
+use core::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use relive_calls::{Denied, Errno, Memory};
+use relive_sys::syscall::number::{CLONE3, COPY_FILE_RANGE, PRCTL};
 use relive_trace::layout::FILTERS_SINCE;
 
-const EPERM: u16 = 1;
+const CLONE_VM: u64 = 0x100;
 const EFAULT: isize = -14;
 const EINVAL: isize = -22;
 
@@ -19,17 +22,58 @@ fn is_news(said: &AtomicBool) -> bool {
     runtime::mode() == Mode::Record && !said.swap(true, Ordering::Relaxed)
 }
 
-/// The result of a call that is refused. What is missing (`ENOSYS`) programs do without; what is forbidden makes them fail.
+/// Whether this recorded process has not reported the call with this name yet.
+fn is_first_refusal(name: &'static str) -> bool {
+    /// The addresses of the names; the table has fewer refusals than this.
+    static REPORTED: [AtomicUsize; 96] = [const { AtomicUsize::new(0) }; 96];
+    let key = name.as_ptr().addr();
+    let claim = |slot: &AtomicUsize| match slot.compare_exchange(0, key, Ordering::Relaxed, Ordering::Relaxed) {
+        Ok(_) => Some(true),
+        Err(found) => (found == key).then_some(false),
+    };
+    runtime::mode() == Mode::Record && REPORTED.iter().find_map(claim).unwrap_or(true)
+}
+
+/// The result of a call that the table refuses. The user gets one line unless the refusal makes no difference.
 #[cold]
-pub(super) fn refuse(number: usize, errno: u16) -> isize {
-    static SAID: AtomicBool = AtomicBool::new(false);
-    if errno == EPERM && is_news(&SAID) {
-        let (id, name) = (runtime::pid(), relive_calls::find(number).map_or("", |call| call.name));
+pub(super) fn refuse(number: usize, arguments: &[usize; 6], errno: u16) -> isize {
+    // libc tries `clone3` with `CLONE_VM` in `pthread_create` and `posix_spawn`, and falls back to `clone`.
+    let is_harmless = number == CLONE3 && Program.try_u64(arguments[0]).is_some_and(|flags| flags & CLONE_VM != 0);
+    if !is_harmless
+        && let Some(denied) = Denied::of(number, arguments, &Program)
+        && is_first_refusal(denied.name())
+    {
+        let (id, errno) = (runtime::pid(), Errno(errno));
         report::line(format_args!(
-            "process {id}: its call of {name} can't be recorded and fails with EPERM; with --order-only it is made"
+            "process {id}: its call of {denied} can't be recorded and fails with {errno}; with --order-only it is made"
         ));
     }
     -(errno as isize)
+}
+
+/// The result of a call that would move data to the session's output without passing the program's memory.
+#[cold]
+pub(super) fn refuse_transfer(thread: &Thread, number: usize) -> isize {
+    // The kernel fails `copy_file_range` for pipes, terminals and many file systems, so its callers have a fallback.
+    if number != COPY_FILE_RANGE && writer::is_recorded(thread) {
+        report_once(number, "to standard output or error", "EINVAL");
+    }
+    EINVAL
+}
+
+/// Reports that `dup2` or `dup3` was kept from replacing a descriptor of the trace.
+#[cold]
+pub(super) fn report_reserved_descriptor(number: usize) {
+    report_once(number, "onto a descriptor that holds the trace", "EBADF");
+}
+
+fn report_once(number: usize, case: &str, errno: &str) {
+    if let Some(name) = relive_calls::find(number).map(|call| call.name).filter(|name| is_first_refusal(name)) {
+        let id = runtime::pid();
+        report::line(format_args!(
+            "process {id}: its call of {name} {case} can't be recorded and fails with {errno}; with --order-only it is made"
+        ));
+    }
 }
 
 /// The result of `seccomp` or `PR_SET_SECCOMP`, as of a kernel whose filters let everything pass and have no listener.
