@@ -5,7 +5,9 @@
 //! because numbers beyond 2^53 do not survive every reader.
 
 use crate::names::Frame;
-use crate::raw::{AccessKind, Certainty, NO_THREAD, RaceKind, RawSegments, RawStored, RawUnobserved, Setting};
+use crate::raw::{
+    AccessKind, BrokenOff, Certainty, NO_THREAD, RaceKind, RawSegments, RawStored, RawUnobserved, Setting,
+};
 use crate::report::{Access, Block, Counts, Lock, Object, Origin, Race, Report, Sync};
 use crate::text::digits;
 use serde::Serialize;
@@ -26,6 +28,7 @@ struct Document<'a> {
     counts: CountsJson,
     unobserved: Vec<UnobservedJson<'a>>,
     diverged: Option<DivergedJson<'a>>,
+    broken_off: Option<&'a BrokenOff>,
     complete: bool,
     segments: Option<SegmentsJson>,
     unplaced: UnplacedJson,
@@ -223,7 +226,8 @@ impl<'a> Document<'a> {
                     what: &diverged.what,
                 }
             }),
-            complete: report.complete && report.diverged.is_none(),
+            broken_off: report.broken_off.as_ref(),
+            complete: report.is_exhaustive(),
             segments: report.segments.map(SegmentsJson::new),
             unplaced: UnplacedJson { bytes: report.unplaced.bytes, certain: report.unplaced.certain },
             advice: &report.advice,

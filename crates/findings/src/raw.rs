@@ -31,6 +31,21 @@ pub struct RawReport {
     pub segments: Option<RawSegments>,
     /// Racing bytes of which no race was told.
     pub unplaced: RawUnplaced,
+    /// How much the recording covers, if it ended before the program against the user's will.
+    pub broken_off: Option<BrokenOff>,
+}
+
+/// A recording that ended before its program, other than by `--duration` or `--max-size`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, serde::Serialize)]
+pub struct BrokenOff {
+    /// The reason, as a clause.
+    pub why: String,
+    /// The synchronisation events up to there.
+    pub events: u64,
+    /// The threads up to there.
+    pub threads: u64,
+    /// The process images up to there.
+    pub processes: u64,
 }
 
 /// Bytes that race in the first replay, and whose accesses the second one did not come to.

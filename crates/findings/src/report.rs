@@ -12,7 +12,8 @@ use crate::annotations::Annotations;
 use crate::fingerprint;
 use crate::names::{Base, DEBUG_ROOT, Frame, Global, Local};
 use crate::raw::{
-    AccessKind, Certainty, RaceKind, RawDivergence, RawReport, RawSegments, RawUnobserved, RawUnplaced, Setting,
+    AccessKind, BrokenOff, Certainty, RaceKind, RawDivergence, RawReport, RawSegments, RawUnobserved, RawUnplaced,
+    Setting,
 };
 use crate::suppressions::{self, Subject, Suppressions};
 use std::collections::{BTreeMap, BTreeSet};
@@ -67,6 +68,8 @@ pub struct Report {
     pub segments: Option<RawSegments>,
     /// Racing bytes of which no race was told.
     pub unplaced: RawUnplaced,
+    /// How much the recording covers, if it broke off.
+    pub broken_off: Option<BrokenOff>,
     /// What would give better names, one line each.
     pub advice: Vec<String>,
     /// Rules that hid nothing, each with its file and line.
@@ -95,7 +98,7 @@ pub enum Verdict {
     Clean,
     /// Races.
     Races,
-    /// No race, but the replay left its recording, or died, before it had seen everything.
+    /// No race, but the replay left its recording, or died, before it had seen everything; or the recording broke off.
     Unfinished,
 }
 
@@ -359,6 +362,7 @@ impl Report {
             complete: raw.complete,
             segments: raw.segments,
             unplaced: raw.unplaced,
+            broken_off: raw.broken_off.clone(),
             advice: advice.into_iter().collect(),
             unused: unused.map(|(rule, _)| format!("{rule} ({}:{})", rule.file, rule.line)).collect(),
         }
@@ -383,13 +387,18 @@ impl Report {
         counts
     }
 
+    /// Whether the search has seen all that the user asked to be recorded.
+    pub fn is_exhaustive(&self) -> bool {
+        self.complete && self.diverged.is_none() && self.broken_off.is_none()
+    }
+
     /// What it comes to. A possible race alone is no race; a race stays one if the replay diverged after it, and before
     /// it was met again.
     pub fn verdict(&self) -> Verdict {
         let counts = self.counts();
         if counts.certain + counts.after_first > 0 || self.unplaced.certain {
             Verdict::Races
-        } else if self.diverged.is_some() || !self.complete {
+        } else if !self.is_exhaustive() {
             Verdict::Unfinished
         } else {
             Verdict::Clean

@@ -11,7 +11,7 @@ use crate::json;
 use crate::places::{describe, own};
 use crate::raw::{AccessKind, Certainty, RaceKind};
 use crate::report::{Access, Object, Race, Report};
-use crate::text::headline;
+use crate::text::{coverage, headline};
 use places::Places;
 use serde_json::{Value, json};
 use std::path::Path;
@@ -59,8 +59,9 @@ impl Report {
         if let Some(diverged) = &self.diverged {
             notifications.push(notification("error", format!("the replay left its recording: {}", diverged.what)));
         }
+        notifications.extend(self.broken_off.iter().map(|broken_off| notification("error", coverage(broken_off))));
         json!({
-            "executionSuccessful": self.complete && self.diverged.is_none(),
+            "executionSuccessful": self.is_exhaustive(),
             "toolExecutionNotifications": notifications,
         })
     }

@@ -15,7 +15,7 @@ mod words;
 pub(crate) use words::digits;
 pub use words::headline;
 
-use crate::raw::{Certainty, NO_THREAD, RaceKind};
+use crate::raw::{BrokenOff, Certainty, NO_THREAD, RaceKind};
 use crate::report::{Race, Report};
 use page::{Page, Paint};
 use std::fmt;
@@ -78,6 +78,9 @@ impl Report {
         let found = match (races, &self.diverged) {
             (0, _) if unplaced > 0 => None,
             (0, Some(_)) => Some("no data races found before the replay left its recording".to_owned()),
+            (0, None) if self.broken_off.is_some() => {
+                Some("no data races found before the recording broke off".to_owned())
+            }
             (0, None) if !self.complete => Some("no data races found in what was observed".to_owned()),
             (0, None) => Some("no data races".to_owned()),
             _ => Some(plural(races as u64, what) + &certainty),
@@ -132,6 +135,10 @@ impl Report {
             page.blank()?;
             page.line(0, Paint::Plain, "The replay ended before it had told everything: there may be more races.")?;
         }
+        if let Some(broken_off) = &self.broken_off {
+            page.blank()?;
+            page.hanging(0, 2, Paint::Plain, &coverage(broken_off))?;
+        }
         if self.atomic_pairs > 0 {
             page.blank()?;
             let pairs = plural(self.atomic_pairs as u64, "pair");
@@ -157,6 +164,15 @@ impl Report {
         }
         Ok(())
     }
+}
+
+/// Why the recording broke off, and how much of the run was searched.
+pub(crate) fn coverage(BrokenOff { why, events, threads, processes }: &BrokenOff) -> String {
+    let (events, threads) = (plural(*events, "event"), plural(*threads, "thread"));
+    let processes = if *processes > 1 { format!(" in {processes} processes") } else { String::new() };
+    format!(
+        "The recording broke off: {why}. The search covered {events} of {threads}{processes}, and not the rest of the run."
+    )
 }
 
 /// Each race in one line, if there are several.

@@ -32,6 +32,11 @@ impl Ledger {
         let fd = syscall::open(&self.path, syscall::O_WRITE_NEW | APPEND);
         let Ok(fd) = u32::try_from(fd) else { return };
         let bytes: Vec<u8> = words.iter().flat_map(|word| word.to_le_bytes()).collect();
+        // The soft limit on file size is meant for the program, whose own writes and `getrlimit` a replay only emulates.
+        let [soft, hard] = syscall::file_limit();
+        if soft < hard {
+            syscall::set_file_limit([hard; 2]);
+        }
         syscall::write(fd, &bytes);
         syscall::close(fd);
     }

@@ -4,6 +4,7 @@
 //! Apart from the other replays because each leaves something for the next, in a folder
 //! of its own.
 
+mod coverage;
 mod first;
 mod inner;
 mod ordering;
@@ -180,6 +181,7 @@ impl Replayer {
         let left_at = headline(&last.ending).or(left_at);
         found.diverged = left_at.map(|what| RawDivergence { thread: NO_THREAD, event: 0, what });
         found.threads = self.threads(&found.threads);
+        found.broken_off = coverage::broken_off(&self.recording);
         let interrupted = if let Ending::Interrupted(signal) = last.ending { Some(signal) } else { None };
         let learnt = ordering
             .unwrap_or(folder.learnt(self.known_unless(replays), &self.recorded()).map_err(ReplayError::Races)?);
@@ -438,7 +440,10 @@ impl Scratch {
                     inner::count(&inner, &mut found.unobserved);
                     images::add(found, report);
                 }
-                Err(cause) => found.unobserved.push(RawUnobserved { what: cause.to_string(), count: 1 }),
+                Err(cause) => {
+                    found.unobserved.push(RawUnobserved { what: cause.to_string(), count: 1 });
+                    found.complete = false;
+                }
             }
         }
         Ok(met)

@@ -171,7 +171,8 @@ impl Scratch {
             }
         }
         let missed = missed.into_iter().map(|(what, count)| RawUnobserved { what, count }).collect();
-        let untold = begun.difference(&ended).count() as u64;
+        // Without any record the detector did not run, or could not write.
+        let untold = if begun.is_empty() { 1 } else { begun.difference(&ended).count() as u64 };
         Ok(FirstTold { lines, missed, segments, untold, seen, unsure })
     }
 }

@@ -1,0 +1,35 @@
+//! Whether a recording broke off before its program ended, and how much it covers.
+//!
+//! A search of such a recording says nothing about the rest of the run, so its verdict is never "no data races".
+
+use relive_findings::raw::BrokenOff;
+use relive_trace::layout::stop;
+use relive_trace::manifest::State;
+use relive_trace::recording::{End, Recording};
+
+/// `None` if the recording is complete, or if `--duration` or `--max-size` ended it.
+pub(super) fn broken_off(recording: &Recording) -> Option<BrokenOff> {
+    let stops = recording.processes().filter_map(|process| match process.end {
+        End::Stopped { reason, clock } => Some((clock, reason)),
+        _ => None,
+    });
+    // The earliest stop cuts the whole recording.
+    let first = stops.min_by_key(|&(clock, reason)| (clock, reason != stop::LIMIT));
+    let lacks_process = recording.manifest.files.iter().any(|file| recording.process(file.process).is_none());
+    let why = match first.map(|(_, reason)| reason) {
+        Some(stop::LIMIT) => return None,
+        Some(stop::NO_SPACE) => "the disk was full",
+        Some(stop::NO_LAUNCHER) => "the recorder was killed",
+        Some(stop::CLOSED) => "a process went on after the first one had ended",
+        Some(reason) => stop::resource_limit(reason).unwrap_or("the program did something that can't be recorded"),
+        None if recording.manifest.state == State::Unfinished => "the recorder did not finish the trace",
+        None if lacks_process => "a process could not begin its trace",
+        None => return None,
+    };
+    Some(BrokenOff {
+        why: why.to_owned(),
+        events: recording.events(),
+        threads: recording.threads().count() as u64,
+        processes: recording.processes().count() as u64,
+    })
+}
