@@ -1,8 +1,12 @@
 //! gdb on a replay: only the program gets the library and the recorded environment.
+//!
+//! The environment may hold secrets, and every user can read a command line. So each entry travels as the value of a
+//! numbered variable in gdb's own environment, and the command lines hold only the names of those carriers.
 
 use crate::launch::{ENV_PRELOAD, Launch};
 use crate::replay::Meeting;
 use relive_trace::control::ENV_CONTROL;
+use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::path::Path;
@@ -11,6 +15,9 @@ use std::process::Command;
 /// The signals by which the program's system calls, and instructions that read the outside, come to the runtime, where
 /// those are recorded.
 const OUR_SIGNALS: &str = "handle SIGSYS SIGILL nostop noprint pass";
+
+/// The name of a carrier variable, without its number.
+const CARRIER: &str = "RELIVE_ENTRY_";
 
 /// How gdb is to be run.
 #[derive(Clone, Copy, Debug)]
@@ -46,9 +53,16 @@ pub fn command(
         let own = launch.library.parent().unwrap_or(Path::new("/"));
         gdb.arg("-ex").arg(set("sysroot", root)).arg("-ex").arg(set("solib-search-path", own));
     }
-    gdb.arg("-ex").arg(wrapper(launch)).args(["-ex", OUR_SIGNALS]);
-    // The shell is ours to choose: the user's may read files that change the environment.
-    gdb.env("SHELL", "/bin/sh");
+    let carriers = carry(&mut gdb, entries(launch));
+    let words = match &launch.start {
+        Some(start) => {
+            let name = launch.command.first().map_or(launch.path.as_os_str(), OsString::as_os_str);
+            start.wrapper(&carriers, launch.path, name)
+        }
+        None => env_wrapper(&carriers),
+    };
+    set_wrapper(&mut gdb, words);
+    gdb.args(["-ex", OUR_SIGNALS]);
     add_commands(&mut gdb, script, debugger);
     let program = if launch.start.is_some() { executable } else { launch.path };
     gdb.arg("--args").arg(program).args(launch.command.iter().skip(1));
@@ -89,37 +103,37 @@ pub(crate) fn add_commands(gdb: &mut Command, script: Option<&Path>, debugger: &
     }
 }
 
-fn wrapper(launch: &Launch<'_>) -> OsString {
-    let entry = |name: &OsStr, value: &OsStr| {
-        let mut entry = name.to_owned();
-        entry.push("=");
-        entry.push(value);
-        entry
-    };
-    let environment = launch.environment.unwrap_or_default();
-    let preloaded = environment.iter().find(|(name, _)| name == ENV_PRELOAD).map(|(_, value)| value.as_os_str());
-    let own = environment.iter().filter(|(name, _)| name != ENV_PRELOAD);
-    let mut entries: Vec<OsString> = own.map(|(name, value)| entry(name, value)).collect();
-    entries.push(entry(OsStr::new(ENV_PRELOAD), &launch.preload_value(preloaded)));
-    entries.push(entry(OsStr::new(ENV_CONTROL), launch.control.as_os_str()));
-    let words = if let Some(start) = &launch.start {
-        let name = launch.command.first().map_or(launch.path.as_os_str(), OsString::as_os_str);
-        start.wrapper(&entries, launch.path, name)
-    } else {
-        entries.splice(..0, ["env".into(), "-i".into()]);
-        entries
-    };
-    set_wrapper(words)
+/// The program's environment as `NAME=value`, sorted by name as [`Launch::start`] passes it.
+fn entries(launch: &Launch<'_>) -> Vec<OsString> {
+    let mut variables: BTreeMap<OsString, OsString> = launch.environment.unwrap_or_default().iter().cloned().collect();
+    let preloaded = launch.preload_value(variables.get(OsStr::new(ENV_PRELOAD)).map(OsString::as_os_str));
+    variables.extend([(ENV_PRELOAD.into(), preloaded), (ENV_CONTROL.into(), launch.control.into())]);
+    variables.into_iter().map(|(name, value)| [name, value].join(OsStr::new("="))).collect()
 }
 
-/// The command that makes gdb start the program through `words`.
-pub(crate) fn set_wrapper(words: Vec<OsString>) -> OsString {
+/// Puts each `NAME=value` into a carrier variable of gdb's environment. Returns the carriers' names.
+pub(crate) fn carry(gdb: &mut Command, entries: Vec<OsString>) -> Vec<OsString> {
+    let names: Vec<OsString> = (0..entries.len()).map(|index| format!("{CARRIER}{index}").into()).collect();
+    gdb.envs(names.iter().zip(entries));
+    names
+}
+
+/// A wrapper that gives the program the carried entries and no others. `env -S` expands each `${NAME}` to one argument
+/// inside its own process, before `-i` takes effect.
+pub(crate) fn env_wrapper(carriers: &[OsString]) -> Vec<OsString> {
+    let entries: Vec<String> = carriers.iter().map(|name| format!("${{{}}}", name.display())).collect();
+    vec!["env".into(), "-S".into(), format!("-i -- {}", entries.join(" ")).into()]
+}
+
+/// Makes gdb start the program through `words`.
+pub(crate) fn set_wrapper(gdb: &mut Command, words: Vec<OsString>) {
     let mut line = b"set exec-wrapper".to_vec();
     for word in words {
         line.push(b' ');
         quote(word.as_bytes(), &mut line);
     }
-    OsString::from_vec(line)
+    // The shell is ours to choose: the user's may read files that change the environment.
+    gdb.arg("-ex").arg(OsString::from_vec(line)).env("SHELL", "/bin/sh");
 }
 
 /// For a shell: in single quotes, where only the quote itself needs care.
@@ -141,7 +155,7 @@ mod tests {
     use std::path::Path;
 
     #[test]
-    fn the_program_alone_is_preloaded_and_its_environment_quoted() {
+    fn the_program_alone_is_preloaded_and_its_environment_is_on_no_command_line() {
         let environment = [("A".into(), "it's $x".into()), ("LD_PRELOAD".into(), "/m.so".into())];
         let launch = Launch {
             path: Path::new("/p"),
@@ -157,11 +171,13 @@ mod tests {
         let debugger = Debugger { meeting: None, commands: &["run".to_owned()], batch: true };
         let gdb = command(&launch, Path::new("/e"), None, None, &debugger);
         let arguments: Vec<_> = gdb.get_args().map(|argument| argument.to_str().unwrap()).collect();
-        let wrapper = r"set exec-wrapper 'env' '-i' 'A=it'\''s $x' 'LD_PRELOAD=/l.so:/m.so' 'RELIVE_CONTROL=/c'";
+        let wrapper = "set exec-wrapper 'env' '-S' '-i -- ${RELIVE_ENTRY_0} ${RELIVE_ENTRY_1} ${RELIVE_ENTRY_2}'";
         assert_eq!(
             arguments,
             ["-q", "-ex", wrapper, "-ex", OUR_SIGNALS, "-ex", "run", "-batch", "--args", "/p", "a b"]
         );
+        let values: Vec<_> = gdb.get_envs().filter_map(|(_, value)| value?.to_str()).collect();
+        assert_eq!(values, ["A=it's $x", "LD_PRELOAD=/l.so:/m.so", "RELIVE_CONTROL=/c", "/bin/sh"]);
         assert!(gdb.get_envs().all(|(name, _)| name != "LD_PRELOAD"));
     }
 }

@@ -14,7 +14,7 @@ use std::process::Command;
 
 /// What stands behind the options when a debugger starts the starter.
 const DEBUGGER: &str = "g";
-/// What ends the environment then.
+/// What ends the list of carriers then.
 const END: &str = "--";
 
 /// How a program is laid out.
@@ -49,9 +49,10 @@ impl<'a> Start<'a> {
     }
 
     /// The words that a debugger puts in front of its own command line for the program, whose first word is dropped.
-    pub fn wrapper(&self, environment: &[OsString], path: &Path, name: &OsStr) -> Vec<OsString> {
+    /// `carriers` name the variables whose values are the entries of the program's environment.
+    pub fn wrapper(&self, carriers: &[OsString], path: &Path, name: &OsStr) -> Vec<OsString> {
         let mut words = vec![self.starter.into(), format!("{}{DEBUGGER}", self.options()).into()];
-        words.extend_from_slice(environment);
+        words.extend_from_slice(carriers);
         words.extend([END.into(), path.into(), self.name.into(), name.into()]);
         words
     }

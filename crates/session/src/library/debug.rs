@@ -5,7 +5,7 @@ use super::family::Family;
 use super::replay::TICK;
 use super::watchdog::reported;
 use super::{Divergence, LibraryError, Replay, Tape, command};
-use crate::gdb::{Debugger, add_commands, set_wrapper};
+use crate::gdb::{Debugger, add_commands, carry, env_wrapper, set_wrapper};
 use crate::processes;
 use crate::program::Program;
 use crate::signals::Held;
@@ -81,12 +81,13 @@ fn starting(
     debugger: &Debugger<'_>,
 ) -> Result<Command, LibraryError> {
     let part = replay.parts[0];
-    let mut words: Vec<OsString> =
-        vec!["env".into(), "-i".into(), format!("{}=1", RESTART_VARIABLE.to_string_lossy()).into()];
+    let mut entries: Vec<OsString> = vec![format!("{}=1", RESTART_VARIABLE.to_string_lossy()).into()];
     let variables = command::environment(part, replay.runtime, control)?;
-    words.extend(variables.into_iter().map(|(name, value)| [name, value].join("=".as_ref())));
+    entries.extend(variables.into_iter().map(|(name, value)| [name, value].join("=".as_ref())));
     let mut gdb = Command::new("gdb");
-    gdb.args(["-q", "-ex"]).arg(set_wrapper(words)).env("SHELL", "/bin/sh").current_dir(command::folder(part));
+    gdb.arg("-q").current_dir(command::folder(part));
+    let carriers = carry(&mut gdb, entries);
+    set_wrapper(&mut gdb, env_wrapper(&carriers));
     add_commands(&mut gdb, None, debugger);
     gdb.arg("--args").arg(executable).args(part.command[1..].iter().map(|word| &word.0));
     Ok(gdb)
