@@ -1,10 +1,13 @@
 //! `relive doctor`: whether this machine and a program can be recorded.
 
+use crate::embedded;
 use crate::output::{self, Align, BAD, CARE, GOOD, HEAD};
 use anstyle::Style;
 use anyhow::Result;
 use clap::Args;
-use relive_session::doctor::{Check, Level, Module, ProgramReport, Role, State, check_host, check_program};
+use relive_session::doctor::{
+    Check, Level, Module, ProgramReport, Role, State, check_host, check_program, check_runtime,
+};
 use relive_session::store::Store;
 use serde::Serialize;
 use std::ffi::OsString;
@@ -36,7 +39,8 @@ struct Report {
 /// Looks and reports.
 pub(crate) fn run(options: &DoctorArgs) -> Result<u8> {
     let store = Store::from_environment().ok();
-    let host = check_host(store.as_ref().map(Store::root));
+    let mut host = check_host(store.as_ref().map(Store::root));
+    host.push(check_runtime(embedded::runtime().map_err(|error| format!("{error:#}"))));
     let program = options.program.as_ref().map(check_program).transpose()?;
     let fatal = |report: &ProgramReport| report.verdicts.iter().any(|verdict| verdict.level == Level::Fatal);
     let recordable = host.iter().all(|check| check.state != State::Broken) && !program.as_ref().is_some_and(fatal);
@@ -124,6 +128,9 @@ fn conclusion(report: &Report) -> (Style, &'static str) {
     let warned = |program: &ProgramReport| program.verdicts.iter().any(|verdict| verdict.level == Level::Warning);
     match &report.program {
         None => (GOOD, "programs can be recorded here"),
+        Some(program) if program.verdicts.iter().any(|verdict| verdict.about == "go") => {
+            (CARE, "can be recorded only in part: relive does not support Go")
+        }
         Some(program) if warned(program) => {
             (CARE, "can be recorded; a replay may end in a divergence report, for the reasons above")
         }

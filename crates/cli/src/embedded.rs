@@ -3,12 +3,18 @@
 //!
 //! Apart because `ld.so` and the kernel want files: they are unpacked once by
 //! content hash, so that several versions of the tool can live beside each other.
+//! If the loader cannot preload from the cache, they go to a temporary folder, or else into memory.
 
-use anyhow::{Context, Result, bail};
-use relive_session::launch::Runtime;
+mod in_memory;
+
+pub(crate) use in_memory::{is_in_memory, remove_links};
+
+use anyhow::{Context, Result, anyhow, bail};
+use relive_session::file_limit;
+use relive_session::launch::{Runtime, loading};
 use std::env;
-use std::fs::{self, DirBuilder, OpenOptions, Permissions};
-use std::io::{self, Write};
+use std::fs::{self, DirBuilder, File, OpenOptions, Permissions};
+use std::io::{self, Read, Write};
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsExt, symlink};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -38,12 +44,74 @@ static LIBRARY_LEVEL: Embedded = Embedded {
 
 /// The runtime of `--level library` as a file.
 pub(crate) fn library_level_runtime() -> Result<PathBuf> {
-    Ok(beside_sanitizers(LIBRARY_LEVEL.file()?))
+    Place::choose()?.library(&LIBRARY_LEVEL)
 }
 
 /// Library and starter as files, unpacked if they weren't yet.
 pub(crate) fn runtime() -> Result<Runtime> {
-    Ok(Runtime { library: beside_sanitizers(LIBRARY.file()?), starter: STARTER.file()? })
+    let place = Place::choose()?;
+    Ok(Runtime { library: place.library(&LIBRARY)?, starter: place.file(&STARTER)? })
+}
+
+/// Where the loader and the kernel find the files.
+enum Place {
+    /// In this folder.
+    Disk(PathBuf),
+    /// In memory, through links in this folder.
+    Memory(PathBuf),
+}
+
+impl Place {
+    /// The cache, or else the first temporary folder that the loader can preload from.
+    fn choose() -> Result<Self> {
+        if loading::is_secure_execution() {
+            bail!(
+                "load the runtime: the real and effective user or group differ, so the loader ignores LD_PRELOAD; start \
+                 relive with equal ids"
+            );
+        }
+        let cache = cache_folder()?;
+        let obstacle = loading::obstacle_in_path(&cache);
+        if obstacle.is_none() && !loading::is_noexec(&cache) {
+            return Ok(Self::Disk(cache));
+        }
+        let parents = || {
+            let all = absolute("TMPDIR").into_iter().chain(["/tmp", "/var/tmp", "/dev/shm"].map(PathBuf::from));
+            all.filter(|parent| parent.is_dir() && loading::obstacle_in_path(&temporary_cache(parent)).is_none())
+        };
+        let private = |parent: PathBuf| private_folder(temporary_cache(&parent)).ok();
+        if let Some(folder) = parents().filter(|parent| !loading::is_noexec(parent)).find_map(private) {
+            return Ok(Self::Disk(folder));
+        }
+        let Some(why) = obstacle else { return Ok(Self::Memory(cache)) };
+        parents().find_map(private).map(Self::Memory).ok_or_else(|| {
+            anyhow!(
+                "load the runtime from {}: {why}, and no temporary folder can be used; set XDG_CACHE_HOME to another folder",
+                cache.display()
+            )
+        })
+    }
+
+    fn library(&self, library: &Embedded) -> Result<PathBuf> {
+        let file = self.file(library)?;
+        Ok(if matches!(self, Self::Disk(_)) { beside_sanitizers(file) } else { file })
+    }
+
+    fn file(&self, file: &Embedded) -> Result<PathBuf> {
+        match self {
+            Self::Disk(folder) => file.file(folder),
+            Self::Memory(folder) => {
+                file.check_size_limit()?;
+                in_memory::link(file, folder).map_err(|cause| {
+                    anyhow!(
+                        "load the runtime: {} is mounted noexec, and it can't be run from memory either: {cause}; set \
+                         XDG_CACHE_HOME to a folder that allows execution",
+                        folder.display()
+                    )
+                })
+            }
+        }
+    }
 }
 
 /// Another name of the library, if it can have one.
@@ -65,24 +133,40 @@ pub(crate) fn is_recorded() -> bool {
 
 impl Embedded {
     /// A file of the right name that was changed since (an edit, another owner) is replaced.
-    fn file(&self) -> Result<PathBuf> {
-        let folder = cache_folder()?;
+    fn file(&self, folder: &Path) -> Result<PathBuf> {
         let path = folder.join(self.name);
         if self.is_as_unpacked(&path).unwrap_or(false) {
             return Ok(path);
         }
-        self.unpack(&folder, &path)
+        self.check_size_limit()?;
+        self.unpack(folder, &path)
             .with_context(|| format!("unpack the runtime library to {}", path.display()))
             .context("set XDG_CACHE_HOME to a folder that can be written")?;
         Ok(path)
     }
 
-    /// By its size and by a time that no clock gives it: to compare six megabytes took as long as a short program runs.
+    fn check_size_limit(&self) -> Result<()> {
+        let bytes = self.content.len() as u64;
+        if !file_limit::allows(bytes) {
+            bail!(
+                "unpack the runtime: it has {}; raise the limit on file size (ulimit -f)",
+                crate::output::bytes(bytes)
+            );
+        }
+        Ok(())
+    }
+
+    /// By its size, its ELF headers and a time that no clock gives it: to compare six megabytes took as long as a short program runs.
     fn is_as_unpacked(&self, path: &Path) -> io::Result<bool> {
         let found = fs::symlink_metadata(path)?;
         let owned = found.is_file() && found.uid() == rustix::process::geteuid().as_raw();
         let ours = owned && found.mode() & FOR_ALL == FOR_ALL;
-        Ok(ours && found.len() == self.content.len() as u64 && found.modified()? == self.stamp())
+        if !ours || found.len() != self.content.len() as u64 || found.modified()? != self.stamp() {
+            return Ok(false);
+        }
+        let mut head = [0; 1024];
+        File::open(path)?.read_exact(&mut head)?;
+        Ok(self.content.starts_with(&head))
     }
 
     /// The time of the last change that an unpacked file is given: in 1970, by the content's hash.
@@ -120,7 +204,6 @@ impl Embedded {
 /// Where the user's cache has our files. Services, and containers that run as an arbitrary user, have no home that can be
 /// written: theirs is among the temporary files.
 pub(crate) fn cache_folder() -> Result<PathBuf> {
-    let absolute = |name| env::var_os(name).map(PathBuf::from).filter(|path| path.is_absolute());
     if let Some(cache) = absolute("XDG_CACHE_HOME") {
         return Ok(cache.join("relive"));
     }
@@ -128,8 +211,21 @@ pub(crate) fn cache_folder() -> Result<PathBuf> {
     {
         return Ok(folder);
     }
+    private_folder(temporary_cache(&absolute("TMPDIR").unwrap_or_else(|| "/tmp".into())))
+}
+
+/// The value of an environment variable, if it is an absolute path.
+fn absolute(name: &str) -> Option<PathBuf> {
+    env::var_os(name).map(PathBuf::from).filter(|path| path.is_absolute())
+}
+
+fn temporary_cache(parent: &Path) -> PathBuf {
+    parent.join(format!("relive-cache-{}", rustix::process::geteuid().as_raw()))
+}
+
+/// Creates `folder`, and checks that only this user can change it.
+fn private_folder(folder: PathBuf) -> Result<PathBuf> {
     let user = rustix::process::geteuid().as_raw();
-    let folder = absolute("TMPDIR").unwrap_or_else(|| "/tmp".into()).join(format!("relive-cache-{user}"));
     // Anybody may have made it, and what is in it is executed.
     let cause = match make(&folder).and_then(|()| fs::symlink_metadata(&folder)) {
         Ok(found) if found.is_dir() && found.uid() == user && found.mode() & WRITTEN_BY_OTHERS == 0 => {

@@ -11,6 +11,7 @@ use anyhow::{Context, Result, bail};
 use indicatif::{ProgressBar, ProgressStyle};
 use relive_findings::{Options, Report, Style, Suppressions, Verdict};
 use relive_session::learnt::{Declared, Learnt, Lists};
+use relive_session::program::final_obstacle;
 use relive_session::replay::{Allow, Besides, Hunt, KnownRaces, MeetError, Meeting, Pass, Replayer};
 use relive_session::signals::Held;
 use relive_trace::manifest::Level;
@@ -94,14 +95,14 @@ fn look(folder: &Path, options: &RacesArgs) -> Result<OrEnded<(Report, KnownRace
     let report = report_options(options)?;
     let allow = Allow { rebuilt: false, processor: options.allow_processor };
     let replayer = Replayer::open(folder, &embedded::runtime()?, allow)?;
-    if !replayer.recording().manifest.environment_recorded {
-        bail!(
-            "look for races in {}: the recording does not hold what the program took from outside, so its addresses \
-             may be others in each replay; record it without --order-only",
-            folder.display()
-        );
-    }
     let manifest = &replayer.recording().manifest;
+    if !manifest.environment_recorded {
+        let why = final_obstacle(manifest.program.path.as_path()).unwrap_or(
+            "the recording does not hold what the program took from outside, so its addresses may be others in each \
+             replay; record it without --order-only",
+        );
+        bail!("look for races in {}: {why}", folder.display());
+    }
     let (level, program) = (manifest.level, manifest.program.path.as_path().to_owned());
     let ordered = (level == Level::Atomics).then(|| Learnt::from_manifest(&manifest.accesses));
     let besides = Besides { segments: options.segments, accesses: ordered.is_some(), ordering_first: false };

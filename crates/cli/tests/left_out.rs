@@ -159,6 +159,33 @@ fn a_go_program_runs_once() {
 }
 
 #[test]
+fn the_advice_for_a_go_program_names_no_option_that_fails_too() {
+    let site = Site::build();
+    fs::write(site.path("go.c"), GO).expect("a source");
+    for flags in [&["-o", "go"][..], &["-static", "-o", "static"]] {
+        run(Command::new("cc").args(flags).arg("go.c").current_dir(&site.0), LIMIT).expect_code(0);
+    }
+    site.relive(&["record", "-o", "trace", "./go"]).expect_code(5);
+    for (command, code) in [
+        ("races trace", 125),
+        ("races --live -- ./go", 125),
+        ("record --then races ./go", 125),
+        ("record --level atomics ./go", 125),
+        ("pack trace", 125),
+        ("doctor ./go", 0),
+        ("record ./static", 125),
+        ("doctor ./static", 1),
+    ] {
+        let ended = site.relive(&command.split(' ').collect::<Vec<_>>()).expect_code(code);
+        let said = ended.text() + &ended.stderr;
+        assert!(said.contains("`go build -race`"), "{command}: {said}");
+        for circular in ["--order-only", "--level atomics", "--learn", "link it dynamically"] {
+            assert!(!said.contains(circular), "{command}: {said}");
+        }
+    }
+}
+
+#[test]
 fn a_static_program_that_starts_others_runs_once() {
     let site = Site::build();
     fs::write(site.path("script"), "#!./fixed cat\n").expect("a script");

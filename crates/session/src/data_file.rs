@@ -114,6 +114,12 @@ pub fn latest_clock(path: &Path) -> io::Result<u64> {
     Ok(layout::latest_clock(|at, head| file.read_exact_at(head, at).is_ok()))
 }
 
+/// Whether the file is there and no process has written its header.
+pub(crate) fn is_blank(path: &Path) -> bool {
+    let mut head = [0; size_of::<FileHeader>()];
+    File::open(path).and_then(|file| file.read_exact_at(&mut head, 0)).is_ok() && head.iter().all(|&byte| byte == 0)
+}
+
 /// Says in the file that its recording ended at `clock` because of a limit; if it ended before, it stays at that.
 ///
 /// # Errors

@@ -13,7 +13,7 @@ mod search;
 mod verdict;
 
 pub use code::CodeCounts;
-pub use host::{Check, State, check_host};
+pub use host::{Check, State, check_host, check_runtime};
 pub use module::{Language, Module, Role};
 pub use verdict::{Level, Verdict};
 

@@ -6,6 +6,8 @@
 //! A limit is a process's and not a thread's. While one thread starts a program, another must
 //! not grow a file: the program may be running already, and ask for it.
 
+use relive_sys::caught::Caught;
+use rustix::io::Errno;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use std::io;
 use std::sync::{OnceLock, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
@@ -15,7 +17,7 @@ static GIVEN: OnceLock<Rlimit> = OnceLock::new();
 /// Held for writing while the limit is that of programs, for reading while a file of ours grows.
 static LIMIT: RwLock<()> = RwLock::new(());
 
-/// Raises our own limit.
+/// Raises our own limit. A write beyond what remains of it fails with `EFBIG` from here on, and does not kill us.
 pub fn raise() {
     let given = getrlimit(Resource::Fsize);
     if given.current.is_none() {
@@ -25,12 +27,22 @@ pub fn raise() {
     let highest = Rlimit { current: given.maximum, ..given };
     let _ = setrlimit(Resource::Fsize, none).or_else(|_| setrlimit(Resource::Fsize, highest));
     let _ = GIVEN.set(given);
+    // A handler, because programs would inherit an ignored or blocked signal. It stays for the life of the process.
+    std::mem::forget(Caught::begin(&[nix::sys::signal::Signal::SIGXFSZ as i32]));
 }
 
-/// What to do where the limit is too low for our own files, and may not be raised.
+/// Whether this process may write a file of so many bytes.
+pub fn allows(bytes: u64) -> bool {
+    getrlimit(Resource::Fsize).current.is_none_or(|limit| bytes <= limit)
+}
+
+/// What to do where this limit, or the one on open files, is too low for our own files, and may not be raised.
 pub(crate) fn remedy(cause: &io::Error) -> &'static str {
     match cause.kind() {
         io::ErrorKind::FileTooLarge => ", for which the limit on file size (ulimit -f) must be raised",
+        _ if Errno::from_io_error(cause) == Some(Errno::MFILE) => {
+            ", for which the limit on open files (ulimit -n) must be raised"
+        }
         _ => "",
     }
 }

@@ -3,6 +3,8 @@
 //! Apart from what happens with it then, because recording and replay start it
 //! in the same way: same loader, same address layout.
 
+pub mod loading;
+
 use crate::starter::{Limit, Start};
 use nix::sys::personality::{self, Persona};
 use relive_trace::control::{ENV_CONTROL, ENV_LINK};

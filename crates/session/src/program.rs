@@ -13,11 +13,18 @@ use std::io::{ErrorKind, Read};
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
+use std::sync::LazyLock;
 
 /// Scripts whose interpreter is a script are followed this far, as the kernel does.
 const SCRIPT_DEPTH_MAX: usize = 5;
 /// Enough of a file for its ELF header and program headers, or its `#!` line.
 const HEAD_BYTES: u64 = 4096;
+
+/// Why the inputs of a Go program can't be recorded.
+const GO_OBSTACLE: &str = "it is a Go program, whose stacks have no room for what records its calls";
+/// What a user of Go can and cannot do. It recommends no option of relive, because none would help.
+pub(crate) const GO_ADVICE: &str = "no option of relive records the inputs or goroutines of a Go program, or finds its \
+                                    races; use `go build -race` for races, and rr for a replay";
 
 /// A program that can be recorded.
 #[derive(Clone, Debug)]
@@ -94,10 +101,24 @@ impl Program {
         if !relive_sys::dispatch::is_supported() {
             return Some("this system has no Syscall User Dispatch (Linux 5.11)");
         }
-        let (head, file) = (read_head(&self.executable).ok()?, File::open(&self.executable).ok()?);
-        is_go(&head, |into, at| file.read_at(into, at as u64).unwrap_or(0))
-            .then_some("it is a Go program, whose stacks have no room for what records its calls")
+        is_go_program(&self.executable).then_some(GO_OBSTACLE)
     }
+}
+
+/// Whether a Go compiler made the ELF file at `path`.
+fn is_go_program(path: &Path) -> bool {
+    let (Ok(head), Ok(file)) = (read_head(path), File::open(path)) else { return false };
+    is_go(&head, |into, at| file.read_at(into, at as u64).unwrap_or(0))
+}
+
+/// Why `executable` can't be recorded with its inputs whatever the options are, and what to do instead.
+pub fn final_obstacle(executable: &Path) -> Option<&'static str> {
+    static FOR_GO: LazyLock<String> = LazyLock::new(|| format!("{GO_OBSTACLE}; {GO_ADVICE}"));
+    if is_go_program(executable) {
+        return Some(&FOR_GO);
+    }
+    let old_kernel = "this system has no Syscall User Dispatch; record on Linux 5.11 or later";
+    (!relive_sys::dispatch::is_supported()).then_some(old_kernel)
 }
 
 fn search(name: &OsStr, folders: &OsStr, from: &Path) -> Result<PathBuf, ProgramError> {
@@ -201,6 +222,13 @@ fn loader_of(path: &Path, head: &[u8]) -> Result<PathBuf, ProgramError> {
         header.program_headers(LittleEndian, head).map_err(|_| foreign("its program headers are damaged"))?;
     let loader = segments.iter().find_map(|segment| segment.interpreter(LittleEndian, head).ok().flatten());
     match loader {
+        Some(loader) if loader.windows(7).any(|part| part == b"ld-musl") => {
+            Err(foreign("it uses musl, whose loader can't load relive's runtime; link it against glibc"))
+        }
+        None if is_go_program(path) => Err(foreign(
+            "it is a statically linked Go program, and relive does not support Go; use `go build -race` for races, and rr \
+             for a replay",
+        )),
         Some(loader) => Ok(PathBuf::from(OsStr::from_bytes(loader))),
         None => Err(foreign("it is statically linked, so its synchronisation can't be seen; link it dynamically")),
     }

@@ -64,6 +64,8 @@ const POOL_NAME: &str = "relive-shared";
 const POOL_BYTES: u64 = (SHARED_FILES as u64) << 32;
 /// The times of files are as much behind the clock, at most.
 const TICK: Duration = Duration::from_millis(10);
+/// What a session opens after this memory: an eventfd, a socket, a pidfd, a pipe and a data file.
+const SPARE_DESCRIPTORS: usize = 6;
 const TURNS_OFFSET: usize = size_of::<Control>().next_multiple_of(align_of::<TurnSlot>());
 
 impl Shared {
@@ -121,6 +123,8 @@ impl Shared {
         let _ = pool.set_len(POOL_BYTES);
         head.u32(offset_of!(Control, pool), pool.as_raw_fd() as u32)?;
         let map = memmap2::MmapRaw::map_raw(&file)?;
+        // A shortage of descriptors must show before the program runs, not while it is being watched.
+        drop((0..SPARE_DESCRIPTORS).map(|_| file.try_clone()).collect::<io::Result<Vec<_>>>()?);
         Ok(Self { file, _pool: pool, map, plan_offset: plan_offset as u64, thread_count })
     }
 

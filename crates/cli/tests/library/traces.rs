@@ -40,7 +40,8 @@ fn what_the_level_cannot_do_is_refused() {
     assert!(!site.path("T").exists());
     expect_error(site.run("$RECORD T --duration 1s -- true"), &["--duration does not work"]);
     expect_error(site.run("relive record -o T --part a -- true"), &["add --level library"]);
-    expect_error(site.run("XDG_CACHE_HOME=\"$PWD/a b\" $RECORD T -- ./objects readers"), &["blank or colon"]);
+    let odd_cache = "export TMPDIR=$PWD XDG_CACHE_HOME=\"$PWD/a b:c\"";
+    site.run(&format!("{odd_cache}; $RECORD odd -- ./objects readers && relive replay odd")).expect_code(0);
     site.run("$RECORD T -- ./missing").expect_code(127);
     site.record("./objects readers").expect_code(0);
     expect_error(site.run("$RECORD T -- ./objects readers"), &["holds a trace", "--part"]);

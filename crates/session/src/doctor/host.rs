@@ -2,6 +2,9 @@
 //!
 //! Apart from looking at programs: these are attempts, each undone at once.
 
+use crate::launch::Runtime;
+use crate::launch::loading::loader_complaint;
+use crate::program::Program;
 use nix::sys::personality::{self, Persona};
 use rustix::fs::{Access, MemfdFlags};
 use rustix::thread::MembarrierCommand;
@@ -46,6 +49,21 @@ pub fn check_host(traces: Option<&Path>) -> Vec<Check> {
         debugger(),
         folder(traces),
     ]
+}
+
+/// Whether the system's loader can preload the runtime. `runtime` is its files, or why they could not be unpacked.
+pub fn check_runtime(runtime: Result<Runtime, String>) -> Check {
+    // Not the program under examination: it chooses its loader, which would run here.
+    let probe = Program::find(&["/bin/sh".into()]).ok();
+    let loaded = runtime.and_then(|Runtime { library, .. }| {
+        probe.and_then(|probe| loader_complaint(&probe, &library)).map_or(Ok(library), Err)
+    });
+    match loaded {
+        Ok(library) => {
+            check("runtime", State::Fine, format!("loads from {}", library.parent().unwrap_or(&library).display()))
+        }
+        Err(why) => check("runtime", State::Broken, why),
+    }
 }
 
 fn check(name: &'static str, state: State, found: impl Into<String>) -> Check {

@@ -4,6 +4,7 @@
 
 use super::module::{Language, Module, Role};
 use crate::learnt::declared;
+use crate::program::GO_ADVICE;
 use relive_symbols::{Symbol, Treatment};
 use serde::Serialize;
 use std::collections::BTreeMap;
@@ -51,7 +52,10 @@ pub(super) fn reach(not_recordable: Option<&str>, modules: &[Module], missing: &
     for module in modules.iter().filter(|module| matches!(module.role, Role::Program | Role::Library)) {
         of_module(module, &mut say);
     }
-    of_atomics(modules, &mut say);
+    // A Go program can't be recorded with `--level atomics`, which these verdicts recommend.
+    if modules.first().is_none_or(|program| program.language != Some(Language::Go)) {
+        of_atomics(modules, &mut say);
+    }
     of_imports(modules, &mut say);
     verdicts.sort_by_key(|verdict| std::cmp::Reverse(verdict.level));
     verdicts
@@ -61,9 +65,8 @@ fn of_module(module: &Module, say: &mut impl FnMut(Level, &'static str, String))
     let name = file_name(&module.path);
     let code = &module.code;
     if module.language == Some(Language::Go) {
-        let text =
-            format!("{name} is made with Go, whose runtime makes threads by clone and locks by futex: not ordered");
-        say(Level::Warning, "go", text);
+        let text = format!("{name} is made with Go, whose threads and locks no level orders: {GO_ADVICE}");
+        return say(Level::Warning, "go", text);
     }
     if module.guards_inside {
         let text = format!(
@@ -87,7 +90,7 @@ fn of_module(module: &Module, say: &mut impl FnMut(Level, &'static str, String))
         );
         say(Level::Note, "instructions", text);
     }
-    if code.futexes > 0 && module.language != Some(Language::Go) {
+    if code.futexes > 0 {
         let whose =
             if module.language == Some(Language::Rust) { " (the locks of Rust's standard library)" } else { "" };
         let text = format!("{name} calls futex directly in {}{whose}: not ordered at this level", places(code.futexes));

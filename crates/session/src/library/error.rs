@@ -28,6 +28,8 @@ pub enum LibraryError {
     NothingRecorded(PathBuf),
     #[error("preload {}: LD_PRELOAD cannot hold a path with a blank or colon; set XDG_CACHE_HOME to another folder", .0.display())]
     RuntimePath(PathBuf),
+    #[error(transparent)]
+    NotLoaded(crate::launch::loading::NotLoaded),
     #[error("{action} {}: {why}", path.display())]
     Refused { action: &'static str, path: PathBuf, why: String },
 }

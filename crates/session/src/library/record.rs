@@ -4,6 +4,8 @@ use super::control::Control;
 use super::family::Family;
 use super::trace::TapeFile;
 use super::{LibraryError, command};
+use crate::launch::loading::{NotLoaded, loader_complaint};
+use crate::program::Program;
 use crate::redact::Pattern;
 use crate::signals::Held;
 use crate::supervise::{Outcome, Woken};
@@ -80,7 +82,11 @@ pub fn record(options: &RecordOptions<'_>) -> Result<Recorded, LibraryError> {
     let files = tapes_of(&part, options.folder);
     if files.is_empty() && part.stopped.is_none() {
         discard(&part);
-        return Err(LibraryError::NothingRecorded(options.command[0].clone().into()));
+        let path = options.command[0].clone().into();
+        return Err(match Program::find(options.command).ok().and_then(|it| loader_complaint(&it, options.runtime)) {
+            Some(why) => LibraryError::NotLoaded(NotLoaded { path, why }),
+            None => LibraryError::NothingRecorded(path),
+        });
     }
     trim(&files, options.folder);
     part.tapes = files.iter().map(|file| (file.name.clone(), file.checksum())).collect();

@@ -1,0 +1,54 @@
+//! relive's verdict is true on unusual set-ups: odd caches, low limits, and calls that its table lacks or denies.
+
+#[path = "setups/caches.rs"]
+mod caches;
+#[path = "setups/calls.rs"]
+mod calls;
+#[path = "launching/desk.rs"]
+mod desk;
+#[path = "setups/partial.rs"]
+mod partial;
+
+use desk::{Desk, Run};
+use std::path::Path;
+
+/// A desk with the program built from `guests/verdicts/setups/NAME.c`.
+fn desk_with(name: &str) -> Desk {
+    let source = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("../../guests/verdicts/setups/{name}.c"));
+    let desk = Desk::new();
+    desk.build_with(name, &std::fs::read_to_string(source).unwrap(), &["-D_GNU_SOURCE", "-Wall", "-Werror"]);
+    desk
+}
+
+/// Checks the exit status, and that standard output and error together hold each of `words`.
+#[track_caller]
+fn expect(run: &Run, status: i32, words: &[&str]) {
+    // Reports wrap their lines.
+    let text = format!("{} {}", run.stdout, run.stderr).split_whitespace().collect::<Vec<_>>().join(" ");
+    assert_eq!(run.status, Some(status), "{text}");
+    for word in words {
+        assert!(text.contains(word), "no {word:?} in: {text}");
+    }
+}
+
+#[test]
+fn gdb_gets_the_recorded_environment_on_no_command_line() {
+    const VALUE: &str = "hunter2 'ü' \"$x\" \\ #\nnext line";
+    let desk = Desk::new();
+    desk.build("show", "#include <stdio.h>\nint main(int c, char **v, char **e) { while (*e) puts(*e++); }");
+    std::fs::write(desk.path("value"), VALUE).unwrap();
+    for level in ["", "--order-only"] {
+        let record = format!(
+            "env -i XDG_CACHE_HOME=$XDG_CACHE_HOME \"A.TOKEN=$(cat value)\" $RELIVE record -q {level} -o t ./show"
+        );
+        expect(&desk.shell(&format!("rm -rf t; {record}")), 0, &["hunter2"]);
+        let look = "shell cat /proc/$PPID/cmdline > line";
+        let commands = ["--gdb-command", look, "--gdb-command", "run"];
+        let debugged = desk.relive(["replay", "t", "--gdb", "--gdb-batch"].into_iter().chain(commands));
+        expect(&debugged, 0, &["exited normally"]);
+        assert!(debugged.stdout.contains(&format!("A.TOKEN={VALUE}\n")), "{}", debugged.stdout);
+        assert!(!debugged.stdout.contains("RELIVE_ENTRY_"), "{}", debugged.stdout);
+        let line = std::fs::read_to_string(desk.path("line")).unwrap();
+        assert!(line.contains("set exec-wrapper") && !line.contains("hunter2"), "{line}");
+    }
+}
