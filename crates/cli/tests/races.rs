@@ -40,32 +40,48 @@ fn trials() -> Vec<Trial> {
     // The runs of a case are variants with the same races, so by default a sample stands for them.
     let stride = if stage::long() { 1 } else { 4 };
     for case in &Table::of_guests().cases {
-        for run in case.runs.iter().step_by(stride).filter(|_| case.suits_this_processor()) {
-            trials.push(Trial::test(case.name(run), move || known(&case.name(run), judge::check(case, run))));
+        for (index, run) in case.runs.iter().enumerate() {
+            let name = case.name(run);
+            if index % stride != 0 && !known_failures().contains_key(name.as_str()) {
+                continue;
+            }
+            let lacking = case.lacking_feature();
+            let shown = lacking.map_or(name.clone(), |feature| format!("{name}::skipped_without_{feature}"));
+            let trial = Trial::test(shown, move || known(&name, judge::check(case, run)));
+            trials.push(trial.with_ignored_flag(lacking.is_some()));
         }
     }
     trials
 }
 
-/// What fails always must fail, what fails at times may, everything else must not.
+/// A known failure must give exactly its listed wrong result. Everything else must pass.
 fn known(name: &str, outcome: Result<(), String>) -> Result<(), Failed> {
     match (outcome, known_failures().get(name)) {
-        (Ok(()), None) | (Err(_), Some(_)) => Ok(()),
+        (Ok(()), None) => Ok(()),
         (Err(cause), None) => Err(cause.into()),
-        (Ok(()), Some(reason)) if reason.starts_with(AT_TIMES) => Ok(()),
-        (Ok(()), Some(reason)) => Err(format!("works, but is listed as a known failure: {reason}").into()),
+        (Ok(()), Some(known)) => Err(format!("works, but is listed as a known failure: {}", known.reason).into()),
+        (Err(cause), Some(known)) if judge::faults(&cause) == known.faults => Ok(()),
+        (Err(cause), Some(known)) => Err(format!("fails in another way than by {:?}:\n{cause}", known.faults).into()),
     }
 }
 
-/// What the reason of a failure begins with that depends on chance.
-const AT_TIMES: &str = "at times: ";
+/// A line of the file of known failures.
+struct Known {
+    /// The wrong result, as [`judge::faults`] gives it.
+    faults: Vec<&'static str>,
+    reason: &'static str,
+}
 
-/// The reviewed file of known failures: a case and its reason in each line, sorted.
-fn known_failures() -> &'static BTreeMap<&'static str, &'static str> {
-    static KNOWN: OnceLock<BTreeMap<&str, &str>> = OnceLock::new();
+/// The reviewed file of known failures: a case, its wrong result and the reason in each line, sorted.
+fn known_failures() -> &'static BTreeMap<&'static str, Known> {
+    static KNOWN: OnceLock<BTreeMap<&str, Known>> = OnceLock::new();
     KNOWN.get_or_init(|| {
         let lines = include_str!("../../../guests/races/known_failures.tsv").lines();
-        lines.filter(|line| !line.starts_with('#')).filter_map(|line| line.split_once('\t')).collect()
+        let parse = |line: &'static str| match line.split('\t').collect::<Vec<_>>()[..] {
+            [name, faults, reason] => (name, Known { faults: faults.split(" & ").collect(), reason }),
+            _ => panic!("known_failures.tsv: not three columns: {line}"),
+        };
+        lines.filter(|line| !line.starts_with('#')).map(parse).collect()
     })
 }
 
@@ -74,7 +90,7 @@ fn wrong_known_failures() -> Vec<String> {
     let table = Table::of_guests();
     let exists = |name: &str| table.cases.iter().any(|case| case.runs.iter().any(|run| case.name(run) == name));
     let known = known_failures();
-    let wrong = known.iter().filter(|(name, reason)| !exists(name) || reason.is_empty());
+    let wrong = known.iter().filter(|(name, known)| !exists(name) || known.reason.is_empty());
     wrong.map(|(name, _)| format!("known_failures.tsv: {name} is no case, or has no reason")).collect()
 }
 

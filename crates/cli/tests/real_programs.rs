@@ -50,9 +50,15 @@ fn check(case: &str, arguments: &[&str]) {
         }
         // A data race doesn't strike in every recording.
         Some(line) => {
-            let struck =
-                (0..KNOWN_FAILURE_RECORDINGS).any(|_| !once(case, arguments, here, &plain, REPLAYS_LONG).is_empty());
-            assert!(struck, "{case} works now, take it off the list: {line}");
+            let mut recordings =
+                (0..KNOWN_FAILURE_RECORDINGS).map(|_| once(case, arguments, here, &plain, REPLAYS_LONG));
+            let reports = recordings.find(|reports| !reports.is_empty());
+            let reports = reports.unwrap_or_else(|| panic!("{case} works now, take it off the list: {line}"));
+            let expected = line.split('\t').nth(1).expect("the words of the report");
+            for report in reports {
+                let is_known = expected.split(" & ").all(|words| report.contains(words));
+                assert!(is_known, "{case} fails in another way than by {expected:?}:\n{report}");
+            }
         }
     }
 }

@@ -80,7 +80,7 @@ fn where_there_is_no_space_for_a_new_process_the_replay_ends_in_front_of_it() {
     let (small, trace) = (folder.path().join("small"), folder.path().join("trace"));
     std::fs::create_dir(&small).expect("a mount point");
     // No limit on files of the launcher is like this: each of them is small enough.
-    let Some(way) = mounting() else { return };
+    let Some(way) = mounting() else { return eprintln!("skipped: this machine allows no private mount") };
     let script = format!(
         "mount -t tmpfs -o size={SMALL} none {small} && {RELIVE} record -o {small}/trace -- \
          sh -c 'echo 1000 passed; cat /dev/null | cksum; echo done, all'; code=$?; cp -r {small}/trace {}; exit $code",

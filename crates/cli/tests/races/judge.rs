@@ -64,6 +64,8 @@ fn compare(case: &Case, report: &Report) -> Result<(), String> {
     let mut faults = String::new();
     for race in &report.races {
         let matches = |pair: &Pair| is_the_pair(pair, race, &places);
+        let listed = case.pairs.iter().chain(&case.possible).find(|pair| matches(pair));
+        let listed = listed.map(|pair| format!(" ({pair})")).unwrap_or_default();
         let fault = if let Some(index) = case.pairs.iter().position(matches) {
             met[index] = true;
             wrong_class(case.class(&case.pairs[index]), race.certainty)
@@ -73,13 +75,21 @@ fn compare(case: &Case, report: &Report) -> Result<(), String> {
             Some("not expected")
         };
         if let Some(fault) = fault.or_else(|| wrong_kind(race)) {
-            let _ = writeln!(faults, "{fault}: {}", describe(race));
+            let _ = writeln!(faults, "{fault}{listed}: {}", describe(race));
         }
     }
     for (pair, _) in case.pairs.iter().zip(&met).filter(|(_, met)| !**met) {
         let _ = writeln!(faults, "not found: {pair}");
     }
     if faults.is_empty() { Ok(()) } else { Err(faults) }
+}
+
+/// The faults that an error of [`check`] names, sorted, without the stacks under them.
+pub(crate) fn faults(error: &str) -> Vec<&str> {
+    let is_fault = |line: &&str| !line.is_empty() && !line.starts_with(' ') && !line.starts_with("trace kept in ");
+    let mut faults: Vec<_> = error.lines().filter(is_fault).collect();
+    faults.sort_unstable();
+    faults
 }
 
 fn wrong_class(expected: Class, certainty: Certainty) -> Option<&'static str> {

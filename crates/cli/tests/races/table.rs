@@ -207,13 +207,16 @@ impl Case {
         format!("{stem}::{}", run.replace(' ', "_"))
     }
 
-    /// Whether this processor can run it.
-    pub(crate) fn suits_this_processor(&self) -> bool {
-        self.needs.iter().all(|feature| match feature {
-            Feature::Avx => std::arch::is_x86_feature_detected!("avx"),
-            Feature::Avx2 => std::arch::is_x86_feature_detected!("avx2"),
-            Feature::Avx512f => std::arch::is_x86_feature_detected!("avx512f"),
-            Feature::Avx512bw => std::arch::is_x86_feature_detected!("avx512bw"),
+    /// A feature that it needs and this processor lacks.
+    pub(crate) fn lacking_feature(&self) -> Option<&'static str> {
+        self.needs.iter().find_map(|feature| {
+            let (name, is_there) = match feature {
+                Feature::Avx => ("avx", std::arch::is_x86_feature_detected!("avx")),
+                Feature::Avx2 => ("avx2", std::arch::is_x86_feature_detected!("avx2")),
+                Feature::Avx512f => ("avx512f", std::arch::is_x86_feature_detected!("avx512f")),
+                Feature::Avx512bw => ("avx512bw", std::arch::is_x86_feature_detected!("avx512bw")),
+            };
+            (!is_there).then_some(name)
         })
     }
 
