@@ -7,6 +7,7 @@
 #include <signal.h>
 #include <stdlib.h>
 #include <sys/mman.h>
+#include <sys/stat.h>
 #include <unistd.h>
 
 struct object {
@@ -17,6 +18,17 @@ static volatile int shared, ready, *page, *file;
 static struct object *object;
 static const char *how;
 static sem_t done;
+
+// Waits until the other thread has ended, by nothing that orders the two. A fixed sleep is too short on a busy machine.
+// The folder has two links and one for each thread. The last sleep lets a replay catch up with the other thread's end.
+static void outlive_the_other(void)
+{
+    struct stat threads;
+    do {
+        must_be(stat("/proc/self/task", &threads) == 0);
+        usleep(5000);
+    } while (threads.st_nlink > 4);
+}
 
 static void die(void)
 {
@@ -50,7 +62,7 @@ static void *beside(void *argument)
 
 static void *dying(void *argument)
 {
-    usleep(20000);
+    outlive_the_other();
     shared = 2; // race before_end
     die();
     return argument;
@@ -63,7 +75,7 @@ static void *reading_page(void *argument)
 
 static void *writing_page(void *argument)
 {
-    usleep(20000);
+    outlive_the_other();
     must_be(mprotect((void *)page, 4096, PROT_READ) == 0);
     *page = 1; // race fault_itself
     return argument;
@@ -77,7 +89,7 @@ static void *freeing(void *argument)
 
 static void *calling(void *argument)
 {
-    usleep(20000);
+    outlive_the_other();
     object->call(); // race used
     return argument;
 }
@@ -91,7 +103,7 @@ static void *telling(void *argument)
 
 static void *asking(void *argument)
 {
-    usleep(50000);
+    outlive_the_other();
     if (!ready) // race asked
         *(volatile int *)8 = 1;
     return argument;
