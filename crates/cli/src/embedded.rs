@@ -70,7 +70,7 @@ impl Place {
                  relive with equal ids"
             );
         }
-        let cache = cache_folder()?;
+        let cache = user_cache()?;
         let obstacle = loading::obstacle_in_path(&cache);
         if obstacle.is_none() && !loading::is_noexec(&cache) {
             return Ok(Self::Disk(cache));
@@ -201,9 +201,18 @@ impl Embedded {
     }
 }
 
+/// Where relive keeps other files. Unpacked traces hold programs, so a `noexec` cache gives way here too, if it can.
+pub(crate) fn cache_folder() -> Result<PathBuf> {
+    let cache = user_cache()?;
+    Ok(match loading::is_noexec(&cache).then(Place::choose) {
+        Some(Ok(Place::Disk(folder))) => folder,
+        _ => cache,
+    })
+}
+
 /// Where the user's cache has our files. Services, and containers that run as an arbitrary user, have no home that can be
 /// written: theirs is among the temporary files.
-pub(crate) fn cache_folder() -> Result<PathBuf> {
+fn user_cache() -> Result<PathBuf> {
     if let Some(cache) = absolute("XDG_CACHE_HOME") {
         return Ok(cache.join("relive"));
     }

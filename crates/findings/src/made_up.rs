@@ -172,6 +172,7 @@ pub(crate) fn report() -> Report {
             count: 2,
         }],
         diverged: None,
+        broken_off: None,
         unplaced: RawUnplaced::default(),
         segments: None,
         complete: true,

@@ -51,7 +51,7 @@ pub struct Setup<'a> {
 pub struct Shared {
     file: File,
     /// Where a replay has the files that the recording mapped to be shared.
-    _pool: File,
+    pool: File,
     map: memmap2::MmapRaw,
     plan_offset: u64,
     thread_count: usize,
@@ -125,7 +125,7 @@ impl Shared {
         let map = memmap2::MmapRaw::map_raw(&file)?;
         // A shortage of descriptors must show before the program runs, not while it is being watched.
         drop((0..SPARE_DESCRIPTORS).map(|_| file.try_clone()).collect::<io::Result<Vec<_>>>()?);
-        Ok(Self { file, _pool: pool, map, plan_offset: plan_offset as u64, thread_count })
+        Ok(Self { file, pool, map, plan_offset: plan_offset as u64, thread_count })
     }
 
     /// Lays ready what a replayed program is to be told about the machine.
@@ -241,6 +241,11 @@ impl Shared {
     /// What the system says.
     pub fn replays_format(&self, version: u32) -> io::Result<()> {
         Head { file: &self.file }.u32(offset_of!(Control, recorded_version), version)
+    }
+
+    /// Whether a limit on file size left no room for the files that the recording mapped to be shared.
+    pub(crate) fn lacks_pool(&self) -> bool {
+        self.pool.metadata().is_ok_and(|pool| pool.len() < POOL_BYTES)
     }
 
     /// The memory's file.

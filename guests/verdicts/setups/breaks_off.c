@@ -1,10 +1,12 @@
 // Runs two threads, which race if the first argument is "race". The second argument says what follows:
-// "gate" is a call that ends every recording, "read" takes in 64 MiB, and "kill" kills the recorder.
+// "gate" is a call that ends every recording, "read" takes in 64 MiB, "share" writes to a shared mapping,
+// and "kill" kills the recorder.
 #include <fcntl.h>
 #include <pthread.h>
 #include <signal.h>
 #include <stdio.h>
 #include <string.h>
+#include <sys/mman.h>
 #include <unistd.h>
 
 static volatile int shared;
@@ -29,6 +31,11 @@ int main(int argc, char **argv)
     if (!strcmp(argv[2], "gate")) {
         unsigned number = 20;
         __asm__ volatile("int $0x80" : "+a"(number) : : "memory");
+    }
+    if (!strcmp(argv[2], "share")) {
+        int file = memfd_create("shared", 0);
+        if (ftruncate(file, 4096) == 0)
+            ++*(volatile char *)mmap(NULL, 4096, PROT_READ | PROT_WRITE, MAP_SHARED, file, 0);
     }
     if (!strcmp(argv[2], "kill"))
         kill(getppid(), SIGKILL);

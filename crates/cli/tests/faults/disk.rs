@@ -75,6 +75,7 @@ fn a_full_disk_stops_the_recording_and_not_the_program() {
 }
 
 #[test]
+#[expect(clippy::print_stderr, reason = "a skipped check says so")]
 fn where_there_is_no_space_for_a_new_process_the_replay_ends_in_front_of_it() {
     let folder = tempfile::tempdir().expect("a folder");
     let (small, trace) = (folder.path().join("small"), folder.path().join("trace"));

@@ -5,7 +5,7 @@ use crate::{desk_with, expect};
 use std::fs;
 
 /// Uses every command that starts a program. A child process is recorded if its clock reading replays.
-const EVERYTHING: &str = r#"
+const EVERYTHING: &str = r"
 set -e
 $RELIVE doctor > doctor
 grep -q 'fine  *runtime' doctor
@@ -16,7 +16,7 @@ $RELIVE replay order
 $RELIVE record -q -o racy ./breaks_off race nothing
 $RELIVE replay racy --gdb --gdb-batch --gdb-command run
 $RELIVE races -q racy
-"#;
+";
 
 /// Runs [`EVERYTHING`] through `launcher`, after the commands of `setup`.
 fn everything_works(launcher: &str, setup: &str) {
@@ -52,7 +52,9 @@ const NOEXEC_CACHE: &str = "mkdir cache; mount -t tmpfs -o noexec none cache";
 
 #[test]
 fn a_noexec_cache_works() {
-    everything_works("unshare -rm", NOEXEC_CACHE);
+    let packed =
+        "$RELIVE record -q -o t date +%N > said; $RELIVE pack t 2> packing; $RELIVE replay t.relive | cmp - said";
+    everything_works("unshare -rm", &format!("{NOEXEC_CACHE}; {packed}"));
 }
 
 #[test]

@@ -18,6 +18,7 @@ fn unknown_calls_that_fail_are_recorded() {
 }
 
 #[test]
+#[expect(clippy::print_stderr, reason = "a skipped check says so")]
 fn an_unknown_ioctl_is_recorded_by_the_size_in_its_number() {
     let run = transparent(&desk_with("encoded"), "./encoded");
     expect(&run, 0, &["reserved: 0"]);

@@ -54,6 +54,7 @@ fn a_limit_on_file_size_is_named() {
     let run = limited("40000000", "races --live -- ./breaks_off no read");
     expect(&run, 125, &[&format!("stopped: {NAMED}"), &format!("The recording broke off: {NAMED}")]);
     assert!(desk.relive(["replay"]).stderr.contains(NAMED));
+    expect(&limited("40000000", "races --live -- ./breaks_off no share"), 125, &["unlimited file size (ulimit -f)"]);
     // The detector's findings are larger than this soft limit.
     expect(&limited("512:", "races --live -- ./breaks_off race nothing"), 66, &["done 1 data race"]);
 }

@@ -11,6 +11,7 @@ use crate::{chunk, limit, report, writer};
 use relive_calls::{Encoded, Unknown};
 use relive_sys::signal::Context;
 use relive_sys::syscall::number::IOCTL;
+use relive_sys::syscall::syscall6;
 use relive_sys::{dispatch, gate};
 use relive_trace::layout::stop;
 
@@ -18,6 +19,8 @@ use relive_trace::layout::stop;
 const NUMBER_MAX: usize = 0x7fff;
 /// So many bytes after an ioctl's structure are checked for changes: some requests fill an array there.
 const GUARD_BYTES: usize = 32;
+const PAGE: usize = 4096;
+const MSYNC: usize = 26;
 
 /// # Safety
 /// As for the call itself.
@@ -39,13 +42,13 @@ pub(super) unsafe fn carry_out(thread: &mut Thread, number: usize, arguments: &[
         None => None,
     };
     if let Some(length) = written {
-        let pieces = [(arguments[2], length)].into_iter().filter(|&(_, length)| length > 0);
+        let pieces = |visit: &mut dyn FnMut(usize, usize)| {
+            if length > 0 {
+                visit(arguments[2], length);
+            }
+        };
         // SAFETY: `Structure::written` has just read these bytes.
-        unsafe {
-            writer::append_call(thread, stored, result, &|visit| {
-                pieces.clone().for_each(|(at, length)| visit(at, length))
-            });
-        }
+        unsafe { writer::append_call(thread, stored, result, &pieces) };
         return result;
     }
     let Unknown { call, request } = unknown;
@@ -77,9 +80,16 @@ fn is_error(result: isize) -> bool {
     (-4095..0).contains(&result)
 }
 
-/// Whether the program has memory at `word`.
+/// Whether anything is mapped at `word`. Reading would fault where a seccomp filter forbids `process_vm_readv`.
 fn is_address(word: usize) -> bool {
-    (4096..1 << 47).contains(&word) && memory::read(word, &mut [0])
+    const MS_ASYNC: usize = 1;
+    // SAFETY: with this flag `msync` only checks that the page is mapped.
+    word >= PAGE && unsafe { syscall6(MSYNC, word & !(PAGE - 1), 1, MS_ASYNC, 0, 0, 0) } == 0
+}
+
+/// The hash of the bytes after `end`, as far as they are in the structure's last page.
+fn guard_hash(end: usize) -> Option<u64> {
+    hash_of(end, GUARD_BYTES.min(end.next_multiple_of(PAGE) - end))
 }
 
 /// The argument of an ioctl whose number encodes its size, as it was before the call.
@@ -94,8 +104,8 @@ impl Structure {
     /// `None` if no size is encoded, or if the argument does not point to that many bytes.
     fn before(arguments: &[usize; 6]) -> Option<Self> {
         let (encoded, address) = (Encoded::of(arguments[1] as u32)?, arguments[2]);
-        let hash = hash_of(address, encoded.bytes).filter(|_| address != 0)?;
-        Some(Self { address, encoded, hash, guard_hash: hash_of(address + encoded.bytes, GUARD_BYTES) })
+        let hash = is_address(address).then(|| hash_of(address, encoded.bytes))??;
+        Some(Self { address, encoded, hash, guard_hash: guard_hash(address + encoded.bytes) })
     }
 
     /// How many bytes to record after the call; `None` if the kernel may have written outside the structure.
@@ -106,7 +116,7 @@ impl Structure {
         if is_error(result) {
             return Some(if has_changed { bytes } else { 0 });
         }
-        if hash_of(self.address + bytes, GUARD_BYTES) != self.guard_hash {
+        if guard_hash(self.address + bytes) != self.guard_hash {
             return None;
         }
         let mut has_pointer = false;

@@ -93,7 +93,9 @@ pub(crate) fn check_started(
     (program, runtime): (&Program, &Runtime),
     outcome: Outcome,
 ) -> Result<(), NotLoaded> {
-    if limits::is_reached(shared.control()) || !data_file::is_blank(&Series::Recorded.path(folder, 0)) {
+    // SIGHUP, SIGINT, SIGQUIT, SIGKILL and SIGTERM come from outside at any moment, and the exit status shows them.
+    let was_ended = matches!(outcome, Outcome::Killed(1 | 2 | 3 | 9 | 15)) || limits::is_reached(shared.control());
+    if was_ended || !data_file::is_blank(&Series::Recorded.path(folder, 0)) {
         return Ok(());
     }
     let why = loader_complaint(program, &runtime.library).unwrap_or_else(|| match outcome {
