@@ -201,13 +201,13 @@ impl Embedded {
     }
 }
 
-/// Where relive keeps other files. Unpacked traces hold programs, so a `noexec` cache gives way here too, if it can.
+/// Where relive keeps other files. Unpacked traces hold programs and libraries, so they go where the runtime goes.
 pub(crate) fn cache_folder() -> Result<PathBuf> {
-    let cache = user_cache()?;
-    Ok(match loading::is_noexec(&cache).then(Place::choose) {
-        Some(Ok(Place::Disk(folder))) => folder,
-        _ => cache,
-    })
+    match Place::choose() {
+        Ok(Place::Disk(folder) | Place::Memory(folder)) => Ok(folder),
+        // Reading a trace needs no runtime.
+        Err(_) => user_cache(),
+    }
 }
 
 /// Where the user's cache has our files. Services, and containers that run as an arbitrary user, have no home that can be

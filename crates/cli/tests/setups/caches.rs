@@ -32,7 +32,9 @@ fn everything_works(launcher: &str, setup: &str) {
 
 #[test]
 fn a_cache_with_a_blank_and_a_colon_works() {
-    everything_works("", "export XDG_CACHE_HOME=\"$PWD/a b:c\"");
+    let packed = "$RELIVE record -q -o t ./breaks_off no nothing > said; $RELIVE pack t 2> packing
+                  test \"$($RELIVE races -q t.relive)\" = 'no data races'";
+    everything_works("", &format!("export XDG_CACHE_HOME=\"$PWD/a b:c\"; {packed}"));
 }
 
 #[test]
