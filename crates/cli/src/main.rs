@@ -68,6 +68,7 @@ fn main() -> ExitCode {
         Command::Completions(options) => completions::completions(&options),
         Command::Man(options) => completions::man(&options),
     };
+    embedded::remove_links();
     match outcome {
         Ok(code) => ExitCode::from(code),
         Err(error) => {

@@ -12,7 +12,7 @@ use anyhow::{Context, Result, anyhow, bail};
 use relive_session::learnt::{Learnt, Lists};
 use relive_session::limits::{Limit, Limits};
 use relive_session::mpi::{Member, has_started_launcher};
-use relive_session::program::{Program, ProgramError};
+use relive_session::program::{Program, ProgramError, final_obstacle};
 use relive_session::record::{RecordError, RecordOptions, Recorded, record, record_rank};
 use relive_session::store::Store;
 use relive_trace::manifest::Level;
@@ -120,7 +120,7 @@ fn records_environment(options: &RecordArgs, program: &Program, level: Level) ->
     let Some(why) = program.obstacle_to_environment() else { return Ok(true) };
     let path = program.path.display();
     if options.environment || options.messages || options.then.is_some() || level != Level::Sync {
-        bail!("record {path}: {why}; record it with --order-only");
+        bail!("record {path}: {}", final_obstacle(&program.executable).unwrap_or(why));
     }
     // Also with --quiet: a replay of this recording will touch the outside.
     message::say(format_args!(

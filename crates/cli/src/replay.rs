@@ -201,7 +201,9 @@ fn why_it_ends(recording: &Recording, outcome: Option<Outcome>) -> String {
             "a process went on after the first ended".to_owned()
         }
         (Some(stop::LIMIT), _) => "it had reached its limit of time or size".to_owned(),
-        (Some(_), _) => "the program did what can't be recorded".to_owned(),
+        (Some(reason), _) => {
+            stop::resource_limit(reason).unwrap_or("the program did what can't be recorded").to_owned()
+        }
         (None, Some(Outcome::Killed(signal))) => format!("killed by {}", signals::name(signal)),
         (None, None) => "it was not finished".to_owned(),
     }

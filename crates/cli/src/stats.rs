@@ -243,6 +243,9 @@ pub(crate) fn end(end: End) -> String {
             stop::CLOSED => "stopped: recording closed".to_owned(),
             stop::REFUSED => "stopped: refused".to_owned(),
             stop::LIMIT => "stopped: limit".to_owned(),
+            stop::FILE_SIZE => "stopped: file size".to_owned(),
+            stop::DESCRIPTORS => "stopped: descriptors".to_owned(),
+            stop::NO_MEMORY => "stopped: no memory".to_owned(),
             other => format!("stopped: reason {other}"),
         },
     }

@@ -192,6 +192,7 @@ impl Windows {
             stop::NO_SPACE => "no space left for the trace",
             stop::NO_LAUNCHER => "the recorder is gone",
             stop::CLOSED => "the recording was closed",
+            _ if let Some(limit) = stop::resource_limit(reason) => limit,
             _ => return,
         };
         let pid = runtime::pid();
@@ -273,8 +274,9 @@ fn reserve(end: u64) -> Result<u64, u32> {
         if reserved >= end {
             return Ok(reserved);
         }
-        if slot.error.load(Ordering::Acquire) != 0 {
-            return Err(stop::NO_SPACE);
+        let error = slot.error.load(Ordering::Acquire);
+        if error != 0 {
+            return Err(stop::of_errno(error as isize));
         }
         match control.mode.load(Ordering::Acquire) {
             mode::CLOSED => return Err(stop::CLOSED),
@@ -314,7 +316,7 @@ fn map(offset: u64) -> Result<usize, u32> {
     } else {
         syscall::close(fd);
     }
-    let address = usize::try_from(address).map_err(|_| stop::NO_SPACE)?;
+    let address = usize::try_from(address).map_err(|_| stop::of_errno(address))?;
     if offset == 0 {
         // SAFETY: the beginning of the new mapping. Most processes use a few pages and end: to have the kernel read the
         // pages around each, which hold nothing, takes longer than all else in there.
@@ -338,5 +340,5 @@ fn open() -> Result<u32, u32> {
         ));
         return Err(stop::REFUSED);
     }
-    u32::try_from(fd).map_err(|_| stop::NO_SPACE)
+    u32::try_from(fd).map_err(|_| stop::of_errno(fd))
 }

@@ -20,8 +20,8 @@
 //! *Refused*: an errno that makes programs fall back to other calls. A seccomp filter
 //! is not installed either, but said to be.
 //!
-//! *Unknown*: a request whose shape the table does not know ends the recording
-//! with a message. Guessing what the kernel wrote would replay something else.
+//! *Unknown*: a request whose shape the table does not know is recorded if it fails,
+//! or if its number encodes the size. Otherwise it ends the recording with a message.
 
 pub mod alone;
 pub mod alternate;
@@ -92,8 +92,6 @@ use program::Program;
 pub use signals::{keep_signal, recall_signal, without_ours};
 pub use stand::keep_stand;
 pub use system_v::order_of_queues;
-
-const EINVAL: isize = 22;
 
 static ON: AtomicBool = AtomicBool::new(false);
 
@@ -351,7 +349,7 @@ pub unsafe fn call(number: usize, arguments: [usize; 6]) -> isize {
             return own_id() as isize;
         }
         if output::moves_unseen(number, &arguments) {
-            return -EINVAL;
+            return withheld::refuse_transfer(thread, number);
         }
         let result = match relive_calls::resolve(number, &arguments, &Program) {
             Ok(Resolved::Emulate(outputs)) => {
@@ -361,10 +359,10 @@ pub unsafe fn call(number: usize, arguments: [usize; 6]) -> isize {
             Ok(Resolved::Refuse(_)) if runtime::mode() == Mode::Record && !writer::is_recorded(thread) => {
                 dispatch::program_call(number, &arguments)
             }
-            Ok(Resolved::Refuse(errno)) => withheld::refuse(number, errno),
+            Ok(Resolved::Refuse(errno)) => withheld::refuse(number, &arguments, errno),
             Ok(Resolved::Pretend) => withheld::pretend_filter(number, &arguments),
             Ok(Resolved::Execute(effect)) => execute(thread, number, &arguments, effect),
-            Err(named) => unknown::refuse(thread, number, &arguments, &named),
+            Err(named) => unknown::carry_out(thread, number, &arguments, &named),
         };
         if runtime::mode() == Mode::Replay {
             replayed::say_if_done();

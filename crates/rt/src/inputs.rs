@@ -26,13 +26,13 @@ static FILE_LIMIT: AtomicU64 = AtomicU64::new(UNKNOWN);
 pub fn start_file() {
     END.store(0, Ordering::Relaxed);
     if held::applies()
-        && let Some(fd) = open()
+        && let Ok(fd) = open()
     {
         held::keep(Held::Inputs, fd);
     }
 }
 
-fn open() -> Option<u32> {
+fn open() -> Result<u32, u32> {
     let (path, wanted) = (Path::inputs(), Wanted::Inputs(runtime::process()));
     let mut fd = handed::open(path.as_bytes(), syscall::O_WRONLY, wanted);
     if fd < 0 {
@@ -40,7 +40,7 @@ fn open() -> Option<u32> {
         // Whatever the program's mask took away: it is opened again and again.
         syscall::set_owners_mode(fd as u32);
     }
-    u32::try_from(fd).ok()
+    u32::try_from(fd).map_err(|_| stop::of_errno(fd))
 }
 
 /// Appends `pieces`, `total` bytes in all. Returns where they stand.
@@ -59,7 +59,7 @@ pub unsafe fn keep(total: u64, pieces: crate::writer::Pieces<'_>) -> Result<u64,
     // Writing beyond the program's limit on file size would send it SIGXFSZ.
     let raised = if offset + total > file_limit() { Some(Raised::enter(offset + total)?) } else { None };
     let held = held::get(Held::Inputs);
-    let Some(fd) = held.or_else(open) else { return Err(stop::NO_SPACE) };
+    let fd = held.map_or_else(open, Ok)?;
     let (mut at, mut complete) = (offset, true);
     pieces(&mut |address, length| {
         // What lies behind belongs to another call, even if a length has changed meanwhile.
@@ -101,7 +101,7 @@ impl Raised {
         let alone = RAISING.lock();
         let before = syscall::file_limit();
         if end > before[1] {
-            return Err(stop::NO_SPACE);
+            return Err(stop::FILE_SIZE);
         }
         syscall::set_file_limit([before[1]; 2]);
         Ok(Self { before, _alone: alone })

@@ -125,9 +125,9 @@ pub fn pack(folder: &Path, to: &Path, progress: &mut dyn FnMut(u64, u64)) -> Res
 fn check_level(folder: &Path, manifest: &Manifest) -> Result<(), PackError> {
     let refuse = |why| Err(PackError::NotSelfContained { folder: folder.to_owned(), why });
     if !manifest.environment_recorded {
-        return refuse(
+        return refuse(crate::program::final_obstacle(manifest.program.path.as_path()).unwrap_or(
             "it was recorded with --order-only, so a replay reads this machine's files again; record without it",
-        );
+        ));
     }
     if manifest.start.is_none() {
         return refuse(

@@ -100,6 +100,9 @@ pub enum RecordError {
     /// The session's own means are not to be had.
     #[error("prepare the recording{}: {}", file_limit::remedy(.0), .0)]
     Session(io::Error),
+    /// The program ran without the runtime.
+    #[error(transparent)]
+    NotLoaded(#[from] launch::loading::NotLoaded),
     /// The program could not be started.
     #[error("start {}: {cause}", path.display())]
     Start {
@@ -115,6 +118,7 @@ fn remedy(cause: &io::Error) -> &'static str {
         io::ErrorKind::NotFound => "the folder was removed or moved; record again",
         io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => "free some space or name another folder with -o",
         io::ErrorKind::FileTooLarge => "raise the limit on file size (ulimit -f)",
+        _ if cause.raw_os_error() == Some(nix::libc::EMFILE) => "raise the limit on open files (ulimit -n)",
         _ => "name another folder with -o",
     }
 }
@@ -219,6 +223,7 @@ fn record_as(
     let living = session.living;
     let left_running = close(&shared);
     drop((service, handing));
+    launch::loading::check_started(&shared, folder, (program, runtime), outcome)?;
     known.save(&shared);
     manifest.libraries.extend(libraries.into_iter().flatten());
     if let Some(rank) = &mut manifest.mpi {

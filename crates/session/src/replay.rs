@@ -163,6 +163,10 @@ impl Replayer {
             fits.map_err(|cause| ReplayError::Processor { folder: folder.to_owned(), cause })?;
         }
         let packed = Packed::open(folder)?;
+        if packed.is_some() && crate::launch::loading::is_noexec(folder) {
+            let cause = io::Error::other("its programs are on a noexec mount; `relive unpack` it to another folder");
+            return Err(ReplayError::Start { path: folder.to_owned(), cause });
+        }
         let mut images = Images::of(folder);
         // What a script starts may be another build, too.
         let mut rebuilt = allow.rebuilt && packed.is_none() && images.wrong(|_| true, &BTreeSet::new()).is_some();

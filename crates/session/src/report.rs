@@ -5,6 +5,7 @@ mod mpi;
 
 use crate::locate;
 use crate::place::Places;
+use crate::program::final_obstacle;
 use crate::replay::Recorded;
 use crate::shared::Shared;
 use crate::signals;
@@ -175,6 +176,10 @@ impl<'a> Scene<'a> {
     /// The process ended in another way than recorded.
     pub(crate) fn ended(mut self, recorded: Outcome, found: Outcome) -> Report {
         let headline = format!("it {}, the recording {}", describe(found), describe(recorded));
+        if found == Outcome::Killed(nix::libc::SIGBUS) && self.shared.lacks_pool() {
+            let headline = headline + "; a replay of shared mappings needs an unlimited file size (ulimit -f)";
+            return Report { headline, stands: Vec::new(), likely: String::new(), in_vain: None };
+        }
         let likely = self.with_remedies(NOT_RECORDED.to_owned());
         Report { headline, stands: self.stands(u32::MAX), likely, in_vain: None }
     }
@@ -208,6 +213,11 @@ impl<'a> Scene<'a> {
         if manifest.mpi.is_some() && !manifest.environment_recorded {
             return likely
                 + "; or an input: `relive record --messages` records inputs, and with --level atomics orders atomics";
+        }
+        if let Some(why) =
+            (!manifest.environment_recorded).then(|| final_obstacle(manifest.program.path.as_path())).flatten()
+        {
+            return format!("{likely}; or an input: {why}");
         }
         let remedy = REMEDIES[usize::from(manifest.level == Level::Atomics)];
         likely + remedy + if manifest.environment_recorded { "" } else { NO_INPUTS }

@@ -100,7 +100,7 @@ pub mod end {
 pub mod stop {
     /// It did not.
     pub const NONE: u32 = 0;
-    /// The disk is full or a limit on file size was met.
+    /// The disk is full. Before format 15 it also stood for the three limits below.
     pub const NO_SPACE: u32 = 1;
     /// The launching process is gone.
     pub const NO_LAUNCHER: u32 = 2;
@@ -110,6 +110,34 @@ pub mod stop {
     pub const REFUSED: u32 = 4;
     /// The recording reached the length or size that it was to have at most.
     pub const LIMIT: u32 = 5;
+    /// A file of the trace reached `RLIMIT_FSIZE`.
+    pub const FILE_SIZE: u32 = 6;
+    /// No descriptor was free for a file of the trace.
+    pub const DESCRIPTORS: u32 = 7;
+    /// There was no memory or address space for the trace.
+    pub const NO_MEMORY: u32 = 8;
+    /// The highest reason.
+    pub const LAST: u32 = NO_MEMORY;
+
+    /// The reason for a failure to open, grow or map a file of the trace. The errno may have either sign.
+    pub const fn of_errno(errno: isize) -> u32 {
+        match errno.unsigned_abs() {
+            12 => NO_MEMORY,
+            23 | 24 => DESCRIPTORS,
+            27 => FILE_SIZE,
+            _ => NO_SPACE,
+        }
+    }
+
+    /// The words for a reason that is a resource limit.
+    pub const fn resource_limit(reason: u32) -> Option<&'static str> {
+        match reason {
+            FILE_SIZE => Some("the trace reached the limit on file size (ulimit -f)"),
+            DESCRIPTORS => Some("the limit on open files (ulimit -n) left no descriptor for the trace"),
+            NO_MEMORY => Some("no memory was left for the trace (ulimit -v)"),
+            _ => None,
+        }
+    }
 }
 
 /// The first page of a data file.

@@ -5,9 +5,9 @@
 //! name that it is run by (`AT_EXECFN`) and its arguments from `argv[0]` on. The
 //! options are 32 hexadecimal digits, the program's random bytes, and in decimal
 //! the limit of its stack: the kernel's own may be lower in a replay. A `g` behind
-//! them says that a debugger started us: then the environment stands in front of
+//! them says that a debugger started us: then a list of variable names stands in front of
 //! the file, ended by `--`, and behind `argv[0]` stands what the debugger added
-//! for it.
+//! for it. The values of those variables are the entries of the program's environment.
 
 use crate::fail;
 use crate::scratch::Scratch;
@@ -105,7 +105,7 @@ impl Passed {
             let starter = start::find(auxiliary, AT_EXECFN).map_or(c"", |name| CStr::from_ptr(name as Text));
             let options = CStr::from_ptr(*options);
             let (random, stack, debugger) = read_options(options.to_bytes()).unwrap_or_else(|| usage());
-            let (environment, rest) = if debugger { from_debugger(rest) } else { (environment, &*rest) };
+            let (environment, rest) = if debugger { from_debugger(rest, environment) } else { (environment, &*rest) };
             let [file, name, arguments @ ..] = rest else { usage() };
             let (file, name) = (CStr::from_ptr(*file), CStr::from_ptr(*name));
             let auxiliary = auxiliary.cast_mut();
@@ -134,13 +134,20 @@ fn read_options(text: &[u8]) -> Option<([u8; 16], usize, bool)> {
 }
 
 /// # Safety
-/// The words must be our arguments behind the options.
-unsafe fn from_debugger(words: &'static mut [Text]) -> (&'static [Text], &'static [Text]) {
+/// The words must be our arguments behind the options, and `own` our environment.
+unsafe fn from_debugger(words: &'static mut [Text], own: &[Text]) -> (&'static [Text], &'static [Text]) {
     // SAFETY: the caller's promise.
     let end = words.iter().position(|&word| unsafe { CStr::from_ptr(word) } == c"--").unwrap_or_else(|| usage());
     let (environment, rest) = words.split_at_mut(end);
     if rest.len() < 5 {
         usage();
+    }
+    for word in environment.iter_mut() {
+        // SAFETY: the caller's promise: both are strings.
+        let text = |text: Text| unsafe { CStr::from_ptr(text) }.to_bytes_with_nul();
+        let name = text(*word).strip_suffix(b"\0").unwrap_or_default();
+        let value = own.iter().find_map(|&entry| text(entry).strip_prefix(name)?.strip_prefix(b"="));
+        *word = value.unwrap_or_else(|| usage()).as_ptr().cast();
     }
     // File, name and `argv[0]` move up over what the debugger added for the last one.
     rest.copy_within(1..4, 2);

@@ -25,7 +25,7 @@ use relive_trace::layout;
 use children::present;
 pub(super) use children::waited;
 
-const ENOSYS: isize = -38;
+const ENOSYS: u16 = 38;
 const CLONE_VM: usize = 0x100;
 const CLONE_VFORK: usize = 0x4000;
 const CLONE_SETTLS: usize = 0x8_0000;
@@ -129,7 +129,7 @@ pub(super) unsafe fn create_directly(number: usize, arguments: &[usize; 6]) -> O
             Some(unsafe { fork(CLONE, &given) })
         }
         // Also of threads that nobody announced: the child would go on in our code, on an empty stack.
-        CLONE3 => Some(ENOSYS),
+        CLONE3 => Some(super::withheld::refuse(CLONE3, arguments, ENOSYS)),
         // SAFETY: the program's own call. A vfork child would go on in the frame of our handler.
         FORK | VFORK => Some(unsafe { fork(FORK, &[0; 6]) }),
         _ => None,

@@ -93,6 +93,9 @@ fn the_codes_are_as_published() {
         (stop::CLOSED, "closed"),
         (stop::REFUSED, "refused"),
         (stop::LIMIT, "limit"),
+        (stop::FILE_SIZE, "file size"),
+        (stop::DESCRIPTORS, "descriptors"),
+        (stop::NO_MEMORY, "no memory"),
     ];
     assert_eq!(codes("Reasons to stop"), own(&stops));
 }
