@@ -26,13 +26,13 @@ static FILE_LIMIT: AtomicU64 = AtomicU64::new(UNKNOWN);
 pub fn start_file() {
     END.store(0, Ordering::Relaxed);
     if held::applies()
-        && let Some(fd) = open()
+        && let Ok(fd) = open()
     {
         held::keep(Held::Inputs, fd);
     }
 }
 
-fn open() -> Option<u32> {
+fn open() -> Result<u32, u32> {
     let (path, wanted) = (Path::inputs(), Wanted::Inputs(runtime::process()));
     let mut fd = handed::open(path.as_bytes(), syscall::O_WRONLY, wanted);
     if fd < 0 {
@@ -40,7 +40,7 @@ fn open() -> Option<u32> {
         // Whatever the program's mask took away: it is opened again and again.
         syscall::set_owners_mode(fd as u32);
     }
-    u32::try_from(fd).ok()
+    u32::try_from(fd).map_err(|_| stop::of_errno(fd))
 }
 
 /// Appends `pieces`, `total` bytes in all. Returns where they stand.
@@ -69,8 +69,11 @@ pub unsafe fn keep(total: u64, pieces: crate::writer::Pieces<'_>) -> Result<u64,
         });
         complete
     };
-    let open_and_write = || open().is_some_and(|fd| (write(fd), syscall::close(fd)).0);
-    let complete = held::get(Held::Inputs).map_or_else(|| spare_fds::run(open_and_write) == Some(true), write);
+    let open_and_write = || open().map(|fd| (write(fd), syscall::close(fd)).0);
+    let complete = match held::get(Held::Inputs) {
+        Some(fd) => write(fd),
+        None => spare_fds::run(open_and_write).ok_or(stop::DESCRIPTORS)??,
+    };
     drop(raised);
     if complete { Ok(offset) } else { Err(stop::NO_SPACE) }
 }
@@ -101,7 +104,7 @@ impl Raised {
         let alone = RAISING.lock();
         let before = syscall::file_limit();
         if end > before[1] {
-            return Err(stop::NO_SPACE);
+            return Err(stop::FILE_SIZE);
         }
         syscall::set_file_limit([before[1]; 2]);
         Ok(Self { before, _alone: alone })
