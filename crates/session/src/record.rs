@@ -28,7 +28,7 @@ use relive_trace::bytes::read_file_header;
 use relive_trace::control::{flag, mode};
 use relive_trace::kept;
 use relive_trace::layout::{FileHeader, end};
-use relive_trace::manifest::{CutOff, Level, Manifest, Text};
+use relive_trace::manifest::{CutOff, FileEntry, Level, Manifest, Text};
 use rustix::thread::{MembarrierQuery, membarrier_query};
 use std::ffi::OsString;
 use std::fs::File;
@@ -191,7 +191,6 @@ fn record_as(
     reached: &mut dyn FnMut(Limit),
 ) -> Result<Recorded, RecordError> {
     let RecordOptions { program, runtime, folder, level, .. } = *options;
-    let trace_error = |cause| RecordError::Trace { path: folder.to_owned(), cause };
     let held = Held::new().map_err(RecordError::Session)?;
     let variables = (member.is_some() && options.environment).then(|| without_memory_hooks(launch::own_environment()));
     let mut manifest = begin_manifest(options, variables.clone().unwrap_or_else(launch::own_environment))?;
@@ -240,23 +239,33 @@ fn record_as(
     manifest.accesses = met.to_manifest();
     manifest.fixed_layout = started.fixed_layout;
     let finished = finish(&shared, folder, manifest, outcome, &cut);
+    Ok(Recorded {
+        ordered: met.count(),
+        left_running: cut_off.len(),
+        cut_off,
+        ..summary(&shared, folder, outcome, finished)
+    })
+}
+
+/// Describes a trace that has been closed.
+fn summary(shared: &Shared, folder: &Path, outcome: Outcome, finished: io::Result<Vec<FileEntry>>) -> Recorded {
     let (files, bytes, incomplete) = match finished {
         Ok(entries) => (entries.len(), folder_bytes(folder), None),
-        Err(cause) => (0, 0, Some(trace_error(cause))),
+        Err(cause) => (0, 0, Some(RecordError::Trace { path: folder.to_owned(), cause })),
     };
-    Ok(Recorded {
+    Recorded {
         outcome,
         files,
-        ordered: met.count(),
+        ordered: 0,
         bytes,
         stopped: (0..files as u32).filter(|&process| stopped_early(folder, process)).count(),
         incomplete,
-        left_running: cut_off.len(),
-        cut_off,
+        left_running: 0,
+        cut_off: Vec::new(),
         lost: shared.control().children.lost.load(Relaxed),
-        hidden_warnings: closing::hidden_warnings(&shared),
+        hidden_warnings: closing::hidden_warnings(shared),
         unordered_waits: shared.control().unordered_waits.load(Relaxed),
-    })
+    }
 }
 
 /// What is ordered besides what always is.
