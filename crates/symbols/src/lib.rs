@@ -11,7 +11,7 @@ mod document;
 mod table;
 
 pub use document::Document;
-pub use table::GROUPS;
+pub use table::{ADDED_IN, GROUPS};
 
 /// What a recording does with calls of a symbol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

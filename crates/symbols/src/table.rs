@@ -137,7 +137,7 @@ pub const GROUPS: &[Group] = &[
         "__waitpid", "tcdrain", "pause", "sigsuspend", "__sigsuspend", "sigwait", "sigwaitinfo", "sigtimedwait",
         "msgsnd", "msgrcv", "mq_send", "mq_timedsend", "mq_receive", "mq_timedreceive", "preadv2", "preadv64v2",
         "pwritev2", "pwritev64v2", "eventfd_read", "eventfd_write", "sendfile", "sendfile64", "dprintf", "vdprintf",
-        "__dprintf_chk", "__vdprintf_chk", "flock", "lockf", "lockf64",
+        "__dprintf_chk", "__vdprintf_chk", "flock", "lockf", "lockf64", "openat2",
     ]),
     group(Counted, Thread, "one for a lock on a file is a cancellation point, all others go straight on", &[
         "fcntl", "fcntl64", "__fcntl",
@@ -170,6 +170,7 @@ pub const GROUPS: &[Group] = &[
     group(Seen, Thread, "with the environment recorded the guard of a stack is ours, and libc told about it here", &[
         "pthread_getattr_np",
     ]),
+    group(Ordered, Thread, "the id is kept where the environment is recorded: one event", &["pthread_gettid_np"]),
     group(Seen, Thread, "the race detector tells a thread by its name", &["pthread_setname_np"]),
     group(Seen, Libc, "our own frames are left out, which differ in a replay", &["backtrace", "_Unwind_Backtrace"]),
     group(PassThrough, Thread, "how the kernel schedules or lists a thread decides no order that is recorded", &[
@@ -324,7 +325,9 @@ pub const GROUPS: &[Group] = &[
         "getdelim", "__getdelim", "fgetwc", "getwc", "getwchar", "fgetws", "__fgetws_chk", "ungetwc", "scanf",
         "fscanf", "vscanf", "vfscanf", "_IO_vfscanf", "__vfscanf", "wscanf", "fwscanf", "vwscanf", "vfwscanf",
         "__isoc99_scanf", "__isoc99_fscanf", "__isoc99_vscanf", "__isoc99_vfscanf", "__isoc99_wscanf",
-        "__isoc99_fwscanf", "__isoc99_vwscanf", "__isoc99_vfwscanf",
+        "__isoc99_fwscanf", "__isoc99_vwscanf", "__isoc99_vfwscanf", "__isoc23_scanf", "__isoc23_fscanf",
+        "__isoc23_vscanf", "__isoc23_vfscanf", "__isoc23_wscanf", "__isoc23_fwscanf", "__isoc23_vwscanf",
+        "__isoc23_vfwscanf",
     ]),
     group(Ordered, Stream, "moves, flushes or asks the stream under its lock", &[
         "fseek", "fseeko", "fseeko64", "__fseeko64", "ftell", "_IO_ftell", "ftello", "ftello64", "__ftello64",
@@ -371,4 +374,17 @@ pub const GROUPS: &[Group] = &[
     group(Unordered, Libc, "synchronises through a kernel object, which is part of the environment", &[
         "semop", "semtimedop",
     ]),
+];
+
+/// The names in [`GROUPS`] that glibc 2.34 lacks, by the minor version that added them.
+#[rustfmt::skip]
+pub const ADDED_IN: &[(u32, &[&str])] = &[
+    (35, &["epoll_pwait2"]),
+    (36, &["pidfd_send_signal"]),
+    (38, &[
+        "__isoc23_scanf", "__isoc23_fscanf", "__isoc23_vscanf", "__isoc23_vfscanf", "__isoc23_wscanf",
+        "__isoc23_fwscanf", "__isoc23_vwscanf", "__isoc23_vfwscanf",
+    ]),
+    (42, &["pthread_gettid_np"]),
+    (43, &["openat2"]),
 ];

@@ -1,7 +1,7 @@
 //! The table against the libraries of this machine, against the event families and against its page.
 
 use object::{Object, ObjectSymbol};
-use relive_symbols::{Document, Family, TABLE, Treatment, find, must_be_known};
+use relive_symbols::{ADDED_IN, Document, Family, TABLE, Treatment, find, must_be_known};
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -20,6 +20,27 @@ fn exports(name: &str) -> BTreeSet<String> {
     let defined = file.dynamic_symbols().filter(ObjectSymbol::is_definition);
     // The names of the dynamic table carry no version, except where a linker wrote it behind an @.
     defined.filter_map(|symbol| symbol.name().ok()?.split('@').next().map(str::to_owned)).collect()
+}
+
+/// The symbol versions that libc defines, each of which has an absolute symbol of its name.
+fn glibc_versions() -> BTreeSet<String> {
+    let bytes = fs::read(library("libc.so.6")).expect("the library is readable");
+    let file = object::File::parse(&*bytes).expect("the library is an object file");
+    let names = file.dynamic_symbols().filter_map(|symbol| symbol.name().ok());
+    let versions: BTreeSet<_> = names.filter(|name| name.starts_with("GLIBC_")).map(str::to_owned).collect();
+    assert!(versions.contains("GLIBC_2.34"), "{versions:?}");
+    versions
+}
+
+#[test]
+fn each_c23_function_is_treated_like_its_predecessor() {
+    let older = |name: &str| [format!("__isoc99_{name}"), name.to_owned()].iter().find_map(|name| find(name));
+    let listed = TABLE.iter().map(|symbol| symbol.name.to_owned());
+    for name in exports("libc.so.6").into_iter().chain(listed) {
+        if let Some(plain) = name.strip_prefix("__isoc23_") {
+            assert_eq!(find(&name).map(|it| it.treatment), older(plain).map(|it| it.treatment), "{name}");
+        }
+    }
 }
 
 #[test]
@@ -49,10 +70,13 @@ fn every_entry_is_exported_by_glibc_or_a_library_of_gcc_and_stands_once() {
     let mut known = exports("libc.so.6");
     known.extend(exports("libstdc++.so.6"));
     known.extend(exports("libgcc_s.so.1"));
+    let versions = glibc_versions();
     let mut seen = BTreeSet::new();
     for symbol in &TABLE {
         assert!(seen.insert(symbol.name), "{} stands twice", symbol.name);
-        assert!(known.contains(symbol.name), "{} is exported by no library", symbol.name);
+        let added = ADDED_IN.iter().find(|(_, names)| names.contains(&symbol.name));
+        let is_too_new = added.is_some_and(|(minor, _)| !versions.contains(&format!("GLIBC_2.{minor}")));
+        assert!(known.contains(symbol.name) || is_too_new, "{} is exported by no library", symbol.name);
         assert!(!symbol.why.is_empty() && !symbol.why.contains(['\n', '|']), "{}: {:?}", symbol.name, symbol.why);
     }
 }

@@ -11,6 +11,7 @@ use core::sync::atomic::{AtomicUsize, Ordering};
 
 unsafe extern "C" {
     fn dlvsym(handle: *mut c_void, name: *const c_char, version: *const c_char) -> *mut c_void;
+    safe fn gnu_get_libc_version() -> *const c_char;
 }
 
 type LookUp = unsafe extern "C" fn(*mut c_void, *const c_char) -> *mut c_void;
@@ -31,6 +32,17 @@ pub fn next_symbol(name: &CStr, version: Option<&CStr>) -> usize {
         }
         look_up()(RTLD_NEXT, name.as_ptr()) as usize
     }
+}
+
+/// The minor version of the process's glibc: 36 for 2.36.
+///
+/// A failing `dlsym` allocates from the program's heap and sets `dlerror`. So callers check the version before they look up
+/// a symbol that older versions lack.
+pub fn glibc_minor() -> u32 {
+    // SAFETY: libc returns a constant, terminated string.
+    let version = unsafe { CStr::from_ptr(gnu_get_libc_version()) }.to_bytes();
+    let minor = version.strip_prefix(b"2.").unwrap_or_default().iter().take_while(|byte| byte.is_ascii_digit());
+    minor.fold(0, |number, digit| number * 10 + u32::from(digit - b'0'))
 }
 
 /// The calling library's own `name`, if the program has that by default, and `found` is the next definition of it: what the own one

@@ -17,7 +17,12 @@
 //! from the site. Where a `ret` and padding stand behind the instruction, the
 //! piece has a `ret` of its own to go on at. All other sites, and those where
 //! something may jump into the five bytes, are left to the trap.
+//!
+//! glibc 2.41 and later make all calls that are cancellation points at two sites
+//! that have none of these forms. There the jump replaces the instruction before
+//! the `syscall`, and the piece begins with a copy of it; see also [`cancellable`].
 
+pub mod cancellable;
 pub(crate) mod entered;
 mod find;
 
@@ -43,6 +48,16 @@ const JUMP_BYTES: usize = 5;
 const RET: u8 = 0xC3;
 /// The form of a site with a `ret` and padding behind it.
 const RETURNS: usize = BEHIND.len();
+/// Forms that are recognised by the instruction before the `syscall`: its bytes without the final displacement.
+const BEFORE: [&[u8]; 3] = [
+    // `mov [rsp + d], r11` in `__syscall_cancel_arch`.
+    &[0x4C, 0x89, 0x5C, 0x24],
+    // `mov rax, [rsp + d]` and `mov rax, [rbp + d]` in `__internal_syscall_cancel`, for a thread that can't be cancelled.
+    &[0x48, 0x8B, 0x44, 0x24],
+    &[0x48, 0x8B, 0x45],
+];
+/// The form of the site in `__syscall_cancel_arch`, the first of [`BEFORE`].
+const CANCELLABLE: usize = RETURNS + 1;
 /// Where a piece has its `ret`, and its site's address.
 const PIECE_RET: usize = 21;
 const PIECE_SITE: usize = 24;
@@ -185,7 +200,10 @@ global_asm!(
     handler = sym HANDLER,
 );
 
+global_asm!(routine!("relive_site_cancellable", ""), handler = sym CANCELLABLE_HANDLER);
+
 unsafe extern "C" {
+    fn relive_site_cancellable();
     fn relive_site_4096();
     fn relive_site_4095();
     fn relive_site_4096_short();
@@ -234,7 +252,7 @@ pub fn is_call(place: usize) -> bool {
         &raw const relive_site_copied_call,
         &raw const relive_site_negated_call,
     ];
-    calls.iter().any(|call| place == call.addr() || place == call.addr() + CALL.len())
+    calls.iter().any(|call| place == call.addr() || place == call.addr() + CALL.len()) || cancellable::is_call(place)
 }
 
 /// An address in the code that made a call: behind the site, or of the site itself.
@@ -253,20 +271,32 @@ pub unsafe fn caller(back: *const usize) -> usize {
 struct Target(AtomicPtr<()>);
 
 static HANDLER: Target = Target(AtomicPtr::new(core::ptr::null_mut()));
+static CANCELLABLE_HANDLER: Target = Target(AtomicPtr::new(core::ptr::null_mut()));
 
-/// Makes the sites that `find` finds in the code at `start..end` go to `handler`. Returns how many there are; 0 too if the
+/// The functions that patched sites call.
+#[derive(Clone, Copy, Debug)]
+pub struct Handlers {
+    /// For the site in glibc's cancellation stub. It must answer with [`Answer::done`].
+    pub cancellable: Handler,
+    /// For all other sites.
+    pub ordinary: Handler,
+}
+
+/// Makes the sites that `find` finds in the code at `start..end` go to `handlers`. Returns how many there are; 0 too if the
 /// code can't be changed.
 ///
 /// # Safety
 /// The range must be mapped code that no other thread runs at this moment.
-pub unsafe fn redirect(start: usize, end: usize, handler: Handler, find: impl FnOnce(&[u8]) -> Sites) -> usize {
+pub unsafe fn redirect(start: usize, end: usize, handlers: Handlers, find: impl FnOnce(&[u8]) -> Sites) -> usize {
     // SAFETY: mapped code, the caller's promise.
-    let sites = find(unsafe { core::slice::from_raw_parts(start as *const u8, end - start) });
+    let code = || unsafe { core::slice::from_raw_parts(start as *const u8, end - start) };
+    let sites = find(code());
     let count = sites.as_slice().len();
     if count == 0 {
         return 0;
     }
-    HANDLER.0.store(handler as *mut (), Ordering::Release);
+    HANDLER.0.store(handlers.ordinary as *mut (), Ordering::Release);
+    CANCELLABLE_HANDLER.0.store(handlers.cancellable as *mut (), Ordering::Release);
     let bytes = (count * PIECE_BYTES).next_multiple_of(PAGE);
     let Some(pieces) = map_near(start, end, bytes) else { return 0 };
     // SAFETY: the caller's promise; the code is writable while it is changed, and the pieces lie where they were mapped.
@@ -276,14 +306,19 @@ pub unsafe fn redirect(start: usize, end: usize, handler: Handler, find: impl Fn
         }
         for (index, site) in sites.as_slice().iter().enumerate() {
             let piece = pieces + index * PIECE_BYTES;
-            let (back, routine) = match BEHIND.get(site.form) {
-                Some(&(_, routine)) => (start + site.back(), routine as usize),
-                None => (piece + PIECE_RET, BEHIND[0].1 as usize),
+            let (back, routine) = match site.form {
+                RETURNS => (piece + PIECE_RET, BEHIND[0].1),
+                CANCELLABLE => (start + site.back(), relive_site_cancellable as _),
+                form => (start + site.back(), BEHIND.get(form).unwrap_or(&BEHIND[0]).1),
             };
-            write_piece(piece, back, routine, start + site.at);
+            if site.form == CANCELLABLE {
+                cancellable::stub_found(code(), site.at);
+            }
+            write_piece(piece, &code()[site.start()..site.at], back, routine as usize, start + site.at);
+            let patched = start + site.start();
             let mut jump = [0xE9, 0, 0, 0, 0];
-            jump[1..].copy_from_slice(&distance(start + site.at + JUMP_BYTES, piece).to_le_bytes());
-            core::ptr::copy_nonoverlapping(jump.as_ptr(), (start + site.at) as *mut u8, JUMP_BYTES);
+            jump[1..].copy_from_slice(&distance(patched + JUMP_BYTES, piece).to_le_bytes());
+            core::ptr::copy_nonoverlapping(jump.as_ptr(), patched as *mut u8, JUMP_BYTES);
         }
         protect(start, end, false);
         protect(pieces, pieces + bytes, false);
@@ -328,9 +363,12 @@ pub(crate) fn reaches(from: usize, to: usize) -> bool {
     from.abs_diff(to) < FAR
 }
 
-unsafe fn write_piece(at: usize, back: usize, routine: usize, site: usize) {
+/// `moved` is the instruction that the jump replaces before the `syscall`, if any.
+unsafe fn write_piece(address: usize, moved: &[u8], back: usize, routine: usize, site: usize) {
     const LEA_BYTES: usize = 7;
-    let mut piece = [0xCC; PIECE_BYTES];
+    let mut whole = [0xCC; PIECE_BYTES];
+    whole[..moved.len()].copy_from_slice(moved);
+    let (at, piece) = (address + moved.len(), &mut whole[moved.len()..]);
     piece[..3].copy_from_slice(&[0x48, 0x8D, 0x0D]);
     piece[3..7].copy_from_slice(&distance(at + LEA_BYTES, back).to_le_bytes());
     let jump = at + LEA_BYTES;
@@ -342,10 +380,12 @@ unsafe fn write_piece(at: usize, back: usize, routine: usize, site: usize) {
         piece[7..13].copy_from_slice(&[0xFF, 0x25, 0, 0, 0, 0]);
         piece[13..21].copy_from_slice(&routine.to_le_bytes());
     }
-    piece[PIECE_RET] = RET;
-    piece[PIECE_SITE..].copy_from_slice(&site.to_le_bytes());
+    if moved.is_empty() {
+        piece[PIECE_RET] = RET;
+        piece[PIECE_SITE..].copy_from_slice(&site.to_le_bytes());
+    }
     // SAFETY: the caller's promise: a piece of writable memory.
-    unsafe { core::ptr::copy_nonoverlapping(piece.as_ptr(), at as *mut u8, PIECE_BYTES) };
+    unsafe { core::ptr::copy_nonoverlapping(whole.as_ptr(), address as *mut u8, PIECE_BYTES) };
 }
 
 /// Where pieces lie that are not in [`PIECES`]: first and last address; 0 if there are no more.
@@ -400,88 +440,4 @@ pub(crate) unsafe fn protect(start: usize, end: usize, writable: bool) -> isize 
 }
 
 #[cfg(test)]
-mod tests {
-    use super::find::Sites;
-    use super::find::tests::unsure;
-    use super::{Answer, PIECE_BYTES, caller, is_call, redirect, write_piece};
-    use crate::syscall::number::GETPID;
-    use std::cell::Cell;
-
-    thread_local! {
-        /// Where the last call was made.
-        static MADE_AT: Cell<usize> = const { Cell::new(0) };
-    }
-
-    unsafe extern "C" fn negative(number: usize, arguments: *const [usize; 6], result: isize) -> isize {
-        // SAFETY: the routine passes the address of six words.
-        let first = unsafe { (*arguments)[0] };
-        assert_eq!((number, first), (GETPID, 77));
-        -result
-    }
-
-    unsafe extern "C" fn sum(number: usize, arguments: *const [usize; 6], back: *const usize) -> Answer {
-        // SAFETY: what the routine passes.
-        MADE_AT.set(unsafe { caller(back) });
-        // SAFETY: the routine passes the address of six words.
-        let arguments = unsafe { *arguments };
-        let total: usize = arguments[..3].iter().sum();
-        match number {
-            1 => Answer::done(-7),
-            GETPID => Answer::make(negative),
-            _ => Answer::done((number * 1000 + total) as isize),
-        }
-    }
-
-    /// A function of this machine code, with its one site redirected.
-    fn redirected(code: &[u8]) -> extern "C" fn(u32, usize, usize) -> usize {
-        let page = crate::syscall::mmap(4096, crate::syscall::MAP_PRIVATE_ANONYMOUS, -1, 0) as usize;
-        // SAFETY: a fresh page of our own, larger than the code; nobody runs it yet.
-        unsafe {
-            core::ptr::copy_nonoverlapping(code.as_ptr(), page as *mut u8, code.len());
-            assert_eq!(redirect(page, page + 4096, sum, |code| Sites::find(code, unsure)), 1);
-            core::mem::transmute(page)
-        }
-    }
-
-    /// A piece's bytes from behind the `lea` on, and where it stands.
-    fn piece(at: &mut [u8; PIECE_BYTES], routine: usize) -> ([u8; 6], usize) {
-        let address = at.as_ptr().addr();
-        // SAFETY: a piece's bytes.
-        unsafe { write_piece(address, address, routine, address) };
-        (at[7..13].try_into().unwrap(), address)
-    }
-
-    #[test]
-    fn a_piece_reads_nothing_where_it_need_not() {
-        let mut bytes = [0; PIECE_BYTES];
-        let near = bytes.as_ptr().addr() + (1 << 30);
-        let ([jump, distance @ .., _], address) = piece(&mut bytes, near);
-        assert_eq!((jump, address + 12 + i32::from_le_bytes(distance) as usize), (0xE9, near));
-        assert_eq!(piece(&mut bytes, near - (4 << 30)).0, [0xFF, 0x25, 0, 0, 0, 0]);
-    }
-
-    #[test]
-    fn a_redirected_site_that_returns_does_so() {
-        // `mov eax, edi; mov rdi, rsi; syscall; ret; nop dword [rax]`
-        const CODE: [u8; 11] = [0x89, 0xF8, 0x48, 0x89, 0xF7, 0x0F, 0x05, 0xC3, 0x0F, 0x1F, 0x00];
-        let call = redirected(&CODE);
-        assert_eq!(call(9, 500, 3), 10003);
-        assert_eq!(call(1, 77, 0) as isize, -7);
-        assert_eq!(call(GETPID as u32, 77, 0) as i32, -(std::process::id() as i32), "made by the routine");
-        assert!(!is_call(call as usize));
-        assert_eq!(MADE_AT.get(), call as usize + 5, "the site, not where its function returns to");
-    }
-
-    #[test]
-    fn a_redirected_site_calls_the_handler_and_goes_on_behind_the_comparison() {
-        // `mov eax, edi; mov rdi, rsi; syscall; cmp rax, -4096; ja 1f; ret; 1: mov rax, rsi; ret`
-        const CODE: [u8; 21] = [
-            0x89, 0xF8, 0x48, 0x89, 0xF7, 0x0F, 0x05, 0x48, 0x3D, 0x00, 0xF0, 0xFF, 0xFF, 0x77, 0x01, 0xC3, 0x48, 0x89,
-            0xF0, 0xC3, 0x90,
-        ];
-        let call = redirected(&CODE);
-        assert_eq!(call(9, 500, 3), 10003);
-        assert_eq!(call(1, 77, 0), 77, "an error is seen by the comparison");
-        assert_eq!(MADE_AT.get(), call as usize + 13, "behind the comparison");
-    }
-}
+mod tests;

@@ -17,8 +17,8 @@ use relive_rt::{Mode, mode, record, replay, thread};
 use relive_sys::front;
 
 /// Offsets in glibc's `pthread_barrier_t`: how many threads make a round, and whether it is shared.
-const COUNT: usize = 8;
-const SHARED: usize = 12;
+pub(crate) const COUNT: usize = 8;
+pub(crate) const SHARED: usize = 12;
 
 /// How many threads make a round of a barrier, whether other processes may use it, and its clock.
 fn look(barrier: Object) -> (u32, bool, &'static Cell) {

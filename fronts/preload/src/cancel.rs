@@ -28,6 +28,7 @@ use core::sync::atomic::Ordering;
 use relive_order::Kind;
 use relive_rt::object::{Internal, internal};
 use relive_rt::{Mode, environment, mode, record, replay, report, stranger, thread};
+use relive_sys::sites::cancellable;
 use relive_sys::trampoline::{FORCED, Frame};
 use relive_sys::{detour, front, trampoline};
 use relive_trace::record::Record;
@@ -257,6 +258,9 @@ unsafe extern "C" fn cancel(handle: usize, place: usize) -> c_int {
                     if target.asynchronous.load(Ordering::SeqCst) {
                         unannounced::refuse("asynchronous cancellation", place);
                     }
+                }
+                if environment::is_on() && !cancellable::is_supported() {
+                    unannounced::refuse("pthread_cancel of a glibc whose system call stub is unknown", place);
                 }
                 record::shared(&internal(Internal::Signals).clock, Kind::Cancel);
                 let result = environment::unseen(|| real::cancel(handle));

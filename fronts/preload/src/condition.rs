@@ -7,10 +7,9 @@
 //! the wake-up. So a recording adds no wake-up that the program would not have
 //! had, and a replay returns from a wait only where the recording did.
 
-use crate::cancel;
 use crate::mutex::{self, Mutex};
 use crate::real::{self, Object};
-use crate::sharing;
+use crate::{cancel, layout, newer, sharing};
 use core::ffi::c_int;
 use relive_order::Kind;
 use relive_rt::mpi::guide;
@@ -19,15 +18,16 @@ use relive_rt::{Mode, mode, record, replay};
 use relive_sys::trampoline::Frame;
 use relive_sys::{front, trampoline};
 
-/// Offset of `__wrefs` in glibc's `pthread_cond_t`; bit 0 says that it is shared between processes.
-const WREFS: usize = 36;
+/// The offset of `__wrefs` in a `pthread_cond_t` that recorders before format 15 assumed for every glibc.
+const ASSUMED_WREFS: usize = 36;
 
 /// Slot of [`Frame::scratch`]: the wait fails, and is no event.
 const FAILS: usize = 1;
 
 fn cell(condition: Object) -> &'static Cell {
-    // SAFETY: the program passed a condition variable of 48 bytes.
-    let shared = unsafe { condition.cast::<u8>().add(WREFS).cast::<u32>().read_volatile() } & 1 != 0;
+    let offset = if newer::is_supported_by_trace() { layout::condition_flags() } else { ASSUMED_WREFS };
+    // SAFETY: the program passed a condition variable of 48 bytes. Bit 0 of this word says that it is process-shared.
+    let shared = unsafe { condition.cast::<u8>().add(offset).cast::<u32>().read_volatile() } & 1 != 0;
     sharing::cell(condition as usize, shared)
 }
 

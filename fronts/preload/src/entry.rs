@@ -8,6 +8,7 @@ use crate::real;
 use core::ffi::{CStr, c_char, c_int, c_void};
 use core::sync::atomic::{AtomicUsize, Ordering};
 use relive_rt::{environment, link, mpi, process, translation};
+use relive_sys::sites::cancellable;
 use relive_sys::trampoline::Frame;
 use relive_sys::{aside, dispatch, front, own_data, start, trampoline};
 
@@ -64,6 +65,9 @@ unsafe fn start_up(strings: Strings) {
     crate::real::at::mutex_unlock.look_up();
     crate::jumps::look_up();
     crate::threads::look_up();
+    crate::module::look_up();
+    cancellable::look_up();
+    let unknown_layout = crate::layout::probe();
     process::start(found);
     let translate = translation::is_wanted(&found);
     // SAFETY: the process's own.
@@ -71,6 +75,9 @@ unsafe fn start_up(strings: Strings) {
     if environment::is_on() {
         crate::heap::take_over();
         crate::rseq::give_up();
+    }
+    if let Some(what) = unknown_layout {
+        crate::unannounced::refuse(what, 0);
     }
     crate::processes::arrange();
     mpi::start(&crate::mpi::HOOKS);

@@ -10,10 +10,11 @@ use crate::module::{self, Module};
 use crate::real::{self, errno, set_errno};
 use core::ffi::{CStr, c_int};
 use core::ptr::null_mut;
+use core::sync::atomic::{AtomicUsize, Ordering};
 use relive_rt::environment::{self, heap};
 use relive_rt::report;
 use relive_sys::image::Image;
-use relive_sys::lookup::next_symbol;
+use relive_sys::lookup::{glibc_minor, next_symbol};
 use relive_sys::sites;
 
 const ENOMEM: c_int = 12;
@@ -23,6 +24,8 @@ const PAGE: usize = 4096;
 const FLAGS: usize = 7;
 /// Such a block is a mapping of its own.
 const MAPPED: usize = 2;
+/// The bytes of a mapped block that are not usable; see [`probe_mapped_overhead`].
+static MAPPED_OVERHEAD: AtomicUsize = AtomicUsize::new(0);
 
 const OWN: usize = 7;
 const FURTHER: usize = 3;
@@ -43,8 +46,11 @@ fn own_names() -> [(&'static CStr, usize); OWN] {
 
 /// Those without such a name.
 fn further() -> [(&'static CStr, usize); FURTHER] {
+    // Before 2.38 `aligned_alloc` is another name of `memalign`.
+    let is_strict = glibc_minor() >= 38 && crate::newer::is_supported_by_trace();
+    let aligned_alloc = if is_strict { fronts::aligned_alloc as *const () } else { fronts::memalign as *const () };
     [
-        (c"aligned_alloc", fronts::memalign as *const () as usize),
+        (c"aligned_alloc", aligned_alloc as usize),
         (c"posix_memalign", fronts::posix_memalign as *const () as usize),
         (c"malloc_usable_size", fronts::malloc_usable_size as *const () as usize),
     ]
@@ -63,6 +69,7 @@ pub(crate) fn take_over() {
             "the heap of this C library is not known; its addresses may differ in a replay"
         ));
     }
+    probe_mapped_overhead(libcs(libc, c"malloc_usable_size"));
     let all = own.into_iter().chain(further()).map(|(name, target)| (libcs(libc, name), target));
     let mut near = [(0, 0); OWN + FURTHER];
     let mut count = 0;
@@ -72,6 +79,15 @@ pub(crate) fn take_over() {
     }
     // SAFETY: functions of libc's, all longer than the jump; at start-up nobody else runs them.
     unsafe { sites::divert(&near[..count]) };
+}
+
+/// Measures the overhead of a mapped block, which differs between versions, by showing libc's `malloc_usable_size` the
+/// header of one. For such a block that function reads nothing else.
+fn probe_mapped_overhead(usable_size: usize) {
+    let header = [0, PAGE | MAPPED];
+    // SAFETY: the address of that function, which has not been diverted yet.
+    let usable_size = unsafe { core::mem::transmute::<usize, extern "C" fn(*const usize) -> usize>(usable_size) };
+    MAPPED_OVERHEAD.store(PAGE - usable_size(header.as_ptr_range().end), Ordering::Relaxed);
 }
 
 /// The address of what libc defines by this name, or 0. Who else defines it comes before libc.
@@ -91,6 +107,7 @@ mod fronts {
     front!(at_hand free, super::free_at_hand, super::free);
     front!(private realloc, super::realloc);
     front!(private memalign, super::memalign);
+    front!(private aligned_alloc, super::aligned_alloc);
     front!(private valloc, super::valloc);
     front!(private pvalloc, super::pvalloc);
     front!(private posix_memalign, super::posix_memalign);
@@ -174,7 +191,7 @@ unsafe extern "C" fn realloc(pointer: *mut u8, size: usize) -> *mut u8 {
 unsafe fn libcs_size(pointer: *const u8) -> usize {
     // SAFETY: in front of each of libc's blocks stands its size with that of what stands in front.
     let word = unsafe { pointer.cast::<usize>().sub(1).read() };
-    let taken = if word & MAPPED == 0 { size_of::<usize>() } else { 2 * size_of::<usize>() };
+    let taken = if word & MAPPED == 0 { size_of::<usize>() } else { MAPPED_OVERHEAD.load(Ordering::Relaxed) };
     (word & !FLAGS) - taken
 }
 
@@ -183,6 +200,14 @@ unsafe extern "C" fn memalign(align: usize, size: usize) -> *mut u8 {
         set_errno(EINVAL);
         return null_mut();
     };
+    heap::allocate_aligned(size, align).map_or_else(no_memory, |block| block.address)
+}
+
+unsafe extern "C" fn aligned_alloc(align: usize, size: usize) -> *mut u8 {
+    if !align.is_power_of_two() {
+        set_errno(EINVAL);
+        return null_mut();
+    }
     heap::allocate_aligned(size, align).map_or_else(no_memory, |block| block.address)
 }
 

@@ -12,8 +12,8 @@
 use crate::libc_state::{OwnLock, taking_part};
 use crate::real::{Real, in_front_of, look_up_all};
 use crate::variadic::{Call, entry, steps};
+use crate::{module, newer};
 use core::ffi::{CStr, c_char};
-use core::mem::MaybeUninit;
 use core::sync::atomic::{AtomicU32, Ordering};
 use relive_order::Kind;
 use relive_rt::mpi::{self, guide, values};
@@ -23,15 +23,8 @@ use relive_rt::{Mode, mode, record, replay, report, thread};
 use relive_sys::trampoline::Frame;
 use relive_trace::layout::{FOUND_SINCE, LOOK_UPS_SINCE};
 
-/// Large enough for `struct dl_find_object`, whose content is of no interest here.
-type Found = [usize; 16];
-
 mod real {
-    use super::Found;
-    use core::ffi::c_int;
-
     crate::real::real! {
-        find_object = c"_dl_find_object", fn(address: usize, found: *mut Found) -> c_int;
         auxiliary = c"getauxval", fn(kind: usize) -> usize;
     }
 }
@@ -112,9 +105,16 @@ impl Operation {
         Self { looks_up: true, ..Self::new(name, &LOADER) }
     }
 
-    fn is_ordered(&self) -> bool {
+    /// Whether a call from `pc` is a `dl_iterate_phdr` of the unwinder. An unwinder that was built without `_dl_find_object`
+    /// calls it once for each frame, and a cancellation or a backtrace passes other frames in a replay.
+    fn is_unwinding(&self, pc: usize) -> bool {
+        core::ptr::eq(self.section, &raw const IMAGES) && newer::is_supported_by_trace() && module::is_unwinder(pc)
+    }
+
+    fn is_ordered(&self, pc: usize) -> bool {
         match taking_part() {
             Mode::Off => false,
+            _ if self.is_unwinding(pc) => false,
             Mode::Record => true,
             Mode::Replay => !self.looks_up || is_since(LOOK_UPS_SINCE),
         }
@@ -140,7 +140,8 @@ unsafe extern "C" fn step(call: *mut Running) -> usize {
         call.state = 1;
         // What the MPI library's constructors look up depends on its settings, so an order trace leaves that out.
         let is_in_order_trace = !values::runs_constructors();
-        call.own[INSIDE] = usize::from(call.subject.is_ordered() && (is_in_order_trace || mpi::role().is_contained()));
+        call.own[INSIDE] =
+            usize::from(call.subject.is_ordered(call.frame.place) && (is_in_order_trace || mpi::role().is_contained()));
         if call.own[INSIDE] != 0 {
             if is_in_order_trace {
                 guide::wait_and_announce(call.frame.place);
@@ -257,11 +258,10 @@ unsafe extern "C" fn step_namespace(call: *mut Running) -> usize {
 fn return_in_module(place: usize) -> usize {
     const AT_ENTRY: usize = 9;
     const RET: u8 = 0xC3;
-    let mut found = MaybeUninit::<Found>::uninit();
+    let known = module::find(place).is_some();
     // SAFETY: code is readable, and that of a module ends in `.fini` or some other function that returns, so that
     // the search ends inside. A 0xC3 in the middle of an instruction does as well.
     unsafe {
-        let known = real::find_object(place, found.as_mut_ptr()) == 0;
         let mut at = if known { place } else { real::auxiliary(AT_ENTRY) } as *const u8;
         while at.read() != RET {
             at = at.add(1);

@@ -1,7 +1,12 @@
 //! Which loaded file an address lies in.
 
+mod link_map;
+
 use crate::real;
-use core::ffi::{CStr, c_char, c_void};
+use core::ffi::{CStr, c_void};
+use core::sync::atomic::{AtomicUsize, Ordering};
+use link_map::LinkMap;
+use relive_sys::lookup::glibc_minor;
 
 /// A loaded program or library.
 #[derive(Clone, Copy, Debug)]
@@ -27,23 +32,53 @@ struct Found {
     reserved: [u64; 7],
 }
 
-/// The public head of the dynamic linker's `struct link_map`.
-#[repr(C)]
-struct LinkMap {
-    bias: usize,
-    path: *const c_char,
+fn has_find_object() -> bool {
+    glibc_minor() >= 35
 }
 
-/// The module that holds `address`, which must be in use and so stay loaded.
-pub(crate) fn find(address: usize) -> Option<Module> {
-    let mut found = Found { flags: 0, start: 0, end: 0, map: core::ptr::null(), eh_frame: 0, reserved: [0; 7] };
-    // SAFETY: the structure has the size that glibc writes; the caller's promise keeps the map.
-    unsafe {
-        if real::find_object(address, (&raw mut found).cast::<c_void>()) != 0 || found.map.is_null() {
-            return None;
-        }
-        let path = CStr::from_ptr((*found.map).path).to_bytes();
-        let file = path.rsplit(|&b| b == b'/').next().unwrap_or(path);
-        Some(Module { file, bias: (*found.map).bias, start: found.start, end: found.end })
+/// Does the look-ups that [`find`] needs on glibc 2.34, while no other thread can hold the loader's lock.
+pub(crate) fn look_up() {
+    if !has_find_object() {
+        link_map::look_up();
     }
+}
+
+/// The module that holds `address`, which must be in use and so stay loaded. Takes no lock.
+pub(crate) fn find(address: usize) -> Option<Module> {
+    let (map, range) = if has_find_object() {
+        let mut found = Found { flags: 0, start: 0, end: 0, map: core::ptr::null(), eh_frame: 0, reserved: [0; 7] };
+        // SAFETY: the structure has the size that glibc writes; the caller's promise keeps the map.
+        unsafe {
+            if real::find_object(address, (&raw mut found).cast::<c_void>()) != 0 {
+                return None;
+            }
+            (*found.map.as_ref()?, found.start..found.end)
+        }
+    } else {
+        link_map::find(address)?
+    };
+    // SAFETY: the loader keeps the path as long as the module.
+    let path = unsafe { CStr::from_ptr(map.path) }.to_bytes();
+    let file = path.rsplit(|&b| b == b'/').next().unwrap_or(path);
+    Some(Module { file, bias: map.bias, start: range.start, end: range.end })
+}
+
+static UNWINDER_START: AtomicUsize = AtomicUsize::new(0);
+static UNWINDER_END: AtomicUsize = AtomicUsize::new(0);
+
+/// Whether `pc` lies in the unwinder that an earlier [`is_unwinder`] has found.
+pub(crate) fn is_known_unwinder(pc: usize) -> bool {
+    let end = UNWINDER_END.load(Ordering::Acquire);
+    (UNWINDER_START.load(Ordering::Relaxed)..end).contains(&pc)
+}
+
+/// Whether `pc` lies in `libgcc_s`.
+pub(crate) fn is_unwinder(pc: usize) -> bool {
+    if is_known_unwinder(pc) {
+        return true;
+    }
+    let Some(found) = find(pc).filter(|found| found.file.starts_with(b"libgcc_s.")) else { return false };
+    UNWINDER_START.store(found.start, Ordering::Relaxed);
+    UNWINDER_END.store(found.end, Ordering::Release);
+    true
 }

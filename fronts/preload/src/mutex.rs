@@ -98,6 +98,17 @@ impl Mutex {
         thread::current_if_known().is_some_and(|t| owner as u32 == t.tid)
     }
 
+    /// Whether this is what glibc is assumed to make of a default mutex that the calling thread has locked.
+    pub(crate) fn is_locked_default(&self) -> bool {
+        (self.lock, self.kind & !INLINE_BITS, self.clock, self.last) == (1, 0, 0, 0)
+            && (self.owner as u32, self.users) == (relive_sys::syscall::gettid(), 1)
+    }
+
+    /// Whether the kind is that of a recursive, robust, process-shared mutex.
+    pub(crate) fn is_recursive_robust_shared(&self) -> bool {
+        self.kind & (TYPE_BITS | ROBUST | SHARED | PRIORITY_INHERIT) == 1 | ROBUST | SHARED
+    }
+
     fn is_robust(m: *mut Mutex) -> bool {
         Self::kind_bits(m) & ROBUST != 0
     }

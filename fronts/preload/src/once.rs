@@ -5,7 +5,7 @@
 //! from a trampoline, because an exception or a cancellation may leave it.
 
 use crate::{module, real};
-use core::sync::atomic::{AtomicU32, AtomicUsize, Ordering};
+use core::sync::atomic::AtomicU32;
 use relive_rt::mpi::guide;
 use relive_rt::once::{self, Entered};
 use relive_rt::thread;
@@ -24,23 +24,8 @@ unsafe fn control<'a>(frame: *mut Frame) -> &'a AtomicU32 {
 /// cancellation and our seeing of it, at a moment that no count could name; what it prepares is the same whoever
 /// does.
 fn is_unwinder(place: usize, control: &AtomicU32) -> bool {
-    static START: AtomicUsize = AtomicUsize::new(0);
-    static END: AtomicUsize = AtomicUsize::new(0);
-    let (start, end) = (START.load(Ordering::Relaxed), END.load(Ordering::Acquire));
-    if (start..end).contains(&place) {
-        return true;
-    }
-    // The first of its calls, whose object can't be done.
-    if once::is_done(control) {
-        return false;
-    }
-    let Some(found) = module::find(place) else { return false };
-    if !found.file.starts_with(b"libgcc_s.") {
-        return false;
-    }
-    START.store(found.start, Ordering::Relaxed);
-    END.store(found.end, Ordering::Release);
-    true
+    // The first of its calls is on an object that can't be done.
+    module::is_known_unwinder(place) || !once::is_done(control) && module::is_unwinder(place)
 }
 
 unsafe extern "C" fn before(frame: *mut Frame) -> usize {

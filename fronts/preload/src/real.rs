@@ -55,7 +55,10 @@ impl Real {
     #[cold]
     #[inline(never)]
     pub(crate) fn look_up(&self) -> usize {
-        let found = next_symbol(self.name, self.version);
+        let found = match next_symbol(self.name, self.version) {
+            0 => crate::newer::substitute(self.name),
+            found => found,
+        };
         if found == 0 {
             let name = self.name.to_str().unwrap_or("?");
             panic!("the C library has no {name}");

@@ -9,8 +9,8 @@ use relive_sys::tls;
 /// What glibc registers with.
 const SIGNATURE: usize = 0x5305_3053;
 const UNREGISTER: usize = 1;
-/// Bytes of `struct rseq` as first defined, which glibc registers.
-const BYTES: usize = 32;
+/// Bytes of `struct rseq` as first defined. glibc registers these, or `__rseq_size` if that is more.
+const BYTES_MIN: usize = 32;
 /// Offset of the processor's number in it.
 const NUMBER: usize = 4;
 /// `RSEQ_CPU_ID_REGISTRATION_FAILED`: libc asks the kernel then, and so do threads that this one creates.
@@ -22,10 +22,12 @@ pub(crate) fn give_up() {
     if offset.is_null() {
         return;
     }
-    // SAFETY: libc's variable says where its area lies in the calling thread's block; nobody else uses it.
+    let size = next_symbol(c"__rseq_size", None) as *const u32;
+    // SAFETY: libc's variables say where its area lies in the calling thread's block; nobody else uses it.
     unsafe {
+        let bytes = size.as_ref().map_or(BYTES_MIN, |&size| BYTES_MIN.max(size as usize));
         let area = tls::thread_pointer().wrapping_add_signed(*offset);
-        if syscall6(number::RSEQ, area, BYTES, UNREGISTER, SIGNATURE, 0, 0) == 0 {
+        if syscall6(number::RSEQ, area, bytes, UNREGISTER, SIGNATURE, 0, 0) == 0 {
             ((area + NUMBER) as *mut i32).write(FAILED);
         }
     }

@@ -14,9 +14,12 @@ use relive_rt::object::Cell;
 use relive_rt::{Mode, mode, record, replay, thread};
 use relive_sys::front;
 
-const CURRENT_WRITER: usize = 24;
+pub(crate) const CURRENT_WRITER: usize = 24;
 /// Offset of `__shared` in a `pthread_rwlock_t`.
 pub(crate) const SHARED: usize = 28;
+/// Offsets of `__readers` and `__flags`.
+pub(crate) const STATE: usize = 0;
+pub(crate) const PREFERENCE: usize = 48;
 const EBUSY: c_int = 16;
 
 fn field(lock: Object, offset: usize) -> u32 {

@@ -16,7 +16,7 @@ use relive_sys::trampoline::Frame;
 use relive_sys::{front, syscall, trampoline};
 
 /// Offset of the futex flag in glibc's `sem_t`: 0 if the semaphore is private to the process.
-const SHARED: usize = 8;
+pub(crate) const SHARED: usize = 8;
 
 fn cell(semaphore: Object) -> &'static Cell {
     // SAFETY: the program passed a semaphore of 32 bytes.

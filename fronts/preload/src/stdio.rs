@@ -112,15 +112,42 @@ unsafe extern "C" {
 
 steps!(plain, step);
 steps!(variadic counted, step_variadic);
+steps!(variadic c23, step_c23);
 
 unsafe extern "C" fn step_variadic(call: *mut Operating) -> usize {
     // SAFETY: the assembly's frame, through its variadic entry.
     unsafe {
         if (*call).state == START {
-            let fixed = (*call).subject.fixed;
-            (*call).frame.args[fixed as usize] = Call::list(call, fixed);
+            pass_list(call);
         }
         step(call)
+    }
+}
+
+/// Replaces the variable arguments by a `va_list`.
+unsafe fn pass_list(call: *mut Operating) {
+    // SAFETY: the caller passes the frame of a variadic entry.
+    unsafe {
+        let fixed = (*call).subject.fixed;
+        (*call).frame.args[fixed as usize] = Call::list(call, fixed);
+    }
+}
+
+/// For the `__isoc23_*` functions, which have no events in older traces. `fixed` is 0 for those that take a `va_list`.
+unsafe extern "C" fn step_c23(call: *mut Operating) -> usize {
+    // SAFETY: the assembly's frame, through its variadic entry.
+    unsafe {
+        if (*call).state == START && (*call).subject.fixed != 0 {
+            pass_list(call);
+        }
+        match (*call).state {
+            START if !crate::newer::is_supported_by_trace() => {
+                (*call).state = FINISHED;
+                (*call).subject.real.address()
+            }
+            FINISHED => 0,
+            _ => step(call),
+        }
     }
 }
 

@@ -198,12 +198,15 @@ macro_rules! steps {
 }
 pub(crate) use steps;
 
-/// Defines an exported function: hands its subject, a constant, to one of the [`steps!`].
+/// Defines an exported function: hands its subject, a constant, to one of the [`steps!`]. `since` gives the minor
+/// version of glibc that introduced the real function, if some supported versions lack it.
 macro_rules! entry {
-    ($name:ident, $steps:path, $subject:ty = $value:expr) => {
+    (@look_up $real:expr) => { $crate::real::in_time!($real); };
+    (@look_up $real:expr, $minor:literal) => { $crate::newer::look_up_since!($minor, $real); };
+    ($name:ident, $steps:path, $subject:ty = $value:expr $(, since $minor:literal)?) => {
         const _: () = {
             static SUBJECT: $subject = $value;
-            $crate::real::in_time!(SUBJECT.real);
+            $crate::variadic::entry!(@look_up SUBJECT.real $(, $minor)?);
 
             #[doc = concat!("`", stringify!($name), "`")]
             ///

@@ -4,12 +4,14 @@
 //! A C library has two megabytes of code; looking for its calls, and for jumps that
 //! lead between them, takes longer than many a program runs.
 
+mod cancellation;
+
 use crate::runtime;
 use alloc::vec::Vec;
 use core::ops::Range;
 use core::sync::atomic::Ordering;
 use relive_sys::frames::Found;
-use relive_sys::sites::{self, Asked, Site, Sites};
+use relive_sys::sites::{self, Asked, Handlers, Site, Sites};
 use relive_sys::syscall;
 
 /// Makes the calls in the code at `range`, which shows the file `fd` from `offset` on, into jumps. `known` says
@@ -24,9 +26,10 @@ pub(super) unsafe fn redirect(
     known: impl FnMut(Asked, usize) -> Found,
 ) {
     let key = fd.and_then(syscall::file_stat).map(|stat| stat.part(range.len(), offset));
+    let handlers = Handlers { cancellable: cancellation::on_site, ordinary: super::on_site };
     // SAFETY: the caller's promise.
     unsafe {
-        sites::redirect(range.start, range.end, super::on_site, |code| {
+        sites::redirect(range.start, range.end, handlers, |code| {
             key.and_then(|key| recall(key, code)).unwrap_or_else(|| {
                 let found = Sites::find(code, known);
                 if let Some(key) = key {
@@ -36,6 +39,7 @@ pub(super) unsafe fn redirect(
             })
         });
     }
+    cancellation::install();
 }
 
 fn recall(key: u64, code: &[u8]) -> Option<Sites> {

@@ -9,11 +9,15 @@ use crate::runtime::{self, Mode};
 use crate::thread;
 use relive_calls::Resolved;
 use relive_sys::dispatch;
-use relive_sys::syscall::number::{DUP2, DUP3, EXECVE, EXECVEAT, GETPID, GETTID, MMAP, OPENAT, PRLIMIT64};
+use relive_sys::sites::cancellable::{self, SIGCANCEL};
+use relive_sys::syscall::number::{DUP2, DUP3, EXECVE, EXECVEAT, GETPID, GETTID, MMAP, OPENAT, PRLIMIT64, TGKILL};
 
 /// # Safety
 /// As for the call itself.
 pub(super) unsafe fn carry_out(number: usize, arguments: &[usize; 6]) -> isize {
+    if number == TGKILL && arguments[2] as u32 as usize == SIGCANCEL && cancellable::is_active() {
+        cancellable::wrap_handler();
+    }
     // SAFETY: the caller's promise.
     unsafe {
         if let Some(thread) = thread::current_if_known().filter(|thread| thread.unseen) {

@@ -4,7 +4,7 @@
 //! library in each process of a session.
 
 use super::entered::{SPANS, entered};
-use super::{BEHIND, CALL, JUMP_BYTES, RET, RETURNS};
+use super::{BEFORE, BEHIND, CALL, CANCELLABLE, JUMP_BYTES, RET, RETURNS, cancellable};
 use crate::frames::Found;
 use crate::sweep::each_pair;
 
@@ -19,13 +19,13 @@ const SITES: usize = SPANS;
 pub struct Site {
     /// Offset of the instruction.
     pub(super) at: usize,
-    /// Index into [`BEHIND`], or [`RETURNS`].
+    /// Index into [`BEHIND`], [`RETURNS`], or from [`CANCELLABLE`] on one of [`BEFORE`].
     pub(super) form: usize,
 }
 
 /// Bits of a packed site that tell its form.
-const FORM_BITS: u32 = 3;
-const _: () = assert!(RETURNS < 1 << FORM_BITS);
+const FORM_BITS: u32 = 4;
+const _: () = assert!(CANCELLABLE + BEFORE.len() <= 1 << FORM_BITS);
 
 impl Site {
     /// The site in one word; `None` if it lies too far from the beginning.
@@ -36,9 +36,17 @@ impl Site {
 
     const NONE: Self = Self { at: 0, form: 0 };
 
+    /// Offset of the jump.
+    pub(super) fn start(&self) -> usize {
+        self.form.checked_sub(CANCELLABLE).map_or(self.at, |index| self.at - BEFORE[index].len() - 1)
+    }
+
     /// Behind the bytes that are not run any more.
     pub(super) fn back(&self) -> usize {
-        BEHIND.get(self.form).map_or(self.at + JUMP_BYTES, |(bytes, _)| self.at + CALL.len() + bytes.len())
+        match self.form {
+            RETURNS => self.at + JUMP_BYTES,
+            form => self.at + CALL.len() + BEHIND.get(form).map_or(0, |(bytes, _)| bytes.len()),
+        }
     }
 }
 
@@ -65,13 +73,17 @@ impl Sites {
         let mut sites = Self { list: [Site::NONE; SITES], count: 0 };
         each_pair(code, CALL[0], [CALL[1]; 4], |at| {
             if sites.count < SITES
-                && let Some(form) = form_of(&code[at + 2..])
+                && let Some(form) = form_of(code, at)
                 && known(Asked::Call, at) == Found::At(at)
             {
                 sites.list[sites.count] = Site { at, form };
                 sites.count += 1;
             }
         });
+        if !sites.as_slice().iter().any(|site| site.form == CANCELLABLE) {
+            // Outside glibc, a call whose number comes from the stack may be one that needs the trap, such as `clone`.
+            sites.retain(|_, site| site.form < CANCELLABLE);
+        }
         sites.drop_entered(code, |at| known(Asked::Jump, at) == Found::Nothing);
         sites
     }
@@ -81,8 +93,7 @@ impl Sites {
         let mut sites = Self { list: [Site::NONE; SITES], count: 0 };
         for word in packed {
             let site = Site { at: (word >> FORM_BITS) as usize, form: word as usize & ((1 << FORM_BITS) - 1) };
-            let behind = code.get(site.at..)?.strip_prefix(&CALL)?;
-            if form_of(behind)? != site.form {
+            if !code.get(site.at..)?.starts_with(&CALL) || form_of(code, site.at)? != site.form {
                 return None;
             }
             *sites.list.get_mut(sites.count)? = site;
@@ -99,28 +110,51 @@ impl Sites {
     /// Leaves out every site into whose bytes something may jump.
     fn drop_entered(&mut self, code: &[u8], is_none: impl FnMut(usize) -> bool) {
         let sites = self.as_slice();
-        let entered = entered(code, sites.len(), |index| [sites[index].at, sites[index].back()], is_none);
+        let entered = entered(code, sites.len(), |index| [sites[index].start(), sites[index].back()], is_none);
+        // The stub is known code without such a jump, and cancellation depends on its patch.
+        self.retain(|index, site| !entered[index] || site.form == CANCELLABLE);
+    }
+
+    fn retain(&mut self, keep: impl Fn(usize, Site) -> bool) {
         let mut kept = 0;
-        for index in (0..self.count).filter(|&index| !entered[index]) {
-            self.list[kept] = self.list[index];
-            kept += 1;
+        for index in 0..self.count {
+            if keep(index, self.list[index]) {
+                self.list[kept] = self.list[index];
+                kept += 1;
+            }
         }
         self.count = kept;
     }
 }
 
-/// What stands behind the instruction.
-fn form_of(behind: &[u8]) -> Option<usize> {
+/// The form of the `syscall` instruction at this offset.
+fn form_of(code: &[u8], at: usize) -> Option<usize> {
+    if cancellable::stub_mask(code, at).is_some() {
+        return Some(CANCELLABLE);
+    }
+    let behind = &code[at + CALL.len()..];
+    let before = &code[..at.saturating_sub(1)];
+    let loads_number =
+        || (1..BEFORE.len()).find(|&index| before.ends_with(BEFORE[index])).map(|index| CANCELLABLE + index);
     let returns = || match behind {
         [RET, first, second, ..] if PADDING.contains(&[*first, *second]) => Some(RETURNS),
         _ => None,
     };
-    BEHIND.iter().position(|(bytes, _)| behind.starts_with(bytes)).or_else(returns)
+    BEHIND.iter().position(|(bytes, _)| behind.starts_with(bytes)).or_else(returns).or_else(loads_number)
 }
 
 #[cfg(test)]
 pub(super) mod tests {
     use super::{Asked, Found, Sites};
+
+    /// `__syscall_cancel_arch` of glibc 2.43, without padding.
+    pub(in crate::sites) const STUB: &[u8] = &[
+        0x8B, 0x07, 0xF6, 0x07, 0x08, 0x0F, 0x85, 0x35, 0x4A, 0xFF, 0xFF, 0x49, 0x89, 0xFB, 0x48, 0x89, 0xF0, 0x48,
+        0x89, 0xD7, 0x48, 0x89, 0xCE, 0x4C, 0x89, 0xC2, 0x4D, 0x89, 0xCA, 0x4C, 0x8B, 0x44, 0x24, 0x08, 0x4C, 0x8B,
+        0x4C, 0x24, 0x10, 0x4C, 0x89, 0x5C, 0x24, 0x08, 0x0F, 0x05, 0xC3,
+    ];
+    /// `push rbx; mov rax, [rsp + 16]; syscall; pop rbx; ret`, as in `__internal_syscall_cancel` of glibc 2.41.
+    pub(in crate::sites) const LOADS_NUMBER: &[u8] = &[0x53, 0x48, 0x8B, 0x44, 0x24, 0x10, 0x0F, 0x05, 0x5B, 0xC3];
 
     /// Every call is one, and every jump may be.
     pub(in crate::sites) fn unsure(asked: Asked, at: usize) -> Found {
@@ -144,6 +178,16 @@ pub(super) mod tests {
         assert_eq!(found(&with(&[0xE9, 2, 0, 0, 0], &[])), []);
         assert_eq!(found(&with(&[0x0F, 0x84, 8, 0, 0, 0], &[])), [6], "a jump behind it");
         assert_eq!(found(&with(&[0x0F, 0x84, 7, 0, 0, 0], &[])), []);
+    }
+
+    #[test]
+    fn a_site_that_loads_its_number_counts_only_beside_the_cancellation_stub() {
+        // `mov rax, [rbp + 16]; syscall; leave; ret`, whose jump covers a byte of the `syscall`.
+        let with_frame_pointer: &[u8] = &[0x48, 0x8B, 0x45, 0x10, 0x0F, 0x05, 0xC9, 0xC3];
+        assert_eq!(found(LOADS_NUMBER), []);
+        assert_eq!(found(&[STUB, LOADS_NUMBER].concat()), [44, 53]);
+        assert_eq!(found(&[STUB, with_frame_pointer].concat()), [44, 51]);
+        assert_eq!(found(&[STUB, &[0xEB, 4], with_frame_pointer].concat()), [44], "a jump to the syscall");
     }
 
     #[test]

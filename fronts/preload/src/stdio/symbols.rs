@@ -2,7 +2,7 @@
 //! lives here.
 
 use super::list::Filter;
-use super::{Operation, Shape, Which, counted, plain};
+use super::{Operation, Shape, Which, c23, counted, plain};
 use crate::real::Real;
 use crate::variadic::entry;
 use core::ffi::CStr;
@@ -126,3 +126,20 @@ variadic! {
 
 entry!(verr, plain, Operation = Operation { real: Real::new(c"vwarn", None), shape: Shape::Dies, fixed: 0 });
 entry!(verrx, plain, Operation = Operation { real: Real::new(c"vwarnx", None), shape: Shape::Dies, fixed: 0 });
+
+macro_rules! c23 {
+    ($($shape:expr, $fixed:literal => $($name:ident = $real:ident)*;)*) => {$($(
+        entry!($name, c23, Operation = Operation {
+            real: Real::new(name(concat!(stringify!($real), "\0")), None),
+            shape: $shape,
+            fixed: $fixed,
+        }, since 38);
+    )*)*};
+}
+
+c23! {
+    INPUT, 0 => __isoc23_vscanf = __isoc23_vscanf __isoc23_vwscanf = __isoc23_vwscanf;
+    INPUT, 1 => __isoc23_scanf = __isoc23_vscanf __isoc23_wscanf = __isoc23_vwscanf;
+    on(0), 0 => __isoc23_vfscanf = __isoc23_vfscanf __isoc23_vfwscanf = __isoc23_vfwscanf;
+    on(0), 2 => __isoc23_fscanf = __isoc23_vfscanf __isoc23_fwscanf = __isoc23_vfwscanf;
+}

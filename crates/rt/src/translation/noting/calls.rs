@@ -19,12 +19,12 @@ use core::sync::atomic::{AtomicU64, Ordering};
 use relive_accesses::{Followed, Kind, Returned};
 use relive_dbi::read_own_memory;
 use relive_sys::lock::Lock;
-use relive_sys::lookup::next_symbol;
+use relive_sys::lookup::{glibc_minor, next_symbol};
 use relive_sys::maps;
 use relive_sys::signal::is_own_code;
 use relive_trace::races::UNTOLD_FUNCTIONS;
 use shapes::{Done, Memory};
-use table::ROWS;
+use table::{ROWS, UNTOLD_ALIASES};
 
 const PAGE: u64 = 4096;
 
@@ -46,7 +46,12 @@ static UNTOLD_CALLS: [AtomicU64; UNTOLD_FUNCTIONS.len()] = [const { AtomicU64::n
 
 /// The functions that are told as a whole.
 pub(super) fn names() -> impl Iterator<Item = &'static CStr> {
-    ROWS.iter().flat_map(|row| row.names.iter().copied())
+    ROWS.iter().flat_map(|row| row.names.iter().copied()).filter(|name| exists(name))
+}
+
+/// Whether this glibc has the function. A failing `dlsym` would allocate from the heap of the replayed program.
+fn exists(name: &CStr) -> bool {
+    table::added_in(name) <= glibc_minor()
 }
 
 /// Looks the functions up, once, before anything is translated.
@@ -60,7 +65,11 @@ pub(super) fn look_up() {
     });
     let rows = ROWS.iter().zip(0..).flat_map(|(row, number)| row.names.iter().map(move |&name| (name, number)));
     let untold = UNTOLD_FUNCTIONS.iter().copied().zip(ROWS.len() as u32..);
-    let found = rows.chain(untold).map(|(name, number)| (next_symbol(name, None) as u64, number));
+    let aliases = UNTOLD_ALIASES.iter().filter_map(|&(alias, name)| {
+        untold.clone().find(|&(known, _)| known == name).map(|(_, number)| (alias, number))
+    });
+    let named = rows.chain(untold.clone()).chain(aliases).filter(|(name, _)| exists(name));
+    let found = named.map(|(name, number)| (next_symbol(name, None) as u64, number));
     // A program may bring its own, whose code is looked at.
     let mut found: Vec<_> = found.filter(|(address, _)| known.library.contains(address)).collect();
     found.sort_unstable();
@@ -162,14 +171,14 @@ mod made_up;
 
 #[cfg(test)]
 mod tests {
-    use super::{ROWS, followed, library, look_up, next_symbol};
+    use super::{ROWS, exists, followed, library, look_up, next_symbol};
 
     #[test]
     fn each_function_of_the_table_is_found_as_its_row() {
         look_up();
         assert!(!library().is_empty());
         for (row, number) in ROWS.iter().zip(0..) {
-            for name in row.names {
+            for name in row.names.iter().filter(|name| exists(name)) {
                 // The processor's own choice among several, for some.
                 let address = next_symbol(name, None) as u64;
                 assert_eq!(followed(address).map(|function| function.number), Some(number), "{name:?}");

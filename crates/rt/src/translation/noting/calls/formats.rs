@@ -91,10 +91,19 @@ impl<M: Memory> Reader<'_, M> {
         (self.memory.byte(self.at)? != b'$').then_some(number)
     }
 
+    /// The length modifiers `wN` and `wfN` of C23. In glibc each fast type but `int_fast8_t` is a `long`.
+    fn width_in_bits(&mut self) -> Option<Length> {
+        self.next()?;
+        let is_fast = self.take(|byte| byte == b'f')?;
+        let bits = self.digits().filter(|bits| matches!(bits, 8 | 16 | 32 | 64))?;
+        Some(Length { bytes: if is_fast && bits > 8 { 8 } else { bits / 8 }, wide: false, long: false })
+    }
+
     /// Bytes of an integer, and whether a floating number is long.
     fn length(&mut self) -> Option<Length> {
         let first = self.memory.byte(self.at)?;
         let bytes = match first {
+            b'w' => return self.width_in_bits(),
             b'h' => 2,
             b'l' | b'q' | b'L' | b'j' | b'z' | b'Z' | b't' => 8,
             _ => return Some(Length { bytes: 4, wide: false, long: false }),
@@ -153,7 +162,7 @@ fn print_one<M: Memory>(done: &mut Done<'_, M>, format: &mut Reader<'_, M>, argu
     let length = format.length()?;
     match format.next()? {
         b'%' | b'm' => {}
-        b'd' | b'i' | b'o' | b'u' | b'x' | b'X' | b'c' | b'C' | b'p' => _ = arguments.general(done)?,
+        b'd' | b'i' | b'o' | b'u' | b'x' | b'X' | b'b' | b'B' | b'c' | b'C' | b'p' => _ = arguments.general(done)?,
         b'e' | b'E' | b'f' | b'F' | b'g' | b'G' | b'a' | b'A' => arguments.pass_floating(length.long),
         conversion @ (b's' | b'S') => {
             let text = arguments.general(done)?;
@@ -220,7 +229,7 @@ fn scan_one<M: Memory>(done: &mut Done<'_, M>, format: &mut Reader<'_, M>, argum
     }
     let unit = if length.wide || matches!(conversion, b'C' | b'S') { 4 } else { 1 };
     let bytes = match conversion {
-        b'd' | b'i' | b'o' | b'u' | b'x' | b'X' | b'n' => length.bytes,
+        b'd' | b'i' | b'o' | b'u' | b'x' | b'X' | b'b' | b'n' => length.bytes,
         b'p' => 8,
         b'e' | b'E' | b'f' | b'F' | b'g' | b'G' | b'a' | b'A' => match length {
             Length { long: true, .. } => 10,

@@ -60,6 +60,20 @@ pub(super) fn integer(memory: &impl Memory, start: u64, base: i32) -> Option<u64
     Some(text.count + 1)
 }
 
+/// As [`integer`], for the functions of C23, which also accept the prefix `0b`.
+pub(super) fn c23_integer(memory: &impl Memory, start: u64, base: i32) -> Option<u64> {
+    if matches!(base, 0 | 2) {
+        let mut text = Reader { memory, start, count: 0 };
+        text.pass_space_and_sign()?;
+        if text.look(0)? == b'0' && text.look(1)?.eq_ignore_ascii_case(&b'b') {
+            text.count += 2;
+            text.pass(|byte| matches!(byte, b'0' | b'1'))?;
+            return Some(text.count + 1);
+        }
+    }
+    integer(memory, start, base)
+}
+
 /// Bytes up to what follows the digits that a fraction begins with, and with it. Which character separates those behind
 /// them is the locale's business; `end` is where the function says that the number ended, if it was asked.
 pub(super) fn fraction(memory: &impl Memory, start: u64, end: Option<u64>) -> Option<u64> {

@@ -79,6 +79,8 @@ pub(super) enum Extent {
     HitFromEnd(usize),
     /// A number up to what ends it, to the base that the argument says; else a decimal one.
     Number(Option<usize>),
+    /// The same for a base in this argument, with the prefix `0b` of C23.
+    C23Number(usize),
     /// A pointer that is stored if the argument is a base.
     EndOfNumber(usize),
     /// A number with a fraction, up to what ends it; where that is, the function stores where the argument says.
@@ -100,6 +102,8 @@ pub(super) enum Effect {
     CompareWithin(usize),
     /// What is read of the first, to which the second is appended: all of it, or as many elements as the argument says.
     Extend(Option<usize>),
+    /// What `strlcat` reads and writes of its destination.
+    Append,
     /// The second is looked for in the first; both are strings.
     Search,
     /// The third, of so many bytes as the fourth says, is looked for.
@@ -158,6 +162,7 @@ impl<M: Memory> Done<'_, M> {
             Effect::Compare(limit) => self.compare(limit),
             Effect::CompareWithin(limit) => self.compare_within(limit),
             Effect::Extend(limit) => self.extend(limit),
+            Effect::Append => self.append(),
             Effect::Search => self.search(),
             Effect::SearchWithin => {
                 self.search_within();
@@ -218,6 +223,7 @@ impl<M: Memory> Done<'_, M> {
             Extent::Number(base) => {
                 numbers::integer(memory, start, base.map_or(10, |base| self.argument(base) as i32))?
             }
+            Extent::C23Number(base) => numbers::c23_integer(memory, start, self.argument(base) as i32)?,
             Extent::Fraction(end) => {
                 let place = end.map(|end| self.argument(end)).filter(|&place| place != 0);
                 numbers::fraction(memory, start, place.and_then(|place| memory.number(place, 8)))?
@@ -277,6 +283,16 @@ impl<M: Memory> Done<'_, M> {
         let all = self.memory.length(self.argument(0), self.unit, u64::MAX)?;
         let added = self.memory.length(self.argument(1), self.unit, limit)?;
         self.elements(self.argument(0), all.checked_sub(added)?.saturating_add(1), Kind::Read);
+        Some(())
+    }
+
+    /// The result is the length of the destination before the call, at most its size, plus that of the source.
+    fn append(&mut self) -> Option<()> {
+        let (start, size, total) = (self.argument(0), self.argument(2), self.call.result);
+        let before = total.checked_sub(self.memory.length(self.argument(1), self.unit, u64::MAX)?)?;
+        self.elements(start, before.saturating_add(1).min(size), Kind::Read);
+        let written = total.saturating_add(1).min(size).saturating_sub(before);
+        self.elements(start.wrapping_add(before.wrapping_mul(self.unit)), written, Kind::Write);
         Some(())
     }
 

@@ -7,11 +7,12 @@
 //! `observed.rs` do inside of others is seen there.
 
 use super::shapes::Effect::{
-    self, Compare, CompareWithin, Extend, Format, Get, Make, Read, Scan, Search, SearchWithin, Separate, Token, Write,
+    self, Append, Compare, CompareWithin, Extend, Format, Get, Make, Read, Scan, Search, SearchWithin, Separate, Token,
+    Write,
 };
 use super::shapes::Extent::{
-    Bytes, EndOfNumber, Fraction, Hit, HitFromEnd, HitUpTo, Number, Result, ResultUpTo, Text, TextWithin, Whole,
-    WholeUpTo,
+    Bytes, C23Number, EndOfNumber, Fraction, Hit, HitFromEnd, HitUpTo, Number, Result, ResultUpTo, Text, TextWithin,
+    Whole, WholeUpTo,
 };
 use super::shapes::From::{List, Passed};
 use super::shapes::Means::{self, Anything, NotMinusOne, NotNegative, NotNull};
@@ -86,7 +87,7 @@ pub(super) const ROWS: &[Row] = &[
     row(&[c"strncmp", c"strncasecmp", c"strncasecmp_l", c"__strncasecmp_l"], 3, &[Compare(Some(2))]),
     row(&[c"wcscmp", c"wcscasecmp", c"__wcscasecmp_l", c"wcscasecmp_l"], 2, &[Compare(None)]).wide(),
     row(&[c"wcsncmp", c"wcsncasecmp", c"wcsncasecmp_l"], 3, &[Compare(Some(2))]).wide(),
-    row(&[c"memcmp", c"bcmp"], 3, &[CompareWithin(2)]),
+    row(&[c"memcmp", c"bcmp", c"__memcmpeq"], 3, &[CompareWithin(2)]),
     row(&[c"wmemcmp"], 3, &[CompareWithin(2)]).wide(),
     // Texts in texts.
     row(&[c"strstr", c"strcasestr", c"__strcasestr"], 2, &[Search]),
@@ -103,6 +104,10 @@ pub(super) const ROWS: &[Row] = &[
     row(&[c"wcsncpy", c"wcpncpy", c"__wcsncpy_chk", c"__wcpncpy_chk"], 3, &[Read(1, WholeUpTo(2))]).wide(),
     row(&[c"wcscat", c"__wcscat_chk"], 2, &[Read(1, Whole), Extend(None)]).wide(),
     row(&[c"wcsncat", c"__wcsncat_chk"], 3, &[Read(1, WholeUpTo(2)), Extend(Some(2))]).wide(),
+    row(&[c"strlcpy", c"__strlcpy_chk"], 3, &[Read(1, Result), Write(0, ResultUpTo(2))]),
+    row(&[c"wcslcpy", c"__wcslcpy_chk"], 3, &[Read(1, Result), Write(0, ResultUpTo(2))]).wide(),
+    row(&[c"strlcat", c"__strlcat_chk"], 3, &[Read(1, Whole), Append]),
+    row(&[c"wcslcat", c"__wcslcat_chk"], 3, &[Read(1, Whole), Append]).wide(),
     row(&[c"strndup", c"__strndup"], 2, &[Read(0, WholeUpTo(1))]).if_it(NotNull),
     // Numbers in texts.
     row(&[c"atoi", c"atol", c"atoll"], 1, &[Read(0, Number(None))]),
@@ -127,6 +132,22 @@ pub(super) const ROWS: &[Row] = &[
         ],
         3,
         &[Read(0, Number(Some(2))), Write(1, EndOfNumber(2))],
+    ),
+    row(
+        &[
+            c"__isoc23_strtol",
+            c"__isoc23_strtoul",
+            c"__isoc23_strtoll",
+            c"__isoc23_strtoull",
+            c"__isoc23_strtoimax",
+            c"__isoc23_strtoumax",
+            c"__isoc23_strtol_l",
+            c"__isoc23_strtoul_l",
+            c"__isoc23_strtoll_l",
+            c"__isoc23_strtoull_l",
+        ],
+        3,
+        &[Read(0, C23Number(2)), Write(1, EndOfNumber(2))],
     ),
     row(&[c"atof"], 1, &[Read(0, Fraction(None))]).floating(),
     row(
@@ -164,10 +185,10 @@ pub(super) const ROWS: &[Row] = &[
     row(&[c"vfprintf", c"vdprintf"], 3, &[Format(1, List(2))]).if_it(NotNegative).by_fronts(),
     row(&[c"__vfprintf_chk", c"__vdprintf_chk"], 4, &[Format(2, List(3))]).if_it(NotNegative).by_fronts(),
     // Formatted input.
-    row(&[c"sscanf", c"__isoc99_sscanf"], 6, &[Read(0, Whole), Scan(1, Passed(2))]),
-    row(&[c"vsscanf", c"__isoc99_vsscanf"], 3, &[Read(0, Whole), Scan(1, List(2))]),
-    row(&[c"vscanf", c"__isoc99_vscanf"], 2, &[Scan(0, List(1))]).by_fronts(),
-    row(&[c"vfscanf", c"__isoc99_vfscanf"], 3, &[Scan(1, List(2))]).by_fronts(),
+    row(&[c"sscanf", c"__isoc99_sscanf", c"__isoc23_sscanf"], 6, &[Read(0, Whole), Scan(1, Passed(2))]),
+    row(&[c"vsscanf", c"__isoc99_vsscanf", c"__isoc23_vsscanf"], 3, &[Read(0, Whole), Scan(1, List(2))]),
+    row(&[c"vscanf", c"__isoc99_vscanf", c"__isoc23_vscanf"], 2, &[Scan(0, List(1))]).by_fronts(),
+    row(&[c"vfscanf", c"__isoc99_vfscanf", c"__isoc23_vfscanf"], 3, &[Scan(1, List(2))]).by_fronts(),
     row(&[c"getdelim", c"__getdelim", c"getline"], 2, &[Get]).by_fronts(),
     // Times, which our fronts order.
     row(&[c"strftime", c"strftime_l", c"__strftime_l"], 3, &[Write(0, Result), Read(2, Whole)])
@@ -183,3 +204,25 @@ pub(super) const ROWS: &[Row] = &[
     row(&[c"modf"], 1, &[Write(0, Bytes(8))]).floating(),
     row(&[c"modff", c"frexp", c"frexpf"], 1, &[Write(0, Bytes(4))]).floating(),
 ];
+
+/// Other names under which programs call functions of `UNTOLD_FUNCTIONS`; the calls count for the second name.
+pub(super) const UNTOLD_ALIASES: &[(&CStr, &CStr)] = &[
+    (c"__isoc23_wcstol", c"wcstol"),
+    (c"__isoc23_wcstoul", c"wcstoul"),
+    (c"__isoc99_swscanf", c"swscanf"),
+    (c"__isoc23_swscanf", c"swscanf"),
+    (c"__isoc99_vswscanf", c"vswscanf"),
+    (c"__isoc23_vswscanf", c"vswscanf"),
+];
+
+/// The minor version of glibc from which on a function of this file exists; 34 is the oldest that is supported.
+pub(super) fn added_in(name: &CStr) -> u32 {
+    let name = name.to_bytes();
+    let bare = name.strip_prefix(b"__").and_then(|name| name.strip_suffix(b"_chk")).unwrap_or(name);
+    match bare {
+        b"__memcmpeq" => 35,
+        b"strlcpy" | b"strlcat" | b"wcslcpy" | b"wcslcat" => 38,
+        _ if name.starts_with(b"__isoc23_") => 38,
+        _ => 34,
+    }
+}

@@ -1,7 +1,8 @@
 //! Lengths: for each row's kind the bytes that are claimed, and no others.
 
+use super::super::exists;
 use super::super::made_up::Text;
-use super::super::table::ROWS;
+use super::super::table::{ROWS, UNTOLD_ALIASES};
 use super::{Done, Kind, Returned};
 use core::ops::Range;
 
@@ -171,12 +172,32 @@ fn lines_and_times() {
 }
 
 #[test]
+fn bounded_copies_read_the_whole_source_and_write_what_fits() {
+    assert_eq!(told("abc abc ", "strlcpy", &[at(0), at(4), 9], 3), [read(4..8), written(0..4)]);
+    assert_eq!(told("a x abc ", "strlcpy", &[at(0), at(4), 2], 3), [read(4..8), written(0..2)]);
+    assert_eq!(told("xxx abc ", "strlcpy", &[at(0), at(4), 0], 3), [read(4..8)]);
+    assert_eq!(told("xyab ab ", "strlcat", &[at(0), at(5), 5], 4), [read(5..8), read(0..3), written(2..5)]);
+    assert_eq!(told("xya  ab ", "strlcat", &[at(0), at(5), 4], 4), [read(5..8), read(0..3), written(2..4)]);
+    assert_eq!(told("xyz  ab ", "strlcat", &[at(0), at(5), 2], 4), [read(5..8), read(0..2)]);
+}
+
+#[test]
+fn only_c23_reads_a_binary_prefix() {
+    assert_eq!(told("-0b1012 ", "__isoc23_strtol", &[at(0), 0, 0], 0), [read(0..7)]);
+    assert_eq!(told("-0b1012 ", "__isoc23_strtol", &[at(0), 0, 10], 0), [read(0..3)]);
+    assert_eq!(told("-0b1012 ", "strtol", &[at(0), 0, 0], 0), [read(0..3)]);
+}
+
+#[test]
 fn no_function_is_in_two_rows_and_each_is_in_libc() {
     let mut names: Vec<_> = ROWS.iter().flat_map(|row| row.names).collect();
     let untold = relive_trace::races::UNTOLD_FUNCTIONS.iter();
+    assert!(UNTOLD_ALIASES.iter().all(|(_, name)| untold.as_slice().contains(name)));
     names.extend(untold);
+    names.extend(UNTOLD_ALIASES.iter().map(|(alias, _)| alias));
     // A name that is not there makes `dlsym` take memory of the program's heap, to say so.
-    let missing: Vec<_> = names.iter().filter(|name| relive_sys::lookup::next_symbol(name, None) == 0).collect();
+    let is_missing = |name| exists(name) && relive_sys::lookup::next_symbol(name, None) == 0;
+    let missing: Vec<_> = names.iter().filter(|name| is_missing(name)).collect();
     assert!(missing.is_empty(), "{missing:?}");
     let count = names.len();
     names.sort_unstable();

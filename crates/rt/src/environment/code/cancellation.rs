@@ -1,0 +1,48 @@
+//! System calls that come from the cancellation stub of glibc 2.41 and later ([`cancellable`]).
+//!
+//! They are recorded and replayed like all others, but the kernel is entered through [`cancellable::call`]. A thread that
+//! is cancelled there unwinds before anything is recorded, so the trace has the same records as on older versions.
+
+use crate::environment::carry_out_at_site;
+use crate::thread;
+use relive_sys::aside;
+use relive_sys::sites::{Answer, cancellable};
+
+/// Activates the selection of cancellable calls once the stub is patched.
+pub(super) fn install() {
+    if cancellable::is_active() {
+        cancellable::select_calls_with(take_selection);
+    }
+}
+
+/// Whether this is the call that the stub asked for, and not one that the runtime makes for itself on the way. The answer is
+/// yes only once, so neither a signal handler that interrupts the call nor a `longjmp` out of it inherits the selection.
+fn take_selection(number: usize) -> bool {
+    thread::current_if_known()
+        .is_some_and(|thread| thread.cancellation.system_call.take_if(|it| *it == number).is_some())
+}
+
+/// The handler of the stub's site.
+pub(super) unsafe extern "C" fn on_site(number: usize, arguments: *const [usize; 6], _back: *const usize) -> Answer {
+    // SAFETY: forwarded; an answer is two words.
+    unsafe { aside::run(on_site_aside, number, arguments.addr(), 0, 0, 0) }
+}
+
+unsafe extern "C" fn on_site_aside(number: usize, arguments: usize, _: usize, _: usize, _: usize) -> Answer {
+    // SAFETY: the arguments of a call of the program, in the frame of the site's routine.
+    let arguments = unsafe { &*(arguments as *const [usize; 6]) };
+    let select = |call| thread::current_if_known().map(|it| core::mem::replace(&mut it.cancellation.system_call, call));
+    // SAFETY: the program's own call, from the stub.
+    Answer::done(unsafe {
+        match select(Some(number)) {
+            Some(interrupted) => {
+                let result = carry_out_at_site(number, arguments);
+                select(interrupted);
+                result
+            }
+            // The calls of a thread that the runtime does not know are not recorded.
+            None if cancellable::is_active() => cancellable::call(number, arguments),
+            None => carry_out_at_site(number, arguments),
+        }
+    })
+}
