@@ -19,7 +19,7 @@ const REPLAYS: usize = 5;
 pub(crate) fn run() -> Outcome {
     println!("Building relive …");
     run::step(&mut run::cargo(&["build", "--quiet", "--release", "--package", "relive"]))?;
-    let target = target_folder()?;
+    let target = run::target_folder()?;
     let relive = target.join("release/relive");
     let folder = target.join("demo");
     let program = build_example(&folder)?;
@@ -31,12 +31,6 @@ pub(crate) fn run() -> Outcome {
     }
     println!("\nTry it: {} replay {} --gdb", relive.display(), folder.join("trace").display());
     Ok(())
-}
-
-fn target_folder() -> Outcome<PathBuf> {
-    let metadata =
-        cargo_metadata::MetadataCommand::new().manifest_path(run::root().join("Cargo.toml")).no_deps().exec();
-    metadata.map(|m| m.target_directory.into_std_path_buf()).map_err(|e| Failure::Other(format!("cargo metadata: {e}")))
 }
 
 fn build_example(folder: &Path) -> Outcome<PathBuf> {

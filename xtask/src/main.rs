@@ -1,4 +1,4 @@
-//! Developer commands: `cargo xtask demo | test | setup | tidy | bench | soak`.
+//! Developer commands: `cargo xtask demo | test | setup | tidy | distros | bench | soak`.
 //!
 //! Apart from the product: nothing here ships, and nothing that ships depends
 //! on it. Each command is a module; this file only chooses one.
@@ -8,6 +8,7 @@
 
 mod bench;
 mod demo;
+mod distros;
 mod run;
 mod setup;
 mod soak;
@@ -26,6 +27,7 @@ usage: cargo xtask COMMAND
            RELIVE_LONG=1 also real MPI programs (xtask/packages_long.txt), MPICH 5 and Open MPI 5;
            setup --bench also what benchmarks compare with (xtask/packages_bench.txt)
   tidy     only check the project's own rules
+  distros  run the tests on glibc 2.34, Debian 13 and Debian unstable; distros --help says more
   bench    measure what recording and replaying cost; bench --help says more
   soak     record memcached under load for ten minutes: memory stays flat, the trace is valid
 ";
@@ -53,6 +55,7 @@ fn command(args: &[String]) -> Result<bool, Box<dyn Error>> {
         "test" => test::run()?,
         "setup" => setup::command(rest)?,
         "tidy" => tidy::run()?,
+        "distros" => distros::command(rest)?,
         "bench" => bench::run(rest)?,
         "soak" => soak::run(rest)?,
         _ => return Ok(false),

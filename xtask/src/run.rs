@@ -104,3 +104,9 @@ pub(crate) fn children_of(pid: u32) -> Vec<u32> {
     let lists = tasks.filter_map(|task| std::fs::read_to_string(task.path().join("children")).ok());
     lists.flat_map(|list| list.split(' ').filter_map(|pid| pid.parse().ok()).collect::<Vec<u32>>()).collect()
 }
+
+/// The folder that cargo builds in.
+pub(crate) fn target_folder() -> Outcome<PathBuf> {
+    let metadata = cargo_metadata::MetadataCommand::new().manifest_path(root().join("Cargo.toml")).no_deps().exec();
+    metadata.map(|m| m.target_directory.into_std_path_buf()).map_err(|e| Failure::Other(format!("cargo metadata: {e}")))
+}

@@ -4,7 +4,7 @@
 //! continuous integration run the same thing.
 
 use crate::run::{self, Outcome};
-use crate::{setup, tidy};
+use crate::{distros, setup, tidy};
 
 /// The Python files that ruff checks. Add each new one.
 const PYTHON_FILES: &[&str] = &["guests/mpi/workers.py"];
@@ -13,6 +13,7 @@ const PYTHON_FILES: &[&str] = &["guests/mpi/workers.py"];
 pub(crate) fn run() -> Outcome {
     headline("packages");
     setup::run()?;
+    let downloads = distros::start_quick()?;
     headline("format");
     run::step(&mut run::cargo(&["fmt", "--all", "--check"]))?;
     headline("lints");
@@ -34,6 +35,8 @@ pub(crate) fn run() -> Outcome {
     }
     headline("interleavings");
     interleavings()?;
+    headline("other builds of glibc");
+    downloads.test()?;
     headline("tests");
     tests()
 }

@@ -153,6 +153,12 @@ pub(crate) fn find(name: &str) -> &'static Guest {
     guests().iter().find(|guest| guest.name == name).unwrap_or_else(|| panic!("no guest is called {name}"))
 }
 
+/// A program of a folder that belongs to another test, to be built like a guest.
+pub(crate) fn unregistered(source: &str) -> Guest {
+    let name = source.replace(['/', '.'], "_");
+    toml::from_str(&format!("name = '{name}'\nsource = '{source}'\nargs = []")).expect("the fields of a guest")
+}
+
 /// What is wrong with the registry as a whole, one line each.
 pub(crate) fn complaints() -> Vec<String> {
     let mut found = Vec::new();

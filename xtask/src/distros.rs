@@ -1,0 +1,253 @@
+//! `cargo xtask distros`: runs the tests on other builds of glibc than this machine's.
+//!
+//! The test executables and relive are built once, here. On each platform they compile their guests with its compiler and
+//! headers, and the guests run on its libc. Platforms are downloaded into `target/distros` and kept there.
+
+mod debian;
+mod namespace;
+mod sysroot;
+
+use crate::run::{self, Failure, Outcome};
+use cargo_metadata::Message;
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+use std::thread::JoinHandle;
+
+const USAGE: &str = "\
+usage: cargo xtask distros [--quick] [--on PLATFORM] [--test NAME [FILTER…]]
+
+  --quick         the subset that `cargo xtask test` runs
+  --on PLATFORM   only glibc-2.34, debian-13 or debian-unstable
+  --test NAME     only this integration test, with the remaining arguments as its filters
+
+Debian's packages come from the mirror that apt uses, or from $RELIVE_DEBIAN_MIRROR.
+glibc 2.34 comes from conda-forge, through micromamba, mamba or conda.
+";
+
+/// A build of glibc, with a compiler for it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Platform {
+    /// Red Hat's 2.34, as a sysroot for this machine's compiler.
+    Glibc234,
+    Debian13,
+    DebianUnstable,
+}
+
+impl Platform {
+    const ALL: [Self; 3] = [Self::Glibc234, Self::Debian13, Self::DebianUnstable];
+
+    fn name(self) -> &'static str {
+        match self {
+            Self::Glibc234 => "glibc-2.34",
+            Self::Debian13 => "debian-13",
+            Self::DebianUnstable => "debian-unstable",
+        }
+    }
+
+    fn debian_suite(self) -> Option<&'static str> {
+        match self {
+            Self::Glibc234 => None,
+            Self::Debian13 => Some("trixie"),
+            Self::DebianUnstable => Some("unstable"),
+        }
+    }
+
+    /// The minor versions of glibc that its programs may find. The tests check this, so they can't pass on the host's.
+    fn glibc_minors(self) -> &'static str {
+        match self {
+            Self::Glibc234 => "34-34",
+            Self::Debian13 => "41-41",
+            Self::DebianUnstable => "43-999",
+        }
+    }
+}
+
+/// An integration test and its filters.
+type Test = (String, Vec<String>);
+
+/// What to run, and where.
+#[derive(Clone, Debug)]
+struct Plan {
+    platforms: Vec<Platform>,
+    /// Debian packages besides the C compiler.
+    packages: &'static [&'static str],
+    tests: Vec<Test>,
+}
+
+impl Plan {
+    fn full() -> Self {
+        let tests = ["platforms", "closed", "guests", "calls", "races"].map(|name| (name.to_owned(), Vec::new()));
+        Self { platforms: Platform::ALL.to_vec(), packages: &["g++", "gdb"], tests: tests.to_vec() }
+    }
+
+    /// Leaves out Debian unstable, whose daily changes must not fail the test of an unrelated commit.
+    fn quick() -> Self {
+        let guests = ["environment::cancel", "environment::stdio_cancel", "replay::once_cancel", "environment::dlopen"];
+        let tests =
+            vec![("platforms".to_owned(), Vec::new()), ("guests".to_owned(), guests.map(String::from).to_vec())];
+        Self { platforms: vec![Platform::Glibc234, Platform::Debian13], packages: &[], tests }
+    }
+
+    fn parse(args: &[String]) -> Option<Self> {
+        let mut plan = if args.iter().any(|arg| arg == "--quick") { Self::quick() } else { Self::full() };
+        let mut args = args.iter();
+        while let Some(arg) = args.next() {
+            match arg.as_str() {
+                "--quick" => {}
+                "--on" => {
+                    let name = args.next()?;
+                    plan.platforms = vec![Platform::ALL.into_iter().find(|platform| platform.name() == name)?];
+                }
+                "--test" => plan.tests = vec![(args.next()?.clone(), args.by_ref().cloned().collect())],
+                _ => return None,
+            }
+        }
+        Some(plan)
+    }
+}
+
+/// `cargo xtask distros`, with its arguments.
+pub(crate) fn command(args: &[String]) -> Outcome {
+    if args.first().is_some_and(|arg| arg == "--help") {
+        print!("{USAGE}");
+        return Ok(());
+    }
+    let plan =
+        Plan::parse(args).ok_or_else(|| Failure::Other(format!("distros: wrong arguments\n{}", USAGE.trim_end())))?;
+    if let Some(problem) = plan.platforms.iter().find_map(|&platform| missing_prerequisite(platform)) {
+        return Err(Failure::Other(problem));
+    }
+    Downloads::start(plan)?.test()
+}
+
+/// Starts the downloads for the subset of `cargo xtask test`. Outside CI, a platform that this machine can't fetch or enter
+/// is skipped with a message.
+pub(crate) fn start_quick() -> Outcome<Downloads> {
+    let mut plan = Plan::quick();
+    for platform in std::mem::take(&mut plan.platforms) {
+        match missing_prerequisite(platform) {
+            None => plan.platforms.push(platform),
+            Some(problem) if std::env::var_os("CI").is_some() => return Err(Failure::Other(problem)),
+            Some(problem) => println!("skipped: {problem}"),
+        }
+    }
+    Downloads::start(plan)
+}
+
+fn missing_prerequisite(platform: Platform) -> Option<String> {
+    let source = if platform.debian_suite().is_some() { debian::mirror().err() } else { sysroot::installer().err() };
+    source.or_else(|| namespace::check().err()).map(|problem| format!("test on {}: {problem}", platform.name()))
+}
+
+/// Platforms that are being fetched while the caller compiles.
+#[derive(Debug)]
+pub(crate) struct Downloads {
+    plan: Plan,
+    target: PathBuf,
+    threads: Vec<JoinHandle<Outcome>>,
+}
+
+impl Downloads {
+    fn start(plan: Plan) -> Outcome<Self> {
+        let target = run::target_folder()?;
+        let fetch = |&platform: &Platform| {
+            let (folder, packages) = (folder_of(&target, platform), plan.packages);
+            std::thread::spawn(move || match platform.debian_suite() {
+                Some(suite) => debian::fetch(&folder, suite, packages),
+                None => sysroot::fetch(&folder),
+            })
+        };
+        let threads = plan.platforms.iter().map(fetch).collect();
+        Ok(Self { plan, target, threads })
+    }
+
+    /// Builds the tests and runs all of them on each platform.
+    pub(crate) fn test(self) -> Outcome {
+        let executables = build(&self.plan.tests)?;
+        let mut failed = Vec::new();
+        for (&platform, download) in self.plan.platforms.iter().zip(self.threads) {
+            download.join().expect("a download does not panic")?;
+            let folder = folder_of(&self.target, platform);
+            for (name, filters) in &self.plan.tests {
+                println!("distros: {name} on {}", platform.name());
+                let mut command = match platform.debian_suite() {
+                    Some(_) => namespace::in_root(&folder, &self.target, &debian::root(&folder))?,
+                    None => namespace::with_compilers(&folder, &self.target, &sysroot::compilers(&folder))?,
+                };
+                command.arg(&executables[name]).arg("--format=terse").args(filters);
+                if run::step(command.env("RELIVE_TEST_GLIBC", platform.glibc_minors())).is_err() {
+                    failed.push(format!("{name} on {}", platform.name()));
+                }
+            }
+        }
+        if !failed.is_empty() {
+            return Err(Failure::Other(format!("distros: failed: {}", failed.join(", "))));
+        }
+        let names: Vec<_> = self.plan.platforms.iter().map(|platform| platform.name()).collect();
+        println!("distros: passed on {} platforms ({})", names.len(), names.join(", "));
+        Ok(())
+    }
+}
+
+fn folder_of(target: &Path, platform: Platform) -> PathBuf {
+    target.join("distros").join(platform.name())
+}
+
+/// Builds the tests, and returns their executables by name.
+fn build(tests: &[Test]) -> Outcome<BTreeMap<String, PathBuf>> {
+    // No `--package`: with other packages selected, cargo would build the dependencies again with other features.
+    let mut cargo = run::cargo(&["test", "--quiet", "--no-run", "--message-format=json-render-diagnostics"]);
+    cargo.args(tests.iter().map(|(name, _)| format!("--test={name}"))).stderr(Stdio::inherit());
+    let messages = output_of(&mut cargo)?;
+    let executable = |message| match message {
+        Message::CompilerArtifact(built) if built.target.is_test() => {
+            Some((built.target.name, built.executable?.into()))
+        }
+        _ => None,
+    };
+    Ok(Message::parse_stream(messages.as_bytes()).flatten().filter_map(executable).collect())
+}
+
+/// Runs `command` and returns its standard output. Its standard error is shown only if it fails.
+fn output_of(command: &mut Command) -> Outcome<String> {
+    let output = run::capture(command)?;
+    if !output.status.success() {
+        eprint!("{}", String::from_utf8_lossy(&output.stderr));
+        return Err(Failure::Step { line: run::line_of(command), status: output.status });
+    }
+    Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+}
+
+/// Turns an error of a file operation on `path` into a failure.
+fn at(path: &Path) -> impl Fn(std::io::Error) -> Failure {
+    |cause| Failure::File { path: path.to_owned(), cause }
+}
+
+/// Makes `folder` an empty folder.
+fn recreate(folder: &Path) -> Outcome {
+    if folder.exists() {
+        std::fs::remove_dir_all(folder).map_err(at(folder))?;
+    }
+    std::fs::create_dir_all(folder).map_err(at(folder))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Plan, Platform};
+
+    fn parse(line: &str) -> Option<Plan> {
+        Plan::parse(&line.split_whitespace().map(String::from).collect::<Vec<_>>())
+    }
+
+    #[test]
+    fn arguments_narrow_the_plan() {
+        assert_eq!(parse("").unwrap().platforms, Platform::ALL);
+        let plan = parse("--on debian-13 --test guests cancel --exact").unwrap();
+        assert_eq!(plan.platforms, [Platform::Debian13]);
+        assert_eq!(plan.tests, [("guests".to_owned(), vec!["cancel".to_owned(), "--exact".to_owned()])]);
+        for wrong in ["--on", "--on fedora", "--test", "guests"] {
+            assert!(parse(wrong).is_none(), "{wrong}");
+        }
+    }
+}

@@ -1,0 +1,56 @@
+//! Fetches glibc 2.34 from conda-forge, and makes wrappers with which this machine's compilers build against it.
+//!
+//! This machine's `libgcc_s` and `libstdc++` need a newer glibc, so conda-forge's are used too. Like Red Hat's, that
+//! unwinder finds modules with `dl_iterate_phdr`.
+
+use super::{at, output_of, recreate};
+use crate::run::{self, Failure, Outcome};
+use std::fs;
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+const PACKAGES: [&str; 3] = ["sysroot_linux-64=2.34", "libgcc", "libstdcxx"];
+const COMPILERS: [&str; 4] = ["cc", "c++", "gcc", "g++"];
+
+/// It finds the environment and the real compiler from its own path, so that no path has to be quoted into it.
+const WRAPPER: &str = r#"#!/bin/sh
+platform=${0%/bin/*}
+sysroot=$platform/conda/x86_64-conda-linux-gnu/sysroot
+PATH=${PATH#*:}
+exec "${0##*/}" --sysroot="$sysroot" -B"$sysroot/usr/lib64" -L"$platform/conda/lib" -L"$sysroot/usr/lib64" \
+    -Wl,--dynamic-linker="$sysroot/lib64/ld-linux-x86-64.so.2" \
+    -Wl,--disable-new-dtags,-rpath,"$sysroot/lib64:$platform/conda/lib" "$@"
+"#;
+
+/// The folder of the wrappers within the platform's folder. It must come first in `PATH`.
+pub(super) fn compilers(folder: &Path) -> PathBuf {
+    folder.join("bin")
+}
+
+/// The program that installs conda packages, or what the developer has to do to get one.
+pub(super) fn installer() -> Result<&'static str, String> {
+    let found =
+        ["micromamba", "mamba", "conda"].into_iter().find(|name| run::succeeds(Command::new(name).arg("--version")));
+    found.ok_or_else(|| "it comes from conda-forge; install micromamba, mamba or conda, and put it in PATH".to_owned())
+}
+
+/// Installs the sysroot in `folder`, unless it is there, and writes the wrappers.
+pub(super) fn fetch(folder: &Path) -> Outcome {
+    // Written last, so an interrupted run leaves nothing that counts as complete.
+    let stamp = folder.join("packages");
+    if fs::read_to_string(&stamp).ok() != Some(PACKAGES.join("\n")) {
+        println!("distros: fetching glibc 2.34");
+        recreate(folder)?;
+        let mut install = Command::new(installer().map_err(Failure::Other)?);
+        install.args(["create", "--yes", "--quiet", "--override-channels", "--channel", "conda-forge", "--prefix"]);
+        output_of(install.arg(folder.join("conda")).args(PACKAGES).env("CONDA_PKGS_DIRS", folder.join("downloads")))?;
+    }
+    let compilers = compilers(folder);
+    recreate(&compilers)?;
+    for wrapper in COMPILERS.map(|name| compilers.join(name)) {
+        fs::write(&wrapper, WRAPPER).map_err(at(&wrapper))?;
+        fs::set_permissions(&wrapper, fs::Permissions::from_mode(0o755)).map_err(at(&wrapper))?;
+    }
+    fs::write(&stamp, PACKAGES.join("\n")).map_err(at(&stamp))
+}
