@@ -27,6 +27,8 @@ static void behaviour(void)
     pthread_join(thread, NULL);
     error = dlerror();
     printf("dlerror with threads: %s\n", error ? error : "none");
+    /* The oldest version of fmemopen refuses an empty buffer. */
+    printf("fmemopen of 0 bytes: %s\n", fmemopen("", 0, "r") ? "a stream" : strerror(errno));
     volatile size_t alignment = 24;
     void *volatile block = aligned_alloc(alignment, 48);
     printf("aligned_alloc(24): %s\n", block ? "a block" : strerror(errno));

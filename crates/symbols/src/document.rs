@@ -17,7 +17,7 @@ RELIVE_WRITE_DOCS=1 cargo test -p relive-symbols
 Each symbol of glibc and libstdc++ that synchronises threads has one treatment. A test looks through the libraries of \
 the machine and fails if one of them exports a name that begins like a synchronisation symbol and is not here; another \
 test compares the table with what the preloaded library exports. `relive doctor PROGRAM` says which of these symbols a \
-program uses.
+program uses. The table covers glibc 2.34 to 2.43; the `__isoc23_*` functions exist from 2.38 on.
 
 ";
 

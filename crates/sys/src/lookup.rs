@@ -34,6 +34,31 @@ pub fn next_symbol(name: &CStr, version: Option<&CStr>) -> usize {
     }
 }
 
+/// Like [`next_symbol`] without a version, but finds the default version also before glibc 2.36, whose `dlsym(RTLD_NEXT, …)`
+/// finds the oldest.
+pub fn next_default_symbol(name: &CStr) -> usize {
+    /// The functions that the runtime looks up without a version and whose versions differ in 2.34 and 2.35: name, oldest
+    /// version, default version.
+    const VERSIONED: [(&CStr, &CStr, &CStr); 8] = [
+        (c"fmemopen", c"GLIBC_2.2.5", c"GLIBC_2.22"),
+        (c"glob", c"GLIBC_2.2.5", c"GLIBC_2.27"),
+        (c"lio_listio", c"GLIBC_2.2.5", c"GLIBC_2.34"),
+        (c"lio_listio64", c"GLIBC_2.2.5", c"GLIBC_2.34"),
+        (c"memcpy", c"GLIBC_2.2.5", c"GLIBC_2.14"),
+        (c"pthread_kill", c"GLIBC_2.2.5", c"GLIBC_2.34"),
+        (c"quick_exit", c"GLIBC_2.10", c"GLIBC_2.24"),
+        (c"regexec", c"GLIBC_2.2.5", c"GLIBC_2.3.4"),
+    ];
+    let found = next_symbol(name, None);
+    match VERSIONED.iter().find(|(versioned, ..)| *versioned == name) {
+        // What was found may also be another library's interceptor, which stays.
+        Some((_, oldest, default)) if glibc_minor() < 36 && found == next_symbol(name, Some(oldest)) => {
+            next_symbol(name, Some(default))
+        }
+        _ => found,
+    }
+}
+
 /// The minor version of the process's glibc: 36 for 2.36.
 ///
 /// A failing `dlsym` allocates from the program's heap and sets `dlerror`. So callers check the version before they look up

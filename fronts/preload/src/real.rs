@@ -10,7 +10,7 @@ use core::ffi::{CStr, c_char, c_int, c_uint, c_void};
 use core::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use relive_rt::runtime::is_since;
 use relive_rt::{Mode, environment, mode};
-use relive_sys::lookup::{self, next_symbol};
+use relive_sys::lookup::{self, next_default_symbol, next_symbol};
 use relive_trace::layout::LOOK_UPS_SINCE;
 
 /// A function of the next library, by name and, where it has several, version.
@@ -42,9 +42,16 @@ impl Real {
         self.address.load(Ordering::Relaxed)
     }
 
+    fn find(&self) -> usize {
+        match self.version {
+            None if crate::newer::is_supported_by_trace() => next_default_symbol(self.name),
+            version => next_symbol(self.name, version),
+        }
+    }
+
     /// Looks it up, if the C library has it.
     pub(crate) fn look_up_if_present(&self) {
-        self.address.store(next_symbol(self.name, self.version), Ordering::Relaxed);
+        self.address.store(self.find(), Ordering::Relaxed);
     }
 
     /// It was looked up elsewhere.
@@ -55,7 +62,7 @@ impl Real {
     #[cold]
     #[inline(never)]
     pub(crate) fn look_up(&self) -> usize {
-        let found = match next_symbol(self.name, self.version) {
+        let found = match self.find() {
             0 => crate::newer::substitute(self.name),
             found => found,
         };

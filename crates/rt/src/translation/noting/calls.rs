@@ -19,7 +19,7 @@ use core::sync::atomic::{AtomicU64, Ordering};
 use relive_accesses::{Followed, Kind, Returned};
 use relive_dbi::read_own_memory;
 use relive_sys::lock::Lock;
-use relive_sys::lookup::{glibc_minor, next_symbol};
+use relive_sys::lookup::{glibc_minor, next_default_symbol, next_symbol};
 use relive_sys::maps;
 use relive_sys::signal::is_own_code;
 use relive_trace::races::UNTOLD_FUNCTIONS;
@@ -69,7 +69,7 @@ pub(super) fn look_up() {
         untold.clone().find(|&(known, _)| known == name).map(|(_, number)| (alias, number))
     });
     let named = rows.chain(untold.clone()).chain(aliases).filter(|(name, _)| exists(name));
-    let found = named.map(|(name, number)| (next_symbol(name, None) as u64, number));
+    let found = named.map(|(name, number)| (next_default_symbol(name) as u64, number));
     // A program may bring its own, whose code is looked at.
     let mut found: Vec<_> = found.filter(|(address, _)| known.library.contains(address)).collect();
     found.sort_unstable();

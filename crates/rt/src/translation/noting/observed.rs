@@ -12,7 +12,7 @@ use alloc::vec::Vec;
 use core::ffi::CStr;
 use core::ops::Range;
 use relive_sys::lock::Lock;
-use relive_sys::lookup::next_symbol;
+use relive_sys::lookup::next_default_symbol;
 use relive_sys::maps;
 use relive_sys::outside::jumps;
 use relive_sys::start::PIECES;
@@ -119,7 +119,7 @@ pub(super) fn look_up() {
     let named = named.chain(UP_TO_AN_END.iter().map(|&name| (name, Counted::Writes)));
     let named = named.chain(calls::names().map(|name| (name, Counted::Nothing)));
     let mut found: Vec<(u64, Counted)> =
-        named.map(|(name, counted)| (next_symbol(name, None) as u64, counted)).collect();
+        named.map(|(name, counted)| (next_default_symbol(name) as u64, counted)).collect();
     found.retain(|&(start, _)| start != 0);
     // Of one that is named twice the first counts.
     found.sort_unstable();
