@@ -164,10 +164,11 @@ static void *produce(void *argument)
 
 static void *consume(void *argument)
 {
-    struct ring *ring = ((struct shared *)argument)->ring;
+    // gcc 16 describes no register for a copy of `shared->ring`, and the accesses through it would have no type.
+    struct shared *shared = argument;
     unsigned value = 0, in_vain = 0;
     for (unsigned round = 0; round < rounds;) {
-        if (pop(ring, &value)) {
+        if (pop(shared->ring, &value)) {
             note(&by_ring, value + in_vain + atomic_load_u(&halfway));
             round++;
         } else {

@@ -10,9 +10,31 @@
 #include <fcntl.h>
 #include <sys/mman.h>
 #include <sys/stat.h>
+#include <sys/syscall.h>
 #include <sys/uio.h>
 
-// Calls that are younger than the headers.
+// Calls that older headers lack. Newer headers have some of them, as macros.
+#undef SYS_cachestat
+#undef SYS_fchmodat2
+#undef SYS_map_shadow_stack
+#undef SYS_futex_wake
+#undef SYS_futex_wait
+#undef SYS_futex_requeue
+#undef SYS_statmount
+#undef SYS_listmount
+#undef SYS_lsm_get_self_attr
+#undef SYS_lsm_set_self_attr
+#undef SYS_lsm_list_modules
+#undef SYS_mseal
+#undef SYS_setxattrat
+#undef SYS_getxattrat
+#undef SYS_listxattrat
+#undef SYS_removexattrat
+#undef SYS_open_tree_attr
+#undef SYS_file_getattr
+#undef SYS_file_setattr
+#undef SYS_listns
+#undef SYS_rseq_slice_yield
 enum {
     SYS_cachestat = 451,
     SYS_fchmodat2,

@@ -54,9 +54,12 @@ static int attempt(int way)
     case 2:
         until = in_microseconds(CLOCK_REALTIME, 20);
         return pthread_mutex_timedlock(&mutex, &until);
-    default:
-        until = in_microseconds(CLOCK_MONOTONIC, 20);
-        return pthread_mutex_clocklock(&mutex, CLOCK_MONOTONIC, &until);
+    default: {
+        // glibc 2.34 refuses the monotonic clock for mutexes with priority inheritance.
+        clockid_t clock = __GLIBC_PREREQ(2, 35) ? CLOCK_MONOTONIC : CLOCK_REALTIME;
+        until = in_microseconds(clock, 20);
+        return pthread_mutex_clocklock(&mutex, clock, &until);
+    }
     }
 }
 

@@ -12,24 +12,21 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-/// What every root has: the C compiler, and the programs that guests start.
-const BASE_PACKAGES: [&str; 4] = ["gcc", "libc6-dev", "dash", "coreutils"];
+/// What every root has: the C compiler, and the programs and users that guests need.
+const BASE_PACKAGES: [&str; 5] = ["gcc", "libc6-dev", "dash", "coreutils", "base-passwd"];
 const KEYRING: &str = "/usr/share/keyrings/debian-archive-keyring.gpg";
 /// An older root is fetched again, so that unstable stays the newest.
 const AGE_MAX: Duration = Duration::from_secs(7 * 24 * 60 * 60);
 /// Links in the root, and their targets.
-const LINKS: [(&str, &str); 6] = [
+const LINKS: [(&str, &str); 8] = [
     ("bin", "usr/bin"),
     ("sbin", "usr/sbin"),
     ("lib", "usr/lib"),
     ("lib64", "usr/lib64"),
+    ("etc/passwd", "../usr/share/base-passwd/passwd.master"),
+    ("etc/group", "../usr/share/base-passwd/group.master"),
     ("usr/bin/cc", "gcc"),
     ("usr/bin/c++", "g++"),
-];
-const FILES: [(&str, &str); 3] = [
-    ("etc/passwd", "root:x:0:0:root:/tmp:/bin/sh\ndaemon:x:1:1:daemon:/:/bin/false\n"),
-    ("etc/group", "root:x:0:\ndaemon:x:1:\n"),
-    ("etc/hosts", "127.0.0.1 localhost\n"),
 ];
 
 /// The root within a platform's folder.
@@ -126,7 +123,7 @@ fn configure(root: &Path) -> std::io::Result<()> {
     for (link, target) in LINKS.into_iter().filter(|(link, _)| !root.join(link).is_symlink()) {
         symlink(target, root.join(link))?;
     }
-    FILES.into_iter().try_for_each(|(name, text)| fs::write(root.join(name), text))
+    fs::write(root.join("etc/hosts"), "127.0.0.1 localhost\n")
 }
 
 #[cfg(test)]

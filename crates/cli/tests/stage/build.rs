@@ -89,6 +89,8 @@ fn compile(source: &str, output: &Path, flags: &[String]) -> Result<(), String> 
 fn c_like(compiler: &str, standard: &str) -> Command {
     let mut command = Command::new(compiler);
     command.args([standard, "-O1", "-g", "-Wall", "-Wextra", "-Werror", "-pthread", "-D_GNU_SOURCE"]);
+    // Guests truncate on purpose, and newer compilers see more of it.
+    command.arg("-Wno-format-truncation");
     command
 }
 
