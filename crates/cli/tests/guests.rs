@@ -24,6 +24,7 @@ fn main() -> ExitCode {
         Trial::test("registry::is_sound", || none(&registry::complaints())),
         Trial::test("registry::covers_every_fact", || none(&uncovered())),
         Trial::test("registry::known_failures_are_sound", || none(&known::complaints())),
+        Trial::test("stage::only_its_symptom_satisfies_a_known_failure", only_its_symptom_satisfies_a_known_failure),
         Trial::test("stage::a_hang_is_a_failure", a_hang_is_a_failure),
     ];
     for &mode in Mode::ALL {
@@ -45,12 +46,21 @@ fn stride(mode: Mode) -> usize {
     }
 }
 
-/// A known failure must fail, everything else must not.
+/// A known failure must fail in the known way, everything else must not fail.
 fn judge(guest: &'static Guest, mode: Mode) -> Result<(), Failed> {
-    match (check(guest, mode), known::find(&guest.name, mode)) {
-        (Ok(()), None) | (Err(_), Some(_)) => Ok(()),
-        (Err(cause), None) => Err(cause.into()),
-        (Ok(()), Some(known)) => Err(format!("works, but is listed as a known failure: {}", known.reason).into()),
+    let outcome = check(guest, mode);
+    match known::find(&guest.name, mode) {
+        Some(known) => Ok(known.judge(outcome)?),
+        None => Ok(outcome?),
+    }
+}
+
+fn only_its_symptom_satisfies_a_known_failure() -> Result<(), Failed> {
+    let known = known::parse("guest\treplay\tstatus 125\tthe reason");
+    let outcomes = [Err("ended with status 125".to_owned()), Err("does not compile".to_owned()), Ok(())];
+    match outcomes.map(|outcome| known.judge(outcome).is_ok()) {
+        [true, false, false] => Ok(()),
+        accepted => Err(format!("{accepted:?}").into()),
     }
 }
 

@@ -1,7 +1,8 @@
 //! Failures that are known: `guests/known_failures.tsv`.
 //!
 //! Apart because the file is reviewed: sorted, one line a guest and mode, each
-//! with its reason, and a line whose guest works again fails the tests.
+//! with the text of its failure and its reason. A line whose guest works again,
+//! or fails in another way, fails the tests.
 
 use super::check::Mode;
 use super::registry;
@@ -12,8 +13,21 @@ use std::sync::OnceLock;
 pub(crate) struct Known {
     guest: String,
     mode: String,
+    /// What the message of the failure must contain.
+    symptom: String,
     /// Why it fails.
-    pub(crate) reason: String,
+    reason: String,
+}
+
+impl Known {
+    /// Whether a guest's outcome is this failure.
+    pub(crate) fn judge(&self, outcome: Result<(), String>) -> Result<(), String> {
+        match outcome {
+            Err(cause) if cause.contains(&self.symptom) => Ok(()),
+            Err(cause) => Err(format!("is known to fail with `{}`, but failed otherwise: {cause}", self.symptom)),
+            Ok(()) => Err(format!("works, but is listed as a known failure: {}", self.reason)),
+        }
+    }
 }
 
 /// Every known failure.
@@ -42,8 +56,8 @@ pub(crate) fn complaints() -> Vec<String> {
         if !Mode::ALL.iter().any(|other| other.name() == mode) {
             found.push(format!("known_failures.tsv names {mode}, which is no mode"));
         }
-        if known.reason.trim().is_empty() {
-            found.push(format!("known_failures.tsv gives no reason for {guest} in {mode}"));
+        if known.symptom.trim().is_empty() || known.reason.trim().is_empty() {
+            found.push(format!("known_failures.tsv gives no symptom or no reason for {guest} in {mode}"));
         }
         if all().iter().filter(|other| other.guest == *guest && other.mode == *mode).count() > 1 {
             found.push(format!("known_failures.tsv has {guest} in {mode} twice"));
@@ -58,8 +72,9 @@ fn lines() -> Vec<String> {
     text.lines().filter(|line| !line.starts_with('#') && !line.is_empty()).map(str::to_owned).collect()
 }
 
-fn parse(line: &str) -> Known {
-    let mut fields = line.splitn(3, '\t').map(str::to_owned);
+/// Reads one line of the file.
+pub(crate) fn parse(line: &str) -> Known {
+    let mut fields = line.splitn(4, '\t').map(str::to_owned);
     let mut next = || fields.next().unwrap_or_default();
-    Known { guest: next(), mode: next(), reason: next() }
+    Known { guest: next(), mode: next(), symptom: next(), reason: next() }
 }
