@@ -1,6 +1,6 @@
 /* Small things that depend on the version of glibc.
  *
- * libc version|behaviour|probed|thread_id */
+ * libc version|behaviour|probed|thread_id|random */
 #include <dlfcn.h>
 #include <errno.h>
 #include <fcntl.h>
@@ -10,6 +10,7 @@
 #include <stdlib.h>
 #include <string.h>
 #include <sys/epoll.h>
+#include <sys/random.h>
 #include <unistd.h>
 
 static void *nothing(void *argument)
@@ -64,6 +65,15 @@ static void *name_thread(void *other)
     return NULL;
 }
 
+/* From 2.41 on, glibc gets these bytes from the vDSO if the kernel offers that. */
+static void *print_random(void *unused)
+{
+    unsigned long number = 0;
+    ssize_t count = getrandom(&number, sizeof number, 0);
+    printf("%zd bytes: %lx\n", count, number);
+    return unused;
+}
+
 int main(int count, char **arguments)
 {
     const char *what = count == 2 ? arguments[1] : "";
@@ -76,6 +86,8 @@ int main(int count, char **arguments)
         probed();
     else if (strcmp(what, "thread_id") == 0)
         return pthread_create(&thread, NULL, name_thread, &self) || pthread_join(thread, NULL);
+    else if (strcmp(what, "random") == 0)
+        return pthread_create(&thread, NULL, print_random, NULL) || print_random(NULL) || pthread_join(thread, NULL);
     else
         return 2;
 }

@@ -15,11 +15,11 @@ use std::process::{Command, Stdio};
 use std::thread::JoinHandle;
 
 const USAGE: &str = "\
-usage: cargo xtask distros [--quick] [--on PLATFORM] [--test NAME [FILTER…]]
+usage: cargo xtask distros [--quick] [--on PLATFORM] [--test NAME [ARGS…]]
 
   --quick         the subset that `cargo xtask test` runs
   --on PLATFORM   only glibc-2.34, debian-13 or debian-unstable
-  --test NAME     only this integration test, with the remaining arguments as its filters
+  --test NAME     only this integration test, which gets the remaining arguments
 
 Debian's packages come from the mirror that apt uses, or from $RELIVE_DEBIAN_MIRROR.
 glibc 2.34 comes from conda-forge, through micromamba, mamba or conda.
@@ -63,7 +63,7 @@ impl Platform {
     }
 }
 
-/// An integration test and its filters.
+/// An integration test and its arguments.
 type Test = (String, Vec<String>);
 
 /// What to run, and where.
@@ -83,9 +83,11 @@ impl Plan {
 
     /// Leaves out Debian unstable, whose daily changes must not fail the test of an unrelated commit.
     fn quick() -> Self {
-        let guests = ["environment::cancel", "environment::stdio_cancel", "replay::once_cancel", "environment::dlopen"];
-        let tests =
-            vec![("platforms".to_owned(), Vec::new()), ("guests".to_owned(), guests.map(String::from).to_vec())];
+        let mut tests = vec![("platforms".to_owned(), Vec::new())];
+        // The harness of the guests takes one filter.
+        for filter in ["environment::cancel", "environment::stdio_cancel", "environment::dlopen"] {
+            tests.push(("guests".to_owned(), vec![filter.to_owned()]));
+        }
         Self { platforms: vec![Platform::Glibc234, Platform::Debian13], packages: &[], tests }
     }
 
@@ -169,13 +171,13 @@ impl Downloads {
         for (&platform, download) in self.plan.platforms.iter().zip(self.threads) {
             download.join().expect("a download does not panic")?;
             let folder = folder_of(&self.target, platform);
-            for (name, filters) in &self.plan.tests {
+            for (name, arguments) in &self.plan.tests {
                 println!("distros: {name} on {}", platform.name());
                 let mut command = match platform.debian_suite() {
                     Some(_) => namespace::in_root(&folder, &self.target, &debian::root(&folder))?,
                     None => namespace::with_compilers(&folder, &self.target, &sysroot::compilers(&folder))?,
                 };
-                command.arg(&executables[name]).arg("--format=terse").args(filters);
+                command.arg(&executables[name]).arg("--format=terse").args(arguments);
                 if run::step(command.env("RELIVE_TEST_GLIBC", platform.glibc_minors())).is_err() {
                     failed.push(format!("{name} on {}", platform.name()));
                 }

@@ -168,6 +168,13 @@ fn functions_that_a_program_probes_for_work_or_say_that_they_are_missing() {
 }
 
 #[test]
+fn getrandom_works_and_replays() {
+    let printed = record_and_replay(&program("platforms/libc.c"), &["random"], &with_environment()).ended.text();
+    let numbers: Vec<_> = printed.lines().filter_map(|line| line.strip_prefix("8 bytes: ")).collect();
+    assert!(matches!(numbers[..], [first, second] if first != second), "{printed}");
+}
+
+#[test]
 fn pthread_gettid_np_replays_the_recorded_id() {
     let printed = record_and_replay(&program("platforms/libc.c"), &["thread_id"], &with_environment()).ended.text();
     assert!(printed.starts_with("same as gettid: 1, id "), "{printed}");

@@ -52,6 +52,39 @@ impl Vdso {
         self.start + table + SECTION_BYTES * usize::from(count)
     }
 
+    /// Makes the whole image writable. Returns its length, which the kernel does not tell, if that is allowed.
+    unsafe fn make_writable(&self) -> Option<usize> {
+        // SAFETY: the image stays executable. The kernel protects it as a whole only.
+        (1..=PAGES).map(|pages| pages * PAGE).find(|&length| unsafe { self.protect(length, PROT_ALL) })
+    }
+
+    unsafe fn protect(&self, length: usize, protection: usize) -> bool {
+        // SAFETY: the caller's promise: the image's own pages.
+        unsafe { syscall6(MPROTECT, self.start, length, protection, 0, 0, 0) == 0 }
+    }
+
+    /// Removes a function from the symbol table, under all its names, if the kernel lets the image be written.
+    ///
+    /// # Safety
+    /// No other thread may run.
+    pub unsafe fn hide(&self, name: &[u8]) {
+        /// `Elf64_Sym`: name, type and section; value; size.
+        type Symbol = [usize; 3];
+        const SECTION_BITS: usize = 0xFFFF << 48;
+        let Some(function) = self.find(name) else { return };
+        let (table, count) = self.image.symbol_table();
+        // SAFETY: the image's own table, which is writable while it is changed. The image is linked for address 0.
+        unsafe {
+            let Some(length) = self.make_writable() else { return };
+            for symbol in core::slice::from_raw_parts_mut(table as *mut Symbol, count) {
+                if symbol[1] == function - self.start {
+                    *symbol = [symbol[0] & !SECTION_BITS, 0, 0];
+                }
+            }
+            self.protect(length, PROT_READ_EXEC);
+        }
+    }
+
     /// Makes each of `functions` start with a jump to its other one, if the kernel lets the image be written. Returns where the
     /// function that was at `kept` can be called from then on, if it can.
     ///
@@ -62,12 +95,10 @@ impl Vdso {
         functions: impl Iterator<Item = (usize, usize)>,
         kept: Option<usize>,
     ) -> Option<usize> {
-        // The kernel protects the image as a whole only, and doesn't say how long it is.
         // SAFETY: the caller's promise; the image is writable while it is changed, and executable throughout. Its data stand
         // behind its functions, so that more bytes than theirs can be read.
         unsafe {
-            let protect = |length, protection| syscall6(MPROTECT, self.start, length, protection, 0, 0, 0) == 0;
-            let length = (1..=PAGES).map(|pages| pages * PAGE).find(|&length| protect(length, PROT_ALL))?;
+            let length = self.make_writable()?;
             let free = self.end_of_file()..self.range().end;
             let kept = kept.filter(|_| free.end == self.start + length);
             let entry = kept.and_then(|at| beginning(&*(at as *const [u8; JUMP.len() + LONGEST]), at, &free));
@@ -79,7 +110,7 @@ impl Vdso {
                 code[2..10].copy_from_slice(&target.to_le_bytes());
                 core::ptr::copy_nonoverlapping(code.as_ptr(), address as *mut u8, code.len());
             }
-            protect(length, PROT_READ_EXEC);
+            self.protect(length, PROT_READ_EXEC);
             entry.map(|_| free.start)
         }
     }

@@ -10,6 +10,7 @@ use core::ffi::CStr;
 use relive_sys::start::{self, IMAGE, SCRATCH};
 use relive_sys::syscall::number::{MREMAP, PRCTL, RT_SIGPROCMASK};
 use relive_sys::syscall::{self, syscall6};
+use relive_sys::vdso::Vdso;
 use relive_sys::{dispatch, maps};
 
 const AT_NULL: usize = 0;
@@ -47,6 +48,17 @@ pub(crate) unsafe fn take_down(passed: &mut Passed) {
         syscall::munmap(stack.0, stack.1 - stack.0);
         let moved = parked && parts.iter().all(|&(start, length)| shift(at(PARKED, start), length, at(IMAGE, start)));
         set_image(passed.auxiliary, moved);
+    }
+}
+
+/// Hides the vDSO's `getrandom`, so that glibc 2.41 and later make the system call, which is recorded. glibc decides that
+/// before the runtime's constructor runs, and does not fall back if the function fails later.
+pub(crate) fn hide_random(passed: &Passed, trace_version: u32) {
+    /// Older recordings saw the function.
+    const HIDDEN_SINCE: u32 = 15;
+    if let Some(image) = find(passed, AT_SYSINFO_EHDR).filter(|_| trace_version >= HIDDEN_SINCE) {
+        // SAFETY: the kernel's image, where `take_down` has put it; the starter has one thread.
+        unsafe { Vdso::at(image).hide(b"__vdso_getrandom") };
     }
 }
 

@@ -59,6 +59,9 @@ pub(crate) fn start(passed: &Passed) -> Option<&'static Places> {
     let control = control?;
     IS_BREAK_FAR
         .store(control.magic == CONTROL_MAGIC && control.recorded_version < NEAR_BREAK_SINCE, Ordering::Relaxed);
+    if control.magic == CONTROL_MAGIC {
+        crate::kernel::hide_random(passed, control.recorded_version);
+    }
     let Some(leaves) = described(control) else {
         // SAFETY: what was just mapped, of which nothing is kept.
         unsafe { syscall::munmap(CONTROL, size_of::<Control>()) };
