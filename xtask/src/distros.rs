@@ -9,7 +9,6 @@ mod sysroot;
 
 use crate::run::{self, Failure, Outcome};
 use cargo_metadata::Message;
-use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::thread::JoinHandle;
@@ -167,17 +166,21 @@ impl Downloads {
     /// Builds the tests and runs all of them on each platform.
     pub(crate) fn test(self) -> Outcome {
         let executables = build(&self.plan.tests)?;
+        let mut runs = Vec::new();
+        for (name, arguments) in &self.plan.tests {
+            runs.extend(executables.iter().filter(|(built, _)| built == name).map(|(_, path)| (name, arguments, path)));
+        }
         let mut failed = Vec::new();
         for (&platform, download) in self.plan.platforms.iter().zip(self.threads) {
             download.join().expect("a download does not panic")?;
             let folder = folder_of(&self.target, platform);
-            for (name, arguments) in &self.plan.tests {
+            for (name, arguments, executable) in &runs {
                 println!("distros: {name} on {}", platform.name());
                 let mut command = match platform.debian_suite() {
                     Some(_) => namespace::in_root(&folder, &self.target, &debian::root(&folder))?,
                     None => namespace::with_compilers(&folder, &self.target, &sysroot::compilers(&folder))?,
                 };
-                command.arg(&executables[name]).arg("--format=terse").args(arguments);
+                command.arg(executable).arg("--format=terse").args(*arguments);
                 if run::step(command.env("RELIVE_TEST_GLIBC", platform.glibc_minors())).is_err() {
                     failed.push(format!("{name} on {}", platform.name()));
                 }
@@ -196,8 +199,8 @@ fn folder_of(target: &Path, platform: Platform) -> PathBuf {
     target.join("distros").join(platform.name())
 }
 
-/// Builds the tests, and returns their executables by name.
-fn build(tests: &[Test]) -> Outcome<BTreeMap<String, PathBuf>> {
+/// Builds the tests, and returns their names and executables. Several packages may have a test of one name.
+fn build(tests: &[Test]) -> Outcome<Vec<(String, PathBuf)>> {
     // No `--package`: with other packages selected, cargo would build the dependencies again with other features.
     let mut cargo = run::cargo(&["test", "--quiet", "--no-run", "--message-format=json-render-diagnostics"]);
     cargo.args(tests.iter().map(|(name, _)| format!("--test={name}"))).stderr(Stdio::inherit());

@@ -5,13 +5,14 @@ use relive_symbols::{ADDED_IN, Document, Family, TABLE, Treatment, find, must_be
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
-/// Where Debian, Fedora and others keep the two libraries.
-const FOLDERS: [&str; 5] = ["/lib/x86_64-linux-gnu", "/usr/lib/x86_64-linux-gnu", "/lib64", "/usr/lib64", "/usr/lib"];
-
+/// The library that the C compiler links with, which under `cargo xtask distros` is not the machine's.
 fn library(name: &str) -> PathBuf {
-    let found = FOLDERS.iter().map(|folder| Path::new(folder).join(name)).find(|path| path.exists());
-    found.unwrap_or_else(|| panic!("{name} is in none of {FOLDERS:?}"))
+    let output = Command::new("cc").arg(format!("-print-file-name={name}")).output().expect("the C compiler");
+    let path = PathBuf::from(String::from_utf8_lossy(&output.stdout).trim_end());
+    assert!(path.is_absolute(), "the C compiler does not find {name}");
+    path
 }
 
 fn exports(name: &str) -> BTreeSet<String> {

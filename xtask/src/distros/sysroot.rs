@@ -18,7 +18,8 @@ const WRAPPER: &str = r#"#!/bin/sh
 platform=${0%/bin/*}
 sysroot=$platform/conda/x86_64-conda-linux-gnu/sysroot
 PATH=${PATH#*:}
-exec "${0##*/}" --sysroot="$sysroot" -B"$sysroot/usr/lib64" -L"$platform/conda/lib" -L"$sysroot/usr/lib64" \
+exec "${0##*/}" --sysroot="$sysroot" -B"$sysroot/usr/lib64" -B"$sysroot/lib64" -B"$platform/conda/lib" \
+    -L"$platform/conda/lib" -L"$sysroot/usr/lib64" \
     -Wl,--dynamic-linker="$sysroot/lib64/ld-linux-x86-64.so.2" \
     -Wl,--disable-new-dtags,-rpath,"$sysroot/lib64:$platform/conda/lib" "$@"
 "#;
