@@ -11,6 +11,10 @@ volatile int shared;
 
 std::barrier<> meeting(2);
 
+// libstdc++ 16 allocates, and initialises a static table, in a barrier's first phase. Which thread arrives first is not
+// recorded at this level, so that phase runs before there are threads.
+[[maybe_unused]] const auto first_phase = meeting.arrive(2);
+
 // Both threads are there before one of them can spin at the meeting: whom it spins for is not recorded at this level, and
 // a replay could make that one behind it.
 struct start {

@@ -217,6 +217,12 @@ fn python_maps_a_file_to_write_to_it() {
 
 #[test]
 fn instructions_tell_the_same_of_the_outside_again() {
+    let processor = std::fs::read_to_string("/proc/cpuinfo").expect("the processor's features");
+    for name in ["rdpid", "rdrand", "rdseed"].iter().filter(|name| !processor.contains(*name)) {
+        // Past the test harness, which hides what passing tests print.
+        let line = format!("skipped: this processor has no {name}\n");
+        std::io::Write::write_all(&mut std::io::stderr(), line.as_bytes()).expect("standard error");
+    }
     check(true, guest_with("outside", &["0"]));
     check(true, guest_with("outside", &["4"]));
 }

@@ -30,6 +30,8 @@ pub struct Cancellation {
     pub asynchronous: AtomicBool,
     /// It was cancelled.
     pub sent: AtomicBool,
+    /// The number of the system call that the thread is about to make for glibc's cancellation stub.
+    pub system_call: Option<usize>,
 }
 
 impl Cancellation {

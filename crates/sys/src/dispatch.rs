@@ -224,6 +224,10 @@ unsafe extern "C" {
 /// # Safety
 /// As for the call itself.
 pub unsafe fn program_call(number: usize, arguments: &[usize; 6]) -> isize {
+    if sites::cancellable::is_selected(number) {
+        // SAFETY: forwarded; only calls of the patched stub are selected.
+        return unsafe { sites::cancellable::call(number, arguments) };
+    }
     // SAFETY: forwarded.
     unsafe { relive_program_call(number, arguments) }
 }
