@@ -4,7 +4,7 @@
 //! memory, taken, filled, answered and freed.
 
 use super::Table;
-use crate::runtime;
+use crate::{report, runtime};
 use core::sync::atomic::{AtomicU32, Ordering};
 use relive_sys::passage::{self, JUMP_BYTES, site};
 use relive_sys::syscall;
@@ -76,10 +76,13 @@ pub(super) struct Copies {
     pub(super) lengths: [usize; COPIES],
 }
 
+/// How long a thread waits for the survey slot, and for the answer. The signal is delivered late if this expires, so it must
+/// be long enough for a launcher that gets little CPU time.
+const TIMEOUT_MS: u32 = 30_000;
+
 /// Whether the launcher may be asked now.
 fn take(survey: &Survey) -> Option<()> {
-    const ATTEMPTS: u32 = 200;
-    for _ in 0..ATTEMPTS {
+    for _ in 0..TIMEOUT_MS {
         if survey.state.compare_exchange(state::FREE, state::TAKEN, Ordering::AcqRel, Ordering::Relaxed).is_ok() {
             return Some(());
         }
@@ -90,15 +93,15 @@ fn take(survey: &Survey) -> Option<()> {
 
 /// Whether the launcher has answered.
 fn wait(survey: &Survey) -> bool {
-    const ROUNDS: u32 = 30;
     const ROUND_MS: u32 = 100;
     survey.state.store(state::ASKED, Ordering::Release);
     runtime::ring();
-    for _ in 0..ROUNDS {
+    for _ in 0..TIMEOUT_MS / ROUND_MS {
         if survey.state.load(Ordering::Acquire) == state::ANSWERED {
             return true;
         }
         syscall::futex_wait(&survey.state, state::ASKED, Some(ROUND_MS));
+        report::end_without_launcher();
     }
     survey.state.load(Ordering::Acquire) == state::ANSWERED
 }
