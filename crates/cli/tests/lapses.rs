@@ -14,7 +14,7 @@ mod text;
 #[path = "trial/timed.rs"]
 mod timed;
 
-use again::{check, check_at_once, check_mostly};
+use again::{check, check_at_once};
 use std::path::Path;
 
 /// The guest with these arguments.
@@ -27,7 +27,7 @@ fn with<const N: usize>(name: &'static str, arguments: [&'static str; N]) -> imp
 
 #[test]
 fn a_thread_that_sleeps_and_looks() {
-    check_mostly(true, with("lapses", ["10", "often", "sleep"]));
+    check(true, with("lapses", ["10", "often", "sleep"]));
 }
 
 #[test]
@@ -40,7 +40,7 @@ fn others_are_held_back_by_the_learnt_order_too() {
 #[test]
 fn a_thread_that_waits_until_a_timeout_and_looks() {
     for way in ["poll", "ppoll", "select", "epoll"] {
-        check_mostly(true, with("lapses", ["10", "often", way]));
+        check(true, with("lapses", ["10", "often", way]));
     }
 }
 
@@ -54,21 +54,21 @@ fn a_thread_that_lets_time_pass_until_it_sees_something() {
 #[test]
 fn a_thread_that_waits_in_the_kernel_behind_a_lapse() {
     for way in ["sleep", "poll", "ppoll", "select", "epoll"] {
-        check_mostly(false, with("lapses", ["10", "futex", way]));
-        check_mostly(false, with("lapses", ["10", "child", way]));
+        check(false, with("lapses", ["10", "futex", way]));
+        check(false, with("lapses", ["10", "child", way]));
     }
 }
 
 #[test]
 fn a_thread_that_looks_without_any_call_behind_a_lapse() {
     for way in ["sleep", "poll"] {
-        check_mostly(false, with("lapses", ["10", "spin", way]));
+        check(false, with("lapses", ["10", "spin", way]));
     }
 }
 
 #[test]
 fn a_thread_that_looks_at_the_clock_until_it_sees_something() {
     for way in ["sleep", "yield", "spin", "counter", "poll"] {
-        check_mostly(true, with("deadlines", ["10", way]));
+        check(true, with("deadlines", ["10", way]));
     }
 }

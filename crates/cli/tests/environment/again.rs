@@ -9,7 +9,7 @@ mod runs;
 
 use crate::guest::guest;
 use crate::text;
-use crate::timed::{Ended, RELIVE, TOOL_FAILED, long, run};
+use crate::timed::{Ended, RELIVE, long, run};
 use runs::runs;
 use std::path::Path;
 use std::process::Command;
@@ -34,11 +34,6 @@ pub(crate) fn inputs(folder: &Path) {
     std::fs::write(folder.join("doomed"), "").expect("an input");
 }
 
-/// One recording of `command`, which runs where its inputs are, and replays of it with `flags` without them.
-fn once(command: &[&str], flags: &[&str], scratch: &Path) -> Ended {
-    tried(command, flags, scratch).unwrap_or_else(|diverged| panic!("{}", diverged.stderr))
-}
-
 /// Records `command` into the folder `trace` of `scratch`, and then removes its inputs.
 fn record(command: &[&str], scratch: &Path) -> Ended {
     let (here, trace) = (scratch.join("inputs"), scratch.join("trace"));
@@ -52,8 +47,8 @@ fn record(command: &[&str], scratch: &Path) -> Ended {
     recorded
 }
 
-/// Like [`once`], but a replay that reports a divergence is returned as the error.
-fn tried(command: &[&str], flags: &[&str], scratch: &Path) -> Result<Ended, Ended> {
+/// One recording of `command`, which runs where its inputs are, and replays of it with `flags` without them.
+fn once(command: &[&str], flags: &[&str], scratch: &Path) -> Ended {
     let (here, trace) = (scratch.join("inputs"), scratch.join("trace"));
     let recorded = record(command, scratch);
     for number in 1..=replay_count() {
@@ -61,17 +56,13 @@ fn tried(command: &[&str], flags: &[&str], scratch: &Path) -> Result<Ended, Ende
         // More environment moves the stack of whoever has it.
         replay.arg("replay").args(flags).arg(&trace).current_dir("/").env("LONGER", "x".repeat(100 * number));
         let replayed = run(&mut replay, LIMIT);
-        if replayed.code == TOOL_FAILED && replayed.stderr.contains(" diverged: ") {
-            std::fs::remove_dir_all(&trace).expect("the trace is ours");
-            return Err(replayed);
-        }
         assert_eq!(replayed.code, recorded.code, "{} replay {number}\n{}", recorded.line, replayed.stderr);
         let what = (replayed.text(), recorded.text());
         assert!(replayed.stdout == recorded.stdout, "{} replay {number}: {what:?}\n{}", recorded.line, replayed.stderr);
         assert!(!here.exists(), "{}: replay {number} made {}", recorded.line, here.display());
     }
     std::fs::remove_dir_all(&trace).expect("the trace is ours");
-    Ok(recorded)
+    recorded
 }
 
 /// Records and replays `command`; recordings of what `varies` must differ. What one of them printed.
@@ -83,54 +74,16 @@ pub(crate) fn check(varies: bool, command: impl Fn(&Path) -> Vec<String>) -> Str
     printed
 }
 
-/// Records and replays `command`, where what came first within microseconds, a look or what it looks at, no recording tells:
-/// seldom a replay says that it was the other one, and more often on a busy machine. Most replay.
-pub(crate) fn check_mostly(varies: bool, command: impl Fn(&Path) -> Vec<String>) {
-    let scratch = tempfile::tempdir().expect("a folder");
-    let words = command(scratch.path());
-    let words: Vec<&str> = words.iter().map(String::as_str).collect();
-    let (mut printed, mut diverged) = (Vec::new(), Vec::new());
-    while printed.len() < runs() || printed.len() <= diverged.len() || (varies && !differ(&printed)) {
-        match tried(&words, &[], scratch.path()) {
-            Ok(recorded) => printed.push(recorded.stdout),
-            Err(replayed) => diverged.push(replayed.stderr),
-        }
-        assert!(printed.len() + diverged.len() <= RECORDINGS_MAX, "{words:?}: {} replay, {diverged:?}", printed.len());
-    }
-    assert!(!printed[0].is_empty(), "{words:?} prints nothing");
-}
-
-/// Records and replays `command`, which lets time pass as in [`check_mostly`]: of most recordings no replay, be it one that
-/// goes ahead or one by the learnt order, is made twice.
+/// Records and replays `command`. No replay may be repeated in strict order, neither the first nor one by the derived order.
 pub(crate) fn check_at_once(command: impl Fn(&Path) -> Vec<String>) {
     let scratch = tempfile::tempdir().expect("a folder");
-    let words = command(scratch.path());
-    let (mut at_once, mut others) = (0, Vec::new());
-    while at_once <= others.len() {
-        assert!(others.len() < RECORDINGS_MAX / 2, "{words:?}: {at_once} replay at once, {others:?}");
-        match replayed_at_once(&words, &scratch.path().join("trace")) {
-            Ok(()) => at_once += 1,
-            Err(said) => others.push(said),
-        }
+    let (words, trace) = (command(scratch.path()), scratch.path().join("trace"));
+    let recorded = run(Command::new(RELIVE).args(["record", "-q", "-o"]).arg(&trace).arg("--").args(words), LIMIT);
+    assert_eq!(recorded.code, 0, "{}\n{}", recorded.line, recorded.stderr);
+    for _ in 0..replay_count() {
+        let replayed = run(Command::new(RELIVE).arg("replay").arg(&trace), LIMIT);
+        assert_eq!((replayed.code, replayed.text(), &*replayed.stderr), (0, recorded.text(), ""), "{}", recorded.line);
     }
-}
-
-/// One recording of `words` and its replays; what the first said that had something to say.
-fn replayed_at_once(words: &[String], trace: &Path) -> Result<(), String> {
-    let mut record = Command::new(RELIVE);
-    let recorded = run(record.args(["record", "-q", "-o"]).arg(trace).arg("--").args(words), LIMIT);
-    let replays = (1..=replay_count()).map(|_| run(Command::new(RELIVE).arg("replay").arg(trace), LIMIT));
-    let said = replays.map(|replayed| {
-        if replayed.stderr.is_empty() {
-            assert_eq!((replayed.code, replayed.text()), (recorded.code, recorded.text()), "{}", recorded.line);
-            Ok(())
-        } else {
-            Err(replayed.stderr)
-        }
-    });
-    let said = said.collect();
-    std::fs::remove_dir_all(trace).expect("the trace is ours");
-    said
 }
 
 fn differ(recordings: &[Vec<u8>]) -> bool {
