@@ -20,8 +20,14 @@
 //! process; should the thread come to an operation after all, and nobody have taken
 //! it, it is handled there.
 //!
+//! A signal that the thread's own system call caused, or that made it fail with `EINTR`, is handled before that call returns
+//! (`environment/signals/after_syscall.rs`).
+//!
 //! In a replay no signal is sent: handlers run where the recording says.
 
+mod at_return;
+
+use crate::environment::masks::{self, Masks};
 use crate::environment::{self, carried};
 use crate::object::{Internal, internal};
 use crate::outside;
@@ -29,16 +35,18 @@ use crate::record::{self, attention};
 use crate::replay;
 use crate::report;
 use crate::runtime;
-use crate::thread::Thread;
+use crate::thread::{self, Thread};
+use crate::writer;
+pub use at_return::AtReturn;
 use core::sync::atomic::{Ordering, compiler_fence};
 use relive_order::Kind;
+use relive_sys::dispatch::is_program_call;
 use relive_sys::signal::{
-    Context, Info, SI_QUEUE, SI_TIMER, Timer, block, handler_is_own, is_blocked, queue, queue_to_process, take_pending,
-    unblock,
+    Context, Info, SI_MESGQ, SI_QUEUE, SI_TIMER, Timer, bit, block, queue, queue_to_process, take_pending, unblock,
 };
 use relive_sys::tls;
 use relive_trace::control::cause;
-use relive_trace::record::{COMPUTING, Record};
+use relive_trace::record::{COMPUTING, RETURNS, Record};
 
 /// How long a signal is put off at most.
 pub const PATIENCE_MS: u32 = 10;
@@ -66,10 +74,25 @@ pub struct Deferred {
     pub struck: [usize; 2],
     /// The thread makes a process, with a lock held that its handler might want to take: none runs meanwhile.
     pub makes_process: bool,
+    /// Its state of the signals that the runtime reserves.
+    pub masks: Masks,
+    /// A signal was deferred that its current system call may have raised.
+    pub(crate) raised_by_call: bool,
+    /// Its next `rt_sigprocmask` is the effect of an event, after which the interceptor runs the handlers.
+    pub mask_call_is_event: bool,
+    /// Its other `rt_sigprocmask` calls that unblocked a signal; see [`AtReturn`].
+    pub(crate) unblockings: u32,
+    /// The signals that it has sent, to any target.
+    sends: u32,
+    /// In a replay: the page that was made to raise its next `SIGBUS`, or 0.
+    pub(crate) bus_page: usize,
+    /// The id of a `posix_spawn` child that runs on this thread's state, and the reserved signals that it has reset to `SIG_DFL`.
+    pub(crate) spawn_defaults: (u32, u64),
 }
 
 impl Deferred {
     /// No signals.
+    #[expect(clippy::declare_interior_mutable_const, reason = "it only initialises a thread's state")]
     pub const NONE: Self = Self {
         pending: [None; PENDING],
         left: 0,
@@ -81,7 +104,24 @@ impl Deferred {
         strike: None,
         struck: [0; 2],
         makes_process: false,
+        masks: Masks::new(),
+        raised_by_call: false,
+        mask_call_is_event: false,
+        unblockings: 0,
+        sends: 0,
+        bus_page: 0,
+        spawn_defaults: (0, 0),
     };
+
+    /// Whether a signal in `mask` is deferred.
+    pub(crate) fn has_any_of(&self, mask: u64) -> bool {
+        self.pending.iter().flatten().any(|info| mask & bit(info.number as u32) != 0)
+    }
+
+    /// Whether the runtime is sending this signal to the thread in order to run its handler.
+    pub(crate) fn is_sending(&self, number: u32) -> bool {
+        self.sending == Some(number)
+    }
 
     /// Whether this is the signal that [`deliver_pending`] or [`replay`] has just sent.
     pub fn is_ours(&mut self, number: u32) -> bool {
@@ -118,10 +158,7 @@ pub fn arrived(thread: &mut Thread, info: &mut Info, context: &mut Context, now:
     if thread.finished {
         // Behind its start routine there may be no next operation.
         if !inside {
-            if environment::is_on() {
-                environment::keep_stand(thread, context);
-            }
-            note_at(thread, info, COMPUTING);
+            note_computing(thread, info, context);
             return Arrival::Run;
         }
         if info.is_of_process(runtime::pid()) && leave_to_others(thread, info, context) {
@@ -137,12 +174,32 @@ pub fn arrived(thread: &mut Thread, info: &mut Info, context: &mut Context, now:
         };
         thread.signals.pending[free] = Some(*info);
     }
+    if is_program_call(context.place()) && may_come_from_call(info) {
+        thread.signals.raised_by_call = true;
+        count_send(thread);
+    }
     compiler_fence(Ordering::SeqCst);
     attention::raise(attention::SIGNAL);
-    if thread.signals.timer.is_none() {
-        be_patient(thread, info.number);
-    }
+    be_patient(thread, info.number);
     Arrival::Leave
+}
+
+/// Whether a system call that sends no signal by name may raise this one, for its own process, before it returns.
+fn may_come_from_call(info: &Info) -> bool {
+    const SIGPIPE: i32 = 13;
+    const SIGCHLD: i32 = 17;
+    const SIGXFSZ: i32 = 25;
+    const SI_SIGIO: i32 = -5;
+    /// `SIGALRM`, `SIGXCPU`, `SIGVTALRM` and `SIGPROF`.
+    const TIMERS: [i32; 4] = [14, 24, 26, 27];
+    // The kernel's other signals come from descriptors (`SIGIO`, `SIGURG`, `F_SETSIG`) and from terminals.
+    let from_kernel = info.code > 0 && info.number != SIGCHLD && !TIMERS.contains(&info.number);
+    from_kernel || matches!(info.number, SIGPIPE | SIGXFSZ) || matches!(info.code, SI_MESGQ | SI_SIGIO)
+}
+
+/// Notes that the thread sends a signal.
+pub fn count_send(thread: &mut Thread) {
+    thread.signals.sends = thread.signals.sends.wrapping_add(1);
 }
 
 /// Has the kernel keep a signal that the thread blocks: for any other, too, if this one may end without asking again.
@@ -156,6 +213,9 @@ fn give_back(thread: &Thread, info: &Info) {
 /// Gives a signal back to the process. The thread itself gets it no more: neither in this handler, which need not block
 /// it by itself, nor behind.
 fn leave_to_others(thread: &mut Thread, info: &Info, context: &mut Context) -> bool {
+    if environment::without_ours(bit(info.number as u32)) == 0 {
+        return false;
+    }
     block(info.number as u32);
     if queue_to_process(thread.tid, info) != 0 {
         return false;
@@ -183,6 +243,9 @@ fn take_back(thread: &mut Thread) {
 }
 
 fn be_patient(thread: &mut Thread, number: i32) {
+    if thread.signals.timer.is_some() {
+        return;
+    }
     thread.signals.timer = Timer::new(thread.tid, number as u32, cookie(thread));
     if let Some(timer) = thread.signals.timer {
         timer.set(PATIENCE_MS);
@@ -211,10 +274,7 @@ fn patience_ended(thread: &mut Thread, info: &mut Info, context: &Context, insid
     if let Some(timer) = thread.signals.timer.take() {
         timer.delete();
     }
-    if environment::is_on() {
-        environment::keep_stand(thread, context);
-    }
-    note_at(thread, info, COMPUTING);
+    note_computing(thread, info, context);
     if let Some(other) = thread.signals.pending.iter().find_map(|p| *p) {
         attention::raise(attention::SIGNAL);
         be_patient(thread, other.number);
@@ -238,21 +298,51 @@ pub fn hold(thread: &mut Thread) {
 #[cold]
 #[inline(never)]
 pub fn deliver_pending(thread: &mut Thread) {
-    let signals = &thread.signals;
-    if signals.sending.is_some() || signals.makes_process || signals.held_at == thread.events() + 1 {
-        return;
+    deliver(thread, None);
+}
+
+/// Likewise, before the current system call returns. For `unblockings` see [`AtReturn`].
+#[cold]
+#[inline(never)]
+pub(crate) fn deliver_at_return(thread: &mut Thread, unblockings: u32) {
+    deliver(thread, Some((thread.signals.delivered, unblockings)));
+}
+
+fn deliver(thread: &mut Thread, call: Option<(u32, u32)>) {
+    loop {
+        let signals = &thread.signals;
+        if signals.sending.is_some() || signals.makes_process || signals.held_at == thread.events() + 1 {
+            return;
+        }
+        let sends = signals.sends;
+        deliver_each(thread, call);
+        // A signal that a handler sent while it was blocked has arrived with the handler's return. Other new signals wait, or a
+        // fast timer could keep the thread here for ever.
+        if thread::current().signals.sends == sends || tls::get::<{ tls::ATTENTION }>() & attention::SIGNAL == 0 {
+            return;
+        }
     }
+}
+
+fn deliver_each(thread: &mut Thread, call: Option<(u32, u32)>) {
     attention::clear(attention::SIGNAL);
+    thread.signals.raised_by_call = false;
     if let Some(timer) = thread.signals.timer.take() {
         timer.delete();
     }
     take_back(thread);
     for i in 0..PENDING {
         let Some(info) = thread.signals.pending[i].take() else { continue };
-        if is_blocked(info.number as u32) {
+        if masks::is_blocked(info.number as u32) {
             // The program blocked it meanwhile: pending in the kernel, it comes again once it is not.
             give_back(thread, &info);
             continue;
+        }
+        if let Some((delivered, unblockings)) = call {
+            let result = AtReturn::new(info.number as u8, delivered, unblockings).encode();
+            hold(thread);
+            // SAFETY: no pieces.
+            unsafe { writer::append_call(thread, RETURNS.into(), result, &|_| {}) };
         }
         note(thread, &info);
         send(thread, &info);
@@ -262,6 +352,16 @@ pub fn deliver_pending(thread: &mut Thread) {
 /// Records that a handler is about to run.
 fn note(thread: &mut Thread, info: &Info) {
     note_at(thread, info, 0);
+}
+
+/// Records that a handler is about to interrupt the program's code in `context`.
+fn note_computing(thread: &mut Thread, info: &Info, context: &Context) {
+    // Another signal may arrive meanwhile. Its handler must not come between the snapshot and the record that it belongs to.
+    hold(thread);
+    if environment::is_on() {
+        environment::keep_stand(thread, context);
+    }
+    note_at(thread, info, COMPUTING);
 }
 
 fn note_at(thread: &mut Thread, info: &Info, how: u32) {
@@ -288,7 +388,7 @@ fn send(thread: &mut Thread, info: &Info) {
 
 /// Runs the handler of a signal in a replay, where the recording ran it.
 pub fn replay(thread: &mut Thread, number: u32) {
-    if !handler_is_own(number) {
+    if !environment::has_handler(number) {
         // The kernel would act on it instead.
         report::diverge_plain(cause::VALUE, thread.index, Some(Kind::Deliver), thread.replay.events(), 0);
     }

@@ -79,6 +79,7 @@ use core::sync::atomic::{AtomicBool, Ordering};
 use relive_calls::{Effect, Resolved};
 use relive_sys::dispatch::{self, SYS_USER_DISPATCH};
 use relive_sys::frames::{File, Found, Known};
+use relive_sys::signal::inherited::Inherited;
 use relive_sys::signal::{Context, Info, is_own_code};
 use relive_sys::sites::{Answer, Asked, caller};
 use relive_sys::syscall::number::{CLONE, FORK, GETPID, PRLIMIT64, SETRLIMIT, VFORK};
@@ -87,9 +88,10 @@ use relive_trace::control::flag;
 use relive_trace::layout::stop;
 
 use emulated::emulate;
+pub(crate) use faults::{has_handler, past_eof};
 pub(crate) use memory::read as read_memory;
 use program::Program;
-pub use signals::{keep_signal, recall_signal, without_ours};
+pub use signals::{keep_signal, masks, recall_signal, without_ours};
 pub use stand::keep_stand;
 pub use system_v::order_of_queues;
 
@@ -124,6 +126,7 @@ pub unsafe fn begin(auxiliary: *const [usize; 2]) {
     if runtime::process_mode() == Mode::Off || !runtime::has_flag(flag::ENVIRONMENT) {
         return;
     }
+    let inherited = Inherited::take();
     if !dispatch::install(on_call) || !dispatch::arm() {
         return lack();
     }
@@ -146,6 +149,7 @@ pub unsafe fn begin(auxiliary: *const [usize; 2]) {
     unsafe { clock::start(auxiliary) };
     redirect_sites();
     instructions::start(handover);
+    signals::exec::start(handover.map_or(inherited, |handover| handover.signals));
 }
 
 /// Turns the calls in the code mapped so far into jumps.
@@ -243,6 +247,7 @@ pub unsafe fn reset_after_fork() {
         inputs::reset_after_fork();
         heap::reset_after_fork();
         replay::strike::reset_after_fork();
+        past_eof::reset_after_fork();
         processes::reset_after_fork();
         atomics::reset_after_fork();
     }
@@ -269,12 +274,18 @@ fn lack() {
 }
 
 /// The handler of `SIGSYS`.
-unsafe extern "C" fn on_call(_signal: i32, info: *mut Info, context: *mut Context) {
-    // SAFETY: forwarded.
-    unsafe { aside::run(on_call_aside, info.addr(), context.addr(), 0, 0, 0) }
+unsafe extern "C" fn on_call(signal: i32, info: *mut Info, context: *mut Context) {
+    // SAFETY: forwarded; the result is 0 or the handler that the program installed for this signal.
+    unsafe {
+        let handler: usize = aside::run(on_call_aside, info.addr(), context.addr(), 0, 0, 0);
+        if handler != 0 {
+            core::mem::transmute::<usize, dispatch::Handler>(handler)(signal, info, context);
+        }
+    }
 }
 
-unsafe extern "C" fn on_call_aside(info: usize, context: usize, _: usize, _: usize, _: usize) {
+/// Returns the program's handler if the signal is for it, else 0.
+unsafe extern "C" fn on_call_aside(info: usize, context: usize, _: usize, _: usize, _: usize) -> usize {
     // SAFETY: the kernel's information and context.
     let (info, context) = unsafe { (&mut *(info as *mut Info), &mut *(context as *mut Context)) };
     crate::translation::counting::in_handler(info, context, info.code == SYS_USER_DISPATCH);
@@ -282,8 +293,16 @@ unsafe extern "C" fn on_call_aside(info: usize, context: usize, _: usize, _: usi
         alone::rest();
     }
     if info.code != SYS_USER_DISPATCH {
-        return signals::foreign();
+        return signals::foreign(info, context);
     }
+    // SAFETY: the context of a trapped call.
+    unsafe { dispatched(info, context) };
+    0
+}
+
+/// # Safety
+/// The context must be of a trapped call.
+unsafe fn dispatched(info: &Info, context: &mut Context) {
     if info.is_of_gate() {
         // SAFETY: the context of such a call.
         return unsafe { unknown::refuse_gate(context) };
@@ -297,8 +316,11 @@ unsafe extern "C" fn on_call_aside(info: usize, context: usize, _: usize, _: usi
         return unsafe { replay::strike::on_stub(context) };
     }
     let (number, arguments, place) = (context.number(), context.arguments(), context.place());
-    // SAFETY: the context of a trapped call.
-    if let Some(result) = carried::by_instruction(number, &arguments, || place, || unsafe { carry_out(context) }) {
+    let result = masks::keeping_changes(context, |context| {
+        // SAFETY: the context of a trapped call.
+        carried::by_instruction(number, &arguments, || place, || unsafe { carry_out(context) })
+    });
+    if let Some(result) = result {
         context.set_result(result);
     }
     // One that is ours since this call.
@@ -353,7 +375,11 @@ pub unsafe fn call(number: usize, arguments: [usize; 6]) -> isize {
         if output::moves_unseen(number, &arguments) {
             return -EINVAL;
         }
-        let result = match relive_calls::resolve(number, &arguments, &Program) {
+        let resolved = relive_calls::resolve(number, &arguments, &Program);
+        let is_recorded =
+            matches!(resolved, Ok(Resolved::Emulate(_) | Resolved::Execute(Effect::Wait | Effect::Signals)));
+        let wait = masks::Wait::begin(number, &arguments);
+        let result = match resolved {
             Ok(Resolved::Emulate(outputs)) => {
                 system_v::in_order(number, &arguments, || emulate(thread, number, &arguments, outputs))
             }
@@ -366,6 +392,7 @@ pub unsafe fn call(number: usize, arguments: [usize; 6]) -> isize {
             Ok(Resolved::Execute(effect)) => execute(thread, number, &arguments, effect),
             Err(named) => unknown::refuse(thread, number, &arguments, &named),
         };
+        signals::after_syscall::returns(thread, (number, &arguments, result), is_recorded, wait);
         if runtime::mode() == Mode::Replay {
             replayed::say_if_done();
         } else if generated::is_owed(thread) {

@@ -31,6 +31,9 @@ const REMEDIES: [&str; 2] = [
 ];
 /// What a recording without its environment does not have.
 const NO_INPUTS: &str = "; or an input (time, files, sockets, signals): record it without --order-only";
+/// The cause if the thread has asynchronous signals that the replay did not deliver at their instruction.
+const UNPLACED_SIGNAL: &str = "an asynchronous signal interrupted a loop without calls, and the replay could not find the \
+                               point at which to deliver it";
 
 /// A divergence in words.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -162,6 +165,9 @@ impl<'a> Scene<'a> {
                 format!("{} after the last of its {total} recorded events", kind_name(slot.kind.load(Relaxed))),
                 NOT_RECORDED.to_owned(),
             ),
+            Stuck::Spins { .. } if slot.unplaced_signals.load(Relaxed) > 0 => {
+                (outside("spins").0, UNPLACED_SIGNAL.to_owned())
+            }
             Stuck::Spins { .. } => outside("spins"),
             Stuck::Sleeps { .. } => outside("blocks"),
             Stuck::Vanished { .. } => {
@@ -175,7 +181,10 @@ impl<'a> Scene<'a> {
     /// The process ended in another way than recorded.
     pub(crate) fn ended(mut self, recorded: Outcome, found: Outcome) -> Report {
         let headline = format!("it {}, the recording {}", describe(found), describe(recorded));
-        let likely = self.with_remedies(NOT_RECORDED.to_owned());
+        let mut likely = self.with_remedies(NOT_RECORDED.to_owned());
+        if self.shared.turns().iter().any(|slot| slot.unplaced_signals.load(Relaxed) > 0) {
+            likely = format!("{UNPLACED_SIGNAL}; or {likely}");
+        }
         Report { headline, stands: self.stands(u32::MAX), likely, in_vain: None }
     }
 
@@ -195,7 +204,14 @@ impl<'a> Scene<'a> {
     fn finish(mut self, thread: u32, what: &str, place: Option<String>, likely: String) -> Report {
         let at = place.map(|place| format!(", at {place}")).unwrap_or_default();
         let headline = format!("thread {}, {what}{at}", self.recording.name(thread));
-        let likely = self.with_remedies(likely);
+        let slot = self.shared.turns().get(thread as usize);
+        let has_missed =
+            slot.is_some_and(|slot| slot.unplaced_signals.load(Relaxed) > slot.looks_for_passage.load(Relaxed));
+        let is_vague = likely == NOT_RECORDED || likely.ends_with(NOT_AT_THIS_LEVEL);
+        let mut likely = self.with_remedies(likely);
+        if has_missed && is_vague {
+            likely = format!("{UNPLACED_SIGNAL}; or {likely}");
+        }
         Report { headline, stands: self.stands(thread), likely, in_vain: None }
     }
 

@@ -68,7 +68,13 @@ pub type Handler = unsafe extern "C" fn(number: i32, info: *mut Info, context: *
 /// Installs the handler of `SIGSYS`. It may be interrupted by itself: signal handlers of the program run, and make
 /// calls, while a call of theirs is under way.
 pub fn install(handler: Handler) -> bool {
-    let action = action_of(handler);
+    install_with(handler, 0)
+}
+
+/// [`install`] with further `SA_*` flags.
+pub fn install_with(handler: Handler, flags: u64) -> bool {
+    let mut action = action_of(handler);
+    action.flags |= flags;
     // SAFETY: the kernel reads the action; the handler keeps to what a signal handler may do.
     unsafe { syscall6(RT_SIGACTION, SIGSYS as usize, (&raw const action).addr(), 0, 8, 0, 0) == 0 }
 }

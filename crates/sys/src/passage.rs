@@ -24,10 +24,9 @@
 
 pub mod site;
 
-use crate::dispatch::{Handler, KernelAction, action_of};
 use crate::signal::Context;
 use crate::start::{PIECES, PROGRAM};
-use crate::syscall::number::{MMAP, MPROTECT, RT_SIGACTION};
+use crate::syscall::number::{MMAP, MPROTECT};
 use crate::syscall::{self, syscall6};
 use core::ops::Range;
 
@@ -286,26 +285,5 @@ fn tell_translator(changed: Range<usize>) {
     for page in [first, last].into_iter().take(if first == last { 1 } else { 2 }) {
         // SAFETY: the end is not behind the start, so that the kernel changes nothing.
         unsafe { syscall6(MPROTECT, page, page.wrapping_neg(), READ_EXECUTE, 0, 0, 0) };
-    }
-}
-
-/// What the kernel did about traps before.
-#[derive(Debug)]
-pub struct Before(KernelAction);
-
-/// `handler` receives traps.
-pub fn take_traps(handler: Handler) -> Before {
-    let mut before = Before(KernelAction::DEFAULT);
-    let (action, old) = (action_of(handler), (&raw mut before.0).addr());
-    // SAFETY: the kernel reads one action and writes another; the handler keeps to what a signal handler may do.
-    unsafe { syscall6(RT_SIGACTION, SIGTRAP as usize, (&raw const action).addr(), old, 8, 0, 0) };
-    before
-}
-
-impl Before {
-    /// As before.
-    pub fn put_back(&self) {
-        // SAFETY: the kernel reads an action that it gave out.
-        unsafe { syscall6(RT_SIGACTION, SIGTRAP as usize, (&raw const self.0).addr(), 0, 8, 0, 0) };
     }
 }

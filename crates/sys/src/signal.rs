@@ -3,6 +3,8 @@
 //!
 //! Apart from the other calls because it knows layouts of x86-64 Linux.
 
+pub mod inherited;
+
 use crate::aside::Left;
 use crate::syscall::number::{
     RT_SIGACTION, RT_SIGPROCMASK, RT_SIGQUEUEINFO, RT_SIGTIMEDWAIT, RT_TGSIGQUEUEINFO, TIMER_CREATE, TIMER_DELETE,
@@ -35,15 +37,13 @@ const _: () = assert!(size_of::<Info>() == 128);
 
 impl Info {
     /// With nothing but a number and a code.
-    pub(crate) fn new(number: i32, code: i32) -> Self {
+    pub fn new(number: i32, code: i32) -> Self {
         Self { number, error: 0, code, gap: 0, pid: 0, uid: 0, value: 0, rest: [0; 12] }
     }
 
     /// Whether it was sent to the process `pid` for sure, and not to one of its threads: by `kill`, the kernel or a message
     /// queue, or by `sigqueue` of another process.
     pub fn is_of_process(&self, pid: u32) -> bool {
-        const SI_USER: i32 = 0;
-        const SI_MESGQ: i32 = -3;
         self.code >= SI_USER || self.code == SI_MESGQ || self.code == SI_QUEUE && self.pid as u32 != pid
     }
 
@@ -65,6 +65,10 @@ impl Info {
     }
 }
 
+/// `si_code` of `kill`.
+pub const SI_USER: i32 = 0;
+/// `si_code` of a message queue's notification.
+pub const SI_MESGQ: i32 = -3;
 /// `si_code` of `sigqueue`.
 pub const SI_QUEUE: i32 = -1;
 /// `si_code` of a timer.
@@ -339,12 +343,27 @@ pub fn unblock(mask: u64) {
     unsafe { syscall6(RT_SIGPROCMASK, SIG_UNBLOCK, (&raw const mask).addr(), 0, 8, 0, 0) };
 }
 
-/// Whether the calling thread blocks a signal.
-pub fn is_blocked(number: u32) -> bool {
+/// The kernel's signal mask of the calling thread.
+pub fn mask() -> u64 {
     let mut mask = 0u64;
     // SAFETY: without a new mask only the old one, eight bytes, is written.
     unsafe { syscall6(RT_SIGPROCMASK, 0, 0, (&raw mut mask).addr(), 8, 0, 0) };
-    mask >> (number - 1) & 1 != 0
+    mask
+}
+
+/// Whether the calling thread blocks a signal.
+pub fn is_blocked(number: u32) -> bool {
+    mask() & bit(number) != 0
+}
+
+/// A signal's bit in a mask.
+pub const fn bit(number: u32) -> u64 {
+    1 << (number - 1)
+}
+
+/// The signals in a mask.
+pub fn numbers(mask: u64) -> impl Iterator<Item = u32> {
+    (1..=64).filter(move |&number| mask & bit(number) != 0)
 }
 
 /// A kernel timer that sends a signal to one thread.

@@ -19,7 +19,7 @@ use crate::real;
 use core::sync::atomic::{AtomicBool, AtomicU32, AtomicUsize, Ordering};
 pub(crate) use creation::{hold_back, let_through, restore_afterwards, started};
 use relive_rt::deferred::{self, Arrival};
-use relive_rt::environment::{self, alternate};
+use relive_rt::environment::{self, alternate, masks};
 use relive_rt::mpi::{self, Role};
 use relive_rt::thread::{self, Thread};
 use relive_rt::{Mode, mode, opaque, replay, runtime};
@@ -29,12 +29,14 @@ use relive_sys::sites::is_piece;
 use relive_sys::syscall::number::{FUTEX, RESTART_SYSCALL};
 use relive_sys::trampoline::Frame;
 use relive_sys::{aside, syscall, tls, trampoline};
+use relive_trace::layout::MASKS_SINCE;
 
 /// One more than the largest signal number.
 pub(crate) const SIGNALS: usize = 65;
 
 const SA_RESTART: u32 = 0x1000_0000;
 const SA_ONSTACK: u32 = 0x0800_0000;
+const SA_NODEFER: u32 = 0x4000_0000;
 const SA_RESETHAND: u32 = 0x8000_0000;
 
 /// What the program wants for a signal that the kernel sends to us.
@@ -100,6 +102,7 @@ unsafe extern "C" fn before_handler(frame: *mut Frame) -> usize {
         if let Some(thread) = thread::current_if_known() {
             thread.signals.restarts = flags & SA_RESTART != 0;
         }
+        masks::enter_handler(number as u32, flags & SA_NODEFER == 0, &mut *(context as *mut Context));
         if flags & SA_RESETHAND != 0 {
             install::reset(number as i32);
         }
@@ -157,8 +160,9 @@ fn sees_again() -> usize {
 unsafe extern "C" fn after_handler(frame: *mut Frame) -> usize {
     // SAFETY: the trampoline's frame.
     unsafe {
+        let has_run = (*frame).unwound.is_some();
         (*frame).unwatch();
-        shown::shown(frame);
+        let context = shown::shown(frame);
         tls::set::<{ tls::FRAMES }>((*frame).scratch[FRAMES]);
         if (*frame).scratch[APART] & FIRST_THERE != 0 {
             alternate::returns();
@@ -169,6 +173,10 @@ unsafe extern "C" fn after_handler(frame: *mut Frame) -> usize {
             thread.unseen = true;
         }
         restore_visibility((*frame).scratch[APART]);
+        // Only the frame of a handler that has run is watched.
+        if has_run {
+            masks::leave_handler(&mut *context);
+        }
     }
     0
 }
@@ -223,7 +231,7 @@ unsafe fn decide(number: u32, info: &mut Info, context: &mut Context, in_mpi: bo
     let inside = (is_own_code(place) && !is_program_call(place)) || is_piece(place) || environment::is_in_clock(place);
     // SAFETY: the kernel's context. In our own code such registers are left from sending a signal again.
     let call = if inside { None } else { unsafe { context.system_call() } };
-    if mode == Mode::Off || is_sent_here(info, thread, call) {
+    if mode == Mode::Off || is_sent_here(info, thread, call) || recurs_in_replay(info, thread, place, call) {
         return Arrival::Run;
     }
     if mode == Mode::Replay {
@@ -247,14 +255,46 @@ fn is_fault(info: &Info) -> bool {
 /// Whether the thread has just sent this signal to itself (`tgkill`, by `raise`, `abort` or `pthread_kill`).
 fn is_sent_here(info: &Info, thread: &Thread, call: Option<Interrupted>) -> bool {
     let us = [u64::from(runtime::pid()), u64::from(thread.tid), info.number as u64];
+    // A replay of the environment sends none of these, so their handlers must be in the recording.
+    let is_job_control = JOB_CONTROL.contains(&info.number) && environment::is_on();
     // Of the call only the arguments are left; `pthread_sigqueue` has the same.
-    info.code == SI_TKILL && call.is_some_and(|c| c.finished && c.result == 0 && c.arguments == us)
+    info.code == SI_TKILL && !is_job_control && call.is_some_and(|c| c.finished && c.result == 0 && c.arguments == us)
+}
+
+/// `SIGCONT` and the signals that stop a process.
+const JOB_CONTROL: core::ops::RangeInclusive<i32> = 18..=22;
+
+/// Without the environment a replay makes the program's calls again. Whether the call that has just returned raised this
+/// signal for its own thread, as it will in each run.
+fn recurs_in_replay(info: &Info, thread: &Thread, place: usize, call: Option<Interrupted>) -> bool {
+    const SIGPIPE: u64 = 13;
+    const SIGXFSZ: u64 = 25;
+    let Some(call) = call.filter(|c| c.finished && !environment::is_on() && runtime::is_since(MASKS_SINCE)) else {
+        return false;
+    };
+    let (pid, tid, number) = (u64::from(runtime::pid()), u64::from(thread.tid), info.number as u64);
+    match call.result as isize {
+        syscall::EPIPE => number == SIGPIPE,
+        syscall::EFBIG => number == SIGXFSZ,
+        // `tkill` and `rt_tgsigqueueinfo`; also `kill` and `rt_sigqueueinfo` in the main thread, which the kernel prefers.
+        0 => {
+            is_in_syscall_function(place)
+                && (call.arguments[..2] == [tid, number] || call.arguments == [pid, tid, number])
+        }
+        _ => false,
+    }
+}
+
+/// Whether `place` is in libc's `syscall`.
+fn is_in_syscall_function(place: usize) -> bool {
+    const LONGEST: usize = 64;
+    let start = real::at::system_call.address();
+    (start..start + LONGEST).contains(&place)
 }
 
 /// Whether a thread that is blocked in a system call is so on behalf of a front: in a call that watches its frame,
 /// or in a futex of libc that the program didn't ask for by itself.
 fn is_in_front(place: usize, call: Interrupted) -> bool {
-    const LONGEST: usize = 64;
     const FUTEX_COMMANDS: u64 = 0x7F;
     const FUTEX_WAITS: [u64; 4] = [0, 6, 9, 13];
     const NUMBERS: [u64; 2] = [FUTEX as u64, RESTART_SYSCALL as u64];
@@ -269,6 +309,5 @@ fn is_in_front(place: usize, call: Interrupted) -> bool {
     if call.number.is_some_and(|number| !NUMBERS.contains(&number)) {
         return false;
     }
-    let by_hand = real::at::system_call.address();
-    FUTEX_WAITS.contains(&(call.arguments[1] & FUTEX_COMMANDS)) && !(by_hand..by_hand + LONGEST).contains(&place)
+    FUTEX_WAITS.contains(&(call.arguments[1] & FUTEX_COMMANDS)) && !is_in_syscall_function(place)
 }

@@ -4,18 +4,25 @@
 //! Changed instructions raise some of them. Of these the kernel keeps our handler, and
 //! the program sees the action that it set. The others have the program's own action, but
 //! for the handler: what runs in other places than it stands is put right before the
-//! program is told. Apart from `SIGSYS`, which is ours alone as long as nobody sends
-//! it.
+//! program is told. `SIGTRAP` and `SIGSYS` are shared in the same way, and the default action of `SIGBUS` goes through us
+//! (`faults/past_eof.rs`).
+
+pub(crate) mod past_eof;
 
 use super::instructions;
 use super::memory;
+use super::signals::{masks, pending, spawn_child};
+use crate::replay::strike;
+use crate::runtime::{self, Mode};
 use core::sync::atomic::{AtomicUsize, Ordering};
-use relive_sys::dispatch::program_call;
+use relive_sys::dispatch::{self, SIGSYS, program_call};
 use relive_sys::outside::forbidden::{self, SIGSEGV};
-use relive_sys::outside::{SIGILL, as_if_unhandled, in_front, is_in_front};
-use relive_sys::signal::{Context, Info};
+use relive_sys::outside::{self, SIGILL, as_if_unhandled, in_front, is_in_front};
+use relive_sys::passage::SIGTRAP;
+use relive_sys::signal::{self, Context, Info, bit};
 use relive_sys::syscall;
 use relive_sys::syscall::number::RT_SIGACTION;
+use relive_trace::layout::{MASKS_SINCE, end};
 
 const EFAULT: isize = -14;
 const ACTION_WORDS: usize = 4;
@@ -23,16 +30,19 @@ const FLAGS: usize = 1;
 const MASK: usize = 3;
 const SIG_DFL: usize = 0;
 const SIG_IGN: usize = 1;
+const SA_RESTORER: usize = 0x0400_0000;
 const SA_ONSTACK: usize = 0x0800_0000;
 const SA_RESTART: usize = 0x1000_0000;
 const SA_RESETHAND: usize = 0x8000_0000;
 const SIGBUS: u32 = 7;
 const SIGFPE: u32 = 8;
+/// `SIGKILL` and `SIGSTOP`, which the kernel removes from each mask.
+const UNBLOCKABLE: usize = 1 << 8 | 1 << 18;
 
 type Action = [usize; ACTION_WORDS];
 
 /// What is kept here.
-const SIGNALS: [u32; 4] = [SIGILL, SIGBUS, SIGFPE, SIGSEGV];
+const SIGNALS: [u32; 6] = [SIGILL, SIGTRAP, SIGBUS, SIGFPE, SIGSEGV, SIGSYS];
 
 /// What the program wants: handler, flags, restorer, mask.
 static WANTED: [[AtomicUsize; ACTION_WORDS]; SIGNALS.len()] =
@@ -52,7 +62,7 @@ pub(super) fn bits() -> u64 {
 /// Whether the kernel keeps our own action of it.
 fn is_shared(signal: u32) -> bool {
     match signal {
-        SIGILL => instructions::is_on(),
+        SIGILL | SIGTRAP | SIGSYS => true,
         SIGSEGV => forbidden::is_on(),
         _ => false,
     }
@@ -63,11 +73,40 @@ pub(super) fn has(signal: usize) -> bool {
     wanted(signal as u32).is_some()
 }
 
+/// The program's handler, `SIG_DFL` or `SIG_IGN`, for a signal whose action is kept here.
+fn handler_of(signal: u32) -> Option<usize> {
+    wanted(signal).map(|wanted| wanted[0].load(Ordering::Relaxed))
+}
+
+/// Whether the kernel would hand this signal to the interceptor that runs the program's handlers.
+pub(crate) fn has_handler(signal: u32) -> bool {
+    signal::handler_is_own(signal) && (!super::is_on() || handler_of(signal).is_none_or(|handler| handler > SIG_IGN))
+}
+
+/// The shared signals that the program ignores, as a mask.
+pub(super) fn ignored() -> u64 {
+    let reset = spawn_child().map(|thread| thread.signals.spawn_defaults).filter(|&(pid, _)| pid == syscall::getpid());
+    let all = SIGNALS.into_iter().filter(|&signal| is_shared(signal) && handler_of(signal) == Some(SIG_IGN));
+    all.map(bit).sum::<u64>() & !reset.map_or(0, |(_, signals)| signals)
+}
+
+/// Installs our actions when the image starts. It has inherited `SIG_IGN` for the signals in `ignored`.
+pub(super) fn start(ignored: u64) {
+    share(SIGTRAP);
+    for signal in [SIGILL, SIGSYS] {
+        keep(signal, &[if ignored & bit(signal) == 0 { SIG_DFL } else { SIG_IGN }, 0, 0, 0]);
+    }
+    let mut now = Action::default();
+    exchange(SIGBUS, None, &mut now);
+    watch_default(SIGBUS, &now);
+}
+
 /// `rt_sigaction` of it.
 pub(super) fn action(signal: usize, new: usize, old: usize) -> isize {
     let mut set = None;
     if new != 0 {
-        let Some(read) = read(new) else { return EFAULT };
+        let Some(mut read) = read(new) else { return EFAULT };
+        read[MASK] &= !UNBLOCKABLE;
         set = Some(read);
     }
     let signal = signal as u32;
@@ -86,6 +125,7 @@ pub(super) fn action(signal: usize, new: usize, old: usize) -> isize {
         if !is_in_front(&now.map(|word| word as u64)) {
             before = now;
         }
+        set.inspect(|set| watch_default(signal, set));
     }
     if old != 0 {
         let mut words = [0u8; ACTION_WORDS * 8];
@@ -98,6 +138,9 @@ pub(super) fn action(signal: usize, new: usize, old: usize) -> isize {
     }
     if let Some(set) = set.filter(|_| is_shared(signal)) {
         keep(signal, &set);
+        if set[0] == SIG_IGN {
+            pending::discard(bit(signal));
+        }
     }
     0
 }
@@ -117,7 +160,7 @@ fn with_us(set: &Action) -> Action {
     let mut given = *set;
     given[MASK] &= !super::signals::ours() as usize;
     if given[0] > SIG_IGN {
-        given = in_front(&given.map(|word| word as u64), instructions::decide).map(|word| word as usize);
+        given = in_front(&given.map(|word| word as u64), decide).map(|word| word as usize);
     }
     given
 }
@@ -129,6 +172,11 @@ fn exchange(signal: u32, new: Option<&Action>, old: &mut Action) -> isize {
 }
 
 fn store(signal: u32, set: &Action) {
+    if let Some(thread) = spawn_child() {
+        let (pid, (last, reset)) = (syscall::getpid(), thread.signals.spawn_defaults);
+        thread.signals.spawn_defaults = (pid, bit(signal) | if last == pid { reset } else { 0 });
+        return;
+    }
     for (word, value) in wanted(signal).into_iter().flatten().zip(set) {
         word.store(*value, Ordering::Relaxed);
     }
@@ -136,7 +184,26 @@ fn store(signal: u32, set: &Action) {
 
 fn keep(signal: u32, set: &Action) {
     store(signal, set);
-    instructions::install(signal, set[FLAGS] & (SA_ONSTACK | SA_RESTART));
+    install(signal, set);
+}
+
+/// Gives the kernel our action for a signal whose action the program has set to `set`.
+fn install(signal: u32, set: &Action) {
+    // Without a handler the signal should interrupt no call.
+    let flags = if set[0] > SIG_IGN { set[FLAGS] & (SA_ONSTACK | SA_RESTART) } else { SA_RESTART };
+    if signal == SIGSYS {
+        // Trapped calls must stay on the thread's own stack.
+        dispatch::install_with(super::on_call, (flags & SA_RESTART) as u64);
+    } else {
+        outside::install(signal, flags as u64, decide);
+    }
+}
+
+/// A `SIGBUS` must be recorded even if it ends the process.
+fn watch_default(signal: u32, set: &Action) {
+    if signal == SIGBUS && set[0] == SIG_DFL && runtime::is_since(MASKS_SINCE) {
+        install(signal, set);
+    }
 }
 
 /// From here on the kernel has our own action for a signal that was the program's.
@@ -146,34 +213,74 @@ pub(super) fn share(signal: u32) {
     if !is_in_front(&now.map(|word| word as u64)) {
         store(signal, &now);
     }
-    let flags = wanted(signal).map_or(0, |wanted| wanted[FLAGS].load(Ordering::Relaxed));
-    instructions::install(signal, flags & (SA_ONSTACK | SA_RESTART));
+    masks::store(masks::blocked() | signal::mask() & bit(signal));
+    if let Some(wanted) = wanted(signal) {
+        install(signal, &wanted.each_ref().map(|word| word.load(Ordering::Relaxed)));
+    }
+}
+
+/// What the kernel calls for all of these signals but `SIGSYS`. Returns the handler to run, or 0.
+unsafe extern "C" fn decide(signal: i32, info: *mut Info, context: *mut Context) -> usize {
+    // SAFETY: the kernel's information and context.
+    unsafe {
+        if signal as u32 == SIGTRAP && strike::on_trap(&*info, &mut *context) {
+            return 0;
+        }
+        instructions::decide(signal, info, context)
+    }
 }
 
 /// A signal that is the program's: the handler that it is for, with the mask that it wants; 0 if there is none.
-pub(super) fn pass_on(signal: u32, info: &Info, context: &Context) -> usize {
+pub(super) fn pass_on(signal: u32, info: &mut Info, context: &mut Context) -> usize {
     let Some(wanted) = wanted(signal) else { return 0 };
-    let [handler, flags, _, mask] = wanted.each_ref().map(|word| word.load(Ordering::Relaxed));
-    if !is_shared(signal) {
+    let [handler, flags, restorer, mask] = wanted.each_ref().map(|word| word.load(Ordering::Relaxed));
+    pending::restore_code(info);
+    let (fault, is_handled) = (info.code > 0, handler > SIG_IGN);
+    if signal == SIGBUS && !past_eof::faulted(info, context, is_handled) {
+        return 0;
+    }
+    if !is_shared(signal) && is_handled {
         // The kernel knows the rest.
         return handler;
     }
-    let fault = info.code > 0;
-    match handler {
-        SIG_IGN if !fault => 0,
-        SIG_DFL | SIG_IGN => {
-            as_if_unhandled(signal);
-            if !fault {
-                syscall::tgkill(syscall::getpid(), syscall::gettid(), signal);
-            }
-            0
+    let is_blocked = masks::blocked() & bit(signal) != 0;
+    if !fault && !is_handled && was_harmless(info) {
+        return 0;
+    }
+    if !fault && is_blocked {
+        pending::keep(info, context);
+        return 0;
+    }
+    if is_blocked || !is_handled {
+        if fault || handler == SIG_DFL {
+            act_by_default(signal, info);
         }
-        handler => {
-            if flags & SA_RESETHAND != 0 {
-                keep(signal, &[SIG_DFL, 0, 0, 0]);
-            }
-            syscall::set_signal_mask(context.mask | mask as u64 & !super::signals::ours());
-            handler
-        }
+        return 0;
+    }
+    if flags & SA_RESETHAND != 0 {
+        keep(signal, &[SIG_DFL, flags, restorer, mask]);
+    }
+    if signal == SIGTRAP && flags & SA_RESTORER != 0 {
+        // The handler may return into patched code, which only the program's own `rt_sigreturn` takes care of (`copied.rs`).
+        memory::write(core::ptr::from_mut(context).addr() - size_of::<usize>(), &restorer.to_le_bytes());
+    }
+    syscall::set_signal_mask(signal::mask() | mask as u64 & !super::signals::ours());
+    handler
+}
+
+/// Whether a replayed process has sent itself a signal that did not end it in the recording, where `sigwait` took it.
+fn was_harmless(info: &Info) -> bool {
+    runtime::mode() == Mode::Replay
+        && info.pid as u32 == runtime::pid()
+        && matches!(runtime::plan().process(runtime::process()).end, end::EXITED | end::EXECUTED)
+}
+
+/// Ends the process by this signal, at the interrupted instruction, as soon as our handler has returned.
+fn act_by_default(signal: u32, info: &Info) {
+    as_if_unhandled(signal);
+    // An instruction that faulted runs again, and faults again. A trap has already happened.
+    if info.code <= 0 || matches!(signal, SIGTRAP | SIGSYS) {
+        signal::block(signal);
+        signal::queue(syscall::getpid(), syscall::gettid(), info);
     }
 }

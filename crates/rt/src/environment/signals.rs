@@ -4,34 +4,30 @@
 //! back when it returns, and because `SIGSYS` is ours: were it blocked, the next
 //! call would end the program.
 
+pub(super) mod after_syscall;
+pub(super) mod exec;
+pub mod masks;
+pub(super) mod pending;
+
 use super::{Trapped, alternate, copied, faults, memory};
 use crate::replay::calls as replayed;
-use crate::thread::Thread;
+use crate::runtime::{self, Mode};
+use crate::thread::{self, Thread};
 use crate::writer;
-use core::sync::atomic::{AtomicUsize, Ordering};
 use relive_sys::aside;
 use relive_sys::dispatch::{self, SIGSYS};
 use relive_sys::passage::SIGTRAP;
-use relive_sys::signal::{Context, Info};
+use relive_sys::signal::{self, Context, Info};
 use relive_sys::syscall;
 use relive_sys::syscall::number::{
     EPOLL_PWAIT, EPOLL_PWAIT2, PPOLL, PSELECT6, RT_SIGACTION, RT_SIGPROCMASK, RT_SIGRETURN, RT_SIGSUSPEND, SIGALTSTACK,
 };
 
-const EINVAL: isize = -22;
 const EFAULT: isize = -14;
-/// `SIGKILL` and `SIGSTOP` can't be blocked.
-const NEVER: u64 = 1 << 8 | 1 << 18;
-const SIG_BLOCK: usize = 0;
-const SIG_UNBLOCK: usize = 1;
-const SIG_SETMASK: usize = 2;
 const ACTION_WORDS: usize = 4;
 const MASK_BYTES: usize = 8;
 
-/// What the program wants for `SIGSYS`: handler, flags, restorer, mask.
-static WANTED: [AtomicUsize; ACTION_WORDS] = [const { AtomicUsize::new(0) }; ACTION_WORDS];
-
-/// What the program may not block, as bits of a mask. A replay's traps may stand where any thread comes by.
+/// The reserved signals, which the kernel may not block (see `masks.rs`), as bits of a mask. A replay's traps may stand where any thread comes by.
 pub(super) fn ours() -> u64 {
     1 << (SIGSYS - 1) | 1 << (SIGTRAP - 1) | faults::bits()
 }
@@ -84,12 +80,19 @@ pub(super) const fn mask_argument(number: usize) -> Option<usize> {
     }
 }
 
-/// A `SIGSYS` that no call of the program's raised: a filter, or somebody's `kill`. As if nobody handled it.
-pub(super) fn foreign() {
+/// A `SIGSYS` that no call of the program's raised: a filter, or somebody's `kill`. Returns the handler to run, or 0.
+pub(super) fn foreign(info: &mut Info, context: &mut Context) -> usize {
+    let is_replayed = thread::current_if_known().is_some_and(|thread| thread.signals.is_sending(SIGSYS));
+    // In a replay the parent ends a child with this signal, whatever the child's action is.
+    let is_from_parent = runtime::mode() == Mode::Replay && !is_replayed && info.pid as u32 != runtime::pid();
+    if masks::emulated() != 0 && !is_from_parent {
+        return faults::pass_on(SIGSYS, info, context);
+    }
     let default = [0usize; ACTION_WORDS];
     // SAFETY: the kernel reads an action of four words.
     unsafe { syscall::syscall6(RT_SIGACTION, SIGSYS as usize, default.as_ptr().addr(), 0, MASK_BYTES, 0, 0) };
     syscall::tgkill(syscall::getpid(), syscall::gettid(), SIGSYS);
+    0
 }
 
 /// What the kernel tells a handler fits in here; behind it are zeros.
@@ -125,7 +128,12 @@ pub(super) unsafe fn carry_out(context: &mut Context) -> Trapped {
                 context.leave_handler();
                 Trapped::GoesOn
             }
-            RT_SIGPROCMASK => Trapped::Result(mask(context, &arguments)),
+            RT_SIGPROCMASK => {
+                // Our handler runs with the mask of the code that it interrupted, and its return restores the context's.
+                let result = masks::change(&arguments);
+                context.mask = signal::mask();
+                Trapped::Result(result)
+            }
             RT_SIGACTION => Trapped::Result(action(&arguments)),
             SIGALTSTACK => Trapped::Result(stack(context, &arguments)),
             _ => Trapped::Other,
@@ -138,99 +146,55 @@ pub(super) unsafe fn carry_out(context: &mut Context) -> Trapped {
 /// # Safety
 /// As for the call itself.
 pub(super) unsafe fn carry_out_directly(number: usize, arguments: &[usize; 6]) -> Option<isize> {
-    let [how, new, ..] = *arguments;
     match number {
         // SAFETY: the caller's promise.
         RT_SIGACTION => Some(unsafe { action(arguments) }),
-        RT_SIGPROCMASK if new != 0 && how != SIG_UNBLOCK => {
-            let mut set = [0; MASK_BYTES];
-            if !memory::read(new, &mut set) {
-                return Some(EFAULT);
-            }
-            let wanted = u64::from_le_bytes(set) & !ours();
-            let mut given = *arguments;
-            given[1] = (&raw const wanted).addr();
-            // SAFETY: the program's own call, with a copy of its set.
-            Some(unsafe { dispatch::program_call(number, &given) })
-        }
         // SAFETY: the caller's promise.
         SIGALTSTACK => Some(unsafe { alternate::ask(aside::left_at(), arguments) }),
         // SAFETY: the caller's promise.
-        RT_SIGPROCMASK => Some(unsafe { dispatch::program_call(number, arguments) }),
+        RT_SIGPROCMASK => Some(unsafe { masks::change(arguments) }),
         _ => None,
     }
-}
-
-/// The mask that counts is the one that our handler goes back to.
-unsafe fn mask(context: &mut Context, arguments: &[usize; 6]) -> isize {
-    let [how, new, old, bytes, ..] = *arguments;
-    if bytes != MASK_BYTES {
-        return EINVAL;
-    }
-    let before = context.mask;
-    if new != 0 {
-        let mut set = [0; MASK_BYTES];
-        if !memory::read(new, &mut set) {
-            return EFAULT;
-        }
-        let set = u64::from_le_bytes(set);
-        let wanted = match how {
-            SIG_BLOCK => before | set,
-            SIG_UNBLOCK => before & !set,
-            SIG_SETMASK => set,
-            _ => return EINVAL,
-        };
-        context.mask = wanted & !(ours() | NEVER);
-    }
-    if old != 0 && !memory::write(old, &before.to_le_bytes()) {
-        return EFAULT;
-    }
-    0
 }
 
 /// As the program asked, but no handler of its own may run with `SIGSYS` blocked.
 unsafe fn action(arguments: &[usize; 6]) -> isize {
     let [number, new, old, bytes, ..] = *arguments;
-    if number as u32 == SIGSYS {
-        return own_action(new, old);
-    }
-    if faults::has(number) && bytes == MASK_BYTES {
-        return faults::action(number, new, old);
-    }
+    let number = number as u32 as usize;
     let mut words = [0u8; ACTION_WORDS * 8];
     let mut given = *arguments;
+    let mut set = None;
     if new != 0 && bytes == MASK_BYTES {
         if !memory::read(new, &mut words) {
             return EFAULT;
         }
         let mask = words.last_chunk_mut::<MASK_BYTES>().expect("an action ends in its mask");
+        set = Some(u64::from_le_bytes(*mask));
         *mask = (u64::from_le_bytes(*mask) & !ours()).to_le_bytes();
         given[1] = words.as_ptr().addr();
     }
-    // SAFETY: the program's own call, with a copy of its action.
-    unsafe { dispatch::program_call(RT_SIGACTION, &given) }
+    let reserved_before = masks::of_action(number);
+    let result = if faults::has(number) && bytes == MASK_BYTES {
+        faults::action(number, new, old)
+    } else {
+        // SAFETY: the program's own call, with a copy of its action.
+        unsafe { dispatch::program_call(RT_SIGACTION, &given) }
+    };
+    if let Some(set) = set.filter(|_| result == 0 && spawn_child().is_none()) {
+        masks::set_of_action(number, set);
+    }
+    if result == 0 && old != 0 && reserved_before != 0 {
+        let mask = (old + (ACTION_WORDS - 1) * 8) as *mut u64;
+        // SAFETY: the old action has just been written there, and ends in its mask.
+        unsafe { mask.write_unaligned(mask.read_unaligned() | reserved_before) };
+    }
+    result
 }
 
-/// The program sees the action that it set; the kernel keeps ours.
-fn own_action(new: usize, old: usize) -> isize {
-    let mut words = [0u8; ACTION_WORDS * 8];
-    if old != 0 {
-        for (bytes, word) in words.as_chunks_mut::<8>().0.iter_mut().zip(&WANTED) {
-            *bytes = word.load(Ordering::Relaxed).to_le_bytes();
-        }
-        if !memory::write(old, &words) {
-            return EFAULT;
-        }
-    }
-    if new != 0 {
-        if !memory::read(new, &mut words) {
-            return EFAULT;
-        }
-        for (bytes, word) in words.as_chunks::<8>().0.iter().zip(&WANTED) {
-            word.store(usize::from_le_bytes(*bytes), Ordering::Relaxed);
-        }
-    }
-    0
+/// The calling thread's state, if the caller is a child of `posix_spawn`. That child has its own actions in the kernel, but
+/// shares the runtime's tables with its parent.
+pub(super) fn spawn_child() -> Option<&'static mut Thread> {
+    thread::current_if_known().filter(|thread| thread.unseen && syscall::getpid() != runtime::pid())
 }
 
 /// The stack that counts is the one that our handler goes back to.

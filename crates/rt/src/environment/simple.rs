@@ -150,6 +150,7 @@ unsafe extern "C" fn keep(number: usize, arguments: usize, result: usize, _: usi
         if generated::is_owed(thread) {
             generated::pay(thread);
         }
+        signals::after_syscall::recorded(thread, number, result);
         result
     }
 }

@@ -45,6 +45,7 @@ pub fn take_next(number: usize) -> Taken {
     let r = &mut thread.replay;
     r.skip_hashes();
     r.leave_out_before(number);
+    signals::deliver_overdue();
     if let Some(again) = r.again(number) {
         return again;
     }
@@ -189,12 +190,13 @@ pub fn sleep(number: usize) -> bool {
     let r = &mut acting().replay;
     r.skip_hashes();
     let next = r.values.at(r.events);
-    if matches!(next, Some(Record::Call { number: recorded, .. }) if usize::from(recorded) == number) {
+    let made = if r.sleeps.0 == r.events { r.sleeps.1 } else { 0 };
+    let is_more = made >= r.values.passed_over_at(r.events);
+    // Complete sleeps may come before the recorded one: those of the handler that interrupts it, for example.
+    if is_more && matches!(next, Some(Record::Call { number: recorded, .. }) if usize::from(recorded) == number) {
         return false;
     }
-    let made = if r.sleeps.0 == r.events { r.sleeps.1 } else { 0 };
     let at_end = r.values.position().is_none() && r.events == r.total && !r.finished_in_recording;
-    let is_more = made >= r.values.passed_over_at(r.events);
     // What came behind the last of them, such as a crash, is in the recording, too.
     if at_end && is_more {
         return false;

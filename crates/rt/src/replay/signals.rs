@@ -5,10 +5,12 @@
 //! calls that a signal can interrupt, and when a handler is installed.
 
 use super::{acting, strike};
-use crate::deferred;
+use crate::deferred::{self, AtReturn};
+use crate::environment::masks::is_blocked;
+use crate::environment::{has_handler, past_eof};
 use crate::thread::Thread;
-use relive_sys::signal::{Info, handler_is_own, is_blocked};
-use relive_trace::record::{COMPUTING, Record};
+use relive_sys::signal::Info;
+use relive_trace::record::{BUS_ERROR, COMPUTING, Record};
 
 /// Runs the signal handlers that ran here in the recording.
 #[inline]
@@ -34,6 +36,9 @@ pub fn deliver_before_event() {
 fn deliver_recorded(before_event: bool) {
     loop {
         let thread = acting();
+        if before_event {
+            deliver_overdue();
+        }
         let calls = thread.calls_so_far();
         thread.replay.skip_hashes();
         // What struck after as many calls may still come, unless this is the next operation.
@@ -65,7 +70,58 @@ pub fn deliver_computing() {
     if thread.replay.values.position() == Some(thread.replay.events) {
         deliver_missed(thread);
         strike::arm(thread);
+        prepare_fault();
     }
+}
+
+/// If the thread's next record is a `SIGBUS` from a mapped file, makes that page fault.
+pub(crate) fn prepare_fault() {
+    let thread = acting();
+    if let Some(Record::Call { number: BUS_ERROR, result, .. }) = thread.replay.values.at(thread.replay.events) {
+        past_eof::prepare(thread, result as usize);
+    }
+}
+
+/// A system call returns: runs the handlers that ran before it returned in the recording. For `unblockings` see [`AtReturn`].
+#[inline]
+pub(crate) fn deliver_at_return(unblockings: u32) {
+    let thread = acting();
+    if thread.replay.values.position() == Some(thread.replay.events) {
+        let delivered = thread.signals.delivered;
+        deliver_returning(|signal| signal.is_for(delivered, unblockings));
+    }
+}
+
+/// The thread is at its next call or event: runs the handlers of a return that the replay did not recognise.
+#[inline]
+pub(super) fn deliver_overdue() {
+    let r = &acting().replay;
+    if r.values.at(r.events).and_then(AtReturn::of).is_some() {
+        deliver_returning(|_| true);
+    }
+}
+
+#[inline(never)]
+fn deliver_returning(is_due: impl Fn(AtReturn) -> bool) {
+    let mut has_run = false;
+    loop {
+        let thread = acting();
+        let r = &mut thread.replay;
+        r.skip_hashes();
+        let next = r.values.at(r.events).and_then(AtReturn::of);
+        let Some(signal) = next.filter(|&signal| is_due(signal) && !is_blocked(signal.number.into())) else { break };
+        r.values.advance();
+        r.skip_hashes();
+        if matches!(r.values.at(r.events), Some(Record::Signal { .. })) {
+            r.values.advance();
+            deferred::replay(thread, signal.number.into());
+            has_run = true;
+        }
+    }
+    if has_run {
+        deliver_computing();
+    }
+    prepare_fault();
 }
 
 /// [`deliver_computing`] but for handlers that run at once.
@@ -73,6 +129,7 @@ pub(super) fn look_for_passage() {
     let thread = acting();
     if thread.replay.values.position() == Some(thread.replay.events) {
         strike::arm(thread);
+        prepare_fault();
     }
 }
 
@@ -104,7 +161,7 @@ fn deliver_struck(thread: &mut Thread) {
 fn deliver_missed(thread: &mut Thread) {
     if thread.replay.values.position() == Some(thread.replay.events) {
         while let Some(number) = computing(thread) {
-            if !handler_is_own(number) || is_blocked(number) {
+            if !has_handler(number) || is_blocked(number) {
                 return;
             }
             thread.replay.values.advance();

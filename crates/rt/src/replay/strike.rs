@@ -29,7 +29,7 @@ mod trap;
 
 use super::{Replay, acting};
 use crate::deferred;
-use crate::environment::read_memory;
+use crate::environment::{has_handler, masks, read_memory};
 use crate::object::unpack;
 use crate::replay::calls;
 use crate::runtime;
@@ -38,15 +38,15 @@ use core::sync::atomic::{AtomicBool, Ordering};
 use crowd::Crowd;
 pub use placed::{copy_of, original};
 use relive_sys::lock::Lock;
-use relive_sys::passage::{self, Before, CHECKS, Check, JUMP_BYTES, STUBS, Taken, What};
-use relive_sys::signal::{Context, handler_is_own, is_blocked, is_own_code};
+use relive_sys::passage::{self, CHECKS, Check, JUMP_BYTES, STUBS, Taken, What};
+use relive_sys::signal::{Context, is_blocked, is_own_code};
 use relive_sys::syscall::{self, number::RT_SIGRETURN};
 use relive_sys::tls::thread_pointer;
 use relive_trace::control::flag;
 use relive_trace::record::Record;
 use relive_trace::stand::{CODE_BYTES, FLAGS, LEAD_BYTES, RANGES, RIP, RSP, Stand, Survey, VECTORS, WORDS_MAX, mask};
 use repeated::Repeated;
-use trap::on_trap;
+pub(crate) use trap::on_trap;
 
 /// What one watch keeps: the stand point, and the memory that counts.
 #[repr(C)]
@@ -89,10 +89,7 @@ struct Strike {
 struct Table {
     strikes: [Strike; STUBS],
     homes: [bool; 3],
-    traps: u32,
-    before: Option<Before>,
     crowd: Crowd,
-    crowd_traps: bool,
 }
 
 // SAFETY: the pointers lead to mappings of the table's own, used under its lock.
@@ -124,14 +121,8 @@ const FREE: Strike = Strike {
     check_count: 0,
 };
 
-static TABLE: Lock<Table> = Lock::new(Table {
-    strikes: [const { FREE }; STUBS],
-    homes: [false; 3],
-    traps: 0,
-    before: None,
-    crowd: Crowd::NONE,
-    crowd_traps: false,
-});
+static TABLE: Lock<Table> =
+    Lock::new(Table { strikes: [const { FREE }; STUBS], homes: [false; 3], crowd: Crowd::NONE });
 
 /// Whether the table was ever used, by this process or by one that it was forked from: a recording's never is, and a fork
 /// child that only looked at it would copy eighty pages.
@@ -230,10 +221,11 @@ fn look(context: &mut Context) {
     ahead.advance();
     let Some(Record::Signal { number, .. }) = ahead.at(r.events) else { return give_up(thread) };
     let number = u32::from(number);
-    if !handler_is_own(number) || is_blocked(number) {
-        return give_up(thread);
-    }
     give_up(thread);
+    if !has_handler(number) || masks::is_blocked(number) {
+        return;
+    }
+    thread.replay.slot().unplaced_signals.fetch_sub(1, Ordering::Relaxed);
     thread.signals.struck = [context.place(), context.stack_pointer() as usize];
     thread.replay.values.advance();
     deferred::replay_here(thread, number);
@@ -253,11 +245,6 @@ impl Table {
         if !bytes.is_multiple_of(8) || bytes > WORDS_MAX * 8 {
             return None;
         }
-        let crowded = !thread.was_always_alone();
-        if crowded && runtime::has_flag(flag::DEBUGGER) {
-            // Its breakpoints are traps as well, and other threads meet ours.
-            return None;
-        }
         let strike = &mut self.strikes[index];
         if strike.kept.is_null() {
             let mapped = syscall::mmap(size_of::<Kept>(), syscall::MAP_PRIVATE_ANONYMOUS, -1, 0);
@@ -273,6 +260,12 @@ impl Table {
         // Within a call of ours a replay does not come by: it strikes when the thread comes to that call.
         let place = strike.stand().filter(|_| whole).map(|stand| stand.register(RIP) as usize);
         let place = place.filter(|&place| !is_own_code(place))?;
+        thread.replay.slot().unplaced_signals.fetch_add(1, Ordering::Relaxed);
+        let crowded = !thread.was_always_alone();
+        if crowded && runtime::has_flag(flag::DEBUGGER) {
+            // Its breakpoints are traps as well, and other threads meet ours.
+            return None;
+        }
         let stub = passage::stub_near(place, index, &mut self.homes)?;
         let mut code = [0; 4];
         let readable = read_memory(place, &mut code);
@@ -315,17 +308,10 @@ impl Table {
         strike.first_checks();
         strike.write_stub();
         strike.trapped = trap;
-        if trap && self.before.is_none() {
-            self.before = Some(passage::take_traps(on_trap));
-        }
-        self.traps += u32::from(trap);
         placed::ALONE.store(true, Ordering::Relaxed);
         // SAFETY: the launcher has seen that so many bytes can be taken.
         let before = unsafe { if trap { passage::watch(place, stub, 1) } else { passage::watch(entry, stub, room) } };
-        self.strikes[index].before = before.or_else(|| {
-            self.traps -= u32::from(trap);
-            None
-        })?;
+        self.strikes[index].before = before?;
         Some(())
     }
 
@@ -342,10 +328,6 @@ impl Table {
         }
         // SAFETY: as above.
         unsafe { passage::unwatch(strike.place, 1, &strike.before) };
-        self.traps -= 1;
-        if let Some(before) = self.before.take_if(|_| self.traps == 0) {
-            before.put_back();
-        }
     }
 
     /// The thread has come to the trap from elsewhere than its last handler: a jump will do from now on.
@@ -358,7 +340,6 @@ impl Table {
         unsafe {
             passage::unwatch(strike.place, 1, &strike.before);
             strike.trapped = false;
-            self.traps -= 1;
             // The code was written before, so it can be again.
             strike.before = passage::watch(strike.entry(), strike.stub, strike.room).unwrap_or(strike.before);
         }

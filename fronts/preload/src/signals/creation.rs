@@ -9,7 +9,8 @@ use super::HANDLES;
 use crate::real::{self, Object, real as declare};
 use core::ffi::c_int;
 use core::sync::atomic::Ordering;
-use relive_rt::{environment, process};
+use relive_rt::environment::{self, masks};
+use relive_rt::process;
 use relive_sys::syscall;
 use relive_sys::trampoline::Frame;
 
@@ -34,15 +35,17 @@ pub(crate) unsafe fn hold_back(frame: &mut Frame, child: process::Child, attribu
     let child = unsafe { &mut *child };
     frame.scratch[HELD] = usize::from(held);
     child.start_mask = None;
+    let mut own = [0u64; 16];
+    // SAFETY: the caller's promise; room for a mask.
+    let has_own = !attributes.is_null() && unsafe { real::attributes_mask(attributes, (&raw mut own).cast()) } == 0;
+    child.signals.masks.inherit(if has_own { own[0] } else { masks::blocked() });
     if !held {
         return attributes;
     }
     let before = syscall::block_signals();
     frame.scratch[MASK] = before as usize;
     child.start_mask = Some(before);
-    let mut own = [0u64; 16];
-    // SAFETY: the caller's promise; room for a mask.
-    if attributes.is_null() || unsafe { real::attributes_mask(attributes, (&raw mut own).cast()) } != 0 {
+    if !has_own {
         return attributes;
     }
     child.start_mask = Some(environment::without_ours(own[0]));

@@ -3,12 +3,13 @@
 //! libc's own `signal` calls libc's own `sigaction`, past ours, and without
 //! `SA_SIGINFO`; so the older functions are written here in terms of `sigaction`.
 
-use super::{HANDLES, SA_RESETHAND, SIGNALS, WANTED, on_signal};
+use super::{HANDLES, SA_NODEFER, SA_RESETHAND, SIGNALS, WANTED, on_signal};
 use crate::real::{self, set_errno};
 use core::ffi::c_int;
 use core::sync::atomic::Ordering;
-use relive_rt::{Mode, mode, mpi, opaque, replay};
+use relive_rt::{Mode, mode, mpi, opaque, replay, runtime};
 use relive_sys::front;
+use relive_trace::layout::MASKS_SINCE;
 
 /// glibc's `struct sigaction`.
 #[derive(Clone, Copy, Debug)]
@@ -30,7 +31,6 @@ const SIG_HOLD: usize = 2;
 const SIG_ERR: usize = usize::MAX;
 const SA_SIGINFO: u32 = 4;
 const SA_RESTART: u32 = 0x1000_0000;
-const SA_NODEFER: u32 = 0x4000_0000;
 const EINVAL: c_int = 22;
 
 impl Action {
@@ -103,7 +103,13 @@ fn act(number: c_int, new: Option<&Action>, old: Option<&mut Action>) -> c_int {
 
 /// `SA_RESETHAND`: the handler runs once.
 pub(super) fn reset(number: c_int) {
-    act(number, Some(&Action::new(SIG_DFL, 0)), None);
+    let mut action = Action::new(SIG_DFL, 0);
+    if runtime::is_since(MASKS_SINCE) {
+        // The kernel resets only the handler.
+        act(number, None, Some(&mut action));
+        action.handler = SIG_DFL;
+    }
+    act(number, Some(&action), None);
 }
 
 /// Whether the program handles a signal.

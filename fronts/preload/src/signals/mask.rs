@@ -8,10 +8,21 @@ use crate::real::{self, Object};
 use core::ffi::c_int;
 use relive_order::Kind;
 use relive_rt::mpi::guide;
-use relive_rt::{Mode, mode, record, replay};
+use relive_rt::{Mode, mode, record, replay, thread};
 use relive_sys::front;
 
 fn change(place: usize, effect: impl FnOnce() -> c_int) -> c_int {
+    let mark = |is_event| {
+        if let Some(thread) = thread::current_if_known() {
+            thread.signals.mask_call_is_event = is_event;
+        }
+    };
+    let effect = || {
+        mark(true);
+        let result = effect();
+        mark(false);
+        result
+    };
     match mode() {
         Mode::Off => effect(),
         Mode::Record => {
@@ -24,8 +35,17 @@ fn change(place: usize, effect: impl FnOnce() -> c_int) -> c_int {
         }
         Mode::Replay => {
             replay::enter(Kind::LibcCall, place);
+            // A pending signal that the call unblocks may end the process, and its parent may be waiting for the event.
+            let is_last = replay::is_last();
+            if is_last {
+                replay::leave(Kind::LibcCall, &[], false);
+            }
             let result = effect();
-            replay::leave(Kind::LibcCall, &[], false);
+            if is_last {
+                replay::deliver_computing();
+            } else {
+                replay::leave(Kind::LibcCall, &[], false);
+            }
             replay::deliver_due();
             result
         }

@@ -11,7 +11,7 @@ use relive_order::Kind;
 use relive_rt::environment::{self, carried};
 use relive_rt::mpi::values::signal_target;
 use relive_rt::object::{Internal, internal};
-use relive_rt::{Mode, mode, outside, record, replay, thread};
+use relive_rt::{Mode, deferred, mode, outside, record, replay, thread};
 use relive_sys::{detour, front};
 
 /// Whom a call sends to.
@@ -36,6 +36,9 @@ fn send(number: c_int, target: Target, place: usize, effect: impl FnOnce() -> c_
         Mode::Record => {
             record::shared(&internal(Internal::Signals).clock, Kind::Kill);
             outside::may_wake();
+            if let Some(thread) = thread::current_if_known() {
+                deferred::count_send(thread);
+            }
             let error = environment::unseen(effect);
             if error != 0 {
                 record::failure(Kind::Kill, error);

@@ -50,17 +50,20 @@ pub(super) unsafe fn show(frame: *mut Frame, left: usize) {
     }
 }
 
-/// The handler has returned.
+/// The handler has returned. Returns the context that the kernel restores.
 ///
 /// # Safety
 /// For the frame of a handler, whether [`show`] saw it or not.
-pub(super) unsafe fn shown(frame: *mut Frame) {
+pub(super) unsafe fn shown(frame: *mut Frame) -> *mut Context {
     let shown = place(frame);
     // SAFETY: the caller's promise; what was shown lies where the frame says.
     unsafe {
-        if (*frame).args[2] == (&raw const (*shown).context).addr() {
-            (*(*shown).real).mask = (*shown).context.mask;
-            shown.cast::<u8>().write_bytes(0, SHOWN_BYTES);
+        if (*frame).args[2] != (&raw const (*shown).context).addr() {
+            return (*frame).args[2] as *mut Context;
         }
+        let real = (*shown).real;
+        (*real).mask = (*shown).context.mask;
+        shown.cast::<u8>().write_bytes(0, SHOWN_BYTES);
+        real
     }
 }

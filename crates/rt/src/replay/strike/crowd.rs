@@ -15,14 +15,13 @@
 
 use super::Table;
 use super::retired::Ring;
-use super::trap::on_trap;
 use crate::environment::read_memory;
 use core::ops::Range;
 use core::sync::atomic::{Ordering, compiler_fence};
 use relive_sys::decode::Instruction;
 use relive_sys::passage::site::{self, Ask, BYTES, COPY_BYTES, INSTRUCTIONS};
 use relive_sys::passage::{self, JUMP_BYTES, STUBS};
-use relive_sys::signal::{handler_is_own, is_blocked};
+use relive_sys::signal::is_blocked;
 
 /// Bytes of a patch in the form in which the launcher is told.
 const PATCH: usize = 8;
@@ -170,7 +169,7 @@ impl Crowd {
 impl Table {
     /// Watches a place whose stub and stand point are known, besides whatever is watched there already.
     pub(super) fn join(&mut self, index: usize) -> Option<()> {
-        if !self.keep_traps() {
+        if is_blocked(passage::SIGTRAP) {
             return None;
         }
         let place = self.strikes[index].place;
@@ -330,20 +329,5 @@ impl Table {
             let used = sites.iter().any(|site| site.entry != 0 && overlaps(site.base, &code));
             used || retired.bases().any(|base| overlaps(base, &code))
         })
-    }
-
-    /// The handler of traps is there, for good: one may be on its way to a thread when the last watch ends.
-    fn keep_traps(&mut self) -> bool {
-        if self.crowd_traps {
-            return true;
-        }
-        if handler_is_own(passage::SIGTRAP) || is_blocked(passage::SIGTRAP) {
-            return false;
-        }
-        let before = passage::take_traps(on_trap);
-        self.before.get_or_insert(before);
-        self.traps += 1;
-        self.crowd_traps = true;
-        true
     }
 }

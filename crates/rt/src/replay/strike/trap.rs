@@ -3,21 +3,26 @@
 //! Apart because threads come here that await nothing: they pass a watched place, or
 //! one that is being changed.
 
-use super::TABLE;
+use super::{TABLE, WATCHED};
 use crate::environment::read_memory;
 use crate::replay::acting;
+use core::sync::atomic::Ordering;
 use relive_sys::passage;
 use relive_sys::signal::{Context, Info};
-use relive_sys::syscall;
 
-/// The handler of traps: the stub does the rest.
-pub(super) unsafe extern "C" fn on_trap(_number: i32, info: *mut Info, context: *mut Context) {
-    // SAFETY: the kernel's information and context.
-    let (info, context) = unsafe { (&*info, &mut *context) };
+/// Handles a `SIGTRAP` if it comes from one of these traps: the stub does the rest. Returns `false` if it is the program's.
+pub(crate) fn on_trap(info: &Info, context: &mut Context) -> bool {
+    /// `si_code` of `int3`.
+    const SI_KERNEL: i32 = 0x80;
+    /// The two-byte form of that instruction.
+    const INT_3: [u8; 2] = [0xCD, 3];
+    if info.code != SI_KERNEL || !WATCHED.load(Ordering::Relaxed) {
+        return false;
+    }
     let place = context.place() - 1;
     let mut table = TABLE.lock();
     let found = table.strikes.iter().position(|s| s.owner != 0 && s.trapped && s.place == place);
-    let mut byte = [0];
+    let (mut byte, mut pair) = ([0], [0; 2]);
     if let Some(gate) = table.crowd.gate(place) {
         context.set_place(gate);
     } else if let Some(index) = found {
@@ -31,17 +36,13 @@ pub(super) unsafe extern "C" fn on_trap(_number: i32, info: *mut Info, context: 
         if own && returned {
             table.improve(index);
         }
-    } else if read_memory(place, &mut byte) && byte == [passage::TRAP] {
-        let default = [0usize; 4];
-        // The program's own, which nobody handles while ours are there.
-        // SAFETY: the kernel reads an action of four words.
-        unsafe {
-            let number = syscall::number::RT_SIGACTION;
-            syscall::syscall6(number, info.number as usize, default.as_ptr().addr(), 0, 8, 0, 0);
-        }
-        syscall::tgkill(syscall::getpid(), syscall::gettid(), info.number as u32);
+    } else if read_memory(place, &mut byte) && byte == [passage::TRAP]
+        || read_memory(place - 1, &mut pair) && pair == INT_3
+    {
+        return false;
     } else {
         // It was taken away in between.
         context.set_place(place);
     }
+    true
 }

@@ -1,0 +1,78 @@
+//! Signals whose handlers must run before a system call returns.
+//!
+//! Most signals are deferred to the thread's next operation (`crate::deferred`), and the program can't tell that from a signal
+//! that came a little later. It can tell if the call itself sent, raised or unblocked the signal, or failed with `EINTR` because
+//! of it. Such a signal is deferred only until the call is recorded. A [`RETURNS`] record before its `Signal` record tells
+//! the replay to deliver it at the return of that call.
+
+use super::masks;
+use crate::deferred::{self, AtReturn};
+use crate::environment::processes;
+use crate::record::attention;
+use crate::replay::{self, calls};
+use crate::runtime::{self, Mode};
+use crate::thread::{self, Thread};
+use relive_sys::syscall::EINTR;
+use relive_sys::tls;
+
+#[cfg(doc)]
+use relive_trace::record::RETURNS;
+
+#[inline]
+fn has_deferred() -> bool {
+    tls::get::<{ tls::ATTENTION }>() & attention::SIGNAL != 0
+}
+
+/// A call that has a record is about to return `result`, in a recording.
+#[inline]
+pub(in crate::environment) fn recorded(thread: &mut Thread, number: usize, result: isize) {
+    let sends = processes::sends_signal(number);
+    if sends {
+        deferred::count_send(thread);
+    }
+    if has_deferred() {
+        let was_raised = core::mem::take(&mut thread.signals.raised_by_call);
+        // A replay may repeat or skip a wait that timed out, so no handler can be tied to one.
+        let timed_out = result == 0 && calls::lets_time_pass(number);
+        if (sends || was_raised || result == EINTR) && !timed_out {
+            deferred::deliver_at_return(thread, 0);
+        }
+    }
+}
+
+/// A call is about to return `result`. `is_recorded` says that it has a record; `wait` is what [`masks::Wait::begin`] returned.
+#[inline]
+pub(in crate::environment) fn returns(
+    thread: &mut Thread,
+    (number, arguments, result): (usize, &[usize; 6], isize),
+    is_recorded: bool,
+    wait: Option<masks::Wait>,
+) {
+    let mut deliver = || match runtime::mode() {
+        Mode::Record if is_recorded => recorded(thread, number, result),
+        Mode::Replay => replay::signals::deliver_at_return(0),
+        _ => {}
+    };
+    match wait {
+        Some(wait) => wait.end(number, arguments, result, deliver),
+        None => deliver(),
+    }
+}
+
+/// `rt_sigprocmask` has unblocked the signals in `unblocked`. The call has no record, so the thread counts such calls.
+pub(super) fn mask_changed(unblocked: u64) {
+    let Some(thread) = thread::current_if_known() else { return };
+    let is_event = core::mem::take(&mut thread.signals.mask_call_is_event);
+    if unblocked == 0 || is_event || thread.unseen || thread.forking.is_some() {
+        return;
+    }
+    thread.signals.unblockings = thread.signals.unblockings % AtReturn::UNBLOCKINGS_MAX + 1;
+    let count = thread.signals.unblockings;
+    match runtime::mode() {
+        Mode::Record if has_deferred() && thread.signals.has_any_of(unblocked) => {
+            deferred::deliver_at_return(thread, count);
+        }
+        Mode::Replay => replay::signals::deliver_at_return(count),
+        _ => {}
+    }
+}

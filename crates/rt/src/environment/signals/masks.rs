@@ -1,0 +1,262 @@
+//! The signal mask as the program sees it.
+//!
+//! The runtime needs `SIGSYS`, `SIGILL` and `SIGTRAP` (and `SIGSEGV` once `rdtsc` traps) in every thread, and the kernel kills
+//! a thread that raises one of them while it is blocked. So the kernel's mask never contains these *reserved* signals. Their
+//! bits live in the thread's [`Masks`], and the program's mask is the union of both. This file applies the kernel's rules
+//! to those bits: for `rt_sigprocmask`, for handlers, and for calls that wait with a temporary mask.
+
+use super::pending::{self, Pending};
+use super::{MASK_BYTES, after_syscall, mask_argument, ours};
+use crate::environment::{is_on, memory};
+use crate::runtime::{self, Mode};
+use crate::thread;
+use core::sync::atomic::{AtomicU64, Ordering};
+use relive_sys::dispatch;
+use relive_sys::signal::{self, Context, bit};
+use relive_sys::syscall::number::{PSELECT6, RT_SIGPROCMASK, RT_SIGTIMEDWAIT};
+use relive_sys::syscall::{self, EINTR};
+use relive_trace::layout::MASKS_SINCE;
+
+const EINVAL: isize = -22;
+const EFAULT: isize = -14;
+const SIG_BLOCK: u32 = 0;
+const SIG_UNBLOCK: u32 = 1;
+const SIG_SETMASK: u32 = 2;
+const RT_SIGPENDING: usize = 127;
+
+/// A thread's state of the reserved signals. Other threads read it to find a receiver for a signal to the process.
+#[derive(Debug)]
+pub struct Masks {
+    /// The reserved signals that the program has blocked.
+    pub(super) blocked: AtomicU64,
+    /// The reserved signals that the thread's `rt_sigtimedwait` accepts.
+    pub(super) awaited: AtomicU64,
+    pub(super) pending: Pending,
+    /// The number of handlers that have returned.
+    returns: AtomicU64,
+}
+
+impl Masks {
+    /// Nothing is blocked or pending.
+    pub const fn new() -> Self {
+        Self {
+            blocked: AtomicU64::new(0),
+            awaited: AtomicU64::new(0),
+            pending: Pending::new(),
+            returns: AtomicU64::new(0),
+        }
+    }
+
+    /// Takes over the reserved bits of `mask`, for a thread that has not started yet.
+    pub fn inherit(&self, mask: u64) {
+        self.blocked.store(mask & emulated(), Ordering::SeqCst);
+    }
+}
+
+impl Default for Masks {
+    fn default() -> Self {
+        Self::new()
+    }
+}
+
+/// The reserved bits of each action's `sa_mask`, by signal number.
+static ACTION_MASKS: [AtomicU64; 65] = [const { AtomicU64::new(0) }; 65];
+
+pub(super) fn own() -> Option<&'static Masks> {
+    thread::current_if_known().map(|thread| &thread.signals.masks)
+}
+
+/// The signals whose mask bits are kept here. Older recorders dropped those bits, and their traces replay that way.
+pub(in crate::environment) fn emulated() -> u64 {
+    if is_on() && runtime::is_since(MASKS_SINCE) { ours() } else { 0 }
+}
+
+/// The reserved signals that the calling thread has blocked.
+pub fn blocked() -> u64 {
+    own().map_or(0, |masks| masks.blocked.load(Ordering::SeqCst))
+}
+
+/// Whether the program's mask blocks a signal in the calling thread.
+pub fn is_blocked(number: u32) -> bool {
+    blocked() & bit(number) != 0 || signal::is_blocked(number)
+}
+
+/// Sets the reserved bits of the calling thread's mask. Pending signals stay pending.
+pub(in crate::environment) fn store(mask: u64) -> u64 {
+    own().map_or(0, |masks| masks.blocked.swap(mask & emulated(), Ordering::SeqCst))
+}
+
+/// Like [`store`], but pending signals that are no longer blocked arrive.
+fn store_and_release(mask: u64) -> u64 {
+    let before = store(mask);
+    pending::release(before & !mask);
+    before
+}
+
+/// Replaces the program's mask in the calling thread, and returns the previous one.
+pub fn set(mask: u64) -> u64 {
+    store_and_release(mask) | syscall::set_signal_mask(super::without_ours(mask))
+}
+
+/// The reserved bits of the `sa_mask` of a signal's action.
+pub(in crate::environment) fn of_action(number: usize) -> u64 {
+    ACTION_MASKS.get(number).map_or(0, |mask| mask.load(Ordering::Relaxed))
+}
+
+/// Keeps the reserved bits of a new action's `sa_mask`.
+pub(super) fn set_of_action(number: usize, mask: u64) {
+    if let Some(kept) = ACTION_MASKS.get(number) {
+        kept.store(mask & emulated(), Ordering::Relaxed);
+    }
+}
+
+/// The program's handler of signal `number` is about to run. `blocks_itself` is false for `SA_NODEFER`.
+pub fn enter_handler(number: u32, blocks_itself: bool, context: &mut Context) {
+    let Some(masks) = own() else { return };
+    masks.awaited.store(0, Ordering::SeqCst);
+    let before = blocked();
+    context.mask |= before;
+    store(before | of_action(number as usize) | if blocks_itself { bit(number) } else { 0 });
+}
+
+/// The handler has returned: its context holds the mask to go on with, which the handler may have changed.
+pub fn leave_handler(context: &mut Context) {
+    let mask = context.mask;
+    context.mask = super::without_ours(mask);
+    if let Some(masks) = own() {
+        masks.returns.fetch_add(1, Ordering::Relaxed);
+    }
+    store_and_release(mask);
+}
+
+/// Runs `call` for a trapped system call. A handler that runs meanwhile may return with another mask, which must outlive the
+/// return of the `SIGSYS` handler.
+pub(in crate::environment) fn keeping_changes<R>(context: &mut Context, call: impl FnOnce(&mut Context) -> R) -> R {
+    let returns = || own().map(|masks| masks.returns.load(Ordering::Relaxed));
+    let before = returns();
+    let result = call(context);
+    if returns() != before && emulated() != 0 {
+        context.mask = signal::mask();
+    }
+    result
+}
+
+/// The program's `rt_sigprocmask`.
+///
+/// # Safety
+/// As for the call itself.
+pub(super) unsafe fn change(arguments: &[usize; 6]) -> isize {
+    let [how, new, old, bytes, ..] = *arguments;
+    if bytes != MASK_BYTES {
+        return EINVAL;
+    }
+    let Some(set) = (if new == 0 { Some(0) } else { read(new) }) else { return EFAULT };
+    let (added, removed) = match how as u32 {
+        _ if new == 0 => (0, 0),
+        SIG_BLOCK => (set, 0),
+        SIG_UNBLOCK => (0, set),
+        SIG_SETMASK => (set, !set),
+        _ => return EINVAL,
+    };
+    let mut before = store(blocked() & !removed | added);
+    let (given, mut unused) = (set & !(added & ours()), 0u64);
+    let new = if new == 0 { 0 } else { (&raw const given).addr() };
+    let old = if old == 0 { &raw mut unused } else { old as *mut u64 };
+    // SAFETY: the program's own call, with a copy of its set. If the call succeeds, the kernel has just written to `old`.
+    let result = unsafe {
+        let result = dispatch::program_call(RT_SIGPROCMASK, &[how, new, old.addr(), bytes, 0, 0]);
+        if result == 0 {
+            before |= old.read_unaligned();
+            old.write_unaligned(before);
+        }
+        result
+    };
+    pending::release(before & removed);
+    after_syscall::mask_changed(before & removed);
+    result
+}
+
+fn read(address: usize) -> Option<u64> {
+    let mut word = [0; MASK_BYTES];
+    memory::read(address, &mut word).then(|| u64::from_le_bytes(word))
+}
+
+/// The state of a system call that waits with a temporary mask, or that looks at pending signals.
+#[derive(Debug, Default)]
+pub(in crate::environment) struct Wait {
+    /// The call's temporary mask.
+    temporary: Option<u64>,
+    /// The reserved bits and the kernel's mask to restore, if they were changed.
+    blocked: Option<u64>,
+    kernel: Option<u64>,
+}
+
+impl Wait {
+    /// Prepares the call. `None` for calls that have nothing to do with masks.
+    #[inline]
+    pub(in crate::environment) fn begin(number: usize, arguments: &[usize; 6]) -> Option<Self> {
+        let has_mask = mask_argument(number).is_some_and(|index| arguments[index] != 0);
+        (has_mask || matches!(number, RT_SIGPENDING | RT_SIGTIMEDWAIT)).then(|| Self::prepare(number, arguments))?
+    }
+
+    #[inline(never)]
+    fn prepare(number: usize, arguments: &[usize; 6]) -> Option<Self> {
+        let mut wait = Self::default();
+        let visible = match mask_argument(number) {
+            Some(index) => {
+                let address = if number == PSELECT6 { read(arguments[index])? as usize } else { arguments[index] };
+                let mask = (address != 0).then(|| read(address))??;
+                (wait.temporary, wait.blocked) = (Some(mask), Some(store(mask)));
+                !mask
+            }
+            None if number == RT_SIGPENDING => u64::MAX,
+            None => {
+                let awaited = read(arguments[0])? & emulated();
+                own()?.awaited.store(awaited, Ordering::SeqCst);
+                awaited
+            }
+        };
+        if runtime::mode() == Mode::Replay {
+            // The kernel is not asked, but handlers must run with the mask that it would set.
+            if let Some(mask) = wait.temporary {
+                wait.kernel = Some(syscall::set_signal_mask(mask & !ours()));
+                pending::release(visible);
+            }
+        } else if pending::signals() & visible != 0 {
+            // The kernel must have these signals for the call. No handler can run until the call unblocks something.
+            wait.kernel = Some(syscall::set_signal_mask(u64::MAX));
+            pending::release(visible);
+        }
+        Some(wait)
+    }
+
+    /// The call has returned `result`. Runs `deliver` with the mask under which the kernel would run handlers.
+    pub(in crate::environment) fn end(
+        mut self,
+        number: usize,
+        arguments: &[usize; 6],
+        result: isize,
+        deliver: impl FnOnce(),
+    ) {
+        if number == RT_SIGTIMEDWAIT {
+            pending::end_wait(result, arguments[1]);
+        }
+        let Some(mask) = self.temporary.filter(|_| result == EINTR) else {
+            self.restore();
+            return deliver();
+        };
+        let kernel = syscall::set_signal_mask(mask & !ours());
+        self.kernel.get_or_insert(kernel);
+        store(mask);
+        deliver();
+        self.restore();
+    }
+
+    fn restore(&self) {
+        let during = self.blocked.map_or(0, store);
+        if let Some(kernel) = self.kernel {
+            syscall::set_signal_mask(kernel);
+        }
+        pending::release(during & !blocked());
+    }
+}

@@ -1,0 +1,166 @@
+//! Reserved signals (see `masks.rs`) that were sent while the program had them blocked.
+//!
+//! The kernel delivers them at once, so the runtime keeps them, for the thread or for the process, and sends them again when
+//! the program unblocks or waits for them. As in the kernel, a second instance of a pending signal is dropped.
+
+use super::masks;
+use crate::environment::memory;
+use crate::runtime::{self, Mode};
+use crate::thread;
+use core::mem::offset_of;
+use core::sync::atomic::{AtomicU32, AtomicU64, Ordering};
+use relive_sys::dispatch::{SIGSYS, is_program_call};
+use relive_sys::outside::SIGILL;
+use relive_sys::outside::forbidden::SIGSEGV;
+use relive_sys::passage::SIGTRAP;
+use relive_sys::signal::{self, Context, Info, SI_USER, bit, is_own_code};
+use relive_sys::syscall;
+
+const RESERVED: [u32; 4] = [SIGILL, SIGTRAP, SIGSEGV, SIGSYS];
+/// Replaces `SI_USER` in a signal that is forwarded to another thread: the kernel accepts only negative codes there.
+const SI_FORWARDED: i32 = -0x524C;
+/// [`Slot::owner`] while the slot is being filled.
+const FILLING: u32 = u32::MAX;
+
+/// One pending signal.
+#[derive(Debug)]
+struct Slot {
+    /// The id of the process that received the signal, or 0. So children inherit none, even if they share memory.
+    owner: AtomicU32,
+    /// `si_code`, `si_pid` with `si_uid`, and `si_value`.
+    words: [AtomicU64; 3],
+}
+
+/// The pending reserved signals of a thread or a process.
+#[derive(Debug)]
+pub(super) struct Pending([Slot; RESERVED.len()]);
+
+static OF_PROCESS: Pending = Pending::new();
+
+impl Pending {
+    pub(super) const fn new() -> Self {
+        Self([const { Slot { owner: AtomicU32::new(0), words: [const { AtomicU64::new(0) }; 3] } }; RESERVED.len()])
+    }
+
+    /// The slots of the signals in `mask` that the calling process has pending.
+    fn filled(&self, mask: u64) -> impl Iterator<Item = (u32, &Slot)> {
+        RESERVED.into_iter().zip(&self.0).filter(move |(number, slot)| {
+            let owner = slot.owner.load(Ordering::SeqCst);
+            mask & bit(*number) != 0 && owner != 0 && owner == syscall::getpid()
+        })
+    }
+
+    fn put(&self, info: &Info) {
+        let Some(index) = RESERVED.iter().position(|&number| number == info.number as u32) else { return };
+        let (slot, pid) = (&self.0[index], syscall::getpid());
+        let claim = |owner| (owner != pid && owner != FILLING).then_some(FILLING);
+        if slot.owner.fetch_update(Ordering::SeqCst, Ordering::SeqCst, claim).is_ok() {
+            for (word, value) in slot.words.iter().zip([info.code as u64, info.address() as u64, info.value]) {
+                word.store(value, Ordering::Relaxed);
+            }
+            slot.owner.store(pid, Ordering::SeqCst);
+        }
+    }
+
+    fn take(&self, mask: u64, mut receive: impl FnMut(&Info)) {
+        for (number, slot) in self.filled(mask) {
+            let [code, sender, value] = slot.words.each_ref().map(|word| word.load(Ordering::Relaxed));
+            if slot.owner.compare_exchange(syscall::getpid(), 0, Ordering::SeqCst, Ordering::SeqCst).is_ok() {
+                let mut info = Info::new(number as i32, code as i32);
+                info.set_address(sender as usize);
+                info.value = value;
+                receive(&info);
+            }
+        }
+    }
+}
+
+/// The calling thread's pending signals, then the process's.
+fn both() -> impl Iterator<Item = &'static Pending> {
+    masks::own().map(|masks| &masks.pending).into_iter().chain([&OF_PROCESS])
+}
+
+/// The reserved signals that are pending for the calling thread, as a mask.
+pub(super) fn signals() -> u64 {
+    both().flat_map(|pending| pending.filled(u64::MAX)).fold(0, |mask, (number, _)| mask | bit(number))
+}
+
+/// Sends the pending signals in `mask` to the calling thread.
+pub(in crate::environment) fn release(mask: u64) {
+    both().for_each(|pending| pending.take(mask, |info| _ = signal::queue(syscall::getpid(), syscall::gettid(), info)));
+}
+
+/// Drops the pending signals in `mask`.
+pub(in crate::environment) fn discard(mask: u64) {
+    both().for_each(|pending| pending.take(mask, |_| {}));
+}
+
+/// Keeps a signal for the process without looking for a thread that accepts it.
+pub(super) fn keep_for_process(info: &Info) {
+    OF_PROCESS.put(info);
+}
+
+/// Keeps a signal that arrived in `context` while the program has it blocked.
+pub(in crate::environment) fn keep(info: &Info, context: &mut Context) {
+    let Some(own) = masks::own() else { return };
+    let (number, in_runtime) = (info.number as u32, is_own_code(context.place()));
+    if in_runtime && own.awaited.load(Ordering::SeqCst) & bit(number) != 0 && runtime::mode() == Mode::Record {
+        // The thread is about to call `rt_sigtimedwait` and has already looked here. `end_wait` unblocks the signal.
+        signal::block(number);
+        context.mask |= bit(number);
+        signal::queue(syscall::getpid(), syscall::gettid(), info);
+    } else if info.is_of_process(runtime::pid()) {
+        OF_PROCESS.put(info);
+        // Elsewhere in the runtime the thread may hold the registry's lock.
+        if !in_runtime || is_program_call(context.place()) {
+            forward(number);
+        }
+    } else {
+        own.pending.put(info);
+    }
+}
+
+/// Moves a signal of the process to a thread that accepts it, if there is one.
+fn forward(number: u32) {
+    thread::each(|other| {
+        let masks = &other.signals.masks;
+        let accepted = !masks.blocked.load(Ordering::SeqCst) | masks.awaited.load(Ordering::SeqCst);
+        let mut is_pending = true;
+        if accepted & bit(number) != 0 && other.tid != 0 && !other.finished {
+            OF_PROCESS.take(bit(number), |info| {
+                let mut sent = *info;
+                sent.code = if info.code == SI_USER { SI_FORWARDED } else { info.code };
+                is_pending = signal::queue(runtime::pid(), other.tid, &sent) != 0;
+                if is_pending {
+                    OF_PROCESS.put(info);
+                }
+            });
+        }
+        is_pending
+    });
+}
+
+/// Gives a forwarded signal its `si_code` back.
+pub(in crate::environment) fn restore_code(info: &mut Info) {
+    if info.code == SI_FORWARDED {
+        info.code = SI_USER;
+    }
+}
+
+/// `rt_sigtimedwait` has returned `result`, and written a `siginfo_t` at `info` unless that is 0.
+pub(super) fn end_wait(result: isize, info: usize) {
+    let awaited = masks::own().map_or(0, |masks| masks.awaited.swap(0, Ordering::SeqCst));
+    if awaited != 0 {
+        signal::unblock(awaited);
+    }
+    if !RESERVED.contains(&(result as u32)) {
+        return;
+    }
+    if runtime::mode() == Mode::Replay {
+        discard(bit(result as u32));
+    }
+    let (at, mut code) = (info + offset_of!(Info, code), [0; 4]);
+    if info != 0 && memory::read(at, &mut code) && code == SI_FORWARDED.to_le_bytes() {
+        memory::write(at, &SI_USER.to_le_bytes());
+    }
+}
