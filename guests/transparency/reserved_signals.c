@@ -5,6 +5,7 @@
 
 #include "signals.h"
 #include <cpuid.h>
+#include <poll.h>
 #include <setjmp.h>
 #include <spawn.h>
 #include <sys/mman.h>
@@ -98,6 +99,28 @@ static void ignore_pending(int number)
     must_be(raise(number) == 0 && kill(getpid(), number) == 0);
 }
 
+static void interrupts_nothing(int number)
+{
+    pid_t parent = getpid();
+    int ends[2], is_blocked = 0;
+    for (handle(number, SIG_IGN, 0, 0); is_blocked < 2; is_blocked++) {
+        must_be(pipe(ends) == 0);
+        pid_t child = fork();
+        if (child == 0) {
+            pause_for(2000000);
+            kill(parent, number);
+            pause_for(1000000);
+            _exit(0);
+        }
+        close(ends[1]);
+        say("  poll %d\n", poll(&(struct pollfd){ends[0], POLLIN, 0}, 1, -1));
+        must_be(waitpid(child, NULL, 0) == child);
+        describe("after the signal", number);
+        handle(number, count_signal, 0, 0);
+        change_mask(SIG_BLOCK, number);
+    }
+}
+
 static void fault_while_blocked(int number)
 {
     handle(number, _exit, 0, 0);
@@ -184,8 +207,11 @@ static void threads(int number)
     sigset_t set = only(number);
     pthread_attr_t attributes;
     pthread_t thread;
+    // The runtime blocks signals around pthread_create only if the program has a handler.
+    handle(SIGUSR1, count_signal, 0, 0);
     must(pthread_attr_init(&attributes) || pthread_attr_setsigmask_np(&attributes, &set));
     must(pthread_create(&thread, &attributes, describe_thread, argument) || pthread_join(thread, NULL));
+    describe("in the creator", number);
     change_mask(SIG_BLOCK, number);
     must(pthread_create(&thread, NULL, describe_thread, argument) || pthread_join(thread, NULL));
     for (long delay = 0; delay <= 2000000; delay += 2000000) {
@@ -193,6 +219,8 @@ static void threads(int number)
         pause_for(delay);
         must(kill(getpid(), number) || pthread_join(thread, NULL));
     }
+    must(pthread_create(&thread, NULL, wait_in_thread, argument));
+    must(pthread_kill(thread, number) || pthread_join(thread, NULL));
     describe("in the creator", number);
 }
 
@@ -243,6 +271,7 @@ int main(int argc, char **argv)
     CASE(wait_for_pending);
     CASE(default_when_unblocked);
     CASE(ignore_pending);
+    CASE(interrupts_nothing);
     CASE(fault_while_blocked);
     CASE(fault_while_ignored);
     CASE(fault_in_handler);

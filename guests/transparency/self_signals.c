@@ -104,6 +104,34 @@ static void unblock(void)
     CHECK(SIGUSR1, switch_back());
 }
 
+enum { QUEUED = 40 };
+static volatile int in_order;
+
+static void count_in_order(int number, siginfo_t *info, void *context)
+{
+    (void)context;
+    in_order += info->si_value.sival_int == in_order;
+    handled[number] = in_order == QUEUED;
+}
+
+// Leaves many instances of a real-time signal pending, and returns the mask that lets them through.
+static sigset_t *queue_many(void)
+{
+    static sigset_t none;
+    struct sigaction action = {.sa_sigaction = count_in_order, .sa_flags = SA_SIGINFO};
+    must_be(sigaction(SIGRTMAX, &action, NULL) == 0);
+    change_mask(SIG_BLOCK, SIGRTMAX);
+    for (int value = in_order = 0; value < QUEUED; value++)
+        must_be(sigqueue(self, SIGRTMAX, (union sigval){.sival_int = value}) == 0);
+    return &none;
+}
+
+static void unblock_many(void)
+{
+    CHECK(SIGRTMAX, sigprocmask(SIG_SETMASK, queue_many(), NULL));
+    CHECK(SIGRTMAX, syscall(SYS_rt_sigprocmask, SIG_SETMASK, queue_many(), NULL, 8));
+}
+
 // SIGUSR1 is in this handler's sa_mask, so the handler's return unblocks it.
 static void send_blocked(int number)
 {
@@ -132,6 +160,7 @@ int main(int argc, char **argv)
         return 0;
     send_otherwise();
     unblock();
+    unblock_many();
     unblock_by_returning();
     return 0;
 }

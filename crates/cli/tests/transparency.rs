@@ -84,8 +84,8 @@ impl Outcome {
 #[test]
 fn a_signal_that_a_call_causes_is_handled_before_it_returns() {
     let guest = Guest::build("self_signals");
-    guest.check(&[]).assert_lines(30, "): 1");
-    guest.check(&["threaded"]).assert_lines(30, "): 1");
+    guest.check(&[]).assert_lines(32, "): 1");
+    guest.check(&["threaded"]).assert_lines(32, "): 1");
     guest.check_with(&["--order-only"], &["order-only"]).assert_lines(17, "): 1");
 }
 

@@ -26,6 +26,7 @@
 //! In a replay no signal is sent: handlers run where the recording says.
 
 mod at_return;
+mod backlog;
 
 use crate::environment::masks::{self, Masks};
 use crate::environment::{self, carried};
@@ -38,6 +39,7 @@ use crate::runtime;
 use crate::thread::{self, Thread};
 use crate::writer;
 pub use at_return::AtReturn;
+use backlog::Backlog;
 use core::sync::atomic::{Ordering, compiler_fence};
 use relive_order::Kind;
 use relive_sys::dispatch::is_program_call;
@@ -57,6 +59,7 @@ const PENDING: usize = 16;
 #[derive(Debug)]
 pub struct Deferred {
     pending: [Option<Info>; PENDING],
+    backlog: Backlog,
     /// Those that it left to other threads, and blocks until its next operation; as bits of a mask.
     left: u64,
     /// The signal that the thread sends to itself now.
@@ -95,6 +98,7 @@ impl Deferred {
     #[expect(clippy::declare_interior_mutable_const, reason = "it only initialises a thread's state")]
     pub const NONE: Self = Self {
         pending: [None; PENDING],
+        backlog: Backlog::EMPTY,
         left: 0,
         sending: None,
         timer: None,
@@ -168,11 +172,13 @@ pub fn arrived(thread: &mut Thread, info: &mut Info, context: &mut Context, now:
     let same = |p: &Option<Info>| p.is_some_and(|p| p.number == info.number);
     if info.number >= FIRST_QUEUED || !thread.signals.pending.iter().any(same) {
         // A standard signal that is pending already is not queued, here as in the kernel.
-        let Some(free) = thread.signals.pending.iter().position(Option::is_none) else {
+        if let Some(free) = thread.signals.pending.iter_mut().find(|p| p.is_none()) {
+            *free = Some(*info);
+        } else if !(is_program_call(context.place()) && info.code != SI_TIMER && thread.signals.backlog.push(info)) {
+            // The signals of a timer may come faster than deferred ones are handled.
             note(thread, info);
             return Arrival::Run;
-        };
-        thread.signals.pending[free] = Some(*info);
+        }
     }
     if is_program_call(context.place()) && may_come_from_call(info) {
         thread.signals.raised_by_call = true;
@@ -275,6 +281,9 @@ fn patience_ended(thread: &mut Thread, info: &mut Info, context: &Context, insid
         timer.delete();
     }
     note_computing(thread, info, context);
+    if thread.signals.pending.iter().all(Option::is_none) {
+        thread.signals.pending[0] = thread.signals.backlog.pop();
+    }
     if let Some(other) = thread.signals.pending.iter().find_map(|p| *p) {
         attention::raise(attention::SIGNAL);
         be_patient(thread, other.number);
@@ -331,8 +340,14 @@ fn deliver_each(thread: &mut Thread, call: Option<(u32, u32)>) {
         timer.delete();
     }
     take_back(thread);
-    for i in 0..PENDING {
-        let Some(info) = thread.signals.pending[i].take() else { continue };
+    for i in 0.. {
+        let next = if i < PENDING { thread.signals.pending[i].take() } else { thread.signals.backlog.pop() };
+        let Some(info) = next else {
+            if i < PENDING {
+                continue;
+            }
+            break;
+        };
         if masks::is_blocked(info.number as u32) {
             // The program blocked it meanwhile: pending in the kernel, it comes again once it is not.
             give_back(thread, &info);

@@ -322,6 +322,7 @@ unsafe fn dispatched(info: &Info, context: &mut Context) {
     });
     if let Some(result) = result {
         context.set_result(result);
+        masks::store(masks::blocked() | context.mask);
     }
     // One that is ours since this call.
     context.mask &= !signals::ours();

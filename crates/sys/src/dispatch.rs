@@ -14,7 +14,7 @@
 use crate::signal::{Context, Info, own_code};
 use crate::sites;
 use crate::syscall::number::{PRCTL, RT_SIGACTION};
-use crate::syscall::syscall6;
+use crate::syscall::{EINTR, syscall6};
 use crate::vectors::{give_vectors_back, keep_vectors};
 use core::arch::global_asm;
 use core::sync::atomic::{AtomicPtr, Ordering};
@@ -108,6 +108,8 @@ global_asm!(
     // A cancellation unwinds from here.
     ".cfi_startproc",
     "mov rax, rdi",
+    // For `restart_program_call`. The kernel lays signal frames below the red zone.
+    "mov [rsp - 8], rdi",
     "mov r11, rsi",
     "mov rdi, [r11]",
     "mov rsi, [r11 + 8]",
@@ -243,6 +245,19 @@ pub fn is_program_call(place: usize) -> bool {
 const RED_ZONE: u64 = 128;
 
 impl Context {
+    /// If the signal of this context made a [`program_call`] fail with `EINTR`, has the thread make that call again.
+    ///
+    /// # Safety
+    /// The context must be one that the kernel made for the calling thread.
+    pub unsafe fn restart_program_call(&mut self) {
+        const SYSCALL_BYTES: usize = 2;
+        if self.place() == (&raw const relive_program_call_end).addr() && self.number() as isize == EINTR {
+            // SAFETY: the call has left its number there.
+            self.set_result(unsafe { ((self.stack_pointer() - 8) as *const isize).read() });
+            self.set_place(self.place() - SYSCALL_BYTES);
+        }
+    }
+
     /// Ends the program's own handler, whose frame stands where the stack pointer points, once ours has returned.
     pub fn leave_handler(&mut self) {
         self.set_place(relive_sigaction_restorer as *const () as usize);

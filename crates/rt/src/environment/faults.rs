@@ -11,7 +11,7 @@ pub(crate) mod past_eof;
 
 use super::instructions;
 use super::memory;
-use super::signals::{masks, pending, spawn_child};
+use super::signals::{after_syscall, masks, pending, spawn_child};
 use crate::replay::strike;
 use crate::runtime::{self, Mode};
 use core::sync::atomic::{AtomicUsize, Ordering};
@@ -83,11 +83,22 @@ pub(crate) fn has_handler(signal: u32) -> bool {
     signal::handler_is_own(signal) && (!super::is_on() || handler_of(signal).is_none_or(|handler| handler > SIG_IGN))
 }
 
+/// Whether the program ignores a signal for which the kernel has our handler.
+fn is_ignored(signal: u32) -> bool {
+    is_shared(signal) && handler_of(signal) == Some(SIG_IGN)
+}
+
 /// The shared signals that the program ignores, as a mask.
 pub(super) fn ignored() -> u64 {
     let reset = spawn_child().map(|thread| thread.signals.spawn_defaults).filter(|&(pid, _)| pid == syscall::getpid());
-    let all = SIGNALS.into_iter().filter(|&signal| is_shared(signal) && handler_of(signal) == Some(SIG_IGN));
+    let all = SIGNALS.into_iter().filter(|&signal| is_ignored(signal));
     all.map(bit).sum::<u64>() & !reset.map_or(0, |(_, signals)| signals)
+}
+
+/// Whether a signal may reach the calling thread although the program blocks or ignores it.
+#[inline]
+pub(super) fn hides_signals() -> bool {
+    masks::blocked() != 0 || SIGNALS.into_iter().any(is_ignored)
 }
 
 /// Installs our actions when the image starts. It has inherited `SIG_IGN` for the signals in `ignored`.
@@ -247,14 +258,22 @@ pub(super) fn pass_on(signal: u32, info: &mut Info, context: &mut Context) -> us
     if !fault && !is_handled && was_harmless(info) {
         return 0;
     }
-    if !fault && is_blocked {
-        pending::keep(info, context);
+    if !fault && pending::keep_until_started(info) {
+        return 0;
+    }
+    if !fault && (is_blocked || handler == SIG_IGN) {
+        if is_blocked {
+            pending::keep(info, context);
+        }
+        // Natively such a signal interrupts no call. A deferred signal may have interrupted the same call.
+        if !after_syscall::has_deferred() {
+            // SAFETY: the kernel's context.
+            unsafe { context.restart_program_call() };
+        }
         return 0;
     }
     if is_blocked || !is_handled {
-        if fault || handler == SIG_DFL {
-            act_by_default(signal, info);
-        }
+        act_by_default(signal, info);
         return 0;
     }
     if flags & SA_RESETHAND != 0 {

@@ -3,13 +3,13 @@
 
 use super::memory::changes;
 use super::shared::changed;
-use super::{descriptors, generated, identity, itself, lapses, output, signals, system_v};
+use super::{descriptors, faults, generated, identity, itself, lapses, output, signals, system_v};
 use crate::replay::calls as replayed;
 use crate::runtime::{self, Mode};
 use crate::{held, thread, writer};
 use relive_calls::{Output, Treatment};
 use relive_sys::aside;
-use relive_sys::syscall::number::{CLOSE, DUP, FCNTL, GETPID};
+use relive_sys::syscall::number::{CLOSE, DUP, EPOLL_WAIT, FCNTL, GETPID, POLL};
 
 /// What a call needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -96,6 +96,9 @@ pub(super) fn is_simple(number: usize, arguments: &[usize; 6]) -> bool {
         }
     } else if output::is_shown(number, arguments) || changed::is_possible(number, arguments) {
         // Before it is made others' writes are waited for; behind it a mapping shows what it wrote.
+        return false;
+    } else if matches!(number, POLL | EPOLL_WAIT) && faults::hides_signals() {
+        // `SA_RESTART` doesn't restart these, and the runtime can do so only on the slow path.
         return false;
     }
     recording().is_some()

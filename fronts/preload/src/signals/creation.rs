@@ -9,9 +9,8 @@ use super::HANDLES;
 use crate::real::{self, Object, real as declare};
 use core::ffi::c_int;
 use core::sync::atomic::Ordering;
-use relive_rt::environment::{self, masks};
+use relive_rt::environment::masks;
 use relive_rt::process;
-use relive_sys::syscall;
 use relive_sys::trampoline::Frame;
 
 declare! {
@@ -42,13 +41,13 @@ pub(crate) unsafe fn hold_back(frame: &mut Frame, child: process::Child, attribu
     if !held {
         return attributes;
     }
-    let before = syscall::block_signals();
+    let before = masks::block_temporarily();
     frame.scratch[MASK] = before as usize;
     child.start_mask = Some(before);
     if !has_own {
         return attributes;
     }
-    child.start_mask = Some(environment::without_ours(own[0]));
+    child.start_mask = Some(own[0]);
     let copy: Object = child.attributes.as_mut_ptr().cast();
     // SAFETY: the caller's promise. Attributes that name a mask have all that belongs further to them, in one piece
     // as long as ours; the copy gets its own, so that the program's keep their mask. The set of processors behind it
@@ -64,19 +63,17 @@ pub(crate) unsafe fn hold_back(frame: &mut Frame, child: process::Child, attribu
 
 /// Makes [`let_through`] go back to `mask`.
 pub(crate) fn restore_afterwards(frame: &mut Frame, mask: u64) {
-    (frame.scratch[HELD], frame.scratch[MASK]) = (1, mask as usize);
+    (frame.scratch[HELD], frame.scratch[MASK]) = (1, (mask | masks::blocked()) as usize);
 }
 
 /// Ends [`hold_back`] in the creator.
 pub(crate) fn let_through(frame: &Frame) {
     if frame.scratch[HELD] != 0 {
-        syscall::set_signal_mask(frame.scratch[MASK] as u64);
+        masks::set(frame.scratch[MASK] as u64);
     }
 }
 
 /// Ends [`hold_back`] in the new thread.
 pub(crate) fn started(mask: Option<u64>) {
-    if let Some(mask) = mask {
-        syscall::set_signal_mask(mask);
-    }
+    masks::start(mask);
 }

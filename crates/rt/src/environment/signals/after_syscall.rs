@@ -18,8 +18,9 @@ use relive_sys::tls;
 #[cfg(doc)]
 use relive_trace::record::RETURNS;
 
+/// Whether the calling thread has deferred signals.
 #[inline]
-fn has_deferred() -> bool {
+pub(in crate::environment) fn has_deferred() -> bool {
     tls::get::<{ tls::ATTENTION }>() & attention::SIGNAL != 0
 }
 

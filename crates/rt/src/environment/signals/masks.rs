@@ -98,6 +98,19 @@ pub fn set(mask: u64) -> u64 {
     store_and_release(mask) | syscall::set_signal_mask(super::without_ours(mask))
 }
 
+/// A new thread is about to run its start routine: sets `mask`, if there is one, and lets early signals arrive.
+pub fn start(mask: Option<u64>) {
+    if let Some(mask) = mask {
+        set(mask);
+    }
+    pending::release(!blocked());
+}
+
+/// Blocks the signals that the runtime doesn't always need, and returns the program's mask for [`set`] to restore.
+pub fn block_temporarily() -> u64 {
+    blocked() | syscall::block_signals()
+}
+
 /// The reserved bits of the `sa_mask` of a signal's action.
 pub(in crate::environment) fn of_action(number: usize) -> u64 {
     ACTION_MASKS.get(number).map_or(0, |mask| mask.load(Ordering::Relaxed))

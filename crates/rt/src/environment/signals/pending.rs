@@ -14,7 +14,7 @@ use relive_sys::outside::SIGILL;
 use relive_sys::outside::forbidden::SIGSEGV;
 use relive_sys::passage::SIGTRAP;
 use relive_sys::signal::{self, Context, Info, SI_USER, bit, is_own_code};
-use relive_sys::syscall;
+use relive_sys::{syscall, tls};
 
 const RESERVED: [u32; 4] = [SIGILL, SIGTRAP, SIGSEGV, SIGSYS];
 /// Replaces `SI_USER` in a signal that is forwarded to another thread: the kernel accepts only negative codes there.
@@ -98,6 +98,17 @@ pub(in crate::environment) fn discard(mask: u64) {
 /// Keeps a signal for the process without looking for a thread that accepts it.
 pub(super) fn keep_for_process(info: &Info) {
     OF_PROCESS.put(info);
+}
+
+/// Keeps a signal if it has reached a new thread that doesn't know its state yet. [`masks::start`] releases it.
+pub(in crate::environment) fn keep_until_started(info: &Info) -> bool {
+    if masks::own().is_some() || masks::emulated() & bit(info.number as u32) == 0 {
+        return false;
+    }
+    let Some(thread) = thread::find(tls::thread_pointer()) else { return false };
+    // SAFETY: the state that the creator has announced for this thread, which lives until the thread is joined.
+    unsafe { (*thread).signals.masks.pending.put(info) };
+    true
 }
 
 /// Keeps a signal that arrived in `context` while the program has it blocked.
