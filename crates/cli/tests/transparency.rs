@@ -30,7 +30,7 @@ impl Guest {
         let desk = Desk::new();
         let source = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("../../guests/transparency/{name}.c"));
         let flags = ["-std=gnu11", "-Wall", "-Wextra", "-Werror", "-D_GNU_SOURCE"];
-        let program = desk.build_with(name, &format!("#include {source:?}\n"), &flags);
+        let program = desk.build_with(name, &format!("#include \"{}\"\n", source.display()), &flags);
         Self { desk, program }
     }
 

@@ -57,6 +57,7 @@ const PENDING: usize = 16;
 /// Signals that a thread was sent and has not yet handled. Handlers of ours and the thread itself use it, never at
 /// the same moment: what a handler interrupts sees its changes as a whole, because it only appends.
 #[derive(Debug)]
+#[expect(clippy::struct_excessive_bools, reason = "independent facts about one thread")]
 pub struct Deferred {
     pending: [Option<Info>; PENDING],
     backlog: Backlog,

@@ -289,7 +289,7 @@ pub(super) fn pass_on(signal: u32, info: &mut Info, context: &mut Context) -> us
 
 /// Whether a replayed process has sent itself a signal that did not end it in the recording, where `sigwait` took it.
 fn was_harmless(info: &Info) -> bool {
-    runtime::mode() == Mode::Replay
+    runtime::process_mode() == Mode::Replay
         && info.pid as u32 == runtime::pid()
         && matches!(runtime::plan().process(runtime::process()).end, end::EXITED | end::EXECUTED)
 }

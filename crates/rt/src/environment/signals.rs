@@ -84,7 +84,7 @@ pub(super) const fn mask_argument(number: usize) -> Option<usize> {
 pub(super) fn foreign(info: &mut Info, context: &mut Context) -> usize {
     let is_replayed = thread::current_if_known().is_some_and(|thread| thread.signals.is_sending(SIGSYS));
     // In a replay the parent ends a child with this signal, whatever the child's action is.
-    let is_from_parent = runtime::mode() == Mode::Replay && !is_replayed && info.pid as u32 != runtime::pid();
+    let is_from_parent = runtime::process_mode() == Mode::Replay && !is_replayed && info.pid as u32 != runtime::pid();
     if masks::emulated() != 0 && !is_from_parent {
         return faults::pass_on(SIGSYS, info, context);
     }

@@ -10,7 +10,7 @@ use crate::real::{self, Object, real as declare};
 use core::ffi::c_int;
 use core::sync::atomic::Ordering;
 use relive_rt::environment::masks;
-use relive_rt::process;
+use relive_rt::{opaque, process};
 use relive_sys::trampoline::Frame;
 
 declare! {
@@ -68,6 +68,9 @@ pub(crate) fn restore_afterwards(frame: &mut Frame, mask: u64) {
 
 /// Ends [`hold_back`] in the creator.
 pub(crate) fn let_through(frame: &Frame) {
+    if frame.result as c_int != 0 && !opaque::is_on() {
+        masks::end_creation();
+    }
     if frame.scratch[HELD] != 0 {
         masks::set(frame.scratch[MASK] as u64);
     }

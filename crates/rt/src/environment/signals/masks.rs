@@ -47,8 +47,9 @@ impl Masks {
         }
     }
 
-    /// Takes over the reserved bits of `mask`, for a thread that has not started yet.
+    /// Takes over the reserved bits of `mask`, for a thread that is about to be created. [`start`] or [`end_creation`] must follow.
     pub fn inherit(&self, mask: u64) {
+        pending::STARTING.fetch_add(1, Ordering::SeqCst);
         self.blocked.store(mask & emulated(), Ordering::SeqCst);
     }
 }
@@ -103,7 +104,15 @@ pub fn start(mask: Option<u64>) {
     if let Some(mask) = mask {
         set(mask);
     }
-    pending::release(!blocked());
+    if let Some(thread) = thread::current_if_known() {
+        pending::release_early(thread.tid);
+    }
+    end_creation();
+}
+
+/// The thread for which [`Masks::inherit`] was called has started, or could not be created.
+pub fn end_creation() {
+    pending::STARTING.fetch_sub(1, Ordering::SeqCst);
 }
 
 /// Blocks the signals that the runtime doesn't always need, and returns the program's mask for [`set`] to restore.

@@ -14,7 +14,7 @@ use relive_sys::outside::SIGILL;
 use relive_sys::outside::forbidden::SIGSEGV;
 use relive_sys::passage::SIGTRAP;
 use relive_sys::signal::{self, Context, Info, SI_USER, bit, is_own_code};
-use relive_sys::{syscall, tls};
+use relive_sys::syscall;
 
 const RESERVED: [u32; 4] = [SIGILL, SIGTRAP, SIGSEGV, SIGSYS];
 /// Replaces `SI_USER` in a signal that is forwarded to another thread: the kernel accepts only negative codes there.
@@ -25,7 +25,8 @@ const FILLING: u32 = u32::MAX;
 /// One pending signal.
 #[derive(Debug)]
 struct Slot {
-    /// The id of the process that received the signal, or 0. So children inherit none, even if they share memory.
+    /// The id of the process that received the signal, or 0. So children inherit none, even if they share memory. In [`EARLY`]
+    /// it is the thread's id.
     owner: AtomicU32,
     /// `si_code`, `si_pid` with `si_uid`, and `si_value`.
     words: [AtomicU64; 3],
@@ -36,36 +37,48 @@ struct Slot {
 pub(super) struct Pending([Slot; RESERVED.len()]);
 
 static OF_PROCESS: Pending = Pending::new();
+/// The signals of new threads that don't know their state yet, by the low bits of the thread's id.
+static EARLY: [Pending; 16] = [const { Pending::new() }; 16];
+/// The number of such threads.
+pub(super) static STARTING: AtomicU32 = AtomicU32::new(0);
 
 impl Pending {
     pub(super) const fn new() -> Self {
         Self([const { Slot { owner: AtomicU32::new(0), words: [const { AtomicU64::new(0) }; 3] } }; RESERVED.len()])
     }
 
-    /// The slots of the signals in `mask` that the calling process has pending.
-    fn filled(&self, mask: u64) -> impl Iterator<Item = (u32, &Slot)> {
+    /// The slots of the signals in `mask` that are pending for `id`.
+    fn filled(&self, mask: u64, id: fn() -> u32) -> impl Iterator<Item = (u32, &Slot)> {
         RESERVED.into_iter().zip(&self.0).filter(move |(number, slot)| {
             let owner = slot.owner.load(Ordering::SeqCst);
-            mask & bit(*number) != 0 && owner != 0 && owner == syscall::getpid()
+            mask & bit(*number) != 0 && owner != 0 && owner == id()
         })
     }
 
     fn put(&self, info: &Info) {
+        self.put_for(syscall::getpid(), info);
+    }
+
+    fn put_for(&self, id: u32, info: &Info) {
         let Some(index) = RESERVED.iter().position(|&number| number == info.number as u32) else { return };
-        let (slot, pid) = (&self.0[index], syscall::getpid());
-        let claim = |owner| (owner != pid && owner != FILLING).then_some(FILLING);
+        let slot = &self.0[index];
+        let claim = |owner| (owner != id && owner != FILLING).then_some(FILLING);
         if slot.owner.fetch_update(Ordering::SeqCst, Ordering::SeqCst, claim).is_ok() {
             for (word, value) in slot.words.iter().zip([info.code as u64, info.address() as u64, info.value]) {
                 word.store(value, Ordering::Relaxed);
             }
-            slot.owner.store(pid, Ordering::SeqCst);
+            slot.owner.store(id, Ordering::SeqCst);
         }
     }
 
-    fn take(&self, mask: u64, mut receive: impl FnMut(&Info)) {
-        for (number, slot) in self.filled(mask) {
+    fn take(&self, mask: u64, receive: impl FnMut(&Info)) {
+        self.take_for(syscall::getpid, mask, receive);
+    }
+
+    fn take_for(&self, id: fn() -> u32, mask: u64, mut receive: impl FnMut(&Info)) {
+        for (number, slot) in self.filled(mask, id) {
             let [code, sender, value] = slot.words.each_ref().map(|word| word.load(Ordering::Relaxed));
-            if slot.owner.compare_exchange(syscall::getpid(), 0, Ordering::SeqCst, Ordering::SeqCst).is_ok() {
+            if slot.owner.compare_exchange(id(), 0, Ordering::SeqCst, Ordering::SeqCst).is_ok() {
                 let mut info = Info::new(number as i32, code as i32);
                 info.set_address(sender as usize);
                 info.value = value;
@@ -82,7 +95,7 @@ fn both() -> impl Iterator<Item = &'static Pending> {
 
 /// The reserved signals that are pending for the calling thread, as a mask.
 pub(super) fn signals() -> u64 {
-    both().flat_map(|pending| pending.filled(u64::MAX)).fold(0, |mask, (number, _)| mask | bit(number))
+    both().flat_map(|pending| pending.filled(u64::MAX, syscall::getpid)).fold(0, |mask, (number, _)| mask | bit(number))
 }
 
 /// Sends the pending signals in `mask` to the calling thread.
@@ -102,13 +115,20 @@ pub(super) fn keep_for_process(info: &Info) {
 
 /// Keeps a signal if it has reached a new thread that doesn't know its state yet. [`masks::start`] releases it.
 pub(in crate::environment) fn keep_until_started(info: &Info) -> bool {
-    if masks::own().is_some() || masks::emulated() & bit(info.number as u32) == 0 {
-        return false;
+    let is_early = masks::own().is_none()
+        && STARTING.load(Ordering::SeqCst) > 0
+        && masks::emulated() & bit(info.number as u32) != 0;
+    if is_early {
+        let tid = syscall::gettid();
+        EARLY[tid as usize % EARLY.len()].put_for(tid, info);
     }
-    let Some(thread) = thread::find(tls::thread_pointer()) else { return false };
-    // SAFETY: the state that the creator has announced for this thread, which lives until the thread is joined.
-    unsafe { (*thread).signals.masks.pending.put(info) };
-    true
+    is_early
+}
+
+/// Sends the calling thread what [`keep_until_started`] has kept for it.
+pub(super) fn release_early(tid: u32) {
+    EARLY[tid as usize % EARLY.len()]
+        .take_for(syscall::gettid, u64::MAX, |info| _ = signal::queue(runtime::pid(), tid, info));
 }
 
 /// Keeps a signal that arrived in `context` while the program has it blocked.
