@@ -269,7 +269,7 @@ fn patience_ended(thread: &mut Thread, info: &mut Info, context: &Context, insid
     let Some(waiting) = thread.signals.pending.iter_mut().find(|p| p.is_some_and(|p| p.number == number)) else {
         return Arrival::Leave;
     };
-    if inside || thread.signals.makes_process {
+    if inside || thread.signals.makes_process || thread.signals.masks.is_changing() {
         attention::raise(attention::SIGNAL);
         if let Some(timer) = thread.signals.timer {
             timer.set(PATIENCE_MS);

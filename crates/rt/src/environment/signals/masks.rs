@@ -10,7 +10,7 @@ use super::{MASK_BYTES, after_syscall, mask_argument, ours};
 use crate::environment::{is_on, memory};
 use crate::runtime::{self, Mode};
 use crate::thread;
-use core::sync::atomic::{AtomicU64, Ordering};
+use core::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use relive_sys::dispatch;
 use relive_sys::signal::{self, Context, bit};
 use relive_sys::syscall::number::{PSELECT6, RT_SIGPROCMASK, RT_SIGTIMEDWAIT};
@@ -34,6 +34,8 @@ pub struct Masks {
     pub(super) pending: Pending,
     /// The number of handlers that have returned.
     returns: AtomicU64,
+    /// The thread is inside `rt_sigprocmask`.
+    is_changing: AtomicBool,
 }
 
 impl Masks {
@@ -44,7 +46,13 @@ impl Masks {
             awaited: AtomicU64::new(0),
             pending: Pending::new(),
             returns: AtomicU64::new(0),
+            is_changing: AtomicBool::new(false),
         }
+    }
+
+    /// Whether the thread is inside `rt_sigprocmask`, which runs the handlers of the signals that it unblocks by itself.
+    pub(crate) fn is_changing(&self) -> bool {
+        self.is_changing.load(Ordering::SeqCst)
     }
 
     /// Takes over the reserved bits of `mask`, for a thread that is about to be created. [`start`] or [`end_creation`] must follow.
@@ -136,6 +144,7 @@ pub(super) fn set_of_action(number: usize, mask: u64) {
 pub fn enter_handler(number: u32, blocks_itself: bool, context: &mut Context) {
     let Some(masks) = own() else { return };
     masks.awaited.store(0, Ordering::SeqCst);
+    masks.is_changing.store(false, Ordering::SeqCst);
     let before = blocked();
     context.mask |= before;
     store(before | of_action(number as usize) | if blocks_itself { bit(number) } else { 0 });
@@ -184,6 +193,8 @@ pub(super) unsafe fn change(arguments: &[usize; 6]) -> isize {
     let (given, mut unused) = (set & !(added & ours()), 0u64);
     let new = if new == 0 { 0 } else { (&raw const given).addr() };
     let old = if old == 0 { &raw mut unused } else { old as *mut u64 };
+    let set_changing = |now| own().inspect(|masks| masks.is_changing.store(now, Ordering::SeqCst));
+    set_changing(removed != 0);
     // SAFETY: the program's own call, with a copy of its set. If the call succeeds, the kernel has just written to `old`.
     let result = unsafe {
         let result = dispatch::program_call(RT_SIGPROCMASK, &[how, new, old.addr(), bytes, 0, 0]);
@@ -193,6 +204,7 @@ pub(super) unsafe fn change(arguments: &[usize; 6]) -> isize {
         }
         result
     };
+    set_changing(false);
     pending::release(before & removed);
     after_syscall::mask_changed(before & removed);
     result
