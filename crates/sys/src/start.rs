@@ -78,6 +78,8 @@ pub struct Handover {
     pub opened: Opened,
     /// Which instructions were changed, if any were to be.
     pub places: Option<&'static Places>,
+    /// The state of the signals that the starter took for itself.
+    pub signals: crate::signal::inherited::Inherited,
 }
 
 /// A list of files that the starter opened, and the loader after it: entries one behind the other, as

@@ -377,6 +377,8 @@ pub struct TurnSlot {
     pub mpi_calls: AtomicU64,
     /// 1 once it has made, or is inside, its last recorded MPI call.
     pub mpi_done: AtomicU32,
+    /// Asynchronous signals whose recorded instruction the replay has not found, including the one it is looking for.
+    pub unplaced_signals: AtomicU32,
 }
 
 /// Values of [`Divergence::cause`].

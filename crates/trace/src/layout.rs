@@ -59,6 +59,9 @@ pub const PRINTS_SINCE: u32 = 13;
 pub const FILTERS_SINCE: u32 = 13;
 /// Since then the heap keeps freed blocks of some megabytes for the next of their size.
 pub const SPARE_SINCE: u32 = 13;
+/// Since then the program can block, ignore and handle the signals that the runtime reserves, and a signal that a thread
+/// causes is handled before the call returns.
+pub const MASKS_SINCE: u32 = 15;
 /// Since then recordings tell of each lock that follows what its thread has not followed yet, however old that is, or say that
 /// they do not ([`crate::record::Record::Untold`]).
 pub const NEWS_SINCE: u32 = 14;

@@ -74,6 +74,14 @@ pub const MPI: u16 = 0xFFF9;
 /// result. The bytes are its arguments.
 pub const CALLBACK: u16 = 0xFFFA;
 
+/// Number by which [`Record::Call`] says that the handler of the next [`Record::Signal`] ran before a system call returned. The
+/// result identifies the call.
+pub const RETURNS: u16 = 0xFFE0;
+
+/// Number by which [`Record::Call`] says that the thread got `SIGBUS` from a mapped page past the end of its file. The result is
+/// the page's address.
+pub const BUS_ERROR: u16 = 0xFFE1;
+
 /// What a number of [`Record::Call`] stands for that is no system call.
 pub fn name_of(number: u16) -> Option<&'static str> {
     match number {
@@ -82,6 +90,8 @@ pub fn name_of(number: u16) -> Option<&'static str> {
         OUTPUT => Some("output"),
         MPI => Some("mpi"),
         CALLBACK => Some("mpi callback"),
+        RETURNS => Some("signal at return"),
+        BUS_ERROR => Some("bus error"),
         _ => instruction::name(number),
     }
 }

@@ -241,10 +241,10 @@ impl Waiter {
     fn start(&self, routine: extern "C" fn(usize) -> usize) -> Option<u32> {
         if self.process.load(Ordering::Relaxed) != runtime::pid() {
             self.known.store(0, Ordering::Relaxed);
-            let own = syscall::block_signals();
+            let own = relive_rt::environment::masks::block_temporarily();
             // SAFETY: default attributes, and a routine that never unwinds.
             let error = unsafe { create(core::ptr::null(), routine as *const () as usize, 0) };
-            syscall::set_signal_mask(own);
+            relive_rt::environment::masks::set(own);
             if error != 0 {
                 return None;
             }

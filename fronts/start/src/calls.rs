@@ -5,7 +5,6 @@
 //! its own; if it is not loaded, what can't be done from within a handler ends it.
 
 use crate::files;
-use crate::kernel;
 use crate::leave;
 use crate::outside;
 use core::ffi::CStr;
@@ -31,7 +30,6 @@ const INSTRUCTION_BYTES: usize = 2;
 
 /// From here on calls come here. A kernel that can't do that chooses addresses itself, and the runtime will say so.
 pub(crate) fn start() {
-    kernel::let_through();
     if dispatch::install(on_call) {
         dispatch::arm();
     }

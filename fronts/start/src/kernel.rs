@@ -7,10 +7,10 @@ use crate::leave;
 use crate::load::Program;
 use crate::stack::Stack;
 use core::ffi::CStr;
+use relive_sys::maps;
 use relive_sys::start::{self, IMAGE, SCRATCH};
-use relive_sys::syscall::number::{MREMAP, PRCTL, RT_SIGPROCMASK};
+use relive_sys::syscall::number::{MREMAP, PRCTL};
 use relive_sys::syscall::{self, syscall6};
-use relive_sys::{dispatch, maps};
 
 const AT_NULL: usize = 0;
 const AT_IGNORE: usize = 1;
@@ -115,14 +115,6 @@ fn base_name(path: &CStr) -> *const u8 {
     let bytes = path.to_bytes_with_nul();
     let start = bytes.iter().rposition(|&byte| byte == b'/').map_or(0, |slash| slash + 1);
     bytes[start..].as_ptr()
-}
-
-/// A call that is handed over while its signal is blocked would be the end.
-pub(crate) fn let_through() {
-    const SIG_UNBLOCK: usize = 1;
-    let mask = 1u64 << (dispatch::SIGSYS - 1);
-    // SAFETY: a mask of eight bytes.
-    unsafe { syscall6(RT_SIGPROCMASK, SIG_UNBLOCK, (&raw const mask).addr(), 0, 8, 0, 0) };
 }
 
 /// An entry of the program's auxiliary vector that stays what it was.

@@ -4,6 +4,7 @@ use crate::arguments::{OPTION_DIGITS, Passed};
 use crate::files::{self, Told};
 use crate::scratch::need;
 use core::ffi::{CStr, c_char};
+use relive_sys::signal::inherited::Inherited;
 use relive_sys::start::{AREA, Break, HANDOVER, Handover, Opened};
 use relive_trace::control::{ENV_CONTROL, ENV_LINK};
 
@@ -61,6 +62,7 @@ pub(crate) fn lay(passed: &Passed) -> (&'static mut Handover, Told) {
         end_of_data: Break::FAR,
         opened: Opened::NONE,
         places: None,
+        signals: Inherited::take(),
     };
     // SAFETY: the mapping begins with room for it.
     unsafe {

@@ -13,6 +13,7 @@ mod file;
 mod reach;
 mod stripped;
 
+use super::signals::exec::with_kernel_state;
 use super::{generated, itself, memory};
 use crate::replay::calls as replayed;
 use crate::runtime::{self, Mode};
@@ -70,7 +71,7 @@ unsafe fn start(thread: &mut Thread, number: usize, arguments: &[usize; 6]) -> i
         let environment = arguments[if number == EXECVE { 2 } else { 3 }];
         let bare = BARE.load(Ordering::Relaxed);
         if itself::handover().is_none() {
-            return program_call(number, arguments);
+            return with_kernel_state(|| program_call(number, arguments));
         }
         let control = control_in(environment);
         if !bare.is_null() && syscall::getpid() == runtime::pid() && control == Some(0) {
@@ -124,7 +125,7 @@ unsafe fn record(
         let file = text(&desk.file);
         let (address, length) = (file.as_ptr().addr(), file.count_bytes());
         writer::append_call(thread, EXECVE, stack as isize, &|visit| visit(address, length));
-        let result = attempt(number, arguments, (desk, words), starter, stack);
+        let result = with_kernel_state(|| attempt(number, arguments, (desk, words), starter, stack));
         writer::append_call(thread, EXECVE, result, &|_| {});
         result
     }
@@ -160,7 +161,7 @@ unsafe fn replay(
     let result = unsafe {
         let handover = itself::handover().filter(|_| desk.file[0] != 0);
         let starter = handover.and_then(|handover| reach::usual(CStr::from_ptr(handover.starter)));
-        attempt(number, arguments, (desk, words), starter, taken.result as usize)
+        with_kernel_state(|| attempt(number, arguments, (desk, words), starter, taken.result as usize))
     };
     if is_own {
         process::stays_in_image();

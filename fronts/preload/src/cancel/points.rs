@@ -8,11 +8,11 @@ use super::{enter, interruption, leave, note_interruption, strike, unwound, wait
 use crate::real::{self, Real, look_up_early};
 use core::ffi::c_int;
 use relive_rt::environment::carried::{self, Carries};
-use relive_rt::environment::{prints, without_ours};
+use relive_rt::environment::{masks, prints};
 use relive_rt::mpi::{self, values};
 use relive_rt::{Mode, mode, opaque, outside};
 use relive_sys::trampoline::Frame;
-use relive_sys::{detour, syscall, trampoline};
+use relive_sys::{detour, trampoline};
 
 /// Slots of [`Frame::scratch`]: how the call may end, see below, and what it hands on.
 const ENDS: usize = 0;
@@ -68,6 +68,7 @@ const BOTH: Nature = Nature { carries: Carries::EXCHANGES, ..PLAIN };
 const READY: Nature = Nature { carries: Carries::AWAITS, woken: Woken::Fails, ..PLAIN };
 const MAKE: Nature = Nature { carries: Carries::CHANGES_AND_LOOKS, ..PLAIN };
 const RECEIVE: Nature = Nature { carries: Carries::RECEIVES, ..PLAIN };
+const RECEIVE_OR_FAIL: Nature = Nature { woken: Woken::Fails, ..RECEIVE };
 const HEAR: Nature = Nature { woken: Woken::Waits(None), ..TAKE };
 const READ: Nature = Nature { reads: true, ..HEAR };
 const CLOSE: Nature = Nature { closes: true, ..GIVE };
@@ -75,7 +76,7 @@ const SLEEP: Nature = Nature { sleeps: true, ..PLAIN };
 const NAP: Nature = Nature { woken: Woken::Left, ..SLEEP };
 const DOZE: Nature = Nature { woken: Woken::FailsWithout(1), ..PLAIN };
 const WAIT: Nature = Nature { waits: true, woken: Woken::Fails, ..PLAIN };
-const SUSPEND: Nature = Nature { mask: Some(0), woken: Woken::Never, ..WAIT };
+const SUSPEND: Nature = Nature { mask: Some(0), ..WAIT };
 const REAP: Nature = Nature { reaps: true, carries: Carries::REAPS, ..PLAIN };
 
 const fn opens(argument: usize) -> Nature {
@@ -121,13 +122,13 @@ pub(crate) unsafe fn before(frame: *mut Frame, real: &Real, nature: &Nature) -> 
         if nature.closes {
             values::closed((*frame).args[0] as c_int);
         }
-        let own = replayed_mask(&(*frame).args, nature).map(syscall::set_signal_mask);
+        let own = replayed_mask(&(*frame).args, nature).map(masks::set);
         let cancelled = enter(frame, unwound);
         if nature.waits && !cancelled {
             wait_for_signal();
         }
         if let Some(own) = own {
-            syscall::set_signal_mask(own);
+            masks::set(own);
         }
         if cancelled {
             return strike((*frame).place);
@@ -145,15 +146,14 @@ pub(crate) unsafe fn before(frame: *mut Frame, real: &Real, nature: &Nature) -> 
 }
 
 /// The mask that the kernel sets for the time of this call, in a replay: what struck in the call in the recording
-/// was let through by it and may be blocked by the thread's own. Our own signals it can't block here either: the end of
-/// the very handler that it lets run is a call that comes to us by one.
+/// was let through by it and may be blocked by the thread's own.
 unsafe fn replayed_mask(args: &[usize; 6], nature: &Nature) -> Option<u64> {
     let mask = args[nature.mask?] as *const u64;
     if mode() != Mode::Replay {
         return None;
     }
     // SAFETY: null or a signal set of the program, whose first word holds all signals.
-    unsafe { mask.as_ref().copied() }.map(without_ours)
+    unsafe { mask.as_ref().copied() }
 }
 
 /// What a point ends with.
@@ -243,7 +243,8 @@ points! {
     wait = c"wait": REAP, waitpid = c"waitpid": REAP, __waitpid = c"__waitpid": REAP, wait3 = c"wait3": REAP,
     wait4 = c"wait4": REAP, waitid = c"waitid": REAP,
     pause = c"pause": WAIT, sigsuspend = c"sigsuspend": SUSPEND, __sigsuspend = c"__sigsuspend": SUSPEND,
-    sigwait = c"sigwait": RECEIVE, sigwaitinfo = c"sigwaitinfo": RECEIVE, sigtimedwait = c"sigtimedwait": RECEIVE,
+    sigwait = c"sigwait": RECEIVE, sigwaitinfo = c"sigwaitinfo": RECEIVE_OR_FAIL,
+    sigtimedwait = c"sigtimedwait": RECEIVE_OR_FAIL,
     flock = c"flock": BOTH, lockf = c"lockf": BOTH, lockf64 = c"lockf64": BOTH,
     msgsnd = c"msgsnd", msgrcv = c"msgrcv", mq_send = c"mq_send", mq_timedsend = c"mq_timedsend",
     mq_receive = c"mq_receive", mq_timedreceive = c"mq_timedreceive",
