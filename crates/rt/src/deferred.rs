@@ -20,8 +20,15 @@
 //! process; should the thread come to an operation after all, and nobody have taken
 //! it, it is handled there.
 //!
+//! A signal that the thread's own system call caused, or that made it fail with `EINTR`, is handled before that call returns
+//! (`environment/signals/after_syscall.rs`).
+//!
 //! In a replay no signal is sent: handlers run where the recording says.
 
+mod at_return;
+mod backlog;
+
+use crate::environment::masks::{self, Masks};
 use crate::environment::{self, carried};
 use crate::object::{Internal, internal};
 use crate::outside;
@@ -29,15 +36,19 @@ use crate::record::{self, attention};
 use crate::replay;
 use crate::report;
 use crate::runtime;
-use crate::thread::Thread;
+use crate::thread::{self, Thread};
+use crate::writer;
+pub use at_return::AtReturn;
+use backlog::Backlog;
 use core::sync::atomic::{Ordering, compiler_fence};
 use relive_order::Kind;
+use relive_sys::dispatch::is_program_call;
 use relive_sys::signal::{
-    Context, Info, SI_QUEUE, SI_TIMER, Timer, block, is_blocked, queue, queue_to_process, take_pending, unblock,
+    Context, Info, SI_MESGQ, SI_QUEUE, SI_TIMER, Timer, bit, block, queue, queue_to_process, take_pending, unblock,
 };
 use relive_sys::tls;
 use relive_trace::control::cause;
-use relive_trace::record::{COMPUTING, Record};
+use relive_trace::record::{COMPUTING, RETURNS, Record};
 
 /// How long a signal is put off at most.
 pub const PATIENCE_MS: u32 = 10;
@@ -46,8 +57,10 @@ const PENDING: usize = 16;
 /// Signals that a thread was sent and has not yet handled. Handlers of ours and the thread itself use it, never at
 /// the same moment: what a handler interrupts sees its changes as a whole, because it only appends.
 #[derive(Debug)]
+#[expect(clippy::struct_excessive_bools, reason = "independent facts about one thread")]
 pub struct Deferred {
     pending: [Option<Info>; PENDING],
+    backlog: Backlog,
     /// Those that it left to other threads, and blocks until its next operation; as bits of a mask.
     left: u64,
     /// The signal that the thread sends to itself now.
@@ -65,12 +78,28 @@ pub struct Deferred {
     pub struck: [usize; 2],
     /// The thread makes a process, with a lock held that its handler might want to take: none runs meanwhile.
     pub makes_process: bool,
+    /// Its state of the signals that the runtime reserves.
+    pub masks: Masks,
+    /// A signal was deferred that its current system call may have raised.
+    pub(crate) raised_by_call: bool,
+    /// Its next `rt_sigprocmask` is the effect of an event, after which the interceptor runs the handlers.
+    pub mask_call_is_event: bool,
+    /// Its other `rt_sigprocmask` calls that unblocked a signal; see [`AtReturn`].
+    pub(crate) unblockings: u32,
+    /// The signals that it has sent, to any target.
+    sends: u32,
+    /// In a replay: the page that was made to raise its next `SIGBUS`, or 0.
+    pub(crate) bus_page: usize,
+    /// The id of a `posix_spawn` child that runs on this thread's state, and the reserved signals that it has reset to `SIG_DFL`.
+    pub(crate) spawn_defaults: (u32, u64),
 }
 
 impl Deferred {
     /// No signals.
+    #[expect(clippy::declare_interior_mutable_const, reason = "it only initialises a thread's state")]
     pub const NONE: Self = Self {
         pending: [None; PENDING],
+        backlog: Backlog::EMPTY,
         left: 0,
         sending: None,
         timer: None,
@@ -80,7 +109,24 @@ impl Deferred {
         strike: None,
         struck: [0; 2],
         makes_process: false,
+        masks: Masks::new(),
+        raised_by_call: false,
+        mask_call_is_event: false,
+        unblockings: 0,
+        sends: 0,
+        bus_page: 0,
+        spawn_defaults: (0, 0),
     };
+
+    /// Whether a signal in `mask` is deferred.
+    pub(crate) fn has_any_of(&self, mask: u64) -> bool {
+        self.pending.iter().flatten().any(|info| mask & bit(info.number as u32) != 0)
+    }
+
+    /// Whether the runtime is sending this signal to the thread in order to run its handler.
+    pub(crate) fn is_sending(&self, number: u32) -> bool {
+        self.sending == Some(number)
+    }
 
     /// Whether this is the signal that [`deliver_pending`] or [`replay`] has just sent.
     pub fn is_ours(&mut self, number: u32) -> bool {
@@ -117,10 +163,7 @@ pub fn arrived(thread: &mut Thread, info: &mut Info, context: &mut Context, now:
     if thread.finished {
         // Behind its start routine there may be no next operation.
         if !inside {
-            if environment::is_on() {
-                environment::keep_stand(thread, context);
-            }
-            note_at(thread, info, COMPUTING);
+            note_computing(thread, info, context);
             return Arrival::Run;
         }
         if info.is_of_process(runtime::pid()) && leave_to_others(thread, info, context) {
@@ -130,18 +173,40 @@ pub fn arrived(thread: &mut Thread, info: &mut Info, context: &mut Context, now:
     let same = |p: &Option<Info>| p.is_some_and(|p| p.number == info.number);
     if info.number >= FIRST_QUEUED || !thread.signals.pending.iter().any(same) {
         // A standard signal that is pending already is not queued, here as in the kernel.
-        let Some(free) = thread.signals.pending.iter().position(Option::is_none) else {
+        if let Some(free) = thread.signals.pending.iter_mut().find(|p| p.is_none()) {
+            *free = Some(*info);
+        } else if !(is_program_call(context.place()) && info.code != SI_TIMER && thread.signals.backlog.push(info)) {
+            // The signals of a timer may come faster than deferred ones are handled.
             note(thread, info);
             return Arrival::Run;
-        };
-        thread.signals.pending[free] = Some(*info);
+        }
+    }
+    if is_program_call(context.place()) && may_come_from_call(info) {
+        thread.signals.raised_by_call = true;
+        count_send(thread);
     }
     compiler_fence(Ordering::SeqCst);
     attention::raise(attention::SIGNAL);
-    if thread.signals.timer.is_none() {
-        be_patient(thread, info.number);
-    }
+    be_patient(thread, info.number);
     Arrival::Leave
+}
+
+/// Whether a system call that sends no signal by name may raise this one, for its own process, before it returns.
+fn may_come_from_call(info: &Info) -> bool {
+    const SIGPIPE: i32 = 13;
+    const SIGCHLD: i32 = 17;
+    const SIGXFSZ: i32 = 25;
+    const SI_SIGIO: i32 = -5;
+    /// `SIGALRM`, `SIGXCPU`, `SIGVTALRM` and `SIGPROF`.
+    const TIMERS: [i32; 4] = [14, 24, 26, 27];
+    // The kernel's other signals come from descriptors (`SIGIO`, `SIGURG`, `F_SETSIG`) and from terminals.
+    let from_kernel = info.code > 0 && info.number != SIGCHLD && !TIMERS.contains(&info.number);
+    from_kernel || matches!(info.number, SIGPIPE | SIGXFSZ) || matches!(info.code, SI_MESGQ | SI_SIGIO)
+}
+
+/// Notes that the thread sends a signal.
+pub fn count_send(thread: &mut Thread) {
+    thread.signals.sends = thread.signals.sends.wrapping_add(1);
 }
 
 /// Has the kernel keep a signal that the thread blocks: for any other, too, if this one may end without asking again.
@@ -155,6 +220,9 @@ fn give_back(thread: &Thread, info: &Info) {
 /// Gives a signal back to the process. The thread itself gets it no more: neither in this handler, which need not block
 /// it by itself, nor behind.
 fn leave_to_others(thread: &mut Thread, info: &Info, context: &mut Context) -> bool {
+    if environment::without_ours(bit(info.number as u32)) == 0 {
+        return false;
+    }
     block(info.number as u32);
     if queue_to_process(thread.tid, info) != 0 {
         return false;
@@ -182,6 +250,9 @@ fn take_back(thread: &mut Thread) {
 }
 
 fn be_patient(thread: &mut Thread, number: i32) {
+    if thread.signals.timer.is_some() {
+        return;
+    }
     thread.signals.timer = Timer::new(thread.tid, number as u32, cookie(thread));
     if let Some(timer) = thread.signals.timer {
         timer.set(PATIENCE_MS);
@@ -198,7 +269,7 @@ fn patience_ended(thread: &mut Thread, info: &mut Info, context: &Context, insid
     let Some(waiting) = thread.signals.pending.iter_mut().find(|p| p.is_some_and(|p| p.number == number)) else {
         return Arrival::Leave;
     };
-    if inside || thread.signals.makes_process {
+    if inside || thread.signals.makes_process || thread.signals.masks.is_changing() {
         attention::raise(attention::SIGNAL);
         if let Some(timer) = thread.signals.timer {
             timer.set(PATIENCE_MS);
@@ -210,10 +281,10 @@ fn patience_ended(thread: &mut Thread, info: &mut Info, context: &Context, insid
     if let Some(timer) = thread.signals.timer.take() {
         timer.delete();
     }
-    if environment::is_on() {
-        environment::keep_stand(thread, context);
+    note_computing(thread, info, context);
+    if thread.signals.pending.iter().all(Option::is_none) {
+        thread.signals.pending[0] = thread.signals.backlog.pop();
     }
-    note_at(thread, info, COMPUTING);
     if let Some(other) = thread.signals.pending.iter().find_map(|p| *p) {
         attention::raise(attention::SIGNAL);
         be_patient(thread, other.number);
@@ -237,21 +308,57 @@ pub fn hold(thread: &mut Thread) {
 #[cold]
 #[inline(never)]
 pub fn deliver_pending(thread: &mut Thread) {
-    let signals = &thread.signals;
-    if signals.sending.is_some() || signals.makes_process || signals.held_at == thread.events() + 1 {
-        return;
+    deliver(thread, None);
+}
+
+/// Likewise, before the current system call returns. For `unblockings` see [`AtReturn`].
+#[cold]
+#[inline(never)]
+pub(crate) fn deliver_at_return(thread: &mut Thread, unblockings: u32) {
+    deliver(thread, Some((thread.signals.delivered, unblockings)));
+}
+
+fn deliver(thread: &mut Thread, call: Option<(u32, u32)>) {
+    loop {
+        let signals = &thread.signals;
+        if signals.sending.is_some() || signals.makes_process || signals.held_at == thread.events() + 1 {
+            return;
+        }
+        let sends = signals.sends;
+        deliver_each(thread, call);
+        // A signal that a handler sent while it was blocked has arrived with the handler's return. Other new signals wait, or a
+        // fast timer could keep the thread here for ever.
+        if thread::current().signals.sends == sends || tls::get::<{ tls::ATTENTION }>() & attention::SIGNAL == 0 {
+            return;
+        }
     }
+}
+
+fn deliver_each(thread: &mut Thread, call: Option<(u32, u32)>) {
     attention::clear(attention::SIGNAL);
+    thread.signals.raised_by_call = false;
     if let Some(timer) = thread.signals.timer.take() {
         timer.delete();
     }
     take_back(thread);
-    for i in 0..PENDING {
-        let Some(info) = thread.signals.pending[i].take() else { continue };
-        if is_blocked(info.number as u32) {
+    for i in 0.. {
+        let next = if i < PENDING { thread.signals.pending[i].take() } else { thread.signals.backlog.pop() };
+        let Some(info) = next else {
+            if i < PENDING {
+                continue;
+            }
+            break;
+        };
+        if masks::is_blocked(info.number as u32) {
             // The program blocked it meanwhile: pending in the kernel, it comes again once it is not.
             give_back(thread, &info);
             continue;
+        }
+        if let Some((delivered, unblockings)) = call {
+            let result = AtReturn::new(info.number as u8, delivered, unblockings).encode();
+            hold(thread);
+            // SAFETY: no pieces.
+            unsafe { writer::append_call(thread, RETURNS.into(), result, &|_| {}) };
         }
         note(thread, &info);
         send(thread, &info);
@@ -261,6 +368,16 @@ pub fn deliver_pending(thread: &mut Thread) {
 /// Records that a handler is about to run.
 fn note(thread: &mut Thread, info: &Info) {
     note_at(thread, info, 0);
+}
+
+/// Records that a handler is about to interrupt the program's code in `context`.
+fn note_computing(thread: &mut Thread, info: &Info, context: &Context) {
+    // Another signal may arrive meanwhile. Its handler must not come between the snapshot and the record that it belongs to.
+    hold(thread);
+    if environment::is_on() {
+        environment::keep_stand(thread, context);
+    }
+    note_at(thread, info, COMPUTING);
 }
 
 fn note_at(thread: &mut Thread, info: &Info, how: u32) {
@@ -287,7 +404,7 @@ fn send(thread: &mut Thread, info: &Info) {
 
 /// Runs the handler of a signal in a replay, where the recording ran it.
 pub fn replay(thread: &mut Thread, number: u32) {
-    if !crate::fatal::is_handled_by_program(number) {
+    if !environment::has_handler(number) {
         // The kernel would act on it instead.
         report::diverge_plain(cause::VALUE, thread.index, Some(Kind::Deliver), thread.replay.events(), 0);
     }

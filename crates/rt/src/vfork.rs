@@ -9,6 +9,7 @@
 //! runtime must keep apart or restore for that.
 
 use crate::deferred::Deferred;
+use crate::environment::masks;
 use crate::record::attention;
 use crate::replay::calls as replayed;
 use crate::runtime::{self, Mode};
@@ -101,6 +102,7 @@ fn eligible_thread() -> Option<&'static mut Thread> {
 }
 
 fn begin(thread: &mut Thread, stack_left_at: usize, mask: Option<u64>, pidfd_address: usize) {
+    let blocked = masks::blocked();
     let parent = Parent {
         stack_top: tls::get::<{ tls::TOP }>(),
         stack_left_at,
@@ -109,6 +111,7 @@ fn begin(thread: &mut Thread, stack_left_at: usize, mask: Option<u64>, pidfd_add
         has_deferred_signal: tls::get::<{ tls::ATTENTION }>() & attention::SIGNAL != 0,
         recorded_tid: thread.recorded_tid,
     };
+    masks::store(blocked);
     let outputs = environment::low_outputs();
     thread.vfork = Some(Child { pid: 0, recorded_pid: 0, outputs, mapping: [0; 2], pidfd_address, mask, parent });
     RUNNING.fetch_add(1, Ordering::Relaxed);

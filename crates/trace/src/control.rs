@@ -382,6 +382,8 @@ pub struct TurnSlot {
     pub mpi_done: AtomicU32,
     /// 1 once it has received the signal that ends its process, as recorded.
     pub has_crashed: AtomicU32,
+    /// Asynchronous signals whose recorded instruction the replay has not found, including the one it is looking for.
+    pub unplaced_signals: AtomicU32,
 }
 
 /// Values of [`Divergence::cause`].

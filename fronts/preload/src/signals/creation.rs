@@ -9,8 +9,8 @@ use super::HANDLES;
 use crate::real::{self, Object, real as declare};
 use core::ffi::c_int;
 use core::sync::atomic::Ordering;
-use relive_rt::{environment, process};
-use relive_sys::syscall;
+use relive_rt::environment::masks;
+use relive_rt::{opaque, process};
 use relive_sys::trampoline::Frame;
 
 declare! {
@@ -34,18 +34,20 @@ pub(crate) unsafe fn hold_back(frame: &mut Frame, child: process::Child, attribu
     let child = unsafe { &mut *child };
     frame.scratch[HELD] = usize::from(held);
     child.start_mask = None;
+    let mut own = [0u64; 16];
+    // SAFETY: the caller's promise; room for a mask.
+    let has_own = !attributes.is_null() && unsafe { real::attributes_mask(attributes, (&raw mut own).cast()) } == 0;
+    child.signals.masks.inherit(if has_own { own[0] } else { masks::blocked() });
     if !held {
         return attributes;
     }
-    let before = syscall::block_signals();
+    let before = masks::block_temporarily();
     frame.scratch[MASK] = before as usize;
     child.start_mask = Some(before);
-    let mut own = [0u64; 16];
-    // SAFETY: the caller's promise; room for a mask.
-    if attributes.is_null() || unsafe { real::attributes_mask(attributes, (&raw mut own).cast()) } != 0 {
+    if !has_own {
         return attributes;
     }
-    child.start_mask = Some(environment::without_ours(own[0]));
+    child.start_mask = Some(own[0]);
     let copy: Object = child.attributes.as_mut_ptr().cast();
     // SAFETY: the caller's promise. Attributes that name a mask have all that belongs further to them, in one piece
     // as long as ours; the copy gets its own, so that the program's keep their mask. The set of processors behind it
@@ -61,19 +63,20 @@ pub(crate) unsafe fn hold_back(frame: &mut Frame, child: process::Child, attribu
 
 /// Makes [`let_through`] go back to `mask`.
 pub(crate) fn restore_afterwards(frame: &mut Frame, mask: u64) {
-    (frame.scratch[HELD], frame.scratch[MASK]) = (1, mask as usize);
+    (frame.scratch[HELD], frame.scratch[MASK]) = (1, (mask | masks::blocked()) as usize);
 }
 
 /// Ends [`hold_back`] in the creator.
 pub(crate) fn let_through(frame: &Frame) {
+    if frame.result as c_int != 0 && !opaque::is_on() {
+        masks::end_creation();
+    }
     if frame.scratch[HELD] != 0 {
-        syscall::set_signal_mask(frame.scratch[MASK] as u64);
+        masks::set(frame.scratch[MASK] as u64);
     }
 }
 
 /// Ends [`hold_back`] in the new thread.
 pub(crate) fn started(mask: Option<u64>) {
-    if let Some(mask) = mask {
-        syscall::set_signal_mask(mask);
-    }
+    masks::start(mask);
 }
