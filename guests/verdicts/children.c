@@ -140,6 +140,21 @@ static void vfork_endings(void)
     print_status("exit");
 }
 
+static volatile sig_atomic_t children_ended;
+
+static void on_child(int number)
+{
+    children_ended += number == SIGCHLD;
+}
+
+// libc creates a child before it finds that the program is missing.
+static void failed_spawn(void)
+{
+    pid_t child;
+    signal(SIGCHLD, on_child);
+    printf("error %d\n", posix_spawn(&child, "./there-is-none", NULL, NULL, (char *[]){"none", NULL}, environ));
+}
+
 int main(int count, char **arguments)
 {
     const char *name = count > 1 ? arguments[1] : "";
@@ -150,6 +165,8 @@ int main(int count, char **arguments)
         late_spawn();
     if (!strcmp(name, "descriptors"))
         without_descriptors();
+    if (!strcmp(name, "failed_spawn"))
+        failed_spawn();
     if (!strcmp(name, "wordexp"))
         expand_words();
     if (!strcmp(name, "stores")) {

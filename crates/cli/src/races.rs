@@ -3,6 +3,7 @@
 use crate::args::{RacesArgs, RacesFormat, RecordArgs};
 use crate::embedded;
 use crate::message::{self, ExitWith};
+use crate::missing;
 use crate::mpi::replay::Deriving;
 use crate::mpi::{self, Needs};
 use crate::output;
@@ -11,6 +12,7 @@ use anyhow::{Context, Result, bail};
 use indicatif::{ProgressBar, ProgressStyle};
 use relive_findings::{Options, Report, Style, Suppressions, Verdict};
 use relive_session::learnt::{Declared, Learnt, Lists};
+use relive_session::lineage;
 use relive_session::program::final_obstacle;
 use relive_session::replay::{Allow, Besides, Hunt, KnownRaces, MeetError, Meeting, Pass, Replayer};
 use relive_session::signals::Held;
@@ -103,6 +105,7 @@ fn look(folder: &Path, options: &RacesArgs) -> Result<OrEnded<(Report, KnownRace
         );
         bail!("look for races in {}: {why}", folder.display());
     }
+    missing::report(&lineage::cut_off(replayer.recording(), folder), 0);
     let (level, program) = (manifest.level, manifest.program.path.as_path().to_owned());
     let ordered = (level == Level::Atomics).then(|| Learnt::from_manifest(&manifest.accesses));
     let besides = Besides { segments: options.segments, accesses: ordered.is_some(), ordering_first: false };

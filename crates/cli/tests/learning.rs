@@ -51,16 +51,20 @@ fn of_a_thread_that_waits_in_vain_its_loop_is_learnt() {
 fn a_race_that_makes_the_replay_diverge_is_told_though_its_second_access_comes_later() {
     let desk = Desk::new();
     desk.build("stop", STOP);
-    for _ in 0..repetitions(1, 3) {
+    // A replay diverges only if the worker reads the flag before it is set, which the scheduler decides. The race must be
+    // reported either way.
+    let has_diverged = |_: &u32| {
         assert_eq!(desk.relive(["record", "-q", "./stop"]).status, Some(0));
         let search = desk.relive(["races"]);
         let between =
             ["work() stop.c:26 reads stop, main() stop.c:50", "main() stop.c:50 writes stop, work() stop.c:26"];
         assert!(search.stdout.starts_with("1 data race\n"), "{search:?}");
         assert!(between.iter().any(|places| search.stdout.contains(places)), "{search:?}");
-        assert!(search.stdout.contains("The replay left its recording"), "{search:?}");
         assert_eq!(search.status, Some(66));
-    }
+        search.stdout.contains("The replay left its recording")
+    };
+    let wanted = repetitions(1, 3);
+    assert_eq!((0..20).filter(has_diverged).take(wanted).count(), wanted);
 }
 
 #[test]

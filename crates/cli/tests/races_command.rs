@@ -433,6 +433,7 @@ fn of_processes_that_outlive_the_first_all_is_told() {
         "{}",
         found.stderr
     );
+    assert!(found.stderr.starts_with("relive: cut off when the first process ended: sleep"), "{}", found.stderr);
 }
 
 #[test]

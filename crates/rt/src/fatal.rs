@@ -13,7 +13,7 @@ mod crash;
 pub(crate) mod writes;
 
 pub(crate) use crash::before_unlocated_crash;
-pub use crash::note_abort;
+pub use crash::{note_abort, note_reported};
 
 use crate::runtime::{self, Mode};
 use crate::{chunk, environment};

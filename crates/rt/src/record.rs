@@ -253,6 +253,13 @@ pub fn failure(kind: Kind, result: i32) {
     }
 }
 
+/// Like [`failure`], but deferred signals wait for the next operation: a replay must find the failure before it tries.
+pub fn failure_before_signals(kind: Kind, result: i32) {
+    if let Some(thread) = quiet_recorder(0) {
+        writer::failure(thread, kind, result);
+    }
+}
+
 /// The calling thread is at an operation of its own: signals that were put off run their handlers.
 #[inline]
 pub fn arrive() {

@@ -205,7 +205,7 @@ fn recorded_failure() -> Option<c_int> {
 fn failed(error: c_int, place: usize) {
     match mode() {
         Mode::Off => {}
-        Mode::Record => record::failure(Kind::Spawn, error),
+        Mode::Record => record::failure_before_signals(Kind::Spawn, error),
         // The attempt itself is in the recording, and failed again.
         Mode::Replay if calls::records_attempts() && replay::failure_of_last(Kind::Spawn) == Some(error) => {}
         Mode::Replay => replay::failed(Kind::Spawn, place, 0, error as i64),

@@ -93,6 +93,9 @@ unsafe extern "C" fn before_handler(frame: *mut Frame) -> usize {
             act_by_default(info);
             return 0;
         }
+        if is_librarys {
+            relive_rt::fatal::note_reported(info, &*(context as *const Context), was_aside);
+        }
         // The runtime cannot defer a signal in a vfork child, which is about to lose its handlers anyway.
         if vfork::is_child() && !is_fault(info) {
             relive_sys::outside::as_if_unhandled(number as u32);

@@ -94,6 +94,11 @@ fn a_process_without_free_descriptors_forks_and_executes() {
 }
 
 #[test]
+fn a_spawn_that_fails_replays_with_a_handler_of_sigchld() {
+    check(&desk_with("children"), "failed_spawn", "error 2\n");
+}
+
+#[test]
 fn the_stores_of_a_vfork_child_reach_its_parent() {
     let desk = desk_with("children");
     check(&desk, "stores", &"2 2 2 2, same id 1, allocated by the child\nstores: exit 127\n".repeat(2));

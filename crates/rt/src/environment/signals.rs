@@ -160,12 +160,18 @@ pub(super) unsafe fn carry_out_directly(number: usize, arguments: &[usize; 6]) -
 /// `rt_sigaction`. The program does not see the handler that stands for the default action of a fatal signal.
 unsafe fn action(arguments: &[usize; 6]) -> isize {
     let [number, new, old, ..] = *arguments;
+    let reserved = masks::of_action(number as u32 as usize) as usize;
     // SAFETY: the program's own call.
     let result = unsafe { exchange_action(arguments) };
     if result == 0 && old != 0 {
         let old = old as *mut [usize; ACTION_WORDS];
         // SAFETY: the call has just written an action there.
-        unsafe { fatal::hidden_action(number as u32, old.read_unaligned()[0]).inspect(|&it| old.write_unaligned(it)) };
+        unsafe {
+            if let Some([handler, flags, restorer, mask]) = fatal::hidden_action(number as u32, old.read_unaligned()[0])
+            {
+                old.write_unaligned([handler, flags, restorer, mask | reserved]);
+            }
+        }
     }
     if result == 0 && new != 0 {
         fatal::watch(number as u32);

@@ -6,12 +6,26 @@
 use crate::report::{self, Met};
 use crate::thread::{self, Thread};
 use crate::{environment, opaque, replay, runtime};
-use core::sync::atomic::{AtomicU32, Ordering};
+use core::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use relive_sys::signal::{Context, Info, SI_TKILL, is_own_code};
 use relive_sys::{passage, proc, sites, syscall};
 use relive_trace::control::{TurnSlot, cause, flag, turn};
 use relive_trace::layout::fatal::{FatalSignal, is_crash_signal};
 use relive_trace::layout::{NONE, end};
+
+/// The signal, thread and instruction of the crash that a handler of the MPI library is reporting.
+static REPORTED: (AtomicU32, AtomicU32, AtomicU64) = (AtomicU32::new(0), AtomicU32::new(0), AtomicU64::new(0));
+
+/// Remembers a crash for which a handler of the MPI library runs. That handler prints a backtrace and raises the signal again,
+/// which no longer shows where it came from.
+pub fn note_reported(info: &Info, context: &Context, in_runtime: bool) {
+    let crash = classify(info, context, in_runtime);
+    if crash.is_crash() {
+        REPORTED.1.store(crash.thread, Ordering::Relaxed);
+        REPORTED.2.store(crash.instruction, Ordering::Relaxed);
+        REPORTED.0.store(crash.signal, Ordering::Release);
+    }
+}
 
 /// Remembers where the calling thread calls `abort`, whose signal always arrives at the same instruction of libc.
 pub fn note_abort(return_address: usize) {
@@ -24,6 +38,10 @@ pub fn note_abort(return_address: usize) {
 pub(super) fn classify(info: &Info, context: &Context, in_runtime: bool) -> FatalSignal {
     let signal = info.number as u32;
     let sent = FatalSignal { signal, thread: NONE, instruction: 0 };
+    if REPORTED.0.load(Ordering::Acquire) == signal {
+        let (thread, instruction) = (REPORTED.1.load(Ordering::Relaxed), REPORTED.2.load(Ordering::Relaxed));
+        return FatalSignal { signal, thread, instruction };
+    }
     // A replay does not repeat what happens inside the MPI library.
     let Some(thread) = thread::current_if_known().filter(|_| is_crash_signal(signal) && !opaque::is_on()) else {
         return sent;
@@ -102,6 +120,8 @@ fn verify(thread: &Thread, recorded: Option<FatalSignal>, found: FatalSignal) {
             let is_known = !is_rebuilt && recorded.instruction != 0 && found.instruction != 0;
             recorded.signal == found.signal && (!is_known || recorded.instruction == found.instruction)
         }
+        // The recording saw the signal only when a handler raised it again.
+        Some(recorded) if !recorded.is_crash() && recorded.signal == found.signal => true,
         // This thread has run past the end of its recording. The recorded signal may still come.
         Some(_) if !is_early => replay::park(&thread.replay),
         Some(_) => false,

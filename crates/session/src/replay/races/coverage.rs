@@ -7,11 +7,11 @@ use relive_trace::layout::{CUT_OFF_SINCE, stop};
 use relive_trace::manifest::State;
 use relive_trace::recording::{End, Recording};
 
-const CUT_OFF: &str = "a process outlived the first one, and `relive record` had no --wait";
-
 /// `None` if the recording is complete, or if `--duration` or `--max-size` ended it.
 pub(super) fn broken_off(recording: &Recording) -> Option<BrokenOff> {
     let stops = recording.processes().filter_map(|process| match process.end {
+        // Such a cut lies after the end of the first process.
+        End::Stopped { reason: stop::CLOSED, .. } if recording.manifest.format >= CUT_OFF_SINCE => None,
         End::Stopped { reason, clock } => Some((clock, reason)),
         _ => None,
     });
@@ -25,9 +25,8 @@ pub(super) fn broken_off(recording: &Recording) -> Option<BrokenOff> {
         Some(stop::LIMIT) => return None,
         Some(stop::NO_SPACE) => "the disk was full",
         Some(stop::NO_LAUNCHER) => "the recorder was killed",
-        Some(stop::CLOSED) => CUT_OFF,
+        Some(stop::CLOSED) => "a process went on after the first one had ended",
         Some(reason) => stop::resource_limit(reason).unwrap_or("the program did something that can't be recorded"),
-        None if !manifest.cut_off.is_empty() => CUT_OFF,
         None if manifest.state == State::Unfinished => "the recorder did not finish the trace",
         None if lacks_process => "a process could not begin its trace",
         None => return None,
