@@ -61,7 +61,7 @@ fn start_replaying(link: Option<Link>) {
         None => 0,
         Some(link) => match heir_in_plan(link.parent, link.child_number, 0) {
             NONE => {
-                // Whoever ends it first lets it tell of races, and it has none.
+                // A parent sends SIGSYS to collect races before it kills a child. This one has none, and may die at once.
                 outside::as_if_unhandled(dispatch::SIGSYS);
                 report::hold()
             }
