@@ -5,10 +5,18 @@
 use crate::instructions::{Case, check};
 use iced_x86::code_asm::*;
 use iced_x86::{Code as I, IcedError, Instruction, MemoryOperand, Register as R};
+use std::io::{Write, stderr};
+use std::sync::Once;
 
 /// Whether this processor has AVX-512. Where it has not, cases of it are left out, and the others find their indices in ymm4.
 pub(crate) fn has_avx_512() -> bool {
-    is_x86_feature_detected!("avx512vl") && is_x86_feature_detected!("avx512bw")
+    static SAID: Once = Once::new();
+    let has_it = is_x86_feature_detected!("avx512vl") && is_x86_feature_detected!("avx512bw");
+    if !has_it {
+        // The test harness does not capture a direct write.
+        SAID.call_once(|| stderr().write_all(b"skipped in part: this processor has no AVX-512\n").expect("stderr"));
+    }
+    has_it
 }
 
 fn runs_here(case: &Case, masked: bool) -> bool {

@@ -76,6 +76,10 @@ fn vector_registers_survive_a_host_that_uses_them() {
     let slots = words(64);
     let at = slots.as_ptr().addr() as i64;
     let (avx, avx512) = (is_x86_feature_detected!("avx2"), is_x86_feature_detected!("avx512bw"));
+    if !avx512 {
+        let line = format!("skipped in part: this processor has no {}\n", if avx { "AVX-512" } else { "AVX2" });
+        std::io::Write::write_all(&mut std::io::stderr(), line.as_bytes()).unwrap();
+    }
     let f = Code::new(|a, _| {
         a.push(rbx).unwrap();
         a.movq(xmm15, rdi).unwrap();
