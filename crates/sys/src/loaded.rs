@@ -32,18 +32,26 @@ mod tag {
     pub(super) const FINI_ARRAYSZ: usize = 28;
 }
 
-/// `Elf64_Phdr`
-#[derive(Debug)]
+/// A program header, `Elf64_Phdr`.
+#[derive(Clone, Copy, Debug)]
 #[repr(C)]
-struct Segment {
-    kind: u32,
-    flags: u32,
-    offset: usize,
-    address: usize,
-    physical: usize,
-    file_bytes: usize,
-    bytes: usize,
-    align: usize,
+pub struct Segment {
+    /// `p_type`
+    pub kind: u32,
+    /// `p_flags`
+    pub flags: u32,
+    /// `p_offset`
+    pub offset: usize,
+    /// `p_vaddr`
+    pub address: usize,
+    /// `p_paddr`
+    pub physical: usize,
+    /// `p_filesz`
+    pub file_bytes: usize,
+    /// `p_memsz`
+    pub bytes: usize,
+    /// `p_align`
+    pub align: usize,
 }
 
 /// The start of `struct dl_phdr_info`.

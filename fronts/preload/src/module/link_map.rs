@@ -8,6 +8,7 @@ use crate::real::Real;
 use core::ffi::c_char;
 use core::mem::MaybeUninit;
 use core::ops::Range;
+use relive_sys::loaded::Segment;
 use relive_sys::syscall::number::PROCESS_VM_READV;
 use relive_sys::syscall::{self, syscall6};
 
@@ -22,20 +23,6 @@ pub(super) struct LinkMap {
     dynamic: usize,
     next: usize,
     previous: usize,
-}
-
-/// `Elf64_Phdr`
-#[derive(Clone, Copy)]
-#[repr(C)]
-struct Segment {
-    kind: u32,
-    flags: u32,
-    offset: usize,
-    address: usize,
-    physical: usize,
-    file_bytes: usize,
-    bytes: usize,
-    align: usize,
 }
 
 /// `struct r_debug`, whose second word points to the program's link map.
