@@ -190,6 +190,7 @@ pub(crate) enum Level {
     Library,
     Sync,
     Atomics,
+    Serial,
 }
 
 /// The value of `--then`: the analysis to run after recording.

@@ -64,12 +64,18 @@ pub(crate) fn record_into(
     create: impl FnOnce() -> Result<PathBuf>,
 ) -> Result<(PathBuf, Recorded)> {
     let learns = options.learn || options.learnt.is_some();
-    let level = if learns || options.level == args::Level::Atomics { Level::Atomics } else { Level::Sync };
+    let level = if learns || options.level == args::Level::Atomics {
+        Level::Atomics
+    } else if options.level == args::Level::Serial {
+        Level::Serial
+    } else {
+        Level::Sync
+    };
     let environment = records_environment(options, program, level)?;
     let runtime = embedded::runtime()?;
     let lists = AccessLists::of(&runtime, options.learnt.as_deref());
     let mut ordered_accesses = match level {
-        Level::Sync => OrderedAccesses::default(),
+        Level::Sync | Level::Serial => OrderedAccesses::default(),
         Level::Atomics => load_ordered_accesses(&lists, program, options)?,
     };
     let folder = create()?;

@@ -10,6 +10,7 @@
 
 mod find;
 mod link;
+mod native;
 #[cfg(test)]
 mod tests;
 mod variants;
@@ -25,6 +26,7 @@ use crate::host::Host;
 use crate::layout::{CodeKind, Layout};
 use crate::lookup::{TABLE_BYTES, Table};
 use crate::register::GprSet;
+use crate::schedule::RESTORER;
 use crate::state::Mark;
 use crate::stubs::Stubs;
 use crate::tool::Tool;
@@ -82,7 +84,9 @@ pub(crate) struct Fragment {
     /// Offset of the block's code from the start of the cache.
     code: u32,
     length: u32,
-    /// Offset in the block at which direct branches enter, after the prologue for indirect branches.
+    /// Offsets in the block at which direct branches enter, after the prologue for indirect branches: those that tick,
+    /// and the others.
+    tick: u32,
     body: u32,
     /// The registers that this variant expects to be spilled. `spilled_entry` is the offset at which branches enter
     /// that have already spilled them.
@@ -101,10 +105,20 @@ pub(crate) struct Fragment {
     flushed: bool,
     /// Whether the block compares its program bytes before it runs.
     checked: bool,
+    role: Role,
     /// The tool's view at the time of translation.
     view: u8,
     /// The block is unreachable only because its view is not the current one.
     suspended: bool,
+}
+
+/// What a block is to the scheduler.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Role {
+    Uncounted,
+    Counted,
+    /// One counted instruction. No branch leads to it, and its exits are never linked.
+    Step,
 }
 
 /// An exit of a block, with its link state.
@@ -129,6 +143,8 @@ pub(crate) struct EntryPoints {
     pub(crate) entry: u64,
     /// Entry for a thread whose registers all hold the program's values.
     pub(crate) body: u64,
+    /// Whether the scheduler counts the block.
+    pub(crate) is_counted: bool,
 }
 
 pub(crate) struct Cache {
@@ -235,7 +251,7 @@ impl Cache {
     fn entry_points(&self, fragment: u32) -> EntryPoints {
         let found = &self.fragments[fragment as usize];
         let entry = self.address() + u64::from(found.code);
-        EntryPoints { fragment, entry, body: entry + u64::from(found.body) }
+        EntryPoints { fragment, entry, body: entry + u64::from(found.body), is_counted: found.role != Role::Uncounted }
     }
 
     /// Returns the variant of the block at `start` that expects the registers in `spilled` to be spilled, and
@@ -248,19 +264,50 @@ impl Cache {
         start: u64,
         spilled: GprSet,
     ) -> Result<EntryPoints, Error> {
-        if let Some(fragment) = self.variant(start, spilled) {
-            return Ok(self.entry_points(fragment));
+        match self.variant(start, spilled) {
+            Some(fragment) => Ok(self.entry_points(fragment)),
+            None => self.translate(host, tool, whole_process, start, Some(spilled)),
         }
+    }
+
+    /// Returns a block of only the counted instruction at `start`, and translates it if necessary.
+    pub(crate) fn step(&mut self, host: &impl Host, tool: &impl Tool, start: u64) -> Result<EntryPoints, Error> {
+        let is_step = |&number: &u32| self.fragments[number as usize].role == Role::Step;
+        let found = self.index.all(start, &self.fragments).find(is_step);
+        match found {
+            Some(fragment) => Ok(self.entry_points(fragment)),
+            None => self.translate(host, tool, true, start, None),
+        }
+    }
+
+    /// Translates the variant of the block at `start` for the registers in `spilled`, or a single step for `None`.
+    fn translate(
+        &mut self,
+        host: &impl Host,
+        tool: &impl Tool,
+        whole_process: bool,
+        start: u64,
+        spilled: Option<GprSet>,
+    ) -> Result<EntryPoints, Error> {
         if self.layout.code_kind(start).is_none() {
             return Err(Error::NotExecutable { ip: start });
         }
         let mut block = Block::read(host, start)?;
+        let counted_by = host.scheduler().filter(|scheduler| scheduler.counts(start) && !block.starts_with(&RESTORER));
+        let role = match (spilled, counted_by) {
+            (None, _) => Role::Step,
+            (_, Some(_)) => Role::Counted,
+            (_, None) => Role::Uncounted,
+        };
+        if role == Role::Step {
+            block.keep_first();
+        }
         let code_kind = self.classify_and_trim(&mut block)?;
         let checked = code_kind == CodeKind::Writable;
         // A self-checking block spills registers of its own choice, so it has no variants.
-        let spilled = if checked { GprSet::NONE } else { spilled };
+        let spilled = spilled.filter(|_| !checked).unwrap_or(GprSet::NONE);
         if code_kind != CodeKind::Fixed
-            && let Some(fragment) = self.reuse_version(&block, checked, spilled)
+            && let Some(fragment) = self.reuse_version(&block, checked, spilled, role)
         {
             return Ok(self.entry_points(fragment));
         }
@@ -275,12 +322,15 @@ impl Cache {
             checked,
             fixed: whole_process && code_kind == CodeKind::Fixed,
             spilled,
+            counted_by,
+            is_step: role == Role::Step,
         };
         loop {
             // SAFETY: no address from `used` on has been given to a thread since the cache was last empty.
             let assembler = unsafe { writable(self.code, code, self.capacity) };
             let done = translate(&params, &block, assembler, &mut self.marks, &mut self.cold, &mut self.factory);
-            let done = done.and_then(|translated| self.register(&block, code, marks, &translated, code_kind, spilled));
+            let done =
+                done.and_then(|translated| self.register(&block, code, marks, &translated, (code_kind, spilled, role)));
             if done.is_err() {
                 self.marks.truncate(marks);
             }
@@ -323,8 +373,7 @@ impl Cache {
         code: usize,
         first_mark: usize,
         done: &Translated,
-        code_kind: CodeKind,
-        spilled: GprSet,
+        (code_kind, spilled, role): (CodeKind, GprSet, Role),
     ) -> Result<EntryPoints, Error> {
         let (fragment, first_exit) = (self.fragments.len() as u32, self.exits.len());
         let source = match code_kind {
@@ -343,6 +392,7 @@ impl Cache {
             end: block.end(),
             code: code as u32,
             length: done.length,
+            tick: done.tick,
             body: done.body,
             spilled,
             spilled_entry: done.spilled_entry,
@@ -355,6 +405,7 @@ impl Cache {
             older: NONE,
             flushed: false,
             checked: code_kind == CodeKind::Writable,
+            role,
             view: self.view,
             suspended: false,
         };
@@ -372,47 +423,6 @@ impl Cache {
             }
         }
         Ok(self.entry_points(fragment))
-    }
-
-    /// Emits a stub through which indirect branches reach the native code at `address` with all of the program's
-    /// registers. Returns the stub's address.
-    pub(crate) fn native_stub(&mut self, address: u64) -> Result<u64, Error> {
-        let code = self.next_code_offset()?;
-        // SAFETY: as in `block`.
-        let assembler = unsafe { writable(self.code, code, self.capacity) };
-        let mut w = crate::writer::Writer::new(assembler, &mut self.marks);
-        crate::stubs::entry(&mut w);
-        // jmp [rip + 0]
-        w.code.bytes(&[0xFF, 0x25, 0, 0, 0, 0]);
-        w.code.bytes(&address.to_le_bytes());
-        if w.code.is_full() {
-            return Err(Error::CodeFull);
-        }
-        let (length, mark_count) = (w.code.offset() as u32, w.mark_count() as u32);
-        let first_mark = self.marks.len() as u32 - mark_count;
-        let new = Fragment {
-            start: address,
-            end: address,
-            code: code as u32,
-            length,
-            body: length,
-            spilled: GprSet::NONE,
-            spilled_entry: length,
-            first_exit: 0,
-            exit_count: 0,
-            first_mark,
-            mark_count,
-            first_linked: NONE,
-            source: NONE,
-            older: NONE,
-            flushed: true,
-            checked: false,
-            view: self.view,
-            suspended: false,
-        };
-        self.fragments.push(new).map_err(|_| Error::DataFull)?;
-        self.used = code + length as usize;
-        Ok(self.address() + code as u64)
     }
 
     /// Discards all blocks.

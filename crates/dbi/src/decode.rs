@@ -97,6 +97,16 @@ impl Block {
         more
     }
 
+    /// Keeps only the first instruction.
+    pub(crate) fn keep_first(&mut self) {
+        self.count = 1;
+    }
+
+    /// Whether the program's code at the block's start begins with `bytes`.
+    pub(crate) fn starts_with(&self, bytes: &[u8]) -> bool {
+        self.bytes.starts_with(bytes)
+    }
+
     /// Truncates the block before the first instruction that extends past `address`. If that is the first instruction,
     /// keeps it alone and returns `false`.
     pub(crate) fn cut(&mut self, address: u64) -> bool {

@@ -6,18 +6,20 @@
 
 use crate::cache::{Cache, Memory};
 use crate::clean_call::{CleanCall, XsaveLayout};
+use crate::context_switch::kernel_boundary::SYSCALL_RETURNED;
 use crate::context_switch::{self, kernel_boundary};
 use crate::error::Error;
 use crate::host::{EventAction, Host};
 use crate::layout::Rights;
 use crate::memory::{RemoteToolMemory, ToolMemory};
-use crate::process::Process;
+use crate::process::{Process, SYSCALL_BYTES};
 use crate::register::GprSet;
 use crate::routine::{CLEAN_CALL, CLEAN_CALL_LIGHT};
+use crate::schedule::Scheduler;
 use crate::spill_area::{AREA_BYTES, Area, Context};
 use crate::stubs::INDIRECT;
 use crate::tool::Tool;
-use crate::translate::ExitKind;
+use crate::translate::{BlockExit, ExitKind};
 use core::ops::Range;
 use core::ptr::NonNull;
 use core::sync::atomic::{AtomicUsize, Ordering};
@@ -106,6 +108,8 @@ impl<H: Host, T: Tool> Engine<H, T> {
         words.serve = Self::serve_area as *const () as usize;
         words.arrived = Self::arrived as *const () as usize;
         words.take_signal = Self::take_signal as *const () as usize;
+        words.start_thread = Self::start_thread as *const () as usize;
+        words.progress.allow(u64::MAX);
         words.resume = self.resume;
         words.die = Self::die as *const () as usize;
         words.engine = core::ptr::from_ref(self).cast();
@@ -224,7 +228,12 @@ impl<H: Host, T: Tool> Engine<H, T> {
     pub unsafe fn recover(&self, context: &mut Context) -> bool {
         // This cannot deadlock: a thread that was interrupted while holding the lock was not in the cache.
         // SAFETY: the thread is attached, so its spill area exists, and no other thread writes to it.
-        self.contains(context.ip) && self.cache.lock().restore(context, unsafe { &*context_switch::area() })
+        let area = unsafe { &*context_switch::area() };
+        let ticks = self.contains(context.ip).then(|| self.cache.lock().restore(context, area)).flatten();
+        if ticks == Some(true) {
+            self.complete_tick(area, context.ip);
+        }
+        ticks.is_some()
     }
 
     /// Whether the code at `ip` runs natively.
@@ -233,8 +242,8 @@ impl<H: Host, T: Tool> Engine<H, T> {
     }
 
     /// Sets the spill area's target so that the thread continues at the program address `ip`. `from` is the exit that
-    /// the thread took, or [`INDIRECT`].
-    pub(crate) fn find(&self, area: &mut Area, ip: u64, from: Option<u32>) {
+    /// the thread took, or [`INDIRECT`]. Returns whether the scheduler counts that code.
+    pub(crate) fn find(&self, area: &mut Area, ip: u64, from: Option<u32>) -> bool {
         area.context.ip = ip;
         let found = {
             let mut cache = self.cache.lock();
@@ -249,20 +258,29 @@ impl<H: Host, T: Tool> Engine<H, T> {
             }
             found
         };
-        area.target = found.unwrap_or_else(|why| {
+        let (target, is_counted) = found.unwrap_or_else(|why| {
             self.host.lost(ip, why);
-            ip
+            (ip, false)
         });
+        area.target = target;
+        is_counted
     }
 
-    /// Returns the address, in the cache or in native code, at which a thread continues for `ip`.
-    fn translated(&self, cache: &mut Cache, ip: u64, from: Option<u32>) -> Result<u64, Error> {
+    /// Like [`Self::find`], for a block of only the instruction at `ip`. Returns `false` if there can be none.
+    pub(crate) fn find_step(&self, area: &mut Area, ip: u64) -> bool {
+        let found = self.cache.lock().step(&EngineHost(self), &self.tool, ip);
+        found.map(|step| area.target = step.body).is_ok()
+    }
+
+    /// Returns the address, in the cache or in native code, at which a thread continues for `ip`, and whether that code
+    /// is counted.
+    fn translated(&self, cache: &mut Cache, ip: u64, from: Option<u32>) -> Result<(u64, bool), Error> {
         if self.is_outside(ip) {
             if from == Some(INDIRECT) {
                 let routine = cache.native_stub(ip)?;
                 cache.table.insert(ip, routine);
             }
-            return Ok(ip);
+            return Ok((ip, false));
         }
         let entry_points = match from {
             None | Some(INDIRECT) => {
@@ -273,14 +291,20 @@ impl<H: Host, T: Tool> Engine<H, T> {
         if from == Some(INDIRECT) {
             cache.table.insert(ip, entry_points.entry);
         }
-        Ok(entry_points.body)
+        Ok((entry_points.body, entry_points.is_counted))
     }
 
     /// The dispatcher: handles the exit that is recorded in the thread's spill area.
     fn serve(&self, area: &mut Area) {
         if area.exit == INDIRECT {
             let ip = area.target;
-            return self.find(area, ip, Some(INDIRECT));
+            return self.arrive(area, ip, Some(INDIRECT), true);
+        }
+        if area.exit == SYSCALL_RETURNED {
+            // A signal may arrive before the thread is back in the cache, and then finds this context.
+            area.context.ip += SYSCALL_BYTES;
+            area.target = self.report_syscall(area, false);
+            return;
         }
         if area.exit == CLEAN_CALL_LIGHT {
             area.target = area.back;
@@ -290,7 +314,7 @@ impl<H: Host, T: Tool> Engine<H, T> {
         if area.exit == CLEAN_CALL {
             let mut context = Context { ip: area.back, ..area.context };
             let found = self.cache.lock().restore(&mut context, area);
-            assert!(found, "a tool routine's return address must be in a block");
+            assert!(found.is_some(), "a tool routine's return address must be in a block");
             area.target = area.back;
             return self.clean_call(area, context);
         }
@@ -300,25 +324,27 @@ impl<H: Host, T: Tool> Engine<H, T> {
             let out = cache.exit(number).expect("the exit that the thread took exists");
             (out, cache.code_of(number))
         };
-        if let ExitKind::CleanCall(back) = out.kind {
-            area.target = code + u64::from(back);
-            let context = Context { ip: out.ip, ..area.context };
-            return self.clean_call(area, context);
-        }
-        if let ExitKind::Changed(at) = out.kind {
-            return self.retranslate(area, number, code + u64::from(at) - 1);
-        }
-        let back = match out.kind {
-            ExitKind::Event(back) => back,
-            ExitKind::SystemCall(back) => return self.system_call(area, &out, code + u64::from(back)),
-            ExitKind::Block(_) | ExitKind::Native | ExitKind::CleanCall(_) | ExitKind::Changed(_) => {
-                return self.find(area, out.target, Some(number));
+        let in_block = |offset: u32| code + u64::from(offset);
+        match out.kind {
+            ExitKind::CleanCall(back) => {
+                area.target = in_block(back);
+                self.clean_call(area, Context { ip: out.ip, ..area.context });
             }
-        };
+            ExitKind::Changed(at) => self.restart_block(area, in_block(at) - 1, Some(number)),
+            ExitKind::Stop(at) => self.restart_block(area, in_block(at) - 1, None),
+            ExitKind::Point(back) => self.reach_point(area, out.ip, in_block(back)),
+            ExitKind::Event(back) => self.event(area, &out, in_block(back)),
+            ExitKind::SystemCall(back) => self.system_call(area, &out, in_block(back)),
+            ExitKind::Block(_) | ExitKind::Native => self.arrive(area, out.target, Some(number), out.ticks),
+        }
+    }
+
+    /// Passes the instruction at exit `out` to the host. `back` is the address of its copy.
+    fn event(&self, area: &mut Area, out: &BlockExit, back: u64) {
         area.context.ip = out.ip;
         match self.host.event(&mut area.context) {
-            EventAction::Execute => area.target = code + u64::from(back),
-            EventAction::Skip => self.find(area, out.target, None),
+            EventAction::Execute => area.target = back,
+            EventAction::Skip => _ = self.find(area, out.target, None),
             EventAction::Resume => {
                 let ip = area.context.ip;
                 self.find(area, ip, None);
@@ -327,18 +353,20 @@ impl<H: Host, T: Tool> Engine<H, T> {
         }
     }
 
-    /// Handles a failed self-check, which left the cache at address `pc` through `exit`. Restores the registers that
-    /// the check spilled, flushes the block and looks it up again.
-    fn retranslate(&self, area: &mut Area, exit: u32, pc: u64) {
+    /// Handles a tick or a self-check that left the cache at address `pc`. Restores the registers that it spilled and
+    /// looks the block up again. `changed` is the exit of a failed self-check, whose block is flushed first.
+    fn restart_block(&self, area: &mut Area, pc: u64, changed: Option<u32>) {
         let mut context = Context { ip: pc, ..area.context };
         {
             let mut cache = self.cache.lock();
             let found = cache.restore(&mut context, area);
-            assert!(found, "no register state recorded for a self-check exit");
-            cache.flush_changed(exit);
+            assert!(found.is_some(), "no register state recorded for an exit before a block's first instruction");
+            if let Some(exit) = changed {
+                cache.flush_changed(exit);
+            }
         }
         area.context = context;
-        self.find(area, context.ip, None);
+        self.arrive(area, context.ip, None, false);
     }
 
     /// Makes a clean call to the tool.
@@ -368,5 +396,9 @@ impl<H: Host, T: Tool> Host for EngineHost<'_, H, T> {
 
     fn is_outside(&self, address: u64) -> bool {
         self.0.is_outside(address)
+    }
+
+    fn scheduler(&self) -> Option<&dyn Scheduler> {
+        self.0.host.scheduler()
     }
 }

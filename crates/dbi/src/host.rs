@@ -5,6 +5,7 @@
 
 use crate::error::Error;
 use crate::memory::Reserve;
+use crate::schedule::Scheduler;
 use crate::spill_area::Context;
 use core::ops::Range;
 use core::ptr::NonNull;
@@ -33,6 +34,11 @@ pub trait Host: Sync {
     /// Whether the code at `address` runs natively. The program jumps there with all of its registers, and comes back
     /// through [`Engine::resume`](crate::Engine::resume) or another [`Thread::enter`](crate::Thread::enter).
     fn is_outside(&self, address: u64) -> bool;
+
+    /// The scheduler of a translated process, if it has one. The answer must never change.
+    fn scheduler(&self) -> Option<&dyn Scheduler> {
+        None
+    }
 
     /// Called when a thread reaches an instruction that the tool marked with
     /// [`Treatment::Event`](crate::Treatment::Event). Runs on the translator stack, with no lock held.

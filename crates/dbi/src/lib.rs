@@ -10,6 +10,7 @@
 //! - [`Thread`]: a thread that runs in the cache. gs points to its spill area.
 //! - [`Host`]: what the translator needs from the surrounding process.
 //! - [`Tool`]: decides which code is inserted where.
+//! - [`Scheduler`]: counts the progress of threads, and decides when they run.
 //!
 //! The crate is `no_std`, does not call libc and keeps its data in the caller's memory. Its decoder, iced, builds
 //! tables with the global allocator when an engine is created.
@@ -39,6 +40,7 @@ mod ranges;
 mod register;
 mod relocate;
 mod routine;
+mod schedule;
 mod spill_area;
 mod state;
 mod stubs;
@@ -62,5 +64,6 @@ pub use memory::{RemoteToolMemory, Reserve, ToolMemory};
 pub use process::native;
 pub use register::{Gpr, GprSet};
 pub use routine::RoutineWriter;
+pub use schedule::{BUDGET_MAX, Cause, Pace, PointKind, Progress, Scheduler, SyscallAction, deferred_signal};
 pub use thread::Thread;
 pub use tool::{Access, AccessKind, DecodedBlock, Note, Plain, Site, Tool, Treatment};

@@ -9,6 +9,7 @@
 //! and the tool's slots. The translator stack follows the area.
 
 use crate::assembler::Operand;
+use crate::schedule::Progress;
 use core::mem::offset_of;
 
 /// Number of 64-bit slots that a tool has in each spill area.
@@ -86,6 +87,15 @@ pub(crate) struct Area {
     pub(crate) ending: u32,
     /// Whether Syscall User Dispatch is enabled for the thread, which turns its system calls into `SIGSYS`.
     pub(crate) dispatched: bool,
+    /// Whether the thread stops before each counted instruction.
+    pub(crate) is_stepping: bool,
+    /// The signal that made `blocked` nonzero, or 0.
+    pub(crate) deferred_signal: u32,
+    /// While the scheduler waits for the end of a system call: the cache address after that call. Otherwise 0.
+    pub(crate) reported_until: u64,
+    /// Address of the function that a new thread runs first.
+    pub(crate) start_thread: usize,
+    pub(crate) progress: Progress,
     pub(crate) tool: [u64; TOOL_WORDS],
     pub(crate) vectors: Vectors,
 }
@@ -117,6 +127,8 @@ pub(crate) const DIE: usize = offset_of!(Area, die);
 pub(crate) const RESUME: usize = offset_of!(Area, resume);
 pub(crate) const TID: usize = offset_of!(Area, tid);
 pub(crate) const ENDING: usize = offset_of!(Area, ending);
+pub(crate) const START_THREAD: usize = offset_of!(Area, start_thread);
+pub(crate) const PROGRESS: usize = offset_of!(Area, progress);
 pub(crate) const CONTEXT: usize = offset_of!(Area, context);
 pub(crate) const VECTORS: usize = offset_of!(Area, vectors);
 

@@ -25,6 +25,8 @@ pub(crate) struct State {
     pub(crate) flags_rax: bool,
     /// The instruction has completed, and the mark's `ip` is the number of an exit of the block.
     pub(crate) exit: bool,
+    /// The thread has taken a branch that ticks, and the tick is still to be made.
+    pub(crate) ticks: bool,
     /// The correction to add to rsp.
     pub(crate) stack: i32,
 }
@@ -39,7 +41,7 @@ pub(crate) const R11: u8 = 4;
 impl State {
     /// All registers and flags hold the program's values.
     pub(crate) const EXACT: Self =
-        Self { spilled: GprSet::NONE, lookup: 0, flags: false, flags_rax: false, exit: false, stack: 0 };
+        Self { spilled: GprSet::NONE, lookup: 0, flags: false, flags_rax: false, exit: false, ticks: false, stack: 0 };
 
     /// Converts `context` from the raw registers to the program's registers.
     pub(crate) fn restore(&self, context: &mut Context, area: &Area) {

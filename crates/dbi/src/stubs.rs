@@ -121,11 +121,11 @@ impl Stubs {
     }
 
     /// If `context.ip` is in a stub, converts `context` to the program's state: at the branch target, or at the native
-    /// `ret` that [`Self::resume`] replaces. Otherwise returns `false`.
-    pub(crate) fn restore(&self, context: &mut Context, area: &Area, marks: &[Mark]) -> bool {
+    /// `ret` that [`Self::resume`] replaces. Returns whether it was the target, or `None` for any other address.
+    pub(crate) fn restore(&self, context: &mut Context, area: &Area, marks: &[Mark]) -> Option<bool> {
         let pc = context.ip;
         if !(self.stale..self.end).contains(&pc) {
-            return false;
+            return None;
         }
         let [rcx, r10, r11] = [Gpr::RCX, Gpr::R10, Gpr::R11].map(|r| context.general[usize::from(r.number())]);
         let stage = self.stages.iter().rev().find(|(begin, _)| *begin <= pc).map_or(Stage::Slot, |(_, stage)| *stage);
@@ -148,7 +148,7 @@ impl Stubs {
             }
         };
         state.restore(context, area);
-        true
+        Some(stage != Stage::Stack)
     }
 }
 
@@ -283,7 +283,7 @@ pub(crate) fn branch(w: &mut Writer<'_>, table: u64, miss: u64) {
 
 /// Emits a block's prologue for indirect branches, which restores r11.
 pub(crate) fn entry(w: &mut Writer<'_>) {
-    w.state.lookup = R11;
+    (w.state.lookup, w.state.ticks) = (R11, true);
     w.at_instruction(0);
     w.code.load(Gpr::R11, R11_WORD);
     w.state.lookup = 0;

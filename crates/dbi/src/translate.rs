@@ -4,6 +4,7 @@
 //!
 //! ```text
 //! entry          restores r11 for indirect branches (see stubs)
+//! tick           makes a tick, if a scheduler counts this code
 //! body           spills the registers that this variant expects to be spilled
 //! spilled entry  the self-check, if the program's code can change unnoticed
 //!                for each instruction: the tool's code, then the instruction's copy
@@ -21,6 +22,7 @@
 mod check;
 mod copy;
 mod restore_stubs;
+mod tick;
 
 use crate::arena::Array;
 use crate::assembler::{Assembler, Operand};
@@ -33,17 +35,18 @@ use crate::inserter::Inserter;
 use crate::liveness::{Liveness, Page};
 use crate::process::SYSCALL_BYTES;
 use crate::register::{Gpr, GprSet};
+use crate::schedule::{PointKind, Scheduler};
 use crate::spill_area::{EXIT, LEAVE, LEAVE_LIGHT, TARGET};
 use crate::state::Mark;
 use crate::stubs::{self, Stubs};
 use crate::tool::{DecodedBlock, Note, Site, Tool, Treatment};
 use crate::writer::Writer;
-use iced_x86::{InstructionInfoFactory, InstructionInfoOptions};
+use iced_x86::{InstructionInfoFactory, InstructionInfoOptions, Mnemonic};
 use restore_stubs::SpillHandoff;
 
-/// Maximum number of exits of a block: each instruction may call out and then branch, and the self-check and the end of
-/// the block have one each.
-pub(crate) const EXITS_MAX: usize = 2 * INSTRUCTIONS_MAX + 2;
+/// Maximum number of exits of a block: each instruction may call out and then branch, and the tick, the self-check and
+/// the end of the block have one each.
+pub(crate) const EXITS_MAX: usize = 2 * INSTRUCTIONS_MAX + 3;
 /// Size limit of a translated block, because marks hold 16-bit offsets.
 pub(crate) const BLOCK_BYTES: usize = 1 << 16;
 
@@ -64,6 +67,10 @@ pub(crate) struct Parameters<'a, H, T> {
     pub(crate) fixed: bool,
     /// The registers that this variant expects to be spilled on entry.
     pub(crate) spilled: GprSet,
+    /// The scheduler, if it counts this block.
+    pub(crate) counted_by: Option<&'a dyn Scheduler>,
+    /// Whether the block is a single step.
+    pub(crate) is_step: bool,
 }
 
 /// Where an exit leads. Offsets are relative to the block's code.
@@ -81,6 +88,10 @@ pub(crate) enum ExitKind {
     SystemCall(u32),
     /// To retranslation after a failed self-check. The jump ends at this offset, where some registers are spilled.
     Changed(u32),
+    /// To the scheduler, after a tick has exhausted the budget. The jump ends at this offset.
+    Stop(u32),
+    /// To the scheduler, before one of its points. It may resume at this offset.
+    Point(u32),
 }
 
 /// One exit of a block.
@@ -94,11 +105,21 @@ pub(crate) struct BlockExit {
     /// Offset of the exit stub.
     pub(crate) stub: u32,
     pub(crate) handoff: SpillHandoff,
+    /// Whether the exit makes a tick if its target is counted.
+    pub(crate) ticks: bool,
+}
+
+impl BlockExit {
+    fn new(kind: ExitKind, ip: u64, target: u64) -> Self {
+        Self { kind, ip, target, stub: 0, handoff: SpillHandoff::default(), ticks: false }
+    }
 }
 
 /// A translated block that is not yet registered in the cache.
 pub(crate) struct Translated {
-    /// Offset at which direct branches enter.
+    /// Offset at which direct branches enter that make a tick.
+    pub(crate) tick: u32,
+    /// Offset at which other direct branches enter.
     pub(crate) body: u32,
     /// Offset at which branches enter that have already spilled the variant's registers.
     pub(crate) spilled_entry: u32,
@@ -144,14 +165,13 @@ pub(crate) fn translate<'a, H: Host, T: Tool>(
     cold: &'a mut ColdBuffer,
     factory: &mut InstructionInfoFactory,
 ) -> Result<Translated, Error> {
-    let nowhere = BlockExit { kind: ExitKind::Native, ip: 0, target: 0, stub: 0, handoff: SpillHandoff::default() };
     cold.clear();
     let w = Writer::of_block(code, marks, cold, params.stubs.routines.addresses());
     let mut translation = Translation {
         params,
         block,
         w,
-        exits: [nowhere; EXITS_MAX],
+        exits: [BlockExit::new(ExitKind::Native, 0, 0); EXITS_MAX],
         count: 0,
         pushed: None,
         compared: [None; check::WORDS],
@@ -166,7 +186,7 @@ pub(crate) fn translate<'a, H: Host, T: Tool>(
     if params.tool.keeps_dead_values() {
         live.keep_all();
     }
-    stubs::entry(&mut translation.w);
+    let tick = translation.prologue(&live);
     let body = translation.w.code.offset() as u32;
     let spilled_entry = translation.begin_variant();
     if params.checked {
@@ -182,12 +202,16 @@ pub(crate) fn translate<'a, H: Host, T: Tool>(
         let flow = block.flows()[index];
         let site = Site { instruction, flow, memory, note: notes[index] };
         let treatment = params.tool.treatment(&site);
-        let stays = matches!(flow, Flow::Next | Flow::Conditional(_) | Flow::Jump(_));
+        let is_point = translation.is_point(&site);
+        let stays = matches!(flow, Flow::Next | Flow::Conditional(_) | Flow::Jump(_)) && !is_point;
         let mut insert = Inserter::new(&mut translation.w, &live, index);
         params.tool.instrument(&site, &mut insert);
         let wants_clean_call = insert.finish(!stays || treatment == Treatment::Event, flow != Flow::Next);
         if wants_clean_call {
             translation.call_out(ExitKind::CleanCall, instruction.ip(), instruction.next_ip());
+        }
+        if is_point {
+            translation.call_out(ExitKind::Point, instruction.ip(), instruction.next_ip());
         }
         translation.instruction(&site, treatment, &live, index);
     }
@@ -195,13 +219,39 @@ pub(crate) fn translate<'a, H: Host, T: Tool>(
         translation.w.at_instruction((block.end() - block.start) as u16);
         translation.w.restore_flags_if_saved();
         translation.jump_out(block.end(), block.end());
+        translation.exits[translation.count - 1].ticks = false;
     }
-    translation.finish(body, spilled_entry)
+    translation.finish([tick, body, spilled_entry])
 }
 
 impl<H: Host, T: Tool> Translation<'_, '_, H, T> {
+    /// Emits the entries for branches that tick. Returns the offset of the one for direct branches.
+    fn prologue(&mut self, live: &Liveness) -> u32 {
+        stubs::entry(&mut self.w);
+        let tick = self.w.code.offset() as u32;
+        if let Some(scheduler) = self.params.counted_by.filter(|_| !self.params.is_step) {
+            // The liveness of a self-checking block is unknown until the check has passed.
+            self.tick(scheduler.suspend_word(), live.before(0).flags == 0 && !self.params.checked);
+        }
+        self.w.state.ticks = false;
+        self.w.mark();
+        tick
+    }
+
+    fn is_point(&self, site: &Site<'_>) -> bool {
+        let scheduler = self.params.counted_by.filter(|_| site.flow == Flow::Next && !self.params.is_step);
+        let Some(scheduler) = scheduler else { return false };
+        let kind = match site.instruction.mnemonic() {
+            Mnemonic::Pause => PointKind::Pause,
+            _ if site.is_locked() => PointKind::Atomic,
+            _ if site.memory.is_empty() => return false,
+            _ => PointKind::Access,
+        };
+        scheduler.is_point(site.ip(), kind)
+    }
+
     fn add_exit(&mut self, kind: ExitKind, ip: u64, target: u64) -> u16 {
-        self.exits[self.count] = BlockExit { kind, ip, target, stub: 0, handoff: SpillHandoff::default() };
+        self.exits[self.count] = BlockExit::new(kind, ip, target);
         self.count += 1;
         (self.count - 1) as u16
     }
@@ -211,7 +261,7 @@ impl<H: Host, T: Tool> Translation<'_, '_, H, T> {
     }
 
     /// Emits everything that follows the body.
-    fn finish(&mut self, body: u32, spilled_entry: u32) -> Result<Translated, Error> {
+    fn finish(&mut self, [tick, body, spilled_entry]: [u32; 3]) -> Result<Translated, Error> {
         self.w.emit_cold_paths();
         self.emit_restore_stubs();
         // Offsets are invalid after an overflow.
@@ -227,6 +277,8 @@ impl<H: Host, T: Tool> Translation<'_, '_, H, T> {
             | ExitKind::Event(at)
             | ExitKind::CleanCall(at)
             | ExitKind::SystemCall(at)
+            | ExitKind::Stop(at)
+            | ExitKind::Point(at)
             | ExitKind::Changed(at) = exit.kind
             {
                 let from = if exit.kind == ExitKind::Block(at) { at as usize } else { at as usize - 4 };
@@ -265,6 +317,6 @@ impl<H: Host, T: Tool> Translation<'_, '_, H, T> {
         }
         let length = self.w.code.offset() as u32;
         let marks = self.w.mark_count() as u32;
-        Ok(Translated { body, spilled_entry, length, marks, exits: self.exits, count: self.count })
+        Ok(Translated { tick, body, spilled_entry, length, marks, exits: self.exits, count: self.count })
     }
 }

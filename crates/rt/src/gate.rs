@@ -10,6 +10,7 @@ pub mod kernel_clock;
 pub mod objects;
 pub mod record;
 pub mod replay;
+pub mod schedule;
 pub mod signals;
 
 pub use event::event;

@@ -10,7 +10,7 @@ mod finishing;
 mod starting;
 
 use crate::gate::replay::{self, syscalls};
-use crate::gate::{divergence, record};
+use crate::gate::{divergence, record, schedule};
 use crate::state::control::{self, Mode};
 use crate::state::fork_child::ForkChildId;
 use crate::state::thread::{self, Thread};
@@ -63,6 +63,7 @@ fn begin_replay(thread: &mut Thread, index: u32) {
     let control = control::control_block();
     thread.index = index;
     thread.replay.start(index);
+    schedule::open(thread);
     let slot = thread.replay.slot();
     slot.pid.store(control::pid(), Ordering::Relaxed);
     // Publish before changing the state: a started thread whose next timestamp is `u64::MAX` counts as finished.
@@ -97,6 +98,7 @@ pub enum Creation {
 /// Takes the creation event and prepares the child's thread state. Called before a thread is created.
 pub fn before_create(pc: usize) -> Creation {
     let Some(thread) = thread::current_if_known() else { return Creation::Unknown };
+    schedule::before_thread(thread);
     match control::mode() {
         Mode::Off => Creation::Unknown,
         Mode::Record => {
@@ -192,7 +194,7 @@ pub unsafe fn thread_started(child: Child, handle: usize) {
         thread::adopt(child);
         match control::mode() {
             Mode::Record => {
-                tls::set::<{ tls::HEADER }>((*child).header as usize);
+                slow_path::open_fast_path();
                 upcalls::guide_attach();
             }
             Mode::Replay => {
@@ -378,6 +380,7 @@ fn init_fork_child_slow(thread: &mut Thread, fork_child: ForkChildId) {
     if fork_child.index == NONE && control::mode() == Mode::Replay {
         log::hold_unknown();
     }
+    let was_serial = core::mem::replace(&mut thread.serial, schedule::Serial::OFF).is_on();
     thread.tally = Default::default();
     thread.forking = None;
     let parent = core::mem::replace(&mut thread.index, fork_child.index);
@@ -421,4 +424,5 @@ fn init_fork_child_slow(thread: &mut Thread, fork_child: ForkChildId) {
     }
     // SAFETY: this is a fork child, and it now has its own identity.
     unsafe { upcalls::reset_mpi_after_fork(thread) };
+    schedule::forked(thread, was_serial);
 }

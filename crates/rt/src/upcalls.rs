@@ -45,6 +45,9 @@ pub(crate) use crate::environment::code::faults::has_handler as has_signal_handl
 /// A recorded `SIGBUS` lies in the stream among the signals, and its page must fault again.
 pub(crate) use crate::environment::code::faults::past_eof::prepare as prepare_fault_past_eof;
 
+/// The serial scheduler lets a thread keep running through a short write to the session's output.
+pub(crate) use crate::environment::output::fd_table::echo_target;
+
 /// While an order trace of an MPI job guides a recording, the guide must see every event.
 pub(crate) use crate::environment::mpi::guide::recorded as guide_recorded;
 
@@ -116,6 +119,9 @@ pub(crate) use crate::environment::process::vfork::Child as VforkChild;
 
 /// A field of `Thread`. The race detector also calls its methods that read the thread's progress.
 pub(crate) use crate::gate::replay::Replay;
+
+/// A field of `Thread`.
+pub(crate) use crate::gate::schedule::Serial;
 
 /// A field of `Thread`.
 pub(crate) use crate::gate::signals::deferred::Deferred;

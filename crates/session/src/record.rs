@@ -183,6 +183,7 @@ fn begin(
     if environment {
         shared.save_files_from_now().map_err(RecordError::Session)?;
     }
+    shared.control().scheduler.chaos.seed.store(now_ms() ^ u64::from(std::process::id()) << 20, Relaxed);
     limits::start(shared.control(), &limits);
     shared.control().rank.number.store(manifest.mpi.as_ref().map_or(0, |rank| rank.rank), Relaxed);
     Ok(shared)
@@ -280,7 +281,11 @@ fn ordered(options: &RecordOptions<'_>, declared: Option<&Declared>) -> OrderedA
 
 fn flags_of(options: &RecordOptions<'_>) -> u32 {
     let environment = if options.environment { flag::ENVIRONMENT } else { 0 };
-    let atomics = if options.level == Level::Atomics { flag::ATOMICS } else { 0 };
+    let atomics = match options.level {
+        Level::Sync => 0,
+        Level::Atomics => flag::ATOMICS,
+        Level::Serial => flag::SERIAL,
+    };
     let quiet = if options.quiet { flag::QUIET } else { 0 };
     common_flags() | environment | atomics | quiet
 }

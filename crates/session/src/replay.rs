@@ -399,6 +399,7 @@ impl Replayer {
         let flags = [
             (flag::ENVIRONMENT, self.recording.manifest.environment_recorded),
             (flag::ATOMICS, self.recording.manifest.level == Level::Atomics),
+            (flag::SERIAL, self.recording.is_serial()),
             (flag::MPI, self.recording.manifest.mpi.is_some()),
             (flag::GUIDED, self.recording.manifest.mpi.as_ref().is_some_and(|rank| rank.derived)),
             (flag::PACKED, self.packed.is_some()),

@@ -1,6 +1,7 @@
 //! The kernel's interface without libc: system calls, signals and `/proc`.
 
 pub mod action;
+pub mod clock;
 pub mod constants;
 pub mod copy_file;
 pub mod fd_passing;

@@ -107,6 +107,7 @@ structure!(PlanThread, read_plan_thread, write_plan_thread, {
     sources_len: u64,
     mpi_offset: u64,
     mpi_len: u64,
+    schedule_len: u64,
     children_offset: u64,
     children_count: u64,
 });

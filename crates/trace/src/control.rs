@@ -19,6 +19,7 @@ pub use shared::{SharedFile, SharedLine, SharedObject};
 pub mod children;
 pub mod flag;
 pub mod rank;
+pub mod scheduler;
 mod shared;
 
 /// Environment variable with the path of the control block, e.g. `/proc/PID/fd/N`.
@@ -231,6 +232,8 @@ pub struct Control {
     pub rank: rank::Rank,
     /// Recorded processes that have no slot in `processes`.
     pub children: children::Children,
+    /// State that only the serial level uses.
+    pub scheduler: scheduler::Scheduler,
 }
 
 /// Instructions whose plain accesses are known to race, and are therefore ordered.
@@ -312,6 +315,8 @@ pub mod turn {
     pub const TIMED_WAIT: u32 = 7;
     /// Inside an MPI call, where it may wait for other ranks.
     pub const IN_MPI: u32 = 8;
+    /// Switched out at the serial level, and waiting for its next run.
+    pub const SUSPENDED: u32 = 9;
 }
 
 /// The fields that other threads poll while they wait for a thread. They have their own cache lines, away from the
@@ -421,6 +426,8 @@ pub mod cause {
     pub const MPI: u32 = 16;
     /// A thread crashed with the signal in `found` at the instruction in `pc`, which is not the recorded crash.
     pub const CRASH: u32 = 17;
+    /// A thread did not pass the point at which the serial scheduler switched it out, or blocked where it had not.
+    pub const SCHEDULE: u32 = 18;
 }
 
 /// Values of [`Divergence::claimed`].

@@ -24,7 +24,7 @@ use core::ops::RangeInclusive;
 /// First eight bytes of a data file.
 pub const FILE_MAGIC: [u8; 8] = *b"RELIVE\x1a\x01";
 /// The version of all formats that this crate stores. Any change to one of them increments it.
-pub const FORMAT_VERSION: u32 = 15;
+pub const FORMAT_VERSION: u32 = 16;
 /// The first version in which system calls that synchronise threads are events, and faults that the program handles are
 /// counted. Older recordings that include the environment can't be replayed.
 pub const ENVIRONMENT_SINCE: u32 = 3;
@@ -79,7 +79,7 @@ pub const VFORK_SINCE: u32 = 15;
 /// The first version whose manifest names the processes that outlived the first one.
 pub const CUT_OFF_SINCE: u32 = 15;
 /// The versions that can be read. Version 2 added system calls, version 4 write checksums, version 6 the `atomics`
-/// level, version 10 the offsets at which calls change mapped files, and version 15 MPI logs. The `*_SINCE` constants
+/// level, version 10 the offsets at which calls change mapped files, version 15 MPI logs, and version 16 schedules. The `*_SINCE` constants
 /// describe the other changes.
 pub const READABLE: RangeInclusive<u32> = 1..=FORMAT_VERSION;
 /// Unit of mapping and of growth, in bytes. A chunk never crosses a multiple of it.
@@ -187,8 +187,10 @@ pub const OLD_DEP_SEEN: u8 = 4;
 /// `ChunkHeader::flags`: the chunk belongs to the thread's MPI log ([`crate::mpi`]), not to its stream. Of its header
 /// only `size`, `thread`, `sequence` and `used` count.
 pub const MPI_LOG: u8 = 8;
+/// `ChunkHeader::flags`: like [`MPI_LOG`], for the thread's schedule ([`crate::schedule`]).
+pub const SCHEDULE_LOG: u8 = 16;
 /// All bits of `ChunkHeader::flags`.
-pub const CHUNK_FLAGS: u8 = THREAD_FINISHED | DEPS_PARTIAL | OLD_DEP_SEEN | MPI_LOG;
+pub const CHUNK_FLAGS: u8 = THREAD_FINISHED | DEPS_PARTIAL | OLD_DEP_SEEN | MPI_LOG | SCHEDULE_LOG;
 
 /// The header of a chunk, one cache line. The thread keeps its live state here instead of in private memory, so the
 /// state survives a kill.

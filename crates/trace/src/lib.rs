@@ -58,6 +58,7 @@ pub mod record;
 pub mod recording;
 pub mod saved_files;
 pub mod scan_cache;
+pub mod schedule;
 pub mod snapshot;
 #[cfg(feature = "std")]
 pub mod stream;

@@ -149,6 +149,8 @@ pub enum Level {
     Sync,
     /// Atomic read-modify-write instructions as well.
     Atomics,
+    /// Every context switch as well, in the processes that have a schedule. Added in format 16.
+    Serial,
 }
 
 /// Whether a recording ended normally.

@@ -64,6 +64,8 @@ pub struct PlanThread {
     pub mpi_offset: u64,
     /// Bytes of its MPI log; 0 if it has none.
     pub mpi_len: u64,
+    /// Bytes of its [schedule](crate::schedule), which follows its MPI log; 0 if it has none.
+    pub schedule_len: u64,
     /// Offset of its children: `children_count` thread indices by child number, `NONE` where a number has no thread.
     pub children_offset: u64,
     /// Number of entries at `children_offset`.
@@ -120,5 +122,5 @@ impl PlanProcess {
 }
 
 const _: () = assert!(size_of::<PlanHeader>() == 32);
-const _: () = assert!(size_of::<PlanThread>() == 112);
+const _: () = assert!(size_of::<PlanThread>() == 120);
 const _: () = assert!(size_of::<PlanProcess>() == 40);

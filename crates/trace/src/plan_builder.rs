@@ -47,7 +47,8 @@ impl<'a> PlanBuilder<'a> {
             streams_offset,
             bytes: streams_offset,
         };
-        plan.bytes += recording.threads().map(|thread| thread.stream.len() as u64).sum::<u64>();
+        plan.bytes +=
+            recording.threads().map(|thread| (thread.stream.len() + thread.schedule.len()) as u64).sum::<u64>();
         plan.bytes += recording.threads().map(|thread| plan.waits(thread).len() as u64).sum::<u64>();
         plan.bytes += plan.logs.values().map(|log| log.len() as u64).sum::<u64>();
         plan
@@ -104,6 +105,7 @@ impl<'a> PlanBuilder<'a> {
             to.write_all(self.waits(thread))?;
             to.write_all(self.sources(thread))?;
             to.write_all(self.log(thread.index))?;
+            to.write_all(&thread.schedule)?;
         }
         Ok(())
     }
@@ -132,6 +134,7 @@ impl<'a> PlanBuilder<'a> {
             let stream_len = thread.map_or(0, |thread| thread.stream.len() as u64);
             let derived_len = thread.map_or(0, |thread| self.waits(thread).len() as u64);
             let sources_len = thread.map_or(0, |thread| self.sources(thread).len() as u64);
+            let schedule_len = thread.map_or(0, |thread| thread.schedule.len() as u64);
             let mpi_len = self.log(index as u32).len() as u64;
             to.write_all(&write_plan_thread(&PlanThread {
                 parent: thread.and_then(|thread| thread.parent).unwrap_or(NONE),
@@ -148,10 +151,11 @@ impl<'a> PlanBuilder<'a> {
                 sources_len,
                 mpi_offset: stream + stream_len + derived_len + sources_len,
                 mpi_len,
+                schedule_len,
                 children_offset: children,
                 children_count,
             }))?;
-            stream += stream_len + derived_len + sources_len + mpi_len;
+            stream += stream_len + derived_len + sources_len + mpi_len + schedule_len;
             children += children_count * size_of::<u32>() as u64;
         }
         Ok(())

@@ -14,9 +14,10 @@ use crate::error::{Fault, Problem, ReadError};
 use crate::layout::fatal::{self, FatalSignal};
 use crate::layout::{
     CHUNK_HEADER_BYTES, CHUNK_MAGIC, CHUNK_SIZES, CRASHES_SINCE, ChunkHeader, FILE_HEADER_BYTES, FILE_MAGIC,
-    FileHeader, MPI_LOG, READABLE, WINDOW_BYTES, end, stop,
+    FileHeader, MPI_LOG, READABLE, SCHEDULE_LOG, WINDOW_BYTES, end, stop,
 };
 use crate::mpi::Log;
+use crate::schedule;
 use crate::stream::ThreadStream;
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -118,8 +119,8 @@ struct Walk {
     fatal_signal: Option<FatalSignal>,
     series: Series,
     threads: BTreeMap<u32, Verifier>,
-    /// By thread: how many chunks of its MPI log were read, and their payloads.
-    logs: BTreeMap<u32, (u32, Vec<u8>)>,
+    /// By thread and chunk flag: how many chunks of its MPI log or schedule were read, and their payloads.
+    logs: BTreeMap<(u32, u8), (u32, Vec<u8>)>,
     /// End of the last chunk.
     used: u64,
     /// A window ended with room for another chunk, so only zeros may follow.
@@ -187,7 +188,7 @@ impl Walk {
 
     fn chunk(&mut self, header: ChunkHeader, chunk: &[u8], place: u64) -> Located<()> {
         let payload = &chunk[CHUNK_HEADER_BYTES as usize..][..header.used as usize];
-        if header.flags & MPI_LOG != 0 {
+        if header.flags & (MPI_LOG | SCHEDULE_LOG) != 0 {
             return self.log_chunk(&header, payload).map_err(|fault| (place, fault.into()));
         }
         let added = match self.threads.get_mut(&header.thread) {
@@ -200,11 +201,11 @@ impl Walk {
     }
 
     fn log_chunk(&mut self, header: &ChunkHeader, payload: &[u8]) -> Result<(), Fault> {
-        let thread = header.thread;
+        let (thread, kind) = (header.thread, if header.flags & MPI_LOG != 0 { MPI_LOG } else { SCHEDULE_LOG });
         if self.series != Series::Recorded || !self.threads.contains_key(&thread) {
-            return Err(field("thread of an MPI log", thread));
+            return Err(field(if kind == MPI_LOG { "thread of an MPI log" } else { "thread of a schedule" }, thread));
         }
-        let (chunks, bytes) = self.logs.entry(thread).or_default();
+        let (chunks, bytes) = self.logs.entry((thread, kind)).or_default();
         if header.sequence != *chunks {
             return Err(Fault::Sequence { thread, expected: *chunks, found: header.sequence });
         }
@@ -227,8 +228,12 @@ impl Walk {
         let end = self.used;
         let with_log = |verifier: Verifier| {
             let mut thread = verifier.finish()?;
-            thread.mpi =
-                self.logs.remove(&thread.index).map(|(_, bytes)| Log::parse(thread.index, bytes)).transpose()?;
+            let mut log = |kind| self.logs.remove(&(thread.index, kind)).map(|(_, bytes)| bytes);
+            thread.mpi = log(MPI_LOG).map(|bytes| Log::parse(thread.index, bytes)).transpose()?;
+            thread.schedule = log(SCHEDULE_LOG).unwrap_or_default();
+            if let Some(offset) = schedule::first_fault(&thread.schedule) {
+                return Err(field("offset of a schedule entry", offset as u64));
+            }
             Ok::<_, Fault>(thread)
         };
         self.threads.into_values().map(with_log).collect::<Result<_, _>>().map_err(|fault| (end, fault.into()))

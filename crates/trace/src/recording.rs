@@ -183,6 +183,11 @@ impl Recording {
         numbers.iter().rev().fold("0".to_owned(), |name, number| format!("{name}.{number}"))
     }
 
+    /// Whether some process ran under the serial scheduler.
+    pub fn is_serial(&self) -> bool {
+        self.threads().any(|thread| !thread.schedule.is_empty())
+    }
+
     /// Events over all threads.
     pub fn events(&self) -> u64 {
         self.threads().map(|thread| thread.events).sum()

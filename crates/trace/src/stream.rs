@@ -28,6 +28,8 @@ pub struct ThreadStream {
     pub stream: Vec<u8>,
     /// Its MPI log, if it is a thread of an MPI rank and has called something that is logged.
     pub mpi: Option<crate::mpi::Log>,
+    /// Its schedule ([`crate::schedule`]); empty unless it ran under the serial scheduler.
+    pub schedule: Vec<u8>,
 }
 
 /// A record with its position in the thread.
@@ -58,6 +60,11 @@ impl ThreadStream {
     /// The stored records in order, each with its position.
     pub fn entries(&self) -> Entries<'_> {
         Entries { decoder: Decoder::new(&self.stream), event: 0, clock: self.start_clock }
+    }
+
+    /// The entries of its schedule.
+    pub fn schedule(&self) -> crate::schedule::Entries<'_> {
+        crate::schedule::Entries::new(&self.schedule)
     }
 
     /// All events in order.

@@ -21,8 +21,9 @@ use relive_rt::environment::dispatch::vdso;
 use relive_rt::environment::mpi::{self, Role};
 use relive_rt::environment::process::vfork;
 use relive_rt::environment::signals::{altstack, masks};
-use relive_rt::gate::replay;
 use relive_rt::gate::signals::deferred::{self, Arrival};
+use relive_rt::gate::signals::positioned;
+use relive_rt::gate::{replay, schedule};
 use relive_rt::state::thread::{self, Thread};
 use relive_rt::state::{control, opaque};
 use relive_rt::{Mode, mode};
@@ -201,6 +202,7 @@ unsafe extern "C" fn after_handler(frame: *mut Frame) -> usize {
         // The frame was registered only if the handler ran.
         if has_run {
             masks::leave_handler(&mut *context);
+            thread::current_if_known().inspect(|thread| schedule::handler_returned(thread));
         }
     }
     0
@@ -242,7 +244,7 @@ unsafe fn decide(number: u32, info: &mut Info, context: &mut Context, in_mpi: bo
     relive_rt::tools::dbi::counting::in_handler(info, context, is_fault(info));
     let Some(thread) = thread::current_if_known() else { return Arrival::Run };
     let mode = mode();
-    if thread.signals.take_self_sent(number) {
+    if thread.signals.take_self_sent(number) || positioned::arrived(thread, info) {
         return Arrival::Run;
     }
     if is_fault(info) {

@@ -4,7 +4,7 @@
 use super::{Cache, Fragment, NONE};
 use crate::arena::{Arena, Array};
 use crate::spill_area::{Area, Context};
-use crate::state::State;
+use crate::state::{Mark, State};
 use crate::translate::ExitKind;
 use core::ops::Range;
 use relive_sys::linux::constants;
@@ -176,51 +176,47 @@ impl Cache {
         self.address() + u64::from(self.fragments[self.exits[exit as usize].fragment as usize].code)
     }
 
-    /// Converts `context` from the processor's state at a cache address to the program's state. Returns `false` if
-    /// there is no code at `context.ip`.
-    pub(crate) fn restore(&mut self, context: &mut Context, area: &Area) -> bool {
-        if self.stubs.restore(context, area, &self.marks[..self.routine_marks]) {
-            return true;
+    /// Converts `context` from the processor's state at a cache address to the program's state. Returns whether the
+    /// tick for the arrival at the new `context.ip` is still to be made, or `None` if there is no code at the old one.
+    pub(crate) fn restore(&mut self, context: &mut Context, area: &Area) -> Option<bool> {
+        if let Some(ticks) = self.stubs.restore(context, area, &self.marks[..self.routine_marks]) {
+            return Some(ticks);
         }
         self.stubs.routines.restore(context, area);
-        let Some(at) = context.ip.checked_sub(self.address()).and_then(|at| u32::try_from(at).ok()) else {
-            return false;
-        };
+        let at = u32::try_from(context.ip.checked_sub(self.address())?).ok()?;
         let known = *self.recent.slot(at);
         if at != EMPTY_MEMO.at && known.at == at {
             known.state.restore(context, area);
             context.ip = known.ip;
-            return true;
+            return Some(known.state.ticks);
         }
         let past = self.fragments.partition_point(|fragment| fragment.code <= at);
-        let Some(fragment) = past.checked_sub(1).map(|n| &self.fragments[n]).filter(|p| at < p.code + p.length) else {
-            return false;
-        };
+        let fragment = past.checked_sub(1).map(|n| &self.fragments[n]).filter(|p| at < p.code + p.length)?;
         let offset = at - fragment.code;
         let exits = &self.exits[fragment.first_exit as usize..][..fragment.exit_count as usize];
         // In an exit stub the registers hold the program's values, and the exit is already decided.
         let exit = exits.iter().rev().find(|exit| exit.out.stub <= offset).map(|exit| exit.out);
         let offset = match exit.map(|out| (out, out.kind)) {
-            // The exception: the self-check has spilled rax and the flags.
-            Some((_, ExitKind::Changed(at))) => at - 1,
+            // The exceptions: the self-check and the tick may have spilled rax and the flags.
+            Some((_, ExitKind::Changed(at) | ExitKind::Stop(at))) => at - 1,
             Some((out, way)) => {
-                let done = !matches!(way, ExitKind::Event(_) | ExitKind::SystemCall(_) | ExitKind::CleanCall(_));
+                let done = matches!(way, ExitKind::Block(_) | ExitKind::Native);
                 context.ip = if done { out.target } else { out.ip };
-                return true;
+                return Some(out.ticks);
             }
             None => offset,
         };
         let marks = &self.marks[fragment.first_mark as usize..][..fragment.mark_count as usize];
-        let past = marks.partition_point(|mark| u32::from(mark.offset) <= offset);
-        let Some(mark) = past.checked_sub(1).map(|n| marks[n]) else { return false };
-        mark.state.restore(context, area);
-        context.ip = if mark.state.exit {
-            exits.get(usize::from(mark.ip)).map_or(fragment.start, |exit| exit.out.target)
-        } else {
-            fragment.start + u64::from(mark.ip)
-        };
-        *self.recent.slot(at) = RestoreMemo { at, state: mark.state, ip: context.ip };
-        true
+        let Mark { ip, mut state, .. } =
+            marks[marks.partition_point(|mark| u32::from(mark.offset) <= offset).checked_sub(1)?];
+        state.restore(context, area);
+        context.ip = fragment.start + u64::from(ip);
+        if state.exit {
+            let taken = exits.get(usize::from(ip)).map(|exit| (exit.out.target, exit.out.ticks));
+            (context.ip, state.ticks) = taken.unwrap_or((fragment.start, false));
+        }
+        *self.recent.slot(at) = RestoreMemo { at, state, ip: context.ip };
+        Some(state.ticks)
     }
 }
 

@@ -2,7 +2,7 @@
 //!
 //! This is the only code that modifies instructions which other threads may be executing.
 
-use super::{Cache, NONE};
+use super::{Cache, NONE, Role};
 use crate::register::GprSet;
 use crate::translate::ExitKind;
 use core::ops::Range;
@@ -15,13 +15,15 @@ impl Cache {
         let destination = self.fragments[to as usize];
         let handoff = leaving.out.handoff;
         let (at, entry_offset) = match leaving.out.kind {
+            ExitKind::Block(at) if leaving.out.ticks && destination.role == Role::Counted => (at, destination.tick),
             ExitKind::Block(_) if handoff.spilled == destination.spilled => {
                 (u32::from(handoff.at), destination.spilled_entry)
             }
             ExitKind::Block(at) => (at, destination.body),
             _ => return,
         };
-        if leaving.to != NONE || self.fragments[leaving.fragment as usize].flushed {
+        let source = &self.fragments[leaving.fragment as usize];
+        if leaving.to != NONE || source.flushed || source.role == Role::Step {
             return;
         }
         self.retarget(exit, at, destination.code + entry_offset);

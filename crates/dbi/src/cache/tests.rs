@@ -96,7 +96,7 @@ fn restored(cache: &mut Cache) -> [Vec<Option<Context>>; 3] {
         }
         let of = |at: u32| {
             let mut context = Context { ip: cache.address() + u64::from(at), ..Context::default() };
-            cache.restore(&mut context, &area).then_some(context)
+            cache.restore(&mut context, &area).map(|_| context)
         };
         offsets.clone().map(of).collect()
     })

@@ -11,7 +11,7 @@
 //!
 //! The `versions` module is different: its blocks differ in the program's own bytes.
 
-use super::{Cache, EntryPoints};
+use super::{Cache, EntryPoints, Role};
 use crate::error::Error;
 use crate::host::Host;
 use crate::register::GprSet;
@@ -23,10 +23,15 @@ const HOT_EXIT_COUNT: u8 = 16;
 const VARIANTS_MAX: usize = 8;
 
 impl Cache {
+    /// All variants of the block at `start`.
+    fn variants(&self, start: u64) -> impl Iterator<Item = u32> {
+        self.index.all(start, &self.fragments).filter(|&number| self.fragments[number as usize].role != Role::Step)
+    }
+
     /// Finds the variant of the block at `start` for these spilled registers. A self-checking block has no variants and
     /// always matches.
     pub(super) fn variant(&self, start: u64, spilled: GprSet) -> Option<u32> {
-        self.index.all(start, &self.fragments).find(|&number| {
+        self.variants(start).find(|&number| {
             let fragment = &self.fragments[number as usize];
             fragment.spilled == spilled || fragment.checked
         })
@@ -43,13 +48,14 @@ impl Cache {
     ) -> Result<EntryPoints, Error> {
         let out = self.exits[exit as usize].out;
         let (start, mut spilled) = (out.target, out.handoff.spilled);
-        if let (None, Some(other)) = (self.variant(start, spilled), self.index.find(start, &self.fragments)) {
+        let any = self.variants(start).next();
+        if let (None, Some(other)) = (self.variant(start, spilled), any) {
             let taken = &mut self.exits[exit as usize].taken;
             if *taken < HOT_EXIT_COUNT {
                 *taken += 1;
                 return Ok(self.entry_points(other));
             }
-            if self.index.all(start, &self.fragments).count() >= VARIANTS_MAX {
+            if self.variants(start).count() >= VARIANTS_MAX {
                 spilled = GprSet::NONE;
             }
         }

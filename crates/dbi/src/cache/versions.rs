@@ -3,7 +3,7 @@
 //! JIT compilers rewrite a page many times with few changes, or toggle one word between two values. Without reuse,
 //! every change would cause a new translation, and the cache never reclaims that space.
 
-use super::{Cache, NONE};
+use super::{Cache, NONE, Role};
 use crate::decode::Block;
 use crate::register::GprSet;
 
@@ -37,14 +37,14 @@ impl Cache {
 
     /// Finds a flushed block with the same program bytes and translation parameters, makes it reachable again and
     /// returns it.
-    pub(super) fn reuse_version(&mut self, block: &Block, checked: bool, spilled: GprSet) -> Option<u32> {
+    pub(super) fn reuse_version(&mut self, block: &Block, checked: bool, spilled: GprSet, role: Role) -> Option<u32> {
         let newest = self.old.find(block.start, &self.fragments)?;
         let (mut newer, mut number) = (NONE, newest);
         while number != NONE {
             let fragment = self.fragments[number as usize];
             let source = &self.sources[fragment.source as usize..][..(fragment.end - fragment.start) as usize];
-            let is_alike = (fragment.checked, fragment.view, fragment.end, fragment.spilled)
-                == (checked, self.view, block.end(), spilled);
+            let is_alike = (fragment.checked, fragment.view, fragment.end, fragment.spilled, fragment.role)
+                == (checked, self.view, block.end(), spilled, role);
             if is_alike && source == block.bytes(fragment.start, fragment.end) {
                 break;
             }

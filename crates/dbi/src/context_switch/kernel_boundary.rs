@@ -6,10 +6,14 @@
 //! spill area's context. Around a system call, it is in the registers.
 
 use crate::spill_area::{
-    AFTER, ARRIVED, Area, CONTEXT, DIE, ENDING, RESUME, STACK, TAKE_SIGNAL, TARGET, TID, VECTOR_MASK, VECTORS,
+    AFTER, ARRIVED, Area, CONTEXT, DIE, ENDING, EXIT, RESUME, STACK, START_THREAD, TAKE_SIGNAL, TARGET, TID,
+    VECTOR_MASK, VECTORS,
 };
 use core::arch::global_asm;
 use relive_sys::linux::signal::is_own_code;
+
+/// The exit number of a system call that has returned, and whose end the scheduler waits for.
+pub(crate) const SYSCALL_RETURNED: u32 = u32::MAX - 3;
 
 global_asm!(
     ".pushsection .text.relive_dbi,\"ax\",@progbits",
@@ -95,6 +99,12 @@ global_asm!(
     ".hidden relive_dbi_called",
     "relive_dbi_called:",
     "jmp qword ptr gs:[{after}]",
+    // The area's `after` for a call whose end the scheduler waits for.
+    ".globl relive_dbi_report",
+    ".hidden relive_dbi_report",
+    "relive_dbi_report:",
+    "mov dword ptr gs:[{exit}], {returned}",
+    "jmp relive_dbi_leave",
     // The handler that is installed for every signal that the program handles. Arguments: number, `siginfo_t`,
     // `ucontext_t`.
     ".balign 16",
@@ -182,6 +192,8 @@ global_asm!(
     "syscall",
     "mov gs:[{tid}], eax",
     "mov rsp, gs:[{stack}]",
+    "mov rdi, gs:[0]",
+    "call qword ptr gs:[{start_thread}]",
     "mov eax, gs:[{mask}]",
     "xor edx, edx",
     "xrstor64 gs:[{vectors}]",
@@ -208,6 +220,9 @@ global_asm!(
     mask = const VECTOR_MASK,
     vectors = const VECTORS,
     ending = const ENDING,
+    exit = const EXIT,
+    returned = const SYSCALL_RETURNED as i32,
+    start_thread = const START_THREAD,
 );
 
 unsafe extern "C" {
@@ -217,6 +232,7 @@ unsafe extern "C" {
     fn relive_dbi_leave_plainly();
     fn relive_dbi_kernel();
     fn relive_dbi_called();
+    fn relive_dbi_report();
     fn relive_dbi_signal();
     fn relive_dbi_fatal();
     fn relive_dbi_return_from_signal(context: u64) -> !;
@@ -292,6 +308,11 @@ pub(crate) fn leave_light() -> usize {
 /// `after`.
 pub(crate) fn kernel() -> u64 {
     address(relive_dbi_kernel)
+}
+
+/// The address of the stub that enters the dispatcher with the exit number [`SYSCALL_RETURNED`].
+pub(crate) fn report() -> u64 {
+    address(relive_dbi_report)
 }
 
 /// The address of the handler that is installed in place of the program's signal handlers.

@@ -33,6 +33,8 @@ use relive_sys::linux::syscall::{self, syscall6};
 /// Words in the kernel's `struct sigaction`: handler, flags, restorer, mask.
 const ACTION_WORDS: usize = 4;
 const MASK_BYTES: u64 = 8;
+/// The size of the kernel's `struct ucontext`.
+const UCONTEXT_BYTES: u64 = 304;
 /// The signals that terminate a process by default, except `SIGKILL` and the two that libc reserves.
 const FATAL: u64 = !(1 << 8 | 1 << 16 | 1 << 17 | 1 << 18 | 1 << 19 | 1 << 20 | 1 << 21 | 1 << 22 | 1 << 27 | 3 << 31);
 const EFAULT: i64 = neg_errno::EFAULT as i64;
@@ -147,7 +149,9 @@ impl<H: Host, T: Tool> Engine<H, T> {
         let context = unsafe { &mut *(frame as *mut signal::Context) };
         area.context = read_ucontext(context);
         let ip = area.context.ip;
-        self.find(area, ip, None);
+        // SAFETY: the kernel puts the `siginfo_t` after the `ucontext_t`.
+        let info = unsafe { &*((frame + UCONTEXT_BYTES) as *const Info) };
+        self.arrive(area, ip, None, info.code > 0 && is_fault(info.number));
         context.set_pc(kernel_boundary::go());
         // SAFETY: the frame was built by the kernel, and the spill area holds the state to continue with.
         unsafe { kernel_boundary::return_from_signal(frame) }
@@ -178,7 +182,12 @@ impl<H: Host, T: Tool> Engine<H, T> {
         assert_eq!(signal::queue(syscall::getpid(), syscall::gettid(), info), 0, "cannot requeue a deferred signal");
         // If handlers are nested, the outermost one gets here last, so its mask wins.
         // SAFETY: only this thread uses these fields, and the interrupted code reads them later.
-        unsafe { ((*area).mask, (*area).blocked) = (context.mask, 1) };
+        unsafe {
+            ((*area).mask, (*area).deferred_signal, (*area).blocked) = (context.mask, number as u32, 1);
+            if let Some(word) = (*area).progress.interrupt.load(Ordering::Relaxed).as_ref() {
+                word.fetch_add(1, Ordering::Release);
+            }
+        }
         context.mask = all;
         false
     }
@@ -280,13 +289,14 @@ impl<H: Host, T: Tool> Engine<H, T> {
             engine.rewrite_frame(number, &mut *info, &mut *context);
             (&mut *area, engine)
         };
+        engine.report_syscall(area, true);
         let handler = engine.process.handlers[number as usize].load(Ordering::Acquire) as u64;
         area.context = Context { flags: FLAGS, ..Context::default() };
         area.set_general(Gpr::RDI, number as u64);
         area.set_general(Gpr::RSI, info.addr() as u64);
         area.set_general(Gpr::RDX, context.addr() as u64);
         area.set_general(Gpr::RSP, frame);
-        engine.find(area, handler, None);
+        engine.arrive(area, handler, None, true);
     }
 }
 

@@ -62,6 +62,10 @@ impl<H: Host, T: Tool> Engine<H, T> {
             area.target = copy;
             return;
         }
+        area.after = copy + SYSCALL_BYTES;
+        if self.schedule_syscall(area, out) {
+            return;
+        }
         let number = area.context.general[0] as usize;
         match number {
             RT_SIGACTION => {
@@ -88,12 +92,11 @@ impl<H: Host, T: Tool> Engine<H, T> {
             }
             _ => {}
         }
-        area.after = copy + SYSCALL_BYTES;
         area.target = kernel_boundary::kernel();
     }
 
     /// Completes a system call with `result` and continues the program after it.
-    fn complete_syscall(&self, area: &mut Area, out: &BlockExit, result: i64) {
+    pub(crate) fn complete_syscall(&self, area: &mut Area, out: &BlockExit, result: i64) {
         area.set_general(Gpr::RAX, result as u64);
         // `syscall` leaves the return address in rcx and the flags in r11.
         area.set_general(Gpr::RCX, out.target);

@@ -17,6 +17,8 @@ use relive_sys::linux::syscall::number::{CLONE, CLONE3, FORK, VFORK};
 use relive_sys::linux::syscall::{self, syscall6};
 
 const CLONE_VFORK: u64 = constants::CLONE_VFORK as u64;
+const CLONE_THREAD: u64 = constants::CLONE_THREAD as u64;
+const EAGAIN: isize = neg_errno::EAGAIN;
 const SIGCHLD: u64 = constants::SIGCHLD as u64;
 const ENOMEM: i64 = neg_errno::ENOMEM as i64;
 const EFAULT: i64 = neg_errno::EFAULT as i64;
@@ -120,6 +122,7 @@ impl<H: Host, T: Tool> Engine<H, T> {
             area.tid = syscall::gettid();
             area.dispatched = false;
             areas.retain_only(area);
+            self.host.scheduler().inspect(|scheduler| scheduler.forked(&area.progress));
             if request.stack != 0 {
                 area.set_general(Gpr::RSP, request.stack);
             }
@@ -151,8 +154,16 @@ impl<H: Host, T: Tool> Engine<H, T> {
         self.threads.fetch_add(1, Ordering::AcqRel);
         self.find(child, out.target, None);
         let child = core::ptr::from_mut(child);
+        // SAFETY: spill areas are never freed.
+        let progress = unsafe { &(*child).progress };
+        let scheduler = self.host.scheduler().filter(|_| request.flags & CLONE_THREAD != 0);
+        let is_allowed = scheduler.is_none_or(|scheduler| scheduler.thread_prepared(&area.progress, progress));
         // SAFETY: this is the call that the program asked for, and the child's spill area is fully initialised.
-        let result = unsafe { kernel_boundary::clone(request.number, &request.arguments, child) };
+        let clone = || unsafe { kernel_boundary::clone(request.number, &request.arguments, child) };
+        let result = if is_allowed { clone() } else { EAGAIN };
+        if let Some(scheduler) = scheduler.filter(|_| result < 0) {
+            scheduler.thread_refused(progress);
+        }
         // Once `vfork` returns, the child has called `execve` or exited.
         if result < 0 || request.flags & CLONE_VFORK != 0 {
             self.threads.fetch_sub(1, Ordering::AcqRel);
@@ -166,6 +177,7 @@ impl<H: Host, T: Tool> Engine<H, T> {
     pub(super) fn end_thread(&self, area: &mut Area) -> ! {
         syscall::block_signals();
         self.host.thread_ends(NonNull::from(&mut *area).cast());
+        self.host.scheduler().inspect(|scheduler| scheduler.thread_ends(&area.progress));
         self.threads.fetch_sub(1, Ordering::AcqRel);
         // SAFETY: the thread is finished, and its area is reused only when the kernel no longer knows the thread.
         unsafe { kernel_boundary::exit(area.argument(0) as usize) }

@@ -1,5 +1,6 @@
 //! Translates single instructions. This is the only place that turns the program's branches into branches in the cache.
 
+use super::tick::is_nondeterministic;
 use super::{ExitKind, Reference, Translation};
 use crate::decode::Flow;
 use crate::host::Host;
@@ -9,6 +10,8 @@ use crate::relocate::{before_rex, copy, opcode_offset};
 use crate::stubs;
 use crate::tool::{Site, Tool, Treatment};
 use iced_x86::{Code, Instruction, OpKind, Register};
+
+const UD2: [u8; 2] = [0x0F, 0x0B];
 
 impl<H: Host, T: Tool> Translation<'_, '_, H, T> {
     /// Emits the equivalent of the block's instruction `index`.
@@ -22,6 +25,9 @@ impl<H: Host, T: Tool> Translation<'_, '_, H, T> {
             self.call_out(ExitKind::SystemCall, ip, next);
         }
         match site.flow {
+            Flow::Next if self.params.counted_by.is_some() && is_nondeterministic(instruction) => {
+                self.w.code.bytes(&UD2);
+            }
             Flow::Next => copy(&mut self.w, self.block, live, index),
             Flow::Trap => {
                 copy(&mut self.w, self.block, live, index);

@@ -36,6 +36,8 @@ impl<H: Host, T: Tool> Translation<'_, '_, H, T> {
     pub(super) fn branch_out(&mut self, operation: &[u8], ip: u64, target: u64) {
         let at = self.w.code.linkable_branch(operation);
         let number = self.add_exit(ExitKind::Block(at), ip, target);
+        let may_tick = target <= ip || self.params.counted_by.is_none();
+        self.exits[usize::from(number)].ticks = may_tick && self.params.host.scheduler().is_some();
         self.exits[usize::from(number)].handoff =
             SpillHandoff { spilled: self.w.spilled(), at: at as u16, restore_stub: 0 };
     }

@@ -19,9 +19,9 @@ use crate::environment::ordering::{futex, io, sysv_ipc};
 use crate::environment::output;
 use crate::environment::process::{self, exec, setxid, single_replay};
 use crate::environment::signals::{self, masks};
-use crate::gate::kernel_clock;
 use crate::gate::replay::{syscalls as replayed, timed_waits};
 use crate::gate::signals::async_replay;
+use crate::gate::{kernel_clock, schedule};
 use crate::lifecycle;
 use crate::state::control::{self, HAS_ENVIRONMENT, Mode, allocate_runtime_stack, has_environment};
 use crate::state::thread::{self, Thread};
@@ -73,6 +73,7 @@ pub unsafe fn begin(auxiliary: *const [usize; 2]) {
         syscall::forbid_core_dumps();
     }
     output::start();
+    schedule::install();
     // SAFETY: guaranteed by the caller; the stage-0 loader no longer uses its handover.
     let handover = unsafe { handover::handover(auxiliary).map(|handover| &*handover) };
     if let Some(handover) = handover {
@@ -97,6 +98,7 @@ fn patch_syscall_sites() {
     maps::each_file_of_code(|range, offset, path| {
         if !is_own_code(range.start) {
             io::note_libc_code(&range, path);
+            schedule::note_code(&range, path);
             let fd = u32::try_from(syscall::open(path, syscall::O_RDONLY)).ok();
             let file = fd.map(File::open);
             let mut known = file.as_ref().map(CodeAnalysis::of);
@@ -341,6 +343,7 @@ pub unsafe fn call(number: usize, arguments: [usize; 6]) -> isize {
         } else if jit::tsc_trap_pending(thread) {
             jit::enable_tsc_trap(thread);
         }
+        schedule::after_syscall(thread, number, &arguments, result);
         result
     }
 }

@@ -175,6 +175,11 @@ unsafe fn fork(number: usize, arguments: &[usize; 6]) -> isize {
     if live_result == 0 {
         syscall_dispatch::arm();
         children::forget_all();
+        // At the serial level the child must not run any of the program's code before it is scheduled.
+        thread::current_if_known()
+            .filter(|thread| thread.serial.is_on())
+            .into_iter()
+            .for_each(lifecycle::init_fork_child);
         return 0;
     }
     let seen = translate_child_pid_with_pidfd(live_result, if number == CLONE { pidfd_address(arguments) } else { 0 });

@@ -163,6 +163,8 @@ unsafe fn action(arguments: &[usize; 6]) -> isize {
         }
     }
     if result == 0 && new != 0 {
+        // SAFETY: the call has just read an action there.
+        crate::gate::schedule::note_action(number as u32, unsafe { (new as *const usize).read_unaligned() });
         fatal::watch(number as u32);
     }
     result

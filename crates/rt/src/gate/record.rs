@@ -17,6 +17,7 @@
 
 mod lock_deps;
 
+use super::schedule;
 use crate::state::object_clock::ObjectClock;
 use crate::state::slow_path;
 use crate::state::thread::{self, Thread};
@@ -86,6 +87,11 @@ pub unsafe fn exclusive(clock: *mut u64, kind: Kind) {
             *clock = contended(*clock, kind);
         }
     }
+    if schedule::is_anchor(kind)
+        && let Some(thread) = thread::current_if_known()
+    {
+        schedule::recorded_event(thread, kind);
+    }
 }
 
 /// Does the work that precedes an event, such as running deferred handlers. For callers that then take the event with
@@ -112,7 +118,10 @@ pub fn shared_no_signals(clock: &AtomicU64, kind: Kind) {
     loop {
         let time = stamp(base, seen).time;
         match clock.compare_exchange_weak(seen, time, Ordering::AcqRel, Ordering::Relaxed) {
-            Ok(_) => return finish(thread, time, kind),
+            Ok(_) => {
+                finish(thread, time, kind);
+                return schedule::recorded_event(thread, kind);
+            }
             Err(now) => seen = now,
         }
     }
@@ -264,6 +273,9 @@ fn recorder_no_signals(clock: u64) -> Option<&'static mut Thread> {
     };
     if thread.forking.is_some() {
         upcalls::init_fork_child(thread);
+    }
+    if tls::get::<{ tls::SLOW_PATH }>() & slow_path::CHAOS != 0 {
+        schedule::request_point(thread);
     }
     (!thread.header.is_null()).then_some(thread)
 }

@@ -114,6 +114,10 @@ pub struct Replay {
     record_free_until: u64,
     /// Under the derived order: before this event number there is no wait record either.
     wait_free_until: u64,
+    /// The thread has a schedule. Every call then has its record, and no timed wait needs to order threads.
+    is_serial: bool,
+    /// The event number at which the serial scheduler next acts on the thread.
+    next_switch: u64,
     /// The event after which a debugger is notified.
     stop: Option<stops::DebuggerStop>,
     /// An event number, and the number of sleeps since that event.
@@ -151,6 +155,8 @@ impl Replay {
             deps_until: 0,
             record_free_until: 0,
             wait_free_until: 0,
+            is_serial: false,
+            next_switch: u64::MAX,
             stop: None,
             sleeps: (0, 0),
             next_output_number: 0,
@@ -176,9 +182,14 @@ impl Replay {
         let stream = plan.stream(recorded);
         *self = Self::idle();
         self.slot = Some(&control::turns()[index as usize]);
-        self.values = Cursor::new(stream, |r| !cursor::is_order(r) && !syscalls::is_full_sleep(r));
+        self.is_serial = recorded.schedule_len > 0;
+        self.values = if self.is_serial {
+            Cursor::new(stream, |r| !cursor::is_order(r))
+        } else {
+            Cursor::new(stream, |r| !cursor::is_order(r) && !syscalls::is_full_sleep(r))
+        };
         self.derived = Cursor::new(plan.derived(recorded), |_| true);
-        if control::format_is_at_least(TIMED_WAITS_SINCE) && control::has_flag(flag::ENVIRONMENT) {
+        if control::format_is_at_least(TIMED_WAITS_SINCE) && control::has_flag(flag::ENVIRONMENT) && !self.is_serial {
             self.timed_waits = Cursor::new(stream, syscalls::is_timed_wait);
         }
         self.total = recorded.events;
@@ -204,6 +215,22 @@ impl Replay {
     /// Invalidates the `safe` timestamp before the thread creates a child, whose first event may be earlier.
     pub fn expect_child(&mut self) {
         self.safe = 0;
+    }
+
+    /// Whether the thread has a schedule.
+    pub fn is_serial(&self) -> bool {
+        self.is_serial
+    }
+
+    /// Closes the fast path from event number `event` on, at which the serial scheduler next acts on the thread.
+    pub(super) fn expect_switch(&mut self, event: u64) {
+        self.next_switch = event;
+        self.look_ahead();
+    }
+
+    /// Like [`joined`], for a thread that may not be the calling one yet.
+    pub(super) fn note_joined(&mut self) {
+        self.joined = true;
     }
 
     /// The thread's turn slot, on which other threads wait.

@@ -2,6 +2,7 @@
 
 pub(crate) mod async_replay;
 pub mod deferred;
+pub mod positioned;
 pub(crate) mod replay;
 mod siginfo;
 mod snapshot;

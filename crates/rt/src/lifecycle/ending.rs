@@ -127,7 +127,8 @@ pub fn after_failed_exec() {
 pub fn wait_for_all() {
     let Some(thread) = thread::current_if_known() else { return };
     let plan = control::plan();
-    for index in 0..control::control_block().thread_count {
+    // A schedule already puts the exit after all that the other threads did, and they cannot run meanwhile.
+    for index in (0..control::control_block().thread_count).filter(|_| !thread.serial.is_on()) {
         let recorded = plan.thread(index);
         if recorded.process == control::process() && index != thread.index {
             turn::wait_for_end(thread.replay.slot(), index, recorded.events);

@@ -54,7 +54,7 @@ pub fn thread_finished() -> bool {
     if !last {
         thread.replay.slot().state.store(state::ENDED, Ordering::Release);
     }
-    last
+    last && !thread.serial.is_on()
 }
 
 /// Marks the thread as having left its start routine.

@@ -372,6 +372,11 @@ impl Plan {
         &self.bytes[thread.mpi_offset as usize..][..thread.mpi_len as usize]
     }
 
+    /// The schedule of a thread; empty unless it ran under the serial scheduler.
+    pub fn schedule(&self, thread: &PlanThread) -> &'static [u8] {
+        &self.bytes[(thread.mpi_offset + thread.mpi_len) as usize..][..thread.schedule_len as usize]
+    }
+
     /// The index of a thread's child, if the recording has one with this number.
     pub fn child(&self, parent: u32, number: u32) -> Option<u32> {
         let parent = self.thread(parent);

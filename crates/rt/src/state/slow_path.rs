@@ -23,6 +23,9 @@ pub(crate) const POLLED_CLOCK: usize = 16;
 /// An order trace guides the thread, and must see each of its events ([`crate::environment::mpi::guide`]).
 pub(crate) const GUIDED: usize = 32;
 
+/// Under `--chaos`, the scheduler may switch threads after each event.
+pub(crate) const CHAOS: usize = 64;
+
 /// Sets a flag for the calling thread, and closes its fast path.
 pub(crate) fn raise(bit: usize) {
     tls::set::<{ tls::SLOW_PATH }>(tls::get::<{ tls::SLOW_PATH }>() | bit);

@@ -11,7 +11,8 @@ use crate::state::arena;
 use crate::state::lock_deps::LockDeps;
 use crate::state::object_clock::SyncDirection;
 use crate::upcalls::{
-    AtomicState, ClockCache, Deferred, MpiState, Provisional, RedundantUnlocks, Replay, Stack, Unused, VforkChild,
+    AtomicState, ClockCache, Deferred, MpiState, Provisional, RedundantUnlocks, Replay, Serial, Stack, Unused,
+    VforkChild,
 };
 use core::ptr::null_mut;
 use core::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -147,6 +148,8 @@ pub struct Thread {
     pub(crate) round: u64,
     /// In a recording: the thread's lock dependencies so far.
     pub(crate) lock_deps: LockDeps,
+    /// The state at the serial level.
+    pub serial: Serial,
     /// The replay state.
     pub replay: Replay,
     /// The thread's MPI state, or null.
@@ -307,6 +310,7 @@ pub fn allocate(index: u32, parent: u32, child_number: u32) -> Option<*mut Threa
         in_setxid_handler: false,
         is_writing: false,
         abort_site: 0,
+        serial: Serial::OFF,
         replay: Replay::idle(),
         mpi: null_mut(),
         next: null_mut(),

@@ -11,11 +11,14 @@ pub mod counting;
 use crate::state::control::{self, Mode};
 use crate::state::parent_link::SessionVariables;
 use crate::state::{allocator, log};
+use crate::stream::unsupported;
 use crate::tools::races;
 use core::ops::Range;
 use core::ptr::NonNull;
-use core::sync::atomic::{AtomicU64, Ordering};
-use relive_dbi::{AREA_BYTES, Engine, Error, Host, Memory, Plain, Reserve, Tool, data_bytes, read_own_memory};
+use core::sync::atomic::{AtomicBool, AtomicPtr, AtomicU64, Ordering};
+use relive_dbi::{
+    AREA_BYTES, Engine, Error, Host, Memory, Plain, Reserve, Scheduler, Tool, data_bytes, read_own_memory,
+};
 use relive_sys::linux::signal::is_own_code;
 use relive_sys::linux::syscall::number::MPROTECT;
 use relive_sys::linux::syscall::{self, syscall6};
@@ -36,6 +39,9 @@ const READ_WRITE_EXECUTE: usize = 7;
 static LOST: AtomicU64 = AtomicU64::new(0);
 static ESCAPED: AtomicU64 = AtomicU64::new(0);
 
+static SCHEDULER: AtomicPtr<&'static dyn Scheduler> = AtomicPtr::new(core::ptr::null_mut());
+static IS_TRANSLATED: AtomicBool = AtomicBool::new(false);
+
 /// This process as the translator's host.
 struct Process;
 
@@ -55,6 +61,11 @@ impl Host for Process {
 
     fn is_outside(&self, _address: u64) -> bool {
         false
+    }
+
+    fn scheduler(&self) -> Option<&dyn Scheduler> {
+        // SAFETY: the pointer is null or was made from a reference that lives for ever.
+        unsafe { SCHEDULER.load(Ordering::Relaxed).as_ref() }.copied()
     }
 
     fn thread_memory(&self, reserve: Reserve) -> Option<NonNull<u8>> {
@@ -91,6 +102,9 @@ impl Host for Process {
         // A jump to non-executable memory ends in the fault that the program would have had anyway.
         if matches!(why, Error::NotExecutable { .. }) {
             return;
+        }
+        if control::process_mode() == Mode::Record && self.scheduler().is_some() {
+            unsupported::refuse("code that the serial level cannot translate", ip as usize);
         }
         if LOST.fetch_add(1, Ordering::Relaxed) == 0 {
             log::line(format_args!("{why}: code at {ip:#x} runs natively"));
@@ -141,10 +155,34 @@ pub unsafe fn begin(dispatched: bool) {
             engine(Process, Plain).and_then(|engine| engine.begin(dispatched))
         }
     };
+    IS_TRANSLATED.store(begun.is_ok(), Ordering::Relaxed);
     if let Err(why) = begun {
         races::give_up();
         log::line(format_args!("the process runs natively: {why}"));
     }
+}
+
+/// Sets the scheduler of the serial level. Must be called before anything is translated.
+pub(crate) fn set_scheduler(scheduler: &'static &'static dyn Scheduler) {
+    SCHEDULER.store(core::ptr::from_ref(scheduler).cast_mut(), Ordering::Relaxed);
+}
+
+/// Whether this process is translated and has a scheduler.
+pub(crate) fn is_scheduled() -> bool {
+    IS_TRANSLATED.load(Ordering::Relaxed) && Process.scheduler().is_some()
+}
+
+/// Translates everything that the process runs after this call returns, unless it is translated already.
+///
+/// # Safety
+/// The calling thread must be the only one of the process.
+pub(crate) unsafe fn begin_scheduled() -> Result<(), Error> {
+    if !IS_TRANSLATED.load(Ordering::Relaxed) {
+        // SAFETY: guaranteed by the caller. A recording of the environment dispatches system calls.
+        unsafe { engine(Process, Plain)?.begin(true) }?;
+        IS_TRANSLATED.store(true, Ordering::Relaxed);
+    }
+    Ok(())
 }
 
 /// Creates an engine that intercepts system calls and is never freed.

@@ -147,6 +147,9 @@ impl<'a> ReportContext<'a> {
                 format!("after event {event} of {total}: its output to a file differs from the recording"),
                 "another thread changes the buffer during the write, or there is a data race",
             ),
+            cause::SCHEDULE => {
+                (format!("after event {event} of {total}: it does not pass the point of its next context switch"), NOT_RECORDED)
+            }
             cause::CRASH => return self.other_crash(d),
             cause::MPI => self.mpi_text(d),
             cause::KILLED => (crashed(event, total, found), NOT_RECORDED),
@@ -302,6 +305,7 @@ impl<'a> ReportContext<'a> {
             turn::RUNNING => "runs".to_owned(),
             turn::WAITING => format!("waits in {} {}", kind_name(slot.kind.load(Relaxed)), self.awaited(slot)),
             turn::BLOCKED => "is blocked".to_owned(),
+            turn::SUSPENDED => "is switched out".to_owned(),
             turn::IN_MPI => format!("is in {}", crate::mpi::function_name(slot.mpi_function.load(Relaxed))),
             turn::TIMED_WAIT => "waits for other threads to catch up after a timed wait".to_owned(),
             turn::PARKED => "has reached the end of the recording".to_owned(),

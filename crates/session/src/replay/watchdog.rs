@@ -374,7 +374,7 @@ impl Watchdog {
     }
 
     fn check_waiting(&self, slots: &[TurnSlot], kernel: &impl Kernel, now: Instant) -> Verdict {
-        let is_blocked = |slot: &TurnSlot| slot.state.load(Acquire) == turn::BLOCKED;
+        let is_blocked = |slot: &TurnSlot| matches!(slot.state.load(Acquire), turn::BLOCKED | turn::SUSPENDED);
         let most = if slots.iter().any(is_blocked) { BLOCKED_MAX } else { WAITING_MAX };
         if self.standstill(now) < most || self.any_can_continue(slots, kernel, now) {
             return Verdict::Going;
@@ -406,7 +406,7 @@ impl Watchdog {
                 turn::RUNNING => tid == 0 && still < THREAD_START_MAX,
                 // A thread that polls its condition may see it satisfied as soon as it gets a CPU.
                 turn::WAITING => runnable() || still < WAKING_MAX && self.may_go(slots, slot),
-                turn::BLOCKED => runnable(),
+                turn::BLOCKED | turn::SUSPENDED => runnable(),
                 _ => false,
             }
         })

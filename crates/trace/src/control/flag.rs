@@ -44,3 +44,7 @@ pub const MPI: u32 = 1 << 26;
 /// With [`MPI`] and [`ENVIRONMENT`]: a self-contained trace is being derived from an order trace. The plan of the order
 /// trace guides the program during this recording.
 pub const GUIDED: u32 = 1 << 27;
+/// Recording: every process comes under the serial scheduler when it needs it. Replay: some thread has a schedule.
+pub const SERIAL: u32 = 1 << 28;
+/// The launcher decides for each process whether it comes under the serial scheduler.
+pub const AUTO: u32 = 1 << 29;

@@ -191,6 +191,7 @@ impl Verifier {
             chunks: header.sequence + 1,
             stream: self.stream,
             mpi: None,
+            schedule: Vec::new(),
         })
     }
 

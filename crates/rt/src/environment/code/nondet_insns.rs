@@ -10,6 +10,7 @@ use super::{atomics, faults, jit, relocated};
 use crate::environment::dispatch::active_thread;
 use crate::environment::ordering::timed_waits;
 use crate::gate::replay::{self, syscalls as replayed};
+use crate::gate::schedule;
 use crate::state::control::{self, Mode};
 use crate::stream::writer;
 use core::ops::Range;
@@ -23,7 +24,7 @@ use relive_patch::rewrite::saved_regs::SavedRegisters;
 use relive_sys::abi::cpuid::Leaf;
 use relive_sys::image::address_map::CONTROL;
 use relive_sys::interpose::runtime_stack;
-use relive_sys::linux::constants::{SIGILL, SIGSEGV};
+use relive_sys::linux::constants::{PATH_MAX, SIGILL, SIGSEGV};
 use relive_sys::linux::signal::{Context, Info};
 use relive_sys::linux::{maps, syscall};
 use relive_trace::control::{Control, flag};
@@ -116,6 +117,7 @@ unsafe fn make_jumps(places: &PatchedSites, range: &Range<usize>, file: &File, o
 pub(crate) unsafe fn mapped(range: &Range<usize>, fd: u32, offset: usize) {
     let Some(places) = places() else { return };
     unmapped(range);
+    schedule::note_code(range, syscall::path_of(fd, &mut [0; PATH_MAX]).unwrap_or_default());
     let file = File::open(fd);
     let range = &file.clip_to_file(range, offset);
     let mut known = CodeAnalysis::of(&file);
@@ -165,7 +167,9 @@ unsafe fn handle_fault(signal: u32, info: *mut Info, context: *mut Context) -> u
         return 0;
     }
     let found = match signal {
-        SIGILL => places().filter(|_| info.code > 0).and_then(|places| places.at(context.pc())),
+        SIGILL if info.code > 0 => {
+            places().and_then(|places| places.at(context.pc())).or_else(|| translated(context.pc()))
+        }
         SIGSEGV if tsc_trap::is_on() => {
             // SAFETY: as above.
             unsafe { tsc_trap::faulting_instruction(info, context) }.map(|found| (found, true))
@@ -179,6 +183,16 @@ unsafe fn handle_fault(signal: u32, info: *mut Info, context: *mut Context) -> u
     let answer = if wanted { answer(&found) } else { found.execute() };
     found.emulate(context, answer, leaves());
     0
+}
+
+/// The instruction at `pc`, if the translator has made it trap, and whether its result is recorded.
+fn translated(pc: usize) -> Option<(NondetInsn, bool)> {
+    let mut code = [0; 16];
+    let length = crate::tools::dbi::is_scheduled().then(|| relive_dbi::read_own_memory(pc as u64, &mut code))?;
+    // A replay under the race detector is translated before the process comes under the scheduler.
+    let is_serial = crate::state::thread::current_if_known().is_some_and(|thread| thread.serial.is_on());
+    let found = NondetInsn::at(&code[..length])?;
+    Some((found, is_serial || tsc_trap::is_on() && matches!(found.kind, Kind::Time | Kind::TimeAndPlace)))
 }
 
 fn leaves() -> &'static [Leaf] {

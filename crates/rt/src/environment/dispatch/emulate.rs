@@ -12,6 +12,7 @@ use crate::environment::memory::shared_files::changed::Change;
 use crate::environment::ordering::timed_waits;
 use crate::environment::{output, signals};
 use crate::gate::replay::{self, syscalls as replayed};
+use crate::gate::schedule;
 use crate::state::control::{self, Mode};
 use crate::state::reserved_fds;
 use crate::state::thread::Thread;
@@ -90,13 +91,37 @@ unsafe fn record_call(
 #[inline(never)]
 pub(crate) unsafe fn emulate(thread: &mut Thread, number: usize, arguments: &[usize; 6], outputs: &[Output]) -> isize {
     let before = relive_calls::before(outputs, arguments, &Program);
+    let is_anchor = thread.serial.is_on() && !replayed::reads_clock(number);
+    let result = if control::mode() == Mode::Record {
+        // SAFETY: guaranteed by the caller.
+        unsafe { record_call(thread, number, arguments, outputs, &before) }
+    } else {
+        if is_anchor {
+            schedule::before_call(thread);
+        }
+        // SAFETY: guaranteed by the caller.
+        unsafe { replay_call(thread, number, arguments, outputs, &before) }
+    };
+    if is_anchor {
+        schedule::completed_call(thread);
+    }
+    result
+}
+
+/// Returns the call's recorded result, and restores its outputs.
+///
+/// # Safety
+/// The arguments must be valid for the system call.
+unsafe fn replay_call(
+    thread: &mut Thread,
+    number: usize,
+    arguments: &[usize; 6],
+    outputs: &[Output],
+    before: &Before,
+) -> isize {
     // The arguments that determine which memory the kernel wrote.
     let mut shape = *arguments;
     let count_index = output_size::count_argument(number, arguments);
-    if control::mode() == Mode::Record {
-        // SAFETY: guaranteed by the caller.
-        return unsafe { record_call(thread, number, arguments, outputs, &before) };
-    }
     if replayed::is_sleep(number) && replayed::sleep(number) {
         thread.count_call(false);
         return 0;
@@ -112,7 +137,7 @@ pub(crate) unsafe fn emulate(thread: &mut Thread, number: usize, arguments: &[us
         // SAFETY: the destination is one element of a local array.
         unsafe { filler.fill(shape[index..].as_mut_ptr().addr(), size_of::<usize>()) };
     }
-    relive_calls::written(outputs, &shape, &before, result, &Program, &mut |address, length| {
+    relive_calls::written(outputs, &shape, before, result, &Program, &mut |address, length| {
         // SAFETY: the kernel wrote this memory in the recording, given the same arguments.
         unsafe { filler.fill(address, length) };
     });
@@ -130,6 +155,9 @@ pub(crate) unsafe fn emulate(thread: &mut Thread, number: usize, arguments: &[us
     filler.finish(number);
     // SAFETY: the path argument is still valid, as it was in the recording.
     unsafe { output::follow(number, arguments, result) };
+    if result == 0 && replayed::is_sleep(number) {
+        thread.count_call(false);
+    }
     if number == GETTID {
         thread.recorded_tid = result as u32;
     }

@@ -12,6 +12,7 @@ use crate::environment::output::{self, fd_table};
 use crate::environment::process::setxid;
 use crate::environment::signals;
 use crate::gate::replay::syscalls as replayed;
+use crate::gate::schedule;
 use crate::state::control::{self, Mode};
 use crate::state::{reserved_fds, thread};
 use crate::stream::writer;
@@ -75,6 +76,7 @@ const fn class_of(number: usize) -> Class {
     }
     // Ask each module that treats calls specially, so that there is no second list to maintain.
     let special = number == GETPID
+        || schedule::arms_timer(number)
         || setxid::is_changed_by(number)
         || replayed::is_sleep(number)
         || fd_table::takes_sets(number)
@@ -110,7 +112,7 @@ pub(crate) fn is_fast_path(number: usize, arguments: &[usize; 6]) -> bool {
         // `SA_RESTART` doesn't restart these, and the runtime can do so only on the slow path.
         return false;
     }
-    recording().is_some()
+    recording().is_some_and(|thread| !thread.serial.is_on())
 }
 
 /// The calling thread's state, if it is recording and is neither forking nor in passthrough mode.

@@ -3,7 +3,9 @@
 //! Below the `atomics` level they are not recorded: replay really waits and wakes, as often as necessary. The recording
 //! only counts the waits, so that the user can be warned before a replay diverges.
 //!
-//! At the `atomics` level that would deadlock: the kernel may wake another waiter than in the recording, while the
+//! At the `serial` level the call is emulated, and the schedule says when the thread runs again.
+//!
+//! At the `atomics` level waiting deadlock: the kernel may wake another waiter than in the recording, while the
 //! thread that has the turn sleeps on. So the call is emulated, with an event on the futex word before it if it wakes
 //! and after it if it waited. Having the turn implies that the wait is over.
 
@@ -30,6 +32,10 @@ fn is_plain(arguments: &[usize; 6]) -> bool {
 /// Called before a system call of the program. For a futex call, counts a wait or takes the event of a wake.
 pub(crate) fn begins(sync: IoSync, arguments: &[usize; 6], pc: usize) {
     if sync != IoSync::FUTEX || !is_plain(arguments) {
+        return;
+    }
+    if let Some(thread) = thread::current_if_known().filter(|thread| thread.serial.is_on()) {
+        thread.ordered_operation.futex_word = Some(arguments[0]);
         return;
     }
     if !atomics::are_ordered() {
@@ -59,7 +65,9 @@ pub(crate) fn ended(sync: IoSync, pc: usize) {
     if sync != IoSync::FUTEX {
         return;
     }
-    if let Some(word) = thread::current_if_known().and_then(|thread| thread.ordered_operation.futex_word.take()) {
+    if let Some(word) = thread::current_if_known().and_then(|thread| thread.ordered_operation.futex_word.take())
+        && atomics::are_ordered()
+    {
         atomics::futex_event(word, pc);
     }
 }

@@ -4,6 +4,7 @@
 
 use super::{Replay, replaying_thread, syscalls};
 use crate::gate::divergence::{self, DivergenceInfo};
+use crate::gate::schedule;
 use crate::state::thread::Thread;
 use crate::state::{control, log};
 use crate::tools::races;
@@ -42,6 +43,7 @@ pub(crate) fn has_records_left(thread: &Thread, in_operation: bool) -> bool {
 pub(crate) fn park(r: &Replay) -> ! {
     // Flush the detector first, because the process may be killed as soon as all threads are parked.
     races::waits();
+    crate::state::thread::current_if_known().into_iter().for_each(schedule::give_up_run);
     r.slot().state.store(state::PARKED, Ordering::Release);
     control::notify_launcher();
     log::hold()

@@ -28,6 +28,7 @@
 use super::end::past_the_end;
 use super::turn::{self, EarlyWake, ObjectTurn, SkipDiverged};
 use super::{Policy, Replay, deliver_before_event, replaying_thread};
+use crate::gate::schedule;
 use crate::state::control;
 use crate::state::object_clock::ObjectClock;
 use crate::tools::races;
@@ -88,6 +89,7 @@ pub fn enter_independent(kind: Kind, pc: usize) {
 /// event, if threads with earlier events take the same lock at unrecorded moments.
 pub fn await_next() {
     let thread = replaying_thread();
+    schedule::before_event(thread, Kind::Lock, 0, false);
     let r = &mut thread.replay;
     let slot = r.slot();
     if r.policy == Policy::Derived {
@@ -103,9 +105,9 @@ pub fn await_next() {
 #[inline(always)]
 fn enter_on(kind: Kind, pc: usize, early: EarlyEntry<'_>) {
     let r = &replaying_thread().replay;
-    if r.is_wait_free()
-        || matches!(early, EarlyEntry::Next(_) | EarlyEntry::Owned) && r.has_turn_without_waiting(kind, early)
-    {
+    let is_at_once = r.is_wait_free()
+        || matches!(early, EarlyEntry::Next(_) | EarlyEntry::Owned) && r.has_turn_without_waiting(kind, early);
+    if is_at_once && !(schedule::is_anchor(kind) && r.is_serial) {
         r.publish_location(kind, pc);
     } else {
         enter_slow(kind, pc, early);
@@ -117,6 +119,7 @@ fn enter_slow(kind: Kind, pc: usize, early: EarlyEntry<'_>) {
     if !replaying_thread().replay.is_record_free() {
         replay_due_records(kind, pc);
     }
+    schedule::before_event(replaying_thread(), kind, pc, true);
     replaying_thread().replay.leave_timed_waits();
     let thread = replaying_thread();
     let r = &mut thread.replay;
@@ -145,6 +148,7 @@ fn replay_due_records(kind: Kind, pc: usize) {
     upcalls::skip_unmade_prints();
     deliver_before_event();
     let thread = replaying_thread();
+    schedule::before_event(thread, kind, pc, false);
     thread.check_leftover_records(kind, pc);
     if thread.replay.events == thread.replay.total {
         past_the_end(thread, kind, pc);

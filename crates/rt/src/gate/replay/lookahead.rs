@@ -13,7 +13,7 @@ use super::{Policy, Replay};
 impl Replay {
     /// Computes the ends of the next record-free and wait-free runs. Called at the end of a run.
     pub(super) fn look_ahead(&mut self) {
-        self.record_free_until = self.values.position().unwrap_or(u64::MAX).min(self.total);
+        self.record_free_until = self.values.position().unwrap_or(u64::MAX).min(self.total).min(self.next_switch);
         if let Some(due) = &self.stop {
             self.record_free_until = self.record_free_until.min(due.event());
         }

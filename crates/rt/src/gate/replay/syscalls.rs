@@ -194,6 +194,9 @@ pub fn sleep(number: usize) -> bool {
     /// The number of consecutive sleeps that never pause.
     const FREE_SLEEPS: u32 = 4;
     const PAUSE_MS: u32 = 1;
+    if replaying_thread().replay.is_serial {
+        return false;
+    }
     replay::deliver_before_operation();
     let r = &mut replaying_thread().replay;
     r.skip_hashes();

@@ -295,7 +295,7 @@ impl Replay {
         let at_end = self.values.position().is_none() && self.events == self.total;
         let is_next =
             matches!(syscalls::next(self), Some(Record::Call { number: next, .. }) if usize::from(next) == number);
-        if at_end || is_next || self.polling.times == REPEATS_MAX {
+        if self.is_serial || at_end || is_next || self.polling.times == REPEATS_MAX {
             return false;
         }
         let progress = turn::progress_of_all();
@@ -339,7 +339,7 @@ impl Replay {
     /// sooner.
     fn may_leave_out(&self, at: u64) -> bool {
         let has_read_clock = self.polling.events == at && self.polling.last[1].is_some();
-        self.values.at(at).is_some_and(|record| {
+        self.values.at(at).filter(|_| !self.is_serial).is_some_and(|record| {
             syscalls::is_counted_timed_wait(&record) || has_read_clock && syscalls::is_clock_read(&record)
         })
     }

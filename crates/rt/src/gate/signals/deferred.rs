@@ -25,7 +25,7 @@ mod at_return;
 mod backlog;
 
 use super::{siginfo, snapshot};
-use crate::gate::{divergence, kernel_clock, record, replay};
+use crate::gate::{divergence, kernel_clock, record, replay, schedule};
 use crate::state::object_clock::{self, Internal, internal};
 use crate::state::thread::{self, Thread};
 use crate::state::{control, slow_path};
@@ -62,6 +62,8 @@ pub struct Deferred {
     left_to_others: u64,
     /// The signal that the thread is currently sending to itself.
     sending: Option<u32>,
+    /// At the serial level: the signal that the scheduler has sent the thread at its last stop.
+    pub(super) positioned: Option<Info>,
     timer: Option<Timer>,
     /// No signal is delivered just before the event with this number (counted from 1). 0 means no such event.
     held_until: u64,
@@ -100,6 +102,7 @@ impl Deferred {
         backlog: Backlog::EMPTY,
         left_to_others: 0,
         sending: None,
+        positioned: None,
         timer: None,
         held_until: 0,
         delivered: 0,
@@ -123,7 +126,7 @@ impl Deferred {
 
     /// Whether the runtime is sending this signal to the thread in order to run its handler.
     pub(crate) fn is_sending(&self, number: u32) -> bool {
-        self.sending == Some(number)
+        self.sending == Some(number) || self.positioned.is_some_and(|info| info.number as u32 == number)
     }
 
     /// Returns whether this is the signal that [`deliver_pending`] or [`replay()`] has just sent, and if so clears that
@@ -155,13 +158,17 @@ pub fn on_arrival(thread: &mut Thread, info: &mut Info, context: &mut Context, n
     if info.code == SI_TIMER && info.value == cookie(thread) {
         return on_timeout(thread, info, context, inside);
     }
-    if now && !thread.signals.is_creating_process {
+    // A system call that starts again may block for ever, and a thread makes no tick meanwhile.
+    // SAFETY: the kernel made the context.
+    let restarts =
+        || is_program_syscall(context.pc()) && unsafe { context.system_call() }.is_some_and(|it| !it.finished);
+    if (now || thread.serial.is_on() && restarts()) && !thread.signals.is_creating_process {
         record_delivery(thread, info);
         return Arrival::Run;
     }
     if thread.finished {
         // After its start routine the thread may never reach another operation.
-        if !inside {
+        if !inside && !thread.serial.is_on() {
             record_async_delivery(thread, info, context);
             return Arrival::Run;
         }
@@ -187,6 +194,9 @@ pub fn on_arrival(thread: &mut Thread, info: &mut Info, context: &mut Context, n
     compiler_fence(Ordering::SeqCst);
     slow_path::raise(slow_path::SIGNAL);
     start_timeout(thread, info.number);
+    if thread.serial.is_on() {
+        schedule::request_stop(thread);
+    }
     Arrival::Return
 }
 
@@ -267,22 +277,31 @@ fn cookie(thread: &Thread) -> u64 {
 /// one.
 fn on_timeout(thread: &mut Thread, info: &mut Info, context: &Context, inside: bool) -> Arrival {
     let number = info.number;
-    let Some(waiting) = thread.signals.pending.iter_mut().find(|p| p.is_some_and(|p| p.number == number)) else {
+    let Some(waiting) = thread.signals.pending.iter().position(|p| p.is_some_and(|p| p.number == number)) else {
         return Arrival::Return;
     };
-    if inside || thread.signals.is_creating_process || thread.signals.masks.is_changing() {
+    // At the serial level the timer serves only a thread that is blocked. Any other reaches a tick.
+    let awaits_tick = thread.serial.is_on() && !is_program_syscall(context.pc());
+    if inside || awaits_tick || thread.signals.is_creating_process || thread.signals.masks.is_changing() {
+        if thread.serial.is_on() {
+            schedule::request_stop(thread);
+        }
         slow_path::raise(slow_path::SIGNAL);
         if let Some(timer) = thread.signals.timer {
             timer.set(DEFER_TIMEOUT_MS);
         }
         return Arrival::Return;
     }
-    *info = waiting.take().expect("the signal that was found is pending");
+    *info = thread.signals.pending[waiting].take().expect("the signal that was found is pending");
     slow_path::clear(slow_path::SIGNAL);
     if let Some(timer) = thread.signals.timer.take() {
         timer.delete();
     }
-    record_async_delivery(thread, info, context);
+    if thread.serial.is_on() {
+        record_delivery(thread, info);
+    } else {
+        record_async_delivery(thread, info, context);
+    }
     if thread.signals.pending.iter().all(Option::is_none) {
         thread.signals.pending[0] = thread.signals.backlog.pop();
     }
@@ -298,6 +317,36 @@ pub fn deliver_if_deferred(thread: &mut Thread) {
     if tls::get::<{ tls::SLOW_PATH }>() & slow_path::SIGNAL != 0 {
         deliver_pending(thread);
     }
+}
+
+/// Takes one deferred signal whose handler may run now, for delivery at a stop of the serial scheduler.
+pub(super) fn take_deliverable(thread: &mut Thread) -> Option<Info> {
+    if is_held(thread) || thread.signals.masks.is_changing() {
+        return None;
+    }
+    let signals = &mut thread.signals;
+    let info = signals.pending.iter_mut().find_map(Option::take)?;
+    if signals.pending.iter().all(Option::is_none) {
+        signals.pending[0] = signals.backlog.pop();
+    }
+    signals.timer.take().into_iter().for_each(Timer::delete);
+    match signals.pending.iter().find_map(|pending| *pending) {
+        Some(other) => start_timeout(thread, other.number),
+        None if signals.left_to_others == 0 => slow_path::clear(slow_path::SIGNAL),
+        None => {}
+    }
+    if upcalls::is_signal_blocked(info.number as u32) {
+        give_back(thread, &info);
+        return None;
+    }
+    Some(info)
+}
+
+/// Whether no handler may run at present.
+fn is_held(thread: &Thread) -> bool {
+    let signals = &thread.signals;
+    let is_sending = signals.sending.is_some() || signals.positioned.is_some();
+    is_sending || signals.is_creating_process || signals.held_until == thread.events() + 1
 }
 
 /// Prevents handlers from running until the thread has taken its next event.
@@ -322,11 +371,10 @@ pub(crate) fn deliver_at_return(thread: &mut Thread, unblockings: u32) {
 
 fn deliver(thread: &mut Thread, call: Option<(u32, u32)>) {
     loop {
-        let signals = &thread.signals;
-        if signals.sending.is_some() || signals.is_creating_process || signals.held_until == thread.events() + 1 {
+        if is_held(thread) {
             return;
         }
-        let sends = signals.sends;
+        let sends = thread.signals.sends;
         deliver_each(thread, call);
         // A signal that a handler sent while it was blocked has arrived with the handler's return. Other new signals
         // wait, because a fast timer could otherwise keep the thread here for ever.

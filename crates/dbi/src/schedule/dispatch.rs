@@ -1,0 +1,99 @@
+//! The dispatcher's part in scheduling: it makes the ticks that translated code has not made, and runs stops and steps.
+
+use super::{Cause, Pace, RESTORER, Scheduler, SyscallAction};
+use crate::context_switch::kernel_boundary;
+use crate::engine::Engine;
+use crate::host::Host;
+use crate::spill_area::Area;
+use crate::tool::Tool;
+use crate::translate::BlockExit;
+use core::arch::asm;
+
+/// Whether the calling thread's ticks count at present.
+fn is_counting(scheduler: &dyn Scheduler) -> bool {
+    let word: u64;
+    // SAFETY: the scheduler names a word of the thread-local storage, which translated code reads in the same way.
+    unsafe {
+        asm!("mov {}, fs:[{}]", out(reg) word, in(reg) i64::from(scheduler.suspend_word()),
+            options(nostack, readonly, preserves_flags));
+    }
+    word == 0
+}
+
+impl<H: Host, T: Tool> Engine<H, T> {
+    /// Like [`Self::find`], but first makes a tick if `ticks` is set, and stops the thread if that is due.
+    pub(crate) fn arrive(&self, area: &mut Area, ip: u64, from: Option<u32>, ticks: bool) {
+        let is_counted = self.find(area, ip, from);
+        let Some(scheduler) = self.host.scheduler().filter(|&scheduler| is_counted && is_counting(scheduler)) else {
+            return;
+        };
+        if ticks {
+            area.progress.tick();
+        }
+        if area.is_stepping || area.progress.is_due() {
+            self.stop(area, scheduler, Cause::Due);
+        }
+    }
+
+    /// Makes the tick that was pending when a signal interrupted a branch to `ip`.
+    pub(crate) fn complete_tick(&self, area: &Area, ip: u64) {
+        let Some(scheduler) = self.host.scheduler() else { return };
+        let mut code = [0; RESTORER.len()];
+        if scheduler.counts(ip) && is_counting(scheduler) && self.host.read(ip, &mut code) > 0 && code != RESTORER {
+            area.progress.tick();
+        }
+    }
+
+    /// Handles a thread that has reached a point of the scheduler. It would continue at the cache address `back`.
+    pub(crate) fn reach_point(&self, area: &mut Area, ip: u64, back: u64) {
+        (area.context.ip, area.target) = (ip, back);
+        if let Some(scheduler) = self.host.scheduler().filter(|&scheduler| is_counting(scheduler)) {
+            self.stop(area, scheduler, Cause::Point);
+        }
+    }
+
+    /// Calls the scheduler, and then looks the code up afresh, because other threads may have changed it meanwhile.
+    fn stop(&self, area: &mut Area, scheduler: &dyn Scheduler, cause: Cause) {
+        area.is_stepping = scheduler.stop(&area.progress, &mut area.context, cause) == Pace::Step;
+        let ip = area.context.ip;
+        // A single step has no points, so it also takes a thread past the one that it has just reached.
+        if !(area.is_stepping || cause == Cause::Point) || !self.find_step(area, ip) {
+            self.find(area, ip, None);
+        }
+    }
+
+    /// Offers the system call at exit `out` to the scheduler. Returns `false` if the call is still to be made.
+    pub(crate) fn schedule_syscall(&self, area: &mut Area, out: &BlockExit) -> bool {
+        let Some(scheduler) = self.host.scheduler() else { return false };
+        match scheduler.before_syscall(&area.progress, &mut area.context) {
+            SyscallAction::Execute => return false,
+            SyscallAction::Report => {
+                (area.reported_until, area.after) = (area.after, kernel_boundary::report());
+                area.target = kernel_boundary::kernel();
+            }
+            SyscallAction::Return(result) => self.complete_syscall(area, out, result),
+            SyscallAction::Resume => _ = self.find(area, area.context.ip, None),
+        }
+        true
+    }
+
+    /// Tells the scheduler that the thread is back from a system call, if it asked for that. Returns the cache address
+    /// that follows the call.
+    pub(crate) fn report_syscall(&self, area: &mut Area, has_signal: bool) -> u64 {
+        let after = core::mem::take(&mut area.reported_until);
+        if let Some(scheduler) = self.host.scheduler().filter(|_| after != 0) {
+            scheduler.after_syscall(&area.progress, has_signal);
+        }
+        after
+    }
+
+    /// The first function that a new thread runs, on its translator stack.
+    pub(crate) unsafe extern "C" fn start_thread(area: *mut Area) {
+        // SAFETY: as in `serve_area`.
+        let (area, engine) = unsafe { (&mut *area, &*(*area).engine.cast::<Self>()) };
+        if let Some(scheduler) = engine.host.scheduler() {
+            scheduler.thread_starts(&area.progress, &mut area.context);
+            engine.find(area, area.context.ip, None);
+        }
+    }
+}

@@ -1,0 +1,124 @@
+//! The serial scheduler: one thread runs at a time, and every context switch is recorded.
+//!
+//! The scheduler lies below the rest of the runtime, where the kernel would. Events and system calls are recorded and
+//! replayed as at the other levels. The translator passes it every system call and every thread that has used up its
+//! budget of ticks. `docs/internals/serial.md` describes the design.
+//!
+//! A thread's position is its number of anchors, and of ticks since the last anchor. Ticks are not counted in the
+//! runtime, nor in libc while the runtime has called it, because that code differs between recording and replay.
+
+mod blocking;
+mod code;
+mod futex;
+mod hooks;
+mod log;
+mod policy;
+mod queue;
+mod recording;
+mod replaying;
+mod starting;
+
+use crate::state::control::{self, Mode};
+use crate::state::thread::Thread;
+use relive_dbi::Progress;
+use relive_order::Kind;
+use relive_trace::schedule::Position;
+
+pub(crate) use code::note_code;
+pub use hooks::install;
+pub(crate) use recording::{request_point, request_stop};
+pub(crate) use replaying::{before_call, before_event, give_up_run};
+pub(crate) use starting::{after_syscall, arms_timer, before_thread, forked, note_action, open};
+
+/// A thread's state at the serial level.
+#[derive(Debug)]
+pub struct Serial {
+    /// The thread's tick counter, once it is under the scheduler.
+    progress: Option<&'static Progress>,
+    anchors: u64,
+    /// The number of ticks at the last anchor.
+    base: u64,
+    /// The number of occasions so far at which the process could have come under the scheduler.
+    triggers: u64,
+    recording: recording::State,
+    replaying: replaying::State,
+}
+
+impl Serial {
+    /// The state of a thread that is not under the scheduler.
+    pub(crate) const OFF: Self = Self {
+        progress: None,
+        anchors: 0,
+        base: 0,
+        triggers: 0,
+        recording: recording::State::NEW,
+        replaying: replaying::State::NEW,
+    };
+
+    /// Whether the thread is under the scheduler.
+    #[inline(always)]
+    pub fn is_on(&self) -> bool {
+        self.progress.is_some()
+    }
+
+    fn progress(&self) -> &'static Progress {
+        self.progress.expect("the thread is under the scheduler")
+    }
+
+    /// The number of ticks since the last anchor.
+    fn ticks(&self) -> u64 {
+        self.progress().ticks() - self.base
+    }
+
+    /// Starts counting ticks afresh, so that a difference between recording and replay does not outlast an operation.
+    fn anchor(&mut self) {
+        (self.anchors, self.base) = (self.anchors + 1, self.progress().ticks());
+    }
+}
+
+fn position(thread: &Thread) -> Position {
+    let is_replay = control::process_mode() == Mode::Replay;
+    let events = if is_replay { thread.replay.events() } else { thread.events() };
+    Position { anchors: thread.serial.anchors, ticks: thread.serial.ticks(), events }
+}
+
+/// Whether events of this kind are anchors. The others have fast paths, which must not pay for the serial level.
+#[inline(always)]
+pub(crate) const fn is_anchor(kind: Kind) -> bool {
+    !matches!(kind, Kind::Lock | Kind::Unlock | Kind::Atomic)
+}
+
+/// Called when a recording has taken an event.
+#[inline(always)]
+pub(crate) fn recorded_event(thread: &mut Thread, kind: Kind) {
+    if is_anchor(kind) && thread.serial.is_on() {
+        thread.serial.anchor();
+        thread.serial.recording.is_unwinding = kind == Kind::ThreadExit;
+    }
+}
+
+/// Called when an emulated system call other than a clock read has been recorded or replayed.
+#[inline]
+pub(crate) fn completed_call(thread: &mut Thread) {
+    if thread.serial.is_on() {
+        thread.serial.anchor();
+        thread.serial.recording.is_unwinding = false;
+        replaying::set_budget(&thread.serial);
+    }
+}
+
+/// Called when a signal handler of the program has returned. Its last instructions and those that it interrupted would
+/// otherwise share a tick, and could have the same address.
+pub fn handler_returned(thread: &Thread) {
+    thread.serial.progress.inspect(|progress| progress.tick());
+}
+
+/// Runs `work` natively, with signals deferred. The calling thread must be translated.
+fn natively<F: FnOnce()>(work: F) {
+    extern "C" fn call<F: FnOnce()>(work: usize) {
+        // SAFETY: the argument is the address of the local below, which outlives this call.
+        unsafe { (*(work as *mut Option<F>)).take() }.into_iter().for_each(|work| work());
+    }
+    let mut work = Some(work);
+    relive_dbi::native(call::<F>, (&raw mut work).addr());
+}

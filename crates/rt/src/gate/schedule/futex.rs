@@ -1,0 +1,189 @@
+//! Emulates futexes in a recording.
+//!
+//! The scheduler then knows which threads can run: a woken thread is runnable at once, a switch takes one sleep and one
+//! wake-up, and a deadlock shows when the last thread waits. Futexes in shared memory stay with the kernel, because a
+//! process outside the recording may wake them.
+
+use super::queue::{self, Queue};
+use super::{position, recording};
+use crate::state::thread::Thread;
+use crate::state::{checked_memory, control, shared_mappings};
+use core::sync::atomic::Ordering::Relaxed;
+use relive_dbi::SyscallAction;
+use relive_sys::linux::clock::Deadline;
+use relive_sys::linux::constants::SA_RESTART;
+use relive_sys::linux::constants::neg_errno::{EAGAIN, EINTR, ETIMEDOUT};
+use relive_sys::linux::syscall::number::{FUTEX, FUTEX_WAKE};
+use relive_sys::linux::{action, syscall};
+use relive_trace::control::scheduler::{Member, member};
+use relive_trace::schedule::{Entry, Wake};
+
+const COMMAND: usize = 0x7F;
+const PRIVATE: usize = 128;
+const CLOCK_REALTIME: usize = 256;
+const WAIT: usize = 0;
+const WAKE: usize = 1;
+const REQUEUE: usize = 3;
+const CMP_REQUEUE: usize = 4;
+const WAKE_OP: usize = 5;
+const WAIT_BITSET: usize = 9;
+const WAKE_BITSET: usize = 10;
+/// The commands with priority inheritance that may block.
+const PI_WAITS: [usize; 3] = [6, 11, 13];
+/// The bits of a robust futex that hold its owner's id.
+const OWNER: u32 = 0x3FFF_FFFF;
+const ANY: u32 = u32::MAX;
+
+/// A valid `FUTEX_WAIT` or `FUTEX_WAIT_BITSET`.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Wait {
+    address: usize,
+    expected: u32,
+    bitset: u32,
+    pub(super) deadline: Option<Deadline>,
+}
+
+impl Wait {
+    /// The wait that a `futex` call with these arguments makes. `None` for other commands and for invalid arguments.
+    pub(super) fn of(&[address, operation, expected, timeout, _, bitset]: &[usize; 6]) -> Option<Self> {
+        let bitset = match operation & COMMAND {
+            WAIT if operation & CLOCK_REALTIME == 0 => ANY,
+            WAIT_BITSET => bitset as u32,
+            _ => return None,
+        };
+        let mut deadline = None;
+        if timeout != 0 {
+            let mut time = [0; 16];
+            checked_memory::read(timeout, &mut time).then_some(())?;
+            let (is_absolute, is_realtime) = (operation & COMMAND == WAIT_BITSET, operation & CLOCK_REALTIME != 0);
+            deadline = Some(Deadline::of_timespec(time, is_absolute, is_realtime)?);
+        }
+        (bitset != 0 && address.is_multiple_of(4)).then_some(Self {
+            address,
+            expected: expected as u32,
+            bitset,
+            deadline,
+        })
+    }
+
+    /// Whether the futex has the expected value, so that the call would block.
+    pub(super) fn blocks(&self) -> bool {
+        value_at(self.address) == Some(self.expected)
+    }
+}
+
+fn value_at(address: usize) -> Option<u32> {
+    let mut value = [0; 4];
+    checked_memory::read(address, &mut value).then(|| u32::from_ne_bytes(value))
+}
+
+/// Whether the futex is in the control block. A thread keeps its run while it waits there for the launcher.
+pub(super) fn is_of_session(address: usize) -> bool {
+    let control = control::control_block();
+    address.wrapping_sub(core::ptr::from_ref(control).addr()) < control.total_bytes as usize
+}
+
+/// Whether the kernel must make a `futex` call that may block.
+pub(super) fn blocks_in_kernel(&[address, operation, ..]: &[usize; 6]) -> bool {
+    let is_shared = || {
+        operation & PRIVATE == 0 && shared_mappings::has_shared_memory() && shared_mappings::is_process_shared(address)
+    };
+    PI_WAITS.contains(&(operation & COMMAND)) || matches!(operation & COMMAND, WAIT | WAIT_BITSET) && is_shared()
+}
+
+/// What a call returns to the program after a wait that ended with `wake`.
+pub(super) fn action_after(wake: Wake) -> SyscallAction {
+    match wake {
+        Wake::Woken => SyscallAction::Return(0),
+        Wake::TimedOut => SyscallAction::Return(ETIMEDOUT as i64),
+        Wake::Interrupted => SyscallAction::Return(EINTR as i64),
+        Wake::Restarted => SyscallAction::Resume,
+    }
+}
+
+/// Makes the thread wait on a futex while other threads run.
+pub(super) fn wait(thread: &mut Thread, wait: &Wait) -> SyscallAction {
+    // SAFETY: this runs natively in a translated thread.
+    let signal = || unsafe { relive_dbi::deferred_signal() };
+    if signal().is_some() {
+        return SyscallAction::Resume;
+    }
+    // The kernel returns at once, with the right error.
+    if !wait.blocks() {
+        return SyscallAction::Execute;
+    }
+    let own = queue::member(thread.serial.recording.member);
+    let state = if wait.deadline.is_some() { member::WAITING_TIMED } else { member::WAITING };
+    recording::suspend(thread, Entry::Wait(position(thread)), state, |_| {
+        own.address.store(wait.address as u64, Relaxed);
+        own.expected.store(wait.expected, Relaxed);
+        own.bitset.store(wait.bitset, Relaxed);
+    });
+    let restarts = || signal().and_then(action::get).is_some_and(|[_, flags, ..]| flags & SA_RESTART != 0);
+    let wake = match recording::await_run(thread, wait.deadline) {
+        // As in the kernel, a handler always ends a wait that has a timeout.
+        Wake::Interrupted if wait.deadline.is_none() && restarts() => Wake::Restarted,
+        wake => wake,
+    };
+    recording::resume(thread, wake);
+    action_after(wake)
+}
+
+/// Makes up to `count` waiting threads of this process runnable, in the order in which they began to wait.
+fn wake_some(queue: &mut Queue, count: usize, is_meant: impl Fn(&Member) -> bool) -> usize {
+    let waits = |member: &Member| matches!(member.state.load(Relaxed), member::WAITING | member::WAITING_TIMED);
+    let waiters = queue.of_process().map(|(_, member)| member).filter(|member| waits(member) && is_meant(member));
+    let mut woken = 0;
+    while woken < count
+        && let Some(first) = waiters.clone().min_by_key(|member| member.arrival.load(Relaxed))
+    {
+        queue.set_state(first, member::RUNNABLE);
+        woken += 1;
+    }
+    woken
+}
+
+/// Wakes the threads that the kernel would wake when thread `tid` exits: those that join it, and those that wait for a
+/// robust mutex that it holds. Both expect its id in the futex.
+pub(super) fn wake_at_exit(queue: &mut Queue, tid: u32) {
+    let is_meant = |member: &Member| member.address.load(Relaxed) != 0 && member.expected.load(Relaxed) & OWNER == tid;
+    wake_some(queue, usize::MAX, is_meant);
+}
+
+/// Emulates a call that wakes threads. Returns `None` for any other call. `tid` is the caller, which need not be under
+/// the scheduler.
+pub(super) fn wake(tid: u32, number: usize, arguments: &[usize; 6]) -> Option<isize> {
+    let [address, operation, count, count_or_timeout, other, third] = *arguments;
+    let at_least_one = (count as i32).max(1) as usize;
+    let (count, bitset) = match (number, operation & COMMAND) {
+        (FUTEX_WAKE, _) => (count as u32 as usize, operation as u32),
+        (_, WAKE | WAKE_OP) => (at_least_one, ANY),
+        (_, WAKE_BITSET) => (at_least_one, third as u32),
+        (_, CMP_REQUEUE) if value_at(address) != Some(third as u32) => return Some(EAGAIN),
+        // A waiter must expect spurious wake-ups, so waking it is as good as moving it.
+        (_, REQUEUE | CMP_REQUEUE) => (count as u32 as usize + count_or_timeout as u32 as usize, ANY),
+        _ => return None,
+    };
+    let is_wake_op = number == FUTEX && operation & COMMAND == WAKE_OP;
+    let mut queue = Queue::lock(tid);
+    let at = |address: usize| {
+        move |member: &Member| {
+            member.address.load(Relaxed) == address as u64 && member.bitset.load(Relaxed) & bitset != 0
+        }
+    };
+    let mut woken = wake_some(&mut queue, count, at(address));
+    if is_wake_op {
+        // A replay makes this call itself, and its kernel has no waiter to count.
+        wake_some(&mut queue, usize::MAX, at(other));
+        woken = 0;
+    }
+    if queue::domain().holder.load(Relaxed) == 0 {
+        queue.pass_on();
+    }
+    drop(queue);
+    // Threads may also wait in the kernel: in `futex_waitv`, in a `vfork` child, or in another process.
+    let [a, b, c, d, e, f] = *arguments;
+    // SAFETY: the program's own call.
+    let rest = if woken < count { unsafe { syscall::syscall6(number, a, b, c, d, e, f) } } else { 0 };
+    Some(if rest < 0 { rest } else { (woken + rest as usize).min(count) as isize })
+}

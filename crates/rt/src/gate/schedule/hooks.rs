@@ -1,0 +1,200 @@
+//! The scheduler as the translator sees it. Each hook finds the thread's state, and passes on to the recording's or the
+//! replay's side. All of them run natively.
+
+use super::futex::{self, Wait};
+use super::policy::{self, Decision};
+use super::queue::{self, Queue};
+use super::{blocking, code, position, recording, replaying, starting};
+use crate::state::control::{self, Mode};
+use crate::state::log;
+use crate::state::thread::Thread;
+use crate::tools::dbi;
+use core::sync::atomic::Ordering::Relaxed;
+use relive_dbi::{Cause, Context, Gpr, Pace, PointKind, Progress, Scheduler, SyscallAction};
+use relive_patch::syscalls::program_call::is_program_syscall;
+use relive_sys::abi::tls;
+use relive_sys::linux::syscall;
+use relive_sys::linux::syscall::number::{EXECVE, EXECVEAT, EXIT_GROUP, FUTEX, FUTEX_WAKE, SCHED_YIELD, TGKILL};
+use relive_trace::control::flag;
+use relive_trace::control::scheduler::{MEMBERS, member};
+use relive_trace::schedule::Entry;
+
+struct Hooks;
+
+/// Gives the translator its scheduler, if the session has one. Called at start-up, before anything is translated.
+pub fn install() {
+    if control::has_environment() && control::has_flag(flag::SERIAL | flag::AUTO) {
+        dbi::set_scheduler(&(&Hooks as &dyn Scheduler));
+    }
+}
+
+fn is_replay() -> bool {
+    control::process_mode() == Mode::Replay
+}
+
+/// The state of the thread with this counter, if it is under the scheduler.
+fn owner(progress: &Progress) -> Option<&'static mut Thread> {
+    // SAFETY: the word is 0 or the address of a thread state, which outlives its thread. Only that thread uses it, or
+    // its creator before it exists.
+    unsafe { (progress.owner.load(Relaxed) as *mut Thread).as_mut() }
+}
+
+/// The number and the arguments of the system call that a thread is about to make.
+fn system_call(context: &Context) -> (usize, [usize; 6]) {
+    let value = |register: Gpr| context.general[usize::from(register.number())] as usize;
+    (value(Gpr::RAX), [Gpr::RDI, Gpr::RSI, Gpr::RDX, Gpr::R10, Gpr::R8, Gpr::R9].map(value))
+}
+
+impl Scheduler for Hooks {
+    fn counts(&self, address: u64) -> bool {
+        code::is_counted(address as usize)
+    }
+
+    fn suspend_word(&self) -> i32 {
+        tls::offset::<{ tls::OUTER }>() as i32
+    }
+
+    fn is_point(&self, address: u64, kind: PointKind) -> bool {
+        !is_replay()
+            && match kind {
+                PointKind::Pause => true,
+                PointKind::Atomic => policy::is_chaotic(),
+                PointKind::Access => policy::is_chaotic() && policy::is_named(address),
+            }
+    }
+
+    fn stop(&self, progress: &Progress, context: &mut Context, cause: Cause) -> Pace {
+        match owner(progress) {
+            Some(thread) if is_replay() => replaying::stop(thread, context),
+            Some(thread) => recording::stop(thread, context.ip, cause),
+            None => {
+                progress.renew(u64::MAX);
+                Pace::Run
+            }
+        }
+    }
+
+    fn before_syscall(&self, progress: &Progress, context: &mut Context) -> SyscallAction {
+        let (number, arguments) = system_call(context);
+        if number == FUTEX && futex::is_of_session(arguments[0]) {
+            return SyscallAction::Execute;
+        }
+        let mut thread = owner(progress);
+        if is_replay() {
+            return thread.map_or(SyscallAction::Execute, |thread| replay_syscall(thread, number, &arguments, context));
+        }
+        let tid = || thread.as_ref().map_or_else(syscall::gettid, |thread| thread.tid);
+        if let Some(woken) =
+            matches!(number, FUTEX | FUTEX_WAKE).then(|| futex::wake(tid(), number, &arguments)).flatten()
+        {
+            thread.as_deref_mut().filter(|_| woken > 0).into_iter().for_each(recording::request_point);
+            return SyscallAction::Return(woken as i64);
+        }
+        thread.map_or(SyscallAction::Execute, |thread| record_syscall(thread, number, &arguments, context.ip as usize))
+    }
+
+    fn after_syscall(&self, progress: &Progress, has_signal: bool) {
+        let Some(thread) = owner(progress) else { return };
+        let own = queue::member(thread.serial.recording.member);
+        if own.state.load(Relaxed) != member::IN_KERNEL {
+            // An `execve` has failed.
+            return starting::share(thread);
+        }
+        if has_signal {
+            policy::raise(own);
+        }
+        recording::continue_or_resume(thread, None);
+    }
+
+    fn thread_prepared(&self, parent: &Progress, child: &'static Progress) -> bool {
+        let Some(parent) = owner(parent) else { return true };
+        // SAFETY: null, or the state of the thread that is being created, which does not run yet.
+        let Some(new) = (unsafe { parent.newborn.as_mut() }) else { return true };
+        if !is_replay() {
+            let Some(member) = Queue::lock(parent.tid).add(parent.tid) else {
+                log::line(format_args!("a thread was not created: the serial level allows {MEMBERS} at a time"));
+                return false;
+            };
+            new.serial.recording.member = member;
+            recording::request_point(parent);
+        }
+        starting::attach(new, child);
+        true
+    }
+
+    fn thread_refused(&self, child: &Progress) {
+        if let Some(thread) = owner(child).filter(|_| !is_replay()) {
+            queue::member(thread.serial.recording.member).state.store(member::FREE, Relaxed);
+        }
+    }
+
+    fn thread_starts(&self, progress: &Progress, context: &mut Context) {
+        let Some(thread) = owner(progress) else { return };
+        thread.tid = syscall::gettid();
+        if !is_replay() {
+            queue::member(thread.serial.recording.member).tid.store(thread.tid, Relaxed);
+            return recording::first_run(thread);
+        }
+        thread.replay.slot().tid.store(thread.tid, Relaxed);
+        if replaying::resume(thread).is_none() {
+            replaying::leave_to(replaying::park, thread, context);
+        }
+    }
+
+    fn thread_ends(&self, progress: &Progress) {
+        let Some(thread) = owner(progress) else { return };
+        if is_replay() {
+            return replaying::exit(thread);
+        }
+        let (exiting, tid) = (&queue::domain().exiting, thread.tid);
+        exiting[0].store(control::pid(), Relaxed);
+        exiting[1].store(tid, Relaxed);
+        recording::end_run(thread, member::FREE, |queue| futex::wake_at_exit(queue, tid));
+    }
+
+    fn forked(&self, progress: &Progress) {
+        // The thread's state still describes the parent. `starting::forked` attaches it again.
+        progress.owner.store(0, Relaxed);
+    }
+}
+
+fn replay_syscall(thread: &mut Thread, number: usize, arguments: &[usize; 6], context: &mut Context) -> SyscallAction {
+    match number {
+        FUTEX if let Some(wait) = Wait::of(arguments) => replaying::wait(thread, Some(&wait), context),
+        SCHED_YIELD => replaying::wait(thread, None, context),
+        EXIT_GROUP | EXECVE | EXECVEAT => replaying::before_end(thread, context),
+        _ => SyscallAction::Execute,
+    }
+}
+
+fn record_syscall(thread: &mut Thread, number: usize, arguments: &[usize; 6], pc: usize) -> SyscallAction {
+    let blocks = match number {
+        FUTEX if futex::blocks_in_kernel(arguments) => true,
+        FUTEX if let Some(wait) = Wait::of(arguments) => return futex::wait(thread, &wait),
+        SCHED_YIELD => {
+            recording::switch(thread, Decision::Yield, Entry::Wait(position(thread)));
+            false
+        }
+        EXIT_GROUP | EXECVE | EXECVEAT if queue::is_shared() => {
+            queue::domain().clock.fetch_max(thread.clock_base(), Relaxed);
+            Queue::lock(thread.tid).stop_sharing(thread.serial.recording.member);
+            return if number == EXIT_GROUP { SyscallAction::Execute } else { SyscallAction::Report };
+        }
+        TGKILL => {
+            queue::MAY_BE_SIGNALLED.store(true, Relaxed);
+            false
+        }
+        _ if is_program_syscall(pc) => {
+            recording::charge_syscall(thread);
+            // Without a rival, ending the run costs less than finding out whether the call blocks.
+            blocking::may_block(number, arguments)
+                && !(recording::has_rival(thread) && blocking::is_prompt(number, arguments))
+        }
+        _ => false,
+    };
+    if !blocks {
+        return SyscallAction::Execute;
+    }
+    recording::suspend(thread, Entry::Wait(position(thread)), member::IN_KERNEL, |_| {});
+    SyscallAction::Report
+}

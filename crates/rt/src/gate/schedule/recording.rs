@@ -1,0 +1,252 @@
+//! Context switches in a recording: a thread ends its run, waits until it is the holder again, and logs both.
+//!
+//! Apart from the two requests, everything here runs natively in a hook of the translator.
+
+use super::policy::{self, Decision};
+use super::queue::{self, Queue};
+use super::{log, position};
+use crate::gate::signals::positioned;
+use crate::state::slow_path;
+use crate::state::thread::Thread;
+use core::ptr::null_mut;
+use core::sync::atomic::Ordering::{Acquire, Relaxed};
+use relive_dbi::{Cause, Pace};
+use relive_sys::linux::clock::{self, Deadline};
+use relive_trace::control::scheduler::member;
+use relive_trace::schedule::{Entry, Wake};
+
+/// How often a waiting thread checks that the holder of the shared domain is alive.
+const HOLDER_POLL_NS: u64 = 20_000_000;
+/// A slice ends at most this many instructions after its last tick, so that a switch can come before any instruction.
+const STEPS_MAX: u64 = 24;
+/// A thread yields at every this many `pause` instructions, because what it spins on cannot change meanwhile.
+const PAUSES_PER_YIELD: u32 = 8;
+/// The ticks by which a system call shortens the slice. A loop of system calls makes few ticks.
+const TICKS_PER_SYSCALL: u64 = 500;
+const PAUSE: [u8; 2] = [0xF3, 0x90];
+
+/// A thread's scheduling state in a recording.
+#[derive(Debug)]
+pub(super) struct State {
+    pub(super) log: log::Log,
+    /// The thread's index in the queue.
+    pub(super) member: u32,
+    /// The ticket of its last run.
+    ticket: u64,
+    /// The tick at which its slice ends.
+    slice_end: u64,
+    /// The number of steps that it still makes before it yields.
+    steps_left: u64,
+    pauses: u32,
+    /// How often it has reached a named access.
+    hits: u64,
+    /// Its next stop is a point.
+    is_at_point: bool,
+    /// It has begun to act on a cancellation, and a replay unwinds from another function. Its ticks may differ there.
+    pub(super) is_unwinding: bool,
+}
+
+impl State {
+    pub(super) const NEW: Self = Self {
+        log: log::Log::EMPTY,
+        member: 0,
+        ticket: 0,
+        slice_end: 0,
+        steps_left: 0,
+        pauses: 0,
+        hits: 0,
+        is_at_point: false,
+        is_unwinding: false,
+    };
+}
+
+/// Makes the thread stop at its next tick.
+pub(crate) fn request_stop(thread: &Thread) {
+    thread.serial.progress().allow(0);
+}
+
+/// Under `--chaos`, makes the thread's next tick a point. Called at each synchronisation.
+pub(crate) fn request_point(thread: &mut Thread) {
+    if policy::is_chaotic() {
+        thread.serial.recording.is_at_point = true;
+        request_stop(thread);
+    }
+}
+
+/// Sets the budget so that the thread stops at the end of its slice, or at once if a stop was requested.
+fn set_budget(thread: &Thread) {
+    let (progress, state) = (thread.serial.progress(), &thread.serial.recording);
+    let is_wanted = state.is_at_point || state.steps_left > 0 || positioned::is_pending(thread);
+    progress.renew(if is_wanted { 0 } else { state.slice_end.saturating_sub(progress.ticks()) });
+}
+
+pub(super) fn charge_syscall(thread: &mut Thread) {
+    let state = &mut thread.serial.recording;
+    state.slice_end = state.slice_end.saturating_sub(TICKS_PER_SYSCALL);
+    set_budget(thread);
+}
+
+/// Whether another thread of the domain could run.
+pub(super) fn has_rival(thread: &Thread) -> bool {
+    Queue::lock(thread.tid).runnable().nth(1).is_some()
+}
+
+/// Ends the thread's run with `entry`, and puts the thread into `state`. `prepare` runs under the queue's lock.
+pub(super) fn suspend(thread: &mut Thread, entry: Entry, state: u32, prepare: impl FnOnce(&mut Queue)) {
+    log::append(thread, entry);
+    end_run(thread, state, prepare);
+}
+
+/// Like [`suspend`], without an entry.
+pub(super) fn end_run(thread: &Thread, state: u32, prepare: impl FnOnce(&mut Queue)) {
+    let mut queue = Queue::lock(thread.tid);
+    queue::domain().clock.fetch_max(thread.clock_base(), Relaxed);
+    queue.set_state(queue::member(thread.serial.recording.member), state);
+    prepare(&mut queue);
+    queue.pass_on();
+    queue.try_hold(thread.serial.recording.member);
+}
+
+/// Waits until the thread is the holder. A thread that waits on a futex becomes runnable at a signal or at `deadline`.
+pub(super) fn await_run(thread: &Thread, deadline: Option<Deadline>) -> Wake {
+    let (index, progress) = (thread.serial.recording.member, thread.serial.progress());
+    let own = queue::member(index);
+    progress.interrupt.store(core::ptr::from_ref(&own.bell).cast_mut(), Relaxed);
+    let (mut wake, mut has_slept_long) = (Wake::Woken, false);
+    loop {
+        let bell = own.bell.load(Acquire);
+        // SAFETY: this runs natively in a translated thread.
+        let has_signal = unsafe { relive_dbi::deferred_signal() }.is_some();
+        let left = deadline.map(Deadline::nanoseconds_left);
+        let mut queue = Queue::lock(thread.tid);
+        let mut is_runnable = own.state.load(Relaxed) == member::RUNNABLE;
+        if !is_runnable && (has_signal || left == Some(0) || own.state.load(Relaxed) == member::IN_KERNEL) {
+            wake = if has_signal { Wake::Interrupted } else { Wake::TimedOut };
+            queue.set_state(own, member::RUNNABLE);
+            is_runnable = true;
+        }
+        if has_signal {
+            policy::raise(own);
+        }
+        if has_slept_long && queue::is_shared() {
+            queue.replace_dead_holder();
+        }
+        if queue.try_hold(index) {
+            progress.interrupt.store(null_mut(), Relaxed);
+            return wake;
+        }
+        drop(queue);
+        let poll = queue::is_shared().then_some(HOLDER_POLL_NS);
+        has_slept_long =
+            clock::futex_wait(&own.bell, bell, left.filter(|_| !is_runnable).into_iter().chain(poll).min());
+    }
+}
+
+/// Begins a run of the thread, which has become the holder.
+pub(super) fn resume(thread: &mut Thread, wake: Wake) {
+    let domain = queue::domain();
+    queue::await_exit(&domain.exiting);
+    let ticket = domain.ticket.load(Relaxed);
+    log::append(thread, Entry::Resume { ticket, is_shared: queue::is_shared(), wake });
+    domain.ticket.store(ticket + 1, Relaxed);
+    // Timestamp order then agrees with the order of the runs, so a replay never waits for an event of a later run.
+    thread.join_clock(domain.clock.load(Relaxed));
+    let state = &mut thread.serial.recording;
+    (state.ticket, state.steps_left) = (ticket, 0);
+    start_slice(thread);
+}
+
+fn start_slice(thread: &mut Thread) {
+    thread.serial.recording.slice_end = thread.serial.progress().ticks() + policy::slice();
+    set_budget(thread);
+}
+
+/// Waits for the thread's next run and begins it. If no other thread has run meanwhile, the last run goes on instead.
+pub(super) fn continue_or_resume(thread: &mut Thread, deadline: Option<Deadline>) {
+    await_run(thread, deadline);
+    if queue::domain().ticket.load(Relaxed) == thread.serial.recording.ticket + 1 {
+        log::retract(&mut thread.serial.recording.log);
+    } else {
+        resume(thread, Wake::Woken);
+    }
+}
+
+/// Begins the first run of a thread that has just been added to the queue.
+pub(super) fn first_run(thread: &mut Thread) {
+    if policy::is_chaotic() {
+        slow_path::raise(slow_path::CHAOS);
+    }
+    await_run(thread, None);
+    resume(thread, Wake::Woken);
+}
+
+/// Acts on a decision of the policy. `entry` says where the thread is.
+pub(super) fn switch(thread: &mut Thread, decision: Decision, entry: Entry) {
+    let own = queue::member(thread.serial.recording.member);
+    match decision {
+        Decision::Continue => {}
+        Decision::Offer | Decision::Yield => {
+            let lower = |_: &mut Queue| (decision == Decision::Yield).then(|| policy::lower(own)).unwrap_or_default();
+            suspend(thread, entry, member::RUNNABLE, lower);
+            continue_or_resume(thread, None);
+        }
+        Decision::Delay(microseconds) => {
+            suspend(thread, entry, member::WAITING_TIMED, |_| own.address.store(0, Relaxed));
+            continue_or_resume(thread, Some(Deadline::after(microseconds * 1000)));
+        }
+    }
+}
+
+/// Handles a stop before the instruction at `ip`.
+pub(super) fn stop(thread: &mut Thread, ip: u64, cause: Cause) -> Pace {
+    let decision = if cause == Cause::Point { decide_at_point(thread, ip) } else { decide_when_due(thread) };
+    if decision != Decision::Continue && !thread.serial.recording.is_unwinding {
+        switch(thread, decision, Entry::Preempt(position(thread), ip));
+    }
+    if let Some(signal) = positioned::take(thread) {
+        log::append(thread, Entry::Signal(position(thread), ip, signal.number as u8));
+        positioned::send(thread, &signal);
+        thread.serial.recording.steps_left = 0;
+    }
+    set_budget(thread);
+    if thread.serial.recording.steps_left > 0 { Pace::Step } else { Pace::Run }
+}
+
+fn decide_at_point(thread: &mut Thread, ip: u64) -> Decision {
+    let state = &mut thread.serial.recording;
+    // SAFETY: the translator has decoded the instruction there, and every point has at least two bytes.
+    if unsafe { (ip as *const [u8; 2]).read() } == PAUSE {
+        state.pauses = state.pauses.wrapping_add(1);
+        return if state.pauses.is_multiple_of(PAUSES_PER_YIELD) { Decision::Yield } else { Decision::Continue };
+    }
+    if !policy::is_named(ip) {
+        return policy::at_synchronisation();
+    }
+    state.hits += 1;
+    match policy::at_access(state.hits) {
+        // The window may as well open after the access as before it.
+        Decision::Yield if policy::below(2) == 0 => {
+            state.steps_left = 1;
+            Decision::Continue
+        }
+        decision => decision,
+    }
+}
+
+fn decide_when_due(thread: &mut Thread) -> Decision {
+    let (now, state) = (thread.serial.progress().ticks(), &mut thread.serial.recording);
+    if state.steps_left > 0 {
+        state.steps_left -= 1;
+        return if state.steps_left == 0 { Decision::Yield } else { Decision::Continue };
+    }
+    let is_at_point = core::mem::take(&mut state.is_at_point);
+    if now > state.slice_end {
+        // An unwinding thread gets one more slice. If it needs that too, it may be spinning on another thread.
+        if !core::mem::take(&mut state.is_unwinding) && has_rival(thread) {
+            policy::slice_ended();
+            thread.serial.recording.steps_left = 1 + policy::below(STEPS_MAX);
+        }
+        start_slice(thread);
+    }
+    if is_at_point { policy::at_synchronisation() } else { Decision::Continue }
+}

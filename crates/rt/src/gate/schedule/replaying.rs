@@ -1,0 +1,316 @@
+//! Context switches in a replay: a thread follows its schedule, and runs only while the turn is at one of its tickets.
+//!
+//! A preemption or a signal has an exact position. A wait lies inside an operation, whose code differs from the
+//! recording's. The thread makes that switch at the first of these: a futex wait, the operation's next event or system
+//! call record, and the first tick after the operation.
+
+use super::futex::{self, Wait};
+use super::{Serial, is_anchor, natively, position, queue};
+use crate::gate::signals::positioned;
+use crate::gate::{divergence, replay};
+use crate::state::thread::Thread;
+use crate::state::{control, log};
+use core::sync::atomic::Ordering::{Acquire, Relaxed, Release, SeqCst};
+use core::sync::atomic::{AtomicU32, AtomicU64};
+use relive_dbi::{Context, Gpr, Pace, SyscallAction};
+use relive_order::Kind;
+use relive_sys::interpose::runtime_stack;
+use relive_sys::linux::signal::Info;
+use relive_sys::linux::{clock, procfs, syscall};
+use relive_trace::control::scheduler::{BELLS, Turn};
+use relive_trace::control::{cause, turn};
+use relive_trace::layout::end;
+use relive_trace::schedule::{Entries, Entry, Wake};
+
+/// How often a waiting thread checks that the launcher, and the holder of the shared turn, are alive.
+const POLL_NS: u64 = 20_000_000;
+const LAUNCHER_POLL_NS: u64 = 1_000_000_000;
+
+/// The turn of this process while it shares no memory.
+static OWN: Turn =
+    Turn { ticket: AtomicU64::new(0), holder: AtomicU32::new(0), bells: [const { AtomicU32::new(0) }; BELLS] };
+/// The process and thread id of a thread of this process whose exit the next run must wait for.
+static EXITING: [AtomicU32; 2] = [AtomicU32::new(0), AtomicU32::new(0)];
+
+/// A thread's position in its schedule.
+#[derive(Debug)]
+pub(super) struct State {
+    next: Option<Entry>,
+    rest: Entries<'static>,
+    /// The turn of the thread's current run.
+    held: Option<&'static Turn>,
+    /// The number of events that the thread has entered, including one that it has not completed.
+    entered: u64,
+}
+
+impl State {
+    pub(super) const NEW: Self = Self { next: None, rest: Entries::new(&[]), held: None, entered: 0 };
+
+    /// The state at the start of recorded thread `index`.
+    pub(super) fn of(index: u32) -> Self {
+        let plan = control::plan();
+        let mut state = Self { rest: Entries::new(plan.schedule(plan.thread(index))), ..Self::NEW };
+        state.advance();
+        state
+    }
+
+    fn advance(&mut self) {
+        self.next = self.rest.next();
+    }
+
+    /// Whether the process came under the scheduler at the occasion with this number. If so, consumes that entry.
+    pub(super) fn starts_at(&mut self, trigger: u64) -> bool {
+        let starts = self.next == Some(Entry::Start { trigger });
+        if starts {
+            self.advance();
+        }
+        starts
+    }
+}
+
+/// Gives a fork child a turn of its own.
+pub(super) fn reset() {
+    OWN.ticket.store(0, Relaxed);
+    EXITING[1].store(0, Relaxed);
+}
+
+/// Advances to the thread's next entry. Events from that entry's on must not take the fast path.
+fn advance(thread: &mut Thread) {
+    thread.serial.replaying.advance();
+    if let Some(at) = thread.serial.replaying.next.map_or(Some(u64::MAX), |entry| Some(entry.position()?.events)) {
+        thread.replay.expect_switch(at);
+    }
+}
+
+/// Sets the budget so that the thread stops at the tick of its next entry, or for a wait at the one after.
+pub(super) fn set_budget(serial: &Serial) {
+    let Some(entry) = serial.replaying.next else { return };
+    let Some(at) = entry.position().filter(|at| at.anchors <= serial.anchors) else { return };
+    let stop = if at.anchors < serial.anchors { 0 } else { at.ticks + u64::from(matches!(entry, Entry::Wait(_))) };
+    serial.progress().allow(stop.saturating_sub(serial.ticks() + 1));
+}
+
+fn pass_turn(turn: &Turn, ticket: u64) {
+    turn.holder.store(0, Relaxed);
+    turn.ticket.fetch_max(ticket, SeqCst);
+    let own = ticket as usize % BELLS;
+    for bell in &turn.bells[if ticket == Turn::OVER { 0..BELLS } else { own..own + 1 }] {
+        bell.fetch_add(1, SeqCst);
+        syscall::futex_wake(bell, i32::MAX as u32);
+    }
+}
+
+/// Ends the thread's run, if it has one.
+pub(super) fn end_run(thread: &mut Thread) {
+    if let Some(turn) = thread.serial.replaying.held.take() {
+        pass_turn(turn, turn.ticket.load(Relaxed).saturating_add(1));
+    }
+}
+
+/// Ends the run of a thread that is about to exit.
+pub(super) fn exit(thread: &mut Thread) {
+    EXITING[0].store(control::pid(), Relaxed);
+    EXITING[1].store(thread.tid, Relaxed);
+    end_run(thread);
+}
+
+/// Ends the run of a thread whose records end inside it. If the whole recording was cut off there, the later runs would
+/// miss the rest of this one, so they never begin.
+pub(crate) fn give_up_run(thread: &mut Thread) {
+    let is_cut = || control::plan().processes().iter().any(|process| process.end == end::STOPPED);
+    match thread.serial.replaying.held {
+        Some(turn) if is_cut() => pass_turn(turn, Turn::OVER),
+        _ => end_run(thread),
+    }
+    thread.serial.replaying = State::NEW;
+}
+
+/// Waits until `turn` is at `ticket`. Returns `false` if it never will be.
+fn await_ticket(turn: &Turn, ticket: u64, is_shared: bool) -> bool {
+    let bell = &turn.bells[ticket as usize % BELLS];
+    loop {
+        let rung = bell.load(SeqCst);
+        let now = turn.ticket.load(SeqCst);
+        if now >= ticket {
+            return now == ticket;
+        }
+        if clock::futex_wait(bell, rung, Some(if is_shared { POLL_NS } else { LAUNCHER_POLL_NS })) {
+            log::exit_if_orphaned();
+            // A process that a signal kills does not end its run.
+            let holder = turn.holder.load(Acquire);
+            if holder != 0 && procfs::has_ended(holder) && turn.ticket.load(SeqCst) == now && now + 1 == ticket {
+                return turn.ticket.fetch_max(ticket, SeqCst) <= ticket;
+            }
+        }
+    }
+}
+
+/// Waits for the thread's next run and begins it. Returns `None` if the recording has no further one.
+pub(super) fn resume(thread: &mut Thread) -> Option<Wake> {
+    let Some(Entry::Resume { ticket, is_shared, wake }) = thread.serial.replaying.next else { return None };
+    let (turn, slot) = (if is_shared { &control::control_block().scheduler.turn } else { &OWN }, thread.replay.slot());
+    let before = slot.state.swap(turn::SUSPENDED, Release);
+    if !await_ticket(turn, ticket, is_shared) {
+        return None;
+    }
+    turn.holder.store(thread.tid, Release);
+    slot.state.store(before, Release);
+    // The watchdog counts a switch as progress.
+    slot.calls.fetch_add(1, Relaxed);
+    queue::await_exit(&EXITING);
+    thread.replay.note_joined();
+    thread.serial.replaying.held = Some(turn);
+    advance(thread);
+    thread.serial.progress().renew(u64::MAX);
+    set_budget(&thread.serial);
+    Some(wake)
+}
+
+/// Makes the switch that the thread's next entry describes.
+fn switch(thread: &mut Thread) -> Option<Wake> {
+    advance(thread);
+    end_run(thread);
+    resume(thread)
+}
+
+/// Makes the switches that precede the operation's next event or system call record. `is_replaced` says that the
+/// operation stands for one that a signal or a cancellation interrupted, whose first instructions are not replayed.
+fn switch_inside(thread: &mut Thread, is_replaced: bool, did: Option<Kind>, pc: usize) {
+    loop {
+        let now = position(thread);
+        let is_due =
+            |entry: &Entry| entry.position().is_some_and(|at| at.anchors <= now.anchors && at.events <= now.events);
+        let Some(entry) = thread.serial.replaying.next.filter(is_due) else { return };
+        if !(matches!(entry, Entry::Wait(_)) || is_replaced && matches!(entry, Entry::Preempt(..))) {
+            divergence::diverge_plain(cause::SCHEDULE, thread.index, did, now.events, pc);
+        }
+        // One switch for each native call, so that libc's own signals arrive in between, as they did in the recording.
+        let mut wake = None;
+        natively(|| wake = switch(thread));
+        if wake.is_none() {
+            replay::park(&thread.replay);
+        }
+    }
+}
+
+/// Called before a thread waits for the turn of an event. `is_final` is false if signal handlers may still run first.
+#[inline]
+pub(crate) fn before_event(thread: &mut Thread, kind: Kind, pc: usize, is_final: bool) {
+    if thread.serial.is_on() && thread.serial.replaying.entered <= thread.replay.events() {
+        switch_inside(thread, matches!(kind, Kind::Deliver | Kind::ThreadExit), Some(kind), pc);
+        if is_final {
+            thread.serial.replaying.entered = thread.replay.events() + 1;
+            if is_anchor(kind) {
+                thread.serial.anchor();
+                set_budget(&thread.serial);
+            }
+        }
+    }
+}
+
+/// Called before a thread takes the record of a system call that is an anchor.
+pub(crate) fn before_call(thread: &mut Thread) {
+    // Inside an event a switch must wait, because the next run may need that event to be complete.
+    if thread.serial.is_on() && thread.serial.replaying.entered <= thread.replay.events() {
+        replay::deliver_before_operation();
+        switch_inside(thread, false, None, relive_sys::interpose::trampoline::caller());
+    }
+}
+
+/// Whether the thread's next entry is a wait since its last anchor and event. With `is_exact` the ticks must agree too.
+fn is_at_wait(thread: &Thread, is_exact: bool) -> bool {
+    let (Some(Entry::Wait(at)), now) = (thread.serial.replaying.next, position(thread)) else { return false };
+    let is_between_events = thread.serial.replaying.entered <= now.events;
+    is_between_events && at.anchors <= now.anchors && at.events <= now.events && (!is_exact || at.ticks == now.ticks)
+}
+
+/// Handles a futex wait, or with `None` a `sched_yield`.
+pub(super) fn wait(thread: &mut Thread, wait: Option<&Wait>, context: &mut Context) -> SyscallAction {
+    // The runtime also polls for reasons that only a replay has, and always with a timeout.
+    let may_be_poll = wait.is_none_or(|wait| wait.deadline.is_some());
+    if wait.is_some_and(|wait| !wait.blocks()) || may_be_poll && !is_at_wait(thread, true) {
+        return SyscallAction::Execute;
+    }
+    if !is_at_wait(thread, false) {
+        let is_over = thread.serial.replaying.next.is_none() && !replay::has_records_left(thread, false);
+        leave_to(if is_over { park } else { diverge }, thread, context);
+    } else if let Some(wake) = switch(thread) {
+        return futex::action_after(wake);
+    } else {
+        leave_to(park, thread, context);
+    }
+    SyscallAction::Resume
+}
+
+/// Makes the remaining switches of a thread that is about to end its process or its image, and ends its run.
+pub(super) fn before_end(thread: &mut Thread, context: &mut Context) -> SyscallAction {
+    while is_at_wait(thread, false) {
+        if switch(thread).is_none() {
+            leave_to(park, thread, context);
+            return SyscallAction::Resume;
+        }
+    }
+    if thread.serial.replaying.held.is_some_and(|turn| !core::ptr::eq(turn, &raw const OWN)) {
+        end_run(thread);
+    }
+    SyscallAction::Execute
+}
+
+/// Handles a stop before the instruction at `context.ip`.
+pub(super) fn stop(thread: &mut Thread, context: &mut Context) -> Pace {
+    thread.serial.progress().renew(u64::MAX);
+    while let Some(entry) = thread.serial.replaying.next
+        && let Some(at) = entry.position()
+    {
+        let now = position(thread);
+        let order = (at.anchors, at.ticks).cmp(&(now.anchors, now.ticks));
+        match entry {
+            Entry::Wait(_) if order.is_lt() && at.events <= now.events => {}
+            Entry::Wait(_) => break,
+            _ if order.is_gt() => break,
+            _ if order.is_lt() || at.events != now.events => {
+                leave_to(diverge, thread, context);
+                return Pace::Run;
+            }
+            Entry::Preempt(_, ip) if ip == context.ip => {}
+            Entry::Signal(_, ip, number) if ip == context.ip => {
+                advance(thread);
+                positioned::send(thread, &Info::from_us(number.into(), control::pid()));
+                return Pace::Run;
+            }
+            _ => {
+                thread.serial.progress().allow(0);
+                return Pace::Step;
+            }
+        }
+        if switch(thread).is_none() {
+            leave_to(park, thread, context);
+            return Pace::Run;
+        }
+    }
+    set_budget(&thread.serial);
+    Pace::Run
+}
+
+/// Makes a thread call `function`, which never returns, in place of its next instruction. The function needs translated
+/// code, in which signals arrive and the race detector can be called.
+pub(super) fn leave_to(function: extern "C" fn(&mut Thread, usize) -> !, thread: &mut Thread, context: &mut Context) {
+    const RED_ZONE: u64 = 128;
+    thread.serial.progress().owner.store(0, Relaxed);
+    let [rsp, rdi, rsi] = [Gpr::RSP, Gpr::RDI, Gpr::RSI].map(|register| usize::from(register.number()));
+    context.general[rsp] = ((context.general[rsp] - RED_ZONE) & !15) - 8;
+    (context.general[rdi], context.general[rsi]) = (core::ptr::from_mut(thread).addr() as u64, context.ip);
+    (context.ip, context.flags) = (function as usize as u64, 0x202);
+}
+
+pub(super) extern "C" fn park(thread: &mut Thread, _: usize) -> ! {
+    thread.serial.replaying = State::NEW;
+    runtime_stack::with(|| replay::park(&thread.replay))
+}
+
+extern "C" fn diverge(thread: &mut Thread, pc: usize) -> ! {
+    // The launcher takes the address for a return address, and looks up the byte before it.
+    runtime_stack::with(|| {
+        divergence::diverge_plain(cause::SCHEDULE, thread.index, None, thread.replay.events(), pc + 1)
+    })
+}

@@ -1,0 +1,197 @@
+//! Brings a process under the scheduler, and into the domain of the processes that share memory.
+//!
+//! A process runs untranslated until it has a reason: a second thread, shared memory, a timer whose signals may
+//! interrupt it anywhere, or generated code. Each such occasion is a *trigger*, and a replay counts them.
+
+use super::queue::{self, Queue};
+use super::{log, natively, policy, position, recording, replaying};
+use crate::gate::replay;
+use crate::state::control::{self, Mode};
+use crate::state::thread::Thread;
+use crate::state::{log as messages, shared_mappings};
+use crate::stream::unsupported;
+use crate::tools::dbi;
+use core::sync::atomic::AtomicBool;
+use core::sync::atomic::Ordering::{AcqRel, Acquire, Relaxed};
+use relive_dbi::Progress;
+use relive_sys::linux::constants::{MAP_ANONYMOUS, PROT_EXEC, PROT_WRITE, SIG_IGN};
+use relive_sys::linux::syscall::number::{ALARM, MMAP, MPROTECT, PKEY_MPROTECT, SETITIMER, SHMAT, TIMER_SETTIME};
+use relive_sys::linux::{procfs, syscall};
+use relive_trace::control::scheduler::answer;
+use relive_trace::control::{flag, mode};
+use relive_trace::schedule::{Entry, Wake};
+
+/// How often a process that waits for the launcher or for a killed process checks on it.
+const POLL_MS: u32 = 20;
+
+static HAS_HAD_THREADS: AtomicBool = AtomicBool::new(false);
+
+/// Called before the creation event of a thread.
+pub(crate) fn before_thread(thread: &mut Thread) {
+    consider(thread, || control::has_flag(flag::SERIAL) || launcher_wants_serial());
+    HAS_HAD_THREADS.store(true, Relaxed);
+}
+
+/// Whether the system call with this number can start a timer that sends signals.
+pub(crate) const fn arms_timer(number: usize) -> bool {
+    matches!(number, SETITIMER | TIMER_SETTIME | ALARM)
+}
+
+/// Called after each system call of the program that does not take the fast path.
+#[inline]
+pub(crate) fn after_syscall(thread: &mut Thread, number: usize, arguments: &[usize; 6], result: isize) {
+    if result < 0 || !control::has_flag(flag::SERIAL | flag::AUTO) || thread.vfork.is_some() {
+        return;
+    }
+    let [_, _, protection, flags, ..] = *arguments;
+    let is_executable = protection & PROT_EXEC != 0;
+    let is_trigger = match number {
+        _ if arms_timer(number) => number != ALARM || arguments[0] != 0,
+        MPROTECT | PKEY_MPROTECT => is_executable,
+        MMAP if is_executable && (protection & PROT_WRITE != 0 || flags & MAP_ANONYMOUS != 0) => true,
+        MMAP | SHMAT => shared_mappings::has_shared_memory(),
+        _ => false,
+    };
+    if is_trigger {
+        consider(thread, || control::has_flag(flag::SERIAL));
+        share_if_needed(thread);
+    }
+}
+
+/// Counts a trigger. The process comes under the scheduler if `is_wanted` says so, or if it did in the recording.
+fn consider(thread: &mut Thread, is_wanted: impl FnOnce() -> bool) {
+    if thread.serial.is_on() || !control::has_flag(flag::SERIAL | flag::AUTO) || !control::has_environment() {
+        return;
+    }
+    thread.serial.triggers += 1;
+    let trigger = thread.serial.triggers;
+    let starts = if control::mode() == Mode::Replay {
+        thread.serial.replaying.starts_at(trigger)
+    } else {
+        // Threads that already run natively cannot be brought into the translator.
+        !HAS_HAD_THREADS.load(Relaxed) && is_wanted()
+    };
+    if !starts {
+        return;
+    }
+    // SAFETY: the process has one thread.
+    if let Err(why) = unsafe { dbi::begin_scheduled() } {
+        messages::line(format_args!("the serial level cannot translate process {}: {why}", control::pid()));
+        return unsupported::refuse("a process without the translator", 0);
+    }
+    begin(thread, Some(trigger), false);
+    share_if_needed(thread);
+}
+
+/// Makes the only thread of a process begin its first run.
+fn begin(thread: &mut Thread, trigger: Option<u64>, is_shared: bool) {
+    let mut has_run = true;
+    natively(|| {
+        // SAFETY: this runs natively in a translated thread.
+        attach(thread, unsafe { Progress::current() });
+        if control::process_mode() == Mode::Replay {
+            replaying::reset();
+            has_run = replaying::resume(thread).is_some();
+            return;
+        }
+        queue::reset(is_shared);
+        policy::begin();
+        let Some(member) = Queue::lock(thread.tid).add(thread.tid) else {
+            has_run = false;
+            return detach(thread);
+        };
+        thread.serial.recording.member = member;
+        trigger.into_iter().for_each(|trigger| log::append(thread, Entry::Start { trigger }));
+        recording::first_run(thread);
+    });
+    match control::process_mode() {
+        _ if has_run => {}
+        Mode::Replay => replay::park(&thread.replay),
+        _ => unsupported::refuse("more threads than the serial level allows", 0),
+    }
+}
+
+/// Connects a thread's state with its tick counter.
+pub(super) fn attach(thread: &mut Thread, progress: &'static Progress) {
+    progress.owner.store(core::ptr::from_mut(thread).addr(), Relaxed);
+    (thread.serial.progress, thread.serial.base) = (Some(progress), progress.ticks());
+}
+
+fn detach(thread: &mut Thread) {
+    thread.serial.progress.take().inspect(|progress| progress.owner.store(0, Relaxed));
+}
+
+/// Opens the schedule of a thread whose replay begins.
+pub(crate) fn open(thread: &mut Thread) {
+    thread.serial.replaying = replaying::State::of(thread.index);
+}
+
+/// Called in a fork child that has its own identity. It comes under the scheduler if its parent `was_on`.
+pub(crate) fn forked(thread: &mut Thread, was_on: bool) {
+    HAS_HAD_THREADS.store(false, Relaxed);
+    if was_on {
+        begin(thread, None, shared_mappings::has_shared_memory());
+    }
+}
+
+/// In a recording, moves a process that has shared memory into the shared domain. A replay follows the schedule.
+fn share_if_needed(thread: &mut Thread) {
+    let is_needed = shared_mappings::has_shared_memory() && !queue::is_shared();
+    if is_needed && thread.serial.is_on() && control::mode() == Mode::Record {
+        natively(|| share(thread));
+    }
+}
+
+/// Ends the thread's run in its process's own domain, and begins one in the shared domain.
+pub(super) fn share(thread: &mut Thread) {
+    let index = thread.serial.recording.member;
+    let own = queue::member(index);
+    log::append(thread, Entry::Wait(position(thread)));
+    Queue::lock(thread.tid).begin_sharing(index);
+    let mut has_slept_long = false;
+    loop {
+        let bell = own.bell.load(Acquire);
+        let mut queue = Queue::lock(thread.tid);
+        if has_slept_long {
+            queue.replace_dead_holder();
+        }
+        if queue.try_hold_shared(index) {
+            queue.finish_sharing();
+            break;
+        }
+        drop(queue);
+        has_slept_long = syscall::futex_wait(&own.bell, bell, Some(POLL_MS)) != 0;
+    }
+    recording::resume(thread, Wake::Woken);
+}
+
+/// Called when the program sets a signal's action. A thread that waits for ever may be waiting for that handler. Not so
+/// for faults, or for the signals with which a user ends a program.
+pub(crate) fn note_action(signal: u32, handler: usize) {
+    if handler > SIG_IGN && !matches!(signal, 1..=8 | 11 | 13 | 15 | 31..=33) {
+        queue::MAY_BE_SIGNALLED.store(true, Relaxed);
+    }
+}
+
+/// At `--level auto`, asks the launcher whether this process needs the serial level.
+fn launcher_wants_serial() -> bool {
+    let control = control::control_block();
+    let (question, asked) = (&control.scheduler.question, control::pid() << answer::BITS);
+    let is_abandoned = |seen: u32| {
+        let has_timed_out = syscall::futex_wait(question, seen, Some(POLL_MS)) != 0;
+        has_timed_out && (control.mode.load(Acquire) != mode::RECORD || control::has_lost_launcher())
+    };
+    while let Err(other) = question.compare_exchange(0, asked, AcqRel, Acquire) {
+        if is_abandoned(other) {
+            return false;
+        }
+        if procfs::has_ended(other >> answer::BITS) {
+            let _ = question.compare_exchange(other, 0, AcqRel, Relaxed);
+        }
+    }
+    control::notify_launcher();
+    while question.load(Acquire) == asked && !is_abandoned(asked) {}
+    let is_serial = question.swap(0, AcqRel) == asked | answer::SERIAL;
+    syscall::futex_wake(question, i32::MAX as u32);
+    is_serial
+}

@@ -1,0 +1,51 @@
+//! Signals at the serial level, which are delivered at an exact position.
+//!
+//! A deferred signal makes its thread stop at the next tick. The scheduler logs that position and sends the signal
+//! again, and the kernel delivers it before the next instruction. The handler then records the delivery event. A replay
+//! stops at the same position and does the same.
+
+use super::{deferred, siginfo};
+use crate::gate::{kernel_clock, record};
+use crate::state::control::{self, Mode};
+use crate::state::object_clock::{Internal, internal};
+use crate::state::thread::Thread;
+use relive_order::Kind;
+use relive_sys::linux::signal::{Info, queue};
+
+/// Whether the thread has a deferred signal.
+pub(crate) fn is_pending(thread: &Thread) -> bool {
+    thread.signals.has_any_of(u64::MAX)
+}
+
+/// Takes the deferred signal whose handler can run at the thread's current stop. Runs natively.
+pub(crate) fn take(thread: &mut Thread) -> Option<Info> {
+    // A signal that the translator has deferred arrives first, and all others are blocked until then.
+    // SAFETY: this runs natively in a translated thread.
+    let is_free = is_pending(thread) && unsafe { relive_dbi::deferred_signal() }.is_none();
+    is_free.then(|| deferred::take_deliverable(thread)).flatten()
+}
+
+/// Sends the thread a signal that arrives when it leaves its current stop. Runs natively.
+pub(crate) fn send(thread: &mut Thread, info: &Info) {
+    thread.signals.positioned = Some(*info);
+    queue(control::pid(), thread.tid, info);
+}
+
+/// Returns whether this is the signal that [`send`] has sent. If so, records or replays its delivery, and puts the
+/// right `siginfo_t` into `info`.
+pub fn arrived(thread: &mut Thread, info: &mut Info) -> bool {
+    let Some(sent) = thread.signals.positioned.take_if(|sent| sent.number == info.number) else { return false };
+    // The kernel may have merged it with another instance.
+    *info = sent;
+    if control::mode() == Mode::Replay {
+        deferred::replay_event(thread, info);
+        return true;
+    }
+    thread.signals.delivered = thread.signals.delivered.wrapping_add(1);
+    deferred::defer_past_next_event(thread);
+    siginfo::record_siginfo(thread, info);
+    // The sender may be another process, or the signal may report the exit of one.
+    kernel_clock::may_have_waited();
+    record::shared(&internal(Internal::Signals).clock, Kind::Deliver);
+    true
+}

@@ -1,0 +1,157 @@
+//! The part of the control block for the serial level: the run queue of a recording, the shared turn of a replay, and
+//! what `relive hunt` exchanges with the scheduler.
+
+use core::sync::atomic::{AtomicU32, AtomicU64};
+
+/// Maximum number of threads under the scheduler at one time, over all processes.
+pub const MEMBERS: usize = 1 << 14;
+/// Number of futex words on which replayed threads wait for their tickets.
+pub const BELLS: usize = 64;
+/// Maximum number of instructions in [`Chaos::accesses`].
+pub const CHAOS_ACCESSES: usize = 64;
+
+/// The state of the serial level.
+#[derive(Debug)]
+#[repr(C)]
+pub struct Scheduler {
+    /// The kernel id of the thread that may change `shared` and `members`, or 0.
+    pub lock: AtomicU32,
+    /// All members from this index on are free.
+    pub used: AtomicU32,
+    /// When `used` reaches this number, the members of dead processes are freed.
+    pub sweep_at: AtomicU32,
+    /// The index plus one of a process image in which every thread waits for another one; otherwise 0.
+    pub deadlock: AtomicU32,
+    /// 1 if a signal handler may still end that deadlock.
+    pub may_be_signalled: AtomicU32,
+    /// Counts how often a thread has started to wait, which orders the queues.
+    pub arrivals: AtomicU64,
+    /// The scheduler of all processes that share memory (recording).
+    pub shared: Domain,
+    /// Its turn (replay).
+    pub turn: Turn,
+    /// How schedules are chosen.
+    pub chaos: Chaos,
+    /// Futex: at `--level auto`, the id of a process that is about to create its first thread, or 0. The launcher adds
+    /// its [`answer`] in the low bits.
+    pub question: AtomicU32,
+    /// The threads under the scheduler (recording).
+    pub members: [Member; MEMBERS],
+}
+
+/// A set of threads of which one runs at a time.
+#[derive(Debug, Default)]
+#[repr(C)]
+pub struct Domain {
+    /// The index plus one of the member that runs, or 0.
+    pub holder: AtomicU32,
+    /// The process and thread id of a thread whose exit the next holder must wait for, or zeros.
+    pub exiting: [AtomicU32; 2],
+    /// The ticket of the next run.
+    pub ticket: AtomicU64,
+    /// The largest clock that a thread had at the end of a run.
+    pub clock: AtomicU64,
+}
+
+/// Values of [`Member::state`].
+pub mod member {
+    /// The entry is unused.
+    pub const FREE: u32 = 0;
+    /// The thread runs, or could run.
+    pub const RUNNABLE: u32 = 1;
+    /// The thread is in a system call that may block.
+    pub const IN_KERNEL: u32 = 2;
+    /// The thread waits on a futex that the scheduler emulates.
+    pub const WAITING: u32 = 3;
+    /// Like [`WAITING`], with a timeout.
+    pub const WAITING_TIMED: u32 = 4;
+}
+
+/// A thread under the scheduler.
+#[derive(Debug)]
+#[repr(C, align(64))]
+pub struct Member {
+    /// One of [`member`].
+    pub state: AtomicU32,
+    /// The index of its process image.
+    pub process: AtomicU32,
+    /// 1 if it belongs to [`Scheduler::shared`], 0 if it belongs to its process's own scheduler.
+    pub is_shared: AtomicU32,
+    /// Its process id.
+    pub pid: AtomicU32,
+    /// Its kernel id; that of its creator until it has started.
+    pub tid: AtomicU32,
+    /// The futex word on which it sleeps. Whoever wakes it increments the word.
+    pub bell: AtomicU32,
+    /// While it waits on a futex: the value that it expects there.
+    pub expected: AtomicU32,
+    /// The bitset of that wait.
+    pub bitset: AtomicU32,
+    /// The address of that futex.
+    pub address: AtomicU64,
+    /// [`Scheduler::arrivals`] when it last started to wait.
+    pub arrival: AtomicU64,
+    /// Under the strategies that use priorities, the runnable thread with the greatest one runs.
+    pub priority: AtomicU64,
+}
+
+/// Whose run it is in a replay.
+#[derive(Debug)]
+#[repr(C)]
+pub struct Turn {
+    /// The ticket of the current run, or [`Turn::OVER`].
+    pub ticket: AtomicU64,
+    /// The kernel id of the thread that has begun that run, or 0.
+    pub holder: AtomicU32,
+    /// A thread waits for ticket `t` on the futex `bells[t % BELLS]`.
+    pub bells: [AtomicU32; BELLS],
+}
+
+impl Turn {
+    /// The recording ends inside the current run, so no later one can be replayed.
+    pub const OVER: u64 = u64::MAX;
+}
+
+/// Values of [`Chaos::strategy`].
+pub mod strategy {
+    /// No chaos: threads take turns.
+    pub const ROUND_ROBIN: u32 = 0;
+    /// Probabilistic concurrency testing (Burckhardt et al. 2010): random priorities, lowered at random points.
+    pub const PRIORITIES: u32 = 1;
+    /// A thread chosen uniformly runs after each point.
+    pub const UNIFORM: u32 = 2;
+    /// At random points a thread is held back for a while, even if no other one can run.
+    pub const STARVATION: u32 = 3;
+    /// Random priorities, lowered at the instructions in [`super::Chaos::accesses`].
+    pub const ACCESSES: u32 = 4;
+}
+
+/// The launcher's parameters for an adversarial schedule, and what the run reports back.
+#[derive(Debug)]
+#[repr(C)]
+pub struct Chaos {
+    /// One of [`strategy`].
+    pub strategy: AtomicU32,
+    /// How often a run lowers a priority or holds a thread back.
+    pub changes: AtomicU32,
+    /// The seed of all random choices.
+    pub seed: AtomicU64,
+    /// How many points a run is expected to have.
+    pub expected_points: AtomicU64,
+    /// The most points that a process of this run has had.
+    pub points: AtomicU64,
+    /// Addresses of instructions at which threads may be preempted. A zero ends the list.
+    pub accesses: [AtomicU64; CHAOS_ACCESSES],
+}
+
+/// The low bits of [`Scheduler::question`].
+pub mod answer {
+    /// The number of these bits.
+    pub const BITS: u32 = 2;
+    /// The process's threads run in parallel.
+    pub const PARALLEL: u32 = 1;
+    /// The process comes under the scheduler.
+    pub const SERIAL: u32 = 2;
+}
+
+const _: () = assert!(size_of::<Member>() == 64);
