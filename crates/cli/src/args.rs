@@ -3,9 +3,11 @@
 //! The doc comments of the clap types are the text of `--help`. The shell completions, the man pages and `docs/cli.md`
 //! are generated from these types.
 
+use crate::chaos::ChaosArgs;
 use crate::completions::{CompletionsArgs, ManArgs};
 use crate::doctor::DoctorArgs;
 use crate::dump::DumpArgs;
+use crate::hunt::HuntArgs;
 use crate::ls::LsArgs;
 use crate::pack::{PackArgs, UnpackArgs};
 use crate::rm::RmArgs;
@@ -31,6 +33,8 @@ pub(crate) struct Arguments {
 pub(crate) enum Command {
     /// Run a program and record it
     Record(RecordArgs),
+    /// Record a program under adversarial thread schedules until it fails
+    Hunt(HuntArgs),
     /// Replay a recording
     Replay(ReplayArgs),
     /// Find data races by replaying a recording
@@ -73,7 +77,7 @@ pub(crate) struct RecordArgs {
     /// Record only the order of synchronisation, not the inputs: a replay uses real files and sockets
     ///
     /// The trace is smaller and contains no data that the program read. It can't be packed or checked for races.
-    #[arg(long, conflicts_with_all = ["environment", "messages", "level", "learn", "learnt", "then"])]
+    #[arg(long, conflicts_with_all = ["environment", "messages", "level", "learn", "learnt", "then", "chaos"])]
     pub(crate) order_only: bool,
     /// Fail if the program's inputs can't be recorded, instead of falling back to --order-only
     ///
@@ -88,7 +92,11 @@ pub(crate) struct RecordArgs {
     /// The job's name; the relive process that starts the MPI launcher passes it to the ranks
     #[arg(long, hide = true)]
     pub(crate) job: Option<String>,
-    /// Which operations to order between threads: library, sync or atomics
+    /// Which operations to order between threads: auto, library, sync, atomics or serial
+    ///
+    /// auto: serial for each process that has threads and is known to synchronise in other ways than through pthread
+    /// calls (Rust, OpenMP, Python, Java, Node.js, direct futex calls), or whose last recording diverged; sync for the
+    /// others.
     ///
     /// library: only the operations that the program declares through relive-sync, relive.h or relive-rpc. A replay
     /// runs everything else for real.
@@ -99,8 +107,13 @@ pub(crate) struct RecordArgs {
     /// atomics: as sync, plus every atomic read-modify-write instruction in the program and its libraries, and every
     /// access to a variable that debug information declares atomic or volatile. Use it for locks and queues that are
     /// built from atomics. Implies --environment.
-    #[arg(long, value_name = "LEVEL", default_value = "sync", hide_possible_values = true)]
+    ///
+    /// serial: one thread runs at a time, and every context switch is recorded. Any program replays, even one with
+    /// data races. Implies --environment.
+    #[arg(long, value_name = "LEVEL", default_value = "auto", hide_possible_values = true)]
     pub(crate) level: Level,
+    #[command(flatten)]
+    pub(crate) chaos: ChaosArgs,
     /// With --level library, record one part of a trace whose other parts are started separately, for example on other
     /// hosts
     ///
@@ -169,7 +182,8 @@ impl RecordArgs {
             environment: true,
             messages: false,
             job: None,
-            level: Level::Sync,
+            level: Level::Auto,
+            chaos: ChaosArgs::default(),
             part: None,
             learn: false,
             learnt: None,
@@ -187,6 +201,7 @@ impl RecordArgs {
 /// The value of `--level`: which operations a recording orders.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum Level {
+    Auto,
     Library,
     Sync,
     Atomics,

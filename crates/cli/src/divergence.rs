@@ -4,9 +4,10 @@
 //! Without `--verbose` a report has at most eight lines. That leaves two of ten for an earlier non-fatal divergence.
 
 use crate::args::ReplayArgs;
-use crate::{message, output};
+use crate::{embedded, message, output, races};
 use relive_session::replay::Replayer;
 use relive_session::replay::divergence::{Remedy, Report};
+use relive_session::service::level::DivergedPrograms;
 use relive_trace::manifest::{Level, Manifest};
 use std::ffi::OsStr;
 use std::path::Path;
@@ -24,10 +25,23 @@ pub(crate) fn report(replayer: &Replayer, report: &Report, options: &ReplayArgs)
     }
     message::say(format_args!("replay {folder} diverged: {rank}{headline}"));
     details(&report.thread_lines, options);
-    message::say(format_args!("likely cause: {}", report.likely));
-    if !(options.gdb && report.remedy == Remedy::Debug) {
+    let is_automatic = report.remedy == Remedy::RecordSerial && manifest.level_chosen && !options.allow_rebuilt;
+    let race = (is_automatic && !options.gdb).then(|| races::first_race(replayer, report, options)).flatten();
+    message::say(format_args!("likely cause: {}", race.as_ref().unwrap_or(&report.likely)));
+    if is_automatic && remember(report, manifest).is_ok() {
+        let command = record_command(manifest, &["--level", "serial"]);
+        message::say(format_args!(
+            "to record every context switch, which is now the default for this program: {command}"
+        ));
+    } else if !(options.gdb && report.remedy == Remedy::Debug) {
         message::say(advice(report.remedy, replayer.folder(), manifest, options));
     }
+}
+
+/// Makes `--level auto` choose the serial level for the program that diverged.
+fn remember(report: &Report, manifest: &Manifest) -> anyhow::Result<()> {
+    let program = report.program.as_deref().unwrap_or(manifest.program.path.as_path());
+    Ok(DivergedPrograms::of(&embedded::runtime()?).add(program)?)
 }
 
 /// Prints indented lines about the other threads or ranks: all with `--verbose`, otherwise the first few.
@@ -55,17 +69,16 @@ fn advice(remedy: Remedy, folder: &Path, manifest: &Manifest, options: &ReplayAr
     let process = options.process.map(|number| format!("--process={number}"));
     let (purpose, command) = match remedy {
         Remedy::RecordInputs => ("record the inputs too", record_command(manifest, level)),
-        // `--learn` does not work for an MPI job, whose races are found one rank at a time.
-        Remedy::Learn if manifest.mpi.is_some() => {
+        Remedy::RecordSerial => ("record every context switch", record_command(manifest, &["--level", "serial"])),
+        // Neither the serial level nor `--learn` works for an MPI job, whose races are found one rank at a time.
+        Remedy::Learn => {
             ("find the data race", output::command(["relive".as_ref(), "races".as_ref(), folder.as_os_str()]))
         }
-        Remedy::RecordAtomics if manifest.mpi.is_some() => {
-            ("order atomics too", record_command(manifest, &["--level", "atomics"]))
+        Remedy::RecordAtomics => ("order atomics too", record_command(manifest, &["--level", "atomics"])),
+        // gdb cannot debug a serial replay.
+        Remedy::Debug if manifest.level == Level::Serial => {
+            ("see the recorded operations", output::command(["relive".as_ref(), "dump".as_ref(), folder.as_os_str()]))
         }
-        Remedy::RecordAtomics => {
-            ("order atomics too (add --learn for data races)", record_command(manifest, &["--level", "atomics"]))
-        }
-        Remedy::Learn => ("order data races too", record_command(manifest, &["--learn"])),
         Remedy::AllowOtherData => {
             // `folder` is that of a rank, inside the folder of its job.
             let job = folder.parent().unwrap_or(folder);

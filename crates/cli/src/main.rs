@@ -4,11 +4,13 @@
 #![forbid(unsafe_code)]
 
 mod args;
+mod chaos;
 mod completions;
 mod divergence;
 mod doctor;
 mod dump;
 mod embedded;
+mod hunt;
 mod learn;
 mod library;
 mod ls;
@@ -48,8 +50,10 @@ fn main() -> ExitCode {
     if !matches!(arguments.command, Command::Run(_)) {
         file_limit::raise();
     }
-    let starts =
-        matches!(arguments.command, Command::Record(_) | Command::Replay(_) | Command::Races(_) | Command::Run(_));
+    let starts = matches!(
+        arguments.command,
+        Command::Record(_) | Command::Hunt(_) | Command::Replay(_) | Command::Races(_) | Command::Run(_)
+    );
     if starts && embedded::is_recorded() {
         message::say(
             "start a program: relive itself is being recorded or replayed, which can't be nested; start it outside",
@@ -58,6 +62,7 @@ fn main() -> ExitCode {
     }
     let outcome = match arguments.command {
         Command::Record(options) => record::run(&options),
+        Command::Hunt(options) => hunt::run(&options),
         Command::Replay(options) => replay::run(&options),
         Command::Races(options) => races::run(&options),
         Command::Run(options) => run::run(&options),

@@ -3,7 +3,7 @@
 //! `relive record --then races`, `relive record --learn` and `relive replay --at-race` also run the detector through
 //! this module.
 
-use crate::args::{RacesArgs, RacesFormat, RecordArgs};
+use crate::args::{RacesArgs, RacesFormat, RecordArgs, ReplayArgs};
 use crate::message::{self, ExitWith};
 use crate::mpi::replay::JobReplayOptions;
 use crate::mpi::{self, Needs};
@@ -18,6 +18,7 @@ use relive_session::launch::signals::BlockedSignals;
 use relive_session::ordered_accesses::{AccessLists, Declared, OrderedAccesses};
 use relive_session::races::saved::SavedRaces;
 use relive_session::races::{AnalysisExtras, Pass, RaceAnalysis};
+use relive_session::replay::divergence::Report as DivergenceReport;
 use relive_session::replay::{Allow, Replayer};
 use relive_session::store::process_tree;
 use relive_trace::manifest::Level;
@@ -95,6 +96,19 @@ pub(crate) fn learn(folder: &Path) -> Result<RoundFindings> {
             replays: analysis.replays,
         }),
     }
+}
+
+/// Names the data race that has most likely caused the divergence `diverged`, if that takes little time.
+pub(crate) fn first_race(replayer: &Replayer, diverged: &DivergenceReport, options: &ReplayArgs) -> Option<String> {
+    /// The detector slows a program down several times, and a stuck replay waits for a multiple of that.
+    const RECORDING_MS_MAX: u64 = 1000;
+    let manifest = &replayer.recording().manifest;
+    if manifest.ended_ms?.saturating_sub(manifest.started_ms) > RECORDING_MS_MAX || diverged.stuck_spin.is_some() {
+        return None;
+    }
+    let search = RacesArgs { allow_processor: options.allow_processor, ..RacesArgs::of_recording(true) };
+    let (report, _) = analyse(replayer.folder(), &search).ok()?.ok()?;
+    report.races.first().map(relive_findings::text::headline)
 }
 
 fn record_first(options: &RacesArgs) -> Result<PathBuf> {

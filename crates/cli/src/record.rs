@@ -10,9 +10,10 @@ use relive_session::host::program::{Program, ProgramError, final_obstacle};
 use relive_session::mpi::{Member, has_started_launcher};
 use relive_session::ordered_accesses::{AccessLists, OrderedAccesses};
 use relive_session::record::{RecordError, RecordOptions, Recorded, record, record_rank};
+use relive_session::service::level::Choice;
 use relive_session::service::limits::{Limit, Limits};
 use relive_session::store::Store;
-use relive_trace::manifest::Level;
+use relive_trace::manifest::{Hang, Level};
 use std::fs::{self, DirBuilder, Permissions};
 use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
 use std::path::{Path, PathBuf};
@@ -23,7 +24,7 @@ const NOT_FOUND: u8 = 127;
 
 /// Records the program and returns its exit status, or that of the `--then` analysis if the program succeeded.
 pub(crate) fn run(options: &RecordArgs) -> Result<u8> {
-    if options.level == args::Level::Library {
+    if options.level == args::Level::Library && !options.chaos.is_on {
         return library::record::run(options);
     }
     if options.part.is_some() {
@@ -63,14 +64,14 @@ pub(crate) fn record_into(
     member: Option<&Member>,
     create: impl FnOnce() -> Result<PathBuf>,
 ) -> Result<(PathBuf, Recorded)> {
-    let learns = options.learn || options.learnt.is_some();
-    let level = if learns || options.level == args::Level::Atomics {
-        Level::Atomics
-    } else if options.level == args::Level::Serial {
-        Level::Serial
-    } else {
-        Level::Sync
-    };
+    let level = level_of(options)?;
+    if level == Level::Serial && member.is_some() {
+        bail!(
+            "record {}: the serial level does not work for an MPI program; use another level",
+            program.path.display()
+        );
+    }
+    let chaos = options.chaos.parameters();
     let environment = records_environment(options, program, level)?;
     let runtime = embedded::runtime()?;
     let lists = AccessLists::of(&runtime, options.learnt.as_deref());
@@ -87,6 +88,11 @@ pub(crate) fn record_into(
             version: env!("CARGO_PKG_VERSION"),
             environment,
             level,
+            chooses_level: options.level == args::Level::Auto
+                && level == Level::Sync
+                && environment
+                && member.is_none(),
+            chaos: chaos.as_ref(),
             accesses: ordered_accesses,
             quiet: options.quiet,
             redacted: &options.redact_env,
@@ -114,6 +120,20 @@ pub(crate) fn record_into(
         })?;
     }
     Ok((folder, recorded))
+}
+
+/// The level that the options ask for. `--level auto` starts from the sync level.
+fn level_of(options: &RecordArgs) -> Result<Level> {
+    let learns = options.learn || options.learnt.is_some();
+    Ok(match options.level {
+        args::Level::Serial if learns => bail!("record: --learn and --learnt are for --level atomics; leave them out"),
+        args::Level::Auto | args::Level::Serial if options.chaos.is_on => Level::Serial,
+        _ if options.chaos.is_on => bail!("record: --chaos needs the serial level; leave out --level"),
+        args::Level::Serial => Level::Serial,
+        args::Level::Atomics => Level::Atomics,
+        _ if learns => Level::Atomics,
+        _ => Level::Sync,
+    })
 }
 
 /// Whether to record the program's inputs: yes, unless `--order-only` is given or they cannot be recorded. Fails if
@@ -206,14 +226,31 @@ fn report(recorded: &Recorded, folder: &Path, quiet: bool) {
         (0, _) => ", stopped early".to_owned(),
         (count, _) => format!(", {count} still running and recorded up to here"),
     };
+    match recorded.hang {
+        Some(Hang::Deadlock) => message::say("the program deadlocked, and was killed"),
+        Some(Hang::Timeout) => message::say("the program reached the timeout, and was killed"),
+        None => {}
+    }
+    recorded.choice.iter().for_each(report_choice);
     message::say(format_args!("recorded to {} ({processes}{size}{rest})", folder.display()));
     if recorded.unordered_waits > 0 {
         let times = output::counted(recorded.unordered_waits, "time");
         message::say(format_args!(
             "the program's threads waited for each other {times} through direct futex calls, which this level does \
-             not order; if the replay diverges, record with --level atomics or --learn"
+             not order; if the replay diverges, record with --level serial"
         ));
     }
+}
+
+/// Says which level `--level auto` has chosen, why, and how to choose the other.
+fn report_choice(choice: &Choice) {
+    let name = choice.program.file_name().unwrap_or_default().to_string_lossy().replace(char::is_control, " ");
+    message::say(match choice.serial {
+        Some(reason) => format!("level serial, because {name} {reason}; --level sync runs its threads in parallel"),
+        None => {
+            format!("level sync, because {name} synchronises through pthread calls; data races need --level serial")
+        }
+    });
 }
 
 /// Creates the trace folder that the user named, or accepts an existing empty one. Returns its canonical path.

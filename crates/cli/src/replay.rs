@@ -17,7 +17,7 @@ use relive_trace::job;
 use relive_trace::layout::fatal::is_crash_signal;
 use relive_trace::layout::stop;
 use relive_trace::library::is_library;
-use relive_trace::manifest::FileEntry;
+use relive_trace::manifest::{FileEntry, Hang};
 use relive_trace::recording::{End, Recording};
 use rustix::io::Errno;
 use std::hash::{DefaultHasher, Hasher};
@@ -62,6 +62,12 @@ pub(crate) fn replay_and_check(folder: &Path, options: &ReplayArgs) -> Result<(u
     if let Some(rank) = manifest.mpi.as_ref().filter(|_| !manifest.environment_recorded) {
         let folder = folder.display();
         bail!("replay {folder}: it is one rank of an MPI job; name the job's folder and add --rank {}", rank.rank);
+    }
+    if replayer.recording().is_serial() && (options.gdb || options.at_race.is_some()) {
+        bail!(
+            "debug {}: gdb does not work on a recording at the serial level yet; record the program with --level sync",
+            folder.display()
+        );
     }
     let replayer = match options.process {
         None => replayer,
@@ -232,7 +238,11 @@ fn why_it_ends(recording: &Recording, outcome: Option<Outcome>) -> String {
         (Some(reason), _) => {
             stop::resource_limit(reason).unwrap_or("the program did something that can't be recorded").to_owned()
         }
-        (None, Some(Outcome::Killed(signal))) => format!("killed by {}", signals::name(signal)),
+        (None, Some(Outcome::Killed(signal))) => match recording.manifest.chaos.as_ref().and_then(|chaos| chaos.hang) {
+            Some(Hang::Deadlock) => "the program deadlocked".to_owned(),
+            Some(Hang::Timeout) => "the program reached the timeout".to_owned(),
+            None => format!("killed by {}", signals::name(signal)),
+        },
         (None, None) => "it was not finished".to_owned(),
     }
 }

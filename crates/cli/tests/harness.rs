@@ -47,6 +47,8 @@ pub(crate) struct Settings {
     pub(crate) environment: bool,
     /// Whether to record with `--level atomics`.
     pub(crate) atomics: bool,
+    /// Further flags for `relive record`, such as a level.
+    pub(crate) flags: &'static [&'static str],
     /// Whether to record with an empty list of ordered accesses, so that only debug information identifies the atomic
     /// ones.
     pub(crate) debug_info_only: bool,
@@ -59,6 +61,7 @@ impl Default for Settings {
             stop: None,
             environment: false,
             atomics: false,
+            flags: &[],
             debug_info_only: false,
         }
     }
@@ -93,7 +96,7 @@ impl Program {
         let folder = tempfile::tempdir_in(scratch()).expect("a folder for the trace");
         let mut command = relive();
         command.arg("record").args((!settings.environment && !settings.atomics).then_some("--order-only"));
-        command.args(settings.atomics.then_some("--level=atomics"));
+        command.args(settings.atomics.then_some("--level=atomics")).args(settings.flags);
         if settings.debug_info_only {
             let lists = folder.path().join("nothing");
             fs::write(&lists, "[]").expect("an empty list");

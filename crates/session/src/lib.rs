@@ -19,6 +19,7 @@
 pub mod debugger;
 pub mod doctor;
 pub mod host;
+pub mod hunt;
 pub mod launch;
 pub mod library;
 pub mod mpi;

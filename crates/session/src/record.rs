@@ -3,21 +3,25 @@
 //! Once the program is running, a problem with the trace does not affect it. Such problems are reported in
 //! [`Recorded`].
 
+mod chaos;
 mod closing;
 mod startup;
+mod waiting;
 
+pub use chaos::{Chaos, random_seed};
 pub(crate) use closing::{Cut, finish};
 
 use crate::host::program::Program;
 use crate::host::{binary_id, cpuid, file_limit};
 use crate::launch::signals::BlockedSignals;
 use crate::launch::starter::{self, Start};
-use crate::launch::supervise::{Outcome, SupervisedChild, Woken};
+use crate::launch::supervise::{Outcome, SupervisedChild};
 use crate::launch::{self, Launch, Runtime};
 use crate::mpi::{Member, without_memory_hooks};
 use crate::ordered_accesses::{Declared, OrderedAccesses};
 use crate::service::control_block::{ControlBlock, Setup};
 use crate::service::fd_server::FdServer;
+use crate::service::level::Choice;
 use crate::service::limits::{self, Limit, Limits};
 use crate::service::redact::{self, Pattern};
 use crate::service::{Service, scan_cache};
@@ -25,7 +29,7 @@ use crate::store::data_file::{self, Series};
 use relive_trace::bytes::read_file_header;
 use relive_trace::control::{flag, mode};
 use relive_trace::layout::{FileHeader, end};
-use relive_trace::manifest::{CutOff, FileEntry, Level, Manifest, Text};
+use relive_trace::manifest::{CutOff, FileEntry, Hang, Level, Manifest, Text};
 use relive_trace::saved_files;
 use rustix::thread::{MembarrierQuery, membarrier_query};
 use std::ffi::OsString;
@@ -33,9 +37,10 @@ use std::fs::File;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::Ordering::{Acquire, Relaxed};
+use std::sync::atomic::Ordering::Relaxed;
 use std::thread;
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{SystemTime, UNIX_EPOCH};
+use waiting::Session;
 
 /// What to record.
 #[derive(Clone, Debug)]
@@ -52,6 +57,10 @@ pub struct RecordOptions<'a> {
     pub environment: bool,
     /// Which operations are ordered. Levels above [`Level::Sync`] need `environment`.
     pub level: Level,
+    /// With [`Level::Sync`] and `environment`: record the processes that need it at the serial level.
+    pub chooses_level: bool,
+    /// With [`Level::Serial`]: make an adversarial schedule.
+    pub chaos: Option<&'a Chaos>,
     /// The plain accesses that [`Level::Atomics`] should also order.
     pub accesses: &'a OrderedAccesses,
     /// Print only errors.
@@ -89,6 +98,10 @@ pub struct Recorded {
     pub hidden_warnings: Vec<String>,
     /// How often threads waited for each other through direct system calls, which only `--level atomics` orders.
     pub unordered_waits: u64,
+    /// The level that was chosen for the program's threads.
+    pub choice: Option<Choice>,
+    /// Why the launcher killed the program, if it did.
+    pub hang: Option<Hang>,
 }
 
 /// Why a recording failed or is incomplete.
@@ -183,7 +196,9 @@ fn begin(
     if environment {
         shared.save_files_from_now().map_err(RecordError::Session)?;
     }
-    shared.control().scheduler.chaos.seed.store(now_ms() ^ u64::from(std::process::id()) << 20, Relaxed);
+    let schedules = &shared.control().scheduler.chaos;
+    schedules.seed.store(random_seed(), Relaxed);
+    options.chaos.inspect(|chaos| chaos.install(schedules));
     limits::start(shared.control(), &limits);
     shared.control().rank.number.store(manifest.mpi.as_ref().map_or(0, |rank| rank.rank), Relaxed);
     Ok(shared)
@@ -209,6 +224,7 @@ fn record_as(
     let scan_cache = scan_cache::ScanCache::load(runtime, &shared);
     let service = Service::start(Arc::clone(&shared), folder.to_owned(), Series::Recorded, declared)
         .map_err(RecordError::Session)?;
+    service.choose_levels(runtime);
     // A failure affects only processes that switch to another user.
     let fd_server = FdServer::start(&shared, Series::Recorded, folder, runtime).ok();
     let control = shared.path();
@@ -229,10 +245,15 @@ fn record_as(
         (libraries.and_then(|thread| thread.join().ok()), outcome)
     });
     let outcome = outcome.map_err(RecordError::Session)?;
-    let mut cut = session.cut;
+    let (mut cut, hang) = (session.cut, session.hang);
     let cut_off = closing::close(&shared, folder, &mut cut);
     manifest.cut_off.clone_from(&cut_off);
+    let choice = service.choice();
     drop((service, fd_server));
+    if choice.as_ref().is_some_and(|choice| choice.serial.is_some()) {
+        manifest.level = Level::Serial;
+    }
+    manifest.chaos = options.chaos.map(|chaos| chaos.described(&shared.control().scheduler.chaos, hang));
     startup::check_started(&shared, folder, (program, runtime), outcome)?;
     scan_cache.save(&shared);
     manifest.libraries.extend(libraries.into_iter().flatten());
@@ -247,6 +268,8 @@ fn record_as(
         ordered: met.count(),
         left_running: cut_off.len(),
         cut_off,
+        choice,
+        hang,
         ..summary(&shared, folder, outcome, finished)
     })
 }
@@ -269,6 +292,8 @@ fn summary(shared: &ControlBlock, folder: &Path, outcome: Outcome, finished: io:
         lost: shared.control().children.lost.load(Relaxed),
         hidden_warnings: closing::hidden_warnings(shared),
         unordered_waits: shared.control().unordered_waits.load(Relaxed),
+        choice: None,
+        hang: None,
     }
 }
 
@@ -281,13 +306,14 @@ fn ordered(options: &RecordOptions<'_>, declared: Option<&Declared>) -> OrderedA
 
 fn flags_of(options: &RecordOptions<'_>) -> u32 {
     let environment = if options.environment { flag::ENVIRONMENT } else { 0 };
-    let atomics = match options.level {
+    let level = match options.level {
+        Level::Sync if options.chooses_level => flag::AUTO,
         Level::Sync => 0,
         Level::Atomics => flag::ATOMICS,
         Level::Serial => flag::SERIAL,
     };
     let quiet = if options.quiet { flag::QUIET } else { 0 };
-    common_flags() | environment | atomics | quiet
+    common_flags() | environment | level | quiet
 }
 
 fn launch(
@@ -324,85 +350,12 @@ fn begin_manifest(options: &RecordOptions<'_>, variables: Vec<(OsString, OsStrin
     manifest.host = binary_id::host();
     manifest.started_ms = now_ms();
     manifest.environment_recorded = options.environment;
-    manifest.level = options.level;
+    (manifest.level, manifest.level_chosen) = (options.level, options.chooses_level);
     Ok(manifest)
 }
 
 pub(crate) fn now_ms() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as u64)
-}
-
-/// The launcher's state while the recorded program runs.
-struct Session<'a> {
-    shared: &'a ControlBlock,
-    service: &'a Service,
-    folder: &'a Path,
-    limits: Limits,
-    /// Whether to wait for all processes.
-    waits_for_all: bool,
-    /// The limit that ended the recording, if any.
-    reached: Option<Limit>,
-    cut: Cut,
-}
-
-impl<'a> Session<'a> {
-    fn new(shared: &'a ControlBlock, service: &'a Service, options: &RecordOptions<'a>) -> Self {
-        let RecordOptions { folder, limits, wait, .. } = *options;
-        Self { shared, service, folder, limits, waits_for_all: wait, reached: None, cut: Cut::default() }
-    }
-
-    /// Waits for the program to end. Calls `on_limit` if the recording reaches a limit first.
-    fn wait(
-        &mut self,
-        watched: &SupervisedChild,
-        blocked: &BlockedSignals,
-        on_limit: &mut dyn FnMut(Limit),
-    ) -> io::Result<Outcome> {
-        let mut start = Instant::now();
-        loop {
-            let alarm = self.reached.is_none().then(|| self.service.alarm());
-            let limit = match watched.wait(blocked, alarm, limits::time_left(&self.limits, start, self.reached))? {
-                Woken::Ended(outcome) => {
-                    self.wait_for_others(blocked, start, on_limit);
-                    // The program ended so soon after the size limit that the limit has not been reported yet.
-                    if self.reached.is_none() && limits::is_reached(self.shared.control()) {
-                        self.reach(Limit::Bytes, on_limit);
-                    }
-                    return Ok(outcome);
-                }
-                Woken::Alarm => Limit::Bytes,
-                // The duration counts from when the runtime has registered the first process.
-                Woken::Tick if self.shared.control().next_process.load(Acquire) == 0 => {
-                    start = Instant::now();
-                    continue;
-                }
-                Woken::Tick => Limit::Duration,
-            };
-            self.reach(limit, on_limit);
-        }
-    }
-
-    /// With `--wait`, waits until the other processes have ended, a limit is reached, or a signal asks for the end.
-    fn wait_for_others(&mut self, blocked: &BlockedSignals, start: Instant, report: &mut dyn FnMut(Limit)) {
-        const POLL: Duration = Duration::from_millis(20);
-        while self.waits_for_all && !limits::is_reached(self.shared.control()) {
-            if closing::survivors(self.shared).is_empty() || blocked.last().and(blocked.termination_signal()).is_some()
-            {
-                return;
-            }
-            if limits::time_left(&self.limits, start, None) == Some(Duration::ZERO) {
-                return self.reach(Limit::Duration, report);
-            }
-            thread::sleep(POLL);
-        }
-    }
-
-    fn reach(&mut self, limit: Limit, report: &mut dyn FnMut(Limit)) {
-        self.reached = Some(limit);
-        self.cut.living = limits::recording_now(self.shared).collect();
-        limits::reach(self.shared, self.folder);
-        report(limit);
-    }
 }
 
 /// Returns the total size of the data files, inputs files and saved copies in `folder`.

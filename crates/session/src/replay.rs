@@ -176,6 +176,9 @@ impl Replayer {
                 images.prefer_host_file(path);
             }
         }
+        if rebuilt && recording.is_serial() {
+            return Err(ReplayError::SerialRebuilt { folder: folder.to_owned() });
+        }
         let name = manifest.start.as_ref().map(|start| start.name.as_path());
         let program = match (&packed, name) {
             (_, Some(name)) if images.has_copy_for_first_image(&manifest.folder.as_path().join(name)) => {

@@ -7,15 +7,18 @@
 pub mod control_block;
 mod debug_info;
 pub(crate) mod fd_server;
+pub mod level;
 pub mod limits;
 mod liveness;
 pub mod redact;
 pub(crate) mod scan_cache;
 
 use crate::host::procfs;
+use crate::launch::Runtime;
 use crate::ordered_accesses::Declared;
 use crate::store::data_file::{self, Series};
 use control_block::ControlBlock;
+use level::{Choice, Chooser};
 use relive_sys::linux::constants::errno::EIO;
 use relive_trace::control::{IN_USE, ProcessSlot, claim};
 use rustix::event::{EventfdFlags, eventfd};
@@ -24,9 +27,9 @@ use std::collections::BTreeMap;
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::path::PathBuf;
-use std::sync::Arc;
 use std::sync::atomic::Ordering::{AcqRel, Acquire, Relaxed, Release};
 use std::sync::atomic::{AtomicBool, AtomicU32};
+use std::sync::{Arc, OnceLock};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
@@ -49,6 +52,7 @@ struct Work {
     refused: AtomicBool,
     alarm: OwnedFd,
     declared: Option<Declared>,
+    chooser: OnceLock<Chooser>,
 }
 
 impl Service {
@@ -72,10 +76,21 @@ impl Service {
             refused: AtomicBool::new(false),
             alarm,
             declared,
+            chooser: OnceLock::new(),
         });
         let body = Arc::clone(&work);
         let thread = thread::Builder::new().name("relive-service".to_owned()).spawn(move || body.run())?;
         Ok(Self { work, thread: Some(thread) })
+    }
+
+    /// Makes the service answer the questions of `--level auto`.
+    pub(crate) fn choose_levels(&self, runtime: &Runtime) {
+        self.work.chooser.get_or_init(|| Chooser::new(runtime));
+    }
+
+    /// The level that `--level auto` has chosen, if any process has asked.
+    pub(crate) fn choice(&self) -> Option<Choice> {
+        self.work.chooser.get()?.choice()
     }
 
     /// Whether some process did not get the disk space that it asked for.
@@ -117,6 +132,7 @@ impl Work {
                 }
             }
             liveness::answer(&control.liveness);
+            self.chooser.get().inspect(|chooser| chooser.answer(&control.scheduler));
             answers.extend(debug_info::answer(&self.shared, self.declared.as_ref(), &self.folder));
             let should_alarm =
                 control.divergence.claimed.load(Acquire) == claim::COMPLETE || limits::is_reached(control);

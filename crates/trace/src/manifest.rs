@@ -52,6 +52,12 @@ pub struct Manifest {
     /// Which operations are ordered. Added in format 6.
     #[serde(default, skip_serializing_if = "is_default")]
     pub level: Level,
+    /// Whether relive chose the level. Added in format 16.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub level_chosen: bool,
+    /// How an adversarial schedule was made. Added in format 16.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub chaos: Option<Chaos>,
     /// Plain accesses that are ordered too. Added in format 6.
     #[serde(default, skip_serializing_if = "is_default")]
     pub accesses: Vec<Accesses>,
@@ -95,6 +101,30 @@ pub struct CutOff {
     pub pid: u32,
     /// Its name, as `ps` showed it.
     pub name: String,
+}
+
+/// A recording with `--chaos`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Chaos {
+    /// The seed.
+    pub seed: u64,
+    /// The name of the strategy that the seed selected.
+    pub strategy: String,
+    /// The most scheduling points that one process had.
+    pub points: u64,
+    /// Why the launcher killed the program, if it did.
+    pub hang: Option<Hang>,
+}
+
+/// How a program failed to end.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Hang {
+    /// Every thread of a process waited for another one.
+    Deadlock,
+    /// It ran for too long.
+    Timeout,
 }
 
 /// One rank of an MPI job.
@@ -278,6 +308,8 @@ impl Manifest {
             fixed_layout: false,
             environment_recorded: false,
             level: Level::Sync,
+            level_chosen: false,
+            chaos: None,
             accesses: Vec::new(),
             start: None,
             cpuid: Vec::new(),

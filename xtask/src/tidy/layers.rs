@@ -16,6 +16,7 @@ const LAYERS: &[(&str, &[&str])] = &[
         "crates/session",
         &[
             "library",
+            "hunt",
             "doctor",
             "debugger",
             "races",

@@ -47,6 +47,11 @@ pub(crate) fn singleton(program: &Program) -> Option<Member> {
     (linked(&program.executable, false) == Linked::Shared).then(Member::singleton)
 }
 
+/// Whether `program` is an MPI launcher or links with MPI.
+pub(crate) fn is_job(program: &Program) -> bool {
+    !matches!(Launcher::of(program), Ok(None)) || singleton(program).is_some()
+}
+
 fn check(options: &RecordArgs) -> Result<()> {
     let unsupported = [
         (
@@ -54,6 +59,8 @@ fn check(options: &RecordArgs) -> Result<()> {
             "--learn",
             "record with --learnt FILE, run `relive races --rank N --learnt FILE`, and record again",
         ),
+        (options.level == Level::Serial, "--level serial", "use --level sync or atomics"),
+        (options.chaos.is_on, "--chaos", "leave it out"),
         (options.then.is_some(), "--then", "run `relive races --rank N` afterwards"),
         (options.duration.is_some(), "--duration", "its ranks would stop at inconsistent points"),
         (options.max_size.is_some(), "--max-size", "its ranks would stop at inconsistent points"),
@@ -65,7 +72,7 @@ fn check(options: &RecordArgs) -> Result<()> {
 }
 
 fn is_self_contained(options: &RecordArgs) -> bool {
-    options.messages || options.environment || options.level != Level::Sync || options.learnt.is_some()
+    options.messages || options.environment || options.level == Level::Atomics || options.learnt.is_some()
 }
 
 fn rank(options: &RecordArgs, member: &Member) -> Result<u8> {

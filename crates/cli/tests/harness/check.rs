@@ -42,6 +42,10 @@ pub(crate) enum Mode {
     DebugInfoOnly,
     /// Under the binary translator: run directly, and replayed.
     Dbi,
+    /// Recorded at `--level serial`, then replayed. No replay may diverge, even if the guest has data races.
+    Serial,
+    /// The same with `--chaos`.
+    Chaos,
 }
 
 impl Mode {
@@ -55,6 +59,8 @@ impl Mode {
         Mode::Atomics,
         Mode::DebugInfoOnly,
         Mode::Dbi,
+        Mode::Serial,
+        Mode::Chaos,
     ];
 
     /// Whether `guest` runs in this mode.
@@ -65,6 +71,7 @@ impl Mode {
             Mode::Atomics => guest.atomics,
             Mode::DebugInfoOnly => guest.debug_info_only,
             Mode::Replay => guest.plain,
+            Mode::Serial | Mode::Chaos => guest.environment || guest.atomics || guest.replay == Promise::MayDiverge,
             _ => true,
         }
     }
@@ -80,6 +87,8 @@ impl Mode {
             Mode::Atomics => "atomics",
             Mode::DebugInfoOnly => "untaught",
             Mode::Dbi => "dbi",
+            Mode::Serial => "serial",
+            Mode::Chaos => "chaos",
         }
     }
 }
@@ -98,7 +107,7 @@ fn argument_lines(guest: &Guest, mode: Mode) -> Vec<&String> {
         Mode::Native | Mode::Record | Mode::Replay => true,
         Mode::Atomics => !guest.plain && !guest.debug_info_only,
         Mode::DebugInfoOnly => !guest.plain,
-        Mode::Gdb | Mode::Environment | Mode::Dbi => false,
+        Mode::Gdb | Mode::Environment | Mode::Dbi | Mode::Serial | Mode::Chaos => false,
     };
     if long() || is_main_mode {
         return guest.args.iter().collect();
@@ -114,11 +123,17 @@ fn argument_lines(guest: &Guest, mode: Mode) -> Vec<&String> {
 /// Runs `guest` in `mode` with each of its argument lines.
 pub(crate) fn check(guest: &Guest, mode: Mode) -> Result<(), String> {
     let program = guest.program()?;
-    let environment = mode == Mode::Environment || mode == Mode::Dbi && guest.environment;
+    let flags: &[&str] = match mode {
+        Mode::Serial => &["--level=serial"],
+        Mode::Chaos => &["--chaos"],
+        Mode::Environment | Mode::Dbi if guest.environment => &["--level=sync"],
+        _ => &[],
+    };
+    let environment = !flags.is_empty();
     let debug_info_only = mode == Mode::DebugInfoOnly;
     let atomics = mode == Mode::Atomics || debug_info_only;
     let mut settings =
-        Settings { stop: guest.stop.clone(), environment, atomics, debug_info_only, ..Settings::default() };
+        Settings { stop: guest.stop.clone(), environment, atomics, flags, debug_info_only, ..Settings::default() };
     if let Some(seconds) = guest.timeout {
         settings.timeout = Duration::from_secs(seconds);
     }
@@ -136,6 +151,7 @@ pub(crate) fn check(guest: &Guest, mode: Mode) -> Result<(), String> {
             Mode::Atomics => case.replays_after_learn(),
             Mode::DebugInfoOnly => (0..runs()).try_for_each(|_| case.replays_with_debug_info_only()),
             Mode::Dbi => case.translated(),
+            Mode::Serial | Mode::Chaos => (0..runs()).try_for_each(|_| case.replays_exactly()),
             // Run gdb before and after a replay has derived an order.
             Mode::Gdb => case.record().and_then(|recording| {
                 debugger::check(guest, &recording)?;
@@ -256,6 +272,18 @@ impl Case<'_> {
             }
         }
         Err(format!("{LEARN_RUNS_MAX} recordings diverged despite --learn"))
+    }
+
+    /// Checks that no replay diverges, whatever the registry allows otherwise.
+    fn replays_exactly(&self) -> Result<(), String> {
+        let recording = self.record()?;
+        (0..REPLAYS).try_for_each(|_| {
+            let replayed = recording.replay(&[]);
+            match replayed.stderr.lines().find(|line| line.contains(" diverged")) {
+                Some(line) => Err(line.to_owned()),
+                None => self.as_recorded(&recording, &replayed),
+            }
+        })
     }
 
     fn replays(&self, count: usize) -> Result<(), String> {

@@ -24,7 +24,7 @@ use relive_dbi::Progress;
 use relive_order::Kind;
 use relive_trace::schedule::Position;
 
-pub(crate) use code::note_code;
+pub(crate) use code::{note_code, note_vdso};
 pub use hooks::install;
 pub(crate) use recording::{request_point, request_stop};
 pub(crate) use replaying::{before_call, before_event, give_up_run};

@@ -96,6 +96,21 @@ impl SupervisedChild {
         }
     }
 
+    /// Returns a descriptor that is readable once the process has ended.
+    pub fn descriptor(&self) -> BorrowedFd<'_> {
+        self.descriptor.as_fd()
+    }
+
+    /// Reaps the process if it has ended.
+    ///
+    /// # Errors
+    /// Any error from `poll` or `waitpid`.
+    pub fn try_wait(&self) -> io::Result<Option<Outcome>> {
+        let mut source = [PollFd::new(&self.descriptor, PollFlags::IN)];
+        let has_ended = poll(&mut source, Some(&Timespec { tv_sec: 0, tv_nsec: 0 }))? > 0;
+        has_ended.then(|| self.reap()).transpose()
+    }
+
     /// Kills the process and reaps it.
     pub fn kill(&self) {
         // Signal through the pidfd, which cannot name another process once this one has been reaped.

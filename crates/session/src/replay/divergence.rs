@@ -13,6 +13,7 @@ use crate::launch::signals;
 use crate::launch::supervise::Outcome;
 use crate::replay::watchdog::Stuck;
 use crate::service::control_block::ControlBlock;
+use crate::service::level::mapped_code;
 use crate::store::recorded_paths::RecordedPaths;
 use relive_order::Kind;
 use relive_trace::control::{Divergence, TurnSlot, cause, turn};
@@ -20,6 +21,7 @@ use relive_trace::manifest::Level;
 use relive_trace::record::{TIMED_WAITS, instruction};
 use relive_trace::recording::Recording;
 use std::collections::BTreeMap;
+use std::path::PathBuf;
 use std::sync::atomic::Ordering::{Acquire, Relaxed};
 use symbolize::Symbolizer;
 
@@ -27,6 +29,8 @@ use symbolize::Symbolizer;
 const LISTED_THREADS_MAX: usize = 16;
 const NOT_RECORDED: &str = "a data race, or unrecorded synchronisation (inline atomics, custom locks, raw futex calls)";
 
+const UNRECORDED_INPUT: &str = "the program depends on something that relive does not record, such as uninitialised memory \
+                                or memory that a process outside the recording writes";
 const NOT_AT_THIS_LEVEL: &str = "it waits for another thread in a way that was not recorded";
 const LOCKED_UNSEEN: &str = "the object was locked by an operation that was not recorded, or there is a data race";
 const SHARES_MEMORY: &str = "a process that shares memory can't be replayed on its own";
@@ -41,6 +45,8 @@ const UNPLACED_SIGNAL: &str = "an asynchronous signal interrupted a loop without
 pub enum Remedy {
     /// Record again, with the program's inputs.
     RecordInputs,
+    /// Record again at the serial level.
+    RecordSerial,
     /// Record again at the level of atomics.
     RecordAtomics,
     /// Record again with `--learn`.
@@ -67,6 +73,8 @@ pub struct Report {
     /// If a thread spins or blocks outside any recorded operation: its index and the number of events that it has
     /// completed.
     pub stuck_spin: Option<(u32, u64)>,
+    /// The executable of the process that diverged, if that is known.
+    pub program: Option<PathBuf>,
 }
 
 /// The inputs of a report. The replayed processes must still be alive.
@@ -147,9 +155,10 @@ impl<'a> ReportContext<'a> {
                 format!("after event {event} of {total}: its output to a file differs from the recording"),
                 "another thread changes the buffer during the write, or there is a data race",
             ),
-            cause::SCHEDULE => {
-                (format!("after event {event} of {total}: it does not pass the point of its next context switch"), NOT_RECORDED)
-            }
+            cause::SCHEDULE => (
+                format!("after event {event} of {total}: it does not pass the point of its next context switch"),
+                NOT_RECORDED,
+            ),
             cause::CRASH => return self.other_crash(d),
             cause::MPI => self.mpi_text(d),
             cause::KILLED => (crashed(event, total, found), NOT_RECORDED),
@@ -216,13 +225,13 @@ impl<'a> ReportContext<'a> {
         if found == Outcome::Killed(nix::libc::SIGBUS) && self.shared.lacks_pool() {
             let headline = headline + "; a replay of shared mappings needs an unlimited file size (ulimit -f)";
             let (thread_lines, likely) = (Vec::new(), String::new());
-            return Report { headline, thread_lines, likely, remedy: Remedy::Debug, stuck_spin: None };
+            return Report { headline, thread_lines, likely, remedy: Remedy::Debug, stuck_spin: None, program: None };
         }
         let (mut likely, remedy) = self.advise(NOT_RECORDED.to_owned());
         if self.shared.turns().iter().any(|slot| slot.unplaced_signals.load(Relaxed) > 0) {
             likely = format!("{UNPLACED_SIGNAL}; or {likely}");
         }
-        Report { headline, thread_lines: self.thread_lines(u32::MAX), likely, remedy, stuck_spin: None }
+        Report { headline, thread_lines: self.thread_lines(u32::MAX), likely, remedy, stuck_spin: None, program: None }
     }
 
     /// Reports the first thread that has recorded events left, if any, after the process has ended as recorded.
@@ -249,14 +258,20 @@ impl<'a> ReportContext<'a> {
         if has_missed && is_vague {
             likely = format!("{UNPLACED_SIGNAL}; or {likely}");
         }
-        Report { headline, thread_lines: self.thread_lines(thread), likely, remedy, stuck_spin: None }
+        let program = slot.and_then(|slot| mapped_code(slot.pid.load(Relaxed)).into_iter().next());
+        Report { headline, thread_lines: self.thread_lines(thread), likely, remedy, stuck_spin: None, program }
     }
 
     /// Chooses the remedy for the cause `likely`. A vague cause is extended if the trace has no inputs.
     fn advise(&self, likely: String) -> (String, Remedy) {
         let manifest = &self.recording.manifest;
         if manifest.environment_recorded && (is_vague(&likely) || likely == LOCKED_UNSEEN) {
-            return (likely, if manifest.level == Level::Atomics { Remedy::Learn } else { Remedy::RecordAtomics });
+            return match manifest.level {
+                Level::Serial if !manifest.level_chosen => (UNRECORDED_INPUT.to_owned(), Remedy::Debug),
+                _ if manifest.mpi.is_none() => (likely, Remedy::RecordSerial),
+                Level::Atomics => (likely, Remedy::Learn),
+                Level::Sync | Level::Serial => (likely, Remedy::RecordAtomics),
+            };
         }
         if !is_vague(&likely) {
             let remedy = if likely == SHARES_MEMORY { Remedy::ReplayAllProcesses } else { self.general_remedy() };

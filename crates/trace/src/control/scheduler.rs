@@ -20,7 +20,7 @@ pub struct Scheduler {
     pub used: AtomicU32,
     /// When `used` reaches this number, the members of dead processes are freed.
     pub sweep_at: AtomicU32,
-    /// The index plus one of a process image in which every thread waits for another one; otherwise 0.
+    /// The id of a process in which every thread waits for another one; otherwise 0.
     pub deadlock: AtomicU32,
     /// 1 if a signal handler may still end that deadlock.
     pub may_be_signalled: AtomicU32,
@@ -32,8 +32,8 @@ pub struct Scheduler {
     pub turn: Turn,
     /// How schedules are chosen.
     pub chaos: Chaos,
-    /// Futex: at `--level auto`, the id of a process that is about to create its first thread, or 0. The launcher adds
-    /// its [`answer`] in the low bits.
+    /// Futex: at `--level auto`, the id of a process that asks whether to come under the scheduler, or 0. The low bits
+    /// hold the question, and then the launcher's [`answer`].
     pub question: AtomicU32,
     /// The threads under the scheduler (recording).
     pub members: [Member; MEMBERS],
@@ -148,6 +148,10 @@ pub struct Chaos {
 pub mod answer {
     /// The number of these bits.
     pub const BITS: u32 = 2;
+    /// The question of a process that is about to create its first thread.
+    pub const FIRST_THREAD: u32 = 0;
+    /// The question of a process that has another reason, such as shared memory.
+    pub const NO_THREAD: u32 = 3;
     /// The process's threads run in parallel.
     pub const PARALLEL: u32 = 1;
     /// The process comes under the scheduler.

@@ -5,6 +5,7 @@
 
 use super::fast_path;
 use crate::environment::ordering::timed_waits;
+use crate::gate::schedule;
 use crate::state::slow_path;
 use crate::state::thread::Thread;
 use crate::stream::writer;
@@ -164,6 +165,7 @@ pub(crate) unsafe fn start(auxiliary: *const [usize; 2]) {
     // SAFETY: `page` is the vDSO, and no other thread runs yet.
     unsafe {
         let image = Vdso::at(page);
+        schedule::note_vdso(&image.range());
         let found = |(name, function): (&[u8], Function)| Some((image.find(name)?, function as usize));
         if let Some(kept) = image.redirect(replaced.into_iter().filter_map(found), image.find(b"__vdso_clock_gettime"))
         {

@@ -136,7 +136,7 @@ impl Queue {
         member.arrival.store(table().arrivals.fetch_add(1, Relaxed), Relaxed);
         member.state.store(state, Relaxed);
         if state == member::RUNNABLE {
-            let _ = table().deadlock.compare_exchange(control::process() + 1, 0, Release, Relaxed);
+            let _ = table().deadlock.compare_exchange(control::pid(), 0, Release, Relaxed);
         }
     }
 
@@ -148,8 +148,7 @@ impl Queue {
         let waits_for_ever = |(_, member): (u32, &Member)| member.state.load(Relaxed) == member::WAITING;
         if next.is_none() && self.of_process().next().is_some() && self.of_process().all(waits_for_ever) {
             table().may_be_signalled.store(MAY_BE_SIGNALLED.load(Relaxed).into(), Relaxed);
-            table().deadlock.store(control::process() + 1, Release);
-            control::notify_launcher();
+            table().deadlock.store(control::pid(), Release);
         }
     }
 

@@ -28,7 +28,7 @@ static HAS_HAD_THREADS: AtomicBool = AtomicBool::new(false);
 
 /// Called before the creation event of a thread.
 pub(crate) fn before_thread(thread: &mut Thread) {
-    consider(thread, || control::has_flag(flag::SERIAL) || launcher_wants_serial());
+    consider(thread, || control::has_flag(flag::SERIAL) || launcher_wants_serial(answer::FIRST_THREAD));
     HAS_HAD_THREADS.store(true, Relaxed);
 }
 
@@ -53,7 +53,8 @@ pub(crate) fn after_syscall(thread: &mut Thread, number: usize, arguments: &[usi
         _ => false,
     };
     if is_trigger {
-        consider(thread, || control::has_flag(flag::SERIAL));
+        let is_first = thread.serial.triggers == 0;
+        consider(thread, || control::has_flag(flag::SERIAL) || is_first && launcher_wants_serial(answer::NO_THREAD));
         share_if_needed(thread);
     }
 }
@@ -174,9 +175,9 @@ pub(crate) fn note_action(signal: u32, handler: usize) {
 }
 
 /// At `--level auto`, asks the launcher whether this process needs the serial level.
-fn launcher_wants_serial() -> bool {
+fn launcher_wants_serial(kind: u32) -> bool {
     let control = control::control_block();
-    let (question, asked) = (&control.scheduler.question, control::pid() << answer::BITS);
+    let (question, asked) = (&control.scheduler.question, control::pid() << answer::BITS | kind);
     let is_abandoned = |seen: u32| {
         let has_timed_out = syscall::futex_wait(question, seen, Some(POLL_MS)) != 0;
         has_timed_out && (control.mode.load(Acquire) != mode::RECORD || control::has_lost_launcher())
@@ -191,7 +192,7 @@ fn launcher_wants_serial() -> bool {
     }
     control::notify_launcher();
     while question.load(Acquire) == asked && !is_abandoned(asked) {}
-    let is_serial = question.swap(0, AcqRel) == asked | answer::SERIAL;
+    let is_serial = question.swap(0, AcqRel) == asked ^ kind | answer::SERIAL;
     syscall::futex_wake(question, i32::MAX as u32);
     is_serial
 }

@@ -23,7 +23,7 @@ impl ReportContext<'_> {
         let headline = format!("{who} crashed with {how} in the recording, but not in this replay");
         let (likely, remedy) = self.cause_of_other_crash();
         let likely = format!("{likely}{or_sent}");
-        Report { headline, thread_lines: self.thread_lines(u32::MAX), likely, remedy, stuck_spin: None }
+        Report { headline, thread_lines: self.thread_lines(u32::MAX), likely, remedy, stuck_spin: None, program: None }
     }
 
     /// A thread crashed, but not as recorded.

@@ -1,0 +1,120 @@
+//! Waits for a recorded program to end, and acts on the limits and hangs that come first.
+
+use super::chaos::{self, HangWatch};
+use super::{Cut, RecordOptions, closing};
+use crate::host::procfs;
+use crate::launch::signals::BlockedSignals;
+use crate::launch::supervise::{Outcome, SupervisedChild, Woken};
+use crate::service::Service;
+use crate::service::control_block::ControlBlock;
+use crate::service::limits::{self, Limit, Limits};
+use relive_trace::manifest::Hang;
+use rustix::process::Signal;
+use std::path::Path;
+use std::sync::atomic::Ordering::Acquire;
+use std::time::{Duration, Instant};
+use std::{io, thread};
+
+/// The launcher's state while the recorded program runs.
+pub(super) struct Session<'a> {
+    shared: &'a ControlBlock,
+    service: &'a Service,
+    folder: &'a Path,
+    limits: Limits,
+    /// Whether to wait for all processes.
+    waits_for_all: bool,
+    /// The limit that ended the recording, if any.
+    reached: Option<Limit>,
+    pub(super) cut: Cut,
+    hang_watch: Option<HangWatch>,
+    /// Why the program was killed, if it was.
+    pub(super) hang: Option<Hang>,
+}
+
+impl<'a> Session<'a> {
+    pub(super) fn new(shared: &'a ControlBlock, service: &'a Service, options: &RecordOptions<'a>) -> Self {
+        let RecordOptions { folder, limits, wait, .. } = *options;
+        Self {
+            shared,
+            service,
+            folder,
+            limits,
+            waits_for_all: wait,
+            reached: None,
+            cut: Cut::default(),
+            hang_watch: options.chaos.map(HangWatch::start),
+            hang: None,
+        }
+    }
+
+    /// Waits for the program to end. Calls `on_limit` if the recording reaches a limit first.
+    pub(super) fn wait(
+        &mut self,
+        watched: &SupervisedChild,
+        blocked: &BlockedSignals,
+        on_limit: &mut dyn FnMut(Limit),
+    ) -> io::Result<Outcome> {
+        let mut start = Instant::now();
+        loop {
+            let alarm = self.reached.is_none().then(|| self.service.alarm());
+            let left = |session: &Self, start| limits::time_left(&session.limits, start, session.reached);
+            let poll = self.hang_watch.as_ref().map(|_| chaos::POLL_INTERVAL);
+            let limit = match watched.wait(blocked, alarm, left(self, start).into_iter().chain(poll).min())? {
+                Woken::Ended(outcome) => {
+                    self.wait_for_others(blocked, start, on_limit);
+                    // The program ended so soon after the size limit that the limit has not been reported yet.
+                    if self.reached.is_none() && limits::is_reached(self.shared.control()) {
+                        self.reach(Limit::Bytes, on_limit);
+                    }
+                    return Ok(outcome);
+                }
+                Woken::Alarm => Limit::Bytes,
+                Woken::Tick if self.end_if_hung(watched) => continue,
+                Woken::Tick if left(self, start).is_none_or(|left| !left.is_zero()) => continue,
+                // The duration counts from when the runtime has registered the first process.
+                Woken::Tick if self.shared.control().next_process.load(Acquire) == 0 => {
+                    start = Instant::now();
+                    continue;
+                }
+                Woken::Tick => Limit::Duration,
+            };
+            self.reach(limit, on_limit);
+        }
+    }
+
+    /// Under `--chaos`, kills all processes of a program that has deadlocked or has run for too long.
+    fn end_if_hung(&mut self, watched: &SupervisedChild) -> bool {
+        let hang = self.hang_watch.as_mut().and_then(|watch| watch.poll(&self.shared.control().scheduler));
+        if hang.is_some() {
+            (self.hang, self.hang_watch) = (hang, None);
+            // Parents go first, so that none of them records the death of a child.
+            let family = procfs::descendants(watched.pid(), &[]).into_iter().map(|(pid, _)| pid);
+            let all: Vec<u32> =
+                [watched.pid()].into_iter().chain(family).chain(closing::survivors(self.shared)).collect();
+            all.into_iter().for_each(|pid| procfs::signal(pid, Signal::KILL));
+        }
+        hang.is_some()
+    }
+
+    /// With `--wait`, waits until the other processes have ended, a limit is reached, or a signal asks for the end.
+    fn wait_for_others(&mut self, blocked: &BlockedSignals, start: Instant, report: &mut dyn FnMut(Limit)) {
+        const POLL: Duration = Duration::from_millis(20);
+        while self.waits_for_all && !limits::is_reached(self.shared.control()) {
+            if closing::survivors(self.shared).is_empty() || blocked.last().and(blocked.termination_signal()).is_some()
+            {
+                return;
+            }
+            if limits::time_left(&self.limits, start, None) == Some(Duration::ZERO) {
+                return self.reach(Limit::Duration, report);
+            }
+            thread::sleep(POLL);
+        }
+    }
+
+    fn reach(&mut self, limit: Limit, report: &mut dyn FnMut(Limit)) {
+        self.reached = Some(limit);
+        self.cut.living = limits::recording_now(self.shared).collect();
+        limits::reach(self.shared, self.folder);
+        report(limit);
+    }
+}

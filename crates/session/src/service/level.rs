@@ -1,0 +1,215 @@
+//! `--level auto`: decides for each recorded process whether it comes under the serial scheduler.
+//!
+//! A process asks when it is about to create its first thread. By then it has loaded the libraries that matter, and it
+//! makes no difference which script or test runner has started it.
+
+mod futexes;
+
+use crate::launch::Runtime;
+use relive_trace::accesses;
+use relive_trace::control::scheduler::{Scheduler, answer};
+use rustix::thread::futex;
+use std::collections::BTreeMap;
+use std::fmt;
+use std::fs;
+use std::io;
+use std::os::unix::ffi::OsStrExt;
+use std::path::{Path, PathBuf};
+use std::sync::Mutex;
+use std::sync::atomic::Ordering::{AcqRel, Acquire};
+
+/// The name prefixes of files that show a language runtime.
+const RUNTIMES: &[(&str, Reason)] = &[
+    ("libgomp", Reason::OpenMp),
+    ("libomp.so", Reason::OpenMp),
+    ("libomp5", Reason::OpenMp),
+    ("libiomp5", Reason::OpenMp),
+    ("libjli.so", Reason::Java),
+    ("libjvm.so", Reason::Java),
+    ("libpython", Reason::Python),
+    ("libnode.so", Reason::Node),
+];
+/// The name prefixes of libraries whose futex calls belong to functions that relive intercepts, or are rarely reached.
+const SYSTEM: &[&str] = &["libc.so", "libc-", "ld-linux", "ld-2", "libpthread", "libstdc++", "libc++", "libgcc_s"];
+
+/// The name prefixes of the runtime and the starter, in the cache or in memory.
+const OWN: &[&str] = &["preload-", "start-", "memfd:"];
+
+/// Why a process needs the serial level.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Reason {
+    /// Rust's locks and channels are made of atomics and futexes.
+    Rust,
+    /// So are the constructs of OpenMP.
+    OpenMp,
+    /// CPython's threads ask each other for the interpreter lock through an atomic variable.
+    Python,
+    /// The Java virtual machine.
+    Java,
+    /// Node.js.
+    Node,
+    /// The program or a library calls `futex` itself.
+    Futexes,
+    /// The replay of an earlier, parallel recording of the program diverged.
+    Diverged,
+}
+
+impl fmt::Display for Reason {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Rust => "has threads and Rust code",
+            Self::OpenMp => "uses OpenMP",
+            Self::Python => "is Python with threads",
+            Self::Java => "is a Java virtual machine",
+            Self::Node => "is Node.js",
+            Self::Futexes => "makes its own futex calls",
+            Self::Diverged => "did not replay from an earlier recording at the sync level",
+        })
+    }
+}
+
+/// The level that was chosen for a process with threads, or for one that needs the serial level.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Choice {
+    /// The process's executable.
+    pub program: PathBuf,
+    /// `None` for the sync level.
+    pub serial: Option<Reason>,
+}
+
+/// The programs whose parallel recordings have diverged. Each has an empty file in the user's cache.
+#[derive(Clone, Debug)]
+pub struct DivergedPrograms(PathBuf);
+
+impl DivergedPrograms {
+    /// The list in the cache that holds `runtime`.
+    pub fn of(runtime: &Runtime) -> Self {
+        Self(runtime.library.parent().map(Path::to_owned).unwrap_or_default())
+    }
+
+    fn file(&self, program: &Path) -> PathBuf {
+        let path = fs::canonicalize(program).unwrap_or_else(|_| program.to_owned());
+        self.0.join(format!("serial-{:016x}", accesses::key(0, path.as_os_str().as_bytes())))
+    }
+
+    /// Makes later recordings of the executable `program` serial.
+    ///
+    /// # Errors
+    /// If the cache cannot be written.
+    pub fn add(&self, program: &Path) -> io::Result<()> {
+        fs::write(self.file(program), [])
+    }
+}
+
+/// Answers the questions of one recording.
+#[derive(Debug)]
+pub struct Chooser {
+    diverged: DivergedPrograms,
+    /// What each file that was examined says.
+    files: Mutex<BTreeMap<PathBuf, Option<Reason>>>,
+    /// The first choice of the serial level, or else the first choice.
+    choice: Mutex<Option<Choice>>,
+}
+
+impl Chooser {
+    pub(crate) fn new(runtime: &Runtime) -> Self {
+        Self { diverged: DivergedPrograms::of(runtime), files: Mutex::default(), choice: Mutex::default() }
+    }
+
+    /// The choice that the user should hear of, if any process has asked.
+    pub(crate) fn choice(&self) -> Option<Choice> {
+        self.choice.lock().ok()?.clone()
+    }
+
+    /// Answers the pending question, if there is one.
+    pub(super) fn answer(&self, scheduler: &Scheduler) {
+        let asked = scheduler.question.load(Acquire);
+        let (pid, kind) = (asked >> answer::BITS, asked % (1 << answer::BITS));
+        if pid == 0 || !matches!(kind, answer::FIRST_THREAD | answer::NO_THREAD) {
+            return;
+        }
+        let choice = self.choose(&mapped_code(pid), kind == answer::FIRST_THREAD);
+        let is_serial = choice.as_ref().is_some_and(|choice| choice.serial.is_some());
+        if let Ok(mut first) = self.choice.lock()
+            && first.as_ref().is_none_or(|first| first.serial.is_none() && is_serial)
+        {
+            *first = choice;
+        }
+        let given = pid << answer::BITS | if is_serial { answer::SERIAL } else { answer::PARALLEL };
+        let _ = scheduler.question.compare_exchange(asked, given, AcqRel, Acquire);
+        let _ = futex::wake(&scheduler.question, futex::Flags::empty(), i32::MAX as u32);
+    }
+
+    /// Chooses for a process whose executable is the first of `files`.
+    fn choose(&self, files: &[PathBuf], has_threads: bool) -> Option<Choice> {
+        let files = files.iter();
+        let program = files.clone().next()?.clone();
+        if self.diverged.file(&program).exists() {
+            return Some(Choice { program, serial: Some(Reason::Diverged) });
+        }
+        let mut known = self.files.lock().ok().filter(|_| has_threads)?;
+        let by_name = interpreter(&program).or_else(|| files.clone().find_map(|file| runtime_of(file)));
+        let examine = |file: &PathBuf| *known.entry(file.clone()).or_insert_with(|| futexes::of(file));
+        let others = files.filter(|file| !SYSTEM.iter().any(|prefix| name(file).starts_with(prefix)));
+        Some(Choice { serial: by_name.or_else(|| others.filter_map(examine).next()), program })
+    }
+}
+
+fn name(file: &Path) -> &str {
+    file.file_name().and_then(|name| name.to_str()).unwrap_or_default()
+}
+
+fn runtime_of(file: &Path) -> Option<Reason> {
+    RUNTIMES.iter().find(|(prefix, _)| name(file).starts_with(prefix)).map(|&(_, reason)| reason)
+}
+
+/// Recognises the interpreters that are linked statically into their executables.
+fn interpreter(program: &Path) -> Option<Reason> {
+    match name(program).trim_end_matches(|letter: char| letter.is_ascii_digit() || letter == '.') {
+        "python" => Some(Reason::Python),
+        "node" | "nodejs" => Some(Reason::Node),
+        _ => None,
+    }
+}
+
+/// The files from which process `pid` has mapped code, by ascending address, without relive's own. The executable
+/// comes first.
+pub(crate) fn mapped_code(pid: u32) -> Vec<PathBuf> {
+    let maps = fs::read(format!("/proc/{pid}/maps")).unwrap_or_default();
+    let file = |line: &[u8]| {
+        let is_code = line.split(|&byte| byte == b' ').nth(1)?.contains(&b'x');
+        let path = &line[line.iter().position(|&byte| byte == b'/')?..];
+        is_code.then(|| PathBuf::from(std::ffi::OsStr::from_bytes(path)))
+    };
+    let mut files: Vec<PathBuf> = maps.split(|&byte| byte == b'\n').filter_map(file).collect();
+    files.dedup();
+    files.retain(|file| !OWN.iter().any(|prefix| name(file).starts_with(prefix)));
+    files
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Chooser, DivergedPrograms, Reason, mapped_code};
+    use crate::launch::Runtime;
+    use std::path::PathBuf;
+
+    #[test]
+    fn a_process_is_serial_because_of_its_files_or_of_an_earlier_divergence() {
+        let cache = tempfile::tempdir().unwrap();
+        let runtime = Runtime { library: cache.path().join("preload.so"), starter: cache.path().join("start") };
+        let chooser = Chooser::new(&runtime);
+        let choose = |files: &[&str], has_threads| {
+            let files: Vec<PathBuf> = files.iter().map(PathBuf::from).collect();
+            chooser.choose(&files, has_threads).map(|choice| choice.serial)
+        };
+        assert_eq!(choose(&["/bin/true", "/lib/libc.so.6"], true), Some(None));
+        assert_eq!(choose(&["/bin/true", "/lib/libgomp.so.1.0.0"], true), Some(Some(Reason::OpenMp)));
+        assert_eq!(choose(&["/usr/bin/python3.11"], true), Some(Some(Reason::Python)));
+        assert_eq!(choose(&["/usr/bin/python3.11"], false), None);
+        assert_eq!(choose(&["/usr/bin/node_exporter"], true), Some(None));
+        DivergedPrograms::of(&runtime).add("/bin/true".as_ref()).unwrap();
+        assert_eq!(choose(&["/bin/true"], false), Some(Some(Reason::Diverged)));
+        let own = chooser.choose(&mapped_code(std::process::id()), true).unwrap();
+        assert_eq!((own.program, own.serial), (std::env::current_exe().unwrap(), Some(Reason::Rust)));
+    }
+}
