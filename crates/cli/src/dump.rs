@@ -3,6 +3,8 @@
 //! Each record is one line and is written as soon as it is decoded, because the text of a large trace would not fit in
 //! memory.
 
+mod schedule;
+
 use crate::mpi::{self, Needs};
 use crate::output;
 use crate::stats::end;
@@ -87,6 +89,16 @@ enum RecordKind {
     Tally,
     /// A system call
     Call,
+    /// The thread's process came under the serial scheduler
+    Start,
+    /// The serial scheduler let the thread run
+    Resume,
+    /// The serial scheduler switched the thread out inside a call
+    Block,
+    /// The serial scheduler switched the thread out before an instruction
+    Preempt,
+    /// The serial scheduler delivered a signal before an instruction
+    Interrupt,
 }
 
 impl RecordKind {
@@ -129,12 +141,32 @@ impl RecordKind {
             Self::Older => "older",
             Self::Tally => "tally",
             Self::Call => "call",
+            Self::Start => "start",
+            Self::Resume => "resume",
+            Self::Block => "block",
+            Self::Preempt => "preempt",
+            Self::Interrupt => "interrupt",
         }
     }
 }
 
 /// The names and values of a record's fields, in the order of the text format.
 type Fields = Vec<(&'static str, Value)>;
+
+/// One line of the dump.
+struct Line {
+    event: u64,
+    clock: u64,
+    kind: RecordKind,
+    fields: Fields,
+}
+
+impl Line {
+    fn of(entry: &Entry) -> Self {
+        let (kind, fields) = (RecordKind::of(&entry.record), record_fields(&entry.record));
+        Self { event: entry.event, clock: time(entry), kind, fields }
+    }
+}
 
 struct Filter {
     threads: Option<BTreeSet<u32>>,
@@ -143,9 +175,17 @@ struct Filter {
 }
 
 impl Filter {
-    fn wants(&self, entry: &Entry) -> bool {
-        let kind = RecordKind::of(&entry.record);
-        self.events.contains(&entry.event) && (self.kinds.is_empty() || self.kinds.contains(&kind))
+    /// The wanted lines of a thread: its records and its schedule, merged by event number.
+    fn lines<'a>(&'a self, thread: &'a ThreadStream) -> impl Iterator<Item = Line> + 'a {
+        let wants =
+            |event: u64, kind| self.events.contains(&event) && (self.kinds.is_empty() || self.kinds.contains(&kind));
+        let records = thread.entries().filter(move |entry| wants(entry.event, RecordKind::of(&entry.record)));
+        let mut records = records.map(|entry| Line::of(&entry)).peekable();
+        let mut switches = schedule::lines(thread).filter(move |line| wants(line.event, line.kind)).peekable();
+        std::iter::from_fn(move || {
+            let next = records.peek().map_or(u64::MAX, |record| record.event);
+            switches.next_if(|switch| switch.event <= next).or_else(|| records.next())
+        })
     }
 
     fn threads<'a>(&self, recording: &'a Recording) -> impl Iterator<Item = &'a ThreadStream> {
@@ -203,9 +243,8 @@ fn print_text(out: &mut dyn Write, (recording, folder): (&Recording, &Path), fil
     for thread in filter.threads(recording) {
         let name = recording.name(thread.index);
         writeln!(out, "{name} thread{}", text(&thread_fields(recording, thread)))?;
-        for entry in thread.entries().filter(|entry| filter.wants(entry)) {
-            let kind = RecordKind::of(&entry.record).name();
-            writeln!(out, "{name} {} {} {kind}{}", entry.event, time(&entry), text(&record_fields(&entry.record)))?;
+        for line in filter.lines(thread) {
+            writeln!(out, "{name} {} {} {}{}", line.event, line.clock, line.kind.name(), text(&line.fields))?;
         }
     }
     Ok(())
@@ -242,14 +281,14 @@ fn print_json(
     let mut separator = "\n";
     for thread in filter.threads(recording) {
         let name = recording.name(thread.index);
-        for entry in thread.entries().filter(|entry| filter.wants(entry)) {
+        for line in filter.lines(thread) {
             let mut fields = vec![
                 ("thread", name.as_str().into()),
-                ("event", entry.event.into()),
-                ("clock", time(&entry).into()),
-                ("record", RecordKind::of(&entry.record).name().into()),
+                ("event", line.event.into()),
+                ("clock", line.clock.into()),
+                ("record", line.kind.name().into()),
             ];
-            fields.extend(record_fields(&entry.record));
+            fields.extend(line.fields);
             write!(out, "{separator}{}", object(fields))?;
             separator = ",\n";
         }

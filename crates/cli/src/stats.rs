@@ -13,6 +13,7 @@ use relive_trace::layout::CHUNK_HEADER_BYTES;
 use relive_trace::manifest::Text;
 use relive_trace::record::Record;
 use relive_trace::recording::{End, Recording};
+use relive_trace::schedule::Entry as Scheduled;
 use relive_trace::stream::ThreadStream;
 use serde::Serialize;
 use std::collections::BTreeMap;
@@ -79,6 +80,8 @@ struct ThreadStats {
     runs: u64,
     once: u64,
     signals: u64,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    switches: Option<u64>,
     finished: bool,
 }
 
@@ -171,7 +174,8 @@ fn thread(
     stream: &ThreadStream,
     failures: &mut BTreeMap<&'static str, u64>,
 ) -> ThreadStats {
-    let bytes = stream.stream.len() as u64 + u64::from(stream.chunks) * u64::from(CHUNK_HEADER_BYTES);
+    let bytes =
+        (stream.stream.len() + stream.schedule.len()) as u64 + u64::from(stream.chunks) * u64::from(CHUNK_HEADER_BYTES);
     let (index, events, finished) = (stream.index, stream.events, stream.finished);
     let mut stats = ThreadStats { name, index, process, events, bytes, finished, ..ThreadStats::default() };
     for entry in stream.entries() {
@@ -197,6 +201,10 @@ fn thread(
             | Record::Call { .. } => {}
         }
     }
+    let count = |is_wanted: fn(&Scheduled) -> bool| stream.schedule().filter(is_wanted).count() as u64;
+    stats.signals += count(|entry| matches!(entry, Scheduled::Signal(..)));
+    let switches = count(|entry| matches!(entry, Scheduled::Wait(_) | Scheduled::Preempt(..)));
+    stats.switches = (!stream.schedule.is_empty()).then_some(switches);
     stats.contention = share(stats.jumps, events);
     stats
 }

@@ -40,8 +40,11 @@ pub trait Scheduler: Sync {
     /// Called in the parent if the kernel refused to create that thread.
     fn thread_refused(&self, child: &Progress);
 
-    /// Called in a new thread before its first instruction, which is at `context.ip`.
-    fn thread_starts(&self, progress: &Progress, context: &mut Context);
+    /// Called in a new thread before its first instruction.
+    fn thread_starts(&self, progress: &Progress);
+
+    /// Called before the handler of `signal` starts, and again when it `has_returned`.
+    fn handles(&self, progress: &Progress, signal: u32, has_returned: bool);
 
     /// Called when a thread has executed its last instruction.
     fn thread_ends(&self, progress: &Progress);

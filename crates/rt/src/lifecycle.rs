@@ -190,6 +190,9 @@ pub unsafe fn after_create(child: Child, handle: usize, detached: bool, error: i
 pub unsafe fn thread_started(child: Child, handle: usize) {
     // SAFETY: guaranteed by the caller.
     unsafe {
+        if !schedule::thread_started(&mut *child) {
+            replay::park(&(*child).replay);
+        }
         thread::announce(child, handle);
         thread::adopt(child);
         match control::mode() {

@@ -151,6 +151,7 @@ impl<H: Host, T: Tool> Engine<H, T> {
         let ip = area.context.ip;
         // SAFETY: the kernel puts the `siginfo_t` after the `ucontext_t`.
         let info = unsafe { &*((frame + UCONTEXT_BYTES) as *const Info) };
+        self.host.scheduler().inspect(|scheduler| scheduler.handles(&area.progress, info.number as u32, true));
         self.arrive(area, ip, None, info.code > 0 && is_fault(info.number));
         context.set_pc(kernel_boundary::go());
         // SAFETY: the frame was built by the kernel, and the spill area holds the state to continue with.
@@ -290,6 +291,7 @@ impl<H: Host, T: Tool> Engine<H, T> {
             (&mut *area, engine)
         };
         engine.report_syscall(area, true);
+        engine.host.scheduler().inspect(|scheduler| scheduler.handles(&area.progress, number as u32, false));
         let handler = engine.process.handlers[number as usize].load(Ordering::Acquire) as u64;
         area.context = Context { flags: FLAGS, ..Context::default() };
         area.set_general(Gpr::RDI, number as u64);

@@ -92,8 +92,7 @@ impl<H: Host, T: Tool> Engine<H, T> {
         // SAFETY: as in `serve_area`.
         let (area, engine) = unsafe { (&mut *area, &*(*area).engine.cast::<Self>()) };
         if let Some(scheduler) = engine.host.scheduler() {
-            scheduler.thread_starts(&area.progress, &mut area.context);
-            engine.find(area, area.context.ip, None);
+            scheduler.thread_starts(&area.progress);
         }
     }
 }

@@ -28,7 +28,7 @@ pub(crate) use code::{note_code, note_vdso};
 pub use hooks::install;
 pub(crate) use recording::{request_point, request_stop};
 pub(crate) use replaying::{before_call, before_event, give_up_run};
-pub(crate) use starting::{after_syscall, arms_timer, before_thread, forked, note_action, open};
+pub(crate) use starting::{after_syscall, arms_timer, before_thread, forked, note_action, open, thread_started};
 
 /// A thread's state at the serial level.
 #[derive(Debug)]
@@ -93,7 +93,7 @@ pub(crate) const fn is_anchor(kind: Kind) -> bool {
 pub(crate) fn recorded_event(thread: &mut Thread, kind: Kind) {
     if is_anchor(kind) && thread.serial.is_on() {
         thread.serial.anchor();
-        thread.serial.recording.is_unwinding = kind == Kind::ThreadExit;
+        thread.serial.recording.is_unrepeatable = kind == Kind::ThreadExit;
     }
 }
 
@@ -102,7 +102,7 @@ pub(crate) fn recorded_event(thread: &mut Thread, kind: Kind) {
 pub(crate) fn completed_call(thread: &mut Thread) {
     if thread.serial.is_on() {
         thread.serial.anchor();
-        thread.serial.recording.is_unwinding = false;
+        thread.serial.recording.is_unrepeatable = false;
         replaying::set_budget(&thread.serial);
     }
 }

@@ -15,6 +15,11 @@ pub fn has_ended(tid: u32) -> bool {
     !syscall::process_exists(tid) || state(ALL, tid).is_some_and(is_over)
 }
 
+/// Whether thread `tid` of any process is stopped by a signal.
+pub fn is_stopped(tid: u32) -> bool {
+    state(ALL, tid) == Some(b'T')
+}
+
 fn is_over(state: u8) -> bool {
     matches!(state, b'Z' | b'X')
 }

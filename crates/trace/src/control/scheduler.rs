@@ -45,6 +45,10 @@ pub struct Scheduler {
 pub struct Domain {
     /// The index plus one of the member that runs, or 0.
     pub holder: AtomicU32,
+    /// 1 once the holder has noticed that it is the holder.
+    pub is_taken: AtomicU32,
+    /// 1 while some member is woken ([`Member::is_woken`]).
+    pub has_woken: AtomicU32,
     /// The process and thread id of a thread whose exit the next holder must wait for, or zeros.
     pub exiting: [AtomicU32; 2],
     /// The ticket of the next run.
@@ -87,7 +91,9 @@ pub struct Member {
     pub expected: AtomicU32,
     /// The bitset of that wait.
     pub bitset: AtomicU32,
-    /// The address of that futex.
+    /// 1 if it has become runnable after a wait, and has not run since.
+    pub is_woken: AtomicU32,
+    /// The address of the futex on which it waits.
     pub address: AtomicU64,
     /// [`Scheduler::arrivals`] when it last started to wait.
     pub arrival: AtomicU64,

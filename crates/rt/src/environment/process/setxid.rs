@@ -6,6 +6,7 @@
 //! The handlers' calls are not recorded, and replay does no broadcast.
 
 use crate::environment::dispatch::{call, passthrough};
+use crate::gate::schedule;
 use crate::state::control::{self, Mode, has_environment};
 use crate::state::thread::{self, Thread};
 use crate::stream::writer;
@@ -47,6 +48,7 @@ pub fn change(number: usize, arguments: [usize; 6], function: impl FnOnce() -> i
     });
     // SAFETY: a call without outputs.
     unsafe { writer::append_syscall(thread, number, result, &|_| ()) };
+    schedule::completed_call(thread);
     result
 }
 

@@ -9,15 +9,21 @@ use crate::state::control::{self, Mode};
 use crate::state::log;
 use crate::state::thread::Thread;
 use crate::tools::dbi;
+use core::ops::RangeInclusive;
 use core::sync::atomic::Ordering::Relaxed;
 use relive_dbi::{Cause, Context, Gpr, Pace, PointKind, Progress, Scheduler, SyscallAction};
 use relive_patch::syscalls::program_call::is_program_syscall;
 use relive_sys::abi::tls;
 use relive_sys::linux::syscall;
-use relive_sys::linux::syscall::number::{EXECVE, EXECVEAT, EXIT_GROUP, FUTEX, FUTEX_WAKE, SCHED_YIELD, TGKILL};
+use relive_sys::linux::syscall::number::{EXECVE, EXECVEAT, EXIT_GROUP, FUTEX, FUTEX_WAKE, KILL, SCHED_YIELD, TGKILL};
 use relive_trace::control::flag;
 use relive_trace::control::scheduler::{MEMBERS, member};
 use relive_trace::schedule::Entry;
+
+/// The signals with which libc cancels a thread, and changes the credentials of all threads.
+const LIBC_SIGNALS: [u32; 2] = [32, 33];
+/// `SIGSTOP` and the other signals that stop a process.
+const STOP_SIGNALS: RangeInclusive<usize> = 19..=22;
 
 struct Hooks;
 
@@ -110,15 +116,18 @@ impl Scheduler for Hooks {
         let Some(parent) = owner(parent) else { return true };
         // SAFETY: null, or the state of the thread that is being created, which does not run yet.
         let Some(new) = (unsafe { parent.newborn.as_mut() }) else { return true };
-        if !is_replay() {
-            let Some(member) = Queue::lock(parent.tid).add(parent.tid) else {
-                log::line(format_args!("a thread was not created: the serial level allows {MEMBERS} at a time"));
-                return false;
-            };
-            new.serial.recording.member = member;
-            recording::request_point(parent);
+        if is_replay() {
+            new.serial.progress = Some(child);
+            return true;
         }
+        let Some(member) = Queue::lock(parent.tid).add(parent.tid) else {
+            log::line(format_args!("a thread was not created: the serial level allows {MEMBERS} at a time"));
+            return false;
+        };
+        new.serial.recording = recording::State::NEW;
+        (new.serial.recording.member, new.serial.recording.is_logged) = (member, false);
         starting::attach(new, child);
+        recording::request_point(parent);
         true
     }
 
@@ -128,16 +137,17 @@ impl Scheduler for Hooks {
         }
     }
 
-    fn thread_starts(&self, progress: &Progress, context: &mut Context) {
+    fn thread_starts(&self, progress: &Progress) {
+        // In a replay the thread has no owner yet, and runs freely until `starting::thread_started`.
         let Some(thread) = owner(progress) else { return };
         thread.tid = syscall::gettid();
-        if !is_replay() {
-            queue::member(thread.serial.recording.member).tid.store(thread.tid, Relaxed);
-            return recording::first_run(thread);
-        }
-        thread.replay.slot().tid.store(thread.tid, Relaxed);
-        if replaying::resume(thread).is_none() {
-            replaying::leave_to(replaying::park, thread, context);
+        queue::member(thread.serial.recording.member).tid.store(thread.tid, Relaxed);
+        recording::first_run(thread);
+    }
+
+    fn handles(&self, progress: &Progress, signal: u32, has_returned: bool) {
+        if let Some(thread) = owner(progress).filter(|_| LIBC_SIGNALS.contains(&signal) && !is_replay()) {
+            recording::skip_handler(thread, has_returned);
         }
     }
 
@@ -180,9 +190,11 @@ fn record_syscall(thread: &mut Thread, number: usize, arguments: &[usize; 6], pc
             Queue::lock(thread.tid).stop_sharing(thread.serial.recording.member);
             return if number == EXIT_GROUP { SyscallAction::Execute } else { SyscallAction::Report };
         }
+        // A process that stops itself must not hold up the others.
+        KILL => STOP_SIGNALS.contains(&arguments[1]),
         TGKILL => {
             queue::MAY_BE_SIGNALLED.store(true, Relaxed);
-            false
+            STOP_SIGNALS.contains(&arguments[2])
         }
         _ if is_program_syscall(pc) => {
             recording::charge_syscall(thread);

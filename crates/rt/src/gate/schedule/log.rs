@@ -24,6 +24,9 @@ impl Log {
 
 /// Appends an entry, unless the thread's recording has stopped.
 pub(super) fn append(thread: &mut Thread, entry: Entry) {
+    if !thread.serial.recording.is_logged {
+        return;
+    }
     // SAFETY: null, or the thread's own chunk, which stays mapped.
     let current = unsafe { thread.serial.recording.log.chunk.as_ref() };
     let is_full = |chunk: &ChunkHeader| chunk.used + ENTRY_BYTES_MAX as u32 > chunk.size - CHUNK_HEADER_BYTES;

@@ -14,6 +14,8 @@ use relive_trace::control::scheduler::{Domain, MEMBERS, Member, Scheduler, membe
 /// The domain of this process while it shares no memory.
 static OWN: Domain = Domain {
     holder: AtomicU32::new(0),
+    is_taken: AtomicU32::new(0),
+    has_woken: AtomicU32::new(0),
     exiting: [AtomicU32::new(0), AtomicU32::new(0)],
     ticket: AtomicU64::new(0),
     clock: AtomicU64::new(0),
@@ -134,7 +136,9 @@ impl Queue {
     /// Changes a member's state, and puts it at the end of the queue for that state.
     pub(super) fn set_state(&mut self, member: &Member, state: u32) {
         member.arrival.store(table().arrivals.fetch_add(1, Relaxed), Relaxed);
-        member.state.store(state, Relaxed);
+        let is_woken = member.state.swap(state, Relaxed) > member::RUNNABLE && state == member::RUNNABLE;
+        member.is_woken.store(is_woken.into(), Relaxed);
+        domain().has_woken.fetch_or(is_woken.into(), Relaxed);
         if state == member::RUNNABLE {
             let _ = table().deadlock.compare_exchange(control::pid(), 0, Release, Relaxed);
         }
@@ -143,8 +147,7 @@ impl Queue {
     /// Makes the member that the policy chooses the holder, or leaves the domain without one if none can run.
     pub(super) fn pass_on(&mut self) {
         let next = policy::choose(self.runnable());
-        domain().holder.store(next.map_or(0, |index| index + 1), Release);
-        self.woken = next.map(member);
+        self.grant(domain(), next);
         let waits_for_ever = |(_, member): (u32, &Member)| member.state.load(Relaxed) == member::WAITING;
         if next.is_none() && self.of_process().next().is_some() && self.of_process().all(waits_for_ever) {
             table().may_be_signalled.store(MAY_BE_SIGNALLED.load(Relaxed).into(), Relaxed);
@@ -157,29 +160,52 @@ impl Queue {
         let is_ready =
             |member: &Member| member.is_shared.load(Relaxed) != 0 && member.state.load(Relaxed) == member::RUNNABLE;
         let next = policy::choose(self.all().filter(move |(_, member)| is_ready(member)));
-        table().shared.holder.store(next.map_or(0, |index| index + 1), Release);
+        self.grant(&table().shared, next);
+    }
+
+    fn grant(&mut self, domain: &Domain, next: Option<u32>) {
+        domain.holder.store(next.map_or(0, |index| index + 1), Release);
+        domain.is_taken.store(0, Relaxed);
         self.woken = next.map(member);
     }
 
     /// Returns whether member `index` is the holder. It becomes the holder if it can run and there is none.
     pub(super) fn try_hold(&mut self, index: u32) -> bool {
-        let holder = &domain().holder;
-        if holder.load(Relaxed) == 0 && member(index).state.load(Relaxed) == member::RUNNABLE {
-            holder.store(index + 1, Relaxed);
-        }
-        self.woken = self.woken.filter(|&woken| !core::ptr::eq(woken, member(index)));
-        holder.load(Relaxed) == index + 1
+        self.try_hold_in(domain(), index)
     }
 
-    /// Replaces the holder of the shared domain if its process was killed.
+    fn try_hold_in(&mut self, domain: &Domain, index: u32) -> bool {
+        if domain.holder.load(Relaxed) == 0 && member(index).state.load(Relaxed) == member::RUNNABLE {
+            domain.holder.store(index + 1, Relaxed);
+        }
+        if domain.holder.load(Relaxed) != index + 1 {
+            return false;
+        }
+        self.woken = None;
+        domain.is_taken.store(1, Relaxed);
+        member(index).is_woken.store(0, Relaxed);
+        if domain.has_woken.load(Relaxed) != 0 {
+            domain.has_woken.store(self.runnable().any(|(_, other)| other.is_woken.load(Relaxed) != 0).into(), Relaxed);
+        }
+        true
+    }
+
+    /// Replaces the holder of the shared domain if its process was killed, or was stopped before its run began.
     pub(super) fn replace_dead_holder(&mut self) {
         let Some(holder) = table().shared.holder.load(Relaxed).checked_sub(1).map(member) else { return };
         let (process, tid) = (holder.process.load(Relaxed), holder.tid.load(Relaxed));
-        if process != control::process() && procfs::has_ended(tid) {
-            let dead = self.all().filter(|(_, member)| member.process.load(Relaxed) == process);
-            dead.for_each(|(_, member)| member.state.store(member::FREE, Relaxed));
-            self.pass_on_shared();
+        let of_holder = self.all().filter(|(_, member)| member.process.load(Relaxed) == process);
+        if process == control::process() {
+            return;
+        } else if procfs::has_ended(tid) {
+            of_holder.for_each(|(_, member)| member.state.store(member::FREE, Relaxed));
+        } else if table().shared.is_taken.load(Relaxed) == 0 && procfs::is_stopped(tid) {
+            // The thread makes itself runnable again when its process continues.
+            holder.state.store(member::IN_KERNEL, Relaxed);
+        } else {
+            return;
         }
+        self.pass_on_shared();
     }
 
     /// Moves the holder of this process's own domain, member `index`, into the queue of the shared domain. The process's
@@ -191,8 +217,8 @@ impl Queue {
 
     /// Whether member `index` holds the shared domain, which it takes if that has no holder.
     pub(super) fn try_hold_shared(&mut self, index: u32) -> bool {
-        let _ = table().shared.holder.compare_exchange(0, index + 1, Relaxed, Relaxed);
-        table().shared.holder.load(Relaxed) == index + 1
+        member(index).state.store(member::RUNNABLE, Relaxed);
+        self.try_hold_in(&table().shared, index)
     }
 
     /// Moves the whole process into the shared domain, which one of its threads holds.

@@ -23,6 +23,10 @@ const STEPS_MAX: u64 = 24;
 const PAUSES_PER_YIELD: u32 = 8;
 /// The ticks by which a system call shortens the slice. A loop of system calls makes few ticks.
 const TICKS_PER_SYSCALL: u64 = 500;
+/// The ticks by which a point shortens the slice.
+const TICKS_PER_POINT: u64 = 50;
+/// A thread checks this often whether it keeps a woken thread waiting. Such a thread tends to block again soon.
+const CHECK_INTERVAL: u64 = 1 << 15;
 const PAUSE: [u8; 2] = [0xF3, 0x90];
 
 /// A thread's scheduling state in a recording.
@@ -33,7 +37,8 @@ pub(super) struct State {
     pub(super) member: u32,
     /// The ticket of its last run.
     ticket: u64,
-    /// The tick at which its slice ends.
+    /// The length of its slice, and the tick at which that ends.
+    slice: u64,
     slice_end: u64,
     /// The number of steps that it still makes before it yields.
     steps_left: u64,
@@ -42,8 +47,13 @@ pub(super) struct State {
     hits: u64,
     /// Its next stop is a point.
     is_at_point: bool,
-    /// It has begun to act on a cancellation, and a replay unwinds from another function. Its ticks may differ there.
-    pub(super) is_unwinding: bool,
+    /// It runs code that a replay does not repeat tick for tick: it acts on a cancellation, from which a replay unwinds
+    /// in another function, or it is in one of libc's own signal handlers.
+    pub(super) is_unrepeatable: bool,
+    /// The number of ticks when such a handler started.
+    handler_start: Option<u64>,
+    /// It has reached its start routine. A replay creates no thread that libc gives up before that.
+    pub(super) is_logged: bool,
 }
 
 impl State {
@@ -51,12 +61,15 @@ impl State {
         log: log::Log::EMPTY,
         member: 0,
         ticket: 0,
+        slice: 0,
         slice_end: 0,
         steps_left: 0,
         pauses: 0,
         hits: 0,
         is_at_point: false,
-        is_unwinding: false,
+        is_unrepeatable: false,
+        handler_start: None,
+        is_logged: true,
     };
 }
 
@@ -77,7 +90,7 @@ pub(crate) fn request_point(thread: &mut Thread) {
 fn set_budget(thread: &Thread) {
     let (progress, state) = (thread.serial.progress(), &thread.serial.recording);
     let is_wanted = state.is_at_point || state.steps_left > 0 || positioned::is_pending(thread);
-    progress.renew(if is_wanted { 0 } else { state.slice_end.saturating_sub(progress.ticks()) });
+    progress.renew(if is_wanted { 0 } else { state.slice_end.saturating_sub(progress.ticks()).min(CHECK_INTERVAL) });
 }
 
 pub(super) fn charge_syscall(thread: &mut Thread) {
@@ -119,11 +132,13 @@ pub(super) fn await_run(thread: &Thread, deadline: Option<Deadline>) -> Wake {
         let has_signal = unsafe { relive_dbi::deferred_signal() }.is_some();
         let left = deadline.map(Deadline::nanoseconds_left);
         let mut queue = Queue::lock(thread.tid);
-        let mut is_runnable = own.state.load(Relaxed) == member::RUNNABLE;
-        if !is_runnable && (has_signal || left == Some(0) || own.state.load(Relaxed) == member::IN_KERNEL) {
+        let waits = matches!(own.state.load(Relaxed), member::WAITING | member::WAITING_TIMED);
+        let is_runnable = !waits || has_signal || left == Some(0);
+        if is_runnable && waits {
             wake = if has_signal { Wake::Interrupted } else { Wake::TimedOut };
+        }
+        if is_runnable && own.state.load(Relaxed) != member::RUNNABLE {
             queue.set_state(own, member::RUNNABLE);
-            is_runnable = true;
         }
         if has_signal {
             policy::raise(own);
@@ -146,6 +161,9 @@ pub(super) fn await_run(thread: &Thread, deadline: Option<Deadline>) -> Wake {
 pub(super) fn resume(thread: &mut Thread, wake: Wake) {
     let domain = queue::domain();
     queue::await_exit(&domain.exiting);
+    if !thread.serial.recording.is_logged {
+        return start_slice(thread);
+    }
     let ticket = domain.ticket.load(Relaxed);
     log::append(thread, Entry::Resume { ticket, is_shared: queue::is_shared(), wake });
     domain.ticket.store(ticket + 1, Relaxed);
@@ -157,14 +175,18 @@ pub(super) fn resume(thread: &mut Thread, wake: Wake) {
 }
 
 fn start_slice(thread: &mut Thread) {
-    thread.serial.recording.slice_end = thread.serial.progress().ticks() + policy::slice();
+    let slice = policy::slice();
+    (thread.serial.recording.slice, thread.serial.recording.slice_end) =
+        (slice, thread.serial.progress().ticks() + slice);
     set_budget(thread);
 }
 
 /// Waits for the thread's next run and begins it. If no other thread has run meanwhile, the last run goes on instead.
 pub(super) fn continue_or_resume(thread: &mut Thread, deadline: Option<Deadline>) {
     await_run(thread, deadline);
-    if queue::domain().ticket.load(Relaxed) == thread.serial.recording.ticket + 1 {
+    let state = &thread.serial.recording;
+    if state.is_logged && queue::domain().ticket.load(Relaxed) == state.ticket + 1 {
+        queue::await_exit(&queue::domain().exiting);
         log::retract(&mut thread.serial.recording.log);
     } else {
         resume(thread, Wake::Woken);
@@ -178,6 +200,23 @@ pub(super) fn first_run(thread: &mut Thread) {
     }
     await_run(thread, None);
     resume(thread, Wake::Woken);
+}
+
+/// Called in a new thread that is about to run its start routine. Its first run is logged as beginning here.
+pub(super) fn start_logging(thread: &mut Thread) {
+    (thread.serial.recording.is_logged, thread.serial.base) = (true, thread.serial.progress().ticks());
+    resume(thread, Wake::Woken);
+}
+
+/// Leaves a handler of libc's own signals out of the thread's position. A replay does not send those signals.
+pub(super) fn skip_handler(thread: &mut Thread, has_returned: bool) {
+    let (now, state) = (thread.serial.progress().ticks(), &mut thread.serial.recording);
+    state.is_unrepeatable = !has_returned;
+    if !has_returned {
+        state.handler_start = Some(now);
+    } else if let Some(start) = state.handler_start.take() {
+        thread.serial.base += now - start.max(thread.serial.base);
+    }
 }
 
 /// Acts on a decision of the policy. `entry` says where the thread is.
@@ -199,11 +238,15 @@ pub(super) fn switch(thread: &mut Thread, decision: Decision, entry: Entry) {
 
 /// Handles a stop before the instruction at `ip`.
 pub(super) fn stop(thread: &mut Thread, ip: u64, cause: Cause) -> Pace {
+    let state = &mut thread.serial.recording;
+    state.slice_end = state.slice_end.saturating_sub(TICKS_PER_POINT);
     let decision = if cause == Cause::Point { decide_at_point(thread, ip) } else { decide_when_due(thread) };
-    if decision != Decision::Continue && !thread.serial.recording.is_unwinding {
+    if decision != Decision::Continue && !thread.serial.recording.is_unrepeatable {
         switch(thread, decision, Entry::Preempt(position(thread), ip));
     }
-    if let Some(signal) = positioned::take(thread) {
+    if !thread.serial.recording.is_unrepeatable
+        && let Some(signal) = positioned::take(thread)
+    {
         log::append(thread, Entry::Signal(position(thread), ip, signal.number as u8));
         positioned::send(thread, &signal);
         thread.serial.recording.steps_left = 0;
@@ -240,9 +283,10 @@ fn decide_when_due(thread: &mut Thread) -> Decision {
         return if state.steps_left == 0 { Decision::Yield } else { Decision::Continue };
     }
     let is_at_point = core::mem::take(&mut state.is_at_point);
-    if now > state.slice_end {
-        // An unwinding thread gets one more slice. If it needs that too, it may be spinning on another thread.
-        if !core::mem::take(&mut state.is_unwinding) && has_rival(thread) {
+    let is_awaited = queue::domain().has_woken.load(Relaxed) != 0 && !policy::is_chaotic();
+    if now > state.slice_end || is_awaited && state.slice_end - now + CHECK_INTERVAL / 2 <= state.slice {
+        // Unrepeatable code gets one more slice. If it needs that too, it may be spinning on another thread.
+        if !core::mem::take(&mut state.is_unrepeatable) && has_rival(thread) {
             policy::slice_ended();
             thread.serial.recording.steps_left = 1 + policy::below(STEPS_MAX);
         }

@@ -294,7 +294,7 @@ pub(super) fn stop(thread: &mut Thread, context: &mut Context) -> Pace {
 
 /// Makes a thread call `function`, which never returns, in place of its next instruction. The function needs translated
 /// code, in which signals arrive and the race detector can be called.
-pub(super) fn leave_to(function: extern "C" fn(&mut Thread, usize) -> !, thread: &mut Thread, context: &mut Context) {
+fn leave_to(function: extern "C" fn(&mut Thread, usize) -> !, thread: &mut Thread, context: &mut Context) {
     const RED_ZONE: u64 = 128;
     thread.serial.progress().owner.store(0, Relaxed);
     let [rsp, rdi, rsi] = [Gpr::RSP, Gpr::RDI, Gpr::RSI].map(|register| usize::from(register.number()));
@@ -303,7 +303,7 @@ pub(super) fn leave_to(function: extern "C" fn(&mut Thread, usize) -> !, thread:
     (context.ip, context.flags) = (function as usize as u64, 0x202);
 }
 
-pub(super) extern "C" fn park(thread: &mut Thread, _: usize) -> ! {
+extern "C" fn park(thread: &mut Thread, _: usize) -> ! {
     thread.serial.replaying = State::NEW;
     runtime_stack::with(|| replay::park(&thread.replay))
 }

@@ -112,6 +112,25 @@ fn begin(thread: &mut Thread, trigger: Option<u64>, is_shared: bool) {
     }
 }
 
+/// Called first in a new thread, when libc has set it up. Returns `false` in a replay if the thread never ran.
+pub(crate) fn thread_started(thread: &mut Thread) -> bool {
+    let Some(progress) = thread.serial.progress else { return true };
+    let mut has_run = true;
+    natively(|| {
+        if control::process_mode() != Mode::Replay {
+            return recording::start_logging(thread);
+        }
+        thread.tid = syscall::gettid();
+        thread.replay.slot().tid.store(thread.tid, Relaxed);
+        attach(thread, progress);
+        has_run = replaying::resume(thread).is_some();
+        if !has_run {
+            detach(thread);
+        }
+    });
+    has_run
+}
+
 /// Connects a thread's state with its tick counter.
 pub(super) fn attach(thread: &mut Thread, progress: &'static Progress) {
     progress.owner.store(core::ptr::from_mut(thread).addr(), Relaxed);
