@@ -374,6 +374,9 @@ pub(crate) struct ReplayArgs {
     /// Run all of the program's code through the binary translator, as `relive races` does, but without instrumentation
     #[arg(long, conflicts_with = "gdb")]
     pub(crate) dbi: bool,
+    /// Run one thread of each process at a time, and switch threads at the same instructions in every replay
+    #[arg(long, conflicts_with_all = ["gdb", "at_race"])]
+    pub(crate) serial: bool,
     /// Hide the program's output (except under gdb) and print only errors
     #[arg(short, long)]
     pub(crate) quiet: bool,

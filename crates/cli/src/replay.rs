@@ -74,6 +74,7 @@ pub(crate) fn replay_and_check(folder: &Path, options: &ReplayArgs) -> Result<(u
         Some(number) => replayer.only(number)?,
     };
     let replayer = if options.dbi { replayer.translated() } else { replayer };
+    let replayer = if options.serial { replayer.driven()? } else { replayer };
     if let Some(name) = &options.at_race {
         return Ok((at_race(replayer, name, options)?, true));
     }
@@ -131,6 +132,9 @@ fn replay_once(replayer: &Replayer, options: &ReplayArgs, output: Option<&mut Ta
         replayed = replayer.run_again(&rule, &replayed, output.map(|tap| tap as &mut (dyn Write + Send)))?;
     }
     report_unsaved_order(&replayed, options);
+    if let (true, (count @ 1.., checksum)) = (options.verbose, replayed.switches) {
+        message::say(format_args!("the scheduler chose {count} context switches; their checksum is {checksum:016x}"));
+    }
     if let Some(passed) = &replayed.nonfatal {
         report_nonfatal(passed);
     }

@@ -41,7 +41,7 @@ fn main() -> ExitCode {
 /// this in another way take a sample unless `RELIVE_LONG=1` is set.
 fn stride(mode: Mode) -> usize {
     match mode {
-        Mode::Native | Mode::Dbi | Mode::Gdb | Mode::Chaos if !harness::long() => 4,
+        Mode::Native | Mode::Dbi | Mode::Gdb | Mode::Chaos | Mode::Driven if !harness::long() => 4,
         _ => 1,
     }
 }

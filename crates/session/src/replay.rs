@@ -128,6 +128,8 @@ pub struct Replayed {
     pub nonfatal: Option<NonFatalDivergences>,
     /// Why the derived order could not be saved, if that failed.
     pub derive_error: Option<SaveOrderError>,
+    /// After [`Replayer::driven`]: the number of context switches, and a checksum of their positions.
+    pub switches: (u64, u64),
 }
 
 impl Replayer {
@@ -211,6 +213,18 @@ impl Replayer {
         Self { instrument: Instrument { flags: flag::TRANSLATED, ..Instrument::default() }, ..self }
     }
 
+    /// Makes the serial scheduler drive the replay: one thread of a process runs at a time, in timestamp order.
+    ///
+    /// # Errors
+    /// [`ReplayError::SerialNeedsInputs`] if the trace has no recorded inputs.
+    pub fn driven(mut self) -> Result<Self, ReplayError> {
+        if !self.recording.manifest.environment_recorded {
+            return Err(ReplayError::SerialNeedsInputs { folder: self.folder });
+        }
+        self.instrument.flags |= flag::DRIVEN;
+        Ok(self)
+    }
+
     /// Makes the replay discard the program's standard error.
     #[must_use]
     pub fn silent(mut self) -> Self {
@@ -230,6 +244,7 @@ impl Replayer {
     /// Returns the replay policy for the first attempt.
     pub fn first_policy(&self) -> Policy {
         match self.selection.only() {
+            _ if self.instrument.flags & flag::DRIVEN != 0 => Policy::Timestamps,
             None => Policy::choose(&self.recording, &self.folder),
             // A replay of a single process cannot derive the order of all processes.
             Some(_) => Policy::choose_without_deriving(&self.recording, &self.folder),
@@ -325,7 +340,9 @@ impl Replayer {
         drop(service);
         policy.clean();
         let echoed = shared.control().output_bytes.each_ref().map(|bytes| bytes.load(Relaxed));
-        Ok(Replayed { echoed, ending, nonfatal, derive_error })
+        let scheduler = &shared.control().scheduler;
+        let switches = (scheduler.switches.load(Relaxed), scheduler.checksum.load(Relaxed));
+        Ok(Replayed { echoed, ending, nonfatal, derive_error, switches })
     }
 
     /// Returns a handle for reading the progress of this trace's replays.

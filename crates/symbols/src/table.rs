@@ -50,7 +50,10 @@ pub const GROUPS: &[Group] = &[
         "pthread_cond_signal", "pthread_cond_broadcast", "cnd_signal", "cnd_broadcast",
     ]),
     group(PassThrough, Condition, "starts or ends an object that no other thread may begin to use meanwhile", &[
-        "pthread_cond_init", "pthread_cond_destroy", "cnd_init", "cnd_destroy",
+        "pthread_cond_init", "cnd_init",
+    ]),
+    group(Seen, Condition, "waits for woken threads only in a recording, so the serial level must not count its code", &[
+        "pthread_cond_destroy", "cnd_destroy",
     ]),
     group(PassThrough, Condition, "an attribute object is plain data of the caller", &[
         "pthread_condattr_init", "pthread_condattr_destroy", "pthread_condattr_getclock",
@@ -93,7 +96,10 @@ pub const GROUPS: &[Group] = &[
         "pthread_barrier_wait",
     ]),
     group(PassThrough, Barrier, "starts or ends an object that no other thread may begin to use meanwhile", &[
-        "pthread_barrier_init", "pthread_barrier_destroy",
+        "pthread_barrier_init",
+    ]),
+    group(Seen, Barrier, "waits for leaving threads only in a recording, so the serial level must not count its code", &[
+        "pthread_barrier_destroy",
     ]),
     group(PassThrough, Barrier, "an attribute object is plain data of the caller", &[
         "pthread_barrierattr_init", "pthread_barrierattr_destroy", "pthread_barrierattr_getpshared",

@@ -65,3 +65,15 @@ unsafe extern "C" fn wait(barrier: Object, pc: usize) -> c_int {
         }
     }
 }
+
+front!(
+    /// `pthread_barrier_destroy`
+    pthread_barrier_destroy, 1, destroy
+);
+
+/// The call waits for threads to leave the barrier, but only in a recording. Inside an interceptor the serial level does
+/// not count that code.
+unsafe extern "C" fn destroy(barrier: Object, _pc: usize) -> c_int {
+    // SAFETY: the program passed a barrier.
+    unsafe { real::barrier_destroy(barrier) }
+}

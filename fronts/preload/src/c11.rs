@@ -73,6 +73,11 @@ unsafe extern "C" fn mtx_unlock_front(m: *mut Mutex, pc: usize) -> c_int {
 }
 
 front!(
+    /// `cnd_destroy`
+    cnd_destroy, 1, condition::destroy
+);
+
+front!(
     /// `cnd_signal`
     cnd_signal, 1, cnd_signal_front
 );

@@ -26,8 +26,8 @@ use core::sync::atomic::Ordering;
 use relive_order::Kind;
 use relive_patch::syscalls::cancellable;
 use relive_rt::environment::dispatch::passthrough;
-use relive_rt::gate::record;
 use relive_rt::gate::replay::{self, syscalls};
+use relive_rt::gate::{record, schedule};
 use relive_rt::state::object_clock::{Internal, internal};
 use relive_rt::state::{control, log, thread};
 use relive_rt::stream::unsupported;
@@ -186,6 +186,7 @@ pub(crate) fn cancel_self(pc: usize) -> usize {
     replay::leave(Kind::ThreadExit, &[internal(Internal::Signals)], false);
     if let Some(thread) = thread::current_if_known() {
         thread.ending = true;
+        schedule::cancellation_begins(thread);
     }
     // SAFETY: a thread may cancel itself. Deferred cancellation only sets a flag.
     passthrough::with_passthrough(|| unsafe { real::cancel(real::thread_self()) });
@@ -198,10 +199,11 @@ pub(crate) fn cancel_self(pc: usize) -> usize {
 /// # Safety
 /// `frame` must have been passed to [`enter`].
 pub(crate) unsafe fn unwinding(frame: *mut Frame) -> bool {
+    let Some(thread) = thread::current_if_known() else { return false };
     if mode() != Mode::Record {
+        schedule::cancellation_unwound(thread);
         return false;
     }
-    let Some(thread) = thread::current_if_known() else { return false };
     // SAFETY: guaranteed by the caller.
     let forced = unsafe { (*frame).result } & FORCED != 0;
     // Neither an exception nor `pthread_exit` is a cancellation.

@@ -159,3 +159,15 @@ pub(crate) unsafe extern "C" fn broadcast(condition: Object, pc: usize) -> c_int
     // SAFETY: the program passed a condition variable.
     unsafe { real::cond_broadcast(condition) }
 }
+
+front!(
+    /// `pthread_cond_destroy`
+    pthread_cond_destroy, 1, destroy
+);
+
+/// The call waits for woken threads to leave the condition variable, but only in a recording. Inside an interceptor the
+/// serial level does not count that code.
+pub(crate) unsafe extern "C" fn destroy(condition: Object, _pc: usize) -> c_int {
+    // SAFETY: the program passed a condition variable.
+    unsafe { real::cond_destroy(condition) }
+}

@@ -33,7 +33,9 @@ unsafe extern "C" fn before(frame: *mut Frame) -> usize {
     unsafe {
         (*frame).scratch[RUNS] = 0;
         if is_unwinder((*frame).pc, control(frame)) {
-            return real::at::once.address();
+            // On the runtime stack the serial level counts no ticks, so it does not matter which thread is first.
+            (*frame).result = real::once((*frame).args[0] as real::Object, (*frame).args[1]) as usize;
+            return 0;
         }
     }
     // Count every call, even if the initialisation is done. Unlike C++ guards, libc has no inline fast path that could

@@ -198,6 +198,7 @@ real! {
     cond_timedwait = c"pthread_cond_timedwait" @ c"GLIBC_2.3.2", fn(c: Object, m: Object, t: Deadline) -> c_int;
     cond_clockwait = c"pthread_cond_clockwait", fn(c: Object, m: Object, clock: c_int, t: Deadline) -> c_int;
     cond_signal = c"pthread_cond_signal" @ c"GLIBC_2.3.2", fn(c: Object) -> c_int;
+    cond_destroy = c"pthread_cond_destroy" @ c"GLIBC_2.3.2", fn(c: Object) -> c_int;
     cond_broadcast = c"pthread_cond_broadcast" @ c"GLIBC_2.3.2", fn(c: Object) -> c_int;
     rwlock_rdlock = c"pthread_rwlock_rdlock", fn(l: Object) -> c_int;
     rwlock_tryrdlock = c"pthread_rwlock_tryrdlock", fn(l: Object) -> c_int;
@@ -216,6 +217,7 @@ real! {
     sem_clockwait = c"sem_clockwait", fn(s: Object, clock: c_int, t: Deadline) -> c_int;
     sem_getvalue = c"sem_getvalue", fn(s: Object, value: *mut c_int) -> c_int;
     barrier_init = c"pthread_barrier_init", fn(b: Object, attributes: Object, count: c_uint) -> c_int;
+    barrier_destroy = c"pthread_barrier_destroy", fn(b: Object) -> c_int;
     barrier_wait = c"pthread_barrier_wait", fn(b: Object) -> c_int;
     spin_lock = c"pthread_spin_lock", fn(l: Object) -> c_int;
     spin_trylock = c"pthread_spin_trylock", fn(l: Object) -> c_int;

@@ -7,8 +7,10 @@ use core::ffi::c_int;
 use relive_order::Kind;
 use relive_rt::environment::mpi::guide;
 use relive_rt::gate::{self, record, replay};
+use relive_rt::state::thread;
 use relive_rt::{Mode, mode};
 use relive_sys::front;
+use relive_sys::linux::syscall;
 
 fn acquire(lock: Object, pc: usize, attempt: unsafe fn(Object) -> c_int) -> c_int {
     match mode() {
@@ -45,7 +47,17 @@ front!(
 );
 
 unsafe extern "C" fn spin_lock(lock: Object, pc: usize) -> c_int {
-    acquire(lock, pc, real::spin_lock)
+    let is_serial = mode() == Mode::Record && thread::current_if_known().is_some_and(|thread| thread.serial.is_on());
+    acquire(lock, pc, if is_serial { lock_yielding } else { real::spin_lock })
+}
+
+/// Takes the lock at the serial level, which cannot preempt a thread that spins inside an interceptor.
+unsafe fn lock_yielding(lock: Object) -> c_int {
+    // SAFETY: the program passed a spin lock.
+    while unsafe { real::spin_trylock(lock) } != 0 {
+        syscall::sched_yield();
+    }
+    0
 }
 
 front!(

@@ -39,6 +39,7 @@ fn check(folder: &Path, options: &ReplayArgs) -> Result<()> {
     let flags = [
         (options.rank.is_some(), "--rank"),
         (options.dbi, "--dbi"),
+        (options.serial, "--serial"),
         (options.at_race.is_some(), "--at-race"),
         (options.process.is_some() && !options.gdb, "--process without --gdb"),
     ];

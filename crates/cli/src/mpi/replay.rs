@@ -62,7 +62,12 @@ pub(crate) fn run(folder: &Path, options: &ReplayArgs) -> Result<u8> {
 }
 
 fn check(options: &ReplayArgs, is_rank: bool) -> Result<()> {
-    let of_one_rank = [(options.gdb, "--gdb"), (options.dbi, "--dbi"), (options.process.is_some(), "--process")];
+    let of_one_rank = [
+        (options.gdb, "--gdb"),
+        (options.dbi, "--dbi"),
+        (options.serial, "--serial"),
+        (options.process.is_some(), "--process"),
+    ];
     if let Some((_, flag)) = of_one_rank.into_iter().find(|(is_given, _)| *is_given) {
         bail!("replay the job: {flag} works on one rank; run `relive replay --rank N {flag}` without a launcher");
     }

@@ -46,6 +46,8 @@ pub(crate) enum Mode {
     Serial,
     /// The same with `--chaos`.
     Chaos,
+    /// Recorded in parallel with its inputs, then replayed with `--serial`.
+    Driven,
 }
 
 impl Mode {
@@ -61,6 +63,7 @@ impl Mode {
         Mode::Dbi,
         Mode::Serial,
         Mode::Chaos,
+        Mode::Driven,
     ];
 
     /// Whether `guest` runs in this mode.
@@ -71,6 +74,7 @@ impl Mode {
             Mode::Atomics => guest.atomics,
             Mode::DebugInfoOnly => guest.debug_info_only,
             Mode::Replay => guest.plain,
+            Mode::Driven => guest.environment && guest.replay == Promise::Same,
             Mode::Serial | Mode::Chaos => guest.environment || guest.atomics || guest.replay == Promise::MayDiverge,
             _ => true,
         }
@@ -89,6 +93,7 @@ impl Mode {
             Mode::Dbi => "dbi",
             Mode::Serial => "serial",
             Mode::Chaos => "chaos",
+            Mode::Driven => "driven",
         }
     }
 }
@@ -107,7 +112,7 @@ fn argument_lines(guest: &Guest, mode: Mode) -> Vec<&String> {
         Mode::Native | Mode::Record | Mode::Replay => true,
         Mode::Atomics => !guest.plain && !guest.debug_info_only,
         Mode::DebugInfoOnly => !guest.plain,
-        Mode::Gdb | Mode::Environment | Mode::Dbi | Mode::Serial | Mode::Chaos => false,
+        Mode::Gdb | Mode::Environment | Mode::Dbi | Mode::Serial | Mode::Chaos | Mode::Driven => false,
     };
     if long() || is_main_mode {
         return guest.args.iter().collect();
@@ -126,7 +131,7 @@ pub(crate) fn check(guest: &Guest, mode: Mode) -> Result<(), String> {
     let flags: &[&str] = match mode {
         Mode::Serial => &["--level=serial"],
         Mode::Chaos => &["--chaos"],
-        Mode::Environment | Mode::Dbi if guest.environment => &["--level=sync"],
+        Mode::Environment | Mode::Dbi | Mode::Driven if guest.environment => &["--level=sync"],
         _ => &[],
     };
     let environment = !flags.is_empty();
@@ -152,6 +157,7 @@ pub(crate) fn check(guest: &Guest, mode: Mode) -> Result<(), String> {
             Mode::DebugInfoOnly => (0..runs()).try_for_each(|_| case.replays_with_debug_info_only()),
             Mode::Dbi => case.translated(),
             Mode::Serial | Mode::Chaos => (0..runs()).try_for_each(|_| case.replays_exactly()),
+            Mode::Driven => case.replays_driven(),
             // Run gdb before and after a replay has derived an order.
             Mode::Gdb => case.record().and_then(|recording| {
                 debugger::check(guest, &recording)?;
@@ -284,6 +290,21 @@ impl Case<'_> {
                 None => self.as_recorded(&recording, &replayed),
             }
         })
+    }
+
+    /// Checks that two replays under the scheduler match the recording, and switch threads at the same positions.
+    fn replays_driven(&self) -> Result<(), String> {
+        let recording = self.record()?;
+        self.as_recorded(&recording, &recording.replay(&[]))?;
+        let switches = || {
+            let replayed = recording.replay(&["--serial"]);
+            self.as_recorded(&recording, &replayed)?;
+            Ok::<_, String>(replayed.stderr.lines().find(|line| line.contains("context switches")).map(str::to_owned))
+        };
+        match (switches()?, switches()?) {
+            (first, second) if first == second => Ok(()),
+            both => Err(format!("two replays switched threads at different positions: {both:?}")),
+        }
     }
 
     fn replays(&self, count: usize) -> Result<(), String> {

@@ -9,6 +9,7 @@
 
 mod blocking;
 mod code;
+mod driven;
 mod futex;
 mod hooks;
 mod log;
@@ -24,10 +25,13 @@ use relive_dbi::Progress;
 use relive_order::Kind;
 use relive_trace::schedule::Position;
 
+pub(crate) use blocking::may_wait;
 pub(crate) use code::{note_code, note_vdso};
+pub(crate) use driven::{holding, is_driven, yield_to};
 pub use hooks::install;
 pub(crate) use recording::{request_point, request_stop};
 pub(crate) use replaying::{before_call, before_event, give_up_run};
+pub use replaying::{cancellation_begins, cancellation_unwound};
 pub(crate) use starting::{after_syscall, arms_timer, before_thread, forked, note_action, open, thread_started};
 
 /// A thread's state at the serial level.
@@ -55,10 +59,10 @@ impl Serial {
         replaying: replaying::State::NEW,
     };
 
-    /// Whether the thread is under the scheduler.
+    /// Whether the thread's schedule is being recorded or replayed.
     #[inline(always)]
     pub fn is_on(&self) -> bool {
-        self.progress.is_some()
+        self.progress.is_some() && !is_driven()
     }
 
     fn progress(&self) -> &'static Progress {
@@ -74,6 +78,11 @@ impl Serial {
     fn anchor(&mut self) {
         (self.anchors, self.base) = (self.anchors + 1, self.progress().ticks());
     }
+}
+
+/// Whether the threads of this process follow a recorded schedule, as opposed to getting a new one.
+fn follows_schedule() -> bool {
+    control::process_mode() == Mode::Replay && !is_driven()
 }
 
 fn position(thread: &Thread) -> Position {
@@ -93,7 +102,9 @@ pub(crate) const fn is_anchor(kind: Kind) -> bool {
 pub(crate) fn recorded_event(thread: &mut Thread, kind: Kind) {
     if is_anchor(kind) && thread.serial.is_on() {
         thread.serial.anchor();
-        thread.serial.recording.is_unrepeatable = kind == Kind::ThreadExit;
+        if kind == Kind::ThreadExit {
+            recording::cancelled(thread);
+        }
     }
 }
 
@@ -102,7 +113,6 @@ pub(crate) fn recorded_event(thread: &mut Thread, kind: Kind) {
 pub(crate) fn completed_call(thread: &mut Thread) {
     if thread.serial.is_on() {
         thread.serial.anchor();
-        thread.serial.recording.is_unrepeatable = false;
         replaying::set_budget(&thread.serial);
     }
 }

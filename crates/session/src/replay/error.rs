@@ -85,6 +85,12 @@ pub enum ReplayError {
         /// The requested process index.
         number: u32,
     },
+    /// `--serial` was given for a trace without recorded inputs.
+    #[error("replay {}: --serial needs recorded inputs, but the trace was recorded with --order-only", folder.display())]
+    SerialNeedsInputs {
+        /// The trace.
+        folder: PathBuf,
+    },
     /// The recorded program can no longer be started.
     #[error(transparent)]
     Program(#[from] ProgramError),

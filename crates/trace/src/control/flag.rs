@@ -48,3 +48,5 @@ pub const GUIDED: u32 = 1 << 27;
 pub const SERIAL: u32 = 1 << 28;
 /// The launcher decides for each process whether it comes under the serial scheduler.
 pub const AUTO: u32 = 1 << 29;
+/// Replay: the serial scheduler also drives the processes that have no schedule.
+pub const DRIVEN: u32 = 1 << 30;

@@ -26,6 +26,10 @@ pub struct Scheduler {
     pub may_be_signalled: AtomicU32,
     /// Counts how often a thread has started to wait, which orders the queues.
     pub arrivals: AtomicU64,
+    /// The number of context switches in the processes whose replay the scheduler drives.
+    pub switches: AtomicU64,
+    /// A checksum of their positions.
+    pub checksum: AtomicU64,
     /// The scheduler of all processes that share memory (recording).
     pub shared: Domain,
     /// Its turn (replay).

@@ -7,7 +7,7 @@
 //!
 //! While recording, a traversal holds the list's lock throughout, as in libc. In replay no thread holds that lock
 //! across an event, because libc takes it for its own streams at unknown times. The event order alone reproduces the
-//! list.
+//! list. At the serial level a replay holds the lock as the recording did, because libc's code that tests it is counted.
 
 use super::real;
 use super::stream::{self, File};
@@ -16,6 +16,7 @@ use relive_order::Kind;
 use relive_rt::environment::mpi::guide;
 use relive_rt::gate::{record, replay};
 use relive_rt::state::object_clock::{Internal, internal};
+use relive_rt::state::thread;
 use relive_rt::{Mode, mode};
 
 const LINKED: u32 = 0x80;
@@ -75,6 +76,11 @@ impl Filter {
     }
 }
 
+/// Whether the calling thread holds the list's lock across events.
+fn holds_lock() -> bool {
+    mode() == Mode::Record || thread::current_if_known().is_some_and(|thread| thread.serial.is_on())
+}
+
 /// Takes one event on the list and runs `effect` in it.
 fn event(pc: usize, effect: impl FnOnce()) {
     if mode() == Mode::Replay {
@@ -99,8 +105,8 @@ pub(crate) fn join(stream: File, pc: usize) {
         if multithreaded_mode() == Mode::Off {
             return mark(stream, true);
         }
-        let recording = mode() == Mode::Record;
-        if recording {
+        let holds = holds_lock();
+        if holds {
             guide::wait(pc);
             real::list_lock();
         }
@@ -109,7 +115,7 @@ pub(crate) fn join(stream: File, pc: usize) {
             real::link(stream);
             mark(stream, true);
         });
-        if recording {
+        if holds {
             real::list_unlock();
         }
     }
@@ -119,8 +125,8 @@ pub(crate) fn join(stream: File, pc: usize) {
 pub(super) fn unlink_for_close(stream: File, pc: usize) {
     // SAFETY: the stream is live. The list's lock is taken before the stream's, as in libc.
     unsafe {
-        let recording = mode() == Mode::Record;
-        if recording {
+        let holds = holds_lock();
+        if holds {
             guide::wait(pc);
             real::list_lock();
         }
@@ -131,7 +137,7 @@ pub(super) fn unlink_for_close(stream: File, pc: usize) {
                 real::unlink(stream);
             });
         }
-        if recording {
+        if holds {
             real::list_unlock();
         }
     }
@@ -156,8 +162,8 @@ pub(crate) fn forking() -> bool {
 /// Called after `fork`, in the parent once libc has released the lock, and in the child.
 pub(crate) fn forked(is_child: bool) {
     if !is_child {
-        leave(1, 0);
-    } else if mode() == Mode::Record {
+        leave((mode() != Mode::Replay || holds_lock()).into(), 0);
+    } else if holds_lock() {
         // libc also resets the lock, unless it considers the parent single-threaded.
         //
         // SAFETY: the child has one thread, and the lock is held only by that thread's call of `forking`, if at all.
@@ -167,15 +173,18 @@ pub(crate) fn forked(is_child: bool) {
 
 /// Starts a traversal of the list. The result must be passed to [`leave`].
 pub(super) fn enter(pc: usize) -> usize {
+    let holds = mode() != Mode::Replay || holds_lock();
+    if holds {
+        // SAFETY: this is a recursive lock of libc, which `leave` releases.
+        unsafe { real::list_lock() };
+    }
     if mode() == Mode::Replay {
         replay::enter(Kind::LibcEnter, pc);
         replay::leave(Kind::LibcEnter, &[internal(Internal::Streams)], false);
-        return 0;
+    } else {
+        record::shared(&internal(Internal::Streams).clock, Kind::LibcEnter);
     }
-    // SAFETY: this is a recursive lock of libc, which `leave` releases.
-    unsafe { real::list_lock() };
-    record::shared(&internal(Internal::Streams).clock, Kind::LibcEnter);
-    1
+    holds.into()
 }
 
 /// Ends what [`enter`] started.
@@ -183,9 +192,9 @@ pub(super) fn leave(entered: usize, pc: usize) {
     if mode() == Mode::Replay {
         replay::enter(Kind::LibcLeave, pc);
         replay::leave(Kind::LibcLeave, &[internal(Internal::Streams)], false);
-        return;
+    } else {
+        record::shared(&internal(Internal::Streams).clock, Kind::LibcLeave);
     }
-    record::shared(&internal(Internal::Streams).clock, Kind::LibcLeave);
     if entered != 0 {
         // SAFETY: `enter` took the lock.
         unsafe { real::list_unlock() };

@@ -91,7 +91,8 @@ unsafe fn record_call(
 #[inline(never)]
 pub(crate) unsafe fn emulate(thread: &mut Thread, number: usize, arguments: &[usize; 6], outputs: &[Output]) -> isize {
     let before = relive_calls::before(outputs, arguments, &Program);
-    let is_anchor = thread.serial.is_on() && !replayed::reads_clock(number);
+    // A replay skips the calls of a thread creation that fails.
+    let is_anchor = thread.serial.is_on() && !replayed::reads_clock(number) && thread.newborn.is_null();
     let result = if control::mode() == Mode::Record {
         // SAFETY: guaranteed by the caller.
         unsafe { record_call(thread, number, arguments, outputs, &before) }

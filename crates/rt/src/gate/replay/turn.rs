@@ -4,8 +4,10 @@
 //! thread waits for, in timestamp order and in the derived order.
 
 pub(crate) mod catch_up;
+mod driven;
 mod oversubscribed;
 
+use crate::gate::schedule;
 use crate::state::{control, log};
 use crate::tools::races;
 use core::sync::atomic::{AtomicU32, AtomicU64, Ordering};
@@ -149,6 +151,9 @@ pub(crate) fn wait_for_time(own: &TurnSlot, index: u32, time: u64, early: EarlyW
     // This reads one cache line, which the event needs anyway, and avoids reading those of all other threads.
     if early.is_next() {
         return None;
+    }
+    if schedule::is_driven() {
+        driven::wait_in_process(own, index, time, early);
     }
     let control = control::control_block();
     let turns = control::turns();
@@ -369,6 +374,9 @@ fn wait_until(
 ) -> bool {
     if early.is_next() {
         return false;
+    }
+    if schedule::is_driven() {
+        return driven::wait_until(own, other, word, wanted, early);
     }
     // Let the detector end its segment now, so that threads which wait for this thread's next release need not wait for
     // that.

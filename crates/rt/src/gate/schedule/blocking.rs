@@ -5,8 +5,8 @@
 use crate::upcalls;
 use relive_sys::linux::syscall::number::{
     ACCEPT, ACCEPT4, CLOCK_NANOSLEEP, CONNECT, CREAT, EPOLL_PWAIT, EPOLL_PWAIT2, EPOLL_WAIT, FCNTL, FDATASYNC, FLOCK,
-    FSYNC, FUTEX_WAIT, FUTEX_WAITV, IO_GETEVENTS, IO_PGETEVENTS, IOCTL, MQ_TIMEDRECEIVE, MQ_TIMEDSEND, MSGRCV, MSGSND,
-    NANOSLEEP, NEWFSTATAT, OPEN, OPENAT, OPENAT2, PAUSE, POLL, PPOLL, PREADV2, PSELECT6, PWRITEV2, READ, READV,
+    FSYNC, FUTEX, FUTEX_WAIT, FUTEX_WAITV, IO_GETEVENTS, IO_PGETEVENTS, IOCTL, MQ_TIMEDRECEIVE, MQ_TIMEDSEND, MSGRCV,
+    MSGSND, NANOSLEEP, NEWFSTATAT, OPEN, OPENAT, OPENAT2, PAUSE, POLL, PPOLL, PREADV2, PSELECT6, PWRITEV2, READ, READV,
     RECVFROM, RECVMMSG, RECVMSG, RT_SIGSUSPEND, RT_SIGTIMEDWAIT, SELECT, SEMOP, SEMTIMEDOP, SENDFILE, SENDMMSG,
     SENDMSG, SENDTO, SPLICE, SYNC, SYNCFS, TEE, VMSPLICE, WAIT4, WAITID, WRITE, WRITEV,
 };
@@ -18,6 +18,11 @@ const WNOHANG: usize = 1;
 const LOCKING_COMMANDS: [u32; 2] = [7, 38];
 /// A pipe that is writable has room for this many bytes.
 const PIPE_BUF: usize = 4096;
+
+/// Whether a call with this number may wait for an unlimited time, whatever its arguments are.
+pub(crate) fn may_wait(number: usize) -> bool {
+    matches!(number, FUTEX | POLL | EPOLL_WAIT | EPOLL_PWAIT | WAIT4 | WAITID | FCNTL) || may_block(number, &[0; 6])
+}
 
 /// Whether the call may block, judging by its number and arguments.
 pub(super) fn may_block(number: usize, arguments: &[usize; 6]) -> bool {

@@ -66,6 +66,11 @@ impl Wait {
         })
     }
 
+    /// Whether the call, if the runtime makes it, is a sleep in a polling loop.
+    pub(super) fn is_poll(self) -> bool {
+        self.deadline.is_some() && self.blocks()
+    }
+
     /// Whether the futex has the expected value, so that the call would block.
     pub(super) fn blocks(&self) -> bool {
         value_at(self.address) == Some(self.expected)
@@ -144,10 +149,11 @@ fn wake_some(queue: &mut Queue, count: usize, is_meant: impl Fn(&Member) -> bool
 }
 
 /// Wakes the threads that the kernel would wake when thread `tid` exits: those that join it, and those that wait for a
-/// robust mutex that it holds. Both expect its id in the futex.
+/// robust mutex that it holds. Both expect its id in the futex. In a replay they may expect its recorded id, so there
+/// all waiting threads are woken.
 pub(super) fn wake_at_exit(queue: &mut Queue, tid: u32) {
-    let is_meant = |member: &Member| member.address.load(Relaxed) != 0 && member.expected.load(Relaxed) & OWNER == tid;
-    wake_some(queue, usize::MAX, is_meant);
+    let is_meant = |member: &Member| super::is_driven() || member.expected.load(Relaxed) & OWNER == tid;
+    wake_some(queue, usize::MAX, |member| member.address.load(Relaxed) != 0 && is_meant(member));
 }
 
 /// Emulates a call that wakes threads. Returns `None` for any other call. `tid` is the caller, which need not be under

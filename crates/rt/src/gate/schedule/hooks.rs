@@ -4,8 +4,8 @@
 use super::futex::{self, Wait};
 use super::policy::{self, Decision};
 use super::queue::{self, Queue};
-use super::{blocking, code, position, recording, replaying, starting};
-use crate::state::control::{self, Mode};
+use super::{blocking, code, driven, follows_schedule, position, recording, replaying, starting};
+use crate::state::control;
 use crate::state::log;
 use crate::state::thread::Thread;
 use crate::tools::dbi;
@@ -29,13 +29,9 @@ struct Hooks;
 
 /// Gives the translator its scheduler, if the session has one. Called at start-up, before anything is translated.
 pub fn install() {
-    if control::has_environment() && control::has_flag(flag::SERIAL | flag::AUTO) {
+    if control::has_environment() && control::has_flag(flag::SERIAL | flag::AUTO | flag::DRIVEN) {
         dbi::set_scheduler(&(&Hooks as &dyn Scheduler));
     }
-}
-
-fn is_replay() -> bool {
-    control::process_mode() == Mode::Replay
 }
 
 /// The state of the thread with this counter, if it is under the scheduler.
@@ -61,7 +57,7 @@ impl Scheduler for Hooks {
     }
 
     fn is_point(&self, address: u64, kind: PointKind) -> bool {
-        !is_replay()
+        !follows_schedule()
             && match kind {
                 PointKind::Pause => true,
                 PointKind::Atomic => policy::is_chaotic(),
@@ -71,7 +67,7 @@ impl Scheduler for Hooks {
 
     fn stop(&self, progress: &Progress, context: &mut Context, cause: Cause) -> Pace {
         match owner(progress) {
-            Some(thread) if is_replay() => replaying::stop(thread, context),
+            Some(thread) if follows_schedule() => replaying::stop(thread, context),
             Some(thread) => recording::stop(thread, context.ip, cause),
             None => {
                 progress.renew(u64::MAX);
@@ -82,11 +78,15 @@ impl Scheduler for Hooks {
 
     fn before_syscall(&self, progress: &Progress, context: &mut Context) -> SyscallAction {
         let (number, arguments) = system_call(context);
+        let mut thread = owner(progress);
+        let is_poll = || !is_program_syscall(context.ip as usize) && Wait::of(&arguments).is_some_and(Wait::is_poll);
+        if let Some(thread) = thread.as_deref_mut().filter(|_| driven::is_driven() && number == FUTEX && is_poll()) {
+            return driven::poll(thread);
+        }
         if number == FUTEX && futex::is_of_session(arguments[0]) {
             return SyscallAction::Execute;
         }
-        let mut thread = owner(progress);
-        if is_replay() {
+        if follows_schedule() {
             return thread.map_or(SyscallAction::Execute, |thread| replay_syscall(thread, number, &arguments, context));
         }
         let tid = || thread.as_ref().map_or_else(syscall::gettid, |thread| thread.tid);
@@ -116,7 +116,7 @@ impl Scheduler for Hooks {
         let Some(parent) = owner(parent) else { return true };
         // SAFETY: null, or the state of the thread that is being created, which does not run yet.
         let Some(new) = (unsafe { parent.newborn.as_mut() }) else { return true };
-        if is_replay() {
+        if follows_schedule() {
             new.serial.progress = Some(child);
             return true;
         }
@@ -132,7 +132,7 @@ impl Scheduler for Hooks {
     }
 
     fn thread_refused(&self, child: &Progress) {
-        if let Some(thread) = owner(child).filter(|_| !is_replay()) {
+        if let Some(thread) = owner(child).filter(|_| !follows_schedule()) {
             queue::member(thread.serial.recording.member).state.store(member::FREE, Relaxed);
         }
     }
@@ -146,14 +146,14 @@ impl Scheduler for Hooks {
     }
 
     fn handles(&self, progress: &Progress, signal: u32, has_returned: bool) {
-        if let Some(thread) = owner(progress).filter(|_| LIBC_SIGNALS.contains(&signal) && !is_replay()) {
+        if let Some(thread) = owner(progress).filter(|_| LIBC_SIGNALS.contains(&signal) && !follows_schedule()) {
             recording::skip_handler(thread, has_returned);
         }
     }
 
     fn thread_ends(&self, progress: &Progress) {
         let Some(thread) = owner(progress) else { return };
-        if is_replay() {
+        if follows_schedule() {
             return replaying::exit(thread);
         }
         let (exiting, tid) = (&queue::domain().exiting, thread.tid);
@@ -183,7 +183,8 @@ fn record_syscall(thread: &mut Thread, number: usize, arguments: &[usize; 6], pc
         FUTEX if let Some(wait) = Wait::of(arguments) => return futex::wait(thread, &wait),
         SCHED_YIELD => {
             recording::switch(thread, Decision::Yield, Entry::Wait(position(thread)));
-            false
+            // A signal that has arrived meanwhile must not appear to interrupt the call, which has no record.
+            return SyscallAction::Return(0);
         }
         EXIT_GROUP | EXECVE | EXECVEAT if queue::is_shared() => {
             queue::domain().clock.fetch_max(thread.clock_base(), Relaxed);

@@ -4,7 +4,7 @@
 
 use super::policy::{self, Decision};
 use super::queue::{self, Queue};
-use super::{log, position};
+use super::{driven, log, position};
 use crate::gate::signals::positioned;
 use crate::state::slow_path;
 use crate::state::thread::Thread;
@@ -47,9 +47,8 @@ pub(super) struct State {
     hits: u64,
     /// Its next stop is a point.
     is_at_point: bool,
-    /// It runs code that a replay does not repeat tick for tick: it acts on a cancellation, from which a replay unwinds
-    /// in another function, or it is in one of libc's own signal handlers.
-    pub(super) is_unrepeatable: bool,
+    /// It is in one of libc's own signal handlers, which a replay does not run.
+    is_unrepeatable: bool,
     /// The number of ticks when such a handler started.
     handler_start: Option<u64>,
     /// It has reached its start routine. A replay creates no thread that libc gives up before that.
@@ -161,6 +160,9 @@ pub(super) fn await_run(thread: &Thread, deadline: Option<Deadline>) -> Wake {
 pub(super) fn resume(thread: &mut Thread, wake: Wake) {
     let domain = queue::domain();
     queue::await_exit(&domain.exiting);
+    if driven::is_driven() {
+        driven::note_run(thread);
+    }
     if !thread.serial.recording.is_logged {
         return start_slice(thread);
     }
@@ -219,6 +221,11 @@ pub(super) fn skip_handler(thread: &mut Thread, has_returned: bool) {
     }
 }
 
+/// Called when the thread's cancellation has been recorded. libc's handler, if it has acted on it, never returns.
+pub(super) fn cancelled(thread: &mut Thread) {
+    (thread.serial.recording.is_unrepeatable, thread.serial.recording.handler_start) = (false, None);
+}
+
 /// Acts on a decision of the policy. `entry` says where the thread is.
 pub(super) fn switch(thread: &mut Thread, decision: Decision, entry: Entry) {
     let own = queue::member(thread.serial.recording.member);
@@ -241,7 +248,9 @@ pub(super) fn stop(thread: &mut Thread, ip: u64, cause: Cause) -> Pace {
     let state = &mut thread.serial.recording;
     state.slice_end = state.slice_end.saturating_sub(TICKS_PER_POINT);
     let decision = if cause == Cause::Point { decide_at_point(thread, ip) } else { decide_when_due(thread) };
-    if decision != Decision::Continue && !thread.serial.recording.is_unrepeatable {
+    // A thread that acts on a cancellation reaches the unwinder by another path than in a replay.
+    let may_unwind = cause == Cause::Point && thread.cancellation.sent.load(Relaxed) && !thread.ending;
+    if decision != Decision::Continue && !thread.serial.recording.is_unrepeatable && !may_unwind {
         switch(thread, decision, Entry::Preempt(position(thread), ip));
     }
     if !thread.serial.recording.is_unrepeatable

@@ -5,7 +5,7 @@
 //! call record, and the first tick after the operation.
 
 use super::futex::{self, Wait};
-use super::{Serial, is_anchor, natively, position, queue};
+use super::{Serial, driven, is_anchor, natively, position, queue};
 use crate::gate::signals::positioned;
 use crate::gate::{divergence, replay};
 use crate::state::thread::Thread;
@@ -41,10 +41,13 @@ pub(super) struct State {
     held: Option<&'static Turn>,
     /// The number of events that the thread has entered, including one that it has not completed.
     entered: u64,
+    /// The thread has begun to cancel itself, and makes ticks that the recording made before its last anchor.
+    is_cancelling: bool,
 }
 
 impl State {
-    pub(super) const NEW: Self = Self { next: None, rest: Entries::new(&[]), held: None, entered: 0 };
+    pub(super) const NEW: Self =
+        Self { next: None, rest: Entries::new(&[]), held: None, entered: 0, is_cancelling: false };
 
     /// The state at the start of recorded thread `index`.
     pub(super) fn of(index: u32) -> Self {
@@ -117,6 +120,9 @@ pub(super) fn exit(thread: &mut Thread) {
 /// Ends the run of a thread whose records end inside it. If the whole recording was cut off there, the later runs would
 /// miss the rest of this one, so they never begin.
 pub(crate) fn give_up_run(thread: &mut Thread) {
+    if driven::is_driven() {
+        return driven::leave(thread);
+    }
     let is_cut = || control::plan().processes().iter().any(|process| process.end == end::STOPPED);
     match thread.serial.replaying.held {
         Some(turn) if is_cut() => pass_turn(turn, Turn::OVER),
@@ -217,6 +223,20 @@ pub(crate) fn before_call(thread: &mut Thread) {
     }
 }
 
+/// Called when a thread has replayed the event of its cancellation, and is about to cancel itself. The recording took
+/// that event later, when the unwinder had reached the cancellation point's frame.
+pub fn cancellation_begins(thread: &mut Thread) {
+    thread.serial.replaying.is_cancelling = thread.serial.is_on();
+}
+
+/// Called when the unwinder reaches the frame of a cancellation point.
+pub fn cancellation_unwound(thread: &mut Thread) {
+    if core::mem::take(&mut thread.serial.replaying.is_cancelling) {
+        thread.serial.base = thread.serial.progress().ticks();
+        set_budget(&thread.serial);
+    }
+}
+
 /// Whether the thread's next entry is a wait since its last anchor and event. With `is_exact` the ticks must agree too.
 fn is_at_wait(thread: &Thread, is_exact: bool) -> bool {
     let (Some(Entry::Wait(at)), now) = (thread.serial.replaying.next, position(thread)) else { return false };
@@ -259,6 +279,9 @@ pub(super) fn before_end(thread: &mut Thread, context: &mut Context) -> SyscallA
 /// Handles a stop before the instruction at `context.ip`.
 pub(super) fn stop(thread: &mut Thread, context: &mut Context) -> Pace {
     thread.serial.progress().renew(u64::MAX);
+    if thread.serial.replaying.is_cancelling {
+        return Pace::Run;
+    }
     while let Some(entry) = thread.serial.replaying.next
         && let Some(at) = entry.position()
     {

@@ -4,7 +4,7 @@
 //! interrupt it anywhere, or generated code. Each such occasion is a *trigger*, and a replay counts them.
 
 use super::queue::{self, Queue};
-use super::{log, natively, policy, position, recording, replaying};
+use super::{driven, follows_schedule, log, natively, policy, position, recording, replaying};
 use crate::gate::replay;
 use crate::state::control::{self, Mode};
 use crate::state::thread::Thread;
@@ -29,7 +29,21 @@ static HAS_HAD_THREADS: AtomicBool = AtomicBool::new(false);
 /// Called before the creation event of a thread.
 pub(crate) fn before_thread(thread: &mut Thread) {
     consider(thread, || control::has_flag(flag::SERIAL) || launcher_wants_serial(answer::FIRST_THREAD));
-    HAS_HAD_THREADS.store(true, Relaxed);
+    let is_first = !HAS_HAD_THREADS.swap(true, Relaxed);
+    if is_first && control::has_flag(flag::DRIVEN) && !thread.serial.is_on() && translate() {
+        driven::set_driven(true);
+        thread.serial.recording.is_logged = false;
+        begin(thread, None, false);
+    }
+}
+
+/// Brings the process, which has one thread, into the translator. Returns whether that has succeeded.
+fn translate() -> bool {
+    // SAFETY: the process has one thread.
+    let Err(why) = (unsafe { dbi::begin_scheduled() }) else { return true };
+    messages::line(format_args!("the serial level cannot translate process {}: {why}", control::pid()));
+    unsupported::refuse("a process without the translator", 0);
+    false
 }
 
 /// Whether the system call with this number can start a timer that sends signals.
@@ -61,7 +75,8 @@ pub(crate) fn after_syscall(thread: &mut Thread, number: usize, arguments: &[usi
 
 /// Counts a trigger. The process comes under the scheduler if `is_wanted` says so, or if it did in the recording.
 fn consider(thread: &mut Thread, is_wanted: impl FnOnce() -> bool) {
-    if thread.serial.is_on() || !control::has_flag(flag::SERIAL | flag::AUTO) || !control::has_environment() {
+    if thread.serial.progress.is_some() || !control::has_flag(flag::SERIAL | flag::AUTO) || !control::has_environment()
+    {
         return;
     }
     thread.serial.triggers += 1;
@@ -72,16 +87,10 @@ fn consider(thread: &mut Thread, is_wanted: impl FnOnce() -> bool) {
         // Threads that already run natively cannot be brought into the translator.
         !HAS_HAD_THREADS.load(Relaxed) && is_wanted()
     };
-    if !starts {
-        return;
+    if starts && translate() {
+        begin(thread, Some(trigger), false);
+        share_if_needed(thread);
     }
-    // SAFETY: the process has one thread.
-    if let Err(why) = unsafe { dbi::begin_scheduled() } {
-        messages::line(format_args!("the serial level cannot translate process {}: {why}", control::pid()));
-        return unsupported::refuse("a process without the translator", 0);
-    }
-    begin(thread, Some(trigger), false);
-    share_if_needed(thread);
 }
 
 /// Makes the only thread of a process begin its first run.
@@ -90,7 +99,7 @@ fn begin(thread: &mut Thread, trigger: Option<u64>, is_shared: bool) {
     natively(|| {
         // SAFETY: this runs natively in a translated thread.
         attach(thread, unsafe { Progress::current() });
-        if control::process_mode() == Mode::Replay {
+        if follows_schedule() {
             replaying::reset();
             has_run = replaying::resume(thread).is_some();
             return;
@@ -114,7 +123,7 @@ fn begin(thread: &mut Thread, trigger: Option<u64>, is_shared: bool) {
 
 /// Called first in a new thread, when libc has set it up. Returns `false` in a replay if the thread never ran.
 pub(crate) fn thread_started(thread: &mut Thread) -> bool {
-    let Some(progress) = thread.serial.progress else { return true };
+    let Some(progress) = thread.serial.progress.filter(|_| thread.serial.is_on()) else { return true };
     let mut has_run = true;
     natively(|| {
         if control::process_mode() != Mode::Replay {
@@ -149,6 +158,7 @@ pub(crate) fn open(thread: &mut Thread) {
 /// Called in a fork child that has its own identity. It comes under the scheduler if its parent `was_on`.
 pub(crate) fn forked(thread: &mut Thread, was_on: bool) {
     HAS_HAD_THREADS.store(false, Relaxed);
+    driven::set_driven(false);
     if was_on {
         begin(thread, None, shared_mappings::has_shared_memory());
     }

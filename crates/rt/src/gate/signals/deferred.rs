@@ -40,7 +40,7 @@ use relive_sys::abi::tls;
 use relive_sys::linux::constants;
 use relive_sys::linux::constants::SI_TIMER;
 use relive_sys::linux::signal::{
-    Context, Info, SI_MESGQ, SI_QUEUE, Timer, bit, block, queue, queue_to_process, take_pending, unblock,
+    Context, Info, Interrupted, SI_MESGQ, SI_QUEUE, Timer, bit, block, queue, queue_to_process, take_pending, unblock,
 };
 use relive_trace::control::cause;
 use relive_trace::record::{IN_USER_CODE, RETURNS, Record};
@@ -159,9 +159,9 @@ pub fn on_arrival(thread: &mut Thread, info: &mut Info, context: &mut Context, n
         return on_timeout(thread, info, context, inside);
     }
     // A system call that starts again may block for ever, and a thread makes no tick meanwhile.
+    let may_wait = |call: Interrupted| !call.finished && call.number.is_none_or(|it| schedule::may_wait(it as usize));
     // SAFETY: the kernel made the context.
-    let restarts =
-        || is_program_syscall(context.pc()) && unsafe { context.system_call() }.is_some_and(|it| !it.finished);
+    let restarts = || is_program_syscall(context.pc()) && unsafe { context.system_call() }.is_some_and(may_wait);
     if (now || thread.serial.is_on() && restarts()) && !thread.signals.is_creating_process {
         record_delivery(thread, info);
         return Arrival::Run;

@@ -1,0 +1,58 @@
+//! Waits for a turn in a process whose replay the serial scheduler drives.
+//!
+//! A thread that waits for a thread of its own process lets that one run. A thread that waits for another process keeps
+//! the rest of its own process stopped, because how far they would get in that time differs from replay to replay.
+
+use super::{EarlyWake, earlier, fence, progress};
+use crate::gate::schedule;
+use crate::state::{control, log};
+use core::sync::atomic::{AtomicU64, Ordering};
+use relive_trace::control::{TurnSlot, turn as state};
+
+/// How long a thread sleeps before it checks again whether another process waits for its own.
+const POLL_MS: u32 = 2;
+
+fn is_local(thread: u32) -> bool {
+    control::plan().thread(thread).process == control::process()
+}
+
+/// Waits until no other thread of this process has an event with a timestamp less than `time` left. This must come
+/// before the waits for other processes, which may need those events.
+pub(super) fn wait_in_process(own: &TurnSlot, index: u32, time: u64, early: EarlyWake<'_>) {
+    let next = |slot: &TurnSlot| slot.awaited.next.load(Ordering::Acquire);
+    while let Some((other, slot)) =
+        earlier(index, time).filter(|&(other, _)| is_local(other)).min_by_key(|&(_, slot)| next(slot))
+        && wait_until(own, other, &slot.awaited.next, time, early)
+    {}
+}
+
+/// Waits for `word` of thread `other` to reach `wanted`. Returns `false` if an `early` condition ended the wait.
+pub(super) fn wait_until(own: &TurnSlot, other: u32, word: &AtomicU64, wanted: u64, early: EarlyWake<'_>) -> bool {
+    let turns = control::turns();
+    let slot = &turns[other as usize];
+    own.waits_for.store(other, Ordering::Relaxed);
+    own.wants.store(wanted, Ordering::Relaxed);
+    own.state.store(state::WAITING, Ordering::Release);
+    while word.load(Ordering::Acquire) < wanted && !early.is_next() && !early.passes(slot) {
+        let needed = awaited_in_process(other).map(|thread| &turns[thread as usize]);
+        let needed = needed.filter(|&slot| !core::ptr::eq(slot, own));
+        if !needed.is_some_and(|slot| schedule::yield_to(slot.tid.load(Ordering::Relaxed))) {
+            let mut sleep = Some(POLL_MS);
+            schedule::holding(|| _ = progress(slot, word).sleep_until(wanted, fence(), || sleep.take()));
+            log::exit_if_orphaned();
+        }
+    }
+    own.state.store(state::RUNNING, Ordering::Release);
+    word.load(Ordering::Acquire) >= wanted
+}
+
+/// The first thread of this process in the chain of waits that begins with `thread`.
+fn awaited_in_process(thread: u32) -> Option<u32> {
+    let turns = control::turns();
+    let awaited = |&thread: &u32| {
+        let slot = &turns[thread as usize];
+        (slot.state.load(Ordering::Acquire) == state::WAITING).then(|| slot.waits_for.load(Ordering::Relaxed))
+    };
+    // After a divergence the chain may be a cycle.
+    core::iter::successors(Some(thread), awaited).take(turns.len()).find(|&thread| is_local(thread))
+}

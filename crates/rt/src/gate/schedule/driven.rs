@@ -1,0 +1,92 @@
+//! `relive replay --serial`: the scheduler drives the replay of a process that was recorded in parallel.
+//!
+//! Such a process has no schedule to follow, so it gets one in the way that a recording does, with a fixed seed and
+//! without a log. A thread runs until its slice ends, it waits on a futex, or its next event must wait for another thread
+//! of the process. None of these depends on time, so every replay switches threads at the same positions.
+
+use super::policy::Decision;
+use super::queue::{self, Queue};
+use super::{natively, position, recording};
+use crate::state::control;
+use crate::state::thread::{self, Thread};
+use core::sync::atomic::{AtomicBool, AtomicU32, Ordering::Relaxed};
+use relive_dbi::SyscallAction;
+use relive_sys::linux::constants::neg_errno::ETIMEDOUT;
+use relive_trace::control::scheduler::member;
+use relive_trace::schedule::Entry;
+
+static IS_DRIVEN: AtomicBool = AtomicBool::new(false);
+/// The index of the thread that ran last.
+static LAST: AtomicU32 = AtomicU32::new(0);
+
+/// Whether the scheduler drives the replay of this process.
+#[inline]
+pub(crate) fn is_driven() -> bool {
+    IS_DRIVEN.load(Relaxed)
+}
+
+pub(super) fn set_driven(is_driven: bool) {
+    IS_DRIVEN.store(is_driven, Relaxed);
+}
+
+/// Lets the thread with the kernel id `tid` run next, or any other thread if that one cannot run. Returns `false` at
+/// once if no other thread can.
+pub(crate) fn yield_to(tid: u32) -> bool {
+    let mut has_yielded = false;
+    let Some(thread) = thread::current_if_known().filter(|thread| thread.serial.progress.is_some()) else {
+        return false;
+    };
+    natively(|| {
+        let queue = Queue::lock(thread.tid);
+        let meant = queue.runnable().find(|(_, other)| other.tid.load(Relaxed) == tid);
+        meant.inspect(|(_, other)| other.arrival.store(0, Relaxed));
+        drop(queue);
+        has_yielded = yield_to_rival(thread);
+    });
+    has_yielded
+}
+
+fn yield_to_rival(thread: &mut Thread) -> bool {
+    let has_rival = recording::has_rival(thread);
+    if has_rival {
+        recording::switch(thread, Decision::Yield, Entry::Wait(position(thread)));
+    }
+    has_rival
+}
+
+/// Runs `sleep` while no other thread of the process runs. It must return within a few milliseconds.
+pub(crate) fn holding(sleep: impl FnOnce()) {
+    natively(sleep);
+}
+
+/// Handles a sleep in one of the runtime's polling loops. If a timeout decided when the thread can run again, replays
+/// would differ.
+pub(super) fn poll(thread: &mut Thread) -> SyscallAction {
+    if yield_to_rival(thread) { SyscallAction::Return(ETIMEDOUT as i64) } else { SyscallAction::Execute }
+}
+
+/// Adds the run that the thread begins to the session's checksum of positions.
+pub(super) fn note_run(thread: &Thread) {
+    const MULTIPLIER: u64 = 0x9E37_79B9_7F4A_7C15;
+    if LAST.swap(thread.index, Relaxed) == thread.index {
+        return;
+    }
+    let number = queue::domain().ticket.fetch_add(1, Relaxed);
+    let parts = [number, thread.index.into(), thread.replay.events(), thread.serial.progress().ticks()];
+    let hash = parts.into_iter().fold(0u64, |hash, part| (hash ^ part).wrapping_mul(MULTIPLIER).rotate_left(29));
+    let scheduler = &control::control_block().scheduler;
+    scheduler.switches.fetch_add(1, Relaxed);
+    // A sum does not depend on the order in which processes add to it.
+    scheduler.checksum.fetch_add(hash, Relaxed);
+}
+
+/// Takes a thread that will never continue out of the queue.
+pub(super) fn leave(thread: &mut Thread) {
+    if let Some(progress) = thread.serial.progress {
+        natively(|| {
+            recording::end_run(thread, member::FREE, |_| {});
+            progress.owner.store(0, Relaxed);
+        });
+        thread.serial.progress = None;
+    }
+}
