@@ -18,6 +18,7 @@
 //   O H     once, guard of a static             K       sets a key whose destructor locks
 //   q o     rand, printf                       x y     sleeps, spins
 //   m       unlocks a mutex that it doesn't hold
+//   u i     updates a cell with a data race, with atomics; cell 1 is shared by all processes
 //
 //   T d     a thread, joined or detached       J j     joins the oldest thread, tries to
 //   B{}{};  a group of threads, joined         b a     their barrier, one of their own making
@@ -28,7 +29,7 @@
 // while all that it holds ranks lower: mutexes in their order, h, Z, rwlocks,
 // semaphores, spin locks, stream. And those that wait for threads, processes or
 // tokens come only where nothing is held. Tokens suffice: whoever creates a thread gives at once as many as that
-// thread will take. No data races: a log is written by who holds its object, the
+// thread will take. No data races but `u`: a log is written by who holds its object, the
 // log of a thread by that thread.
 #include "text.h"
 #include <spawn.h>
@@ -650,6 +651,30 @@ static void spin(int rounds)
     }
 }
 
+static volatile unsigned long *cell(int which)
+{
+    static unsigned long own;
+    return which == 0 ? &own : &ground->cell;
+}
+
+static void update_racily(int which, int rounds)
+{
+    for (int round = 0; round <= rounds * 20; round++)
+        *cell(which) = *cell(which) * 3 + (unsigned long)round;
+    mine('u', (int)(*cell(which) & 0xffff));
+}
+
+static void update_atomically(int which, int rounds)
+{
+    int failures = 0;
+    for (int round = 0; round <= rounds; round++) {
+        unsigned long seen = __atomic_fetch_add(cell(which), 1, __ATOMIC_RELAXED) + 1;
+        while (!__atomic_compare_exchange_n(cell(which), &seen, seen * 5, 1, __ATOMIC_ACQ_REL, __ATOMIC_ACQUIRE))
+            failures++;
+    }
+    mine('i', failures);
+}
+
 static void simple(const struct operation *it)
 {
     int value;
@@ -670,6 +695,8 @@ static void simple(const struct operation *it)
     case 'o': fprintf(out, "%s says %lu\n", self->path, self->log.count); break;
     case 'x': pause_for(it->micros * 1000L); break;
     case 'y': spin(it->which * 100); break;
+    case 'u': update_racily(it->which, it->micros); break;
+    case 'i': update_atomically(it->which, it->micros); break;
     case 'm': mine('m', pthread_mutex_unlock(&mutexes[it->which])); break;
     case 'J': if (oldest() != NULL) join(oldest()); break;
     case 'j': if (oldest() != NULL) try_join(oldest(), it->micros); break;

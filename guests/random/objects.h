@@ -95,6 +95,7 @@ static struct common_ground {
     struct log mutex_logs[2];
     sem_t semaphore;
     struct log semaphore_log;
+    unsigned long cell;
 } *ground;
 
 static void make_mutex(int which)

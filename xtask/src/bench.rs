@@ -17,6 +17,7 @@ mod options;
 mod races;
 mod report;
 mod segments;
+mod serial;
 mod statistics;
 
 use crate::run;
@@ -55,9 +56,9 @@ impl Paths {
         let _ = fs::remove_dir_all(self.trace());
     }
 
-    /// `relive record -o TRACE -- PROGRAM ARGS…`
+    /// `relive record --level sync -o TRACE -- PROGRAM ARGS…`
     fn record(&self, program: &Path, args: &[String]) -> Command {
-        let mut command = self.relive(&["record", "-o"]);
+        let mut command = self.relive(&["record", "--level", "sync", "-o"]);
         command.arg(self.trace()).arg("--").arg(program).args(args);
         command
     }
@@ -91,17 +92,22 @@ pub(crate) fn run(args: &[String]) -> Result<(), Box<dyn Error>> {
     };
     match options.subject {
         Subject::Library => {}
-        Subject::Mpi => setup::run()?,
+        Subject::Mpi | Subject::Serial => setup::run()?,
         _ => setup::bench()?,
     }
     let target = target_folder()?;
     let paths = prepare(&target, &options)?;
     let machine = machine::Machine::describe();
+    let about = about(&options, &machine);
     // Only a full run is stored in the repository. Partial runs go to the target directory.
     let folder = if options.is_full_run() { run::root().join("bench") } else { target.join("bench") };
     match options.subject {
         Subject::Kernels => {}
-        Subject::Environment => return run_environment(&paths, &options, &machine, &folder),
+        Subject::Environment => {
+            let measured = environment::measure(&paths, &options)?;
+            return publish(&folder, "environment.md", &environment::markdown(&measured, &about));
+        }
+        Subject::Serial => return publish(&folder, "serial.md", &serial::measure(&paths, &options, &about)?),
         // Counts need no repeated runs, so they always go to the repository.
         Subject::Segments => return segments::run(&paths, &options, &machine, &run::root().join("bench")),
         Subject::Library => return library::run(&paths, &options, &machine, &folder, &target),
@@ -128,15 +134,9 @@ pub(crate) fn run(args: &[String]) -> Result<(), Box<dyn Error>> {
     }
 }
 
-/// Runs the `--environment` benchmark.
-fn run_environment(
-    paths: &Paths,
-    options: &Options,
-    machine: &machine::Machine,
-    folder: &Path,
-) -> Result<(), Box<dyn Error>> {
-    let measured = environment::measure(paths, options)?;
-    let about = format!(
+/// Describes the machine and the command, for the head of a report.
+fn about(options: &Options, machine: &machine::Machine) -> String {
+    format!(
         "{} × {}, Linux {}, revision {}, load average before {}; {} rounds: `cargo xtask bench {}`.",
         machine.processors,
         machine.processor,
@@ -145,11 +145,14 @@ fn run_environment(
         machine.load,
         options.runs,
         options.given
-    );
-    let text = environment::markdown(&measured, &about);
+    )
+}
+
+/// Prints a report, and writes it to the file `name` in `folder`.
+fn publish(folder: &Path, name: &str, text: &str) -> Result<(), Box<dyn Error>> {
     println!("{text}");
     fs::create_dir_all(folder)?;
-    let file = folder.join("environment.md");
+    let file = folder.join(name);
     fs::write(&file, text)?;
     eprintln!("written to {}", file.display());
     Ok(())

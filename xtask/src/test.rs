@@ -8,7 +8,7 @@ use crate::{dist, distros, setup, tidy};
 use std::error::Error;
 
 /// The Python files that ruff checks. Add each new one.
-const PYTHON_FILES: &[&str] = &["guests/mpi/workers.py"];
+const PYTHON_FILES: &[&str] = &["guests/mpi/workers.py", "guests/serial/threads.py"];
 
 /// Checks, builds and tests the project. The test runner's summary is the last thing printed.
 pub(crate) fn run() -> Result<(), Box<dyn Error>> {

@@ -270,6 +270,9 @@ fn print(out: &mut dyn Write, stats: &Stats, shown: usize) -> io::Result<()> {
     writeln!(out, "bytes       {} ({:.3} per operation)", stats.bytes, stats.bytes_per_operation)?;
     writeln!(out, "on disk     {}", output::bytes(stats.disk_bytes))?;
     writeln!(out, "contention  {:.1} %", stats.contention * 100.0)?;
+    if let Some(switches) = stats.threads.iter().filter_map(|thread| thread.switches).reduce(|sum, more| sum + more) {
+        writeln!(out, "switches    {switches}")?;
+    }
     for (object, count) in &stats.objects {
         writeln!(out, "on          {} of {object}", output::counted(*count, "operation"))?;
     }

@@ -17,7 +17,7 @@ const LIMIT: Duration = Duration::from_secs(60);
 /// Records the guest with `arguments` in `folder`, expects the exit status `code`, and returns the output.
 fn record<const N: usize>(folder: &Path, trace: &Path, arguments: [&str; N], code: i32) -> String {
     let mut record = Command::new(RELIVE);
-    record.args(["record", "-o"]).arg(trace).arg(guest(folder, "overtaken")).args(arguments);
+    record.args(["record", "--level=sync", "-o"]).arg(trace).arg(guest(folder, "overtaken")).args(arguments);
     run(record.current_dir(folder), LIMIT).expect_code(code).text()
 }
 
@@ -74,7 +74,7 @@ fn gdb_stops_where_a_followed_child_writes_other_bytes() {
     let (program, trace) = (guest(scratch.path(), "overtaken"), scratch.path().join("trace"));
     let line = format!("{} -; exit 4", program.display());
     let mut record = Command::new(RELIVE);
-    record.args(["record", "-o"]).arg(&trace).args(["sh", "-c", &line]);
+    record.args(["record", "--level=sync", "-o"]).arg(&trace).args(["sh", "-c", &line]);
     assert_eq!(run(&mut record, LIMIT).expect_code(4).text(), "c was first\n");
     let mut gdb = Command::new(RELIVE);
     gdb.args(["replay", "--gdb", "--gdb-batch"]);

@@ -94,7 +94,7 @@ fn the_size_limit_ends_the_recording_but_not_the_program() {
     // The loader reads this file, and the bytes read count towards the limit. The file is large where many packages are
     // installed.
     let cache = fs::metadata("/etc/ld.so.cache").map_or(0, |cache| cache.len());
-    for (environment, max_bytes) in [(&["--order-only"][..], 64 << 10), (&[], (64 << 10) + cache)] {
+    for (environment, max_bytes) in [(&["--order-only"][..], 64 << 10), (&["--level=sync"], (64 << 10) + cache)] {
         let sandbox = Sandbox::new();
         sandbox.build("counters", COUNTERS);
         let limit = max_bytes.to_string();

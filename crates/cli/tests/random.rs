@@ -17,6 +17,7 @@ mod text;
 mod trial;
 
 use proptest::strategy::ValueTree;
+use trial::Level;
 
 /// The number of programs without and with `RELIVE_LONG=1`, unless `RELIVE_RANDOM_CASES` is set.
 const CASES: u64 = 48;
@@ -31,7 +32,7 @@ const RECORDINGS: usize = 4;
 fn replays_keep_the_order(part: u64) {
     let interpreter = trial::interpreter();
     seeds::try_part(part, if harness::long() { CASES_LONG } else { CASES }, |seed| {
-        trial::check_seed(&interpreter, seed)
+        trial::check_seed(&interpreter, seed, Level::Sync)
     });
 }
 
@@ -55,13 +56,31 @@ fn replays_keep_the_order_fourth_part() {
     replays_keep_the_order(3);
 }
 
+fn racy_programs_replay(parts: [u64; 2], level: Level) {
+    let interpreter = trial::interpreter();
+    for part in parts {
+        let cases = if harness::long() { CASES_LONG } else { CASES };
+        seeds::try_part(part, cases, |seed| trial::check_seed(&interpreter, seed, level));
+    }
+}
+
+#[test]
+fn programs_with_data_races_and_atomics_replay_at_the_serial_level() {
+    racy_programs_replay([0, 1], Level::Serial);
+}
+
+#[test]
+fn programs_with_data_races_and_atomics_replay_under_chaos() {
+    racy_programs_replay([2, 3], Level::Chaos);
+}
+
 /// A deterministic program would replay correctly without any recording, and so would prove nothing.
 #[test]
 fn many_programs_have_more_than_one_outcome() {
     let interpreter = trial::interpreter();
     let varies = |seed: &u64| {
-        let text = text::text(&trial::generated(*seed).current());
-        let outcome = || trial::record(&interpreter, &text).map(|recording| recording.ended.stdout);
+        let text = text::text(&trial::generated(*seed).current(), false);
+        let outcome = || trial::record(&interpreter, &text, Level::Sync).map(|recording| recording.ended.stdout);
         let first = outcome().unwrap_or_else(|cause| panic!("seed {seed}, program {text}\n{cause}"));
         (1..RECORDINGS).any(|_| outcome().is_ok_and(|next| next != first))
     };

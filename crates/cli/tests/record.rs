@@ -298,7 +298,7 @@ fn unordered_futex_waits_get_a_warning() {
         run.stderr.lines().nth(1).map(str::to_owned)
     };
     let line = warning(&["--order-only"]);
-    assert_snapshot!(line.as_deref().unwrap_or_default(), @"relive: the program's threads waited for each other 1 time through direct futex calls, which this level does not order; if the replay diverges, record with --level atomics or --learn");
-    assert_eq!(warning(&[]), line);
+    assert_snapshot!(line.as_deref().unwrap_or_default(), @"relive: the program's threads waited for each other 1 time through direct futex calls, which this level does not order; if the replay diverges, record with --level serial");
+    assert_eq!(warning(&["--level", "sync"]), line);
     assert_eq!((warning(&["--quiet"]), warning(&["--level", "atomics"])), (None, None));
 }

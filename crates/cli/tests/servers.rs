@@ -1,8 +1,8 @@
 //! Records unmodified servers under load, with their inputs, and replays them without a network.
 //!
 //! The test's own client sends the requests, and a signal ends the server. The servers in `servers_known_failures.tsv`
-//! need more ordering than is recorded. Some of their replays, but not all, may end in a divergence report; none may
-//! give a different result.
+//! need more ordering than the sync level records. Some of their replays, but not all, may end in a divergence report;
+//! none may give a different result. At the serial level no replay may diverge.
 
 #[path = "trial/timed.rs"]
 mod timed;
@@ -20,6 +20,7 @@ const START: Duration = Duration::from_secs(30);
 const REPLAYS: usize = 2;
 /// Within this many recordings, a known failure must have one whose replays all reach the end.
 const KNOWN_FAILURE_RECORDINGS: usize = 6;
+const SERIAL_RECORDINGS_LONG: usize = 5;
 const KNOWN_FAILURES: &str = include_str!("servers_known_failures.tsv");
 /// The number of concurrent connections.
 const CLIENTS: usize = 4;
@@ -42,10 +43,10 @@ fn terminate(recorder: &Running) {
 
 /// Records `server`, which listens on `port`, while `clients` sends requests. Then replays it without clients, and
 /// returns the number of replays that diverged.
-fn record_and_replay(server: &[&str], port: u16, folder: &Path, clients: &dyn Fn()) -> usize {
+fn record_and_replay(level: &str, server: &[&str], port: u16, folder: &Path, clients: &dyn Fn()) -> usize {
     let trace = folder.join("trace");
     let mut record = Command::new(RELIVE);
-    record.args(["record", "-o"]).arg(&trace).arg("--").args(server).current_dir(folder);
+    record.args(["record", "--level", level, "-o"]).arg(&trace).arg("--").args(server).current_dir(folder);
     let mut recorder = start(&mut record);
     let listens = recorder.wait_until(START, |_| TcpStream::connect(("127.0.0.1", port)).is_ok());
     assert!(listens, "{server:?} does not listen");
@@ -59,7 +60,7 @@ fn record_and_replay(server: &[&str], port: u16, folder: &Path, clients: &dyn Fn
         replayed.expect_clean_report();
         if replayed.code == TOOL_FAILED && replayed.stderr.contains(" diverged: ") {
             let known = KNOWN_FAILURES.lines().any(|line| line.split('\t').next() == Some(server[0]));
-            assert!(known, "replay {number} of {server:?}\n{}", replayed.stderr);
+            assert!(known && level == "sync", "replay {number} of {server:?}\n{}", replayed.stderr);
             diverged += 1;
             continue;
         }
@@ -71,8 +72,16 @@ fn record_and_replay(server: &[&str], port: u16, folder: &Path, clients: &dyn Fn
 }
 
 fn check(server: &[&str], port: u16, folder: &Path, clients: &dyn Fn()) {
-    let came_through = (0..KNOWN_FAILURE_RECORDINGS).any(|_| record_and_replay(server, port, folder, clients) == 0);
+    let came_through =
+        (0..KNOWN_FAILURE_RECORDINGS).any(|_| record_and_replay("sync", server, port, folder, clients) == 0);
     assert!(came_through, "no replay of {server:?} came to its end");
+}
+
+fn check_both_levels(server: &[&str], port: u16, folder: &Path, clients: &dyn Fn()) {
+    check(server, port, folder, clients);
+    for _ in 0..if long() { SERIAL_RECORDINGS_LONG } else { 1 } {
+        record_and_replay("serial", server, port, folder, clients);
+    }
 }
 
 /// One memcached client. Every third request stores a value; the others get a key that any client may have stored.
@@ -108,7 +117,7 @@ fn memcached_with_four_threads_under_a_mixed_load() {
     // When started as root, memcached switches to a user who cannot open the trace.
     let text = port.to_string();
     let server = ["memcached", "-u", "nobody", "-p", &text, "-U", "0", "-t", "4", "-l", "127.0.0.1"];
-    check(&server, port, folder.path(), &|| {
+    check_both_levels(&server, port, folder.path(), &|| {
         std::thread::scope(|scope| {
             for client in 0..CLIENTS {
                 scope.spawn(move || ask_memcached(port, client, requests));
@@ -154,7 +163,7 @@ fn redis_with_background_threads_and_an_append_only_file() {
     let requests = if long() { 200_000 } else { 20_000 } / CLIENTS;
     let server =
         ["redis-server", "--port", &text, "--bind", "127.0.0.1", "--appendonly", "yes", "--appendfsync", "everysec"];
-    check(&server, port, here, &|| {
+    check_both_levels(&server, port, here, &|| {
         std::thread::scope(|scope| {
             for client in 0..CLIENTS {
                 scope.spawn(move || ask_redis(port, client, requests));

@@ -159,7 +159,7 @@ impl Progress {
 
     /// Whether a tick has exceeded the budget.
     fn is_due(&self) -> bool {
-        (self.counter.load(Relaxed) as i32) < 0
+        (self.counter.load(Relaxed) as u32).cast_signed() < 0
     }
 }
 

@@ -14,6 +14,7 @@ const OVERFLOW: u64 = 0x800;
 
 /// Which of the program's values are in the spill area instead of their registers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[expect(clippy::struct_excessive_bools, reason = "independent facts about one point of a block")]
 pub(crate) struct State {
     /// The registers that are in their spill slots.
     pub(crate) spilled: GprSet,

@@ -51,6 +51,7 @@ pub(crate) const EXITS_MAX: usize = 2 * INSTRUCTIONS_MAX + 3;
 pub(crate) const BLOCK_BYTES: usize = 1 << 16;
 
 /// The parameters for translating one block.
+#[expect(clippy::struct_excessive_bools, reason = "independent facts about one block")]
 pub(crate) struct Parameters<'a, H, T> {
     pub(crate) host: &'a H,
     pub(crate) tool: &'a T,

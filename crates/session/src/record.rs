@@ -44,6 +44,7 @@ use waiting::Session;
 
 /// What to record.
 #[derive(Clone, Debug)]
+#[expect(clippy::struct_excessive_bools, reason = "each is a flag of the command line")]
 pub struct RecordOptions<'a> {
     /// The program.
     pub program: &'a Program,

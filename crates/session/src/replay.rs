@@ -3,7 +3,7 @@
 //!
 //! [`Replayer`] is the entry point for plain replays, replays under gdb, race analysis and MPI ranks.
 
-use crate::host::{binary_id, cpu_features, cpuid, procfs};
+use crate::host::{binary_id, cpu_features, cpuid};
 use crate::launch::signals::BlockedSignals;
 use crate::launch::starter::Start;
 use crate::launch::supervise::SupervisedChild;
@@ -19,14 +19,13 @@ use crate::store::saved_files::{FileProblem, ImageFiles};
 use ending::Run;
 use paths::{find_program, working_folder};
 use relive_sys::linux::time_slice::ShortSlices;
-use relive_trace::control::{IN_USE, flag, mode};
+use relive_trace::control::{flag, mode};
 use relive_trace::derived::DerivedOrder;
 use relive_trace::edge_sources;
 use relive_trace::layout::ENVIRONMENT_SINCE;
 use relive_trace::manifest::Level;
 use relive_trace::plan_builder::PlanBuilder;
 use relive_trace::recording::Recording;
-use rustix::process::Signal;
 use selection::Selection;
 use std::collections::BTreeSet;
 use std::ffi::OsString;
@@ -34,7 +33,7 @@ use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStdout};
 use std::sync::Arc;
-use std::sync::atomic::Ordering::{Acquire, Relaxed, SeqCst};
+use std::sync::atomic::Ordering::Relaxed;
 use std::thread;
 use std::time::Duration;
 
@@ -46,6 +45,7 @@ mod nonfatal;
 mod paths;
 mod peers;
 mod policy;
+mod processes;
 mod progress;
 mod rank;
 mod selection;
@@ -55,6 +55,8 @@ pub use ending::Ending;
 pub use error::ReplayError;
 pub use nonfatal::NonFatalDivergences;
 pub use policy::{Policy, SaveOrderError};
+pub(crate) use processes::kill_all;
+use processes::processes_of;
 pub use progress::Progress;
 pub use rank::RankOptions;
 
@@ -492,20 +494,4 @@ fn copy_output(mut from: ChildStdout, to: &mut (dyn Write + Send)) {
         taken = taken && to.write_all(&buffer[..count]).is_ok();
     }
     let _ = to.flush();
-}
-
-/// Returns the IDs of the replay's remaining processes.
-fn processes_of(shared: &ControlBlock) -> BTreeSet<u32> {
-    let slots = shared.control().processes.iter().filter(|slot| slot.state.load(Acquire) == IN_USE);
-    let turns = shared.turns().iter().map(|slot| slot.pid.load(Acquire));
-    let pids: BTreeSet<u32> = slots.map(|slot| slot.pid.load(Acquire)).chain(turns).collect();
-    pids.into_iter().filter(|&pid| pid != 0 && shared.is_mapped_by(pid)).collect()
-}
-
-/// Kills all processes of the replay. A process that registers later sees the closed mode and ends itself.
-pub(crate) fn kill_all(shared: &ControlBlock) {
-    shared.control().mode.store(mode::CLOSED, SeqCst);
-    for pid in processes_of(shared) {
-        procfs::signal(pid, Signal::KILL);
-    }
 }

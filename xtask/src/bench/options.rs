@@ -1,12 +1,12 @@
 //! Parses the arguments of `cargo xtask bench`.
 
-use super::{kernels, library, mpi, races};
+use super::{kernels, library, mpi, races, serial};
 use std::path::PathBuf;
 
 /// The help text.
 pub(super) const USAGE: &str = "\
 usage: cargo xtask bench [--quick] [--small] [--threads 2,4] [--runs N] [--only NAME]
-                         [--relive PATH] [--environment | --library | --mpi | --races | --segments]
+                         [--relive PATH] [--environment | --library | --mpi | --races | --segments | --serial]
 
   --quick       3 runs, 2 threads: a rough estimate with unreliable intervals
   --small       use small problem sizes, to test the benchmark itself
@@ -20,12 +20,13 @@ usage: cargo xtask bench [--quick] [--small] [--threads 2,4] [--runs N] [--only 
   --library     measure only the overhead of relive-sync and relive-rpc: 10 runs; --only takes locks,
                 layers, gauss, divide, search, iteration, master or strassen
   --environment measure only the overhead of recording the environment
+  --serial      measure only the serial level and relive hunt; --only takes a name in bench/serial.md, or hunt
   --races       compare only the race detector's overhead and findings with other tools:
                 2 threads unless --threads says otherwise; cargo xtask setup --bench installs them
   --segments    count only what a segment-based race detector would store and compare:
                 small sizes, once each, written to bench/
 
-A full run (45 minutes; --races 30 to 70; --mpi 5; --library 8) is written to bench/. Any other run
+A full run (45 minutes; --races 30 to 70; --mpi 5; --library 8; --serial 15) is written to bench/. Any other run
 goes to bench/ in the target directory, where so-far.md also shows the results of a run in progress.
 ";
 
@@ -49,6 +50,8 @@ pub(super) enum Subject {
     Races,
     /// The storage that a segment-based race detector would need.
     Segments,
+    /// The serial level.
+    Serial,
 }
 
 impl Subject {
@@ -108,6 +111,7 @@ impl Options {
                 "--relive" => options.relive = Some(value()?.into()),
                 "--races" => options.subject = Subject::Races,
                 "--segments" => options.subject = Subject::Segments,
+                "--serial" => options.subject = Subject::Serial,
                 "--runs" => runs = Some(number(arg, value()?)?),
                 "--only" => options.only = Some(value()?.clone()),
                 _ => return Err(format!("unknown argument `{arg}`")),
@@ -144,6 +148,7 @@ fn known(name: &str, subject: Subject) -> Result<(), String> {
     let names: Vec<&str> = match subject {
         Subject::Races | Subject::Segments => races::names().collect(),
         Subject::Library => library::PARTS.to_vec(),
+        Subject::Serial => serial::PARTS.to_vec(),
         Subject::Mpi => mpi::PARTS.to_vec(),
         Subject::Kernels | Subject::Environment => kernels::NAMES.to_vec(),
     };

@@ -91,6 +91,12 @@ pub(crate) enum Op {
     Sleep(u8),
     Spin(u8),
     UnlockNotHeld(u8),
+    /// Updates a cell without a lock. Only programs for the serial level keep this operation.
+    Update {
+        cell: u8,
+        rounds: u8,
+        is_atomic: bool,
+    },
     Join,
     TryJoin(u16),
     EndHolding,
@@ -187,5 +193,7 @@ fn simple() -> BoxedStrategy<Op> {
         5 => Just(Op::EndHolding),
         1 => Just(Op::Quit),
     ];
-    prop_oneof![2 => on_objects, 1 => others].boxed()
+    let update = (0..2u8, any::<u8>(), any::<bool>());
+    let update = update.prop_map(|(cell, rounds, is_atomic)| Op::Update { cell, rounds, is_atomic });
+    prop_oneof![4 => on_objects, 2 => others, 3 => update].boxed()
 }

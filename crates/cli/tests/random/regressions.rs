@@ -10,7 +10,7 @@ const RECORDINGS: usize = 6;
 fn check_regression(text: &str) {
     let interpreter = trial::interpreter();
     for _ in 0..RECORDINGS {
-        if let Err(cause) = trial::check(&interpreter, text) {
+        if let Err(cause) = trial::check(&interpreter, text, trial::Level::Sync) {
             panic!("program {text}\n{cause}");
         }
     }

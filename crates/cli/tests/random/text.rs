@@ -9,9 +9,9 @@ use std::fmt::Write;
 /// The maximum number of threads, chosen so that a small machine runs a case in milliseconds.
 const THREADS_MAX: u32 = 24;
 
-/// The text of `program`.
-pub(crate) fn text(program: &[Op]) -> String {
-    let mut writer = Writer { text: String::new(), threads: 0 };
+/// The text of `program`, with or without its data races and atomics.
+pub(crate) fn text(program: &[Op], has_races: bool) -> String {
+    let mut writer = Writer { text: String::new(), threads: 0, has_races };
     writer.ops(program, &Context { may_quit: !has_processes(program), ..Context::default() });
     writer.text
 }
@@ -56,6 +56,7 @@ enum Origin {
 struct Writer {
     text: String,
     threads: u32,
+    has_races: bool,
 }
 
 impl Context {
@@ -308,6 +309,9 @@ impl Writer {
             Op::UnlockNotHeld(which) if !context.held.contains(&Object::Mutex(which)) => {
                 self.write(format_args!("m{which}"));
             }
+            Op::Update { cell, rounds, is_atomic } if self.has_races => {
+                self.write(format_args!("{}{cell},{rounds}", if is_atomic { 'i' } else { 'u' }));
+            }
             Op::Quit if free && context.may_quit && context.processes_deep == 0 => self.text.push('!'),
             Op::Join if free => self.text.push('J'),
             Op::TryJoin(micros) if free => self.write(format_args!("j0,{micros}")),
@@ -321,5 +325,5 @@ fn a_thread_waits_only_for_objects_of_higher_rank() {
     let inner = Op::Hold { object: Object::Mutex(3), how: Acquire::Wait, body: vec![Op::TakeToken, Op::Join] };
     let same = Op::Hold { object: Object::Mutex(5), how: Acquire::Wait, body: vec![] };
     let outer = Op::Hold { object: Object::Mutex(5), how: Acquire::Wait, body: vec![inner, same] };
-    assert_eq!(text(&[outer]), "L5{l3{}l5{}}");
+    assert_eq!(text(&[outer], false), "L5{l3{}l5{}}");
 }

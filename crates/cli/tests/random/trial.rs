@@ -33,9 +33,25 @@ pub(crate) fn interpreter() -> Program {
     guest.program().unwrap_or_else(|cause| panic!("{cause}"))
 }
 
+/// How a program is recorded.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Level {
+    /// Only the order of its pthread calls. The program has no data races.
+    Sync,
+    /// With `--level serial`. The program has data races and atomics.
+    Serial,
+    /// The same with `--chaos`.
+    Chaos,
+}
+
 /// The harness settings for these tests.
-pub(crate) fn settings() -> Settings {
-    Settings { timeout: LIMIT, ..Settings::default() }
+fn settings(level: Level) -> Settings {
+    let flags: &[&str] = match level {
+        Level::Sync => &[],
+        Level::Serial => &["--level=serial", "--quiet"],
+        Level::Chaos => &["--chaos", "--quiet"],
+    };
+    Settings { timeout: LIMIT, environment: level != Level::Sync, flags, ..Settings::default() }
 }
 
 /// Generates the program for `seed`.
@@ -49,7 +65,7 @@ pub(crate) fn generated(seed: u64) -> impl ValueTree<Value = Vec<Op>> {
 
 /// Runs a program natively and checks that it ends with a normal status.
 pub(crate) fn native(program: &Program, text: &str) -> Result<(), String> {
-    let ended = program.native(&[text], &settings());
+    let ended = program.native(&[text], &settings(Level::Sync));
     if ended.status.is_some_and(|status| STATUSES.contains(&status)) {
         return Ok(());
     }
@@ -57,8 +73,8 @@ pub(crate) fn native(program: &Program, text: &str) -> Result<(), String> {
 }
 
 /// Records a program. It must end with a normal status, and the recording must be complete.
-pub(crate) fn record(program: &Program, text: &str) -> Result<Recording, String> {
-    let recording = program.record(&[text], &settings());
+pub(crate) fn record(program: &Program, text: &str, level: Level) -> Result<Recording, String> {
+    let recording = program.record(&[text], &settings(level));
     let ended = &recording.ended;
     if !ended.status.is_some_and(|status| STATUSES.contains(&status)) {
         let alone = native(program, text).err().unwrap_or_else(|| "the native run succeeds".to_owned());
@@ -72,8 +88,8 @@ pub(crate) fn record(program: &Program, text: &str) -> Result<Recording, String>
 }
 
 /// Records a program and replays it twice: in timestamp order, which derives an order, and then in the derived order.
-pub(crate) fn check(program: &Program, text: &str) -> Result<(), String> {
-    let recording = record(program, text)?;
+pub(crate) fn check(program: &Program, text: &str, level: Level) -> Result<(), String> {
+    let recording = record(program, text, level)?;
     for rule in ["in timestamp order", "in derived order"] {
         let replayed = recording.replay(&[]);
         // Any message from relive means that something went wrong, even if a retry succeeded.
@@ -88,21 +104,21 @@ pub(crate) fn check(program: &Program, text: &str) -> Result<(), String> {
 }
 
 /// Checks the program for `seed`. The error has the cause and the smallest program found that also fails.
-pub(crate) fn check_seed(program: &Program, seed: u64) -> Result<(), String> {
+pub(crate) fn check_seed(program: &Program, seed: u64, level: Level) -> Result<(), String> {
     let mut tree = generated(seed);
-    let whole = text(&tree.current());
-    let Err(cause) = check(program, &whole) else { return Ok(()) };
-    let (small, cause) = shrink(program, &mut tree).unwrap_or((whole.clone(), cause));
+    let whole = text(&tree.current(), level != Level::Sync);
+    let Err(cause) = check(program, &whole, level) else { return Ok(()) };
+    let (small, cause) = shrink(program, &mut tree, level).unwrap_or((whole.clone(), cause));
     Err(format!("seed {seed}, program {small}\n{cause}\nshrunk from {whole}"))
 }
 
-fn shrink(program: &Program, tree: &mut impl ValueTree<Value = Vec<Op>>) -> Option<(String, String)> {
+fn shrink(program: &Program, tree: &mut impl ValueTree<Value = Vec<Op>>, level: Level) -> Option<(String, String)> {
     let started = Instant::now();
     let mut found = None;
     let mut failed = true;
     while started.elapsed() < SHRINK_TIME && if failed { tree.simplify() } else { tree.complicate() } {
-        let text = text(&tree.current());
-        let cause = (0..TRIES).find_map(|_| check(program, &text).err());
+        let text = text(&tree.current(), level != Level::Sync);
+        let cause = (0..TRIES).find_map(|_| check(program, &text, level).err());
         failed = cause.is_some();
         found = cause.map(|cause| (text, cause)).or(found);
     }

@@ -143,9 +143,10 @@ pub(crate) fn children(pid: u32) -> Vec<u32> {
     tasks.flatten().map(list).flat_map(|l| l.split(' ').filter_map(|p| p.parse().ok()).collect::<Vec<_>>()).collect()
 }
 
-/// The command `relive record -o TRACE -- PROGRAM`, to which the caller adds the program's arguments.
+/// The command `relive record --level=sync -o TRACE -- PROGRAM`, to which the caller adds the program's arguments.
+/// Without a level, a divergence would be remembered in the user's cache and change what later runs test.
 pub(crate) fn record(trace: &Path, program: &Path) -> Command {
-    record_with(&[], trace, program)
+    record_with(&["--level=sync"], trace, program)
 }
 
 /// Like [`record`], with `options` for `relive record`.

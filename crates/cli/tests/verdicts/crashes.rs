@@ -32,10 +32,10 @@ fn a_crash_that_recurs_is_replayed() {
 
 /// Records a case whose replays deviate from the recording, and returns a replay's last divergence report.
 fn steered(sandbox: &Sandbox, case: &str, replay_options: &str) -> String {
-    sandbox.shell(&format!("STEER=a \"$RELIVE\" record -q --redact-env STEER ./crashes {case}"));
+    sandbox.shell(&format!("STEER=a \"$RELIVE\" record -q --level sync --redact-env STEER ./crashes {case}"));
     let Run { status, stderr, .. } = relive(sandbox, &format!("replay {replay_options}"));
     assert_eq!(status, Some(125), "{case}: {stderr}");
-    assert!(stderr.contains(&format!(": relive record --learn -- ./crashes {case}")), "{case}: {stderr}");
+    assert!(stderr.contains(&format!(": relive record --level serial -- ./crashes {case}")), "{case}: {stderr}");
     stderr.lines().rfind(|line| line.contains(" diverged: ")).unwrap().to_owned()
 }
 
@@ -81,11 +81,11 @@ fn gdb_says_that_the_crash_did_not_recur() {
 fn a_crash_that_depends_on_a_race_never_counts_as_replayed_without_a_fault() {
     let sandbox = sandbox_with("racing_crash");
     for _ in 0..repetitions(1, 20) {
-        while relive(&sandbox, "record -q ./racing_crash").status != Some(139) {}
+        while relive(&sandbox, "record -q --level sync ./racing_crash").status != Some(139) {}
         let Run { status, stderr, .. } = relive(&sandbox, "replay");
         match status {
             Some(139) => assert!(stderr.ends_with("killed by SIGSEGV, as recorded"), "{stderr}"),
-            _ => assert!(status == Some(125) && stderr.contains("--learn"), "{status:?}: {stderr}"),
+            _ => assert!(status == Some(125) && stderr.contains("--level serial"), "{status:?}: {stderr}"),
         }
     }
 }

@@ -81,6 +81,7 @@ enum Policy {
 
 /// A thread's position in its recorded stream, and the rest of its replay state.
 #[derive(Debug)]
+#[expect(clippy::struct_excessive_bools, reason = "independent facts about one thread")]
 pub struct Replay {
     pub(super) slot: Option<&'static TurnSlot>,
     /// Reads clock jumps and lock dependencies.

@@ -44,6 +44,8 @@ pub struct Serial {
     base: u64,
     /// The number of occasions so far at which the process could have come under the scheduler.
     triggers: u64,
+    /// In a replay that the scheduler drives: the numbers of events and ticks at the end of its last run.
+    noted: (u64, u64),
     recording: recording::State,
     replaying: replaying::State,
 }
@@ -55,6 +57,7 @@ impl Serial {
         anchors: 0,
         base: 0,
         triggers: 0,
+        noted: (0, 0),
         recording: recording::State::NEW,
         replaying: replaying::State::NEW,
     };

@@ -52,7 +52,7 @@ pub(super) fn verdicts_for(not_recordable: Option<&str>, modules: &[Module], mis
     for module in modules.iter().filter(|module| matches!(module.role, Role::Program | Role::Library)) {
         of_module(module, &mut say);
     }
-    // A Go program can't be recorded with `--level atomics`, which these verdicts recommend.
+    // A Go program can't be recorded with `--level serial`, which these verdicts recommend.
     if modules.first().is_none_or(|program| program.language != Some(Language::Go)) {
         of_atomics(modules, &mut say);
     }
@@ -94,13 +94,16 @@ fn of_module(module: &Module, say: &mut impl FnMut(Level, &'static str, String))
     if code.futexes > 0 {
         let whose =
             if module.language == Some(Language::Rust) { " (the locks of Rust's standard library)" } else { "" };
-        let text = format!("{name} calls futex directly in {}{whose}: not ordered at this level", places(code.futexes));
+        let text = format!(
+            "{name} calls futex directly in {}{whose}: its threads need the serial level",
+            places(code.futexes)
+        );
         say(Level::Warning, "futex", text);
     }
 }
 
 fn of_atomics(modules: &[Module], say: &mut impl FnMut(Level, &'static str, String)) {
-    const ORDERED: &str = "--level atomics orders what they hand over";
+    const ORDERED: &str = "--level serial replays what they hand over";
     let atomics = |module: &Module| module.code.locked + module.code.exchanges;
     let having = |role| modules.iter().filter(move |module| module.role == role && atomics(module) > 0);
     for module in modules.iter().filter(|module| module.role == Role::Program) {
@@ -114,10 +117,7 @@ fn of_atomics(modules: &[Module], say: &mut impl FnMut(Level, &'static str, Stri
             (0, None) => continue,
             (0, Some(plain_accesses)) => format!("{name} has {plain_accesses}: {ORDERED}"),
             (_, Some(plain_accesses)) => format!("{name} has {what}, and {plain_accesses}: {ORDERED}"),
-            (_, None) => format!(
-                "{name} has {what}: {ORDERED}; plain accesses to atomic variables, which no debug information tells, --learn \
-                 finds"
-            ),
+            (_, None) => format!("{name} has {what}: {ORDERED}"),
         };
         say(Level::Note, "atomics", text);
     }

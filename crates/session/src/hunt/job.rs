@@ -166,7 +166,9 @@ impl Job {
         const GRACE: Duration = Duration::from_secs(2);
         let pid = self.child.pid();
         procfs::signal(pid, if self.stage == Stage::Check { Signal::STOP } else { Signal::TERM });
-        procfs::descendants(pid, &[]).into_iter().for_each(|(other, _)| procfs::signal(other, Signal::KILL));
+        for (other, _) in procfs::descendants(pid, &[]) {
+            procfs::signal(other, Signal::KILL);
+        }
         let deadline = Instant::now() + if self.stage == Stage::Check { Duration::ZERO } else { GRACE };
         while Instant::now() < deadline && procfs::alive(pid) {
             std::thread::sleep(Duration::from_millis(1));

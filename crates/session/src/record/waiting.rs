@@ -91,7 +91,9 @@ impl<'a> Session<'a> {
             let family = procfs::descendants(watched.pid(), &[]).into_iter().map(|(pid, _)| pid);
             let all: Vec<u32> =
                 [watched.pid()].into_iter().chain(family).chain(closing::survivors(self.shared)).collect();
-            all.into_iter().for_each(|pid| procfs::signal(pid, Signal::KILL));
+            for pid in all {
+                procfs::signal(pid, Signal::KILL);
+            }
         }
         hang.is_some()
     }

@@ -155,10 +155,7 @@ impl<'a> ReportContext<'a> {
                 format!("after event {event} of {total}: its output to a file differs from the recording"),
                 "another thread changes the buffer during the write, or there is a data race",
             ),
-            cause::SCHEDULE => (
-                format!("after event {event} of {total}: it does not pass the point of its next context switch"),
-                NOT_RECORDED,
-            ),
+            cause::SCHEDULE => (format!("after event {event} of {total}: it misses a context switch"), NOT_RECORDED),
             cause::CRASH => return self.other_crash(d),
             cause::MPI => self.mpi_text(d),
             cause::KILLED => (crashed(event, total, found), NOT_RECORDED),
@@ -262,16 +259,23 @@ impl<'a> ReportContext<'a> {
         Report { headline, thread_lines: self.thread_lines(thread), likely, remedy, stuck_spin: None, program }
     }
 
+    /// The remedy for what looks like a data race in a trace with inputs, and another cause if a race is ruled out.
+    fn remedy_for_race(&self) -> (Option<&'static str>, Remedy) {
+        let manifest = &self.recording.manifest;
+        match manifest.level {
+            Level::Serial if !manifest.level_chosen => (Some(UNRECORDED_INPUT), Remedy::Debug),
+            _ if manifest.mpi.is_none() => (None, Remedy::RecordSerial),
+            Level::Atomics => (None, Remedy::Learn),
+            Level::Sync | Level::Serial => (None, Remedy::RecordAtomics),
+        }
+    }
+
     /// Chooses the remedy for the cause `likely`. A vague cause is extended if the trace has no inputs.
     fn advise(&self, likely: String) -> (String, Remedy) {
         let manifest = &self.recording.manifest;
         if manifest.environment_recorded && (is_vague(&likely) || likely == LOCKED_UNSEEN) {
-            return match manifest.level {
-                Level::Serial if !manifest.level_chosen => (UNRECORDED_INPUT.to_owned(), Remedy::Debug),
-                _ if manifest.mpi.is_none() => (likely, Remedy::RecordSerial),
-                Level::Atomics => (likely, Remedy::Learn),
-                Level::Sync | Level::Serial => (likely, Remedy::RecordAtomics),
-            };
+            let (instead, remedy) = self.remedy_for_race();
+            return (instead.map_or(likely, str::to_owned), remedy);
         }
         if !is_vague(&likely) {
             let remedy = if likely == SHARES_MEMORY { Remedy::ReplayAllProcesses } else { self.general_remedy() };

@@ -166,7 +166,7 @@ impl Run<'_> {
         let totals = self.totals();
         let slower = match &self.replayer.instrument {
             instrument if instrument.races.is_some() => DETECTOR_SLOWDOWN,
-            instrument if instrument.flags & flag::TRANSLATED != 0 => TRANSLATED_SLOWDOWN,
+            instrument if instrument.flags & (flag::TRANSLATED | flag::DRIVEN) != 0 => TRANSLATED_SLOWDOWN,
             _ => 1,
         };
         let have_calls = self.replayer.selection.have_calls(self.replayer.recording());

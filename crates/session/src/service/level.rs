@@ -42,7 +42,7 @@ pub enum Reason {
     Rust,
     /// So are the constructs of OpenMP.
     OpenMp,
-    /// CPython's threads ask each other for the interpreter lock through an atomic variable.
+    /// Python's threads ask each other for the interpreter lock through an atomic variable.
     Python,
     /// The Java virtual machine.
     Java,
@@ -150,8 +150,8 @@ impl Chooser {
         let mut known = self.files.lock().ok().filter(|_| has_threads)?;
         let by_name = interpreter(&program).or_else(|| files.clone().find_map(|file| runtime_of(file)));
         let examine = |file: &PathBuf| *known.entry(file.clone()).or_insert_with(|| futexes::of(file));
-        let others = files.filter(|file| !SYSTEM.iter().any(|prefix| name(file).starts_with(prefix)));
-        Some(Choice { serial: by_name.or_else(|| others.filter_map(examine).next()), program })
+        let mut others = files.filter(|file| !SYSTEM.iter().any(|prefix| name(file).starts_with(prefix)));
+        Some(Choice { serial: by_name.or_else(|| others.find_map(examine)), program })
     }
 }
 

@@ -89,7 +89,7 @@ pub struct Member {
     pub pid: AtomicU32,
     /// Its kernel id; that of its creator until it has started.
     pub tid: AtomicU32,
-    /// The futex word on which it sleeps. Whoever wakes it increments the word.
+    /// The futex word on which it sleeps. The thread that wakes it increments the word.
     pub bell: AtomicU32,
     /// While it waits on a futex: the value that it expects there.
     pub expected: AtomicU32,
@@ -97,6 +97,8 @@ pub struct Member {
     pub bitset: AtomicU32,
     /// 1 if it has become runnable after a wait, and has not run since.
     pub is_woken: AtomicU32,
+    /// Its index among the threads of the trace.
+    pub thread: AtomicU32,
     /// The address of the futex on which it waits.
     pub address: AtomicU64,
     /// [`Scheduler::arrivals`] when it last started to wait.

@@ -25,5 +25,6 @@ fn the_fuzzing_corpus_passes() {
     each("opened", fuzzed::opened);
     each("packed_head", fuzzed::packed_head);
     each("packed_index", fuzzed::packed_index);
+    each("schedule", fuzzed::schedule);
     each("stream", fuzzed::stream);
 }

@@ -169,7 +169,8 @@ fn impossible_header_fields_are_reported() {
     };
     assert_eq!(forged(&|h| h.size = 1024), Fault::Field { field: "chunk size", value: 1024 });
     assert_eq!(forged(&|h| h.used = 193), Fault::Field { field: "payload size", value: 193 });
-    assert_eq!(forged(&|h| h.flags = 16), Fault::Field { field: "thread flags", value: 16 });
+    assert_eq!(forged(&|h| h.flags = 32), Fault::Field { field: "thread flags", value: 32 });
+    assert_eq!(forged(&|h| h.flags = 16), Fault::Field { field: "thread of a schedule", value: 0 });
     assert_eq!(forged(&|h| h.flags = 8), Fault::Field { field: "thread of an MPI log", value: 0 });
     assert_eq!(forged(&|h| h.thread = 1), Fault::Field { field: "main thread", value: 0 });
     assert_eq!(forged(&|h| h.clock = 12), Fault::Clock { thread: 0, computed: 10, stored: 12 });

@@ -14,6 +14,7 @@ use relive_trace::plan_builder::PlanBuilder;
 use relive_trace::reader::{DataFile, Series};
 use relive_trace::record::{Decoder, Record, Storage, encode};
 use relive_trace::recording::Recording;
+use relive_trace::schedule;
 use std::path::{Component, Path};
 use twox_hash::XxHash3_64;
 
@@ -169,4 +170,16 @@ fn small_recording() -> Recording {
     }
     let file = DataFile::parse(&file.bytes(), Path::new("made"), Series::Recorded).expect("a good file");
     Recording::assemble(manifest_of_nothing(), vec![file], Path::new("made")).expect("a good recording")
+}
+
+/// A schedule: every entry that decodes survives a round trip, and the check finds a fault if bytes are left over.
+pub(crate) fn schedule(input: &[u8]) {
+    let mut entries = schedule::Entries::new(input);
+    for entry in entries.by_ref() {
+        let mut bytes = [0; schedule::ENTRY_BYTES_MAX];
+        let size = entry.encode(&mut bytes);
+        assert_eq!(schedule::Entries::new(&bytes[..size]).collect::<Vec<_>>(), [entry]);
+    }
+    let decoded = input.len() - entries.remaining();
+    assert!(schedule::first_fault(input).map_or(decoded == input.len(), |offset| offset <= decoded));
 }

@@ -1,7 +1,7 @@
 //! Recordings in each format version, kept in the tree: every later version must decode them identically.
 //!
 //! `golden/v1.c` is the recorded program, and `golden/record_v1.sh` records it. Versions 2 to 15 also record its
-//! environment, and versions from 6 on use the `atomics` level.
+//! environment, and versions 6 to 15 use the `atomics` level. `golden/record_serial.sh` makes version 16.
 
 use relive_trace::manifest::{Outcome, State, Text};
 use relive_trace::recording::{End, Recording};
@@ -21,6 +21,9 @@ pub(crate) fn describe(recording: &Recording) -> String {
         writeln!(text, "  from {} to {}", t.start_clock, t.clock).unwrap();
         for entry in t.entries() {
             writeln!(text, "  {} {} {:?}", entry.event, entry.clock, entry.record).unwrap();
+        }
+        for entry in t.schedule() {
+            writeln!(text, "  {entry:?}").unwrap();
         }
         let sum = t.events().fold(0u64, |sum, event| sum.wrapping_mul(31).wrapping_add(event.time));
         writeln!(text, "  sum of timestamps {sum:016x}").unwrap();
@@ -116,6 +119,11 @@ fn a_recording_of_version_14_reads_as_ever() {
 #[test]
 fn a_recording_of_version_15_reads_as_ever() {
     check_environment("v15", 15);
+}
+
+#[test]
+fn a_recording_of_version_16_reads_as_ever() {
+    check_environment("v16", 16);
 }
 
 /// Checks facts about the recorded program that hold for any thread schedule.

@@ -13,6 +13,7 @@ use relive_trace::manifest::Rank;
 use relive_trace::mpi::entry::{BYTES_MAX, SERIES};
 use relive_trace::mpi::{Counter, Head};
 use relive_trace::record::{self, CALL_BYTES_MAX, Print, Record, Storage, encode};
+use relive_trace::schedule::{self, ENTRY_BYTES_MAX, Position, Wake};
 use std::mem::offset_of;
 
 const DOCUMENT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/trace-format.md");
@@ -73,6 +74,7 @@ fn the_constants_are_as_published() {
     assert_eq!(value("bytes in an MPI entry"), BYTES_MAX.to_string());
     assert_eq!(value("MPI number series"), SERIES.to_string());
     assert_eq!(value("MPI log flag"), layout::MPI_LOG.to_string());
+    assert_eq!(value("schedule flag"), layout::SCHEDULE_LOG.to_string());
     assert_eq!(value("MPI call"), format!("{:04X}", record::MPI));
     assert_eq!(value("MPI callback"), format!("{:04X}", record::CALLBACK));
     assert_eq!(value("no thread"), format!("{:08X}", layout::NONE));
@@ -135,6 +137,25 @@ fn the_record_tags_are_as_published() {
         let tag = format!("{:02X}", encode(99, record).as_bytes()[0]);
         assert_eq!((row[0].as_str(), row[1].as_str()), (tag.as_str(), name));
     }
+}
+
+#[test]
+fn the_codes_of_schedule_entries_are_as_published() {
+    let (at, resume) = (Position::default(), |is_shared, wake| schedule::Entry::Resume { ticket: 0, is_shared, wake });
+    let code = |entry: schedule::Entry| {
+        let mut bytes = [0; ENTRY_BYTES_MAX];
+        entry.encode(&mut bytes);
+        format!("{:02X}", bytes[0])
+    };
+    let own = [
+        (code(schedule::Entry::Start { trigger: 1 }), "start"),
+        (code(schedule::Entry::Wait(at)), "block"),
+        (code(schedule::Entry::Preempt(at, 0)), "preempt"),
+        (code(schedule::Entry::Signal(at, 0, 1)), "interrupt"),
+        (format!("{} to {}", code(resume(false, Wake::Woken)), code(resume(true, Wake::Restarted))), "resume"),
+    ];
+    let rows = table("Schedules");
+    assert_eq!(rows.iter().map(|row| (row[0].clone(), row[1].as_str())).collect::<Vec<_>>(), own);
 }
 
 #[test]

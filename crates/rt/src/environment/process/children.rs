@@ -7,7 +7,7 @@
 //! child reports its last accesses.
 
 use crate::gate::divergence::{self, DivergenceInfo};
-use crate::gate::replay;
+use crate::gate::{replay, schedule};
 use crate::state::control;
 use crate::tools::races;
 use core::sync::atomic::{AtomicU32, AtomicU64, Ordering};
@@ -127,12 +127,16 @@ fn reap(recorded: u32, change: Change, keeps: usize) {
     if change == Change::Other {
         return;
     }
+    if schedule::is_driven() {
+        // The child may need events of this process's other threads, which cannot run while this one is in the kernel.
+        replay::await_next();
+    }
     replay::set_blocked(true, 0);
     let expected = if change == Change::Killed { expected_crash(recorded) } else { None };
     if change == Change::Killed && expected.is_none() {
         let never = AtomicU32::new(0);
         while !wait(live_pid, WEXITED | WNOHANG | WNOWAIT) && !has_run_all(recorded) {
-            syscall::futex_wait(&never, 0, Some(PAUSE_MS));
+            schedule::holding(|| _ = syscall::futex_wait(&never, 0, Some(PAUSE_MS)));
         }
         if races::is_on() {
             send_kill(live_pid, SIGSYS as usize);

@@ -11,7 +11,7 @@ use crate::gate::schedule;
 use crate::state::{control, log};
 use crate::tools::races;
 use core::sync::atomic::{AtomicU32, AtomicU64, Ordering};
-use relive_sys::linux::syscall;
+use relive_sys::linux::{procfs, syscall};
 use relive_sys::sync::fence::StoreLoadFence;
 use relive_sys::sync::progress::{Progress, SLEEP_MS};
 use relive_trace::control::{TurnSlot, flag, turn as state};
@@ -411,7 +411,7 @@ fn wait_long(slot: &TurnSlot, (polled, word): (&AtomicU64, &AtomicU64), wanted: 
         if core::mem::replace(&mut slept, true) {
             log::exit_if_orphaned();
         }
-        spin_watch = spin_watch.poll(slot);
+        spin_watch = spin_watch.poll(slot, || procfs::cpu_time_ns(slot.tid.load(Ordering::Relaxed)));
         let base_ms = match control::control_block().has_timed_waits.load(Ordering::Relaxed) {
             _ if early.object_turn.is_some() => OBJECT_POLL_MS,
             0 => SLEEP_MS,

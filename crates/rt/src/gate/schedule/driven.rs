@@ -9,15 +9,13 @@ use super::queue::{self, Queue};
 use super::{natively, position, recording};
 use crate::state::control;
 use crate::state::thread::{self, Thread};
-use core::sync::atomic::{AtomicBool, AtomicU32, Ordering::Relaxed};
+use core::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use relive_dbi::SyscallAction;
 use relive_sys::linux::constants::neg_errno::ETIMEDOUT;
 use relive_trace::control::scheduler::member;
 use relive_trace::schedule::Entry;
 
 static IS_DRIVEN: AtomicBool = AtomicBool::new(false);
-/// The index of the thread that ran last.
-static LAST: AtomicU32 = AtomicU32::new(0);
 
 /// Whether the scheduler drives the replay of this process.
 #[inline]
@@ -29,16 +27,16 @@ pub(super) fn set_driven(is_driven: bool) {
     IS_DRIVEN.store(is_driven, Relaxed);
 }
 
-/// Lets the thread with the kernel id `tid` run next, or any other thread if that one cannot run. Returns `false` at
+/// Lets the thread with this index run next, or any other thread if that one cannot run. Returns `false` at
 /// once if no other thread can.
-pub(crate) fn yield_to(tid: u32) -> bool {
+pub(crate) fn yield_to(index: u32) -> bool {
     let mut has_yielded = false;
     let Some(thread) = thread::current_if_known().filter(|thread| thread.serial.progress.is_some()) else {
         return false;
     };
     natively(|| {
         let queue = Queue::lock(thread.tid);
-        let meant = queue.runnable().find(|(_, other)| other.tid.load(Relaxed) == tid);
+        let meant = queue.runnable().find(|(_, other)| other.thread.load(Relaxed) == index);
         meant.inspect(|(_, other)| other.arrival.store(0, Relaxed));
         drop(queue);
         has_yielded = yield_to_rival(thread);
@@ -54,9 +52,9 @@ fn yield_to_rival(thread: &mut Thread) -> bool {
     has_rival
 }
 
-/// Runs `sleep` while no other thread of the process runs. It must return within a few milliseconds.
+/// Runs `sleep`, which must have a timeout. If the process is driven, none of its other threads runs meanwhile.
 pub(crate) fn holding(sleep: impl FnOnce()) {
-    natively(sleep);
+    if is_driven() { natively(sleep) } else { sleep() }
 }
 
 /// Handles a sleep in one of the runtime's polling loops. If a timeout decided when the thread can run again, replays
@@ -65,14 +63,15 @@ pub(super) fn poll(thread: &mut Thread) -> SyscallAction {
     if yield_to_rival(thread) { SyscallAction::Return(ETIMEDOUT as i64) } else { SyscallAction::Execute }
 }
 
-/// Adds the run that the thread begins to the session's checksum of positions.
-pub(super) fn note_run(thread: &Thread) {
+/// Adds the end of the thread's run to the session's checksum of positions, unless the thread has only polled.
+pub(super) fn note_run(thread: &mut Thread) {
     const MULTIPLIER: u64 = 0x9E37_79B9_7F4A_7C15;
-    if LAST.swap(thread.index, Relaxed) == thread.index {
+    let (events, ticks) = (thread.replay.events(), thread.serial.progress().ticks());
+    if core::mem::replace(&mut thread.serial.noted, (events, ticks)) == (events, ticks) {
         return;
     }
     let number = queue::domain().ticket.fetch_add(1, Relaxed);
-    let parts = [number, thread.index.into(), thread.replay.events(), thread.serial.progress().ticks()];
+    let parts = [number, thread.index.into(), events, ticks];
     let hash = parts.into_iter().fold(0u64, |hash, part| (hash ^ part).wrapping_mul(MULTIPLIER).rotate_left(29));
     let scheduler = &control::control_block().scheduler;
     scheduler.switches.fetch_add(1, Relaxed);

@@ -188,8 +188,8 @@ pub(super) fn wake(tid: u32, number: usize, arguments: &[usize; 6]) -> Option<is
     }
     drop(queue);
     // Threads may also wait in the kernel: in `futex_waitv`, in a `vfork` child, or in another process.
-    let [a, b, c, d, e, f] = *arguments;
+    let [a0, a1, a2, a3, a4, a5] = *arguments;
     // SAFETY: the program's own call.
-    let rest = if woken < count { unsafe { syscall::syscall6(number, a, b, c, d, e, f) } } else { 0 };
+    let rest = if woken < count { unsafe { syscall::syscall6(number, a0, a1, a2, a3, a4, a5) } } else { 0 };
     Some(if rest < 0 { rest } else { (woken + rest as usize).min(count) as isize })
 }

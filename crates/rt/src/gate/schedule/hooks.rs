@@ -120,7 +120,7 @@ impl Scheduler for Hooks {
             new.serial.progress = Some(child);
             return true;
         }
-        let Some(member) = Queue::lock(parent.tid).add(parent.tid) else {
+        let Some(member) = Queue::lock(parent.tid).add(parent.tid, new.index) else {
             log::line(format_args!("a thread was not created: the serial level allows {MEMBERS} at a time"));
             return false;
         };

@@ -4,6 +4,7 @@
 //! *points*: after each synchronisation call, before each atomic instruction, and around the accesses that the launcher
 //! names. Every such schedule could also occur natively, because a kernel may delay any thread at any instruction.
 
+use super::is_driven;
 use crate::state::control;
 use core::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use relive_trace::control::scheduler::{Chaos, Member, strategy};
@@ -12,6 +13,8 @@ use relive_trace::control::scheduler::{Chaos, Member, strategy};
 const FIRST_SLICE: u64 = 1 << 12;
 /// The longest slice: about a millisecond of a tight loop, and a hundred times the cost of a switch.
 const SLICE_MAX: u64 = 1 << 21;
+/// The slice in a replay that the scheduler drives. Only a thread that spins gains from a preemption there.
+const DRIVEN_SLICE: u64 = 1 << 18;
 /// The slices double after this many of them.
 const SLICES_PER_DOUBLING: u64 = 4;
 /// Priorities that were never lowered are at least this.
@@ -78,6 +81,9 @@ pub(super) fn begin() {
 
 /// The number of ticks in a thread's next slice.
 pub(super) fn slice() -> u64 {
+    if is_driven() {
+        return DRIVEN_SLICE;
+    }
     let doublings = if is_chaotic() { TEMPER.load(Relaxed) } else { SLICES.load(Relaxed) / SLICES_PER_DOUBLING };
     1 + below((FIRST_SLICE << doublings.min(12)).min(SLICE_MAX))
 }
@@ -131,6 +137,18 @@ pub(super) fn at_synchronisation() -> Decision {
         strategy::UNIFORM | strategy::STARVATION if below(1 << (TEMPER.load(Relaxed) % 4)) != 0 => Decision::Continue,
         _ => Decision::Offer,
     }
+}
+
+/// How many instructions a thread runs before it acts on a decision of [`at_synchronisation`]. Many windows open just
+/// after an atomic instruction, or between a test that follows one call and the next call.
+pub(super) fn steps_before(decision: Decision) -> u64 {
+    let is_switch = match decision {
+        Decision::Continue => false,
+        Decision::Offer => matches!(current(), strategy::UNIFORM | strategy::STARVATION),
+        Decision::Yield | Decision::Delay(_) => true,
+    };
+    // Two times in five the thread switches at once. Otherwise short distances are the likeliest.
+    if is_switch && below(5) >= 2 { 1 + below(1 << below(6)) } else { 0 }
 }
 
 /// Decides at a named access. `hits` is how often the thread has reached one since it last yielded at one. Early hits

@@ -71,6 +71,7 @@ impl Queue {
     }
 
     /// All members that are in use, with their indices.
+    #[expect(clippy::unused_self, reason = "the receiver proves that the queue is locked")]
     fn all(&self) -> impl Iterator<Item = (u32, &'static Member)> + Clone + use<> {
         let used = &table().members[..table().used.load(Relaxed) as usize];
         (0..).zip(used).filter(|(_, member)| member.state.load(Relaxed) != member::FREE)
@@ -96,8 +97,8 @@ impl Queue {
         self.of_domain().filter(|(_, member)| member.state.load(Relaxed) == member::RUNNABLE)
     }
 
-    /// Adds a runnable thread of this process. Returns `None` if the table is full.
-    pub(super) fn add(&mut self, tid: u32) -> Option<u32> {
+    /// Adds a runnable thread of this process, with this kernel id and index. Returns `None` if the table is full.
+    pub(super) fn add(&mut self, tid: u32, thread: u32) -> Option<u32> {
         /// The table may grow by this many entries beyond twice its live ones before it is swept again.
         const SLACK: u32 = 32;
         let table = table();
@@ -113,6 +114,7 @@ impl Queue {
         new.is_shared.store(is_shared().into(), Relaxed);
         new.pid.store(control::pid(), Relaxed);
         new.tid.store(tid, Relaxed);
+        new.thread.store(thread, Relaxed);
         new.priority.store(policy::first_priority(), Relaxed);
         self.set_state(new, member::RUNNABLE);
         table.used.store(used.max(index + 1), Relaxed);
@@ -134,6 +136,7 @@ impl Queue {
     }
 
     /// Changes a member's state, and puts it at the end of the queue for that state.
+    #[expect(clippy::unused_self, reason = "the receiver proves that the queue is locked")]
     pub(super) fn set_state(&mut self, member: &Member, state: u32) {
         member.arrival.store(table().arrivals.fetch_add(1, Relaxed), Relaxed);
         let is_woken = member.state.swap(state, Relaxed) > member::RUNNABLE && state == member::RUNNABLE;

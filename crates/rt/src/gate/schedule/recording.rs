@@ -35,13 +35,14 @@ pub(super) struct State {
     pub(super) log: log::Log,
     /// The thread's index in the queue.
     pub(super) member: u32,
-    /// The ticket of its last run.
-    ticket: u64,
+    /// The ticket of its last run, and whether that was in the shared domain.
+    ticket: (u64, bool),
     /// The length of its slice, and the tick at which that ends.
     slice: u64,
     slice_end: u64,
-    /// The number of steps that it still makes before it yields.
+    /// The number of steps that it still makes before it acts on `postponed`.
     steps_left: u64,
+    postponed: Decision,
     pauses: u32,
     /// How often it has reached a named access.
     hits: u64,
@@ -59,10 +60,11 @@ impl State {
     pub(super) const NEW: Self = Self {
         log: log::Log::EMPTY,
         member: 0,
-        ticket: 0,
+        ticket: (0, false),
         slice: 0,
         slice_end: 0,
         steps_left: 0,
+        postponed: Decision::Yield,
         pauses: 0,
         hits: 0,
         is_at_point: false,
@@ -70,6 +72,17 @@ impl State {
         handler_start: None,
         is_logged: true,
     };
+
+    /// Returns what the thread does now, if it is to act on `decision` after `steps` instructions.
+    fn after_steps(&mut self, steps: u64, decision: Decision) -> Decision {
+        (self.steps_left, self.postponed) = (steps, decision);
+        if steps == 0 { decision } else { Decision::Continue }
+    }
+
+    fn at_synchronisation(&mut self) -> Decision {
+        let decision = policy::at_synchronisation();
+        self.after_steps(policy::steps_before(decision), decision)
+    }
 }
 
 /// Makes the thread stop at its next tick.
@@ -106,6 +119,9 @@ pub(super) fn has_rival(thread: &Thread) -> bool {
 /// Ends the thread's run with `entry`, and puts the thread into `state`. `prepare` runs under the queue's lock.
 pub(super) fn suspend(thread: &mut Thread, entry: Entry, state: u32, prepare: impl FnOnce(&mut Queue)) {
     log::append(thread, entry);
+    if driven::is_driven() {
+        driven::note_run(thread);
+    }
     end_run(thread, state, prepare);
 }
 
@@ -160,9 +176,6 @@ pub(super) fn await_run(thread: &Thread, deadline: Option<Deadline>) -> Wake {
 pub(super) fn resume(thread: &mut Thread, wake: Wake) {
     let domain = queue::domain();
     queue::await_exit(&domain.exiting);
-    if driven::is_driven() {
-        driven::note_run(thread);
-    }
     if !thread.serial.recording.is_logged {
         return start_slice(thread);
     }
@@ -172,7 +185,7 @@ pub(super) fn resume(thread: &mut Thread, wake: Wake) {
     // Timestamp order then agrees with the order of the runs, so a replay never waits for an event of a later run.
     thread.join_clock(domain.clock.load(Relaxed));
     let state = &mut thread.serial.recording;
-    (state.ticket, state.steps_left) = (ticket, 0);
+    (state.ticket, state.steps_left) = ((ticket, queue::is_shared()), 0);
     start_slice(thread);
 }
 
@@ -187,7 +200,8 @@ fn start_slice(thread: &mut Thread) {
 pub(super) fn continue_or_resume(thread: &mut Thread, deadline: Option<Deadline>) {
     await_run(thread, deadline);
     let state = &thread.serial.recording;
-    if state.is_logged && queue::domain().ticket.load(Relaxed) == state.ticket + 1 {
+    let last = (queue::domain().ticket.load(Relaxed).wrapping_sub(1), queue::is_shared());
+    if state.is_logged && last == state.ticket {
         queue::await_exit(&queue::domain().exiting);
         log::retract(&mut thread.serial.recording.log);
     } else {
@@ -232,7 +246,11 @@ pub(super) fn switch(thread: &mut Thread, decision: Decision, entry: Entry) {
     match decision {
         Decision::Continue => {}
         Decision::Offer | Decision::Yield => {
-            let lower = |_: &mut Queue| (decision == Decision::Yield).then(|| policy::lower(own)).unwrap_or_default();
+            let lower = |_: &mut Queue| {
+                if decision == Decision::Yield {
+                    policy::lower(own);
+                }
+            };
             suspend(thread, entry, member::RUNNABLE, lower);
             continue_or_resume(thread, None);
         }
@@ -272,24 +290,18 @@ fn decide_at_point(thread: &mut Thread, ip: u64) -> Decision {
         return if state.pauses.is_multiple_of(PAUSES_PER_YIELD) { Decision::Yield } else { Decision::Continue };
     }
     if !policy::is_named(ip) {
-        return policy::at_synchronisation();
+        return state.at_synchronisation();
     }
     state.hits += 1;
-    match policy::at_access(state.hits) {
-        // The window may as well open after the access as before it.
-        Decision::Yield if policy::below(2) == 0 => {
-            state.steps_left = 1;
-            Decision::Continue
-        }
-        decision => decision,
-    }
+    let decision = policy::at_access(state.hits);
+    // The window may as well open after the access as before it.
+    state.after_steps(if decision == Decision::Yield { policy::below(2) } else { 0 }, decision)
 }
 
 fn decide_when_due(thread: &mut Thread) -> Decision {
     let (now, state) = (thread.serial.progress().ticks(), &mut thread.serial.recording);
     if state.steps_left > 0 {
-        state.steps_left -= 1;
-        return if state.steps_left == 0 { Decision::Yield } else { Decision::Continue };
+        return state.after_steps(state.steps_left - 1, state.postponed);
     }
     let is_at_point = core::mem::take(&mut state.is_at_point);
     let is_awaited = queue::domain().has_woken.load(Relaxed) != 0 && !policy::is_chaotic();
@@ -297,9 +309,10 @@ fn decide_when_due(thread: &mut Thread) -> Decision {
         // Unrepeatable code gets one more slice. If it needs that too, it may be spinning on another thread.
         if !core::mem::take(&mut state.is_unrepeatable) && has_rival(thread) {
             policy::slice_ended();
-            thread.serial.recording.steps_left = 1 + policy::below(STEPS_MAX);
+            thread.serial.recording.after_steps(1 + policy::below(STEPS_MAX), Decision::Yield);
         }
         start_slice(thread);
     }
-    if is_at_point { policy::at_synchronisation() } else { Decision::Continue }
+    let state = &mut thread.serial.recording;
+    if is_at_point && state.steps_left == 0 { state.at_synchronisation() } else { Decision::Continue }
 }

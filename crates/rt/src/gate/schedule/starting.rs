@@ -106,12 +106,14 @@ fn begin(thread: &mut Thread, trigger: Option<u64>, is_shared: bool) {
         }
         queue::reset(is_shared);
         policy::begin();
-        let Some(member) = Queue::lock(thread.tid).add(thread.tid) else {
+        let Some(member) = Queue::lock(thread.tid).add(thread.tid, thread.index) else {
             has_run = false;
             return detach(thread);
         };
         thread.serial.recording.member = member;
-        trigger.into_iter().for_each(|trigger| log::append(thread, Entry::Start { trigger }));
+        if let Some(trigger) = trigger {
+            log::append(thread, Entry::Start { trigger });
+        }
         recording::first_run(thread);
     });
     match control::process_mode() {

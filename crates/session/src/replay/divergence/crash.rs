@@ -57,7 +57,10 @@ impl ReportContext<'_> {
 
     fn cause_of_other_crash(&self) -> (&'static str, Remedy) {
         if self.recording.manifest.environment_recorded {
-            (DATA_RACE, Remedy::Learn)
+            match self.remedy_for_race() {
+                (_, Remedy::RecordAtomics) => (DATA_RACE, Remedy::Learn),
+                (instead, remedy) => (instead.unwrap_or(DATA_RACE), remedy),
+            }
         } else {
             (DATA_RACE_WITHOUT_INPUTS, Remedy::RecordInputs)
         }

@@ -7,6 +7,7 @@
 
 use super::{NEVER, advance_finished_mark, is_in_other_process, others, oversubscribed, progress, wait_until};
 use crate::gate::replay::timed_waits;
+use crate::gate::schedule;
 use crate::state::control;
 use core::sync::atomic::{AtomicU32, Ordering};
 use relive_sys::linux::{procfs, syscall};
@@ -80,13 +81,13 @@ pub(super) struct SpinWatch {
 impl SpinWatch {
     /// Polls a thread that has returned from a timed wait. If it has used 20 ms of CPU time without reaching its next
     /// event, it may be spinning on one of the threads that wait for it, so those threads are released.
-    pub(super) fn poll(self, slot: &TurnSlot) -> Self {
+    pub(super) fn poll(self, slot: &TurnSlot, cpu_ns: impl FnOnce() -> u64) -> Self {
         const SPIN_CPU_NS: u64 = 20_000_000;
         let resume_time = slot.awaited.next_after_wait.load(Ordering::Acquire);
         if resume_time == 0 {
             return Self::default();
         }
-        let cpu_ns = procfs::cpu_time_ns(slot.tid.load(Ordering::Relaxed));
+        let cpu_ns = cpu_ns();
         if self.resume_time != resume_time {
             return Self { resume_time, cpu_ns };
         }
@@ -127,6 +128,10 @@ fn wait_until_blocked<'a>(threads: impl Iterator<Item = (&'a TurnSlot, u64)>) {
     const SETTLE_CPU_NS: u64 = 200_000;
     const YIELDS: u32 = 100;
     const SETTLE_TIMEOUT_MS: u32 = 50;
+    if schedule::is_driven() {
+        // Every thread that can run gets one slice.
+        return syscall::sched_yield();
+    }
     let time = |slot: &TurnSlot| procfs::cpu_time_ns(slot.tid.load(Ordering::Relaxed));
     let runs_at = |slot: &TurnSlot, events| {
         slot.state.load(Ordering::Acquire) == state::RUNNING && slot.events.load(Ordering::Acquire) == events

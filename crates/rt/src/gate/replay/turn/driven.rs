@@ -3,6 +3,7 @@
 //! A thread that waits for a thread of its own process lets that one run. A thread that waits for another process keeps
 //! the rest of its own process stopped, because how far they would get in that time differs from replay to replay.
 
+use super::catch_up::SpinWatch;
 use super::{EarlyWake, earlier, fence, progress};
 use crate::gate::schedule;
 use crate::state::{control, log};
@@ -11,6 +12,8 @@ use relive_trace::control::{TurnSlot, turn as state};
 
 /// How long a thread sleeps before it checks again whether another process waits for its own.
 const POLL_MS: u32 = 2;
+/// What a run of another thread counts as, in place of its CPU time.
+const RUN_NS: u64 = 250_000;
 
 fn is_local(thread: u32) -> bool {
     control::plan().thread(thread).process == control::process()
@@ -33,10 +36,13 @@ pub(super) fn wait_until(own: &TurnSlot, other: u32, word: &AtomicU64, wanted: u
     own.waits_for.store(other, Ordering::Relaxed);
     own.wants.store(wanted, Ordering::Relaxed);
     own.state.store(state::WAITING, Ordering::Release);
+    let (mut spin_watch, mut used_ns) = (SpinWatch::default(), 0);
     while word.load(Ordering::Acquire) < wanted && !early.is_next() && !early.passes(slot) {
-        let needed = awaited_in_process(other).map(|thread| &turns[thread as usize]);
-        let needed = needed.filter(|&slot| !core::ptr::eq(slot, own));
-        if !needed.is_some_and(|slot| schedule::yield_to(slot.tid.load(Ordering::Relaxed))) {
+        let needed = awaited_in_process(other).filter(|&thread| !core::ptr::eq(&raw const turns[thread as usize], own));
+        if needed.is_some_and(schedule::yield_to) {
+            used_ns += RUN_NS;
+            spin_watch = spin_watch.poll(slot, || used_ns);
+        } else {
             let mut sleep = Some(POLL_MS);
             schedule::holding(|| _ = progress(slot, word).sleep_until(wanted, fence(), || sleep.take()));
             log::exit_if_orphaned();

@@ -4,6 +4,7 @@
 //! thread frees it.
 
 use super::Table;
+use crate::gate::schedule;
 use crate::state::{control, log};
 use core::sync::atomic::{AtomicU32, Ordering};
 use relive_patch::breakpoint::{self, JUMP_BYTES, site};
@@ -89,7 +90,7 @@ fn acquire_slot(query: &LivenessQuery) -> Option<()> {
         if query.state.compare_exchange(state::FREE, state::TAKEN, Ordering::AcqRel, Ordering::Relaxed).is_ok() {
             return Some(());
         }
-        syscall::futex_wait(&AtomicU32::new(0), 0, Some(1));
+        schedule::holding(|| _ = syscall::futex_wait(&AtomicU32::new(0), 0, Some(1)));
     }
     None
 }
@@ -103,7 +104,7 @@ fn await_answer(query: &LivenessQuery) -> bool {
         if query.state.load(Ordering::Acquire) == state::ANSWERED {
             return true;
         }
-        syscall::futex_wait(&query.state, state::ASKED, Some(ROUND_MS));
+        schedule::holding(|| _ = syscall::futex_wait(&query.state, state::ASKED, Some(ROUND_MS)));
         log::exit_if_orphaned();
     }
     query.state.load(Ordering::Acquire) == state::ANSWERED
