@@ -110,6 +110,9 @@ pub(crate) fn record_into(
         })?;
         anyhow::Ok(recorded)
     };
+    if let Some(chaos) = chaos.as_ref().filter(|_| !options.quiet) {
+        message::say(format_args!("adversarial schedule with seed {}", chaos.seed));
+    }
     let mut recorded = once(&ordered_accesses)?;
     if options.learn {
         learn::until_ordered(&mut ordered_accesses, &folder, recorded.ordered, options.quiet, |ordered_accesses| {

@@ -386,6 +386,8 @@ pub struct TurnSlot {
     pub has_crashed: AtomicU32,
     /// Asynchronous signals whose recorded instruction the replay has not found, including the one it is looking for.
     pub unplaced_signals: AtomicU32,
+    /// While `WAITING`: 1 if `wants` is a timestamp, and 0 if it is a count.
+    pub wants_time: AtomicU32,
 }
 
 /// Values of [`Divergence::cause`].

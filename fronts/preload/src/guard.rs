@@ -2,8 +2,9 @@
 //!
 //! Compiled code tests byte 0 before it calls `__cxa_guard_acquire`, so a thread that finds it set cannot join the
 //! initialiser's clock. While recording, byte 0 therefore stays clear until every live thread's clock has passed the
-//! end of the initialisation. In replay it is never set. Since calls can be skipped, a call count cannot identify a
-//! guard. It is identified by its module and its offset there, which do not depend on the load address.
+//! end of the initialisation. A replay sets it only before the process has had a second thread. So does a serial
+//! recording, whose program must take the same branches in both modes. Since calls can be skipped, a call count cannot
+//! identify a guard. It is identified by its module and its offset there, which do not depend on the load address.
 //!
 //! ```text
 //! byte 0      tested by compiled code
@@ -18,6 +19,7 @@ use relive_rt::gate::objects::once::{self, Entered};
 use relive_rt::state::thread;
 use relive_rt::{Mode, mode};
 use relive_sys::front;
+use relive_sys::image::real_symbol::is_single_threaded;
 
 /// A guard of the Itanium C++ ABI: eight bytes, initially zero. The ABI defines only byte 0.
 #[derive(Debug)]
@@ -53,8 +55,9 @@ impl Guard {
     /// Lets compiled code skip the call from now on, once no thread needs to join the initialiser's clock.
     fn found_done(&self) {
         match mode() {
-            Mode::Replay => {}
             Mode::Off => self.open.store(1, Ordering::Release),
+            _ if is_single_threaded() => self.open.store(1, Ordering::Release),
+            Mode::Replay => {}
             Mode::Record => {
                 let calls = self.calls.load(Ordering::Relaxed).wrapping_add(1);
                 self.calls.store(calls, Ordering::Relaxed);
@@ -66,7 +69,7 @@ impl Guard {
     }
 
     fn may_open(&self) -> bool {
-        thread::current_if_known().is_some()
+        thread::current_if_known().is_some_and(|thread| !thread.serial.is_on())
             && once::all_threads_reached(once::clock_of(&self.state).clock.load(Ordering::Acquire))
     }
 }

@@ -180,20 +180,25 @@ unsafe fn replay_acquire(m: *mut Mutex, pc: usize) -> c_int {
     if let Some(error) = replay::failure(Kind::Lock) {
         return error;
     }
-    if Mutex::has_exact_clock(m) {
-        replay::enter_at(Kind::Lock, pc, Mutex::cell(m));
+    let (bits, cell, is_exact) = (Mutex::kind_bits(m), Mutex::cell(m), Mutex::has_exact_clock(m));
+    if is_exact {
+        replay::enter_at(Kind::Lock, pc, cell);
     } else {
         replay::enter(Kind::Lock, pc);
     }
     let result = replay::value().map_or(0, |v| v as c_int);
     // SAFETY: the program passed a mutex.
-    let actual = unsafe { take_free(m, Kind::Lock, result, pc) };
+    let actual = unsafe {
+        // A faulty program may destroy the mutex while this thread waits for it. In glibc the waiter still gets it.
+        let is_destroyed = bits == 0 && Mutex::kind_bits(m) != 0;
+        if is_destroyed && uncontended::try_take_as_default(m) { 0 } else { take_free(m, Kind::Lock, result, pc) }
+    };
     if actual != result {
         replay::failed(Kind::Lock, pc, result as i64, actual as i64);
     }
-    replay::leave_mutex(Kind::Lock, Mutex::cell(m), Mutex::has_exact_clock(m));
-    if Mutex::is_robust(m) {
-        races::robust(Mutex::cell(m), true);
+    replay::leave_mutex(Kind::Lock, cell, is_exact);
+    if bits & ROBUST != 0 {
+        races::robust(cell, true);
     }
     result
 }

@@ -40,3 +40,12 @@ fn destructors_cut_off_by_the_end() {
 fn data_of_a_stack_that_is_used_again() {
     check_regression("T0{K0K1}T0{K0K1}T0{K0K1}X0{T0{K0}T0{K0}T0{K0}}T0{K0K1}T0{K0K1}X0{T0{K0}T0{K0}T0{K0}}");
 }
+
+/// Compiled code tests the guard of a static itself, so a serial recording must not open it earlier than its replay.
+#[test]
+fn a_guard_that_opens_between_two_context_switches() {
+    let interpreter = trial::interpreter();
+    for _ in 0..10 {
+        trial::check(&interpreter, "H1H1H1I2{T2{I4{H1H2u1,206L0{u1,228}}}}", trial::Level::Chaos).unwrap();
+    }
+}

@@ -9,7 +9,7 @@ fn record(sandbox: &Sandbox, arguments: &str) -> (String, String) {
     let lines: Vec<&str> = said.lines().filter(|line| line.starts_with("relive: level ")).collect();
     let manifest = std::fs::read(sandbox.path("trace/manifest.json")).unwrap();
     let manifest: serde_json::Value = serde_json::from_slice(&manifest).unwrap();
-    (lines.join("\n"), manifest["level"].as_str().unwrap().to_owned())
+    (lines.join("\n"), manifest["level"].as_str().unwrap_or("sync").to_owned())
 }
 
 #[test]

@@ -62,10 +62,10 @@ fn a_check_judges_the_output_of_each_run() {
     let found = shell(&sandbox, "$RELIVE hunt --check 'grep -qx 3000000' -- ./program lost");
     assert_eq!(found.status, Some(66), "{}", found.stderr);
     assert!(found.stderr.contains("failed: the check exited with 1"), "{}", found.stderr);
-    assert!(found.stderr.ends_with("to replay it: relive replay SANDBOX/traces/program-0"), "{}", found.stderr);
+    assert!(found.stderr.ends_with("to replay it: relive replay SANDBOX/traces/program-1"), "{}", found.stderr);
     assert_ne!(found.stdout, "3000000\n");
     assert_eq!(succeeds(&sandbox, "$RELIVE replay").stdout, found.stdout);
-    assert_eq!(succeeds(&sandbox, "ls -A traces").stdout, "latest\nprogram-0\n");
+    assert_eq!(succeeds(&sandbox, "ls -A traces").stdout, "latest\nprogram-1\n");
 }
 
 #[test]

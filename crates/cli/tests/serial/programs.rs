@@ -13,9 +13,19 @@ const ON_ONE_CORE: &str = "taskset -c $(taskset -cp $$ | sed 's/.*: //; s/[-,].*
 /// Records and replays `command` until it has had `results` different results. The recordings and the replays alternate
 /// between all cores and one.
 fn check(sandbox: &Sandbox, flags: &str, command: &str, results: usize) {
+    check_until(sandbox, flags, command, |seen| seen.len() >= results);
+}
+
+/// Like [`check`], until the exit statuses and outputs so far are `enough`.
+fn check_until(
+    sandbox: &Sandbox,
+    flags: &str,
+    command: &str,
+    enough: impl Fn(&BTreeSet<(Option<i32>, String)>) -> bool,
+) {
     let mut seen = BTreeSet::new();
     for number in 0..TRIES {
-        if number >= repetitions(1, 20) && seen.len() >= results {
+        if number >= repetitions(1, 20) && enough(&seen) {
             return;
         }
         let [records_on, replays_on] =
@@ -31,7 +41,7 @@ fn check(sandbox: &Sandbox, flags: &str, command: &str, results: usize) {
         assert!(matches!(recorded.status, Some(0 | 139)), "{command}: {}", recorded.stderr);
         seen.insert((recorded.status, recorded.stdout));
     }
-    panic!("{TRIES} recordings of {command} had the same result, so replay is not tested");
+    panic!("{TRIES} recordings of {command} had too few different results, so replay is not tested");
 }
 
 #[test]
@@ -56,7 +66,8 @@ fn generated_code_that_reads_the_time_and_random_numbers() {
 
 #[test]
 fn a_crash_that_a_data_race_decides() {
-    check(&with_guest("verdicts/racing_crash.c"), SERIAL, "./program", 2);
+    let sandbox = with_guest("verdicts/racing_crash.c");
+    check_until(&sandbox, SERIAL, "./program", |seen| seen.iter().any(|(status, _)| *status == Some(139)));
 }
 
 #[test]

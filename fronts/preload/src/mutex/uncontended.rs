@@ -18,9 +18,19 @@ use relive_sys::image::real_symbol::is_single_threaded;
 /// `m` must point to a mutex, and the calling thread must have a thread state.
 #[inline(always)]
 pub(super) unsafe fn try_take(m: *mut Mutex) -> bool {
+    // SAFETY: guaranteed by the caller.
+    unsafe { (*m).kind == 0 && try_take_as_default(m) }
+}
+
+/// Locks the mutex if it is free, whatever its kind is.
+///
+/// # Safety
+/// As for [`try_take`].
+#[inline(always)]
+pub(super) unsafe fn try_take_as_default(m: *mut Mutex) -> bool {
     // SAFETY: guaranteed by the caller. The other fields belong to the thread that changed the futex word.
     unsafe {
-        let taken = (*m).kind == 0 && exchange(m, 0, 1);
+        let taken = exchange(m, 0, 1);
         if taken {
             ((*m).owner, (*m).users) = (thread::current().tid as c_int, (*m).users.wrapping_add(1));
         }

@@ -385,12 +385,19 @@ fn wait_until(
         return ended;
     }
     races::waits();
-    own.waits_for.store(other, Ordering::Relaxed);
-    own.wants.store(wanted, Ordering::Relaxed);
-    own.state.store(state::WAITING, Ordering::Release);
+    announce_wait(own, other, word, wanted);
     let reached = wait_long(slot, (polled, word), wanted, early);
     own.state.store(state::RUNNING, Ordering::Release);
     reached
+}
+
+/// Publishes that the calling thread waits for `word` of thread `other` to reach `wanted`.
+fn announce_wait(own: &TurnSlot, other: u32, word: &AtomicU64, wanted: u64) {
+    let is_time = core::ptr::eq(word, &raw const control::turns()[other as usize].awaited.next);
+    own.waits_for.store(other, Ordering::Relaxed);
+    own.wants.store(wanted, Ordering::Relaxed);
+    own.wants_time.store(is_time.into(), Ordering::Relaxed);
+    own.state.store(state::WAITING, Ordering::Release);
 }
 
 /// The rest of [`wait_until`] after the first rounds: spins longer, then sleeps.

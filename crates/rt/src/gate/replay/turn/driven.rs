@@ -4,7 +4,7 @@
 //! the rest of its own process stopped, because how far they would get in that time differs from replay to replay.
 
 use super::catch_up::SpinWatch;
-use super::{EarlyWake, earlier, fence, progress};
+use super::{EarlyWake, announce_wait, earlier, fence, progress};
 use crate::gate::schedule;
 use crate::state::{control, log};
 use core::sync::atomic::{AtomicU64, Ordering};
@@ -33,13 +33,13 @@ pub(super) fn wait_in_process(own: &TurnSlot, index: u32, time: u64, early: Earl
 pub(super) fn wait_until(own: &TurnSlot, other: u32, word: &AtomicU64, wanted: u64, early: EarlyWake<'_>) -> bool {
     let turns = control::turns();
     let slot = &turns[other as usize];
-    own.waits_for.store(other, Ordering::Relaxed);
-    own.wants.store(wanted, Ordering::Relaxed);
-    own.state.store(state::WAITING, Ordering::Release);
+    announce_wait(own, other, word, wanted);
     let (mut spin_watch, mut used_ns) = (SpinWatch::default(), 0);
     while word.load(Ordering::Acquire) < wanted && !early.is_next() && !early.passes(slot) {
         let needed = awaited_in_process(other).filter(|&thread| !core::ptr::eq(&raw const turns[thread as usize], own));
-        if needed.is_some_and(schedule::yield_to) {
+        // The chain may have changed while it was read, and may then belong to a later wait.
+        let is_current = awaited_in_process(other) == needed && word.load(Ordering::Acquire) < wanted;
+        if is_current && needed.is_some_and(schedule::yield_to) {
             used_ns += RUN_NS;
             spin_watch = spin_watch.poll(slot, || used_ns);
         } else {
@@ -57,7 +57,12 @@ fn awaited_in_process(thread: u32) -> Option<u32> {
     let turns = control::turns();
     let awaited = |&thread: &u32| {
         let slot = &turns[thread as usize];
-        (slot.state.load(Ordering::Acquire) == state::WAITING).then(|| slot.waits_for.load(Ordering::Relaxed))
+        let waits = slot.state.load(Ordering::Acquire) == state::WAITING;
+        let other = slot.waits_for.load(Ordering::Relaxed);
+        let its = &turns[other as usize];
+        let word = if slot.wants_time.load(Ordering::Relaxed) == 0 { &its.events } else { &its.awaited.next };
+        // Whether a thread has noticed yet that its wait is over depends on timing.
+        (waits && word.load(Ordering::Acquire) < slot.wants.load(Ordering::Relaxed)).then_some(other)
     };
     // After a divergence the chain may be a cycle.
     core::iter::successors(Some(thread), awaited).take(turns.len()).find(|&thread| is_local(thread))
