@@ -375,6 +375,8 @@ pub(crate) struct ReplayArgs {
     #[arg(long, conflicts_with = "gdb")]
     pub(crate) dbi: bool,
     /// Run one thread of each process at a time, and switch threads at the same instructions in every replay
+    ///
+    /// If the trace has several processes, the positions repeat only with --process.
     #[arg(long, conflicts_with_all = ["gdb", "at_race"])]
     pub(crate) serial: bool,
     /// Hide the program's output (except under gdb) and print only errors

@@ -110,9 +110,6 @@ pub(crate) fn record_into(
         })?;
         anyhow::Ok(recorded)
     };
-    if let Some(chaos) = chaos.as_ref().filter(|_| !options.quiet) {
-        message::say(format_args!("adversarial schedule with seed {}", chaos.seed));
-    }
     let mut recorded = once(&ordered_accesses)?;
     if options.learn {
         learn::until_ordered(&mut ordered_accesses, &folder, recorded.ordered, options.quiet, |ordered_accesses| {
@@ -235,7 +232,8 @@ fn report(recorded: &Recorded, folder: &Path, quiet: bool) {
         None => {}
     }
     recorded.choice.iter().for_each(report_choice);
-    message::say(format_args!("recorded to {} ({processes}{size}{rest})", folder.display()));
+    let seed = recorded.seed.map_or(String::new(), |seed| format!(", seed {seed}"));
+    message::say(format_args!("recorded to {} ({processes}{size}{seed}{rest})", folder.display()));
     if recorded.unordered_waits > 0 {
         let times = output::counted(recorded.unordered_waits, "time");
         message::say(format_args!(

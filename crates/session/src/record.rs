@@ -103,6 +103,8 @@ pub struct Recorded {
     pub choice: Option<Choice>,
     /// Why the launcher killed the program, if it did.
     pub hang: Option<Hang>,
+    /// The seed of an adversarial schedule.
+    pub seed: Option<u64>,
 }
 
 /// Why a recording failed or is incomplete.
@@ -271,6 +273,7 @@ fn record_as(
         cut_off,
         choice,
         hang,
+        seed: options.chaos.map(|chaos| chaos.seed),
         ..summary(&shared, folder, outcome, finished)
     })
 }
@@ -295,6 +298,7 @@ fn summary(shared: &ControlBlock, folder: &Path, outcome: Outcome, finished: io:
         unordered_waits: shared.control().unordered_waits.load(Relaxed),
         choice: None,
         hang: None,
+        seed: None,
     }
 }
 

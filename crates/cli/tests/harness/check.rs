@@ -75,6 +75,8 @@ impl Mode {
             Mode::DebugInfoOnly => guest.debug_info_only,
             Mode::Replay => guest.plain,
             Mode::Driven => guest.environment && guest.replay == Promise::Same,
+            // `--chaos` ends a deadlock before the harness can.
+            Mode::Chaos if guest.name == "deadlock" => false,
             Mode::Serial | Mode::Chaos => guest.environment || guest.atomics || guest.replay == Promise::MayDiverge,
             _ => true,
         }
@@ -297,8 +299,13 @@ impl Case<'_> {
         let recording = self.record()?;
         self.as_recorded(&recording, &recording.replay(&[]))?;
         let switches = || {
-            let replayed = recording.replay(&["--serial"]);
+            let mut replayed = recording.replay(&["--serial"]);
             self.as_recorded(&recording, &replayed)?;
+            // Processes run in parallel, so positions repeat only in one that is replayed alone. A `vfork` child that
+            // never calls `execve` has no file in the trace.
+            if recording.trace().join("p00001.trace").exists() || self.guest.source.starts_with("process/") {
+                replayed = recording.replay(&["--serial", "--process=0"]);
+            }
             Ok::<_, String>(replayed.stderr.lines().find(|line| line.contains("context switches")).map(str::to_owned))
         };
         match (switches()?, switches()?) {

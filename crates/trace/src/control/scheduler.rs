@@ -115,6 +115,8 @@ pub struct Turn {
     pub ticket: AtomicU64,
     /// The kernel id of the thread that has begun that run, or 0.
     pub holder: AtomicU32,
+    /// The process and thread id of a thread whose exit the next run must wait for.
+    pub exiting: [AtomicU32; 2],
     /// A thread waits for ticket `t` on the futex `bells[t % BELLS]`.
     pub bells: [AtomicU32; BELLS],
 }

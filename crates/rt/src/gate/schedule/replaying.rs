@@ -27,10 +27,12 @@ const POLL_NS: u64 = 20_000_000;
 const LAUNCHER_POLL_NS: u64 = 1_000_000_000;
 
 /// The turn of this process while it shares no memory.
-static OWN: Turn =
-    Turn { ticket: AtomicU64::new(0), holder: AtomicU32::new(0), bells: [const { AtomicU32::new(0) }; BELLS] };
-/// The process and thread id of a thread of this process whose exit the next run must wait for.
-static EXITING: [AtomicU32; 2] = [AtomicU32::new(0), AtomicU32::new(0)];
+static OWN: Turn = Turn {
+    ticket: AtomicU64::new(0),
+    holder: AtomicU32::new(0),
+    exiting: [const { AtomicU32::new(0) }; 2],
+    bells: [const { AtomicU32::new(0) }; BELLS],
+};
 
 /// A thread's position in its schedule.
 #[derive(Debug)]
@@ -74,7 +76,7 @@ impl State {
 /// Gives a fork child a turn of its own.
 pub(super) fn reset() {
     OWN.ticket.store(0, Relaxed);
-    EXITING[1].store(0, Relaxed);
+    OWN.exiting[1].store(0, Relaxed);
 }
 
 /// Advances to the thread's next entry. Events from that entry's on must not take the fast path.
@@ -112,8 +114,9 @@ pub(super) fn end_run(thread: &mut Thread) {
 
 /// Ends the run of a thread that is about to exit.
 pub(super) fn exit(thread: &mut Thread) {
-    EXITING[0].store(control::pid(), Relaxed);
-    EXITING[1].store(thread.tid, Relaxed);
+    let [pid, tid] = &thread.serial.replaying.held.unwrap_or(&OWN).exiting;
+    pid.store(control::pid(), Relaxed);
+    tid.store(thread.tid, Relaxed);
     end_run(thread);
 }
 
@@ -163,7 +166,7 @@ pub(super) fn resume(thread: &mut Thread) -> Option<Wake> {
     slot.state.store(before, Release);
     // The watchdog counts a switch as progress.
     slot.calls.fetch_add(1, Relaxed);
-    queue::await_exit(&EXITING);
+    queue::await_exit(&turn.exiting);
     thread.replay.note_joined();
     thread.serial.replaying.held = Some(turn);
     advance(thread);
