@@ -12,7 +12,7 @@ use crate::sharing;
 use core::ffi::c_int;
 use relive_order::Kind;
 use relive_rt::environment::mpi::guide;
-use relive_rt::gate::{kernel_clock, record, replay};
+use relive_rt::gate::{kernel_clock, record, replay, schedule};
 use relive_rt::state::object_clock::{self, ObjectClock};
 use relive_rt::state::thread;
 use relive_rt::tools::races;
@@ -211,7 +211,7 @@ unsafe fn take_free(m: *mut Mutex, kind: Kind, result: c_int, pc: usize) -> c_in
     let actual = unsafe {
         if result == EOWNERDEAD {
             // The dead owner's kernel thread may not be gone yet.
-            real::mutex_lock(m.cast())
+            schedule::without_switch(|| real::mutex_lock(m.cast()))
         } else if uncontended::try_take(m) {
             0
         } else {

@@ -291,12 +291,15 @@ unsafe extern "C" fn unwound(frame: *mut Frame) {
     if call.own[CANCELLED] == INSIDE {
         cancel::consume_cancel_record();
     }
-    end_pair(call, false);
-    match call.subject.shape {
-        Shape::Flushes | Shape::All { .. } if call.state == FLUSHED => leave_list(call),
-        Shape::Reports => message::free(call),
-        _ => {}
-    }
+    // The serial level must not count the calls into libc, which a replay makes at other moments.
+    relive_sys::interpose::runtime_stack::with(|| {
+        end_pair(call, false);
+        match call.subject.shape {
+            Shape::Flushes | Shape::All { .. } if call.state == FLUSHED => leave_list(call),
+            Shape::Reports => message::free(call),
+            _ => {}
+        }
+    });
     if acts {
         cancel::record_cancelled();
     } else if call.own[CANCELLED] != 0 {

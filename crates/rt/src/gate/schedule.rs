@@ -20,7 +20,7 @@ mod replaying;
 mod starting;
 
 use crate::state::control::{self, Mode};
-use crate::state::thread::Thread;
+use crate::state::thread::{self, Thread};
 use relive_dbi::Progress;
 use relive_order::Kind;
 use relive_trace::schedule::Position;
@@ -124,6 +124,17 @@ pub(crate) fn completed_call(thread: &mut Thread) {
 /// otherwise share a tick, and could have the same address.
 pub fn handler_returned(thread: &Thread) {
     thread.serial.progress.inspect(|progress| progress.tick());
+}
+
+/// In a replay, runs `wait`, which waits for something that the kernel had already done at this point of the recording.
+/// The schedule has no switch for it.
+pub fn without_switch<R: Default>(wait: impl FnOnce() -> R) -> R {
+    if !thread::current_if_known().is_some_and(|thread| thread.serial.is_on()) {
+        return wait();
+    }
+    let mut result = R::default();
+    natively(|| result = wait());
+    result
 }
 
 /// Runs `work` natively, with signals deferred. The calling thread must be translated.

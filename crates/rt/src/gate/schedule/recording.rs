@@ -4,7 +4,7 @@
 
 use super::policy::{self, Decision};
 use super::queue::{self, Queue};
-use super::{driven, log, position};
+use super::{code, driven, log, position};
 use crate::gate::signals::positioned;
 use crate::state::slow_path;
 use crate::state::thread::Thread;
@@ -27,6 +27,8 @@ const TICKS_PER_SYSCALL: u64 = 500;
 const TICKS_PER_POINT: u64 = 50;
 /// A thread checks this often whether it keeps a woken thread waiting. Such a thread tends to block again soon.
 const CHECK_INTERVAL: u64 = 1 << 15;
+/// For this many ticks a thread in one of libc's own signal handlers is not preempted.
+const HANDLER_TICKS_MAX: u64 = 1 << 20;
 const PAUSE: [u8; 2] = [0xF3, 0x90];
 
 /// A thread's scheduling state in a recording.
@@ -265,7 +267,10 @@ pub(super) fn switch(thread: &mut Thread, decision: Decision, entry: Entry) {
 pub(super) fn stop(thread: &mut Thread, ip: u64, cause: Cause) -> Pace {
     let state = &mut thread.serial.recording;
     state.slice_end = state.slice_end.saturating_sub(TICKS_PER_POINT);
-    let decision = if cause == Cause::Point { decide_at_point(thread, ip) } else { decide_when_due(thread) };
+    let mut decision = if cause == Cause::Point { decide_at_point(thread, ip) } else { decide_when_due(thread) };
+    if decision != Decision::Continue && code::is_in_libc_retry_loop(ip as usize) {
+        decision = thread.serial.recording.after_steps(1, decision);
+    }
     // A thread that acts on a cancellation reaches the unwinder by another path than in a replay.
     let may_unwind = cause == Cause::Point && thread.cancellation.sent.load(Relaxed) && !thread.ending;
     if decision != Decision::Continue && !thread.serial.recording.is_unrepeatable && !may_unwind {
@@ -306,8 +311,9 @@ fn decide_when_due(thread: &mut Thread) -> Decision {
     let is_at_point = core::mem::take(&mut state.is_at_point);
     let is_awaited = queue::domain().has_woken.load(Relaxed) != 0 && !policy::is_chaotic();
     if now > state.slice_end || is_awaited && state.slice_end - now + CHECK_INTERVAL / 2 <= state.slice {
-        // Unrepeatable code gets one more slice. If it needs that too, it may be spinning on another thread.
-        if !core::mem::take(&mut state.is_unrepeatable) && has_rival(thread) {
+        // A handler that takes this long has been left by a jump, or spins on another thread.
+        state.is_unrepeatable &= state.handler_start.is_some_and(|start| now - start < HANDLER_TICKS_MAX);
+        if !state.is_unrepeatable && has_rival(thread) {
             policy::slice_ended();
             thread.serial.recording.after_steps(1 + policy::below(STEPS_MAX), Decision::Yield);
         }
