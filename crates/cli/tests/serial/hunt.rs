@@ -10,7 +10,7 @@ const QUICK: [&str; 4] = ["early_teardown.c", "lost_update.c", "overdraft.c", "t
 /// Of all guests, this many may go unfound in 1,000 runs.
 const MISSES_MAX: usize = 4;
 
-/// The name of each guest to test, and the way in which it fails.
+/// The name of each guest to test, and the ways in which it can fail.
 fn guests() -> impl Iterator<Item = (&'static str, &'static str)> {
     let rows = GUESTS.lines().skip(1).map(|line| line.split('\t').collect::<Vec<_>>());
     rows.map(|row| (row[0], row[2])).filter(|(name, _)| repetitions(0, 1) == 1 || QUICK.contains(name))
@@ -25,14 +25,15 @@ fn hunt(sandbox: &Sandbox, arguments: &str) -> (Option<i32>, Value) {
 #[test]
 fn rare_bugs_are_found_and_each_trace_replays_to_the_same_failure() {
     let mut missed = Vec::new();
-    for (name, kind) in guests() {
+    for (name, kinds) in guests() {
         let sandbox = with_guest(&format!("hunt/{name}"));
         let (status, result) = hunt(&sandbox, "-n 1000 -j 2 -- ./program");
         if status == Some(0) {
             missed.push(name);
             continue;
         }
-        assert_eq!((status, result["failure"]["kind"].as_str()), (Some(66), Some(kind)), "{name}: {result}");
+        let kind = result["failure"]["kind"].as_str().unwrap();
+        assert!(status == Some(66) && kinds.split(',').any(|known| known == kind), "{name}: {result}");
         let replayed = shell(&sandbox, &result["failure"]["replay"].as_str().unwrap().replacen("relive", "$RELIVE", 1));
         let description = result["failure"]["description"].as_str().unwrap();
         let is_same = match kind {
