@@ -432,6 +432,8 @@ fn record_async_delivery(thread: &mut Thread, info: &Info, context: &Context) {
 }
 
 fn record_delivery_with(thread: &mut Thread, info: &Info, how: u32) {
+    // The handler of a signal that arrives now would reset the number of calls that the record is about to get.
+    defer_past_next_event(thread);
     thread.signals.delivered = thread.signals.delivered.wrapping_add(1);
     record::note_of_event(Record::Signal { number: info.number as u8, calls: thread.calls_so_far() | how });
     if control::has_environment() {
