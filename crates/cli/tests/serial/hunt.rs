@@ -27,7 +27,7 @@ fn rare_bugs_are_found_and_each_trace_replays_to_the_same_failure() {
     let mut missed = Vec::new();
     for (name, kinds) in guests() {
         let sandbox = with_guest(&format!("hunt/{name}"));
-        let (status, result) = hunt(&sandbox, "-n 1000 -j 2 -- ./program");
+        let (status, result) = hunt(&sandbox, "-n1000 -j2 -- ./program");
         if status == Some(0) {
             missed.push(name);
             continue;
