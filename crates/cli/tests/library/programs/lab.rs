@@ -115,6 +115,8 @@ impl Lab {
     /// Makes concurrent calls in three ways: in chains under `join!`, from `tokio::spawn`, and from `spawn`.
     async fn relay(&self, text: &str) -> String {
         let next = self.next.as_ref().unwrap();
+        // A branch of `join!` must not sleep before it calls, so the chains must find the other server running.
+        call_when_up(next, "Log", "").await;
         let chain = |name: String, client: Client<Channel>| async move {
             let first = call_when_up(&client, "Note", &format!("{name}1")).await.0;
             format!("{first}+{}", call_when_up(&client, "Note", &format!("{name}2")).await.0)
