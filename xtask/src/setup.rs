@@ -31,6 +31,7 @@ pub(crate) fn is_long() -> bool {
 pub(crate) fn run() -> Outcome {
     install(TESTS)?;
     pypi::install_ruff()?;
+    pypi::install_mypy()?;
     if is_long() {
         install(LONG)?;
         pypi::install_mpi()?;

@@ -346,6 +346,12 @@ pub(crate) struct ReplayArgs {
     /// Run the replay under gdb
     #[arg(long)]
     pub(crate) gdb: bool,
+    /// Wait for one gdb on this Unix socket, or on this TCP port of the loopback interface, and replay as it asks
+    ///
+    /// Connect with `target extended-remote`. The replay can also run backwards. Only its owner can use the socket,
+    /// while any user of the machine can use the port. Port 0 chooses a free one.
+    #[arg(long, value_name = "SOCKET-OR-PORT", conflicts_with_all = ["gdb", "repeat", "dbi", "serial"])]
+    pub(crate) serve: Option<PathBuf>,
     /// Stop in gdb just before the first access of a data race, given by its number or fingerprint from `relive races`
     ///
     /// `continue` then runs to just before the second access. If `relive races` has not analysed the trace yet, that

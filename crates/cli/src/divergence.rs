@@ -26,7 +26,9 @@ pub(crate) fn report(replayer: &Replayer, report: &Report, options: &ReplayArgs)
     message::say(format_args!("replay {folder} diverged: {rank}{headline}"));
     details(&report.thread_lines, options);
     let is_automatic = report.remedy == Remedy::RecordSerial && manifest.level_chosen && !options.allow_rebuilt;
-    let race = (is_automatic && !options.gdb).then(|| races::first_race(replayer, report, options)).flatten();
+    let race = (is_automatic && !options.gdb && options.serve.is_none())
+        .then(|| races::first_race(replayer, report, options))
+        .flatten();
     message::say(format_args!("likely cause: {}", race.as_ref().unwrap_or(&report.likely)));
     if is_automatic && remember(report, manifest).is_ok() {
         let command = record_command(manifest, &["--level", "serial"]);

@@ -9,6 +9,7 @@ use anyhow::{Result, bail};
 use relive_session::debugger::at_race::RaceBreakpoints;
 use relive_session::debugger::gdb::Debugger;
 use relive_session::debugger::run::Note;
+use relive_session::debugger::server::Listener;
 use relive_session::launch::signals;
 use relive_session::launch::supervise::Outcome;
 use relive_session::replay::{Allow, Ending, NonFatalDivergences, Replayed, Replayer};
@@ -63,9 +64,9 @@ pub(crate) fn replay_and_check(folder: &Path, options: &ReplayArgs) -> Result<(u
         let folder = folder.display();
         bail!("replay {folder}: it is one rank of an MPI job; name the job's folder and add --rank {}", rank.rank);
     }
-    if replayer.recording().is_serial() && (options.gdb || options.at_race.is_some()) {
+    if replayer.recording().is_serial() && options.at_race.is_some() {
         bail!(
-            "debug {}: gdb does not work on a recording at the serial level yet; record the program with --level sync",
+            "debug {}: --at-race does not work on a recording at the serial level yet; record the program with --level sync",
             folder.display()
         );
     }
@@ -77,6 +78,9 @@ pub(crate) fn replay_and_check(folder: &Path, options: &ReplayArgs) -> Result<(u
     let replayer = if options.serial { replayer.driven()? } else { replayer };
     if let Some(name) = &options.at_race {
         return Ok((at_race(replayer, name, options)?, true));
+    }
+    if let Some(address) = &options.serve {
+        return Ok((serve(&replayer, address, options)?, true));
     }
     if options.gdb {
         return Ok((debug(&replayer, None, options)?, true));
@@ -301,12 +305,34 @@ fn at_race(replayer: Replayer, name: &str, options: &ReplayArgs) -> Result<u8> {
 
 fn debug(replayer: &Replayer, breakpoints: Option<&RaceBreakpoints>, options: &ReplayArgs) -> Result<u8> {
     let debugger = Debugger { race: breakpoints, commands: &options.gdb_command, batch: options.gdb_batch };
-    let outcome = replayer.debug(&debugger, |note| match note {
+    let notify = |note| report_note(replayer, note, options);
+    let outcome = if replayer.recording().is_serial() {
+        replayer.serve_gdb(&debugger, notify)?
+    } else {
+        replayer.debug(&debugger, notify)?
+    };
+    Ok(outcome.exit_status())
+}
+
+fn serve(replayer: &Replayer, address: &Path, options: &ReplayArgs) -> Result<u8> {
+    let listener = Listener::bind(address)?;
+    let ready = |program: &Path| {
+        message::say(format_args!(
+            "debugging {}; in gdb: target extended-remote {}",
+            program.display(),
+            listener.address()
+        ));
+    };
+    replayer.serve(&listener, ready, |note| report_note(replayer, note, options))?;
+    Ok(0)
+}
+
+fn report_note(replayer: &Replayer, note: Note, options: &ReplayArgs) {
+    match note {
         Note::Diverged(report) => divergence::report(replayer, &report, options),
         Note::NonFatal(report) => message::say(format_args!("{}; the replay goes on", report.headline)),
         Note::RecordingEnds(outcome) => report_recording_end(replayer, outcome),
-    })?;
-    Ok(outcome.exit_status())
+    }
 }
 
 /// Counts and hashes a replay's output, and optionally forwards it to stdout.

@@ -46,6 +46,9 @@ pub struct CleanCall<'a> {
     pub(crate) vectors: &'a Vectors,
     pub(crate) xsave_layout: XsaveLayout,
     pub(crate) memory: ToolMemory<'a>,
+    pub(crate) is_counted: bool,
+    pub(crate) is_stepping: bool,
+    pub(crate) wants_stop: bool,
 }
 
 impl<'a> CleanCall<'a> {
@@ -53,6 +56,18 @@ impl<'a> CleanCall<'a> {
     /// [`Inserter::clean_call`](crate::Inserter::clean_call) requested the call.
     pub fn context(&self) -> &Context {
         &self.context
+    }
+
+    /// Whether the [`Scheduler`](crate::Scheduler) counts the instruction.
+    pub fn is_counted(&self) -> bool {
+        self.is_counted
+    }
+
+    /// Makes the thread stop before the instruction, and returns `true`, unless the instruction is not counted or the
+    /// thread is stepping. The call must not be a light one.
+    pub fn stop_before_instruction(&mut self) -> bool {
+        self.wants_stop = self.is_counted && !self.is_stepping;
+        self.wants_stop
     }
 
     /// Returns this thread's tool memory.

@@ -371,11 +371,25 @@ impl<H: Host, T: Tool> Engine<H, T> {
 
     /// Makes a clean call to the tool.
     fn clean_call(&self, area: &mut Area, context: Context) {
-        let area_pointer = NonNull::from(area);
+        let (is_counted, is_stepping) = (self.is_counted_now(context.ip), area.is_stepping);
+        let area_pointer = NonNull::from(&mut *area);
         // SAFETY: the area belongs to the calling thread, and the tool's memory does not overlap the vector state.
         let (memory, vectors) =
             unsafe { (ToolMemory::new(area_pointer.cast(), self.tool.reserve()), &(*area_pointer.as_ptr()).vectors) };
-        self.tool.clean_call(&mut CleanCall { context, vectors, xsave_layout: self.xsave_layout, memory });
+        let mut call = CleanCall {
+            context,
+            vectors,
+            xsave_layout: self.xsave_layout,
+            memory,
+            is_counted,
+            is_stepping,
+            wants_stop: false,
+        };
+        self.tool.clean_call(&mut call);
+        if call.wants_stop {
+            area.context = context;
+            self.reach_point(area, context.ip, area.target);
+        }
     }
 
     /// Entry to the dispatcher. `relive_dbi_leave` calls it on the translator stack.

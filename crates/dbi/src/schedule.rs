@@ -11,7 +11,7 @@
 mod dispatch;
 
 use crate::context_switch;
-use crate::spill_area::Context;
+use crate::spill_area::{CONTEXT, Context, PROGRESS, VECTORS};
 use core::sync::atomic::{AtomicPtr, AtomicU32, AtomicU64, AtomicUsize, Ordering::Relaxed};
 
 /// Decides when the threads of a translated process run. All methods run natively on the translator stack.
@@ -24,6 +24,9 @@ pub trait Scheduler: Sync {
 
     /// Whether a thread calls [`Self::stop`] before every execution of the counted instruction at `address`.
     fn is_point(&self, address: u64, kind: PointKind) -> bool;
+
+    /// Like [`Self::is_point`], for an instruction of any kind.
+    fn is_breakpoint(&self, address: u64) -> bool;
 
     /// Called before the counted instruction at `context.ip`. The thread continues with `context`.
     fn stop(&self, progress: &Progress, context: &mut Context, cause: Cause) -> Pace;
@@ -69,7 +72,7 @@ pub enum PointKind {
 pub enum Cause {
     /// Its budget is exhausted, or it has made a step.
     Due,
-    /// [`Scheduler::is_point`] chose the instruction.
+    /// The scheduler has made the instruction a point or a breakpoint, or the tool has asked for the stop.
     Point,
 }
 
@@ -107,6 +110,8 @@ pub struct Progress {
     counter: AtomicU64,
     /// The number of ticks at the last [`Self::renew`].
     epoch: AtomicU64,
+    /// If not 0, the number of the tick at which the thread stops whatever its budget is.
+    ceiling: AtomicU64,
     /// For the scheduler's own use.
     pub owner: AtomicUsize,
     /// Null, or a futex word that is incremented when a signal interrupts the translator in this thread.
@@ -140,7 +145,8 @@ impl Progress {
     /// Makes the thread stop at the tick that follows `budget` further ones, or after [`BUDGET_MAX`] of them.
     #[inline]
     pub fn allow(&self, budget: u64) {
-        let budget = budget.min(BUDGET_MAX.into()) as u32;
+        let below_ceiling = self.ceiling.load(Relaxed).wrapping_sub(1).saturating_sub(self.ticks());
+        let budget = budget.min(below_ceiling).min(BUDGET_MAX.into()) as u32;
         let limit = (self.ticks() as u32).wrapping_add(budget);
         self.counter.store(u64::from(limit) << 32 | u64::from(budget), Relaxed);
     }
@@ -149,6 +155,21 @@ impl Progress {
     pub fn renew(&self, budget: u64) {
         self.epoch.store(self.ticks(), Relaxed);
         self.allow(budget);
+    }
+
+    /// Makes the thread stop no later than at tick number `tick`, or at every tick if it is past that. This holds for
+    /// all later budgets too. It is meant for a debugger, which must not interfere with the scheduler.
+    pub fn stop_by(&self, tick: u64) {
+        self.ceiling.store(tick.max(1), Relaxed);
+        if !self.is_due() {
+            self.allow(self.budget().into());
+        }
+    }
+
+    /// The addresses of the thread's [`Context`] and of its `xsave` image. They hold its registers while it runs a
+    /// method of the scheduler.
+    pub fn register_addresses(&self) -> [u64; 2] {
+        [CONTEXT, VECTORS].map(|offset| (core::ptr::from_ref(self).addr() - PROGRESS + offset) as u64)
     }
 
     /// Counts one tick.
@@ -190,6 +211,7 @@ mod tests {
         let progress = Progress {
             counter: (start << 32).into(),
             epoch: start.into(),
+            ceiling: 0.into(),
             owner: 0.into(),
             interrupt: core::ptr::null_mut::<core::sync::atomic::AtomicU32>().into(),
         };

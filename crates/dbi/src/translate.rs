@@ -240,9 +240,10 @@ impl<H: Host, T: Tool> Translation<'_, '_, H, T> {
     }
 
     fn is_point(&self, site: &Site<'_>) -> bool {
-        let scheduler = self.params.counted_by.filter(|_| site.flow == Flow::Next && !self.params.is_step);
-        let Some(scheduler) = scheduler else { return false };
+        let Some(scheduler) = self.params.counted_by.filter(|_| !self.params.is_step) else { return false };
         let kind = match site.instruction.mnemonic() {
+            _ if scheduler.is_breakpoint(site.ip()) => return true,
+            _ if site.flow != Flow::Next => return false,
             Mnemonic::Pause => PointKind::Pause,
             _ if site.is_locked() => PointKind::Atomic,
             _ if site.memory.is_empty() => return false,

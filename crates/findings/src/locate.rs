@@ -9,6 +9,7 @@
 mod frames;
 mod machine;
 mod modules;
+mod one_file;
 mod signal;
 mod stubs;
 mod tables;
@@ -19,6 +20,7 @@ use crate::raw::{RawModule, RawReport, RawStack, StackSnapshot};
 pub(crate) use frames::Frames;
 use machine::{Origin, Registers};
 use modules::Modules;
+pub use one_file::FileUnwinder;
 use std::ops::Range;
 use std::path::PathBuf;
 use tables::Tables;

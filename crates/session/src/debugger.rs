@@ -3,3 +3,4 @@
 pub mod at_race;
 pub mod gdb;
 pub mod run;
+pub mod server;

@@ -64,7 +64,7 @@ pub use rank::RankOptions;
 #[derive(Debug)]
 pub struct Replayer {
     pub(crate) folder: PathBuf,
-    runtime: Runtime,
+    pub(crate) runtime: Runtime,
     pub(crate) recording: Recording,
     program: PathBuf,
     /// The program or a library differs from the recorded build.

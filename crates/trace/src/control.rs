@@ -17,6 +17,7 @@ use core::sync::atomic::{AtomicI32, AtomicU32, AtomicU64};
 pub use shared::{SharedFile, SharedLine, SharedObject};
 
 pub mod children;
+pub mod debugger;
 pub mod flag;
 pub mod rank;
 pub mod scheduler;
@@ -74,16 +75,6 @@ pub mod mode {
 
 /// Maximum number of instructions in [`Accesses`].
 pub const ACCESSES_MAX: usize = 1 << 16;
-
-/// Values of [`Control::debugger`].
-pub mod debugger {
-    /// The process to be debugged has not started yet.
-    pub const NONE: u32 = 0;
-    /// The process is waiting for the debugger to attach.
-    pub const WANTED: u32 = 1;
-    /// The debugger has attached.
-    pub const ATTACHED: u32 = 2;
-}
 
 /// The header of the control block.
 #[derive(Debug)]
@@ -234,6 +225,8 @@ pub struct Control {
     pub children: children::Children,
     /// State that only the serial level uses.
     pub scheduler: scheduler::Scheduler,
+    /// The link to the gdb server.
+    pub gdb: debugger::Link,
 }
 
 /// Instructions whose plain accesses are known to race, and are therefore ordered.
@@ -388,6 +381,8 @@ pub struct TurnSlot {
     pub unplaced_signals: AtomicU32,
     /// While `WAITING`: 1 if `wants` is a timestamp, and 0 if it is a count.
     pub wants_time: AtomicU32,
+    /// Under the gdb server: the address of the thread's [`debugger::ThreadView`] while it lives, else 0.
+    pub view: AtomicU64,
 }
 
 /// Values of [`Divergence::cause`].

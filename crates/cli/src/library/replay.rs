@@ -41,6 +41,7 @@ fn check(folder: &Path, options: &ReplayArgs) -> Result<()> {
         (options.dbi, "--dbi"),
         (options.serial, "--serial"),
         (options.at_race.is_some(), "--at-race"),
+        (options.serve.is_some(), "--serve"),
         (options.process.is_some() && !options.gdb, "--process without --gdb"),
     ];
     match flags.into_iter().find(|(is_given, _)| *is_given) {

@@ -64,6 +64,7 @@ pub(crate) fn run(folder: &Path, options: &ReplayArgs) -> Result<u8> {
 fn check(options: &ReplayArgs, is_rank: bool) -> Result<()> {
     let of_one_rank = [
         (options.gdb, "--gdb"),
+        (options.serve.is_some(), "--serve"),
         (options.dbi, "--dbi"),
         (options.serial, "--serial"),
         (options.process.is_some(), "--process"),

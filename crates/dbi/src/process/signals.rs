@@ -207,6 +207,11 @@ impl<H: Host, T: Tool> Engine<H, T> {
                 // SAFETY: the thread is attached to this engine.
                 let known = unsafe { self.recover(&mut now) };
                 assert!(known, "no register state recorded for the interrupted cache address");
+                // The copy of a `syscall` that has raised `SIGSYS` has left its own address in rcx.
+                let rcx = &mut now.general[usize::from(Gpr::RCX.number())];
+                if *rcx == found.ip {
+                    *rcx = now.ip;
+                }
             }
             Location::Translator | Location::Program => {
                 if self.may_run(found.ip) {

@@ -35,6 +35,11 @@ impl<H: Host, T: Tool> Engine<H, T> {
         }
     }
 
+    /// Whether the calling thread is in counted code if it is at `ip`.
+    pub(crate) fn is_counted_now(&self, ip: u64) -> bool {
+        self.host.scheduler().is_some_and(|scheduler| is_counting(scheduler) && scheduler.counts(ip))
+    }
+
     /// Makes the tick that was pending when a signal interrupted a branch to `ip`.
     pub(crate) fn complete_tick(&self, area: &Area, ip: u64) {
         let Some(scheduler) = self.host.scheduler() else { return };

@@ -73,7 +73,7 @@ pub unsafe fn begin(auxiliary: *const [usize; 2]) {
         syscall::forbid_core_dumps();
     }
     output::start();
-    schedule::install();
+    schedule::install(auxiliary);
     // SAFETY: guaranteed by the caller; the stage-0 loader no longer uses its handover.
     let handover = unsafe { handover::handover(auxiliary).map(|handover| &*handover) };
     if let Some(handover) = handover {

@@ -9,6 +9,7 @@
 
 mod blocking;
 mod code;
+mod debugger;
 mod driven;
 mod futex;
 mod hooks;
@@ -21,17 +22,20 @@ mod starting;
 
 use crate::state::control::{self, Mode};
 use crate::state::thread::{self, Thread};
-use relive_dbi::Progress;
+use relive_dbi::{Context, Progress};
 use relive_order::Kind;
+use relive_trace::control::debugger::ThreadView;
 use relive_trace::schedule::Position;
 
 pub(crate) use blocking::may_wait;
 pub(crate) use code::{note_code, note_vdso};
+pub(crate) use debugger::before_fatal_signal;
 pub(crate) use driven::{holding, is_driven, yield_to};
 pub use hooks::install;
 pub(crate) use recording::{request_point, request_stop};
 pub(crate) use replaying::{before_call, before_event, give_up_run};
 pub use replaying::{cancellation_begins, cancellation_unwound};
+pub use starting::begin_debugging;
 pub(crate) use starting::{after_syscall, arms_timer, before_thread, forked, note_action, open, thread_started};
 
 /// A thread's state at the serial level.
@@ -46,6 +50,10 @@ pub struct Serial {
     triggers: u64,
     /// In a replay that the scheduler drives: the numbers of events and ticks at the end of its last run.
     noted: (u64, u64),
+    /// Where the gdb server finds its registers.
+    view: ThreadView,
+    /// Under that server, its registers when it was last preempted.
+    preempted: Context,
     recording: recording::State,
     replaying: replaying::State,
 }
@@ -58,6 +66,8 @@ impl Serial {
         base: 0,
         triggers: 0,
         noted: (0, 0),
+        view: ThreadView { context: 0, vectors: 0, fs_base: 0, outer: 0, frames: 0 },
+        preempted: Context { general: [0; 16], flags: 0, ip: 0 },
         recording: recording::State::NEW,
         replaying: replaying::State::NEW,
     };

@@ -416,3 +416,13 @@ pub fn on_foreign_thread_in_replay() -> Mode {
     }
     Mode::Off
 }
+
+/// Whether the session is a replay under the gdb server.
+pub fn has_gdb_server() -> bool {
+    control().is_some_and(|control| control.gdb.process.load(Ordering::Relaxed) != 0)
+}
+
+/// Whether this is the process that the gdb server debugs.
+pub fn is_debugged() -> bool {
+    has_gdb_server() && control_block().gdb.process.load(Ordering::Relaxed) - 1 == process()
+}

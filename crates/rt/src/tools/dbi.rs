@@ -7,6 +7,7 @@
 
 mod access_tool;
 pub mod counting;
+pub(crate) mod watch_tool;
 
 use crate::state::control::{self, Mode};
 use crate::state::parent_link::SessionVariables;
@@ -23,6 +24,7 @@ use relive_sys::linux::signal::is_own_code;
 use relive_sys::linux::syscall::number::MPROTECT;
 use relive_sys::linux::syscall::{self, syscall6};
 use relive_trace::control::flag;
+use watch_tool::WatchTool;
 
 pub(crate) use access_tool::{
     changes, clear_other_log, covers, hit_counts, is_in_file, is_of_openmp, is_of_runtime, lines_of, may_stick,
@@ -40,6 +42,8 @@ static LOST: AtomicU64 = AtomicU64::new(0);
 static ESCAPED: AtomicU64 = AtomicU64::new(0);
 
 static SCHEDULER: AtomicPtr<&'static dyn Scheduler> = AtomicPtr::new(core::ptr::null_mut());
+/// The engine of a process under the gdb server.
+static WATCHING: AtomicPtr<Engine<Process, WatchTool>> = AtomicPtr::new(core::ptr::null_mut());
 static IS_TRANSLATED: AtomicBool = AtomicBool::new(false);
 
 /// This process as the translator's host.
@@ -135,7 +139,7 @@ fn memory() -> Option<Memory> {
 /// True if this process is to be translated. The session decides, or the environment if there is no session.
 pub fn is_wanted(link: &SessionVariables) -> bool {
     let in_session = control::process_mode() != Mode::Off;
-    if in_session { control::has_flag(flag::TRANSLATED) } else { link.translate }
+    if in_session { control::has_flag(flag::TRANSLATED) || control::is_debugged() } else { link.translate }
 }
 
 /// Translates everything that the process runs after this call returns. If there is not enough memory, prints a message
@@ -152,7 +156,7 @@ pub unsafe fn begin(dispatched: bool) {
         } else if races::is_on() {
             access_tool::begin(dispatched)
         } else {
-            engine(Process, Plain).and_then(|engine| engine.begin(dispatched))
+            begin_without_detector(dispatched)
         }
     };
     IS_TRANSLATED.store(begun.is_ok(), Ordering::Relaxed);
@@ -179,10 +183,30 @@ pub(crate) fn is_scheduled() -> bool {
 pub(crate) unsafe fn begin_scheduled() -> Result<(), Error> {
     if !IS_TRANSLATED.load(Ordering::Relaxed) {
         // SAFETY: guaranteed by the caller. A recording of the environment dispatches system calls.
-        unsafe { engine(Process, Plain)?.begin(true) }?;
+        unsafe { begin_without_detector(true) }?;
         IS_TRANSLATED.store(true, Ordering::Relaxed);
     }
     Ok(())
+}
+
+/// # Safety
+/// As for [`begin_scheduled`].
+unsafe fn begin_without_detector(dispatched: bool) -> Result<(), Error> {
+    // Any process of the session may fork the debugged one, which keeps its engine.
+    if !control::has_gdb_server() {
+        // SAFETY: guaranteed by the caller.
+        return unsafe { engine(Process, Plain)?.begin(dispatched) };
+    }
+    let engine = engine(Process, WatchTool)?;
+    WATCHING.store(core::ptr::from_ref(engine).cast_mut(), Ordering::Relaxed);
+    // SAFETY: guaranteed by the caller.
+    unsafe { engine.begin(dispatched) }
+}
+
+/// Under the gdb server, discards the translations of `range`. Must run natively.
+pub(crate) fn flush(range: &Range<u64>) {
+    // SAFETY: the pointer is null, or the engine lives for ever.
+    unsafe { WATCHING.load(Ordering::Relaxed).as_ref() }.inspect(|engine| _ = engine.flush(range));
 }
 
 /// Creates an engine that intercepts system calls and is never freed.

@@ -191,7 +191,7 @@ fn until_gdb_ends(run: &Run<'_>, thread: u32, notify: &mut dyn FnMut(Note)) -> R
 
 /// Returns a note if the replay has reached its end or is blocked. A spinning thread does not count as stuck here,
 /// because the user may have stopped it or gdb may be slowing it down.
-fn poll_watchdog(run: &Run<'_>, watch: &mut Watchdog) -> Option<Note> {
+pub(super) fn poll_watchdog(run: &Run<'_>, watch: &mut Watchdog) -> Option<Note> {
     let is_stopped = |slot: &TurnSlot| {
         let (pid, tid) = (slot.pid.load(Acquire), slot.tid.load(Acquire));
         tid != 0 && procfs::thread_state(pid, tid).is_some_and(|state| matches!(state.letter, 't' | 'T'))

@@ -28,6 +28,7 @@ fn load([start, end]: &[AtomicUsize; 2]) -> Range<usize> {
 
 /// Called for each mapping of code from a file, before that code runs.
 pub(crate) fn note_code(range: &Range<usize>, path: &[u8]) {
+    super::debugger::note_code(range);
     let name = path.rsplit(|&byte| byte == b'/').next().unwrap_or_default();
     if is_loader(path) {
         note(&UNCOUNTED[0], range);

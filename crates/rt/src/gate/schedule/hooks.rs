@@ -4,7 +4,7 @@
 use super::futex::{self, Wait};
 use super::policy::{self, Decision};
 use super::queue::{self, Queue};
-use super::{blocking, code, driven, follows_schedule, position, recording, replaying, starting};
+use super::{blocking, code, debugger, driven, follows_schedule, position, recording, replaying, starting};
 use crate::state::control;
 use crate::state::log;
 use crate::state::thread::Thread;
@@ -28,7 +28,10 @@ const STOP_SIGNALS: RangeInclusive<usize> = 19..=22;
 struct Hooks;
 
 /// Gives the translator its scheduler, if the session has one. Called at start-up, before anything is translated.
-pub fn install() {
+pub fn install(auxiliary: *const [usize; 2]) {
+    if control::has_gdb_server() {
+        debugger::install(auxiliary.addr());
+    }
     if control::has_environment() && control::has_flag(flag::SERIAL | flag::AUTO | flag::DRIVEN) {
         dbi::set_scheduler(&(&Hooks as &dyn Scheduler));
     }
@@ -49,6 +52,7 @@ fn system_call(context: &Context) -> (usize, [usize; 6]) {
 
 impl Scheduler for Hooks {
     fn counts(&self, address: u64) -> bool {
+        debugger::note_translation(address);
         code::is_counted(address as usize)
     }
 
@@ -59,25 +63,35 @@ impl Scheduler for Hooks {
     fn is_point(&self, address: u64, kind: PointKind) -> bool {
         !follows_schedule()
             && match kind {
-                PointKind::Pause => true,
+                // A single step passes over a point, so a debugger would change the schedule.
+                PointKind::Pause => !control::has_gdb_server(),
                 PointKind::Atomic => policy::is_chaotic(),
                 PointKind::Access => policy::is_chaotic() && policy::is_named(address),
             }
     }
 
+    fn is_breakpoint(&self, address: u64) -> bool {
+        debugger::is_breakpoint(address)
+    }
+
     fn stop(&self, progress: &Progress, context: &mut Context, cause: Cause) -> Pace {
-        match owner(progress) {
+        let schedule = |context: &mut Context| match owner(progress) {
             Some(thread) if follows_schedule() => replaying::stop(thread, context),
+            Some(thread) if control::has_gdb_server() => recording::stop_at_slice_end(thread, context),
             Some(thread) => recording::stop(thread, context.ip, cause),
             None => {
                 progress.renew(u64::MAX);
                 Pace::Run
             }
-        }
+        };
+        if debugger::is_runner(progress) { debugger::stop(progress, context, schedule) } else { schedule(context) }
     }
 
     fn before_syscall(&self, progress: &Progress, context: &mut Context) -> SyscallAction {
         let (number, arguments) = system_call(context);
+        if debugger::is_runner(progress) {
+            debugger::before_syscall(progress);
+        }
         let mut thread = owner(progress);
         let is_poll = || !is_program_syscall(context.ip as usize) && Wait::of(&arguments).is_some_and(Wait::is_poll);
         if let Some(thread) = thread.as_deref_mut().filter(|_| driven::is_driven() && number == FUTEX && is_poll()) {
@@ -152,6 +166,7 @@ impl Scheduler for Hooks {
     }
 
     fn thread_ends(&self, progress: &Progress) {
+        debugger::thread_ends(progress);
         let Some(thread) = owner(progress) else { return };
         if follows_schedule() {
             return replaying::exit(thread);
@@ -165,6 +180,8 @@ impl Scheduler for Hooks {
     fn forked(&self, progress: &Progress) {
         // The thread's state still describes the parent. `starting::forked` attaches it again.
         progress.owner.store(0, Relaxed);
+        progress.stop_by(u64::MAX);
+        debugger::forked();
     }
 }
 

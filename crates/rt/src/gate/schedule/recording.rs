@@ -4,13 +4,13 @@
 
 use super::policy::{self, Decision};
 use super::queue::{self, Queue};
-use super::{code, driven, log, position};
+use super::{code, debugger, driven, log, position};
 use crate::gate::signals::positioned;
 use crate::state::slow_path;
 use crate::state::thread::Thread;
 use core::ptr::null_mut;
 use core::sync::atomic::Ordering::{Acquire, Relaxed};
-use relive_dbi::{Cause, Pace};
+use relive_dbi::{Cause, Context, Pace};
 use relive_sys::linux::clock::{self, Deadline};
 use relive_trace::control::scheduler::member;
 use relive_trace::schedule::{Entry, Wake};
@@ -178,6 +178,7 @@ pub(super) fn await_run(thread: &Thread, deadline: Option<Deadline>) -> Wake {
 pub(super) fn resume(thread: &mut Thread, wake: Wake) {
     let domain = queue::domain();
     queue::await_exit(&domain.exiting);
+    debugger::run_begins(thread, thread.serial.progress());
     if !thread.serial.recording.is_logged {
         return start_slice(thread);
     }
@@ -285,6 +286,19 @@ pub(super) fn stop(thread: &mut Thread, ip: u64, cause: Cause) -> Pace {
     }
     set_budget(thread);
     if thread.serial.recording.steps_left > 0 { Pace::Step } else { Pace::Run }
+}
+
+/// Like [`stop`], under the gdb server. Only the number of ticks decides, so the debugger's own stops change nothing.
+pub(super) fn stop_at_slice_end(thread: &mut Thread, context: &Context) -> Pace {
+    if thread.serial.progress().ticks() > thread.serial.recording.slice_end {
+        if has_rival(thread) {
+            debugger::preempts(thread, context);
+            switch(thread, Decision::Yield, Entry::Preempt(position(thread), context.ip));
+        }
+        start_slice(thread);
+    }
+    set_budget(thread);
+    Pace::Run
 }
 
 fn decide_at_point(thread: &mut Thread, ip: u64) -> Decision {

@@ -5,7 +5,7 @@
 //! call record, and the first tick after the operation.
 
 use super::futex::{self, Wait};
-use super::{Serial, driven, is_anchor, natively, position, queue};
+use super::{Serial, debugger, driven, is_anchor, natively, position, queue};
 use crate::gate::signals::positioned;
 use crate::gate::{divergence, replay};
 use crate::state::thread::Thread;
@@ -167,6 +167,7 @@ pub(super) fn resume(thread: &mut Thread) -> Option<Wake> {
     // The watchdog counts a switch as progress.
     slot.calls.fetch_add(1, Relaxed);
     queue::await_exit(&turn.exiting);
+    debugger::run_begins(thread, thread.serial.progress());
     thread.replay.note_joined();
     thread.serial.replaying.held = Some(turn);
     advance(thread);
@@ -309,6 +310,7 @@ pub(super) fn stop(thread: &mut Thread, context: &mut Context) -> Pace {
                 return Pace::Step;
             }
         }
+        debugger::preempts(thread, context);
         if switch(thread).is_none() {
             leave_to(park, thread, context);
             return Pace::Run;

@@ -4,7 +4,7 @@
 //! interrupt it anywhere, or generated code. Each such occasion is a *trigger*, and a replay counts them.
 
 use super::queue::{self, Queue};
-use super::{driven, follows_schedule, log, natively, policy, position, recording, replaying};
+use super::{debugger, driven, follows_schedule, log, natively, policy, position, recording, replaying};
 use crate::gate::replay;
 use crate::state::control::{self, Mode};
 use crate::state::thread::Thread;
@@ -34,6 +34,13 @@ pub(crate) fn before_thread(thread: &mut Thread) {
         driven::set_driven(true);
         thread.serial.recording.is_logged = false;
         begin(thread, None, false);
+    }
+}
+
+/// If this is the process that the gdb server debugs, makes it halt before its next instruction. It has one thread.
+pub fn begin_debugging() {
+    if control::is_debugged() && translate() {
+        debugger::begin(crate::state::thread::current());
     }
 }
 
@@ -164,6 +171,7 @@ pub(crate) fn forked(thread: &mut Thread, was_on: bool) {
     if was_on {
         begin(thread, None, shared_mappings::has_shared_memory());
     }
+    begin_debugging();
 }
 
 /// In a recording, moves a process that has shared memory into the shared domain. A replay follows the schedule.

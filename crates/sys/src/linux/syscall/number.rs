@@ -67,6 +67,7 @@ pub const FDATASYNC: usize = 75;
 pub const LSEEK: usize = 8;
 pub const TRUNCATE: usize = 76;
 pub const FTRUNCATE: usize = 77;
+pub const SETPGID: usize = 109;
 pub const CREAT: usize = 85;
 pub const READLINK: usize = 89;
 pub const FCHMOD: usize = 91;

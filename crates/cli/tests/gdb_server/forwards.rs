@@ -1,0 +1,98 @@
+//! Breakpoints, steps and watchpoints in the usual direction, and what gdb sees of the process.
+
+use crate::{SERIAL, connect, debug, debug_with, expect, recorded};
+
+#[test]
+fn gdb_sees_no_symbol_and_no_frame_of_relive() {
+    let sandbox = recorded("debugger/locked.c", SERIAL);
+    let [set, hit, stacks] = debug(&sandbox, ["break add", "run", "thread apply all bt"]);
+    expect(&set, &["locked.c, line 11"]);
+    expect(&hit, &["hit Breakpoint 1, add (amount="]);
+    expect(&stacks, &[" in work (", " main () at "]);
+    assert!(!stacks.contains("relive") && !stacks.contains("??"), "{stacks}");
+}
+
+#[test]
+fn a_step_passes_over_an_intercepted_call() {
+    let sandbox = recorded("debugger/locked.c", SERIAL);
+    let [_, _, lock, _, _, print, end] =
+        debug(&sandbox, ["tbreak add", "run", "step", "tbreak 32", "continue", "step", "continue"]);
+    expect(&lock, &["12\t    total = total"]);
+    expect(&print, &["33\t    return 0;"]);
+    expect(&end, &["exited normally"]);
+}
+
+#[test]
+fn a_second_run_repeats_the_first() {
+    let sandbox = recorded("debugger/locked.c", SERIAL);
+    let output = sandbox.relive(["replay", "trace"]).stdout;
+    for run in debug(&sandbox, ["run", "run", "run"]) {
+        expect(&run, &[&output, "exited normally"]);
+    }
+}
+
+#[test]
+fn a_breakpoint_has_a_condition_and_is_hit_once_for_each_call_of_a_parallel_recording() {
+    let sandbox = recorded("debugger/locked.c", "$RELIVE record -q --level sync -o trace ./program");
+    let [.., end, counts] =
+        connect(&sandbox, ["break add if amount == 2", "ignore 1 100", "continue", "info breakpoints"]);
+    expect(&end, &["exited normally"]);
+    expect(&counts, &["already hit 5 times"]);
+}
+
+#[test]
+fn the_program_behind_a_wrapper_and_a_selected_process_can_be_debugged() {
+    let sandbox = recorded("debugger/locked.c", "$RELIVE record -q --level serial -o trace sh -c 'exec ./program'");
+    expect(&debug(&sandbox, ["break work", "run"])[1], &["hit Breakpoint 1, work ("]);
+    let sandbox = recorded("debugger/locked.c", "$RELIVE record -q --level serial -o trace sh -c './program; true'");
+    expect(&debug_with(&sandbox, "--process 1", ["break work", "continue"])[1], &["hit Breakpoint 1, work ("]);
+}
+
+#[test]
+fn watchpoints_see_system_calls_libc_and_reads_and_are_not_limited_to_four() {
+    let sandbox = recorded("debugger/watched.c", &format!("echo text | {SERIAL}"));
+    let [_, _, _, call, libc, read] =
+        debug(&sandbox, ["watch input", "watch block[3000]", "rwatch block[4000]", "run", "continue", "continue"]);
+    expect(&call, &[r#"New value = "text"#]);
+    expect(&libc, &["New value = 7", "memset"]);
+    expect(&read, &["read watchpoint 3", "Value = 7"]);
+    let watches = (0..5).map(|index| format!("watch cells[{index}]\n")).collect::<Vec<_>>().concat();
+    std::fs::write(sandbox.path("watches"), watches).unwrap();
+    let [.., fifth] = debug(&sandbox, ["source watches", "run", "continue", "continue", "continue", "continue"]);
+    expect(&fifth, &["Hardware watchpoint 5: cells[4]", "New value = 5"]);
+}
+
+#[test]
+fn a_loaded_library_gets_its_breakpoints_and_a_crash_stops_the_process() {
+    let sandbox = recorded("debugger/watched.c", &format!("echo text | {SERIAL}"));
+    let commands = [
+        "set breakpoint pending on",
+        "break cbrt",
+        "run",
+        "finish",
+        "print $xmm0.v2_double[0]",
+        "continue",
+        "bt",
+        "continue",
+    ];
+    let [_, _, hit, _, result, crash, stack, end] = debug(&sandbox, commands);
+    expect(&hit, &["Breakpoint 1", "cbrt"]);
+    expect(&result, &[" = 2\n"]);
+    expect(&crash, &["received signal SIGABRT"]);
+    expect(&stack, &["abort", "watched.c:30"]);
+    assert!(!crash.contains("relive"), "{crash}");
+    expect(&end, &["terminated with signal SIGABRT"]);
+}
+
+#[test]
+fn gdb_sees_the_original_code_and_cannot_change_the_process() {
+    let sandbox = recorded("debugger/locked.c", SERIAL);
+    let commands = ["tbreak add", "run", "disassemble write", "set var total = 5", "set var $rax = 5", "continue"];
+    let [_, _, code, memory, register, end] = debug(&sandbox, commands);
+    let from_file = sandbox.shell("gdb -batch -ex 'tbreak add' -ex run -ex 'disassemble write' ./program").stdout;
+    let calls = |listing: &str| listing.matches("syscall").count();
+    assert!(calls(&code) > 0 && calls(&code) == calls(&from_file), "{code}");
+    expect(&memory, &["Cannot access memory"]);
+    expect(&register, &["Could not write register"]);
+    expect(&end, &[&sandbox.relive(["replay", "trace"]).stdout, "exited normally"]);
+}

@@ -1,0 +1,188 @@
+//! The socket to gdb, and the loop that passes its packets to the target.
+
+use super::ServerError;
+use super::target::Debuggee;
+use crate::launch::signals::BlockedSignals;
+use gdbstub::conn::Connection;
+use gdbstub::stub::state_machine::GdbStubStateMachine as State;
+use gdbstub::stub::{DisconnectReason, GdbStub, GdbStubError, MultiThreadStopReason};
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use rustix::fs::Mode;
+use rustix::process::{Signal, umask};
+use std::fs::File;
+use std::io::{self, BufRead, BufReader, Write};
+use std::net::{Ipv4Addr, TcpListener};
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::os::unix::net::UnixListener;
+use std::path::{Path, PathBuf};
+
+/// The longest packet. gdb reads memory in pieces of half this size.
+const PACKET_BYTES: usize = 1 << 15;
+
+/// A socket on which the server waits for one client.
+#[derive(Debug)]
+pub enum Listener {
+    /// A Unix socket that only its owner may use. Dropping the listener removes it.
+    Unix(UnixListener, PathBuf),
+    /// A TCP port of the loopback interface.
+    Tcp(TcpListener),
+}
+
+impl Listener {
+    /// Listens on a port if `address` is a number, and otherwise on the Unix socket with that path. Port 0 chooses a
+    /// free one.
+    ///
+    /// # Errors
+    /// [`ServerError::Listen`] if the address is taken or invalid.
+    pub fn bind(address: &Path) -> Result<Self, ServerError> {
+        let text = address.to_str().filter(|text| text.bytes().all(|byte| byte.is_ascii_digit()));
+        let bound = if let Some(digits) = text {
+            let port = digits.parse().map_err(|_| io::Error::other("a port is at most 65535"));
+            port.and_then(|port: u16| TcpListener::bind((Ipv4Addr::LOCALHOST, port))).map(Self::Tcp)
+        } else {
+            let before = umask(Mode::RWXG | Mode::RWXO);
+            let bound = UnixListener::bind(address);
+            umask(before);
+            bound.map(|listener| Self::Unix(listener, address.to_owned()))
+        };
+        bound.map_err(|cause| ServerError::Listen { address: address.to_owned(), cause })
+    }
+
+    /// The argument of gdb's `target extended-remote`.
+    pub fn address(&self) -> String {
+        match self {
+            Self::Unix(_, path) => path.display().to_string(),
+            Self::Tcp(listener) => listener.local_addr().map_or_else(|_| String::new(), |address| address.to_string()),
+        }
+    }
+
+    /// Waits for a client. Returns `None` if the server is told to end first.
+    pub(super) fn accept(&self, ending: &Ending<'_>) -> io::Result<Option<File>> {
+        let descriptor = match self {
+            Self::Unix(listener, _) => listener.as_fd(),
+            Self::Tcp(listener) => listener.as_fd(),
+        };
+        if !ending.wait_for(descriptor)? {
+            return Ok(None);
+        }
+        let socket: OwnedFd = match self {
+            Self::Unix(listener, _) => listener.accept()?.0.into(),
+            Self::Tcp(listener) => listener.accept().and_then(|(it, _)| it.set_nodelay(true).map(|()| it))?.into(),
+        };
+        Ok(Some(socket.into()))
+    }
+}
+
+impl Drop for Listener {
+    fn drop(&mut self) {
+        if let Self::Unix(_, path) = self {
+            let _ = std::fs::remove_file(path);
+        }
+    }
+}
+
+/// What ends the server, apart from its client.
+pub(super) struct Ending<'a> {
+    pub(super) blocked: &'a BlockedSignals,
+    /// The pidfd of a gdb that relive has started. Ctrl-C is meant for that gdb then.
+    pub(super) gdb: Option<BorrowedFd<'a>>,
+}
+
+impl Ending<'_> {
+    pub(super) fn is_signalled(&self) -> bool {
+        self.blocked.last();
+        self.blocked.termination_signal().is_some_and(|signal| self.gdb.is_none() || signal != Signal::INT.as_raw())
+    }
+
+    /// Waits until `descriptor` is readable. Returns `false` if the server must end instead.
+    fn wait_for(&self, descriptor: BorrowedFd<'_>) -> io::Result<bool> {
+        loop {
+            let all = [descriptor, self.blocked.descriptor()].into_iter().chain(self.gdb);
+            let mut sources: Vec<_> = all.map(|it| PollFd::from_borrowed_fd(it, PollFlags::IN)).collect();
+            rustix::io::retry_on_intr(|| poll(&mut sources, None))?;
+            let is_ready = |index| sources.get(index).is_some_and(|it: &PollFd<'_>| !it.revents().is_empty());
+            if is_ready(0) || is_ready(2) || self.is_signalled() {
+                return Ok(is_ready(0));
+            }
+        }
+    }
+}
+
+/// The sending half of the socket.
+struct Sender<'a> {
+    socket: &'a File,
+    pending: Vec<u8>,
+}
+
+impl Connection for Sender<'_> {
+    type Error = io::Error;
+
+    fn write(&mut self, byte: u8) -> io::Result<()> {
+        self.pending.push(byte);
+        Ok(())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.socket.write_all(&std::mem::take(&mut self.pending))
+    }
+}
+
+/// Returns the client's next byte, or `None` if the session is over.
+fn next_byte(receiver: &mut BufReader<&File>, ending: &Ending<'_>) -> io::Result<Option<u8>> {
+    if receiver.buffer().is_empty() && !ending.wait_for(receiver.get_ref().as_fd())? {
+        return Ok(None);
+    }
+    let byte = match receiver.fill_buf() {
+        Err(error) if error.kind() == io::ErrorKind::ConnectionReset => None,
+        other => other?.first().copied(),
+    };
+    receiver.consume(usize::from(byte.is_some()));
+    Ok(byte)
+}
+
+/// Whether the client has sent Ctrl-C or has gone. It sends nothing else while the process runs.
+fn is_interrupted(receiver: &BufReader<&File>) -> bool {
+    let mut source = [PollFd::new(receiver.get_ref(), PollFlags::IN)];
+    !receiver.buffer().is_empty() || poll(&mut source, Some(&Timespec { tv_sec: 0, tv_nsec: 0 })) == Ok(1)
+}
+
+fn failure(error: GdbStubError<ServerError, io::Error>) -> ServerError {
+    let text = error.to_string();
+    error.into_target_error().unwrap_or(ServerError::Protocol(text))
+}
+
+/// Serves the client at `socket` until it leaves.
+pub(super) fn serve(socket: &File, debuggee: &mut Debuggee<'_>, ending: &Ending<'_>) -> Result<(), ServerError> {
+    const CTRL_C: u8 = 3;
+    let mut receiver = BufReader::new(socket);
+    let builder = GdbStub::builder(Sender { socket, pending: Vec::new() }).packet_buffer_size(PACKET_BYTES);
+    let stub = builder.build().map_err(|error| ServerError::Protocol(error.to_string()))?;
+    let mut state = stub.run_state_machine(debuggee).map_err(failure)?;
+    loop {
+        state = match state {
+            State::Idle(mut idle) => {
+                // An acknowledgement is not flushed by itself.
+                idle.borrow_conn().flush()?;
+                let Some(byte) = next_byte(&mut receiver, ending)? else { return Ok(()) };
+                idle.incoming_data(debuggee, byte)
+            }
+            State::Running(mut running) => {
+                running.borrow_conn().flush()?;
+                let stop = debuggee.execute(&mut || is_interrupted(&receiver) || ending.is_signalled())?;
+                if ending.is_signalled()
+                    || is_interrupted(&receiver) && next_byte(&mut receiver, ending)? != Some(CTRL_C)
+                {
+                    return Ok(());
+                }
+                running.report_stop(debuggee, stop)
+            }
+            // The process has halted already.
+            State::CtrlCInterrupt(late) => late.interrupt_handled(debuggee, None::<MultiThreadStopReason<u64>>),
+            State::Disconnected(over) => match over.get_reason() {
+                DisconnectReason::TargetExited(_) | DisconnectReason::TargetTerminated(_) => Ok(over.return_to_idle()),
+                DisconnectReason::Disconnect | DisconnectReason::Kill => return Ok(()),
+            },
+        }
+        .map_err(failure)?;
+    }
+}

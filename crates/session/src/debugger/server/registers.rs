@@ -1,0 +1,186 @@
+//! The registers of a thread as the program would have them, and their description for gdb.
+//!
+//! A thread that is inside the runtime is shown at the program's call, with the registers that a call preserves.
+
+use super::memory::Memory;
+use gdbstub::arch::{Arch, Registers};
+use relive_findings::locate::FileUnwinder;
+use relive_findings::raw::StackSnapshot;
+use relive_trace::control::debugger::ThreadView;
+use std::fmt::Write as _;
+use std::ops::Range;
+use std::sync::LazyLock;
+
+/// gdb's order of the general registers, with their numbers in the instruction encoding.
+const GENERAL: [(&str, usize); 8] =
+    [("rax", 0), ("rbx", 3), ("rcx", 1), ("rdx", 2), ("rsi", 6), ("rdi", 7), ("rbp", 5), ("rsp", 4)];
+/// The indices in a context of the flags, and of the registers of a [`StackSnapshot`].
+const FLAGS: usize = 16;
+const RIP: usize = 17;
+const PRESERVED: [usize; 8] = [RIP, 4, 5, 3, 12, 13, 14, 15];
+/// The runtime's frames on the program's stack take fewer words than this.
+const STACK_WORDS: usize = 2048;
+/// Offsets in an `xsave` image.
+const MXCSR: usize = 24;
+const XMM: usize = 160;
+const IN_USE: usize = 512;
+const YMM_HIGH: usize = 576;
+const XSAVE_BYTES: usize = YMM_HIGH + 256;
+/// The user-mode values of cs, ss, ds, es, fs and gs.
+const SELECTORS: [u32; 6] = [0x33, 0x2B, 0, 0, 0, 0];
+/// The size of the x87 registers, which the translator does not save.
+const X87_BYTES: usize = 8 * 10 + 8 * 4;
+
+/// x86-64 with AVX.
+#[derive(Debug)]
+pub(super) enum Amd64 {}
+
+/// The body of a `g` packet. `None` is a byte whose value is unknown.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct RegisterFile {
+    bytes: Vec<Option<u8>>,
+    pc: u64,
+}
+
+impl Arch for Amd64 {
+    type Usize = u64;
+    type Registers = RegisterFile;
+    type BreakpointKind = usize;
+    type RegId = ();
+
+    fn target_description_xml() -> Option<&'static str> {
+        static DESCRIPTION: LazyLock<String> = LazyLock::new(description);
+        Some(&DESCRIPTION)
+    }
+}
+
+impl Registers for RegisterFile {
+    type ProgramCounter = u64;
+
+    fn pc(&self) -> u64 {
+        self.pc
+    }
+
+    fn gdb_serialize(&self, write_byte: impl FnMut(Option<u8>)) {
+        self.bytes.iter().copied().for_each(write_byte);
+    }
+
+    /// The server refuses all writes, so their contents do not matter.
+    fn gdb_deserialize(&mut self, _: &[u8]) -> Result<(), ()> {
+        Ok(())
+    }
+}
+
+/// Reads the view of the thread whose turn slot has `address`.
+pub(super) fn view_at(memory: &Memory, address: u64) -> Option<ThreadView> {
+    let [context, vectors, fs_base, outer, frames] = memory.words(address)?;
+    Some(ThreadView { context, vectors, fs_base, outer, frames })
+}
+
+/// The runtime library in the debugged process.
+pub(super) struct Runtime<'a> {
+    pub(super) code: Range<u64>,
+    pub(super) unwinder: &'a FileUnwinder,
+}
+
+/// Reads a thread's registers.
+pub(super) fn read(memory: &Memory, view: &ThreadView, runtime: &Runtime<'_>) -> Option<RegisterFile> {
+    let (mut context, [outer]) = (memory.words::<18>(view.context)?, memory.words(view.outer)?);
+    let is_in_runtime = outer != 0 || runtime.code.contains(&context[RIP]);
+    if is_in_runtime {
+        let registers = if outer == 0 { PRESERVED.map(|index| context[index]) } else { at_entry(memory, outer)? };
+        let snapshot = StackSnapshot { registers, words: memory.words_up_to(registers[1], STACK_WORDS) };
+        let (caller, is_exact) = runtime.unwinder.leave(&runtime.code, &snapshot).unwrap_or((registers, true));
+        context = [0; 18];
+        PRESERVED.into_iter().zip(caller).for_each(|(index, value)| context[index] = value);
+        context[RIP] -= if is_exact { 0 } else { call_bytes(memory, context[RIP]) };
+    }
+    let mut image = [0; XSAVE_BYTES];
+    let has_vectors = !is_in_runtime && view.vectors != 0 && memory.read(view.vectors, &mut image) == XSAVE_BYTES;
+    // `xsave` leaves out a component that is all zeroes.
+    let part = |start: usize, bytes: usize, component: u8| {
+        let is_saved = component == 0 || image[IN_USE] >> component & 1 != 0;
+        image[start..start + bytes].iter().map(move |&byte| has_vectors.then_some(if is_saved { byte } else { 0 }))
+    };
+    let words = GENERAL.into_iter().map(|(_, number)| number).chain(8..16).chain([RIP]).map(|index| context[index]);
+    let halves = [context[FLAGS] as u32].into_iter().chain(SELECTORS).flat_map(u32::to_le_bytes);
+    let mut bytes: Vec<_> = words.flat_map(u64::to_le_bytes).chain(halves).map(Some).collect();
+    bytes.extend([None; X87_BYTES]);
+    bytes.extend(part(XMM, 256, 1).chain(part(MXCSR, 4, 0)));
+    // No system call is to be restarted, and the program has no gs base.
+    bytes.extend([u64::MAX, view.fs_base, 0].into_iter().flat_map(u64::to_le_bytes).map(Some));
+    bytes.extend(part(YMM_HIGH, 256, 2));
+    Some(RegisterFile { bytes, pc: context[RIP] })
+}
+
+/// The registers that a thread saved when it switched to the runtime stack, with the stack pointer `outer`.
+fn at_entry(memory: &Memory, outer: u64) -> Option<[u64; 8]> {
+    let [r15, r14, r13, r12, rbx, rbp, pc] = memory.words(outer.checked_sub(40)?)?;
+    Some([pc, outer + 16, rbp, rbx, r12, r13, r14, r15])
+}
+
+/// The length of the call that returns to `address`, or 0 if it has none of the usual forms. A return address may belong
+/// to the next line.
+fn call_bytes(memory: &Memory, address: u64) -> u64 {
+    let mut before = [0; 6];
+    memory.read(address.wrapping_sub(6), &mut before);
+    match before {
+        [0xFF, 0x15, ..] => 6,
+        [_, 0xE8, ..] => 5,
+        _ => 0,
+    }
+}
+
+/// Appends one `reg` element for each name.
+fn describe(text: &mut String, names: impl IntoIterator<Item = impl AsRef<str>>, bits: u32, kind: &str) {
+    for name in names {
+        let _ = write!(text, r#"<reg name="{}" bitsize="{bits}" type="{kind}"/>"#, name.as_ref());
+    }
+}
+
+/// The target description. gdb recognises the features and registers by their names.
+fn description() -> String {
+    let numbered = |prefix: &'static str, suffix: &'static str, numbers: Range<u32>| {
+        numbers.map(move |n| format!("{prefix}{n}{suffix}"))
+    };
+    let next_feature = |name: &str| format!(r#"</feature><feature name="org.gnu.gdb.i386.{name}">"#);
+    let mut text =
+        r#"<target version="1.0"><architecture>i386:x86-64</architecture><osabi>GNU/Linux</osabi>"#.to_owned();
+    text += r#"<feature name="org.gnu.gdb.i386.core"><flags id="flags" size="4">"#;
+    for (name, bit) in [("CF", 0), ("PF", 2), ("AF", 4), ("ZF", 6), ("SF", 7), ("IF", 9), ("DF", 10), ("OF", 11)] {
+        let _ = write!(text, r#"<field name="{name}" start="{bit}" end="{bit}"/>"#);
+    }
+    text += "</flags>";
+    describe(&mut text, GENERAL[..6].iter().map(|(name, _)| name), 64, "int64");
+    describe(&mut text, ["rbp", "rsp"], 64, "data_ptr");
+    describe(&mut text, numbered("r", "", 8..16), 64, "int64");
+    describe(&mut text, ["rip"], 64, "code_ptr");
+    describe(&mut text, ["eflags"], 32, "flags");
+    describe(&mut text, ["cs", "ss", "ds", "es", "fs", "gs"], 32, "int32");
+    describe(&mut text, numbered("st", "", 0..8), 80, "i387_ext");
+    describe(&mut text, ["fctrl", "fstat", "ftag", "fiseg", "fioff", "foseg", "fooff", "fop"], 32, "int");
+    text += &next_feature("sse");
+    let lanes = [
+        (4, "float", "ieee_single"),
+        (2, "double", "ieee_double"),
+        (16, "int8", "int8"),
+        (8, "int16", "int16"),
+        (4, "int32", "int32"),
+        (2, "int64", "int64"),
+    ];
+    let mut fields = String::new();
+    for (count, name, kind) in lanes {
+        let _ = write!(text, r#"<vector id="v{count}_{name}" type="{kind}" count="{count}"/>"#);
+        let _ = write!(fields, r#"<field name="v{count}_{name}" type="v{count}_{name}"/>"#);
+    }
+    let _ = write!(text, r#"<union id="vec128">{fields}<field name="uint128" type="uint128"/></union>"#);
+    describe(&mut text, numbered("xmm", "", 0..16), 128, "vec128");
+    describe(&mut text, ["mxcsr"], 32, "int");
+    text += &next_feature("linux");
+    describe(&mut text, ["orig_rax"], 64, "int");
+    text += &next_feature("segments");
+    describe(&mut text, ["fs_base", "gs_base"], 64, "int");
+    text += &next_feature("avx");
+    describe(&mut text, numbered("ymm", "h", 0..16), 128, "uint128");
+    text + "</feature></target>"
+}

@@ -1,0 +1,353 @@
+//! Answers gdb's requests: the debugged process as a target of the `gdbstub` crate.
+
+use super::memory::Memory;
+use super::pass::Stepper;
+use super::registers::{self, Amd64, RegisterFile, Runtime};
+use super::timeline::{Arrival, Interrupt, Timeline};
+use super::{ServerError, image};
+use crate::launch::supervise::Outcome;
+use gdbstub::common::{Pid, Signal, Tid};
+use gdbstub::stub::MultiThreadStopReason as StopReason;
+use gdbstub::target::ext::auxv::{Auxv, AuxvOps};
+use gdbstub::target::ext::base::BaseOps;
+use gdbstub::target::ext::base::multithread as threads;
+use gdbstub::target::ext::base::reverse_exec::{
+    ReplayLogPosition, ReverseCont, ReverseContOps, ReverseStep, ReverseStepOps,
+};
+use gdbstub::target::ext::breakpoints::BreakpointsOps;
+use gdbstub::target::ext::exec_file::{ExecFile, ExecFileOps};
+use gdbstub::target::ext::extended_mode as extended;
+use gdbstub::target::ext::libraries::{LibrariesSvr4, LibrariesSvr4Ops};
+use gdbstub::target::{Target, TargetError, TargetResult};
+use relive_findings::locate::FileUnwinder;
+use relive_trace::control::debugger::{Reason, Stop, ThreadView};
+use std::ops::Range;
+use std::os::unix::ffi::OsStrExt;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::Ordering::{Acquire, Relaxed};
+
+const EPERM: u8 = 1;
+/// gdb's numbers for the Linux signals 1 to 31.
+const SIGNALS: [u8; 31] = [
+    1, 2, 3, 4, 5, 6, 10, 8, 9, 30, 11, 31, 13, 14, 15, 143, 20, 19, 17, 18, 21, 22, 16, 24, 25, 26, 27, 28, 23, 32, 12,
+];
+
+/// The debugged process, and what gdb has asked it to do next.
+pub(super) struct Debuggee<'a> {
+    pub(super) timeline: Timeline<'a>,
+    unwinder: FileUnwinder,
+    /// The file that gdb loads in place of the runtime.
+    stand_in: &'a Path,
+    memory: Option<Memory>,
+    /// The thread that gdb has last looked at or been told about.
+    focus: u32,
+    /// To gdb there is no process, although one may wait at its start for the next `run`.
+    is_killed: bool,
+    stepping: Option<u32>,
+    is_reverse: bool,
+}
+
+/// gdb's id of the thread with this index.
+fn tid_of(thread: u32) -> Tid {
+    Tid::MIN.saturating_add(thread as usize)
+}
+
+fn index_of(tid: Tid) -> u32 {
+    (tid.get() - 1) as u32
+}
+
+fn signal_of(number: u32) -> Signal {
+    number.checked_sub(1).and_then(|index| SIGNALS.get(index as usize)).map_or(Signal::UNKNOWN, |&it| Signal(it))
+}
+
+/// Copies the part of `all` that a `qXfer` packet asks for.
+fn transfer(all: &[u8], offset: u64, length: usize, into: &mut [u8]) -> usize {
+    let rest = all.get(offset as usize..).unwrap_or_default();
+    let count = rest.len().min(length).min(into.len());
+    into[..count].copy_from_slice(&rest[..count]);
+    count
+}
+
+impl<'a> Debuggee<'a> {
+    pub(super) fn new(timeline: Timeline<'a>, unwinder: FileUnwinder, stand_in: &'a Path) -> Result<Self, ServerError> {
+        let mut debuggee = Self {
+            timeline,
+            unwinder,
+            stand_in,
+            memory: None,
+            focus: 0,
+            is_killed: false,
+            stepping: None,
+            is_reverse: false,
+        };
+        debuggee.refresh()?;
+        Ok(debuggee)
+    }
+
+    /// Shows gdb no process until its next `run`.
+    pub(super) fn await_run(&mut self) {
+        if !matches!(self.timeline.now, Arrival::Start(_)) {
+            self.timeline.kill();
+        }
+        (self.is_killed, self.memory) = (true, None);
+    }
+
+    /// Opens the memory again after the process has run.
+    fn refresh(&mut self) -> Result<(), ServerError> {
+        // The main thread may have exited, and its files in `/proc` are empty then.
+        let slot = self.timeline.pass.as_ref().zip(self.threads().next());
+        let tid = slot.map(|(pass, thread)| pass.shared.turns()[thread as usize].tid.load(Relaxed));
+        self.memory = tid.map(Memory::open).transpose().map_err(ServerError::Memory)?;
+        Ok(())
+    }
+
+    /// The indices of the live threads.
+    fn threads(&self) -> impl Iterator<Item = u32> {
+        let pass = self.timeline.pass.as_ref().filter(|_| !self.is_killed);
+        let turns = pass.map_or(&[][..], |pass| pass.shared.turns());
+        (0..).zip(turns).filter(|(_, slot)| slot.view.load(Acquire) != 0).map(|(index, _)| index)
+    }
+
+    fn view(&self, thread: u32) -> Option<ThreadView> {
+        let slot = self.timeline.pass.as_ref()?.shared.turns().get(thread as usize)?;
+        registers::view_at(self.memory.as_ref()?, slot.view.load(Acquire))
+    }
+
+    /// The memory, the auxiliary vector and the runtime's code.
+    fn image(&self) -> Option<(&Memory, image::Auxv, Range<u64>)> {
+        let (memory, link) = (self.memory.as_ref()?, self.timeline.pass.as_ref()?.link());
+        let [start, end] = link.runtime.each_ref().map(|word| word.load(Relaxed));
+        Some((memory, image::auxv(memory, link.auxv.load(Relaxed)), start..end))
+    }
+
+    /// The file of the program.
+    pub(super) fn executable(&self) -> Option<PathBuf> {
+        let (memory, auxv, _) = self.image()?;
+        image::executable(memory, &auxv).map(Path::to_owned)
+    }
+
+    /// Runs the process as gdb has asked, and returns the reply.
+    pub(super) fn execute(&mut self, interrupt: Interrupt<'_>) -> Result<StopReason<u64>, ServerError> {
+        let stepper = self.stepping.take().map(|thread| {
+            let frames = self.view(thread).and_then(|view| self.memory.as_ref()?.words(view.frames));
+            Stepper { thread, from_clock: 0, frames: frames.map_or(0, |[frames]| frames) }
+        });
+        let arrival = if std::mem::take(&mut self.is_reverse) {
+            self.timeline.backward(stepper, interrupt)?
+        } else {
+            self.timeline.forward(stepper, interrupt)?
+        };
+        self.refresh()?;
+        self.focus = arrival.stop().map_or(0, |stop| stop.thread);
+        let at_edge = |stop: Stop, pos| {
+            let thread = self.threads().find(|&it| it == stop.thread).or_else(|| self.threads().next());
+            StopReason::ReplayLog { tid: thread.map(tid_of), pos }
+        };
+        Ok(match arrival {
+            Arrival::At(stop) => self.reply(stop),
+            Arrival::Start(stop) => at_edge(stop, ReplayLogPosition::Begin),
+            Arrival::End(stop) => at_edge(stop, ReplayLogPosition::End),
+            Arrival::Gone(Outcome::Exited(code)) => StopReason::Exited(code as u8),
+            Arrival::Gone(Outcome::Killed(signal)) => StopReason::Terminated(signal_of(signal.unsigned_abs())),
+        })
+    }
+
+    fn reply(&self, stop: Stop) -> StopReason<u64> {
+        let tid = tid_of(stop.thread);
+        let with = |signal| StopReason::SignalWithThread { tid, signal };
+        match stop.reason {
+            Reason::Breakpoint => StopReason::SwBreak(tid),
+            Reason::Watch(index) if let Some(&watch) = self.timeline.traps.watches.get(index as usize) => {
+                StopReason::Watch { tid, kind: super::traps::kind_of(watch), addr: watch.address }
+            }
+            Reason::Library => StopReason::Library(tid),
+            Reason::Interrupt => with(Signal::SIGINT),
+            Reason::Signal(number) => with(signal_of(number)),
+            Reason::Limit | Reason::Step | Reason::Watch(_) => with(Signal::SIGTRAP),
+        }
+    }
+}
+
+impl Target for Debuggee<'_> {
+    type Arch = Amd64;
+    type Error = ServerError;
+
+    fn base_ops(&mut self) -> BaseOps<'_, Amd64, ServerError> {
+        BaseOps::MultiThread(self)
+    }
+
+    fn support_breakpoints(&mut self) -> Option<BreakpointsOps<'_, Self>> {
+        Some(self)
+    }
+
+    fn support_extended_mode(&mut self) -> Option<extended::ExtendedModeOps<'_, Self>> {
+        Some(self)
+    }
+
+    fn support_auxv(&mut self) -> Option<AuxvOps<'_, Self>> {
+        Some(self)
+    }
+
+    fn support_exec_file(&mut self) -> Option<ExecFileOps<'_, Self>> {
+        Some(self)
+    }
+
+    fn support_libraries_svr4(&mut self) -> Option<LibrariesSvr4Ops<'_, Self>> {
+        Some(self)
+    }
+}
+
+impl threads::MultiThreadBase for Debuggee<'_> {
+    fn read_registers(&mut self, into: &mut RegisterFile, tid: Tid) -> TargetResult<(), Self> {
+        self.focus = index_of(tid);
+        let ((memory, _, code), view) = self.image().zip(self.view(index_of(tid))).ok_or(TargetError::NonFatal)?;
+        *into =
+            registers::read(memory, &view, &Runtime { code, unwinder: &self.unwinder }).ok_or(TargetError::NonFatal)?;
+        Ok(())
+    }
+
+    /// A replay cannot follow its recording from another state, so gdb may change neither registers nor memory.
+    fn write_registers(&mut self, _: &RegisterFile, _: Tid) -> TargetResult<(), Self> {
+        Err(TargetError::Errno(EPERM))
+    }
+
+    fn read_addrs(&mut self, address: u64, into: &mut [u8], tid: Tid) -> TargetResult<usize, Self> {
+        self.focus = index_of(tid);
+        let count = self.memory.as_ref().map(|memory| memory.read(address, into));
+        count.filter(|&count| count > 0).ok_or(TargetError::NonFatal)
+    }
+
+    fn write_addrs(&mut self, _: u64, _: &[u8], _: Tid) -> TargetResult<(), Self> {
+        Err(TargetError::Errno(EPERM))
+    }
+
+    fn list_active_threads(&mut self, visit: &mut dyn FnMut(Tid)) -> Result<(), ServerError> {
+        self.threads().map(tid_of).for_each(visit);
+        Ok(())
+    }
+
+    fn support_resume(&mut self) -> Option<threads::MultiThreadResumeOps<'_, Self>> {
+        Some(self)
+    }
+}
+
+/// The recording decides which thread runs and which signals it gets, whatever gdb asks for.
+impl threads::MultiThreadResume for Debuggee<'_> {
+    fn resume(&mut self) -> Result<(), ServerError> {
+        Ok(())
+    }
+
+    fn clear_resume_actions(&mut self) -> Result<(), ServerError> {
+        self.stepping = None;
+        Ok(())
+    }
+
+    fn set_resume_action_continue(&mut self, _: Tid, _: Option<Signal>) -> Result<(), ServerError> {
+        Ok(())
+    }
+
+    fn support_single_step(&mut self) -> Option<threads::MultiThreadSingleStepOps<'_, Self>> {
+        Some(self)
+    }
+
+    fn support_scheduler_locking(&mut self) -> Option<threads::MultiThreadSchedulerLockingOps<'_, Self>> {
+        Some(self)
+    }
+
+    fn support_reverse_step(&mut self) -> Option<ReverseStepOps<'_, Tid, Self>> {
+        Some(self)
+    }
+
+    fn support_reverse_cont(&mut self) -> Option<ReverseContOps<'_, Tid, Self>> {
+        Some(self)
+    }
+}
+
+impl threads::MultiThreadSingleStep for Debuggee<'_> {
+    fn set_resume_action_step(&mut self, tid: Tid, _: Option<Signal>) -> Result<(), ServerError> {
+        self.stepping = Some(index_of(tid));
+        Ok(())
+    }
+}
+
+/// gdb asks for this at each step over a breakpoint. The other threads still run where the recording says so.
+impl threads::MultiThreadSchedulerLocking for Debuggee<'_> {
+    fn set_resume_action_scheduler_lock(&mut self) -> Result<(), ServerError> {
+        Ok(())
+    }
+}
+
+impl ReverseStep<Tid> for Debuggee<'_> {
+    fn reverse_step(&mut self, tid: Tid) -> Result<(), ServerError> {
+        // gdb mostly asks for "any thread" and means the selected one, which `gdbstub` turns into the first.
+        let is_any = self.threads().next() == Some(index_of(tid));
+        (self.stepping, self.is_reverse) = (Some(if is_any { self.focus } else { index_of(tid) }), true);
+        Ok(())
+    }
+}
+
+impl ReverseCont<Tid> for Debuggee<'_> {
+    fn reverse_cont(&mut self) -> Result<(), ServerError> {
+        (self.stepping, self.is_reverse) = (None, true);
+        Ok(())
+    }
+}
+
+impl extended::ExtendedMode for Debuggee<'_> {
+    fn run(&mut self, _: Option<&[u8]>, _: extended::Args<'_, '_>) -> TargetResult<Pid, Self> {
+        self.restart().map_err(TargetError::Fatal)?;
+        Ok(Pid::MIN)
+    }
+
+    fn attach(&mut self, _: Pid) -> TargetResult<(), Self> {
+        Err(TargetError::Errno(EPERM))
+    }
+
+    fn query_if_attached(&mut self, _: Pid) -> TargetResult<extended::AttachKind, Self> {
+        Ok(extended::AttachKind::Run)
+    }
+
+    fn kill(&mut self, _: Option<Pid>) -> TargetResult<extended::ShouldTerminate, Self> {
+        self.await_run();
+        Ok(extended::ShouldTerminate::No)
+    }
+
+    fn restart(&mut self) -> Result<(), ServerError> {
+        self.timeline.run_again()?;
+        self.is_killed = false;
+        self.timeline.traps = super::pass::Traps::default();
+        self.refresh()
+    }
+
+    fn support_current_active_pid(&mut self) -> Option<extended::CurrentActivePidOps<'_, Self>> {
+        Some(self)
+    }
+}
+
+impl extended::CurrentActivePid for Debuggee<'_> {
+    fn current_active_pid(&mut self) -> Result<Pid, ServerError> {
+        Ok(Pid::MIN)
+    }
+}
+
+impl Auxv for Debuggee<'_> {
+    fn get_auxv(&self, offset: u64, length: usize, into: &mut [u8]) -> TargetResult<usize, Self> {
+        let (_, auxv, _) = self.image().ok_or(TargetError::NonFatal)?;
+        let bytes: Vec<u8> = auxv.into_iter().flatten().flat_map(u64::to_le_bytes).collect();
+        Ok(transfer(&bytes, offset, length, into))
+    }
+}
+
+impl ExecFile for Debuggee<'_> {
+    fn get_exec_file(&self, _: Option<Pid>, offset: u64, length: usize, into: &mut [u8]) -> TargetResult<usize, Self> {
+        let path = self.executable().ok_or(TargetError::NonFatal)?;
+        Ok(transfer(path.as_os_str().as_bytes(), offset, length, into))
+    }
+}
+
+impl LibrariesSvr4 for Debuggee<'_> {
+    fn get_libraries_svr4(&self, offset: u64, length: usize, into: &mut [u8]) -> TargetResult<usize, Self> {
+        let (memory, auxv, runtime) = self.image().ok_or(TargetError::NonFatal)?;
+        Ok(transfer(image::library_list(memory, &auxv, &runtime, self.stand_in).as_bytes(), offset, length, into))
+    }
+}

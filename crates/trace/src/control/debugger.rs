@@ -1,0 +1,291 @@
+//! The part of the control block through which the gdb server drives the debugged process.
+//!
+//! The server writes a request while the process is halted, and sets [`Link::state`] to [`RUNNING`]. The process runs
+//! until the request is met, writes a [`Stop`], and sets the state to [`HALTED`]. Both sides wait on that word.
+//! `docs/internals/debugger.md` describes the design.
+
+use core::sync::atomic::{AtomicU32, AtomicU64, Ordering::Relaxed};
+
+/// [`Control::debugger`](super::Control::debugger), for a gdb that uses ptrace: the process has not started yet.
+pub const NONE: u32 = 0;
+/// The process is waiting for such a gdb to attach.
+pub const WANTED: u32 = 1;
+/// It has attached.
+pub const ATTACHED: u32 = 2;
+
+/// [`Link::state`] while the process works on a request.
+pub const RUNNING: u32 = 0;
+/// [`Link::state`] while it waits for the next one.
+pub const HALTED: u32 = 1;
+/// The maximum number of breakpoint addresses.
+pub const BREAKPOINTS_MAX: usize = 4096;
+/// The maximum number of watched ranges.
+pub const WATCHES_MAX: usize = 256;
+
+/// A point of a process's execution, before one instruction. Later moments compare greater.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Moment {
+    /// The number of ticks and preemptions of all threads so far.
+    pub clock: u64,
+    /// The address of the instruction, which only grows while the clock stands.
+    pub ip: u64,
+}
+
+impl Moment {
+    /// Precedes every instruction.
+    pub const START: Self = Self { clock: 0, ip: 0 };
+    /// Is never reached.
+    pub const NEVER: Self = Self::after(u64::MAX);
+
+    /// Follows every instruction that runs at `clock`.
+    pub const fn after(clock: u64) -> Self {
+        Self { clock, ip: u64::MAX }
+    }
+}
+
+/// A [`Moment`] in shared memory.
+#[derive(Debug, Default)]
+#[repr(C)]
+pub struct SharedMoment([AtomicU64; 2]);
+
+impl SharedMoment {
+    /// Returns a cell that holds [`Moment::START`].
+    pub const fn new() -> Self {
+        Self([AtomicU64::new(0), AtomicU64::new(0)])
+    }
+
+    /// Reads the moment.
+    pub fn get(&self) -> Moment {
+        Moment { clock: self.0[0].load(Relaxed), ip: self.0[1].load(Relaxed) }
+    }
+
+    /// Writes the moment.
+    pub fn set(&self, moment: Moment) {
+        self.0[0].store(moment.clock, Relaxed);
+        self.0[1].store(moment.ip, Relaxed);
+    }
+}
+
+/// Why a thread has stopped.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Reason {
+    /// It has reached [`Link::limit`].
+    Limit,
+    /// It has made a step.
+    Step,
+    /// It has reached a breakpoint.
+    Breakpoint,
+    /// It has changed the watched range with this index, or has read it.
+    Watch(u32),
+    /// The server has asked it to.
+    Interrupt,
+    /// This signal is about to end the process.
+    Signal(u32),
+    /// The dynamic loader has loaded a library.
+    Library,
+}
+
+/// A stop of the process, or one that a scan has passed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Stop {
+    /// When it happened.
+    pub at: Moment,
+    /// The index of the thread.
+    pub thread: u32,
+    /// Why it happened.
+    pub reason: Reason,
+    /// For a watch, the moment before the instruction that made the access, if that is the program's.
+    pub access: Option<Moment>,
+}
+
+/// An optional [`Stop`] in shared memory.
+#[derive(Debug)]
+#[repr(C)]
+pub struct SharedStop {
+    at: SharedMoment,
+    access: SharedMoment,
+    /// The thread, the kind of reason or 0 for no stop, and the reason's number.
+    words: [AtomicU32; 3],
+}
+
+impl SharedStop {
+    /// Reads the stop.
+    pub fn get(&self) -> Option<Stop> {
+        let [thread, kind, number] = self.words.each_ref().map(|word| word.load(Relaxed));
+        let reason = match kind {
+            1 => Reason::Limit,
+            2 => Reason::Step,
+            3 => Reason::Breakpoint,
+            4 => Reason::Watch(number),
+            5 => Reason::Interrupt,
+            6 => Reason::Signal(number),
+            7 => Reason::Library,
+            _ => return None,
+        };
+        let access = Some(self.access.get()).filter(|&access| access != Moment::START);
+        Some(Stop { at: self.at.get(), thread, reason, access })
+    }
+
+    /// Writes the stop.
+    pub fn set(&self, stop: Stop) {
+        let (kind, number) = match stop.reason {
+            Reason::Limit => (1, 0),
+            Reason::Step => (2, 0),
+            Reason::Breakpoint => (3, 0),
+            Reason::Watch(index) => (4, index),
+            Reason::Interrupt => (5, 0),
+            Reason::Signal(number) => (6, number),
+            Reason::Library => (7, 0),
+        };
+        self.at.set(stop.at);
+        self.access.set(stop.access.unwrap_or(Moment::START));
+        self.words.iter().zip([stop.thread, kind, number]).for_each(|(word, value)| word.store(value, Relaxed));
+    }
+
+    /// Removes the stop.
+    pub fn clear(&self) {
+        self.words[1].store(0, Relaxed);
+    }
+}
+
+/// A watched range of memory.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Watch {
+    /// Its first address.
+    pub address: u64,
+    /// Its length, which is below 2³¹.
+    pub bytes: u32,
+    /// Whether a read stops the thread.
+    pub on_read: bool,
+    /// Whether a write does. Without `on_read`, only a write that changes the value counts.
+    pub on_write: bool,
+}
+
+/// A list of [`Watch`]es in shared memory.
+#[derive(Debug)]
+#[repr(C)]
+pub struct Watches {
+    count: AtomicU64,
+    entries: [[AtomicU64; 2]; WATCHES_MAX],
+}
+
+impl Watches {
+    /// Returns an empty list.
+    pub const fn empty() -> Self {
+        Self { count: AtomicU64::new(0), entries: [const { [const { AtomicU64::new(0) }; 2] }; WATCHES_MAX] }
+    }
+
+    /// Reads the list.
+    pub fn get(&self) -> impl Iterator<Item = Watch> + Clone {
+        self.entries.iter().take(self.count.load(Relaxed) as usize).map(|[address, rest]| {
+            let (address, rest) = (address.load(Relaxed), rest.load(Relaxed));
+            Watch { address, bytes: rest as u32, on_read: rest >> 32 & 1 != 0, on_write: rest >> 33 != 0 }
+        })
+    }
+
+    /// Replaces the list with the first [`WATCHES_MAX`] of `watches`.
+    pub fn set(&self, watches: impl Iterator<Item = Watch>) {
+        let mut count = 0;
+        for ([address, rest], watch) in self.entries.iter().zip(watches) {
+            address.store(watch.address, Relaxed);
+            let kinds = u64::from(watch.on_read) | u64::from(watch.on_write) << 1;
+            rest.store(u64::from(watch.bytes) | kinds << 32, Relaxed);
+            count += 1;
+        }
+        self.count.store(count, Relaxed);
+    }
+}
+
+/// An ascending list of instruction addresses in shared memory.
+#[derive(Debug)]
+#[repr(C)]
+pub struct Breakpoints {
+    count: AtomicU64,
+    addresses: [AtomicU64; BREAKPOINTS_MAX],
+}
+
+impl Breakpoints {
+    /// Returns an empty list.
+    #[expect(clippy::large_stack_arrays, reason = "it initialises a static")]
+    pub const fn empty() -> Self {
+        Self { count: AtomicU64::new(0), addresses: [const { AtomicU64::new(0) }; BREAKPOINTS_MAX] }
+    }
+
+    fn used(&self) -> &[AtomicU64] {
+        &self.addresses[..(self.count.load(Relaxed) as usize).min(BREAKPOINTS_MAX)]
+    }
+
+    /// Reads the list.
+    pub fn get(&self) -> impl Iterator<Item = u64> {
+        self.used().iter().map(|address| address.load(Relaxed))
+    }
+
+    /// Whether the list has `address`.
+    pub fn contains(&self, address: u64) -> bool {
+        self.used().binary_search_by_key(&address, |it| it.load(Relaxed)).is_ok()
+    }
+
+    /// Replaces the list with the first [`BREAKPOINTS_MAX`] of `ascending`.
+    pub fn set(&self, ascending: impl Iterator<Item = u64>) {
+        let stored = self.addresses.iter().zip(ascending).map(|(word, address)| word.store(address, Relaxed));
+        self.count.store(stored.count() as u64, Relaxed);
+    }
+}
+
+/// Where the registers of a thread are, as addresses in the debugged process. The thread's
+/// [`TurnSlot::view`](super::TurnSlot::view) points to it.
+#[derive(Clone, Copy, Debug, Default)]
+#[repr(C)]
+pub struct ThreadView {
+    /// The sixteen general registers in encoding order, the flags and the instruction pointer. They are the program's
+    /// only while the word at `outer` is zero.
+    pub context: u64,
+    /// The `xsave` image, or 0.
+    pub vectors: u64,
+    /// The thread pointer.
+    pub fs_base: u64,
+    /// The word that holds the stack pointer at which the thread entered the runtime.
+    pub outer: u64,
+    /// The word that holds the innermost frame of an interceptor that has called the program's code.
+    pub frames: u64,
+}
+
+/// The link between the server and the debugged process.
+#[derive(Debug)]
+#[repr(C)]
+pub struct Link {
+    /// One more than the index of the debugged process image, or 0 if there is no server.
+    pub process: AtomicU32,
+    /// [`RUNNING`] or [`HALTED`].
+    pub state: AtomicU32,
+    /// The server sets this to make a running process halt soon.
+    pub interrupt: AtomicU32,
+    /// The kernel's id of the debugged process, once it has started.
+    pub pid: AtomicU32,
+    /// The address of its auxiliary vector.
+    pub auxv: AtomicU64,
+    /// The start and end of the runtime's code in it.
+    pub runtime: [AtomicU64; 2],
+    /// Its clock at the last system call, and the thread that made the call.
+    pub last_call: [AtomicU64; 2],
+    /// The process halts at the first moment that is not before this one.
+    pub limit: SharedMoment,
+    /// If not 0, the request is a *scan*: it passes breakpoints, watches and steps, and notes the last of them.
+    pub is_scan: AtomicU32,
+    /// One more than the index of the thread that steps, or 0.
+    pub stepper: AtomicU32,
+    /// That thread steps once the clock has this value.
+    pub steps_from: AtomicU64,
+    /// The value of its [`ThreadView::frames`] word where the user is. A step passes over intercepted calls below it.
+    pub step_frames: AtomicU64,
+    /// Why the process has halted.
+    pub stop: SharedStop,
+    /// The last breakpoint or watch that a scan has passed.
+    pub last_hit: SharedStop,
+    /// The last step that it has passed.
+    pub last_step: SharedStop,
+    /// The breakpoints of the request.
+    pub breakpoints: Breakpoints,
+    /// Its watches.
+    pub watches: Watches,
+}
