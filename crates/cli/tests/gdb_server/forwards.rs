@@ -1,5 +1,6 @@
 //! Breakpoints, steps and watchpoints in the usual direction, and what gdb sees of the process.
 
+use crate::sandbox::Sandbox;
 use crate::{SERIAL, connect, debug, debug_with, expect, recorded};
 
 #[test]
@@ -95,4 +96,22 @@ fn gdb_sees_the_original_code_and_cannot_change_the_process() {
     expect(&memory, &["Cannot access memory"]);
     expect(&register, &["Could not write register"]);
     expect(&end, &[&sandbox.relive(["replay", "trace"]).stdout, "exited normally"]);
+}
+
+#[test]
+fn each_thread_has_its_own_thread_local_variables() {
+    let sandbox = Sandbox::new();
+    sandbox.build_with(
+        "program",
+        "#include <errno.h>\n#include <pthread.h>\n__thread int own = 1;\nvoid here(void) {}\n\
+         void *run(void *it) { own = 2; errno = 42; here(); return it; }\n\
+         int main(void) { pthread_t id; own = 3; pthread_create(&id, 0, run, 0); return pthread_join(id, 0); }\n",
+        &["-g", "-O0"],
+    );
+    sandbox.shell(SERIAL);
+    let [_, _, second, in_libc, first] =
+        debug(&sandbox, ["break here", "run", "print own", "print (int)errno", "thread apply 1 print own"]);
+    expect(&second, &[" = 2\n"]);
+    expect(&in_libc, &[" = 42\n"]);
+    expect(&first, &[" = 3\n"]);
 }

@@ -7,6 +7,7 @@ mod memory;
 mod pass;
 mod registers;
 mod target;
+mod thread_local;
 mod timeline;
 mod traps;
 

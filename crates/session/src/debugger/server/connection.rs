@@ -2,6 +2,7 @@
 
 use super::ServerError;
 use super::target::Debuggee;
+use super::thread_local::Query;
 use crate::launch::signals::BlockedSignals;
 use gdbstub::conn::Connection;
 use gdbstub::stub::state_machine::GdbStubStateMachine as State;
@@ -140,6 +141,16 @@ fn next_byte(receiver: &mut BufReader<&File>, ending: &Ending<'_>) -> io::Result
     Ok(byte)
 }
 
+/// If `first` begins a query for a thread-local variable, takes the rest of it. gdb writes a packet in one piece.
+fn take_query(first: u8, receiver: &mut BufReader<&File>) -> Option<Query> {
+    const CHECKSUM_BYTES: usize = 3;
+    let rest = Some(receiver.buffer()).filter(|_| first == b'$')?;
+    let length = rest.iter().position(|&byte| byte == b'#')? + CHECKSUM_BYTES;
+    let query = Query::parse(&[&[first], rest.get(..length)?].concat())?;
+    receiver.consume(length);
+    Some(query)
+}
+
 /// Whether the client has sent Ctrl-C or has gone. It sends nothing else while the process runs.
 fn is_interrupted(receiver: &BufReader<&File>) -> bool {
     let mut source = [PollFd::new(receiver.get_ref(), PollFlags::IN)];
@@ -164,7 +175,15 @@ pub(super) fn serve(socket: &File, debuggee: &mut Debuggee<'_>, ending: &Ending<
                 // An acknowledgement is not flushed by itself.
                 idle.borrow_conn().flush()?;
                 let Some(byte) = next_byte(&mut receiver, ending)? else { return Ok(()) };
-                idle.incoming_data(debuggee, byte)
+                if let Some(query) = take_query(byte, &mut receiver) {
+                    let reply =
+                        debuggee.thread_local(&query).map_or("E01".to_owned(), |address| format!("{address:x}"));
+                    let checksum = reply.bytes().fold(0, u8::wrapping_add);
+                    idle.borrow_conn().pending.extend(format!("+${reply}#{checksum:02x}").bytes());
+                    Ok(idle.into())
+                } else {
+                    idle.incoming_data(debuggee, byte)
+                }
             }
             State::Running(mut running) => {
                 running.borrow_conn().flush()?;

@@ -71,6 +71,12 @@ impl Memory {
         bytes[..read].as_chunks().0.iter().map(|&word| u64::from_le_bytes(word)).collect()
     }
 
+    /// The first mapped file whose name begins with `prefix`.
+    pub(super) fn file_named(&self, prefix: &str) -> Option<&Path> {
+        let mut paths = self.mappings.iter().map(|mapping| mapping.path.as_path());
+        paths.find(|path| path.file_name().is_some_and(|name| name.as_bytes().starts_with(prefix.as_bytes())))
+    }
+
     /// The file that is mapped at `address`.
     pub(super) fn file_at(&self, address: u64) -> Option<&Path> {
         self.mappings.iter().find(|mapping| mapping.range.contains(&address)).map(|mapping| mapping.path.as_path())

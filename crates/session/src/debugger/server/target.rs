@@ -3,6 +3,7 @@
 use super::memory::Memory;
 use super::pass::Stepper;
 use super::registers::{self, Amd64, RegisterFile, Runtime};
+use super::thread_local::Query;
 use super::timeline::{Arrival, Interrupt, Timeline};
 use super::{ServerError, image};
 use crate::launch::supervise::Outcome;
@@ -124,6 +125,11 @@ impl<'a> Debuggee<'a> {
     pub(super) fn executable(&self) -> Option<PathBuf> {
         let (memory, auxv, _) = self.image()?;
         image::executable(memory, &auxv).map(Path::to_owned)
+    }
+
+    /// The address of a thread-local variable.
+    pub(super) fn thread_local(&self, query: &Query) -> Option<u64> {
+        query.address(self.memory.as_ref()?, self.view(query.tid.checked_sub(1)?)?.fs_base)
     }
 
     /// Runs the process as gdb has asked, and returns the reply.
