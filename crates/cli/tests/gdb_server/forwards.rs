@@ -1,7 +1,7 @@
 //! Breakpoints, steps and watchpoints in the usual direction, and what gdb sees of the process.
 
 use crate::sandbox::Sandbox;
-use crate::{SERIAL, connect, debug, debug_with, expect, recorded};
+use crate::{SERIAL, SERVE, connect, debug, debug_with, expect, recorded};
 
 #[test]
 fn gdb_sees_no_symbol_and_no_frame_of_relive() {
@@ -114,4 +114,22 @@ fn each_thread_has_its_own_thread_local_variables() {
     expect(&second, &[" = 2\n"]);
     expect(&in_libc, &[" = 42\n"]);
     expect(&first, &[" = 3\n"]);
+}
+
+#[test]
+fn an_early_exit_with_the_recorded_status_is_a_divergence() {
+    let sandbox = Sandbox::new();
+    let source = |locks: u32| {
+        format!(
+            "#include <pthread.h>\n#include <unistd.h>\npthread_mutex_t mutex;\nint main(void) {{\n\
+             for (int i = 0; i < {locks}; i++) pthread_mutex_lock(&mutex), pthread_mutex_unlock(&mutex);\n_exit(0); }}\n"
+        )
+    };
+    sandbox.build("program", &source(5));
+    sandbox.shell("$RELIVE record -q --level sync -o trace ./program");
+    sandbox.build("program", &source(2));
+    let serve = SERVE.replace("--serve", "--allow-rebuilt --serve");
+    let gdb = "gdb -batch -ex 'target extended-remote ./socket' -ex continue";
+    let run = sandbox.shell(&format!("{serve}\n{gdb}; wait $server; cat said"));
+    expect(&run.stdout, &["diverged: thread 0, it ended after"]);
 }

@@ -201,7 +201,7 @@ impl Run<'_> {
     }
 
     /// Determines the ending after the first process has ended, waiting for the other recorded processes first.
-    fn after_first(&self, outcome: Outcome, watch: &mut Watchdog) -> Ending {
+    pub(crate) fn after_first(&self, outcome: Outcome, watch: &mut Watchdog) -> Ending {
         let is_left_out = self.shared.control().left_out.load(Acquire) == self.watched.pid();
         let outcome = self.recorded().filter(|_| is_left_out).unwrap_or(outcome);
         if let (Some(signal), true) = (self.blocked.last(), Some(outcome) != self.recorded()) {

@@ -6,7 +6,7 @@ use crate::launch::signals::BlockedSignals;
 use crate::launch::supervise::{Outcome, SupervisedChild};
 use crate::replay::ending::Run;
 use crate::replay::watchdog::TICK;
-use crate::replay::{Policy, Replayer, kill_all};
+use crate::replay::{Ending, Policy, Replayer, kill_all};
 use crate::service::Service;
 use crate::service::control_block::ControlBlock;
 use crate::store::data_file::Series;
@@ -132,8 +132,10 @@ impl<'a> Pass<'a> {
                 return Ok(Event::Stuck(Note::Diverged(Box::new(run.report_context().reported(&control.divergence)))));
             }
             if let Some(outcome) = self.root.try_wait()? {
-                let other = run.recorded().filter(|&recorded| recorded != outcome);
-                let note = other.map(|other| Note::Diverged(Box::new(run.report_context().ended(other, outcome))));
+                let note = match run.after_first(outcome, &mut run.watch()) {
+                    Ending::Diverged(report) => Some(Note::Diverged(report)),
+                    _ => None,
+                };
                 self.has_ended = true;
                 return Ok(Event::Ended(outcome, note));
             }
