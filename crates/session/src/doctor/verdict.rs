@@ -103,7 +103,7 @@ fn of_module(module: &Module, say: &mut impl FnMut(Level, &'static str, String))
 }
 
 fn of_atomics(modules: &[Module], say: &mut impl FnMut(Level, &'static str, String)) {
-    const ORDERED: &str = "--level serial replays what they hand over";
+    const ORDERED: &str = "threads that synchronise through them need --level serial";
     let atomics = |module: &Module| module.code.locked + module.code.exchanges;
     let having = |role| modules.iter().filter(move |module| module.role == role && atomics(module) > 0);
     for module in modules.iter().filter(|module| module.role == Role::Program) {

@@ -57,7 +57,7 @@ impl Listener {
         }
     }
 
-    /// Waits for a client. Returns `None` if the server is told to end first.
+    /// Waits for a client. Returns `None` if the server must end first.
     pub(super) fn accept(&self, ending: &Ending<'_>) -> io::Result<Option<File>> {
         let descriptor = match self {
             Self::Unix(listener, _) => listener.as_fd(),
@@ -82,7 +82,7 @@ impl Drop for Listener {
     }
 }
 
-/// What ends the server, apart from its client.
+/// The other reasons to end a session: a termination signal, or the exit of gdb.
 pub(super) struct Ending<'a> {
     pub(super) blocked: &'a BlockedSignals,
     /// The pidfd of a gdb that relive has started. Ctrl-C is meant for that gdb then.

@@ -40,7 +40,7 @@ pub(super) struct Debuggee<'a> {
     /// The file that gdb loads in place of the runtime.
     stand_in: &'a Path,
     memory: Option<Memory>,
-    /// The thread that gdb has last looked at or been told about.
+    /// The thread of the last stop, or of the last read since then.
     focus: u32,
     /// To gdb there is no process, although one may wait at its start for the next `run`.
     is_killed: bool,

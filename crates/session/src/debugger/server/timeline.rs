@@ -103,7 +103,7 @@ impl<'a> Timeline<'a> {
         Ok(())
     }
 
-    /// Carries out one request. Notes are passed on unless it is a scan, which repeats what the user has been told.
+    /// Carries out one request. A scan reports no notes, because the user has already seen them.
     fn run(&mut self, request: &Request<'_>, interrupt: Interrupt<'_>) -> Result<Arrival, ServerError> {
         let Some(pass) = self.pass.as_mut().filter(|_| !matches!(self.now, Arrival::End(_))) else {
             return Ok(self.now);
