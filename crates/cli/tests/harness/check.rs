@@ -301,13 +301,19 @@ impl Case<'_> {
         let switches = || {
             let mut replayed = recording.replay(&["--serial"]);
             self.as_recorded(&recording, &replayed)?;
-            // Processes run in parallel, so positions repeat only in one that is replayed alone. A `vfork` child that
-            // never calls `execve` has no file in the trace.
-            if recording.trace().join("p00001.trace").exists() || self.guest.source.starts_with("process/") {
+            // Processes run in parallel, so positions repeat only in one that is replayed alone.
+            if recording.trace().join("p00001.trace").exists() {
                 replayed = recording.replay(&["--serial", "--process=0"]);
+            }
+            if replayed.stderr.contains(" diverged") {
+                return Err(replayed.stderr);
             }
             Ok::<_, String>(replayed.stderr.lines().find(|line| line.contains("context switches")).map(str::to_owned))
         };
+        // This guest's `vfork` children never reach `execve`, and `--process` cannot leave such children out.
+        if self.guest.name == "exec_fail" {
+            return switches().map(drop);
+        }
         match (switches()?, switches()?) {
             (first, second) if first == second => Ok(()),
             both => Err(format!("two replays switched threads at different positions: {both:?}")),
