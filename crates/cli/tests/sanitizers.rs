@@ -6,25 +6,42 @@ mod sandbox;
 
 use sandbox::Sandbox;
 
+/// The threads contend for the mutex, but start and exit one at a time. The sanitizer's runtime takes locks of its own
+/// there, which no level records (`docs/limitations.md`).
 const COUNTS: &str = r#"
 #include <pthread.h>
+#include <semaphore.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <unistd.h>
 static pthread_mutex_t mutex = PTHREAD_MUTEX_INITIALIZER;
 static int count;
-static void *add(void *none) {
+static sem_t started, go, may_exit[2];
+static void *add(void *own_exit) {
+    sem_post(&started);
+    sem_wait(&go);
     for (int i = 0; i < 1000; i++) {
         pthread_mutex_lock(&mutex);
         count++;
         pthread_mutex_unlock(&mutex);
     }
-    return none;
+    sem_wait(own_exit);
+    return 0;
 }
 int main(void) {
     pthread_t threads[2];
-    for (int i = 0; i < 2; i++) pthread_create(threads + i, 0, add, 0);
-    for (int i = 0; i < 2; i++) pthread_join(threads[i], 0);
+    sem_init(&started, 0, 0);
+    sem_init(&go, 0, 0);
+    for (int i = 0; i < 2; i++) {
+        sem_init(may_exit + i, 0, 0);
+        pthread_create(threads + i, 0, add, may_exit + i);
+        sem_wait(&started);
+    }
+    for (int i = 0; i < 2; i++) sem_post(&go);
+    for (int i = 0; i < 2; i++) {
+        sem_post(may_exit + i);
+        pthread_join(threads[i], 0);
+    }
     char *room = malloc(10);
     room[getpid() > 0] = 1;
     dprintf(1, "%d %d\n", count, room[1]);
