@@ -364,6 +364,9 @@ pub(crate) struct ReplayArgs {
     /// Exit gdb after the --gdb-command commands instead of prompting
     #[arg(long, requires = "gdb")]
     pub(crate) gdb_batch: bool,
+    /// Limit the memory of the checkpoints from which gdb goes back, such as 200M or 4G [default: 1 GB]
+    #[arg(long, value_name = "SIZE", value_parser = size_or_zero)]
+    pub(crate) checkpoint_memory: Option<u64>,
     /// Replay N times and check that the output and exit status are the same each time
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..), conflicts_with = "gdb")]
     pub(crate) repeat: Option<u32>,
@@ -414,6 +417,10 @@ fn size(text: &str) -> Result<u64, String> {
     let number: u64 = digits.parse().map_err(|_| "a whole number is needed, such as 500M".to_owned())?;
     let bytes = number.checked_mul(1 << shift).ok_or("it is too large")?;
     if bytes < MAX_SIZE_MIN_BYTES { Err("it must be at least 64K".to_owned()) } else { Ok(bytes) }
+}
+
+fn size_or_zero(text: &str) -> Result<u64, String> {
+    if text == "0" { Ok(0) } else { size(text) }
 }
 
 #[cfg(test)]

@@ -76,6 +76,7 @@ pub(crate) fn replay_and_check(folder: &Path, options: &ReplayArgs) -> Result<(u
     };
     let replayer = if options.dbi { replayer.translated() } else { replayer };
     let replayer = if options.serial { replayer.driven()? } else { replayer };
+    let replayer = options.checkpoint_memory.into_iter().fold(replayer, Replayer::with_checkpoint_memory);
     if let Some(name) = &options.at_race {
         return Ok((at_race(replayer, name, options)?, true));
     }

@@ -135,6 +135,11 @@ impl<H: Host, T: Tool> Engine<H, T> {
         unsafe { ToolMemory::new(NonNull::new_unchecked(context_switch::area().cast()), self.tool.reserve()) }
     }
 
+    /// The number of threads that may be in the cache.
+    pub fn threads(&self) -> usize {
+        self.threads.load(Ordering::Acquire)
+    }
+
     /// Returns a handle through which other threads can read the calling thread's tool memory while it keeps running.
     ///
     /// # Safety

@@ -55,8 +55,7 @@ pub use ending::Ending;
 pub use error::ReplayError;
 pub use nonfatal::NonFatalDivergences;
 pub use policy::{Policy, SaveOrderError};
-pub(crate) use processes::kill_all;
-use processes::processes_of;
+pub(crate) use processes::{kill_all, processes_of};
 pub use progress::Progress;
 pub use rank::RankOptions;
 
@@ -80,6 +79,8 @@ pub struct Replayer {
     pub(crate) selection: Selection,
     /// Whether the replay runs under binary translation, and with which tool.
     pub(crate) instrument: Instrument,
+    /// The most memory that the gdb server's checkpoints may take, if the user has said.
+    pub(crate) checkpoint_bytes: Option<u64>,
     progress: Progress,
 }
 
@@ -205,6 +206,7 @@ impl Replayer {
             working_directory: working,
             selection,
             instrument: Instrument::default(),
+            checkpoint_bytes: None,
             progress: Progress::default(),
         })
     }

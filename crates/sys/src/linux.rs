@@ -13,4 +13,5 @@ pub mod spare_fds;
 pub mod spawn_signals;
 pub mod syscall;
 pub mod syscall_dispatch;
+pub mod thread_copy;
 pub mod time_slice;

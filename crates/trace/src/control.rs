@@ -225,7 +225,9 @@ pub struct Control {
     pub children: children::Children,
     /// State that only the serial level uses.
     pub scheduler: scheduler::Scheduler,
-    /// The link to the gdb server.
+    /// Under the gdb server: the locks that the debugged process holds.
+    pub locks: debugger::HeldLocks,
+    /// The link to the gdb server. It is the last field, and the only one that a checkpoint does not restore.
     pub gdb: debugger::Link,
 }
 

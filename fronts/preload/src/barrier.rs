@@ -11,6 +11,7 @@ use core::ffi::c_int;
 use relive_order::Kind;
 use relive_rt::environment::mpi::guide;
 use relive_rt::gate::objects::barrier::Arrival;
+use relive_rt::gate::schedule::locks;
 use relive_rt::gate::{record, replay};
 use relive_rt::state::object_clock::ObjectClock;
 use relive_rt::state::thread;
@@ -58,6 +59,7 @@ unsafe extern "C" fn wait(barrier: Object, pc: usize) -> c_int {
             replay::enter(Kind::Arrive, pc);
             thread::current().parties = parties;
             replay::leave(Kind::Arrive, &[cell], false);
+            locks::waits_for(barrier as usize, Kind::Depart, pc);
             replay::enter(Kind::Depart, pc);
             let result = replay::value().map_or(0, |v| v as c_int);
             replay::leave_untouched(Kind::Depart, cell);

@@ -12,6 +12,7 @@ use crate::{cancel, layout, newer, sharing};
 use core::ffi::c_int;
 use relive_order::Kind;
 use relive_rt::environment::mpi::guide;
+use relive_rt::gate::schedule::locks;
 use relive_rt::gate::{self, record, replay};
 use relive_rt::state::object_clock::ObjectClock;
 use relive_rt::{Mode, mode};
@@ -62,6 +63,7 @@ pub(crate) unsafe fn before_wait(frame: *mut Frame, real: &real::Real) -> usize 
             Mode::Replay => {
                 let pc = (*frame).pc;
                 mutex::release(m, Kind::WaitRelease, pc, || real::mutex_unlock(m.cast()));
+                locks::waits_for(condition as usize, Kind::Wake, pc);
                 let cancelled = cancel::enter(frame, unwound);
                 replay::enter(Kind::Wake, pc);
                 let result = replay::value().map_or(0, |v| v as c_int);

@@ -55,7 +55,7 @@ impl ForkSafeLock {
     }
 
     pub(crate) fn acquire(&self) {
-        let held = control::pid() << 1;
+        let held = control::tag(control::pid()) << 1;
         let mut wanted = held;
         let mut seen = self.0.load(Ordering::Relaxed);
         loop {

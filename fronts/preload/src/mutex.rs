@@ -12,6 +12,7 @@ use crate::sharing;
 use core::ffi::c_int;
 use relive_order::Kind;
 use relive_rt::environment::mpi::guide;
+use relive_rt::gate::schedule::locks;
 use relive_rt::gate::{kernel_clock, record, replay, schedule};
 use relive_rt::state::object_clock::{self, ObjectClock};
 use relive_rt::state::thread;
@@ -98,7 +99,7 @@ impl Mutex {
     fn is_own(m: *mut Mutex) -> bool {
         // SAFETY: the program passed a mutex. A stale owner never equals the calling thread.
         let owner = unsafe { (&raw const (*m).owner).read_volatile() };
-        thread::current_if_known().is_some_and(|t| owner as u32 == t.tid)
+        thread::current_if_known().is_some_and(|t| owner as u32 == t.libc_tid)
     }
 
     /// Whether the fields have the values expected of a default mutex that the calling thread has locked. Used by the
@@ -180,6 +181,7 @@ unsafe fn replay_acquire(m: *mut Mutex, pc: usize) -> c_int {
     if let Some(error) = replay::failure(Kind::Lock) {
         return error;
     }
+    locks::waits_for(m as usize, Kind::Lock, pc);
     let (bits, cell, is_exact) = (Mutex::kind_bits(m), Mutex::cell(m), Mutex::has_exact_clock(m));
     if is_exact {
         replay::enter_at(Kind::Lock, pc, cell);
@@ -196,6 +198,7 @@ unsafe fn replay_acquire(m: *mut Mutex, pc: usize) -> c_int {
     if actual != result {
         replay::failed(Kind::Lock, pc, result as i64, actual as i64);
     }
+    locks::holds(m as usize, Kind::Lock, pc);
     replay::leave_mutex(Kind::Lock, cell, is_exact);
     if bits & ROBUST != 0 {
         races::robust(cell, true);
@@ -228,6 +231,7 @@ unsafe fn take_free(m: *mut Mutex, kind: Kind, result: c_int, pc: usize) -> c_in
 pub(crate) unsafe fn replay_retake(m: *mut Mutex, kind: Kind, result: c_int, pc: usize) -> c_int {
     // SAFETY: the program passed a mutex.
     let actual = unsafe { take_free(m, kind, result, pc) };
+    locks::holds(m as usize, Kind::Lock, pc);
     if Mutex::is_robust(m) {
         races::robust(Mutex::cell(m), true);
     }
@@ -445,6 +449,7 @@ pub(crate) unsafe fn release(m: *mut Mutex, kind: Kind, pc: usize, effect: impl 
             // replay no thread can take the mutex before this event is complete, so either order is safe.
             let (cell, exact) = (Mutex::cell(m), Mutex::has_exact_clock(m));
             let result = effect();
+            locks::releases(m as usize);
             replay::leave_mutex(kind, cell, exact);
             if let Some(cell) = robust {
                 races::robust(cell, false);

@@ -242,7 +242,7 @@ pub(crate) fn block_signals() {
 impl Waiter {
     /// Returns the helper's thread id or socket. Starts the helper first if this process has none.
     fn start(&self, routine: extern "C" fn(usize) -> usize) -> Option<u32> {
-        if self.process.load(Ordering::Relaxed) != control::pid() {
+        if self.process.load(Ordering::Relaxed) != control::tag(control::pid()) {
             self.known.store(0, Ordering::Relaxed);
             let own = relive_rt::environment::signals::masks::block_temporarily();
             // SAFETY: the thread gets default attributes and a start routine that never unwinds.
@@ -251,7 +251,7 @@ impl Waiter {
             if error != 0 {
                 return None;
             }
-            self.process.store(control::pid(), Ordering::Relaxed);
+            self.process.store(control::tag(control::pid()), Ordering::Relaxed);
         }
         // The helper publishes its id without waiting for any other thread.
         while self.known.load(Ordering::Acquire) == 0 {

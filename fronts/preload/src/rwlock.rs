@@ -10,6 +10,7 @@ use core::ffi::c_int;
 use core::sync::atomic::Ordering;
 use relive_order::Kind;
 use relive_rt::environment::mpi::guide;
+use relive_rt::gate::schedule::locks;
 use relive_rt::gate::{record, replay};
 use relive_rt::state::object_clock::ObjectClock;
 use relive_rt::state::thread;
@@ -71,6 +72,7 @@ pub(crate) unsafe fn acquire(
             if let Some(error) = replay::failure(kind) {
                 return error;
             }
+            locks::waits_for(lock as usize, kind, pc);
             replay::enter(kind, pc);
             // SAFETY: the program passed a lock.
             let actual = unsafe {
@@ -81,6 +83,7 @@ pub(crate) unsafe fn acquire(
                 EBUSY => replay::busy(kind, pc, lock as usize),
                 error => replay::failed(kind, pc, 0, error as i64),
             }
+            locks::holds(lock as usize, kind, pc);
             replay::leave(kind, &[clocks(lock, WRITERS)], false);
             0
         }
@@ -137,6 +140,7 @@ pub(crate) unsafe fn release_rwlock(lock: Object, clocks: impl Clocks, pc: usize
             let cell = clocks(lock, WRITERS);
             // SAFETY: the program passed a lock.
             let result = unsafe { real::rwlock_unlock(lock) };
+            locks::releases(lock as usize);
             replay::leave(Kind::RwUnlock, &[cell], false);
             return result;
         }
@@ -147,7 +151,7 @@ pub(crate) unsafe fn release_rwlock(lock: Object, clocks: impl Clocks, pc: usize
 
 fn record_release(lock: Object, clocks: impl Clocks) {
     let (w, r) = (clocks(lock, WRITERS), clocks(lock, READERS));
-    let is_writer = thread::current_if_known().is_some_and(|t| field(lock, CURRENT_WRITER) == t.tid);
+    let is_writer = thread::current_if_known().is_some_and(|t| field(lock, CURRENT_WRITER) == t.libc_tid);
     if is_writer {
         record::shared_joining(&w.clock, r.clock.load(Ordering::Acquire), Kind::RwUnlock);
     } else {

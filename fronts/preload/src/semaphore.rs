@@ -8,6 +8,7 @@ use crate::{cancel, sharing};
 use core::ffi::c_int;
 use relive_order::Kind;
 use relive_rt::environment::mpi::guide::{self, Attempt};
+use relive_rt::gate::schedule::locks;
 use relive_rt::gate::{self, record, replay};
 use relive_rt::state::object_clock::ObjectClock;
 use relive_rt::{Mode, mode};
@@ -56,6 +57,7 @@ unsafe fn replay_wait(semaphore: Object, pc: usize) -> c_int {
     if let Some(error) = replay::failure(Kind::SemWait) {
         return fail(error);
     }
+    locks::waits_for(semaphore as usize, Kind::SemWait, pc);
     replay::enter(Kind::SemWait, pc);
     // SAFETY: the program passed a semaphore.
     if unsafe { real::sem_trywait(semaphore) } != 0 {

@@ -6,6 +6,7 @@ use crate::sharing;
 use core::ffi::c_int;
 use relive_order::Kind;
 use relive_rt::environment::mpi::guide;
+use relive_rt::gate::schedule::locks;
 use relive_rt::gate::{self, record, replay};
 use relive_rt::state::thread;
 use relive_rt::{Mode, mode};
@@ -30,11 +31,13 @@ fn acquire(lock: Object, pc: usize, attempt: unsafe fn(Object) -> c_int) -> c_in
             if let Some(error) = replay::failure(Kind::SpinLock) {
                 return error;
             }
+            locks::waits_for(lock as usize, Kind::SpinLock, pc);
             replay::enter(Kind::SpinLock, pc);
             // SAFETY: the program passed a spin lock.
             if unsafe { real::spin_trylock(lock) } != 0 {
                 replay::busy(Kind::SpinLock, pc, lock as usize);
             }
+            locks::holds(lock as usize, Kind::SpinLock, pc);
             replay::leave(Kind::SpinLock, &[sharing::cell_by_mapping(lock as usize)], false);
             0
         }
@@ -75,7 +78,10 @@ front!(
 );
 
 unsafe extern "C" fn spin_unlock(lock: Object, pc: usize) -> c_int {
-    // SAFETY: the program passed a spin lock.
-    let unlock = || unsafe { real::spin_unlock(lock) };
+    let unlock = || {
+        locks::releases(lock as usize);
+        // SAFETY: the program passed a spin lock.
+        unsafe { real::spin_unlock(lock) }
+    };
     gate::event(Kind::SpinUnlock, pc, || sharing::cell_by_mapping(lock as usize), unlock)
 }

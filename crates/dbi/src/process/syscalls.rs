@@ -15,11 +15,10 @@ use crate::translate::BlockExit;
 use relive_sys::linux::constants::{self, neg_errno};
 use relive_sys::linux::signal::is_own_code;
 use relive_sys::linux::syscall::number::{
-    CLONE, CLONE3, EXIT, EXIT_GROUP, FORK, MMAP, MPROTECT, MREMAP, MUNMAP, PRCTL, RT_SIGACTION, RT_SIGRETURN, SHMAT,
-    VFORK,
+    ARCH_PRCTL, CLONE, CLONE3, EXIT, EXIT_GROUP, FORK, MMAP, MPROTECT, MREMAP, MUNMAP, PRCTL, RT_SIGACTION,
+    RT_SIGRETURN, SHMAT, VFORK,
 };
 
-const ARCH_PRCTL: usize = 158;
 const ARCH_SET_GS: u64 = constants::ARCH_SET_GS as u64;
 const ARCH_GET_GS: u64 = 0x1004;
 const PR_SET_SYSCALL_USER_DISPATCH: u64 = constants::PR_SET_SYSCALL_USER_DISPATCH as u64;

@@ -303,11 +303,11 @@ pub(super) unsafe fn signal(thread: &mut Thread, number: usize, arguments: &[usi
 }
 
 /// The live thread id for the id `named`. A process's first thread has the process's id. The program knows any other
-/// recorded id only from `gettid`; if libc supplied the id, it is already the live one.
+/// recorded id only from `gettid`; any other id comes from libc.
 fn live_tid(named: u32, process: u32) -> u32 {
     let mut found = None;
     thread::each(|thread| {
-        if thread.recorded_tid == named {
+        if thread.recorded_tid == named || thread.libc_tid == named {
             found = Some(thread.tid);
         }
         found.is_none()

@@ -29,7 +29,8 @@ use relive_trace::schedule::Position;
 
 pub(crate) use blocking::may_wait;
 pub(crate) use code::{note_code, note_vdso};
-pub(crate) use debugger::before_fatal_signal;
+pub use debugger::locks;
+pub(crate) use debugger::{before_fatal_signal, hold};
 pub(crate) use driven::{holding, is_driven, yield_to};
 pub use hooks::install;
 pub(crate) use recording::{request_point, request_stop};
@@ -52,6 +53,8 @@ pub struct Serial {
     noted: (u64, u64),
     /// Where the gdb server finds its registers.
     view: ThreadView,
+    /// Under that server, the number of events that it has begun.
+    entered: u64,
     /// Under that server, its registers when it was last preempted.
     preempted: Context,
     recording: recording::State,
@@ -66,7 +69,8 @@ impl Serial {
         base: 0,
         triggers: 0,
         noted: (0, 0),
-        view: ThreadView { context: 0, vectors: 0, fs_base: 0, outer: 0, frames: 0 },
+        view: ThreadView { context: 0, vectors: 0, fs_base: 0, outer: 0, frames: 0, awaited: [0; 4] },
+        entered: 0,
         preempted: Context { general: [0; 16], flags: 0, ip: 0 },
         recording: recording::State::NEW,
         replaying: replaying::State::NEW,

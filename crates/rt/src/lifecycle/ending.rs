@@ -143,15 +143,16 @@ pub fn wait_for_all() {
 pub fn wait_until_last_thread() {
     let Some(thread) = thread::current_if_known() else { return };
     let plan = control::plan();
-    let pid = control::pid();
     replay::set_blocked(true, 0);
     for (other, slot) in (0..).zip(control::turns()) {
         if other == thread.index || plan.thread(other).process != control::process() {
             continue;
         }
         turn::wait_for_end(thread.replay.slot(), other, plan.thread(other).events);
-        let tid = slot.tid.load(Ordering::Acquire);
-        while tid != 0 && !procfs::is_gone(pid, tid) {
+        // Both IDs change when the gdb server restores a checkpoint.
+        while let tid @ 1.. = slot.tid.load(Ordering::Acquire)
+            && !procfs::is_gone(control::pid(), tid)
+        {
             syscall::futex_wait(&slot.tid, tid, Some(1));
         }
     }

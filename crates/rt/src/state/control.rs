@@ -33,6 +33,7 @@ static CONTROL: AtomicPtr<Control> = AtomicPtr::new(core::ptr::null_mut());
 static PROCESS: AtomicU32 = AtomicU32::new(0);
 static SLOT: AtomicU32 = AtomicU32::new(0);
 static PID: AtomicU32 = AtomicU32::new(0);
+static DEBUGGED_PID: AtomicU32 = AtomicU32::new(u32::MAX);
 
 /// The mode for the calling thread: `Off` if the thread is opaque, or is a foreign thread in a replay.
 #[inline(always)]
@@ -261,6 +262,18 @@ pub(crate) fn remember_pid() -> u32 {
     let pid = syscall::getpid();
     PID.store(pid, Ordering::Relaxed);
     pid
+}
+
+/// Like [`remember_pid`], in the process that the gdb server debugs.
+pub(crate) fn remember_debugged_pid() -> u32 {
+    DEBUGGED_PID.store(remember_pid(), Ordering::Relaxed);
+    pid()
+}
+
+/// The number with which the process `pid` marks state that its fork children must not take for their own. The debugged
+/// process gets another ID whenever the gdb server goes back, so it uses that of `init`, which is never replayed.
+pub fn tag(pid: u32) -> u32 {
+    if pid == DEBUGGED_PID.load(Ordering::Relaxed) { 1 } else { pid }
 }
 
 /// Frees this process's slot. Nothing may be recorded afterwards. If a request to the launcher is pending, the slot is

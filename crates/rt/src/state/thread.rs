@@ -67,6 +67,8 @@ pub struct Thread {
     pub children: u32,
     /// The kernel thread ID.
     pub tid: u32,
+    /// The ID that libc has for the thread. It differs from the kernel's only under the gdb server.
+    pub libc_tid: u32,
     /// During `fork`: the identity that the child will take.
     pub forking: Option<crate::state::fork_child::ForkChildId>,
     /// Set while a `vfork` child runs on this thread's state.
@@ -271,6 +273,7 @@ pub fn allocate(index: u32, parent: u32, child_number: u32) -> Option<*mut Threa
         child_number,
         children: 0,
         tid: 0,
+        libc_tid: 0,
         forking: None,
         vfork: None,
         is_foreign: false,
@@ -476,9 +479,14 @@ pub unsafe fn adopt(state: *mut Thread) {
     // SAFETY: guaranteed by the caller; the runtime stack belongs to this state.
     unsafe {
         (*state).tid = syscall::gettid();
+        if (*state).libc_tid < FIRST_FIXED_TID {
+            (*state).libc_tid = (*state).tid;
+        }
         runtime_stack::install((*state).runtime_stack);
     }
 }
 
 /// The parent index of a thread without a parent.
 pub const NO_PARENT: u32 = NONE;
+/// The [`Thread::libc_tid`] of thread 0 under the gdb server. The kernel's IDs are smaller.
+pub(crate) const FIRST_FIXED_TID: u32 = 10_000_001;

@@ -209,6 +209,12 @@ pub(crate) fn flush(range: &Range<u64>) {
     unsafe { WATCHING.load(Ordering::Relaxed).as_ref() }.inspect(|engine| _ = engine.flush(range));
 }
 
+/// The number of threads in the process that the gdb server debugs.
+pub(crate) fn watched_threads() -> usize {
+    // SAFETY: the pointer is null, or the engine lives for ever.
+    unsafe { WATCHING.load(Ordering::Relaxed).as_ref() }.map_or(0, Engine::threads)
+}
+
 /// Creates an engine that intercepts system calls and is never freed.
 fn engine<H: Host, T: Tool>(host: H, tool: T) -> Result<&'static Engine<H, T>, Error> {
     let storage = map(size_of::<Engine<H, T>>()).ok_or(Error::Memory)?.cast::<Engine<H, T>>();

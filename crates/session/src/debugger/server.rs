@@ -1,11 +1,14 @@
 //! A gdb remote server for a replay. It runs the replay under the serial scheduler, forwards and backwards, and shows
 //! gdb only the program. `docs/internals/debugger.md` describes the design.
 
+mod checkpoints;
 mod connection;
 mod image;
 mod memory;
+mod monitor;
 mod pass;
 mod registers;
+mod scratch;
 mod target;
 mod thread_local;
 mod timeline;
@@ -30,6 +33,9 @@ use timeline::Timeline;
 /// The name of the file that gdb loads in place of the runtime. `hide_runtime.py` knows it too.
 const STAND_IN: &str = "relive-runtime";
 
+/// The most memory that checkpoints take by default.
+const CHECKPOINT_BYTES: u64 = 1_000_000_000;
+
 /// Why the server has failed.
 #[derive(Debug, thiserror::Error)]
 pub enum ServerError {
@@ -53,6 +59,9 @@ pub enum ServerError {
     /// A pass did not reach a moment that an earlier one had.
     #[error("go back in the replay: it ran differently this time; record with --level serial")]
     Unrepeatable,
+    /// The process has died while it made a checkpoint.
+    #[error("take a checkpoint: the replayed process has ended; try --checkpoint-memory 0")]
+    Checkpoint,
     /// `/proc` refused access.
     #[error("read the memory of the replayed process: {0}")]
     Memory(io::Error),
@@ -65,6 +74,13 @@ pub enum ServerError {
 }
 
 impl Replayer {
+    /// Limits the memory of the gdb server's checkpoints to `bytes`, in place of 1 GB.
+    #[must_use]
+    pub fn with_checkpoint_memory(mut self, bytes: u64) -> Self {
+        self.checkpoint_bytes = Some(bytes);
+        self
+    }
+
     /// Serves one client of `listener`. `ready` is called with the program's file once the process waits at its start.
     ///
     /// # Errors
@@ -88,12 +104,19 @@ impl Replayer {
     /// As for [`Replayer::serve`], and if gdb could not be started.
     pub fn serve_gdb(&self, debugger: &Debugger<'_>, mut notify: impl FnMut(Note)) -> Result<Outcome, ServerError> {
         let (blocked, folder) = (BlockedSignals::new()?, TempDir::with_prefix("relive-gdb-")?);
-        let [stand_in, socket, filter] = [STAND_IN, "socket", "hide_runtime.py"].map(|name| folder.path().join(name));
+        let names = [STAND_IN, "socket", "hide_runtime.py", "commands.gdb"];
+        let [stand_in, socket, filter, commands] = names.map(|name| folder.path().join(name));
+        fs::write(&commands, include_str!("server/commands.gdb"))?;
         fs::write(&filter, include_str!("server/hide_runtime.py"))?;
         let listener = Listener::bind(&socket)?;
         let mut debuggee = self.debuggee(&blocked, &stand_in, &mut notify)?;
         let mut command = Command::new("gdb");
-        command.args(["-q", "-iex", "set sysroot", "-x"]).arg(filter).args(debuggee.executable());
+        command
+            .args(["-q", "-iex", "set sysroot", "-ix"])
+            .arg(commands)
+            .arg("-x")
+            .arg(filter)
+            .args(debuggee.executable());
         command.arg("-ex").arg(format!("target extended-remote {}", listener.address()));
         // With `--process` the user types `continue`, as after attaching.
         if self.selection.only().is_none_or(|process| process == 0) {
@@ -131,7 +154,8 @@ impl Replayer {
         let unwinder = FileUnwinder::open(library).ok_or_else(|| io::Error::other("the runtime is no ELF file"))?;
         let selected = self.selection.only().unwrap_or(0);
         let image = process_tree::images_from(&self.recording, selected).pop().unwrap_or(selected);
-        Debuggee::new(Timeline::new(self, blocked, image, notify)?, unwinder, stand_in)
+        let budget = self.checkpoint_bytes.unwrap_or(CHECKPOINT_BYTES);
+        Debuggee::new(Timeline::new(self, blocked, image, budget, notify)?, unwinder, stand_in)
     }
 }
 

@@ -41,7 +41,8 @@ pub enum Woken {
 /// A child process and its pidfd.
 #[derive(Debug)]
 pub struct SupervisedChild {
-    child: Child,
+    /// Keeps the child's pipes open.
+    _child: Option<Child>,
     pid: Pid,
     descriptor: OwnedFd,
 }
@@ -53,12 +54,18 @@ impl SupervisedChild {
     /// Any error from `pidfd_open`.
     pub fn new(child: Child) -> io::Result<Self> {
         let pid = Pid::from_child(&child);
-        Ok(Self { child, pid, descriptor: pidfd_open(pid, PidfdFlags::empty())? })
+        Ok(Self { _child: Some(child), pid, descriptor: pidfd_open(pid, PidfdFlags::empty())? })
+    }
+
+    /// Takes over a child that another process has created.
+    pub(crate) fn adopt(pid: u32) -> io::Result<Self> {
+        let pid = Pid::from_raw(pid.cast_signed()).ok_or(io::ErrorKind::InvalidInput)?;
+        Ok(Self { _child: None, pid, descriptor: pidfd_open(pid, PidfdFlags::empty())? })
     }
 
     /// Returns the child's process ID.
     pub fn pid(&self) -> u32 {
-        self.child.id()
+        self.pid.as_raw_pid().cast_unsigned()
     }
 
     /// Waits until the process ends, `alarm` becomes readable or `timeout` expires. Forwards signals to the process

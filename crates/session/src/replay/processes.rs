@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::sync::atomic::Ordering::{Acquire, SeqCst};
 
 /// Returns the IDs of the replay's remaining processes.
-pub(super) fn processes_of(shared: &ControlBlock) -> BTreeSet<u32> {
+pub(crate) fn processes_of(shared: &ControlBlock) -> BTreeSet<u32> {
     let slots = shared.control().processes.iter().filter(|slot| slot.state.load(Acquire) == IN_USE);
     let turns = shared.turns().iter().map(|slot| slot.pid.load(Acquire));
     let pids: BTreeSet<u32> = slots.map(|slot| slot.pid.load(Acquire)).chain(turns).collect();

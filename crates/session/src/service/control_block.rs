@@ -4,6 +4,8 @@
 //! [`TurnSlot`]s. Their non-atomic fields are written through the file before the program starts, and the launcher
 //! never reads them back.
 
+mod snapshot;
+
 use crate::ordered_accesses::OrderedAccesses;
 use crate::service::redact::Pattern;
 use relive_sys::image::address_map::RECORDED_AUXV;
@@ -14,6 +16,7 @@ use relive_trace::control::{
 use relive_trace::layout::FORMAT_VERSION;
 use relive_trace::saved_files::ENTRY_WORDS;
 use rustix::fs::{MemfdFlags, SealFlags};
+pub(crate) use snapshot::Snapshot;
 use std::fs::{self, File};
 use std::io::{self, BufWriter, Seek, SeekFrom, Write};
 use std::iter;

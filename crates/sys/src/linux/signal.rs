@@ -242,6 +242,11 @@ impl Context {
         self.registers[RSP] = pointer;
     }
 
+    /// The address of the `xsave` image in the signal frame.
+    pub fn vectors_address(&self) -> u64 {
+        self.floating_point
+    }
+
     /// The thread's `sigaltstack`: base, flags and size.
     pub fn altstack(&self) -> [u64; 3] {
         self.stack

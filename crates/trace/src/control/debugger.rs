@@ -4,7 +4,10 @@
 //! until the request is met, writes a [`Stop`], and sets the state to [`HALTED`]. Both sides wait on that word.
 //! `docs/internals/debugger.md` describes the design.
 
+mod locks;
+
 use core::sync::atomic::{AtomicU32, AtomicU64, Ordering::Relaxed};
+pub use locks::{Claim, HELD_LOCKS_MAX, HeldLocks};
 
 /// [`Control::debugger`](super::Control::debugger), for a gdb that uses ptrace: the process has not started yet.
 pub const NONE: u32 = 0;
@@ -17,6 +20,21 @@ pub const ATTACHED: u32 = 2;
 pub const RUNNING: u32 = 0;
 /// [`Link::state`] while it waits for the next one.
 pub const HALTED: u32 = 1;
+/// [`Link::copy`] if the process could not be copied.
+pub const NO_COPY: u32 = u32::MAX;
+
+/// Values of [`Link::command`].
+pub mod command {
+    /// Run until the request is met.
+    pub const RUN: u32 = 0;
+    /// Take a checkpoint, and halt again.
+    pub const CHECKPOINT: u32 = 1;
+    /// Leave the recording, and run from [`Link::registers`](super::Link::registers).
+    pub const DIVERT: u32 = 2;
+    /// Let the other threads run until all of them wait for this one, and halt again.
+    pub const CATCH_UP: u32 = 3;
+}
+
 /// The maximum number of breakpoint addresses.
 pub const BREAKPOINTS_MAX: usize = 4096;
 /// The maximum number of watched ranges.
@@ -69,7 +87,7 @@ impl SharedMoment {
 /// Why a thread has stopped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Reason {
-    /// It has reached [`Link::limit`].
+    /// It has reached [`Link::limit`] or [`Link::event`].
     Limit,
     /// It has made a step.
     Step,
@@ -83,6 +101,10 @@ pub enum Reason {
     Signal(u32),
     /// The dynamic loader has loaded a library.
     Library,
+    /// Outside the recording, it is about to wait for another thread.
+    Blocked,
+    /// Outside the recording, it is about to exit.
+    Exit,
 }
 
 /// A stop of the process, or one that a scan has passed.
@@ -120,6 +142,8 @@ impl SharedStop {
             5 => Reason::Interrupt,
             6 => Reason::Signal(number),
             7 => Reason::Library,
+            8 => Reason::Blocked,
+            9 => Reason::Exit,
             _ => return None,
         };
         let access = Some(self.access.get()).filter(|&access| access != Moment::START);
@@ -136,6 +160,8 @@ impl SharedStop {
             Reason::Interrupt => (5, 0),
             Reason::Signal(number) => (6, number),
             Reason::Library => (7, 0),
+            Reason::Blocked => (8, 0),
+            Reason::Exit => (9, 0),
         };
         self.at.set(stop.at);
         self.access.set(stop.access.unwrap_or(Moment::START));
@@ -248,6 +274,8 @@ pub struct ThreadView {
     pub outer: u64,
     /// The word that holds the innermost frame of an interceptor that has called the program's code.
     pub frames: u64,
+    /// The object, return address, event and kind of its last [`Claim`] that may have had to wait.
+    pub awaited: [u64; 4],
 }
 
 /// The link between the server and the debugged process.
@@ -258,6 +286,12 @@ pub struct Link {
     pub process: AtomicU32,
     /// [`RUNNING`] or [`HALTED`].
     pub state: AtomicU32,
+    /// One of [`command`].
+    pub command: AtomicU32,
+    /// Futex: the id of the checkpoint that is to make a copy of itself, or 0.
+    pub restore: AtomicU32,
+    /// Futex: the id of the new checkpoint or copy, or [`NO_COPY`]. The server clears it first.
+    pub copy: AtomicU32,
     /// The server sets this to make a running process halt soon.
     pub interrupt: AtomicU32,
     /// The kernel's id of the debugged process, once it has started.
@@ -270,6 +304,10 @@ pub struct Link {
     pub last_call: [AtomicU64; 2],
     /// The process halts at the first moment that is not before this one.
     pub limit: SharedMoment,
+    /// It also halts once a thread, given as its index plus one, has completed this many events.
+    pub event: [AtomicU64; 2],
+    /// For [`command::DIVERT`]: a context as in [`ThreadView::context`], and the thread pointer.
+    pub registers: [AtomicU64; 19],
     /// If not 0, the request is a *scan*: it passes breakpoints, watches and steps, and notes the last of them.
     pub is_scan: AtomicU32,
     /// One more than the index of the thread that steps, or 0.
@@ -278,6 +316,8 @@ pub struct Link {
     pub steps_from: AtomicU64,
     /// The value of its [`ThreadView::frames`] word where the user is. A step passes over intercepted calls below it.
     pub step_frames: AtomicU64,
+    /// One more than the last clock value at which that thread has run, or 0.
+    pub stepper_ran_until: AtomicU64,
     /// Why the process has halted.
     pub stop: SharedStop,
     /// The last breakpoint or watch that a scan has passed.

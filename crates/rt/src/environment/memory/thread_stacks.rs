@@ -10,7 +10,7 @@ use crate::state::thread::{self, Thread};
 use crate::state::{arena, control};
 use crate::tools::races;
 use core::ptr::null_mut;
-use core::sync::atomic::AtomicU32;
+use core::sync::atomic::{AtomicU32, Ordering};
 use relive_heap::Cache;
 use relive_sys::linux::constants::PAGE;
 use relive_sys::linux::constants::errno::EINVAL;
@@ -226,7 +226,10 @@ pub fn take(size: usize, guard: usize) -> Option<(Stack, Option<usize>)> {
     })?;
     if let Some(former) = former {
         let never = AtomicU32::new(0);
-        while syscall::thread_exists(control::pid(), former.tid) {
+        // The ID changes when the gdb server restores a checkpoint.
+        let slot = control::is_debugged().then(|| control::turns().get(former.index as usize)).flatten();
+        let tid = || slot.map_or(former.tid, |slot| slot.tid.load(Ordering::Relaxed));
+        while syscall::thread_exists(control::pid(), tid()) {
             syscall::futex_wait(&never, 0, Some(PAUSE_MS));
         }
         // The previous owner's last actions happen before what follows here.

@@ -97,8 +97,8 @@ unsafe extern "C" fn on_signal(_signal: i32, info: *mut Info, context: *mut Cont
     let signal = info.number as u32;
     syscall::block_signals();
     let (pid, in_runtime) = (syscall::getpid(), runtime_stack::program_stack_pointer().is_some());
-    if let Some(thread) = crate::state::thread::current_if_known().filter(|_| pid == control::pid()) {
-        crate::gate::schedule::before_fatal_signal(thread, signal, context);
+    if pid == control::pid() && crate::gate::schedule::before_fatal_signal(signal, context) {
+        return;
     }
     // A child that shares or has just copied this memory is not the process that the runtime's state describes.
     if pid == control::pid() && pid != INIT && !runtime_stack::with(|| is_ready_to_die(info, context, in_runtime)) {

@@ -53,7 +53,7 @@ impl Pending {
     }
 
     fn put(&self, info: &Info) {
-        self.put_for(syscall::getpid(), info);
+        self.put_for(process_tag(), info);
     }
 
     fn put_for(&self, id: u32, info: &Info) {
@@ -69,7 +69,7 @@ impl Pending {
     }
 
     fn take(&self, mask: u64, receive: impl FnMut(&Info)) {
-        self.take_for(syscall::getpid, mask, receive);
+        self.take_for(process_tag, mask, receive);
     }
 
     fn take_for(&self, id: fn() -> u32, mask: u64, mut receive: impl FnMut(&Info)) {
@@ -85,6 +85,10 @@ impl Pending {
     }
 }
 
+fn process_tag() -> u32 {
+    control::tag(syscall::getpid())
+}
+
 /// The calling thread's pending signals, then the process's.
 fn both() -> impl Iterator<Item = &'static Pending> {
     masks::own().map(|masks| &masks.pending).into_iter().chain([&OF_PROCESS])
@@ -92,7 +96,7 @@ fn both() -> impl Iterator<Item = &'static Pending> {
 
 /// The reserved signals that are pending for the calling thread, as a mask.
 pub(super) fn signals() -> u64 {
-    both().flat_map(|pending| pending.filled(u64::MAX, syscall::getpid)).fold(0, |mask, (number, _)| mask | bit(number))
+    both().flat_map(|pending| pending.filled(u64::MAX, process_tag)).fold(0, |mask, (number, _)| mask | bit(number))
 }
 
 /// Sends the pending signals in `mask` to the calling thread.

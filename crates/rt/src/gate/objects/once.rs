@@ -135,7 +135,7 @@ fn claim(word: &AtomicU32) -> (Entered, u32) {
 }
 
 fn owner() -> u32 {
-    syscall::getpid() << OWNER_SHIFT
+    control::tag(syscall::getpid()) << OWNER_SHIFT
 }
 
 #[inline(never)]

@@ -5,8 +5,8 @@
 use super::{Replay, replaying_thread, syscalls};
 use crate::gate::divergence::{self, DivergenceInfo};
 use crate::gate::schedule;
+use crate::state::control;
 use crate::state::thread::Thread;
-use crate::state::{control, log};
 use crate::tools::races;
 use core::sync::atomic::Ordering;
 use relive_order::Kind;
@@ -46,7 +46,7 @@ pub(crate) fn park(r: &Replay) -> ! {
     crate::state::thread::current_if_known().into_iter().for_each(schedule::give_up_run);
     r.slot().state.store(state::PARKED, Ordering::Release);
     control::notify_launcher();
-    log::hold()
+    schedule::hold(r.slot())
 }
 
 #[cold]

@@ -13,7 +13,7 @@ use core::sync::atomic::Ordering;
 use relive_order::Kind;
 
 /// Replays a whole lock, or an unlock by the owner, if it needs no wait. `effect` performs the operation and gets the
-/// thread's kernel ID.
+/// thread's ID in libc.
 ///
 /// Returns `false`, with nothing done, if the event must wait, if this is not a replay, or if `effect` returns `false`.
 #[inline(always)]
@@ -25,7 +25,7 @@ pub fn try_fast_path(kind: Kind, pc: usize, object: &ObjectClock, effect: impl F
     let goes = control::process_mode() == Mode::Replay
         && thread.forking.is_none()
         && (is_wait_free || r.has_turn_without_waiting(kind, early))
-        && effect(thread.tid);
+        && effect(thread.libc_tid);
     if goes {
         r.publish_location(kind, pc);
         races::mutex(kind, object);

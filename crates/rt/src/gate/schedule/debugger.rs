@@ -3,19 +3,30 @@
 //! Only the *runner*, the thread whose run it is, comes here, and it does so natively. Extra stops have no effect on
 //! the schedule, so every pass has the same moments. `docs/internals/debugger.md` describes the design.
 
-use super::natively;
-use crate::state::thread::Thread;
+mod checkpoint;
+pub(super) mod diversion;
+pub(super) mod libc_ids;
+pub mod locks;
+
+use super::{driven, natively};
+use crate::state::thread::{self, Thread};
 use crate::state::{control, log};
 use crate::tools::dbi::{self, watch_tool};
+pub(super) use checkpoint::sleep;
 use core::ops::Range;
 use core::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 use core::sync::atomic::{AtomicBool, AtomicPtr, AtomicU32, AtomicU64};
-use relive_dbi::{Context, Gpr, Pace, Progress};
+use relive_dbi::{Context, Gpr, Pace, Progress, SyscallAction};
 use relive_sys::abi::tls;
 use relive_sys::linux::signal::{self, own_code};
-use relive_sys::linux::syscall::{self, number::SETPGID, syscall6};
+use relive_sys::linux::syscall::{
+    self,
+    number::{MADVISE, SETPGID},
+    syscall6,
+};
+use relive_trace::control::TurnSlot;
 use relive_trace::control::debugger::{
-    Breakpoints, HALTED, Link, Moment, RUNNING, Reason, SharedMoment, Stop, ThreadView,
+    Breakpoints, HALTED, Link, Moment, RUNNING, Reason, SharedMoment, Stop, ThreadView, command,
 };
 
 /// A running process looks at [`Link::interrupt`] at least once in this many ticks.
@@ -24,9 +35,12 @@ const LAUNCHER_POLL_MS: u32 = 200;
 
 /// The runner's counter, or null if this process is not debugged.
 static RUNNER: AtomicPtr<Progress> = AtomicPtr::new(core::ptr::null_mut());
+static RUNNER_STATE: AtomicPtr<Thread> = AtomicPtr::new(core::ptr::null_mut());
 static RUNNER_INDEX: AtomicU32 = AtomicU32::new(0);
 /// The clock is this plus the runner's ticks.
 static CLOCK_OFFSET: AtomicU64 = AtomicU64::new(0);
+/// The clock when its run began.
+static RUN_START: AtomicU64 = AtomicU64::new(0);
 /// The last moment at which the runner was looked at. A thread can stop several times before one instruction.
 static SEEN: SharedMoment = SharedMoment::new();
 /// The number of context switches that have begun at a stop.
@@ -57,7 +71,10 @@ pub(super) fn begin(thread: &mut Thread) {
         link.auxv.store(AUXV.load(Relaxed), Relaxed);
         link.runtime[0].store(runtime.start as u64, Relaxed);
         link.runtime[1].store(runtime.end as u64, Relaxed);
-        link.pid.store(control::pid(), Relaxed);
+        link.pid.store(control::remember_debugged_pid(), Relaxed);
+        libc_ids::choose(thread);
+        libc_ids::install();
+        libc_ids::finish_start();
         // SAFETY: this runs natively in a translated thread.
         let progress = unsafe { Progress::current() };
         RUNNER.store(core::ptr::from_ref(progress).cast_mut(), Relaxed);
@@ -77,6 +94,18 @@ fn runner() -> Option<&'static Progress> {
     unsafe { RUNNER.load(Relaxed).as_ref() }
 }
 
+/// The runner's state. Only the runner may call this, and not while it has another reference.
+fn runner_state() -> &'static mut Thread {
+    // SAFETY: `run_begins` has stored the address of the calling thread's state, which outlives the thread.
+    unsafe { &mut *RUNNER_STATE.load(Relaxed) }
+}
+
+/// Whether this is the debugged process.
+#[inline]
+pub(super) fn is_on() -> bool {
+    runner().is_some()
+}
+
 pub(super) fn is_runner(progress: &Progress) -> bool {
     core::ptr::eq(RUNNER.load(Relaxed), progress)
 }
@@ -92,31 +121,86 @@ fn clock(runner: &Progress) -> u64 {
 /// Called in a thread whose run begins.
 pub(super) fn run_begins(thread: &mut Thread, progress: &'static Progress) {
     let Some(previous) = runner() else { return };
+    note_run(clock(previous));
+    RUN_START.store(clock(previous), Relaxed);
+    RUNNER_STATE.store(thread, Relaxed);
     CLOCK_OFFSET.store(clock(previous).wrapping_sub(progress.ticks()), Relaxed);
     RUNNER.store(core::ptr::from_ref(progress).cast_mut(), Relaxed);
     RUNNER_INDEX.store(thread.index, Relaxed);
     let (fs_base, [context, vectors]) = (tls::thread_pointer() as u64, progress.register_addresses());
     let word = |offset: isize| fs_base.wrapping_add_signed(offset as i64);
     let (outer, frames) = (word(tls::offset::<{ tls::OUTER }>()), word(tls::offset::<{ tls::FRAMES }>()));
-    thread.serial.view = ThreadView { context, vectors, fs_base, outer, frames };
+    thread.serial.view = ThreadView { context, vectors, fs_base, outer, frames, ..thread.serial.view };
     control::turns()[thread.index as usize]
         .view
         .store((&raw const thread.serial.view).expose_provenance() as u64, Release);
     plan(progress);
 }
 
+/// Notes that the runner has run up to the clock value `now`. A backward step looks there.
+fn note_run(now: u64) {
+    if now != RUN_START.load(Relaxed) && link().stepper.load(Relaxed) == RUNNER_INDEX.load(Relaxed) + 1 {
+        link().stepper_ran_until.store(now + 1, Relaxed);
+    }
+}
+
+/// Called in the thread that is about to create `child`.
+pub(super) fn before_clone(child: &mut Thread) {
+    if let Some(runner) = runner() {
+        libc_ids::choose(child);
+        runner.stop_by(0);
+    }
+}
+
 /// Called when a thread has executed its last instruction.
 pub(super) fn thread_ends(progress: &Progress) {
     if is_runner(progress) {
+        libc_ids::abandon_robust_mutexes(runner_state());
         control::turns()[RUNNER_INDEX.load(Relaxed) as usize].view.store(0, Release);
     }
 }
 
-/// Called before a system call of the runner. If the recording ends in it, the server has to know when that was.
-pub(super) fn before_syscall(runner: &Progress) {
+/// Blocks a thread whose recording has ended until the process ends.
+pub(crate) fn hold(slot: &TurnSlot) -> ! {
+    const LAUNCHER_POLL_NS: u64 = 1_000_000_000;
+    while is_on() {
+        let seen = checkpoint::PARKED_BELL.load(Acquire);
+        natively(|| _ = sleep(thread::current_if_known(), &checkpoint::PARKED_BELL, seen, Some(LAUNCHER_POLL_NS)));
+        slot.tid.store(syscall::gettid(), Relaxed);
+        log::exit_if_orphaned();
+    }
+    log::hold()
+}
+
+/// Called before a system call of the runner. Returns what becomes of it, unless that is left to the scheduler.
+pub(super) fn before_syscall(runner: &Progress, number: usize, arguments: &[usize; 6]) -> Option<SyscallAction> {
+    watch_tool::may_change(runner);
+    if diversion::is_on() {
+        return Some(diversion::filter(number, arguments).unwrap_or_else(|reason| {
+            loop {
+                halt(Stop { at: SEEN.get(), thread: RUNNER_INDEX.load(Relaxed), reason, access: None });
+            }
+        }));
+    }
+    // If the recording ends in this call, the server has to know when that was.
     link().last_call[0].store(clock(runner), Relaxed);
     link().last_call[1].store(RUNNER_INDEX.load(Relaxed).into(), Relaxed);
-    watch_tool::may_change(runner);
+    (number == MADVISE).then(|| checkpoint::advise(arguments[2]))
+}
+
+/// Called when the runner begins an event.
+#[cold]
+pub(super) fn before_event(thread: &mut Thread) {
+    thread.serial.entered = thread.replay.events() + 1;
+    if let Some(runner) = runner().filter(|_| is_goal(thread.serial.entered)) {
+        runner.stop_by(0);
+    }
+}
+
+/// Whether the runner is to halt once it has completed this many events.
+fn is_goal(events: u64) -> bool {
+    let [thread, wanted] = link().event.each_ref().map(|word| word.load(Relaxed));
+    thread == u64::from(RUNNER_INDEX.load(Relaxed)) + 1 && events >= wanted
 }
 
 /// Called for each mapping of code from a file.
@@ -144,6 +228,7 @@ fn plan(runner: &Progress) -> Pace {
     let (link, now) = (link(), clock(runner));
     let limit = link.limit.get().clock;
     let is_close = watch_tool::needs_step() || now >= limit || steps(now) || HAS_NEW_CODE.load(Relaxed);
+    let is_close = is_close || is_goal(runner_state().serial.entered);
     let steps_from = Some(link.steps_from.load(Relaxed)).filter(|&from| from > now);
     let next = limit.min(steps_from.unwrap_or(u64::MAX));
     runner.stop_by(runner.ticks() + if is_close { 0 } else { (next - now).min(POLL_TICKS) });
@@ -153,8 +238,11 @@ fn plan(runner: &Progress) -> Pace {
 /// Handles a stop of the runner before the instruction at `context.ip`. `schedule` is the scheduler's part of it.
 pub(super) fn stop(runner: &Progress, context: &mut Context, schedule: impl FnOnce(&mut Context) -> Pace) -> Pace {
     let (ip, before) = (context.ip, clock(runner));
-    if !is_starting_up(context) {
-        arrive(Moment { clock: before, ip }, true);
+    libc_ids::await_rest();
+    if !is_starting_up(context)
+        && let Some(diverted) = arrive(Moment { clock: before, ip }, true)
+    {
+        return divert(runner, context, diverted);
     }
     runner.stop_by(u64::MAX);
     let preemptions = PREEMPTIONS.load(Relaxed);
@@ -165,9 +253,17 @@ pub(super) fn stop(runner: &Progress, context: &mut Context, schedule: impl FnOn
     }
     if PREEMPTIONS.load(Relaxed) != preemptions {
         CLOCK_OFFSET.fetch_add(1, Relaxed);
-        arrive(Moment { clock: clock(runner), ip }, false);
+        if let Some(diverted) = arrive(Moment { clock: clock(runner), ip }, false) {
+            return divert(runner, context, diverted);
+        }
     }
     if plan(runner) == Pace::Step { Pace::Step } else { pace }
+}
+
+fn divert(runner: &Progress, context: &mut Context, diverted: Context) -> Pace {
+    *context = diverted;
+    runner.renew(u64::MAX);
+    plan(runner)
 }
 
 /// Called before the scheduler switches threads at a stop. The thread later continues without a tick, so the clock
@@ -198,32 +294,36 @@ fn is_starting_up(context: &Context) -> bool {
 }
 
 /// Halts at the moment `at` if the request says so. Unless the thread `has_moved`, it has only been resumed there.
-fn arrive(at: Moment, has_moved: bool) {
+/// Returns new registers if the server diverts it.
+fn arrive(at: Moment, has_moved: bool) -> Option<Context> {
     let (link, previous) = (link(), SEEN.get());
-    if at == previous {
-        return;
+    if at == previous && !diversion::is_on() {
+        return None;
     }
     SEEN.set(at);
     let stop = |reason| Stop { at, thread: RUNNER_INDEX.load(Relaxed), reason, access: None };
     let watch = watch_tool::take_hit()
         .map(|(index, is_direct)| Stop { access: is_direct.then_some(previous), ..stop(Reason::Watch(index)) });
-    let is_over = at >= link.limit.get();
-    let is_scan = link.is_scan.load(Relaxed) != 0;
-    let breakpoint = (has_moved && !is_over && ARMED.contains(at.ip)).then(|| stop(Reason::Breakpoint));
-    let step =
-        ((has_moved || is_scan) && !is_over && steps(at.clock) && is_at_users_depth()).then(|| stop(Reason::Step));
     let library = HAS_NEW_CODE.swap(false, Relaxed).then(|| stop(Reason::Library));
-    let found = if is_scan {
-        breakpoint.or(watch).inspect(|&hit| link.last_hit.set(hit));
-        step.inspect(|&step| link.last_step.set(step));
-        None
-    } else {
-        watch.or(breakpoint).or(step).or(library)
+    let is_over = || at >= link.limit.get() || is_goal(runner_state().replay.events());
+    let is_scan = || link.is_scan.load(Relaxed) != 0;
+    let breakpoint = || (has_moved && !is_over() && ARMED.contains(at.ip)).then(|| stop(Reason::Breakpoint));
+    let step = || {
+        ((has_moved || is_scan()) && !is_over() && steps(at.clock) && is_at_users_depth()).then(|| stop(Reason::Step))
     };
+    let note = |watch: Option<Stop>| {
+        breakpoint().or(watch).inspect(|&hit| link.last_hit.set(hit));
+        step().inspect(|&step| link.last_step.set(step));
+        None
+    };
+    let found = if is_scan() { note(watch) } else { watch.or(breakpoint()).or_else(step).or(library) };
     let interrupt = (link.interrupt.load(Relaxed) != 0).then(|| stop(Reason::Interrupt));
-    if let Some(stop) = found.or(is_over.then(|| stop(Reason::Limit))).or(interrupt) {
-        halt(stop);
+    let diverted = halt(found.or(is_over().then(|| stop(Reason::Limit))).or(interrupt)?);
+    // A scan includes the moment at which it begins.
+    if is_scan() {
+        note(None);
     }
+    diverted
 }
 
 /// Whether the runner is outside the intercepted calls that it has begun since the user's position. gdb would lose its
@@ -233,17 +333,41 @@ fn is_at_users_depth() -> bool {
     frames == 0 || users != 0 && frames >= users
 }
 
-/// Reports `stop`, and waits for the next request.
-fn halt(stop: Stop) {
+/// Reports `stop`, and waits for the next request to run. Returns new registers if that diverts the thread.
+fn halt(stop: Stop) -> Option<Context> {
     let link = link();
-    link.stop.set(stop);
-    link.state.store(HALTED, Release);
-    syscall::futex_wake(&link.state, 1);
-    while link.state.load(Acquire) != RUNNING {
-        syscall::futex_wait(&link.state, HALTED, Some(LAUNCHER_POLL_MS));
-        log::exit_if_orphaned();
+    note_run(stop.at.clock);
+    loop {
+        link.stop.set(stop);
+        link.state.store(HALTED, Release);
+        syscall::futex_wake(&link.state, 1);
+        while link.state.load(Acquire) != RUNNING {
+            syscall::futex_wait(&link.state, HALTED, Some(LAUNCHER_POLL_MS));
+            log::exit_if_orphaned();
+        }
+        let command = link.command.load(Relaxed);
+        if command == command::CHECKPOINT {
+            checkpoint::take(runner_state());
+            continue;
+        }
+        take_request();
+        if command != command::CATCH_UP {
+            return (command == command::DIVERT).then(diversion::begin);
+        }
+        catch_up(runner_state());
     }
-    take_request();
+}
+
+/// Passes the run to the other threads until none of them makes progress.
+fn catch_up(thread: &mut Thread) {
+    let slots = control::turns();
+    let events = || slots.iter().map(|slot| slot.events.load(Relaxed)).sum::<u64>();
+    let progress = || (runner().map(clock), events());
+    // The queue is in the order of arrival, but a thread for which another one waits goes first.
+    let (mut last, mut idle_rounds, patience) = (progress(), 0, 2 * dbi::watched_threads());
+    while idle_rounds < patience && driven::is_driven() && driven::yield_to_rival(thread) {
+        idle_rounds = if core::mem::replace(&mut last, progress()) == last { idle_rounds + 1 } else { 0 };
+    }
 }
 
 fn take_request() {
@@ -255,23 +379,38 @@ fn take_request() {
     watch_tool::set(&link().watches);
 }
 
-/// Halts the debugged process before a signal ends it. `interrupted` has the thread's registers.
-pub(crate) fn before_fatal_signal(thread: &mut Thread, number: u32, interrupted: &mut signal::Context) {
+/// Halts the debugged process before a signal ends it. `interrupted` has the thread's registers. Returns `true` if the
+/// server has diverted the thread, which then continues from the changed `interrupted`.
+pub(crate) fn before_fatal_signal(number: u32, interrupted: &mut signal::Context) -> bool {
     if runner().is_none() {
-        return;
+        return false;
     }
     let general = core::array::from_fn(|register| *interrupted.operand(register));
     let context = Context { general, flags: *interrupted.flags_register(), ip: interrupted.pc() as u64 };
+    let mut diverted = None;
     natively(|| {
         // SAFETY: this runs natively in a translated thread.
         let progress = unsafe { Progress::current() };
-        if is_runner(progress) {
-            let address = core::ptr::from_ref(core::hint::black_box(&context)).expose_provenance() as u64;
-            (thread.serial.view.context, thread.serial.view.vectors) = (address, 0);
-            let at = Moment::after(clock(progress));
-            halt(Stop { at, thread: thread.index, reason: Reason::Signal(number), access: None });
+        if !is_runner(progress) {
+            return;
+        }
+        let (view, index) = (&mut runner_state().serial.view, RUNNER_INDEX.load(Relaxed));
+        view.context = core::ptr::from_ref(core::hint::black_box(&context)).expose_provenance() as u64;
+        view.vectors = interrupted.vectors_address();
+        let at = Moment::after(clock(progress));
+        diverted = halt(Stop { at, thread: index, reason: Reason::Signal(number), access: None });
+        if diverted.is_some() {
+            let view = &mut runner_state().serial.view;
+            [view.context, view.vectors] = progress.register_addresses();
+            plan(progress);
+        } else {
             // The other threads only finish their records now.
             RUNNER.store(core::ptr::null_mut(), Relaxed);
         }
     });
+    let Some(Context { general, flags, ip }) = diverted else { return false };
+    general.into_iter().enumerate().for_each(|(register, value)| *interrupted.operand(register) = value);
+    *interrupted.flags_register() = flags;
+    interrupted.set_pc(ip as usize);
+    true
 }

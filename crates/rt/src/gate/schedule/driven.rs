@@ -44,7 +44,7 @@ pub(crate) fn yield_to(index: u32) -> bool {
     has_yielded
 }
 
-fn yield_to_rival(thread: &mut Thread) -> bool {
+pub(super) fn yield_to_rival(thread: &mut Thread) -> bool {
     let has_rival = recording::has_rival(thread);
     if has_rival {
         recording::switch(thread, Decision::Yield, Entry::Wait(position(thread)));

@@ -1,6 +1,7 @@
 //! The scheduler as the translator sees it. Each hook finds the thread's state, and passes on to the recording's or the
 //! replay's side. All of them run natively.
 
+use super::debugger::{diversion, libc_ids};
 use super::futex::{self, Wait};
 use super::policy::{self, Decision};
 use super::queue::{self, Queue};
@@ -75,7 +76,7 @@ impl Scheduler for Hooks {
     }
 
     fn stop(&self, progress: &Progress, context: &mut Context, cause: Cause) -> Pace {
-        let schedule = |context: &mut Context| match owner(progress) {
+        let schedule = |context: &mut Context| match owner(progress).filter(|_| !diversion::is_on()) {
             Some(thread) if follows_schedule() => replaying::stop(thread, context),
             Some(thread) if control::has_gdb_server() => recording::stop_at_slice_end(thread, context),
             Some(thread) => recording::stop(thread, context.ip, cause),
@@ -89,8 +90,10 @@ impl Scheduler for Hooks {
 
     fn before_syscall(&self, progress: &Progress, context: &mut Context) -> SyscallAction {
         let (number, arguments) = system_call(context);
-        if debugger::is_runner(progress) {
-            debugger::before_syscall(progress);
+        if debugger::is_runner(progress)
+            && let Some(action) = debugger::before_syscall(progress, number, &arguments)
+        {
+            return action;
         }
         let mut thread = owner(progress);
         let is_poll = || !is_program_syscall(context.ip as usize) && Wait::of(&arguments).is_some_and(Wait::is_poll);
@@ -130,6 +133,7 @@ impl Scheduler for Hooks {
         let Some(parent) = owner(parent) else { return true };
         // SAFETY: null, or the state of the thread that is being created, which does not run yet.
         let Some(new) = (unsafe { parent.newborn.as_mut() }) else { return true };
+        debugger::before_clone(new);
         if follows_schedule() {
             new.serial.progress = Some(child);
             return true;
@@ -146,12 +150,14 @@ impl Scheduler for Hooks {
     }
 
     fn thread_refused(&self, child: &Progress) {
+        libc_ids::finish_start();
         if let Some(thread) = owner(child).filter(|_| !follows_schedule()) {
             queue::member(thread.serial.recording.member).state.store(member::FREE, Relaxed);
         }
     }
 
     fn thread_starts(&self, progress: &Progress) {
+        libc_ids::install();
         // In a replay the thread has no owner yet, and runs freely until `starting::thread_started`.
         let Some(thread) = owner(progress) else { return };
         thread.tid = syscall::gettid();

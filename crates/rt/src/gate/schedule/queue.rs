@@ -244,7 +244,7 @@ impl Queue {
     }
 }
 
-fn ring(member: &Member) {
+pub(super) fn ring(member: &Member) {
     member.bell.fetch_add(1, Release);
     syscall::futex_wake(&member.bell, 1);
 }

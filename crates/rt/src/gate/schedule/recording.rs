@@ -11,7 +11,7 @@ use crate::state::thread::Thread;
 use core::ptr::null_mut;
 use core::sync::atomic::Ordering::{Acquire, Relaxed};
 use relive_dbi::{Cause, Context, Pace};
-use relive_sys::linux::clock::{self, Deadline};
+use relive_sys::linux::clock::Deadline;
 use relive_trace::control::scheduler::member;
 use relive_trace::schedule::{Entry, Wake};
 
@@ -138,7 +138,7 @@ pub(super) fn end_run(thread: &Thread, state: u32, prepare: impl FnOnce(&mut Que
 }
 
 /// Waits until the thread is the holder. A thread that waits on a futex becomes runnable at a signal or at `deadline`.
-pub(super) fn await_run(thread: &Thread, deadline: Option<Deadline>) -> Wake {
+pub(super) fn await_run(thread: &mut Thread, deadline: Option<Deadline>) -> Wake {
     let (index, progress) = (thread.serial.recording.member, thread.serial.progress());
     let own = queue::member(index);
     progress.interrupt.store(core::ptr::from_ref(&own.bell).cast_mut(), Relaxed);
@@ -169,8 +169,8 @@ pub(super) fn await_run(thread: &Thread, deadline: Option<Deadline>) -> Wake {
         }
         drop(queue);
         let poll = queue::is_shared().then_some(HOLDER_POLL_NS);
-        has_slept_long =
-            clock::futex_wait(&own.bell, bell, left.filter(|_| !is_runnable).into_iter().chain(poll).min());
+        let timeout = left.filter(|_| !is_runnable).into_iter().chain(poll).min();
+        has_slept_long = debugger::sleep(Some(thread), &own.bell, bell, timeout);
     }
 }
 

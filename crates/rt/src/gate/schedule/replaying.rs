@@ -16,7 +16,7 @@ use relive_dbi::{Context, Gpr, Pace, SyscallAction};
 use relive_order::Kind;
 use relive_sys::interpose::runtime_stack;
 use relive_sys::linux::signal::Info;
-use relive_sys::linux::{clock, procfs, syscall};
+use relive_sys::linux::{procfs, syscall};
 use relive_trace::control::scheduler::{BELLS, Turn};
 use relive_trace::control::{cause, turn};
 use relive_trace::layout::end;
@@ -99,10 +99,22 @@ fn pass_turn(turn: &Turn, ticket: u64) {
     turn.holder.store(0, Relaxed);
     turn.ticket.fetch_max(ticket, SeqCst);
     let own = ticket as usize % BELLS;
-    for bell in &turn.bells[if ticket == Turn::OVER { 0..BELLS } else { own..own + 1 }] {
-        bell.fetch_add(1, SeqCst);
-        syscall::futex_wake(bell, i32::MAX as u32);
-    }
+    turn.bells[if ticket == Turn::OVER { 0..BELLS } else { own..own + 1 }].iter().for_each(ring);
+}
+
+pub(super) fn ring(bell: &AtomicU32) {
+    bell.fetch_add(1, SeqCst);
+    syscall::futex_wake(bell, i32::MAX as u32);
+}
+
+/// Wakes all threads that wait for the turn of this process.
+pub(super) fn ring_all() {
+    OWN.bells.iter().for_each(ring);
+}
+
+/// Stores the thread's kernel id in the turn that it holds, if any.
+pub(super) fn publish_holder(thread: &Thread) {
+    thread.serial.replaying.held.inspect(|turn| turn.holder.store(thread.tid, Release));
 }
 
 /// Ends the thread's run, if it has one.
@@ -135,7 +147,7 @@ pub(crate) fn give_up_run(thread: &mut Thread) {
 }
 
 /// Waits until `turn` is at `ticket`. Returns `false` if it never will be.
-fn await_ticket(turn: &Turn, ticket: u64, is_shared: bool) -> bool {
+fn await_ticket(thread: &mut Thread, turn: &Turn, ticket: u64, is_shared: bool) -> bool {
     let bell = &turn.bells[ticket as usize % BELLS];
     loop {
         let rung = bell.load(SeqCst);
@@ -143,7 +155,7 @@ fn await_ticket(turn: &Turn, ticket: u64, is_shared: bool) -> bool {
         if now >= ticket {
             return now == ticket;
         }
-        if clock::futex_wait(bell, rung, Some(if is_shared { POLL_NS } else { LAUNCHER_POLL_NS })) {
+        if debugger::sleep(Some(thread), bell, rung, Some(if is_shared { POLL_NS } else { LAUNCHER_POLL_NS })) {
             log::exit_if_orphaned();
             // A process that a signal kills does not end its run.
             let holder = turn.holder.load(Acquire);
@@ -159,7 +171,7 @@ pub(super) fn resume(thread: &mut Thread) -> Option<Wake> {
     let Some(Entry::Resume { ticket, is_shared, wake }) = thread.serial.replaying.next else { return None };
     let (turn, slot) = (if is_shared { &control::control_block().scheduler.turn } else { &OWN }, thread.replay.slot());
     let before = slot.state.swap(turn::SUSPENDED, Release);
-    if !await_ticket(turn, ticket, is_shared) {
+    if !await_ticket(thread, turn, ticket, is_shared) {
         return None;
     }
     turn.holder.store(thread.tid, Release);
@@ -206,6 +218,9 @@ fn switch_inside(thread: &mut Thread, is_replaced: bool, did: Option<Kind>, pc: 
 /// Called before a thread waits for the turn of an event. `is_final` is false if signal handlers may still run first.
 #[inline]
 pub(crate) fn before_event(thread: &mut Thread, kind: Kind, pc: usize, is_final: bool) {
+    if is_final && debugger::is_on() {
+        debugger::before_event(thread);
+    }
     if thread.serial.is_on() && thread.serial.replaying.entered <= thread.replay.events() {
         switch_inside(thread, matches!(kind, Kind::Deliver | Kind::ThreadExit), Some(kind), pc);
         if is_final {

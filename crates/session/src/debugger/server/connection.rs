@@ -157,6 +157,10 @@ fn is_interrupted(receiver: &BufReader<&File>) -> bool {
     !receiver.buffer().is_empty() || poll(&mut source, Some(&Timespec { tv_sec: 0, tv_nsec: 0 })) == Ok(1)
 }
 
+fn packet(body: &str) -> String {
+    format!("${body}#{:02x}", body.bytes().fold(0, u8::wrapping_add))
+}
+
 fn failure(error: GdbStubError<ServerError, io::Error>) -> ServerError {
     let text = error.to_string();
     error.into_target_error().unwrap_or(ServerError::Protocol(text))
@@ -178,8 +182,7 @@ pub(super) fn serve(socket: &File, debuggee: &mut Debuggee<'_>, ending: &Ending<
                 if let Some(query) = take_query(byte, &mut receiver) {
                     let reply =
                         debuggee.thread_local(&query).map_or("E01".to_owned(), |address| format!("{address:x}"));
-                    let checksum = reply.bytes().fold(0, u8::wrapping_add);
-                    idle.borrow_conn().pending.extend(format!("+${reply}#{checksum:02x}").bytes());
+                    idle.borrow_conn().pending.extend(format!("+{}", packet(&reply)).bytes());
                     Ok(idle.into())
                 } else {
                     idle.incoming_data(debuggee, byte)
@@ -192,6 +195,10 @@ pub(super) fn serve(socket: &File, debuggee: &mut Debuggee<'_>, ending: &Ending<
                     || is_interrupted(&receiver) && next_byte(&mut receiver, ending)? != Some(CTRL_C)
                 {
                     return Ok(());
+                }
+                for message in debuggee.messages.drain(..) {
+                    let text = message.bytes().fold("O".to_owned(), |text, byte| format!("{text}{byte:02x}"));
+                    running.borrow_conn().pending.extend(packet(&text).bytes());
                 }
                 running.report_stop(debuggee, stop)
             }

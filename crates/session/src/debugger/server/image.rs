@@ -12,6 +12,7 @@ use std::path::Path;
 
 const AT_PHDR: u64 = 3;
 const AT_PHNUM: u64 = 5;
+const AT_ENTRY: u64 = 9;
 const AT_SYSINFO_EHDR: u64 = 33;
 const PT_DYNAMIC: u32 = 2;
 const PT_PHDR: u32 = 6;
@@ -46,6 +47,11 @@ fn value_of(pairs: &[[u64; 2]], key: u64) -> Option<u64> {
 /// The file of the program.
 pub(super) fn executable<'a>(memory: &'a Memory, auxv: &[[u64; 2]]) -> Option<&'a Path> {
     memory.file_at(value_of(auxv, AT_PHDR)?)
+}
+
+/// The address of the program's first instruction.
+pub(super) fn entry_point(auxv: &[[u64; 2]]) -> Option<u64> {
+    value_of(auxv, AT_ENTRY)
 }
 
 /// The address of the first `struct link_map`, which is the program's.

@@ -42,7 +42,7 @@ impl Memory {
     pub(super) fn open(tid: u32) -> io::Result<Self> {
         let maps = fs::read(format!("/proc/{tid}/maps"))?;
         let mappings = maps.split(|&byte| byte == b'\n').filter_map(Mapping::parse).collect();
-        Ok(Self { file: File::open(format!("/proc/{tid}/mem"))?, mappings })
+        Ok(Self { file: File::options().read(true).write(true).open(format!("/proc/{tid}/mem"))?, mappings })
     }
 
     /// Fills a prefix of `into`, and returns its length.
@@ -57,6 +57,15 @@ impl Memory {
             let _ = File::open(&mapping.path).and_then(|file| file.read_at(part, offset));
         }
         count
+    }
+
+    /// Changes data. Code cannot be changed, because the process runs a translation of it.
+    pub(super) fn write(&self, address: u64, bytes: &[u8]) -> io::Result<()> {
+        let end = address.saturating_add(bytes.len() as u64);
+        if self.mappings.iter().any(|it| it.is_code && it.range.start < end && address < it.range.end) {
+            return Err(io::ErrorKind::PermissionDenied.into());
+        }
+        self.file.write_all_at(bytes, address)
     }
 
     /// Reads `N` words, if all of them are mapped.

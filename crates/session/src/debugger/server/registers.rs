@@ -31,6 +31,13 @@ const SELECTORS: [u32; 6] = [0x33, 0x2B, 0, 0, 0, 0];
 /// The size of the x87 registers, which the translator does not save.
 const X87_BYTES: usize = 8 * 10 + 8 * 4;
 
+/// Offsets in a `g` packet.
+const PACKET_RSP: usize = 7 * 8;
+const PACKET_RIP: usize = 16 * 8;
+const PACKET_XMM: usize = PACKET_RIP + 8 + 7 * 4 + X87_BYTES;
+const PACKET_FS_BASE: usize = PACKET_XMM + 256 + 4 + 8;
+const PACKET_BYTES: usize = PACKET_FS_BASE + 16 + 256;
+
 /// x86-64 with AVX.
 #[derive(Debug)]
 pub(super) enum Amd64 {}
@@ -39,7 +46,48 @@ pub(super) enum Amd64 {}
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct RegisterFile {
     bytes: Vec<Option<u8>>,
-    pc: u64,
+}
+
+impl RegisterFile {
+    fn known(&self, start: usize, bytes: usize) -> Vec<u8> {
+        (start..start + bytes).map(|index| self.bytes.get(index).copied().flatten().unwrap_or(0)).collect()
+    }
+
+    fn word(&self, start: usize) -> u64 {
+        self.known(start, 8).iter().rfold(0, |word, &byte| word << 8 | u64::from(byte))
+    }
+
+    /// The instruction pointer and the stack pointer.
+    pub(super) fn place(&self) -> [u64; 2] {
+        [self.word(PACKET_RIP), self.word(PACKET_RSP)]
+    }
+
+    pub(super) fn set_pc(&mut self, pc: u64) {
+        self.bytes.iter_mut().skip(PACKET_RIP).zip(pc.to_le_bytes()).for_each(|(byte, new)| *byte = Some(new));
+    }
+
+    /// The words of [`Link::registers`](relive_trace::control::debugger::Link::registers).
+    pub(super) fn context(&self) -> [u64; 19] {
+        /// The arithmetic flags and the direction flag.
+        const WRITABLE_FLAGS: u64 = 0xCD5;
+        let mut context = [0; 19];
+        packet_order().enumerate().for_each(|(place, index)| context[index] = self.word(8 * place));
+        context[FLAGS] = self.word(PACKET_RIP + 8) & WRITABLE_FLAGS | 0x202;
+        context[RIP + 1] = self.word(PACKET_FS_BASE);
+        context
+    }
+}
+
+/// The indices in a context of the registers with which a `g` packet begins.
+fn packet_order() -> impl Iterator<Item = usize> {
+    GENERAL.into_iter().map(|(_, number)| number).chain(8..16).chain([RIP])
+}
+
+/// Stores the SSE registers, in which a function gets its arguments, into the `xsave` image at `address`.
+pub(super) fn write_vectors(memory: &Memory, address: u64, registers: &RegisterFile) -> Option<()> {
+    let [in_use] = memory.words(address + IN_USE as u64)?;
+    memory.write(address + XMM as u64, &registers.known(PACKET_XMM, 256)).ok()?;
+    memory.write(address + IN_USE as u64, &(in_use | 2).to_le_bytes()).ok()
 }
 
 impl Arch for Amd64 {
@@ -58,23 +106,23 @@ impl Registers for RegisterFile {
     type ProgramCounter = u64;
 
     fn pc(&self) -> u64 {
-        self.pc
+        self.word(PACKET_RIP)
     }
 
     fn gdb_serialize(&self, write_byte: impl FnMut(Option<u8>)) {
         self.bytes.iter().copied().for_each(write_byte);
     }
 
-    /// The server refuses all writes, so their contents do not matter.
-    fn gdb_deserialize(&mut self, _: &[u8]) -> Result<(), ()> {
-        Ok(())
+    fn gdb_deserialize(&mut self, bytes: &[u8]) -> Result<(), ()> {
+        self.bytes = bytes.iter().copied().map(Some).collect();
+        if bytes.len() == PACKET_BYTES { Ok(()) } else { Err(()) }
     }
 }
 
 /// Reads the view of the thread whose turn slot has `address`.
 pub(super) fn view_at(memory: &Memory, address: u64) -> Option<ThreadView> {
-    let [context, vectors, fs_base, outer, frames] = memory.words(address)?;
-    Some(ThreadView { context, vectors, fs_base, outer, frames })
+    let [context, vectors, fs_base, outer, frames, awaited @ ..] = memory.words::<9>(address)?;
+    Some(ThreadView { context, vectors, fs_base, outer, frames, awaited })
 }
 
 /// The runtime library in the debugged process.
@@ -102,7 +150,7 @@ pub(super) fn read(memory: &Memory, view: &ThreadView, runtime: &Runtime<'_>) ->
         let is_saved = component == 0 || image[IN_USE] >> component & 1 != 0;
         image[start..start + bytes].iter().map(move |&byte| has_vectors.then_some(if is_saved { byte } else { 0 }))
     };
-    let words = GENERAL.into_iter().map(|(_, number)| number).chain(8..16).chain([RIP]).map(|index| context[index]);
+    let words = packet_order().map(|index| context[index]);
     let halves = [context[FLAGS] as u32].into_iter().chain(SELECTORS).flat_map(u32::to_le_bytes);
     let mut bytes: Vec<_> = words.flat_map(u64::to_le_bytes).chain(halves).map(Some).collect();
     bytes.extend([None; X87_BYTES]);
@@ -110,7 +158,7 @@ pub(super) fn read(memory: &Memory, view: &ThreadView, runtime: &Runtime<'_>) ->
     // No system call is to be restarted, and the program has no gs base.
     bytes.extend([u64::MAX, view.fs_base, 0].into_iter().flat_map(u64::to_le_bytes).map(Some));
     bytes.extend(part(YMM_HIGH, 256, 2));
-    Some(RegisterFile { bytes, pc: context[RIP] })
+    Some(RegisterFile { bytes })
 }
 
 /// The registers that a thread saved when it switched to the runtime stack, with the stack pointer `outer`.

@@ -1,8 +1,10 @@
 //! Answers gdb's requests: the debugged process as a target of the `gdbstub` crate.
 
 use super::memory::Memory;
-use super::pass::Stepper;
+use super::monitor::Order;
+use super::pass::{Request, Stepper};
 use super::registers::{self, Amd64, RegisterFile, Runtime};
+use super::scratch::Scratch;
 use super::thread_local::Query;
 use super::timeline::{Arrival, Interrupt, Timeline};
 use super::{ServerError, image};
@@ -19,9 +21,12 @@ use gdbstub::target::ext::breakpoints::BreakpointsOps;
 use gdbstub::target::ext::exec_file::{ExecFile, ExecFileOps};
 use gdbstub::target::ext::extended_mode as extended;
 use gdbstub::target::ext::libraries::{LibrariesSvr4, LibrariesSvr4Ops};
+use gdbstub::target::ext::monitor_cmd::MonitorCmdOps;
+use gdbstub::target::ext::thread_extra_info::ThreadExtraInfoOps;
 use gdbstub::target::{Target, TargetError, TargetResult};
 use relive_findings::locate::FileUnwinder;
-use relive_trace::control::debugger::{Reason, Stop, ThreadView};
+use relive_trace::control::debugger::{Reason, Stop, ThreadView, command};
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
@@ -46,6 +51,12 @@ pub(super) struct Debuggee<'a> {
     is_killed: bool,
     stepping: Option<u32>,
     is_reverse: bool,
+    pub(super) order: Option<Order>,
+    pub(super) scratch: Scratch,
+    /// The user's checkpoints, with their descriptions.
+    pub(super) named: BTreeMap<String, (Stop, String)>,
+    /// Lines for gdb's console, which go out with the next stop.
+    pub(super) messages: Vec<String>,
 }
 
 /// gdb's id of the thread with this index.
@@ -53,8 +64,13 @@ fn tid_of(thread: u32) -> Tid {
     Tid::MIN.saturating_add(thread as usize)
 }
 
-fn index_of(tid: Tid) -> u32 {
+pub(super) fn index_of(tid: Tid) -> u32 {
     (tid.get() - 1) as u32
+}
+
+/// A stop for which gdb names no cause.
+fn quietly(thread: u32) -> StopReason<u64> {
+    StopReason::SignalWithThread { tid: tid_of(thread), signal: Signal::SIGZERO }
 }
 
 fn signal_of(number: u32) -> Signal {
@@ -62,7 +78,7 @@ fn signal_of(number: u32) -> Signal {
 }
 
 /// Copies the part of `all` that a `qXfer` packet asks for.
-fn transfer(all: &[u8], offset: u64, length: usize, into: &mut [u8]) -> usize {
+pub(super) fn transfer(all: &[u8], offset: u64, length: usize, into: &mut [u8]) -> usize {
     let rest = all.get(offset as usize..).unwrap_or_default();
     let count = rest.len().min(length).min(into.len());
     into[..count].copy_from_slice(&rest[..count]);
@@ -80,6 +96,10 @@ impl<'a> Debuggee<'a> {
             is_killed: false,
             stepping: None,
             is_reverse: false,
+            order: None,
+            scratch: Scratch::default(),
+            named: BTreeMap::new(),
+            messages: Vec::new(),
         };
         debuggee.refresh()?;
         Ok(debuggee)
@@ -90,11 +110,11 @@ impl<'a> Debuggee<'a> {
         if !matches!(self.timeline.now, Arrival::Start(_)) {
             self.timeline.kill();
         }
-        (self.is_killed, self.memory) = (true, None);
+        (self.is_killed, self.memory, self.scratch, self.order) = (true, None, Scratch::default(), None);
     }
 
     /// Opens the memory again after the process has run.
-    fn refresh(&mut self) -> Result<(), ServerError> {
+    pub(super) fn refresh(&mut self) -> Result<(), ServerError> {
         // The main thread may have exited, and its files in `/proc` are empty then.
         let slot = self.timeline.pass.as_ref().zip(self.threads().next());
         let tid = slot.map(|(pass, thread)| pass.shared.turns()[thread as usize].tid.load(Relaxed));
@@ -103,19 +123,19 @@ impl<'a> Debuggee<'a> {
     }
 
     /// The indices of the live threads.
-    fn threads(&self) -> impl Iterator<Item = u32> {
-        let pass = self.timeline.pass.as_ref().filter(|_| !self.is_killed);
+    pub(super) fn threads(&self) -> impl Iterator<Item = u32> {
+        let pass = self.timeline.pass.as_ref().filter(|_| !self.is_killed && self.timeline.now.stop().is_some());
         let turns = pass.map_or(&[][..], |pass| pass.shared.turns());
         (0..).zip(turns).filter(|(_, slot)| slot.view.load(Acquire) != 0).map(|(index, _)| index)
     }
 
-    fn view(&self, thread: u32) -> Option<ThreadView> {
+    pub(super) fn view(&self, thread: u32) -> Option<ThreadView> {
         let slot = self.timeline.pass.as_ref()?.shared.turns().get(thread as usize)?;
         registers::view_at(self.memory.as_ref()?, slot.view.load(Acquire))
     }
 
     /// The memory, the auxiliary vector and the runtime's code.
-    fn image(&self) -> Option<(&Memory, image::Auxv, Range<u64>)> {
+    pub(super) fn image(&self) -> Option<(&Memory, image::Auxv, Range<u64>)> {
         let (memory, link) = (self.memory.as_ref()?, self.timeline.pass.as_ref()?.link());
         let [start, end] = link.runtime.each_ref().map(|word| word.load(Relaxed));
         Some((memory, image::auxv(memory, link.auxv.load(Relaxed)), start..end))
@@ -138,10 +158,24 @@ impl<'a> Debuggee<'a> {
             let frames = self.view(thread).and_then(|view| self.memory.as_ref()?.words(view.frames));
             Stepper { thread, from_clock: 0, frames: frames.map_or(0, |[frames]| frames) }
         });
-        let arrival = if std::mem::take(&mut self.is_reverse) {
-            self.timeline.backward(stepper, interrupt)?
-        } else {
-            self.timeline.forward(stepper, interrupt)?
+        let (is_reverse, order) = (std::mem::take(&mut self.is_reverse), self.order.take());
+        if let Some(thread) = self.scratch.diverted().filter(|_| !is_reverse && order.is_none()) {
+            let stop = self.run_diverted(thread, stepper, interrupt)?;
+            self.refresh()?;
+            return Ok(stop.map_or(quietly(thread), |stop| self.reply(stop)));
+        }
+        if order != Some(Order::Stay) {
+            self.discard_changes();
+        }
+        let arrival = match order {
+            Some(Order::Stay) => self.timeline.now,
+            Some(Order::Visit(place)) => self.timeline.visit(place, interrupt)?,
+            Some(Order::CatchUp) => self.catch_up(interrupt)?,
+            None if is_reverse => self.timeline.backward(stepper, interrupt)?,
+            None => {
+                self.timeline.mend()?;
+                self.timeline.forward(stepper, interrupt)?
+            }
         };
         self.refresh()?;
         self.focus = arrival.stop().map_or(0, |stop| stop.thread);
@@ -150,12 +184,38 @@ impl<'a> Debuggee<'a> {
             StopReason::ReplayLog { tid: thread.map(tid_of), pos }
         };
         Ok(match arrival {
+            Arrival::At(stop) | Arrival::Start(stop) if order.is_some() => quietly(stop.thread),
             Arrival::At(stop) => self.reply(stop),
             Arrival::Start(stop) => at_edge(stop, ReplayLogPosition::Begin),
             Arrival::End(stop) => at_edge(stop, ReplayLogPosition::End),
             Arrival::Gone(Outcome::Exited(code)) => StopReason::Exited(code as u8),
             Arrival::Gone(Outcome::Killed(signal)) => StopReason::Terminated(signal_of(signal.unsigned_abs())),
         })
+    }
+
+    /// Lets the other threads run as far as they can without the one that has halted.
+    fn catch_up(&mut self, interrupt: Interrupt<'_>) -> Result<Arrival, ServerError> {
+        self.timeline.mend()?;
+        if self.timeline.run_spoilt(&Request { command: command::CATCH_UP, ..Request::FREE }, interrupt)?.is_none() {
+            self.say("the other threads would end the replay, so they stay where they are");
+            self.timeline.mend()?;
+        }
+        Ok(self.timeline.now)
+    }
+
+    pub(super) fn say(&mut self, line: &str) {
+        self.messages.push(format!("relive: {line}\n"));
+    }
+
+    /// The registers that the process has for `thread`.
+    pub(super) fn registers_in_process(&self, thread: u32) -> Option<RegisterFile> {
+        let ((memory, _, code), view) = self.image().zip(self.view(thread))?;
+        registers::read(memory, &view, &Runtime { code, unwinder: &self.unwinder })
+    }
+
+    /// The registers of `thread`, with gdb's changes.
+    pub(super) fn registers_of(&self, thread: u32) -> Option<RegisterFile> {
+        self.scratch.registers(thread).cloned().or_else(|| self.registers_in_process(thread))
     }
 
     fn reply(&self, stop: Stop) -> StopReason<u64> {
@@ -169,7 +229,7 @@ impl<'a> Debuggee<'a> {
             Reason::Library => StopReason::Library(tid),
             Reason::Interrupt => with(Signal::SIGINT),
             Reason::Signal(number) => with(signal_of(number)),
-            Reason::Limit | Reason::Step | Reason::Watch(_) => with(Signal::SIGTRAP),
+            Reason::Limit | Reason::Step | Reason::Watch(_) | Reason::Blocked | Reason::Exit => with(Signal::SIGTRAP),
         }
     }
 }
@@ -190,6 +250,10 @@ impl Target for Debuggee<'_> {
         Some(self)
     }
 
+    fn support_monitor_cmd(&mut self) -> Option<MonitorCmdOps<'_, Self>> {
+        Some(self)
+    }
+
     fn support_auxv(&mut self) -> Option<AuxvOps<'_, Self>> {
         Some(self)
     }
@@ -206,30 +270,35 @@ impl Target for Debuggee<'_> {
 impl threads::MultiThreadBase for Debuggee<'_> {
     fn read_registers(&mut self, into: &mut RegisterFile, tid: Tid) -> TargetResult<(), Self> {
         self.focus = index_of(tid);
-        let ((memory, _, code), view) = self.image().zip(self.view(index_of(tid))).ok_or(TargetError::NonFatal)?;
-        *into =
-            registers::read(memory, &view, &Runtime { code, unwinder: &self.unwinder }).ok_or(TargetError::NonFatal)?;
+        *into = self.registers_of(index_of(tid)).ok_or(TargetError::NonFatal)?;
         Ok(())
     }
 
-    /// A replay cannot follow its recording from another state, so gdb may change neither registers nor memory.
-    fn write_registers(&mut self, _: &RegisterFile, _: Tid) -> TargetResult<(), Self> {
-        Err(TargetError::Errno(EPERM))
+    fn write_registers(&mut self, new: &RegisterFile, tid: Tid) -> TargetResult<(), Self> {
+        let may_change = self.begin_change().map_err(TargetError::Fatal)?;
+        may_change.then(|| self.set_registers(index_of(tid), new.clone())).flatten().ok_or(TargetError::Errno(EPERM))
     }
 
     fn read_addrs(&mut self, address: u64, into: &mut [u8], tid: Tid) -> TargetResult<usize, Self> {
         self.focus = index_of(tid);
         let count = self.memory.as_ref().map(|memory| memory.read(address, into));
+        self.scratch.patch(address, into);
         count.filter(|&count| count > 0).ok_or(TargetError::NonFatal)
     }
 
-    fn write_addrs(&mut self, _: u64, _: &[u8], _: Tid) -> TargetResult<(), Self> {
-        Err(TargetError::Errno(EPERM))
+    fn write_addrs(&mut self, address: u64, bytes: &[u8], _: Tid) -> TargetResult<(), Self> {
+        let may_change = self.begin_change().map_err(TargetError::Fatal)?;
+        let memory = self.memory.as_ref().filter(|_| may_change).ok_or(TargetError::Errno(EPERM))?;
+        Ok(memory.write(address, bytes)?)
     }
 
     fn list_active_threads(&mut self, visit: &mut dyn FnMut(Tid)) -> Result<(), ServerError> {
         self.threads().map(tid_of).for_each(visit);
         Ok(())
+    }
+
+    fn support_thread_extra_info(&mut self) -> Option<ThreadExtraInfoOps<'_, Self>> {
+        Some(self)
     }
 
     fn support_resume(&mut self) -> Option<threads::MultiThreadResumeOps<'_, Self>> {
@@ -320,7 +389,7 @@ impl extended::ExtendedMode for Debuggee<'_> {
 
     fn restart(&mut self) -> Result<(), ServerError> {
         self.timeline.run_again()?;
-        self.is_killed = false;
+        (self.is_killed, self.scratch, self.order) = (false, Scratch::default(), None);
         self.timeline.traps = super::pass::Traps::default();
         self.refresh()
     }

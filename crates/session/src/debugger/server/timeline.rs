@@ -1,22 +1,26 @@
-//! Moves the debugged process forwards and backwards in time.
-//!
-//! To go back, a new pass *scans* up to the present moment and notes the last breakpoint, watch or step on its way.
-//! A further pass then runs to that moment.
+//! Moves the debugged process forwards in time, and takes checkpoints on the way.
+
+mod backward;
+mod places;
 
 use super::ServerError;
-use super::pass::{Event, Pass, Request, Stepper, Traps};
+use super::checkpoints::Checkpoint;
+use super::pass::{Event, Pass, Request, Stepper, Traps, skip_output};
 use crate::debugger::run::Note;
 use crate::launch::signals::BlockedSignals;
 use crate::launch::supervise::Outcome;
 use crate::replay::Replayer;
-use relive_trace::control::debugger::{Moment, Reason, Stop};
+pub(super) use places::Place;
+use relive_trace::control::debugger::{Moment, Reason, Stop, command};
 use std::sync::atomic::Ordering::Relaxed;
+use std::time::{Duration, Instant};
 
-/// A backward step first looks this many ticks back, and then [`WIDENING`] times as far, and so on.
-const FIRST_WINDOW: u64 = 64;
-const WIDENING: u64 = 16;
-/// The value of [`Stepper::frames`] with which a step passes over nothing.
-const ANY_DEPTH: u64 = 1;
+/// The process runs at least this long between two checkpoints, and at least [`COST_FACTOR`] times as long as the last
+/// one took.
+const INTERVAL: Duration = Duration::from_millis(100);
+const COST_FACTOR: u32 = 20;
+/// On the way to a distant moment, a checkpoint is taken this many ticks before it. Further steps back start there.
+const NEAR_TICKS: u64 = 1 << 12;
 
 /// Where a movement has ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,15 +37,22 @@ pub(super) enum Arrival {
 
 /// The debugged process, and the moment at which it is.
 pub(super) struct Timeline<'a> {
-    replayer: &'a Replayer,
+    pub(super) replayer: &'a Replayer,
     blocked: &'a BlockedSignals,
     image: u32,
+    /// The most memory that checkpoints may take.
+    budget: u64,
     notify: &'a mut dyn FnMut(Note),
     pub(super) traps: Traps,
     pub(super) pass: Option<Pass<'a>>,
     pub(super) now: Arrival,
+    /// The moment of the first instruction.
+    start: Moment,
+    /// The process is not in the state that the replay has at `now`, and must be replaced before the replay goes on.
+    pub(super) is_spoilt: bool,
     /// How much of the program's output the user has seen.
     echoed: [u64; 2],
+    until_checkpoint: Duration,
 }
 
 /// Says whether the user has asked to stop.
@@ -63,10 +74,23 @@ impl<'a> Timeline<'a> {
         replayer: &'a Replayer,
         blocked: &'a BlockedSignals,
         image: u32,
+        budget: u64,
         notify: &'a mut dyn FnMut(Note),
     ) -> Result<Self, ServerError> {
-        let (traps, now) = (Traps::default(), Arrival::Gone(Outcome::Exited(0)));
-        let mut timeline = Self { replayer, blocked, image, notify, traps, pass: None, now, echoed: [0; 2] };
+        let mut timeline = Self {
+            replayer,
+            blocked,
+            image,
+            budget,
+            notify,
+            traps: Traps::default(),
+            pass: None,
+            now: Arrival::Gone(Outcome::Exited(0)),
+            start: Moment::START,
+            is_spoilt: false,
+            echoed: [0; 2],
+            until_checkpoint: INTERVAL,
+        };
         timeline.restart()?;
         Ok(timeline)
     }
@@ -78,7 +102,7 @@ impl<'a> Timeline<'a> {
 
     /// Begins again as a new run, whose output is shown again.
     pub(super) fn run_again(&mut self) -> Result<(), ServerError> {
-        if !matches!(self.now, Arrival::Start(_)) {
+        if !matches!(self.now, Arrival::Start(_)) || self.is_spoilt {
             self.kill();
             self.echoed = [0; 2];
             self.restart()?;
@@ -87,34 +111,92 @@ impl<'a> Timeline<'a> {
     }
 
     fn restart(&mut self) -> Result<(), ServerError> {
-        if let Some(pass) = self.pass.take() {
-            let echoed = pass.echoed();
-            self.echoed = [0, 1].map(|stream| self.echoed[stream].max(echoed[stream]));
-        }
+        (self.pass, self.is_spoilt) = (None, false);
         let mut pass = Pass::start(self.replayer, self.blocked, self.image, self.echoed)?;
         match pass.wait(&mut || false, self.notify)? {
-            Event::Halted(stop) => (self.pass, self.now) = (Some(pass), Arrival::Start(stop)),
+            Event::Halted(stop) => (self.pass, self.now, self.start) = (Some(pass), Arrival::Start(stop), stop.at),
             Event::Stuck(note) | Event::Ended(_, Some(note)) => {
                 (self.notify)(note);
                 return Err(ServerError::NeverStarts(self.image));
             }
             Event::Ended(_, None) => return Err(ServerError::NeverStarts(self.image)),
         }
+        self.note_output();
+        self.checkpoint()
+    }
+
+    fn note_output(&mut self) {
+        if let Some(echoed) = self.pass.as_ref().filter(|_| !self.is_spoilt).map(Pass::echoed) {
+            self.echoed = [0, 1].map(|stream| self.echoed[stream].max(echoed[stream]));
+        }
+    }
+
+    /// The stop from which the process can go on as the replay does.
+    fn live(&self) -> Option<Stop> {
+        let is_live = |stop: &Stop| !self.is_spoilt && !matches!(stop.reason, Reason::Signal(_));
+        self.now.stop().filter(is_live).filter(|_| !matches!(self.now, Arrival::End(_)))
+    }
+
+    /// Takes a checkpoint of the present, if that is possible.
+    fn checkpoint(&mut self) -> Result<(), ServerError> {
+        let start = Instant::now();
+        if let Some((stop, pass)) = self.live().zip(self.pass.as_mut()) {
+            pass.checkpoint(stop, self.budget)?;
+        }
+        self.until_checkpoint = INTERVAL.max(start.elapsed() * COST_FACTOR);
         Ok(())
     }
 
-    /// Carries out one request. A scan reports no notes, because the user has already seen them.
+    /// Goes to the last checkpoint for which `is_early_enough` holds, or to the start. If the present `may_stay`, it
+    /// counts as a checkpoint.
+    fn rewind(&mut self, may_stay: bool, is_early_enough: impl Fn(&Checkpoint) -> bool) -> Result<(), ServerError> {
+        let stop = self.pass.as_ref().and_then(|pass| pass.checkpoints.last(is_early_enough)).map(|it| it.stop);
+        if may_stay && self.live().is_some_and(|now| stop.is_none_or(|stop| stop.at <= now.at)) {
+            return Ok(());
+        }
+        if let Some((stop, pass)) = stop.zip(self.pass.as_mut())
+            && pass.restore(stop.at, self.echoed)?
+        {
+            self.now = if stop.at == self.start { Arrival::Start(stop) } else { Arrival::At(stop) };
+            (self.is_spoilt, self.until_checkpoint) = (false, self.until_checkpoint.max(INTERVAL));
+            return Ok(());
+        }
+        self.restart()
+    }
+
+    /// Carries out one request, and interrupts it for checkpoints. A scan reports no notes, because the user has
+    /// already seen them.
     fn run(&mut self, request: &Request<'_>, interrupt: Interrupt<'_>) -> Result<Arrival, ServerError> {
-        let Some(pass) = self.pass.as_mut().filter(|_| !matches!(self.now, Arrival::End(_))) else {
+        let Some(pass) = self.pass.as_ref().filter(|_| !matches!(self.now, Arrival::End(_))) else {
             return Ok(self.now);
         };
+        pass.resume(request);
+        loop {
+            let (start, mut is_wanted) = (Instant::now(), false);
+            let allowed = if self.is_spoilt { Duration::MAX } else { self.until_checkpoint };
+            let mut halts = || {
+                is_wanted = is_wanted || interrupt();
+                is_wanted || start.elapsed() > allowed
+            };
+            self.now = self.wait(request.is_scan || self.is_spoilt, &mut halts)?;
+            self.until_checkpoint = self.until_checkpoint.saturating_sub(start.elapsed());
+            self.note_output();
+            if is_wanted || !matches!(self.now, Arrival::At(Stop { reason: Reason::Interrupt, .. })) {
+                return Ok(self.now);
+            }
+            self.checkpoint()?;
+            self.pass.iter().for_each(|pass| pass.send(command::RUN));
+        }
+    }
+
+    fn wait(&mut self, is_silent: bool, interrupt: Interrupt<'_>) -> Result<Arrival, ServerError> {
+        let Some(pass) = self.pass.as_mut() else { return Ok(self.now) };
         let mut notify = |note| {
-            if !request.is_scan {
+            if !is_silent {
                 (self.notify)(note);
             }
         };
-        pass.resume(request);
-        self.now = match pass.wait(interrupt, &mut notify)? {
+        Ok(match pass.wait(interrupt, &mut notify)? {
             Event::Halted(stop) => Arrival::At(stop),
             Event::Stuck(note) => {
                 notify(note);
@@ -124,11 +206,9 @@ impl<'a> Timeline<'a> {
             }
             Event::Ended(outcome, note) => {
                 note.into_iter().for_each(notify);
-                self.pass = None;
                 Arrival::Gone(outcome)
             }
-        };
-        Ok(self.now)
+        })
     }
 
     /// Runs to the next trap, or until `stepper` has made a step.
@@ -137,87 +217,78 @@ impl<'a> Timeline<'a> {
         stepper: Option<Stepper>,
         interrupt: Interrupt<'_>,
     ) -> Result<Arrival, ServerError> {
+        if let Arrival::Gone(_) = self.now {
+            return Ok(self.now);
+        }
+        if self.until_checkpoint.is_zero() {
+            self.checkpoint()?;
+        }
         let traps = self.traps.clone();
-        self.run(&Request { limit: Moment::NEVER, is_scan: false, traps: &traps, stepper }, interrupt)
+        self.run(&Request { traps: &traps, stepper, ..Request::FREE }, interrupt)
     }
 
-    /// Runs a new pass up to `limit`. Returns the last trap and the last step on the way, or `None` if the user has
-    /// interrupted it.
-    fn scan(
+    /// Prepares for a change that the replay does not make.
+    pub(super) fn spoil(&mut self) -> Result<(), ServerError> {
+        if !self.is_spoilt {
+            self.checkpoint()?;
+            self.is_spoilt = true;
+        }
+        Ok(())
+    }
+
+    /// Carries out a request that spoils the process. Returns its stop, unless the process has ended or is stuck. The
+    /// present stays what it is.
+    pub(super) fn run_spoilt(
         &mut self,
         request: &Request<'_>,
         interrupt: Interrupt<'_>,
-    ) -> Result<Option<[Option<Stop>; 2]>, ServerError> {
-        self.restart()?;
-        if self.now.stop().is_some_and(|start| start.at >= request.limit) {
-            return Ok(Some([None; 2]));
-        }
-        match self.run(request, interrupt)?.stop() {
-            Some(stop) if stop.reason == Reason::Interrupt => Ok(None),
-            // Each pass has the same moments. The end of a recording is only known to the tick.
-            Some(stop) if stop.at == request.limit || request.limit == Moment::after(stop.at.clock) => {
-                Ok(self.pass.as_ref().map(|pass| [pass.link().last_hit.get(), pass.link().last_step.get()]))
-            }
-            _ => Err(ServerError::Unrepeatable),
-        }
+    ) -> Result<Option<Stop>, ServerError> {
+        self.spoil()?;
+        // The user sees the replay's output when the replay itself gets there.
+        self.pass.iter().for_each(|pass| skip_output(&pass.shared, [u64::MAX; 2]));
+        let now = self.now;
+        let arrival = self.run(request, interrupt)?;
+        self.now = now;
+        Ok(if let Arrival::At(stop) = arrival { Some(stop) } else { None })
     }
 
-    /// Goes to the moment of `stop`, or to the start.
-    fn go_to(&mut self, stop: Option<Stop>, interrupt: Interrupt<'_>) -> Result<Arrival, ServerError> {
-        let limit = stop.map_or(Moment::START, |stop| stop.at);
-        let request = Request { limit, is_scan: true, traps: &Traps::default(), stepper: None };
-        if let (Some(_), Some(stop)) = (self.scan(&request, interrupt)?, stop) {
+    /// Replaces a spoilt process.
+    pub(super) fn mend(&mut self) -> Result<(), ServerError> {
+        if let Some(stop) = self.now.stop().filter(|_| self.is_spoilt) {
+            self.go_to(stop, &mut || false)?;
+        }
+        Ok(())
+    }
+
+    /// Scans from the present to the limit of `request`. Returns `false` if the user has interrupted that.
+    fn scan(&mut self, request: &Request<'_>, interrupt: Interrupt<'_>) -> Result<bool, ServerError> {
+        let (limit, now) = (request.limit, self.now.stop().map_or(Moment::START, |stop| stop.at));
+        self.pass.iter().for_each(Pass::clear_notes);
+        let near = Moment { clock: limit.clock.saturating_sub(NEAR_TICKS), ip: 0 };
+        for leg in [near, limit].into_iter().filter(|leg| *leg == limit || leg.clock > now.clock + NEAR_TICKS) {
+            if self.now.stop().is_some_and(|stop| stop.at >= leg) {
+                continue;
+            }
+            match self.run(&Request { limit: leg, is_scan: true, ..*request }, interrupt)?.stop() {
+                Some(stop) if stop.reason == Reason::Interrupt => return Ok(false),
+                Some(stop) if leg.ip == 0 && stop.at >= leg => {}
+                // Each pass has the same moments. The end of a recording is only known to the tick.
+                Some(stop) if stop.at == leg || leg == Moment::after(stop.at.clock) => {}
+                _ => return Err(ServerError::Unrepeatable),
+            }
+            if leg != limit {
+                self.checkpoint()?;
+            }
+        }
+        Ok(true)
+    }
+
+    /// Goes to the moment of `stop`.
+    fn go_to(&mut self, stop: Stop, interrupt: Interrupt<'_>) -> Result<Arrival, ServerError> {
+        self.rewind(self.now.stop().is_some_and(|now| now.at <= stop.at), |it| it.stop.at <= stop.at)?;
+        if self.scan(&Request { limit: stop.at, ..Request::FREE }, interrupt)? && !matches!(self.now, Arrival::End(_)) {
             self.now = Arrival::At(stop);
         }
         Ok(self.now)
-    }
-
-    /// Finds the last trap before `limit`, and the last step of `thread`.
-    fn last_step(
-        &mut self,
-        limit: Moment,
-        (thread, frames): (u32, u64),
-        traps: &Traps,
-        interrupt: Interrupt<'_>,
-    ) -> Result<Option<[Option<Stop>; 2]>, ServerError> {
-        let mut window = FIRST_WINDOW;
-        loop {
-            let from_clock = limit.clock.saturating_sub(window);
-            let stepper = Some(Stepper { thread, from_clock, frames });
-            match self.scan(&Request { limit, is_scan: true, traps, stepper }, interrupt)? {
-                Some([_, None]) if from_clock > 0 => window = window.saturating_mul(WIDENING),
-                found => return Ok(found),
-            }
-        }
-    }
-
-    /// Runs backwards to the previous trap, or until `stepper` has made a step.
-    pub(super) fn backward(
-        &mut self,
-        stepper: Option<Stepper>,
-        interrupt: Interrupt<'_>,
-    ) -> Result<Arrival, ServerError> {
-        let Some(Stop { at: limit, .. }) = self.now.stop() else { return Ok(self.now) };
-        let traps = self.traps.clone();
-        let found = match stepper {
-            Some(stepper) => self.last_step(limit, (stepper.thread, stepper.frames), &traps, interrupt)?,
-            None => self.scan(&Request { limit, is_scan: true, traps: &traps, stepper: None }, interrupt)?,
-        };
-        let Some([hit, step]) = found else { return Ok(self.now) };
-        let is_later = |hit: &Stop| {
-            step.is_none_or(|step| hit.at > step.at || hit.at == step.at && hit.reason == Reason::Breakpoint)
-        };
-        let mut goal = hit.filter(is_later).or(step);
-        // Backwards, a watchpoint triggers when the access has been undone.
-        if let Some(hit) = goal.as_mut().filter(|hit| matches!(hit.reason, Reason::Watch(_))) {
-            hit.at = match hit.access {
-                Some(access) => access,
-                None => match self.last_step(hit.at, (hit.thread, ANY_DEPTH), &Traps::default(), interrupt)? {
-                    Some([_, step]) => step.map_or(hit.at, |step| step.at),
-                    None => return Ok(self.now),
-                },
-            };
-        }
-        self.go_to(goal, interrupt)
     }
 }

@@ -1,0 +1,44 @@
+//! Keeps track of who holds and who waits for which object, for the gdb server. Nothing happens in other processes.
+//!
+//! The interceptors call this in a replay. Only the runner does, so the table needs no lock.
+
+use crate::state::{control, thread};
+use core::sync::atomic::Ordering::Relaxed;
+use relive_order::Kind;
+use relive_trace::control::debugger::Claim;
+
+fn claim(object: usize, kind: Kind, pc: usize) -> Claim {
+    let thread = thread::current();
+    Claim {
+        object: object as u64,
+        pc: pc as u64,
+        event: thread.replay.events(),
+        thread: thread.index,
+        kind: kind as u32,
+    }
+}
+
+/// Notes that the calling thread's next event, which the program requests at `pc`, is of `kind` and needs `object`.
+#[inline]
+pub fn waits_for(object: usize, kind: Kind, pc: usize) {
+    if super::is_on() {
+        let Claim { object, pc, event, kind, .. } = claim(object, kind, pc);
+        thread::current().serial.view.awaited = [object, pc, event, kind.into()];
+    }
+}
+
+/// Notes that the calling thread has taken the lock `object`.
+#[inline]
+pub fn holds(object: usize, kind: Kind, pc: usize) {
+    if super::is_on() {
+        control::control_block().locks.add(claim(object, kind, pc));
+    }
+}
+
+/// Notes that the calling thread has released the lock `object`.
+#[inline]
+pub fn releases(object: usize) {
+    if super::is_on() {
+        control::control_block().locks.remove(object as u64, super::RUNNER_INDEX.load(Relaxed));
+    }
+}
