@@ -5,6 +5,7 @@
 // Times and counts are far below 2^52.
 #![allow(clippy::cast_precision_loss)]
 
+mod debugger;
 mod environment;
 mod isolated;
 mod kernels;
@@ -92,7 +93,7 @@ pub(crate) fn run(args: &[String]) -> Result<(), Box<dyn Error>> {
     };
     match options.subject {
         Subject::Library => {}
-        Subject::Mpi | Subject::Serial => setup::run()?,
+        Subject::Mpi | Subject::Serial | Subject::Debugger => setup::run()?,
         _ => setup::bench()?,
     }
     let target = target_folder()?;
@@ -108,6 +109,7 @@ pub(crate) fn run(args: &[String]) -> Result<(), Box<dyn Error>> {
             return publish(&folder, "environment.md", &environment::markdown(&measured, &about));
         }
         Subject::Serial => return publish(&folder, "serial.md", &serial::measure(&paths, &options, &about)?),
+        Subject::Debugger => return publish(&folder, "debugger.md", &debugger::measure(&paths, &options, &about)?),
         // Counts need no repeated runs, so they always go to the repository.
         Subject::Segments => return segments::run(&paths, &options, &machine, &run::root().join("bench")),
         Subject::Library => return library::run(&paths, &options, &machine, &folder, &target),

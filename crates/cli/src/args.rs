@@ -312,6 +312,9 @@ replay diverged from the recording.")]
 pub(crate) struct ReplayArgs {
     /// The trace: a folder, a packed file, or a name in the trace folder [default: the latest]
     pub(crate) trace: Option<PathBuf>,
+    /// Options for gdb, after `--`, such as -i=mi
+    #[arg(value_name = "GDB-OPTION", requires = "gdb")]
+    pub(crate) gdb_options: Vec<OsString>,
     /// Replay only this process of the recording; `relive stats` lists the process numbers
     ///
     /// The standard output and error of the process are shown, even if they were redirected in the recording, and
@@ -343,9 +346,12 @@ pub(crate) struct ReplayArgs {
     /// passes it to the ranks
     #[arg(long, hide = true)]
     pub(crate) board: Option<PathBuf>,
-    /// Run the replay under gdb
+    /// Run the replay under gdb, which can also go backwards if the trace has recorded inputs
     #[arg(long)]
     pub(crate) gdb: bool,
+    /// Let gdb trace the process itself: forwards only, but it can stop in the functions that relive replaces
+    #[arg(long, requires = "gdb")]
+    pub(crate) ptrace: bool,
     /// Wait for one gdb on this Unix socket, or on this TCP port of the loopback interface, and replay as it asks
     ///
     /// Connect with `target extended-remote`. The replay can also run backwards. Only its owner can use the socket,

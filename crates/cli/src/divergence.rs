@@ -77,7 +77,7 @@ fn advice(remedy: Remedy, folder: &Path, manifest: &Manifest, options: &ReplayAr
             ("find the data race", output::command(["relive".as_ref(), "races".as_ref(), folder.as_os_str()]))
         }
         Remedy::RecordAtomics => ("order atomics too", record_command(manifest, &["--level", "atomics"])),
-        // gdb cannot debug a serial replay.
+        // The gdb server shows a divergence only as the end of the replay.
         Remedy::Debug if manifest.level == Level::Serial => {
             ("see the recorded operations", output::command(["relive".as_ref(), "dump".as_ref(), folder.as_os_str()]))
         }

@@ -63,7 +63,7 @@ fn main() -> ExitCode {
     let outcome = match arguments.command {
         Command::Record(options) => record::run(&options),
         Command::Hunt(options) => hunt::run(&options),
-        Command::Replay(options) => replay::run(&options),
+        Command::Replay(options) => replay::run(&options.with_gdb_options()),
         Command::Races(options) => races::run(&options),
         Command::Run(options) => run::run(&options),
         Command::Stats(options) => stats::run(&options),

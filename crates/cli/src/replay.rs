@@ -23,7 +23,7 @@ use relive_trace::recording::{End, Recording};
 use rustix::io::Errno;
 use std::hash::{DefaultHasher, Hasher};
 use std::io::{self, Write};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 /// The exit status of a replay that diverged.
 const DIVERGED: u8 = 125;
@@ -31,6 +31,21 @@ const DIVERGED: u8 = 125;
 const SIGNAL_BASE: i32 = 128;
 /// If the output pipe is closed, relive exits as if this signal had killed it.
 const SIGPIPE: i32 = 13;
+
+impl ReplayArgs {
+    /// Moves the first word after `--` to gdb's options if it is an option and no trace.
+    pub(crate) fn with_gdb_options(mut self) -> Self {
+        let is_option = |word: &mut PathBuf| word.as_os_str().as_encoded_bytes().starts_with(b"-") && !word.exists();
+        let option = self.trace.take_if(|word| self.gdb && is_option(word));
+        self.gdb_options.splice(..0, option.map(PathBuf::into_os_string));
+        self
+    }
+
+    /// The options for running gdb.
+    pub(crate) fn debugger(&self) -> Debugger<'_> {
+        Debugger { race: None, commands: &self.gdb_command, batch: self.gdb_batch, options: &self.gdb_options }
+    }
+}
 
 /// Replays the trace and returns the recorded exit status.
 pub(crate) fn run(options: &ReplayArgs) -> Result<u8> {
@@ -69,6 +84,9 @@ pub(crate) fn replay_and_check(folder: &Path, options: &ReplayArgs) -> Result<(u
             "debug {}: --at-race does not work on a recording at the serial level yet; record the program with --level sync",
             folder.display()
         );
+    }
+    if replayer.recording().is_serial() && options.ptrace {
+        bail!("debug {}: --ptrace does not work on a recording at the serial level", folder.display());
     }
     let replayer = match options.process {
         None => replayer,
@@ -305,9 +323,10 @@ fn at_race(replayer: Replayer, name: &str, options: &ReplayArgs) -> Result<u8> {
 }
 
 fn debug(replayer: &Replayer, breakpoints: Option<&RaceBreakpoints>, options: &ReplayArgs) -> Result<u8> {
-    let debugger = Debugger { race: breakpoints, commands: &options.gdb_command, batch: options.gdb_batch };
+    let debugger = Debugger { race: breakpoints, ..options.debugger() };
     let notify = |note| report_note(replayer, note, options);
-    let outcome = if replayer.recording().is_serial() {
+    // The stops of `--at-race` are breakpoints in the runtime, which only ptrace shows.
+    let outcome = if replayer.prefers_server() && breakpoints.is_none() && !options.ptrace {
         replayer.serve_gdb(&debugger, notify)?
     } else {
         replayer.debug(&debugger, notify)?

@@ -1,13 +1,17 @@
-//! Tests the gdb server with a real gdb: `relive replay --serve`, and `--gdb` on a serial trace.
+//! Tests the gdb server with a real gdb: `relive replay --serve`, and `--gdb` on a trace with inputs.
 
 #[path = "gdb_server/backwards.rs"]
 mod backwards;
+#[path = "gdb_server/calls.rs"]
+mod calls;
 #[path = "gdb_server/clients.rs"]
 mod clients;
 #[path = "gdb_server/forwards.rs"]
 mod forwards;
 #[path = "launching/sandbox.rs"]
 mod sandbox;
+#[path = "gdb_server/time.rs"]
+mod time;
 
 use sandbox::Sandbox;
 use std::path::Path;
@@ -24,6 +28,8 @@ fn recorded(source: &str, recorder: &str) -> Sandbox {
     sandbox
 }
 
+const PARALLEL: &str = "$RELIVE record -q -o trace ./program";
+const HUNT: &str = "$RELIVE hunt --seed 1 -j2 -o trace ./program";
 const SERIAL: &str = "$RELIVE record -q --level serial -o trace ./program";
 
 /// Shell words with which gdb runs `commands`, and prints a mark before each. `option` introduces a command.

@@ -15,6 +15,8 @@ mod seeds;
 mod text;
 #[path = "random/trial.rs"]
 mod trial;
+#[path = "random/walks.rs"]
+mod walks;
 
 use proptest::strategy::ValueTree;
 use trial::Level;
@@ -54,6 +56,17 @@ fn replays_keep_the_order_third_part() {
 #[test]
 fn replays_keep_the_order_fourth_part() {
     replays_keep_the_order(3);
+}
+
+#[test]
+fn gdb_finds_the_same_states_in_both_directions() {
+    let (interpreter, compared) = (trial::interpreter(), std::cell::Cell::new(0));
+    for (part, level) in [(0, Level::Serial), (1, Level::Chaos)] {
+        seeds::try_part(part, if harness::long() { CASES_LONG } else { CASES / 3 }, |seed| {
+            walks::walk(&interpreter, seed, level).map(|states| compared.set(compared.get() + states))
+        });
+    }
+    assert!(compared.get() > 0, "no program has called `mine`");
 }
 
 fn racy_programs_replay(parts: [u64; 2], level: Level) {

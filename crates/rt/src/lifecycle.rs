@@ -385,7 +385,7 @@ fn init_fork_child_slow(thread: &mut Thread, fork_child: ForkChildId) {
     }
     let was_serial = core::mem::replace(&mut thread.serial, schedule::Serial::OFF).is_on();
     thread.tally = Default::default();
-    thread.forking = None;
+    (thread.forking, thread.libc_tid) = (None, 0);
     let parent = core::mem::replace(&mut thread.index, fork_child.index);
     (thread.parent, thread.child_number, thread.children) = (parent, fork_child.child_number, 0);
     (thread.header, thread.stored, thread.joined, thread.spare) = (core::ptr::null_mut(), 0, 0, core::ptr::null_mut());

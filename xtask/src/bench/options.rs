@@ -6,7 +6,8 @@ use std::path::PathBuf;
 /// The help text.
 pub(super) const USAGE: &str = "\
 usage: cargo xtask bench [--quick] [--small] [--threads 2,4] [--runs N] [--only NAME]
-                         [--relive PATH] [--environment | --library | --mpi | --races | --segments | --serial]
+                         [--relive PATH]
+                         [--debugger | --environment | --library | --mpi | --races | --segments | --serial]
 
   --quick       3 runs, 2 threads: a rough estimate with unreliable intervals
   --small       use small problem sizes, to test the benchmark itself
@@ -20,6 +21,7 @@ usage: cargo xtask bench [--quick] [--small] [--threads 2,4] [--runs N] [--only 
   --library     measure only the overhead of relive-sync and relive-rpc: 10 runs; --only takes locks,
                 layers, gauss, divide, search, iteration, master or strassen
   --environment measure only the overhead of recording the environment
+  --debugger    measure only gdb's commands, forwards and backwards
   --serial      measure only the serial level and relive hunt; --only takes a name in bench/serial.md, or hunt
   --races       compare only the race detector's overhead and findings with other tools:
                 2 threads unless --threads says otherwise; cargo xtask setup --bench installs them
@@ -52,6 +54,8 @@ pub(super) enum Subject {
     Segments,
     /// The serial level.
     Serial,
+    /// The gdb server.
+    Debugger,
 }
 
 impl Subject {
@@ -111,6 +115,7 @@ impl Options {
                 "--relive" => options.relive = Some(value()?.into()),
                 "--races" => options.subject = Subject::Races,
                 "--segments" => options.subject = Subject::Segments,
+                "--debugger" => options.subject = Subject::Debugger,
                 "--serial" => options.subject = Subject::Serial,
                 "--runs" => runs = Some(number(arg, value()?)?),
                 "--only" => options.only = Some(value()?.clone()),
@@ -149,6 +154,7 @@ fn known(name: &str, subject: Subject) -> Result<(), String> {
         Subject::Races | Subject::Segments => races::names().collect(),
         Subject::Library => library::PARTS.to_vec(),
         Subject::Serial => serial::PARTS.to_vec(),
+        Subject::Debugger => Vec::new(),
         Subject::Mpi => mpi::PARTS.to_vec(),
         Subject::Kernels | Subject::Environment => kernels::NAMES.to_vec(),
     };

@@ -4,7 +4,6 @@ use crate::args::ReplayArgs;
 use crate::divergence;
 use crate::{OWN_FAILURE, embedded, message, output};
 use anyhow::{Result, bail};
-use relive_session::debugger::gdb::Debugger;
 use relive_session::launch::signals;
 use relive_session::library::{Divergence, LibraryTrace, Output, Replay, Verdict, debug};
 use relive_tape::header::Kind;
@@ -28,7 +27,7 @@ pub(crate) fn run(folder: &Path, options: &ReplayArgs) -> Result<u8> {
         super::warn_of_unrecorded(records.filter(|record| matches!(record, Ok(Record::Unrecorded(_)))).count() as u64);
     }
     if options.gdb {
-        let debugger = Debugger { race: None, commands: &options.gdb_command, batch: options.gdb_batch };
+        let debugger = options.debugger();
         return Ok(debug(&replay, options.process, &debugger, &|divergence| report(folder, divergence, options))?
             .exit_status());
     }

@@ -1,9 +1,7 @@
 //! Reverse execution.
 
-use crate::sandbox::repetitions;
-use crate::{SERIAL, connect, debug, expect, recorded};
-
-const HUNT: &str = "$RELIVE hunt --seed 1 -j2 -o trace ./program";
+use crate::sandbox::{Sandbox, repetitions};
+use crate::{HUNT, PARALLEL, SERIAL, connect, debug, expect, recorded};
 
 #[test]
 fn a_watchpoint_leads_from_a_crash_to_the_guilty_write() {
@@ -55,6 +53,23 @@ fn a_rust_program_runs_backwards() {
         ["set breakpoint pending on", "break _exit", "run", "break lock_table::main", "reverse-continue"],
     );
     expect(&back, &["Breakpoint 2, lock_table::main ()"]);
+}
+
+#[test]
+fn a_watchpoint_leads_from_a_failed_rust_test_to_the_guilty_write() {
+    let sandbox = Sandbox::new();
+    let source = "use std::sync::atomic::{AtomicU32, Ordering::SeqCst};
+        #[unsafe(no_mangle)] static LIMIT: AtomicU32 = AtomicU32::new(7);
+        fn guilty() { LIMIT.store(0, SeqCst) }
+        #[test] fn the_limit_stays() { std::thread::spawn(guilty).join().unwrap(); assert_eq!(LIMIT.load(SeqCst), 7) }";
+    std::fs::write(sandbox.path("limit.rs"), source).unwrap();
+    let run = sandbox.shell(&format!("rustc --edition 2024 -g --test limit.rs -o program && {PARALLEL}"));
+    assert_eq!(run.status, Some(101), "{run:?}");
+    let commands =
+        ["tbreak main", "run", "goto end", "set language c", "watch -l *(int *)&LIMIT", "reverse-continue", "bt"];
+    let [.., write, stack] = debug(&sandbox, commands);
+    expect(&write, &["Old value = 0", "New value = 7"]);
+    expect(&stack, &["limit::guilty", "limit.rs:3"]);
 }
 
 /// Defines `state`, which prints one line with the thread, all general registers and the top of the stack.

@@ -86,15 +86,23 @@ fn a_loaded_library_gets_its_breakpoints_and_a_crash_stops_the_process() {
 }
 
 #[test]
-fn gdb_sees_the_original_code_and_cannot_change_the_process() {
+fn gdb_sees_the_original_code_and_its_changes_do_not_reach_the_replay() {
     let sandbox = recorded("debugger/locked.c", SERIAL);
-    let commands = ["tbreak add", "run", "disassemble write", "set var total = 5", "set var $rax = 5", "continue"];
-    let [_, _, code, memory, register, end] = debug(&sandbox, commands);
+    let commands = [
+        "tbreak add",
+        "run",
+        "disassemble write",
+        "set var total = 5",
+        "set var $rax = 5",
+        "print total + $rax",
+        "continue",
+    ];
+    let [_, _, code, _, _, changed, end] = debug(&sandbox, commands);
     let from_file = sandbox.shell("gdb -batch -ex 'tbreak add' -ex run -ex 'disassemble write' ./program").stdout;
     let calls = |listing: &str| listing.matches("syscall").count();
     assert!(calls(&code) > 0 && calls(&code) == calls(&from_file), "{code}");
-    expect(&memory, &["Cannot access memory"]);
-    expect(&register, &["Could not write register"]);
+    expect(&changed, &[" = 10\n"]);
+    expect(&end, &["relive: the changes to the process are discarded"]);
     expect(&end, &[&sandbox.relive(["replay", "trace"]).stdout, "exited normally"]);
 }
 
@@ -132,4 +140,36 @@ fn an_early_exit_with_the_recorded_status_is_a_divergence() {
     let gdb = "gdb -batch -ex 'target extended-remote ./socket' -ex continue";
     let run = sandbox.shell(&format!("{serve}\n{gdb}; wait $server; cat said"));
     expect(&run.stdout, &["diverged: thread 0, it ended after"]);
+}
+
+#[test]
+fn a_core_file_has_the_threads_and_the_memory() {
+    let sandbox = recorded("debugger/owners.c", SERIAL);
+    let [.., saved] = debug(&sandbox, ["tbreak milestone", "run", "gcore saved"]);
+    expect(&saved, &["Saved corefile"]);
+    let read =
+        sandbox.shell("gdb -batch program saved -ex 'thread apply all bt' -ex 'print recursive.__data.__count' 2>&1");
+    expect(&read.stdout, &["milestone ()", " work (", "$1 = 1\n"]);
+    assert!(!read.stdout.contains("Thread 3"), "{read:?}");
+}
+
+#[test]
+fn the_server_opens_no_file_that_the_process_has_not_mapped() {
+    let sandbox = recorded("debugger/locked.c", SERIAL);
+    let commands = ["remote get trace/manifest.json a", "remote get /proc/1/environ b", "remote put program c"];
+    let [other, environment, written] = connect(&sandbox, commands);
+    expect(&other, &["No such file"]);
+    expect(&environment, &["No such file"]);
+    expect(&written, &["Read-only file system"]);
+}
+
+#[test]
+fn gdb_gets_its_own_options() {
+    let sandbox = recorded("debugger/locked.c", SERIAL);
+    let commands = r"printf '%s\n' '-break-insert add' -exec-run '-data-evaluate-expression total' -gdb-exit";
+    sandbox.relive(["record", "./program"]);
+    for trace in ["trace", ""] {
+        let run = sandbox.shell(&format!("{commands} | $RELIVE replay {trace} --gdb -- -i=mi"));
+        expect(&run.stdout, &[r#"*stopped,reason="breakpoint-hit""#, r#"^done,value="0""#]);
+    }
 }

@@ -6,10 +6,11 @@ fn a_crashed_rank_is_debugged_alone(mpi: Mpi) {
     let site = Site::with_guest(mpi, "mpi/failures.c");
     let recorded = site.run("relive record -o T -- $MPIRUN -n 3 ./guest segv").expect_code(139);
     let ticket = printed(&recorded).rsplit("ticket=").next().expect("a ticket").to_owned();
-    let commands = "--gdb-command run --gdb-command bt --gdb-command 'print ticket'";
+    let commands = "--gdb-command run --gdb-command bt --gdb-command 'print ticket' \
+        --gdb-command 'watch -l ticket' --gdb-command reverse-continue";
     let debugged = site.run(&format!("relive replay --rank 1 --gdb --gdb-batch {commands} T"));
     expect_message(&debugged, &["replaying the job once"]);
-    for part in ["SIGSEGV", "in fail_here", &format!("$1 = {ticket}\n")] {
+    for part in ["SIGSEGV", "in fail_here", &format!("$1 = {ticket}\n"), "Old value", "volatile unsigned ticket ="] {
         assert!(debugged.text().contains(part), "no {part} in {}{}", debugged.text(), debugged.stderr);
     }
     // The derived trace is kept, and needs neither the launcher nor its peers.

@@ -479,7 +479,7 @@ pub unsafe fn adopt(state: *mut Thread) {
     // SAFETY: guaranteed by the caller; the runtime stack belongs to this state.
     unsafe {
         (*state).tid = syscall::gettid();
-        if (*state).libc_tid < FIRST_FIXED_TID {
+        if (*state).libc_tid < relive_trace::control::debugger::FIRST_FIXED_TID {
             (*state).libc_tid = (*state).tid;
         }
         runtime_stack::install((*state).runtime_stack);
@@ -488,5 +488,3 @@ pub unsafe fn adopt(state: *mut Thread) {
 
 /// The parent index of a thread without a parent.
 pub const NO_PARENT: u32 = NONE;
-/// The [`Thread::libc_tid`] of thread 0 under the gdb server. The kernel's IDs are smaller.
-pub(crate) const FIRST_FIXED_TID: u32 = 10_000_001;

@@ -29,6 +29,8 @@ pub struct Debugger<'a> {
     pub commands: &'a [String],
     /// Exit gdb after running `commands`.
     pub batch: bool,
+    /// Further options for gdb's command line.
+    pub options: &'a [OsString],
 }
 
 /// Returns the command that starts gdb on the program of `launch`.
@@ -93,7 +95,7 @@ pub fn attach(pid: u32, program: Option<&Path>, script: Option<&Path>, debugger:
     gdb
 }
 
-/// Adds the commands of `script`, then the user's commands, then `-batch` if requested.
+/// Adds the commands of `script`, then the user's commands, then `-batch` if requested, then the user's options.
 pub(crate) fn add_commands(gdb: &mut Command, script: Option<&Path>, debugger: &Debugger<'_>) {
     if let Some(script) = script {
         gdb.arg("-x").arg(script);
@@ -104,6 +106,7 @@ pub(crate) fn add_commands(gdb: &mut Command, script: Option<&Path>, debugger: &
     if debugger.batch {
         gdb.arg("-batch");
     }
+    gdb.args(debugger.options);
 }
 
 /// The program's environment as `NAME=value`, sorted by name as [`Launch::start`] passes it.
@@ -171,7 +174,7 @@ mod tests {
             silent: false,
             start: None,
         };
-        let debugger = Debugger { race: None, commands: &["run".to_owned()], batch: true };
+        let debugger = Debugger { race: None, commands: &["run".to_owned()], batch: true, options: &[] };
         let gdb = command(&launch, Path::new("/e"), None, None, &debugger);
         let arguments: Vec<_> = gdb.get_args().map(|argument| argument.to_str().unwrap()).collect();
         let wrapper = "set exec-wrapper 'env' '-S' '-i -- ${RELIVE_ENTRY_0} ${RELIVE_ENTRY_1} ${RELIVE_ENTRY_2}'";

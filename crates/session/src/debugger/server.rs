@@ -3,6 +3,7 @@
 
 mod checkpoints;
 mod connection;
+mod files;
 mod image;
 mod memory;
 mod monitor;
@@ -22,6 +23,7 @@ use crate::replay::{ReplayError, Replayer};
 use crate::store::process_tree;
 use connection::Ending;
 pub use connection::Listener;
+use object::Object;
 use relive_findings::locate::FileUnwinder;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -79,6 +81,22 @@ impl Replayer {
     pub fn with_checkpoint_memory(mut self, bytes: u64) -> Self {
         self.checkpoint_bytes = Some(bytes);
         self
+    }
+
+    /// Whether gdb should use the server, and not ptrace, with which it can also follow forks and stay across `execve`.
+    ///
+    /// A parallel recording of several processes does not repeat exactly, and the server debugs only the last program
+    /// of a process. An earlier program with debug information is probably more than a wrapper.
+    pub fn prefers_server(&self) -> bool {
+        let recording = &self.recording;
+        let mut earlier = process_tree::images_from(recording, self.selection.only().unwrap_or(0));
+        let is_alone = self.selection.only().is_some() || earlier.len() == recording.processes().count();
+        earlier.pop();
+        let is_wrapped = || {
+            let members = process_tree::members(recording, &self.folder).into_iter();
+            !members.filter(|it| earlier.contains(&it.index)).filter_map(|it| it.program).any(|it| has_debug_info(&it))
+        };
+        recording.manifest.environment_recorded && (recording.is_serial() || is_alone && is_wrapped())
     }
 
     /// Serves one client of `listener`. `ready` is called with the program's file once the process waits at its start.
@@ -157,6 +175,11 @@ impl Replayer {
         let budget = self.checkpoint_bytes.unwrap_or(CHECKPOINT_BYTES);
         Debuggee::new(Timeline::new(self, blocked, image, budget, notify)?, unwinder, stand_in)
     }
+}
+
+fn has_debug_info(program: &Path) -> bool {
+    let bytes = fs::read(program).unwrap_or_default();
+    object::File::parse(&*bytes).is_ok_and(|file| file.has_debug_symbols())
 }
 
 fn serve_one(listener: &Listener, debuggee: &mut Debuggee<'_>, ending: &Ending<'_>) -> Result<(), ServerError> {

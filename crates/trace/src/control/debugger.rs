@@ -20,6 +20,8 @@ pub const ATTACHED: u32 = 2;
 pub const RUNNING: u32 = 0;
 /// [`Link::state`] while it waits for the next one.
 pub const HALTED: u32 = 1;
+/// The id that libc and gdb have for thread 0. The other threads follow by index. The kernel's ids are smaller.
+pub const FIRST_FIXED_TID: u32 = 10_000_001;
 /// [`Link::copy`] if the process could not be copied.
 pub const NO_COPY: u32 = u32::MAX;
 

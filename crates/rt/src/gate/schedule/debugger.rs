@@ -21,7 +21,7 @@ use relive_sys::abi::tls;
 use relive_sys::linux::signal::{self, own_code};
 use relive_sys::linux::syscall::{
     self,
-    number::{MADVISE, SETPGID},
+    number::{EXIT_GROUP, MADVISE, SETPGID},
     syscall6,
 };
 use relive_trace::control::TurnSlot;
@@ -185,6 +185,9 @@ pub(super) fn before_syscall(runner: &Progress, number: usize, arguments: &[usiz
     // If the recording ends in this call, the server has to know when that was.
     link().last_call[0].store(clock(runner), Relaxed);
     link().last_call[1].store(RUNNER_INDEX.load(Relaxed).into(), Relaxed);
+    if number == EXIT_GROUP {
+        libc_ids::abandon_robust_mutexes(runner_state());
+    }
     (number == MADVISE).then(|| checkpoint::advise(arguments[2]))
 }
 

@@ -86,6 +86,10 @@ impl Memory {
         paths.find(|path| path.file_name().is_some_and(|name| name.as_bytes().starts_with(prefix.as_bytes())))
     }
 
+    pub(super) fn has_mapped(&self, path: &Path) -> bool {
+        self.mappings.iter().any(|mapping| mapping.is_code && mapping.path == path)
+    }
+
     /// The file that is mapped at `address`.
     pub(super) fn file_at(&self, address: u64) -> Option<&Path> {
         self.mappings.iter().find(|mapping| mapping.range.contains(&address)).map(|mapping| mapping.path.as_path())

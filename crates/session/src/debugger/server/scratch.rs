@@ -75,13 +75,13 @@ impl Debuggee<'_> {
     pub(super) fn run_diverted(
         &mut self,
         thread: u32,
-        stepper: Option<Stepper>,
+        is_step: bool,
         interrupt: Interrupt<'_>,
     ) -> Result<Option<Stop>, ServerError> {
         let Some((runner, landing)) = self.load_diverted(thread) else { return self.abandon("could not be started") };
         let mut traps = self.timeline.traps.clone();
         traps.breakpoints.insert(landing);
-        let stepper = stepper.map(|it| Stepper { thread: runner, frames: 0, ..it });
+        let stepper = is_step.then_some(Stepper { thread: runner, from_clock: 0, frames: 0 });
         let request = Request { command: command::DIVERT, traps: &traps, stepper, ..Request::FREE };
         self.scratch.has_called = true;
         let stop = match self.timeline.run_spoilt(&request, interrupt)? {

@@ -20,12 +20,13 @@ use gdbstub::target::ext::base::reverse_exec::{
 use gdbstub::target::ext::breakpoints::BreakpointsOps;
 use gdbstub::target::ext::exec_file::{ExecFile, ExecFileOps};
 use gdbstub::target::ext::extended_mode as extended;
+use gdbstub::target::ext::host_io::HostIoOps;
 use gdbstub::target::ext::libraries::{LibrariesSvr4, LibrariesSvr4Ops};
 use gdbstub::target::ext::monitor_cmd::MonitorCmdOps;
 use gdbstub::target::ext::thread_extra_info::ThreadExtraInfoOps;
 use gdbstub::target::{Target, TargetError, TargetResult};
 use relive_findings::locate::FileUnwinder;
-use relive_trace::control::debugger::{Reason, Stop, ThreadView, command};
+use relive_trace::control::debugger::{FIRST_FIXED_TID, Reason, Stop, ThreadView, command};
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::os::unix::ffi::OsStrExt;
@@ -43,7 +44,9 @@ pub(super) struct Debuggee<'a> {
     pub(super) timeline: Timeline<'a>,
     unwinder: FileUnwinder,
     /// The file that gdb loads in place of the runtime.
-    stand_in: &'a Path,
+    pub(super) stand_in: &'a Path,
+    /// The contents of the files that gdb has open.
+    pub(super) files: BTreeMap<u32, Vec<u8>>,
     memory: Option<Memory>,
     /// The thread of the last stop, or of the last read since then.
     focus: u32,
@@ -61,11 +64,11 @@ pub(super) struct Debuggee<'a> {
 
 /// gdb's id of the thread with this index.
 fn tid_of(thread: u32) -> Tid {
-    Tid::MIN.saturating_add(thread as usize)
+    Tid::MIN.saturating_add((FIRST_FIXED_TID - 1) as usize + thread as usize)
 }
 
 pub(super) fn index_of(tid: Tid) -> u32 {
-    (tid.get() - 1) as u32
+    (tid.get() as u32).wrapping_sub(FIRST_FIXED_TID)
 }
 
 /// A stop for which gdb names no cause.
@@ -91,6 +94,7 @@ impl<'a> Debuggee<'a> {
             timeline,
             unwinder,
             stand_in,
+            files: BTreeMap::new(),
             memory: None,
             focus: 0,
             is_killed: false,
@@ -149,33 +153,35 @@ impl<'a> Debuggee<'a> {
 
     /// The address of a thread-local variable.
     pub(super) fn thread_local(&self, query: &Query) -> Option<u64> {
-        query.address(self.memory.as_ref()?, self.view(query.tid.checked_sub(1)?)?.fs_base)
+        query.address(self.memory.as_ref()?, self.view(query.tid.checked_sub(FIRST_FIXED_TID)?)?.fs_base)
     }
 
     /// Runs the process as gdb has asked, and returns the reply.
     pub(super) fn execute(&mut self, interrupt: Interrupt<'_>) -> Result<StopReason<u64>, ServerError> {
-        let stepper = self.stepping.take().map(|thread| {
-            let frames = self.view(thread).and_then(|view| self.memory.as_ref()?.words(view.frames));
-            Stepper { thread, from_clock: 0, frames: frames.map_or(0, |[frames]| frames) }
-        });
+        let stepping = self.stepping.take();
         let (is_reverse, order) = (std::mem::take(&mut self.is_reverse), self.order.take());
         if let Some(thread) = self.scratch.diverted().filter(|_| !is_reverse && order.is_none()) {
-            let stop = self.run_diverted(thread, stepper, interrupt)?;
+            let stop = self.run_diverted(thread, stepping.is_some(), interrupt)?;
             self.refresh()?;
             return Ok(stop.map_or(quietly(thread), |stop| self.reply(stop)));
         }
         if order != Some(Order::Stay) {
             self.discard_changes();
         }
+        if self.timeline.is_spoilt && order.is_none() {
+            self.timeline.mend()?;
+            self.refresh()?;
+        }
+        let stepper = stepping.map(|thread| {
+            let frames = self.view(thread).and_then(|view| self.memory.as_ref()?.words(view.frames));
+            Stepper { thread, from_clock: 0, frames: frames.map_or(0, |[frames]| frames) }
+        });
         let arrival = match order {
             Some(Order::Stay) => self.timeline.now,
             Some(Order::Visit(place)) => self.timeline.visit(place, interrupt)?,
             Some(Order::CatchUp) => self.catch_up(interrupt)?,
             None if is_reverse => self.timeline.backward(stepper, interrupt)?,
-            None => {
-                self.timeline.mend()?;
-                self.timeline.forward(stepper, interrupt)?
-            }
+            None => self.timeline.forward(stepper, interrupt)?,
         };
         self.refresh()?;
         self.focus = arrival.stop().map_or(0, |stop| stop.thread);
@@ -251,6 +257,10 @@ impl Target for Debuggee<'_> {
     }
 
     fn support_monitor_cmd(&mut self) -> Option<MonitorCmdOps<'_, Self>> {
+        Some(self)
+    }
+
+    fn support_host_io(&mut self) -> Option<HostIoOps<'_, Self>> {
         Some(self)
     }
 

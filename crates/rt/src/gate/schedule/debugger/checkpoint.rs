@@ -22,7 +22,9 @@ use relive_sys::sync::lock::Lock;
 use relive_trace::control::debugger::NO_COPY;
 
 /// The runner gives up once no further thread has suspended itself for this long.
-const GATHER_TIMEOUT_NS: u64 = 100_000_000;
+const GATHER_TIMEOUT_NS: u64 = 1_000_000_000;
+/// Set in [`SUSPENDED`] by a thread that cannot be copied.
+const REFUSED: u32 = 1 << 31;
 const LAUNCHER_POLL_MS: u32 = 500;
 
 /// A suspended thread. The record lies on that thread's stack.
@@ -64,7 +66,11 @@ pub(in crate::gate::schedule) fn sleep(
             syscall::futex_wake(&SUSPENDED, 1);
         }
         Some(_) => {}
-        None => _ = syscall::futex_wait(&PHASE, phase, None),
+        None => {
+            SUSPENDED.fetch_or(REFUSED, AcqRel);
+            syscall::futex_wake(&SUSPENDED, 1);
+            syscall::futex_wait(&PHASE, phase, None);
+        }
     }
     syscall::set_signal_mask(mask);
     false
@@ -139,7 +145,7 @@ fn gather(runner: &Thread) -> bool {
         if count as usize + 1 == dbi::watched_threads() {
             return true;
         }
-        if clock::futex_wait(&SUSPENDED, count, Some(GATHER_TIMEOUT_NS)) {
+        if count & REFUSED != 0 || clock::futex_wait(&SUSPENDED, count, Some(GATHER_TIMEOUT_NS)) {
             return false;
         }
     }

@@ -11,12 +11,14 @@ use relive_dbi::{Context, SyscallAction};
 use relive_sys::abi::tls;
 use relive_sys::linux::constants::neg_errno::ENOSYS;
 use relive_sys::linux::syscall::number::{
-    CLOCK_GETRES, CLOCK_GETTIME, EXIT, EXIT_GROUP, FSTAT, FUTEX, GETPID, GETTID, GETTIMEOFDAY, MADVISE, MMAP, MPROTECT,
-    MREMAP, MUNMAP, NEWFSTATAT, PROCESS_VM_READV, RT_SIGACTION, RT_SIGPROCMASK, RT_SIGRETURN, SCHED_YIELD, SIGALTSTACK,
-    TGKILL, TIME, WRITE, WRITEV,
+    CLOCK_GETRES, CLOCK_GETTIME, EXIT, EXIT_GROUP, FSTAT, FUTEX, GETPID, GETTID, GETTIMEOFDAY, LSEEK, MADVISE, MMAP,
+    MPROTECT, MREMAP, MUNMAP, NEWFSTATAT, PROCESS_VM_READV, RT_SIGACTION, RT_SIGPROCMASK, RT_SIGRETURN, SCHED_YIELD,
+    SIGALTSTACK, TGKILL, TIME, WRITE, WRITEV,
 };
 use relive_sys::linux::thread_copy;
 use relive_trace::control::debugger::Reason;
+
+const ESPIPE: i64 = -29;
 
 static IS_ON: AtomicBool = AtomicBool::new(false);
 
@@ -47,6 +49,8 @@ pub(super) fn filter(number: usize, arguments: &[usize; 6]) -> Result<SyscallAct
         FUTEX if super::super::futex::Wait::of(arguments).is_some_and(|wait| wait.blocks()) => {
             return Err(Reason::Blocked);
         }
+        // `dprintf` accepts only this error.
+        LSEEK => return Ok(SyscallAction::Return(ESPIPE)),
         WRITE | WRITEV => matches!(arguments[0], 1 | 2),
         TGKILL => arguments[0] == control::pid() as usize,
         MMAP | MUNMAP | MPROTECT | MREMAP | MADVISE | FUTEX | SCHED_YIELD | PROCESS_VM_READV | RT_SIGACTION

@@ -4,10 +4,11 @@
 //! the server goes back, so libc gets a number that no real thread has.
 
 use crate::state::checked_memory;
-use crate::state::thread::{FIRST_FIXED_TID, Thread};
+use crate::state::thread::Thread;
 use core::sync::atomic::AtomicU32;
 use core::sync::atomic::Ordering::{Acquire, Release};
 use relive_sys::linux::{clock, syscall, thread_copy};
+use relive_trace::control::debugger::FIRST_FIXED_TID;
 
 /// A new thread may need a lock that its creator holds before it gets to rest.
 const START_TIMEOUT_NS: u64 = 1_000_000_000;
@@ -15,7 +16,7 @@ const START_TIMEOUT_NS: u64 = 1_000_000_000;
 /// The id for the thread that is being created, until that thread waits for its first run.
 static STARTING: AtomicU32 = AtomicU32::new(0);
 
-/// Chooses the id of `thread`. Its last digits are the thread's number in gdb's protocol.
+/// Chooses the id of `thread`.
 pub(super) fn choose(thread: &mut Thread) {
     if thread_copy::tid_address().is_some() {
         thread.libc_tid = FIRST_FIXED_TID + thread.index;
