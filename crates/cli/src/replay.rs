@@ -79,12 +79,6 @@ pub(crate) fn replay_and_check(folder: &Path, options: &ReplayArgs) -> Result<(u
         let folder = folder.display();
         bail!("replay {folder}: it is one rank of an MPI job; name the job's folder and add --rank {}", rank.rank);
     }
-    if replayer.recording().is_serial() && options.at_race.is_some() {
-        bail!(
-            "debug {}: --at-race does not work on a recording at the serial level yet; record the program with --level sync",
-            folder.display()
-        );
-    }
     if replayer.recording().is_serial() && options.ptrace {
         bail!("debug {}: --ptrace does not work on a recording at the serial level", folder.display());
     }
@@ -325,8 +319,9 @@ fn at_race(replayer: Replayer, name: &str, options: &ReplayArgs) -> Result<u8> {
 fn debug(replayer: &Replayer, breakpoints: Option<&RaceBreakpoints>, options: &ReplayArgs) -> Result<u8> {
     let debugger = Debugger { race: breakpoints, ..options.debugger() };
     let notify = |note| report_note(replayer, note, options);
-    // The stops of `--at-race` are breakpoints in the runtime, which only ptrace shows.
-    let outcome = if replayer.prefers_server() && breakpoints.is_none() && !options.ptrace {
+    // The hits that lead to a race were counted in a parallel replay. Under the scheduler its races may end otherwise.
+    let is_counted = breakpoints.is_some() && !replayer.recording().is_serial();
+    let outcome = if replayer.prefers_server() && !is_counted && !options.ptrace {
         replayer.serve_gdb(&debugger, notify)?
     } else {
         replayer.debug(&debugger, notify)?

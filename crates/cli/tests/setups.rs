@@ -50,6 +50,6 @@ fn recorded_variables_reach_gdb_without_appearing_on_a_command_line() {
         assert!(debugged.stdout.contains(&format!("A.TOKEN={VALUE}\n")), "{}", debugged.stdout);
         assert!(!debugged.stdout.contains("RELIVE_ENTRY_"), "{}", debugged.stdout);
         let line = std::fs::read_to_string(sandbox.path("line")).unwrap();
-        assert!(line.contains("-exrun") && !line.contains("hunter2"), "{line}");
+        assert!(line.contains("-ex\0run") && !line.contains("hunter2"), "{line}");
     }
 }

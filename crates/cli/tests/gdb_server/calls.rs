@@ -10,7 +10,7 @@ fn a_called_function_may_allocate_and_print_and_the_replay_goes_on() {
             "tbreak 32",
             "run",
             r#"print (int)strlen("abc")"#,
-            r#"print (double)ldexp(1.5, 2)"#,
+            "print (double)ldexp(1.5, 2)",
             r#"call (int)dprintf(1, "said %d\n", 7)"#,
             "call add(1)",
             "continue",

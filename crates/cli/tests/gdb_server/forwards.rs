@@ -1,34 +1,40 @@
 //! Breakpoints, steps and watchpoints in the usual direction, and what gdb sees of the process.
 
 use crate::sandbox::Sandbox;
-use crate::{SERIAL, SERVE, connect, debug, debug_with, expect, recorded};
+use crate::{PARALLEL, SERIAL, SERVE, connect, debug, debug_with, expect, recorded};
 
 #[test]
 fn gdb_sees_no_symbol_and_no_frame_of_relive() {
-    let sandbox = recorded("debugger/locked.c", SERIAL);
-    let [set, hit, stacks] = debug(&sandbox, ["break add", "run", "thread apply all bt"]);
-    expect(&set, &["locked.c, line 11"]);
-    expect(&hit, &["hit Breakpoint 1, add (amount="]);
-    expect(&stacks, &[" in work (", " main () at "]);
-    assert!(!stacks.contains("relive") && !stacks.contains("??"), "{stacks}");
+    for recorder in [PARALLEL, SERIAL] {
+        let sandbox = recorded("debugger/locked.c", recorder);
+        let [set, hit, stacks] = debug(&sandbox, ["break add", "run", "thread apply all bt"]);
+        expect(&set, &["locked.c, line 11"]);
+        expect(&hit, &["hit Breakpoint 1, add (amount="]);
+        expect(&stacks, &[" in work (", " main () at "]);
+        assert!(!stacks.contains("relive") && !stacks.contains("??"), "{stacks}");
+    }
 }
 
 #[test]
 fn a_step_passes_over_an_intercepted_call() {
-    let sandbox = recorded("debugger/locked.c", SERIAL);
-    let [_, _, lock, _, _, print, end] =
-        debug(&sandbox, ["tbreak add", "run", "step", "tbreak 32", "continue", "step", "continue"]);
-    expect(&lock, &["12\t    total = total"]);
-    expect(&print, &["33\t    return 0;"]);
-    expect(&end, &["exited normally"]);
+    for recorder in [PARALLEL, SERIAL] {
+        let sandbox = recorded("debugger/locked.c", recorder);
+        let [_, _, lock, _, _, print, end] =
+            debug(&sandbox, ["tbreak add", "run", "step", "tbreak 32", "continue", "step", "continue"]);
+        expect(&lock, &["12\t    total = total"]);
+        expect(&print, &["33\t    return 0;"]);
+        expect(&end, &["exited normally"]);
+    }
 }
 
 #[test]
 fn a_second_run_repeats_the_first() {
-    let sandbox = recorded("debugger/locked.c", SERIAL);
-    let output = sandbox.relive(["replay", "trace"]).stdout;
-    for run in debug(&sandbox, ["run", "run", "run"]) {
-        expect(&run, &[&output, "exited normally"]);
+    for recorder in [PARALLEL, SERIAL] {
+        let sandbox = recorded("debugger/locked.c", recorder);
+        let output = sandbox.relive(["replay", "trace"]).stdout;
+        for run in debug(&sandbox, ["run", "run", "run"]) {
+            expect(&run, &[&output, "exited normally"]);
+        }
     }
 }
 
@@ -43,7 +49,7 @@ fn a_breakpoint_has_a_condition_and_is_hit_once_for_each_call_of_a_parallel_reco
 
 #[test]
 fn the_program_behind_a_wrapper_and_a_selected_process_can_be_debugged() {
-    let sandbox = recorded("debugger/locked.c", "$RELIVE record -q --level serial -o trace sh -c 'exec ./program'");
+    let sandbox = recorded("debugger/locked.c", "$RELIVE record -q -o trace sh -c 'exec ./program'");
     expect(&debug(&sandbox, ["break work", "run"])[1], &["hit Breakpoint 1, work ("]);
     let sandbox = recorded("debugger/locked.c", "$RELIVE record -q --level serial -o trace sh -c './program; true'");
     expect(&debug_with(&sandbox, "--process 1", ["break work", "continue"])[1], &["hit Breakpoint 1, work ("]);
@@ -172,4 +178,12 @@ fn gdb_gets_its_own_options() {
         let run = sandbox.shell(&format!("{commands} | $RELIVE replay {trace} --gdb -- -i=mi"));
         expect(&run.stdout, &[r#"*stopped,reason="breakpoint-hit""#, r#"^done,value="0""#]);
     }
+}
+
+#[test]
+fn with_ptrace_gdb_stops_in_a_function_that_relive_replaces() {
+    let sandbox = recorded("debugger/locked.c", PARALLEL);
+    let commands = ["set breakpoint pending on", "break pthread_join", "run", "bt"];
+    let [.., stack] = debug_with(&sandbox, "--ptrace", commands);
+    expect(&stack, &["pthread_join", "locked.c:31"]);
 }

@@ -1,5 +1,6 @@
 //! Checkpoints, and the commands about time and locks.
 
+use crate::sandbox::Sandbox;
 use crate::{HUNT, PARALLEL, SERIAL, debug, debug_with, expect, recorded};
 
 #[test]
@@ -91,4 +92,32 @@ fn a_forked_process_goes_back_from_its_own_checkpoints() {
     let [.., write, list] = debug_with(&sandbox, "--process 1", commands);
     expect(&write, &["Old value", "12\t    total = total"]);
     assert!(!list.starts_with("0 "), "{list}");
+}
+
+#[test]
+fn a_serial_recording_stops_at_both_accesses_of_a_race_and_goes_back_from_there() {
+    let sandbox = Sandbox::new();
+    let source = "#include <pthread.h>
+        long cells[2][100], shared;
+        void *work(void *own) {
+            for (int round = 0; round < 100; round++) {
+                long *cell = round == 57 ? &shared : (long *)own + round;
+                *cell = round;
+            }
+            return own;
+        }
+        int main(void) {
+            pthread_t other;
+            pthread_create(&other, 0, work, cells[1]);
+            work(cells[0]);
+            return pthread_join(other, 0);
+        }";
+    sandbox.build_with("program", source, &["-g", "-O0"]);
+    assert_eq!(sandbox.shell(SERIAL).status, Some(0));
+    let here = r#"printf "%d %d\n", round, shared"#;
+    let commands = [here, "continue", here, "watch shared", "reverse-continue"];
+    let [first, on, second, _, back] = debug_with(&sandbox, "--at-race 1", commands);
+    assert_eq!((&*first, &*second), ("57 0\n", "57 57\n"));
+    expect(&on, &["relive: right before the second access of race 1"]);
+    expect(&back, &["Old value = 57", "New value = 0"]);
 }

@@ -141,7 +141,7 @@ impl RaceBreakpoints {
     /// number of hits left.
     fn commands_after_event(&self, which: usize) -> String {
         let Stop { instruction, counted, count, .. } = self.stops[which];
-        let here = self.announcement(if self.after_call[which] { "after" } else { "before" });
+        let here = self.announcement(which);
         let ignore = format!(
             "if $rdi > 1\nignore $bpnum $rdi - 1\nend\nif $rdi > {GDB_HITS_MAX}\n\
              printf \"relive: gdb is counting %lu hits of an instruction; this takes a while\\n\", $rdi\nend\n"
@@ -157,13 +157,22 @@ impl RaceBreakpoints {
         }
     }
 
-    /// Returns the gdb commands that announce the access. `side` says whether gdb stopped before or after it.
-    fn announcement(&self, side: &str) -> String {
-        let number = self.number;
+    /// What the user is to hear at access `which`. `is_first` says whether this replay reaches it before the other.
+    pub(crate) fn message(&self, which: usize, is_first: bool) -> String {
+        let (side, number) = (if self.after_call[which] { "after" } else { "before" }, self.number);
+        if is_first {
+            format!("right {side} the first access of race {number}; continue leads to the second")
+        } else {
+            format!("right {side} the second access of race {number}")
+        }
+    }
+
+    /// Returns the gdb commands that announce access `which`.
+    fn announcement(&self, which: usize) -> String {
+        let [first, second] = [true, false].map(|is_first| self.message(which, is_first));
         format!(
             "set $relive_met = $relive_met + 1\nif $relive_met == 1\n\
-             echo relive: right {side} the first access of race {number}; continue leads to the second\\n\n\
-             else\necho relive: right {side} the second access of race {number}\\n\nend\n"
+             echo relive: {first}\\n\nelse\necho relive: {second}\\n\nend\n"
         )
     }
 }

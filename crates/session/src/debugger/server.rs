@@ -61,6 +61,9 @@ pub enum ServerError {
     /// A pass did not reach a moment that an earlier one had.
     #[error("go back in the replay: it ran differently this time; record with --level serial")]
     Unrepeatable,
+    /// The pass for `--at-race` has ended, or was interrupted, before an access of the race.
+    #[error("stop at the race: the replay did not reach both of its accesses")]
+    RaceMissed,
     /// The process has died while it made a checkpoint.
     #[error("take a checkpoint: the replayed process has ended; try --checkpoint-memory 0")]
     Checkpoint,
@@ -128,6 +131,10 @@ impl Replayer {
         fs::write(&filter, include_str!("server/hide_runtime.py"))?;
         let listener = Listener::bind(&socket)?;
         let mut debuggee = self.debuggee(&blocked, &stand_in, &mut notify)?;
+        if let Some(race) = debugger.race {
+            debuggee.timeline.halt_at(race, &mut || Ending { blocked: &blocked, gdb: None }.is_signalled())?;
+            debuggee.refresh()?;
+        }
         let mut command = Command::new("gdb");
         command
             .args(["-q", "-iex", "set sysroot", "-ix"])
@@ -137,9 +144,11 @@ impl Replayer {
             .args(debuggee.executable());
         command.arg("-ex").arg(format!("target extended-remote {}", listener.address()));
         // With `--process` the user types `continue`, as after attaching.
-        if self.selection.only().is_none_or(|process| process == 0) {
+        let is_first = self.selection.only().is_none_or(|process| process == 0);
+        if is_first {
             debuggee.await_run();
         }
+        command.args(debugger.race.iter().flat_map(|_| ["-ex", if is_first { "run" } else { "continue" }]));
         add_commands(&mut command, None, debugger);
         let gdb = SupervisedChild::new(blocked.with_original_state(|| command.spawn()).map_err(ReplayError::Gdb)?)?;
         let ending = Ending { blocked: &blocked, gdb: Some(gdb.descriptor()) };

@@ -308,6 +308,8 @@ pub struct Link {
     pub limit: SharedMoment,
     /// It also halts once a thread, given as its index plus one, has completed this many events.
     pub event: [AtomicU64; 2],
+    /// If given in the same way, only the breakpoint hits of this thread count, and it halts at the one with this number.
+    pub hit: [AtomicU64; 2],
     /// For [`command::DIVERT`]: a context as in [`ThreadView::context`], and the thread pointer.
     pub registers: [AtomicU64; 19],
     /// If not 0, the request is a *scan*: it passes breakpoints, watches and steps, and notes the last of them.

@@ -319,7 +319,8 @@ fn arrive(at: Moment, has_moved: bool) -> Option<Context> {
         step().inspect(|&step| link.last_step.set(step));
         None
     };
-    let found = if is_scan() { note(watch) } else { watch.or(breakpoint()).or_else(step).or(library) };
+    let found =
+        if is_scan() { note(watch) } else { watch.or(breakpoint().filter(|_| counts_hit())).or_else(step).or(library) };
     let interrupt = (link.interrupt.load(Relaxed) != 0).then(|| stop(Reason::Interrupt));
     let diverted = halt(found.or(is_over().then(|| stop(Reason::Limit))).or(interrupt)?);
     // A scan includes the moment at which it begins.
@@ -327,6 +328,13 @@ fn arrive(at: Moment, has_moved: bool) -> Option<Context> {
         note(None);
     }
     diverted
+}
+
+/// Called at each breakpoint. Returns whether the runner halts there.
+fn counts_hit() -> bool {
+    let [thread, left] = &link().hit;
+    let thread = thread.load(Relaxed);
+    thread == 0 || thread == u64::from(RUNNER_INDEX.load(Relaxed)) + 1 && left.fetch_sub(1, Relaxed) == 1
 }
 
 /// Whether the runner is outside the intercepted calls that it has begun since the user's position. gdb would lose its

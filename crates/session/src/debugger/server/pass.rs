@@ -51,6 +51,8 @@ pub(super) struct Request<'a> {
     pub(super) stepper: Option<Stepper>,
     /// A thread and its number of completed events, at which the process halts too.
     pub(super) event: Option<(u32, u64)>,
+    /// The only thread whose breakpoint hits count, and the number of the hit at which it halts.
+    pub(super) hit: Option<(u32, u64)>,
 }
 
 impl Request<'static> {
@@ -62,6 +64,7 @@ impl Request<'static> {
         traps: &Traps { breakpoints: BTreeSet::new(), watches: Vec::new() },
         stepper: None,
         event: None,
+        hit: None,
     };
 }
 
@@ -141,8 +144,10 @@ impl<'a> Pass<'a> {
         link.stepper.store(request.stepper.map_or(0, |it| it.thread + 1), Relaxed);
         link.steps_from.store(request.stepper.map_or(0, |it| it.from_clock), Relaxed);
         link.step_frames.store(request.stepper.map_or(0, |it| it.frames), Relaxed);
-        link.event[0].store(request.event.map_or(0, |(thread, _)| u64::from(thread) + 1), Relaxed);
-        link.event[1].store(request.event.map_or(0, |(_, count)| count), Relaxed);
+        for (words, wanted) in [(&link.event, request.event), (&link.hit, request.hit)] {
+            words[0].store(wanted.map_or(0, |(thread, _)| u64::from(thread) + 1), Relaxed);
+            words[1].store(wanted.map_or(0, |(_, count)| count), Relaxed);
+        }
         link.breakpoints.set(request.traps.breakpoints.iter().copied());
         link.watches.set(request.traps.watches.iter().copied());
         self.send(request.command);

@@ -185,6 +185,11 @@ impl<'a> Debuggee<'a> {
         };
         self.refresh()?;
         self.focus = arrival.stop().map_or(0, |stop| stop.thread);
+        let is_here = |at| !is_reverse && order.is_none() && arrival.stop().is_some_and(|stop| stop.at == at);
+        if let Some((_, message)) = self.timeline.halts.iter().find(|(at, _)| is_here(*at)).cloned() {
+            self.say(&message);
+            return Ok(quietly(self.focus));
+        }
         let at_edge = |stop: Stop, pos| {
             let thread = self.threads().find(|&it| it == stop.thread).or_else(|| self.threads().next());
             StopReason::ReplayLog { tid: thread.map(tid_of), pos }

@@ -44,6 +44,8 @@ pub(super) struct Timeline<'a> {
     budget: u64,
     notify: &'a mut dyn FnMut(Note),
     pub(super) traps: Traps,
+    /// Further moments at which a forward run halts, in their order, with what the user is to hear there.
+    pub(super) halts: Vec<(Moment, String)>,
     pub(super) pass: Option<Pass<'a>>,
     pub(super) now: Arrival,
     /// The moment of the first instruction.
@@ -84,6 +86,7 @@ impl<'a> Timeline<'a> {
             budget,
             notify,
             traps: Traps::default(),
+            halts: Vec::new(),
             pass: None,
             now: Arrival::Gone(Outcome::Exited(0)),
             start: Moment::START,
@@ -224,7 +227,9 @@ impl<'a> Timeline<'a> {
             self.checkpoint()?;
         }
         let traps = self.traps.clone();
-        self.run(&Request { traps: &traps, stepper, ..Request::FREE }, interrupt)
+        let is_ahead = |&at: &Moment| self.now.stop().is_some_and(|now| now.at < at);
+        let limit = self.halts.iter().map(|&(at, _)| at).find(is_ahead).unwrap_or(Moment::NEVER);
+        self.run(&Request { limit, traps: &traps, stepper, ..Request::FREE }, interrupt)
     }
 
     /// Prepares for a change that the replay does not make.

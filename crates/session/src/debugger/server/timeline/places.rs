@@ -1,8 +1,10 @@
 //! Moves the debugged process to a place that the user names, in whichever direction that lies.
 
 use super::super::ServerError;
-use super::super::pass::{Pass, Request};
+use super::super::pass::{Pass, Request, Traps, skip_output};
 use super::{Arrival, Interrupt, Timeline};
+use crate::debugger::at_race::RaceBreakpoints;
+use relive_trace::control;
 use relive_trace::control::debugger::{Moment, Reason, Stop};
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -34,13 +36,54 @@ impl Timeline<'_> {
         if self.pass.as_ref().is_some_and(|pass| !is_before(&pass.events())) {
             return Ok(self.now);
         }
-        loop {
-            match self.run(&Request { event, ..Request::FREE }, interrupt)? {
-                Arrival::At(Stop { reason: Reason::Library, .. }) => {}
-                Arrival::Gone(_) => return self.go_before_exit(interrupt),
-                arrival => return Ok(arrival),
+        match self.run_past_libraries(&Request { event, ..Request::FREE }, interrupt)? {
+            Arrival::Gone(_) => self.go_before_exit(interrupt),
+            arrival => Ok(arrival),
+        }
+    }
+
+    fn run_past_libraries(&mut self, request: &Request<'_>, interrupt: Interrupt<'_>) -> Result<Arrival, ServerError> {
+        let mut request = *request;
+        while let Arrival::At(Stop { reason: Reason::Library, .. }) = self.run(&request, interrupt)? {
+            let left = self.pass.as_ref().map_or(0, |pass| pass.link().hit[1].load(Relaxed));
+            request.hit = request.hit.map(|(thread, _)| (thread, left));
+        }
+        Ok(self.now)
+    }
+
+    /// Finds the stop before an access of a race, without showing the program's output.
+    fn find_access(&mut self, access: &control::Stop, interrupt: Interrupt<'_>) -> Result<Option<Stop>, ServerError> {
+        let thread = access.thread as u32 - 1;
+        self.visit(Place::Event(thread, access.event), interrupt)?;
+        let last = u64::from(access.counted != access.instruction);
+        for (address, count) in [(access.counted, access.count), (access.instruction, last)] {
+            // A breakpoint is not hit where the thread already is.
+            let count = count.saturating_sub(self.now.stop().is_some_and(|stop| stop.at.ip == address).into());
+            if count > 0 {
+                let traps = &Traps { breakpoints: [address].into(), watches: Vec::new() };
+                self.run_past_libraries(&Request { traps, hit: Some((thread, count)), ..Request::FREE }, interrupt)?;
             }
         }
+        Ok(self.live().filter(|stop| stop.thread == thread && stop.reason != Reason::Interrupt))
+    }
+
+    /// Makes every later run halt at the two accesses of `race`, and starts such a run.
+    pub(in super::super) fn halt_at(
+        &mut self,
+        race: &RaceBreakpoints,
+        interrupt: Interrupt<'_>,
+    ) -> Result<(), ServerError> {
+        self.echoed = [u64::MAX; 2];
+        self.pass.iter().for_each(|pass| skip_output(&pass.shared, self.echoed));
+        let mut found = Vec::new();
+        for (which, access) in race.stops().iter().enumerate() {
+            found.push((self.find_access(access, interrupt)?.ok_or(ServerError::RaceMissed)?.at, which));
+        }
+        found.sort_unstable();
+        self.halts =
+            found.into_iter().enumerate().map(|(nth, (at, which))| (at, race.message(which, nth == 0))).collect();
+        self.kill();
+        self.run_again()
     }
 
     /// Goes back to the tick in which the process has made its last system call.
