@@ -10,7 +10,7 @@ use std::process::Command;
 use std::time::Instant;
 
 /// The argument of the program.
-const ROUNDS: u32 = 9000;
+const ROUNDS: u32 = 15_000;
 
 /// What is measured, the commands that prepare for it, the command itself, and the project's target.
 const MOVES: &[(&str, &[&str], &str, &str)] = &[
