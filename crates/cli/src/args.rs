@@ -355,7 +355,7 @@ pub(crate) struct ReplayArgs {
     /// Wait for one gdb on this Unix socket, or on this TCP port of the loopback interface, and replay as it asks
     ///
     /// Connect with `target extended-remote`. The replay can also run backwards. Only its owner can use the socket,
-    /// while any user of the machine can use the port. Port 0 chooses a free one.
+    /// while any user of the machine can use the port, and run code as you. Port 0 chooses a free one.
     #[arg(long, value_name = "SOCKET-OR-PORT", conflicts_with_all = ["gdb", "repeat", "dbi", "serial"])]
     pub(crate) serve: Option<PathBuf>,
     /// Stop in gdb just before the first access of a data race, given by its number or fingerprint from `relive races`
