@@ -86,7 +86,9 @@ mod tests {
         file.write_all_at(b"a", 50_000).unwrap();
         let saved = read(&file, 10..900_001).unwrap();
         let places = [9, 10, 50_000, 900_000, 900_001];
-        places.iter().for_each(|&at| file.write_all_at(b"x", at).unwrap());
+        for at in places {
+            file.write_all_at(b"x", at).unwrap();
+        }
         write(&file, 10..900_001, &saved).unwrap();
         let mut all = vec![0; 1 << 20];
         file.read_exact_at(&mut all, 0).unwrap();
