@@ -157,7 +157,7 @@ impl RaceBreakpoints {
         }
     }
 
-    /// What the user is to hear at access `which`. `is_first` says whether this replay reaches it before the other.
+    /// The message at access `which`. `is_first` says whether this replay reaches it before the other.
     pub(crate) fn message(&self, which: usize, is_first: bool) -> String {
         let (side, number) = (if self.after_call[which] { "after" } else { "before" }, self.number);
         if is_first {

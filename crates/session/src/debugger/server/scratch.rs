@@ -50,8 +50,8 @@ impl Debuggee<'_> {
     /// Prepares for a change. Returns `false` if no thread could act on it.
     pub(super) fn begin_change(&mut self) -> Result<bool, ServerError> {
         let is_halted = matches!(self.timeline.now, Arrival::At(_) | Arrival::Start(_));
-        if is_halted && !self.timeline.is_spoilt {
-            self.timeline.spoil()?;
+        if is_halted && !self.timeline.is_dirty {
+            self.timeline.mark_dirty()?;
         }
         Ok(is_halted)
     }
@@ -63,10 +63,10 @@ impl Debuggee<'_> {
         Some(())
     }
 
-    /// Forgets the changes. The user hears of that, unless they were made for a function call that has returned.
+    /// Forgets the changes. Prints a message, unless a function was called and has returned.
     pub(super) fn discard_changes(&mut self) {
         let scratch = std::mem::take(&mut self.scratch);
-        if self.timeline.is_spoilt && (!scratch.has_called || scratch.has_crashed || scratch.diverted().is_some()) {
+        if self.timeline.is_dirty && (!scratch.has_called || scratch.has_crashed || scratch.diverted().is_some()) {
             self.say("the changes to the process are discarded, and the replay goes on as recorded");
         }
     }
@@ -84,7 +84,7 @@ impl Debuggee<'_> {
         let stepper = is_step.then_some(Stepper { thread: runner, from_clock: 0, frames: 0 });
         let request = Request { command: command::DIVERT, traps: &traps, stepper, ..Request::FREE };
         self.scratch.has_called = true;
-        let stop = match self.timeline.run_spoilt(&request, interrupt)? {
+        let stop = match self.timeline.run_dirty(&request, interrupt)? {
             Some(Stop { reason: Reason::Blocked, .. }) => {
                 return self.abandon("waits for another thread, and no other thread runs during a call");
             }
@@ -130,7 +130,7 @@ impl Debuggee<'_> {
     fn abandon(&mut self, why: &str) -> Result<Option<Stop>, ServerError> {
         self.say(&format!("the function {why}; the call is undone"));
         self.scratch = Scratch::default();
-        self.timeline.mend()?;
+        self.timeline.undo_changes()?;
         Ok(None)
     }
 }

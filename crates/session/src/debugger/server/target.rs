@@ -168,8 +168,8 @@ impl<'a> Debuggee<'a> {
         if order != Some(Order::Stay) {
             self.discard_changes();
         }
-        if self.timeline.is_spoilt && order.is_none() {
-            self.timeline.mend()?;
+        if self.timeline.is_dirty && order.is_none() {
+            self.timeline.undo_changes()?;
             self.refresh()?;
         }
         let stepper = stepping.map(|thread| {
@@ -206,10 +206,10 @@ impl<'a> Debuggee<'a> {
 
     /// Lets the other threads run as far as they can without the one that has halted.
     fn catch_up(&mut self, interrupt: Interrupt<'_>) -> Result<Arrival, ServerError> {
-        self.timeline.mend()?;
-        if self.timeline.run_spoilt(&Request { command: command::CATCH_UP, ..Request::FREE }, interrupt)?.is_none() {
+        self.timeline.undo_changes()?;
+        if self.timeline.run_dirty(&Request { command: command::CATCH_UP, ..Request::FREE }, interrupt)?.is_none() {
             self.say("the other threads would end the replay, so they stay where they are");
-            self.timeline.mend()?;
+            self.timeline.undo_changes()?;
         }
         Ok(self.timeline.now)
     }

@@ -44,14 +44,14 @@ pub(super) struct Timeline<'a> {
     budget: u64,
     notify: &'a mut dyn FnMut(Note),
     pub(super) traps: Traps,
-    /// Further moments at which a forward run halts, in their order, with what the user is to hear there.
+    /// Further moments at which a forward run halts, in their order, with the message for each.
     pub(super) halts: Vec<(Moment, String)>,
     pub(super) pass: Option<Pass<'a>>,
     pub(super) now: Arrival,
     /// The moment of the first instruction.
     start: Moment,
     /// The process is not in the state that the replay has at `now`, and must be replaced before the replay goes on.
-    pub(super) is_spoilt: bool,
+    pub(super) is_dirty: bool,
     /// How much of the program's output the user has seen.
     echoed: [u64; 2],
     until_checkpoint: Duration,
@@ -90,7 +90,7 @@ impl<'a> Timeline<'a> {
             pass: None,
             now: Arrival::Gone(Outcome::Exited(0)),
             start: Moment::START,
-            is_spoilt: false,
+            is_dirty: false,
             echoed: [0; 2],
             until_checkpoint: INTERVAL,
         };
@@ -105,7 +105,7 @@ impl<'a> Timeline<'a> {
 
     /// Begins again as a new run, whose output is shown again.
     pub(super) fn run_again(&mut self) -> Result<(), ServerError> {
-        if !matches!(self.now, Arrival::Start(_)) || self.is_spoilt {
+        if !matches!(self.now, Arrival::Start(_)) || self.is_dirty {
             self.kill();
             self.echoed = [0; 2];
             self.restart()?;
@@ -114,7 +114,7 @@ impl<'a> Timeline<'a> {
     }
 
     fn restart(&mut self) -> Result<(), ServerError> {
-        (self.pass, self.is_spoilt) = (None, false);
+        (self.pass, self.is_dirty) = (None, false);
         let mut pass = Pass::start(self.replayer, self.blocked, self.image, self.echoed)?;
         match pass.wait(&mut || false, self.notify)? {
             Event::Halted(stop) => (self.pass, self.now, self.start) = (Some(pass), Arrival::Start(stop), stop.at),
@@ -129,14 +129,14 @@ impl<'a> Timeline<'a> {
     }
 
     fn note_output(&mut self) {
-        if let Some(echoed) = self.pass.as_ref().filter(|_| !self.is_spoilt).map(Pass::echoed) {
+        if let Some(echoed) = self.pass.as_ref().filter(|_| !self.is_dirty).map(Pass::echoed) {
             self.echoed = [0, 1].map(|stream| self.echoed[stream].max(echoed[stream]));
         }
     }
 
     /// The stop from which the process can go on as the replay does.
     fn live(&self) -> Option<Stop> {
-        let is_live = |stop: &Stop| !self.is_spoilt && !matches!(stop.reason, Reason::Signal(_));
+        let is_live = |stop: &Stop| !self.is_dirty && !matches!(stop.reason, Reason::Signal(_));
         self.now.stop().filter(is_live).filter(|_| !matches!(self.now, Arrival::End(_)))
     }
 
@@ -161,7 +161,7 @@ impl<'a> Timeline<'a> {
             && pass.restore(stop.at, self.echoed)?
         {
             self.now = if stop.at == self.start { Arrival::Start(stop) } else { Arrival::At(stop) };
-            (self.is_spoilt, self.until_checkpoint) = (false, self.until_checkpoint.max(INTERVAL));
+            (self.is_dirty, self.until_checkpoint) = (false, self.until_checkpoint.max(INTERVAL));
             return Ok(());
         }
         self.restart()
@@ -176,12 +176,12 @@ impl<'a> Timeline<'a> {
         pass.resume(request);
         loop {
             let (start, mut is_wanted) = (Instant::now(), false);
-            let allowed = if self.is_spoilt { Duration::MAX } else { self.until_checkpoint };
+            let allowed = if self.is_dirty { Duration::MAX } else { self.until_checkpoint };
             let mut halts = || {
                 is_wanted = is_wanted || interrupt();
                 is_wanted || start.elapsed() > allowed
             };
-            self.now = self.wait(request.is_scan || self.is_spoilt, &mut halts)?;
+            self.now = self.wait(request.is_scan || self.is_dirty, &mut halts)?;
             self.until_checkpoint = self.until_checkpoint.saturating_sub(start.elapsed());
             self.note_output();
             if is_wanted || !matches!(self.now, Arrival::At(Stop { reason: Reason::Interrupt, .. })) {
@@ -233,22 +233,22 @@ impl<'a> Timeline<'a> {
     }
 
     /// Prepares for a change that the replay does not make.
-    pub(super) fn spoil(&mut self) -> Result<(), ServerError> {
-        if !self.is_spoilt {
+    pub(super) fn mark_dirty(&mut self) -> Result<(), ServerError> {
+        if !self.is_dirty {
             self.checkpoint()?;
-            self.is_spoilt = true;
+            self.is_dirty = true;
         }
         Ok(())
     }
 
-    /// Carries out a request that spoils the process. Returns its stop, unless the process has ended or is stuck. The
+    /// Carries out a request that makes the process dirty. Returns its stop, unless the process has ended or is stuck. The
     /// present stays what it is.
-    pub(super) fn run_spoilt(
+    pub(super) fn run_dirty(
         &mut self,
         request: &Request<'_>,
         interrupt: Interrupt<'_>,
     ) -> Result<Option<Stop>, ServerError> {
-        self.spoil()?;
+        self.mark_dirty()?;
         // The user sees the replay's output when the replay itself gets there.
         self.pass.iter().for_each(|pass| skip_output(&pass.shared, [u64::MAX; 2]));
         let now = self.now;
@@ -257,9 +257,9 @@ impl<'a> Timeline<'a> {
         Ok(if let Arrival::At(stop) = arrival { Some(stop) } else { None })
     }
 
-    /// Replaces a spoilt process.
-    pub(super) fn mend(&mut self) -> Result<(), ServerError> {
-        if let Some(stop) = self.now.stop().filter(|_| self.is_spoilt) {
+    /// Replaces a dirty process.
+    pub(super) fn undo_changes(&mut self) -> Result<(), ServerError> {
+        if let Some(stop) = self.now.stop().filter(|_| self.is_dirty) {
             self.go_to(stop, &mut || false)?;
         }
         Ok(())
