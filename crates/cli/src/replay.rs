@@ -338,8 +338,12 @@ fn serve(replayer: &Replayer, address: &Path, options: &ReplayArgs) -> Result<u8
             listener.address()
         ));
     };
-    replayer.serve(&listener, ready, |note| report_note(replayer, note, options))?;
-    Ok(0)
+    let mut has_diverged = false;
+    replayer.serve(&listener, ready, |note| {
+        has_diverged |= matches!(note, Note::Diverged(_));
+        report_note(replayer, note, options);
+    })?;
+    Ok(if has_diverged { DIVERGED } else { 0 })
 }
 
 fn report_note(replayer: &Replayer, note: Note, options: &ReplayArgs) {

@@ -144,8 +144,8 @@ fn an_early_exit_with_the_recorded_status_is_a_divergence() {
     sandbox.build("program", &source(2));
     let serve = SERVE.replace("--serve", "--allow-rebuilt --serve");
     let gdb = "gdb -batch -ex 'target extended-remote ./socket' -ex continue";
-    let run = sandbox.shell(&format!("{serve}\n{gdb}; wait $server; cat said"));
-    expect(&run.stdout, &["diverged: thread 0, it ended after"]);
+    let run = sandbox.shell(&format!("{serve}\n{gdb}; wait $server; echo status $?; cat said"));
+    expect(&run.stdout, &["diverged: thread 0, it ended after", "status 125\n"]);
 }
 
 #[test]
