@@ -6,7 +6,7 @@
 
 use super::policy;
 use crate::state::control;
-use core::sync::atomic::Ordering::{Acquire, Relaxed, Release};
+use core::sync::atomic::Ordering::{Acquire, Relaxed, Release, SeqCst};
 use core::sync::atomic::{AtomicBool, AtomicU32, AtomicU64};
 use relive_sys::linux::{procfs, syscall};
 use relive_trace::control::scheduler::{Domain, MEMBERS, Member, Scheduler, member};
@@ -231,7 +231,7 @@ impl Queue {
         for (_, member) in self.of_process() {
             member.is_shared.store(1, Relaxed);
             // From now on a sleeping thread must also watch for the death of a holder.
-            ring(member);
+            ring(&member.bell);
         }
     }
 
@@ -244,15 +244,16 @@ impl Queue {
     }
 }
 
-pub(super) fn ring(member: &Member) {
-    member.bell.fetch_add(1, Release);
-    syscall::futex_wake(&member.bell, 1);
+/// Wakes the threads that sleep on `bell`, or are about to.
+pub(super) fn ring(bell: &AtomicU32) {
+    bell.fetch_add(1, SeqCst);
+    syscall::futex_wake(bell, i32::MAX as u32);
 }
 
 impl Drop for Queue {
     fn drop(&mut self) {
         table().lock.store(0, Release);
-        self.woken.into_iter().for_each(ring);
+        self.woken.into_iter().for_each(|member| ring(&member.bell));
     }
 }
 

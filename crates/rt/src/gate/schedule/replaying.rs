@@ -15,8 +15,8 @@ use core::sync::atomic::{AtomicU32, AtomicU64};
 use relive_dbi::{Context, Gpr, Pace, SyscallAction};
 use relive_order::Kind;
 use relive_sys::interpose::runtime_stack;
+use relive_sys::linux::procfs;
 use relive_sys::linux::signal::Info;
-use relive_sys::linux::{procfs, syscall};
 use relive_trace::control::scheduler::{BELLS, Turn};
 use relive_trace::control::{cause, turn};
 use relive_trace::layout::end;
@@ -99,17 +99,12 @@ fn pass_turn(turn: &Turn, ticket: u64) {
     turn.holder.store(0, Relaxed);
     turn.ticket.fetch_max(ticket, SeqCst);
     let own = ticket as usize % BELLS;
-    turn.bells[if ticket == Turn::OVER { 0..BELLS } else { own..own + 1 }].iter().for_each(ring);
-}
-
-pub(super) fn ring(bell: &AtomicU32) {
-    bell.fetch_add(1, SeqCst);
-    syscall::futex_wake(bell, i32::MAX as u32);
+    turn.bells[if ticket == Turn::OVER { 0..BELLS } else { own..own + 1 }].iter().for_each(queue::ring);
 }
 
 /// Wakes all threads that wait for the turn of this process.
 pub(super) fn ring_all() {
-    OWN.bells.iter().for_each(ring);
+    OWN.bells.iter().for_each(queue::ring);
 }
 
 /// Stores the thread's kernel id in the turn that it holds, if any.

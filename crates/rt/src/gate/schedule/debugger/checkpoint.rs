@@ -138,8 +138,8 @@ fn announce(pid: isize) {
 fn gather(runner: &Thread) -> bool {
     PHASE.fetch_add(1, SeqCst);
     replaying::ring_all();
-    Queue::lock(runner.tid).of_process().for_each(|(_, member)| queue::ring(member));
-    replaying::ring(&PARKED_BELL);
+    Queue::lock(runner.tid).of_process().for_each(|(_, member)| queue::ring(&member.bell));
+    queue::ring(&PARKED_BELL);
     loop {
         let count = SUSPENDED.load(Acquire);
         if count as usize + 1 == dbi::watched_threads() {
