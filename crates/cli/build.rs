@@ -35,6 +35,7 @@ const SOURCES: &[&str] = &[
     "crates/trace",
     "crates/interface",
     "crates/tape",
+    "crates/eventlog",
 ];
 /// Environment variables of the outer cargo that the nested cargo must not inherit: a coverage or sanitizer build of
 /// relive must not instrument the runtime, and clippy must not check it.

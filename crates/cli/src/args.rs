@@ -12,6 +12,9 @@ use crate::ls::LsArgs;
 use crate::pack::{PackArgs, UnpackArgs};
 use crate::rm::RmArgs;
 use crate::stats::StatsArgs;
+use crate::timeline::critical_path::CriticalPathArgs;
+use crate::timeline::export::{ExportArgs, ViewArgs};
+use crate::timeline::locks::LocksArgs;
 use clap::builder::{OsStringValueParser, TypedValueParser};
 use clap::{Args, Parser, Subcommand};
 use relive_session::service::redact::Pattern;
@@ -39,6 +42,14 @@ pub(crate) enum Command {
     Replay(ReplayArgs),
     /// Find data races by replaying a recording
     Races(RacesArgs),
+    /// Find deadlocks, lock-order inversions and contended locks in a recording
+    Locks(LocksArgs),
+    /// Show the chain of events that decided the run time, and predict the effect of changes
+    CriticalPath(CriticalPathArgs),
+    /// Write the timeline of a recording as one HTML page
+    View(ViewArgs),
+    /// Write the timeline of a recording for Perfetto, Pajé tools or a spreadsheet
+    Export(ExportArgs),
     /// Run a program under the binary translator, without recording it
     Run(RunArgs),
     /// Show statistics of a recording
@@ -346,6 +357,9 @@ pub(crate) struct ReplayArgs {
     /// passes it to the ranks
     #[arg(long, hide = true)]
     pub(crate) board: Option<PathBuf>,
+    /// The folder in which the ranks write their event logs; it is passed in the same way
+    #[arg(long, hide = true)]
+    pub(crate) event_logs: Option<PathBuf>,
     /// Run the replay under gdb, which can also go backwards if the trace has recorded inputs
     #[arg(long)]
     pub(crate) gdb: bool,

@@ -2,6 +2,7 @@
 
 use crate::message::{self, ExitWith};
 use crate::record::{create_named, with_exit_code};
+use crate::timeline::blocked;
 use crate::{mpi, output};
 use anyhow::{Context, Result, bail};
 use clap::Args;
@@ -188,9 +189,12 @@ fn report(found: &Found, folder: &Path, options: &HuntArgs) -> Result<Value> {
     let (run, seed, strategy) = (found.run, found.chaos.seed, &found.chaos.strategy);
     let replay = output::command(["relive".as_ref(), "replay".as_ref(), folder.as_os_str()]);
     message::say(format_args!("run {run} failed: {what} (seed {seed}, strategy: {strategy})"));
+    let is_deadlock = matches!(found.failure, Failure::Deadlock);
+    let locks = is_deadlock.then(|| blocked::replay_and_report(folder, false)).flatten();
     message::say(format_args!("to replay it: {replay}"));
     let trace = folder.to_string_lossy();
-    Ok(
-        json!({ "run": run, "kind": kind, "description": what, "seed": seed, "strategy": strategy, "trace": trace, "replay": replay }),
-    )
+    Ok(json!({
+        "run": run, "kind": kind, "description": what, "seed": seed, "strategy": strategy, "trace": trace,
+        "replay": replay, "locks": locks,
+    }))
 }

@@ -25,6 +25,7 @@ mod replay;
 mod rm;
 mod run;
 mod stats;
+mod timeline;
 mod version;
 
 use args::{Arguments, Command};
@@ -52,7 +53,15 @@ fn main() -> ExitCode {
     }
     let starts = matches!(
         arguments.command,
-        Command::Record(_) | Command::Hunt(_) | Command::Replay(_) | Command::Races(_) | Command::Run(_)
+        Command::Record(_)
+            | Command::Hunt(_)
+            | Command::Replay(_)
+            | Command::Races(_)
+            | Command::Locks(_)
+            | Command::CriticalPath(_)
+            | Command::View(_)
+            | Command::Export(_)
+            | Command::Run(_)
     );
     if starts && embedded::is_recorded() {
         message::say(
@@ -65,6 +74,10 @@ fn main() -> ExitCode {
         Command::Hunt(options) => hunt::run(&options),
         Command::Replay(options) => replay::run(&options.with_gdb_options()),
         Command::Races(options) => races::run(&options),
+        Command::Locks(options) => timeline::locks::run(&options),
+        Command::CriticalPath(options) => timeline::critical_path::run(&options),
+        Command::View(options) => timeline::export::view(&options),
+        Command::Export(options) => timeline::export::export(&options),
         Command::Run(options) => run::run(&options),
         Command::Stats(options) => stats::run(&options),
         Command::Dump(options) => dump::run(&options),

@@ -111,6 +111,25 @@ pub(crate) fn first_race(replayer: &Replayer, diverged: &DivergenceReport, optio
     report.races.first().map(relive_findings::text::headline)
 }
 
+/// The races of the trace in `folder`: those that the last analysis has saved, or else those of a new one. Returns `None`
+/// with a message if the detector cannot run.
+pub(crate) fn saved_or_found(folder: &Path, allow_processor: bool, quiet: bool) -> Result<Option<SavedRaces>> {
+    if let Some(saved) = SavedRaces::read(folder).filter(SavedRaces::has_positions) {
+        return Ok(Some(saved));
+    }
+    if !quiet {
+        message::say("looking for data races to mark; --no-races leaves that out");
+    }
+    match analyse(folder, &RacesArgs { allow_processor, ..RacesArgs::of_recording(true) }) {
+        Ok(Ok((_, saved))) => Ok(Some(saved)),
+        Ok(Err(code)) => Err(ExitWith { code, message: String::new() }.into()),
+        Err(error) => {
+            message::say(format_args!("no data races are marked: {error:#}"));
+            Ok(None)
+        }
+    }
+}
+
 fn record_first(options: &RacesArgs) -> Result<PathBuf> {
     let recording = RecordArgs::for_live_races(options.program.clone(), options.quiet);
     Ok(record_to_folder(&recording)?.0)

@@ -4,6 +4,7 @@
 
 use crate::args::{RacesArgs, ReplayArgs};
 use crate::divergence;
+use crate::timeline::blocked;
 use crate::{embedded, library, message, missing, mpi, pack, races};
 use anyhow::{Result, bail};
 use relive_session::debugger::at_race::RaceBreakpoints;
@@ -98,13 +99,19 @@ pub(crate) fn replay_and_check(folder: &Path, options: &ReplayArgs) -> Result<(u
     if options.gdb {
         return Ok((debug(&replayer, None, options)?, true));
     }
-    let replayer = if options.quiet { replayer.silent() } else { replayer };
+    let mut replayer = if options.quiet { replayer.silent() } else { replayer };
     match options.repeat {
         None => {
             let mut nowhere = Tap::new(false);
             let output = options.quiet.then_some(&mut nowhere);
+            let reports_deadlock = !options.quiet && options.process.is_none() && !options.dbi;
+            let logs = reports_deadlock.then(|| blocked::prepare_program(&mut replayer)).flatten();
             let ending = replay_once(&replayer, options, output)?;
-            Ok((conclude(&replayer, &ending, options), matches_recording(&ending)))
+            let status = conclude(&replayer, &ending, options);
+            if let Some(logs) = logs.filter(|_| matches_recording(&ending)) {
+                blocked::report_program(&replayer, &logs);
+            }
+            Ok((status, matches_recording(&ending)))
         }
         Some(count) => repeat(&replayer, options, count),
     }
@@ -240,7 +247,8 @@ fn report_recording_end(replayer: &Replayer, outcome: Option<Outcome>) {
     message::say(format_args!("the recording ends here: {}", why_it_ends(replayer.recording(), outcome)));
 }
 
-fn why_it_ends(recording: &Recording, outcome: Option<Outcome>) -> String {
+/// Why a replay stops before the program has ended by itself.
+pub(crate) fn why_it_ends(recording: &Recording, outcome: Option<Outcome>) -> String {
     let stopped = recording.processes().find_map(|process| match process.end {
         End::Stopped { reason, .. } => Some(reason),
         _ => None,

@@ -19,7 +19,7 @@ pub mod locate;
 pub mod names;
 pub mod raw;
 pub mod report;
-mod sarif;
+pub mod sarif;
 pub mod suppressions;
 pub mod text;
 pub mod wire;

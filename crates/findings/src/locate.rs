@@ -51,6 +51,16 @@ pub fn located(raw: &RawReport, relocated: &[(PathBuf, PathBuf)]) -> RawReport {
     found
 }
 
+/// Unwinds snapshots of one process. Returns its whole modules, and each stack without the frames of relive's library.
+pub fn unwound<'a>(
+    mappings: &[RawModule],
+    snapshots: impl Iterator<Item = &'a StackSnapshot>,
+) -> (Vec<RawModule>, Vec<RawStack>) {
+    let modules = Modules::new(mappings, &[]);
+    let stacks = snapshots.map(|it| without_runtime_frames(&unwind::unwind(&modules, it), &modules)).collect();
+    (modules.into_raw(), stacks)
+}
+
 /// The frame of a caller, which resumes when its callee returns.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CallerFrame {

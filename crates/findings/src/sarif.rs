@@ -12,40 +12,39 @@ use crate::json;
 use crate::raw::{AccessKind, Certainty, RaceKind};
 use crate::report::{Access, Object, Race, Report};
 use crate::text::{coverage, headline};
-use locations::Locations;
+pub use locations::Locations;
 use serde_json::{Value, json};
 use std::path::Path;
 
 /// The SARIF rules: one for each kind of race.
 const RULES: [RaceKind; 3] = [RaceKind::Data, RaceKind::Free, RaceKind::UseAfterFree];
 
+/// A SARIF log with one run of relive.
+pub fn log(rules: &[Value], invocation: &Value, results: &[Value], places: &Locations) -> String {
+    let mut run = json!({
+        "tool": { "driver": { "name": "relive", "semanticVersion": env!("CARGO_PKG_VERSION"), "rules": rules }},
+        "invocations": [invocation],
+        "columnKind": "unicodeCodePoints",
+        "results": results,
+    });
+    if let Some(bases) = places.bases() {
+        run["originalUriBaseIds"] = bases;
+    }
+    let log = json!({
+        "$schema": "https://docs.oasis-open.org/sarif/sarif/v2.1.0/errata01/os/schemas/sarif-schema-2.1.0.json",
+        "version": "2.1.0",
+        "runs": [run],
+    });
+    format!("{log:#}")
+}
+
 impl Report {
     /// The report as a SARIF log with one run. Files under `source_root` get relative paths, as code scanning tools
     /// expect.
-    ///
-    /// # Panics
-    /// Never: strings and numbers always serialise.
     pub fn sarif(&self, source_root: Option<&Path>) -> String {
         let places = Locations::new(source_root);
-        let mut run = json!({
-            "tool": { "driver": {
-                "name": "relive",
-                "semanticVersion": env!("CARGO_PKG_VERSION"),
-                "rules": RULES.map(rule),
-            }},
-            "invocations": [self.invocation()],
-            "columnKind": "unicodeCodePoints",
-            "results": self.races.iter().map(|race| self.result(race, &places)).collect::<Vec<_>>(),
-        });
-        if let Some(bases) = places.bases() {
-            run["originalUriBaseIds"] = bases;
-        }
-        let log = json!({
-            "$schema": "https://docs.oasis-open.org/sarif/sarif/v2.1.0/errata01/os/schemas/sarif-schema-2.1.0.json",
-            "version": "2.1.0",
-            "runs": [run],
-        });
-        serde_json::to_string_pretty(&log).expect("strings and numbers")
+        let results: Vec<Value> = self.races.iter().map(|race| self.result(race, &places)).collect();
+        log(&RULES.map(rule), &self.invocation(), &results, &places)
     }
 
     /// The SARIF invocation: whether the analysis was complete, and what it could not observe.

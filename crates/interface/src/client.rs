@@ -1,9 +1,16 @@
 //! Finds the runtime of relive in this process, if there is one.
 
-use crate::Interface;
+use crate::{EventLogLookup, Interface, LogRpcEvent};
 use core::sync::atomic::{AtomicPtr, Ordering};
 
 static RUNTIME: AtomicPtr<Interface> = AtomicPtr::new(core::ptr::null_mut());
+static EVENT_LOG_LOOKUP: AtomicPtr<()> = AtomicPtr::new(core::ptr::null_mut());
+
+/// The function that logs RPC events; `None` unless a replay collects an event log.
+pub fn rpc_event_log() -> Option<LogRpcEvent> {
+    // SAFETY: the pointer is null or the runtime's function of this type.
+    unsafe { core::mem::transmute::<*mut (), Option<EventLogLookup>>(EVENT_LOG_LOOKUP.load(Ordering::Relaxed))?() }
+}
 
 /// The runtime; `None` if the program runs without relive.
 #[inline]
@@ -15,7 +22,7 @@ pub fn runtime() -> Option<&'static Interface> {
 /// relive runs only on this platform. Elsewhere the libraries build and never find a runtime.
 #[cfg(all(target_os = "linux", target_env = "gnu", target_arch = "x86_64", not(miri)))]
 mod lookup {
-    use crate::{Lookup, SYMBOL, VERSION};
+    use crate::{EVENT_LOG_SYMBOL, Lookup, Mode, SYMBOL, VERSION};
     use core::ffi::{c_char, c_void};
     use core::sync::atomic::Ordering;
 
@@ -37,6 +44,12 @@ mod lookup {
                 Some(lookup) => super::RUNTIME.store(lookup(VERSION).cast_mut(), Ordering::Relaxed),
                 // The program must not find our error in its own next call of `dlerror`.
                 None => _ = dlerror(),
+            }
+            if super::runtime().is_some_and(|runtime| runtime.mode == Mode::Replay) {
+                match dlsym(core::ptr::null_mut(), EVENT_LOG_SYMBOL.as_ptr()) {
+                    Some(lookup) => super::EVENT_LOG_LOOKUP.store(lookup as *mut (), Ordering::Relaxed),
+                    None => _ = dlerror(),
+                }
             }
         }
     }

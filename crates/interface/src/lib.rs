@@ -16,7 +16,7 @@ mod client;
 mod value;
 
 #[cfg(feature = "client")]
-pub use client::runtime;
+pub use client::{rpc_event_log, runtime};
 #[cfg(feature = "client")]
 pub use value::Value;
 
@@ -128,6 +128,54 @@ pub struct Rpc {
     pub describe_wait: unsafe extern "C" fn(Tape, text: Slice),
     /// Reports a divergence and ends the run.
     pub diverge: unsafe extern "C" fn(text: Slice) -> !,
+}
+
+/// The name of a runtime's [`EventLogLookup`] function. It is optional, so that it needs no new [`VERSION`].
+pub const EVENT_LOG_SYMBOL: &CStr = c"relive_rpc_event_log";
+
+/// Returns the function that logs RPC events for the timeline, or null if this process writes no event log.
+pub type EventLogLookup = unsafe extern "C" fn() -> Option<LogRpcEvent>;
+
+/// Logs an event of the processor with this tape. `texts` has the task, and then what the event names, each on a line.
+pub type LogRpcEvent = unsafe extern "C" fn(Tape, RpcEvent, texts: Slice);
+
+/// What a task of a replayed processor does.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[repr(u32)]
+pub enum RpcEvent {
+    /// The main task starts. It names the processor.
+    Start = 0,
+    /// The task begins a call. It names the request and the method.
+    Request = 1,
+    /// A request has reached this processor, and has no task yet. It names the request.
+    Arrival = 2,
+    /// The task, a handler, is admitted. It names the request, the method and the entry point.
+    Admission = 3,
+    /// The task, a handler or a spawned task, has ended.
+    End = 4,
+    /// A call of the task has ended, or is dropped. It names the request.
+    Result = 5,
+    /// The task spawns the task that it names.
+    Spawn = 6,
+    /// The task starts to wait for the task that it names.
+    Await = 7,
+    /// The task has got the result of the task that it names.
+    Join = 8,
+}
+
+impl RpcEvent {
+    /// Every event, by ascending code.
+    pub const ALL: [Self; 9] = [
+        Self::Start,
+        Self::Request,
+        Self::Arrival,
+        Self::Admission,
+        Self::End,
+        Self::Result,
+        Self::Spawn,
+        Self::Await,
+        Self::Join,
+    ];
 }
 
 /// A processor in the trace that is replayed. The slices stay valid until the process ends.

@@ -121,6 +121,8 @@ pub struct Abi {
     pub comm_world: Constant,
     /// `MPI_COMM_SELF`.
     pub comm_self: Constant,
+    /// `MPI_COMM_NULL`.
+    pub comm_null: Constant,
     /// `MPI_REQUEST_NULL`.
     pub request_null: Constant,
     /// `MPI_BYTE`.
@@ -178,6 +180,7 @@ const OPEN_MPI: Abi = Abi {
     combiners: [0, 1, 2, 3, 5, 6, 8, 9, 18, 11, 12, 17],
     comm_world: Constant::Symbol("ompi_mpi_comm_world"),
     comm_self: Constant::Symbol("ompi_mpi_comm_self"),
+    comm_null: Constant::Symbol("ompi_mpi_comm_null"),
     request_null: Constant::Symbol("ompi_request_null"),
     byte: Constant::Symbol("ompi_mpi_byte"),
     packed: Constant::Symbol("ompi_mpi_packed"),
@@ -202,6 +205,7 @@ const MPICH: Abi = Abi {
     combiners: [1, 2, 3, 4, 6, 7, 9, 10, 19, 12, 13, 18],
     comm_world: Constant::Value(0x4400_0000),
     comm_self: Constant::Value(0x4400_0001),
+    comm_null: Constant::Value(0x0400_0000),
     request_null: Constant::Value(0x2C00_0000),
     byte: Constant::Value(0x4C00_010D),
     packed: Constant::Value(0x4C00_010F),
@@ -226,6 +230,7 @@ const STANDARD: Abi = Abi {
     combiners: [101, 102, 103, 104, 105, 106, 107, 108, 109, 110, 111, 116],
     comm_world: Constant::Value(0x101),
     comm_self: Constant::Value(0x102),
+    comm_null: Constant::Value(0x100),
     request_null: Constant::Value(0x180),
     byte: Constant::Value(0x247),
     packed: Constant::Value(0x207),

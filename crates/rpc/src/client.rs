@@ -7,6 +7,7 @@ mod replay;
 use crate::task::{Context, Task};
 use crate::{BoxFuture, headers};
 use call::Call;
+use relive_interface::RpcEvent;
 use std::fmt;
 use std::sync::Arc;
 use std::task::Poll;
@@ -111,6 +112,7 @@ where
         };
         let Some(task) = caller(self.own_task.as_ref()) else { return Box::pin(send(channel, request)) };
         let call = Call::begin(task);
+        call.task.log(RpcEvent::Request, format_args!("{}\n{}", call.id, request.uri().path()));
         if let Some(identifier) = headers::identifier(&call.id) {
             request.headers_mut().insert(headers::REQUEST, identifier);
         }

@@ -5,7 +5,7 @@
 
 use crate::lock;
 use crate::plan::Plan;
-use relive_interface::{Mode, Recorded, Rpc, Slice, Tape};
+use relive_interface::{LogRpcEvent, Mode, Recorded, Rpc, RpcEvent, Slice, Tape};
 use relive_tape::rpc::{Encoder, Record, RequestId};
 use std::collections::{BTreeMap, HashSet};
 use std::fmt::Display;
@@ -19,6 +19,8 @@ pub(crate) struct Journal {
     /// What the recording holds, if this is a replay.
     pub(crate) plan: Option<Plan>,
     runtime: &'static Rpc,
+    /// Present if this replay collects an event log for the timeline.
+    event_log: Option<LogRpcEvent>,
     writer: Mutex<Writer>,
     /// Tasks that the replay has started and that must end before the processor does.
     background: AtomicUsize,
@@ -56,8 +58,8 @@ impl Journal {
             owed_replies: plan.as_ref().map_or(0, |plan| plan.cut_replies.len()),
             waits: BTreeMap::new(),
         };
-        let journal =
-            Self { name: name.to_owned().leak(), plan, runtime, writer: Mutex::new(writer), background: 0.into() };
+        let (name, event_log) = (name.to_owned().leak(), relive_interface::rpc_event_log());
+        let journal = Self { name, plan, runtime, event_log, writer: Mutex::new(writer), background: 0.into() };
         journal.count_event();
         // Handlers and calls may outlive the `Processor`, and the tape lasts until the process ends.
         Some(Box::leak(Box::new(journal)))
@@ -134,6 +136,15 @@ impl Journal {
         let text = writer.waits.values().take(3).map(String::as_str).collect::<Vec<_>>().join("; ");
         // SAFETY: as in `update`.
         unsafe { (self.runtime.describe_wait)(writer.tape, Slice::new(text.as_bytes())) };
+    }
+
+    /// Describes an event for the timeline, if one is wanted. `texts` are as [`LogRpcEvent`] defines them.
+    pub(crate) fn log(&self, event: RpcEvent, texts: std::fmt::Arguments<'_>) {
+        if let Some(log) = self.event_log {
+            let (texts, writer) = (texts.to_string(), lock(&self.writer));
+            // SAFETY: as in `update`.
+            unsafe { log(writer.tape, event, Slice::new(texts.as_bytes())) };
+        }
     }
 
     /// Ends the replay.

@@ -2,7 +2,7 @@
 
 use crate::task::{Context, Task, main_journal, next};
 use crate::tracker::{self, Tracker};
-use relive_interface::Value;
+use relive_interface::{RpcEvent, Value};
 use relive_tape::rpc::{Note, Record};
 use std::fmt;
 use std::future::poll_fn;
@@ -87,7 +87,14 @@ where
         Context::Task(parent) => {
             tracker::step(1);
             let (child, number) = parent.spawned_child();
-            (tokio::spawn(Context::Task(child).scope(future)), Some((parent, number)))
+            parent.log(RpcEvent::Spawn, &child.id);
+            let (task, future) = (Arc::clone(&child), Context::Task(Arc::clone(&child)).scope(future));
+            let handle = tokio::spawn(async move {
+                let result = future.await;
+                task.log(RpcEvent::End, "");
+                result
+            });
+            (handle, Some((parent, number, child)))
         }
     };
     Spawned { handle, result: None, parent, failures: 0 }
@@ -98,8 +105,8 @@ pub struct Spawned<T> {
     handle: JoinHandle<T>,
     /// Present after a successful test.
     result: Option<T>,
-    /// Under relive: the spawning task, and the number of this spawn.
-    parent: Option<(Arc<Task>, u64)>,
+    /// Under relive: the spawning task, the number of this spawn, and the spawned task.
+    parent: Option<(Arc<Task>, u64, Arc<Task>)>,
     failures: u64,
 }
 
@@ -126,7 +133,7 @@ impl<T> Spawned<T> {
             return true;
         }
         let has_ended = match &self.parent {
-            Some((parent, spawn)) if parent.is_replayed() => {
+            Some((parent, spawn, _)) if parent.is_replayed() => {
                 parent.history().notes.test_failures.get(spawn) == Some(&self.failures)
             }
             _ => self.handle.is_finished(),
@@ -138,7 +145,7 @@ impl<T> Spawned<T> {
             return false;
         }
         match &self.parent {
-            Some((parent, spawn)) => parent.event(Some(Note::Tested { spawn: *spawn, failures: self.failures })),
+            Some((parent, spawn, _)) => parent.event(Some(Note::Tested { spawn: *spawn, failures: self.failures })),
             None => report_unrecorded(&Context::current(), "test_spawn"),
         }
         self.result = Some(self.join().await);
@@ -146,6 +153,20 @@ impl<T> Spawned<T> {
     }
 
     async fn join(&mut self) -> T {
+        let Some((.., child)) = self.parent.clone() else { return self.result_of_task().await };
+        // The handle may have moved to another task than the parent.
+        let log = |event| {
+            if let Context::Task(waiter) = Context::current() {
+                waiter.log(event, &child.id);
+            }
+        };
+        log(RpcEvent::Await);
+        let result = self.result_of_task().await;
+        log(RpcEvent::Join);
+        result
+    }
+
+    async fn result_of_task(&mut self) -> T {
         poll_fn(|context| {
             if tracker::is_at_last_step() {
                 return Poll::Pending;

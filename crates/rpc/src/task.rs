@@ -6,6 +6,7 @@
 use crate::journal::{Journal, has_workers};
 use crate::lock;
 use crate::plan::Notes;
+use relive_interface::RpcEvent;
 use relive_tape::rpc::{MAIN, Note, Record, TaskId};
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -67,6 +68,7 @@ impl Task {
     /// The main task of `journal`. That of the process's first processor is the caller from now on.
     pub(crate) fn main(journal: &'static Journal) -> Arc<Self> {
         let task = Self::new(journal, TaskId { entry: MAIN.to_owned(), path: vec![0] });
+        task.log(RpcEvent::Start, journal.name);
         let (thread, tokio_task) = (std::thread::current().id(), tokio::task::try_id());
         MAIN_TASK.get_or_init(|| Main { task: Arc::clone(&task), thread, tokio_task });
         task
@@ -112,6 +114,11 @@ impl Task {
 
     pub(crate) fn record(&self, note: Note) -> Record {
         Record::Note(self.id.clone(), note)
+    }
+
+    /// Describes an event of this task for the timeline. `named` has the lines that the event names.
+    pub(crate) fn log(&self, event: RpcEvent, named: impl std::fmt::Display) {
+        self.journal.log(event, format_args!("{}\n{named}", self.id));
     }
 
     /// Counts an event, and stores `note` with it unless this is a replay.

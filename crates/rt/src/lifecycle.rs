@@ -16,6 +16,7 @@ use crate::state::fork_child::ForkChildId;
 use crate::state::thread::{self, Thread};
 use crate::state::{arena, log, slow_path};
 use crate::stream::{chunk, writer};
+use crate::tools::event_log::{self, Object, Op};
 use crate::tools::races;
 use crate::upcalls;
 use cloning::starts_at;
@@ -123,6 +124,7 @@ pub fn before_create(pc: usize) -> Creation {
                 begin_replay(&mut *child, index);
                 open_derived_stream(&mut *child);
             }
+            event_log::complete(Op::Create, pc, || (Object::thread(index), 0));
             // As in the recording, the creation's own effects, such as mapping a stack, come after the event.
             replay::leave(Kind::Create, &[], false);
             thread.newborn = child;
@@ -203,6 +205,7 @@ pub unsafe fn thread_started(child: Child, handle: usize) {
             Mode::Replay => {
                 enter_replay(&mut *child);
                 races::started();
+                event_log::start_thread(&mut *child);
                 syscalls::publish_if_done();
             }
             Mode::Off => {}
@@ -227,6 +230,7 @@ pub unsafe fn joined(child: Child, pc: usize) {
                 check_complete(&*child, pc);
                 replay::enter(Kind::Join, pc);
                 races::joined((*child).index);
+                event_log::complete(Op::Join, pc, || (Object::thread((*child).index), 0));
                 replay::leave(Kind::Join, &[], false);
             }
         }
@@ -277,7 +281,7 @@ pub fn before_fork(pc: usize) {
             }
             let index = child_process_in_plan(thread.index, child_number, pc);
             if index != NONE && !upcalls::is_absent(index) {
-                announce_child_process(index);
+                announce_child_process(index, pc);
             }
             replay::leave(Kind::Fork, &[], false);
             ForkChildId { index, child_number, clock: 0 }
@@ -298,7 +302,8 @@ fn child_process_in_plan(parent: u32, number: u32, pc: usize) -> u32 {
 }
 
 /// Publishes the child's first timestamp. This must happen before the fork event completes.
-fn announce_child_process(index: u32) {
+fn announce_child_process(index: u32, pc: usize) {
+    event_log::complete(Op::Create, pc, || (Object::thread(index), 0));
     let mut placeholder = replay::Replay::idle();
     placeholder.start(index);
     placeholder.publish();
@@ -315,7 +320,7 @@ pub fn announce_image() {
     let image = control::plan().child(thread.index, thread.children);
     if let Some(index) = image.filter(|&index| !upcalls::is_absent(index)) {
         thread.replay.expect_child();
-        announce_child_process(index);
+        announce_child_process(index, 0);
     }
 }
 
@@ -422,6 +427,7 @@ fn init_fork_child_slow(thread: &mut Thread, fork_child: ForkChildId) {
             open_derived_stream(thread);
             enter_replay(thread);
             races::forked();
+            event_log::start_process(thread);
         }
         Mode::Off => {}
     }

@@ -19,3 +19,4 @@ pub(crate) mod reserved_fds;
 pub(crate) mod shared_mappings;
 pub(crate) mod slow_path;
 pub mod thread;
+pub(crate) mod thread_log;

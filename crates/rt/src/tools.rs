@@ -1,7 +1,8 @@
-//! Observers of a replay: the race detector and the glue to the binary translator.
+//! Observers of a replay: the race detector, the event log and the glue to the binary translator.
 //!
 //! The gate calls their hooks directly, so that the hooks can be inlined. Under translation, every indirect call would
 //! cost a table look-up.
 
 pub mod dbi;
+pub mod event_log;
 pub mod races;

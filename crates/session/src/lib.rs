@@ -2,6 +2,7 @@
 //!
 //! This crate never prints and never exits; the CLI does. Each module uses only those after it in this list.
 //!
+//! - `timeline`: replays that collect an event log.
 //! - [`library`]: recording and replay at the library level.
 //! - [`doctor`]: whether this machine can record a program.
 //! - [`debugger`]: replays under gdb.
@@ -29,3 +30,4 @@ pub mod record;
 pub mod replay;
 pub mod service;
 pub mod store;
+mod timeline;

@@ -14,6 +14,7 @@ use crate::service::control_block::{ControlBlock, Setup};
 use crate::service::fd_server::FdServer;
 use crate::service::{Service, scan_cache};
 use crate::store::data_file::Series;
+use crate::store::event_log;
 use crate::store::packed::Packed;
 use crate::store::saved_files::{FileProblem, ImageFiles};
 use ending::Run;
@@ -41,6 +42,7 @@ mod crashes;
 pub mod divergence;
 pub(crate) mod ending;
 mod error;
+mod instrument;
 mod nonfatal;
 mod paths;
 mod peers;
@@ -53,6 +55,7 @@ pub mod watchdog;
 
 pub use ending::Ending;
 pub use error::ReplayError;
+pub(crate) use instrument::Instrument;
 pub use nonfatal::NonFatalDivergences;
 pub use policy::{Policy, SaveOrderError};
 pub(crate) use processes::{kill_all, processes_of};
@@ -82,24 +85,6 @@ pub struct Replayer {
     /// The most memory that the gdb server's checkpoints may take, if the user has said.
     pub(crate) checkpoint_bytes: Option<u64>,
     progress: Progress,
-}
-
-/// The instrumentation of a replay.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct Instrument {
-    /// Bits of `control::flag`.
-    pub(crate) flags: u32,
-    /// The folder in which the race detector writes its results.
-    pub(crate) races: Option<PathBuf>,
-    /// How many bytes the identification pass watches.
-    pub(crate) watched: u64,
-    /// The thread and event count at which an earlier replay got stuck; see
-    /// [`Report::stuck_spin`](divergence::Report::stuck_spin).
-    pub(crate) stuck_spin: Option<(u32, u64)>,
-    /// The race analysis serves `--learn`: it looks for accesses that a later recording should order.
-    pub(crate) learning: bool,
-    /// A replay with relaxed ordering has diverged, so use strict timestamp order.
-    pub(crate) diverges: bool,
 }
 
 /// The differences from the recording that a replay accepts.
@@ -211,31 +196,6 @@ impl Replayer {
         })
     }
 
-    /// Makes the replay run under binary translation, with a tool that inserts no code.
-    #[must_use]
-    pub fn translated(self) -> Self {
-        Self { instrument: Instrument { flags: flag::TRANSLATED, ..Instrument::default() }, ..self }
-    }
-
-    /// Makes the serial scheduler drive the replay: one thread of a process runs at a time, in timestamp order.
-    ///
-    /// # Errors
-    /// [`ReplayError::SerialNeedsInputs`] if the trace has no recorded inputs.
-    pub fn driven(mut self) -> Result<Self, ReplayError> {
-        if !self.recording.manifest.environment_recorded {
-            return Err(ReplayError::SerialNeedsInputs { folder: self.folder });
-        }
-        self.instrument.flags |= flag::DRIVEN;
-        Ok(self)
-    }
-
-    /// Makes the replay discard the program's standard error.
-    #[must_use]
-    pub fn silent(mut self) -> Self {
-        self.instrument.flags |= flag::SILENT;
-        self
-    }
-
     /// Restricts the replay to the process with index `number` (`--process`).
     ///
     /// # Errors
@@ -297,6 +257,12 @@ impl Replayer {
     /// [`ReplayError`] if the replay could not be started.
     pub fn run(&self, policy: &Policy, output: Option<&mut (dyn Write + Send)>) -> Result<Replayed, ReplayError> {
         self.attempt(policy, Attempt { echoed: [0; 2], uses_relaxed_order: self.uses_relaxed_order(policy) }, output)
+    }
+
+    /// Runs one replay whose standard output is discarded.
+    pub(crate) fn run_in_order(&self, policy: &Policy, is_relaxed: bool) -> Result<Ending, ReplayError> {
+        let attempt = Attempt { echoed: [0; 2], uses_relaxed_order: is_relaxed };
+        Ok(self.attempt(policy, attempt, Some(&mut io::sink()))?.ending)
     }
 
     fn attempt(
@@ -391,6 +357,10 @@ impl Replayer {
         shared.set_auxv(self.recording.manifest.start.as_ref().map_or(&[], |start| &start.auxv))?;
         shared.set_ordered_accesses(&OrderedAccesses::from_manifest(&self.recording.manifest.accesses))?;
         shared.set_stuck_thread(self.instrument.stuck_spin.map(|(thread, _)| thread))?;
+        // If the log cannot be created, the replay runs without it and its reader finds none.
+        if let Some(path) = self.instrument.event_log.as_ref().filter(|path| event_log::start(path).is_ok()) {
+            shared.set_event_log(path)?;
+        }
         shared.list_files(files.len(), kept.len())?;
         let mut writer = shared.plan_writer()?;
         plan.write(&mut writer)?;

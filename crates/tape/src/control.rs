@@ -31,8 +31,10 @@ pub const FAILED_TAPE: usize = 80;
 pub const MESSAGE: core::ops::Range<usize> = 128..2048;
 /// The path of the trace folder.
 pub const FOLDER: core::ops::Range<usize> = 2048..6144;
+/// The path of the event log that a replay writes; empty if it writes none.
+pub const EVENT_LOG: core::ops::Range<usize> = 6144..10240;
 
-const SLOTS: usize = 8192;
+const SLOTS: usize = 12288;
 /// The bytes of a note: the text that says what a waiting thread or processor waits for.
 pub const NOTE_BYTES: usize = 512;
 

@@ -148,6 +148,8 @@ pub struct Control {
     pub source: [u8; FOLDER_BYTES_MAX],
     /// Absolute path of the folder for the race detector's files; see [`crate::races`].
     pub races: [u8; FOLDER_BYTES_MAX],
+    /// Absolute path of the event log that a replay writes, and then zeros; empty if it writes none.
+    pub event_log: [u8; FOLDER_BYTES_MAX],
     /// Byte offset of the list of packed files (replay of a packed trace). An entry has the file's device and inode on
     /// this machine, then those in the recording.
     pub files_offset: u64,

@@ -91,6 +91,15 @@ impl Control {
         path
     }
 
+    /// The path of the event log with its final zero, if the launcher wants one.
+    pub(crate) fn event_log(self) -> Option<&'static [u8]> {
+        // SAFETY: the field lies in the block, and the launcher has written it before this process started.
+        let field =
+            unsafe { core::slice::from_raw_parts(self.0.add(layout::EVENT_LOG.start), layout::EVENT_LOG.len()) };
+        let path = core::ffi::CStr::from_bytes_until_nul(field).ok()?;
+        (!path.is_empty()).then(|| path.to_bytes_with_nul())
+    }
+
     fn slot_count(self) -> usize {
         self.word(layout::SLOT_COUNT).load(Relaxed) as usize
     }

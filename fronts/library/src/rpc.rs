@@ -5,7 +5,8 @@ use crate::tape::{Exists, Mapped, Writer};
 use crate::text::Text;
 use crate::thread::Name;
 use crate::{libc, process};
-use relive_interface::{Recorded, Rpc, Slice, Tape};
+use relive_eventlog::{LogFile, Op, Record, ticks};
+use relive_interface::{LogRpcEvent, Recorded, Rpc, RpcEvent, Slice, Tape};
 use relive_tape::control::{slot, text};
 use relive_tape::header::{Ending, Header, Kind};
 
@@ -15,6 +16,7 @@ pub(crate) static FUNCTIONS: Rpc = Rpc { open, append, recorded, describe_wait, 
 struct Processor {
     writer: Option<Writer>,
     slot: Option<Slot>,
+    event_log: Option<(LogFile<'static>, relive_eventlog::Writer)>,
 }
 
 unsafe extern "C" fn open(name: Slice) -> Tape {
@@ -33,11 +35,13 @@ unsafe extern "C" fn open(name: Slice) -> Tape {
         if !slot.claim() {
             taken();
         }
-        Processor { writer: None, slot: Some(slot) }
+        let file = control.event_log().and_then(LogFile::open);
+        let event_log = file.map(|file| (file, relive_eventlog::Writer::new(slot.index as u32)));
+        Processor { writer: None, slot: Some(slot), event_log }
     } else {
         let named = Name { text: Text::of(format_args!("{name}")), ..Name::ROOT };
         match Writer::create(control, &Header { id, ..process::header(Kind::Processor, &named) }) {
-            Ok(writer) => Processor { writer, slot: None },
+            Ok(writer) => Processor { writer, slot: None, event_log: None },
             Err(Exists) => taken(),
         }
     };
@@ -57,6 +61,20 @@ unsafe extern "C" fn append(tape: Tape, records: Slice, events: u64) {
         writer.set_events(events);
     }
     processor.slot.iter().for_each(|slot| slot.set(slot::DONE, events));
+}
+
+/// See [`relive_interface::EventLogLookup`].
+#[unsafe(no_mangle)]
+extern "C" fn relive_rpc_event_log() -> Option<LogRpcEvent> {
+    control::get().event_log().and(Some(log_event))
+}
+
+unsafe extern "C" fn log_event(tape: Tape, event: RpcEvent, texts: Slice) {
+    // SAFETY: the handle comes from `open`, calls on it do not overlap, and the caller passes its bytes.
+    let (processor, payload) = unsafe { (&mut *tape.cast::<Processor>(), texts.get()) };
+    if let Some((file, writer)) = &mut processor.event_log {
+        writer.append(file, &Record { stamp: ticks(), detail: event as u64, payload, ..Record::new(Op::Rpc) });
+    }
 }
 
 extern "C" fn recorded(index: usize, into: &mut Recorded) -> bool {

@@ -6,7 +6,7 @@
 //! memory at any time.
 
 use crate::real::{self, Object};
-use crate::sharing;
+use crate::{logged, sharing};
 use core::ffi::c_int;
 use relive_order::Kind;
 use relive_rt::environment::mpi::guide;
@@ -15,6 +15,7 @@ use relive_rt::gate::schedule::locks;
 use relive_rt::gate::{record, replay};
 use relive_rt::state::object_clock::ObjectClock;
 use relive_rt::state::thread;
+use relive_rt::tools::event_log::{self, Op};
 use relive_rt::{Mode, mode};
 use relive_sys::front;
 
@@ -55,12 +56,16 @@ unsafe extern "C" fn wait(barrier: Object, pc: usize) -> c_int {
             result
         }
         Mode::Replay => {
-            let (parties, _, cell) = inspect(barrier);
+            let (parties, shared, cell) = inspect(barrier);
+            let described = || (logged::object(barrier, shared), parties.into());
             replay::enter(Kind::Arrive, pc);
+            event_log::complete(Op::Arrive, pc, described);
             thread::current().parties = parties;
             replay::leave(Kind::Arrive, &[cell], false);
             locks::waits_for(barrier as usize, Kind::Depart, pc);
+            event_log::request(Op::Depart, pc, described);
             replay::enter(Kind::Depart, pc);
+            event_log::complete(Op::Depart, pc, described);
             let result = replay::value().map_or(0, |v| v as c_int);
             replay::leave_untouched(Kind::Depart, cell);
             result

@@ -99,12 +99,12 @@ unsafe extern "C" fn cnd_broadcast_front(condition: Object, pc: usize) -> c_int 
 
 unsafe extern "C" fn before_wait(frame: *mut Frame) -> usize {
     // SAFETY: the arguments are passed on unchanged, under the same contract.
-    unsafe { condition::before_wait(frame, &real::at::cond_wait) }
+    unsafe { condition::before_wait(frame, &real::at::cond_wait, None) }
 }
 
 unsafe extern "C" fn before_timedwait(frame: *mut Frame) -> usize {
     // SAFETY: the arguments are passed on unchanged, under the same contract.
-    unsafe { condition::before_wait(frame, &real::at::cond_timedwait) }
+    unsafe { condition::before_wait(frame, &real::at::cond_timedwait, Some(2)) }
 }
 
 unsafe extern "C" fn after_wait(frame: *mut Frame) -> usize {

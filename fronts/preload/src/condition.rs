@@ -8,16 +8,18 @@
 
 use crate::mutex::{self, Mutex};
 use crate::real::{self, Object};
-use crate::{cancel, layout, newer, sharing};
+use crate::{cancel, layout, logged, newer, sharing};
 use core::ffi::c_int;
 use relive_order::Kind;
 use relive_rt::environment::mpi::guide;
 use relive_rt::gate::schedule::locks;
 use relive_rt::gate::{self, record, replay};
 use relive_rt::state::object_clock::ObjectClock;
+use relive_rt::tools::event_log::{self, Op, flag};
 use relive_rt::{Mode, mode};
 use relive_sys::front;
 use relive_sys::interpose::trampoline::Frame;
+use relive_sys::linux::constants::errno::ETIMEDOUT;
 use relive_sys::trampoline;
 
 /// The offset of `__wrefs` in a `pthread_cond_t` that recorders before format 15 assumed for every glibc.
@@ -26,15 +28,19 @@ const ASSUMED_WREFS: usize = 36;
 /// Slot of [`Frame::scratch`]: nonzero if the wait will fail and takes no event.
 const FAILS: usize = 1;
 
-fn cell(condition: Object) -> &'static ObjectClock {
+fn is_shared(condition: Object) -> bool {
     let offset = if newer::is_supported_by_trace() { layout::condition_flags() } else { ASSUMED_WREFS };
     // SAFETY: the program passed a condition variable of 48 bytes. Bit 0 of this word says that it is process-shared.
-    let shared = unsafe { condition.cast::<u8>().add(offset).cast::<u32>().read_volatile() } & 1 != 0;
-    sharing::cell(condition as usize, shared)
+    unsafe { condition.cast::<u8>().add(offset).cast::<u32>().read_volatile() & 1 != 0 }
 }
 
-/// Runs before every kind of wait. The first two arguments are the condition variable and the mutex.
-pub(crate) unsafe fn before_wait(frame: *mut Frame, real: &real::Real) -> usize {
+fn cell(condition: Object) -> &'static ObjectClock {
+    sharing::cell(condition as usize, is_shared(condition))
+}
+
+/// Runs before every kind of wait. The first two arguments are the condition variable and the mutex. `deadline` is the
+/// position of that argument, if the wait has one.
+pub(crate) unsafe fn before_wait(frame: *mut Frame, real: &real::Real, deadline: Option<usize>) -> usize {
     // SAFETY: `frame` is the trampoline's live frame, and its arguments are objects that the program passed.
     unsafe {
         let (condition, m) = ((*frame).args[0] as Object, (*frame).args[1] as *mut Mutex);
@@ -64,9 +70,13 @@ pub(crate) unsafe fn before_wait(frame: *mut Frame, real: &real::Real) -> usize 
                 let pc = (*frame).pc;
                 mutex::release(m, Kind::WaitRelease, pc, || real::mutex_unlock(m.cast()));
                 locks::waits_for(condition as usize, Kind::Wake, pc);
+                let described = |detail| (logged::object(condition, is_shared(condition)), detail);
+                event_log::request(Op::ConditionWait, pc, || described(deadline.map_or(0, |_| flag::MAY_FAIL)));
                 let cancelled = cancel::enter(frame, unwound);
                 replay::enter(Kind::Wake, pc);
                 let result = replay::value().map_or(0, |v| v as c_int);
+                let expired = deadline.filter(|_| result == ETIMEDOUT).map(|at| (*frame).args[at]);
+                event_log::complete(Op::ConditionWait, pc, || described(expired.map_or(0, event_log::timed_out_at)));
                 mutex::replay_retake(m, Kind::Wake, result, pc);
                 replay::leave(Kind::Wake, &[Mutex::cell(m), cell(condition)], false);
                 (*frame).result = result as u32 as usize;
@@ -108,17 +118,17 @@ pub(crate) unsafe extern "C" fn unwound(frame: *mut Frame) {
 
 unsafe extern "C" fn before_plain(frame: *mut Frame) -> usize {
     // SAFETY: the arguments are passed on unchanged, under the same contract.
-    unsafe { before_wait(frame, &real::at::cond_wait) }
+    unsafe { before_wait(frame, &real::at::cond_wait, None) }
 }
 
 unsafe extern "C" fn before_timed(frame: *mut Frame) -> usize {
     // SAFETY: the arguments are passed on unchanged, under the same contract.
-    unsafe { before_wait(frame, &real::at::cond_timedwait) }
+    unsafe { before_wait(frame, &real::at::cond_timedwait, Some(2)) }
 }
 
 unsafe extern "C" fn before_clock(frame: *mut Frame) -> usize {
     // SAFETY: the arguments are passed on unchanged, under the same contract.
-    unsafe { before_wait(frame, &real::at::cond_clockwait) }
+    unsafe { before_wait(frame, &real::at::cond_clockwait, Some(3)) }
 }
 
 trampoline!(
@@ -137,7 +147,9 @@ trampoline!(
 /// Takes the event of a signal or broadcast, before its effect. In replay the real call has no effect, because no
 /// thread sleeps in the condition variable.
 fn notify(condition: Object, kind: Kind, pc: usize) {
-    gate::event(kind, pc, || cell(condition), || ());
+    let op = if kind == Kind::Signal { Op::Signal } else { Op::Broadcast };
+    let log = || event_log::complete(op, pc, || (logged::object(condition, is_shared(condition)), 0));
+    gate::event(kind, pc, || cell(condition), log);
 }
 
 front!(

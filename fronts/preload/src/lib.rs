@@ -32,6 +32,7 @@ mod layout;
 mod lazy_init;
 mod libc_state;
 mod loader;
+mod logged;
 mod module;
 mod mpi;
 mod mutex;

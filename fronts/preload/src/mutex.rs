@@ -5,8 +5,10 @@
 //! unlocking a mutex that checks its owner, the interceptor checks the owner too, because a thread whose unlock fails
 //! must not touch the clock.
 
+mod logged;
 mod uncontended;
 
+use crate::logged::Wait;
 use crate::real::{self, Deadline};
 use crate::sharing;
 use core::ffi::c_int;
@@ -177,11 +179,12 @@ pub(crate) fn join_dead_owner(m: *mut Mutex) {
 }
 
 /// Acquires the mutex in replay. Once the turn has come, the mutex is free.
-unsafe fn replay_acquire(m: *mut Mutex, pc: usize) -> c_int {
+unsafe fn replay_acquire(m: *mut Mutex, wait: Wait, pc: usize) -> c_int {
     if let Some(error) = replay::failure(Kind::Lock) {
         return error;
     }
     locks::waits_for(m as usize, Kind::Lock, pc);
+    logged::request(m, wait, pc);
     let (bits, cell, is_exact) = (Mutex::kind_bits(m), Mutex::cell(m), Mutex::has_exact_clock(m));
     if is_exact {
         replay::enter_at(Kind::Lock, pc, cell);
@@ -199,6 +202,7 @@ unsafe fn replay_acquire(m: *mut Mutex, pc: usize) -> c_int {
         replay::failed(Kind::Lock, pc, result as i64, actual as i64);
     }
     locks::holds(m as usize, Kind::Lock, pc);
+    logged::locked(m, wait, pc);
     replay::leave_mutex(Kind::Lock, cell, is_exact);
     if bits & ROBUST != 0 {
         races::robust(cell, true);
@@ -232,6 +236,7 @@ pub(crate) unsafe fn replay_retake(m: *mut Mutex, kind: Kind, result: c_int, pc:
     // SAFETY: the program passed a mutex.
     let actual = unsafe { take_free(m, kind, result, pc) };
     locks::holds(m as usize, Kind::Lock, pc);
+    logged::locked(m, Wait::Forever, pc);
     if Mutex::is_robust(m) {
         races::robust(Mutex::cell(m), true);
     }
@@ -315,8 +320,8 @@ unsafe fn wait_briefly(m: *mut Mutex) {
 unsafe fn lock_replay_fast(m: *mut Mutex, pc: usize) -> c_int {
     // SAFETY: the program passed a mutex. A mutex of the default kind has an inline clock.
     unsafe {
-        let done =
-            (*m).kind == 0 && replay::try_fast_path(Kind::Lock, pc, Mutex::cell(m), |_| uncontended::try_take(m));
+        let takes = |_| uncontended::try_take(m).then(|| logged::locked(m, Wait::Forever, pc)).is_some();
+        let done = (*m).kind == 0 && replay::try_fast_path(Kind::Lock, pc, Mutex::cell(m), takes);
         if done { 0 } else { lock_slow(m, pc) }
     }
 }
@@ -328,7 +333,7 @@ unsafe fn lock_slow(m: *mut Mutex, pc: usize) -> c_int {
         match mode() {
             Mode::Off => real::mutex_lock(m.cast()),
             Mode::Record => record_attempt(m, pc, || real::mutex_lock(m.cast())),
-            Mode::Replay => replay_acquire(m, pc),
+            Mode::Replay => replay_acquire(m, Wait::Forever, pc),
         }
     }
 }
@@ -348,7 +353,7 @@ pub(crate) unsafe extern "C" fn trylock(m: *mut Mutex, pc: usize) -> c_int {
         match mode() {
             Mode::Off => real::mutex_trylock(m.cast()),
             Mode::Record => record_attempt(m, pc, || real::mutex_trylock(m.cast())),
-            Mode::Replay => replay_acquire(m, pc),
+            Mode::Replay => replay_acquire(m, Wait::MayFail, pc),
         }
     }
 }
@@ -364,7 +369,7 @@ pub(crate) unsafe extern "C" fn timedlock(m: *mut Mutex, deadline: Deadline, pc:
         match mode() {
             Mode::Off => real::mutex_timedlock(m.cast(), deadline),
             Mode::Record => record_attempt(m, pc, || real::mutex_timedlock(m.cast(), deadline)),
-            Mode::Replay => replay_acquire(m, pc),
+            Mode::Replay => replay_acquire(m, Wait::MayFail, pc),
         }
     }
 }
@@ -380,7 +385,7 @@ unsafe extern "C" fn clocklock(m: *mut Mutex, clock: c_int, deadline: Deadline, 
         match mode() {
             Mode::Off => real::mutex_clocklock(m.cast(), clock, deadline),
             Mode::Record => record_attempt(m, pc, || real::mutex_clocklock(m.cast(), clock, deadline)),
-            Mode::Replay => replay_acquire(m, pc),
+            Mode::Replay => replay_acquire(m, Wait::MayFail, pc),
         }
     }
 }
@@ -410,7 +415,8 @@ pub(crate) unsafe extern "C" fn unlock(m: *mut Mutex, pc: usize) -> c_int {
 unsafe fn unlock_replay_fast(m: *mut Mutex, pc: usize) -> c_int {
     // SAFETY: as in `lock_replay_fast`. No thread can take or destroy the mutex before the event is complete.
     unsafe {
-        let frees = |tid| (*m).owner as u32 == tid && uncontended::try_free(m);
+        let frees =
+            |tid| ((*m).owner as u32 == tid && uncontended::try_free(m)).then(|| logged::unlocked(m, pc)).is_some();
         let done = (*m).kind == 0 && replay::try_fast_path(Kind::Unlock, pc, Mutex::cell(m), frees);
         if done { 0 } else { unlock_slow(m, pc) }
     }
@@ -448,6 +454,7 @@ pub(crate) unsafe fn release(m: *mut Mutex, kind: Kind, pc: usize, effect: impl 
             // Normally the clock must not be touched once the mutex is free, because its memory may be reused. In
             // replay no thread can take the mutex before this event is complete, so either order is safe.
             let (cell, exact) = (Mutex::cell(m), Mutex::has_exact_clock(m));
+            logged::unlocked(m, pc);
             let result = effect();
             locks::releases(m as usize);
             replay::leave_mutex(kind, cell, exact);

@@ -4,6 +4,7 @@
 //! are ordered after the previous writer and before the next one, but not among themselves. `__cur_writer` shows
 //! whether an unlock is a writer's.
 
+use crate::logged::{self, Wait};
 use crate::real::{self, Deadline, Object};
 use crate::sharing;
 use core::ffi::c_int;
@@ -14,6 +15,7 @@ use relive_rt::gate::schedule::locks;
 use relive_rt::gate::{record, replay};
 use relive_rt::state::object_clock::ObjectClock;
 use relive_rt::state::thread;
+use relive_rt::tools::event_log::{self, Op};
 use relive_rt::{Mode, mode};
 use relive_sys::front;
 use relive_sys::linux::constants::errno::EBUSY;
@@ -57,7 +59,7 @@ fn record_acquired(lock: Object, clocks: impl Clocks, kind: Kind, result: c_int)
 pub(crate) unsafe fn acquire(
     lock: Object,
     clocks: impl Clocks,
-    kind: Kind,
+    (kind, wait): (Kind, Wait),
     pc: usize,
     attempt: impl FnOnce() -> c_int,
 ) -> c_int {
@@ -73,6 +75,9 @@ pub(crate) unsafe fn acquire(
                 return error;
             }
             locks::waits_for(lock as usize, kind, pc);
+            let op = if kind == Kind::ReadLock { Op::ReadLock } else { Op::WriteLock };
+            let described = || (logged::object(lock, field(lock, SHARED) != 0), wait.flags());
+            event_log::request(op, pc, described);
             replay::enter(kind, pc);
             // SAFETY: the program passed a lock.
             let actual = unsafe {
@@ -84,6 +89,7 @@ pub(crate) unsafe fn acquire(
                 error => replay::failed(kind, pc, 0, error as i64),
             }
             locks::holds(lock as usize, kind, pc);
+            event_log::complete(op, pc, described);
             replay::leave(kind, &[clocks(lock, WRITERS)], false);
             0
         }
@@ -91,29 +97,29 @@ pub(crate) unsafe fn acquire(
 }
 
 macro_rules! acquire {
-    ($($name:ident, $arity:tt, $front:ident, $kind:ident, $real:ident($($arg:ident: $ty:ty),*);)*) => {$(
+    ($($name:ident, $arity:tt, $front:ident, $kind:ident, $wait:ident, $real:ident($($arg:ident: $ty:ty),*);)*) => {$(
         front!(#[doc = concat!("`", stringify!($name), "`")] $name, $arity, $front);
 
         unsafe extern "C" fn $front(lock: Object, $($arg: $ty,)* place: usize) -> c_int {
             // SAFETY: the arguments are passed on unchanged, and the program upholds the function's contract.
-            unsafe { acquire(lock, pthread_clocks, Kind::$kind, place, || real::$real(lock, $($arg),*)) }
+            unsafe { acquire(lock, pthread_clocks, (Kind::$kind, Wait::$wait), place, || real::$real(lock, $($arg),*)) }
         }
     )*};
 }
 
 acquire! {
-    pthread_rwlock_rdlock, 1, rdlock, ReadLock, rwlock_rdlock();
-    __pthread_rwlock_rdlock, 1, rdlock_alias, ReadLock, rwlock_rdlock();
-    pthread_rwlock_tryrdlock, 1, tryrdlock, ReadLock, rwlock_tryrdlock();
-    __pthread_rwlock_tryrdlock, 1, tryrdlock_alias, ReadLock, rwlock_tryrdlock();
-    pthread_rwlock_timedrdlock, 2, timedrdlock, ReadLock, rwlock_timedrdlock(t: Deadline);
-    pthread_rwlock_clockrdlock, 3, clockrdlock, ReadLock, rwlock_clockrdlock(clock: c_int, t: Deadline);
-    pthread_rwlock_wrlock, 1, wrlock, WriteLock, rwlock_wrlock();
-    __pthread_rwlock_wrlock, 1, wrlock_alias, WriteLock, rwlock_wrlock();
-    pthread_rwlock_trywrlock, 1, trywrlock, WriteLock, rwlock_trywrlock();
-    __pthread_rwlock_trywrlock, 1, trywrlock_alias, WriteLock, rwlock_trywrlock();
-    pthread_rwlock_timedwrlock, 2, timedwrlock, WriteLock, rwlock_timedwrlock(t: Deadline);
-    pthread_rwlock_clockwrlock, 3, clockwrlock, WriteLock, rwlock_clockwrlock(clock: c_int, t: Deadline);
+    pthread_rwlock_rdlock, 1, rdlock, ReadLock, Forever, rwlock_rdlock();
+    __pthread_rwlock_rdlock, 1, rdlock_alias, ReadLock, Forever, rwlock_rdlock();
+    pthread_rwlock_tryrdlock, 1, tryrdlock, ReadLock, MayFail, rwlock_tryrdlock();
+    __pthread_rwlock_tryrdlock, 1, tryrdlock_alias, ReadLock, MayFail, rwlock_tryrdlock();
+    pthread_rwlock_timedrdlock, 2, timedrdlock, ReadLock, MayFail, rwlock_timedrdlock(t: Deadline);
+    pthread_rwlock_clockrdlock, 3, clockrdlock, ReadLock, MayFail, rwlock_clockrdlock(clock: c_int, t: Deadline);
+    pthread_rwlock_wrlock, 1, wrlock, WriteLock, Forever, rwlock_wrlock();
+    __pthread_rwlock_wrlock, 1, wrlock_alias, WriteLock, Forever, rwlock_wrlock();
+    pthread_rwlock_trywrlock, 1, trywrlock, WriteLock, MayFail, rwlock_trywrlock();
+    __pthread_rwlock_trywrlock, 1, trywrlock_alias, WriteLock, MayFail, rwlock_trywrlock();
+    pthread_rwlock_timedwrlock, 2, timedwrlock, WriteLock, MayFail, rwlock_timedwrlock(t: Deadline);
+    pthread_rwlock_clockwrlock, 3, clockwrlock, WriteLock, MayFail, rwlock_clockwrlock(clock: c_int, t: Deadline);
 }
 
 front!(
@@ -138,6 +144,7 @@ pub(crate) unsafe fn release_rwlock(lock: Object, clocks: impl Clocks, pc: usize
         Mode::Replay => {
             replay::enter(Kind::RwUnlock, pc);
             let cell = clocks(lock, WRITERS);
+            event_log::complete(Op::Unlock, pc, || (logged::object(lock, field(lock, SHARED) != 0), 0));
             // SAFETY: the program passed a lock.
             let result = unsafe { real::rwlock_unlock(lock) };
             locks::releases(lock as usize);

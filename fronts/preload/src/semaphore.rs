@@ -3,6 +3,7 @@
 //! A post is recorded before it takes effect, and a wait after it has succeeded. Every prefix of the resulting order
 //! therefore has enough posts for its waits, so in replay `sem_trywait` succeeds once the turn has come.
 
+use crate::logged::{self, Wait};
 use crate::real::{self, Object, Real, errno, set_errno};
 use crate::{cancel, sharing};
 use core::ffi::c_int;
@@ -11,6 +12,7 @@ use relive_rt::environment::mpi::guide::{self, Attempt};
 use relive_rt::gate::schedule::locks;
 use relive_rt::gate::{self, record, replay};
 use relive_rt::state::object_clock::ObjectClock;
+use relive_rt::tools::event_log::{self, Op, flag};
 use relive_rt::{Mode, mode};
 use relive_sys::front;
 use relive_sys::interpose::trampoline::Frame;
@@ -20,10 +22,22 @@ use relive_sys::trampoline;
 /// Offset of the futex flag in glibc's `sem_t`: 0 if the semaphore is private to the process.
 pub(crate) const SHARED: usize = 8;
 
-fn cell(semaphore: Object) -> &'static ObjectClock {
+/// Offset of the value.
+const VALUE: usize = 0;
+
+fn field(semaphore: Object, offset: usize) -> u32 {
     // SAFETY: the program passed a semaphore of 32 bytes.
-    let shared = unsafe { semaphore.cast::<u8>().add(SHARED).cast::<u32>().read_volatile() } != 0;
-    sharing::cell(semaphore as usize, shared)
+    unsafe { semaphore.cast::<u8>().add(offset).cast::<u32>().read_volatile() }
+}
+
+fn cell(semaphore: Object) -> &'static ObjectClock {
+    sharing::cell(semaphore as usize, field(semaphore, SHARED) != 0)
+}
+
+/// The semaphore and its current value, for the event log.
+fn describe(semaphore: Object, wait: Wait) -> (event_log::Object, u64) {
+    let value = u64::from(field(semaphore, VALUE)) << flag::VALUE_SHIFT;
+    (logged::object(semaphore, field(semaphore, SHARED) != 0), value | wait.flags())
 }
 
 /// Sets `errno` and returns -1.
@@ -38,8 +52,12 @@ front!(
 );
 
 unsafe extern "C" fn post(semaphore: Object, pc: usize) -> c_int {
-    // SAFETY: the program passed a semaphore.
-    let result = gate::event(Kind::Post, pc, || cell(semaphore), || unsafe { real::sem_post(semaphore) });
+    let effect = || {
+        event_log::complete(Op::Post, pc, || describe(semaphore, Wait::Forever));
+        // SAFETY: the program passed a semaphore.
+        unsafe { real::sem_post(semaphore) }
+    };
+    let result = gate::event(Kind::Post, pc, || cell(semaphore), effect);
     // Whether the value overflows can depend on waits that are not ordered with this post, so the failure is recorded.
     match mode() {
         Mode::Record if result != 0 => {
@@ -53,16 +71,18 @@ unsafe extern "C" fn post(semaphore: Object, pc: usize) -> c_int {
     }
 }
 
-unsafe fn replay_wait(semaphore: Object, pc: usize) -> c_int {
+unsafe fn replay_wait(semaphore: Object, wait: Wait, pc: usize) -> c_int {
     if let Some(error) = replay::failure(Kind::SemWait) {
         return fail(error);
     }
     locks::waits_for(semaphore as usize, Kind::SemWait, pc);
+    event_log::request(Op::SemaphoreWait, pc, || describe(semaphore, wait));
     replay::enter(Kind::SemWait, pc);
     // SAFETY: the program passed a semaphore.
     if unsafe { real::sem_trywait(semaphore) } != 0 {
         replay::busy(Kind::SemWait, pc, semaphore as usize);
     }
+    event_log::complete(Op::SemaphoreWait, pc, || describe(semaphore, wait));
     replay::leave(Kind::SemWait, &[cell(semaphore)], false);
     0
 }
@@ -109,19 +129,20 @@ unsafe extern "C" fn trywait(semaphore: Object, pc: usize) -> c_int {
                 record_waited(semaphore, result);
                 result
             }
-            Mode::Replay => replay_wait(semaphore, pc),
+            Mode::Replay => replay_wait(semaphore, Wait::MayFail, pc),
         }
     }
 }
 
-unsafe fn before_any(frame: *mut Frame, real: &Real) -> usize {
+unsafe fn before_any(frame: *mut Frame, real: &Real, wait: Wait) -> usize {
     // SAFETY: `frame` is the trampoline's live frame, and its first argument is the program's semaphore.
     unsafe {
         if cancel::enter(frame, cancel::unwound) {
             return cancel::cancel_self((*frame).pc);
         }
         let (semaphore, pc) = ((*frame).args[0] as Object, (*frame).pc);
-        let result = if mode() == Mode::Replay { Some(replay_wait(semaphore, pc)) } else { guided_wait(semaphore, pc) };
+        let result =
+            if mode() == Mode::Replay { Some(replay_wait(semaphore, wait, pc)) } else { guided_wait(semaphore, pc) };
         let Some(result) = result else { return real.address() };
         (*frame).result = result as u32 as usize;
     }
@@ -141,17 +162,17 @@ unsafe extern "C" fn after_any(frame: *mut Frame) -> usize {
 
 unsafe extern "C" fn before_wait(frame: *mut Frame) -> usize {
     // SAFETY: the arguments are passed on unchanged, under the same contract.
-    unsafe { before_any(frame, &real::at::sem_wait) }
+    unsafe { before_any(frame, &real::at::sem_wait, Wait::Forever) }
 }
 
 unsafe extern "C" fn before_timedwait(frame: *mut Frame) -> usize {
     // SAFETY: the arguments are passed on unchanged, under the same contract.
-    unsafe { before_any(frame, &real::at::sem_timedwait) }
+    unsafe { before_any(frame, &real::at::sem_timedwait, Wait::MayFail) }
 }
 
 unsafe extern "C" fn before_clockwait(frame: *mut Frame) -> usize {
     // SAFETY: the arguments are passed on unchanged, under the same contract.
-    unsafe { before_any(frame, &real::at::sem_clockwait) }
+    unsafe { before_any(frame, &real::at::sem_clockwait, Wait::MayFail) }
 }
 
 trampoline!(

@@ -1,6 +1,7 @@
 //! Interceptors of pthread spin locks. They work like those of mutexes, but the clock is in the table, because a spin
 //! lock is a single word.
 
+use crate::logged::{self, Wait};
 use crate::real::{self, Object};
 use crate::sharing;
 use core::ffi::c_int;
@@ -9,11 +10,12 @@ use relive_rt::environment::mpi::guide;
 use relive_rt::gate::schedule::locks;
 use relive_rt::gate::{self, record, replay};
 use relive_rt::state::thread;
+use relive_rt::tools::event_log::{self, Op};
 use relive_rt::{Mode, mode};
 use relive_sys::front;
 use relive_sys::linux::syscall;
 
-fn acquire(lock: Object, pc: usize, attempt: unsafe fn(Object) -> c_int) -> c_int {
+fn acquire(lock: Object, wait: Wait, pc: usize, attempt: unsafe fn(Object) -> c_int) -> c_int {
     match mode() {
         // SAFETY: the program passed a spin lock.
         Mode::Off => unsafe { attempt(lock) },
@@ -32,12 +34,16 @@ fn acquire(lock: Object, pc: usize, attempt: unsafe fn(Object) -> c_int) -> c_in
                 return error;
             }
             locks::waits_for(lock as usize, Kind::SpinLock, pc);
+            // A spin lock has no process-shared flag.
+            let described = || (logged::object(lock, true), wait.flags());
+            event_log::request(Op::SpinLock, pc, described);
             replay::enter(Kind::SpinLock, pc);
             // SAFETY: the program passed a spin lock.
             if unsafe { real::spin_trylock(lock) } != 0 {
                 replay::busy(Kind::SpinLock, pc, lock as usize);
             }
             locks::holds(lock as usize, Kind::SpinLock, pc);
+            event_log::complete(Op::SpinLock, pc, described);
             replay::leave(Kind::SpinLock, &[sharing::cell_by_mapping(lock as usize)], false);
             0
         }
@@ -51,7 +57,7 @@ front!(
 
 unsafe extern "C" fn spin_lock(lock: Object, pc: usize) -> c_int {
     let is_serial = mode() == Mode::Record && thread::current_if_known().is_some_and(|thread| thread.serial.is_on());
-    acquire(lock, pc, if is_serial { lock_yielding } else { real::spin_lock })
+    acquire(lock, Wait::Forever, pc, if is_serial { lock_yielding } else { real::spin_lock })
 }
 
 /// Takes the lock at the serial level, which cannot preempt a thread that spins inside an interceptor.
@@ -69,7 +75,7 @@ front!(
 );
 
 unsafe extern "C" fn spin_trylock(lock: Object, pc: usize) -> c_int {
-    acquire(lock, pc, real::spin_trylock)
+    acquire(lock, Wait::MayFail, pc, real::spin_trylock)
 }
 
 front!(
@@ -80,6 +86,7 @@ front!(
 unsafe extern "C" fn spin_unlock(lock: Object, pc: usize) -> c_int {
     let unlock = || {
         locks::releases(lock as usize);
+        event_log::complete(Op::Unlock, pc, || (logged::object(lock, true), 0));
         // SAFETY: the program passed a spin lock.
         unsafe { real::spin_unlock(lock) }
     };

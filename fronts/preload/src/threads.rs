@@ -8,6 +8,7 @@ pub(crate) mod stack;
 use crate::lazy_init::preinit_before_threads;
 use crate::libc_state::thread_mode;
 use crate::loader::LOADER;
+use crate::logged::Wait;
 use crate::real::{self, Object, Real};
 use crate::{cancel, signals};
 use core::ffi::{c_char, c_int};
@@ -17,6 +18,7 @@ use relive_rt::environment::mpi::guide::{self, Attempt};
 use relive_rt::gate::{record, replay};
 use relive_rt::lifecycle::{self, Creation};
 use relive_rt::state::{control, opaque, thread};
+use relive_rt::tools::event_log::{self, Op};
 use relive_rt::tools::races;
 use relive_rt::{Mode, mode};
 use relive_sys::interpose::runtime_stack;
@@ -260,6 +262,11 @@ pub(crate) unsafe fn before_any_join(frame: *mut Frame, real: &Real, blocking: &
     }
     // The join succeeded in the recording, so wait for the thread whichever variant was called.
     replay::set_blocked(true, frame.pc);
+    // SAFETY: a thread state stays valid until its thread is joined.
+    if let Some(child) = unsafe { (frame.scratch[CHILD] as lifecycle::Child).as_ref() } {
+        let wait = if core::ptr::eq(real, blocking) { Wait::Forever } else { Wait::MayFail };
+        event_log::request(Op::Join, frame.pc, || (event_log::Object::thread(child.index), wait.flags()));
+    }
     blocking.address()
 }
 
@@ -341,6 +348,7 @@ unsafe extern "C" fn set_name(handle: usize, name: *const c_char, _pc: usize) ->
         let result = real::set_name(handle, name);
         if let (0, Some(thread_state)) = (result, thread::find(handle)) {
             races::named((*thread_state).index, name.addr());
+            event_log::named((*thread_state).index, name.addr());
         }
         result
     }

@@ -34,9 +34,23 @@ const RULES: &[Rule] = &[
     Rule { package: "relive-race", workspace: &["relive-order", "relive-sys"], outside: None },
     Rule { package: "relive-accesses", workspace: &["relive-dbi", "relive-race"], outside: Some(&["iced-x86"]) },
     Rule { package: "relive-findings", workspace: &["relive-trace", "relive-sys", "relive-patch"], outside: None },
+    Rule { package: "relive-eventlog", workspace: &["relive-sys"], outside: Some(&[]) },
+    Rule {
+        package: "relive-timeline",
+        workspace: &[
+            "relive-calls",
+            "relive-eventlog",
+            "relive-findings",
+            "relive-interface",
+            "relive-mpi",
+            "relive-trace",
+        ],
+        outside: None,
+    },
     Rule {
         package: "relive-rt",
         workspace: &[
+            "relive-eventlog",
             "relive-order",
             "relive-trace",
             "relive-calls",
@@ -67,7 +81,7 @@ const RULES: &[Rule] = &[
     Rule { package: "relive-tape", workspace: &[], outside: Some(&[]) },
     Rule {
         package: "relive-library",
-        workspace: &["relive-interface", "relive-tape", "relive-sys"],
+        workspace: &["relive-interface", "relive-tape", "relive-sys", "relive-eventlog"],
         outside: Some(&[]),
     },
     // Users' programs link these two, so they must not pull in a runtime or the launcher.
@@ -90,6 +104,8 @@ const RULES: &[Rule] = &[
             "relive-patch",
             "relive-tape",
             "relive-findings",
+            "relive-eventlog",
+            "relive-timeline",
         ],
         outside: None,
     },
@@ -104,6 +120,7 @@ const RULES: &[Rule] = &[
             "relive-session",
             "relive-tape",
             "relive-findings",
+            "relive-timeline",
         ],
         outside: None,
     },

@@ -15,6 +15,7 @@ const LAYERS: &[(&str, &[&str])] = &[
     (
         "crates/session",
         &[
+            "timeline",
             "library",
             "hunt",
             "doctor",

@@ -5,10 +5,12 @@ use super::{fresh_name, own_command, reported_once};
 use crate::args::ReplayArgs;
 use crate::divergence;
 use crate::message::{self, ExitWith};
+use crate::timeline::blocked;
 use crate::{OWN_FAILURE, embedded, replay};
 use anyhow::{Result, bail};
 use relive_session::mpi::{Board, JobTrace, Launcher, Member, Output, Ran, derived_folder, keep_unfinished};
 use relive_session::replay::{Allow, Ending, RankOptions, Replayer};
+use relive_session::store::event_log::EventLogs;
 use std::ffi::OsString;
 use std::io::Write;
 use std::path::{Path, PathBuf};
@@ -47,14 +49,22 @@ pub(crate) fn run(folder: &Path, options: &ReplayArgs) -> Result<u8> {
         return replay::of_folder(&self_contained(&trace, rank, how)?, options);
     }
     check(options, false)?;
+    let reports_deadlock = blocked::job_may_have_hung(&trace) && !how.quiet && options.repeat.is_none();
     if trace.is_self_contained() {
-        return replay_ranks_separately(&trace, 0..trace.size(), options);
+        let status = replay_ranks_separately(&trace, 0..trace.size(), options)?;
+        if reports_deadlock && status == trace.exit_status() && !how.allow.rebuilt {
+            blocked::replay_and_report(folder, how.allow.processor);
+        }
+        return Ok(status);
     }
     launcher(&trace)?;
     announce(&trace, how);
+    let logs = reports_deadlock.then(|| EventLogs::create(folder).ok()).flatten();
     for number in 0..options.repeat.unwrap_or(1) {
-        replay_job(&trace, None, how, if how.quiet || number > 0 { Output::Hidden } else { Output::Shown })?;
+        let output = if how.quiet || number > 0 { Output::Hidden } else { Output::Shown };
+        replay_job(&trace, logs.as_ref().map_or(Product::Nothing, Product::EventLogs), how, output)?;
     }
+    logs.into_iter().for_each(|logs| blocked::report_job(folder, how.allow, &logs));
     if let Some(count) = options.repeat.filter(|_| !how.quiet) {
         message::say(format_args!("{count} replays, same MPI calls, data and exit status"));
     }
@@ -127,7 +137,7 @@ pub(crate) fn self_contained(trace: &JobTrace, rank: u32, how: JobReplayOptions)
             "replaying the job once to make rank {rank} self-contained: it reads and writes its files again"
         ));
     }
-    replay_job(trace, Some(rank), how, Output::Hidden)?;
+    replay_job(trace, Product::SelfContained(rank), how, Output::Hidden)?;
     if !derived.is_dir() && trace.failed_in_call() == Some(rank) {
         keep_unfinished(&recorded);
     }
@@ -149,8 +159,23 @@ fn launcher(trace: &JobTrace) -> Result<Launcher> {
     }
 }
 
+/// What a replay of the whole job leaves.
+#[derive(Clone, Copy, Debug)]
+enum Product<'a> {
+    Nothing,
+    /// A self-contained trace of this rank.
+    SelfContained(u32),
+    EventLogs(&'a EventLogs),
+}
+
+/// Replays the whole job without output, and lets each rank write its event log. Returns an error unless it went as
+/// recorded.
+pub(crate) fn collect_events(trace: &JobTrace, how: JobReplayOptions, logs: &EventLogs) -> Result<()> {
+    replay_job(trace, Product::EventLogs(logs), how, Output::Hidden)
+}
+
 /// Replays the whole job once. Returns an error unless it went as recorded.
-fn replay_job(trace: &JobTrace, derived: Option<u32>, how: JobReplayOptions, output: Output) -> Result<()> {
+fn replay_job(trace: &JobTrace, product: Product<'_>, how: JobReplayOptions, output: Output) -> Result<()> {
     // Check the files of all ranks first, so that a problem is reported once and before anything runs.
     for rank in 0..trace.size() {
         Replayer::open(&trace.rank_folder(rank)?, &embedded::runtime()?, how.allow)?;
@@ -158,7 +183,11 @@ fn replay_job(trace: &JobTrace, derived: Option<u32>, how: JobReplayOptions, out
     let board = Board::named(trace, &fresh_name(), &embedded::cache_folder()?);
     let mut command = own_command("replay")?;
     command.extend([trace.folder().into(), "--board".into(), board.folder().into()]);
-    command.extend(derived.map(|rank| OsString::from(format!("--rank={rank}"))));
+    match product {
+        Product::Nothing => {}
+        Product::SelfContained(rank) => command.push(OsString::from(format!("--rank={rank}"))),
+        Product::EventLogs(logs) => command.extend(["--event-logs".into(), logs.folder().into()]),
+    }
     let flags = [
         (how.allow.rebuilt, "--allow-rebuilt"),
         (how.verbose, "--verbose"),
@@ -220,7 +249,8 @@ fn under_launcher(trace: &JobTrace, member: &Member, options: &ReplayArgs) -> Re
         version: env!("CARGO_PKG_VERSION"),
     };
     let replayed = embedded::runtime().and_then(|runtime| {
-        let replayer = Replayer::open(&folder, &runtime, how.allow)?;
+        let mut replayer = Replayer::open(&folder, &runtime, how.allow)?;
+        options.event_logs.iter().for_each(|folder| replayer.log_events(&EventLogs::at(folder.clone())));
         Ok(replayer.run_rank(&rank, |ending| match ending {
             Ending::Diverged(report) if board.fail() => divergence::report(&replayer, report, options),
             Ending::AsRecorded(_) | Ending::RecordingEnds(_) if !options.quiet => conclude(trace, member, ending),

@@ -9,12 +9,14 @@ use std::path::Path;
 const BASE: &str = "SRCROOT";
 
 /// Builds SARIF locations, with paths relative to an optional source root.
-pub(super) struct Locations {
+#[derive(Debug)]
+pub struct Locations {
     root: Option<String>,
 }
 
 impl Locations {
-    pub(super) fn new(root: Option<&Path>) -> Self {
+    /// Files under `root` get relative paths.
+    pub fn new(root: Option<&Path>) -> Self {
         let root = root.map(|root| root.to_string_lossy().trim_end_matches('/').to_owned());
         Self { root: root.filter(|root| !root.is_empty()) }
     }
@@ -25,7 +27,8 @@ impl Locations {
         Some(json!({ BASE: { "uri": format!("{}/", uri(root)) } }))
     }
 
-    pub(super) fn location(&self, frame: &Frame, message: Option<String>) -> Value {
+    /// The location of a frame.
+    pub fn location(&self, frame: &Frame, message: Option<String>) -> Value {
         let mut location = json!({ "physicalLocation": self.physical(frame) });
         if let Some(function) = &frame.function {
             location["logicalLocations"] = json!([{ "fullyQualifiedName": function, "kind": "function" }]);

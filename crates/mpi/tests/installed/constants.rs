@@ -45,6 +45,7 @@ fn expected(abi: &Abi) -> BTreeMap<String, String> {
     for (name, constant) in [
         ("COMM_WORLD", abi.comm_world),
         ("COMM_SELF", abi.comm_self),
+        ("COMM_NULL", abi.comm_null),
         ("REQUEST_NULL", abi.request_null),
         ("BYTE", abi.byte),
         ("PACKED", abi.packed),

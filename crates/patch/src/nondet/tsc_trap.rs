@@ -47,7 +47,8 @@ pub fn is_on() -> bool {
 }
 
 /// Runs `ask`, which reads the TSC, with the trap disabled.
-pub(super) fn without_trap<R>(ask: impl FnOnce() -> R) -> R {
+#[inline]
+pub fn without_trap<R>(ask: impl FnOnce() -> R) -> R {
     if !is_on() || mode() != PR_TSC_SIGSEGV {
         return ask();
     }

@@ -5,6 +5,7 @@
 
 use crate::task::{History, Task, next};
 use crate::tracker;
+use relive_interface::RpcEvent;
 use relive_tape::rpc::{Note, RequestId};
 use std::future::poll_fn;
 use std::sync::Arc;
@@ -73,6 +74,7 @@ impl Call {
 
     fn close(&mut self, history: &mut History, note: Option<Note>) {
         self.is_open = false;
+        self.task.log(RpcEvent::Result, &self.id);
         history.open_calls.remove(&self.id.number);
         history.waiting_calls.drain(..).for_each(Waker::wake);
         self.task.event(note);

@@ -10,6 +10,7 @@ use crate::plan::{Cancellation, Cut};
 use crate::task::{Context, Task};
 use crate::tracker::{self, Tracker};
 use http_body::Body as _;
+use relive_interface::RpcEvent;
 use relive_tape::rpc::Note;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -84,7 +85,7 @@ impl Handler {
         let result = result.await?;
         self.sent = Some(0);
         if !result.as_ref().is_ok_and(|response| !response.body().is_end_stream()) {
-            self.stage = Stage::Ended;
+            self.end();
         }
         Some(result)
     }
@@ -93,6 +94,12 @@ impl Handler {
     pub(super) fn watch_reply(self, mut response: Response) -> Response {
         response.headers_mut().insert(headers::PROCESSOR, http::HeaderValue::from_static(self.task.journal.name));
         response.map(|body| Body::new(Reply { body, handler: self }))
+    }
+
+    /// The reply is complete. The timeline must show this before the caller can see it.
+    fn end(&mut self) {
+        self.stage = Stage::Ended;
+        self.task.log(RpcEvent::End, "");
     }
 
     fn poll<T>(
@@ -125,6 +132,9 @@ impl Drop for Handler {
         let Reading { bytes, has_ended, .. } = &*self.reading;
         if self.task.history().notes.has_panicked && self.stage == Stage::Ended {
             self.task.journal.diverge(format_args!("handler {} returns, but panicked in the recording", self.task.id));
+        }
+        if self.stage != Stage::Ended {
+            self.task.log(RpcEvent::End, "");
         }
         self.task.event(match self.stage {
             Stage::Ended => None,
@@ -213,7 +223,7 @@ impl http_body::Body for Reply {
         };
         handler.sent = handler.sent.map(|sent| sent + body::data_length(&next).unwrap_or(0));
         if body::data_length(&next).is_none() || body.is_end_stream() {
-            handler.stage = Stage::Ended;
+            handler.end();
         }
         Poll::Ready(next)
     }

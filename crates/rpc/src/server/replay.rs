@@ -10,6 +10,7 @@ use crate::body::{self, Next, Prefetched};
 use crate::headers;
 use crate::journal::Journal;
 use http_body::{Body as _, Frame};
+use relive_interface::RpcEvent;
 use relive_tape::rpc::RequestId;
 use std::future::{pending, poll_fn};
 use std::sync::Arc;
@@ -40,12 +41,13 @@ where
         body.fill(u64::MAX).await;
         *request.body_mut() = body.into_body();
     }
+    journal.log(RpcEvent::Arrival, format_args!("\n{id}"));
     let Some(turn) = entry.arrive(journal, request.uri().path(), &id) else {
         return waiting(&mut request, pending()).await;
     };
     let (respond, response) = oneshot::channel();
     let owed = journal.plan.as_ref().and_then(|plan| plan.cut_replies.get(&id).copied());
-    journal.in_background(run(journal, (entry, turn), request, serve, (respond, owed)));
+    journal.in_background(run(journal, (entry, turn), (id, request), serve, (respond, owed)));
     if is_detached {
         return Ok(Status::ok("").into_http());
     }
@@ -62,7 +64,7 @@ fn stopped() -> Status {
 async fn run<E, F>(
     journal: &'static Journal,
     (entry, turn): (Arc<Entry>, Turn),
-    mut request: Request,
+    (id, mut request): (RequestId, Request),
     serve: impl FnOnce(Request) -> F,
     (respond, mut owed): (oneshot::Sender<Result<Response, E>>, Option<u64>),
 ) where
@@ -77,6 +79,7 @@ async fn run<E, F>(
     // A guard, because the handler may panic.
     let _served = Served(&entry);
     let (task, permit) = waiting(&mut request, entry.replay_admission(journal, turn)).await;
+    task.log(RpcEvent::Admission, format_args!("{id}\n{}\n{}", request.uri().path(), task.id.entry));
     let mut handler = Handler::new(task, permit);
     let request = request.map(|body| handler.watch_request(body));
     let (head, mut reply) = match handler.run(serve(request)).await {

@@ -27,6 +27,7 @@ use crate::state::control::{self, HAS_ENVIRONMENT, Mode, allocate_runtime_stack,
 use crate::state::thread::{self, Thread};
 use crate::state::{log, shared_mappings};
 use crate::stream::{chunk, inputs_file, writer};
+use crate::tools::event_log;
 use core::sync::atomic::Ordering;
 use program_memory::Program;
 use relive_calls::{Effect, Resolved};
@@ -324,6 +325,7 @@ pub unsafe fn call(number: usize, arguments: [usize; 6]) -> isize {
         let is_recorded =
             matches!(resolved, Ok(Resolved::Emulate(_) | Resolved::Execute(Effect::Wait | Effect::Signals)));
         let wait = masks::Wait::begin(number, &arguments);
+        let logged = event_log::syscalls::begin(number, &arguments);
         let result = match resolved {
             Ok(Resolved::Emulate(outputs)) => {
                 sysv_ipc::in_order(number, &arguments, || emulate::emulate(thread, number, &arguments, outputs))
@@ -337,6 +339,7 @@ pub unsafe fn call(number: usize, arguments: [usize; 6]) -> isize {
             Ok(Resolved::Execute(effect)) => execute(thread, number, &arguments, effect),
             Err(named) => unsupported::handle(thread, number, &arguments, &named),
         };
+        event_log::syscalls::end(logged, number, &arguments, result);
         signals::after_syscall::returns(thread, (number, &arguments, result), is_recorded, wait);
         if control::mode() == Mode::Replay {
             replayed::publish_if_done();

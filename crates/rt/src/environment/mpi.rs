@@ -26,6 +26,7 @@ mod interpose;
 mod library;
 mod lifecycle;
 mod log;
+mod logged;
 mod outputs;
 mod posting;
 mod probe;

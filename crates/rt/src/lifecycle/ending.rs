@@ -8,6 +8,7 @@ use crate::gate::{kernel_clock, record};
 use crate::state::control::{self, Mode};
 use crate::state::thread;
 use crate::stream::{chunk, writer};
+use crate::tools::event_log::{self, Op};
 use crate::tools::races;
 use crate::upcalls;
 use core::sync::atomic::{AtomicBool, AtomicU32, Ordering};
@@ -126,6 +127,7 @@ pub fn after_failed_exec() {
 /// In a replay, waits until every other thread of the process has run all its recorded events.
 pub fn wait_for_all() {
     let Some(thread) = thread::current_if_known() else { return };
+    event_log::end_thread(Op::Exit);
     let plan = control::plan();
     // A schedule already puts the exit after all that the other threads did, and they cannot run meanwhile.
     for index in (0..control::control_block().thread_count).filter(|_| !thread.serial.is_on()) {

@@ -10,6 +10,7 @@ use crate::state::slow_path;
 use crate::state::thread::{self, Thread};
 use crate::stream::unsupported;
 use crate::stream::writer;
+use crate::tools::event_log::{self, Op};
 use crate::upcalls;
 use core::sync::atomic::Ordering;
 use relive_trace::control::turn as state;
@@ -49,6 +50,7 @@ pub fn thread_finished() -> bool {
     if control::mode() != Mode::Replay {
         return false;
     }
+    event_log::end_thread(Op::Finish);
     let recorded = control::plan().process(control::process());
     let last = recorded.end == end::EXITED && recorded.exit_thread == thread.index;
     if !last {

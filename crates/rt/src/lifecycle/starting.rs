@@ -6,6 +6,7 @@ use crate::state::control::{self, AttachError, Mode};
 use crate::state::parent_link::{ParentLink, SessionVariables};
 use crate::state::{log, thread};
 use crate::stream::{chunk, limit, writer};
+use crate::tools::event_log;
 use crate::upcalls;
 use core::sync::atomic::Ordering;
 use relive_sys::abi::tls;
@@ -82,5 +83,6 @@ fn start_replaying(link: Option<ParentLink>) {
         chunk::start_file(index);
         open_derived_stream(&mut *state);
         enter_replay(&mut *state);
+        event_log::start_process(&mut *state);
     }
 }

@@ -99,6 +99,12 @@ pub fn races_folder() -> &'static [u8] {
     &control.races[..control.races_len as usize]
 }
 
+/// The path of the event log with its final zero, if the launcher wants one.
+pub fn event_log_path() -> Option<&'static [u8]> {
+    let path = core::ffi::CStr::from_bytes_until_nul(&control_block().event_log).ok()?;
+    (!path.is_empty()).then(|| path.to_bytes_with_nul())
+}
+
 /// Whether the session's flags contain `bit` (see [`flag`]).
 pub fn has_flag(bit: u32) -> bool {
     control_block().flags & bit != 0

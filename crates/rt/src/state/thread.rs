@@ -10,6 +10,7 @@ use super::control;
 use crate::state::arena;
 use crate::state::lock_deps::LockDeps;
 use crate::state::object_clock::SyncDirection;
+use crate::state::thread_log::ThreadLog;
 use crate::upcalls::{
     AtomicState, ClockCache, Deferred, MpiState, Provisional, RedundantUnlocks, Replay, Serial, Stack, Unused,
     VforkChild,
@@ -154,6 +155,8 @@ pub struct Thread {
     pub serial: Serial,
     /// The replay state.
     pub replay: Replay,
+    /// The state of the event log.
+    pub(crate) log: ThreadLog,
     /// The thread's MPI state, or null.
     pub(crate) mpi: *mut MpiState,
     next: *mut Thread,
@@ -315,6 +318,7 @@ pub fn allocate(index: u32, parent: u32, child_number: u32) -> Option<*mut Threa
         abort_site: 0,
         serial: Serial::OFF,
         replay: Replay::idle(),
+        log: ThreadLog::new(index),
         mpi: null_mut(),
         next: null_mut(),
     };

@@ -115,6 +115,15 @@ impl<'a> Control<'a> {
         bytes
     }
 
+    /// Makes the replay append to the event log at `path`.
+    pub(super) fn set_event_log(&self, path: &Path) -> io::Result<()> {
+        let path = path.as_os_str().as_encoded_bytes();
+        if path.len() >= layout::EVENT_LOG.len() {
+            return Err(io::ErrorKind::InvalidFilename.into());
+        }
+        self.file.write_all_at(path, layout::EVENT_LOG.start as u64)
+    }
+
     pub(super) fn set(&self, offset: usize, word: u64) {
         let _ = self.file.write_all_at(&word.to_le_bytes(), offset as u64);
     }

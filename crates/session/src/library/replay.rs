@@ -6,6 +6,7 @@ use super::watchdog::{Running, Verdict, Watchdog};
 use super::{LibraryError, LibraryTrace, command};
 use crate::launch::signals::BlockedSignals;
 use crate::launch::supervise::Woken;
+use crate::store::event_log::{self, EventLogs};
 use relive_trace::library::Part;
 use rustix::fs::{MemfdFlags, memfd_create};
 use std::fs::File;
@@ -56,8 +57,23 @@ impl Replay<'_> {
     /// # Errors
     /// [`LibraryError`] if a command cannot start, or a process refuses to be replayed.
     pub fn run(&self, output: Output) -> Result<Replayed, LibraryError> {
+        self.run_with(&Control::for_replay(self.trace)?, output)
+    }
+
+    /// Replays once without output, and writes the events of the RPC processors into `logs`.
+    ///
+    /// # Errors
+    /// As [`Replay::run`], or if the log cannot be created.
+    pub fn collect_events(&self, logs: &EventLogs) -> Result<Verdict, LibraryError> {
+        let (control, path) = (Control::for_replay(self.trace)?, logs.log(0));
+        event_log::start(&path)
+            .and_then(|()| control.set_event_log(&path))
+            .map_err(LibraryError::of("create", &path))?;
+        Ok(self.run_with(&control, Output { is_captured: false, is_hidden: true })?.verdict)
+    }
+
+    fn run_with(&self, control: &Control<'_>, output: Output) -> Result<Replayed, LibraryError> {
         let failed = |action| LibraryError::of(action, self.trace.folder());
-        let control = Control::for_replay(self.trace)?;
         let held = BlockedSignals::new().map_err(failed("replay"))?;
         let family = Family::with_orphans();
         let mut captures = Vec::new();
@@ -75,8 +91,8 @@ impl Replay<'_> {
             Ok(())
         };
         let verdict = self
-            .start(&control, &held, &mut redirect)
-            .and_then(|running| self.watch(Watchdog::new(self, &control, &family), &held, running));
+            .start(control, &held, &mut redirect)
+            .and_then(|running| self.watch(Watchdog::new(self, control, &family), &held, running));
         family.kill();
         let mut captured = Vec::new();
         for mut capture in captures {

@@ -9,6 +9,7 @@ use object::{Object, ObjectSegment};
 use relive_findings::Report;
 use relive_findings::raw::{RawAccess, RawModule, RawReport};
 use relive_findings::report::{Access, Race};
+use relive_timeline::source::RacingAccess;
 use serde::{Deserialize, Serialize};
 use std::fs::{self, OpenOptions};
 use std::io::{self, Write};
@@ -37,6 +38,11 @@ pub struct SavedRace {
     pub fingerprint: String,
     #[serde(rename = "places")]
     pub(crate) sites: [AccessSite; 2],
+    /// The race in one line, and the thread and its event count at each access. Older files lack both.
+    #[serde(default)]
+    headline: String,
+    #[serde(default)]
+    positions: Vec<(u32, u64)>,
 }
 
 /// The code location of one racing access.
@@ -57,7 +63,9 @@ impl SavedRaces {
     pub fn new(analysis: &RaceAnalysis, report: &Report) -> Self {
         let races = report.races.iter().filter_map(|race| {
             let places = sites_of(race, &analysis.found)?;
-            Some(SavedRace { number: race.number, fingerprint: race.fingerprint.clone(), sites: places })
+            let (fingerprint, headline) = (race.fingerprint.clone(), relive_findings::text::headline(race));
+            let positions = race.accesses.iter().map(|access| (access.thread, access.event)).collect();
+            Some(SavedRace { number: race.number, fingerprint, sites: places, headline, positions })
         });
         Self { version: VERSION, lines: analysis.watched.clone(), races: races.collect() }
     }
@@ -83,6 +91,24 @@ impl SavedRaces {
     /// The race with this number or fingerprint.
     pub fn find(&self, name: &str) -> Option<&SavedRace> {
         self.races.iter().find(|race| race.fingerprint == name || race.number.to_string() == name)
+    }
+
+    /// Whether the file says where in its thread each access is, which an older one does not.
+    pub fn has_positions(&self) -> bool {
+        self.races.iter().all(|race| !race.positions.is_empty())
+    }
+
+    /// The accesses of all races, for the timeline.
+    pub(crate) fn accesses(&self) -> Vec<RacingAccess> {
+        let of_race = |race: &SavedRace| {
+            let text = format!("has an access of race {} just before here; {}", race.number, race.headline);
+            race.positions.clone().into_iter().map(move |(thread, events)| RacingAccess {
+                thread,
+                events,
+                text: text.clone(),
+            })
+        };
+        self.races.iter().flat_map(of_race).collect()
     }
 
     /// Returns the number of races.
@@ -177,6 +203,8 @@ mod tests {
             number,
             fingerprint: fingerprint.to_owned(),
             sites: [place(0x1000), place(0x2000)],
+            headline: String::new(),
+            positions: Vec::new(),
         };
         let races = vec![race(1, "00000000000000aa"), race(2, "00000000000000bb")];
         let mut known = SavedRaces { version: VERSION, lines: WatchedLines::default(), races };

@@ -214,6 +214,17 @@ impl ControlBlock {
         Head { file: &self.file }.u64(offset_of!(Control, stuck_thread), word)
     }
 
+    /// Makes a replay append to the event log at `path`.
+    ///
+    /// # Errors
+    /// Any error from writing to the memfd; `InvalidInput` if the path is too long.
+    pub fn set_event_log(&self, path: &Path) -> io::Result<()> {
+        if path.as_os_str().len() >= FOLDER_BYTES_MAX {
+            return Err(io::Error::new(io::ErrorKind::InvalidInput, "the event log's path is too long"));
+        }
+        self.file.write_all_at(path.as_os_str().as_bytes(), offset_of!(Control, event_log) as u64)
+    }
+
     /// Makes the runtime save copies in the trace of binaries that are modified from now on.
     ///
     /// # Errors

@@ -23,6 +23,12 @@ fn now(clock: usize) -> u64 {
     time[0] * NANOSECONDS + time[1]
 }
 
+/// The processor time that the calling thread has used, in nanoseconds.
+pub fn thread_cpu_ns() -> u64 {
+    const THREAD_CPUTIME: usize = 3;
+    now(THREAD_CPUTIME)
+}
+
 impl Deadline {
     /// The time that is this many nanoseconds from now.
     pub fn after(nanoseconds: u64) -> Self {

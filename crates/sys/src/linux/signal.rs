@@ -121,6 +121,11 @@ impl Context {
         // The kernel does not initialise the reserved words.
         Self { registers, reserved: [0; 8], ..*self }
     }
+
+    /// The registers that an unwinder needs: rip, rsp, rbp, rbx and r12 to r15.
+    pub fn unwind_registers(&self) -> [u64; 8] {
+        [RIP, RSP, RBP, RBX, R12, R13, R14, R15].map(|register| self.registers[register])
+    }
 }
 
 const R8: usize = 0;

@@ -4,6 +4,7 @@
 //! and a writer that finds readers waiting lets them go first.
 
 use super::clocks::shared_object_clock;
+use crate::logged::Wait;
 use crate::rwlock::{PREFERENCE, STATE};
 use crate::{real, rwlock};
 use core::ffi::c_int;
@@ -59,10 +60,10 @@ pub(super) fn lock_shared_object(object: &Object, access: Access, pc: usize) -> 
     // SAFETY: zeros with these attributes are an initialised lock.
     unsafe {
         match access {
-            Access::Read => {
-                rwlock::acquire(lock, shared_object_clock, Kind::ReadLock, pc, || real::rwlock_rdlock(lock))
-            }
-            Access::Write => rwlock::acquire(lock, shared_object_clock, Kind::WriteLock, pc, || {
+            Access::Read => rwlock::acquire(lock, shared_object_clock, (Kind::ReadLock, Wait::Forever), pc, || {
+                real::rwlock_rdlock(lock)
+            }),
+            Access::Write => rwlock::acquire(lock, shared_object_clock, (Kind::WriteLock, Wait::Forever), pc, || {
                 let_waiting_readers_pass(object);
                 real::rwlock_wrlock(lock)
             }),

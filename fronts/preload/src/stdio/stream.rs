@@ -3,12 +3,14 @@
 
 use super::real;
 use crate::libc_state::thread_mode;
+use crate::logged;
 use crate::real::Object;
 use core::ffi::c_int;
 use relive_order::Kind;
 use relive_rt::environment::mpi::guide;
 use relive_rt::gate::{record, replay};
 use relive_rt::state::object_clock::{self, ObjectClock};
+use relive_rt::tools::event_log::{self, Op, flag};
 use relive_rt::{Mode, mode};
 use relive_sys::front;
 use relive_trace::record::{Print, Record};
@@ -45,10 +47,12 @@ fn cell(stream: File) -> &'static ObjectClock {
 #[inline]
 pub(super) fn lock(stream: File, pc: usize) {
     if mode() == Mode::Replay {
+        event_log::request(Op::StreamLock, pc, || (logged::object(stream, false), flag::REENTRANT));
         replay::enter(Kind::StreamLock, pc);
         // SAFETY: the stream is live. Only an internal libc operation, which finishes without waiting, can hold its
         // lock.
         unsafe { real::flockfile(stream) };
+        logged::stream_event(Kind::StreamLock, stream, pc);
         replay::leave(Kind::StreamLock, &[cell(stream)], false);
     } else {
         guide::wait(pc);
@@ -79,6 +83,7 @@ pub(super) fn unlock(stream: File, pc: usize) {
         replay::enter(Kind::StreamUnlock, pc);
         // SAFETY: the stream is live, and the calling thread holds its lock.
         unsafe { real::funlockfile(stream) };
+        logged::stream_event(Kind::StreamUnlock, stream, pc);
         replay::leave(Kind::StreamUnlock, &[cell(stream)], false);
     } else {
         record::shared(&cell(stream).clock, Kind::StreamUnlock);
@@ -91,6 +96,7 @@ pub(super) fn unlock(stream: File, pc: usize) {
 pub(super) fn event(kind: Kind, stream: File, pc: usize) {
     if mode() == Mode::Replay {
         replay::enter(kind, pc);
+        logged::stream_event(kind, stream, pc);
         replay::leave(kind, &[cell(stream)], false);
     } else {
         record::shared(&cell(stream).clock, kind);

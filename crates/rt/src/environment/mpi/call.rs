@@ -4,8 +4,8 @@
 use super::library::{self, Library, Status, out};
 use super::log::{self, Begun};
 use super::{
-    Role, callbacks, complete, contained, datatype, divergence, lifecycle, outputs, probe, receive, request_calls,
-    role, send, turn_slot,
+    Role, callbacks, complete, contained, datatype, divergence, lifecycle, logged, outputs, probe, receive,
+    request_calls, role, send, turn_slot,
 };
 use crate::gate::{kernel_clock, record, replay};
 use crate::state::control::{self, Mode};
@@ -140,7 +140,12 @@ pub(super) unsafe fn intercept(target: &'static Target, entered: &Entered) -> us
         if let Some(result) = role().is_contained().then(|| contained::use_programs_heap(call)).flatten() {
             return result;
         }
-        if role() == Role::ReplayContained { contained::restore(call) } else { call.run() }
+        let logged = logged::begin(call);
+        let result = if role() == Role::ReplayContained { contained::restore(call) } else { call.run() };
+        if let Some(logged) = logged {
+            logged.end(call, result);
+        }
+        result
     }
 }
 

@@ -32,6 +32,7 @@ helpers! {
     TypeContiguous = "Type_contiguous", TypeEnvelope = "Type_get_envelope", TypeEnvelopeLarge = "Type_get_envelope_c",
     TypeExtent = "Type_get_extent", TypeFree = "Type_free", TypeFromFortran = "Type_f2c", TypeSize = "Type_size_x",
     TypeTrueExtent = "Type_get_true_extent", Version = "Get_library_version", Wait = "Wait", Waitall = "Waitall",
+    CommGroup = "Comm_group", GroupFree = "Group_free", GroupTranslate = "Group_translate_ranks",
 }
 
 /// The MPI library of this process.
@@ -41,6 +42,7 @@ pub(super) struct Library {
     pub(super) abi: &'static Abi,
     pub(super) comm_world: usize,
     pub(super) comm_self: usize,
+    pub(super) comm_null: usize,
     pub(super) request_null: usize,
     pub(super) byte: usize,
     pub(super) packed: usize,
@@ -71,6 +73,7 @@ pub(super) fn install(family: Family, module: &Module, program: &Module) -> Resu
         abi,
         comm_world: constant(abi.comm_world)?,
         comm_self: constant(abi.comm_self)?,
+        comm_null: constant(abi.comm_null)?,
         request_null: constant(abi.request_null)?,
         byte: constant(abi.byte)?,
         packed: constant(abi.packed)?,

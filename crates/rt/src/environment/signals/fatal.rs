@@ -18,6 +18,7 @@ pub use crash::{note_abort, note_reported};
 
 use crate::state::control::{self, Mode};
 use crate::stream::chunk;
+use crate::tools::event_log;
 use core::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use relive_sys::interpose::runtime_stack;
 use relive_sys::linux::action::{self, Action};
@@ -117,6 +118,9 @@ unsafe extern "C" fn on_signal(_signal: i32, info: *mut Info, context: *mut Cont
 fn is_ready_to_die(info: &Info, context: &Context, in_runtime: bool) -> bool {
     let fatal = crash::classify(info, context, in_runtime);
     if control::process_mode() == Mode::Replay {
+        if fatal.is_crash() {
+            event_log::crashed(fatal.signal, context);
+        }
         crash::replay(info, fatal);
         syscall::forbid_core_dumps();
         return true;

@@ -31,6 +31,7 @@ use super::{Policy, Replay, deliver_before_event, replaying_thread};
 use crate::gate::schedule;
 use crate::state::control;
 use crate::state::object_clock::ObjectClock;
+use crate::tools::event_log::Pause;
 use crate::tools::races;
 use crate::upcalls;
 use core::sync::atomic::Ordering;
@@ -88,6 +89,7 @@ pub fn enter_independent(kind: Kind, pc: usize) {
 /// Waits for the turn of the calling thread's next event without entering it. For callers that take a lock before the
 /// event, if threads with earlier events take the same lock at unrecorded moments.
 pub fn await_next() {
+    let _pause = Pause::begin();
     let thread = replaying_thread();
     schedule::before_event(thread, Kind::Lock, 0, false);
     let r = &mut thread.replay;
@@ -116,6 +118,7 @@ fn enter_on(kind: Kind, pc: usize, early: EarlyEntry<'_>) {
 
 #[inline(never)]
 fn enter_slow(kind: Kind, pc: usize, early: EarlyEntry<'_>) {
+    let _pause = Pause::begin();
     if !replaying_thread().replay.is_record_free() {
         replay_due_records(kind, pc);
     }

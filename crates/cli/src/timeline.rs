@@ -1,0 +1,92 @@
+//! Gets the timeline of a trace for `locks`, `export`, `view` and `critical-path`, and the deadlock report of `replay`.
+//!
+//! The event logs come from the trace's folder if an earlier command has kept them there, and otherwise from a replay.
+
+pub(crate) mod blocked;
+pub(crate) mod critical_path;
+pub(crate) mod export;
+pub(crate) mod locks;
+mod trace;
+
+use crate::message::{self, ExitWith};
+use crate::{OWN_FAILURE, pack};
+use anyhow::{Context, Result};
+use clap::Args;
+use relive_session::store::event_log::EventLogs;
+use relive_timeline::{BuildError, Scales, Schedule, Timeline};
+use std::path::{Path, PathBuf};
+use trace::{Collected, Trace};
+
+/// The arguments that all these commands have.
+#[derive(Debug, Default, Args)]
+pub(crate) struct TimelineArgs {
+    /// The trace: a folder, a packed trace, or a name in the trace folder [default: the latest]
+    trace: Option<PathBuf>,
+    /// Replay and measure again, even if the trace has an event log
+    #[arg(long)]
+    refresh: bool,
+    /// Replay even if this CPU lacks features of the CPU that made the recording
+    #[arg(long)]
+    allow_processor: bool,
+    /// Print only the result and errors
+    #[arg(short, long)]
+    quiet: bool,
+}
+
+/// The timeline of a trace.
+pub(crate) struct Loaded {
+    folder: PathBuf,
+    timeline: Timeline,
+    schedule: Schedule,
+}
+
+impl Loaded {
+    /// The exit status of a command that has found nothing.
+    fn status(&self) -> u8 {
+        if self.timeline.is_cut_short() { OWN_FAILURE } else { 0 }
+    }
+}
+
+impl TimelineArgs {
+    /// Loads the timeline. `marks_races` runs the race detector unless the trace has its results.
+    fn load(&self, marks_races: bool) -> Result<Loaded> {
+        let folder = match &self.trace {
+            Some(folder) if folder.is_dir() => std::fs::canonicalize(folder)?,
+            named => pack::find(named.as_deref())?,
+        };
+        let timeline = self.build(&folder, marks_races)?;
+        Ok(Loaded { schedule: Schedule::new(&timeline, &Scales::default()), folder, timeline })
+    }
+
+    fn build(&self, folder: &Path, marks_races: bool) -> Result<Timeline> {
+        let fail = || format!("build the timeline of {}", folder.display());
+        let mut trace = Trace::open(folder, self.allow_processor)?;
+        trace.check().with_context(fail)?;
+        if let Some(logs) = EventLogs::kept(folder, trace.digest()).filter(|_| !self.refresh) {
+            // Logs that are missing or damaged are only a cache, and are collected again.
+            match trace.run(&logs, None, marks_races, self).map(Timeline::build) {
+                Ok(Err(BuildError::Damaged)) => {}
+                Err(error) if error.is::<std::io::Error>() => {}
+                built => return built?.with_context(fail),
+            }
+        }
+        if !self.quiet {
+            let effects = if trace.has_inputs() { "" } else { "; the program reads and writes its files again" };
+            message::say(format_args!("replaying once to collect the events{effects}"));
+        }
+        let mut logs = EventLogs::create(folder).with_context(fail)?;
+        let diverged = match trace.collect(&mut logs)? {
+            Collected::Whole => None,
+            Collected::Diverged(why) => Some(why),
+            Collected::Interrupted(signal) => {
+                return Err(ExitWith { code: 128 + signal as u8, message: String::new() }.into());
+            }
+        };
+        let run = trace.run(&logs, diverged.as_deref(), marks_races, self).with_context(fail)?;
+        let timeline = Timeline::build(run).with_context(fail)?;
+        if !timeline.is_cut_short() {
+            logs.keep(folder, trace.digest());
+        }
+        Ok(timeline)
+    }
+}

@@ -1,0 +1,81 @@
+//! Says which threads were blocked when a recording ended, for `relive replay` and `relive hunt`.
+//!
+//! The report is an addition to what those commands do. If it cannot be made, they say why and keep their exit status.
+
+use super::TimelineArgs;
+use super::trace::Trace;
+use crate::{message, output};
+use anyhow::Result;
+use relive_session::mpi::JobTrace;
+use relive_session::replay::{Allow, Replayer};
+use relive_session::store::event_log::EventLogs;
+use relive_timeline::Timeline;
+use relive_timeline::locks::Report;
+use relive_timeline::source::Run;
+use relive_trace::layout::fatal::is_crash_signal;
+use relive_trace::manifest::Outcome;
+use relive_trace::recording::Recording;
+use std::path::Path;
+
+/// A plain replay logs its events only up to this number, because the log takes time and memory.
+const EVENTS_MAX: u64 = 20_000_000;
+
+/// Whether the program may have been ended because it hung.
+fn may_have_hung(recording: &Recording) -> bool {
+    match recording.manifest.outcome {
+        Some(Outcome::Killed(signal)) => !is_crash_signal(signal.into()),
+        Some(Outcome::Exited(_)) => recording.cut().is_some(),
+        None => true,
+    }
+}
+
+/// Makes the replay log its events if the program may have hung. Returns the logs for [`report_program`].
+pub(crate) fn prepare_program(replayer: &mut Replayer) -> Option<EventLogs> {
+    let recording = replayer.recording();
+    if !may_have_hung(recording) || recording.manifest.mpi.is_some() {
+        return None;
+    }
+    if recording.events() > EVENTS_MAX {
+        let command = output::command(["relive".as_ref(), "locks".as_ref(), replayer.folder().as_os_str()]);
+        message::say(format_args!("the recording is long, so this replay looks for no deadlock; for that: {command}"));
+        return None;
+    }
+    let logs = EventLogs::create(replayer.folder()).ok()?;
+    replayer.log_events(&logs);
+    Some(logs)
+}
+
+/// Reports on a replay that has reached the end of its recording.
+pub(crate) fn report_program(replayer: &Replayer, logs: &EventLogs) {
+    let build = || Ok(Timeline::build(Run { replays: vec![replayer.logged_replay(logs, None)?], ..Run::default() })?);
+    print(build());
+}
+
+/// Whether the job was ended from outside, as one that hangs is.
+pub(crate) fn job_may_have_hung(job: &JobTrace) -> bool {
+    job.has_failed() && job.failed_first().is_none()
+}
+
+/// Reports on a replay of a whole job that has written `logs`.
+pub(crate) fn report_job(folder: &Path, allow: Allow, logs: &EventLogs) {
+    let build = || {
+        let run = Trace::of_job(JobTrace::open(folder)?, allow)?.run(logs, None, false, &TimelineArgs::default())?;
+        Ok(Timeline::build(run)?)
+    };
+    print(build());
+}
+
+/// Replays the trace in `folder`, which must have its inputs, and reports on that. Returns the report.
+pub(crate) fn replay_and_report(folder: &Path, allow_processor: bool) -> Option<Report> {
+    let options = TimelineArgs { quiet: true, allow_processor, ..TimelineArgs::default() };
+    print(options.build(folder, false))
+}
+
+fn print(timeline: Result<Timeline>) -> Option<Report> {
+    let report = timeline.map(|timeline| Report::of_blocked_threads(&timeline));
+    let report = report.inspect_err(|error| message::say(format_args!("look for a deadlock: {error:#}"))).ok()?;
+    if report.has_waiting_threads() || report.is_cut_short() {
+        report.blocked_text().lines().for_each(message::say);
+    }
+    Some(report)
+}

@@ -1,0 +1,51 @@
+//! `relive locks`: deadlocks, lock-order inversions and the most contended locks.
+
+use super::TimelineArgs;
+use crate::output;
+use anyhow::Result;
+use clap::{Args, ValueEnum};
+use relive_timeline::locks::Report;
+
+/// The exit status if there is a deadlock or an inversion.
+const FOUND: u8 = 66;
+
+/// Arguments of `relive locks`.
+#[derive(Debug, Args)]
+#[command(
+    after_help = "The exit status is 66 if there is a deadlock or a lock-order inversion, 0 if there is none, and \
+125 if the replay diverged before anything was found."
+)]
+pub(crate) struct LocksArgs {
+    #[command(flatten)]
+    timeline: TimelineArgs,
+    /// The format of the report
+    #[arg(long, value_name = "FORMAT", default_value = "text")]
+    format: Format,
+    /// The same as --format json
+    #[arg(long, conflicts_with = "format")]
+    json: bool,
+}
+
+#[derive(Clone, Copy, Debug, ValueEnum)]
+enum Format {
+    /// Readable text
+    Text,
+    /// One JSON object
+    Json,
+    /// SARIF 2.1.0, with paths relative to the current folder
+    Sarif,
+}
+
+/// Prints the report and returns the exit status.
+pub(crate) fn run(options: &LocksArgs) -> Result<u8> {
+    let loaded = options.timeline.load(false)?;
+    let report = Report::new(&loaded.timeline, &loaded.schedule);
+    match if options.json { Format::Json } else { options.format } {
+        Format::Text => output::print(|out| out.write_all(report.text().as_bytes()))?,
+        Format::Json => output::json(&report)?,
+        Format::Sarif => {
+            output::print(|out| writeln!(out, "{}", report.sarif(std::env::current_dir().ok().as_deref())))?
+        }
+    }
+    Ok(if report.has_findings() { FOUND } else { loaded.status() })
+}

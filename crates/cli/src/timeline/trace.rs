@@ -1,0 +1,188 @@
+//! The three kinds of trace that have a timeline: a program, an MPI job, and RPC processors.
+
+use super::TimelineArgs;
+use crate::message::ExitWith;
+use crate::mpi::replay::{self as job_replay, JobReplayOptions};
+use crate::{OWN_FAILURE, embedded, output, races, replay};
+use anyhow::{Result, bail};
+use relive_session::library::{LibraryTrace, Replay, Verdict};
+use relive_session::mpi::JobTrace;
+use relive_session::replay::{Allow, Ending, Replayer};
+use relive_session::store::event_log::EventLogs;
+use relive_tape::header::Kind;
+use relive_timeline::source::{self, Run};
+use relive_timeline::{BuildError, EVENTS_MAX};
+use relive_trace::job;
+use relive_trace::library::is_library;
+use relive_trace::manifest::Text;
+use std::io::ErrorKind;
+use std::path::Path;
+
+pub(super) enum Trace {
+    Program(Box<Replayer>),
+    Job(JobTrace, Vec<Replayer>),
+    Processors(LibraryTrace),
+}
+
+/// How the replay for an event log has ended.
+pub(super) enum Collected {
+    /// At the end of the recording.
+    Whole,
+    Diverged(String),
+    Interrupted(i32),
+}
+
+fn title(command: &[Text]) -> String {
+    output::command(command.iter().map(|word| word.0.as_os_str()))
+}
+
+impl Trace {
+    pub(super) fn open(folder: &Path, allow_processor: bool) -> Result<Self> {
+        if is_library(folder) {
+            return Ok(Self::Processors(LibraryTrace::open(folder)?));
+        }
+        let (runtime, allow) = (embedded::runtime()?, Allow { rebuilt: false, processor: allow_processor });
+        if !job::is_job(folder) {
+            return Ok(Self::Program(Box::new(Replayer::open(folder, &runtime, allow)?)));
+        }
+        Self::of_job(JobTrace::open(folder)?, allow)
+    }
+
+    pub(super) fn of_job(job: JobTrace, allow: Allow) -> Result<Self> {
+        let open = |rank| Ok(Replayer::open(&job.rank_folder(rank)?, &embedded::runtime()?, allow)?);
+        let ranks = (0..job.size()).map(open).collect::<Result<_>>()?;
+        Ok(Self::Job(job, ranks))
+    }
+
+    fn replayers(&self) -> &[Replayer] {
+        match self {
+            Self::Program(replayer) => std::slice::from_ref(replayer),
+            Self::Job(_, ranks) => ranks,
+            Self::Processors(_) => &[],
+        }
+    }
+
+    /// Refuses a trace that cannot have a timeline, before anything is replayed.
+    pub(super) fn check(&self) -> Result<()> {
+        match self {
+            Self::Program(replayer) if replayer.recording().manifest.mpi.is_some() => {
+                bail!("it is one rank of an MPI job; name the job's folder")
+            }
+            Self::Processors(trace) if trace.of_kind(Kind::Processor).next().is_none() => {
+                bail!("at the library level only RPC processors have one; record the program without --level library")
+            }
+            Self::Processors(trace) => Ok(trace.check_processors()?),
+            _ if self.replayers().iter().map(|it| it.recording().events()).sum::<u64>() > EVENTS_MAX as u64 => {
+                Err(BuildError::TooLarge.into())
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Whether a replay takes its inputs from the trace, and so has no effect outside.
+    pub(super) fn has_inputs(&self) -> bool {
+        self.replayers().first().is_some_and(|it| it.recording().manifest.environment_recorded)
+    }
+
+    /// Changes if the recording does, as one that is still running may.
+    pub(super) fn digest(&self) -> u128 {
+        match self {
+            Self::Processors(trace) => {
+                trace.tapes().iter().map(|tape| u128::from(tape.header.events) + (1 << 64)).sum()
+            }
+            _ => self.replayers().iter().fold(0, |all, it| all.rotate_left(1) ^ it.recording().digest()),
+        }
+    }
+
+    /// Replays the trace into `logs`.
+    pub(super) fn collect(&mut self, logs: &mut EventLogs) -> Result<Collected> {
+        match self {
+            Self::Program(replayer) => collect_one(replayer, logs),
+            Self::Job(job, ranks) if job.is_self_contained() => {
+                let mut collected = Collected::Whole;
+                for rank in ranks {
+                    match collect_one(rank, logs)? {
+                        Collected::Whole => {}
+                        interrupted @ Collected::Interrupted(_) => return Ok(interrupted),
+                        diverged @ Collected::Diverged(_) => collected = diverged,
+                    }
+                }
+                Ok(collected)
+            }
+            Self::Job(job, _) => collect_job(job, logs),
+            Self::Processors(trace) => {
+                let runtime = embedded::library_level_runtime()?;
+                let replay = Replay { trace, parts: trace.select(None)?, runtime: &runtime, stall_timeout: None };
+                Ok(match replay.collect_events(logs)? {
+                    Verdict::AsRecorded => Collected::Whole,
+                    Verdict::RecordingEnds(why) => {
+                        logs.ends_early = Some(why);
+                        Collected::Whole
+                    }
+                    Verdict::Interrupted(signal) => Collected::Interrupted(signal),
+                    Verdict::Diverged(divergence) => Collected::Diverged(divergence.headline),
+                })
+            }
+        }
+    }
+
+    /// Reads `logs`. `diverged` says why they end before the recording does.
+    pub(super) fn run(
+        &self,
+        logs: &EventLogs,
+        diverged: Option<&str>,
+        marks_races: bool,
+        options: &TimelineArgs,
+    ) -> Result<Run> {
+        let mut run = Run { is_cut_short: diverged.is_some(), ..Run::default() };
+        run.partial.extend(diverged.map(|why| format!("the replay diverged: {why}")));
+        run.partial.extend(logs.ends_early.iter().map(|why| format!("the recording ends early: {why}")));
+        if let Self::Processors(trace) = self {
+            run.title = trace.parts().iter().map(|part| title(&part.command)).collect::<Vec<_>>().join("; ");
+            run.replays.push(source::Replay { log: std::fs::read(logs.log(0))?, ..source::Replay::default() });
+        }
+        for (rank, replayer) in self.replayers().iter().enumerate() {
+            let wanted = marks_races && self.has_inputs();
+            let races =
+                wanted.then(|| races::saved_or_found(replayer.folder(), options.allow_processor, options.quiet));
+            match replayer.logged_replay(logs, races.transpose()?.flatten().as_ref()) {
+                // The rank has run on a host that does not share the trace's folder.
+                Err(error)
+                    if error.kind() == ErrorKind::NotFound && matches!(self, Self::Job(..)) && !logs.is_kept() =>
+                {
+                    run.partial.push(format!("rank {rank} has left no event log on this host"));
+                    run.is_cut_short = true;
+                }
+                replay => run.replays.push(replay?),
+            }
+        }
+        run.ranks = self.replayers().len() as u32;
+        self.replayers().first().into_iter().for_each(|first| run.title = title(&first.recording().manifest.command));
+        Ok(run)
+    }
+}
+
+fn collect_one(replayer: &mut Replayer, logs: &mut EventLogs) -> Result<Collected> {
+    Ok(match replayer.collect_events(logs)? {
+        Ending::RecordingEnds(outcome) => {
+            logs.ends_early.get_or_insert(replay::why_it_ends(replayer.recording(), outcome));
+            Collected::Whole
+        }
+        Ending::Diverged(report) => Collected::Diverged(report.headline),
+        Ending::Interrupted(signal) => Collected::Interrupted(signal),
+        Ending::AsRecorded(_) | Ending::SharesMemory { .. } | Ending::OutputClosed(_) => Collected::Whole,
+    })
+}
+
+fn collect_job(job: &JobTrace, logs: &mut EventLogs) -> Result<Collected> {
+    if super::blocked::job_may_have_hung(job) {
+        logs.ends_early = Some("the job was ended from outside".to_owned());
+    }
+    let how = JobReplayOptions { quiet: true, ..JobReplayOptions::default() };
+    let Err(error) = job_replay::collect_events(job, how, logs) else { return Ok(Collected::Whole) };
+    match error.downcast_ref::<ExitWith>() {
+        // A rank has printed its report.
+        Some(ExitWith { code: OWN_FAILURE, .. }) => Ok(Collected::Diverged("see the report of the rank".to_owned())),
+        _ => Err(error),
+    }
+}

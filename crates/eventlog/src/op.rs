@@ -1,0 +1,113 @@
+//! The operations that a record can describe, and what its fields mean for each.
+
+macro_rules! operations {
+    ($($(#[$doc:meta])* $name:ident,)*) => {
+        /// An operation. Unless its description says otherwise, `object` is the address of a synchronisation object,
+        /// and `key` identifies that object among processes or is 0 if it is private.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+        #[repr(u8)]
+        pub enum Op { $($(#[$doc])* $name,)* }
+
+        impl Op {
+            /// Every operation, by ascending code.
+            pub const ALL: &'static [Op] = &[$(Op::$name,)*];
+        }
+    };
+}
+
+operations! {
+    /// The thread has started.
+    Start,
+    /// The thread has left its start routine.
+    Finish,
+    /// The thread ends its process, or replaces the process image.
+    Exit,
+    /// The thread has crashed with the signal `detail`.
+    Crash,
+    /// The thread creates the thread, process or image whose first thread has the index `object`.
+    Create,
+    /// A join of the thread with the index `object`. `detail` has [`flag`]s.
+    Join,
+    /// A mutex is locked. `detail` has [`flag`]s, as for the following four.
+    Lock,
+    /// A spin lock is locked.
+    SpinLock,
+    /// A stdio stream is locked.
+    StreamLock,
+    /// A reader-writer lock is locked for reading.
+    ReadLock,
+    /// A reader-writer lock is locked for writing.
+    WriteLock,
+    /// Any of these is unlocked.
+    Unlock,
+    /// A wait on a condition variable. `detail` has [`flag`]s.
+    ConditionWait,
+    /// `pthread_cond_signal`.
+    Signal,
+    /// `pthread_cond_broadcast`.
+    Broadcast,
+    /// A wait on a futex word. `detail` has [`flag`]s.
+    FutexWait,
+    /// A wake-up of `detail` waiters of a futex word.
+    FutexWake,
+    /// A wait on a semaphore. `detail` has [`flag`]s and the semaphore's value at the time of the record.
+    SemaphoreWait,
+    /// A post. `detail` has the value before it.
+    Post,
+    /// An arrival at a barrier for `detail` threads.
+    Arrive,
+    /// A departure from a barrier.
+    Depart,
+    /// The system call `object`. `key` is its first argument, and `detail` its result. `pipe` and `socketpair` have
+    /// their two descriptors in `key`.
+    Syscall,
+    /// Like [`Op::Syscall`], in a `vfork` child that runs on the thread's state.
+    ChildSyscall,
+    /// The system call `object` slept for `detail` nanoseconds in the recording.
+    Sleep,
+    /// The thread has slept in the kernel for `detail` ticks, in a system call that the runtime does not see.
+    Blocked,
+    /// A call of the MPI function with the id `object`. The following six describe its parts.
+    MpiCall,
+    /// A send on the communicator `object` with the request `key`. `detail` has the peer in its high half and the tag.
+    MpiSend,
+    /// Like [`Op::MpiSend`], for a receive or a probe.
+    MpiReceive,
+    /// A collective operation on the communicator `object` with the request `key`.
+    MpiCollective,
+    /// The persistent request `key` is started.
+    MpiStart,
+    /// The call may complete the request `key`.
+    MpiAwait,
+    /// The call has completed its awaited request number `detail`.
+    MpiComplete,
+    /// The communicator `object` is new. The payload has the world rank of each member as a 32-bit word. Without a
+    /// payload it has the members of the communicator `key`, or is `MPI_COMM_WORLD` if `key` is 0. If no
+    /// communicator has that handle, its members are unknown.
+    MpiCommunicator,
+    /// The payload defines the call site `site`: eight registers, and the stack above them, as 64-bit words.
+    /// `object` is the return address of the intercepted call, or 0.
+    Site,
+    /// The file whose path is the payload has code at `object..key`, from the file offset `detail` on.
+    Module,
+    /// The program names the thread with the index `object`. The payload is the name.
+    Name,
+    /// An event of an RPC processor. `detail` is a `relive_interface::RpcEvent`, and the payload has its texts.
+    Rpc,
+}
+
+/// The bits in the `detail` of an operation that may wait.
+pub mod flag {
+    /// The operation does not wait for ever: it is a try, or has a timeout.
+    pub const MAY_FAIL: u64 = 1;
+    /// The holder of the lock may lock it again without blocking.
+    pub const REENTRANT: u64 = 2;
+    /// The mutex has never been locked, so an earlier mutex at this address was another one.
+    pub const FRESH: u64 = 4;
+    /// The wait ended without a wake-up. The value is its timeout in nanoseconds, or 0.
+    pub const NOT_WOKEN: u64 = 8;
+    /// The mutex passes to a waiter when its holder ends.
+    pub const ROBUST: u64 = 16;
+    /// The position of the value above the flags.
+    pub const VALUE_SHIFT: u32 = 5;
+}

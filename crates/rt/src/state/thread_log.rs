@@ -1,0 +1,41 @@
+//! A thread's part of the event log's state. [`crate::tools::event_log`] uses it.
+
+use relive_eventlog::Writer;
+
+/// What the event log keeps for one thread.
+#[derive(Debug)]
+pub(crate) struct ThreadLog {
+    pub(crate) writer: Writer,
+    pub(crate) stopwatch: Stopwatch,
+    /// The call site of the operation that the thread has requested and not completed.
+    pub(crate) requested_at: Option<u64>,
+    /// The start and end of a range of stack that is known to be readable.
+    pub(crate) readable: (usize, usize),
+    /// The result of the program's last clock read, in nanoseconds.
+    pub(crate) last_clock_read: u64,
+}
+
+/// Measures how long a thread runs. All times are in ticks of the time stamp counter.
+#[derive(Debug)]
+pub(crate) struct Stopwatch {
+    pub(crate) is_running: bool,
+    /// The start of the current interval.
+    pub(crate) since: u64,
+    /// The time that the thread has run, and has slept in the kernel, since its last record.
+    pub(crate) work: u64,
+    pub(crate) blocked: u64,
+    /// When the thread's CPU clock was last read, and its value then.
+    pub(crate) checked_at: u64,
+    pub(crate) cpu_time: u64,
+    /// The thread's voluntary context switches at that moment.
+    pub(crate) switches: u64,
+}
+
+impl ThreadLog {
+    /// The state of the thread with this index before its first record.
+    pub(crate) const fn new(index: u32) -> Self {
+        let stopwatch =
+            Stopwatch { is_running: false, since: 0, work: 0, blocked: 0, checked_at: 0, cpu_time: 0, switches: 0 };
+        Self { writer: Writer::new(index), stopwatch, requested_at: None, readable: (0, 0), last_clock_read: 0 }
+    }
+}

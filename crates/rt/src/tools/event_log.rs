@@ -1,0 +1,209 @@
+//! Writes the event log of a replay, from which the launcher builds the timeline.
+//!
+//! An interceptor calls [`request`] before an operation that may wait, and [`complete`] after any operation, while it
+//! still has the turn. A thread whose last record is a request was blocked when the recording ended.
+//!
+//! Each record carries the time for which the thread has run since its previous one. The waits that only the replay
+//! has are left out ([`Pause`]); the launcher works out the program's own waits from the order of the records.
+//!
+//! When no log is wanted, each hook costs one flag test.
+
+mod sites;
+mod stopwatch;
+pub(crate) mod syscalls;
+
+use crate::state::control;
+use crate::state::thread::{self, Thread};
+use crate::state::thread_log::ThreadLog;
+use core::ptr::null_mut;
+use core::sync::atomic::{AtomicPtr, Ordering};
+use relive_eventlog::{LogFile, Record};
+pub use relive_eventlog::{Op, flag};
+use relive_sys::linux::signal::Context;
+
+/// The process's log file, or null if the launcher wants no log.
+static FILE: AtomicPtr<LogFile<'static>> = AtomicPtr::new(null_mut());
+
+/// A synchronisation object.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Object {
+    /// Its address.
+    pub address: u64,
+    /// What identifies it in every process that maps it; 0 if it is private.
+    pub key: u64,
+}
+
+impl Object {
+    /// An object that no other process maps.
+    pub const fn private(address: usize) -> Self {
+        Self { address: address as u64, key: 0 }
+    }
+
+    /// The thread with this index.
+    pub const fn thread(index: u32) -> Self {
+        Self { address: index as u64, key: 0 }
+    }
+
+    fn record(self, op: Op, detail: u64) -> Record<'static> {
+        Record { object: self.address, key: self.key, detail, ..Record::new(op) }
+    }
+}
+
+/// Whether this process writes an event log.
+#[inline(always)]
+pub fn is_on() -> bool {
+    !FILE.load(Ordering::Relaxed).is_null()
+}
+
+fn file() -> &'static LogFile<'static> {
+    // SAFETY: callers have tested `is_on`, and `start_process` stores a pointer to memory that is never freed.
+    unsafe { &*FILE.load(Ordering::Acquire) }
+}
+
+/// The calling thread, if it writes to the log.
+#[inline(always)]
+pub(crate) fn logging_thread() -> Option<&'static mut Thread> {
+    if is_on() { thread::current_if_known().filter(|thread| thread.forking.is_none()) } else { None }
+}
+
+/// Opens the log, if the launcher wants one, and logs the start of the first thread. A fork child calls it again.
+pub(crate) fn start_process(thread: &mut Thread) {
+    if !is_on() {
+        let Some(file) = control::event_log_path().and_then(LogFile::open) else { return };
+        let Some(memory) = crate::state::arena::allocate(size_of::<LogFile<'_>>()) else { return };
+        // SAFETY: the memory is fresh, and has the size of the value.
+        unsafe { memory.cast::<LogFile<'static>>().write(file) };
+        FILE.store(memory.cast(), Ordering::Release);
+    }
+    // A fork child has inherited its parent's chunk.
+    thread.log.writer.close();
+    thread.log = ThreadLog::new(thread.index);
+    sites::start_process(thread);
+    start_thread(thread);
+}
+
+/// Logs the start of the calling thread.
+pub(crate) fn start_thread(thread: &mut Thread) {
+    if is_on() {
+        let stamp = thread.log.stopwatch.pause();
+        append(thread, Record { stamp, ..Record::new(Op::Start) });
+        thread.log.stopwatch.resume();
+    }
+}
+
+/// Logs that the calling thread leaves its start routine ([`Op::Finish`]) or ends its process image ([`Op::Exit`]). The
+/// replay's waits for other threads follow, so the thread's time counts again only after a further record.
+pub(crate) fn end_thread(op: Op) {
+    if let Some(thread) = logging_thread() {
+        let stamp = thread.log.stopwatch.pause();
+        append(thread, Record { stamp, ..Record::new(op) });
+        thread.log.writer.close();
+    }
+}
+
+/// Logs that the calling thread has crashed with `signal` in `context`.
+pub(crate) fn crashed(signal: u32, context: &Context) {
+    if let Some(thread) = logging_thread() {
+        let stamp = thread.log.stopwatch.pause();
+        let site = sites::of_context(thread, context);
+        append(thread, Record { stamp, site, detail: signal.into(), ..Record::new(Op::Crash) });
+    }
+}
+
+/// Logs that the calling thread asks at `pc` for an operation that may wait. `describe` returns its object and detail.
+#[inline(always)]
+pub fn request(op: Op, pc: usize, describe: impl FnOnce() -> (Object, u64)) {
+    if let Some(thread) = logging_thread() {
+        let (object, detail) = describe();
+        log_request(thread, object.record(op, detail), pc);
+    }
+}
+
+/// Logs that an operation of the calling thread has taken effect. It must be called before another thread can see that.
+#[inline(always)]
+pub fn complete(op: Op, pc: usize, describe: impl FnOnce() -> (Object, u64)) {
+    if let Some(thread) = logging_thread() {
+        let (object, detail) = describe();
+        log_completion(thread, object.record(op, detail), pc);
+    }
+}
+
+#[inline(never)]
+fn log_request(thread: &mut Thread, record: Record<'_>, pc: usize) {
+    let stamp = thread.log.stopwatch.pause();
+    log_request_at(thread, Record { stamp, ..record }, pc);
+}
+
+/// Logs a request that has its stamp already.
+pub(crate) fn log_request_at(thread: &mut Thread, record: Record<'_>, pc: usize) {
+    let site = sites::of_call(thread, pc, record.op);
+    thread.log.requested_at = Some(site);
+    append(thread, Record { is_request: true, site, ..record });
+}
+
+#[inline(never)]
+pub(crate) fn log_completion(thread: &mut Thread, record: Record<'_>, pc: usize) {
+    let stamp = thread.log.stopwatch.pause();
+    let site = thread.log.requested_at.take().unwrap_or_else(|| sites::of_call(thread, pc, record.op));
+    append(thread, Record { stamp, site, ..record });
+    thread.log.stopwatch.resume();
+}
+
+/// Appends `record` with the time that the thread has run since its previous one.
+#[inline]
+fn append(thread: &mut Thread, record: Record<'_>) {
+    let (log, events) = (&mut thread.log, thread.replay.events());
+    let (mut work, blocked) = (core::mem::take(&mut log.stopwatch.work), core::mem::take(&mut log.stopwatch.blocked));
+    if blocked > 0 {
+        let (stamp, work) = (record.stamp, core::mem::take(&mut work));
+        log.writer.append(file(), &Record { stamp, work, events, detail: blocked, ..Record::new(Op::Blocked) });
+    }
+    log.writer.append(file(), &Record { work, events, ..record });
+}
+
+/// Appends a record that only defines or describes something, and takes no time.
+pub(crate) fn append_note(thread: &mut Thread, record: Record<'_>) {
+    let (stamp, events) = (thread.log.stopwatch.since, thread.replay.events());
+    thread.log.writer.append(file(), &Record { stamp, events, ..record });
+}
+
+/// Logs that the program has given thread `index` the zero-terminated `name`.
+///
+/// # Safety
+/// `name` must be readable up to its zero or the kernel's limit for thread names.
+pub unsafe fn named(index: u32, name: usize) {
+    const NAME_BYTES_MAX: usize = 15;
+    let Some(thread) = logging_thread() else { return };
+    // SAFETY: no earlier byte was zero, so the caller guarantees that this one is readable.
+    let length = (0..NAME_BYTES_MAX).take_while(|at| unsafe { *((name + at) as *const u8) } != 0).count();
+    // SAFETY: these bytes have just been read.
+    let payload = unsafe { core::slice::from_raw_parts(name as *const u8, length) };
+    append_note(thread, Record { object: index.into(), payload, ..Record::new(Op::Name) });
+}
+
+/// The detail of a wait that has timed out at `deadline`, the address of an absolute `struct timespec`.
+pub fn timed_out_at(deadline: usize) -> u64 {
+    let nanoseconds = logging_thread().map_or(0, |thread| syscalls::until(thread, deadline));
+    flag::MAY_FAIL | flag::NOT_WOKEN | nanoseconds << flag::VALUE_SHIFT
+}
+
+/// While a value exists, the calling thread's time does not count as the program's.
+#[derive(Debug)]
+pub(crate) struct Pause(bool);
+
+impl Pause {
+    #[inline(always)]
+    pub(crate) fn begin() -> Self {
+        let running = logging_thread().filter(|thread| thread.log.stopwatch.is_running);
+        Self(running.map(|thread| thread.log.stopwatch.pause()).is_some())
+    }
+}
+
+impl Drop for Pause {
+    #[inline(always)]
+    fn drop(&mut self) {
+        if self.0 {
+            thread::current().log.stopwatch.resume();
+        }
+    }
+}

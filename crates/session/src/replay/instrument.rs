@@ -1,0 +1,58 @@
+//! The instrumentation of a replay: the translator, the race detector, the serial scheduler and the event log.
+
+use super::{ReplayError, Replayer};
+use crate::store::event_log::EventLogs;
+use relive_trace::control::flag;
+use std::path::PathBuf;
+
+/// The instrumentation of a replay.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Instrument {
+    /// Bits of `control::flag`.
+    pub(crate) flags: u32,
+    /// The folder in which the race detector writes its results.
+    pub(crate) races: Option<PathBuf>,
+    /// How many bytes the identification pass watches.
+    pub(crate) watched: u64,
+    /// The thread and event count at which an earlier replay got stuck; see
+    /// [`Report::stuck_spin`](super::divergence::Report::stuck_spin).
+    pub(crate) stuck_spin: Option<(u32, u64)>,
+    /// The race analysis serves `--learn`: it looks for accesses that a later recording should order.
+    pub(crate) learning: bool,
+    /// A replay with relaxed ordering has diverged, so use strict timestamp order.
+    pub(crate) diverges: bool,
+    /// The path of the event log that the replay writes.
+    pub(crate) event_log: Option<PathBuf>,
+}
+
+impl Replayer {
+    /// Makes the replay run under binary translation, with a tool that inserts no code.
+    #[must_use]
+    pub fn translated(self) -> Self {
+        Self { instrument: Instrument { flags: flag::TRANSLATED, ..Instrument::default() }, ..self }
+    }
+
+    /// Makes the serial scheduler drive the replay: one thread of a process runs at a time, in timestamp order.
+    ///
+    /// # Errors
+    /// [`ReplayError::SerialNeedsInputs`] if the trace has no recorded inputs.
+    pub fn driven(mut self) -> Result<Self, ReplayError> {
+        if !self.recording.manifest.environment_recorded {
+            return Err(ReplayError::SerialNeedsInputs { folder: self.folder });
+        }
+        self.instrument.flags |= flag::DRIVEN;
+        Ok(self)
+    }
+
+    /// Makes the replay discard the program's standard error.
+    #[must_use]
+    pub fn silent(mut self) -> Self {
+        self.instrument.flags |= flag::SILENT;
+        self
+    }
+
+    /// Makes each replay write the event log of this trace or rank into `logs`.
+    pub fn log_events(&mut self, logs: &EventLogs) {
+        self.instrument.event_log = Some(logs.log(self.recording.manifest.mpi.as_ref().map_or(0, |rank| rank.rank)));
+    }
+}

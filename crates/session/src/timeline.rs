@@ -1,0 +1,67 @@
+//! Collects event logs by replaying, and describes them to `relive-timeline` with what the trace knows.
+
+use crate::races::saved::SavedRaces;
+use crate::replay::{Ending, Policy, ReplayError, Replayer};
+use crate::store::event_log::EventLogs;
+use crate::store::process_tree;
+use crate::store::recorded_paths::RecordedPaths;
+use relive_timeline::source;
+use relive_trace::recording::End;
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::{fs, io};
+
+impl source::RecordedPaths for RecordedPaths {
+    fn recorded(&self, now: &Path) -> Option<PathBuf> {
+        self.path(now)
+    }
+}
+
+impl Replayer {
+    /// Replays without output, and writes the event log of this trace or rank into `logs`.
+    ///
+    /// # Errors
+    /// As [`Replayer::run`].
+    pub fn collect_events(&mut self, logs: &EventLogs) -> Result<Ending, ReplayError> {
+        self.log_events(logs);
+        self.instrument.flags |= relive_trace::control::flag::SILENT;
+        // The derived order does not keep the clocks of mutexes, by which the log recognises a new mutex at an old address.
+        let mut ending = self.run_in_order(&Policy::Timestamps, self.recording.manifest.environment_recorded)?;
+        if matches!(ending, Ending::Diverged(_)) && self.recording.manifest.environment_recorded {
+            ending = self.run_in_order(&Policy::Timestamps, false)?;
+        }
+        Ok(ending)
+    }
+
+    /// The event log of this trace or rank in `logs`, with the threads and processes that it refers to.
+    ///
+    /// # Errors
+    /// If the log cannot be read.
+    pub fn logged_replay(&self, logs: &EventLogs, races: Option<&SavedRaces>) -> io::Result<source::Replay> {
+        let (recording, manifest) = (&self.recording, &self.recording.manifest);
+        let rank = manifest.mpi.as_ref().map(|rank| rank.rank);
+        let mut mpi = relive_trace::mpi::write_plans(recording.threads());
+        let threads = recording.threads().filter_map(|thread| {
+            let (name, process) = (recording.name(thread.index), recording.process_of(thread.index)?.index);
+            Some((thread.index, source::Thread { name, process, mpi: mpi.remove(&thread.index).unwrap_or_default() }))
+        });
+        let members = process_tree::members(recording, &self.folder);
+        let names: BTreeMap<u32, String> = members.iter().map(|member| (member.index, member.name())).collect();
+        let processes = recording.processes().map(|process| {
+            let has_ended = matches!(process.end, End::Exited { .. } | End::Executed { .. })
+                || process.fatal_signal.is_some_and(|fatal| fatal.is_crash());
+            let name = names.get(&process.index).cloned().unwrap_or_default();
+            (process.index, source::Process { pid: process.pid, name, has_ended })
+        });
+        Ok(source::Replay {
+            log: fs::read(logs.log(rank.unwrap_or(0)))?,
+            rank,
+            // Self-contained ranks are replayed one after the other.
+            clock: logs.clock(rank.unwrap_or(0)).filter(|_| !manifest.environment_recorded),
+            threads: threads.collect(),
+            processes: processes.collect(),
+            recorded_paths: Some(Box::new(self.recorded())),
+            races: races.map(SavedRaces::accesses).unwrap_or_default(),
+        })
+    }
+}

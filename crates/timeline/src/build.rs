@@ -1,0 +1,72 @@
+//! Builds the history graph from event logs.
+//!
+//! The records of one replay are read in the order of their time stamps, in which the operations on each object took
+//! effect. The modules `locks` and `waits` link an event to an earlier one at once. Messages, pipes and threads are
+//! linked at the end, because a replay may show a receive before its send.
+
+mod files;
+mod graph;
+mod locks;
+mod merge;
+mod mpi;
+mod rpc;
+mod threads;
+mod waits;
+
+use crate::model::Timeline;
+use crate::source::Run;
+use graph::Graph;
+use merge::Merge;
+use relive_eventlog::Op;
+use relive_eventlog::file::{self, word};
+
+/// The most events that a timeline may have. They take about 50 bytes each.
+pub const EVENTS_MAX: usize = 100_000_000;
+
+/// Why a timeline cannot be built.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub enum BuildError {
+    /// A log is damaged, or another version of relive wrote it.
+    #[error("the event log is damaged")]
+    Damaged,
+    /// The run has more than [`EVENTS_MAX`] events.
+    #[error("the run has more than {EVENTS_MAX} events; record a shorter one, for example with --duration")]
+    TooLarge,
+}
+
+impl Timeline {
+    /// Builds the timeline of `run`.
+    ///
+    /// # Errors
+    /// [`BuildError`] if a log is damaged or too large.
+    pub fn build(run: Run) -> Result<Self, BuildError> {
+        let mut graph = Graph::new(run.title, run.partial, run.is_cut_short);
+        let mut job = mpi::Job::new(run.ranks);
+        for replay in run.replays {
+            let ticks_per_ms = file::read_word(&replay.log, word::TICKS_PER_MS);
+            if file::read_word(&replay.log, word::VERSION) != file::VERSION || ticks_per_ms == 0 {
+                return Err(BuildError::Damaged);
+            }
+            if file::read_word(&replay.log, word::IS_TRUNCATED) != 0 {
+                graph.timeline.partial.push("the event log is incomplete: there was no room for it".to_owned());
+                graph.timeline.is_cut_short = true;
+            }
+            graph.ticks_per_ms = ticks_per_ms;
+            let mut threads = threads::Threads::new(&replay, &mut graph, &mut job);
+            let mut processors = rpc::Processors::default();
+            let mut records = Merge::new(&replay.log);
+            while let Some((writer, record)) = records.next()? {
+                match record.op {
+                    Op::Rpc => processors.add(threads.graph, writer, &record),
+                    _ => threads.add(writer, &record),
+                }
+                if threads.graph.timeline.events.len() > EVENTS_MAX {
+                    return Err(BuildError::TooLarge);
+                }
+            }
+            threads.finish();
+        }
+        job.finish(&mut graph);
+        Ok(graph.finish())
+    }
+}

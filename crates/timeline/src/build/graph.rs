@@ -1,0 +1,115 @@
+//! The timeline while it is built: adds groups, tracks, objects and events.
+
+use crate::model::{Class, Event, Fate, Group, Kind, NONE, Need, Object, Span, Timeline, Track};
+use crate::names::Names;
+use crate::text::printable;
+use rustc_hash::FxHashMap;
+use std::cell::OnceCell;
+
+pub(super) struct Graph {
+    pub(super) timeline: Timeline,
+    /// The frequency of the stamps in the log that is being read.
+    pub(super) ticks_per_ms: u64,
+    /// By track: the ticks that it has run since its last event.
+    work: Vec<u64>,
+    named: FxHashMap<(Class, String), u32>,
+    numbered: FxHashMap<(Class, u64), u32>,
+}
+
+impl Graph {
+    pub(super) fn new(title: String, partial: Vec<String>, is_cut_short: bool) -> Self {
+        let timeline = Timeline {
+            title: printable(title),
+            groups: Vec::new(),
+            tracks: Vec::new(),
+            events: Vec::new(),
+            objects: Vec::new(),
+            names: Names::default(),
+            races: Vec::new(),
+            partial: partial.into_iter().map(printable).collect(),
+            is_cut_short,
+            notes: Vec::new(),
+        };
+        let (named, numbered) = (FxHashMap::default(), FxHashMap::default());
+        Self { timeline, ticks_per_ms: 1, work: Vec::new(), named, numbered }
+    }
+
+    pub(super) fn add_group(&mut self, group: Group) -> u32 {
+        self.timeline.groups.push(Group { name: printable(group.name), ..group });
+        self.timeline.groups.len() as u32 - 1
+    }
+
+    pub(super) fn add_track(&mut self, group: u32, name: String) -> u32 {
+        self.timeline.tracks.push(Track { name: printable(name), group, events: Vec::new(), fate: Fate::Runnable });
+        self.work.push(0);
+        self.timeline.tracks.len() as u32 - 1
+    }
+
+    pub(super) fn add_object(&mut self, class: Class, address: u64, first_use: (u32, u32)) -> u32 {
+        self.timeline.objects.push(Object { class, address, first_use, is_passed_on: false, name: OnceCell::new() });
+        self.timeline.objects.len() as u32 - 1
+    }
+
+    /// The one object of this class with this name.
+    pub(super) fn named(&mut self, class: Class, name: &str) -> u32 {
+        let key = (class, printable(name.to_owned()));
+        self.named.get(&key).copied().unwrap_or_else(|| {
+            let object = self.add_object(class, 0, (NONE, NONE));
+            self.timeline.objects[object as usize].name = key.1.clone().into();
+            *self.named.entry(key).or_insert(object)
+        })
+    }
+
+    /// The one object of this class with this number, from which it gets its name.
+    pub(super) fn numbered(&mut self, class: Class, number: u64) -> u32 {
+        self.numbered.get(&(class, number)).copied().unwrap_or_else(|| {
+            let object = self.add_object(class, number, (NONE, NONE));
+            *self.numbered.entry((class, number)).or_insert(object)
+        })
+    }
+
+    pub(super) fn span(&self, ticks: u64) -> Span {
+        Span::of_ticks(ticks, self.ticks_per_ms)
+    }
+
+    /// Adds to the work of the track's next event.
+    pub(super) fn add_work(&mut self, track: u32, ticks: u64) {
+        self.work[track as usize] = self.work[track as usize].saturating_add(ticks);
+    }
+
+    /// Appends an event to a track, and returns its index.
+    pub(super) fn push(&mut self, track: u32, event: Event) -> u32 {
+        let (index, ticks) = (self.next_event(), std::mem::take(&mut self.work[track as usize]));
+        self.timeline.events.push(Event { track, work: self.span(ticks), ..event });
+        self.timeline.tracks[track as usize].events.push(index);
+        index
+    }
+
+    /// The index that the next event will get.
+    pub(super) fn next_event(&self) -> u32 {
+        self.timeline.events.len() as u32
+    }
+
+    /// The last event of a track so far, or [`NONE`].
+    pub(super) fn last_event(&self, track: u32) -> u32 {
+        self.timeline.track(track).events.last().copied().unwrap_or(NONE)
+    }
+
+    pub(super) fn event_mut(&mut self, index: u32) -> &mut Event {
+        &mut self.timeline.events[index as usize]
+    }
+
+    /// Ends a track with an operation on `object` that waits for `need`.
+    pub(super) fn block(&mut self, track: u32, (object, site): (u32, u32), need: Need) {
+        if !self.timeline.is_cut_short {
+            self.push(track, Event::new(Kind::Blocked, object, site));
+            self.timeline.tracks[track as usize].fate = Fate::Blocked(need);
+        }
+    }
+
+    pub(super) fn finish(mut self) -> Timeline {
+        let advice = self.timeline.names.resolve();
+        self.timeline.notes.extend(advice);
+        self.timeline
+    }
+}

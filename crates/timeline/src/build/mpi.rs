@@ -1,0 +1,217 @@
+//! Turns the MPI calls of one rank into events. [`Job`] links them to those of the other ranks.
+//!
+//! A call has an event for each operation that it starts, and then one for each that it completes.
+
+mod job;
+
+use super::graph::Graph;
+use super::threads::Step;
+use crate::model::{Class, Event, Kind};
+use crate::source::Replay;
+pub(super) use job::Job;
+use job::{Call, Moment, Part};
+use relive_eventlog::Op;
+use relive_mpi::{Class as Function, Form, Start};
+use relive_trace::mpi::Signature;
+use relive_trace::mpi::plan::Prepared;
+use rustc_hash::FxHashMap;
+use std::collections::VecDeque;
+
+/// The arguments of a send, a receive or a collective operation.
+#[derive(Clone, Copy)]
+struct Operation {
+    op: Op,
+    communicator: Option<usize>,
+    peer: i32,
+    tag: i32,
+    /// The class of the function that has described it.
+    function: Function,
+}
+
+#[derive(Default)]
+struct Request {
+    /// What `MPI_Start` starts.
+    persistent: Option<Operation>,
+    parts: Vec<Part>,
+}
+
+/// The call that a thread is in.
+struct OpenCall {
+    call: Call,
+    function: Function,
+    /// The handles of the requests that it may complete, and whether it has.
+    awaited: Vec<(u64, bool)>,
+}
+
+/// The MPI state of a thread. Its wildcards and non-blocking receives are numbered as in the trace.
+#[derive(Default)]
+struct Thread<'a> {
+    recorded: Prepared<'a>,
+    wildcards: u64,
+    receives: u64,
+    open: Option<OpenCall>,
+}
+
+pub(super) struct Rank<'a, 'j> {
+    job: &'j mut Job,
+    replay: &'a Replay,
+    number: u32,
+    clock: u32,
+    threads: FxHashMap<u32, Thread<'a>>,
+    /// By group and handle. Sends that are complete at once may share a handle.
+    requests: FxHashMap<(u32, u64), VecDeque<Request>>,
+    communicators: FxHashMap<(u32, u64), usize>,
+    functions: FxHashMap<u64, Option<Function>>,
+}
+
+impl<'a, 'j> Rank<'a, 'j> {
+    pub(super) fn new(replay: &'a Replay, job: &'j mut Job) -> Self {
+        let (number, clock) = (replay.rank.unwrap_or(0), job.clock(replay.clock.as_deref()));
+        let (threads, requests, communicators, functions) = Default::default();
+        Self { job, replay, number, clock, threads, requests, communicators, functions }
+    }
+
+    pub(super) fn begin(&mut self, graph: &mut Graph, writer: u32, step: &Step<'_>) {
+        let id = step.record.object;
+        let find = || relive_mpi::find_by_id(id as u32).map(|entry| entry.function.class);
+        let Some(function) = *self.functions.entry(id).or_insert_with(find) else { return };
+        graph.timeline.groups[step.group as usize].calls_mpi = true;
+        let call = Call {
+            track: step.track,
+            object: graph.numbered(Class::MpiFunction, id),
+            site: step.site,
+            rank: self.number,
+            start: Moment { clock: self.clock, stamp: step.record.stamp },
+            ticks_per_ms: graph.ticks_per_ms,
+            is_start_or_end: matches!(function, Function::Init | Function::Finalize),
+            needs_all: !matches!(function, Function::Complete(relive_mpi::Scope::Any | relive_mpi::Scope::Some, _)),
+            parts: Vec::new(),
+        };
+        let recorded = || self.replay.threads.get(&writer).and_then(|thread| Prepared::read(&thread.mpi));
+        let thread = self
+            .threads
+            .entry(writer)
+            .or_insert_with(|| Thread { recorded: recorded().unwrap_or_default(), ..Thread::default() });
+        thread.open = Some(OpenCall { call, function, awaited: Vec::new() });
+    }
+
+    pub(super) fn add_part(&mut self, graph: &mut Graph, writer: u32, step: &Step<'_>) {
+        let record = &step.record;
+        if record.op == Op::MpiCommunicator {
+            return self.define_communicator(step);
+        }
+        let Some(thread) = self.threads.get_mut(&writer) else { return };
+        let Some(open) = &mut thread.open else { return };
+        let (function, handle) = (open.function, (step.group, record.key));
+        match record.op {
+            Op::MpiAwait => open.awaited.push((record.key, false)),
+            Op::MpiComplete => open.awaited.get_mut(record.detail as usize).into_iter().for_each(|it| it.1 = true),
+            Op::MpiStart => {
+                if let Some(request) = self.requests.get_mut(&handle).and_then(VecDeque::back_mut) {
+                    request.parts =
+                        request.persistent.and_then(|it| thread.start(self.job, graph, it)).into_iter().collect();
+                }
+            }
+            op => {
+                let communicator = self.communicators.get(&(step.group, record.object)).copied();
+                let (peer, tag) = ((record.detail >> 32) as i32, record.detail as i32);
+                let operation = Operation { op, communicator, peer, tag, function };
+                if is_persistent(function) {
+                    self.requests.insert(handle, [Request { persistent: Some(operation), parts: Vec::new() }].into());
+                    return;
+                }
+                let part = thread.start(self.job, graph, operation);
+                if record.key == 0 {
+                    return thread.open.iter_mut().for_each(|open| open.call.parts.extend(part));
+                }
+                let queue = self.requests.entry(handle).or_default();
+                // The program has freed an earlier request with this handle, unless that is a send.
+                queue.retain(|old| old.persistent.is_none());
+                let is_second_half = op == Op::MpiReceive && !matches!(function, Function::Receive(_));
+                match queue.back_mut().filter(|_| is_second_half) {
+                    Some(request) => request.parts.extend(part),
+                    None => queue.push_back(Request { persistent: None, parts: part.into_iter().collect() }),
+                }
+            }
+        }
+    }
+
+    fn define_communicator(&mut self, step: &Step<'_>) {
+        let record = &step.record;
+        let members = record.payload.as_chunks().0.iter().map(|rank| u32::from_le_bytes(*rank));
+        let found = match record.key {
+            _ if !record.payload.is_empty() => Some(self.job.create(self.number, members.collect())),
+            0 => Some(Job::WORLD),
+            parent => self.communicators.get(&(step.group, parent)).map(|&it| self.job.duplicate(self.number, it)),
+        };
+        match found {
+            Some(found) => self.communicators.insert((step.group, record.object), found),
+            None => self.communicators.remove(&(step.group, record.object)),
+        };
+    }
+
+    pub(super) fn end(&mut self, graph: &mut Graph, writer: u32, step: &Step<'_>) {
+        let Some(mut open) = self.threads.get_mut(&writer).and_then(|thread| thread.open.take()) else { return };
+        for (handle, _) in open.awaited.into_iter().filter(|&(_, is_complete)| is_complete) {
+            let Some(queue) = self.requests.get_mut(&(step.group, handle)) else { continue };
+            open.call.parts.extend(queue.back_mut().into_iter().flat_map(|request| std::mem::take(&mut request.parts)));
+            queue.pop_back_if(|request| request.persistent.is_none());
+        }
+        self.job.complete(graph, open.call, step.record.stamp);
+    }
+
+    /// Passes on the calls that never returned.
+    pub(super) fn finish(self) {
+        let mut unfinished: Vec<OpenCall> = self.threads.into_values().filter_map(|thread| thread.open).collect();
+        unfinished.sort_by_key(|open| open.call.track);
+        for OpenCall { mut call, awaited, .. } in unfinished {
+            let is_awaited = |key: &(u32, u64)| awaited.iter().any(|&(handle, _)| handle == key.1);
+            let requests =
+                self.requests.iter().filter(|(key, _)| is_awaited(key)).filter_map(|(_, queue)| queue.back());
+            call.parts.extend(requests.flat_map(|request| &request.parts));
+            self.job.leave_unfinished(call);
+        }
+    }
+}
+
+fn is_persistent(function: Function) -> bool {
+    matches!(
+        function,
+        Function::Send { form: Form::Persistent, .. }
+            | Function::Receive(Form::Persistent)
+            | Function::Request { start: Start::Persistent, .. }
+    )
+}
+
+impl Thread<'_> {
+    /// Starts an operation in the open call. Returns what its completion waits for, if that is known.
+    fn start(&mut self, job: &mut Job, graph: &mut Graph, operation: Operation) -> Option<Part> {
+        let Operation { op, communicator, mut peer, mut tag, function } = operation;
+        if op == Op::MpiReceive {
+            if peer == Signature::ANY || tag == Signature::ANY && peer != Signature::NO_PROCESS {
+                self.recorded.matched(self.wildcards).into_iter().for_each(|it| (peer, tag) = (it.source, it.tag));
+                self.wildcards += 1;
+            }
+            if matches!(function, Function::Receive(Form::Nonblocking | Form::Persistent)) {
+                self.receives += 1;
+                if self.recorded.was_cancelled(self.receives - 1) {
+                    return None;
+                }
+            }
+        }
+        let call = &self.open.as_ref()?.call;
+        let communicator = job.known(communicator)?;
+        let mut push = |kind| graph.push(call.track, Event::new(kind, call.object, call.site));
+        match op {
+            Op::MpiCollective => Some(job.arrive(call, communicator, push(Kind::Arrive))),
+            _ if peer == Signature::NO_PROCESS => None,
+            Op::MpiSend => {
+                let is_synchronous = matches!(function, Function::Send { nonblocking: "Issend", .. });
+                job.send(call, (communicator, peer, tag), push(Kind::Send), is_synchronous)
+            }
+            _ if peer == Signature::ANY || tag == Signature::ANY => Some(Part::Unmatched { communicator, peer, tag }),
+            _ if matches!(function, Function::Probe(_)) => job.receive(call, (communicator, peer, tag), None),
+            _ => job.receive(call, (communicator, peer, tag), Some(push(Kind::PostReceive))),
+        }
+    }
+}

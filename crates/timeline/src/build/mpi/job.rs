@@ -1,0 +1,326 @@
+//! Matches the MPI operations of all ranks with each other.
+//!
+//! MPI delivers the messages of one communicator, sender, receiver and tag in order, so the n-th receive of such a
+//! channel gets its n-th send. Likewise the n-th collective operation on a communicator is the same for all members.
+//!
+//! A call's cost is the time from the last thing that it waited for until it returned. That needs a common clock; without
+//! one it is [`ASSUMED_LATENCY_NS`].
+
+use crate::build::graph::Graph;
+use crate::model::{Event, Kind, NONE, Need, Span};
+use relive_trace::mpi::Signature;
+use rustc_hash::FxHashMap;
+use std::ops::Range;
+
+/// The latency of a message between ranks that were not replayed together on one host.
+const ASSUMED_LATENCY_NS: u64 = 1000;
+
+/// A time stamp, which can be compared with others of the same clock.
+#[derive(Clone, Copy)]
+pub(super) struct Moment {
+    pub(super) clock: u32,
+    pub(super) stamp: u64,
+}
+
+/// What the completion of an operation may wait for.
+#[derive(Clone, Copy)]
+pub(super) enum Part {
+    /// The receive with this number in the channel.
+    Send { channel: u32, number: u32, is_synchronous: bool },
+    /// The arrivals at this collective operation.
+    Collective(u32),
+    /// The send with this number in the channel.
+    Receive { channel: u32, number: u32 },
+    /// A wildcard receive that never got a message.
+    Unmatched { communicator: usize, peer: i32, tag: i32 },
+}
+
+/// An MPI call.
+pub(super) struct Call {
+    pub(super) track: u32,
+    pub(super) object: u32,
+    pub(super) site: u32,
+    pub(super) rank: u32,
+    pub(super) start: Moment,
+    pub(super) ticks_per_ms: u64,
+    /// It is `MPI_Init` or `MPI_Finalize`, whose time is no latency.
+    pub(super) is_start_or_end: bool,
+    /// It returns when all of its parts are complete, as opposed to one.
+    pub(super) needs_all: bool,
+    pub(super) parts: Vec<Part>,
+}
+
+/// A call that has returned. It has an event for each of its parts, from `first_event` on.
+struct Completed {
+    first_event: u32,
+    parts: Range<u32>,
+    start: Moment,
+    end: u64,
+    ticks_per_ms: u64,
+}
+
+struct Channel {
+    /// The world ranks of the sender and the receiver.
+    ranks: (u32, u32),
+    sends: Vec<(Moment, u32)>,
+    receives: Vec<(Moment, u32)>,
+}
+
+struct Collective {
+    communicator: usize,
+    /// The time, event and rank of each arrival.
+    arrivals: Vec<(Moment, u32, u32)>,
+}
+
+#[derive(Default)]
+pub(in crate::build) struct Job {
+    clocks: Vec<Option<String>>,
+    /// The world ranks of the members of each communicator.
+    communicators: Vec<Vec<u32>>,
+    /// The communicators with these members, in the order of their creation, and how many each rank has created.
+    by_members: FxHashMap<Vec<u32>, (Vec<usize>, FxHashMap<u32, usize>)>,
+    channels: Vec<Channel>,
+    channel_of: FxHashMap<(usize, (u32, u32), i32), u32>,
+    collectives: Vec<Collective>,
+    /// By communicator: its collective operations, and at how many each rank has arrived.
+    sequences: FxHashMap<usize, (Vec<u32>, FxHashMap<u32, usize>)>,
+    parts: Vec<Part>,
+    completed: Vec<Completed>,
+    unfinished: Vec<Call>,
+    /// How many operations were on communicators whose members are unknown.
+    unknown: u64,
+}
+
+impl Job {
+    pub(super) const WORLD: usize = 0;
+
+    pub(in crate::build) fn new(size: u32) -> Self {
+        Self { communicators: vec![(0..size).collect()], ..Self::default() }
+    }
+
+    /// The number of the clock with this name. A replay without a name has a clock of its own.
+    pub(super) fn clock(&mut self, name: Option<&str>) -> u32 {
+        self.clocks.iter().position(|known| name.is_some() && known.as_deref() == name).unwrap_or_else(|| {
+            self.clocks.push(name.map(str::to_owned));
+            self.clocks.len() - 1
+        }) as u32
+    }
+
+    /// The communicator that `rank` has just created. All members create their common communicators in the same order.
+    pub(super) fn create(&mut self, rank: u32, members: Vec<u32>) -> usize {
+        let (all, counts) = self.by_members.entry(members.clone()).or_default();
+        let count = counts.entry(rank).or_default();
+        if *count == all.len() {
+            all.push(self.communicators.len());
+            self.communicators.push(members);
+        }
+        *count += 1;
+        all[*count - 1]
+    }
+
+    pub(super) fn duplicate(&mut self, rank: u32, parent: usize) -> usize {
+        self.create(rank, self.communicators[parent].clone())
+    }
+
+    /// Counts an operation whose communicator is unknown.
+    pub(super) fn known(&mut self, communicator: Option<usize>) -> Option<usize> {
+        self.unknown += u64::from(communicator.is_none());
+        communicator
+    }
+
+    fn channel(&mut self, communicator: usize, ranks: (u32, u32), tag: i32) -> u32 {
+        *self.channel_of.entry((communicator, ranks, tag)).or_insert_with(|| {
+            self.channels.push(Channel { ranks, sends: Vec::new(), receives: Vec::new() });
+            self.channels.len() as u32 - 1
+        })
+    }
+
+    fn world_rank(&self, communicator: usize, peer: i32) -> Option<u32> {
+        self.communicators[communicator].get(usize::try_from(peer).ok()?).copied()
+    }
+
+    /// `to` has the communicator, the peer and the tag.
+    pub(super) fn send(
+        &mut self,
+        call: &Call,
+        to: (usize, i32, i32),
+        event: u32,
+        is_synchronous: bool,
+    ) -> Option<Part> {
+        let channel = self.channel(to.0, (call.rank, self.world_rank(to.0, to.1)?), to.2);
+        let sends = &mut self.channels[channel as usize].sends;
+        sends.push((call.start, event));
+        Some(Part::Send { channel, number: sends.len() as u32 - 1, is_synchronous })
+    }
+
+    /// A probe has no `event`, and leaves the message to the next receive.
+    pub(super) fn receive(&mut self, call: &Call, from: (usize, i32, i32), event: Option<u32>) -> Option<Part> {
+        let channel = self.channel(from.0, (self.world_rank(from.0, from.1)?, call.rank), from.2);
+        let receives = &mut self.channels[channel as usize].receives;
+        let number = receives.len() as u32;
+        receives.extend(event.map(|event| (call.start, event)));
+        Some(Part::Receive { channel, number })
+    }
+
+    pub(super) fn arrive(&mut self, call: &Call, communicator: usize, event: u32) -> Part {
+        let (all, counts) = self.sequences.entry(communicator).or_default();
+        let count = counts.entry(call.rank).or_default();
+        if *count == all.len() {
+            all.push(self.collectives.len() as u32);
+            self.collectives.push(Collective { communicator, arrivals: Vec::new() });
+        }
+        let index = all[*count];
+        *count += 1;
+        self.collectives[index as usize].arrivals.push((call.start, event, call.rank));
+        Part::Collective(index)
+    }
+
+    /// Adds the events of a call that has returned at the stamp `end`.
+    pub(super) fn complete(&mut self, graph: &mut Graph, mut call: Call, end: u64) {
+        let event = |kind| Event::new(kind, call.object, call.site);
+        if call.parts.is_empty() {
+            let cost = graph.span(end.saturating_sub(call.start.stamp));
+            graph.push(call.track, Event { cost, ..event(Kind::MpiCall) });
+            return;
+        }
+        // The last event gets the cost, which should count as latency if the call has received anything.
+        call.parts.sort_by_key(|part| !matches!(part, Part::Send { .. }));
+        let (first_event, first_part) = (graph.next_event(), self.parts.len() as u32);
+        for part in &call.parts {
+            let kind = match part {
+                Part::Receive { .. } => Kind::Receive,
+                Part::Collective(_) if !call.is_start_or_end => Kind::Depart,
+                _ => Kind::MpiCall,
+            };
+            graph.push(call.track, event(kind));
+        }
+        self.parts.append(&mut call.parts);
+        let parts = first_part..self.parts.len() as u32;
+        self.completed.push(Completed { first_event, parts, start: call.start, end, ticks_per_ms: call.ticks_per_ms });
+    }
+
+    pub(super) fn leave_unfinished(&mut self, call: Call) {
+        self.unfinished.push(call);
+    }
+
+    /// Links all calls, once the logs of all ranks have been read.
+    pub(in crate::build) fn finish(mut self, graph: &mut Graph) {
+        for Collective { arrivals, .. } in &mut self.collectives {
+            arrivals.sort_by_key(|(moment, ..)| moment.stamp);
+            arrivals.windows(2).for_each(|pair| graph.event_mut(pair[1].1).link = pair[0].1);
+        }
+        let assumed = self.completed.iter().filter(|call| !self.link(graph, call)).count();
+        if assumed > 0 {
+            let note = "messages between ranks that did not run together on one host are assumed to take 1 µs";
+            graph.timeline.notes.push(note.to_owned());
+        }
+        if self.unknown > 0 {
+            graph.timeline.notes.push(format!(
+                "{} MPI operations have no arrows, because the members of their communicators are unknown",
+                self.unknown
+            ));
+        }
+        for call in &self.unfinished {
+            self.need(call).into_iter().for_each(|need| graph.block(call.track, (call.object, call.site), need));
+        }
+    }
+
+    /// Links the events of a call and sets its cost. Returns whether that cost was measured.
+    fn link(&self, graph: &mut Graph, call: &Completed) -> bool {
+        let (mut ready, mut is_measured, mut event) = (call.start.stamp, true, NONE);
+        for (index, part) in (call.first_event..).zip(&self.parts[call.parts.start as usize..call.parts.end as usize]) {
+            event = index;
+            let Some((moment, cause)) = self.cause(*part, call) else { continue };
+            graph.event_mut(event).link = cause;
+            if moment.clock == call.start.clock {
+                ready = ready.max(moment.stamp);
+            } else {
+                is_measured = false;
+            }
+        }
+        let measured = Span::of_ticks(call.end.saturating_sub(ready), call.ticks_per_ms);
+        graph.event_mut(event).cost = if is_measured { measured } else { Span::of_nanoseconds(ASSUMED_LATENCY_NS) };
+        is_measured
+    }
+
+    /// The event that `part` of `call` has waited for.
+    fn cause(&self, part: Part, call: &Completed) -> Option<(Moment, u32)> {
+        let is_comparable = |moment: Moment| moment.clock == call.start.clock;
+        match part {
+            Part::Receive { channel, number } => self.channels[channel as usize].sends.get(number as usize).copied(),
+            Part::Send { channel, number, is_synchronous } => {
+                let &(posted, event) = self.channels[channel as usize].receives.get(number as usize)?;
+                // A standard send waits for its receive only if the library does not buffer the message.
+                let has_waited = is_comparable(posted) && (call.start.stamp..call.end).contains(&posted.stamp);
+                (is_synchronous || has_waited).then_some((posted, event))
+            }
+            Part::Collective(index) => {
+                let arrivals = &self.collectives[index as usize].arrivals;
+                // Some members of a broadcast or a reduction leave before others arrive.
+                let is_timed = self.clocks.len() == 1;
+                let count = arrivals.partition_point(|(moment, ..)| !is_timed || moment.stamp <= call.end);
+                let &(moment, event, _) = arrivals[..count].last()?;
+                Some((if is_timed { moment } else { Moment { clock: NONE, ..moment } }, event))
+            }
+            Part::Unmatched { .. } => None,
+        }
+    }
+
+    /// What a call that never returned waits for, if anything.
+    fn need(&self, call: &Call) -> Option<Need> {
+        let needs: Vec<Option<Need>> = call.parts.iter().map(|&part| self.need_of_part(call.rank, part)).collect();
+        if needs.is_empty() {
+            return Some(Need::Outside);
+        }
+        let (mut each, mut any) = (Vec::new(), Vec::new());
+        for need in needs {
+            match need {
+                Some(Need::AllRanks(ranks)) if call.needs_all => each.extend(ranks),
+                Some(Need::AllRanks(ranks) | Need::AnyRank(ranks)) => any.extend(ranks),
+                _ if call.needs_all => {}
+                _ => return None,
+            }
+        }
+        let (mut ranks, need): (_, fn(_) -> _) =
+            if each.is_empty() { (any, Need::AnyRank) } else { (each, Need::AllRanks) };
+        ranks.sort_unstable();
+        ranks.dedup();
+        (!ranks.is_empty()).then(|| need(ranks))
+    }
+
+    fn need_of_part(&self, rank: u32, part: Part) -> Option<Need> {
+        let ranks = match part {
+            Part::Receive { channel, number } => {
+                let channel = &self.channels[channel as usize];
+                (channel.sends.len() <= number as usize).then_some(channel.ranks.0).into_iter().collect()
+            }
+            Part::Send { channel, number, .. } => {
+                let channel = &self.channels[channel as usize];
+                (channel.receives.len() <= number as usize).then_some(channel.ranks.1).into_iter().collect()
+            }
+            Part::Collective(index) => {
+                let Collective { communicator, arrivals } = &self.collectives[index as usize];
+                let is_missing = |rank: &u32| arrivals.iter().all(|arrival| arrival.2 != *rank);
+                self.communicators[*communicator].iter().copied().filter(is_missing).collect()
+            }
+            Part::Unmatched { communicator, peer, tag } => {
+                return self.need_of_wildcard(rank, (communicator, peer, tag));
+            }
+        };
+        Some(ranks).filter(|ranks: &Vec<u32>| !ranks.is_empty()).map(Need::AllRanks)
+    }
+
+    /// A wildcard receive of `rank` waits unless a message that it accepts has not been received.
+    fn need_of_wildcard(&self, rank: u32, (communicator, peer, tag): (usize, i32, i32)) -> Option<Need> {
+        let source = self.world_rank(communicator, peer);
+        let has_message = self.channel_of.iter().any(|(&(on, (from, to), with), &index)| {
+            let Channel { sends, receives, .. } = &self.channels[index as usize];
+            let accepts = source.is_none_or(|source| source == from) && (tag == Signature::ANY || tag == with);
+            (on, to) == (communicator, rank) && accepts && sends.len() > receives.len()
+        });
+        (!has_message).then(|| match source {
+            Some(source) => Need::AllRanks(vec![source]),
+            None => Need::AnyRank(self.communicators[communicator].clone()),
+        })
+    }
+}

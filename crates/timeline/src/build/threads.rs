@@ -1,0 +1,244 @@
+//! Turns the records of one replay's threads into events, and links creations, joins and the ends of processes.
+
+use super::files::Files;
+use super::graph::Graph;
+use super::locks::Locks;
+use super::mpi::{Job, Rank};
+use super::waits::Waits;
+use crate::model::{Class, Event, Fate, Group, Kind, NONE, Need, Span};
+use crate::source::{RacingAccess, Replay};
+use crate::text::printable;
+use relive_eventlog::{Op, Record, flag};
+use rustc_hash::FxHashMap;
+use std::collections::BTreeMap;
+
+/// A record of a thread, with its indices in the timeline.
+#[derive(Clone, Copy)]
+pub(super) struct Step<'a> {
+    pub(super) record: Record<'a>,
+    pub(super) track: u32,
+    pub(super) group: u32,
+    pub(super) site: u32,
+}
+
+impl Step<'_> {
+    /// What identifies the record's object in the replay.
+    pub(super) fn identity(&self) -> (u32, u64) {
+        if self.is_shared() { (NONE, self.record.key) } else { (self.group, self.record.object) }
+    }
+
+    pub(super) fn is_shared(&self) -> bool {
+        self.record.key != 0
+    }
+
+    pub(super) fn has(&self, flag: u64) -> bool {
+        self.record.detail & flag != 0
+    }
+
+    pub(super) fn value(&self) -> u64 {
+        self.record.detail >> flag::VALUE_SHIFT
+    }
+}
+
+struct Thread<'a> {
+    track: u32,
+    group: u32,
+    /// The request that the thread has not completed.
+    request: Option<Step<'a>>,
+    /// The racing accesses that the thread has yet to reach, the earliest last.
+    races: Vec<&'a RacingAccess>,
+}
+
+pub(super) struct Threads<'a, 'g> {
+    pub(super) graph: &'g mut Graph,
+    replay: &'a Replay,
+    /// By their indices in the recording.
+    threads: FxHashMap<u32, Thread<'a>>,
+    groups: BTreeMap<u32, u32>,
+    /// By track: the event that created it.
+    creations: FxHashMap<u32, u32>,
+    /// Each join and the track that it waits for.
+    joins: Vec<(u32, u32)>,
+    locks: Locks,
+    waits: Waits,
+    files: Files,
+    rank: Rank<'a, 'g>,
+}
+
+impl<'a, 'g> Threads<'a, 'g> {
+    pub(super) fn new(replay: &'a Replay, graph: &'g mut Graph, job: &'g mut Job) -> Self {
+        let mut groups = BTreeMap::new();
+        for (&index, process) in &replay.processes {
+            let name = match replay.rank {
+                Some(rank) if replay.processes.len() == 1 => format!("rank {rank}"),
+                Some(rank) => format!("rank {rank}, process {index}: {}", process.name),
+                None => format!("process {index}: {}", process.name),
+            };
+            let group = Group { name, rank: replay.rank, has_ended: process.has_ended, ..Group::default() };
+            groups.insert(index, graph.add_group(group));
+        }
+        let mut threads = FxHashMap::default();
+        for (&index, thread) in &replay.threads {
+            let Some(&group) = groups.get(&thread.process) else { continue };
+            let mut races: Vec<_> = replay.races.iter().filter(|access| access.thread == index).collect();
+            races.sort_by_key(|access| std::cmp::Reverse(access.events));
+            let track = graph.add_track(group, format!("thread {}", thread.name));
+            threads.insert(index, Thread { track, group, request: None, races });
+        }
+        let (creations, joins, rank) = (FxHashMap::default(), Vec::new(), Rank::new(replay, job));
+        let (locks, waits, files) = (Locks::default(), Waits::default(), Files::default());
+        Self { graph, replay, threads, groups, creations, joins, locks, waits, files, rank }
+    }
+
+    pub(super) fn add(&mut self, writer: u32, record: &Record<'a>) {
+        let Some(thread) = self.threads.get_mut(&writer) else { return };
+        let (track, group, names) = (thread.track, thread.group, &mut self.graph.timeline.names);
+        let step = Step { record: *record, track, group, site: names.site(group, record.site) };
+        match record.op {
+            Op::Site => return names.define_site(step.site, record),
+            Op::Module => return names.add_module(group, record, self.replay.recorded_paths.as_deref()),
+            Op::Name => return self.rename(record),
+            Op::MpiSend | Op::MpiReceive | Op::MpiCollective | Op::MpiStart | Op::MpiAwait => {
+                return self.rank.add_part(self.graph, writer, &step);
+            }
+            Op::MpiComplete | Op::MpiCommunicator => return self.rank.add_part(self.graph, writer, &step),
+            _ => {}
+        }
+        thread.request = record.is_request.then_some(step);
+        let is_syscall = matches!(record.op, Op::Syscall | Op::ChildSyscall | Op::Sleep);
+        if record.is_request || !is_syscall {
+            self.graph.add_work(track, record.work);
+        }
+        let first = self.graph.next_event();
+        if record.is_request {
+            self.begin(writer, &step);
+        } else {
+            self.complete(writer, &step);
+        }
+        let races = &mut self.threads.get_mut(&writer).expect("it was found above").races;
+        while first < self.graph.next_event()
+            && let Some(access) = races.pop_if(|access| access.events <= record.events)
+        {
+            self.graph.timeline.races.push((first, printable(access.text.clone())));
+        }
+    }
+
+    fn rename(&mut self, record: &Record<'_>) {
+        let index = record.object as u32;
+        if let (Some(thread), Some(recorded)) = (self.threads.get(&index), self.replay.threads.get(&index)) {
+            let name = format!("thread {} ({})", recorded.name, String::from_utf8_lossy(record.payload));
+            self.graph.timeline.tracks[thread.track as usize].name = printable(name);
+        }
+    }
+
+    fn begin(&mut self, writer: u32, step: &Step<'_>) {
+        match step.record.op {
+            Op::ConditionWait | Op::FutexWait => self.waits.begin(self.graph, step),
+            Op::MpiCall => self.rank.begin(self.graph, writer, step),
+            _ => {}
+        }
+    }
+
+    fn complete(&mut self, writer: u32, step: &Step<'_>) {
+        let (graph, record) = (&mut *self.graph, &step.record);
+        let plain = |kind| Event::new(kind, NONE, step.site);
+        match record.op {
+            Op::Start => {
+                let link = self.creations.get(&step.track).copied().unwrap_or(NONE);
+                graph.push(step.track, Event { link, ..plain(Kind::Start) });
+            }
+            Op::Finish => {
+                graph.push(step.track, plain(Kind::Finish));
+                graph.timeline.tracks[step.track as usize].fate = Fate::Finished;
+            }
+            Op::Exit => _ = graph.push(step.track, plain(Kind::Exit)),
+            Op::Crash => {
+                let object = graph.numbered(Class::Signal, record.detail);
+                graph.push(step.track, Event { object, ..plain(Kind::Crash) });
+            }
+            Op::Create | Op::Join => self.create_or_join(step),
+            Op::Lock | Op::SpinLock | Op::StreamLock | Op::ReadLock | Op::WriteLock => self.locks.lock(graph, step),
+            Op::Unlock => self.locks.unlock(graph, step),
+            Op::Syscall | Op::ChildSyscall => {
+                let (object, cost) = (graph.numbered(Class::Syscall, record.object), graph.span(record.work));
+                let event = graph.push(step.track, Event { object, cost, ..plain(Kind::Syscall) });
+                self.files.add(step, event);
+            }
+            Op::Sleep => {
+                let (object, cost) =
+                    (graph.numbered(Class::Syscall, record.object), Span::of_nanoseconds(record.detail));
+                graph.push(step.track, Event { object, cost, ..plain(Kind::Syscall) });
+            }
+            Op::Blocked => {
+                let (object, cost) = (graph.named(Class::Syscall, "(not intercepted)"), graph.span(record.detail));
+                graph.push(step.track, Event { object, cost, ..plain(Kind::Syscall) });
+            }
+            Op::MpiCall => self.rank.end(graph, writer, step),
+            _ => self.waits.complete(graph, step),
+        }
+    }
+
+    fn create_or_join(&mut self, step: &Step<'_>) {
+        let Some(other) = self.threads.get(&(step.record.object as u32)) else { return };
+        let object = self.graph.numbered(Class::Thread, other.track.into());
+        if step.record.op == Op::Join {
+            return self
+                .joins
+                .push((self.graph.push(step.track, Event::new(Kind::Join, object, step.site)), other.track));
+        }
+        self.creations.insert(other.track, self.graph.push(step.track, Event::new(Kind::Create, object, step.site)));
+        if other.group != step.group {
+            self.files.inherit(step, other.group);
+        }
+    }
+
+    pub(super) fn finish(mut self) {
+        for &(join, track) in &self.joins {
+            self.graph.event_mut(join).link = self.graph.last_event(track);
+        }
+        let ends = self.ends_of_processes();
+        self.files.finish(self.graph, &ends);
+        let mut requests: Vec<Step<'_>> = self.threads.values().filter_map(|thread| thread.request).collect();
+        requests.sort_by_key(|step| step.track);
+        requests.iter().for_each(|step| self.block(step));
+        self.rank.finish();
+    }
+
+    /// The last event of the thread that ended each process, by recorded process id. A later image replaces an earlier.
+    fn ends_of_processes(&self) -> FxHashMap<u64, u32> {
+        let timeline = &self.graph.timeline;
+        let mut last: BTreeMap<u32, (bool, u32)> = BTreeMap::new();
+        for thread in self.threads.values() {
+            let events = &timeline.track(thread.track).events;
+            let has_exited = events.iter().any(|&it| matches!(timeline.event(it).kind, Kind::Exit | Kind::Crash));
+            let found = last.entry(thread.group).or_default();
+            *found = events.last().map_or(*found, |&event| (has_exited, event).max(*found));
+        }
+        let ended = self.replay.processes.iter().filter(|(_, process)| process.has_ended);
+        ended.filter_map(|(index, process)| Some((process.pid.into(), last.get(&self.groups[index])?.1))).collect()
+    }
+
+    /// Ends a track whose last record is a request, unless the operation could complete at once.
+    fn block(&mut self, step: &Step<'_>) {
+        let (graph, record) = (&mut *self.graph, &step.record);
+        let (object, need) = match record.op {
+            Op::Syscall | Op::ChildSyscall => {
+                let name = relive_calls::find(record.object as usize).map_or("", |call| call.name);
+                let ends = matches!(name, "exit" | "exit_group" | "execve" | "execveat");
+                (graph.numbered(Class::Syscall, record.object), (!ends).then_some(Need::Outside))
+            }
+            Op::Join => {
+                let Some(other) = self.threads.get(&(record.object as u32)) else { return };
+                let is_over = graph.timeline.track(other.track).fate == Fate::Finished;
+                (graph.numbered(Class::Thread, other.track.into()), (!is_over).then_some(Need::End(other.track)))
+            }
+            Op::Lock | Op::SpinLock | Op::StreamLock | Op::ReadLock | Op::WriteLock => self.locks.need(graph, step),
+            Op::MpiCall => return,
+            _ => self.waits.need(graph, step),
+        };
+        if let Some(need) = need {
+            let may_fail = record.op != Op::Depart && step.has(flag::MAY_FAIL);
+            graph.block(step.track, (object, step.site), if may_fail { Need::Outside } else { need });
+        }
+    }
+}

@@ -1,0 +1,162 @@
+//! The report of `relive locks`: deadlocks, lock-order inversions and contention, as text, JSON or SARIF.
+
+mod contention;
+pub(crate) mod deadlock;
+mod order;
+mod sarif;
+mod text;
+
+use crate::model::{Class, Timeline};
+use crate::schedule::Schedule;
+use relive_findings::names::Frame;
+use serde::{Serialize, Serializer};
+
+/// What the locks and waits of a run show.
+#[derive(Debug, Default, Serialize)]
+pub struct Report {
+    /// Why the report covers only a part of the run.
+    partial: Vec<String>,
+    /// The replay did not reach the end of the recording, so blocked threads are unknown.
+    is_cut_short: bool,
+    notes: Vec<String>,
+    /// The threads that were blocked when the recording ended.
+    blocked: Vec<Blocked>,
+    /// The cycles among those that are deadlocked. Each thread waits for the next, and the last for the first.
+    cycles: Vec<Vec<CycleStep>>,
+    inversions: Vec<Inversion>,
+    contention: Vec<Contention>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+struct Object {
+    #[serde(rename = "type")]
+    class: &'static str,
+    name: String,
+}
+
+/// The frames of the user's code, innermost first.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+struct Stack(Vec<Frame>);
+
+#[derive(Debug, Serialize)]
+struct Blocked {
+    thread: String,
+    /// No thread that can still run can end the wait.
+    deadlocked: bool,
+    object: Object,
+    /// What the thread waits for, such as `waits for mutex B`.
+    description: String,
+    stack: Stack,
+    holders: Vec<Holder>,
+    /// The MPI ranks that it waits for.
+    ranks: Vec<u32>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+struct Holder {
+    thread: String,
+    has_ended: bool,
+    /// Where it took the lock.
+    stack: Stack,
+}
+
+#[derive(Debug, Serialize)]
+struct CycleStep {
+    thread: String,
+    object: Object,
+}
+
+/// Threads that take locks in a circular order.
+#[derive(Debug, Serialize)]
+struct Inversion {
+    steps: Vec<Nesting>,
+}
+
+#[derive(Debug, Serialize)]
+struct Nesting {
+    thread: String,
+    holds: Object,
+    held_since: Stack,
+    takes: Object,
+    stack: Stack,
+}
+
+#[derive(Debug, Serialize)]
+struct Contention {
+    object: Object,
+    acquisitions: u64,
+    /// How many of them waited while another thread held the lock, and for how long in all.
+    contended: u64,
+    wait_ns: u64,
+    hold_ns: u64,
+    /// Where threads waited longest.
+    stack: Stack,
+}
+
+impl Serialize for Stack {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_seq(self.0.iter().map(crate::names::frame_json))
+    }
+}
+
+impl Object {
+    fn of(timeline: &Timeline, index: u32) -> Self {
+        let object = timeline.object(index);
+        let name = match object.class {
+            Class::Thread => timeline.track_name(object.address as u32),
+            _ => timeline.object_name(index).to_owned(),
+        };
+        Self { class: object.class.name(), name }
+    }
+}
+
+impl Stack {
+    fn of(timeline: &Timeline, event: u32) -> Self {
+        Self(timeline.names.frames(timeline.event(event).site).to_vec())
+    }
+}
+
+impl Report {
+    /// Reports only the threads that were blocked when the recording ended.
+    pub fn of_blocked_threads(timeline: &Timeline) -> Self {
+        let (blocked, cycles) = deadlock::describe(timeline);
+        let (partial, notes) = (timeline.partial.clone(), timeline.notes.clone());
+        Self { partial, is_cut_short: timeline.is_cut_short, notes, blocked, cycles, ..Self::default() }
+    }
+
+    /// The whole report.
+    pub fn new(timeline: &Timeline, schedule: &Schedule) -> Self {
+        let mut report = Self::of_blocked_threads(timeline);
+        let found = order::inversions(timeline);
+        if !found.is_exhaustive {
+            report.notes.push("the search for lock-order inversions was cut short, so there may be more".to_owned());
+        }
+        let has_happened = |inversion: &Inversion| {
+            let is_in = |cycle: &[CycleStep], step: &Nesting| cycle.iter().any(|it| it.object == step.takes);
+            report.cycles.iter().any(|cycle| inversion.steps.iter().all(|step| is_in(cycle, step)))
+        };
+        report.inversions = found.inversions.into_iter().filter(|inversion| !has_happened(inversion)).collect();
+        report.contention = contention::most_contended(timeline, schedule);
+        report
+    }
+
+    /// Whether the report says nothing about the end of the recording, because the replay did not get there.
+    pub fn is_cut_short(&self) -> bool {
+        self.is_cut_short
+    }
+
+    /// Whether some thread is deadlocked.
+    pub fn has_deadlock(&self) -> bool {
+        self.blocked.iter().any(|blocked| blocked.deadlocked)
+    }
+
+    /// Whether there is a deadlock or a lock-order inversion.
+    pub fn has_findings(&self) -> bool {
+        self.has_deadlock() || !self.inversions.is_empty()
+    }
+
+    /// Whether some thread was blocked on another, as opposed to a system call.
+    pub fn has_waiting_threads(&self) -> bool {
+        self.blocked.iter().any(|blocked| blocked.object.class != Class::Syscall.name())
+    }
+}

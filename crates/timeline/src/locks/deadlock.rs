@@ -1,0 +1,175 @@
+//! Decides which blocked threads are deadlocked, and finds the cycles among them.
+//!
+//! A thread that can run may yet do anything: unlock, signal, post, send or end. So a blocked thread is live if live
+//! threads can give it what it needs, and deadlocked if no chain of such steps reaches it.
+
+use super::{Blocked, CycleStep, Holder, Object, Stack};
+use crate::model::{Class, Fate, Need, Timeline};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Which tracks can still run.
+pub(crate) struct Liveness<'a> {
+    timeline: &'a Timeline,
+    is_live: Vec<bool>,
+    /// The groups and ranks with a live track, and whether one is in a process that has not ended.
+    groups: BTreeSet<u32>,
+    ranks: BTreeSet<u32>,
+    any_process: bool,
+}
+
+impl<'a> Liveness<'a> {
+    pub(crate) fn of(timeline: &'a Timeline) -> Self {
+        let (is_live, groups, ranks) = (vec![false; timeline.tracks.len()], BTreeSet::new(), BTreeSet::new());
+        let mut found = Self { timeline, is_live, groups, ranks, any_process: false };
+        let mut open: Vec<u32> = (0..timeline.tracks.len() as u32).collect();
+        loop {
+            let before = open.len();
+            open.retain(|&track| !found.try_to_revive(track));
+            if open.len() == before {
+                return found;
+            }
+        }
+    }
+
+    fn try_to_revive(&mut self, index: u32) -> bool {
+        let (timeline, track) = (self.timeline, self.timeline.track(index));
+        // A thread of a process that has ended can help only where the end of that process has cut off both.
+        let helps = |other: u32| {
+            let group = timeline.track(other).group;
+            self.is_live[other as usize] && (group == track.group || !timeline.groups[group as usize].has_ended)
+        };
+        let is_live = match &track.fate {
+            Fate::Finished => false,
+            Fate::Runnable | Fate::Blocked(Need::Outside) => true,
+            Fate::Blocked(Need::Unlocks(held)) => held.iter().all(|&event| helps(timeline.event(event).track)),
+            Fate::Blocked(Need::End(other)) => helps(*other),
+            Fate::Blocked(Need::AnyThread { is_shared }) => {
+                self.groups.contains(&track.group) || *is_shared && self.any_process
+            }
+            Fate::Blocked(Need::AllRanks(ranks)) => ranks.iter().all(|rank| self.ranks.contains(rank)),
+            Fate::Blocked(Need::AnyRank(ranks)) => ranks.iter().any(|rank| self.ranks.contains(rank)),
+        };
+        if is_live {
+            let group = &timeline.groups[track.group as usize];
+            self.is_live[index as usize] = true;
+            self.groups.insert(track.group);
+            self.any_process |= !group.has_ended;
+            // The MPI launcher ends the job when a rank fails, and then no rank is at fault for not answering.
+            self.ranks.extend(group.rank.filter(|_| group.calls_mpi));
+        }
+        is_live
+    }
+
+    pub(crate) fn is_deadlocked(&self, track: u32) -> bool {
+        !self.is_live[track as usize] && matches!(self.timeline.track(track).fate, Fate::Blocked(_))
+    }
+
+    /// A deadlocked track that `track` waits for.
+    pub(crate) fn awaited(&self, track: u32) -> Option<u32> {
+        let timeline = self.timeline;
+        let of_ranks = |ranks: &[u32]| {
+            let rank_of = |other: u32| timeline.groups[timeline.track(other).group as usize].rank;
+            let others =
+                (0..timeline.tracks.len() as u32).filter(|&it| rank_of(it).is_some_and(|rank| ranks.contains(&rank)));
+            others.filter(|&other| self.is_deadlocked(other)).min_by_key(|&other| rank_of(other) == rank_of(track))
+        };
+        match &timeline.track(track).fate {
+            Fate::Blocked(Need::Unlocks(held)) => {
+                held.iter().map(|&event| timeline.event(event).track).find(|&holder| self.is_deadlocked(holder))
+            }
+            Fate::Blocked(Need::End(other)) => Some(*other).filter(|&other| self.is_deadlocked(other)),
+            Fate::Blocked(Need::AllRanks(ranks) | Need::AnyRank(ranks)) => of_ranks(ranks),
+            _ => None,
+        }
+    }
+
+    fn cycles(&self) -> Vec<Vec<u32>> {
+        let mut walk_of: BTreeMap<u32, u32> = BTreeMap::new();
+        let mut cycles = Vec::new();
+        for start in (0..self.is_live.len() as u32).filter(|&track| self.is_deadlocked(track)) {
+            let (mut path, mut next) = (Vec::new(), Some(start));
+            while let Some(track) = next.filter(|track| !walk_of.contains_key(track)) {
+                walk_of.insert(track, start);
+                path.push(track);
+                next = self.awaited(track);
+            }
+            cycles.extend(path.iter().position(|&track| Some(track) == next).map(|first| path.split_off(first)));
+        }
+        cycles
+    }
+}
+
+/// The event in which a blocked track ends.
+pub(crate) fn blocking_event(timeline: &Timeline, track: u32) -> u32 {
+    *timeline.track(track).events.last().expect("a blocked track ends with its request")
+}
+
+/// All blocked threads, the members of cycles first, and those cycles.
+pub(super) fn describe(timeline: &Timeline) -> (Vec<Blocked>, Vec<Vec<CycleStep>>) {
+    let liveness = Liveness::of(timeline);
+    let cycles = liveness.cycles();
+    let mut tracks: Vec<u32> = cycles.concat();
+    let in_cycles: BTreeSet<u32> = tracks.iter().copied().collect();
+    tracks.extend((0..timeline.tracks.len() as u32).filter(|track| !in_cycles.contains(track)));
+    tracks.sort_by_key(|&track| !liveness.is_deadlocked(track));
+    let object = |track| Object::of(timeline, timeline.event(blocking_event(timeline, track)).object);
+    let step = |&track: &u32| CycleStep { thread: timeline.track_name(track), object: object(track) };
+    let blocked = tracks.into_iter().filter_map(|track| {
+        let Fate::Blocked(need) = &timeline.track(track).fate else { return None };
+        let deadlocked = liveness.is_deadlocked(track);
+        // The other threads of a process that has ended were simply not needed any more.
+        if !deadlocked && timeline.groups[timeline.track(track).group as usize].has_ended {
+            return None;
+        }
+        let holder = |&event: &u32| {
+            let track = timeline.event(event).track;
+            let has_ended = timeline.track(track).fate == Fate::Finished;
+            Holder { thread: timeline.track_name(track), has_ended, stack: Stack::of(timeline, event) }
+        };
+        Some(Blocked {
+            thread: timeline.track_name(track),
+            deadlocked,
+            object: object(track),
+            description: what_it_waits_for(timeline, track, deadlocked),
+            stack: Stack::of(timeline, blocking_event(timeline, track)),
+            holders: if let Need::Unlocks(held) = need { held.iter().map(holder).collect() } else { Vec::new() },
+            ranks: if let Need::AllRanks(ranks) | Need::AnyRank(ranks) = need { ranks.clone() } else { Vec::new() },
+        })
+    });
+    (blocked.collect(), cycles.iter().map(|cycle| cycle.iter().map(step).collect()).collect())
+}
+
+/// Says what a blocked track waits for, without naming the track.
+pub(crate) fn what_it_waits_for(timeline: &Timeline, track: u32, is_deadlocked: bool) -> String {
+    let index = timeline.event(blocking_event(timeline, track)).object;
+    let (class, Object { class: kind, name }) = (timeline.object(index).class, Object::of(timeline, index));
+    let nobody = |verb| if is_deadlocked { format!(", which no thread is left to {verb}") } else { String::new() };
+    match (class, &timeline.track(track).fate) {
+        (Class::MpiFunction, Fate::Blocked(Need::AllRanks(ranks))) => {
+            format!("waits in {name} for {}", list(ranks, "and"))
+        }
+        (Class::MpiFunction, Fate::Blocked(Need::AnyRank(ranks))) => {
+            format!("waits in {name} for {}", list(ranks, "or"))
+        }
+        (Class::MpiFunction, _) => format!("is in {name}"),
+        (Class::Syscall, _) => format!("is in the system call {name}"),
+        (Class::Thread, _) => format!("waits to join {name}"),
+        (Class::Condition, _) => format!("waits on {kind} {name}{}", nobody("signal")),
+        (Class::Futex, _) => format!("waits on {kind} {name}{}", nobody("wake")),
+        (Class::Semaphore, _) => format!("waits on {kind} {name}{}", nobody("post")),
+        (Class::Barrier, _) => format!("waits at {kind} {name}{}", nobody("reach")),
+        _ => format!("waits for {kind} {name}"),
+    }
+}
+
+/// `rank 1`, `ranks 1 and 2`, or `ranks 1, 2, 3, 4 or 60 others`.
+fn list(ranks: &[u32], conjunction: &str) -> String {
+    const SHOWN_MAX: usize = 5;
+    let mut words: Vec<String> = ranks.iter().take(SHOWN_MAX).map(u32::to_string).collect();
+    let last = words.pop().unwrap_or_default();
+    match ranks.len() {
+        ..=1 => format!("rank {last}"),
+        ..=SHOWN_MAX => format!("ranks {} {conjunction} {last}", words.join(", ")),
+        count => format!("ranks {} {conjunction} {} others", words.join(", "), count - words.len()),
+    }
+}

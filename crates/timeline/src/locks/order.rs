@@ -1,0 +1,177 @@
+//! Finds lock-order inversions: cycles of nested locks that another schedule could turn into a deadlock.
+//!
+//! This is the GoodLock algorithm (Havelund 2000; Bensalem and Havelund 2005). A cycle counts only if each of its steps is
+//! in another thread, and no two of those threads hold a common lock that excludes the other.
+
+use super::{Inversion, Nesting, Object, Stack};
+use crate::holds::Holds;
+use crate::model::{Kind, Timeline};
+use rustc_hash::FxHashMap;
+use std::collections::BTreeSet;
+
+/// How many ways of nesting the same two locks are kept, and how many of those may be in one thread.
+const WITNESSES_MAX: usize = 32;
+const WITNESSES_OF_THREAD_MAX: usize = 8;
+/// Only this many of the locks that a thread holds are considered: the oldest, and the newest.
+const HELD_MAX: usize = 16;
+/// The search takes the short cycles first. It ends after this many steps or reports.
+const CYCLE_LENGTHS: [usize; 4] = [2, 3, 4, 64];
+const STEPS_MAX: u32 = 5_000_000;
+const REPORTS_MAX: usize = 50;
+
+/// A lock, and whether it is held for reading.
+type Held = (u32, bool);
+
+/// One way in which a thread took a lock while it held another.
+struct Witness {
+    track: u32,
+    /// The two lock events.
+    outer: u32,
+    inner: u32,
+    all_held: Vec<Held>,
+}
+
+pub(super) struct Found {
+    pub(super) inversions: Vec<Inversion>,
+    pub(super) is_exhaustive: bool,
+}
+
+fn held(timeline: &Timeline, event: u32) -> Held {
+    (timeline.event(event).object, timeline.event(event).kind == Kind::ReadLock)
+}
+
+fn excludes(one: Held, other: Held) -> bool {
+    one.0 == other.0 && !(one.1 && other.1)
+}
+
+/// The witnesses of each pair of an outer and an inner lock.
+fn nestings(timeline: &Timeline) -> FxHashMap<(u32, u32), Vec<Witness>> {
+    let mut all: FxHashMap<(u32, u32), Vec<Witness>> = FxHashMap::default();
+    let (mut outers, mut all_held) = (Vec::new(), Vec::new());
+    for (track, events) in (0..).zip(timeline.tracks.iter().map(|track| &track.events)) {
+        let mut holds = Holds::default();
+        for &inner in events {
+            let event = timeline.event(inner);
+            if event.kind.takes() && !event.may_fail && !holds.0.is_empty() {
+                let (old, new) = holds.0.split_at((HELD_MAX / 2).min(holds.0.len()));
+                outers.clear();
+                outers.extend(old.iter().chain(new.iter().rev().take(HELD_MAX / 2)));
+                all_held.clear();
+                all_held.extend(outers.iter().map(|&outer| held(timeline, outer)));
+                for &outer in &outers {
+                    let known = all.entry((timeline.event(outer).object, event.object)).or_default();
+                    let own = known.iter().rev().take_while(|it| it.track == track);
+                    let is_same = |it: &Witness| it.all_held == all_held && timeline.event(it.inner).kind == event.kind;
+                    if known.len() < WITNESSES_MAX
+                        && own.clone().count() < WITNESSES_OF_THREAD_MAX
+                        && !own.clone().any(is_same)
+                    {
+                        known.push(Witness { track, outer, inner, all_held: all_held.clone() });
+                    }
+                }
+            }
+            holds.apply(timeline, inner);
+        }
+    }
+    all
+}
+
+/// The pairs that may lie on a cycle, sorted. Where the program keeps one lock order, none is left.
+fn on_cycles(pairs: impl Iterator<Item = (u32, u32)>, objects: usize) -> Vec<(u32, u32)> {
+    let mut pairs: Vec<(u32, u32)> = pairs.collect();
+    for _direction in 0..2 {
+        pairs.iter_mut().for_each(|pair| *pair = (pair.1, pair.0));
+        pairs.sort_unstable();
+        let mut incoming = vec![0u32; objects];
+        pairs.iter().for_each(|pair| incoming[pair.1 as usize] += 1);
+        let mut sources: Vec<u32> = (0..objects as u32).filter(|&object| incoming[object as usize] == 0).collect();
+        while let Some(source) = sources.pop() {
+            for &(_, to) in starting_at(&pairs, source) {
+                incoming[to as usize] -= 1;
+                sources.extend((incoming[to as usize] == 0).then_some(to));
+            }
+        }
+        pairs.retain(|pair| incoming[pair.0 as usize] > 0);
+    }
+    pairs
+}
+
+fn starting_at(pairs: &[(u32, u32)], from: u32) -> &[(u32, u32)] {
+    &pairs[pairs.partition_point(|pair| pair.0 < from)..pairs.partition_point(|pair| pair.0 <= from)]
+}
+
+struct Search<'a> {
+    timeline: &'a Timeline,
+    witnesses: &'a FxHashMap<(u32, u32), Vec<Witness>>,
+    pairs: &'a [(u32, u32)],
+    path: Vec<&'a Witness>,
+    steps: u32,
+    /// The places of each cycle that has been reported. The same lines with other locks are the same finding.
+    seen: BTreeSet<BTreeSet<(u32, u32)>>,
+    found: Vec<Inversion>,
+}
+
+impl<'a> Search<'a> {
+    fn is_over(&self) -> bool {
+        self.steps > STEPS_MAX || self.found.len() >= REPORTS_MAX
+    }
+
+    /// Extends the path, which has reached the lock `at`, towards `first`, the smallest lock of its cycle.
+    fn extend(&mut self, first: u32, at: u32, length_max: usize) {
+        let (timeline, witnesses) = (self.timeline, self.witnesses);
+        let waits_for = |one: &Witness, next: &Witness| excludes(held(timeline, one.inner), held(timeline, next.outer));
+        for pair in starting_at(self.pairs, at).iter().filter(|pair| pair.1 >= first) {
+            for witness in &witnesses[pair] {
+                self.steps += 1;
+                if self.is_over() {
+                    return;
+                }
+                let is_concurrent = |other: &&Witness| {
+                    let has_guard =
+                        other.all_held.iter().any(|&one| witness.all_held.iter().any(|&it| excludes(one, it)));
+                    other.track != witness.track && !has_guard
+                };
+                if !self.path.iter().all(is_concurrent)
+                    || self.path.last().is_some_and(|last| !waits_for(last, witness))
+                {
+                    continue;
+                }
+                self.path.push(witness);
+                if pair.1 == first && waits_for(witness, self.path[0]) {
+                    self.report();
+                } else if pair.1 != first && self.path.len() < length_max {
+                    self.extend(first, pair.1, length_max);
+                }
+                self.path.pop();
+            }
+        }
+    }
+
+    fn report(&mut self) {
+        let timeline = self.timeline;
+        let place = |event| timeline.names.place_index(timeline.event(event).site);
+        if self.seen.insert(self.path.iter().map(|it| (place(it.outer), place(it.inner))).collect()) {
+            let nesting = |it: &&'a Witness| Nesting {
+                thread: timeline.track_name(it.track),
+                holds: Object::of(timeline, timeline.event(it.outer).object),
+                held_since: Stack::of(timeline, it.outer),
+                takes: Object::of(timeline, timeline.event(it.inner).object),
+                stack: Stack::of(timeline, it.inner),
+            };
+            self.found.push(Inversion { steps: self.path.iter().map(nesting).collect() });
+        }
+    }
+}
+
+pub(super) fn inversions(timeline: &Timeline) -> Found {
+    let witnesses = &nestings(timeline);
+    let pairs = &on_cycles(witnesses.keys().copied(), timeline.objects.len());
+    let (path, seen, found) = Default::default();
+    let mut search = Search { timeline, witnesses, pairs, path, steps: 0, seen, found };
+    for length_max in CYCLE_LENGTHS {
+        for outgoing in pairs.chunk_by(|one, other| one.0 == other.0) {
+            search.extend(outgoing[0].0, outgoing[0].0, length_max);
+        }
+    }
+    Found { is_exhaustive: !search.is_over(), inversions: search.found }
+}

@@ -1,0 +1,128 @@
+//! The report of `relive locks` as text.
+
+use super::{Blocked, CycleStep, Inversion, Report, Stack};
+use crate::text::{TIMES, counted, duration, remarks, table};
+use relive_findings::frames;
+use std::fmt::Write;
+
+/// How many threads that wait in the same way are named.
+const NAMED_MAX: usize = 4;
+/// How many frames of a stack are shown.
+const FRAMES_MAX: usize = 3;
+
+impl Stack {
+    /// ` at f() a.c:3, called from g() a.c:9`; empty if the stack is unknown.
+    fn at(&self) -> String {
+        let frames: Vec<String> = self.0.iter().take(FRAMES_MAX).map(frames::describe).collect();
+        if frames.is_empty() { String::new() } else { format!(" at {}", frames.join(", called from ")) }
+    }
+}
+
+/// `thread 0.0 -> B -> thread 0.1 -> A -> thread 0.0`
+pub(super) fn cycle(steps: &[CycleStep]) -> String {
+    let step = |it: &CycleStep| {
+        let object = if it.object.class == "thread" { "join" } else { &it.object.name };
+        format!("{} -> {object} -> ", it.thread)
+    };
+    steps.iter().map(step).chain(steps.first().map(|first| first.thread.clone())).collect()
+}
+
+impl Inversion {
+    /// `A -> B -> A`
+    pub(super) fn order(&self) -> String {
+        let names = self.steps.iter().chain(self.steps.first()).map(|step| step.holds.name.as_str());
+        names.collect::<Vec<_>>().join(" -> ")
+    }
+}
+
+/// Lists blocked threads. Those that wait in the same way share an entry.
+fn list<'a>(text: &mut String, all: impl Iterator<Item = &'a Blocked>) {
+    let mut entries: Vec<(&Blocked, Vec<&str>)> = Vec::new();
+    for blocked in all {
+        let is_same = |it: &Blocked| {
+            (&it.description, &it.stack, &it.holders) == (&blocked.description, &blocked.stack, &blocked.holders)
+        };
+        match entries.iter_mut().find(|entry| is_same(entry.0)) {
+            Some(entry) => entry.1.push(&blocked.thread),
+            None => entries.push((blocked, Vec::new())),
+        }
+    }
+    for (blocked, others) in entries {
+        let _ = writeln!(text, "  {} {}", blocked.thread, blocked.description);
+        if !blocked.stack.0.is_empty() {
+            let _ = writeln!(text, "   {}", blocked.stack.at());
+        }
+        for holder in &blocked.holders {
+            let verb =
+                if holder.has_ended { "has ended without unlocking it, and took it" } else { "holds it, and took it" };
+            let _ = writeln!(text, "    {} {verb}{}", holder.thread, holder.stack.at());
+        }
+        let (named, more) = others.split_at(others.len().min(NAMED_MAX));
+        let more = if more.is_empty() { String::new() } else { format!("; and {} more", more.len()) };
+        if !named.is_empty() {
+            let _ = writeln!(text, "    likewise {}{more}", named.join("; "));
+        }
+    }
+}
+
+impl Report {
+    /// The threads that were blocked when the recording ended, and the deadlock among them.
+    pub fn blocked_text(&self) -> String {
+        // The caller has said already why the recording ends.
+        self.blocked_threads() + &remarks(if self.is_cut_short { &self.partial } else { &[] }, &self.notes)
+    }
+
+    fn blocked_threads(&self) -> String {
+        let mut text = String::new();
+        let (stuck, others): (Vec<&Blocked>, Vec<&Blocked>) = self.blocked.iter().partition(|it| it.deadlocked);
+        if !stuck.is_empty() {
+            let _ = writeln!(text, "Deadlock: {} can never continue", counted(stuck.len(), "thread"));
+            self.cycles.iter().for_each(|steps| _ = writeln!(text, "  cycle: {}", cycle(steps)));
+            list(&mut text, stuck.into_iter());
+        }
+        if !others.is_empty() {
+            text.push_str("Blocked when the recording ended, but not deadlocked:\n");
+            list(&mut text, others.into_iter());
+        }
+        text
+    }
+
+    /// The whole report.
+    pub fn text(&self) -> String {
+        let mut sections = vec![self.blocked_threads()];
+        for inversion in &self.inversions {
+            let mut text = format!("Lock-order inversion: {}\n", inversion.order());
+            for step in &inversion.steps {
+                let _ = writeln!(
+                    text,
+                    "  {} takes {} {}{}",
+                    step.thread,
+                    step.takes.class,
+                    step.takes.name,
+                    step.stack.at()
+                );
+                let _ = writeln!(text, "    while it holds {}, taken{}", step.holds.name, step.held_since.at());
+            }
+            sections.push(text);
+        }
+        if !self.contention.is_empty() {
+            let rows = self.contention.iter().map(|it| {
+                let place = it.stack.0.first().map(frames::describe).unwrap_or_default();
+                let (contended, acquisitions) = (it.contended.to_string(), it.acquisitions.to_string());
+                [duration(it.wait_ns), duration(it.hold_ns), contended, acquisitions, it.object.name.clone(), place]
+            });
+            let rows = table(["waited", "held", "waits", "locks", "lock", "longest waits at"], 4, rows);
+            sections.push(format!("Most contended locks:\n{rows}{TIMES}\n"));
+        }
+        let deadlock = if self.has_deadlock() { "A deadlock" } else { "No deadlock" };
+        let inversions = match self.inversions.len() {
+            0 if self.has_deadlock() => "no other lock-order inversion".to_owned(),
+            0 => "no lock-order inversion".to_owned(),
+            count => counted(count, "lock-order inversion"),
+        };
+        let scope = if self.is_cut_short { " in the part that was replayed" } else { "" };
+        sections.push(format!("{}{deadlock}, and {inversions}{scope}.\n", remarks(&self.partial, &self.notes)));
+        sections.retain(|section| !section.is_empty());
+        sections.join("\n")
+    }
+}

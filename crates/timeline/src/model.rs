@@ -1,0 +1,294 @@
+//! The history graph: tracks, their events, and the event that each one had to wait for.
+//!
+//! Everything refers to everything else by index, and an event takes 28 bytes, because a timeline may have tens of
+//! millions.
+
+use crate::names::Names;
+
+/// The index that refers to nothing.
+pub(crate) const NONE: u32 = u32::MAX;
+
+/// The events of a run and their dependencies. It has durations but no times; see [`crate::Schedule`].
+pub struct Timeline {
+    pub(crate) title: String,
+    pub(crate) groups: Vec<Group>,
+    pub(crate) tracks: Vec<Track>,
+    pub(crate) events: Vec<Event>,
+    pub(crate) objects: Vec<Object>,
+    pub(crate) names: Names,
+    /// The event that follows each access of a data race, and its description.
+    pub(crate) races: Vec<(u32, String)>,
+    pub(crate) partial: Vec<String>,
+    pub(crate) is_cut_short: bool,
+    pub(crate) notes: Vec<String>,
+}
+
+impl Timeline {
+    /// The number of events.
+    pub fn event_count(&self) -> usize {
+        self.events.len()
+    }
+
+    /// Why the timeline does not cover a whole run; empty if it does.
+    pub fn partial(&self) -> &[String] {
+        &self.partial
+    }
+
+    /// Whether the timeline ends before the recording does, for example because its replay has diverged.
+    pub fn is_cut_short(&self) -> bool {
+        self.is_cut_short
+    }
+
+    /// What else the reader should know: missing symbols, and assumptions about messages.
+    pub fn notes(&self) -> &[String] {
+        &self.notes
+    }
+
+    pub(crate) fn event(&self, index: u32) -> &Event {
+        &self.events[index as usize]
+    }
+
+    pub(crate) fn track(&self, index: u32) -> &Track {
+        &self.tracks[index as usize]
+    }
+
+    pub(crate) fn object(&self, index: u32) -> &Object {
+        &self.objects[index as usize]
+    }
+
+    /// The name of an object; empty for [`NONE`].
+    pub(crate) fn object_name(&self, index: u32) -> &str {
+        self.objects
+            .get(index as usize)
+            .map_or("", |object| object.name.get_or_init(|| self.names.of_object(self, object)))
+    }
+
+    /// The name of a track, with its group if threads of other groups have the same one.
+    pub(crate) fn track_name(&self, index: u32) -> String {
+        let track = self.track(index);
+        match &self.groups[track.group as usize] {
+            Group { rank: Some(rank), .. } => format!("rank {rank}, {}", track.name),
+            Group { is_processor: true, name, .. } => format!("{name}, {}", track.name),
+            _ => track.name.clone(),
+        }
+    }
+
+    /// What an event does, in a few words, such as `lock accounts[2].mutex`.
+    pub(crate) fn describe(&self, event: &Event) -> String {
+        [event.kind.name(), self.object_name(event.object)].join(" ").trim_end().to_owned()
+    }
+}
+
+/// A process image, or an RPC processor.
+#[derive(Debug, Default)]
+pub(crate) struct Group {
+    pub(crate) name: String,
+    pub(crate) rank: Option<u32>,
+    pub(crate) is_processor: bool,
+    pub(crate) has_ended: bool,
+    pub(crate) calls_mpi: bool,
+}
+
+/// A thread, or a series of RPC tasks that do not overlap.
+#[derive(Debug)]
+pub(crate) struct Track {
+    pub(crate) name: String,
+    pub(crate) group: u32,
+    pub(crate) events: Vec<u32>,
+    pub(crate) fate: Fate,
+}
+
+/// The state of a track where the log ends.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Fate {
+    /// It can go on, or has ended its process.
+    Runnable,
+    /// It has left its start routine.
+    Finished,
+    /// Its last event, a [`Kind::Blocked`], waits for this.
+    Blocked(Need),
+}
+
+/// What a blocked track waits for.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Need {
+    /// A timeout, or something outside the program.
+    Outside,
+    /// Each of these lock events must be followed by its unlock.
+    Unlocks(Vec<u32>),
+    /// The end of this track.
+    End(u32),
+    /// An action of any other thread of its process or, if the object is shared, of any process.
+    AnyThread { is_shared: bool },
+    /// An action of each of these ranks.
+    AllRanks(Vec<u32>),
+    /// An action of one of these ranks.
+    AnyRank(Vec<u32>),
+}
+
+/// A duration in nanoseconds, with seven significant digits.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Span(f32);
+
+#[expect(clippy::cast_precision_loss, reason = "no measured duration is more precise")]
+impl Span {
+    pub(crate) fn of_nanoseconds(count: u64) -> Self {
+        Self(count as f32)
+    }
+
+    pub(crate) fn of_ticks(count: u64, ticks_per_ms: u64) -> Self {
+        Self((count as f64 * 1e6 / ticks_per_ms as f64) as f32)
+    }
+
+    /// The nanoseconds after scaling by `factor`. The bound, about a year, keeps sums from overflowing at once.
+    pub(crate) fn scaled(self, factor: f64) -> u64 {
+        (f64::from(self.0) * factor).min(3e16) as u64
+    }
+}
+
+/// A step of a track. The track runs for `work`, waits for `link`, and then spends `cost` in the operation itself.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Event {
+    pub(crate) work: Span,
+    pub(crate) cost: Span,
+    /// The event that this one waits for. If [`Kind::accumulates`], an event that all who wait for this one also wait
+    /// for; so a barrier needs no list of its arrivals.
+    pub(crate) link: u32,
+    pub(crate) track: u32,
+    pub(crate) object: u32,
+    pub(crate) site: u32,
+    pub(crate) kind: Kind,
+    /// The operation is a try or has a timeout, so it cannot deadlock.
+    pub(crate) may_fail: bool,
+}
+
+impl Event {
+    pub(crate) fn new(kind: Kind, object: u32, site: u32) -> Self {
+        let (work, cost) = (Span::default(), Span::default());
+        Self { work, cost, link: NONE, track: NONE, object, site, kind, may_fail: false }
+    }
+}
+
+macro_rules! kinds {
+    ($($(#[$doc:meta])* $name:ident = $text:literal,)*) => {
+        /// What an event does.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+        pub(crate) enum Kind { $($(#[$doc])* $name,)* }
+
+        impl Kind {
+            pub(crate) const ALL: &[Kind] = &[$(Kind::$name,)*];
+
+            pub(crate) const fn name(self) -> &'static str {
+                match self { $(Kind::$name => $text,)* }
+            }
+        }
+    };
+}
+
+kinds! {
+    Start = "start",
+    Finish = "finish",
+    Exit = "exit",
+    Crash = "crash",
+    Create = "create",
+    Join = "join",
+    Lock = "lock",
+    ReadLock = "read-lock",
+    Unlock = "unlock",
+    /// The end of a wait on a condition variable, a futex word or a semaphore.
+    Wait = "wait on",
+    Timeout = "time out on",
+    Signal = "signal",
+    Post = "post",
+    Arrive = "arrive at",
+    Depart = "leave",
+    Syscall = "system call",
+    /// The time in an MPI call that is not the wait for a message.
+    MpiCall = "call",
+    Send = "send in",
+    PostReceive = "post a receive in",
+    Receive = "receive in",
+    Request = "request",
+    /// An RPC handler starts. Its cost is the request's time in transit, during which the track may be busy.
+    Admit = "admit to",
+    Reply = "reply from",
+    Result = "result of",
+    /// An operation that had not completed when the log ended.
+    Blocked = "blocked on",
+}
+
+impl Kind {
+    /// Whether [`Event::link`] leads to the previous release of the same object instead of a dependency.
+    pub(crate) const fn accumulates(self) -> bool {
+        matches!(self, Self::Unlock | Self::Arrive)
+    }
+
+    /// Whether the event's cost is the latency of a message.
+    pub(crate) const fn has_latency(self) -> bool {
+        matches!(self, Self::Receive | Self::Depart | Self::Admit | Self::Result)
+    }
+
+    /// Whether the track holds the event's object from here on.
+    pub(crate) const fn takes(self) -> bool {
+        matches!(self, Self::Lock | Self::ReadLock | Self::Admit)
+    }
+
+    /// Whether the track gives up the event's object.
+    pub(crate) const fn gives_up(self) -> bool {
+        matches!(self, Self::Unlock | Self::Reply)
+    }
+}
+
+/// What an event operates on.
+#[derive(Debug)]
+pub(crate) struct Object {
+    pub(crate) class: Class,
+    /// Its address; for a thread, the index of its track.
+    pub(crate) address: u64,
+    /// The track and the site of its first use.
+    pub(crate) first_use: (u32, u32),
+    /// A lock that a thread other than its holder has unlocked. It works like a semaphore, and has no critical sections.
+    pub(crate) is_passed_on: bool,
+    /// Finding a variable's name takes time, and most reports need few.
+    pub(crate) name: std::cell::OnceCell<String>,
+}
+
+/// The type of an object.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(crate) enum Class {
+    Mutex,
+    SpinLock,
+    Stream,
+    RwLock,
+    Condition,
+    Futex,
+    Semaphore,
+    Barrier,
+    Thread,
+    Signal,
+    Syscall,
+    MpiFunction,
+    EntryPoint,
+    Method,
+}
+
+impl Class {
+    pub(crate) const fn name(self) -> &'static str {
+        match self {
+            Self::Mutex => "mutex",
+            Self::SpinLock => "spin lock",
+            Self::Stream => "stream",
+            Self::RwLock => "rwlock",
+            Self::Condition => "condition variable",
+            Self::Futex => "futex",
+            Self::Semaphore => "semaphore",
+            Self::Barrier => "barrier",
+            Self::Thread => "thread",
+            Self::Signal => "signal",
+            Self::Syscall => "system call",
+            Self::MpiFunction => "MPI function",
+            Self::EntryPoint => "entry point",
+            Self::Method => "method",
+        }
+    }
+}

@@ -1,0 +1,78 @@
+//! What the launcher passes to [`crate::Timeline::build`]: event logs, and what the trace says about their threads.
+
+use std::collections::BTreeMap;
+use std::fmt::Debug;
+use std::path::{Path, PathBuf};
+
+/// One run of a program, a job or a set of RPC processors.
+#[derive(Debug, Default)]
+pub struct Run {
+    /// The command, for headings.
+    pub title: String,
+    /// One replay for each rank of an MPI job, and otherwise one.
+    pub replays: Vec<Replay>,
+    /// Why the logs do not cover a whole run; empty if they do.
+    pub partial: Vec<String>,
+    /// The logs end before the recording does, so their threads only seem to be blocked.
+    pub is_cut_short: bool,
+    /// The size of the MPI job.
+    pub ranks: u32,
+}
+
+/// One replay.
+#[derive(Debug, Default)]
+pub struct Replay {
+    /// The contents of its event log.
+    pub log: Vec<u8>,
+    /// Its rank in an MPI job.
+    pub rank: Option<u32>,
+    /// Replays with the same name ran together on one host, so their time stamps can be compared.
+    pub clock: Option<String>,
+    /// The recorded threads, by index.
+    pub threads: BTreeMap<u32, Thread>,
+    /// The recorded process images, by index.
+    pub processes: BTreeMap<u32, Process>,
+    /// Finds the recorded path of a file that the replay has mapped from elsewhere.
+    pub recorded_paths: Option<Box<dyn RecordedPaths>>,
+    /// The accesses of known data races.
+    pub races: Vec<RacingAccess>,
+}
+
+/// Maps the paths of a replay to those of the recording.
+pub trait RecordedPaths: Debug {
+    /// The recorded path of the file at `now`, if it differs.
+    fn recorded(&self, now: &Path) -> Option<PathBuf>;
+}
+
+/// A recorded thread.
+#[derive(Debug, Default)]
+pub struct Thread {
+    /// Its name in the thread tree, such as `0.1`.
+    pub name: String,
+    /// The index of its process image.
+    pub process: u32,
+    /// Its MPI log, as `relive_trace::mpi::write_plans` prepares it.
+    pub mpi: Vec<u8>,
+}
+
+/// A recorded process image.
+#[derive(Debug, Default)]
+pub struct Process {
+    /// Its process id in the recording.
+    pub pid: u32,
+    /// The name of its program.
+    pub name: String,
+    /// It exited, crashed or called `execve`, so the end of the recording did not interrupt it.
+    pub has_ended: bool,
+}
+
+/// One access of a data race.
+#[derive(Clone, Debug, Default)]
+pub struct RacingAccess {
+    /// The index of the thread.
+    pub thread: u32,
+    /// How many events of the recording the thread had completed.
+    pub events: u64,
+    /// What to say about it.
+    pub text: String,
+}
