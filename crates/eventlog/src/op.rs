@@ -67,7 +67,8 @@ operations! {
     Sleep,
     /// The thread has slept in the kernel for `detail` ticks, in a system call that the runtime does not see.
     Blocked,
-    /// A call of the MPI function with the id `object`. The following six describe its parts.
+    /// A call of the MPI function with the id `object`. At its end, `detail` has its ticks without those for which the
+    /// thread was preempted. The following six describe its parts.
     MpiCall,
     /// A send on the communicator `object` with the request `key`. `detail` has the peer in its high half and the tag.
     MpiSend,

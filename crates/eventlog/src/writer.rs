@@ -11,11 +11,12 @@ const CHUNK_BYTES_MAX: usize = 256 << 10;
 /// Reads the time stamp counter after all earlier instructions have completed.
 #[inline(always)]
 pub fn ticks() -> u64 {
-    // SAFETY: every x86-64 processor has both instructions, and they touch no memory.
-    unsafe {
-        core::arch::x86_64::_mm_lfence();
-        core::arch::x86_64::_rdtsc()
-    }
+    let (low, high): (u64, u64);
+    // The prefix marks the instruction as relive's own, so that `relive-patch` does not turn it into a trap.
+    //
+    // SAFETY: every x86-64 processor has both instructions, and they change only these registers.
+    unsafe { core::arch::asm!("lfence", ".byte 0x2e", "rdtsc", out("rax") low, out("rdx") high, options(nostack)) };
+    high << 32 | low
 }
 
 /// The log file of a replay. It keeps no descriptor, because the program might close it.

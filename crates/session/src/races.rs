@@ -235,7 +235,15 @@ impl Replayer {
         let Instrument { stuck_spin, learning, diverges, .. } = self.instrument;
         let learns = if learning && flag & flag::RACES_WATCHED != 0 { flag::COLLECT_ACCESSES } else { 0 };
         let flags = flag::TRANSLATED | flag | learns | if diverges { 0 } else { flag::RELAXED_ORDER };
-        self.instrument = Instrument { flags, races: Some(folder.to_owned()), watched, stuck_spin, learning, diverges, event_log: None };
+        self.instrument = Instrument {
+            flags,
+            races: Some(folder.to_owned()),
+            watched,
+            stuck_spin,
+            learning,
+            diverges,
+            event_log: None,
+        };
         // Discard the program's output, which the user saw during the recording.
         let mut nowhere = io::sink();
         if diverges {

@@ -191,7 +191,9 @@ export class Picture {
       if (hasTicks && end <= this.run.length) context.fillRect(Math.round(this.xOf(end)) - 1, y - half - 2, 1, 6);
       const start = Math.max(end - track.get(event, FIELD.waiting) - track.get(event, FIELD.call), this.from);
       const length = Math.min(end, this.to) - start;
-      if (length > least) this.label(track.describe(event), this.xOf(start) + 6, y + 1, length / this.scale() - 10);
+      // A wait that never ends starts with the mark of its deadlock.
+      const indent = end > this.run.length ? 14 : 6;
+      if (length > least) this.label(track.describe(event), this.xOf(start) + indent, y + 1, length / this.scale() - indent - 4);
     }
   }
 

@@ -113,18 +113,28 @@ struct Sums {
     activities: FxHashMap<&'static str, u64>,
     locks: FxHashMap<u32, u64>,
     calls: FxHashMap<u32, u64>,
-    /// By the places before and after.
-    lines: FxHashMap<(u32, u32), u64>,
+    /// By the events before and after.
+    lines: FxHashMap<(Boundary, Boundary), u64>,
+}
+
+/// The place of an event or, if it has none, what the event does.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+enum Boundary {
+    Place(u32),
+    Kind(Kind),
 }
 
 impl Sums {
     fn of(timeline: &Timeline, schedule: &Schedule) -> Self {
         let (marks, mut sums) = (marks(timeline, schedule), Self::default());
         for track in &timeline.tracks {
-            let (mut holds, mut time, mut from) = (Holds::default(), 0, NONE);
+            let (mut holds, mut time, mut from) = (Holds::default(), 0, Boundary::Kind(Kind::Start));
             for &index in &track.events {
                 let (event, start, end) = (timeline.event(index), schedule.start(index), schedule.end(index));
-                let to = timeline.names.place_index(event.site);
+                let to = match timeline.names.place_index(event.site) {
+                    NONE => Boundary::Kind(event.kind),
+                    place => Boundary::Place(place),
+                };
                 sums.work_of_all = sums.work_of_all.saturating_add(start - time);
                 let (work, cost) = match marks[index as usize] {
                     OnPath::Nothing => (0, 0),
@@ -190,7 +200,12 @@ fn steps(timeline: &Timeline, schedule: &Schedule, shown: usize) -> (usize, Vec<
     all.sort_unstable();
     let describe = |index: u32| {
         let event = timeline.event(index);
-        let place = timeline.names.place(event.site).map(|place| format!(" at {}", place.text));
+        // The site of an RPC event is its method, which says nothing new.
+        let place = timeline
+            .names
+            .place(event.site)
+            .filter(|place| place.frame.module.is_some())
+            .map(|place| format!(" at {}", place.text));
         timeline.describe(event) + &place.unwrap_or_default()
     };
     let step = |found @ &(start_ns, first, last): &(u64, u32, u32)| {
@@ -207,12 +222,16 @@ impl Report {
         let part = |name: &str, time_ns| Share { name: name.to_owned(), time_ns, share: share(time_ns, length) };
         let objects =
             |sums| largest(sums, length).map(|(object, time)| part(timeline.object_name(object), time)).collect();
-        let stretch = |((from, to), time): ((u32, u32), u64)| {
-            let [from, to] = [from, to].map(|place| timeline.names.places.get(place as usize));
-            let name =
-                format!("{} to {}", from.map_or("the start", |it| &it.text), to.map_or("the end", |it| &it.text));
-            let [from, to] = [from, to].map(|place| place.map(|place| frame_json(&place.frame)));
-            Stretch { share: part(&name, time), from, to }
+        let describe = |boundary| match boundary {
+            Boundary::Place(place) => {
+                let place = &timeline.names.places[place as usize];
+                (place.text.as_str(), Some(frame_json(&place.frame)))
+            }
+            Boundary::Kind(kind) => (kind.name(), None),
+        };
+        let stretch = |((from, to), time)| {
+            let (from, to) = (describe(from), describe(to));
+            Stretch { share: part(&format!("{} -> {}", from.0, to.0), time), from: from.1, to: to.1 }
         };
         let (step_count, steps) = steps(timeline, schedule, steps_shown);
         Self {

@@ -10,6 +10,7 @@ use crate::model::{Class, Timeline};
 use crate::schedule::Schedule;
 use relive_findings::names::Frame;
 use serde::{Serialize, Serializer};
+use std::collections::BTreeSet;
 
 /// What the locks and waits of a run show.
 #[derive(Debug, Default, Serialize)]
@@ -120,23 +121,37 @@ impl Report {
     /// Reports only the threads that were blocked when the recording ended.
     pub fn of_blocked_threads(timeline: &Timeline) -> Self {
         let (blocked, cycles) = deadlock::describe(timeline);
-        let (partial, notes) = (timeline.partial.clone(), timeline.notes.clone());
-        Self { partial, is_cut_short: timeline.is_cut_short, notes, blocked, cycles, ..Self::default() }
+        let (partial, is_cut_short) = (timeline.partial.clone(), timeline.is_cut_short);
+        let mut report = Self { partial, is_cut_short, blocked, cycles, ..Self::default() };
+        report.advise(timeline);
+        report
+    }
+
+    /// Sets the notes to the advice on those files without symbols that the report shows.
+    fn advise(&mut self, timeline: &Timeline) {
+        let holders =
+            self.blocked.iter().flat_map(|it| it.holders.iter().map(|holder| &holder.stack).chain([&it.stack]));
+        let nestings = self.inversions.iter().flat_map(|it| &it.steps).flat_map(|it| [&it.stack, &it.held_since]);
+        let stacks = holders.chain(nestings).chain(self.contention.iter().map(|it| &it.stack));
+        let modules: BTreeSet<&str> = stacks.flat_map(|stack| &stack.0).filter_map(|it| it.module.as_deref()).collect();
+        let is_shown = |note: &&String| modules.iter().any(|module| note.starts_with(module));
+        self.notes = timeline.notes.iter().filter(is_shown).cloned().collect();
     }
 
     /// The whole report.
     pub fn new(timeline: &Timeline, schedule: &Schedule) -> Self {
         let mut report = Self::of_blocked_threads(timeline);
         let found = order::inversions(timeline);
-        if !found.is_exhaustive {
-            report.notes.push("the search for lock-order inversions was cut short, so there may be more".to_owned());
-        }
         let has_happened = |inversion: &Inversion| {
             let is_in = |cycle: &[CycleStep], step: &Nesting| cycle.iter().any(|it| it.object == step.takes);
             report.cycles.iter().any(|cycle| inversion.steps.iter().all(|step| is_in(cycle, step)))
         };
         report.inversions = found.inversions.into_iter().filter(|inversion| !has_happened(inversion)).collect();
         report.contention = contention::most_contended(timeline, schedule);
+        report.advise(timeline);
+        if !found.is_exhaustive {
+            report.notes.push("the search for lock-order inversions was cut short, so there may be more".to_owned());
+        }
         report
     }
 

@@ -172,7 +172,7 @@ impl Event {
 macro_rules! kinds {
     ($($(#[$doc:meta])* $name:ident = $text:literal,)*) => {
         /// What an event does.
-        #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
         pub(crate) enum Kind { $($(#[$doc])* $name,)* }
 
         impl Kind {
@@ -201,7 +201,7 @@ kinds! {
     Signal = "signal",
     Post = "post",
     Arrive = "arrive at",
-    Depart = "leave",
+    Depart = "wait at",
     Syscall = "system call",
     /// The time in an MPI call that is not the wait for a message.
     MpiCall = "call",

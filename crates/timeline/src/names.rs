@@ -243,12 +243,14 @@ fn without_private_members(name: &str) -> String {
 }
 
 /// The expression for the object in a line such as `pthread_mutex_lock(&from->lock);`.
-fn argument_in(line: &str) -> Option<&str> {
+fn argument_in(line: &str) -> Option<String> {
     let call =
         ["pthread_", "sem_", "mtx_", "cnd_", "lock_guard", "unique_lock"].iter().find_map(|name| line.find(name))?;
     let arguments = line[call..].split_once('(')?.1;
     let argument = arguments.split([',', ')']).next()?.trim().trim_start_matches('&');
-    Some(argument).filter(|argument| !argument.is_empty() && !argument.contains('('))
+    // An index says nothing about which element this is.
+    let parts: Vec<&str> = argument.split('[').map(|part| part.rsplit(']').next().unwrap_or(part)).collect();
+    Some(parts.join("[]")).filter(|argument| !argument.is_empty() && !argument.contains('('))
 }
 
 fn signal_name(number: u64) -> Option<&'static str> {
@@ -265,8 +267,9 @@ mod tests {
         assert_eq!(without_private_members("accounts[2].lock.__data.__lock"), "accounts[2].lock");
         assert_eq!(without_private_members("guard._M_mutex.__data.__lock"), "guard");
         assert_eq!(without_private_members("_IO_2_1_stdout_"), "stdout");
-        assert_eq!(argument_in("if (x) pthread_cond_wait(&q->full, &q->lock);"), Some("q->full"));
-        assert_eq!(argument_in("std::lock_guard<std::mutex> one(from.mutex);"), Some("from.mutex"));
+        assert_eq!(argument_in("if (x) pthread_cond_wait(&q->full, &q->lock);").as_deref(), Some("q->full"));
+        assert_eq!(argument_in("std::lock_guard<std::mutex> one(from.mutex);").as_deref(), Some("from.mutex"));
+        assert_eq!(argument_in("sem_post(&all[i + 1].ready);").as_deref(), Some("all[].ready"));
         assert_eq!(argument_in("pthread_mutex_lock(lock_of(key));"), None);
     }
 }

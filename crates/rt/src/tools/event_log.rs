@@ -91,6 +91,14 @@ pub(crate) fn start_thread(thread: &mut Thread) {
     }
 }
 
+/// Discards the time that the runtime has taken to start up in this process.
+pub fn program_starts() {
+    if let Some(thread) = logging_thread() {
+        thread.log.stopwatch.resume();
+        thread.log.stopwatch.exchange((0, 0));
+    }
+}
+
 /// Logs that the calling thread leaves its start routine ([`Op::Finish`]) or ends its process image ([`Op::Exit`]). The
 /// replay's waits for other threads follow, so the thread's time counts again only after a further record.
 pub(crate) fn end_thread(op: Op) {
@@ -153,7 +161,7 @@ pub(crate) fn log_completion(thread: &mut Thread, record: Record<'_>, pc: usize)
 #[inline]
 fn append(thread: &mut Thread, record: Record<'_>) {
     let (log, events) = (&mut thread.log, thread.replay.events());
-    let (mut work, blocked) = (core::mem::take(&mut log.stopwatch.work), core::mem::take(&mut log.stopwatch.blocked));
+    let (mut work, blocked) = log.stopwatch.exchange((0, 0));
     if blocked > 0 {
         let (stamp, work) = (record.stamp, core::mem::take(&mut work));
         log.writer.append(file(), &Record { stamp, work, events, detail: blocked, ..Record::new(Op::Blocked) });

@@ -157,7 +157,7 @@ impl<'a, 'j> Rank<'a, 'j> {
             open.call.parts.extend(queue.back_mut().into_iter().flat_map(|request| std::mem::take(&mut request.parts)));
             queue.pop_back_if(|request| request.persistent.is_none());
         }
-        self.job.complete(graph, open.call, step.record.stamp);
+        self.job.complete(graph, open.call, step.record.stamp, step.record.detail);
     }
 
     /// Passes on the calls that never returned.

@@ -29,7 +29,9 @@ struct Task<'a> {
 /// The stamps and events of one request.
 #[derive(Default)]
 struct Request {
+    /// The method, as an object and as a site.
     method: u32,
+    site: u32,
     sent: Option<(u64, u32)>,
     arrival: u64,
     replied: Option<(u64, u32)>,
@@ -81,15 +83,15 @@ impl<'a> Processors<'a> {
         }
         match event {
             RpcEvent::Request => {
-                let method = graph.named(Class::Method, method);
-                let sent = Some((stamp, graph.push(track, Event::new(Kind::Request, method, NONE))));
-                self.requests.insert(named, Request { method, sent, ..Request::default() });
+                let (site, method) = (graph.timeline.names.method(method), graph.named(Class::Method, method));
+                let sent = Some((stamp, graph.push(track, Event::new(Kind::Request, method, site))));
+                self.requests.insert(named, Request { method, site, sent, ..Request::default() });
             }
             RpcEvent::Result => {
                 let Some(request) = self.requests.remove(named) else { return };
                 let (replied, link) = request.replied.unwrap_or((since, NONE));
                 let cost = graph.span(stamp.saturating_sub(replied.max(since)));
-                graph.push(track, Event { link, cost, ..Event::new(Kind::Result, request.method, NONE) });
+                graph.push(track, Event { link, cost, ..Event::new(Kind::Result, request.method, request.site) });
             }
             RpcEvent::Spawn => {
                 let link = graph.push(track, Event::new(Kind::Create, NONE, NONE));

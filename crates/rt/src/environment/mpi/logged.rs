@@ -34,6 +34,8 @@ const CREATORS: [(&str, bool); 13] = [
 #[derive(Debug)]
 pub(super) struct Logged {
     stamp: u64,
+    /// The thread's time before the call that no record has yet.
+    before: (u64, u64),
     /// The requests that the call may complete, which it overwrites.
     awaited: Vec<usize>,
 }
@@ -63,10 +65,13 @@ pub(super) unsafe fn begin(call: &Call<'_>) -> Option<Logged> {
     let thread = event_log::logging_thread().filter(|_| call.target.is_counted)?;
     // SAFETY: guaranteed by the caller.
     unsafe {
-        let logged = Logged { stamp: thread.log.stopwatch.pause(), awaited: awaited(call) };
+        let mut logged = Logged { stamp: thread.log.stopwatch.pause(), before: (0, 0), awaited: awaited(call) };
         if may_block(call) {
             logged.describe(call);
         }
+        let stopwatch = &mut thread::current().log.stopwatch;
+        logged.before = stopwatch.exchange((0, 0));
+        stopwatch.resume();
         Some(logged)
     }
 }
@@ -93,7 +98,9 @@ impl Logged {
     /// # Safety
     /// The call must have returned `result`.
     pub(super) unsafe fn end(self, call: &Call<'_>, result: usize) {
-        let has_succeeded = result as i32 == 0;
+        let (has_succeeded, stopwatch) = (result as i32 == 0, &mut thread::current().log.stopwatch);
+        stopwatch.pause();
+        let (work, blocked) = stopwatch.exchange(self.before);
         // SAFETY: a call that has succeeded has written its outputs.
         unsafe {
             if !may_block(call) {
@@ -107,7 +114,7 @@ impl Logged {
                 describe_communicator(call);
             }
         }
-        let record = Record { object: call.target.id.into(), ..Record::new(Op::MpiCall) };
+        let record = Record { object: call.target.id.into(), detail: work + blocked, ..Record::new(Op::MpiCall) };
         event_log::log_completion(thread::current(), record, call.pc);
     }
 

@@ -31,6 +31,11 @@ impl Stopwatch {
         self.lap(true);
     }
 
+    /// Replaces the time run and the time blocked, and returns the old values.
+    pub(crate) fn exchange(&mut self, (work, blocked): (u64, u64)) -> (u64, u64) {
+        (core::mem::replace(&mut self.work, work), core::mem::replace(&mut self.blocked, blocked))
+    }
+
     #[inline]
     fn lap(&mut self, will_run: bool) -> u64 {
         let now = tsc_trap::without_trap(ticks).max(self.since);

@@ -4,7 +4,7 @@
 //! channel gets its n-th send. Likewise the n-th collective operation on a communicator is the same for all members.
 //!
 //! A call's cost is the time from the last thing that it waited for until it returned. That needs a common clock; without
-//! one it is [`ASSUMED_LATENCY_NS`].
+//! one it is [`ASSUMED_LATENCY_NS`]. Ranks that share a processor preempt each other, and that time is subtracted.
 
 use crate::build::graph::Graph;
 use crate::model::{Event, Kind, NONE, Need, Span};
@@ -56,6 +56,8 @@ struct Completed {
     parts: Range<u32>,
     start: Moment,
     end: u64,
+    /// The ticks for which the thread was preempted.
+    preempted: u64,
     ticks_per_ms: u64,
 }
 
@@ -175,13 +177,17 @@ impl Job {
         Part::Collective(index)
     }
 
-    /// Adds the events of a call that has returned at the stamp `end`.
-    pub(super) fn complete(&mut self, graph: &mut Graph, mut call: Call, end: u64) {
+    /// Adds the events of a call that has returned at the stamp `end`, and was not preempted for `active` ticks.
+    pub(super) fn complete(&mut self, graph: &mut Graph, mut call: Call, end: u64, active: u64) {
         let event = |kind| Event::new(kind, call.object, call.site);
         if call.parts.is_empty() {
-            let cost = graph.span(end.saturating_sub(call.start.stamp));
+            let cost = graph.span(active);
             graph.push(call.track, Event { cost, ..event(Kind::MpiCall) });
             return;
+        }
+        // If the call waits for a message anyway, its duration does not show whether a standard send has waited too.
+        if call.parts.iter().any(|part| !matches!(part, Part::Send { .. })) {
+            call.parts.retain(|part| !matches!(part, Part::Send { is_synchronous: false, .. }));
         }
         // The last event gets the cost, which should count as latency if the call has received anything.
         call.parts.sort_by_key(|part| !matches!(part, Part::Send { .. }));
@@ -196,7 +202,17 @@ impl Job {
         }
         self.parts.append(&mut call.parts);
         let parts = first_part..self.parts.len() as u32;
-        self.completed.push(Completed { first_event, parts, start: call.start, end, ticks_per_ms: call.ticks_per_ms });
+        // The time of `MPI_Init` is mostly sleep, which is not always distinguished from preemption.
+        let preempted =
+            if call.is_start_or_end { 0 } else { end.saturating_sub(call.start.stamp).saturating_sub(active) };
+        self.completed.push(Completed {
+            first_event,
+            parts,
+            start: call.start,
+            end,
+            preempted,
+            ticks_per_ms: call.ticks_per_ms,
+        });
     }
 
     pub(super) fn leave_unfinished(&mut self, call: Call) {
@@ -238,7 +254,10 @@ impl Job {
                 is_measured = false;
             }
         }
-        let measured = Span::of_ticks(call.end.saturating_sub(ready), call.ticks_per_ms);
+        let elapsed = call.end.saturating_sub(ready);
+        // The preemption may have come before the message, so it does not explain all of the time.
+        let least = elapsed.min(call.ticks_per_ms / (1_000_000 / ASSUMED_LATENCY_NS));
+        let measured = Span::of_ticks(elapsed.saturating_sub(call.preempted).max(least), call.ticks_per_ms);
         graph.event_mut(event).cost = if is_measured { measured } else { Span::of_nanoseconds(ASSUMED_LATENCY_NS) };
         is_measured
     }

@@ -1,0 +1,10 @@
+// The lints for the script of `relive view`, and for the test that drives it. ESLint runs in the repository's root.
+import js from "@eslint/js";
+import globals from "globals";
+
+export default [
+  js.configs.recommended,
+  { rules: { eqeqeq: "error", "max-lines-per-function": ["error", 70], "max-lines": ["error", 500] } },
+  { files: ["crates/timeline/page/*.js"], languageOptions: { globals: globals.browser } },
+  { files: ["**/*.cjs"], languageOptions: { globals: { ...globals.node, ...globals.browser } } },
+];
