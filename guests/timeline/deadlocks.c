@@ -1,5 +1,6 @@
 // One deadlock of each kind, and a correct twin of each: `deadlocks KIND` hangs, and `deadlocks KIND twin` ends.
-// The tests find lines by the names in the comments.
+// The tests find lines by the names in the comments. The program prints a dot when it has started its threads, and
+// one before each wait that a spinning thread hides from an observer.
 #define _GNU_SOURCE
 #include <pthread.h>
 #include <semaphore.h>
@@ -42,6 +43,7 @@ static void *read_then_spin(void *unused) {
     pthread_rwlock_rdlock(&table);  // reads the table
     meet();
     if (twin) pthread_rwlock_unlock(&table);
+    write(1, ".", 1);
     pthread_spin_lock(&spin);  // spins
     pthread_spin_unlock(&spin);
     return unused;
@@ -50,6 +52,7 @@ static void *read_then_spin(void *unused) {
 static void *spin_then_write(void *unused) {
     pthread_spin_lock(&spin);
     meet();
+    write(1, ".", 1);
     pthread_rwlock_wrlock(&table);  // writes the table
     pthread_rwlock_unlock(&table);
     pthread_spin_unlock(&spin);
@@ -134,6 +137,7 @@ static int processes(void) {
     pthread_mutexattr_setpshared(&attributes, PTHREAD_PROCESS_SHARED);
     for (int i = 0; i < 2; i++) pthread_mutex_init(&shared->locks[i], &attributes), sem_init(&shared->ready[i], 1, 0);
     int is_child = fork() == 0, first = is_child && !twin;
+    if (is_child) write(1, ".", 1);
     pthread_mutex_lock(&shared->locks[first]);
     if (!twin) sem_post(&shared->ready[is_child]), sem_wait(&shared->ready[!is_child]);
     pthread_mutex_lock(&shared->locks[!first]);  // of the other process
@@ -147,7 +151,6 @@ static int processes(void) {
 static void *sleep_for_ever(void *unused) {
     pthread_barrier_wait(&meeting);
     if (!twin) pause();
-    queue.length = 1;
     return unused;
 }
 
@@ -173,6 +176,7 @@ int main(int count, char **arguments) {
     for (unsigned kind = 0; kind < sizeof kinds / sizeof *kinds; kind++) {
         if (strcmp(arguments[1], kinds[kind].name) != 0) continue;
         for (int i = 0; i < 2; i++) pthread_create(&threads[i], NULL, kinds[kind].routines[i], NULL);
+        write(1, ".", 1);
         for (int i = 0; i < 2; i++) pthread_join(threads[i], NULL);  // main joins
         return 0;
     }

@@ -1,4 +1,5 @@
-// Programs whose critical path is known by construction. `known KIND FACTOR` scales the section under `hot`.
+// Programs whose critical path is known by construction. `known KIND [FACTOR [SIZE]]` scales the section under `hot` by
+// FACTOR, and all work by SIZE.
 //
 // chain:    two threads take turns; each turn works 2 units outside of `hot` and 6 inside.
 // pipeline: a producer works 8 units under `hot` for each item, and a consumer 6 under `cold`.
@@ -9,14 +10,14 @@
 #include <string.h>
 
 enum { ROUNDS = 20 };
-static double factor = 1;
+static double factor = 1, size = 1;
 static pthread_mutex_t hot, cold;
 static pthread_barrier_t phase;
 static sem_t turn[2];
 
 static void section(pthread_mutex_t *lock, double units) {
     pthread_mutex_lock(lock);  // section begins
-    work(lock == &hot ? units * factor : units);
+    work(size * units * (lock == &hot ? factor : 1));
     pthread_mutex_unlock(lock);  // section ends
 }
 
@@ -24,7 +25,7 @@ static void *chain(void *argument) {
     long own = (long)argument;
     for (int round = 0; round < ROUNDS / 2; round++) {
         sem_wait(&turn[own]);
-        work(2);
+        work(size * 2);
         section(&hot, 6);
         sem_post(&turn[!own]);
     }
@@ -51,6 +52,7 @@ static void *phases(void *is_second) {
 int main(int count, char **arguments) {
     void *(*routine)(void *) = !strcmp(arguments[1], "chain") ? chain : !strcmp(arguments[1], "pipeline") ? pipeline : phases;
     if (count > 2) factor = atof(arguments[2]);
+    if (count > 3) size = atof(arguments[3]);
     sem_init(&turn[0], 0, 1);
     sem_init(&turn[1], 0, 0);
     pthread_barrier_init(&phase, NULL, 2);

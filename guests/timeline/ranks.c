@@ -1,8 +1,9 @@
 // MPI programs for the timeline: `ranks KIND` hangs unless a second argument asks for its correct twin. `ring` and
-// `farm` always end.
+// `farm` always end. Each rank prints a line before the call in which it hangs.
 #include "work.h"
 #include <mpi.h>
 #include <string.h>
+#include <unistd.h>
 
 enum { ROUNDS = 10 };
 static int rank, size, value;
@@ -49,6 +50,7 @@ int main(int count, char **arguments) {
     if (!strcmp(kind, "farm")) farm();
     if (!strcmp(kind, "receives")) {
         if (goes_first) MPI_Send(&value, 1, MPI_INT, other, 0, MPI_COMM_WORLD);
+        write(1, ".\n", 2);
         MPI_Recv(&value, 1, MPI_INT, other, 0, MPI_COMM_WORLD, MPI_STATUS_IGNORE);  // both receive
         if (!goes_first) MPI_Send(&value, 1, MPI_INT, other, 0, MPI_COMM_WORLD);
     }
@@ -56,6 +58,7 @@ int main(int count, char **arguments) {
         MPI_Request request;
         if (goes_first) MPI_Recv(&value, 1, MPI_INT, 1, 0, MPI_COMM_WORLD, MPI_STATUS_IGNORE);
         if (rank == 1) MPI_Issend(&value, 1, MPI_INT, 0, 0, MPI_COMM_WORLD, &request);
+        write(1, ".\n", 2);
         if (rank == 1) MPI_Wait(&request, MPI_STATUS_IGNORE);  // never received
         MPI_Barrier(MPI_COMM_WORLD);  // barrier
     }

@@ -2,6 +2,7 @@
 #include <condition_variable>
 #include <mutex>
 #include <thread>
+#include <unistd.h>
 
 struct Account { long balance = 0; std::mutex mutex; };
 
@@ -25,6 +26,7 @@ int main() {
     std::condition_variable both;
     std::thread one([&] { transfer(accounts[0], accounts[1], arrived, gate, both); });
     std::thread other([&] { transfer(accounts[1], accounts[0], arrived, gate, both); });
+    write(1, ".", 1);
     one.join();  // joins
     other.join();
 }

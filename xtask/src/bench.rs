@@ -20,6 +20,7 @@ mod report;
 mod segments;
 mod serial;
 mod statistics;
+mod timeline;
 
 use crate::run;
 use crate::setup;
@@ -93,7 +94,7 @@ pub(crate) fn run(args: &[String]) -> Result<(), Box<dyn Error>> {
     };
     match options.subject {
         Subject::Library => {}
-        Subject::Mpi | Subject::Serial | Subject::Debugger => setup::run()?,
+        Subject::Mpi | Subject::Serial | Subject::Debugger | Subject::Timeline => setup::run()?,
         _ => setup::bench()?,
     }
     let target = target_folder()?;
@@ -110,6 +111,7 @@ pub(crate) fn run(args: &[String]) -> Result<(), Box<dyn Error>> {
         }
         Subject::Serial => return publish(&folder, "serial.md", &serial::measure(&paths, &options, &about)?),
         Subject::Debugger => return publish(&folder, "debugger.md", &debugger::measure(&paths, &options, &about)?),
+        Subject::Timeline => return publish(&folder, "timeline.md", &timeline::measure(&paths, &options, &about)?),
         // Counts need no repeated runs, so they always go to the repository.
         Subject::Segments => return segments::run(&paths, &options, &machine, &run::root().join("bench")),
         Subject::Library => return library::run(&paths, &options, &machine, &folder, &target),

@@ -1,6 +1,7 @@
 //! `cargo xtask setup`: installs the packages that the tests need and, with `--bench`, those that the benchmarks need.
 
 pub(crate) mod pypi;
+pub(crate) mod web;
 
 use crate::run::{self, Failure, Outcome};
 use std::path::Path;
@@ -31,7 +32,8 @@ pub(crate) fn is_long() -> bool {
 pub(crate) fn run() -> Outcome {
     install(TESTS)?;
     pypi::install_ruff()?;
-    pypi::install_mypy()?;
+    pypi::install_packages()?;
+    web::install()?;
     if is_long() {
         install(LONG)?;
         pypi::install_mpi()?;
@@ -54,6 +56,10 @@ fn install(list: &str) -> Outcome {
         println!("setup: all packages of {list} are installed");
         return Ok(());
     }
+    apt_install(&missing)
+}
+
+fn apt_install(missing: &[&str]) -> Outcome {
     if !Path::new("/usr/bin/apt-get").exists() {
         return Err(Failure::Other(format!(
             "install {}: this is not a Debian system; install the equivalent packages and run again",

@@ -10,7 +10,8 @@ use std::error::Error;
 /// The Python file that is part of relive. mypy checks it too.
 const PYTHON_SOURCE: &str = "crates/session/src/debugger/server/hide_runtime.py";
 /// The Python files that ruff checks. Add each new one.
-const PYTHON_FILES: &[&str] = &[PYTHON_SOURCE, "guests/mpi/workers.py", "guests/serial/threads.py"];
+const PYTHON_FILES: &[&str] =
+    &[PYTHON_SOURCE, "guests/mpi/workers.py", "guests/serial/threads.py", "crates/cli/tests/timeline/decode.py"];
 
 /// Checks, builds and tests the project. The test runner's summary is the last thing printed.
 pub(crate) fn run() -> Result<(), Box<dyn Error>> {
@@ -29,6 +30,8 @@ pub(crate) fn run() -> Result<(), Box<dyn Error>> {
     ruff()?;
     headline("mypy");
     run::step(setup::pypi::mypy().args(["--strict", "--cache-dir=/dev/null", PYTHON_SOURCE]).current_dir(run::root()))?;
+    headline("eslint and tsc");
+    setup::web::check()?;
     headline("tidy");
     tidy::run()?;
     headline("dependencies");

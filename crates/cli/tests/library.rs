@@ -17,6 +17,8 @@ mod rpc;
 mod site;
 #[path = "trial/timed.rs"]
 mod timed;
+#[path = "library/timeline.rs"]
+mod timeline;
 #[path = "library/traces.rs"]
 mod traces;
 
@@ -35,7 +37,10 @@ fn main() -> ExitCode {
         })
     };
     let long = if timed::long() { examples::LONG_TESTS } else { &[] };
-    let trials =
-        [examples::TESTS, objects::TESTS, rpc::TESTS, traces::TESTS, long].into_iter().flatten().map(trial).collect();
+    let trials = [examples::TESTS, objects::TESTS, rpc::TESTS, timeline::TESTS, traces::TESTS, long]
+        .into_iter()
+        .flatten()
+        .map(trial)
+        .collect();
     libtest_mimic::run(&Arguments::from_args(), trials).exit_code()
 }

@@ -140,9 +140,9 @@ impl Span {
         Self((count as f64 * 1e6 / ticks_per_ms as f64) as f32)
     }
 
-    /// The nanoseconds after scaling by `factor`. The bound, about a year, keeps sums from overflowing at once.
+    /// The nanoseconds after scaling by `factor`.
     pub(crate) fn scaled(self, factor: f64) -> u64 {
-        (f64::from(self.0) * factor).min(3e16) as u64
+        (f64::from(self.0) * factor) as u64
     }
 }
 

@@ -10,6 +10,8 @@ use rustc_hash::FxHashMap;
 /// A hand-over takes at least this many nanoseconds, so that an arrow's ends are in order even for a tool that sorts
 /// them by time.
 const HAND_OVER_NS: u64 = 1;
+/// Times stop at about 100 days, so that their sums cannot overflow and JavaScript represents them exactly.
+const TIME_MAX_NS: u64 = 1 << 53;
 /// The end of an event that has no time yet.
 const UNSCHEDULED: u64 = u64::MAX;
 
@@ -122,7 +124,7 @@ impl Schedule {
             Kind::Admit => start.max(possible.saturating_add(cost)),
             _ => start.max(possible).saturating_add(cost),
         };
-        let end = end.min(UNSCHEDULED - 1);
+        let end = end.min(TIME_MAX_NS);
         self.causes[at] = if event.kind.accumulates() && possible <= end { index } else { cause };
         (self.starts[at], self.ends[at], cursor.time) = (start.min(end), end, end);
         cursor.position += 1;

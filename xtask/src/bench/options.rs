@@ -7,7 +7,8 @@ use std::path::PathBuf;
 pub(super) const USAGE: &str = "\
 usage: cargo xtask bench [--quick] [--small] [--threads 2,4] [--runs N] [--only NAME]
                          [--relive PATH]
-                         [--debugger | --environment | --library | --mpi | --races | --segments | --serial]
+                         [--debugger | --environment | --library | --mpi | --races | --segments | --serial
+                          | --timeline]
 
   --quick       3 runs, 2 threads: a rough estimate with unreliable intervals
   --small       use small problem sizes, to test the benchmark itself
@@ -23,13 +24,15 @@ usage: cargo xtask bench [--quick] [--small] [--threads 2,4] [--runs N] [--only 
   --environment measure only the overhead of recording the environment
   --debugger    measure only gdb's commands, forwards and backwards
   --serial      measure only the serial level and relive hunt; --only takes a name in bench/serial.md, or hunt
+  --timeline    measure only the event log, the exports, the page and the predictions of critical-path
   --races       compare only the race detector's overhead and findings with other tools:
                 2 threads unless --threads says otherwise; cargo xtask setup --bench installs them
   --segments    count only what a segment-based race detector would store and compare:
                 small sizes, once each, written to bench/
 
-A full run (45 minutes; --races 30 to 70; --mpi 5; --library 8; --serial 15; --debugger 9) is written to bench/. Any
-other run goes to bench/ in the target directory, where so-far.md also shows the results of a run in progress.
+A full run (45 minutes; --races 30 to 70; --mpi 5; --library 8; --serial 15; --debugger 9; --timeline 8) is written
+to bench/. Any other run goes to bench/ in the target directory, where so-far.md also shows the results of a run in
+progress.
 ";
 
 const RUNS: usize = 10;
@@ -56,6 +59,8 @@ pub(super) enum Subject {
     Serial,
     /// The gdb server.
     Debugger,
+    /// The timeline.
+    Timeline,
 }
 
 impl Subject {
@@ -115,6 +120,7 @@ impl Options {
                 "--relive" => options.relive = Some(value()?.into()),
                 "--races" => options.subject = Subject::Races,
                 "--segments" => options.subject = Subject::Segments,
+                "--timeline" => options.subject = Subject::Timeline,
                 "--debugger" => options.subject = Subject::Debugger,
                 "--serial" => options.subject = Subject::Serial,
                 "--runs" => runs = Some(number(arg, value()?)?),
@@ -154,7 +160,7 @@ fn known(name: &str, subject: Subject) -> Result<(), String> {
         Subject::Races | Subject::Segments => races::names().collect(),
         Subject::Library => library::PARTS.to_vec(),
         Subject::Serial => serial::PARTS.to_vec(),
-        Subject::Debugger => Vec::new(),
+        Subject::Debugger | Subject::Timeline => Vec::new(),
         Subject::Mpi => mpi::PARTS.to_vec(),
         Subject::Kernels | Subject::Environment => kernels::NAMES.to_vec(),
     };

@@ -1,14 +1,14 @@
 //! A thread's part of the event log's state. [`crate::tools::event_log`] uses it.
 
-use relive_eventlog::Writer;
+use relive_eventlog::{Op, Writer};
 
 /// What the event log keeps for one thread.
 #[derive(Debug)]
 pub(crate) struct ThreadLog {
     pub(crate) writer: Writer,
     pub(crate) stopwatch: Stopwatch,
-    /// The call site of the operation that the thread has requested and not completed.
-    pub(crate) requested_at: Option<u64>,
+    /// The operation that the thread has requested and not completed, and its call site.
+    pub(crate) requested: Option<(Op, u64)>,
     /// The start and end of a range of stack that is known to be readable.
     pub(crate) readable: (usize, usize),
     /// The result of the program's last clock read, in nanoseconds.
@@ -36,6 +36,6 @@ impl ThreadLog {
     pub(crate) const fn new(index: u32) -> Self {
         let stopwatch =
             Stopwatch { is_running: false, since: 0, work: 0, blocked: 0, checked_at: 0, cpu_time: 0, switches: 0 };
-        Self { writer: Writer::new(index), stopwatch, requested_at: None, readable: (0, 0), last_clock_read: 0 }
+        Self { writer: Writer::new(index), stopwatch, requested: None, readable: (0, 0), last_clock_read: 0 }
     }
 }

@@ -145,14 +145,18 @@ fn log_request(thread: &mut Thread, record: Record<'_>, pc: usize) {
 /// Logs a request that has its stamp already.
 pub(crate) fn log_request_at(thread: &mut Thread, record: Record<'_>, pc: usize) {
     let site = sites::of_call(thread, pc, record.op);
-    thread.log.requested_at = Some(site);
+    thread.log.requested = Some((record.op, site));
     append(thread, Record { is_request: true, site, ..record });
 }
 
 #[inline(never)]
 pub(crate) fn log_completion(thread: &mut Thread, record: Record<'_>, pc: usize) {
     let stamp = thread.log.stopwatch.pause();
-    let site = thread.log.requested_at.take().unwrap_or_else(|| sites::of_call(thread, pc, record.op));
+    // A signal handler may have left the requested operation, or be running inside it.
+    let site = match thread.log.requested.take() {
+        Some((op, site)) if op == record.op || record.op == Op::Sleep => site,
+        _ => sites::of_call(thread, pc, record.op),
+    };
     append(thread, Record { stamp, site, ..record });
     thread.log.stopwatch.resume();
 }

@@ -101,7 +101,8 @@ impl Graph {
 
     /// Ends a track with an operation on `object` that waits for `need`.
     pub(super) fn block(&mut self, track: u32, (object, site): (u32, u32), need: Need) {
-        if !self.timeline.is_cut_short {
+        // A thread that blocks in a callback is also in the MPI call that has made it.
+        if !self.timeline.is_cut_short && !matches!(self.timeline.track(track).fate, Fate::Blocked(_)) {
             self.push(track, Event::new(Kind::Blocked, object, site));
             self.timeline.tracks[track as usize].fate = Fate::Blocked(need);
         }

@@ -222,11 +222,7 @@ impl<'a, 'g> Threads<'a, 'g> {
     fn block(&mut self, step: &Step<'_>) {
         let (graph, record) = (&mut *self.graph, &step.record);
         let (object, need) = match record.op {
-            Op::Syscall | Op::ChildSyscall => {
-                let name = relive_calls::find(record.object as usize).map_or("", |call| call.name);
-                let ends = matches!(name, "exit" | "exit_group" | "execve" | "execveat");
-                (graph.numbered(Class::Syscall, record.object), (!ends).then_some(Need::Outside))
-            }
+            Op::Syscall | Op::ChildSyscall => (graph.numbered(Class::Syscall, record.object), Some(Need::Outside)),
             Op::Join => {
                 let Some(other) = self.threads.get(&(record.object as u32)) else { return };
                 let is_over = graph.timeline.track(other.track).fate == Fate::Finished;

@@ -43,11 +43,11 @@ fn header(timeline: &Timeline, out: &mut impl Write) -> io::Result<()> {
     let partial = if timeline.partial.is_empty() { "" } else { " (partial)" };
     writeln!(out, "{TYPES}5 0 r R 0 {}", quoted(&format!("run of {}{partial}", timeline.title)))?;
     for (index, group) in timeline.groups.iter().enumerate() {
-        writeln!(out, "5 0 p{index} P r {}", quoted(&group.name))?;
+        writeln!(out, "5 0 p{index} P r {}", quoted(&group.name.replace(", ", " ")))?;
     }
-    // Tools identify a container by its name, which must therefore be unique.
+    // Tools identify a container by its name, which must therefore be unique. `pj_dump` separates with commas.
     for (index, track) in (0..).zip(&timeline.tracks) {
-        writeln!(out, "5 0 t{index} T p{} {}", track.group, quoted(&timeline.track_name(index)))?;
+        writeln!(out, "5 0 t{index} T p{} {}", track.group, quoted(&timeline.track_name(index).replace(", ", " ")))?;
     }
     Ok(())
 }

@@ -93,6 +93,10 @@ fn of_own_frame(thread: &mut Thread, pc: usize, words: usize) -> u64 {
 
 /// The site at which a signal has interrupted the thread.
 pub(super) fn of_context(thread: &mut Thread, context: &Context) -> u64 {
+    // The signal of `abort` arrives in the runtime, which has made the system call.
+    if is_own_code(context.pc()) && runtime_stack::program_stack_pointer().is_some() {
+        return of_call(thread, 0, Op::Syscall);
+    }
     find(thread, context.pc() as u64, &context.unwind_registers(), CALL_WORDS)
 }
 

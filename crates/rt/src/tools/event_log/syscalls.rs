@@ -10,8 +10,9 @@ use relive_eventlog::{Op, Record};
 use relive_sys::linux::constants::PR_SET_NAME;
 use relive_sys::linux::constants::neg_errno::ETIMEDOUT;
 use relive_sys::linux::syscall::number::{
-    CLOCK_GETRES, CLOCK_GETTIME, CLOCK_NANOSLEEP, EPOLL_PWAIT, EPOLL_PWAIT2, EPOLL_WAIT, FUTEX, GETCPU, GETTIMEOFDAY,
-    NANOSLEEP, PIPE, PIPE2, POLL, PPOLL, PRCTL, PSELECT6, SCHED_YIELD, SELECT, SOCKETPAIR, TIME, WAITID,
+    CLOCK_GETRES, CLOCK_GETTIME, CLOCK_NANOSLEEP, EPOLL_PWAIT, EPOLL_PWAIT2, EPOLL_WAIT, EXECVE, EXECVEAT, EXIT,
+    EXIT_GROUP, FUTEX, GETCPU, GETTIMEOFDAY, NANOSLEEP, PIPE, PIPE2, POLL, PPOLL, PRCTL, PSELECT6, SCHED_YIELD, SELECT,
+    SOCKETPAIR, TIME, WAITID,
 };
 
 const NANOSECONDS: u64 = 1_000_000_000;
@@ -32,8 +33,12 @@ pub(crate) struct Requested {
 /// Logs the start of a system call, unless it is part of another operation or too slight to show.
 #[inline]
 pub(crate) fn begin(number: usize, arguments: &[usize; 6]) -> Option<Requested> {
-    let thread = logging_thread().filter(|thread| thread.log.requested_at.is_none())?;
-    if matches!(number, CLOCK_GETTIME | CLOCK_GETRES | GETTIMEOFDAY | TIME | GETCPU | SCHED_YIELD) {
+    let thread = logging_thread()?;
+    let is_part =
+        thread.log.requested.is_some_and(|(op, _)| !matches!(op, Op::Syscall | Op::ChildSyscall | Op::FutexWait));
+    let is_slight = matches!(number, CLOCK_GETTIME | CLOCK_GETRES | GETTIMEOFDAY | TIME | GETCPU | SCHED_YIELD);
+    // These do not return, and the end of a thread or an image has a record of its own.
+    if is_part || is_slight || matches!(number, EXIT | EXIT_GROUP | EXECVE | EXECVEAT) {
         return None;
     }
     request(thread, number, arguments)
