@@ -32,12 +32,15 @@ pub(crate) enum OnPath {
 /// The events of the path, from the last to the first.
 pub(crate) fn walk<'a>(timeline: &'a Timeline, schedule: &'a Schedule) -> impl Iterator<Item = (u32, OnPath)> + 'a {
     let mut next = Some(schedule.last).filter(|&last| last != NONE);
+    // The path only goes back, so each track is searched once in all.
+    let mut earlier: Vec<&[u32]> = timeline.tracks.iter().map(|track| &track.events[..]).collect();
     std::iter::from_fn(move || {
         let event = next?;
         let cause = schedule.delayed_by(timeline, event);
         next = cause.or_else(|| {
-            let events = &timeline.track(timeline.event(event).track).events;
-            events[..events.partition_point(|&earlier| earlier < event)].last().copied()
+            let earlier = &mut earlier[timeline.event(event).track as usize];
+            *earlier = &earlier[..earlier.iter().rposition(|&it| it < event).map_or(0, |last| last + 1)];
+            earlier.last().copied()
         });
         Some((event, if cause.is_some() { OnPath::FromCause } else { OnPath::Whole }))
     })

@@ -11,8 +11,23 @@ pub(crate) struct ThreadLog {
     pub(crate) requested: Option<(Op, u64)>,
     /// The start and end of a range of stack that is known to be readable.
     pub(crate) readable: (usize, usize),
+    pub(crate) recent_sites: [RecentSite; RECENT_SITES],
     /// The result of the program's last clock read, in nanoseconds.
     pub(crate) last_clock_read: u64,
+}
+
+/// The size of a thread's cache of call sites.
+pub(crate) const RECENT_SITES: usize = 32;
+
+/// A call site that the thread has used.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct RecentSite {
+    pub(crate) site: u64,
+    /// The stack pointer, and a bit for each word above it that was a code address.
+    pub(crate) top: usize,
+    pub(crate) code_words: u64,
+    /// The hash of those words.
+    pub(crate) hash: u64,
 }
 
 /// Measures how long a thread runs. All times are in ticks of the time stamp counter.
@@ -36,6 +51,13 @@ impl ThreadLog {
     pub(crate) const fn new(index: u32) -> Self {
         let stopwatch =
             Stopwatch { is_running: false, since: 0, work: 0, blocked: 0, checked_at: 0, cpu_time: 0, switches: 0 };
-        Self { writer: Writer::new(index), stopwatch, requested: None, readable: (0, 0), last_clock_read: 0 }
+        Self {
+            writer: Writer::new(index),
+            stopwatch,
+            requested: None,
+            readable: (0, 0),
+            recent_sites: [RecentSite { site: 0, top: 0, code_words: 0, hash: 0 }; RECENT_SITES],
+            last_clock_read: 0,
+        }
     }
 }

@@ -7,6 +7,7 @@
 use super::append_note;
 use crate::state::checked_memory;
 use crate::state::thread::Thread;
+use crate::state::thread_log::{RECENT_SITES, RecentSite};
 use core::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 use core::sync::atomic::{AtomicPtr, AtomicU64, AtomicUsize};
 use relive_eventlog::{Op, Record};
@@ -21,7 +22,7 @@ const SLOTS: usize = 1 << 15;
 /// The most code mappings that a process may have. Sites in further ones have no name.
 const MODULES_MAX: usize = 1024;
 /// How many words of the stack identify a site. A system call is reached through more and larger frames.
-const CALL_WORDS: usize = 64;
+const CALL_WORDS: usize = u64::BITS as usize;
 const SYSCALL_WORDS: usize = 256;
 /// Without a runtime stack, the runtime's own frames lie on the program's stack and take up to this many words.
 const OWN_WORDS: usize = 192;
@@ -100,32 +101,53 @@ pub(super) fn of_context(thread: &mut Thread, context: &Context) -> u64 {
     find(thread, context.pc() as u64, &context.unwind_registers(), CALL_WORDS)
 }
 
+const ODD: u64 = 0x9E37_79B9_7F4A_7C15;
+
+#[inline(always)]
+fn mix(hash: u64, word: u64) -> u64 {
+    (hash.rotate_left(29) ^ word).wrapping_mul(ODD)
+}
+
+/// # Safety
+/// The word must be readable. Other threads may write to it.
+#[inline(always)]
+unsafe fn stack_word(top: usize, index: usize) -> u64 {
+    // SAFETY: guaranteed by the caller.
+    unsafe { (top as *const u64).add(index).read_volatile() }
+}
+
+/// Most events repeat a recent site, and checking its few code addresses is cheaper than looking for them again.
 #[inline]
 fn find(thread: &mut Thread, pc: u64, registers: &Registers, words: usize) -> u64 {
-    const ODD: u64 = 0x9E37_79B9_7F4A_7C15;
-    let Some(table) = table() else { return 0 };
     let top = registers[1] as usize & !7;
-    let mut hash = pc.wrapping_mul(ODD);
-    for index in 0..readable_words(thread, top, words) {
-        // SAFETY: the word is readable. Other threads may write to this stack.
-        let word = unsafe { (top as *const u64).add(index).read_volatile() };
+    let (seed, readable) = (mix(0, pc), readable_words(thread, top, words));
+    let position = (mix(seed, top as u64) >> 32) as usize % RECENT_SITES;
+    let recent = thread.log.recent_sites[position];
+    if recent.top == top && words == CALL_WORDS && readable == words {
+        let (mut hash, mut left) = (seed, recent.code_words);
+        while left != 0 {
+            // SAFETY: the mask has `CALL_WORDS` bits, and that many words are readable.
+            hash = mix(hash, unsafe { stack_word(top, left.trailing_zeros() as usize) });
+            left &= left - 1;
+        }
+        if hash == recent.hash {
+            return recent.site;
+        }
+    }
+    let Some(table) = table() else { return 0 };
+    let (mut hash, mut code_words) = (seed, 0);
+    for index in 0..readable {
+        // SAFETY: the word is readable.
+        let word = unsafe { stack_word(top, index) };
         if table.may_be_code(word) && !is_own_code(word as usize) {
-            hash = (hash.rotate_left(29) ^ word).wrapping_mul(ODD);
+            (hash, code_words) = (mix(hash, word), code_words | 1 << (index % CALL_WORDS));
         }
     }
-    let (hash, mut slot) = (hash | 1, (hash >> 32) as usize % SLOTS);
-    loop {
-        match table.hashes[slot].load(Relaxed) {
-            found if found == hash => return slot as u64 + 1,
-            0 if table.sites.load(Relaxed) >= SLOTS / 2 => return 0,
-            0 if table.hashes[slot].compare_exchange(0, hash, Relaxed, Relaxed).is_ok() => {
-                table.log_site(thread, slot as u64 + 1, pc, registers);
-                return slot as u64 + 1;
-            }
-            0 => {}
-            _ => slot = (slot + 1) % SLOTS,
-        }
+    let site = table.number(thread, hash | 1, pc, registers);
+    if words == CALL_WORDS {
+        thread.log.recent_sites[position] = RecentSite { site, top, code_words, hash };
     }
+    site
 }
 
 /// How many of the `wanted` words at `start` are readable. A stack may end just above its pointer.
@@ -153,6 +175,23 @@ impl Table {
         modules.iter().any(|[start, end]| (start.load(Relaxed)..end.load(Relaxed)).contains(&word))
     }
 
+    /// The number of the site with this hash, which is not 0. Logs the site if it is new.
+    fn number(&self, thread: &mut Thread, hash: u64, pc: u64, registers: &Registers) -> u64 {
+        let mut slot = (hash >> 32) as usize % SLOTS;
+        loop {
+            match self.hashes[slot].load(Relaxed) {
+                found if found == hash => return slot as u64 + 1,
+                0 if self.sites.load(Relaxed) >= SLOTS / 2 => return 0,
+                0 if self.hashes[slot].compare_exchange(0, hash, Relaxed, Relaxed).is_ok() => {
+                    self.log_site(thread, slot as u64 + 1, pc, registers);
+                    return slot as u64 + 1;
+                }
+                0 => {}
+                _ => slot = (slot + 1) % SLOTS,
+            }
+        }
+    }
+
     #[cold]
     fn log_site(&self, thread: &mut Thread, site: u64, pc: u64, registers: &Registers) {
         // The program may have loaded a library. Its addresses can be anywhere on the stack, so look again now and then.
@@ -165,8 +204,8 @@ impl Table {
         let top = registers[1] as usize & !7;
         let words = readable_words(thread, top, SAVED_WORDS);
         for (index, word) in stack[..words].iter_mut().enumerate() {
-            // SAFETY: as in `find`.
-            *word = unsafe { (top as *const u64).add(index).read_volatile() };
+            // SAFETY: the word is readable.
+            *word = unsafe { stack_word(top, index) };
         }
         // SAFETY: the bytes of initialised words.
         let payload = unsafe { core::slice::from_raw_parts(saved.as_ptr().cast(), (registers.len() + words) * 8) };
