@@ -2,6 +2,8 @@
 #include <pthread.h>
 #include <stdlib.h>
 #include <string.h>
+#include <sys/wait.h>
+#include <unistd.h>
 
 static const char *kind;
 static pthread_mutex_t forks[3], outer;
@@ -38,11 +40,24 @@ static void *run(void *argument) {
     return NULL;
 }
 
+static void lock_first(void) { pthread_mutex_lock(&forks[0]); }
+static void unlock_first(void) { pthread_mutex_unlock(&forks[0]); }
+
+// A lock that is held only during a fork is not held afterwards.
+static void fork_and_lock_second(void) {
+    pthread_atfork(lock_first, unlock_first, unlock_first);
+    if (fork() == 0) _exit(0);
+    wait(NULL);
+    pthread_mutex_lock(&forks[1]);
+    pthread_mutex_unlock(&forks[1]);
+}
+
 int main(int count, char **arguments) {
     kind = arguments[count - 1];
     for (long own = 0; own < (is("three") ? 3 : 2); own++) {
         pthread_t thread;
-        if (is("one-thread")) run((void *)own);
+        if (is("atfork") && own == 0) fork_and_lock_second();
+        else if (is("one-thread")) run((void *)own);
         else pthread_create(&thread, NULL, run, (void *)own), pthread_join(thread, NULL);
     }
     return 0;

@@ -11,6 +11,8 @@ mod jobs;
 mod page;
 #[path = "timeline/readers.rs"]
 mod readers;
+#[path = "timeline/runtimes.rs"]
+mod runtimes;
 #[path = "mpi/site.rs"]
 mod site;
 #[path = "trial/timed.rs"]

@@ -41,6 +41,7 @@ impl Timeline {
     /// [`BuildError`] if a log is damaged or too large.
     pub fn build(run: Run) -> Result<Self, BuildError> {
         let mut graph = Graph::new(run.title, run.partial, run.is_cut_short);
+        graph.timeline.notes = run.notes;
         let mut job = mpi::Job::new(run.ranks);
         for replay in run.replays {
             let ticks_per_ms = file::read_word(&replay.log, word::TICKS_PER_MS);

@@ -79,7 +79,8 @@ pub struct Report {
 struct Share {
     name: String,
     time_ns: u64,
-    share: f64,
+    #[serde(rename = "share")]
+    fraction: f64,
 }
 
 /// The time on the path that threads run from one event's line to the next one's.
@@ -222,7 +223,7 @@ impl Report {
     /// Reports the critical path of `schedule`, with its `steps_shown` longest steps.
     pub fn new(timeline: &Timeline, schedule: &Schedule, steps_shown: usize) -> Self {
         let (sums, length) = (Sums::of(timeline, schedule), schedule.length);
-        let part = |name: &str, time_ns| Share { name: name.to_owned(), time_ns, share: share(time_ns, length) };
+        let part = |name: &str, time_ns| Share { name: name.to_owned(), time_ns, fraction: share(time_ns, length) };
         let objects =
             |sums| largest(sums, length).map(|(object, time)| part(timeline.object_name(object), time)).collect();
         let describe = |boundary| match boundary {

@@ -122,14 +122,11 @@ impl Cursor {
             }
             let start = std::mem::replace(&mut self.time, end);
             let Some(state) = state.filter(|_| end > start) else { continue };
-            let until = match (state, self.running_until) {
-                (State::Running, Some(until)) => until,
-                _ => {
-                    let until = if state == State::Running { end_of_running(timeline, schedule, events) } else { end };
-                    push(start, Change::Begin(state, until));
-                    until
-                }
-            };
+            let until = self.running_until.filter(|_| state == State::Running).unwrap_or_else(|| {
+                let until = if state == State::Running { end_of_running(timeline, schedule, events) } else { end };
+                push(start, Change::Begin(state, until));
+                until
+            });
             self.running_until = (until > end).then_some(until);
             if until == end {
                 push(end, Change::End);

@@ -15,6 +15,8 @@ pub struct Run {
     pub partial: Vec<String>,
     /// The logs end before the recording does, so their threads only seem to be blocked.
     pub is_cut_short: bool,
+    /// What else the reader of any report should know.
+    pub notes: Vec<String>,
     /// The size of the MPI job.
     pub ranks: u32,
 }

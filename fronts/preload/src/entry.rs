@@ -95,7 +95,7 @@ unsafe fn start_up(strings: Strings) {
         // SAFETY: the process has only one thread at start-up.
         unsafe { dbi::begin(control::has_environment()) };
     }
-    relive_rt::tools::event_log::program_starts();
+    relive_rt::tools::event_log::program_starts(auxiliary.addr());
     relive_rt::gate::schedule::begin_debugging();
 }
 

@@ -64,7 +64,9 @@ pub(crate) fn run(folder: &Path, options: &ReplayArgs) -> Result<u8> {
         let output = if how.quiet || number > 0 { Output::Hidden } else { Output::Shown };
         replay_job(&trace, logs.as_ref().map_or(Product::Nothing, Product::EventLogs), how, output)?;
     }
-    logs.into_iter().for_each(|logs| blocked::report_job(folder, how.allow, &logs));
+    if let Some(logs) = logs {
+        blocked::report_job(folder, how.allow, &logs);
+    }
     if let Some(count) = options.repeat.filter(|_| !how.quiet) {
         message::say(format_args!("{count} replays, same MPI calls, data and exit status"));
     }

@@ -44,7 +44,7 @@ pub(crate) fn run(options: &LocksArgs) -> Result<u8> {
         Format::Text => output::print(|out| out.write_all(report.text().as_bytes()))?,
         Format::Json => output::json(&report)?,
         Format::Sarif => {
-            output::print(|out| writeln!(out, "{}", report.sarif(std::env::current_dir().ok().as_deref())))?
+            output::print(|out| writeln!(out, "{}", report.sarif(std::env::current_dir().ok().as_deref())))?;
         }
     }
     Ok(if report.has_findings() { FOUND } else { loaded.status() })

@@ -20,7 +20,7 @@ use std::path::Path;
 
 pub(super) enum Trace {
     Program(Box<Replayer>),
-    Job(JobTrace, Vec<Replayer>),
+    Job(Box<JobTrace>, Vec<Replayer>),
     Processors(LibraryTrace),
 }
 
@@ -51,7 +51,7 @@ impl Trace {
     pub(super) fn of_job(job: JobTrace, allow: Allow) -> Result<Self> {
         let open = |rank| Ok(Replayer::open(&job.rank_folder(rank)?, &embedded::runtime()?, allow)?);
         let ranks = (0..job.size()).map(open).collect::<Result<_>>()?;
-        Ok(Self::Job(job, ranks))
+        Ok(Self::Job(Box::new(job), ranks))
     }
 
     fn replayers(&self) -> &[Replayer] {
@@ -155,6 +155,9 @@ impl Trace {
                 }
                 replay => run.replays.push(replay?),
             }
+        }
+        if self.replayers().iter().any(|replayer| replayer.recording().is_serial()) {
+            run.notes.push("the serial level runs translated code, which takes longer than native code".to_owned());
         }
         run.ranks = self.replayers().len() as u32;
         self.replayers().first().into_iter().for_each(|first| run.title = title(&first.recording().manifest.command));

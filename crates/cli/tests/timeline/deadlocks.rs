@@ -137,7 +137,8 @@ fn inversions_are_reported_unless_they_cannot_deadlock() {
     let parts = [order, "thread 0.0 takes mutex forks[1]", &inner, "while it holds forks[0]", &outer, "No deadlock"];
     expect_parts(&site.run("relive locks T").expect_code(66).text(), &parts);
     let unsafe_kinds = ["plain", "half-guarded", "read-guarded"].map(|kind| (kind, 1));
-    let safe_kinds = ["guarded", "readers", "ordered", "reused", "trylock", "one-thread"].map(|kind| (kind, 0));
+    let safe_kinds =
+        ["guarded", "readers", "ordered", "reused", "trylock", "one-thread", "atfork"].map(|kind| (kind, 0));
     for (kind, count) in unsafe_kinds.into_iter().chain(safe_kinds) {
         let line = format!("relive record --level sync -o {kind} ./guest {kind}; relive locks --format json {kind}");
         assert_eq!(json(&site, &line, 66 * count)["inversions"].as_array().unwrap().len() as i32, count, "{kind}");

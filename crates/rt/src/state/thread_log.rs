@@ -1,5 +1,6 @@
 //! A thread's part of the event log's state. [`crate::tools::event_log`] uses it.
 
+use core::ops::Range;
 use relive_eventlog::{Op, Writer};
 
 /// What the event log keeps for one thread.
@@ -9,8 +10,8 @@ pub(crate) struct ThreadLog {
     pub(crate) stopwatch: Stopwatch,
     /// The operation that the thread has requested and not completed, and its call site.
     pub(crate) requested: Option<(Op, u64)>,
-    /// The start and end of a range of stack that is known to be readable.
-    pub(crate) readable: (usize, usize),
+    /// The part of the thread's own stack that it is known to have used.
+    pub(crate) own_stack: Range<usize>,
     pub(crate) recent_sites: [RecentSite; RECENT_SITES],
     /// The result of the program's last clock read, in nanoseconds.
     pub(crate) last_clock_read: u64,
@@ -55,7 +56,7 @@ impl ThreadLog {
             writer: Writer::new(index),
             stopwatch,
             requested: None,
-            readable: (0, 0),
+            own_stack: 0..0,
             recent_sites: [RecentSite { site: 0, top: 0, code_words: 0, hash: 0 }; RECENT_SITES],
             last_clock_read: 0,
         }

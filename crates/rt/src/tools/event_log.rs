@@ -15,10 +15,12 @@ pub(crate) mod syscalls;
 use crate::state::control;
 use crate::state::thread::{self, Thread};
 use crate::state::thread_log::ThreadLog;
+use crate::upcalls;
 use core::ptr::null_mut;
 use core::sync::atomic::{AtomicPtr, Ordering};
 use relive_eventlog::{LogFile, Record};
 pub use relive_eventlog::{Op, flag};
+use relive_sys::abi::tls;
 use relive_sys::linux::signal::Context;
 
 /// The process's log file, or null if the launcher wants no log.
@@ -63,7 +65,12 @@ fn file() -> &'static LogFile<'static> {
 /// The calling thread, if it writes to the log.
 #[inline(always)]
 pub(crate) fn logging_thread() -> Option<&'static mut Thread> {
-    if is_on() { thread::current_if_known().filter(|thread| thread.forking.is_none()) } else { None }
+    let thread = if is_on() { thread::current_if_known()? } else { return None };
+    // The fork handlers of other libraries run before the runtime's, and a child must not write to its parent's chunk.
+    if thread.forking.is_some() {
+        upcalls::init_fork_child(thread);
+    }
+    Some(thread)
 }
 
 /// Opens the log, if the launcher wants one, and logs the start of the first thread. A fork child calls it again.
@@ -77,23 +84,31 @@ pub(crate) fn start_process(thread: &mut Thread) {
     }
     // A fork child has inherited its parent's chunk.
     thread.log.writer.close();
-    thread.log = ThreadLog::new(thread.index);
+    thread.log = ThreadLog { own_stack: thread.log.own_stack.clone(), ..ThreadLog::new(thread.index) };
     sites::start_process(thread);
-    start_thread(thread);
+    log_start(thread);
 }
 
-/// Logs the start of the calling thread.
+/// Logs the start of the calling thread, which another thread of the process has created.
 pub(crate) fn start_thread(thread: &mut Thread) {
     if is_on() {
-        let stamp = thread.log.stopwatch.pause();
-        append(thread, Record { stamp, ..Record::new(Op::Start) });
-        thread.log.stopwatch.resume();
+        // glibc puts the thread control block at the upper end of the stack.
+        thread.log.own_stack = tls::thread_pointer()..tls::thread_pointer();
+        log_start(thread);
     }
 }
 
-/// Discards the time that the runtime has taken to start up in this process.
-pub fn program_starts() {
+fn log_start(thread: &mut Thread) {
+    let stamp = thread.log.stopwatch.pause();
+    append(thread, Record { stamp, ..Record::new(Op::Start) });
+    thread.log.stopwatch.resume();
+}
+
+/// Discards the time that the runtime has taken to start up in this process. `auxiliary` is the address of the
+/// auxiliary vector, which lies above all frames of the main thread.
+pub fn program_starts(auxiliary: usize) {
     if let Some(thread) = logging_thread() {
+        thread.log.own_stack = auxiliary..auxiliary;
         thread.log.stopwatch.resume();
         thread.log.stopwatch.exchange((0, 0));
     }

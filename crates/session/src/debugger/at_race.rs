@@ -197,7 +197,13 @@ mod tests {
 
     fn known(places: [(u64, u64); 2]) -> SavedRace {
         let places = places.map(|(counter, instruction)| AccessSite { pc: counter, instruction, counted: instruction });
-        SavedRace { number: 1, fingerprint: String::new(), sites: places }
+        SavedRace {
+            number: 1,
+            fingerprint: String::new(),
+            sites: places,
+            headline: String::new(),
+            positions: Vec::new(),
+        }
     }
 
     #[test]

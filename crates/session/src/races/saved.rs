@@ -40,9 +40,9 @@ pub struct SavedRace {
     pub(crate) sites: [AccessSite; 2],
     /// The race in one line, and the thread and its event count at each access. Older files lack both.
     #[serde(default)]
-    headline: String,
+    pub(crate) headline: String,
     #[serde(default)]
-    positions: Vec<(u32, u64)>,
+    pub(crate) positions: Vec<(u32, u64)>,
 }
 
 /// The code location of one racing access.

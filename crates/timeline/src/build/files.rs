@@ -63,7 +63,7 @@ impl Files {
                 self.pipes.extend([Pipe::default(), Pipe::default()]);
             }
             ("read" | "readv" | "recvfrom" | "recvmsg", Some((pipe, _))) => {
-                append(&mut self.pipes[pipe].reads, result, event)
+                append(&mut self.pipes[pipe].reads, result, event);
             }
             ("write" | "writev" | "sendto" | "sendmsg", Some((_, pipe))) => {
                 append(&mut self.pipes[pipe].writes, result, event);

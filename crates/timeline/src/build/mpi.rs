@@ -15,7 +15,6 @@ use relive_mpi::{Class as Function, Form, Start};
 use relive_trace::mpi::Signature;
 use relive_trace::mpi::plan::Prepared;
 use rustc_hash::FxHashMap;
-use std::collections::VecDeque;
 
 /// The arguments of a send, a receive or a collective operation.
 #[derive(Clone, Copy)]
@@ -59,7 +58,7 @@ pub(super) struct Rank<'a, 'j> {
     clock: u32,
     threads: FxHashMap<u32, Thread<'a>>,
     /// By group and handle. Sends that are complete at once may share a handle.
-    requests: FxHashMap<(u32, u64), VecDeque<Request>>,
+    requests: FxHashMap<(u32, u64), Vec<Request>>,
     communicators: FxHashMap<(u32, u64), usize>,
     functions: FxHashMap<u64, Option<Function>>,
 }
@@ -107,7 +106,7 @@ impl<'a, 'j> Rank<'a, 'j> {
             Op::MpiAwait => open.awaited.push((record.key, false)),
             Op::MpiComplete => open.awaited.get_mut(record.detail as usize).into_iter().for_each(|it| it.1 = true),
             Op::MpiStart => {
-                if let Some(request) = self.requests.get_mut(&handle).and_then(VecDeque::back_mut) {
+                if let Some(request) = self.requests.get_mut(&handle).and_then(|all| all.last_mut()) {
                     request.parts =
                         request.persistent.and_then(|it| thread.start(self.job, graph, it)).into_iter().collect();
                 }
@@ -124,13 +123,13 @@ impl<'a, 'j> Rank<'a, 'j> {
                 if record.key == 0 {
                     return thread.open.iter_mut().for_each(|open| open.call.parts.extend(part));
                 }
-                let queue = self.requests.entry(handle).or_default();
+                let sharing = self.requests.entry(handle).or_default();
                 // The program has freed an earlier request with this handle, unless that is a send.
-                queue.retain(|old| old.persistent.is_none());
+                sharing.retain(|old| old.persistent.is_none());
                 let is_second_half = op == Op::MpiReceive && !matches!(function, Function::Receive(_));
-                match queue.back_mut().filter(|_| is_second_half) {
+                match sharing.last_mut().filter(|_| is_second_half) {
                     Some(request) => request.parts.extend(part),
-                    None => queue.push_back(Request { persistent: None, parts: part.into_iter().collect() }),
+                    None => sharing.push(Request { persistent: None, parts: part.into_iter().collect() }),
                 }
             }
         }
@@ -153,9 +152,11 @@ impl<'a, 'j> Rank<'a, 'j> {
     pub(super) fn end(&mut self, graph: &mut Graph, writer: u32, step: &Step<'_>) {
         let Some(mut open) = self.threads.get_mut(&writer).and_then(|thread| thread.open.take()) else { return };
         for (handle, _) in open.awaited.into_iter().filter(|&(_, is_complete)| is_complete) {
-            let Some(queue) = self.requests.get_mut(&(step.group, handle)) else { continue };
-            open.call.parts.extend(queue.back_mut().into_iter().flat_map(|request| std::mem::take(&mut request.parts)));
-            queue.pop_back_if(|request| request.persistent.is_none());
+            let Some(sharing) = self.requests.get_mut(&(step.group, handle)) else { continue };
+            open.call
+                .parts
+                .extend(sharing.last_mut().into_iter().flat_map(|request| std::mem::take(&mut request.parts)));
+            sharing.pop_if(|request| request.persistent.is_none());
         }
         self.job.complete(graph, open.call, step.record.stamp, step.record.detail);
     }
@@ -167,7 +168,7 @@ impl<'a, 'j> Rank<'a, 'j> {
         for OpenCall { mut call, awaited, .. } in unfinished {
             let is_awaited = |key: &(u32, u64)| awaited.iter().any(|&(handle, _)| handle == key.1);
             let requests =
-                self.requests.iter().filter(|(key, _)| is_awaited(key)).filter_map(|(_, queue)| queue.back());
+                self.requests.iter().filter(|(key, _)| is_awaited(key)).filter_map(|(_, sharing)| sharing.last());
             call.parts.extend(requests.flat_map(|request| &request.parts));
             self.job.leave_unfinished(call);
         }

@@ -91,7 +91,7 @@ impl<'a> Processors<'a> {
                 let Some(request) = self.requests.remove(named) else { return };
                 let (replied, link) = request.replied.unwrap_or((since, NONE));
                 let cost = graph.span(stamp.saturating_sub(replied.max(since)));
-                graph.push(track, Event { link, cost, ..Event::new(Kind::Result, request.method, request.site) });
+                graph.push(track, Event { cost, link, ..Event::new(Kind::Result, request.method, request.site) });
             }
             RpcEvent::Spawn => {
                 let link = graph.push(track, Event::new(Kind::Create, NONE, NONE));
@@ -124,7 +124,7 @@ impl<'a> Processors<'a> {
         // The caller of a request may be unknown, or have given up already.
         let ((sent, link), arrival) = request.unwrap_or(((self.origin.unwrap_or(stamp), NONE), stamp));
         let cost = graph.span(arrival.saturating_sub(sent));
-        graph.push(track, Event { link, cost, ..Event::new(Kind::Admit, object, site) });
+        graph.push(track, Event { cost, link, ..Event::new(Kind::Admit, object, site) });
         self.tasks.insert(task, Task { track, stamp, waits: 0, pool: Some(entry), handles: Some((id, object, site)) });
     }
 

@@ -53,7 +53,7 @@ pub(super) struct Threads<'a, 'g> {
     pub(super) graph: &'g mut Graph,
     replay: &'a Replay,
     /// By their indices in the recording.
-    threads: FxHashMap<u32, Thread<'a>>,
+    by_index: FxHashMap<u32, Thread<'a>>,
     groups: BTreeMap<u32, u32>,
     /// By track: the event that created it.
     creations: FxHashMap<u32, u32>,
@@ -87,11 +87,11 @@ impl<'a, 'g> Threads<'a, 'g> {
         }
         let (creations, joins, rank) = (FxHashMap::default(), Vec::new(), Rank::new(replay, job));
         let (locks, waits, files) = (Locks::default(), Waits::default(), Files::default());
-        Self { graph, replay, threads, groups, creations, joins, locks, waits, files, rank }
+        Self { graph, replay, by_index: threads, groups, creations, joins, locks, waits, files, rank }
     }
 
     pub(super) fn add(&mut self, writer: u32, record: &Record<'a>) {
-        let Some(thread) = self.threads.get_mut(&writer) else { return };
+        let Some(thread) = self.by_index.get_mut(&writer) else { return };
         let (track, group, names) = (thread.track, thread.group, &mut self.graph.timeline.names);
         let step = Step { record: *record, track, group, site: names.site(group, record.site) };
         match record.op {
@@ -115,7 +115,7 @@ impl<'a, 'g> Threads<'a, 'g> {
         } else {
             self.complete(writer, &step);
         }
-        let races = &mut self.threads.get_mut(&writer).expect("it was found above").races;
+        let races = &mut self.by_index.get_mut(&writer).expect("it was found above").races;
         while first < self.graph.next_event()
             && let Some(access) = races.pop_if(|access| access.events <= record.events)
         {
@@ -125,7 +125,7 @@ impl<'a, 'g> Threads<'a, 'g> {
 
     fn rename(&mut self, record: &Record<'_>) {
         let index = record.object as u32;
-        if let (Some(thread), Some(recorded)) = (self.threads.get(&index), self.replay.threads.get(&index)) {
+        if let (Some(thread), Some(recorded)) = (self.by_index.get(&index), self.replay.threads.get(&index)) {
             let name = format!("thread {} ({})", recorded.name, String::from_utf8_lossy(record.payload));
             self.graph.timeline.tracks[thread.track as usize].name = printable(name);
         }
@@ -161,17 +161,17 @@ impl<'a, 'g> Threads<'a, 'g> {
             Op::Unlock => self.locks.unlock(graph, step),
             Op::Syscall | Op::ChildSyscall => {
                 let (object, cost) = (graph.numbered(Class::Syscall, record.object), graph.span(record.work));
-                let event = graph.push(step.track, Event { object, cost, ..plain(Kind::Syscall) });
+                let event = graph.push(step.track, Event { cost, object, ..plain(Kind::Syscall) });
                 self.files.add(step, event);
             }
             Op::Sleep => {
                 let (object, cost) =
                     (graph.numbered(Class::Syscall, record.object), Span::of_nanoseconds(record.detail));
-                graph.push(step.track, Event { object, cost, ..plain(Kind::Syscall) });
+                graph.push(step.track, Event { cost, object, ..plain(Kind::Syscall) });
             }
             Op::Blocked => {
                 let (object, cost) = (graph.named(Class::Syscall, "(not intercepted)"), graph.span(record.detail));
-                graph.push(step.track, Event { object, cost, ..plain(Kind::Syscall) });
+                graph.push(step.track, Event { cost, object, ..plain(Kind::Syscall) });
             }
             Op::MpiCall => self.rank.end(graph, writer, step),
             _ => self.waits.complete(graph, step),
@@ -179,7 +179,7 @@ impl<'a, 'g> Threads<'a, 'g> {
     }
 
     fn create_or_join(&mut self, step: &Step<'_>) {
-        let Some(other) = self.threads.get(&(step.record.object as u32)) else { return };
+        let Some(other) = self.by_index.get(&(step.record.object as u32)) else { return };
         let object = self.graph.numbered(Class::Thread, other.track.into());
         if step.record.op == Op::Join {
             return self
@@ -198,9 +198,11 @@ impl<'a, 'g> Threads<'a, 'g> {
         }
         let ends = self.ends_of_processes();
         self.files.finish(self.graph, &ends);
-        let mut requests: Vec<Step<'_>> = self.threads.values().filter_map(|thread| thread.request).collect();
+        let mut requests: Vec<Step<'_>> = self.by_index.values().filter_map(|thread| thread.request).collect();
         requests.sort_by_key(|step| step.track);
-        requests.iter().for_each(|step| self.block(step));
+        for step in &requests {
+            self.block(step);
+        }
         self.rank.finish();
     }
 
@@ -208,7 +210,7 @@ impl<'a, 'g> Threads<'a, 'g> {
     fn ends_of_processes(&self) -> FxHashMap<u64, u32> {
         let timeline = &self.graph.timeline;
         let mut last: BTreeMap<u32, (bool, u32)> = BTreeMap::new();
-        for thread in self.threads.values() {
+        for thread in self.by_index.values() {
             let events = &timeline.track(thread.track).events;
             let has_exited = events.iter().any(|&it| matches!(timeline.event(it).kind, Kind::Exit | Kind::Crash));
             let found = last.entry(thread.group).or_default();
@@ -224,7 +226,7 @@ impl<'a, 'g> Threads<'a, 'g> {
         let (object, need) = match record.op {
             Op::Syscall | Op::ChildSyscall => (graph.numbered(Class::Syscall, record.object), Some(Need::Outside)),
             Op::Join => {
-                let Some(other) = self.threads.get(&(record.object as u32)) else { return };
+                let Some(other) = self.by_index.get(&(record.object as u32)) else { return };
                 let is_over = graph.timeline.track(other.track).fate == Fate::Finished;
                 (graph.numbered(Class::Thread, other.track.into()), (!is_over).then_some(Need::End(other.track)))
             }

@@ -75,7 +75,7 @@ impl Waits {
         let state = find(&mut self.objects, graph, step);
         let object = state.object;
         let mut push =
-            |kind, link, cost| graph.push(step.track, Event { link, cost, ..Event::new(kind, object, step.site) });
+            |kind, link, cost| graph.push(step.track, Event { cost, link, ..Event::new(kind, object, step.site) });
         let free = Span::default();
         match step.record.op {
             Op::Signal => state.wake_ups.push_back((push(Kind::Signal, NONE, free), 1)),

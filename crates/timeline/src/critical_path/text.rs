@@ -11,7 +11,7 @@ fn shares<'a>(heading: &str, column: &str, all: impl ExactSizeIterator<Item = &'
     if all.len() == 0 {
         return String::new();
     }
-    let rows = all.map(|it| [percent(it.share), duration(it.time_ns), it.name.clone()]);
+    let rows = all.map(|it| [percent(it.fraction), duration(it.time_ns), it.name.clone()]);
     format!("{heading}:\n{}", table(["share", "time", column], 2, rows))
 }
 
@@ -21,7 +21,7 @@ impl Report {
         let (length, work) = (duration(self.length_ns), duration(self.work_ns));
         let parallelism = share(self.work_ns, self.length_ns);
         let activities: Vec<String> =
-            self.activities.iter().map(|it| format!("{} {}", it.name, percent(it.share))).collect();
+            self.activities.iter().map(|it| format!("{} {}", it.name, percent(it.fraction))).collect();
         let steps = self
             .steps
             .iter()

@@ -1,4 +1,4 @@
-//! The Pajé export, which `pj_dump` and ViTE read.
+//! The Pajé export, which `pj_dump` and other tools read.
 //!
 //! The run contains processes, and those contain threads. Slices are states, arrows are links, and times are in seconds.
 

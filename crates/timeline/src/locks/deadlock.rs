@@ -169,7 +169,7 @@ fn list(ranks: &[u32], conjunction: &str) -> String {
     let last = words.pop().unwrap_or_default();
     match ranks.len() {
         ..=1 => format!("rank {last}"),
-        ..=SHOWN_MAX => format!("ranks {} {conjunction} {last}", words.join(", ")),
+        2..=SHOWN_MAX => format!("ranks {} {conjunction} {last}", words.join(", ")),
         count => format!("ranks {} {conjunction} {} others", words.join(", "), count - words.len()),
     }
 }

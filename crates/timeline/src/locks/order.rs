@@ -1,6 +1,6 @@
 //! Finds lock-order inversions: cycles of nested locks that another schedule could turn into a deadlock.
 //!
-//! This is the GoodLock algorithm (Havelund 2000; Bensalem and Havelund 2005). A cycle counts only if each of its steps is
+//! The graph has an edge from each lock to those taken while it is held. A cycle counts only if each of its steps is
 //! in another thread, and no two of those threads hold a common lock that excludes the other.
 
 use super::{Inversion, Nesting, Object, Stack};
@@ -80,10 +80,14 @@ fn nestings(timeline: &Timeline) -> FxHashMap<(u32, u32), Vec<Witness>> {
 fn on_cycles(pairs: impl Iterator<Item = (u32, u32)>, objects: usize) -> Vec<(u32, u32)> {
     let mut pairs: Vec<(u32, u32)> = pairs.collect();
     for _direction in 0..2 {
-        pairs.iter_mut().for_each(|pair| *pair = (pair.1, pair.0));
+        for pair in &mut pairs {
+            *pair = (pair.1, pair.0);
+        }
         pairs.sort_unstable();
         let mut incoming = vec![0u32; objects];
-        pairs.iter().for_each(|pair| incoming[pair.1 as usize] += 1);
+        for pair in &pairs {
+            incoming[pair.1 as usize] += 1;
+        }
         let mut sources: Vec<u32> = (0..objects as u32).filter(|&object| incoming[object as usize] == 0).collect();
         while let Some(source) = sources.pop() {
             for &(_, to) in starting_at(&pairs, source) {

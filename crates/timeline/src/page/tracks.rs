@@ -126,7 +126,9 @@ impl<'a> Tracks<'a> {
             for (state, end) in parts(timeline, schedule, index) {
                 let start = std::mem::replace(&mut time, end);
                 let object = if state == Some(State::Running) { NONE } else { timeline.event(index).object };
-                state.into_iter().for_each(|state| add(start, end, state as usize, object));
+                if let Some(state) = state {
+                    add(start, end, state as usize, object);
+                }
             }
         }
         let encode = |bin: Bin| {

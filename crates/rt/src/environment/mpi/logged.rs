@@ -122,9 +122,10 @@ impl Logged {
     unsafe fn describe(&self, call: &Call<'_>) {
         let record = Record { stamp: self.stamp, object: call.target.id.into(), ..Record::new(Op::MpiCall) };
         event_log::log_request_at(thread::current(), record, call.pc);
-        // SAFETY: a call that creates a request is described after it has succeeded.
-        let request =
-            |at: Argument| if may_block(call) { 0 } else { unsafe { call.library.read_handle(call.word(at)) } };
+        let request = |at: Argument| {
+            // SAFETY: a call that creates a request is described after it has succeeded.
+            if may_block(call) { 0 } else { unsafe { call.library.read_handle(call.word(at)) } }
+        };
         let message = |op, [peer, tag, communicator]: [Argument; 3], request| {
             let (peer, tag) =
                 (call.library.canonical_peer(call.word(peer)), call.library.canonical_tag(call.word(tag)));

@@ -120,13 +120,13 @@ unsafe fn stack_word(top: usize, index: usize) -> u64 {
 #[inline]
 fn find(thread: &mut Thread, pc: u64, registers: &Registers, words: usize) -> u64 {
     let top = registers[1] as usize & !7;
-    let (seed, readable) = (mix(0, pc), readable_words(thread, top, words));
+    let seed = mix(0, pc);
     let position = (mix(seed, top as u64) >> 32) as usize % RECENT_SITES;
     let recent = thread.log.recent_sites[position];
-    if recent.top == top && words == CALL_WORDS && readable == words {
+    if recent.top == top && words == CALL_WORDS {
         let (mut hash, mut left) = (seed, recent.code_words);
         while left != 0 {
-            // SAFETY: the mask has `CALL_WORDS` bits, and that many words are readable.
+            // SAFETY: the word was on this stack when it last had the same top.
             hash = mix(hash, unsafe { stack_word(top, left.trailing_zeros() as usize) });
             left &= left - 1;
         }
@@ -136,7 +136,7 @@ fn find(thread: &mut Thread, pc: u64, registers: &Registers, words: usize) -> u6
     }
     let Some(table) = table() else { return 0 };
     let (mut hash, mut code_words) = (seed, 0);
-    for index in 0..readable {
+    for index in 0..readable_words(thread, top, words) {
         // SAFETY: the word is readable.
         let word = unsafe { stack_word(top, index) };
         if table.may_be_code(word) && !is_own_code(word as usize) {
@@ -150,17 +150,35 @@ fn find(thread: &mut Thread, pc: u64, registers: &Registers, words: usize) -> u6
     site
 }
 
-/// How many of the `wanted` words at `start` are readable. A stack may end just above its pointer.
-#[inline]
-fn readable_words(thread: &mut Thread, start: usize, wanted: usize) -> usize {
-    let (known, end) = (&mut thread.log.readable, start.saturating_add(wanted * 8));
-    if !(known.0..known.1).contains(&start) {
-        *known = (start / PAGE * PAGE, start / PAGE * PAGE);
+/// How many of the `wanted` words at `top` certainly belong to the stack. The memory above a stack may be readable now,
+/// and become another thread's guard page at any moment.
+fn readable_words(thread: &mut Thread, top: usize, wanted: usize) -> usize {
+    const STEP_BYTES_MAX: usize = 16 << 20;
+    let (own, page) = (&mut thread.log.own_stack, top / PAGE * PAGE);
+    let is_readable = |page| checked_memory::read(page, &mut [0]);
+    // A guard page separates the stack of a coroutine or a signal handler from the thread's own.
+    if page < own.start && own.start - page <= STEP_BYTES_MAX && (page..own.start).step_by(PAGE).all(is_readable) {
+        own.start = page;
     }
-    while known.1 < end && checked_memory::read(known.1, &mut [0]) {
-        known.1 += PAGE;
+    let end = if own.contains(&top) { own.end } else { page + PAGE };
+    // A crash may have left any value in the stack pointer.
+    if own.contains(&top) || is_readable(page) { wanted.min((end - top) / 8) } else { 0 }
+}
+
+/// Copies words from `top` on, up to the first page that cannot be read. Returns their number.
+fn copy_stack(top: usize, into: &mut [u64]) -> usize {
+    let mut copied = 0;
+    while copied < into.len() {
+        let address = top.wrapping_add(copied * 8);
+        let count = ((PAGE - address % PAGE) / 8).min(into.len() - copied);
+        // SAFETY: the bytes of `count` words of `into`, for which any value is valid.
+        let bytes = unsafe { core::slice::from_raw_parts_mut(into[copied..].as_mut_ptr().cast(), count * 8) };
+        if !checked_memory::read(address, bytes) {
+            break;
+        }
+        copied += count;
     }
-    known.1.min(end).saturating_sub(start) / 8
+    copied
 }
 
 impl Table {
@@ -201,12 +219,7 @@ impl Table {
         let mut saved = [0u64; size_of::<Registers>() / 8 + SAVED_WORDS];
         let (head, stack) = saved.split_at_mut(registers.len());
         head.copy_from_slice(registers);
-        let top = registers[1] as usize & !7;
-        let words = readable_words(thread, top, SAVED_WORDS);
-        for (index, word) in stack[..words].iter_mut().enumerate() {
-            // SAFETY: the word is readable.
-            *word = unsafe { stack_word(top, index) };
-        }
+        let words = copy_stack(registers[1] as usize & !7, stack);
         // SAFETY: the bytes of initialised words.
         let payload = unsafe { core::slice::from_raw_parts(saved.as_ptr().cast(), (registers.len() + words) * 8) };
         append_note(thread, Record { site, object: pc, payload, ..Record::new(Op::Site) });

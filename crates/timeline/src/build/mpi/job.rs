@@ -74,18 +74,38 @@ struct Collective {
     arrivals: Vec<(Moment, u32, u32)>,
 }
 
+/// Things that several ranks go through in the same order.
+#[derive(Default)]
+struct Sequence {
+    indices: Vec<usize>,
+    /// How many each rank has passed.
+    counts: FxHashMap<u32, usize>,
+}
+
+impl Sequence {
+    /// The index of the next thing for `rank`. The first rank that gets there makes it.
+    fn next(&mut self, rank: u32, make: impl FnOnce() -> usize) -> usize {
+        let count = self.counts.entry(rank).or_default();
+        if *count == self.indices.len() {
+            self.indices.push(make());
+        }
+        *count += 1;
+        self.indices[*count - 1]
+    }
+}
+
 #[derive(Default)]
 pub(in crate::build) struct Job {
     clocks: Vec<Option<String>>,
     /// The world ranks of the members of each communicator.
     communicators: Vec<Vec<u32>>,
-    /// The communicators with these members, in the order of their creation, and how many each rank has created.
-    by_members: FxHashMap<Vec<u32>, (Vec<usize>, FxHashMap<u32, usize>)>,
+    /// The communicators with these members.
+    by_members: FxHashMap<Vec<u32>, Sequence>,
     channels: Vec<Channel>,
     channel_of: FxHashMap<(usize, (u32, u32), i32), u32>,
     collectives: Vec<Collective>,
-    /// By communicator: its collective operations, and at how many each rank has arrived.
-    sequences: FxHashMap<usize, (Vec<u32>, FxHashMap<u32, usize>)>,
+    /// By communicator: its collective operations.
+    sequences: FxHashMap<usize, Sequence>,
     parts: Vec<Part>,
     completed: Vec<Completed>,
     unfinished: Vec<Call>,
@@ -110,14 +130,10 @@ impl Job {
 
     /// The communicator that `rank` has just created. All members create their common communicators in the same order.
     pub(super) fn create(&mut self, rank: u32, members: Vec<u32>) -> usize {
-        let (all, counts) = self.by_members.entry(members.clone()).or_default();
-        let count = counts.entry(rank).or_default();
-        if *count == all.len() {
-            all.push(self.communicators.len());
+        self.by_members.entry(members.clone()).or_default().next(rank, || {
             self.communicators.push(members);
-        }
-        *count += 1;
-        all[*count - 1]
+            self.communicators.len() - 1
+        })
     }
 
     pub(super) fn duplicate(&mut self, rank: u32, parent: usize) -> usize {
@@ -165,16 +181,12 @@ impl Job {
     }
 
     pub(super) fn arrive(&mut self, call: &Call, communicator: usize, event: u32) -> Part {
-        let (all, counts) = self.sequences.entry(communicator).or_default();
-        let count = counts.entry(call.rank).or_default();
-        if *count == all.len() {
-            all.push(self.collectives.len() as u32);
+        let index = self.sequences.entry(communicator).or_default().next(call.rank, || {
             self.collectives.push(Collective { communicator, arrivals: Vec::new() });
-        }
-        let index = all[*count];
-        *count += 1;
-        self.collectives[index as usize].arrivals.push((call.start, event, call.rank));
-        Part::Collective(index)
+            self.collectives.len() - 1
+        });
+        self.collectives[index].arrivals.push((call.start, event, call.rank));
+        Part::Collective(index as u32)
     }
 
     /// Adds the events of a call that has returned at the stamp `end`, and was not preempted for `active` ticks.
