@@ -131,6 +131,13 @@ impl Recording {
         run::run(command, &self.settings.limits(false))
     }
 
+    /// Replays the recording with an event log, and returns the report of `relive locks`.
+    pub(crate) fn locks(&self) -> Ended {
+        let mut command = relive();
+        command.args(["locks", "--quiet"]).arg(self.trace());
+        run::run(command, &self.settings.limits(false))
+    }
+
     /// Whether the trace has the snapshot of an asynchronous signal that interrupted user code. A replay that has to
     /// find such a point derives no order.
     pub(crate) fn has_async_signal(&self) -> bool {

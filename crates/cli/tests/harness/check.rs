@@ -337,6 +337,20 @@ impl Case<'_> {
                 return Err(format!("replay {number}{kept_note}: {cause}"));
             }
         }
+        // A replay with an event log must reach the end too, and a program that has ended by itself had no deadlock.
+        // The hard file size limit of one guest leaves no room for a log.
+        if long() && self.guest.replay == Promise::Same && self.guest.name != "file_limit" {
+            let report = recording.locks();
+            let is_false = recording.ended.status == Some(0) && report.text().contains("Deadlock:");
+            if !matches!(report.status, Some(0 | 66)) || is_false {
+                return Err(format!(
+                    "relive locks: {}\n{}{}",
+                    report.status_text(),
+                    report.text(),
+                    report.stderr_tail()
+                ));
+            }
+        }
         Ok(())
     }
 

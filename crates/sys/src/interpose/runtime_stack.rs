@@ -187,6 +187,26 @@ pub fn with<R>(operation: impl FnOnce() -> R) -> R {
     both.1.expect("the closure did not run on the runtime stack")
 }
 
+/// Runs a rare `operation` that needs several kilobytes of stack. A thread without a runtime stack may not have them,
+/// so it gets a temporary stack, or skips the operation if there is no memory for one.
+pub fn with_room(mut operation: &mut dyn FnMut()) {
+    extern "C" fn body(operation: &mut &mut dyn FnMut()) {
+        operation();
+    }
+    if program_stack_pointer().is_some() {
+        return operation();
+    }
+    let Ok(start) = usize::try_from(syscall::mmap(BYTES, syscall::MAP_PRIVATE_ANONYMOUS, -1, 0)) else { return };
+    // SAFETY: the fresh mapping is an aligned stack, `body` preserves r12, and nothing uses the mapping afterwards.
+    unsafe {
+        core::arch::asm!(
+            "mov r12, rsp", "mov rsp, {top}", "call {body}", "mov rsp, r12",
+            top = in(reg) start + BYTES, body = sym body, in("rdi") &raw mut operation, out("r12") _, clobber_abi("C"),
+        );
+        syscall::munmap(start, BYTES);
+    }
+}
+
 /// Assembly that zeroes the caller-saved registers, except rax and rdx, which hold the result.
 macro_rules! clear_caller_saved {
     () => {

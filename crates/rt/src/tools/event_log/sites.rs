@@ -57,7 +57,7 @@ pub(super) fn start_process(thread: &mut Thread) {
     let address = syscall::mmap(size_of::<Table>(), syscall::MAP_PRIVATE_ANONYMOUS, -1, 0);
     TABLE.store(usize::try_from(address).unwrap_or(0) as *mut Table, Release);
     if let Some(table) = table() {
-        table.log_new_modules(thread);
+        runtime_stack::with_room(&mut || table.log_new_modules(thread));
     }
 }
 
@@ -201,7 +201,7 @@ impl Table {
                 found if found == hash => return slot as u64 + 1,
                 0 if self.sites.load(Relaxed) >= SLOTS / 2 => return 0,
                 0 if self.hashes[slot].compare_exchange(0, hash, Relaxed, Relaxed).is_ok() => {
-                    self.log_site(thread, slot as u64 + 1, pc, registers);
+                    runtime_stack::with_room(&mut || self.log_site(thread, slot as u64 + 1, pc, registers));
                     return slot as u64 + 1;
                 }
                 0 => {}
@@ -211,6 +211,7 @@ impl Table {
     }
 
     #[cold]
+    #[inline(never)]
     fn log_site(&self, thread: &mut Thread, site: u64, pc: u64, registers: &Registers) {
         // The program may have loaded a library. Its addresses can be anywhere on the stack, so look again now and then.
         if (self.sites.fetch_add(1, Relaxed) + 1).is_power_of_two() || pc != 0 && !self.is_code(pc) {
