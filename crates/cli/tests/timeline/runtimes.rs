@@ -12,6 +12,14 @@ fn stacks_whose_neighbours_become_guard_pages() {
 }
 
 #[test]
+fn the_smallest_stacks_without_a_runtime_stack() {
+    let site = Site::new(Mpi::Mpich);
+    site.run("cc -w -O1 -pthread -o guest \"$GUESTS\"/thread/many.c").expect_code(0);
+    site.run("relive record --order-only -o T ./guest 16 16").expect_code(0);
+    assert_eq!(json(&site, "relive locks --json T", 0)["partial"], serde_json::json!([]));
+}
+
+#[test]
 fn real_programs_replay_with_a_log_and_have_no_findings() {
     let site = Site::new(Mpi::Mpich);
     for command in ["pigz -p 3 -b 32 -c /bin/sh", "/usr/bin/python3 \"$GUESTS\"/serial/threads.py 20"] {
