@@ -30,7 +30,7 @@ usage: cargo xtask bench [--quick] [--small] [--threads 2,4] [--runs N] [--only 
   --segments    count only what a segment-based race detector would store and compare:
                 small sizes, once each, written to bench/
 
-A full run (45 minutes; --races 30 to 70; --mpi 5; --library 8; --serial 15; --debugger 9; --timeline 8) is written
+A full run (45 minutes; --races 30 to 70; --mpi 5; --library 8; --serial 15; --debugger 9; --timeline 6) is written
 to bench/. Any other run goes to bench/ in the target directory, where so-far.md also shows the results of a run in
 progress.
 ";

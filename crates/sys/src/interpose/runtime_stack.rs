@@ -189,8 +189,8 @@ pub fn with<R>(operation: impl FnOnce() -> R) -> R {
 
 /// Runs a rare `operation` that needs several kilobytes of stack. A thread without a runtime stack may not have them,
 /// so it gets a temporary stack, or skips the operation if there is no memory for one.
-pub fn with_room(mut operation: &mut dyn FnMut()) {
-    extern "C" fn body(operation: &mut &mut dyn FnMut()) {
+pub fn with_room<F: FnMut()>(mut operation: F) {
+    extern "C" fn body<F: FnMut()>(operation: &mut F) {
         operation();
     }
     if program_stack_pointer().is_some() {
@@ -201,7 +201,7 @@ pub fn with_room(mut operation: &mut dyn FnMut()) {
     unsafe {
         core::arch::asm!(
             "mov r12, rsp", "mov rsp, {top}", "call {body}", "mov rsp, r12",
-            top = in(reg) start + BYTES, body = sym body, in("rdi") &raw mut operation, out("r12") _, clobber_abi("C"),
+            top = in(reg) start + BYTES, body = sym body::<F>, in("rdi") &raw mut operation, out("r12") _, clobber_abi("C"),
         );
         syscall::munmap(start, BYTES);
     }

@@ -57,7 +57,7 @@ pub(super) fn start_process(thread: &mut Thread) {
     let address = syscall::mmap(size_of::<Table>(), syscall::MAP_PRIVATE_ANONYMOUS, -1, 0);
     TABLE.store(usize::try_from(address).unwrap_or(0) as *mut Table, Release);
     if let Some(table) = table() {
-        runtime_stack::with_room(&mut || table.log_new_modules(thread));
+        runtime_stack::with_room(|| table.log_new_modules(thread));
     }
 }
 
@@ -201,7 +201,7 @@ impl Table {
                 found if found == hash => return slot as u64 + 1,
                 0 if self.sites.load(Relaxed) >= SLOTS / 2 => return 0,
                 0 if self.hashes[slot].compare_exchange(0, hash, Relaxed, Relaxed).is_ok() => {
-                    runtime_stack::with_room(&mut || self.log_site(thread, slot as u64 + 1, pc, registers));
+                    runtime_stack::with_room(|| self.log_site(thread, slot as u64 + 1, pc, registers));
                     return slot as u64 + 1;
                 }
                 0 => {}
@@ -227,6 +227,7 @@ impl Table {
     }
 
     /// Two threads may both log a mapping, which does no harm.
+    #[inline(never)]
     fn log_new_modules(&self, thread: &mut Thread) {
         maps::each_file_of_code(|range, offset, path| {
             let (start, end) = (range.start as u64, range.end as u64);
