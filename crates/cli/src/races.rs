@@ -11,7 +11,7 @@ use crate::record::record_to_folder;
 use crate::{embedded, missing, output};
 use anyhow::{Context, Result, bail};
 use indicatif::{ProgressBar, ProgressStyle};
-use relive_findings::{Options, Report, Style, Suppressions, Verdict};
+use relive_findings::{Options, Report, Style, Suppressions, Verdict, rule_file, sarif};
 use relive_session::debugger::at_race::{RaceBreakpoints, RaceStopError};
 use relive_session::host::program::final_obstacle;
 use relive_session::launch::signals::BlockedSignals;
@@ -284,7 +284,9 @@ fn status(report: &Report) -> u8 {
 
 fn report_options(options: &RacesArgs) -> Result<Options> {
     let mut all = Options::default();
-    let read = |file: &Path, what| fs::read_to_string(file).with_context(|| format!("read {what} {}", file.display()));
+    let read = |file: &Path, what| {
+        fs::read(file).map(|bytes| rule_file::decode(&bytes)).with_context(|| format!("read {what} {}", file.display()))
+    };
     for file in &options.suppressions {
         let text = read(file, "suppressions")?;
         all.suppressions.extend(Suppressions::parse(&text, &file.display().to_string())?);
@@ -325,7 +327,7 @@ fn format_report(report: &Report, format: RacesFormat, colour: bool) -> Result<S
     match format {
         RacesFormat::Text => report.text(&mut text, Style { colour, ..Style::default() })?,
         RacesFormat::Json => text = report.json(),
-        RacesFormat::Sarif => text = report.sarif(None),
+        RacesFormat::Sarif => text = report.sarif(sarif::source_root(report.source_files()).as_deref()),
     }
     if !text.ends_with('\n') {
         text.push('\n');

@@ -3,6 +3,8 @@
 //!
 //! `crates/cli/tests/races.rs` checks which races are found.
 
+#[path = "races_command/files.rs"]
+mod files;
 #[path = "races_command/programs.rs"]
 mod programs;
 #[path = "launching/sandbox.rs"]

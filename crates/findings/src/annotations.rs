@@ -1,7 +1,7 @@
 //! Annotations: the user's declarations that accesses are atomic or that races are benign, where debug information does
 //! not say so.
 //!
-//! Each line is `MEANING:PATTERN`, with patterns as in [`crate::suppressions`]; `#` starts a comment line. The meaning
+//! Each line is `MEANING:PATTERN`, with patterns as in [`crate::suppressions`]; `#` starts a comment. The meaning
 //! is `atomic` or `benign`, and its suffix selects what the pattern matches:
 //!
 //! - none: a variable's name, as in `atomic:^ready$`;
@@ -13,10 +13,10 @@
 //! A suppression only hides a race. An atomic access also orders the accesses around it, so the data that it guards
 //! does not race.
 
-use crate::frames;
 use crate::names::Frame;
 use crate::report::{Access, Object, Race};
 use crate::suppressions::matches;
+use crate::{frames, rule_file};
 use std::fmt;
 
 /// The annotations from one or more files.
@@ -67,11 +67,8 @@ impl fmt::Display for Annotation {
 
 impl Annotation {
     fn parse(line: &str) -> Option<Self> {
-        let (kind, pattern) = line.split_once(':').filter(|(_, pattern)| !pattern.is_empty())?;
-        let (meaning, of) = match kind.split_once('_') {
-            Some((meaning, of)) => (meaning, of),
-            None => (kind, ""),
-        };
+        let (kind, pattern) = rule_file::split(line)?;
+        let (meaning, of) = kind.split_once('_').unwrap_or((&kind, ""));
         let meaning = match meaning {
             "atomic" => Meaning::Atomic,
             "benign" => Meaning::Benign,
@@ -80,6 +77,8 @@ impl Annotation {
         let what = match of {
             "" if kind == "atomic" || kind == "benign" => Target::Variable(pattern.to_owned()),
             "in" => Target::Function(pattern.to_owned()),
+            // An empty pattern matches nothing.
+            "at" | "heap" if pattern.is_empty() => Target::Function(String::new()),
             "at" => {
                 let (_, line) = pattern.rsplit_once(':').filter(|(file, _)| !file.is_empty())?;
                 line.strip_suffix('$').unwrap_or(line).parse::<u32>().ok()?;
@@ -141,11 +140,8 @@ impl Annotations {
     /// # Errors
     /// [`AnnotationError`] for the first invalid line.
     pub fn add(&mut self, text: &str, file: &str) -> Result<(), AnnotationError> {
-        for (index, line) in text.lines().map(str::trim).enumerate() {
-            if !line.is_empty() && !line.starts_with('#') {
-                let wrong = || AnnotationError { file: file.to_owned(), line: index + 1 };
-                self.0.push(Annotation::parse(line).ok_or_else(wrong)?);
-            }
+        for (line, rule) in rule_file::lines(text) {
+            self.0.push(Annotation::parse(rule).ok_or_else(|| AnnotationError { file: file.to_owned(), line })?);
         }
         Ok(())
     }
@@ -204,7 +200,7 @@ mod tests {
 
     #[test]
     fn variables_and_functions_are_named_by_patterns() {
-        let all = all("# known\n\natomic:^ready$\n  atomic_in:spin_*  \n");
+        let all = all("# known\n\nAtomic: ^ready$ # a flag\r  atomic_IN:spin_*  \natomic:\natomic_in:\natomic_at:");
         assert!(all.is_atomic_data(&variable("ready")));
         assert!(!all.is_atomic_data(&variable("already")) && !all.is_atomic_data(&Race::default()));
         assert!(all.is_atomic_access(&access(&["spin_lock(int*)", "main"], 1, 0)));
@@ -250,7 +246,6 @@ mod tests {
     fn an_invalid_annotation_is_reported_with_its_line() {
         for wrong in [
             "race:x",
-            "atomic:",
             "atomic ready",
             ":x",
             "atomic_:x",

@@ -19,6 +19,7 @@ pub mod locate;
 pub mod names;
 pub mod raw;
 pub mod report;
+pub mod rule_file;
 pub mod sarif;
 pub mod suppressions;
 pub mod text;

@@ -2,8 +2,8 @@
 //!
 //! Each race is a result located at its first access, with the second access as a related location. Its code flow has
 //! two thread flows, each from the thread's creation down its stack to the access. Certain races are errors, later ones
-//! warnings, and possible ones notes. Suppressed races are included and marked. Code without line information is
-//! located by module and address.
+//! warnings, and possible ones notes. Suppressed races are left out, because GitHub code scanning would show
+//! them as open alerts. Code without line information is located by module and address.
 
 mod locations;
 
@@ -12,7 +12,7 @@ use crate::json;
 use crate::raw::{AccessKind, Certainty, RaceKind};
 use crate::report::{Access, Object, Race, Report};
 use crate::text::{coverage, headline};
-pub use locations::Locations;
+pub use locations::{Locations, source_root};
 use serde_json::{Value, json};
 use std::path::Path;
 
@@ -30,6 +30,7 @@ pub fn log(rules: &[Value], invocation: &Value, results: &[Value], places: &Loca
     if let Some(bases) = places.bases() {
         run["originalUriBaseIds"] = bases;
     }
+    escape_messages(&mut run);
     let log = json!({
         "$schema": "https://docs.oasis-open.org/sarif/sarif/v2.1.0/errata01/os/schemas/sarif-schema-2.1.0.json",
         "version": "2.1.0",
@@ -38,12 +39,31 @@ pub fn log(rules: &[Value], invocation: &Value, results: &[Value], places: &Loca
     format!("{log:#}")
 }
 
+/// In a SARIF message, square brackets make links and braces make placeholders. The program's names must stay text.
+fn escape_messages(value: &mut Value) {
+    if let Some(Value::String(text)) = value.pointer_mut("/message/text") {
+        *text = text.replace('[', "\\[").replace(']', "\\]").replace('{', "{{").replace('}', "}}");
+    }
+    match value {
+        Value::Array(items) => items.iter_mut().for_each(escape_messages),
+        Value::Object(members) => members.values_mut().for_each(escape_messages),
+        _ => {}
+    }
+}
+
 impl Report {
+    /// The source files of the racing accesses.
+    pub fn source_files(&self) -> impl Iterator<Item = &str> {
+        let accesses = self.races.iter().flat_map(|race| &race.accesses);
+        accesses.filter_map(|access| user_frame(&access.stack)?.file.as_deref())
+    }
+
     /// The report as a SARIF log with one run. Files under `source_root` get relative paths, as code scanning tools
     /// expect.
     pub fn sarif(&self, source_root: Option<&Path>) -> String {
         let places = Locations::new(source_root);
-        let results: Vec<Value> = self.races.iter().map(|race| self.result(race, &places)).collect();
+        let shown = self.races.iter().filter(|race| race.suppressed.is_none());
+        let results: Vec<Value> = shown.map(|race| self.result(race, &places)).collect();
         log(&RULES.map(rule), &self.invocation(), &results, &places)
     }
 
@@ -70,8 +90,6 @@ impl Report {
         let main = user_frame(&first.stack).map(|frame| places.location(frame, None));
         let flows: Vec<Value> =
             race.accesses.iter().enumerate().map(|(at, access)| self.flow(access, at, places)).collect();
-        let suppressions = race.suppressed.iter();
-        let suppressions = suppressions.map(|rule| json!({ "kind": "external", "justification": rule }));
         json!({
             "ruleId": json::race_kind(race.kind),
             "ruleIndex": RULES.iter().position(|&kind| kind == race.kind),
@@ -86,7 +104,7 @@ impl Report {
             "stacks": [places.stack(&first.stack, &self.describe_access(first)), places.stack(&second.stack, &self.describe_access(second))],
             "partialFingerprints": { "reliveRace/v2": race.fingerprint },
             "occurrenceCount": race.count.max(1),
-            "suppressions": suppressions.collect::<Vec<_>>(),
+            "suppressions": [],
             "properties": {
                 "number": race.number,
                 "certainty": json::certainty(race.certainty),
@@ -166,10 +184,28 @@ fn rule(kind: RaceKind) -> Value {
         RaceKind::Free => ("RaceWithFree", "A block is freed while nothing orders that after another thread's use."),
         RaceKind::UseAfterFree => ("UseAfterFree", "A block is used after it was freed."),
     };
+    let (full, help) = match kind {
+        RaceKind::Data => (
+            "No synchronisation orders the two accesses, so their result depends on timing. In C, C++ and Rust the \
+             behaviour is undefined.",
+            "Hold the same lock at both accesses, make both atomic, or order them by a join, condition or barrier.",
+        ),
+        RaceKind::Free => (
+            "One thread frees a block that another thread uses, and no synchronisation orders the two. Another \
+             schedule uses freed memory.",
+            "Free the block only after joining the other thread, or after it has given up its reference.",
+        ),
+        RaceKind::UseAfterFree => (
+            "A thread accesses a heap block that has been freed. The memory may already belong to another object.",
+            "Free the block only after its last use, and remove it from shared data first.",
+        ),
+    };
     json!({
         "id": json::race_kind(kind),
         "name": name,
         "shortDescription": { "text": short },
+        "fullDescription": { "text": full },
+        "help": { "text": help },
         "defaultConfiguration": { "level": "error" },
     })
 }

@@ -1,6 +1,6 @@
 //! Suppressions in the syntax of `ThreadSanitizer`: rules that hide known races.
 //!
-//! Each line is `kind:pattern`; `#` starts a comment line. In a pattern, `*` matches anything, and a leading `^` or
+//! Each line is `kind:pattern`; `#` starts a comment. In a pattern, `*` matches anything, and a leading `^` or
 //! trailing `$` anchors it; otherwise it may match anywhere in a name. It is matched against a frame's function (with
 //! and without parameters), file and module. Unlike in `ThreadSanitizer`, it is also matched against the location as
 //! reports print it: `file.c:31`, or `module+0x1234` without line information. The kind selects the frames:
@@ -12,8 +12,8 @@
 //! Thread creation stacks are not searched, because `main` would nearly always match. The kinds `mutex`, `thread`,
 //! `signal` and `deadlock` are accepted and ignored, so that a file can be shared with `ThreadSanitizer`.
 
-use crate::frames;
 use crate::names::Frame;
+use crate::{frames, rule_file};
 use std::fmt;
 
 /// Rules, in the order of their files.
@@ -100,9 +100,6 @@ pub enum SuppressionProblem {
         /// The text before the colon.
         kind: String,
     },
-    /// The pattern is empty, and would match everything.
-    #[error("the pattern is empty; write * to match everything")]
-    Empty,
 }
 
 /// The parts of a race that rules are matched against.
@@ -120,18 +117,11 @@ impl Suppressions {
     /// [`SuppressionError`] for the first invalid line.
     pub fn parse(text: &str, file: &str) -> Result<Self, SuppressionError> {
         let mut rules = Vec::new();
-        for (index, line) in text.lines().enumerate() {
-            let (line, number) = (line.trim(), index + 1);
-            if line.is_empty() || line.starts_with('#') {
-                continue;
-            }
+        for (number, line) in rule_file::lines(text) {
             let wrong = |problem| SuppressionError { file: file.to_owned(), line: number, problem };
-            let (kind, pattern) = line.split_once(':').ok_or_else(|| wrong(SuppressionProblem::NoKind))?;
+            let (kind, pattern) = rule_file::split(line).ok_or_else(|| wrong(SuppressionProblem::NoKind))?;
             let known = KINDS.into_iter().find(|known| known.name() == kind);
-            let kind = known.ok_or_else(|| wrong(SuppressionProblem::UnknownKind { kind: kind.to_owned() }))?;
-            if pattern.is_empty() {
-                return Err(wrong(SuppressionProblem::Empty));
-            }
+            let kind = known.ok_or_else(|| wrong(SuppressionProblem::UnknownKind { kind }))?;
             rules.push(Rule { kind, pattern: pattern.to_owned(), file: file.to_owned(), line: number });
         }
         Ok(Self { rules })
@@ -216,8 +206,11 @@ impl<'a> Side<'a> {
     }
 }
 
-/// Whether `pattern` matches `text`.
+/// Whether `pattern` matches `text`. An empty pattern matches nothing, so that an unfinished rule hides no race.
 pub(crate) fn matches(pattern: &str, text: &str) -> bool {
+    if pattern.is_empty() {
+        return false;
+    }
     let (at_start, pattern) = pattern.strip_prefix('^').map_or((false, pattern), |rest| (true, rest));
     let (at_end, pattern) = pattern.strip_suffix('$').map_or((false, pattern), |rest| (true, rest));
     let mut parts = pattern.split('*');

@@ -32,7 +32,7 @@ enum Format {
     Text,
     /// One JSON object
     Json,
-    /// SARIF 2.1.0, with paths relative to the current folder
+    /// SARIF 2.1.0, for code review tools
     Sarif,
 }
 
@@ -44,7 +44,8 @@ pub(crate) fn run(options: &LocksArgs) -> Result<u8> {
         Format::Text => output::print(|out| out.write_all(report.text().as_bytes()))?,
         Format::Json => output::json(&report)?,
         Format::Sarif => {
-            output::print(|out| writeln!(out, "{}", report.sarif(std::env::current_dir().ok().as_deref())))?;
+            let root = relive_findings::sarif::source_root(report.source_files());
+            output::print(|out| writeln!(out, "{}", report.sarif(root.as_deref())))?;
         }
     }
     Ok(if report.has_findings() { FOUND } else { loaded.status() })

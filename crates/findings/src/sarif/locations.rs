@@ -3,10 +3,38 @@
 use crate::names::Frame;
 use serde_json::{Value, json};
 use std::fmt::Write;
-use std::path::Path;
+use std::path::{Component, Path, PathBuf};
 
 /// The `uriBaseId` of relative paths.
 const BASE: &str = "SRCROOT";
+
+/// The folder that paths should be relative to: the Git repository that contains the current folder or else one of
+/// `files`. Without any, it is the current folder.
+pub fn source_root<'a>(files: impl Iterator<Item = &'a str>) -> Option<PathBuf> {
+    let repository = |path: &Path| path.ancestors().find(|folder| folder.join(".git").exists()).map(Path::to_owned);
+    let current = std::env::current_dir().ok();
+    let mut files = files.map(resolved).filter(|file| file.is_absolute());
+    current.as_deref().and_then(repository).or_else(|| files.find_map(|file| repository(&file))).or(current)
+}
+
+/// A path without `..` and, if the file exists here, without symbolic links. Builds outside the source tree have both.
+fn resolved(file: &str) -> PathBuf {
+    let path = Path::new(file);
+    if !path.is_absolute() {
+        return path.to_owned();
+    }
+    path.canonicalize().unwrap_or_else(|_| {
+        let mut plain = PathBuf::new();
+        for part in path.components() {
+            if part == Component::ParentDir {
+                plain.pop();
+            } else {
+                plain.push(part);
+            }
+        }
+        plain
+    })
+}
 
 /// Builds SARIF locations, with paths relative to an optional source root.
 #[derive(Debug)]
@@ -69,6 +97,8 @@ impl Locations {
     }
 
     fn artifact(&self, file: &str) -> Value {
+        let path = resolved(file);
+        let file = &*path.to_string_lossy();
         let below = self.root.as_ref().and_then(|root| file.strip_prefix(root.as_str())?.strip_prefix('/'));
         match below {
             Some(below) => json!({ "uri": escaped(below), "uriBaseId": BASE }),
@@ -117,6 +147,8 @@ mod tests {
         let artifact = &places.location(&fixture::frame("f", 1, 2), None)["physicalLocation"]["artifactLocation"];
         assert_eq!(artifact, &json!({ "uri": "race.c", "uriBaseId": "SRCROOT" }));
         assert_eq!(places.bases(), Some(json!({ "SRCROOT": { "uri": "file:///src/" } })));
+        let indirect = Frame { file: Some("/build/../src/./race.c".to_owned()), ..fixture::frame("f", 1, 2) };
+        assert_eq!(&places.location(&indirect, None)["physicalLocation"]["artifactLocation"], artifact);
         let neighbour = Frame { file: Some("/src2/race.c".to_owned()), ..fixture::frame("f", 1, 2) };
         let artifact = &places.location(&neighbour, None)["physicalLocation"]["artifactLocation"];
         assert_eq!(artifact, &json!({ "uri": "file:///src2/race.c" }));

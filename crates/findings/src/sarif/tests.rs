@@ -27,8 +27,16 @@ const KINDS: &[Kind] = &[
     Kind("component", &[("name", ""), ("semanticVersion", ""), ("rules", "rule")], &["name"]),
     Kind(
         "rule",
-        &[("id", ""), ("name", ""), ("shortDescription", "message"), ("defaultConfiguration", "configuration")],
-        &["id"],
+        &[
+            ("id", ""),
+            ("name", ""),
+            ("shortDescription", "message"),
+            ("fullDescription", "message"),
+            ("help", "message"),
+            ("defaultConfiguration", "configuration"),
+        ],
+        // SARIF requires only the first, and GitHub code scanning all of them.
+        &["id", "shortDescription", "fullDescription", "help"],
     ),
     Kind("configuration", &[("level", "")], &[]),
     Kind(
@@ -137,14 +145,7 @@ fn every_object_is_one_of_sarif() {
         assert!(result["partialFingerprints"]["reliveRace/v2"].as_str().is_some_and(|text| text.len() == 16));
     }
     let levels: Vec<_> = run["results"].as_array().expect("results").iter().map(|it| it["level"].clone()).collect();
-    assert_eq!(levels, ["error", "warning", "note", "error"]);
-    let suppressed: Vec<usize> = run["results"]
-        .as_array()
-        .expect("results")
-        .iter()
-        .map(|it| it["suppressions"].as_array().expect("suppressions").len())
-        .collect();
-    assert_eq!(suppressed, [0, 0, 0, 1]);
+    assert_eq!(levels, ["error", "warning", "note"], "the fourth race is suppressed");
 }
 
 #[test]
@@ -167,6 +168,7 @@ fn a_race_of_which_little_is_known_is_still_a_result() {
 fn a_race_as_sarif() {
     let mut report = fixture::report();
     report.races = report.races.split_off(3);
+    report.races[0].suppressed = None;
     let log = log(&report);
     let result = &log["runs"][0]["results"][0];
     assert_snapshot!(folded(&serde_json::to_string_pretty(result).expect("JSON")), @r##"
@@ -216,7 +218,6 @@ fn a_race_as_sarif() {
     "fullyQualifiedName": "start_thread","kind": "function"}],"physicalLocation": {"address": {
     "kind": "instruction","relativeAddress": 561652},"artifactLocation": {
     "uri": "file:///lib/x86_64-linux-gnu/libc.so.6"}}},"module": "/lib/x86_64-linux-gnu/libc.so.6"}],
-    "message": {"text": "thread 0.2 reads"}}],"suppressions": [{"justification": "race:reader",
-    "kind": "external"}]}
+    "message": {"text": "thread 0.2 reads"}}],"suppressions": []}
     "##);
 }

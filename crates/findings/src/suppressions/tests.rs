@@ -88,6 +88,7 @@ fn each_kind_looks_where_it_should() {
         assert!(!any(rule), "{rule}");
     }
     assert!(any("# a comment\n\n  race:^nothing$\n\trace_top:g*t \r\n"));
+    assert!(any("Race_TOP : g*t # known") && !any("race:") && !any("race: # g*t"));
 }
 
 #[test]
@@ -95,7 +96,6 @@ fn a_line_that_is_no_rule_is_named() {
     let problem = |text: &str| Suppressions::parse(text, "f").map_err(|error| (error.line, error.problem));
     assert_eq!(problem("race:a\nraces:b"), Err((2, SuppressionProblem::UnknownKind { kind: "races".to_owned() })));
     assert_eq!(problem("\n\nmain"), Err((3, SuppressionProblem::NoKind)));
-    assert_eq!(problem("race:"), Err((1, SuppressionProblem::Empty)));
     let message = Suppressions::parse("leak:x", "my.supp").expect_err("an error").to_string();
     insta::assert_snapshot!(message, @"my.supp:1: unknown suppression kind leak; use one of race, race_top, called_from_lib, mutex, thread, signal, deadlock");
 }

@@ -47,6 +47,13 @@ fn result(rule: usize, message: &str, stacks: &[(&Stack, String)], places: &Loca
 }
 
 impl Report {
+    /// The source files of the findings.
+    pub fn source_files(&self) -> impl Iterator<Item = &str> {
+        let steps = self.inversions.iter().flat_map(|inversion| &inversion.steps);
+        let stacks = self.blocked.iter().map(|blocked| &blocked.stack).chain(steps.map(|step| &step.stack));
+        stacks.filter_map(|stack| stack.0.first()?.file.as_deref())
+    }
+
     /// The findings as a SARIF log. Files under `source_root` get relative paths.
     pub fn sarif(&self, source_root: Option<&Path>) -> String {
         let places = Locations::new(source_root);
