@@ -39,10 +39,11 @@ proptest! {
 
     #[test]
     fn any_text_is_rules_or_an_error_with_its_line(text in "(race|race_top|mutex|x|#|:|\\*|\\^|\\$|é| |\n|\r){0,30}") {
+        let lines = text.replace("\r\n", "\n").replace('\r', "\n").lines().count();
         match Suppressions::parse(&text, "file") {
-            Ok(rules) => prop_assert!(rules.rules().len() <= text.lines().count()),
+            Ok(rules) => prop_assert!(rules.rules().len() <= lines),
             Err(error) => {
-                prop_assert!((1..=text.lines().count()).contains(&error.line));
+                prop_assert!((1..=lines).contains(&error.line));
                 let place = format!("file:{}: ", error.line);
                 prop_assert!(error.to_string().starts_with(&place));
             }
