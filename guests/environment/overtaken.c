@@ -19,9 +19,9 @@ static void *sleeper(void *unused)
     sigset_t no_signal;
     int none = 0;
     (void)unused;
-    // A sleep would tell how far the others are meanwhile.
+    // A sleep or any check of the other thread would order the two. The wait must outlast its loop on a busy machine.
     must(sigemptyset(&no_signal));
-    sigtimedwait(&no_signal, NULL, &(struct timespec){.tv_nsec = 200000000});
+    sigtimedwait(&no_signal, NULL, &(struct timespec){.tv_sec = 2});
     atomic_compare_exchange_strong(&first, &none, 's');
     return NULL;
 }
