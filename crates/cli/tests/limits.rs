@@ -50,7 +50,9 @@ fn assert_replays_prefix(sandbox: &Sandbox, recorded: &Run) -> String {
         let beginning = recorded.stdout.starts_with(&replayed.stdout);
         assert!(beginning && replayed.stdout.len() < recorded.stdout.len(), "{replayed:?}");
         assert_eq!(replayed.status, recorded.status);
-        assert_eq!(replayed.stderr, "relive: the recording ends here: it reached its time or size limit");
+        // The threads that were blocked at that moment follow.
+        let first = replayed.stderr.lines().next();
+        assert_eq!(first, Some("relive: the recording ends here: it reached its time or size limit"));
     }
     // The second replay uses the order that the first one derived. In both, every thread reaches the end of the
     // recording.

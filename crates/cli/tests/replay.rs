@@ -111,7 +111,9 @@ fn a_process_ends_as_it_did() {
         assert_eq!(sandbox.relive(["record", "-q", "./ends", way]).status, Some(status));
         for _ in 0..2 {
             let replayed = sandbox.relive(["replay"]);
-            writeln!(seen, "{} {}", replayed.status.unwrap(), replayed.stderr).unwrap();
+            // Which threads were blocked at a kill depends on the schedule.
+            let ending = replayed.stderr.split("\nrelive: Blocked when the recording ended").next().unwrap();
+            writeln!(seen, "{} {ending}", replayed.status.unwrap()).unwrap();
         }
     }
     assert_snapshot!(seen, @r"
@@ -141,7 +143,8 @@ fn a_replay_stops_where_a_deadlocked_process_was_killed() {
     assert_eq!(sandbox.finish(child).status, Some(130));
     let replayed = sandbox.relive(["replay"]);
     assert_eq!((replayed.status, replayed.stdout.as_str()), (Some(130), "stuck\n"));
-    assert_snapshot!(replayed.stderr, @"relive: the recording ends here: killed by SIGINT");
+    let expected = "relive: the recording ends here: killed by SIGINT\nrelive: Deadlock: ";
+    assert!(replayed.stderr.starts_with(expected), "{}", replayed.stderr);
 }
 
 #[test]
