@@ -143,7 +143,7 @@ pub(super) fn describe(timeline: &Timeline) -> (Vec<Blocked>, Vec<Vec<CycleStep>
 pub(crate) fn what_it_waits_for(timeline: &Timeline, track: u32, is_deadlocked: bool) -> String {
     let index = timeline.event(blocking_event(timeline, track)).object;
     let (class, Object { class: kind, name }) = (timeline.object(index).class, Object::of(timeline, index));
-    let nobody = |verb| if is_deadlocked { format!(", which no thread is left to {verb}") } else { String::new() };
+    let reason = |verb| if is_deadlocked { format!(", which no thread is left to {verb}") } else { String::new() };
     match (class, &timeline.track(track).fate) {
         (Class::MpiFunction, Fate::Blocked(Need::AllRanks(ranks))) => {
             format!("waits in {name} for {}", list(ranks, "and"))
@@ -154,10 +154,10 @@ pub(crate) fn what_it_waits_for(timeline: &Timeline, track: u32, is_deadlocked: 
         (Class::MpiFunction, _) => format!("is in {name}"),
         (Class::Syscall, _) => format!("is in the system call {name}"),
         (Class::Thread, _) => format!("waits to join {name}"),
-        (Class::Condition, _) => format!("waits on {kind} {name}{}", nobody("signal")),
-        (Class::Futex, _) => format!("waits on {kind} {name}{}", nobody("wake")),
-        (Class::Semaphore, _) => format!("waits on {kind} {name}{}", nobody("post")),
-        (Class::Barrier, _) => format!("waits at {kind} {name}{}", nobody("reach")),
+        (Class::Condition, _) => format!("waits on {kind} {name}{}", reason("signal")),
+        (Class::Futex, _) => format!("waits on {kind} {name}{}", reason("wake")),
+        (Class::Semaphore, _) => format!("waits on {kind} {name}{}", reason("post")),
+        (Class::Barrier, _) => format!("waits at {kind} {name}{}", reason("reach")),
         _ => format!("waits for {kind} {name}"),
     }
 }
