@@ -10,6 +10,9 @@ use iced_x86::IcedError;
 use iced_x86::code_asm::*;
 use std::ops::Range;
 
+/// Feature bits in ebx of `cpuid` leaf 7.
+const CPUID_CLFLUSHOPT: u32 = 1 << 23;
+const CPUID_CLWB: u32 = 1 << 24;
 const DATA_BYTES: usize = 1024;
 /// The offset in the buffer to which rdi points. A line starts there.
 pub(crate) const MIDDLE: u64 = 512;
@@ -165,8 +168,15 @@ fn what_is_no_access() {
             }),
             Case::new("clflush", |a| {
                 a.clflush(byte_ptr(rdi))?;
-                a.clflushopt(byte_ptr(rdi))?;
-                a.clwb(byte_ptr(rdi))
+                // Older processors lack these two, and raise SIGILL.
+                let features = std::arch::x86_64::__cpuid_count(7, 0).ebx;
+                if features & CPUID_CLFLUSHOPT != 0 {
+                    a.clflushopt(byte_ptr(rdi))?;
+                }
+                if features & CPUID_CLWB != 0 {
+                    a.clwb(byte_ptr(rdi))?;
+                }
+                Ok(())
             }),
         ],
         nothing,
