@@ -9,19 +9,22 @@
 #include "../transcript.h"
 #include <fcntl.h>
 #include <poll.h>
+#include <sched.h>
 #include <signal.h>
 #include <stdatomic.h>
 
 static atomic_int first;
+static volatile pid_t computer_id;
 
 static void *sleeper(void *unused)
 {
     sigset_t no_signal;
     int none = 0;
     (void)unused;
-    // A sleep or any check of the other thread would order the two. The wait must outlast its loop on a busy machine.
+    // Wait for the other thread's exit with calls that order nothing. A sleep or a join would order the two.
     must(sigemptyset(&no_signal));
-    sigtimedwait(&no_signal, NULL, &(struct timespec){.tv_sec = 2});
+    while (sched_getscheduler(computer_id) != -1)
+        sigtimedwait(&no_signal, NULL, &(struct timespec){.tv_nsec = 20000000});
     atomic_compare_exchange_strong(&first, &none, 's');
     return NULL;
 }
@@ -30,7 +33,8 @@ static void *computer(void *unused)
 {
     int none = 0;
     (void)unused;
-    for (volatile long round = 0; round < 50000000; round++)
+    computer_id = gettid();
+    for (volatile long round = 0; round < 200000000; round++)
         ;
     atomic_compare_exchange_strong(&first, &none, 'c');
     return NULL;

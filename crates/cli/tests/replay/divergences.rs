@@ -143,16 +143,26 @@ fn a_divergence_in_derived_order_is_retried_in_timestamp_order() {
     ");
 }
 
-/// Helper functions: a wait whose duration the trace does not store, and lock/unlock steps.
+/// Helper functions: a slow store, a wait for it that orders nothing, and lock/unlock steps.
+///
+/// In a recording, `wait_long` lasts until the thread that stores has exited, however busy the machine is. In a replay
+/// it takes no time, because the results of its system calls come from the trace.
 const WAITS: &str = r"
+#define _GNU_SOURCE
 #include <pthread.h>
+#include <sched.h>
 #include <signal.h>
-#include <time.h>
 #include <unistd.h>
+static volatile int is_set, setter;
+static void set_late(void) {
+    setter = gettid();
+    for (volatile long i = 0; i < 300000000; i++) {}
+    is_set = 1;
+}
 static void wait_long(void) {
     sigset_t none;
     sigemptyset(&none);
-    sigtimedwait(&none, 0, &(struct timespec){ 1, 0 });
+    while (sched_getscheduler(setter) != -1) sigtimedwait(&none, 0, &(struct timespec){ 0, 20000000 });
 }
 static pthread_mutex_t locks[2] = { PTHREAD_MUTEX_INITIALIZER, PTHREAD_MUTEX_INITIALIZER };
 static void step(int which, int times) {
@@ -162,10 +172,8 @@ static void step(int which, int times) {
 
 /// The second thread reads a plain variable that the first set long before. Only timestamp order preserves that.
 const LATE: &str = r#"
-static volatile int is_set;
 static void *first(void *argument) {
-    for (volatile long i = 0; i < 100000000; i++) {}
-    is_set = 1;
+    set_late();
     step(0, 10);
     return argument;
 }
@@ -201,10 +209,9 @@ fn an_invalidated_derived_order_is_not_used_again() {
 /// Like `LATE`, but the reading thread spins until a third thread has waited, and its own lock depends on no other
 /// thread.
 const EARLY: &str = r#"
-static volatile int is_set, may_go;
+static volatile int may_go;
 static void *sets(void *argument) {
-    for (volatile long i = 0; i < 100000000; i++) {}
-    is_set = 1;
+    set_late();
     step(0, 10);
     return argument;
 }
