@@ -358,7 +358,7 @@ impl<'a> ReportContext<'a> {
         let (pid, tid) = (slot.pid.load(Relaxed), slot.tid.load(Relaxed));
         let places = self.symbolizer_of(pid);
         if address == 0 || in_call && !places.is_program_code(address) {
-            thread_pc::thread(places, pid, tid)
+            thread_pc::diverged_thread(places, pid, tid)
         } else {
             places.call_site(address)
         }

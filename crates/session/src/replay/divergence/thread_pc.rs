@@ -7,6 +7,25 @@ use crate::host::procfs::{system_call, thread_state};
 use nix::sys::ptrace::{self, Options};
 use nix::sys::wait::{WaitPidFlag, waitpid};
 use nix::unistd::Pid;
+use std::time::{Duration, Instant};
+
+/// How long a thread may take to go to sleep after it has reported a divergence.
+const SLEEP_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Like [`thread`], for a thread that has reported a divergence and is about to sleep.
+///
+/// This waits for that sleep. Until then the thread may be on the translator's stack, which does not lead to the
+/// program's call.
+pub(crate) fn diverged_thread(places: &mut Symbolizer, pid: u32, tid: u32) -> Option<String> {
+    let start = Instant::now();
+    while matches!(thread_state(pid, tid)?.letter, 'R' | 'S' | 'D') && start.elapsed() < SLEEP_TIMEOUT {
+        if let Some(call) = system_call(pid, tid) {
+            return places.thread_location(call.pc, call.stack);
+        }
+        std::thread::sleep(Duration::from_millis(1));
+    }
+    thread(places, pid, tid)
+}
 
 /// Returns the source location of thread `tid`, if it can be determined.
 pub(crate) fn thread(places: &mut Symbolizer, pid: u32, tid: u32) -> Option<String> {
