@@ -73,7 +73,9 @@ pub(crate) fn replay_and_report(folder: &Path, allow_processor: bool) -> Option<
 
 fn print(timeline: Result<Timeline>) -> Option<Report> {
     let report = timeline.map(|timeline| Report::of_blocked_threads(&timeline));
-    let report = report.inspect_err(|error| message::say(format_args!("look for a deadlock: {error:#}"))).ok()?;
+    let report = report
+        .inspect_err(|error| message::say(format_args!("can't tell whether the threads are deadlocked: {error:#}")))
+        .ok()?;
     if report.has_waiting_threads() || report.is_cut_short() {
         report.blocked_text().lines().for_each(message::say);
     }
