@@ -14,6 +14,7 @@ use indicatif::{ProgressBar, ProgressStyle};
 use relive_findings::{Options, Report, Style, Suppressions, Verdict, rule_file, sarif};
 use relive_session::debugger::at_race::{RaceBreakpoints, RaceStopError};
 use relive_session::host::program::final_obstacle;
+use relive_session::host::restrictions::AddressSpaceLimit;
 use relive_session::launch::signals::BlockedSignals;
 use relive_session::ordered_accesses::{AccessLists, Declared, OrderedAccesses};
 use relive_session::races::saved::SavedRaces;
@@ -161,6 +162,10 @@ fn analyse(folder: &Path, options: &RacesArgs) -> Result<OrInterrupted<(Report, 
     let report = Report::new(&analysis.found, &report);
     if level == Level::Sync && report.counts().certain > 0 && !options.quiet {
         suggest_atomics_level(&program)?;
+    }
+    let is_whole = analysis.found.complete && analysis.found.diverged.is_none();
+    if !is_whole && let Some(limit) = AddressSpaceLimit::current() {
+        message::say(format_args!("the analysis may have run out of memory: {limit}"));
     }
     let known = SavedRaces::new(&analysis, &report);
     // If the races cannot be saved, `--at-race` runs the analysis again.

@@ -7,6 +7,8 @@
 mod files;
 #[path = "races_command/programs.rs"]
 mod programs;
+#[path = "races_command/restricted.rs"]
+mod restricted;
 #[path = "launching/sandbox.rs"]
 mod sandbox;
 

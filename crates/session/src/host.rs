@@ -7,3 +7,4 @@ pub mod file_limit;
 pub mod nested;
 pub mod procfs;
 pub mod program;
+pub mod restrictions;

@@ -12,6 +12,7 @@ pub mod saved;
 pub(crate) mod scratch;
 mod segments;
 
+use crate::host::restrictions;
 use crate::ordered_accesses::OrderedAccesses;
 use crate::replay::{Ending, Instrument, Policy, ReplayError, Replayed, Replayer};
 use detect::{DetectionResult, UNFLUSHED_RESULTS};
@@ -116,6 +117,7 @@ impl Replayer {
         extras: AnalysisExtras,
         on_pass: &mut dyn FnMut(Pass),
     ) -> Result<RaceAnalysis, ReplayError> {
+        restrictions::check_detector().map_err(ReplayError::Restricted)?;
         self.instrument.learning = extras.ordering_first;
         self.instrument.flags |= flag::SILENT;
         let times = if extras.ordering_first { PLAIN_REPLAYS } else { 1 };

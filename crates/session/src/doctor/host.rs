@@ -3,6 +3,7 @@
 //! Most checks try the feature and undo the change at once.
 
 use crate::host::program::Program;
+use crate::host::restrictions::{self, AddressSpaceLimit};
 use crate::launch::Runtime;
 use crate::launch::loading::loader_error;
 use nix::sys::personality::{self, Persona};
@@ -46,6 +47,8 @@ pub fn check_host(traces: Option<&Path>) -> Vec<Check> {
         membarrier(),
         addresses(),
         dispatch(),
+        translator(),
+        address_space(),
         debugger(),
         folder(traces),
     ]
@@ -142,6 +145,20 @@ fn dispatch() -> Check {
     } else {
         let found = "no Syscall User Dispatch (Linux 5.11): only the order is recorded, no inputs";
         check("dispatch", State::Lacking, found)
+    }
+}
+
+fn translator() -> Check {
+    match restrictions::check_reading() {
+        Ok(()) => check("translator", State::Fine, "can read the program's code"),
+        Err(cause) => check("translator", State::Lacking, cause.to_string()),
+    }
+}
+
+fn address_space() -> Check {
+    match AddressSpaceLimit::current() {
+        None => check("memory", State::Fine, "the address space is not limited"),
+        Some(limit) => check("memory", State::Lacking, limit.to_string()),
     }
 }
 

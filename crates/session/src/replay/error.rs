@@ -3,6 +3,7 @@
 use crate::host::cpu_features::MissingFeatures;
 use crate::host::file_limit;
 use crate::host::program::ProgramError;
+use crate::host::restrictions::Restriction;
 use crate::store::packed::PackedError;
 use relive_trace::error::ReadError;
 use relive_trace::layout::ENVIRONMENT_SINCE;
@@ -21,6 +22,9 @@ pub enum ReplayError {
     /// The temporary folder for the race analysis cannot be used.
     #[error("look for races: {0}; set TMPDIR to a writable folder")]
     Races(io::Error),
+    /// The race detector cannot run on this machine.
+    #[error("look for races: {0}")]
+    Restricted(Restriction),
     /// The trace can't be read or trusted.
     #[error(transparent)]
     Trace(#[from] ReadError),

@@ -12,6 +12,8 @@ use relive_sys::linux::syscall;
 /// The base-2 logarithms of the cell counts to try: enough for 64 GiB of program memory, or less if address space is
 /// scarce.
 const CELL_COUNT_BITS: [u32; 3] = [30, 26, 22];
+/// The history takes at most one of this many parts of a limited address space.
+const LIMIT_SHARES: u64 = 8;
 /// The number of overflow list slots per cell.
 const SLOTS_PER_CELL: usize = 2;
 
@@ -112,7 +114,9 @@ pub(super) struct Mapped {
 
 /// Creates an empty history. Returns `None` if there is not enough address space.
 pub(super) fn history() -> Option<(History<'static, ProcessHost>, Mapped)> {
-    CELL_COUNT_BITS.into_iter().find_map(|bits| {
+    // Under `ulimit -v`, leave most of the address space to the threads' shadow memory.
+    let share = syscall::address_space_limit() / LIMIT_SHARES;
+    CELL_COUNT_BITS.into_iter().filter(|&bits| Parts::of(bits).bytes() as u64 <= share).find_map(|bits| {
         let parts = Parts::of(bits);
         let start = syscall::mmap(parts.bytes(), syscall::MAP_PRIVATE_ANONYMOUS, -1, 0);
         let start = usize::try_from(start).ok()?;

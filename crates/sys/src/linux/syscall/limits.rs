@@ -4,6 +4,7 @@ use super::{number, syscall6};
 use crate::linux::constants::{RLIMIT_CORE, RLIMIT_NOFILE};
 
 const RLIMIT_FSIZE: usize = 1;
+const RLIMIT_AS: usize = 9;
 
 /// The soft and hard limit on file size (`RLIMIT_FSIZE`), in bytes.
 pub fn file_limit() -> [u64; 2] {
@@ -21,6 +22,11 @@ fn limit(of: usize) -> [u64; 2] {
 pub fn set_file_limit(limit: [u64; 2]) {
     // SAFETY: the kernel reads two words.
     unsafe { syscall6(number::PRLIMIT64, 0, RLIMIT_FSIZE, limit.as_ptr().addr(), 0, 0, 0) };
+}
+
+/// The soft limit on the address space, in bytes.
+pub fn address_space_limit() -> u64 {
+    limit(RLIMIT_AS)[0]
 }
 
 /// How many descriptors the process may have open.
