@@ -7,7 +7,6 @@
 #include <signal.h>
 #include <stdlib.h>
 #include <sys/mman.h>
-#include <sys/stat.h>
 #include <unistd.h>
 
 struct object {
@@ -18,17 +17,6 @@ static volatile int shared, ready, *page, *file;
 static struct object *object;
 static const char *how;
 static sem_t done;
-
-// Waits until the other thread has ended, by nothing that orders the two. A fixed sleep is too short on a busy machine.
-// The folder has two links and one for each thread. The last sleep lets a replay catch up with the other thread's end.
-static void outlive_the_other(void)
-{
-    struct stat threads;
-    do {
-        must_be(stat("/proc/self/task", &threads) == 0);
-        usleep(5000);
-    } while (threads.st_nlink > 4);
-}
 
 static void die(void)
 {

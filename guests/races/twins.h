@@ -16,6 +16,7 @@
 
 #include "../transcript.h"
 #include <semaphore.h>
+#include <sys/stat.h>
 
 typedef void *(*work)(void *);
 
@@ -76,6 +77,18 @@ static inline void each_unlock_counts(pthread_mutex_t *mutex)
     must(pthread_mutex_lock(mutex));
     must_be(pthread_cond_timedwait(&never, mutex, &long_ago) == ETIMEDOUT);
     must(pthread_mutex_unlock(mutex));
+}
+
+// Waits until the other of two threads beside the main thread has ended,
+// by nothing that orders the two. A fixed sleep is too short on a busy machine.
+// The folder has two links and one for each thread. The last sleep lets a replay catch up with the other thread's end.
+static inline void outlive_the_other(void)
+{
+    struct stat threads;
+    do {
+        must_be(stat("/proc/self/task", &threads) == 0);
+        usleep(5000);
+    } while (threads.st_nlink > 4);
 }
 
 static inline void post(sem_t *semaphore)

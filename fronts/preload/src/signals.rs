@@ -26,6 +26,7 @@ use relive_rt::gate::signals::positioned;
 use relive_rt::gate::{replay, schedule};
 use relive_rt::state::thread::{self, Thread};
 use relive_rt::state::{control, opaque};
+use relive_rt::tools::races;
 use relive_rt::{Mode, mode};
 use relive_sys::abi::tls;
 use relive_sys::interpose::runtime_stack;
@@ -120,6 +121,7 @@ unsafe extern "C" fn before_handler(frame: *mut Frame) -> usize {
             restore_visibility(visibility);
             return 0;
         }
+        races::starts_handler(number as u32);
         let flags = disposition.flags.load(Ordering::Relaxed);
         if let Some(thread) = thread::current_if_known() {
             thread.signals.restarts = flags & SA_RESTART != 0;

@@ -212,7 +212,7 @@ fn stream_of(call: &Operating, which: Which) -> File {
 fn begin(call: &mut Operating, stream: File) {
     call.own[STREAM] = 0;
     if multithreaded_mode() != Mode::Off && stream::is_ordered(stream) && !stream::is_added() {
-        stream::lock(stream, call.frame.pc);
+        stream::lock(stream, stream::Locker::Stdio, call.frame.pc);
         stream::mark(print::mark_of(call, stream));
         call.own[STREAM] = stream as usize;
     }
@@ -274,7 +274,7 @@ fn end_pair(call: &mut Operating, returned: bool) {
     }
     let stream = core::mem::take(&mut call.own[STREAM]) as File;
     if !stream.is_null() {
-        stream::unlock(stream, call.frame.pc);
+        stream::unlock(stream, stream::Locker::Stdio, call.frame.pc);
     }
 }
 

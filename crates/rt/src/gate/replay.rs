@@ -287,6 +287,15 @@ pub fn leave(kind: Kind, objects: &[&ObjectClock], exact: bool) {
     }
 }
 
+/// Like [`leave`], for an event that creates no happens-before edge for the race detector, whatever its kind.
+#[inline]
+pub fn leave_without_edge(kind: Kind, object: &ObjectClock) {
+    races::event(kind, &[], false);
+    if !replaying_thread().replay.try_leave_wait_free(kind) {
+        leave_slow(kind, &[object], false);
+    }
+}
+
 /// During race detection, marks the calling thread as diverged, so that other threads may proceed without it.
 pub fn mark_diverged() {
     if races::is_on()

@@ -21,6 +21,7 @@ mod detect;
 mod edges;
 mod entry_lock;
 mod fatal_signal;
+mod hand_overs;
 mod identify;
 mod last_reads;
 mod memory;
@@ -42,6 +43,7 @@ pub(crate) use content::Content;
 use core::ops::Range;
 use core::sync::atomic::{AtomicBool, Ordering};
 use detect::{Detector, OrderedAccess};
+pub use hand_overs::{installs_handler, leaves_stream_buffer, starts_handler};
 pub(crate) use identify::is_saturated;
 pub(crate) use redundant_unlocks::RedundantUnlocks;
 pub(crate) use release_epoch::ClockCache;
@@ -74,6 +76,12 @@ enum DetectorEvent<'a> {
     Robust { cell: &'a ObjectClock, taken: bool },
     /// The thread found that another thread has completed a once initialiser.
     OnceDone(&'a ObjectClock),
+    /// The thread releases the object with this key, outside any event.
+    Release(u64),
+    /// The thread acquires the object with this key, outside any event.
+    Acquire(u64),
+    /// All accesses to the range so far, including the thread's own, can no longer race.
+    Forget(Range<u64>),
     /// The thread has to wait, at least briefly.
     Pauses,
     /// The thread is about to wait, perhaps forever.

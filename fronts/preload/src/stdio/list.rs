@@ -130,7 +130,7 @@ pub(super) fn unlink_for_close(stream: File, pc: usize) {
             guide::wait(pc);
             real::list_lock();
         }
-        stream::lock(stream, pc);
+        stream::lock(stream, stream::Locker::Stdio, pc);
         if *flags2(stream) & MARK != 0 {
             event(pc, || {
                 mark(stream, false);

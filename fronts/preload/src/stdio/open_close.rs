@@ -69,7 +69,7 @@ pub(super) fn reopens(call: &mut Operating, argument: usize) -> usize {
     }
     let stream = end_close(call);
     if !stream.is_null() {
-        stream::unlock(stream, call.frame.pc);
+        stream::unlock(stream, stream::Locker::Stdio, call.frame.pc);
     }
     list::join(call.frame.result as File, call.frame.pc);
     0

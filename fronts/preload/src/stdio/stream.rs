@@ -1,16 +1,18 @@
 //! The pair of events around an operation on one stream, and the interceptors of `flockfile`, `ftrylockfile` and
 //! `funlockfile`, with which the program takes the same pair explicitly.
 
-use super::real;
+use super::{real, waiting};
 use crate::libc_state::thread_mode;
 use crate::logged;
 use crate::real::Object;
 use core::ffi::c_int;
+use core::ops::Range;
 use relive_order::Kind;
 use relive_rt::environment::mpi::guide;
 use relive_rt::gate::{record, replay};
 use relive_rt::state::object_clock::{self, ObjectClock};
 use relive_rt::tools::event_log::{self, Op, flag};
+use relive_rt::tools::races;
 use relive_rt::{Mode, mode};
 use relive_sys::front;
 use relive_trace::record::{Print, Record};
@@ -43,9 +45,36 @@ fn cell(stream: File) -> &'static ObjectClock {
     object_clock::clock_at(stream as usize)
 }
 
+/// On whose behalf a stream is locked.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Locker {
+    /// The program, with `flockfile`.
+    Program,
+    /// stdio, for one operation.
+    Stdio,
+}
+
+/// The buffer of a locked stream, if race detection is on and stdio's own lock on the stream orders nothing.
+///
+/// That holds for output to a descriptor. The lock of an input stream does order, because it hands over data that
+/// another thread has received. So does that of a stream without a descriptor, whose callbacks may rely on it.
+#[inline]
+fn unordered_buffer(stream: File) -> Option<Range<usize>> {
+    /// The detector clears the buffer's history after each operation, which would take too long for a larger one.
+    const BYTES_MAX: usize = 1 << 16;
+    let is_output = races::is_on() && descriptor(stream) >= 0 && !waiting::may_read(stream);
+    is_output.then(|| waiting::buffer(stream)).filter(|buffer| buffer.len() <= BYTES_MAX)
+}
+
+/// Completes a replayed event on a stream.
+#[inline]
+fn leave(kind: Kind, stream: File, has_edge: bool) {
+    if has_edge { replay::leave(kind, &[cell(stream)], false) } else { replay::leave_without_edge(kind, cell(stream)) }
+}
+
 /// Locks a stream and takes the event.
 #[inline]
-pub(super) fn lock(stream: File, pc: usize) {
+pub(super) fn lock(stream: File, locker: Locker, pc: usize) {
     if mode() == Mode::Replay {
         event_log::request(Op::StreamLock, pc, || (logged::object(stream, false), flag::REENTRANT));
         replay::enter(Kind::StreamLock, pc);
@@ -53,7 +82,7 @@ pub(super) fn lock(stream: File, pc: usize) {
         // lock.
         unsafe { real::flockfile(stream) };
         logged::stream_event(Kind::StreamLock, stream, pc);
-        replay::leave(Kind::StreamLock, &[cell(stream)], false);
+        leave(Kind::StreamLock, stream, locker == Locker::Program || unordered_buffer(stream).is_none());
     } else {
         guide::wait(pc);
         // SAFETY: the stream is live.
@@ -78,13 +107,14 @@ pub(super) fn mark(print: Option<Print>) {
 
 /// Takes the event and unlocks a stream.
 #[inline]
-pub(super) fn unlock(stream: File, pc: usize) {
+pub(super) fn unlock(stream: File, locker: Locker, pc: usize) {
     if mode() == Mode::Replay {
         replay::enter(Kind::StreamUnlock, pc);
+        let is_unordered = unordered_buffer(stream).map(races::leaves_stream_buffer).is_some();
         // SAFETY: the stream is live, and the calling thread holds its lock.
         unsafe { real::funlockfile(stream) };
         logged::stream_event(Kind::StreamUnlock, stream, pc);
-        replay::leave(Kind::StreamUnlock, &[cell(stream)], false);
+        leave(Kind::StreamUnlock, stream, locker == Locker::Program || !is_unordered);
     } else {
         record::shared(&cell(stream).clock, Kind::StreamUnlock);
         // SAFETY: as above.
@@ -117,7 +147,7 @@ unsafe extern "C" fn flockfile_front(stream: File, pc: usize) {
         // SAFETY: the program passed a stream.
         return unsafe { real::flockfile(stream) };
     }
-    lock(stream, pc);
+    lock(stream, Locker::Program, pc);
 }
 
 front!(
@@ -134,7 +164,7 @@ unsafe extern "C" fn funlockfile_front(stream: File, pc: usize) {
         // SAFETY: the program passed a stream that it holds.
         return unsafe { real::funlockfile(stream) };
     }
-    unlock(stream, pc);
+    unlock(stream, Locker::Program, pc);
 }
 
 front!(
@@ -169,7 +199,7 @@ unsafe extern "C" fn ftrylockfile_front(stream: File, pc: usize) -> c_int {
             if let Some(result) = replay::failure(Kind::StreamLock) {
                 return result;
             }
-            lock(stream, pc);
+            lock(stream, Locker::Program, pc);
             0
         }
     }

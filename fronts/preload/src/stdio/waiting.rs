@@ -6,6 +6,7 @@
 
 use super::list;
 use super::stream::{self, File};
+use core::ops::Range;
 use core::sync::atomic::{AtomicUsize, Ordering};
 use relive_rt::Mode;
 use relive_rt::environment::dispatch;
@@ -137,6 +138,13 @@ struct Buffer {
 pub(super) fn has_no_buffer(stream: File) -> bool {
     // SAFETY: the stream is null, or live and locked by the calling thread. Its layout is part of glibc's ABI.
     unsafe { stream.cast::<Buffer>().as_ref() }.is_none_or(|buffer| buffer.read_base == 0 && buffer.write_base == 0)
+}
+
+/// The memory of a stream's buffer, which is empty if it has none yet. The calling thread must hold the stream's lock.
+pub(super) fn buffer(stream: File) -> Range<usize> {
+    // SAFETY: the stream is live and locked, and its layout is part of glibc's ABI.
+    let buffer = unsafe { &*stream.cast::<Buffer>() };
+    buffer.base..buffer.end
 }
 
 /// Whether the next write to a stream will allocate a buffer on the heap.

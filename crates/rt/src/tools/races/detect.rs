@@ -150,19 +150,7 @@ impl Detector {
             DetectorEvent::Started => self.process_exit.register(me),
             DetectorEvent::MemoryShared => single_threaded::always_instrument(),
             DetectorEvent::Event { kind, cells, exact } => self.event(me, *kind, cells, *exact),
-            DetectorEvent::Created(child) => {
-                // The initial thread is not registered until this point.
-                self.process_exit.register(me);
-                self.acquire_pending(me);
-                self.submit(me);
-                self.close_sticky_reads(me);
-                self.segment_stats.ends(|| self.clocks.current(me));
-                let made = self.clocks.create(me, *child);
-                assert_eq!(made, Ok(()), "a thread is created only once");
-                if self.pass == Pass::Identify {
-                    self.identify.lock().created(me, *child);
-                }
-            }
+            DetectorEvent::Created(child) => self.created(me, *child),
             DetectorEvent::Joined(other) => {
                 let ended = self.clocks.join(me, *other);
                 self.clocks.forget_thread(*other);
@@ -175,6 +163,16 @@ impl Detector {
             DetectorEvent::Robust { cell, taken: true } => self.robust.lock().locked(me, key(cell)),
             DetectorEvent::Robust { cell, taken: false } => self.robust.lock().unlocked(me, key(cell)),
             DetectorEvent::OnceDone(cell) => self.ended(self.clocks.acquire(me, key(cell))),
+            DetectorEvent::Release(key) => {
+                self.flush(me);
+                self.segment_stats.ends(|| self.clocks.current(me));
+                self.clocks.release(me, *key);
+            }
+            DetectorEvent::Acquire(key) => self.ended(self.clocks.acquire(me, *key)),
+            DetectorEvent::Forget(range) => {
+                self.flush(me);
+                self.forget_history(me, range);
+            }
             // The lines would be submitted twice.
             DetectorEvent::Pauses if self.pass == Pass::Detect && dbi::touched_lines() <= FEW_LINES => {}
             DetectorEvent::Pauses | DetectorEvent::Waits => {
@@ -202,6 +200,25 @@ impl Detector {
             DetectorEvent::OrderedAccess(instruction) => self.ordered_access(me, instruction),
             DetectorEvent::SyscallAccess { written, range } => self.syscall_access(me, *written, range),
         }
+    }
+
+    fn created(&self, me: u32, child: u32) {
+        // The initial thread is not registered until this point.
+        self.process_exit.register(me);
+        self.flush(me);
+        self.close_sticky_reads(me);
+        self.segment_stats.ends(|| self.clocks.current(me));
+        let made = self.clocks.create(me, child);
+        assert_eq!(made, Ok(()), "a thread is created only once");
+        if self.pass == Pass::Identify {
+            self.identify.lock().created(me, child);
+        }
+    }
+
+    /// Brings the thread's clock up to date and submits its accesses.
+    fn flush(&self, me: u32) {
+        self.acquire_pending(me);
+        self.submit(me);
     }
 
     fn event(&self, me: u32, kind: Kind, cells: &[&ObjectClock], exact: bool) {
@@ -309,11 +326,15 @@ impl Detector {
         if dbi::covers(range) {
             self.submit(me);
         }
+        self.clocks.forget_range(range.clone());
+        self.forget_history(me, range);
+    }
+
+    fn forget_history(&self, me: u32, range: &Range<u64>) {
         match &self.history {
             Some((history, _)) => history.reset_range(range.clone()),
             None => self.identify.lock().reset_range(range.clone()),
         }
-        self.clocks.forget_range(range.clone());
         self.take_ended(me);
     }
 
