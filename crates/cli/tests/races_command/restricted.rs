@@ -16,7 +16,7 @@ fn an_address_space_limit_is_named_unless_it_is_large_enough() {
     sandbox.relive(["record", "-q", "--", "./tally"]);
     // The first limit is refused at once. The second leaves no room for the second thread.
     for gib in [8, 40] {
-        let cause = format!("the address space is limited to {gib}.0 GiB");
+        let cause = format!("the address space is limited to {gib} GiB");
         let failed = limited(&sandbox, gib, "races -q");
         assert_eq!(failed.status, Some(125), "{failed:?}");
         assert!(failed.stderr.contains(&cause) && failed.stderr.ends_with("`ulimit -v unlimited`"), "{failed:?}");

@@ -42,9 +42,9 @@ impl fmt::Display for AddressSpaceLimit {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             out,
-            "the address space is limited to {:.1} GiB, and the race detector reserves {THREAD_GIB} GiB of it for each \
+            "the address space is limited to {} GiB, and the race detector reserves {THREAD_GIB} GiB of it for each \
              thread; run `ulimit -v unlimited`",
-            self.bytes as f64 / f64::from(1 << 30)
+            self.bytes.div_ceil(1 << 30)
         )
     }
 }
