@@ -79,8 +79,8 @@ static inline void each_unlock_counts(pthread_mutex_t *mutex)
     must(pthread_mutex_unlock(mutex));
 }
 
-// Waits until the other of two threads beside the main thread has ended,
-// by nothing that orders the two. A fixed sleep is too short on a busy machine.
+// In one of two threads beside the main thread, waits until the other has ended, by nothing that orders the two. A fixed
+// sleep is too short on a busy machine.
 // The folder has two links and one for each thread. The last sleep lets a replay catch up with the other thread's end.
 static inline void outlive_the_other(void)
 {
