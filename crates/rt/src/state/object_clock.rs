@@ -189,6 +189,8 @@ pub enum SyncDirection {
     Release,
     /// The event ends the edges from earlier release events.
     Acquire,
+    /// The event is replayed like a release, but starts no edge, because what it sends leaves the program.
+    Outward,
 }
 
 /// The two clocks that order signals: the process's and the session's.

@@ -120,6 +120,8 @@ pub(crate) unsafe fn before(frame: *mut Frame, real: &Real, info: &CancelPointIn
             ));
         }
         let carries = info.opens.map_or(info.io_sync, |flags| IoSync::of_opening((*frame).args[flags]));
+        // Every cancellation point that only releases has its descriptor first.
+        let carries = carries.on_descriptor((*frame).args[0]);
         // This may take an event, so it must precede `enter`, whose call count is relative to the last event.
         carries.before((*frame).pc);
         (*frame).scratch[CARRIES] = carries.as_word();

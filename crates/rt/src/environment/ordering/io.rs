@@ -12,6 +12,8 @@
 //! libc also makes calls inside other events. A thread that has always been the only one has no such events, unless its
 //! process shares memory.
 
+mod table;
+
 use super::{futex, ordered_lock};
 use crate::environment::output::fd_table;
 use crate::gate::kernel_clock;
@@ -25,6 +27,7 @@ use core::ptr::null_mut;
 use core::sync::atomic::{AtomicPtr, AtomicUsize, Ordering};
 use relive_order::Kind;
 use relive_sys::linux::constants::{O_ACCMODE, O_TRUNC};
+use table::{Classification, KINDS};
 
 /// The session-wide key of the object for descriptors and files. It is above the keys that are hashed from mapped
 /// files.
@@ -43,6 +46,9 @@ pub enum Channel {
     Exits,
     /// A futex word. This is an event only at the `atomics` level; at other levels replay really waits on the futex.
     Futex,
+    /// The session's standard output or error. The event is that of [`Channel::Files`], but it creates no edge for the
+    /// race detector, because no thread of the program reads what is written there.
+    Output,
 }
 
 /// How a system call synchronises with other threads.
@@ -85,11 +91,20 @@ impl IoSync {
     pub fn of(number: usize, arguments: &[usize; 6]) -> Self {
         match KINDS.get(number) {
             Some(Classification::Always(sync)) => *sync,
+            Some(Classification::Writes) => Self::RELEASES.on_descriptor(arguments[0]),
             Some(Classification::Opens(flags)) => Self::of_opening(arguments[usize::from(*flags)]),
             Some(Classification::Fcntl) if locks_file(arguments[1]) => Self::EXCHANGES,
             Some(Classification::Ioctl) if arguments[1] as u32 == FIONREAD => Self::ACQUIRES,
             None | Some(Classification::Fcntl | Classification::Ioctl) => Self::NOTHING,
         }
+    }
+
+    /// How the call synchronises, given that it acts only on `descriptor`.
+    #[inline]
+    #[must_use]
+    pub fn on_descriptor(self, descriptor: usize) -> Self {
+        let is_output = races::is_on() && self == Self::RELEASES && fd_table::echo_target(descriptor).is_some();
+        if is_output { Self { releases: Channel::Output, ..self } } else { self }
     }
 
     /// How opening a file with these flags synchronises. Even a read-only open acquires: the file may be a FIFO, which
@@ -116,8 +131,8 @@ impl IoSync {
 
     /// Unpacks the result of [`IoSync::as_word`].
     pub const fn from_word(word: usize) -> Self {
-        const KNOWN: [Channel; 5] =
-            [Channel::Nothing, Channel::Files, Channel::Signals, Channel::Exits, Channel::Futex];
+        const KNOWN: [Channel; 6] =
+            [Channel::Nothing, Channel::Files, Channel::Signals, Channel::Exits, Channel::Futex, Channel::Output];
         Self { releases: KNOWN[word & 7], acquires: KNOWN[word >> 8 & 7], result_min: (word >> 16) as i8 }
     }
 
@@ -183,148 +198,6 @@ pub const fn locks_file(command: usize) -> bool {
     matches!(command as u32 as usize, F_SETLK | F_SETLKW | F_OFD_SETLK | F_OFD_SETLKW)
 }
 
-/// How a system call synchronises, as far as its number determines that.
-#[derive(Clone, Copy, Debug)]
-enum Classification {
-    Always(IoSync),
-    /// Depends on the open flags in the argument with this index.
-    Opens(u8),
-    /// Depends on the `fcntl` command.
-    Fcntl,
-    /// Depends on the `ioctl` request.
-    Ioctl,
-}
-
-const COUNT: usize = 472;
-static KINDS: [Classification; COUNT] = {
-    let mut kinds = [Classification::Always(IoSync::NOTHING); COUNT];
-    let mut number = 0;
-    while number < COUNT {
-        if let Some(call) = relive_calls::find(number) {
-            kinds[number] = classify(call.name);
-        }
-        number += 1;
-    }
-    kinds
-};
-
-const RELEASING: &[&str] = &[
-    "write",
-    "writev",
-    "pwrite64",
-    "pwritev",
-    "pwritev2",
-    "sendto",
-    "sendmsg",
-    "sendmmsg",
-    "close",
-    "close_range",
-    "shutdown",
-    "listen",
-    "bind",
-    "dup2",
-    "dup3",
-    "epoll_ctl",
-    "timerfd_settime",
-    "truncate",
-    "ftruncate",
-    "fallocate",
-];
-const ACQUIRING: &[&str] = &[
-    "read",
-    "readv",
-    "pread64",
-    "preadv",
-    "preadv2",
-    "recvfrom",
-    "recvmsg",
-    "recvmmsg",
-    "accept",
-    "accept4",
-    "getdents",
-    "getdents64",
-];
-const BOTH: &[&str] = &["splice", "tee", "vmsplice", "copy_file_range", "sendfile", "connect", "flock"];
-const READY: &[&str] = &["poll", "ppoll", "select", "pselect6", "epoll_wait", "epoll_pwait", "epoll_pwait2"];
-const OBSERVING: &[&str] =
-    &["stat", "lstat", "fstat", "newfstatat", "statx", "access", "faccessat", "faccessat2", "readlink", "readlinkat"];
-const MODIFYING_AND_OBSERVING: &[&str] = &[
-    "creat",
-    "openat2",
-    "unlink",
-    "unlinkat",
-    "rename",
-    "renameat",
-    "renameat2",
-    "mkdir",
-    "mkdirat",
-    "rmdir",
-    "link",
-    "linkat",
-    "symlink",
-    "symlinkat",
-    "mknod",
-    "mknodat",
-];
-const SEND: &[&str] = &["kill", "tkill", "tgkill", "rt_sigqueueinfo", "rt_tgsigqueueinfo", "pidfd_send_signal"];
-const RECEIVE: &[&str] = &["rt_sigtimedwait", "rt_sigpending"];
-const REAP: &[&str] = &["wait4", "waitid"];
-const FUTEXES: &[&str] = &["futex", "futex_waitv", "futex_wake", "futex_wait", "futex_requeue"];
-
-const fn classify(name: &str) -> Classification {
-    const BY_KIND: &[(&[&str], IoSync)] = &[
-        (RELEASING, IoSync::RELEASES),
-        (ACQUIRING, IoSync::ACQUIRES),
-        (BOTH, IoSync::EXCHANGES),
-        (READY, IoSync::AWAITS),
-        (OBSERVING, IoSync::OBSERVES),
-        (MODIFYING_AND_OBSERVING, IoSync::MODIFIES_AND_OBSERVES),
-        (SEND, IoSync::SENDS),
-        (RECEIVE, IoSync::RECEIVES),
-        (REAP, IoSync::REAPS),
-        (FUTEXES, IoSync::FUTEX),
-    ];
-    if is_same(name.as_bytes(), b"open") {
-        return Classification::Opens(1);
-    }
-    if is_same(name.as_bytes(), b"openat") {
-        return Classification::Opens(2);
-    }
-    if is_same(name.as_bytes(), b"fcntl") {
-        return Classification::Fcntl;
-    }
-    if is_same(name.as_bytes(), b"ioctl") {
-        return Classification::Ioctl;
-    }
-    let mut index = 0;
-    while index < BY_KIND.len() {
-        if is_among(name, BY_KIND[index].0) {
-            return Classification::Always(BY_KIND[index].1);
-        }
-        index += 1;
-    }
-    Classification::Always(IoSync::NOTHING)
-}
-
-const fn is_among(name: &str, list: &[&str]) -> bool {
-    let mut index = 0;
-    while index < list.len() {
-        if is_same(name.as_bytes(), list[index].as_bytes()) {
-            return true;
-        }
-        index += 1;
-    }
-    false
-}
-
-const fn is_same(one: &[u8], other: &[u8]) -> bool {
-    let mut at = 0;
-    while at < one.len() && at < other.len() && one[at] == other[at] {
-        at += 1;
-    }
-    at == one.len() && at == other.len()
-}
-
 /// A release event: the calling thread is about to make a call that may unblock another thread through a descriptor.
 ///
 /// `pc` is the return address into the program.
@@ -356,6 +229,7 @@ fn in_order_of(channel: Channel, direction: SyncDirection, pc: usize) {
         (Channel::Signals, SyncDirection::Acquire) => {
             ordered_lock::event_of(Kind::Deliver, &clocks_of_signals(), None, pc);
         }
+        (Channel::Output, _) => ordered_lock::event(clock_of_files(), SyncDirection::Outward, pc),
         // Signals and process exits can also arrive through a descriptor (signalfd, pidfd).
         (_, SyncDirection::Acquire) if channel == Channel::Exits || fd_table::may_carry_signals() => {
             let [own, others] = clocks_of_signals();
@@ -432,56 +306,4 @@ pub(crate) fn around_instruction(
         sync.ended(result, pc);
     }
     result
-}
-
-#[cfg(test)]
-mod tests {
-    use super::{
-        ACQUIRING, BOTH, FUTEXES, IoSync, KINDS, MODIFYING_AND_OBSERVING, OBSERVING, READY, REAP, RECEIVE, RELEASING,
-        SEND, is_among,
-    };
-    use relive_sys::linux::syscall::number::{
-        CLOSE, EPOLL_PWAIT, FCNTL, GETPID, OPENAT, READ, SENDFILE, TGKILL, WRITE,
-    };
-
-    #[test]
-    fn calls_are_found_by_their_names() {
-        let expected = [
-            (READ, IoSync::ACQUIRES),
-            (WRITE, IoSync::RELEASES),
-            (CLOSE, IoSync::RELEASES),
-            (SENDFILE, IoSync::EXCHANGES),
-            (EPOLL_PWAIT, IoSync::AWAITS),
-            (TGKILL, IoSync::SENDS),
-            (GETPID, IoSync::NOTHING),
-            (usize::MAX, IoSync::NOTHING),
-        ];
-        for (number, sync) in expected {
-            assert_eq!(IoSync::of(number, &[0; 6]), sync, "{number}");
-        }
-    }
-
-    #[test]
-    fn arguments_distinguish_file_locks_and_file_creation() {
-        let of = |number, argument: [usize; 3]| IoSync::of(number, &[argument[0], argument[1], argument[2], 0, 0, 0]);
-        assert_eq!(
-            [1, 6, 7, 37, 38].map(|command| of(FCNTL, [3, command, 0]).synchronises()),
-            [false, true, true, true, true]
-        );
-        assert_eq!(of(OPENAT, [0, 0, 0o2_000_000]), IoSync::OBSERVES);
-        assert_eq!(of(OPENAT, [0, 0, 0o301]), IoSync::MODIFIES_AND_OBSERVES);
-    }
-
-    #[test]
-    fn each_name_is_a_system_call_in_exactly_one_list() {
-        let lists =
-            [RELEASING, ACQUIRING, BOTH, READY, OBSERVING, MODIFYING_AND_OBSERVING, SEND, RECEIVE, REAP, FUTEXES];
-        for name in lists.concat() {
-            assert!(
-                (0..KINDS.len()).any(|number| relive_calls::find(number).is_some_and(|call| call.name == name)),
-                "{name}"
-            );
-            assert_eq!(lists.iter().filter(|list| is_among(name, list)).count(), 1, "{name}");
-        }
-    }
 }

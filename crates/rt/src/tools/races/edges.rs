@@ -72,6 +72,7 @@ pub(super) fn of(kind: Kind, cell: Option<&ObjectClock>) -> Edge {
             Some(_) => match thread::current_if_known().and_then(|thread| thread.sync_direction) {
                 Some(SyncDirection::Release) => Edge::Release,
                 Some(SyncDirection::Acquire) => Edge::Acquire,
+                Some(SyncDirection::Outward) => Edge::Flush,
                 None => Edge::AcquireRelease,
             },
         },
