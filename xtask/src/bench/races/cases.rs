@@ -166,16 +166,15 @@ fn lines(entry: &Entry) -> Outcome<Vec<String>> {
 #[cfg(test)]
 mod tests {
     use super::chosen;
+    use std::collections::BTreeSet;
 
     #[test]
     fn each_program_is_taken_with_and_without_a_race() {
         let cases = chosen().expect("the table");
         let racing = cases.iter().filter(|case| case.races()).count();
-        assert!(
-            (35..=50).contains(&racing) && (35..=50).contains(&(cases.len() - racing)),
-            "{racing}, {}",
-            cases.len()
-        );
+        assert!(racing >= 35 && cases.len() - racing >= 35, "{racing} of {} race", cases.len());
+        let kinds: BTreeSet<_> = cases.iter().map(|case| (&case.guest, case.races())).collect();
+        assert_eq!(kinds.len(), cases.len(), "a program is taken at most once with a race and once without");
         assert!(cases.iter().filter(|case| case.races()).all(|case| case.lines.len() <= 4));
         let mutex = cases.iter().find(|case| case.name() == "mutex different normal lock").expect("a case");
         assert!(mutex.lines.iter().all(|line| line.starts_with("mutex.c:")) && mutex.lines.len() == 2);
