@@ -46,11 +46,13 @@ pub(crate) enum Class {
     Returned,
     /// Not an access: a tracked call starts before the previous one has returned.
     Abandoned,
+    /// Not an access: the thread has reached an instruction that the sink has hooked.
+    Hook,
     /// Unknown. `element` and `lanes` hold the low and high byte of the mnemonic's number.
     Unknown,
 }
 
-const CLASSES: [Class; 15] = [
+const CLASSES: [Class; 16] = [
     Class::Plain,
     Class::Span,
     Class::Keyed,
@@ -65,6 +67,7 @@ const CLASSES: [Class; 15] = [
     Class::Translate,
     Class::Returned,
     Class::Abandoned,
+    Class::Hook,
     Class::Unknown,
 ];
 

@@ -12,7 +12,8 @@
 //! - [`TrackedFunction`] and [`TrackedCall`]: library functions whose accesses are summarised when they return.
 //!
 //! A byte that a segment both read and wrote is reported as written. Accesses by `lock` instructions and `xchg` are
-//! synchronisation, and are reported separately from reads and writes. The `classify` module defines what counts as an
+//! synchronisation, and are reported separately. They also count as reads, which race with a plain store or a free but not
+//! with each other. The `classify` module defines what counts as an
 //! access, and `evaluate` determines the accessed bytes where they depend on operand values.
 #![cfg_attr(not(test), no_std)]
 #![forbid(unsafe_code)]
@@ -23,6 +24,7 @@ mod classify;
 mod descriptor;
 mod evaluate;
 pub mod explicit_access;
+mod instrument;
 mod layout;
 mod masked;
 mod plan;
@@ -32,6 +34,7 @@ mod routines;
 mod segment;
 mod stored;
 mod tables;
+pub mod update;
 
 pub use crate::descriptor::Kind;
 pub use crate::explicit_access::explicit_access;
@@ -41,22 +44,14 @@ pub use segment::{LockedBytes, Segment, WatchedAccess};
 pub use stored::Stored;
 pub use tables::{Full, Tables};
 
-use crate::descriptor::Class;
-use crate::routines::rep_stos;
-use check::{CheckOptions, CheckedBytes};
-use classify::{MemoryOperand, memory_operands};
 use core::ops::Range;
 use core::sync::atomic::AtomicU64;
 use core::sync::atomic::Ordering::Relaxed;
-use iced_x86::{Mnemonic, OpKind, Register};
-use layout::{INDEX_MASK, LINE_BITS, LOCKED_LOG, LOCKED_LOG_END, LOG, LOG_END, RECENT_KEYS, RESERVE, ones, tool, word};
-use plan::Decision;
+use iced_x86::Mnemonic;
+use layout::{ones, word};
 use processor::Processor;
-use relive_dbi::{
-    AREA_BYTES, CleanCall, Context, DecodedBlock, Flow, Inserter, Operand, Reserve, RoutineWriter, Site, Tool,
-    ToolMemory,
-};
-use tables::{HASH_MULTIPLIER, Watched};
+use relive_dbi::{AREA_BYTES, Context, ToolMemory};
+use tables::Watched;
 
 /// The location of the sink's per-line metadata: an array with 64 bytes for each 64-byte line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -133,6 +128,25 @@ pub trait Sink: Sync + Sized {
     /// Called when a call of function `number` was left without returning, or was interrupted by another tracked call.
     fn abandoned(&self, number: u32) {
         let _ = number;
+    }
+
+    /// Whether a function starts at `ip` whose call counts as a read of the byte that its first argument points to. The
+    /// read is recorded even in a single-threaded process. Called at translation time.
+    fn reads_argument(&self, ip: u64) -> bool {
+        let _ = ip;
+        false
+    }
+
+    /// Whether [`Self::hook`] is to be called before the instruction at `ip`. Called at translation time.
+    fn is_hooked(&self, ip: u64) -> bool {
+        let _ = ip;
+        false
+    }
+
+    /// Called before a hooked instruction or a [client request](Site::is_client_request), and before its accesses are
+    /// recorded. Dead registers may hold any value.
+    fn hook(&self, context: &Context) {
+        let _ = context;
     }
 
     /// Called when the thread's log fills up in the middle of a segment. The sink must take both the lines and the
@@ -221,36 +235,11 @@ impl<'t, S: Sink> Accesses<'t, S> {
         core::array::from_fn(|number| memory.word(word::PASSES + number))
     }
 
-    fn count(&self, site: &Site<'_>, insert: &mut Inserter<'_, '_>) {
-        let counted = self.counted.iter().position(|&ip| ip == site.ip());
-        if let Some((number, register)) = counted.and_then(|number| Some((number, insert.scratch()?))) {
-            let code = insert.code();
-            code.load(register, tool(word::PASSES + number));
-            code.lea(register, Operand::at(register, 1));
-            code.store(tool(word::PASSES + number), register);
-            insert.give_back(register);
-        }
-    }
-
     /// Limits the log of each thread that is attached from now on to `lines` lines. The maximum is 2^27.
     #[must_use]
     pub fn with_log_of(mut self, lines: u64) -> Self {
         self.log_lines = lines.max(segment::ENTRY_WORDS);
         self
-    }
-
-    fn check_options(&self) -> CheckOptions {
-        CheckOptions { bits: self.processor.bits, exact: self.exact }
-    }
-
-    /// Emits a check for `wanted`, unless it is empty.
-    fn check(&self, insert: &mut Inserter<'_, '_>, operand: &MemoryOperand<'_>, mut wanted: CheckedBytes) {
-        if wanted.span != 0 {
-            let gap = wanted.span.trailing_zeros();
-            wanted.span >>= gap;
-            wanted.offset += gap as i32;
-            check::insert(self.check_options(), insert, operand, wanted);
-        }
     }
 
     /// Returns the sink.
@@ -294,117 +283,7 @@ impl<'t, S: Sink> Accesses<'t, S> {
     }
 }
 
-impl<S: Sink> Tool for Accesses<'_, S> {
-    fn analyze_block(&self, block: &mut DecodedBlock<'_>) {
-        if !self.exact && !self.sink.is_single_threaded() {
-            plan::survey(block, &self.sink);
-        }
-    }
-
-    fn instrument(&self, site: &Site<'_>, insert: &mut Inserter<'_, '_>) {
-        self.count(site, insert);
-        if !self.sink.is_single_threaded() {
-            calls::insert(&self.sink, site, insert);
-        }
-        if self.sink.is_single_threaded() && !site.is_locked() || !self.sink.observes(site.ip()) {
-            return;
-        }
-        if site.flow() == Flow::IndirectJump && !self.sink.observes_jump(site.ip()) {
-            return;
-        }
-        let decision = Decision::of(site.note());
-        let reads = self.sink.observes_reads(site.ip());
-        for (number, operand) in memory_operands(site).enumerate() {
-            let kind = operand.what.kind;
-            if kind == Kind::Read && !reads {
-                continue;
-            }
-            match operand.plain_bytes() {
-                Some(_) if decision.skips(number) => {}
-                Some(bytes) if decision.is_led_by(number) => {
-                    let aligned = classify::is_aligned(site.instruction())
-                        && (decision.offset, decision.read | decision.written) == (0, ones(bytes));
-                    for (kind, span) in [(Kind::Write, decision.written), (Kind::Read, decision.read)] {
-                        self.check(insert, &operand, CheckedBytes { kind, offset: decision.offset, span, aligned });
-                    }
-                }
-                Some(bytes) if bytes > 32 && kind != Kind::Locked => {
-                    let second = CheckedBytes { kind, offset: 32, span: ones(bytes - 32), aligned: false };
-                    self.check(insert, &operand, CheckedBytes { offset: 0, span: ones(32), ..second });
-                    self.check(insert, &operand, second);
-                }
-                Some(bytes) => {
-                    self.check(insert, &operand, CheckedBytes { kind, offset: 0, span: ones(bytes), aligned: false });
-                }
-                // One clean call evaluates all operands of a string instruction.
-                None if operand.what.class == Class::String && !classify::is_source(site, &operand) => {}
-                None if self.processor.bits != BmiLevel::Plain && masked::supports(operand.what) => {
-                    masked::insert(self.processor.bits, insert, &operand);
-                }
-                None if rep_stos::supports(self.check_options(), operand.what) => {
-                    rep_stos::insert(insert, operand.what);
-                }
-                None => check::insert_clean_call(insert, &operand, byte_mask(site, operand.what.class)),
-            }
-        }
-    }
-
-    fn routines(&self, write: &mut RoutineWriter<'_, '_>) {
-        routines::write(write, self.check_options());
-    }
-
-    fn reserve(&self) -> Reserve {
-        RESERVE
-    }
-
-    fn attach(&self, memory: &mut ToolMemory<'_>) {
-        let at = |offset: isize| offset as u64;
-        let address = memory.address();
-        let [special, filter, contested] = self.tables.addresses();
-        let metadata = self.sink.line_metadata().filter(|_| !self.exact);
-        let words = [
-            (word::MASK, INDEX_MASK),
-            (word::BYTE_MASK, check::byte_mask(self.processor.bits)),
-            (word::LOG_NEXT, address.wrapping_add(at(LOG))),
-            (word::LOG_END, address.wrapping_add(at(LOG) + self.log_lines.min(at(LOG_END - LOG) / 8) * 8)),
-            (word::LOCKED_NEXT, address.wrapping_add(at(LOCKED_LOG))),
-            (word::LOCKED_END, address.wrapping_add(at(LOCKED_LOG_END))),
-            (word::SPECIAL, special),
-            (word::FILTER, filter),
-            (word::SPREAD, HASH_MULTIPLIER),
-            (word::CONTESTED, contested),
-            (word::RECENT, address.wrapping_add(at(RECENT_KEYS))),
-            (word::METADATA, metadata.map_or(0, |metadata| metadata.start)),
-            (word::METADATA_MASK, metadata.map_or(0, |metadata| (metadata.bytes - 1) & !ones(LINE_BITS))),
-            (word::PREFETCH_END, metadata.map_or(0, |_| address.wrapping_add(at(LOG) + PREFETCHED_LINES * 8))),
-        ];
-        for (word, value) in words {
-            memory.set_word(word, value);
-        }
-        calls::attach(memory, &self.sink.library());
-        segment::forget_plain(memory);
-        for number in 0..word::SPAN_COUNT {
-            memory.set_word(word::SPANS + number, ones(layout::span_bytes(number)));
-        }
-        for (n, element) in [2, 4, 8].into_iter().enumerate() {
-            memory.set_word(word::ELEMENTS + n, u64::MAX / ones(element));
-        }
-    }
-
-    fn clean_call(&self, call: &mut CleanCall<'_>) {
-        evaluate::clean_call(self, call);
-    }
-}
-
 /// The metadata of a segment's first lines, up to this number, is prefetched as they are logged.
 pub const PREFETCHED_LINES: u64 = 64;
-
-/// Returns the register whose bytes' sign bits select the accessed bytes, if the instruction has one.
-fn byte_mask(site: &Site<'_>, class: Class) -> Option<Register> {
-    let instruction = site.instruction();
-    let registers = (0..instruction.op_count()).filter(|&n| instruction.op_kind(n) == OpKind::Register);
-    // `maskmovdqu` and its variants take the data first and the mask second.
-    (class == Class::Span).then(|| registers.map(|n| instruction.op_register(n)).next_back()).flatten()
-}
 
 const _: () = assert!(AREA_BYTES.is_multiple_of(64), "the shadow must be aligned");

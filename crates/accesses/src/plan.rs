@@ -180,6 +180,8 @@ impl Plan {
             self.forget(|group| group.expression.changes_with(changed));
         }
         match site.flow() {
+            // An annotation ends the segment.
+            _ if site.is_client_request() => self.forget(|_| true),
             Flow::Next => {}
             Flow::Conditional(_) | Flow::Counted(_) => {
                 self.groups.iter_mut().flatten().for_each(|group| group.open = false);

@@ -130,10 +130,36 @@ fn neither_openmp_ordered_data_nor_its_runtime_is_reported_as_racing() {
     let analysis = analyse_team(&[]);
     assert_eq!(analysis.status, Some(0), "{analysis:?}");
     assert!(analysis.stdout.starts_with("no data races\n"), "{analysis:?}");
-    // If the two arrays that all threads write were flagged, this would be 160,000 bytes.
+    assert!(!analysis.stderr.contains("to find accesses to "), "no byte seems to race: {analysis:?}");
+}
+
+const HANDED_ARRAY: &str = "#include <pthread.h>
+static volatile long numbers[4096];
+static int ready;
+static void *fill(void *unused) {
+    for (int at = 0; at < 4096; at++) numbers[at] = at;
+    __sync_fetch_and_add(&ready, 1);
+    return unused;
+}
+int main(void) {
+    pthread_t thread;
+    long sum = 0;
+    pthread_create(&thread, 0, fill, 0);
+    while (!__sync_bool_compare_and_swap(&ready, 1, 2)) {}
+    for (int at = 0; at < 4096; at++) sum += numbers[at];
+    return pthread_join(thread, 0) || sum != 4096 * 4095 / 2;
+}";
+
+#[test]
+fn an_array_that_ordered_atomics_guard_is_not_watched_byte_by_byte() {
+    let sandbox = Sandbox::new();
+    sandbox.build_with("handed", HANDED_ARRAY, &[]);
+    let recorded = sandbox.relive(["record", "-q", "--level", "atomics", "./handed"]);
+    assert_eq!((recorded.status, &*recorded.stderr), (Some(0), ""));
+    let analysis = sandbox.relive(["races", "--verbose"]);
+    assert_eq!((analysis.status, &*analysis.stdout), (Some(0), "no data races\n"), "{analysis:?}");
     assert!(analysis.stderr.contains("with synchronisation through atomics"), "{analysis:?}");
-    let bytes = analysis.stderr.split("to find accesses to ").nth(1).and_then(|rest| rest.split(' ').next());
-    assert!(bytes.is_some_and(|bytes| bytes.parse::<u64>().unwrap() < 1000), "{analysis:?}");
+    assert!(!analysis.stderr.contains("to find accesses to "), "{analysis:?}");
 }
 
 #[test]

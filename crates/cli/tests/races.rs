@@ -41,7 +41,7 @@ fn trials() -> Vec<Trial> {
     for case in &Table::of_guests().cases {
         for (index, run) in case.runs.iter().enumerate() {
             let name = case.name(run);
-            if index % stride != 0 && !known_failures().contains_key(name.as_str()) {
+            if index % stride != 0 && !case.every_run && !known_failures().contains_key(name.as_str()) {
                 continue;
             }
             let lacking = case.lacking_feature();

@@ -154,6 +154,10 @@ impl<'w, 'a> Inserter<'w, 'a> {
         self.wants_clean_call = true;
     }
 
+    pub(crate) fn wants_clean_call(&self) -> bool {
+        self.wants_clean_call
+    }
+
     /// Restores what the instruction needs: everything if it `leaves` the block, and always the flags if it `branches`.
     /// Returns whether a clean call was requested.
     pub(crate) fn finish(self, leaves: bool, branches: bool) -> bool {

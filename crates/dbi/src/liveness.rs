@@ -171,6 +171,9 @@ fn effect(instruction: &Instruction, factory: &mut InstructionInfoFactory) -> Ef
     if is_repeated(instruction) {
         written = GprSet::NONE;
     }
+    if is_client_request(instruction) {
+        read = read.with(Gpr::RAX);
+    }
     let flags = if writes_flags_always(instruction) { flags_set_by(instruction) & FLAGS } else { 0 };
     Effect {
         read: Live { registers: read, flags: instruction.rflags_read() & FLAGS },
@@ -179,6 +182,11 @@ fn effect(instruction: &Instruction, factory: &mut InstructionInfoFactory) -> Ef
         memory: !info.used_memory().is_empty(),
         flags: (instruction.rflags_read() | instruction.rflags_modified()) & FLAGS != 0,
     }
+}
+
+pub(crate) fn is_client_request(instruction: &Instruction) -> bool {
+    let is_rbx = |operand| instruction.op_register(operand) == iced_x86::Register::RBX;
+    instruction.mnemonic() == Mnemonic::Xchg && is_rbx(0) && is_rbx(1)
 }
 
 fn is_repeated(instruction: &Instruction) -> bool {

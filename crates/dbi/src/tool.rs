@@ -20,6 +20,12 @@ pub trait Tool: Sync {
         let _ = (site, insert);
     }
 
+    /// Inserts code that precedes that of [`Self::instrument`], under the same restriction. A clean call that it
+    /// requests is made before that code runs, and the instruction may be of any kind.
+    fn precede(&self, site: &Site<'_>, insert: &mut Inserter<'_, '_>) {
+        let _ = (site, insert);
+    }
+
     /// Whether the instruction simply runs, or is passed to the host each time.
     fn treatment(&self, site: &Site<'_>) -> Treatment {
         let _ = site;
@@ -158,6 +164,11 @@ impl<'a> Site<'a> {
         self.instruction.code() == Code::Syscall
     }
 
+    /// Whether this is `xchg rbx, rbx`, with which a program passes a request in rax to Valgrind's tools.
+    pub fn is_client_request(&self) -> bool {
+        crate::liveness::is_client_request(self.instruction)
+    }
+
     /// Whether the instruction is an atomic read-modify-write: it has a `lock` prefix or is an `xchg` with memory.
     pub fn is_locked(&self) -> bool {
         let exchange = self.instruction.mnemonic() == Mnemonic::Xchg
@@ -201,6 +212,11 @@ pub struct Access<'a> {
 }
 
 impl<'a> Access<'a> {
+    /// Describes an access that a tool attributes to an instruction. Returns `None` if `memory` is not accessed.
+    pub fn new(memory: &'a UsedMemory) -> Option<Self> {
+        Self::of(memory, false)
+    }
+
     fn of(memory: &'a UsedMemory, repeated: bool) -> Option<Self> {
         let (kind, conditional) = match memory.access() {
             OpAccess::Read => (AccessKind::Read, false),

@@ -46,7 +46,7 @@ use restore_stubs::SpillHandoff;
 
 /// Maximum number of exits of a block: each instruction may call out and then branch, and the tick, the self-check and
 /// the end of the block have one each.
-pub(crate) const EXITS_MAX: usize = 2 * INSTRUCTIONS_MAX + 3;
+pub(crate) const EXITS_MAX: usize = 3 * INSTRUCTIONS_MAX + 3;
 /// Size limit of a translated block, because marks hold 16-bit offsets.
 pub(crate) const BLOCK_BYTES: usize = 1 << 16;
 
@@ -205,6 +205,7 @@ pub(crate) fn translate<'a, H: Host, T: Tool>(
         let treatment = params.tool.treatment(&site);
         let is_point = translation.is_point(&site);
         let stays = matches!(flow, Flow::Next | Flow::Conditional(_) | Flow::Jump(_)) && !is_point;
+        translation.precede(&site, &live, index);
         let mut insert = Inserter::new(&mut translation.w, &live, index);
         params.tool.instrument(&site, &mut insert);
         let wants_clean_call = insert.finish(!stays || treatment == Treatment::Event, flow != Flow::Next);
@@ -237,6 +238,15 @@ impl<H: Host, T: Tool> Translation<'_, '_, H, T> {
         self.w.state.ticks = false;
         self.w.mark();
         tick
+    }
+
+    /// Emits the code of [`Tool::precede`], and its clean call.
+    fn precede(&mut self, site: &Site<'_>, live: &Liveness, index: usize) {
+        let mut insert = Inserter::new(&mut self.w, live, index);
+        self.params.tool.precede(site, &mut insert);
+        if insert.wants_clean_call() && insert.finish(true, false) {
+            self.call_out(ExitKind::CleanCall, site.ip(), site.instruction.next_ip());
+        }
     }
 
     fn is_point(&self, site: &Site<'_>) -> bool {

@@ -26,6 +26,8 @@ pub fn of(race: &Race) -> String {
         RaceKind::Data => "data",
         RaceKind::Free => "free",
         RaceKind::UseAfterFree => "use after free",
+        RaceKind::ForeignUnlock => "foreign unlock",
+        RaceKind::DestroyedLocked => "destroyed locked",
     };
     let variable = race.object.variable().map(|name| format!("\n{name}")).unwrap_or_default();
     format!("{:016x}", hash(format!("{kind}\n{}\n{}{variable}", sides[0], sides[1]).as_bytes()))

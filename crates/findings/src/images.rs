@@ -21,6 +21,7 @@ pub fn add(all: &mut RawReport, mut process: RawReport) {
     image.modules.append(&mut process.modules);
     image.threads.append(&mut process.threads);
     image.races.append(&mut process.races);
+    image.synchronising.append(&mut process.synchronising);
 }
 
 /// Whether the lists are compatible: any two modules are either the same or disjoint.

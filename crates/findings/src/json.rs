@@ -378,6 +378,8 @@ pub(crate) const fn race_kind(kind: RaceKind) -> &'static str {
         RaceKind::Data => "data-race",
         RaceKind::Free => "race-with-free",
         RaceKind::UseAfterFree => "use-after-free",
+        RaceKind::ForeignUnlock => "foreign-unlock",
+        RaceKind::DestroyedLocked => "destroyed-locked",
     }
 }
 
@@ -388,6 +390,10 @@ const fn access_kind(kind: AccessKind) -> &'static str {
         AccessKind::AtomicRead => "atomic-read",
         AccessKind::AtomicWrite => "atomic-write",
         AccessKind::Free => "free",
+        AccessKind::Synchronise => "synchronise",
+        AccessKind::Lock => "lock",
+        AccessKind::Unlock => "unlock",
+        AccessKind::Destroy => "destroy",
     }
 }
 

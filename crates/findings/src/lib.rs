@@ -21,6 +21,7 @@ pub mod raw;
 pub mod report;
 pub mod rule_file;
 pub mod sarif;
+pub mod source_atomics;
 pub mod suppressions;
 pub mod text;
 pub mod wire;

@@ -17,8 +17,12 @@ pub struct RawReport {
     pub threads: Vec<RawThread>,
     /// The races, in the order in which their second accesses happened.
     pub races: Vec<RawRace>,
-    /// The reports of processes that have different modules at the same addresses. They hold only modules, threads and
-    /// races.
+    /// The instructions that have created edges through synchronisation variables.
+    pub synchronising: Vec<u64>,
+    /// For each cache line, the bytes to which a store was no race because it changed nothing.
+    pub harmless: BTreeMap<u64, u64>,
+    /// The reports of processes that have different modules at the same addresses. They hold only modules, threads,
+    /// races and instructions.
     pub images: Vec<RawReport>,
     /// What could not be observed.
     pub unobserved: Vec<RawUnobserved>,
@@ -172,6 +176,20 @@ pub enum RaceKind {
     Free,
     /// A heap block was accessed after it had been freed.
     UseAfterFree,
+    /// A mutex was unlocked by another thread than its holder.
+    ForeignUnlock,
+    /// A mutex was destroyed while it was locked.
+    DestroyedLocked,
+}
+
+impl RaceKind {
+    /// All kinds, in the order of their numbers in the wire format and of SARIF's rules.
+    pub const ALL: [Self; 5] = [Self::Data, Self::Free, Self::UseAfterFree, Self::ForeignUnlock, Self::DestroyedLocked];
+
+    /// True if the finding is a misused mutex, whose first access is the lock.
+    pub const fn is_misuse(self) -> bool {
+        matches!(self, Self::ForeignUnlock | Self::DestroyedLocked)
+    }
 }
 
 /// How certain a race is.
@@ -234,6 +252,14 @@ pub enum AccessKind {
     AtomicWrite,
     /// The heap block was freed.
     Free,
+    /// An operation on a synchronisation object, such as a lock or a signal.
+    Synchronise,
+    /// The lock of a mutex that is then misused.
+    Lock,
+    /// The unlock of a mutex that another thread holds.
+    Unlock,
+    /// The destruction of a locked mutex.
+    Destroy,
 }
 
 /// The context in which a thread made an access.

@@ -15,6 +15,7 @@ use crate::raw::{
     AccessKind, BrokenOff, Certainty, RaceKind, RawDivergence, RawReport, RawSegments, RawUnobserved, RawUnplaced,
     Setting,
 };
+use crate::source_atomics::Atomicity;
 use crate::suppressions::{self, Subject, Suppressions};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -50,7 +51,7 @@ pub struct Report {
     pub races: Vec<Race>,
     /// The threads that the races refer to.
     pub threads: Vec<Thread>,
-    /// Racing bytes whose accesses are declared atomic, as (address, byte mask). A further replay that treats them as
+    /// Racing bytes whose accesses are or may be atomic, as (address, byte mask). A further replay that treats them as
     /// synchronisation variables no longer finds the races that they order.
     pub atomics: Vec<(u64, u64)>,
     /// Instructions whose accesses to any heap block are declared atomic. They are used like `atomics`.
@@ -167,6 +168,8 @@ pub struct Access {
     pub kind: AccessKind,
     /// Whether the static type of the accessed memory is atomic. Computed only if the object is not a variable.
     pub typed_atomic: bool,
+    /// What the source code says about the access.
+    pub atomicity: Atomicity,
     /// Address of the first accessed byte.
     pub address: u64,
     /// Size in bytes; 0 if unknown.
@@ -314,6 +317,12 @@ impl Race {
     }
 }
 
+/// The instructions that have created edges in a replay, and that the source shows to be relaxed atomic operations.
+pub fn relaxed_instructions(raw: &RawReport, options: &Options) -> Vec<u64> {
+    let raw = crate::locate::located(raw, &options.relocated);
+    raw.all_images().flat_map(|image| naming::Namer::new(image, options).relaxed_instructions()).collect()
+}
+
 impl Report {
     /// Builds the report: symbolizes, suppresses, groups and numbers the raw races.
     pub fn new(raw: &RawReport, options: &Options) -> Self {
@@ -322,14 +331,16 @@ impl Report {
         let races = namers.iter().flat_map(naming::Namer::races);
         let (atomic, mut races): (Vec<Race>, Vec<Race>) =
             races.partition(|race| atomics::are_both(race, &options.annotations));
-        let atomics = atomic.iter().map(|race| (race.address, race.bytes)).collect();
+        let perhaps = races.iter().filter(|race| atomics::are_perhaps_both(race));
+        let atomics = atomic.iter().chain(perhaps).map(|race| (race.address, race.bytes)).collect();
         let atomic_instructions = atomics::instructions(&atomic);
         let rules = options.suppressions.rules();
         let mut used = vec![false; rules.len()];
         for race in &mut races {
             let data = [race.object.name(), race.object.variable()];
             let subject = Subject { stacks: race.stacks(), data };
-            let rule = options.suppressions.matching(&subject);
+            let matching = if race.kind.is_misuse() { Suppressions::matching_misuse } else { Suppressions::matching };
+            let rule = matching(&options.suppressions, &subject);
             if let Some(rule) = rule {
                 race.suppressed = Some(rules[rule].to_string());
                 used[rule] = true;

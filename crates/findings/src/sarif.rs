@@ -9,7 +9,7 @@ mod locations;
 
 use crate::frames::{describe, user_frame};
 use crate::json;
-use crate::raw::{AccessKind, Certainty, RaceKind};
+use crate::raw::{Certainty, RaceKind};
 use crate::report::{Access, Object, Race, Report};
 use crate::text::{coverage, headline};
 pub use locations::{Locations, source_root};
@@ -17,7 +17,7 @@ use serde_json::{Value, json};
 use std::path::Path;
 
 /// The SARIF rules: one for each kind of race.
-const RULES: [RaceKind; 3] = [RaceKind::Data, RaceKind::Free, RaceKind::UseAfterFree];
+const RULES: [RaceKind; 5] = RaceKind::ALL;
 
 /// A SARIF log with one run of relive.
 pub fn log(rules: &[Value], invocation: &Value, results: &[Value], places: &Locations) -> String {
@@ -157,13 +157,7 @@ impl Report {
 
     fn describe_access(&self, access: &Access) -> String {
         let name = self.thread(access.thread).map_or_else(|| format!("#{}", access.thread), |it| it.name.clone());
-        let does = match access.kind {
-            AccessKind::Read => "reads",
-            AccessKind::Write => "writes",
-            AccessKind::AtomicRead => "reads atomically",
-            AccessKind::AtomicWrite => "writes atomically",
-            AccessKind::Free => "frees",
-        };
+        let does = crate::text::verb(access.kind).trim_end_matches(" on");
         let label = self.thread(access.thread).map(|it| it.label.as_str()).filter(|label| !label.is_empty());
         let label = label.map(|label| format!(" \"{label}\"")).unwrap_or_default();
         format!("thread {name}{label} {does}")
@@ -183,6 +177,8 @@ fn rule(kind: RaceKind) -> Value {
         RaceKind::Data => ("DataRace", "Two threads access the same bytes, one writes, and nothing orders them."),
         RaceKind::Free => ("RaceWithFree", "A block is freed while nothing orders that after another thread's use."),
         RaceKind::UseAfterFree => ("UseAfterFree", "A block is used after it was freed."),
+        RaceKind::ForeignUnlock => ("ForeignUnlock", "A thread unlocks a mutex that another thread holds."),
+        RaceKind::DestroyedLocked => ("DestroyedLocked", "A mutex is destroyed while it is locked."),
     };
     let (full, help) = match kind {
         RaceKind::Data => (
@@ -198,6 +194,14 @@ fn rule(kind: RaceKind) -> Value {
         RaceKind::UseAfterFree => (
             "A thread accesses a heap block that has been freed. The memory may already belong to another object.",
             "Free the block only after its last use, and remove it from shared data first.",
+        ),
+        RaceKind::ForeignUnlock => (
+            "Only the thread that has locked a mutex may unlock it. The holder still counts on excluding the others.",
+            "Unlock the mutex in the thread that has locked it, or use a semaphore.",
+        ),
+        RaceKind::DestroyedLocked => (
+            "The behaviour is undefined, and the holder may still unlock the mutex or use what it protects.",
+            "Unlock the mutex first, and destroy it only when no other thread can use it.",
         ),
     };
     json!({

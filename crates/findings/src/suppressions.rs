@@ -141,6 +141,12 @@ impl Suppressions {
     pub fn matching(&self, subject: &Subject<'_>) -> Option<usize> {
         self.rules.iter().position(|rule| rule.hides(subject))
     }
+
+    /// Like [`Suppressions::matching`], for a misused mutex. A `mutex` rule applies to it as a `race` rule does.
+    pub fn matching_misuse(&self, subject: &Subject<'_>) -> Option<usize> {
+        let as_race = |rule: &Rule| Rule { kind: RuleKind::Race, ..rule.clone() }.hides(subject);
+        self.rules.iter().position(|rule| rule.hides(subject) || rule.kind == RuleKind::Other("mutex") && as_race(rule))
+    }
 }
 
 impl Rule {

@@ -11,8 +11,8 @@ mod page;
 mod segments;
 mod words;
 
-pub(crate) use words::digits;
 pub use words::headline;
+pub(crate) use words::{digits, verb};
 
 use crate::raw::{BrokenOff, Certainty, NO_THREAD, RaceKind};
 use crate::report::{Race, Report};
@@ -66,8 +66,11 @@ impl Report {
         let counts = self.counts();
         let races = counts.certain + counts.after_first;
         let unsuppressed = self.races.iter().filter(|race| race.suppressed.is_none());
-        let data = unsuppressed.into_iter().all(|race| race.kind == RaceKind::Data);
-        let what = if data { "data race" } else { "race" };
+        let what = match unsuppressed.map(|race| race.kind).max() {
+            None | Some(RaceKind::Data) => "data race",
+            Some(RaceKind::Free | RaceKind::UseAfterFree) => "race",
+            Some(RaceKind::ForeignUnlock | RaceKind::DestroyedLocked) => "error",
+        };
         let certainty = match (counts.certain, counts.after_first) {
             (_, 0) => String::new(),
             (0, _) => ", after the first race".to_owned(),

@@ -33,10 +33,13 @@
 //! | 17 | `SNAPSHOT` | rip, rsp, rbp, rbx, r12, r13, r14, r15, then at most [`STACK_WORDS_MAX`] stack words from rsp upwards | the same as a `STACK`, which it replaces |
 //! | 18 | `CONTENT` | length (at most 64), then the bytes as in `BUILD_ID`: the first contiguous racing bytes as the access read or wrote them, if it is too long for a value | `ACCESS`, at most once |
 //! | 19 | `MORE` | number of an earlier `RACE`, from 0; a cache line (address / 64); the mask of its bytes on which the same two instructions race | |
+//! | 20 | `SYNCHRONISES` | the address of an instruction that has created an edge through a synchronisation variable | |
+//! | 21 | `HARMLESS` | a cache line; the mask of its bytes to which a vtable pointer was stored unchanged | |
 //!
-//! Race kinds: 0 data, 1 with free, 2 use after free. Certainty: 0 certain, 1 after the first, 2 possible atomic.
-//! Access kinds: 0 read, 1 write, 2 atomic read, 3 atomic write, 4 free. Setting: 0 ordinary, 1 constructor, 2 exit,
-//! 256 + n the handler of signal n.
+//! Race kinds: 0 data, 1 with free, 2 use after free, 3 foreign unlock, 4 destroyed while locked. Certainty: 0 certain,
+//! 1 after the first, 2 possible atomic. Access kinds: 0 read, 1 write, 2 atomic read, 3 atomic write, 4 free, 5 use of a
+//! synchronisation object, 6 lock, 7 unlock, 8 destroy. Setting: 0 ordinary, 1 constructor, 2 exit, 256 + n the handler
+//! of signal n.
 //!
 //! A writer that can't unwind writes `SNAPSHOT`s. One that knows only code mappings writes those as `MODULE`s, possibly
 //! repeated, with the start address minus the file offset as the bias. [`crate::locate`] turns them into stacks and
@@ -98,6 +101,8 @@ pub mod tag {
         SNAPSHOT, None;
         CONTENT, None;
         MORE, Some(3);
+        SYNCHRONISES, Some(1);
+        HARMLESS, Some(2);
     }
 }
 

@@ -59,6 +59,8 @@ pub enum Touch {
     Free,
     /// A locked instruction, which reads and writes atomically.
     Locked,
+    /// The write of a plain read-modify-write. Unlike a load or a store, that cannot be meant as atomic.
+    Update,
 }
 
 /// One access of a thread in its current segment.
@@ -113,8 +115,8 @@ impl AccessTracker {
     }
 
     /// Watches bytes of a line: bit `i` of `bytes` stands for byte `i`. The bytes in `variables` belong to
-    /// synchronisation variables. For those, only unordered plain accesses (as `perhaps_atomic`) and pairs that involve
-    /// a free are reported.
+    /// synchronisation variables. For those, only unordered plain accesses (as `perhaps_atomic`), a locked access against
+    /// an [update](Touch::Update), and pairs that involve a free are reported.
     pub fn watch(&mut self, line: u64, bytes: u64, variables: u64) {
         let watched = self.lines.entry(line).or_default();
         watched.bytes |= bytes;
@@ -232,7 +234,7 @@ impl Watched {
         }
         let variables = self.variables;
         self.retain(records, notify, |older| {
-            // A locked access never races with a plain access, so it cannot replace one either.
+            // A locked access does not race with all that a plain access races with, so it cannot replace one.
             let retained = if access.touch == Touch::Locked && older.touch != Touch::Locked { variables } else { 0 };
             if older.is_covered(clock, access.touch) && (older.library_internal || !access.library_internal) {
                 older.bytes &= !bytes | retained;
@@ -281,8 +283,10 @@ impl Remembered {
         let kind = Kind::of(frees, newer.touch == Touch::Free, known);
         let both = self.bytes & bytes;
         // Freeing a variable, or using a freed one, is not an attempt to synchronise through it.
-        let atomic = if kind == Kind::Accesses { both & variables } else { 0 };
         let locked = self.touch == Touch::Locked || newer.touch == Touch::Locked;
+        // The holder of a ticket lock may update one half of the word to which the others add.
+        let loses_update = locked && self.bytes == bytes && [self.touch, newer.touch].contains(&Touch::Update);
+        let atomic = if kind == Kind::Accesses && !loses_update { both & variables } else { 0 };
         for (bytes, perhaps_atomic) in [(both & !atomic, false), (if locked { 0 } else { atomic }, true)] {
             if bytes != 0 {
                 notify(Notice::Pair(Pair {

@@ -22,6 +22,7 @@ use objects::{Object, Objects};
 use relive_sys::sync::lock::Lock;
 use threads::Threads;
 
+pub(crate) use objects::accumulate;
 pub use threads::AddThreadError;
 
 /// The clocks of all threads and objects of a process.
@@ -92,6 +93,16 @@ impl Clocks {
     #[must_use]
     pub fn acquire_clock(&self, thread: u32, segment: &Clock) -> Option<Clock> {
         self.threads.acquire(thread, segment)
+    }
+
+    /// Ends the thread's segment and returns its clock. This is a release to whatever acquires that clock.
+    pub(crate) fn release_clock(&self, thread: u32) -> Clock {
+        self.threads.advance(thread)
+    }
+
+    /// Makes `clock` the thread's clock, because the thread switches to another task. Returns the previous one.
+    pub(crate) fn switch(&self, thread: u32, clock: Clock) -> Clock {
+        self.threads.with_clock(thread, |own| core::mem::replace(own, clock))
     }
 
     /// Drops the clock of an ended thread that will not be joined again: it was detached or has been joined.

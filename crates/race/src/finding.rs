@@ -43,6 +43,10 @@ pub enum Kind {
     UseAfterFree,
     /// A free that happens after another free.
     DoubleFree,
+    /// A lock, and an unlock of that mutex by another thread. The history does not find this.
+    ForeignUnlock,
+    /// A lock, and the destruction of that mutex before its unlock. The history does not find this.
+    DestroyedLocked,
 }
 
 impl Kind {
@@ -60,6 +64,6 @@ impl Kind {
 
     /// True if the two accesses are unordered, which makes them a race.
     pub fn is_race(self) -> bool {
-        !matches!(self, Kind::UseAfterFree | Kind::DoubleFree)
+        matches!(self, Kind::Accesses | Kind::Free | Kind::Freed | Kind::Frees)
     }
 }

@@ -13,6 +13,7 @@
 //! - [`AccessTracker`] does the same for individual accesses to the few bytes known to race, and identifies both
 //!   accesses.
 //! - [`Frontier`] separates the first races, which nothing can have influenced, from later ones.
+//! - [`openmp`] derives edges from OpenMP's constructs, and gives tasks clocks of their own.
 //! - [`recplay`] implements the paper's algorithm. The tests compare it with the history.
 //!
 //! The crate knows only the memory, threads and locks that its caller reports. Threads may use [`Clocks`] and a
@@ -33,6 +34,7 @@ mod frontier;
 pub mod history;
 mod lines;
 mod mix;
+pub mod openmp;
 pub mod recplay;
 mod variables;
 

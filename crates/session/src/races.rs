@@ -18,6 +18,7 @@ use crate::replay::{Ending, Instrument, Policy, ReplayError, Replayed, Replayer}
 use detect::{DetectionResult, UNFLUSHED_RESULTS};
 use ordering::PlainReplay;
 use relive_findings::raw::{NO_THREAD, RawDivergence, RawReport, RawThread, RawUnobserved, RawUnplaced};
+use relive_findings::report::relaxed_instructions;
 use relive_findings::{Options, Report};
 use relive_trace::control::flag;
 use relive_trace::races::{FOUND, RESULTS};
@@ -177,7 +178,7 @@ impl Replayer {
             }
             other => other.map(|analysis| analysis.accesses),
         };
-        let wanted = bytes > 0 || extras.accesses && !lines.variables.is_empty();
+        let wanted = bytes > 0 || !lines.misused.is_empty() || extras.accesses && !lines.variables.is_empty();
         let (mut last, mut watched) = (first, lines);
         if wanted && goes_on {
             (found, last) = self.identification_pass(&folder, &mut watched, &found, options, bytes, on_pass)?;
@@ -197,7 +198,8 @@ impl Replayer {
     }
 
     /// Runs the identification pass. Repeats it whenever debug information or the user marks racing bytes as atomic,
-    /// because the order that those bytes create is known only in the next run.
+    /// because the order that those bytes create is known only in the next run. Repeats it too if relaxed atomic
+    /// operations may have hidden races.
     fn identification_pass(
         &mut self,
         folder: &Scratch,
@@ -214,12 +216,14 @@ impl Replayer {
             let last = self.pass(flag::RACES_WATCHED, &folder.0, lines.bytes(), on_pass)?;
             let mut found = before.clone();
             let met = folder.read_races(&mut found, &recorded).map_err(ReplayError::Races)?;
-            lines.note_unidentified_bytes(&met, &last.ending, &mut found);
+            let are_hidden = lines.note_unidentified_bytes(&met, &last.ending, &mut found);
             let report = Report::new(&found, options);
             let known = |new, &(address, bytes): &_| add_variable(lines, address, bytes) || new;
             let new = report.atomics.iter().fold(false, known);
             let known = |new, &instruction: &u64| lines.atomic_instructions.insert(instruction) || new;
             let new = report.atomic_instructions.iter().fold(new, known);
+            let relaxed = if are_hidden && !new { relaxed_instructions(&found, options) } else { Vec::new() };
+            let new = relaxed.into_iter().fold(new, |new, instruction| lines.relaxed.insert(instruction) || new);
             if !new || !reached_end(&last.ending) {
                 return Ok((found, last));
             }
@@ -236,7 +240,9 @@ impl Replayer {
     ) -> Result<Replayed, ReplayError> {
         let Instrument { stuck_spin, learning, diverges, .. } = self.instrument;
         let learns = if learning && flag & flag::RACES_WATCHED != 0 { flag::COLLECT_ACCESSES } else { 0 };
-        let flags = flag::TRANSLATED | flag | learns | if diverges { 0 } else { flag::RELAXED_ORDER };
+        // A search for accesses to order needs those of OpenMP's runtime too.
+        let openmp = if learning || diverges || stuck_spin.is_some() { 0 } else { flag::OPENMP_CONSTRUCTS };
+        let flags = flag::TRANSLATED | flag | learns | openmp | if diverges { 0 } else { flag::RELAXED_ORDER };
         self.instrument = Instrument {
             flags,
             races: Some(folder.to_owned()),
@@ -300,6 +306,12 @@ pub(crate) struct WatchedLines {
     #[serde(default)]
     #[serde(rename = "meant")]
     atomic_instructions: BTreeSet<u64>,
+    /// The atomic instructions that create no edge.
+    #[serde(default)]
+    relaxed: BTreeSet<u64>,
+    /// The line and byte mask of the first byte of each misused mutex.
+    #[serde(default)]
+    misused: BTreeSet<(u64, u64)>,
     /// For each line, the bytes that threads read after their last synchronisation. Used only if the replay diverged.
     #[serde(default)]
     #[serde(rename = "open")]
@@ -323,8 +335,8 @@ impl WatchedLines {
     }
 
     /// Notes in `found` how many racing bytes the identification pass reported no race for. `met` holds the bytes for
-    /// which it did.
-    fn note_unidentified_bytes(&self, met: &BTreeMap<u64, u64>, ending: &Ending, found: &mut RawReport) {
+    /// which it did. Returns true if there are any.
+    fn note_unidentified_bytes(&self, met: &BTreeMap<u64, u64>, ending: &Ending, found: &mut RawReport) -> bool {
         let mut left = self.racing.clone();
         for (line, bytes) in met.iter().chain(self.variables.iter().map(|(line, bytes)| (line, bytes))) {
             left.entry(*line).and_modify(|left| *left &= !bytes);
@@ -340,6 +352,7 @@ impl WatchedLines {
             Ending::Interrupted(_) | Ending::AsRecorded(_) | Ending::RecordingEnds(_) => {}
             _ => found.unplaced = RawUnplaced { bytes, certain },
         }
+        bytes > 0
     }
 }
 
@@ -364,9 +377,7 @@ mod tests {
         let lines = |variables: &[(u64, u64)]| WatchedLines {
             racing: [(5, 0b1111), (6, 1)].into(),
             variables: variables.iter().copied().collect(),
-            waited: [].into(),
-            atomic_instructions: [].into(),
-            last_reads: [].into(),
+            ..WatchedLines::default()
         };
         let left = |lines: &WatchedLines, ending: &Ending| {
             let mut found = RawReport::default();

@@ -20,6 +20,11 @@ pub const RESULTS: &str = "told";
 /// offset. The first record for a file is preceded by its path, in [`word::FILE_PATH`] records.
 pub const ORDERED_ACCESS: &str = "learnt";
 
+/// Stands for the address of the lock of OpenMP's critical section without a name. No object is in the first page.
+pub const OPENMP_CRITICAL: u64 = 0x801;
+/// Stands for the address of the lock under which libgomp updates what has no atomic instruction.
+pub const OPENMP_ATOMIC: u64 = 0x803;
+
 /// Functions of libc whose accesses to the caller's memory the detector does not see.
 pub const UNOBSERVED_FUNCTIONS: &[&CStr] = &[
     c"strtok",
@@ -130,6 +135,11 @@ pub mod word {
     pub const SHARED_READ: u64 = 18;
     /// The process wrote these bytes of process-shared memory.
     pub const SHARED_WRITTEN: u64 = 19;
+
+    /// This is the first byte of a mutex that is misused.
+    pub const MISUSED: u64 = 20;
+    /// The atomic instruction whose address is the second word is relaxed, and creates no edge.
+    pub const RELAXED: u64 = 21;
 
     /// Why something was not observed.
     pub mod not_translated {

@@ -36,14 +36,15 @@ impl Guest {
 
     fn build_into(&self, folder: &Path) -> Result<(), String> {
         let fresh = tempfile::tempdir_in(scratch()).expect("a folder to build in");
+        let c = self.compiler.as_deref().unwrap_or("gcc");
         for plugin in &self.plugins {
             let output = fresh.path().join(format!("{}.so", stem(plugin)));
-            compile(plugin, &output, &["-shared".to_owned(), "-fPIC".to_owned()])?;
+            compile(c, plugin, &output, &["-shared".to_owned(), "-fPIC".to_owned()])?;
         }
         for program in &self.programs {
-            compile(program, &fresh.path().join(stem(program)), &self.flags)?;
+            compile(c, program, &fresh.path().join(stem(program)), &self.flags)?;
         }
-        compile(&self.source, &fresh.path().join(stem(&self.source)), &self.flags)?;
+        compile(c, &self.source, &fresh.path().join(stem(&self.source)), &self.flags)?;
         // If another test wins the race, its directory is already in place and holds the same program.
         if std::fs::rename(fresh.path(), folder).is_ok() {
             let _ = fresh.keep();
@@ -54,7 +55,7 @@ impl Guest {
     fn input_hash(&self) -> u64 {
         let mut hasher = DefaultHasher::new();
         BUILD_VERSION.hash(&mut hasher);
-        self.flags.hash(&mut hasher);
+        (&self.compiler, &self.flags).hash(&mut hasher);
         for source in self.sources().chain(["transcript.h", "rounds.h"]) {
             let path = registry::folder().join(source);
             source.hash(&mut hasher);
@@ -68,10 +69,11 @@ fn stem(source: &str) -> &str {
     Path::new(source).file_stem().and_then(|stem| stem.to_str()).expect("a source has a name")
 }
 
-/// Compiles one source file. The compiler runs in the guests' directory, so that line tables have short relative paths.
-fn compile(source: &str, output: &Path, flags: &[String]) -> Result<(), String> {
+/// Compiles one source file, with the compiler `c` if it is in C. The compiler runs in the guests' directory, so that
+/// line tables have short relative paths.
+fn compile(c: &str, source: &str, output: &Path, flags: &[String]) -> Result<(), String> {
     let mut command = match Path::new(source).extension().and_then(|kind| kind.to_str()) {
-        Some("c") => c_like("gcc", "-std=gnu11"),
+        Some("c") => c_like(c, "-std=gnu11"),
         Some("cpp") => c_like("g++", "-std=gnu++20"),
         Some("rs") => rust(),
         _ => return Err(format!("{source} is not a C, C++ or Rust source")),
@@ -88,7 +90,7 @@ fn c_like(compiler: &str, standard: &str) -> Command {
     let mut command = Command::new(compiler);
     command.args([standard, "-O1", "-g", "-Wall", "-Wextra", "-Werror", "-pthread", "-D_GNU_SOURCE"]);
     // Guests truncate strings on purpose, and newer compilers warn about more such cases.
-    command.arg("-Wno-format-truncation");
+    command.arg(if compiler == "clang" { "-Wno-format" } else { "-Wno-format-truncation" });
     command
 }
 

@@ -17,6 +17,9 @@ pub(crate) struct Guest {
     /// Compiler and linker flags, which follow the default ones.
     #[serde(default)]
     pub(crate) flags: Vec<String>,
+    /// The compiler of C sources, if it is not gcc.
+    #[serde(default)]
+    pub(crate) compiler: Option<String>,
     /// Sources of shared libraries that are built next to the program.
     #[serde(default)]
     pub(crate) plugins: Vec<String>,

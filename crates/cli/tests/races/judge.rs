@@ -99,10 +99,16 @@ fn wrong_class(expected: Class, certainty: Certainty) -> Option<&'static str> {
     (!right).then_some("of another class than expected")
 }
 
-/// A race must have a kind that involves `free` if and only if one of its accesses is the `free`.
+/// A race must have the kind that its accesses imply.
 fn wrong_kind(race: &Race) -> Option<&'static str> {
-    let freed = race.accesses.iter().any(|access| access.kind == AccessKind::Free);
-    ((race.kind != RaceKind::DataRace) != freed).then_some("of the wrong kind")
+    let has = |kind| race.accesses.iter().any(|access| access.kind == kind);
+    let implied = match race.kind {
+        RaceKind::DataRace => !has(AccessKind::Free) && !has(AccessKind::Lock),
+        RaceKind::RaceWithFree | RaceKind::UseAfterFree => has(AccessKind::Free),
+        RaceKind::ForeignUnlock => has(AccessKind::Unlock),
+        RaceKind::DestroyedLocked => has(AccessKind::Destroy),
+    };
+    (!implied).then_some("of the wrong kind")
 }
 
 /// Whether `race` has the two accesses of `pair`, in either order.
@@ -120,6 +126,10 @@ const fn is_of_kind(expected: Kind, found: AccessKind) -> bool {
         Kind::Read => matches!(found, AccessKind::Read | AccessKind::AtomicRead),
         Kind::Write => matches!(found, AccessKind::Write | AccessKind::AtomicWrite),
         Kind::Free => matches!(found, AccessKind::Free),
+        Kind::Use => matches!(found, AccessKind::Synchronise),
+        Kind::Lock => matches!(found, AccessKind::Lock),
+        Kind::Unlock => matches!(found, AccessKind::Unlock),
+        Kind::Destroy => matches!(found, AccessKind::Destroy),
         Kind::Any => true,
     }
 }

@@ -57,6 +57,8 @@ pub(crate) enum RaceKind {
     DataRace,
     RaceWithFree,
     UseAfterFree,
+    ForeignUnlock,
+    DestroyedLocked,
 }
 
 #[derive(Debug, Deserialize)]
@@ -83,6 +85,10 @@ pub(crate) enum AccessKind {
     AtomicRead,
     AtomicWrite,
     Free,
+    Synchronise,
+    Lock,
+    Unlock,
+    Destroy,
 }
 
 #[derive(Debug, Deserialize)]
@@ -102,6 +108,15 @@ const fn yes() -> bool {
 
 /// The report's wording for bytes that only the detection pass found racing.
 const REFUTED: &str = "nobody raced in the second";
+
+impl Race {
+    /// One thread can destroy the mutex that it holds, and can run two OpenMP tasks that race.
+    fn may_be_of_one_thread(&self) -> bool {
+        let is_of_openmp = |frame: &Frame| frame.function.as_deref().is_some_and(|name| name.contains("omp_"));
+        self.kind == RaceKind::DestroyedLocked
+            || self.accesses.iter().flat_map(|access| &access.stack).any(is_of_openmp)
+    }
+}
 
 impl Report {
     /// Checks that the identification pass confirms the detection pass. Both use the same order unless atomics are
@@ -130,7 +145,7 @@ impl Report {
                 "its count is 0"
             } else if race.size == 0 || race.accesses.iter().any(|access| access.size == 0) {
                 "it has no bytes"
-            } else if race.accesses[0].thread == race.accesses[1].thread {
+            } else if race.accesses[0].thread == race.accesses[1].thread && !race.may_be_of_one_thread() {
                 "both sides are the same thread"
             } else if race.accesses.iter().any(|access| access.stack.is_empty()) {
                 "a side has no stack"

@@ -39,8 +39,14 @@ pub(crate) struct Case {
     /// Compiler and linker flags, which follow the default ones.
     #[serde(default)]
     flags: Vec<String>,
+    /// The compiler of C sources, if it is not gcc.
+    #[serde(default)]
+    compiler: Option<String>,
     /// Argument lines.
     pub(crate) runs: Vec<String>,
+    /// True if the runs are not variants of one another, so that a sample of them is not enough.
+    #[serde(default)]
+    pub(crate) every_run: bool,
     /// The exit status of the recorded run, 128+S for signal S.
     #[serde(default)]
     pub(crate) status: i32,
@@ -102,6 +108,10 @@ pub(crate) enum Kind {
     Read,
     Write,
     Free,
+    Use,
+    Lock,
+    Unlock,
+    Destroy,
     Any,
 }
 
@@ -131,6 +141,10 @@ impl TryFrom<String> for Access {
             "read" => Kind::Read,
             "write" => Kind::Write,
             "free" => Kind::Free,
+            "use" => Kind::Use,
+            "lock" => Kind::Lock,
+            "unlock" => Kind::Unlock,
+            "destroy" => Kind::Destroy,
             "any" => Kind::Any,
             _ => return Err(format!("{kind:?} is not a kind of access")),
         };
@@ -203,7 +217,8 @@ impl Case {
     /// The name of the test for the argument line `run`.
     pub(crate) fn name(&self, run: &str) -> String {
         let stem = self.guest.split('.').next().unwrap_or_default();
-        format!("{stem}::{}", run.replace(' ', "_"))
+        let compiler = self.compiler.as_ref().map(|compiler| format!("{compiler}::")).unwrap_or_default();
+        format!("{stem}::{compiler}{}", run.replace(' ', "_"))
     }
 
     /// A feature that the case needs and this processor lacks.
@@ -255,7 +270,8 @@ impl Case {
             "name = \"races_{stem}\"\nsource = \"races/{}\"\nplugins = {plugins:?}\nprograms = {programs:?}\nflags = {flags:?}\nargs = []",
             self.guest,
         );
-        toml::from_str::<Guest>(&entry).map_err(|error| error.to_string())?.program()
+        let guest: Guest = toml::from_str(&entry).map_err(|error| error.to_string())?;
+        Guest { compiler: self.compiler.clone(), ..guest }.program()
     }
 
     fn sources(&self) -> impl Iterator<Item = &str> {

@@ -2,7 +2,7 @@
 //!
 //! On x86-64 atomic loads and most atomic stores are plain `mov` instructions, so the detector can't recognise them.
 //! Debug information often can: the variable has an atomic type, or the access was inlined from an atomics library. The
-//! user can also annotate it. Two atomic accesses do not race, but an atomic and a plain one do. Without debug
+//! source shows built-in atomic functions, and the user can annotate the rest. Two atomic accesses do not race, but an atomic and a plain one do. Without debug
 //! information the question stays open, and the report says so.
 
 use super::{Access, Object, Race};
@@ -10,6 +10,7 @@ use crate::annotations::Annotations;
 use crate::frames::{is_system_module, plain};
 use crate::names::{base_name, is_atomic_operation};
 use crate::raw::{AccessKind, RaceKind};
+use crate::source_atomics::Atomicity;
 
 /// The library that implements the atomic operations for which there is no instruction.
 const ATOMIC_LIBRARY: &str = "libatomic.so";
@@ -23,6 +24,12 @@ pub(super) fn are_both(race: &Race, annotations: &Annotations) -> bool {
     };
     let one = |access| is_atomic(access) || annotations.is_atomic_access(access);
     race.kind == RaceKind::Data && (declared || annotations.is_atomic_data(race) || race.accesses.iter().all(one))
+}
+
+/// Whether the source suggests that both accesses are atomic operations.
+pub(super) fn are_perhaps_both(race: &Race) -> bool {
+    let one = |access: &Access| is_atomic(access) || access.atomicity == Atomicity::Perhaps;
+    race.kind == RaceKind::Data && race.accesses.iter().all(one)
 }
 
 /// The instructions of the atomic races on heap blocks. They also access other blocks, for which the detector reported
@@ -48,6 +55,7 @@ fn is_atomic(access: &Access) -> bool {
     let name = plain(function);
     matches!(access.kind, AccessKind::AtomicRead | AccessKind::AtomicWrite)
         || access.typed_atomic
+        || access.atomicity == Atomicity::Atomic
         || is_atomic_operation(&name)
         || module.starts_with(ATOMIC_LIBRARY)
 }
@@ -56,5 +64,8 @@ fn is_atomic(access: &Access) -> bool {
 /// information.
 fn may_be_atomic(access: &Access) -> bool {
     let is_classified = access.stack.first().is_none_or(|frame| frame.line.is_some() || is_system_module(frame));
-    !is_classified && matches!(access.size, 1 | 2 | 4 | 8) && access.address.is_multiple_of(access.size)
+    !is_classified
+        && access.kind != AccessKind::Synchronise
+        && matches!(access.size, 1 | 2 | 4 | 8)
+        && access.address.is_multiple_of(access.size)
 }

@@ -3,8 +3,11 @@
 use super::{Access, Block, Lock, Object, Options, Origin, Race, Sync, Thread};
 use crate::names::{Frame, Local, Symbols, Typed};
 use crate::raw::{
-    NO_THREAD, RaceKind, RawAccess, RawBlock, RawLock, RawOrigin, RawRace, RawReport, RawStack, RawSync, RawThread,
+    AccessKind, NO_THREAD, RaceKind, RawAccess, RawBlock, RawLock, RawOrigin, RawRace, RawReport, RawStack, RawSync,
+    RawThread,
 };
+use crate::source_atomics::{Atomicity, Sources};
+use std::cell::RefCell;
 
 /// Symbolizes all threads. The creation stack of a thread in another image is symbolized with that image's modules.
 pub(super) fn threads(namers: &[Namer<'_>]) -> Vec<Thread> {
@@ -25,11 +28,18 @@ pub(super) fn threads(namers: &[Namer<'_>]) -> Vec<Thread> {
 pub(super) struct Namer<'a> {
     raw: &'a RawReport,
     symbols: Symbols,
+    sources: RefCell<Sources>,
 }
 
 impl<'a> Namer<'a> {
     pub(super) fn new(raw: &'a RawReport, options: &Options) -> Self {
-        Self { raw, symbols: Symbols::new(&raw.modules, &options.debug_roots, &options.relocated) }
+        let symbols = Symbols::new(&raw.modules, &options.debug_roots, &options.relocated);
+        Self { raw, symbols, sources: RefCell::default() }
+    }
+
+    pub(super) fn relaxed_instructions(&self) -> Vec<u64> {
+        let is_relaxed = |&pc: &u64| self.sources.borrow_mut().is_relaxed(&self.symbols.frames(pc, false));
+        self.raw.synchronising.iter().copied().filter(is_relaxed).collect()
     }
 
     pub(super) fn advice(&self) -> Vec<String> {
@@ -83,6 +93,12 @@ impl<'a> Namer<'a> {
     }
 
     fn access(&self, raw: &RawAccess) -> Access {
+        let stack = self.symbols.stack(&raw.stack);
+        let atomicity = match raw.kind {
+            AccessKind::Read => self.sources.borrow_mut().atomicity(&stack, false),
+            AccessKind::Write => self.sources.borrow_mut().atomicity(&stack, true),
+            _ => Atomicity::Plain,
+        };
         Access {
             thread: raw.thread,
             event: raw.event,
@@ -90,12 +106,13 @@ impl<'a> Namer<'a> {
             count_since_event: raw.count_since_event,
             kind: raw.kind,
             typed_atomic: false,
+            atomicity,
             address: raw.address,
             size: raw.size,
             value: raw.value,
             content: raw.content.clone(),
             setting: raw.setting,
-            stack: self.symbols.stack(&raw.stack),
+            stack,
             locks: raw.locks.iter().map(|lock| self.lock(lock)).collect(),
             before: raw.before.as_ref().map(|sync| self.sync(sync)),
             after: raw.after.as_ref().map(|sync| self.sync(sync)),

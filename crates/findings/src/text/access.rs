@@ -24,9 +24,11 @@ pub(super) fn write(page: &mut Page<'_>, report: &Report, race: &Race, access: &
         page.line(4, Paint::Source, &format!("{line} | {text}"))?;
     }
     stack(page, &access.stack)?;
-    let locks: Vec<String> = access.locks.iter().map(lock).collect();
-    let holding = if locks.is_empty() { "no lock".to_owned() } else { locks.join("; ") };
-    page.hanging(4, 6, Paint::Plain, &format!("holds {holding}"))?;
+    if !race.kind.is_misuse() {
+        let locks: Vec<String> = access.locks.iter().map(lock).collect();
+        let holding = if locks.is_empty() { "no lock".to_owned() } else { locks.join("; ") };
+        page.hanging(4, 6, Paint::Plain, &format!("holds {holding}"))?;
+    }
     let Some(known) = report.thread(access.thread).filter(|_| !again) else { return Ok(()) };
     let Some(creator) = known.creator else { return Ok(()) };
     let created = format!("thread created by {}{}", thread(report, creator), calls(&known.created));
@@ -34,8 +36,11 @@ pub(super) fn write(page: &mut Page<'_>, report: &Report, race: &Race, access: &
 }
 
 fn what(report: &Report, race: &Race, access: &Access) -> String {
-    let sized = access.kind != AccessKind::Free && access.size > 0;
-    let size = if sized { format!(" {}", plural(access.size, "byte")) } else { String::new() };
+    let size = match access.kind {
+        AccessKind::Synchronise | AccessKind::Lock | AccessKind::Unlock | AccessKind::Destroy => " it".to_owned(),
+        _ if access.kind == AccessKind::Free || access.size == 0 => String::new(),
+        _ => format!(" {}", plural(access.size, "byte")),
+    };
     let value = words::value(race, access).map(|value| format!(", {value}")).unwrap_or_default();
     let setting = words::setting(access.setting).map(|setting| format!(", {setting}")).unwrap_or_default();
     format!("{} {}{size}{value}{setting}", thread(report, access.thread), words::verb(access.kind))
@@ -79,6 +84,7 @@ pub(super) fn write_order(page: &mut Page<'_>, report: &Report, race: &Race) -> 
     let [first, second] = &race.accesses;
     let title = match race.kind {
         RaceKind::UseAfterFree => "The block was already freed. Nearest synchronisation:".to_owned(),
+        RaceKind::ForeignUnlock | RaceKind::DestroyedLocked => return Ok(()),
         RaceKind::Data | RaceKind::Free => format!("Why unordered: {}", reason(first, second)),
     };
     page.hanging(2, 4, Paint::Plain, &title)?;
@@ -89,13 +95,16 @@ pub(super) fn write_order(page: &mut Page<'_>, report: &Report, race: &Race) -> 
             None => format!("event {}", access.event),
         };
         let after = access.after.as_ref().map(|after| format!(", then {}", sync(after))).unwrap_or_default();
-        let (who, does) = (thread(report, access.thread), words::verb(access.kind));
+        let (who, does) = (thread(report, access.thread), words::verb(access.kind).trim_end_matches(" on"));
         page.hanging(4, 6, Paint::Plain, &format!("{who}: {before}, then it {does}{after}"))?;
     }
     Ok(())
 }
 
 fn reason(first: &Access, second: &Access) -> String {
+    if first.thread == second.thread {
+        return "one thread made them in two OpenMP tasks, which may also run at the same time.".to_owned();
+    }
     let common = first.locks.iter().find(|lock| second.locks.iter().any(|other| other.address == lock.address));
     let locks = match common {
         // If both held the lock exclusively, it would order them.

@@ -4,6 +4,7 @@ use crate::frames::{describe, user_frame};
 use crate::names::{Frame, Global};
 use crate::raw::{AccessKind, Certainty, RaceKind, Setting};
 use crate::report::{Access, Object, Race, Report};
+use relive_trace::races::{OPENMP_ATOMIC, OPENMP_CRITICAL};
 
 /// The race in one line: its kind, both locations and the object.
 pub fn headline(race: &Race) -> String {
@@ -15,6 +16,12 @@ pub fn headline(race: &Race) -> String {
         RaceKind::Data => format!("data race: {first_at} {does} {object}, {second_at} {then} it, unordered"),
         RaceKind::Free => format!("race with free: {first_at} {does} {object}, {second_at} {then} it, unordered"),
         RaceKind::UseAfterFree => format!("use after free: {first_at} {does} {object}, {second_at} {then} it later"),
+        RaceKind::ForeignUnlock => {
+            format!("unlock by another thread: {first_at} {does} {object}, {second_at} {then} it")
+        }
+        RaceKind::DestroyedLocked => {
+            format!("locked mutex destroyed: {first_at} {does} {object}, {second_at} {then} it")
+        }
     }
 }
 
@@ -23,13 +30,17 @@ fn location(stack: &[Frame]) -> String {
 }
 
 /// The verb for an access.
-pub(super) const fn verb(kind: AccessKind) -> &'static str {
+pub(crate) const fn verb(kind: AccessKind) -> &'static str {
     match kind {
         AccessKind::Read => "reads",
         AccessKind::Write => "writes",
         AccessKind::AtomicRead => "reads atomically",
         AccessKind::AtomicWrite => "writes atomically",
         AccessKind::Free => "frees",
+        AccessKind::Synchronise => "synchronises on",
+        AccessKind::Lock => "locks",
+        AccessKind::Unlock => "unlocks",
+        AccessKind::Destroy => "destroys",
     }
 }
 
@@ -53,6 +64,7 @@ fn object(race: &Race) -> String {
 /// Describes how certain a race is.
 pub(super) fn certainty(race: &Race) -> String {
     let class = match race.certainty {
+        Certainty::Certain if race.kind.is_misuse() => "certain: POSIX leaves the behaviour undefined",
         Certainty::Certain => "certain: the recording has no race before it",
         Certainty::AfterFirst => "after the first race: it may be a consequence of that one",
         Certainty::PossibleAtomic => return "possible: atomic accesses are plain moves as well".to_owned(),
@@ -108,5 +120,10 @@ pub(super) fn plural(count: u64, what: &str) -> String {
 
 /// The name of a synchronisation object, or else its address.
 pub(super) fn named(name: Option<&str>, address: u64) -> String {
-    name.map_or_else(|| format!("{address:#x}"), str::to_owned)
+    match (name, address) {
+        (Some(name), _) => name.to_owned(),
+        (None, OPENMP_CRITICAL) => "the unnamed critical section".to_owned(),
+        (None, OPENMP_ATOMIC) => "OpenMP's lock for atomic updates".to_owned(),
+        (None, _) => format!("{address:#x}"),
+    }
 }

@@ -145,6 +145,11 @@ impl<'a> Reader<'a> {
                 let race = more.value("the number of a race", more.words[0], race)?;
                 *race.more.entry(more.words[1]).or_default() |= more.words[2];
             }
+            tag::SYNCHRONISES => report.synchronising.push(self.expect(tag::SYNCHRONISES)?.words[0]),
+            tag::HARMLESS => {
+                let harmless = self.expect(tag::HARMLESS)?;
+                *report.harmless.entry(harmless.words[0]).or_default() |= harmless.words[1];
+            }
             tag::UNOBSERVED => {
                 let count = self.expect(tag::UNOBSERVED)?.words[0];
                 report.unobserved.push(RawUnobserved { what: self.text()?, count });
@@ -328,7 +333,7 @@ fn text(record: Record<'_>) -> Result<String, WireError> {
 }
 
 fn race_kind(value: u64) -> Option<RaceKind> {
-    [RaceKind::Data, RaceKind::Free, RaceKind::UseAfterFree].get(usize::try_from(value).ok()?).copied()
+    RaceKind::ALL.get(usize::try_from(value).ok()?).copied()
 }
 
 fn certainty(value: u64) -> Option<Certainty> {
@@ -336,8 +341,10 @@ fn certainty(value: u64) -> Option<Certainty> {
 }
 
 fn access_kind(value: u64) -> Option<AccessKind> {
-    use AccessKind::{AtomicRead, AtomicWrite, Free, Read, Write};
-    [Read, Write, AtomicRead, AtomicWrite, Free].get(usize::try_from(value).ok()?).copied()
+    use AccessKind::{AtomicRead, AtomicWrite, Destroy, Free, Lock, Read, Synchronise, Unlock, Write};
+    [Read, Write, AtomicRead, AtomicWrite, Free, Synchronise, Lock, Unlock, Destroy]
+        .get(usize::try_from(value).ok()?)
+        .copied()
 }
 
 fn setting(value: u64) -> Option<Setting> {

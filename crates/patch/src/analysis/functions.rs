@@ -10,6 +10,8 @@ mod reachable;
 mod resync;
 mod symbols;
 
+pub use symbols::each_function;
+
 use crate::analysis::decode::{Instruction, length};
 use core::cell::OnceCell;
 use core::ops::Range;

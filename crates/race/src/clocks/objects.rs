@@ -58,7 +58,7 @@ pub(super) struct Object {
 
 /// Merges the clock of a releasing thread into the clock of the earlier releases.
 #[inline(always)]
-pub(super) fn accumulate(left: &mut Option<Clock>, clock: &Clock) {
+pub(crate) fn accumulate(left: &mut Option<Clock>, clock: &Clock) {
     match left {
         Some(before) if clock.covers(before) => before.assign(clock),
         Some(before) => *before = Clock::new(Epoch::NONE, clock.merged(before)),

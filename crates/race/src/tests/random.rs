@@ -45,6 +45,7 @@ pub(super) fn judge_pairs(events: &[Event], found: &Detect, oracle: &Oracle<'_>)
             Kind::Free => (Touch::Write, Touch::Free),
             Kind::Freed | Kind::UseAfterFree => (Touch::Free, Touch::Write),
             Kind::Frees | Kind::DoubleFree => (Touch::Free, Touch::Free),
+            Kind::ForeignUnlock | Kind::DestroyedLocked => panic!("the history reports no misuse of a mutex"),
         };
         let classes = [
             (race.write_write, [older, newer]),

@@ -16,15 +16,19 @@
 //! The detector runs natively (`relive_dbi::native`) with all signals deferred, while the rest of the runtime is
 //! translated. When race detection is off, each hook costs one flag test.
 
+mod annotations;
 mod content;
 mod detect;
 mod edges;
 mod entry_lock;
 mod fatal_signal;
 mod hand_overs;
+mod hooks;
 mod identify;
 mod last_reads;
 mod memory;
+mod misuse;
+mod openmp;
 mod process_exit;
 mod quiescent;
 mod redundant_unlocks;
@@ -35,28 +39,32 @@ mod segment_stats;
 mod single_threaded;
 mod thread_names;
 mod tls;
+mod translator;
 
 use crate::state::object_clock::ObjectClock;
 use crate::state::{control, thread};
-use alloc::vec::Vec;
 pub(crate) use content::Content;
 use core::ops::Range;
 use core::sync::atomic::{AtomicBool, Ordering};
 use detect::{Detector, OrderedAccess};
 pub use hand_overs::{installs_handler, leaves_stream_buffer, starts_handler};
+pub(crate) use hooks::is_hooked;
 pub(crate) use identify::is_saturated;
+pub use misuse::unlocks_foreign_mutex;
+pub(crate) use openmp::follows_constructs as follows_openmp_constructs;
 pub(crate) use redundant_unlocks::RedundantUnlocks;
 pub(crate) use release_epoch::ClockCache;
-use relive_accesses::LineMetadata;
 use relive_order::Kind;
 pub(crate) use relive_race::Touch;
-use relive_race::{Line, StickyRead};
 use relive_sys::linux::constants::PR_SET_NAME;
-use relive_sys::linux::syscall;
 use relive_sys::linux::syscall::number::PRCTL;
 use relive_trace::control::flag;
 pub(crate) use single_threaded::{has_one_thread, is_uninstrumented};
 use thread_names::Name;
+pub(crate) use translator::{
+    Access, AccessLog, access, around_fork, counted, give_up, history_cells, hook, log_full, may_speculate,
+    process_dies, process_ends, report_misspeculation, thread_ends, watched_lines,
+};
 
 static ON: AtomicBool = AtomicBool::new(false);
 
@@ -82,6 +90,8 @@ enum DetectorEvent<'a> {
     Acquire(u64),
     /// All accesses to the range so far, including the thread's own, can no longer race.
     Forget(Range<u64>),
+    /// The thread is about to misuse the mutex at this address.
+    Misuse(relive_race::Kind, u64),
     /// The thread has to wait, at least briefly.
     Pauses,
     /// The thread is about to wait, perhaps forever.
@@ -136,9 +146,8 @@ enum Pass {
 pub fn begin() -> bool {
     let Some(pass) = wanted() else { return true };
     let begun = Detector::begin(pass, thread::current().index);
-    if pass == Pass::Identify {
-        tls::look_up(thread::current().handle as u64);
-    }
+    hooks::look_up();
+    tls::look_up(thread::current().handle as u64);
     ON.store(true, Ordering::Release);
     begun
 }
@@ -346,85 +355,6 @@ fn dispatch(detector_event: &DetectorEvent<'_>) {
     }
 }
 
-/// An access by the program to a watched line.
-#[derive(Debug)]
-pub(crate) struct Access {
-    pub(crate) touch: Touch,
-    pub(crate) range: Range<u64>,
-    /// The general-purpose registers, indexed by their encoding.
-    pub(crate) general: [u64; 16],
-    /// The address of the instruction.
-    pub(crate) ip: u64,
-    /// Where to find the value read or written.
-    pub(crate) content: Content,
-}
-
-/// Reports that the calling thread is about to access watched bytes. Returns true if its next accesses to them must be
-/// reported too. Runs natively.
-pub(crate) fn access(access: &Access) -> bool {
-    !is_on() || thread::current_if_known().is_none() || Detector::get().access(thread::current().index, access)
-}
-
-/// The log of the calling thread's accesses in its current segment.
-pub(crate) trait AccessLog {
-    /// An upper estimate of the number of lines in the log.
-    fn count(&self) -> u64;
-    /// Drains all lines, in batches.
-    fn take_all(&mut self, lines: impl FnMut(&[Line]));
-    /// Drains the ranges that locked instructions touched.
-    fn take_ranges(&mut self, each: impl FnMut(Range<u64>));
-    /// Reports new accesses to the sticky lines in `kept`. Written lines stop being sticky. Call this before draining
-    /// the log.
-    fn new_sticky_accesses(&mut self, kept: &[StickyRead], each: impl FnMut(Line));
-    /// Stops logging the given reads. Call this after draining the log.
-    fn make_sticky(&mut self, open: StickyRead);
-    /// Stops logging all accesses to a line. Call this after draining the log.
-    fn lease(&mut self, line: u64);
-    /// Resumes logging all accesses to a line.
-    fn resume_logging(&mut self, line: u64);
-}
-
-/// Drains the calling thread's log, which is full.
-pub(crate) fn log_full(segment: &mut impl AccessLog) {
-    if is_on() && thread::current_if_known().is_some() {
-        Detector::get().log_full(thread::current().index, segment);
-    }
-}
-
-/// True in a detection pass that may skip accesses speculatively.
-pub(crate) fn may_speculate() -> bool {
-    is_on() && Detector::get().may_speculate()
-}
-
-/// Reports a misspeculation, so that the launcher repeats the pass without speculation. Runs natively.
-pub(crate) fn report_misspeculation() {
-    Detector::get().report_misspeculation();
-}
-
-/// The location of the history's cells, in the detection pass.
-pub(crate) fn history_cells() -> Option<LineMetadata> {
-    if is_on() { Detector::get().history_cells() } else { None }
-}
-
-/// Turns race detection off because the process could not be translated.
-pub(crate) fn give_up() {
-    if ON.swap(false, Ordering::AcqRel) {
-        release_epoch::end();
-        Detector::get().report_native_run();
-    }
-}
-
-/// The lines to watch in the identification pass, each with its byte mask.
-pub(crate) fn watched_lines() -> Vec<(u64, u64)> {
-    let lines = (wanted() == Some(Pass::Identify)).then(identify::IdentifyPass::lines);
-    lines.into_iter().flatten().collect()
-}
-
-/// The instructions whose executions the identification pass counts.
-pub(crate) fn counted() -> [u64; 2] {
-    identify::IdentifyPass::counted()
-}
-
 /// Reports that the process now shares memory with other processes, which may wait for its stores even while it has one
 /// thread. This matters only if the next recording can order those accesses.
 pub(crate) fn memory_shared() {
@@ -441,41 +371,4 @@ extern "C" fn handle_natively(detector_event: usize) {
         single_threaded::ends();
     }
     Detector::get().handle(thread::current().index, detector_event);
-}
-
-/// Runs `fork` while no other thread is inside the detector. Runs natively.
-pub(crate) fn around_fork(fork: &mut dyn FnMut()) {
-    if is_on()
-        && let Some(thread) = thread::current_if_known()
-    {
-        Detector::get().around_fork(thread.index, fork);
-    } else {
-        fork();
-    }
-}
-
-/// Reports that the process is exiting. Runs natively, at the calling thread's last system call.
-pub(crate) fn process_ends() {
-    // Ignore a child that shares our memory and ends on its way to `execve`.
-    if is_on() && thread::current_if_known().is_some() && syscall::getpid() == control::pid() {
-        Detector::get().process_ends(thread::current().index);
-    }
-}
-
-/// Reports that a signal delivered to the calling thread is killing the process. Runs natively, with all signals
-/// blocked.
-pub(crate) fn process_dies() {
-    // Ignore the death of a child that shares our memory.
-    if is_on() && thread::current_if_known().is_some() && syscall::getpid() == control::pid() {
-        let me = thread::current().index;
-        fatal_signal::wait_for_other_threads(me);
-        Detector::get().process_ends(me);
-    }
-}
-
-/// Reports that the calling thread is exiting. Runs natively, at its last system call.
-pub(crate) fn thread_ends() {
-    if is_on() && thread::current_if_known().is_some() {
-        Detector::get().ends(thread::current().index);
-    }
 }

@@ -160,6 +160,7 @@ impl Scratch {
                         lines.variables.insert((line, bytes));
                         lines.waited.insert((line, bytes));
                     }
+                    [word::MISUSED, line, bytes] => _ = lines.misused.insert((line, bytes)),
                     [word::OPEN, line, bytes] => *lines.last_reads.entry(line).or_default() |= bytes,
                     [word::MISSPECULATED, line, _] => _ = undecided.insert(line),
                     [word::SHARED_READ, line, bytes] => seen.add(process, line, [bytes, 0]),

@@ -5,7 +5,7 @@ use crate::ordered_accesses::OrderedAccesses;
 use crate::races::{WatchedLines, library_internal};
 use crate::store::recorded_paths::RecordedPaths;
 use relive_findings::locate::located;
-use relive_findings::raw::{RawReport, RawUnobserved};
+use relive_findings::raw::{RawRace, RawReport, RawUnobserved};
 use relive_findings::{images, wire};
 use relive_trace::manifest::Accesses;
 use relive_trace::races::{ORDERED_ACCESS, RESULTS, WATCH, word};
@@ -66,7 +66,10 @@ impl Scratch {
         let meant = lines.atomic_instructions.iter().map(|&instruction| [word::DECLARED_ATOMIC, instruction, 0]);
         let counted = counted.iter().map(|&instruction| [word::COUNTED, instruction, 0]);
         let waited = lines.waited.iter().map(|&(line, bytes)| [word::WAITED, line, bytes]);
-        let words = racing.chain(variables).chain(waited).chain(meant).chain(counted).flatten();
+        let misused = lines.misused.iter().map(|&(line, bytes)| [word::MISUSED, line, bytes]);
+        let relaxed = lines.relaxed.iter().map(|&instruction| [word::RELAXED, instruction, 0]);
+        let bytes = racing.chain(variables).chain(waited).chain(misused);
+        let words = bytes.chain(meant).chain(relaxed).chain(counted).flatten();
         let bytes: Vec<u8> = words.flat_map(u64::to_le_bytes).collect();
         fs::write(self.0.join(WATCH), bytes)
     }
@@ -104,7 +107,7 @@ impl Scratch {
     }
 
     /// Adds the identification pass's results from all processes to `found`. Returns, for each cache line, the bytes
-    /// for which it reported a race.
+    /// for which it reported a race or a harmless store.
     pub(crate) fn read_races(&self, found: &mut RawReport, recorded: &RecordedPaths) -> io::Result<BTreeMap<u64, u64>> {
         let mut met = BTreeMap::new();
         for words in take_result_files(&self.0, RESULTS)? {
@@ -115,10 +118,10 @@ impl Scratch {
                         module.recorded = path.map(|path| path.to_string_lossy().into_owned());
                     }
                     let mut report = located(&report, &[]);
-                    for race in &report.races {
-                        for (line, bytes) in race.racing_lines() {
-                            *met.entry(line).or_default() |= bytes;
-                        }
+                    for (line, bytes) in
+                        report.races.iter().flat_map(RawRace::racing_lines).chain(report.harmless.clone())
+                    {
+                        *met.entry(line).or_default() |= bytes;
                     }
                     let modules = &report.modules;
                     let mut inner = Vec::new();

@@ -24,6 +24,8 @@ pub const COLLECT_ACCESSES: u32 = 1 << 22;
 pub const SEGMENTS: u32 = 1 << 14;
 /// With [`RACES`]: log every read in every segment, so that no cache line's result depends on speculation.
 pub const EACH_READ: u32 = 1 << 24;
+/// With [`RACES`] or [`RACES_WATCHED`]: OpenMP's edges come from its constructs, and its runtime is not instrumented.
+pub const OPENMP_CONSTRUCTS: u32 = 1 << 31;
 /// All code of the program runs under the translator.
 pub const TRANSLATED: u32 = 1 << 11;
 /// The trace holds saved copies of files; see [`crate::saved_files`].

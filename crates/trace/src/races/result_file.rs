@@ -49,4 +49,8 @@ pub mod tag {
     pub const CONTENT: u64 = 18;
     /// Further bytes that belong to a race.
     pub const MORE: u64 = 19;
+    /// An instruction that has created an edge through a synchronisation variable.
+    pub const SYNCHRONISES: u64 = 20;
+    /// Bytes to which a store has changed nothing.
+    pub const HARMLESS: u64 = 21;
 }

@@ -2,7 +2,11 @@
 
 mod calls;
 mod constants;
+mod objects;
 mod observed;
+
+pub(crate) use objects::uses_object;
+pub(crate) use observed::{has_openmp, mapping_of_code};
 
 use super::{Process, engine, map};
 use crate::tools::races::{self, AccessLog, Content, Touch};
@@ -90,6 +94,18 @@ impl Sink for Watcher {
         calls::left();
     }
 
+    fn reads_argument(&self, ip: u64) -> bool {
+        is_own_code(ip as usize) && uses_object(ip)
+    }
+
+    fn is_hooked(&self, ip: u64) -> bool {
+        !is_own_code(ip as usize) && races::is_hooked(ip)
+    }
+
+    fn hook(&self, context: &Context) {
+        races::hook(context);
+    }
+
     fn full(&self, segment: &mut Segment<'_, '_, '_, Self>) {
         races::log_full(segment);
     }
@@ -112,6 +128,8 @@ impl Sink for Watcher {
             return Later::Pass;
         }
         let content = match touch {
+            // The first byte of a synchronisation object means nothing to the user.
+            Touch::Read if is_own_code(ip as usize) => Content::Unknown,
             Touch::Read => Content::Memory,
             _ => Content::Stored(range.start, access.stored),
         };
@@ -142,6 +160,7 @@ pub(super) unsafe fn begin(dispatched: bool) -> Result<(), Error> {
     }
     observed::look_up();
     calls::look_up();
+    objects::look_up();
     if races::may_speculate() {
         *CONSTANTS.lock() = Constants::mapped();
     }
@@ -177,6 +196,11 @@ pub(crate) fn switch_view() {
     engine.set_view(if uninstrumented { UNINSTRUMENTED_VIEW } else { INSTRUMENTED_VIEW }, |start| {
         !is_own_code(start as usize)
     });
+}
+
+/// Discards the translations of the instruction at `ip`, because it has been hooked. Runs natively.
+pub(crate) fn retranslate(ip: u64) {
+    access_engine().flush(&(ip..ip.saturating_add(1)));
 }
 
 /// Calls `action` with the calling thread's access log. Runs natively.

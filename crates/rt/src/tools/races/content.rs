@@ -25,7 +25,7 @@ pub(crate) enum Content {
 
 impl Content {
     /// Copies the accessed bytes from `address` on into `into`. Returns false if they are unknown.
-    fn at(&self, address: u64, into: &mut [u8]) -> bool {
+    pub(super) fn at(&self, address: u64, into: &mut [u8]) -> bool {
         match self {
             Self::Unknown => false,
             Self::Memory => read_own_memory(address, into) == into.len(),

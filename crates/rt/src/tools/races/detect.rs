@@ -9,6 +9,7 @@ use super::entry_lock::EntryLock;
 use super::identify::IdentifyPass;
 use super::last_reads::LastReads;
 use super::memory::{self, Mapped, ProcessHost};
+use super::openmp::{self, Constructs};
 use super::process_exit::ProcessExit;
 use super::quiescent::Quiescence;
 use super::result_file::ResultFile;
@@ -22,18 +23,19 @@ use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
 use atomic_edges::AtomicEdges;
 pub(super) use atomic_edges::OrderedAccess;
-use core::ops::Range;
 use core::sync::atomic::{AtomicPtr, AtomicU64, Ordering};
 use relive_accesses::LineMetadata;
 use relive_order::Kind;
-use relive_race::{Clock, Clocks, History, Line, Touch, split_lines};
+use relive_race::{Clock, Clocks, History, Touch};
 use relive_sys::sync::lock::Lock;
 use relive_trace::control::flag;
 use relive_trace::races::{FOUND, word};
 use submit::{StickyState, closes_sticky_reads};
 
 mod atomic_edges;
+mod hooked;
 mod low_water;
+mod memory_events;
 pub(crate) mod mutexes;
 mod results;
 mod stuck_spin;
@@ -63,6 +65,9 @@ pub(super) struct Detector {
     sticky: StickyState,
     quiescence: Quiescence,
     atomic_edges: Option<AtomicEdges>,
+    openmp: Constructs,
+    /// True if the pass takes none of the shortcuts that fail if a thread switches between OpenMP's tasks.
+    expects_openmp: bool,
 }
 
 /// What the detection pass has reported to the launcher.
@@ -100,7 +105,9 @@ impl Detector {
         let history = if pass == Pass::Detect { memory::history() } else { None };
         let begun = (pass == Pass::Identify || history.is_some()) && object_clock::exact::begin();
         let threads = control::control_block().thread_count;
-        let sticky = StickyState::new(pass, threads);
+        let expects_openmp = openmp::follows_constructs()
+            && (pass == Pass::Identify || control::has_flag(flag::EACH_READ) || dbi::has_openmp());
+        let sticky = StickyState::new(pass, threads, expects_openmp);
         let state = Box::new(Self {
             pass,
             clocks: Clocks::new(threads),
@@ -117,8 +124,13 @@ impl Detector {
             quiescence: Quiescence::new(sticky.may_speculate()),
             sticky,
             atomic_edges: AtomicEdges::load(pass),
+            // RecPlay's segments belong to threads.
+            openmp: Constructs::new(threads, expects_openmp && !control::has_flag(flag::SEGMENTS)),
+            expects_openmp,
         });
-        release_epoch::begin(pass);
+        if !expects_openmp {
+            release_epoch::begin(pass);
+        }
         start(&state.clocks, first);
         state.report_image(word::BEGUN);
         STATE.store(Box::leak(state), Ordering::Release);
@@ -168,11 +180,15 @@ impl Detector {
                 self.segment_stats.ends(|| self.clocks.current(me));
                 self.clocks.release(me, *key);
             }
-            DetectorEvent::Acquire(key) => self.ended(self.clocks.acquire(me, *key)),
+            DetectorEvent::Acquire(key) => {
+                self.acquire_pending(me);
+                self.ended(self.clocks.acquire(me, *key));
+            }
             DetectorEvent::Forget(range) => {
                 self.flush(me);
                 self.forget_history(me, range);
             }
+            DetectorEvent::Misuse(kind, mutex) => self.misuse(me, *kind, *mutex),
             // The lines would be submitted twice.
             DetectorEvent::Pauses if self.pass == Pass::Detect && dbi::touched_lines() <= FEW_LINES => {}
             DetectorEvent::Pauses | DetectorEvent::Waits => {
@@ -183,18 +199,8 @@ impl Detector {
                 }
             }
             DetectorEvent::Forked => self.fork(me),
-            DetectorEvent::Reset(range) => {
-                self.reset_range(me, range);
-                if self.pass == Pass::Identify {
-                    self.identify.lock().code_changes();
-                }
-            }
-            DetectorEvent::Allocated { block, asked } => {
-                self.reset_range(me, block);
-                if self.pass == Pass::Identify {
-                    self.identify.lock().allocated(me, block, *asked);
-                }
-            }
+            DetectorEvent::Reset(range) => self.remapped(me, range),
+            DetectorEvent::Allocated { block, asked } => self.allocated(me, block, *asked),
             DetectorEvent::Freed(range) => self.free(me, range),
             DetectorEvent::Named { thread, name } => thread_names::set(*thread, *name),
             DetectorEvent::OrderedAccess(instruction) => self.ordered_access(me, instruction),
@@ -210,6 +216,7 @@ impl Detector {
         self.segment_stats.ends(|| self.clocks.current(me));
         let made = self.clocks.create(me, child);
         assert_eq!(made, Ok(()), "a thread is created only once");
+        self.openmp.created(me, child);
         if self.pass == Pass::Identify {
             self.identify.lock().created(me, child);
         }
@@ -231,7 +238,9 @@ impl Detector {
         if closes_sticky_reads(kind) {
             self.close_sticky_reads(me);
         }
-        for (index, cell) in cells.iter().enumerate() {
+        // What OpenMP's runtime does for itself guarantees nothing to the program.
+        let ordering = if self.openmp.is_inside(me) { &[] } else { cells };
+        for (index, cell) in ordering.iter().enumerate() {
             self.check_skipped_unlock(me, cell);
             self.edge(me, edges::of(kind, Some(cell)), cell, exact && index == 0);
             if kind == Kind::WaitRelease {
@@ -322,53 +331,6 @@ impl Detector {
         }
     }
 
-    fn reset_range(&self, me: u32, range: &Range<u64>) {
-        if dbi::covers(range) {
-            self.submit(me);
-        }
-        self.clocks.forget_range(range.clone());
-        self.forget_history(me, range);
-    }
-
-    fn forget_history(&self, me: u32, range: &Range<u64>) {
-        match &self.history {
-            Some((history, _)) => history.reset_range(range.clone()),
-            None => self.identify.lock().reset_range(range.clone()),
-        }
-        self.take_ended(me);
-    }
-
-    fn free(&self, me: u32, range: &Range<u64>) {
-        self.acquire_pending(me);
-        let clock = self.clocks.current(me);
-        match &self.history {
-            Some((history, _)) => {
-                self.quiescence.frees(me);
-                self.check(&clock);
-                self.gather(|found| history.free(&clock, range.clone(), &mut |race| self.report_race(race, found)));
-                self.take_ended(me);
-            }
-            None => self.identify.lock().free(me, &clock, range.clone()),
-        }
-    }
-
-    fn syscall_access(&self, me: u32, written: bool, range: &Range<u64>) {
-        self.acquire_pending(me);
-        let clock = self.clocks.current(me);
-        match self.pass {
-            Pass::Detect => {
-                for (number, bytes) in split_lines(range.clone()) {
-                    let (read, written) = if written { (0, bytes) } else { (bytes, 0) };
-                    self.check_lines(&clock, &[Line { number, read, written }], None);
-                }
-            }
-            Pass::Identify => {
-                let touch = if written { Touch::Write } else { Touch::Read };
-                self.identify.lock().by_runtime(me, &clock, touch, range.clone());
-            }
-        }
-    }
-
     /// Runs `fork` while no other thread is inside the detector, holding the locks that threads take there.
     pub(super) fn around_fork(&self, me: u32, fork: &mut dyn FnMut()) {
         let _fork_guard = self.entry_lock.lock_for_fork(me);
@@ -395,6 +357,7 @@ impl Detector {
         self.robust.lock().clear();
         self.segment_stats.fork();
         self.quiescence.fork();
+        self.openmp.fork();
         self.process_exit.fork();
         self.report_image(word::BEGUN);
         self.identify.lock().fork(self.pass, me);
@@ -435,7 +398,9 @@ impl Detector {
         self.process_exit.collect_logs(me, &self.entry_lock, |other, memory| {
             let clock = self.clocks.current(other);
             self.check_earlier_log(&earlier_logs, &clock);
-            self.check_other_thread(&clock, memory);
+            if !self.openmp.is_inside(other) {
+                self.check_other_thread(&clock, memory);
+            }
             self.segment_stats.ends(|| clock.clone());
         });
         if self.pass == Pass::Detect {
@@ -454,7 +419,11 @@ impl Detector {
         let counts = access.touch == Touch::Locked
             || !single_threaded::has_one_thread()
             || shared_mappings::is_process_shared(access.range.start as usize);
-        counts && self.identify.lock().access(me, &self.clocks, access)
+        let is_checked = !self.openmp.is_inside(me);
+        if counts && is_checked {
+            self.touched_range(me, &access.range);
+        }
+        counts && self.identify.lock().access(me, &self.clocks, access, is_checked)
     }
 }
 

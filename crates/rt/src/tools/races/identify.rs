@@ -14,27 +14,33 @@ use alloc::vec::Vec;
 use blocks::Blocks;
 use core::ops::Range;
 use dedup::RecentAccesses;
+use locks::HeldLock;
 use ordered_accesses::OrderedAccessCollector;
 use relive_order::Kind;
-use relive_race::{AccessTracker, Clock, Clocks, Epoch, Frontier, Precedence, Touch, Variables, ranges};
+use relive_race::{AccessTracker, Clock, Clocks, Epoch, Frontier, Touch, Variables, ranges};
 use relive_trace::races::result_file::STACK_WORDS_MAX;
 use relive_trace::races::{RESULTS, WATCH, word};
-use report_limit::{RacingPair, ReportExtent, ReportLimit};
+use report_limit::{RacingPair, ReportLimit};
 use saturated::Saturation;
-use stacks::{RSP, Stack, Stacks, pointer_of_program, stack_of_caller};
+use stacks::{RSP, Stack, Stacks, pointer_of_program};
+use stores::Updates;
 
 mod blocks;
 mod dedup;
 mod encode;
+mod findings;
 mod library_internal;
 mod lifetimes;
+mod locks;
 mod ordered_accesses;
 mod report_limit;
 mod saturated;
 mod stacks;
+mod stores;
 mod variables;
 
 pub(crate) use saturated::is_saturated;
+pub(super) use stacks::stack_of_caller;
 
 /// After this many consecutive duplicate accesses, accesses to the same bytes are ignored until the thread's next
 /// event. A race of another instruction in that time, which would be one more pair on the same bytes, is missed.
@@ -48,6 +54,15 @@ pub(super) struct IdentifyPass {
     variables: Variables,
     /// Instructions whose accesses count as synchronisation, whatever their address.
     atomic_instructions: BTreeSet<u64>,
+    /// Atomic instructions that create no edge.
+    relaxed_instructions: BTreeSet<u64>,
+    /// The instructions that have created an edge through a variable.
+    synchronising: BTreeSet<u64>,
+    updates: Updates,
+    /// The addresses of the stores that have been reported as harmless.
+    harmless: BTreeSet<u64>,
+    /// The number of locks that all threads have taken.
+    locks_taken: u64,
     frontier: Frontier,
     records: BTreeMap<u32, Record>,
     next: u32,
@@ -83,15 +98,6 @@ struct Record {
     after: Option<Operation>,
 }
 
-/// A lock that a thread holds.
-#[derive(Clone)]
-struct HeldLock {
-    key: u64,
-    shared: bool,
-    /// The stack at which the lock was taken.
-    taken: Stack,
-}
-
 #[derive(Clone, Copy)]
 struct Operation {
     event: u64,
@@ -116,6 +122,8 @@ struct ThreadInfo {
     several: (Option<(Epoch, u64)>, BTreeMap<SharedRecordKey, u32>),
     /// Synchronisation variables that the thread has read but not yet acquired: see [`IdentifyPass::acquire_pending`].
     read: Vec<Range<u64>>,
+    /// The instruction and address of the thread's last watched access, if that was a plain load.
+    last_load: Option<(u64, u64)>,
     /// The execution counts of the counted instructions at the `last` event.
     passed: [u64; 2],
     /// The thread that created this one, and where.
@@ -140,6 +148,11 @@ impl IdentifyPass {
             detail: AccessTracker::new(),
             variables: Variables::new(),
             atomic_instructions: BTreeSet::new(),
+            relaxed_instructions: BTreeSet::new(),
+            synchronising: BTreeSet::new(),
+            updates: Updates::default(),
+            harmless: BTreeSet::new(),
+            locks_taken: 0,
             frontier: Frontier::new(),
             records: BTreeMap::new(),
             next: 0,
@@ -172,6 +185,8 @@ impl IdentifyPass {
                     self.detail.watch(line, bytes, bytes);
                     ranges(line, bytes).for_each(|range| self.variables.insert(range));
                 }
+                [word::MISUSED, line, bytes] => self.detail.watch(line, bytes, 0),
+                [word::RELAXED, instruction, _] => _ = self.relaxed_instructions.insert(instruction),
                 [word::WAITED, line, bytes] => self.collector.races(line, bytes),
                 [word::DECLARED_ATOMIC, instruction, _] => _ = self.atomic_instructions.insert(instruction),
                 _ => {}
@@ -260,8 +275,7 @@ impl IdentifyPass {
     /// Records an event of a thread, which becomes the following event of all its accesses since the previous one.
     pub(super) fn event(&mut self, me: u32, kind: Kind, key: u64) {
         self.flush(true);
-        let takes = matches!(kind, Kind::Lock | Kind::SpinLock | Kind::WriteLock | Kind::ReadLock | Kind::Wake)
-            .then(|| self.stack_here(me, stacks::LOCK_WORDS));
+        self.update_locks(me, kind, key);
         let now = Operation { event: thread::current().replay.events() + 1, kind, key };
         let info = self.threads.entry(me).or_default();
         for record in info.open.drain(..) {
@@ -272,40 +286,29 @@ impl IdentifyPass {
         info.last = Some(now);
         info.repeated = 0;
         info.passed = dbi::hit_counts();
-        if let Some(taken) = takes {
-            info.locks.push(HeldLock { key, shared: kind == Kind::ReadLock, taken });
-        }
-        match kind {
-            Kind::Unlock | Kind::SpinUnlock | Kind::RwUnlock | Kind::WaitRelease => {
-                if let Some(at) = info.locks.iter().rposition(|held| held.key == key) {
-                    info.locks.remove(at);
-                }
-            }
-            _ => {}
-        }
     }
 
     /// Handles an access before it executes. Returns true if further accesses in the same segment must be reported too.
-    pub(super) fn access(&mut self, me: u32, clocks: &Clocks, access: &Access) -> bool {
+    /// Unless it `is_checked`, the access can only synchronise.
+    pub(super) fn access(&mut self, me: u32, clocks: &Clocks, access: &Access, is_checked: bool) -> bool {
+        // An update's own load must not order it after the atomic operations whose results it overwrites.
+        let update = self.as_update(me, access);
+        let clock_before = update.is_some().then(|| clocks.current(me));
         self.acquire_pending(me, clocks);
         let meant = self.atomic_instructions.contains(&access.ip);
         self.learn(me, access, meant);
         if meant {
             self.make_variable(&access.range);
         }
-        if self.collector.wants_race(access.ip, &access.range) {
-            self.check_and_save(me, &clocks.current(me), access);
+        if is_checked && self.collector.wants_race(access.ip, &access.range) {
+            let clock = clock_before.unwrap_or_else(|| clocks.current(me));
+            self.check_and_save(me, &clock, update.as_ref().unwrap_or(access));
             self.order(me, clocks);
         }
         if self.variables.overlapping(access.range.clone()).next().is_none() {
             return self.threads.get(&me).is_none_or(|info| info.repeated < REPEATED_MAX);
         }
-        if access.touch != Touch::Read {
-            self.variables.store(clocks, me, access.range.clone());
-        }
-        if matches!(access.touch, Touch::Read | Touch::Locked) {
-            self.threads.entry(me).or_default().read.push(access.range.clone());
-        }
+        self.synchronise(me, clocks, access);
         true
     }
 
@@ -344,6 +347,9 @@ impl IdentifyPass {
             return;
         }
         info.repeated = 0;
+        if stores::keeps_vtable_pointer(access) {
+            return self.report_harmless(&access.range);
+        }
         let record = self.record(me, clock, access);
         let library_internal = self.records.get(&record).is_some_and(Record::is_library_internal);
         let (mut unused, mut pairs) = (Vec::new(), Vec::new());
@@ -419,52 +425,6 @@ impl IdentifyPass {
                 records.remove(&record);
             }
         });
-    }
-
-    /// Reports a race. Returns true if anything about it was new.
-    fn report_race(&mut self, race: &RacingPair) -> bool {
-        if race.clocks[0].epoch().thread() == race.clocks[1].epoch().thread() {
-            // A thread that uses a block after freeing it itself has a bug, but not a race.
-            return false;
-        }
-        if !self.is_of_openmp(race) {
-            self.frontier.add(&race.clocks[0], &race.clocks[1]);
-        }
-        self.collector.races(race.line, race.bytes);
-        let block = self.blocks.of(race.address()).map(|(start, _)| start);
-        let [Some(older), Some(newer)] = race.records.map(|record| self.records.get(&record)) else { return true };
-        let pair = (older.stack[0], newer.stack[0], race.kind, race.perhaps_atomic);
-        let extent = self.report_limit.classify(pair, race, block);
-        if extent != ReportExtent::InFull {
-            self.flush(false);
-            return extent == ReportExtent::Bytes;
-        }
-        let certain = self.frontier.order().precedence(&race.clocks[0], &race.clocks[1]) == Precedence::First;
-        let mut words = Vec::new();
-        let owner = self.threads.iter().find(|(_, info)| info.stack.contains(&race.address())).map(|(&owner, _)| owner);
-        let owner = owner.or_else(|| thread::tls_owner(race.address() as usize));
-        for number in [Some(older.thread), Some(newer.thread), owner].into_iter().flatten() {
-            if let Some(info) = self.threads.get_mut(&number)
-                && !core::mem::replace(&mut info.described, true)
-            {
-                encode::thread(&mut words, number, info.created.as_ref(), &info.stack);
-            }
-        }
-        encode::race(&mut words, race, certain, [older, newer]);
-        if let Some((start, block)) = self.blocks.of(race.address()) {
-            encode::block(&mut words, start, block);
-        }
-        if !core::mem::replace(&mut self.begun, true) {
-            self.result_file.append(&encode::header());
-        }
-        // The mapped files may have changed since the last race.
-        let modules = encode::modules();
-        if modules != self.modules {
-            self.result_file.append(&modules);
-            self.modules = modules;
-        }
-        self.result_file.append(&words);
-        true
     }
 }
 

@@ -14,8 +14,7 @@ use relive_sys::sync::lock::Lock;
 /// A code segment, and how far below the thread pointer its library's TLS begins.
 type TlsOffset = (Range<u64>, u64);
 
-/// The loader's answers. Never held at a fork: readers hold the identification pass's lock, and so does the forking
-/// thread.
+/// The loader's answers. Never held at a fork: its readers are inside the detector.
 static TLS_OFFSETS: Lock<Vec<TlsOffset>> = Lock::new(Vec::new());
 
 /// `struct dl_phdr_info`.
@@ -84,6 +83,11 @@ unsafe extern "C" fn visit(image: *const Image, bytes: usize, found: *mut c_void
         known.extend(below.into_iter().flat_map(|below| code.clone().map(move |header| (placed(header), below))));
     }
     0
+}
+
+/// The size of the static TLS of all libraries, which ends at the thread pointer.
+pub(super) fn static_bytes() -> u64 {
+    TLS_OFFSETS.lock().iter().map(|&(_, below)| below).max().unwrap_or(0)
 }
 
 /// The offset below the thread pointer of the TLS of the library whose code overlaps `mapped`. Returns 0 if the library

@@ -6,6 +6,7 @@
 //! purpose (`memcpy`, `strlen` and the like).
 
 use super::calls;
+use crate::tools::races;
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use core::ffi::CStr;
@@ -20,8 +21,7 @@ use relive_sys::sync::lock::Lock;
 const RUNTIME: &[&[u8]] =
     &[b"libc.so", b"libc-", b"ld-linux", b"ld-2", b"libpthread", b"libgcc_s", b"libstdc++", b"libm.so"];
 
-/// The name prefixes of OpenMP runtimes. These are instrumented, because the program's threads synchronise through
-/// their atomics.
+/// The name prefixes of OpenMP runtimes. These are instrumented only in a search for accesses to order.
 const OPENMP: &[&[u8]] = &[b"libgomp.so", b"libgomp-", b"libomp.so", b"libomp5", b"libiomp5"];
 
 /// The libc functions that operate on their caller's memory and are fully instrumented.
@@ -88,6 +88,10 @@ enum CodeOwner {
 }
 
 impl CodeOwner {
+    fn is_instrumented(self) -> bool {
+        self == Self::Program || self == Self::OpenMp && !races::follows_openmp_constructs()
+    }
+
     fn of(name: &[u8]) -> Self {
         let is_one_of = |names: &[&[u8]]| names.iter().any(|beginning| name.starts_with(beginning));
         if is_one_of(RUNTIME) {
@@ -152,7 +156,7 @@ impl Known {
     fn counts(&mut self, ip: u64) -> bool {
         let page = ip >> PAGE_BITS;
         if let Some(owner) = find(&self.files, ip) {
-            return owner != CodeOwner::Runtime;
+            return owner.is_instrumented();
         }
         if self.anonymous_pages.contains(&page) {
             return true;
@@ -163,7 +167,7 @@ impl Known {
         if found.is_none() {
             self.anonymous_pages.insert(page);
         }
-        found != Some(CodeOwner::Runtime)
+        found.is_none_or(CodeOwner::is_instrumented)
     }
 
     /// The accesses to instrument in the listed libc function that contains `ip`, if any.
@@ -202,6 +206,22 @@ pub(super) fn is_of_runtime(ip: u64) -> bool {
 /// True if `ip` is in the code of an OpenMP runtime.
 pub(super) fn is_of_openmp(ip: u64) -> bool {
     owner(ip) == Some(CodeOwner::OpenMp)
+}
+
+/// True if an OpenMP runtime is loaded.
+pub(crate) fn has_openmp() -> bool {
+    let mut known = KNOWN.lock();
+    read(&mut known.files);
+    known.files.iter().any(|(_, owner)| *owner == CodeOwner::OpenMp)
+}
+
+/// The mapping that contains `ip`, if it is from a file other than libc, the loader and the C++ runtime.
+pub(crate) fn mapping_of_code(ip: u64) -> Option<Range<u64>> {
+    let mut known = KNOWN.lock();
+    // This reads the list of mappings again if `ip` is new.
+    known.counts(ip);
+    let file = known.files.iter().find(|(range, owner)| range.contains(&ip) && *owner != CodeOwner::Runtime);
+    file.map(|(range, _)| range.clone())
 }
 
 /// True if `ip` is in file-backed code.

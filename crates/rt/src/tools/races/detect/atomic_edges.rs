@@ -10,14 +10,14 @@
 //! Everything that it would report therefore also races here.
 //!
 //! OpenMP runtimes synchronise through plain loads and stores, for example when one of them passes a lock between
-//! threads. Those locations count as variables, because races within a runtime's own data are not the program's
-//! concern.
+//! threads. If the runtime is instrumented, those locations count as variables, because races within its own data are
+//! not the program's concern.
 
 use super::Detector;
 use crate::state::control;
 use crate::tools::dbi;
-use crate::tools::races::Pass;
 use crate::tools::races::result_file::read_input;
+use crate::tools::races::{Pass, openmp};
 use alloc::collections::BTreeMap;
 use core::ops::Range;
 use relive_accesses::{Kind, explicit_access};
@@ -85,6 +85,9 @@ impl Detector {
     pub(super) fn ordered_access(&self, me: u32, instruction: &OrderedAccess) {
         let Some(edges) = &self.atomic_edges else { return };
         let Some(MemoryEffect { kind, bytes, openmp }) = edges.effect_of(instruction) else { return };
+        if openmp && openmp::follows_constructs() {
+            return;
+        }
         let start = instruction.address as u64;
         let range: Range<u64> = start..start.saturating_add(bytes);
         if openmp && kind != Kind::Locked {

@@ -46,7 +46,11 @@ impl Detector {
         if is_due || self.lines.load(Ordering::Relaxed) >= square {
             self.lines.store(0, Ordering::Relaxed);
             self.clocks.publish(me);
-            history.raise_low_water(&self.clocks.low_water());
+            let low_water = self.clocks.low_water();
+            // Test this last: a task that is created later starts after the mark.
+            if !self.openmp.has_tasks() {
+                history.raise_low_water(&low_water);
+            }
         }
     }
 }

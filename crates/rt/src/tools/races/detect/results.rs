@@ -5,7 +5,7 @@ use crate::state::control;
 use crate::tools::dbi;
 use crate::tools::races::Pass;
 use alloc::vec::Vec;
-use relive_race::Race;
+use relive_race::{Kind, Race};
 use relive_trace::races::word::{self, not_translated};
 
 impl Detector {
@@ -70,6 +70,15 @@ impl Detector {
         *reported |= new;
         if new != 0 {
             words.extend([word::RACING, race.line, new]);
+        }
+    }
+
+    /// Reports that thread `me` misuses the mutex at this address.
+    pub(super) fn misuse(&self, me: u32, kind: Kind, mutex: u64) {
+        match self.pass {
+            _ if self.openmp.is_inside(me) => {}
+            Pass::Detect => self.gather(|found| self.variable(word::MISUSED, &(mutex..mutex + 1), found)),
+            Pass::Identify => self.identify.lock().misuse(me, &self.clocks.current(me), kind, mutex),
         }
     }
 

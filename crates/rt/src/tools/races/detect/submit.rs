@@ -5,7 +5,7 @@
 //! instrumentation skips them. The same holds for writes below the stack pointer, where the thread takes leases.
 
 use super::{Detector, signal_progress};
-use crate::state::control;
+use crate::state::{control, thread};
 use crate::tools::dbi::{self, RemoteToolMemory};
 use crate::tools::races::memory::ProcessHost;
 use crate::tools::races::result_file::read_input;
@@ -43,9 +43,9 @@ impl StickyState {
     ///
     /// Sticky reads are disabled if the recording orders memory accesses, because a stuck replay is then searched for
     /// the threads' last reads, which must all be in the logs. They are also disabled for segment statistics, which
-    /// need each segment's reads.
-    pub(super) fn new(pass: Pass, threads: u32) -> Self {
-        let without = [flag::ATOMICS, flag::SEGMENTS, flag::EACH_READ].into_iter().any(control::has_flag);
+    /// need each segment's reads, and for OpenMP, where the consecutive segments of a thread may be concurrent.
+    pub(super) fn new(pass: Pass, threads: u32, openmp: bool) -> Self {
+        let without = openmp || [flag::ATOMICS, flag::SEGMENTS, flag::EACH_READ].into_iter().any(control::has_flag);
         let enabled = pass == Pass::Detect && !without && control::control_block().stuck_thread == 0;
         let one = |_| ThreadSlot(BiasedLock::new(nothing_read()));
         let threads = if enabled { threads } else { 0 };
@@ -177,7 +177,15 @@ impl Detector {
             self.submit_sticky_lines(clock, reads, segment);
         }
         let mut reads = reads.filter(|_| segment.count() <= SHORT_SEGMENT_LINES);
-        segment.take_all(|lines| self.check_lines(clock, lines, reads.as_deref_mut()));
+        let me = thread::current().index;
+        // libc's `memcpy` is instrumented even if OpenMP's runtime calls it.
+        let is_dropped = self.openmp.is_inside(me);
+        segment.take_all(|lines| {
+            if !is_dropped {
+                self.openmp.touched(me, lines);
+                self.check_lines(clock, lines, reads.as_deref_mut());
+            }
+        });
         self.gather(|found| self.take_variables(segment, found));
     }
 

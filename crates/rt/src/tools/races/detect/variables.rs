@@ -15,7 +15,9 @@ impl Detector {
     /// Reports a range that threads use as a futex word.
     pub(in crate::tools::races) fn futex_word(&self, me: u32, range: &Range<u64>) {
         let _entry = self.entry_lock.enter(me);
-        self.gather(|found| self.variable(word::WAITED, range, found));
+        if !self.openmp.is_inside(me) {
+            self.gather(|found| self.variable(word::WAITED, range, found));
+        }
     }
 
     /// Reports the process's reads and writes of process-shared memory.
@@ -44,8 +46,7 @@ impl Detector {
         });
     }
 
-    /// Appends records for a new synchronisation variable. `how` says whether a locked instruction or a futex wait
-    /// revealed it.
+    /// Appends records for a new synchronisation variable or misused mutex. `how` is their tag.
     pub(super) fn variable(&self, how: u64, range: &Range<u64>, words: &mut Vec<u64>) {
         let mut found = self.found.lock();
         for (line, bytes) in split_lines(range.clone()) {

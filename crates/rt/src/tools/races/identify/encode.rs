@@ -7,6 +7,7 @@ use super::blocks::Block;
 use super::report_limit::RacingPair;
 use super::{Operation, Origin, Record};
 use crate::state::thread;
+use crate::tools::dbi;
 use crate::tools::races::{thread_names, tls};
 use alloc::vec::Vec;
 use core::ops::Range;
@@ -80,6 +81,8 @@ pub(super) fn race(words: &mut Vec<u64>, pair: &RacingPair, certain: bool, acces
         Kind::Accesses => 0,
         Kind::Free | Kind::Freed | Kind::Frees => 1,
         Kind::UseAfterFree | Kind::DoubleFree => 2,
+        Kind::ForeignUnlock => 3,
+        Kind::DestroyedLocked => 4,
     };
     let certainty = match (pair.perhaps_atomic, certain) {
         (true, _) => 2,
@@ -88,8 +91,23 @@ pub(super) fn race(words: &mut Vec<u64>, pair: &RacingPair, certain: bool, acces
     };
     let bytes = pair.bytes >> pair.bytes.trailing_zeros();
     record(words, tag::RACE, &[pair.address(), bytes, kind, certainty, 1]);
-    for access in accesses {
-        encode_access(words, pair, access);
+    let kinds = match pair.kind {
+        Kind::ForeignUnlock => [6, 7],
+        Kind::DestroyedLocked => [6, 8],
+        _ => accesses.map(access_kind),
+    };
+    for (access, kind) in accesses.into_iter().zip(kinds) {
+        encode_access(words, pair, access, kind);
+    }
+}
+
+fn access_kind(access: &Record) -> u64 {
+    match access.touch {
+        Touch::Read if dbi::uses_object(access.stack[0]) => 5,
+        Touch::Read => 0,
+        Touch::Write | Touch::Update => 1,
+        Touch::Locked => 3,
+        Touch::Free => 4,
     }
 }
 
@@ -99,13 +117,7 @@ fn passes(passes: [u64; 2]) -> u64 {
     first | second << 32
 }
 
-fn encode_access(words: &mut Vec<u64>, pair: &RacingPair, access: &Record) {
-    let kind = match access.touch {
-        Touch::Read => 0,
-        Touch::Write => 1,
-        Touch::Locked => 3,
-        Touch::Free => 4,
-    };
+fn encode_access(words: &mut Vec<u64>, pair: &RacingPair, access: &Record, kind: u64) {
     // For a record that stands for several accesses, the racing bytes are known but their values are not.
     let (address, value) = if access.several { (pair.address(), None) } else { (access.address, access.content.value) };
     let (known, value) = value.map_or((0, 0), |value| (1, value));

@@ -19,6 +19,7 @@ use core::ops::Range;
 use relive_patch::analysis::functions::File;
 use relive_patch::atomics::Access as Atomic;
 use relive_race::{Touch, split_lines};
+use relive_sys::linux::signal::is_own_code;
 use relive_sys::linux::{maps, syscall};
 use relive_trace::accesses::key;
 use relive_trace::control::flag;
@@ -145,6 +146,9 @@ impl OrderedAccessCollector {
 impl IdentifyPass {
     /// Passes an access to the collector. If `meant` is set, it counts as an access to a synchronisation variable.
     pub(super) fn learn(&mut self, me: u32, access: &crate::tools::races::Access, meant: bool) {
+        if is_own_code(access.ip as usize) {
+            return;
+        }
         let pointer = pointer_of_program(access.general[RSP]);
         self.has_stack(me, pointer);
         let stack = self.threads.get(&me).map(|past| &past.stack).filter(|stack| stack.contains(&pointer));

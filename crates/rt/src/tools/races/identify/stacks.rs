@@ -181,7 +181,7 @@ impl Code {
 }
 
 /// The address range of the calling thread's stack, which contains `pointer`.
-pub(super) fn stack_of_caller(pointer: u64) -> Range<u64> {
+pub(in crate::tools::races) fn stack_of_caller(pointer: u64) -> Range<u64> {
     if let Some(stack) = thread::current().stack {
         return stack.bottom() as u64..(stack.bottom() + stack.size()) as u64;
     }

@@ -45,6 +45,8 @@ pub(super) enum Success {
     NotMinusOne,
     /// The result is a non-negative `int`.
     NotNegative,
+    /// The result is the `int` 0.
+    Zero,
 }
 
 /// Where the arguments of a format are.
@@ -152,6 +154,7 @@ impl<M: Memory> ReturnedCall<'_, M> {
             Success::NotNull => self.call.result != 0,
             Success::NotMinusOne => self.call.result != u64::MAX,
             Success::NotNegative => self.int_result() >= 0,
+            Success::Zero => self.call.result as u32 == 0,
         }
     }
 

@@ -14,7 +14,7 @@ use super::shapes::Extent::{
     Whole, WholeUpTo,
 };
 use super::shapes::FormatArguments::{List, Passed};
-use super::shapes::Success::{self, Anything, NotMinusOne, NotNegative, NotNull};
+use super::shapes::Success::{self, Anything, NotMinusOne, NotNegative, NotNull, Zero};
 use core::ffi::CStr;
 
 /// A group of functions with the same memory effects.
@@ -64,6 +64,8 @@ impl Row {
         })
     }
 }
+
+const OBJECT: &[Effect] = &[Write(0, Bytes(1))];
 
 pub(super) const ROWS: &[Row] = &[
     // Lengths and character searches.
@@ -200,6 +202,13 @@ pub(super) const ROWS: &[Row] = &[
         .by_interceptors(),
     row(&[c"mktime", c"timelocal", c"timegm"], 1, &[Write(0, Bytes(36))]).only_if(NotMinusOne).by_interceptors(),
     row(&[c"rand_r"], 1, &[Write(0, Bytes(4))]).by_interceptors(),
+    // Synchronisation objects, whose uses read their first byte (`objects.rs`).
+    row(&[c"pthread_mutex_init", c"pthread_mutex_destroy", c"mtx_init", c"mtx_destroy"], 1, OBJECT).only_if(Zero),
+    row(&[c"pthread_rwlock_init", c"pthread_rwlock_destroy", c"pthread_spin_destroy"], 1, OBJECT).only_if(Zero),
+    row(&[c"pthread_cond_init", c"cnd_init", c"pthread_barrier_init"], 1, OBJECT).only_if(Zero),
+    row(&[c"sem_init", c"sem_destroy"], 1, OBJECT).only_if(Zero),
+    row(&[c"pthread_cond_destroy", c"pthread_barrier_destroy"], 1, OBJECT).only_if(Zero).by_interceptors(),
+    // Mathematical functions.
     row(&[c"modf"], 1, &[Write(0, Bytes(8))]).floating(),
     row(&[c"modff", c"frexp", c"frexpf"], 1, &[Write(0, Bytes(4))]).floating(),
 ];
