@@ -121,6 +121,7 @@ static void multiply(double (*product)[BLOCK], double (*left)[BLOCK], double (*r
 			for (int j = 0; j < BLOCK; j++)
 				row[j] += left[i][k] * turned[k][j];
 		memcpy(product[i], row, sizeof row);
+		KERNEL_COUNT();
 	}
 }
 

@@ -51,6 +51,7 @@ static void transform_row(double complex *row, int inverse)
 	for (long half = 1; half < side; half *= 2)
 		for (long k = 0; k < half; k++) {
 			double complex w = root(k * (side / (2 * half)) * side, inverse);
+			KERNEL_HISTOGRAM(half + k);
 			for (long i = k; i < side; i += 2 * half) {
 				double complex a = row[i], b = row[i + half];
 				double re = creal(w) * creal(b) - cimag(w) * cimag(b);

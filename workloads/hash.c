@@ -47,6 +47,7 @@ static void count(struct counting *mine, uint64_t key)
 		chains[chain] = node;
 	}
 	node->count++;
+	KERNEL_COUNT();
 	KERNEL_DO(pthread_mutex_unlock(lock));
 }
 

@@ -14,7 +14,7 @@
  * runs may differ, and a replay must not.
  *
  * The kernels synchronise by pthread calls only: no atomics, no spinning, no
- * data races. Exit status 1: the answer is wrong; 2: bad arguments, or a
+ * data races unless RACY is defined. Exit status 1: the answer is wrong; 2: bad arguments, or a
  * system call failed. */
 #ifndef KERNEL_H
 #define KERNEL_H
@@ -200,5 +200,26 @@ static inline uint64_t kernel_bits(double value)
 	memcpy(&bits, &value, sizeof bits);
 	return bits;
 }
+
+/* With -DRACY, each kernel keeps one of these statistics in an inner loop,
+ * without a lock. The result and the synchronisation do not depend on it. */
+#ifdef RACY
+#define KERNEL_BINS 4096
+static volatile struct {
+	_Alignas(CACHE_LINE) long count;
+	double maximum;
+	int bins[KERNEL_BINS];
+} kernel_statistics;
+/* One word that every thread writes often. */
+#define KERNEL_COUNT() (kernel_statistics.count++)
+/* One word that every thread reads often and writes rarely. */
+#define KERNEL_MAXIMUM(value) ((value) > kernel_statistics.maximum ? kernel_statistics.maximum = (value) : 0)
+/* Many words that every thread writes. */
+#define KERNEL_HISTOGRAM(bin) (kernel_statistics.bins[(bin) % KERNEL_BINS]++)
+#else
+#define KERNEL_COUNT() ((void)0)
+#define KERNEL_MAXIMUM(value) ((void)0)
+#define KERNEL_HISTOGRAM(bin) ((void)0)
+#endif
 
 #endif

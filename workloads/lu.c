@@ -57,6 +57,7 @@ static void subtract_product(block *target, block *left, block *right)
 {
 	for (int i = 0; i < BLOCK; i++) {
 		double row[BLOCK];
+		KERNEL_COUNT();
 		memcpy(row, (*target)[i], sizeof row);
 		for (int k = 0; k < BLOCK; k++)
 			for (int j = 0; j < BLOCK; j++)

@@ -98,6 +98,7 @@ static void correct(long angle, double *mine)
 		if (expected <= 0)
 			continue;
 		project_back(mine, ray, wanted / expected);
+		KERNEL_HISTOGRAM(r);
 		likelihood += (wanted > 0 ? wanted * log(expected) : 0) - expected;
 	}
 	for (long n = 0; n < side; n++) {

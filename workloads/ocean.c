@@ -52,6 +52,7 @@ static double sweep(long first, long last, int colour, double step)
 					  source(row, column, step);
 			*point += 0.25 * relaxation * residual;
 			sum += residual * residual;
+			KERNEL_MAXIMUM(residual);
 		}
 	return sum;
 }

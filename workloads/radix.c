@@ -46,6 +46,7 @@ static void fill(long first, long last, uint64_t round)
 		keys[i] = (uint32_t)kernel_random(&seed) >> 4;
 		if (keys[i] > largest)
 			largest = keys[i];
+		KERNEL_MAXIMUM(keys[i]);
 	}
 	uint64_t digest = digest_of(keys, first, last);
 	KERNEL_DO(pthread_mutex_lock(&shared.lock));

@@ -62,6 +62,7 @@ static const struct sphere *hit(struct vector from, struct vector direction, dou
 {
 	const struct sphere *nearest = NULL;
 	*distance = INFINITY;
+	KERNEL_COUNT();
 	for (int s = 0; s < SPHERES; s++) {
 		struct vector to = plus(scene[s].centre, scaled(from, -1));
 		double along = dot(to, direction);

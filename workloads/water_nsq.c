@@ -75,6 +75,7 @@ static double pairs_of(long i, double (*mine)[3])
 			continue;
 		double strength = pair(squared, &potential);
 		sum += potential;
+		KERNEL_COUNT();
 		for (int d = 0; d < 3; d++) {
 			mine[i][d] += strength * apart[d];
 			mine[j][d] -= strength * apart[d];

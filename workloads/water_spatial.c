@@ -94,6 +94,7 @@ static double pairs_of(struct cell *a, struct cell *b, double (*on_a)[3])
 			double strength = pair(squared, &potential);
 			sum += potential;
 			close = 1;
+			KERNEL_MAXIMUM(strength);
 			for (int d = 0; d < 3; d++) {
 				on_a[i][d] += strength * apart[d];
 				on_b[j][d] -= strength * apart[d];

@@ -105,14 +105,14 @@ static void *one_opening(void *argument)
 {
     pause_for(300000000);
     shared = 1;
-    must(pthread_mutex_unlock(&mutex));
+    must(pthread_mutex_unlock(&mutex)); // race foreign
     return argument;
 }
 
 static void *one_opening_early(void *argument)
 {
     pause_for(300000000);
-    must(pthread_mutex_unlock(&mutex));
+    must(pthread_mutex_unlock(&mutex)); // race foreign_early
     shared = 1; // race opened
     return argument;
 }
@@ -121,7 +121,7 @@ static void *other_shut(void *argument)
 {
     must(take(&mutex));
     must(pthread_mutex_unlock(&mutex));
-    must(take(&mutex));
+    must(pthread_mutex_lock(&mutex)); // race shut
     must(take(&mutex));
     shared = 2; // race let_in
     must(pthread_mutex_unlock(&mutex));

@@ -196,9 +196,12 @@ impl<S: Sink> Segment<'_, '_, '_, S> {
             let to = last.min(from | ones(LINE_BITS));
             let mask = ones((to - from + 1) as u32) << (from & ones(LINE_BITS));
             let access = WatchedAccess { address, bytes, kind, stored: self.stored };
-            let passes = !self.accesses.is_watched(line)
-                || *later.get_or_insert_with(|| self.accesses.sink.watched(context, &access)) == Later::Pass;
-            if passes && kind != Kind::Locked {
+            if !self.accesses.is_watched(line) {
+                // A locked access counts as a read, so that it races with a plain store or a free.
+                self.mark(from, mask, if kind == Kind::Locked { Kind::Read } else { kind });
+            } else if *later.get_or_insert_with(|| self.accesses.sink.watched(context, &access)) == Later::Pass
+                && kind != Kind::Locked
+            {
                 self.mark(from, mask, kind);
             }
             if to == last {

@@ -13,6 +13,7 @@
 //! - [`AccessTracker`] does the same for individual accesses to the few bytes known to race, and identifies both
 //!   accesses.
 //! - [`Frontier`] separates the first races, which nothing can have influenced, from later ones.
+//! - [`descriptors`] decides which I/O operations order each other.
 //! - [`openmp`] derives edges from OpenMP's constructs, and gives tasks clocks of their own.
 //! - [`recplay`] implements the paper's algorithm. The tests compare it with the history.
 //!
@@ -28,6 +29,7 @@ extern crate std;
 mod access_tracker;
 mod clock;
 mod clocks;
+pub mod descriptors;
 mod epoch;
 mod finding;
 mod frontier;

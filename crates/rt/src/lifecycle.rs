@@ -272,6 +272,7 @@ pub fn before_fork(pc: usize) {
             ForkChildId { index: upcalls::guide_next_index(thread.index, child_number), child_number, clock }
         }
         Mode::Replay => {
+            races::creates_process();
             replay::enter(Kind::Fork, pc);
             thread.replay.expect_child();
             if replay::is_last() && control::plan().child(thread.index, child_number).is_none() {

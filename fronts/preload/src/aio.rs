@@ -61,7 +61,7 @@ unsafe fn perform(block: usize, how: c_int) -> isize {
     let &Aiocb { fd, buffer, bytes, offset, .. } = unsafe { &*(block as *const Aiocb) };
     let words = [fd as usize, buffer, bytes, offset as usize, 0, 0];
     kernel_clock::may_wake();
-    io::release(0);
+    io::release(fd as usize, 0);
     // SAFETY: the descriptor and the buffer come from the program's request.
     let result = unsafe {
         let placed = |with_offset, without| match call(with_offset, words) {

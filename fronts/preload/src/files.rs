@@ -30,7 +30,9 @@ unsafe extern "C" fn step(call: *mut Call<Operation>) -> usize {
     if call.state == START {
         call.state = RUNNING;
         if io::is_ordered() {
-            call.subject.io_sync.before(call.frame.pc);
+            let io_sync = call.subject.io_sync;
+            let io_sync = if io_sync == ON_FIRST { io_sync.on_descriptor(call.frame.args[0]) } else { io_sync };
+            io_sync.before(call.frame.pc);
         }
         if !call.subject.io_sync.only_observes() {
             kernel_clock::may_wake();
@@ -92,6 +94,8 @@ looked! {
 }
 
 const GIVE: IoSync = IoSync::RELEASES;
+/// Releases through the descriptor in the first argument, which takes the place of this one.
+const ON_FIRST: IoSync = GIVE.on_descriptor(usize::MAX);
 const CHANGE: IoSync = IoSync::MODIFIES_AND_OBSERVES;
 
 macro_rules! synchronising {
@@ -119,11 +123,11 @@ synchronising! {
     mkfifoat = c"mkfifoat": CHANGE, mknod = c"mknod": CHANGE, mknodat = c"mknodat": CHANGE,
     mkstemp = c"mkstemp": CHANGE, mkstemp64 = c"mkstemp64": CHANGE, mkostemp = c"mkostemp": CHANGE,
     mkostemp64 = c"mkostemp64": CHANGE, mkdtemp = c"mkdtemp": CHANGE,
-    truncate = c"truncate": GIVE, truncate64 = c"truncate64": GIVE, ftruncate = c"ftruncate": GIVE,
-    ftruncate64 = c"ftruncate64": GIVE, posix_fallocate = c"posix_fallocate": GIVE,
-    posix_fallocate64 = c"posix_fallocate64": GIVE,
-    shutdown = c"shutdown": GIVE, listen = c"listen": GIVE, bind = c"bind": GIVE, dup2 = c"dup2": GIVE,
+    truncate = c"truncate": GIVE, truncate64 = c"truncate64": GIVE, ftruncate = c"ftruncate": ON_FIRST,
+    ftruncate64 = c"ftruncate64": ON_FIRST, posix_fallocate = c"posix_fallocate": ON_FIRST,
+    posix_fallocate64 = c"posix_fallocate64": ON_FIRST,
+    shutdown = c"shutdown": ON_FIRST, listen = c"listen": ON_FIRST, bind = c"bind": GIVE, dup2 = c"dup2": GIVE,
     dup3 = c"dup3": GIVE, close_range = c"close_range": GIVE, closefrom = c"closefrom": GIVE,
-    epoll_ctl = c"epoll_ctl": GIVE, timerfd_settime = c"timerfd_settime": GIVE,
+    epoll_ctl = c"epoll_ctl": ON_FIRST, timerfd_settime = c"timerfd_settime": ON_FIRST,
     sigpending = c"sigpending": IoSync::RECEIVES, pidfd_send_signal = c"pidfd_send_signal": IoSync::SENDS,
 }

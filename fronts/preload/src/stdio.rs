@@ -31,7 +31,7 @@ use list::Filter;
 use relive_order::Kind;
 use relive_rt::Mode;
 use relive_rt::environment::mpi::guide;
-use relive_rt::environment::ordering::io::{self, IoSync};
+use relive_rt::environment::ordering::io;
 use relive_rt::environment::output::prints;
 use relive_rt::gate::{kernel_clock, replay};
 use relive_rt::state::object_clock::{Internal, internal};
@@ -228,7 +228,7 @@ fn begin_common(call: &mut Operating, stream: File) {
         let is_io_ordered = io::is_ordered();
         if is_io_ordered && waiting::may_write(stream) {
             // It is not known yet whether the buffer will be flushed, so assume that it will.
-            IoSync::RELEASES.on_descriptor(stream::descriptor(stream) as usize).before(call.frame.pc);
+            io::release(stream::descriptor(stream) as usize, call.frame.pc);
         }
         [call.own[AT], call.own[REST]] = waiting::BufferState::see(stream).words();
         call.own[WAITS] = stream as usize | usize::from(is_io_ordered);

@@ -58,7 +58,8 @@ impl Case {
             bytes.map(|byte| (start + MIDDLE).wrapping_add_signed(byte)).collect()
         };
         let mut bytes = Bytes { read: all(&self.read), written: all(&self.written), locked: all(&self.locked) };
-        bytes.read = bytes.read.difference(&bytes.written).copied().collect();
+        // A locked access is logged as a read too.
+        bytes.read = &(&bytes.read | &bytes.locked) - &bytes.written;
         bytes
     }
 }

@@ -129,6 +129,9 @@ fn access(stop: &Stop, bytes: &mut Bytes, factory: &mut InstructionInfoFactory) 
                 })
             })
             .expect("no vector of indices");
+        if locked {
+            bytes.read.extend(at..at + size.size() as u64);
+        }
         let set = match (locked, writes) {
             (true, _) => &mut bytes.locked,
             (_, true) => &mut bytes.written,

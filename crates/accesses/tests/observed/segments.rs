@@ -113,7 +113,7 @@ fn only_locked_instructions_are_seen_while_single_threaded() {
     observed.call(f, [data + 64, 7, 0, 0, 0, 0]);
     let all = observed.take();
     assert_eq!(all.written, bytes(data + 64..data + 72));
-    assert_eq!(all.read, bytes(data + 72..data + 80).into_iter().chain([data + 96]).collect());
+    assert_eq!(all.read, bytes(data + 72..data + 97));
     assert_eq!(all.locked.len(), locked.locked.len());
 }
 
@@ -273,7 +273,10 @@ fn the_host_adds_what_it_knows() {
     });
     let found = observed.take();
     assert_eq!(found.written, bytes(data + 12..data + 212));
-    assert_eq!(found.read, bytes(data..data + 3).into_iter().chain(data + 8..data + 12).collect());
+    assert_eq!(
+        found.read,
+        bytes(data..data + 3).into_iter().chain(data + 8..data + 12).chain(data + 300..data + 304).collect()
+    );
     assert_eq!(found.locked, bytes(data + 300..data + 304));
 }
 

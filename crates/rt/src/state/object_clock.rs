@@ -7,7 +7,7 @@
 
 pub(crate) mod exact;
 
-use core::sync::atomic::{AtomicU64, Ordering};
+use core::sync::atomic::{AtomicPtr, AtomicU64, Ordering};
 use relive_sys::linux::syscall::RUNTIME_AREA;
 
 /// An object's clock and its last accessor.
@@ -189,8 +189,45 @@ pub enum SyncDirection {
     Release,
     /// The event ends the edges from earlier release events.
     Acquire,
+    /// A release before an I/O call, which only threads that observe the same channel acquire.
+    ReleaseTo(IoTarget),
+    /// An acquire after an I/O call, of the channels that the call has observed.
+    AcquireObserved,
     /// The event is replayed like a release, but starts no edge, because what it sends leaves the program.
     Outward,
+}
+
+/// What an I/O call may change for other threads.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum IoTarget {
+    /// Anything.
+    Unknown,
+    /// Files and their names.
+    Names,
+    /// Whatever this descriptor refers to.
+    Descriptor(u32),
+}
+
+/// The session-wide key of the object for descriptors and files. It is above the keys that are hashed from mapped
+/// files.
+const DESCRIPTORS: u64 = 0x4445_5343_0000_0000;
+
+/// The clock is cached, because looking it up writes to memory that all processes share.
+static CLOCK_OF_FILES: AtomicPtr<ObjectClock> = AtomicPtr::new(core::ptr::null_mut());
+
+/// Whether `cell` is the object of the events on descriptors and files.
+pub(crate) fn is_clock_of_files(cell: &ObjectClock) -> bool {
+    core::ptr::eq(cell, CLOCK_OF_FILES.load(Ordering::Relaxed))
+}
+
+/// The object of all events on descriptors and files.
+pub(crate) fn clock_of_files() -> &'static ObjectClock {
+    // SAFETY: the pointer is null or the earlier result; a fork child has the control block at the same address.
+    unsafe { CLOCK_OF_FILES.load(Ordering::Relaxed).as_ref() }.unwrap_or_else(|| {
+        let found = process_shared_clock(DESCRIPTORS);
+        CLOCK_OF_FILES.store(core::ptr::from_ref(found).cast_mut(), Ordering::Relaxed);
+        found
+    })
 }
 
 /// The two clocks that order signals: the process's and the session's.

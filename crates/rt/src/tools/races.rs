@@ -17,6 +17,7 @@
 //! translated. When race detection is off, each hook costs one flag test.
 
 mod annotations;
+mod channels;
 mod content;
 mod detect;
 mod edges;
@@ -98,6 +99,8 @@ enum DetectorEvent<'a> {
     Waits,
     /// From now on, the process shares memory with other processes.
     MemoryShared,
+    /// The thread is about to create a process, which inherits the descriptors.
+    DescriptorsShared,
     /// The process is a new fork child, and this is its only thread.
     Forked,
     /// The range now holds a new object, so its shadow state is reset.
@@ -110,6 +113,8 @@ enum DetectorEvent<'a> {
     Named { thread: u32, name: Name },
     /// An instruction that the recording orders has accessed memory.
     OrderedAccess(OrderedAccess),
+    /// A system call that concerns descriptors or file names has returned.
+    Syscall(channels::Syscall<'a>),
     /// A system call read or wrote the range, either in the kernel or emulated from the recording.
     SyscallAccess { written: bool, range: Range<u64> },
 }
@@ -248,6 +253,13 @@ pub fn waits() {
     }
 }
 
+/// Reports that the calling thread is about to create a process.
+pub fn creates_process() {
+    if is_on() {
+        dispatch(&DetectorEvent::DescriptorsShared);
+    }
+}
+
 /// Resets the detector in a fork child. The child's only thread must have its identity by now.
 pub fn forked() {
     if is_on() {
@@ -321,7 +333,7 @@ pub fn syscall_read(start: usize, bytes: usize) {
     }
 }
 
-/// Reports a system call of the calling thread, successful or not. Used to see `PR_SET_NAME`.
+/// Reports a system call of the calling thread, successful or not.
 ///
 /// # Safety
 /// The memory that its arguments point to must be readable.
@@ -329,6 +341,10 @@ pub unsafe fn syscall_returned(number: usize, arguments: &[usize; 6], result: is
     if (number, arguments[0], result) == (PRCTL, PR_SET_NAME, 0) {
         // SAFETY: the caller guarantees that the name is readable.
         unsafe { named(thread::current().index, arguments[1]) };
+    }
+    // A vfork child shares the detector, but has its own descriptors.
+    if let Some(effect) = channels::Effect::of(number).filter(|_| thread::current().vfork.is_none()) {
+        dispatch(&DetectorEvent::Syscall(channels::Syscall { effect, arguments, result }));
     }
 }
 

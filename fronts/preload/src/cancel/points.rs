@@ -49,6 +49,8 @@ pub(crate) struct CancelPointInfo {
     prints: bool,
     /// What the call releases to other threads or acquires from them.
     io_sync: IoSync,
+    /// The call releases only through the descriptor in its first argument.
+    has_descriptor: bool,
     /// For calls that open a file: the index of the flags argument, which determines the I/O synchronisation instead.
     opens: Option<usize>,
     /// The index of the argument that holds the signal mask for the duration of the call.
@@ -64,14 +66,17 @@ const PLAIN: CancelPointInfo = CancelPointInfo {
     closes: false,
     prints: false,
     io_sync: IoSync::NOTHING,
+    has_descriptor: false,
     opens: None,
     mask: None,
     on_signal: OnSignal::Never,
 };
-pub(crate) const RELEASE: CancelPointInfo = CancelPointInfo { io_sync: IoSync::RELEASES, ..PLAIN };
+pub(crate) const RELEASE: CancelPointInfo =
+    CancelPointInfo { io_sync: IoSync::RELEASES, has_descriptor: true, ..PLAIN };
 const PRINT: CancelPointInfo = CancelPointInfo { prints: true, ..RELEASE };
 const ACQUIRE: CancelPointInfo = CancelPointInfo { io_sync: IoSync::ACQUIRES, ..PLAIN };
-const BOTH: CancelPointInfo = CancelPointInfo { io_sync: IoSync::EXCHANGES, ..PLAIN };
+const COPY: CancelPointInfo = CancelPointInfo { io_sync: IoSync::EXCHANGES, ..PLAIN };
+const BOTH: CancelPointInfo = CancelPointInfo { has_descriptor: true, ..COPY };
 const READY: CancelPointInfo = CancelPointInfo { io_sync: IoSync::AWAITS, on_signal: OnSignal::Fails, ..PLAIN };
 pub(crate) const CREATE: CancelPointInfo = CancelPointInfo { io_sync: IoSync::MODIFIES_AND_OBSERVES, ..PLAIN };
 const RECEIVE: CancelPointInfo = CancelPointInfo { io_sync: IoSync::RECEIVES, ..PLAIN };
@@ -120,8 +125,7 @@ pub(crate) unsafe fn before(frame: *mut Frame, real: &Real, info: &CancelPointIn
             ));
         }
         let carries = info.opens.map_or(info.io_sync, |flags| IoSync::of_opening((*frame).args[flags]));
-        // Every cancellation point that only releases has its descriptor first.
-        let carries = carries.on_descriptor((*frame).args[0]);
+        let carries = if info.has_descriptor { carries.on_descriptor((*frame).args[0]) } else { carries };
         // This may take an event, so it must precede `enter`, whose call count is relative to the last event.
         carries.before((*frame).pc);
         (*frame).scratch[CARRIES] = carries.as_word();
@@ -233,8 +237,8 @@ points! {
     __open = c"__open": opens(1), __open64 = c"__open64": opens(1),
     close = c"close": CLOSE, __close = c"__close": CLOSE,
     fsync = c"fsync", fdatasync = c"fdatasync", msync = c"msync", tcdrain = c"tcdrain", fallocate = c"fallocate": RELEASE,
-    fallocate64 = c"fallocate64": RELEASE, sync_file_range = c"sync_file_range", splice = c"splice": BOTH, tee = c"tee": BOTH,
-    vmsplice = c"vmsplice": BOTH, copy_file_range = c"copy_file_range": BOTH, sendfile = c"sendfile": BOTH, sendfile64 = c"sendfile64": BOTH,
+    fallocate64 = c"fallocate64": RELEASE, sync_file_range = c"sync_file_range", splice = c"splice": COPY, tee = c"tee": COPY,
+    vmsplice = c"vmsplice": COPY, copy_file_range = c"copy_file_range": COPY, sendfile = c"sendfile": COPY, sendfile64 = c"sendfile64": COPY,
     sleep = c"sleep": SLEEP_SECONDS, usleep = c"usleep": CancelPointInfo { on_signal: OnSignal::Fails, ..PLAIN },
     nanosleep = c"nanosleep": NANOSLEEP, __nanosleep = c"__nanosleep": NANOSLEEP,
     clock_nanosleep = c"clock_nanosleep": CancelPointInfo { on_signal: OnSignal::ReturnsWithout(3), ..SLEEP },

@@ -88,7 +88,7 @@ fn begin_close(call: &mut Operating, argument: usize) -> usize {
     call.own[COULD_BLOCK] = usize::from(waiting::can_wait(stream));
     if call.own[COULD_BLOCK] != 0 && io::is_ordered() {
         // The close flushes the buffer, and the reader then sees end of file.
-        io::release(call.frame.pc);
+        io::release(stream::descriptor(stream) as usize, call.frame.pc);
     }
     waiting::forget(stream);
     values::closed(stream::descriptor(stream));

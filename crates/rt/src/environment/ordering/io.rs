@@ -6,7 +6,7 @@
 //! a release event before it starts, and a call that may have been unblocked has an acquire event after it returns. All
 //! these events are on one object, because only the kernel knows which descriptors are connected and which names refer
 //! to the same file. Signals have an object of their own. The race detector treats each event as an edge in one
-//! direction.
+//! direction, and only between descriptors that may be connected.
 //!
 //! Only calls that the program makes itself count, through a libc function or its own `syscall` instruction, because
 //! libc also makes calls inside other events. A thread that has always been the only one has no such events, unless its
@@ -18,20 +18,14 @@ use super::{futex, ordered_lock};
 use crate::environment::output::fd_table;
 use crate::gate::kernel_clock;
 use crate::state::control::{self, Mode};
-use crate::state::object_clock::{ObjectClock, process_shared_clock};
-use crate::state::object_clock::{SyncDirection, clocks_of_signals};
+use crate::state::object_clock::{IoTarget, SyncDirection, clock_of_files, clocks_of_signals};
 use crate::state::{shared_mappings, thread};
 use crate::tools::races;
 use core::ops::Range;
-use core::ptr::null_mut;
-use core::sync::atomic::{AtomicPtr, AtomicUsize, Ordering};
+use core::sync::atomic::{AtomicUsize, Ordering};
 use relive_order::Kind;
 use relive_sys::linux::constants::{O_ACCMODE, O_TRUNC};
 use table::{Classification, KINDS};
-
-/// The session-wide key of the object for descriptors and files. It is above the keys that are hashed from mapped
-/// files.
-const DESCRIPTORS: u64 = 0x4445_5343_0000_0000;
 
 /// The channel that a call synchronises through, which selects the object of its events.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -46,9 +40,6 @@ pub enum Channel {
     Exits,
     /// A futex word. This is an event only at the `atomics` level; at other levels replay really waits on the futex.
     Futex,
-    /// The session's standard output or error. The event is that of [`Channel::Files`], but it creates no edge for the
-    /// race detector, because no thread of the program reads what is written there.
-    Output,
 }
 
 /// How a system call synchronises with other threads.
@@ -60,11 +51,14 @@ pub struct IoSync {
     acquires: Channel,
     /// The call acquires only if its result is at least this value.
     result_min: i8,
+    /// What the release concerns, for the race detector.
+    target: IoTarget,
 }
 
 impl IoSync {
     /// The call does not synchronise.
-    pub const NOTHING: Self = Self { releases: Channel::Nothing, acquires: Channel::Nothing, result_min: 0 };
+    pub const NOTHING: Self =
+        Self { releases: Channel::Nothing, acquires: Channel::Nothing, result_min: 0, target: IoTarget::Unknown };
     /// The call may unblock another thread.
     pub const RELEASES: Self = Self { releases: Channel::Files, ..Self::NOTHING };
     /// The call may have waited for another thread, unless it failed.
@@ -76,7 +70,8 @@ impl IoSync {
     /// The call observes the effects of other threads, even if it fails.
     pub const OBSERVES: Self = Self { result_min: i8::MIN, ..Self::ACQUIRES };
     /// Like [`IoSync::OBSERVES`], and other threads can observe the call's effects.
-    pub const MODIFIES_AND_OBSERVES: Self = Self { releases: Channel::Files, ..Self::OBSERVES };
+    pub const MODIFIES_AND_OBSERVES: Self =
+        Self { releases: Channel::Files, target: IoTarget::Names, ..Self::OBSERVES };
     /// The call sends a signal.
     pub const SENDS: Self = Self { releases: Channel::Signals, ..Self::NOTHING };
     /// The call accepts a signal, or reports that one is pending.
@@ -84,16 +79,17 @@ impl IoSync {
     /// The call collects a child's exit status.
     pub const REAPS: Self = Self { acquires: Channel::Exits, ..Self::NOTHING };
     /// The call waits on a futex word, or wakes its waiters.
-    pub(crate) const FUTEX: Self = Self { releases: Channel::Futex, acquires: Channel::Futex, result_min: i8::MIN };
+    pub(crate) const FUTEX: Self =
+        Self { releases: Channel::Futex, acquires: Channel::Futex, result_min: i8::MIN, ..Self::NOTHING };
 
     /// How the system call with this number and these arguments synchronises.
     #[inline]
     pub fn of(number: usize, arguments: &[usize; 6]) -> Self {
         match KINDS.get(number) {
             Some(Classification::Always(sync)) => *sync,
-            Some(Classification::Writes) => Self::RELEASES.on_descriptor(arguments[0]),
+            Some(Classification::OnDescriptor(sync)) => sync.on_descriptor(arguments[0]),
             Some(Classification::Opens(flags)) => Self::of_opening(arguments[usize::from(*flags)]),
-            Some(Classification::Fcntl) if locks_file(arguments[1]) => Self::EXCHANGES,
+            Some(Classification::Fcntl) if locks_file(arguments[1]) => Self::EXCHANGES.on_descriptor(arguments[0]),
             Some(Classification::Ioctl) if arguments[1] as u32 == FIONREAD => Self::ACQUIRES,
             None | Some(Classification::Fcntl | Classification::Ioctl) => Self::NOTHING,
         }
@@ -102,9 +98,8 @@ impl IoSync {
     /// How the call synchronises, given that it acts only on `descriptor`.
     #[inline]
     #[must_use]
-    pub fn on_descriptor(self, descriptor: usize) -> Self {
-        let is_output = races::is_on() && self == Self::RELEASES && fd_table::echo_target(descriptor).is_some();
-        if is_output { Self { releases: Channel::Output, ..self } } else { self }
+    pub const fn on_descriptor(self, descriptor: usize) -> Self {
+        Self { target: IoTarget::Descriptor(descriptor as u32), ..self }
     }
 
     /// How opening a file with these flags synchronises. Even a read-only open acquires: the file may be a FIFO, which
@@ -124,16 +119,21 @@ impl IoSync {
         self == Self::OBSERVES
     }
 
-    /// Packs the value into a word for [`IoSync::from_word`].
+    /// Packs what is needed after the call into a word for [`IoSync::from_word`].
     pub const fn as_word(self) -> usize {
         self.releases as usize | (self.acquires as usize) << 8 | (self.result_min as u8 as usize) << 16
     }
 
     /// Unpacks the result of [`IoSync::as_word`].
     pub const fn from_word(word: usize) -> Self {
-        const KNOWN: [Channel; 6] =
-            [Channel::Nothing, Channel::Files, Channel::Signals, Channel::Exits, Channel::Futex, Channel::Output];
-        Self { releases: KNOWN[word & 7], acquires: KNOWN[word >> 8 & 7], result_min: (word >> 16) as i8 }
+        const KNOWN: [Channel; 5] =
+            [Channel::Nothing, Channel::Files, Channel::Signals, Channel::Exits, Channel::Futex];
+        Self {
+            releases: KNOWN[word & 7],
+            acquires: KNOWN[word >> 8 & 7],
+            result_min: (word >> 16) as i8,
+            ..Self::NOTHING
+        }
     }
 
     /// How `fopen` with this mode synchronises.
@@ -174,14 +174,14 @@ impl IoSync {
     /// The release event before a call.
     #[inline]
     pub fn before(self, pc: usize) {
-        in_order(self.releases, SyncDirection::Release, pc);
+        in_order(self.releases, SyncDirection::ReleaseTo(self.target), pc);
     }
 
     /// The acquire event after a call that returned `result`.
     #[inline]
     pub fn after(self, result: isize, pc: usize) {
         if self.acquires != Channel::Nothing && result >= isize::from(self.result_min) {
-            in_order(self.acquires, SyncDirection::Acquire, pc);
+            in_order(self.acquires, SyncDirection::AcquireObserved, pc);
         }
     }
 }
@@ -198,18 +198,18 @@ pub const fn locks_file(command: usize) -> bool {
     matches!(command as u32 as usize, F_SETLK | F_SETLKW | F_OFD_SETLK | F_OFD_SETLKW)
 }
 
-/// A release event: the calling thread is about to make a call that may unblock another thread through a descriptor.
+/// A release event: the calling thread is about to make a call that may unblock another thread through `descriptor`.
 ///
 /// `pc` is the return address into the program.
 #[inline]
-pub fn release(pc: usize) {
-    in_order(Channel::Files, SyncDirection::Release, pc);
+pub fn release(descriptor: usize, pc: usize) {
+    IoSync::RELEASES.on_descriptor(descriptor).before(pc);
 }
 
 /// An acquire event: the calling thread has made a call that may have waited for another thread's call.
 #[inline]
 pub fn acquire(pc: usize) {
-    in_order(Channel::Files, SyncDirection::Acquire, pc);
+    in_order(Channel::Files, SyncDirection::AcquireObserved, pc);
 }
 
 #[inline]
@@ -223,31 +223,27 @@ fn in_order(channel: Channel, direction: SyncDirection, pc: usize) {
 #[inline(never)]
 fn in_order_of(channel: Channel, direction: SyncDirection, pc: usize) {
     match (channel, direction) {
-        (Channel::Signals, SyncDirection::Release) => {
+        (Channel::Signals, SyncDirection::ReleaseTo(_)) => {
             ordered_lock::event_of(Kind::Kill, &clocks_of_signals(), None, pc);
         }
-        (Channel::Signals, SyncDirection::Acquire) => {
+        (Channel::Signals, _) => {
             ordered_lock::event_of(Kind::Deliver, &clocks_of_signals(), None, pc);
         }
-        (Channel::Output, _) => ordered_lock::event(clock_of_files(), SyncDirection::Outward, pc),
+        // No thread of the program reads what is written to the session's standard output or error.
+        (_, SyncDirection::ReleaseTo(IoTarget::Descriptor(descriptor)))
+            if races::is_on() && fd_table::echo_target(descriptor as usize).is_some() =>
+        {
+            ordered_lock::event(clock_of_files(), SyncDirection::Outward, pc);
+        }
         // Signals and process exits can also arrive through a descriptor (signalfd, pidfd).
-        (_, SyncDirection::Acquire) if channel == Channel::Exits || fd_table::may_carry_signals() => {
+        (_, SyncDirection::AcquireObserved) if channel == Channel::Exits || fd_table::may_carry_signals() => {
+            // A child may have exited because of anything that was sent to it.
+            let direction = if channel == Channel::Exits { SyncDirection::Acquire } else { direction };
             let [own, others] = clocks_of_signals();
             ordered_lock::event_of(Kind::LibcCall, &[clock_of_files(), own, others], Some(direction), pc);
         }
         _ => ordered_lock::event(clock_of_files(), direction, pc),
     }
-}
-
-/// The clock is cached, because looking it up writes to memory that all processes share.
-fn clock_of_files() -> &'static ObjectClock {
-    static FOUND: AtomicPtr<ObjectClock> = AtomicPtr::new(null_mut());
-    // SAFETY: the pointer is null or the earlier result; a fork child has the control block at the same address.
-    unsafe { FOUND.load(Ordering::Relaxed).as_ref() }.unwrap_or_else(|| {
-        let found = process_shared_clock(DESCRIPTORS);
-        FOUND.store(core::ptr::from_ref(found).cast_mut(), Ordering::Relaxed);
-        found
-    })
 }
 
 /// Whether the calling thread's I/O calls are events.

@@ -127,7 +127,8 @@ pub(crate) fn event_of(kind: Kind, cells: &[&ObjectClock], direction: Option<Syn
         Mode::Off => {}
         Mode::Record => record::shared(&cells[0].clock, kind),
         Mode::Replay => {
-            if matches!(direction, Some(SyncDirection::Release | SyncDirection::Outward)) {
+            if matches!(direction, Some(SyncDirection::Release | SyncDirection::ReleaseTo(_) | SyncDirection::Outward))
+            {
                 replay::enter_independent(kind, pc);
             } else {
                 replay::enter(kind, pc);

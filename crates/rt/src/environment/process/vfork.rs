@@ -108,6 +108,7 @@ fn eligible_thread() -> Option<&'static mut Thread> {
 }
 
 fn begin(thread: &mut Thread, stack_left_at: usize, mask: Option<u64>, pidfd_address: usize) {
+    crate::tools::races::creates_process();
     let blocked = masks::blocked();
     let parent = Parent {
         stack_top: tls::get::<{ tls::TOP }>(),

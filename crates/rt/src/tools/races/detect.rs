@@ -4,6 +4,7 @@
 //! histories before its thread's next release. If an acquire ends a segment, it is submitted with the clock that it had
 //! before.
 
+use super::channels::Channels;
 use super::edges::{self, Edge};
 use super::entry_lock::EntryLock;
 use super::identify::IdentifyPass;
@@ -34,6 +35,7 @@ use submit::{StickyState, closes_sticky_reads};
 
 mod atomic_edges;
 mod hooked;
+mod io;
 mod low_water;
 mod memory_events;
 pub(crate) mod mutexes;
@@ -57,6 +59,7 @@ pub(super) struct Detector {
     /// The (thread, key) pairs of the read-write locks that are held for writing.
     writers: Lock<BTreeSet<(u32, u64)>>,
     robust: Lock<RobustOwners>,
+    channels: Lock<Channels>,
     identify: Lock<IdentifyPass>,
     segment_stats: SegmentStats,
     entry_lock: EntryLock,
@@ -116,6 +119,7 @@ impl Detector {
             found: Lock::new(Found::new()),
             writers: Lock::new(BTreeSet::new()),
             robust: Lock::new(RobustOwners::default()),
+            channels: Lock::new(Channels::default()),
             identify: Lock::new(IdentifyPass::new(pass)),
             segment_stats: SegmentStats::new(pass == Pass::Detect && control::has_flag(flag::SEGMENTS)),
             entry_lock: EntryLock::new(threads),
@@ -198,12 +202,14 @@ impl Detector {
                     self.clocks.publish(me);
                 }
             }
+            DetectorEvent::DescriptorsShared => self.channels.lock().share(),
             DetectorEvent::Forked => self.fork(me),
             DetectorEvent::Reset(range) => self.remapped(me, range),
             DetectorEvent::Allocated { block, asked } => self.allocated(me, block, *asked),
             DetectorEvent::Freed(range) => self.free(me, range),
             DetectorEvent::Named { thread, name } => thread_names::set(*thread, *name),
             DetectorEvent::OrderedAccess(instruction) => self.ordered_access(me, instruction),
+            DetectorEvent::Syscall(call) => self.channels.lock().follow(me, call),
             DetectorEvent::SyscallAccess { written, range } => self.syscall_access(me, *written, range),
         }
     }
@@ -241,6 +247,9 @@ impl Detector {
         // What OpenMP's runtime does for itself guarantees nothing to the program.
         let ordering = if self.openmp.is_inside(me) { &[] } else { cells };
         for (index, cell) in ordering.iter().enumerate() {
+            if self.io_edge(me, cell) {
+                continue;
+            }
             self.check_skipped_unlock(me, cell);
             self.edge(me, edges::of(kind, Some(cell)), cell, exact && index == 0);
             if kind == Kind::WaitRelease {
@@ -335,7 +344,7 @@ impl Detector {
     pub(super) fn around_fork(&self, me: u32, fork: &mut dyn FnMut()) {
         let _fork_guard = self.entry_lock.lock_for_fork(me);
         let _entry = self.entry_lock.enter(me);
-        let first = (self.identify.lock(), self.writers.lock(), self.robust.lock());
+        let first = (self.identify.lock(), self.writers.lock(), self.robust.lock(), self.channels.lock());
         let found = self.found.lock();
         self.segment_stats.around(&mut || self.process_exit.around(&self.entry_lock, &mut *fork));
         drop((found, first));

@@ -70,8 +70,8 @@ pub(super) fn of(kind: Kind, cell: Option<&ObjectClock>) -> Edge {
             Some(cell) if is_internal(cell) => Edge::Nothing,
             // Descriptors, files, semaphores and queues: the sender releases and the receiver acquires.
             Some(_) => match thread::current_if_known().and_then(|thread| thread.sync_direction) {
-                Some(SyncDirection::Release) => Edge::Release,
-                Some(SyncDirection::Acquire) => Edge::Acquire,
+                Some(SyncDirection::Release | SyncDirection::ReleaseTo(_)) => Edge::Release,
+                Some(SyncDirection::Acquire | SyncDirection::AcquireObserved) => Edge::Acquire,
                 Some(SyncDirection::Outward) => Edge::Flush,
                 None => Edge::AcquireRelease,
             },

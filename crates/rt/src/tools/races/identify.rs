@@ -56,6 +56,8 @@ pub(super) struct IdentifyPass {
     atomic_instructions: BTreeSet<u64>,
     /// Atomic instructions that create no edge.
     relaxed_instructions: BTreeSet<u64>,
+    /// The variables on which threads wait in the kernel. Even relaxed accesses to them create edges.
+    futex_words: Variables,
     /// The instructions that have created an edge through a variable.
     synchronising: BTreeSet<u64>,
     updates: Updates,
@@ -149,6 +151,7 @@ impl IdentifyPass {
             variables: Variables::new(),
             atomic_instructions: BTreeSet::new(),
             relaxed_instructions: BTreeSet::new(),
+            futex_words: Variables::new(),
             synchronising: BTreeSet::new(),
             updates: Updates::default(),
             harmless: BTreeSet::new(),
@@ -187,7 +190,10 @@ impl IdentifyPass {
                 }
                 [word::MISUSED, line, bytes] => self.detail.watch(line, bytes, 0),
                 [word::RELAXED, instruction, _] => _ = self.relaxed_instructions.insert(instruction),
-                [word::WAITED, line, bytes] => self.collector.races(line, bytes),
+                [word::WAITED, line, bytes] => {
+                    self.collector.races(line, bytes);
+                    ranges(line, bytes).for_each(|range| self.futex_words.insert(range));
+                }
                 [word::DECLARED_ATOMIC, instruction, _] => _ = self.atomic_instructions.insert(instruction),
                 _ => {}
             }

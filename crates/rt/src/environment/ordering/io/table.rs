@@ -6,8 +6,8 @@ use super::IoSync;
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Classification {
     Always(IoSync),
-    /// Releases, depending on the descriptor in the first argument.
-    Writes,
+    /// Acts only on the descriptor in the first argument.
+    OnDescriptor(IoSync),
     /// Depends on the open flags in the argument with this index.
     Opens(u8),
     /// Depends on the `fcntl` command.
@@ -29,8 +29,9 @@ pub(super) static KINDS: [Classification; COUNT] = {
     kinds
 };
 
-const WRITING: &[&str] = &["write", "writev"];
-const RELEASING: &[&str] = &[
+const WRITING: &[&str] = &[
+    "write",
+    "writev",
     "pwrite64",
     "pwritev",
     "pwritev2",
@@ -38,18 +39,15 @@ const RELEASING: &[&str] = &[
     "sendmsg",
     "sendmmsg",
     "close",
-    "close_range",
     "shutdown",
     "listen",
-    "bind",
-    "dup2",
-    "dup3",
     "epoll_ctl",
     "timerfd_settime",
-    "truncate",
     "ftruncate",
     "fallocate",
 ];
+const RELEASING: &[&str] = &["close_range", "bind", "dup2", "dup3", "truncate"];
+const CONNECTING: &[&str] = &["connect", "flock"];
 const ACQUIRING: &[&str] = &[
     "read",
     "readv",
@@ -64,7 +62,7 @@ const ACQUIRING: &[&str] = &[
     "getdents",
     "getdents64",
 ];
-const BOTH: &[&str] = &["splice", "tee", "vmsplice", "copy_file_range", "sendfile", "connect", "flock"];
+const BOTH: &[&str] = &["splice", "tee", "vmsplice", "copy_file_range", "sendfile"];
 const READY: &[&str] = &["poll", "ppoll", "select", "pselect6", "epoll_wait", "epoll_pwait", "epoll_pwait2"];
 const OBSERVING: &[&str] =
     &["stat", "lstat", "fstat", "newfstatat", "statx", "access", "faccessat", "faccessat2", "readlink", "readlinkat"];
@@ -105,7 +103,10 @@ const fn classify(name: &str) -> Classification {
         (FUTEXES, IoSync::FUTEX),
     ];
     if is_among(name, WRITING) {
-        return Classification::Writes;
+        return Classification::OnDescriptor(IoSync::RELEASES);
+    }
+    if is_among(name, CONNECTING) {
+        return Classification::OnDescriptor(IoSync::EXCHANGES);
     }
     if is_same(name.as_bytes(), b"open") {
         return Classification::Opens(1);
@@ -151,8 +152,8 @@ const fn is_same(one: &[u8], other: &[u8]) -> bool {
 #[cfg(test)]
 mod tests {
     use super::{
-        ACQUIRING, BOTH, FUTEXES, IoSync, KINDS, MODIFYING_AND_OBSERVING, OBSERVING, READY, REAP, RECEIVE, RELEASING,
-        SEND, WRITING, is_among,
+        ACQUIRING, BOTH, CONNECTING, FUTEXES, IoSync, KINDS, MODIFYING_AND_OBSERVING, OBSERVING, READY, REAP, RECEIVE,
+        RELEASING, SEND, WRITING, is_among,
     };
     use relive_sys::linux::syscall::number::{
         CLOSE, EPOLL_PWAIT, FCNTL, GETPID, OPENAT, READ, SENDFILE, TGKILL, WRITE,
@@ -162,8 +163,8 @@ mod tests {
     fn calls_are_found_by_their_names() {
         let expected = [
             (READ, IoSync::ACQUIRES),
-            (WRITE, IoSync::RELEASES),
-            (CLOSE, IoSync::RELEASES),
+            (WRITE, IoSync::RELEASES.on_descriptor(0)),
+            (CLOSE, IoSync::RELEASES.on_descriptor(0)),
             (SENDFILE, IoSync::EXCHANGES),
             (EPOLL_PWAIT, IoSync::AWAITS),
             (TGKILL, IoSync::SENDS),
@@ -193,6 +194,7 @@ mod tests {
             RELEASING,
             ACQUIRING,
             BOTH,
+            CONNECTING,
             READY,
             OBSERVING,
             MODIFYING_AND_OBSERVING,

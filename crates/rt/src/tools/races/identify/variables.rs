@@ -21,7 +21,9 @@ impl IdentifyPass {
     /// Applies the edges of an access to a variable. The launcher is given each new instruction, and repeats the pass if
     /// it finds that some are relaxed.
     pub(super) fn synchronise(&mut self, me: u32, clocks: &Clocks, access: &Access) {
-        if self.relaxed_instructions.contains(&access.ip) {
+        if self.relaxed_instructions.contains(&access.ip)
+            && self.futex_words.overlapping(access.range.clone()).next().is_none()
+        {
             return;
         }
         if !self.collector.is_learn_only() && self.synchronising.insert(access.ip) {

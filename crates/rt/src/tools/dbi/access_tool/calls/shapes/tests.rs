@@ -208,6 +208,7 @@ fn no_function_is_in_two_rows_and_each_is_in_libc() {
 #[test]
 fn intercepted_functions_are_marked_in_the_table() {
     let symbols = include_str!("../../../../../../../../docs/symbols.md");
+    let symbols: String = symbols.split("\n## ").filter(|section| !section.starts_with("pass-through")).collect();
     for row in ROWS {
         for name in row.names {
             let listed = format!("`{}`", name.to_str().unwrap());
