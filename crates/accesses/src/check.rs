@@ -164,7 +164,7 @@ pub(crate) fn insert(
     }
     let bits_register = insert.scratch().expect("a scratch register is free");
     insert.clobber_flags();
-    let wide = checked && !wanted.is_small() && (how.exact || !wanted.may_cross());
+    let wide = checked && !wanted.is_small() && !wanted.may_cross();
     // The address register can be reused, because the cold path can recompute the address.
     let lost = (wide || fixed.is_some()) && own.is_some() && !place.is_fs_relative();
     let count = wide.then(|| if lost { address } else { insert.scratch().expect("a scratch register is free") });
@@ -268,23 +268,27 @@ fn slow(path: &mut ColdPath, how: CheckOptions, borrowed: &Borrowed, wanted: &Ch
     if let Some(third) = borrowed.third
         && wanted.kind != Kind::Locked
         && how.bits != BmiLevel::Plain
-        && !how.exact
     {
         add_to_line(path, how.bits, borrowed, third, wanted);
     }
+    call_routine(path, borrowed.address, borrowed.bits, wanted);
+}
+
+/// Ends a cold path with the routine for an access at `address`. `temporary` may be the same register.
+pub(crate) fn call_routine(path: &mut ColdPath, address: Gpr, temporary: Gpr, wanted: &CheckedBytes) {
     let usual = wanted.bytes().filter(|bytes| bytes.is_power_of_two());
     path.write(|code| {
-        code.store(tool(word::ADDRESS), borrowed.address);
+        code.store(tool(word::ADDRESS), address);
         if wanted.kind == Kind::Locked {
             let bytes = wanted.bytes().expect("a locked access is contiguous") as u8;
-            code.constant(borrowed.bits, LockedBytes { address: 0, bytes }.key());
-            code.store(tool(word::KEY), borrowed.bits);
+            code.constant(temporary, LockedBytes { address: 0, bytes }.key());
+            code.store(tool(word::KEY), temporary);
         } else if usual.is_none() {
-            code.constant(borrowed.bits, wanted.span);
-            code.store(tool(word::SPAN), borrowed.bits);
+            code.constant(temporary, wanted.span);
+            code.store(tool(word::SPAN), temporary);
         }
     });
-    path.routine(Routine::of(wanted.kind, usual).number(), borrowed.bits);
+    path.routine(Routine::of(wanted.kind, usual).number(), temporary);
 }
 
 /// Emits the part of the cold path that sets the shadow bits in the simple cases and returns to the body.

@@ -9,7 +9,7 @@ use crate::layout::{
 use crate::plan::{self, Decision};
 use crate::routines::{self, rep_stos};
 use crate::tables::HASH_MULTIPLIER;
-use crate::{Accesses, BmiLevel, PREFETCHED_LINES, Sink, calls, evaluate, masked, segment};
+use crate::{Accesses, BmiLevel, PREFETCHED_LINES, Sink, calls, evaluate, filter, masked, segment};
 use iced_x86::{MemorySize, OpAccess, OpKind, Register, UsedMemory};
 use relive_dbi::{
     Access, CleanCall, DecodedBlock, Flow, Gpr, Inserter, Operand, Reserve, RoutineWriter, Site, Tool, ToolMemory,
@@ -32,23 +32,27 @@ impl<S: Sink> Accesses<'_, S> {
     }
 
     /// Emits a check for `wanted`, unless it is empty.
-    fn check(&self, insert: &mut Inserter<'_, '_>, operand: &MemoryOperand<'_>, mut wanted: CheckedBytes) {
+    fn check(&self, ip: u64, insert: &mut Inserter<'_, '_>, operand: &MemoryOperand<'_>, mut wanted: CheckedBytes) {
         if wanted.span != 0 {
             let gap = wanted.span.trailing_zeros();
             wanted.span >>= gap;
             wanted.offset += gap as i32;
-            check::insert(self.check_options(), insert, operand, wanted);
+            if self.exact {
+                filter::insert(insert, ip, operand, wanted);
+            } else {
+                check::insert(self.check_options(), insert, operand, wanted);
+            }
         }
     }
 
     /// Emits a check for a read of the byte at rdi.
-    fn check_argument(&self, insert: &mut Inserter<'_, '_>) {
+    fn check_argument(&self, ip: u64, insert: &mut Inserter<'_, '_>) {
         let memory =
             UsedMemory::new(Register::DS, Register::RDI, Register::None, 1, 0, MemorySize::UInt8, OpAccess::Read);
         let access = Access::new(&memory).expect("the operand is read");
         let operand = MemoryOperand { access, what: Descriptor::new(Class::Plain, Kind::Read, 1) };
         insert.read(Gpr::RDI);
-        self.check(insert, &operand, CheckedBytes { kind: Kind::Read, offset: 0, span: 1, aligned: false });
+        self.check(ip, insert, &operand, CheckedBytes { kind: Kind::Read, offset: 0, span: 1, aligned: false });
     }
 }
 
@@ -72,21 +76,22 @@ impl<S: Sink> Tool for Accesses<'_, S> {
     }
 
     fn instrument(&self, site: &Site<'_>, insert: &mut Inserter<'_, '_>) {
+        let ip = site.ip();
         self.count(site, insert);
-        if self.sink.reads_argument(site.ip()) {
-            self.check_argument(insert);
+        if self.sink.reads_argument(ip) {
+            self.check_argument(ip, insert);
         }
         if !self.sink.is_single_threaded() {
             calls::insert(&self.sink, site, insert);
         }
-        if self.sink.is_single_threaded() && !site.is_locked() || !self.sink.observes(site.ip()) {
+        if self.sink.is_single_threaded() && !site.is_locked() || !self.sink.observes(ip) {
             return;
         }
-        if site.flow() == Flow::IndirectJump && !self.sink.observes_jump(site.ip()) {
+        if site.flow() == Flow::IndirectJump && !self.sink.observes_jump(ip) {
             return;
         }
         let decision = Decision::of(site.note());
-        let reads = self.sink.observes_reads(site.ip());
+        let reads = self.sink.observes_reads(ip);
         for (number, operand) in memory_operands(site).enumerate() {
             let kind = operand.what.kind;
             if kind == Kind::Read && !reads {
@@ -98,19 +103,19 @@ impl<S: Sink> Tool for Accesses<'_, S> {
                     let aligned = classify::is_aligned(site.instruction())
                         && (decision.offset, decision.read | decision.written) == (0, ones(bytes));
                     for (kind, span) in [(Kind::Write, decision.written), (Kind::Read, decision.read)] {
-                        self.check(insert, &operand, CheckedBytes { kind, offset: decision.offset, span, aligned });
+                        self.check(ip, insert, &operand, CheckedBytes { kind, offset: decision.offset, span, aligned });
                     }
                 }
                 Some(bytes) if bytes > 32 && kind != Kind::Locked => {
                     let second = CheckedBytes { kind, offset: 32, span: ones(bytes - 32), aligned: false };
-                    self.check(insert, &operand, CheckedBytes { offset: 0, span: ones(32), ..second });
-                    self.check(insert, &operand, second);
+                    self.check(ip, insert, &operand, CheckedBytes { offset: 0, span: ones(32), ..second });
+                    self.check(ip, insert, &operand, second);
                 }
                 Some(bytes) => {
                     let wanted = CheckedBytes { kind, offset: 0, span: ones(bytes), aligned: false };
-                    self.check(insert, &operand, wanted);
+                    self.check(ip, insert, &operand, wanted);
                     if kind == Kind::Locked && !self.exact && !self.sink.is_single_threaded() {
-                        self.check(insert, &operand, CheckedBytes { kind: Kind::Read, ..wanted });
+                        self.check(ip, insert, &operand, CheckedBytes { kind: Kind::Read, ..wanted });
                     }
                 }
                 // One clean call evaluates all operands of a string instruction.
@@ -160,6 +165,9 @@ impl<S: Sink> Tool for Accesses<'_, S> {
         }
         calls::attach(memory, &self.sink.library());
         segment::forget_plain(memory);
+        if self.exact {
+            filter::refresh(memory, &self.watched);
+        }
         for number in 0..word::SPAN_COUNT {
             memory.set_word(word::SPANS + number, ones(layout::span_bytes(number)));
         }

@@ -1,6 +1,8 @@
 //! The layout of a thread's shadow memory and logs, relative to the gs base.
 //!
 //! ```text
+//! filter       in exact mode, one byte per line: the line may be watched
+//! sites        in exact mode, for each instruction the address at which it is not reported
 //! plain        cache of regions with no watched or contested line, indexed by their low bits
 //! spill area   the translator's, including the tool's slots
 //! touched      one bit per byte: read or written
@@ -47,6 +49,11 @@ const LOCKED_LOG_BYTES: usize = 1 << 20;
 /// every lock.
 pub(crate) const PLAIN_COUNT: usize = 512;
 pub(crate) const PLAIN: isize = -8 * PLAIN_COUNT as isize;
+/// The number of site slots, and of lines after which the filter repeats (see the `filter` module).
+pub(crate) const SITE_COUNT: usize = 4096;
+pub(crate) const FILTER_LINES: usize = 1 << 18;
+pub(crate) const SITES: isize = PLAIN - 8 * SITE_COUNT as isize;
+pub(crate) const FILTER: isize = SITES - FILTER_LINES as isize;
 pub(crate) const TOUCHED: isize = AREA_BYTES as isize;
 const WRITTEN: isize = TOUCHED + (1 << WRITTEN_BIT) + SKEW_BYTES;
 /// Extra distance between a line's two shadow words. With equal low address bits they would have the same set and tag
@@ -61,7 +68,7 @@ pub(crate) const LOCKED_LOG_END: isize = LOCKED_LOG + LOCKED_LOG_BYTES as isize;
 
 /// The memory that each thread needs around its spill area. It ends with another gap.
 pub(crate) const RESERVE: Reserve = Reserve {
-    before: PLAIN.unsigned_abs(),
+    before: FILTER.unsigned_abs(),
     after: (1 << WRITTEN_BIT) + SKEW_BYTES as usize + SHADOW_BYTES + GAP_BYTES,
 };
 
@@ -121,6 +128,10 @@ pub(crate) mod word {
     pub(crate) const METADATA_MASK: usize = METADATA + 1;
     /// The log position up to which a line's metadata is prefetched as soon as the line is logged.
     pub(crate) const PREFETCH_END: usize = METADATA_MASK + 1;
+    /// What is added to an address in a site slot: always the first, and the second too if the slot holds only for the
+    /// segment.
+    pub(crate) const LASTING_SALT: usize = PREFETCH_END + 1;
+    pub(crate) const SEGMENT_SALT: usize = LASTING_SALT + 1;
 }
 
 /// The index of the line that contains `address`.

@@ -24,6 +24,7 @@ mod classify;
 mod descriptor;
 mod evaluate;
 pub mod explicit_access;
+pub mod filter;
 mod instrument;
 mod layout;
 mod masked;
@@ -173,9 +174,13 @@ pub trait Sink: Sync + Sized {
 pub enum Later {
     /// They are reported too.
     Report,
-    /// They may pass the inline check like accesses to other lines, and the bytes are logged with the segment. Does not
-    /// apply to locked instructions.
+    /// In exact mode, those of the same instruction may pass, until the sink answers [`Later::Report`] for any access.
+    Skip,
+    /// They may pass, and the bytes are logged with the segment. Does not apply to locked instructions.
     Pass,
+    /// Like [`Later::Pass`]. Those of the same instruction may pass in later segments too, until
+    /// [`Tables::forget_ignored`].
+    Ignore,
 }
 
 /// The access instrumentation tool. It must not move while threads are attached.
@@ -215,7 +220,7 @@ impl<'t, S: Sink> Accesses<'t, S> {
     }
 
     /// Enables exact mode, for use with watched lines. Accesses are not grouped but checked one by one, so each is
-    /// reported just before it happens. This is slower where nothing is watched.
+    /// reported just before it happens. Most accesses to other lines are not logged (see [`filter`]).
     #[must_use]
     pub fn exactly(mut self) -> Self {
         self.exact = true;

@@ -155,6 +155,8 @@ fn bits_in_next_line(code: &mut Assembler<'_>, bits: BmiLevel, span: Operand) ->
 /// are taken if a clean call must do this instead.
 fn mark(code: &mut Assembler<'_>, how: CheckOptions, kind: Kind, leaves: &mut [Option<Forward>]) {
     index_of(code, how.bits, INDEX, ADDRESS);
+    // The inline check of exact mode has not looked at the bits.
+    let has_passed = how.exact.then(|| if_all_set(code, kind));
     // Outside exact mode, a line that already has bits is known to be neither watched nor contested.
     let special = how.exact.then(|| if_special(code));
     code.compare_with_zero(line_at(INDEX));
@@ -182,9 +184,22 @@ fn mark(code: &mut Assembler<'_>, how: CheckOptions, kind: Kind, leaves: &mut [O
         to_written(code, INDEX);
         code.or_to(written_at(INDEX), MASK);
     }
+    has_passed.into_iter().for_each(|branch| code.bind(branch));
     for (slot, branch) in leaves.iter_mut().zip([watched, contested, full]) {
         *slot = Some(branch);
     }
+}
+
+/// Emits a branch that is taken if the bits [`MASK`] are set in the line whose index is in [`INDEX`].
+fn if_all_set(code: &mut Assembler<'_>, kind: Kind) -> Forward {
+    code.copy(TEMPORARY, INDEX);
+    if kind == Kind::Write {
+        to_written(code, TEMPORARY);
+    }
+    code.load(TEMPORARY, if kind == Kind::Write { written_at(TEMPORARY) } else { line_at(TEMPORARY) });
+    code.not(TEMPORARY);
+    code.test_with(TEMPORARY, MASK);
+    code.jump_if(Condition::Equal)
 }
 
 /// Emits branches that are taken if the line of [`ADDRESS`], whose index is in [`INDEX`], may be watched or is

@@ -8,7 +8,7 @@ use crate::layout::{
     word, written,
 };
 use crate::stored::Stored;
-use crate::{Accesses, Later, Sink};
+use crate::{Accesses, Later, Sink, filter};
 use core::cell::Cell;
 use core::hint::select_unpredictable;
 use core::sync::atomic::{Ordering, compiler_fence};
@@ -134,8 +134,12 @@ impl<S: Sink> Segment<'_, '_, '_, S> {
         let changes = self.accesses.tables.changes();
         if changes != self.memory.word(word::CHANGES) {
             forget_plain(self.memory);
+            if self.accesses.exact {
+                filter::refresh(self.memory, &self.accesses.watched);
+            }
             self.memory.set_word(word::CHANGES, changes);
         }
+        self.end_skipping();
     }
 
     /// Calls `each` with the new accesses to `lines`, which are pairs of a line number and its sticky bytes (see
@@ -199,7 +203,8 @@ impl<S: Sink> Segment<'_, '_, '_, S> {
             if !self.accesses.is_watched(line) {
                 // A locked access counts as a read, so that it races with a plain store or a free.
                 self.mark(from, mask, if kind == Kind::Locked { Kind::Read } else { kind });
-            } else if *later.get_or_insert_with(|| self.accesses.sink.watched(context, &access)) == Later::Pass
+            } else if let Later::Pass | Later::Ignore =
+                later.get_or_insert_with(|| self.accesses.sink.watched(context, &access))
                 && kind != Kind::Locked
             {
                 self.mark(from, mask, kind);
@@ -208,6 +213,9 @@ impl<S: Sink> Segment<'_, '_, '_, S> {
                 break;
             }
             from = to + 1;
+        }
+        if let Some(later) = later {
+            self.answer_site(context.ip, address, kind, later);
         }
         if kind == Kind::Locked {
             self.mark_locked(LockedBytes { address, bytes: bytes as u8 });

@@ -124,6 +124,12 @@ impl Tables {
         self.changes.fetch_add(1, Release);
     }
 
+    /// Has accesses reported again that the sink has answered with [`Later::Ignore`](crate::Later::Ignore), starting with
+    /// each thread's next segment.
+    pub fn forget_ignored(&self) {
+        self.change(0);
+    }
+
     /// Whether no other memory shares the shadow of line `number`, so that its bytes can be made sticky.
     pub fn may_keep(&self, number: u64) -> bool {
         !self.is_contested(number << LINE_BITS)
@@ -202,6 +208,10 @@ impl Watched<'_> {
             }
         }
         Err(Full)
+    }
+
+    pub(crate) fn lines(&self) -> impl Iterator<Item = u64> {
+        self.0.iter().map(|slot| slot.load(Relaxed)).filter(|&line| line != FREE)
     }
 
     pub(crate) fn contains(&self, number: u64) -> bool {

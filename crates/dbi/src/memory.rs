@@ -70,6 +70,15 @@ impl RemoteToolMemory {
         unsafe { word_pointer(self.area, self.reserve, offset).write_volatile(0) }
     }
 
+    /// Like [`Self::clear`], but sets all bits.
+    ///
+    /// # Panics
+    /// If the offset is outside the reserve or not a multiple of 8.
+    pub fn fill(&self, offset: isize) {
+        // SAFETY: as in `clear`.
+        unsafe { word_pointer(self.area, self.reserve, offset).write_volatile(u64::MAX) }
+    }
+
     /// Like [`ToolMemory::word`].
     ///
     /// # Panics

@@ -135,6 +135,7 @@ fn starting(pc: usize) -> Option<ParentLink> {
         Mode::Off => return None,
         Mode::Record => record::without_object(Kind::Spawn),
         Mode::Replay => {
+            relive_rt::tools::races::creates_process();
             replay::enter(Kind::Spawn, pc);
             lifecycle::announce_image();
             replay::leave(Kind::Spawn, &[], false);

@@ -77,6 +77,8 @@ pub(crate) struct RecordingSink {
     pub(crate) watched: Mutex<Vec<(Context, WatchedAccess)>>,
     /// Accesses to this many leading bytes of a watched line may pass after their first report.
     pub(crate) passing: u64,
+    /// The answer for those bytes, instead of `Pass`.
+    pub(crate) answer: Option<Later>,
     /// Code that is not instrumented.
     pub(crate) unseen: std::ops::Range<u64>,
     /// Whether to claim that the process is single-threaded.
@@ -137,7 +139,7 @@ impl Sink for RecordingSink {
 
     fn watched(&self, context: &Context, access: &WatchedAccess) -> Later {
         self.watched.lock().unwrap().push((*context, *access));
-        if access.address & 63 < self.passing { Later::Pass } else { Later::Report }
+        if access.address & 63 < self.passing { self.answer.unwrap_or(Later::Pass) } else { Later::Report }
     }
 }
 

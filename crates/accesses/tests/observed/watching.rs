@@ -5,7 +5,7 @@ use crate::observe::{Observed, RecordingSink, engine_of, tool};
 use crate::process::{Code, Distance, words};
 use crate::vectors::has_avx_512;
 use iced_x86::code_asm::*;
-use relive_accesses::{BmiLevel, Kind, WatchedAccess};
+use relive_accesses::{BmiLevel, Kind, Later, WatchedAccess};
 use relive_dbi::Context;
 
 fn watching(bits: BmiLevel, line: u64) -> Observed {
@@ -326,7 +326,7 @@ fn a_newly_watched_line_is_reported_from_the_next_segment_on() {
     observed.call(f, [data, 1, 0, 0, 0, 0]);
     assert_eq!(observed.engine.tool().watch(data / 64), Ok(()));
     observed.call(f, [data, 1, 0, 0, 0, 0]);
-    assert_eq!(observed.take().written.len(), 8);
+    assert!(observed.take().written.is_empty() && reported(&observed).is_empty());
     for _ in 0..3 {
         observed.call(f, [data, 1, 0, 0, 0, 0]);
     }
@@ -357,12 +357,39 @@ fn reported_bytes_may_pass_until_the_segment_ends_but_not_their_neighbours() {
             for (_, access) in reported(&observed) {
                 counts[(access.address - data) as usize] += 1;
             }
-            // The accesses at 8 and 12 may pass and are reported once; the one at 16 is always reported. Without BMI2
-            // there is no inline check, so nothing passes.
-            let reported = if bits == BmiLevel::Plain { (5, 5, 5) } else { (1, 1, 5) };
-            assert_eq!((counts[8], counts[12], counts[16]), reported, "{bits:?}");
+            // The accesses at 8 and 12 may pass and are reported once; the one at 16 is always reported.
+            assert_eq!((counts[8], counts[12], counts[16]), (1, 1, 5), "{bits:?}");
             let found = observed.take();
             assert_eq!((found.written.len(), found.read.len()), (8, 4), "{bits:?}: {found:?}");
         }
+    }
+}
+
+#[test]
+fn an_answer_for_one_instruction_leaves_the_others_reported() {
+    let data = words(64).as_mut_ptr() as u64;
+    let [one, other] = [(); 2].map(|()| {
+        Code::new(|a, _| {
+            a.mov(rax, qword_ptr(rdi)).unwrap();
+            a.ret().unwrap();
+        })
+    });
+    for answer in [Later::Skip, Later::Ignore] {
+        let tool = tool(RecordingSink { passing: 16, answer: Some(answer), ..RecordingSink::default() }).exactly();
+        assert_eq!(tool.watch(data / 64), Ok(()));
+        let mut observed = Observed::new(engine_of(Distance::Near, tool));
+        let count = |observed: &mut Observed, code, offset| {
+            (0..3).for_each(|_| _ = observed.call(code, [data + offset, 0, 0, 0, 0, 0]));
+            reported(observed).len()
+        };
+        observed.take();
+        assert_eq!(count(&mut observed, one, 0), 1);
+        observed.take();
+        assert_eq!(count(&mut observed, one, 0), usize::from(answer == Later::Skip), "in the next segment");
+        assert_eq!(count(&mut observed, other, 0), 1, "another instruction");
+        assert_eq!(count(&mut observed, one, 16), 3, "another address");
+        observed.engine.tool().tables().forget_ignored();
+        observed.take();
+        assert_eq!(count(&mut observed, one, 0), 1);
     }
 }

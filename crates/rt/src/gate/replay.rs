@@ -171,6 +171,11 @@ impl Replay {
         self.events
     }
 
+    /// The timestamp of the event that the thread is taking.
+    pub(crate) fn timestamp(&self) -> u64 {
+        self.next_time
+    }
+
     /// The number of events in the recording.
     pub fn total(&self) -> u64 {
         self.total

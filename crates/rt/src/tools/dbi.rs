@@ -27,9 +27,9 @@ use relive_trace::control::flag;
 use watch_tool::WatchTool;
 
 pub(crate) use access_tool::{
-    changes, clear_other_log, covers, has_openmp, hit_counts, is_in_file, is_of_openmp, is_of_runtime, lines_of,
-    mapping_of_code, may_stick, memory_for_others, read_other_log, registers, retranslate, switch_view, touched_lines,
-    unknown, unmodelled_calls, uses_object, with_access_log,
+    changes, clear_other_log, covers, end_skipping, forget_saturated, has_openmp, hit_counts, is_in_file, is_of_openmp,
+    is_of_runtime, lines_of, mapping_of_code, may_stick, memory_for_others, read_other_log, registers, retranslate,
+    switch_view, touched_lines, unknown, unmodelled_calls, uses_object, with_access_log,
 };
 pub(crate) use relive_dbi::RemoteToolMemory;
 

@@ -17,6 +17,7 @@ use crate::state::control::{self, Mode};
 use crate::state::slow_path;
 use crate::state::thread::{self, Thread};
 use crate::stream::{inputs_file, writer};
+use crate::tools::races;
 use core::sync::atomic::{AtomicU32, Ordering};
 use relive_sys::abi::tls;
 use relive_sys::interpose::runtime_stack;
@@ -108,7 +109,7 @@ fn eligible_thread() -> Option<&'static mut Thread> {
 }
 
 fn begin(thread: &mut Thread, stack_left_at: usize, mask: Option<u64>, pidfd_address: usize) {
-    crate::tools::races::creates_process();
+    races::creates_process();
     let blocked = masks::blocked();
     let parent = Parent {
         stack_top: tls::get::<{ tls::TOP }>(),

@@ -125,7 +125,7 @@ impl Sink for Watcher {
         let ip = original(context.ip as usize).map_or(context.ip, |pc| pc as u64);
         let range = access.address..access.address + access.bytes;
         if self.is_saturated(ip, &range) {
-            return Later::Pass;
+            return Later::Ignore;
         }
         let content = match touch {
             // The first byte of a synchronisation object means nothing to the user.
@@ -133,11 +133,7 @@ impl Sink for Watcher {
             Touch::Read => Content::Memory,
             _ => Content::Stored(range.start, access.stored),
         };
-        if races::access(&races::Access { touch, range, general: context.general, ip, content }) {
-            Later::Report
-        } else {
-            Later::Pass
-        }
+        races::access(&races::Access { touch, range, general: context.general, ip, content })
     }
 }
 
@@ -210,6 +206,16 @@ pub(crate) fn with_access_log<R>(action: impl FnOnce(&mut Segment<'_, '_, '_, Wa
     // SAFETY: the calling thread is attached and outside the code cache.
     let mut memory = unsafe { engine.tool_memory() };
     action(&mut engine.tool().segment(&mut memory))
+}
+
+/// Reports the calling thread's accesses again that the detector has answered with [`Later::Skip`]. Runs natively.
+pub(crate) fn end_skipping() {
+    with_access_log(|segment| segment.end_skipping());
+}
+
+/// Reports accesses again that were saturated, starting with each thread's next segment.
+pub(crate) fn forget_saturated() {
+    TABLES.forget_ignored();
 }
 
 /// The number of mapping changes that have made lines ineligible for sticky reads.

@@ -7,7 +7,7 @@
 use super::channels::Channels;
 use super::edges::{self, Edge};
 use super::entry_lock::EntryLock;
-use super::identify::IdentifyPass;
+use super::identify::{AllProgress, IdentifyPass};
 use super::last_reads::LastReads;
 use super::memory::{self, Mapped, ProcessHost};
 use super::openmp::{self, Constructs};
@@ -25,7 +25,7 @@ use alloc::collections::{BTreeMap, BTreeSet};
 use atomic_edges::AtomicEdges;
 pub(super) use atomic_edges::OrderedAccess;
 use core::sync::atomic::{AtomicPtr, AtomicU64, Ordering};
-use relive_accesses::LineMetadata;
+use relive_accesses::{Later, LineMetadata};
 use relive_order::Kind;
 use relive_race::{Clock, Clocks, History, Touch};
 use relive_sys::sync::lock::Lock;
@@ -61,6 +61,7 @@ pub(super) struct Detector {
     robust: Lock<RobustOwners>,
     channels: Lock<Channels>,
     identify: Lock<IdentifyPass>,
+    progress: AllProgress,
     segment_stats: SegmentStats,
     entry_lock: EntryLock,
     process_exit: ProcessExit,
@@ -111,6 +112,7 @@ impl Detector {
         let expects_openmp = openmp::follows_constructs()
             && (pass == Pass::Identify || control::has_flag(flag::EACH_READ) || dbi::has_openmp());
         let sticky = StickyState::new(pass, threads, expects_openmp);
+        let progress = AllProgress::new(if pass == Pass::Identify { threads } else { 0 });
         let state = Box::new(Self {
             pass,
             clocks: Clocks::new(threads),
@@ -120,7 +122,8 @@ impl Detector {
             writers: Lock::new(BTreeSet::new()),
             robust: Lock::new(RobustOwners::default()),
             channels: Lock::new(Channels::default()),
-            identify: Lock::new(IdentifyPass::new(pass)),
+            identify: Lock::new(IdentifyPass::new(pass, progress)),
+            progress,
             segment_stats: SegmentStats::new(pass == Pass::Detect && control::has_flag(flag::SEGMENTS)),
             entry_lock: EntryLock::new(threads),
             process_exit: ProcessExit::new(),
@@ -259,14 +262,15 @@ impl Detector {
         if self.quiescence.after_event(me, kind, &self.clocks).is_err() {
             self.report_misspeculation();
         }
-        if self.pass == Pass::Identify {
-            self.identify.lock().event(me, kind, cells.first().map_or(0, |cell| key(cell)));
+        let key = cells.first().map_or(0, |cell| key(cell));
+        if self.pass == Pass::Identify && !self.progress.try_event(me, kind, key) {
+            self.identify.lock().event(me, kind, key);
         }
     }
 
     /// Acquires the synchronisation variables that the thread has read, before it does anything else.
     fn acquire_pending(&self, me: u32) {
-        if self.pass == Pass::Identify {
+        if self.progress.has_accessed(me) {
             self.identify.lock().acquire_pending(me, &self.clocks);
         }
     }
@@ -335,7 +339,7 @@ impl Detector {
             #[inline(always)]
             || self.clocks.with_current(me, check),
         );
-        if self.pass == Pass::Identify {
+        if self.progress.has_accessed(me) {
             self.identify.lock().flush(true);
         }
     }
@@ -419,9 +423,8 @@ impl Detector {
         }
     }
 
-    /// Handles an access to watched bytes before it executes. Returns true if the thread's next accesses must be
-    /// reported too.
-    pub(super) fn access(&self, me: u32, access: &super::Access) -> bool {
+    /// Handles an access to watched bytes before it executes.
+    pub(super) fn access(&self, me: u32, access: &super::Access) -> Later {
         let _entry = self.entry_lock.enter(me);
         signal_progress();
         // Ignore the only thread's accesses, as `check_lines` does, unless other processes may be waiting for them.
@@ -432,7 +435,7 @@ impl Detector {
         if counts && is_checked {
             self.touched_range(me, &access.range);
         }
-        counts && self.identify.lock().access(me, &self.clocks, access, is_checked)
+        if counts { self.identify.lock().access(me, &self.clocks, access, is_checked) } else { Later::Pass }
     }
 }
 

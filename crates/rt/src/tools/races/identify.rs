@@ -16,6 +16,7 @@ use core::ops::Range;
 use dedup::RecentAccesses;
 use locks::HeldLock;
 use ordered_accesses::OrderedAccessCollector;
+use relive_accesses::Later;
 use relive_order::Kind;
 use relive_race::{AccessTracker, Clock, Clocks, Epoch, Frontier, Touch, Variables, ranges};
 use relive_trace::races::result_file::STACK_WORDS_MAX;
@@ -33,18 +34,24 @@ mod library_internal;
 mod lifetimes;
 mod locks;
 mod ordered_accesses;
+mod progress;
+mod recent_stacks;
 mod report_limit;
 mod saturated;
 mod stacks;
 mod stores;
 mod variables;
 
+pub(super) use progress::AllProgress;
 pub(crate) use saturated::is_saturated;
 pub(super) use stacks::stack_of_caller;
 
 /// After this many consecutive duplicate accesses, accesses to the same bytes are ignored until the thread's next
 /// event. A race of another instruction in that time, which would be one more pair on the same bytes, is missed.
 const REPEATED_MAX: u32 = 1000;
+/// Once a thread has made this many duplicate accesses in all, an instruction is no longer reported after its first
+/// duplicate in a segment. Until then it is, because it may race with an instruction that another thread runs later.
+const DUPLICATES_MAX: u32 = 20_000;
 /// Once this many records exist, accesses with the same instruction, call path and segment share one record.
 const SEPARATE_RECORDS_MAX: usize = 1 << 14;
 
@@ -63,8 +70,7 @@ pub(super) struct IdentifyPass {
     updates: Updates,
     /// The addresses of the stores that have been reported as harmless.
     harmless: BTreeSet<u64>,
-    /// The number of locks that all threads have taken.
-    locks_taken: u64,
+    progress: AllProgress,
     frontier: Frontier,
     records: BTreeMap<u32, Record>,
     next: u32,
@@ -113,21 +119,19 @@ type SharedRecordKey = (u64, usize, u8);
 /// The state of one thread.
 #[derive(Default)]
 struct ThreadInfo {
-    locks: Vec<HeldLock>,
-    last: Option<Operation>,
-    /// The records of the accesses since the `last` event.
+    /// The records of the accesses since the thread's last event.
     open: Vec<u32>,
     dedup: RecentAccesses,
     /// The number of consecutive duplicate accesses since that event.
     repeated: u32,
+    /// The number of all its duplicate accesses.
+    duplicates: u32,
     /// The shared records of one segment and event, keyed by instruction, stack and kind of access.
     several: (Option<(Epoch, u64)>, BTreeMap<SharedRecordKey, u32>),
     /// Synchronisation variables that the thread has read but not yet acquired: see [`IdentifyPass::acquire_pending`].
     read: Vec<Range<u64>>,
     /// The instruction and address of the thread's last watched access, if that was a plain load.
     last_load: Option<(u64, u64)>,
-    /// The execution counts of the counted instructions at the `last` event.
-    passed: [u64; 2],
     /// The thread that created this one, and where.
     created: Option<Origin>,
     /// The address range of the thread's stack, once known.
@@ -144,7 +148,7 @@ struct Origin {
 
 impl IdentifyPass {
     /// Creates the state. In the identification pass, starts watching the bytes that the launcher has listed.
-    pub(super) fn new(pass: Pass) -> Self {
+    pub(super) fn new(pass: Pass, progress: AllProgress) -> Self {
         let collector = OrderedAccessCollector::new();
         let mut second = Self {
             detail: AccessTracker::new(),
@@ -155,7 +159,7 @@ impl IdentifyPass {
             synchronising: BTreeSet::new(),
             updates: Updates::default(),
             harmless: BTreeSet::new(),
-            locks_taken: 0,
+            progress,
             frontier: Frontier::new(),
             records: BTreeMap::new(),
             next: 0,
@@ -220,9 +224,10 @@ impl IdentifyPass {
     /// Resets the state in a fork child, whose only thread is `me`.
     pub(super) fn fork(&mut self, pass: Pass, me: u32) {
         self.saturated.forget();
-        *self = Self::new(pass);
+        self.progress.clear();
+        *self = Self::new(pass, self.progress);
         if pass == Pass::Identify {
-            self.threads.entry(me).or_default().passed = dbi::hit_counts();
+            self.progress.of(me).passed = dbi::hit_counts();
         }
     }
 
@@ -239,8 +244,8 @@ impl IdentifyPass {
     fn stack_here(&mut self, me: u32, words: usize) -> Stack {
         let (general, ip) = dbi::registers();
         self.has_stack(me, general[RSP]);
-        let Self { stacks, threads, .. } = self;
-        stacks.of(&general, ip, &threads.entry(me).or_default().stack, words)
+        let Self { stacks, threads, progress, .. } = self;
+        stacks.of(&general, ip, &threads.entry(me).or_default().stack, words, &mut progress.of(me).recent)
     }
 
     /// Notes that the set of mapped files may have changed.
@@ -281,22 +286,21 @@ impl IdentifyPass {
     /// Records an event of a thread, which becomes the following event of all its accesses since the previous one.
     pub(super) fn event(&mut self, me: u32, kind: Kind, key: u64) {
         self.flush(true);
-        self.update_locks(me, kind, key);
-        let now = Operation { event: thread::current().replay.events() + 1, kind, key };
+        let taken = self.stack_of_lock(me, kind);
+        let now = self.progress.of(me).event(kind, key, taken);
         let info = self.threads.entry(me).or_default();
         for record in info.open.drain(..) {
             if let Some(record) = self.records.get_mut(&record) {
                 record.after.get_or_insert(now);
             }
         }
-        info.last = Some(now);
         info.repeated = 0;
-        info.passed = dbi::hit_counts();
+        self.progress.set_accessed(me, false);
     }
 
-    /// Handles an access before it executes. Returns true if further accesses in the same segment must be reported too.
-    /// Unless it `is_checked`, the access can only synchronise.
-    pub(super) fn access(&mut self, me: u32, clocks: &Clocks, access: &Access, is_checked: bool) -> bool {
+    /// Handles an access before it executes. Unless it `is_checked`, the access can only synchronise.
+    pub(super) fn access(&mut self, me: u32, clocks: &Clocks, access: &Access, is_checked: bool) -> Later {
+        self.progress.set_accessed(me, true);
         // An update's own load must not order it after the atomic operations whose results it overwrites.
         let update = self.as_update(me, access);
         let clock_before = update.is_some().then(|| clocks.current(me));
@@ -312,10 +316,14 @@ impl IdentifyPass {
             self.order(me, clocks);
         }
         if self.variables.overlapping(access.range.clone()).next().is_none() {
-            return self.threads.get(&me).is_none_or(|info| info.repeated < REPEATED_MAX);
+            return match self.threads.get(&me).map_or((0, 0), |info| (info.repeated, info.duplicates)) {
+                (REPEATED_MAX.., _) => Later::Pass,
+                (1.., DUPLICATES_MAX..) if is_checked => Later::Skip,
+                _ => Later::Report,
+            };
         }
         self.synchronise(me, clocks, access);
-        true
+        Later::Report
     }
 
     pub(super) fn free(&mut self, me: u32, clock: &Clock, range: Range<u64>) {
@@ -350,6 +358,7 @@ impl IdentifyPass {
         };
         if detail.is_duplicate(clock, access.touch, &access.range, here) || is_repeat() {
             info.repeated = info.repeated.saturating_add(1);
+            info.duplicates = info.duplicates.saturating_add(1);
             return;
         }
         info.repeated = 0;
@@ -382,10 +391,11 @@ impl IdentifyPass {
 
     /// Saves an access and returns its record number.
     fn record(&mut self, me: u32, clock: &Clock, access: &Access) -> u32 {
-        let Self { detail, stacks, threads, records, .. } = self;
-        let info = threads.entry(me).or_default();
+        self.progress.set_accessed(me, true);
+        let Self { detail, stacks, threads, records, progress, .. } = self;
+        let (info, mut progress) = (threads.entry(me).or_default(), progress.of(me));
         let event = thread::current().replay.events();
-        let stack = stacks.of(&access.general, access.ip, &info.stack, STACK_WORDS_MAX);
+        let stack = stacks.of(&access.general, access.ip, &info.stack, STACK_WORDS_MAX, &mut progress.recent);
         let several = records.len() >= SEPARATE_RECORDS_MAX;
         // If there was no room to save the stack, only the instruction is known.
         let path = if stacks::is_whole(&stack) { Arc::as_ptr(&stack).addr() } else { 0 };
@@ -409,14 +419,14 @@ impl IdentifyPass {
             thread: me,
             event,
             several,
-            passes: since(info.passed, dbi::hit_counts()),
+            passes: since(progress.passed, dbi::hit_counts()),
             touch: access.touch,
             address: access.range.start,
             size: access.range.end - access.range.start,
             content: SavedValue::of(&access.content, &access.range, detail),
             stack,
-            locks: info.locks.clone(),
-            before: info.last,
+            locks: progress.locks.clone(),
+            before: progress.last,
             after: None,
         };
         records.insert(record, kept);

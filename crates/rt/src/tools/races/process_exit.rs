@@ -96,13 +96,17 @@ impl ProcessExit {
         let mut seen: BTreeMap<u32, (u64, u64)> = BTreeMap::new();
         for _ in 0..POLLS_MAX {
             let mut busy = false;
-            for (index, log) in self.others(me) {
+            for (index, log) in self.others(me).into_iter().filter(|(_, log)| procfs::is_running(log.tid)) {
                 let (lines, time) = (dbi::lines_of(&log.memory), procfs::cpu_time_ns(log.tid));
-                let since = seen.entry(index).or_insert((lines, time));
+                let since = seen.entry(index).or_insert_with(|| {
+                    // The identification pass logs hardly any lines by itself.
+                    relive_accesses::filter::open(&log.memory);
+                    (lines, time)
+                });
                 if since.0 != lines {
                     *since = (lines, time);
                 }
-                busy |= time.saturating_sub(since.1) < LOOP_CPU_NS && procfs::is_running(log.tid);
+                busy |= time.saturating_sub(since.1) < LOOP_CPU_NS;
             }
             if !busy {
                 return;

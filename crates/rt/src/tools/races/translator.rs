@@ -6,7 +6,7 @@ use crate::state::{control, thread};
 use alloc::vec::Vec;
 use core::ops::Range;
 use core::sync::atomic::Ordering;
-use relive_accesses::LineMetadata;
+use relive_accesses::{Later, LineMetadata};
 use relive_dbi::Context;
 use relive_race::{Line, StickyRead};
 use relive_sys::linux::syscall;
@@ -24,10 +24,10 @@ pub(crate) struct Access {
     pub(crate) content: Content,
 }
 
-/// Reports that the calling thread is about to access watched bytes. Returns true if its next accesses to them must be
-/// reported too. Runs natively.
-pub(crate) fn access(access: &Access) -> bool {
-    !is_on() || thread::current_if_known().is_none() || Detector::get().access(thread::current().index, access)
+/// Reports that the calling thread is about to access watched bytes. Runs natively.
+pub(crate) fn access(access: &Access) -> Later {
+    let thread = thread::current_if_known().filter(|_| is_on());
+    thread.map_or(Later::Report, |thread| Detector::get().access(thread.index, access))
 }
 
 /// Reports that the calling thread has reached a hooked instruction. Runs natively.

@@ -44,7 +44,10 @@ impl Detector {
     pub(super) fn forget_history(&self, me: u32, range: &Range<u64>) {
         match &self.history {
             Some((history, _)) => history.reset_range(range.clone()),
-            None => self.identify.lock().reset_range(range.clone()),
+            None => {
+                self.identify.lock().reset_range(range.clone());
+                dbi::end_skipping();
+            }
         }
         self.take_ended(me);
     }
@@ -66,7 +69,10 @@ impl Detector {
                 self.gather(|found| history.free(&clock, range.clone(), &mut |race| self.report_race(race, found)));
                 self.take_ended(me);
             }
-            None => self.identify.lock().free(me, &clock, range.clone()),
+            None => {
+                self.identify.lock().free(me, &clock, range.clone());
+                dbi::end_skipping();
+            }
         }
     }
 

@@ -1,5 +1,6 @@
-//! Tracks the locks that each thread holds, and where it took them, and reports misused mutexes.
+//! The locks that threads hold, and the reports of misused mutexes.
 
+use super::progress::takes_lock;
 use super::report_limit::RacingPair;
 use super::stacks::{self, Stack};
 use super::{IdentifyPass, Record};
@@ -20,11 +21,17 @@ pub(super) struct HeldLock {
     pub(super) taken: Stack,
     /// The number of events that the thread had completed before.
     event: u64,
-    /// Its position among the locks of all threads.
-    position: u64,
+    /// The timestamp of the lock.
+    time: u64,
 }
 
 impl HeldLock {
+    /// A lock that the calling thread is taking.
+    pub(super) fn new(key: u64, shared: bool, taken: Stack) -> Self {
+        let replay = &thread::current().replay;
+        Self { key, shared, taken, event: replay.events(), time: replay.timestamp() }
+    }
+
     /// The lock operation, as an access of `thread` to the mutex.
     fn into_record(self, thread: u32) -> Record {
         Record {
@@ -45,24 +52,9 @@ impl HeldLock {
 }
 
 impl IdentifyPass {
-    /// Applies an event of thread `me` on the object `key`.
-    pub(super) fn update_locks(&mut self, me: u32, kind: Kind, key: u64) {
-        match kind {
-            Kind::Lock | Kind::SpinLock | Kind::WriteLock | Kind::ReadLock | Kind::Wake => {
-                let taken = self.stack_here(me, stacks::LOCK_WORDS);
-                self.locks_taken += 1;
-                let (event, position) = (thread::current().replay.events(), self.locks_taken);
-                let held = HeldLock { key, shared: kind == Kind::ReadLock, taken, event, position };
-                self.threads.entry(me).or_default().locks.push(held);
-            }
-            Kind::Unlock | Kind::SpinUnlock | Kind::RwUnlock | Kind::WaitRelease => {
-                let locks = &mut self.threads.entry(me).or_default().locks;
-                if let Some(at) = locks.iter().rposition(|held| held.key == key) {
-                    locks.remove(at);
-                }
-            }
-            _ => {}
-        }
+    /// The calling thread's stack, if an event of this kind takes a lock.
+    pub(super) fn stack_of_lock(&mut self, me: u32, kind: Kind) -> Option<Stack> {
+        takes_lock(kind).then(|| self.stack_here(me, stacks::LOCK_WORDS))
     }
 
     /// Reports that thread `me` misuses `mutex`, together with the lock of its holder. A fork child knows of no holder
@@ -73,7 +65,7 @@ impl IdentifyPass {
             if holder == me {
                 return;
             }
-            self.threads.entry(holder).or_default().locks.retain(|other| other.position != held.position);
+            self.progress.of(holder).update_locks(Kind::Unlock, mutex, None);
         }
         let (general, ip) = dbi::registers();
         self.has_stack(me, general[stacks::RSP]);
@@ -92,13 +84,14 @@ impl IdentifyPass {
 
     /// The thread that has locked `key` last and not unlocked it. Others may have held a former object at that address.
     fn last_holder(&self, key: u64) -> Option<(u32, HeldLock)> {
-        let all = self.threads.iter().flat_map(|(&thread, info)| info.locks.iter().map(move |held| (thread, held)));
-        let (thread, held) = all.filter(|(_, held)| held.key == key).max_by_key(|(_, held)| held.position)?;
-        Some((thread, held.clone()))
+        let held_by = |thread| self.progress.of(thread).locks.iter().rfind(|held| held.key == key).cloned();
+        self.threads.keys().filter_map(|&thread| Some((thread, held_by(thread)?))).max_by_key(|(_, held)| held.time)
     }
 
     /// Notes that thread `me` has taken or released a lock whose operations are not events.
     pub(in crate::tools::races) fn set_held(&mut self, me: u32, key: u64, is_held: bool) {
-        self.update_locks(me, if is_held { Kind::Lock } else { Kind::Unlock }, key);
+        let kind = if is_held { Kind::Lock } else { Kind::Unlock };
+        let taken = self.stack_of_lock(me, kind);
+        self.progress.of(me).update_locks(kind, key, taken);
     }
 }

@@ -7,6 +7,7 @@
 //!
 //! Threads query the set without taking the lock of the identification pass.
 
+use crate::tools::dbi;
 use alloc::collections::BTreeMap;
 use core::ops::Range;
 use core::sync::atomic::AtomicU64;
@@ -54,6 +55,7 @@ impl Saturation {
             for slot in &SATURATED {
                 slot.store(NONE, Relaxed);
             }
+            dbi::forget_saturated();
         }
     }
 }

@@ -3,6 +3,7 @@
 //! Most accesses share a saved stack. Two stacks with the same instruction, the same stack pointer and the same code
 //! addresses at the same offsets have the same frames, whatever other data they hold, so only one is kept.
 
+use super::recent_stacks::{Position, RecentStacks};
 use crate::state::thread;
 use crate::tools::dbi;
 use alloc::collections::BTreeMap;
@@ -67,21 +68,40 @@ impl Stacks {
     }
 
     /// Saves up to `most` words of the calling thread's stack, given its registers. `own` is the range of that stack,
-    /// if known.
-    pub(super) fn of(&mut self, general: &[u64; 16], ip: u64, own: &Range<u64>, most: usize) -> Stack {
+    /// if known, and `recent` belongs to that thread.
+    pub(super) fn of(
+        &mut self,
+        general: &[u64; 16],
+        ip: u64,
+        own: &Range<u64>,
+        most: usize,
+        recent: &mut RecentStacks,
+    ) -> Stack {
+        let position = Position::new(general, ip, most);
+        if let Some(stack) = recent.find(position) {
+            return stack;
+        }
         let mut registers = registers(general, ip);
         let most = most.min(self.read.len());
         let buffer = &mut self.read[..most];
-        let count = read_runtime_stack(&mut registers, buffer);
-        let pointer = registers[1];
-        let (rest, from) = (&mut buffer[count..], pointer + 8 * count as u64);
-        let count = count
-            + if own.contains(&from) && from.is_multiple_of(8) {
-                read_own(from, own.end, rest)
-            } else {
-                read_by_kernel(from, rest)
-            };
-        let path = (ip, pointer, self.code.callers(&self.read[..count]), most);
+        let of_runtime = read_runtime_stack(&mut registers, buffer);
+        let (rest, from) = (&mut buffer[of_runtime..], registers[1] + 8 * of_runtime as u64);
+        let is_own = own.contains(&from) && from.is_multiple_of(8);
+        let count = of_runtime + if is_own { read_own(from, own.end, rest) } else { read_by_kernel(from, rest) };
+        let stack = self.intern(registers, count, most);
+        if is_own && is_whole(&stack) {
+            let start = |index| if index < of_runtime { general[RSP] } else { registers[1] };
+            let callers = self.read[..count].iter().enumerate().filter(|(_, word)| self.code.contains(**word));
+            let callers = callers.map(|(index, &word)| (start(index) + 8 * index as u64, word)).collect();
+            // SAFETY: these words have just been read from the thread's two stacks.
+            unsafe { recent.insert(position, callers, stack.clone()) };
+        }
+        stack
+    }
+
+    /// Returns the saved stack with these registers and the first `count` words that were read.
+    fn intern(&mut self, registers: [u64; REGISTERS], count: usize, most: usize) -> Stack {
+        let path = (registers[0], registers[1], self.code.callers(&self.read[..count]), most);
         if let Some(known) = self.known.get(&path) {
             return known.clone();
         }
@@ -257,7 +277,7 @@ fn read_by_kernel(pointer: u64, into: &mut [u64]) -> usize {
 
 #[cfg(test)]
 mod tests {
-    use super::{Code, FEW_WORDS, LOCK_WORDS, REGISTERS, Stacks, WORDS_MAX, is_whole};
+    use super::{Code, FEW_WORDS, LOCK_WORDS, REGISTERS, RecentStacks, Stacks, WORDS_MAX, is_whole};
     use alloc::sync::Arc;
     use alloc::vec::Vec;
 
@@ -274,6 +294,20 @@ mod tests {
     }
 
     #[test]
+    fn a_recent_stack_is_reused_only_with_the_same_callers() {
+        let caller = a_recent_stack_is_reused_only_with_the_same_callers as *const () as u64;
+        let words = [1, caller, 2].map(core::cell::Cell::new);
+        let start = words.as_ptr().expose_provenance() as u64;
+        let (mut stacks, mut recent) = (Stacks::new(false), RecentStacks::default());
+        let mut save = || stacks.of(&[start; 16], 1, &(start..start + 24), LOCK_WORDS, &mut recent);
+        let first = save();
+        words[0].set(5);
+        assert!(Arc::ptr_eq(&first, &save()));
+        words[1].set(caller + 1);
+        assert_eq!(save()[REGISTERS..], [5, caller + 1, 2]);
+    }
+
+    #[test]
     fn stacks_are_deduplicated_and_bounded() {
         let words: Vec<u64> = (0..4 * LOCK_WORDS as u64).collect();
         let start = words.as_ptr().addr() as u64;
@@ -282,7 +316,7 @@ mod tests {
         let mut at = |ip| {
             let mut general = [0; 16];
             general[super::RSP] = start;
-            stacks.of(&general, ip, &own, LOCK_WORDS)
+            stacks.of(&general, ip, &own, LOCK_WORDS, &mut RecentStacks::default())
         };
         let first = at(1);
         assert!(Arc::ptr_eq(&first, &at(1)));
@@ -293,7 +327,7 @@ mod tests {
         drop(kept);
         let again: Vec<_> = (0..2 * room as u64).map(|n| at(u64::MAX - n)).collect();
         assert!(again.iter().any(is_whole), "unused stacks are swept");
-        let short = Stacks::new(true).of(&[start; 16], 1, &own, LOCK_WORDS);
+        let short = Stacks::new(true).of(&[start; 16], 1, &own, LOCK_WORDS, &mut RecentStacks::default());
         assert_eq!(short[REGISTERS..], words[..FEW_WORDS]);
     }
 }
