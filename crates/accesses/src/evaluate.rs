@@ -80,6 +80,7 @@ impl PendingAccess {
         let end = address.wrapping_add(bytes);
         self.what.kind != Kind::Read
             && [address, end.wrapping_sub(1)].iter().any(|byte| accesses.is_watched(byte >> LINE_BITS))
+            && accesses.sink.wants_value(self.context.ip)
             && !accesses.sink.is_saturated(self.context.ip, &(address..end))
     }
 

@@ -161,6 +161,12 @@ pub trait Sink: Sync + Sized {
         false
     }
 
+    /// Whether the sink needs the values that the instruction at `ip` stores to watched lines.
+    fn wants_value(&self, ip: u64) -> bool {
+        let _ = ip;
+        true
+    }
+
     /// Called before a thread accesses a watched line. `context` holds the program's registers before the instruction
     /// at its `ip`. Dead registers may hold any value.
     fn watched(&self, context: &Context, access: &WatchedAccess) -> Later {

@@ -50,7 +50,7 @@ use core::sync::atomic::{AtomicBool, Ordering};
 use detect::{Detector, OrderedAccess};
 pub use hand_overs::{installs_handler, leaves_stream_buffer, starts_handler};
 pub(crate) use hooks::is_hooked;
-pub(crate) use identify::is_saturated;
+pub(crate) use identify::{is_hot, is_saturated};
 pub use misuse::unlocks_foreign_mutex;
 pub(crate) use openmp::follows_constructs as follows_openmp_constructs;
 pub(crate) use redundant_unlocks::RedundantUnlocks;

@@ -115,6 +115,10 @@ impl Sink for Watcher {
         !self.watches(range) || races::is_saturated(ip, range)
     }
 
+    fn wants_value(&self, ip: u64) -> bool {
+        !races::is_hot(ip)
+    }
+
     fn watched(&self, context: &Context, access: &WatchedAccess) -> Later {
         let touch = match access.kind {
             Kind::Read => Touch::Read,
@@ -130,6 +134,7 @@ impl Sink for Watcher {
         let content = match touch {
             // The first byte of a synchronisation object means nothing to the user.
             Touch::Read if is_own_code(ip as usize) => Content::Unknown,
+            _ if races::is_hot(ip) => Content::Unknown,
             Touch::Read => Content::Memory,
             _ => Content::Stored(range.start, access.stored),
         };

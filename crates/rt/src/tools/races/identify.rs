@@ -14,6 +14,7 @@ use alloc::vec::Vec;
 use blocks::Blocks;
 use core::ops::Range;
 use dedup::RecentAccesses;
+use hot::AccessCounts;
 use locks::HeldLock;
 use ordered_accesses::OrderedAccessCollector;
 use relive_accesses::Later;
@@ -30,6 +31,7 @@ mod blocks;
 mod dedup;
 mod encode;
 mod findings;
+mod hot;
 mod library_internal;
 mod lifetimes;
 mod locks;
@@ -42,6 +44,7 @@ mod stacks;
 mod stores;
 mod variables;
 
+pub(crate) use hot::is_hot;
 pub(super) use progress::AllProgress;
 pub(crate) use saturated::is_saturated;
 pub(super) use stacks::stack_of_caller;
@@ -49,9 +52,6 @@ pub(super) use stacks::stack_of_caller;
 /// After this many consecutive duplicate accesses, accesses to the same bytes are ignored until the thread's next
 /// event. A race of another instruction in that time, which would be one more pair on the same bytes, is missed.
 const REPEATED_MAX: u32 = 1000;
-/// Once a thread has made this many duplicate accesses in all, an instruction is no longer reported after its first
-/// duplicate in a segment. Until then it is, because it may race with an instruction that another thread runs later.
-const DUPLICATES_MAX: u32 = 20_000;
 /// Once this many records exist, accesses with the same instruction, call path and segment share one record.
 const SEPARATE_RECORDS_MAX: usize = 1 << 14;
 
@@ -81,6 +81,7 @@ pub(super) struct IdentifyPass {
     threads: BTreeMap<u32, ThreadInfo>,
     blocks: Blocks,
     saturated: Saturation,
+    counts: AccessCounts,
     collector: OrderedAccessCollector,
     /// The races of the last access, which the next recording will order.
     to_order: Vec<RacingPair>,
@@ -124,8 +125,6 @@ struct ThreadInfo {
     dedup: RecentAccesses,
     /// The number of consecutive duplicate accesses since that event.
     repeated: u32,
-    /// The number of all its duplicate accesses.
-    duplicates: u32,
     /// The shared records of one segment and event, keyed by instruction, stack and kind of access.
     several: (Option<(Epoch, u64)>, BTreeMap<SharedRecordKey, u32>),
     /// Synchronisation variables that the thread has read but not yet acquired: see [`IdentifyPass::acquire_pending`].
@@ -169,6 +168,7 @@ impl IdentifyPass {
             threads: BTreeMap::new(),
             blocks: Blocks::default(),
             saturated: Saturation::default(),
+            counts: AccessCounts::default(),
             collector,
             to_order: Vec::new(),
             result_file: ResultFile::new(RESULTS),
@@ -316,10 +316,11 @@ impl IdentifyPass {
             self.order(me, clocks);
         }
         if self.variables.overlapping(access.range.clone()).next().is_none() {
-            return match self.threads.get(&me).map_or((0, 0), |info| (info.repeated, info.duplicates)) {
-                (REPEATED_MAX.., _) => Later::Pass,
-                (1.., DUPLICATES_MAX..) if is_checked => Later::Skip,
-                _ => Later::Report,
+            let is_loop = self.threads.get(&me).is_some_and(|info| info.repeated >= REPEATED_MAX);
+            return match (is_loop, is_checked && is_hot(access.ip)) {
+                (true, _) => Later::Pass,
+                (false, true) => Later::Skip,
+                (false, false) => Later::Report,
             };
         }
         self.synchronise(me, clocks, access);
@@ -346,6 +347,11 @@ impl IdentifyPass {
 
     fn check_and_save(&mut self, me: u32, clock: &Clock, access: &Access) {
         self.has_stack(me, access.general[RSP]);
+        // The value is needed to tell whether such a store is harmless.
+        let vtable = stores::stored_word(access).filter(|&word| self.stacks.may_be_in_module(word));
+        if vtable.is_none() && !is_hot(access.ip) {
+            self.counts.count(access.ip);
+        }
         // Drop duplicates, which come from loops over racing data.
         let records = &self.records;
         let here = |record| records.get(&record).is_some_and(|kept| kept.stack[0] == access.ip);
@@ -358,11 +364,10 @@ impl IdentifyPass {
         };
         if detail.is_duplicate(clock, access.touch, &access.range, here) || is_repeat() {
             info.repeated = info.repeated.saturating_add(1);
-            info.duplicates = info.duplicates.saturating_add(1);
             return;
         }
         info.repeated = 0;
-        if stores::keeps_vtable_pointer(access) {
+        if vtable.is_some_and(|table| stores::keeps_vtable_pointer(access.range.start, table)) {
             return self.report_harmless(&access.range);
         }
         let record = self.record(me, clock, access);

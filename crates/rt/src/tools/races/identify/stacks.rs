@@ -67,6 +67,18 @@ impl Stacks {
         self.code.ranges.clear();
     }
 
+    /// True if `address` may be in a mapped program or library. Their data follows their code.
+    pub(super) fn may_be_in_module(&mut self, address: u64) -> bool {
+        const DATA_BYTES_MAX: u64 = 1 << 30;
+        if self.code.ranges.is_empty() {
+            self.code.read();
+        }
+        self.code
+            .hulls
+            .iter()
+            .any(|hull| !hull.is_empty() && (hull.start..hull.end + DATA_BYTES_MAX).contains(&address))
+    }
+
     /// Saves up to `most` words of the calling thread's stack, given its registers. `own` is the range of that stack,
     /// if known, and `recent` belongs to that thread.
     pub(super) fn of(

@@ -29,22 +29,21 @@ impl Updates {
     }
 }
 
-/// True if the access stores a pointer to a vtable where that same pointer is already. A C++ destructor begins with
-/// such a store, often before it joins a thread that still calls the object's virtual functions.
-pub(super) fn keeps_vtable_pointer(access: &Access) -> bool {
+/// The value that the access stores, if it is an aligned word and known.
+pub(super) fn stored_word(access: &Access) -> Option<u64> {
+    let (address, mut stored) = (access.range.start, [0; 8]);
+    let is_word = access.touch == Touch::Write && access.range.end - address == 8 && address.is_multiple_of(8);
+    (is_word && access.content.at(address, &mut stored)).then(|| u64::from_le_bytes(stored))
+}
+
+/// True if `table` points to a vtable and is already the word at `address`. A C++ destructor begins with such a store,
+/// often before it joins a thread that still calls the object's virtual functions.
+pub(super) fn keeps_vtable_pointer(address: u64, table: u64) -> bool {
     /// No object is larger than this, so no vtable has a larger offset to the top of its object.
     const OFFSET_MAX: u64 = 1 << 32;
-    let address = access.range.start;
-    let mut stored = [0; 8];
-    let is_word = access.touch == Touch::Write && access.range.end - address == 8 && address.is_multiple_of(8);
-    if !is_word || !access.content.at(address, &mut stored) {
-        return false;
-    }
-    let table = u64::from_le_bytes(stored);
     // The offset and the type come before the functions. An abstract class has 0 for its two destructors.
     let has_function = || (0..3).any(|slot| dbi::is_in_file(word_at(table + 8 * slot)));
     table.is_multiple_of(8)
-        && (16..1 << 47).contains(&table)
         && word_at(address) == table
         && word_at(table - 16).wrapping_neg() < OFFSET_MAX
         && has_function()
