@@ -184,7 +184,9 @@ fn mark(code: &mut Assembler<'_>, how: CheckOptions, kind: Kind, leaves: &mut [O
         to_written(code, INDEX);
         code.or_to(written_at(INDEX), MASK);
     }
-    has_passed.into_iter().for_each(|branch| code.bind(branch));
+    if let Some(branch) = has_passed {
+        code.bind(branch);
+    }
     for (slot, branch) in leaves.iter_mut().zip([watched, contested, full]) {
         *slot = Some(branch);
     }

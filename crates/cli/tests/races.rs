@@ -37,7 +37,7 @@ fn trials() -> Vec<Trial> {
         Trial::test("judge::notices_what_is_wrong", example),
     ];
     // The runs of a case are variants with the same races, so by default only a sample of them is run.
-    let stride = if harness::long() { 1 } else { 4 };
+    let stride = if harness::long() { 1 } else { 8 };
     for case in &Table::of_guests().cases {
         for (index, run) in case.runs.iter().enumerate() {
             let name = case.name(run);

@@ -10,6 +10,7 @@ mod dead_frames;
 mod detect;
 mod execution;
 mod frontier;
+mod openmp;
 mod oracle;
 mod owned;
 mod random;

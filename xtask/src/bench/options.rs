@@ -7,8 +7,8 @@ use std::path::PathBuf;
 pub(super) const USAGE: &str = "\
 usage: cargo xtask bench [--quick] [--small] [--threads 2,4] [--runs N] [--only NAME]
                          [--relive PATH]
-                         [--debugger | --environment | --library | --mpi | --races | --segments | --serial
-                          | --timeline]
+                         [--debugger | --environment | --library | --mpi | --races | --racy | --segments
+                          | --serial | --timeline]
 
   --quick       3 runs, 2 threads: a rough estimate with unreliable intervals
   --small       use small problem sizes, to test the benchmark itself
@@ -27,18 +27,19 @@ usage: cargo xtask bench [--quick] [--small] [--threads 2,4] [--runs N] [--only 
   --timeline    measure only the event log, the exports, the page and the predictions of critical-path
   --races       compare only the race detector's overhead and findings with other tools:
                 2 threads unless --threads says otherwise; cargo xtask setup --bench installs them
+  --racy        compare only the race detector with ThreadSanitizer on programs that have races: 6 runs
   --segments    count only what a segment-based race detector would store and compare:
                 small sizes, once each, written to bench/
 
-A full run (45 minutes; --races 30 to 70; --mpi 5; --library 8; --serial 15; --debugger 9; --timeline 6) is written
-to bench/. Any other run goes to bench/ in the target directory, where so-far.md also shows the results of a run in
-progress.
+A full run (45 minutes; --races 30 to 70; --racy 20; --mpi 5; --library 8; --serial 15; --debugger 9; --timeline 6)
+is written to bench/. Any other run goes to bench/ in the target directory, where so-far.md also shows the results of a
+run in progress.
 ";
 
 const RUNS: usize = 10;
 const RUNS_QUICK: usize = 3;
 /// The fewest runs that give a median a 95 % interval.
-const RUNS_MPI: usize = 6;
+const RUNS_FEWEST: usize = 6;
 
 /// Which benchmark to run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -53,6 +54,8 @@ pub(super) enum Subject {
     Mpi,
     /// The race detector.
     Races,
+    /// The race detector, on programs with races.
+    Racy,
     /// The storage that a segment-based race detector would need.
     Segments,
     /// The serial level.
@@ -66,7 +69,7 @@ pub(super) enum Subject {
 impl Subject {
     /// The number of runs in a full benchmark.
     fn runs(self) -> usize {
-        if self == Self::Mpi { RUNS_MPI } else { RUNS }
+        if matches!(self, Self::Mpi | Self::Racy) { RUNS_FEWEST } else { RUNS }
     }
 }
 
@@ -119,6 +122,7 @@ impl Options {
                 "--mpi" => options.subject = Subject::Mpi,
                 "--relive" => options.relive = Some(value()?.into()),
                 "--races" => options.subject = Subject::Races,
+                "--racy" => options.subject = Subject::Racy,
                 "--segments" => options.subject = Subject::Segments,
                 "--timeline" => options.subject = Subject::Timeline,
                 "--debugger" => options.subject = Subject::Debugger,
@@ -158,6 +162,7 @@ fn number(name: &str, text: &str) -> Result<usize, String> {
 fn known(name: &str, subject: Subject) -> Result<(), String> {
     let names: Vec<&str> = match subject {
         Subject::Races | Subject::Segments => races::names().collect(),
+        Subject::Racy => races::racy::programs().map(|program| program.name).collect(),
         Subject::Library => library::PARTS.to_vec(),
         Subject::Serial => serial::PARTS.to_vec(),
         Subject::Debugger | Subject::Timeline => Vec::new(),

@@ -3,6 +3,7 @@
 
 mod cases;
 mod findings;
+pub(super) mod racy;
 mod report;
 mod times;
 mod tools;
@@ -10,7 +11,6 @@ mod tools;
 use super::Paths;
 use super::machine::Machine;
 use super::options::Options;
-use crate::run;
 use std::error::Error;
 use std::fs;
 use std::path::Path;
@@ -71,7 +71,8 @@ pub(super) fn run(
         machine,
     };
     for program in times::PROGRAMS.iter().filter(|p| options.only.as_deref().is_none_or(|only| only == p.name)) {
-        measured.kernels.push(times::measure(times::Bench { paths, options, peers: &peers, built: &built, program }));
+        let bench = times::Bench { paths, options, peers: &peers, built: &built, program };
+        measured.kernels.push(times::measure(bench, &times::Mode::ROUND));
         write(&measured, &target.join("bench"), "so-far-races")?;
     }
     measured.interpreter = times::interpreter(paths, options);
@@ -100,12 +101,7 @@ fn peers() -> (Vec<String>, Vec<Peer>) {
 fn build(peers: &[Peer], built: &Path) -> Result<(), Box<dyn Error>> {
     let wanted = |build: &Build| *build == Build::Plain || peers.iter().any(|peer| peer.build() == *build);
     for build in Build::ALL.into_iter().filter(wanted) {
-        fs::create_dir_all(build.folder(built))?;
-        for name in names() {
-            let mut compiler = build.compiler(false).ok_or("no C compiler")?;
-            compiler.args(["-O2", "-g", "-pthread", "-o"]).arg(build.folder(built).join(name));
-            run::step(compiler.arg(run::root().join(format!("workloads/{name}.c"))).arg("-lm"))?;
-        }
+        times::PROGRAMS.iter().try_for_each(|program| program.build(build, built))?;
     }
     Ok(())
 }

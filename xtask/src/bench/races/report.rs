@@ -186,13 +186,13 @@ const fn more(cut: bool) -> &'static str {
 }
 
 /// A median with its interval.
-fn cell((ratios, cut): &(Vec<f64>, bool)) -> String {
+pub(super) fn cell((ratios, cut): &(Vec<f64>, bool)) -> String {
     let show = |e: Estimate| format!("{}{:.2} [{:.2}, {:.2}]", more(*cut), e.median, e.low, e.high);
     estimate(ratios).map_or("–".to_owned(), show)
 }
 
 /// Formats the geometric mean of the kernels that have results, and adds their number if some are missing.
-fn mean(kernels: &[Kernel], mode: Mode, base: Mode) -> String {
+pub(super) fn mean(kernels: &[Kernel], mode: Mode, base: Mode) -> String {
     let all: Vec<_> = kernels.iter().map(|k| k.ratios(mode, base, |run| run.cpu)).collect();
     let (series, cut): (Vec<Vec<f64>>, Vec<bool>) = all.into_iter().filter(|(s, _)| !s.is_empty()).unzip();
     let partly =

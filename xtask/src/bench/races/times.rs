@@ -7,6 +7,9 @@ use crate::bench::Paths;
 use crate::bench::isolated::{self, RunResult};
 use crate::bench::options::Options;
 use crate::bench::statistics::median;
+use crate::run;
+use std::error::Error;
+use std::fs;
 use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
@@ -20,20 +23,40 @@ pub(super) const VALGRIND_ROUNDS: usize = 3;
 pub(super) const HELGRIND_NEAR: f64 = 15.0;
 
 /// A kernel and the arguments for its two problem sizes.
-#[derive(Debug)]
-pub(super) struct Program {
+#[derive(Clone, Copy, Debug)]
+pub(in crate::bench) struct Program {
     /// The kernel's name. Its source is `workloads/NAME.c`.
-    pub(super) name: &'static str,
+    pub(in crate::bench) name: &'static str,
     /// Arguments for a third of a second to a second of CPU time.
-    normal: &'static str,
+    pub(super) normal: &'static str,
     /// Arguments for a twentieth to a tenth of a second, used with the slow tools.
-    small: &'static str,
+    pub(super) small: &'static str,
     /// The target: the maximum CPU time of `relive races`, as a multiple of the native time.
     pub(super) target: Option<f64>,
+    /// Additional compiler flags.
+    pub(super) flags: &'static [&'static str],
+    /// Whether the program has a race.
+    pub(super) races: bool,
 }
 
-const fn program(name: &'static str, normal: &'static str, small: &'static str, bar: Option<f64>) -> Program {
-    Program { name, normal, small, target: bar }
+impl Program {
+    /// Compiles the program into the folder for `build`.
+    pub(super) fn build(&self, build: Build, built: &Path) -> Result<(), Box<dyn Error>> {
+        fs::create_dir_all(build.folder(built))?;
+        let mut compiler = build.compiler(false).ok_or("no C compiler")?;
+        compiler.args(["-O2", "-g", "-pthread"]).args(self.flags).arg("-o").arg(build.folder(built).join(self.name));
+        Ok(run::step(compiler.arg(run::root().join(format!("workloads/{}.c", self.name))).arg("-lm"))?)
+    }
+}
+
+/// A program without a race.
+pub(super) const fn program(
+    name: &'static str,
+    normal: &'static str,
+    small: &'static str,
+    bar: Option<f64>,
+) -> Program {
+    Program { name, normal, small, target: bar, flags: &[], races: false }
 }
 
 /// Every kernel.
@@ -76,7 +99,7 @@ pub(super) enum Mode {
 
 impl Mode {
     /// The modes of one round, in order.
-    const ROUND: [Self; 11] = [
+    pub(super) const ROUND: [Self; 11] = [
         Self::Native,
         Self::Empty,
         Self::Races,
@@ -158,14 +181,14 @@ pub(super) struct Bench<'a> {
     pub(super) program: &'a Program,
 }
 
-/// Runs one kernel in each mode, `options.runs` times.
-pub(super) fn measure(bench: Bench<'_>) -> Kernel {
+/// Runs one kernel in each of `modes`, `options.runs` times.
+pub(super) fn measure(bench: Bench<'_>, modes: &[Mode]) -> Kernel {
     let program = bench.program;
     let mut kernel = Kernel { name: program.name, target: program.target, rounds: Vec::new(), remarks: Vec::new() };
     for round in 0..bench.options.runs {
         let mut runs = Vec::new();
         let is_near = kernel.is_near_helgrind();
-        for mode in Mode::ROUND.into_iter().filter(|mode| bench.takes_part(*mode, round, is_near)) {
+        for mode in modes.iter().copied().filter(|mode| bench.takes_part(*mode, round, is_near)) {
             eprintln!("{}, round {} of {}: {mode:?}", program.name, round + 1, bench.options.runs);
             match bench.run(mode) {
                 Ok((run, remark)) => {
@@ -245,7 +268,7 @@ impl Bench<'_> {
             command.args(&arguments);
         }
         let ended = isolated::run(&command, LIMIT)?;
-        let remark = judge(mode, &ended)?;
+        let remark = if self.program.races { judge_racy(mode, &ended)? } else { judge(mode, &ended)? };
         Ok((Run { mode, cpu: ended.cpu, peak_bytes: ended.peak_bytes, timed_out: ended.status.is_none() }, remark))
     }
 
@@ -290,11 +313,20 @@ fn judge(mode: Mode, ended: &RunResult) -> Result<Option<String>, String> {
     }
 }
 
+/// Like [`judge`], for a program with a race.
+fn judge_racy(mode: Mode, ended: &RunResult) -> Result<Option<String>, String> {
+    match (mode, ended.status) {
+        (Mode::Native, Some(0)) | (_, Some(RACES)) | (Mode::Peer(_), None) => Ok(None),
+        (_, Some(0)) => Ok(Some(format!("{mode:?}: missed the race"))),
+        _ => Err(format!("{mode:?}: {}", ended.summary())),
+    }
+}
+
 /// Returns the CPU time of `CPython` in each round, native and under the empty tool.
 pub(super) fn interpreter(paths: &Paths, options: &Options) -> Result<Vec<(f64, f64)>, String> {
     let debian = Path::new("/usr/bin/python3");
     let python = if debian.exists() { debian } else { Path::new("python3") };
-    let script = crate::run::root().join("workloads/interpreter.py");
+    let script = run::root().join("workloads/interpreter.py");
     let rounds = if options.small { "5" } else { "40" };
     let mut pairs = Vec::new();
     for round in 0..options.runs {

@@ -53,7 +53,14 @@ impl Peer {
             command
         };
         match self {
-            Self::TsanGcc | Self::TsanClang => Command::new(program),
+            Self::TsanGcc | Self::TsanClang => {
+                let mut command = Command::new(program);
+                // OpenMP's runtime is not instrumented, and asks for this.
+                if program.file_name().is_some_and(|name| name.as_encoded_bytes().starts_with(b"omp")) {
+                    command.env("TSAN_OPTIONS", "ignore_noninstrumented_modules=1");
+                }
+                command
+            }
             Self::Helgrind => valgrind("helgrind"),
             Self::Drd => valgrind("drd"),
         }
