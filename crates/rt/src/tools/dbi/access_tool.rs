@@ -215,7 +215,9 @@ pub(crate) fn with_access_log<R>(action: impl FnOnce(&mut Segment<'_, '_, '_, Wa
 
 /// Reports the calling thread's accesses again that the detector has answered with [`Later::Skip`]. Runs natively.
 pub(crate) fn end_skipping() {
-    with_access_log(|segment| segment.end_skipping());
+    let engine = access_engine();
+    // SAFETY: the calling thread is attached and outside the code cache.
+    engine.tool().segment(&mut unsafe { engine.tool_memory() }).end_skipping();
 }
 
 /// Reports accesses again that were saturated, starting with each thread's next segment.

@@ -42,12 +42,11 @@ impl Detector {
     }
 
     pub(super) fn forget_history(&self, me: u32, range: &Range<u64>) {
-        match &self.history {
-            Some((history, _)) => history.reset_range(range.clone()),
-            None => {
-                self.identify.lock().reset_range(range.clone());
-                dbi::end_skipping();
-            }
+        if let Some((history, _)) = &self.history {
+            history.reset_range(range.clone());
+        } else {
+            self.identify.lock().reset_range(range.clone());
+            dbi::end_skipping();
         }
         self.take_ended(me);
     }
@@ -62,17 +61,14 @@ impl Detector {
         }
         self.acquire_pending(me);
         let clock = self.clocks.current(me);
-        match &self.history {
-            Some((history, _)) => {
-                self.quiescence.frees(me);
-                self.check(&clock);
-                self.gather(|found| history.free(&clock, range.clone(), &mut |race| self.report_race(race, found)));
-                self.take_ended(me);
-            }
-            None => {
-                self.identify.lock().free(me, &clock, range.clone());
-                dbi::end_skipping();
-            }
+        if let Some((history, _)) = &self.history {
+            self.quiescence.frees(me);
+            self.check(&clock);
+            self.gather(|found| history.free(&clock, range.clone(), &mut |race| self.report_race(race, found)));
+            self.take_ended(me);
+        } else {
+            self.identify.lock().free(me, &clock, range.clone());
+            dbi::end_skipping();
         }
     }
 
