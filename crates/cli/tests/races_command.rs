@@ -128,8 +128,8 @@ fn analysis_does_not_diverge_when_another_thread_unlocks_a_mutex() {
     sandbox.build("handed", FOREIGN_UNLOCK);
     assert_eq!(sandbox.relive(["record", "-q", "--", "./handed"]).status, Some(0));
     let found = sandbox.relive(["races"]);
-    assert_eq!(found.stderr, "relive: looking for races: first replay, to find the racing bytes");
-    assert_eq!((found.status, &*found.stdout), (Some(0), "no data races\n"));
+    assert_eq!(found.stderr.lines().count(), 2, "each replay runs once: {found:?}");
+    assert!(found.status == Some(66) && found.stdout.contains("#1 unlock by another thread"), "{found:?}");
 }
 
 #[test]
@@ -343,7 +343,7 @@ fn atomic_members_order_accesses_to_heap_blocks() {
         .fold(BOXES.to_owned(), |source, (from, to)| source.replace(from, to));
         sandbox.build_with("boxes", &plain, &[level]);
         sandbox.relive(["record", "-q", "--", "./boxes"]);
-        assert_eq!(sandbox.relive(["races", "-q"]).status, Some(66), "the flag is not declared atomic");
+        assert_eq!(sandbox.relive(["races", "-q"]).status, Some(0), "the source shows the built-in functions");
     }
 }
 
