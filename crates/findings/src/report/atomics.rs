@@ -2,8 +2,8 @@
 //!
 //! On x86-64 atomic loads and most atomic stores are plain `mov` instructions, so the detector can't recognise them.
 //! Debug information often can: the variable has an atomic type, or the access was inlined from an atomics library. The
-//! source shows built-in atomic functions, and the user can annotate the rest. Two atomic accesses do not race, but an atomic and a plain one do. Without debug
-//! information the question stays open, and the report says so.
+//! source shows built-in atomic functions, and the user can annotate the rest. Two atomic accesses do not race, but an
+//! atomic and a plain one do. Without debug information the question stays open, and the report says so.
 
 use super::{Access, Object, Race};
 use crate::annotations::Annotations;
