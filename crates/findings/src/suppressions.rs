@@ -9,8 +9,9 @@
 //! - `race_top`: the innermost frame of either access;
 //! - `called_from_lib`: only the module of the innermost frame outside the C library.
 //!
-//! Thread creation stacks are not searched, because `main` would nearly always match. The kinds `mutex`, `thread`,
-//! `signal` and `deadlock` are accepted and ignored, so that a file can be shared with `ThreadSanitizer`.
+//! Thread creation stacks are not searched, because `main` would nearly always match. The kind `mutex` applies only to
+//! misused mutexes. The kinds `thread`, `signal` and `deadlock` are accepted and ignored, so that a file can be shared
+//! with `ThreadSanitizer`.
 
 use crate::names::Frame;
 use crate::{frames, rule_file};
