@@ -56,9 +56,9 @@ const fn meaning(treatment: Treatment) -> &'static str {
     match treatment {
         Treatment::Ordered => "recorded, and replayed in the recorded order",
         Treatment::Refused => "the program is stopped with a message, always or in the cases named",
-        Treatment::Seen => "intercepted so that the runtime knows of the call; the call itself is not recorded",
-        Treatment::Counted => "a cancellation in the call is recorded; its result is part of the environment",
+        Treatment::Seen => "intercepted so that the runtime knows of the call; its row says why",
+        Treatment::Counted => "a cancellation in the call is recorded; its result counts as an input",
         Treatment::PassThrough => "not intercepted: no thread can observe the order of such calls",
-        Treatment::Unordered => "not ordered at this level; `relive doctor` reports it",
+        Treatment::Unordered => "not ordered at the sync level; `relive doctor` reports it",
     }
 }
