@@ -119,8 +119,8 @@ pub(crate) struct RecordArgs {
     /// access to a variable that debug information declares atomic or volatile. Use it for locks and queues that are
     /// built from atomics. Implies --environment.
     ///
-    /// serial: one thread runs at a time, and every context switch is recorded. Any program replays, even one with
-    /// data races. Implies --environment.
+    /// serial: one thread runs at a time, and every context switch is recorded. Use it for programs with data
+    /// races, atomics or custom locks. It does not work for MPI jobs. Implies --environment.
     #[arg(long, value_name = "LEVEL", default_value = "auto", hide_possible_values = true)]
     pub(crate) level: Level,
     #[command(flatten)]

@@ -60,7 +60,7 @@ pub(crate) fn until_ordered(
         LearnOutcome::Diverges if quiet => {}
         LearnOutcome::Diverges => message::say(format_args!(
             "--learn found no more accesses to order, but the recording still diverges on replay; the program depends \
-             on something that relive does not record"
+             on something that this level does not record: use --level serial instead"
         )),
         LearnOutcome::RoundLimit => bail!(
             "learn from {}: new racing accesses still appear after {ROUNDS_MAX} recordings; try a smaller workload",

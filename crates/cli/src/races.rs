@@ -161,7 +161,7 @@ fn analyse(folder: &Path, options: &RacesArgs) -> Result<OrInterrupted<(Report, 
     }
     let report = Report::new(&analysis.found, &report);
     if level == Level::Sync && report.counts().certain > 0 && !options.quiet {
-        suggest_atomics_level(&program)?;
+        suggest_level(&program)?;
     }
     let is_whole = analysis.found.complete && analysis.found.diverged.is_none();
     if !is_whole && let Some(limit) = AddressSpaceLimit::current() {
@@ -173,15 +173,15 @@ fn analyse(folder: &Path, options: &RacesArgs) -> Result<OrInterrupted<(Report, 
     Ok(Ok((report, known)))
 }
 
-/// Suggests `--level atomics` if `program` has plain accesses to atomic or volatile variables. Data published by an
-/// atomic store appears to race if the recording does not order that store.
-fn suggest_atomics_level(program: &Path) -> Result<()> {
+/// Suggests another level if `program` has plain accesses to atomic or volatile variables, which the sync level does
+/// not order. At every level, data that a volatile flag publishes races unless the flag is annotated.
+fn suggest_level(program: &Path) -> Result<()> {
     let count = Declared::of(&embedded::runtime()?).count_in(program);
     if count > 0 {
         message::say(format_args!(
             "debug information shows plain accesses to atomic or volatile variables ({count}), which this recording \
-             does not order; if threads synchronise through them, some of these races are false: record the program \
-             with --level atomics to see only the real ones"
+             does not order; if threads synchronise through them, the replay may differ from the recorded run: record \
+             with --level serial (an MPI job with --level atomics), and declare volatile flags with --annotations"
         ));
     }
     Ok(())

@@ -9,7 +9,7 @@
 //! - relocated code for the instructions that the breakpoint's jump overwrites (`relocated`), provided that no branch leads
 //!   into them (`branch_targets`).
 //!
-//! The launcher does this work because the runtime library has no disassembler.
+//! The launcher does this work because it needs a heap and the unwinder of `relive_findings`.
 
 mod branch_targets;
 mod memory;
