@@ -77,9 +77,9 @@ fn advice(remedy: Remedy, folder: &Path, manifest: &Manifest, options: &ReplayAr
             ("find the data race", output::command(["relive".as_ref(), "races".as_ref(), folder.as_os_str()]))
         }
         Remedy::RecordAtomics => ("order atomics too", record_command(manifest, &["--level", "atomics"])),
-        // The gdb server shows a divergence only as the end of the replay.
-        Remedy::Debug if manifest.level == Level::Serial => {
-            ("see the recorded operations", output::command(["relive".as_ref(), "dump".as_ref(), folder.as_os_str()]))
+        // The gdb server debugs only the first process, unless `--process` names another.
+        Remedy::Debug if manifest.level == Level::Serial && process.is_none() && manifest.files.len() > 1 => {
+            ("stop there in gdb (add --process N for a child process)", replay_command(folder, &["--gdb"], options))
         }
         Remedy::AllowOtherData => {
             // `folder` is that of a rank, inside the folder of its job.
