@@ -1,7 +1,11 @@
 //! Tests which accesses of a C program the type analysis finds, at each optimisation level. It runs the installed
 //! compilers, to get realistic debug information.
 
+#[macro_use]
+extern crate relive_testing;
+
 use relive_findings::names::shared_code;
+use relive_testing::needs;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -44,7 +48,10 @@ fn of_gcc() {
 
 #[test]
 fn of_clang() {
+    needs::program("clang").require();
     for level in ["-O0", "-O1", "-O2", "-O3"] {
         check("clang", &[level, "-fPIC"]);
     }
 }
+
+main!();

@@ -1,24 +1,17 @@
 //! The papers' case studies, and a crate outside the workspace.
 
-use crate::site::{LIMIT, Site, Test, tests};
-use crate::timed;
+use crate::site::{Recorder, with_rust};
+use relive_testing::site::LIMIT;
+use relive_testing::timed;
 
-tests! {
-    the_knights_tour,
-    gaussian_elimination,
-    the_queens_farm,
-    the_five_program_models,
-}
-
-/// Tests that run only under `RELIVE_LONG=1`, because they build tonic again.
-pub(crate) const LONG_TESTS: &[Test] = &[("examples::a_crate_outside_the_workspace", a_crate_outside_the_workspace)];
-
+#[test]
 fn the_knights_tour() {
-    Site::with_rust("knight").expect_varied_and_replayed("./program");
+    with_rust("knight").expect_varied_and_replayed("./program");
 }
 
+#[test]
 fn gaussian_elimination() {
-    let site = Site::with_rust("gauss");
+    let site = with_rust("gauss");
     site.expect_varied_and_replayed("./program");
     let stats = site.json("relive stats --json T");
     // Each of 120 rows is sent once, and read and acknowledged by three workers.
@@ -26,18 +19,20 @@ fn gaussian_elimination() {
     assert!(stats["bytes_per_access"].as_f64().unwrap() <= 4.0, "{stats}");
 }
 
+#[test]
 fn the_queens_farm() {
-    let site = Site::with_rust("queens");
+    let site = with_rust("queens");
     site.expect_varied_and_replayed("./program");
     assert!(site.run("./program").expect_code(0).text().contains("\nsolution 92: "));
     assert_eq!(site.json("relive stats --json T")["processors"].as_array().unwrap().len(), 4);
 }
 
+#[test]
 fn the_five_program_models() {
-    let site = Site::with_rust("models");
+    let site = with_rust("models");
     for model in ["divide", "search", "iteration", "master", "strassen"] {
         let command = format!("./program {model}");
-        if timed::long() || model == "divide" {
+        if relive_testing::long() || model == "divide" {
             site.expect_varied_and_replayed(&command);
         } else {
             site.expect_replays(&site.record(&command).expect_code(0), 1);
@@ -46,8 +41,9 @@ fn the_five_program_models() {
 }
 
 /// The crate has generated tonic code and takes the libraries from this repository's last commit.
+#[test(long)]
 fn a_crate_outside_the_workspace() {
-    let site = Site::with_rust("");
+    let site = with_rust("").isolated();
     let manifest = "sed \"s|REPOSITORY|file://$(realpath \"$REPOSITORY\")|\" Cargo.toml.in > Cargo.toml";
     site.run(&format!("cp -r \"$REPOSITORY\"/guests/library/outside/* . && {manifest}")).expect_code(0);
     // Run cargo directly: the site's commands cannot reach the registry.

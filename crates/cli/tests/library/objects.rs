@@ -1,26 +1,12 @@
 //! Shared objects at the library level, in C and in Rust.
 
-use crate::site::{LIMIT, Site, expect_error, expect_message, tests};
+use crate::site::{Recorder, expect_error, with_c, with_rust};
+use relive_testing::needs;
+use relive_testing::site::{LIMIT, expect_message};
 
-tests! {
-    threads_take_their_recorded_turns,
-    readers_of_one_version_stay_concurrent,
-    only_the_successful_poll_is_recorded,
-    forked_processes_share_an_object,
-    programs_of_a_script_share_an_object,
-    a_process_ends_as_recorded,
-    a_crash_that_does_not_recur_is_a_divergence,
-    sigkill_loses_nothing,
-    a_divergence_is_named,
-    a_full_tape_stops_the_recording_and_not_the_program,
-    a_panic_in_a_guard_replays,
-    an_incompatible_library_is_refused,
-    gdb_runs_a_replay_twice_and_stops_at_a_divergence,
-    gdb_attaches_to_one_process,
-}
-
+#[test]
 fn threads_take_their_recorded_turns() {
-    let site = Site::with_c("-O1");
+    let site = with_c("-O1");
     site.expect_varied_and_replayed("./objects threads");
     let stats = site.json("relive stats --json T");
     assert_eq!(stats["accesses"], 8 * 400 + 1);
@@ -32,28 +18,32 @@ fn threads_take_their_recorded_turns() {
     expect_message(&site.expect_replays(&recorded, 1), &["library level", "are real"]);
 }
 
+#[test]
 fn readers_of_one_version_stay_concurrent() {
-    let site = Site::with_c("");
+    let site = with_c("");
     let recorded = site.record("./objects readers").expect_code(0);
     site.expect_replays(&recorded, 2);
     assert!(site.run("relive dump T").text().contains(" write version=0 readers=4\n"));
 }
 
+#[test]
 fn only_the_successful_poll_is_recorded() {
-    let site = Site::with_c("");
+    let site = with_c("");
     site.expect_varied_and_replayed("./objects poll");
     let collector = &site.json("relive stats --json T")["threads"][1];
     assert_eq!([&collector["polls"], &collector["writes"], &collector["reads"]], [4, 8, 0]);
 }
 
+#[test]
 fn forked_processes_share_an_object() {
-    let site = Site::with_c("");
+    let site = with_c("");
     site.expect_varied_and_replayed("./objects fork");
     assert_eq!(site.json("relive stats --json T")["processes"].as_array().unwrap().len(), 5);
 }
 
+#[test]
 fn programs_of_a_script_share_an_object() {
-    let site = Site::with_c("");
+    let site = with_c("");
     // The script starts a different number of commands in each run, and the workers differ only in their environment.
     let script = "rm -f board; for n in $(seq $(($$ % 5))); do /bin/true; done
         for n in 1 2 3; do WORKER=$n ./objects join & done; wait; ./objects show";
@@ -71,8 +61,9 @@ fn programs_of_a_script_share_an_object() {
     expect_message(&replayed, &["has replayed 0 of its 400 events"]);
 }
 
+#[test]
 fn a_process_ends_as_recorded() {
-    let site = Site::with_c("");
+    let site = with_c("");
     for (ending, code, message) in [
         ("segv", 139, "killed by SIGSEGV, as recorded"),
         ("abort", 134, "killed by SIGABRT, as recorded"),
@@ -84,16 +75,18 @@ fn a_process_ends_as_recorded() {
     }
 }
 
+#[test]
 fn a_crash_that_does_not_recur_is_a_divergence() {
-    let site = Site::with_c("");
+    let site = with_c("");
     site.record("sh -c './objects end segv; true'").expect_code(0);
     site.write("variant", "1");
     let replayed = site.run("relive replay T --stall-timeout 1s").expect_code(125);
     expect_message(&replayed, &["process 0: exits with 0, but crashed with signal 11 in the recording"]);
 }
 
+#[test]
 fn sigkill_loses_nothing() {
-    let site = Site::with_c("");
+    let site = with_c("");
     let mut recording = site.start("exec $RECORD T -- ./objects end never");
     assert!(recording.wait_until(LIMIT, |it| it.stdout_so_far().ends_with(b"\n")));
     recording.kill_group();
@@ -103,8 +96,9 @@ fn sigkill_loses_nothing() {
     expect_message(&replayed, &["the recording ends here: it was not finished"]);
 }
 
+#[test]
 fn a_divergence_is_named() {
-    let site = Site::with_c("");
+    let site = with_c("");
     site.record("./objects diverge").expect_code(0);
     let cases: [(&str, &[&str]); 6] = [
         (
@@ -123,16 +117,18 @@ fn a_divergence_is_named() {
     }
 }
 
+#[test]
 fn a_full_tape_stops_the_recording_and_not_the_program() {
-    let site = Site::with_c("");
+    let site = with_c("");
     let recorded = site.record("sh -c 'ulimit -f 16; exec ./objects threads 5000'");
     assert!(recorded.text().starts_with("40000 turns"), "{}", recorded.text());
     expect_error(recorded, &["limit on the size of files", "valid up to there"]);
     expect_message(&site.run("relive replay T").expect_code(0), &["the recording ends here", "limit"]);
 }
 
+#[test]
 fn a_panic_in_a_guard_replays() {
-    let site = Site::with_rust("panics");
+    let site = with_rust("panics");
     site.expect_varied_and_replayed("./program");
     let replayed = site.run("relive replay T");
     assert!(
@@ -142,14 +138,17 @@ fn a_panic_in_a_guard_replays() {
     );
 }
 
+#[test]
 fn an_incompatible_library_is_refused() {
-    let site = Site::with_c("-DRELIVE_INTERFACE_VERSION=99");
+    let site = with_c("-DRELIVE_INTERFACE_VERSION=99");
     expect_error(site.record("sh -c './objects threads; echo went on'"), &["interface version 99", "same release"]);
     assert!(!site.path("T").exists());
 }
 
+#[test]
 fn gdb_runs_a_replay_twice_and_stops_at_a_divergence() {
-    let site = Site::with_c("");
+    needs::GDB.require();
+    let site = with_c("");
     let hash = site.record("./objects diverge").expect_code(0).text().rsplit(' ').next().unwrap().to_owned();
     let commands = ["break print_board", "run", "print/x board->hash", "run", "print/x board->hash", "continue"];
     let commands = commands.map(|command| format!("--gdb-command '{command}'")).join(" ");
@@ -161,8 +160,10 @@ fn gdb_runs_a_replay_twice_and_stops_at_a_divergence() {
     assert!(stopped.text().contains("SIGTRAP") && stopped.text().contains("in diverge ()"), "{}", stopped.text());
 }
 
+#[test]
 fn gdb_attaches_to_one_process() {
-    let site = Site::with_c("");
+    needs::GDB.require();
+    let site = with_c("");
     site.record("./objects fork").expect_code(0);
     let commands = "--gdb-command 'tbreak turn' --gdb-command continue --gdb-command continue";
     let shown = site.run(&format!("relive replay T --process 2 --gdb --gdb-batch {commands}")).expect_code(0).text();

@@ -1,15 +1,12 @@
 //! The Rust programs that the tests record: the crates' examples, and programs written for the tests.
 #![allow(clippy::print_stdout, reason = "what they print is what the tests compare")]
 
-#[path = "programs/clients.rs"]
 mod clients;
 #[path = "../../../sync/examples/gauss.rs"]
 mod gauss;
-#[path = "programs/graph.rs"]
 mod graph;
 #[path = "../../../sync/examples/knight.rs"]
 mod knight;
-#[path = "programs/lab.rs"]
 mod lab;
 #[path = "../../../rpc/examples/models.rs"]
 mod models;

@@ -1,34 +1,13 @@
 //! RPC at the library level. Files such as `slow_ms` change the timing between a recording and its replay.
 
-use crate::site::{LIMIT, Site, expect_error, expect_message, tests};
-use crate::timed;
-
-tests! {
-    requests_are_admitted_in_the_recorded_order,
-    nested_and_concurrent_calls_replay,
-    streams_replay,
-    a_limit_holds_and_tasks_without_a_history_are_reported,
-    waiting_requests_do_not_starve_the_admitted_one,
-    failed_tests_are_one_count,
-    an_expired_deadline_expires_again,
-    a_met_deadline_is_met_again,
-    retries_replay_whenever_the_server_starts,
-    a_handler_that_panics_or_ends_its_processor_does_so_again,
-    a_processor_that_is_killed_mid_stream_replays,
-    a_server_that_outlives_the_script_is_ended_by_the_replay,
-    a_request_without_the_layer_is_served_and_reported,
-    a_divergence_names_the_entry_point_and_ends_all_processors,
-    processors_need_distinct_names_and_must_all_replay,
-    parts_on_two_hosts_form_one_trace,
-    a_server_that_the_user_stops_is_stopped_in_its_replay,
-    random_graphs_keep_their_mapping_and_emissions,
-}
+use crate::site::{Recorder, expect_error, with_rust};
+use relive_testing::site::{LIMIT, Site, expect_message};
 
 const SERVE: &str = "./program serve server 127.0.0.1:5000";
 
 /// A site whose `run.sh` starts a server, and a client for `case`.
 fn with_client(case: &str) -> Site {
-    let site = Site::with_rust("lab");
+    let site = with_rust("lab").isolated();
     site.write("run.sh", &format!("{SERVE} &\n./program {case} client 127.0.0.1:5000\nwait $!\necho server $?"));
     site
 }
@@ -39,8 +18,9 @@ fn three_clients() -> String {
     )
 }
 
+#[test]
 fn requests_are_admitted_in_the_recorded_order() {
-    let site = Site::with_rust("lab");
+    let site = with_rust("lab").isolated();
     site.write("run.sh", &three_clients());
     site.expect_varied_and_replayed("sh run.sh");
     let stats = site.json("relive stats --json T");
@@ -49,6 +29,7 @@ fn requests_are_admitted_in_the_recorded_order() {
     assert!(dumped.contains(" admitted entry=lab.Lab handler=66 request=last/main/0/"), "{dumped}");
 }
 
+#[test]
 fn nested_and_concurrent_calls_replay() {
     let site = with_client("nested");
     let script = std::fs::read_to_string(site.path("run.sh")).unwrap().replacen(":5000", ":5000 127.0.0.1:5001", 1);
@@ -60,6 +41,7 @@ fn nested_and_concurrent_calls_replay() {
     assert!(!site.run("relive dump T").text().contains("unrecorded"));
 }
 
+#[test]
 fn streams_replay() {
     let site = with_client("streams");
     site.expect_varied_and_replayed("sh run.sh");
@@ -67,8 +49,9 @@ fn streams_replay() {
     assert!(dumped.contains(" reply-cut ") && dumped.contains(" cancelled "), "{dumped}");
 }
 
+#[test]
 fn a_limit_holds_and_tasks_without_a_history_are_reported() {
-    let site = Site::with_rust("limit");
+    let site = with_rust("limit");
     let expected = format!("at most 3\n{}", "this processor has no entry point at /absent/Call\n".repeat(2));
     assert_eq!(site.run("./program").expect_code(0).text(), expected);
     let recorded = site.record("./program").expect_code(0);
@@ -78,6 +61,7 @@ fn a_limit_holds_and_tasks_without_a_history_are_reported() {
     assert!(dumped.matches("relive_rpc::nondet").count() == 2 && dumped.contains("several tasks share"), "{dumped}");
 }
 
+#[test]
 fn waiting_requests_do_not_starve_the_admitted_one() {
     let site = with_client("large");
     assert!(site.run("sh run.sh").expect_code(0).text().ends_with("server 0\n"));
@@ -85,6 +69,7 @@ fn waiting_requests_do_not_starve_the_admitted_one() {
     site.expect_replays(&recorded, 1);
 }
 
+#[test]
 fn failed_tests_are_one_count() {
     let site = with_client("tests");
     site.write("slow_ms", "50");
@@ -101,6 +86,7 @@ fn failed_tests_are_one_count() {
     }
 }
 
+#[test]
 fn an_expired_deadline_expires_again() {
     let site = with_client("deadlines");
     site.write("limit_ms", "400");
@@ -114,6 +100,7 @@ fn an_expired_deadline_expires_again() {
     site.expect_replays(&recorded, 2);
 }
 
+#[test]
 fn a_met_deadline_is_met_again() {
     let site = with_client("deadlines");
     site.write("limit_ms", "60000");
@@ -124,6 +111,7 @@ fn a_met_deadline_is_met_again() {
     site.expect_replays(&recorded, 2);
 }
 
+#[test]
 fn retries_replay_whenever_the_server_starts() {
     let site = with_client("retries");
     site.write("start_ms", "300");
@@ -134,6 +122,7 @@ fn retries_replay_whenever_the_server_starts() {
     }
 }
 
+#[test]
 fn a_handler_that_panics_or_ends_its_processor_does_so_again() {
     for (method, end, message) in
         [("Panic", "server 0\n", "in handler"), ("Exit", "server 3\n", ""), ("Abort", "server 134\n", "")]
@@ -149,8 +138,9 @@ fn a_handler_that_panics_or_ends_its_processor_does_so_again() {
     }
 }
 
+#[test]
 fn a_processor_that_is_killed_mid_stream_replays() {
-    let site = Site::with_rust("lab");
+    let site = with_rust("lab").isolated();
     let script =
         "./program killed client 127.0.0.1:5000 &\nuntil [ -e may_kill ]; do sleep 0.01; done\nkill -9 $server; wait";
     site.write("run.sh", &format!("rm -f may_kill\n{SERVE} & server=$!\n{script}"));
@@ -159,16 +149,18 @@ fn a_processor_that_is_killed_mid_stream_replays() {
     site.expect_replays(&recorded, 3);
 }
 
+#[test]
 fn a_server_that_outlives_the_script_is_ended_by_the_replay() {
-    let site = Site::with_rust("lab");
+    let site = with_rust("lab").isolated();
     site.write("run.sh", &format!("{SERVE} & echo $! > pid\n./program notes client 127.0.0.1:5000"));
     let recorded = site.run("$RECORD T -- sh run.sh && kill $(cat pid)").expect_code(0);
     expect_message(&recorded, &["1 killed or still running"]);
     assert_eq!(site.run("relive replay T && ss -Hlt").expect_code(0).text(), "");
 }
 
+#[test]
 fn a_request_without_the_layer_is_served_and_reported() {
-    let site = Site::with_rust("lab");
+    let site = with_rust("lab").isolated();
     let clients = ["plain none", "plain a/b", "stop last"].map(|words| format!("./program {words} 127.0.0.1:5000\n"));
     site.write("run.sh", &format!("{SERVE} &\n{}wait", clients.concat()));
     let recorded = site.record("sh run.sh").expect_code(0);
@@ -184,6 +176,7 @@ fn a_request_without_the_layer_is_served_and_reported() {
     assert!(site.run("relive dump T").text().contains(" unrecorded method=/lab.Lab/Note\n"));
 }
 
+#[test]
 fn a_divergence_names_the_entry_point_and_ends_all_processors() {
     let site = with_client("changed");
     site.record("sh run.sh").expect_code(0);
@@ -215,6 +208,7 @@ fn a_divergence_names_the_entry_point_and_ends_all_processors() {
     }
 }
 
+#[test]
 fn processors_need_distinct_names_and_must_all_replay() {
     let site = with_client("stop");
     expect_error(
@@ -229,8 +223,9 @@ fn processors_need_distinct_names_and_must_all_replay() {
     }
 }
 
+#[test]
 fn parts_on_two_hosts_form_one_trace() {
-    let site = Site::with_rust("lab");
+    let site = with_rust("lab").isolated();
     let on_two_hosts = |beta: &str, alpha: &str| {
         site.write("hosts.sh", &format!("nsenter --target $BETA --net --uts {beta} &\n{alpha} && wait $!"));
         site.run("\"$REPOSITORY\"/crates/cli/tests/mpi/two_hosts.sh sh hosts.sh").expect_code(0).text()
@@ -254,8 +249,9 @@ fn parts_on_two_hosts_form_one_trace() {
     expect_error(site.run("relive replay T"), &["two processors are named `server`", "`again`", "`back`"]);
 }
 
+#[test]
 fn a_server_that_the_user_stops_is_stopped_in_its_replay() {
-    let site = Site::with_rust("lab");
+    let site = with_rust("lab").isolated();
     let client = "$RECORD T --part client -- ./program notes client 127.0.0.1:5000";
     site.start(&format!("$RECORD T --part server -- {SERVE} &\n{client} && kill $! && wait $!"))
         .wait(LIMIT)
@@ -263,9 +259,10 @@ fn a_server_that_the_user_stops_is_stopped_in_its_replay() {
     expect_message(&site.run("relive replay T").expect_code(0), &["the recording ends here: it was ended by SIGTERM"]);
 }
 
+#[test]
 fn random_graphs_keep_their_mapping_and_emissions() {
-    let site = Site::with_rust("graph");
-    for seed in 1..=if timed::long() { 40 } else { 5 } {
+    let site = with_rust("graph").isolated();
+    for seed in 1..=if relive_testing::long() { 40 } else { 5 } {
         site.write(
             "run.sh",
             &format!("rm -f history-*\nfor index in 0 1 2; do ./program {seed} $index & done\nwait; cat history-*"),

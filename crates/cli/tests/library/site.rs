@@ -1,91 +1,51 @@
-//! A folder in which programs are recorded and replayed. Each command has a network namespace of its own, so its
-//! servers can use fixed ports.
+//! Sites in which programs are recorded at the library level, and replayed.
 
-use crate::timed::{self, Ended, RELIVE, Running};
-use std::os::unix::fs::MetadataExt;
-use std::path::{Path, PathBuf};
-use std::process::Command;
-use std::time::Duration;
+use relive_testing::site::{Site, expect_message};
+use relive_testing::timed::Ended;
 
-pub(crate) const LIMIT: Duration = Duration::from_secs(120);
-pub(crate) const REPOSITORY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
-
-pub(crate) type Test = (&'static str, fn());
-
-/// Lists the tests of a module in `TESTS`.
-macro_rules! tests {
-    ($($name:ident),* $(,)?) => {
-        pub(crate) const TESTS: &[$crate::site::Test] = &[$((concat!(module_path!(), "::", stringify!($name)), $name)),*];
-    };
-}
-pub(crate) use tests;
-
-pub(crate) struct Site {
-    folder: tempfile::TempDir,
-    program: &'static str,
+/// A site in which `./program` is the Rust program with this name, and `$RECORD T …` records into `T`.
+pub(crate) fn with_rust(program: &str) -> Site {
+    let site = Site::new().with_variable("RECORD", "relive record --level library -o");
+    std::os::unix::fs::symlink(std::env::current_exe().expect("this binary"), site.path("program")).expect("a link");
+    site.with_variable("RELIVE_PROGRAM", program)
 }
 
-impl Site {
-    /// A site in which `./program` is the Rust program with this name.
-    pub(crate) fn with_rust(program: &'static str) -> Self {
-        let site = Self { folder: tempfile::tempdir().expect("a folder"), program };
-        std::os::unix::fs::symlink(std::env::current_exe().expect("this binary"), site.path("program"))
-            .expect("a link");
-        site
-    }
+/// A site in which `./objects` is built from `guests/library/objects.c`.
+pub(crate) fn with_c(flags: &str) -> Site {
+    let site = with_rust("");
+    let sources = "-I \"$REPOSITORY\"/crates/sync/include \"$GUESTS\"/library/objects.c";
+    site.run(&format!("cc -g -Wall -Wextra -Werror -pthread {flags} -o objects {sources}")).expect_code(0);
+    site
+}
 
-    /// A site in which `./objects` is built from `guests/library/objects.c`.
-    pub(crate) fn with_c(flags: &str) -> Self {
-        let site = Self::with_rust("");
-        let sources = "-I \"$REPOSITORY\"/crates/sync/include \"$REPOSITORY\"/guests/library/objects.c";
-        site.run(&format!("cc -g -Wall -Wextra -Werror -pthread {flags} -o objects {sources}")).expect_code(0);
-        site
-    }
-
-    pub(crate) fn path(&self, name: &str) -> PathBuf {
-        self.folder.path().join(name)
-    }
-
-    pub(crate) fn write(&self, name: &str, text: &str) {
-        std::fs::write(self.path(name), text).expect("a file");
-    }
-
-    /// Starts a shell command in this directory. `$RECORD T …` records into `T`.
-    pub(crate) fn start(&self, line: &str) -> Running {
-        let mut command = Command::new("unshare");
-        let is_root = self.folder.path().metadata().expect("the folder").uid() == 0;
-        command.args(if is_root { &["-n", "-u"][..] } else { &["-n", "-u", "-r"] });
-        command.args(["sh", "-c", &format!("ip link set lo up || exit 99\n{line}")]).current_dir(self.folder.path());
-        let binaries = Path::new(RELIVE).parent().expect("its folder").display();
-        command.env("PATH", format!("{binaries}:{}:/usr/sbin:/sbin", std::env::var("PATH").expect("a search path")));
-        command.env("RECORD", "relive record --level library -o").env("RELIVE_PROGRAM", self.program);
-        command.env("REPOSITORY", REPOSITORY).env("RELIVE_TRACE_DIR", self.path("store")).env_remove("RUST_BACKTRACE");
-        timed::start(&mut command)
-    }
-
-    pub(crate) fn run(&self, line: &str) -> Ended {
-        let ended = self.start(line).wait(LIMIT);
-        assert!(!ended.stderr.contains("broken invariant"), "{}", ended.stderr);
-        ended
-    }
-
+/// What the tests do with the trace `T` of a site.
+pub(crate) trait Recorder {
     /// Records `command` into a new `T`.
-    pub(crate) fn record(&self, command: &str) -> Ended {
+    fn record(&self, command: &str) -> Ended;
+    /// Replays `T` several times, and expects the recorded output and status each time.
+    fn expect_replays(&self, recorded: &Ended, count: usize) -> Ended;
+    /// Expects that `command` replays five times, and that another recording prints something else.
+    fn expect_varied_and_replayed(&self, command: &str);
+}
+
+impl Recorder for Site {
+    fn record(&self, command: &str) -> Ended {
         self.run(&format!("rm -rf T; $RECORD T -- {command}"))
     }
 
-    /// Replays `T` several times, and expects the recorded output and status each time.
-    pub(crate) fn expect_replays(&self, recorded: &Ended, count: usize) -> Ended {
+    fn expect_replays(&self, recorded: &Ended, count: usize) -> Ended {
         let replay = |_| {
             let replayed = self.run("relive replay T").expect_code(recorded.code);
             assert_eq!(replayed.text(), recorded.text(), "{}", replayed.stderr);
             replayed
         };
-        (0..if timed::long() { 10 * count } else { count }).map(replay).reduce(|_, last| last).expect("a replay")
+        (0..if relive_testing::long() { 10 * count } else { count })
+            .map(replay)
+            .reduce(|_, last| last)
+            .expect("a replay")
     }
 
-    /// Expects that `command` replays five times, and that another recording prints something else.
-    pub(crate) fn expect_varied_and_replayed(&self, command: &str) {
+    fn expect_varied_and_replayed(&self, command: &str) {
         let recorded = self.record(command).expect_code(0);
         self.expect_replays(&recorded, 5);
         assert!(
@@ -94,17 +54,6 @@ impl Site {
             recorded.text()
         );
     }
-
-    pub(crate) fn json(&self, line: &str) -> serde_json::Value {
-        serde_json::from_slice(&self.run(line).expect_code(0).stdout).expect("JSON")
-    }
-}
-
-/// Fails the test unless one of relive's lines contains all `parts`.
-pub(crate) fn expect_message(ended: &Ended, parts: &[&str]) {
-    let mut messages = ended.stderr.lines().filter_map(|line| line.strip_prefix("relive: "));
-    let is_there = messages.any(|line| parts.iter().all(|part| line.contains(part)));
-    assert!(is_there, "no line with {parts:?} from {}\nstderr: {}", ended.line, ended.stderr);
 }
 
 /// Fails the test unless relive failed with exactly one line, which contains all `parts`.

@@ -1,18 +1,12 @@
 //! The timeline of RPC processors.
 
-#[path = "../timeline/readers.rs"]
-mod readers;
-
-use crate::site::{Site, expect_error, tests};
+use crate::site::{Recorder, expect_error, with_rust};
+use relive_testing::readers;
 use serde_json::json;
 
-tests! {
-    each_request_and_reply_has_an_arrow,
-    shared_objects_have_no_timeline_at_this_level,
-}
-
+#[test]
 fn each_request_and_reply_has_an_arrow() {
-    let site = Site::with_rust("queens");
+    let site = with_rust("queens");
     site.record("./program").expect_code(0);
     let csv = site.run("relive export T --format csv -o -").expect_code(0).text();
     let count = |kind: &str, name: &str| csv.lines().filter(|row| row.starts_with(kind) && row.contains(name)).count();
@@ -29,8 +23,9 @@ fn each_request_and_reply_has_an_arrow() {
     assert!(seen["clicked"].to_string().contains("master, "), "{seen}");
 }
 
+#[test]
 fn shared_objects_have_no_timeline_at_this_level() {
-    let site = Site::with_rust("gauss");
+    let site = with_rust("gauss");
     site.record("./program").expect_code(0);
     expect_error(site.run("relive view T"), &["only RPC processors have one", "without --level library"]);
 }

@@ -1,17 +1,12 @@
 //! Tests relive's commands on library-level traces, and on bad input.
 
-use crate::site::{REPOSITORY, Site, expect_error, expect_message, tests};
+use crate::site::{Recorder, expect_error, with_c};
+use relive_testing::REPOSITORY;
+use relive_testing::site::expect_message;
 
-tests! {
-    the_store_lists_replays_and_removes_a_trace,
-    redacted_variables_come_from_the_replay,
-    what_the_level_cannot_do_is_refused,
-    a_damaged_trace_is_refused,
-    the_golden_trace_replays,
-}
-
+#[test]
 fn the_store_lists_replays_and_removes_a_trace() {
-    let site = Site::with_c("");
+    let site = with_c("");
     let recorded = site.run("relive record --level library ./objects poll").expect_code(0).text();
     let listed = &site.json("relive ls --json")["traces"][0];
     assert_eq!([&listed["name"], &listed["status"], &listed["command"]], ["objects-1", "exited 0", "./objects poll"]);
@@ -26,16 +21,18 @@ fn the_store_lists_replays_and_removes_a_trace() {
     assert_eq!(site.run("relive rm objects-1 && ls store").expect_code(0).text(), "");
 }
 
+#[test]
 fn redacted_variables_come_from_the_replay() {
-    let site = Site::with_c("");
+    let site = with_c("");
     site.run("TOKEN=hunter2 KEPT=1 $RECORD T --redact-env TOKEN -- sh -c 'echo $TOKEN $KEPT; ./objects readers'")
         .expect_code(0);
     site.run("grep -r hunter2 T").expect_code(1);
     assert!(site.run("TOKEN=other relive replay T").expect_code(0).text().starts_with("other 1\n"));
 }
 
+#[test]
 fn what_the_level_cannot_do_is_refused() {
-    let site = Site::with_c("");
+    let site = with_c("");
     expect_error(site.record("true"), &["no process used relive-sync, relive.h or relive-rpc"]);
     assert!(!site.path("T").exists());
     expect_error(site.run("$RECORD T --duration 1s -- true"), &["--duration does not work"]);
@@ -52,8 +49,9 @@ fn what_the_level_cannot_do_is_refused() {
     expect_error(site.run("relive dump T --thread 7"), &["no such thread or processor"]);
 }
 
+#[test]
 fn a_damaged_trace_is_refused() {
-    let site = Site::with_c("");
+    let site = with_c("");
     site.record("./objects threads").expect_code(0);
     for (damage, message) in [
         ("rm $tape", "the tape is missing"),
@@ -70,8 +68,9 @@ fn a_damaged_trace_is_refused() {
 }
 
 /// The golden trace was recorded in format 15 by `record_library.sh`. Every later version must read and replay it.
+#[test]
 fn the_golden_trace_replays() {
-    let site = Site::with_c("");
+    let site = with_c("");
     let golden = format!("{REPOSITORY}/crates/trace/tests/golden/library15");
     let read = |extension| std::fs::read_to_string(format!("{golden}.{extension}")).unwrap();
     site.run(&format!("cp -r '{golden}' T && cp '{golden}.sh' run.sh")).expect_code(0);

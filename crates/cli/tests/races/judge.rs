@@ -1,8 +1,8 @@
 //! Records one program, runs `relive races` on it, and compares the report with the expected races.
 
-use crate::harness::{Recording, Settings, relive, run};
 use crate::report::{Access, AccessKind, Certainty, Frame, Race, RaceKind, Report};
 use crate::table::{self, Case, Class, Kind, Pair, SourceLine};
+use relive_testing::harness::{Recording, Settings, relive, run};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::fmt::Write;

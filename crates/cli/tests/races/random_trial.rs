@@ -1,25 +1,25 @@
 //! Records one random program, runs `relive races` on it and compares the report with the oracle. A failing program is
 //! shrunk.
 
-use crate::harness::build::Program;
-use crate::harness::registry::{self, Guest};
-use crate::harness::{Settings, relive, run};
 use crate::oracle::{Expected, Pair, Site, expected};
 use crate::random_program::{RandomProgram, programs, text};
 use crate::report::{Access, Frame, Report};
 use proptest::strategy::{Strategy, ValueTree};
 use proptest::test_runner::{Config, RngAlgorithm, TestRng, TestRunner};
+use relive_testing::harness::build::Program;
+use relive_testing::harness::registry::{self, Guest};
+use relive_testing::harness::{Settings, relive, run};
 use std::collections::BTreeSet;
 use std::sync::OnceLock;
 use std::time::{Duration, Instant};
 
 /// The time limit of a command. A program runs for milliseconds, so only a hang takes this long.
-const LIMIT: Duration = Duration::from_secs(60);
+const LIMIT: Duration = Duration::from_mins(1);
 /// The number of recordings in which a shrunk program gets to fail again, since its failure may need a particular
 /// schedule.
 const TRIES: usize = 4;
 /// The time spent on shrinking a failing program.
-const SHRINK_TIME: Duration = Duration::from_secs(60);
+const SHRINK_TIME: Duration = Duration::from_mins(1);
 /// Exit statuses of `relive races`.
 const CLEAN: i32 = 0;
 const RACES: i32 = 66;

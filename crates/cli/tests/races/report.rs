@@ -2,7 +2,6 @@
 //!
 //! Parsing checks the format itself: a missing field or one of the wrong type is an error that gives its position in
 //! the text.
-#![allow(dead_code, reason = "each test binary uses the part it needs")]
 
 use serde::Deserialize;
 use serde_json::Value;

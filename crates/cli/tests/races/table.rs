@@ -1,8 +1,9 @@
 //! Reads and validates the table of expected races, `guests/races/expected.toml`, and resolves its tags to source
 //! lines.
 
-use crate::harness::build::Program;
-use crate::harness::registry::{self, Guest};
+use relive_testing::harness::build::Program;
+use relive_testing::harness::registry::{self, Guest};
+use relive_testing::needs;
 use serde::Deserialize;
 use std::collections::hash_map::DefaultHasher;
 use std::collections::{BTreeMap, BTreeSet};
@@ -258,6 +259,9 @@ impl Case {
 
     /// Builds the program, unless it is already built.
     pub(crate) fn program(&self) -> Result<Program, String> {
+        if read(&self.guest).contains("<valgrind/helgrind.h>") {
+            needs::HELGRIND_HEADER.require();
+        }
         let stem = self.guest.replace('.', "_");
         let in_folder = |sources: &[String]| sources.iter().map(|it| format!("races/{it}")).collect::<Vec<_>>();
         let (plugins, programs) = (in_folder(&self.plugins), in_folder(&self.programs));

@@ -1,6 +1,6 @@
 //! The table has a row for every function that a library exports.
 
-use crate::implementation::{INSTALLED, is_long};
+use crate::implementation::INSTALLED;
 use relive_mpi::{all, find, find_extension};
 
 #[test]
@@ -17,7 +17,7 @@ fn every_exported_function_has_a_row() {
 fn rows_name_exported_functions() {
     let is_exported = |name: &String| INSTALLED.iter().any(|mpi| mpi.symbols.contains(name));
     let unknown: Vec<_> = all().map(|entry| entry.to_string()).filter(|name| !is_exported(name)).collect();
-    let newer_functions = if is_long() { 0 } else { 64 };
+    let newer_functions = if relive_testing::long() { 0 } else { 64 };
     assert!(unknown.len() <= newer_functions, "no library exports these {}: {unknown:?}", unknown.len());
 }
 

@@ -16,7 +16,7 @@ use std::time::Duration;
 const PREFIX: &str = ".replay-";
 const FAILED: &str = "failed";
 /// A board that has not changed for this long was left by a replay that was killed.
-const STALE: Duration = Duration::from_secs(7 * 24 * 3600);
+const STALE: Duration = Duration::from_hours(168);
 
 /// How far a rank's replay has progressed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

@@ -24,7 +24,7 @@ const END_IDLE_TIME: Duration = Duration::from_millis(200);
 const DEADLOCK_MIN: Duration = Duration::from_secs(3);
 /// The upper bound on the deadlock timeout if all ranks wait only for messages. It is added to the timeout if a rank is
 /// starting up, running user code, or has no visible status.
-const LONG_DEADLOCK_TIMEOUT: Duration = Duration::from_secs(60);
+const LONG_DEADLOCK_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// The job around one replayed rank.
 #[derive(Debug)]

@@ -5,8 +5,8 @@
 //! handlers, and the emissions of each handler.
 
 use super::jitter;
-use crate::rng::Rng;
 use relive_rpc::{EntryPoint, Limit, Processor, Remote, State};
+use relive_testing::rng::Rng;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::sync::Notify;

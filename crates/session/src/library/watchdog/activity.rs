@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 /// Added to the recorded duration to give the timeout of an idle replay.
 const IDLE_MARGIN: Duration = Duration::from_secs(2);
 /// The longest sleep that the default timeout allows for.
-const SLEEP_MAX: Duration = Duration::from_secs(60);
+const SLEEP_MAX: Duration = Duration::from_mins(1);
 /// Replaces [`IDLE_MARGIN`] when the user starts other parts by hand on other hosts.
 const HOSTS_MARGIN: Duration = Duration::from_secs(30);
 /// The timeout of a replay that uses the CPU is this many times as long.

@@ -96,7 +96,7 @@ impl Harness {
     }
 }
 
-const LONG: Duration = Duration::from_secs(60);
+const LONG: Duration = Duration::from_mins(1);
 const BRIEF: Duration = Duration::from_millis(10);
 const LIMIT: Duration = Duration::from_secs(2);
 
@@ -190,7 +190,7 @@ fn a_thread_that_runs_at_the_first_poll_and_then_sleeps_is_stuck() {
 #[test]
 fn a_thread_that_sleeps_and_works_by_turns_does_not_sleep() {
     let mut harness =
-        Harness::new(&[(turn::WAITING, 2, 5), (turn::RUNNING, 1, 5)], Duration::from_secs(60)).waits(0, 1, 9);
+        Harness::new(&[(turn::WAITING, 2, 5), (turn::RUNNING, 1, 5)], Duration::from_mins(1)).waits(0, 1, 9);
     let wakes = |harness: &Harness| {
         let mut threads = harness.kernel.threads.borrow_mut();
         threads.get_mut(&2).unwrap().ticks += 1;

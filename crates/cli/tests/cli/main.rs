@@ -1,0 +1,58 @@
+//! Tests of the `relive` command, one module for each subject. `cargo test --test cli syscalls::` runs one module.
+
+#[macro_use]
+extern crate relive_testing;
+
+mod added_prints;
+mod addresses;
+mod bracketed;
+mod changed_binaries;
+mod deferred_eintr;
+mod divergent_output;
+mod doctor;
+mod environment;
+mod environment_network;
+mod faults;
+mod gdb_server;
+mod implicit_effects;
+mod interrupted;
+mod learning;
+mod limits;
+mod lock_deps;
+mod mpi;
+mod mpi_real_programs;
+mod one_process;
+mod ordered_accesses;
+mod other_user;
+mod packed;
+mod quiet_replay;
+mod reading;
+mod real_programs;
+mod record;
+mod released;
+mod replay;
+mod rust_crates;
+mod sanitizers;
+mod serial;
+mod servers;
+mod setups;
+mod shared_files;
+mod shared_memory;
+mod shared_output;
+mod signal_before_exit;
+mod stack_residue;
+mod symbols;
+mod syscalls;
+mod timed_waits;
+mod timeline;
+mod transparency;
+mod unrecorded_children;
+mod verdicts;
+mod version;
+
+/// The binary under test.
+const RELIVE: &str = env!("CARGO_BIN_EXE_relive");
+
+fn main() -> std::process::ExitCode {
+    run_tests!(released::tests)
+}

@@ -1,0 +1,7 @@
+//! Tests MPI jobs under Open MPI and MPICH: order traces, failures, replay of a single rank, and bad input.
+
+mod bad_input;
+mod failures;
+mod launching;
+mod replays;
+mod single_rank;

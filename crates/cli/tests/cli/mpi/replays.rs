@@ -1,0 +1,126 @@
+//! Tests that each family of recorded MPI calls replays with the recorded output, although that output differs from run
+//! to run.
+
+use relive_testing::long;
+use relive_testing::mpi::Mpi;
+use relive_testing::needs;
+use relive_testing::site::{Site, expect_message};
+
+const REPLAYS: usize = 5;
+
+/// The number of replays of each guest: five under Open MPI, and one under MPICH outside the long run.
+fn replays(mpi: Mpi) -> usize {
+    if mpi == Mpi::Open { REPLAYS } else { 1 }
+}
+
+/// Records `command` twice, replays the first recording, and then replays only its rank 0, which prints all the output.
+///
+/// The job is replayed `replays` times, or twenty times under `RELIVE_LONG=1`.
+fn check(site: &Site, command: &str, replays: usize) -> String {
+    let record =
+        |options: &str| site.run(&format!("relive record {options} -- $MPIRUN -n 3 {command}")).expect_code(0).text();
+    let first = record("-o T");
+    // The second recording is self-contained, so that it serves two checks.
+    let second = record("--messages -o M");
+    assert_ne!(first, second, "two recordings of {command} differ");
+    assert_eq!(site.run("relive replay M").expect_code(0).text(), second, "the self-contained replay of {command}");
+    for number in 1..=if long() { 4 * REPLAYS } else { replays } {
+        let replayed = site.run("relive replay T").expect_code(0);
+        assert_eq!(replayed.text(), first, "replay {number} of {command}: {}", replayed.line);
+        expect_message(&replayed, &["reads and writes its files again"]);
+    }
+    assert_eq!(site.run("relive replay --rank 0 T").expect_code(0).text(), first, "rank 0 of {command} alone");
+    first
+}
+
+fn guest(mpi: Mpi, sources: &str) {
+    check(&mpi.site_with(sources), "./guest", replays(mpi));
+}
+
+fn receives_and_probes(mpi: Mpi) {
+    guest(mpi, "mpi/receives.c");
+}
+
+fn tests_waits_and_cancellations(mpi: Mpi) {
+    guest(mpi, "mpi/completions.c");
+}
+
+fn collectives_callbacks_and_files(mpi: Mpi) {
+    guest(mpi, "mpi/collectives.c");
+}
+
+fn clocks_and_seeds(mpi: Mpi) {
+    guest(mpi, "mpi/values.c");
+}
+
+fn several_threads_in_mpi(mpi: Mpi) {
+    guest(mpi, "mpi/threads.c");
+}
+
+fn athapascan_figures(mpi: Mpi) {
+    let output = check(&mpi.site_with("athapascan/*.c"), "./guest", REPLAYS);
+    for figure in 11..=14 {
+        assert!(output.contains(&format!("figure-{figure}: ")), "{output}");
+    }
+}
+
+fn deterministic_calls_and_failed_tests_take_no_room(mpi: Mpi) {
+    let site = mpi.site_with("mpi/polls.c");
+    let rank_0 = |name: &str, arguments: &str| {
+        site.run(&format!("relive record -o {name} -- $MPIRUN -n 2 ./guest {arguments}")).expect_code(0);
+        let stats = site.stats(name);
+        ["log_bytes", "failed_tests", "wildcards"].map(|key| stats["ranks"][0][key].as_u64().expect("a count"))
+    };
+    let [base, ..] = rank_0("base", "1 100000 0");
+    let [bytes, failed, _] = rank_0("polls", "1000000 200000 0");
+    assert!(failed >= 1_000_000 && bytes < base + 150, "{bytes} bytes for {failed} tests, {base} without");
+    let [bytes, _, wildcards] = rank_0("wild", "1 100000 100000");
+    assert!(wildcards >= 100_000 && bytes < base + 2 * 100_000, "{bytes} bytes for {wildcards} wildcards");
+    site.run("relive replay polls").expect_code(0);
+}
+
+for_both!(
+    receives_and_probes,
+    tests_waits_and_cancellations,
+    collectives_callbacks_and_files,
+    clocks_and_seeds,
+    several_threads_in_mpi,
+    athapascan_figures,
+    deterministic_calls_and_failed_tests_take_no_room,
+);
+
+/// Each implementation has two Fortran bindings. Without `RELIVE_LONG=1` each gets one of them.
+fn fortran(mpi: Mpi, compiler: &str, bindings: [&str; 2]) {
+    needs::program("gfortran").require();
+    for binding in bindings.into_iter().take(if long() { 2 } else { 1 }) {
+        let site = mpi.site();
+        site.run(&format!("{compiler} -g {binding} -o guest \"$GUESTS\"/mpi/fortran.F90")).expect_code(0);
+        check(&site, "./guest", replays(mpi));
+    }
+}
+
+#[test]
+fn fortran_with_open_mpi() {
+    fortran(Mpi::Open, "mpif90.openmpi", ["", "-DF08"]);
+}
+
+#[test]
+fn fortran_with_mpich() {
+    fortran(Mpi::Mpich, "mpif90.mpich", ["-DF08", ""]);
+}
+
+#[test]
+fn mpi4py() {
+    needs::MPI4PY.require();
+    check(&Mpi::Open.site(), "/usr/bin/python3 \"$GUESTS\"/mpi/workers.py", REPLAYS);
+}
+
+#[test]
+fn a_program_without_mpi_finds_no_mpi_symbol() {
+    let site = Mpi::Mpich.site();
+    let plain = site.run("cc -o weak \"$GUESTS\"/mpi/weak.c && ./weak").expect_code(0).text();
+    assert_eq!(plain.matches("null").count(), 3, "{plain}");
+    for line in ["relive record -o A -- ./weak", "relive record -o B -- $MPIRUN -n 1 ./weak"] {
+        assert_eq!(site.run(line).expect_code(0).text(), plain, "{line}");
+    }
+}

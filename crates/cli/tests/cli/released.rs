@@ -1,0 +1,176 @@
+//! Earlier releases record programs, and this build must open and replay their traces and packs.
+//!
+//! `cargo xtask released` builds the releases of `xtask/releases.txt`, and runs these tests.
+
+use relive_testing::mpi::Mpi;
+use relive_testing::runner::{Test, Tier};
+use relive_testing::site::Site;
+use relive_testing::timed::Ended;
+use relive_testing::{REPOSITORY, needs};
+
+const RELEASES: &str = include_str!("../../../../xtask/releases.txt");
+
+#[derive(Clone, Copy)]
+struct Release {
+    commit: &'static str,
+    format: u32,
+}
+
+/// A name, the format of the first release that can make the recording, and the test.
+type Case = (&'static str, u32, fn(Release));
+
+const CASES: &[Case] = &[
+    ("sync", 14, |release| with_inputs(release, "--level sync ./layout input", 0)),
+    ("crash", 14, |release| with_inputs(release, "--level sync ./layout input crash", 139)),
+    ("atomics", 14, |release| with_inputs(release, "--level atomics ./layout input atomics", 0)),
+    ("tree", 14, |release| with_inputs(release, "sh -c './layout input children | cat; exit 3'", 3)),
+    ("serial", 16, |release| with_inputs(release, "--level serial ./layout input race", 0)),
+    ("serial_tree", 16, |release| with_inputs(release, "--level serial ./layout input children", 0)),
+    ("chaos", 16, |release| with_inputs(release, "--chaos --seed 1 ./layout input race", 0)),
+    ("real_programs", 14, real_programs),
+    ("analyses", 14, analyses),
+    ("order_only", 14, order_only),
+    ("learnt_file", 14, learnt_file),
+    ("mpich", 16, |release| job(release, Mpi::Mpich)),
+    ("open_mpi", 16, |release| job(release, Mpi::Open)),
+    ("shared_objects", 16, shared_objects),
+    ("rpc", 16, rpc),
+];
+
+/// One test for each case in each release that has it.
+pub(crate) fn tests() -> Vec<Test> {
+    let mut tests = Vec::new();
+    for line in RELEASES.lines().filter(|line| !line.starts_with('#')) {
+        let (commit, format) = line.split_once(' ').expect("a commit and a format");
+        let release = Release { commit, format: format.parse().expect("a format") };
+        for &(name, _, check) in CASES.iter().filter(|(_, since, _)| *since <= release.format) {
+            tests.push(Test::new(format!("released::{commit}::{name}"), Tier::Long, move || {
+                needs::RELEASES.require();
+                check(release);
+                Ok(())
+            }));
+        }
+    }
+    tests
+}
+
+impl Release {
+    /// Gives the commands of `site` the release's sources and programs as `$RELEASE`.
+    fn add_to(self, site: Site) -> Site {
+        site.with_variable("RELEASE", &format!("{REPOSITORY}/target/released/{}", self.commit))
+    }
+
+    /// A site with `./layout` and its input.
+    fn site(self) -> Site {
+        let site = self.add_to(Site::new());
+        site.write("input", "a line of input\n");
+        site.run("gcc -g -O1 -Wall -pthread -o layout \"$GUESTS\"/released/layout.c").expect_code(0);
+        site
+    }
+}
+
+/// Runs the release. Its cache is deleted afterwards, so that no replay can use the release's runtime.
+fn run_release(site: &Site, arguments: &str) -> Ended {
+    let ended = site.run(&format!("XDG_CACHE_HOME=$PWD/old-cache \"$RELEASE\"/relive {arguments}"));
+    site.run("rm -rf old-cache").expect_code(0);
+    ended
+}
+
+/// Checks that this build reads `trace`, and that the first and a later replay repeat the `recorded` run.
+fn expect_replays(site: &Site, trace: &str, recorded: &Ended) {
+    assert!(!recorded.stdout.is_empty(), "{}", recorded.stderr);
+    for command in ["stats", "dump"] {
+        assert_eq!(site.run(&format!("relive {command} {trace}")).expect_code(0).stderr, "");
+    }
+    for _ in 0..2 {
+        let replayed = site.run(&format!("relive replay {trace}")).expect_code(recorded.code);
+        assert_eq!(replayed.text(), recorded.text(), "{trace}: {}", replayed.stderr);
+        assert!(!replayed.stderr.contains("ends here"), "{trace}: {}", replayed.stderr);
+    }
+}
+
+fn with_inputs(release: Release, arguments: &str, status: i32) {
+    let site = release.site();
+    let recorded = run_release(&site, &format!("record -o T {arguments}")).expect_code(status);
+    assert_eq!(relive_trace::manifest::Manifest::read(&site.path("T")).unwrap().format, release.format);
+    run_release(&site, "pack T -o old.relive").expect_code(0);
+    // A trace that the release has replayed also has its derived order.
+    site.run("rm input && cp -a T replayed").expect_code(0);
+    run_release(&site, "replay replayed").expect_code(status);
+    for trace in ["T", "replayed"] {
+        expect_replays(&site, trace, &recorded);
+    }
+    site.run("relive pack T -o new.relive && rm -r T replayed layout && relive unpack old.relive U").expect_code(0);
+    for trace in ["old.relive", "new.relive", "U"] {
+        expect_replays(&site, trace, &recorded);
+    }
+}
+
+fn real_programs(release: Release) {
+    needs::PYTHON.require();
+    needs::program("xz").require();
+    let python = "/usr/bin/python3 -c 'print(id([]), hash(input()))' < input";
+    with_inputs(release, &format!("bash -c \"{python}; seq 99999 | xz -1 -T3 --block-size=64KiB | cksum\""), 0);
+}
+
+fn analyses(release: Release) {
+    needs::GDB.require();
+    let site = release.site();
+    run_release(&site, "record -o T ./layout input").expect_code(0);
+    assert_eq!(site.run("relive races -q T").expect_code(0).text(), "no data races\n");
+    assert_eq!(site.json("relive locks --json T")["partial"], serde_json::json!([]));
+    let debugged = site.run("relive replay T --gdb --gdb-batch --gdb-command run").expect_code(0).text();
+    assert!(debugged.contains("digest ") && debugged.contains("exited normally"), "{debugged}");
+}
+
+fn order_only(release: Release) {
+    let site = release.add_to(Site::new());
+    site.run("gcc -pthread -o seats \"$GUESTS\"/demo/race_to_print.c").expect_code(0);
+    let recorded = run_release(&site, "record --order-only -o T ./seats").expect_code(0);
+    expect_replays(&site, "T", &recorded);
+}
+
+/// The program replays at the atomics level only if the accesses in the file are ordered.
+fn learnt_file(release: Release) {
+    let site = release.site();
+    run_release(&site, "record --learn --learnt list -o L ./layout input race").expect_code(0);
+    let list = std::fs::read_to_string(site.path("list")).unwrap();
+    assert!(list.contains("racing"), "{list}");
+    let by_release = run_release(&site, "record --learnt list -o T ./layout input race").expect_code(0);
+    expect_replays(&site, "T", &by_release);
+    let by_this_build = site.run("relive record --learnt list -o N ./layout input race").expect_code(0);
+    expect_replays(&site, "N", &by_this_build);
+}
+
+fn job(release: Release, mpi: Mpi) {
+    let site = release.add_to(mpi.site_with("athapascan/*.c"));
+    let ordered = run_release(&site, "record -o T $MPIRUN -n 3 ./guest").expect_code(0);
+    let contained = run_release(&site, "record --messages -o M $MPIRUN -n 3 ./guest").expect_code(0);
+    run_release(&site, "pack --rank 0 M -o rank.relive").expect_code(0);
+    // Rank 0 prints all the output.
+    for (trace, recorded) in [("T", &ordered), ("M", &contained)] {
+        assert_eq!(site.stats(trace)["ranks"].as_array().unwrap().len(), 3);
+        assert_eq!(site.run(&format!("relive replay {trace}")).expect_code(0).text(), recorded.text());
+        expect_replays(&site, &format!("--rank 0 {trace}"), recorded);
+    }
+    site.run("rm -r T M guest").expect_code(0);
+    expect_replays(&site, "rank.relive", &contained);
+}
+
+/// The program is built with the release's `relive.h`.
+fn shared_objects(release: Release) {
+    let site = release.add_to(Site::new());
+    let sources = "-I \"$RELEASE\"/crates/sync/include \"$RELEASE\"/guests/bracketed/polling.c";
+    site.run(&format!("gcc -pthread -D_GNU_SOURCE -o objects {sources}")).expect_code(0);
+    for level in ["library", "sync"] {
+        let recorded = run_release(&site, &format!("record --level {level} -o {level} ./objects")).expect_code(0);
+        expect_replays(&site, level, &recorded);
+    }
+}
+
+/// The program is built with the release's `relive-rpc`.
+fn rpc(release: Release) {
+    let site = release.add_to(Site::new());
+    let recorded = run_release(&site, "record --level library -o T \"$RELEASE\"/queens").expect_code(0);
+    expect_replays(&site, "T", &recorded);
+}

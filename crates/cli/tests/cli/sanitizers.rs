@@ -1,0 +1,112 @@
+//! Tests programs built with compiler sanitizers, as they are for CI. The sanitizer's runtime and relive's library both
+//! expect to come first in symbol look-up.
+
+use relive_testing::needs;
+use relive_testing::sandbox::Sandbox;
+
+/// The threads contend for the mutex, but start and exit one at a time. The sanitizer's runtime takes locks of its own
+/// there, which no level records (`docs/limitations.md`).
+const COUNTS: &str = r#"
+#include <pthread.h>
+#include <semaphore.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <unistd.h>
+static pthread_mutex_t mutex = PTHREAD_MUTEX_INITIALIZER;
+static int count;
+static sem_t started, go, may_exit[2];
+static void *add(void *own_exit) {
+    sem_post(&started);
+    sem_wait(&go);
+    for (int i = 0; i < 1000; i++) {
+        pthread_mutex_lock(&mutex);
+        count++;
+        pthread_mutex_unlock(&mutex);
+    }
+    sem_wait(own_exit);
+    return 0;
+}
+int main(void) {
+    pthread_t threads[2];
+    sem_init(&started, 0, 0);
+    sem_init(&go, 0, 0);
+    for (int i = 0; i < 2; i++) {
+        sem_init(may_exit + i, 0, 0);
+        pthread_create(threads + i, 0, add, may_exit + i);
+        sem_wait(&started);
+    }
+    for (int i = 0; i < 2; i++) sem_post(&go);
+    for (int i = 0; i < 2; i++) {
+        sem_post(may_exit + i);
+        pthread_join(threads[i], 0);
+    }
+    char *room = malloc(10);
+    room[getpid() > 0] = 1;
+    dprintf(1, "%d %d\n", count, room[1]);
+    free(room);
+    return 0;
+}
+"#;
+const EXPECTED_OUTPUT: &str = "2000 1\n";
+
+#[test]
+fn a_program_with_address_sanitizer_is_recorded_and_replayed() {
+    needs::SANITIZERS.require();
+    let sandbox = Sandbox::new();
+    sandbox.build_with("counts", COUNTS, &["-fsanitize=address,undefined"]);
+    let plain = sandbox.relive(["record", "-q", "--order-only", "./counts"]);
+    assert_eq!((plain.status, &*plain.stdout, &*plain.stderr), (Some(0), EXPECTED_OUTPUT, ""));
+    let without_leaks = sandbox.shell("ASAN_OPTIONS=detect_leaks=0 \"$RELIVE\" record -q ./counts");
+    assert_eq!((without_leaks.status, &*without_leaks.stdout, &*without_leaks.stderr), (Some(0), EXPECTED_OUTPUT, ""));
+    for trace in ["counts-1", "counts-2"] {
+        for _ in 0..3 {
+            let replayed = sandbox.relive(["replay", trace]);
+            assert_eq!(
+                (replayed.status, &*replayed.stdout),
+                (Some(0), EXPECTED_OUTPUT),
+                "{trace}\n{}",
+                replayed.stderr
+            );
+        }
+    }
+}
+
+#[test]
+fn an_address_sanitizer_error_ends_the_program_as_it_does_natively() {
+    needs::SANITIZERS.require();
+    let sandbox = Sandbox::new();
+    sandbox.build_with("counts", &COUNTS.replace("getpid() > 0", "getpid() > 0 ? 10 : 0"), &["-fsanitize=address"]);
+    for options in [&["record", "-q", "./counts"][..], &["record", "-q", "--order-only", "./counts"]] {
+        let recorded = sandbox.relive(options);
+        assert!(recorded.stderr.contains("heap-buffer-overflow"), "{}", recorded.stderr);
+        assert_eq!(recorded.status, Some(1), "{}", recorded.stderr);
+    }
+}
+
+/// `LeakSanitizer` stops all threads with `ptrace`, from a process that shares their memory.
+#[test]
+fn the_leak_check_ends_the_recording_but_still_runs() {
+    needs::SANITIZERS.require();
+    let sandbox = Sandbox::new();
+    sandbox.build_with("counts", COUNTS, &["-fsanitize=address"]);
+    sandbox.build_with("leaks", &COUNTS.replace("free(room);", "room = 0;"), &["-fsanitize=address"]);
+    for (program, status) in [("./counts", 0), ("./leaks", 1)] {
+        let recorded = sandbox.relive(["record", program]);
+        assert_eq!((recorded.status, &*recorded.stdout), (Some(status), EXPECTED_OUTPUT), "{}", recorded.stderr);
+        assert!(recorded.stderr.contains("uses clone"), "{}", recorded.stderr);
+        assert_eq!(recorded.stderr.contains("detected memory leaks"), status == 1, "{}", recorded.stderr);
+    }
+}
+
+#[test]
+fn a_program_with_thread_sanitizer_is_refused() {
+    needs::SANITIZERS.require();
+    let sandbox = Sandbox::new();
+    sandbox.build_with("counts", COUNTS, &["-fsanitize=thread"]);
+    let line = "relive: record ./counts: it is built with ThreadSanitizer, which has no room for what records it; build it \
+                without, and `relive races` finds its races";
+    for options in [&["record", "./counts"][..], &["record", "--order-only", "./counts"]] {
+        let refused = sandbox.relive(options);
+        assert_eq!((refused.status, &*refused.stdout, &*refused.stderr), (Some(125), "", line));
+    }
+}

@@ -1,0 +1,79 @@
+//! Tests that `--level atomics` orders the instructions with which processes access shared memory.
+//!
+//! Each way of sharing memory has its own pitfalls: the address of the mapping, the file or segment and the offset in
+//! it, and processes that are killed meanwhile.
+
+use relive_testing::repetitions;
+use relive_testing::sandbox::Sandbox;
+use std::collections::BTreeSet;
+
+const TICKETS: &str = include_str!("shared_memory/tickets.c");
+const TOGETHER: &str = include_str!("shared_memory/together.c");
+const FLAGS: &str = include_str!("shared_memory/flags.c");
+
+/// Records `command` at `--level atomics` and replays each recording. If `varies` is set, repeats until two recordings
+/// differ.
+fn check(sandbox: &Sandbox, varies: bool, command: &[&str]) {
+    const RECORDINGS_MAX: usize = 20;
+    let mut printed = BTreeSet::new();
+    for _ in 0..RECORDINGS_MAX {
+        let options = ["record", "-q", "--level", "atomics", "--"];
+        let recorded = sandbox.relive([&options, command].concat());
+        assert_eq!((recorded.status, &*recorded.stderr), (Some(0), ""), "{command:?}");
+        for _ in 0..repetitions(2, 3) {
+            let replayed = sandbox.relive(["replay", "--verbose"]);
+            assert_eq!((replayed.status, &*replayed.stderr), (Some(0), ""), "{command:?}");
+            assert_eq!(replayed.stdout, recorded.stdout, "{command:?}");
+        }
+        printed.insert(recorded.stdout);
+        if printed.len() > 1 || !varies {
+            return;
+        }
+    }
+    panic!("{command:?}: all recordings printed the same");
+}
+
+fn check_tickets(how: &str) {
+    let sandbox = Sandbox::new();
+    sandbox.build("tickets", TICKETS);
+    check(&sandbox, how != "killed", &["./tickets", how]);
+}
+
+#[test]
+fn atomics_are_ordered_in_inherited_memory() {
+    check_tickets("inherited");
+}
+
+#[test]
+fn atomics_are_ordered_in_a_file_mapped_at_different_offsets() {
+    check_tickets("mapped");
+}
+
+#[test]
+fn atomics_are_ordered_in_files_mapped_concurrently() {
+    let sandbox = Sandbox::new();
+    sandbox.build("together", TOGETHER);
+    // Repeated because the bug, two locations for one file, showed in only one replay out of five.
+    for _ in 0..repetitions(3, 5) {
+        check(&sandbox, false, &["./together"]);
+    }
+}
+
+#[test]
+fn atomics_are_ordered_in_sysv_shared_memory() {
+    check_tickets("attached");
+}
+
+#[test]
+fn a_process_killed_during_an_atomic_instruction_blocks_no_other() {
+    check_tickets("killed");
+}
+
+#[test]
+fn learn_orders_plain_flags_in_shared_memory() {
+    let sandbox = Sandbox::new();
+    sandbox.build("flags", FLAGS);
+    let learn_run = sandbox.relive(["record", "--learn", "./flags"]);
+    assert!(learn_run.status == Some(0) && learn_run.stderr.contains("; recording again with "), "{learn_run:?}");
+    check(&sandbox, true, &["./flags"]);
+}

@@ -1,0 +1,146 @@
+//! Deadlocks and lock-order inversions of threads and processes.
+
+use super::{at, built, expect_parts, json, record_hang, recorded};
+use relive_testing::site::Site;
+
+const KILLED: i32 = 128 + 15;
+
+/// Expects that `replay` and `locks` report the deadlock `kind` with these parts, and nothing on its twin. A part that
+/// starts with `@` is the line with that comment.
+fn check(kind: &str, parts: &[&str]) {
+    let site = built("deadlocks.c");
+    let (dots, spinning) = if kind == "rwlock" { (3, 1) } else { (1, 0) };
+    assert_eq!(record_hang(&site, &format!("--level sync -o T ./guest {kind}"), dots, spinning), KILLED);
+    let line = |part: &&str| part.strip_prefix('@').map_or((*part).to_owned(), |comment| at("deadlocks.c", comment));
+    let parts: Vec<String> = parts.iter().map(line).collect();
+    let parts: Vec<&str> = parts.iter().map(String::as_str).collect();
+    expect_parts(&site.run("relive replay T").expect_code(KILLED).stderr, &parts);
+    expect_parts(&site.run("relive locks T").expect_code(66).text(), &parts);
+    site.run(&format!("relive record --level sync -o twin ./guest {kind} twin")).expect_code(0);
+    assert_eq!(site.run("relive replay twin").expect_code(0).stderr, "");
+    let report = json(&site, "relive locks --json twin", 0);
+    assert!(["blocked", "inversions", "partial"].iter().all(|key| report[key] == serde_json::json!([])), "{report}");
+}
+
+#[test]
+fn two_mutexes() {
+    let cycle = "cycle: thread 0.0 -> B -> thread 0.1 -> A -> thread 0.0";
+    let first = ["thread 0.0 waits for mutex B", "@then B", "thread 0.1 holds it", "@first B"];
+    let second = ["thread 0.1 waits for mutex A", "@then A", "thread 0.0 holds it", "@first A"];
+    check(
+        "mutexes",
+        &[&["3 threads", cycle][..], &first, &second, &["thread 0 waits to join thread 0.0", "@main joins"]].concat(),
+    );
+}
+
+#[test]
+fn a_rwlock_and_a_spin_lock() {
+    check("rwlock", &["cycle", "spin lock spin", "@spins", "rwlock table", "@writes the table", "@reads the table"]);
+}
+
+#[test]
+fn a_thread_with_itself() {
+    check("self", &["cycle: thread 0.0 -> A -> thread 0.0", "@twice", "@once"]);
+}
+
+#[test]
+fn a_mutex_whose_holder_has_ended() {
+    check("abandoned", &["mutex A", "@abandoned", "thread 0.0 has ended without unlocking it", "@never unlocked"]);
+}
+
+#[test]
+fn a_lost_wake_up() {
+    check("condition", &["condition variable queue.filled, which no thread is left to signal", "@lost wake-up"]);
+}
+
+#[test]
+fn a_semaphore() {
+    check("semaphore", &["semaphore tokens, which no thread is left to post", "@no token"]);
+}
+
+#[test]
+fn a_barrier() {
+    check("barrier", &["barrier meeting, which no thread is left to reach", "@alone"]);
+}
+
+#[test]
+fn a_join_with_a_lock_held() {
+    check("join", &["cycle: thread 0.0 -> join -> thread 0.0.0 -> A -> thread 0.0", "@joins", "@held over the join"]);
+}
+
+#[test]
+fn two_processes() {
+    check("processes", &["cycle: thread 0 -> shared->locks[]@0x", "thread 0.0 holds it", "@of the other process"]);
+}
+
+#[test]
+fn threads_that_another_may_still_wake_are_not_deadlocked() {
+    let site = built("deadlocks.c");
+    record_hang(&site, "--level sync -o T ./guest idle", 1, 0);
+    let parts = ["but not deadlocked", "system call pause", "thread 0.1 waits on semaphore tokens\n", "No deadlock"];
+    expect_parts(&site.run("relive locks T").expect_code(0).text(), &parts);
+}
+
+#[test]
+fn cpp_locks_have_the_programs_lines_and_names_with_and_without_inputs() {
+    let site = built("transfers.cpp");
+    for (trace, level) in [("inputs", "--level sync"), ("order", "--order-only")] {
+        record_hang(&site, &format!("{level} -o {trace} ./guest"), 1, 0);
+        let [second, first, joins] = ["second guard", "first guard", "joins"].map(|it| at("transfers.cpp", it));
+        let report = site.run(&format!("relive locks {trace}")).expect_code(66).text();
+        expect_parts(&report, &["mutex accounts[1].mutex\n", &second, &first, &joins]);
+    }
+}
+
+#[test]
+fn hunt_prints_the_report() {
+    let site = built("deadlocks.c");
+    let hunted = site.run("relive hunt --json -o T ./guest mutexes").expect_code(66);
+    expect_parts(&hunted.stderr, &["the program deadlocked", "cycle: thread 0.0 -> B", &at("deadlocks.c", "then B")]);
+    let result: serde_json::Value = serde_json::from_slice(&hunted.stdout).unwrap();
+    assert_eq!(result["failure"]["locks"]["cycles"][0][1]["object"]["name"], "A");
+}
+
+#[test]
+fn rust_mutexes_are_futexes_that_no_thread_is_left_to_wake() {
+    let site = Site::new();
+    site.run("rustc -g -o guest \"$GUESTS\"/timeline/mutexes.rs").expect_code(0);
+    let report = site.run("relive hunt -o T ./guest").expect_code(66).stderr;
+    let line = at("mutexes.rs", "second lock");
+    expect_parts(
+        &report,
+        &["Deadlock: 2 threads", "futex mutexes::LOCKS[0], which no thread is left to wake", &line, "LOCKS[1]"],
+    );
+}
+
+#[test]
+fn a_stripped_program_has_offsets_and_advice_and_sarif_has_lines() {
+    let site = built("deadlocks.c");
+    site.run("strip -o stripped guest").expect_code(0);
+    record_hang(&site, "--level sync -o S ./stripped mutexes", 1, 0);
+    let parts = ["waits for mutex stripped+0x", "at stripped+0x", "stripped is stripped of its debug information"];
+    expect_parts(&site.run("relive locks S").expect_code(66).text(), &parts);
+    record_hang(&site, "--level sync -o T ./guest mutexes", 1, 0);
+    let sarif = json(&site, "T=$PWD/T; cd \"$GUESTS\"; relive locks --format sarif $T", 66);
+    let [result] = &sarif["runs"][0]["results"].as_array().unwrap()[..] else { panic!("{sarif}") };
+    let location = &result["locations"][0]["physicalLocation"];
+    assert!(location["artifactLocation"]["uri"].as_str().unwrap().ends_with("timeline/deadlocks.c"), "{result}");
+    assert_eq!(format!("deadlocks.c:{}", location["region"]["startLine"]), at("deadlocks.c", "then B"));
+    assert_eq!((&result["ruleId"], result["relatedLocations"].as_array().unwrap().len()), (&"deadlock".into(), 4));
+}
+
+#[test]
+fn inversions_are_reported_unless_they_cannot_deadlock() {
+    let site = recorded("inversions.c", "three");
+    let [inner, outer] = ["inner", "outer"].map(|comment| at("inversions.c", comment));
+    let order = "Lock-order inversion: forks[0] -> forks[1] -> forks[2] -> forks[0]";
+    let parts = [order, "thread 0.0 takes mutex forks[1]", &inner, "while it holds forks[0]", &outer, "No deadlock"];
+    expect_parts(&site.run("relive locks T").expect_code(66).text(), &parts);
+    let unsafe_kinds = ["plain", "half-guarded", "read-guarded"].map(|kind| (kind, 1));
+    let safe_kinds =
+        ["guarded", "readers", "ordered", "reused", "trylock", "one-thread", "atfork"].map(|kind| (kind, 0));
+    for (kind, count) in unsafe_kinds.into_iter().chain(safe_kinds) {
+        let line = format!("relive record --level sync -o {kind} ./guest {kind}; relive locks --format json {kind}");
+        assert_eq!(json(&site, &line, 66 * count)["inversions"].as_array().unwrap().len() as i32, count, "{kind}");
+    }
+}

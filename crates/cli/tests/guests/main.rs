@@ -1,0 +1,12 @@
+//! Tests that record and replay the programs in `guests/`: the registered ones in every mode, and random ones.
+
+#[macro_use]
+extern crate relive_testing;
+
+mod modes;
+mod platforms;
+mod random;
+
+fn main() -> std::process::ExitCode {
+    run_tests!(modes::tests)
+}

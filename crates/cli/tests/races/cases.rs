@@ -1,0 +1,88 @@
+//! Tests programs that race on purpose. `relive races` must report each pair of lines that `guests/races/expected.toml`
+//! lists for a program, and nothing else.
+//!
+//! `cargo test --test races mutex::late` runs a subset. `RELIVE_TEST_KEEP` keeps the trace of a failed test on disk.
+
+use crate::judge;
+use crate::table::{Case, Table};
+use relive_testing::runner::{Test, Tier, skip};
+use std::collections::BTreeMap;
+use std::sync::OnceLock;
+
+/// The runs of a case are variants with the same races. Without `RELIVE_LONG=1`, one in this many is tested.
+const VARIANTS_PER_TEST: usize = 8;
+
+/// One test for each run of each case.
+pub(crate) fn tests() -> Vec<Test> {
+    let mut tests = Vec::new();
+    for case in &Table::of_guests().cases {
+        for (index, run) in case.runs.iter().enumerate() {
+            let name = case.name(run);
+            let tier = if index == 0 {
+                Tier::Quick
+            } else if index % VARIANTS_PER_TEST == 0 || case.every_run || known_failures().contains_key(&*name) {
+                Tier::Full
+            } else {
+                Tier::Long
+            };
+            tests.push(Test::new(format!("cases::{name}"), tier, move || {
+                if let Some(feature) = case.lacking_feature() {
+                    skip(&format!("needs a processor with {feature}"));
+                }
+                known(&name, judge::check(case, run))
+            }));
+        }
+    }
+    tests
+}
+
+#[test]
+fn the_table_and_its_known_failures_are_sound() {
+    assert_eq!(Table::of_guests().complaints(), [""; 0]);
+    assert_eq!(wrong_known_failures(), [""; 0]);
+}
+
+#[test]
+fn the_judge_notices_what_is_wrong() {
+    assert_eq!(judge::rejects_wrong_reports(Case::find("neighbours::same_byte")), Ok(()));
+}
+
+/// A known failure must give exactly its listed wrong result. Everything else must pass.
+fn known(name: &str, outcome: Result<(), String>) -> Result<(), String> {
+    match (outcome, known_failures().get(name)) {
+        (Ok(()), None) => Ok(()),
+        (Err(cause), None) => Err(cause),
+        (Ok(()), Some(known)) => Err(format!("works, but is listed as a known failure: {}", known.reason)),
+        (Err(cause), Some(known)) if judge::faults(&cause) == known.faults => Ok(()),
+        (Err(cause), Some(known)) => Err(format!("fails in another way than by {:?}:\n{cause}", known.faults)),
+    }
+}
+
+/// A line of the file of known failures.
+struct Known {
+    /// The wrong result, in the form that [`judge::faults`] returns.
+    faults: Vec<&'static str>,
+    reason: &'static str,
+}
+
+/// Parses the reviewed file of known failures. It is sorted, and each line has a case, its wrong result and the reason.
+fn known_failures() -> &'static BTreeMap<&'static str, Known> {
+    static KNOWN: OnceLock<BTreeMap<&str, Known>> = OnceLock::new();
+    KNOWN.get_or_init(|| {
+        let lines = include_str!("../../../../guests/races/known_failures.tsv").lines();
+        let parse = |line: &'static str| match line.split('\t').collect::<Vec<_>>()[..] {
+            [name, faults, reason] => (name, Known { faults: faults.split(" & ").collect(), reason }),
+            _ => panic!("known_failures.tsv: not three columns: {line}"),
+        };
+        lines.filter(|line| !line.starts_with('#')).map(parse).collect()
+    })
+}
+
+/// The errors in the file of known failures, one line each.
+fn wrong_known_failures() -> Vec<String> {
+    let table = Table::of_guests();
+    let exists = |name: &str| table.cases.iter().any(|case| case.runs.iter().any(|run| case.name(run) == name));
+    let known = known_failures();
+    let wrong = known.iter().filter(|(name, known)| !exists(name) || known.reason.is_empty());
+    wrong.map(|(name, _)| format!("known_failures.tsv: {name} is not a case, or has no reason")).collect()
+}

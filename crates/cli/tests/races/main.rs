@@ -1,0 +1,26 @@
+//! Tests of the race detector: a table of deliberate races, random and real programs, and the command `relive races`.
+
+#[macro_use]
+extern crate relive_testing;
+
+mod at_race;
+mod cases;
+mod command;
+mod heap;
+mod judge;
+mod oracle;
+mod random;
+mod random_program;
+mod random_trial;
+mod real_programs;
+mod report;
+mod segments;
+mod speculation;
+mod table;
+
+/// The binary under test.
+const RELIVE: &str = env!("CARGO_BIN_EXE_relive");
+
+fn main() -> std::process::ExitCode {
+    run_tests!(cases::tests)
+}

@@ -1,0 +1,409 @@
+//! The checks for one guest in one mode.
+
+use super::registry::{Guest, Promise};
+use super::run::Ended;
+use super::{Recording, Settings, build::Program, compare_runs, debugger};
+use crate::timed::TOOL_FAILED;
+use crate::{long, needs, runs};
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+/// The number of replays of each recording. The first derives an order, which the others follow. `RELIVE_LONG=1` raises
+/// the number.
+const REPLAYS: usize = 2;
+const REPLAYS_LONG: usize = 5;
+/// The number of replays under `RELIVE_LONG=1` for a recording that includes its inputs.
+const REPLAYS_LONG_WITH_ENVIRONMENT: usize = 3;
+/// The file in which the first replay saves the derived order.
+const DERIVED_ORDER_FILE: &str = "derived.order";
+/// A guest that varies must show two different runs within this many.
+const TRIES: usize = 40;
+/// A recording must replay after at most this many `--learn` runs.
+const LEARN_RUNS_MAX: usize = 5;
+
+/// How a guest is run.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Mode {
+    /// Natively. The guest must succeed, and must vary if the registry says so.
+    Native,
+    /// Recorded. The guest must succeed and vary just as it does natively.
+    Record,
+    /// Recorded, then replayed.
+    Replay,
+    /// Recorded, then replayed under gdb.
+    Gdb,
+    /// Recorded with its inputs, then replayed.
+    Environment,
+    /// Recorded at `--level atomics` after `--learn`, then replayed.
+    Atomics,
+    /// Recorded at `--level atomics` without any ordered accesses from `--learn`, then replayed.
+    DebugInfoOnly,
+    /// Under the binary translator: run directly, and replayed.
+    Dbi,
+    /// Recorded at `--level serial`, then replayed. No replay may diverge, even if the guest has data races.
+    Serial,
+    /// The same with `--chaos`.
+    Chaos,
+    /// Recorded in parallel with its inputs, then replayed with `--serial`.
+    Driven,
+}
+
+impl Mode {
+    /// Every mode.
+    pub const ALL: &'static [Mode] = &[
+        Mode::Native,
+        Mode::Record,
+        Mode::Replay,
+        Mode::Gdb,
+        Mode::Environment,
+        Mode::Atomics,
+        Mode::DebugInfoOnly,
+        Mode::Dbi,
+        Mode::Serial,
+        Mode::Chaos,
+        Mode::Driven,
+    ];
+
+    /// Whether `guest` runs in this mode.
+    pub fn suits(self, guest: &Guest) -> bool {
+        match self {
+            Mode::Gdb => guest.gdb,
+            Mode::Environment => guest.environment,
+            Mode::Atomics => guest.atomics,
+            Mode::DebugInfoOnly => guest.debug_info_only,
+            Mode::Replay => guest.plain,
+            Mode::Driven => guest.environment && guest.replay == Promise::Same,
+            // `--chaos` ends a deadlock before the harness can.
+            Mode::Chaos if guest.name == "deadlock" => false,
+            Mode::Serial | Mode::Chaos => guest.environment || guest.atomics || guest.replay == Promise::MayDiverge,
+            _ => true,
+        }
+    }
+
+    /// The mode's name in test names and in the list of known failures.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Mode::Native => "native",
+            Mode::Record => "record",
+            Mode::Replay => "replay",
+            Mode::Gdb => "gdb",
+            Mode::Environment => "environment",
+            Mode::Atomics => "atomics",
+            Mode::DebugInfoOnly => "untaught",
+            Mode::Dbi => "dbi",
+            Mode::Serial => "serial",
+            Mode::Chaos => "chaos",
+            Mode::Driven => "driven",
+        }
+    }
+}
+
+fn replays_with_environment() -> usize {
+    if long() { REPLAYS_LONG_WITH_ENVIRONMENT } else { REPLAYS }
+}
+
+/// The argument lines that a guest gets in a mode. Under `RELIVE_LONG=1` every mode gets all of them.
+///
+/// Otherwise each line is still recorded and replayed in one mode, but the slower modes skip a line that differs from
+/// an earlier one only in its numbers. gdb takes seconds to start and runs the same commands each time, so it gets one
+/// line.
+fn argument_lines(guest: &Guest, mode: Mode) -> Vec<&String> {
+    let is_main_mode = match mode {
+        Mode::Native | Mode::Record | Mode::Replay => true,
+        Mode::Atomics => !guest.plain && !guest.debug_info_only,
+        Mode::DebugInfoOnly => !guest.plain,
+        Mode::Gdb | Mode::Environment | Mode::Dbi | Mode::Serial | Mode::Chaos | Mode::Driven => false,
+    };
+    if long() || is_main_mode {
+        return guest.args.iter().collect();
+    }
+    if mode == Mode::Gdb {
+        return guest.args.last().into_iter().collect();
+    }
+    let mut seen = BTreeSet::new();
+    let without_numbers = |line: &str| line.replace(|letter: char| letter.is_ascii_digit(), "");
+    guest.args.iter().filter(|line| seen.insert(without_numbers(line))).collect()
+}
+
+/// Runs `guest` in `mode` with each of its argument lines.
+pub fn check(guest: &Guest, mode: Mode) -> Result<(), String> {
+    if mode == Mode::Gdb {
+        needs::GDB.require();
+    }
+    let program = guest.program()?;
+    let flags: &[&str] = match mode {
+        Mode::Serial => &["--level=serial"],
+        Mode::Chaos => &["--chaos"],
+        Mode::Environment | Mode::Dbi | Mode::Driven if guest.environment => &["--level=sync"],
+        _ => &[],
+    };
+    let environment = !flags.is_empty();
+    let debug_info_only = mode == Mode::DebugInfoOnly;
+    let atomics = mode == Mode::Atomics || debug_info_only;
+    let mut settings =
+        Settings { stop: guest.stop.clone(), environment, atomics, flags, debug_info_only, ..Settings::default() };
+    if let Some(seconds) = guest.timeout {
+        settings.timeout = Duration::from_secs(seconds);
+    }
+    for line in argument_lines(guest, mode) {
+        let case = Case { guest, program: &program, arguments: line.split(' ').collect(), settings: &settings };
+        let outcome = match mode {
+            Mode::Native => case.run_repeatedly(|| case.native()),
+            // `unchanged` compares a recording with a native run, and the native mode compares two native runs.
+            Mode::Record if !guest.varies && runs() == 1 => case.unchanged(),
+            Mode::Record => {
+                case.run_repeatedly(|| case.record().map(|recording| recording.ended)).and_then(|()| case.unchanged())
+            }
+            Mode::Replay => (0..runs()).try_for_each(|_| case.replays(if long() { REPLAYS_LONG } else { REPLAYS })),
+            Mode::Environment => case.replays(replays_with_environment()),
+            Mode::Atomics => case.replays_after_learn(),
+            Mode::DebugInfoOnly => (0..runs()).try_for_each(|_| case.replays_with_debug_info_only()),
+            Mode::Dbi => case.translated(),
+            Mode::Serial | Mode::Chaos => (0..runs()).try_for_each(|_| case.replays_exactly()),
+            Mode::Driven => case.replays_driven(),
+            // Run gdb before and after a replay has derived an order.
+            Mode::Gdb => case.record().and_then(|recording| {
+                debugger::check(guest, &recording)?;
+                compare_runs(&recording.ended, &recording.replay(&[]))?;
+                debugger::check(guest, &recording)
+            }),
+        };
+        outcome.map_err(|cause| format!("{} {line}: {cause}", guest.name))?;
+    }
+    Ok(())
+}
+
+struct Case<'a> {
+    guest: &'a Guest,
+    program: &'a Program,
+    arguments: Vec<&'a str>,
+    settings: &'a Settings,
+}
+
+impl Case<'_> {
+    /// Calls `one` for the configured number of runs and, if the guest must vary, until two runs differ.
+    fn run_repeatedly(&self, one: impl Fn() -> Result<Ended, String>) -> Result<(), String> {
+        let first = one()?;
+        let mut varied = false;
+        for run in 1.. {
+            // It takes two runs to see whether the output varies.
+            let enough = run >= runs().max(2);
+            if enough && (varied || !self.guest.varies) {
+                return Ok(());
+            }
+            if enough && run >= TRIES {
+                break;
+            }
+            let next = one()?;
+            varied |= next.stdout != first.stdout || next.status != first.status;
+            if varied && !self.guest.varies {
+                return Err(format!("two runs differ\n{}\n{}", first.text(), next.text()));
+            }
+        }
+        Err(format!("{TRIES} runs did not differ, so replay is not tested\n{}", first.text()))
+    }
+
+    /// Checks that a deterministic guest has the same output and status when it is recorded.
+    fn unchanged(&self) -> Result<(), String> {
+        if self.guest.varies {
+            return Ok(());
+        }
+        let (native, recorded) = (self.native()?, self.record()?.ended);
+        if native.stdout == recorded.stdout && native.status == recorded.status {
+            return Ok(());
+        }
+        Err(format!("recording changed the output or status\n{}\n{}", native.text(), recorded.text()))
+    }
+
+    /// Checks that the guest behaves as natively under translation, that all of it was translated, and that a
+    /// translated replay matches the recording.
+    fn translated(&self) -> Result<(), String> {
+        let ended = self.program.translated(&self.arguments, self.settings);
+        self.expected(&ended).map_err(|cause| format!("translated run: {cause}"))?;
+        if let Some(line) = ended.stderr.lines().find(|line| line.starts_with("relive: ")) {
+            return Err(format!("some code was not translated: {line}"));
+        }
+        if !self.guest.varies && ended.stdout != self.native()?.stdout {
+            return Err(format!("translation changed the output\n{}", ended.text()));
+        }
+        if self.guest.replay != Promise::Same {
+            return Ok(());
+        }
+        let recording = self.record()?;
+        self.as_recorded(&recording, &recording.replay(&["--dbi"]))
+    }
+
+    fn native(&self) -> Result<Ended, String> {
+        let ended = self.program.native(&self.arguments, self.settings);
+        self.expected(&ended).map(|()| ended)
+    }
+
+    fn record(&self) -> Result<Recording, String> {
+        let recording = self.program.record(&self.arguments, self.settings);
+        self.expected(&recording.ended).map_err(|cause| format!("recorded run: {cause}"))?;
+        match (recorder_warning(&recording.ended), &self.guest.says) {
+            (None, None) => Ok(recording),
+            (Some(line), Some(words)) if line.contains(words.as_str()) => Ok(recording),
+            (Some(line), _) => Err(format!("the recording is incomplete: {line}")),
+            (None, Some(words)) => Err(format!("the recorder did not print `{words}`\n{}", recording.ended.stderr)),
+        }
+    }
+
+    fn expected(&self, ended: &Ended) -> Result<(), String> {
+        if ended.status.is_some_and(|status| self.guest.status.contains(&status)) {
+            return Ok(());
+        }
+        let expected = &self.guest.status;
+        Err(format!("{}, expected one of {expected:?}\n{}{}", ended.status_text(), ended.text(), ended.stderr_tail()))
+    }
+
+    /// Checks a guest whose atomic accesses are all identified by debug information. Every replay must match the
+    /// recording, whatever the registry allows otherwise.
+    fn replays_with_debug_info_only(&self) -> Result<(), String> {
+        let recording = self.record()?;
+        (0..replays_with_environment()).try_for_each(|_| self.as_recorded(&recording, &recording.replay(&[])))
+    }
+
+    /// Checks that recordings replay after `--learn`. If the threads do something that `--learn` has not seen, some or
+    /// all replays of that recording may diverge, but none may give a different result.
+    fn replays_after_learn(&self) -> Result<(), String> {
+        for _ in 0..LEARN_RUNS_MAX {
+            let ended = self.program.learn(&self.arguments, self.settings);
+            self.expected(&ended).map_err(|cause| format!("--learn run: {cause}"))?;
+            let recording = self.record()?;
+            let replayed: Vec<Ended> = (0..replays_with_environment()).map(|_| recording.replay(&[])).collect();
+            replayed
+                .iter()
+                .filter(|replayed| !reported_divergence(replayed))
+                .try_for_each(|it| self.as_recorded(&recording, it))?;
+            if !replayed.iter().any(reported_divergence) {
+                return Ok(());
+            }
+        }
+        Err(format!("{LEARN_RUNS_MAX} recordings diverged despite --learn"))
+    }
+
+    /// Checks that no replay diverges, whatever the registry allows otherwise.
+    fn replays_exactly(&self) -> Result<(), String> {
+        let recording = self.record()?;
+        (0..REPLAYS).try_for_each(|_| {
+            let replayed = recording.replay(&[]);
+            match replayed.stderr.lines().find(|line| line.contains(" diverged")) {
+                Some(line) => Err(line.to_owned()),
+                None => self.as_recorded(&recording, &replayed),
+            }
+        })
+    }
+
+    /// Checks that two replays under the scheduler match the recording, and switch threads at the same positions.
+    fn replays_driven(&self) -> Result<(), String> {
+        let recording = self.record()?;
+        self.as_recorded(&recording, &recording.replay(&[]))?;
+        let switches = || {
+            let mut replayed = recording.replay(&["--serial"]);
+            self.as_recorded(&recording, &replayed)?;
+            // Processes run in parallel, so positions repeat only in one that is replayed alone.
+            if recording.trace().join("p00001.trace").exists() {
+                replayed = recording.replay(&["--serial", "--process=0"]);
+            }
+            if replayed.stderr.contains(" diverged") {
+                return Err(replayed.stderr);
+            }
+            Ok::<_, String>(replayed.stderr.lines().find(|line| line.contains("context switches")).map(str::to_owned))
+        };
+        // This guest's `vfork` children never reach `execve`, and `--process` cannot leave such children out.
+        if self.guest.name == "exec_fail" {
+            return switches().map(drop);
+        }
+        match (switches()?, switches()?) {
+            (first, second) if first == second => Ok(()),
+            both => Err(format!("two replays switched threads at different positions: {both:?}")),
+        }
+    }
+
+    fn replays(&self, count: usize) -> Result<(), String> {
+        let recording = self.record()?;
+        for number in 1..=count {
+            let replayed = recording.replay(&[]);
+            if self.guest.replay == Promise::MayDiverge && reported_divergence(&replayed) {
+                // Each further replay would wait for the watchdog's timeout and report the same.
+                return Ok(());
+            }
+            if let Err(cause) = self.as_recorded(&recording, &replayed) {
+                let kept_note = if std::env::var_os("RELIVE_TEST_KEEP").is_some() {
+                    format!(" (trace kept in {})", recording.keep().display())
+                } else {
+                    String::new()
+                };
+                return Err(format!("replay {number}{kept_note}: {cause}"));
+            }
+        }
+        // A replay with an event log must reach the end too, and a program that has ended by itself had no deadlock.
+        // The hard file size limit of one guest leaves no room for a log.
+        if long() && self.guest.replay == Promise::Same && self.guest.name != "file_limit" {
+            let report = recording.locks();
+            let is_false = recording.ended.status == Some(0) && report.text().contains("Deadlock:");
+            if !matches!(report.status, Some(0 | 66)) || is_false {
+                return Err(format!(
+                    "relive locks: {}\n{}{}",
+                    report.status_text(),
+                    report.text(),
+                    report.stderr_tail()
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    /// Checks that the replay matches the recording, says why it stopped if the recording was killed, and saves the
+    /// derived order.
+    fn as_recorded(&self, recording: &Recording, replayed: &Ended) -> Result<(), String> {
+        if self.guest.replay == Promise::Beginning {
+            return check_prefix(&recording.ended, replayed);
+        }
+        compare_runs(&recording.ended, replayed)?;
+        // The replay either died in the same way or was stopped after the last event.
+        let said = ["as recorded", "the recording ends here"].iter().any(|words| replayed.stderr.contains(words));
+        if recording.ended.status > Some(128) && !said {
+            return Err(format!("the replay did not say why it ended\n{}", replayed.stderr_tail()));
+        }
+        let derives_order = self.guest.replay == Promise::Same;
+        if derives_order
+            && !recording.trace().join(DERIVED_ORDER_FILE).exists()
+            && !(self.settings.environment && recording.has_async_signal())
+        {
+            return Err(format!("the first replay left no {DERIVED_ORDER_FILE}\n{}", replayed.stderr_tail()));
+        }
+        Ok(())
+    }
+}
+
+/// Checks that the replay stopped where the recording ends, and said so.
+fn check_prefix(recorded: &Ended, replayed: &Ended) -> Result<(), String> {
+    let stopped = replayed.stderr.contains("relive: the recording ends here");
+    if stopped && replayed.status == recorded.status && recorded.stdout.starts_with(&replayed.stdout) {
+        return Ok(());
+    }
+    Err(format!(
+        "{}: the replay is not a prefix of the recording\n{}{}",
+        replayed.status_text(),
+        replayed.text(),
+        replayed.stderr_tail()
+    ))
+}
+
+/// The first warning from the recorder, which means that something was not recorded. The trace's location and two
+/// harmless notices do not count.
+fn recorder_warning(recorded: &Ended) -> Option<&str> {
+    let harmless = |line: &str| {
+        line.starts_with("relive: recorded to ")
+            || line.contains(" is shared memory: ")
+            || line.contains(" through direct futex calls, ")
+    };
+    recorded.stderr.lines().find(|line| line.starts_with("relive: ") && !harmless(line))
+}
+
+/// Whether the replay ended in a divergence report: exit status 125 and a message from relive.
+fn reported_divergence(replayed: &Ended) -> bool {
+    replayed.status == Some(TOOL_FAILED) && replayed.stderr.lines().any(|line| line.starts_with("relive: "))
+}

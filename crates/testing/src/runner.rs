@@ -1,0 +1,120 @@
+//! Lists and runs the tests of one binary, with the command line and the output of the standard test harness.
+//!
+//! The standard harness cannot skip a running test or end one that hangs. This runner can, because each test runs in a
+//! process of its own. `RELIVE_TEST_TIER` selects the tests of one tier.
+
+mod process;
+
+pub use inventory::submit;
+pub use process::skip;
+
+use crate::{BUILD, Build, long};
+use libtest_mimic::{Arguments, Trial};
+use std::process::ExitCode;
+use std::sync::RwLock;
+
+/// The cheapest run that includes a test.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Tier {
+    /// `cargo xtask test`
+    Quick,
+    /// `cargo xtask test --full`
+    Full,
+    /// The same under `RELIVE_LONG=1`.
+    Long,
+}
+
+/// One test.
+pub struct Test {
+    name: String,
+    tier: Tier,
+    is_alone: bool,
+    body: Box<dyn FnOnce() -> Result<(), String>>,
+}
+
+/// A function with the attribute `#[test]`.
+pub struct Registered(pub fn() -> Test);
+
+inventory::collect!(Registered);
+
+impl Test {
+    /// A test that fails if `body` panics or returns an error.
+    pub fn new(name: String, tier: Tier, body: impl FnOnce() -> Result<(), String> + 'static) -> Self {
+        Self { name, tier, is_alone: false, body: Box::new(body) }
+    }
+
+    /// A quick test, which is named by its path within the binary.
+    pub fn of_function(module: &str, name: &str, function: fn()) -> Self {
+        let name = match module.split_once("::") {
+            Some((_binary, path)) => format!("{path}::{name}"),
+            None => name.to_owned(),
+        };
+        Self::new(name, Tier::Quick, move || {
+            function();
+            Ok(())
+        })
+    }
+
+    /// Moves the test to [`Tier::Full`].
+    pub fn full(self) -> Self {
+        Self { tier: Tier::Full, ..self }
+    }
+
+    /// Moves the test to [`Tier::Long`].
+    pub fn long(self) -> Self {
+        Self { tier: Tier::Long, ..self }
+    }
+
+    /// Runs no other test at the same time, because the program's threads need all cores.
+    pub fn alone(self) -> Self {
+        Self { is_alone: true, ..self }
+    }
+}
+
+/// Runs the registered and the `generated` tests that the command line selects. Call it through `run_tests!`.
+pub fn run(build: Build, generated: fn() -> Vec<Test>) -> ExitCode {
+    BUILD.get_or_init(|| build);
+    let mut tests: Vec<Test> = inventory::iter::<Registered>().map(|registered| registered.0()).collect();
+    tests.extend(generated());
+    if let Some(name) = process::own_test() {
+        let test = tests.into_iter().find(|test| test.name == name).expect("the runner names one of its tests");
+        return process::report((test.body)());
+    }
+    tests.sort_by(|one, other| one.name.cmp(&other.name));
+    for pair in tests.windows(2) {
+        assert_ne!(pair[0].name, pair[1].name, "two tests have the same name");
+    }
+    // In the middle of a run, each of these would leave cores idle until the tests before it have ended.
+    tests.sort_by_key(|test| test.is_alone);
+    tests.retain(|test| is_selected(test.tier));
+    let arguments = Arguments::from_args();
+    let cache = tempfile::tempdir().expect("a folder for relive's cache");
+    let settings = process::Settings { cache: cache.path().to_owned(), shows_output: arguments.nocapture };
+    let trials = tests.into_iter().map(|test| trial(test, settings.clone())).collect();
+    libtest_mimic::run(&arguments, trials).exit_code()
+}
+
+fn is_selected(tier: Tier) -> bool {
+    if tier == Tier::Long && !long() {
+        return false;
+    }
+    match std::env::var("RELIVE_TEST_TIER").as_deref() {
+        Err(_) => true,
+        Ok("quick") => tier == Tier::Quick,
+        Ok("rest") => tier != Tier::Quick,
+        Ok(other) => panic!("RELIVE_TEST_TIER is `{other}`; set it to `quick` or `rest`"),
+    }
+}
+
+fn trial(test: Test, settings: process::Settings) -> Trial {
+    static CORES: RwLock<()> = RwLock::new(());
+    let Test { name, is_alone, .. } = test;
+    Trial::ignorable_test(name.clone(), move || {
+        if is_alone {
+            let _all = CORES.write();
+            return process::run(&name, &settings);
+        }
+        let _shared = CORES.read();
+        process::run(&name, &settings)
+    })
+}

@@ -1,0 +1,108 @@
+//! The process in which one test runs: how the runner starts it, and how it reports back.
+//!
+//! The process gets a temporary folder that is deleted afterwards, and never sees the user's own cache or traces.
+#![allow(clippy::print_stderr, reason = "the runner reads what a test's process prints")]
+
+use crate::{long, timed};
+use libtest_mimic::{Completion, Failed};
+use std::fs::{self, File, Permissions};
+use std::io::{self, Write};
+use std::os::unix::fs::PermissionsExt;
+use std::path::PathBuf;
+use std::process::{Child, Command, ExitCode, ExitStatus, Stdio};
+use std::time::{Duration, Instant};
+
+/// The option that makes a test binary run the one test whose name follows.
+const OPTION: &str = "--in-this-process";
+/// The exit status of a skipped test, as in Automake. The last line of the output is the reason.
+const SKIPPED: i32 = 77;
+/// A test that takes longer is killed, and fails.
+const LIMIT: Duration = Duration::from_mins(10);
+const LIMIT_LONG: Duration = Duration::from_mins(30);
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
+
+/// What all tests of a run share.
+#[derive(Clone)]
+pub(super) struct Settings {
+    /// Takes the place of `~/.cache`, where relive remembers divergences from one recording to the next.
+    pub(super) cache: PathBuf,
+    /// Whether to show the output of tests that pass.
+    pub(super) shows_output: bool,
+}
+
+/// The name of the test that this process was started for, unless it is the runner.
+pub(super) fn own_test() -> Option<String> {
+    std::env::args().skip_while(|word| word != OPTION).nth(1)
+}
+
+/// The exit code of a test's process.
+pub(super) fn report(outcome: Result<(), String>) -> ExitCode {
+    let Err(cause) = outcome else { return ExitCode::SUCCESS };
+    eprintln!("{cause}");
+    ExitCode::FAILURE
+}
+
+/// Ends the test and counts it as skipped, because the processor, the kernel or glibc lacks something. For what can be
+/// installed, see [`crate::needs`].
+pub fn skip(reason: &str) -> ! {
+    eprintln!("\n{reason}");
+    std::process::exit(SKIPPED)
+}
+
+/// Runs the test `name` in a new process.
+pub(super) fn run(name: &str, settings: &Settings) -> Result<Completion, Failed> {
+    let folder = tempfile::tempdir()?;
+    // Some recorded programs become another user.
+    fs::set_permissions(&folder, Permissions::from_mode(0o755))?;
+    let output = tempfile::NamedTempFile::new()?;
+    let mut command = Command::new(std::env::current_exe()?);
+    command.args([OPTION, name]).stdin(Stdio::null());
+    command.stdout(output.as_file().try_clone()?).stderr(output.as_file().try_clone()?);
+    command.env("TMPDIR", folder.path()).env("XDG_CACHE_HOME", &settings.cache);
+    command.env("XDG_DATA_HOME", folder.path()).env_remove("RELIVE_TRACE_DIR");
+    // The tests compare messages of other programs, and gdb must not ask a server for debug information.
+    command.env("LC_ALL", "C.UTF-8").env_remove("LANGUAGE").env_remove("DEBUGINFOD_URLS");
+    // An ordinary user's search path lacks the folders of `ip`, `chroot` and nginx.
+    command.env("PATH", format!("{}:/usr/sbin:/sbin", std::env::var("PATH")?));
+    let limit = if long() { LIMIT_LONG } else { LIMIT };
+    let started = Instant::now();
+    let status = wait(command.spawn()?, started + limit)?;
+    log_duration(name, started.elapsed())?;
+    let printed = String::from_utf8_lossy(&fs::read(&output)?).into_owned();
+    if settings.shows_output {
+        eprint!("{printed}");
+    }
+    let Some(status) = status else { return Err(format!("{printed}the test did not end within {limit:?}").into()) };
+    match status.code() {
+        Some(0) => Ok(Completion::Completed),
+        Some(SKIPPED) => Ok(Completion::ignored_with(printed.lines().last().unwrap_or_default())),
+        _ => Err(format!("{printed}the test ended with {status}").into()),
+    }
+}
+
+/// Returns `None` if the child had to be killed at the deadline.
+fn wait(mut child: Child, deadline: Instant) -> io::Result<Option<ExitStatus>> {
+    while Instant::now() < deadline {
+        if let Some(status) = child.try_wait()? {
+            return Ok(Some(status));
+        }
+        std::thread::sleep(POLL_INTERVAL);
+    }
+    kill_tree(child.id());
+    child.wait()?;
+    Ok(None)
+}
+
+/// A test stays in the runner's process group so that Ctrl-C reaches it. The group can therefore not be killed.
+fn kill_tree(pid: u32) {
+    let children = timed::children(pid);
+    timed::kill(&pid.to_string());
+    children.into_iter().for_each(kill_tree);
+}
+
+/// Appends a line to the file that `RELIVE_TEST_TIMES` names.
+fn log_duration(name: &str, duration: Duration) -> io::Result<()> {
+    let Some(path) = std::env::var_os("RELIVE_TEST_TIMES") else { return Ok(()) };
+    let line = format!("{:.2}\t{name}\n", duration.as_secs_f64());
+    File::options().create(true).append(true).open(path)?.write_all(line.as_bytes())
+}
