@@ -17,7 +17,7 @@ use std::thread::JoinHandle;
 const USAGE: &str = "\
 usage: cargo xtask distros [--quick] [--on PLATFORM] [--test NAME [ARGS…]]
 
-  --quick         the subset that `cargo xtask test` runs
+  --quick         the subset that `cargo xtask test --full` runs
   --on PLATFORM   only glibc-2.34, debian-13 or debian-unstable
   --test NAME     only this integration test, which gets the remaining arguments
 
@@ -66,6 +66,10 @@ impl Platform {
 /// An integration test and its arguments.
 type Test = (String, Vec<String>);
 
+fn test(binary: &str, filter: &str) -> Test {
+    (binary.to_owned(), vec![filter.to_owned()])
+}
+
 /// What to run, and where.
 #[derive(Clone, Debug)]
 struct Plan {
@@ -77,17 +81,15 @@ struct Plan {
 
 impl Plan {
     fn full() -> Self {
-        let tests = ["platforms", "closed", "guests", "syscalls", "races"].map(|name| (name.to_owned(), Vec::new()));
+        let tests = [test("closed", ""), test("guests", ""), test("cli", "syscalls::"), test("races", "cases::")];
         Self { platforms: Platform::ALL.to_vec(), packages: &["g++", "gdb"], tests: tests.to_vec() }
     }
 
     /// Leaves out Debian unstable, whose daily changes must not fail the test of an unrelated commit.
     fn quick() -> Self {
-        let mut tests = vec![("platforms".to_owned(), Vec::new())];
-        // The harness of the guests takes one filter.
-        for filter in ["environment::cancel", "environment::stdio_cancel", "environment::dlopen"] {
-            tests.push(("guests".to_owned(), vec![filter.to_owned()]));
-        }
+        // The runner takes one filter.
+        let filters = ["platforms::", "environment::cancel", "environment::stdio_cancel", "environment::dlopen"];
+        let tests = filters.map(|filter| test("guests", filter)).to_vec();
         Self { platforms: vec![Platform::Glibc234, Platform::Debian13], packages: &[], tests }
     }
 
@@ -117,24 +119,12 @@ pub(crate) fn command(args: &[String]) -> Outcome {
     }
     let plan =
         Plan::parse(args).ok_or_else(|| Failure::Other(format!("distros: wrong arguments\n{}", USAGE.trim_end())))?;
-    if let Some(problem) = plan.platforms.iter().find_map(|&platform| missing_prerequisite(platform)) {
-        return Err(Failure::Other(problem));
-    }
     Downloads::start(plan)?.test()
 }
 
-/// Starts the downloads for the subset of `cargo xtask test`. Outside CI, a platform that this machine can't fetch or
-/// enter is skipped with a message.
+/// Starts the downloads for the subset of `cargo xtask test --full`.
 pub(crate) fn start_quick() -> Outcome<Downloads> {
-    let mut plan = Plan::quick();
-    for platform in std::mem::take(&mut plan.platforms) {
-        match missing_prerequisite(platform) {
-            None => plan.platforms.push(platform),
-            Some(problem) if std::env::var_os("CI").is_some() => return Err(Failure::Other(problem)),
-            Some(problem) => println!("skipped: {problem}"),
-        }
-    }
-    Downloads::start(plan)
+    Downloads::start(Plan::quick())
 }
 
 fn missing_prerequisite(platform: Platform) -> Option<String> {
@@ -152,6 +142,9 @@ pub(crate) struct Downloads {
 
 impl Downloads {
     fn start(plan: Plan) -> Outcome<Self> {
+        if let Some(problem) = plan.platforms.iter().find_map(|&platform| missing_prerequisite(platform)) {
+            return Err(Failure::Other(problem));
+        }
         let target = run::target_folder()?;
         let fetch = |&platform: &Platform| {
             let (folder, packages) = (folder_of(&target, platform), plan.packages);
@@ -176,7 +169,7 @@ impl Downloads {
             download.join().expect("a download does not panic")?;
             let folder = folder_of(&self.target, platform);
             for (name, arguments, executable) in &runs {
-                println!("distros: {name} on {}", platform.name());
+                println!("distros: {name} {} on {}", arguments.join(" "), platform.name());
                 let mut command = match platform.debian_suite() {
                     Some(_) => namespace::in_root(&folder, &self.target, &debian::root(&folder))?,
                     None => namespace::with_compilers(&folder, &self.target, &sysroot::compilers(&folder))?,

@@ -1,14 +1,20 @@
-//! Developer commands: `cargo xtask demo | test | setup | tidy | dist | distros | bench | soak`.
+//! Developer commands: `cargo xtask demo | test | setup | tidy | dist | distros | released | field | bench | soak`.
 //!
 //! Nothing here ships, and nothing that ships depends on it. Each command is a module; this file only chooses one.
 #![forbid(unsafe_code)]
 // A developer's command talks to its developer.
 #![allow(clippy::print_stdout, clippy::print_stderr)]
 
+#[cfg(test)]
+#[macro_use]
+extern crate relive_testing;
+
 mod bench;
 mod demo;
 mod dist;
 mod distros;
+mod field;
+mod released;
 mod run;
 mod setup;
 mod soak;
@@ -22,7 +28,7 @@ const USAGE: &str = "\
 usage: cargo xtask COMMAND
 
   demo     build everything, record the bundled example, replay it five times
-  test     install what the tests need, then check and test the whole project
+  test     run the quick tests, and install nothing; test --full runs every check; test --help says more
   setup    only install what the tests need (Debian packages of xtask/packages.txt, and ruff); under
            RELIVE_LONG=1 also real MPI programs (xtask/packages_long.txt), MPICH 5 and Open MPI 5;
            setup --bench also what benchmarks compare with (xtask/packages_bench.txt)
@@ -30,11 +36,22 @@ usage: cargo xtask COMMAND
   dist     build a .deb and a tarball under target/dist; dist --tarball builds only the tarball;
            dist --check also installs and tries both, and `cargo install --git`
   distros  run the tests on glibc 2.34, Debian 13 and Debian unstable; distros --help says more
+  released replay traces and packs that the earlier releases record; run it before a change of the trace format
+  field    try relive on real software, and write bench/field.md; field --help says more
   bench    measure what recording and replaying cost; bench --help says more
   soak     record memcached under load for ten minutes: memory stays flat, the trace is valid
 ";
 
+#[cfg(test)]
+main!();
+
+#[cfg(not(test))]
 fn main() -> ExitCode {
+    run_command_line()
+}
+
+#[cfg_attr(test, expect(dead_code, reason = "the tests have their own `main`"))]
+fn run_command_line() -> ExitCode {
     let args: Vec<String> = std::env::args().skip(1).collect();
     match command(&args) {
         Ok(true) => ExitCode::SUCCESS,
@@ -54,7 +71,9 @@ fn command(args: &[String]) -> Result<bool, Box<dyn Error>> {
     let Some((name, rest)) = args.split_first() else { return Ok(false) };
     match name.as_str() {
         "demo" => demo::run()?,
-        "test" => test::run()?,
+        "test" => test::command(rest)?,
+        "released" => released::command(rest)?,
+        "field" => field::command(rest)?,
         "setup" => setup::command(rest)?,
         "tidy" => tidy::run()?,
         "dist" => dist::command(rest)?,

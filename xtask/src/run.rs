@@ -38,6 +38,9 @@ pub(crate) enum Failure {
     Other(String),
 }
 
+/// The environment variable with which a test fails, and is not skipped, if a prerequisite is missing.
+pub(crate) const STRICT: (&str, &str) = ("RELIVE_TEST_STRICT", "1");
+
 /// The result of an xtask command.
 pub(crate) type Outcome<T = ()> = Result<T, Failure>;
 

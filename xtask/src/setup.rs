@@ -4,6 +4,7 @@ pub(crate) mod pypi;
 pub(crate) mod web;
 
 use crate::run::{self, Failure, Outcome};
+use crate::test::stage;
 use std::path::Path;
 use std::process::Command;
 
@@ -17,7 +18,7 @@ const BENCH: &str = "xtask/packages_bench.txt";
 /// Runs `cargo xtask setup` with these arguments.
 pub(crate) fn command(args: &[String]) -> Outcome {
     match args.iter().map(String::as_str).collect::<Vec<_>>()[..] {
-        [] => run(),
+        [] => stage("packages", run),
         ["--bench"] => bench(),
         _ => Err(Failure::Other("setup: the only argument is --bench".to_owned())),
     }
@@ -50,21 +51,21 @@ pub(crate) fn bench() -> Outcome {
 /// Installs the missing packages of the list in the file `list`.
 fn install(list: &str) -> Outcome {
     let listed = run::read(&run::root().join(list))?;
-    let wanted = packages(&listed);
-    let missing: Vec<&str> = wanted.into_iter().filter(|p| !installed(p)).collect();
-    if missing.is_empty() {
-        println!("setup: all packages of {list} are installed");
-        return Ok(());
-    }
-    apt_install(&missing)
+    install_packages(&packages(&listed))
 }
 
-fn apt_install(missing: &[&str]) -> Outcome {
+/// Installs those of the Debian packages that are missing.
+///
+/// Other distributions name their packages differently. There it only prints the list, and whatever needs a missing one
+/// fails later with its name.
+pub(crate) fn install_packages(wanted: &[&str]) -> Outcome {
     if !Path::new("/usr/bin/apt-get").exists() {
-        return Err(Failure::Other(format!(
-            "install {}: this is not a Debian system; install the equivalent packages and run again",
-            missing.join(" ")
-        )));
+        println!("setup: there is no apt-get; install the equivalents of Debian's {}", wanted.join(" "));
+        return Ok(());
+    }
+    let missing: Vec<&str> = wanted.iter().copied().filter(|package| !installed(package)).collect();
+    if missing.is_empty() {
+        return Ok(());
     }
     println!("setup: installing {}", missing.join(" "));
     run::step(as_root("apt-get").args(["update", "-qq"]))?;

@@ -1,92 +1,103 @@
-//! `cargo xtask test`: runs every check that must pass before a change lands.
+//! `cargo xtask test`: the tests that anyone can run and, with `--full`, every check that must pass before a change
+//! lands.
 //!
-//! `.ci/run` only calls this, so developers and continuous integration run the same checks.
+//! Each stage prints its duration. A failed test does not stop the run, and the last line counts the tests.
+
+mod lints;
+mod tally;
 
 use crate::dist::libraries::{self, Depth};
-use crate::run::{self, Outcome};
-use crate::{dist, distros, setup, tidy};
+use crate::run::{self, Failure, Outcome};
+use crate::{dist, distros, released, setup};
 use std::error::Error;
+use std::process::Command;
+use std::time::Instant;
+use tally::Tally;
 
-/// The Python file that is part of relive. mypy checks it too.
-const PYTHON_SOURCE: &str = "crates/session/src/debugger/server/hide_runtime.py";
-/// The Python files that ruff checks. Add each new one.
-const PYTHON_FILES: &[&str] =
-    &[PYTHON_SOURCE, "guests/mpi/workers.py", "guests/serial/threads.py", "crates/cli/tests/timeline/decode.py"];
+const USAGE: &str = "\
+usage: cargo xtask test [--full | --rest]
 
-/// Checks, builds and tests the project. The test runner's summary is the last thing printed.
-pub(crate) fn run() -> Result<(), Box<dyn Error>> {
-    headline("packages");
-    setup::run()?;
+Without an option it installs nothing, and skips each test whose prerequisite is missing.
+
+  --full   install what the tests need, and add the lints, the browser, other builds of glibc and the slower tests;
+           a missing prerequisite is a failure
+  --rest   only what --full adds
+";
+
+/// The test binaries that have tests beyond the quick tier.
+const TIERED: [&str; 4] = ["--test=cli", "--test=guests", "--test=library", "--test=races"];
+
+/// Runs `cargo xtask test` with these arguments.
+pub(crate) fn command(args: &[String]) -> Result<(), Box<dyn Error>> {
+    let started = Instant::now();
+    let mut tally = Tally::default();
+    match args.iter().map(String::as_str).collect::<Vec<_>>()[..] {
+        [] => quick(&mut tally, &[])?,
+        ["--full"] => {
+            stage("packages", setup::run)?;
+            quick(&mut tally, &[run::STRICT])?;
+            rest(&mut tally)?;
+        }
+        ["--rest"] => {
+            stage("packages", setup::run)?;
+            rest(&mut tally)?;
+        }
+        ["--help"] => {
+            print!("{USAGE}");
+            return Ok(());
+        }
+        _ => return Err(format!("test: wrong arguments\n{}", USAGE.trim_end()).into()),
+    }
+    println!("── all stages: {} s ──", started.elapsed().as_secs());
+    print!("{tally}");
+    Ok(tally.verdict()?)
+}
+
+fn quick(tally: &mut Tally, variables: &[(&str, &str)]) -> Outcome {
+    for compiler in ["gcc", "g++"] {
+        if !run::succeeds(Command::new(compiler).arg("--version")) {
+            return Err(Failure::Other(format!("test: the programs under test are built with {compiler}; install it")));
+        }
+    }
+    stage("build", || run::step(&mut run::cargo(&["test", "--quiet", "--tests", "--no-run"])))?;
+    let mut tests = run::cargo(&["test", "--tests", "--no-fail-fast"]);
+    tests.env("RELIVE_TEST_TIER", "quick").envs(variables.iter().copied());
+    stage("quick tests", || tally.run(&mut tests))
+}
+
+fn rest(tally: &mut Tally) -> Result<(), Box<dyn Error>> {
     let downloads = distros::start_quick()?;
-    headline("format");
-    run::step(&mut run::cargo(&["fmt", "--all", "--check"]))?;
-    headline("lints");
-    // Lint the runtimes separately. The preloaded library has its own panic handler, so it must not be built with the
-    // `std` feature that the rest of the workspace enables, or with a profile that unwinds.
-    run::step(&mut run::cargo(&["clippy", "--quiet", "--all-targets", "--", "-D", "warnings"]))?;
-    let runtimes = ["clippy", "--quiet", "--profile=runtime", "--package=relive-preload", "--package=relive-library"];
-    run::step(run::cargo(&runtimes).args(["--", "-D", "warnings"]))?;
-    headline("ruff");
-    ruff()?;
-    headline("mypy");
-    run::step(setup::pypi::mypy().args(["--strict", "--cache-dir=/dev/null", PYTHON_SOURCE]).current_dir(run::root()))?;
-    headline("eslint and tsc");
-    setup::web::check()?;
-    headline("tidy");
-    tidy::run()?;
-    headline("dependencies");
-    dependencies()?;
-    headline("cargo package");
-    libraries::check(if setup::is_long() { Depth::Compiled } else { Depth::Archives })?;
-    // This takes two release builds. No other test needs one: the code that runs inside programs is optimised in every
-    // profile.
+    stage("rustfmt and clippy", lints::rust)?;
+    stage("ruff and mypy", lints::python)?;
+    stage("eslint and tsc", setup::web::check)?;
+    stage("dependencies", lints::dependencies)?;
+    stage("cargo package", || libraries::check(if setup::is_long() { Depth::Compiled } else { Depth::Archives }))?;
     if setup::is_long() {
-        headline("release build and installation");
-        dist::run(dist::Goal::CheckedPackages)?;
+        // No other test needs a release build: the code that runs inside programs is optimised in every profile.
+        stage("release build and installation", || dist::run(dist::Goal::CheckedPackages))?;
+        stage("builds of earlier releases", released::build_all)?;
     }
-    headline("interleavings");
-    interleavings()?;
-    headline("other builds of glibc");
-    downloads.test()?;
-    headline("tests");
-    Ok(tests()?)
+    stage("interleavings", || tally.run(&mut interleavings()))?;
+    stage("examples in documentation", || tally.run(&mut run::cargo(&["test", "--doc", "--no-fail-fast"])))?;
+    stage("other builds of glibc", || downloads.test())?;
+    let mut tests = run::cargo(&["test", "--no-fail-fast"]);
+    tests.args(TIERED).envs([("RELIVE_TEST_TIER", "rest"), run::STRICT]);
+    Ok(stage("remaining tests", || tally.run(&mut tests))?)
 }
 
-/// Checks the lints and the format of [`PYTHON_FILES`].
-fn ruff() -> Outcome {
-    for check in [["check"].as_slice(), &["format", "--check"]] {
-        run::step(setup::pypi::ruff().args(check).arg("--no-cache").args(PYTHON_FILES).current_dir(run::root()))?;
-    }
-    Ok(())
-}
-
-/// Runs the loom tests of the runtime's lock and its sleep and wake-up protocol, over all interleavings with up to two
+/// The loom tests of the runtime's lock and its sleep and wake-up protocol, over all interleavings with up to two
 /// preemptions.
-fn interleavings() -> Outcome {
+fn interleavings() -> Command {
     let mut command = run::cargo(&["test", "--quiet", "--release", "--package", "relive-sys", "--lib"]);
     command.env("RUSTFLAGS", "--cfg loom").env("LOOM_MAX_PREEMPTIONS", "2").env("CARGO_TARGET_DIR", "target/loom");
-    run::step(&mut command)
+    command
 }
 
-/// Checks advisories and sources if cargo-deny is installed. `tidy` always checks licences and duplicates, from the
-/// same `deny.toml`.
-fn dependencies() -> Outcome {
-    if !run::succeeds(&mut run::cargo(&["deny", "--version"])) {
-        println!("cargo-deny is not installed: advisories are not checked (licences and duplicates were, by tidy)");
-        return Ok(());
-    }
-    run::step(&mut run::cargo(&["deny", "check"]))
-}
-
-fn tests() -> Outcome {
-    if run::succeeds(&mut run::cargo(&["nextest", "--version"])) {
-        // nextest runs no documentation tests.
-        run::step(&mut run::cargo(&["test", "--quiet", "--doc"]))?;
-        return run::step(&mut run::cargo(&["nextest", "run", "--no-fail-fast"]));
-    }
-    run::step(&mut run::cargo(&["test", "--no-fail-fast"]))
-}
-
-fn headline(what: &str) {
-    println!("── {what} ──");
+/// Runs `work` between a headline and a line with its duration.
+pub(crate) fn stage<T>(name: &str, work: impl FnOnce() -> T) -> T {
+    println!("── {name} ──");
+    let started = Instant::now();
+    let outcome = work();
+    println!("── {name}: {} s ──", started.elapsed().as_secs());
+    outcome
 }

@@ -6,28 +6,28 @@ use std::process::Command;
 
 /// Where and when a benchmark ran.
 #[derive(Debug, serde::Serialize)]
-pub(super) struct Machine {
+pub(crate) struct Machine {
     /// The date in UTC.
-    pub(super) date: String,
+    pub(crate) date: String,
     /// The host's name.
-    pub(super) host: String,
+    pub(crate) host: String,
     /// Processor model.
-    pub(super) processor: String,
+    pub(crate) processor: String,
     /// The number of processors that this process may use.
-    pub(super) processors: usize,
+    pub(crate) processors: usize,
     /// Kernel release.
-    pub(super) kernel: String,
+    pub(crate) kernel: String,
     /// The versions of the C library and the compilers.
-    pub(super) tools: String,
+    pub(crate) tools: String,
     /// The Git revision, followed by `+` if there are uncommitted changes.
-    pub(super) revision: String,
+    pub(crate) revision: String,
     /// The load average before the first measurement, which should be close to zero.
-    pub(super) load: String,
+    pub(crate) load: String,
 }
 
 impl Machine {
     /// Collects the description. Anything that cannot be determined is reported as "unknown".
-    pub(super) fn describe() -> Self {
+    pub(crate) fn describe() -> Self {
         let file = |path: &str| fs::read_to_string(path).ok().map(|text| text.trim().to_owned());
         let unknown = || "unknown".to_owned();
         let processor = file("/proc/cpuinfo").and_then(|text| {

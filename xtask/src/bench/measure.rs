@@ -11,7 +11,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 /// A run that takes longer is considered hung and is killed. The longest first replay takes a minute.
-const LIMIT: Duration = Duration::from_secs(600);
+const LIMIT: Duration = Duration::from_mins(10);
 
 /// The times of one run, in seconds.
 #[derive(Clone, Copy, Debug, serde::Serialize)]
@@ -60,7 +60,8 @@ pub(super) fn run_for(command: &mut Command, limit: Duration) -> std::io::Result
     Ok((output?, Sample { wall, cpu: children_seconds() - before }))
 }
 
-fn children_seconds() -> f64 {
+/// The CPU time of all descendants that have been waited for.
+pub(crate) fn children_seconds() -> f64 {
     let seconds = |usage: Usage| {
         let (user, system) = (usage.user_time(), usage.system_time());
         (user.tv_sec() + system.tv_sec()) as f64 + 1e-6 * (user.tv_usec() + system.tv_usec()) as f64

@@ -2,6 +2,7 @@
 
 use super::tree::Contents;
 use super::{Error, deb, files_under, metadata, notices, output_of, require, tarball, write};
+use relive_testing::needs;
 use std::path::Path;
 use std::process::Command;
 
@@ -58,6 +59,8 @@ fn check_listing(listing: &str, prefix: &str, more: &[&str]) {
 
 #[test]
 fn the_tarball_is_a_prefix() {
+    needs::program("tar").require();
+    needs::program("gzip").require();
     let folder = tempfile::tempdir().expect("a folder");
     let archive = tarball(&contents(folder.path()), folder.path()).expect("a tarball");
     let listing = stdout_of(Command::new("tar").arg("-tvzf").arg(archive));
@@ -66,6 +69,7 @@ fn the_tarball_is_a_prefix() {
 
 #[test]
 fn the_debian_package_is_complete_and_stripped() {
+    needs::program("dpkg-shlibdeps").require();
     let folder = tempfile::tempdir().expect("a folder");
     let package = deb::build(&contents(folder.path()), folder.path()).expect("a package");
     assert!(package.ends_with("relive_1.2.3~rc.1_amd64.deb"));

@@ -16,7 +16,7 @@ use std::time::Duration;
 const BASE_PACKAGES: [&str; 5] = ["gcc", "libc6-dev", "dash", "coreutils", "base-passwd"];
 const KEYRING: &str = "/usr/share/keyrings/debian-archive-keyring.gpg";
 /// An older root is fetched again, so that unstable stays the newest.
-const AGE_MAX: Duration = Duration::from_secs(7 * 24 * 60 * 60);
+const AGE_MAX: Duration = Duration::from_hours(168);
 /// Links in the root, and their targets.
 const LINKS: [(&str, &str); 8] = [
     ("bin", "usr/bin"),

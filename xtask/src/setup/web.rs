@@ -10,7 +10,9 @@ use std::process::Command;
 const FILES: [&str; 3] = ["package.json", "package-lock.json", "eslint.config.mjs"];
 /// The page's script, and the test that drives it.
 const SOURCE: &str = "crates/timeline/page";
-const TESTS: &str = "crates/cli/tests/timeline";
+const TESTS: &str = "crates/testing/readers";
+/// Scripts of the field test.
+const WORKLOADS: &str = "workloads/field";
 
 fn folder() -> PathBuf {
     run::root().join("target/web")
@@ -30,7 +32,7 @@ pub(super) fn install() -> Outcome {
     }
     // Other builds of Node.js than Debian's include npm, and conflict with Debian's package of it.
     if !run::succeeds(Command::new("npm").arg("--version")) {
-        super::apt_install(&["npm"])?;
+        super::install_packages(&["npm"])?;
     }
     let copy = |name: &&str| fs::copy(sources.join(name), copies.join(name)).map(drop);
     let copied = fs::create_dir_all(&copies).and_then(|()| FILES.iter().try_for_each(copy));
@@ -47,7 +49,7 @@ pub(crate) fn check() -> Outcome {
         command.current_dir(run::root());
         command
     };
-    run::step(tool("eslint").arg("--config").arg(folder().join("eslint.config.mjs")).args([SOURCE, TESTS]))?;
+    run::step(tool("eslint").arg("--config").arg(folder().join("eslint.config.mjs")).args([SOURCE, TESTS, WORKLOADS]))?;
     let flags = ["--noEmit", "--allowJs", "--checkJs", "--strict", "--target", "es2022", "--module", "es2022"];
     run::step(tool("tsc").args(flags).arg(format!("{SOURCE}/main.js")))
 }

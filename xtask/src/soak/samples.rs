@@ -6,7 +6,7 @@ use std::path::Path;
 use std::time::Duration;
 
 /// Earlier samples are ignored, while the server fills its cache and the recorder allocates its buffers.
-const WARM_UP: Duration = Duration::from_secs(60);
+const WARM_UP: Duration = Duration::from_mins(1);
 /// How far the last third's median may exceed the first third's. The pages of the trace chunk being filled count as the
 /// program's memory and vary by about a MiB.
 const GROWTH_MIB_MAX: f64 = 1.0;

@@ -124,6 +124,8 @@ const RULES: &[Rule] = &[
         ],
         outside: None,
     },
+    Rule { package: "relive-testing", workspace: &["relive-testing-macro"], outside: None },
+    Rule { package: "relive-testing-macro", workspace: &[], outside: Some(&[]) },
     Rule { package: "xtask", workspace: &["relive-trace"], outside: None },
 ];
 

@@ -34,9 +34,27 @@ pub(super) fn check_known_failures(name: &str, text: &str, findings: &mut Findin
     }
 }
 
+/// The GitHub workflow.
+pub(super) const WORKFLOW: &str = ".github/workflows/ci.yml";
+
+/// Checks that the workflow builds with `rust-version`. Only a build with that compiler shows that the version is true.
+pub(super) fn check_workflow(text: &str, findings: &mut Findings) {
+    let image = concat!("image: rust:", env!("CARGO_PKG_RUST_VERSION"), "-");
+    if !text.contains(image) {
+        findings.errors.push(Finding::new(WORKFLOW, format!("must use the rust-version of Cargo.toml: `{image}…`")));
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::{Findings, check_known_failures, check_map};
+
+    #[test]
+    fn the_workflow_may_not_use_a_newer_compiler() {
+        let mut findings = Findings::default();
+        super::check_workflow("image: rust:latest", &mut findings);
+        assert_eq!(findings.errors.len(), 1);
+    }
 
     #[test]
     fn a_crate_missing_on_the_map_is_found() {

@@ -20,13 +20,12 @@ const RETIRED: &[(&[&str], &str)] = &[
     (&["apart because"], "what the file does"),
 ];
 
-/// This list, and the texts of the symbol table, which `relive doctor --json` prints and which therefore stay as they
-/// were released.
-const EXEMPT: &[&str] = &["xtask/src/tidy/words.rs", "crates/symbols/src/table.rs", "docs/symbols.md"];
+/// The file of this list.
+const EXEMPT: &str = "xtask/src/tidy/words.rs";
 
 /// Checks the file `name` (from the repository root), whose content is `text`.
 pub(super) fn check(name: &str, text: &str, findings: &mut Findings) {
-    if EXEMPT.contains(&name) {
+    if name == EXEMPT {
         return;
     }
     for (index, line) in text.lines().enumerate() {

@@ -21,7 +21,7 @@ const CLIENTS: u64 = 4;
 /// Number of requests per connection.
 const REQUESTS: u64 = 25_000;
 const REQUESTS_SMALL: u64 = 500;
-const LISTEN_TIMEOUT: Duration = Duration::from_secs(60);
+const LISTEN_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// The servers' row names in the report.
 const MEMCACHED: &str = "memcached -t 4";

@@ -13,7 +13,7 @@ use std::process::Command;
 use std::time::Duration;
 
 /// A run that takes longer is considered hung and is killed.
-const LIMIT: Duration = Duration::from_secs(60);
+const LIMIT: Duration = Duration::from_mins(1);
 /// Maximum number of runs per case. Most cases give the same result every time.
 const RUNS_MAX: usize = 3;
 

@@ -15,7 +15,7 @@ use std::process::Command;
 use std::time::Duration;
 
 /// A run that takes longer is killed, and its time so far is reported as a lower bound.
-pub(super) const LIMIT: Duration = Duration::from_secs(240);
+pub(super) const LIMIT: Duration = Duration::from_mins(4);
 /// The number of rounds in which Valgrind's tools run. They take most of the time and are usually far from the target.
 pub(super) const VALGRIND_ROUNDS: usize = 3;
 /// If Helgrind is less than this many times slower than relive in those rounds, the result is close to the target, so

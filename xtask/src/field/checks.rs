@@ -1,0 +1,214 @@
+//! What the field test does with one workload, and how it judges each step.
+
+use super::step::{Ended, Steps};
+use super::workload::Workload;
+use crate::run::{Failure, Outcome};
+use serde_json::Value;
+use std::time::Duration;
+
+/// The limit of a native run, a recording and a replay. A step that reaches its limit has failed.
+pub(super) const RUN_LIMIT: Duration = Duration::from_mins(1);
+/// The limit of an analysis is this time, plus [`BUDGET_FACTOR`] times the CPU time of the native run.
+pub(super) const BUDGET_BASE: Duration = Duration::from_secs(10);
+pub(super) const BUDGET_FACTOR: f64 = 30.0;
+pub(super) const HUNT: &str = "hunt --time 2s";
+/// The exit status of an analysis that found something.
+const FOUND: i32 = 66;
+const TRACE: &str = "\"$RUN\"/trace";
+/// Goes to the end of the process, and then back by one instruction.
+const GDB_COMMANDS: [&str; 5] = ["starti", "goto end", "print $pc", "reverse-stepi", "print $pc"];
+
+/// A step that failed.
+#[derive(Debug)]
+pub(super) struct Fault {
+    /// A word or two for the table.
+    pub(super) kind: &'static str,
+    pub(super) detail: String,
+}
+
+/// The text of a cell of the table, or why the step failed.
+pub(super) type Verdict = Result<String, Fault>;
+
+/// The results of one workload.
+pub(super) struct Row<'w> {
+    pub(super) workload: &'w Workload,
+    pub(super) native_cpu_seconds: f64,
+    /// Whether the recorded run behaved as the native one, and replayed.
+    pub(super) result: Verdict,
+    /// `None` if relive left no trace of a run that succeeded.
+    pub(super) recording: Option<Recording>,
+}
+
+pub(super) struct Recording {
+    pub(super) level: String,
+    pub(super) cpu_seconds: f64,
+    pub(super) bytes: u64,
+    /// The name of each analysis, and its verdict.
+    pub(super) analyses: [(&'static str, Verdict); 4],
+}
+
+/// Runs all steps of `workload`.
+pub(super) fn try_workload<'w>(workload: &'w Workload, steps: &Steps) -> Outcome<Row<'w>> {
+    let (native, expected) = run_natively(workload, steps)?;
+    let row = |result, recording| Row { workload, native_cpu_seconds: native.cpu_seconds, result, recording };
+    let recorded = relive(steps, "record", &format!("record -o {TRACE} -- {}", workload.command), RUN_LIMIT)?;
+    if recorded.status != Some(0) {
+        let kind = if steps.path("trace").exists() { "fails when recorded" } else { "refused" };
+        return Ok(row(Err(fault(kind, &recorded)), None));
+    }
+    let is_unchanged = result_of(workload, steps, "record")? == expected;
+    // Replays and analyses add files to the trace.
+    let size = steps.run("size", &format!("du -s -B1 {TRACE} | cut -f1"), RUN_LIMIT)?;
+    let bytes = json(&size).as_u64().ok_or_else(|| Failure::Other(format!("field: {}", size.stderr)))?;
+    let rank = workload.rank.map(|rank| format!("--rank {rank}")).unwrap_or_default();
+    let stats = json(&relive(steps, "stats", &format!("stats --json {rank} {TRACE}"), RUN_LIMIT)?);
+    let level = stats["level"].as_str().unwrap_or("unknown").to_owned();
+    let result = if is_unchanged {
+        replay(workload, steps, &recorded, &expected)?
+    } else {
+        Err(Fault { kind: "differs when recorded", detail: "the result is not that of the native run".to_owned() })
+    };
+    let budget = BUDGET_BASE + Duration::from_secs_f64(BUDGET_FACTOR * native.cpu_seconds);
+    let gdb = GDB_COMMANDS.map(|command| format!("--gdb-command '{command}'")).join(" ");
+    let analyses = [
+        ("races", judge_analysis(&relive(steps, "races", &format!("races {rank} {TRACE}"), budget)?)),
+        ("locks", judge_analysis(&relive(steps, "locks", &format!("locks {TRACE}"), budget)?)),
+        ("gdb", judge_gdb(&relive(steps, "gdb", &format!("replay {rank} {TRACE} --gdb --gdb-batch {gdb}"), budget)?)),
+        // The hunt comes last, because its runs may change files that the trace refers to.
+        ("hunt", judge_hunt(&relive(steps, "hunt", &format!("{HUNT} --json -- {}", workload.command), budget)?)),
+    ];
+    Ok(row(result, Some(Recording { level, cpu_seconds: recorded.cpu_seconds, bytes, analyses })))
+}
+
+fn relive(steps: &Steps, name: &str, arguments: &str, limit: Duration) -> Outcome<Ended> {
+    steps.run(name, &format!("exec \"$RELIVE\" {arguments}"), limit)
+}
+
+fn json(ended: &Ended) -> Value {
+    serde_json::from_slice(&ended.stdout).unwrap_or_default()
+}
+
+/// Returns a native run and its result. A run before it fills the page cache, and shows that the result does not vary.
+fn run_natively(workload: &Workload, steps: &Steps) -> Outcome<(Ended, Vec<u8>)> {
+    let line = format!("exec {}", workload.command);
+    steps.run("warm-up", &line, RUN_LIMIT)?;
+    let first = result_of(workload, steps, "warm-up")?;
+    let native = steps.run("native", &line, RUN_LIMIT)?;
+    let problem = if native.status != Some(0) {
+        "fails"
+    } else if first.is_empty() {
+        "has no result"
+    } else if first != result_of(workload, steps, "native")? {
+        "has a result that varies"
+    } else {
+        return Ok((native, first));
+    };
+    let output = steps.path("native.err");
+    Err(Failure::Other(format!("field: {} {problem} without relive; see {}", workload.name, output.display())))
+}
+
+/// The part of a step's output that is the same in every run.
+fn result_of(workload: &Workload, steps: &Steps, name: &str) -> Outcome<Vec<u8>> {
+    let line = format!("({}) < \"$RUN\"/{name}.out", workload.result.as_deref().unwrap_or("cat"));
+    Ok(steps.run("result", &line, RUN_LIMIT)?.stdout)
+}
+
+fn replay(workload: &Workload, steps: &Steps, recorded: &Ended, expected: &[u8]) -> Outcome<Verdict> {
+    let replayed = relive(steps, "replay", &format!("replay {TRACE}"), RUN_LIMIT)?;
+    let verdict = if replayed.stderr.contains("the recording ends here") {
+        Err(fault("ends early", &replayed))
+    } else if replayed.status != Some(0) {
+        Err(fault("does not replay", &replayed))
+    } else if replayed.stdout != recorded.stdout || result_of(workload, steps, "replay")? != expected {
+        Err(Fault { kind: "differs silently", detail: "the replay exits with 0, but has other output".to_owned() })
+    } else {
+        Ok("replays".to_owned())
+    };
+    Ok(verdict)
+}
+
+fn judge_analysis(ended: &Ended) -> Verdict {
+    match ended.status {
+        Some(0) => Ok(format!("none, {:.1} s", ended.wall_seconds)),
+        Some(FOUND) => Ok(format!("found, {:.1} s", ended.wall_seconds)),
+        _ => Err(fault("fails", ended)),
+    }
+}
+
+fn judge_hunt(ended: &Ended) -> Verdict {
+    let result = json(ended);
+    match (ended.status, result["passed"].as_u64()) {
+        (Some(0), Some(runs @ 1..)) => Ok(format!("{runs} in {:.1} s", ended.wall_seconds)),
+        (Some(0), _) => Err(Fault { kind: "no run", detail: "the hunt ends before its first run".to_owned() }),
+        // These programs are not known to be flaky, so the cause is more likely in relive.
+        (Some(FOUND), _) => {
+            let detail = result["failure"]["description"].as_str().unwrap_or_default().to_owned();
+            Err(Fault { kind: "a run fails", detail })
+        }
+        _ => Err(fault("fails", ended)),
+    }
+}
+
+/// gdb goes on after a command that fails, so its exit status alone proves nothing.
+fn judge_gdb(ended: &Ended) -> Verdict {
+    let text = String::from_utf8_lossy(&ended.stdout);
+    let value = |name: &str| text.lines().find_map(|line| line.strip_prefix(name));
+    let has_moved = value("$2 = ").is_some() && value("$2 = ") != value("$1 = ");
+    if ended.status == Some(0) && has_moved && !ended.stderr.contains(" diverged") && !text.contains(" diverged") {
+        return Ok(format!("{:.1} s", ended.wall_seconds));
+    }
+    Err(fault("fails", ended))
+}
+
+/// Describes a failed step with the line of its standard error that is most likely to name the cause.
+fn fault(kind: &'static str, ended: &Ended) -> Fault {
+    let Some(status) = ended.status else {
+        return Fault { kind: "timeout", detail: format!("no answer in {:.0} s", ended.wall_seconds) };
+    };
+    let is_cause =
+        |line: &&str| [" diverged", "recording ends here", "recording stopped"].iter().any(|it| line.contains(it));
+    let is_message = |line: &&str| !line.trim().is_empty() && !line.starts_with("relive: recorded to ");
+    let line = ended.stderr.lines().find(is_cause).or_else(|| ended.stderr.lines().rfind(is_message));
+    Fault { kind, detail: format!("status {status}: {}", line.unwrap_or("no message").trim_start_matches("relive: ")) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Steps, Workload, try_workload};
+    use std::os::unix::fs::PermissionsExt;
+
+    /// The kinds of the faults of `echo right`, where a script with these `case` arms takes the place of relive.
+    fn faults(arms: &str) -> Vec<&'static str> {
+        let folder = tempfile::tempdir().unwrap();
+        let relive = folder.path().join("relive");
+        let correct = r#"record*) mkdir "$3"; echo right;; *--gdb*) printf '$1 = 8\n$2 = 7\n';; replay*) echo right;;
+            hunt*) echo '{"passed": 3}';; races*) exit 66;;"#;
+        std::fs::write(&relive, format!("#!/bin/sh\ncase \"$*\" in {arms} {correct} esac")).unwrap();
+        std::fs::set_permissions(&relive, PermissionsExt::from_mode(0o755)).unwrap();
+        let workload = Workload { command: "echo right".to_owned(), ..Workload::default() };
+        let built = folder.path().join("built");
+        workload.build(&built).unwrap();
+        let row = try_workload(&workload, &Steps::new(&built, &relive).unwrap()).unwrap();
+        let analyses = row.recording.into_iter().flat_map(|recording| recording.analyses).map(|(_, verdict)| verdict);
+        std::iter::once(row.result).chain(analyses).filter_map(Result::err).map(|fault| fault.kind).collect()
+    }
+
+    #[test]
+    fn each_wrong_answer_is_a_fault() {
+        assert_eq!(faults(""), [""; 0]);
+        for (arm, kind) in [
+            ("record*) exit 125;;", "refused"),
+            ("record*) mkdir \"$3\"; exit 1;;", "fails when recorded"),
+            ("record*) mkdir \"$3\"; echo wrong;;", "differs when recorded"),
+            ("replay*trace) echo wrong;;", "differs silently"),
+            ("replay*trace) echo right; exit 125;;", "does not replay"),
+            ("replay*trace) echo right; echo the recording ends here >&2;;", "ends early"),
+            ("locks*) exit 125;;", "fails"),
+            (r"*--gdb*) printf '$1 = 8\n$2 = 8\n';;", "fails"),
+            (r#"hunt*) echo '{"passed": 0}';;"#, "no run"),
+            ("hunt*) exit 66;;", "a run fails"),
+        ] {
+            assert_eq!(faults(arm), [kind], "{arm}");
+        }
+    }
+}

@@ -1,0 +1,40 @@
+//! The formatters, linters and type checkers of `cargo xtask test --full`. `tidy` is a test of its own.
+
+use crate::run::{self, Outcome};
+use crate::setup::pypi;
+
+/// The Python file that is part of relive. mypy checks it too.
+const PYTHON_SOURCE: &str = "crates/session/src/debugger/server/hide_runtime.py";
+/// The Python files and folders that ruff checks. Add each new one.
+const PYTHON_FILES: &[&str] =
+    &[PYTHON_SOURCE, "guests/mpi/workers.py", "guests/serial/threads.py", "crates/testing/readers", "workloads/field"];
+
+/// Checks the format and the lints of the workspace.
+pub(super) fn rust() -> Outcome {
+    run::step(&mut run::cargo(&["fmt", "--all", "--check"]))?;
+    run::step(&mut run::cargo(&["clippy", "--quiet", "--all-targets", "--", "-D", "warnings"]))?;
+    // Lint the runtimes separately. The preloaded library has its own panic handler, so it must not be built with the
+    // `std` feature that the rest of the workspace enables, or with a profile that unwinds.
+    let runtimes = ["clippy", "--quiet", "--profile=runtime", "--package=relive-preload", "--package=relive-library"];
+    run::step(run::cargo(&runtimes).args(["--", "-D", "warnings"]))?;
+    let field = ["clippy", "--quiet", "--locked", "--tests", "--manifest-path=workloads/field/rust/Cargo.toml"];
+    run::step(run::cargo(&field).args(["--target-dir=target", "--", "-D", "warnings"]))
+}
+
+/// Checks the lints and the format of [`PYTHON_FILES`], and the types of [`PYTHON_SOURCE`].
+pub(super) fn python() -> Outcome {
+    for check in [["check"].as_slice(), &["format", "--check"]] {
+        run::step(pypi::ruff().args(check).arg("--no-cache").args(PYTHON_FILES).current_dir(run::root()))?;
+    }
+    run::step(pypi::mypy().args(["--strict", "--cache-dir=/dev/null", PYTHON_SOURCE]).current_dir(run::root()))
+}
+
+/// Checks advisories and sources if cargo-deny is installed. `tidy` always checks licences and duplicates, from the
+/// same `deny.toml`.
+pub(super) fn dependencies() -> Outcome {
+    if !run::succeeds(&mut run::cargo(&["deny", "--version"])) {
+        println!("cargo-deny is not installed: advisories are not checked (licences and duplicates are, by tidy)");
+        return Ok(());
+    }
+    run::step(&mut run::cargo(&["deny", "check"]))
+}
