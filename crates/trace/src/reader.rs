@@ -58,6 +58,11 @@ pub struct DataFile {
 /// # Errors
 /// Any error from reading `file`.
 pub fn checksum(mut file: impl Read) -> std::io::Result<u64> {
+    checksum_of(&mut file)
+}
+
+/// This is not generic, so that it is compiled in this crate, which development builds optimise.
+fn checksum_of(file: &mut dyn Read) -> std::io::Result<u64> {
     let mut hash = XxHash3_64::new();
     let mut buffer = vec![0; 1 << 16];
     loop {

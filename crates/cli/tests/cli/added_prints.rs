@@ -54,27 +54,27 @@ fn sorted(text: &str) -> Vec<&str> {
     lines
 }
 
-#[test]
+#[test(full)]
 fn fprintf_to_standard_error() {
     check(r#"fprintf(stderr, "%.20s", SAID)"#, "-O2 -D_FORTIFY_SOURCE=2");
 }
 
-#[test]
+#[test(full)]
 fn printf_into_the_buffer_of_standard_output() {
     check(r#"printf("%.20s", SAID)"#, "-O1");
 }
 
-#[test]
+#[test(full)]
 fn a_print_that_flushes() {
     check("fputs(SAID, stdout); fflush(stdout)", "-O0 -no-pie");
 }
 
-#[test]
+#[test(full)]
 fn print_to_a_cpp_stream() {
     check("std::cerr << SAID", "-O1");
 }
 
-#[test]
+#[test(full)]
 fn direct_write_as_in_rust() {
     check("if (write(2, SAID, sizeof SAID - 1) != sizeof SAID - 1) abort()", "-O1");
 }

@@ -54,7 +54,7 @@ fn text(path: &Path) -> &str {
     path.to_str().expect("UTF-8")
 }
 
-#[test]
+#[test(full)]
 fn addresses_depend_on_nothing_but_the_program() {
     let scratch = tempfile::tempdir().expect("a folder");
     let (program, unpersonal) = (guest(scratch.path(), "addresses"), guest(scratch.path(), "unpersonal"));
@@ -94,7 +94,7 @@ fn start_everything(scratch: &Path) -> (PathBuf, Ended) {
     (trace, recorded)
 }
 
-#[test]
+#[test(full)]
 fn exec_succeeds_and_fails_as_in_a_native_run() {
     let scratch = tempfile::tempdir().expect("a folder");
     let unpersonal = guest(scratch.path(), "unpersonal");
@@ -106,7 +106,7 @@ fn exec_succeeds_and_fails_as_in_a_native_run() {
     }
 }
 
-#[test]
+#[test(full)]
 fn executed_programs_get_their_recorded_addresses() {
     let scratch = tempfile::tempdir().expect("a folder");
     let (program, unpersonal) = (guest(scratch.path(), "addresses"), guest(scratch.path(), "unpersonal"));

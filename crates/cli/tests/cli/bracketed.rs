@@ -80,7 +80,7 @@ fn check_no_races(sandbox: &Sandbox, options: &[&str], arguments: &[&str]) {
     assert_eq!(races.status, Some(0), "{races:?}");
 }
 
-#[test]
+#[test(full)]
 fn a_hand_made_spin_lock_replays_and_guards_its_data() {
     let sandbox = sandbox_with("spin_lock");
     check_sync_level(&sandbox, &[]);
@@ -159,7 +159,7 @@ fn data_inside_brackets_does_not_race() {
     check_no_races(&sandbox, ATOMICS, &[]);
 }
 
-#[test]
+#[test(full)]
 fn writes_without_the_right_bracket_race() {
     let sandbox = sandbox_with("races");
     for (mistake, variable) in
@@ -205,7 +205,7 @@ fn entering_an_object_twice_is_one_error() {
     assert!(recorded.stderr.ends_with("exit the object before entering it again"), "{recorded:?}");
 }
 
-#[test]
+#[test(full)]
 fn a_rust_program_with_relive_sync_replays() {
     let sandbox = Sandbox::new();
     for (source, flags) in [
@@ -223,7 +223,7 @@ fn a_rust_program_with_relive_sync_replays() {
     check_sync_level(&sandbox, &[]);
 }
 
-#[test]
+#[test(full)]
 fn a_single_replayed_mpi_rank_sees_the_observed_values_of_its_job() {
     let site = Mpi::Mpich.site();
     site.run(&format!("$MPICC -pthread -I'{ROOT}/crates/sync/include' -o guest \"$GUESTS\"/bracketed/rank.c"))

@@ -168,7 +168,7 @@ fn the_loader_sees_a_deleted_library_directory_in_replay() {
 /// Both the program's `dlsym` and relive's look-up at the first call of an intercepted function take the loader's lock.
 /// In a replay no input is delayed, so the main thread already holds that lock while it waits for the other thread's
 /// `mmap`.
-#[test]
+#[test(full)]
 fn symbol_lookup_does_not_deadlock_with_dlopen_in_replay() {
     const LOOKS: &str = r#"
 #define _GNU_SOURCE

@@ -91,7 +91,7 @@ fn check(recording: &[&str], how: &[&str], expected: &str) {
     }
 }
 
-#[test]
+#[test(full)]
 fn a_signal_deferred_to_a_wait_interrupts_it() {
     for how in ["poll", "select", "epoll", "sleep", "usleep", "nanosleep", "clock_nanosleep", "read", "recv"] {
         check(&[], &[how], "was woken");
@@ -99,7 +99,7 @@ fn a_signal_deferred_to_a_wait_interrupts_it() {
     }
 }
 
-#[test]
+#[test(full)]
 fn a_deferred_signal_does_not_interrupt_a_restartable_call() {
     check(&[], &["poll", "restarts"], "was woken");
     check(&[], &["recv", "restarts"], "slept");

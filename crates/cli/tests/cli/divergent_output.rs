@@ -18,7 +18,7 @@ fn record<const N: usize>(folder: &Path, trace: &Path, arguments: [&str; N], cod
     run(record.current_dir(folder), LIMIT).expect_code(code).text()
 }
 
-#[test]
+#[test(full)]
 fn a_replay_that_writes_other_bytes_diverges() {
     let scratch = tempfile::tempdir().expect("a folder");
     for (to, shown) in [("-", "c was first\n"), ("file", "")] {

@@ -27,7 +27,7 @@ fn a_process_tree_gets_its_recorded_inputs() {
     check(true, guest_with("family", &["5"]));
 }
 
-#[test]
+#[test(full)]
 fn processes_forked_while_threads_map_memory() {
     check(true, guest_with("forks_mapping", &["2", "200"]));
 }
@@ -42,14 +42,14 @@ fn processes_that_share_files() {
     check(true, guest_with("shared_files", &["4", "300"]));
 }
 
-#[test]
+#[test(full)]
 fn threads_that_synchronise_through_descriptors() {
     for arguments in [&["pipe", "3", "50"], &["socket", "3", "50"], &["poll", "3", "50"], &["epoll", "8", "20"]] {
         check(true, guest_with("carried", arguments));
     }
 }
 
-#[test]
+#[test(full)]
 fn threads_that_synchronise_through_stdio_and_raw_syscalls() {
     for arguments in [
         &["stream", "3", "50"],
@@ -63,7 +63,7 @@ fn threads_that_synchronise_through_stdio_and_raw_syscalls() {
     }
 }
 
-#[test]
+#[test(full)]
 fn threads_that_trigger_lazy_init_of_time_zone_and_locale() {
     for arguments in [
         &["4", "3", "localtime_r"],
@@ -78,7 +78,7 @@ fn threads_that_trigger_lazy_init_of_time_zone_and_locale() {
     }
 }
 
-#[test]
+#[test(full)]
 fn threads_that_trigger_lazy_init_of_name_services() {
     for arguments in [
         &["4", "3", "qsort"],
@@ -100,14 +100,14 @@ fn processes_that_use_sysv_shared_memory() {
     check(true, guest_with("segments", &["4", "100"]));
 }
 
-#[test]
+#[test(full)]
 fn processes_that_take_turns_by_sysv_semaphores_and_messages() {
     for arguments in [&["4", "100", "down"], &["4", "100", "zero"], &["8", "1", "undo"], &["4", "100", "message"]] {
         check(false, guest_with("sets", arguments));
     }
 }
 
-#[test]
+#[test(full)]
 fn threads_that_take_turns_by_file_locks_and_lock_files() {
     for way in ["flock", "tried", "raw", "ofd", "file", "folder"] {
         check(true, turns("threads", way));
@@ -121,7 +121,7 @@ fn threads_that_take_turns_by_signals_that_they_wait_for() {
     }
 }
 
-#[test]
+#[test(full)]
 fn processes_that_take_turns_by_locks_and_pipes() {
     for way in ["flock", "posix", "lockf", "file", "pipe"] {
         check(true, turns("processes", way));
@@ -147,12 +147,12 @@ fn timers_that_notify_in_new_threads() {
     check(true, guest_with("timers", &["3", "5"]));
 }
 
-#[test]
+#[test(full)]
 fn a_killed_program_replays_all_its_output() {
     check(false, guest_with("killed", &["3"]));
 }
 
-#[test]
+#[test(full)]
 fn processes_that_write_in_turns() {
     const KILLED: &str = "timeout -s KILL 0.5 sh -c 'n=0; while :; do n=$((n + 1)); \
         [ $((n % 10000)) = 0 ] && echo $n; done'; echo $?";
@@ -226,7 +226,7 @@ fn instructions_are_patched_without_symbols_or_an_eh_frame_header() {
     });
 }
 
-#[test]
+#[test(full)]
 fn generated_code_reads_the_recorded_tsc() {
     for arguments in [&["anonymous", "0"], &["protected", "3"], &["shared", "2"], &["file", "2"], &["stack", "2"]] {
         check(true, guest_with("generated", arguments));
@@ -318,7 +318,7 @@ fn output_through_dev_stdout_and_dev_fd_paths() {
     assert!(said.starts_with("a\none two\n") && said.contains("b\nb\n") && said.ends_with("four\n"), "{said}");
 }
 
-#[test]
+#[test(full)]
 fn processes_killed_by_signals() {
     // Processes are killed by `SIGPIPE`, by `timeout`, by the shell before they have done anything, and by themselves.
     const TEXT: &str = "ulimit -c 0; yes | head -1; timeout 0.2 sleep 9; echo $?; sleep 9 & kill $!; wait $!; echo $?; \
@@ -327,7 +327,7 @@ fn processes_killed_by_signals() {
     check(true, words(&["bash", "-c", TEXT]));
 }
 
-#[test]
+#[test(full)]
 fn compressors_with_threads() {
     for command in [
         &["pigz", "-p", "4", "-c", "large"][..],
@@ -349,7 +349,7 @@ fn python_hashes_addresses_and_starts_programs() {
     check(true, words(&["/usr/bin/python3", "-c", TEXT]));
 }
 
-#[test]
+#[test(full)]
 fn async_signals_replay_at_the_recorded_point() {
     for arguments in [
         &["registers", "real", "6000"][..],
@@ -365,7 +365,7 @@ fn async_signals_replay_at_the_recorded_point() {
     }
 }
 
-#[test]
+#[test(full)]
 fn async_signals_replay_in_concurrent_threads() {
     for arguments in [
         &["registers", "own", "3", "10000"][..],
@@ -383,13 +383,13 @@ fn async_signals_replay_in_thread_destructors() {
     check_async_signals(&[], "async_signals_destructor", &["4"]);
 }
 
-#[test]
+#[test(full)]
 fn async_signals_replay_under_translation() {
     check_async_signals(&["--dbi"], "async_signals", &["registers", "real", "2500"]);
     check_async_signals(&["--dbi"], "async_signals_threads", &["memory", "prof", "3", "7000"]);
 }
 
-#[test]
+#[test(full)]
 fn async_signals_replay_in_libraries_and_fault_handlers() {
     for arguments in [
         &["library", "own", "3", "12000"][..],
@@ -403,14 +403,14 @@ fn async_signals_replay_in_libraries_and_fault_handlers() {
     }
 }
 
-#[test]
+#[test(full)]
 fn async_signals_replay_in_starting_and_exiting_threads() {
     for arguments in [&["300"][..], &["300", "nested"]] {
         check(true, guest_with("dying", arguments));
     }
 }
 
-#[test]
+#[test(full)]
 fn an_alarm_interrupts_python_at_the_recorded_point() {
     const TEXT: &str = "import signal\n\
         n = 0\n\

@@ -71,7 +71,7 @@ int main(void) {
 }
 "#;
 
-#[test]
+#[test(full)]
 fn gdb_stops_a_stuck_replay() {
     needs::GDB.require();
     let sandbox = Sandbox::new();

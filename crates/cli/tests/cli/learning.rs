@@ -28,7 +28,7 @@ fn newly_ordered_count(run: &Run) -> Option<usize> {
     line.strip_prefix("relive: ")?.split(' ').next()?.parse().ok()
 }
 
-#[test]
+#[test(full)]
 fn the_accesses_of_a_stuck_spin_loop_get_ordered() {
     let sandbox = Sandbox::new();
     sandbox.build("late", LATE);
@@ -48,7 +48,7 @@ fn the_accesses_of_a_stuck_spin_loop_get_ordered() {
     assert_eq!(newly_ordered_count(&analysis), None, "a recording that replays needs no more order");
 }
 
-#[test]
+#[test(full)]
 fn a_race_is_reported_even_if_replay_diverges_before_its_second_access() {
     let sandbox = Sandbox::new();
     sandbox.build("stop", STOP);
@@ -81,7 +81,7 @@ fn learn_orders_a_flag_even_if_replay_diverges_before_it_is_set() {
     }
 }
 
-#[test]
+#[test(full)]
 fn learn_orders_a_flag_but_not_the_data_that_it_publishes() {
     let sandbox = Sandbox::new();
     sandbox.build("handed", HANDED);
@@ -97,7 +97,7 @@ fn learn_orders_a_flag_but_not_the_data_that_it_publishes() {
     assert!(kinds.len() > 3 && kinds.iter().all(|kind| kind.contains(" at flag+0x0")), "{list}");
 }
 
-#[test]
+#[test(full)]
 fn an_order_is_derived_for_threads_with_many_objects_each() {
     let sandbox = Sandbox::new();
     sandbox.build("apart", APART);
@@ -118,7 +118,7 @@ fn analyse_team(mode: &str, flags: &[&str]) -> Run {
     sandbox.relive(["races", "--verbose"])
 }
 
-#[test]
+#[test(full)]
 fn neither_openmp_ordered_data_nor_its_runtime_is_reported_as_racing() {
     let analysis = analyse_team("--learn", &[]);
     assert_eq!(analysis.status, Some(0), "{analysis:?}");
@@ -143,7 +143,7 @@ int main(void) {
     return pthread_join(thread, 0) || sum != 4096 * 4095 / 2;
 }";
 
-#[test]
+#[test(full)]
 fn an_array_that_ordered_atomics_guard_is_not_watched_byte_by_byte() {
     let sandbox = Sandbox::new();
     sandbox.build_with("handed", HANDED_ARRAY, &[]);
@@ -155,7 +155,7 @@ fn an_array_that_ordered_atomics_guard_is_not_watched_byte_by_byte() {
     assert!(!analysis.stderr.contains("to find accesses to "), "{analysis:?}");
 }
 
-#[test]
+#[test(full)]
 fn data_that_openmp_does_not_order_is_a_certain_race() {
     let analysis = analyse_team("--learn", &["-DRACING"]);
     assert_eq!(analysis.status, Some(66), "{analysis:?}");
@@ -191,7 +191,7 @@ fn a_conservative_collector_replays_at_the_atomics_level() {
     check_ruby("--level=atomics", "puts 1");
 }
 
-#[test]
+#[test(full)]
 fn its_threads_replay_at_the_default_level() {
     check_ruby("--level=auto", RUBY);
 }

@@ -64,7 +64,7 @@ fn assert_replays_prefix(sandbox: &Sandbox, recorded: &Run) -> String {
     replays[0].stdout.clone()
 }
 
-#[test]
+#[test(full)]
 fn the_time_limit_ends_the_recording_but_not_the_program() {
     for environment in [&["--order-only"][..], &[]] {
         let sandbox = Sandbox::new();
@@ -88,7 +88,7 @@ fn the_time_limit_ends_the_recording_but_not_the_program() {
     }
 }
 
-#[test]
+#[test(full)]
 fn the_size_limit_ends_the_recording_but_not_the_program() {
     // The loader reads this file, and the bytes read count towards the limit. The file is large where many packages are
     // installed.
@@ -113,7 +113,7 @@ fn the_size_limit_ends_the_recording_but_not_the_program() {
     }
 }
 
-#[test]
+#[test(full)]
 fn inputs_count_towards_the_size_limit_and_later_processes_run_unrecorded() {
     let sandbox = Sandbox::new();
     fs::write(sandbox.path("large"), vec![b'x'; 3 << 20]).unwrap();

@@ -71,7 +71,7 @@ fn own_output_and_status(process: &Value, printed: &str) -> (String, i32) {
     (text, status.expect("its status"))
 }
 
-#[test]
+#[test(full)]
 fn each_process_of_a_tree_replays_without_the_others() {
     let scratch = tempfile::tempdir().expect("a folder");
     let (program, trace) = (guest(scratch.path(), "tree"), scratch.path().join("trace"));
@@ -132,7 +132,7 @@ fn the_programs_of_a_pipeline() {
     assert!(!here.exists(), "a replay made {}", here.display());
 }
 
-#[test]
+#[test(full)]
 fn a_program_killed_while_it_starts() {
     /// The exit status, whether the signal arrives in the forked shell, during `execve` or in the new program.
     const TERMINATED: i32 = 128 + 15;
@@ -148,7 +148,7 @@ fn a_program_killed_while_it_starts() {
     }
 }
 
-#[test]
+#[test(full)]
 fn gdb_debugs_the_selected_process() {
     needs::GDB.require();
     let scratch = tempfile::tempdir().expect("a folder");

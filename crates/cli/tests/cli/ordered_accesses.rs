@@ -47,7 +47,7 @@ fn found(run: &Run) -> Option<[usize; 2]> {
     Some([numbers.next()?, numbers.next()?])
 }
 
-#[test]
+#[test(full)]
 fn ordered_accesses_apply_to_a_later_build() {
     let sandbox = sandbox_after_learn(&[]);
     rebuild(&sandbox);
@@ -58,7 +58,7 @@ fn ordered_accesses_apply_to_a_later_build() {
     assert_eq!(found(&check(&sandbox, &["--level", "atomics"], &["./stop"])), None);
 }
 
-#[test]
+#[test(full)]
 fn ordered_accesses_apply_when_another_program_starts_the_binary() {
     let sandbox = sandbox_after_learn(&[]);
     let recorded = check(&sandbox, &["--level", "atomics"], &["sh", "-c", "./stop; echo done"]);
@@ -71,7 +71,7 @@ fn ordered_accesses_apply_when_another_program_starts_the_binary() {
     assert!(!manifest.contains("\"accesses\""), "{manifest}");
 }
 
-#[test]
+#[test(full)]
 fn ordered_accesses_apply_to_a_binary_built_during_the_recording() {
     let sandbox = Sandbox::new();
     sandbox.build("stop", STOP);
@@ -82,7 +82,7 @@ fn ordered_accesses_apply_to_a_binary_built_during_the_recording() {
     check(&sandbox, &["--level", "atomics"], &command);
 }
 
-#[test]
+#[test(full)]
 fn an_access_list_applies_elsewhere_and_only_learn_changes_it() {
     let list = fs::read_to_string(sandbox_after_learn(&["--learnt", LIST]).path(LIST)).unwrap();
     assert!(list.contains("\"function\": \"work\""), "{list}");

@@ -172,7 +172,7 @@ fn order_only_records_another_users_forks_but_not_their_execs() {
 }
 
 /// Varnish does this: it compiles its configuration into a library, loads it as another user, and deletes it on exit.
-#[test]
+#[test(full)]
 fn binaries_built_for_another_user_and_deleted_are_saved_in_the_trace() {
     const MADE: &str = "#include <stdio.h>\nint main(void) { puts(\"a made program\"); return 3; }\n";
     const LIBRARY: &str = "int answer(void) { return 42; }\n";

@@ -44,7 +44,7 @@ fn a_quiet_replay_shows_nothing() {
     }
 }
 
-#[test]
+#[test(full)]
 fn race_analysis_prints_its_report_but_not_the_programs_output() {
     let sandbox = recorded(&["--level", "atomics"]);
     let analysis = sandbox.relive(["races", "-q"]);

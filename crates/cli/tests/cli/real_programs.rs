@@ -84,43 +84,43 @@ fn pigz() {
     check("pigz", &["pigz", "-p", "4", "-c", "in"]);
 }
 
-#[test]
+#[test(full)]
 fn pbzip2() {
     check("pbzip2", &["pbzip2", "-p4", "-1", "-c", "-k", "in"]);
 }
 
-#[test]
+#[test(full)]
 fn lbzip2() {
     check("lbzip2", &["lbzip2", "-n", "4", "-1", "-c", "-k", "in"]);
 }
 
-#[test]
+#[test(full)]
 fn pixz() {
     needs::program("pixz").require();
     check("pixz", &["sh", "-c", "exec pixz -t -p 4 -1 < in"]);
 }
 
-#[test]
+#[test(full)]
 fn xz() {
     check("xz", &["xz", "-T4", "-1", "--block-size=1MiB", "-c", "-k", "in"]);
 }
 
-#[test]
+#[test(full)]
 fn zstd() {
     check("zstd", &["zstd", "-q", "-T4", "-B1048576", "-9", "-c", "in"]);
 }
 
-#[test]
+#[test(full)]
 fn plzip() {
     check("plzip", &["plzip", "-n", "4", "-1", "-B", "1MiB", "-c", "in"]);
 }
 
-#[test]
+#[test(full)]
 fn sort() {
     check("sort", &["sort", "--parallel=4", "-S", "256M", "in"]);
 }
 
-#[test]
+#[test(full)]
 fn seven_zip() {
     check("7zz", &["7zz", "a", "-bd", "-tbzip2", "-mmt=4", "-mx=1", "-so", "-an", "in"]);
 }

@@ -69,7 +69,7 @@ fn an_unrecordable_program_is_refused_in_one_line_and_leaves_no_trace() {
     assert!(!sandbox.path("traces").exists());
 }
 
-#[test]
+#[test(full)]
 fn a_deleted_working_directory_and_nested_recordings_are_refused() {
     let sandbox = Sandbox::new();
     let gone =
@@ -269,7 +269,7 @@ fn a_lock_records_its_dependency_on_another_thread() {
     assert_eq!(dependency_gaps("40"), [1, 2]);
 }
 
-#[test]
+#[test(full)]
 fn unordered_futex_waits_get_a_warning() {
     let sandbox = Sandbox::new();
     let source = r"

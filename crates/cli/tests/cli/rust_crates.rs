@@ -52,7 +52,7 @@ fn check(name: &str) {
     panic!("{TRIES} recordings of {name} printed the same, so replay is not tested");
 }
 
-#[test]
+#[test(full)]
 fn atomics_of_a_scripts_children_are_ordered_even_if_the_recorder_is_killed() {
     let (sandbox, program) = (Sandbox::new(), program("with_parking_lot"));
     for script in ["\"$0\"; \"$0\"", "\"$0\"; kill -9 $PPID"] {
@@ -67,27 +67,27 @@ fn atomics_of_a_scripts_children_are_ordered_even_if_the_recorder_is_killed() {
     }
 }
 
-#[test]
+#[test(full)]
 fn work_that_rayon_steals_is_stolen_again() {
     check("with_rayon");
 }
 
-#[test]
+#[test(full)]
 fn tasks_of_tokio_run_where_and_when_they_ran() {
     check("with_tokio");
 }
 
-#[test]
+#[test(full)]
 fn crossbeam_queues_and_channels_replay_in_the_recorded_order() {
     check("with_crossbeam");
 }
 
-#[test]
+#[test(full)]
 fn locks_of_parking_lot_are_taken_in_turn() {
     check("with_parking_lot");
 }
 
-#[test]
+#[test(full)]
 fn only_data_not_published_by_an_atomic_flag_races_at_either_level() {
     const SAYS: &str = "debug information shows plain accesses to atomic or volatile variables (";
     let (sandbox, program) = (Sandbox::new(), program("flag_and_race"));

@@ -49,7 +49,7 @@ fn atomics_are_ordered_in_a_file_mapped_at_different_offsets() {
     check_tickets("mapped");
 }
 
-#[test]
+#[test(full)]
 fn atomics_are_ordered_in_files_mapped_concurrently() {
     let sandbox = Sandbox::new();
     sandbox.build("together", TOGETHER);
@@ -69,7 +69,7 @@ fn a_process_killed_during_an_atomic_instruction_blocks_no_other() {
     check_tickets("killed");
 }
 
-#[test]
+#[test(full)]
 fn learn_orders_plain_flags_in_shared_memory() {
     let sandbox = Sandbox::new();
     sandbox.build("flags", FLAGS);

@@ -26,7 +26,7 @@ int main(void) {
 }
 ";
 
-#[test]
+#[test(full)]
 fn a_signal_that_was_sent_does_not_fail_in_a_replay() {
     let sandbox = Sandbox::new();
     let program = sandbox.build_with("takers", TAKERS, &["-D_GNU_SOURCE"]);

@@ -19,28 +19,28 @@ fn a_thread_sees_the_recorded_progress_after_a_sleep() {
     check(true, with("timed_waits", ["10", "often", "sleep"]));
 }
 
-#[test(alone)]
+#[test(full, alone)]
 fn the_derived_order_also_holds_other_threads_back() {
     for mode in ["often", "futex", "child"] {
         check_without_retry(with("timed_waits", ["10", mode, "sleep"]));
     }
 }
 
-#[test(alone)]
+#[test(full, alone)]
 fn a_thread_sees_the_recorded_progress_after_a_poll_timeout() {
     for way in ["poll", "ppoll", "select", "epoll"] {
         check(true, with("timed_waits", ["10", "often", way]));
     }
 }
 
-#[test(alone)]
+#[test(full, alone)]
 fn a_thread_repeats_timed_waits_until_it_sees_a_change() {
     for way in ["sleep", "poll", "ppoll", "select", "epoll"] {
         check(false, with("timed_waits", ["30", "until", way]));
     }
 }
 
-#[test(alone)]
+#[test(full, alone)]
 fn a_thread_blocks_in_the_kernel_after_a_timed_wait() {
     for way in ["sleep", "poll", "ppoll", "select", "epoll"] {
         check(false, with("timed_waits", ["10", "futex", way]));
@@ -48,14 +48,14 @@ fn a_thread_blocks_in_the_kernel_after_a_timed_wait() {
     }
 }
 
-#[test(alone)]
+#[test(full, alone)]
 fn a_thread_spins_without_any_call_after_a_timed_wait() {
     for way in ["sleep", "poll"] {
         check(false, with("timed_waits", ["10", "spin", way]));
     }
 }
 
-#[test(alone)]
+#[test(full, alone)]
 fn a_thread_reads_the_clock_until_it_sees_a_change() {
     for way in ["sleep", "yield", "spin", "counter", "poll"] {
         check(true, with("deadlines", ["10", way]));

@@ -158,7 +158,7 @@ fn a_loop_that_spins_until_two_timers_have_ticked_replays() {
     Guest::build("timer_spin").check(&[&ticks]).assert_lines(1, "done");
 }
 
-#[test]
+#[test(full)]
 fn a_divergence_names_a_signal_that_could_not_be_placed() {
     let guest = Guest::build("unplaced_signal");
     assert_eq!(guest.record(&[], &[]).status, Some(0));

@@ -220,7 +220,7 @@ fn valgrind_runs_once() {
     assert_eq!(fs::read_to_string(site.path("seen")).expect("it ran"), "x\n");
 }
 
-#[test]
+#[test(full)]
 fn a_clone_vm_process_ends_the_recording_without_harming_the_program() {
     let site = Fixture::build();
     fs::write(site.path("shares.c"), SHARES).expect("a source");

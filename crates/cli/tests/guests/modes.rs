@@ -22,8 +22,33 @@ pub(crate) fn tests() -> Vec<Test> {
     tests
 }
 
-fn tier(_guest: &Guest, _mode: Mode) -> Tier {
-    Tier::Quick
+/// The quick tier runs each guest in one of the three main modes, and the full tier in the others. The full tier also
+/// runs it in one of the modes that repeat a main mode in another way; `RELIVE_LONG=1` adds the rest of those.
+fn tier(guest: &Guest, mode: Mode) -> Tier {
+    const MAIN: &[Mode] = &[Mode::Replay, Mode::Environment, Mode::Serial];
+    const VARIANTS: &[Mode] = &[Mode::Native, Mode::Dbi, Mode::Gdb, Mode::Chaos, Mode::Driven];
+    if mode == Mode::DebugInfoOnly || chosen(guest, MAIN) == Some(mode) {
+        Tier::Quick
+    } else if !VARIANTS.contains(&mode) || chosen(guest, VARIANTS) == Some(mode) {
+        Tier::Full
+    } else {
+        Tier::Long
+    }
+}
+
+/// One of the `modes` that suit `guest`. Its name decides, so a new guest changes nothing for the others.
+fn chosen(guest: &Guest, modes: &[Mode]) -> Option<Mode> {
+    let suitable: Vec<Mode> = modes.iter().copied().filter(|mode| mode.suits(guest)).collect();
+    let number: usize = guest.name.bytes().map(usize::from).sum();
+    Some(suitable[number.checked_rem(suitable.len())?])
+}
+
+#[test]
+fn every_mode_runs_without_relive_long() {
+    for &mode in Mode::ALL {
+        let runs = |guest: &Guest| mode.suits(guest) && tier(guest, mode) != Tier::Long;
+        assert!(registry::guests().iter().any(runs), "{mode:?}");
+    }
 }
 
 /// Runs `guest` in `mode`. A known failure must fail in the known way, and everything else must pass.

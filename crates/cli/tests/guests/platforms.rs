@@ -100,7 +100,7 @@ fn the_race_of_the_demo_is_found() {
     assert!(report.starts_with("1 data race\n") && report.contains("count() tally.c:12 writes calls"), "{report}");
 }
 
-#[test]
+#[test(full)]
 fn a_blocked_thread_is_cancelled() {
     for call in ["read", "cond", "sem", "sleep", "poll", "accept", "join", "write", "fgets"] {
         check_output("platforms/cancel_blocked.c", &[call], "cancelled: 1, cleaned up: 1\n");

@@ -47,12 +47,12 @@ fn replays_keep_the_order_third_part() {
     replays_keep_the_order(2);
 }
 
-#[test]
+#[test(full)]
 fn replays_keep_the_order_fourth_part() {
     replays_keep_the_order(3);
 }
 
-#[test]
+#[test(full)]
 fn gdb_finds_the_same_states_in_both_directions() {
     needs::GDB.require();
     let (interpreter, compared) = (trial::interpreter(), std::cell::Cell::new(0));
@@ -72,18 +72,18 @@ fn racy_programs_replay(parts: [u64; 2], level: Level) {
     }
 }
 
-#[test]
+#[test(full)]
 fn programs_with_data_races_and_atomics_replay_at_the_serial_level() {
     racy_programs_replay([0, 1], Level::Serial);
 }
 
-#[test]
+#[test(full)]
 fn programs_with_data_races_and_atomics_replay_under_chaos() {
     racy_programs_replay([2, 3], Level::Chaos);
 }
 
 /// A deterministic program would replay correctly without any recording, and so would prove nothing.
-#[test]
+#[test(full)]
 fn many_programs_have_more_than_one_outcome() {
     let interpreter = trial::interpreter();
     let varies = |seed: &u64| {

@@ -9,7 +9,7 @@ fn the_knights_tour() {
     with_rust("knight").expect_varied_and_replayed("./program");
 }
 
-#[test]
+#[test(full)]
 fn gaussian_elimination() {
     let site = with_rust("gauss");
     site.expect_varied_and_replayed("./program");
@@ -27,7 +27,7 @@ fn the_queens_farm() {
     assert_eq!(site.json("relive stats --json T")["processors"].as_array().unwrap().len(), 4);
 }
 
-#[test]
+#[test(full)]
 fn the_five_program_models() {
     let site = with_rust("models");
     for model in ["divide", "search", "iteration", "master", "strassen"] {

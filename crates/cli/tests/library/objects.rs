@@ -4,7 +4,7 @@ use crate::site::{Recorder, expect_error, with_c, with_rust};
 use relive_testing::needs;
 use relive_testing::site::{LIMIT, expect_message};
 
-#[test]
+#[test(full)]
 fn threads_take_their_recorded_turns() {
     let site = with_c("-O1");
     site.expect_varied_and_replayed("./objects threads");
@@ -41,7 +41,7 @@ fn forked_processes_share_an_object() {
     assert_eq!(site.json("relive stats --json T")["processes"].as_array().unwrap().len(), 5);
 }
 
-#[test]
+#[test(full)]
 fn programs_of_a_script_share_an_object() {
     let site = with_c("");
     // The script starts a different number of commands in each run, and the workers differ only in their environment.
@@ -61,7 +61,7 @@ fn programs_of_a_script_share_an_object() {
     expect_message(&replayed, &["has replayed 0 of its 400 events"]);
 }
 
-#[test]
+#[test(full)]
 fn a_process_ends_as_recorded() {
     let site = with_c("");
     for (ending, code, message) in [
@@ -96,7 +96,7 @@ fn sigkill_loses_nothing() {
     expect_message(&replayed, &["the recording ends here: it was not finished"]);
 }
 
-#[test]
+#[test(full)]
 fn a_divergence_is_named() {
     let site = with_c("");
     site.record("./objects diverge").expect_code(0);
@@ -145,7 +145,7 @@ fn an_incompatible_library_is_refused() {
     assert!(!site.path("T").exists());
 }
 
-#[test]
+#[test(full)]
 fn gdb_runs_a_replay_twice_and_stops_at_a_divergence() {
     needs::GDB.require();
     let site = with_c("");
@@ -160,7 +160,7 @@ fn gdb_runs_a_replay_twice_and_stops_at_a_divergence() {
     assert!(stopped.text().contains("SIGTRAP") && stopped.text().contains("in diverge ()"), "{}", stopped.text());
 }
 
-#[test]
+#[test(full)]
 fn gdb_attaches_to_one_process() {
     needs::GDB.require();
     let site = with_c("");

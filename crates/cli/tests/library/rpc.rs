@@ -18,7 +18,7 @@ fn three_clients() -> String {
     )
 }
 
-#[test]
+#[test(full)]
 fn requests_are_admitted_in_the_recorded_order() {
     let site = with_rust("lab").isolated();
     site.write("run.sh", &three_clients());
@@ -29,7 +29,7 @@ fn requests_are_admitted_in_the_recorded_order() {
     assert!(dumped.contains(" admitted entry=lab.Lab handler=66 request=last/main/0/"), "{dumped}");
 }
 
-#[test]
+#[test(full)]
 fn nested_and_concurrent_calls_replay() {
     let site = with_client("nested");
     let script = std::fs::read_to_string(site.path("run.sh")).unwrap().replacen(":5000", ":5000 127.0.0.1:5001", 1);
@@ -41,7 +41,7 @@ fn nested_and_concurrent_calls_replay() {
     assert!(!site.run("relive dump T").text().contains("unrecorded"));
 }
 
-#[test]
+#[test(full)]
 fn streams_replay() {
     let site = with_client("streams");
     site.expect_varied_and_replayed("sh run.sh");
@@ -111,7 +111,7 @@ fn a_met_deadline_is_met_again() {
     site.expect_replays(&recorded, 2);
 }
 
-#[test]
+#[test(full)]
 fn retries_replay_whenever_the_server_starts() {
     let site = with_client("retries");
     site.write("start_ms", "300");
@@ -122,7 +122,7 @@ fn retries_replay_whenever_the_server_starts() {
     }
 }
 
-#[test]
+#[test(full)]
 fn a_handler_that_panics_or_ends_its_processor_does_so_again() {
     for (method, end, message) in
         [("Panic", "server 0\n", "in handler"), ("Exit", "server 3\n", ""), ("Abort", "server 134\n", "")]
@@ -176,7 +176,7 @@ fn a_request_without_the_layer_is_served_and_reported() {
     assert!(site.run("relive dump T").text().contains(" unrecorded method=/lab.Lab/Note\n"));
 }
 
-#[test]
+#[test(full)]
 fn a_divergence_names_the_entry_point_and_ends_all_processors() {
     let site = with_client("changed");
     site.record("sh run.sh").expect_code(0);
@@ -208,7 +208,7 @@ fn a_divergence_names_the_entry_point_and_ends_all_processors() {
     }
 }
 
-#[test]
+#[test(full)]
 fn processors_need_distinct_names_and_must_all_replay() {
     let site = with_client("stop");
     expect_error(
@@ -259,7 +259,7 @@ fn a_server_that_the_user_stops_is_stopped_in_its_replay() {
     expect_message(&site.run("relive replay T").expect_code(0), &["the recording ends here: it was ended by SIGTERM"]);
 }
 
-#[test]
+#[test(full)]
 fn random_graphs_keep_their_mapping_and_emissions() {
     let site = with_rust("graph").isolated();
     for seed in 1..=if relive_testing::long() { 40 } else { 5 } {

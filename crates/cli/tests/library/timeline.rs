@@ -4,7 +4,7 @@ use crate::site::{Recorder, expect_error, with_rust};
 use relive_testing::readers;
 use serde_json::json;
 
-#[test]
+#[test(full)]
 fn each_request_and_reply_has_an_arrow() {
     let site = with_rust("queens");
     site.record("./program").expect_code(0);

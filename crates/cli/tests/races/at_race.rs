@@ -180,7 +180,7 @@ fn assert_contains(said: &str, words: &str) {
     assert!(said.contains(words), "`{words}` is not in {said}");
 }
 
-#[test]
+#[test(full)]
 fn gdb_stops_in_the_loop_iteration_that_races() {
     let sandbox = Sandbox::new();
     let stops =
@@ -211,23 +211,23 @@ fn check_long(early: u32, before: &str, within: &str) {
     }
 }
 
-#[test]
+#[test(full)]
 fn gdb_reaches_a_race_after_millions_of_iterations() {
     check_long(1_900_000, "", "");
 }
 
-#[test]
+#[test(full)]
 fn one_threads_breakpoint_does_not_stop_hit_counting_in_others() {
     check_long(300, "pthread_barrier_wait(&barrier)", "");
 }
 
-#[test]
+#[test(full)]
 fn hit_counting_continues_across_syscalls_traps_and_handlers() {
     let within = "if (round == 5) { getppid(); __builtin_ia32_rdtsc(); if (!sigsetjmp(back, 1)) __asm__(\"ud2\"); }";
     check_long(1_900_000, "signal(SIGUSR2, handler); raise(SIGUSR2); usleep(10)", within);
 }
 
-#[test]
+#[test(full)]
 fn gdb_stops_at_a_racing_syscall_in_the_right_iteration() {
     needs::GDB.require();
     let sandbox = Sandbox::new();
@@ -239,7 +239,7 @@ fn gdb_stops_at_a_racing_syscall_in_the_right_iteration() {
     assert_contains(&debugged.stdout, "round = 57");
 }
 
-#[test]
+#[test(full)]
 fn gdb_picks_the_racing_thread_among_several_in_one_libc_function() {
     let sandbox = Sandbox::new();
     let stops = gdb_output_at_both_accesses(&sandbox, COPY, &["bt", "thread apply 1 -q bt"]);
@@ -251,7 +251,7 @@ fn gdb_picks_the_racing_thread_among_several_in_one_libc_function() {
     }
 }
 
-#[test]
+#[test(full)]
 fn gdb_stops_at_the_start_of_a_rep_instruction() {
     let sandbox = Sandbox::new();
     for said in gdb_output_at_both_accesses(
@@ -265,7 +265,7 @@ fn gdb_stops_at_the_start_of_a_rep_instruction() {
     }
 }
 
-#[test]
+#[test(full)]
 fn a_handler_races_with_a_thread() {
     let sandbox = Sandbox::new();
     let stops = gdb_output_at_both_accesses(&sandbox, HANDLER, &["bt", "x/i $pc"]);
@@ -276,7 +276,7 @@ fn a_handler_races_with_a_thread() {
     assert_eq!(both.matches("<state>").count(), 2, "{both}");
 }
 
-#[test]
+#[test(full)]
 fn gdb_stops_at_the_call_site_of_a_racing_free() {
     let sandbox = Sandbox::new();
     let both = gdb_output_at_both_accesses(&sandbox, FREED, &["bt 1", "x/i $pc", "info locals"]).concat();
@@ -284,7 +284,7 @@ fn gdb_stops_at_the_call_site_of_a_racing_free() {
     assert_contains(&both, "free@plt");
 }
 
-#[test]
+#[test(full)]
 fn gdb_stops_at_a_race_in_a_child_process() {
     let sandbox = Sandbox::new();
     for said in gdb_output_at_both_accesses(&sandbox, CHILD, &["bt 1", "x/i $pc"]) {
@@ -293,7 +293,7 @@ fn gdb_stops_at_a_race_in_a_child_process() {
     }
 }
 
-#[test]
+#[test(full)]
 fn gdb_stops_at_a_race_in_a_packed_trace_without_the_program() {
     needs::GDB.require();
     let sandbox = Sandbox::new();
@@ -306,7 +306,7 @@ fn gdb_stops_at_a_race_in_a_packed_trace_without_the_program() {
     assert_contains(&debugged.stdout, "$1 = 57");
 }
 
-#[test]
+#[test(full)]
 fn at_race_runs_the_analysis_if_needed_and_rejects_unknown_races() {
     needs::GDB.require();
     let sandbox = Sandbox::new();

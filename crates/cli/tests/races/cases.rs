@@ -6,19 +6,20 @@
 use crate::judge;
 use crate::table::{Case, Table};
 use relive_testing::runner::{Test, Tier, skip};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::OnceLock;
 
 /// The runs of a case are variants with the same races. Without `RELIVE_LONG=1`, one in this many is tested.
 const VARIANTS_PER_TEST: usize = 8;
 
-/// One test for each run of each case.
+/// One test for each run of each case. The quick tier has the first one of each program.
 pub(crate) fn tests() -> Vec<Test> {
     let mut tests = Vec::new();
+    let mut programs = BTreeSet::new();
     for case in &Table::of_guests().cases {
         for (index, run) in case.runs.iter().enumerate() {
             let name = case.name(run);
-            let tier = if index == 0 {
+            let tier = if programs.insert(&case.guest) {
                 Tier::Quick
             } else if index % VARIANTS_PER_TEST == 0 || case.every_run || known_failures().contains_key(&*name) {
                 Tier::Full

@@ -101,7 +101,7 @@ fn reports_show_the_racing_bytes_of_wide_accesses() {
     assert!(races(&json).contains("\"racing_bytes\": \"02030401020304\""), "{}", json.stdout);
 }
 
-#[test]
+#[test(full)]
 fn a_race_is_reported_even_if_replay_diverges_before_its_second_access() {
     let sandbox = Sandbox::new();
     sandbox.build("late", LATE);
@@ -200,7 +200,7 @@ fn suppressing_one_variable_hides_no_other_race_on_the_same_lines() {
     assert!(text.contains("\n  colder: 2 bytes at ") && !text.contains("hid nothing"), "{text}");
 }
 
-#[test]
+#[test(full)]
 fn reports_show_thread_names_thread_locals_and_typed_values() {
     let sandbox = Sandbox::new();
     sandbox.build("named", NAMED);
@@ -268,7 +268,7 @@ fn reports_on_stripped_programs_give_offsets_and_cannot_identify_atomics() {
     assert_eq!(hidden.status, Some(0), "{}", hidden.stdout);
 }
 
-#[test]
+#[test(full)]
 fn a_flag_annotated_as_atomic_orders_the_data_that_it_guards() {
     let sandbox = Sandbox::new();
     sandbox.build("flag", FLAG);
@@ -288,7 +288,7 @@ fn a_flag_annotated_as_atomic_orders_the_data_that_it_guards() {
     assert!(wrong.stderr.contains("known:2: not an annotation"), "{}", wrong.stderr);
 }
 
-#[test]
+#[test(full)]
 fn reports_name_heap_members_and_show_their_typed_values() {
     let sandbox = Sandbox::new();
     for level in ["-O0", "-O2"] {
@@ -314,7 +314,7 @@ fn reports_name_heap_members_and_show_their_typed_values() {
     assert!(text.contains("writes 4 bytes, value GREEN (5)\n"), "{text}");
 }
 
-#[test]
+#[test(full)]
 fn atomic_members_order_accesses_to_heap_blocks() {
     let sandbox = Sandbox::new();
     for level in ["-O0", "-O2"] {
@@ -343,7 +343,7 @@ fn atomic_members_order_accesses_to_heap_blocks() {
     }
 }
 
-#[test]
+#[test(full)]
 fn heap_fields_and_source_lines_can_be_annotated() {
     let sandbox = Sandbox::new();
     sandbox.build("nodes", NODES);
@@ -383,7 +383,7 @@ fn reports_are_available_as_json_and_sarif() {
     assert_eq!(sarif["runs"][0]["results"][0]["codeFlows"][0]["threadFlows"].as_array().unwrap().len(), 2);
 }
 
-#[test]
+#[test(full)]
 fn files_have_their_recorded_names_wherever_a_replay_finds_them() {
     let sandbox = Sandbox::new();
     build_tally(&sandbox);

@@ -26,23 +26,23 @@ fn races_are_those_of_the_oracle_first_part() {
     races_are_those_of_the_oracle(0);
 }
 
-#[test]
+#[test(full)]
 fn races_are_those_of_the_oracle_second_part() {
     races_are_those_of_the_oracle(1);
 }
 
-#[test]
+#[test(full)]
 fn races_are_those_of_the_oracle_third_part() {
     races_are_those_of_the_oracle(2);
 }
 
-#[test]
+#[test(full)]
 fn races_are_those_of_the_oracle_fourth_part() {
     races_are_those_of_the_oracle(3);
 }
 
 /// The random tests would prove little if all programs raced, or none did.
-#[test]
+#[test(full)]
 fn many_programs_race_and_many_do_not() {
     let interpreter = random_trial::interpreter();
     let races = |seed| match random_trial::expected_natively(&interpreter, seed) {

@@ -29,7 +29,7 @@ fn constants_are_skipped_unless_they_are_made_writable() {
     check(include_str!("../../../../guests/races/constants.c"), &[("kept", 0), ("protected", 1)]);
 }
 
-#[test]
+#[test(full)]
 fn unlocks_are_skipped_unless_another_thread_needs_them() {
     let right = ["counts", "sleeps", "turns", "forks", "first", "second"].map(|case| (case, 0));
     check(include_str!("../../../../guests/races/stripes.c"), &[&right[..], &[("for_the_other", 1)]].concat());

@@ -18,8 +18,6 @@ const REPLAYS_LONG_WITH_ENVIRONMENT: usize = 3;
 const DERIVED_ORDER_FILE: &str = "derived.order";
 /// A guest that varies must show two different runs within this many.
 const TRIES: usize = 40;
-/// A recording must replay after at most this many `--learn` runs.
-const LEARN_RUNS_MAX: usize = 5;
 
 /// How a guest is run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -264,23 +262,11 @@ impl Case<'_> {
         (0..replays_with_environment()).try_for_each(|_| self.as_recorded(&recording, &recording.replay(&[])))
     }
 
-    /// Checks that recordings replay after `--learn`. If the threads do something that `--learn` has not seen, some or
-    /// all replays of that recording may diverge, but none may give a different result.
+    /// Checks that a recording replays after one run of `--learn`.
     fn replays_after_learn(&self) -> Result<(), String> {
-        for _ in 0..LEARN_RUNS_MAX {
-            let ended = self.program.learn(&self.arguments, self.settings);
-            self.expected(&ended).map_err(|cause| format!("--learn run: {cause}"))?;
-            let recording = self.record()?;
-            let replayed: Vec<Ended> = (0..replays_with_environment()).map(|_| recording.replay(&[])).collect();
-            replayed
-                .iter()
-                .filter(|replayed| !reported_divergence(replayed))
-                .try_for_each(|it| self.as_recorded(&recording, it))?;
-            if !replayed.iter().any(reported_divergence) {
-                return Ok(());
-            }
-        }
-        Err(format!("{LEARN_RUNS_MAX} recordings diverged despite --learn"))
+        let ended = self.program.learn(&self.arguments, self.settings);
+        self.expected(&ended).map_err(|cause| format!("--learn run: {cause}"))?;
+        self.replays_with_debug_info_only()
     }
 
     /// Checks that no replay diverges, whatever the registry allows otherwise.

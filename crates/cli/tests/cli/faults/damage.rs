@@ -137,7 +137,7 @@ fn a_changed_byte_of_an_unfinished_trace_never_replays_wrongly() {
     });
 }
 
-#[test]
+#[test(full)]
 fn a_truncated_unfinished_trace_never_replays_wrongly() {
     check_samples(&SampleTrace::unfinished(), 24, cut);
 }

@@ -42,13 +42,13 @@ fn expect_prefix(trace: &Path, recorded: &Ended, code: i32) {
     }
 }
 
-#[test]
+#[test(full)]
 fn a_full_disk_stops_the_recording_and_not_the_program() {
     needs::NAMESPACES.require();
     check_lack_of_space(&["unshare", "-rm"], &format!("mount -t tmpfs -o size={SMALL_FS_SIZE} none small"));
 }
 
-#[test]
+#[test(full)]
 fn a_limit_on_the_launchers_files_stops_the_recording_and_not_the_program() {
     check_lack_of_space(&["env"], "ulimit -f 2048");
 }
@@ -72,7 +72,7 @@ fn check_lack_of_space(prefix: &[&str], setup: &str) {
     expect_prefix(&trace, &recorded, 0);
 }
 
-#[test]
+#[test(full)]
 fn replay_ends_before_a_process_whose_trace_did_not_fit_on_disk() {
     needs::NAMESPACES.require();
     let folder = tempfile::tempdir().expect("a folder");
@@ -92,7 +92,7 @@ fn replay_ends_before_a_process_whose_trace_did_not_fit_on_disk() {
     expect_prefix(&trace, &recorded, timed::TOOL_FAILED);
 }
 
-#[test]
+#[test(full)]
 fn a_removed_folder_stops_the_recording_and_not_the_program() {
     let folder = tempfile::tempdir().expect("a folder");
     let program = timed::guest(folder.path(), "parade");
@@ -107,7 +107,7 @@ fn a_removed_folder_stops_the_recording_and_not_the_program() {
     replayed.expect_clean_report();
 }
 
-#[test]
+#[test(full)]
 fn low_limits_of_the_program_do_not_affect_the_recording() {
     let folder = tempfile::tempdir().expect("a folder");
     let program = timed::guest(folder.path(), "parade");

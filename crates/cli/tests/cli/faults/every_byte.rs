@@ -41,7 +41,7 @@ fn with_changes(good: &[u8], mut visit: impl FnMut(&[u8], &str)) {
     }
 }
 
-#[test]
+#[test(full)]
 fn no_change_of_a_finished_trace_goes_unnoticed() {
     let sample = SampleTrace::finished();
     let copy = sample.copy();
@@ -120,7 +120,7 @@ fn every_length_of_a_data_file_gives_a_prefix_or_an_error() {
     }
 }
 
-#[test]
+#[test(full)]
 fn every_length_of_a_finished_trace_is_an_error() {
     let sample = SampleTrace::finished();
     let copy = sample.copy();

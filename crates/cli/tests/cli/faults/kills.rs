@@ -77,7 +77,7 @@ fn describe_difference(written: &[u8], replayed: &Ended) -> String {
     )
 }
 
-#[test]
+#[test(full)]
 fn a_killed_program_leaves_a_correct_prefix() {
     let folder = tempfile::tempdir().expect("a folder");
     let program = timed::guest(folder.path(), "ledger");
@@ -93,7 +93,7 @@ fn a_killed_program_leaves_a_correct_prefix() {
     }
 }
 
-#[test]
+#[test(full)]
 fn program_and_launcher_killed_together_leave_a_correct_prefix() {
     let folder = tempfile::tempdir().expect("a folder");
     let program = timed::guest(folder.path(), "ledger");
@@ -125,7 +125,7 @@ fn expect_prefix_of_unfinished_trace(trace: &Path, written: &[u8]) {
     assert!(is_prefix(written, &replayed.stdout), "{}", describe_difference(written, &replayed));
 }
 
-#[test]
+#[test(full)]
 fn a_program_goes_on_when_its_launcher_is_killed() {
     let folder = tempfile::tempdir().expect("a folder");
     let program = timed::guest(folder.path(), "ledger");

@@ -24,7 +24,7 @@ fn a_watchpoint_undoes_a_system_call_and_then_reaches_the_start() {
     expect(&start, &["No more reverse-execution history"]);
 }
 
-#[test]
+#[test(full)]
 fn lines_and_calls_can_be_undone() {
     let sandbox = recorded("debugger/locked.c", SERIAL);
     let commands = ["tbreak 13", "run", "print total", "reverse-next", "print total", "reverse-step", "reverse-finish"];
@@ -36,7 +36,7 @@ fn lines_and_calls_can_be_undone() {
     expect(&caller, &["19\t        add((long)amount);"]);
 }
 
-#[test]
+#[test(full)]
 fn a_deadlock_shows_where_each_thread_waits() {
     let sandbox = recorded("hunt/transfer.c", HUNT);
     let [end, threads, _, _, back] =
@@ -56,7 +56,7 @@ fn a_rust_program_runs_backwards() {
     expect(&back, &["Breakpoint 2, lock_table::main ()"]);
 }
 
-#[test]
+#[test(full)]
 fn a_watchpoint_leads_from_a_failed_rust_test_to_the_guilty_write() {
     let sandbox = Sandbox::new();
     let source = "use std::sync::atomic::{AtomicU32, Ordering::SeqCst};
@@ -92,7 +92,7 @@ fn states(answer: &str) -> Vec<&str> {
 }
 
 /// The program has a data race, so any shift of a context switch shows in its counter.
-#[test]
+#[test(full)]
 fn a_racy_program_has_the_same_states_in_both_directions() {
     let count = repetitions(5, 60);
     for level in ["serial", "sync"] {

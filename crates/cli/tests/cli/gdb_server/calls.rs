@@ -2,7 +2,7 @@
 
 use super::{HUNT, PARALLEL, SERIAL, debug, debug_with, expect, recorded};
 
-#[test]
+#[test(full)]
 fn a_called_function_may_allocate_and_print_and_the_replay_goes_on() {
     for (recorder, flags) in [(PARALLEL, ""), (SERIAL, ""), (SERIAL, "--checkpoint-memory 0")] {
         let sandbox = recorded("debugger/locked.c", recorder);

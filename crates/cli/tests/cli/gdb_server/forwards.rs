@@ -3,7 +3,7 @@
 use super::{PARALLEL, SERIAL, SERVE, connect, debug, debug_with, expect, recorded};
 use relive_testing::sandbox::Sandbox;
 
-#[test]
+#[test(full)]
 fn gdb_sees_no_symbol_and_no_frame_of_relive() {
     for recorder in [PARALLEL, SERIAL] {
         let sandbox = recorded("debugger/locked.c", recorder);
@@ -27,7 +27,7 @@ fn a_step_passes_over_an_intercepted_call() {
     }
 }
 
-#[test]
+#[test(full)]
 fn a_second_run_repeats_the_first() {
     for recorder in [PARALLEL, SERIAL] {
         let sandbox = recorded("debugger/locked.c", recorder);
@@ -47,7 +47,7 @@ fn a_breakpoint_has_a_condition_and_is_hit_once_for_each_call_of_a_parallel_reco
     expect(&counts, &["already hit 5 times"]);
 }
 
-#[test]
+#[test(full)]
 fn the_program_behind_a_wrapper_and_a_selected_process_can_be_debugged() {
     let sandbox = recorded("debugger/locked.c", "$RELIVE record -q -o trace sh -c 'exec ./program'");
     expect(&debug(&sandbox, ["break work", "run"])[1], &["hit Breakpoint 1, work ("]);
@@ -148,7 +148,7 @@ fn an_early_exit_with_the_recorded_status_is_a_divergence() {
     expect(&run.stdout, &["diverged: thread 0, it ended after", "status 125\n"]);
 }
 
-#[test]
+#[test(full)]
 fn a_core_file_has_the_threads_and_the_memory() {
     let sandbox = recorded("debugger/owners.c", SERIAL);
     let [.., saved] = debug(&sandbox, ["tbreak milestone", "run", "gcore saved"]);

@@ -33,7 +33,7 @@ fn goto_reaches_an_event_a_name_and_both_ends() {
     }
 }
 
-#[test]
+#[test(full)]
 fn locks_names_the_holders_and_waiters_of_a_deadlock() {
     let sandbox = recorded("hunt/transfer.c", HUNT);
     let [_, locks] = debug(&sandbox, ["run", "locks"]);

@@ -14,7 +14,7 @@ fn refused(site: &Site, line: &str, part: &str) {
     assert!(matches!(errors[..], [error] if error.contains(part)), "{line}: {}", ended.stderr);
 }
 
-#[test]
+#[test(full)]
 fn a_replay_that_does_not_match_the_recorded_job_is_refused() {
     let site = Mpi::Mpich.site_with("mpi/values.c");
     let recorded = site.run("relive record -o T -- $MPIRUN -n 3 ./guest").expect_code(0).text();
@@ -57,7 +57,7 @@ fn a_job_that_a_script_starts_gets_a_warning() {
     expect_message(&recorded, &["the program started an MPI job"]);
 }
 
-#[test]
+#[test(full)]
 fn an_unknown_or_static_library_is_refused() {
     let site = Mpi::Mpich.site();
     site.write("library.c", "int PMPI_Init(void) { return 0; }\nint MPI_Init(void) { return PMPI_Init(); }\n");

@@ -77,12 +77,12 @@ fn a_divergence_is_named_and_ends_the_job(mpi: Mpi) {
 }
 
 for_both!(
-    a_rank_that_dies_dies_at_the_same_call,
-    a_deadlocked_job_replays_to_where_it_was_ended,
-    a_divergence_is_named_and_ends_the_job,
+    a_rank_that_dies_dies_at_the_same_call(full),
+    a_deadlocked_job_replays_to_where_it_was_ended(full),
+    a_divergence_is_named_and_ends_the_job(full),
 );
 
-#[test]
+#[test(full)]
 fn other_plain_bytes_are_noticed_and_the_replay_goes_on() {
     let site = Mpi::Mpich.site_with("mpi/bytes.c");
     site.run("echo 12345678 > word; relive record -o T -- $MPIRUN -n 2 ./guest word").expect_code(0);
@@ -91,7 +91,7 @@ fn other_plain_bytes_are_noticed_and_the_replay_goes_on() {
     site.run("echo 1234567 > word; relive replay T").expect_code(TOOL_FAILED);
 }
 
-#[test]
+#[test(full)]
 fn a_one_sided_call_is_refused_by_name() {
     let site = Mpi::Open.site_with("mpi/failures.c");
     let recorded = site.run("relive record -o T -- $MPIRUN -n 3 ./guest window").expect_code(0);

@@ -14,9 +14,9 @@ fn relive_runs_under_the_launcher(mpi: Mpi) {
     assert_eq!(site.run(on_one_processor).expect_code(0).text(), recorded);
 }
 
-for_both!(relive_runs_under_the_launcher);
+for_both!(relive_runs_under_the_launcher(full));
 
-#[test]
+#[test(full)]
 fn a_job_of_several_programs_goes_into_the_store() {
     let site = Mpi::Mpich.site_with("mpi/receives.c");
     let recorded = site.run("relive record $MPIRUN -n 1 ./guest : -n 2 sh -c 'exec ./guest'").expect_code(0).text();
@@ -28,7 +28,7 @@ fn a_job_of_several_programs_goes_into_the_store() {
     assert_eq!(site.run("relive rm --all && ls store").expect_code(0).text(), "");
 }
 
-#[test]
+#[test(full)]
 fn a_program_without_a_launcher_is_one_rank() {
     let site = Mpi::Open.site_with("mpi/bytes.c");
     for (options, trace) in [("", "A"), ("--order-only", "B")] {
@@ -38,7 +38,7 @@ fn a_program_without_a_launcher_is_one_rank() {
     }
 }
 
-#[test]
+#[test(full)]
 fn ranks_on_two_hosts_write_to_local_folders_that_are_joined() {
     let site = Mpi::Open.site_with("mpi/receives.c");
     let on_two_hosts = |line: &str| site.run(&format!("\"$GUESTS\"/mpi/two_hosts.sh {line}"));

@@ -4,19 +4,13 @@
 use relive_testing::long;
 use relive_testing::mpi::Mpi;
 use relive_testing::needs;
+use relive_testing::repetitions;
 use relive_testing::site::{Site, expect_message};
 
-const REPLAYS: usize = 5;
-
-/// The number of replays of each guest: five under Open MPI, and one under MPICH outside the long run.
-fn replays(mpi: Mpi) -> usize {
-    if mpi == Mpi::Open { REPLAYS } else { 1 }
-}
+const REPLAYS_LONG: usize = 20;
 
 /// Records `command` twice, replays the first recording, and then replays only its rank 0, which prints all the output.
-///
-/// The job is replayed `replays` times, or twenty times under `RELIVE_LONG=1`.
-fn check(site: &Site, command: &str, replays: usize) -> String {
+fn check(site: &Site, command: &str) -> String {
     let record =
         |options: &str| site.run(&format!("relive record {options} -- $MPIRUN -n 3 {command}")).expect_code(0).text();
     let first = record("-o T");
@@ -24,7 +18,7 @@ fn check(site: &Site, command: &str, replays: usize) -> String {
     let second = record("--messages -o M");
     assert_ne!(first, second, "two recordings of {command} differ");
     assert_eq!(site.run("relive replay M").expect_code(0).text(), second, "the self-contained replay of {command}");
-    for number in 1..=if long() { 4 * REPLAYS } else { replays } {
+    for number in 1..=repetitions(1, REPLAYS_LONG) {
         let replayed = site.run("relive replay T").expect_code(0);
         assert_eq!(replayed.text(), first, "replay {number} of {command}: {}", replayed.line);
         expect_message(&replayed, &["reads and writes its files again"]);
@@ -34,7 +28,7 @@ fn check(site: &Site, command: &str, replays: usize) -> String {
 }
 
 fn guest(mpi: Mpi, sources: &str) {
-    check(&mpi.site_with(sources), "./guest", replays(mpi));
+    check(&mpi.site_with(sources), "./guest");
 }
 
 fn receives_and_probes(mpi: Mpi) {
@@ -58,7 +52,7 @@ fn several_threads_in_mpi(mpi: Mpi) {
 }
 
 fn athapascan_figures(mpi: Mpi) {
-    let output = check(&mpi.site_with("athapascan/*.c"), "./guest", REPLAYS);
+    let output = check(&mpi.site_with("athapascan/*.c"), "./guest");
     for figure in 11..=14 {
         assert!(output.contains(&format!("figure-{figure}: ")), "{output}");
     }
@@ -80,13 +74,13 @@ fn deterministic_calls_and_failed_tests_take_no_room(mpi: Mpi) {
 }
 
 for_both!(
-    receives_and_probes,
-    tests_waits_and_cancellations,
-    collectives_callbacks_and_files,
+    receives_and_probes(full),
+    tests_waits_and_cancellations(full),
+    collectives_callbacks_and_files(full),
     clocks_and_seeds,
-    several_threads_in_mpi,
-    athapascan_figures,
-    deterministic_calls_and_failed_tests_take_no_room,
+    several_threads_in_mpi(full),
+    athapascan_figures(full),
+    deterministic_calls_and_failed_tests_take_no_room(full),
 );
 
 /// Each implementation has two Fortran bindings. Without `RELIVE_LONG=1` each gets one of them.
@@ -95,24 +89,24 @@ fn fortran(mpi: Mpi, compiler: &str, bindings: [&str; 2]) {
     for binding in bindings.into_iter().take(if long() { 2 } else { 1 }) {
         let site = mpi.site();
         site.run(&format!("{compiler} -g {binding} -o guest \"$GUESTS\"/mpi/fortran.F90")).expect_code(0);
-        check(&site, "./guest", replays(mpi));
+        check(&site, "./guest");
     }
 }
 
-#[test]
+#[test(full)]
 fn fortran_with_open_mpi() {
     fortran(Mpi::Open, "mpif90.openmpi", ["", "-DF08"]);
 }
 
-#[test]
+#[test(full)]
 fn fortran_with_mpich() {
     fortran(Mpi::Mpich, "mpif90.mpich", ["-DF08", ""]);
 }
 
-#[test]
+#[test(full)]
 fn mpi4py() {
     needs::MPI4PY.require();
-    check(&Mpi::Open.site(), "/usr/bin/python3 \"$GUESTS\"/mpi/workers.py", REPLAYS);
+    check(&Mpi::Open.site(), "/usr/bin/python3 \"$GUESTS\"/mpi/workers.py");
 }
 
 #[test]

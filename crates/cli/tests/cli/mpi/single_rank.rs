@@ -47,12 +47,12 @@ fn a_rank_that_the_library_ends_is_found_at_its_call(mpi: Mpi) {
 }
 
 for_both!(
-    a_rank_that_the_library_ends_is_found_at_its_call,
-    a_crashed_rank_is_debugged_alone,
-    a_planted_race_is_found_in_its_rank
+    a_rank_that_the_library_ends_is_found_at_its_call(full),
+    a_crashed_rank_is_debugged_alone(full),
+    a_planted_race_is_found_in_its_rank(full)
 );
 
-#[test]
+#[test(full)]
 fn a_self_contained_rank_needs_no_input_file() {
     let site = Mpi::Open.site_with("mpi/diverges.c");
     let recorded =

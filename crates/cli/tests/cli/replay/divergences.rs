@@ -42,7 +42,7 @@ int main(int count, char **words) {
 }
 "#;
 
-#[test]
+#[test(full)]
 fn each_kind_of_divergence_has_its_own_report() {
     let sandbox = Sandbox::new();
     sandbox.build("switch-program", SWITCH);
@@ -100,7 +100,7 @@ fn each_kind_of_divergence_has_its_own_report() {
     ");
 }
 
-#[test]
+#[test(full)]
 fn functions_are_named_without_their_arguments() {
     let source = r#"
 #include <pthread.h>
@@ -194,7 +194,7 @@ int main(void) {
 }
 "#;
 
-#[test]
+#[test(full)]
 fn an_invalidated_derived_order_is_not_used_again() {
     let sandbox = Sandbox::new();
     sandbox.build("late", &(WAITS.to_owned() + LATE));
@@ -228,7 +228,7 @@ int main(void) {
 }
 "#;
 
-#[test]
+#[test(full)]
 fn a_divergence_in_relaxed_order_is_retried_in_timestamp_order() {
     let sandbox = Sandbox::new();
     sandbox.build("early", &(WAITS.to_owned() + EARLY));
@@ -272,7 +272,7 @@ int main(void) {
 }
 "#;
 
-#[test]
+#[test(full)]
 fn a_report_is_short_and_its_command_helps() {
     let sandbox = Sandbox::new();
     sandbox.build("many", MANY);

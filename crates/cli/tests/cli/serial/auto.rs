@@ -20,7 +20,7 @@ fn a_pthread_program_runs_in_parallel() {
     assert_eq!(record(&sandbox, "true"), (String::new(), "sync".to_owned()));
 }
 
-#[test]
+#[test(full)]
 fn a_rust_program_is_serial_even_behind_a_script_unless_the_user_says_otherwise() {
     let sandbox = with_guest("hunt/lock_table.rs");
     let line =
@@ -68,7 +68,7 @@ int main(void) {
     return pthread_join(id, 0);
 }";
 
-#[test]
+#[test(full)]
 fn after_a_divergence_the_program_is_recorded_serially() {
     let sandbox = Sandbox::new();
     sandbox.build("program", DIVERGES);
@@ -84,7 +84,7 @@ fn after_a_divergence_the_program_is_recorded_serially() {
     assert_eq!(record(&sandbox, "--level sync ./program").1, "sync");
 }
 
-#[test]
+#[test(full)]
 fn races_live_chooses_in_the_same_way() {
     let sandbox = with_guest("hunt/lock_table.rs");
     let analysed = succeeds(&sandbox, "$RELIVE races --live -- ./program fixed");

@@ -49,7 +49,7 @@ fn one_process_of_a_script_replays_alone() {
     assert_eq!(replayed.stdout.lines().collect::<Vec<_>>(), [recorded.stdout.lines().nth(1).unwrap()]);
 }
 
-#[test]
+#[test(full)]
 fn a_recording_that_a_limit_ends_replays_up_to_there() {
     let sandbox = with_guest("transparency/timer_spin.c");
     succeeds(&sandbox, &format!("{RECORD} --duration 100ms ./program 1500"));
@@ -73,7 +73,7 @@ fn what_the_serial_level_cannot_do_is_refused() {
     }
 }
 
-#[test]
+#[test(full)]
 fn the_scheduler_gives_every_replay_of_a_racy_parallel_recording_the_same_result() {
     let sandbox = with_guest("serial/racy.c");
     succeeds(&sandbox, "$RELIVE record -q --level sync -o trace ./program flag");

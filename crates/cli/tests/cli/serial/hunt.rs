@@ -23,7 +23,7 @@ fn hunt(sandbox: &Sandbox, arguments: &str) -> (Option<i32>, Value) {
     (run.status, serde_json::from_str(&run.stdout).unwrap_or_else(|_| panic!("{run:?}")))
 }
 
-#[test]
+#[test(full)]
 fn rare_bugs_are_found_and_each_trace_replays_to_the_same_failure() {
     let mut missed = Vec::new();
     for (name, kinds) in guests() {
@@ -47,7 +47,7 @@ fn rare_bugs_are_found_and_each_trace_replays_to_the_same_failure() {
     assert!(missed.len() <= repetitions(0, MISSES_MAX), "not found: {missed:?}");
 }
 
-#[test]
+#[test(full)]
 fn correct_programs_pass_and_leave_no_trace() {
     for (name, _) in guests() {
         let sandbox = with_guest(&format!("hunt/{name}"));

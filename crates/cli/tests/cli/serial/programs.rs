@@ -98,7 +98,7 @@ fn python_threads_without_a_flag() {
     check(&Sandbox::new(), "", "/usr/bin/python3 \"$GUESTS/serial/threads.py\" 50000", 2);
 }
 
-#[test]
+#[test(full)]
 fn java_threads_without_a_flag() {
     needs::program("javac").require();
     let sandbox = Sandbox::new();
@@ -106,7 +106,7 @@ fn java_threads_without_a_flag() {
     check(&sandbox, "", "java Threads 20000", 2);
 }
 
-#[test]
+#[test(full)]
 fn node_with_a_worker_without_a_flag() {
     const SCRIPT: &str = "
         const { Worker, isMainThread, workerData } = require('worker_threads');
@@ -126,7 +126,7 @@ fn node_with_a_worker_without_a_flag() {
     check(&sandbox, "", "node worker.js", 2);
 }
 
-#[test]
+#[test(full)]
 fn cargo_test_without_a_flag() {
     const MANIFEST: &str = "[package]\nname = 'racy'\nedition = '2024'\n[lib]\npath = 'racy_tests.rs'\n[workspace]\n";
     let sandbox = Sandbox::new();

@@ -33,7 +33,7 @@ fn everything_works(launcher: &str, setup: &str) {
     assert!(order.threads().count() >= 4, "the child of the shell and its threads are recorded");
 }
 
-#[test]
+#[test(full)]
 fn a_cache_with_a_blank_and_a_colon_works() {
     let packed = "$RELIVE record -q -o t ./breaks_off no nothing > said; $RELIVE pack t 2> packing
                   test \"$($RELIVE races -q t.relive)\" = 'no data races'";

@@ -4,7 +4,7 @@ use super::{expect, sandbox_with};
 use relive_testing::needs;
 use serde_json::{Value, json};
 
-#[test]
+#[test(full)]
 fn races_says_how_much_of_a_broken_recording_it_covered() {
     let sandbox = sandbox_with("breaks_off");
     sandbox.relive(["record", "./breaks_off", "no", "gate"]);
@@ -43,7 +43,7 @@ fn a_recording_that_the_user_limited_did_not_break_off() {
     assert_eq!((run.status, run.stdout.as_str()), (Some(0), "no data races\n"));
 }
 
-#[test]
+#[test(full)]
 fn a_limit_on_file_size_is_named() {
     const NAMED: &str = "the trace reached the limit on file size (ulimit -f)";
     needs::NAMESPACES.require();

@@ -81,7 +81,7 @@ fn threads_that_another_may_still_wake_are_not_deadlocked() {
     expect_parts(&site.run("relive locks T").expect_code(0).text(), &parts);
 }
 
-#[test]
+#[test(full)]
 fn cpp_locks_have_the_programs_lines_and_names_with_and_without_inputs() {
     let site = built("transfers.cpp");
     for (trace, level) in [("inputs", "--level sync"), ("order", "--order-only")] {

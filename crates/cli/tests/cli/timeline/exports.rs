@@ -43,7 +43,7 @@ fn all_formats_have_the_same_slices_and_arrows() {
     }
 }
 
-#[test]
+#[test(full)]
 fn pipes_children_and_sleeps_are_in_the_timeline() {
     let site = Site::new();
     site.run("relive record -o T sh -c '(sleep 0.25; echo word) | cat'").expect_code(0);
@@ -83,7 +83,7 @@ fn the_programs_text_stays_text() {
     assert_eq!(paje["tracks"].to_string(), tracks.to_string().replace("\\\"", "'"));
 }
 
-#[test]
+#[test(full)]
 fn the_log_is_kept_and_collected_again_if_it_is_damaged() {
     let site = recorded("pool.c", "6");
     let export = |before: &str, flags: &str| {
@@ -98,7 +98,7 @@ fn the_log_is_kept_and_collected_again_if_it_is_damaged() {
     site.run("relive replay T && relive pack T -o packed.rlv && relive locks packed.rlv").expect_code(0);
 }
 
-#[test]
+#[test(full)]
 fn a_replay_that_diverges_gives_a_partial_timeline() {
     let site = built("pool.c");
     site.run("echo 6 > jobs; relive record --order-only -o T sh -c './guest $(cat jobs)'; echo 3 > jobs")

@@ -6,7 +6,7 @@ use relive_testing::mpi::Mpi;
 use relive_testing::readers::browse;
 use relive_testing::site::Site;
 
-for_both!(ranks_that_wait_for_each_other_are_a_deadlock, messages_follow_the_ranks_of_their_communicator);
+for_both!(ranks_that_wait_for_each_other_are_a_deadlock(full), messages_follow_the_ranks_of_their_communicator(full));
 
 /// The sending and the receiving rank of each message of `T`.
 fn messages(site: &Site) -> Vec<[String; 2]> {
@@ -49,7 +49,7 @@ fn messages_follow_the_ranks_of_their_communicator(mpi: Mpi) {
     assert!(report["prediction"]["length_ns"].as_u64() > report["length_ns"].as_u64(), "{report}");
 }
 
-#[test]
+#[test(full)]
 fn wildcard_receives_have_arrows_in_both_kinds_of_trace_and_on_the_page() {
     let site = Mpi::Mpich.site_with("timeline/ranks.c");
     for option in ["--messages", ""] {

@@ -17,7 +17,7 @@ fn has(seen: &Value, colour: &str) -> bool {
     seen.as_array().unwrap().contains(&colour.into())
 }
 
-#[test]
+#[test(full)]
 fn the_page_zooms_filters_and_shows_source_lines_and_races() {
     let seen = visit(&recorded("pool.c", "24 race"), "");
     for theme in ["light", "dark"] {
@@ -37,7 +37,7 @@ fn the_page_zooms_filters_and_shows_source_lines_and_races() {
     expect_parts(seen["footer"].as_str().unwrap(), &["measured in a replay", "relive export T --format perfetto"]);
 }
 
-#[test]
+#[test(full)]
 fn a_crash_is_marked_and_the_programs_text_stays_text() {
     let site = built("pool.c");
     let argument = "</script><img src=x><!--";
@@ -48,7 +48,7 @@ fn a_crash_is_marked_and_the_programs_text_stays_text() {
     assert!(has(&seen["light"]["colours"], "alarm") && !has(&seen["tags"], "img"), "{seen}");
 }
 
-#[test]
+#[test(full)]
 fn a_deadlock_is_marked() {
     let site = built("deadlocks.c");
     record_hang(&site, "--level sync -o T ./guest mutexes", 1, 0);
@@ -58,7 +58,7 @@ fn a_deadlock_is_marked() {
     assert!(has(&seen["dark"]["colours"], "alarm") && seen["errors"] == json!([]), "{seen}");
 }
 
-#[test]
+#[test(full)]
 fn a_long_run_is_summed_up_outside_a_window_of_single_events() {
     const NUMBERS_OF_EVENT: usize = 10;
     let site = recorded("pool.c", "50000 dense");

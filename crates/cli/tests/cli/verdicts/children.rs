@@ -18,7 +18,7 @@ fn record_cut_off(sandbox: &Sandbox, arguments: &str) -> Run {
     sandbox.finish(recorder)
 }
 
-#[test]
+#[test(full)]
 fn recording_and_replay_name_the_processes_that_were_cut_off() {
     let sandbox = sandbox_with("children");
     for (options, case, name) in

@@ -52,7 +52,7 @@ fn assert_in_order(report: &str, parts: &[&str]) {
     assert!(rest.is_some(), "{parts:?} in {report}");
 }
 
-#[test]
+#[test(full)]
 fn a_crash_that_does_not_recur_is_a_divergence() {
     let (sandbox, line) = (sandbox_with("crashes"), line_of("FIRST FAULT"));
     for (case, options, thread) in [("thread", "--repeat 2", "0.0"), ("child", "", "0.0.0"), ("spin", "", "0")] {

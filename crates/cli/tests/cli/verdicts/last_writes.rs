@@ -17,7 +17,7 @@ fn check(sandbox: &Sandbox, case: &str, status: i32) {
     }
 }
 
-#[test]
+#[test(full)]
 fn a_line_is_kept_when_its_reader_kills_the_writer() {
     let sandbox = sandbox_with("last_writes");
     check(&sandbox, "once 2", 130);

@@ -42,7 +42,7 @@ fn data_of_a_stack_that_is_used_again() {
 }
 
 /// Compiled code tests the guard of a static itself, so a serial recording must not open it earlier than its replay.
-#[test]
+#[test(full)]
 fn a_guard_that_opens_between_two_context_switches() {
     let interpreter = trial::interpreter();
     for _ in 0..10 {

@@ -4,7 +4,7 @@ use super::{build_tally, races};
 use relive_testing::sandbox::Sandbox;
 use serde_json::{Value, json};
 
-#[test]
+#[test(full)]
 fn rule_files_from_other_editors_work() {
     let sandbox = Sandbox::new();
     build_tally(&sandbox);

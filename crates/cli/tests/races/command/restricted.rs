@@ -9,7 +9,7 @@ fn limited(sandbox: &Sandbox, gib: u64, arguments: &str) -> Run {
     sandbox.shell(&format!("ulimit -v {}; \"$RELIVE\" {arguments}", gib << 20))
 }
 
-#[test]
+#[test(full)]
 fn an_address_space_limit_is_named_unless_it_is_large_enough() {
     let sandbox = Sandbox::new();
     build_tally(&sandbox);
