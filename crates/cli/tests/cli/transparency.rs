@@ -110,6 +110,14 @@ fn the_signals_that_the_runtime_needs_can_be_blocked_ignored_and_handled() {
 }
 
 #[test]
+fn a_blocked_sigsys_from_another_thread_does_not_collide_with_a_trapped_call() {
+    let guest = Guest::build("sigsys_to_thread");
+    for level in ["--level=sync", "--level=serial"] {
+        guest.check_with(&[level], &[]).assert_has(&["300 signals taken"]);
+    }
+}
+
+#[test]
 fn a_spawned_child_does_not_reset_the_fault_handlers_of_its_parent() {
     Guest::build("reserved_signals")
         .check(&["11"])

@@ -13,6 +13,7 @@ use super::dispatch::Trapped;
 use super::memory::heap;
 use super::ordering::ordered_lock::Ordered;
 use super::ordering::sysv_ipc;
+use super::signals::pending;
 use crate::gate::kernel_clock;
 use crate::gate::replay::syscalls as replayed;
 use crate::lifecycle::{self, Child, Creation};
@@ -290,7 +291,7 @@ pub(super) unsafe fn signal(thread: &mut Thread, number: usize, arguments: &[usi
         kernel_clock::may_wake();
         // SAFETY: guaranteed by the caller.
         unsafe {
-            let result = program_call::program_syscall(number, arguments);
+            let result = pending::send(number, arguments);
             writer::append_syscall(thread, number, result, &|_| {});
             return result;
         }
@@ -344,7 +345,7 @@ pub(super) unsafe fn send(number: usize, arguments: &[usize; 6]) -> isize {
         }
     }
     // SAFETY: guaranteed by the caller.
-    unsafe { program_call::program_syscall(number, &given) }
+    unsafe { pending::send(number, &given) }
 }
 
 /// Whether this image ended by `exit` or `execve` in the recording, so that no signal's default action killed it. A

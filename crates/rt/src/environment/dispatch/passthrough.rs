@@ -9,6 +9,7 @@ use super::program_pid;
 use crate::environment::memory::{self, heap};
 use crate::environment::output::prints;
 use crate::environment::process::{self, exec, single_replay};
+use crate::environment::signals::pending;
 use crate::state::control::{self, Mode, has_environment};
 use crate::state::thread;
 use relive_calls::Resolved;
@@ -35,8 +36,11 @@ pub(crate) unsafe fn handle(number: usize, arguments: &[usize; 6]) -> isize {
             if number == MMAP {
                 return memory::map_unrecorded(arguments);
             }
-            if process::sends_signal(number) && control::process_mode() == Mode::Replay {
-                return process::send(number, arguments);
+            if process::sends_signal(number) {
+                return match control::process_mode() {
+                    Mode::Replay => process::send(number, arguments),
+                    _ => pending::send(number, arguments),
+                };
             }
             if control::process_mode() == Mode::Replay
                 && let Ok(Resolved::Emulate(_)) = relive_calls::resolve(number, arguments, &Program)

@@ -3,15 +3,16 @@
 //! The kernel delivers them at once, so the runtime keeps them, for the thread or for the process, and sends them again
 //! when the program unblocks or waits for them. As in the kernel, a second instance of a pending signal is dropped.
 
-use super::masks;
+use super::masks::{self, Masks};
 use crate::state::control::{self, Mode};
 use crate::state::{checked_memory, thread};
 use core::mem::offset_of;
 use core::sync::atomic::{AtomicU32, AtomicU64, Ordering};
-use relive_patch::syscalls::program_call::is_program_syscall;
+use relive_patch::syscalls::program_call::{is_program_syscall, program_syscall};
 use relive_sys::linux::constants::{SIGILL, SIGSEGV, SIGSYS, SIGTRAP};
-use relive_sys::linux::signal::{self, Context, Info, SI_USER, bit, is_own_code};
+use relive_sys::linux::signal::{self, Context, Info, SI_TKILL, SI_USER, bit, is_own_code};
 use relive_sys::linux::syscall;
+use relive_sys::linux::syscall::number::{GETUID, TGKILL};
 
 const RESERVED: [u32; 4] = [SIGILL, SIGTRAP, SIGSEGV, SIGSYS];
 /// Replaces `SI_USER` in a signal that is forwarded to another thread: the kernel accepts only negative codes there.
@@ -45,7 +46,7 @@ impl Pending {
     }
 
     /// The slots of the signals in `mask` that are pending for `id`.
-    fn filled(&self, mask: u64, id: fn() -> u32) -> impl Iterator<Item = (u32, &Slot)> {
+    fn filled(&self, mask: u64, id: impl Fn() -> u32 + Copy) -> impl Iterator<Item = (u32, &Slot)> {
         RESERVED.into_iter().zip(&self.0).filter(move |(number, slot)| {
             let owner = slot.owner.load(Ordering::SeqCst);
             mask & bit(*number) != 0 && owner != 0 && owner == id()
@@ -72,7 +73,7 @@ impl Pending {
         self.take_for(process_tag, mask, receive);
     }
 
-    fn take_for(&self, id: fn() -> u32, mask: u64, mut receive: impl FnMut(&Info)) {
+    fn take_for(&self, id: impl Fn() -> u32 + Copy, mask: u64, mut receive: impl FnMut(&Info)) {
         for (number, slot) in self.filled(mask, id) {
             let [code, sender, value] = slot.words.each_ref().map(|word| word.load(Ordering::Relaxed));
             if slot.owner.compare_exchange(id(), 0, Ordering::SeqCst, Ordering::SeqCst).is_ok() {
@@ -151,6 +152,64 @@ pub(crate) fn keep(info: &Info, context: &mut Context) {
     } else {
         own.pending.put(info);
     }
+}
+
+/// Makes a system call of the program that sends a signal.
+///
+/// A thread has at most one `SIGSYS` pending. If another thread sends one just as a system call traps, the kernel drops
+/// either that signal or the call. So a `SIGSYS` that its receiver would only keep is kept without being sent.
+///
+/// # Safety
+/// The arguments must be valid for the system call.
+pub(crate) unsafe fn send(number: usize, arguments: &[usize; 6]) -> isize {
+    let [pid, tid, signal, ..] = arguments.map(|argument| argument as u32);
+    let is_sigsys = number == TGKILL && signal == SIGSYS && masks::emulated() != 0;
+    let is_for_sibling = is_sigsys && pid == control::pid() && tid != syscall::gettid();
+    if is_for_sibling && keep_sigsys_for(tid) {
+        return 0;
+    }
+    // SAFETY: guaranteed by the caller.
+    unsafe { program_syscall(number, arguments) }
+}
+
+/// Makes `SIGSYS` pending for another thread, if that one blocks it or has not started. Returns whether it did.
+///
+/// The receiver changes its state before it looks for pending signals, and this function stores the signal before it
+/// looks at that state. So at least one of the two sees the other, and only one can take the signal out.
+fn keep_sigsys_for(tid: u32) -> bool {
+    let mut info = Info::new(SIGSYS as i32, SI_TKILL);
+    info.pid = control::pid() as i32;
+    // SAFETY: `getuid` takes no arguments.
+    info.uid = unsafe { syscall::syscall6(GETUID, 0, 0, 0, 0, 0, 0) } as u32;
+    let early = &EARLY[tid as usize % EARLY.len()];
+    let may_be_starting = STARTING.load(Ordering::SeqCst) > 0 && syscall::tgkill(control::pid(), tid, 0) == 0;
+    let mut is_kept = may_be_starting;
+    if may_be_starting {
+        early.put_for(tid, &info);
+    }
+    thread::each(|other| {
+        if other.tid != tid {
+            return true;
+        }
+        early.take_for(|| tid, bit(SIGSYS), |_| is_kept = false);
+        if !is_kept && !other.finished {
+            is_kept = keep_if_blocked(&other.signals.masks, &info);
+        }
+        false
+    });
+    is_kept
+}
+
+fn keep_if_blocked(masks: &Masks, info: &Info) -> bool {
+    masks.pending.put(info);
+    let mut accepted = !masks.blocked.load(Ordering::SeqCst);
+    // A replayed `rt_sigtimedwait` takes its signal from the trace.
+    if control::process_mode() != Mode::Replay {
+        accepted |= masks.awaited.load(Ordering::SeqCst);
+    }
+    let mut is_kept = true;
+    masks.pending.take(accepted & bit(info.number as u32), |_| is_kept = false);
+    is_kept
 }
 
 /// Moves a signal of the process to a thread that accepts it, if there is one.

@@ -77,6 +77,7 @@ pub const GETTIMEOFDAY: usize = 96;
 pub const GETRLIMIT: usize = 97;
 pub const GETRUSAGE: usize = 98;
 pub const GETPPID: usize = 110;
+pub const GETUID: usize = 102;
 pub const GETEUID: usize = 107;
 pub const GETEGID: usize = 108;
 pub const GETRESUID: usize = 118;
