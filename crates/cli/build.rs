@@ -183,7 +183,7 @@ fn write_commit(workspace: &Path, file: &Path) {
     write(file, commit.name.as_bytes());
 }
 
-/// The commit being built. `tests/version.rs` includes this file to test it.
+/// The commit being built. `tests/cli/version.rs` includes this file to test it.
 pub(crate) struct Commit {
     /// The abbreviated hash, the packager's name for it, or `unknown`.
     pub(crate) name: String,

@@ -1,4 +1,4 @@
-//! Locks and wake-ups on futexes. `cargo xtask test` checks them with the loom model checker.
+//! Locks and wake-ups on futexes. `cargo xtask test --full` checks them with the loom model checker.
 
 pub mod barrier_generation;
 pub mod fence;

@@ -1,4 +1,4 @@
-//! Checks that the libraries for users' programs pass `cargo package`. `cargo xtask test` calls this.
+//! Checks that the libraries for users' programs pass `cargo package`. `cargo xtask test --full` calls this.
 //!
 //! One command packages all of them, so cargo resolves them against each other and no registry needs to have them.
 

@@ -34,7 +34,7 @@ const FORBID_UNSAFE: &[&str] = &[
 /// Crate roots that deny unsafe code, so that a single file can allow it for system calls that no safe crate offers.
 const DENY_UNSAFE: &[&str] = &["crates/session/src/lib.rs"];
 
-/// The libraries for users' programs. `cargo xtask test` runs the examples in their documentation, and no others.
+/// The libraries for users' programs. `cargo xtask test --full` runs the examples in their documentation, and no others.
 const WITH_DOCTESTS: &[&str] = &["crates/sync/src/", "crates/rpc/src/"];
 
 /// Checks the file `name` (from the root) with content `text`.

@@ -1,7 +1,7 @@
 //! Tests programs, libraries and scripts that are created, changed or deleted during the recording or after it. A
 //! replay must run each file as it was when it was loaded.
 //!
-//! The replay runs on the recording's machine, where only some files have changed. `crates/cli/tests/packed.rs` tests
+//! The replay runs on the recording's machine, where only some files have changed. `crates/cli/tests/cli/packed.rs` tests
 //! replays elsewhere.
 
 use crate::RELIVE;

@@ -1,6 +1,6 @@
 //! Records an unmodified network client, curl, against a local server and replays it without the server.
 //!
-//! `crates/cli/tests/servers.rs` records the server side instead.
+//! `crates/cli/tests/cli/servers.rs` records the server side instead.
 
 use crate::RELIVE;
 use relive_testing::needs;

@@ -1,7 +1,7 @@
 //! Tests where the ordered accesses found by `--learn` apply: in any recording that loads the same binary, in later
 //! builds of it, and elsewhere through a `--learnt` list.
 //!
-//! `crates/cli/tests/learning.rs` tests which accesses are found.
+//! `crates/cli/tests/cli/learning.rs` tests which accesses are found.
 
 use relive_testing::sandbox::{Run, Sandbox};
 use std::fs;

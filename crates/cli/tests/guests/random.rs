@@ -2,7 +2,7 @@
 //!
 //! Each program is generated from a seed. `RELIVE_RANDOM_CASES` sets the total number of programs and
 //! `RELIVE_RANDOM_FIRST` the first seed. A failing program is shrunk, and should then be added to
-//! `crates/cli/tests/random/regressions.rs` under the name of the bug that it found.
+//! `crates/cli/tests/guests/random/regressions.rs` under the name of the bug that it found.
 
 mod program;
 mod regressions;

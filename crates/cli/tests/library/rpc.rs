@@ -228,7 +228,7 @@ fn parts_on_two_hosts_form_one_trace() {
     let site = with_rust("lab").isolated();
     let on_two_hosts = |beta: &str, alpha: &str| {
         site.write("hosts.sh", &format!("nsenter --target $BETA --net --uts {beta} &\n{alpha} && wait $!"));
-        site.run("\"$REPOSITORY\"/crates/cli/tests/mpi/two_hosts.sh sh hosts.sh").expect_code(0).text()
+        site.run("\"$REPOSITORY\"/guests/mpi/two_hosts.sh sh hosts.sh").expect_code(0).text()
     };
     let server = "$RECORD on-beta --part back -- ./program serve server 10.0.0.2:5000";
     let recorded = on_two_hosts(server, "$RECORD on-alpha --part front -- ./program streams client 10.0.0.2:5000");

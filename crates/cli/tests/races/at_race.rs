@@ -1,7 +1,7 @@
 //! Tests `relive replay --gdb --at-race`: gdb stops just before each access of a reported race, at the very execution
 //! of the instruction that raced.
 //!
-//! `crates/cli/tests/races_command.rs` tests race reports without a debugger.
+//! `crates/cli/tests/races/command.rs` tests race reports without a debugger.
 
 use relive_testing::needs;
 use relive_testing::sandbox::{Run, Sandbox};

@@ -1,7 +1,7 @@
 //! Tests the command-line behaviour of `relive races`: its options, the details of its reports and its exit status.
 //! Also tests `relive run`.
 //!
-//! `crates/cli/tests/races.rs` checks which races are found.
+//! `crates/cli/tests/races/cases.rs` checks which races are found.
 
 mod files;
 mod programs;

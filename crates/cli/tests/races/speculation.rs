@@ -1,7 +1,7 @@
 //! Tests the accesses that the detection pass skips speculatively: quiescent phases, dead stack frames, constants and
 //! redundant unlocks.
 //!
-//! `crates/cli/tests/races.rs` uses the same programs to show that no race is lost. These tests show that accesses are
+//! `crates/cli/tests/races/cases.rs` uses the same programs to show that no race is lost. These tests show that accesses are
 //! in fact skipped, and that the pass is redone only after a misspeculation.
 
 use relive_testing::sandbox::Sandbox;

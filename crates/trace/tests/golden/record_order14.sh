@@ -1,5 +1,5 @@
 #!/bin/sh
-# Records order14.c with the relive of commit 714b8da, which is the argument. crates/cli/tests/verdicts/released.rs replays it.
+# Records order14.c with the relive of commit 714b8da, which is the argument. crates/cli/tests/cli/verdicts/released.rs replays it.
 set -eu
 here=$(cd "$(dirname "$0")" && pwd)
 mkdir /tmp/golden && cd /tmp/golden

@@ -1,6 +1,6 @@
 //! Runs the `relive` binary on damaged copies of a small trace: changed bytes, truncated files and missing files.
 //!
-//! The positions are sampled. `crates/cli/tests/faults/every_byte.rs` tries all of them through the reader, without
+//! The positions are sampled. `crates/cli/tests/cli/faults/every_byte.rs` tries all of them through the reader, without
 //! starting a process.
 
 use super::{LIMIT, is_prefix};

@@ -1,4 +1,4 @@
-//! The C programs for `crates/cli/tests/races_command.rs`.
+//! The C programs for `crates/cli/tests/races/command.rs`.
 
 /// The output of the tally demo as these tests build it. They print a constant count, because the racing counter
 /// sometimes loses a call.
