@@ -3,9 +3,11 @@
 // destructors.
 #include "../transcript.h"
 #include <signal.h>
+#include <sys/syscall.h>
 #include <sys/wait.h>
 
 static int answers[2];
+static int mask_calls;
 static pthread_key_t key;
 static pthread_mutex_t lock = PTHREAD_MUTEX_INITIALIZER;
 static __thread uint64_t self;
@@ -37,6 +39,9 @@ static void destroy(void *value)
     if (self % 5 == 0 && value == &key)
         must(pthread_setspecific(key, &self));
     compute();
+    // libc's last step in a thread is such a call. Many of them make it likely that a signal arrives in one.
+    for (int call = 0; call < mask_calls; call++)
+        syscall(SYS_rt_sigprocmask, SIG_BLOCK, NULL, NULL, sizeof(uint64_t));
 }
 
 static void *run(void *argument)
@@ -61,11 +66,13 @@ static void send(unsigned long count)
 }
 
 // COUNT [nested]: the handler does not keep its own signal away
+// COUNT masks: the destructors call rt_sigprocmask
 int main(int argc, char **arguments)
 {
     must_be(argc >= 2);
     unsigned long count = (unsigned long)atol(arguments[1]);
     int flags = is(word(argc, arguments, 2, ""), "nested") ? SA_RESTART | SA_NODEFER : SA_RESTART;
+    mask_calls = is(word(argc, arguments, 2, ""), "masks") ? 200 : 0;
     sigset_t set, none;
     must_be(sigemptyset(&none) == 0 && sigemptyset(&set) == 0 && sigaddset(&set, SIGUSR1) == 0);
     must_be(sigprocmask(SIG_BLOCK, &set, NULL) == 0);

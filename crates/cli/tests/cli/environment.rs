@@ -405,7 +405,7 @@ fn async_signals_replay_in_libraries_and_fault_handlers() {
 
 #[test(full)]
 fn async_signals_replay_in_starting_and_exiting_threads() {
-    for arguments in [&["300"][..], &["300", "nested"]] {
+    for arguments in [&["300"][..], &["300", "nested"], &["100", "masks"]] {
         check(true, guest_with("dying", arguments));
     }
 }

@@ -168,7 +168,7 @@ pub fn on_arrival(thread: &mut Thread, info: &mut Info, context: &mut Context, n
     }
     if thread.finished {
         // After its start routine the thread may never reach another operation.
-        if !inside && !thread.serial.is_on() {
+        if !inside && !thread.serial.is_on() && !snapshot::is_unreachable(context) {
             record_async_delivery(thread, info, context);
             return Arrival::Run;
         }

@@ -8,10 +8,12 @@
 use crate::state::checked_memory;
 use crate::state::thread::Thread;
 use crate::stream::writer;
+use relive_patch::syscalls::program_call::is_program_syscall;
 use relive_sys::abi::tls::thread_pointer;
 use relive_sys::image::address_map::{OWN, SCRATCH, STACK_END, VDSO};
 use relive_sys::linux::signal::Context;
 use relive_sys::linux::syscall;
+use relive_sys::linux::syscall::number::RT_SIGPROCMASK;
 use relive_sys::linux::syscall::number::RT_SIGRETURN;
 use relive_trace::snapshot::{MAGIC, RBP, REGISTERS, RIP, RSP, VECTORS, VECTORS_AT, WINDOWS_AT, WORDS_MAX};
 
@@ -43,6 +45,19 @@ struct Buffer {
     known: &'static mut [u64],
     used: usize,
     stack: core::ops::Range<u64>,
+}
+
+/// Whether a replay might never deliver a signal that is recorded at this point. It cannot stop in the routine that makes
+/// the program's system calls, and waits for the next operation instead. `rt_sigprocmask` is none, and is the call with
+/// which an exiting thread blocks all signals for good.
+pub(super) fn is_unreachable(context: &Context) -> bool {
+    if !is_program_syscall(context.pc()) {
+        return false;
+    }
+    // SAFETY: the kernel made the context.
+    let call = unsafe { context.system_call() };
+    // The number is known only at the `syscall` instruction. A call that failed with `EINTR` is another one.
+    call.is_none_or(|call| call.finished || call.number == Some(RT_SIGPROCMASK as u64))
 }
 
 /// Records a snapshot of the registers in `context` and of the memory reachable from them.
