@@ -9,7 +9,7 @@
 //!
 //! main!();
 //! ```
-#![forbid(unsafe_code)]
+#![deny(unsafe_code)]
 #![allow(clippy::missing_panics_doc, clippy::missing_errors_doc, reason = "a panic or an error fails the calling test")]
 #![allow(clippy::return_self_not_must_use, reason = "assertions return their subject, so that they can be chained")]
 

@@ -1,6 +1,6 @@
 //! The process in which one test runs: how the runner starts it, and how it reports back.
 //!
-//! The process gets a temporary folder that is deleted afterwards, and never sees the user's own cache or traces.
+//! The process runs in a temporary folder that is deleted afterwards, and never sees the user's own cache or traces.
 #![allow(clippy::print_stderr, reason = "the runner reads what a test's process prints")]
 
 use crate::{long, timed};
@@ -8,6 +8,7 @@ use libtest_mimic::{Completion, Failed};
 use std::fs::{self, File, Permissions};
 use std::io::{self, Write};
 use std::os::unix::fs::PermissionsExt;
+use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
 use std::process::{Child, Command, ExitCode, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
@@ -56,7 +57,7 @@ pub(super) fn run(name: &str, settings: &Settings) -> Result<Completion, Failed>
     fs::set_permissions(&folder, Permissions::from_mode(0o755))?;
     let output = tempfile::NamedTempFile::new()?;
     let mut command = Command::new(std::env::current_exe()?);
-    command.args([OPTION, name]).stdin(Stdio::null());
+    command.args([OPTION, name]).current_dir(&folder).stdin(Stdio::null());
     command.stdout(output.as_file().try_clone()?).stderr(output.as_file().try_clone()?);
     command.env("TMPDIR", folder.path()).env("XDG_CACHE_HOME", &settings.cache);
     command.env("XDG_DATA_HOME", folder.path()).env_remove("RELIVE_TRACE_DIR");
@@ -64,6 +65,7 @@ pub(super) fn run(name: &str, settings: &Settings) -> Result<Completion, Failed>
     command.env("LC_ALL", "C.UTF-8").env_remove("LANGUAGE").env_remove("DEBUGINFOD_URLS");
     // An ordinary user's search path lacks the folders of `ip`, `chroot` and nginx.
     command.env("PATH", format!("{}:/usr/sbin:/sbin", std::env::var("PATH")?));
+    reset_terminal_signals(&mut command);
     let limit = if long() { LIMIT_LONG } else { LIMIT };
     let started = Instant::now();
     let status = wait(command.spawn()?, started + limit)?;
@@ -77,6 +79,20 @@ pub(super) fn run(name: &str, settings: &Settings) -> Result<Completion, Failed>
         Some(0) => Ok(Completion::Completed),
         Some(SKIPPED) => Ok(Completion::ignored_with(printed.lines().last().unwrap_or_default())),
         _ => Err(format!("{printed}the test ended with {status}").into()),
+    }
+}
+
+/// `nohup` and a shell's `&` make a process ignore these signals, with which tests end their programs.
+#[expect(unsafe_code, reason = "no safe function sets the action of a signal")]
+fn reset_terminal_signals(command: &mut Command) {
+    // SAFETY: the closure calls only `signal`, which is async-signal-safe, and installs no handler.
+    unsafe {
+        command.pre_exec(|| {
+            for signal in [libc::SIGHUP, libc::SIGINT, libc::SIGQUIT] {
+                libc::signal(signal, libc::SIG_DFL);
+            }
+            Ok(())
+        });
     }
 }
 
