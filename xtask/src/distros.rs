@@ -89,7 +89,8 @@ impl Plan {
     fn quick() -> Self {
         // The runner takes one filter.
         let filters = ["platforms::", "environment::cancel", "environment::stdio_cancel", "environment::dlopen"];
-        let tests = filters.map(|filter| test("guests", filter)).to_vec();
+        let mut tests = filters.map(|filter| test("guests", filter)).to_vec();
+        tests.push(test("cli", "stack_residue::each_operation"));
         Self { platforms: vec![Platform::Glibc234, Platform::Debian13], packages: &[], tests }
     }
 

@@ -24,7 +24,7 @@ use core::ops::RangeInclusive;
 /// First eight bytes of a data file.
 pub const FILE_MAGIC: [u8; 8] = *b"RELIVE\x1a\x01";
 /// The version of all formats that this crate stores. Any change to one of them increments it.
-pub const FORMAT_VERSION: u32 = 16;
+pub const FORMAT_VERSION: u32 = 17;
 /// The first version in which system calls that synchronise threads are events, and faults that the program handles are
 /// counted. Older recordings that include the environment can't be replayed.
 pub const ENVIRONMENT_SINCE: u32 = 3;
@@ -78,6 +78,8 @@ pub const CRASHES_SINCE: u32 = 15;
 pub const VFORK_SINCE: u32 = 15;
 /// The first version whose manifest names the processes that outlived the first one.
 pub const CUT_OFF_SINCE: u32 = 15;
+/// The first version in which a thread of `pthread_create` starts with its callee-saved registers cleared.
+pub const CLEARED_REGISTERS_SINCE: u32 = 17;
 /// The versions that can be read. Version 2 added system calls, version 4 write checksums, version 6 the `atomics`
 /// level, version 10 the offsets at which calls change mapped files, version 15 MPI logs, and version 16 schedules. The `*_SINCE` constants
 /// describe the other changes.

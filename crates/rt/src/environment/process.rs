@@ -75,7 +75,9 @@ pub(super) unsafe fn create(context: &mut Context) -> Trapped {
     if number == CLONE && arguments[1] != 0 {
         let mut given = 0;
         if arguments[0] & CLONE_THREAD != 0 {
-            if arguments[0] & CLONE_SETTLS != 0 {
+            if clears_registers() {
+                given = syscall_dispatch::CLEAR_REGISTERS;
+            } else if arguments[0] & CLONE_SETTLS != 0 {
                 given = register_foreign_thread(arguments[4]);
             }
             lifecycle::about_to_clone();
@@ -100,6 +102,13 @@ pub(super) unsafe fn create(context: &mut Context) -> Trapped {
     }
     // SAFETY: the program's own call.
     unsafe { create_directly(number, &arguments) }.map_or(Trapped::NotHandled, Trapped::Result)
+}
+
+/// Whether the new thread must not inherit its creator's registers. `pthread_create` runs on the runtime stack, whose
+/// address may differ in a replay, and the thread's functions would save that address on their stack.
+fn clears_registers() -> bool {
+    let is_intercepted = thread::current_if_known().is_some_and(|thread| !thread.newborn.is_null());
+    is_intercepted && control::format_is_at_least(layout::CLEARED_REGISTERS_SINCE)
 }
 
 /// Whether this is a `CLONE_VFORK` call made when the thread was already on the runtime stack, as in `posix_spawn`. The

@@ -120,6 +120,10 @@ global_asm!(
     ".size relive_program_call, . - relive_program_call",
 );
 
+/// An argument for the child of a `clone`, with which it calls no hook, but clears the callee-saved registers. libc
+/// clears `rbp` itself.
+pub const CLEAR_REGISTERS: usize = 2;
+
 global_asm!(
     ".globl relive_program_clone",
     ".hidden relive_program_clone",
@@ -173,6 +177,15 @@ global_asm!(
     "mov rdi, [rsp + 48]",
     "test rdi, rdi",
     "jz 2f",
+    "cmp rdi, {clear}",
+    "jne 3f",
+    "xor ebx, ebx",
+    "xor r12d, r12d",
+    "xor r13d, r13d",
+    "xor r14d, r14d",
+    "xor r15d, r15d",
+    "jmp 2f",
+    "3:",
     "mov [rsp + 48], rbp",
     "mov rbp, rsp",
     "and rsp, -16",
@@ -190,6 +203,7 @@ global_asm!(
     "xor eax, eax",
     "ret",
     ".size relive_program_clone, . - relive_program_clone",
+    clear = const CLEAR_REGISTERS,
     after = sym AFTER_CLONE,
     child = sym IN_CHILD,
 );
@@ -261,7 +275,8 @@ impl Context {
     }
 
     /// Makes the thread execute the trapped `clone` once the runtime's handler has returned. Argument 1 is the child's
-    /// stack. Unless `child_argument` is 0, the child first passes it to the hook set by [`after_clone`].
+    /// stack. Unless `child_argument` is 0 or [`CLEAR_REGISTERS`], the child first passes it to the hook set by
+    /// [`after_clone`].
     ///
     /// # Safety
     /// The context must be that of a trapped `clone` with a new stack.
