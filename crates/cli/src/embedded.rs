@@ -11,11 +11,12 @@ pub(crate) use in_memory::{is_in_memory, remove_links};
 
 use anyhow::{Context, Result, anyhow, bail};
 use relive_session::host::file_limit;
+use relive_session::host::private_folder;
 use relive_session::launch::{Runtime, loading};
 use std::env;
-use std::fs::{self, DirBuilder, File, OpenOptions, Permissions};
+use std::fs::{self, File, OpenOptions, Permissions};
 use std::io::{self, Read, Write};
-use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsExt, symlink};
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt, symlink};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -184,7 +185,7 @@ impl Embedded {
     }
 
     fn unpack(&self, folder: &Path, path: &Path) -> Result<()> {
-        make(folder)?;
+        private_folder::create_all(folder)?;
         let fresh = folder.join(format!(".{}.{}", self.name, std::process::id()));
         let written = OpenOptions::new()
             .write(true)
@@ -224,7 +225,9 @@ fn user_cache() -> Result<PathBuf> {
     if let Some(cache) = absolute("XDG_CACHE_HOME") {
         return Ok(cache.join("relive"));
     }
-    if let Some(folder) = absolute("HOME").map(|home| home.join(".cache/relive")).filter(|folder| make(folder).is_ok())
+    if let Some(folder) = absolute("HOME")
+        .map(|home| home.join(".cache/relive"))
+        .filter(|folder| private_folder::create_all(folder).is_ok())
     {
         return Ok(folder);
     }
@@ -244,7 +247,7 @@ fn temporary_cache(parent: &Path) -> PathBuf {
 fn private_folder(folder: PathBuf) -> Result<PathBuf> {
     let user = rustix::process::geteuid().as_raw();
     // Another user may have created the folder, and relive executes the files in it.
-    let cause = match make(&folder).and_then(|()| fs::symlink_metadata(&folder)) {
+    let cause = match private_folder::create_all(&folder).and_then(|()| fs::symlink_metadata(&folder)) {
         Ok(found) if found.is_dir() && found.uid() == user && found.mode() & WRITABLE_BY_OTHERS == 0 => {
             return Ok(folder);
         }
@@ -252,8 +255,4 @@ fn private_folder(folder: PathBuf) -> Result<PathBuf> {
         Err(cause) => cause.to_string(),
     };
     bail!("use {} as the cache: {cause}; set XDG_CACHE_HOME to a folder of your own", folder.display())
-}
-
-fn make(folder: &Path) -> io::Result<()> {
-    DirBuilder::new().recursive(true).mode(0o700).create(folder)
 }

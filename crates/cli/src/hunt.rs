@@ -8,6 +8,7 @@ use anyhow::{Context, Result, bail};
 use clap::Args;
 use clap::builder::RangedU64ValueParser;
 use indicatif::{ProgressBar, ProgressStyle};
+use relive_session::host::private_folder;
 use relive_session::host::procfs::remove_stale_folders;
 use relive_session::host::program::Program;
 use relive_session::hunt::{Failure, Found, HuntError, HuntOptions, Hunted, hunt};
@@ -17,9 +18,8 @@ use relive_session::record::random_seed;
 use relive_session::store::Store;
 use serde_json::{Value, json};
 use std::ffi::OsString;
-use std::fs::{self, DirBuilder, File};
+use std::fs::{self, File};
 use std::io;
-use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
@@ -90,7 +90,7 @@ pub(crate) fn run(options: &HuntArgs) -> Result<u8> {
     let home = named.clone().map_or_else(|| Store::from_environment().map(|store| store.root().to_owned()), Ok)?;
     remove_stale_folders(&home, SCRATCH_PREFIX);
     let scratch = home.join(format!("{SCRATCH_PREFIX}{}", std::process::id()));
-    let created = DirBuilder::new().recursive(true).mode(0o700).create(&scratch);
+    let created = private_folder::create_all(&scratch);
     created.with_context(|| format!("create folder {}", scratch.display()))?;
     let status = hunt_in(&scratch, named.as_deref(), options);
     fs::remove_dir_all(&scratch).with_context(|| format!("remove folder {}", scratch.display()))?;

@@ -6,6 +6,7 @@ use crate::args::{self, RecordArgs, Then};
 use crate::message::{self, ExitWith};
 use crate::{embedded, learn, library, missing, mpi, output, races};
 use anyhow::{Context, Result, anyhow, bail};
+use relive_session::host::private_folder;
 use relive_session::host::program::{Program, ProgramError, final_obstacle};
 use relive_session::mpi::{Member, has_started_launcher};
 use relive_session::ordered_accesses::{AccessLists, OrderedAccesses};
@@ -14,8 +15,7 @@ use relive_session::service::level::Choice;
 use relive_session::service::limits::{Limit, Limits};
 use relive_session::store::Store;
 use relive_trace::manifest::{Hang, Level};
-use std::fs::{self, DirBuilder, Permissions};
-use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
+use std::fs::{self};
 use std::path::{Path, PathBuf};
 
 /// The exit status, as in a shell, for a program that can't be executed.
@@ -263,13 +263,9 @@ pub(crate) fn create_named(folder: &Path) -> Result<PathBuf> {
                 bail!("{}: it exists and is not empty; name a new folder", fail());
             }
         }
-        Err(_) => DirBuilder::new()
-            .recursive(true)
-            .mode(0o700)
-            .create(folder)
-            // The umask may have cleared some bits.
-            .and_then(|()| fs::set_permissions(folder, Permissions::from_mode(0o700)))
-            .map_err(|cause| anyhow!("{}: {cause}; name another one", fail()))?,
+        Err(_) => {
+            private_folder::create_all(folder).map_err(|cause| anyhow!("{}: {cause}; name another one", fail()))?
+        }
     }
     fs::canonicalize(folder).with_context(fail)
 }

@@ -5,6 +5,7 @@ pub mod cpu_features;
 pub(crate) mod cpuid;
 pub mod file_limit;
 pub mod nested;
+pub mod private_folder;
 pub mod procfs;
 pub mod program;
 pub mod restrictions;

@@ -16,12 +16,13 @@ pub mod unpack;
 
 pub use entries::Entry;
 
+use crate::host::private_folder;
 use relive_trace::{job, library};
 use std::env;
 use std::ffi::OsStr;
-use std::fs::{self, DirBuilder, Permissions};
+use std::fs::{self};
 use std::io::{self, ErrorKind};
-use std::os::unix::fs::{DirBuilderExt, PermissionsExt, symlink};
+use std::os::unix::fs::symlink;
 use std::path::{Component, Path, PathBuf};
 
 /// The name of the link to the most recent trace.
@@ -111,16 +112,14 @@ impl Store {
     /// [`StoreError::Create`] if the file system refuses.
     pub fn create(&self, program: &OsStr) -> Result<PathBuf, StoreError> {
         let fail = |path: &Path, cause| StoreError::Create { path: path.to_owned(), cause };
-        DirBuilder::new().recursive(true).mode(0o700).create(&self.root).map_err(|cause| fail(&self.root, cause))?;
+        private_folder::create_all(&self.root).map_err(|cause| fail(&self.root, cause))?;
         let name = Path::new(program).file_name().unwrap_or(program).to_string_lossy().into_owned();
         let mut number = self.last_number(&name) + 1;
         loop {
             let entry = format!("{name}-{number}");
             let path = self.root.join(&entry);
-            match DirBuilder::new().mode(0o700).create(&path) {
+            match private_folder::create(&path) {
                 Ok(()) => {
-                    // Restore the permissions that the umask removed.
-                    fs::set_permissions(&path, Permissions::from_mode(0o700)).map_err(|cause| fail(&path, cause))?;
                     self.point_latest(&entry);
                     return Ok(path);
                 }
@@ -135,7 +134,7 @@ impl Store {
     pub fn for_job(&self, program: &OsStr, job: &str) -> PathBuf {
         let name = Path::new(program).file_name().unwrap_or(program).to_string_lossy();
         let entry = format!("{name}-job-{:08x}", relive_mpi::id_of(job.as_bytes()));
-        let _ = DirBuilder::new().recursive(true).mode(0o700).create(&self.root);
+        let _ = private_folder::create_all(&self.root);
         self.point_latest(&entry);
         self.root.join(entry)
     }

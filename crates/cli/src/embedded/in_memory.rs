@@ -3,7 +3,8 @@
 //! Each file is a memfd of this process. A symbolic link in the cache points to it, because the rest of relive refers
 //! to these files by path and stores its caches in the same folder.
 
-use super::{Embedded, make};
+use super::Embedded;
+use relive_session::host::private_folder;
 use relive_session::launch::loading::executable_in_memory;
 use std::fs::{self, File};
 use std::io;
@@ -24,7 +25,7 @@ pub(super) fn link(file: &Embedded, folder: &Path) -> io::Result<PathBuf> {
     let link = folder.join(format!("{stem}{namespace}{pid}{extension}"));
     let mut links = LINKS.lock().unwrap_or_else(PoisonError::into_inner);
     if links.iter().all(|(made, _)| *made != link) {
-        make(folder)?;
+        private_folder::create_all(folder)?;
         // Remove the dangling links of relive processes that were killed.
         let is_stale =
             |path: &PathBuf| path.to_string_lossy().contains(&namespace) && path.is_symlink() && !path.exists();

@@ -4,11 +4,11 @@ use crate::args::RecordArgs;
 use crate::record::{create_named, with_exit_code};
 use crate::{OWN_FAILURE, embedded, message, output};
 use anyhow::{Context, Result, bail};
+use relive_session::host::private_folder;
 use relive_session::host::program::Program;
 use relive_session::library::{RecordOptions, record};
 use relive_session::store::Store;
-use std::fs::{self, DirBuilder};
-use std::os::unix::fs::DirBuilderExt;
+use std::fs::{self};
 use std::path::PathBuf;
 
 /// The name of the part of a trace that has only one.
@@ -73,8 +73,7 @@ fn create_folder(options: &RecordArgs) -> Result<PathBuf> {
     match &options.output {
         None => Ok(std::path::absolute(Store::from_environment()?.create(&options.program[0])?)?),
         Some(folder) if options.part.is_some() => {
-            let created =
-                DirBuilder::new().recursive(true).mode(0o700).create(folder).and_then(|()| fs::canonicalize(folder));
+            let created = private_folder::create_all(folder).and_then(|()| fs::canonicalize(folder));
             created.with_context(|| format!("create trace folder {}", folder.display()))
         }
         Some(folder) if relive_trace::library::is_library(folder) => bail!(

@@ -6,10 +6,10 @@
 
 use super::JobTrace;
 use crate::host::binary_id;
+use crate::host::private_folder;
 use serde::{Deserialize, Serialize};
-use std::fs::{self, DirBuilder, File};
+use std::fs::{self, File};
 use std::io::ErrorKind;
-use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -91,7 +91,7 @@ impl Board {
 
     /// Creates the folder. If that fails, this rank stays invisible, which the others tolerate.
     fn create(&self) {
-        let _ = DirBuilder::new().recursive(true).mode(0o700).create(&self.folder);
+        let _ = private_folder::create_all(&self.folder);
     }
 
     pub(crate) fn publish(&self, rank: u32, status: &Status) {

@@ -2,15 +2,15 @@
 //! the exit status and the duration.
 
 use super::{JobError, Launcher, Member};
+use crate::host::private_folder;
 use crate::launch::supervise::Outcome;
 use crate::store::data_file::Series;
 use relive_sys::linux::constants;
 use relive_trace::job::{self, JOB, Job};
 use relive_trace::manifest::{self, Manifest};
 use relive_trace::recording::{End, Recording};
-use std::fs::{self, DirBuilder};
+use std::fs::{self};
 use std::io::ErrorKind;
-use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, UNIX_EPOCH};
 
@@ -262,7 +262,7 @@ impl JobTrace {
 /// [`JobError::NotEmpty`] if the folder holds anything but this job; [`JobError::Create`].
 pub fn create_rank_folder(folder: &Path, member: &Member) -> Result<PathBuf, JobError> {
     let fail = |cause| JobError::Create { path: folder.to_owned(), cause };
-    DirBuilder::new().recursive(true).mode(0o700).create(folder).map_err(fail)?;
+    private_folder::create_all(folder).map_err(fail)?;
     let names =
         fs::read_dir(folder).map_err(fail)?.flatten().map(|entry| entry.file_name().to_string_lossy().into_owned());
     let has_others = names.into_iter().any(|name| !name.starts_with("rank-") && !name.contains(JOB));
@@ -272,7 +272,7 @@ pub fn create_rank_folder(folder: &Path, member: &Member) -> Result<PathBuf, Job
         return Err(JobError::NotEmpty(folder.to_owned()));
     }
     let own = job::rank_folder(&fs::canonicalize(folder).map_err(fail)?, member.rank);
-    match DirBuilder::new().mode(0o700).create(&own) {
+    match private_folder::create(&own) {
         Err(cause) if cause.kind() == ErrorKind::AlreadyExists => Err(JobError::NotEmpty(folder.to_owned())),
         made => made.map(|()| own).map_err(fail),
     }

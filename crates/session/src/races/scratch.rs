@@ -1,5 +1,6 @@
 //! The temporary folder in which the passes of the race detector leave their results, and the reading of those results.
 
+use crate::host::private_folder;
 use crate::host::procfs;
 use crate::ordered_accesses::OrderedAccesses;
 use crate::races::{WatchedLines, library_internal};
@@ -11,10 +12,10 @@ use relive_trace::manifest::Accesses;
 use relive_trace::races::{ORDERED_ACCESS, RESULTS, WATCH, word};
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
-use std::fs::{self, DirBuilder};
+use std::fs::{self};
 use std::io;
 use std::os::unix::ffi::OsStrExt;
-use std::os::unix::fs::{DirBuilderExt, MetadataExt};
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 /// Reads and deletes the result files of this `kind`, of which each process writes one. Returns the words of each.
@@ -46,7 +47,7 @@ impl Scratch {
         procfs::remove_stale_folders(&place, &prefix);
         let folder = place.join(format!("{prefix}{}", std::process::id()));
         let _ = fs::remove_dir_all(&folder);
-        DirBuilder::new().mode(0o700).create(&folder)?;
+        private_folder::create(&folder)?;
         Ok(Self(folder))
     }
 

@@ -3,13 +3,13 @@
 //! The first replay of a trace derives the order of events on each object and saves it in the trace. Later replays
 //! follow that derived order, unless it has been invalidated by a divergence.
 
+use crate::host::private_folder;
 use crate::host::procfs;
 use relive_trace::control::flag;
 use relive_trace::derived::{DerivedError, DerivedOrder};
 use relive_trace::recording::Recording;
-use std::fs::{self, DirBuilder};
+use std::fs::{self};
 use std::io;
-use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
 /// Why a replay's derived order was not saved in the trace.
@@ -57,7 +57,7 @@ impl Policy {
     pub fn start_deriving(folder: &Path) -> Self {
         procfs::remove_stale_folders(folder, DERIVE_FOLDER_PREFIX);
         let order_folder = folder.join(format!("{DERIVE_FOLDER_PREFIX}{}", std::process::id()));
-        match DirBuilder::new().mode(0o700).create(&order_folder) {
+        match private_folder::create(&order_folder) {
             Ok(()) => Policy::Derive(order_folder),
             Err(_) => Policy::Timestamps,
         }

@@ -4,6 +4,7 @@
 use super::ending::{Ending, Run};
 use super::peers::Peers;
 use super::{Policy, ReplayError, Replayer, kill_all, processes_of};
+use crate::host::private_folder;
 use crate::host::{cpuid, procfs};
 use crate::launch::Launch;
 use crate::launch::signals::BlockedSignals;
@@ -21,9 +22,8 @@ use relive_trace::manifest::{Manifest, Text};
 use relive_trace::plan_builder::PlanBuilder;
 use rustix::process::Signal;
 use std::ffi::OsString;
-use std::fs::{self, DirBuilder};
+use std::fs::{self};
 use std::io::{self, Write};
-use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -123,7 +123,7 @@ impl Replayer {
         manifest.cpuid = cpuid::to_text(&cpuid::read_leaves());
         manifest.mpi = recorded.mpi.clone().map(|rank| relive_trace::manifest::Rank { derived: true, ..rank });
         procfs::remove_stale_folders(&self.folder, DERIVING);
-        DirBuilder::new().mode(0o700).create(folder)?;
+        private_folder::create(folder)?;
         data_file::create_first(&Series::Recorded.path(folder, 0))?;
         manifest.write(folder)?;
         Ok(manifest)

@@ -3,12 +3,13 @@
 //! A replay fills a temporary folder. If it reaches the end of the recording, that folder becomes `timeline` in the
 //! trace, where later commands find it.
 
+use crate::host::private_folder;
 use crate::host::procfs;
 use relive_eventlog::{file, ticks};
 use serde::{Deserialize, Serialize};
-use std::fs::{self, DirBuilder, OpenOptions};
+use std::fs::{self, OpenOptions};
 use std::io::{self, Write};
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
@@ -60,7 +61,7 @@ impl EventLogs {
         let create_in = |parent: &Path| {
             procfs::remove_stale_folders(parent, TEMPORARY);
             let folder = std::path::absolute(parent.join(format!("{TEMPORARY}{}", std::process::id())))?;
-            DirBuilder::new().mode(0o700).create(&folder)?;
+            private_folder::create(&folder)?;
             Ok(Self { folder, is_temporary: true, ends_early: None })
         };
         create_in(trace).or_else(|_: io::Error| create_in(&std::env::temp_dir()))

@@ -6,6 +6,7 @@
 
 mod archive;
 
+use crate::host::private_folder;
 use crate::host::procfs;
 use relive_trace::derived::DERIVED;
 use relive_trace::manifest::MANIFEST;
@@ -13,9 +14,8 @@ use relive_trace::opened::OPENED;
 use relive_trace::packed::{EXTENSION, HEAD_BYTES, Head, HeadError};
 use relive_trace::reader::checksum;
 use relive_trace::saved_files;
-use std::fs::{self, DirBuilder, File};
+use std::fs::{self, File};
 use std::io::{self, Read, Seek, SeekFrom};
-use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
 /// The name of the list of files that images were started from. A replay needs it to find the trace's saved copies.
@@ -136,7 +136,7 @@ impl PackedTrace {
         let name = format!("{:016x}-{:x}", self.head.checksum, self.head.packed);
         let folder = cache.join(name);
         if !folder.is_dir() {
-            DirBuilder::new().recursive(true).mode(0o700).create(cache).map_err(|cause| write_error(cache, cause))?;
+            private_folder::create_all(cache).map_err(|cause| write_error(cache, cause))?;
             procfs::remove_stale_folders(cache, UNFINISHED);
             match self.unpack_to(&folder, progress) {
                 // Another process has unpacked the same trace meanwhile.
@@ -160,7 +160,7 @@ impl PackedTrace {
         self.check_space(parent)?;
         let name = folder.file_name().unwrap_or_default().to_string_lossy();
         let fresh = parent.join(format!("{UNFINISHED}{}.{name}", std::process::id()));
-        DirBuilder::new().mode(0o700).create(&fresh).map_err(write)?;
+        private_folder::create(&fresh).map_err(write)?;
         let done = self.fill(&fresh, progress).and_then(|()| fs::rename(&fresh, folder).map_err(write));
         if done.is_err() {
             let _ = fs::remove_dir_all(&fresh);

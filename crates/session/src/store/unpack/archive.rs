@@ -3,13 +3,14 @@
 //! The input is any reader, so tests can supply malformed archives.
 
 use super::is_member;
+use crate::host::private_folder;
 use crate::store::packed::{below, root};
 use relive_trace::manifest::Text;
 use relive_trace::packed::{CONTENTS, INDEX, Index, PackedFile};
 use relive_trace::reader::checksum;
-use std::fs::{self, DirBuilder, File, OpenOptions};
+use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read};
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt, symlink};
+use std::os::unix::fs::{OpenOptionsExt, symlink};
 use std::path::Path;
 use std::time::{Duration, SystemTime};
 use tar::{Archive, Entry, EntryType};
@@ -89,10 +90,10 @@ impl Unpacking<'_> {
         }
         let root = root(self.folder);
         let lay = || -> io::Result<()> {
-            make_folder(&root)?;
+            private_folder::create_all(&root)?;
             let above_links = index.links.iter().filter_map(|link| link.path.as_path().parent());
             for folder in index.folders.iter().map(Text::as_path).chain(above_links) {
-                make_folder(&below(&root, folder))?;
+                private_folder::create_all(&below(&root, folder))?;
             }
             // Create links last, so that no file or folder is created through one.
             index.links.iter().try_for_each(|link| symlink(link.target.as_path(), below(&root, link.path.as_path())))
@@ -114,7 +115,7 @@ fn content(from: &mut impl Read, file: &PackedFile, root: &Path) -> Result<bool,
         };
         written.set_modified(changed)?;
         for path in paths {
-            path.parent().map_or(Ok(()), make_folder)?;
+            path.parent().map_or(Ok(()), private_folder::create_all)?;
             fs::hard_link(&first, path)?;
         }
         let same = written.metadata()?.len() == file.bytes;
@@ -125,15 +126,11 @@ fn content(from: &mut impl Read, file: &PackedFile, root: &Path) -> Result<bool,
 
 /// Creates a new file with the remaining contents of `from`.
 fn write(from: &mut impl Read, path: &Path) -> Result<File, Failed> {
-    path.parent().map_or(Ok(()), make_folder).map_err(Failed::Writing)?;
+    path.parent().map_or(Ok(()), private_folder::create_all).map_err(Failed::Writing)?;
     let file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(path);
     let mut file = file.map_err(Failed::Writing)?;
     io::copy(from, &mut file).map_err(Failed::Writing)?;
     Ok(file)
-}
-
-fn make_folder(path: &Path) -> io::Result<()> {
-    DirBuilder::new().recursive(true).mode(0o700).create(path)
 }
 
 /// A reader that reports the total bytes read to `progress`.
