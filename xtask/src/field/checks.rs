@@ -18,6 +18,10 @@ const TRACE: &str = "\"$RUN\"/trace";
 /// Goes to the end of the process, and then back by one instruction.
 const GDB_COMMANDS: [&str; 5] = ["starti", "goto end", "print $pc", "reverse-stepi", "print $pc"];
 
+/// Words of the lines in which relive says why a result is not complete.
+const CAUSES: [&str; 6] =
+    [" diverged", "recording ends", "recording stopped", "broke off", "Partial: ", "not complete"];
+
 /// A step that failed.
 #[derive(Debug)]
 pub(super) struct Fault {
@@ -61,8 +65,7 @@ pub(super) fn try_workload<'w>(workload: &'w Workload, steps: &Steps) -> Outcome
     let size = steps.run("size", &format!("du -s -B1 {TRACE} | cut -f1"), RUN_LIMIT)?;
     let bytes = json(&size).as_u64().ok_or_else(|| Failure::Other(format!("field: {}", size.stderr)))?;
     let rank = workload.rank.map(|rank| format!("--rank {rank}")).unwrap_or_default();
-    let stats = json(&relive(steps, "stats", &format!("stats --json {rank} {TRACE}"), RUN_LIMIT)?);
-    let level = stats["level"].as_str().unwrap_or("unknown").to_owned();
+    let level = level(workload, steps);
     let result = if is_unchanged {
         replay(workload, steps, &recorded, &expected)?
     } else {
@@ -86,6 +89,16 @@ fn relive(steps: &Steps, name: &str, arguments: &str, limit: Duration) -> Outcom
 
 fn json(ended: &Ended) -> Value {
     serde_json::from_slice(&ended.stdout).unwrap_or_default()
+}
+
+/// The level that relive has chosen, from the manifest of the trace or of its rank.
+fn level(workload: &Workload, steps: &Steps) -> String {
+    let rank = workload.rank.map(|rank| format!("rank-{rank}")).unwrap_or_default();
+    let bytes = std::fs::read(steps.path("trace").join(rank).join("manifest.json")).unwrap_or_default();
+    let Ok(manifest) = serde_json::from_slice::<Value>(&bytes) else { return "unknown".to_owned() };
+    // A manifest names only the other levels.
+    let level = manifest["level"].as_str().unwrap_or("sync");
+    if manifest["environment_recorded"] == true { level.to_owned() } else { format!("{level}, order only") }
 }
 
 /// Returns a native run and its result. A run before it fills the page cache, and shows that the result does not vary.
@@ -151,7 +164,7 @@ fn judge_hunt(ended: &Ended) -> Verdict {
 
 /// gdb goes on after a command that fails, so its exit status alone proves nothing.
 fn judge_gdb(ended: &Ended) -> Verdict {
-    let text = String::from_utf8_lossy(&ended.stdout);
+    let text = &ended.report;
     let value = |name: &str| text.lines().find_map(|line| line.strip_prefix(name));
     let has_moved = value("$2 = ").is_some() && value("$2 = ") != value("$1 = ");
     if ended.status == Some(0) && has_moved && !ended.stderr.contains(" diverged") && !text.contains(" diverged") {
@@ -160,15 +173,15 @@ fn judge_gdb(ended: &Ended) -> Verdict {
     Err(fault("fails", ended))
 }
 
-/// Describes a failed step with the line of its standard error that is most likely to name the cause.
+/// Describes a failed step with the line of its output that is most likely to name the cause.
 fn fault(kind: &'static str, ended: &Ended) -> Fault {
     let Some(status) = ended.status else {
         return Fault { kind: "timeout", detail: format!("no answer in {:.0} s", ended.wall_seconds) };
     };
-    let is_cause =
-        |line: &&str| [" diverged", "recording ends here", "recording stopped"].iter().any(|it| line.contains(it));
+    let is_cause = |line: &&str| CAUSES.iter().any(|words| line.contains(words));
     let is_message = |line: &&str| !line.trim().is_empty() && !line.starts_with("relive: recorded to ");
-    let line = ended.stderr.lines().find(is_cause).or_else(|| ended.stderr.lines().rfind(is_message));
+    let cause = ended.stderr.lines().chain(ended.report.lines()).find(is_cause);
+    let line = cause.or_else(|| ended.stderr.lines().rfind(is_message));
     Fault { kind, detail: format!("status {status}: {}", line.unwrap_or("no message").trim_start_matches("relive: ")) }
 }
 

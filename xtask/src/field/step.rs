@@ -30,7 +30,8 @@ pub(super) struct Ended {
     /// The exit status, or 128+S for signal S. `None` if the command was killed at the time limit.
     pub(super) status: Option<i32>,
     pub(super) stdout: Vec<u8>,
-    /// Standard error, without the paths of this machine.
+    /// Standard output and error as text, without the paths of this machine.
+    pub(super) report: String,
     pub(super) stderr: String,
     pub(super) wall_seconds: f64,
     /// User and system time of all its processes.
@@ -65,9 +66,11 @@ impl Steps {
         let status = shell.spawn().and_then(|child| wait(child, started + limit));
         let wall_seconds = started.elapsed().as_secs_f64();
         end_descendants();
+        let printed = fs::read(&stdout).map_err(at(&stdout))?;
         Ok(Ended {
             status: status.map_err(|cause| Failure::Start { line: line.to_owned(), cause })?,
-            stdout: fs::read(&stdout).map_err(at(&stdout))?,
+            report: self.without_paths(&printed),
+            stdout: printed,
             stderr: self.without_paths(&fs::read(&stderr).map_err(at(&stderr))?),
             wall_seconds,
             cpu_seconds: children_seconds() - cpu_before,
