@@ -62,6 +62,8 @@ pub const PYTHON: Need = Need { name: "/usr/bin/python3", probe: Probe::Program,
 /// clang and its OpenMP runtime.
 pub const CLANG: Need =
     probed("clang with OpenMP", "test -f \"$(clang -print-file-name=include/omp.h)\"", Install("clang and libomp-dev"));
+/// The names of network services.
+pub const SERVICES: Need = probed("/etc/services", "getent services http", Install("netbase"));
 /// The annotations of Helgrind.
 pub const HELGRIND_HEADER: Need =
     probed("helgrind.h", "gcc -E -x c -include valgrind/helgrind.h /dev/null", Install("valgrind"));

@@ -80,6 +80,7 @@ fn threads_that_trigger_lazy_init_of_time_zone_and_locale() {
 
 #[test(full)]
 fn threads_that_trigger_lazy_init_of_name_services() {
+    needs::SERVICES.require();
     for arguments in [
         &["4", "3", "qsort"],
         &["4", "3", "getpwnam_r"],

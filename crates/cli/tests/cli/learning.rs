@@ -109,18 +109,18 @@ fn an_order_is_derived_for_threads_with_many_objects_each() {
     }
 }
 
-/// Analyses a recording of `TEAM` that was made with the option `mode`.
-fn analyse_team(mode: &str, flags: &[&str]) -> Run {
+/// Analyses a recording of `TEAM` that `--learn` has made.
+fn analyse_team(flags: &[&str]) -> Run {
     let sandbox = Sandbox::new();
     sandbox.build_with("team", TEAM, &[&["-fopenmp"], flags].concat());
-    let recorded = sandbox.relive(["record", "-q", mode, "./team"]);
+    let recorded = sandbox.relive(["record", "-q", "--learn", "./team"]);
     assert_eq!((recorded.status, &*recorded.stderr), (Some(0), ""));
     sandbox.relive(["races", "--verbose"])
 }
 
 #[test(full)]
 fn neither_openmp_ordered_data_nor_its_runtime_is_reported_as_racing() {
-    let analysis = analyse_team("--learn", &[]);
+    let analysis = analyse_team(&[]);
     assert_eq!(analysis.status, Some(0), "{analysis:?}");
     assert!(analysis.stdout.starts_with("no data races\n"), "{analysis:?}");
     assert!(!analysis.stderr.contains("to find accesses to "), "no byte seems to race: {analysis:?}");
@@ -157,7 +157,7 @@ fn an_array_that_ordered_atomics_guard_is_not_watched_byte_by_byte() {
 
 #[test(full)]
 fn data_that_openmp_does_not_order_is_a_certain_race() {
-    let analysis = analyse_team("--learn", &["-DRACING"]);
+    let analysis = analyse_team(&["-DRACING"]);
     assert_eq!(analysis.status, Some(66), "{analysis:?}");
     // The compiler also reads the variable before the loop.
     assert!(analysis.stdout.contains(" data race") && !analysis.stdout.contains("after the first"), "{analysis:?}");

@@ -155,7 +155,7 @@ pub fn check(guest: &Guest, mode: Mode) -> Result<(), String> {
             Mode::Replay => (0..runs()).try_for_each(|_| case.replays(if long() { REPLAYS_LONG } else { REPLAYS })),
             Mode::Environment => case.replays(replays_with_environment()),
             Mode::Atomics => case.replays_after_learn(),
-            Mode::DebugInfoOnly => (0..runs()).try_for_each(|_| case.replays_with_debug_info_only()),
+            Mode::DebugInfoOnly => (0..runs()).try_for_each(|_| case.replays_with_atomics()),
             Mode::Dbi => case.translated(),
             Mode::Serial | Mode::Chaos => (0..runs()).try_for_each(|_| case.replays_exactly()),
             Mode::Driven => case.replays_driven(),
@@ -255,9 +255,8 @@ impl Case<'_> {
         Err(format!("{}, expected one of {expected:?}\n{}{}", ended.status_text(), ended.text(), ended.stderr_tail()))
     }
 
-    /// Checks a guest whose atomic accesses are all identified by debug information. Every replay must match the
-    /// recording, whatever the registry allows otherwise.
-    fn replays_with_debug_info_only(&self) -> Result<(), String> {
+    /// Checks that each replay at the atomics level matches the recording, whatever the registry allows otherwise.
+    fn replays_with_atomics(&self) -> Result<(), String> {
         let recording = self.record()?;
         (0..replays_with_environment()).try_for_each(|_| self.as_recorded(&recording, &recording.replay(&[])))
     }
@@ -266,7 +265,7 @@ impl Case<'_> {
     fn replays_after_learn(&self) -> Result<(), String> {
         let ended = self.program.learn(&self.arguments, self.settings);
         self.expected(&ended).map_err(|cause| format!("--learn run: {cause}"))?;
-        self.replays_with_debug_info_only()
+        self.replays_with_atomics()
     }
 
     /// Checks that no replay diverges, whatever the registry allows otherwise.

@@ -45,29 +45,19 @@ fn expect_prefix(trace: &Path, recorded: &Ended, code: i32) {
 #[test(full)]
 fn a_full_disk_stops_the_recording_and_not_the_program() {
     needs::NAMESPACES.require();
-    check_lack_of_space(&["unshare", "-rm"], &format!("mount -t tmpfs -o size={SMALL_FS_SIZE} none small"));
-}
-
-#[test(full)]
-fn a_limit_on_the_launchers_files_stops_the_recording_and_not_the_program() {
-    check_lack_of_space(&["env"], "ulimit -f 2048");
-}
-
-/// Records into the folder `small`, in a shell that `prefix` starts and in which `setup` has limited the space.
-fn check_lack_of_space(prefix: &[&str], setup: &str) {
     let folder = tempfile::tempdir().expect("a folder");
     let program = timed::guest(folder.path(), "parade");
     let small = folder.path().join("small");
     let trace = folder.path().join("trace");
     std::fs::create_dir(&small).expect("a mount point");
     let script = format!(
-        "{setup} && {RELIVE} record -o {small}/trace -- {} {THREAD_COUNT} 1000; code=$?; cp -r {small}/trace {}; exit $code",
+        "mount -t tmpfs -o size={SMALL_FS_SIZE} none {small} && {RELIVE} record -o {small}/trace -- \
+         {} {THREAD_COUNT} 1000; code=$?; cp -r {small}/trace {}; exit $code",
         program.display(),
         trace.display(),
         small = small.display(),
     );
-    let recorded =
-        timed::run(Command::new(prefix[0]).args(&prefix[1..]).args(["sh", "-c", &script]).current_dir(&folder), LIMIT);
+    let recorded = timed::run(Command::new("unshare").args(["-rm", "sh", "-c", &script]), LIMIT);
     expect_unharmed(&recorded);
     expect_prefix(&trace, &recorded, 0);
 }

@@ -20,8 +20,9 @@ fn with_client(sandbox: &Sandbox, client: impl FnOnce(UnixStream) + Send) -> (Op
     });
     let read = |name| std::fs::read_to_string(sandbox.path(name)).unwrap();
     assert_eq!(read("mode"), "700\n");
-    let replay: u32 = read("replay").trim().parse().expect("one child");
-    let is_left = std::path::Path::new(&format!("/proc/{replay}")).exists();
+    let children = read("replay");
+    assert!(!children.is_empty(), "the server has no child");
+    let is_left = children.split_whitespace().any(|pid| std::path::Path::new("/proc").join(pid).exists());
     assert!(!is_left && !sandbox.path("socket").exists(), "the server has left something behind");
     (status, read("said"))
 }

@@ -1,6 +1,7 @@
 //! Breakpoints, steps and watchpoints in the usual direction, and what gdb sees of the process.
 
 use super::{PARALLEL, SERIAL, SERVE, connect, debug, debug_with, expect, recorded};
+use relive_testing::needs;
 use relive_testing::sandbox::Sandbox;
 
 #[test(full)]
@@ -132,6 +133,7 @@ fn each_thread_has_its_own_thread_local_variables() {
 
 #[test]
 fn an_early_exit_with_the_recorded_status_is_a_divergence() {
+    needs::GDB.require();
     let sandbox = Sandbox::new();
     let source = |locks: u32| {
         format!(
