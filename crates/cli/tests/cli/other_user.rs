@@ -222,3 +222,15 @@ fn a_user_without_a_home_gets_a_private_cache_in_tmpdir() {
         assert!(refused.stderr.contains("as the cache: others can change it"), "{}", refused.stderr);
     }
 }
+
+#[test]
+fn a_set_uid_program_that_ran_without_its_privileges_does_not_get_them_in_replay() {
+    let fixture = Fixture::new();
+    let setup = "mkdir -m 777 open && cp /bin/touch . && chown 65534 touch && chmod 4755 touch";
+    run(Command::new("sh").args(["-c", setup]).current_dir(&fixture.folder), LIMIT).expect_code(0);
+    let [trace, touch, file] = ["trace", "touch", "open/file"].map(|name| fixture.path(name));
+    let recorded = fixture.relive(&["record", "-o", &trace, "setpriv", "--no-new-privs", &touch, &file]).expect_code(0);
+    fs::remove_file(&file).expect("the recording has made the file");
+    fixture.replays_as(&recorded);
+    assert!(!Path::new(&file).exists(), "the replay ran the program for real");
+}

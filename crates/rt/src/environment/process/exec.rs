@@ -31,7 +31,7 @@ use relive_sys::linux::constants::PATH_MAX;
 use relive_sys::linux::constants::RLIMIT_STACK;
 use relive_sys::linux::constants::neg_errno::{EACCES, ENOENT, ENOMEM, EPERM};
 use relive_sys::linux::spare_fds;
-use relive_sys::linux::syscall::number::{EXECVE, PRLIMIT64};
+use relive_sys::linux::syscall::number::{EXECVE, PRCTL, PRLIMIT64};
 use relive_sys::linux::syscall::{self, syscall6};
 use relive_trace::control::ENV_CONTROL;
 use scratch::{STAGE0_ARGUMENTS, Scratch, each_pointer, text};
@@ -166,6 +166,7 @@ unsafe fn replay(
     if is_own {
         lifecycle::before_exec();
     }
+    ignore_set_id_bits();
     // SAFETY: guaranteed by the caller.
     let result = unsafe {
         let handover = proc_exe::handover().filter(|_| scratch.file[0] != 0);
@@ -176,6 +177,14 @@ unsafe fn replay(
         lifecycle::after_failed_exec();
     }
     result
+}
+
+/// A set-id program is recorded only where the kernel ignores its bits: in a user namespace, on a `nosuid` mount, or with
+/// `no_new_privs`. A replay has none of these, so the program would run without the runtime, and with privileges.
+fn ignore_set_id_bits() {
+    const PR_SET_NO_NEW_PRIVS: usize = 38;
+    // SAFETY: no pointers.
+    unsafe { syscall6(PRCTL, PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0, 0) };
 }
 
 /// Ends the process instead of starting a program that could not be recorded. That program would repeat its external
