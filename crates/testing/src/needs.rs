@@ -117,7 +117,7 @@ pub const BROWSER: Need = probed(
 /// Other people's readers of the exported formats.
 pub const DECODERS: Need = probed(
     "pj_dump and Perfetto's Python package",
-    "command -v pj_dump && test -d target/python/lib/python*/site-packages/perfetto",
+    "command -v pj_dump && test -x target/python/bin/python && test -d target/python/lib/python*/site-packages/perfetto",
     SETUP,
 );
 /// The builds of earlier releases.

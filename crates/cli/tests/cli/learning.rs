@@ -109,11 +109,11 @@ fn an_order_is_derived_for_threads_with_many_objects_each() {
     }
 }
 
-/// Analyses a recording of `TEAM` that `--learn` has made.
+/// Analyses a default recording of `TEAM`.
 fn analyse_team(flags: &[&str]) -> Run {
     let sandbox = Sandbox::new();
     sandbox.build_with("team", TEAM, &[&["-fopenmp"], flags].concat());
-    let recorded = sandbox.relive(["record", "-q", "--learn", "./team"]);
+    let recorded = sandbox.relive(["record", "-q", "./team"]);
     assert_eq!((recorded.status, &*recorded.stderr), (Some(0), ""));
     sandbox.relive(["races", "--verbose"])
 }
@@ -179,10 +179,7 @@ fn check_ruby(mode: &str, script: &str) {
     let recorded = sandbox.relive(["record", "-q", mode, "--", "ruby", "-e", script]);
     assert_eq!((recorded.status, &*recorded.stderr), (Some(0), ""));
     for _ in 0..2 {
-        let replayed = sandbox.relive(["replay"]);
-        assert_eq!((replayed.status, &*replayed.stderr), (Some(0), ""));
-        // `--learn` prints one line in each of its recordings, and keeps the last.
-        assert_eq!(replayed.stdout.strip_suffix('\n'), recorded.stdout.lines().last());
+        assert_eq!(sandbox.relive(["replay"]), recorded);
     }
 }
 
@@ -196,7 +193,37 @@ fn its_threads_replay_at_the_default_level() {
     check_ruby("--level=auto", RUBY);
 }
 
+/// Follows the manual's advice for a runtime whose threads have many paths: `--learn` again while a replay diverges.
+/// Only a divergence report is accepted meanwhile.
+fn learn_until_it_replays(sandbox: &Sandbox, command: &[&str]) {
+    const LEARN_RUNS_MAX: usize = 4;
+    for _ in 0..LEARN_RUNS_MAX {
+        let [_, recorded] = ["--learn", "--level=atomics"].map(|mode| {
+            let recorded = sandbox.relive([&["record", "-q", mode, "--"], command].concat());
+            assert_eq!((recorded.status, &*recorded.stderr), (Some(0), ""));
+            recorded
+        });
+        let replayed = sandbox.relive(["replay"]);
+        if replayed == recorded {
+            return;
+        }
+        assert!(replayed.status == Some(125) && replayed.stderr.contains(" diverged"), "{replayed:?}");
+    }
+    panic!("{command:?} still diverges after {LEARN_RUNS_MAX} runs of --learn");
+}
+
 #[test(long)]
-fn its_threads_replay_with_ordered_accesses() {
-    check_ruby("--learn", RUBY);
+fn repeated_learning_makes_the_threads_of_ruby_replay() {
+    needs::program("ruby").require();
+    learn_until_it_replays(&Sandbox::new(), &["ruby", "-e", RUBY]);
+}
+
+#[test(long)]
+fn repeated_learning_makes_an_openmp_team_replay_without_false_races() {
+    let sandbox = Sandbox::new();
+    sandbox.build_with("team", TEAM, &["-fopenmp"]);
+    learn_until_it_replays(&sandbox, &["./team"]);
+    // The detector's slower replay may still reach a path that was not learned, and then says so after these words.
+    let analysis = sandbox.relive(["races"]);
+    assert!(analysis.stdout.starts_with("no data races"), "{analysis:?}");
 }

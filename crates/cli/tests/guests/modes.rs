@@ -27,7 +27,9 @@ pub(crate) fn tests() -> Vec<Test> {
 fn tier(guest: &Guest, mode: Mode) -> Tier {
     const MAIN: &[Mode] = &[Mode::Replay, Mode::Environment, Mode::Serial];
     const VARIANTS: &[Mode] = &[Mode::Native, Mode::Dbi, Mode::Gdb, Mode::Chaos, Mode::Driven];
-    if mode == Mode::DebugInfoOnly || chosen(guest, MAIN) == Some(mode) {
+    if mode == Mode::Atomics && guest.more_learn_runs > 0 {
+        Tier::Long
+    } else if mode == Mode::DebugInfoOnly || chosen(guest, MAIN) == Some(mode) {
         Tier::Quick
     } else if !VARIANTS.contains(&mode) || chosen(guest, VARIANTS) == Some(mode) {
         Tier::Full

@@ -261,11 +261,28 @@ impl Case<'_> {
         (0..replays_with_environment()).try_for_each(|_| self.as_recorded(&recording, &recording.replay(&[])))
     }
 
-    /// Checks that a recording replays after one run of `--learn`.
+    /// Checks that a recording replays after `--learn`. A guest with `more_learn_runs` may first diverge that often, as
+    /// the manual allows for threads that do something new, but no replay may give a different result.
     fn replays_after_learn(&self) -> Result<(), String> {
-        let ended = self.program.learn(&self.arguments, self.settings);
-        self.expected(&ended).map_err(|cause| format!("--learn run: {cause}"))?;
-        self.replays_with_atomics()
+        let mut report = String::new();
+        for _ in 0..=self.guest.more_learn_runs {
+            let ended = self.program.learn(&self.arguments, self.settings);
+            self.expected(&ended).map_err(|cause| format!("--learn run: {cause}"))?;
+            let recording = self.record()?;
+            report.clear();
+            for _ in 0..replays_with_environment() {
+                let replayed = recording.replay(&[]);
+                if reported_divergence(&replayed) {
+                    report = replayed.stderr;
+                } else {
+                    self.as_recorded(&recording, &replayed)?;
+                }
+            }
+            if report.is_empty() {
+                return Ok(());
+            }
+        }
+        Err(format!("the replay diverged despite --learn\n{report}"))
     }
 
     /// Checks that no replay diverges, whatever the registry allows otherwise.

@@ -57,6 +57,9 @@ pub struct Guest {
     /// Whether the guest is also recorded at `--level atomics`, where each replay must match the recording.
     #[serde(default)]
     pub atomics: bool,
+    /// How often `--learn` may have to be repeated, because a library has paths that not every run takes.
+    #[serde(default)]
+    pub more_learn_runs: usize,
     /// Whether the guest is also recorded at `--level atomics` without `--learn`. Its debug information must identify
     /// all the accesses through which it synchronises.
     #[serde(default)]
