@@ -17,6 +17,22 @@ fn has(seen: &Value, colour: &str) -> bool {
     seen.as_array().unwrap().contains(&colour.into())
 }
 
+/// The data that `T.html` holds for its script.
+fn data_of_page(site: &Site) -> Value {
+    let page = std::fs::read_to_string(site.path("T.html")).unwrap();
+    let data = page.split_once("application/json\">").and_then(|it| it.1.split_once("</script>")).unwrap().0;
+    serde_json::from_str(data).unwrap()
+}
+
+/// This one needs no browser.
+#[test]
+fn the_page_has_the_events_of_each_thread() {
+    let site = recorded("known.c", "chain");
+    site.run("relive view T").expect_code(0);
+    let data = data_of_page(&site);
+    assert_eq!(rows(&data, "tracks").filter(|track| rows(track, "events").count() > 0).count(), 3, "{data}");
+}
+
 #[test(full)]
 fn the_page_zooms_filters_and_shows_source_lines_and_races() {
     let seen = visit(&recorded("pool.c", "24 race"), "");
@@ -65,9 +81,7 @@ fn a_long_run_is_summed_up_outside_a_window_of_single_events() {
     let seen = visit(&site, "--no-races --from 0s");
     assert!(has(&seen["light"]["colours"], "running") && has(&seen["light"]["colours"], "critical"), "{seen}");
     assert!(rows(&seen, "clicked").any(|text| text.as_str().unwrap().contains("many events")), "{seen}");
-    let page = std::fs::read_to_string(site.path("T.html")).unwrap();
-    let data = page.split_once("application/json\">").and_then(|it| it.1.split_once("</script>")).unwrap().0;
-    let data: Value = serde_json::from_str(data).unwrap();
+    let data = data_of_page(&site);
     let shown: usize = rows(&data, "tracks").map(|track| rows(track, "events").count() / NUMBERS_OF_EVENT).sum();
     assert!(
         data["eventCount"].as_u64() > Some(350_000) && shown.abs_diff(200_000) < 20 && data["window"][0] == 0,
