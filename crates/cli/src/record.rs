@@ -264,7 +264,7 @@ pub(crate) fn create_named(folder: &Path) -> Result<PathBuf> {
             }
         }
         Err(_) => {
-            private_folder::create_all(folder).map_err(|cause| anyhow!("{}: {cause}; name another one", fail()))?
+            private_folder::create_all(folder).map_err(|cause| anyhow!("{}: {cause}; name another one", fail()))?;
         }
     }
     fs::canonicalize(folder).with_context(fail)
