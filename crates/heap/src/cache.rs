@@ -36,6 +36,8 @@ pub struct Cache {
     bins: [Bin; CLASSES],
     /// The list of blocks whose freeing was deferred.
     deferred: *mut Node,
+    /// The list of blocks that the caller will free itself.
+    set_aside: *mut Node,
     pub(crate) next: *mut Cache,
 }
 
@@ -57,7 +59,7 @@ fn prefetch(node: *const Node) {
 impl Cache {
     /// Creates an empty cache.
     pub const fn new() -> Self {
-        Self { bins: [Bin::EMPTY; CLASSES], deferred: null_mut(), next: null_mut() }
+        Self { bins: [Bin::EMPTY; CLASSES], deferred: null_mut(), set_aside: null_mut(), next: null_mut() }
     }
 
     /// Defers freeing a block until the next [`crate::free`] with this cache. Does not use the central heap.
@@ -69,6 +71,25 @@ impl Cache {
         // SAFETY: the caller passes an unused block, and every block has room for a node.
         unsafe { (*node).next = self.deferred };
         self.deferred = node;
+    }
+
+    /// Keeps a block of any heap until [`Cache::take_set_aside`] returns it.
+    ///
+    /// # Safety
+    /// The block must be unused and aligned, and have room for two pointers.
+    pub unsafe fn set_aside(&mut self, block: *mut u8) {
+        let node = block.cast::<Node>();
+        // SAFETY: guaranteed by the caller.
+        unsafe { (*node).next = self.set_aside };
+        self.set_aside = node;
+    }
+
+    /// Removes and returns a block that was set aside.
+    pub fn take_set_aside(&mut self) -> Option<*mut u8> {
+        let node = self.set_aside;
+        // SAFETY: `node` is null or a block on the list.
+        self.set_aside = unsafe { node.as_ref()?.next };
+        Some(node.cast())
     }
 
     /// Removes and returns a block whose freeing was deferred.

@@ -168,7 +168,7 @@ pub unsafe fn after_create(child: Child, handle: usize, detached: bool, error: i
         replay::failed(Kind::Create, pc, 0, i64::from(error));
     }
     if error != 0 {
-        record::failure(Kind::Create, error);
+        record::failure_before_signals(Kind::Create, error);
         thread.spare = child;
         return;
     }

@@ -106,6 +106,9 @@ pub(crate) use crate::environment::mpi::free_state as free_mpi_state;
 pub(crate) use crate::environment::code::atomics::AtomicState;
 
 /// A field of `Thread`.
+pub(crate) use crate::environment::memory::malloc::Malloc;
+
+/// A field of `Thread`.
 pub(crate) use crate::environment::memory::thread_stacks::Stack;
 
 /// A field of `Thread`.

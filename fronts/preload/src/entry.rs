@@ -82,7 +82,8 @@ unsafe fn start_up(strings: Strings) {
     // SAFETY: this is the process's own auxiliary vector.
     unsafe { dispatch::begin(auxiliary) };
     if control::has_environment() {
-        crate::heap::take_over();
+        // SAFETY: this is the start-up, and the dynamic linker has passed the environment.
+        unsafe { crate::heap::take_over(strings) };
         crate::rseq::unregister();
     }
     fatal::start();
@@ -180,7 +181,7 @@ unsafe extern "C" fn before_main(frame: *mut Frame) -> usize {
 /// Called on `pthread_exit` in the main thread. The process continues until its last thread ends.
 unsafe extern "C" fn main_unwound(_frame: *mut Frame) {
     if lifecycle::thread_finished() {
-        crate::last_thread::arrange();
+        crate::last_thread::arrange_by_key();
     }
 }
 

@@ -12,6 +12,7 @@ mod system;
 mod target;
 mod vfork;
 
+use relive_rt::environment::memory::malloc;
 use crate::real::{Object, errno, set_errno};
 use crate::stdio::list;
 use core::ffi::{c_char, c_int};
@@ -73,6 +74,11 @@ pub(crate) fn arrange() {
             LOCKS_STREAMS.store(true, Ordering::Relaxed);
         }
     }
+    // This runs before the handlers of the program, which may allocate.
+    extern "C" fn unlock_arenas() {
+        malloc::leave_after_fork();
+    }
+    let after = if malloc::is_used() { unlock_arenas as *const () as usize } else { 0 };
     let handler = match (mode(), control::has_environment()) {
         (Mode::Record, false) => prepare as *const (),
         (Mode::Record, true) => prepare_streams as *const (),
@@ -80,7 +86,7 @@ pub(crate) fn arrange() {
         _ => return,
     };
     // SAFETY: the handler does only what a prepare handler may do, and this library is never unloaded.
-    unsafe { call::register_at_fork(handler as usize, 0, 0, 0) };
+    unsafe { call::register_at_fork(handler as usize, after, after, 0) };
 }
 
 macro_rules! forks {

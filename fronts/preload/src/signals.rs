@@ -12,6 +12,7 @@ mod install;
 mod mask;
 mod send;
 
+use relive_rt::environment::memory::malloc::{self, Arenas};
 use crate::{cancel, condition, real};
 use core::sync::atomic::{AtomicBool, AtomicU32, AtomicUsize, Ordering};
 pub(crate) use creation::{block_for_create, restore_afterwards, started, unblock_after_create};
@@ -78,6 +79,8 @@ const FIRST_ON_ALTSTACK: usize = 4;
 /// [`opaque::suspend`].
 const OPAQUE: usize = 8;
 const SUSPENDED: usize = !0xFF;
+/// Flag bit: the handler interrupted glibc's allocator, which has found a heap error or has faulted.
+const WAS_IN_ALLOCATOR: usize = 16;
 
 trampoline!(signal on_signal, before_handler, after_handler);
 
@@ -121,6 +124,8 @@ unsafe extern "C" fn before_handler(frame: *mut Frame) -> usize {
             restore_visibility(visibility);
             return 0;
         }
+        // The handler may allocate, wait for a thread that does, or never return.
+        let was_in_allocator = if malloc::leave() { WAS_IN_ALLOCATOR } else { 0 };
         races::starts_handler(number as u32);
         let flags = disposition.flags.load(Ordering::Relaxed);
         if let Some(thread) = thread::current_if_known() {
@@ -130,7 +135,7 @@ unsafe extern "C" fn before_handler(frame: *mut Frame) -> usize {
         if flags & SA_RESETHAND != 0 {
             install::reset(number as i32);
         }
-        (*frame).scratch[HANDLER_FLAGS] = suspend_passthrough() | visibility;
+        (*frame).scratch[HANDLER_FLAGS] = suspend_passthrough() | visibility | was_in_allocator;
         if flags & SA_ONSTACK != 0 {
             let is_first = altstack::handler_starts(&*(context as *const Context), frame.addr());
             (*frame).scratch[HANDLER_FLAGS] |= ON_STACK | if is_first { FIRST_ON_ALTSTACK } else { 0 };
@@ -201,6 +206,9 @@ unsafe extern "C" fn after_handler(frame: *mut Frame) -> usize {
             thread.passthrough = true;
         }
         restore_visibility((*frame).scratch[HANDLER_FLAGS]);
+        if (*frame).scratch[HANDLER_FLAGS] & WAS_IN_ALLOCATOR != 0 {
+            malloc::enter(|| Arenas::ALL);
+        }
         // The frame was registered only if the handler ran.
         if has_run {
             masks::leave_handler(&mut *context);
@@ -269,6 +277,9 @@ unsafe fn decide(number: u32, info: &mut Info, context: &mut Context, in_mpi: bo
     if mode == Mode::Replay {
         // The program's timers also fire in replay.
         return if !inside && !in_mpi && replay::is_due(info) { Arrival::Run } else { Arrival::Return };
+    }
+    if thread.malloc.is_inside() {
+        return deferred::on_arrival(thread, info, context, false, true);
     }
     // An MPI call may never return, and polls instead of blocking.
     let now = in_mpi || call.is_some_and(|c| !c.finished && is_in_interceptor(context.pc(), c));

@@ -5,6 +5,7 @@
 
 pub(crate) mod stack;
 
+use relive_rt::environment::memory::malloc::reserved;
 use crate::lazy_init::preinit_before_threads;
 use crate::libc_state::thread_mode;
 use crate::loader::LOADER;
@@ -55,6 +56,7 @@ pub(crate) unsafe extern "C" fn before_create(frame: *mut Frame) -> usize {
     };
     if control::has_environment() && thread_mode() != Mode::Off {
         frame.scratch[STATE] |= INSIDE;
+        reserved::begin_creation();
         // A new thread's TLS is initialised under a lock that the dynamic linker holds while it allocates.
         LOADER.enter(frame.pc);
     }
@@ -122,6 +124,7 @@ pub(crate) unsafe extern "C" fn after_create(frame: *mut Frame) -> usize {
     // SAFETY: `frame` is the trampoline's live frame.
     let frame = unsafe { &mut *frame };
     let child = frame.scratch[CHILD] as lifecycle::Child;
+    reserved::end_creation();
     if !child.is_null() || opaque::is_on() {
         signals::unblock_after_create(frame);
     }

@@ -1,5 +1,6 @@
 //! Maps an ELF executable and its dynamic loader.
 
+use relive_trace::layout::{GLIBC_HEAP_SINCE, NEAR_BREAK_SINCE};
 use crate::scratch::{Scratch, map};
 use crate::{fail, nondet, script};
 use core::ffi::CStr;
@@ -67,7 +68,7 @@ pub(crate) fn program(path: &CStr, fd: u32, head: &[u8], scratch: &mut Scratch, 
     };
     let loader = map_loader(name, scratch, handover);
     if let Some(end_of_data) =
-        Break::after_program(span.end).filter(|_| !elf.position_independent && !nondet::is_break_far())
+        near_break(span.end).filter(|_| !elf.position_independent)
     {
         handover.end_of_data = end_of_data;
     }
@@ -145,5 +146,18 @@ fn map_segment(path: &CStr, fd: u32, segment: &Segment, at: usize, fixed: usize,
     if segment.in_memory > segment.in_file && segment.in_file > 0 && segment.flags & WRITABLE != 0 {
         // SAFETY: the range is the rest of the segment's last file page, which is writable.
         unsafe { core::ptr::write_bytes(end_of_file as *mut u8, 0, whole - end_of_file) };
+    }
+}
+
+/// The break of a program that is linked at a fixed address and ends at `end`, unless it lies far away.
+fn near_break(end: usize) -> Option<Break> {
+    /// With this alignment the heap stays where it is when the program is rebuilt with small changes.
+    const ALIGN: usize = 16 << 20;
+    if nondet::format_is_at_least(GLIBC_HEAP_SINCE) {
+        Break::after_program(end.next_multiple_of(ALIGN))
+    } else if nondet::format_is_at_least(NEAR_BREAK_SINCE) {
+        Break::after_program(end)
+    } else {
+        None
     }
 }

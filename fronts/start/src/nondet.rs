@@ -8,7 +8,7 @@ use crate::arguments::Passed;
 use crate::files;
 use core::ffi::CStr;
 use core::ops::Range;
-use core::sync::atomic::{AtomicBool, AtomicPtr, AtomicU64, Ordering};
+use core::sync::atomic::{AtomicPtr, AtomicU32, AtomicU64, Ordering};
 use relive_patch::analysis::functions::File;
 use relive_patch::handover::Handover;
 use relive_patch::nondet::{self, Kind, NondetResult, PatchedSites, ScanCache};
@@ -18,7 +18,7 @@ use relive_sys::linux::signal::{self, Context, Info};
 use relive_sys::linux::syscall::number::MMAP;
 use relive_sys::linux::syscall::{self, syscall6};
 use relive_trace::control::{CONTROL_MAGIC, Control, ENV_CONTROL, mode};
-use relive_trace::layout::NEAR_BREAK_SINCE;
+use relive_trace::layout::FORMAT_VERSION;
 
 /// The increment of the emulated time-stamp counter per read.
 const TICK: u64 = 1000;
@@ -31,11 +31,11 @@ fn control_block() -> Option<&'static Control> {
     unsafe { CONTROL_BLOCK.load(Ordering::Relaxed).as_ref() }
 }
 
-static IS_BREAK_FAR: AtomicBool = AtomicBool::new(false);
+static RECORDED_VERSION: AtomicU32 = AtomicU32::new(FORMAT_VERSION);
 
-/// Whether the trace's format puts every program break far from the executable.
-pub(crate) fn is_break_far() -> bool {
-    IS_BREAK_FAR.load(Ordering::Relaxed)
+/// Whether the trace has at least this format version.
+pub(crate) fn format_is_at_least(version: u32) -> bool {
+    RECORDED_VERSION.load(Ordering::Relaxed) >= version
 }
 
 /// The scan cache that the session's processes share.
@@ -57,9 +57,8 @@ pub(crate) fn start(passed: &Passed) -> Option<&'static PatchedSites> {
     let control = map(fd);
     syscall::close(fd);
     let control = control?;
-    IS_BREAK_FAR
-        .store(control.magic == CONTROL_MAGIC && control.recorded_version < NEAR_BREAK_SINCE, Ordering::Relaxed);
     if control.magic == CONTROL_MAGIC {
+        RECORDED_VERSION.store(control.recorded_version, Ordering::Relaxed);
         crate::kernel::hide_random(passed, control.recorded_version);
     }
     let Some(leaves) = cpuid_table(control) else {

@@ -14,7 +14,7 @@ use relive_sys::linux::constants::{
 };
 use relive_sys::linux::signal::{Context, Info};
 use relive_sys::linux::syscall::number::{
-    ACCESS, BRK, CLONE, CLONE3, EXECVE, EXECVEAT, FACCESSAT, FACCESSAT2, FORK, FSTAT, GETRLIMIT, LSTAT, MMAP,
+    ACCESS, BRK, CLONE, CLONE3, EXECVE, EXECVEAT, FACCESSAT, FACCESSAT2, FORK, FSTAT, GETRANDOM, GETRLIMIT, LSTAT, MMAP,
     NEWFSTATAT, OPEN, OPENAT, PRLIMIT64, READLINK, READLINKAT, RSEQ, RT_SIGRETURN, STAT, STATX, VFORK,
 };
 use relive_sys::linux::syscall::syscall6;
@@ -22,6 +22,7 @@ use relive_sys::linux::syscall_dispatch::{self, SYS_USER_DISPATCH};
 
 /// The length of the `syscall` instruction.
 const INSTRUCTION_BYTES: usize = 2;
+const GRND_NONBLOCK: usize = 1;
 
 /// Starts the interception. A kernel without syscall user dispatch chooses addresses itself, which the runtime reports.
 pub(crate) fn start() {
@@ -75,6 +76,7 @@ unsafe fn call(number: usize, arguments: [usize; 6], handover: &mut Handover) ->
             READLINK if is_own_file(first) => copy_name(second, third),
             READLINKAT if is_own_file(second) => copy_name(third, fourth),
             RSEQ => ENOSYS,
+            GETRANDOM if second == size_of::<u64>() && third == GRND_NONBLOCK => tcache_key(first),
             PRLIMIT64 if [first, second, third] == [0, RLIMIT_STACK, 0] => stack_limit(fourth, handover),
             GETRLIMIT if first == RLIMIT_STACK => stack_limit(second, handover),
             _ => syscall6(number, first, second, third, fourth, fifth, sixth),
@@ -132,4 +134,13 @@ unsafe fn copy_name(into: usize, room: usize) -> isize {
         core::ptr::copy_nonoverlapping(name.as_ptr(), into as *mut u8, length);
         length as isize
     }
+}
+
+/// Answers the `getrandom` with which glibc 2.42 and later choose the number that marks a cached block. The number stays
+/// in freed memory, and nothing is recorded yet, so it is a constant.
+unsafe fn tcache_key(into: usize) -> isize {
+    const KEY: u64 = 0x9C5B_E3A7_41D8_6F2D;
+    // SAFETY: glibc passed a buffer of this size.
+    unsafe { (into as *mut u64).write_unaligned(KEY) };
+    size_of::<u64>() as isize
 }

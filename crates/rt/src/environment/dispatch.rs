@@ -313,6 +313,9 @@ pub unsafe fn call(number: usize, arguments: [usize; 6]) -> isize {
         if setxid::is_setxid_handler(number, thread) {
             return program_call::program_syscall(number, &arguments);
         }
+        if thread.malloc.hides_call(number) {
+            return constants::neg_errno::EACCES;
+        }
         // `getpid` has no record, because libc's cancellation handler calls it at unpredictable times. After the
         // recording has stopped, the caller may be another process that shares this memory, so the kernel answers.
         if number == GETPID && (control::mode() == Mode::Replay || writer::is_recorded(thread)) {

@@ -8,6 +8,7 @@ mod address_space;
 pub(super) mod changes;
 mod copies;
 pub mod heap;
+pub mod malloc;
 mod replay;
 pub(crate) mod shared_files;
 mod sysv_shm;

@@ -9,6 +9,7 @@ pub mod setxid;
 pub mod single_replay;
 pub mod vfork;
 
+use super::memory::malloc::{self, Arenas};
 use super::dispatch::Trapped;
 use super::memory::heap;
 use super::ordering::ordered_lock::Ordered;
@@ -172,6 +173,8 @@ pub(super) unsafe fn create_directly(number: usize, arguments: &[usize; 6]) -> O
 
 unsafe fn fork(number: usize, arguments: &[usize; 6]) -> isize {
     single_replay::check_sharing();
+    // libc's `fork` has locked the arenas already, but `_Fork` and a raw system call have not.
+    let has_locked_arenas = malloc::enter(|| Arenas::ALL);
     // This is the only event of a fork while libc holds its internal locks; see `replay::await_next`.
     let held = heap::lock_for_fork();
     lifecycle::about_to_fork();
@@ -182,6 +185,9 @@ unsafe fn fork(number: usize, arguments: &[usize; 6]) -> isize {
         unsafe { program_call::program_syscall(number, arguments) }
     };
     drop(held);
+    if has_locked_arenas {
+        malloc::leave_after_fork();
+    }
     if live_result == 0 {
         syscall_dispatch::arm();
         children::forget_all();

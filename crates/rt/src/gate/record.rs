@@ -134,6 +134,19 @@ pub fn shared_joining_no_signals(clock: &AtomicU64, also: u64, kind: Kind) {
     shared_no_signals(clock, kind);
 }
 
+/// Records an event that comes after the clock value `clock`, and runs no deferred signal handlers. The caller updates
+/// the objects, whose locks it holds.
+#[inline]
+pub(crate) fn after_no_signals(mut clock: u64, kind: Kind) {
+    let Some(thread) = recorder_no_signals(clock) else { return };
+    thread.tally[kind.family() as usize] += 1;
+    // SAFETY: the clock is a local variable.
+    if !unsafe { try_exclusive(&raw mut clock, kind) } {
+        contended(clock, kind);
+    }
+    schedule::recorded_event(thread::current(), kind);
+}
+
 /// Like [`shared`], but the event also joins the clock value `also`. Used for a condition wake-up, which involves the
 /// mutex and the condition variable, and for a write lock, which follows both readers and writers.
 pub fn shared_joining(clock: &AtomicU64, also: u64, kind: Kind) {

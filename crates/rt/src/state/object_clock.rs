@@ -7,6 +7,7 @@
 
 pub(crate) mod exact;
 
+use relive_sys::sync::lock::Lock;
 use core::sync::atomic::{AtomicPtr, AtomicU64, Ordering};
 use relive_sys::linux::syscall::RUNTIME_AREA;
 
@@ -114,6 +115,22 @@ pub fn is_internal(found: &ObjectClock) -> bool {
 /// The clock of an internal object.
 pub fn internal(object: Internal) -> &'static ObjectClock {
     clock_at(object as usize * 64)
+}
+
+/// The lock and the clock of some of glibc's arenas, on cache lines of their own.
+#[derive(Debug)]
+#[repr(align(128))]
+pub(crate) struct ArenaLock {
+    pub(crate) lock: Lock<()>,
+    pub(crate) object: ObjectClock,
+}
+
+pub(crate) static ARENAS: [ArenaLock; u32::BITS as usize] =
+    [const { ArenaLock { lock: Lock::new(()), object: ObjectClock::new() } }; _];
+
+/// Whether `found` is the clock of an arena.
+pub(crate) fn is_of_arena(found: &ObjectClock) -> bool {
+    ARENAS.as_ptr_range().contains(&core::ptr::from_ref(found).cast())
 }
 
 /// The value that a recording stores in [`ObjectClock::last`] for `thread`. It is meaningful only if the clock is

@@ -12,7 +12,7 @@ use crate::state::lock_deps::LockDeps;
 use crate::state::object_clock::SyncDirection;
 use crate::state::thread_log::ThreadLog;
 use crate::upcalls::{
-    AtomicState, ClockCache, Deferred, MpiState, Provisional, RedundantUnlocks, Replay, Serial, Stack, Unused,
+    AtomicState, ClockCache, Deferred, Malloc, MpiState, Provisional, RedundantUnlocks, Replay, Serial, Stack, Unused,
     VforkChild,
 };
 use core::ptr::null_mut;
@@ -109,6 +109,8 @@ pub struct Thread {
     pub signals: Deferred,
     /// The thread's heap cache, or null; see [`crate::environment::memory::heap`].
     pub heap: *mut relive_heap::Cache,
+    /// The thread's state for glibc's allocator.
+    pub malloc: Malloc,
     /// The thread's frees are deferred; see [`crate::environment::memory::heap::set_defer_frees`].
     pub defers_frees: bool,
     /// The stack that the runtime allocated for the thread; see [`crate::environment::memory::thread_stacks`].
@@ -296,6 +298,7 @@ pub fn allocate(index: u32, parent: u32, child_number: u32) -> Option<*mut Threa
         handle: 0,
         signals: Deferred::NONE,
         heap: null_mut(),
+        malloc: Malloc::NEW,
         defers_frees: false,
         happens_after: ClockCache::EMPTY,
         redundant_unlocks: RedundantUnlocks::INITIAL,

@@ -109,6 +109,8 @@ enum DetectorEvent<'a> {
     Allocated { block: Range<u64>, asked: u64 },
     /// A heap block is about to be freed.
     Freed(Range<u64>),
+    /// The thread is about to leave glibc's allocator.
+    LeavesAllocator,
     /// The program has named a thread.
     Named { thread: u32, name: Name },
     /// An instruction that the recording orders has accessed memory.
@@ -299,6 +301,21 @@ pub fn allocated(start: usize, bytes: usize, asked: usize) {
 pub fn freed(start: usize, bytes: usize) {
     if is_on() {
         dispatch(&DetectorEvent::Freed(range(start, bytes)));
+    }
+}
+
+/// Whether the calling thread runs glibc's allocator. Its calls of `memset` and `memcpy` are instrumented, but touch
+/// blocks that still have the history of their previous owners. The event at its entry has drained the thread's log.
+#[inline]
+fn is_in_allocator() -> bool {
+    thread::current_if_known().is_some_and(|thread| thread.malloc.holds_arenas())
+}
+
+/// Drops the accesses of glibc's allocator, which the calling thread is about to leave.
+#[inline]
+pub(crate) fn leaves_allocator() {
+    if is_on() && is_in_allocator() {
+        dispatch(&DetectorEvent::LeavesAllocator);
     }
 }
 

@@ -4,6 +4,7 @@
 //! A locale's wide character tables are loaded at the first conversion, and libc's message catalogue at the first
 //! message. `qsort` queries the size of physical memory once.
 
+use relive_rt::environment::memory::malloc;
 use crate::real::Real;
 use core::ffi::{c_char, c_int};
 use core::mem::MaybeUninit;
@@ -37,10 +38,10 @@ fn own_locale() {
     let errno = crate::real::errno();
     let (mut wide, mut state) = (0, 0);
     // SAFETY: the pointers refer to local variables and string constants.
-    unsafe {
+    malloc::on_own_heap(|| unsafe {
         real::convert(&raw mut wide, c"a".as_ptr(), 1, &raw mut state);
         real::message(c"libc".as_ptr(), c"Success".as_ptr(), LC_MESSAGES);
-    }
+    });
     crate::real::set_errno(errno);
 }
 
@@ -76,7 +77,7 @@ pub(crate) fn preinit_before_threads() {
     }
     let mut numbers = [0; SORTED];
     // SAFETY: the pointers refer to local variables.
-    unsafe { real::sort(numbers.as_mut_ptr(), SORTED, size_of::<u64>(), equal) };
+    malloc::on_own_heap(|| unsafe { real::sort(numbers.as_mut_ptr(), SORTED, size_of::<u64>(), equal) });
     own_locale();
     global_locale();
 }

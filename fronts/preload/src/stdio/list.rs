@@ -9,6 +9,7 @@
 //! across an event, because libc takes it for its own streams at unknown times. The event order alone reproduces the
 //! list. At the serial level a replay holds the lock as the recording did, because libc's code that tests it is counted.
 
+use relive_rt::environment::memory::malloc::{self, Arenas};
 use super::real;
 use super::stream::{self, File};
 use crate::libc_state::multithreaded_mode;
@@ -151,6 +152,8 @@ pub(crate) fn forking() -> bool {
         return false;
     }
     enter(0);
+    // libc's `fork` is about to lock the arenas, which another thread may need to finish its call.
+    malloc::enter(|| Arenas::ALL);
     if mode() == Mode::Replay {
         // libc opens and closes its own streams at unknown times. Wait for the fork's turn before libc takes the lock,
         // or such a thread could wait for the fork while the fork waits for it.

@@ -7,7 +7,7 @@
 use crate::real::{self, Object};
 use core::ffi::c_int;
 use core::sync::atomic::{AtomicBool, Ordering};
-use relive_rt::environment::memory::heap;
+use relive_rt::environment::memory::{heap, malloc};
 use relive_rt::environment::memory::thread_stacks::{self, Stack};
 use relive_rt::state::control;
 use relive_rt::state::thread::{self, Thread};
@@ -68,7 +68,7 @@ pub(crate) fn load_unwinder() {
     if control::has_environment() && !LOADED.swap(true, Ordering::Relaxed) {
         let mut pc = 0;
         // SAFETY: the buffer holds one address.
-        unsafe { real::backtrace(&raw mut pc, 1) };
+        malloc::on_own_heap(|| _ = unsafe { real::backtrace(&raw mut pc, 1) });
     }
 }
 

@@ -112,7 +112,7 @@ pub(crate) fn is_fast_path(number: usize, arguments: &[usize; 6]) -> bool {
         // `SA_RESTART` doesn't restart these, and the runtime can do so only on the slow path.
         return false;
     }
-    recording().is_some_and(|thread| !thread.serial.is_on())
+    recording().is_some_and(|thread| !thread.serial.is_on() && !thread.malloc.hides_call(number))
 }
 
 /// The calling thread's state, if it is recording and is neither forking nor in passthrough mode.

@@ -4,6 +4,7 @@
 //! calls. Replay uses the recorded addresses. Freed ranges are reused, best fit first, and mappings that the allocator
 //! does not know are skipped.
 
+use super::malloc::HEAP_BYTES;
 use super::sysv_shm::Attached;
 use core::ops::Range;
 use relive_patch::handover::Handover;
@@ -159,6 +160,9 @@ impl AddressSpace {
                     return found;
                 }
             }
+            if bytes == 2 * HEAP_BYTES && arguments[2] == 0 && flags & (MAP_32BIT | MAP_HUGETLB) == 0 {
+                return self.place_unaligned(bytes, at);
+            }
             let align = alignment(flags, bytes);
             if flags & MAP_32BIT == 0 { self.place(bytes, align, at) } else { place(&mut self.low, bytes, align, at) }
         }
@@ -256,6 +260,16 @@ impl AddressSpace {
             ENOMEM => place(&mut self.wide, bytes, align, &map),
             found => found,
         }
+    }
+
+    /// Places the range from which glibc cuts an aligned heap. If the range were aligned already, glibc would keep the
+    /// address of its second half for the next arena that grows, and no event says which one that is.
+    fn place_unaligned(&mut self, bytes: usize, map: impl Fn(usize) -> isize) -> isize {
+        let found = self.place(bytes + PAGE, 2 * PAGE, |address| map(address + PAGE));
+        if found > 0 {
+            self.give(found as usize - PAGE, PAGE);
+        }
+        found
     }
 
     pub(crate) fn give(&mut self, start: usize, length: usize) {

@@ -1,8 +1,8 @@
-//! The program's heap, built on `relive-heap`. Threads use the heap's shared state in the recorded order.
+//! relive's own heap, built on `relive-heap`. Threads use the heap's shared state in the recorded order.
 //!
-//! The addresses from libc's allocator depend on the order in which threads win its internal locks, which is not
-//! recorded. So when the environment is recorded, this module replaces `malloc` and the related functions.
+//! It holds the blocks that must stay out of glibc's heap ([`malloc`]). In traces before format 17 it holds all blocks.
 
+use super::malloc;
 use super::thread_stacks::Stacks;
 use crate::environment::memory;
 use crate::environment::ordering::ordered_lock::{self, Ordered};
@@ -54,8 +54,8 @@ fn start() -> usize {
     if control::format_is_at_least(HIGH_HEAP_SINCE) { HIGH_START } else { RANGE.start }
 }
 
-fn is_unordered(pointer: *const u8) -> bool {
-    pointer.addr() >= PASSTHROUGH_START
+pub(super) fn is_unordered(pointer: *const u8) -> bool {
+    (PASSTHROUGH_START..RANGE.end).contains(&pointer.addr())
 }
 
 /// Whether the MPI library allocated a block.
@@ -192,7 +192,7 @@ fn cache() -> Option<&'static mut Cache> {
     if thread.heap.is_null() {
         thread.heap = first_cache();
     }
-    if tls::get::<{ tls::THREAD_CACHE }>() == 0 && !races::is_on() && !thread.defers_frees && !thread.passthrough {
+    if !malloc::is_used() && !races::is_on() && !thread.defers_frees && !thread.passthrough {
         tls::set::<{ tls::THREAD_CACHE }>(thread.heap.addr());
     }
     // SAFETY: the pointer is null or refers to this thread's own cache.
@@ -309,6 +309,15 @@ pub unsafe fn free(pointer: *mut u8) -> Result<(), InvalidPointer> {
         report_freed(pointer);
         relive_heap::free(cache(), &mut OrderedAccess, pointer)
     }
+}
+
+/// Frees a block of the ordered heap for another thread, which the race detector must not take for an access.
+///
+/// # Safety
+/// As for [`relive_heap::free`].
+pub(super) unsafe fn free_unreported(pointer: *mut u8) {
+    // SAFETY: guaranteed by the caller. The call that passed an invalid pointer has long returned.
+    let _ = unsafe { relive_heap::free(cache(), &mut OrderedAccess, pointer) };
 }
 
 /// The thread-cache fast path of [`free`]. Returns `false` if the block was not freed.

@@ -53,7 +53,11 @@ pub(super) unsafe fn replay(number: usize, arguments: &[usize; 6]) -> isize {
             (MREMAP, _) => replay_mremap(arguments, taken.result as usize),
             (BRK, end) => {
                 // Set the recorded break, not the requested one: a limit that rejected the request may allow it now.
+                let before = space.set_break(&[0; 6]);
                 let found = space.set_break(&[end as usize, 0, 0, 0, 0, 0]);
+                if found > before {
+                    races::reset_range(before as usize, (found - before) as usize);
+                }
                 if found != end {
                     replayed::address_mismatch(end as usize, found);
                 }

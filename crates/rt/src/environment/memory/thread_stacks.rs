@@ -6,6 +6,7 @@
 //! the creator waits, if necessary, until the previous owner is really gone.
 
 use super::heap::{self, discard};
+use super::malloc;
 use crate::state::thread::{self, Thread};
 use crate::state::{arena, control};
 use crate::tools::races;
@@ -237,6 +238,11 @@ pub fn take(size: usize, guard: usize) -> Option<(Stack, Option<usize>)> {
             thread.join_clock(thread::clock_of(former.index));
         }
     }
+    // SAFETY: the stack's previous owner is gone, and the other cache is the calling thread's.
+    unsafe {
+        malloc::free_deferred(stack.heap);
+        malloc::free_deferred(thread::current().heap);
+    }
     races::reset_range(stack.bottom(), stack.size);
     Some((stack, former.and_then(|former| former.joinable)))
 }
@@ -253,11 +259,14 @@ pub(crate) fn joined(thread: &mut Thread) {
         Some(stack) => give_back(Stack { heap, ..stack }),
         None => heap::release_cache(heap),
     }
+    // SAFETY: the cache is the calling thread's.
+    unsafe { malloc::free_deferred(thread::current().heap) };
 }
 
 /// Called when a thread has left its start routine. Retires its stack if the thread is detached.
 pub(crate) fn thread_ends(thread: &mut Thread) {
-    heap::set_defer_frees(true);
+    // glibc's allocator shows when the destructors have run; see `malloc::thread_exits`.
+    heap::set_defer_frees(!malloc::is_used());
     if thread.stack.is_some() {
         heap::with(|whole| {
             thread.stack_unused.ended = true;

@@ -83,7 +83,7 @@ enum Change {
 pub(crate) unsafe fn waited(number: usize, arguments: &[usize; 6], result: isize) {
     /// The byte offsets of `si_code` and `si_pid`.
     const CODE: usize = 8;
-    const PID: usize = 12;
+    const PID: usize = 16;
     // SAFETY: the kernel wrote this memory in the recording, and replay has restored it.
     let word = |address: usize| unsafe { (address as *const u32).read_unaligned() };
     match number {

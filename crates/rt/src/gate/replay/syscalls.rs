@@ -14,7 +14,7 @@ use relive_order::Kind;
 use relive_sys::interpose::trampoline;
 use relive_sys::linux::syscall;
 use relive_sys::linux::syscall::number::{
-    BRK, CLOCK_GETTIME, CLOCK_NANOSLEEP, EPOLL_PWAIT, EPOLL_PWAIT2, EPOLL_WAIT, EXECVE, FSTAT, GETTIMEOFDAY, IOCTL,
+    BRK, CLOCK_GETTIME, CLOCK_NANOSLEEP, EPOLL_PWAIT, EPOLL_PWAIT2, EPOLL_WAIT, EXECVE, FSTAT, GETRANDOM, GETTIMEOFDAY, IOCTL,
     MMAP, MPROTECT, MUNMAP, NANOSLEEP, NEWFSTATAT, POLL, PPOLL, PSELECT6, SELECT, TIME,
 };
 use relive_trace::control::cause;
@@ -80,7 +80,7 @@ pub fn is_next(number: usize) -> bool {
 /// of at most `most` events and of system calls that are not cancellation points. `wanted` also gets the number of
 /// events before the record.
 pub fn follows_preparation(most: u64, wanted: impl Fn(u64, Record) -> bool) -> bool {
-    const PREPARES: [usize; 7] = [FSTAT, NEWFSTATAT, IOCTL, MMAP, MUNMAP, MPROTECT, BRK];
+    const PREPARES: [usize; 8] = [GETRANDOM, FSTAT, NEWFSTATAT, IOCTL, MMAP, MUNMAP, MPROTECT, BRK];
     let r = &mut replaying_thread().replay;
     r.skip_hashes();
     let (events, mut ahead) = (r.events, r.values.clone());

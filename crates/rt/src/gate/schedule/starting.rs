@@ -26,6 +26,12 @@ const POLL_MS: u32 = 20;
 
 static HAS_HAD_THREADS: AtomicBool = AtomicBool::new(false);
 
+/// Whether this process has ever tried to create a thread.
+#[inline]
+pub(crate) fn has_had_threads() -> bool {
+    HAS_HAD_THREADS.load(Relaxed)
+}
+
 /// Called before the creation event of a thread.
 pub(crate) fn before_thread(thread: &mut Thread) {
     consider(thread, || control::has_flag(flag::SERIAL) || launcher_wants_serial(answer::FIRST_THREAD));

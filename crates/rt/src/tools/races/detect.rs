@@ -210,6 +210,7 @@ impl Detector {
             DetectorEvent::Reset(range) => self.remapped(me, range),
             DetectorEvent::Allocated { block, asked } => self.allocated(me, block, *asked),
             DetectorEvent::Freed(range) => self.free(me, range),
+            DetectorEvent::LeavesAllocator => self.submit(me),
             DetectorEvent::Named { thread, name } => thread_names::set(*thread, *name),
             DetectorEvent::OrderedAccess(instruction) => self.ordered_access(me, instruction),
             DetectorEvent::Syscall(call) => self.channels.lock().follow(me, call),

@@ -3,7 +3,7 @@
 //! Edges come from what a primitive guarantees, not from timestamps: an event's position in the replay's total order is
 //! not synchronisation.
 
-use crate::state::object_clock::{Internal, ObjectClock, SyncDirection, internal, is_internal};
+use crate::state::object_clock::{Internal, ObjectClock, SyncDirection, internal, is_internal, is_of_arena};
 use crate::state::thread;
 use relive_order::Kind;
 
@@ -60,7 +60,8 @@ pub(super) fn of(kind: Kind, cell: Option<&ObjectClock>) -> Edge {
         Kind::Depart => Edge::Depart,
         Kind::LibcCall => match cell {
             None => Edge::Nothing,
-            // Batches of heap blocks move between threads, and addresses are reused by later mappings.
+            // Heap blocks move between threads, and addresses are reused by later mappings.
+            Some(cell) if is_of_arena(cell) => Edge::Flush,
             Some(cell) if [Internal::Heap, Internal::Memory].iter().any(|&of| core::ptr::eq(cell, internal(of))) => {
                 Edge::Flush
             }

@@ -26,7 +26,7 @@ pub(crate) struct Access {
 
 /// Reports that the calling thread is about to access watched bytes. Runs natively.
 pub(crate) fn access(access: &Access) -> Later {
-    let thread = thread::current_if_known().filter(|_| is_on());
+    let thread = thread::current_if_known().filter(|thread| is_on() && !thread.malloc.is_inside());
     thread.map_or(Later::Report, |thread| Detector::get().access(thread.index, access))
 }
 

@@ -149,6 +149,7 @@ pub const PROCESS_VM_READV: usize = 310;
 pub const PROCESS_VM_WRITEV: usize = 311;
 pub const SCHED_SETATTR: usize = 314;
 pub const SCHED_GETATTR: usize = 315;
+pub const GETRANDOM: usize = 318;
 pub const MEMFD_CREATE: usize = 319;
 pub const EXECVEAT: usize = 322;
 pub const MEMBARRIER: usize = 324;

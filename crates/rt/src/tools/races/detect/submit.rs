@@ -9,7 +9,7 @@ use crate::state::{control, thread};
 use crate::tools::dbi::{self, RemoteToolMemory};
 use crate::tools::races::memory::ProcessHost;
 use crate::tools::races::result_file::read_input;
-use crate::tools::races::{AccessLog, Pass, single_threaded};
+use crate::tools::races::{AccessLog, Pass, is_in_allocator, single_threaded};
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 use core::ops::Range;
@@ -130,6 +130,10 @@ impl Detector {
     /// Submits the calling thread's log as part of the segment with `clock`.
     #[inline(never)]
     pub(super) fn check(&self, clock: &Clock) {
+        if is_in_allocator() {
+            let mut reads = self.sticky.of(clock.epoch().thread());
+            return dbi::with_access_log(|segment| self.take(clock, reads.as_deref_mut(), segment));
+        }
         self.check_inline(clock);
     }
 
@@ -179,7 +183,7 @@ impl Detector {
         let mut reads = reads.filter(|_| segment.count() <= SHORT_SEGMENT_LINES);
         let me = thread::current().index;
         // libc's `memcpy` is instrumented even if OpenMP's runtime calls it.
-        let is_dropped = self.openmp.is_inside(me);
+        let is_dropped = self.openmp.is_inside(me) || is_in_allocator();
         segment.take_all(|lines| {
             if !is_dropped {
                 self.openmp.touched(me, lines);
@@ -208,7 +212,9 @@ impl Detector {
         for line in new_lines {
             if line.written != 0 {
                 history.sticky_reads().close_one(clock.epoch().thread(), reads, clock.epoch().time(), line.number);
+                if !is_in_allocator() {
                 self.check_lines(clock, &[line], None);
+}
             } else {
                 let more = StickyRead { line: line.number, bytes: line.read };
                 self.gather(|found| {
