@@ -1,9 +1,10 @@
 //! `relive rm`: removes traces.
 
-use crate::message;
+use crate::{embedded, message};
 use anyhow::Result;
 use clap::Args;
 use relive_session::store::Store;
+use relive_session::store::file_store::FileStore;
 use std::path::PathBuf;
 
 /// Arguments of `relive rm`.
@@ -28,13 +29,18 @@ pub(crate) fn run(options: &RmArgs) -> Result<u8> {
         // Resolved before anything is removed: `latest` named twice means one trace, not two.
         options.traces.iter().map(|named| store.resolve(Some(named))).collect()
     };
+    let runtime = embedded::runtime();
     let mut removed = Vec::new();
     for path in resolved {
         let outcome = path.and_then(|path| {
             if removed.contains(&path) {
                 return Ok(());
             }
+            let files = runtime.as_ref().map(|runtime| FileStore::of(&path, runtime.cache()));
             store.remove(&path)?;
+            if let Ok(files) = files {
+                files.remove_unused();
+            }
             removed.push(path);
             Ok(())
         });

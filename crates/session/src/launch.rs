@@ -30,6 +30,13 @@ pub struct Runtime {
     pub starter: PathBuf,
 }
 
+impl Runtime {
+    /// The user's cache, which holds these files.
+    pub fn cache(&self) -> &Path {
+        self.library.parent().unwrap_or(Path::new(""))
+    }
+}
+
 /// What to start.
 #[derive(Clone, Debug)]
 pub struct Launch<'a> {

@@ -26,11 +26,11 @@ use crate::service::limits::{self, Limit, Limits};
 use crate::service::redact::{self, Pattern};
 use crate::service::{Service, scan_cache};
 use crate::store::data_file::{self, Series};
+use crate::store::file_store::{self, FileStore};
 use relive_trace::bytes::read_file_header;
 use relive_trace::control::{flag, mode};
 use relive_trace::layout::{FileHeader, end};
 use relive_trace::manifest::{CutOff, FileEntry, Hang, Level, Manifest, Text};
-use relive_trace::saved_files;
 use rustix::thread::{MembarrierQuery, membarrier_query};
 use std::ffi::OsString;
 use std::fs::File;
@@ -197,7 +197,7 @@ fn begin(
     shared.set_ordered_accesses(accesses).map_err(RecordError::Session)?;
     shared.redact(options.redacted).map_err(RecordError::Session)?;
     if environment {
-        shared.save_files_from_now().map_err(RecordError::Session)?;
+        shared.save_files_in(&FileStore::of(folder, options.runtime.cache())).map_err(RecordError::Session)?;
     }
     let schedules = &shared.control().scheduler.chaos;
     schedules.seed.store(random_seed(), Relaxed);
@@ -267,6 +267,7 @@ fn record_as(
     manifest.accesses = met.to_manifest();
     manifest.fixed_layout = started.fixed_layout;
     let finished = finish(&shared, folder, manifest, outcome, &cut);
+    FileStore::of(folder, runtime.cache()).take_in(folder);
     Ok(Recorded {
         ordered: met.count(),
         left_running: cut_off.len(),
@@ -363,15 +364,16 @@ pub(crate) fn now_ms() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as u64)
 }
 
-/// Returns the total size of the data files, inputs files and saved copies in `folder`.
+/// Returns the total size of the data files, inputs files and saved copies in `folder` that no other trace has.
 fn folder_bytes(folder: &Path) -> u64 {
     let entries = std::fs::read_dir(folder).into_iter().flatten().flatten();
     let counted = entries.filter(|entry| {
         let name = entry.file_name();
         let extension = Path::new(&name).extension().and_then(|extension| extension.to_str());
-        matches!(extension, Some("trace" | "inputs")) || name.to_str().is_some_and(saved_files::is_name)
+        matches!(extension, Some("trace" | "inputs"))
     });
-    counted.filter_map(|entry| entry.metadata().ok()).map(|metadata| metadata.len()).sum()
+    counted.filter_map(|entry| entry.metadata().ok()).map(|metadata| metadata.len()).sum::<u64>()
+        + file_store::unshared_bytes(folder)
 }
 
 fn stopped_early(folder: &Path, process: u32) -> bool {

@@ -16,19 +16,18 @@ use crate::service::{Service, scan_cache};
 use crate::store::data_file::Series;
 use crate::store::event_log;
 use crate::store::packed::Packed;
-use crate::store::saved_files::{FileProblem, ImageFiles};
+use crate::store::saved_files::ImageFiles;
 use ending::Run;
 use paths::{find_program, working_folder};
 use relive_sys::linux::time_slice::ShortSlices;
 use relive_trace::control::{flag, mode};
 use relive_trace::derived::DerivedOrder;
 use relive_trace::edge_sources;
-use relive_trace::layout::ENVIRONMENT_SINCE;
+use relive_trace::layout::{ALL_SAVED_SINCE, ENVIRONMENT_SINCE};
 use relive_trace::manifest::Level;
 use relive_trace::plan_builder::PlanBuilder;
 use relive_trace::recording::Recording;
 use selection::Selection;
-use std::collections::BTreeSet;
 use std::ffi::OsString;
 use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
@@ -38,6 +37,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::thread;
 use std::time::Duration;
 
+mod binaries;
 mod crashes;
 pub mod divergence;
 pub(crate) mod ending;
@@ -143,38 +143,14 @@ impl Replayer {
             fits.map_err(|cause| ReplayError::Processor { folder: folder.to_owned(), cause })?;
         }
         let packed = Packed::open(folder)?;
-        if packed.is_some() && crate::launch::loading::is_noexec(folder) {
-            let cause = io::Error::other("its programs are on a noexec mount; `relive unpack` it to another folder");
-            return Err(ReplayError::Start { path: folder.to_owned(), cause });
-        }
-        let mut images = ImageFiles::of(folder);
-        // A program that a script starts may have been rebuilt too.
-        let mut rebuilt =
-            allow.rebuilt && packed.is_none() && images.first_problem(|_| true, &BTreeSet::new()).is_some();
-        for file in std::iter::once(&manifest.program).chain(&manifest.libraries) {
-            let path = file.path.as_path();
-            let found = packed.as_ref().map_or(path.to_owned(), |packed| packed.find(path));
-            if !found.exists() {
-                return Err(missing(path));
+        let mut images = ImageFiles::of(folder, manifest);
+        let rebuilt = binaries::choose(folder, manifest, packed.as_ref(), &mut images, allow)?;
+        let first = images.opened_by(|image| image == 0).next();
+        let program = match (first, &manifest.start) {
+            (Some(file), Some(_)) if manifest.format >= ALL_SAVED_SINCE || images.replacement(file).is_some() => {
+                file.path.clone()
             }
-            let changed = !binary_id::is_same(file, &found);
-            if changed && !allow.rebuilt {
-                return Err(ReplayError::Rebuilt { folder: folder.to_owned(), path: path.to_owned() });
-            }
-            if changed {
-                rebuilt = true;
-                images.prefer_host_file(path);
-            }
-        }
-        if rebuilt && recording.is_serial() {
-            return Err(ReplayError::SerialRebuilt { folder: folder.to_owned() });
-        }
-        let name = manifest.start.as_ref().map(|start| start.name.as_path());
-        let program = match (&packed, name) {
-            (_, Some(name)) if images.has_copy_for_first_image(&manifest.folder.as_path().join(name)) => {
-                manifest.folder.as_path().join(name)
-            }
-            (Some(_), Some(name)) => name.to_owned(),
+            (_, Some(start)) if packed.is_some() => start.name.as_path().to_owned(),
             _ => find_program(manifest),
         };
         let selection = Selection::all();
@@ -333,7 +309,7 @@ impl Replayer {
     pub(crate) fn prepare(&self, policy: &Policy, flags: u32) -> Result<Arc<ControlBlock>, ReplayError> {
         self.check_images()?;
         let files = self.packed.as_ref().map_or(&[][..], Packed::identities);
-        let kept = self.images.entries(&self.recording);
+        let kept = self.images.entries(&self.recording, self.rebuilt);
         let is_first_pass = self.instrument.flags & flag::RACES != 0;
         let sources = is_first_pass.then(|| edge_sources::find(&self.recording)).flatten().unwrap_or_default();
         let crashes = crashes::unlocated(&self.recording);
@@ -353,6 +329,7 @@ impl Replayer {
             cpuid: &leaves,
         })?;
         shared.set_recorded_format(self.recording.manifest.format)?;
+        shared.set_start(Duration::from_millis(self.recording.manifest.started_ms))?;
         scan_cache::ScanCache::load(&self.runtime, &shared);
         shared.set_auxv(self.recording.manifest.start.as_ref().map_or(&[], |start| &start.auxv))?;
         shared.set_ordered_accesses(&OrderedAccesses::from_manifest(&self.recording.manifest.accesses))?;
@@ -370,25 +347,6 @@ impl Replayer {
         Ok(Arc::new(shared))
     }
 
-    /// Checks that the files of every process image are present and unchanged. A file that turns out to be missing
-    /// during the replay would look like a divergence.
-    fn check_images(&self) -> Result<(), ReplayError> {
-        if self.packed.is_some() || self.allow.rebuilt {
-            return Ok(());
-        }
-        let manifest = &self.recording.manifest;
-        let known = std::iter::once(&manifest.program).chain(&manifest.libraries).map(|file| file.path.as_path());
-        let folder = self.folder.clone();
-        match self.images.first_problem(
-            |image| self.recording.process(image).is_some() && self.selection.runs(image),
-            &known.collect(),
-        ) {
-            None => Ok(()),
-            Some(FileProblem::Missing(path)) => Err(ReplayError::Missing { folder, path }),
-            Some(FileProblem::Changed(path)) => Err(ReplayError::Rebuilt { folder, path }),
-        }
-    }
-
     fn own_flags(&self) -> u32 {
         let flags = [
             (flag::ENVIRONMENT, self.recording.manifest.environment_recorded),
@@ -397,7 +355,6 @@ impl Replayer {
             (flag::MPI, self.recording.manifest.mpi.is_some()),
             (flag::GUIDED, self.recording.manifest.mpi.as_ref().is_some_and(|rank| rank.derived)),
             (flag::PACKED, self.packed.is_some()),
-            (flag::SAVED_FILES, self.images.has_saved_files()),
             (flag::SINGLE_PROCESS, self.selection.only().is_some()),
             (flag::REBUILT, self.rebuilt),
         ];

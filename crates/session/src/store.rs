@@ -7,6 +7,7 @@ pub(crate) mod checksums;
 pub mod data_file;
 mod entries;
 pub mod event_log;
+pub mod file_store;
 pub mod pack;
 pub mod packed;
 pub mod process_tree;

@@ -45,6 +45,8 @@ pub const SCAN_CACHE_ENTRIES: usize = 1024;
 pub const SCAN_CACHE_WORDS: usize = 1 << 18;
 /// Maximum number of files that are mapped `MAP_SHARED` and writable.
 pub const SHARED_FILES: usize = 2048;
+/// The room for each of them in a replay. Only the pages that are used take memory.
+pub const SHARED_FILE_BYTES: u64 = 1 << 44;
 /// Maximum number of `cpuid` leaves.
 pub const CPUID_LEAVES: usize = 256;
 /// Number of debugger stops: one for each access of a race.
@@ -155,8 +157,9 @@ pub struct Control {
     pub files_offset: u64,
     /// Number of entries at `files_offset`.
     pub files_count: u64,
-    /// Start of the recording, in seconds and nanoseconds. Files changed since then are saved in the trace. `u64::MAX`
-    /// in a replay.
+    /// Absolute path of the folder through which traces share saved files, and then zeros; may be empty.
+    pub file_store: [u8; FOLDER_BYTES_MAX],
+    /// Start of the recording, in seconds and nanoseconds; `u64::MAX` if no files are saved.
     pub save_files_since: [u64; 2],
     /// Byte offset of the list of saved files (replay). An entry has [`crate::saved_files::ENTRY_WORDS`] words.
     pub saved_files_offset: u64,

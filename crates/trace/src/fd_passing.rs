@@ -4,6 +4,8 @@
 //! and the launcher replies with a descriptor. The control block can't carry the request, because it is one of those
 //! files.
 
+use crate::saved_files::{LABEL_BYTES, Name};
+
 /// Bytes of a request.
 pub const REQUEST_BYTES: usize = 16;
 /// Length of the launcher's socket name, which is in the abstract namespace.
@@ -27,7 +29,8 @@ pub enum FdRequest {
     Inputs(u32),
     /// `opened.list`, for appending.
     Opened,
-    /// The file that the requester has open as `descriptor`. The launcher first saves a copy of it in the trace.
+    /// Asks the launcher to save the file that the requester has open as `descriptor`. The copy's label follows the
+    /// request ([`FdRequest::with_label`]). The reply is a descriptor of no use.
     SavedFile {
         /// The descriptor in the requesting process.
         descriptor: u32,
@@ -52,6 +55,14 @@ impl FdRequest {
         bytes[..4].copy_from_slice(&what.to_le_bytes());
         bytes[4..8].copy_from_slice(&number.to_le_bytes());
         bytes[8..].copy_from_slice(&path.to_le_bytes());
+        bytes
+    }
+
+    /// Encodes the request, followed by a label that is padded with zeros.
+    pub fn with_label(self, name: &Name) -> [u8; REQUEST_BYTES + LABEL_BYTES] {
+        let mut bytes = [0; REQUEST_BYTES + LABEL_BYTES];
+        bytes[..REQUEST_BYTES].copy_from_slice(&self.to_bytes());
+        bytes[REQUEST_BYTES..][..name.label().len()].copy_from_slice(name.label());
         bytes
     }
 

@@ -4,10 +4,10 @@
 //! call of glibc's allocator. The main thread makes no such call, so there a key's destructor re-arms itself until the
 //! last round of destructors, and then waits for the other threads.
 
-use relive_rt::environment::memory::malloc;
-use relive_sys::abi::tls;
 use core::sync::atomic::{AtomicU32, AtomicUsize, Ordering};
+use relive_rt::environment::memory::malloc;
 use relive_rt::lifecycle;
+use relive_sys::abi::tls;
 
 mod call {
     use crate::real::real;

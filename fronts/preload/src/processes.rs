@@ -12,7 +12,6 @@ mod system;
 mod target;
 mod vfork;
 
-use relive_rt::environment::memory::malloc;
 use crate::real::{Object, errno, set_errno};
 use crate::stdio::list;
 use core::ffi::{c_char, c_int};
@@ -21,6 +20,7 @@ use environment::{Environment, Strings};
 use relive_order::Kind;
 use relive_rt::environment::dispatch;
 use relive_rt::environment::dispatch::passthrough::{self, child_made, fork_in_order};
+use relive_rt::environment::memory::malloc;
 use relive_rt::environment::process::exec;
 use relive_rt::environment::process::single_replay::spawned_absent;
 use relive_rt::gate::{record, replay};

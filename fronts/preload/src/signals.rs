@@ -12,13 +12,13 @@ mod install;
 mod mask;
 mod send;
 
-use relive_rt::environment::memory::malloc::{self, Arenas};
 use crate::{cancel, condition, real};
 use core::sync::atomic::{AtomicBool, AtomicU32, AtomicUsize, Ordering};
 pub(crate) use creation::{block_for_create, restore_afterwards, started, unblock_after_create};
 use relive_patch::syscalls::is_in_stub;
 use relive_patch::syscalls::program_call::is_program_syscall;
 use relive_rt::environment::dispatch::vdso;
+use relive_rt::environment::memory::malloc::{self, Arenas};
 use relive_rt::environment::mpi::{self, Role};
 use relive_rt::environment::process::vfork;
 use relive_rt::environment::signals::{altstack, masks};

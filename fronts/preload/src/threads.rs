@@ -5,7 +5,6 @@
 
 pub(crate) mod stack;
 
-use relive_rt::environment::memory::malloc::reserved;
 use crate::lazy_init::preinit_before_threads;
 use crate::libc_state::thread_mode;
 use crate::loader::LOADER;
@@ -14,6 +13,7 @@ use crate::real::{self, Object, Real};
 use crate::{cancel, signals};
 use core::ffi::{c_char, c_int};
 use relive_order::Kind;
+use relive_rt::environment::memory::malloc::reserved;
 use relive_rt::environment::memory::{heap, thread_stacks};
 use relive_rt::environment::mpi::guide::{self, Attempt};
 use relive_rt::gate::{record, replay};

@@ -7,7 +7,8 @@
 //! relive's preloaded library is neither listed nor redirected, and has its own address range. So the libraries mapped
 //! after it get their recorded addresses, whatever its size in this version of relive.
 
-use crate::{saved_files, scratch};
+use crate::saved_files::{self, Entry};
+use crate::scratch;
 use core::cell::UnsafeCell;
 use core::ffi::CStr;
 use core::mem::offset_of;
@@ -15,7 +16,7 @@ use relive_patch::handover::Handover;
 use relive_sys::image::address_map::{OPENED, OPENED_BYTES, OWN, Opened};
 use relive_sys::linux::constants::MAP_FIXED_NOREPLACE;
 use relive_sys::linux::constants::PATH_MAX;
-use relive_sys::linux::constants::neg_errno::EACCES;
+use relive_sys::linux::constants::neg_errno::{EACCES, ENOENT};
 use relive_sys::linux::fd_passing;
 use relive_sys::linux::syscall::number::{FSTAT, MMAP, NEWFSTATAT, OPEN, OPENAT};
 use relive_sys::linux::syscall::{self, syscall6};
@@ -25,6 +26,7 @@ use relive_trace::control::{
 use relive_trace::fd_passing::{FdRequest, launcher_of, name};
 use relive_trace::layout::FORMAT_VERSION;
 use relive_trace::opened::{FOUND_ONLY, HEAD_BYTES, ROOT};
+use relive_trace::saved_files::{LOADER_CACHE, source};
 
 const GETCWD: usize = 79;
 const NONE: usize = usize::MAX;
@@ -38,6 +40,10 @@ struct Files {
     library: &'static [u8],
     /// That library's descriptor while the loader has it open.
     own: usize,
+    /// The descriptor that the loader opened last, with what the recording found there.
+    last: Option<(usize, Entry)>,
+    /// That file is the loader's cache.
+    is_last_cache: bool,
     /// The path of the control block.
     control: &'static [u8],
     /// The offset of the list of packed files in the control block, and its length.
@@ -55,6 +61,8 @@ static FILES: SingleThreaded = SingleThreaded(UnsafeCell::new(Files {
     root_bytes: 0,
     library: &[],
     own: NONE,
+    last: None,
+    is_last_cache: false,
     control: b"\0",
     list: [0; 2],
 }));
@@ -92,6 +100,7 @@ pub(crate) fn start(handover: &mut Handover) -> RecordedAuxv {
         match session_mode {
             Some(mode::RECORD) if scratch::map(OPENED, OPENED_BYTES, 0, 3) == OPENED as isize => {
                 handover.opened = Opened { list: OPENED as *mut u8, bytes: HEAD_BYTES, capacity: OPENED_BYTES };
+                note_working_folder(handover);
             }
             Some(mode::REPLAY) => {
                 for (index, word) in recorded_auxv.as_flattened_mut().iter_mut().enumerate() {
@@ -109,20 +118,20 @@ pub(crate) fn start(handover: &mut Handover) -> RecordedAuxv {
 /// Opens the control block. A process that has changed its user ID gets the descriptor from the launcher.
 pub(crate) fn open_control(path: &[u8], flags: u32) -> Option<u32> {
     match syscall::open(path, flags) {
-        EACCES => request_fd(path, FdRequest::Control),
+        EACCES => request_fd(path, &FdRequest::Control.to_bytes()),
         opened => u32::try_from(opened).ok(),
     }
 }
 
-/// Requests a descriptor for a session file from the launcher.
-pub(crate) fn from_launcher(wanted: FdRequest) -> Option<u32> {
-    request_fd(files().control, wanted)
+/// Sends an encoded request to the launcher, and returns the descriptor with which it replies.
+pub(crate) fn ask_launcher(request: &[u8]) -> Option<u32> {
+    request_fd(files().control, request)
 }
 
-/// Like [`from_launcher`], for the session whose control block has the path `control`.
-fn request_fd(control: &[u8], wanted: FdRequest) -> Option<u32> {
+/// Like [`ask_launcher`], for the session whose control block has the path `control`.
+fn request_fd(control: &[u8], request: &[u8]) -> Option<u32> {
     let launcher = launcher_of(control)?;
-    fd_passing::request_fd(&name(launcher), launcher, &wanted.to_bytes())
+    fd_passing::request_fd(&name(launcher), launcher, request)
 }
 
 /// Reads the settings for a packed trace from the control block. Returns the session's mode if it has a recorded
@@ -160,12 +169,11 @@ pub(crate) fn field<const BYTES: usize>(control: u32, offset: usize) -> Option<[
 
 /// The NUL-terminated path to open in place of `path`.
 ///
-/// A saved copy in the trace always takes precedence. Paths under `/proc`, `/dev` and `/sys` are never redirected. Nor
+/// A saved copy takes precedence if the launcher says so. Paths under `/proc`, `/dev` and `/sys` are never redirected. Nor
 /// are relative paths, because the working directory is already the right one.
 fn real<'a>(path: &'a CStr, buffer: &'a mut Buffer) -> &'a [u8] {
-    if saved_files::copy_of(path, &mut buffer[..]).is_some() {
-        let end = buffer.iter().position(|&byte| byte == 0).unwrap_or(0);
-        return &buffer[..=end];
+    if let Some(entry) = saved_files::find(path).filter(Entry::is_copy) {
+        return entry.copy_of(path, buffer);
     }
     let (files, name) = (files(), path.to_bytes());
     let kernels = [&b"/proc/"[..], b"/dev/", b"/sys/"].iter().any(|folder| name.starts_with(folder));
@@ -190,10 +198,16 @@ pub(crate) fn open(path: &CStr, handover: &mut Handover) -> isize {
 
 /// The path under which the program knows `fd`, which was opened as `name`.
 pub(crate) fn known<'a>(name: &'a CStr, fd: u32, path: &'a mut [u8]) -> &'a [u8] {
-    if saved_files::has_copy(name, fd) {
-        return name.to_bytes();
+    if let Some(entry) = saved_files::find(name) {
+        if let Some(length) = saved_files::read_canonical(&entry, path) {
+            return &path[..length];
+        }
+        if entry.is_copy() {
+            return name.to_bytes();
+        }
     }
     let Some(path) = syscall::path_of(fd, path) else { return name.to_bytes() };
+    saved_files::save_canonical(name, fd, path);
     let files = files();
     path.strip_prefix(&files.root[..files.root_bytes]).unwrap_or(path)
 }
@@ -209,19 +223,25 @@ pub(crate) unsafe fn by_name(number: usize, index: usize, arguments: [usize; 6],
     unsafe {
         let path = CStr::from_ptr(arguments[index] as *const _);
         if !path.is_empty() {
+            if path.to_bytes() != files().library && saved_files::was_missing(path) {
+                return ENOENT;
+            }
             given[index] = real(path, &mut buffer).as_ptr().addr();
         }
         let [first, second, third, fourth, fifth, sixth] = given;
         let mut result = syscall6(number, first, second, third, fourth, fifth, sixth);
         if result == EACCES && matches!(number, OPEN | OPENAT) && path.to_bytes() == files().library {
-            result = from_launcher(FdRequest::Library).map_or(EACCES, |fd| fd as isize);
+            result = ask_launcher(&FdRequest::Library.to_bytes()).map_or(EACCES, |fd| fd as isize);
         }
-        if result < 0 && number == NEWFSTATAT && saved_files::had_folder(path) {
+        let had_folder = || saved_files::find(path).is_some_and(|entry| entry.source == source::FOLDER);
+        if result < 0 && number == NEWFSTATAT && had_folder() {
             result = syscall6(number, first, c"/".as_ptr().addr(), third, 0, 0, 0);
         }
         match (number, u32::try_from(result)) {
             (OPEN | OPENAT, Ok(fd)) => {
                 note(path, fd, handover);
+                files().last = saved_files::find(path).map(|entry| (fd as usize, entry));
+                files().is_last_cache = path.to_bytes() == LOADER_CACHE.as_bytes();
                 if path.to_bytes() == files().library {
                     files().own = fd as usize;
                 }
@@ -264,8 +284,8 @@ unsafe fn as_recorded(fd: usize, stat: usize) {
         *identity = [u64::MAX; 2];
         return;
     }
-    if let Some(recorded) = saved_files::recorded(*identity) {
-        *identity = recorded;
+    if let Some(recorded) = last_opened(fd) {
+        *identity = recorded.identity;
         return;
     }
     if list[1] == 0 {
@@ -283,8 +303,25 @@ unsafe fn as_recorded(fd: usize, stat: usize) {
     syscall::close(control);
 }
 
+fn last_opened(fd: usize) -> Option<Entry> {
+    let (last, entry) = files().last?;
+    (last == fd).then_some(entry)
+}
+
+/// The size that the loader's cache had in the recording, if `fd` is open on it.
+pub(crate) fn recorded_cache_bytes(fd: usize) -> Option<usize> {
+    let entry = last_opened(fd)?;
+    files().is_last_cache.then_some(entry.version[0] as usize)
+}
+
+/// Begins the list with the working directory, by which a replay understands relative paths.
+fn note_working_folder(handover: &mut Handover) {
+    // A working directory that was removed has no path.
+    let has_path = absolute(c"", &mut [0; PATH_MAX])[0].starts_with(b"/");
+    note_as(if has_path { c"" } else { c"/" }, FOUND_ONLY, handover);
+}
+
 fn note(path: &CStr, fd: u32, handover: &mut Handover) {
-    saved_files::has_copy(path, fd);
     if !handover.opened.list.is_null()
         && path.to_bytes() != files().library
         && let Some(stat) = syscall::file_stat(fd)

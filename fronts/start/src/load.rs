@@ -1,6 +1,5 @@
 //! Maps an ELF executable and its dynamic loader.
 
-use relive_trace::layout::{GLIBC_HEAP_SINCE, NEAR_BREAK_SINCE};
 use crate::scratch::{Scratch, map};
 use crate::{fail, nondet, script};
 use core::ffi::CStr;
@@ -12,6 +11,7 @@ use relive_sys::image::elf::{EXECUTABLE, Elf, HEADERS, LOAD, READABLE, STACK, Se
 use relive_sys::linux::constants::{MAP_FIXED, MAP_FIXED_NOREPLACE, MAP_PRIVATE, PAGE};
 use relive_sys::linux::syscall::number::MMAP;
 use relive_sys::linux::syscall::{self, syscall6};
+use relive_trace::layout::{GLIBC_HEAP_SINCE, NEAR_BREAK_SINCE};
 
 /// A mapped ELF file.
 #[derive(Debug)]
@@ -67,9 +67,7 @@ pub(crate) fn program(path: &CStr, fd: u32, head: &[u8], scratch: &mut Scratch, 
         CStr::from_ptr(name.cast())
     };
     let loader = map_loader(name, scratch, handover);
-    if let Some(end_of_data) =
-        near_break(span.end).filter(|_| !elf.position_independent)
-    {
+    if let Some(end_of_data) = near_break(span.end).filter(|_| !elf.position_independent) {
         handover.end_of_data = end_of_data;
     }
     let end_of_data = handover.end_of_data;

@@ -1,47 +1,42 @@
 //! Saved copies of files in the trace; see `relive_trace::saved_files`.
 //!
-//! A recording saves a copy when the starter or the loader opens a file that changed after the recording began, because
-//! that file may be different or missing by the time of a replay. A replay opens the copy that its image used. The
-//! control block lists the copies by the image's parent link. It also lists directories that the loader found and that
-//! no longer exist, because the loader relies on them later.
+//! A recording saves each file that the starter or the loader opens, because that file may be different or missing by
+//! the time of a replay. For a replay the launcher lists, by each image's parent link, what the image found and whether
+//! to take the original or the copy.
 
-use crate::files::{absolute, field, from_launcher};
+use crate::files::{absolute, ask_launcher, field};
 use core::cell::UnsafeCell;
 use core::ffi::CStr;
 use core::mem::offset_of;
 use relive_sys::linux::constants::PATH_MAX;
-use relive_sys::linux::copy_file::{Content, save_file};
+use relive_sys::linux::copy_file::{self, Content, Shared, save_file, save_shared};
 use relive_sys::linux::syscall::{self, Stat};
 use relive_trace::control::{Control, FOLDER_BYTES_MAX, mode};
 use relive_trace::fd_passing::FdRequest;
 use relive_trace::layout::NONE;
-use relive_trace::opened::FOUND_ONLY;
-use relive_trace::saved_files::{ENTRY_WORDS, NAME_BYTES, changed_since, hash, link, name};
+use relive_trace::saved_files::{ENTRY_WORDS, Name, changed_since, extend_hash, hash, link, source};
 
-/// The maximum number of saved files of one image. Further files are opened at their original paths.
-const ENTRIES: usize = 128;
-/// The number of entries that are read at a time.
-const AT_ONCE: usize = 64;
+/// More entries than the list of one image's opened files has room for.
+const ENTRIES: usize = 8192;
+const ENTRY_BYTES: usize = size_of::<[u64; ENTRY_WORDS]>();
 
-type Words = [u64; ENTRY_WORDS];
-
-/// A saved copy that this image must use, or a directory that it must find.
+/// A file or a folder that this image found in the recording.
 #[derive(Clone, Copy)]
-struct Entry {
+pub(crate) struct Entry {
     hash: u64,
-    /// The size, and the seconds and nanoseconds of the last change; [`FOUND_ONLY`] for a directory.
-    identity: [u64; 3],
-    /// The device and inode in the recording. `present` holds those of the copy.
-    recorded: [u64; 2],
-    present: [u64; 2],
+    /// The size, and the seconds and nanoseconds of the last change.
+    pub(crate) version: [u64; 3],
+    /// The device and inode in the recording.
+    pub(crate) identity: [u64; 2],
+    pub(crate) source: u64,
 }
 
 struct SavedFiles {
-    /// The NUL-terminated path of the trace's folder.
+    /// The NUL-terminated paths of the trace's folder and of the store.
     folder: [u8; FOLDER_BYTES_MAX + 1],
-    folder_bytes: usize,
-    /// A recording saves the files that changed after this time.
-    since: [u64; 2],
+    store: [u8; FOLDER_BYTES_MAX + 1],
+    /// In a recording that saves files: when it began.
+    since: Option<[u64; 2]>,
     entries: [Entry; ENTRIES],
     count: usize,
 }
@@ -54,57 +49,56 @@ unsafe impl Sync for SingleThreaded {}
 
 static SAVED: SingleThreaded = SingleThreaded(UnsafeCell::new(SavedFiles {
     folder: [0; FOLDER_BYTES_MAX + 1],
-    folder_bytes: 0,
-    since: [u64::MAX; 2],
-    entries: [Entry { hash: 0, identity: [0; 3], recorded: [0; 2], present: [0; 2] }; ENTRIES],
+    store: [0; FOLDER_BYTES_MAX + 1],
+    since: None,
+    entries: [Entry { hash: 0, version: [0; 3], identity: [0; 2], source: 0 }; ENTRIES],
     count: 0,
 }));
 
-fn saved() -> &'static mut SavedFiles {
-    // SAFETY: there is one thread, and no caller keeps the reference across a call of another function here.
-    unsafe { &mut *SAVED.0.get() }
+fn saved() -> &'static SavedFiles {
+    // SAFETY: there is one thread, and only `start` writes.
+    unsafe { &*SAVED.0.get() }
 }
 
-/// Reads from the control block which files to save, or which were saved. `started_by` is the image's parent link from
+fn text(terminated: &[u8]) -> &CStr {
+    CStr::from_bytes_until_nul(terminated).unwrap_or_default()
+}
+
+/// Reads from the control block where to save files, or which were saved. `started_by` is the image's parent link from
 /// its environment.
 pub(crate) fn start(control: u32, session_mode: u32, started_by: Option<&[u8]>) -> Option<()> {
-    let saved = saved();
-    let length = u32::from_le_bytes(field(control, offset_of!(Control, source_len))?) as usize;
-    let folder = saved.folder.get_mut(..length).filter(|folder| folder.len() < FOLDER_BYTES_MAX)?;
-    if syscall::read_at(control, folder, offset_of!(Control, source) as u64) != length as isize {
-        return None;
-    }
-    saved.folder_bytes = length;
+    // SAFETY: there is one thread, and no other function of this module has run.
+    let saved = unsafe { &mut *SAVED.0.get() };
+    syscall::read_at(control, &mut saved.folder[..FOLDER_BYTES_MAX], offset_of!(Control, source) as u64);
     let word = |at: usize| field(control, at).map(u64::from_le_bytes);
     if session_mode == mode::RECORD {
+        syscall::read_at(control, &mut saved.store[..FOLDER_BYTES_MAX], offset_of!(Control, file_store) as u64);
         let at = offset_of!(Control, save_files_since);
-        saved.since = [word(at)?, word(at + size_of::<u64>())?];
+        saved.since = Some([word(at)?, word(at + size_of::<u64>())?]).filter(|&since| since != [u64::MAX; 2]);
         return Some(());
     }
     let own = match started_by {
         Some(text) => parse(text)?,
         None => link(NONE, 0),
     };
-    let (offset, count) =
-        (word(offset_of!(Control, saved_files_offset))?, word(offset_of!(Control, saved_files_count))?);
-    let mut read = 0;
-    while read < count {
-        let mut block = [[[0u8; size_of::<u64>()]; ENTRY_WORDS]; AT_ONCE];
-        let here = AT_ONCE.min((count - read) as usize);
-        let bytes = block[..here].as_flattened_mut().as_flattened_mut();
-        let at = offset + read * size_of::<Words>() as u64;
-        if syscall::read_at(control, bytes, at) != bytes.len() as isize {
-            return None;
+    let offset = word(offset_of!(Control, saved_files_offset))? as usize;
+    let count = word(offset_of!(Control, saved_files_count))? as usize;
+    let mut unknown = 0..count;
+    while !unknown.is_empty() {
+        let middle = unknown.start.midpoint(unknown.end);
+        let is_earlier = word(offset + middle * ENTRY_BYTES)? < own;
+        unknown = if is_earlier { middle + 1..unknown.end } else { unknown.start..middle };
+    }
+    for index in (unknown.start..count).take(ENTRIES) {
+        let bytes: [u8; ENTRY_BYTES] = field(control, offset + index * ENTRY_BYTES)?;
+        let words: &[[u8; 8]; ENTRY_WORDS] = bytes.as_chunks().0.first_chunk()?;
+        let [image, hash, size, seconds, nanoseconds, device, inode, source] = words.map(u64::from_le_bytes);
+        if image != own {
+            break;
         }
-        for words in &block[..here] {
-            let [image, hash, size, seconds, nanoseconds, device, inode] = words.map(u64::from_le_bytes);
-            if image == own && saved.count < ENTRIES {
-                let identity = [size, seconds, nanoseconds];
-                saved.entries[saved.count] = Entry { hash, identity, recorded: [device, inode], present: [0; 2] };
-                saved.count += 1;
-            }
-        }
-        read += here as u64;
+        saved.entries[saved.count] =
+            Entry { hash, version: [size, seconds, nanoseconds], identity: [device, inode], source };
+        saved.count += 1;
     }
     Some(())
 }
@@ -118,79 +112,112 @@ fn parse(text: &[u8]) -> Option<u64> {
     Some(link(parts.next()??, parts.next()??))
 }
 
-/// Saves a file that a recording has opened, if it changed after the recording began.
+fn present_hash(path: &CStr) -> u64 {
+    hash(absolute(path, &mut [0; PATH_MAX]))
+}
+
+/// Saves a file that a recording has opened. A failure is ignored here, and a replay reports it if it needs the copy.
 pub(crate) fn opened(path: &CStr, fd: u32, stat: &Stat) {
-    if stat.is_regular() && changed_since(stat.status_changed, saved().since) {
-        copy(path, fd, stat, Content::Whole(fd, stat.size));
+    let Some(since) = saved().since.filter(|_| stat.is_regular()) else { return };
+    let mut magic = [0; 2];
+    if syscall::read_at(fd, &mut magic, 0) == 2 && magic == *b"#!" {
+        return;
+    }
+    let hash = present_hash(path);
+    let name = Name::new(path.to_bytes(), hash, stat.version());
+    let is_required = changed_since(stat.status_changed, since);
+    let file = Shared { fd, bytes: stat.size, store: text(&saved().store), key: stat.key(), is_required };
+    if !save_shared(text(&saved().folder), name.as_bytes(), &file) {
+        save_through_launcher(fd, hash, &name);
     }
 }
 
 /// Saves `head`, the start of a script that a recording has opened. The starter needs no more, and the interpreter's
 /// reads of the rest are recorded.
 pub(crate) fn script(path: &CStr, fd: u32, head: &[u8]) {
-    if saved().since != [u64::MAX; 2]
+    let Some(stat) = saved().since.and_then(|_| syscall::file_stat(fd)) else { return };
+    let hash = present_hash(path);
+    let name = Name::new(b"", hash, stat.version());
+    if !save_file(text(&saved().folder), name.as_bytes(), Content::Bytes(head)) {
+        save_through_launcher(fd, hash, &name);
+    }
+}
+
+/// For a process that runs as another user, and may not write to the trace.
+fn save_through_launcher(fd: u32, hash: u64, name: &Name) {
+    if let Some(reply) = ask_launcher(&FdRequest::SavedFile { descriptor: fd, path: hash }.with_label(name)) {
+        syscall::close(reply);
+    }
+}
+
+/// The name of the file that holds an executable's canonical path, from which the loader expands `$ORIGIN`.
+fn canonical_name(hash: u64, version: [u64; 3]) -> Name {
+    Name::new(b"", extend_hash(hash, b"\0"), version)
+}
+
+/// In a recording, saves the canonical path of the executable that was opened as `path`.
+pub(crate) fn save_canonical(path: &CStr, fd: u32, canonical: &[u8]) {
+    if saved().since.is_some()
+        && canonical != path.to_bytes()
         && let Some(stat) = syscall::file_stat(fd)
     {
-        copy(path, fd, &stat, Content::Bytes(head));
+        let name = canonical_name(present_hash(path), stat.version());
+        save_file(text(&saved().folder), name.as_bytes(), Content::Bytes(canonical));
     }
 }
 
-/// Saves a copy in the trace. If the process runs as another user and may not write there, the launcher saves it. A
-/// failure is ignored here, and the replay reports it if the file is missing by then.
-fn copy(path: &CStr, fd: u32, stat: &Stat, content: Content<'_>) {
-    let mut folder = [0; PATH_MAX];
-    let path = hash(absolute(path, &mut folder));
-    if let Ok(trace) = CStr::from_bytes_until_nul(&saved().folder) {
-        let name = name(path, [stat.size, stat.changed[0], stat.changed[1]]);
-        if !save_file(trace, &name, content)
-            && let Some(copied) = from_launcher(FdRequest::SavedFile { descriptor: fd, path })
-        {
-            syscall::close(copied);
+/// In a replay, reads what [`save_canonical`] has saved into `buffer`, and returns its length.
+pub(crate) fn read_canonical(entry: &Entry, buffer: &mut [u8]) -> Option<usize> {
+    let fd = copy_file::open_in(text(&saved().folder), canonical_name(entry.hash, entry.version).as_bytes())?;
+    let length = syscall::read(fd, buffer);
+    syscall::close(fd);
+    usize::try_from(length).ok().filter(|&length| length < buffer.len())
+}
+
+fn entries() -> impl Iterator<Item = &'static Entry> {
+    saved().entries[..saved().count].iter()
+}
+
+/// What this image found at `path` in the recording.
+pub(crate) fn find(path: &CStr) -> Option<Entry> {
+    entries().next()?;
+    let present = present_hash(path);
+    // A replay does not change its working directory, and the recorded one may be gone.
+    let recorded = match entries().find(|entry| entry.source == source::WORKING_FOLDER) {
+        Some(folder) if !path.to_bytes().starts_with(b"/") => extend_hash(folder.hash, path.to_bytes()),
+        _ => present,
+    };
+    // The loader asks whether some files exist before it opens them, which lists them as folders too.
+    let found = entries().filter(|entry| entry.hash == recorded).min_by_key(|entry| entry.source)?;
+    let is_out_of_reach = found.source == source::ORIGINAL && recorded != present && has_copy(path, found);
+    Some(if is_out_of_reach { Entry { source: source::LABELLED_COPY, ..*found } } else { *found })
+}
+
+fn has_copy(path: &CStr, entry: &Entry) -> bool {
+    let name = Name::new(path.to_bytes(), entry.hash, entry.version);
+    copy_file::open_in(text(&saved().folder), name.as_bytes()).map(syscall::close).is_some()
+}
+
+/// Whether the loader found nothing at `path` in the recording. A library may have been installed there since.
+pub(crate) fn was_missing(path: &CStr) -> bool {
+    entries().any(|entry| entry.source == source::NO_OTHERS) && find(path).is_none()
+}
+
+impl Entry {
+    /// Whether the image must use a saved copy.
+    pub(crate) fn is_copy(&self) -> bool {
+        matches!(self.source, source::COPY | source::LABELLED_COPY)
+    }
+
+    /// Writes the NUL-terminated path of the copy of `path` into `buffer`, and returns that part of it.
+    pub(crate) fn copy_of<'a>(&self, path: &CStr, buffer: &'a mut [u8]) -> &'a [u8] {
+        let label = if self.source == source::LABELLED_COPY { path.to_bytes() } else { b"" };
+        let name = Name::new(label, self.hash, self.version);
+        let mut at = 0;
+        for part in [text(&saved().folder).to_bytes(), b"/", name.as_bytes(), b"\0"] {
+            buffer[at..at + part.len()].copy_from_slice(part);
+            at += part.len();
         }
+        &buffer[..at]
     }
-}
-
-fn find(path: &CStr, is_folder: bool) -> Option<&'static mut Entry> {
-    if saved().count == 0 {
-        return None;
-    }
-    let mut folder = [0; PATH_MAX];
-    let path = hash(absolute(path, &mut folder));
-    let count = saved().count;
-    let mut entries = saved().entries[..count].iter_mut();
-    entries.find(|entry| entry.hash == path && (entry.identity == FOUND_ONLY[..3]) == is_folder)
-}
-
-/// Whether the loader found a directory at `path` in the recording that no longer exists.
-pub(crate) fn had_folder(path: &CStr) -> bool {
-    find(path, true).is_some()
-}
-
-/// The NUL-terminated path of the saved copy of `path`, if there is one.
-pub(crate) fn copy_of<'a>(path: &CStr, buffer: &'a mut [u8]) -> Option<&'a [u8]> {
-    let name = find(path, false).map(|entry| name(entry.hash, entry.identity))?;
-    let saved = saved();
-    let front = saved.folder_bytes + 1;
-    let buffer = buffer.get_mut(..front + NAME_BYTES + 1)?;
-    buffer[..front - 1].copy_from_slice(&saved.folder[..front - 1]);
-    buffer[front - 1] = b'/';
-    buffer[front..front + NAME_BYTES].copy_from_slice(&name);
-    buffer[front + NAME_BYTES] = 0;
-    Some(buffer)
-}
-
-/// Whether `path` has a saved copy. If so, remembers the device and inode of `fd`, which is open on that copy.
-pub(crate) fn has_copy(path: &CStr, fd: u32) -> bool {
-    let found = find(path, false);
-    let found_copy = found.is_some();
-    if let Some((entry, identity)) = found.zip(syscall::file_identity(fd)) {
-        entry.present = identity;
-    }
-    found_copy
-}
-
-/// The recorded device and inode of the saved copy that now has the device and inode `present`.
-pub(crate) fn recorded(present: [u64; 2]) -> Option<[u64; 2]> {
-    let saved = saved();
-    saved.entries[..saved.count].iter().find(|entry| entry.present == present).map(|entry| entry.recorded)
 }

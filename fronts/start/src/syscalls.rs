@@ -14,8 +14,8 @@ use relive_sys::linux::constants::{
 };
 use relive_sys::linux::signal::{Context, Info};
 use relive_sys::linux::syscall::number::{
-    ACCESS, BRK, CLONE, CLONE3, EXECVE, EXECVEAT, FACCESSAT, FACCESSAT2, FORK, FSTAT, GETRANDOM, GETRLIMIT, LSTAT, MMAP,
-    NEWFSTATAT, OPEN, OPENAT, PRLIMIT64, READLINK, READLINKAT, RSEQ, RT_SIGRETURN, STAT, STATX, VFORK,
+    ACCESS, BRK, CLONE, CLONE3, EXECVE, EXECVEAT, FACCESSAT, FACCESSAT2, FORK, FSTAT, GETRANDOM, GETRLIMIT, LSTAT,
+    MMAP, NEWFSTATAT, OPEN, OPENAT, PRLIMIT64, READLINK, READLINKAT, RSEQ, RT_SIGRETURN, STAT, STATX, VFORK,
 };
 use relive_sys::linux::syscall::syscall6;
 use relive_sys::linux::syscall_dispatch::{self, SYS_USER_DISPATCH};
@@ -89,6 +89,13 @@ unsafe fn map(arguments: [usize; 6], handover: &mut Handover) -> isize {
         return found;
     }
     let [_, length, protection, flags, fd, offset] = arguments;
+    if let Some(recorded) = files::recorded_cache_bytes(fd).filter(|&recorded| recorded != length) {
+        // A trace without a copy uses this machine's cache. The libraries must still get their recorded addresses, and
+        // the loader unmaps the cache before the program starts.
+        handover.lowest = handover.lowest.saturating_sub(recorded.next_multiple_of(PAGE));
+        // SAFETY: guaranteed by the caller; the address is only a hint.
+        return unsafe { syscall6(MMAP, AREA.start, length, protection, flags, fd, offset) };
+    }
     let bytes = length.div_ceil(PAGE).saturating_mul(PAGE);
     loop {
         let Some(at) = handover.lowest.checked_sub(bytes).filter(|&at| at >= AREA.start) else {

@@ -10,7 +10,10 @@ use std::path::Path;
 /// The top-level modules of each layered crate, from the highest layer to the lowest.
 const LAYERS: &[(&str, &[&str])] = &[
     ("crates/rt", &["environment", "lifecycle", "gate", "tools", "stream", "state"]),
-    ("crates/patch", &["handover", "allocator", "breakpoint", "atomics", "nondet", "syscalls", "vdso", "rewrite", "analysis"]),
+    (
+        "crates/patch",
+        &["handover", "allocator", "breakpoint", "atomics", "nondet", "syscalls", "vdso", "rewrite", "analysis"],
+    ),
     ("crates/sys", &["interpose", "image", "sync", "linux", "abi"]),
     (
         "crates/session",

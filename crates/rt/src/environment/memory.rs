@@ -2,7 +2,7 @@
 //!
 //! `mmap`, `munmap`, `mremap` and `brk` are events on one clock, with a lock held across each call, because one thread
 //! may get an address that another has just released. The contents of a mapped file are input, and are stored in the
-//! trace. Programs and libraries are the exception: only their path, size and modification time are stored.
+//! trace. For programs, libraries and other large files, the record only names the file or its saved copy.
 
 mod address_space;
 pub(super) mod changes;
@@ -10,6 +10,7 @@ mod copies;
 pub mod heap;
 pub mod malloc;
 mod replay;
+mod saved_data;
 pub(crate) mod shared_files;
 mod sysv_shm;
 pub mod thread_stacks;
@@ -34,14 +35,14 @@ use relive_sys::linux::constants::{
     PROT_WRITE,
 };
 use relive_sys::linux::syscall::number::{BRK, MADVISE, MMAP, MPROTECT, MREMAP, MUNMAP, PKEY_MPROTECT, SHMAT, SHMDT};
-use relive_sys::linux::syscall::{self, Stat, syscall6};
+use relive_sys::linux::syscall::{self, syscall6};
 use relive_sys::sync::lock::Guard;
 use relive_trace::opened::NAMED;
 
 /// The tag byte of an `mmap` record that is followed by the file's contents.
 const CONTENTS: u8 = b'C';
 /// Mappings with this many bytes of a file or more cannot be recorded: a record's length has 32 bits.
-pub(super) const CONTENTS_MAX: usize = u32::MAX as usize - 1;
+pub(super) const CONTENTS_MAX: usize = u32::MAX as usize - 32;
 /// Identifies a mapped library: its size, and the seconds and nanoseconds of its modification time.
 type Identity = [u64; 3];
 const IDENTITY_BYTES: usize = size_of::<Identity>();
@@ -252,8 +253,10 @@ unsafe fn record_file(
         && let Some(name) = syscall::path_of(fd, &mut path)
         && let Some(stat) = syscall::file_stat(fd)
     {
-        packed::save_copy(name, fd, &stat);
-        let (tag, identity) = ([NAMED], identity_of(&stat));
+        if writer::is_recorded(thread) {
+            packed::save_binary(name, fd, &stat);
+        }
+        let (tag, identity) = ([NAMED], stat.version());
         // SAFETY: all the recorded ranges are in local arrays.
         unsafe {
             writer::append_syscall(thread, MMAP, result, &|visit| {
@@ -264,8 +267,41 @@ unsafe fn record_file(
         }
         return None;
     }
-    if held >= CONTENTS_MAX {
-        refuse(thread, "a file mapping of 4 GiB or more, which is too large to record");
+    if !is_shared {
+        copies::hold(space).add(arguments, result as usize);
+        changes::forget_descriptors();
+        if writer::is_recorded(thread)
+            && let Some(reference) = saved_data::save(fd, offset, held)
+        {
+            // SAFETY: the recorded ranges are a constant and a local array.
+            unsafe {
+                writer::append_syscall(thread, MMAP, result, &|visit| {
+                    visit(core::ptr::from_ref(&saved_data::SAVED).addr(), 1);
+                    visit(reference.as_ptr().addr(), size_of_val(&reference));
+                });
+            }
+            return None;
+        }
+    }
+    // SAFETY: guaranteed by the caller.
+    unsafe { record_contents(thread, arguments, result, held, is_shared) }
+}
+
+/// Records the mapping of `held` bytes of a file with those bytes. Returns the file's clock if the mapping is shared.
+unsafe fn record_contents(
+    thread: &mut Thread,
+    &[_, _, protection, _, fd, offset]: &[usize; 6],
+    result: isize,
+    held: usize,
+    is_shared: bool,
+) -> Option<&'static ObjectClock> {
+    /// In a smaller private mapping it does not pay to look for a hole at the end.
+    const SPARSE_BYTES_MIN: usize = 64 << 20;
+    let fd = fd as u32;
+    let stored =
+        if is_shared || held >= SPARSE_BYTES_MIN { shared_files::data_end(fd, offset as u64, held) } else { held };
+    if stored >= CONTENTS_MAX {
+        refuse(thread, "a file mapping with 4 GiB of data or more, which is too large to record");
         return None;
     }
     let mut file = None;
@@ -275,17 +311,15 @@ unsafe fn record_file(
         let at = if own { syscall6(MMAP, 0, held, PROT_READ, MAP_PRIVATE, fd as usize, offset) } else { result };
         let (tag, held_at) = ([CONTENTS], at.max(0) as usize);
         if is_shared {
-            file = shared_files::record(thread, fd, offset as u64, held, result, held_at);
+            file = shared_files::record(thread, fd, offset as u64 + held as u64, result, held_at..held_at + stored);
             if file.is_none() {
                 refuse(thread, "more shared memory than a replay has room for");
             }
         } else {
-            copies::hold(space).add(arguments, result as usize);
-            changes::forget_descriptors();
             writer::append_syscall(thread, MMAP, result, &|visit| {
                 visit(tag.as_ptr().addr(), 1);
-                if held_at > 0 && held > 0 {
-                    visit(held_at, held);
+                if held_at > 0 && stored > 0 {
+                    visit(held_at, stored);
                 }
             });
         }
@@ -294,10 +328,6 @@ unsafe fn record_file(
         }
     }
     file
-}
-
-fn identity_of(stat: &Stat) -> Identity {
-    [stat.size, stat.changed[0], stat.changed[1]]
 }
 
 /// Stops the recording with a message, because the program uses `what`, which replay could not reproduce.

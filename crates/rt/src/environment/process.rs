@@ -9,9 +9,9 @@ pub mod setxid;
 pub mod single_replay;
 pub mod vfork;
 
-use super::memory::malloc::{self, Arenas};
 use super::dispatch::Trapped;
 use super::memory::heap;
+use super::memory::malloc::{self, Arenas};
 use super::ordering::ordered_lock::Ordered;
 use super::ordering::sysv_ipc;
 use super::signals::pending;

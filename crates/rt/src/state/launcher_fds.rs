@@ -28,6 +28,12 @@ pub(crate) fn request(wanted: FdRequest) -> Option<u32> {
     request_from(control::control_block().launcher, wanted)
 }
 
+/// Like [`request`], for a request that is encoded already.
+pub(crate) fn ask(request: &[u8]) -> Option<u32> {
+    let launcher = control::control_block().launcher;
+    request_fd(&name(launcher), launcher, request)
+}
+
 fn request_from(launcher: u32, wanted: FdRequest) -> Option<u32> {
     request_fd(&name(launcher), launcher, &wanted.to_bytes())
 }

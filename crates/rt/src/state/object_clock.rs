@@ -7,9 +7,9 @@
 
 pub(crate) mod exact;
 
-use relive_sys::sync::lock::Lock;
 use core::sync::atomic::{AtomicPtr, AtomicU64, Ordering};
 use relive_sys::linux::syscall::RUNTIME_AREA;
+use relive_sys::sync::lock::Lock;
 
 /// An object's clock and its last accessor.
 #[derive(Debug, Default)]

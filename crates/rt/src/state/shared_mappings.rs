@@ -13,8 +13,8 @@ use core::sync::atomic::AtomicBool;
 use core::sync::atomic::{AtomicU64, AtomicUsize, Ordering, fence};
 use relive_sys::linux::{maps, syscall};
 
-/// The bits of an offset that count: those within a file's slot in the replay's pool.
-const OFFSETS: u64 = SLOT_BYTES - 1;
+/// The bits of an offset that count. They are the same within a file's slot in the replay's pool.
+const OFFSETS: u64 = u32::MAX as u64;
 /// Objects in any further mappings are ordered only within each process.
 const RANGES_MAX: usize = 256;
 
@@ -92,7 +92,7 @@ pub(crate) fn reset_after_fork() {
 }
 
 /// The size of a file's slot in the pool.
-pub(crate) const SLOT_BYTES: u64 = 1 << 32;
+pub(crate) const SLOT_BYTES: u64 = relive_trace::control::SHARED_FILE_BYTES;
 
 /// Whether this process, or an ancestor since the last `execve`, has requested shared, writable memory.
 pub(crate) static WAS_REQUESTED: AtomicBool = AtomicBool::new(false);

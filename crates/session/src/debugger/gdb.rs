@@ -53,9 +53,7 @@ pub fn command(
     let mut gdb = Command::new("gdb");
     gdb.arg("-q");
     if let Some(root) = root {
-        // The runtime library is on this machine, not under the sysroot.
-        let own = launch.library.parent().unwrap_or(Path::new("/"));
-        gdb.arg("-ex").arg(set("sysroot", root)).arg("-ex").arg(set("solib-search-path", own));
+        set_root(&mut gdb, root, launch.library.parent().unwrap_or(Path::new("/")));
     }
     let carriers = carry(&mut gdb, entries(launch));
     let words = match &launch.start {
@@ -74,6 +72,11 @@ pub fn command(
         gdb.current_dir(folder);
     }
     gdb
+}
+
+/// Makes gdb look for libraries under `root`, and for the runtime library in the folder `own`.
+pub(crate) fn set_root(gdb: &mut Command, root: &Path, own: &Path) {
+    gdb.arg("-iex").arg(set("sysroot", root)).arg("-iex").arg(set("solib-search-path", own));
 }
 
 fn set(name: &str, value: &Path) -> OsString {

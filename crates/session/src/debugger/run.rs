@@ -18,6 +18,7 @@ use crate::replay::watchdog::{Stuck, TICK, Verdict, Watchdog};
 use crate::replay::{Policy, ReplayError, Replayer, kill_all};
 use crate::service::Service;
 use crate::service::control_block::ControlBlock;
+use crate::service::level::mapped_code;
 use crate::store::data_file::Series;
 use crate::store::packed::Packed;
 use crate::store::process_tree;
@@ -26,9 +27,11 @@ use rustix::process::Signal;
 use rustix::thread::futex;
 use std::path::{Path, PathBuf};
 use std::process::Child;
+use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::{AcqRel, Acquire, Release};
 use std::time::Duration;
+use tempfile::TempDir;
 
 /// Something to report to the user while gdb keeps running.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -58,9 +61,9 @@ impl Replayer {
         let service = Service::start(Arc::clone(&shared), self.folder.clone(), Series::Derived, None)?;
         let (control, arguments, environment): (PathBuf, _, _) = (shared.path(), self.arguments(), self.environment());
         let launch = self.launch(Path::new(&control), &arguments, &environment);
-        let (root, program) = (self.packed.as_ref(), self.recording.manifest.program.path.as_path());
-        let executable = root.map_or(program.to_owned(), |root| root.find(program));
-        let mut command = gdb::command(&launch, &executable, root.map(Packed::root), script.as_deref(), debugger);
+        let copies = self.sysroot()?;
+        let root = copies.as_ref().map(TempDir::path).or(self.packed.as_ref().map(Packed::root));
+        let mut command = gdb::command(&launch, &self.executable(), root, script.as_deref(), debugger);
         let _limit = launch.start.as_ref().map(|start| StackLimit::enter(start.stack));
         let watched = SupervisedChild::new(blocked.with_original_state(|| command.spawn()).map_err(ReplayError::Gdb)?)?;
         let run = Run::new(self, &shared, &watched, &blocked, &service, &policy);
@@ -87,7 +90,12 @@ impl Replayer {
             notify(note);
             Outcome::Exited(DIVERGED)
         } else {
-            let gdb = self.attach(number, &shared, script.as_deref(), debugger, &blocked)?;
+            let copies = self.sysroot()?;
+            let mut command = self.attach(number, &shared, script.as_deref(), debugger);
+            if let Some(root) = copies.as_ref().map(TempDir::path).or(self.packed.as_ref().map(Packed::root)) {
+                gdb::set_root(&mut command, root, self.runtime.cache());
+            }
+            let gdb = blocked.with_original_state(|| command.spawn()).map_err(ReplayError::Gdb)?;
             until_gdb_ends(&Run { watched: &SupervisedChild::new(gdb)?, ..run }, self.first_thread(number), notify)?
         };
         root.kill();
@@ -99,23 +107,11 @@ impl Replayer {
         self.recording.process(number).map_or(0, |process| process.main_thread)
     }
 
-    fn attach(
-        &self,
-        number: u32,
-        shared: &ControlBlock,
-        script: Option<&Path>,
-        debugger: &Debugger<'_>,
-        blocked: &BlockedSignals,
-    ) -> Result<Child, ReplayError> {
-        let member =
-            process_tree::members(&self.recording, &self.folder).into_iter().find(|member| member.index == number);
-        let program = member.and_then(|member| member.program);
-        // For a script, use its interpreter, which has the symbols.
-        let program = program.map(|path| program::Program::find(&[path.clone().into()]).map_or(path, |p| p.executable));
+    fn attach(&self, number: u32, shared: &ControlBlock, script: Option<&Path>, debugger: &Debugger<'_>) -> Command {
         let pid = pid_of(shared, self.first_thread(number));
-        let mut command = gdb::attach(pid, program.as_deref(), script, debugger);
-        let started = blocked.with_original_state(|| command.spawn());
-        started.map_err(ReplayError::Gdb)
+        // This is a script's interpreter, or the saved copy of a program that has changed.
+        let program = mapped_code(pid).into_iter().next();
+        gdb::attach(pid, program.as_deref(), script, debugger)
     }
 }
 

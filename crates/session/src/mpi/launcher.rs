@@ -7,10 +7,11 @@ use crate::launch;
 use crate::launch::signals::BlockedSignals;
 use crate::launch::supervise::{Outcome, SupervisedChild, Woken};
 use crate::service::redact::{self, Pattern};
-use crate::store::saved_files::ImageFiles;
+use crate::store::saved_files::opened_files;
 use relive_trace::job::Job;
 use relive_trace::layout::FORMAT_VERSION;
 use relive_trace::manifest::Text;
+use relive_trace::opened::FOUND_ONLY;
 use std::ffi::{OsStr, OsString};
 use std::fs::{self, File};
 use std::io::{self, Read, Seek};
@@ -75,7 +76,7 @@ fn is_launcher(path: &Path) -> bool {
 
 /// Whether the recording in `folder`, which is not that of a job, has started a launcher.
 pub fn has_started_launcher(folder: &Path) -> bool {
-    ImageFiles::of(folder).any_path(is_launcher)
+    opened_files(folder).values().flatten().any(|file| file.identity != FOUND_ONLY && is_launcher(&file.path))
 }
 
 fn link(pid: u32, name: &str) -> Option<PathBuf> {

@@ -15,6 +15,7 @@ use crate::record::{self, common_flags};
 use crate::service::control_block::{ControlBlock, Setup};
 use crate::service::{Service, scan_cache};
 use crate::store::data_file::{self, Series};
+use crate::store::file_store::FileStore;
 use relive_sys::linux::constants;
 use relive_trace::control::rank::option;
 use relive_trace::control::{flag, mode};
@@ -144,7 +145,7 @@ impl Replayer {
         })?;
         shared.control().next_thread.store(self.recording.thread_count(), Relaxed);
         scan_cache::ScanCache::load(&self.runtime, &shared);
-        shared.save_files_from_now()?;
+        shared.save_files_in(&FileStore::of(folder, self.runtime.cache()))?;
         let mut writer = shared.plan_writer()?;
         plan.write(&mut writer)?;
         writer.flush()?;

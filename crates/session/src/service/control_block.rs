@@ -8,10 +8,11 @@ mod snapshot;
 
 use crate::ordered_accesses::OrderedAccesses;
 use crate::service::redact::Pattern;
+use crate::store::file_store::FileStore;
 use relive_sys::image::address_map::RECORDED_AUXV;
 use relive_trace::control::{
-    AUXV_ENTRIES_MAX, CONTROL_MAGIC, CPUID_LEAVES, Control, FOLDER_BYTES_MAX, PATTERN_BYTES_MAX, SHARED_FILES, STOPS,
-    Stop, TurnSlot,
+    AUXV_ENTRIES_MAX, CONTROL_MAGIC, CPUID_LEAVES, Control, FOLDER_BYTES_MAX, PATTERN_BYTES_MAX, SHARED_FILE_BYTES,
+    SHARED_FILES, STOPS, Stop, TurnSlot,
 };
 use relive_trace::layout::FORMAT_VERSION;
 use relive_trace::saved_files::ENTRY_WORDS;
@@ -63,8 +64,7 @@ pub struct ControlBlock {
 /// The name of the memfd, as `/proc` shows it.
 const NAME: &str = "relive-control";
 const POOL_NAME: &str = "relive-shared";
-/// Room for all shared files, at 4 GiB each. Only the pages that are used take memory.
-const POOL_BYTES: u64 = (SHARED_FILES as u64) << 32;
+const POOL_BYTES: u64 = SHARED_FILES as u64 * SHARED_FILE_BYTES;
 /// The most by which file timestamps lag the system clock.
 const FILE_TIME_LAG_MAX: Duration = Duration::from_millis(10);
 /// How many descriptors a session opens after the control block: an eventfd, a socket, a pidfd, a pipe and a data file.
@@ -225,13 +225,34 @@ impl ControlBlock {
         self.file.write_all_at(path.as_os_str().as_bytes(), offset_of!(Control, event_log) as u64)
     }
 
-    /// Makes the runtime save copies in the trace of binaries that are modified from now on.
+    /// Makes the runtime save copies of binaries and mapped files in the trace.
     ///
     /// # Errors
     /// Any error from writing to the memfd.
     pub fn save_files_from_now(&self) -> io::Result<()> {
+        self.set_start(SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default())
+    }
+
+    /// Like [`Self::save_files_from_now`], and shares the copies through `store` if that can be used.
+    pub(crate) fn save_files_in(&self, store: &FileStore) -> io::Result<()> {
+        self.save_files_from_now()?;
+        let Some(folder) = store.create().filter(|folder| folder.as_os_str().len() < FOLDER_BYTES_MAX) else {
+            return Ok(());
+        };
+        self.file.write_all_at(folder.as_os_str().as_bytes(), offset_of!(Control, file_store) as u64)
+    }
+
+    /// The seconds and nanoseconds that [`Self::set_start`] has stored.
+    pub(crate) fn start(&self) -> io::Result<[u64; 2]> {
+        let mut words = [[0; 8]; 2];
+        self.file.read_exact_at(words.as_flattened_mut(), offset_of!(Control, save_files_since) as u64)?;
+        Ok(words.map(u64::from_le_bytes))
+    }
+
+    /// Stores when the recording began, counted from the epoch.
+    pub(crate) fn set_start(&self, start: Duration) -> io::Result<()> {
         let head = Head { file: &self.file };
-        let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().saturating_sub(FILE_TIME_LAG_MAX);
+        let since = start.saturating_sub(FILE_TIME_LAG_MAX);
         let at = offset_of!(Control, save_files_since);
         head.u64(at, since.as_secs())?;
         head.u64(at + size_of::<u64>(), since.subsec_nanos().into())

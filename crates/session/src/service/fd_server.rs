@@ -8,7 +8,8 @@ use crate::host::procfs;
 use crate::launch::Runtime;
 use crate::service::control_block::ControlBlock;
 use crate::store::data_file::Series;
-use relive_sys::linux::copy_file::{self, Content};
+use crate::store::file_store::FileStore;
+use relive_sys::linux::copy_file::{self, Shared};
 use relive_sys::linux::syscall;
 use relive_trace::control::IN_USE;
 use relive_trace::fd_passing::{FdRequest, REQUEST_BYTES, name};
@@ -108,7 +109,7 @@ fn answer(mut client: &UnixStream, files: &Files) -> io::Result<()> {
     let mut request = [0; REQUEST_BYTES];
     client.read_exact(&mut request)?;
     let Some(wanted) = FdRequest::from_bytes(request) else { return Ok(()) };
-    let file = files.open(wanted, client_pid)?;
+    let file = files.open(wanted, client, client_pid)?;
     let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
     let mut passed = SendAncillaryBuffer::new(&mut space);
     let descriptors = [file.as_fd()];
@@ -135,7 +136,7 @@ impl Files {
         ancestors.any(|pid| pid == std::process::id() || takes_part(pid))
     }
 
-    fn open(&self, wanted: FdRequest, client_pid: u32) -> io::Result<File> {
+    fn open(&self, wanted: FdRequest, mut client: &UnixStream, client_pid: u32) -> io::Result<File> {
         let writing = || {
             let mut options = OpenOptions::new();
             options.write(true).mode(0o600);
@@ -153,14 +154,19 @@ impl Files {
                 writing().append(true).create(true).open(self.folder.join(OPENED.trim_start_matches('/')))
             }
             FdRequest::SavedFile { descriptor, path } => {
-                self.save_copy(&format!("/proc/{client_pid}/fd/{descriptor}"), path)
+                let mut label = [0; saved_files::LABEL_BYTES];
+                client.read_exact(&mut label)?;
+                let label = label.split(|&byte| byte == 0).next().unwrap_or_default();
+                self.save_copy(&format!("/proc/{client_pid}/fd/{descriptor}"), label, path)?;
+                // The process may have no right to read the file itself: `O_PATH` needs none.
+                File::open("/dev/null")
             }
         }
     }
 
     /// Saves a copy of a process's open file in the trace, as the process would do itself if it had access.
     /// `descriptor` is the file's path under `/proc`.
-    fn save_copy(&self, descriptor: &str, path: u64) -> io::Result<File> {
+    fn save_copy(&self, descriptor: &str, label: &[u8], path: u64) -> io::Result<()> {
         // Opening any other kind of file may block or have side effects.
         if !fs::metadata(descriptor)?.is_file() {
             return Err(io::ErrorKind::InvalidInput.into());
@@ -169,9 +175,13 @@ impl Files {
         let fd = file.as_raw_fd() as u32;
         let stat = syscall::file_stat(fd).ok_or(io::ErrorKind::InvalidInput)?;
         let folder = CString::new(self.folder.as_os_str().as_bytes())?;
-        let name = saved_files::name(path, [stat.size, stat.changed[0], stat.changed[1]]);
-        if copy_file::save_file(&folder, &name, Content::Whole(fd, stat.size)) {
-            Ok(file)
+        let name = saved_files::Name::new(label, path, stat.version());
+        let store = FileStore::of(&self.folder, self.runtime.cache());
+        let store = CString::new(store.create().unwrap_or(Path::new("")).as_os_str().as_bytes())?;
+        let is_required = label.is_empty() || saved_files::changed_since(stat.status_changed, self.shared.start()?);
+        let shared = Shared { fd, bytes: stat.size, store: &store, key: stat.key(), is_required };
+        if copy_file::save_shared(&folder, name.as_bytes(), &shared) {
+            Ok(())
         } else {
             Err(io::ErrorKind::Other.into())
         }
@@ -209,7 +219,9 @@ mod tests {
         let shared = Arc::new(ControlBlock::new(&setup).unwrap());
         let data = Series::Recorded.path(folder.path(), 3);
         create_first(&data).unwrap();
-        let runtime = Runtime { library: "/bin/true".into(), starter: "/nowhere".into() };
+        let library = folder.path().join("library");
+        fs::write(&library, "code").unwrap();
+        let runtime = Runtime { library: library.clone(), starter: "/nowhere".into() };
         let handing = FdServer::start(&shared, Series::Recorded, folder.path(), &runtime).unwrap();
         let own = std::process::id();
         let got = |wanted: FdRequest| request_fd(&name(own), own, &wanted.to_bytes());
@@ -222,7 +234,7 @@ mod tests {
         let (inputs, memory) = (got(FdRequest::Inputs(2)).unwrap(), got(FdRequest::Control).unwrap());
         assert!(folder.path().join("p00002.inputs").exists());
         assert_eq!(syscall::file_size(memory), shared.control().total_bytes.into());
-        for (wanted, path) in [(FdRequest::Data(3), data.as_path()), (FdRequest::Library, "/bin/true".as_ref())] {
+        for (wanted, path) in [(FdRequest::Data(3), data.as_path()), (FdRequest::Library, &library)] {
             let same = fs::metadata(path).map(|metadata| metadata.len()).ok();
             let fd = got(wanted).unwrap();
             assert_eq!(syscall::file_size(fd), same);
@@ -232,9 +244,12 @@ mod tests {
         fs::write(&source, text).unwrap();
         let made = fs::File::open(&source).unwrap();
         fs::remove_file(&source).unwrap();
-        let kept = |descriptor| got(FdRequest::SavedFile { descriptor, path: 7 });
+        let kept = |descriptor| {
+            let label = saved_files::Name::new(b"made", 7, [0; 3]);
+            request_fd(&name(own), own, &FdRequest::SavedFile { descriptor, path: 7 }.with_label(&label))
+        };
         let same = kept(made.as_raw_fd() as u32).unwrap();
-        assert_eq!(syscall::file_identity(same), syscall::file_identity(made.as_raw_fd() as u32));
+        assert_eq!(syscall::read(same, &mut [0; 8]), 0, "the launcher does not lend its right to read");
         syscall::close(same);
         let names = fs::read_dir(folder.path()).unwrap().map(|entry| entry.unwrap().path());
         let copies: Vec<_> =

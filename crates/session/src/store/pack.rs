@@ -1,6 +1,6 @@
 //! `relive pack`: writes a trace and every file that its replay needs into one compressed file.
 //!
-//! The trace lists which files of this machine it needs. Packing fails if one of them has changed since the recording.
+//! The trace lists which files of this machine it needs. For one that has changed, the saved copy is packed.
 //! `relive_trace::packed` describes the file format.
 
 mod collect;
@@ -8,8 +8,8 @@ pub(crate) mod recorded_files;
 mod write;
 
 use crate::store::packed::{self, PackedError};
-use crate::store::saved_files::SavedFiles;
-use crate::store::unpack::{LIST, is_member};
+use crate::store::saved_files::{self, ImageFiles, SavedFiles, is_loader_file};
+use crate::store::unpack::is_member;
 use collect::Collection;
 use relive_trace::error::ReadError;
 use relive_trace::manifest::Manifest;
@@ -17,6 +17,7 @@ use relive_trace::opened::{self, FOUND_ONLY, OPENED};
 use relive_trace::packed::{Index, PackedFile};
 use relive_trace::reader::checksum;
 use relive_trace::recording::Recording;
+use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io;
 use std::os::unix::fs::MetadataExt;
@@ -109,7 +110,7 @@ pub fn pack(folder: &Path, to: &Path, progress: &mut dyn FnMut(u64, u64)) -> Res
         Some(_) => from_unpacked(folder)?,
         None => of_this_machine(folder, &recording)?,
     };
-    let mut members = trace_members(folder)?;
+    let mut members = trace_members(folder, &recording)?;
     for (number, (file, source)) in index.files.iter().zip(sources).enumerate() {
         members.push(Member { name: write::content_name(number), source, bytes: file.bytes });
     }
@@ -139,16 +140,18 @@ fn check_level(folder: &Path, manifest: &Manifest) -> Result<(), PackError> {
     Ok(())
 }
 
-/// Lists the trace's own files.
-fn trace_members(folder: &Path) -> Result<Vec<Member>, PackError> {
+/// Lists the trace's own files, without the copies of files that are packed under their paths.
+fn trace_members(folder: &Path, recording: &Recording) -> Result<Vec<Member>, PackError> {
     let fail = |cause| PackError::Missing { folder: folder.to_owned(), path: folder.to_owned(), cause };
     let mut members = Vec::new();
-    // The list of opened files is needed after packing only to resolve saved copies.
-    let keeps = !SavedFiles::of(folder).is_empty();
+    let saved = SavedFiles::of(folder, &recording.manifest);
+    let mut unchanged = saved_files::binaries(folder, recording);
+    unchanged.retain(|(path, version)| saved.replacement(path, *version).is_none());
+    let unused: BTreeSet<_> = unchanged.iter().map(|(path, version)| saved.labelled(path, *version)).collect();
     for entry in fs::read_dir(folder).map_err(fail)? {
         let entry = entry.map_err(fail)?;
         let name = entry.file_name().to_string_lossy().into_owned();
-        if is_member(&name) && (keeps || name != LIST) {
+        if is_member(&name) && !unused.contains(&entry.path()) {
             let bytes = entry.metadata().map_err(fail)?.len();
             members.push(Member { name, source: entry.path(), bytes });
         }
@@ -178,7 +181,7 @@ fn of_this_machine(folder: &Path, recording: &Recording) -> Result<(Index, Vec<P
     let mut later = recorded_files::libraries(folder, recording).map_err(unknown)?;
     later.sort_unstable();
     later.dedup();
-    let kept = SavedFiles::of(folder);
+    let images = ImageFiles::of(folder, &recording.manifest);
     let mut collection = Collection::default();
     let missing = |path: &Path| {
         let (folder, path) = (folder.to_owned(), path.to_owned());
@@ -187,7 +190,7 @@ fn of_this_machine(folder: &Path, recording: &Recording) -> Result<(Index, Vec<P
     let changed = |path: &Path| PackError::Changed { folder: folder.to_owned(), path: path.to_owned() };
     for file in &noted {
         let [size, seconds, nanoseconds, device, inode] = file.identity;
-        if kept.has(&file.path, [size, seconds, nanoseconds]) {
+        if images.replacement(file).is_some() {
             continue;
         }
         if file.identity == FOUND_ONLY {
@@ -195,19 +198,22 @@ fn of_this_machine(folder: &Path, recording: &Recording) -> Result<(Index, Vec<P
             continue;
         }
         let found = collection.add(&file.path, Some((device, inode))).map_err(missing(&file.path))?;
-        if found != [size, seconds, nanoseconds] {
+        if found != [size, seconds, nanoseconds] && !is_loader_file(&file.path) {
             return Err(changed(&file.path));
         }
     }
     let manifest = &recording.manifest;
-    for file in std::iter::once(&manifest.program).chain(&manifest.libraries) {
+    for file in
+        std::iter::once(&manifest.program).chain(&manifest.libraries).filter(|file| images.copy_of(file).is_none())
+    {
         let path = file.path.as_path();
         collection.add(path, None).map_err(missing(path))?;
         if !crate::host::binary_id::unchanged(file) {
             return Err(changed(path));
         }
     }
-    for (path, identity) in later.iter().filter(|(path, identity)| !kept.has(path, *identity)) {
+    for (path, identity) in later.iter().filter(|(path, identity)| images.saved.replacement(path, *identity).is_none())
+    {
         if collection.add(path, None).map_err(missing(path))? != *identity {
             return Err(changed(path));
         }

@@ -1,83 +1,149 @@
-//! Resolves the executables and libraries that a recording's process images were started from: to a saved copy in the
-//! trace if there is one, otherwise to the file on this machine.
+//! Resolves the executables and libraries that a recording's process images were started from: to the file on this
+//! machine if that is unchanged, otherwise to the saved copy in the trace.
 //!
 //! Both replay and `relive pack` use this. A replay checks these files before it starts, because a missing or changed
 //! file would later look like a divergence.
 
+use super::file_store::are_equal;
 use super::pack::recorded_files;
-use relive_trace::layout::NONE;
+use crate::host::binary_id;
+use relive_trace::layout::{ALL_SAVED_SINCE, NONE};
+use relive_trace::manifest::{Binary, Manifest};
 use relive_trace::opened::{self, FOUND_ONLY, OPENED, OpenedFile};
 use relive_trace::recording::Recording;
-use relive_trace::saved_files::{ENTRY_WORDS, hash, is_name, link, name};
+use relive_trace::saved_files::{ENTRY_WORDS, LOADER_CACHE, Name, hash, link, source};
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs;
+use std::ffi::OsStr;
+use std::fs::{self, Metadata};
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-/// The dynamic loader's own files, which may differ from the recording. They change whenever a library is installed. If
-/// they then lead to other libraries, those do not match the recorded list.
-const LOADER_FILES: [&str; 2] = ["/etc/ld.so.cache", "/etc/ld.so.preload"];
+/// The dynamic loader's own files, which change whenever a library is installed. A trace without copies of them uses
+/// this machine's, which usually still lead to the same libraries.
+const LOADER_FILES: [&str; 2] = [LOADER_CACHE, "/etc/ld.so.preload"];
 
-/// One entry of the table of saved files that the launcher gives to replayed processes.
+/// One entry of the table of files that the launcher gives to replayed processes.
 pub(crate) type Entry = [u64; ENTRY_WORDS];
+/// A file's size, and its modification time in seconds and nanoseconds.
+pub(crate) type Version = [u64; 3];
 
-/// The names of the saved file copies in a trace.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct SavedFiles {
-    names: BTreeSet<Vec<u8>>,
+pub(crate) fn version_of(file: &OpenedFile) -> Version {
+    let [size, seconds, nanoseconds, ..] = file.identity;
+    [size, seconds, nanoseconds]
 }
 
-impl SavedFiles {
-    /// Lists the saved copies in the trace `folder`.
-    pub(crate) fn of(folder: &Path) -> Self {
-        let entries = fs::read_dir(folder).into_iter().flatten().flatten();
-        let names = entries.map(|entry| entry.file_name()).filter(|name| name.to_str().is_some_and(is_name));
-        Self { names: names.map(|name| name.as_bytes().to_vec()).collect() }
-    }
-
-    pub(crate) fn is_empty(&self) -> bool {
-        self.names.is_empty()
-    }
-
-    /// Whether the trace has a copy of the file at `path`. `identity` is its size and its modification time in seconds
-    /// and nanoseconds.
-    pub(crate) fn has(&self, path: &Path, identity: [u64; 3]) -> bool {
-        self.names.contains(&name(hash_of(path), identity)[..])
-    }
-
-    fn has_file(&self, file: &OpenedFile) -> bool {
-        let [size, seconds, nanoseconds, ..] = file.identity;
-        self.has(&file.path, [size, seconds, nanoseconds])
-    }
+fn present_version(found: &Metadata) -> Version {
+    [found.len(), found.mtime() as u64, found.mtime_nsec() as u64]
 }
 
 fn hash_of(path: &Path) -> u64 {
     hash([path.as_os_str().as_bytes(), b""])
 }
 
+pub(crate) fn is_loader_file(path: &Path) -> bool {
+    LOADER_FILES.iter().any(|&name| path == Path::new(name))
+}
+
+/// The saved copies in a trace.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct SavedFiles {
+    folder: PathBuf,
+    /// When the recording began, in milliseconds since the epoch.
+    started_ms: u64,
+    /// The trace came from a packed file, which has only the copies that its replay needs.
+    is_packed: bool,
+}
+
+impl SavedFiles {
+    pub(crate) fn of(folder: &Path, manifest: &Manifest) -> Self {
+        Self {
+            folder: folder.to_owned(),
+            started_ms: manifest.started_ms,
+            is_packed: super::packed::root(folder).is_dir(),
+        }
+    }
+
+    fn path(&self, label: &Path, original: &Path, version: Version) -> PathBuf {
+        let name = Name::new(label.as_os_str().as_bytes(), hash_of(original), version);
+        self.folder.join(OsStr::from_bytes(name.as_bytes()))
+    }
+
+    /// The path that the labelled copy of `original` has, if there is one.
+    pub(crate) fn labelled(&self, original: &Path, version: Version) -> PathBuf {
+        self.path(original, original, version)
+    }
+
+    /// The copy that a replay must use in place of `original`.
+    pub(crate) fn replacement(&self, original: &Path, version: Version) -> Option<PathBuf> {
+        /// File times lag the clock by less than this.
+        const LAG_SECONDS: u64 = 1;
+        let plain = self.path(Path::new(""), original, version);
+        if plain.is_file() {
+            return Some(plain);
+        }
+        let copy = self.labelled(original, version);
+        if fs::metadata(&copy).ok()?.len() != version[0] {
+            return None;
+        }
+        // A program can set a file's modification time, but not the time of its last status change.
+        let is_unchanged = |found: Metadata| {
+            let is_older = found.ctime() as u64 + LAG_SECONDS < self.started_ms / 1000;
+            present_version(&found) == version && (is_older || are_equal(original, &copy).unwrap_or(false))
+        };
+        (self.is_packed || !fs::metadata(original).is_ok_and(is_unchanged)).then_some(copy)
+    }
+
+    /// Whether a file was written before the recording, and so not by the recorded program.
+    fn is_older(&self, [_, seconds, nanoseconds]: Version) -> bool {
+        seconds.saturating_mul(1000).saturating_add(nanoseconds / 1_000_000) <= self.started_ms
+    }
+
+    /// Whether the user has replaced or removed `original` since the recording, so that a replay uses the copy.
+    pub(crate) fn is_outdated(&self, original: &Path, version: Version) -> bool {
+        let copy = self.labelled(original, version);
+        !self.is_packed
+            && self.is_older(version)
+            && !is_loader_file(original)
+            && self.replacement(original, version).as_ref() == Some(&copy)
+            && !are_equal(original, &copy).unwrap_or(false)
+    }
+}
+
+/// The files of the trace in `folder` by image index. An image whose part of the list is unreadable has no entry.
+pub(crate) fn opened_files(folder: &Path) -> BTreeMap<u32, Vec<OpenedFile>> {
+    let list = fs::read(folder.join(OPENED.trim_start_matches('/'))).unwrap_or_default();
+    let parsed = opened::by_image(&list).unwrap_or_default();
+    parsed.into_iter().filter_map(|(image, files)| Some((image, files?))).collect()
+}
+
+/// All binaries of a recording. If the libraries that were mapped later cannot be listed, they are left out.
+pub(crate) fn binaries(folder: &Path, recording: &Recording) -> Vec<(PathBuf, Version)> {
+    let started = opened_files(folder).into_values().flatten().filter(|file| file.identity != FOUND_ONLY);
+    let started = started.map(|file| (file.path.clone(), version_of(&file)));
+    let later = recorded_files::libraries(folder, recording).unwrap_or_default();
+    let mut seen = BTreeSet::new();
+    started.chain(later).filter(|(path, version)| seen.insert((hash_of(path), *version))).collect()
+}
+
 /// Maps the name of each saved copy to the original path of the file.
 pub(crate) fn paths(folder: &Path, recording: &Recording) -> BTreeMap<Vec<u8>, PathBuf> {
-    let kept = SavedFiles::of(folder);
-    if kept.is_empty() {
-        return BTreeMap::new();
+    let mut paths = BTreeMap::new();
+    for (path, version) in binaries(folder, recording) {
+        for label in [path.as_os_str().as_bytes(), b""] {
+            paths.insert(Name::new(label, hash_of(&path), version).as_bytes().to_vec(), path.components().collect());
+        }
     }
-    let started = ImageFiles::of(folder).files.into_values().flatten().map(|file| {
-        let [size, seconds, nanoseconds, ..] = file.identity;
-        (file.path, [size, seconds, nanoseconds])
-    });
-    // If the list of libraries mapped later cannot be read, their copies get no path.
-    let later = recorded_files::libraries(folder, recording).unwrap_or_default();
-    let known = started.chain(later).filter(|(path, identity)| kept.has(path, *identity));
-    known.map(|(path, identity)| (name(hash_of(&path), identity).to_vec(), path)).collect()
+    paths
 }
 
 /// The files that each process image of a recording was started from.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ImageFiles {
-    saved: SavedFiles,
-    /// The files by image index. An image whose part of the list is unreadable has no entry.
+    pub(crate) saved: SavedFiles,
     files: BTreeMap<u32, Vec<OpenedFile>>,
+    /// The canonical paths of the files whose present builds run.
+    rebuilt: BTreeSet<PathBuf>,
 }
 
 /// A problem with a file that a process image needs.
@@ -89,41 +155,67 @@ pub(crate) enum FileProblem {
 
 impl ImageFiles {
     /// Reads the list of opened files of the trace in `folder`.
-    pub(crate) fn of(folder: &Path) -> Self {
-        let list = fs::read(folder.join(OPENED.trim_start_matches('/'))).unwrap_or_default();
-        let parsed = opened::by_image(&list).unwrap_or_default();
-        let files = parsed.into_iter().filter_map(|(image, files)| Some((image, files?))).collect();
-        Self { saved: SavedFiles::of(folder), files }
+    pub(crate) fn of(folder: &Path, manifest: &Manifest) -> Self {
+        Self { saved: SavedFiles::of(folder, manifest), files: opened_files(folder), rebuilt: BTreeSet::new() }
     }
 
-    /// Makes images start from this machine's file at `path` even if the trace has a saved copy. The trace has one if
-    /// the program was built just before it was recorded.
+    /// Makes images start from this machine's file at `path` even if the trace has a saved copy.
     pub(crate) fn prefer_host_file(&mut self, path: &Path) {
-        let Ok(real) = fs::canonicalize(path) else { return };
-        for files in self.files.values_mut() {
-            files.retain(|file| !self.saved.has_file(file) || !fs::canonicalize(&file.path).is_ok_and(|it| it == real));
+        self.rebuilt.extend(fs::canonicalize(path));
+    }
+
+    fn is_rebuilt(&self, path: &Path) -> bool {
+        !self.rebuilt.is_empty() && fs::canonicalize(path).is_ok_and(|real| self.rebuilt.contains(&real))
+    }
+
+    /// The copy that a replay must use in place of `file`.
+    pub(crate) fn replacement(&self, file: &OpenedFile) -> Option<PathBuf> {
+        if self.is_rebuilt(&file.path) { None } else { self.saved.replacement(&file.path, version_of(file)) }
+    }
+
+    /// The copy that the first image uses for a binary of the manifest, which may name it by another path.
+    pub(crate) fn copy_of(&self, binary: &Binary) -> Option<PathBuf> {
+        let candidates = self.opened_by(|image| image == 0).filter(|file| file.identity[0] == binary.bytes);
+        candidates.filter_map(|file| self.replacement(file)).find(|copy| binary_id::is_same(binary, copy))
+    }
+
+    /// The files that the images opened which `runs` selects, each once, in the order of opening.
+    pub(crate) fn opened_by(&self, runs: impl Fn(u32) -> bool) -> impl Iterator<Item = &OpenedFile> {
+        let mut seen = BTreeSet::new();
+        let all = self.files.iter().filter(move |&(&image, _)| runs(image)).flat_map(|(_, files)| files);
+        all.filter(move |file| file.identity != FOUND_ONLY && seen.insert((file.path.as_os_str(), file.identity)))
+    }
+
+    /// The files that were replaced or removed since the recording, and whose saved copies a replay uses.
+    pub(crate) fn outdated(&self) -> Vec<PathBuf> {
+        let outdated = self.opened_by(|_| true).filter(|file| self.saved.is_outdated(&file.path, version_of(file)));
+        outdated.filter(|file| !self.is_rebuilt(&file.path)).map(|file| file.path.components().collect()).collect()
+    }
+
+    /// Whether the loader's cache has changed since the recording, and the trace has no copy of it.
+    pub(crate) fn lacks_loader_cache(&self) -> bool {
+        let present = fs::metadata(LOADER_CACHE).ok().map(|found| present_version(&found));
+        let mut caches = self.opened_by(|_| true).filter(|file| file.path == Path::new(LOADER_CACHE));
+        !self.saved.is_packed
+            && caches.any(|file| Some(version_of(file)) != present && self.replacement(file).is_none())
+    }
+
+    fn source_of(&self, file: &OpenedFile) -> u64 {
+        if file.identity == FOUND_ONLY {
+            return source::FOLDER;
+        }
+        match self.replacement(file) {
+            None => source::ORIGINAL,
+            Some(copy) if copy == self.saved.labelled(&file.path, version_of(file)) => source::LABELLED_COPY,
+            Some(_) => source::COPY,
         }
     }
 
-    /// Whether any image was started from a file whose path satisfies `wanted`.
-    pub(crate) fn any_path(&self, wanted: impl Fn(&Path) -> bool) -> bool {
-        self.files.values().flatten().any(|file| wanted(&file.path))
-    }
-
-    /// Whether the trace has any saved copies.
-    pub(crate) fn has_saved_files(&self) -> bool {
-        !self.saved.is_empty()
-    }
-
-    /// Whether the first image was started from the file at `path` and the trace has a copy of it.
-    pub(crate) fn has_copy_for_first_image(&self, path: &Path) -> bool {
-        let mut files = self.files.get(&0).into_iter().flatten();
-        files.any(|file| file.path == path && file.identity != FOUND_ONLY && self.saved.has_file(file))
-    }
-
-    /// Returns, for each image, the saved copies to use and the folders that its dynamic loader found during the
-    /// recording but that no longer exist.
-    pub(crate) fn entries(&self, recording: &Recording) -> Vec<Entry> {
+    /// Returns what each image found during the recording, and where it is now. A rebuilt program may need other
+    /// libraries too.
+    pub(crate) fn entries(&self, recording: &Recording, is_rebuilt: bool) -> Vec<Entry> {
+        let has_all = recording.manifest.format >= ALL_SAVED_SINCE;
+        let mut sources = BTreeMap::new();
         let mut entries = Vec::new();
         for (&image, files) in &self.files {
             let first = recording.process(image).and_then(|process| recording.thread(process.main_thread));
@@ -132,14 +224,20 @@ impl ImageFiles {
                 Some(parent) if parent != NONE => link(parent, first.child_number),
                 _ => link(NONE, 0),
             };
-            // An image has room for a limited number of entries, so the copies, which matter more, come first.
-            let copies = files.iter().filter(|file| file.identity != FOUND_ONLY && self.saved.has_file(file));
-            let gone = files.iter().filter(|file| file.identity == FOUND_ONLY && !file.path.exists());
-            for file in copies.chain(gone) {
+            for (index, file) in files.iter().enumerate() {
+                let hash = hash_of(&file.path);
+                let source = match index {
+                    0 if has_all => source::WORKING_FOLDER,
+                    _ => *sources.entry((hash, file.identity)).or_insert_with(|| self.source_of(file)),
+                };
                 let [size, seconds, nanoseconds, device, inode] = file.identity;
-                entries.push([link, hash_of(&file.path), size, seconds, nanoseconds, device, inode]);
+                entries.push([link, hash, size, seconds, nanoseconds, device, inode, source]);
+            }
+            if has_all && !is_rebuilt && !self.saved.is_packed {
+                entries.push([link, 0, 0, 0, 0, 0, 0, source::NO_OTHERS]);
             }
         }
+        entries.sort_by_key(|entry| entry[0]);
         entries
     }
 
@@ -149,75 +247,45 @@ impl ImageFiles {
     pub(crate) fn first_problem(&self, runs: impl Fn(u32) -> bool, known: &BTreeSet<&Path>) -> Option<FileProblem> {
         let known: BTreeSet<PathBuf> = known.iter().filter_map(|path| fs::canonicalize(path).ok()).collect();
         let is_known = |path: &Path| fs::canonicalize(path).is_ok_and(|real| known.contains(&real));
-        let mut seen = BTreeMap::new();
-        for (_, files) in self.files.iter().filter(|&(&image, _)| runs(image)) {
-            for file in files {
-                let path = file.path.as_path();
-                let is_exempt = LOADER_FILES.iter().any(|&name| path == Path::new(name));
-                if file.identity == FOUND_ONLY || is_exempt || self.saved.has_file(file) {
-                    continue;
-                }
-                let found = *seen.entry(path).or_insert_with(|| identity(path));
-                match found {
-                    None => return Some(FileProblem::Missing(path.to_owned())),
-                    Some(found) if found != file.identity[..3] && !is_known(path) => {
-                        return Some(FileProblem::Changed(path.to_owned()));
-                    }
-                    Some(_) => {}
-                }
-            }
-        }
-        None
+        self.opened_by(runs).filter(|file| !is_loader_file(&file.path)).find_map(|file| {
+            let problem = match fs::metadata(&file.path) {
+                Err(_) => FileProblem::Missing(file.path.clone()),
+                Ok(found) if present_version(&found) == version_of(file) || is_known(&file.path) => return None,
+                Ok(_) => FileProblem::Changed(file.path.clone()),
+            };
+            self.replacement(file).is_none().then_some(problem)
+        })
     }
-}
-
-fn identity(path: &Path) -> Option<[u64; 3]> {
-    let metadata = fs::metadata(path).ok()?;
-    Some([metadata.len(), metadata.mtime() as u64, metadata.mtime_nsec() as u64])
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{FileProblem, ImageFiles, hash_of, identity};
-    use relive_trace::opened::OPENED;
-    use relive_trace::saved_files::name;
+    use super::{FileProblem, ImageFiles, SavedFiles, present_version};
+    use relive_trace::opened::OpenedFile;
     use std::collections::BTreeSet;
     use std::fs;
-    use std::os::unix::ffi::OsStrExt;
-    use std::path::Path;
 
     #[test]
     fn a_file_must_be_unchanged_or_saved() {
         let folder = tempfile::tempdir().unwrap();
         let program = folder.path().join("program");
         fs::write(&program, "old").unwrap();
-        let mut list = Vec::new();
-        let entry: Vec<u64> = identity(&program).unwrap().into_iter().chain([1, 2]).collect();
-        let mut bytes: Vec<u8> = entry.iter().flat_map(|word| word.to_le_bytes()).collect();
-        bytes.extend_from_slice(program.as_os_str().as_bytes());
-        bytes.push(0);
-        list.extend_from_slice(&3u32.to_le_bytes());
-        list.extend_from_slice(&(bytes.len() as u32).to_le_bytes());
-        list.extend_from_slice(&bytes);
-        fs::write(folder.path().join(OPENED.trim_start_matches('/')), list).unwrap();
-        let wrong = || ImageFiles::of(folder.path()).first_problem(|image| image == 3, &BTreeSet::new());
+        let version = present_version(&fs::metadata(&program).unwrap());
+        let file = OpenedFile { path: program.clone(), identity: [version[0], version[1], version[2], 1, 2] };
+        let saved = SavedFiles { folder: folder.path().to_owned(), ..SavedFiles::default() };
+        let images = ImageFiles { saved, files: [(3, vec![file])].into(), ..ImageFiles::default() };
+        let wrong = || images.first_problem(|image| image == 3, &BTreeSet::new());
         assert_eq!(wrong(), None);
         fs::write(&program, "changed").unwrap();
         assert_eq!(wrong(), Some(FileProblem::Changed(program.clone())));
         let other_name = folder.path().join(".").join("program");
         let looked_at = BTreeSet::from([other_name.as_path()]);
-        assert_eq!(
-            ImageFiles::of(folder.path()).first_problem(|_| true, &looked_at),
-            None,
-            "the caller has compared it"
-        );
+        assert_eq!(images.first_problem(|_| true, &looked_at), None, "the caller has compared it");
         fs::remove_file(&program).unwrap();
-        assert_eq!(wrong(), Some(FileProblem::Missing(program.clone())));
-        let images = ImageFiles::of(folder.path());
         assert_eq!(images.first_problem(|_| false, &BTreeSet::new()), None, "that image does not run");
-        let kept = name(hash_of(&program), [entry[0], entry[1], entry[2]]);
-        fs::write(folder.path().join(std::str::from_utf8(&kept).unwrap()), "old").unwrap();
+        fs::write(images.saved.labelled(&program, version), "ol").unwrap();
+        assert_eq!(wrong(), Some(FileProblem::Missing(program.clone())), "the copy is truncated");
+        fs::write(images.saved.labelled(&program, version), "old").unwrap();
         assert_eq!(wrong(), None);
-        assert!(!ImageFiles::of(folder.path()).has_copy_for_first_image(Path::new("/")));
     }
 }

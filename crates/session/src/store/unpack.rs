@@ -19,7 +19,7 @@ use std::io::{self, Read, Seek, SeekFrom};
 use std::path::{Path, PathBuf};
 
 /// The name of the list of files that images were started from. A replay needs it to find the trace's saved copies.
-pub(crate) const LIST: &str = OPENED.split_at(1).1;
+const LIST: &str = OPENED.split_at(1).1;
 /// The name prefix of a folder that is still being unpacked. The ID of the unpacking process follows.
 const UNFINISHED: &str = ".unpack.";
 

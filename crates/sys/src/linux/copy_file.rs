@@ -3,7 +3,8 @@
 //! A copy appears complete or not at all, even if several processes make it at once or one of them is killed.
 
 use crate::linux::constants;
-use crate::linux::syscall::number::{IOCTL, OPENAT, RENAMEAT, SENDFILE, UNLINKAT};
+use crate::linux::constants::neg_errno::EEXIST;
+use crate::linux::syscall::number::{FSTATFS, IOCTL, LINKAT, OPENAT, RENAMEAT, RENAMEAT2, SENDFILE, UNLINKAT};
 use crate::linux::syscall::{self, syscall6};
 use core::ffi::CStr;
 
@@ -18,20 +19,105 @@ pub enum Content<'a> {
 
 /// Creates the file `name` in `folder` unless it exists. Returns whether it exists now.
 pub fn save_file(folder: &CStr, name: &[u8], content: Content<'_>) -> bool {
+    in_folder(folder, |folder| fill(folder, name, content)).is_some()
+}
+
+/// An open file whose copy several folders may share.
+#[derive(Clone, Copy, Debug)]
+pub struct Shared<'a> {
+    /// The descriptor.
+    pub fd: u32,
+    /// The size in bytes.
+    pub bytes: u64,
+    /// The folder with a link to each shared copy.
+    pub store: &'a CStr,
+    /// Identifies the file's present content. The link's name is this number in hexadecimal.
+    pub key: u64,
+    /// Make a copy even if that leaves little free space.
+    pub is_required: bool,
+}
+
+/// Like [`save_file`], but makes a hard link if the store has the file, and else adds the copy to the store.
+pub fn save_shared(folder: &CStr, name: &[u8], file: &Shared<'_>) -> bool {
+    /// The space that an optional copy leaves for more important files.
+    const SPARE_BYTES: u64 = 256 << 20;
+    let Some(whole) = terminated(name) else { return false };
+    let mut key = [0; 17];
+    for (place, digit) in key[..16].iter_mut().rev().enumerate() {
+        *digit = b"0123456789abcdef"[(file.key >> (4 * place)) as usize & 15];
+    }
+    let save = |folder| {
+        if exists(folder, &whole) || in_folder(file.store, |store| link((store, &key), (folder, &whole))).is_some() {
+            return Some(());
+        }
+        let is_short = file_system(folder).is_some_and(|system| system.free_bytes < file.bytes + SPARE_BYTES);
+        if is_short && !file.is_required {
+            return None;
+        }
+        fill(folder, name, Content::Whole(file.fd, file.bytes))?;
+        in_folder(file.store, |store| link((folder, &whole), (store, &key)));
+        Some(())
+    };
+    in_folder(folder, save).is_some()
+}
+
+/// Opens the file `name` in `folder` for reading.
+pub fn open_in(folder: &CStr, name: &[u8]) -> Option<u32> {
+    in_folder(folder, |folder| u32::try_from(open(folder, &terminated(name)?, syscall::O_RDONLY)).ok())
+}
+
+/// What `fstatfs` says about a file system.
+#[derive(Clone, Copy, Debug)]
+pub struct FileSystem {
+    /// It is tmpfs, where a write through a mapping need not change a file's times.
+    pub is_in_memory: bool,
+    /// The space that is free for an ordinary user.
+    pub free_bytes: u64,
+}
+
+/// Describes the file system of an open file.
+pub fn file_system(fd: u32) -> Option<FileSystem> {
+    const TMPFS_MAGIC: u64 = 0x0102_1994;
+    let mut words = [0u64; 15];
+    // SAFETY: the buffer has the size of `struct statfs`.
+    let result = unsafe { syscall6(FSTATFS, fd as usize, words.as_mut_ptr().addr(), 0, 0, 0, 0) };
+    let [kind, block_bytes, blocks, _, free_blocks, ..] = words;
+    // A file system without a limit reports no blocks.
+    let free_bytes = if blocks == 0 { u64::MAX } else { block_bytes.saturating_mul(free_blocks) };
+    (result == 0).then_some(FileSystem { is_in_memory: kind == TMPFS_MAGIC, free_bytes })
+}
+
+fn in_folder<R>(folder: &CStr, operation: impl FnOnce(u32) -> Option<R>) -> Option<R> {
     const O_DIRECTORY: u32 = 0o200_000;
-    let opened = syscall::open(folder.to_bytes_with_nul(), syscall::O_RDONLY | O_DIRECTORY);
-    let Ok(folder) = u32::try_from(opened) else { return false };
-    let done = fill(folder, name, content);
+    let folder = u32::try_from(syscall::open(folder.to_bytes_with_nul(), syscall::O_RDONLY | O_DIRECTORY)).ok()?;
+    let result = operation(folder);
     syscall::close(folder);
-    done.is_some()
+    result
+}
+
+const NAME_MAX: usize = 128;
+
+fn terminated(name: &[u8]) -> Option<[u8; NAME_MAX]> {
+    let mut whole = [0; NAME_MAX];
+    whole[..NAME_MAX - 1].get_mut(..name.len())?.copy_from_slice(name);
+    Some(whole)
+}
+
+fn exists(folder: u32, name: &[u8]) -> bool {
+    u32::try_from(open(folder, name, syscall::O_RDONLY)).map(syscall::close).is_ok()
+}
+
+fn link(from: (u32, &[u8]), to: (u32, &[u8])) -> Option<()> {
+    const AT_SYMLINK_FOLLOW: usize = 0x400;
+    let [old, new] = [from.1, to.1].map(|name| name.as_ptr().addr());
+    // SAFETY: both names are NUL-terminated.
+    (unsafe { syscall6(LINKAT, from.0 as usize, old, to.0 as usize, new, AT_SYMLINK_FOLLOW, 0) } == 0).then_some(())
 }
 
 fn fill(folder: u32, name: &[u8], content: Content<'_>) -> Option<()> {
-    const NAME_MAX: usize = 128;
-    let mut whole = [0u8; NAME_MAX];
-    whole.get_mut(..name.len())?.copy_from_slice(name);
-    if let Ok(there) = u32::try_from(open(folder, &whole, syscall::O_RDONLY)) {
-        syscall::close(there);
+    const RENAME_NOREPLACE: usize = 1;
+    let whole = terminated(name)?;
+    if exists(folder, &whole) {
         return Some(());
     }
     let bytes = match content {
@@ -61,10 +147,10 @@ fn fill(folder: u32, name: &[u8], content: Content<'_>) -> Option<()> {
     let (fresh, whole) = (fresh.as_ptr().addr(), whole.as_ptr().addr());
     // SAFETY: both names are NUL-terminated.
     unsafe {
-        let named = copied && syscall6(RENAMEAT, folder as usize, fresh, folder as usize, whole, 0, 0) == 0;
-        if !named {
-            syscall6(UNLINKAT, folder as usize, fresh, 0, 0, 0, 0);
-        }
+        let rename = |number, flags| syscall6(number, folder as usize, fresh, folder as usize, whole, flags, 0);
+        // Another process's copy may be in the store by now, so it stays. Some file systems do not know the flag.
+        let named = copied && (matches!(rename(RENAMEAT2, RENAME_NOREPLACE), 0 | EEXIST) || rename(RENAMEAT, 0) == 0);
+        syscall6(UNLINKAT, folder as usize, fresh, 0, 0, 0, 0);
         named.then_some(())
     }
 }

@@ -80,9 +80,7 @@ pub fn each_with_rights(mut visit: impl FnMut(Range<usize>, &[u8], &[u8])) -> bo
         let mut fields = text.split(|&b| b == b' ').filter(|field| !field.is_empty());
         let mut range = fields.next()?.split(|&b| b == b'-').map(hexadecimal);
         let (start, end, rights) = (range.next()??, range.next()??, fields.next()?);
-        let name = fields.nth(3).map_or(0, <[u8]>::len);
-        let rest: usize = fields.map(|part| part.len() + 1).sum();
-        visit(start as usize..end as usize, rights, &text[text.len() - name - rest..]);
+        visit(start as usize..end as usize, rights, name_in(text));
         None::<()>
     });
     syscall::close(fd as u32);
@@ -152,8 +150,16 @@ fn fields(text: &[u8]) -> Option<Fields<'_>> {
     let mut fields = text.split(|&b| b == b' ').filter(|field| !field.is_empty());
     let mut range = fields.next()?.split(|&b| b == b'-').map(hexadecimal);
     let (start, end) = (range.next()??, range.next()??);
-    let (rights, offset, name) = (fields.next()?, hexadecimal(fields.next()?)?, fields.nth(2)?);
-    Some((start as usize..end as usize, rights, offset as usize, name))
+    let rights = fields.next()?;
+    let offset = hexadecimal(fields.next()?)?;
+    let name = name_in(text);
+    let name = name.strip_suffix(b" (deleted)").unwrap_or(name);
+    (!name.is_empty()).then_some((start as usize..end as usize, rights, offset as usize, name))
+}
+
+/// What follows the fifth field of a line. A path may contain blanks.
+fn name_in(text: &[u8]) -> &[u8] {
+    text.splitn(6, |&byte| byte == b' ').nth(5).unwrap_or_default().trim_ascii_start()
 }
 
 fn scan(fd: u32, address: usize) -> Option<u64> {

@@ -28,8 +28,8 @@ pub const EACH_READ: u32 = 1 << 24;
 pub const OPENMP_CONSTRUCTS: u32 = 1 << 31;
 /// All code of the program runs under the translator.
 pub const TRANSLATED: u32 = 1 << 11;
-/// The trace holds saved copies of files; see [`crate::saved_files`].
-pub const SAVED_FILES: u32 = 1 << 16;
+/// Replay: a serial trace is replayed in parallel, from its events alone.
+pub const WITHOUT_SCHEDULES: u32 = 1 << 16;
 /// Relaxed order: an event need not wait for smaller timestamps that can't affect it. Set only if a replay that
 /// diverges will be retried in strict timestamp order.
 pub const RELAXED_ORDER: u32 = 1 << 17;

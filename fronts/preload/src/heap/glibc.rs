@@ -89,7 +89,8 @@ pub(super) unsafe fn take_over(libc: Module, tunables: &[u8]) -> Option<()> {
     let range = libc.start..libc.end;
     // SAFETY: these are libc's own functions.
     let private = unsafe { Private::find(&range, symbol(c"pthread_create")?, symbol(c"__call_tls_dtors")?)? };
-    let mut functions = [Wrapped { function: private.thread_exit, wrapper: fronts::thread_exit as *const () as usize }; COUNT];
+    let mut functions =
+        [Wrapped { function: private.thread_exit, wrapper: fronts::thread_exit as *const () as usize }; COUNT];
     for (wrapped, (name, wrapper)) in functions.iter_mut().zip(EXPORTED) {
         *wrapped = Wrapped { function: symbol(name)?, wrapper: wrapper as usize };
     }

@@ -4,11 +4,11 @@
 //! A locale's wide character tables are loaded at the first conversion, and libc's message catalogue at the first
 //! message. `qsort` queries the size of physical memory once.
 
-use relive_rt::environment::memory::malloc;
 use crate::real::Real;
 use core::ffi::{c_char, c_int};
 use core::mem::MaybeUninit;
 use core::sync::atomic::{AtomicBool, Ordering};
+use relive_rt::environment::memory::malloc;
 use relive_rt::state::control;
 
 type Entry = [usize; 4];

@@ -9,11 +9,11 @@
 //! across an event, because libc takes it for its own streams at unknown times. The event order alone reproduces the
 //! list. At the serial level a replay holds the lock as the recording did, because libc's code that tests it is counted.
 
-use relive_rt::environment::memory::malloc::{self, Arenas};
 use super::real;
 use super::stream::{self, File};
 use crate::libc_state::multithreaded_mode;
 use relive_order::Kind;
+use relive_rt::environment::memory::malloc::{self, Arenas};
 use relive_rt::environment::mpi::guide;
 use relive_rt::gate::{record, replay};
 use relive_rt::state::object_clock::{Internal, internal};

@@ -7,8 +7,8 @@
 use crate::real::{self, Object};
 use core::ffi::c_int;
 use core::sync::atomic::{AtomicBool, Ordering};
-use relive_rt::environment::memory::{heap, malloc};
 use relive_rt::environment::memory::thread_stacks::{self, Stack};
+use relive_rt::environment::memory::{heap, malloc};
 use relive_rt::state::control;
 use relive_rt::state::thread::{self, Thread};
 use relive_rt::{Mode, mode};

@@ -12,8 +12,8 @@ pub mod reserved;
 pub mod tcache;
 
 use super::heap;
-use crate::state::thread::{self, Thread};
 use crate::state::opaque;
+use crate::state::thread::{self, Thread};
 use crate::tools::races;
 pub use arenas::Arenas;
 pub(super) use arenas::HEAP_BYTES;

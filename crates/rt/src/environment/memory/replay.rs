@@ -4,8 +4,8 @@
 
 use super::shared_files::{self, SHARED};
 use super::{
-    IDENTITY_BYTES, Identity, SPACE, as_anonymous, flags_for_recorded_address, identity_of, map_at, mapped_code,
-    mapped_empty, replaced,
+    IDENTITY_BYTES, Identity, SPACE, as_anonymous, flags_for_recorded_address, map_at, mapped_code, mapped_empty,
+    replaced, saved_data,
 };
 use crate::environment::code::jit;
 use crate::environment::files::packed;
@@ -24,6 +24,9 @@ use relive_sys::linux::syscall::number::{BRK, MMAP, MPROTECT, MREMAP};
 use relive_sys::linux::syscall::{self, syscall6};
 use relive_trace::layout::FILES_SINCE;
 use relive_trace::opened::NAMED;
+
+/// A mapped file may be larger than the memory.
+const MAP_NORESERVE: usize = 0x4000;
 
 /// Replays `mmap`, `munmap`, `mremap` or `brk`.
 ///
@@ -148,9 +151,13 @@ unsafe fn replay_mmap(arguments: &[usize; 6], taken: &RecordedSyscall) {
         if tag[0] == NAMED {
             return replay_named(arguments, address, filler);
         }
-        let anonymous = flags_for_recorded_address(flags & MAP_FIXED) | MAP_PRIVATE | MAP_ANONYMOUS;
+        let anonymous = flags_for_recorded_address(flags & MAP_FIXED) | MAP_PRIVATE | MAP_ANONYMOUS | MAP_NORESERVE;
         map_at(address, length, PROT_READ | PROT_WRITE, anonymous, none, 0);
-        filler.fill(address, filler.left());
+        if tag[0] == saved_data::SAVED {
+            saved_data::fill(address, length, offset, &mut filler);
+        } else {
+            filler.fill(address, filler.left());
+        }
         filler.finish(MMAP);
         syscall6(MPROTECT, address, length, protection, 0, 0, 0);
         jit::may_change(protection);
@@ -169,11 +176,7 @@ unsafe fn replay_named(arguments: &[usize; 6], address: usize, mut filler: Fille
         let length_of_path = filler.left().min(PATH_MAX);
         filler.fill(path.as_mut_ptr().addr(), length_of_path);
         filler.finish(MMAP);
-        let found = packed::open_saved(&path[..length_of_path], recorded).or_else(|| {
-            let fd = u32::try_from(packed::open(&path[..=length_of_path])).ok()?;
-            (syscall::file_stat(fd).map(|stat| identity_of(&stat)) == Some(recorded)).then_some(fd)
-        });
-        let Some(fd) = found else {
+        let Some(fd) = packed::open_binary(&path[..=length_of_path], recorded) else {
             let name = core::str::from_utf8(&path[..length_of_path]).unwrap_or("a library");
             log::line(format_args!("{name} is not the file that was mapped in the recording; restore it"));
             replayed::diverge(MMAP);

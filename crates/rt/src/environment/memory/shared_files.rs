@@ -17,8 +17,9 @@ use crate::state::thread::Thread;
 use crate::state::{control, log};
 use crate::stream::writer;
 use crate::tools::races;
+use core::ops::Range;
 use core::sync::atomic::Ordering;
-use extent::data_end;
+pub(super) use extent::data_end;
 use relive_sys::linux::constants::{self, F_GETFL, MAP_FIXED, MAP_SHARED, MAP_TYPE, O_RDWR, PATH_MAX, PROT_WRITE};
 use relive_sys::linux::syscall::number::{FCNTL, MMAP, MPROTECT, SHMAT};
 use relive_sys::linux::syscall::{self, syscall6};
@@ -94,22 +95,21 @@ pub(crate) fn note(number: usize, arguments: &[usize; 6]) {
     }
 }
 
-/// Records a shared mapping of `fd`, with `held` bytes of the file mapped at `result` and readable at `readable`.
+/// Records a shared mapping of `fd`, which lies at `result` and ends at the offset `end`. `contents` are the bytes to store.
 /// Returns the file's clock, or `None` if the mapping cannot be recorded.
 ///
 /// # Safety
-/// The bytes at `readable` must be mapped.
+/// The contents must be mapped.
 #[inline(never)] // Keeps its buffers out of the stack frame of every system call.
 pub(crate) unsafe fn record(
     thread: &mut Thread,
     fd: u32,
-    offset: u64,
-    held: usize,
+    end: u64,
     result: isize,
-    readable: usize,
+    contents: Range<usize>,
 ) -> Option<&'static ObjectClock> {
     let identity = identity(fd)?;
-    let (index, _, is_new) = claim_slot(identity).filter(|_| offset + held as u64 <= SLOT_BYTES)?;
+    let (index, _, is_new) = claim_slot(identity).filter(|_| end <= SLOT_BYTES)?;
     // Report only the first file: a process pool maps one for each of its locks.
     if is_new && index == 0 && !control::has_flag(flag::QUIET) {
         let mut path = [0u8; PATH_MAX];
@@ -120,15 +120,14 @@ pub(crate) unsafe fn record(
             name.unwrap_or("a file")
         ));
     }
-    let (tag, about) = ([SHARED], [identity[0], identity[1], offset + held as u64]);
-    let held = data_end(fd, offset, held);
+    let (tag, about) = ([SHARED], [identity[0], identity[1], end]);
     // SAFETY: the arrays are locals; the caller guarantees the rest.
     unsafe {
         writer::append_syscall(thread, MMAP, result, &|visit| {
             visit(tag.as_ptr().addr(), 1);
             visit(about.as_ptr().addr(), size_of_val(&about));
-            if held > 0 {
-                visit(readable, held);
+            if !contents.is_empty() {
+                visit(contents.start, contents.len());
             }
         });
     }

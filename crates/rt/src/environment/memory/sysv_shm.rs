@@ -157,7 +157,8 @@ unsafe fn record_attachment(
     result: isize,
 ) {
     let (address, bytes) = (result as usize, segment.bytes.next_multiple_of(PAGE));
-    let slot = shared_files::claim_slot(identity(id)).filter(|_| bytes as u64 <= SLOT_BYTES);
+    let slot = shared_files::claim_slot(identity(id))
+        .filter(|_| bytes as u64 <= if segment.was_attached { memory::CONTENTS_MAX as u64 } else { SLOT_BYTES });
     let is_tracked = space.attached.add(address, bytes);
     let Some((_, slot, _)) = slot.filter(|_| is_tracked) else {
         // SAFETY: the record has no data.

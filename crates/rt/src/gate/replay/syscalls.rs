@@ -14,8 +14,8 @@ use relive_order::Kind;
 use relive_sys::interpose::trampoline;
 use relive_sys::linux::syscall;
 use relive_sys::linux::syscall::number::{
-    BRK, CLOCK_GETTIME, CLOCK_NANOSLEEP, EPOLL_PWAIT, EPOLL_PWAIT2, EPOLL_WAIT, EXECVE, FSTAT, GETRANDOM, GETTIMEOFDAY, IOCTL,
-    MMAP, MPROTECT, MUNMAP, NANOSLEEP, NEWFSTATAT, POLL, PPOLL, PSELECT6, SELECT, TIME,
+    BRK, CLOCK_GETTIME, CLOCK_NANOSLEEP, EPOLL_PWAIT, EPOLL_PWAIT2, EPOLL_WAIT, EXECVE, FSTAT, GETRANDOM, GETTIMEOFDAY,
+    IOCTL, MMAP, MPROTECT, MUNMAP, NANOSLEEP, NEWFSTATAT, POLL, PPOLL, PSELECT6, SELECT, TIME,
 };
 use relive_trace::control::cause;
 use relive_trace::record::{Record, Storage, instruction};

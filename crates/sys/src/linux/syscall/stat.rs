@@ -101,6 +101,16 @@ fn poll(fd: u32, events: u16, milliseconds: u32) -> isize {
 }
 
 impl Stat {
+    /// The size, and the seconds and nanoseconds of the modification time.
+    pub fn version(&self) -> [u64; 3] {
+        [self.size, self.changed[0], self.changed[1]]
+    }
+
+    /// A hash that differs for another file, and after the file has changed.
+    pub fn key(&self) -> u64 {
+        self.identity.into_iter().chain(self.version()).chain(self.status_changed).fold(0, combine_key)
+    }
+
     /// Whether executing the file would change the effective user or group, through its set-id bits.
     pub fn changes_user(&self) -> bool {
         const SET_USER: u32 = 0o4000;

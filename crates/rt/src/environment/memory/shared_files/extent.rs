@@ -4,7 +4,8 @@
 //! locks on it. The program's file position must not move either, and reading holes through the mapping would allocate
 //! them.
 
-use relive_sys::linux::syscall::number::{IOCTL, PREAD64};
+use relive_sys::linux::copy_file::file_system;
+use relive_sys::linux::syscall::number::{FSTAT, IOCTL, PREAD64};
 use relive_sys::linux::syscall::syscall6;
 
 /// `FS_IOC_FIEMAP`
@@ -39,7 +40,16 @@ struct Extent {
 
 /// An upper bound on how many of the `held` bytes from `offset` have been written. The rest is zero.
 pub(crate) fn data_end(fd: u32, offset: u64, held: usize) -> usize {
-    by_extents(fd, offset, held).unwrap_or_else(|| by_reading(fd, offset, held))
+    by_extents(fd, offset, held).unwrap_or_else(|| if is_unwritten(fd) { 0 } else { by_reading(fd, offset, held) })
+}
+
+/// Whether a file in memory has no page yet. Reading gigabytes of zeros would take seconds.
+fn is_unwritten(fd: u32) -> bool {
+    const BLOCKS_WORD: usize = 8;
+    let mut stat = [0u64; 18];
+    // SAFETY: the buffer has the size of `struct stat`.
+    let result = unsafe { syscall6(FSTAT, fd as usize, stat.as_mut_ptr().addr(), 0, 0, 0, 0) };
+    result == 0 && stat[BLOCKS_WORD] == 0 && file_system(fd).is_some_and(|system| system.is_in_memory)
 }
 
 /// Uses `FS_IOC_FIEMAP`. Returns `None` if the file system does not support that, like tmpfs.

@@ -213,8 +213,8 @@ impl Detector {
             if line.written != 0 {
                 history.sticky_reads().close_one(clock.epoch().thread(), reads, clock.epoch().time(), line.number);
                 if !is_in_allocator() {
-                self.check_lines(clock, &[line], None);
-}
+                    self.check_lines(clock, &[line], None);
+                }
             } else {
                 let more = StickyRead { line: line.number, bytes: line.read };
                 self.gather(|found| {
