@@ -267,6 +267,9 @@ pub(crate) struct RacesArgs {
     /// Record a program first, then look for races in that recording
     #[arg(long, requires = "program", conflicts_with = "trace")]
     pub(crate) live: bool,
+    /// With --live: the level at which to record, as for `relive record` (default: auto)
+    #[arg(long, value_name = "LEVEL", requires = "live", hide_possible_values = true)]
+    pub(crate) level: Option<Level>,
     /// With --live: the program and its arguments
     #[arg(last = true, requires = "live", value_name = "PROGRAM")]
     pub(crate) program: Vec<OsString>,
@@ -287,6 +290,7 @@ impl RacesArgs {
             quiet,
             verbose: false,
             live: false,
+            level: None,
             program: Vec::new(),
         }
     }

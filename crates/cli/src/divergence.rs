@@ -25,11 +25,17 @@ pub(crate) fn report(replayer: &Replayer, report: &Report, options: &ReplayArgs)
     }
     message::say(format_args!("replay {folder} diverged: {rank}{headline}"));
     details(&report.thread_lines, options);
+    if replayer.lacks_loader_cache() {
+        return message::say(format_args!(
+            "likely cause: /etc/ld.so.cache has changed since the recording, and this trace has no copy of it; or {}{}",
+            report.likely, report.timeouts
+        ));
+    }
     let is_automatic = report.remedy == Remedy::RecordSerial && manifest.level_chosen && !options.allow_rebuilt;
     let race = (is_automatic && !options.gdb && options.serve.is_none())
         .then(|| races::first_race(replayer, report, options))
         .flatten();
-    message::say(format_args!("likely cause: {}", race.as_ref().unwrap_or(&report.likely)));
+    message::say(format_args!("likely cause: {}{}", race.as_ref().unwrap_or(&report.likely), report.timeouts));
     if is_automatic && remember(report, manifest).is_ok() {
         let command = record_command(manifest, &["--level", "serial"]);
         message::say(format_args!(

@@ -1,7 +1,8 @@
-//! Warnings about processes that are missing from a trace, in whole or in part. `record` and `replay` print the same
-//! lines.
+//! Warnings about processes that are missing from a trace, in whole or in part, and about files that are no longer on
+//! this machine. Several commands print the same lines.
 
 use crate::message;
+use relive_session::replay::Replayer;
 use relive_trace::manifest::CutOff;
 
 /// The maximum number of processes that a warning names.
@@ -20,4 +21,15 @@ pub(crate) fn report(cut_off: &[CutOff], lost: u32) {
     if lost > 0 {
         message::say(format_args!("the trace lacks {lost} of the program's processes, which could not be recorded"));
     }
+}
+
+/// Says that the recorded build runs, if the user has replaced or removed a binary since.
+pub(crate) fn report_outdated(replayer: &Replayer) {
+    let outdated = replayer.outdated_files();
+    let Some(first) = outdated.first() else { return };
+    let name = first.display().to_string().replace(char::is_control, " ");
+    message::say(match outdated.len() {
+        1 => format!("{name} has changed since the recording, so the trace's copy runs"),
+        count => format!("{name} and {} more have changed since the recording, so the trace's copies run", count - 1),
+    });
 }

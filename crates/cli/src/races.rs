@@ -3,7 +3,7 @@
 //! `relive record --then races`, `relive record --learn` and `relive replay --at-race` also run the detector through
 //! this module.
 
-use crate::args::{RacesArgs, RacesFormat, RecordArgs, ReplayArgs};
+use crate::args::{self, RacesArgs, RacesFormat, RecordArgs, ReplayArgs};
 use crate::message::{self, ExitWith};
 use crate::mpi::replay::JobReplayOptions;
 use crate::mpi::{self, Needs};
@@ -11,6 +11,7 @@ use crate::record::record_to_folder;
 use crate::{embedded, missing, output};
 use anyhow::{Context, Result, bail};
 use indicatif::{ProgressBar, ProgressStyle};
+use relive_findings::raw::Certainty;
 use relive_findings::{Options, Report, Style, Suppressions, Verdict, rule_file, sarif};
 use relive_session::debugger::at_race::{RaceBreakpoints, RaceStopError};
 use relive_session::host::program::final_obstacle;
@@ -28,7 +29,7 @@ use std::io::{self, IsTerminal, Write};
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// The exit status if races were found, as in `ThreadSanitizer`.
 const RACES: u8 = 66;
@@ -103,13 +104,19 @@ pub(crate) fn learn(folder: &Path) -> Result<RoundFindings> {
 pub(crate) fn first_race(replayer: &Replayer, diverged: &DivergenceReport, options: &ReplayArgs) -> Option<String> {
     /// The detector slows a program down several times, and a stuck replay waits for a multiple of that.
     const RECORDING_MS_MAX: u64 = 1000;
+    const CAUSE_SEARCH_TIME: Duration = Duration::from_secs(5);
     let manifest = &replayer.recording().manifest;
     if manifest.ended_ms?.saturating_sub(manifest.started_ms) > RECORDING_MS_MAX || diverged.stuck_spin.is_some() {
         return None;
     }
-    let search = RacesArgs { allow_processor: options.allow_processor, ..RacesArgs::of_recording(true) };
-    let (report, _) = analyse(replayer.folder(), &search).ok()?.ok()?;
-    report.races.first().map(relive_findings::text::headline)
+    let allow = Allow { rebuilt: false, processor: options.allow_processor };
+    let searching = Replayer::open(replayer.folder(), &embedded::runtime().ok()?, allow).ok()?;
+    let searching = searching.until(Instant::now() + CAUSE_SEARCH_TIME);
+    let bar = bar(replayer.recording().events(), options.quiet).with_message("looking for a data race ");
+    let analysis = run_passes(searching, &Options::default(), AnalysisExtras::default(), &bar, |_| {}).ok()?;
+    // A later race, or one that may be an atomic access, can be an effect of the divergence or no race at all.
+    let report = Report::new(&analysis.found, &Options::default());
+    report.races.first().filter(|race| race.certainty == Certainty::Certain).map(relive_findings::text::headline)
 }
 
 /// The races of the trace in `folder`: those that the last analysis has saved, or else those of a new one. Returns `None`
@@ -132,7 +139,11 @@ pub(crate) fn saved_or_found(folder: &Path, allow_processor: bool, quiet: bool) 
 }
 
 fn record_first(options: &RacesArgs) -> Result<PathBuf> {
-    let recording = RecordArgs::for_live_races(options.program.clone(), options.quiet);
+    let level = options.level.unwrap_or(args::Level::Auto);
+    if level == args::Level::Library {
+        bail!("look for races: --level library records too little for that; use another level");
+    }
+    let recording = RecordArgs { level, ..RecordArgs::for_live_races(options.program.clone(), options.quiet) };
     Ok(record_to_folder(&recording)?.0)
 }
 
@@ -147,6 +158,9 @@ fn analyse(folder: &Path, options: &RacesArgs) -> Result<OrInterrupted<(Report, 
              --order-only",
         );
         bail!("look for races in {}: {why}", folder.display());
+    }
+    if !options.quiet {
+        missing::report_outdated(&replayer);
     }
     missing::report(&process_tree::cut_off(replayer.recording(), folder), 0);
     let (level, program) = (manifest.level, manifest.program.path.as_path().to_owned());
@@ -246,8 +260,19 @@ fn run_detector(
     options: &RacesArgs,
     extras: AnalysisExtras,
 ) -> Result<RaceAnalysis> {
+    let bar = bar(replayer.recording().events(), options.quiet);
+    run_passes(replayer, report, extras, &bar, |pass| announce_pass(pass, options))
+}
+
+fn run_passes(
+    replayer: Replayer,
+    report: &Options,
+    extras: AnalysisExtras,
+    bar: &ProgressBar,
+    announce: impl Fn(Pass),
+) -> Result<RaceAnalysis> {
     const POLL_INTERVAL: Duration = Duration::from_millis(100);
-    let (bar, progress) = (bar(replayer.recording().events(), options.quiet), replayer.progress());
+    let progress = replayer.progress();
     let (searching, over) = mpsc::channel::<()>();
     thread::scope(|scope| {
         let shown = bar.clone();
@@ -266,7 +291,7 @@ fn run_detector(
         drop(held);
         let analysis = replayer.races(report, extras, &mut |pass| {
             bar.reset();
-            bar.suspend(|| announce_pass(pass, options));
+            bar.suspend(|| announce(pass));
         });
         drop(searching);
         Ok(analysis?)
@@ -275,7 +300,7 @@ fn run_detector(
 
 fn bar(events: u64, quiet: bool) -> ProgressBar {
     let bar = if quiet { ProgressBar::hidden() } else { ProgressBar::new(events) };
-    let style = ProgressStyle::with_template("{wide_bar} {human_pos} of {human_len} events, {eta} left");
+    let style = ProgressStyle::with_template("{msg}{wide_bar} {human_pos} of {human_len} events, {eta} left");
     bar.with_style(style.unwrap_or_else(|_| ProgressStyle::default_bar()))
 }
 

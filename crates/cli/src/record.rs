@@ -105,7 +105,9 @@ pub(crate) fn record_into(
             None => record(&options_of_session, reached),
         };
         let recorded = recorded.map_err(|error| {
-            let _ = fs::remove_dir_all(&folder);
+            if !matches!(error, RecordError::FolderInUse(_)) {
+                let _ = fs::remove_dir_all(&folder);
+            }
             start_failure(error)
         })?;
         anyhow::Ok(recorded)

@@ -13,6 +13,7 @@ use relive_session::debugger::run::Note;
 use relive_session::debugger::server::Listener;
 use relive_session::launch::signals;
 use relive_session::launch::supervise::Outcome;
+use relive_session::races::coverage::broken_off;
 use relive_session::replay::{Allow, Ending, NonFatalDivergences, Replayed, Replayer};
 use relive_session::store::process_tree;
 use relive_trace::job;
@@ -80,8 +81,15 @@ pub(crate) fn replay_and_check(folder: &Path, options: &ReplayArgs) -> Result<(u
         let folder = folder.display();
         bail!("replay {folder}: it is one rank of an MPI job; name the job's folder and add --rank {}", rank.rank);
     }
-    if replayer.recording().is_serial() && options.ptrace {
-        bail!("debug {}: --ptrace does not work on a recording at the serial level", folder.display());
+    let replayer = if options.ptrace { replayer.without_schedules() } else { replayer };
+    if !options.quiet {
+        missing::report_outdated(&replayer);
+        if replayer.recording().has_dropped_schedules() {
+            message::say(
+                "replaying the serial trace at the sync level, without its context switches; atomics and data races \
+                 may turn out differently",
+            );
+        }
     }
     let replayer = match options.process {
         None => replayer,
@@ -191,7 +199,19 @@ fn conclude(replayer: &Replayer, ending: &Ending, options: &ReplayArgs) -> u8 {
     }
     let lost = replayer.recording().manifest.lost_processes;
     missing::report(&process_tree::cut_off(replayer.recording(), replayer.folder()), lost);
-    if lost > 0 { DIVERGED } else { status }
+    if lost > 0 {
+        return DIVERGED;
+    }
+    // The program's success was not recorded, so the replay has not shown it.
+    match broken_off(replayer.recording()) {
+        Some(broken_off) if status == 0 => {
+            if options.quiet || !matches!(ending, Ending::RecordingEnds(_)) {
+                message::say(format_args!("the recording ends before the program did: {}", broken_off.why));
+            }
+            DIVERGED
+        }
+        _ => status,
+    }
 }
 
 fn report_ending(replayer: &Replayer, ending: &Ending, options: &ReplayArgs) -> u8 {
@@ -326,7 +346,11 @@ fn at_race(replayer: Replayer, name: &str, options: &ReplayArgs) -> Result<u8> {
 
 fn debug(replayer: &Replayer, breakpoints: Option<&RaceBreakpoints>, options: &ReplayArgs) -> Result<u8> {
     let debugger = Debugger { race: breakpoints, ..options.debugger() };
-    let notify = |note| report_note(replayer, note, options);
+    let mut has_diverged = false;
+    let notify = |note| {
+        has_diverged |= matches!(note, Note::Diverged(_));
+        report_note(replayer, note, options);
+    };
     // The hits that lead to a race were counted in a parallel replay. Under the scheduler its races may end otherwise.
     let is_counted = breakpoints.is_some() && !replayer.recording().is_serial();
     let outcome = if replayer.prefers_server() && !is_counted && !options.ptrace {
@@ -334,7 +358,7 @@ fn debug(replayer: &Replayer, breakpoints: Option<&RaceBreakpoints>, options: &R
     } else {
         replayer.debug(&debugger, notify)?
     };
-    Ok(outcome.exit_status())
+    Ok(if has_diverged && outcome.exit_status() == 0 { DIVERGED } else { outcome.exit_status() })
 }
 
 fn serve(replayer: &Replayer, address: &Path, options: &ReplayArgs) -> Result<u8> {

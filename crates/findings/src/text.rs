@@ -135,7 +135,7 @@ impl Report {
             page.hanging(0, 2, Paint::Plain, &format!("The replay diverged from its recording here: {place}.{found}"))?;
         } else if !self.complete {
             page.blank()?;
-            page.line(0, Paint::Plain, "The replay ended before it wrote all results: there may be more races.")?;
+            page.line(0, Paint::Plain, "The analysis did not see the whole run: there may be more races.")?;
         }
         if let Some(broken_off) = &self.broken_off {
             page.blank()?;

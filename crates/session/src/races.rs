@@ -4,7 +4,7 @@
 //! The passes exchange their results through files in a temporary folder. The same passes find the accesses that
 //! `--learn` orders in later recordings.
 
-mod coverage;
+pub mod coverage;
 mod detect;
 mod library_internal;
 mod ordering;
@@ -179,6 +179,7 @@ impl Replayer {
             other => other.map(|analysis| analysis.accesses),
         };
         let wanted = bytes > 0 || !lines.misused.is_empty() || extras.accesses && !lines.variables.is_empty();
+        let first_gaps = first.gaps.clone();
         let (mut last, mut watched) = (first, lines);
         if wanted && goes_on {
             (found, last) = self.identification_pass(&folder, &mut watched, &found, options, bytes, on_pass)?;
@@ -187,6 +188,7 @@ impl Replayer {
         let left_at = headline(&last.ending).or(left_at);
         found.diverged = left_at.map(|what| RawDivergence { thread: NO_THREAD, event: 0, what });
         found.threads = self.threads(&found.threads);
+        coverage::add_gaps(&mut found, first_gaps.into_iter().chain(last.gaps));
         found.broken_off = coverage::broken_off(&self.recording);
         let interrupted = if let Ending::Interrupted(signal) = last.ending { Some(signal) } else { None };
         let learnt = ordering

@@ -9,7 +9,7 @@ mod startup;
 mod waiting;
 
 pub use chaos::{Chaos, random_seed};
-pub(crate) use closing::{Cut, finish};
+pub(crate) use closing::{Cut, finish, hidden_warnings};
 
 use crate::host::program::Program;
 use crate::host::{binary_id, cpuid, file_limit};
@@ -118,6 +118,9 @@ pub enum RecordError {
         /// The I/O error.
         cause: io::Error,
     },
+    /// Another recorder has begun a trace in the same folder.
+    #[error("write trace {}: another recording is using this folder; name another one with -o", .0.display())]
+    FolderInUse(PathBuf),
     /// The current directory cannot be determined.
     #[error("record in the current folder: {0}; change to a folder that exists")]
     Folder(io::Error),
@@ -181,7 +184,10 @@ fn begin(
     manifest.start = (environment && program.loader.exists()).then(|| starter::choose(&program.path));
     let leaves = if environment { cpuid::read_leaves() } else { Vec::new() };
     manifest.cpuid = cpuid::to_text(&leaves);
-    data_file::create_first(&Series::Recorded.path(folder, 0)).map_err(trace_error)?;
+    data_file::create_first(&Series::Recorded.path(folder, 0)).map_err(|cause| match cause.kind() {
+        io::ErrorKind::AlreadyExists => RecordError::FolderInUse(folder.to_owned()),
+        _ => trace_error(cause),
+    })?;
     manifest.write(folder).map_err(trace_error)?;
     let setup = Setup {
         mode: mode::RECORD,
@@ -295,7 +301,7 @@ fn summary(shared: &ControlBlock, folder: &Path, outcome: Outcome, finished: io:
         left_running: 0,
         cut_off: Vec::new(),
         lost: shared.control().children.lost.load(Relaxed),
-        hidden_warnings: closing::hidden_warnings(shared),
+        hidden_warnings: hidden_warnings(shared),
         unordered_waits: shared.control().unordered_waits.load(Relaxed),
         choice: None,
         hang: None,

@@ -19,6 +19,7 @@ use crate::store::packed::Packed;
 use crate::store::saved_files::ImageFiles;
 use ending::Run;
 use paths::{find_program, working_folder};
+use relive_findings::raw::RawUnobserved;
 use relive_sys::linux::time_slice::ShortSlices;
 use relive_trace::control::{flag, mode};
 use relive_trace::derived::DerivedOrder;
@@ -35,13 +36,14 @@ use std::process::{Child, ChildStdout};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 mod binaries;
 mod crashes;
 pub mod divergence;
 pub(crate) mod ending;
 mod error;
+mod gaps;
 mod instrument;
 mod nonfatal;
 mod paths;
@@ -85,6 +87,8 @@ pub struct Replayer {
     /// The most memory that the gdb server's checkpoints may take, if the user has said.
     pub(crate) checkpoint_bytes: Option<u64>,
     progress: Progress,
+    /// When a replay is ended as if the user had interrupted it.
+    deadline: Option<Instant>,
 }
 
 /// The differences from the recording that a replay accepts.
@@ -118,6 +122,8 @@ pub struct Replayed {
     pub derive_error: Option<SaveOrderError>,
     /// After [`Replayer::driven`]: the number of context switches, and a checksum of their positions.
     pub switches: (u64, u64),
+    /// What an analysis of this replay has not seen: programs that were not recorded, and what timeouts cut off.
+    pub(crate) gaps: Vec<RawUnobserved>,
 }
 
 impl Replayer {
@@ -127,7 +133,7 @@ impl Replayer {
     /// [`ReplayError`] if the trace is damaged or too old, a file that it needs is missing or changed, or the CPU lacks
     /// a feature.
     pub fn open(folder: &Path, runtime: &Runtime, allow: Allow) -> Result<Self, ReplayError> {
-        let recording = Recording::open(folder)?;
+        let mut recording = Recording::open(folder)?;
         let manifest = &recording.manifest;
         if manifest.environment_recorded && manifest.format < ENVIRONMENT_SINCE {
             return Err(ReplayError::FormatTooOld { folder: folder.to_owned(), format: manifest.format });
@@ -155,6 +161,10 @@ impl Replayer {
         };
         let selection = Selection::all();
         let working = working_folder(working, packed.as_ref());
+        // A schedule names instructions, so it fits no other build.
+        if rebuilt {
+            recording.drop_schedules();
+        }
         Ok(Self {
             folder: folder.to_owned(),
             runtime: runtime.clone(),
@@ -169,6 +179,7 @@ impl Replayer {
             instrument: Instrument::default(),
             checkpoint_bytes: None,
             progress: Progress::default(),
+            deadline: None,
         })
     }
 
@@ -288,7 +299,7 @@ impl Replayer {
         let echoed = shared.control().output_bytes.each_ref().map(|bytes| bytes.load(Relaxed));
         let scheduler = &shared.control().scheduler;
         let switches = (scheduler.switches.load(Relaxed), scheduler.checksum.load(Relaxed));
-        Ok(Replayed { echoed, ending, nonfatal, derive_error, switches })
+        Ok(Replayed { echoed, ending, nonfatal, derive_error, switches, gaps: gaps::of(&shared) })
     }
 
     /// Returns a handle for reading the progress of this trace's replays.
@@ -352,6 +363,7 @@ impl Replayer {
             (flag::ENVIRONMENT, self.recording.manifest.environment_recorded),
             (flag::ATOMICS, self.recording.manifest.level == Level::Atomics),
             (flag::SERIAL, self.recording.is_serial()),
+            (flag::WITHOUT_SCHEDULES, self.recording.has_dropped_schedules()),
             (flag::MPI, self.recording.manifest.mpi.is_some()),
             (flag::GUIDED, self.recording.manifest.mpi.as_ref().is_some_and(|rank| rank.derived)),
             (flag::PACKED, self.packed.is_some()),

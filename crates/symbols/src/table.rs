@@ -178,12 +178,15 @@ pub const GROUPS: &[Group] = &[
     group(Seen, Thread, "reports the size of the stack guard, which relive maps itself if inputs are recorded", &[
         "pthread_getattr_np",
     ]),
-    group(Ordered, Thread, "one event that stores the thread id, if inputs are recorded", &["pthread_gettid_np"]),
+    group(Ordered, Thread, "one event that stores the thread id, if inputs are recorded", &[
+        "pthread_gettid_np", "pthread_getcpuclockid",
+    ]),
     group(Seen, Thread, "race reports show the thread's name", &["pthread_setname_np"]),
+    group(Seen, Libc, "turns off the leak check of AddressSanitizer, if inputs are recorded", &["__lsan_is_turned_off"]),
     group(Seen, Libc, "omits relive's frames, because they differ in a replay", &["backtrace", "_Unwind_Backtrace"]),
     group(PassThrough, Thread, "scheduling settings, default attributes and names affect no recorded order", &[
         "pthread_getaffinity_np", "pthread_setaffinity_np", "pthread_getattr_default_np",
-        "pthread_setattr_default_np", "pthread_getconcurrency", "pthread_setconcurrency", "pthread_getcpuclockid",
+        "pthread_setattr_default_np", "pthread_getconcurrency", "pthread_setconcurrency",
         "pthread_getname_np", "pthread_getschedparam", "pthread_setschedparam",
         "pthread_setschedprio",
     ]),
@@ -287,7 +290,7 @@ pub const GROUPS: &[Group] = &[
         "dlsym", "dladdr", "dladdr1", "dlinfo",
     ]),
     group(Unordered, Libc, "may wait for another thread's dlopen, but is not ordered after it", &["dlvsym"]),
-    group(PassThrough, Libc, "the order of the allocator's locks affects only the returned addresses", &[
+    group(PassThrough, Libc, "not exported; if inputs are recorded, libc's own are patched to order each arena", &[
         "malloc", "calloc", "realloc", "reallocarray", "free", "cfree", "aligned_alloc", "memalign",
         "posix_memalign", "valloc", "pvalloc", "malloc_trim", "malloc_usable_size",
     ]),

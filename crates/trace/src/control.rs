@@ -22,6 +22,7 @@ pub mod flag;
 pub mod rank;
 pub mod scheduler;
 mod shared;
+pub mod timeout;
 
 /// Environment variable with the path of the control block, e.g. `/proc/PID/fd/N`.
 pub const ENV_CONTROL: &str = "RELIVE_CONTROL";
@@ -228,6 +229,8 @@ pub struct Control {
     pub rank: rank::Rank,
     /// Recorded processes that have no slot in `processes`.
     pub children: children::Children,
+    /// The waits that have ended by a timeout.
+    pub expiries: timeout::Expiries,
     /// State that only the serial level uses.
     pub scheduler: scheduler::Scheduler,
     /// Under the gdb server: the locks that the debugged process holds.

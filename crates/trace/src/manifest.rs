@@ -87,6 +87,9 @@ pub struct Manifest {
     /// How many processes ran without a data file. Added in format 15.
     #[serde(default, skip_serializing_if = "is_default")]
     pub lost_processes: u32,
+    /// The waits of the recording that ended by a timeout: what was awaited, and how often. Added in format 17.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub expired: Vec<(String, u32)>,
     /// Notes for the user, one sentence each, e.g. about children that were not recorded.
     pub notes: Vec<String>,
     /// Checksum of everything above; see [`Manifest::write`].
@@ -321,6 +324,7 @@ impl Manifest {
             inputs: Vec::new(),
             cut_off: Vec::new(),
             lost_processes: 0,
+            expired: Vec::new(),
             notes: Vec::new(),
             checksum: String::new(),
         }

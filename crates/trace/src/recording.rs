@@ -29,6 +29,7 @@ pub struct Recording {
     /// By thread: the indices of its children, by child number.
     children: Vec<Vec<u32>>,
     cut: Option<u64>,
+    has_dropped_schedules: bool,
 }
 
 /// A recorded process image.
@@ -126,7 +127,7 @@ impl Recording {
             }
         }
         let children = tree::build(&threads).map_err(fail)?;
-        let recording = Self { manifest, threads, processes, children, cut };
+        let recording = Self { manifest, has_dropped_schedules: false, threads, processes, children, cut };
         recording.check_exits().map_err(fail)?;
         Ok(recording)
     }
@@ -186,6 +187,19 @@ impl Recording {
     /// Whether some process ran under the serial scheduler.
     pub fn is_serial(&self) -> bool {
         self.threads().any(|thread| !thread.schedule.is_empty())
+    }
+
+    /// Forgets the context switches. What remains is what the sync level would have recorded of the same run.
+    pub fn drop_schedules(&mut self) {
+        self.has_dropped_schedules |= self.is_serial();
+        for thread in self.threads.iter_mut().flatten() {
+            thread.schedule.clear();
+        }
+    }
+
+    /// Whether [`Self::drop_schedules`] has changed the recording.
+    pub fn has_dropped_schedules(&self) -> bool {
+        self.has_dropped_schedules
     }
 
     /// Events over all threads.

@@ -83,7 +83,10 @@ unsafe fn start_up(strings: Strings) {
     unsafe { dispatch::begin(auxiliary) };
     if control::has_environment() {
         // SAFETY: this is the start-up, and the dynamic linker has passed the environment.
-        unsafe { crate::heap::take_over(strings) };
+        unsafe {
+            crate::heap::take_over(strings);
+            crate::leak_check::start(strings);
+        }
         crate::rseq::unregister();
     }
     fatal::start();

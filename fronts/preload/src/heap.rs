@@ -7,6 +7,7 @@ mod glibc;
 mod own;
 
 use crate::module::{self, Module};
+use crate::processes::variable;
 use core::ffi::{CStr, c_char};
 use relive_rt::state::{control, log};
 use relive_rt::{Mode, mode};
@@ -22,7 +23,9 @@ pub(crate) unsafe fn take_over(environment: *const *const c_char) {
     let libc = module::find(next_symbol(c"gnu_get_libc_version", None));
     if control::format_is_at_least(GLIBC_HEAP_SINCE) {
         // SAFETY: guaranteed by the caller.
-        if libc.is_some_and(|libc| unsafe { glibc::take_over(libc, tunables(environment)) }.is_some()) {
+        let tunables = unsafe { variable(environment, "GLIBC_TUNABLES") }.map_or(&[][..], CStr::to_bytes);
+        // SAFETY: as above.
+        if libc.is_some_and(|libc| unsafe { glibc::take_over(libc, tunables) }.is_some()) {
             return;
         }
         if mode() == Mode::Record && control::process() == 0 {
@@ -32,20 +35,6 @@ pub(crate) unsafe fn take_over(environment: *const *const c_char) {
         }
     }
     own::take_over(libc);
-}
-
-/// The value of `GLIBC_TUNABLES`.
-unsafe fn tunables(mut environment: *const *const c_char) -> &'static [u8] {
-    // SAFETY: the caller passes a null-terminated array of C strings that are never freed.
-    unsafe {
-        while !(*environment).is_null() {
-            if let Some(value) = CStr::from_ptr(*environment).to_bytes().strip_prefix(b"GLIBC_TUNABLES=") {
-                return value;
-            }
-            environment = environment.add(1);
-        }
-    }
-    &[]
 }
 
 /// Returns the address of libc's own definition of `name`, or 0. Other definitions precede libc's in the search order

@@ -30,6 +30,7 @@ mod jumps;
 mod last_thread;
 mod layout;
 mod lazy_init;
+mod leak_check;
 mod libc_state;
 mod loader;
 mod logged;

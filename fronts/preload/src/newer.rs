@@ -4,18 +4,14 @@
 //! there. [`substitute`] names what is called then. The `__isoc23_*` stream functions are in `stdio/symbols.rs`.
 
 use crate::cancel::points;
-use crate::libc_state::thread_mode;
 use crate::real::{Real, errno_result};
 use core::ffi::{CStr, c_int};
-use relive_order::Kind;
-use relive_rt::gate::{record, replay};
-use relive_rt::state::control::{self, format_is_at_least};
-use relive_rt::state::thread;
+use relive_rt::state::control::format_is_at_least;
 use relive_rt::{Mode, mode};
 use relive_sys::image::real_symbol::next_symbol;
 use relive_sys::interpose::trampoline::Frame;
 use relive_sys::linux::constants::errno::ENOSYS;
-use relive_sys::{detour, front, trampoline};
+use relive_sys::{detour, trampoline};
 
 /// The first trace format whose recorder knew glibc builds other than 2.36.
 const OTHER_GLIBC_SINCE: u32 = 15;
@@ -80,43 +76,4 @@ unsafe extern "C" fn before_openat2(frame: *mut Frame) -> usize {
     // SAFETY: `frame` is the trampoline's live frame. The pointer to the flags may be invalid, so every call is treated
     // as creating a file.
     unsafe { points::before(frame, &OPENAT2, &points::CREATE) }
-}
-
-unsafe extern "C" {
-    fn pthread_getcpuclockid(handle: usize, clock: *mut c_int) -> c_int;
-}
-
-front!(
-    /// `pthread_gettid_np`
-    pthread_gettid_np, 1, thread_id
-);
-
-/// libc reads the id from memory, not by a system call. Where the environment is recorded, the id is therefore stored
-/// as the result of an event, so that a replay returns the same as `gettid` does.
-unsafe extern "C" fn thread_id(handle: usize, pc: usize) -> c_int {
-    /// The kernel's id of a thread's CPU clock is the complement of the thread id, shifted left by this many bits.
-    const CLOCK_KIND_BITS: u32 = 3;
-    let mut clock = 0;
-    // SAFETY: the program passed a handle. This function exists in every glibc, and fails once the thread has exited.
-    let failed = unsafe { pthread_getcpuclockid(handle, &raw mut clock) } != 0;
-    let present = if failed { -1 } else { !(clock >> CLOCK_KIND_BITS) };
-    match thread_mode() {
-        Mode::Record if control::has_environment() => {
-            record::result(present.into());
-            record::without_object(Kind::LibcCall);
-            present
-        }
-        Mode::Replay if control::has_environment() && is_supported_by_trace() => {
-            replay::enter(Kind::LibcCall, pc);
-            let recorded = replay::value().map_or(present, |value| value as c_int);
-            replay::leave(Kind::LibcCall, &[], false);
-            if let Some(target) = thread::find(handle).filter(|_| recorded > 0) {
-                // SAFETY: this is the state of a thread that has not been joined. `tgkill` uses this field to translate
-                // the id.
-                unsafe { (*target).recorded_tid = recorded as u32 };
-            }
-            recorded
-        }
-        _ => present,
-    }
 }

@@ -14,7 +14,7 @@ mod vfork;
 
 use crate::real::{Object, errno, set_errno};
 use crate::stdio::list;
-use core::ffi::{c_char, c_int};
+use core::ffi::{CStr, c_char, c_int};
 use core::sync::atomic::{AtomicBool, Ordering};
 use environment::{Environment, Strings};
 use relive_order::Kind;
@@ -24,7 +24,7 @@ use relive_rt::environment::memory::malloc;
 use relive_rt::environment::process::exec;
 use relive_rt::environment::process::single_replay::spawned_absent;
 use relive_rt::gate::{record, replay};
-use relive_rt::state::parent_link::ParentLink;
+use relive_rt::state::parent_link::{ParentLink, value_of};
 use relive_rt::state::{control, log, opaque, thread};
 use relive_rt::stream::chunk;
 use relive_rt::{Mode, lifecycle, mode};
@@ -35,6 +35,15 @@ use relive_sys::linux::syscall::number::EXECVE;
 use relive_trace::layout::{FORKS_SINCE, end};
 
 pub(crate) use environment::remember;
+
+/// The value of an environment variable. libc's `getenv` does not work yet at start-up.
+///
+/// # Safety
+/// `strings` must be an environment whose strings are never freed.
+pub(crate) unsafe fn variable(strings: *const *const c_char, name: &str) -> Option<&'static CStr> {
+    // SAFETY: guaranteed by the caller.
+    value_of(unsafe { environment::find(strings, name) }?, name)
+}
 
 fn forked(pc: usize, effect: impl FnOnce() -> c_int) -> c_int {
     let (pid, error) = fork_in_order(|| {
@@ -308,6 +317,10 @@ pub(crate) fn spawn(
         return error;
     }
     if let Some(seen) = link.and_then(spawned_absent) {
+        let seen = match seen {
+            Ok(seen) => seen,
+            Err(error) => return error,
+        };
         if !pid.is_null() {
             // SAFETY: the program passed a valid output pointer.
             unsafe { pid.write(seen as c_int) };

@@ -64,6 +64,8 @@ unsafe extern "C" fn spin_lock(lock: Object, pc: usize) -> c_int {
 unsafe fn lock_yielding(lock: Object) -> c_int {
     // SAFETY: the program passed a spin lock.
     while unsafe { real::spin_trylock(lock) } != 0 {
+        // The thread makes no tick here, at which a handler would run.
+        record::deliver_deferred_signals();
         syscall::sched_yield();
     }
     0

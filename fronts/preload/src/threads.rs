@@ -3,6 +3,7 @@
 //! A new thread starts in a trampoline that installs its thread state and then calls the program's start routine. No
 //! Rust frame stays on the stack meanwhile, because cancellation and `pthread_exit` unwind through it.
 
+mod ids;
 pub(crate) mod stack;
 
 use crate::lazy_init::preinit_before_threads;

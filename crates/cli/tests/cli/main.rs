@@ -13,6 +13,7 @@ mod doctor;
 mod environment;
 mod environment_network;
 mod faults;
+mod first_recording;
 mod gdb_server;
 mod implicit_effects;
 mod interrupted;

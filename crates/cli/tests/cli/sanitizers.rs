@@ -85,13 +85,18 @@ fn an_address_sanitizer_error_ends_the_program_as_it_does_natively() {
 
 /// `LeakSanitizer` stops all threads with `ptrace`, from a process that shares their memory.
 #[test]
-fn the_leak_check_ends_the_recording_but_still_runs() {
+fn the_leak_check_runs_only_on_request_and_then_ends_the_recording() {
     needs::SANITIZERS.require();
     let sandbox = Sandbox::new();
     sandbox.build_with("counts", COUNTS, &["-fsanitize=address"]);
     sandbox.build_with("leaks", &COUNTS.replace("free(room);", "room = 0;"), &["-fsanitize=address"]);
     for (program, status) in [("./counts", 0), ("./leaks", 1)] {
-        let recorded = sandbox.relive(["record", program]);
+        let by_default = sandbox.relive(["record", program]);
+        assert_eq!(by_default.stderr.matches("leak check is off").count(), 1, "{}", by_default.stderr);
+        let replayed = sandbox.relive(["replay"]);
+        assert_eq!((replayed.status, &*replayed.stdout), (Some(0), EXPECTED_OUTPUT), "{}", replayed.stderr);
+        let recorded = sandbox.shell(&format!("ASAN_OPTIONS=detect_leaks=1 \"$RELIVE\" record {program}"));
+        assert_ne!(sandbox.relive(["replay"]).status, Some(0));
         assert_eq!((recorded.status, &*recorded.stdout), (Some(status), EXPECTED_OUTPUT), "{}", recorded.stderr);
         assert!(recorded.stderr.contains("uses clone"), "{}", recorded.stderr);
         assert_eq!(recorded.stderr.contains("detected memory leaks"), status == 1, "{}", recorded.stderr);

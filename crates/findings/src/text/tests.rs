@@ -159,7 +159,7 @@ fn no_race_is_one_line() {
 fn an_incomplete_analysis_is_reported() {
     let died = plain(&Report::default());
     assert!(died.starts_with("no data races found in what was observed\n"), "{died}");
-    assert!(died.contains("The replay ended before it wrote all results"), "{died}");
+    assert!(died.contains("The analysis did not see the whole run"), "{died}");
     let diverged = Some(RawDivergence { thread: 1, event: 7, what: "unlock, recorded was lock".to_owned() });
     let text = plain(&Report { diverged, ..fixture::report() });
     let said = "The replay diverged from its recording here: thread 0.1 \"worker\", after its event 7: unlock, \

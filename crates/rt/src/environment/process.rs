@@ -228,7 +228,8 @@ fn translate_child_pid_with_pidfd(live_result: isize, address: usize) -> isize {
         Mode::Replay => {
             let taken = replayed::take(CLONE);
             if live_result > 0 && taken.result > 0 {
-                children::remember(taken.result as u32, live_result as u32);
+                let first_thread = thread.forking.map_or(layout::NONE, |child| child.index);
+                children::remember(taken.result as u32, live_result as u32, first_thread);
             }
             // SAFETY: the kernel wrote there in this run, or in the recording. No descriptor of a replayed program is
             // real.

@@ -10,6 +10,7 @@ use crate::tools::races;
 use core::sync::atomic::Ordering;
 use relive_order::Kind;
 use relive_sys::linux::syscall;
+use relive_trace::control::timeout::Timeout;
 use relive_trace::control::{Divergence, cause, claim};
 
 /// How many times [`diverge_nonfatal`] waits 20 ms for the launcher: one second in all. Then the replay continues.
@@ -61,6 +62,7 @@ pub(crate) fn diverge_nonfatal(info: DivergenceInfo) {
         }
         exit_if_orphaned();
     }
+    control::expired(Timeout::NonFatalReport);
 }
 
 impl DivergenceInfo {

@@ -10,7 +10,7 @@ use crate::state::control::{self, Mode};
 use crate::state::thread;
 use crate::stream::chunk;
 use core::sync::atomic::{AtomicU64, Ordering};
-use relive_sys::linux::syscall;
+use relive_sys::linux::procfs;
 use relive_trace::control::{IN_USE, PROCESS_SLOTS};
 
 /// Publishes the largest clock of this process's threads. Called before the process exits, which may wake its parent.
@@ -84,7 +84,7 @@ pub fn may_have_reaped() {
     for (number, slot) in control::control_block().processes.iter().enumerate() {
         let pid = slot.pid.load(Ordering::Acquire);
         let in_use = pid != 0 && slot.state.load(Ordering::Acquire) == IN_USE;
-        if !in_use || pid == control::pid() || syscall::process_exists(pid) {
+        if !in_use || pid == control::outer_pid() || procfs::exists(pid) {
             continue;
         }
         thread.join_clock(clock_of_ended(slot.process.load(Ordering::Acquire), &ENDED[number]));

@@ -191,6 +191,8 @@ impl Replay {
         self.is_serial = recorded.schedule_len > 0;
         self.values = if self.is_serial {
             Cursor::new(stream, |r| !cursor::is_order(r))
+        } else if control::has_flag(flag::WITHOUT_SCHEDULES) {
+            Cursor::new(stream, |r| !cursor::is_order(r) && !syscalls::is_full_sleep(r) && !syscalls::is_futex(r))
         } else {
             Cursor::new(stream, |r| !cursor::is_order(r) && !syscalls::is_full_sleep(r))
         };

@@ -10,8 +10,9 @@ use core::sync::atomic::AtomicBool;
 use core::sync::atomic::{AtomicPtr, AtomicU8, AtomicU32, Ordering};
 use relive_sys::abi::{tls, valgrind};
 use relive_sys::interpose::runtime_stack;
-use relive_sys::linux::syscall;
+use relive_sys::linux::{procfs, syscall};
 use relive_sys::sync::fence;
+use relive_trace::control::timeout::Timeout;
 use relive_trace::control::{CONTROL_MAGIC, Control, IN_USE, ProcessSlot, TurnSlot, flag, mode};
 use relive_trace::layout::FORMAT_VERSION;
 use relive_trace::plan::{PLAN_MAGIC, PlanHeader, PlanProcess, PlanThread};
@@ -33,6 +34,7 @@ static CONTROL: AtomicPtr<Control> = AtomicPtr::new(core::ptr::null_mut());
 static PROCESS: AtomicU32 = AtomicU32::new(0);
 static SLOT: AtomicU32 = AtomicU32::new(0);
 static PID: AtomicU32 = AtomicU32::new(0);
+static OUTER_PID: AtomicU32 = AtomicU32::new(0);
 static DEBUGGED_PID: AtomicU32 = AtomicU32::new(u32::MAX);
 
 /// The mode for the calling thread: `Off` if the thread is opaque, or is a foreign thread in a replay.
@@ -82,6 +84,11 @@ pub fn pid() -> u32 {
     PID.load(Ordering::Relaxed)
 }
 
+/// Like [`pid`], in the launcher's PID namespace.
+pub fn outer_pid() -> u32 {
+    OUTER_PID.load(Ordering::Relaxed)
+}
+
 /// Sets the image index, which a replay takes from the plan.
 pub fn set_process(index: u32) {
     PROCESS.store(index, Ordering::Relaxed);
@@ -119,7 +126,7 @@ pub fn format_is_at_least(version: u32) -> bool {
 /// Whether the launcher has exited. It may be a zombie, since its parent may first read the program's output to the
 /// end.
 pub fn has_lost_launcher() -> bool {
-    relive_sys::linux::procfs::has_ended(control_block().launcher)
+    procfs::has_ended(control_block().launcher)
 }
 
 /// Why a process can't attach to its session.
@@ -218,7 +225,7 @@ pub mod mode_of_session {
 /// [`AttachError::Full`] if no slot becomes free in time.
 pub fn enter_process(index: Option<u32>) -> Result<(), AttachError> {
     let control = control_block();
-    let pid = remember_pid();
+    remember_pid();
     let Some(number) = free_slot(&control.processes) else {
         control.children.lost.fetch_add(1, Ordering::Relaxed);
         return Err(AttachError::Full);
@@ -232,7 +239,7 @@ pub fn enter_process(index: Option<u32>) -> Result<(), AttachError> {
     slot.wanted.store(0, Ordering::Relaxed);
     let first = index == 0 && control.mode.load(Ordering::Relaxed) == mode::RECORD;
     slot.reserved.store(if first { relive_trace::layout::WINDOW_BYTES } else { 0 }, Ordering::Relaxed);
-    slot.pid.store(pid, Ordering::SeqCst);
+    slot.pid.store(outer_pid(), Ordering::SeqCst);
     // At the end of a replay the launcher kills only the processes that were registered by then.
     if is_over() {
         syscall::exit_group(125);
@@ -267,6 +274,7 @@ fn free_slot(slots: &[ProcessSlot]) -> Option<usize> {
 pub(crate) fn remember_pid() -> u32 {
     let pid = syscall::getpid();
     PID.store(pid, Ordering::Relaxed);
+    OUTER_PID.store(procfs::look_up_outer_pid(), Ordering::Relaxed);
     pid
 }
 
@@ -297,8 +305,16 @@ pub fn leave_process() {
 
 /// Tells the launcher of a recording about a process that the caller has created.
 pub fn note_child(pid: isize) {
-    if pid > 0 && mode() == Mode::Record {
+    if pid > 0 && mode() == Mode::Record && !procfs::is_nested() {
         control_block().children.add(pid as u32);
+    }
+}
+
+/// Counts a wait that has ended by its timeout.
+#[cold]
+pub fn expired(timeout: Timeout) {
+    if let Some(control) = control() {
+        control.expiries.count(timeout);
     }
 }
 

@@ -40,10 +40,15 @@ pub fn unrecorded(text: fmt::Arguments<'_>) {
     let Some(control) = control::control() else { return };
     let launchers = control.outputs[1].each_ref().map(|word| word.load(Ordering::Relaxed));
     if syscall::file_identity(STDERR) != Some(launchers) {
-        let mut line = Line { bytes: [0; 400], len: 0 };
-        let _ = line.write_fmt(text);
-        control.children.keep_warning(&line.bytes[..line.len]);
+        tell_launcher(text);
     }
+}
+
+/// Gives the launcher a line about a process that is not recorded.
+pub(crate) fn tell_launcher(text: fmt::Arguments<'_>) {
+    let mut line = Line { bytes: [0; 400], len: 0 };
+    let _ = line.write_fmt(text);
+    control::control_block().children.keep_warning(&line.bytes[..line.len]);
 }
 
 /// Blocks the calling thread until the process ends.

@@ -8,7 +8,6 @@
 
 use crate::debugger::gdb::{self, Debugger};
 use crate::host::procfs::{self, is_traced};
-use crate::host::program;
 use crate::launch::signals::BlockedSignals;
 use crate::launch::starter::StackLimit;
 use crate::launch::supervise::{Outcome, SupervisedChild, Woken};
@@ -21,12 +20,10 @@ use crate::service::control_block::ControlBlock;
 use crate::service::level::mapped_code;
 use crate::store::data_file::Series;
 use crate::store::packed::Packed;
-use crate::store::process_tree;
 use relive_trace::control::{TurnSlot, debugger as word, flag};
 use rustix::process::Signal;
 use rustix::thread::futex;
 use std::path::{Path, PathBuf};
-use std::process::Child;
 use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::{AcqRel, Acquire, Release};

@@ -59,7 +59,9 @@ pub enum ServerError {
     #[error("debug process {0}: the replay ends before that process starts")]
     NeverStarts(u32),
     /// A pass did not reach a moment that an earlier one had.
-    #[error("go back in the replay: it ran differently this time; record with --level serial")]
+    #[error(
+        "go back in the replay: it ran differently this time; only a recording at the serial level repeats data races"
+    )]
     Unrepeatable,
     /// The pass for `--at-race` has ended, or was interrupted, before an access of the race.
     #[error("stop at the race: the replay did not reach both of its accesses")]

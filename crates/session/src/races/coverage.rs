@@ -2,13 +2,13 @@
 //!
 //! A race analysis of such a recording says nothing about the rest of the run, so its verdict is never "no data races".
 
-use relive_findings::raw::BrokenOff;
+use relive_findings::raw::{BrokenOff, RawReport, RawUnobserved};
 use relive_trace::layout::{CUT_OFF_SINCE, stop};
 use relive_trace::manifest::State;
 use relive_trace::recording::{End, Recording};
 
 /// `None` if the recording is complete, or if `--duration` or `--max-size` ended it.
-pub(super) fn broken_off(recording: &Recording) -> Option<BrokenOff> {
+pub fn broken_off(recording: &Recording) -> Option<BrokenOff> {
     let stops = recording.processes().filter_map(|process| match process.end {
         // Such a cut lies after the end of the first process.
         End::Stopped { reason: stop::CLOSED, .. } if recording.manifest.format >= CUT_OFF_SINCE => None,
@@ -37,4 +37,18 @@ pub(super) fn broken_off(recording: &Recording) -> Option<BrokenOff> {
         threads: recording.threads().count() as u64,
         processes: recording.processes().count() as u64,
     })
+}
+
+/// Adds what the passes have not seen, each once. The analysis is then incomplete.
+pub(super) fn add_gaps(found: &mut RawReport, gaps: impl Iterator<Item = RawUnobserved>) {
+    // The threads of a replay that has diverged cannot finish, and the report says so.
+    if found.diverged.is_some() {
+        return;
+    }
+    for gap in gaps {
+        found.complete = false;
+        if found.unobserved.iter().all(|known| known.what != gap.what) {
+            found.unobserved.push(gap);
+        }
+    }
 }

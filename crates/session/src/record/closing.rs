@@ -72,7 +72,7 @@ pub(super) fn close(shared: &ControlBlock, folder: &Path, cut: &mut Cut) -> Vec<
 }
 
 /// The warnings about unrecorded processes that the user has not seen.
-pub(super) fn hidden_warnings(shared: &ControlBlock) -> Vec<String> {
+pub(crate) fn hidden_warnings(shared: &ControlBlock) -> Vec<String> {
     let children = &shared.control().children;
     let count = children.hidden_warnings.load(Acquire) as usize;
     let kept = children.warnings.iter().take(count).map(|text| {
@@ -124,6 +124,8 @@ pub(crate) fn finish(
     let entries: Vec<_> = data.into_iter().map(entry).collect();
     manifest.files.clone_from(&entries);
     manifest.lost_processes = shared.control().children.lost.load(Acquire);
+    manifest.expired =
+        shared.control().expiries.all().map(|(wait, count)| (wait.awaited().to_owned(), count)).collect();
     manifest.state = State::Complete;
     manifest.ended_ms = Some(now_ms());
     manifest.outcome = Some(match outcome {

@@ -73,6 +73,11 @@ impl Replayer {
         outdated
     }
 
+    /// Whether the dynamic loader's cache has changed, and may lead to other libraries than in the recording.
+    pub fn lacks_loader_cache(&self) -> bool {
+        self.images.lacks_loader_cache()
+    }
+
     /// Checks that the files of every process image are unchanged or saved. A file that turns out to be missing
     /// during the replay would look like a divergence.
     pub(super) fn check_images(&self) -> Result<(), ReplayError> {

@@ -8,6 +8,7 @@ mod mpi;
 pub mod symbolize;
 mod thread_pc;
 
+use super::gaps;
 use crate::host::program::final_obstacle;
 use crate::launch::signals;
 use crate::launch::supervise::Outcome;
@@ -31,6 +32,8 @@ const NOT_RECORDED: &str = "a data race, or unrecorded synchronisation (inline a
 
 const UNRECORDED_INPUT: &str = "the program depends on something that relive does not record, such as uninitialised memory \
                                 or memory that a process outside the recording writes";
+const WITHOUT_SCHEDULES: &str = "the program has changed too much, or its threads communicate through atomics or data \
+                                 races, which replay only with the recorded context switches";
 const NOT_AT_THIS_LEVEL: &str = "it waits for another thread in a way that was not recorded";
 const LOCKED_UNSEEN: &str = "the object was locked by an operation that was not recorded, or there is a data race";
 const SHARES_MEMORY: &str = "a process that shares memory can't be replayed on its own";
@@ -68,6 +71,8 @@ pub struct Report {
     pub thread_lines: Vec<String>,
     /// The likely cause. Empty if the program has not diverged, and the headline says why it cannot be replayed.
     pub likely: String,
+    /// The timeouts that have expired, as text to append to the cause.
+    pub timeouts: String,
     /// What the user can do about it.
     pub remedy: Remedy,
     /// If a thread spins or blocks outside any recorded operation: its index and the number of events that it has
@@ -222,13 +227,31 @@ impl<'a> ReportContext<'a> {
         if found == Outcome::Killed(nix::libc::SIGBUS) && self.shared.lacks_pool() {
             let headline = headline + "; a replay of shared mappings needs an unlimited file size (ulimit -f)";
             let (thread_lines, likely) = (Vec::new(), String::new());
-            return Report { headline, thread_lines, likely, remedy: Remedy::Debug, stuck_spin: None, program: None };
+            let timeouts = String::new();
+            return Report {
+                headline,
+                thread_lines,
+                likely,
+                timeouts,
+                remedy: Remedy::Debug,
+                stuck_spin: None,
+                program: None,
+            };
         }
-        let (mut likely, remedy) = self.advise(NOT_RECORDED.to_owned());
+        let (mut likely, remedy) = self.advise(0, NOT_RECORDED.to_owned());
         if self.shared.turns().iter().any(|slot| slot.unplaced_signals.load(Relaxed) > 0) {
             likely = format!("{UNPLACED_SIGNAL}; or {likely}");
         }
-        Report { headline, thread_lines: self.thread_lines(u32::MAX), likely, remedy, stuck_spin: None, program: None }
+        let timeouts = gaps::timeouts(&self.recording.manifest, self.shared);
+        Report {
+            headline,
+            thread_lines: self.thread_lines(u32::MAX),
+            likely,
+            timeouts,
+            remedy,
+            stuck_spin: None,
+            program: None,
+        }
     }
 
     /// Reports the first thread that has recorded events left, if any, after the process has ended as recorded.
@@ -251,19 +274,34 @@ impl<'a> ReportContext<'a> {
         let has_missed =
             slot.is_some_and(|slot| slot.unplaced_signals.load(Relaxed) > slot.seeks_signal_point.load(Relaxed));
         let is_vague = is_vague(&likely);
-        let (mut likely, remedy) = self.advise(likely);
+        let (mut likely, remedy) = self.advise(thread, likely);
         if has_missed && is_vague {
             likely = format!("{UNPLACED_SIGNAL}; or {likely}");
         }
         let program = slot.and_then(|slot| mapped_code(slot.pid.load(Relaxed)).into_iter().next());
-        Report { headline, thread_lines: self.thread_lines(thread), likely, remedy, stuck_spin: None, program }
+        let timeouts = gaps::timeouts(&self.recording.manifest, self.shared);
+        Report {
+            headline,
+            thread_lines: self.thread_lines(thread),
+            likely,
+            timeouts,
+            remedy,
+            stuck_spin: None,
+            program,
+        }
     }
 
     /// The remedy for what looks like a data race in a trace with inputs, and another cause if a race is ruled out.
-    fn remedy_for_race(&self) -> (Option<&'static str>, Remedy) {
+    fn remedy_for_race(&self, thread: u32) -> (Option<&'static str>, Remedy) {
         let manifest = &self.recording.manifest;
+        // `--level auto` chooses for each process. One with a single thread has no races at any level.
+        let is_scheduled = self.recording.thread(thread).is_some_and(|thread| !thread.schedule.is_empty());
+        let is_alone = self.recording.process_of(thread).is_some_and(|process| process.threads.len() == 1);
         match manifest.level {
-            Level::Serial if !manifest.level_chosen => (Some(UNRECORDED_INPUT), Remedy::Debug),
+            Level::Serial if self.recording.has_dropped_schedules() => (Some(WITHOUT_SCHEDULES), Remedy::Debug),
+            Level::Serial if !manifest.level_chosen || is_scheduled || is_alone => {
+                (Some(UNRECORDED_INPUT), Remedy::Debug)
+            }
             _ if manifest.mpi.is_none() => (None, Remedy::RecordSerial),
             Level::Atomics => (None, Remedy::Learn),
             Level::Sync | Level::Serial => (None, Remedy::RecordAtomics),
@@ -271,10 +309,10 @@ impl<'a> ReportContext<'a> {
     }
 
     /// Chooses the remedy for the cause `likely`. A vague cause is extended if the trace has no inputs.
-    fn advise(&self, likely: String) -> (String, Remedy) {
+    fn advise(&self, thread: u32, likely: String) -> (String, Remedy) {
         let manifest = &self.recording.manifest;
         if manifest.environment_recorded && (is_vague(&likely) || likely == LOCKED_UNSEEN) {
-            let (instead, remedy) = self.remedy_for_race();
+            let (instead, remedy) = self.remedy_for_race(thread);
             return (instead.map_or(likely, str::to_owned), remedy);
         }
         if !is_vague(&likely) {

@@ -137,7 +137,7 @@ impl Run<'_> {
     fn wait_for_other_threads(&self) {
         let end = Instant::now() + OTHER_THREADS_TIMEOUT;
         let mut still = 0;
-        while still < IDLE_POLLS && Instant::now() < end {
+        while still < IDLE_POLLS && Instant::now() < end && !self.replayer.is_out_of_time() {
             std::thread::sleep(POLL_INTERVAL);
             still = if self.any_runs() { 0 } else { still + 1 };
         }
@@ -151,7 +151,7 @@ impl Run<'_> {
             procfs::signal(pid, Signal::SYS);
         }
         let end = Instant::now() + FLUSH_TIMEOUT;
-        while pids.iter().any(|&pid| procfs::alive(pid)) && Instant::now() < end {
+        while pids.iter().any(|&pid| procfs::alive(pid)) && Instant::now() < end && !self.replayer.is_out_of_time() {
             std::thread::sleep(TICK / 10);
         }
     }
@@ -262,6 +262,9 @@ impl Run<'_> {
     }
 
     fn poll_ending(&self, watch: &mut Watchdog) -> Option<Ending> {
+        if self.replayer.is_out_of_time() {
+            return Some(Ending::Interrupted(Signal::ALARM.as_raw()));
+        }
         self.poll_nonfatal();
         if let Some(ControlFlow::Break(ending)) = self.peers.map(|peers| peers.look(self)) {
             return ending;

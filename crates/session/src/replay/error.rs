@@ -13,12 +13,6 @@ use std::path::PathBuf;
 /// Why a trace cannot be replayed.
 #[derive(Debug, thiserror::Error)]
 pub enum ReplayError {
-    /// A schedule names instructions, so it fits no other build.
-    #[error("replay {}: a recording at the serial level fits no other build; record with --level sync", folder.display())]
-    SerialRebuilt {
-        /// The trace.
-        folder: PathBuf,
-    },
     /// The temporary folder for the race analysis cannot be used.
     #[error("look for races: {0}; set TMPDIR to a writable folder")]
     Races(io::Error),

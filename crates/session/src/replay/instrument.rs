@@ -4,6 +4,7 @@ use super::{ReplayError, Replayer};
 use crate::store::event_log::EventLogs;
 use relive_trace::control::flag;
 use std::path::PathBuf;
+use std::time::Instant;
 
 /// The instrumentation of a replay.
 #[derive(Clone, Debug, Default)]
@@ -42,6 +43,23 @@ impl Replayer {
         }
         self.instrument.flags |= flag::DRIVEN;
         Ok(self)
+    }
+
+    /// Makes a serial trace replay in parallel, from its events alone.
+    #[must_use]
+    pub fn without_schedules(mut self) -> Self {
+        self.recording.drop_schedules();
+        self
+    }
+
+    /// Interrupts any replay that still runs at `deadline`.
+    #[must_use]
+    pub fn until(self, deadline: Instant) -> Self {
+        Self { deadline: Some(deadline), ..self }
+    }
+
+    pub(super) fn is_out_of_time(&self) -> bool {
+        self.deadline.is_some_and(|deadline| Instant::now() >= deadline)
     }
 
     /// Makes the replay discard the program's standard error.

@@ -44,7 +44,8 @@ impl Policy {
     /// Uses the trace's derived order if it has a valid one. Otherwise derives one, unless an earlier one was
     /// invalidated or the trace is not writable.
     pub fn choose(recording: &Recording, folder: &Path) -> Self {
-        if DerivedOrder::is_invalidated(folder, recording) {
+        // The order that a replay with schedules derives lacks what only the schedules imply.
+        if recording.has_dropped_schedules() || DerivedOrder::is_invalidated(folder, recording) {
             return Policy::Timestamps;
         }
         match DerivedOrder::read(folder, recording) {
@@ -65,6 +66,9 @@ impl Policy {
 
     /// Like [`Policy::choose`], but never derives an order, because a replay under a debugger may end anywhere.
     pub(crate) fn choose_without_deriving(recording: &Recording, folder: &Path) -> Self {
+        if recording.has_dropped_schedules() {
+            return Policy::Timestamps;
+        }
         DerivedOrder::read(folder, recording).map_or(Policy::Timestamps, |order| Policy::Derived(Box::new(order)))
     }
 

@@ -1,9 +1,10 @@
 //! `--level auto`: decides for each recorded process whether it comes under the serial scheduler.
 //!
-//! A process asks when it is about to create its first thread. By then it has loaded the libraries that matter, and it
-//! makes no difference which script or test runner has started it.
+//! A process asks when it is about to create its first thread, or has mapped shared memory. By then it has loaded the
+//! libraries that matter, and it makes no difference which script or test runner has started it. A rare failure gives
+//! no second chance, so anything that the sync level does not order decides for the serial level.
 
-mod futexes;
+mod binary;
 
 use crate::launch::Runtime;
 use relive_trace::accesses;
@@ -29,7 +30,8 @@ const RUNTIMES: &[(&str, Reason)] = &[
     ("libpython", Reason::Python),
     ("libnode.so", Reason::Node),
 ];
-/// The name prefixes of libraries whose futex calls belong to functions that relive intercepts, or are rarely reached.
+/// The name prefixes of libraries whose atomics and futex calls belong to functions that relive intercepts, or whose
+/// callers show by their imports that they reach them.
 const SYSTEM: &[&str] = &["libc.so", "libc-", "ld-linux", "ld-2", "libpthread", "libstdc++", "libc++", "libgcc_s"];
 
 /// The name prefixes of the runtime and the starter, in the cache or in memory.
@@ -50,6 +52,14 @@ pub enum Reason {
     Node,
     /// The program or a library calls `futex` itself.
     Futexes,
+    /// The program or a library has atomic instructions.
+    Atomics,
+    /// The program or a library uses the futures, atomic waits or shared pointers of a C++ library.
+    Futures,
+    /// The process has shared, writable memory, or calls functions that create it.
+    SharedMemory,
+    /// The program is known to have a data race that changes its run.
+    KnownRace,
     /// The replay of an earlier, parallel recording of the program diverged.
     Diverged,
 }
@@ -63,6 +73,10 @@ impl fmt::Display for Reason {
             Self::Java => "is a Java virtual machine",
             Self::Node => "is Node.js",
             Self::Futexes => "makes its own futex calls",
+            Self::Atomics => "has threads and atomic instructions",
+            Self::Futures => "uses C++ futures, atomic waits or shared pointers",
+            Self::SharedMemory => "uses shared memory",
+            Self::KnownRace => "is known to have a data race",
             Self::Diverged => "did not replay from an earlier recording at the sync level",
         })
     }
@@ -84,7 +98,7 @@ pub struct DivergedPrograms(PathBuf);
 impl DivergedPrograms {
     /// The list in the cache that holds `runtime`.
     pub fn of(runtime: &Runtime) -> Self {
-        Self(runtime.library.parent().map(Path::to_owned).unwrap_or_default())
+        Self(runtime.cache().to_owned())
     }
 
     fn file(&self, program: &Path) -> PathBuf {
@@ -125,10 +139,17 @@ impl Chooser {
     pub(super) fn answer(&self, scheduler: &Scheduler) {
         let asked = scheduler.question.load(Acquire);
         let (pid, kind) = (asked >> answer::BITS, asked % (1 << answer::BITS));
-        if pid == 0 || !matches!(kind, answer::FIRST_THREAD | answer::NO_THREAD) {
+        if pid == 0 || !matches!(kind, answer::FIRST_THREAD | answer::NO_THREAD | answer::SHARED_MEMORY) {
             return;
         }
-        let choice = self.choose(&mapped_code(pid), kind == answer::FIRST_THREAD);
+        let files = mapped_code(pid);
+        let mut choice = self.choose(&files, kind == answer::FIRST_THREAD);
+        if kind == answer::SHARED_MEMORY {
+            choice = Some(Choice {
+                program: files.first().cloned().unwrap_or_default(),
+                serial: Some(Reason::SharedMemory),
+            });
+        }
         let is_serial = choice.as_ref().is_some_and(|choice| choice.serial.is_some());
         if let Ok(mut first) = self.choice.lock()
             && first.as_ref().is_none_or(|first| first.serial.is_none() && is_serial)
@@ -148,8 +169,8 @@ impl Chooser {
             return Some(Choice { program, serial: Some(Reason::Diverged) });
         }
         let mut known = self.files.lock().ok().filter(|_| has_threads)?;
-        let by_name = interpreter(&program).or_else(|| files.clone().find_map(|file| runtime_of(file)));
-        let examine = |file: &PathBuf| *known.entry(file.clone()).or_insert_with(|| futexes::of(file));
+        let by_name = known_program(&program).or_else(|| files.clone().find_map(|file| runtime_of(file)));
+        let examine = |file: &PathBuf| *known.entry(file.clone()).or_insert_with(|| binary::reason_in(file));
         let mut others = files.filter(|file| !SYSTEM.iter().any(|prefix| name(file).starts_with(prefix)));
         Some(Choice { serial: by_name.or_else(|| others.find_map(examine)), program })
     }
@@ -163,11 +184,13 @@ fn runtime_of(file: &Path) -> Option<Reason> {
     RUNTIMES.iter().find(|(prefix, _)| name(file).starts_with(prefix)).map(|&(_, reason)| reason)
 }
 
-/// Recognises the interpreters that are linked statically into their executables.
-fn interpreter(program: &Path) -> Option<Reason> {
+/// Recognises the interpreters that are linked statically into their executables, and common programs with races.
+fn known_program(program: &Path) -> Option<Reason> {
     match name(program).trim_end_matches(|letter: char| letter.is_ascii_digit() || letter == '.') {
         "python" => Some(Reason::Python),
         "node" | "nodejs" => Some(Reason::Node),
+        // The threads of GNU sort read the state of a merge without its lock.
+        "sort" => Some(Reason::KnownRace),
         _ => None,
     }
 }

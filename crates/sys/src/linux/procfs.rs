@@ -4,6 +4,55 @@
 //! zombie, and signals still reach it.
 
 use crate::linux::syscall::{self, number};
+use core::ffi::CStr;
+use core::sync::atomic::{AtomicBool, Ordering::Relaxed};
+
+/// This process is in a PID namespace below that of the `/proc` that its session began with.
+static IS_NESTED: AtomicBool = AtomicBool::new(false);
+
+/// Called in each new process. Returns its *outer* id, by which `/proc` and the rest of the session know it. The
+/// functions here that take a thread of any process take such an id.
+pub fn look_up_outer_pid() -> u32 {
+    let own = syscall::getpid();
+    let outer = id_in(c"/proc/self").unwrap_or(own);
+    IS_NESTED.fetch_or(outer != own, Relaxed);
+    outer
+}
+
+/// Whether this process's ids differ from its outer ones.
+#[inline]
+pub fn is_nested() -> bool {
+    IS_NESTED.load(Relaxed)
+}
+
+/// The outer id of the calling thread, whose own id is `tid`.
+#[inline]
+pub fn outer_tid(tid: u32) -> u32 {
+    if is_nested() { id_in(c"/proc/thread-self").unwrap_or(tid) } else { tid }
+}
+
+/// The number at the end of a link in `/proc`.
+fn id_in(link: &CStr) -> Option<u32> {
+    let mut target = [0u8; 32];
+    let into = target.as_mut_ptr().addr();
+    // SAFETY: the path is a C string, and the buffer has the stated size.
+    let length = unsafe { syscall::syscall6(number::READLINK, link.as_ptr().addr(), into, target.len(), 0, 0, 0) };
+    str::from_utf8(target.get(..usize::try_from(length).ok()?)?).ok()?.rsplit('/').next()?.parse().ok()
+}
+
+/// Whether `/proc` has a process or thread.
+pub fn is_listed(id: u32) -> bool {
+    state(ALL, id).is_some()
+}
+
+/// Whether a process or thread may still exist, if only as a zombie.
+pub fn exists(id: u32) -> bool {
+    if !is_nested() {
+        return syscall::process_exists(id);
+    }
+    // No signal leaves a namespace, and a `/proc` that was mounted inside says nothing about outer ids.
+    is_listed(id) || id_in(c"/proc/self").is_none_or(|outer| outer == syscall::getpid())
+}
 
 /// Whether thread `tid` of this process has ended.
 pub fn is_gone(pid: u32, tid: u32) -> bool {
@@ -12,7 +61,7 @@ pub fn is_gone(pid: u32, tid: u32) -> bool {
 
 /// Whether thread `tid` of any process is known to have ended.
 pub fn has_ended(tid: u32) -> bool {
-    !syscall::process_exists(tid) || state(ALL, tid).is_some_and(is_over)
+    !exists(tid) || state(ALL, tid).is_some_and(is_over)
 }
 
 /// Whether thread `tid` of any process is stopped by a signal.

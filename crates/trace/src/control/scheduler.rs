@@ -161,11 +161,13 @@ pub struct Chaos {
 /// The low bits of [`Scheduler::question`].
 pub mod answer {
     /// The number of these bits.
-    pub const BITS: u32 = 2;
+    pub const BITS: u32 = 3;
     /// The question of a process that is about to create its first thread.
     pub const FIRST_THREAD: u32 = 0;
-    /// The question of a process that has another reason, such as shared memory.
+    /// The question of a process that has another reason, such as a timer.
     pub const NO_THREAD: u32 = 3;
+    /// The question of a process that has mapped shared, writable memory.
+    pub const SHARED_MEMORY: u32 = 4;
     /// The process's threads run in parallel.
     pub const PARALLEL: u32 = 1;
     /// The process comes under the scheduler.

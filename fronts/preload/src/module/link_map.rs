@@ -9,10 +9,12 @@ use crate::real::Real;
 use core::ffi::c_char;
 use core::mem::MaybeUninit;
 use core::ops::Range;
+use relive_rt::state::control;
 use relive_sys::image::loaded::Segment;
 use relive_sys::linux::constants::{AT_PHDR, AT_PHNUM, PAGE, PT_LOAD};
 use relive_sys::linux::syscall::number::PROCESS_VM_READV;
 use relive_sys::linux::syscall::{self, syscall6};
+use relive_trace::control::timeout::Timeout;
 
 /// The public head of the dynamic linker's `struct link_map`.
 #[derive(Clone, Copy, Debug)]
@@ -64,8 +66,9 @@ pub(super) fn find(address: usize) -> Option<(LinkMap, Range<usize>)> {
             }
             (previous, next) = (next, map.next);
         }
-        break;
+        return None;
     }
+    control::expired(Timeout::LinkMap);
     None
 }
 

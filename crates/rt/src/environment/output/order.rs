@@ -17,6 +17,7 @@ use crate::stream::writer;
 use core::sync::atomic::Ordering;
 use relive_sys::linux::constants::neg_errno;
 use relive_sys::linux::syscall;
+use relive_trace::control::timeout::Timeout;
 use relive_trace::control::{Control, OUTPUT_COUNT_BITS, TurnSlot, turn};
 use relive_trace::record::OUTPUT_SEQUENCE;
 
@@ -97,7 +98,11 @@ fn wait_for(control: &Control, number: u64) {
     let (mut before, mut stalled_polls) = (progress(control), 0);
     loop {
         let bell = control.echo_futex.load(Ordering::Acquire);
-        if control.echoed.load(Ordering::SeqCst) >= number || stalled_polls == STALLED_POLLS_MAX {
+        if control.echoed.load(Ordering::SeqCst) >= number {
+            break;
+        }
+        if stalled_polls == STALLED_POLLS_MAX {
+            control::expired(Timeout::EarlierOutput);
             break;
         }
         let slept = syscall::futex_wait(&control.echo_futex, bell, Some(POLL_MS));

@@ -14,6 +14,7 @@ use crate::stream::writer;
 use core::sync::atomic::{AtomicU32, Ordering};
 use relive_sys::linux::procfs;
 use relive_sys::linux::syscall::{self, is_blocking, is_writable};
+use relive_trace::control::timeout::Timeout;
 
 const UNLOCKED: u32 = 0;
 
@@ -50,6 +51,7 @@ pub(crate) fn begin(thread: &mut Thread, number: usize, arguments: &[usize; 6]) 
 
 fn take(fd: u32, shown: u32, tid: u32) -> Option<(&'static AtomicU32, u32)> {
     const YIELDS: u32 = 100;
+    let tid = procfs::outer_tid(tid);
     let control = control::control_block();
     let outputs = &control.outputs;
     let is_one =
@@ -95,7 +97,11 @@ impl HolderWait {
         match is_writable(fd, WRITABLE_WAIT_MS) {
             Ok(true) => {}
             // The output is full. A blocking write would have to wait anyway; a non-blocking one must not.
-            Ok(false) => return !is_blocking(fd),
+            Ok(false) if is_blocking(fd) => return false,
+            Ok(false) => {
+                control::expired(Timeout::OutputLock);
+                return true;
+            }
             // A signal arrived, which may interrupt this write too.
             Err(_) => return true,
         }
@@ -105,6 +111,10 @@ impl HolderWait {
         self.polls += 1;
         self.blocked_polls += u32::from(procfs::waits(holder));
         syscall::futex_wait(&AtomicU32::new(0), 0, Some(POLL_MS));
-        self.blocked_polls > BLOCKED_POLLS_MAX || self.polls > POLLS_MAX
+        let has_expired = self.blocked_polls > BLOCKED_POLLS_MAX || self.polls > POLLS_MAX;
+        if has_expired {
+            control::expired(Timeout::OutputLock);
+        }
+        has_expired
     }
 }

@@ -15,6 +15,7 @@ use relive_sys::linux::constants::{self, CLD_EXITED, P_PID, WEXITED};
 use relive_sys::linux::constants::{SIGSYS, neg_errno};
 use relive_sys::linux::syscall::number::{KILL, WAIT4, WAITID};
 use relive_sys::linux::syscall::{self, syscall6};
+use relive_trace::control::timeout::Timeout;
 use relive_trace::control::{cause, turn};
 use relive_trace::layout::fatal::{FatalSignal, is_crash_signal};
 use relive_trace::layout::{self, NONE};
@@ -30,12 +31,16 @@ const CHILDREN_MAX: usize = 1024;
 /// Each child's recorded pid (upper half) and live pid (lower half); 0 for a free entry.
 static PIDS: [AtomicU64; CHILDREN_MAX] = [const { AtomicU64::new(0) }; CHILDREN_MAX];
 
+/// The first thread of each child in [`PIDS`], or [`NONE`]. A child in a new PID namespace has recorded another pid than
+/// its parent has for it.
+static FIRST_THREADS: [AtomicU32; CHILDREN_MAX] = [const { AtomicU32::new(0) }; CHILDREN_MAX];
+
 /// Adds a new child to the map.
-pub(super) fn remember(recorded: u32, live_pid: u32) {
+pub(super) fn remember(recorded: u32, live_pid: u32, first_thread: u32) {
     let entry = u64::from(recorded) << 32 | u64::from(live_pid);
-    for slot in &PIDS {
+    for (slot, first) in PIDS.iter().zip(&FIRST_THREADS) {
         if slot.compare_exchange(0, entry, Ordering::AcqRel, Ordering::Relaxed).is_ok() {
-            return;
+            return first.store(first_thread, Ordering::Release);
         }
     }
 }
@@ -57,9 +62,10 @@ pub(super) fn live_pid(recorded: u32) -> Option<u32> {
 }
 
 fn forget(recorded: u32) {
-    for slot in &PIDS {
+    for (slot, first) in PIDS.iter().zip(&FIRST_THREADS) {
         let entry = slot.load(Ordering::Acquire);
         if entry != 0 && (entry >> 32) as u32 == recorded {
+            first.store(0, Ordering::Relaxed);
             let _ = slot.compare_exchange(entry, 0, Ordering::AcqRel, Ordering::Relaxed);
         }
     }
@@ -145,6 +151,9 @@ fn reap(recorded: u32, change: Change, keeps: usize) {
                 syscall::futex_wait(&never, 0, Some(PAUSE_MS));
                 left -= 1;
             }
+            if left == 0 {
+                control::expired(Timeout::ChildResults);
+            }
         }
         send_kill(live_pid, SIGKILL);
     }
@@ -220,7 +229,24 @@ fn wait_info(live_pid: u32, how: usize) -> Result<[u32; 32], isize> {
 /// The last recorded image of a process; `None` if the process was killed before it recorded anything.
 fn last_image(recorded: u32) -> Option<u32> {
     let plan = control::plan();
-    (0..plan.process_count()).rev().find(|&index| plan.process(index).pid == recorded)
+    let slot = PIDS.iter().position(|slot| (slot.load(Ordering::Acquire) >> 32) as u32 == recorded);
+    let first_thread = slot.map_or(NONE, |slot| FIRST_THREADS[slot].load(Ordering::Acquire));
+    // Thread 0 is no child: the thread that created this one has not stored the index yet.
+    if matches!(first_thread, 0 | NONE) {
+        return (0..plan.process_count()).rev().find(|&index| plan.process(index).pid == recorded);
+    }
+    let mut image = plan.thread(first_thread).process;
+    for index in first_thread + 1..control::control_block().thread_count {
+        if plan.process(image).end != layout::end::EXECUTED {
+            break;
+        }
+        let later = plan.thread(index);
+        let is_child = later.parent != NONE && plan.thread(later.parent).process == image;
+        if is_child && plan.process(later.process).pid == plan.process(image).pid {
+            image = later.process;
+        }
+    }
+    Some(image)
 }
 
 fn ended_by_itself(recorded: u32) -> bool {

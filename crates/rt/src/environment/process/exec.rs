@@ -195,6 +195,7 @@ fn exit_unrecorded(name: &CStr, is_own: bool) -> ! {
     }
     let (id, name) = (syscall::getpid(), name.to_str().unwrap_or("(name is not UTF-8)"));
     log::line(format_args!("process {id}: {name} was not recorded and is not started"));
+    log::tell_launcher(format_args!("the program {name}, which was not recorded"));
     control::control_block().left_out.store(id, Ordering::Release);
     if !is_own {
         // This child shares the memory of a process that continues, so it must not run that process's exit handling.

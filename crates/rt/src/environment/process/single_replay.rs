@@ -7,7 +7,7 @@
 
 use crate::environment::process;
 use crate::gate::divergence::{self, DivergenceInfo};
-use crate::gate::replay::syscalls as replayed;
+use crate::gate::replay::{self, syscalls as replayed};
 use crate::state::control::{self, Mode};
 use crate::state::parent_link::ParentLink;
 use crate::state::{log, thread};
@@ -51,15 +51,18 @@ pub(crate) fn forks_absent() -> bool {
 }
 
 /// If the child of a `posix_spawn` is absent from this replay, skips the records of its start and returns its recorded
-/// pid.
-pub fn spawned_absent(link: ParentLink) -> Option<u32> {
+/// pid, or the error with which the call failed.
+pub fn spawned_absent(link: ParentLink) -> Option<Result<u32, i32>> {
     if !is_on() || control::plan().child(link.parent, link.child_number).is_some_and(|index| !is_absent(index)) {
         return None;
     }
     while replayed::is_next(EXECVE) {
         replayed::take(EXECVE);
     }
-    Some(process::translate_child_pid(-1) as u32)
+    Some(match replay::failure_of_last(Kind::Spawn) {
+        Some(error) => Err(error),
+        None => Ok(process::translate_child_pid(-1) as u32),
+    })
 }
 
 /// Whether the image that the calling thread has just announced is absent from this replay.

@@ -5,13 +5,14 @@
 
 use super::{KNOWN, Policy};
 use crate::gate::divergence::{self, DivergenceInfo};
+use crate::state::control;
 use crate::state::object_clock::{ObjectClock, unpack_event};
 use crate::state::thread::Thread;
 use crate::stream::writer;
 use crate::upcalls;
 use core::sync::atomic::Ordering;
 use relive_order::Kind;
-use relive_trace::control::cause;
+use relive_trace::control::{cause, flag};
 use relive_trace::record::{Record, TIMED_WAITS};
 
 impl Thread {
@@ -22,7 +23,9 @@ impl Thread {
         let object = object_clock.clock.load(Ordering::Acquire);
         let jumped = time > self.replay.clock + 1;
         let slept = || self.replay.order.skipped_waits_at(self.replay.events) > 0;
-        let may_have_joined = || self.replay.joined || self.finished || slept() || upcalls::prints_may_be_added();
+        let may_have_switched = || control::has_flag(flag::WITHOUT_SCHEDULES);
+        let may_have_joined =
+            || self.replay.joined || may_have_switched() || self.finished || slept() || upcalls::prints_may_be_added();
         // Only a deriving replay tracks the last event of each object.
         let last =
             unpack_event(object_clock.last.load(Ordering::Acquire)).filter(|_| self.replay.policy == Policy::Deriving);

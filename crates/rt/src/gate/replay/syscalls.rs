@@ -14,8 +14,8 @@ use relive_order::Kind;
 use relive_sys::interpose::trampoline;
 use relive_sys::linux::syscall;
 use relive_sys::linux::syscall::number::{
-    BRK, CLOCK_GETTIME, CLOCK_NANOSLEEP, EPOLL_PWAIT, EPOLL_PWAIT2, EPOLL_WAIT, EXECVE, FSTAT, GETRANDOM, GETTIMEOFDAY,
-    IOCTL, MMAP, MPROTECT, MUNMAP, NANOSLEEP, NEWFSTATAT, POLL, PPOLL, PSELECT6, SELECT, TIME,
+    BRK, CLOCK_GETTIME, CLOCK_NANOSLEEP, EPOLL_PWAIT, EPOLL_PWAIT2, EPOLL_WAIT, EXECVE, FSTAT, FUTEX, GETRANDOM,
+    GETTIMEOFDAY, IOCTL, MMAP, MPROTECT, MUNMAP, NANOSLEEP, NEWFSTATAT, POLL, PPOLL, PSELECT6, SELECT, TIME,
 };
 use relive_trace::control::cause;
 use relive_trace::record::{Record, Storage, instruction};
@@ -152,6 +152,11 @@ pub fn failure_after_syscalls(kind: Kind) -> Option<i32> {
 /// depends on timing and not on the event order, so a replay does not match such sleeps one by one.
 pub fn is_full_sleep(record: &Record) -> bool {
     matches!(record, &Record::Call { number, result: 0, .. } if is_sleep(usize::from(number)))
+}
+
+/// Whether `record` is a futex call. A replay without schedules makes those calls for real.
+pub(super) fn is_futex(record: &Record) -> bool {
+    matches!(record, &Record::Call { number, .. } if usize::from(number) == FUTEX)
 }
 
 /// Whether system call `number` may sleep or time out, and returns 0 when it does.

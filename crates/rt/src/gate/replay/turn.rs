@@ -14,6 +14,7 @@ use core::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use relive_sys::linux::{procfs, syscall};
 use relive_sys::sync::fence::StoreLoadFence;
 use relive_sys::sync::progress::{Progress, SLEEP_MS};
+use relive_trace::control::timeout::Timeout;
 use relive_trace::control::{TurnSlot, flag, turn as state};
 use relive_trace::record::TIMED_WAITS;
 
@@ -208,6 +209,7 @@ pub(crate) fn comes_soon(index: u32, time: u64) -> bool {
             syscall::futex_wait(&never, 0, Some(1));
         }
     }
+    control::expired(Timeout::Creation);
     false
 }
 

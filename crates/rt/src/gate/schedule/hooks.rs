@@ -15,8 +15,8 @@ use core::sync::atomic::Ordering::Relaxed;
 use relive_dbi::{Cause, Context, Gpr, Pace, PointKind, Progress, Scheduler, SyscallAction};
 use relive_patch::syscalls::program_call::is_program_syscall;
 use relive_sys::abi::tls;
-use relive_sys::linux::syscall;
 use relive_sys::linux::syscall::number::{EXECVE, EXECVEAT, EXIT_GROUP, FUTEX, FUTEX_WAKE, KILL, SCHED_YIELD, TGKILL};
+use relive_sys::linux::{procfs, syscall};
 use relive_trace::control::flag;
 use relive_trace::control::scheduler::{MEMBERS, member};
 use relive_trace::schedule::Entry;
@@ -161,7 +161,7 @@ impl Scheduler for Hooks {
         // In a replay the thread has no owner yet, and runs freely until `starting::thread_started`.
         let Some(thread) = owner(progress) else { return };
         thread.tid = syscall::gettid();
-        queue::member(thread.serial.recording.member).tid.store(thread.tid, Relaxed);
+        queue::member(thread.serial.recording.member).tid.store(procfs::outer_tid(thread.tid), Relaxed);
         recording::first_run(thread);
     }
 
@@ -178,8 +178,8 @@ impl Scheduler for Hooks {
             return replaying::exit(thread);
         }
         let (exiting, tid) = (&queue::domain().exiting, thread.tid);
-        exiting[0].store(control::pid(), Relaxed);
-        exiting[1].store(tid, Relaxed);
+        exiting[0].store(control::outer_pid(), Relaxed);
+        exiting[1].store(procfs::outer_tid(tid), Relaxed);
         recording::end_run(thread, member::FREE, |queue| futex::wake_at_exit(queue, tid));
     }
 

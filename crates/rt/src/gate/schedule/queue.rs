@@ -59,6 +59,7 @@ impl Queue {
         /// After this many attempts the lock's owner may have been killed.
         const CHECK_INTERVAL: u32 = 1024;
         let lock = &table().lock;
+        let tid = procfs::outer_tid(tid);
         for attempt in 1u32.. {
             let Err(owner) = lock.compare_exchange(0, tid, Acquire, Relaxed) else { break };
             let is_dead = attempt.is_multiple_of(CHECK_INTERVAL) && procfs::has_ended(owner);
@@ -112,10 +113,12 @@ impl Queue {
         let new = member(index);
         new.process.store(control::process(), Relaxed);
         new.is_shared.store(is_shared().into(), Relaxed);
-        new.pid.store(control::pid(), Relaxed);
-        new.tid.store(tid, Relaxed);
+        new.pid.store(control::outer_pid(), Relaxed);
+        new.tid.store(procfs::outer_tid(tid), Relaxed);
         new.thread.store(thread, Relaxed);
         new.priority.store(policy::first_priority(), Relaxed);
+        // A new thread counts as woken, and so need not wait for the end of a whole slice.
+        new.state.store(member::WAITING, Relaxed);
         self.set_state(new, member::RUNNABLE);
         table.used.store(used.max(index + 1), Relaxed);
         Some(index)
@@ -127,7 +130,7 @@ impl Queue {
         for (index, other) in self.all() {
             let pid = other.pid.load(Relaxed);
             if last.0 != pid {
-                last = (pid, !syscall::process_exists(pid));
+                last = (pid, !procfs::exists(pid));
             }
             if last.1 && table().shared.holder.load(Relaxed) != index + 1 {
                 other.state.store(member::FREE, Relaxed);
@@ -143,7 +146,7 @@ impl Queue {
         member.is_woken.store(is_woken.into(), Relaxed);
         domain().has_woken.fetch_or(is_woken.into(), Relaxed);
         if state == member::RUNNABLE {
-            let _ = table().deadlock.compare_exchange(control::pid(), 0, Release, Relaxed);
+            let _ = table().deadlock.compare_exchange(control::outer_pid(), 0, Release, Relaxed);
         }
     }
 
@@ -154,7 +157,7 @@ impl Queue {
         let waits_for_ever = |(_, member): (u32, &Member)| member.state.load(Relaxed) == member::WAITING;
         if next.is_none() && self.of_process().next().is_some() && self.of_process().all(waits_for_ever) {
             table().may_be_signalled.store(MAY_BE_SIGNALLED.load(Relaxed).into(), Relaxed);
-            table().deadlock.store(control::pid(), Release);
+            table().deadlock.store(control::outer_pid(), Release);
         }
     }
 
@@ -265,7 +268,8 @@ pub(super) fn await_exit([pid, tid]: &[AtomicU32; 2]) {
     let (pid, tid) = (pid.load(Relaxed), tid.swap(0, Relaxed));
     for attempt in 1u32.. {
         let is_zombie = || attempt.is_multiple_of(PROCFS_INTERVAL) && procfs::has_ended(tid);
-        if tid == 0 || !syscall::thread_exists(pid, tid) || is_zombie() {
+        let is_gone = || if procfs::is_nested() { !procfs::is_listed(tid) } else { !syscall::thread_exists(pid, tid) };
+        if tid == 0 || is_gone() || is_zombie() {
             return;
         }
         syscall::sched_yield();

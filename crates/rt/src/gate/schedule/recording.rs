@@ -81,6 +81,12 @@ impl State {
         if steps == 0 { decision } else { Decision::Continue }
     }
 
+    /// Whether a woken thread waits, and this one has run long enough by tick `now`.
+    fn delays_woken_thread(&self, now: u64) -> bool {
+        let is_awaited = queue::domain().has_woken.load(Relaxed) != 0 && !policy::is_chaotic();
+        is_awaited && self.slice_end.saturating_sub(now) + CHECK_INTERVAL / 2 <= self.slice
+    }
+
     fn at_synchronisation(&mut self) -> Decision {
         let decision = policy::at_synchronisation();
         self.after_steps(policy::steps_before(decision), decision)
@@ -111,6 +117,10 @@ pub(super) fn charge_syscall(thread: &mut Thread) {
     let state = &mut thread.serial.recording;
     state.slice_end = state.slice_end.saturating_sub(TICKS_PER_SYSCALL);
     set_budget(thread);
+    // Each call renews the budget, so a loop of calls would never reach the next check.
+    if thread.serial.recording.delays_woken_thread(thread.serial.progress().ticks()) {
+        request_stop(thread);
+    }
 }
 
 /// Whether another thread of the domain could run.
@@ -323,8 +333,7 @@ fn decide_when_due(thread: &mut Thread) -> Decision {
         return state.after_steps(state.steps_left - 1, state.postponed);
     }
     let is_at_point = core::mem::take(&mut state.is_at_point);
-    let is_awaited = queue::domain().has_woken.load(Relaxed) != 0 && !policy::is_chaotic();
-    if now > state.slice_end || is_awaited && state.slice_end - now + CHECK_INTERVAL / 2 <= state.slice {
+    if now > state.slice_end || state.delays_woken_thread(now) {
         // A handler that takes this long has been left by a jump, or spins on another thread.
         state.is_unrepeatable &= state.handler_start.is_some_and(|start| now - start < HANDLER_TICKS_MAX);
         if !state.is_unrepeatable && has_rival(thread) {

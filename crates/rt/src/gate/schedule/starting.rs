@@ -81,7 +81,14 @@ pub(crate) fn after_syscall(thread: &mut Thread, number: usize, arguments: &[usi
     };
     if is_trigger {
         let is_first = thread.serial.triggers == 0;
-        consider(thread, || control::has_flag(flag::SERIAL) || is_first && launcher_wants_serial(answer::NO_THREAD));
+        let is_chosen = || {
+            if shared_mappings::has_shared_memory() {
+                launcher_wants_serial(answer::SHARED_MEMORY)
+            } else {
+                is_first && launcher_wants_serial(answer::NO_THREAD)
+            }
+        };
+        consider(thread, || control::has_flag(flag::SERIAL) || is_chosen());
         share_if_needed(thread);
     }
 }
@@ -222,7 +229,7 @@ pub(crate) fn note_action(signal: u32, handler: usize) {
 /// At `--level auto`, asks the launcher whether this process needs the serial level.
 fn launcher_wants_serial(kind: u32) -> bool {
     let control = control::control_block();
-    let (question, asked) = (&control.scheduler.question, control::pid() << answer::BITS | kind);
+    let (question, asked) = (&control.scheduler.question, control::outer_pid() << answer::BITS | kind);
     let is_abandoned = |seen: u32| {
         let has_timed_out = syscall::futex_wait(question, seen, Some(POLL_MS)) != 0;
         has_timed_out && (control.mode.load(Acquire) != mode::RECORD || control::has_lost_launcher())

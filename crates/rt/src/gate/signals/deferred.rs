@@ -77,6 +77,8 @@ pub struct Deferred {
     pub interrupted_at: [usize; 2],
     /// The thread is creating a process and holds a lock that a handler might need, so no handler may run.
     pub is_creating_process: bool,
+    /// In a replay: the thread is taking the event of a delivery.
+    pub(super) is_delivering: bool,
     /// The thread's mask state for the signals that the runtime reserves.
     pub masks: Masks,
     /// A signal was deferred that the thread's current system call may have raised.
@@ -110,6 +112,7 @@ impl Deferred {
         breakpoint: None,
         interrupted_at: [0; 2],
         is_creating_process: false,
+        is_delivering: false,
         masks: Masks::new(),
         raised_by_call: false,
         mask_call_is_event: false,
@@ -480,6 +483,7 @@ pub fn replay_here(thread: &mut Thread, number: u32) {
 /// Replays the delivery event of a signal, and fills `info` with the recorded `siginfo_t` data.
 pub fn replay_event(thread: &mut Thread, info: &mut Info) {
     thread.signals.delivered = thread.signals.delivered.wrapping_add(1);
+    thread::current().signals.is_delivering = true;
     replay::enter(Kind::Deliver, 0);
     if control::has_environment() {
         siginfo::replay_siginfo(info);
@@ -487,4 +491,5 @@ pub fn replay_event(thread: &mut Thread, info: &mut Info) {
         (info.code, info.value) = (SI_QUEUE, value as u64);
     }
     replay::leave(Kind::Deliver, &object_clock::clocks_of_signals(), false);
+    thread::current().signals.is_delivering = false;
 }

@@ -3,12 +3,14 @@
 //! The gate calls these functions around events. Interceptors also call them at other points: on entry to a call that a
 //! signal can interrupt, and when a handler is installed.
 
-use super::async_replay;
 use super::deferred::{self, AtReturn};
+use super::{async_replay, siginfo};
 use crate::gate::replay::replaying_thread;
+use crate::state::control;
 use crate::state::thread::Thread;
 use crate::upcalls;
 use relive_sys::linux::signal::Info;
+use relive_trace::control::flag;
 use relive_trace::record::{BUS_ERROR, IN_USER_CODE, Record};
 
 /// Runs the signal handlers that ran at this point in the recording.
@@ -38,6 +40,7 @@ fn deliver_recorded(before_event: bool) {
         if before_event {
             deliver_overdue();
         }
+        deliver_without_position(thread);
         let calls = thread.calls_so_far();
         thread.replay.skip_hashes();
         // A signal recorded after the same number of calls may still hit its breakpoint, unless this is the next event.
@@ -162,6 +165,7 @@ fn deliver_remaining(thread: &mut Thread) {
 
 #[inline(never)]
 fn deliver_missed(thread: &mut Thread) {
+    deliver_without_position(thread);
     if thread.replay.values.position() == Some(thread.replay.events) {
         while let Some(number) = due_async_signal(thread) {
             if !upcalls::has_signal_handler(number) || upcalls::is_signal_blocked(number) {
@@ -170,6 +174,18 @@ fn deliver_missed(thread: &mut Thread) {
             thread.replay.values.advance();
             deferred::replay(thread, number);
         }
+    }
+}
+
+/// In a replay without schedules, runs the handlers that the schedule places between this operation and the next.
+fn deliver_without_position(thread: &mut Thread) {
+    while control::has_flag(flag::WITHOUT_SCHEDULES) && !thread.signals.is_delivering && !thread.malloc.is_inside() {
+        thread.replay.skip_hashes();
+        let Some(number) = siginfo::next_signal(&thread.replay) else { return };
+        if !upcalls::has_signal_handler(number) || upcalls::is_signal_blocked(number) {
+            return;
+        }
+        deferred::replay(thread, number);
     }
 }
 

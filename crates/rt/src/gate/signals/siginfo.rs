@@ -1,10 +1,11 @@
 //! Records and replays the `siginfo_t` that a signal handler receives.
 
-use crate::gate::replay::syscalls as replayed;
+use crate::gate::replay::{Replay, syscalls as replayed};
 use crate::state::thread::Thread;
 use crate::stream::writer;
 use relive_sys::linux::signal::Info;
 use relive_sys::linux::syscall::number::RT_SIGRETURN;
+use relive_trace::record::Record;
 
 /// The used prefix of a `siginfo_t`. The rest is zero.
 const SIGINFO_BYTES: usize = 48;
@@ -22,4 +23,11 @@ pub(super) fn replay_siginfo(info: &mut Info) {
     // SAFETY: the range is a prefix of `info`, which is plain data.
     unsafe { filler.fill(core::ptr::from_mut(info).addr(), SIGINFO_BYTES) };
     filler.finish(RT_SIGRETURN);
+}
+
+/// The number of the signal whose `siginfo_t` is the next record.
+pub(super) fn next_signal(replay: &Replay) -> Option<u32> {
+    let Record::Call { number, .. } = replay.values.at(replay.events)? else { return None };
+    let signal = replay.values.payload().first_chunk()?;
+    (usize::from(number) == RT_SIGRETURN).then(|| u32::from_le_bytes(*signal))
 }

@@ -10,6 +10,7 @@
 use crate::state::control;
 use core::sync::atomic::{AtomicU32, Ordering};
 use relive_sys::linux::{procfs, syscall};
+use relive_trace::control::timeout::Timeout;
 use relive_trace::control::turn;
 
 /// The interval at which the other threads are polled.
@@ -26,6 +27,7 @@ pub(super) fn wait_for_other_threads(me: u32) {
     let (mut before, mut still, mut at_rest) = ((0, 0), 0, 0);
     loop {
         let (mut events, mut left, mut is_busy) = (0u64, 0, false);
+        let mut has_events_left = false;
         for (index, slot) in (0..control::control_block().thread_count).zip(control::turns()) {
             let recorded = control::plan().thread(index);
             if recorded.process != control::process() || index == me {
@@ -33,6 +35,7 @@ pub(super) fn wait_for_other_threads(me: u32) {
             }
             let done = slot.events.load(Ordering::Acquire);
             events = events.wrapping_add(done);
+            has_events_left |= done < recorded.events;
             let tid = slot.tid.load(Ordering::Acquire);
             let rests =
                 slot.state.load(Ordering::Acquire) == turn::PARKED || tid != 0 && procfs::is_gone(control::pid(), tid);
@@ -47,6 +50,10 @@ pub(super) fn wait_for_other_threads(me: u32) {
         still = if is_still { still + 1 } else { 0 };
         at_rest = if is_still && !is_busy { at_rest + 1 } else { 0 };
         if left == 0 || at_rest >= IDLE_POLLS_MAX || still >= BUSY_POLLS_MAX {
+            // A thread that merely runs on after its last event is read when the process ends.
+            if has_events_left {
+                control::expired(Timeout::EventsBeforeSignal);
+            }
             return;
         }
         before = (events, left);

@@ -14,6 +14,7 @@ use alloc::vec::Vec;
 use core::sync::atomic::AtomicU32;
 use relive_sys::linux::{procfs, syscall};
 use relive_sys::sync::lock::Lock;
+use relive_trace::control::timeout::Timeout;
 
 /// A thread that uses this much CPU time without touching a new line is taken to be in a loop, and is no longer waited
 /// for.
@@ -88,6 +89,7 @@ impl ProcessExit {
             }
             pause(1);
         }
+        control::expired(Timeout::Detector);
     }
 
     /// Waits until every other thread is blocked or is only touching lines that it has touched before.
@@ -113,6 +115,7 @@ impl ProcessExit {
             }
             pause(POLL_INTERVAL_MS);
         }
+        control::expired(Timeout::LastAccesses);
     }
 }
 

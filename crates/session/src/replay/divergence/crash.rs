@@ -2,6 +2,7 @@
 
 use super::{Remedy, Report, ReportContext};
 use crate::launch::signals;
+use crate::replay::gaps;
 use relive_trace::control::Divergence;
 use relive_trace::layout::fatal::FatalSignal;
 use relive_trace::recording::Process;
@@ -21,9 +22,17 @@ impl ReportContext<'_> {
         };
         let how = self.describe_crash(process.main_thread, crash.signal, crash.instruction);
         let headline = format!("{who} crashed with {how} in the recording, but not in this replay");
-        let (likely, remedy) = self.cause_of_other_crash();
+        let (likely, remedy) = self.cause_of_other_crash(process.main_thread);
         let likely = format!("{likely}{or_sent}");
-        Report { headline, thread_lines: self.thread_lines(u32::MAX), likely, remedy, stuck_spin: None, program: None }
+        Report {
+            timeouts: gaps::timeouts(&self.recording.manifest, self.shared),
+            headline,
+            thread_lines: self.thread_lines(u32::MAX),
+            likely,
+            remedy,
+            stuck_spin: None,
+            program: None,
+        }
     }
 
     /// A thread crashed, but not as recorded.
@@ -43,7 +52,7 @@ impl ReportContext<'_> {
         };
         let total = self.total(thread);
         let what = format!("after event {event} of {total}: it crashed with {found}; in the recording {recorded}");
-        let (likely, remedy) = self.cause_of_other_crash();
+        let (likely, remedy) = self.cause_of_other_crash(thread);
         Report { remedy, ..self.finish(thread, &what, None, likely.to_owned()) }
     }
 
@@ -55,9 +64,9 @@ impl ReportContext<'_> {
         signals::name(signal.cast_signed()) + &place.map(|place| format!(" at {place}")).unwrap_or_default()
     }
 
-    fn cause_of_other_crash(&self) -> (&'static str, Remedy) {
+    fn cause_of_other_crash(&self, thread: u32) -> (&'static str, Remedy) {
         if self.recording.manifest.environment_recorded {
-            match self.remedy_for_race() {
+            match self.remedy_for_race(thread) {
                 (_, Remedy::RecordAtomics) => (DATA_RACE, Remedy::Learn),
                 (instead, remedy) => (instead.unwrap_or(DATA_RACE), remedy),
             }

@@ -9,6 +9,7 @@ use core::sync::atomic::{AtomicU32, Ordering};
 use relive_sys::linux::constants::neg_errno;
 use relive_sys::linux::syscall;
 use relive_trace::control::mode;
+use relive_trace::control::timeout::Timeout;
 use relive_trace::declared::state;
 
 /// Calls `visit` with the file offset of each declared atomic access in the file with this `key`, which is open as
@@ -62,5 +63,6 @@ fn wait_until(state: &AtomicU32, condition: impl Fn() -> bool) -> bool {
             return false;
         }
     }
+    control::expired(Timeout::DebugInformation);
     false
 }

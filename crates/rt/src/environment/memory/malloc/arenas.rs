@@ -118,6 +118,8 @@ impl Arenas {
         } else {
             replay::enter_independent(Kind::LibcCall, 0);
         }
+        // No signal handler may run from here on.
+        thread::current().malloc.inside = Some(Self::NONE);
         // The previous call has taken its event, but may still be running.
         for arena in self.each() {
             core::mem::forget(arena.lock.lock());

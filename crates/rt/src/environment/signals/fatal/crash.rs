@@ -13,6 +13,7 @@ use core::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use relive_patch::{breakpoint, syscalls};
 use relive_sys::linux::signal::{Context, Info, SI_TKILL, is_own_code};
 use relive_sys::linux::{procfs, syscall};
+use relive_trace::control::timeout::Timeout;
 use relive_trace::control::{TurnSlot, cause, flag, turn};
 use relive_trace::layout::fatal::{FatalSignal, is_crash_signal};
 use relive_trace::layout::{NONE, end};
@@ -112,7 +113,11 @@ pub(crate) fn before_unlocated_crash(thread: &Thread) {
         let has_moved = core::mem::replace(&mut progress, now) != now;
         waited = if has_moved { 0 } else { waited + 1 };
         idle = if has_moved || procfs::is_running(awaited.tid.load(Ordering::Acquire)) { 0 } else { idle + 1 };
-        idle < IDLE_MAX_MS && waited < WAIT_MAX_MS
+        let keeps_waiting = idle < IDLE_MAX_MS && waited < WAIT_MAX_MS;
+        if !keeps_waiting {
+            control::expired(Timeout::Crash);
+        }
+        keeps_waiting
     });
 }
 

@@ -10,6 +10,7 @@ use core::sync::atomic::{AtomicU32, Ordering, compiler_fence};
 use relive_sys::linux::constants::SI_TIMER;
 use relive_sys::linux::signal::{Info, Timer};
 use relive_sys::linux::syscall;
+use relive_trace::control::timeout::Timeout;
 
 /// How long a dying process waits for a write. After that the process dies without the write's record.
 const TIMEOUT_MS: u32 = 250;
@@ -83,6 +84,7 @@ pub(crate) fn finish_all() {
         }
         syscall::futex_wait(&IN_PROGRESS, count, Some(1));
     }
+    control::expired(Timeout::LastWrites);
 }
 
 /// Whether the calling thread is the first to end the process.
@@ -98,5 +100,6 @@ fn wait_for_death() {
     for _ in 0..8 {
         syscall::futex_wait(&never, 0, Some(TIMEOUT_MS));
     }
+    control::expired(Timeout::FatalSignal);
     ENDED_BY.store(0, Ordering::SeqCst);
 }

@@ -11,6 +11,7 @@ use crate::gate::schedule;
 use crate::state::control;
 use core::sync::atomic::{AtomicU32, Ordering};
 use relive_sys::linux::{procfs, syscall};
+use relive_trace::control::timeout::Timeout;
 use relive_trace::control::{TurnSlot, turn as state};
 
 /// Publishes the next timestamp of a thread that has just returned from a timed wait, or 0 for any other thread.
@@ -94,6 +95,7 @@ impl SpinWatch {
         if cpu_ns.saturating_sub(self.cpu_ns) > SPIN_CPU_NS
             && slot.awaited.next_after_wait.swap(0, Ordering::AcqRel) == resume_time
         {
+            control::expired(Timeout::Sleeper);
             slot.awaited.next.fetch_max(resume_time, Ordering::AcqRel);
             slot.awaited.timed_wait_clock.store(u64::MAX, Ordering::Release);
             slot.awaited.timed_waits_done.fetch_add(1, Ordering::AcqRel);
@@ -158,6 +160,7 @@ fn wait_until_blocked<'a>(threads: impl Iterator<Item = (&'a TurnSlot, u64)>) {
             syscall::futex_wait(&AtomicU32::new(0), 0, Some(1));
         }
     }
+    control::expired(Timeout::Settling);
 }
 
 /// Waits until `laggards` reports no more threads, or until they stop making progress.
@@ -185,6 +188,9 @@ fn wait_for_laggards(own: &TurnSlot, laggards: impl Fn() -> Laggards) {
             stalled_ms = 0;
         }
         last = now;
+    }
+    if last.are_some {
+        control::expired(Timeout::CatchUp);
     }
     own.state.store(state::RUNNING, Ordering::Release);
 }

@@ -9,6 +9,7 @@ use crate::state::{control, log};
 use core::sync::atomic::{AtomicU32, Ordering};
 use relive_patch::breakpoint::{self, JUMP_BYTES, site};
 use relive_sys::linux::syscall;
+use relive_trace::control::timeout::Timeout;
 use relive_trace::snapshot::{COPIED_BYTES, COPIES, LivenessQuery, query_kind, state};
 
 impl Table {
@@ -92,6 +93,7 @@ fn acquire_slot(query: &LivenessQuery) -> Option<()> {
         }
         schedule::holding(|| _ = syscall::futex_wait(&AtomicU32::new(0), 0, Some(1)));
     }
+    control::expired(Timeout::SignalPoint);
     None
 }
 
@@ -107,5 +109,6 @@ fn await_answer(query: &LivenessQuery) -> bool {
         schedule::holding(|| _ = syscall::futex_wait(&query.state, state::ASKED, Some(ROUND_MS)));
         log::exit_if_orphaned();
     }
+    control::expired(Timeout::SignalPoint);
     query.state.load(Ordering::Acquire) == state::ANSWERED
 }

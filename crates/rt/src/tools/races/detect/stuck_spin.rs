@@ -15,6 +15,7 @@ use crate::tools::races::process_exit::pause;
 use alloc::vec::Vec;
 use relive_race::{Clock, Line};
 use relive_sys::linux::procfs;
+use relive_trace::control::timeout::Timeout;
 
 /// The CPU time given to the stuck thread, which is enough for many iterations of its loop.
 const SPIN_CPU_NS: u64 = 20_000_000;
@@ -50,6 +51,9 @@ impl Detector {
             let start_ns = procfs::cpu_time_ns(log.tid);
             let is_through = || procfs::cpu_time_ns(log.tid).saturating_sub(start_ns) >= SPIN_CPU_NS;
             (0..POLLS_MAX).take_while(|_| !is_through()).for_each(|_| pause(POLL_INTERVAL_MS));
+            if !is_through() {
+                control::expired(Timeout::Spin);
+            }
         }
         for (index, log) in &others {
             let mut count = 0;

@@ -1,0 +1,140 @@
+//! The default level replays, takes no feature away, and the serial level copes with unusual programs.
+
+use super::{build, record_and_replay, run, sandbox_with};
+use relive_testing::needs;
+use relive_testing::sandbox::Sandbox;
+
+/// Checks the exit status and the start of the output of a guest, at the default and at the serial level.
+#[track_caller]
+fn check(file: &str, status: i32, output: &str) -> Sandbox {
+    let sandbox = sandbox_with(file, "");
+    for level in ["auto", "serial"] {
+        let recorded = record_and_replay(&sandbox, level, &["./p"]);
+        assert_eq!(recorded.status, Some(status), "{level}: {}", recorded.stderr);
+        assert!(recorded.stdout.starts_with(output), "{level}: {}", recorded.stdout);
+        assert!(!recorded.stderr.contains("record with --level"), "{level}: {}", recorded.stderr);
+    }
+    sandbox
+}
+
+#[test]
+fn cpp_is_serial_with_futures_and_parallel_without() {
+    for (flags, choice) in [("-O1 -DFUTURES", "level serial, because p uses C++ futures"), ("", "level sync")] {
+        let sandbox = sandbox_with("future_pool.cpp", flags);
+        let recorded = record_and_replay(&sandbox, "auto", &["./p"]);
+        assert!(recorded.stdout == "10000\n" && recorded.stderr.contains(choice), "{}", recorded.stderr);
+        assert!(run(&sandbox, "relive races -q").stdout.starts_with("no data races"));
+    }
+}
+
+#[test]
+fn atomic_instructions_choose_the_serial_level_also_for_live_races() {
+    let sandbox = sandbox_with("racy_counter.c", "");
+    for operation in ["__sync_fetch_and_add", "__sync_lock_test_and_set"] {
+        run(
+            &sandbox,
+            &format!("echo 'int f(int *at) {{ return {operation}(at, 1); }}' | gcc -shared -xc - -o libf.so"),
+        );
+        let live = |flags| sandbox.shell(&format!("\"$RELIVE\" races --live {flags} -- env LD_PRELOAD=./libf.so ./p"));
+        for (flags, is_serial) in [("", true), ("--level sync", false)] {
+            let found = live(flags);
+            assert_eq!(found.status, Some(66), "{}", found.stderr);
+            assert_eq!(found.stderr.contains("level serial, because p has threads and atomic instructions"), is_serial);
+        }
+    }
+}
+
+#[test]
+fn shared_memory_chooses_the_serial_level() {
+    let recorded = record_and_replay(&sandbox_with("shared_tickets.c", ""), "auto", &["./p"]);
+    assert!(recorded.stderr.contains("level serial, because p uses shared memory"), "{}", recorded.stderr);
+    assert_eq!(recorded.stdout.lines().map(|line| line.parse::<u32>().unwrap()).sum::<u32>(), 10_000_000);
+    check("shared_futex_before_threads.c", 0, "woken: 0\n");
+}
+
+#[test]
+fn a_serial_trace_replays_with_an_added_print() {
+    for flags in ["-fopenmp", "-fopenmp -no-pie"] {
+        let sandbox = sandbox_with("added_print.c", flags);
+        assert!(record_and_replay(&sandbox, "auto", &["./p"]).stderr.contains("level serial"));
+        build(&sandbox, "added_print.c", &format!("{flags} -DMORE"));
+        let replayed = run(&sandbox, "relive replay --allow-rebuilt");
+        assert_eq!(replayed.stdout, "63\n");
+        assert!(
+            replayed.stderr.contains("at the sync level") && replayed.stderr.ends_with("added 5\n"),
+            "{}",
+            replayed.stderr
+        );
+    }
+}
+
+#[test]
+fn a_serial_trace_with_signals_replays_under_ptrace() {
+    needs::GDB.require();
+    let sandbox = sandbox_with("failed_create.c", "");
+    run(&sandbox, "relive record --level serial ./p signals");
+    let debugged = run(&sandbox, "relive replay --gdb --ptrace --gdb-batch --gdb-command run");
+    assert!(debugged.stdout.contains("500 jobs") && debugged.stdout.contains("exited normally"), "{}", debugged.stderr);
+}
+
+#[test]
+fn failed_thread_creations_replay() {
+    let sandbox = check("failed_create.c", 0, "500 jobs");
+    for level in ["auto", "serial"] {
+        assert_eq!(record_and_replay(&sandbox, level, &["./p", "signals"]).stdout, "500 jobs were not pinned\n");
+    }
+}
+
+#[test]
+fn a_failed_spawn_replays_in_a_single_process() {
+    let sandbox = check("failed_spawn.c", 0, "error 2\n");
+    assert_eq!(run(&sandbox, "relive replay --process 0").stdout, "error 2\n");
+}
+
+#[test]
+fn processes_in_a_pid_namespace_replay() {
+    needs::NAMESPACES.require();
+    check("pid_namespace_crash.c", 0, "the sandbox died of signal 11\n");
+    let sandbox = check("pid_namespace_orphan.c", 0, "the sandbox has ended\n");
+    assert!(run(&sandbox, "relive record ./p").stderr.contains("level sync, because p "));
+    build(&sandbox, "shared_tickets.c", "");
+    let nested = record_and_replay(&sandbox, "auto", &["unshare", "-Urpf", "./p"]);
+    assert_eq!(nested.stdout.lines().count(), 2, "{}", nested.stderr);
+}
+
+#[test]
+fn a_new_thread_does_not_wait_for_a_whole_slice_of_system_calls() {
+    let recorded = record_and_replay(&sandbox_with("serial_short_threads.c", ""), "serial", &["./p"]);
+    let calls: u32 = recorded.stdout.trim().parse().unwrap();
+    assert!(calls < 50_000, "{calls} calls while 200 threads ran");
+}
+
+#[test]
+fn children_of_a_process_with_shared_memory_exec() {
+    check("exec_with_shared_memory.c", 0, "done\n");
+}
+
+#[test]
+fn waitid_reaps_a_killed_child() {
+    check("waitid.c", 0, "owner died: 1\n");
+}
+
+#[test]
+fn a_signal_interrupts_a_spin_lock() {
+    check("signal_in_spin_lock.c", 3, "stuck\n");
+}
+
+#[test]
+fn a_signal_arrives_when_sigsuspend_restores_the_mask() {
+    check("second_signal_after_suspend.c", 0, "tick\nstop\n");
+}
+
+#[test]
+fn a_threads_cpu_clock_has_its_recorded_id() {
+    check("thread_cpu_clock.c", 0, "clock -");
+}
+
+#[test]
+fn a_large_sparse_file_is_mapped() {
+    check("big_sparse_mapping.c", 0, "1\n1 0\n");
+}

@@ -1,0 +1,83 @@
+//! No command reports success for what it has not seen, and none destroys a trace.
+
+use super::{run, sandbox_with};
+use relive_testing::needs;
+use relive_testing::sandbox::Sandbox;
+
+#[test]
+fn races_names_a_child_that_was_left_out() {
+    needs::STATIC_LIBC.require();
+    let sandbox = sandbox_with("racy_counter.c", "-static");
+    run(&sandbox, "relive record -q sh -c './p; true'");
+    let found = sandbox.relive(["races", "-q"]);
+    assert_eq!(found.status, Some(125));
+    assert!(found.stdout.contains("the program ./p, which was not recorded"), "{}", found.stdout);
+    assert!(sandbox.relive(["races", "-q", "--format", "json"]).stdout.contains(r#""complete": false"#));
+}
+
+#[test]
+fn a_replay_fails_if_the_recorder_was_killed() {
+    let sandbox = Sandbox::new();
+    sandbox.relive(["record", "-o", "t", "sh", "-c", "kill -KILL $PPID $$"]);
+    let replayed = sandbox.relive(["replay", "-q", "t"]);
+    assert_eq!(replayed.status, Some(125));
+    assert!(replayed.stderr.contains("the recorder did not finish the trace"), "{}", replayed.stderr);
+}
+
+#[test]
+fn of_two_recorders_with_one_folder_one_keeps_its_trace() {
+    let script = "for round in $(seq 20); do
+        relive record -q -o t$round echo kept & relive record -q -o t$round echo kept & wait; relive replay t$round
+    done";
+    assert_eq!(run(&Sandbox::new(), script).stdout, "kept\n".repeat(40));
+}
+
+#[test]
+fn a_blank_in_a_path_leaves_the_names_in_reports() {
+    let sandbox = sandbox_with("racy_counter.c", "");
+    run(&sandbox, "mkdir 'my  project'; mv p 'my  project/a b'; relive record 'my  project/a b'");
+    let report = sandbox.relive(["races", "-q"]).stdout;
+    assert!(
+        report.starts_with("1 data race") && report.contains("racy_counter.c:7") && report.contains("hits"),
+        "{report}"
+    );
+}
+
+/// Its thread touches new memory for ever, slowly, and has no event after the post.
+const NEVER_DONE: &str = r"
+#include <pthread.h>
+#include <semaphore.h>
+static volatile char lines[1 << 20][64];
+static sem_t started;
+static void *walk(void *unused) {
+    sem_post(&started);
+    for (int line = 0; line < 1 << 20; line++)
+        for (int again = 0; again < 100000; again++) lines[line][0]++;
+    return unused;
+}
+int main(void) {
+    pthread_t thread;
+    sem_init(&started, 0, 0);
+    pthread_create(&thread, 0, walk, 0);
+    sem_wait(&started);
+}
+";
+
+#[test(full)]
+fn an_analysis_that_a_timeout_cuts_short_is_not_complete() {
+    let sandbox = Sandbox::new();
+    sandbox.build("p", NEVER_DONE);
+    let found = sandbox.relive(["races", "--live", "--", "./p"]);
+    assert_eq!(found.status, Some(125), "{}", found.stdout);
+    assert!(found.stdout.contains("the wait for the threads of an exiting process"), "{}", found.stdout);
+}
+
+/// Without its limit the search would outlast the test's.
+#[test(full)]
+fn the_search_for_the_cause_of_a_divergence_ends() {
+    let sandbox = sandbox_with("dense_races.c", "-O1");
+    run(&sandbox, "relive record ./p");
+    let replayed = sandbox.relive(["replay"]);
+    assert_eq!(replayed.status, Some(125));
+    assert!(replayed.stderr.contains("relive record --level serial"), "{}", replayed.stderr);
+}
