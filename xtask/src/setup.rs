@@ -69,7 +69,13 @@ pub(crate) fn install_packages(wanted: &[&str]) -> Outcome {
     }
     println!("setup: installing {}", missing.join(" "));
     run::step(as_root("apt-get").args(["update", "-qq"]))?;
-    run::step(as_root("apt-get").args(["install", "-y", "-qq", "--no-install-recommends"]).args(missing))
+    let mut install = as_root("apt-get");
+    install.args(["install", "-y", "-qq", "--no-install-recommends"]);
+    if std::env::var_os("CI").is_some() {
+        // A machine that is thrown away needs no `fsync` after each unpacked file.
+        install.args(["-o", "DPkg::Options::=--force-unsafe-io"]);
+    }
+    run::step(install.args(missing))
 }
 
 fn packages(listed: &str) -> Vec<&str> {

@@ -106,8 +106,8 @@ pub(crate) struct RecordArgs {
     /// Which operations to order between threads: auto, library, sync, atomics or serial
     ///
     /// auto: serial for each process that has threads and is known to synchronise in other ways than through pthread
-    /// calls (Rust, OpenMP, Python, Java, Node.js, direct futex calls), or whose last recording diverged; sync for the
-    /// others.
+    /// calls (Rust, OpenMP, Python, Java, Node.js, atomic instructions, futures, direct futex calls), that has writable
+    /// shared memory, or whose last recording diverged; sync for the others.
     ///
     /// library: only the operations that the program declares through relive-sync, relive.h or relive-rpc. A replay
     /// runs everything else for real.
@@ -168,6 +168,8 @@ pub(crate) struct RecordArgs {
     #[arg(long, value_name = "TIME", value_parser = humantime::parse_duration)]
     pub(crate) duration: Option<Duration>,
     /// Stop recording when the trace reaches this size, such as 500M or 2G; the program keeps running
+    ///
+    /// The copies of binaries, which traces share, do not count.
     #[arg(long, value_name = "SIZE", value_parser = size)]
     pub(crate) max_size: Option<u64>,
     /// Print only errors
@@ -394,7 +396,7 @@ pub(crate) struct ReplayArgs {
     /// Replay N times and check that the output and exit status are the same each time
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..), conflicts_with = "gdb")]
     pub(crate) repeat: Option<u32>,
-    /// Replay even if the program or a library was rebuilt, to add prints to standard output or error
+    /// Run the rebuilt program or library instead of the recorded one, to add prints to standard output or error
     #[arg(long)]
     pub(crate) allow_rebuilt: bool,
     /// Replay even if this CPU lacks features of the CPU that made the recording

@@ -13,14 +13,13 @@ use relive_session::debugger::run::Note;
 use relive_session::debugger::server::Listener;
 use relive_session::launch::signals;
 use relive_session::launch::supervise::Outcome;
-use relive_session::races::coverage::broken_off;
 use relive_session::replay::{Allow, Ending, NonFatalDivergences, Replayed, Replayer};
 use relive_session::store::process_tree;
 use relive_trace::job;
 use relive_trace::layout::fatal::is_crash_signal;
 use relive_trace::layout::stop;
 use relive_trace::library::is_library;
-use relive_trace::manifest::{FileEntry, Hang};
+use relive_trace::manifest::{FileEntry, Hang, State};
 use relive_trace::recording::{End, Recording};
 use rustix::io::Errno;
 use std::hash::{DefaultHasher, Hasher};
@@ -202,16 +201,14 @@ fn conclude(replayer: &Replayer, ending: &Ending, options: &ReplayArgs) -> u8 {
     if lost > 0 {
         return DIVERGED;
     }
-    // The program's success was not recorded, so the replay has not shown it.
-    match broken_off(replayer.recording()) {
-        Some(broken_off) if status == 0 => {
-            if options.quiet || !matches!(ending, Ending::RecordingEnds(_)) {
-                message::say(format_args!("the recording ends before the program did: {}", broken_off.why));
-            }
-            DIVERGED
+    // Nobody has recorded how the program ended, so the replay has not shown a success.
+    if status == 0 && replayer.recording().manifest.state == State::Unfinished {
+        if options.quiet || !matches!(ending, Ending::RecordingEnds(_)) {
+            message::say("the program's exit status is unknown: the recorder did not finish the trace");
         }
-        _ => status,
+        return DIVERGED;
     }
+    status
 }
 
 fn report_ending(replayer: &Replayer, ending: &Ending, options: &ReplayArgs) -> u8 {

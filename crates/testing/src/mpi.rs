@@ -84,7 +84,7 @@ pub fn printed(ended: &Ended) -> String {
 
 /// Defines, for each function, one test for each of Debian's MPI implementations. The functions take an [`Mpi`].
 ///
-/// Open MPI takes longer to start, so its tests are in the full tier.
+/// Open MPI takes longer to start, so its tests are in the full tier. A tier in brackets is that of the MPICH test.
 #[macro_export]
 macro_rules! for_both {
     ($($name:ident $(($tier:ident))?),* $(,)?) => {$(

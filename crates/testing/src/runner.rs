@@ -87,7 +87,9 @@ pub fn run(build: Build, generated: fn() -> Vec<Test>) -> ExitCode {
     // In the middle of a run, each of these would leave cores idle until the tests before it have ended.
     tests.sort_by_key(|test| test.is_alone);
     tests.retain(|test| is_selected(test.tier));
-    let arguments = Arguments::from_args();
+    let mut arguments = Arguments::from_args();
+    // Many tests wait for a timeout or a child, and one more test at a time keeps the cores busy meanwhile.
+    arguments.test_threads.get_or_insert_with(|| std::thread::available_parallelism().map_or(1, usize::from) + 1);
     let cache = tempfile::tempdir().expect("a folder for relive's cache");
     let settings = process::Settings { cache: cache.path().to_owned(), shows_output: arguments.nocapture };
     let trials = tests.into_iter().map(|test| trial(test, settings.clone())).collect();

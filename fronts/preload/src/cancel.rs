@@ -133,6 +133,23 @@ pub(crate) fn wait_for_signal() {
     }
 }
 
+/// In replay, runs the handlers of the signals that a call's temporary mask blocked while an earlier handler ran. The
+/// kernel delivered them when that handler returned. `waits` says that only a signal can end the call.
+///
+/// # Safety
+/// [`enter`] must have been called with this frame.
+pub(crate) unsafe fn mask_restored(frame: *mut Frame, waits: bool) {
+    // SAFETY: guaranteed by the caller.
+    if unsafe { !was_interrupted(frame) } {
+        return;
+    }
+    if waits || control::has_environment() {
+        replay::deliver_before_event();
+    } else {
+        replay::deliver_due();
+    }
+}
+
 /// Whether the thread has handled a signal since [`enter`] was called with this frame.
 unsafe fn was_interrupted(frame: *mut Frame) -> bool {
     // SAFETY: guaranteed by the caller.

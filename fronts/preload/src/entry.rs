@@ -100,7 +100,7 @@ unsafe fn start_up(strings: Strings) {
         unsafe { dbi::begin(control::has_environment()) };
     }
     relive_rt::tools::event_log::program_starts(auxiliary.addr());
-    relive_rt::gate::schedule::begin_debugging();
+    relive_rt::gate::schedule::image_starts();
 }
 
 /// Removes this library from the `LD_PRELOAD` that the program sees, so that its behaviour does not depend on relive's

@@ -13,6 +13,7 @@ use relive_rt::state::{control, log};
 use relive_rt::{Mode, mode};
 use relive_sys::image::exports::Exports;
 use relive_sys::image::real_symbol::next_symbol;
+use relive_trace::control::flag;
 use relive_trace::layout::GLIBC_HEAP_SINCE;
 
 /// Patches libc's heap functions.
@@ -21,7 +22,9 @@ use relive_trace::layout::GLIBC_HEAP_SINCE;
 /// Call once, at start-up, with the process's environment.
 pub(crate) unsafe fn take_over(environment: *const *const c_char) {
     let libc = module::find(next_symbol(c"gnu_get_libc_version", None));
-    if control::format_is_at_least(GLIBC_HEAP_SINCE) {
+    // The MPI library does not run in the replay of a self-contained trace. Code that shares state with it then frees
+    // other blocks, which in glibc's heap would be other events.
+    if control::format_is_at_least(GLIBC_HEAP_SINCE) && !control::has_flag(flag::MPI) {
         // SAFETY: guaranteed by the caller.
         let tunables = unsafe { variable(environment, "GLIBC_TUNABLES") }.map_or(&[][..], CStr::to_bytes);
         // SAFETY: as above.

@@ -11,7 +11,7 @@ use relive_sys::image::elf::{EXECUTABLE, Elf, HEADERS, LOAD, READABLE, STACK, Se
 use relive_sys::linux::constants::{MAP_FIXED, MAP_FIXED_NOREPLACE, MAP_PRIVATE, PAGE};
 use relive_sys::linux::syscall::number::MMAP;
 use relive_sys::linux::syscall::{self, syscall6};
-use relive_trace::layout::{GLIBC_HEAP_SINCE, NEAR_BREAK_SINCE};
+use relive_trace::layout::NEAR_BREAK_SINCE;
 
 /// A mapped ELF file.
 #[derive(Debug)]
@@ -67,7 +67,8 @@ pub(crate) fn program(path: &CStr, fd: u32, head: &[u8], scratch: &mut Scratch, 
         CStr::from_ptr(name.cast())
     };
     let loader = map_loader(name, scratch, handover);
-    if let Some(end_of_data) = near_break(span.end).filter(|_| !elf.position_independent) {
+    let has_near_break = !elf.position_independent && nondet::format_is_at_least(NEAR_BREAK_SINCE);
+    if let Some(end_of_data) = Break::after_program(span.end).filter(|_| has_near_break) {
         handover.end_of_data = end_of_data;
     }
     let end_of_data = handover.end_of_data;
@@ -144,18 +145,5 @@ fn map_segment(path: &CStr, fd: u32, segment: &Segment, at: usize, fixed: usize,
     if segment.in_memory > segment.in_file && segment.in_file > 0 && segment.flags & WRITABLE != 0 {
         // SAFETY: the range is the rest of the segment's last file page, which is writable.
         unsafe { core::ptr::write_bytes(end_of_file as *mut u8, 0, whole - end_of_file) };
-    }
-}
-
-/// The break of a program that is linked at a fixed address and ends at `end`, unless it lies far away.
-fn near_break(end: usize) -> Option<Break> {
-    /// With this alignment the heap stays where it is when the program is rebuilt with small changes.
-    const ALIGN: usize = 16 << 20;
-    if nondet::format_is_at_least(GLIBC_HEAP_SINCE) {
-        Break::after_program(end.next_multiple_of(ALIGN))
-    } else if nondet::format_is_at_least(NEAR_BREAK_SINCE) {
-        Break::after_program(end)
-    } else {
-        None
     }
 }

@@ -130,12 +130,8 @@ fn the_heap_does_not_share_low_address_bits_with_a_non_pie_program() {
     const CODE: &str = "#include <stdint.h>\n#include <stdio.h>\n#include <stdlib.h>\n\
         static char low[1 << 20];\n\
         int main(void) {\n\
-            uintptr_t least = UINTPTR_MAX, most = 0;\n\
-            for (size_t bytes = 16; bytes < 200 << 20; bytes *= 2) {\n\
-                uintptr_t at = (uintptr_t)malloc(bytes);\n\
-                least = at < least ? at : least, most = at + bytes > most ? at + bytes : most;\n\
-            }\n\
-            printf(\"%zu %zu %zu\\n\", (size_t)low, (size_t)least, (size_t)most);\n\
+            printf(\"%zu\\n\", (size_t)low);\n\
+            for (size_t bytes = 16; bytes < 200 << 20; bytes *= 2) printf(\"%zu\\n\", (size_t)malloc(bytes));\n\
         }\n";
     const WINDOW: u64 = 1 << 36;
     const LOW: u64 = 2 << 30;
@@ -143,8 +139,9 @@ fn the_heap_does_not_share_low_address_bits_with_a_non_pie_program() {
     let (program, trace) = (compiled(scratch.path(), "low", CODE, &["-no-pie"]), scratch.path().join("trace"));
     let recorded = run(&mut record(&trace, &[text(&program)]), LIMIT).expect_code(0);
     let numbers: Vec<u64> = recorded.text().split_whitespace().map(|word| word.parse().expect("a number")).collect();
-    let [low, least, most] = numbers[..] else { panic!("{numbers:?}") };
-    assert!(low < LOW && least % WINDOW >= LOW && least % WINDOW < most % WINDOW, "{numbers:x?}");
+    assert!(numbers.len() == 25 && numbers[0] < LOW, "{numbers:x?}");
+    // Small blocks follow the program in its own window.
+    assert!(numbers.iter().all(|&block| block < LOW || block % WINDOW >= LOW), "{numbers:x?}");
 }
 
 /// Compiles `code` with the extra compiler `arguments`. Returns the path of the program or library.

@@ -121,7 +121,7 @@ fn a_script_deleted_after_the_recording_replays() {
 }
 
 #[test]
-fn an_older_binary_is_not_saved_and_is_named_if_it_changes() {
+fn an_older_binary_that_changes_is_named_and_its_copy_runs() {
     let scratch = tempfile::tempdir().expect("a folder");
     let folder = scratch.path().join("work");
     fs::create_dir(&folder).expect("a folder");
@@ -131,16 +131,15 @@ fn an_older_binary_is_not_saved_and_is_named_if_it_changes() {
     let (trace, recorded) = record(&folder, &["sh", "-c", "./tool hi; /bin/echo end; cat /dev/null"]);
     assert_eq!(saved_files(&trace), Vec::<String>::new());
     assert_replays_as(&trace, &recorded);
-    let said = |code| {
-        let replayed = run(&mut relive(&["replay", text(&trace)]), LIMIT).expect_code(code);
-        replayed.stderr.replace(text(scratch.path()), "FOLDER")
+    let check = || {
+        let replayed = run(&mut relive(&["replay", text(&trace)]), LIMIT).expect_code(0);
+        assert_eq!(replayed.text(), "hi\nend\n");
+        assert!(replayed.stderr.contains("work/tool has changed since the recording"), "{}", replayed.stderr);
     };
     fs::copy("/bin/cat", folder.join("tool")).expect("another program");
-    let rebuilt = "FOLDER/work/tool was rebuilt or replaced since the recording; restore it, or try `relive replay --allow-rebuilt`";
-    assert_eq!(said(125), format!("relive: replay FOLDER/work.trace: {rebuilt}\n"));
+    check();
     fs::remove_file(folder.join("tool")).expect("it is gone");
-    let missing = "FOLDER/work/tool no longer exists; restore it";
-    assert_eq!(said(125), format!("relive: replay FOLDER/work.trace: {missing}\n"));
+    check();
 }
 
 /// Self-extracting programs, such as those of `PyInstaller`, execute themselves again with a temporary directory of

@@ -175,7 +175,7 @@ fn the_shared_memory_warning_is_printed_once() {
         record.args(["record", "-o", trace]).args(quiet);
         record.args(["/usr/bin/python3", "-c", TEXT]).current_dir(folder.path());
         let recorded = run(&mut record, LIMIT).expect_code(0);
-        assert_eq!(recorded.stderr.matches("shared memory").count(), times, "{}", recorded.stderr);
+        assert_eq!(recorded.stderr.matches("is shared memory").count(), times, "{}", recorded.stderr);
     }
 }
 

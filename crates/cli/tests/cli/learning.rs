@@ -28,7 +28,7 @@ fn newly_ordered_count(run: &Run) -> Option<usize> {
     line.strip_prefix("relive: ")?.split(' ').next()?.parse().ok()
 }
 
-#[test(full)]
+#[test(long)]
 fn the_accesses_of_a_stuck_spin_loop_get_ordered() {
     let sandbox = Sandbox::new();
     sandbox.build("late", LATE);

@@ -32,10 +32,15 @@ int main(void) {
 }
 "#;
 
-/// The total size of the trace's files, without the manifest and the derived order.
+fn is_shared_copy(file: &Path) -> bool {
+    file.to_string_lossy().contains(".kept-")
+}
+
+/// The total size of the trace's files, without the manifest, the derived order and the shared copies of binaries.
 fn recorded_bytes(trace: &Path) -> u64 {
     let files = fs::read_dir(trace).unwrap().map(Result::unwrap);
     let recorded = files.filter(|file| file.file_name() != "manifest.json" && file.file_name() != "derived.order");
+    let recorded = recorded.filter(|file| !is_shared_copy(&file.path()));
     recorded.map(|file| file.metadata().unwrap().len()).sum()
 }
 
@@ -200,7 +205,7 @@ fn only_the_owner_can_access_a_trace_whatever_the_umask() {
             let files: Vec<_> = fs::read_dir(&trace).unwrap().map(|file| file.unwrap().path()).collect();
             assert!(files.iter().any(|path| path.extension().is_some_and(|extension| extension == "inputs")));
             for file in files {
-                assert_eq!(mode(&file), 0o600, "{}", file.display());
+                assert_eq!(mode(&file), if is_shared_copy(&file) { 0o400 } else { 0o600 }, "{}", file.display());
             }
         }
     }

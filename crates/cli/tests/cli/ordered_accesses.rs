@@ -71,7 +71,7 @@ fn ordered_accesses_apply_when_another_program_starts_the_binary() {
     assert!(!manifest.contains("\"accesses\""), "{manifest}");
 }
 
-#[test(full)]
+#[test(long)]
 fn ordered_accesses_apply_to_a_binary_built_during_the_recording() {
     let sandbox = Sandbox::new();
     sandbox.build("stop", STOP);

@@ -150,7 +150,8 @@ fn a_parent_that_waits_for_an_unrecorded_child_continues_in_replay() {
     assert_eq!(said(&replayed), [format!("relive: : {program} was not recorded and is not started")]);
     assert_eq!(replayed.text(), rest);
     // In a race analysis, the end of a process is reported before it happens.
-    let analysed = fixture.relive(&["races", "-q", &trace]).expect_code(0);
+    let analysed = fixture.relive(&["races", "-q", &trace]).expect_code(125);
+    assert!(analysed.text().contains("other_user"), "{}", analysed.text());
     assert!(!analysed.text().contains("diverged from its recording"), "{}", analysed.text());
 }
 

@@ -140,6 +140,11 @@ fn a_trace_that_would_not_replay_is_not_packed() {
     assert_snapshot!(pack(), @"relive: pack FOLDER/trace: it was recorded with --order-only, so a replay reads this machine's files; record without --order-only");
     fs::remove_dir_all(&trace).expect("a trace");
     record(folder, &[], &site.program());
+    // A trace of an earlier release has no copy of the library.
+    let files = fs::read_dir(&trace).expect("a trace").flatten().map(|file| file.path());
+    files
+        .filter(|file| text(file).contains("libtwice.so.kept-"))
+        .for_each(|copy| fs::remove_file(copy).expect("a copy"));
     let (library, plugin) = (folder.join("site/lib/libtwice.so"), folder.join("site/lib/plugin.so"));
     fs::File::options().append(true).open(&library).and_then(|file| file.set_len(40_000)).expect("a library");
     assert_snapshot!(pack(), @"relive: pack FOLDER/trace: FOLDER/site/bin/../lib/libtwice.so was rebuilt or replaced since the recording; restore it or record again");

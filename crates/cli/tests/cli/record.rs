@@ -23,7 +23,7 @@ fn the_exit_status_is_the_programs() {
 fn one_line_says_where_the_trace_is_and_traces_are_numbered() {
     let sandbox = Sandbox::new();
     let first = sandbox.relive(["record", "true"]);
-    assert_snapshot!(first.stderr, @"relive: recorded to SANDBOX/traces/true-1 (SIZE B)");
+    assert_snapshot!(first.stderr, @"relive: recorded to SANDBOX/traces/true-1 (SIZE MiB)");
     assert_eq!((first.status, first.stdout.as_str()), (Some(0), ""));
     assert_snapshot!(sandbox.relive(["record", "true"]).stderr, @"relive: recorded to SANDBOX/traces/true-2 (SIZE B)");
     assert_eq!(sandbox.latest(), fs::canonicalize(sandbox.path("traces/true-2")).unwrap());
@@ -178,7 +178,7 @@ fn processes_that_outlive_the_first_are_named() {
     timed::signal("KILL", run.stdout.trim());
     assert_snapshot!(run.stderr.replace(run.stdout.trim(), "PID"), @r"
     relive: cut off when the first process ended: leaver (pid PID); `relive record --wait` records until all have ended
-    relive: recorded to SANDBOX/traces/leaver-1 (2 processes, SIZE B, 1 still running and recorded up to here)
+    relive: recorded to SANDBOX/traces/leaver-1 (2 processes, SIZE MiB, 1 still running and recorded up to here)
     ");
     assert_eq!(manifest.state, State::Complete);
     let again = sandbox.relive(["replay"]);

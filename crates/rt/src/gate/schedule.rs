@@ -36,7 +36,7 @@ pub use hooks::install;
 pub(crate) use recording::{request_point, request_stop};
 pub(crate) use replaying::{before_call, before_event, give_up_run};
 pub use replaying::{cancellation_begins, cancellation_unwound};
-pub use starting::begin_debugging;
+pub use starting::image_starts;
 pub(crate) use starting::{
     after_syscall, arms_timer, before_thread, forked, has_had_threads, note_action, open, thread_started,
 };

@@ -18,6 +18,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 use std::sync::atomic::Ordering::{AcqRel, Acquire};
+use std::time::SystemTime;
 
 /// The name prefixes of files that show a language runtime.
 const RUNTIMES: &[(&str, Reason)] = &[
@@ -120,7 +121,7 @@ impl DivergedPrograms {
 pub struct Chooser {
     diverged: DivergedPrograms,
     /// What each file that was examined says.
-    files: Mutex<BTreeMap<PathBuf, Option<Reason>>>,
+    files: Mutex<BTreeMap<FileVersion, Option<Reason>>>,
     /// The first choice of the serial level, or else the first choice.
     choice: Mutex<Option<Choice>>,
 }
@@ -170,10 +171,17 @@ impl Chooser {
         }
         let mut known = self.files.lock().ok().filter(|_| has_threads)?;
         let by_name = known_program(&program).or_else(|| files.clone().find_map(|file| runtime_of(file)));
-        let examine = |file: &PathBuf| *known.entry(file.clone()).or_insert_with(|| binary::reason_in(file));
+        let examine = |file: &PathBuf| *known.entry(version(file)).or_insert_with(|| binary::reason_in(file));
         let mut others = files.filter(|file| !SYSTEM.iter().any(|prefix| name(file).starts_with(prefix)));
         Some(Choice { serial: by_name.or_else(|| others.find_map(examine)), program })
     }
+}
+
+/// A path and a modification time, because a build may replace a binary during the recording.
+type FileVersion = (PathBuf, Option<SystemTime>);
+
+fn version(file: &Path) -> FileVersion {
+    (file.to_owned(), fs::metadata(file).and_then(|file| file.modified()).ok())
 }
 
 fn name(file: &Path) -> &str {

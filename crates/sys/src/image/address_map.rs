@@ -148,6 +148,13 @@ impl Break {
         (end <= LOW.start - MIN_BREAK_BYTES).then_some(Self::within(end, LOW.start))
     }
 
+    /// Moves an unused break up, so that glibc's heap stays where it is when the program is rebuilt with small changes.
+    #[must_use]
+    pub fn aligned(self) -> Self {
+        const ALIGN: usize = 16 << 20;
+        if self.now == self.start { Self::within(self.start.next_multiple_of(ALIGN), self.end) } else { self }
+    }
+
     /// The initial break.
     pub fn start(self) -> usize {
         self.start

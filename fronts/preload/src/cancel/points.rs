@@ -5,7 +5,7 @@
 //! synchronisation. This file holds the table of these functions and the properties in which they differ.
 
 use super::eintr::{self, OnSignal};
-use super::{cancel_self, enter, interruption, leave, note_interruption, unwound, wait_for_signal};
+use super::{cancel_self, enter, interruption, leave, mask_restored, note_interruption, unwound, wait_for_signal};
 use crate::real::{self, Real, look_up_early};
 use core::ffi::c_int;
 use relive_rt::environment::mpi::{self, values};
@@ -141,6 +141,9 @@ pub(crate) unsafe fn before(frame: *mut Frame, real: &Real, info: &CancelPointIn
         }
         if let Some(own) = own {
             masks::set(own);
+            if !cancelled {
+                mask_restored(frame, info.waits);
+            }
         }
         if cancelled {
             return cancel_self((*frame).pc);

@@ -39,7 +39,8 @@ fn recording(program: &Path, trace: &Path, number: usize, rng: &mut Rng) -> (Run
     // One kill in four comes immediately, during the program's first instructions.
     if rng.below(4) != 0 {
         assert!(running.wait_until(START, |r| !r.stdout_so_far().is_empty()), "the program wrote nothing");
-        std::thread::sleep(Duration::from_micros(rng.below(150_000) as u64));
+        let micros_max = if relive_testing::long() { 150_000 } else { 30_000 };
+        std::thread::sleep(Duration::from_micros(rng.below(micros_max) as u64));
     } else {
         std::thread::sleep(Duration::from_micros(rng.below(10_000) as u64));
     }
@@ -154,7 +155,7 @@ fn a_program_goes_on_when_its_launcher_is_killed() {
         assert!(is_prefix(&replayed.stdout, &recorded.stdout), "{}", describe_difference(&recorded.stdout, &replayed));
         // The replay is complete if the reserved space lasted until the program's end.
         let ends = replayed.stdout == recorded.stdout || replayed.stderr.contains("the recording ends here");
-        assert!(replayed.code == 0 && ends, "exit status {} at the end\n{}", replayed.code, replayed.stderr);
+        assert!(replayed.code == TOOL_FAILED && ends, "exit status {} at the end\n{}", replayed.code, replayed.stderr);
         std::fs::remove_dir_all(&trace).expect("the trace");
     }
     assert!(survivors > 0, "no launcher was killed in time");

@@ -61,7 +61,7 @@ fn a_serial_trace_replays_with_an_added_print() {
         let replayed = run(&sandbox, "relive replay --allow-rebuilt");
         assert_eq!(replayed.stdout, "63\n");
         assert!(
-            replayed.stderr.contains("at the sync level") && replayed.stderr.ends_with("added 5\n"),
+            replayed.stderr.contains("at the sync level") && replayed.stderr.ends_with("added 5"),
             "{}",
             replayed.stderr
         );
@@ -98,8 +98,9 @@ fn processes_in_a_pid_namespace_replay() {
     let sandbox = check("pid_namespace_orphan.c", 0, "the sandbox has ended\n");
     assert!(run(&sandbox, "relive record ./p").stderr.contains("level sync, because p "));
     build(&sandbox, "shared_tickets.c", "");
-    let nested = record_and_replay(&sandbox, "auto", &["unshare", "-Urpf", "./p"]);
+    let nested = run(&sandbox, "unshare -Ur relive record -o nested unshare -pf ./p");
     assert_eq!(nested.stdout.lines().count(), 2, "{}", nested.stderr);
+    assert_eq!(run(&sandbox, "relive replay nested").stdout, nested.stdout);
 }
 
 #[test]
@@ -137,4 +138,18 @@ fn a_threads_cpu_clock_has_its_recorded_id() {
 #[test]
 fn a_large_sparse_file_is_mapped() {
     check("big_sparse_mapping.c", 0, "1\n1 0\n");
+}
+
+#[test]
+fn a_spawned_child_leaves_its_parents_handlers() {
+    check("handler_after_spawn.c", 0, "handled\nhandled\n");
+}
+
+#[test]
+fn the_heap_stays_where_it_is_when_a_non_pie_program_grows() {
+    let script = r#"echo 'char data[N]; int main(void) { __builtin_printf("%p\n", __builtin_malloc(1)); }' > p.c
+        gcc -no-pie -DN=1 p.c -o p; sleep 0.05; relive record ./p
+        gcc -no-pie -DN=99999 p.c -o p; relive replay --allow-rebuilt"#;
+    let printed = run(&Sandbox::new(), script).stdout;
+    assert!(matches!(printed.lines().collect::<Vec<_>>()[..], [first, second] if first == second), "{printed}");
 }

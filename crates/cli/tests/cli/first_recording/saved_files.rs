@@ -41,7 +41,7 @@ fn gdb_shows_the_variables_of_the_saved_files() {
     needs::GDB.require();
     let sandbox = record_with_libraries();
     run(&sandbox, REPLACE);
-    let commands = ["break main", "run", "break get", "continue", "print answer * seven"];
+    let commands = ["break main", "run", "break get.c:get", "continue", "print answer * seven"];
     let commands = commands.map(|command| format!("--gdb-command '{command}'")).join(" ");
     for flags in ["", "--ptrace"] {
         let shown = run(&sandbox, &format!("relive replay t --gdb {flags} --gdb-batch {commands}")).stdout;

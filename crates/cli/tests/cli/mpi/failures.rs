@@ -77,9 +77,9 @@ fn a_divergence_is_named_and_ends_the_job(mpi: Mpi) {
 }
 
 for_both!(
-    a_rank_that_dies_dies_at_the_same_call(full),
-    a_deadlocked_job_replays_to_where_it_was_ended(full),
-    a_divergence_is_named_and_ends_the_job(full),
+    a_rank_that_dies_dies_at_the_same_call(long),
+    a_deadlocked_job_replays_to_where_it_was_ended(long),
+    a_divergence_is_named_and_ends_the_job(long),
 );
 
 #[test(full)]

@@ -47,9 +47,9 @@ fn a_rank_that_the_library_ends_is_found_at_its_call(mpi: Mpi) {
 }
 
 for_both!(
-    a_rank_that_the_library_ends_is_found_at_its_call(full),
-    a_crashed_rank_is_debugged_alone(full),
-    a_planted_race_is_found_in_its_rank(full)
+    a_rank_that_the_library_ends_is_found_at_its_call(long),
+    a_crashed_rank_is_debugged_alone(long),
+    a_planted_race_is_found_in_its_rank(long)
 );
 
 #[test(full)]

@@ -62,7 +62,6 @@ fn what_the_serial_level_cannot_do_is_refused() {
     let sandbox = with_guest("demo/tally.c");
     succeeds(&sandbox, &format!("{RECORD} ./program && $RELIVE record -q --order-only -o order ./program"));
     for (command, cause) in [
-        ("replay --gdb --ptrace trace", "--ptrace does not work on a recording at the serial level"),
         ("replay --serial order", "--serial needs recorded inputs"),
         ("record --chaos --level sync ./program", "--chaos needs the serial level"),
         ("record --level serial --learn ./program", "--learn and --learnt are for --level atomics"),

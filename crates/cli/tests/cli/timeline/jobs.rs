@@ -6,7 +6,7 @@ use relive_testing::mpi::Mpi;
 use relive_testing::readers::browse;
 use relive_testing::site::Site;
 
-for_both!(ranks_that_wait_for_each_other_are_a_deadlock(full), messages_follow_the_ranks_of_their_communicator(full));
+for_both!(ranks_that_wait_for_each_other_are_a_deadlock(long), messages_follow_the_ranks_of_their_communicator(long));
 
 /// The sending and the receiving rank of each message of `T`.
 fn messages(site: &Site) -> Vec<[String; 2]> {

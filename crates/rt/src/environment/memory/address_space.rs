@@ -6,6 +6,7 @@
 
 use super::malloc::HEAP_BYTES;
 use super::sysv_shm::Attached;
+use crate::state::thread;
 use core::ops::Range;
 use relive_patch::handover::Handover;
 use relive_sys::image::address_map::{AREA, Break, LOW, WIDE};
@@ -105,6 +106,8 @@ pub(crate) struct AddressSpace {
     wide: Area,
     low: Area,
     end_of_data: Break,
+    /// Whether anything has asked for the break.
+    is_break_known: bool,
     /// The attached System V segments.
     pub(crate) attached: Attached,
 }
@@ -117,6 +120,7 @@ impl AddressSpace {
             wide: Area::new(WIDE),
             low: Area::new(LOW),
             end_of_data: Break::FAR,
+            is_break_known: false,
             attached: Attached::new(),
         }
     }
@@ -133,10 +137,16 @@ impl AddressSpace {
     /// # Safety
     /// The arguments must be valid for the system call.
     pub(crate) unsafe fn set_break(&mut self, arguments: &[usize; 6]) -> isize {
-        // SAFETY: guaranteed by the caller.
-        unsafe {
-            if self.chooses_addresses { self.end_of_data.set(arguments[0]) as isize } else { call(BRK, arguments) }
+        if !self.chooses_addresses && !super::malloc::is_used() {
+            // SAFETY: guaranteed by the caller.
+            return unsafe { call(BRK, arguments) };
         }
+        let is_first = !core::mem::replace(&mut self.is_break_known, true);
+        if is_first && thread::current_if_known().is_some_and(|thread| thread.malloc.is_inside()) {
+            self.end_of_data = self.end_of_data.aligned();
+        }
+        // SAFETY: guaranteed by the caller.
+        unsafe { self.end_of_data.set(arguments[0]) as isize }
     }
 
     /// `mmap` in a recording.

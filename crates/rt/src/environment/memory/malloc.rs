@@ -12,7 +12,6 @@ pub mod reserved;
 pub mod tcache;
 
 use super::heap;
-use crate::state::opaque;
 use crate::state::thread::{self, Thread};
 use crate::tools::races;
 pub use arenas::Arenas;
@@ -115,10 +114,7 @@ pub fn is_used() -> bool {
 /// Whether the calling thread must allocate from relive's own heap now.
 #[inline]
 pub fn is_bypassed() -> bool {
-    match thread::current_if_known() {
-        Some(thread) => !thread.malloc.is_inside() && (thread.passthrough || thread.malloc.uses_own_heap),
-        None => opaque::is_on(),
-    }
+    caller().is_some_and(|thread| thread.passthrough || thread.malloc.uses_own_heap)
 }
 
 /// Runs libc functions that only the runtime needs, and keeps their blocks out of the program's heap.
@@ -232,8 +228,7 @@ pub unsafe fn reallocate(block: *mut u8, size: usize, function: impl FnOnce() ->
 pub unsafe fn free(block: *mut u8) {
     // SAFETY: guaranteed by the caller.
     unsafe {
-        // The MPI library does not run in every replay.
-        if opaque::is_on() || defer_free(block) {
+        if defer_free(block) {
             return;
         }
         report_freed(block);

@@ -16,6 +16,7 @@ pub(crate) mod writes;
 pub(crate) use crash::before_unlocated_crash;
 pub use crash::{note_abort, note_reported};
 
+use super::spawn_child;
 use crate::state::control::{self, Mode};
 use crate::stream::chunk;
 use crate::tools::event_log;
@@ -63,6 +64,11 @@ fn is_watched(signal: u32) -> bool {
 /// Installs the handler if `signal` is fatal and has its default action. Called after the program has changed an
 /// action.
 pub fn watch(signal: u32) {
+    // A child that shares this memory also shares the translator's table of handlers, and would replace its parent's
+    // handler there.
+    if spawn_child().is_some() {
+        return;
+    }
     if !is_watched(signal) {
         return;
     }

@@ -43,8 +43,23 @@ pub(crate) fn before_thread(thread: &mut Thread) {
     }
 }
 
+/// Called at the end of the runtime's start-up in a new image.
+pub fn image_starts() {
+    // Other processes may have run between the event of `execve` and the call. If this image's timestamps were lower
+    // than theirs, a replay would make them wait for an image that starts only after their runs.
+    if control::has_environment() && control::has_flag(flag::SERIAL | flag::AUTO) {
+        let thread = crate::state::thread::current();
+        match control::mode() {
+            Mode::Record => thread.join_clock(control::control_block().scheduler.shared.clock.load(Relaxed)),
+            Mode::Replay => thread.replay.note_joined(),
+            Mode::Off => {}
+        }
+    }
+    begin_debugging();
+}
+
 /// If this is the process that the gdb server debugs, makes it halt before its next instruction. It has one thread.
-pub fn begin_debugging() {
+fn begin_debugging() {
     if control::is_debugged() && translate() {
         debugger::begin(crate::state::thread::current());
     }

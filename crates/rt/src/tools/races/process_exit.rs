@@ -7,11 +7,12 @@
 //! and every wait is bounded.
 
 use super::entry_lock::EntryLock;
-use crate::state::control;
+use crate::state::control::{self, Mode};
+use crate::state::thread;
 use crate::tools::dbi::{self, RemoteToolMemory};
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
-use core::sync::atomic::AtomicU32;
+use core::sync::atomic::{AtomicU32, Ordering};
 use relive_sys::linux::{procfs, syscall};
 use relive_sys::sync::lock::Lock;
 use relive_trace::control::timeout::Timeout;
@@ -112,6 +113,10 @@ impl ProcessExit {
             }
             if !busy {
                 return;
+            }
+            // The watchdog must not take a thread that is allowed to run for one that is stuck.
+            if let Some(thread) = thread::current_if_known().filter(|_| control::process_mode() == Mode::Replay) {
+                thread.replay.slot().calls.fetch_add(1, Ordering::Relaxed);
             }
             pause(POLL_INTERVAL_MS);
         }
