@@ -105,7 +105,8 @@ static void variable(void)
 
 static void *user(void *argument)
 {
-    *(volatile char *)(block + 50) = 1; // race user
+    // The start of a freed block is reused by the `dlsym` in `started`.
+    *(volatile char *)(block + 4000) = 1; // race user
     return argument;
 }
 

@@ -16,12 +16,13 @@ use std::process::Command;
 use workload::Workload;
 
 const USAGE: &str = "\
-usage: cargo xtask field [--relive FILE] [NAME…]
+usage: cargo xtask field [--relive FILE] [--recordings N] [NAME…]
 
 Runs the workloads of workloads/field/workloads.toml, or the named ones, and installs their Debian packages. A run of
 all workloads writes bench/field.md. Each step's output and the trace stay in target/field/NAME/run.
 
-  --relive FILE   try this binary instead of a release build
+  --relive FILE    try this binary instead of a release build
+  --recordings N   only record and replay, N times, each time with an empty cache
 ";
 const REPORT: &str = "bench/field.md";
 /// The option with which the command starts itself in the namespace.
@@ -32,6 +33,7 @@ const ENTER: &str = r#"PATH=$PATH:/usr/sbin ip link set lo up && exec unshare --
 #[derive(Default)]
 struct Options {
     relive: Option<PathBuf>,
+    recordings: Option<u32>,
     names: Vec<String>,
     is_inside: bool,
 }
@@ -51,6 +53,9 @@ pub(crate) fn command(args: &[String]) -> Outcome {
     };
     let folder = target.join("field");
     if options.is_inside {
+        if let Some(count) = options.recordings {
+            return record_all(&workloads, count, &relive, &folder);
+        }
         let report = try_all(&workloads, &relive, &folder)?;
         print!("\n{report}");
         if options.names.is_empty() && options.relive.is_none() {
@@ -72,6 +77,7 @@ fn parse(args: &[String]) -> Option<Options> {
     let mut args = args.iter();
     while let Some(arg) = args.next() {
         match arg.as_str() {
+            "--recordings" => options.recordings = Some(args.next()?.parse().ok()?),
             "--relive" => options.relive = Some(args.next()?.into()),
             INSIDE => options.is_inside = true,
             _ if arg.starts_with('-') => return None,
@@ -101,6 +107,23 @@ fn prepare(workloads: &[Workload], folder: &Path) -> Outcome {
 }
 
 /// Tries each workload, and returns the report.
+fn record_all(workloads: &[Workload], count: u32, relive: &Path, folder: &Path) -> Outcome {
+    for workload in workloads {
+        for _ in 0..count {
+            let steps = step::Steps::new(&folder.join(&workload.name), relive)?;
+            match checks::try_recording(workload, &steps)? {
+                Ok(level) => println!("{}: replays at level {level}", workload.name),
+                Err(fault) => {
+                    println!("{}: {}: {}", workload.name, fault.kind, fault.detail);
+                    // The next recording would replace the trace.
+                    break;
+                }
+            }
+        }
+    }
+    Ok(())
+}
+
 fn try_all(workloads: &[Workload], relive: &Path, folder: &Path) -> Outcome<String> {
     let machine = Machine::describe();
     let mut rows = Vec::new();

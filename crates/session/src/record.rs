@@ -274,15 +274,9 @@ fn record_as(
     manifest.fixed_layout = started.fixed_layout;
     let finished = finish(&shared, folder, manifest, outcome, &cut);
     FileStore::of(folder, runtime.cache()).take_in(folder);
-    Ok(Recorded {
-        ordered: met.count(),
-        left_running: cut_off.len(),
-        cut_off,
-        choice,
-        hang,
-        seed: options.chaos.map(|chaos| chaos.seed),
-        ..summary(&shared, folder, outcome, finished)
-    })
+    let seed = options.chaos.map(|chaos| chaos.seed);
+    let closed = summary(&shared, folder, outcome, finished);
+    Ok(Recorded { ordered: met.count(), left_running: cut_off.len(), cut_off, choice, hang, seed, ..closed })
 }
 
 /// Describes a trace that has been closed.

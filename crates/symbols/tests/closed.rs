@@ -71,6 +71,8 @@ fn every_entry_is_unique_and_exported_by_glibc_or_a_gcc_library() {
     let mut known = exports("libc.so.6");
     known.extend(exports("libstdc++.so.6"));
     known.extend(exports("libgcc_s.so.1"));
+    // LeakSanitizer calls this function if the program defines it.
+    known.insert("__lsan_is_turned_off".to_owned());
     let versions = glibc_versions();
     let mut seen = BTreeSet::new();
     for symbol in &TABLE {

@@ -55,7 +55,7 @@ pub(super) struct Recording {
 pub(super) fn try_workload<'w>(workload: &'w Workload, steps: &Steps) -> Outcome<Row<'w>> {
     let (native, expected) = run_natively(workload, steps)?;
     let row = |result, recording| Row { workload, native_cpu_seconds: native.cpu_seconds, result, recording };
-    let recorded = relive(steps, "record", &format!("record -o {TRACE} -- {}", workload.command), RUN_LIMIT)?;
+    let recorded = record(workload, steps)?;
     if recorded.status != Some(0) {
         let kind = if steps.path("trace").exists() { "fails when recorded" } else { "refused" };
         return Ok(row(Err(fault(kind, &recorded)), None));
@@ -183,6 +183,20 @@ fn fault(kind: &'static str, ended: &Ended) -> Fault {
     let cause = ended.stderr.lines().chain(ended.report.lines()).find(is_cause);
     let line = cause.or_else(|| ended.stderr.lines().rfind(is_message));
     Fault { kind, detail: format!("status {status}: {}", line.unwrap_or("no message").trim_start_matches("relive: ")) }
+}
+
+/// Only records and replays. The text of a success is the level.
+pub(super) fn try_recording(workload: &Workload, steps: &Steps) -> Outcome<Verdict> {
+    let (_, expected) = run_natively(workload, steps)?;
+    let recorded = record(workload, steps)?;
+    if recorded.status != Some(0) {
+        return Ok(Err(fault("fails when recorded", &recorded)));
+    }
+    Ok(replay(workload, steps, &recorded, &expected)?.map(|_| level(workload, steps)))
+}
+
+fn record(workload: &Workload, steps: &Steps) -> Outcome<Ended> {
+    relive(steps, "record", &format!("record -o {TRACE} -- {}", workload.command), RUN_LIMIT)
 }
 
 #[cfg(test)]

@@ -44,6 +44,7 @@ impl Steps {
         // Servers and MPI launchers leave their process group, but they cannot escape a subreaper.
         nix::sys::prctl::set_child_subreaper(true).map_err(|errno| Failure::Other(format!("prctl: {errno}")))?;
         let run = folder.join("run");
+        run::recreate(&run)?;
         run::recreate(&run.join("home"))?;
         let temporary = tempfile::tempdir().map_err(at(&std::env::temp_dir()))?;
         Ok(Self { work: folder.join("work"), run, relive: relive.to_owned(), temporary })

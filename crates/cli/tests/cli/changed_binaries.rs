@@ -71,13 +71,6 @@ fn assert_replays_as(trace: &Path, recorded: &Ended) {
     assert_eq!((replayed.code, replayed.stderr.as_str()), (0, ""), "{}", replayed.line);
 }
 
-/// The names of the saved files in `trace`.
-fn saved_files(trace: &Path) -> Vec<String> {
-    let entries = fs::read_dir(trace).expect("the trace").flatten();
-    let names = entries.map(|entry| entry.file_name().to_string_lossy().into_owned());
-    names.filter(|name| name.starts_with("kept-")).collect()
-}
-
 #[test]
 fn programs_built_changed_and_deleted_during_the_recording_replay() {
     let scratch = tempfile::tempdir().expect("a folder");
@@ -129,7 +122,6 @@ fn an_older_binary_that_changes_is_named_and_its_copy_runs() {
     // File timestamps lag the clock by at most this long.
     std::thread::sleep(Duration::from_millis(30));
     let (trace, recorded) = record(&folder, &["sh", "-c", "./tool hi; /bin/echo end; cat /dev/null"]);
-    assert_eq!(saved_files(&trace), Vec::<String>::new());
     assert_replays_as(&trace, &recorded);
     let check = || {
         let replayed = run(&mut relive(&["replay", text(&trace)]), LIMIT).expect_code(0);

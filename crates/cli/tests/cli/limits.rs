@@ -6,7 +6,7 @@
 use relive_testing::sandbox::{Run, Sandbox};
 use relive_trace::manifest::{Manifest, Outcome, State};
 use std::fs;
-use std::os::unix::fs::PermissionsExt;
+use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::Path;
 
 /// Three threads count under one lock and periodically print the count.
@@ -33,7 +33,7 @@ int main(void) {
 "#;
 
 fn is_shared_copy(file: &Path) -> bool {
-    file.to_string_lossy().contains(".kept-")
+    file.to_string_lossy().contains("kept-")
 }
 
 /// The total size of the trace's files, without the manifest, the derived order and the shared copies of binaries.
@@ -205,7 +205,8 @@ fn only_the_owner_can_access_a_trace_whatever_the_umask() {
             let files: Vec<_> = fs::read_dir(&trace).unwrap().map(|file| file.unwrap().path()).collect();
             assert!(files.iter().any(|path| path.extension().is_some_and(|extension| extension == "inputs")));
             for file in files {
-                assert_eq!(mode(&file), if is_shared_copy(&file) { 0o400 } else { 0o600 }, "{}", file.display());
+                let is_shared = fs::metadata(&file).unwrap().nlink() > 1;
+                assert_eq!(mode(&file), if is_shared { 0o400 } else { 0o600 }, "{}", file.display());
             }
         }
     }

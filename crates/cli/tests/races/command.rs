@@ -462,8 +462,7 @@ fn a_trace_that_cannot_be_analysed_is_refused_with_the_remedy() {
     std::fs::remove_file(&program).unwrap();
     sandbox.build("tally", ORDERED);
     let rebuilt = sandbox.relive(["races"]);
-    assert_eq!(rebuilt.status, Some(125));
-    assert!(rebuilt.stderr.contains("tally") && rebuilt.stderr.lines().count() == 1, "{}", rebuilt.stderr);
+    assert_eq!(rebuilt.status, Some(66), "the saved program has the race: {rebuilt:?}");
     for usage in
         [&["races", "--live"][..], &["races", "--", "./tally"], &["races", "--live", "tally-1", "--", "./tally"]]
     {

@@ -57,9 +57,11 @@ fn random_heap_errors_end_as_they_do_natively() {
             }
         }
     }
-    println!("{stable} stable errors, of which {crashes} crash; others when recorded: {different:#?}");
-    assert!(stable >= 30 && crashes >= stable / 4 && crashes < stable);
-    assert!(different.iter().all(|different| different.len() * 20 <= stable));
+    assert!(
+        stable >= 30 && crashes >= stable / 4 && crashes < stable,
+        "{stable} stable errors, of which {crashes} crash"
+    );
+    assert!(different.iter().all(|different| different.len() * 20 <= stable), "of {stable} errors: {different:#?}");
 }
 
 #[test]

@@ -98,7 +98,7 @@ fn processes_in_a_pid_namespace_replay() {
     let sandbox = check("pid_namespace_orphan.c", 0, "the sandbox has ended\n");
     assert!(run(&sandbox, "relive record ./p").stderr.contains("level sync, because p "));
     build(&sandbox, "shared_tickets.c", "");
-    let nested = run(&sandbox, "unshare -Ur relive record -o nested unshare -pf ./p");
+    let nested = run(&sandbox, "unshare -Ur $RELIVE record -o nested unshare -pf ./p");
     assert_eq!(nested.stdout.lines().count(), 2, "{}", nested.stderr);
     assert_eq!(run(&sandbox, "relive replay nested").stdout, nested.stdout);
 }
@@ -147,7 +147,7 @@ fn a_spawned_child_leaves_its_parents_handlers() {
 
 #[test]
 fn the_heap_stays_where_it_is_when_a_non_pie_program_grows() {
-    let script = r#"echo 'char data[N]; int main(void) { __builtin_printf("%p\n", __builtin_malloc(1)); }' > p.c
+    let script = r#"printf %s 'char data[N]; int main(void) { __builtin_printf("%p\n", __builtin_malloc(1)); }' > p.c
         gcc -no-pie -DN=1 p.c -o p; sleep 0.05; relive record ./p
         gcc -no-pie -DN=99999 p.c -o p; relive replay --allow-rebuilt"#;
     let printed = run(&Sandbox::new(), script).stdout;

@@ -18,7 +18,7 @@ fn races_names_a_child_that_was_left_out() {
 #[test]
 fn a_replay_fails_if_the_recorder_was_killed() {
     let sandbox = Sandbox::new();
-    let script = "mkfifo started; setsid relive record -o t sh -c 'echo > started; exec sleep 100' &
+    let script = "mkfifo started; setsid $RELIVE record -o t sh -c 'echo > started; exec sleep 100' &
         cat started; kill -KILL -$!; wait";
     run(&sandbox, script);
     let replayed = sandbox.relive(["replay", "-q", "t"]);
