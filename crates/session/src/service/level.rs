@@ -151,6 +151,9 @@ impl Chooser {
                 serial: Some(Reason::SharedMemory),
             });
         }
+        if let Some(choice) = choice.as_mut().filter(|choice| is_git_grep(&choice.program, pid)) {
+            choice.serial = Some(Reason::KnownRace);
+        }
         let is_serial = choice.as_ref().is_some_and(|choice| choice.serial.is_some());
         if let Ok(mut first) = self.choice.lock()
             && first.as_ref().is_none_or(|first| first.serial.is_none() && is_serial)
@@ -201,6 +204,15 @@ fn known_program(program: &Path) -> Option<Reason> {
         "sort" => Some(Reason::KnownRace),
         _ => None,
     }
+}
+
+/// Unlike those of git's other commands, the threads of `git grep` race to find out whether the output is a terminal.
+fn is_git_grep(program: &Path, pid: u32) -> bool {
+    if name(program) != "git" {
+        return false;
+    }
+    let arguments = fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
+    arguments.split(|&byte| byte == 0).any(|argument| argument == b"grep")
 }
 
 /// The files from which process `pid` has mapped code, by ascending address, without relive's own. The executable

@@ -153,3 +153,16 @@ fn the_heap_stays_where_it_is_when_a_non_pie_program_grows() {
     let printed = run(&Sandbox::new(), script).stdout;
     assert!(matches!(printed.lines().collect::<Vec<_>>()[..], [first, second] if first == second), "{printed}");
 }
+
+#[test(full)]
+fn git_stays_parallel_except_for_grep() {
+    needs::program("git").require();
+    let sandbox = Sandbox::new();
+    run(&sandbox, "git init -q; for n in $(seq 50); do seq $n 999 > f$n; done; git add f*");
+    let grep = record_and_replay(&sandbox, "auto", &["git", "grep", "--cached", "--threads=4", "-c", "7"]);
+    assert!(grep.stderr.contains("level serial"), "{}", grep.stderr);
+    let script = "git ls-files -s | cut -d' ' -f2 | git pack-objects -q --stdout > all.pack
+        relive record git index-pack --threads=4 all.pack";
+    let indexed = run(&sandbox, script);
+    assert!(indexed.stderr.contains("level sync"), "{}", indexed.stderr);
+}
