@@ -96,7 +96,7 @@ fn the_leak_check_runs_only_on_request_and_then_ends_the_recording() {
         let replayed = sandbox.relive(["replay"]);
         assert_eq!((replayed.status, &*replayed.stdout), (Some(0), EXPECTED_OUTPUT), "{}", replayed.stderr);
         let recorded = sandbox.shell(&format!("ASAN_OPTIONS=detect_leaks=1 \"$RELIVE\" record {program}"));
-        assert_ne!(sandbox.relive(["replay"]).status, Some(0));
+        assert!(sandbox.relive(["replay"]).stderr.contains("the recording ends here"));
         assert_eq!((recorded.status, &*recorded.stdout), (Some(status), EXPECTED_OUTPUT), "{}", recorded.stderr);
         assert!(recorded.stderr.contains("uses clone"), "{}", recorded.stderr);
         assert_eq!(recorded.stderr.contains("detected memory leaks"), status == 1, "{}", recorded.stderr);
