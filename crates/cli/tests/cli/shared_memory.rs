@@ -69,7 +69,8 @@ fn a_process_killed_during_an_atomic_instruction_blocks_no_other() {
     check_tickets("killed");
 }
 
-#[test(full)]
+/// Its processes spin, and take many times longer if they share the cores with other tests.
+#[test(full, alone)]
 fn learn_orders_plain_flags_in_shared_memory() {
     let sandbox = Sandbox::new();
     sandbox.build("flags", FLAGS);
