@@ -201,7 +201,7 @@ fn conclude(replayer: &Replayer, ending: &Ending, options: &ReplayArgs) -> u8 {
     if lost > 0 {
         return DIVERGED;
     }
-    // Nobody has recorded how the program ended, so the replay has not shown a success.
+    // An unfinished trace holds no exit status, so the replay must not report success.
     if status == 0 && replayer.recording().manifest.state == State::Unfinished {
         if options.quiet || !matches!(ending, Ending::RecordingEnds(_)) {
             message::say("the program's exit status is unknown: the recorder did not finish the trace");
