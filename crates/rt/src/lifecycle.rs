@@ -185,11 +185,14 @@ pub unsafe fn after_create(child: Child, handle: usize, detached: bool, error: i
     }
 }
 
-/// Sets up the runtime in a new thread, before any of the program's code runs there.
+/// Sets up the runtime in a new thread, before any of the program's code runs there. A second call does nothing.
 ///
 /// # Safety
 /// `child` must be the thread state that [`before_create`] prepared for this thread.
 pub unsafe fn thread_started(child: Child, handle: usize) {
+    if thread::current_if_known().is_some_and(|known| core::ptr::eq(known, child)) {
+        return;
+    }
     // SAFETY: guaranteed by the caller.
     unsafe {
         if !schedule::thread_started(&mut *child) {

@@ -86,8 +86,9 @@ pub const GLIBC_HEAP_SINCE: u32 = 17;
 pub const ALL_SAVED_SINCE: u32 = 17;
 /// The first version in which `pthread_getcpuclockid` is an event.
 pub const CPU_CLOCKS_SINCE: u32 = 17;
-/// The first version that turns off the leak check of `AddressSanitizer`.
-pub const NO_LEAK_CHECK_SINCE: u32 = 17;
+/// The first version that turns off the leak check of `AddressSanitizer`, records its code at the start of a thread,
+/// and makes no lookups in its calls.
+pub const SANITIZERS_SINCE: u32 = 17;
 /// The versions that can be read. Version 2 added system calls, version 4 write checksums, version 6 the `atomics`
 /// level, version 10 the offsets at which calls change mapped files, version 15 MPI logs, and version 16 schedules. The `*_SINCE` constants
 /// describe the other changes.

@@ -10,7 +10,7 @@
 //! in the caller's module, and that instruction returns to the interceptor.
 
 use crate::libc_state::{ForkSafeLock, thread_mode};
-use crate::real::{Real, interceptor_of, look_up_all};
+use crate::real::{Real, are_all_looked_up, interceptor_of, look_up_all};
 use crate::variadic::{Call, entry, steps};
 use crate::{module, newer};
 use core::ffi::{CStr, c_char};
@@ -24,7 +24,7 @@ use relive_rt::state::{log, thread};
 use relive_rt::{Mode, mode};
 use relive_sys::interpose::trampoline::Frame;
 use relive_sys::linux::constants::AT_ENTRY;
-use relive_trace::layout::{LIBC_DLSYM_SINCE, LOOK_UPS_SINCE};
+use relive_trace::layout::{LIBC_DLSYM_SINCE, LOOK_UPS_SINCE, SANITIZERS_SINCE};
 
 mod real {
     crate::real::real! {
@@ -155,13 +155,22 @@ unsafe extern "C" fn step(call: *mut Running) -> usize {
         if call.subject.loads {
             values::set_loading(true);
         }
-        look_up_all();
+        if !are_all_looked_up() && !is_from_sanitizer(call.frame.pc) {
+            look_up_all();
+        }
         call.frame.watch(unwound);
         return call.subject.real.address();
     }
     call.frame.unwatch();
     end(call);
     0
+}
+
+/// Whether gcc's `AddressSanitizer` makes the call at `pc`, as it does while it initialises itself. A failed lookup
+/// calls `free`, and that of gcc 11 crashes then.
+fn is_from_sanitizer(pc: usize) -> bool {
+    let is_known = mode() != Mode::Replay || format_is_at_least(SANITIZERS_SINCE);
+    is_known && module::find(pc).is_some_and(|module| module.file.starts_with(b"libasan.so"))
 }
 
 fn end(call: &Running) {

@@ -86,16 +86,21 @@ macro_rules! in_time {
 }
 pub(crate) use in_time;
 
+static ALL_LOOKED_UP: AtomicBool = AtomicBool::new(false);
+
+pub(crate) fn are_all_looked_up() -> bool {
+    ALL_LOOKED_UP.load(Ordering::Relaxed)
+}
+
 /// Resolves all registered functions, once. Called before the first thread is created, or at the start of the first
 /// `dlopen` or similar call, because any lookup clears the pending `dlerror` message.
 pub(crate) fn look_up_all() {
-    static DONE: AtomicBool = AtomicBool::new(false);
-    if DONE.load(Ordering::Relaxed) {
+    if are_all_looked_up() {
         return;
     }
     // A failed lookup allocates on the program's heap, so the replay of an older trace must not add any.
     let is_known = mode() != Mode::Replay || !control::has_environment() || format_is_at_least(LOOK_UPS_SINCE);
-    if !is_known || DONE.swap(true, Ordering::Relaxed) {
+    if !is_known || ALL_LOOKED_UP.swap(true, Ordering::Relaxed) {
         return;
     }
     all().iter().filter(|real| real.known() == 0).for_each(|real| real.look_up_if_present());

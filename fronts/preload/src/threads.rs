@@ -11,12 +11,13 @@ use crate::libc_state::thread_mode;
 use crate::loader::LOADER;
 use crate::logged::Wait;
 use crate::real::{self, Object, Real};
-use crate::{cancel, signals};
+use crate::{cancel, module, signals};
 use core::ffi::{c_char, c_int};
 use relive_order::Kind;
 use relive_rt::environment::memory::malloc::reserved;
 use relive_rt::environment::memory::{heap, thread_stacks};
 use relive_rt::environment::mpi::guide::{self, Attempt};
+use relive_rt::environment::process::new_thread::{self, WIPED_BYTES};
 use relive_rt::gate::{record, replay};
 use relive_rt::lifecycle::{self, Creation};
 use relive_rt::state::{control, opaque, thread};
@@ -27,6 +28,7 @@ use relive_sys::interpose::runtime_stack;
 use relive_sys::interpose::trampoline::Frame;
 use relive_sys::linux::constants::errno;
 use relive_sys::{front, trampoline};
+use relive_trace::layout::SANITIZERS_SINCE;
 use stack::Choice;
 
 /// Slots of [`Frame::scratch`] during a creation or a join.
@@ -62,6 +64,9 @@ pub(crate) unsafe extern "C" fn before_create(frame: *mut Frame) -> usize {
         LOADER.enter(frame.pc);
     }
     let real = prepare(frame, 2, attributes, &real::at::create);
+    if is_wrapper(real) {
+        new_thread::note_wrapper();
+    }
     if let Some(stack) = stack {
         let child = frame.scratch[CHILD] as lifecycle::Child;
         if child.is_null() {
@@ -76,6 +81,13 @@ pub(crate) unsafe extern "C" fn before_create(frame: *mut Frame) -> usize {
         }
     }
     real
+}
+
+/// Whether `real` is another library's `pthread_create` than libc's, and that matters for this trace.
+fn is_wrapper(real: usize) -> bool {
+    control::has_environment()
+        && control::format_is_at_least(SANITIZERS_SINCE)
+        && module::find(real).is_some_and(|module| !module.file.starts_with(b"libc.so"))
 }
 
 /// Prepares a thread creation. Argument `start` is the start routine, and the next one is its argument. Returns the
@@ -150,9 +162,6 @@ pub(crate) unsafe extern "C" fn after_create(frame: *mut Frame) -> usize {
 }
 
 trampoline!(private run_thread, before_run, after_run);
-
-/// Upper bound on the runtime's use of a new thread's stack: a quarter of the minimum stack size.
-const WIPED_BYTES: usize = 4096;
 
 unsafe extern "C" fn before_run(frame: *mut Frame) -> usize {
     // SAFETY: `frame` is the trampoline's live frame. Its argument is the thread state from `before_create`, which owns

@@ -4,6 +4,7 @@
 use crate::callbacks::asks_for_thread;
 use crate::real::{Object, Real};
 use core::ffi::c_int;
+use relive_rt::environment::process::refuse_clone;
 use relive_rt::stream::unsupported;
 use relive_sys::detour;
 
@@ -28,9 +29,9 @@ pub(crate) unsafe fn list_by_thread(list: usize, count: usize, event: usize) -> 
     }
 }
 
+/// Defines interceptors that pass their call site to a function that refuses the call, and then run the real function.
 macro_rules! refused {
-    ($($name:ident = $symbol:literal, $what:literal,
-       |$a:pat_param, $b:pat_param, $c:pat_param, $d:pat_param| $if:expr;)*) => {
+    ($($name:ident = $symbol:literal, $refuse:expr;)*) => {
         $(
             mod $name {
                 use super::*;
@@ -38,14 +39,8 @@ macro_rules! refused {
                 static REAL: Real = Real::new($symbol, None);
                 $crate::real::in_time!(REAL);
 
-                pub(super) unsafe extern "C" fn before(
-                    $a: usize, $b: usize, $c: usize, $d: usize, _: usize, place: usize,
-                ) -> usize {
-                    // SAFETY: the program upholds the function's contract.
-                    #[allow(unused_unsafe)]
-                    if unsafe { $if } {
-                        refuse($what, place);
-                    }
+                pub(super) extern "C" fn before(_: usize, _: usize, _: usize, _: usize, _: usize, pc: usize) -> usize {
+                    $refuse(pc);
                     REAL.address()
                 }
             }
@@ -54,8 +49,12 @@ macro_rules! refused {
     };
 }
 
+fn refuse_ceiling(pc: usize) {
+    refuse("pthread_mutex_setprioceiling", pc);
+}
+
 refused! {
-    clone = c"clone", "clone", |_, _, _, _| true;
-    __clone = c"__clone", "clone", |_, _, _, _| true;
-    pthread_mutex_setprioceiling = c"pthread_mutex_setprioceiling", "pthread_mutex_setprioceiling", |_, _, _, _| true;
+    clone = c"clone", refuse_clone;
+    __clone = c"__clone", refuse_clone;
+    pthread_mutex_setprioceiling = c"pthread_mutex_setprioceiling", refuse_ceiling;
 }

@@ -4,8 +4,6 @@
 use relive_testing::needs;
 use relive_testing::sandbox::Sandbox;
 
-/// The threads contend for the mutex, but start and exit one at a time. The sanitizer's runtime takes locks of its own
-/// there, which no level records (`docs/limitations.md`).
 const COUNTS: &str = r#"
 #include <pthread.h>
 #include <semaphore.h>
@@ -72,6 +70,19 @@ fn a_program_with_address_sanitizer_is_recorded_and_replayed() {
 }
 
 #[test]
+fn threads_that_start_and_exit_together_under_address_sanitizer_replay() {
+    needs::SANITIZERS.require();
+    let sandbox = Sandbox::new();
+    let source = include_str!("../../../../guests/first_recording/sanitized_threads.c");
+    sandbox.build_with("p", source, &["-fsanitize=address"]);
+    for options in [&["record", "./p"][..], &["record", "--chaos", "./p"]] {
+        let recorded = sandbox.relive(options);
+        let replayed = sandbox.relive(["replay"]);
+        assert_eq!((replayed.status, replayed.stdout, &*replayed.stderr), (Some(0), recorded.stdout, ""));
+    }
+}
+
+#[test]
 fn an_address_sanitizer_error_ends_the_program_as_it_does_natively() {
     needs::SANITIZERS.require();
     let sandbox = Sandbox::new();
@@ -96,11 +107,38 @@ fn the_leak_check_runs_only_on_request_and_then_ends_the_recording() {
         let replayed = sandbox.relive(["replay"]);
         assert_eq!((replayed.status, &*replayed.stdout), (Some(0), EXPECTED_OUTPUT), "{}", replayed.stderr);
         let recorded = sandbox.shell(&format!("ASAN_OPTIONS=detect_leaks=1 \"$RELIVE\" record {program}"));
-        assert!(sandbox.relive(["replay"]).stderr.contains("the recording ends here"));
+        let replayed = sandbox.relive(["replay"]);
+        let end = "relive: the recording ends here: the program did something that can't be recorded";
+        assert_eq!((replayed.status, &*replayed.stderr), (Some(status), end));
         assert_eq!((recorded.status, &*recorded.stdout), (Some(status), EXPECTED_OUTPUT), "{}", recorded.stderr);
         assert!(recorded.stderr.contains("uses clone"), "{}", recorded.stderr);
         assert_eq!(recorded.stderr.contains("detected memory leaks"), status == 1, "{}", recorded.stderr);
     }
+}
+
+/// Like the runtime of gcc 11, this library cannot free a block while it looks up libc's functions.
+const EARLY_RUNTIME: &str = r#"
+#define _GNU_SOURCE
+#include <dlfcn.h>
+#include <stdlib.h>
+static volatile int is_starting;
+void free(void *block) {
+    if (block && is_starting) abort();
+}
+__attribute__((constructor)) static void start(void) {
+    is_starting = 1;
+    dlsym(RTLD_NEXT, "memset");
+    is_starting = 0;
+}
+"#;
+
+#[test]
+fn relive_frees_nothing_while_the_sanitizer_initialises_itself() {
+    let sandbox = Sandbox::new();
+    let library = sandbox.build_with("libasan.so", EARLY_RUNTIME, &["-shared", "-fPIC"]);
+    sandbox.build_with("p", "int main(void) { return 3; }", &["-Wl,--no-as-needed", library.to_str().unwrap()]);
+    assert_eq!(sandbox.relive(["record", "./p"]).status, Some(3));
+    assert_eq!(sandbox.relive(["replay"]).status, Some(3));
 }
 
 #[test]

@@ -236,6 +236,26 @@ fn a_clone_vm_process_ends_the_recording_without_harming_the_program() {
 }
 
 #[test]
+fn a_replay_creates_no_child_of_clone() {
+    let site = Fixture::build();
+    let marks = SHARES.replace("return argument != 0;", r#"return mkdir("made", 0700);"#);
+    for flags in ["CLONE_VM | CLONE_FILES", "0"] {
+        let source =
+            marks.replace("CLONE_VM | CLONE_FILES", flags).replace("<unistd.h>", "<unistd.h>\n#include <sys/stat.h>");
+        fs::write(site.path("marks.c"), source).expect("a source");
+        run(Command::new("cc").args(["-o", "marks", "marks.c"]).current_dir(&site.0), LIMIT).expect_code(0);
+        for level in ["--level=sync", "--level=serial"] {
+            site.relive(&["record", level, "-o", "trace", "./marks"]).expect_code(0);
+            fs::remove_dir(site.path("made")).expect("the recorded program has made it");
+            let replayed = site.relive(&["replay", "trace"]).expect_code(0);
+            assert!(!site.path("made").exists(), "{flags}, {level}");
+            assert!(replayed.stderr.starts_with("relive: the recording ends here"), "{}", replayed.stderr);
+            fs::remove_dir_all(site.path("trace")).expect("the trace");
+        }
+    }
+}
+
+#[test]
 fn a_program_whose_sandbox_hides_the_recorder_runs_once() {
     needs::NAMESPACES.require();
     let site = Fixture::build();

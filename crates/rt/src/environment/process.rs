@@ -5,6 +5,7 @@
 
 mod children;
 pub mod exec;
+pub mod new_thread;
 pub mod setxid;
 pub mod single_replay;
 pub mod vfork;
@@ -15,16 +16,15 @@ use super::memory::malloc::{self, Arenas};
 use super::ordering::ordered_lock::Ordered;
 use super::ordering::sysv_ipc;
 use super::signals::pending;
-use crate::gate::kernel_clock;
 use crate::gate::replay::syscalls as replayed;
-use crate::lifecycle::{self, Child, Creation};
+use crate::gate::{kernel_clock, replay};
+use crate::lifecycle::{self, Child};
 use crate::state::control::{self, Mode};
 use crate::state::object_clock::Internal;
 use crate::state::thread::{self, Thread};
 use crate::stream::{unsupported, writer};
 use children::live_pid;
 use relive_patch::syscalls::program_call;
-use relive_sys::abi::tls;
 use relive_sys::interpose::runtime_stack;
 use relive_sys::linux::constants::{self, CLONE_THREAD, CLONE_VFORK, SIG_IGN, errno};
 use relive_sys::linux::signal::Context;
@@ -33,13 +33,13 @@ use relive_sys::linux::syscall::number::{
     TGKILL, TKILL, VFORK,
 };
 use relive_sys::linux::{syscall, syscall_dispatch};
+use relive_trace::control::flag;
 use relive_trace::layout;
 
 pub(super) use children::waited;
 
 const ENOSYS: u16 = errno::ENOSYS as u16;
 const CLONE_VM: usize = constants::CLONE_VM as usize;
-const CLONE_SETTLS: usize = 0x8_0000;
 /// `CLONE_NEWNS` to `CLONE_NEWNET`. Replay drops these flags: what the process saw in its namespaces is recorded, and
 /// the replaying user may lack the privilege.
 const NAME_SPACES: usize = 0x7E02_0000;
@@ -76,14 +76,10 @@ pub(super) unsafe fn create(context: &mut Context) -> Trapped {
     if number == CLONE && arguments[1] != 0 {
         let mut given = 0;
         if arguments[0] & CLONE_THREAD != 0 {
-            if clears_registers() {
-                given = syscall_dispatch::CLEAR_REGISTERS;
-            } else if arguments[0] & CLONE_SETTLS != 0 {
-                given = register_foreign_thread(arguments[4]);
-            }
+            given = new_thread::argument(arguments[0], arguments[4]);
             lifecycle::about_to_clone();
         } else if arguments[0] & (CLONE_VM | CLONE_VFORK) == CLONE_VM {
-            unsupported::refuse("clone", context.pc());
+            refuse_clone(context.pc());
         }
         let shares_memory = arguments[0] & (CLONE_VM | CLONE_THREAD) == CLONE_VM;
         // If the call trapped on the program's stack, only its handler is on the runtime stack.
@@ -105,11 +101,16 @@ pub(super) unsafe fn create(context: &mut Context) -> Trapped {
     unsafe { create_directly(number, &arguments) }.map_or(Trapped::NotHandled, Trapped::Result)
 }
 
-/// Whether the new thread must not inherit its creator's registers. `pthread_create` runs on the runtime stack, whose
-/// address may differ in a replay, and the thread's functions would save that address on their stack.
-fn clears_registers() -> bool {
-    let is_intercepted = thread::current_if_known().is_some_and(|thread| !thread.newborn.is_null());
-    is_intercepted && control::format_is_at_least(layout::CLEARED_REGISTERS_SINCE)
+/// Handles a `clone` whose child cannot be recorded. The recording ends here. A replay of recorded inputs must not create
+/// the child either, because its system calls would be real, and it could outlive the replay.
+pub fn refuse_clone(pc: usize) {
+    if control::mode() == Mode::Replay
+        && control::has_flag(flag::ENVIRONMENT)
+        && let Some(thread) = thread::current_if_known()
+    {
+        replay::park(&thread.replay);
+    }
+    unsupported::refuse("clone", pc);
 }
 
 /// Whether this is a `CLONE_VFORK` call made when the thread was already on the runtime stack, as in `posix_spawn`. The
@@ -122,29 +123,13 @@ fn waits_on_runtime_stack(flags: usize, context: &Context) -> bool {
         && runtime_stack::program_stack_pointer().is_some_and(|left| !(context - NEAR..context).contains(&left))
 }
 
-/// Registers a foreign thread: one that libc creates for itself, or that a library creates by bypassing the
-/// interceptors. Returns the address of the new thread's state, or 0.
-fn register_foreign_thread(handle: usize) -> usize {
-    let Some(thread) = thread::current_if_known() else { return 0 };
-    if !thread.newborn.is_null() || thread.passthrough {
-        return 0;
-    }
-    let Creation::Child(child) = lifecycle::before_create(0) else { return 0 };
-    // SAFETY: the thread state was just created, and no other thread knows it.
-    unsafe {
-        (*child).is_foreign = true;
-        (*child).start = [handle; 2];
-    }
-    child as usize
-}
-
-/// The first function that a foreign thread or a vfork child runs.
+/// The first function that the child of a `clone` runs, if it has got an argument.
 pub(super) extern "C" fn started(given: usize) {
     if given == VFORK_CHILD {
         return vfork::child_started();
     }
-    // SAFETY: this is the value that `register_foreign_thread` returned for this thread.
-    unsafe { lifecycle::thread_started(given as Child, tls::thread_pointer()) };
+    // SAFETY: any other argument comes from `new_thread::argument`.
+    unsafe { new_thread::started(given as Child) };
 }
 
 /// Like [`create`], for a call from a patched site. A child on a new stack could not return from here, but libc makes

@@ -120,7 +120,7 @@ global_asm!(
     ".size relive_program_call, . - relive_program_call",
 );
 
-/// An argument for the child of a `clone`, with which it calls no hook, but clears the callee-saved registers. libc
+/// A bit in the argument for the child of a `clone`, with which the child clears the callee-saved registers. libc
 /// clears `rbp` itself.
 pub const CLEAR_REGISTERS: usize = 2;
 
@@ -175,17 +175,16 @@ global_asm!(
     "syscall",
     // The argument that the parent stored below the resume address.
     "mov rdi, [rsp + 48]",
-    "test rdi, rdi",
-    "jz 2f",
-    "cmp rdi, {clear}",
-    "jne 3f",
+    "test rdi, {clear}",
+    "jz 3f",
     "xor ebx, ebx",
     "xor r12d, r12d",
     "xor r13d, r13d",
     "xor r14d, r14d",
     "xor r15d, r15d",
-    "jmp 2f",
     "3:",
+    "and rdi, ~{clear}",
+    "jz 2f",
     "mov [rsp + 48], rbp",
     "mov rbp, rsp",
     "and rsp, -16",
@@ -275,7 +274,7 @@ impl Context {
     }
 
     /// Makes the thread execute the trapped `clone` once the runtime's handler has returned. Argument 1 is the child's
-    /// stack. Unless `child_argument` is 0 or [`CLEAR_REGISTERS`], the child first passes it to the hook set by
+    /// stack. Unless `child_argument` without [`CLEAR_REGISTERS`] is 0, the child first passes that to the hook set by
     /// [`after_clone`].
     ///
     /// # Safety
