@@ -13,6 +13,9 @@ pub(super) struct Tally {
     failed: usize,
     skipped: usize,
     failed_names: Vec<String>,
+    /// What the failed tests printed. The summary repeats it, because thousands of lines may follow.
+    failed_output: String,
+    is_in_failures: bool,
     /// The names of the skipped tests, for each reason.
     skipped_names: BTreeMap<String, Vec<String>>,
     /// The first command that failed. It decides the verdict, because a binary that crashes reports no count.
@@ -45,6 +48,12 @@ impl Tally {
     }
 
     fn read(&mut self, line: &str) {
+        // A test binary prints this line before the output of its failed tests, and again after it.
+        if line == "failures:" {
+            self.is_in_failures = !self.is_in_failures;
+        } else if self.is_in_failures {
+            self.failed_output.extend([line, "\n"]);
+        }
         if let Some(summary) = line.strip_prefix("test result: ") {
             let mut counts = summary.split(' ').filter_map(|word| word.parse::<usize>().ok());
             for total in [&mut self.passed, &mut self.failed, &mut self.skipped] {
@@ -70,6 +79,7 @@ impl fmt::Display for Tally {
                 writeln!(out, "    {name}")?;
             }
         }
+        out.write_str(&self.failed_output)?;
         for name in &self.failed_names {
             writeln!(out, "failed: {name}")?;
         }
@@ -88,6 +98,10 @@ mod tests {
 test a::one   ... ok
 test a::two   ... ignored (needs gdb: install gdb)
 test a::three ... FAILED
+failures:
+left is not right
+failures:
+    a::three
 test result: FAILED. 1 passed; 1 failed; 1 ignored; 0 measured; 7 filtered out; finished in 0.10s
 test four ... ignored (needs gdb: install gdb)
 test result: ok. 20 passed; 0 failed; 1 ignored; 0 measured; 0 filtered out; finished in 3s";
@@ -97,6 +111,7 @@ test result: ok. 20 passed; 0 failed; 1 ignored; 0 measured; 0 filtered out; fin
 skipped, needs gdb: install gdb
     a::two
     four
+left is not right
 failed: a::three
 21 passed, 1 failed, 2 skipped
 ";

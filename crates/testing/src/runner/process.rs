@@ -74,7 +74,8 @@ pub(super) fn run(name: &str, settings: &Settings) -> Result<Completion, Failed>
     if settings.shows_output {
         eprint!("{printed}");
     }
-    let Some(status) = status else { return Err(format!("{printed}the test did not end within {limit:?}").into()) };
+    let status =
+        status.map_err(|killed| format!("{printed}the test did not end within {limit:?}; killed:\n{killed}"))?;
     match status.code() {
         Some(0) => Ok(Completion::Completed),
         Some(SKIPPED) => Ok(Completion::ignored_with(printed.lines().last().unwrap_or_default())),
@@ -96,24 +97,28 @@ fn reset_terminal_signals(command: &mut Command) {
     }
 }
 
-/// Returns `None` if the child had to be killed at the deadline.
-fn wait(mut child: Child, deadline: Instant) -> io::Result<Option<ExitStatus>> {
+/// If the child had to be killed at the deadline, returns the list of its processes instead of a status.
+fn wait(mut child: Child, deadline: Instant) -> io::Result<Result<ExitStatus, String>> {
     while Instant::now() < deadline {
         if let Some(status) = child.try_wait()? {
-            return Ok(Some(status));
+            return Ok(Ok(status));
         }
         std::thread::sleep(POLL_INTERVAL);
     }
-    kill_tree(child.id());
+    let killed = kill_tree(child.id());
     child.wait()?;
-    Ok(None)
+    Ok(Err(killed))
 }
 
 /// A test stays in the runner's process group so that Ctrl-C reaches it. The group can therefore not be killed.
-fn kill_tree(pid: u32) {
+/// Returns a line for each process, with its command and where it waits in the kernel.
+fn kill_tree(pid: u32) -> String {
+    let read = |name| fs::read_to_string(format!("/proc/{pid}/{name}")).unwrap_or_default();
+    let mut lines = format!("  {}({})\n", read("cmdline").replace('\0', " "), read("wchan"));
     let children = timed::children(pid);
     timed::kill(&pid.to_string());
-    children.into_iter().for_each(kill_tree);
+    lines.extend(children.into_iter().map(kill_tree));
+    lines
 }
 
 /// Appends a line to the file that `RELIVE_TEST_TIMES` names.
