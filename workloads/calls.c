@@ -45,6 +45,19 @@ static void allocate(long calls)
     }
 }
 
+// More blocks than glibc's thread cache holds, so that nearly every call needs an arena.
+static void allocate_many(long calls)
+{
+    enum { BLOCKS = 1000 };
+    static void *volatile blocks[BLOCKS];
+    for (long i = 0; i < calls; i += BLOCKS) {
+        for (int at = 0; at < BLOCKS; at++)
+            blocks[at] = malloc(16 + at % 13 * 16);
+        for (int at = 0; at < BLOCKS; at++)
+            free(blocks[at]);
+    }
+}
+
 static void sleep_shortly(long calls)
 {
     for (long i = 0; i < calls; i++)
@@ -64,6 +77,7 @@ int main(int argc, char **argv)
         void (*run)(long);
     } operations[] = {
         { "getppid", ask }, { "clock", look }, { "lock", lock }, { "malloc", allocate }, { "sleep", sleep_shortly },
+        { "arena", allocate_many },
     };
     long calls = 1000000;
     int option, which = 0;

@@ -70,6 +70,7 @@ fn cases(paths: &Paths, small: bool) -> Vec<Case> {
         many("clock_gettime, nothing else", "clock", 1_000_000),
         many("lock and unlock", "lock", 20_000_000),
         many("malloc and free", "malloc", 20_000_000),
+        many("malloc and free, 1000 blocks at a time", "arena", 5_000_000),
         // Replay skips the program's sleeps.
         Case {
             name: "sleeps",

@@ -1,4 +1,4 @@
-//! Formats the kernel benchmark as Markdown tables, together with the project's targets and the published figures.
+//! Formats the kernel benchmark as Markdown tables, together with the published figures.
 
 use super::kernels::{Kernel, Mode};
 use super::machine::Machine;
@@ -94,7 +94,7 @@ fn heading(report: &Report) -> String {
         "- machine: {} × {}, Linux {}\n- tools: {}\n- revision {}, load average before: {}\n\
          - {} rounds of native, record, first replay, later replay, interleaved; ratios are paired in each round. \
          A cell is the median and, in brackets, its {:.1} % interval ({}); geometric means have a bootstrap interval \
-         of 95 %. Targets apply to the upper end.\n",
+         of 95 %.\n",
         m.processors,
         m.processor,
         m.kernel,
@@ -139,7 +139,6 @@ fn kernel_table(title: &str, kernels: &[&Kernel]) -> String {
         cell(geometric(kernels, |k| k.wall_ratios(Mode::Derived))),
         per_operation(kernels),
     );
-    text += "| target: mean (worst) | | ≤ 1.01 (1.03) | | | ≤ 1.10 (1.50) | | | ≤ 0.50 | |\n";
     for kernel in kernels {
         for failure in &kernel.failures {
             let _ = writeln!(text, "\nFAILED: {}: {}", kernel.name, flat(failure));
@@ -165,8 +164,7 @@ fn published(kernels: &[&Kernel]) -> String {
 }
 
 fn lock_table(locks: &[Lock]) -> String {
-    let mut text = "\n## Lock and unlock\n\nThe uncontended target is native + 2 ns; no case may exceed \
-                    1.5 × native.\n\n\
+    let mut text = "\n## Lock and unlock\n\n\
                     | case | native ns | added ns | recorded / native |\n|---|---|---|---|\n"
         .to_owned();
     for lock in locks {
@@ -185,11 +183,7 @@ fn start_line(start: &Overhead) -> String {
     if let Some(failure) = &start.failure {
         return format!("{title}FAILED: {failure}\n");
     }
-    format!(
-        "{title}`true` takes {} ms; `relive record true` adds {} ms (target: at most 15).\n",
-        ns(start.native),
-        ns(start.added)
-    )
+    format!("{title}`true` takes {} ms; `relive record true` adds {} ms.\n", ns(start.native), ns(start.added))
 }
 
 fn memory_line(memory: &Overhead) -> String {
@@ -200,11 +194,10 @@ fn memory_line(memory: &Overhead) -> String {
     };
     format!(
         "{title}{threads} idle threads: peak resident memory {:.0} KiB native, {:.0} KiB more while recording, that is \
-         {:.1} KiB per thread (target: at most 64 KiB per thread plus 4 MiB, here {:.0} KiB).\n",
+         {:.1} KiB per thread.\n",
         native.median,
         added.median,
         added.median / threads,
-        64.0 * threads + 4096.0,
     )
 }
 

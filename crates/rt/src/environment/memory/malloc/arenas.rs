@@ -14,6 +14,8 @@ use crate::state::thread::{self, Thread};
 use crate::tools::races;
 use core::sync::atomic::Ordering::Relaxed;
 use relive_order::Kind;
+use relive_sys::abi::caller_frame::CallerRegisters;
+use relive_sys::interpose::runtime_stack::program_stack_pointer;
 use relive_sys::linux::constants::PAGE;
 
 /// The size and alignment of a heap of any arena but the main one (`HEAP_MAX_SIZE`).
@@ -97,7 +99,7 @@ impl Arenas {
     }
 
     /// Takes the locks, as one event.
-    #[inline]
+    #[inline(always)]
     pub(super) fn lock(self) {
         if control::mode() == Mode::Replay {
             return self.replay_lock();
@@ -110,13 +112,16 @@ impl Arenas {
         record::after_no_signals(clock, Kind::LibcCall);
     }
 
+    #[inline(never)]
     fn replay_lock(self) {
+        // SAFETY: the thread has left the program's stack there, and has not returned.
+        let pc = program_stack_pointer().map_or(0, |left| unsafe { CallerRegisters::at(left) }.return_address);
         let first = self.first();
         let is_single = self.0.is_power_of_two();
         if is_single && !races::is_on() {
-            replay::enter_at(Kind::LibcCall, 0, &first.object);
+            replay::enter_at(Kind::LibcCall, pc, &first.object);
         } else {
-            replay::enter_independent(Kind::LibcCall, 0);
+            replay::enter_independent(Kind::LibcCall, pc);
         }
         // No signal handler may run from here on.
         thread::current().malloc.inside = Some(Self::NONE);
@@ -135,7 +140,7 @@ impl Arenas {
     }
 
     /// Releases the locks. The next call comes after the events that this one has taken, such as those of `mmap`.
-    #[inline]
+    #[inline(always)]
     pub(super) fn unlock(self) {
         let clock = (control::mode() == Mode::Record).then(|| thread::current().clock_base());
         for arena in self.each() {
