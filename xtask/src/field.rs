@@ -106,7 +106,7 @@ fn prepare(workloads: &[Workload], folder: &Path) -> Outcome {
     workloads.iter().try_for_each(|workload| workload.build(&folder.join(&workload.name)))
 }
 
-/// Tries each workload, and returns the report.
+/// Records and replays each workload `count` times, and prints each result.
 fn record_all(workloads: &[Workload], count: u32, relive: &Path, folder: &Path) -> Outcome {
     for workload in workloads {
         for _ in 0..count {
@@ -124,6 +124,7 @@ fn record_all(workloads: &[Workload], count: u32, relive: &Path, folder: &Path) 
     Ok(())
 }
 
+/// Tries each workload, and returns the report.
 fn try_all(workloads: &[Workload], relive: &Path, folder: &Path) -> Outcome<String> {
     let machine = Machine::describe();
     let mut rows = Vec::new();
