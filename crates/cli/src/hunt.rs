@@ -3,7 +3,7 @@
 use crate::message::{self, ExitWith};
 use crate::record::{create_named, with_exit_code};
 use crate::timeline::blocked;
-use crate::{mpi, output};
+use crate::{embedded, mpi, output};
 use anyhow::{Context, Result, bail};
 use clap::Args;
 use clap::builder::RangedU64ValueParser;
@@ -16,6 +16,7 @@ use relive_session::launch::signals;
 use relive_session::launch::supervise::Outcome;
 use relive_session::record::random_seed;
 use relive_session::store::Store;
+use relive_session::store::file_store::FileStore;
 use serde_json::{Value, json};
 use std::ffi::OsString;
 use std::fs::{self, File};
@@ -93,7 +94,11 @@ pub(crate) fn run(options: &HuntArgs) -> Result<u8> {
     let created = private_folder::create_all(&scratch);
     created.with_context(|| format!("create folder {}", scratch.display()))?;
     let status = hunt_in(&scratch, named.as_deref(), options);
+    let files = embedded::runtime().map(|runtime| FileStore::of(&scratch, runtime.cache()));
     fs::remove_dir_all(&scratch).with_context(|| format!("remove folder {}", scratch.display()))?;
+    if let Ok(files) = files {
+        files.remove_unused();
+    }
     if is_new {
         // This fails if the folder now holds a trace.
         let _ = fs::remove_dir(&home);

@@ -23,13 +23,16 @@ pub(crate) fn report(cut_off: &[CutOff], lost: u32) {
     }
 }
 
-/// Says that the recorded build runs, if the user has replaced or removed a binary since.
-pub(crate) fn report_outdated(replayer: &Replayer) {
+/// Says that the recorded build runs, if the user has replaced or removed a binary since. With `offers_rebuilt` it
+/// names the flag for the new build.
+pub(crate) fn report_outdated(replayer: &Replayer, offers_rebuilt: bool) {
     let outdated = replayer.outdated_files();
     let Some(first) = outdated.first() else { return };
     let name = first.display().to_string().replace(char::is_control, " ");
-    message::say(match outdated.len() {
+    let line = match outdated.len() {
         1 => format!("{name} has changed since the recording, so the trace's copy runs"),
         count => format!("{name} and {} more have changed since the recording, so the trace's copies run", count - 1),
-    });
+    };
+    let advice = if offers_rebuilt && first.exists() { "; --allow-rebuilt runs the new build" } else { "" };
+    message::say(line + advice);
 }

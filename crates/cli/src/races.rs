@@ -160,7 +160,7 @@ fn analyse(folder: &Path, options: &RacesArgs) -> Result<OrInterrupted<(Report, 
         bail!("look for races in {}: {why}", folder.display());
     }
     if !options.quiet {
-        missing::report_outdated(&replayer);
+        missing::report_outdated(&replayer, false);
     }
     missing::report(&process_tree::cut_off(replayer.recording(), folder), 0);
     let (level, program) = (manifest.level, manifest.program.path.as_path().to_owned());

@@ -15,7 +15,7 @@ use relive_session::service::level::Choice;
 use relive_session::service::limits::{Limit, Limits};
 use relive_session::store::Store;
 use relive_trace::manifest::{Hang, Level};
-use std::fs::{self};
+use std::fs::{self, File, TryLockError};
 use std::path::{Path, PathBuf};
 
 /// The exit status, as in a shell, for a program that can't be executed.
@@ -218,6 +218,12 @@ fn report(recorded: &Recorded, folder: &Path, quiet: bool) {
     if quiet {
         return;
     }
+    if recorded.lacks_copies {
+        message::say(
+            "some binaries could not be copied into the trace, so it replays only while they are unchanged; check the \
+             free space, or `relive pack` it to another disk",
+        );
+    }
     let size = output::bytes(recorded.bytes);
     let processes = match recorded.files {
         1 => String::new(),
@@ -256,19 +262,22 @@ fn report_choice(choice: &Choice) {
     });
 }
 
-/// Creates the trace folder that the user named, or accepts an existing empty one. Returns its canonical path.
+/// Creates the trace folder that the user named, or accepts an existing empty one, and locks it until relive exits.
+/// Returns its canonical path.
 pub(crate) fn create_named(folder: &Path) -> Result<PathBuf> {
     let fail = || format!("create trace folder {}", folder.display());
-    match fs::read_dir(folder) {
-        Ok(mut entries) => {
-            if entries.next().is_some() {
-                bail!("{}: it exists and is not empty; name a new folder", fail());
-            }
-        }
-        Err(_) => {
-            private_folder::create_all(folder).map_err(|cause| anyhow!("{}: {cause}; name another one", fail()))?;
-        }
+    if fs::read_dir(folder).is_err() {
+        private_folder::create_all(folder).map_err(|cause| anyhow!("{}: {cause}; name another one", fail()))?;
     }
+    let opened = File::open(folder).with_context(fail)?;
+    // Some network file systems cannot lock a folder, which is no reason to refuse it.
+    if matches!(opened.try_lock(), Err(TryLockError::WouldBlock)) {
+        return Err(RecordError::FolderInUse(folder.to_owned()).into());
+    }
+    if fs::read_dir(folder).with_context(fail)?.next().is_some() {
+        bail!("{}: it exists and is not empty; name a new folder", fail());
+    }
+    std::mem::forget(opened);
     fs::canonicalize(folder).with_context(fail)
 }
 

@@ -82,7 +82,7 @@ pub(crate) fn replay_and_check(folder: &Path, options: &ReplayArgs) -> Result<(u
     }
     let replayer = if options.ptrace { replayer.without_schedules() } else { replayer };
     if !options.quiet {
-        missing::report_outdated(&replayer);
+        missing::report_outdated(&replayer, !options.allow_rebuilt);
         if replayer.recording().has_dropped_schedules() {
             message::say(
                 "replaying the serial trace at the sync level, without its context switches; atomics and data races \

@@ -95,6 +95,8 @@ pub struct Recorded {
     pub cut_off: Vec<CutOff>,
     /// How many processes ran without a data file.
     pub lost: u32,
+    /// The trace has no copy of some program or library, usually for lack of space.
+    pub lacks_copies: bool,
     /// Warnings about unrecorded processes that went to a redirected standard error.
     pub hidden_warnings: Vec<String>,
     /// How often threads waited for each other through direct system calls, which only `--level atomics` orders.
@@ -295,6 +297,7 @@ fn summary(shared: &ControlBlock, folder: &Path, outcome: Outcome, finished: io:
         left_running: 0,
         cut_off: Vec::new(),
         lost: shared.control().children.lost.load(Relaxed),
+        lacks_copies: shared.control().children.failed_copies.load(Relaxed) > 0,
         hidden_warnings: hidden_warnings(shared),
         unordered_waits: shared.control().unordered_waits.load(Relaxed),
         choice: None,

@@ -30,7 +30,7 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::os::unix::net::{SocketAddr, UnixListener, UnixStream};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::Ordering::Acquire;
+use std::sync::atomic::Ordering::{Acquire, Relaxed};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
@@ -183,6 +183,7 @@ impl Files {
         if copy_file::save_shared(&folder, name.as_bytes(), &shared) {
             Ok(())
         } else {
+            self.shared.control().children.failed_copies.fetch_add(1, Relaxed);
             Err(io::ErrorKind::Other.into())
         }
     }

@@ -12,6 +12,8 @@ pub struct Children {
     pub newest: [AtomicU32; 64],
     /// How many processes ran without a data file.
     pub lost: AtomicU32,
+    /// How often neither a process nor the launcher could save a copy of a binary.
+    pub failed_copies: AtomicU32,
     /// How many warnings about unrecorded processes went to a standard error that was redirected.
     pub hidden_warnings: AtomicU32,
     /// The first of these, each padded with zeros. The launcher repeats them.

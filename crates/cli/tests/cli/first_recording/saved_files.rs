@@ -99,3 +99,18 @@ fn a_mapped_file_takes_space_once_until_its_last_trace_goes() {
     assert_eq!(run("mv all/b all/moved; relive replay all/moved; relive rm all/moved"), second);
     assert!(megabytes() <= 1, "{}", megabytes());
 }
+
+#[test]
+fn record_says_when_it_has_no_room_for_the_copies() {
+    needs::NAMESPACES.require();
+    let inner = "mount -t tmpfs -o size=64m none small && $RELIVE record -o small/t echo hi && $RELIVE replay small/t";
+    let both = run(&Sandbox::new(), &format!("mkdir small; unshare -rm sh -c '{inner}'"));
+    assert_eq!(both.stdout, "hi\nhi\n");
+    assert_eq!(both.stderr.matches("could not be copied into the trace").count(), 1, "{}", both.stderr);
+}
+
+#[test]
+fn a_hunt_without_a_failure_leaves_no_copies() {
+    let script = "export XDG_CACHE_HOME=$PWD/cache; relive hunt -q --runs 1 true; ls cache/relive/files";
+    assert_eq!(run(&Sandbox::new(), script).stdout, "");
+}

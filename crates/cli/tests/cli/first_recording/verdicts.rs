@@ -3,6 +3,7 @@
 use super::{run, sandbox_with};
 use relive_testing::needs;
 use relive_testing::sandbox::Sandbox;
+use relive_trace::manifest::Manifest;
 
 #[test]
 fn races_names_a_child_that_was_left_out() {
@@ -32,6 +33,29 @@ fn of_two_recorders_with_one_folder_one_keeps_its_trace() {
         relive record -q -o t$round echo kept & relive record -q -o t$round echo kept & wait; relive replay t$round
     done";
     assert_eq!(run(&Sandbox::new(), script).stdout, "kept\n".repeat(40));
+}
+
+#[test]
+fn no_command_records_into_a_folder_that_another_has_just_taken() {
+    needs::program("flock").require();
+    let sandbox = Sandbox::new();
+    for command in ["record", "record --level library", "hunt"] {
+        let refused = sandbox.shell(&format!("mkdir -p t; flock t $RELIVE {command} -o t true"));
+        assert_eq!(refused.status, Some(125), "{command}");
+        assert!(refused.stderr.contains("another recording is using this folder"), "{}", refused.stderr);
+        assert!(sandbox.path("t").is_dir());
+    }
+}
+
+#[test]
+fn a_divergence_names_the_timeouts_of_its_recording() {
+    let sandbox = Sandbox::new();
+    run(&sandbox, "touch input; relive record --order-only -o t test -e input; rm input");
+    let mut manifest = Manifest::read(&sandbox.path("t")).unwrap();
+    manifest.expired = [("other threads before a crash".to_owned(), 2)].into();
+    manifest.write(&sandbox.path("t")).unwrap();
+    let report = sandbox.relive(["replay", "t"]).stderr;
+    assert!(report.contains("the recording's wait for other threads before a crash timed out 2 times"), "{report}");
 }
 
 #[test]
