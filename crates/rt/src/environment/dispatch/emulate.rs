@@ -10,6 +10,7 @@ use crate::environment::files::proc_exe;
 use crate::environment::memory::changes;
 use crate::environment::memory::shared_files::changed::Change;
 use crate::environment::ordering::timed_waits;
+use crate::environment::process::new_thread;
 use crate::environment::{output, signals};
 use crate::gate::replay::{self, syscalls as replayed};
 use crate::gate::schedule;
@@ -91,8 +92,7 @@ unsafe fn record_call(
 #[inline(never)]
 pub(crate) unsafe fn emulate(thread: &mut Thread, number: usize, arguments: &[usize; 6], outputs: &[Output]) -> isize {
     let before = relive_calls::before(outputs, arguments, &Program);
-    // A replay skips the calls of a thread creation that fails.
-    let is_anchor = thread.serial.is_on() && !replayed::reads_clock(number) && thread.newborn.is_null();
+    let is_anchor = thread.serial.is_on() && !replayed::reads_clock(number) && !new_thread::may_skip(thread, number);
     let result = if control::mode() == Mode::Record {
         // SAFETY: guaranteed by the caller.
         unsafe { record_call(thread, number, arguments, outputs, &before) }

@@ -4,10 +4,12 @@
 //! them. That is too late if other code runs first, and a foreign thread has no such routine.
 
 use crate::lifecycle::{self, Child, Creation};
-use crate::state::{control, thread};
+use crate::state::control;
+use crate::state::thread::{self, Thread};
 use core::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use relive_sys::abi::tls;
 use relive_sys::interpose::runtime_stack;
+use relive_sys::linux::syscall::number::{FUTEX, SCHED_YIELD};
 use relive_sys::linux::syscall_dispatch::CLEAR_REGISTERS;
 use relive_trace::layout::CLEARED_REGISTERS_SINCE;
 
@@ -21,6 +23,13 @@ static IS_WRAPPED: AtomicBool = AtomicBool::new(false);
 /// `AddressSanitizer` makes each thread allocate and take locks before its start routine.
 pub fn note_wrapper() {
     IS_WRAPPED.store(true, Relaxed);
+}
+
+/// Whether a replay may leave out this system call, because it belongs to a thread creation, which may fail. A wrapper's
+/// waits for its locks do not count, since the context switches there must be replayed.
+pub(crate) fn may_skip(thread: &Thread, number: usize) -> bool {
+    let is_wait_of_wrapper = matches!(number, FUTEX | SCHED_YIELD) && IS_WRAPPED.load(Relaxed);
+    !thread.newborn.is_null() && !is_wait_of_wrapper
 }
 
 /// The argument for the thread that `clone` creates with these flags and this thread pointer.
