@@ -136,7 +136,7 @@ pub fn shared_joining_no_signals(clock: &AtomicU64, also: u64, kind: Kind) {
 
 /// Records an event that comes after the clock value `clock`, and runs no deferred signal handlers. The caller updates
 /// the objects, whose locks it holds.
-#[inline(always)]
+#[inline]
 pub(crate) fn after_no_signals(mut clock: u64, kind: Kind) {
     let Some(thread) = recorder_no_signals(clock) else { return };
     thread.tally[kind.family() as usize] += 1;

@@ -45,22 +45,13 @@ impl<T> Lock<T> {
     }
 
     /// Acquires the lock. The caller must block signals first if a handler might take the lock too.
-    #[inline]
     pub fn lock(&self) -> Guard<'_, T> {
-        if self.state.compare_exchange(FREE, HELD, Ordering::Acquire, Ordering::Relaxed).is_err() {
-            self.lock_contended();
+        if self.state.compare_exchange(FREE, HELD, Ordering::Acquire, Ordering::Relaxed).is_err() && !self.spin() {
+            while self.state.swap(CONTENDED, Ordering::Acquire) != FREE {
+                futex_wait(&self.state, CONTENDED, None);
+            }
         }
         Guard { lock: self, value: PhantomData }
-    }
-
-    #[cold]
-    fn lock_contended(&self) {
-        if self.spin() {
-            return;
-        }
-        while self.state.swap(CONTENDED, Ordering::Acquire) != FREE {
-            futex_wait(&self.state, CONTENDED, None);
-        }
     }
 
     /// Spins briefly before the caller sleeps, since critical sections are shorter than a sleep. Returns whether it got

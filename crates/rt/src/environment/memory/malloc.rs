@@ -133,7 +133,7 @@ fn caller() -> Option<&'static mut Thread> {
 }
 
 /// Enters the allocator, as an event on `arenas` if the process has had threads. Returns whether [`leave`] must follow.
-#[inline(always)]
+#[inline]
 pub fn enter(arenas: impl FnOnce() -> Arenas) -> bool {
     let Some(thread) = caller().filter(|thread| is_used() && !thread.passthrough) else { return false };
     let locked = if arenas::are_ordered(thread) { arenas() } else { Arenas::NONE };
@@ -146,14 +146,14 @@ pub fn enter(arenas: impl FnOnce() -> Arenas) -> bool {
 }
 
 /// Leaves the allocator, if the calling thread is inside. Returns whether it was.
-#[inline(always)]
+#[inline]
 pub fn leave() -> bool {
     races::leaves_allocator();
     leave_after_fork()
 }
 
 /// Like [`leave`], without a call of the race detector, which does not know a fork child yet.
-#[inline(always)]
+#[inline]
 pub fn leave_after_fork() -> bool {
     let Some(locked) = thread::current_if_known().and_then(|thread| thread.malloc.inside) else { return false };
     if locked != Arenas::NONE {
@@ -165,7 +165,7 @@ pub fn leave_after_fork() -> bool {
 }
 
 /// Runs one of the allocator's functions between [`enter`] and [`leave`].
-#[inline(always)]
+#[inline]
 pub fn ordered<R>(arenas: impl FnOnce() -> Arenas, function: impl FnOnce() -> R) -> R {
     let has_entered = enter(arenas);
     let result = function();

@@ -99,7 +99,7 @@ impl Arenas {
     }
 
     /// Takes the locks, as one event.
-    #[inline(always)]
+    #[inline]
     pub(super) fn lock(self) {
         if control::mode() == Mode::Replay {
             return self.replay_lock();
@@ -140,7 +140,7 @@ impl Arenas {
     }
 
     /// Releases the locks. The next call comes after the events that this one has taken, such as those of `mmap`.
-    #[inline(always)]
+    #[inline]
     pub(super) fn unlock(self) {
         let clock = (control::mode() == Mode::Record).then(|| thread::current().clock_base());
         for arena in self.each() {
