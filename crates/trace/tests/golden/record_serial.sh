@@ -8,3 +8,5 @@ gcc -g -O1 -pthread -o /tmp/demo/v1 "$here/v1.c"
 cd /tmp/demo
 unshare -u sh -c 'hostname demo; exec "$@"' sh \
     env -i PATH=/usr/bin:/bin HOME=/tmp/demo "$1" record --chaos --seed 1 -o "$here/$2" -- ./v1 || test $? = 5
+# The copies of the binaries stay out of git.
+rm -f "$here/$2"/*kept-*
