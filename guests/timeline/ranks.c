@@ -62,6 +62,15 @@ int main(int count, char **arguments) {
         if (rank == 1) MPI_Wait(&request, MPI_STATUS_IGNORE);  // never received
         MPI_Barrier(MPI_COMM_WORLD);  // barrier
     }
+    if (!strcmp(kind, "functions") || !strcmp(kind, "finalize")) {
+        write(1, ".\n", 2);
+        if (rank == 0) MPI_Allreduce(MPI_IN_PLACE, &value, 1, MPI_INT, MPI_SUM, MPI_COMM_WORLD);
+        if (!strcmp(kind, "functions")) MPI_Barrier(MPI_COMM_WORLD);
+    }
+    if (!strcmp(kind, "roots")) {
+        write(1, ".\n", 2);
+        MPI_Bcast(&value, 1, MPI_INT, other, MPI_COMM_WORLD);
+    }
     MPI_Finalize();
     return 0;
 }

@@ -74,7 +74,7 @@ operations! {
     MpiSend,
     /// Like [`Op::MpiSend`], for a receive or a probe.
     MpiReceive,
-    /// A collective operation on the communicator `object` with the request `key`.
+    /// A collective operation on the communicator `object` with the request `key`. `detail` is its root plus one, or 0.
     MpiCollective,
     /// The persistent request `key` is started.
     MpiStart,

@@ -10,6 +10,7 @@
 
 mod abi;
 mod function;
+mod sent;
 mod table;
 
 pub use abi::{Abi, Combiner, Constant, Family};

@@ -127,7 +127,8 @@ impl Report {
         report
     }
 
-    /// Sets the notes to the advice on those files without symbols that the report shows.
+    /// Sets the notes to the advice on those files without symbols that the report shows, and to the MPI calls that
+    /// do not match.
     fn advise(&mut self, timeline: &Timeline) {
         let holders =
             self.blocked.iter().flat_map(|it| it.holders.iter().map(|holder| &holder.stack).chain([&it.stack]));
@@ -136,6 +137,9 @@ impl Report {
         let modules: BTreeSet<&str> = stacks.flat_map(|stack| &stack.0).filter_map(|it| it.module.as_deref()).collect();
         let is_shown = |note: &&String| modules.iter().any(|module| note.starts_with(module));
         self.notes = timeline.notes.iter().filter(is_shown).cloned().collect();
+        if self.has_waiting_threads() {
+            self.notes.extend(timeline.mismatch.clone());
+        }
     }
 
     /// The whole report.

@@ -21,6 +21,8 @@ pub struct Timeline {
     pub(crate) partial: Vec<String>,
     pub(crate) is_cut_short: bool,
     pub(crate) notes: Vec<String>,
+    /// The first collective MPI operation in which the ranks differ in function or root.
+    pub(crate) mismatch: Option<String>,
 }
 
 impl Timeline {

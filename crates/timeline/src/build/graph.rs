@@ -29,6 +29,7 @@ impl Graph {
             partial: partial.into_iter().map(printable).collect(),
             is_cut_short,
             notes: Vec::new(),
+            mismatch: None,
         };
         let (named, numbered) = (FxHashMap::default(), FxHashMap::default());
         Self { timeline, ticks_per_ms: 1, work: Vec::new(), named, numbered }

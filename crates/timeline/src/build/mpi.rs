@@ -9,7 +9,7 @@ use super::threads::Step;
 use crate::model::{Class, Event, Kind};
 use crate::source::Replay;
 pub(super) use job::Job;
-use job::{Call, Moment, Part};
+use job::{Call, Called, Moment, Part};
 use relive_eventlog::Op;
 use relive_mpi::{Class as Function, Form, Start};
 use relive_trace::mpi::Signature;
@@ -25,6 +25,7 @@ struct Operation {
     tag: i32,
     /// The class of the function that has described it.
     function: Function,
+    name: &'static str,
 }
 
 #[derive(Default)]
@@ -60,7 +61,7 @@ pub(super) struct Rank<'a, 'j> {
     /// By group and handle. Sends that are complete at once may share a handle.
     requests: FxHashMap<(u32, u64), Vec<Request>>,
     communicators: FxHashMap<(u32, u64), usize>,
-    functions: FxHashMap<u64, Option<Function>>,
+    functions: FxHashMap<u64, Option<(Function, &'static str)>>,
 }
 
 impl<'a, 'j> Rank<'a, 'j> {
@@ -72,12 +73,14 @@ impl<'a, 'j> Rank<'a, 'j> {
 
     pub(super) fn begin(&mut self, graph: &mut Graph, writer: u32, step: &Step<'_>) {
         let id = step.record.object;
-        let find = || relive_mpi::find_by_id(id as u32).map(|entry| entry.function.class);
-        let Some(function) = *self.functions.entry(id).or_insert_with(find) else { return };
+        let find = || relive_mpi::find_by_id(id as u32).map(|entry| (entry.function.class, entry.function.name));
+        let Some((function, name)) = *self.functions.entry(id).or_insert_with(find) else { return };
         graph.timeline.groups[step.group as usize].calls_mpi = true;
         let call = Call {
             track: step.track,
             object: graph.numbered(Class::MpiFunction, id),
+            // `MPI_Init` and `MPI_Init_thread` match each other.
+            name: if function == Function::Init { "Init" } else { name },
             site: step.site,
             rank: self.number,
             start: Moment { clock: self.clock, stamp: step.record.stamp },
@@ -114,7 +117,7 @@ impl<'a, 'j> Rank<'a, 'j> {
             op => {
                 let communicator = self.communicators.get(&(step.group, record.object)).copied();
                 let (peer, tag) = ((record.detail >> 32) as i32, record.detail as i32);
-                let operation = Operation { op, communicator, peer, tag, function };
+                let operation = Operation { op, communicator, peer, tag, function, name: open.call.name };
                 if is_persistent(function) {
                     self.requests.insert(handle, [Request { persistent: Some(operation), parts: Vec::new() }].into());
                     return;
@@ -187,7 +190,7 @@ fn is_persistent(function: Function) -> bool {
 impl Thread<'_> {
     /// Starts an operation in the open call. Returns what its completion waits for, if that is known.
     fn start(&mut self, job: &mut Job, graph: &mut Graph, operation: Operation) -> Option<Part> {
-        let Operation { op, communicator, mut peer, mut tag, function } = operation;
+        let Operation { op, communicator, mut peer, mut tag, function, name } = operation;
         if op == Op::MpiReceive {
             if peer == Signature::ANY || tag == Signature::ANY && peer != Signature::NO_PROCESS {
                 self.recorded.matched(self.wildcards).into_iter().for_each(|it| (peer, tag) = (it.source, it.tag));
@@ -204,7 +207,10 @@ impl Thread<'_> {
         let communicator = job.known(communicator)?;
         let mut push = |kind| graph.push(call.track, Event::new(kind, call.object, call.site));
         match op {
-            Op::MpiCollective => Some(job.arrive(call, communicator, push(Kind::Arrive))),
+            Op::MpiCollective => {
+                let called = Called { name, root: (tag as u32).checked_sub(1) };
+                Some(job.arrive(call, communicator, push(Kind::Arrive), called))
+            }
             _ if peer == Signature::NO_PROCESS => None,
             Op::MpiSend => {
                 let is_synchronous = matches!(function, Function::Send { nonblocking: "Issend", .. });

@@ -37,6 +37,19 @@ fn ranks_that_wait_for_each_other_are_a_deadlock(mpi: Mpi) {
     }
 }
 
+#[test(full)]
+fn ranks_in_collective_operations_that_do_not_match_are_a_deadlock() {
+    let site = Mpi::Mpich.site_with("timeline/ranks.c");
+    for (kind, calls) in [
+        ("functions", "rank 0 calls MPI_Allreduce where rank 1 calls MPI_Barrier"),
+        ("finalize", "rank 0 calls MPI_Allreduce where rank 1 calls MPI_Finalize"),
+        ("roots", "rank 0 calls MPI_Bcast with root 1 where rank 1 calls MPI_Bcast with root 0"),
+    ] {
+        record_hang(&site, &format!("-o {kind} $MPIRUN -n 2 ./guest {kind}"), 2, 9);
+        expect_parts(&site.run(&format!("relive locks {kind}")).expect_code(66).text(), &["cycle", calls]);
+    }
+}
+
 fn messages_follow_the_ranks_of_their_communicator(mpi: Mpi) {
     let site = mpi.site_with("timeline/ranks.c");
     site.run("relive record -o T $MPIRUN -n 3 ./guest ring").expect_code(0);

@@ -11,7 +11,7 @@ use crate::state::thread;
 use crate::tools::event_log::{self, append_note};
 use alloc::vec::Vec;
 use relive_eventlog::{Op, Record};
-use relive_mpi::{Argument, Class, Completion, Form, Output, Scope, Start};
+use relive_mpi::{Argument, Class, Completion, Form, Output, Ranks, Scope, Start};
 
 /// The functions that create a communicator from the one in their first argument, and whether it has the same members.
 const CREATORS: [(&str, bool); 13] = [
@@ -150,7 +150,7 @@ impl Logged {
             class => {
                 if let Some(communicator) = communicator_of_collective(call.target.entry.function.name, class) {
                     let request = if let Class::Request { request: at, .. } = class { request(at) } else { 0 };
-                    note(Op::MpiCollective, call.handle(communicator), request, 0);
+                    note(Op::MpiCollective, call.handle(communicator), request, root_of(call));
                 }
             }
         }
@@ -170,6 +170,14 @@ impl Logged {
                 }
             }
         }
+    }
+}
+
+/// The root of a collective operation plus one, or 0 if it has none.
+fn root_of(call: &Call<'_>) -> u64 {
+    match call.target.entry.function.collective_buffer().map(|buffer| buffer.ranks) {
+        Some(Ranks::Root(at) | Ranks::Receivers(at) | Ranks::Others(at)) => call.int(at).max(0) as u64 + 1,
+        Some(Ranks::All) | None => 0,
     }
 }
 

@@ -10,6 +10,7 @@ use crate::build::graph::Graph;
 use crate::model::{Event, Kind, NONE, Need, Span};
 use relive_trace::mpi::Signature;
 use rustc_hash::FxHashMap;
+use std::fmt;
 use std::ops::Range;
 
 /// The latency of a message between ranks that were not replayed together on one host.
@@ -39,6 +40,8 @@ pub(super) enum Part {
 pub(super) struct Call {
     pub(super) track: u32,
     pub(super) object: u32,
+    /// The function's name without `MPI_`.
+    pub(super) name: &'static str,
     pub(super) site: u32,
     pub(super) rank: u32,
     pub(super) start: Moment,
@@ -68,10 +71,40 @@ struct Channel {
     receives: Vec<(Moment, u32)>,
 }
 
+/// What all ranks must have in common in a collective operation.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) struct Called {
+    pub(super) name: &'static str,
+    pub(super) root: Option<u32>,
+}
+
+#[derive(Clone, Copy)]
+struct Arrival {
+    moment: Moment,
+    event: u32,
+    rank: u32,
+    called: Called,
+}
+
+impl fmt::Display for Arrival {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(out, "rank {} calls MPI_{}", self.rank, self.called.name)?;
+        self.called.root.map_or(Ok(()), |root| write!(out, " with root {root}"))
+    }
+}
+
 struct Collective {
     communicator: usize,
-    /// The time, event and rank of each arrival.
-    arrivals: Vec<(Moment, u32, u32)>,
+    arrivals: Vec<Arrival>,
+}
+
+impl Collective {
+    /// Describes two calls that do not match, if there are any.
+    fn mismatch(&self) -> Option<String> {
+        let first = self.arrivals.first()?;
+        let other = self.arrivals.iter().find(|other| other.called != first.called)?;
+        Some(format!("{first} where {other}"))
+    }
 }
 
 /// Things that several ranks go through in the same order.
@@ -180,12 +213,12 @@ impl Job {
         Some(Part::Receive { channel, number })
     }
 
-    pub(super) fn arrive(&mut self, call: &Call, communicator: usize, event: u32) -> Part {
+    pub(super) fn arrive(&mut self, call: &Call, communicator: usize, event: u32, called: Called) -> Part {
         let index = self.sequences.entry(communicator).or_default().next(call.rank, || {
             self.collectives.push(Collective { communicator, arrivals: Vec::new() });
             self.collectives.len() - 1
         });
-        self.collectives[index].arrivals.push((call.start, event, call.rank));
+        self.collectives[index].arrivals.push(Arrival { moment: call.start, event, rank: call.rank, called });
         Part::Collective(index as u32)
     }
 
@@ -233,9 +266,10 @@ impl Job {
 
     /// Links all calls, once the logs of all ranks have been read.
     pub(in crate::build) fn finish(mut self, graph: &mut Graph) {
+        graph.timeline.mismatch = self.collectives.iter().find_map(Collective::mismatch);
         for Collective { arrivals, .. } in &mut self.collectives {
-            arrivals.sort_by_key(|(moment, ..)| moment.stamp);
-            arrivals.windows(2).for_each(|pair| graph.event_mut(pair[1].1).link = pair[0].1);
+            arrivals.sort_by_key(|arrival| arrival.moment.stamp);
+            arrivals.windows(2).for_each(|pair| graph.event_mut(pair[1].event).link = pair[0].event);
         }
         let assumed = self.completed.iter().filter(|call| !self.link(graph, call)).count();
         if assumed > 0 {
@@ -289,8 +323,8 @@ impl Job {
                 let arrivals = &self.collectives[index as usize].arrivals;
                 // Some members of a broadcast or a reduction leave before others arrive.
                 let is_timed = self.clocks.len() == 1;
-                let count = arrivals.partition_point(|(moment, ..)| !is_timed || moment.stamp <= call.end);
-                let &(moment, event, _) = arrivals[..count].last()?;
+                let count = arrivals.partition_point(|arrival| !is_timed || arrival.moment.stamp <= call.end);
+                let &Arrival { moment, event, .. } = arrivals[..count].last()?;
                 Some((if is_timed { moment } else { Moment { clock: NONE, ..moment } }, event))
             }
             Part::Unmatched { .. } => None,
@@ -331,7 +365,9 @@ impl Job {
             }
             Part::Collective(index) => {
                 let Collective { communicator, arrivals } = &self.collectives[index as usize];
-                let is_missing = |rank: &u32| arrivals.iter().all(|arrival| arrival.2 != *rank);
+                let called_by = |rank| arrivals.iter().find(|it| it.rank == rank).map(|it| it.called);
+                let own = called_by(rank);
+                let is_missing = |&other: &u32| called_by(other) != own;
                 self.communicators[*communicator].iter().copied().filter(is_missing).collect()
             }
             Part::Unmatched { communicator, peer, tag } => {

@@ -1,0 +1,64 @@
+//! Which buffer an MPI function sends.
+
+use crate::function::Amount::{Count, Own, PerRank, Typed, Varying};
+use crate::function::{Amount, Argument, Buffer, Class, Form, Function, Output, Ranks, Start};
+
+/// For each collective operation: the amount and the datatype of its send buffer, which is always the first argument.
+/// For the two `Reduce_scatter` functions this is only the start of the buffer.
+const COLLECTIVES: [(&str, Amount, Argument); 16] = [
+    ("Bcast", Count(1), 2),
+    ("Gather", Count(1), 2),
+    ("Gatherv", Count(1), 2),
+    ("Scatter", PerRank(1), 2),
+    ("Scatterv", Varying(1, 2), 3),
+    ("Allgather", Count(1), 2),
+    ("Allgatherv", Count(1), 2),
+    ("Alltoall", PerRank(1), 2),
+    ("Alltoallv", Varying(1, 2), 3),
+    ("Alltoallw", Typed(1, 2), 3),
+    ("Reduce", Count(2), 3),
+    ("Allreduce", Count(2), 3),
+    ("Reduce_scatter", Own(2), 3),
+    ("Reduce_scatter_block", Count(2), 3),
+    ("Scan", Count(2), 3),
+    ("Exscan", Count(2), 3),
+];
+
+impl Function {
+    /// The buffer that a collective operation fills.
+    pub fn collective_buffer(&self) -> Option<Buffer> {
+        let Output::Buffer(buffer) = *self.outputs.first()? else { return None };
+        buffer.communicator.map(|_| buffer)
+    }
+
+    /// The buffer that a call sends; its `ranks` are those that send. `None` also for persistent operations and
+    /// neighbourhood collectives.
+    pub fn sent(&self) -> Option<Buffer> {
+        let name = match self.class {
+            Class::Send { form: Form::Blocking | Form::Nonblocking, .. }
+            | Class::SendReceive(_)
+            | Class::SendReceiveReplace(_) => {
+                let ranks = Ranks::All;
+                return Some(Buffer {
+                    address: 0,
+                    amount: Count(1),
+                    datatype: 2,
+                    communicator: None,
+                    ranks,
+                    is_filled: true,
+                });
+            }
+            Class::Blocking => self.name,
+            Class::Request { start: Start::Immediate, .. } => self.name.strip_prefix('I')?,
+            _ => return None,
+        };
+        let &(_, amount, datatype) = COLLECTIVES.iter().find(|(known, ..)| known.eq_ignore_ascii_case(name))?;
+        let received = self.collective_buffer()?;
+        let ranks = match received.ranks {
+            Ranks::All => Ranks::All,
+            Ranks::Root(root) => Ranks::Receivers(root),
+            Ranks::Receivers(root) | Ranks::Others(root) => Ranks::Root(root),
+        };
+        Some(Buffer { address: 0, amount, datatype, ranks, ..received })
+    }
+}
