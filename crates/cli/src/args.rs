@@ -9,6 +9,7 @@ use crate::doctor::DoctorArgs;
 use crate::dump::DumpArgs;
 use crate::hunt::HuntArgs;
 use crate::ls::LsArgs;
+use crate::mpi::OtherData;
 use crate::pack::{PackArgs, UnpackArgs};
 use crate::rm::RmArgs;
 use crate::stats::StatsArgs;
@@ -253,6 +254,8 @@ pub(crate) struct RacesArgs {
     /// Replay even if this CPU lacks features of the CPU that made the recording
     #[arg(long)]
     pub(crate) allow_processor: bool,
+    #[command(flatten)]
+    pub(crate) other_data: OtherData,
     /// Also report how many segments (runs of code between synchronisation operations) a detector would store and
     /// compare if it kept each one until nothing can race with it
     #[arg(long)]
@@ -287,6 +290,7 @@ impl RacesArgs {
             suppressions: Vec::new(),
             annotations: Vec::new(),
             allow_processor: false,
+            other_data: OtherData::default(),
             segments: false,
             learnt: None,
             quiet,
@@ -402,10 +406,8 @@ pub(crate) struct ReplayArgs {
     /// Replay even if this CPU lacks features of the CPU that made the recording
     #[arg(long)]
     pub(crate) allow_processor: bool,
-    /// Replay an MPI job even if its messages differ from the recorded ones, as happens if they contain addresses or
-    /// uninitialised bytes
-    #[arg(long)]
-    pub(crate) allow_other_data: bool,
+    #[command(flatten)]
+    pub(crate) other_data: OtherData,
     /// Run all of the program's code through the binary translator, as `relive races` does, but without instrumentation
     #[arg(long, conflicts_with = "gdb")]
     pub(crate) dbi: bool,

@@ -9,7 +9,8 @@ use std::time::Duration;
 pub(crate) struct ChaosArgs {
     /// Switch threads at the moments that are likeliest to expose a bug; implies --level serial
     ///
-    /// This is one run of `relive hunt`. If the program deadlocks, relive says so and kills it.
+    /// This is one run of `relive hunt`. If the program deadlocks, relive says so and kills it. In an MPI job it
+    /// varies the timing, the matching and the buffering of messages instead, and records an order trace.
     #[arg(id = "chaos", long = "chaos", conflicts_with_all = ["learn", "learnt"])]
     pub(crate) is_on: bool,
     /// With --chaos, the seed that selects the strategy and its choices [default: random]
@@ -27,6 +28,10 @@ pub(crate) struct ChaosArgs {
 }
 
 impl ChaosArgs {
+    pub(crate) fn has_seed(&self) -> bool {
+        self.seed.is_some()
+    }
+
     /// The parameters of the run, if it is to be adversarial.
     pub(crate) fn parameters(&self) -> Option<Chaos> {
         self.is_on.then(|| Chaos {

@@ -88,8 +88,8 @@ fn advice(remedy: Remedy, folder: &Path, manifest: &Manifest, options: &ReplayAr
             ("stop there in gdb (add --process N for a child process)", replay_command(folder, &["--gdb"], options))
         }
         Remedy::AllowOtherData => {
-            // `folder` is that of a rank, inside the folder of its job.
-            let job = folder.parent().unwrap_or(folder);
+            // The rank of an order trace replays only with its job, whose folder holds `folder`.
+            let job = folder.parent().filter(|_| !manifest.environment_recorded).unwrap_or(folder);
             ("replay without this check", replay_command(job, &["--allow-other-data"], options))
         }
         Remedy::ReplayAllProcesses => ("replay all processes", replay_command(folder, &[], options)),

@@ -15,8 +15,10 @@ use relive_session::hunt::{Failure, Found, HuntError, HuntOptions, Hunted, hunt}
 use relive_session::launch::signals;
 use relive_session::launch::supervise::Outcome;
 use relive_session::record::random_seed;
+use relive_session::replay::Allow;
 use relive_session::store::Store;
 use relive_session::store::file_store::FileStore;
+use relive_trace::job::is_job;
 use serde_json::{Value, json};
 use std::ffi::OsString;
 use std::fs::{self, File};
@@ -82,8 +84,8 @@ pub(crate) struct HuntArgs {
 /// Hunts, reports the result and returns the exit status.
 pub(crate) fn run(options: &HuntArgs) -> Result<u8> {
     let program = Program::find(&options.program).map_err(with_exit_code)?;
-    if mpi::record::is_job(&program) {
-        bail!("hunt in {}: the serial level does not work for an MPI job", program.path.display());
+    if mpi::record::singleton(&program).is_some() {
+        bail!("hunt in {0}: it is an MPI program; give it a launcher, as in `mpirun -n 2 {0}`", program.path.display());
     }
     let is_new = options.output.as_ref().is_some_and(|folder| !folder.exists());
     let named = options.output.as_deref().map(create_named).transpose()?;
@@ -194,8 +196,9 @@ fn report(found: &Found, folder: &Path, options: &HuntArgs) -> Result<Value> {
     let (run, seed, strategy) = (found.run, found.chaos.seed, &found.chaos.strategy);
     let replay = output::command(["relive".as_ref(), "replay".as_ref(), folder.as_os_str()]);
     message::say(format_args!("run {run} failed: {what} (seed {seed}, strategy: {strategy})"));
-    let is_deadlock = matches!(found.failure, Failure::Deadlock);
-    let locks = is_deadlock.then(|| blocked::replay_and_report(folder, false)).flatten();
+    // Only the replay of a job shows whether its ranks wait for each other.
+    let may_be_deadlock = found.failure == Failure::Deadlock || found.failure == Failure::Timeout && is_job(folder);
+    let locks = may_be_deadlock.then(|| blocked::replay_and_report(folder, Allow::default())).flatten();
     message::say(format_args!("to replay it: {replay}"));
     let trace = folder.to_string_lossy();
     Ok(json!({

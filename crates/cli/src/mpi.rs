@@ -10,11 +10,21 @@ pub(crate) mod stats;
 use crate::message::{self, ExitWith};
 use crate::{OWN_FAILURE, pack};
 use anyhow::{Context, Result, bail};
+use clap::Args;
 use relive_session::mpi::{JobTrace, Member};
 use relive_trace::job;
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
+
+/// The option of every command that replays an MPI job or a rank.
+#[derive(Clone, Copy, Debug, Default, Args)]
+pub(crate) struct OtherData {
+    /// Replay an MPI job even if its messages or its output differ from the recording, as happens if they contain
+    /// addresses or uninitialised bytes
+    #[arg(id = "allow_other_data", long = "allow-other-data")]
+    pub(crate) is_allowed: bool,
+}
 
 /// The start of the command that the launcher runs for each rank.
 fn own_command(command: &str) -> Result<Vec<OsString>> {

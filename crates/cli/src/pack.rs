@@ -10,6 +10,7 @@ use crate::{embedded, message};
 use anyhow::{Result, bail};
 use clap::Args;
 use indicatif::{ProgressBar, ProgressStyle};
+use relive_session::replay::Allow;
 use relive_session::store::unpack::{PackedTrace, is_packed};
 use relive_session::store::{Store, pack};
 use relive_trace::packed::EXTENSION;
@@ -30,6 +31,8 @@ pub(crate) struct PackArgs {
     /// For an MPI job, pack this rank so that it can be replayed on its own
     #[arg(long, value_name = "N")]
     rank: Option<u32>,
+    #[command(flatten)]
+    other_data: mpi::OtherData,
     /// The file to create [default: NAME.relive in the current folder]
     #[arg(short, long, value_name = "FILE")]
     output: Option<PathBuf>,
@@ -60,7 +63,8 @@ pub(crate) fn pack(options: &PackArgs) -> Result<u8> {
     if std::fs::symlink_metadata(&to).is_ok() {
         bail!("write {}: it exists already; remove it or name another file with -o", to.display());
     }
-    let needs = Needs::SelfContained(JobReplayOptions { quiet: options.quiet, ..JobReplayOptions::default() });
+    let allow = Allow { other_data: options.other_data.is_allowed, ..Allow::default() };
+    let needs = Needs::SelfContained(JobReplayOptions { allow, quiet: options.quiet, verbose: false });
     let folder = mpi::select(folder, options.rank, needs)?;
     let bar = bar("packing", options.quiet);
     let done = pack::pack(&folder, &to, &mut |done, all| advance(&bar, done, all));

@@ -5,6 +5,7 @@
 
 use crate::args::{self, RacesArgs, RacesFormat, RecordArgs, ReplayArgs};
 use crate::message::{self, ExitWith};
+use crate::mpi::OtherData;
 use crate::mpi::replay::JobReplayOptions;
 use crate::mpi::{self, Needs};
 use crate::record::record_to_folder;
@@ -40,9 +41,21 @@ const SIGNAL_BASE: i32 = 128;
 /// The result of an analysis, or the exit status for the signal with which the user interrupted it.
 pub(crate) type OrInterrupted<T> = std::result::Result<T, u8>;
 
+impl RacesArgs {
+    /// The options of an analysis that another command needs.
+    pub(crate) fn allowing(allow: Allow, quiet: bool) -> Self {
+        let other_data = OtherData { is_allowed: allow.other_data };
+        Self { allow_processor: allow.processor, other_data, ..Self::of_recording(quiet) }
+    }
+
+    fn allow(&self) -> Allow {
+        Allow { rebuilt: false, processor: self.allow_processor, other_data: self.other_data.is_allowed }
+    }
+}
+
 /// Looks for races, prints the report on stdout and returns the exit status.
 pub(crate) fn run(options: &RacesArgs) -> Result<u8> {
-    let needs = Needs::SelfContained(JobReplayOptions { quiet: options.quiet, ..JobReplayOptions::default() });
+    let needs = Needs::SelfContained(JobReplayOptions { allow: options.allow(), quiet: options.quiet, verbose: false });
     let folder =
         if options.live { record_first(options)? } else { mpi::find(options.trace.as_deref(), options.rank, needs)? };
     let report = match analyse(&folder, options)? {
@@ -82,7 +95,7 @@ pub(crate) struct RoundFindings {
 /// Runs the race detector on the recording in `folder` to find further accesses that should be ordered.
 pub(crate) fn learn(folder: &Path) -> Result<RoundFindings> {
     let options = RacesArgs::of_recording(true);
-    let allow = Allow { rebuilt: false, processor: false };
+    let allow = Allow::default();
     let replayer = Replayer::open(folder, &embedded::runtime()?, allow)?;
     let ordered = OrderedAccesses::from_manifest(&replayer.recording().manifest.accesses);
     let extras = AnalysisExtras { segments: false, accesses: true, ordering_first: true };
@@ -109,7 +122,7 @@ pub(crate) fn first_race(replayer: &Replayer, diverged: &DivergenceReport, optio
     if manifest.ended_ms?.saturating_sub(manifest.started_ms) > RECORDING_MS_MAX || diverged.stuck_spin.is_some() {
         return None;
     }
-    let allow = Allow { rebuilt: false, processor: options.allow_processor };
+    let allow = Allow { rebuilt: false, ..options.allow() };
     let searching = Replayer::open(replayer.folder(), &embedded::runtime().ok()?, allow).ok()?;
     let searching = searching.until(Instant::now() + CAUSE_SEARCH_TIME);
     let bar = bar(replayer.recording().events(), options.quiet).with_message("looking for a data race ");
@@ -121,14 +134,14 @@ pub(crate) fn first_race(replayer: &Replayer, diverged: &DivergenceReport, optio
 
 /// The races of the trace in `folder`: those that the last analysis has saved, or else those of a new one. Returns `None`
 /// with a message if the detector cannot run.
-pub(crate) fn saved_or_found(folder: &Path, allow_processor: bool, quiet: bool) -> Result<Option<SavedRaces>> {
+pub(crate) fn saved_or_found(folder: &Path, allow: Allow, quiet: bool) -> Result<Option<SavedRaces>> {
     if let Some(saved) = SavedRaces::read(folder).filter(SavedRaces::has_positions) {
         return Ok(Some(saved));
     }
     if !quiet {
         message::say("looking for data races to mark; --no-races leaves that out");
     }
-    match analyse(folder, &RacesArgs { allow_processor, ..RacesArgs::of_recording(true) }) {
+    match analyse(folder, &RacesArgs::allowing(allow, true)) {
         Ok(Ok((_, saved))) => Ok(Some(saved)),
         Ok(Err(code)) => Err(ExitWith { code, message: String::new() }.into()),
         Err(error) => {
@@ -149,7 +162,7 @@ fn record_first(options: &RacesArgs) -> Result<PathBuf> {
 
 fn analyse(folder: &Path, options: &RacesArgs) -> Result<OrInterrupted<(Report, SavedRaces)>> {
     let report = report_options(options)?;
-    let allow = Allow { rebuilt: false, processor: options.allow_processor };
+    let allow = Allow { rebuilt: false, ..options.allow() };
     let replayer = Replayer::open(folder, &embedded::runtime()?, allow)?;
     let manifest = &replayer.recording().manifest;
     if !manifest.environment_recorded {
@@ -246,7 +259,7 @@ pub(crate) fn race_breakpoints(
     if !options.quiet {
         message::say(format_args!("going to race {}: replaying once more to locate its accesses", race.number));
     }
-    let allow = Allow { rebuilt: false, processor: options.allow_processor };
+    let allow = Allow { rebuilt: false, ..options.allow() };
     match Replayer::open(folder, &embedded::runtime()?, allow)?.race_breakpoints(&known, race) {
         Err(RaceStopError::Interrupted(signal)) => Ok(Err(ended_by(signal))),
         met => Ok(Ok(met?)),

@@ -64,7 +64,8 @@ pub(crate) fn record_into(
     member: Option<&Member>,
     create: impl FnOnce() -> Result<PathBuf>,
 ) -> Result<(PathBuf, Recorded)> {
-    let level = level_of(options)?;
+    let is_order_of_rank = member.is_some() && options.order_only;
+    let level = if is_order_of_rank { Level::Sync } else { level_of(options)? };
     if level == Level::Serial && member.is_some() {
         bail!(
             "record {}: the serial level does not work for an MPI program; use another level",

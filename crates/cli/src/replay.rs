@@ -42,6 +42,11 @@ impl ReplayArgs {
         self
     }
 
+    /// The differences from the recording that the user accepts.
+    pub(crate) fn allow(&self) -> Allow {
+        Allow { rebuilt: self.allow_rebuilt, processor: self.allow_processor, other_data: self.other_data.is_allowed }
+    }
+
     /// The options for running gdb.
     pub(crate) fn debugger(&self) -> Debugger<'_> {
         Debugger { race: None, commands: &self.gdb_command, batch: self.gdb_batch, options: &self.gdb_options }
@@ -73,8 +78,7 @@ pub(crate) fn of_folder(folder: &Path, options: &ReplayArgs) -> Result<u8> {
 
 /// Like [`of_folder`], but also returns whether the replay matched the recording.
 pub(crate) fn replay_and_check(folder: &Path, options: &ReplayArgs) -> Result<(u8, bool)> {
-    let allow = Allow { rebuilt: options.allow_rebuilt, processor: options.allow_processor };
-    let replayer = Replayer::open(folder, &embedded::runtime()?, allow)?;
+    let replayer = Replayer::open(folder, &embedded::runtime()?, options.allow())?;
     let manifest = &replayer.recording().manifest;
     if let Some(rank) = manifest.mpi.as_ref().filter(|_| !manifest.environment_recorded) {
         let folder = folder.display();
@@ -329,7 +333,7 @@ fn repeat(replayer: &Replayer, options: &ReplayArgs, count: u32) -> Result<(u8, 
 
 /// Replays under gdb and stops before each access of the race `name`.
 fn at_race(replayer: Replayer, name: &str, options: &ReplayArgs) -> Result<u8> {
-    let search = RacesArgs { allow_processor: options.allow_processor, ..RacesArgs::of_recording(options.quiet) };
+    let search = RacesArgs::allowing(options.allow(), options.quiet);
     let breakpoints = match races::race_breakpoints(replayer.folder(), name, &search)? {
         Ok(breakpoints) => breakpoints,
         Err(status) => return Ok(status),

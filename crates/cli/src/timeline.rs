@@ -9,9 +9,11 @@ pub(crate) mod locks;
 mod trace;
 
 use crate::message::{self, ExitWith};
+use crate::mpi::OtherData;
 use crate::{OWN_FAILURE, pack};
 use anyhow::{Context, Result};
 use clap::Args;
+use relive_session::replay::Allow;
 use relive_session::store::event_log::EventLogs;
 use relive_timeline::{BuildError, Scales, Schedule, Timeline};
 use std::path::{Path, PathBuf};
@@ -28,6 +30,8 @@ pub(crate) struct TimelineArgs {
     /// Replay even if this CPU lacks features of the CPU that made the recording
     #[arg(long)]
     allow_processor: bool,
+    #[command(flatten)]
+    other_data: OtherData,
     /// Print only the result and errors
     #[arg(short, long)]
     quiet: bool,
@@ -48,6 +52,10 @@ impl Loaded {
 }
 
 impl TimelineArgs {
+    fn allow(&self) -> Allow {
+        Allow { rebuilt: false, processor: self.allow_processor, other_data: self.other_data.is_allowed }
+    }
+
     /// Loads the timeline. `marks_races` runs the race detector unless the trace has its results.
     fn load(&self, marks_races: bool) -> Result<Loaded> {
         let folder = match &self.trace {
@@ -60,7 +68,7 @@ impl TimelineArgs {
 
     fn build(&self, folder: &Path, marks_races: bool) -> Result<Timeline> {
         let fail = || format!("build the timeline of {}", folder.display());
-        let mut trace = Trace::open(folder, self.allow_processor)?;
+        let mut trace = Trace::open(folder, self.allow())?;
         trace.check().with_context(fail)?;
         if let Some(logs) = EventLogs::kept(folder, trace.digest()).filter(|_| !self.refresh) {
             // Logs that are missing or damaged are only a cache, and are collected again.
@@ -75,7 +83,7 @@ impl TimelineArgs {
             message::say(format_args!("replaying once to collect the events{effects}"));
         }
         let mut logs = EventLogs::create(folder).with_context(fail)?;
-        let diverged = match trace.collect(&mut logs)? {
+        let diverged = match trace.collect(&mut logs, self.allow())? {
             Collected::Whole => None,
             Collected::Diverged(why) => Some(why),
             Collected::Interrupted(signal) => {

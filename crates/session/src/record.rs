@@ -17,7 +17,7 @@ use crate::launch::signals::BlockedSignals;
 use crate::launch::starter::{self, Start};
 use crate::launch::supervise::{Outcome, SupervisedChild};
 use crate::launch::{self, Launch, Runtime};
-use crate::mpi::{Member, without_memory_hooks};
+use crate::mpi::{Member, Printed, without_memory_hooks};
 use crate::ordered_accesses::{Declared, OrderedAccesses};
 use crate::service::control_block::{ControlBlock, Setup};
 use crate::service::fd_server::FdServer;
@@ -60,7 +60,7 @@ pub struct RecordOptions<'a> {
     pub level: Level,
     /// With [`Level::Sync`] and `environment`: record the processes that need it at the serial level.
     pub chooses_level: bool,
-    /// With [`Level::Serial`]: make an adversarial schedule.
+    /// With [`Level::Serial`] or for an MPI rank: make an adversarial run.
     pub chaos: Option<&'a Chaos>,
     /// The plain accesses that [`Level::Atomics`] should also order.
     pub accesses: &'a OrderedAccesses,
@@ -207,9 +207,8 @@ fn begin(
     if environment {
         shared.save_files_in(&FileStore::of(folder, options.runtime.cache())).map_err(RecordError::Session)?;
     }
-    let schedules = &shared.control().scheduler.chaos;
-    schedules.seed.store(random_seed(), Relaxed);
-    options.chaos.inspect(|chaos| chaos.install(schedules));
+    shared.control().scheduler.chaos.seed.store(random_seed(), Relaxed);
+    options.chaos.inspect(|chaos| chaos.install(shared.control(), manifest.mpi.is_some()));
     limits::start(shared.control(), &limits);
     shared.control().rank.number.store(manifest.mpi.as_ref().map_or(0, |rank| rank.rank), Relaxed);
     Ok(shared)
@@ -223,15 +222,13 @@ fn record_as(
     let RecordOptions { program, runtime, folder, level, .. } = *options;
     let blocked = BlockedSignals::new().map_err(RecordError::Session)?;
     let variables = (member.is_some() && options.environment).then(|| without_memory_hooks(launch::own_environment()));
-    let mut manifest = begin_manifest(options, variables.clone().unwrap_or_else(launch::own_environment))?;
+    let mut manifest = begin_manifest(options, member, variables.clone().unwrap_or_else(launch::own_environment))?;
     let declared = (level == Level::Atomics).then(|| Declared::of(runtime));
     let accesses = ordered(options, declared.as_ref());
-    manifest.mpi = member.map(Member::described);
-    if member.is_some() {
-        // List the libraries now, because the MPI launcher may kill this process together with the rank.
-        manifest.libraries = binary_id::libraries(&program.loader, &program.executable);
-    }
     let shared = Arc::new(begin(options, &mut manifest, &accesses)?);
+    let is_order_of_rank = member.is_some() && !options.environment;
+    let printed =
+        if is_order_of_rank { Printed::start(&shared.control().rank).map_err(RecordError::Session)? } else { None };
     let scan_cache = scan_cache::ScanCache::load(runtime, &shared);
     let service = Service::start(Arc::clone(&shared), folder.to_owned(), Series::Recorded, declared)
         .map_err(RecordError::Session)?;
@@ -264,7 +261,7 @@ fn record_as(
     if choice.as_ref().is_some_and(|choice| choice.serial.is_some()) {
         manifest.level = Level::Serial;
     }
-    manifest.chaos = options.chaos.map(|chaos| chaos.described(&shared.control().scheduler.chaos, hang));
+    manifest.chaos = options.chaos.map(|chaos| chaos.described(shared.control(), hang));
     startup::check_started(&shared, folder, (program, runtime), outcome)?;
     scan_cache.save(&shared);
     manifest.libraries.extend(libraries.into_iter().flatten());
@@ -275,6 +272,7 @@ fn record_as(
     manifest.accesses = met.to_manifest();
     manifest.fixed_layout = started.fixed_layout;
     let finished = finish(&shared, folder, manifest, outcome, &cut);
+    let finished = printed.map_or(Ok(()), |printed| printed.store(folder)).and(finished);
     FileStore::of(folder, runtime.cache()).take_in(folder);
     let seed = options.chaos.map(|chaos| chaos.seed);
     let closed = summary(&shared, folder, outcome, finished);
@@ -345,7 +343,11 @@ pub(crate) fn common_flags() -> u32 {
     if membarrier_query().contains(both) { flag::MEMBARRIER } else { 0 }
 }
 
-fn begin_manifest(options: &RecordOptions<'_>, variables: Vec<(OsString, OsString)>) -> Result<Manifest, RecordError> {
+fn begin_manifest(
+    options: &RecordOptions<'_>,
+    member: Option<&Member>,
+    variables: Vec<(OsString, OsString)>,
+) -> Result<Manifest, RecordError> {
     let RecordOptions { program, version, redacted, .. } = *options;
     let own = binary_id::describe(&launch::absolute(&program.executable)).map_err(RecordError::Session)?;
     let command = program.command.iter().cloned().map(Text::from).collect();
@@ -360,6 +362,11 @@ fn begin_manifest(options: &RecordOptions<'_>, variables: Vec<(OsString, OsStrin
     manifest.started_ms = now_ms();
     manifest.environment_recorded = options.environment;
     (manifest.level, manifest.level_chosen) = (options.level, options.chooses_level);
+    manifest.mpi = member.map(Member::described);
+    if member.is_some() {
+        // List the libraries now, because the MPI launcher may kill this process together with the rank.
+        manifest.libraries = binary_id::libraries(&program.loader, &program.executable);
+    }
     Ok(manifest)
 }
 

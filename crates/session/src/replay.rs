@@ -98,6 +98,8 @@ pub struct Allow {
     pub rebuilt: bool,
     /// The CPU may lack features that the recording CPU had.
     pub processor: bool,
+    /// The messages and the output of an MPI rank may differ.
+    pub other_data: bool,
 }
 
 /// The settings of one attempt at a replay.
@@ -349,6 +351,7 @@ impl Replayer {
         if let Some(path) = self.instrument.event_log.as_ref().filter(|path| event_log::start(path).is_ok()) {
             shared.set_event_log(path)?;
         }
+        self.configure_checks(&shared);
         shared.list_files(files.len(), kept.len())?;
         let mut writer = shared.plan_writer()?;
         plan.write(&mut writer)?;

@@ -10,7 +10,7 @@
 //! by copying.
 
 use crate::error::{Fault, ReadError};
-use crate::manifest::{Outcome, Text, create_private, parse_versioned};
+use crate::manifest::{Chaos, Outcome, Text, create_private, parse_versioned};
 use serde::{Deserialize, Serialize};
 use std::fs;
 use std::io::{self, Write};
@@ -38,6 +38,9 @@ pub struct Job {
     pub outcome: Option<Outcome>,
     /// When the launcher ended, in milliseconds since 1970 UTC; known only if relive started it.
     pub ended_ms: Option<u64>,
+    /// The seed and the strategy, if relive started it with `--chaos`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub chaos: Option<Chaos>,
 }
 
 impl Job {

@@ -95,6 +95,8 @@ unsafe fn start_up(strings: Strings) {
     }
     crate::processes::arrange();
     mpi::start(&crate::mpi::HOOKS);
+    // SAFETY: this is the start-up.
+    unsafe { crate::mpi::writes::start() };
     if translate {
         // SAFETY: the process has only one thread at start-up.
         unsafe { dbi::begin(control::has_environment()) };

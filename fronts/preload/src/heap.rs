@@ -42,7 +42,7 @@ pub(crate) unsafe fn take_over(environment: *const *const c_char) {
 
 /// Returns the address of libc's own definition of `name`, or 0. Other definitions precede libc's in the search order
 /// and are skipped.
-fn libc_symbol(libc: Option<Module>, name: &CStr) -> usize {
+pub(crate) fn libc_symbol(libc: Option<Module>, name: &CStr) -> usize {
     let found = next_symbol(name, None);
     let Some(libc) = libc.filter(|libc| !(libc.start..libc.end).contains(&found)) else { return found };
     // SAFETY: libc stays loaded for the life of the process.

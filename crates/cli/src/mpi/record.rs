@@ -7,10 +7,13 @@ use crate::{message, output};
 use anyhow::{Context, Result, anyhow, bail};
 use relive_session::host::program::Program;
 use relive_session::launch::supervise::Outcome;
-use relive_session::mpi::{JobTrace, Launcher, Linked, Member, Output, create_rank_folder, linked};
+use relive_session::mpi::{
+    JobError, JobTrace, Launcher, Linked, Member, Output, create_rank_folder, find_program, linked,
+};
+use relive_session::record::Chaos;
 use relive_session::store::Store;
 use relive_trace::job;
-use relive_trace::manifest::{self, Manifest};
+use relive_trace::manifest::{self, Hang, Manifest};
 use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
@@ -29,11 +32,14 @@ pub(crate) fn run(options: &RecordArgs) -> Result<Option<u8>> {
         return reported_once(&member, rank(options, &member), has_started).map(Some);
     }
     if options.job.is_some() {
-        bail!("record the job: the launcher does not tell its processes their ranks; use Open MPI's or MPICH's");
+        bail!(
+            "record the job: the launcher does not tell its processes their ranks and number; give srun --mpi=pmix or \
+             --mpi=pmi2, and run mpiexec without -pmi-port"
+        );
     }
     let program = Program::find(&options.program).map_err(with_exit_code)?;
     if let Some(launcher) = Launcher::of(&program)? {
-        return record_with_launcher(&launcher, options).map(Some);
+        return record_with_launcher(launcher, options).map(Some);
     }
     if options.order_only && linked(&program.executable, false) == Linked::Shared {
         let member = Member { job: fresh_name(), ..Member::singleton() };
@@ -47,11 +53,6 @@ pub(crate) fn singleton(program: &Program) -> Option<Member> {
     (linked(&program.executable, false) == Linked::Shared).then(Member::singleton)
 }
 
-/// Whether `program` is an MPI launcher or links with MPI.
-pub(crate) fn is_job(program: &Program) -> bool {
-    !matches!(Launcher::of(program), Ok(None)) || singleton(program).is_some()
-}
-
 fn check(options: &RecordArgs) -> Result<()> {
     let unsupported = [
         (
@@ -60,7 +61,7 @@ fn check(options: &RecordArgs) -> Result<()> {
             "record with --learnt FILE, run `relive races --rank N --learnt FILE`, and record again",
         ),
         (options.level == Level::Serial, "--level serial", "use --level sync or atomics"),
-        (options.chaos.is_on, "--chaos", "leave it out"),
+        (options.chaos.is_on && is_self_contained(options), "--chaos with inputs", "record an order trace"),
         (options.then.is_some(), "--then", "run `relive races --rank N` afterwards"),
         (options.duration.is_some(), "--duration", "its ranks would stop at inconsistent points"),
         (options.max_size.is_some(), "--max-size", "its ranks would stop at inconsistent points"),
@@ -77,7 +78,10 @@ fn is_self_contained(options: &RecordArgs) -> bool {
 
 fn rank(options: &RecordArgs, member: &Member) -> Result<u8> {
     check(options)?;
-    let program = Program::find(&options.program).map_err(with_exit_code)?;
+    if options.chaos.is_on && !options.chaos.has_seed() {
+        bail!("record the job: its ranks must use the same strategy; add --seed to --chaos");
+    }
+    let program = find_program(&options.program, &std::env::current_dir()?).map_err(with_exit_code)?;
     if linked(&program.executable, true) == Linked::Static {
         bail!("record {}: MPI is linked statically into it; link it with a shared MPI library", program.path.display());
     }
@@ -109,7 +113,7 @@ fn rank(options: &RecordArgs, member: &Member) -> Result<u8> {
 }
 
 /// The command that records one rank into `folder`, up to the program.
-fn rank_command(options: &RecordArgs, folder: &Path) -> Result<Vec<OsString>> {
+fn rank_command(options: &RecordArgs, folder: &Path, chaos: Option<&Chaos>) -> Result<Vec<OsString>> {
     let mut words = own_command("record")?;
     let mut add =
         |flag: &str, value: Option<&OsStr>| words.extend(std::iter::once(flag.into()).chain(value.map(Into::into)));
@@ -117,6 +121,10 @@ fn rank_command(options: &RecordArgs, folder: &Path) -> Result<Vec<OsString>> {
     add("--job", Some(fresh_name().as_ref()));
     for pattern in &options.redact_env {
         add("--redact-env", Some(OsStr::from_bytes(pattern.text())));
+    }
+    if let Some(chaos) = chaos {
+        add("--chaos", None);
+        add("--seed", Some(chaos.seed.to_string().as_ref()));
     }
     if let Some(learnt) = &options.learnt {
         add("--learnt", Some(std::path::absolute(learnt)?.as_os_str()));
@@ -131,13 +139,16 @@ fn rank_command(options: &RecordArgs, folder: &Path) -> Result<Vec<OsString>> {
     Ok(words)
 }
 
-fn record_with_launcher(launcher: &Launcher, options: &RecordArgs) -> Result<u8> {
+fn record_with_launcher(launcher: Launcher, options: &RecordArgs) -> Result<u8> {
     check(options)?;
     let folder = match &options.output {
         Some(folder) => create_named(folder)?,
         None => Store::from_environment()?.create(launcher.program())?,
     };
-    let (command, mut job) = (rank_command(options, &folder)?, launcher.described(&options.redact_env));
+    let chaos = options.chaos.parameters();
+    let launcher = launcher.with_timeout(chaos.as_ref().and_then(|chaos| chaos.timeout));
+    let command = rank_command(options, &folder, chaos.as_ref())?;
+    let mut job = launcher.described(&options.redact_env);
     let write =
         |job: &job::Job| job.write(&folder, "launcher").with_context(|| format!("write trace {}", folder.display()));
     write(&job)?;
@@ -148,7 +159,12 @@ fn record_with_launcher(launcher: &Launcher, options: &RecordArgs) -> Result<u8>
         let _ = std::fs::remove_dir_all(&folder);
         return ran.map(|_| status).map_err(|error| anyhow!(error));
     }
-    job.outcome = Some(match ran?.outcome {
+    let ran = ran?;
+    job.chaos = chaos.map(|chaos| chaos.described_for_job(ran.has_timed_out.then_some(Hang::Timeout)));
+    if ran.has_timed_out && !options.quiet {
+        message::say("the job reached the timeout, and was ended");
+    }
+    job.outcome = Some(match ran.outcome {
         Outcome::Exited(code) => manifest::Outcome::Exited(code as u8),
         Outcome::Killed(signal) => manifest::Outcome::Killed(signal as u8),
     });
@@ -159,14 +175,20 @@ fn record_with_launcher(launcher: &Launcher, options: &RecordArgs) -> Result<u8>
             if !options.quiet {
                 let ranks = output::counted(trace.size().into(), "rank");
                 let failure = super::stats::first_failure(&trace).map(|text| format!("; {text}")).unwrap_or_default();
-                message::say(format_args!("recorded to {} ({ranks}{failure})", folder.display()));
+                let seed = job.chaos.map_or(String::new(), |chaos| format!(", seed {}", chaos.seed));
+                message::say(format_args!("recorded to {} ({ranks}{seed}{failure})", folder.display()));
             }
             // MPI launchers differ in how they combine the exit statuses of the ranks.
             Ok(trace.exit_status())
         }
-        Err(error) => {
+        Err(JobError::MissingRank { rank, .. }) if status == 0 && !launcher.may_use_other_hosts() => {
+            bail!("record the job: rank {rank} was not recorded; move `relive record --` behind the launcher's options")
+        }
+        // Ranks on other hosts may have written to local folders.
+        Err(error) if status != 0 || matches!(error, JobError::MissingRank { .. }) => {
             message::say(error);
             Ok(status)
         }
+        Err(error) => Err(error.into()),
     }
 }

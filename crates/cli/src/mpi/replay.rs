@@ -21,15 +21,13 @@ const SIGNAL_BASE: u8 = 128;
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct JobReplayOptions {
     pub(crate) allow: Allow,
-    pub(crate) allows_other_data: bool,
     pub(crate) quiet: bool,
     pub(crate) verbose: bool,
 }
 
 impl JobReplayOptions {
     pub(crate) fn of(options: &ReplayArgs) -> Self {
-        let allow = Allow { rebuilt: options.allow_rebuilt, processor: options.allow_processor };
-        Self { allow, allows_other_data: options.allow_other_data, quiet: options.quiet, verbose: options.verbose }
+        Self { allow: options.allow(), quiet: options.quiet, verbose: options.verbose }
     }
 }
 
@@ -53,7 +51,7 @@ pub(crate) fn run(folder: &Path, options: &ReplayArgs) -> Result<u8> {
     if trace.is_self_contained() {
         let status = replay_ranks_separately(&trace, 0..trace.size(), options)?;
         if reports_deadlock && status == trace.exit_status() && !how.allow.rebuilt {
-            blocked::replay_and_report(folder, how.allow.processor);
+            blocked::replay_and_report(folder, how.allow);
         }
         return Ok(status);
     }
@@ -193,7 +191,7 @@ fn replay_job(trace: &JobTrace, product: Product<'_>, how: JobReplayOptions, out
     let flags = [
         (how.allow.rebuilt, "--allow-rebuilt"),
         (how.verbose, "--verbose"),
-        (how.allows_other_data, "--allow-other-data"),
+        (how.allow.other_data, "--allow-other-data"),
         (output == Output::Hidden, "--quiet"),
     ];
     command.extend(flags.into_iter().filter(|(is_given, _)| *is_given).map(|(_, flag)| flag.into()));
@@ -210,7 +208,8 @@ fn judge(trace: &JobTrace, board: &Board, ran: &Ran) -> Result<()> {
         return end(SIGNAL_BASE + signal as u8);
     }
     // Open MPI 5 ends its own messages with a NUL byte.
-    ran.errors.split(['\n', '\0']).filter_map(|line| line.strip_prefix("relive: ")).for_each(message::say);
+    // A launcher may put a label before each line.
+    ran.errors.split(['\n', '\0']).filter_map(|line| Some(line.split_once("relive: ")?.1)).for_each(message::say);
     if board.has_failed() || status == OWN_FAILURE && trace.exit_status() != OWN_FAILURE {
         return end(OWN_FAILURE);
     }
@@ -247,7 +246,6 @@ fn under_launcher(trace: &JobTrace, member: &Member, options: &ReplayArgs) -> Re
         member,
         board: &board,
         derives: options.rank == Some(member.rank) && !derived_folder(&folder).is_dir(),
-        allows_other_data: how.allows_other_data,
         version: env!("CARGO_PKG_VERSION"),
     };
     let replayed = embedded::runtime().and_then(|runtime| {

@@ -4,6 +4,7 @@
 
 use super::TimelineArgs;
 use super::trace::Trace;
+use crate::mpi::OtherData;
 use crate::{message, output};
 use anyhow::Result;
 use relive_session::mpi::JobTrace;
@@ -65,9 +66,10 @@ pub(crate) fn report_job(folder: &Path, allow: Allow, logs: &EventLogs) {
     print(build());
 }
 
-/// Replays the trace in `folder`, which must have its inputs, and reports on that. Returns the report.
-pub(crate) fn replay_and_report(folder: &Path, allow_processor: bool) -> Option<Report> {
-    let options = TimelineArgs { quiet: true, allow_processor, ..TimelineArgs::default() };
+/// Replays the trace in `folder`, and reports on that. Returns the report.
+pub(crate) fn replay_and_report(folder: &Path, allow: Allow) -> Option<Report> {
+    let other_data = OtherData { is_allowed: allow.other_data };
+    let options = TimelineArgs { quiet: true, allow_processor: allow.processor, other_data, ..TimelineArgs::default() };
     print(options.build(folder, false))
 }
 

@@ -37,11 +37,11 @@ fn title(command: &[Text]) -> String {
 }
 
 impl Trace {
-    pub(super) fn open(folder: &Path, allow_processor: bool) -> Result<Self> {
+    pub(super) fn open(folder: &Path, allow: Allow) -> Result<Self> {
         if is_library(folder) {
             return Ok(Self::Processors(LibraryTrace::open(folder)?));
         }
-        let (runtime, allow) = (embedded::runtime()?, Allow { rebuilt: false, processor: allow_processor });
+        let runtime = embedded::runtime()?;
         if !job::is_job(folder) {
             return Ok(Self::Program(Box::new(Replayer::open(folder, &runtime, allow)?)));
         }
@@ -95,7 +95,7 @@ impl Trace {
     }
 
     /// Replays the trace into `logs`.
-    pub(super) fn collect(&mut self, logs: &mut EventLogs) -> Result<Collected> {
+    pub(super) fn collect(&mut self, logs: &mut EventLogs, allow: Allow) -> Result<Collected> {
         match self {
             Self::Program(replayer) => collect_one(replayer, logs),
             Self::Job(job, ranks) if job.is_self_contained() => {
@@ -109,7 +109,7 @@ impl Trace {
                 }
                 Ok(collected)
             }
-            Self::Job(job, _) => collect_job(job, logs),
+            Self::Job(job, _) => collect_job(job, logs, allow),
             Self::Processors(trace) => {
                 let runtime = embedded::library_level_runtime()?;
                 let replay = Replay { trace, parts: trace.select(None)?, runtime: &runtime, stall_timeout: None };
@@ -143,8 +143,7 @@ impl Trace {
         }
         for (rank, replayer) in self.replayers().iter().enumerate() {
             let wanted = marks_races && self.has_inputs();
-            let races =
-                wanted.then(|| races::saved_or_found(replayer.folder(), options.allow_processor, options.quiet));
+            let races = wanted.then(|| races::saved_or_found(replayer.folder(), options.allow(), options.quiet));
             match replayer.logged_replay(logs, races.transpose()?.flatten().as_ref()) {
                 // The rank has run on a host that does not share the trace's folder.
                 Err(error)
@@ -177,11 +176,11 @@ fn collect_one(replayer: &mut Replayer, logs: &mut EventLogs) -> Result<Collecte
     })
 }
 
-fn collect_job(job: &JobTrace, logs: &mut EventLogs) -> Result<Collected> {
+fn collect_job(job: &JobTrace, logs: &mut EventLogs, allow: Allow) -> Result<Collected> {
     if super::blocked::job_may_have_hung(job) {
         logs.ends_early = Some("the job was ended from outside".to_owned());
     }
-    let how = JobReplayOptions { quiet: true, ..JobReplayOptions::default() };
+    let how = JobReplayOptions { allow, quiet: true, verbose: false };
     let Err(error) = job_replay::collect_events(job, how, logs) else { return Ok(Collected::Whole) };
     match error.downcast_ref::<ExitWith>() {
         // A rank has printed its report.

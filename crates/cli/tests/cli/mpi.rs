@@ -2,6 +2,8 @@
 
 mod bad_input;
 mod failures;
+mod hunting;
 mod launching;
 mod replays;
 mod single_rank;
+mod verdicts;

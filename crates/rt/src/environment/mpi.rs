@@ -17,6 +17,7 @@
 mod buffers;
 mod call;
 mod callbacks;
+mod chaos;
 mod complete;
 mod contained;
 mod datatype;
@@ -29,11 +30,13 @@ mod log;
 mod logged;
 mod outputs;
 mod posting;
+pub mod printed;
 mod probe;
 mod receive;
 mod request_calls;
 mod requests;
 mod send;
+mod sent;
 pub mod values;
 
 use crate::state::control::{self, Mode};

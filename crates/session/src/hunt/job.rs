@@ -5,6 +5,8 @@ use super::{Failure, Found, HuntError, HuntOptions};
 use crate::host::procfs;
 use crate::launch::signals::BlockedSignals;
 use crate::launch::supervise::{Outcome, SupervisedChild};
+use crate::mpi::JobTrace;
+use relive_trace::job::is_job;
 use relive_trace::manifest::{self, Chaos, Hang, Manifest, State};
 use rustix::process::Signal;
 use std::fs::{self, File};
@@ -52,6 +54,15 @@ pub(super) struct Job {
 
 fn spawn(command: &mut Command, blocked: &BlockedSignals) -> io::Result<SupervisedChild> {
     SupervisedChild::new(blocked.with_original_state(|| command.spawn())?)
+}
+
+/// How the run in `trace` ended, and its strategy. `None` if the trace is incomplete.
+fn read_ending(trace: &Path) -> Option<(manifest::Outcome, Chaos)> {
+    if is_job(trace) {
+        return JobTrace::open(trace).ok()?.ending_under_chaos();
+    }
+    let manifest = Manifest::read(trace).ok().filter(|it| it.state == State::Complete)?;
+    manifest.outcome.zip(manifest.chaos)
 }
 
 impl Job {
@@ -114,6 +125,7 @@ impl Job {
         known.add_points(self.chaos.points);
         let (stage, mut command, time) = match options.check.filter(|_| self.stage == Stage::Record) {
             Some(check) => (Stage::Check, self.check(check.as_ref())?, options.timeout),
+            None if is_job(&self.folder.join(TRACE)) => return Ok(Progress::Passed),
             None if Knowledge::wants_analysis(self.run) && self.run < options.runs => (
                 Stage::Analysis,
                 self.analysis(options.relive)?,
@@ -128,8 +140,7 @@ impl Job {
 
     /// Reads how the program ended from the manifest, because the recorder's exit status may be its own.
     fn judge_recording(&mut self, recorder: Outcome) -> Result<Option<Failure>, HuntError> {
-        let manifest = Manifest::read(&self.folder.join(TRACE)).ok().filter(|it| it.state == State::Complete);
-        let Some((outcome, chaos)) = manifest.and_then(|manifest| manifest.outcome.zip(manifest.chaos)) else {
+        let Some((outcome, chaos)) = read_ending(&self.folder.join(TRACE)) else {
             let said = String::from_utf8_lossy(&fs::read(self.folder.join(OUTPUT[1]))?).into_owned();
             let message = said.lines().rev().find_map(|line| line.strip_prefix("relive: "));
             let message = message.unwrap_or("record a run: the recorder ended without a trace").to_owned();

@@ -64,6 +64,12 @@ pub enum JobError {
         "record the job: relive cannot read the file of {0}; put `relive record -o DIR --` before each program in it"
     )]
     ProgramsInFile(String),
+    /// The launcher has an option after which the program could begin at several words.
+    #[error(
+        "record the job: relive does not know whether the launcher's option {0} takes a value; move `relive record --` \
+         behind the launcher's options"
+    )]
+    UnknownOption(String),
     /// The launcher cannot be started or waited for.
     #[error("start {}: {cause}", path.display())]
     Start {

@@ -21,7 +21,7 @@ const RANK_VARIABLES: [[&str; 2]; 3] =
     [["OMPI_COMM_WORLD_RANK", "OMPI_COMM_WORLD_SIZE"], ["PMI_RANK", "PMI_SIZE"], ["PMIX_RANK", "SLURM_NTASKS"]];
 
 /// Prefixes of the variables through which a rank finds its launcher and its peers.
-const LAUNCHER_PREFIXES: [&str; 12] = [
+pub(super) const LAUNCHER_PREFIXES: [&str; 16] = [
     "OMPI_",
     "ORTE_",
     "PRTE_",
@@ -34,6 +34,10 @@ const LAUNCHER_PREFIXES: [&str; 12] = [
     "MPIR_CVAR_CH3_INTERFACE_HOSTNAME",
     "HWLOC_",
     "SLURM",
+    "PALS_",
+    "ALPS_",
+    "FLUX_",
+    "SLINGSHOT_",
 ];
 
 /// This process as one rank of a job.
@@ -60,8 +64,10 @@ impl Member {
     /// Reads this process's rank from the environment. Returns `None` if no MPI launcher started it.
     pub fn from_environment() -> Option<Self> {
         let read_rank = |[rank, size]: [&'static str; 2]| Some((rank, number(rank)?, number(size)?));
-        let (name, rank, size) =
-            RANK_VARIABLES.into_iter().find_map(read_rank).filter(|(_, rank, size)| rank < size)?;
+        // With `-pmi-port`, Hydra tells the number of ranks only to the MPI library.
+        let by_port = || Some(("PMI_ID", number("PMI_ID")?, super::Launcher::of_ancestor()?.count()?));
+        let found = RANK_VARIABLES.into_iter().find_map(read_rank).or_else(by_port);
+        let (name, rank, size) = found.filter(|(_, rank, size)| rank < size)?;
         let parent = getppid()?.as_raw_nonzero().get().cast_unsigned();
         // An interactive shell that a batch system has started is rank 0 of 1. The commands typed there are not.
         if size == 1 && variables_of(parent).iter().any(|(inherited, _)| inherited == name) {

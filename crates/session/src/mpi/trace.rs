@@ -239,6 +239,16 @@ impl JobTrace {
         of_first.filter(|&status| status != 0).or(of_launcher).or(of_ranks).unwrap_or(0)
     }
 
+    /// For a job that was recorded with `--chaos`: how it ended, and the strategy.
+    pub(crate) fn ending_under_chaos(&self) -> Option<(manifest::Outcome, manifest::Chaos)> {
+        let first = self.failed_first().filter(|(_, calls)| calls.abort.is_none());
+        let outcome = match first.and_then(|(rank, _)| self.manifests[rank as usize].outcome) {
+            Some(killed @ manifest::Outcome::Killed(_)) => killed,
+            _ => manifest::Outcome::Exited(self.exit_status()),
+        };
+        Some((outcome, self.job.as_ref()?.chaos.clone()?))
+    }
+
     /// How long the job ran.
     pub fn duration(&self) -> Duration {
         /// If no end was recorded, the job may have run for a while after the last change of a file.

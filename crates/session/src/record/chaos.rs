@@ -2,7 +2,9 @@
 //! deadlocks or takes too long.
 
 use crate::host::procfs;
-use relive_trace::control::scheduler::{self, Scheduler, strategy};
+use relive_trace::control::Control;
+use relive_trace::control::rank::chaos::{DELAYS, MATCHES, UNBUFFERED};
+use relive_trace::control::scheduler::{Scheduler, strategy};
 use relive_trace::manifest::{self, Hang};
 use std::hash::{BuildHasher, RandomState};
 use std::sync::atomic::Ordering::{Acquire, Relaxed};
@@ -24,6 +26,14 @@ const STRATEGIES: [(u32, u32); 8] = [
     (strategy::ACCESSES, 0),
     (strategy::STARVATION, 3),
     (strategy::ACCESSES, 0),
+];
+
+/// The same for an MPI job, with their names.
+const JOB_STRATEGIES: [(u32, &str); 4] = [
+    (DELAYS, "delays"),
+    (MATCHES, "other matches"),
+    (UNBUFFERED, "no buffering"),
+    (DELAYS | MATCHES, "delays and other matches"),
 ];
 
 /// The parameters of one adversarial run.
@@ -52,25 +62,41 @@ impl Chaos {
         }
     }
 
+    fn job_strategy(&self) -> (u32, &'static str) {
+        JOB_STRATEGIES[(self.seed % JOB_STRATEGIES.len() as u64) as usize]
+    }
+
     /// Passes the parameters to the runtime.
-    pub(super) fn install(&self, shared: &scheduler::Chaos) {
+    pub(super) fn install(&self, control: &Control, is_rank: bool) {
+        let shared = &control.scheduler.chaos;
+        shared.seed.store(self.seed, Relaxed);
+        if is_rank {
+            return control.rank.chaos.store(self.job_strategy().0, Relaxed);
+        }
         let (strategy, changes) = self.strategy();
         shared.strategy.store(strategy, Relaxed);
         shared.changes.store(changes, Relaxed);
-        shared.seed.store(self.seed, Relaxed);
         shared.expected_points.store(self.expected_points, Relaxed);
         shared.accesses.iter().zip(&self.accesses).for_each(|(word, &address)| word.store(address, Relaxed));
     }
 
+    /// Describes the finished run of an MPI job.
+    pub fn described_for_job(&self, hang: Option<Hang>) -> manifest::Chaos {
+        manifest::Chaos { seed: self.seed, strategy: self.job_strategy().1.to_owned(), points: 0, hang }
+    }
+
     /// Describes the finished run for the manifest.
-    pub(super) fn described(&self, shared: &scheduler::Chaos, hang: Option<Hang>) -> manifest::Chaos {
+    pub(super) fn described(&self, control: &Control, hang: Option<Hang>) -> manifest::Chaos {
+        if control.rank.chaos.load(Relaxed) != 0 {
+            return self.described_for_job(hang);
+        }
         let strategy = match self.strategy() {
             (strategy::UNIFORM, _) => "uniform".to_owned(),
             (strategy::STARVATION, _) => "starvation".to_owned(),
             (strategy::ACCESSES, _) => "racing accesses".to_owned(),
             (_, changes) => format!("PCT depth {}", changes + 1),
         };
-        manifest::Chaos { seed: self.seed, strategy, points: shared.points.load(Relaxed), hang }
+        manifest::Chaos { seed: self.seed, strategy, points: control.scheduler.chaos.points.load(Relaxed), hang }
     }
 }
 

@@ -177,7 +177,7 @@ impl<'a> ReportContext<'a> {
         let of_call = matches!(d.cause.load(Relaxed), cause::CALL | cause::OUTPUT | cause::NONFATAL_OUTPUT);
         let place = self.divergence_location(thread, d.pc.load(Relaxed), of_call);
         let report = self.finish(thread, &what, place, likely.to_owned());
-        if likely == mpi::OTHER_DATA { Report { remedy: Remedy::AllowOtherData, ..report } } else { report }
+        if mpi::is_other_data(likely) { Report { remedy: Remedy::AllowOtherData, ..report } } else { report }
     }
 
     /// Reports a replay that the watchdog has declared stuck.

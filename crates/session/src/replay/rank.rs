@@ -1,6 +1,7 @@
 //! Replays one rank of an order trace on the real MPI library, and derives a self-contained trace of it meanwhile if
 //! asked.
 
+use super::divergence::Report;
 use super::ending::{Ending, Run};
 use super::peers::Peers;
 use super::{Policy, ReplayError, Replayer, kill_all, processes_of};
@@ -10,7 +11,7 @@ use crate::launch::Launch;
 use crate::launch::signals::BlockedSignals;
 use crate::launch::starter::{self, Start};
 use crate::launch::supervise::{Outcome, SupervisedChild};
-use crate::mpi::{self, Board, DERIVING, JobTrace, Member};
+use crate::mpi::{self, Board, DERIVING, Extent, JobTrace, Member, Printed};
 use crate::record::{self, common_flags};
 use crate::service::control_block::{ControlBlock, Setup};
 use crate::service::{Service, scan_cache};
@@ -19,6 +20,7 @@ use crate::store::file_store::FileStore;
 use relive_sys::linux::constants;
 use relive_trace::control::rank::option;
 use relive_trace::control::{flag, mode};
+use relive_trace::layout::SENT_DATA_SINCE;
 use relive_trace::manifest::{Manifest, Text};
 use relive_trace::plan_builder::PlanBuilder;
 use rustix::process::Signal;
@@ -42,8 +44,6 @@ pub struct RankOptions<'a> {
     pub board: &'a Board,
     /// Also record a self-contained trace, and keep it in [`mpi::derived_folder`].
     pub derives: bool,
-    /// Do not compare the data that the rank receives.
-    pub allows_other_data: bool,
     /// The version of relive, for the derived trace.
     pub version: &'a str,
 }
@@ -68,6 +68,9 @@ impl Replayer {
             None => (self.prepare(&Policy::Timestamps, 0)?, Series::Derived),
         };
         configure(&shared, options);
+        let checks_output =
+            !self.rebuilt && !self.allow.other_data && self.recording.manifest.format >= SENT_DATA_SINCE;
+        let printed = if checks_output { Printed::start(&shared.control().rank)? } else { None };
         let service = Service::start(Arc::clone(&shared), folder.clone(), series, None)?;
         let control = shared.path();
         let start = derived.as_ref().and_then(|manifest| manifest.start.as_ref());
@@ -82,6 +85,10 @@ impl Replayer {
             // The MPI library has made the MPI launcher end the job, as in the recording.
             Ending::Interrupted(1..) if peers.has_entered_failing_call(&run) => Ending::RecordingEnds(run.recorded()),
             ending => ending,
+        };
+        let ending = match printed {
+            Some(printed) => self.check_output(printed, ending, &peers)?,
+            None => ending,
         };
         conclude(&ending);
         let is_faithful = matches!(ending, Ending::AsRecorded(_) | Ending::RecordingEnds(_));
@@ -101,6 +108,35 @@ impl Replayer {
         let _ = fs::remove_dir_all(&folder);
         kept.transpose().map_err(failed)?;
         Ok(ending)
+    }
+
+    /// Turns `ending` into a divergence if the rank has printed something else than in the recording.
+    fn check_output(&self, printed: Printed, ending: Ending, peers: &Peers<'_>) -> io::Result<Ending> {
+        let extent = match ending {
+            Ending::AsRecorded(Outcome::Exited(_)) if !peers.trace.has_failed() => {
+                if peers.derives {
+                    Extent::Recorded
+                } else {
+                    Extent::All
+                }
+            }
+            Ending::AsRecorded(_) | Ending::RecordingEnds(_) => Extent::Start,
+            _ => return Ok(ending),
+        };
+        let difference = printed.difference(&self.folder, extent)?;
+        Ok(difference.map_or(ending, |headline| Ending::Diverged(Box::new(Report::of_other_output(headline)))))
+    }
+
+    /// Tells the runtime how to compare the data of MPI calls.
+    pub(super) fn configure_checks(&self, shared: &ControlBlock) {
+        let rank = &shared.control().rank;
+        rank.number.store(self.recording.manifest.mpi.as_ref().map_or(0, |rank| rank.rank), Relaxed);
+        if self.allow.other_data {
+            rank.options.fetch_or(option::ANY_DATA, Relaxed);
+        }
+        if self.recording.manifest.format < SENT_DATA_SINCE {
+            rank.options.fetch_or(option::CHECKS_PADDING, Relaxed);
+        }
     }
 
     /// Starts the derived trace in `folder`.
@@ -143,6 +179,7 @@ impl Replayer {
             races: None,
             cpuid: &cpuid::from_text(&manifest.cpuid),
         })?;
+        self.configure_checks(&shared);
         shared.control().next_thread.store(self.recording.thread_count(), Relaxed);
         scan_cache::ScanCache::load(&self.runtime, &shared);
         shared.save_files_in(&FileStore::of(folder, self.runtime.cache()))?;
@@ -158,9 +195,8 @@ fn configure(shared: &ControlBlock, options: &RankOptions<'_>) {
     let rank = &shared.control().rank;
     let yields = if options.member.ranks_per_processor() > 1 { option::YIELD } else { 0 };
     let fails = if options.trace.failed_in_call() == Some(options.member.rank) { option::FAILS_IN_CALL } else { 0 };
-    rank.options.store(yields | fails | if options.allows_other_data { option::ANY_DATA } else { 0 }, Relaxed);
+    rank.options.fetch_or(yields | fails, Relaxed);
     rank.hold.store(options.trace.has_failed().into(), Relaxed);
-    rank.number.store(options.member.rank, Relaxed);
 }
 
 /// Completes a derived trace. Its process may still be alive, at the point where the recorded one was killed.

@@ -1,9 +1,15 @@
 //! The part of the control block that only an MPI rank uses.
 
-use core::sync::atomic::{AtomicU8, AtomicU32};
+use core::sync::atomic::{AtomicU8, AtomicU32, AtomicU64};
 
 /// Bytes of [`Rank::text`].
 pub const TEXT_BYTES: usize = 480;
+/// Bytes of a path in [`Rank::output_copies`].
+pub const COPY_PATH_BYTES: usize = 32;
+/// How many bytes of each output stream a replay compares.
+pub const OUTPUT_BYTES_MAX: u64 = 64 << 20;
+/// Under a lower limit on file size the output is not copied, because a write to the copy could raise `SIGXFSZ`.
+pub const FILE_LIMIT_MIN: u64 = 4 << 30;
 
 /// What the launcher and the runtime of one rank share.
 #[derive(Debug)]
@@ -18,6 +24,12 @@ pub struct Rank {
     pub hold: AtomicU32,
     /// 1 once the process that uses MPI has made, or is inside, its last recorded MPI call.
     pub reached_end: AtomicU32,
+    /// Bits of [`chaos`].
+    pub chaos: AtomicU32,
+    /// For standard output and standard error: the terminated path of the file that gets a copy, or zeros.
+    pub output_copies: [[AtomicU8; COPY_PATH_BYTES]; 2],
+    /// The inodes of the launcher's own standard output and standard error.
+    pub output_inodes: [AtomicU64; 2],
     /// Bytes used of `text`.
     pub text_len: AtomicU32,
     /// What differed, for [`super::cause::MPI`].
@@ -28,11 +40,23 @@ pub struct Rank {
 pub mod option {
     /// This host has fewer processors than ranks, so a waiting rank gives up its processor.
     pub const YIELD: u32 = 1;
-    /// Received data is not compared with the recorded checksums.
+    /// Data is not compared with the recorded checksums.
     pub const ANY_DATA: u32 = 2;
     /// The rank failed by itself inside its last call, and the library then ends the job at once. So
     /// [`super::Rank::hold`] applies before that call.
     pub const FAILS_IN_CALL: u32 = 4;
+    /// The order trace is older than format 17, so its checksums cover the padding of `long double`.
+    pub const CHECKS_PADDING: u32 = 8;
+}
+
+/// Bits of [`Rank::chaos`]: which of the freedoms that the MPI standard gives a library a recording uses.
+pub mod chaos {
+    /// Some calls start late.
+    pub const DELAYS: u32 = 1;
+    /// A wildcard matches a random one of the messages that have arrived, and `MPI_Waitany` completes a random request.
+    pub const MATCHES: u32 = 2;
+    /// A standard send waits for its receive, and a blocking collective operation for all ranks.
+    pub const UNBUFFERED: u32 = 4;
 }
 
 /// The likely cause of a [`super::cause::MPI`], in [`super::Divergence::expected`].

@@ -15,6 +15,7 @@ use std::path::Path;
 
 fn sample() -> Job {
     Job {
+        chaos: None,
         format: FORMAT_VERSION,
         launcher: "/usr/bin/mpirun".into(),
         words: vec![Some("mpirun".into()), None],

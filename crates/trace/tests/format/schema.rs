@@ -9,7 +9,7 @@ use relive_trace::derived::DERIVED_MAGIC;
 use relive_trace::job::Job;
 use relive_trace::layout::fatal::FatalSignal;
 use relive_trace::layout::{self, ChunkHeader, FileHeader, end, stop};
-use relive_trace::manifest::Rank;
+use relive_trace::manifest::{Chaos, Rank};
 use relive_trace::mpi::entry::{BYTES_MAX, SERIES};
 use relive_trace::mpi::{Counter, Head};
 use relive_trace::record::{self, CALL_BYTES_MAX, Print, Record, Storage, encode};
@@ -189,6 +189,7 @@ fn the_members_of_a_job_and_a_rank_are_as_published() {
     };
     let members = |json: serde_json::Value| json.as_object().expect("an object").keys().cloned().collect::<Vec<_>>();
     let job = Job::read(&std::path::Path::new(crate::golden::GOLDEN).join("job15")).unwrap();
+    let job = Job { chaos: Some(Chaos::default()), ..job.unwrap() };
     assert_eq!(published("job.json"), members(serde_json::to_value(job).unwrap()));
     let rank = Rank { rank: 0, size: 1, job: String::new(), derived: false, terminated: false };
     assert_eq!(published("A rank's manifest"), members(serde_json::to_value(rank).unwrap()));

@@ -86,9 +86,12 @@ for_both!(
 fn other_plain_bytes_are_noticed_and_the_replay_goes_on() {
     let site = Mpi::Mpich.site_with("mpi/bytes.c");
     site.run("echo 12345678 > word; relive record -o T -- $MPIRUN -n 2 ./guest word").expect_code(0);
-    let replayed = site.run("echo 12345679 > word; relive replay T").expect_code(0);
-    expect_message(&replayed, &["rank 0 received other bytes than recorded"]);
-    site.run("echo 1234567 > word; relive replay T").expect_code(TOOL_FAILED);
+    let replayed = site.run("echo 12345679 > word; relive replay T").expect_code(TOOL_FAILED);
+    expect_message(&replayed, &["rank 0 received other bytes than recorded", "the replay goes on"]);
+    // These bytes are no padding, because the guest prints them.
+    expect_message(&replayed, &["its standard output differs", "12345679"]);
+    let shorter = site.run("echo 1234567 > word; relive replay T").expect_code(TOOL_FAILED);
+    expect_message(&shorter, &["received other data"]);
 }
 
 #[test(full)]

@@ -2,6 +2,9 @@
 //! launcher.
 
 use relive_testing::mpi::Mpi;
+use relive_testing::needs;
+use relive_testing::site::{Site, expect_message};
+use relive_testing::timed::TOOL_FAILED;
 
 /// The value in Open MPI's `mpi.h`.
 const MPI_ERR_RANK: i32 = 6;
@@ -52,4 +55,47 @@ fn ranks_on_two_hosts_write_to_local_folders_that_are_joined() {
     assert_eq!([&stats["ranks"][1]["host"], &stats["ranks"][2]["host"]], ["alpha", "beta"]);
     assert_eq!(on_two_hosts("relive replay T").expect_code(0).text(), recorded);
     assert_eq!(site.run("$MPIRUN -n 4 relive replay T").expect_code(0).text(), recorded);
+}
+
+#[test(full)]
+fn the_program_is_found_behind_any_options() {
+    let site = Mpi::Mpich.site();
+    site.run("mkdir below; cp /bin/echo below/inner; cp /bin/echo bare").expect_code(0);
+    for command in [
+        "$MPIRUN -n 2 -genv A=1 ./bare",
+        "$MPIRUN -np=2 ./bare",
+        "$MPIRUN -n 2 -ppn 2 -wdir below ./inner",
+        "$MPIRUN -pmi-port -n 2 ./bare",
+        "$MPIRUN -n 2 bare",
+    ] {
+        let both = site.run(&format!("relive record -- {command} input && relive replay")).expect_code(0);
+        assert_eq!(both.text(), "input\n".repeat(4), "{command}");
+    }
+}
+
+#[test]
+fn a_launcher_that_starts_no_rank_is_a_failure() {
+    let recorded = Site::new().run("cp /bin/true mpirun; relive record -- ./mpirun -n 2 date").expect_code(TOOL_FAILED);
+    expect_message(&recorded, &["rank 0 was not recorded"]);
+}
+
+#[test]
+fn record_waits_for_a_rank_that_outlives_its_launcher() {
+    let site = Site::new();
+    site.write("mpirun", "#!/bin/sh\nPMI_RANK=0 PMI_SIZE=1 \"$@\" &\ncat started\nexit 1\n");
+    let record = "relive record -o T -- ./mpirun sh -c 'echo > started; exec sleep 1000'";
+    let stats = site.json(&format!("chmod +x mpirun; mkfifo started; {record} >&2; cat T/rank-0/manifest.json"));
+    assert_eq!((&stats["state"], &stats["mpi"]["terminated"]), (&"complete".into(), &true.into()));
+}
+
+#[test(long)]
+fn srun_starts_a_job_on_either_side_of_relive() {
+    needs::ROOT.require();
+    needs::program("slurmctld").require();
+    let site = Mpi::Mpich.site_with("mpi/receives.c").with_variable("SRUN", "srun --mpi=pmi2 -n3");
+    let commands = "set -e; relive record -o A -- $SRUN ./guest > a; relive replay A > a.again
+        $SRUN relive record -o B ./guest > b; $SRUN relive replay B > b.again";
+    site.run(&format!("\"$GUESTS\"/mpi/slurm.sh '{commands}'")).expect_code(0);
+    site.run("test -s a && cmp a a.again && test -s b && cmp b b.again").expect_code(0);
+    assert_eq!(site.stats("A")["ranks"].as_array().map(Vec::len), Some(3));
 }

@@ -7,6 +7,7 @@ use crate::environment::code::{faults, jit};
 use crate::environment::files::proc_exe;
 use crate::environment::memory::changes;
 use crate::environment::memory::shared_files::changed;
+use crate::environment::mpi::printed;
 use crate::environment::ordering::{sysv_ipc, timed_waits};
 use crate::environment::output::{self, fd_table};
 use crate::environment::process::setxid;
@@ -112,7 +113,8 @@ pub(crate) fn is_fast_path(number: usize, arguments: &[usize; 6]) -> bool {
         // `SA_RESTART` doesn't restart these, and the runtime can do so only on the slow path.
         return false;
     }
-    recording().is_some_and(|thread| !thread.serial.is_on() && !thread.malloc.hides_call(number))
+    !printed::is_copied(number, arguments[0])
+        && recording().is_some_and(|thread| !thread.serial.is_on() && !thread.malloc.hides_call(number))
 }
 
 /// The calling thread's state, if it is recording and is neither forking nor in passthrough mode.

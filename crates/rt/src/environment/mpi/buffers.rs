@@ -2,10 +2,11 @@
 
 use super::call::Call;
 use super::datatype::{self, Layout, SAMPLED_BLOCKS};
-use super::library::{Helper, Library, out};
+use super::library::{Helper, Library, has_option, out};
 use super::{log, role};
 use alloc::vec::Vec;
 use relive_mpi::{Abi, Amount, Argument, Buffer, Output, Ranks};
+use relive_trace::control::rank::option;
 
 /// A range of up to this many words is hashed completely. From a longer range this many words are sampled, including
 /// the first and the last.
@@ -29,22 +30,39 @@ fn spread(count: usize, most: usize) -> impl Iterator<Item = usize> {
     (0..taken).map(move |index| if index + 1 == taken { count - 1 } else { index * step })
 }
 
-/// Up to `most` words of the `bytes` at `address`; the last one may be shorter.
-///
-/// # Safety
-/// The bytes must stay readable while the iterator is used.
-#[inline]
-unsafe fn sample(address: usize, bytes: usize, most: usize) -> impl Iterator<Item = u64> {
-    spread(bytes.div_ceil(8), most).map(move |index| {
-        let start = (address + index * 8) as *const u8;
-        // SAFETY: guaranteed by the caller; only bytes of the range are read.
-        unsafe {
-            match bytes - index * 8 {
-                8.. => start.cast::<u64>().read_unaligned(),
-                rest => (0..rest).fold(0, |word, at| word << 8 | u64::from(*start.add(at))),
+/// The part of a buffer from which a checksum takes up to `most` words.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Sample {
+    pub(super) address: usize,
+    pub(super) bytes: usize,
+    pub(super) most: usize,
+    /// Leave out the last six of every 16 aligned bytes, which may be the padding of a `long double`.
+    pub(super) has_padding: bool,
+}
+
+impl Sample {
+    /// The words; the last one may be shorter.
+    ///
+    /// # Safety
+    /// The bytes must stay readable while the iterator is used.
+    #[inline]
+    pub(super) unsafe fn words(self) -> impl Iterator<Item = u64> {
+        const SIGNIFICANT: u128 = (1 << 80) - 1;
+        spread(self.bytes.div_ceil(8), self.most).map(move |index| {
+            let start = (self.address + index * 8) as *const u8;
+            let mask =
+                if self.has_padding { SIGNIFICANT.rotate_right(start.addr() as u32 % 16 * 8) as u64 } else { !0 };
+            // SAFETY: guaranteed by the caller; only bytes of the range are read.
+            unsafe {
+                match self.bytes - index * 8 {
+                    8.. => start.cast::<u64>().read_unaligned() & mask,
+                    rest => {
+                        (0..rest).fold(0, |word, at| word << 8 | u64::from(*start.add(at) & mask.to_le_bytes()[at]))
+                    }
+                }
             }
-        }
-    })
+        })
+    }
 }
 
 impl Span {
@@ -113,28 +131,41 @@ impl Span {
     /// Adds a sample of the first `elements` to the checksum.
     #[inline]
     unsafe fn check(&self, elements: usize) {
-        let (layout, length) = (&self.layout, core::iter::once(elements as u64));
-        // SAFETY: the caller knows that these elements were written; only their blocks are read.
-        unsafe {
-            if layout.is_contiguous() {
-                let start = self.address.wrapping_add_signed(layout.hull.0);
-                let bytes = elements * layout.size;
-                // Programs send structs as bytes. One that can have padding has at least two members, one of them
-                // aligned.
-                if layout.is_bytes && bytes >= 8 && bytes.is_multiple_of(4) {
-                    log::add_data(length);
-                    return log::add_untyped_data(sample(start, bytes, SAMPLED_WORDS));
-                }
-                return log::add_data(length.chain(sample(start, bytes, SAMPLED_WORDS)));
-            }
-            let words = spread(elements, SAMPLED_ELEMENTS).flat_map(|element| {
-                let start = self.address.wrapping_add_signed(element as isize * layout.extent);
-                let blocks = layout.exact_blocks().iter().take(SAMPLED_BLOCKS);
-                blocks.flat_map(move |&(offset, bytes)| {
-                    sample(start.wrapping_add_signed(offset), bytes, SAMPLED_ELEMENTS)
-                })
+        log::add_data(core::iter::once(elements as u64));
+        self.each_sample(elements, |mut sample| {
+            sample.has_padding = sample.has_padding && !has_option(option::CHECKS_PADDING);
+            // SAFETY: the caller knows that these elements were written; only their blocks are read.
+            let words = unsafe { sample.words() };
+            if self.may_be_struct(elements) { log::add_untyped_data(words) } else { log::add_data(words) }
+        });
+    }
+
+    /// Programs send structs as bytes. One that can have padding has at least two members, one of them aligned.
+    #[inline]
+    pub(super) fn may_be_struct(&self, elements: usize) -> bool {
+        let bytes = elements * self.layout.size;
+        self.layout.is_bytes && self.layout.is_contiguous() && bytes >= 8 && bytes.is_multiple_of(4)
+    }
+
+    /// Calls `visit` for each part of the first `elements` that a checksum covers.
+    #[inline]
+    pub(super) fn each_sample(&self, elements: usize, mut visit: impl FnMut(Sample)) {
+        let layout = &self.layout;
+        let mut sample = |offset, bytes, most| {
+            visit(Sample {
+                address: self.address.wrapping_add_signed(offset),
+                bytes,
+                most,
+                has_padding: layout.has_padding,
             });
-            log::add_data(length.chain(words));
+        };
+        if layout.is_contiguous() {
+            return sample(layout.hull.0, elements * layout.size, SAMPLED_WORDS);
+        }
+        for element in spread(elements, SAMPLED_ELEMENTS) {
+            for &(offset, bytes) in layout.exact_blocks().iter().take(SAMPLED_BLOCKS) {
+                sample((element as isize * layout.extent).wrapping_add(offset), bytes, SAMPLED_ELEMENTS);
+            }
         }
     }
 }
@@ -199,9 +230,9 @@ pub(super) unsafe fn each_span(call: &Call<'_>, buffer: &Buffer, visit: &mut dyn
 }
 
 /// The processes of a collective. Every method needs a valid communicator.
-struct Group<'a> {
-    library: &'a Library,
-    communicator: usize,
+pub(super) struct Group<'a> {
+    pub(super) library: &'a Library,
+    pub(super) communicator: usize,
 }
 
 impl Group<'_> {
@@ -224,7 +255,7 @@ impl Group<'_> {
     }
 
     /// How many processes send to this one in a collective.
-    unsafe fn peers(&self) -> i64 {
+    pub(super) unsafe fn peers(&self) -> i64 {
         // SAFETY: the communicator is valid.
         unsafe {
             self.ask(if self.ask(Helper::CommTestInter) == 0 { Helper::CommSize } else { Helper::CommRemoteSize })
@@ -259,7 +290,7 @@ impl Group<'_> {
 
 #[cfg(test)]
 mod tests {
-    use super::{sample, spread};
+    use super::{Sample, spread};
 
     #[test]
     fn a_sample_has_both_ends_and_all_of_a_short_range() {
@@ -267,7 +298,8 @@ mod tests {
         assert_eq!(spread(100, 4).collect::<Vec<_>>(), [0, 25, 50, 99]);
         assert_eq!(spread(0, 4).count(), 0);
         let bytes = [1u8, 0, 0, 0, 0, 0, 0, 0, 2, 3, 9];
+        let sample = Sample { address: bytes.as_ptr().addr(), bytes: 10, most: 4, has_padding: false };
         // SAFETY: a part of the local array.
-        assert_eq!(unsafe { sample(bytes.as_ptr().addr(), 10, 4) }.collect::<Vec<_>>(), [1, 0x0203]);
+        assert_eq!(unsafe { sample.words() }.collect::<Vec<_>>(), [1, 0x0203]);
     }
 }

@@ -3,8 +3,9 @@
 
 use super::library::{self, Library, Status, out};
 use super::log::{self, Begun};
+use super::sent::Sent;
 use super::{
-    Role, callbacks, complete, contained, datatype, divergence, lifecycle, logged, outputs, probe, receive,
+    Role, callbacks, chaos, complete, contained, datatype, divergence, lifecycle, logged, outputs, probe, receive,
     request_calls, role, send, turn_slot,
 };
 use crate::gate::{kernel_clock, record, replay};
@@ -16,7 +17,7 @@ use core::ffi::CStr;
 use core::fmt::Display;
 use core::ops::Range;
 use core::sync::atomic::{AtomicBool, Ordering};
-use relive_mpi::{Abi, Argument, Class, Completion, Entry, Form, Scope};
+use relive_mpi::{Abi, Argument, Buffer, Class, Completion, Entry, Form, Scope};
 use relive_order::Kind;
 use relive_sys::interpose::stubs::{Arguments, Entered, Returned};
 use relive_trace::control::turn;
@@ -35,12 +36,16 @@ pub(super) struct Target {
     pub(super) is_counted: bool,
     /// For a test or a non-blocking probe, the argument in which it returns 0 when it fails.
     pub(super) flag: Option<Argument>,
+    /// The buffer that it sends.
+    pub(super) sent: Option<Buffer>,
 }
 
 impl Target {
     pub(super) fn new(entry: Entry, real: usize, library: &'static Library) -> Self {
+        let find = |name| library.function(name, entry.is_large);
+        let real = chaos::synchronous_form(entry.function.name).map_or(real, find);
         let nonblocking = match entry.function.class {
-            Class::Send { nonblocking, .. } => library.function(nonblocking, entry.is_large),
+            Class::Send { nonblocking, .. } => find(chaos::synchronous_form(nonblocking).unwrap_or(nonblocking)),
             _ => 0,
         };
         let class = entry.function.class;
@@ -52,6 +57,7 @@ impl Target {
             nonblocking,
             is_counted: Self::counts(class),
             flag: Self::flag_of(class),
+            sent: entry.function.sent(),
         }
     }
 
@@ -128,6 +134,10 @@ pub(super) unsafe fn intercept(target: &'static Target, entered: &Entered) -> us
     // SAFETY: guaranteed by the caller.
     unsafe {
         if !takes_part() {
+            // The other ranks wait in the barrier even if the recording of this one has ended.
+            if !opaque::is_on() {
+                chaos::barrier(target, given);
+            }
             return target.result(library::invoke_on(target.real, given, 0));
         }
         let call =
@@ -140,10 +150,17 @@ pub(super) unsafe fn intercept(target: &'static Target, entered: &Entered) -> us
         if let Some(result) = role().is_contained().then(|| contained::use_programs_heap(call)).flatten() {
             return result;
         }
+        let sent = Sent::of(call);
+        if let Some(sent) = sent.filter(|sent| sent.is_overwritten) {
+            sent.check(call);
+        }
         let logged = logged::begin(call);
         let result = if role() == Role::ReplayContained { contained::restore(call) } else { call.run() };
         if let Some(logged) = logged {
             logged.end(call, result);
+        }
+        if let Some(sent) = sent.filter(|sent| !sent.is_overwritten && result as i32 == 0) {
+            sent.check(call);
         }
         result
     }
@@ -194,6 +211,7 @@ impl Call<'_> {
                 self.passed();
             } else if !is_test && self.target.is_counted {
                 self.begin();
+                chaos::before_call(self);
             }
             let before = if role().stores() { outputs::before(self) } else { Vec::new() };
             let result = self.carry_out();

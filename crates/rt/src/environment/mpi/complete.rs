@@ -6,7 +6,7 @@
 use super::call::{self, Call};
 use super::library::{self, Helper};
 use super::requests::{self, Operation, Taken};
-use super::{divergence, log, per_thread, request_calls, role};
+use super::{chaos, divergence, log, per_thread, request_calls, role};
 use alloc::vec::Vec;
 use relive_mpi::{Abi, Completion, Scope};
 use relive_trace::control::rank::likely;
@@ -108,7 +108,7 @@ pub(super) unsafe fn complete(call: &mut Call<'_>, scope: Scope, completion: Com
 unsafe fn record(call: &mut Call<'_>, set: &Set) -> Option<i32> {
     // SAFETY: the arguments are valid, and the call writes its outputs.
     unsafe {
-        let error = call.real();
+        let error = complete_random(call, set).unwrap_or_else(|| call.real());
         if let Some(flag) = call.target.flag {
             if error == 0 && *call.pointer::<i32>(flag) == 0 {
                 call.failed();
@@ -123,6 +123,27 @@ unsafe fn record(call: &mut Call<'_>, set: &Set) -> Option<i32> {
             }
             (0..completed).for_each(|number| log::append(&Entry::Index(Some(set.index(call, number) as u32))));
         }
+        Some(error)
+    }
+}
+
+/// Under `--chaos`, makes the call with only one of the requests that are complete. Returns its error code if it has.
+#[inline]
+unsafe fn complete_random(call: &mut Call<'_>, set: &Set) -> Option<i32> {
+    if !matches!(set.scope, Scope::Any | Scope::Some) || set.completion == Completion::Query {
+        return None;
+    }
+    // SAFETY: the arguments are valid, and the call writes its outputs.
+    unsafe {
+        let index = chaos::request(call, &set.handles).filter(|_| set.scope == Scope::Any)?;
+        call.arguments[..2].copy_from_slice(&[1, call.library.element(set.array, index)]);
+        let error = call.real();
+        call.arguments[..2].copy_from_slice(&call.given[..2]);
+        // An inactive persistent request looks complete too.
+        if set.completed(call) == 0 {
+            return None;
+        }
+        *set.index_slot(call, 0) = index as i32;
         Some(error)
     }
 }

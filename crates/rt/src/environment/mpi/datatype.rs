@@ -29,12 +29,15 @@ pub(super) struct Layout {
     pub(super) hull: Block,
     /// It has no gaps and consists of single bytes, as `MPI_BYTE`, `MPI_CHAR` and `MPI_PACKED` do.
     pub(super) is_bytes: bool,
+    /// It contains a `long double`, of whose 16 bytes an assignment writes only ten.
+    pub(super) has_padding: bool,
     /// The blocks, unless the hull has no gaps. Empty if they are unknown, in which case the hull is used instead.
     gaps: Option<Arc<[Block]>>,
 }
 
 impl Layout {
-    pub(super) const EMPTY: Self = Self { size: 0, extent: 0, hull: (0, 0), is_bytes: false, gaps: None };
+    pub(super) const EMPTY: Self =
+        Self { size: 0, extent: 0, hull: (0, 0), is_bytes: false, has_padding: false, gaps: None };
 
     /// The blocks that hold its data and nothing else; none if they are not known.
     pub(super) fn exact_blocks(&self) -> &[Block] {
@@ -107,6 +110,11 @@ unsafe fn decode(library: &Library, datatype: usize, most: usize) -> Layout {
     let mut layout = unsafe { measure(library, datatype) };
     // SAFETY: as above.
     let constructor = unsafe { Constructor::of(library, datatype, most) };
+    layout.has_padding = match &constructor {
+        Some(constructor) => constructor.children.iter().any(|child| child.has_padding),
+        // SAFETY: as above.
+        None => unsafe { is_long_double(library, datatype) },
+    };
     if layout.size == layout.hull.1 {
         layout.is_bytes = constructor.map_or(layout.size == 1, |it| it.children.iter().any(|child| child.is_bytes));
         return layout;
@@ -114,6 +122,17 @@ unsafe fn decode(library: &Library, datatype: usize, most: usize) -> Layout {
     let blocks = constructor.and_then(|constructor| constructor.blocks(library, most));
     layout.gaps = Some(blocks.unwrap_or_default().into());
     layout
+}
+
+/// Whether a predefined datatype is `long double`, its complex form or its pair with an `int`.
+unsafe fn is_long_double(library: &Library, datatype: usize) -> bool {
+    /// The largest `MPI_MAX_OBJECT_NAME` of the three ABIs.
+    const NAME_BYTES: usize = 128;
+    const PART: &[u8] = b"LONG_DOUBLE";
+    let mut name = [0u8; NAME_BYTES];
+    // SAFETY: the caller passes a valid handle, and there is room for the name and its length.
+    unsafe { library.call(Helper::TypeName, [datatype, out(&mut name), out(&mut 0i32)]) };
+    name.windows(PART.len()).any(|part| part == PART)
 }
 
 /// How a derived datatype was made.
@@ -260,7 +279,7 @@ pub(super) fn ranges(layout: &Layout, at: isize, count: usize) -> impl Iterator<
 mod tests {
     use super::{Layout, flatten, subarray_rows};
 
-    const INT: Layout = Layout { size: 4, extent: 4, hull: (0, 4), is_bytes: false, gaps: None };
+    const INT: Layout = Layout { size: 4, extent: 4, hull: (0, 4), is_bytes: false, has_padding: false, gaps: None };
 
     #[test]
     fn runs_of_elements_become_merged_blocks() {

@@ -33,6 +33,7 @@ helpers! {
     TypeExtent = "Type_get_extent", TypeFree = "Type_free", TypeFromFortran = "Type_f2c", TypeSize = "Type_size_x",
     TypeTrueExtent = "Type_get_true_extent", Version = "Get_library_version", Wait = "Wait", Waitall = "Waitall",
     CommGroup = "Comm_group", GroupFree = "Group_free", GroupTranslate = "Group_translate_ranks",
+    TypeName = "Type_get_name",
 }
 
 /// The MPI library of this process.
@@ -228,7 +229,13 @@ impl Library {
 /// whose message must come next from running.
 #[inline]
 pub(super) fn yields() -> bool {
-    control::control_block().rank.options.load(Ordering::Relaxed) & option::YIELD != 0
+    has_option(option::YIELD)
+}
+
+/// Whether the launcher has set this bit of [`option`].
+#[inline]
+pub(super) fn has_option(bit: u32) -> bool {
+    control::control_block().rank.options.load(Ordering::Relaxed) & bit != 0
 }
 
 /// Repeats `test`, which gets the address of its flag, until it succeeds or returns an error.

@@ -232,7 +232,7 @@ pub(super) fn park(pc: usize) -> ! {
 }
 
 /// Lets the library advance this rank's pending operations, and pauses.
-fn make_progress() {
+pub(super) fn make_progress() {
     if let Some(library) = library::get().filter(|_| has_world()) {
         let (abi, mut flag) = (library.abi, 0i32);
         let any = [abi.any_source as usize, abi.any_tag as usize];

@@ -7,7 +7,7 @@ use super::buffers::Span;
 use super::call::Call;
 use super::library::{self, Helper, Library, Status, out};
 use super::requests::{self, Operation, Request};
-use super::{divergence, lifecycle, log, posting, role};
+use super::{chaos, divergence, lifecycle, log, posting, role};
 use crate::state::thread;
 use alloc::boxed::Box;
 use relive_mpi::{Argument, Form};
@@ -57,6 +57,7 @@ impl Pattern {
             let (number, recorded) = log::next_wildcard();
             if !role().follows() {
                 self.wildcard = Some((thread::current().index, number));
+                wanted.source = chaos::source(call, self).unwrap_or(self.source);
             }
             // A receive that was still pending when its process died stays a wildcard.
             if let Some(recorded) = recorded {

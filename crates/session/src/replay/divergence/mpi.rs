@@ -1,6 +1,6 @@
 //! Reports of divergences in the MPI calls of a rank.
 
-use super::{Report, ReportContext};
+use super::{Remedy, Report, ReportContext};
 use crate::mpi::function_name;
 use relive_trace::control::Divergence;
 use relive_trace::control::rank::likely;
@@ -8,10 +8,34 @@ use std::sync::atomic::Ordering::{Acquire, Relaxed};
 
 const OTHER_CALLS: &str = "the program or its input files changed, it branches on an unrecorded input, or it has a \
                            data race";
-pub(super) const OTHER_DATA: &str = "an input file changed, a message holds addresses or uninitialised bytes, or the sender has a data \
+const OTHER_DATA: &str = "an input file changed, a message holds addresses or uninitialised bytes, or the sender has a data \
     race";
+const OTHER_SENT_DATA: &str = "the rank's threads use OpenMP or atomics, which `relive record --level atomics` \
+    orders; or the rank has a data race, or sends uninitialised bytes";
+const OTHER_OUTPUT: &str = "the rank's threads use OpenMP or atomics, which `relive record --level atomics` orders; or the \
+    line depends on a file or on rdtsc, which `relive record --messages` stores; or the rank has a data race";
 /// The most other ranks that a report lists.
 const RANKS_MAX: usize = 16;
+
+/// Whether `--allow-other-data` accepts a divergence with this likely cause.
+pub(super) fn is_other_data(likely: &str) -> bool {
+    likely == OTHER_DATA || likely == OTHER_SENT_DATA
+}
+
+impl Report {
+    /// A rank has made its recorded calls, but has printed something else.
+    pub(crate) fn of_other_output(headline: String) -> Self {
+        Self {
+            headline,
+            thread_lines: Vec::new(),
+            likely: OTHER_OUTPUT.to_owned(),
+            timeouts: String::new(),
+            remedy: Remedy::AllowOtherData,
+            stuck_spin: None,
+            program: None,
+        }
+    }
+}
 
 impl ReportContext<'_> {
     /// The text that the runtime has left for [`relive_trace::control::cause::MPI`], and its likely cause. That is
@@ -22,6 +46,7 @@ impl ReportContext<'_> {
         let text = String::from_utf8_lossy(&bytes.collect::<Vec<_>>()).replace(char::is_control, " ");
         match divergence.expected.load(Relaxed) {
             likely::IMPOSSIBLE => (text, ""),
+            likely::DATA if self.recording.manifest.environment_recorded => (text, OTHER_SENT_DATA),
             likely::DATA => (text, OTHER_DATA),
             _ if self.recording.manifest.environment_recorded => (text, super::NOT_RECORDED),
             _ => (text, OTHER_CALLS),

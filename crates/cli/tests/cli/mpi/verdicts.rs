@@ -1,0 +1,52 @@
+//! Tests that a replay reports other output and other sent data, and accepts harmless differences.
+
+use relive_testing::mpi::Mpi;
+use relive_testing::site::{expect_message, line_of};
+use relive_testing::timed::TOOL_FAILED;
+
+#[test]
+fn other_output_is_a_divergence_unless_the_launch_explains_it() {
+    let site = Mpi::Mpich.site_with("mpi/verdicts.c");
+    site.run("PALS_APID=first relive record -o T -- $MPIRUN -prepend-rank -n 2 ./guest output").expect_code(0);
+    let elsewhere = "hostname localhost; PALS_APID=second relive replay T";
+    let text = site.run(elsewhere).expect_code(0).text();
+    assert!(text.contains("on localhost") && text.contains("application second"), "{text}");
+    for command in ["locks", "races --rank 1"] {
+        let line = format!("touch file; PALS_APID=third relive {command} T");
+        let report = r#"rank 1, line 2 of its standard output differs from the recording: "file: 1""#;
+        expect_message(&site.run(&line).expect_code(TOOL_FAILED), &[report]);
+        site.run(&format!("{line} --allow-other-data")).expect_code(0);
+    }
+}
+
+#[test(full)]
+fn what_a_child_writes_to_a_pipe_inside_the_rank_is_no_output() {
+    let site = Mpi::Mpich.site();
+    site.run("echo a > file; relive record -o T -- $MPIRUN -n 2 sh -c 'word=$(cat file); echo done'").expect_code(0);
+    assert_eq!(site.run("echo b > file; relive replay T").expect_code(0).text(), "done\ndone\n");
+}
+
+fn only_the_padding_of_long_double_may_differ(mpi: Mpi) {
+    let site = mpi.site_with("mpi/verdicts.c");
+    site.run("relive record -o T -- $MPIRUN -n 2 ./guest padding && touch file && relive replay T").expect_code(0);
+    let replayed = site.run("touch more; relive replay T").expect_code(TOOL_FAILED);
+    expect_message(&replayed, &["MPI_Bcast, received other data"]);
+}
+
+for_both!(only_the_padding_of_long_double_may_differ(full));
+
+#[test(full)]
+fn a_rank_that_replays_alone_must_send_the_recorded_data() {
+    let site = Mpi::Mpich.site_with("mpi/verdicts.c");
+    let cases = [("send", "MPI_Send"), ("reduce", "MPI_Reduce"), ("in-place", "MPI_Allreduce")];
+    for (kind, _) in cases {
+        site.run(&format!("relive record --messages -o {kind} -- $MPIRUN -n 2 ./guest {kind}")).expect_code(0);
+    }
+    site.run("sed -i s/marker=A/marker=B/ guest").expect_code(0);
+    for (kind, function) in cases {
+        let line = format!("relive replay --allow-rebuilt --rank 0 {kind}");
+        let place = format!("verdicts.c:{} ", line_of("mpi/verdicts.c", function));
+        expect_message(&site.run(&line).expect_code(TOOL_FAILED), &[function, "sends other data", &place]);
+        site.run(&format!("{line} --allow-other-data")).expect_code(0);
+    }
+}

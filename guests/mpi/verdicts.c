@@ -1,0 +1,35 @@
+// Jobs of two ranks in which a value differs between a recording and its replay: `verdicts KIND`.
+#include <mpi.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+#include <unistd.h>
+
+// A test changes this in the executable, where not even a self-contained trace sees it.
+static volatile const char marker[] = "marker=A";
+
+int main(int count, char **arguments) {
+    int rank, sum, value = marker[7];
+    MPI_Init(&count, &arguments);
+    MPI_Comm_rank(MPI_COMM_WORLD, &rank);
+    const char *kind = arguments[1];
+    int has_file = access("file", F_OK) == 0;
+    if (!strcmp(kind, "output") && rank == 1) {
+        char host[256];
+        gethostname(host, sizeof host);
+        printf("on %s at %p in application %s\n", host, (void *)&rank, getenv("PALS_APID") ?: "none");
+        printf("file: %d\n", has_file);
+    }
+    if (!strcmp(kind, "padding")) {
+        long double values[4];
+        memset(values, has_file, sizeof values);
+        for (int at = 0; at < 4; at++) memcpy(&values[at], &(long double){at + (access("more", F_OK) == 0)}, 10);
+        MPI_Bcast(values, 4, MPI_LONG_DOUBLE, 0, MPI_COMM_WORLD);
+    }
+    if (!strcmp(kind, "send") && rank == 0) MPI_Send(&value, 1, MPI_INT, 1, 0, MPI_COMM_WORLD);
+    if (!strcmp(kind, "send") && rank == 1) MPI_Recv(&sum, 1, MPI_INT, 0, 0, MPI_COMM_WORLD, MPI_STATUS_IGNORE);
+    if (!strcmp(kind, "reduce")) MPI_Reduce(&value, &sum, 1, MPI_INT, MPI_SUM, 1, MPI_COMM_WORLD);
+    if (!strcmp(kind, "in-place")) MPI_Allreduce(MPI_IN_PLACE, &value, 1, MPI_INT, MPI_SUM, MPI_COMM_WORLD);
+    MPI_Finalize();
+    return 0;
+}
