@@ -19,7 +19,9 @@ const THREAD_COUNT: &str = "30000";
 fn expect_unharmed(recorded: &Ended) {
     assert_eq!(recorded.code, 0, "the program failed\n{}", recorded.stderr);
     assert!(recorded.text().contains("done, "), "the program did not finish\n{}", recorded.stderr);
-    let lines = recorded.stderr.lines().filter(|l| l.starts_with("relive: ")).count();
+    // A full disk has no room for the copies of the binaries either, which takes one more line.
+    let text = recorded.stderr.replacen("relive: some binaries could not be copied", "", 1);
+    let lines = text.lines().filter(|l| l.starts_with("relive: ")).count();
     assert!((1..=3).contains(&lines), "{lines} lines where one should say that recording stopped\n{}", recorded.stderr);
     recorded.expect_clean_report();
 }

@@ -91,7 +91,7 @@ fn other_plain_bytes_are_noticed_and_the_replay_goes_on() {
     // These bytes are no padding, because the guest prints them.
     expect_message(&replayed, &["its standard output differs", "12345679"]);
     let shorter = site.run("echo 1234567 > word; relive replay T").expect_code(TOOL_FAILED);
-    expect_message(&shorter, &["received other data"]);
+    expect_message(&shorter, &["MPI_Send(count 7,", "the recording has MPI_Send(count 8,"]);
 }
 
 #[test(full)]
