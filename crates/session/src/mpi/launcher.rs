@@ -18,6 +18,7 @@ use relive_trace::opened::FOUND_ONLY;
 use std::ffi::{OsStr, OsString};
 use std::fs;
 use std::ops::Range;
+use std::os::unix::ffi::OsStrExt;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -91,6 +92,19 @@ pub fn find_program(command: &[OsString], folder: &Path) -> Result<Program, Prog
         return found;
     }
     Program::find_as(command, Some(".".as_ref()), folder).or(found)
+}
+
+/// Redacts all of `word` after a `NAME=` that matches, because the value may itself contain commas.
+fn without_assigned_value(word: &OsStr, redacted: &[Pattern]) -> OsString {
+    for at in memchr::memchr_iter(b'=', word.as_bytes()) {
+        let (head, value) = word.as_bytes().split_at(at + 1);
+        let name = head[..at].rsplit(|byte| b",=".contains(byte)).next().unwrap_or_default();
+        let shown = redact::redacted(redacted, OsStr::from_bytes(name), OsStr::from_bytes(value).into());
+        if shown.as_bytes() != value {
+            return [OsStr::from_bytes(head), &shown].into_iter().collect();
+        }
+    }
+    word.into()
 }
 
 impl Launcher {
@@ -213,16 +227,17 @@ impl Launcher {
         let shown = |(name, value): &(OsString, OsString)| {
             (Text::from(name.clone()), Text::from(redact::redacted(redacted, name, value.clone())))
         };
-        // `-x NAME=VALUE` and `-genv NAME VALUE` set variables too.
+        // `-x NAME=VALUE`, `--export=ALL,NAME=VALUE` and `-genv NAME VALUE` set variables too.
         let mut hidden = self.clone();
         for at in 1..self.words.len() {
-            let assignment = self.words[at].to_str().and_then(|word| word.split_once('='));
-            if let Some((name, value)) = assignment {
-                hidden.words[at] = format!("{name}=").into();
-                hidden.words[at].push(redact::redacted(redacted, name.as_ref(), value.into()));
-            } else if at > 2 && Syntax::of(&self.path).takes_name_and_value(&self.words[at - 2]) {
-                hidden.words[at] = redact::redacted(redacted, &self.words[at - 1], self.words[at].clone());
+            let mut word = without_assigned_value(&self.words[at], redacted);
+            if at > 2
+                && Syntax::of(&self.path).takes_name_and_value(&self.words[at - 2])
+                && !self.words[at - 1].as_bytes().contains(&b'=')
+            {
+                word = redact::redacted(redacted, &self.words[at - 1], word);
             }
+            hidden.words[at] = word;
         }
         Job {
             format: FORMAT_VERSION,
@@ -266,11 +281,11 @@ mod tests {
     #[test]
     fn a_described_launcher_has_no_secrets_and_gets_a_count_in_a_replay() {
         let settings = vec![("UCX_KEY".into(), "abc".into()), ("HOME".into(), "/".into())];
-        let line = words("mpirun -x A_KEY=de -genv B_KEY f /bin/sh -c x");
+        let line = words("mpirun -x A_KEY=de -genv B_KEY f= --export=ALL,C_KEY=g,h /bin/sh -c x");
         let launcher = Launcher::new("/bin/mpirun".into(), line, "/".into(), settings).unwrap().unwrap();
         let job = launcher.described(&[Pattern::new("*KEY".into()).unwrap()]);
         assert_eq!(job.environment, [(OsString::from("UCX_KEY").into(), OsString::from("xxx").into())]);
         let replayed = Launcher::recorded(&job, 3).replaced(OsString::clone, |_| words("relive replay"));
-        assert_eq!(replayed, words("mpirun -n 3 -x A_KEY=xx -genv B_KEY x relive replay"));
+        assert_eq!(replayed, words("mpirun -n 3 -x A_KEY=xx -genv B_KEY xx --export=ALL,C_KEY=xxx relive replay"));
     }
 }
