@@ -63,9 +63,10 @@ impl Printed {
         let varying = Varying::of_this_launch();
         for (copy, (name, _)) in self.0.into_iter().zip(STREAMS) {
             let text = read(copy)?;
-            let hashes = lines(&text).flat_map(|line| varying.hashes(line));
+            let mut words: Vec<u32> = lines(&text).flat_map(|line| varying.hashes(line)).collect();
+            words.push(checksum(&words));
             let mut file = NamedTempFile::new_in(folder)?;
-            file.write_all(&hashes.flat_map(u32::to_le_bytes).collect::<Vec<u8>>())?;
+            file.write_all(&words.into_iter().flat_map(u32::to_le_bytes).collect::<Vec<u8>>())?;
             file.persist(folder.join(name))?;
         }
         Ok(())
@@ -81,13 +82,22 @@ impl Printed {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
                 stored => stored?,
             };
-            let words: Vec<u32> = stored.as_chunks().0.iter().copied().map(u32::from_le_bytes).collect();
+            let mut words: Vec<u32> = stored.as_chunks().0.iter().copied().map(u32::from_le_bytes).collect();
+            if words.pop() != Some(checksum(&words)) {
+                let path = folder.join(name);
+                let cause = format!("{} is damaged; restore it, or add --allow-other-data", path.display());
+                return Err(io::Error::new(io::ErrorKind::InvalidData, cause));
+            }
             if let Some((index, what)) = compare(words.as_chunks().0, &read(copy)?, &varying, extent) {
                 return Ok(Some(format!("line {} of its {stream} {what}", index + 1)));
             }
         }
         Ok(None)
     }
+}
+
+fn checksum(words: &[u32]) -> u32 {
+    words.iter().fold(1, |hash, &word| mix(hash, word.into()))
 }
 
 fn read(copy: File) -> io::Result<Vec<u8>> {

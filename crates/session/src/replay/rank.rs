@@ -87,7 +87,7 @@ impl Replayer {
             ending => ending,
         };
         let ending = match printed {
-            Some(printed) => self.check_output(printed, ending, &peers)?,
+            Some(printed) => self.check_output(printed, ending, &peers),
             None => ending,
         };
         conclude(&ending);
@@ -111,7 +111,7 @@ impl Replayer {
     }
 
     /// Turns `ending` into a divergence if the rank has printed something else than in the recording.
-    fn check_output(&self, printed: Printed, ending: Ending, peers: &Peers<'_>) -> io::Result<Ending> {
+    fn check_output(&self, printed: Printed, ending: Ending, peers: &Peers<'_>) -> Ending {
         let extent = match ending {
             Ending::AsRecorded(Outcome::Exited(_)) if !peers.trace.has_failed() => {
                 if peers.derives {
@@ -121,10 +121,17 @@ impl Replayer {
                 }
             }
             Ending::AsRecorded(_) | Ending::RecordingEnds(_) => Extent::Start,
-            _ => return Ok(ending),
+            _ => return ending,
         };
-        let difference = printed.difference(&self.folder, extent)?;
-        Ok(difference.map_or(ending, |headline| Ending::Diverged(Box::new(Report::of_other_output(headline)))))
+        let report = match printed.difference(&self.folder, extent) {
+            Ok(None) => return ending,
+            Ok(Some(headline)) => Report::of_other_output(headline),
+            // A report without a likely cause does not blame the program.
+            Err(error) => {
+                Report { likely: String::new(), ..Report::of_other_output(format!("check its output: {error}")) }
+            }
+        };
+        Ending::Diverged(Box::new(report))
     }
 
     /// Tells the runtime how to compare the data of MPI calls.

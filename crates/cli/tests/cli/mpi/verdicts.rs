@@ -50,3 +50,11 @@ fn a_rank_that_replays_alone_must_send_the_recorded_data() {
         site.run(&format!("{line} --allow-other-data")).expect_code(0);
     }
 }
+
+#[test(full)]
+fn damaged_hashes_of_the_output_are_named() {
+    let site = Mpi::Mpich.site();
+    site.run("relive record -o T -- $MPIRUN -n 2 echo hi && truncate -s 8 T/rank-0/stdout.lines").expect_code(0);
+    expect_message(&site.run("relive replay T").expect_code(TOOL_FAILED), &["rank-0/stdout.lines is damaged"]);
+    site.run("relive replay --allow-other-data T").expect_code(0);
+}
