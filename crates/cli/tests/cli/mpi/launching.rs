@@ -99,3 +99,10 @@ fn srun_starts_a_job_on_either_side_of_relive() {
     site.run("test -s a && cmp a a.again && test -s b && cmp b b.again").expect_code(0);
     assert_eq!(site.stats("A")["ranks"].as_array().map(Vec::len), Some(3));
 }
+
+#[test]
+fn a_job_that_reaches_its_timeout_fails_whatever_its_launcher_returns() {
+    let site = Site::new();
+    site.write("mpirun", "#!/bin/sh\ntrap 'exit 0' TERM\nwhile :; do sleep 0.1; done\n");
+    site.run("chmod +x mpirun; relive record --chaos --timeout 300ms -- ./mpirun -n 2 date").expect_code(143);
+}

@@ -3,7 +3,7 @@
 use super::{Output, Ran};
 use crate::host::procfs;
 use crate::launch::signals::BlockedSignals;
-use crate::launch::supervise::{SupervisedChild, Woken};
+use crate::launch::supervise::{Outcome, SupervisedChild, Woken};
 use rustix::fs::{MemfdFlags, memfd_create};
 use rustix::process::{Signal, getpid, set_child_subreaper};
 use std::fs::{self, File};
@@ -27,13 +27,14 @@ pub(super) fn run(command: &mut Command, output: Output, mut timeout: Option<Dur
     let mut has_timed_out = false;
     let outcome = loop {
         if let Woken::Ended(outcome) = watched.wait(&held, None, timeout)? {
-            break outcome;
+            // A launcher's own status after a signal varies, and may be 0.
+            break if has_timed_out { Outcome::Killed(Signal::TERM.as_raw()) } else { outcome };
         }
         procfs::signal(watched.pid(), if has_timed_out { Signal::KILL } else { Signal::TERM });
         has_timed_out = true;
         timeout = Some(TERMINATION_TIME);
     };
-    if outcome.exit_status() != 0 || has_timed_out || held.termination_signal().is_some() {
+    if outcome.exit_status() != 0 || held.termination_signal().is_some() {
         end_ranks();
     }
     let mut errors = Vec::new();
