@@ -8,7 +8,7 @@ use super::call::{Call, Target};
 use super::library::{self, Helper, out};
 use super::receive::Pattern;
 use super::{lifecycle, posting};
-use crate::state::control;
+use crate::state::{control, random};
 use core::sync::atomic::{AtomicU32, Ordering::Relaxed};
 use relive_mpi::Class;
 use relive_sys::interpose::stubs::{ARGUMENTS, Arguments};
@@ -27,16 +27,13 @@ fn uses(bit: u32) -> bool {
     control::control_block().rank.chaos.load(Relaxed) & bit != 0
 }
 
-/// A random number below `limit`, from `SplitMix64`. Each rank has its own sequence.
+/// A random number below `limit`. Each rank has its own sequence.
 fn random(limit: usize) -> usize {
     static DRAWS: AtomicU32 = AtomicU32::new(0);
     let control = control::control_block();
     let position = u64::from(control.rank.number.load(Relaxed)) << 32 | u64::from(DRAWS.fetch_add(1, Relaxed));
-    let mut bits =
-        position.wrapping_mul(0x9E37_79B9_7F4A_7C15).wrapping_add(control.scheduler.chaos.seed.load(Relaxed));
-    bits = (bits ^ bits >> 30).wrapping_mul(0xBF58_476D_1CE4_E5B9);
-    bits = (bits ^ bits >> 27).wrapping_mul(0x94D0_49BB_1331_11EB);
-    (bits ^ bits >> 31) as usize % limit.max(1)
+    let state = position.wrapping_mul(random::STEP).wrapping_add(control.scheduler.chaos.seed.load(Relaxed));
+    random::output(state) as usize % limit.max(1)
 }
 
 /// Sometimes waits, while the library goes on with the rank's pending operations.

@@ -5,11 +5,10 @@
 use super::{Role, role};
 use crate::state::{control, thread};
 use core::sync::atomic::Ordering::Relaxed;
+use relive_sys::linux::constants::O_APPEND;
 use relive_sys::linux::syscall::number::{WRITE, WRITEV};
 use relive_sys::linux::syscall::{self, syscall6};
 use relive_trace::control::rank::{FILE_LIMIT_MIN, OUTPUT_BYTES_MAX};
-
-const O_APPEND: u32 = 0o2000;
 
 /// Whether the launcher has asked for the copies.
 pub fn is_wanted() -> bool {

@@ -6,6 +6,7 @@
 
 use super::is_driven;
 use crate::state::control;
+use crate::state::random::{self, STEP};
 use core::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use relive_trace::control::scheduler::{Chaos, Member, strategy};
 
@@ -54,13 +55,9 @@ pub(super) fn is_chaotic() -> bool {
     current() != strategy::ROUND_ROBIN
 }
 
-/// Draws a number below `bound`, with the `SplitMix64` generator (Steele, Lea and Flood 2014).
+/// Draws a number below `bound`.
 pub(super) fn below(bound: u64) -> u64 {
-    const STEP: u64 = 0x9E37_79B9_7F4A_7C15;
-    let mut mixed = RANDOM.fetch_add(STEP, Relaxed).wrapping_add(STEP);
-    mixed = (mixed ^ mixed >> 30).wrapping_mul(0xBF58_476D_1CE4_E5B9);
-    mixed = (mixed ^ mixed >> 27).wrapping_mul(0x94D0_49BB_1331_11EB);
-    (mixed ^ mixed >> 31) % bound
+    random::output(RANDOM.fetch_add(STEP, Relaxed).wrapping_add(STEP)) % bound
 }
 
 /// Makes this process's random choices for the whole run.
