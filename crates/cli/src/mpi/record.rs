@@ -33,8 +33,8 @@ pub(crate) fn run(options: &RecordArgs) -> Result<Option<u8>> {
     }
     if options.job.is_some() {
         bail!(
-            "record the job: the launcher does not tell its processes their ranks and number; give srun --mpi=pmix or \
-             --mpi=pmi2, and run mpiexec without -pmi-port"
+            "record the job: the launcher gives this process no rank or no number of ranks; with srun add --mpi=pmix or \
+             --mpi=pmi2, and with mpiexec leave out -pmi-port"
         );
     }
     let program = Program::find(&options.program).map_err(with_exit_code)?;
@@ -61,7 +61,11 @@ fn check(options: &RecordArgs) -> Result<()> {
             "record with --learnt FILE, run `relive races --rank N --learnt FILE`, and record again",
         ),
         (options.level == Level::Serial, "--level serial", "use --level sync or atomics"),
-        (options.chaos.is_on && is_self_contained(options), "--chaos with inputs", "record an order trace"),
+        (
+            options.chaos.is_on && is_self_contained(options),
+            "--chaos with a self-contained trace",
+            "leave out --messages and --level",
+        ),
         (options.then.is_some(), "--then", "run `relive races --rank N` afterwards"),
         (options.duration.is_some(), "--duration", "its ranks would stop at inconsistent points"),
         (options.max_size.is_some(), "--max-size", "its ranks would stop at inconsistent points"),
@@ -182,7 +186,7 @@ fn record_with_launcher(launcher: Launcher, options: &RecordArgs) -> Result<u8> 
             Ok(trace.exit_status())
         }
         Err(JobError::MissingRank { rank, .. }) if status == 0 && !launcher.may_use_other_hosts() => {
-            bail!("record the job: rank {rank} was not recorded; move `relive record --` behind the launcher's options")
+            bail!("record the job: rank {rank} was not recorded; put `relive record --` right before the program")
         }
         // Ranks on other hosts may have written to local folders.
         Err(error) if status != 0 || matches!(error, JobError::MissingRank { .. }) => {

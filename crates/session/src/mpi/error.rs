@@ -66,8 +66,8 @@ pub enum JobError {
     ProgramsInFile(String),
     /// The launcher has an option after which the program could begin at several words.
     #[error(
-        "record the job: relive does not know whether the launcher's option {0} takes a value; move `relive record --` \
-         behind the launcher's options"
+        "record the job: relive does not know whether the launcher's option {0} takes a value; put `relive record --` \
+         right before the program"
     )]
     UnknownOption(String),
     /// The launcher cannot be started or waited for.
