@@ -5,6 +5,7 @@
 
 use crate::args::ReplayArgs;
 use crate::{embedded, message, output, races};
+use relive_session::mpi::has_started_launcher;
 use relive_session::replay::Replayer;
 use relive_session::replay::divergence::{Remedy, Report};
 use relive_session::service::level::DivergedPrograms;
@@ -31,7 +32,16 @@ pub(crate) fn report(replayer: &Replayer, report: &Report, options: &ReplayArgs)
             report.likely, report.timeouts
         ));
     }
-    let is_automatic = report.remedy == Remedy::RecordSerial && manifest.level_chosen && !options.allow_rebuilt;
+    if manifest.mpi.is_none() && has_started_launcher(replayer.folder()) {
+        return message::say(
+            "likely cause: the program started an MPI job, which was not recorded as one; put `relive record --` right \
+             before the launcher",
+        );
+    }
+    let is_automatic = report.remedy == Remedy::RecordSerial
+        && manifest.level_chosen
+        && manifest.mpi.is_none()
+        && !options.allow_rebuilt;
     let race = (is_automatic && !options.gdb && options.serve.is_none())
         .then(|| races::first_race(replayer, report, options))
         .flatten();
@@ -78,11 +88,6 @@ fn advice(remedy: Remedy, folder: &Path, manifest: &Manifest, options: &ReplayAr
     let (purpose, command) = match remedy {
         Remedy::RecordInputs => ("record the inputs too", record_command(manifest, level)),
         Remedy::RecordSerial => ("record every context switch", record_command(manifest, &["--level", "serial"])),
-        // Neither the serial level nor `--learn` works for an MPI job, whose races are found one rank at a time.
-        Remedy::Learn => {
-            ("find the data race", output::command(["relive".as_ref(), "races".as_ref(), folder.as_os_str()]))
-        }
-        Remedy::RecordAtomics => ("order atomics too", record_command(manifest, &["--level", "atomics"])),
         // The gdb server debugs only the first process, unless `--process` names another.
         Remedy::Debug if manifest.level == Level::Serial && process.is_none() && manifest.files.len() > 1 => {
             ("stop there in gdb (add --process N for a child process)", replay_command(folder, &["--gdb"], options))

@@ -8,7 +8,7 @@ use crate::{embedded, learn, library, missing, mpi, output, races};
 use anyhow::{Context, Result, anyhow, bail};
 use relive_session::host::private_folder;
 use relive_session::host::program::{Program, ProgramError, final_obstacle};
-use relive_session::mpi::{Member, has_started_launcher};
+use relive_session::mpi::Member;
 use relive_session::ordered_accesses::{AccessLists, OrderedAccesses};
 use relive_session::record::{RecordError, RecordOptions, Recorded, record, record_rank};
 use relive_session::service::level::Choice;
@@ -66,12 +66,6 @@ pub(crate) fn record_into(
 ) -> Result<(PathBuf, Recorded)> {
     let is_order_of_rank = member.is_some() && options.order_only;
     let level = if is_order_of_rank { Level::Sync } else { level_of(options)? };
-    if level == Level::Serial && member.is_some() {
-        bail!(
-            "record {}: the serial level does not work for an MPI program; use another level",
-            program.path.display()
-        );
-    }
     let chaos = options.chaos.parameters();
     let environment = records_environment(options, program, level)?;
     let runtime = embedded::runtime()?;
@@ -89,10 +83,7 @@ pub(crate) fn record_into(
             version: env!("CARGO_PKG_VERSION"),
             environment,
             level,
-            chooses_level: options.level == args::Level::Auto
-                && level == Level::Sync
-                && environment
-                && member.is_none(),
+            chooses_level: options.level == args::Level::Auto && level == Level::Sync && environment,
             chaos: chaos.as_ref(),
             accesses: ordered_accesses,
             quiet: options.quiet,
@@ -209,11 +200,6 @@ fn report(recorded: &Recorded, folder: &Path, quiet: bool) {
         message::say(why);
         return;
     }
-    if recorded.files > 2 && has_started_launcher(folder) {
-        message::say(
-            "the program started an MPI job, which will not replay from this trace; put `relive record --` right before mpirun",
-        );
-    }
     recorded.hidden_warnings.iter().for_each(message::say);
     missing::report(&recorded.cut_off, recorded.lost);
     if quiet {
@@ -253,7 +239,7 @@ fn report(recorded: &Recorded, folder: &Path, quiet: bool) {
 }
 
 /// Says which level `--level auto` has chosen, why, and how to choose the other.
-fn report_choice(choice: &Choice) {
+pub(crate) fn report_choice(choice: &Choice) {
     let name = choice.program.file_name().unwrap_or_default().to_string_lossy().replace(char::is_control, " ");
     message::say(match choice.serial {
         Some(reason) => format!("level serial, because {name} {reason}; --level sync runs its threads in parallel"),
@@ -294,6 +280,15 @@ pub(crate) fn with_exit_code(error: ProgramError) -> anyhow::Error {
 fn start_failure(error: RecordError) -> anyhow::Error {
     match error {
         RecordError::Start { .. } => ExitWith { code: NOT_EXECUTABLE, message: error.to_string() }.into(),
+        RecordError::NestedJob(job) => {
+            let place = job
+                .place
+                .as_ref()
+                .map(|(script, line)| format!(" at {}:{line}", output::command([script.as_os_str()])));
+            let place = place.unwrap_or_default();
+            let command = output::command(job.command.iter().map(AsRef::as_ref));
+            anyhow!("{job}; run it without relive, and change its call{place} to: relive record -- {command}")
+        }
         error => error.into(),
     }
 }

@@ -85,8 +85,45 @@ pub enum Class {
     FreeDatatype,
     /// A local function that registers functions of the program, which the library calls later.
     Register(&'static [(Argument, Callback)]),
+    /// One-sided communication, which only a self-contained trace can hold.
+    Window(Window),
     /// Cannot be replayed, for the reason given. A call ends the recording of its rank with a message.
     Refused(&'static str),
+}
+
+/// What a function of one-sided communication does.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Window {
+    /// `Win_create`.
+    Create,
+    /// `Win_allocate`.
+    Allocate,
+    /// `Win_create_dynamic`.
+    CreateDynamic,
+    /// `Win_attach`.
+    Attach,
+    /// `Win_detach`.
+    Detach,
+    /// `Win_free`.
+    Free,
+    /// `Win_get_attr`, which returns pointers into the library for predefined keys.
+    GetAttribute,
+    /// Begins an access. Each [`Output::Buffer`] of the row is written when a later call completes it.
+    Access {
+        /// The window.
+        window: Argument,
+        /// The rank whose memory is accessed.
+        target: Argument,
+    },
+    /// Completes accesses of this rank.
+    Complete {
+        /// The window.
+        window: Argument,
+        /// The rank whose accesses are completed; `None` for all.
+        target: Option<Argument>,
+    },
+    /// `Win_test`.
+    Test,
 }
 
 /// The three forms of a point-to-point operation.
@@ -208,6 +245,8 @@ pub struct Buffer {
 /// both have eight bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Amount {
+    /// One element: `Fetch_and_op`.
+    One,
     /// The argument is the number of elements.
     Count(Argument),
     /// So many from each process of the (remote) group: `Gather`, `Allgather`, `Alltoall`.

@@ -15,6 +15,6 @@ mod table;
 
 pub use abi::{Abi, Combiner, Constant, Family};
 pub use function::{
-    Amount, Argument, Buffer, Callback, Class, Completion, Form, Function, Output, Ranks, Scope, Start,
+    Amount, Argument, Buffer, Callback, Class, Completion, Form, Function, Output, Ranks, Scope, Start, Window,
 };
 pub use table::{Entry, all, extensions, find, find_by_id, find_extension, id_of};

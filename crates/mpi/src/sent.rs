@@ -24,6 +24,10 @@ const COLLECTIVES: [(&str, Amount, Argument); 16] = [
     ("Exscan", Count(2), 3),
 ];
 
+/// The buffer of a function whose first arguments are those of `MPI_Send`.
+const MESSAGE: Buffer =
+    Buffer { address: 0, amount: Count(1), datatype: 2, communicator: None, ranks: Ranks::All, is_filled: true };
+
 impl Function {
     /// The buffer that a collective operation fills.
     pub fn collective_buffer(&self) -> Option<Buffer> {
@@ -34,20 +38,12 @@ impl Function {
     /// The buffer that a call sends; its `ranks` are those that send. `None` also for persistent operations and
     /// neighbourhood collectives.
     pub fn sent(&self) -> Option<Buffer> {
+        let is_put = matches!(self.name, "Put" | "Rput" | "Accumulate" | "Raccumulate");
         let name = match self.class {
+            _ if is_put => return Some(MESSAGE),
             Class::Send { form: Form::Blocking | Form::Nonblocking, .. }
             | Class::SendReceive(_)
-            | Class::SendReceiveReplace(_) => {
-                let ranks = Ranks::All;
-                return Some(Buffer {
-                    address: 0,
-                    amount: Count(1),
-                    datatype: 2,
-                    communicator: None,
-                    ranks,
-                    is_filled: true,
-                });
-            }
+            | Class::SendReceiveReplace(_) => return Some(MESSAGE),
             Class::Blocking => self.name,
             Class::Request { start: Start::Immediate, .. } => self.name.strip_prefix('I')?,
             _ => return None,

@@ -60,6 +60,13 @@ const GROUPS: &[Group] = &[
                collective.",
         contains: |class| matches!(class, Class::Request { .. }),
     },
+    Group {
+        title: "One-sided communication",
+        text: "Only a self-contained trace can hold a window. It stores what the rank fetches, and how the rank's \
+               windows have changed at each call that may synchronise. The other functions on windows are in the \
+               groups of their kind.",
+        contains: |class| matches!(class, Class::Window(_)),
+    },
     Group { title: "Timers", text: "Both kinds of trace store the value.", contains: |class| class == Class::Time },
     Group {
         title: "Initialization and termination",

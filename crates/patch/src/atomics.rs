@@ -20,6 +20,7 @@
 //! been ordered but may not have run yet.
 
 mod access;
+pub mod effects;
 pub mod encoding;
 mod lock;
 mod sites;
@@ -31,8 +32,29 @@ mod tests;
 pub use access::{Access, Operand};
 pub use encoding::{decode_sites, encode_sites};
 pub use lock::AtomicInsnLock;
-pub use sites::{Site, at, drop_unsafe_windows, find, join};
+pub use sites::{Site, at, drop_unsafe_windows, find, find_counter_reads, join};
 pub use stubs::{
-    PatchCounts, code, copy_of, forget, instruction_pc, is_ordered, operand, original, patch_sites, spins,
-    stub_for_trap,
+    code, copy_of, forget, instruction_pc, is_ordered, operand, original, patch_sites, spins, stub_for_trap,
 };
+
+/// Which instructions become `ud2`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Traps {
+    /// None, because no handler is installed. An instruction that cannot become a jump stays as it is.
+    Never,
+    /// Those that cannot become jumps.
+    IfNeeded,
+    /// All, because a debugger may put breakpoints into the bytes of a jump.
+    Always,
+}
+
+/// How many instructions were patched, by outcome.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct PatchCounts {
+    /// Replaced by jumps.
+    pub jumps: usize,
+    /// Replaced by `ud2`.
+    pub traps: usize,
+    /// Left unpatched because a debugger's breakpoint is there.
+    pub breakpoints: usize,
+}

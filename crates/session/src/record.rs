@@ -17,6 +17,7 @@ use crate::launch::signals::BlockedSignals;
 use crate::launch::starter::{self, Start};
 use crate::launch::supervise::{Outcome, SupervisedChild};
 use crate::launch::{self, Launch, Runtime};
+use crate::mpi::NestedJob;
 use crate::mpi::{Member, Printed, without_memory_hooks};
 use crate::ordered_accesses::{Declared, OrderedAccesses};
 use crate::service::control_block::{ControlBlock, Setup};
@@ -132,6 +133,9 @@ pub enum RecordError {
     /// The program ran without the runtime.
     #[error(transparent)]
     NotLoaded(#[from] launch::loading::NotLoaded),
+    /// The program was killed before it could start an MPI job.
+    #[error(transparent)]
+    NestedJob(#[from] NestedJob),
     /// The program could not be started.
     #[error("start {}: {cause}", path.display())]
     Start {
@@ -233,6 +237,9 @@ fn record_as(
     let service = Service::start(Arc::clone(&shared), folder.to_owned(), Series::Recorded, declared)
         .map_err(RecordError::Session)?;
     service.choose_levels(runtime);
+    if member.is_none() && options.chooses_level {
+        service.hold_back(NestedJob::is_started_by);
+    }
     // A failure affects only processes that switch to another user.
     let fd_server = FdServer::start(&shared, Series::Recorded, folder, runtime).ok();
     let control = shared.path();
@@ -253,6 +260,7 @@ fn record_as(
         (libraries.and_then(|thread| thread.join().ok()), outcome)
     });
     let outcome = outcome.map_err(RecordError::Session)?;
+    session.job.map_or(Ok(()), Err)?;
     let (mut cut, hang) = (session.cut, session.hang);
     let cut_off = closing::close(&shared, folder, &mut cut);
     manifest.cut_off.clone_from(&cut_off);

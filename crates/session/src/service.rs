@@ -20,7 +20,7 @@ use crate::store::data_file::{self, Series};
 use control_block::ControlBlock;
 use level::{Choice, Chooser};
 use relive_sys::linux::constants::errno::EIO;
-use relive_trace::control::{IN_USE, ProcessSlot, claim};
+use relive_trace::control::{IN_USE, ProcessSlot, claim, flag};
 use rustix::event::{EventfdFlags, eventfd};
 use rustix::thread::futex;
 use std::collections::BTreeMap;
@@ -53,6 +53,9 @@ struct Work {
     alarm: OwnedFd,
     declared: Option<Declared>,
     chooser: OnceLock<Chooser>,
+    /// Tells by its id whether a new process must not run.
+    is_unwanted: OnceLock<fn(u32) -> bool>,
+    unwanted: OnceLock<u32>,
 }
 
 impl Service {
@@ -77,6 +80,8 @@ impl Service {
             alarm,
             declared,
             chooser: OnceLock::new(),
+            is_unwanted: OnceLock::new(),
+            unwanted: OnceLock::new(),
         });
         let body = Arc::clone(&work);
         let thread = thread::Builder::new().name("relive-service".to_owned()).spawn(move || body.run())?;
@@ -91,6 +96,16 @@ impl Service {
     /// The level that `--level auto` has chosen, if any process has asked.
     pub(crate) fn choice(&self) -> Option<Choice> {
         self.work.chooser.get()?.choice()
+    }
+
+    /// Makes the service hold back the first new process whose id `is_unwanted` accepts, and raise the alarm.
+    pub(crate) fn hold_back(&self, is_unwanted: fn(u32) -> bool) {
+        self.work.is_unwanted.get_or_init(|| is_unwanted);
+    }
+
+    /// The id of the process that is held back.
+    pub(crate) fn unwanted(&self) -> Option<u32> {
+        self.work.unwanted.get().copied()
     }
 
     /// Whether some process did not get the disk space that it asked for.
@@ -132,10 +147,11 @@ impl Work {
                 }
             }
             liveness::answer(&control.liveness);
-            self.chooser.get().inspect(|chooser| chooser.answer(&control.scheduler));
+            self.chooser.get().inspect(|chooser| chooser.answer(&control.scheduler, control.flags & flag::MPI != 0));
             answers.extend(debug_info::answer(&self.shared, self.declared.as_ref(), &self.folder));
-            let should_alarm =
-                control.divergence.claimed.load(Acquire) == claim::COMPLETE || limits::is_reached(control);
+            let should_alarm = control.divergence.claimed.load(Acquire) == claim::COMPLETE
+                || limits::is_reached(control)
+                || self.unwanted.get().is_some();
             if !alarmed && should_alarm {
                 alarmed = rustix::io::write(&self.alarm, &1u64.to_ne_bytes()).is_ok();
             }
@@ -169,6 +185,11 @@ impl Work {
     fn answer(&self, slot: &ProcessSlot) {
         let (wanted, reserved) = (slot.wanted.load(Acquire), slot.reserved.load(Acquire));
         if wanted <= reserved || slot.error.load(Relaxed) != 0 {
+            return;
+        }
+        let pid = slot.pid.load(Acquire);
+        if reserved == 0 && self.is_unwanted.get().is_some_and(|is_unwanted| is_unwanted(pid)) {
+            self.unwanted.get_or_init(|| pid);
             return;
         }
         let path = self.series.path(&self.folder, slot.process.load(Acquire));

@@ -5,3 +5,4 @@ pub mod runtime_stack;
 pub mod stubs;
 pub mod trampoline;
 mod vfork;
+pub mod wrappers;

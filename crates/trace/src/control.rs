@@ -338,6 +338,8 @@ pub struct Awaited {
     pub next_after_wait: AtomicU64,
     /// Number of timed waits that the thread has completed (only while an order is derived or followed).
     pub timed_waits_done: AtomicU64,
+    /// In a rank that follows an order trace: the position of the last OpenMP operation that the thread has completed.
+    pub openmp_position: AtomicU64,
 }
 
 /// The progress of one replayed thread. Other threads wait on it, and the launcher's watchdog reads it.

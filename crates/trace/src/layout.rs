@@ -91,6 +91,8 @@ pub const CPU_CLOCKS_SINCE: u32 = 17;
 pub const SANITIZERS_SINCE: u32 = 17;
 /// The first version that checks what an MPI rank sends and prints, and leaves out the padding of `long double`.
 pub const SENT_DATA_SINCE: u32 = 17;
+/// The first version whose MPI ranks order OpenMP, log `rdtsc`, store windows and initialise hwloc before MPI.
+pub const HYBRID_RANKS_SINCE: u32 = 17;
 /// The versions that can be read. Version 2 added system calls, version 4 write checksums, version 6 the `atomics`
 /// level, version 10 the offsets at which calls change mapped files, version 15 MPI logs, and version 16 schedules. The `*_SINCE` constants
 /// describe the other changes.

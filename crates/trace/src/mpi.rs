@@ -15,6 +15,7 @@ pub mod entry;
 #[cfg(feature = "std")]
 mod log;
 pub mod plan;
+pub mod position;
 
 #[cfg(feature = "std")]
 pub use log::{Identity, Log, write_plans};

@@ -242,7 +242,7 @@ unsafe extern "C" fn before<const INDEX: usize>(frame: *mut Frame) -> usize {
         (*frame).args[INDEX] = handler.argument;
         // A library loaded by `dlopen` is recognised as part of the MPI library only after its constructors have run.
         if handler.is_mpi_library || mpi::is_library(handler.function) {
-            opaque::enter();
+            mpi::boundary::enter_library();
             (*frame).scratch[CHOSEN] = OPAQUE;
             return if mpi::role() == Role::ReplayContained { 0 } else { handler.function };
         }
@@ -259,7 +259,7 @@ unsafe extern "C" fn after(frame: *mut Frame) -> usize {
     unsafe {
         match (*frame).scratch[CHOSEN] {
             0 => {}
-            OPAQUE => opaque::leave(),
+            OPAQUE => mpi::boundary::leave_library(),
             _ => enter(),
         }
         (*frame).result

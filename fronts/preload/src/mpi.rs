@@ -69,14 +69,14 @@ pub(crate) fn run_exit_handlers() {
         return;
     }
     let handlers = core::mem::take(&mut *EXIT_HANDLERS.lock());
-    opaque::enter();
+    mpi::boundary::enter_library();
     for &(function, argument, pid) in handlers.iter().rev() {
         if pid == syscall::getpid() && mpi::is_library(function) {
             // SAFETY: a function that was registered with this argument, in a module that is still loaded.
             unsafe { core::mem::transmute::<usize, unsafe extern "C" fn(usize)>(function)(argument) };
         }
     }
-    opaque::leave();
+    mpi::boundary::leave_library();
 }
 
 static RANDOM: AtomicU32 = AtomicU32::new(1);

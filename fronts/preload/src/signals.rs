@@ -76,7 +76,7 @@ const ON_STACK: usize = 1;
 const WAS_PASSTHROUGH: usize = 2;
 const FIRST_ON_ALTSTACK: usize = 4;
 /// Flag bit: the handler runs opaque. If it suspended an opaque section instead, the higher bits hold the result of
-/// [`opaque::suspend`].
+/// [`mpi::boundary::enter_program`].
 const OPAQUE: usize = 8;
 const SUSPENDED: usize = !0xFF;
 /// Flag bit: the handler interrupted glibc's allocator, which has found a heap error or has faulted.
@@ -161,14 +161,14 @@ fn change_visibility(is_mpi_library: bool, info: &Info) -> usize {
         opaque::enter();
         return OPAQUE;
     }
-    if is_fault(info) { 0 } else { opaque::suspend().unwrap_or(0) }
+    if is_fault(info) { 0 } else { mpi::boundary::enter_program().unwrap_or(0) }
 }
 
 fn restore_visibility(bits: usize) {
     if bits & OPAQUE != 0 {
         opaque::leave();
     } else if bits & SUSPENDED != 0 {
-        opaque::resume(bits & SUSPENDED);
+        mpi::boundary::leave_program(bits & SUSPENDED);
     }
 }
 

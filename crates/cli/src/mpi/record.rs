@@ -2,7 +2,7 @@
 
 use super::{fresh_name, own_command, reported_once};
 use crate::args::{Level, RecordArgs};
-use crate::record::{create_named, record_into, with_exit_code};
+use crate::record::{create_named, record_into, report_choice, with_exit_code};
 use crate::{message, output};
 use anyhow::{Context, Result, anyhow, bail};
 use relive_session::host::program::Program;
@@ -60,7 +60,6 @@ fn check(options: &RecordArgs) -> Result<()> {
             "--learn",
             "record with --learnt FILE, run `relive races --rank N --learnt FILE`, and record again",
         ),
-        (options.level == Level::Serial, "--level serial", "use --level sync or atomics"),
         (
             options.chaos.is_on && is_self_contained(options),
             "--chaos with a self-contained trace",
@@ -77,7 +76,10 @@ fn check(options: &RecordArgs) -> Result<()> {
 }
 
 fn is_self_contained(options: &RecordArgs) -> bool {
-    options.messages || options.environment || options.level == Level::Atomics || options.learnt.is_some()
+    options.messages
+        || options.environment
+        || matches!(options.level, Level::Atomics | Level::Serial)
+        || options.learnt.is_some()
 }
 
 fn rank(options: &RecordArgs, member: &Member) -> Result<u8> {
@@ -112,6 +114,9 @@ fn rank(options: &RecordArgs, member: &Member) -> Result<u8> {
         message::say(format_args!("recording {} to {}", output::counted(member.size.into(), "rank"), job.display()));
     }
     let recorded = record_into(&of_rank, &program, Some(member), || Ok(folder))?.1;
+    if member.rank == 0 && !options.quiet {
+        recorded.choice.iter().for_each(report_choice);
+    }
     recorded.incomplete.iter().for_each(message::say);
     Ok(recorded.outcome.exit_status())
 }
@@ -136,6 +141,8 @@ fn rank_command(options: &RecordArgs, folder: &Path, chaos: Option<&Chaos>) -> R
     let flags = [
         (is_self_contained(options), "--messages"),
         (options.level == Level::Atomics, "--level=atomics"),
+        (options.level == Level::Serial, "--level=serial"),
+        (options.level == Level::Sync, "--level=sync"),
         (options.quiet, "--quiet"),
     ];
     flags.into_iter().filter(|(is_given, _)| *is_given).for_each(|(_, flag)| add(flag, None));

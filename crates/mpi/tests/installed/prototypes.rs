@@ -27,6 +27,7 @@ const HANDLE: &[&str] = &[
     "MPI_Op",
     "MPI_Request",
     "MPI_Session",
+    "MPI_Win",
 ];
 const STATUS: &[&str] = &["MPI_Status", "MPI_F08_status", "MPI_Fint", "int"];
 
@@ -49,10 +50,10 @@ fn inputs_without_const(name: &str) -> &'static [Argument] {
         "Init" | "Init_thread" => &[0, 1],
         "Info_create_env" => &[1],
         // Memory that the program hands over to the library.
-        "Buffer_attach" | "Free_mem" => &[0],
-        "Comm_attach_buffer" | "Session_attach_buffer" => &[1],
+        "Buffer_attach" | "Free_mem" | "Win_create" => &[0],
+        "Comm_attach_buffer" | "Session_attach_buffer" | "Win_attach" => &[1],
         // Pointers that the library only stores and passes back.
-        "Attr_put" | "Comm_set_attr" | "Type_set_attr" => &[2],
+        "Attr_put" | "Comm_set_attr" | "Type_set_attr" | "Win_set_attr" => &[2],
         "Keyval_create" | "Comm_create_keyval" | "Type_create_keyval" | "Win_create_keyval" | "Grequest_start" => &[3],
         // Inputs that the standard, or one of the headers, declares without const.
         "Address" | "Cancel" | "Status_get_error" | "Status_get_source" | "Status_get_tag" => &[0],
@@ -186,6 +187,7 @@ impl Comparison<'_> {
         self.writes(buffer.address, &["void"]);
         let counts = self.count_types();
         let (count, displacements) = match buffer.amount {
+            Amount::One => return self.value(buffer.datatype, &["MPI_Datatype"]),
             Amount::Count(count) | Amount::PerRank(count) | Amount::PerNeighbor(count) => {
                 self.value(count, counts);
                 (count, None)

@@ -1,5 +1,6 @@
 //! Decodes the memory operand of an instruction, and recognises atomic read-modify-write instructions.
 
+use super::effects::counter_read_length;
 use crate::analysis::decode::Instruction;
 
 /// The register number that means "no register".
@@ -47,6 +48,20 @@ impl Access {
         };
         let operand = Operand::of(&found, code, modrm).filter(|_| names_memory)?;
         Some(Self { length: found.length, operand })
+    }
+
+    /// Decodes an instruction that can run in a stub: a memory access, or a read of the time stamp counter.
+    pub(super) fn of_site(code: &[u8]) -> Option<Self> {
+        let Some(length) = counter_read_length(code) else { return Self::at(code) };
+        let operand = Operand {
+            displacement: 0,
+            base: NO_REGISTER,
+            index: NO_REGISTER,
+            scale: 1,
+            relative: false,
+            thread_local: false,
+        };
+        Some(Self { length, operand })
     }
 
     /// Decodes an atomic read-modify-write: an instruction with a `lock` prefix, or `xchg` with memory. `None` for all

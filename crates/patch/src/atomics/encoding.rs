@@ -57,7 +57,7 @@ pub fn decode_sites(words: impl Iterator<Item = u32>, code: &[u8], mut visit: im
             covered: word >> COVERED & 1 != 0,
             spins: word >> SPINS & 1 != 0,
         };
-        let access = code.get(offset as usize..).and_then(Access::at);
+        let access = code.get(offset as usize..).and_then(Access::of_site);
         let fits = usize::from(site.window[0]) <= offset as usize && site.end() <= code.len();
         if !fits || access.is_none_or(|access| access.length != usize::from(length)) {
             return false;

@@ -3,7 +3,9 @@
 //! This module only reads the file's bytes; it does not touch the process.
 
 use super::access::Access;
+use super::effects::counter_read_length;
 use super::spins::spins;
+use crate::analysis::byte_scan::each_pair;
 use crate::analysis::decode::Instruction;
 use crate::analysis::functions::{CodeAnalysis, Found};
 use crate::nondet::NondetInsn;
@@ -39,7 +41,8 @@ impl Site {
     }
 
     /// This site without a patch window.
-    pub(super) fn as_trap(self) -> Self {
+    #[must_use]
+    pub fn as_trap(self) -> Self {
         Self { window: [0; 2], other_window: [0; 2], covered: false, ..self }
     }
 
@@ -97,6 +100,18 @@ pub fn find(code: &[u8], offset: usize, known: &mut CodeAnalysis<'_>, mut visit:
         let Some(locked) = Access::atomic_rmw_at(&code[place..]) else { return };
         last = Some(place);
         visit(finder.site(code, offset, known, place, locked.length));
+    });
+}
+
+/// Like [`find`], for `rdtsc` and `rdtscp`.
+pub fn find_counter_reads(code: &[u8], offset: usize, known: &mut CodeAnalysis<'_>, mut visit: impl FnMut(Site)) {
+    let mut finder = SiteFinder::new();
+    each_pair(code, 0x0F, [0x31, 0x01, 0x31, 0x01], &mut |place| {
+        if let Some(length) = counter_read_length(&code[place..])
+            && known.with_opcode(offset + place) == Found::At(offset + place)
+        {
+            visit(finder.site(code, offset, known, place, length));
+        }
     });
 }
 

@@ -5,6 +5,7 @@
 
 use super::access::{Access, Operand};
 use super::sites::{Site, TRAP_BYTES};
+use super::{PatchCounts, Traps};
 use crate::analysis::decode::Instruction;
 use crate::rewrite::saved_regs::{self, Handler, RED_ZONE, SavedRegisters};
 use crate::rewrite::window::JUMP_BYTES;
@@ -324,23 +325,11 @@ pub fn instruction_pc(saved: &SavedRegisters) -> usize {
     unsafe { head(saved.return_address() & !(STUB_BYTES - 1)) }.pc
 }
 
-/// How many instructions were patched, by outcome.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct PatchCounts {
-    /// Replaced by jumps.
-    pub jumps: usize,
-    /// Replaced by `ud2`.
-    pub traps: usize,
-    /// Left unpatched because a debugger's breakpoint is there.
-    pub breakpoints: usize,
-}
-
-/// Patches `sites`, as [`super::drop_unsafe_windows`] left them, in the mapping of `code` at `at`. With `traps` all
-/// become `ud2`, because a debugger may put breakpoints into the bytes of a jump.
+/// Patches `sites`, as [`super::drop_unsafe_windows`] left them, in the mapping of `code` at `at`.
 ///
 /// # Safety
 /// The range must be a private, executable mapping of `code` that no thread is running. Calls must not overlap.
-pub unsafe fn patch_sites(at: usize, code: &[u8], sites: &[Site], traps: bool, handlers: [Handler; 2]) -> PatchCounts {
+pub unsafe fn patch_sites(at: usize, code: &[u8], sites: &[Site], traps: Traps, handlers: [Handler; 2]) -> PatchCounts {
     let mut counts = PatchCounts::default();
     if sites.is_empty() {
         return counts;
@@ -358,10 +347,12 @@ pub unsafe fn patch_sites(at: usize, code: &[u8], sites: &[Site], traps: bool, h
             return counts;
         }
         for chain in sites.chunk_by(|_, next| next.covered) {
-            let wants_jump = !traps && chain[0].window[1] != 0;
+            let wants_jump = traps != Traps::Always && chain[0].window[1] != 0;
             let made = if wants_jump && write_chain(chain, at, code, next).is_some() {
                 counts.jumps += chain.len();
                 chain.len()
+            } else if traps == Traps::Never {
+                0
             } else {
                 let mut made = 0;
                 for trap in chain.iter().map(|site| site.as_trap()) {
@@ -429,7 +420,7 @@ unsafe fn write(site: &Site, next: Option<usize>, start: usize, code: &[u8], stu
     let [before, after] = site.window.map(usize::from);
     let instruction_end = offset + usize::from(site.length);
     let end = next.unwrap_or(site.end());
-    let mut operand = Access::at(&code[offset..])?.operand;
+    let mut operand = Access::of_site(&code[offset..])?.operand;
     if operand.relative {
         operand.displacement += (start + instruction_end) as i64;
     }

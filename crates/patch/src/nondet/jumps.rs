@@ -46,6 +46,11 @@ const MAX_CODE_BYTES: usize = 16 << 20;
 const _: () = assert!(size_of::<NondetInsn>() <= CODE_OFFSET);
 
 impl SavedRegisters {
+    /// The original address of the instruction that the calling stub emulates.
+    pub fn nondet_pc(&self) -> Option<usize> {
+        original(self.return_address())
+    }
+
     /// The instruction that the calling stub emulates.
     pub fn nondet_insn(&self) -> NondetInsn {
         // SAFETY: only stubs call the routine, and each begins with its decoded instruction.

@@ -13,7 +13,9 @@
 //!
 //! Reading order: `interpose` (how calls get here), `call` (what every call does), `log`, then one family such as
 //! `receive`. `contained` stores and restores results. [`guide`] orders the threads while a trace is derived.
+//! `openmp` and `instructions` add what hybrid programs need to an order trace.
 
+pub mod boundary;
 mod buffers;
 mod call;
 mod callbacks;
@@ -23,11 +25,14 @@ mod contained;
 mod datatype;
 mod divergence;
 pub mod guide;
+mod hwloc;
+pub(crate) mod instructions;
 mod interpose;
 mod library;
 mod lifecycle;
 mod log;
 mod logged;
+mod openmp;
 mod outputs;
 mod posting;
 pub mod printed;
@@ -37,17 +42,21 @@ mod request_calls;
 mod requests;
 mod send;
 mod sent;
+mod target;
 pub mod values;
+mod windows;
 
 use crate::state::control::{self, Mode};
 use crate::state::thread::{self, Thread};
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 pub use contained::exchange;
-use core::sync::atomic::{AtomicU8, Ordering};
+use core::sync::atomic::{AtomicBool, AtomicU8, Ordering};
 pub use interpose::{is_library, modules_changed};
 pub use lifecycle::{Hooks, library_writes};
+use relive_trace::control::rank::option;
 use relive_trace::control::{TurnSlot, flag};
+use relive_trace::layout::HYBRID_RANKS_SINCE;
 
 /// What this process does with MPI calls.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -113,7 +122,20 @@ pub fn start(hooks: &'static Hooks) {
         crate::environment::memory::heap::map_library_placeholder();
     }
     guide::begin_process();
+    let mut is_hybrid = !library::has_option(option::BEFORE_HYBRID);
+    // A derived trace behaves like its order trace, which may be older.
+    if control::has_flag(flag::GUIDED) && control::format_is_at_least(HYBRID_RANKS_SINCE) {
+        is_hybrid = contained::exchange_flag(is_hybrid);
+    }
+    IS_HYBRID_FORMAT.store(is_hybrid, Ordering::Relaxed);
     interpose::start();
+}
+
+static IS_HYBRID_FORMAT: AtomicBool = AtomicBool::new(false);
+
+/// Whether the job was recorded in format [`HYBRID_RANKS_SINCE`] or later.
+fn is_hybrid_format() -> bool {
+    IS_HYBRID_FORMAT.load(Ordering::Relaxed)
 }
 
 /// Gives the only thread of a fork child a log of its own.
@@ -130,6 +152,8 @@ pub(crate) unsafe fn forked(thread: &mut Thread) {
     unsafe {
         crate::state::allocator::reset_after_fork();
         interpose::reset_after_fork();
+        instructions::reset_after_fork();
+        openmp::reset_after_fork();
     }
     guide::begin_process();
 }
@@ -149,6 +173,10 @@ pub struct PerThread {
     is_posting: bool,
     /// How many calls of `dlopen` the thread is in.
     loading: u32,
+    openmp: openmp::State,
+    pending: instructions::Pending,
+    /// In a replay, the last logged value of the time stamp counter minus the real one.
+    counter_offset: u64,
 }
 
 /// The MPI state of `thread`, allocated at the first use.
@@ -178,6 +206,13 @@ pub(crate) fn free_state(thread: &mut Thread) {
 #[inline]
 fn per_thread() -> &'static mut PerThread {
     state_of(thread::current())
+}
+
+/// Like [`per_thread`], for any thread; `None` if it has no state.
+#[inline]
+fn known_state() -> Option<&'static mut PerThread> {
+    // SAFETY: as in `state_of`.
+    unsafe { thread::current_if_known()?.mpi.as_mut() }
 }
 
 /// The slot through which the launcher's watchdog sees the calling thread, if the thread follows a log.

@@ -331,11 +331,11 @@ fn prepare(thread: &mut Thread) {
     if tls::get::<{ tls::SLOW_PATH }>() & slow_path::FAILURE_RUN != 0 {
         writer::close_failure_run(thread);
     }
-    let polled_clock = tls::get::<{ tls::SLOW_PATH }>() & slow_path::POLLED_CLOCK != 0;
-    if polled_clock {
-        slow_path::clear(slow_path::POLLED_CLOCK);
+    let may_have_waited = tls::get::<{ tls::SLOW_PATH }>() & slow_path::MAY_HAVE_WAITED != 0;
+    if may_have_waited {
+        slow_path::clear(slow_path::MAY_HAVE_WAITED);
     }
-    if thread.finished || polled_clock {
+    if thread.finished || may_have_waited {
         thread.join_clock(thread::clock_of_all());
     }
 }

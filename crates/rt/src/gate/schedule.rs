@@ -14,6 +14,7 @@ mod driven;
 mod futex;
 mod hooks;
 mod log;
+pub(crate) mod outside;
 mod policy;
 mod queue;
 mod recording;
@@ -38,7 +39,8 @@ pub(crate) use replaying::{before_call, before_event, give_up_run};
 pub use replaying::{cancellation_begins, cancellation_unwound};
 pub use starting::image_starts;
 pub(crate) use starting::{
-    after_syscall, arms_timer, before_thread, forked, has_had_threads, note_action, open, thread_started,
+    after_syscall, arms_timer, before_library_threads, before_thread, forked, has_had_threads, note_action, open,
+    thread_started,
 };
 
 /// A thread's state at the serial level.
@@ -51,6 +53,8 @@ pub struct Serial {
     base: u64,
     /// The number of occasions so far at which the process could have come under the scheduler.
     triggers: u64,
+    /// While the thread works [`outside`] its runs: the number of ticks when the last one ended.
+    outside_since: Option<u64>,
     /// In a replay that the scheduler drives: the numbers of events and ticks at the end of its last run.
     noted: (u64, u64),
     /// Where the gdb server finds its registers.
@@ -70,6 +74,7 @@ impl Serial {
         anchors: 0,
         base: 0,
         triggers: 0,
+        outside_since: None,
         noted: (0, 0),
         view: ThreadView { context: 0, vectors: 0, fs_base: 0, outer: 0, frames: 0, awaited: [0; 4] },
         entered: 0,
@@ -134,6 +139,15 @@ pub(crate) fn completed_call(thread: &mut Thread) {
         thread.serial.anchor();
         replaying::set_budget(&thread.serial);
     }
+}
+
+/// Makes an anchor where there is no event. A replay first makes the switches that the recording made before it.
+#[inline]
+pub(crate) fn anchor(thread: &mut Thread) {
+    if control::process_mode() == Mode::Replay {
+        before_call(thread);
+    }
+    completed_call(thread);
 }
 
 /// Called when a signal handler of the program has returned. Its last instructions and those that it interrupted would

@@ -17,9 +17,9 @@ pub(crate) const SIGNAL: usize = 4;
 /// must follow everything that the other threads did. No hook marks their start, so each further event joins all
 /// clocks.
 pub(crate) const FINISHED: usize = 8;
-/// The thread has read the clock repeatedly, so it may be waiting for another thread
-/// (`crates/rt/src/environment/ordering/timed_waits.rs`).
-pub(crate) const POLLED_CLOCK: usize = 16;
+/// The thread may have waited for another one without an event, so its next event joins all clocks. It has read the
+/// clock repeatedly (`crates/rt/src/environment/ordering/timed_waits.rs`), or has been in an OpenMP runtime.
+pub(crate) const MAY_HAVE_WAITED: usize = 16;
 /// An order trace guides the thread, and must see each of its events ([`crate::environment::mpi::guide`]).
 pub(crate) const GUIDED: usize = 32;
 

@@ -73,7 +73,7 @@ pub fn has_started_launcher(folder: &Path) -> bool {
     opened_files(folder).values().flatten().any(|file| file.identity != FOUND_ONLY && is_launcher(&file.path))
 }
 
-fn link(pid: u32, name: &str) -> Option<PathBuf> {
+pub(super) fn link(pid: u32, name: &str) -> Option<PathBuf> {
     fs::read_link(format!("/proc/{pid}/{name}")).ok()
 }
 
@@ -124,6 +124,13 @@ impl Launcher {
     pub fn of_ancestor() -> Option<Self> {
         let (pid, path) = ancestor()?;
         Self::new(path, words_of(pid, "cmdline"), link(pid, "cwd")?, variables_of(pid)).ok()?
+    }
+
+    /// The launcher that the recorded process `pid` runs, going by its arguments: its executable is the starter.
+    pub(super) fn of_recorded(pid: u32) -> Result<Option<Self>, JobError> {
+        let words = words_of(pid, "cmdline");
+        let Some(path) = words.first().map(PathBuf::from).filter(|path| is_launcher(path)) else { return Ok(None) };
+        Self::new(path, words, link(pid, "cwd").unwrap_or_default(), Vec::new())
     }
 
     fn new(

@@ -5,6 +5,7 @@ use super::{Cut, RecordOptions, closing};
 use crate::host::procfs;
 use crate::launch::signals::BlockedSignals;
 use crate::launch::supervise::{Outcome, SupervisedChild, Woken};
+use crate::mpi::NestedJob;
 use crate::service::Service;
 use crate::service::control_block::ControlBlock;
 use crate::service::limits::{self, Limit, Limits};
@@ -29,6 +30,8 @@ pub(super) struct Session<'a> {
     hang_watch: Option<HangWatch>,
     /// Why the program was killed, if it was.
     pub(super) hang: Option<Hang>,
+    /// The MPI job because of which the program was killed, if it was.
+    pub(super) job: Option<NestedJob>,
 }
 
 impl<'a> Session<'a> {
@@ -44,6 +47,7 @@ impl<'a> Session<'a> {
             cut: Cut::default(),
             hang_watch: options.chaos.map(HangWatch::start),
             hang: None,
+            job: None,
         }
     }
 
@@ -56,18 +60,20 @@ impl<'a> Session<'a> {
     ) -> io::Result<Outcome> {
         let mut start = Instant::now();
         loop {
-            let alarm = self.reached.is_none().then(|| self.service.alarm());
+            let alarm = (self.reached.is_none() && self.job.is_none()).then(|| self.service.alarm());
             let left = |session: &Self, start| limits::time_left(&session.limits, start, session.reached);
             let poll = self.hang_watch.as_ref().map(|_| chaos::POLL_INTERVAL);
             let limit = match watched.wait(blocked, alarm, left(self, start).into_iter().chain(poll).min())? {
                 Woken::Ended(outcome) => {
                     self.wait_for_others(blocked, start, on_limit);
+                    self.end_at_job(watched);
                     // The program ended so soon after the size limit that the limit has not been reported yet.
                     if self.reached.is_none() && limits::is_reached(self.shared.control()) {
                         self.reach(Limit::Bytes, on_limit);
                     }
                     return Ok(outcome);
                 }
+                Woken::Alarm if self.end_at_job(watched) => continue,
                 Woken::Alarm => Limit::Bytes,
                 Woken::Tick if self.end_if_hung(watched) => continue,
                 Woken::Tick if left(self, start).is_none_or(|left| !left.is_zero()) => continue,
@@ -87,21 +93,33 @@ impl<'a> Session<'a> {
         let hang = self.hang_watch.as_mut().and_then(|watch| watch.poll(&self.shared.control().scheduler));
         if hang.is_some() {
             (self.hang, self.hang_watch) = (hang, None);
-            // Parents go first, so that none of them records the death of a child.
-            let family = procfs::descendants(watched.pid(), &[]).into_iter().map(|(pid, _)| pid);
-            let all: Vec<u32> =
-                [watched.pid()].into_iter().chain(family).chain(closing::survivors(self.shared)).collect();
-            for pid in all {
-                procfs::signal(pid, Signal::KILL);
-            }
+            self.kill_all(watched);
         }
         hang.is_some()
+    }
+
+    /// Kills all processes if one of them is about to start an MPI job.
+    fn end_at_job(&mut self, watched: &SupervisedChild) -> bool {
+        let Some(launcher) = self.service.unwanted().filter(|_| self.job.is_none()) else { return false };
+        self.job = Some(NestedJob::of(launcher));
+        self.kill_all(watched);
+        true
+    }
+
+    fn kill_all(&self, watched: &SupervisedChild) {
+        // Parents go first, so that none of them records the death of a child.
+        let family = procfs::descendants(watched.pid(), &[]).into_iter().map(|(pid, _)| pid);
+        let others: Vec<u32> = family.chain(closing::survivors(self.shared)).collect();
+        procfs::signal(watched.pid(), Signal::KILL);
+        for pid in others {
+            procfs::signal(pid, Signal::KILL);
+        }
     }
 
     /// With `--wait`, waits until the other processes have ended, a limit is reached, or a signal asks for the end.
     fn wait_for_others(&mut self, blocked: &BlockedSignals, start: Instant, report: &mut dyn FnMut(Limit)) {
         const POLL: Duration = Duration::from_millis(20);
-        while self.waits_for_all && !limits::is_reached(self.shared.control()) {
+        while self.waits_for_all && self.service.unwanted().is_none() && !limits::is_reached(self.shared.control()) {
             if closing::survivors(self.shared).is_empty() || blocked.last().and(blocked.termination_signal()).is_some()
             {
                 return;

@@ -50,10 +50,6 @@ pub enum Remedy {
     RecordInputs,
     /// Record again at the serial level.
     RecordSerial,
-    /// Record again at the level of atomics.
-    RecordAtomics,
-    /// Record again with `--learn`.
-    Learn,
     /// Replay an MPI job without comparing the contents of its messages.
     AllowOtherData,
     /// Replay all processes instead of one.
@@ -302,9 +298,7 @@ impl<'a> ReportContext<'a> {
             Level::Serial if !manifest.level_chosen || is_scheduled || is_alone => {
                 (Some(UNRECORDED_INPUT), Remedy::Debug)
             }
-            _ if manifest.mpi.is_none() => (None, Remedy::RecordSerial),
-            Level::Atomics => (None, Remedy::Learn),
-            Level::Sync | Level::Serial => (None, Remedy::RecordAtomics),
+            _ => (None, Remedy::RecordSerial),
         }
     }
 
@@ -321,14 +315,24 @@ impl<'a> ReportContext<'a> {
         }
         match final_obstacle(manifest.program.path.as_path()).filter(|_| manifest.mpi.is_none()) {
             Some(why) => (format!("{likely}; or an input changed: {why}"), Remedy::Debug),
-            None => (likely + NO_INPUTS, Remedy::RecordInputs),
+            None => (likely + NO_INPUTS, self.remedy_without_inputs()),
         }
+    }
+
+    /// The remedy for a trace without inputs. The serial level stores a rank's inputs, and covers its threads too.
+    fn remedy_without_inputs(&self) -> Remedy {
+        let has_threads = self.recording.process_of(0).is_some_and(|process| process.threads.len() > 1);
+        if self.recording.manifest.mpi.is_some() && has_threads { Remedy::RecordSerial } else { Remedy::RecordInputs }
     }
 
     /// The remedy for a cause that has none of its own. gdb cannot replay one rank of a job that diverges.
     fn general_remedy(&self) -> Remedy {
         let manifest = &self.recording.manifest;
-        if manifest.mpi.is_some() && !manifest.environment_recorded { Remedy::RecordInputs } else { Remedy::Debug }
+        if manifest.mpi.is_some() && !manifest.environment_recorded {
+            self.remedy_without_inputs()
+        } else {
+            Remedy::Debug
+        }
     }
 
     fn thread_lines(&mut self, except: u32) -> Vec<String> {

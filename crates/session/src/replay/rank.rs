@@ -20,8 +20,9 @@ use crate::store::file_store::FileStore;
 use relive_sys::linux::constants;
 use relive_trace::control::rank::option;
 use relive_trace::control::{flag, mode};
-use relive_trace::layout::SENT_DATA_SINCE;
-use relive_trace::manifest::{Manifest, Text};
+use relive_trace::layout::{HYBRID_RANKS_SINCE, SENT_DATA_SINCE};
+use relive_trace::manifest::{Level, Manifest, Text};
+use relive_trace::mpi::Log;
 use relive_trace::plan_builder::PlanBuilder;
 use rustix::process::Signal;
 use std::ffi::OsString;
@@ -141,6 +142,9 @@ impl Replayer {
         if self.allow.other_data {
             rank.options.fetch_or(option::ANY_DATA, Relaxed);
         }
+        if self.recording.manifest.format < HYBRID_RANKS_SINCE {
+            rank.options.fetch_or(option::BEFORE_HYBRID, Relaxed);
+        }
         if self.recording.manifest.format < SENT_DATA_SINCE {
             rank.options.fetch_or(option::CHECKS_PADDING, Relaxed);
         }
@@ -163,6 +167,12 @@ impl Replayer {
         manifest.libraries = libraries.collect::<io::Result<_>>()?;
         (manifest.host, manifest.started_ms) = (crate::host::binary_id::host(), record::now_ms());
         (manifest.environment_recorded, manifest.fixed_layout) = (true, true);
+        // The order trace lacks what happens inside an OpenMP runtime, which a rank that replays alone must repeat.
+        let mut logs =
+            (0..self.recording.thread_count()).filter_map(|index| self.recording.thread(index)?.mpi.as_ref());
+        if logs.any(Log::has_openmp) {
+            manifest.level = Level::Serial;
+        }
         manifest.start = Some(starter::choose(&self.program));
         manifest.cpuid = cpuid::to_text(&cpuid::read_leaves());
         manifest.mpi = recorded.mpi.clone().map(|rank| relive_trace::manifest::Rank { derived: true, ..rank });
@@ -176,9 +186,10 @@ impl Replayer {
     /// Creates the control block of a recording that follows the plan of this trace.
     fn prepare_derived(&self, folder: &Path, manifest: &Manifest) -> io::Result<Arc<ControlBlock>> {
         let plan = PlanBuilder::new(&self.recording, None);
+        let level = if manifest.level == Level::Serial { flag::SERIAL } else { 0 };
         let shared = ControlBlock::new(&Setup {
             mode: mode::RECORD,
-            flags: common_flags() | flag::ENVIRONMENT | flag::MPI | flag::GUIDED | flag::QUIET,
+            flags: common_flags() | flag::ENVIRONMENT | flag::MPI | flag::GUIDED | flag::QUIET | level,
             folder,
             source: folder,
             thread_count: self.recording.thread_count(),

@@ -137,15 +137,16 @@ impl Chooser {
     }
 
     /// Answers the pending question, if there is one.
-    pub(super) fn answer(&self, scheduler: &Scheduler) {
+    pub(super) fn answer(&self, scheduler: &Scheduler, is_rank: bool) {
         let asked = scheduler.question.load(Acquire);
         let (pid, kind) = (asked >> answer::BITS, asked % (1 << answer::BITS));
         if pid == 0 || !matches!(kind, answer::FIRST_THREAD | answer::NO_THREAD | answer::SHARED_MEMORY) {
             return;
         }
         let files = mapped_code(pid);
-        let mut choice = self.choose(&files, kind == answer::FIRST_THREAD);
-        if kind == answer::SHARED_MEMORY {
+        let has_threads = kind == answer::FIRST_THREAD;
+        let mut choice = if is_rank { choose_for_rank(&files) } else { self.choose(&files, has_threads) };
+        if kind == answer::SHARED_MEMORY && !is_rank {
             choice = Some(Choice {
                 program: files.first().cloned().unwrap_or_default(),
                 serial: Some(Reason::SharedMemory),
@@ -178,6 +179,13 @@ impl Chooser {
         let mut others = files.filter(|file| !SYSTEM.iter().any(|prefix| name(file).starts_with(prefix)));
         Some(Choice { serial: by_name.or_else(|| others.find_map(examine)), program })
     }
+}
+
+/// A rank must choose before `MPI_Init`, whether it will have threads or not, and the MPI library itself is full of
+/// atomics. So only an OpenMP runtime counts.
+fn choose_for_rank(files: &[PathBuf]) -> Option<Choice> {
+    let reason = files.iter().filter_map(|file| runtime_of(file)).find(|&reason| reason == Reason::OpenMp)?;
+    Some(Choice { program: files.first()?.clone(), serial: Some(reason) })
 }
 
 /// A path and a modification time, because a build may replace a binary during the recording.

@@ -47,6 +47,8 @@ pub mod option {
     pub const FAILS_IN_CALL: u32 = 4;
     /// The order trace is older than format 17, so its checksums cover the padding of `long double`.
     pub const CHECKS_PADDING: u32 = 8;
+    /// The trace that is followed or replayed is older than [`crate::layout::HYBRID_RANKS_SINCE`].
+    pub const BEFORE_HYBRID: u32 = 16;
 }
 
 /// Bits of [`Rank::chaos`]: which of the freedoms that the MPI standard gives a library a recording uses.

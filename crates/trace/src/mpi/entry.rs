@@ -12,6 +12,8 @@ pub const BYTES_MAX: usize = 64;
 pub const ENTRY_BYTES_MAX: usize = BYTES_MAX + 2;
 /// How many series of [`Entry::Number`] there are.
 pub const SERIES: usize = 16;
+/// The series of the time stamp counter.
+pub const CYCLES: u8 = 15;
 
 /// Which receive an entry is about.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -60,6 +62,20 @@ pub enum Entry<'a> {
         /// The size of `MPI_COMM_WORLD`.
         size: u32,
     },
+    /// The [position](super::position) of the thread's last OpenMP operation. It takes the last eight bytes of the
+    /// entry, which a recording updates in place.
+    LastPosition(u64),
+    /// An OpenMP operation came after one of another thread.
+    After {
+        /// The step to the operation from that of the last `After` or `Marked`.
+        step: u64,
+        /// The index of the other thread.
+        thread: u32,
+        /// The step to the other thread's operation, from the one that [`super::position::Known`] has for it.
+        other_step: u64,
+    },
+    /// After this step, a compare-and-swap failed or the test of an OpenMP lock succeeded.
+    Marked(u64),
     /// The thread is about to call `MPI_Abort`.
     Abort {
         /// The error code.
@@ -82,6 +98,9 @@ const CALL: u8 = 0xC5;
 const DATA: u8 = 0xC6;
 const INIT: u8 = 0xC7;
 const ABORT: u8 = 0xC8;
+const LAST_POSITION: u8 = 0xC9;
+const AFTER: u8 = 0xCA;
+const MARKED: u8 = 0xCB;
 const NUMBER: u8 = 0xD0;
 const FAILED_SHORT: u8 = 0xE0;
 /// The operand of a code that carries one in its low bits.
@@ -171,6 +190,11 @@ impl Context {
             Entry::Init { family, rank, size } => {
                 out.byte(INIT).byte(family).unsigned(rank.into()).unsigned(size.into())
             }
+            Entry::LastPosition(position) => out.byte(LAST_POSITION).all(&position.to_le_bytes()),
+            Entry::After { step, thread, other_step } => {
+                out.byte(AFTER).unsigned(step).unsigned(thread.into()).unsigned(other_step)
+            }
+            Entry::Marked(step) => out.byte(MARKED).unsigned(step),
             Entry::Abort { code, time_ms } => out.byte(ABORT).signed(code).unsigned(time_ms),
         }
         .length
@@ -242,6 +266,9 @@ impl<'a> Decoder<'a> {
             }
             DATA => Entry::Data(self.word()?),
             INIT => Entry::Init { family: self.byte()?, rank: self.narrow()?, size: self.narrow()? },
+            LAST_POSITION => Entry::LastPosition(u64::from(self.word()?) | u64::from(self.word()?) << 32),
+            AFTER => Entry::After { step: self.unsigned()?, thread: self.narrow()?, other_step: self.unsigned()? },
+            MARKED => Entry::Marked(self.unsigned()?),
             ABORT => Entry::Abort { code: self.int()?, time_ms: self.unsigned()? },
             NUMBER..FAILED_SHORT => {
                 let (series, change) = (code - NUMBER, self.signed()?);

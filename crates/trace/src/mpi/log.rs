@@ -62,6 +62,11 @@ impl Log {
         Decoder::new(&self.entries)
     }
 
+    /// Whether the thread was in an OpenMP team with other threads.
+    pub fn has_openmp(&self) -> bool {
+        self.entries().any(|entry| matches!(entry, Entry::LastPosition(_)))
+    }
+
     /// Bytes of its entries.
     pub fn bytes(&self) -> u64 {
         self.entries.len() as u64

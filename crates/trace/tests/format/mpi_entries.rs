@@ -57,6 +57,10 @@ fn entries() -> impl Strategy<Value = Entry<'static>> {
         1 => (calls, any::<u32>()).prop_map(|(call, hash)| Entry::Call(call, hash)),
         1 => any::<u32>().prop_map(Entry::Data),
         1 => any::<(u8, u32, u32)>().prop_map(|(family, rank, size)| Entry::Init { family, rank, size }),
+        1 => numbers().prop_map(Entry::LastPosition),
+        1 => numbers().prop_map(Entry::Marked),
+        1 => (numbers(), any::<u32>(), numbers())
+            .prop_map(|(step, thread, other_step)| Entry::After { step, thread, other_step }),
         1 => (ints(), numbers()).prop_map(|(code, time_ms)| Entry::Abort { code, time_ms }),
     ]
 }
@@ -122,6 +126,9 @@ pub(crate) fn examples() -> [(&'static str, Entry<'static>, &'static [u8]); 16] 
         ("call check", Entry::Call(call, 0x0807_0605), &[0xC5, 1, 2, 3, 4, 1, 4, 0x80, 1, 5, 6, 7, 8]),
         ("data check", Entry::Data(0x0403_0201), &[0xC6, 1, 2, 3, 4]),
         ("init", Entry::Init { family: 2, rank: 1, size: 3 }, &[0xC7, 2, 1, 3]),
+        ("last position", Entry::LastPosition(258), &[0xC9, 2, 1, 0, 0, 0, 0, 0, 0]),
+        ("after", Entry::After { step: 3, thread: 1, other_step: 4 }, &[0xCA, 3, 1, 4]),
+        ("marked", Entry::Marked(2), &[0xCB, 2]),
         ("abort", Entry::Abort { code: -1, time_ms: 9 }, &[0xC8, 1, 9]),
         ("number", Entry::Number { series: 15, value: -3 }, &[0xDF, 5]),
         ("failed, short", Entry::Failed { passed: 31, count: 1 }, &[0xFF, 1]),

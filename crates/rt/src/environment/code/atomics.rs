@@ -13,6 +13,7 @@
 //! Generated code is not patched either, because there is no way to know when it is complete.
 
 mod declared;
+pub(crate) mod sites;
 
 use crate::environment::dispatch::active_thread;
 use crate::gate::{record, replay};
@@ -24,7 +25,7 @@ use alloc::vec::Vec;
 use core::ops::Range;
 use core::sync::atomic::Ordering;
 use relive_order::{Family, Kind};
-use relive_patch::analysis::functions::{CodeAnalysis, File, Found};
+use relive_patch::analysis::functions::{CodeAnalysis, File};
 use relive_patch::atomics::{self, AtomicInsnLock, Site};
 use relive_patch::nondet::is_libc;
 use relive_patch::rewrite::saved_regs::SavedRegisters;
@@ -79,19 +80,10 @@ pub(crate) unsafe fn patch(range: &Range<usize>, file: &File, offset: usize) {
     let Some(code) = known.bytes().get(offset..offset + range.len()) else { return };
     let ordered = ordered(known.bytes(), file.descriptor(), offset..offset + code.len());
     // The additional ordered accesses are part of the cache key.
-    let key = syscall::file_stat(file.descriptor()).map(|stat| {
-        ordered.iter().fold(stat.range_key(range.len(), offset), |key, &at| syscall::combine_key(key, at as u64))
-    });
-    let sites = key.and_then(|key| load_cached(key, code)).unwrap_or_else(|| {
-        let sites = find(code, offset, &mut known, &ordered);
-        if let Some(key) = key {
-            store_cached(key, &sites);
-        }
-        sites
-    });
+    let variant = ordered.iter().map(|&at| at as u64);
+    let sites = sites::cached(file, code, offset, variant, || find(code, offset, &mut known, &ordered));
     // SAFETY: guaranteed by the caller.
-    let changed =
-        unsafe { atomics::patch_sites(range.start, code, &sites, control::has_flag(flag::DEBUGGER), [enter, leave]) };
+    let changed = unsafe { atomics::patch_sites(range.start, code, &sites, sites::traps(), [enter, leave]) };
     if changed.breakpoints > 0 {
         log::line(format_args!(
             "breakpoints prevent the ordering of {} instructions; move those breakpoints to the next line",
@@ -104,32 +96,8 @@ pub(crate) unsafe fn patch(range: &Range<usize>, file: &File, offset: usize) {
 fn find(code: &[u8], offset: usize, known: &mut CodeAnalysis<'_>, ordered: &[usize]) -> Vec<Site> {
     let mut sites: Vec<Site> = Vec::new();
     atomics::find(code, offset, known, |site| sites.push(site));
-    if !ordered.is_empty() {
-        atomics::at(code, offset, known, ordered.iter().copied(), |site| sites.push(site));
-        sites.sort_unstable_by_key(|site| site.offset);
-        sites.dedup_by_key(|site| site.offset);
-    }
-    atomics::join(&mut sites);
-    let is_none = |at| known.with_opcode(offset + at) == Found::Nothing;
-    let kept = atomics::drop_unsafe_windows(code, &mut sites, is_none);
-    sites.truncate(kept);
-    sites
-}
-
-/// Looks up the scan cache, which other processes of this or an earlier session have filled.
-fn load_cached(key: u64, code: &[u8]) -> Option<Vec<Site>> {
-    let words = control::control_block().atomic_scans.get(key)?;
-    let mut sites = Vec::with_capacity(words.len());
-    let all =
-        atomics::decode_sites(words.iter().map(|packed| packed.load(Ordering::Relaxed)), code, |site| sites.push(site));
-    all.then_some(sites)
-}
-
-fn store_cached(key: u64, sites: &[Site]) {
-    let mut words = Vec::with_capacity(sites.len());
-    if atomics::encode_sites(sites, |packed| words.push(packed)) {
-        control::control_block().atomic_scans.insert(key, words.into_iter());
-    }
+    atomics::at(code, offset, known, ordered.iter().copied(), |site| sites.push(site));
+    sites::with_safe_windows(sites, code, offset, known)
 }
 
 /// The sorted offsets, relative to `part`, of the file's accesses that `--learn` chose to order or that its debug

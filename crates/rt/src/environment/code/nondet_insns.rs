@@ -8,6 +8,7 @@
 
 use super::{atomics, faults, jit, relocated};
 use crate::environment::dispatch::active_thread;
+use crate::environment::mpi::instructions;
 use crate::environment::ordering::timed_waits;
 use crate::gate::replay::{self, syscalls as replayed};
 use crate::gate::schedule;
@@ -180,7 +181,7 @@ unsafe fn handle_fault(signal: u32, info: *mut Info, context: *mut Context) -> u
         relocated::translate_to_original(info, context);
         return faults::forward_to_program(signal, info, context);
     };
-    let answer = if wanted { answer(&found) } else { found.execute() };
+    let answer = if wanted { answer(&found, || Some(context.pc())) } else { found.execute() };
     found.emulate(context, answer, leaves());
     0
 }
@@ -205,12 +206,13 @@ unsafe extern "C" fn on_jump(saved: *mut SavedRegisters) {
         // SAFETY: the stub passes the registers that it saved.
         let saved = unsafe { &mut *saved };
         let found = saved.nondet_insn();
-        found.write_result(saved, answer(&found), leaves());
+        let answer = answer(&found, || saved.nondet_pc());
+        found.write_result(saved, answer, leaves());
     });
 }
 
 /// The instruction's result: the real value, which is recorded, or in replay the recorded value.
-fn answer(found: &NondetInsn) -> NondetResult {
+fn answer(found: &NondetInsn, pc: impl FnOnce() -> Option<usize>) -> NondetResult {
     let number = match found.kind {
         // Answered from the table.
         Kind::Processor | Kind::State => return NondetResult::default(),
@@ -235,7 +237,8 @@ fn answer(found: &NondetInsn) -> NondetResult {
         replayed::publish_if_done();
         return answer;
     }
-    let answer = found.execute();
+    let mut answer = found.execute();
+    answer.value = instructions::guided_counter(answer.value, pc);
     let more = (&raw const answer.more).addr();
     // SAFETY: the data is a field of a local.
     unsafe { writer::append_syscall(thread, number, answer.value as isize, &|visit| visit(more, size_of::<u32>())) };

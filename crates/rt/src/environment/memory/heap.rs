@@ -59,7 +59,7 @@ pub(super) fn is_unordered(pointer: *const u8) -> bool {
 }
 
 /// Whether the MPI library allocated a block.
-fn is_from_mpi_library(pointer: *const u8) -> bool {
+pub(crate) fn is_from_mpi_library(pointer: *const u8) -> bool {
     pointer.addr() >= LIBRARY_START
 }
 
@@ -67,8 +67,13 @@ fn is_from_mpi_library(pointer: *const u8) -> bool {
 /// binding reads flags of the objects that handles point to, and for zeros does what it does for the usual object.
 pub(crate) fn map_library_placeholder() {
     const BYTES: usize = 1 << 30;
+    map_placeholder(LIBRARY_START, BYTES);
+}
+
+/// Maps zeroed memory where the MPI library had memory in the recording. Fails if any of it is mapped.
+pub(crate) fn map_placeholder(address: usize, bytes: usize) -> bool {
     // SAFETY: `MAP_FIXED_NOREPLACE` never replaces an existing mapping.
-    unsafe { syscall6(MMAP, LIBRARY_START, BYTES, READ_WRITE, FRESH, usize::MAX, 0) };
+    unsafe { syscall6(MMAP, address, bytes, READ_WRITE, FRESH, usize::MAX, 0) == address as isize }
 }
 
 /// Gets the heap's memory from the kernel, as if the program had asked for it.

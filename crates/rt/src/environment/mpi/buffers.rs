@@ -204,6 +204,7 @@ pub(super) unsafe fn each_span(call: &Call<'_>, buffer: &Buffer, visit: &mut dyn
         let is_of_neighbors = matches!(buffer.amount, Amount::VaryingPerNeighbor(..) | Amount::TypedPerNeighbor(..));
         let peers = || if is_of_neighbors { group.sources() } else { group.peers() } as usize;
         match buffer.amount {
+            Amount::One => span(0, 1, datatype),
             Amount::Count(count) => span(0, call.count(count), datatype),
             Amount::PerRank(count) => span(0, call.count(count) * group.peers(), datatype),
             Amount::PerNeighbor(count) => span(0, call.count(count) * group.sources(), datatype),

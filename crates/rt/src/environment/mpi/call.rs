@@ -4,10 +4,12 @@
 use super::library::{self, Library, Status, out};
 use super::log::{self, Begun};
 use super::sent::Sent;
+use super::target::Target;
 use super::{
     Role, callbacks, chaos, complete, contained, datatype, divergence, lifecycle, logged, outputs, probe, receive,
-    request_calls, role, send, turn_slot,
+    request_calls, role, send, turn_slot, windows,
 };
+use crate::gate::schedule::outside;
 use crate::gate::{kernel_clock, record, replay};
 use crate::state::control::{self, Mode};
 use crate::state::{opaque, thread};
@@ -17,83 +19,11 @@ use core::ffi::CStr;
 use core::fmt::Display;
 use core::ops::Range;
 use core::sync::atomic::{AtomicBool, Ordering};
-use relive_mpi::{Abi, Argument, Buffer, Class, Completion, Entry, Form, Scope};
+use relive_mpi::{Abi, Argument, Class, Scope};
 use relive_order::Kind;
-use relive_sys::interpose::stubs::{Arguments, Entered, Returned};
+use relive_sys::interpose::stubs::{Arguments, Entered};
 use relive_trace::control::turn;
 use relive_trace::mpi::Signature;
-
-/// An intercepted function of the table.
-#[derive(Debug)]
-pub(super) struct Target {
-    pub(super) entry: Entry,
-    pub(super) id: u32,
-    pub(super) library: &'static Library,
-    real: usize,
-    /// For a send, the address of its non-blocking form.
-    pub(super) nonblocking: usize,
-    /// Whether the log counts its calls.
-    pub(super) is_counted: bool,
-    /// For a test or a non-blocking probe, the argument in which it returns 0 when it fails.
-    pub(super) flag: Option<Argument>,
-    /// The buffer that it sends.
-    pub(super) sent: Option<Buffer>,
-}
-
-impl Target {
-    pub(super) fn new(entry: Entry, real: usize, library: &'static Library) -> Self {
-        let find = |name| library.function(name, entry.is_large);
-        let real = chaos::synchronous_form(entry.function.name).map_or(real, find);
-        let nonblocking = match entry.function.class {
-            Class::Send { nonblocking, .. } => find(chaos::synchronous_form(nonblocking).unwrap_or(nonblocking)),
-            _ => 0,
-        };
-        let class = entry.function.class;
-        Self {
-            entry,
-            id: entry.id(),
-            library,
-            real,
-            nonblocking,
-            is_counted: Self::counts(class),
-            flag: Self::flag_of(class),
-            sent: entry.function.sent(),
-        }
-    }
-
-    pub(super) fn class(&self) -> Class {
-        self.entry.function.class
-    }
-
-    fn counts(class: Class) -> bool {
-        !matches!(
-            class,
-            Class::Local
-                | Class::Time
-                | Class::AllocateMemory
-                | Class::FreeMemory
-                | Class::GetAttribute
-                | Class::FreeDatatype
-                | Class::Register(_)
-        )
-    }
-
-    fn flag_of(class: Class) -> Option<Argument> {
-        match class {
-            Class::Complete(_, Completion::Wait) => None,
-            Class::Probe(Form::Nonblocking)
-            | Class::MatchedProbe(Form::Nonblocking)
-            | Class::Complete(Scope::Any, _) => Some(3),
-            Class::Complete(Scope::One, _) => Some(1),
-            Class::Complete(Scope::Some | Scope::All, _) => Some(2),
-            _ => None,
-        }
-    }
-
-    fn result(&self, returned: Returned) -> usize {
-        if matches!(self.class(), Class::Time) { returned.float } else { returned.word }
-    }
-}
 
 /// One call that is being carried out.
 #[derive(Debug)]
@@ -107,6 +37,8 @@ pub(super) struct Call<'a> {
     pub(super) pc: usize,
     /// The memory that the call wrote, if that is stored.
     pub(super) written: Vec<Range<usize>>,
+    /// The addresses and the new bytes of what has changed in windows, oldest first.
+    pub(super) changes: Vec<(usize, Vec<u8>)>,
     begun: Option<Begun>,
 }
 
@@ -140,12 +72,23 @@ pub(super) unsafe fn intercept(target: &'static Target, entered: &Entered) -> us
             }
             return target.result(library::invoke_on(target.real, given, 0));
         }
-        let call =
-            &mut Call { target, library, given, arguments: *given, pc: entered.pc, written: Vec::new(), begun: None };
+        let call = &mut Call {
+            target,
+            library,
+            given,
+            arguments: *given,
+            pc: entered.pc,
+            written: Vec::new(),
+            changes: Vec::new(),
+            begun: None,
+        };
         if target.is_counted {
             // Count the call, so that a replay runs a signal handler before the same call.
             thread::current().count_call(false);
             if control::mode() == Mode::Replay { replay::deliver_due() } else { record::deliver_deferred_signals() }
+        }
+        if target.class() == Class::Init {
+            lifecycle::before_init();
         }
         if let Some(result) = role().is_contained().then(|| contained::use_programs_heap(call)).flatten() {
             return result;
@@ -212,6 +155,7 @@ impl Call<'_> {
             } else if !is_test && self.target.is_counted {
                 self.begin();
                 chaos::before_call(self);
+                windows::compare(self);
             }
             let before = if role().stores() { outputs::before(self) } else { Vec::new() };
             let result = self.carry_out();
@@ -252,6 +196,7 @@ impl Call<'_> {
                     callbacks::register(self, functions);
                     self.real()
                 }
+                Class::Window(what) => windows::carry_out(self, what),
                 Class::Refused(why) => {
                     refuse(&self.target.entry, why, self.pc);
                     self.real()
@@ -272,7 +217,8 @@ impl Call<'_> {
     #[inline]
     pub(super) unsafe fn real_word(&self) -> usize {
         // SAFETY: the arguments are valid for the function.
-        self.target.result(unsafe { library::invoke(self.target.real, &self.arguments) })
+        let call = || self.target.result(unsafe { library::invoke(self.target.real, &self.arguments) });
+        if role().stores() && self.target.is_counted && self.target.may_block() { outside::run(call) } else { call() }
     }
 
     #[inline]
@@ -298,6 +244,7 @@ impl Call<'_> {
         log::test_failed(self.target.id);
         if role().stores() {
             record::failure(Kind::Mpi, 0);
+            outside::polled();
         }
     }
 
@@ -339,6 +286,9 @@ impl Call<'_> {
     unsafe fn finish(&mut self, result: usize) {
         let is_done = self.begun.is_some_and(|begun| log::finish(begun, self.target.id, self.pc));
         if role().stores() {
+            if self.begun.is_some() {
+                windows::compare(self);
+            }
             // SAFETY: the call has written these ranges.
             unsafe { contained::store(self, result) };
         } else if self.begun.is_some() {

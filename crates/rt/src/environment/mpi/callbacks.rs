@@ -10,10 +10,8 @@
 use super::call::Call;
 use super::interpose::{self, Binding};
 use super::library::{self, Helper, Library};
-use super::{contained, datatype, divergence, per_thread, role, turn_slot};
+use super::{boundary, contained, datatype, divergence, per_thread, role, turn_slot};
 use crate::environment::memory::heap;
-use crate::gate::replay::syscalls as replayed;
-use crate::state::opaque;
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::ops::Range;
@@ -72,7 +70,7 @@ pub(super) unsafe fn run(registered: &Registered, entered: &Entered) -> usize {
     // SAFETY: guaranteed by the caller.
     let call = || unsafe { stubs::call(registered.function, &entered.arguments, 0).word };
     // On one of the library's own threads the function stays opaque.
-    let Some(depth) = opaque::suspend() else { return call() };
+    let Some(depth) = boundary::enter_program() else { return call() };
     let state = turn_slot().map(|slot| (slot, slot.state.swap(turn::RUNNING, Ordering::AcqRel)));
     let result = match library::get().filter(|_| role().stores()) {
         // SAFETY: guaranteed by the caller.
@@ -82,7 +80,7 @@ pub(super) unsafe fn run(registered: &Registered, entered: &Entered) -> usize {
     if let Some((slot, state)) = state {
         slot.state.store(state, Ordering::Release);
     }
-    opaque::resume(depth);
+    boundary::leave_program(depth);
     result
 }
 
@@ -222,7 +220,7 @@ unsafe fn store(library: &Library, registered: &Registered, given: &Arguments) -
 
 /// Makes the stored call that comes next in a self-contained replay.
 pub(super) fn restore() {
-    let taken = replayed::take(CALLBACK.into());
+    let taken = contained::take(CALLBACK);
     let mut filler = taken.filler();
     let mut invocation = Invocation::default();
     // SAFETY: an invocation is plain data. The recording called this function with it, at the same addresses.

@@ -4,9 +4,10 @@
 //! does not return in the replay.
 
 use super::buffers::Group;
-use super::call::{Call, Target};
+use super::call::Call;
 use super::library::{self, Helper, out};
 use super::receive::Pattern;
+use super::target::Target;
 use super::{lifecycle, posting};
 use crate::state::{control, random};
 use core::sync::atomic::{AtomicU32, Ordering::Relaxed};

@@ -6,6 +6,7 @@
 use super::call::{self, Call};
 use super::library::{self, Helper};
 use super::requests::{self, Operation, Taken};
+use super::windows;
 use super::{chaos, divergence, log, per_thread, request_calls, role};
 use alloc::vec::Vec;
 use relive_mpi::{Abi, Completion, Scope};
@@ -298,7 +299,12 @@ unsafe fn finished(call: &mut Call<'_>, mut taken: Taken, completion: Completion
                 }
             }
             Operation::Matched(span) => span.received(call, status, error),
-            Operation::Other(spans) => spans.iter().for_each(|span| span.filled(call)),
+            Operation::Other(spans) => {
+                for span in &*spans {
+                    span.filled(call);
+                }
+                windows::request_completed(spans);
+            }
         }
     }
     if completion != Completion::Query {

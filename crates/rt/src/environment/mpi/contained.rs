@@ -11,11 +11,12 @@
 
 use super::call::{self, Call};
 use super::divergence::{self, Described, Named};
-use super::{Role, callbacks, lifecycle, per_thread, role};
+use super::{Role, callbacks, lifecycle, per_thread, role, windows};
 use crate::environment::memory::heap;
 use crate::gate::record;
 use crate::gate::replay;
 use crate::gate::replay::syscalls::{self as replayed, Filler};
+use crate::gate::schedule;
 use crate::state::object_clock::{Internal, internal};
 use crate::state::thread;
 use crate::stream::writer;
@@ -23,7 +24,7 @@ use crate::tools::races;
 use alloc::vec;
 use alloc::vec::Vec;
 use core::ops::Range;
-use relive_mpi::{Class, Output};
+use relive_mpi::{Class, Output, Window};
 use relive_order::Kind;
 use relive_trace::control::rank::likely;
 use relive_trace::mpi::mix;
@@ -74,6 +75,11 @@ pub(super) fn order_before(call: &Call<'_>) {
 pub(super) unsafe fn store(call: &mut Call<'_>, result: usize) {
     let mut ranges = core::mem::take(&mut call.written);
     ranges.dedup_by(|next, last| last.end == next.start && core::mem::replace(&mut last.end, next.end) != 0);
+    // The changes come first: a receive into a window has the same bytes or newer ones.
+    let changes = core::mem::take(&mut call.changes);
+    let addresses: Vec<_> = changes.iter().map(|change| change.0).chain(ranges.iter().map(|it| it.start)).collect();
+    let source = |(_, bytes): &(usize, Vec<u8>)| bytes.as_ptr().expose_provenance()..bytes.as_ptr_range().end.addr();
+    ranges.splice(..0, changes.iter().map(source));
     let total = ranges.iter().map(|range| range.len() + RANGE_BYTES).sum::<usize>();
     if total >= u32::MAX as usize - HEAD_BYTES {
         return call::refuse(
@@ -84,8 +90,8 @@ pub(super) unsafe fn store(call: &mut Call<'_>, result: usize) {
     }
     let mut head =
         Vec::from([call.target.id, fingerprint(call), ranges.len() as u32].map(u32::to_le_bytes).as_flattened());
-    for range in &ranges {
-        head.extend_from_slice(&range.start.to_le_bytes());
+    for (address, range) in addresses.iter().zip(&ranges) {
+        head.extend_from_slice(&address.to_le_bytes());
         head.extend_from_slice(&(range.len() as u32).to_le_bytes());
     }
     // SAFETY: guaranteed by the caller.
@@ -114,6 +120,13 @@ pub(super) unsafe fn append(number: u16, result: usize, head: &[u8], ranges: &[R
             }
         });
     }
+    schedule::anchor(thread::current());
+}
+
+/// Takes the record that [`append`] has stored.
+pub(super) fn take(number: u16) -> replayed::RecordedSyscall {
+    schedule::anchor(thread::current());
+    replayed::take(number.into())
 }
 
 /// The next `bytes` of a record; fewer if it has no more.
@@ -129,7 +142,12 @@ pub(super) fn read(filler: &mut Filler, bytes: usize) -> Vec<u8> {
 /// # Safety
 /// The arguments must be valid for the function.
 pub(super) unsafe fn restore(call: &mut Call<'_>) -> usize {
-    if let Class::Refused(why) = call.target.class() {
+    let refusal = match call.target.class() {
+        Class::Refused(why) => Some(why),
+        Class::Window(_) => windows::refusal(),
+        _ => None,
+    };
+    if let Some(why) = refusal {
         call::refuse(&call.target.entry, why, call.pc);
     }
     order_before(call);
@@ -160,7 +178,7 @@ unsafe fn run_callbacks(call: &Call<'_>) -> bool {
 }
 
 unsafe fn restore_result(call: &mut Call<'_>) -> usize {
-    let taken = replayed::take(MPI.into());
+    let taken = take(MPI);
     let mut filler = taken.filler().as_new();
     let head = read(&mut filler, HEAD_BYTES);
     let word = |index: usize| head.as_chunks::<4>().0.get(index).map_or(0, |word| u32::from_le_bytes(*word));
@@ -179,6 +197,9 @@ unsafe fn restore_result(call: &mut Call<'_>) -> usize {
     let mut rest = &together[..];
     for &[address @ .., a, b, c, d] in ranges {
         let (address, bytes) = (usize::from_le_bytes(address), u32::from_le_bytes([a, b, c, d]) as usize);
+        if call.target.class() == Class::Window(Window::Allocate) {
+            windows::map(address..address + bytes);
+        }
         races::written(address, bytes);
         // SAFETY: the library wrote this range for the same call, with the same addresses.
         unsafe {
@@ -204,9 +225,16 @@ pub fn exchange(bytes: &mut Vec<u8>) {
         // SAFETY: no ranges.
         unsafe { append(MPI, 0, bytes, &[]) };
     } else if role() == Role::ReplayContained {
-        *bytes = read(&mut replayed::take(MPI.into()).filler().as_new(), usize::MAX);
+        *bytes = read(&mut take(MPI).filler().as_new(), usize::MAX);
         replayed::publish_if_done();
     }
+}
+
+/// Like [`exchange`], for one flag.
+pub(super) fn exchange_flag(flag: bool) -> bool {
+    let mut bytes = vec![u8::from(flag)];
+    exchange(&mut bytes);
+    bytes == [1]
 }
 
 /// Allocates from the program's heap where a call would return a pointer to the library's memory, which a replay lacks.

@@ -169,6 +169,7 @@ pub(super) fn other_entry(what: &dyn Display, entry: &Entry<'_>, pc: usize) -> !
         Entry::Index(_) => &"the completion of one of several requests",
         Entry::Bytes(_) => &"random bytes or a resource usage",
         Entry::Init { .. } => &"MPI_Init",
+        Entry::LastPosition(_) | Entry::After { .. } | Entry::Marked(_) => &"an OpenMP operation",
         Entry::Abort { .. } => &"MPI_Abort",
         Entry::Data(_) | Entry::Match(..) | Entry::Cancelled(_) | Entry::Failed { .. } => &"the end of an MPI call",
     };

@@ -12,6 +12,7 @@ use crate::environment::observed;
 use crate::gate;
 use crate::gate::replay::cursor::Cursor;
 use crate::gate::replay::turn::{self, EarlyWake, SkipDiverged};
+use crate::gate::schedule::outside;
 use crate::state::thread::{self, Thread};
 use crate::state::{control, slow_path};
 use core::sync::atomic::Ordering;
@@ -168,7 +169,14 @@ pub fn wait(pc: usize) {
         guide.check_next(pc);
         guide.slot.pc.store(pc as u64, Ordering::Relaxed);
         let sooner = EarlyWake { object_turn: None, skip_diverged: SkipDiverged::Never };
-        turn::wait_for_time(guide.slot, thread::current().index, guide.next_time, sooner);
+        let index = thread::current().index;
+        let wait = || turn::wait_for_time(guide.slot, index, guide.next_time, sooner);
+        // At the serial level, a thread that ends its run needlessly waits for the next one.
+        if turn::has_come(index, guide.next_time) {
+            wait()
+        } else {
+            outside::run(wait)
+        };
     }
 }
 

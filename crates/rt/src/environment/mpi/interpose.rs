@@ -8,9 +8,9 @@
 //! destructors, exit handlers and signal handlers depend on what the library did, so they run opaque, and not at all in
 //! the replay of a self-contained trace.
 
-use super::call::{self, Target};
 use super::library::{self, Library};
-use super::{Role, callbacks, divergence, role, values};
+use super::target::Target;
+use super::{Role, boundary, call, callbacks, divergence, instructions, is_hybrid_format, openmp, role, values};
 use crate::state::opaque;
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
@@ -34,6 +34,8 @@ pub(super) enum Binding {
     Unknown(&'static CStr, usize),
     /// A function of libc or libstdc++ whose value is recorded, and its address.
     Value(&'static values::Source, usize),
+    /// The address of `omp_get_wtime` in LLVM's OpenMP runtime.
+    OpenMpTime(usize),
     /// A function of the program that the library calls.
     Callback(callbacks::Registered),
 }
@@ -56,6 +58,7 @@ unsafe extern "C" fn dispatch(entered: &Entered) -> usize {
             Binding::Mpi(target) => call::intercept(target, entered),
             &Binding::Unknown(name, real) => call::intercept_unknown(name, real, entered),
             &Binding::Value(source, real) => values::intercept(source, real, entered),
+            &Binding::OpenMpTime(real) => values::openmp_time(real, entered),
             Binding::Callback(registered) => callbacks::run(registered, entered),
         }
     }
@@ -127,12 +130,26 @@ pub(super) fn is_fortran_binding(address: usize) -> bool {
     any_seen(address, |seen| seen.is_fortran_binding)
 }
 
-/// Examines the modules that were loaded since the last call. The interceptors of `dlopen` and `dlclose` call it.
-pub fn modules_changed() {
+/// All loaded modules; none if this process is no rank.
+pub(super) fn loaded_modules() -> Vec<Module> {
     // The dynamic linker's lock comes first: a constructor that holds it may ask `is_library`.
-    let Some(modules) = KNOWN.lock().modules else { return };
+    let Some(modules) = KNOWN.lock().modules else { return Vec::new() };
     let mut all = Vec::new();
     modules.each(&mut |module| all.push(module));
+    all
+}
+
+/// Whether `module` belongs neither to the MPI library nor to relive.
+pub(super) fn is_of_program(module: &Module) -> bool {
+    !is_library(module.range().start) && !is_own_code(module.range().start)
+}
+
+/// Examines the modules that were loaded since the last call. The interceptors of `dlopen` and `dlclose` call it.
+pub fn modules_changed() {
+    let all = loaded_modules();
+    if all.is_empty() {
+        return;
+    }
     let is_opaque = opaque::is_on();
     let fresh = KNOWN.lock().update(&all);
     let mut stubs = BTreeMap::new();
@@ -147,13 +164,24 @@ pub fn modules_changed() {
             intercept_values(module, &mut stubs);
         }
     }
-    if stubs.is_empty() {
+    let mut wrappers = BTreeMap::new();
+    if !is_opaque && values::applies() && is_hybrid_format() {
+        let own = fresh.iter().filter(|module| is_of_program(module));
+        let (runtimes, others): (Vec<_>, _) = own.partition(|module| openmp::is_runtime(module.name()));
+        for runtime in runtimes {
+            openmp::intercept(runtime, &mut wrappers);
+            intercept_values(runtime, &mut stubs);
+        }
+        instructions::patch(others);
+    }
+    if stubs.is_empty() && wrappers.is_empty() {
         return;
     }
     // Inside the library a stub would only lead back to the real function.
-    for module in all.iter().filter(|module| !is_library(module.range().start) && !is_own_code(module.range().start)) {
-        // SAFETY: each stub calls the function that it replaces.
-        unsafe { module.rebind(|_, real| stubs.get(&real).copied()) };
+    for module in all.iter().filter(|module| is_of_program(module)) {
+        let is_runtime = openmp::is_runtime(module.name());
+        // SAFETY: each stub and each wrapper calls the function that it replaces.
+        unsafe { module.rebind(|_, real| stubs.get(&real).or(wrappers.get(&real).filter(|_| !is_runtime)).copied()) };
     }
 }
 
@@ -225,10 +253,16 @@ fn intercept_library(module: &Module, library: &'static Library, stubs: &mut BTr
 
 fn intercept_values(module: &Module, stubs: &mut BTreeMap<usize, usize>) {
     let replacement = |symbol: &Symbol| {
-        let source = values::find(symbol.name.to_bytes())?;
+        let source = values::find(symbol.name.to_bytes());
+        if source.is_none()
+            && !(openmp::is_in_llvm(symbol.address) && symbol.name.to_bytes().starts_with(b"omp_get_wtime"))
+        {
+            return None;
+        }
         // SAFETY: the module is loaded and relocated.
         let real = unsafe { symbol.function() }?;
-        let stub = stubs.get(&real).copied().or_else(|| bind(Binding::Value(source, real)))?;
+        let binding = source.map_or(Binding::OpenMpTime(real), |source| Binding::Value(source, real));
+        let stub = stubs.get(&real).copied().or_else(|| bind(binding))?;
         stubs.insert(real, stub);
         Some(stub)
     };
@@ -237,7 +271,7 @@ fn intercept_values(module: &Module, stubs: &mut BTreeMap<usize, usize>) {
 }
 
 /// Marks `module` and all that it needs as the library's, and makes their destructors opaque.
-fn give_to_library(module: &Module, all: &[Module]) {
+pub(super) fn give_to_library(module: &Module, all: &[Module]) {
     if SHARED_WITH_PROGRAMS.iter().any(|name| module.name().starts_with(name)) {
         return;
     }
@@ -252,9 +286,9 @@ fn give_to_library(module: &Module, all: &[Module]) {
     unsafe { module.rebind(real) };
     let mut destructors = Vec::new();
     if role() != Role::ReplayContained {
-        destructors.push(opaque::leave as *const () as usize);
+        destructors.push(boundary::leave_library as *const () as usize);
         destructors.extend_from_slice(module.destructors());
-        destructors.push(opaque::enter as *const () as usize);
+        destructors.push(boundary::enter_library as *const () as usize);
     }
     // SAFETY: its own destructors, between two functions that take no argument.
     unsafe { module.set_destructors(destructors.leak()) };

@@ -1,6 +1,7 @@
 //! The loaded MPI library: its constants, the functions that the runtime calls itself, and how it calls them.
 
 use super::{per_thread, role};
+use crate::gate::schedule::outside;
 use crate::state::{control, opaque};
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
@@ -132,7 +133,9 @@ impl Library {
         let mut arguments = [0; ARGUMENTS];
         arguments[..N].copy_from_slice(&given);
         // SAFETY: guaranteed by the caller.
-        unsafe { invoke(self.helpers[helper as usize], &arguments).word }
+        let call = || unsafe { invoke(self.helpers[helper as usize], &arguments).word };
+        let may_block = matches!(helper, Helper::Wait | Helper::Waitall | Helper::Probe | Helper::Mprobe);
+        if may_block { outside::run(call) } else { call() }
     }
 
     /// The `int` that a helper returns about `object` through its second argument.
@@ -240,14 +243,16 @@ pub(super) fn has_option(bit: u32) -> bool {
 
 /// Repeats `test`, which gets the address of its flag, until it succeeds or returns an error.
 pub(super) fn poll(mut test: impl FnMut(usize) -> i32) -> i32 {
-    loop {
-        let mut flag = 0i32;
-        let error = test(out(&mut flag));
-        if error != 0 || flag != 0 {
-            return error;
+    outside::run(|| {
+        loop {
+            let mut flag = 0i32;
+            let error = test(out(&mut flag));
+            if error != 0 || flag != 0 {
+                return error;
+            }
+            syscall::sched_yield();
         }
-        syscall::sched_yield();
-    }
+    })
 }
 
 /// The stack on which the library runs while a self-contained trace is recorded. A replay does not run the library, so

@@ -6,7 +6,8 @@
 
 use super::call::Call;
 use super::library::{self, Helper, Library, out};
-use super::{Role, contained, divergence, log, posting, role, turn_slot, values};
+use super::{Role, contained, divergence, hwloc, log, posting, role, turn_slot, values};
+use crate::gate::schedule::{self, outside};
 use crate::lifecycle;
 use crate::state::{self, control, opaque, thread};
 use alloc::string::String;
@@ -50,6 +51,13 @@ pub(super) fn keeping_libc_state<R: Default>(mut call: impl FnMut() -> R) -> R {
     let mut result = R::default();
     (hooks.keeping_libc_state)(&mut || result = call());
     result
+}
+
+/// Called before the program initialises MPI, in every role.
+#[cold]
+pub(super) fn before_init() {
+    schedule::before_library_threads(thread::current());
+    hwloc::initialise();
 }
 
 /// `MPI_Init`, `MPI_Init_thread` and `MPI_Session_init`.
@@ -228,6 +236,7 @@ pub(super) fn park(pc: usize) -> ! {
         slot.pc.store(pc as u64, Ordering::Relaxed);
         slot.state.store(turn::PARKED, Ordering::Release);
     }
+    outside::end_run();
     state::log::hold()
 }
 

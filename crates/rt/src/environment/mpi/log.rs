@@ -12,7 +12,7 @@ use crate::state::thread;
 use core::fmt::Display;
 use core::sync::atomic::Ordering;
 use reader::Reader;
-use relive_trace::mpi::entry::Entry;
+use relive_trace::mpi::entry::{Decoder, Entry};
 use relive_trace::mpi::{Counter, Envelope, Head, Signature, mix};
 use writer::Writer;
 
@@ -173,6 +173,24 @@ pub(super) fn take<T>(what: &dyn Display, pc: usize, wanted: impl FnOnce(Entry<'
         None if reader.is_in_last_call(&log.head) => None,
         None => reader.past_the_end(what, pc),
     }
+}
+
+/// In a replay, takes the next entry if it is a value of the time stamp counter.
+pub(super) fn take_cycles() -> Option<i64> {
+    let Direction::Follow(reader) = &mut log().direction else { return None };
+    reader.next_cycles()
+}
+
+/// In a recording, appends an [`Entry::LastPosition`] and returns where its value is. That may be unaligned.
+pub(super) fn append_last_position() -> Option<*mut u64> {
+    let Direction::Write(writer) = &mut log().direction else { return None };
+    writer.append(&Entry::LastPosition(0));
+    writer.last_word()
+}
+
+/// In a replay, all entries of the log.
+pub(super) fn entries() -> Decoder<'static> {
+    Decoder::new(if let Direction::Follow(reader) = &log().direction { reader.recorded.entries } else { &[] })
 }
 
 /// In a replay, whether the next test failed in the recording.

@@ -11,7 +11,7 @@ use crate::state::thread;
 use crate::tools::event_log::{self, append_note};
 use alloc::vec::Vec;
 use relive_eventlog::{Op, Record};
-use relive_mpi::{Argument, Class, Completion, Form, Output, Ranks, Scope, Start};
+use relive_mpi::{Argument, Class, Completion, Output, Ranks, Scope, Start};
 
 /// The functions that create a communicator from the one in their first argument, and whether it has the same members.
 const CREATORS: [(&str, bool); 13] = [
@@ -43,17 +43,7 @@ pub(super) struct Logged {
 /// Whether the call is described before it runs, because it may never return. The others are described afterwards, when
 /// their request is known, and a test only if it has succeeded.
 fn may_block(call: &Call<'_>) -> bool {
-    match call.target.class() {
-        Class::Send { form, .. }
-        | Class::Receive(form)
-        | Class::SendReceive(form)
-        | Class::SendReceiveReplace(form)
-        | Class::Probe(form)
-        | Class::MatchedProbe(form) => form == Form::Blocking,
-        Class::Complete(_, completion) => completion == Completion::Wait,
-        Class::Request { .. } | Class::Start | Class::StartAll => false,
-        _ => true,
-    }
+    call.target.may_block()
 }
 
 /// Starts to log the call, if this replay writes a log.

@@ -7,7 +7,7 @@
 //! Values are not logged while constructors of shared libraries run. The MPI library's are among them, and need the
 //! real time and the real process id.
 
-use super::{Role, contained, log, per_thread, role};
+use super::{Role, contained, log, openmp, per_thread, role};
 use crate::environment::dispatch;
 use crate::lifecycle;
 use crate::state::control::{self, Mode};
@@ -81,7 +81,7 @@ pub(super) fn name_of_series(series: u8) -> &'static str {
 }
 
 /// Whether this session logs these values.
-fn applies() -> bool {
+pub(super) fn applies() -> bool {
     matches!(role(), Role::RecordOrder | Role::ReplayOrder) || role() != Role::None && control::has_flag(flag::GUIDED)
 }
 
@@ -116,7 +116,7 @@ pub fn runs_constructors() -> bool {
 }
 
 /// Whether the values that the calling thread reads now are logged.
-fn is_logged() -> bool {
+pub(super) fn is_logged() -> bool {
     let Some(thread) = thread::current_if_known().filter(|_| PROGRAM_RUNS.load(Ordering::Relaxed)) else {
         return false;
     };
@@ -169,6 +169,16 @@ fn keep_in_derived(bytes: &mut [u8]) {
     }
 }
 
+/// `omp_get_wtime` of LLVM's OpenMP runtime, whose own reads of the clock are not logged.
+///
+/// # Safety
+/// `real` must be that function.
+pub(super) unsafe fn openmp_time(real: usize, entered: &Entered) -> usize {
+    // SAFETY: guaranteed by the caller.
+    let bits = unsafe { stubs::call(real, &entered.arguments, 0).float };
+    if is_logged() { number(MPI_TIME, bits as i64, entered.pc) as usize } else { bits }
+}
+
 /// The process id that `getpid` returned last, which in a replay is the recorded one.
 static SHOWN_PID: AtomicI32 = AtomicI32::new(0);
 
@@ -178,7 +188,7 @@ pub(super) unsafe fn intercept(source: &'static Source, real: usize, entered: &E
     let (arguments, pc) = (&entered.arguments, entered.pc);
     // SAFETY: guaranteed by the caller.
     let result = unsafe { stubs::call(real, arguments, 0).word };
-    if !is_logged() {
+    if !is_logged() || openmp::is_in_llvm(pc) {
         return result;
     }
     let series = SOURCES.iter().position(|known| core::ptr::eq(known, source)).unwrap_or(0) as u8;

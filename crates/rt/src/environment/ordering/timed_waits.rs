@@ -100,7 +100,7 @@ pub(crate) fn note_clock_read(thread: &mut Thread, number: usize) {
     let events = thread.events();
     thread.clock_reads = if thread.clock_reads.0 == events { (events, thread.clock_reads.1 + 1) } else { (events, 1) };
     if thread.clock_reads.1 == OFTEN {
-        slow_path::raise(slow_path::POLLED_CLOCK);
+        slow_path::raise(slow_path::MAY_HAVE_WAITED);
     }
 }
 

@@ -194,13 +194,34 @@ pub(crate) fn wait_for_time(own: &TurnSlot, index: u32, time: u64, early: EarlyW
     }
 }
 
+/// Whether no thread but `index` has an event before `time` left.
+pub(crate) fn has_come(index: u32, time: u64) -> bool {
+    earlier(index, time).next().is_none()
+}
+
+/// Publishes that a thread has completed its OpenMP operations up to `position`.
+#[inline]
+pub(crate) fn publish_openmp(slot: &TurnSlot, position: u64) {
+    slot.awaited.openmp_position.store(position, Ordering::Release);
+    progress(slot, &slot.awaited.openmp_position).announce(position, fence());
+}
+
+/// Waits until thread `other` has completed its OpenMP operations up to `position`.
+pub(crate) fn wait_for_openmp(own: &TurnSlot, other: u32, position: u64) {
+    let Some(slot) = control::turns().get(other as usize) else { return };
+    let word = &slot.awaited.openmp_position;
+    if word.load(Ordering::Acquire) < position {
+        schedule::outside::run(|| wait_until(own, slot, other, (word, word), position, NEVER));
+    }
+}
+
 /// Waits about 200 ms at most for the turn of thread `index` at `time`. Returns whether the turn came.
 pub(crate) fn comes_soon(index: u32, time: u64) -> bool {
     const YIELDS: u32 = 1000;
     const SLEEPS: u32 = 180;
     let never = AtomicU32::new(0);
     for round in 0..YIELDS + SLEEPS {
-        if earlier(index, time).next().is_none() {
+        if has_come(index, time) {
             return true;
         }
         if round < YIELDS {

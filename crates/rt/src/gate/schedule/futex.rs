@@ -15,6 +15,7 @@ use relive_sys::linux::constants::SA_RESTART;
 use relive_sys::linux::constants::neg_errno::{EAGAIN, EINTR, ETIMEDOUT};
 use relive_sys::linux::syscall::number::{FUTEX, FUTEX_WAKE};
 use relive_sys::linux::{action, syscall};
+use relive_trace::control::flag;
 use relive_trace::control::scheduler::{Member, member};
 use relive_trace::schedule::{Entry, Wake};
 
@@ -88,6 +89,11 @@ pub(super) fn is_of_session(address: usize) -> bool {
     address.wrapping_sub(core::ptr::from_ref(control).addr()) < control.total_bytes as usize
 }
 
+/// Whether a `futex` call concerns only the threads of this process.
+pub(super) fn is_private(&[_, operation, ..]: &[usize; 6]) -> bool {
+    operation & PRIVATE != 0
+}
+
 /// Whether the kernel must make a `futex` call that may block.
 pub(super) fn blocks_in_kernel(&[address, operation, ..]: &[usize; 6]) -> bool {
     let is_shared = || {
@@ -119,10 +125,14 @@ pub(super) fn wait(thread: &mut Thread, wait: &Wait) -> SyscallAction {
     }
     let own = queue::member(thread.serial.recording.member);
     let state = if wait.deadline.is_some() { member::WAITING_TIMED } else { member::WAITING };
-    recording::suspend(thread, Entry::Wait(position(thread)), state, |_| {
+    recording::suspend(thread, Entry::Wait(position(thread)), state, |queue| {
         own.address.store(wait.address as u64, Relaxed);
         own.expected.store(wait.expected, Relaxed);
         own.bitset.store(wait.bitset, Relaxed);
+        // A thread in the MPI library needs no run, and may have woken the futex since the check above.
+        if control::has_flag(flag::MPI) && !wait.blocks() {
+            queue.set_state(own, member::RUNNABLE);
+        }
     });
     let restarts = || signal().and_then(action::get).is_some_and(|[_, flags, ..]| flags & SA_RESTART != 0);
     let wake = match recording::await_run(thread, wait.deadline) {

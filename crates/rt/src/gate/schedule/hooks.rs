@@ -7,8 +7,8 @@ use super::policy::{self, Decision};
 use super::queue::{self, Queue};
 use super::{blocking, code, debugger, driven, follows_schedule, position, recording, replaying, starting};
 use crate::state::control;
-use crate::state::log;
 use crate::state::thread::Thread;
+use crate::state::{log, opaque};
 use crate::tools::dbi;
 use core::ops::RangeInclusive;
 use core::sync::atomic::Ordering::Relaxed;
@@ -76,7 +76,8 @@ impl Scheduler for Hooks {
     }
 
     fn stop(&self, progress: &Progress, context: &mut Context, cause: Cause) -> Pace {
-        let schedule = |context: &mut Context| match owner(progress).filter(|_| !diversion::is_on()) {
+        let schedule = |context: &mut Context| match owner(progress).filter(|_| !diversion::is_on() && !opaque::is_on())
+        {
             Some(thread) if follows_schedule() => replaying::stop(thread, context),
             Some(thread) if control::has_gdb_server() => recording::stop_at_slice_end(thread, context),
             Some(thread) => recording::stop(thread, context.ip, cause),
@@ -202,6 +203,8 @@ fn replay_syscall(thread: &mut Thread, number: usize, arguments: &[usize; 6], co
 
 fn record_syscall(thread: &mut Thread, number: usize, arguments: &[usize; 6], pc: usize) -> SyscallAction {
     let blocks = match number {
+        // The MPI library may hold a spin lock, at which the next thread could not be preempted.
+        _ if opaque::is_on() && !(number == FUTEX && futex::is_private(arguments)) => false,
         FUTEX if futex::blocks_in_kernel(arguments) => true,
         FUTEX if let Some(wait) = Wait::of(arguments) => return futex::wait(thread, &wait),
         SCHED_YIELD => {

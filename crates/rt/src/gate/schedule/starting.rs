@@ -25,6 +25,7 @@ use relive_trace::schedule::{Entry, Wake};
 const POLL_MS: u32 = 20;
 
 static HAS_HAD_THREADS: AtomicBool = AtomicBool::new(false);
+static HAS_LIBRARY_THREADS: AtomicBool = AtomicBool::new(false);
 
 /// Whether this process has ever tried to create a thread.
 #[inline]
@@ -41,6 +42,12 @@ pub(crate) fn before_thread(thread: &mut Thread) {
         thread.serial.recording.is_logged = false;
         begin(thread, None, false);
     }
+}
+
+/// Called before `MPI_Init`. The library may create threads there, so this is the last trigger that can count.
+pub(crate) fn before_library_threads(thread: &mut Thread) {
+    consider(thread, || control::has_flag(flag::SERIAL) || launcher_wants_serial(answer::FIRST_THREAD));
+    HAS_LIBRARY_THREADS.store(true, Relaxed);
 }
 
 /// Called at the end of the runtime's start-up in a new image.
@@ -120,7 +127,7 @@ fn consider(thread: &mut Thread, is_wanted: impl FnOnce() -> bool) {
         thread.serial.replaying.starts_at(trigger)
     } else {
         // Threads that already run natively cannot be brought into the translator.
-        !HAS_HAD_THREADS.load(Relaxed) && is_wanted()
+        !HAS_HAD_THREADS.load(Relaxed) && !HAS_LIBRARY_THREADS.load(Relaxed) && is_wanted()
     };
     if starts && translate() {
         begin(thread, Some(trigger), false);
@@ -195,6 +202,7 @@ pub(crate) fn open(thread: &mut Thread) {
 /// Called in a fork child that has its own identity. It comes under the scheduler if its parent `was_on`.
 pub(crate) fn forked(thread: &mut Thread, was_on: bool) {
     HAS_HAD_THREADS.store(false, Relaxed);
+    HAS_LIBRARY_THREADS.store(false, Relaxed);
     driven::set_driven(false);
     if was_on {
         begin(thread, None, shared_mappings::has_shared_memory());

@@ -66,12 +66,10 @@ impl ReportContext<'_> {
 
     fn cause_of_other_crash(&self, thread: u32) -> (&'static str, Remedy) {
         if self.recording.manifest.environment_recorded {
-            match self.remedy_for_race(thread) {
-                (_, Remedy::RecordAtomics) => (DATA_RACE, Remedy::Learn),
-                (instead, remedy) => (instead.unwrap_or(DATA_RACE), remedy),
-            }
+            let (instead, remedy) = self.remedy_for_race(thread);
+            (instead.unwrap_or(DATA_RACE), remedy)
         } else {
-            (DATA_RACE_WITHOUT_INPUTS, Remedy::RecordInputs)
+            (DATA_RACE_WITHOUT_INPUTS, self.remedy_without_inputs())
         }
     }
 }

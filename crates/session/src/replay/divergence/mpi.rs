@@ -10,10 +10,10 @@ const OTHER_CALLS: &str = "the program or its input files changed, it branches o
                            data race";
 const OTHER_DATA: &str = "an input file changed, a message holds addresses or uninitialised bytes, or the sender has a data \
     race";
-const OTHER_SENT_DATA: &str = "the rank's threads use OpenMP or atomics, which `relive record --level atomics` \
-    orders; or the rank has a data race, or sends uninitialised bytes";
-const OTHER_OUTPUT: &str = "the rank's threads use OpenMP or atomics, which `relive record --level atomics` orders; or the \
-    line depends on a file or on rdtsc, which `relive record --messages` stores; or the rank has a data race";
+const OTHER_SENT_DATA: &str = "the rank's threads use OpenMP or atomics or have a data race, which `relive record \
+    --level serial` orders; or the rank sends uninitialised bytes";
+const OTHER_OUTPUT: &str = "the line depends on a file, which `relive record --messages` stores; or the rank's threads use \
+    tasks or atomic loads or have a data race, which `relive record --level serial` orders";
 /// The most other ranks that a report lists.
 const RANKS_MAX: usize = 16;
 

@@ -8,7 +8,7 @@ use core::fmt::Display;
 use core::sync::atomic::Ordering;
 use relive_trace::control::rank::option;
 use relive_trace::layout::end;
-use relive_trace::mpi::entry::{Decoder, Entry};
+use relive_trace::mpi::entry::{CYCLES, Decoder, Entry};
 use relive_trace::mpi::plan::Prepared;
 use relive_trace::mpi::{Head, Signature};
 
@@ -18,12 +18,19 @@ pub(super) struct Reader {
     pub(super) recorded: Prepared<'static>,
     /// Finds the entries that are taken in the order in which they were written.
     in_order: Decoder<'static>,
+    /// The next of those, if it has been decoded.
+    ahead: Option<Entry<'static>>,
     /// Finds the runs of failed tests, each of which is written only when it ends.
     runs: Decoder<'static>,
     /// The next run: how many tests succeed before it, and how many failures are left.
     run: (u64, u64),
     /// The thread ended by itself in the recording, so its log holds all of its calls.
     is_complete: bool,
+}
+
+fn is_in_order(entry: &Entry<'_>) -> bool {
+    let is_of_openmp = matches!(entry, Entry::LastPosition(_) | Entry::After { .. } | Entry::Marked(_));
+    !is_of_openmp && !matches!(entry, Entry::Match(..) | Entry::Cancelled(_) | Entry::Failed { .. })
 }
 
 impl Reader {
@@ -36,13 +43,26 @@ impl Reader {
             thread.finished != 0 || matches!(process.end, end::EXITED | end::EXECUTED) && process.exit_thread == index
         });
         let entries = Decoder::new(recorded.entries);
-        let mut reader = Self { recorded, in_order: entries.clone(), runs: entries, run: (0, 0), is_complete };
+        let mut reader =
+            Self { recorded, in_order: entries.clone(), ahead: None, runs: entries, run: (0, 0), is_complete };
         reader.find_run(0);
         reader
     }
 
     pub(super) fn next_in_order(&mut self) -> Option<Entry<'static>> {
-        self.in_order.find(|entry| !matches!(entry, Entry::Match(..) | Entry::Cancelled(_) | Entry::Failed { .. }))
+        let is_wanted =
+            |entry: &Entry<'_>| !matches!(entry, Entry::Number { series: CYCLES, .. }) && is_in_order(entry);
+        self.ahead.take().filter(is_wanted).or_else(|| self.in_order.find(is_wanted))
+    }
+
+    /// Takes the next entry if it is a value of the time stamp counter.
+    pub(super) fn next_cycles(&mut self) -> Option<i64> {
+        let next = self.ahead.take().or_else(|| self.in_order.find(is_in_order));
+        if let Some(Entry::Number { series: CYCLES, value }) = next {
+            return Some(value);
+        }
+        self.ahead = next;
+        None
     }
 
     /// Finds the next run, after `failed` failures in all.

@@ -124,6 +124,13 @@ impl Writer {
         }
     }
 
+    /// The last eight bytes that were appended, which stay mapped; `None` if the recording has stopped.
+    pub(super) fn last_word(&self) -> Option<*mut u64> {
+        // SAFETY: null, or this thread's live chunk.
+        let used = unsafe { self.chunk.as_ref() }?.used as usize;
+        Some(payload(self.chunk).wrapping_add(used - size_of::<u64>()).cast())
+    }
+
     /// # Safety
     /// The present chunk must not be null.
     #[cold]

@@ -1,0 +1,177 @@
+//! Orders the OpenMP threads of a rank in an order trace, and leaves them parallel.
+//!
+//! As the ATHAPASCAN-0 report does with its library (section 3), relive works at the interface of the OpenMP runtime and
+//! ignores how that waits. An *operation* is a call of the runtime or an atomic instruction, made in a team of several
+//! threads. [`order`] logs which operations competed, and [`constructs`] says what each call competes for.
+//!
+//! A derived trace has the runtime's insides too, and is therefore recorded at the serial level.
+
+mod constructs;
+mod functions;
+mod order;
+
+use super::instructions::Pending;
+use super::{Role, divergence, known_state, per_thread, role};
+use crate::gate::schedule;
+use crate::state::thread;
+use alloc::boxed::Box;
+use alloc::collections::BTreeMap;
+use core::ops::Range;
+use core::sync::atomic::{AtomicPtr, AtomicUsize, Ordering};
+use functions::Function;
+use relive_patch::rewrite::saved_regs::SavedRegisters;
+use relive_sys::image::loaded::{Module, Symbol};
+use relive_sys::image::real_symbol::next_default_symbol;
+use relive_sys::interpose::wrappers::{self, Frame};
+
+const RUNTIMES: [&[u8]; 6] = [b"libgomp.so", b"libgomp-", b"libomp.so", b"libomp-", b"libomp5", b"libiomp5"];
+
+/// A thread's OpenMP state.
+#[derive(Debug, Default)]
+pub(super) struct State {
+    member: constructs::Member,
+    order: Option<Box<order::Order>>,
+}
+
+/// A loaded OpenMP runtime, with the functions that relive calls itself.
+#[derive(Debug)]
+struct Runtime {
+    is_llvm: bool,
+    team_size: usize,
+    single_start: usize,
+    ordered_start: usize,
+    /// The wrappers that stand for the body of a parallel region, for gcc's code and for clang's.
+    bodies: [AtomicUsize; 2],
+}
+
+/// What a wrapper stands for.
+#[derive(Debug)]
+struct Binding {
+    function: Function,
+    real: usize,
+    runtime: &'static Runtime,
+}
+
+static BINDINGS: [AtomicPtr<Binding>; wrappers::COUNT] = [const { AtomicPtr::new(core::ptr::null_mut()) }; _];
+static BOUND: AtomicUsize = AtomicUsize::new(0);
+/// The start and the end of LLVM's runtime, which refuses to be loaded twice.
+static LLVM: [AtomicUsize; 2] = [const { AtomicUsize::new(0) }; 2];
+
+fn bind(binding: Binding) -> usize {
+    let number = BOUND.fetch_add(1, Ordering::Relaxed);
+    let Some(slot) = BINDINGS.get(number) else {
+        divergence::give_up(format_args!("the program has loaded too many OpenMP runtimes; record with --level serial"))
+    };
+    slot.store(Box::into_raw(Box::new(binding)), Ordering::Release);
+    wrappers::address(number)
+}
+
+unsafe extern "C" fn dispatch(frame: *mut Frame) -> usize {
+    // SAFETY: a wrapper's address is handed out only after its binding is stored, and bindings are never freed.
+    unsafe { constructs::next_function(&*BINDINGS[(*frame).number].load(Ordering::Acquire), &mut *frame) }
+}
+
+pub(super) fn is_runtime(name: &[u8]) -> bool {
+    RUNTIMES.iter().any(|prefix| name.starts_with(prefix))
+}
+
+/// Whether `module` may hold the code of `omp atomic`. clang leaves wide types to libatomic.
+pub(super) fn is_used_by(module: &Module) -> bool {
+    module.needed().any(is_runtime) || module.name().starts_with(b"libatomic.so")
+}
+
+/// Whether `pc` lies in LLVM's runtime, which reads clocks for its own waits and needs the real process id.
+pub(super) fn is_in_llvm(pc: usize) -> bool {
+    (LLVM[0].load(Ordering::Relaxed)..LLVM[1].load(Ordering::Relaxed)).contains(&pc)
+}
+
+/// Replaces the entry points of the runtime `module` by wrappers, and adds them to `replaced` by their real addresses.
+pub(super) fn intercept(module: &Module, replaced: &mut BTreeMap<usize, usize>) {
+    let Some(team_size) = module.find(b"omp_get_num_threads") else { return };
+    let find = |name: &[u8]| module.find(name).unwrap_or(0);
+    let runtime = &*Box::leak(Box::new(Runtime {
+        is_llvm: find(b"__kmpc_fork_call") != 0,
+        team_size,
+        single_start: find(b"GOMP_single_start"),
+        ordered_start: find(b"GOMP_ordered_start"),
+        bodies: Default::default(),
+    }));
+    wrappers::handle_by(dispatch);
+    for (body, function) in runtime.bodies.iter().zip([Function::GccBody, Function::ClangBody]) {
+        body.store(bind(Binding { function, real: 0, runtime }), Ordering::Relaxed);
+    }
+    let mut real_by_name = BTreeMap::new();
+    let replacement = |symbol: &Symbol| {
+        let function = Function::named(symbol.name.to_str().ok()?)?;
+        // SAFETY: the module is loaded and relocated.
+        let real = unsafe { symbol.function() }?;
+        real_by_name.insert(symbol.name, real);
+        Some(*replaced.entry(real).or_insert_with(|| bind(Binding { function, real, runtime })))
+    };
+    // SAFETY: each wrapper calls the function that it replaces.
+    unsafe { module.replace_symbols(replacement) };
+    // The runtime's calls of its own entry points are no operations, and how often it sleeps depends on timing.
+    let real = |name: &core::ffi::CStr, _| {
+        let is_wait = ["pthread_mutex_", "pthread_cond_"].iter().any(|it| name.to_bytes().starts_with(it.as_bytes()));
+        if is_wait { Some(next_default_symbol(name)) } else { real_by_name.get(name).copied() }
+    };
+    // SAFETY: these are the functions that the references would have without relive.
+    unsafe { module.rebind(real) };
+    if runtime.is_llvm {
+        let Range { start, end } = module.range();
+        LLVM[0].store(start, Ordering::Relaxed);
+        LLVM[1].store(end, Ordering::Relaxed);
+    }
+}
+
+#[inline]
+fn is_in_team() -> bool {
+    known_state().is_some_and(|state| state.openmp.member.is_in_team())
+}
+
+/// The order of the calling thread's operations.
+#[inline]
+fn order() -> &'static mut order::Order {
+    per_thread().openmp.order.get_or_insert_with(order::Order::open)
+}
+
+/// Called before an atomic instruction.
+#[inline]
+pub(super) fn before_instruction(saved: &SavedRegisters) -> Pending {
+    if !is_in_team() {
+        return Pending::Nothing;
+    }
+    if role() == Role::RecordOrder {
+        order().record_instruction(saved);
+        return Pending::Nothing;
+    }
+    if order().await_instruction(saved) { Pending::CompleteOperation } else { Pending::Nothing }
+}
+
+/// Called after an instruction for which [`before_instruction`] has asked for it.
+pub(super) fn after_instruction() {
+    order().publish();
+}
+
+/// Called before an atomic instruction in a derived trace.
+pub(super) fn before_serial_instruction(saved: &SavedRegisters) {
+    if !is_in_team() {
+        return;
+    }
+    if role() == Role::Derive && order().await_instruction(saved) {
+        order().publish();
+    }
+    // Without an anchor, a replay would make the switch of that wait only after the instruction.
+    schedule::anchor(thread::current());
+}
+
+/// Forgets the parent's operations in a fork child.
+///
+/// # Safety
+/// Only in a fork child while it has one thread.
+pub(super) unsafe fn reset_after_fork() {
+    if BOUND.load(Ordering::Relaxed) != 0 {
+        // SAFETY: guaranteed by the caller.
+        unsafe { order::reset_after_fork() };
+    }
+}
