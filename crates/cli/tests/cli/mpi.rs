@@ -1,8 +1,10 @@
 //! Tests MPI jobs under Open MPI and MPICH: order traces, failures, replay of a single rank, and bad input.
 
+mod applications;
 mod bad_input;
 mod failures;
 mod hunting;
+mod hybrid;
 mod launching;
 mod replays;
 mod single_rank;

@@ -21,6 +21,7 @@ mod tag {
     pub(crate) const PLTRELSZ: usize = 2;
     pub(crate) const RELA: usize = 7;
     pub(crate) const RELASZ: usize = 8;
+    pub(crate) const FINI: usize = 13;
     pub(crate) const SONAME: usize = 14;
     pub(crate) const JMPREL: usize = 23;
     pub(crate) const FINI_ARRAY: usize = 26;
@@ -243,6 +244,17 @@ impl Module {
                 self.while_writable(value.addr()..value.addr() + 8, || unsafe { value.write(new) });
             }
         }
+    }
+
+    /// Returns the module's last destructor (`DT_FINI`), and replaces it by one that does nothing.
+    pub fn take_last_destructor(&self) -> Option<usize> {
+        extern "C" fn nothing() {}
+        let value = self.values(tag::FINI).next()?;
+        let old = self.bias.wrapping_add(self.value(tag::FINI)?);
+        let new = (nothing as *const () as usize).wrapping_sub(self.bias);
+        // SAFETY: an entry of the dynamic section, which is writable now.
+        self.while_writable(value.addr()..value.addr() + 8, || unsafe { value.write(new) });
+        Some(old)
     }
 
     fn span(&self, segment: &Segment) -> Range<usize> {

@@ -98,7 +98,7 @@ fn other_plain_bytes_are_noticed_and_the_replay_goes_on() {
 fn a_one_sided_call_is_refused_by_name() {
     let site = Mpi::Open.site_with("mpi/failures.c");
     let recorded = site.run("relive record -o T -- $MPIRUN -n 3 ./guest window").expect_code(0);
-    expect_message(&recorded, &["MPI_Win_create cannot be replayed", "the program goes on"]);
+    expect_message(&recorded, &["MPI_Win_create cannot be replayed", "--messages", "the program goes on"]);
     let replayed = site.run("relive replay T").expect_code(TOOL_FAILED);
     let at = format!("failures.c:{} ", line_of("mpi/failures.c", "MPI_Win_create"));
     expect_message(&replayed, &["MPI_Win_create cannot be replayed", &at]);

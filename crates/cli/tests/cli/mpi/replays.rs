@@ -58,6 +58,16 @@ fn athapascan_figures(mpi: Mpi) {
     }
 }
 
+fn threads_and_callbacks_at_the_serial_level(mpi: Mpi) {
+    for sources in ["mpi/threads.c", "mpi/collectives.c"] {
+        let site = mpi.site_with(sources);
+        for _ in 0..repetitions(1, REPLAYS_LONG) {
+            let recorded = site.run("rm -rf T; relive record --level serial -o T -- $MPIRUN -n 3 ./guest");
+            assert_eq!(site.run("relive replay T").expect_code(0).text(), recorded.expect_code(0).text(), "{sources}");
+        }
+    }
+}
+
 fn deterministic_calls_and_failed_tests_take_no_room(mpi: Mpi) {
     let site = mpi.site_with("mpi/polls.c");
     let rank_0 = |name: &str, arguments: &str| {
@@ -79,6 +89,7 @@ for_both!(
     collectives_callbacks_and_files(full),
     clocks_and_seeds,
     several_threads_in_mpi(full),
+    threads_and_callbacks_at_the_serial_level(full),
     athapascan_figures(full),
     deterministic_calls_and_failed_tests_take_no_room(full),
 );

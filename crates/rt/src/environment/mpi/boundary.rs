@@ -2,8 +2,9 @@
 //!
 //! Each changes whether the thread is [`opaque`], and at the serial level whether it has a run.
 
-use crate::gate::schedule::outside;
-use crate::state::opaque;
+use crate::gate::schedule::{self, outside};
+use crate::state::{opaque, thread};
+use relive_sys::interpose::runtime_stack;
 
 /// The thread had no run. This is the highest bit of an opaque depth, which nesting never reaches.
 const WAS_OUTSIDE: usize = 1 << 15;
@@ -33,4 +34,10 @@ pub extern "C" fn enter_library() {
 pub extern "C" fn leave_library() {
     opaque::leave();
     outside::begin_run();
+}
+
+/// Runs before the destructors of each module of the program. The library leaves other lists of handlers in libc than a
+/// replay has, so the last module's `__cxa_finalize` may have made other ticks.
+pub(super) extern "C" fn before_destructors() {
+    runtime_stack::with(|| thread::current_if_known().map(schedule::anchor));
 }

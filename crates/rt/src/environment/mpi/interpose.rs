@@ -164,6 +164,13 @@ pub fn modules_changed() {
             intercept_values(module, &mut stubs);
         }
     }
+    for module in
+        fresh.iter().filter(|module| !is_opaque && role().is_contained() && is_hybrid_format() && is_of_program(module))
+    {
+        let destructors = [module.destructors(), &[boundary::before_destructors as *const () as usize]].concat();
+        // SAFETY: its own destructors, and a function that takes no argument.
+        unsafe { module.set_destructors(destructors.leak()) };
+    }
     let mut wrappers = BTreeMap::new();
     if !is_opaque && values::applies() && is_hybrid_format() {
         let own = fresh.iter().filter(|module| is_of_program(module));
@@ -284,9 +291,12 @@ pub(super) fn give_to_library(module: &Module, all: &[Module]) {
     let real = |name: &CStr, _| is_lock(name).then(|| next_symbol(name, None)).filter(|&address| address != 0);
     // SAFETY: the replacements are the real functions that the preloaded library interposes.
     unsafe { module.rebind(real) };
+    // A serial replay counts the ticks of all that it runs, and lacks the library's plug-ins.
+    let last = (!module.destructors().is_empty()).then(|| module.take_last_destructor()).flatten();
     let mut destructors = Vec::new();
     if role() != Role::ReplayContained {
         destructors.push(boundary::leave_library as *const () as usize);
+        destructors.extend(last);
         destructors.extend_from_slice(module.destructors());
         destructors.push(boundary::enter_library as *const () as usize);
     }

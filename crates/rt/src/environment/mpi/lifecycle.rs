@@ -150,7 +150,8 @@ pub(super) unsafe fn abort(call: &mut Call<'_>) -> i32 {
             reached_end(Hold::Yes);
             exit_as_aborted(call.int(1));
         }
-        match call.real() {
+        // The thread keeps its run, in which a serial replay exits.
+        match library::invoke(call.target.real, &call.arguments).word as i32 {
             // MPICH 5 returns if its launcher has not killed the process yet. A replay ends here, and so must the
             // recording.
             0 => syscall::exit_group(call.int(1) as u32),

@@ -23,7 +23,6 @@ use relive_dbi::{Context, Engine, Error, RemoteToolMemory};
 use relive_patch::atomics::original;
 use relive_race::{Line, StickyRead, split_lines};
 use relive_sys::image::address_map::STUB_AREA;
-use relive_sys::interpose::wrappers;
 use relive_sys::linux::maps;
 use relive_sys::linux::signal::is_own_code;
 use relive_sys::sync::lock::Lock;
@@ -100,8 +99,7 @@ impl Sink for Watcher {
     }
 
     fn is_hooked(&self, ip: u64) -> bool {
-        // In a derived trace, wrappers stand between the program and the OpenMP runtime.
-        (!is_own_code(ip as usize) || wrappers::contains(ip as usize)) && races::is_hooked(ip)
+        races::is_hooked(ip)
     }
 
     fn hook(&self, context: &Context) {

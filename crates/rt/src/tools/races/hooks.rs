@@ -16,6 +16,8 @@ use core::ops::Range;
 use relive_dbi::{Context, read_own_memory};
 use relive_patch::analysis::functions::{File, each_function};
 use relive_sys::image::real_symbol::next_default_symbol;
+use relive_sys::interpose::wrappers;
+use relive_sys::linux::signal::is_own_code;
 use relive_sys::linux::{maps, syscall};
 use relive_sys::sync::lock::Lock;
 
@@ -124,8 +126,16 @@ pub(super) fn look_up() {
     TABLE.lock().entries.insert(next_default_symbol(c"pthread_mutex_destroy") as u64, Entry::DestroyMutex);
 }
 
+/// False for relive's own code, except for the wrappers that stand between an MPI rank and its OpenMP runtime.
+pub(super) fn may_be_hooked(ip: u64) -> bool {
+    !is_own_code(ip as usize) || wrappers::contains(ip as usize)
+}
+
 /// True if the instruction at `ip` is hooked. Called at translation time.
 pub(crate) fn is_hooked(ip: u64) -> bool {
+    if !may_be_hooked(ip) {
+        return false;
+    }
     let mut table = TABLE.lock();
     if !table.searched.iter().any(|mapping| mapping.contains(&ip))
         && let Some(mapping) = dbi::mapping_of_code(ip)

@@ -8,8 +8,8 @@ use std::sync::atomic::Ordering::{Acquire, Relaxed};
 
 const OTHER_CALLS: &str = "the program or its input files changed, it branches on an unrecorded input, or it has a \
                            data race";
-const OTHER_DATA: &str = "an input file changed, a message holds addresses or uninitialised bytes, or the sender has a data \
-    race";
+const OTHER_DATA: &str = "an input file changed, a message holds addresses or uninitialised bytes, or the sender uses \
+    OpenMP tasks or atomic loads or has a data race, which `relive record --level serial` orders";
 const OTHER_SENT_DATA: &str = "the rank's threads use OpenMP or atomics or have a data race, which `relive record \
     --level serial` orders; or the rank sends uninitialised bytes";
 const OTHER_OUTPUT: &str = "the line depends on a file, which `relive record --messages` stores; or the rank's threads use \

@@ -14,7 +14,6 @@ use relive_patch::atomics::{self, AtomicInsnLock};
 use relive_patch::rewrite::saved_regs::SavedRegisters;
 use relive_sys::abi::tls;
 use relive_trace::control::TurnSlot;
-use relive_trace::layout::end;
 use relive_trace::mpi::entry::{Decoder, Entry};
 use relive_trace::mpi::position::{self, Known};
 
@@ -74,7 +73,7 @@ pub(super) struct Order {
     slot: Option<&'static TurnSlot>,
     next: Option<Entry<'static>>,
     entries: Decoder<'static>,
-    /// In the replay of a process that was killed, the position after which the thread must stop.
+    /// In a replay, the position after which the thread must stop, because its process ended there.
     last_position: u64,
 }
 
@@ -99,7 +98,8 @@ impl Order {
             let last = order.entries.find_map(|it| if let Entry::LastPosition(last) = it { Some(last) } else { None });
             let plan = control::plan();
             let process = plan.process(plan.thread(order.thread).process);
-            if process.end != end::EXITED || process.exit_thread != order.thread {
+            // The thread that ended the process may have done so inside an operation.
+            if ![process.exit_thread, process.crash_thread].contains(&order.thread) {
                 order.last_position = last.unwrap_or(0);
             }
             order.decode_next();

@@ -29,6 +29,8 @@ impl Detector {
                 self.misuse(me, Kind::DestroyedLocked, misuse::destroyed_while_locked(call)?);
                 return None;
             }
+            // relive itself asks for the size of a team, and the return to its code cannot be hooked.
+            Some(Entry::OpenMp(_)) if !hooks::may_be_hooked(call.return_address()) => return None,
             Some(Entry::OpenMp(function)) => Some(function),
             None => None,
         };

@@ -1,0 +1,32 @@
+//! Tests what applications do besides messages: one-sided communication, the cycle counter, and sharing hwloc.
+
+use relive_testing::mpi::Mpi;
+use relive_testing::repetitions;
+use relive_testing::site::Site;
+
+fn sorted_lines(site: &Site, command: &str) -> Vec<String> {
+    let mut lines: Vec<String> = site.run(command).expect_code(0).text().lines().map(str::to_owned).collect();
+    lines.sort();
+    lines
+}
+
+fn windows_replay_in_a_self_contained_trace(mpi: Mpi) {
+    let site = mpi.site_with("mpi/windows.c");
+    for level in ["auto", "serial"].into_iter().cycle().take(repetitions(1, 20)) {
+        let record = format!("rm -rf T; relive record --messages --level {level} -o T -- $MPIRUN -n 3 ./guest");
+        let recorded = sorted_lines(&site, &record);
+        assert_eq!(recorded.len(), 3);
+        assert_eq!(sorted_lines(&site, "relive replay T"), recorded);
+    }
+}
+
+fn a_rank_that_uses_hwloc_and_rdtsc_replays_alone(mpi: Mpi) {
+    let site = mpi.site_with("mpi/machine.c -lhwloc");
+    for (name, kind) in [("T", ""), ("M", "--messages")] {
+        let recorded = sorted_lines(&site, &format!("relive record {kind} -o {name} -- $MPIRUN -n 2 ./guest"));
+        assert_eq!(sorted_lines(&site, &format!("relive replay {name}")), recorded);
+        assert_eq!(sorted_lines(&site, &format!("relive replay --rank 1 {name}")), recorded[1..]);
+    }
+}
+
+for_both!(windows_replay_in_a_self_contained_trace(full), a_rank_that_uses_hwloc_and_rdtsc_replays_alone(full));
