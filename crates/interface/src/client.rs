@@ -1,10 +1,17 @@
 //! Finds the runtime of relive in this process, if there is one.
 
-use crate::{EventLogLookup, Interface, LogRpcEvent};
+use crate::{EventLogLookup, Interface, LogRpcEvent, RpcExtension};
 use core::sync::atomic::{AtomicPtr, Ordering};
 
 static RUNTIME: AtomicPtr<Interface> = AtomicPtr::new(core::ptr::null_mut());
 static EVENT_LOG_LOOKUP: AtomicPtr<()> = AtomicPtr::new(core::ptr::null_mut());
+static RPC_EXTENSION: AtomicPtr<RpcExtension> = AtomicPtr::new(core::ptr::null_mut());
+
+/// The further functions for RPC; `None` unless a relive that has them runs the program at the library level.
+pub fn rpc_extension() -> Option<&'static RpcExtension> {
+    // SAFETY: the pointer is null or refers to a static of the runtime, which is never unloaded.
+    unsafe { RPC_EXTENSION.load(Ordering::Relaxed).as_ref() }
+}
 
 /// The function that logs RPC events; `None` unless a replay collects an event log.
 pub fn rpc_event_log() -> Option<LogRpcEvent> {
@@ -22,7 +29,7 @@ pub fn runtime() -> Option<&'static Interface> {
 /// relive runs only on this platform. Elsewhere the libraries build and never find a runtime.
 #[cfg(all(target_os = "linux", target_env = "gnu", target_arch = "x86_64", not(miri)))]
 mod lookup {
-    use crate::{EVENT_LOG_SYMBOL, Lookup, Mode, SYMBOL, VERSION};
+    use crate::{EVENT_LOG_SYMBOL, Lookup, Mode, RPC_EXTENSION_SYMBOL, SYMBOL, VERSION};
     use core::ffi::{c_char, c_void};
     use core::sync::atomic::Ordering;
 
@@ -44,6 +51,12 @@ mod lookup {
                 Some(lookup) => super::RUNTIME.store(lookup(VERSION).cast_mut(), Ordering::Relaxed),
                 // The program must not find our error in its own next call of `dlerror`.
                 None => _ = dlerror(),
+            }
+            if super::runtime().is_some_and(|runtime| runtime.rpc.is_some()) {
+                match dlsym(core::ptr::null_mut(), RPC_EXTENSION_SYMBOL.as_ptr()) {
+                    Some(address) => super::RPC_EXTENSION.store((address as *mut ()).cast(), Ordering::Relaxed),
+                    None => _ = dlerror(),
+                }
             }
             if super::runtime().is_some_and(|runtime| runtime.mode == Mode::Replay) {
                 match dlsym(core::ptr::null_mut(), EVENT_LOG_SYMBOL.as_ptr()) {

@@ -16,7 +16,7 @@ mod client;
 mod value;
 
 #[cfg(feature = "client")]
-pub use client::{rpc_event_log, runtime};
+pub use client::{rpc_event_log, rpc_extension, runtime};
 #[cfg(feature = "client")]
 pub use value::Value;
 
@@ -130,6 +130,22 @@ pub struct Rpc {
     pub diverge: unsafe extern "C" fn(text: Slice) -> !,
 }
 
+/// The name of a runtime's [`RpcExtension`], which is a static. It is optional, so that it needs no new [`VERSION`].
+pub const RPC_EXTENSION_SYMBOL: &CStr = c"relive_rpc_extension";
+
+/// Further functions for RPC processors. Only a relive that has them knows the RPC records of format 17, and the events
+/// after [`RpcEvent::Join`].
+#[derive(Debug)]
+#[repr(C)]
+pub struct RpcExtension {
+    /// Replaces 1 or 8 bytes at this offset in the tape's records, with a single store.
+    pub overwrite: unsafe extern "C" fn(Tape, offset: usize, bytes: Slice),
+    /// Whether this replay accepts messages that differ from the recording.
+    pub allows_other_data: extern "C" fn() -> bool,
+    /// Passes a line to the user. relive prints the first one of a replay.
+    pub warn: unsafe extern "C" fn(text: Slice),
+}
+
 /// The name of a runtime's [`EventLogLookup`] function. It is optional, so that it needs no new [`VERSION`].
 pub const EVENT_LOG_SYMBOL: &CStr = c"relive_rpc_event_log";
 
@@ -161,11 +177,26 @@ pub enum RpcEvent {
     Await = 7,
     /// The task has got the result of the task that it names.
     Join = 8,
+    /// The request that has just arrived needs a place at an entry point with a limit. It names the request, the limit
+    /// and the entry point.
+    Queue = 9,
+    /// The task, a handler, has returned the headers of its reply.
+    Headers = 10,
+    /// The task, a handler, was cancelled in the recording, or its request broke off.
+    Abandoned = 11,
+    /// The wait that the task has just begun has a time limit. It names the request or the awaited task.
+    Timed = 12,
+    /// The task starts to wait for a mutex. It names a request, whose `Result` ends the wait, and the mutex.
+    LockRequest = 13,
+    /// The task has locked the mutex that it names.
+    Lock = 14,
+    /// The mutex that the task has locked, and names, is unlocked.
+    Unlock = 15,
 }
 
 impl RpcEvent {
     /// Every event, by ascending code.
-    pub const ALL: [Self; 9] = [
+    pub const ALL: [Self; 16] = [
         Self::Start,
         Self::Request,
         Self::Arrival,
@@ -175,6 +206,13 @@ impl RpcEvent {
         Self::Spawn,
         Self::Await,
         Self::Join,
+        Self::Queue,
+        Self::Headers,
+        Self::Abandoned,
+        Self::Timed,
+        Self::LockRequest,
+        Self::Lock,
+        Self::Unlock,
     ];
 }
 

@@ -21,18 +21,24 @@ pub const SLOT_COUNT: usize = 16;
 pub const IS_CLOSED: usize = 24;
 /// The id of a process that is to wait for a debugger when it starts. The launcher clears it to let the process go on.
 pub const PAUSED: usize = 32;
+/// Not zero if a replay accepts RPC messages that differ from the recording.
+pub const ALLOWS_OTHER_DATA: usize = 40;
 /// How many programs have started in a recording.
 pub const PROGRAMS: usize = 64;
 /// The first [`Failure`], or 0.
 pub const FAILURE: usize = 72;
 /// The id of the tape of the thread or process that reported the failure, or 0.
 pub const FAILED_TAPE: usize = 80;
+/// Not zero once a process has claimed [`WARNING`].
+pub const HAS_WARNING: usize = 88;
 /// The text of the failure.
 pub const MESSAGE: core::ops::Range<usize> = 128..2048;
 /// The path of the trace folder.
 pub const FOLDER: core::ops::Range<usize> = 2048..6144;
 /// The path of the event log that a replay writes; empty if it writes none.
 pub const EVENT_LOG: core::ops::Range<usize> = 6144..10240;
+/// The first warning of a replay.
+pub const WARNING: core::ops::Range<usize> = 10240..11264;
 
 const SLOTS: usize = 12288;
 /// The bytes of a note: the text that says what a waiting thread or processor waits for.

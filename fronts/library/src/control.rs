@@ -78,6 +78,10 @@ impl Control {
         self.word(layout::IS_CLOSED).load(Relaxed) != 0
     }
 
+    pub(crate) fn allows_other_data(self) -> bool {
+        self.word(layout::ALLOWS_OTHER_DATA).load(Relaxed) != 0
+    }
+
     pub(crate) fn launcher(self) -> u32 {
         self.word(layout::LAUNCHER).load(Relaxed) as u32
     }
@@ -128,6 +132,13 @@ impl Control {
             self.write_text::<{ layout::MESSAGE.end - layout::MESSAGE.start }>(layout::MESSAGE.start, text);
             self.word(layout::FAILED_TAPE).store(tape, Relaxed);
             self.word(layout::FAILURE).store(failure as u64, Release);
+        }
+    }
+
+    /// Stores a warning for the launcher, unless another one came first.
+    pub(crate) fn warn(self, text: fmt::Arguments<'_>) {
+        if self.word(layout::HAS_WARNING).swap(1, Relaxed) == 0 {
+            self.write_text::<{ layout::WARNING.end - layout::WARNING.start }>(layout::WARNING.start, text);
         }
     }
 

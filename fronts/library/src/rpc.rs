@@ -6,11 +6,15 @@ use crate::text::Text;
 use crate::thread::Name;
 use crate::{libc, process};
 use relive_eventlog::{LogFile, Op, Record, ticks};
-use relive_interface::{LogRpcEvent, Recorded, Rpc, RpcEvent, Slice, Tape};
+use relive_interface::{LogRpcEvent, Recorded, Rpc, RpcEvent, RpcExtension, Slice, Tape};
 use relive_tape::control::{slot, text};
 use relive_tape::header::{Ending, Header, Kind};
 
 pub(crate) static FUNCTIONS: Rpc = Rpc { open, append, recorded, describe_wait, diverge };
+
+/// See [`relive_interface::RPC_EXTENSION_SYMBOL`].
+#[unsafe(export_name = "relive_rpc_extension")]
+static EXTENSION: RpcExtension = RpcExtension { overwrite, allows_other_data, warn };
 
 /// What a [`Tape`] points to. It is never freed.
 struct Processor {
@@ -61,6 +65,23 @@ unsafe extern "C" fn append(tape: Tape, records: Slice, events: u64) {
         writer.set_events(events);
     }
     processor.slot.iter().for_each(|slot| slot.set(slot::DONE, events));
+}
+
+unsafe extern "C" fn overwrite(tape: Tape, offset: usize, bytes: Slice) {
+    // SAFETY: the handle comes from `open`, and calls on it do not overlap.
+    if let Some(writer) = unsafe { &mut (*tape.cast::<Processor>()).writer } {
+        // SAFETY: the caller passes its bytes.
+        writer.overwrite(offset, unsafe { bytes.get() });
+    }
+}
+
+extern "C" fn allows_other_data() -> bool {
+    control::get().allows_other_data()
+}
+
+unsafe extern "C" fn warn(message: Slice) {
+    // SAFETY: the caller passes its text.
+    control::get().warn(format_args!("{}", text(unsafe { message.get() })));
 }
 
 /// See [`relive_interface::EventLogLookup`].

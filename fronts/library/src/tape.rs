@@ -70,6 +70,22 @@ impl Writer {
         });
     }
 
+    /// Replaces a byte or a word of the records. One store does it, so a kill leaves the old value or the new one.
+    pub(crate) fn overwrite(&mut self, offset: usize, bytes: &[u8]) {
+        if control::get().is_closed() || offset.saturating_add(bytes.len()) > self.used - header::BYTES {
+            return;
+        }
+        // SAFETY: the range lies in the records, as just checked, and this writer alone uses it.
+        unsafe {
+            let place = self.mapping.add(header::BYTES + offset);
+            if let Ok(word) = bytes.try_into() {
+                place.cast::<u64>().write_unaligned(u64::from_ne_bytes(word));
+            } else if let [byte] = *bytes {
+                place.write(byte);
+            }
+        }
+    }
+
     pub(crate) fn set_events(&self, events: u64) {
         self.set(header::EVENTS_AT, events);
     }

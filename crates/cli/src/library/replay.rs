@@ -18,7 +18,13 @@ pub(crate) fn run(folder: &Path, options: &ReplayArgs) -> Result<u8> {
     trace.check_processors()?;
     let runtime = embedded::library_level_runtime()?;
     let parts = trace.select(options.part.as_deref())?;
-    let replay = Replay { trace: &trace, parts, runtime: &runtime, stall_timeout: options.stall_timeout };
+    let replay = Replay {
+        trace: &trace,
+        parts,
+        runtime: &runtime,
+        stall_timeout: options.stall_timeout,
+        allows_other_data: options.allow().other_data,
+    };
     if !options.quiet {
         message::say(
             "replaying at the library level: files, sockets and all else that the program does not declare are real",
@@ -59,6 +65,9 @@ fn repeat(replay: &Replay<'_>, options: &ReplayArgs) -> Result<u8> {
         let replayed = replay.run(Output { is_captured: options.repeat.is_some(), is_hidden })?;
         if !is_hidden {
             output::print(|out| out.write_all(&replayed.output))?;
+        }
+        if !is_hidden && let Some(warning) = replayed.warning {
+            message::say(warning);
         }
         match replayed.verdict {
             Verdict::Interrupted(signal) => return Ok(128 + signal as u8),

@@ -112,7 +112,13 @@ impl Trace {
             Self::Job(job, _) => collect_job(job, logs, allow),
             Self::Processors(trace) => {
                 let runtime = embedded::library_level_runtime()?;
-                let replay = Replay { trace, parts: trace.select(None)?, runtime: &runtime, stall_timeout: None };
+                let replay = Replay {
+                    trace,
+                    parts: trace.select(None)?,
+                    runtime: &runtime,
+                    stall_timeout: None,
+                    allows_other_data: allow.other_data,
+                };
                 Ok(match replay.collect_events(logs)? {
                     Verdict::AsRecorded => Collected::Whole,
                     Verdict::RecordingEnds(why) => {

@@ -1,6 +1,6 @@
 //! The launcher's side of the control block ([`relive_tape::control`]).
 
-use super::{LibraryError, LibraryTrace, Tape};
+use super::{LibraryError, Replay, Tape};
 use relive_tape::control::{self as layout, Failure, slot};
 use relive_tape::header::{Ending, Kind};
 use rustix::fs::{MemfdFlags, memfd_create};
@@ -62,13 +62,15 @@ impl<'a> Control<'a> {
         Self::create(folder, vec![0; layout::bytes(0)], Vec::new())
     }
 
-    pub(super) fn for_replay(trace: &'a LibraryTrace) -> Result<Self, LibraryError> {
+    pub(super) fn for_replay(replay: &Replay<'a>) -> Result<Self, LibraryError> {
+        let trace = replay.trace;
         let mut tapes: Vec<&Tape> = trace.tapes().iter().collect();
         tapes.sort_by_key(|tape| tape.header.id);
         let endings: BTreeMap<u64, Ending> =
             trace.of_kind(Kind::Process).map(|it| (it.header.id, it.header.ending)).collect();
         let mut block = vec![0; layout::slot_at(tapes.len())];
         put(&mut block, layout::IS_REPLAY, 1);
+        put(&mut block, layout::ALLOWS_OTHER_DATA, replay.allows_other_data.into());
         put(&mut block, layout::SLOT_COUNT, tapes.len() as u64);
         for (index, Tape { header, .. }) in tapes.iter().enumerate() {
             let of_process = endings.get(&header.process).copied().unwrap_or_default();
@@ -135,6 +137,10 @@ impl<'a> Control<'a> {
         let block = self.read(0..layout::MESSAGE.end);
         let tape = self.tapes.iter().copied().find(|tape| tape.header.id == word(&block, layout::FAILED_TAPE));
         Some(Reported { failure, tape, message: text(&block[layout::MESSAGE]) })
+    }
+
+    pub(super) fn warning(&self) -> Option<String> {
+        Some(text(&self.read(layout::WARNING))).filter(|warning| !warning.is_empty())
     }
 
     pub(super) fn progress(&self) -> Vec<Progress<'a>> {

@@ -48,7 +48,7 @@ pub fn debug(
             })?
         }
     };
-    let control = Control::for_replay(replay.trace)?;
+    let control = Control::for_replay(replay)?;
     let held = BlockedSignals::new().map_err(LibraryError::of("start", "gdb"))?;
     let family = Family::with_orphans();
     let session = || {

@@ -31,6 +31,8 @@ pub struct Replay<'a> {
     pub runtime: &'a Path,
     /// The time without progress that counts as a divergence; `None` derives it from the recording.
     pub stall_timeout: Option<Duration>,
+    /// RPC messages may differ from the recording.
+    pub allows_other_data: bool,
 }
 
 /// Where the output of a replay goes.
@@ -49,6 +51,8 @@ pub struct Replayed {
     pub verdict: Verdict,
     /// The standard output of all parts, one after the other, if it was captured.
     pub output: Vec<u8>,
+    /// A difference that may be harmless.
+    pub warning: Option<String>,
 }
 
 impl Replay<'_> {
@@ -57,7 +61,7 @@ impl Replay<'_> {
     /// # Errors
     /// [`LibraryError`] if a command cannot start, or a process refuses to be replayed.
     pub fn run(&self, output: Output) -> Result<Replayed, LibraryError> {
-        self.run_with(&Control::for_replay(self.trace)?, output)
+        self.run_with(&Control::for_replay(self)?, output)
     }
 
     /// Replays once without output, and writes the events of the RPC processors into `logs`.
@@ -65,7 +69,7 @@ impl Replay<'_> {
     /// # Errors
     /// As [`Replay::run`], or if the log cannot be created.
     pub fn collect_events(&self, logs: &EventLogs) -> Result<Verdict, LibraryError> {
-        let (control, path) = (Control::for_replay(self.trace)?, logs.log(0));
+        let (control, path) = (Control::for_replay(self)?, logs.log(0));
         event_log::start(&path)
             .and_then(|()| control.set_event_log(&path))
             .map_err(LibraryError::of("create", &path))?;
@@ -98,7 +102,7 @@ impl Replay<'_> {
         for mut capture in captures {
             capture.rewind().and_then(|()| capture.read_to_end(&mut captured)).map_err(failed("read the output of"))?;
         }
-        Ok(Replayed { verdict: verdict?, output: captured })
+        Ok(Replayed { verdict: verdict?, output: captured, warning: control.warning() })
     }
 
     /// Starts the commands of the parts, calling `adjust` on each one first.
