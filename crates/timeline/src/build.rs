@@ -65,6 +65,7 @@ impl Timeline {
                     return Err(BuildError::TooLarge);
                 }
             }
+            processors.finish(threads.graph);
             threads.finish();
         }
         job.finish(&mut graph);

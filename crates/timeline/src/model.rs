@@ -120,6 +120,8 @@ pub(crate) enum Need {
     Unlocks(Vec<u32>),
     /// The end of this track.
     End(u32),
+    /// An action of one of these tracks of RPC tasks. The text says what the blocked task does.
+    AnyTask(Vec<u32>, String),
     /// An action of any other thread of its process or, if the object is shared, of any process.
     AnyThread { is_shared: bool },
     /// An action of each of these ranks.

@@ -4,8 +4,11 @@
 //! task. Handlers of one entry point share a track unless they overlap, and so do spawned tasks. The track of an entry
 //! point with a limit of one thus also carries the order of its admissions.
 
+mod blocked;
+
 use super::graph::Graph;
 use crate::model::{Class, Event, Group, Kind, NONE};
+use blocked::Waits;
 use relive_eventlog::Record;
 use relive_interface::RpcEvent;
 use rustc_hash::FxHashMap;
@@ -50,6 +53,15 @@ pub(super) struct Processors<'a> {
     /// By group and name: the number of tracks, and the free ones.
     pools: FxHashMap<(u32, &'a str), (u32, VecDeque<u32>)>,
     requests: FxHashMap<&'a str, Request>,
+    /// The last unlock of each mutex.
+    unlocks: FxHashMap<u32, u32>,
+    waits: Waits<'a>,
+}
+
+/// The entry point or mutex with this name in this group.
+fn local_object(graph: &mut Graph, class: Class, (group, name): (u32, &str)) -> u32 {
+    let name = format!("{}/{name}", graph.timeline.groups[group as usize].name);
+    graph.named(class, &name)
 }
 
 impl<'a> Processors<'a> {
@@ -60,9 +72,13 @@ impl<'a> Processors<'a> {
         let (stamp, origin) = (record.stamp, *self.origin.get_or_insert(record.stamp));
         let processor = || Group { name: named.to_owned(), is_processor: true, has_ended: true, ..Group::default() };
         let group = *self.groups.entry(writer).or_insert_with(|| graph.add_group(processor()));
+        self.waits.add(event, (group, task), [named, method, entry]);
         match event {
             RpcEvent::Arrival => return self.requests.entry(named).or_default().arrival = stamp,
             RpcEvent::Admission => return self.admit(graph, (group, task), stamp, [named, method, entry]),
+            RpcEvent::Queue | RpcEvent::Headers | RpcEvent::Abandoned | RpcEvent::Timed => return,
+            // The guard has outlived the task that locked.
+            RpcEvent::Unlock if !self.tasks.contains_key(&(group, task)) => return,
             _ => {}
         }
         // The main task, and one that tokio has spawned, start at the time at which they did in the replay.
@@ -75,7 +91,7 @@ impl<'a> Processors<'a> {
         let (track, since) = (own.track, std::mem::replace(&mut own.stamp, stamp));
         let has_waited = own.waits > 0 && matches!(event, RpcEvent::Result | RpcEvent::Join);
         match event {
-            RpcEvent::Request | RpcEvent::Await => own.waits += 1,
+            RpcEvent::Request | RpcEvent::Await | RpcEvent::LockRequest => own.waits += 1,
             _ => own.waits -= u32::from(has_waited),
         }
         if !has_waited {
@@ -103,9 +119,27 @@ impl<'a> Processors<'a> {
                 let link = self.ended.remove(&(group, named)).unwrap_or(NONE);
                 graph.push(track, Event { link, ..Event::new(Kind::Join, NONE, NONE) });
             }
+            RpcEvent::Lock | RpcEvent::Unlock => self.use_mutex(graph, track, event, named),
             RpcEvent::End => self.end(graph, (group, task), stamp),
             _ => {}
         }
+    }
+
+    /// Ends the tracks of the tasks that are blocked where the log ends.
+    pub(super) fn finish(self, graph: &mut Graph) {
+        self.waits.block(graph, self.tasks.iter().map(|(&key, task)| (key, task.track)).collect());
+    }
+
+    fn use_mutex(&mut self, graph: &mut Graph, track: u32, event: RpcEvent, name: &str) {
+        let object = local_object(graph, Class::Mutex, (graph.timeline.track(track).group, name));
+        if event == RpcEvent::Unlock {
+            self.unlocks.insert(object, graph.push(track, Event::new(Kind::Unlock, object, NONE)));
+            return;
+        }
+        let link = self.unlocks.get(&object).copied().unwrap_or(NONE);
+        // The branches of a `join!` share a track, so locks that overlap there need not be nested. `may_fail` keeps them
+        // out of the search for inversions.
+        graph.push(track, Event { link, may_fail: true, ..Event::new(Kind::Lock, object, NONE) });
     }
 
     fn free_track(&mut self, graph: &mut Graph, group: u32, pool: &'a str) -> u32 {
@@ -118,8 +152,8 @@ impl<'a> Processors<'a> {
 
     fn admit(&mut self, graph: &mut Graph, task: (u32, &'a str), stamp: u64, [id, method, entry]: [&'a str; 3]) {
         let track = self.free_track(graph, task.0, entry);
-        let name = format!("{}/{entry}", graph.timeline.groups[task.0 as usize].name);
-        let (object, site) = (graph.named(Class::EntryPoint, &name), graph.timeline.names.method(method));
+        let object = local_object(graph, Class::EntryPoint, (task.0, entry));
+        let site = graph.timeline.names.method(method);
         let request = self.requests.get(id).and_then(|request| Some((request.sent?, request.arrival)));
         // The caller of a request may be unknown, or have given up already.
         let ((sent, link), arrival) = request.unwrap_or(((self.origin.unwrap_or(stamp), NONE), stamp));

@@ -43,6 +43,7 @@ impl<'a> Liveness<'a> {
             Fate::Runnable | Fate::Blocked(Need::Outside) => true,
             Fate::Blocked(Need::Unlocks(held)) => held.iter().all(|&event| helps(timeline.event(event).track)),
             Fate::Blocked(Need::End(other)) => helps(*other),
+            Fate::Blocked(Need::AnyTask(tracks, _)) => tracks.iter().any(|&other| self.is_live[other as usize]),
             Fate::Blocked(Need::AnyThread { is_shared }) => {
                 self.groups.contains(&track.group) || *is_shared && self.any_process
             }
@@ -77,6 +78,7 @@ impl<'a> Liveness<'a> {
             Fate::Blocked(Need::Unlocks(held)) => {
                 held.iter().map(|&event| timeline.event(event).track).find(|&holder| self.is_deadlocked(holder))
             }
+            Fate::Blocked(Need::AnyTask(tracks, _)) => tracks.iter().copied().find(|&other| self.is_deadlocked(other)),
             Fate::Blocked(Need::End(other)) => Some(*other).filter(|&other| self.is_deadlocked(other)),
             Fate::Blocked(Need::AllRanks(ranks) | Need::AnyRank(ranks)) => of_ranks(ranks),
             _ => None,
@@ -152,6 +154,7 @@ pub(crate) fn what_it_waits_for(timeline: &Timeline, track: u32, is_deadlocked: 
             format!("waits in {name} for {}", list(ranks, "or"))
         }
         (Class::MpiFunction, _) => format!("is in {name}"),
+        (_, Fate::Blocked(Need::AnyTask(_, text))) => text.clone(),
         (Class::Syscall, _) => format!("is in the system call {name}"),
         (Class::Thread, _) => format!("waits to join {name}"),
         (Class::Condition, _) => format!("waits on {kind} {name}{}", reason("signal")),
