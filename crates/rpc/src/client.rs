@@ -1,11 +1,12 @@
 //! The layer for channels. It gives each request its identifier, and records or replays how the call ends.
 
-mod call;
+pub(crate) mod call;
 mod record;
 mod replay;
 
+use crate::check::Checker;
 use crate::task::{Context, Task};
-use crate::{BoxFuture, headers};
+use crate::{BoxFuture, body, headers};
 use call::Call;
 use relive_interface::RpcEvent;
 use std::fmt;
@@ -111,8 +112,10 @@ where
             async { response.await.map(|response| response.map(Body::new)).map_err(into_status) }
         };
         let Some(task) = caller(self.own_task.as_ref()) else { return Box::pin(send(channel, request)) };
-        let call = Call::begin(task);
-        call.task.log(RpcEvent::Request, format_args!("{}\n{}", call.id, request.uri().path()));
+        let call = Call::begin(task, RpcEvent::Request, request.uri().path());
+        if call.task.is_replayed() && request.headers().contains_key(headers::TIMEOUT) {
+            call.task.log(RpcEvent::Timed, &call.id);
+        }
         if let Some(identifier) = headers::identifier(&call.id) {
             request.headers_mut().insert(headers::REQUEST, identifier);
         }
@@ -143,6 +146,16 @@ fn classify(result: Result<Response, Status>, task: &Task) -> Result<Response, S
             .map_or(Ok(()), Err)?,
     }
     Ok(response)
+}
+
+/// Lets `checker` follow the reply of a server without the layer.
+fn checked(response: Response, checker: Option<Checker>) -> Response {
+    let Some(mut checker) = checker else { return response };
+    if is_trailers_only(&response) {
+        checker.end(Some(response.headers()));
+        return response;
+    }
+    response.map(|mut reply| checker.incoming(move |context| body::poll_next(&mut reply, context)))
 }
 
 /// Whether the response ends with its headers, as an error does.

@@ -47,7 +47,7 @@ impl EntryPoint {
     }
 
     /// An entry point that runs up to `limit` handlers at once. They may read the state. A program whose handlers
-    /// change it through a lock or an atomic may not replay.
+    /// change it other than through a [`crate::Mutex`] may not replay.
     pub fn concurrent<T, Request, Reply, F>(
         name: &str,
         limit: Limit,

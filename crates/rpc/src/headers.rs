@@ -1,8 +1,9 @@
 //! The HTTP headers that the layers exchange under relive, and gRPC statuses as they stand in a trace.
 
-use http::{HeaderName, HeaderValue};
+use http::{HeaderMap, HeaderName, HeaderValue};
 use relive_tape::rpc;
 use std::fmt::Write;
+use tonic::metadata::MetadataMap;
 use tonic::{Code, Status};
 
 /// On a request: its identifier.
@@ -26,13 +27,38 @@ pub(crate) fn identifier(request: &rpc::RequestId) -> Option<HeaderValue> {
     Some(value)
 }
 
-/// The part of a status that a trace stores.
+/// The code and message of a status.
 pub(crate) fn store(status: &Status) -> rpc::Status {
     let code = if status.code() == Code::Ok { Code::Unknown } else { status.code() };
     rpc::Status { code: code as u64, message: status.message().to_owned() }
 }
 
-/// The inverse of [`store`]. A recording shows the program this form too, so that it sees the same as in a replay.
-pub(crate) fn restore(status: &rpc::Status) -> Status {
-    Status::new(Code::from_i32(status.code as i32), status.message.clone())
+/// The details and metadata of the status of call `request`, if it has any.
+pub(crate) fn store_details(status: &Status, request: u64) -> Option<rpc::Details> {
+    if status.details().is_empty() && status.metadata().is_empty() {
+        return None;
+    }
+    let headers = status.metadata().clone().into_headers();
+    let metadata = headers.iter().map(|(name, value)| (name.to_string(), value.as_bytes().to_vec())).collect();
+    Some(rpc::Details { request, bytes: status.details().to_vec(), metadata })
+}
+
+/// The inverse of [`store`] and [`store_details`]. A recording shows the program this form too, so that it sees the
+/// same as in a replay.
+pub(crate) fn restore(status: &rpc::Status, details: Option<&rpc::Details>) -> Status {
+    let code = Code::from_i32(status.code as i32);
+    let Some(details) = details else { return Status::new(code, &status.message) };
+    let mut headers = HeaderMap::new();
+    for (name, value) in &details.metadata {
+        // Only a damaged tape has an invalid header, or too many.
+        if let (Ok(name), Ok(value)) = (HeaderName::try_from(name), HeaderValue::from_bytes(value)) {
+            let _ = headers.try_append(name, value);
+        }
+    }
+    Status::with_details_and_metadata(
+        code,
+        &status.message,
+        details.bytes.clone().into(),
+        MetadataMap::from_headers(headers),
+    )
 }

@@ -3,14 +3,15 @@
 //! Events are the start of the processor, admissions, ends of handlers, beginnings and ends of calls, and results of
 //! primitives. Only their number is stored. relive compares it to know when a replayed processor has done everything.
 
+use crate::check::Fields;
 use crate::lock;
 use crate::plan::Plan;
-use relive_interface::{LogRpcEvent, Mode, Recorded, Rpc, RpcEvent, Slice, Tape};
-use relive_tape::rpc::{Encoder, Record, RequestId};
+use relive_interface::{LogRpcEvent, Mode, Recorded, Rpc, RpcEvent, RpcExtension, Slice, Tape};
+use relive_tape::rpc::{Check, Encoder, Record, RequestId};
 use std::collections::{BTreeMap, HashSet};
 use std::fmt::Display;
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 use tokio::runtime::{Handle, RuntimeFlavor};
 
@@ -19,6 +20,8 @@ pub(crate) struct Journal {
     /// What the recording holds, if this is a replay.
     pub(crate) plan: Option<Plan>,
     runtime: &'static Rpc,
+    /// Absent under an older relive, which could not read the records of format 17.
+    pub(crate) extension: Option<&'static RpcExtension>,
     /// Present if this replay collects an event log for the timeline.
     event_log: Option<LogRpcEvent>,
     writer: Mutex<Writer>,
@@ -26,10 +29,13 @@ pub(crate) struct Journal {
     background: AtomicUsize,
 }
 
-struct Writer {
+pub(crate) struct Writer {
     tape: Tape,
     encoder: Encoder,
+    /// The size of the records on the tape, and the records that are about to follow.
+    length: usize,
     bytes: Vec<u8>,
+    pub(crate) fields: Fields,
     events: u64,
     peers: HashSet<String>,
     /// In a replay: replies that have not yet reached the point where they broke off for their callers.
@@ -40,6 +46,20 @@ struct Writer {
 
 // SAFETY: the runtime lets any thread use a tape, as long as the calls do not overlap.
 unsafe impl Send for Writer {}
+
+impl Writer {
+    /// Encodes a record, and returns the offset of its end.
+    pub(crate) fn encode(&mut self, record: &Record) -> usize {
+        self.encoder.encode(record, &mut self.bytes);
+        self.length + self.bytes.len()
+    }
+
+    /// Encodes an admission, which is an event, or without an entry point a [`Record::Answered`].
+    pub(crate) fn exchange(&mut self, entry: Option<&str>, method: &str, request: &RequestId) {
+        self.events += u64::from(entry.is_some());
+        self.encoder.admission(entry.unwrap_or_default(), method, request, &mut self.bytes);
+    }
+}
 
 impl Journal {
     /// Opens the processor's tape. Returns `None` unless relive runs the program at the library level.
@@ -52,21 +72,25 @@ impl Journal {
         let writer = Writer {
             tape,
             encoder: Encoder::default(),
+            length: 0,
             bytes: Vec::new(),
+            fields: Fields::default(),
             events: 0,
             peers: HashSet::new(),
             owed_replies: plan.as_ref().map_or(0, |plan| plan.cut_replies.len()),
             waits: BTreeMap::new(),
         };
         let (name, event_log) = (name.to_owned().leak(), relive_interface::rpc_event_log());
-        let journal = Self { name, plan, runtime, event_log, writer: Mutex::new(writer), background: 0.into() };
-        journal.count_event();
+        let extension = relive_interface::rpc_extension();
+        let journal =
+            Self { name, plan, runtime, extension, event_log, writer: Mutex::new(writer), background: 0.into() };
+        journal.event(extension.and(Some(&Record::Check(Check::Begin))));
         // Handlers and calls may outlive the `Processor`, and the tape lasts until the process ends.
         Some(Box::leak(Box::new(journal)))
     }
 
     /// Lets `change` encode records and count events, and passes both to the runtime.
-    fn update<T>(&self, change: impl FnOnce(&mut Writer) -> T) -> T {
+    pub(crate) fn update<T>(&self, change: impl FnOnce(&mut Writer) -> T) -> T {
         let mut writer = lock(&self.writer);
         writer.bytes.clear();
         let result = change(&mut writer);
@@ -75,7 +99,21 @@ impl Journal {
         let events = writer.events.min(last.unwrap_or(u64::MAX));
         // SAFETY: the tape is open, the lock keeps calls apart, and the bytes outlive the call.
         unsafe { (self.runtime.append)(writer.tape, Slice::new(&writer.bytes), events) };
+        writer.length += writer.bytes.len();
         result
+    }
+
+    /// The writer, for changes that append nothing.
+    pub(crate) fn writer(&self) -> MutexGuard<'_, Writer> {
+        lock(&self.writer)
+    }
+
+    /// Replaces a field that an earlier [`Journal::update`] has appended.
+    pub(crate) fn overwrite(&self, writer: &mut Writer, offset: usize, bytes: &[u8]) {
+        if let Some(extension) = self.extension {
+            // SAFETY: as in `update`.
+            unsafe { (extension.overwrite)(writer.tape, offset, Slice::new(bytes)) };
+        }
     }
 
     pub(crate) fn count_event(&self) {
@@ -97,14 +135,6 @@ impl Journal {
         if self.plan.is_none() {
             self.update(|writer| writer.encoder.encode(record, &mut writer.bytes));
         }
-    }
-
-    /// Records an admission.
-    pub(crate) fn admit(&self, entry: &str, method: &str, request: &RequestId) {
-        self.update(|writer| {
-            writer.events += 1;
-            writer.encoder.admission(entry, method, request, &mut writer.bytes);
-        });
     }
 
     /// Records once that the processor with this name has replied.
@@ -140,10 +170,27 @@ impl Journal {
 
     /// Describes an event for the timeline, if one is wanted. `texts` are as [`LogRpcEvent`] defines them.
     pub(crate) fn log(&self, event: RpcEvent, texts: std::fmt::Arguments<'_>) {
-        if let Some(log) = self.event_log {
+        if let Some(log) = self.event_log
+            && (self.extension.is_some() || event as u32 <= RpcEvent::Join as u32)
+        {
             let (texts, writer) = (texts.to_string(), lock(&self.writer));
             // SAFETY: as in `update`.
             unsafe { log(writer.tape, event, Slice::new(texts.as_bytes())) };
+        }
+    }
+
+    /// Whether the timeline should show what a call does now. It should not once a processor that was killed has run past
+    /// the end of its tape, because `relive locks` looks for the calls that were open there.
+    pub(crate) fn logs_calls(&self) -> bool {
+        self.event_log.is_some() && self.plan.as_ref().is_some_and(|plan| self.events() < plan.events)
+    }
+
+    /// Tells the user of a difference that does not end the replay.
+    pub(crate) fn warn(&self, what: impl Display) {
+        if let Some(extension) = self.extension {
+            let text = format!("processor `{}`: {what}", self.name);
+            // SAFETY: the text outlives the call.
+            unsafe { (extension.warn)(Slice::new(text.as_bytes())) };
         }
     }
 

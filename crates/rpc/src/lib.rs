@@ -2,8 +2,8 @@
 //!
 //! This crate implements the RPC replay of Fagot and Chassin de Kergommeaux (1995). A process is a virtual
 //! [`Processor`], and a service is an entry point. Each request gets an identifier from the history of the task that
-//! emits it. A recording stores only the order in which each entry point admits requests, and a replay holds requests
-//! back until their turn.
+//! emits it. A recording stores the order in which each entry point admits requests, and checksums of their messages.
+//! A replay holds requests back until their turn, and ends if a message differs.
 //!
 //! # An existing tonic program
 //!
@@ -55,8 +55,8 @@
 //! The paper's assumptions (section 4.1), in this crate's terms:
 //!
 //! 1. A replay runs the same processors with the same entry points, arguments and input.
-//! 2. Tasks share mutable state only through entry points. The state of an entry point depends only on the order in
-//!    which it admits requests, which [`Limit::ONE`] guarantees.
+//! 2. Tasks share mutable state only through entry points or a [`Mutex`]. The state of an entry point depends only on
+//!    the order in which it admits requests, which [`Limit::ONE`] guarantees.
 //! 3. Clocks, random numbers and timeouts go through [`nondet`], [`timeout`] and gRPC deadlines.
 //! 4. Output that several tasks share goes through an entry point.
 //! 5. Every message arrives or fails in finite time.
@@ -64,10 +64,12 @@
 //! The manual page is `docs/rpc.md` in relive's repository.
 
 mod body;
+mod check;
 mod client;
 mod entry_point;
 mod headers;
 mod journal;
+mod mutex;
 mod plan;
 mod primitives;
 mod processor;
@@ -78,6 +80,7 @@ mod tracker;
 
 pub use client::{Client, ClientLayer};
 pub use entry_point::{EntryPoint, State};
+pub use mutex::{Mutex, MutexGuard};
 pub use primitives::{Elapsed, Spawned, nondet, spawn, timeout};
 pub use processor::{Error, Processor};
 pub use relive_interface::Value;

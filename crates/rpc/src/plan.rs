@@ -1,9 +1,11 @@
 //! What a replayed processor needs to know from the tapes of all processors.
 
-use crate::lock;
-use relive_tape::rpc::{self, Note, Point, Record, RequestId, Status, TaskId};
+use crate::check::Expectations;
+use crate::{headers, lock};
+use relive_tape::rpc::{self, Details, Note, Point, Record, RequestId, TaskId};
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet, VecDeque};
 use std::sync::Mutex;
+use tonic::Status;
 
 /// The tape of one processor. relive has checked that its records decode.
 pub(crate) struct Recording {
@@ -25,6 +27,7 @@ pub(crate) struct Plan {
     pub(crate) admitted_by: HashMap<RequestId, String>,
     /// For each reply of this processor that broke off, how many bytes the caller had received.
     pub(crate) cut_replies: HashMap<RequestId, u64>,
+    pub(crate) checksums: Expectations,
     /// The processors whose tasks were all dropped before they exited, so that each of their calls has a recorded end.
     orderly: HashSet<String>,
     notes: Mutex<HashMap<TaskId, Notes>>,
@@ -60,10 +63,17 @@ pub(crate) struct Notes {
     pub(crate) cut_request: Option<Cut>,
     pub(crate) cancellation: Option<Cancellation>,
     pub(crate) has_panicked: bool,
+    /// The version of the mutex for each attempt to lock one that succeeded.
+    pub(crate) versions: BTreeMap<u64, u64>,
+    details: BTreeMap<u64, Details>,
 }
 
 impl Notes {
     fn add(&mut self, note: Note) {
+        let mut cut = |request: Option<u64>, bytes, status: Option<rpc::Status>| {
+            let details = request.and_then(|request| self.details.remove(&request));
+            Cut { bytes, status: status.map(|status| headers::restore(&status, details.as_ref())) }
+        };
         match note {
             Note::Value(bytes) => self.values.push_back(bytes),
             Note::Tested { spawn, failures } => _ = self.test_failures.insert(spawn, failures),
@@ -71,16 +81,17 @@ impl Notes {
                 self.overtook.insert(request, position);
                 self.taken_positions.insert(position);
             }
-            Note::Failed { request, sent, status } => _ = self.failed.insert(request, Cut { bytes: sent, status }),
+            Note::Failed { request, sent, status } => _ = self.failed.insert(request, cut(Some(request), sent, status)),
             Note::ReplyCut { request, received, status } => {
-                self.cut_replies.insert(request, Cut { bytes: received, status });
+                self.cut_replies.insert(request, cut(Some(request), received, status));
             }
-            Note::RequestCut { received, status } => self.cut_request = Some(Cut { bytes: received, status }),
+            Note::RequestCut { received, status } => self.cut_request = Some(cut(None, received, status)),
             Note::TimedOut { number, point } => _ = self.timed_out.insert(number, point),
             Note::Cancelled { point, received, has_read_all, sent } => {
                 self.cancellation = Some(Cancellation { point, received, has_read_all, sent });
             }
             Note::Panicked => self.has_panicked = true,
+            Note::Locked { request, version } => _ = self.versions.insert(request, version),
             Note::Finished { .. } => {}
         }
     }
@@ -90,11 +101,15 @@ impl Plan {
     /// The plan of the processor with this name.
     pub(crate) fn new(name: &str, recordings: &[Recording]) -> Self {
         let mut plan = Self::default();
+        let is_checked = relive_interface::rpc_extension().is_some_and(|it| !(it.allows_other_data)());
         let mut cuts = HashMap::new();
         for recording in recordings {
             let is_own = recording.name == name;
             plan.events += if is_own { recording.events } else { 0 };
             for record in rpc::decode(recording.records).flatten() {
+                if is_own && is_checked {
+                    plan.checksums.add(&record);
+                }
                 match record {
                     Record::Admitted { entry, method, request } => {
                         if request.processor == name {
@@ -119,7 +134,12 @@ impl Plan {
                             lock(&plan.notes).entry(task).or_default().add(note);
                         }
                     }
-                    Record::Unrecorded(_) | Record::Peer(_) => {}
+                    Record::Details(task, details) => {
+                        if is_own {
+                            lock(&plan.notes).entry(task).or_default().details.insert(details.request, details);
+                        }
+                    }
+                    Record::Unrecorded(_) | Record::Peer(_) | Record::Answered { .. } | Record::Check(_) => {}
                 }
             }
         }

@@ -158,6 +158,9 @@ impl<T> Spawned<T> {
         let log = |event| {
             if let Context::Task(waiter) = Context::current() {
                 waiter.log(event, &child.id);
+                if event == RpcEvent::Await {
+                    waiter.log_time_limit(&child.id);
+                }
             }
         };
         log(RpcEvent::Await);
@@ -217,6 +220,7 @@ pub async fn timeout<F: Future>(limit: Duration, future: F) -> Result<F::Output,
             return outcome.map_err(|_| Elapsed).inspect_err(|_| report_unrecorded(&context, "timeout"));
         }
     };
+    let _running = Arc::clone(task.time_limits.get_or_init(Arc::default));
     let number = next(&mut task.history().timeouts);
     let end = task.history().notes.timed_out.remove(&number);
     let (mut future, mut tracker) = (pin!(future), Tracker::new(end));

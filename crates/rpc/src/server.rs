@@ -37,7 +37,8 @@ impl Limit {
     /// One at a time. Choose this for a service whose handlers change shared state: only then does the order of
     /// admissions determine that state. A handler that calls its own entry point, directly or not, deadlocks.
     pub const ONE: Self = Self(Some(1));
-    /// Any number, as in plain tonic. Choose this for a service whose handlers share no mutable state.
+    /// Any number, as in plain tonic. Choose this for a service whose handlers share no mutable state, or keep it in
+    /// a [`crate::Mutex`].
     pub const UNLIMITED: Self = Self(None);
 
     /// At most `count`.
@@ -237,8 +238,9 @@ where
     F: Future<Output = Result<Response, E>>,
 {
     let permit = waiting(&mut request, entry.permit()).await;
-    let mut handler = Handler::new(entry.record_admission(journal, request.uri().path(), &id), permit);
-    let request = request.map(|body| handler.watch_request(body));
+    let (task, [of_request, of_reply]) = entry.record_admission(journal, request.uri().path(), &id);
+    let mut handler = Handler::new(task, of_reply, permit);
+    let request = request.map(|body| handler.watch_request(body, of_request));
     // Only a replay stops a handler, so there is always a result.
     let Some(response) = handler.run(serve(request)).await else { return std::future::pending().await };
     Ok(handler.watch_reply(response?))

@@ -18,6 +18,8 @@ pub(crate) struct Task {
     pub(crate) journal: &'static Journal,
     pub(crate) id: TaskId,
     history: Mutex<History>,
+    /// Each running [`crate::timeout`] of the task holds a clone.
+    pub(crate) time_limits: OnceLock<Arc<()>>,
 }
 
 /// What a task has done so far.
@@ -62,7 +64,12 @@ thread_local! {
 impl Task {
     pub(crate) fn new(journal: &'static Journal, id: TaskId) -> Arc<Self> {
         let notes = journal.plan.as_ref().map(|plan| plan.take_notes(&id)).unwrap_or_default();
-        Arc::new(Self { journal, id, history: Mutex::new(History { notes, ..History::default() }) })
+        Arc::new(Self {
+            journal,
+            id,
+            history: Mutex::new(History { notes, ..History::default() }),
+            time_limits: OnceLock::new(),
+        })
     }
 
     /// The main task of `journal`. That of the process's first processor is the caller from now on.
@@ -119,6 +126,13 @@ impl Task {
     /// Describes an event of this task for the timeline. `named` has the lines that the event names.
     pub(crate) fn log(&self, event: RpcEvent, named: impl std::fmt::Display) {
         self.journal.log(event, format_args!("{}\n{named}", self.id));
+    }
+
+    /// Tells the timeline if a time limit may end the wait for `named`, which then is no part of a deadlock.
+    pub(crate) fn log_time_limit(&self, named: impl std::fmt::Display) {
+        if self.time_limits.get().is_some_and(|limits| Arc::strong_count(limits) > 1) {
+            self.log(RpcEvent::Timed, named);
+        }
     }
 
     /// Counts an event, and stores `note` with it unless this is a replay.

@@ -4,11 +4,13 @@
 //! is a [`Note`]. A run without failures, concurrent calls or non-deterministic primitives has only the final note,
 //! [`Note::Finished`].
 
+mod check;
 mod codec;
 mod note;
 
+pub use check::{Check, Prefix, Total};
 pub use codec::{Encoder, decode};
-pub use note::{Note, Point, Status};
+pub use note::{Details, Note, Point, Status};
 
 use crate::Malformed;
 use alloc::string::String;
@@ -61,6 +63,17 @@ pub enum Record {
     Peer(String),
     /// Something non-deterministic has happened to a task.
     Note(TaskId, Note),
+    /// A server without the layer has begun its reply to a call of this processor.
+    Answered {
+        /// The gRPC path.
+        method: String,
+        /// The call.
+        request: RequestId,
+    },
+    /// Checksums of messages.
+    Check(Check),
+    /// The rest of the status with which a call of this task fails. It precedes the note on that failure.
+    Details(TaskId, Details),
 }
 
 impl fmt::Display for TaskId {

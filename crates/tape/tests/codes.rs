@@ -8,7 +8,7 @@ use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
 use relive_tape::access::{self, Access, Value};
 use relive_tape::header::Header;
-use relive_tape::rpc::{self, Encoder, Note, Point, Record, RequestId, Status, TaskId};
+use relive_tape::rpc::{self, Check, Details, Encoder, Note, Point, Prefix, Record, RequestId, Status, TaskId, Total};
 
 fn number() -> impl Strategy<Value = u64> {
     prop_oneof![0..3u64, 0..1000u64, any::<u64>()]
@@ -24,7 +24,7 @@ fn request() -> impl Strategy<Value = RequestId> {
 
 fn note() -> impl Strategy<Value = Note> {
     let status = proptest::option::of((1..17u64, ".{0,9}").prop_map(|(code, message)| Status { code, message }));
-    (0..10usize, number(), number(), status, any::<bool>()).prop_map(|(which, a, b, status, flag)| {
+    (0..11usize, number(), number(), status, any::<bool>()).prop_map(|(which, a, b, status, flag)| {
         let point = Point { steps: b, wakeups: a / 2 };
         let notes = [
             Note::Value(a.to_le_bytes()[..b as usize % 9].to_vec()),
@@ -37,8 +37,18 @@ fn note() -> impl Strategy<Value = Note> {
             Note::Cancelled { point, received: a, has_read_all: flag, sent: (a % 2 == 0).then_some(b / 3) },
             Note::Panicked,
             Note::Finished { events: a },
+            Note::Locked { request: a, version: b },
         ];
         notes[which].clone()
+    })
+}
+
+fn details() -> impl Strategy<Value = Details> {
+    let bytes = || vec(any::<u8>(), 0..5);
+    (number(), bytes(), vec(("[a-z]{1,3}", bytes()), 0..3)).prop_map(|(request, bytes, metadata)| Details {
+        request,
+        bytes,
+        metadata,
     })
 }
 
@@ -47,6 +57,10 @@ fn record() -> impl Strategy<Value = Record> {
         3 => ("[xy]", "/s/[mn]", request()).prop_map(|(entry, method, request)| Record::Admitted { entry, method, request }),
         2 => (task(), note()).prop_map(|(task, note)| Record::Note(task, note)),
         1 => prop_oneof![".{0,5}".prop_map(Record::Unrecorded), ".{0,5}".prop_map(Record::Peer)],
+        1 => ("/s/[mn]", request()).prop_map(|(method, request)| Record::Answered { method, request }),
+        1 => any::<[u64; 2]>().prop_map(|words| Record::Check(Check::Totals(words.map(Total::from_word)))),
+        1 => any::<[u64; 2]>().prop_map(|[body, word]| Record::Check(Check::Open(body, Prefix::from_word(word)))),
+        1 => (task(), details()).prop_map(|(task, details)| Record::Details(task, details)),
     ]
 }
 
@@ -63,6 +77,19 @@ proptest! {
 
     #[test]
     fn rpc_records_come_back(records in vec(record(), 0..30)) {
+        prop_assert_eq!(rpc::decode(&encoded(&records)).collect::<Result<Vec<_>, _>>(), Ok(records));
+    }
+
+    #[test]
+    fn checksums_come_back_and_take_two_bytes_an_exchange(plain in vec(record(), 0..30), checksums: [u8; 2]) {
+        let mut records = vec![Record::Check(Check::Begin)];
+        for record in &plain {
+            records.push(record.clone());
+            if matches!(record, Record::Admitted { .. } | Record::Answered { .. }) {
+                records.push(Record::Check(Check::Bodies(checksums)));
+            }
+        }
+        prop_assert_eq!(encoded(&records).len() - encoded(&plain).len(), 2 * (records.len() - plain.len()));
         prop_assert_eq!(rpc::decode(&encoded(&records)).collect::<Result<Vec<_>, _>>(), Ok(records));
     }
 

@@ -4,7 +4,7 @@ use crate::output;
 use anyhow::{Result, bail};
 use relive_session::library::{LibraryTrace, Tape};
 use relive_tape::header::Kind;
-use relive_tape::rpc::Note;
+use relive_tape::rpc::{Check, Note};
 use relive_tape::{access, rpc};
 use serde_json::{Map, Value, json};
 use std::collections::BTreeMap;
@@ -115,6 +115,22 @@ fn of_thread(record: access::Record<'_>) -> Line {
     }
 }
 
+fn of_check(check: Check) -> Line {
+    match check {
+        Check::Begin => ("checked", vec![]),
+        Check::Bodies([request, reply]) => {
+            ("checksums", vec![("of_request", request.into()), ("of_reply", reply.into())])
+        }
+        Check::Totals([requests, replies]) => {
+            ("totals", vec![("of_requests", requests.content.into()), ("of_replies", replies.content.into())])
+        }
+        Check::Open(body, prefix) => (
+            "open",
+            vec![("body", body.into()), ("messages", prefix.messages.into()), ("checksum", prefix.content.into())],
+        ),
+    }
+}
+
 /// `handlers` counts the admissions of each entry point.
 fn of_processor(record: rpc::Record, handlers: &mut BTreeMap<String, u64>) -> Line {
     match record {
@@ -125,6 +141,20 @@ fn of_processor(record: rpc::Record, handlers: &mut BTreeMap<String, u64>) -> Li
         }
         rpc::Record::Unrecorded(method) => ("unrecorded", vec![("method", method.into())]),
         rpc::Record::Peer(name) => ("peer", vec![("processor", name.into())]),
+        rpc::Record::Answered { method, request } => {
+            ("answered", vec![("request", request.to_string().into()), ("method", method.into())])
+        }
+        rpc::Record::Check(check) => of_check(check),
+        rpc::Record::Details(task, details) => {
+            let names: Vec<&str> = details.metadata.iter().map(|(name, _)| name.as_str()).collect();
+            let fields = vec![
+                ("task", task.to_string().into()),
+                ("request", details.request.into()),
+                ("bytes", hexadecimal(&details.bytes)),
+                ("metadata", names.join(",").into()),
+            ];
+            ("details", fields)
+        }
         rpc::Record::Note(task, note) => {
             let ((record, names), (_, numbers, bytes)) = (note.names(), note.parts());
             let mut fields = vec![("task", task.to_string().into())];

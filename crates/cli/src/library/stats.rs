@@ -142,7 +142,7 @@ fn of_processor(trace: &LibraryTrace, tape: &Tape) -> ProcessorStats {
             rpc::Record::Admitted { entry, .. } => *stats.entry_points.entry(entry).or_default() += 1,
             rpc::Record::Unrecorded(_) => stats.unrecorded += 1,
             rpc::Record::Note(_, note) => *stats.notes.entry(note.names().0).or_default() += 1,
-            rpc::Record::Peer(_) => {}
+            rpc::Record::Peer(_) | rpc::Record::Answered { .. } | rpc::Record::Check(_) | rpc::Record::Details(..) => {}
         }
     }
     stats

@@ -10,6 +10,7 @@ mod examples;
 mod objects;
 mod programs;
 mod rpc;
+mod rpc_state;
 mod site;
 mod timeline;
 mod traces;

@@ -1,6 +1,7 @@
 //! The Rust programs that the tests record: the crates' examples, and programs written for the tests.
 #![allow(clippy::print_stdout, reason = "what they print is what the tests compare")]
 
+mod board;
 mod clients;
 #[path = "../../../sync/examples/gauss.rs"]
 mod gauss;
@@ -16,7 +17,6 @@ mod queens;
 use relive_rpc::{EntryPoint, Limit, Processor};
 use relive_sync::{Exclusive, choose, observe};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, SystemTime};
 
 pub(crate) fn run(name: &str) {
@@ -31,6 +31,7 @@ pub(crate) fn run(name: &str) {
         ("panics", []) => panics(),
         ("lab", [role, name, addresses @ ..]) if role == "serve" => runtime().block_on(lab::serve(name, addresses)),
         ("lab", [case, name, address]) => runtime().block_on(clients::run(case, name, address)),
+        ("board", [case, name]) => runtime().block_on(board::run(case, name)),
         ("graph", [seed, index]) => runtime().block_on(graph::run(seed.parse().unwrap(), index.parse().unwrap())),
         _ => panic!("no program {name} {words:?}"),
     }
@@ -79,12 +80,16 @@ async fn limit() {
     let processor = Processor::new("limited").unwrap();
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let remote = Arc::new(processor.connect(format!("http://{}", listener.local_addr().unwrap())).unwrap());
-    let state = (AtomicU32::new(0), tokio::sync::Barrier::new(3));
+    let state = (relive_rpc::Mutex::new(0u32), tokio::sync::Barrier::new(3));
     let work = EntryPoint::concurrent("work", Limit::at_most(3), state, |state, ()| async move {
-        let running = state.0.fetch_add(1, Ordering::SeqCst) + 1;
+        let running = {
+            let mut count = state.0.lock().await;
+            *count += 1;
+            *count
+        };
         state.1.wait().await;
         jitter().await;
-        state.0.fetch_sub(1, Ordering::SeqCst);
+        *state.0.lock().await -= 1;
         Ok(running)
     });
     tokio::spawn(processor.serve(listener, [work], std::future::pending()));

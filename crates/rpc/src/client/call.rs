@@ -2,6 +2,8 @@
 //!
 //! The paper needs no record of that order, because its tasks wait for one result at a time. With `join!` and `select!`
 //! the order decides what a task does next, so a call that ends before an older one leaves a note.
+//!
+//! An attempt to lock a [`crate::Mutex`] is a call too, because its end can race with those of others in the same way.
 
 use crate::task::{History, Task, next};
 use crate::tracker;
@@ -11,26 +13,31 @@ use std::future::poll_fn;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
-pub(super) struct Call {
-    pub(super) task: Arc<Task>,
-    pub(super) id: RequestId,
-    pub(super) is_open: bool,
+pub(crate) struct Call {
+    pub(crate) task: Arc<Task>,
+    pub(crate) id: RequestId,
+    pub(crate) is_open: bool,
 }
 
 impl Call {
-    pub(super) fn begin(task: Arc<Task>) -> Self {
+    /// Begins a call to `target`, which the timeline shows as `event`.
+    pub(crate) fn begin(task: Arc<Task>, event: RpcEvent, target: impl std::fmt::Display) -> Self {
         let mut history = task.history();
         let number = next(&mut history.requests);
         history.open_calls.insert(number);
         drop(history);
         tracker::step(1);
-        task.journal.count_event();
         let id = RequestId { processor: task.journal.name.to_owned(), task: task.id.clone(), number };
+        if task.journal.logs_calls() {
+            task.log(event, format_args!("{id}\n{target}"));
+            task.log_time_limit(&id);
+        }
+        task.journal.count_event();
         Self { task, id, is_open: true }
     }
 
     /// Recording: the task sees the call end, by success or with the failure in `note`.
-    pub(super) fn end(&mut self, note: Option<Note>) {
+    pub(crate) fn end(&mut self, note: Option<Note>) {
         let (task, request) = (Arc::clone(&self.task), self.id.number);
         let mut history = task.history();
         if history.open_calls.first() != Some(&request) {
@@ -42,7 +49,7 @@ impl Call {
     }
 
     /// Replay: ends the call if it is its turn.
-    pub(super) fn poll_end(&mut self, context: &Context<'_>) -> Poll<()> {
+    pub(crate) fn poll_end(&mut self, context: &Context<'_>) -> Poll<()> {
         let task = Arc::clone(&self.task);
         let mut history = task.history();
         let position = history.ended_calls;
@@ -67,14 +74,16 @@ impl Call {
     }
 
     /// The task drops the call before its end.
-    pub(super) fn abandon(&mut self, note: Option<Note>) {
+    pub(crate) fn abandon(&mut self, note: Option<Note>) {
         let task = Arc::clone(&self.task);
         self.close(&mut task.history(), note);
     }
 
     fn close(&mut self, history: &mut History, note: Option<Note>) {
         self.is_open = false;
-        self.task.log(RpcEvent::Result, &self.id);
+        if self.task.journal.logs_calls() {
+            self.task.log(RpcEvent::Result, &self.id);
+        }
         history.open_calls.remove(&self.id.number);
         history.waiting_calls.drain(..).for_each(Waker::wake);
         self.task.event(note);
@@ -85,7 +94,7 @@ impl Call {
 ///
 /// The result is pending at least once. A call that ended in its first poll would begin its successor before the other
 /// branches of a `join!` have begun theirs, and timing would decide their numbers.
-pub(super) async fn on_network<F: Future>(future: F) -> F::Output {
+pub(crate) async fn on_network<F: Future>(future: F) -> F::Output {
     let (mut future, mut was_pending) = (std::pin::pin!(future), false);
     let output = poll_fn(|context| {
         tracker::touch_network();

@@ -1,10 +1,10 @@
 //! A call while it is recorded. One that succeeds leaves no record; one that fails or is dropped notes how far it came.
 
 use super::call::{Call, on_network};
-use super::{Request, Response, classify, is_trailers_only};
+use super::{Request, Response, checked, classify, is_trailers_only};
 use crate::body::{self, Next};
-use crate::{BoxFuture, headers, tracker};
-use relive_tape::rpc::{self, Note};
+use crate::{BoxFuture, check, headers, tracker};
+use relive_tape::rpc::{self, Note, Record};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::{Context, Poll, ready};
@@ -27,17 +27,25 @@ pub(super) fn start<F: Future<Output = Result<Response, Status>> + Send + 'stati
     send: impl FnOnce(Request) -> F,
 ) -> BoxFuture<Result<Response, Status>> {
     let mut recorder = Recorder { call, sent: Arc::default(), received: None };
+    let uri = request.uri().clone();
     let response = send(request.map(|body| counted(body, Arc::clone(&recorder.sent))));
     Box::pin(async move {
         let result = on_network(response).await;
+        let has_layer = result.as_ref().is_ok_and(|response| response.headers().contains_key(headers::PROCESSOR));
         let response = classify(result, &recorder.call.task).map_err(|status| recorder.fail(&status))?;
+        let journal = recorder.call.task.journal;
+        let mut checker = None;
+        if !has_layer && journal.extension.is_some() {
+            [_, checker] = check::begin(journal, None, uri.path(), &recorder.call.id);
+        }
         if is_trailers_only(&response) {
             recorder.call.end(None);
-            return Ok(response);
+            return Ok(checked(response, checker));
         }
         tracker::step(1);
         recorder.received = Some(0);
-        Ok(response.map(|mut reply| body::from_fn(move |context| recorder.poll_reply(&mut reply, context))))
+        let response = response.map(|mut reply| body::from_fn(move |context| recorder.poll_reply(&mut reply, context)));
+        Ok(checked(response, checker))
     })
 }
 
@@ -69,7 +77,12 @@ impl Recorder {
 
     fn fail(&mut self, status: &Status) -> Status {
         let stored = headers::store(status);
-        let shown = headers::restore(&stored);
+        let task = &self.call.task;
+        let details = task.journal.extension.and_then(|_| headers::store_details(status, self.call.id.number));
+        let shown = headers::restore(&stored, details.as_ref());
+        if let Some(details) = details {
+            task.journal.store(&Record::Details(task.id.clone(), details));
+        }
         self.call.end(Some(self.note(Some(stored))));
         shown
     }

@@ -4,8 +4,9 @@
 //! fails with the recorded status, but its request is still delivered if an entry point admitted it in the recording.
 
 use super::call::{Call, on_network};
-use super::{Request, Response, classify, is_trailers_only};
+use super::{Request, Response, checked, classify, is_trailers_only};
 use crate::body::{self, Next, Prefetched};
+use crate::check::Expectations;
 use crate::plan::Cut;
 use crate::task::Task;
 use crate::{BoxFuture, headers, lock, tracker};
@@ -102,7 +103,7 @@ async fn send_when_up(
 
 impl Replayer {
     async fn fail(mut self, delivery: tokio::task::JoinHandle<()>) -> Result<Response, Status> {
-        let status = self.cut.as_ref().and_then(|cut| cut.status.as_ref()).map(headers::restore);
+        let status = self.cut.as_ref().and_then(|cut| cut.status.clone());
         let Some(status) = status else { return on_network(pending()).await };
         // The task may end the process as soon as it sees the failure.
         let _ = on_network(delivery).await;
@@ -113,7 +114,7 @@ impl Replayer {
     async fn succeed(mut self, parts: Parts, request: Body, mut send: impl Sender) -> Result<Response, Status> {
         let (task, id) = (Arc::clone(&self.call.task), self.call.id.clone());
         let result = classify(on_network(send_when_up(&task, &id, &parts, request, &mut send)).await, &task);
-        match result {
+        let result = match result {
             Ok(response) if !is_trailers_only(&response) => {
                 tracker::step(1);
                 Ok(response.map(|reply| {
@@ -129,7 +130,8 @@ impl Replayer {
                 self.report_failure(&status);
                 on_network(pending()).await
             }
-        }
+        };
+        result.map(|response| checked(response, Expectations::of_answer(task.journal, parts.uri.path(), &id)))
     }
 
     /// Handles a failure that the recording does not have. Returns if the process may have ended before the call did.
@@ -147,7 +149,7 @@ impl Replayer {
         tracker::touch_network();
         if let (Some(Cut { bytes: 0, status }), None) = (&self.cut, &self.last) {
             let Some(status) = status else { return Poll::Pending };
-            self.last = Some(Some(Err(headers::restore(status))));
+            self.last = Some(Some(Err(status.clone())));
         }
         if self.last.is_none() {
             let mut next = ready!(body::poll_next(reply, context));

@@ -1,9 +1,11 @@
 //! Entry points: their concurrency limits, and their histories of request receipts (the paper's definition 1).
 
 use super::Limit;
+use crate::check::{self, Checkers, Expectations};
 use crate::journal::Journal;
 use crate::lock;
 use crate::task::{Task, next};
+use relive_interface::RpcEvent;
 use relive_tape::rpc::{self, RequestId, TaskId};
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::sync::{Arc, Mutex};
@@ -22,6 +24,7 @@ pub(crate) struct Entries {
 
 pub(super) struct Entry {
     name: String,
+    limit: Limit,
     permits: Option<Arc<Semaphore>>,
     /// In a replay: the recorded admissions.
     recorded: &'static [(RequestId, String)],
@@ -82,7 +85,7 @@ impl Entries {
                 state.expected.entry(request).or_default().push_back(position);
             }
             let permits = limit.0.map(|count| Arc::new(Semaphore::new(count.min(Semaphore::MAX_PERMITS))));
-            Arc::new(Entry { name: name.to_owned(), permits, recorded, state: Mutex::new(state) })
+            Arc::new(Entry { name: name.to_owned(), limit, permits, recorded, state: Mutex::new(state) })
         });
         Arc::clone(entry)
     }
@@ -105,18 +108,26 @@ impl Entry {
         Task::new(journal, TaskId { entry: self.name.clone(), path: vec![position + 1] })
     }
 
-    /// Appends a request to the history, and returns the task of its handler.
-    pub(super) fn record_admission(&self, journal: &'static Journal, method: &str, request: &RequestId) -> Arc<Task> {
+    /// Appends a request to the history, and returns the task and the checkers of its handler.
+    pub(super) fn record_admission(
+        &self,
+        journal: &'static Journal,
+        method: &str,
+        request: &RequestId,
+    ) -> (Arc<Task>, Checkers) {
         let mut state = lock(&self.state);
-        journal.admit(&self.name, method, request);
+        let checkers = check::begin(journal, Some(&self.name), method, request);
         let position = next(&mut state.admitted);
         drop(state);
-        self.handler_task(journal, position)
+        (self.handler_task(journal, position), checkers)
     }
 
     /// Finds the turn of a replayed request. Returns `None` for one that its caller may have sent after the end of its
     /// recording; that request must wait for ever.
     pub(super) fn arrive(&self, journal: &Journal, method: &str, request: &RequestId) -> Option<Turn> {
+        if let Limit(Some(limit)) = self.limit {
+            journal.log(RpcEvent::Queue, format_args!("\n{request}\n{limit}\n{}", self.name));
+        }
         let mut state = lock(&self.state);
         let received = || format!("request {request} for {method}");
         let Some(position) = state.expected.get_mut(request).and_then(VecDeque::pop_front) else {
@@ -139,12 +150,12 @@ impl Entry {
         Some(Turn { position, has_come })
     }
 
-    /// Waits for the turn and for a permit, and returns them with the task of the handler.
+    /// Waits for the turn and for a permit, and returns the permit with the task and the checkers of the handler.
     pub(super) async fn replay_admission(
         &self,
         journal: &'static Journal,
         turn: Turn,
-    ) -> (Arc<Task>, Option<OwnedSemaphorePermit>) {
+    ) -> (Arc<Task>, Checkers, Option<OwnedSemaphorePermit>) {
         if let Some(has_come) = turn.has_come {
             let _ = has_come.await;
         }
@@ -156,7 +167,8 @@ impl Entry {
             let _ = successor.send(());
         }
         self.describe_wait(journal, &state);
-        (self.handler_task(journal, turn.position), permit)
+        let checkers = Expectations::of_admission(journal, &self.name, turn.position as usize).unwrap_or_default();
+        (self.handler_task(journal, turn.position), checkers, permit)
     }
 
     /// A replayed handler has ended.

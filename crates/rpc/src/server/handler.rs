@@ -5,6 +5,7 @@
 
 use super::Response;
 use crate::body::{self, Next};
+use crate::check::Checker;
 use crate::headers;
 use crate::plan::{Cancellation, Cut};
 use crate::task::{Context, Task};
@@ -27,6 +28,8 @@ pub(super) struct Handler {
     /// Bytes of the reply, once the handler has returned its headers.
     sent: Option<u64>,
     stage: Stage,
+    /// For the reply.
+    checker: Option<Checker>,
     /// In a replay: where the recording cancelled the handler.
     cancellation: Option<Cancellation>,
     _permit: Option<OwnedSemaphorePermit>,
@@ -46,10 +49,12 @@ struct Reading {
     bytes: AtomicU64,
     has_ended: AtomicBool,
     is_dropped: AtomicBool,
+    /// The handler has been cancelled, and its note says how far the request had been read by then.
+    is_cancelled: AtomicBool,
 }
 
 impl Handler {
-    pub(super) fn new(task: Arc<Task>, permit: Option<OwnedSemaphorePermit>) -> Self {
+    pub(super) fn new(task: Arc<Task>, checker: Option<Checker>, permit: Option<OwnedSemaphorePermit>) -> Self {
         let cancellation = task.history().notes.cancellation;
         let tracker = Tracker::new(cancellation.map(|cancellation| cancellation.point));
         Self {
@@ -58,17 +63,30 @@ impl Handler {
             reading: Arc::default(),
             sent: None,
             stage: Stage::Waiting,
+            checker,
             cancellation,
             _permit: permit,
         }
     }
 
-    pub(super) fn watch_request(&self, body: Body) -> Body {
-        let cut = self.task.history().notes.cut_request.take();
+    pub(super) fn watch_request(&self, body: Body, checker: Option<Checker>) -> Body {
+        let mut cut = self.task.history().notes.cut_request.take();
+        if cut.is_some() || self.cancellation.is_some() {
+            self.task.log(RpcEvent::Abandoned, "");
+        }
+        // hyper shows a reset as a regular end, so the caller may have sent more than the checksum covers.
+        if checker.is_some()
+            && let Some(Cancellation { has_read_all: true, received, .. }) = self.cancellation
+        {
+            cut.get_or_insert(Cut { bytes: received, status: None });
+        }
         let limit = self.cancellation.filter(|it| !it.has_read_all).map(|cancellation| cancellation.received);
         let mut request =
             Request { body, task: Arc::clone(&self.task), reading: Arc::clone(&self.reading), cut, limit };
-        body::from_fn(move |context| request.poll(context))
+        match checker {
+            Some(checker) => checker.incoming(move |context| request.poll(context)),
+            None => body::from_fn(move |context| request.poll(context)),
+        }
     }
 
     /// Runs the handler's future. Returns `None` if a replay stops it as recorded.
@@ -84,8 +102,9 @@ impl Handler {
             });
         let result = result.await?;
         self.sent = Some(0);
-        if !result.as_ref().is_ok_and(|response| !response.body().is_end_stream()) {
-            self.end();
+        match &result {
+            Ok(response) if !response.body().is_end_stream() => self.task.log(RpcEvent::Headers, ""),
+            result => self.end(result.as_ref().ok().map(Response::headers)),
         }
         Some(result)
     }
@@ -97,7 +116,10 @@ impl Handler {
     }
 
     /// The reply is complete. The timeline must show this before the caller can see it.
-    fn end(&mut self) {
+    fn end(&mut self, headers: Option<&http::HeaderMap>) {
+        if let Some(checker) = &mut self.checker {
+            checker.end(headers);
+        }
         self.stage = Stage::Ended;
         self.task.log(RpcEvent::End, "");
     }
@@ -115,7 +137,7 @@ impl Handler {
 
     fn is_at_cancellation(&self) -> bool {
         self.cancellation.is_some_and(|it| {
-            let Reading { bytes, has_ended, is_dropped } = &*self.reading;
+            let Reading { bytes, has_ended, is_dropped, .. } = &*self.reading;
             let has_read = bytes.load(Relaxed) >= it.received && has_ended.load(Relaxed) >= it.has_read_all;
             // A reply is identified by its bytes. Its request may be read by another task, which does not wake this
             // one.
@@ -140,6 +162,7 @@ impl Drop for Handler {
             Stage::Ended => None,
             Stage::Polled => Some(Note::Panicked),
             Stage::Waiting => {
+                self.reading.is_cancelled.store(true, Relaxed);
                 let (received, has_read_all) = (bytes.load(Relaxed), has_ended.load(Relaxed));
                 Some(Note::Cancelled { point: self.tracker.point, received, has_read_all, sent: self.sent })
             }
@@ -168,7 +191,7 @@ impl Request {
         // A task that outlives a cancelled handler reads on to the cut.
         let left = self.cut.as_ref().map(|cut| cut.bytes).or(self.limit).map_or(u64::MAX, |limit| limit - received);
         let mut next = match (left, &self.cut) {
-            (0, Some(cut)) => cut.status.as_ref().map(|status| Err(headers::restore(status))),
+            (0, Some(cut)) => cut.status.clone().map(Err),
             (0, None) => return Poll::Pending,
             _ => ready!(body::poll_next(&mut self.body, context)),
         };
@@ -186,8 +209,11 @@ impl Request {
                     return Poll::Pending;
                 }
                 let stored = headers::store(status);
-                *status = headers::restore(&stored);
+                *status = headers::restore(&stored, None);
                 self.task.journal.store(&self.task.record(Note::RequestCut { received, status: Some(stored) }));
+            }
+            (None, _) if self.reading.is_cancelled.load(Relaxed) => {
+                self.task.journal.store(&self.task.record(Note::RequestCut { received, status: None }));
             }
             (None, _) => {}
         }
@@ -221,9 +247,12 @@ impl http_body::Body for Reply {
             Poll::Pending if handler.is_at_cancellation() => return Poll::Ready(None),
             polled => ready!(polled),
         };
+        if let Some(checker) = &mut handler.checker {
+            checker.observe(&next);
+        }
         handler.sent = handler.sent.map(|sent| sent + body::data_length(&next).unwrap_or(0));
         if body::data_length(&next).is_none() || body.is_end_stream() {
-            handler.end();
+            handler.end(None);
         }
         Poll::Ready(next)
     }

@@ -78,10 +78,10 @@ async fn run<E, F>(
     }
     // A guard, because the handler may panic.
     let _served = Served(&entry);
-    let (task, permit) = waiting(&mut request, entry.replay_admission(journal, turn)).await;
+    let (task, [of_request, of_reply], permit) = waiting(&mut request, entry.replay_admission(journal, turn)).await;
     task.log(RpcEvent::Admission, format_args!("{id}\n{}\n{}", request.uri().path(), task.id.entry));
-    let mut handler = Handler::new(task, permit);
-    let request = request.map(|body| handler.watch_request(body));
+    let mut handler = Handler::new(task, of_reply, permit);
+    let request = request.map(|body| handler.watch_request(body, of_request));
     let (head, mut reply) = match handler.run(serve(request)).await {
         Some(Ok(response)) => handler.watch_reply(response).into_parts(),
         Some(Err(error)) => return drop(respond.send(Err(error))),

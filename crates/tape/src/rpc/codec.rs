@@ -6,15 +6,23 @@
 //! 2  processor                                          peer
 //! 3  entry                                              defines the next entry point for notes
 //! 4  entry's index, length, path                        selects the task of the following notes
-//! 5 + tag (below 16)  numbers, bytes                    note
+//! 5 + tag (below 10)  numbers, bytes                    note
+//! 15 0                                                  each later admission ends with two bytes of checksums
+//! 15 1  two words                                       totals of a method
+//! 15 2  two words                                       number and prefix of an open body
+//! 15 3  request, bytes, count, names and values         details of a status, for the selected task
+//! 15 tag (from 10 on)  numbers, bytes                   note
 //! 16 + 8 * source + mask  differences                   admission
 //! ```
 //!
 //! A source is everything about an admission but the `count` numbers of the identifier: the task's path and the request's
 //! number. Those are stored as zigzag differences from the source's previous admission. Bits 0 and 1 of the mask say
 //! whether the first two differences are present, and bit 2 whether the others are. An admission takes 2 or 3 bytes.
+//!
+//! Format 17 adds the records that begin with 15, and sources with an empty entry, which stand for [`Record::Answered`].
+//! Words and checksums are no varints; `check.rs` describes them.
 
-use super::{Note, Record, RequestId, TaskId};
+use super::{Check, Details, Note, Prefix, Record, RequestId, TaskId, Total};
 use crate::{Malformed, varint};
 use alloc::collections::BTreeMap;
 use alloc::string::String;
@@ -27,7 +35,14 @@ const PEER: u64 = 2;
 const ENTRY: u64 = 3;
 const TASK: u64 = 4;
 const NOTE: u64 = 5;
+const EXTENDED: u64 = 15;
 const ADMISSION: u64 = 16;
+
+// What follows `EXTENDED`, unless it is the tag of a note.
+const CHECKED: u64 = 0;
+const TOTALS: u64 = 1;
+const OPEN: u64 = 2;
+const DETAILS: u64 = 3;
 
 /// No identifier that fits into an HTTP header has more numbers.
 const NUMBERS_MAX: u64 = 1 << 16;
@@ -45,6 +60,30 @@ fn put_bytes(out: &mut Vec<u8>, bytes: &[u8]) {
     out.extend_from_slice(bytes);
 }
 
+fn put_check(out: &mut Vec<u8>, check: Check) {
+    let (kind, words): (u64, &[u64]) = match check {
+        Check::Bodies(checksums) => return out.extend(checksums),
+        Check::Begin => (CHECKED, &[]),
+        Check::Totals(totals) => (TOTALS, &totals.map(Total::to_word)),
+        Check::Open(body, prefix) => (OPEN, &[body, prefix.to_word()]),
+    };
+    put(out, EXTENDED);
+    put(out, kind);
+    out.extend(words.iter().flat_map(|word| word.to_le_bytes()));
+}
+
+fn put_details(out: &mut Vec<u8>, details: &Details) {
+    for number in [EXTENDED, DETAILS, details.request] {
+        put(out, number);
+    }
+    put_bytes(out, &details.bytes);
+    put(out, details.metadata.len() as u64);
+    for (name, value) in &details.metadata {
+        put_bytes(out, name.as_bytes());
+        put_bytes(out, value);
+    }
+}
+
 /// Turns the records of one tape into bytes.
 #[derive(Debug, Default)]
 pub struct Encoder {
@@ -59,6 +98,12 @@ impl Encoder {
     pub fn encode(&mut self, record: &Record, out: &mut Vec<u8>) {
         match record {
             Record::Admitted { entry, method, request } => self.admission(entry, method, request, out),
+            Record::Answered { method, request } => self.admission("", method, request, out),
+            Record::Check(check) => put_check(out, *check),
+            Record::Details(task, details) => {
+                self.select(task, out);
+                put_details(out, details);
+            }
             Record::Unrecorded(text) | Record::Peer(text) => {
                 put(out, if matches!(record, Record::Peer(_)) { PEER } else { UNRECORDED });
                 put_bytes(out, text.as_bytes());
@@ -66,7 +111,12 @@ impl Encoder {
             Record::Note(task, note) => {
                 self.select(task, out);
                 let (tag, numbers, bytes) = note.parts();
-                put(out, NOTE + tag);
+                if NOTE + tag < EXTENDED {
+                    put(out, NOTE + tag);
+                } else {
+                    put(out, EXTENDED);
+                    put(out, tag);
+                }
                 for number in numbers {
                     put(out, number);
                 }
@@ -77,7 +127,7 @@ impl Encoder {
         }
     }
 
-    /// Appends the bytes of a [`Record::Admitted`] with these fields.
+    /// Appends the bytes of a [`Record::Admitted`] with these fields, or of a [`Record::Answered`] if `entry` is empty.
     pub fn admission(&mut self, entry: &str, method: &str, request: &RequestId, out: &mut Vec<u8>) {
         let (start, count) = (out.len(), request.task.path.len() + 1);
         put(out, SOURCE);
@@ -127,17 +177,30 @@ struct Decoder<'a> {
     rest: &'a [u8],
     sources: Vec<([&'a str; 4], u64, Vec<u64>)>,
     entries: Vec<&'a str>,
+    is_checked: bool,
+    /// The checksums of the admission that was returned last.
+    checksums: Option<[u8; 2]>,
     task: Option<TaskId>,
 }
 
 /// The records in the bytes of a processor tape. Ends after the first error.
 pub fn decode(bytes: &[u8]) -> impl Iterator<Item = Result<Record, Malformed>> {
-    let mut decoder = Decoder { rest: bytes, sources: Vec::new(), entries: Vec::new(), task: None };
+    let mut decoder = Decoder {
+        rest: bytes,
+        sources: Vec::new(),
+        entries: Vec::new(),
+        is_checked: false,
+        checksums: None,
+        task: None,
+    };
     core::iter::from_fn(move || decoder.next().inspect_err(|_| decoder.rest = &[]).transpose())
 }
 
 impl<'a> Decoder<'a> {
     fn next(&mut self) -> Result<Option<Record>, Malformed> {
+        if let Some(checksums) = self.checksums.take() {
+            return Ok(Some(Record::Check(Check::Bodies(checksums))));
+        }
         while !self.rest.is_empty() {
             match self.number()? {
                 SOURCE => {
@@ -156,11 +219,33 @@ impl<'a> Decoder<'a> {
                     let entry = (*self.entries.get(index as usize).ok_or(Malformed)?).into();
                     self.task = Some(TaskId { entry, path: self.numbers(length)? });
                 }
-                head @ NOTE..ADMISSION => return self.note(head - NOTE).map(Some),
+                EXTENDED => return self.extended().map(Some),
+                head @ NOTE..EXTENDED => return self.note(head - NOTE).map(Some),
                 head => return self.admission(head - ADMISSION).map(Some),
             }
         }
         Ok(None)
+    }
+
+    fn extended(&mut self) -> Result<Record, Malformed> {
+        Ok(match self.number()? {
+            CHECKED => {
+                self.is_checked = true;
+                Record::Check(Check::Begin)
+            }
+            TOTALS => Record::Check(Check::Totals([self.word()?, self.word()?].map(Total::from_word))),
+            OPEN => Record::Check(Check::Open(self.word()?, Prefix::from_word(self.word()?))),
+            DETAILS => {
+                let mut details =
+                    Details { request: self.number()?, bytes: self.bytes()?.to_vec(), metadata: Vec::new() };
+                for _ in 0..self.number()? {
+                    details.metadata.push((self.text()?.into(), self.bytes()?.to_vec()));
+                }
+                Record::Details(self.task.clone().ok_or(Malformed)?, details)
+            }
+            tag if tag >= EXTENDED - NOTE => self.note(tag)?,
+            _ => return Err(Malformed),
+        })
     }
 
     fn note(&mut self, tag: u64) -> Result<Record, Malformed> {
@@ -181,7 +266,23 @@ impl<'a> Decoder<'a> {
         let (&number, path) = numbers.split_last().ok_or(Malformed)?;
         let task = TaskId { entry: (*from).into(), path: path.to_vec() };
         let request = RequestId { processor: (*processor).into(), task, number };
-        Ok(Record::Admitted { entry: (*entry).into(), method: (*method).into(), request })
+        let method = (*method).into();
+        let record = match *entry {
+            "" => Record::Answered { method, request },
+            entry => Record::Admitted { entry: entry.into(), method, request },
+        };
+        if self.is_checked {
+            self.checksums = Some(self.array()?);
+        }
+        Ok(record)
+    }
+
+    fn array<const N: usize>(&mut self) -> Result<[u8; N], Malformed> {
+        varint::take(&mut self.rest, N as u64)?.try_into().map_err(|_| Malformed)
+    }
+
+    fn word(&mut self) -> Result<u64, Malformed> {
+        self.array().map(u64::from_le_bytes)
     }
 
     fn number(&mut self) -> Result<u64, Malformed> {

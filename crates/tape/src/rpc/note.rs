@@ -14,6 +14,17 @@ pub struct Status {
     pub message: String,
 }
 
+/// What the status of a failed call has besides its code and message.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Details {
+    /// The number of the call.
+    pub request: u64,
+    /// The status's binary details.
+    pub bytes: Vec<u8>,
+    /// The names and values of its metadata, in their order.
+    pub metadata: Vec<(String, Vec<u8>)>,
+}
+
 /// How far a future had progressed when it was dropped.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Point {
@@ -48,6 +59,8 @@ pub enum Note {
     Panicked,
     /// The main task has dropped its `Processor`, which had completed `events` events by then.
     Finished { events: u64 },
+    /// The task has locked a mutex that had been locked `version` times before. The attempt counts as call `request`.
+    Locked { request: u64, version: u64 },
 }
 
 impl Note {
@@ -64,6 +77,7 @@ impl Note {
             Self::Cancelled { .. } => ("cancelled", &["steps", "wakeups", "received", "read_all", "replying", "sent"]),
             Self::Panicked => ("panicked", &[]),
             Self::Finished { .. } => ("finished", &["events"]),
+            Self::Locked { .. } => ("locked", &["request", "version"]),
         }
     }
 
@@ -89,6 +103,7 @@ impl Note {
             }
             Self::Panicked => (8, vec![], &[]),
             Self::Finished { events } => (9, vec![events], &[]),
+            Self::Locked { request, version } => (10, vec![request, version], &[]),
         }
     }
 
@@ -105,6 +120,7 @@ impl Note {
             (6, false),
             (0, false),
             (1, false),
+            (2, false),
         ];
         shapes.get(tag as usize).copied().ok_or(Malformed)
     }
@@ -126,6 +142,7 @@ impl Note {
             }
             (8, []) => Self::Panicked,
             (9, &[events]) => Self::Finished { events },
+            (10, &[request, version]) => Self::Locked { request, version },
             _ => return Err(Malformed),
         })
     }
