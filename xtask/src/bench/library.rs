@@ -26,6 +26,8 @@ const GAUSS_RECORD_MAX: f64 = 1.01;
 const GAUSS_REPLAY_MAX: f64 = 1.05;
 /// The target for the size of an access or a request in a trace.
 const BYTES_MAX: f64 = 4.0;
+/// What the checksums may add to a request.
+const CHECKSUM_BYTES: f64 = 2.0;
 
 /// What every measurement needs.
 struct Bench<'a> {

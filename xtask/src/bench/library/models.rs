@@ -6,7 +6,7 @@
 
 use super::recorded::{Program, Replays};
 use super::table::Row;
-use super::{BYTES_MAX, Bench};
+use super::{BYTES_MAX, Bench, CHECKSUM_BYTES};
 use crate::bench::measure::{self, Sample};
 
 const RECORD_MAX: f64 = 1.05;
@@ -43,7 +43,7 @@ pub(super) fn measure(bench: &Bench, model: &str, rows: &mut Vec<Row>) -> Result
         let rounds = program.rounds(bench.options.runs, Replays::First, "bytes_per_request")?;
         rows.extend([
             Row::ratio(&program, "recording / plain", &rounds.record_seconds, &rounds.plain_seconds, RECORD_MAX),
-            Row::size(&program, "bytes per request", rounds.bytes, BYTES_MAX),
+            Row::size(&program, "bytes per request", rounds.bytes, BYTES_MAX + CHECKSUM_BYTES),
         ]);
     }
     Ok(())
