@@ -30,6 +30,22 @@ int main(int count, char **arguments) {
     if (!strcmp(kind, "send") && rank == 1) MPI_Recv(&sum, 1, MPI_INT, 0, 0, MPI_COMM_WORLD, MPI_STATUS_IGNORE);
     if (!strcmp(kind, "reduce")) MPI_Reduce(&value, &sum, 1, MPI_INT, MPI_SUM, 1, MPI_COMM_WORLD);
     if (!strcmp(kind, "in-place")) MPI_Allreduce(MPI_IN_PLACE, &value, 1, MPI_INT, MPI_SUM, MPI_COMM_WORLD);
+    if (!strcmp(kind, "persistent")) {
+        MPI_Request request;
+        int later = 0;
+        if (rank == 0) MPI_Send_init(&later, 1, MPI_INT, 1, 0, MPI_COMM_WORLD, &request);
+        if (rank == 1) MPI_Recv_init(&sum, 1, MPI_INT, 0, 0, MPI_COMM_WORLD, &request);
+        later = value;
+        MPI_Start(&request);
+        MPI_Wait(&request, MPI_STATUS_IGNORE);
+        MPI_Request_free(&request);
+    }
+    if (!strcmp(kind, "written")) {
+        MPI_File file;
+        MPI_File_open(MPI_COMM_WORLD, "values", MPI_MODE_CREATE | MPI_MODE_WRONLY, MPI_INFO_NULL, &file);
+        MPI_File_write_at(file, 4 * rank, &value, 1, MPI_INT, MPI_STATUS_IGNORE);
+        MPI_File_close(&file);
+    }
     MPI_Finalize();
     return 0;
 }

@@ -1,6 +1,5 @@
 // What the MPI workloads share. Each prints a checksum on standard output, which
-// does not depend on the order of the messages, and "seconds T" on standard
-// error: rank 0's time between MPI_Init and MPI_Finalize.
+// does not depend on the order of the messages.
 #ifndef WORKLOAD_H
 #define WORKLOAD_H
 
@@ -9,9 +8,6 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
-#include <sys/syscall.h>
-#include <time.h>
-#include <unistd.h>
 
 // MPICH defines MPI_STATUSES_IGNORE as address 1, which GCC takes for an empty array.
 #if defined(__GNUC__) && !defined(__clang__)
@@ -21,23 +17,17 @@
 #define WORLD MPI_COMM_WORLD
 
 static int rank, size;
-static double started;
-
-// A replay that runs on the real MPI library reproduces libc's clocks, but not
-// this system call, so it reports its own time.
-static inline double real_seconds(void)
-{
-    struct timespec now;
-    syscall(SYS_clock_gettime, CLOCK_MONOTONIC, &now);
-    return (double)now.tv_sec + (double)now.tv_nsec / 1e9;
-}
 
 static inline void start(int *argc, char ***argv)
 {
+#ifdef _OPENMP
+    int level;
+    MPI_Init_thread(argc, argv, MPI_THREAD_FUNNELED, &level);
+#else
     MPI_Init(argc, argv);
+#endif
     MPI_Comm_rank(WORLD, &rank);
     MPI_Comm_size(WORLD, &size);
-    started = real_seconds();
 }
 
 // The default number of steps, times the scale in the first argument, such as 0.1 or 10.
@@ -51,10 +41,8 @@ static inline void finish(uint64_t checksum)
 {
     uint64_t total = 0;
     MPI_Reduce(&checksum, &total, 1, MPI_UINT64_T, MPI_SUM, 0, WORLD);
-    if (rank == 0) {
-        fprintf(stderr, "seconds %.6f\n", real_seconds() - started);
+    if (rank == 0)
         printf("checksum %016" PRIx64 "\n", total);
-    }
     MPI_Finalize();
 }
 

@@ -20,8 +20,8 @@ use std::time::{Duration, SystemTime};
 /// The option of every command that replays an MPI job or a rank.
 #[derive(Clone, Copy, Debug, Default, Args)]
 pub(crate) struct OtherData {
-    /// Replay an MPI job even if its messages or its output differ from the recording, as happens if they contain
-    /// addresses or uninitialised bytes
+    /// Replay even if MPI or RPC messages, or the output of an MPI job, differ from the recording, as happens if they
+    /// contain addresses or uninitialised bytes
     #[arg(id = "allow_other_data", long = "allow-other-data")]
     pub(crate) is_allowed: bool,
 }

@@ -162,8 +162,7 @@ fn record_first(options: &RacesArgs) -> Result<PathBuf> {
 
 fn analyse(folder: &Path, options: &RacesArgs) -> Result<OrInterrupted<(Report, SavedRaces)>> {
     let report = report_options(options)?;
-    let allow = Allow { rebuilt: false, ..options.allow() };
-    let replayer = Replayer::open(folder, &embedded::runtime()?, allow)?;
+    let replayer = Replayer::open(folder, &embedded::runtime()?, options.allow())?;
     let manifest = &replayer.recording().manifest;
     if !manifest.environment_recorded {
         let why = final_obstacle(manifest.program.path.as_path()).unwrap_or(

@@ -70,7 +70,7 @@ impl TimelineArgs {
         let fail = || format!("build the timeline of {}", folder.display());
         let mut trace = Trace::open(folder, self.allow())?;
         trace.check().with_context(fail)?;
-        if let Some(logs) = EventLogs::kept(folder, trace.digest()).filter(|_| !self.refresh) {
+        if let Some(logs) = EventLogs::kept(folder, trace.digest(self.allow())).filter(|_| !self.refresh) {
             // Logs that are missing or damaged are only a cache, and are collected again.
             match trace.run(&logs, None, marks_races, self).map(Timeline::build) {
                 Ok(Err(BuildError::Damaged)) => {}
@@ -93,7 +93,7 @@ impl TimelineArgs {
         let run = trace.run(&logs, diverged.as_deref(), marks_races, self).with_context(fail)?;
         let timeline = Timeline::build(run).with_context(fail)?;
         if !timeline.is_cut_short() {
-            logs.keep(folder, trace.digest());
+            logs.keep(folder, trace.digest(self.allow()));
         }
         Ok(timeline)
     }

@@ -5,7 +5,9 @@ use crate::function::{Amount, Argument, Buffer, Class, Form, Function, Output, R
 
 /// For each collective operation: the amount and the datatype of its send buffer, which is always the first argument.
 /// For the two `Reduce_scatter` functions this is only the start of the buffer.
-const COLLECTIVES: [(&str, Amount, Argument); 16] = [
+const COLLECTIVES: [(&str, Amount, Argument); 18] = [
+    ("Neighbor_allgather", Count(1), 2),
+    ("Neighbor_allgatherv", Count(1), 2),
     ("Bcast", Count(1), 2),
     ("Gather", Count(1), 2),
     ("Gatherv", Count(1), 2),
@@ -35,17 +37,30 @@ impl Function {
         buffer.communicator.map(|_| buffer)
     }
 
-    /// The buffer that a call sends; its `ranks` are those that send. `None` also for persistent operations and
-    /// neighbourhood collectives.
+    /// If the function creates a persistent request: where it stores that.
+    pub fn persistent_request(&self) -> Option<Argument> {
+        match self.class {
+            Class::Send { form: Form::Persistent, .. } => Some(6),
+            Class::Request { request, start: Start::Persistent } => Some(request),
+            _ => None,
+        }
+    }
+
+    /// The buffer that a call sends; its `ranks` are those that send. A persistent operation sends it at each start.
+    /// `None` also for the `Neighbor_alltoall` family.
     pub fn sent(&self) -> Option<Buffer> {
         let is_put = matches!(self.name, "Put" | "Rput" | "Accumulate" | "Raccumulate");
         let name = match self.class {
+            Class::Refused(_) => return None,
             _ if is_put => return Some(MESSAGE),
-            Class::Send { form: Form::Blocking | Form::Nonblocking, .. }
-            | Class::SendReceive(_)
-            | Class::SendReceiveReplace(_) => return Some(MESSAGE),
+            _ if self.name.starts_with("File_") && self.name.contains("write") => {
+                let address = if self.name.contains("_at") { 2 } else { 1 };
+                return Some(Buffer { address, amount: Count(address + 1), datatype: address + 2, ..MESSAGE });
+            }
+            Class::Send { .. } | Class::SendReceive(_) | Class::SendReceiveReplace(_) => return Some(MESSAGE),
             Class::Blocking => self.name,
             Class::Request { start: Start::Immediate, .. } => self.name.strip_prefix('I')?,
+            Class::Request { .. } => self.name.strip_suffix("_init")?,
             _ => return None,
         };
         let &(_, amount, datatype) = COLLECTIVES.iter().find(|(known, ..)| known.eq_ignore_ascii_case(name))?;

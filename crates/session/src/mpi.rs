@@ -25,3 +25,6 @@ pub use nested::NestedJob;
 pub(crate) use printed::{Extent, Printed};
 pub use trace::{Calls, JobTrace, create_rank_folder, derived_folder, keep_unfinished};
 pub(crate) use trace::{DERIVING, abort_of, function_name};
+
+/// The empty file that marks a trace which was derived under `--allow-other-data`.
+pub const UNCHECKED: &str = "unchecked";

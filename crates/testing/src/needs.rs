@@ -108,6 +108,8 @@ pub const MPI_PROGRAMS: Need = probed(
 );
 /// The Python binding of MPI.
 pub const MPI4PY: Need = probed("mpi4py", "/usr/bin/python3 -c 'import mpi4py'", Install("python3-mpi4py"));
+/// `NumPy`, for Debian's Python.
+pub const NUMPY: Need = probed("NumPy", "/usr/bin/python3 -c 'import numpy'", Install("python3-numpy"));
 /// Chromium, and the Node.js package that drives it.
 pub const BROWSER: Need = probed(
     "Chromium and its driver",

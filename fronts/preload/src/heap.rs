@@ -4,6 +4,7 @@
 //! and a program with its own allocator must keep that.
 
 mod glibc;
+pub(crate) mod loader;
 mod own;
 
 use crate::module::{self, Module};

@@ -39,6 +39,7 @@ fn keeping_libc_state(call: &mut dyn FnMut()) {
     preinit_before_mpi();
     look_up_all();
     load_unwinder();
+    crate::heap::loader::separate();
     let before = environment::current();
     call();
     let mut changes = Vec::from(BUFFERING.each_ref().map(|mode| mode.swap(UNCHANGED, Ordering::Relaxed)));

@@ -18,7 +18,8 @@ use std::fs;
 use std::path::Path;
 
 /// The parts that `--only` can select.
-pub(super) const PARTS: [&str; 6] = ["master_worker", "particles", "halo", "receives", "polls", "memory"];
+pub(super) const PARTS: [&str; 8] =
+    ["master_worker", "particles", "halo", "hybrid", "receives", "polls", "memory", "ranks"];
 
 /// One measurement on one implementation.
 #[derive(serde::Serialize)]
@@ -91,6 +92,10 @@ fn measure(
         }
         "memory" => {
             let figures = memory::measure(&build("workloads/mpi/wildcard.c")?, options)?;
+            results.memory.push(Row { implementation, case: part, figures });
+        }
+        "ranks" => {
+            let figures = memory::measure_ranks(build("workloads/mpi/wildcard.c")?, options)?;
             results.memory.push(Row { implementation, case: part, figures });
         }
         workload => {

@@ -129,6 +129,13 @@ pub(crate) fn self_contained(trace: &JobTrace, rank: u32, how: JobReplayOptions)
     }
     let derived = derived_folder(&recorded);
     if derived.is_dir() {
+        if !how.allow.other_data && derived.join(relive_session::mpi::UNCHECKED).exists() {
+            message::say(format_args!(
+                "rank {rank} was made self-contained with --allow-other-data, so its data may differ from the \
+                 recording; remove {} to check it",
+                derived.display()
+            ));
+        }
         return Ok(derived);
     }
     launcher(trace)?;

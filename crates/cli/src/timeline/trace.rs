@@ -84,14 +84,16 @@ impl Trace {
         self.replayers().first().is_some_and(|it| it.recording().manifest.environment_recorded)
     }
 
-    /// Changes if the recording does, as one that is still running may.
-    pub(super) fn digest(&self) -> u128 {
-        match self {
+    /// Changes if the recording does, as one that is still running may. A log that was collected without checks is
+    /// no answer for a command that wants them.
+    pub(super) fn digest(&self, allow: Allow) -> u128 {
+        let digest: u128 = match self {
             Self::Processors(trace) => {
                 trace.tapes().iter().map(|tape| u128::from(tape.header.events) + (1 << 64)).sum()
             }
             _ => self.replayers().iter().fold(0, |all, it| all.rotate_left(1) ^ it.recording().digest()),
-        }
+        };
+        if allow.other_data { !digest } else { digest }
     }
 
     /// Replays the trace into `logs`.

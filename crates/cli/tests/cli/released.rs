@@ -155,6 +155,10 @@ fn job(release: Release, mpi: Mpi) {
     }
     site.run("rm -r T M guest").expect_code(0);
     expect_replays(&site, "rank.relive", &contained);
+    // The release has ordered no OpenMP construct, and has not initialised hwloc.
+    site.run("$MPICC -fopenmp -o hybrid \"$GUESTS\"/mpi/openmp.c -Wl,--no-as-needed -lhwloc").expect_code(0);
+    run_release(&site, "record -o H $MPIRUN -n 2 ./hybrid unread-race").expect_code(0);
+    site.run("relive replay H && relive replay --rank 1 H").expect_code(0);
 }
 
 /// The program is built with the release's `relive.h`.

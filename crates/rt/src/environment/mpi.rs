@@ -52,7 +52,7 @@ use alloc::boxed::Box;
 use alloc::vec::Vec;
 pub use contained::exchange;
 use core::sync::atomic::{AtomicBool, AtomicU8, Ordering};
-pub use interpose::{is_library, modules_changed};
+pub use interpose::{is_library, loaded_modules, modules_changed};
 pub use lifecycle::{Hooks, library_writes};
 use relive_trace::control::rank::option;
 use relive_trace::control::{TurnSlot, flag};
@@ -136,6 +136,19 @@ static IS_HYBRID_FORMAT: AtomicBool = AtomicBool::new(false);
 /// Whether the job was recorded in format [`HYBRID_RANKS_SINCE`] or later.
 fn is_hybrid_format() -> bool {
     IS_HYBRID_FORMAT.load(Ordering::Relaxed)
+}
+
+/// Whether the calling thread belongs to a rank, and is inside `dlopen` or `dlclose`.
+pub fn is_loading() -> bool {
+    known_state().is_some_and(|state| state.loading != 0)
+}
+
+/// Called before the program creates a thread. If a constructor inside `dlopen` does so, the new modules must be
+/// intercepted before that thread runs their code.
+pub fn before_thread() {
+    if is_hybrid_format() && is_loading() {
+        modules_changed();
+    }
 }
 
 /// Gives the only thread of a fork child a log of its own.

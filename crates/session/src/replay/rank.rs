@@ -167,10 +167,10 @@ impl Replayer {
         manifest.libraries = libraries.collect::<io::Result<_>>()?;
         (manifest.host, manifest.started_ms) = (crate::host::binary_id::host(), record::now_ms());
         (manifest.environment_recorded, manifest.fixed_layout) = (true, true);
-        // The order trace lacks what happens inside an OpenMP runtime, which a rank that replays alone must repeat.
+        // The order trace lacks what happens inside a thread pool, which a rank that replays alone must repeat.
         let mut logs =
             (0..self.recording.thread_count()).filter_map(|index| self.recording.thread(index)?.mpi.as_ref());
-        if logs.any(Log::has_openmp) {
+        if self.recording.thread_count() > 1 && logs.any(Log::has_thread_pool) {
             manifest.level = Level::Serial;
         }
         manifest.start = Some(starter::choose(&self.program));
@@ -180,6 +180,9 @@ impl Replayer {
         private_folder::create(folder)?;
         data_file::create_first(&Series::Recorded.path(folder, 0))?;
         manifest.write(folder)?;
+        if self.allow.other_data {
+            fs::write(folder.join(mpi::UNCHECKED), [])?;
+        }
         Ok(manifest)
     }
 

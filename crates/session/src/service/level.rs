@@ -47,6 +47,10 @@ pub enum Reason {
     OpenMp,
     /// Python's threads ask each other for the interpreter lock through an atomic variable.
     Python,
+    /// An MPI rank in Python may import modules with thread pools after `MPI_Init`.
+    PythonRank,
+    /// The threads of `OpenBLAS` spin on plain variables.
+    OpenBlas,
     /// The Java virtual machine.
     Java,
     /// Node.js.
@@ -71,6 +75,8 @@ impl fmt::Display for Reason {
             Self::Rust => "has threads and Rust code",
             Self::OpenMp => "uses OpenMP",
             Self::Python => "is Python with threads",
+            Self::PythonRank => "is Python, whose modules may start threads",
+            Self::OpenBlas => "uses OpenBLAS",
             Self::Java => "is a Java virtual machine",
             Self::Node => "is Node.js",
             Self::Futexes => "makes its own futex calls",
@@ -182,10 +188,16 @@ impl Chooser {
 }
 
 /// A rank must choose before `MPI_Init`, whether it will have threads or not, and the MPI library itself is full of
-/// atomics. So only an OpenMP runtime counts.
+/// atomics. So only the names of its files count.
 fn choose_for_rank(files: &[PathBuf]) -> Option<Choice> {
-    let reason = files.iter().filter_map(|file| runtime_of(file)).find(|&reason| reason == Reason::OpenMp)?;
-    Some(Choice { program: files.first()?.clone(), serial: Some(reason) })
+    let program = files.first()?.clone();
+    let has_openblas = files.iter().any(|file| name(file).contains("openblas"));
+    let reason = known_program(&program).or_else(|| files.iter().find_map(|file| runtime_of(file)));
+    let reason = match reason.or(has_openblas.then_some(Reason::OpenBlas))? {
+        Reason::Python => Reason::PythonRank,
+        reason => reason,
+    };
+    Some(Choice { program, serial: Some(reason) })
 }
 
 /// A path and a modification time, because a build may replace a binary during the recording.

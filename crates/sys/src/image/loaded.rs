@@ -176,6 +176,16 @@ impl Module {
         self.symbols().find(|symbol| symbol.name.to_bytes() == name).map(|symbol| symbol.address)
     }
 
+    /// The PLT entry that all modules take for the address of the imported function `name`. Only a program that is not
+    /// position-independent has one.
+    pub fn plt_address(&self, name: &[u8]) -> Option<usize> {
+        let (table, count) = self.image.symbol_table();
+        // SAFETY: the mapped symbol table.
+        let all = unsafe { core::slice::from_raw_parts(table as *const RawSymbol, count) };
+        let mut imported = all.iter().filter(|raw| raw.section == 0 && raw.value != 0);
+        imported.find(|raw| self.string(raw.name as usize).to_bytes() == name).map(|raw| self.bias + raw.value)
+    }
+
     /// Makes each later lookup of the symbols find the function that `replacement` names for it.
     ///
     /// # Safety
@@ -218,6 +228,24 @@ impl Module {
                 if let Some(address) = replacement(name, present) {
                     // SAFETY: as above, and it is writable now.
                     self.while_writable(slot.addr()..slot.addr() + 8, || unsafe { slot.write_unaligned(address) });
+                }
+            }
+        }
+    }
+
+    /// Replaces each pointer to the function `old` among the data that is read-only after relocation.
+    ///
+    /// # Safety
+    /// As for [`Module::replace_symbols`].
+    pub unsafe fn replace_relocated_pointer(&self, old: usize, new: usize) {
+        let Some(relro) = self.segments.iter().find(|segment| segment.kind == PT_GNU_RELRO) else { return };
+        let range = self.span(relro);
+        for address in (range.start.next_multiple_of(8)..range.end & !7).step_by(8) {
+            let word = address as *mut usize;
+            // SAFETY: an aligned word of the mapped segment, which is writable while it is written.
+            unsafe {
+                if word.read() == old {
+                    self.while_writable(address..address + 8, || word.write(new));
                 }
             }
         }

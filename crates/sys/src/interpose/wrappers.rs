@@ -57,6 +57,33 @@ pub fn contains(pc: usize) -> bool {
     (address(0)..address(COUNT) + COMMON_BYTES_MAX).contains(&pc)
 }
 
+/// Assembly that calls the function in rax with the arguments of the frame at rsp, on an aligned stack.
+macro_rules! call_with_arguments {
+    () => {
+        "mov r11, rax
+         mov r10, rsp
+         mov rsi, [r10 + {stack_arguments}]
+         mov rcx, [r10 + {stack_count}]
+         jrcxz 5f
+         test cl, 1
+         jz 4f
+         push 0
+         4:
+         push qword ptr [rsi + 8 * rcx - 8]
+         dec rcx
+         jnz 4b
+         5:
+         mov rdi, [r10]
+         mov rsi, [r10 + 8]
+         mov rdx, [r10 + 16]
+         mov rcx, [r10 + 24]
+         mov r8, [r10 + 32]
+         mov r9, [r10 + 40]
+         xor eax, eax
+         call r11"
+    };
+}
+
 #[unsafe(naked)]
 unsafe extern "C" fn wrappers() {
     core::arch::naked_asm!(
@@ -92,27 +119,7 @@ unsafe extern "C" fn wrappers() {
         "call {through}",
         "test rax, rax",
         "jz 6f",
-        "mov r11, rax",
-        "mov r10, rsp",
-        "mov rsi, [r10 + {stack_arguments}]",
-        "mov rcx, [r10 + {stack_count}]",
-        "jrcxz 5f",
-        "test cl, 1",
-        "jz 4f",
-        "push 0",
-        "4:",
-        "push qword ptr [rsi + 8 * rcx - 8]",
-        "dec rcx",
-        "jnz 4b",
-        "5:",
-        "mov rdi, [r10]",
-        "mov rsi, [r10 + 8]",
-        "mov rdx, [r10 + 16]",
-        "mov rcx, [r10 + 24]",
-        "mov r8, [r10 + 32]",
-        "mov r9, [r10 + 40]",
-        "xor eax, eax",
-        "call r11",
+        call_with_arguments!(),
         "lea rsp, [rbp - {frame}]",
         "mov [rsp + {result}], rax",
         "inc qword ptr [rsp + {calls}]",

@@ -62,8 +62,9 @@ impl Log {
         Decoder::new(&self.entries)
     }
 
-    /// Whether the thread was in an OpenMP team with other threads.
-    pub fn has_openmp(&self) -> bool {
+    /// Whether the thread was in an OpenMP team with other threads, or loaded `OpenBLAS`. The trace then lacks how
+    /// those threads waited for each other.
+    pub fn has_thread_pool(&self) -> bool {
         self.entries().any(|entry| matches!(entry, Entry::LastPosition(_)))
     }
 

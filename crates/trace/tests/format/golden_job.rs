@@ -1,7 +1,8 @@
-//! The order trace of an MPI job in format 15, kept in the tree: every later version must read the same from it.
+//! Order traces of MPI jobs, kept in the tree: every later version must read the same from them.
 //!
 //! `golden/record_job.sh` recorded three ranks of `guests/mpi/completions.c` on MPICH. `job15.stdout` is what the ranks
-//! printed in that run, so it says what the logs must hold without depending on the decoder.
+//! printed in that run, so it says what the logs must hold without depending on the decoder. `job17` has two ranks of
+//! `guests/mpi/openmp.c`.
 
 use crate::golden::{GOLDEN, describe};
 use relive_trace::job::{self, Job};
@@ -41,9 +42,28 @@ fn function_id(name: &str) -> u32 {
 
 #[test]
 fn the_job_of_version_15_reads_as_ever() {
+    check_description(&folder());
+}
+
+#[test]
+fn the_hybrid_job_of_version_17_reads_as_ever() {
+    let folder = Path::new(GOLDEN).join("job17");
+    check_description(&folder);
+    let recording = Recording::open(&job::rank_folder(&folder, 0)).unwrap();
+    for thread in recording.threads() {
+        let log = thread.mpi.as_ref().expect("each thread has been in a team");
+        assert!(
+            log.entries().any(|entry| matches!(entry, Entry::After { thread: other, .. } if other != thread.index))
+        );
+        // Each thread of the guest runs one `rdtsc` and one `rdtscp`.
+        assert_eq!(log.entries().filter(|entry| matches!(entry, Entry::Number { series: 15, .. })).count(), 2);
+    }
+}
+
+fn check_description(folder: &Path) {
     let mut found = String::new();
-    for rank in job::ranks_in(&folder()) {
-        let recording = open(rank);
+    for rank in job::ranks_in(folder) {
+        let recording = Recording::open(&job::rank_folder(folder, rank)).unwrap();
         let log = main_log(&recording);
         write!(found, "rank {rank}\n{}{:?}\n", describe(&recording), log.head).unwrap();
         let entries: Vec<_> = log.entries().map(|entry| format!("  {entry:?}\n")).collect();
@@ -51,8 +71,8 @@ fn the_job_of_version_15_reads_as_ever() {
         writeln!(found, "{} entries in {} bytes, hash {hash:016x}; the first:", entries.len(), log.bytes()).unwrap();
         found += &entries[..8].concat();
     }
-    let expected = fs::read_to_string(folder().with_extension("txt")).unwrap();
-    assert!(found == expected, "job15.txt should be:\n{found}");
+    let expected = fs::read_to_string(folder.with_extension("txt")).unwrap();
+    assert!(found == expected, "{}.txt should be:\n{found}", folder.display());
 }
 
 #[test]

@@ -110,7 +110,7 @@ fn a_head_is_stored_in_the_order_of_its_fields() {
 
 /// One entry for each row of the schema's table, in its order: the row's name, the entry, and its bytes at the
 /// start of a log.
-pub(crate) fn examples() -> [(&'static str, Entry<'static>, &'static [u8]); 16] {
+pub(crate) fn examples() -> [(&'static str, Entry<'static>, &'static [u8]); 19] {
     let call = Signature { function: 0x0403_0201, peer: Signature::ANY, tag: 2, count: 64 };
     [
         ("match, source", matched(None, 0, 63, 0), &[0x3F]),
@@ -126,10 +126,10 @@ pub(crate) fn examples() -> [(&'static str, Entry<'static>, &'static [u8]); 16] 
         ("call check", Entry::Call(call, 0x0807_0605), &[0xC5, 1, 2, 3, 4, 1, 4, 0x80, 1, 5, 6, 7, 8]),
         ("data check", Entry::Data(0x0403_0201), &[0xC6, 1, 2, 3, 4]),
         ("init", Entry::Init { family: 2, rank: 1, size: 3 }, &[0xC7, 2, 1, 3]),
+        ("abort", Entry::Abort { code: -1, time_ms: 9 }, &[0xC8, 1, 9]),
         ("last position", Entry::LastPosition(258), &[0xC9, 2, 1, 0, 0, 0, 0, 0, 0]),
         ("after", Entry::After { step: 3, thread: 1, other_step: 4 }, &[0xCA, 3, 1, 4]),
         ("marked", Entry::Marked(2), &[0xCB, 2]),
-        ("abort", Entry::Abort { code: -1, time_ms: 9 }, &[0xC8, 1, 9]),
         ("number", Entry::Number { series: 15, value: -3 }, &[0xDF, 5]),
         ("failed, short", Entry::Failed { passed: 31, count: 1 }, &[0xFF, 1]),
     ]
@@ -155,7 +155,7 @@ fn entries_are_stored_as_differences() {
 
 #[test]
 fn unknown_codes_and_numbers_out_of_range_are_rejected() {
-    for code in 0xC9..=0xCF {
+    for code in 0xCC..=0xCF {
         assert_eq!(decode(&[code, 0, 0]), Err(Malformed::Unknown(code)));
     }
     let cases: [(&[u8], &str); 6] = [

@@ -9,7 +9,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// The size of every job.
+/// The size of a job, unless it is changed.
 pub(super) const RANKS: usize = 2;
 
 /// An installed MPI library.
@@ -59,6 +59,7 @@ pub(super) struct Job<'p> {
     paths: &'p Paths,
     implementation: &'static Implementation,
     pub(super) program: PathBuf,
+    pub(super) ranks: usize,
 }
 
 impl<'p> Job<'p> {
@@ -72,14 +73,19 @@ impl<'p> Job<'p> {
         let folder = paths.programs.join(implementation.compiler);
         fs::create_dir_all(&folder).map_err(|error| format!("create {}: {error}", folder.display()))?;
         let program = folder.join(source.file_stem().unwrap_or_default());
-        measure::run(Command::new(implementation.compiler).args(["-O2", "-g", "-o"]).arg(&program).arg(source))?;
-        Ok(Self { paths, implementation, program })
+        let openmp = program.ends_with("hybrid").then_some("-fopenmp");
+        measure::run(
+            Command::new(implementation.compiler).args(openmp).args(["-O2", "-g", "-o"]).arg(&program).arg(source),
+        )?;
+        Ok(Self { paths, implementation, program, ranks: RANKS })
     }
 
     /// Runs the job to its end. A recording replaces the previous trace; a replay ignores `args`.
     pub(super) fn run(&self, mode: Mode, args: &[&str]) -> Result<Run, String> {
         let mut command = in_network_namespace();
         command.env("RELIVE_TRACE_DIR", &self.paths.scratch);
+        // The hybrid job may have more threads than there are processors.
+        command.env("OMP_WAIT_POLICY", "passive");
         match mode {
             Mode::Native => {}
             Mode::Record | Mode::Messages => {
@@ -92,7 +98,11 @@ impl<'p> Job<'p> {
             }
         }
         if mode != Mode::Replay {
-            command.args(self.implementation.launcher).args(["-n", &RANKS.to_string()]).arg(&self.program).args(args);
+            command
+                .args(self.implementation.launcher)
+                .args(["-n", &self.ranks.to_string()])
+                .arg(&self.program)
+                .args(args);
         }
         measure::run(&mut command).map(|(stdout, sample)| Run { stdout, seconds: sample.wall })
     }

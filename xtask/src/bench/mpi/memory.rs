@@ -1,4 +1,4 @@
-//! Peak resident memory of a recorded rank and of its recorder, in a run and in one ten times as long.
+//! Peak resident memory of a recorded rank and of its recorder, as the run gets longer and as the job grows.
 //!
 //! `getrusage` gives only the largest process of a job, which may be the launcher. So this module polls `VmHWM` of
 //! each rank and of its parent, the recorder. It misses growth in a process's last [`POLL_INTERVAL`].
@@ -18,6 +18,7 @@ const RECEIVES_SMALL: u64 = 100_000;
 /// The largest values among the ranks of one run.
 #[derive(Default, serde::Serialize)]
 pub(super) struct Peaks {
+    pub(super) ranks: u64,
     pub(super) receives: u64,
     pub(super) rank_kib: u64,
     pub(super) recorder_kib: u64,
@@ -35,8 +36,18 @@ pub(super) fn measure(job: &Job, options: &Options) -> Result<Growth, String> {
     Ok(Growth { short: record(job, receives)?, long: record(job, 10 * receives)? })
 }
 
+/// Records `wildcard.c` with few ranks and with many, and replays the larger job.
+pub(super) fn measure_ranks(mut job: Job, options: &Options) -> Result<Growth, String> {
+    job.ranks = 4;
+    let short = record(&job, RECEIVES_SMALL)?;
+    job.ranks = if options.small { 6 } else { 64 };
+    let long = record(&job, RECEIVES_SMALL)?;
+    job.run(Mode::Replay, &[])?;
+    Ok(Growth { short, long })
+}
+
 fn record(job: &Job, receives: u64) -> Result<Peaks, String> {
-    let mut peaks = Peaks { receives, ..Peaks::default() };
+    let mut peaks = Peaks { ranks: job.ranks as u64, receives, ..Peaks::default() };
     thread::scope(|scope| {
         let recording = scope.spawn(|| job.run(Mode::Record, &[&receives.to_string(), "any"]));
         while !recording.is_finished() {

@@ -14,7 +14,7 @@ pub(super) fn markdown(results: &Results, machine: &Machine, options: &Options) 
     text += &table(
         "Workloads",
         "Times are those of the whole command, as ratios to the native run of the same round. Targets: order \
-         recording at most 1.03, replay at most 1.25. Sizes are those of all ranks together.",
+         recording at most 1.05, replay at most 1.25. Sizes are those of all ranks together.",
         &["workload", "native s", "order recording", "replay", "`--messages`", "`--messages` MB", "MPI log bytes"],
         &results.workloads,
         workload_cells,
@@ -37,8 +37,8 @@ pub(super) fn markdown(results: &Results, machine: &Machine, options: &Options) 
     );
     text += &table(
         "Peak resident memory",
-        "The largest rank and the largest recorder, in a run and in one ten times as long. Target: no growth.",
-        &["wildcard receives", "rank KiB", "recorder KiB"],
+        "The largest rank and the largest recorder, as the run gets longer and as the job grows. Target: no growth.",
+        &["ranks", "wildcard receives", "rank KiB", "recorder KiB"],
         &results.memory,
         memory_cells,
     );
@@ -104,9 +104,14 @@ fn poll_cells(row: &Row<calls::Polls>) -> Vec<String> {
 
 fn memory_cells(row: &Row<memory::Growth>) -> Vec<String> {
     let memory::Growth { short, long } = &row.figures;
-    [(short.receives, long.receives), (short.rank_kib, long.rank_kib), (short.recorder_kib, long.recorder_kib)]
-        .map(|(short, long)| format!("{short} → {long}"))
-        .into()
+    [
+        (short.ranks, long.ranks),
+        (short.receives, long.receives),
+        (short.rank_kib, long.rank_kib),
+        (short.recorder_kib, long.recorder_kib),
+    ]
+    .map(|(short, long)| format!("{short} → {long}"))
+    .into()
 }
 
 fn with_interval(values: &[f64], digits: usize) -> String {

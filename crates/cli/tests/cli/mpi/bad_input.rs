@@ -2,7 +2,7 @@
 //! is lost.
 
 use relive_testing::mpi::Mpi;
-use relive_testing::site::{Site, expect_message, messages};
+use relive_testing::site::{Site, messages};
 use relive_testing::timed::TOOL_FAILED;
 
 /// Runs `line`, which must fail with exactly one message besides those that announce a job.

@@ -120,6 +120,18 @@ fn mpi4py() {
     check(&Mpi::Open.site(), "/usr/bin/python3 \"$GUESTS\"/mpi/workers.py");
 }
 
+#[test(full)]
+fn numpy_with_its_threads_is_loaded_after_mpi_init() {
+    needs::MPI4PY.require();
+    needs::NUMPY.require();
+    let site = Mpi::Open.site().with_variable("OPENBLAS_NUM_THREADS", "2");
+    let program = "from mpi4py import MPI\nimport numpy\nmatrix = numpy.random.rand(300, 300)\n\
+        total = MPI.COMM_WORLD.allreduce((matrix @ matrix).sum())\nif MPI.COMM_WORLD.rank == 0: print(total)\n";
+    site.write("matrices.py", program);
+    // Without -I the listing of the script's folder is an input, which the second trace changes.
+    check(&site, "--bind-to none /usr/bin/python3 -I matrices.py");
+}
+
 #[test]
 fn a_program_without_mpi_finds_no_mpi_symbol() {
     let site = Mpi::Mpich.site();

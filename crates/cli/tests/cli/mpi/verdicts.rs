@@ -17,6 +17,9 @@ fn other_output_is_a_divergence_unless_the_launch_explains_it() {
         expect_message(&site.run(&line).expect_code(TOOL_FAILED), &[report]);
         site.run(&format!("{line} --allow-other-data")).expect_code(0);
     }
+    // What those commands have kept does not pass for checked.
+    site.run("PALS_APID=third relive locks T").expect_code(TOOL_FAILED);
+    expect_message(&site.run("relive replay --rank 1 T").expect_code(0), &["with --allow-other-data"]);
 }
 
 #[test(full)]
@@ -38,14 +41,20 @@ for_both!(only_the_padding_of_long_double_may_differ(full));
 #[test(full)]
 fn a_rank_that_replays_alone_must_send_the_recorded_data() {
     let site = Mpi::Mpich.site_with("mpi/verdicts.c");
-    let cases = [("send", "MPI_Send"), ("reduce", "MPI_Reduce"), ("in-place", "MPI_Allreduce")];
+    let cases = [
+        ("send", "MPI_Send"),
+        ("reduce", "MPI_Reduce"),
+        ("in-place", "MPI_Allreduce"),
+        ("persistent", "MPI_Start"),
+        ("written", "MPI_File_write_at"),
+    ];
     for (kind, _) in cases {
         site.run(&format!("relive record --messages -o {kind} -- $MPIRUN -n 2 ./guest {kind}")).expect_code(0);
     }
     site.run("sed -i s/marker=A/marker=B/ guest").expect_code(0);
     for (kind, function) in cases {
         let line = format!("relive replay --allow-rebuilt --rank 0 {kind}");
-        let place = format!("verdicts.c:{} ", line_of("mpi/verdicts.c", function));
+        let place = format!("verdicts.c:{} ", line_of("mpi/verdicts.c", &format!("{function}(")));
         expect_message(&site.run(&line).expect_code(TOOL_FAILED), &[function, "sends other data", &place]);
         site.run(&format!("{line} --allow-other-data")).expect_code(0);
     }

@@ -54,7 +54,8 @@ fn start() -> usize {
     if control::format_is_at_least(HIGH_HEAP_SINCE) { HIGH_START } else { RANGE.start }
 }
 
-pub(super) fn is_unordered(pointer: *const u8) -> bool {
+/// Whether a block is from one of the heaps whose order is not recorded.
+pub fn is_unordered(pointer: *const u8) -> bool {
     (PASSTHROUGH_START..RANGE.end).contains(&pointer.addr())
 }
 

@@ -3,7 +3,7 @@
 
 use super::library::{self, Library, Status, out};
 use super::log::{self, Begun};
-use super::sent::Sent;
+use super::sent::{self, Sent};
 use super::target::Target;
 use super::{
     Role, callbacks, chaos, complete, contained, datatype, divergence, lifecycle, logged, outputs, probe, receive,
@@ -93,6 +93,7 @@ pub(super) unsafe fn intercept(target: &'static Target, entered: &Entered) -> us
         if let Some(result) = role().is_contained().then(|| contained::use_programs_heap(call)).flatten() {
             return result;
         }
+        sent::check_requests(call);
         let sent = Sent::of(call);
         if let Some(sent) = sent.filter(|sent| sent.is_overwritten) {
             sent.check(call);

@@ -21,7 +21,7 @@ use relive_sys::sync::lock::Lock;
 use relive_trace::mpi::entry::{CYCLES, Entry};
 
 /// Libraries that use these instructions only for their own waits and statistics.
-const UNPATCHED: [&[u8]; 5] = [b"ld-linux", b"libc.so", b"libopenblas", b"libscipy_openblas", b"libtbb"];
+const UNPATCHED: [&[u8]; 3] = [b"ld-linux", b"libc.so", b"libtbb"];
 
 /// While a trace is derived: the addresses of the counter reads whose values the order trace has.
 static LOGGED_READS: Lock<BTreeSet<usize>> = Lock::new(BTreeSet::new());

@@ -131,7 +131,7 @@ pub(super) fn is_fortran_binding(address: usize) -> bool {
 }
 
 /// All loaded modules; none if this process is no rank.
-pub(super) fn loaded_modules() -> Vec<Module> {
+pub fn loaded_modules() -> Vec<Module> {
     // The dynamic linker's lock comes first: a constructor that holds it may ask `is_library`.
     let Some(modules) = KNOWN.lock().modules else { return Vec::new() };
     let mut all = Vec::new();
@@ -179,6 +179,8 @@ pub fn modules_changed() {
             openmp::intercept(runtime, &mut wrappers);
             intercept_values(runtime, &mut stubs);
         }
+        let (pools, others): (Vec<_>, _) = others.into_iter().partition(|module| openmp::is_openblas(module.name()));
+        pools.into_iter().for_each(openmp::hide_openblas);
         instructions::patch(others);
     }
     if stubs.is_empty() && wrappers.is_empty() {

@@ -16,6 +16,7 @@ use crate::gate::schedule;
 use crate::state::thread;
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
+use core::ffi::CStr;
 use core::ops::Range;
 use core::sync::atomic::{AtomicPtr, AtomicUsize, Ordering};
 use functions::Function;
@@ -110,17 +111,36 @@ pub(super) fn intercept(module: &Module, replaced: &mut BTreeMap<usize, usize>) 
     };
     // SAFETY: each wrapper calls the function that it replaces.
     unsafe { module.replace_symbols(replacement) };
-    // The runtime's calls of its own entry points are no operations, and how often it sleeps depends on timing.
-    let real = |name: &core::ffi::CStr, _| {
-        let is_wait = ["pthread_mutex_", "pthread_cond_"].iter().any(|it| name.to_bytes().starts_with(it.as_bytes()));
-        if is_wait { Some(next_default_symbol(name)) } else { real_by_name.get(name).copied() }
-    };
-    // SAFETY: these are the functions that the references would have without relive.
-    unsafe { module.rebind(real) };
+    // SAFETY: these are the functions that the references would have without relive. The runtime's calls of its own
+    // entry points are no operations.
+    unsafe { module.rebind(|name, _| real_by_name.get(name).copied()) };
+    hide_waits(module);
     if runtime.is_llvm {
         let Range { start, end } = module.range();
         LLVM[0].store(start, Ordering::Relaxed);
         LLVM[1].store(end, Ordering::Relaxed);
+    }
+}
+
+/// Leaves the pthread locks of a thread pool out of the trace, because how often its threads sleep depends on timing.
+fn hide_waits(module: &Module) {
+    const WAITS: [&[u8]; 3] = [b"pthread_mutex_", b"pthread_cond_", b"pthread_spin_"];
+    let is_wait = |name: &CStr| WAITS.iter().any(|prefix| name.to_bytes().starts_with(prefix));
+    // SAFETY: these are the functions that the references would have without relive.
+    unsafe { module.rebind(|name, _| is_wait(name).then(|| next_default_symbol(name))) };
+}
+
+/// Whether a module is `OpenBLAS`. Its threads spin on plain variables, but give the same results in any order.
+pub(super) fn is_openblas(name: &[u8]) -> bool {
+    name.starts_with(b"libopenblas") || name.starts_with(b"libscipy_openblas")
+}
+
+/// Treats the thread pool of `OpenBLAS` like the insides of an OpenMP runtime.
+pub(super) fn hide_openblas(module: &Module) {
+    hide_waits(module);
+    // The log's entry makes a derived trace serial.
+    if role() == Role::RecordOrder && thread::current_if_known().is_some() {
+        order();
     }
 }
 

@@ -7,7 +7,7 @@ use super::call::{self, Call};
 use super::library::{Helper, out};
 use super::receive::{self, Receive};
 use super::requests::{self, Operation, Request};
-use super::{buffers, callbacks, posting, role};
+use super::{buffers, callbacks, posting, role, sent};
 use alloc::boxed::Box;
 use core::sync::atomic::{AtomicUsize, Ordering};
 use relive_mpi::{Argument, Callback, Start};
@@ -69,7 +69,8 @@ unsafe fn start_one(call: &Call<'_>, address: usize) -> i32 {
     let library = call.library;
     // SAFETY: a request of the program is at this address.
     unsafe {
-        let Some(requests::Taken { mut request, .. }) = requests::take(library.read_handle(address), u64::MAX) else {
+        let handle = library.read_handle(address);
+        let Some(requests::Taken { mut request, .. }) = requests::take(handle, u64::MAX) else {
             return library.call(Helper::Start, [address]);
         };
         if let Operation::Receive(receive) = &mut request.operation {
@@ -80,6 +81,9 @@ unsafe fn start_one(call: &Call<'_>, address: usize) -> i32 {
         }
         let error = if request.substitute.is_some() { 0 } else { library.call(Helper::Start, [address]) };
         request.is_active = error == 0;
+        if role().stores() {
+            sent::request_replaced(handle, library.read_handle(address));
+        }
         requests::post(library.read_handle(address), request);
         error
     }

@@ -111,8 +111,7 @@ pub fn set_loading(enters: bool) {
 
 /// Whether the calling thread belongs to a rank, and runs constructors of shared libraries.
 pub fn runs_constructors() -> bool {
-    let is_loading = || thread::current_if_known().is_some_and(|thread| super::state_of(thread).loading != 0);
-    role() != Role::None && (!PROGRAM_RUNS.load(Ordering::Relaxed) || is_loading())
+    role() != Role::None && (!PROGRAM_RUNS.load(Ordering::Relaxed) || super::is_loading())
 }
 
 /// Whether the values that the calling thread reads now are logged.

@@ -53,7 +53,7 @@ pub(crate) fn run<R>(work: impl FnOnce() -> R) -> R {
     result
 }
 
-/// Shortens the slice of a thread that has polled in vain. Such a loop makes few ticks.
+/// Shortens the slice of a thread that polls and has found nothing. Such a loop makes few ticks.
 #[inline]
 pub(crate) fn polled() {
     if let Some(thread) = scheduled_thread() {

@@ -1,0 +1,84 @@
+//! Keeps the dynamic loader's tables off the program's heap, in a self-contained trace of an MPI rank.
+//!
+//! The tables grow with the number of modules, and a replay lacks the MPI library's plug-ins. A `dlopen` after
+//! `MPI_Init` would therefore move all later blocks.
+
+use super::own;
+use core::ops::RangeInclusive;
+use relive_rt::environment::dispatch::passthrough::with_passthrough;
+use relive_rt::environment::memory::heap;
+use relive_rt::environment::mpi;
+use relive_rt::state::control;
+use relive_trace::layout::HYBRID_RANKS_SINCE;
+
+/// The sizes of a thread's table of TLS blocks once it has grown. Outside `dlopen`, all else is a TLS block itself.
+const TLS_TABLE_BYTES: RangeInclusive<usize> = 31 * TLS_ENTRY_BYTES..=256 * TLS_ENTRY_BYTES;
+const TLS_ENTRY_BYTES: usize = 16;
+
+/// Redirects the pointers through which the loader calls libc's allocator.
+pub(crate) fn separate() {
+    if !control::format_is_at_least(HYBRID_RANKS_SINCE) {
+        return;
+    }
+    let modules = mpi::loaded_modules();
+    let named = |prefix: &[u8]| modules.iter().find(|module| module.name().starts_with(prefix));
+    let (Some(libc), Some(loader)) = (named(b"libc.so"), named(b"ld-linux")) else { return };
+    // Another allocator could not free these blocks.
+    if modules.iter().find_map(|module| module.find(b"malloc")) != libc.find(b"malloc") {
+        return;
+    }
+    let replacements = [
+        ("malloc", fronts::malloc as *const ()),
+        ("calloc", fronts::calloc as _),
+        ("realloc", fronts::realloc as _),
+        ("free", fronts::free as _),
+    ];
+    for (name, new) in replacements {
+        if let Some(old) = modules[0].plt_address(name.as_bytes()).or_else(|| libc.find(name.as_bytes())) {
+            // SAFETY: libc's functions lead to the same heaps, and each accepts the blocks of the other.
+            unsafe { loader.replace_relocated_pointer(old, new as usize) };
+        }
+    }
+}
+
+mod fronts {
+    use relive_sys::front;
+
+    front!(private malloc, super::malloc);
+    front!(private calloc, super::calloc);
+    front!(private realloc, super::realloc);
+    front!(private free, super::free);
+}
+
+unsafe extern "C" fn malloc(size: usize) -> *mut u8 {
+    let is_table = mpi::is_loading() || TLS_TABLE_BYTES.contains(&size) && size.is_multiple_of(TLS_ENTRY_BYTES);
+    // SAFETY: any size is valid.
+    unsafe { if is_table { with_passthrough(|| own::malloc(size)) } else { own::malloc(size) } }
+}
+
+unsafe extern "C" fn calloc(count: usize, size: usize) -> *mut u8 {
+    // A link map, which is the program's handle, is the only block that is counted in bytes.
+    let is_table = mpi::is_loading() && size != 1;
+    // SAFETY: any sizes are valid.
+    unsafe { if is_table { with_passthrough(|| own::calloc(count, size)) } else { own::calloc(count, size) } }
+}
+
+unsafe extern "C" fn realloc(block: *mut u8, size: usize) -> *mut u8 {
+    // SAFETY: the block is null or live, and the copy fits both blocks.
+    with_passthrough(|| unsafe {
+        if !heap::owns(block) || heap::is_unordered(block) {
+            return own::realloc(block, size);
+        }
+        let moved = own::malloc(size);
+        if !moved.is_null() {
+            core::ptr::copy_nonoverlapping(block, moved, heap::usable(block).unwrap_or(0).min(size));
+        }
+        moved
+    })
+}
+
+/// A table from before `MPI_Init` is never freed, because the recording may have outgrown it earlier than a replay.
+unsafe extern "C" fn free(block: *mut u8) -> usize {
+    // SAFETY: the block is null or live.
+    if mpi::is_loading() && !heap::is_unordered(block) { 1 } else { unsafe { own::free(block) } }
+}
