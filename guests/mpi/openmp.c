@@ -55,7 +55,7 @@ static word locks(void) {
 
 static word atomics(void) {
     word owners[ROUNDS] = {0}, claims[ROUNDS] = {0}, value = 1;
-    int next = 0, largest = 0;
+    int next = 0, largest = 0, checked = 0;
 #pragma omp parallel
     {
         for (int ticket = 0; ticket < ROUNDS;) {
@@ -73,14 +73,18 @@ static word atomics(void) {
             __sync_bool_compare_and_swap(&claims[i], 0, mixed(0));
         }
 #pragma omp barrier
-        // A load decides how many instructions run, but the result is always the same.
+        // A load decides how many operations run, but the result is always the same.
         for (int i = 0; i < ROUNDS; i++) {
             int seen = __atomic_load_n(&largest, __ATOMIC_RELAXED);
             while (seen < i && !__atomic_compare_exchange_n(&largest, &seen, i, 0, __ATOMIC_RELAXED, __ATOMIC_RELAXED)) {}
+            if (__atomic_load_n(&checked, __ATOMIC_RELAXED) < i) {
+#pragma omp critical
+                if (checked < i) __atomic_store_n(&checked, i, __ATOMIC_RELAXED);
+            }
             work(i);
         }
     }
-    return hash_of(owners) + 3 * hash_of(claims) + value + largest;
+    return hash_of(owners) + 3 * hash_of(claims) + value + largest + checked;
 }
 
 static word reductions(void) {

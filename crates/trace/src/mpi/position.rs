@@ -1,32 +1,32 @@
 //! The positions of a thread's OpenMP operations, and the steps between them that an MPI log stores.
 //!
-//! The upper bits of a position count calls of the OpenMP runtime, and the lower ones atomic instructions since the last
-//! call. A plain load may decide whether such an instruction runs, so their number may differ in a replay. The
-//! positions then agree again at the next call.
+//! The upper bits of a position count calls of the OpenMP runtime, and the lower ones the locks and atomic instructions
+//! since the last call. A plain load may decide whether a thread gets to those, as in double-checked locking, so their
+//! number may differ in a replay. The positions then agree again at the next call.
 
-const INSTRUCTION_BITS: u32 = 24;
-const INSTRUCTIONS: u64 = (1 << INSTRUCTION_BITS) - 1;
+const LOW_BITS: u32 = 24;
+const LOW: u64 = (1 << LOW_BITS) - 1;
+/// A step that counts calls has room for lower bits below this.
+const SHORT: u64 = 8;
 
 /// The position of the call that follows the operation at `position`.
 pub const fn next_call(position: u64) -> u64 {
-    (position | INSTRUCTIONS) + 1
+    (position | LOW) + 1
 }
 
 /// The step from one position to a later or equal one. It is odd if it counts calls, and even if it is a difference.
 pub const fn step(from: u64, to: u64) -> u64 {
-    if to & INSTRUCTIONS == 0 {
-        ((to >> INSTRUCTION_BITS) - (from >> INSTRUCTION_BITS)) << 1 | 1
-    } else {
-        (to - from) << 1
-    }
+    let calls = (to >> LOW_BITS) - (from >> LOW_BITS);
+    if to & LOW < SHORT { (calls * SHORT + (to & LOW)) << 1 | 1 } else { (to - from) << 1 }
 }
 
 /// Reverses [`step`]. A damaged step gives a wrong position, and no overflow.
 pub const fn advance(from: u64, step: u64) -> u64 {
+    let half = step >> 1;
     if step & 1 == 1 {
-        (from & !INSTRUCTIONS).wrapping_add(step >> 1 << INSTRUCTION_BITS)
+        (from & !LOW).wrapping_add((half / SHORT) << LOW_BITS) | (half % SHORT)
     } else {
-        from.wrapping_add(step >> 1)
+        from.wrapping_add(half)
     }
 }
 
@@ -60,13 +60,13 @@ mod tests {
 
     #[test]
     fn steps_lead_from_each_position_to_each_later_one() {
-        let positions = [0, 1, 7, next_call(7), next_call(7) + 3, next_call(next_call(0)), 1 << 60];
+        let positions = [0, 1, 7, next_call(7), next_call(7) + 3, next_call(7) + 8, next_call(next_call(0)), 1 << 60];
         for (index, &from) in positions.iter().enumerate() {
             for &to in &positions[index..] {
                 assert_eq!(advance(from, step(from, to)), to);
             }
         }
-        assert_eq!([step(7, 9), step(7, next_call(7))], [4, 3]);
+        assert_eq!([step(7, 9), step(7, next_call(7))], [4, 17]);
     }
 
     #[test]

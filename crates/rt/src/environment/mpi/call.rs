@@ -87,7 +87,7 @@ pub(super) unsafe fn intercept(target: &'static Target, entered: &Entered) -> us
             thread::current().count_call(false);
             if control::mode() == Mode::Replay { replay::deliver_due() } else { record::deliver_deferred_signals() }
         }
-        if target.class() == Class::Init {
+        if matches!(target.class(), Class::Init) {
             lifecycle::before_init();
         }
         if let Some(result) = role().is_contained().then(|| contained::use_programs_heap(call)).flatten() {

@@ -41,7 +41,7 @@ pub(super) unsafe fn before(call: &Call<'_>) -> Vec<usize> {
 pub(super) unsafe fn after(call: &mut Call<'_>, error: i32, before: &[usize]) {
     let (function, stores) = (call.target.entry.function, role().stores());
     // The buffers of a request are written when it completes.
-    let has_buffers = error == 0 && (function.class == Class::Blocking || stores && !call.target.is_counted);
+    let has_buffers = error == 0 && (matches!(function.class, Class::Blocking) || stores && !call.target.is_counted);
     if !stores && !has_buffers {
         return;
     }

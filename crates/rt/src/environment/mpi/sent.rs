@@ -84,12 +84,15 @@ fn is_checked() -> bool {
 /// The call's arguments must be valid.
 #[inline]
 pub(super) unsafe fn check_requests(call: &Call<'_>) {
+    if !is_checked() {
+        return;
+    }
     let (count, array) = match call.target.class() {
         Class::Start | Class::FreeRequest => (1, call.word(0)),
         Class::StartAll => (call.int(0).max(0) as usize, call.word(1)),
         _ => return,
     };
-    if !is_checked() || array == 0 {
+    if array == 0 {
         return;
     }
     // SAFETY: elements of the program's array.

@@ -178,7 +178,7 @@ unsafe fn in_team(binding: &Binding, frame: &mut Frame, saved: &mut Saved) -> us
     // SAFETY: a team outlives the calls of its members.
     let team: &'static Team = unsafe { &*saved.member.team };
     match (binding.function, frame.calls) {
-        (Function::Lock(_), 0) => _ = order().begin_call(frame.pc),
+        (Function::Lock(_), 0) => _ = order().begin_access(frame.pc),
         (Function::Lock(at), _) => return has_locked(at.map_or(binding.real, |at| frame.arguments[at])),
         (Function::TestLock(at), _) => return test_lock(binding, frame, at),
         (Function::BeginLoop, 0) => {
@@ -243,7 +243,7 @@ fn has_locked(address: usize) -> usize {
 fn test_lock(binding: &Binding, frame: &Frame, at: usize) -> usize {
     let is_recording = role() == Role::RecordOrder;
     if frame.calls == 0 {
-        let mut succeeds = order().begin_call(frame.pc);
+        let mut succeeds = order().begin_access(frame.pc);
         if role().is_contained() {
             succeeds = contained::exchange_flag(succeeds);
         }

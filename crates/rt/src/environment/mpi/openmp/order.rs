@@ -119,15 +119,22 @@ impl Order {
         position::step(core::mem::replace(&mut self.entry_position, self.position), self.position)
     }
 
-    /// Begins the operation of a call at `pc`. A replay waits for its turn, and returns whether it is marked.
+    /// Begins the operation of a call at `pc` that takes no lock. A replay waits for its turn.
     #[inline]
-    pub(super) fn begin_call(&mut self, pc: usize) -> bool {
+    pub(super) fn begin_call(&mut self, pc: usize) {
         let position = position::next_call(self.position);
-        // Other threads must not wait for instructions that this replay has left out.
+        // Other threads must not wait for operations that this replay has left out.
         if let Some(slot) = self.slot {
             turn::publish_openmp(slot, position - 1);
         }
         self.position = position;
+        self.await_turn(pc);
+    }
+
+    /// Like [`Self::begin_call`], for a lock or an atomic instruction. Returns whether a replay finds it marked.
+    #[inline]
+    pub(super) fn begin_access(&mut self, pc: usize) -> bool {
+        self.position += 1;
         self.await_turn(pc)
     }
 
@@ -220,8 +227,7 @@ impl Order {
     pub(super) fn await_instruction(&mut self, saved: &SavedRegisters) -> bool {
         let comparison = Comparison::of(saved);
         loop {
-            self.position += 1;
-            let has_failed = self.await_turn(atomics::instruction_pc(saved) + 1);
+            let has_failed = self.begin_access(atomics::instruction_pc(saved) + 1);
             // SAFETY: the instruction is about to read the same operand.
             match comparison.map(|comparison| unsafe { comparison.fails() }) {
                 Some(false) if has_failed => self.publish(),
