@@ -6,8 +6,11 @@
 
 pub(crate) mod divergence;
 pub mod event;
+pub mod imposed;
 pub mod kernel_clock;
 pub mod objects;
+pub(crate) mod observer;
+pub mod operation;
 pub mod record;
 pub mod replay;
 pub mod schedule;

@@ -5,6 +5,7 @@
 //!
 //! Each layer uses only those after it in this list; `upcalls.rs` holds the exceptions.
 //!
+//! - `observers`: everything that watches a replay or guides a recording, behind one trait of the gate.
 //! - [`environment`]: system calls, MPI calls and other inputs.
 //! - [`lifecycle`]: the start of a process, thread creation, fork and exit.
 //! - [`gate`]: events. Start reading at [`gate::record`] and [`gate::replay`].
@@ -21,6 +22,7 @@ extern crate alloc;
 pub mod environment;
 pub mod gate;
 pub mod lifecycle;
+mod observers;
 pub mod state;
 pub mod stream;
 pub mod tools;

@@ -9,6 +9,7 @@ mod ending;
 mod finishing;
 mod starting;
 
+use crate::gate::observer::Observer;
 use crate::gate::replay::{self, syscalls};
 use crate::gate::{divergence, record, schedule};
 use crate::state::control::{self, Mode};
@@ -19,6 +20,7 @@ use crate::stream::{chunk, writer};
 use crate::tools::event_log::{self, Object, Op};
 use crate::tools::races;
 use crate::upcalls;
+use crate::upcalls::Observers;
 use cloning::starts_at;
 use core::sync::atomic::{AtomicBool, Ordering};
 use relive_order::Kind;
@@ -147,12 +149,15 @@ fn prepare_child(thread: &mut Thread) -> Option<Child> {
         }
         return Some(child);
     }
-    let child =
-        thread::allocate(upcalls::guide_next_index(thread.index, thread.children), thread.index, thread.children)?;
+    let child = thread::allocate(
+        Observers::index_of_child(thread.index, thread.children).unwrap_or_else(control::new_thread_index),
+        thread.index,
+        thread.children,
+    )?;
     // SAFETY: no other thread knows the child's state yet. The caller sets its start clock.
     unsafe {
         writer::open_stream(&mut *child, thread.clock_base() + 1);
-        upcalls::guide_prepare(&mut *child);
+        Observers::prepare_thread(&mut *child);
     }
     Some(child)
 }
@@ -203,7 +208,7 @@ pub unsafe fn thread_started(child: Child, handle: usize) {
         match control::mode() {
             Mode::Record => {
                 slow_path::open_fast_path();
-                upcalls::guide_attach();
+                Observers::thread_starts();
             }
             Mode::Replay => {
                 enter_replay(&mut *child);
@@ -272,7 +277,11 @@ pub fn before_fork(pc: usize) {
         Mode::Off => return,
         Mode::Record => {
             let clock = record::without_object(Kind::Fork);
-            ForkChildId { index: upcalls::guide_next_index(thread.index, child_number), child_number, clock }
+            ForkChildId {
+                index: Observers::index_of_child(thread.index, child_number).unwrap_or_else(control::new_thread_index),
+                child_number,
+                clock,
+            }
         }
         Mode::Replay => {
             races::creates_process();

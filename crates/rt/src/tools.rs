@@ -4,5 +4,5 @@
 //! cost a table look-up.
 
 pub mod dbi;
-pub mod event_log;
-pub mod races;
+pub(crate) mod event_log;
+pub(crate) mod races;

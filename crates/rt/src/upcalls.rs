@@ -48,11 +48,8 @@ pub(crate) use crate::environment::code::faults::past_eof::prepare as prepare_fa
 /// The serial scheduler lets a thread keep running through a short write to the session's output.
 pub(crate) use crate::environment::output::fd_table::echo_target;
 
-/// While an order trace of an MPI job guides a recording, the guide must see every event.
-pub(crate) use crate::environment::mpi::guide::recorded as guide_recorded;
-
-/// The guide also decides which thread runs a one-time initialiser.
-pub(crate) use crate::environment::mpi::guide::loses as guide_loses;
+/// The gate and `lifecycle` call all observers through one trait, and need their type for static dispatch.
+pub(crate) use crate::observers::Observers;
 
 // Calls from `lifecycle`.
 
@@ -85,15 +82,6 @@ pub(crate) use crate::environment::memory::thread_stacks::thread_ends as retire_
 
 /// A process must not exit between another thread's write and its record.
 pub(crate) use crate::environment::signals::fatal::writes::finish_all as finish_all_writes;
-
-/// Under a guide, a new thread gets the index that it has in the order trace.
-pub(crate) use crate::environment::mpi::guide::next_index as guide_next_index;
-
-/// A new thread gets its guide before the event of its creation.
-pub(crate) use crate::environment::mpi::guide::prepare as guide_prepare;
-
-/// The new thread starts to follow that guide.
-pub(crate) use crate::environment::mpi::guide::attach as guide_attach;
 
 // Calls from `state`.
 

@@ -6,16 +6,15 @@
 //! memory at any time.
 
 use crate::real::{self, Object};
-use crate::{logged, sharing};
+use crate::sharing;
 use core::ffi::c_int;
 use relive_order::Kind;
-use relive_rt::environment::mpi::guide;
+use relive_rt::gate::imposed;
 use relive_rt::gate::objects::barrier::Arrival;
-use relive_rt::gate::schedule::locks;
+use relive_rt::gate::operation::{Details, Operation, Wait};
 use relive_rt::gate::{record, replay};
 use relive_rt::state::object_clock::ObjectClock;
 use relive_rt::state::thread;
-use relive_rt::tools::event_log::{self, Op};
 use relive_rt::{Mode, mode};
 use relive_sys::front;
 
@@ -48,7 +47,7 @@ unsafe extern "C" fn wait(barrier: Object, pc: usize) -> c_int {
             // SAFETY: the program passed a barrier. It may be destroyed when this returns, but the object clock lives
             // in the runtime's memory.
             let result = unsafe { real::barrier_wait(barrier) };
-            let result = guide::result().unwrap_or(result);
+            let result = imposed::result().unwrap_or(result);
             if result != 0 {
                 record::result(result as i64);
             }
@@ -57,15 +56,15 @@ unsafe extern "C" fn wait(barrier: Object, pc: usize) -> c_int {
         }
         Mode::Replay => {
             let (parties, shared, cell) = inspect(barrier);
-            let described = || (logged::object(barrier, shared), parties.into());
+            let details = || Details { count: parties, ..sharing::details(barrier.addr(), shared, Wait::Forever) };
+            let operation = |kind| Operation { kind, object: barrier.addr(), pc, details };
             replay::enter(Kind::Arrive, pc);
-            event_log::complete(Op::Arrive, pc, described);
+            operation(Kind::Arrive).completed();
             thread::current().parties = parties;
             replay::leave(Kind::Arrive, &[cell], false);
-            locks::waits_for(barrier as usize, Kind::Depart, pc);
-            event_log::request(Op::Depart, pc, described);
+            operation(Kind::Depart).requested();
             replay::enter(Kind::Depart, pc);
-            event_log::complete(Op::Depart, pc, described);
+            operation(Kind::Depart).completed();
             let result = replay::value().map_or(0, |v| v as c_int);
             replay::leave_untouched(Kind::Depart, cell);
             result

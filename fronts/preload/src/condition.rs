@@ -8,14 +8,13 @@
 
 use crate::mutex::{self, Mutex};
 use crate::real::{self, Object};
-use crate::{cancel, layout, logged, newer, sharing};
+use crate::{cancel, layout, newer, sharing};
 use core::ffi::c_int;
 use relive_order::Kind;
-use relive_rt::environment::mpi::guide;
-use relive_rt::gate::schedule::locks;
+use relive_rt::gate::imposed;
+use relive_rt::gate::operation::{Details, Operation, Wait};
 use relive_rt::gate::{self, record, replay};
 use relive_rt::state::object_clock::ObjectClock;
-use relive_rt::tools::event_log::{self, Op, flag};
 use relive_rt::{Mode, mode};
 use relive_sys::front;
 use relive_sys::interpose::trampoline::Frame;
@@ -38,6 +37,17 @@ fn cell(condition: Object) -> &'static ObjectClock {
     sharing::cell(condition as usize, is_shared(condition))
 }
 
+/// An operation on `condition`.
+#[inline(always)]
+fn operation(condition: Object, kind: Kind, wait: Wait, pc: usize) -> Operation<impl Fn() -> Details> {
+    Operation {
+        kind,
+        object: condition.addr(),
+        pc,
+        details: move || sharing::details(condition.addr(), is_shared(condition), wait),
+    }
+}
+
 /// Runs before every kind of wait. The first two arguments are the condition variable and the mutex. `deadline` is the
 /// position of that argument, if the wait has one.
 pub(crate) unsafe fn before_wait(frame: *mut Frame, real: &real::Real, deadline: Option<usize>) -> usize {
@@ -57,11 +67,11 @@ pub(crate) unsafe fn before_wait(frame: *mut Frame, real: &real::Real, deadline:
             Mode::Record => {
                 mutex::record_release(m, Kind::WaitRelease);
                 cancel::enter(frame, unwound);
-                let Some(result) = guide::result() else { return real.address() };
+                let Some(result) = imposed::result() else { return real.address() };
                 // When an order trace guides the recording, the wait ends as in replay, at the turn of its second
                 // event.
                 real::mutex_unlock(m.cast());
-                guide::wait((*frame).pc);
+                imposed::wait((*frame).pc);
                 real::mutex_lock(m.cast());
                 (*frame).result = result as u32 as usize;
                 0
@@ -69,14 +79,12 @@ pub(crate) unsafe fn before_wait(frame: *mut Frame, real: &real::Real, deadline:
             Mode::Replay => {
                 let pc = (*frame).pc;
                 mutex::release(m, Kind::WaitRelease, pc, || real::mutex_unlock(m.cast()));
-                locks::waits_for(condition as usize, Kind::Wake, pc);
-                let described = |detail| (logged::object(condition, is_shared(condition)), detail);
-                event_log::request(Op::ConditionWait, pc, || described(deadline.map_or(0, |_| flag::MAY_FAIL)));
+                operation(condition, Kind::Wake, deadline.map_or(Wait::Forever, |_| Wait::MayFail), pc).requested();
                 let cancelled = cancel::enter(frame, unwound);
                 replay::enter(Kind::Wake, pc);
                 let result = replay::value().map_or(0, |v| v as c_int);
                 let expired = deadline.filter(|_| result == ETIMEDOUT).map(|at| (*frame).args[at]);
-                event_log::complete(Op::ConditionWait, pc, || described(expired.map_or(0, event_log::timed_out_at)));
+                operation(condition, Kind::Wake, expired.map_or(Wait::Forever, Wait::TimedOut), pc).completed();
                 mutex::replay_retake(m, Kind::Wake, result, pc);
                 replay::leave(Kind::Wake, &[Mutex::cell(m), cell(condition)], false);
                 (*frame).result = result as u32 as usize;
@@ -147,9 +155,7 @@ trampoline!(
 /// Takes the event of a signal or broadcast, before its effect. In replay the real call has no effect, because no
 /// thread sleeps in the condition variable.
 fn notify(condition: Object, kind: Kind, pc: usize) {
-    let op = if kind == Kind::Signal { Op::Signal } else { Op::Broadcast };
-    let log = || event_log::complete(op, pc, || (logged::object(condition, is_shared(condition)), 0));
-    gate::event(kind, pc, || cell(condition), log);
+    gate::event(kind, pc, || cell(condition), || operation(condition, kind, Wait::Forever, pc).completed());
 }
 
 front!(

@@ -11,6 +11,7 @@ use relive_patch::syscalls::cancellable;
 use relive_rt::environment::process::exec;
 use relive_rt::environment::signals::fatal;
 use relive_rt::environment::{dispatch, mpi};
+use relive_rt::gate::operation::Action;
 use relive_rt::lifecycle;
 use relive_rt::state::{control, parent_link};
 use relive_rt::tools::dbi;
@@ -101,7 +102,7 @@ unsafe fn start_up(strings: Strings) {
         // SAFETY: the process has only one thread at start-up.
         unsafe { dbi::begin(control::has_environment()) };
     }
-    relive_rt::tools::event_log::program_starts(auxiliary.addr());
+    Action::StartsProgram(auxiliary.addr()).report();
     relive_rt::gate::schedule::image_starts();
 }
 

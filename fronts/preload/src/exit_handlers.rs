@@ -20,8 +20,9 @@ use crate::real::{self, real};
 use core::ffi::c_int;
 use core::sync::atomic::{AtomicU32, AtomicUsize, Ordering};
 use relive_order::Kind;
-use relive_rt::environment::mpi::{self, Role, guide};
+use relive_rt::environment::mpi::{self, Role};
 use relive_rt::environment::ordering::ordered_lock::{acquire, release};
+use relive_rt::gate::imposed;
 use relive_rt::gate::{record, replay};
 use relive_rt::state::control::format_is_at_least;
 use relive_rt::state::object_clock::{self, Internal, ObjectClock, internal};
@@ -75,7 +76,7 @@ fn enter() {
         Mode::Off => return,
         _ if holds() => return,
         Mode::Record => {
-            guide::wait_and_announce(pc);
+            imposed::wait_and_announce(pc);
             LOCK.acquire();
             // Do not run deferred signal handlers here, because they may call `exit`.
             record::shared_no_signals(&internal(Internal::AtExit).clock, Kind::LibcEnter);
@@ -99,7 +100,7 @@ fn leave() -> bool {
     match mode {
         Mode::Off => {}
         Mode::Record => {
-            guide::announce();
+            imposed::announce();
             record::shared(&internal(Internal::AtExit).clock, Kind::LibcLeave);
         }
         Mode::Replay => {
@@ -125,7 +126,7 @@ fn registration(pc: usize, effect: impl FnOnce() -> c_int) -> c_int {
     match multithreaded_mode() {
         Mode::Off => return effect(),
         Mode::Record => {
-            guide::wait_and_announce(pc);
+            imposed::wait_and_announce(pc);
             lock();
             record::shared_no_signals(&cell.clock, Kind::LibcCall);
         }

@@ -33,7 +33,6 @@ mod lazy_init;
 mod leak_check;
 mod libc_state;
 mod loader;
-mod logged;
 mod module;
 mod mpi;
 mod mutex;

@@ -9,7 +9,7 @@ use crate::real::{Object, real as declare};
 use core::ffi::{CStr, c_char, c_int, c_long, c_uint};
 use core::sync::atomic::{AtomicU32, Ordering};
 use relive_order::Kind;
-use relive_rt::environment::mpi::guide;
+use relive_rt::gate::imposed;
 use relive_rt::gate::{record, replay};
 use relive_rt::state::object_clock::{Internal, internal};
 use relive_rt::state::{control, opaque, thread};
@@ -99,7 +99,7 @@ impl State {
         match multithreaded_mode() {
             Mode::Off => effect(),
             Mode::Record => {
-                guide::wait_and_announce(pc);
+                imposed::wait_and_announce(pc);
                 self.lock.acquire();
                 record::shared(&internal(self.object).clock, Kind::LibcCall);
                 let result = effect();

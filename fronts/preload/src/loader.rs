@@ -16,7 +16,8 @@ use crate::{module, newer};
 use core::ffi::{CStr, c_char};
 use core::sync::atomic::{AtomicU32, Ordering};
 use relive_order::Kind;
-use relive_rt::environment::mpi::{self, guide, values};
+use relive_rt::environment::mpi::{self, values};
+use relive_rt::gate::imposed;
 use relive_rt::gate::{record, replay};
 use relive_rt::state::control::format_is_at_least;
 use relive_rt::state::object_clock::{Internal, internal};
@@ -148,7 +149,7 @@ unsafe extern "C" fn step(call: *mut Running) -> usize {
             usize::from(call.subject.is_ordered(call.frame.pc) && (is_in_order_trace || mpi::role().is_contained()));
         if call.own[INSIDE] != 0 {
             if is_in_order_trace {
-                guide::wait_and_announce(call.frame.pc);
+                imposed::wait_and_announce(call.frame.pc);
             }
             section.enter(call.frame.pc);
         }
@@ -180,7 +181,7 @@ fn end(call: &Running) {
     }
     if call.own[INSIDE] != 0 {
         if !values::runs_constructors() {
-            guide::announce();
+            imposed::announce();
         }
         call.subject.section.leave(call.frame.pc);
     }

@@ -6,29 +6,49 @@
 //! must not touch the clock.
 
 mod fields;
-mod logged;
 mod uncontended;
 
-use crate::logged::Wait;
 use crate::real::{self, Deadline};
+use crate::sharing;
 use core::ffi::c_int;
 pub(crate) use fields::Mutex;
 use fields::{ROBUST, SHARED, TYPE_BITS};
 use relive_order::Kind;
-use relive_rt::environment::mpi::guide;
-use relive_rt::gate::schedule::locks;
+use relive_rt::gate::imposed;
+use relive_rt::gate::operation::{Action, Details, Operation, Wait, are_accesses_wanted};
 use relive_rt::gate::{kernel_clock, record, replay, schedule};
 use relive_rt::state::object_clock::{self, ObjectClock};
-use relive_rt::state::thread;
-use relive_rt::tools::races;
+use relive_rt::state::{control, thread};
 use relive_rt::{Mode, mode};
 use relive_sys::front;
 use relive_sys::linux::constants::errno::EBUSY;
+use relive_trace::control::flag;
 
 /// How often a held mutex is polled before the thread sleeps on it. This takes one to four microseconds.
 const SPIN_ITERATIONS: u32 = 100;
 
 pub(crate) const EOWNERDEAD: c_int = 130;
+
+/// A lock or an unlock of `m`. Its event must not have updated the mutex's clock yet.
+#[inline(always)]
+fn operation(m: *mut Mutex, kind: Kind, wait: Wait, pc: usize) -> Operation<impl Fn() -> Details> {
+    Operation { kind, object: m.addr(), pc, details: move || details(m, kind, wait) }
+}
+
+fn details(m: *mut Mutex, kind: Kind, wait: Wait) -> Details {
+    let bits = Mutex::kind_bits(m);
+    // Initialising a mutex clears its inline clock. A replay in the derived order does not keep the clocks.
+    let is_fresh = kind == Kind::Lock
+        && Mutex::has_inline_clock(m)
+        && Mutex::cell(m).clock.load(core::sync::atomic::Ordering::Relaxed) == 0
+        && !control::has_flag(flag::DERIVED);
+    Details {
+        is_reentrant: matches!(bits & TYPE_BITS, 1 | 2),
+        is_robust: bits & ROBUST != 0,
+        is_fresh,
+        ..sharing::details(m.addr(), bits & SHARED != 0, wait)
+    }
+}
 
 /// Records that the calling thread now holds `m`.
 unsafe fn record_held(m: *mut Mutex, kind: Kind) {
@@ -47,7 +67,7 @@ unsafe fn record_held(m: *mut Mutex, kind: Kind) {
 #[inline(always)]
 unsafe fn record_attempt(m: *mut Mutex, pc: usize, attempt: impl FnOnce() -> c_int) -> c_int {
     // SAFETY: the program passed a mutex.
-    unsafe { record_acquired(m, guide::acquire(Kind::Lock, pc, attempt, || real::mutex_lock(m.cast()))) }
+    unsafe { record_acquired(m, imposed::acquire(Kind::Lock, pc, attempt, || real::mutex_lock(m.cast()))) }
 }
 
 /// Records and returns the result of an attempt to acquire the mutex.
@@ -92,8 +112,8 @@ unsafe fn replay_acquire(m: *mut Mutex, wait: Wait, pc: usize) -> c_int {
     if let Some(error) = replay::failure(Kind::Lock) {
         return error;
     }
-    locks::waits_for(m as usize, Kind::Lock, pc);
-    logged::request(m, wait, pc);
+    let operation = operation(m, Kind::Lock, wait, pc);
+    operation.requested();
     let (bits, cell, is_exact) = (Mutex::kind_bits(m), Mutex::cell(m), Mutex::has_exact_clock(m));
     if is_exact {
         replay::enter_at(Kind::Lock, pc, cell);
@@ -110,11 +130,10 @@ unsafe fn replay_acquire(m: *mut Mutex, wait: Wait, pc: usize) -> c_int {
     if actual != result {
         replay::failed(Kind::Lock, pc, result as i64, actual as i64);
     }
-    locks::holds(m as usize, Kind::Lock, pc);
-    logged::locked(m, wait, pc);
+    operation.completed();
     replay::leave_mutex(Kind::Lock, cell, is_exact);
     if bits & ROBUST != 0 {
-        races::robust(cell, true);
+        Action::LocksRobustMutex(cell).report();
     }
     result
 }
@@ -144,10 +163,9 @@ unsafe fn take_free(m: *mut Mutex, kind: Kind, result: c_int, pc: usize) -> c_in
 pub(crate) unsafe fn replay_retake(m: *mut Mutex, kind: Kind, result: c_int, pc: usize) -> c_int {
     // SAFETY: the program passed a mutex.
     let actual = unsafe { take_free(m, kind, result, pc) };
-    locks::holds(m as usize, Kind::Lock, pc);
-    logged::locked(m, Wait::Forever, pc);
+    operation(m, Kind::Lock, Wait::Forever, pc).completed();
     if Mutex::is_robust(m) {
-        races::robust(Mutex::cell(m), true);
+        Action::LocksRobustMutex(Mutex::cell(m)).report();
     }
     actual
 }
@@ -229,7 +247,8 @@ unsafe fn wait_briefly(m: *mut Mutex) {
 unsafe fn lock_replay_fast(m: *mut Mutex, pc: usize) -> c_int {
     // SAFETY: the program passed a mutex. A mutex of the default kind has an inline clock.
     unsafe {
-        let takes = |_| uncontended::try_take(m).then(|| logged::locked(m, Wait::Forever, pc)).is_some();
+        let takes =
+            |_| uncontended::try_take(m).then(|| operation(m, Kind::Lock, Wait::Forever, pc).completed()).is_some();
         let done = (*m).kind == 0 && replay::try_fast_path(Kind::Lock, pc, Mutex::cell(m), takes);
         if done { 0 } else { lock_slow(m, pc) }
     }
@@ -324,8 +343,11 @@ pub(crate) unsafe extern "C" fn unlock(m: *mut Mutex, pc: usize) -> c_int {
 unsafe fn unlock_replay_fast(m: *mut Mutex, pc: usize) -> c_int {
     // SAFETY: as in `lock_replay_fast`. No thread can take or destroy the mutex before the event is complete.
     unsafe {
-        let frees =
-            |tid| ((*m).owner as u32 == tid && uncontended::try_free(m)).then(|| logged::unlocked(m, pc)).is_some();
+        let frees = |tid| {
+            ((*m).owner as u32 == tid && uncontended::try_free(m))
+                .then(|| operation(m, Kind::Unlock, Wait::Forever, pc).completed())
+                .is_some()
+        };
         let done = (*m).kind == 0 && replay::try_fast_path(Kind::Unlock, pc, Mutex::cell(m), frees);
         if done { 0 } else { unlock_slow(m, pc) }
     }
@@ -359,19 +381,18 @@ pub(crate) unsafe fn release(m: *mut Mutex, kind: Kind, pc: usize, effect: impl 
             } else {
                 replay::enter(kind, pc);
             }
-            if races::is_on() && Mutex::is_foreign(m) {
-                races::unlocks_foreign_mutex(m as usize);
+            if are_accesses_wanted() && Mutex::is_foreign(m) {
+                Action::UnlocksForeignMutex(m as usize).report();
             }
             let robust = Mutex::is_robust(m).then(|| Mutex::cell(m));
             // Normally the clock must not be touched once the mutex is free, because its memory may be reused. In
             // replay no thread can take the mutex before this event is complete, so either order is safe.
             let (cell, exact) = (Mutex::cell(m), Mutex::has_exact_clock(m));
-            logged::unlocked(m, pc);
+            operation(m, Kind::Unlock, Wait::Forever, pc).completed();
             let result = effect();
-            locks::releases(m as usize);
             replay::leave_mutex(kind, cell, exact);
             if let Some(cell) = robust {
-                races::robust(cell, false);
+                Action::UnlocksRobustMutex(cell).report();
             }
             result
         }

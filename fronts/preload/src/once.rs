@@ -6,8 +6,8 @@
 
 use crate::{module, real};
 use core::sync::atomic::AtomicU32;
-use relive_rt::environment::mpi::guide;
 use relive_rt::gate::objects::once::{self, Entered};
+use relive_rt::gate::operation::Action;
 use relive_rt::state::thread;
 use relive_sys::interpose::trampoline::Frame;
 use relive_sys::trampoline;
@@ -41,7 +41,7 @@ unsafe extern "C" fn before(frame: *mut Frame) -> usize {
     // Count every call, even if the initialisation is done. Unlike C++ guards, libc has no inline fast path that could
     // skip a call.
     let number = thread::current_if_known().map_or(0, |t| t.count_call(true));
-    guide::count_once();
+    Action::CallsOnce.report();
     // SAFETY: `frame` is the trampoline's live frame, and its first argument is the program's control word.
     unsafe {
         let entered = once::enter(control(frame), || number as u64, (*frame).pc);

@@ -23,6 +23,7 @@ use relive_rt::environment::dispatch::passthrough::{self, child_made, fork_in_or
 use relive_rt::environment::memory::malloc;
 use relive_rt::environment::process::exec;
 use relive_rt::environment::process::single_replay::spawned_absent;
+use relive_rt::gate::operation::Action;
 use relive_rt::gate::{record, replay};
 use relive_rt::state::parent_link::{ParentLink, value_of};
 use relive_rt::state::{control, log, opaque, thread};
@@ -150,7 +151,7 @@ fn starting(pc: usize) -> Option<ParentLink> {
         Mode::Off => return None,
         Mode::Record => record::without_object(Kind::Spawn),
         Mode::Replay => {
-            relive_rt::tools::races::creates_process();
+            Action::CreatesProcess.report();
             replay::enter(Kind::Spawn, pc);
             lifecycle::announce_image();
             replay::leave(Kind::Spawn, &[], false);

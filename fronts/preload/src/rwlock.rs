@@ -4,18 +4,16 @@
 //! are ordered after the previous writer and before the next one, but not among themselves. `__cur_writer` shows
 //! whether an unlock is a writer's.
 
-use crate::logged::{self, Wait};
 use crate::real::{self, Deadline, Object};
 use crate::sharing;
 use core::ffi::c_int;
 use core::sync::atomic::Ordering;
 use relive_order::Kind;
-use relive_rt::environment::mpi::guide;
-use relive_rt::gate::schedule::locks;
+use relive_rt::gate::imposed;
+use relive_rt::gate::operation::{Details, Operation, Wait};
 use relive_rt::gate::{record, replay};
 use relive_rt::state::object_clock::ObjectClock;
 use relive_rt::state::thread;
-use relive_rt::tools::event_log::{self, Op};
 use relive_rt::{Mode, mode};
 use relive_sys::front;
 use relive_sys::linux::constants::errno::EBUSY;
@@ -45,6 +43,17 @@ fn pthread_clocks(lock: Object, offset: usize) -> &'static ObjectClock {
     sharing::cell(lock as usize + offset, field(lock, SHARED) != 0)
 }
 
+/// An operation on `lock`.
+#[inline(always)]
+fn operation(lock: Object, kind: Kind, wait: Wait, pc: usize) -> Operation<impl Fn() -> Details> {
+    Operation {
+        kind,
+        object: lock.addr(),
+        pc,
+        details: move || sharing::details(lock.addr(), field(lock, SHARED) != 0, wait),
+    }
+}
+
 fn record_acquired(lock: Object, clocks: impl Clocks, kind: Kind, result: c_int) -> c_int {
     let (w, r) = (clocks(lock, WRITERS), clocks(lock, READERS));
     match (result, kind) {
@@ -68,16 +77,14 @@ pub(crate) unsafe fn acquire(
         Mode::Record => {
             let blocking = if kind == Kind::ReadLock { real::rwlock_rdlock } else { real::rwlock_wrlock };
             // SAFETY: the program passed a lock.
-            record_acquired(lock, clocks, kind, guide::acquire(kind, pc, attempt, || unsafe { blocking(lock) }))
+            record_acquired(lock, clocks, kind, imposed::acquire(kind, pc, attempt, || unsafe { blocking(lock) }))
         }
         Mode::Replay => {
             if let Some(error) = replay::failure(kind) {
                 return error;
             }
-            locks::waits_for(lock as usize, kind, pc);
-            let op = if kind == Kind::ReadLock { Op::ReadLock } else { Op::WriteLock };
-            let described = || (logged::object(lock, field(lock, SHARED) != 0), wait.flags());
-            event_log::request(op, pc, described);
+            let operation = operation(lock, kind, wait, pc);
+            operation.requested();
             replay::enter(kind, pc);
             // SAFETY: the program passed a lock.
             let actual = unsafe {
@@ -88,8 +95,7 @@ pub(crate) unsafe fn acquire(
                 EBUSY => replay::busy(kind, pc, lock as usize),
                 error => replay::failed(kind, pc, 0, error as i64),
             }
-            locks::holds(lock as usize, kind, pc);
-            event_log::complete(op, pc, described);
+            operation.completed();
             replay::leave(kind, &[clocks(lock, WRITERS)], false);
             0
         }
@@ -144,10 +150,9 @@ pub(crate) unsafe fn release_rwlock(lock: Object, clocks: impl Clocks, pc: usize
         Mode::Replay => {
             replay::enter(Kind::RwUnlock, pc);
             let cell = clocks(lock, WRITERS);
-            event_log::complete(Op::Unlock, pc, || (logged::object(lock, field(lock, SHARED) != 0), 0));
+            operation(lock, Kind::RwUnlock, Wait::Forever, pc).completed();
             // SAFETY: the program passed a lock.
             let result = unsafe { real::rwlock_unlock(lock) };
-            locks::releases(lock as usize);
             replay::leave(Kind::RwUnlock, &[cell], false);
             return result;
         }

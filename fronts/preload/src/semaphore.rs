@@ -3,16 +3,14 @@
 //! A post is recorded before it takes effect, and a wait after it has succeeded. Every prefix of the resulting order
 //! therefore has enough posts for its waits, so in replay `sem_trywait` succeeds once the turn has come.
 
-use crate::logged::{self, Wait};
 use crate::real::{self, Object, Real, errno, set_errno};
 use crate::{cancel, sharing};
 use core::ffi::c_int;
 use relive_order::Kind;
-use relive_rt::environment::mpi::guide::{self, Attempt};
-use relive_rt::gate::schedule::locks;
+use relive_rt::gate::imposed::{self, Attempt};
+use relive_rt::gate::operation::{Details, Operation, Wait};
 use relive_rt::gate::{self, record, replay};
 use relive_rt::state::object_clock::ObjectClock;
-use relive_rt::tools::event_log::{self, Op, flag};
 use relive_rt::{Mode, mode};
 use relive_sys::front;
 use relive_sys::interpose::trampoline::Frame;
@@ -34,10 +32,18 @@ fn cell(semaphore: Object) -> &'static ObjectClock {
     sharing::cell(semaphore as usize, field(semaphore, SHARED) != 0)
 }
 
-/// The semaphore and its current value, for the event log.
-fn describe(semaphore: Object, wait: Wait) -> (event_log::Object, u64) {
-    let value = u64::from(field(semaphore, VALUE)) << flag::VALUE_SHIFT;
-    (logged::object(semaphore, field(semaphore, SHARED) != 0), value | wait.flags())
+/// An operation on `semaphore`.
+#[inline(always)]
+fn operation(semaphore: Object, kind: Kind, wait: Wait, pc: usize) -> Operation<impl Fn() -> Details> {
+    Operation {
+        kind,
+        object: semaphore.addr(),
+        pc,
+        details: move || Details {
+            count: field(semaphore, VALUE),
+            ..sharing::details(semaphore.addr(), field(semaphore, SHARED) != 0, wait)
+        },
+    }
 }
 
 /// Sets `errno` and returns -1.
@@ -53,7 +59,7 @@ front!(
 
 unsafe extern "C" fn post(semaphore: Object, pc: usize) -> c_int {
     let effect = || {
-        event_log::complete(Op::Post, pc, || describe(semaphore, Wait::Forever));
+        operation(semaphore, Kind::Post, Wait::Forever, pc).completed();
         // SAFETY: the program passed a semaphore.
         unsafe { real::sem_post(semaphore) }
     };
@@ -75,21 +81,21 @@ unsafe fn replay_wait(semaphore: Object, wait: Wait, pc: usize) -> c_int {
     if let Some(error) = replay::failure(Kind::SemWait) {
         return fail(error);
     }
-    locks::waits_for(semaphore as usize, Kind::SemWait, pc);
-    event_log::request(Op::SemaphoreWait, pc, || describe(semaphore, wait));
+    let operation = operation(semaphore, Kind::SemWait, wait, pc);
+    operation.requested();
     replay::enter(Kind::SemWait, pc);
     // SAFETY: the program passed a semaphore.
     if unsafe { real::sem_trywait(semaphore) } != 0 {
         replay::busy(Kind::SemWait, pc, semaphore as usize);
     }
-    event_log::complete(Op::SemaphoreWait, pc, || describe(semaphore, wait));
+    operation.completed();
     replay::leave(Kind::SemWait, &[cell(semaphore)], false);
     0
 }
 
 /// Performs a wait as the guiding order trace dictates and returns its result. Returns `None` if there is no guide.
 unsafe fn guided_wait(semaphore: Object, pc: usize) -> Option<c_int> {
-    match guide::attempt(Kind::SemWait, pc) {
+    match imposed::attempt(Kind::SemWait, pc) {
         Attempt::Free => None,
         Attempt::Fails(error) => Some(fail(error)),
         Attempt::Blocks => {
@@ -202,9 +208,9 @@ unsafe extern "C" fn getvalue(semaphore: Object, out: *mut c_int, pc: usize) -> 
             Mode::Record => {
                 let result = real::sem_getvalue(semaphore, out);
                 if result == 0 {
-                    *out = guide::result().unwrap_or(*out);
+                    *out = imposed::result().unwrap_or(*out);
                     record::result(*out as i64);
-                    guide::announce();
+                    imposed::announce();
                     record::without_object(Kind::LibcCall);
                 }
                 result

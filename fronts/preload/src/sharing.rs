@@ -5,6 +5,7 @@
 //! are cached by page.
 
 use core::sync::atomic::{AtomicU64, Ordering};
+use relive_rt::gate::operation::{Details, Wait};
 use relive_rt::state::control;
 use relive_rt::state::object_clock::{self, ObjectClock};
 use relive_sys::linux::constants::PAGE;
@@ -48,4 +49,9 @@ pub(crate) fn identity(address: usize) -> Option<u64> {
         cached_page.store(name, Ordering::Release);
     }
     (found != PRIVATE).then(|| found.wrapping_add((address - page) as u64 * 4))
+}
+
+/// The details of an operation on the object at `address`, given its own process-shared flag.
+pub(crate) fn details(address: usize, is_shared: bool, wait: Wait) -> Details {
+    Details { shared_key: is_shared.then(|| identity(address)).flatten(), wait, ..Details::default() }
 }

@@ -22,12 +22,12 @@ use relive_rt::environment::memory::malloc::{self, Arenas};
 use relive_rt::environment::mpi::{self, Role};
 use relive_rt::environment::process::vfork;
 use relive_rt::environment::signals::{altstack, masks};
+use relive_rt::gate::operation::Action;
 use relive_rt::gate::signals::deferred::{self, Arrival};
 use relive_rt::gate::signals::positioned;
 use relive_rt::gate::{replay, schedule};
 use relive_rt::state::thread::{self, Thread};
 use relive_rt::state::{control, opaque};
-use relive_rt::tools::races;
 use relive_rt::{Mode, mode};
 use relive_sys::abi::tls;
 use relive_sys::interpose::runtime_stack;
@@ -126,7 +126,7 @@ unsafe extern "C" fn before_handler(frame: *mut Frame) -> usize {
         }
         // The handler may allocate, wait for a thread that does, or never return.
         let was_in_allocator = if malloc::leave() { WAS_IN_ALLOCATOR } else { 0 };
-        races::starts_handler(number as u32);
+        Action::StartsHandler(number as u32).report();
         let flags = disposition.flags.load(Ordering::Relaxed);
         if let Some(thread) = thread::current_if_known() {
             thread.signals.restarts = flags & SA_RESTART != 0;

@@ -1,19 +1,23 @@
 //! Interceptors of pthread spin locks. They work like those of mutexes, but the clock is in the table, because a spin
 //! lock is a single word.
 
-use crate::logged::{self, Wait};
 use crate::real::{self, Object};
 use crate::sharing;
 use core::ffi::c_int;
 use relive_order::Kind;
-use relive_rt::environment::mpi::guide;
-use relive_rt::gate::schedule::locks;
+use relive_rt::gate::imposed;
+use relive_rt::gate::operation::{Details, Operation, Wait};
 use relive_rt::gate::{self, record, replay};
 use relive_rt::state::thread;
-use relive_rt::tools::event_log::{self, Op};
 use relive_rt::{Mode, mode};
 use relive_sys::front;
 use relive_sys::linux::syscall;
+
+/// A spin lock has no process-shared flag, so any may be shared.
+#[inline(always)]
+fn operation(lock: Object, kind: Kind, wait: Wait, pc: usize) -> Operation<impl Fn() -> Details> {
+    Operation { kind, object: lock.addr(), pc, details: move || sharing::details(lock.addr(), true, wait) }
+}
 
 fn acquire(lock: Object, wait: Wait, pc: usize, attempt: unsafe fn(Object) -> c_int) -> c_int {
     match mode() {
@@ -21,7 +25,7 @@ fn acquire(lock: Object, wait: Wait, pc: usize, attempt: unsafe fn(Object) -> c_
         Mode::Off => unsafe { attempt(lock) },
         Mode::Record => {
             // SAFETY: the program passed a spin lock.
-            let result = unsafe { guide::acquire(Kind::SpinLock, pc, || attempt(lock), || real::spin_lock(lock)) };
+            let result = unsafe { imposed::acquire(Kind::SpinLock, pc, || attempt(lock), || real::spin_lock(lock)) };
             if result == 0 {
                 record::shared(&sharing::cell_by_mapping(lock as usize).clock, Kind::SpinLock);
             } else {
@@ -33,17 +37,14 @@ fn acquire(lock: Object, wait: Wait, pc: usize, attempt: unsafe fn(Object) -> c_
             if let Some(error) = replay::failure(Kind::SpinLock) {
                 return error;
             }
-            locks::waits_for(lock as usize, Kind::SpinLock, pc);
-            // A spin lock has no process-shared flag.
-            let described = || (logged::object(lock, true), wait.flags());
-            event_log::request(Op::SpinLock, pc, described);
+            let operation = operation(lock, Kind::SpinLock, wait, pc);
+            operation.requested();
             replay::enter(Kind::SpinLock, pc);
             // SAFETY: the program passed a spin lock.
             if unsafe { real::spin_trylock(lock) } != 0 {
                 replay::busy(Kind::SpinLock, pc, lock as usize);
             }
-            locks::holds(lock as usize, Kind::SpinLock, pc);
-            event_log::complete(Op::SpinLock, pc, described);
+            operation.completed();
             replay::leave(Kind::SpinLock, &[sharing::cell_by_mapping(lock as usize)], false);
             0
         }
@@ -87,8 +88,7 @@ front!(
 
 unsafe extern "C" fn spin_unlock(lock: Object, pc: usize) -> c_int {
     let unlock = || {
-        locks::releases(lock as usize);
-        event_log::complete(Op::Unlock, pc, || (logged::object(lock, true), 0));
+        operation(lock, Kind::SpinUnlock, Wait::Forever, pc).completed();
         // SAFETY: the program passed a spin lock.
         unsafe { real::spin_unlock(lock) }
     };

@@ -30,9 +30,9 @@ use core::sync::atomic::Ordering;
 use list::Filter;
 use relive_order::Kind;
 use relive_rt::Mode;
-use relive_rt::environment::mpi::guide;
 use relive_rt::environment::ordering::io;
 use relive_rt::environment::output::prints;
+use relive_rt::gate::imposed;
 use relive_rt::gate::{kernel_clock, replay};
 use relive_rt::state::object_clock::{Internal, internal};
 use relive_rt::state::thread;
@@ -308,7 +308,7 @@ unsafe extern "C" fn unwound(frame: *mut Frame) {
 }
 
 fn leave_list(call: &Operating) {
-    guide::announce();
+    imposed::announce();
     list::leave(call.own[LIST], call.frame.pc);
 }
 
@@ -346,7 +346,7 @@ fn all(call: &mut Operating, filter: Filter, also_real: bool) -> usize {
         START => {
             call.state = FLUSHED;
             call.own = [0; 8];
-            guide::wait_and_announce(call.frame.pc);
+            imposed::wait_and_announce(call.frame.pc);
             call.own[LIST] = list::enter(call.frame.pc);
         }
         FLUSHED => {

@@ -9,20 +9,18 @@ pub(crate) mod stack;
 use crate::lazy_init::preinit_before_threads;
 use crate::libc_state::thread_mode;
 use crate::loader::LOADER;
-use crate::logged::Wait;
 use crate::real::{self, Object, Real};
 use crate::{cancel, module, signals};
 use core::ffi::{c_char, c_int};
 use relive_order::Kind;
 use relive_rt::environment::memory::malloc::reserved;
 use relive_rt::environment::memory::{heap, thread_stacks};
-use relive_rt::environment::mpi::guide::{self, Attempt};
 use relive_rt::environment::process::new_thread::{self, WIPED_BYTES};
+use relive_rt::gate::imposed::{self, Attempt};
+use relive_rt::gate::operation::{Action, Details, Operation, Wait};
 use relive_rt::gate::{record, replay};
 use relive_rt::lifecycle::{self, Creation};
 use relive_rt::state::{control, opaque, thread};
-use relive_rt::tools::event_log::{self, Op};
-use relive_rt::tools::races;
 use relive_rt::{Mode, mode};
 use relive_sys::interpose::runtime_stack;
 use relive_sys::interpose::trampoline::Frame;
@@ -260,7 +258,7 @@ pub(crate) unsafe fn before_any_join(frame: *mut Frame, real: &Real, blocking: &
         if let Some(thread) = thread::current_if_known() {
             thread.joining = frame.scratch[CHILD] as lifecycle::Child;
         }
-        return match guide::attempt(Kind::Join, frame.pc) {
+        return match imposed::attempt(Kind::Join, frame.pc) {
             Attempt::Free => real.address(),
             Attempt::Blocks => blocking.address(),
             Attempt::Fails(error) => {
@@ -279,7 +277,8 @@ pub(crate) unsafe fn before_any_join(frame: *mut Frame, real: &Real, blocking: &
     // SAFETY: a thread state stays valid until its thread is joined.
     if let Some(child) = unsafe { (frame.scratch[CHILD] as lifecycle::Child).as_ref() } {
         let wait = if core::ptr::eq(real, blocking) { Wait::Forever } else { Wait::MayFail };
-        event_log::request(Op::Join, frame.pc, || (event_log::Object::thread(child.index), wait.flags()));
+        let details = || Details { wait, ..Details::default() };
+        Operation { kind: Kind::Join, object: child.index as usize, pc: frame.pc, details }.requested();
     }
     blocking.address()
 }
@@ -361,8 +360,7 @@ unsafe extern "C" fn set_name(handle: usize, name: *const c_char, _pc: usize) ->
     unsafe {
         let result = real::set_name(handle, name);
         if let (0, Some(thread_state)) = (result, thread::find(handle)) {
-            races::named((*thread_state).index, name.addr());
-            event_log::named((*thread_state).index, name.addr());
+            Action::NamesThread((*thread_state).index, core::ffi::CStr::from_ptr(name)).report();
         }
         result
     }

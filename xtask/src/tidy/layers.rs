@@ -9,7 +9,7 @@ use std::path::Path;
 
 /// The top-level modules of each layered crate, from the highest layer to the lowest.
 const LAYERS: &[(&str, &[&str])] = &[
-    ("crates/rt", &["environment", "lifecycle", "gate", "tools", "stream", "state"]),
+    ("crates/rt", &["observers", "environment", "lifecycle", "gate", "tools", "stream", "state"]),
     (
         "crates/patch",
         &["handover", "allocator", "breakpoint", "atomics", "nondet", "syscalls", "vdso", "rewrite", "analysis"],

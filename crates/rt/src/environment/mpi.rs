@@ -12,7 +12,7 @@
 //! | replay a self-contained trace | | restored | no |
 //!
 //! Reading order: `interpose` (how calls get here), `call` (what every call does), `log`, then one family such as
-//! `receive`. `contained` stores and restores results. [`guide`] orders the threads while a trace is derived.
+//! `receive`. `contained` stores and restores results. `guide` orders the threads while a trace is derived.
 //! `openmp` and `instructions` add what hybrid programs need to an order trace.
 
 pub mod boundary;
@@ -24,7 +24,7 @@ mod complete;
 mod contained;
 mod datatype;
 mod divergence;
-pub mod guide;
+pub(crate) mod guide;
 mod hwloc;
 pub(crate) mod instructions;
 mod interpose;

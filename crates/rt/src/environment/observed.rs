@@ -4,6 +4,7 @@
 //! bytes. Value records exist in every trace, also in one made with `--order-only`.
 
 use crate::environment::mpi::guide;
+use crate::gate::imposed;
 use crate::gate::replay::cursor::Cursor;
 use crate::gate::{divergence, record, replay};
 use crate::state::thread;
@@ -48,7 +49,7 @@ fn record_observed_bytes(bytes: &mut [u8]) {
         word[..part.len()].copy_from_slice(part);
         record::result(i64::from_le_bytes(word));
     }
-    guide::announce();
+    imposed::announce();
     record::without_object(Kind::LibcCall);
 }
 

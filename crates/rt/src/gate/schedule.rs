@@ -30,7 +30,7 @@ use relive_trace::schedule::Position;
 
 pub(crate) use blocking::may_wait;
 pub(crate) use code::{note_code, note_vdso};
-pub use debugger::locks;
+pub(crate) use debugger::locks;
 pub(crate) use debugger::{before_fatal_signal, hold};
 pub(crate) use driven::{holding, is_driven, yield_to};
 pub use hooks::install;

@@ -1,13 +1,14 @@
 //! The start of a process image: it attaches to the session and adopts its first thread.
 
 use super::{begin_replay, child_process_in_plan, enter_replay, open_derived_stream};
+use crate::gate::observer::Observer;
 use crate::state::control::mode_of_session::SessionMode;
 use crate::state::control::{self, AttachError, Mode};
 use crate::state::parent_link::{ParentLink, SessionVariables};
 use crate::state::{log, thread};
 use crate::stream::{chunk, limit, writer};
 use crate::tools::event_log;
-use crate::upcalls;
+use crate::upcalls::Observers;
 use core::sync::atomic::Ordering;
 use relive_sys::abi::tls;
 use relive_sys::linux::{constants, signal, syscall};
@@ -39,7 +40,9 @@ pub fn start(environment: SessionVariables) {
 fn start_recording(link: Option<ParentLink>) {
     let control = control::control_block();
     let index = match link {
-        Some(link) => upcalls::guide_next_index(link.parent, link.child_number),
+        Some(link) => {
+            Observers::index_of_child(link.parent, link.child_number).unwrap_or_else(control::new_thread_index)
+        }
         None => 0,
     };
     control.next_thread.fetch_max(1, Ordering::Relaxed);

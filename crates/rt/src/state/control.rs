@@ -123,6 +123,11 @@ pub fn format_is_at_least(version: u32) -> bool {
     control_block().recorded_version >= version
 }
 
+/// Takes the next unused thread index of a recording.
+pub(crate) fn new_thread_index() -> u32 {
+    control_block().next_thread.fetch_add(1, Ordering::Relaxed)
+}
+
 /// Whether the launcher has exited. It may be a zombie, since its parent may first read the program's output to the
 /// end.
 pub fn has_lost_launcher() -> bool {

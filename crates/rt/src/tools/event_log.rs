@@ -1,6 +1,6 @@
 //! Writes the event log of a replay, from which the launcher builds the timeline.
 //!
-//! An interceptor calls [`request`] before an operation that may wait, and [`complete`] after any operation, while it
+//! The gate calls [`request`] before an operation that may wait, and [`complete`] after any operation, while it
 //! still has the turn. A thread whose last record is a request was blocked when the recording ended.
 //!
 //! Each record carries the time for which the thread has run since its previous one. The waits that only the replay
@@ -19,7 +19,7 @@ use crate::upcalls;
 use core::ptr::null_mut;
 use core::sync::atomic::{AtomicPtr, Ordering};
 use relive_eventlog::{LogFile, Record};
-pub use relive_eventlog::{Op, flag};
+pub(crate) use relive_eventlog::{Op, flag};
 use relive_sys::abi::tls;
 use relive_sys::linux::signal::Context;
 
@@ -28,7 +28,7 @@ static FILE: AtomicPtr<LogFile<'static>> = AtomicPtr::new(null_mut());
 
 /// A synchronisation object.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Object {
+pub(crate) struct Object {
     /// Its address.
     pub address: u64,
     /// What identifies it in every process that maps it; 0 if it is private.
@@ -37,12 +37,12 @@ pub struct Object {
 
 impl Object {
     /// An object that no other process maps.
-    pub const fn private(address: usize) -> Self {
+    pub(crate) const fn private(address: usize) -> Self {
         Self { address: address as u64, key: 0 }
     }
 
     /// The thread with this index.
-    pub const fn thread(index: u32) -> Self {
+    pub(crate) const fn thread(index: u32) -> Self {
         Self { address: index as u64, key: 0 }
     }
 
@@ -53,7 +53,7 @@ impl Object {
 
 /// Whether this process writes an event log.
 #[inline(always)]
-pub fn is_on() -> bool {
+pub(crate) fn is_on() -> bool {
     !FILE.load(Ordering::Relaxed).is_null()
 }
 
@@ -106,7 +106,7 @@ fn log_start(thread: &mut Thread) {
 
 /// Discards the time that the runtime has taken to start up in this process. `auxiliary` is the address of the
 /// auxiliary vector, which lies above all frames of the main thread.
-pub fn program_starts(auxiliary: usize) {
+pub(crate) fn program_starts(auxiliary: usize) {
     if let Some(thread) = logging_thread() {
         thread.log.own_stack = auxiliary..auxiliary;
         thread.log.stopwatch.resume();
@@ -135,7 +135,7 @@ pub(crate) fn crashed(signal: u32, context: &Context) {
 
 /// Logs that the calling thread asks at `pc` for an operation that may wait. `describe` returns its object and detail.
 #[inline(always)]
-pub fn request(op: Op, pc: usize, describe: impl FnOnce() -> (Object, u64)) {
+pub(crate) fn request(op: Op, pc: usize, describe: impl FnOnce() -> (Object, u64)) {
     if let Some(thread) = logging_thread() {
         let (object, detail) = describe();
         log_request(thread, object.record(op, detail), pc);
@@ -144,7 +144,7 @@ pub fn request(op: Op, pc: usize, describe: impl FnOnce() -> (Object, u64)) {
 
 /// Logs that an operation of the calling thread has taken effect. It must be called before another thread can see that.
 #[inline(always)]
-pub fn complete(op: Op, pc: usize, describe: impl FnOnce() -> (Object, u64)) {
+pub(crate) fn complete(op: Op, pc: usize, describe: impl FnOnce() -> (Object, u64)) {
     if let Some(thread) = logging_thread() {
         let (object, detail) = describe();
         log_completion(thread, object.record(op, detail), pc);
@@ -198,7 +198,7 @@ pub(crate) fn append_note(thread: &mut Thread, record: Record<'_>) {
 ///
 /// # Safety
 /// `name` must be readable up to its zero or the kernel's limit for thread names.
-pub unsafe fn named(index: u32, name: usize) {
+pub(crate) unsafe fn named(index: u32, name: usize) {
     const NAME_BYTES_MAX: usize = 15;
     let Some(thread) = logging_thread() else { return };
     // SAFETY: no earlier byte was zero, so the caller guarantees that this one is readable.
@@ -209,7 +209,7 @@ pub unsafe fn named(index: u32, name: usize) {
 }
 
 /// The detail of a wait that has timed out at `deadline`, the address of an absolute `struct timespec`.
-pub fn timed_out_at(deadline: usize) -> u64 {
+pub(crate) fn timed_out_at(deadline: usize) -> u64 {
     let nanoseconds = logging_thread().map_or(0, |thread| syscalls::until(thread, deadline));
     flag::MAY_FAIL | flag::NOT_WOKEN | nanoseconds << flag::VALUE_SHIFT
 }

@@ -35,7 +35,7 @@ mod quiescent;
 mod redundant_unlocks;
 mod release_epoch;
 mod result_file;
-pub mod robust;
+pub(crate) mod robust;
 mod segment_stats;
 mod single_threaded;
 mod thread_names;
@@ -48,10 +48,10 @@ pub(crate) use content::Content;
 use core::ops::Range;
 use core::sync::atomic::{AtomicBool, Ordering};
 use detect::{Detector, OrderedAccess};
-pub use hand_overs::{installs_handler, leaves_stream_buffer, starts_handler};
+pub(crate) use hand_overs::{installs_handler, leaves_stream_buffer, starts_handler};
 pub(crate) use hooks::is_hooked;
 pub(crate) use identify::{is_hot, is_saturated};
-pub use misuse::unlocks_foreign_mutex;
+pub(crate) use misuse::unlocks_foreign_mutex;
 pub(crate) use openmp::follows_constructs as follows_openmp_constructs;
 pub(crate) use redundant_unlocks::RedundantUnlocks;
 pub(crate) use release_epoch::ClockCache;
@@ -123,7 +123,7 @@ enum DetectorEvent<'a> {
 
 /// True if race detection is on in this process.
 #[inline(always)]
-pub fn is_on() -> bool {
+pub(crate) fn is_on() -> bool {
     ON.load(Ordering::Relaxed)
 }
 
@@ -150,7 +150,7 @@ enum Pass {
 
 /// Starts race detection at start-up, if the launcher has requested it. Returns false if there is not enough memory.
 #[must_use]
-pub fn begin() -> bool {
+pub(crate) fn begin() -> bool {
     let Some(pass) = wanted() else { return true };
     let begun = Detector::begin(pass, thread::current().index);
     hooks::look_up();
@@ -162,7 +162,7 @@ pub fn begin() -> bool {
 /// Reports an event. Call it during the event's turn, before any other event on its objects. `exact` is as for
 /// [`crate::gate::replay::leave`].
 #[inline(always)]
-pub fn event(kind: Kind, cells: &[&ObjectClock], exact: bool) {
+pub(crate) fn event(kind: Kind, cells: &[&ObjectClock], exact: bool) {
     if is_on() {
         dispatch(&DetectorEvent::Event { kind, cells, exact });
     }
@@ -170,7 +170,7 @@ pub fn event(kind: Kind, cells: &[&ObjectClock], exact: bool) {
 
 /// A faster [`event`] for a mutex that has an object clock of its own.
 #[inline(always)]
-pub fn mutex(kind: Kind, cell: &ObjectClock) {
+pub(crate) fn mutex(kind: Kind, cell: &ObjectClock) {
     let by = |function| relive_dbi::native(function, core::ptr::from_ref(cell).addr());
     match kind {
         Kind::Lock if release_epoch::is_enabled() => {
@@ -189,51 +189,51 @@ pub fn mutex(kind: Kind, cell: &ObjectClock) {
 
 /// True if the instructions that the recording orders must be reported to [`ordered_access`].
 #[inline]
-pub fn follows_atomic_edges() -> bool {
+pub(crate) fn follows_atomic_edges() -> bool {
     is_on() && Detector::get().follows_atomic_edges()
 }
 
 /// Reports that the ordered instruction at `pc` has accessed `address` during its turn, so that it acquires or
 /// releases.
-pub fn ordered_access(pc: usize, code: &'static [u8], address: usize) {
+pub(crate) fn ordered_access(pc: usize, code: &'static [u8], address: usize) {
     dispatch(&DetectorEvent::OrderedAccess(OrderedAccess { pc, code, address }));
 }
 
 /// True if events of this kind only release, or get their result from memory.
-pub fn is_release_or_atomic(kind: Kind) -> bool {
+pub(crate) fn is_release_or_atomic(kind: Kind) -> bool {
     kind == Kind::Atomic || edges::only_releases(kind)
 }
 
 /// Reports that the calling thread, which another thread of the process created, has started.
-pub fn started() {
+pub(crate) fn started() {
     if is_on() {
         dispatch(&DetectorEvent::Started);
     }
 }
 
 /// Reports that the calling thread is about to create thread `index`.
-pub fn created(index: u32) {
+pub(crate) fn created(index: u32) {
     if is_on() {
         dispatch(&DetectorEvent::Created(index));
     }
 }
 
 /// Reports that the calling thread has joined thread `index`.
-pub fn joined(index: u32) {
+pub(crate) fn joined(index: u32) {
     if is_on() {
         dispatch(&DetectorEvent::Joined(index));
     }
 }
 
 /// Reports that the calling thread has locked (`taken`, possibly recursively) or unlocked a robust mutex.
-pub fn robust(cell: &ObjectClock, taken: bool) {
+pub(crate) fn robust(cell: &ObjectClock, taken: bool) {
     if is_on() {
         dispatch(&DetectorEvent::Robust { cell, taken });
     }
 }
 
 /// Reports that the calling thread found a once initialiser completed.
-pub fn once_done(cell: &ObjectClock) {
+pub(crate) fn once_done(cell: &ObjectClock) {
     if is_on() {
         dispatch(&DetectorEvent::OnceDone(cell));
     }
@@ -241,7 +241,7 @@ pub fn once_done(cell: &ObjectClock) {
 
 /// Reports that the calling thread must wait for its turn. The awaited event is not ordered before it yet, so its
 /// segment usually ends here.
-pub fn pauses() {
+pub(crate) fn pauses() {
     if is_on() {
         dispatch(&DetectorEvent::Pauses);
     }
@@ -249,28 +249,28 @@ pub fn pauses() {
 
 /// Reports that the calling thread is about to wait for a long time, or has diverged. Its accesses are submitted now,
 /// in case it never continues.
-pub fn waits() {
+pub(crate) fn waits() {
     if is_on() {
         dispatch(&DetectorEvent::Waits);
     }
 }
 
 /// Reports that the calling thread is about to create a process.
-pub fn creates_process() {
+pub(crate) fn creates_process() {
     if is_on() {
         dispatch(&DetectorEvent::DescriptorsShared);
     }
 }
 
 /// Resets the detector in a fork child. The child's only thread must have its identity by now.
-pub fn forked() {
+pub(crate) fn forked() {
     if is_on() {
         dispatch(&DetectorEvent::Forked);
     }
 }
 
 /// Reports that the process is about to call `execve`.
-pub fn leaves_image() {
+pub(crate) fn leaves_image() {
     if is_on() {
         relive_dbi::native(report_process_end, 0);
     }
@@ -282,7 +282,7 @@ extern "C" fn report_process_end(_: usize) {
 
 /// Resets the shadow state of a range that now holds a new object, such as a stack or a mapping.
 #[inline]
-pub fn reset_range(start: usize, bytes: usize) {
+pub(crate) fn reset_range(start: usize, bytes: usize) {
     if is_on() {
         dispatch(&DetectorEvent::Reset(range(start, bytes)));
     }
@@ -290,7 +290,7 @@ pub fn reset_range(start: usize, bytes: usize) {
 
 /// Reports that a heap block was allocated for a request of `asked` bytes.
 #[inline]
-pub fn allocated(start: usize, bytes: usize, asked: usize) {
+pub(crate) fn allocated(start: usize, bytes: usize, asked: usize) {
     if is_on() {
         dispatch(&DetectorEvent::Allocated { block: range(start, bytes), asked: asked as u64 });
     }
@@ -298,7 +298,7 @@ pub fn allocated(start: usize, bytes: usize, asked: usize) {
 
 /// Reports that a heap block is about to be freed.
 #[inline]
-pub fn freed(start: usize, bytes: usize) {
+pub(crate) fn freed(start: usize, bytes: usize) {
     if is_on() {
         dispatch(&DetectorEvent::Freed(range(start, bytes)));
     }
@@ -322,7 +322,7 @@ pub(crate) fn leaves_allocator() {
 /// Reports a futex wait or wake on `word`. That makes it a synchronisation variable, like a word that locked
 /// instructions touch.
 #[inline]
-pub fn futex_word(word: usize) {
+pub(crate) fn futex_word(word: usize) {
     if is_on() && control::has_flag(flag::RACES) {
         relive_dbi::native(note_variable, word);
     }
@@ -336,7 +336,7 @@ extern "C" fn note_variable(word: usize) {
 
 /// Reports that a system call wrote its result to a range.
 #[inline]
-pub fn written(start: usize, bytes: usize) {
+pub(crate) fn written(start: usize, bytes: usize) {
     if is_on() && !has_one_thread() {
         dispatch(&DetectorEvent::SyscallAccess { written: true, range: range(start, bytes) });
     }
@@ -344,7 +344,7 @@ pub fn written(start: usize, bytes: usize) {
 
 /// Reports that a system call read a range.
 #[inline]
-pub fn syscall_read(start: usize, bytes: usize) {
+pub(crate) fn syscall_read(start: usize, bytes: usize) {
     if is_on() && !has_one_thread() && bytes > 0 {
         dispatch(&DetectorEvent::SyscallAccess { written: false, range: range(start, bytes) });
     }
@@ -354,7 +354,7 @@ pub fn syscall_read(start: usize, bytes: usize) {
 ///
 /// # Safety
 /// The memory that its arguments point to must be readable.
-pub unsafe fn syscall_returned(number: usize, arguments: &[usize; 6], result: isize) {
+pub(crate) unsafe fn syscall_returned(number: usize, arguments: &[usize; 6], result: isize) {
     if (number, arguments[0], result) == (PRCTL, PR_SET_NAME, 0) {
         // SAFETY: the caller guarantees that the name is readable.
         unsafe { named(thread::current().index, arguments[1]) };
@@ -369,7 +369,7 @@ pub unsafe fn syscall_returned(number: usize, arguments: &[usize; 6], result: is
 ///
 /// # Safety
 /// `name` must be readable up to its terminating zero or the kernel's limit for thread names.
-pub unsafe fn named(thread: u32, name: usize) {
+pub(crate) unsafe fn named(thread: u32, name: usize) {
     if is_on() {
         // SAFETY: the caller guarantees that the name is readable.
         dispatch(&DetectorEvent::Named { thread, name: unsafe { thread_names::read(name) } });

@@ -10,7 +10,7 @@ use crate::loader::{LOADER, redirects_lookups};
 use crate::real::{Real, in_time};
 use crate::variadic::{Call, entry, steps};
 use core::ffi::{CStr, c_char, c_int, c_void};
-use relive_rt::environment::mpi::guide;
+use relive_rt::gate::imposed;
 use relive_sys::image::real_symbol::{next_symbol, symbol_in};
 use relive_sys::interpose::trampoline::Frame;
 use relive_sys::trampoline;
@@ -131,7 +131,7 @@ fn find(real: &Real, pc: usize) {
     }
     let is_ordered = redirects_lookups();
     if is_ordered {
-        guide::wait_and_announce(pc);
+        imposed::wait_and_announce(pc);
         LOADER.enter(pc);
     }
     real.look_up_if_present();
@@ -148,7 +148,7 @@ fn find(real: &Real, pc: usize) {
         }
     }
     if is_ordered {
-        guide::announce();
+        imposed::announce();
         LOADER.leave(pc);
     }
 }

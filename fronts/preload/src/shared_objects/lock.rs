@@ -4,13 +4,13 @@
 //! and a writer that finds readers waiting lets them go first.
 
 use super::clocks::shared_object_clock;
-use crate::logged::Wait;
 use crate::rwlock::{PREFERENCE, STATE};
 use crate::{real, rwlock};
 use core::ffi::c_int;
 use core::sync::atomic::{AtomicU32, Ordering};
 use relive_interface::{Access, Object};
 use relive_order::Kind;
+use relive_rt::gate::operation::Wait;
 
 /// `PTHREAD_RWLOCK_PREFER_WRITER_NONRECURSIVE_NP`
 const PREFER_WRITERS: u32 = 2;

@@ -10,9 +10,9 @@ use core::sync::atomic::Ordering;
 use relive_rt::environment::mpi;
 use relive_rt::environment::process::vfork;
 use relive_rt::environment::signals::fatal;
+use relive_rt::gate::operation;
 use relive_rt::gate::replay;
 use relive_rt::state::{control, opaque};
-use relive_rt::tools::races;
 use relive_rt::{Mode, mode};
 use relive_sys::front;
 use relive_sys::linux::constants::errno::EINVAL;
@@ -81,7 +81,7 @@ fn act(number: c_int, new: Option<&Action>, old: Option<&mut Action>) -> c_int {
             let is_mpi_library = mpi::is_library(action.handler);
             wanted.is_mpi_library.store(is_mpi_library, Ordering::Relaxed);
             HAS_HANDLERS.fetch_or(!is_mpi_library, Ordering::Relaxed);
-            races::installs_handler(number as u32);
+            operation::Action::InstallsHandler(number as u32).report();
             // Update the table before the kernel, because a signal may arrive at once.
             wanted.handler.store(action.handler, Ordering::Release);
             wanted.flags.store(action.flags, Ordering::Release);

@@ -6,7 +6,7 @@
 use crate::real::{self, Object};
 use core::ffi::c_int;
 use relive_order::Kind;
-use relive_rt::environment::mpi::guide;
+use relive_rt::gate::imposed;
 use relive_rt::gate::{record, replay};
 use relive_rt::state::thread;
 use relive_rt::{Mode, mode};
@@ -27,7 +27,7 @@ fn change(pc: usize, effect: impl FnOnce() -> c_int) -> c_int {
     match mode() {
         Mode::Off => effect(),
         Mode::Record => {
-            guide::announce();
+            imposed::announce();
             record::without_object(Kind::LibcCall);
             let result = effect();
             // Pending signals that were unblocked must be handled before the call returns.

@@ -14,7 +14,7 @@ use super::stream::{self, File};
 use crate::libc_state::multithreaded_mode;
 use relive_order::Kind;
 use relive_rt::environment::memory::malloc::{self, Arenas};
-use relive_rt::environment::mpi::guide;
+use relive_rt::gate::imposed;
 use relive_rt::gate::{record, replay};
 use relive_rt::state::object_clock::{Internal, internal};
 use relive_rt::state::thread;
@@ -89,7 +89,7 @@ fn event(pc: usize, effect: impl FnOnce()) {
         effect();
         replay::leave(Kind::LibcCall, &[internal(Internal::Streams)], false);
     } else {
-        guide::announce();
+        imposed::announce();
         record::shared(&internal(Internal::Streams).clock, Kind::LibcCall);
         effect();
     }
@@ -108,7 +108,7 @@ pub(crate) fn join(stream: File, pc: usize) {
         }
         let holds = holds_lock();
         if holds {
-            guide::wait(pc);
+            imposed::wait(pc);
             real::list_lock();
         }
         event(pc, || {
@@ -128,7 +128,7 @@ pub(super) fn unlink_for_close(stream: File, pc: usize) {
     unsafe {
         let holds = holds_lock();
         if holds {
-            guide::wait(pc);
+            imposed::wait(pc);
             real::list_lock();
         }
         stream::lock(stream, stream::Locker::Stdio, pc);

@@ -7,7 +7,7 @@ use super::Operating;
 use super::stream::{File, descriptor};
 use core::ffi::{CStr, c_char};
 use relive_rt::environment::mpi::values;
-use relive_rt::tools::races;
+use relive_rt::gate::operation::{Action, are_accesses_wanted};
 
 /// How a function uses the caller's buffer.
 enum Memory {
@@ -36,11 +36,11 @@ fn of(name: &CStr) -> Option<Memory> {
 
 /// Reports the reads of an operation that is about to run.
 pub(super) fn begins(call: &Operating) {
-    if races::is_on() {
+    if are_accesses_wanted() {
         let [start, size, count, ..] = call.frame.args;
         match of(call.subject.real.name()) {
-            Some(Memory::ReadsString) => races::syscall_read(start, string(start)),
-            Some(Memory::ReadsElements) => races::syscall_read(start, size.saturating_mul(count)),
+            Some(Memory::ReadsString) => Action::Reads(start, string(start)).report(),
+            Some(Memory::ReadsElements) => Action::Reads(start, size.saturating_mul(count)).report(),
             Some(Memory::WritesString | Memory::WritesElements) | None => {}
         }
     }
@@ -53,12 +53,12 @@ pub(super) fn ends(call: &Operating) {
         // SAFETY: `fread` has read this many elements from this live stream.
         unsafe { values::has_read(descriptor(stream as File), start, size * call.frame.result, call.frame.pc) };
     }
-    if races::is_on() {
+    if are_accesses_wanted() {
         let [start, size, ..] = call.frame.args;
         match (of(call.subject.real.name()), call.frame.result) {
             (_, 0) | (None | Some(Memory::ReadsString | Memory::ReadsElements), _) => {}
-            (Some(Memory::WritesString), _) => races::written(start, string(start)),
-            (Some(Memory::WritesElements), count) => races::written(start, size.saturating_mul(count)),
+            (Some(Memory::WritesString), _) => Action::Writes(start, string(start)).report(),
+            (Some(Memory::WritesElements), count) => Action::Writes(start, size.saturating_mul(count)).report(),
         }
     }
 }

@@ -3,16 +3,14 @@
 
 use super::{real, waiting};
 use crate::libc_state::thread_mode;
-use crate::logged;
 use crate::real::Object;
 use core::ffi::c_int;
 use core::ops::Range;
 use relive_order::Kind;
-use relive_rt::environment::mpi::guide;
+use relive_rt::gate::imposed;
+use relive_rt::gate::operation::{Action, Details, Operation, are_accesses_wanted};
 use relive_rt::gate::{record, replay};
 use relive_rt::state::object_clock::{self, ObjectClock};
-use relive_rt::tools::event_log::{self, Op, flag};
-use relive_rt::tools::races;
 use relive_rt::{Mode, mode};
 use relive_sys::front;
 use relive_trace::record::{Print, Record};
@@ -62,8 +60,14 @@ pub(super) enum Locker {
 fn unordered_buffer(stream: File) -> Option<Range<usize>> {
     /// The detector clears the buffer's history after each operation, which would take too long for a larger one.
     const BYTES_MAX: usize = 1 << 16;
-    let is_output = races::is_on() && descriptor(stream) >= 0 && !waiting::may_read(stream);
+    let is_output = are_accesses_wanted() && descriptor(stream) >= 0 && !waiting::may_read(stream);
     is_output.then(|| waiting::buffer(stream)).filter(|buffer| buffer.len() <= BYTES_MAX)
+}
+
+/// An operation on a stream's lock, which is recursive.
+#[inline(always)]
+fn operation(stream: File, kind: Kind, pc: usize) -> Operation<impl Fn() -> Details> {
+    Operation { kind, object: stream.addr(), pc, details: || Details { is_reentrant: true, ..Details::default() } }
 }
 
 /// Completes a replayed event on a stream.
@@ -76,15 +80,15 @@ fn leave(kind: Kind, stream: File, has_edge: bool) {
 #[inline]
 pub(super) fn lock(stream: File, locker: Locker, pc: usize) {
     if mode() == Mode::Replay {
-        event_log::request(Op::StreamLock, pc, || (logged::object(stream, false), flag::REENTRANT));
+        operation(stream, Kind::StreamLock, pc).requested();
         replay::enter(Kind::StreamLock, pc);
         // SAFETY: the stream is live. Only an internal libc operation, which finishes without waiting, can hold its
         // lock.
         unsafe { real::flockfile(stream) };
-        logged::stream_event(Kind::StreamLock, stream, pc);
+        operation(stream, Kind::StreamLock, pc).completed();
         leave(Kind::StreamLock, stream, locker == Locker::Program || unordered_buffer(stream).is_none());
     } else {
-        guide::wait(pc);
+        imposed::wait(pc);
         // SAFETY: the stream is live.
         unsafe { real::flockfile(stream) };
         record::shared(&cell(stream).clock, Kind::StreamLock);
@@ -110,10 +114,10 @@ pub(super) fn mark(print: Option<Print>) {
 pub(super) fn unlock(stream: File, locker: Locker, pc: usize) {
     if mode() == Mode::Replay {
         replay::enter(Kind::StreamUnlock, pc);
-        let is_unordered = unordered_buffer(stream).map(races::leaves_stream_buffer).is_some();
+        let is_unordered = unordered_buffer(stream).map(|buffer| Action::LeavesStreamBuffer(buffer).report()).is_some();
         // SAFETY: the stream is live, and the calling thread holds its lock.
         unsafe { real::funlockfile(stream) };
-        logged::stream_event(Kind::StreamUnlock, stream, pc);
+        operation(stream, Kind::StreamUnlock, pc).completed();
         leave(Kind::StreamUnlock, stream, locker == Locker::Program || !is_unordered);
     } else {
         record::shared(&cell(stream).clock, Kind::StreamUnlock);
@@ -126,7 +130,7 @@ pub(super) fn unlock(stream: File, locker: Locker, pc: usize) {
 pub(super) fn event(kind: Kind, stream: File, pc: usize) {
     if mode() == Mode::Replay {
         replay::enter(kind, pc);
-        logged::stream_event(kind, stream, pc);
+        operation(stream, kind, pc).completed();
         replay::leave(kind, &[cell(stream)], false);
     } else {
         record::shared(&cell(stream).clock, kind);
@@ -187,7 +191,7 @@ unsafe extern "C" fn ftrylockfile_front(stream: File, pc: usize) -> c_int {
                 0
             };
             // SAFETY: as above.
-            let result = guide::acquire(Kind::StreamLock, pc, || unsafe { real::ftrylockfile(stream) }, blocking);
+            let result = imposed::acquire(Kind::StreamLock, pc, || unsafe { real::ftrylockfile(stream) }, blocking);
             if result == 0 {
                 record::shared(&cell(stream).clock, Kind::StreamLock);
             } else {

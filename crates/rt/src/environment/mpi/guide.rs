@@ -5,11 +5,14 @@
 //! its turn by the order trace's timestamps. Attempts that failed there fail again. Releases need not wait.
 //!
 //! Events of the families libc, atomic and MPI exist in both kinds, so an interceptor says which ones count:
-//! [`announce`]. A process with one thread needs no guide, unless the order trace has values that it observed.
+//! [`gate::imposed::announce`]. A process with one thread needs no guide, unless the order trace has values that it observed.
 
 use super::{Role, divergence, lifecycle, role};
 use crate::environment::observed;
 use crate::gate;
+use crate::gate::imposed::Attempt;
+use crate::gate::observer::Observer;
+use crate::gate::operation::Action;
 use crate::gate::replay::cursor::Cursor;
 use crate::gate::replay::turn::{self, EarlyWake, SkipDiverged};
 use crate::gate::schedule::outside;
@@ -24,7 +27,7 @@ use relive_trace::record::Record;
 
 /// One thread's position in the order trace.
 #[derive(Debug)]
-pub(super) struct Guide {
+pub(crate) struct Guide {
     slot: &'static TurnSlot,
     jumps: Cursor,
     results: Cursor,
@@ -80,67 +83,11 @@ fn guide() -> Option<&'static mut Guide> {
     super::state_of(thread::current_if_known()?).guide.as_mut()
 }
 
-/// The index for a new thread of a recording: under a guide the one that it has in the order trace.
-pub(crate) fn next_index(parent: u32, child_number: u32) -> u32 {
-    let control = control::control_block();
-    let is_guided = control::has_flag(flag::GUIDED) && parent < control.thread_count;
-    let recorded = is_guided.then(|| control::plan().child(parent, child_number)).flatten();
-    recorded.unwrap_or_else(|| control.next_thread.fetch_add(1, Ordering::Relaxed))
-}
-
-/// Prepares a thread before the event of its creation, so that no later event can overtake its first one.
-pub(crate) fn prepare(thread: &mut Thread) {
-    let Some(slot) = control::turns().get(thread.index as usize).filter(|_| role() == Role::Derive) else { return };
-    let (plan, control) = (control::plan(), control::control_block());
-    let recorded = plan.thread(thread.index);
-    let is_sibling = |other| other != thread.index && plan.thread(other).process == recorded.process;
-    let stream = plan.stream(recorded);
-    if (0..control.thread_count).any(is_sibling) || observed::occurs_in(stream) {
-        let guide = super::state_of(thread).guide.insert(Guide {
-            slot,
-            jumps: Cursor::new(stream, |record| matches!(record, Record::ClockJump { .. })),
-            results: Cursor::new(stream, |record| !crate::gate::replay::cursor::is_order(record)),
-            events: 0,
-            total: recorded.events,
-            next_time: 0,
-            hash: CheckHash(0),
-            is_announced: false,
-            once_calls: 0,
-        });
-        guide.look_ahead(recorded.start_clock);
-    }
-    slot.state.store(state::RUNNING, Ordering::Release);
-    control.created_below.fetch_max(thread.index + 1, Ordering::AcqRel);
-    control.created_count.fetch_add(1, Ordering::AcqRel);
-}
-
-/// Starts to guide the calling thread, which was prepared.
-pub(crate) fn attach() {
-    let Some(slot) = super::turn_slot().filter(|_| role() == Role::Derive) else { return };
-    let thread = thread::current();
-    slot.pid.store(control::pid(), Ordering::Relaxed);
-    slot.tid.store(thread.tid, Ordering::Release);
-    if super::state_of(thread).guide.is_some() {
-        slow_path::raise(slow_path::GUIDED);
-    }
-}
-
-/// Calls [`prepare`] and [`attach`] for the first thread of a process.
+/// Starts to guide the first thread of a process.
 pub(super) fn begin_process() {
     if let Some(thread) = thread::current_if_known() {
-        prepare(thread);
-        attach();
-    }
-}
-
-/// Called after the recording has recorded an event of `kind`. Advances the guide if the order trace has that event
-/// too.
-#[cold]
-pub(crate) fn recorded(kind: Kind) {
-    let Some(guide) = guide() else { return };
-    let is_ambiguous = matches!(kind.family(), Family::Libc | Family::Atomic | Family::Mpi) || kind == Kind::Deliver;
-    if core::mem::take(&mut guide.is_announced) || !is_ambiguous {
-        complete(kind);
+        Guide::prepare_thread(thread);
+        Guide::thread_starts();
     }
 }
 
@@ -162,84 +109,6 @@ pub(super) fn complete(kind: Kind) {
     guide.look_ahead(guide.next_time);
 }
 
-/// Waits for the turn of the calling thread's next event.
-#[inline]
-pub fn wait(pc: usize) {
-    if let Some(guide) = guide() {
-        guide.check_next(pc);
-        guide.slot.pc.store(pc as u64, Ordering::Relaxed);
-        let sooner = EarlyWake { object_turn: None, skip_diverged: SkipDiverged::Never };
-        let index = thread::current().index;
-        let wait = || turn::wait_for_time(guide.slot, index, guide.next_time, sooner);
-        // At the serial level, a thread that ends its run needlessly waits for the next one.
-        if turn::has_come(index, guide.next_time) {
-            wait()
-        } else {
-            outside::run(wait)
-        };
-    }
-}
-
-/// Declares that the next event of the libc family that the calling thread records is also in the order trace.
-#[inline]
-pub fn announce() {
-    if let Some(guide) = guide() {
-        guide.is_announced = true;
-    }
-}
-
-/// [`wait`] and [`announce`], before a lock is taken for such an event.
-#[inline]
-pub fn wait_and_announce(pc: usize) {
-    wait(pc);
-    announce();
-}
-
-/// The required outcome of an attempt to acquire an object.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Attempt {
-    /// Any outcome: the thread has no guide.
-    Free,
-    /// It fails with this error, without an effect.
-    Fails(i32),
-    /// It is the thread's turn. The thread must block, because the last holder may not have released the object yet.
-    Blocks,
-}
-
-/// Decides the calling thread's next attempt at an event of `kind`.
-#[inline]
-pub fn attempt(kind: Kind, pc: usize) -> Attempt {
-    let Some(guide) = guide() else { return Attempt::Free };
-    let run = |record| match record {
-        Record::Run { kind: failed, result, count } if failed == kind => Some((result, count)),
-        _ => None,
-    };
-    if let Some((error, count)) = guide.find(run) {
-        guide.results.consume_one_of(count);
-        return Attempt::Fails(error.into());
-    }
-    wait(pc);
-    Attempt::Blocks
-}
-
-/// Carries out the decision of [`attempt`] by calling `free` or `blocking`, which return 0 or an error.
-#[inline]
-pub fn acquire(kind: Kind, pc: usize, free: impl FnOnce() -> i32, blocking: impl FnOnce() -> i32) -> i32 {
-    match attempt(kind, pc) {
-        Attempt::Free => free(),
-        Attempt::Fails(error) => error,
-        Attempt::Blocks => blocking(),
-    }
-}
-
-/// If the calling thread has a guide: the result of its next event in the order trace, or 0 if that has none.
-#[inline]
-pub fn result() -> Option<i32> {
-    guide().map(|guide| {
-        guide.find(|record| if let Record::Value(value) = record { Some(value as i32) } else { None }).unwrap_or(0)
-    })
-}
-
 /// If the calling thread has a guide: takes the next of the values that the order trace has for its next event.
 pub(crate) fn take_value() -> Option<i64> {
     let guide = guide()?;
@@ -248,19 +117,129 @@ pub(crate) fn take_value() -> Option<i64> {
     Some(value)
 }
 
-/// Counts a call of `pthread_once`, as the order trace counted it.
-#[inline]
-pub fn count_once() {
-    if let Some(guide) = guide() {
-        guide.once_calls += 1;
+impl Observer for Guide {
+    /// Called after the recording has recorded an event of `kind`. Advances the guide if the order trace has that event
+    /// too.
+    #[cold]
+    fn recorded(kind: Kind) {
+        let Some(guide) = guide() else { return };
+        let is_ambiguous =
+            matches!(kind.family(), Family::Libc | Family::Atomic | Family::Mpi) || kind == Kind::Deliver;
+        if core::mem::take(&mut guide.is_announced) || !is_ambiguous {
+            complete(kind);
+        }
     }
-}
 
-/// Whether the calling thread must leave an initialiser to another thread. `guard` is the key of a C++ guard; without
-/// one, the call is the last that [`count_once`] has counted.
-pub(crate) fn loses(guard: Option<u64>) -> bool {
-    guide().is_some_and(|guide| {
-        let wanted = guard.unwrap_or(guide.once_calls.wrapping_sub(1));
-        !guide.results.all_at(guide.events).any(|record| matches!(record, Record::Won { key, .. } if key == wanted))
-    })
+    /// A new thread gets the index that it has in the order trace.
+    fn index_of_child(parent: u32, child_number: u32) -> Option<u32> {
+        let control = control::control_block();
+        let is_guided = control::has_flag(flag::GUIDED) && parent < control.thread_count;
+        is_guided.then(|| control::plan().child(parent, child_number)).flatten()
+    }
+
+    /// Prepares a thread before the event of its creation, so that no later event can overtake its first one.
+    fn prepare_thread(thread: &mut Thread) {
+        let Some(slot) = control::turns().get(thread.index as usize).filter(|_| role() == Role::Derive) else { return };
+        let (plan, control) = (control::plan(), control::control_block());
+        let recorded = plan.thread(thread.index);
+        let is_sibling = |other| other != thread.index && plan.thread(other).process == recorded.process;
+        let stream = plan.stream(recorded);
+        if (0..control.thread_count).any(is_sibling) || observed::occurs_in(stream) {
+            let guide = super::state_of(thread).guide.insert(Guide {
+                slot,
+                jumps: Cursor::new(stream, |record| matches!(record, Record::ClockJump { .. })),
+                results: Cursor::new(stream, |record| !crate::gate::replay::cursor::is_order(record)),
+                events: 0,
+                total: recorded.events,
+                next_time: 0,
+                hash: CheckHash(0),
+                is_announced: false,
+                once_calls: 0,
+            });
+            guide.look_ahead(recorded.start_clock);
+        }
+        slot.state.store(state::RUNNING, Ordering::Release);
+        control.created_below.fetch_max(thread.index + 1, Ordering::AcqRel);
+        control.created_count.fetch_add(1, Ordering::AcqRel);
+    }
+
+    /// Starts to guide the calling thread, which was prepared.
+    fn thread_starts() {
+        let Some(slot) = super::turn_slot().filter(|_| role() == Role::Derive) else { return };
+        let thread = thread::current();
+        slot.pid.store(control::pid(), Ordering::Relaxed);
+        slot.tid.store(thread.tid, Ordering::Release);
+        if super::state_of(thread).guide.is_some() {
+            slow_path::raise(slow_path::GUIDED);
+        }
+    }
+
+    /// Waits for the turn of the calling thread's next event.
+    #[inline]
+    fn await_turn(pc: usize) {
+        if let Some(guide) = guide() {
+            guide.check_next(pc);
+            guide.slot.pc.store(pc as u64, Ordering::Relaxed);
+            let sooner = EarlyWake { object_turn: None, skip_diverged: SkipDiverged::Never };
+            let index = thread::current().index;
+            let wait = || turn::wait_for_time(guide.slot, index, guide.next_time, sooner);
+            // At the serial level, a thread that ends its run needlessly waits for the next one.
+            if turn::has_come(index, guide.next_time) {
+                wait()
+            } else {
+                outside::run(wait)
+            };
+        }
+    }
+
+    /// Declares that the next event of the libc family that the calling thread records is also in the order trace.
+    #[inline]
+    fn announce() {
+        if let Some(guide) = guide() {
+            guide.is_announced = true;
+        }
+    }
+
+    /// Decides the calling thread's next attempt at an event of `kind`.
+    #[inline]
+    fn attempt(kind: Kind, pc: usize) -> Option<Attempt> {
+        let guide = guide()?;
+        let run = |record| match record {
+            Record::Run { kind: failed, result, count } if failed == kind => Some((result, count)),
+            _ => None,
+        };
+        if let Some((error, count)) = guide.find(run) {
+            guide.results.consume_one_of(count);
+            return Some(Attempt::Fails(error.into()));
+        }
+        Self::await_turn(pc);
+        Some(Attempt::Blocks)
+    }
+
+    /// If the calling thread has a guide: the result of its next event in the order trace, or 0 if that has none.
+    #[inline]
+    fn result() -> Option<i32> {
+        guide().map(|guide| {
+            guide.find(|record| if let Record::Value(value) = record { Some(value as i32) } else { None }).unwrap_or(0)
+        })
+    }
+
+    /// Counts a call of `pthread_once`, as the order trace counted it.
+    #[inline]
+    fn action(action: &Action<'_>) {
+        if matches!(action, Action::CallsOnce)
+            && let Some(guide) = guide()
+        {
+            guide.once_calls += 1;
+        }
+    }
+
+    /// Whether the calling thread must leave an initialiser to another thread. `guard` is the key of a C++ guard; without
+    /// one, the call is the last of `pthread_once`.
+    fn loses_initialiser(guard: Option<u64>) -> bool {
+        guide().is_some_and(|guide| {
+            let wanted = guard.unwrap_or(guide.once_calls.wrapping_sub(1));
+            !guide.results.all_at(guide.events).any(|record| matches!(record, Record::Won { key, .. } if key == wanted))
+        })
+    }
 }

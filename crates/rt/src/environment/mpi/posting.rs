@@ -7,6 +7,7 @@
 
 use super::call::Call;
 use super::{Role, guide, per_thread, role};
+use crate::gate::imposed;
 use crate::gate::{record, replay};
 use crate::state::object_clock::{Internal, internal};
 use crate::state::thread;
@@ -62,7 +63,7 @@ pub(super) fn in_order<R>(call: &mut Call<'_>, post: impl FnOnce(&mut Call<'_>) 
     }
     match role() {
         Role::ReplayOrder => replay::enter(Kind::Mpi, call.pc),
-        Role::Derive => guide::wait(call.pc),
+        Role::Derive => imposed::wait(call.pc),
         _ => {}
     }
     let _held = POSTS.lock();

@@ -4,7 +4,7 @@
 //! the effect may have events of its own, for example when it maps memory. The program's signal handlers do not run
 //! meanwhile, since they could take the same lock.
 
-use crate::environment::mpi::guide;
+use crate::gate::imposed;
 use crate::gate::{record, replay};
 use crate::lifecycle;
 use crate::state::control::{self, Mode};
@@ -109,13 +109,13 @@ pub(crate) fn event(cell: &ObjectClock, direction: SyncDirection, pc: usize) {
 /// A release event: everything that the calling thread has done happens before a later [`acquire`] of `cell`. Works
 /// whether or not the environment is recorded.
 pub fn release(cell: &ObjectClock) {
-    guide::announce();
+    imposed::announce();
     event(cell, SyncDirection::Release, 0);
 }
 
 /// An acquire event, the counterpart of [`release`].
 pub fn acquire(cell: &ObjectClock) {
-    guide::announce();
+    imposed::announce();
     event(cell, SyncDirection::Acquire, 0);
 }
 

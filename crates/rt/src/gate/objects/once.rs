@@ -16,12 +16,14 @@
 //!            inherits attempts that none of its threads will end
 //! ```
 
+use crate::gate::observer::Observer;
 use crate::gate::{divergence, record, replay};
 use crate::state::control::{self, Mode, mode};
 use crate::state::object_clock::{self, ObjectClock};
 use crate::state::thread::{self, Thread};
 use crate::tools::races;
 use crate::upcalls;
+use crate::upcalls::Observers;
 use core::sync::atomic::{AtomicU32, Ordering};
 use relive_order::Kind;
 use relive_sys::linux::syscall;
@@ -99,7 +101,7 @@ pub fn enter(word: &AtomicU32, key: impl Fn() -> u64, pc: usize) -> Entered {
 
 #[inline(never)]
 fn enter_recording(thread: &mut Thread, word: &AtomicU32, key: &dyn Fn() -> u64) -> Entered {
-    if upcalls::guide_loses(Some(key()).filter(|key| key & LOCATION_KEY != 0)) {
+    if Observers::loses_initialiser(Some(key()).filter(|key| key & LOCATION_KEY != 0)) {
         while !is_done(word) {
             syscall::futex_wait(word, word.load(Ordering::Acquire), Some(1));
         }

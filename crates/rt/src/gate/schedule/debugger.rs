@@ -6,7 +6,7 @@
 mod checkpoint;
 pub(super) mod diversion;
 pub(super) mod libc_ids;
-pub mod locks;
+pub(crate) mod locks;
 
 use super::{driven, natively};
 use crate::state::thread::{self, Thread};

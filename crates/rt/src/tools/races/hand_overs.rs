@@ -6,14 +6,14 @@ use core::ops::Range;
 
 /// Reports that the calling thread installs a handler for `signal`. The handler runs after all that the thread has done
 /// so far, in whichever thread it runs.
-pub fn installs_handler(signal: u32) {
+pub(crate) fn installs_handler(signal: u32) {
     if is_on() && !has_one_thread() {
         dispatch(&DetectorEvent::Release(handler_key(signal)));
     }
 }
 
 /// Reports that the calling thread is about to run the handler of `signal`.
-pub fn starts_handler(signal: u32) {
+pub(crate) fn starts_handler(signal: u32) {
     if is_on() && !has_one_thread() {
         dispatch(&DetectorEvent::Acquire(handler_key(signal)));
     }
@@ -26,7 +26,7 @@ fn handler_key(signal: u32) -> u64 {
 
 /// Reports that the calling thread is about to unlock a stream whose lock creates no edge. The lock still protects the
 /// stream's `buffer`, so the accesses to it so far cannot race with later ones.
-pub fn leaves_stream_buffer(buffer: Range<usize>) {
+pub(crate) fn leaves_stream_buffer(buffer: Range<usize>) {
     if is_on() && !buffer.is_empty() {
         dispatch(&DetectorEvent::Forget(buffer.start as u64..buffer.end as u64));
     }

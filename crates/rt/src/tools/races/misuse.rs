@@ -7,7 +7,7 @@ use super::{DetectorEvent, dispatch, is_on};
 use relive_race::Kind;
 
 /// Reports that the calling thread is about to unlock `mutex`, which it does not hold.
-pub fn unlocks_foreign_mutex(mutex: usize) {
+pub(crate) fn unlocks_foreign_mutex(mutex: usize) {
     if is_on() {
         dispatch(&DetectorEvent::Misuse(Kind::ForeignUnlock, mutex as u64));
     }

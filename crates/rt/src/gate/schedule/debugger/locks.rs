@@ -1,6 +1,6 @@
 //! Keeps track of who holds and who waits for which object, for the gdb server. Nothing happens in other processes.
 //!
-//! The interceptors call this in a replay. Only the runner does, so the table needs no lock.
+//! Only the runner calls this, so the table needs no lock.
 
 use crate::state::{control, thread};
 use core::sync::atomic::Ordering::Relaxed;
@@ -20,7 +20,7 @@ fn claim(object: usize, kind: Kind, pc: usize) -> Claim {
 
 /// Notes that the calling thread's next event, which the program requests at `pc`, is of `kind` and needs `object`.
 #[inline]
-pub fn waits_for(object: usize, kind: Kind, pc: usize) {
+pub(crate) fn waits_for(object: usize, kind: Kind, pc: usize) {
     if super::is_on() {
         let Claim { object, pc, event, kind, .. } = claim(object, kind, pc);
         thread::current().serial.view.awaited = [object, pc, event, kind.into()];
@@ -29,7 +29,7 @@ pub fn waits_for(object: usize, kind: Kind, pc: usize) {
 
 /// Notes that the calling thread has taken the lock `object`.
 #[inline]
-pub fn holds(object: usize, kind: Kind, pc: usize) {
+pub(crate) fn holds(object: usize, kind: Kind, pc: usize) {
     if super::is_on() {
         control::control_block().locks.add(claim(object, kind, pc));
     }
@@ -37,7 +37,7 @@ pub fn holds(object: usize, kind: Kind, pc: usize) {
 
 /// Notes that the calling thread has released the lock `object`.
 #[inline]
-pub fn releases(object: usize) {
+pub(crate) fn releases(object: usize) {
     if super::is_on() {
         control::control_block().locks.remove(object as u64, super::RUNNER_INDEX.load(Relaxed));
     }
