@@ -1,0 +1,174 @@
+//! The scheduling policy of one process: a strategy, and what all strategies share. It numbers the points, and moves
+//! switches a few instructions away from them.
+
+use crate::change_points::ChangePoints;
+use crate::decision::{Decision, Planned};
+use crate::priority;
+use crate::random::Random;
+use crate::runnable::Candidate;
+use crate::slice::Slice;
+use crate::strategies::Strategy;
+use crate::strategies::driven::Driven;
+use crate::strategies::pct::Pct;
+use crate::strategies::racing_accesses::RacingAccesses;
+use crate::strategies::round_robin::RoundRobin;
+use crate::strategies::starvation::Starvation;
+use crate::strategies::uniform::Uniform;
+
+/// A slice ends at most this many instructions after its last tick, so that a switch can come before any instruction.
+const STEPS_AFTER_SLICE_MAX: u64 = 24;
+
+/// Names a strategy.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Kind {
+    /// Threads take turns, in slices of random length.
+    RoundRobin,
+    /// Threads take turns, in slices of a fixed length.
+    Driven,
+    /// Random priorities, lowered at the change points.
+    Pct,
+    /// A random thread runs after a point.
+    Uniform,
+    /// Like [`Self::Uniform`], and a thread sleeps at each change point.
+    Starvation,
+    /// Random priorities, lowered at named accesses.
+    RacingAccesses,
+}
+
+/// Everything that determines a policy.
+#[derive(Clone, Copy, Debug)]
+pub struct Parameters {
+    /// The strategy.
+    pub kind: Kind,
+    /// The seed of the whole run.
+    pub seed: u64,
+    /// The index of the process, which gives it random numbers of its own.
+    pub process: u32,
+    /// The number of change points. More than three count as three.
+    pub changes: u32,
+    /// How many points the process is expected to have, or 0 if that is unknown.
+    pub expected_points: u64,
+}
+
+/// Holds any strategy in place, because the runtime has no heap for a `Box`.
+#[derive(Debug)]
+enum AnyStrategy {
+    RoundRobin(RoundRobin),
+    Driven(Driven),
+    Pct(Pct),
+    Uniform(Uniform),
+    Starvation(Starvation),
+    RacingAccesses(RacingAccesses),
+}
+
+impl AnyStrategy {
+    fn new(random: &mut Random, parameters: Parameters) -> Self {
+        // No one rate of switching suits every bug, so each run draws its own.
+        let slice_doublings = random.below(12);
+        let switch_rarity = slice_doublings % 4;
+        let changes = ChangePoints::draw(random, parameters.changes, parameters.expected_points);
+        let walk = Uniform { slice_doublings, points_per_offer: 1 << switch_rarity };
+        match parameters.kind {
+            Kind::RoundRobin => Self::RoundRobin(RoundRobin::NEW),
+            Kind::Driven => Self::Driven(Driven),
+            Kind::Pct => Self::Pct(Pct { slice_doublings, changes }),
+            Kind::Uniform => Self::Uniform(walk),
+            Kind::Starvation => Self::Starvation(Starvation { walk, changes }),
+            Kind::RacingAccesses => {
+                Self::RacingAccesses(RacingAccesses { slice_doublings, hits_offset: 1 + switch_rarity })
+            }
+        }
+    }
+
+    fn get(&mut self) -> &mut dyn Strategy {
+        match self {
+            Self::RoundRobin(strategy) => strategy,
+            Self::Driven(strategy) => strategy,
+            Self::Pct(strategy) => strategy,
+            Self::Uniform(strategy) => strategy,
+            Self::Starvation(strategy) => strategy,
+            Self::RacingAccesses(strategy) => strategy,
+        }
+    }
+}
+
+/// Makes the scheduling decisions of one process.
+#[derive(Debug)]
+pub struct Policy {
+    strategy: AnyStrategy,
+    random: Random,
+    points: u64,
+}
+
+impl Policy {
+    /// The policy of a process that has no parameters yet.
+    pub const UNSEEDED: Self =
+        Self { strategy: AnyStrategy::RoundRobin(RoundRobin::NEW), random: Random::new(0), points: 0 };
+
+    /// Makes the random choices that hold for the whole run.
+    pub fn new(parameters: Parameters) -> Self {
+        let mut random = Random::new(parameters.seed ^ u64::from(parameters.process) << 48);
+        let strategy = AnyStrategy::new(&mut random, parameters);
+        Self { strategy, random, points: 0 }
+    }
+
+    /// The number of points so far, from which a later run gets its [`Parameters::expected_points`].
+    pub fn points(&self) -> u64 {
+        self.points
+    }
+
+    /// The priority of a new thread.
+    pub fn first_priority(&mut self) -> u64 {
+        priority::initial(&mut self.random)
+    }
+
+    /// Returns the [index](Candidate::index) of the thread that runs next, or `None` if no thread can run.
+    pub fn choose(&mut self, runnable: &(impl Iterator<Item = Candidate> + Clone)) -> Option<u32> {
+        let chosen = self.strategy.get().choose(&mut self.random, runnable)?;
+        Some(chosen.index)
+    }
+
+    /// The next slice of a thread that has made `now` ticks.
+    pub fn slice(&mut self, now: u64) -> Slice {
+        Slice::new(now, self.strategy.get().slice_length(&mut self.random))
+    }
+
+    /// Decides when a recorded thread has used up its slice while another one could run.
+    pub fn at_slice_end(&mut self) -> Planned {
+        self.strategy.get().slice_ended();
+        Planned::new(Decision::Yield, 1 + self.random.below(STEPS_AFTER_SLICE_MAX))
+    }
+
+    /// Decides after a synchronisation call or before an atomic instruction.
+    pub fn at_synchronisation(&mut self) -> Planned {
+        let decision = self.at_point();
+        let is_switch = match decision {
+            Decision::Continue => false,
+            Decision::Offer => self.strategy.get().switches_at_offers(),
+            Decision::Yield | Decision::Delay(_) => true,
+        };
+        if !is_switch || self.random.below(5) < 2 {
+            return Planned::new(decision, 0);
+        }
+        // Many windows open just after an atomic instruction, or between a test that follows one call and the next
+        // call. So three switches in five come later, and short distances are the likeliest.
+        let steps_max = 1 << self.random.below(6);
+        Planned::new(decision, 1 + self.random.below(steps_max))
+    }
+
+    /// Decides before an access that the launcher has named. `hits` is how often the thread has reached one.
+    pub fn at_access(&mut self, hits: u64) -> Planned {
+        let decision = match self.strategy.get().at_access(&mut self.random, hits) {
+            Some(decision) => decision,
+            None => self.at_point(),
+        };
+        // The window may as well open after the access as before it.
+        let steps = if decision == Decision::Yield { self.random.below(2) } else { 0 };
+        Planned::new(decision, steps)
+    }
+
+    fn at_point(&mut self) -> Decision {
+        self.points += 1;
+        self.strategy.get().at_point(&mut self.random, self.points)
+    }
+}

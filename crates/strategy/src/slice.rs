@@ -1,0 +1,53 @@
+//! Time slices, measured in the ticks of one thread. Asking about a slice does not change it, so a debugger may stop
+//! the thread as often as it likes.
+
+use crate::random::Random;
+
+/// The limit of a slice before any doubling. It is small, so that the recordings of a short program differ.
+const FIRST_LIMIT: u64 = 1 << 12;
+const DOUBLINGS_MAX: u64 = 9;
+/// The longest slice: about a millisecond of a tight loop, and a hundred times the cost of a switch.
+const LENGTH_MAX: u64 = FIRST_LIMIT << DOUBLINGS_MAX;
+
+/// Draws the length of a slice whose limit has doubled this many times.
+pub(crate) fn random_length(random: &mut Random, doublings: u64) -> u64 {
+    1 + random.below(FIRST_LIMIT << doublings.min(DOUBLINGS_MAX))
+}
+
+/// How long a thread may run while another one could.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Slice {
+    length: u64,
+    last_tick: u64,
+}
+
+impl Slice {
+    /// The slice of a thread that has not run yet.
+    pub const EMPTY: Self = Self { length: 0, last_tick: 0 };
+
+    pub(crate) fn new(now: u64, length: u64) -> Self {
+        assert!(length > 0, "a thread makes progress in each slice");
+        assert!(length <= LENGTH_MAX, "a spinning thread soon lets the others run");
+        Self { length, last_tick: now.saturating_add(length) }
+    }
+
+    /// Shortens the slice, for work that takes time but makes few ticks.
+    pub fn charge(&mut self, ticks: u64) {
+        self.last_tick = self.last_tick.saturating_sub(ticks);
+    }
+
+    /// The number of ticks that the thread may still make after tick `now`.
+    pub fn left(self, now: u64) -> u64 {
+        self.last_tick.saturating_sub(now)
+    }
+
+    /// How much of the slice has passed or been charged by tick `now`.
+    pub fn used(self, now: u64) -> u64 {
+        self.length.saturating_sub(self.left(now))
+    }
+
+    /// Whether tick `now` lies beyond the slice.
+    pub fn is_over(self, now: u64) -> bool {
+        now > self.last_tick
+    }
+}

@@ -1,0 +1,40 @@
+//! The trait of a scheduling strategy, and a module for each implementation. Only the policy calls them.
+
+pub(crate) mod driven;
+pub(crate) mod pct;
+pub(crate) mod racing_accesses;
+pub(crate) mod round_robin;
+pub(crate) mod starvation;
+pub(crate) mod uniform;
+
+use crate::decision::Decision;
+use crate::random::Random;
+use crate::runnable::{Candidate, Runnable};
+
+/// Decides which thread runs, and until when.
+pub(crate) trait Strategy {
+    /// Chooses the thread that runs next. It must choose one if there is any.
+    fn choose(&mut self, random: &mut Random, runnable: &dyn Runnable) -> Option<Candidate>;
+
+    /// The number of ticks in a thread's next slice.
+    fn slice_length(&mut self, random: &mut Random) -> u64;
+
+    /// Called when a thread has used up its slice while another one could run.
+    fn slice_ended(&mut self) {}
+
+    /// Decides at the process's point with this number, counted from 1. The default lets a new or woken thread take
+    /// over if [`Self::choose`] prefers it.
+    fn at_point(&mut self, _random: &mut Random, _point: u64) -> Decision {
+        Decision::Offer
+    }
+
+    /// Decides when a thread reaches a named access for the `hits`-th time. `None` makes it a point like any other.
+    fn at_access(&mut self, _random: &mut Random, _hits: u64) -> Option<Decision> {
+        None
+    }
+
+    /// Whether another thread is likely to run after [`Decision::Offer`]. Only then is it worth stepping first.
+    fn switches_at_offers(&self) -> bool {
+        false
+    }
+}
