@@ -4,13 +4,13 @@
 //! without a log. A thread runs until its slice ends, it waits on a futex, or its next event must wait for another thread
 //! of the process. None of these depends on time, so every replay switches threads at the same positions.
 
-use super::policy::Decision;
 use super::queue::{self, Queue};
 use super::{natively, position, recording};
 use crate::state::control;
 use crate::state::thread::{self, Thread};
 use core::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use relive_dbi::SyscallAction;
+use relive_strategy::Decision;
 use relive_sys::linux::constants::neg_errno::ETIMEDOUT;
 use relive_trace::control::scheduler::member;
 use relive_trace::schedule::Entry;

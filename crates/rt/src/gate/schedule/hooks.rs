@@ -3,9 +3,8 @@
 
 use super::debugger::{diversion, libc_ids};
 use super::futex::{self, Wait};
-use super::policy::{self, Decision};
 use super::queue::{self, Queue};
-use super::{blocking, code, debugger, driven, follows_schedule, position, recording, replaying, starting};
+use super::{blocking, code, debugger, driven, follows_schedule, policy, position, recording, replaying, starting};
 use crate::state::control;
 use crate::state::thread::Thread;
 use crate::state::{log, opaque};
@@ -14,6 +13,7 @@ use core::ops::RangeInclusive;
 use core::sync::atomic::Ordering::Relaxed;
 use relive_dbi::{Cause, Context, Gpr, Pace, PointKind, Progress, Scheduler, SyscallAction};
 use relive_patch::syscalls::program_call::is_program_syscall;
+use relive_strategy::Decision;
 use relive_sys::abi::tls;
 use relive_sys::linux::syscall::number::{EXECVE, EXECVEAT, EXIT_GROUP, FUTEX, FUTEX_WAKE, KILL, SCHED_YIELD, TGKILL};
 use relive_sys::linux::{procfs, syscall};
@@ -188,6 +188,8 @@ impl Scheduler for Hooks {
         // The thread's state still describes the parent. `starting::forked` attaches it again.
         progress.owner.store(0, Relaxed);
         progress.stop_by(u64::MAX);
+        // SAFETY: the translator calls this hook in a fork child, before its first instruction.
+        unsafe { policy::reset_after_fork() };
         debugger::forked();
     }
 }

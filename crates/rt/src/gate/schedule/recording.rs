@@ -2,23 +2,21 @@
 //!
 //! Apart from the two requests, everything here runs natively in a hook of the translator.
 
-use super::policy::{self, Decision};
 use super::queue::{self, Queue};
-use super::{code, debugger, driven, log, position};
+use super::{code, debugger, driven, log, policy, position};
 use crate::gate::signals::positioned;
 use crate::state::slow_path;
 use crate::state::thread::Thread;
 use core::ptr::null_mut;
 use core::sync::atomic::Ordering::{Acquire, Relaxed};
 use relive_dbi::{Cause, Context, Pace};
+use relive_strategy::{Decision, Planned, Slice};
 use relive_sys::linux::clock::Deadline;
 use relive_trace::control::scheduler::member;
 use relive_trace::schedule::{Entry, Wake};
 
 /// How often a waiting thread checks that the holder of the shared domain is alive.
 const HOLDER_POLL_NS: u64 = 20_000_000;
-/// A slice ends at most this many instructions after its last tick, so that a switch can come before any instruction.
-const STEPS_MAX: u64 = 24;
 /// A thread yields at every this many `pause` instructions, because what it spins on cannot change meanwhile.
 const PAUSES_PER_YIELD: u32 = 8;
 /// The ticks by which a system call shortens the slice. A loop of system calls makes few ticks.
@@ -39,9 +37,7 @@ pub(super) struct State {
     pub(super) member: u32,
     /// The ticket of its last run, and whether that was in the shared domain.
     ticket: (u64, bool),
-    /// The length of its slice, and the tick at which that ends.
-    slice: u64,
-    slice_end: u64,
+    slice: Slice,
     /// The number of steps that it still makes before it acts on `postponed`.
     steps_left: u64,
     postponed: Decision,
@@ -63,8 +59,7 @@ impl State {
         log: log::Log::EMPTY,
         member: 0,
         ticket: (0, false),
-        slice: 0,
-        slice_end: 0,
+        slice: Slice::EMPTY,
         steps_left: 0,
         postponed: Decision::Yield,
         pauses: 0,
@@ -75,21 +70,17 @@ impl State {
         is_logged: true,
     };
 
-    /// Returns what the thread does now, if it is to act on `decision` after `steps` instructions.
-    fn after_steps(&mut self, steps: u64, decision: Decision) -> Decision {
-        (self.steps_left, self.postponed) = (steps, decision);
-        if steps == 0 { decision } else { Decision::Continue }
+    /// Notes what the thread is to do, and returns what it does now.
+    fn follow(&mut self, planned: Planned) -> Decision {
+        self.steps_left = planned.steps;
+        self.postponed = planned.decision;
+        if planned.steps == 0 { planned.decision } else { Decision::Continue }
     }
 
     /// Whether a woken thread waits, and this one has run long enough by tick `now`.
     fn delays_woken_thread(&self, now: u64) -> bool {
         let is_awaited = queue::domain().has_woken.load(Relaxed) != 0 && !policy::is_chaotic();
-        is_awaited && self.slice_end.saturating_sub(now) + CHECK_INTERVAL / 2 <= self.slice
-    }
-
-    fn at_synchronisation(&mut self) -> Decision {
-        let decision = policy::at_synchronisation();
-        self.after_steps(policy::steps_before(decision), decision)
+        is_awaited && self.slice.used(now) >= CHECK_INTERVAL / 2
     }
 }
 
@@ -110,12 +101,11 @@ pub(crate) fn request_point(thread: &mut Thread) {
 fn set_budget(thread: &Thread) {
     let (progress, state) = (thread.serial.progress(), &thread.serial.recording);
     let is_wanted = state.is_at_point || state.steps_left > 0 || positioned::is_pending(thread);
-    progress.renew(if is_wanted { 0 } else { state.slice_end.saturating_sub(progress.ticks()).min(CHECK_INTERVAL) });
+    progress.renew(if is_wanted { 0 } else { state.slice.left(progress.ticks()).min(CHECK_INTERVAL) });
 }
 
 pub(super) fn charge_syscall(thread: &mut Thread) {
-    let state = &mut thread.serial.recording;
-    state.slice_end = state.slice_end.saturating_sub(TICKS_PER_SYSCALL);
+    thread.serial.recording.slice.charge(TICKS_PER_SYSCALL);
     set_budget(thread);
     // Each call renews the budget, so a loop of calls would never reach the next check.
     if thread.serial.recording.delays_woken_thread(thread.serial.progress().ticks()) {
@@ -203,9 +193,7 @@ pub(super) fn resume(thread: &mut Thread, wake: Wake) {
 }
 
 fn start_slice(thread: &mut Thread) {
-    let slice = policy::slice();
-    (thread.serial.recording.slice, thread.serial.recording.slice_end) =
-        (slice, thread.serial.progress().ticks() + slice);
+    thread.serial.recording.slice = policy::slice(thread.serial.progress().ticks());
     set_budget(thread);
 }
 
@@ -276,11 +264,10 @@ pub(super) fn switch(thread: &mut Thread, decision: Decision, entry: Entry) {
 
 /// Handles a stop before the instruction at `ip`.
 pub(super) fn stop(thread: &mut Thread, ip: u64, cause: Cause) -> Pace {
-    let state = &mut thread.serial.recording;
-    state.slice_end = state.slice_end.saturating_sub(TICKS_PER_POINT);
+    thread.serial.recording.slice.charge(TICKS_PER_POINT);
     let mut decision = if cause == Cause::Point { decide_at_point(thread, ip) } else { decide_when_due(thread) };
     if decision != Decision::Continue && code::is_in_libc_retry_loop(ip as usize) {
-        decision = thread.serial.recording.after_steps(1, decision);
+        decision = thread.serial.recording.follow(Planned { decision, steps: 1 });
     }
     // A thread that acts on a cancellation reaches the unwinder by another path than in a replay.
     let may_unwind = cause == Cause::Point && thread.cancellation.sent.load(Relaxed) && !thread.ending;
@@ -300,7 +287,7 @@ pub(super) fn stop(thread: &mut Thread, ip: u64, cause: Cause) -> Pace {
 
 /// Like [`stop`], under the gdb server. Only the number of ticks decides, so the debugger's own stops change nothing.
 pub(super) fn stop_at_slice_end(thread: &mut Thread, context: &Context) -> Pace {
-    if thread.serial.progress().ticks() > thread.serial.recording.slice_end {
+    if thread.serial.recording.slice.is_over(thread.serial.progress().ticks()) {
         if has_rival(thread) {
             debugger::preempts(thread, context);
             switch(thread, Decision::Yield, Entry::Preempt(position(thread), context.ip));
@@ -319,29 +306,26 @@ fn decide_at_point(thread: &mut Thread, ip: u64) -> Decision {
         return if state.pauses.is_multiple_of(PAUSES_PER_YIELD) { Decision::Yield } else { Decision::Continue };
     }
     if !policy::is_named(ip) {
-        return state.at_synchronisation();
+        return state.follow(policy::at_synchronisation());
     }
     state.hits += 1;
-    let decision = policy::at_access(state.hits);
-    // The window may as well open after the access as before it.
-    state.after_steps(if decision == Decision::Yield { policy::below(2) } else { 0 }, decision)
+    state.follow(policy::at_access(state.hits))
 }
 
 fn decide_when_due(thread: &mut Thread) -> Decision {
     let (now, state) = (thread.serial.progress().ticks(), &mut thread.serial.recording);
     if state.steps_left > 0 {
-        return state.after_steps(state.steps_left - 1, state.postponed);
+        return state.follow(Planned { decision: state.postponed, steps: state.steps_left - 1 });
     }
     let is_at_point = core::mem::take(&mut state.is_at_point);
-    if now > state.slice_end || state.delays_woken_thread(now) {
+    if state.slice.is_over(now) || state.delays_woken_thread(now) {
         // A handler that takes this long has been left by a jump, or spins on another thread.
         state.is_unrepeatable &= state.handler_start.is_some_and(|start| now - start < HANDLER_TICKS_MAX);
         if !state.is_unrepeatable && has_rival(thread) {
-            policy::slice_ended();
-            thread.serial.recording.after_steps(1 + policy::below(STEPS_MAX), Decision::Yield);
+            thread.serial.recording.follow(policy::at_slice_end());
         }
         start_slice(thread);
     }
     let state = &mut thread.serial.recording;
-    if is_at_point && state.steps_left == 0 { state.at_synchronisation() } else { Decision::Continue }
+    if is_at_point && state.steps_left == 0 { state.follow(policy::at_synchronisation()) } else { Decision::Continue }
 }
