@@ -1,6 +1,6 @@
-//! `relive replay --serial`: the scheduler drives the replay of a process that was recorded in parallel.
+//! For `relive replay --serial` and the gdb server, the scheduler drives the replay of a process recorded in parallel.
 //!
-//! Such a process has no schedule to follow, so it gets one in the way that a recording does, with a fixed seed and
+//! Such a process has no schedule to follow, so it gets one in the way that a recording does, with fixed slices and
 //! without a log. A thread runs until its slice ends, it waits on a futex, or its next event must wait for another thread
 //! of the process. None of these depends on time, so every replay switches threads at the same positions.
 

@@ -79,7 +79,7 @@ impl Scheduler for Hooks {
         let schedule = |context: &mut Context| match owner(progress).filter(|_| !diversion::is_on() && !opaque::is_on())
         {
             Some(thread) if follows_schedule() => replaying::stop(thread, context),
-            Some(thread) if control::has_gdb_server() => recording::stop_at_slice_end(thread, context),
+            Some(thread) if driven::is_driven() => recording::stop_driven(thread, context, cause),
             Some(thread) => recording::stop(thread, context.ip, cause),
             None => {
                 progress.renew(u64::MAX);

@@ -5,8 +5,8 @@
 use super::queue::{self, Queue};
 use super::{code, debugger, driven, log, policy, position};
 use crate::gate::signals::positioned;
-use crate::state::slow_path;
 use crate::state::thread::Thread;
+use crate::state::{control, slow_path};
 use core::ptr::null_mut;
 use core::sync::atomic::Ordering::{Acquire, Relaxed};
 use relive_dbi::{Cause, Context, Pace};
@@ -75,6 +75,11 @@ impl State {
         self.steps_left = planned.steps;
         self.postponed = planned.decision;
         if planned.steps == 0 { planned.decision } else { Decision::Continue }
+    }
+
+    fn at_pause(&mut self) -> Decision {
+        self.pauses = self.pauses.wrapping_add(1);
+        if self.pauses.is_multiple_of(PAUSES_PER_YIELD) { Decision::Yield } else { Decision::Continue }
     }
 
     /// Whether a woken thread waits, and this one has run long enough by tick `now`.
@@ -262,7 +267,7 @@ pub(super) fn switch(thread: &mut Thread, decision: Decision, entry: Entry) {
     }
 }
 
-/// Handles a stop before the instruction at `ip`.
+/// Handles a recorded thread's stop before the instruction at `ip`.
 pub(super) fn stop(thread: &mut Thread, ip: u64, cause: Cause) -> Pace {
     thread.serial.recording.slice.charge(TICKS_PER_POINT);
     let mut decision = if cause == Cause::Point { decide_at_point(thread, ip) } else { decide_when_due(thread) };
@@ -285,9 +290,12 @@ pub(super) fn stop(thread: &mut Thread, ip: u64, cause: Cause) -> Pace {
     if thread.serial.recording.steps_left > 0 { Pace::Step } else { Pace::Run }
 }
 
-/// Like [`stop`], under the gdb server. Only the number of ticks decides, so the debugger's own stops change nothing.
-pub(super) fn stop_at_slice_end(thread: &mut Thread, context: &Context) -> Pace {
-    if thread.serial.recording.slice.is_over(thread.serial.progress().ticks()) {
+/// Like [`stop`], in a driven replay. Only the number of ticks ends a slice, so a debugger's own stops change nothing.
+pub(super) fn stop_driven(thread: &mut Thread, context: &Context, cause: Cause) -> Pace {
+    // Under the gdb server every point is one of the debugger's, even if it lies at a `pause`.
+    let is_spinning = cause == Cause::Point && !control::has_gdb_server() && is_pause(context.ip);
+    let yields = is_spinning && thread.serial.recording.at_pause() == Decision::Yield;
+    if yields || thread.serial.recording.slice.is_over(thread.serial.progress().ticks()) {
         if has_rival(thread) {
             debugger::preempts(thread, context);
             switch(thread, Decision::Yield, Entry::Preempt(position(thread), context.ip));
@@ -298,12 +306,16 @@ pub(super) fn stop_at_slice_end(thread: &mut Thread, context: &Context) -> Pace 
     Pace::Run
 }
 
+/// Whether the point at which a thread has stopped is a `pause` instruction.
+fn is_pause(ip: u64) -> bool {
+    // SAFETY: the translator has decoded the instruction there, and every point has at least two bytes.
+    unsafe { (ip as *const [u8; 2]).read() == PAUSE }
+}
+
 fn decide_at_point(thread: &mut Thread, ip: u64) -> Decision {
     let state = &mut thread.serial.recording;
-    // SAFETY: the translator has decoded the instruction there, and every point has at least two bytes.
-    if unsafe { (ip as *const [u8; 2]).read() } == PAUSE {
-        state.pauses = state.pauses.wrapping_add(1);
-        return if state.pauses.is_multiple_of(PAUSES_PER_YIELD) { Decision::Yield } else { Decision::Continue };
+    if is_pause(ip) {
+        return state.at_pause();
     }
     if !policy::is_named(ip) {
         return state.follow(policy::at_synchronisation());
