@@ -29,6 +29,7 @@ const SOURCES: &[&str] = &[
     "crates/calls",
     "crates/mpi",
     "crates/heap",
+    "crates/strategy",
     "crates/dbi",
     "crates/race",
     "crates/accesses",

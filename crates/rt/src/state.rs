@@ -15,7 +15,6 @@ pub mod object_clock;
 pub mod opaque;
 pub mod parent_link;
 pub mod path;
-pub(crate) mod random;
 pub(crate) mod reserved_fds;
 pub(crate) mod shared_mappings;
 pub(crate) mod slow_path;

@@ -28,6 +28,7 @@ const RULES: &[Rule] = &[
     Rule { package: "relive-calls", workspace: &[], outside: Some(&[]) },
     Rule { package: "relive-mpi", workspace: &[], outside: Some(&[]) },
     Rule { package: "relive-heap", workspace: &[], outside: Some(&[]) },
+    Rule { package: "relive-strategy", workspace: &[], outside: Some(&[]) },
     Rule { package: "relive-sys", workspace: &[], outside: Some(&[]) },
     Rule { package: "relive-patch", workspace: &["relive-sys"], outside: Some(&[]) },
     Rule { package: "relive-dbi", workspace: &["relive-sys"], outside: Some(&["iced-x86"]) },
@@ -50,6 +51,7 @@ const RULES: &[Rule] = &[
     Rule {
         package: "relive-rt",
         workspace: &[
+            "relive-strategy",
             "relive-eventlog",
             "relive-order",
             "relive-trace",

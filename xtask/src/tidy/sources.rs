@@ -23,6 +23,7 @@ const FORBIDDEN: &[(&str, &str, &str)] = &[
 /// Crate roots that must forbid unsafe code.
 const FORBID_UNSAFE: &[&str] = &[
     "crates/order/src/lib.rs",
+    "crates/strategy/src/lib.rs",
     "crates/trace/src/lib.rs",
     "crates/symbols/src/lib.rs",
     "crates/calls/src/lib.rs",

@@ -9,9 +9,10 @@ use super::library::{self, Helper, out};
 use super::receive::Pattern;
 use super::target::Target;
 use super::{lifecycle, posting};
-use crate::state::{control, random};
+use crate::state::control;
 use core::sync::atomic::{AtomicU32, Ordering::Relaxed};
 use relive_mpi::Class;
+use relive_strategy::random;
 use relive_sys::interpose::stubs::{ARGUMENTS, Arguments};
 use relive_trace::control::rank::chaos::{DELAYS, MATCHES, UNBUFFERED};
 
