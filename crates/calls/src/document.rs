@@ -3,11 +3,8 @@
 use crate::refusals::is_refused_by_kernels;
 use crate::requests::TIOCLINUX;
 use crate::requests::ethtool::SIOCETHTOOL;
-use crate::{
-    Bytes, Call, Effect, FIRST_NUMBERS, LATER_NUMBERS, Output, Request, Resolved, Treatment, When, execute_outputs,
-    find,
-};
-use core::fmt::{self, Display, Formatter};
+use crate::{Bytes, Call, Effect, FIRST_NUMBERS, LATER_NUMBERS, Output, Request, Resolved, Treatment, When, find};
+use core::fmt::{self, Debug, Display, Formatter};
 
 const HEAD: &str = "\
 # How system calls are recorded and replayed
@@ -42,6 +39,16 @@ is not null.
 
 ";
 
+const PROPERTIES_HEAD: &str = "
+## Blocking and ordering
+
+`crates/calls/src/row.rs` defines the values, and [the internals](internals/syscalls.md#the-row-of-a-call) say what each \
+column decides. A number is the index of an argument. Calls that are not listed have none of these properties.
+
+| call | blocks | timeout | signal mask | orders | descriptors | cancellation point |
+|---|---|---|---|---|---|---|
+";
+
 /// Displays as the markdown text of `docs/system-calls.md`.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Document;
@@ -57,6 +64,7 @@ impl Display for Document {
                 call_row(f, number, call)?;
             }
         }
+        properties(f)?;
         for request in Request::ALL {
             list(f, request)?;
         }
@@ -105,14 +113,40 @@ fn call_row(f: &mut Formatter<'_>, number: usize, call: &Call) -> fmt::Result {
         Treatment::Pretend => treatment_cell(f, Resolved::Pretend)?,
         Treatment::Refuse(errno) => treatment_cell(f, Resolved::Refuse(errno))?,
         Treatment::ByRequest(request) => write!(f, "by request in argument {}", request.argument())?,
+        Treatment::Unknown => f.write_str("unknown")?,
     }
     f.write_str(if is_refused_by_kernels(call.name) { ", silent |" } else { " |" })?;
     match call.treatment {
         Treatment::Emulate(outputs) => output_cell(f, outputs)?,
-        Treatment::Execute(_) => output_cell(f, execute_outputs(number))?,
-        Treatment::Refuse(_) | Treatment::Pretend | Treatment::ByRequest(_) => {}
+        Treatment::Execute(_) => output_cell(f, call.execute_outputs)?,
+        Treatment::Refuse(_) | Treatment::Pretend | Treatment::ByRequest(_) | Treatment::Unknown => {}
     }
     f.write_str(" |\n")
+}
+
+fn properties(f: &mut Formatter<'_>) -> fmt::Result {
+    f.write_str(PROPERTIES_HEAD)?;
+    for call in FIRST_NUMBERS.chain(LATER_NUMBERS).filter_map(find) {
+        let without_properties = crate::row::call(call.name, call.treatment).writes(call.execute_outputs);
+        if *call == without_properties {
+            continue;
+        }
+        write!(f, "| `{}` |", call.name)?;
+        property_cell(f, call.blocking)?;
+        property_cell(f, call.timeout)?;
+        property_cell(f, call.mask)?;
+        property_cell(f, call.order)?;
+        property_cell(f, call.descriptors)?;
+        f.write_str(if call.is_cancellation_point { " yes |\n" } else { " |\n" })?;
+    }
+    Ok(())
+}
+
+fn property_cell(f: &mut Formatter<'_>, property: Option<impl Debug>) -> fmt::Result {
+    match property {
+        Some(value) => write!(f, " `{value:?}` |"),
+        None => f.write_str(" |"),
+    }
 }
 
 fn list(f: &mut Formatter<'_>, request: Request) -> fmt::Result {

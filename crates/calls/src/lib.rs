@@ -1,5 +1,5 @@
-//! The exhaustive table of x86-64 Linux system calls: how recording and replay treat each call, and which memory the
-//! kernel writes for it.
+//! The exhaustive table of x86-64 Linux system calls: how recording and replay treat each call, which memory the
+//! kernel writes for it, and how it blocks and orders threads. One [`Call`] says all of that.
 //!
 //! The runtime, the documentation and the tests all use this one table. The crate runs inside the recorded process, so
 //! it does not allocate, has no dependencies, and does not panic on any argument that a program may pass. The data is
@@ -15,6 +15,7 @@ mod encoded;
 mod output;
 mod refusals;
 mod requests;
+mod row;
 mod table;
 pub mod written;
 
@@ -23,7 +24,8 @@ pub use encoded::Encoded;
 pub use output::{Bytes, Output, When};
 pub use refusals::Denied;
 pub use requests::{Request, resolve};
-pub use table::{FIRST_NUMBERS, LATER_NUMBERS, execute_outputs, find};
+pub use row::{Blocking, Call, DescriptorUse, Order, SignalMask, Timeout};
+pub use table::{FIRST_NUMBERS, LATER_NUMBERS, NUMBERS_END, find, number_of, row};
 pub use written::{Before, Memory, before, is_single, single, written};
 
 /// How recording and replay treat a system call.
@@ -40,6 +42,8 @@ pub enum Treatment {
     Pretend,
     /// The treatment depends on an argument; [`resolve`] looks it up.
     ByRequest(Request),
+    /// The number is not in the table.
+    Unknown,
 }
 
 /// A [`Treatment`] after the request has been looked up.
@@ -107,15 +111,6 @@ impl Effect {
             Effect::Schedule => "schedule",
         }
     }
-}
-
-/// One system call.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Call {
-    /// The kernel's name for the call, without the `__NR_` prefix.
-    pub name: &'static str,
-    /// How recording and replay treat the call.
-    pub treatment: Treatment,
 }
 
 /// A call or request without a row: the table does not know which memory it writes if it succeeds.

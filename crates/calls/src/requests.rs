@@ -13,7 +13,7 @@ mod keyctl;
 mod options;
 mod prctl;
 
-use crate::{Memory, Output, Resolved, Treatment, Unknown, find};
+use crate::{Call, Memory, Output, Resolved, Treatment, Unknown, row};
 pub(crate) use devices::TIOCLINUX;
 
 /// Selects the list of requests of a system call.
@@ -154,17 +154,26 @@ impl Request {
 ///
 /// [`Unknown`] if the number has no row, or if the outputs of the request are not known.
 pub fn resolve(number: usize, arguments: &[usize; 6], memory: &impl Memory) -> Result<Resolved, Unknown> {
-    let Some(call) = find(number) else {
-        return Err(Unknown { call: "", request: number as u64 });
-    };
-    match call.treatment {
-        Treatment::Emulate(outputs) => Ok(Resolved::Emulate(outputs)),
-        Treatment::Execute(effect) => Ok(Resolved::Execute(effect)),
-        Treatment::Pretend => Ok(Resolved::Pretend),
-        Treatment::Refuse(errno) => Ok(Resolved::Refuse(errno)),
-        Treatment::ByRequest(request) => {
-            let number = arguments[usize::from(request.argument())] as u32;
-            request.resolve(arguments, memory).ok_or(Unknown { call: call.name, request: u64::from(number) })
+    row(number).resolve(number, arguments, memory)
+}
+
+impl Call {
+    /// Like [`resolve`], for a caller that already has the row of `number`.
+    ///
+    /// # Errors
+    ///
+    /// As for [`resolve`].
+    pub fn resolve(&self, number: usize, arguments: &[usize; 6], memory: &impl Memory) -> Result<Resolved, Unknown> {
+        match self.treatment {
+            Treatment::Unknown => Err(Unknown { call: "", request: number as u64 }),
+            Treatment::Emulate(outputs) => Ok(Resolved::Emulate(outputs)),
+            Treatment::Execute(effect) => Ok(Resolved::Execute(effect)),
+            Treatment::Pretend => Ok(Resolved::Pretend),
+            Treatment::Refuse(errno) => Ok(Resolved::Refuse(errno)),
+            Treatment::ByRequest(request) => {
+                let number = arguments[usize::from(request.argument())] as u32;
+                request.resolve(arguments, memory).ok_or(Unknown { call: self.name, request: u64::from(number) })
+            }
         }
     }
 }
@@ -197,7 +206,7 @@ const EINVAL: u16 = 22;
 mod tests {
     use super::{Request, resolve};
     use crate::table::tests::check_outputs;
-    use crate::{Effect, Memory, Resolved, Unknown, find};
+    use crate::{Effect, Memory, NUMBERS_END, Resolved, Unknown, number_of};
     use std::collections::BTreeSet;
 
     /// Memory in which every word has the same value. With the value zero, nothing is mapped.
@@ -222,7 +231,7 @@ mod tests {
     }
 
     fn ask(name: &str, arguments: [usize; 6]) -> Result<Resolved, Unknown> {
-        let number = (0..500).find(|n| find(*n).is_some_and(|call| call.name == name)).expect("a call");
+        let number = number_of(name).expect("a call");
         resolve(number, &arguments, &Uniform(0))
     }
 
@@ -246,7 +255,7 @@ mod tests {
 
     #[test]
     fn a_number_without_a_row_is_unknown() {
-        for number in [335, 400, 423, 472, 5000, usize::MAX] {
+        for number in [335, 400, 423, NUMBERS_END, 5000, usize::MAX] {
             let unknown = Unknown { call: "", request: number as u64 };
             assert_eq!(resolve(number, &[0; 6], &Uniform(0)), Err(unknown));
         }
@@ -299,7 +308,7 @@ mod tests {
 
     #[test]
     fn the_tioclinux_subcode_is_read_from_memory() {
-        let ioctl = (0..500).find(|n| find(*n).is_some_and(|call| call.name == "ioctl")).expect("ioctl");
+        let ioctl = number_of("ioctl").expect("ioctl");
         let arguments = [0, 0x541c, 0x1000, 0, 0, 0];
         // Only the first byte is the subcode; the next one is arbitrary.
         assert!(matches!(resolve(ioctl, &arguments, &Uniform(0x5506)), Ok(Resolved::Emulate(&[_]))));

@@ -1,8 +1,8 @@
 //! The exhaustive table of system calls, by number.
 //!
-//! The rows are split into files by hundreds. Each file has an array whose length is part of its type, so an
-//! unclassified call does not compile. This file has the helpers for writing rows, the lookup by number, and the
-//! outputs of executed calls.
+//! The rows are split into files by hundreds. The closed blocks have their length in their type, so an unclassified
+//! call does not compile. New calls go to the end of the last block, and all counts follow from its length. This file
+//! has the lookups and the helpers for writing rows.
 
 mod from_0;
 mod from_100;
@@ -10,8 +10,8 @@ mod from_200;
 mod from_300;
 mod from_424;
 
-use crate::Bytes::{Fixed, Whole};
-use crate::When::{Positive, Success, Unless};
+use crate::When::Success;
+use crate::row::call;
 use crate::{Bytes, Call, Output, Treatment, When};
 use core::ops::Range;
 
@@ -19,52 +19,71 @@ use core::ops::Range;
 /// trampolines.
 pub const FIRST_NUMBERS: Range<usize> = 0..335;
 /// The block of system call numbers that all architectures share.
-pub const LATER_NUMBERS: Range<usize> = 424..472;
+pub const LATER_NUMBERS: Range<usize> = 424..424 + from_424::CALLS.len();
+/// The length of an array that is indexed by system call number.
+pub const NUMBERS_END: usize = LATER_NUMBERS.end;
+
+const ROW_COUNT: usize = FIRST_NUMBERS.end + from_424::CALLS.len();
+const UNKNOWN: Call = call("", Treatment::Unknown);
+
+/// All rows in one array, so that a lookup does not have to find the file first.
+static ROWS: [Call; ROW_COUNT] = {
+    let mut rows = [UNKNOWN; ROW_COUNT];
+    let mut files: &[&[Call]] =
+        &[&from_0::CALLS, &from_100::CALLS, &from_200::CALLS, &from_300::CALLS, from_424::CALLS];
+    let mut free = rows.as_mut_slice();
+    while let [file, later @ ..] = files {
+        let (filled, rest) = free.split_at_mut(file.len());
+        filled.copy_from_slice(file);
+        free = rest;
+        files = later;
+    }
+    assert!(free.is_empty());
+    rows
+};
 
 /// The row of a system call number; `None` if no known kernel offers that number to programs.
+#[inline]
 pub const fn find(number: usize) -> Option<&'static Call> {
-    match number {
-        0..=99 => Some(&from_0::CALLS[number]),
-        100..=199 => Some(&from_100::CALLS[number - 100]),
-        200..=299 => Some(&from_200::CALLS[number - 200]),
-        300..=334 => Some(&from_300::CALLS[number - 300]),
-        424..=471 => Some(&from_424::CALLS[number - 424]),
-        _ => None,
+    if number < FIRST_NUMBERS.end {
+        Some(&ROWS[number])
+    } else if number >= LATER_NUMBERS.start && number < LATER_NUMBERS.end {
+        Some(&ROWS[number - LATER_NUMBERS.start + FIRST_NUMBERS.end])
+    } else {
+        None
     }
 }
 
-/// The outputs of an executed call. The recording can store them, so that replay executes only the call's effect and
-/// takes the outputs from the trace.
-pub const fn execute_outputs(number: usize) -> &'static [Output] {
-    match number {
-        // rt_sigaction and setitimer: the previous setting
-        13 | 38 => const { &[out(2, Fixed(32))] },
-        // rt_sigprocmask
-        14 => const { &[out(2, Fixed(8))] },
-        // wait4: status and rusage, if a child was found
-        61 => const { &[on(1, Fixed(4), Positive), on(3, Fixed(144), Positive)] },
-        // rt_sigpending
-        127 => const { &[out(0, Whole { length: 1 })] },
-        // rt_sigtimedwait
-        128 => const { &[on(1, Fixed(128), Positive)] },
-        // sigaltstack
-        131 => const { &[out(1, Fixed(24))] },
-        // timer_create: the timer id
-        222 => const { &[out(2, Fixed(4))] },
-        // timer_settime
-        223 => const { &[out(3, Fixed(32))] },
-        // waitid: the kernel clears the fields even if the call fails
-        247 => const { &[on(2, Fixed(28), Unless(EFAULT)), out(4, Fixed(144))] },
-        // get_robust_list
-        274 => const { &[out(1, Fixed(8)), out(2, Fixed(8))] },
-        // prlimit64
-        302 => const { &[out(3, Fixed(16))] },
-        _ => &[],
+/// Like [`find`], but any other number gets a row with [`Treatment::Unknown`], no name and no properties.
+#[inline]
+pub const fn row(number: usize) -> &'static Call {
+    match find(number) {
+        Some(call) => call,
+        None => &UNKNOWN,
     }
 }
 
-const fn call(name: &'static str, treatment: Treatment) -> Call {
-    Call { name, treatment }
+/// The number of the system call with this name. The search is linear, and meant for constants and tests.
+pub const fn number_of(name: &str) -> Option<usize> {
+    let mut number = 0;
+    while number < NUMBERS_END {
+        if let Some(call) = find(number)
+            && is_same(call.name.as_bytes(), name.as_bytes())
+        {
+            return Some(number);
+        }
+        number += 1;
+    }
+    None
+}
+
+/// `==` on slices is not available in constants.
+const fn is_same(one: &[u8], other: &[u8]) -> bool {
+    let mut at = 0;
+    while at < one.len() && at < other.len() && one[at] == other[at] {
+        at += 1;
+    }
+    at == one.len() && at == other.len()
 }
 
 /// An output that is written when the call succeeds.
@@ -93,11 +112,11 @@ const ENOSYS: Treatment = Treatment::Refuse(38);
 
 #[cfg(test)]
 pub(crate) mod tests {
-    use super::{FIRST_NUMBERS, LATER_NUMBERS, execute_outputs, find};
+    use super::{FIRST_NUMBERS, LATER_NUMBERS, find};
     use crate::{Before, Bytes, Call, Output, Treatment};
     use std::collections::BTreeSet;
 
-    fn all() -> impl Iterator<Item = (usize, &'static Call)> {
+    pub(crate) fn all() -> impl Iterator<Item = (usize, &'static Call)> {
         (0..1024).filter_map(|number| Some((number, find(number)?)))
     }
 
@@ -157,8 +176,8 @@ pub(crate) mod tests {
 
     #[test]
     fn outputs_are_well_formed() {
-        for (number, call) in all() {
-            check_outputs(call.name, execute_outputs(number));
+        for (_, call) in all() {
+            check_outputs(call.name, call.execute_outputs);
             if let Treatment::Emulate(outputs) = call.treatment {
                 check_outputs(call.name, outputs);
             }
@@ -167,8 +186,8 @@ pub(crate) mod tests {
 
     #[test]
     fn only_executed_calls_have_outputs_of_executed_calls() {
-        for (number, call) in all() {
-            if !execute_outputs(number).is_empty() {
+        for (_, call) in all() {
+            if !call.execute_outputs.is_empty() {
                 assert!(matches!(call.treatment, Treatment::Execute(_) | Treatment::ByRequest(_)), "{}", call.name);
             }
         }

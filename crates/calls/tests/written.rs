@@ -1,8 +1,6 @@
 //! Tests each kind of output by recording it from one simulated memory and replaying it into another.
 
-use relive_calls::{
-    FIRST_NUMBERS, LATER_NUMBERS, Memory, Output, Resolved, before, execute_outputs, find, resolve, written,
-};
+use relive_calls::{FIRST_NUMBERS, LATER_NUMBERS, Memory, Output, Resolved, before, find, resolve, row, written};
 use std::cell::RefCell;
 
 /// The start of the simulated process's memory. Nothing is mapped below it.
@@ -65,7 +63,7 @@ fn number(name: &str) -> usize {
 fn outputs(name: &str, arguments: &[usize; 6], memory: &Process) -> &'static [Output] {
     match resolve(number(name), arguments, memory).expect("a known call") {
         Resolved::Emulate(outputs) => outputs,
-        Resolved::Execute(_) => execute_outputs(number(name)),
+        Resolved::Execute(_) => row(number(name)).execute_outputs,
         Resolved::Pretend => panic!("{name} is stubbed"),
         Resolved::Refuse(errno) => panic!("{name} is refused with {errno}"),
     }
@@ -368,8 +366,8 @@ fn no_argument_causes_a_panic() {
             let arguments = std::array::from_fn(|index| noise.u64(usize::MAX - index) as usize);
             let result = noise.u64(17) as isize;
             let lists = match resolve(number, &arguments, &noise) {
-                Ok(Resolved::Emulate(outputs)) => [outputs, execute_outputs(number)],
-                _ => [execute_outputs(number); 2],
+                Ok(Resolved::Emulate(outputs)) => [outputs, row(number).execute_outputs],
+                _ => [row(number).execute_outputs; 2],
             };
             for outputs in lists {
                 let known = before(outputs, &arguments, &noise);

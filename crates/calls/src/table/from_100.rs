@@ -1,15 +1,19 @@
 //! System calls 100 to 199: credentials, scheduling, administration and extended attributes.
 
 use super::{EINVAL, ENOSYS, EPERM, PLAIN, call, on, out};
-use crate::Bytes::{Capabilities, Counted, Fitting, Fixed};
+use crate::Blocking::{ForSignal, Indefinitely};
+use crate::Bytes::{Capabilities, Counted, Fitting, Fixed, Whole};
 use crate::Call;
+use crate::DescriptorUse::LooksUp;
 use crate::Effect::Signals;
+use crate::Order::{ChangesNames, ReceivesSignal, SendsSignal};
 use crate::Request::{ArchPrctl, Prctl, Quotactl, Setrlimit, Sysfs};
+use crate::SignalMask::Direct;
 use crate::Treatment::{ByRequest, Emulate, Execute};
-use crate::When::{Error, SuccessOr};
+use crate::When::{Error, Positive, SuccessOr};
 
 #[rustfmt::skip]
-pub(super) static CALLS: [Call; 100] = [
+pub(super) const CALLS: [Call; 100] = [
     /* 100 */
     call("times", Emulate(&[out(0, Fixed(32))])),
     call("ptrace", EPERM),
@@ -41,14 +45,15 @@ pub(super) static CALLS: [Call; 100] = [
     // For an unknown version, the kernel writes its preferred version into the header.
     call("capget", Emulate(&[on(0, Fixed(4), SuccessOr(EINVAL)), out(1, Capabilities { header: 0 })])),
     call("capset", Emulate(&[on(0, Fixed(4), Error(EINVAL))])),
-    call("rt_sigpending", Execute(Signals)),
-    call("rt_sigtimedwait", Execute(Signals)),
-    call("rt_sigqueueinfo", Execute(Signals)),
+    call("rt_sigpending", Execute(Signals)).writes(&[out(0, Whole { length: 1 })]).orders(ReceivesSignal),
+    call("rt_sigtimedwait", Execute(Signals))
+        .writes(&[on(1, Fixed(128), Positive)]).blocks(Indefinitely).orders(ReceivesSignal).cancellation_point(),
+    call("rt_sigqueueinfo", Execute(Signals)).orders(SendsSignal),
     /* 130 */
-    call("rt_sigsuspend", Execute(Signals)),
-    call("sigaltstack", Execute(Signals)),
+    call("rt_sigsuspend", Execute(Signals)).blocks(ForSignal).mask(Direct(0)).cancellation_point(),
+    call("sigaltstack", Execute(Signals)).writes(&[out(1, Fixed(24))]),
     call("utime", PLAIN),
-    call("mknod", PLAIN),
+    call("mknod", PLAIN).orders(ChangesNames).descriptors(LooksUp),
     call("uselib", ENOSYS),
     call("personality", PLAIN),
     call("ustat", Emulate(&[out(1, Fixed(32))])),
@@ -81,7 +86,7 @@ pub(super) static CALLS: [Call; 100] = [
     /* 160 */
     call("setrlimit", ByRequest(Setrlimit)),
     call("chroot", PLAIN),
-    call("sync", PLAIN),
+    call("sync", PLAIN).blocks(Indefinitely),
     call("acct", PLAIN),
     call("settimeofday", PLAIN),
     call("mount", PLAIN),

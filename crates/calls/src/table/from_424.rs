@@ -1,10 +1,15 @@
 //! System calls from 424 on, whose numbers all architectures share.
 
 use super::{E2BIG, ENOSYS, PLAIN, call, on, out};
+use crate::Blocking::{Indefinitely, OnPathAt};
 use crate::Bytes::{Attribute, Counted, Fitting, Fixed, Sized, Value, Whole};
 use crate::Call;
+use crate::DescriptorUse::{ClosesRange, LooksUp, Opens, Reads};
 use crate::Effect::{Futex, Memory, Signals};
+use crate::Order::{Awaits, ChangesNames, FutexWord, Observes, Releases, SendsSignal};
 use crate::Request::QuotactlFd;
+use crate::SignalMask::Direct;
+use crate::Timeout::Timespec;
 use crate::Treatment::{ByRequest, Emulate, Execute, Refuse};
 use crate::When::{Error, SuccessOr};
 
@@ -12,9 +17,9 @@ use crate::When::{Error, SuccessOr};
 const EOPNOTSUPP: u16 = 95;
 
 #[rustfmt::skip]
-pub(super) static CALLS: [Call; 48] = [
+pub(super) const CALLS: &[Call] = &[
     /* 424 */
-    call("pidfd_send_signal", Execute(Signals)),
+    call("pidfd_send_signal", Execute(Signals)).orders(SendsSignal),
     // The kernel writes into rings and buffers at any time.
     call("io_uring_setup", ENOSYS),
     call("io_uring_enter", ENOSYS),
@@ -29,14 +34,16 @@ pub(super) static CALLS: [Call; 48] = [
     call("pidfd_open", PLAIN),
     // libc falls back to `clone`, whose arguments are in registers.
     call("clone3", ENOSYS),
-    call("close_range", PLAIN),
-    call("openat2", PLAIN),
+    call("close_range", PLAIN).orders(Releases).descriptors(ClosesRange),
+    call("openat2", PLAIN).blocks(OnPathAt).orders(ChangesNames).descriptors(Opens(1)).cancellation_point(),
     call("pidfd_getfd", PLAIN),
-    call("faccessat2", PLAIN),
+    call("faccessat2", PLAIN).orders(Observes).descriptors(LooksUp),
     /* 440 */
     // This call could discard pages of the calling process itself.
     call("process_madvise", ENOSYS),
-    call("epoll_pwait2", Emulate(&[out(1, Counted { each: 12, most: 2 })])),
+    call("epoll_pwait2", Emulate(&[out(1, Counted { each: 12, most: 2 })]))
+        .blocks(Indefinitely).timeout(Timespec(3)).mask(Direct(4)).orders(Awaits).descriptors(Reads)
+        .cancellation_point(),
     call("mount_setattr", PLAIN),
     call("quotactl_fd", ByRequest(QuotactlFd)),
     call("landlock_create_ruleset", PLAIN),
@@ -44,15 +51,15 @@ pub(super) static CALLS: [Call; 48] = [
     call("landlock_restrict_self", PLAIN),
     call("memfd_secret", PLAIN),
     call("process_mrelease", PLAIN),
-    call("futex_waitv", Execute(Futex)),
+    call("futex_waitv", Execute(Futex)).blocks(Indefinitely).orders(FutexWord),
     /* 450 */
     call("set_mempolicy_home_node", PLAIN),
     call("cachestat", Emulate(&[out(2, Fixed(40))])),
     call("fchmodat2", PLAIN),
     call("map_shadow_stack", Refuse(EOPNOTSUPP)),
-    call("futex_wake", Execute(Futex)),
-    call("futex_wait", Execute(Futex)),
-    call("futex_requeue", Execute(Futex)),
+    call("futex_wake", Execute(Futex)).orders(FutexWord),
+    call("futex_wait", Execute(Futex)).blocks(Indefinitely).orders(FutexWord),
+    call("futex_requeue", Execute(Futex)).orders(FutexWord),
     call("statmount", Emulate(&[out(1, Sized { most: 2 })])),
     call("listmount", Emulate(&[out(1, Counted { each: 8, most: 2 })])),
     // The length is also written on failure: it is the size needed, after some modules have answered or none.

@@ -1,7 +1,7 @@
 //! Receives every system call of the program and decides how it is recorded or replayed.
 //!
 //! A call arrives from a patched site or, by Syscall User Dispatch, as a `SIGSYS`. Both entries switch to the runtime
-//! stack and end in [`call`], which looks the call up in the table of `relive-calls`.
+//! stack and end in [`call`], which reads the call's row in the table of `relive-calls` and passes it down.
 
 pub(crate) mod denied;
 pub(crate) mod emulate;
@@ -30,7 +30,7 @@ use crate::stream::{chunk, inputs_file, writer};
 use crate::tools::event_log;
 use core::sync::atomic::Ordering;
 use program_memory::Program;
-use relive_calls::{Effect, Resolved};
+use relive_calls::{Call, Effect, Resolved};
 use relive_patch::analysis::functions::{CodeAnalysis, File, Found};
 use relive_patch::syscalls::{Answer, Query, caller, program_call};
 use relive_patch::{breakpoint, handover};
@@ -139,7 +139,7 @@ unsafe extern "C" fn handle_site(number: usize, arguments: usize, return_slot: u
     }
     // SAFETY: as above.
     let handle = || Some(unsafe { handle_patched_call(number, saved_arguments) });
-    Answer::done(io::around_instruction(number, saved_arguments, || pc, handle).unwrap_or_default())
+    Answer::done(io::around_instruction(number, saved_arguments, pc, handle).unwrap_or_default())
 }
 
 /// Handles a system call from a patched site.
@@ -263,7 +263,7 @@ unsafe fn handle_dispatched(info: &Info, context: &mut Context) {
     let (number, arguments, pc) = (context.number(), context.arguments(), context.pc());
     let result = masks::keeping_changes(context, |context| {
         // SAFETY: the context is that of a trapped system call.
-        io::around_instruction(number, &arguments, || pc, || unsafe { handle_trapped(context) })
+        io::around_instruction(number, &arguments, pc, || unsafe { handle_trapped(context) })
     });
     if let Some(result) = result {
         context.set_result(result);
@@ -324,26 +324,27 @@ pub unsafe fn call(number: usize, arguments: [usize; 6]) -> isize {
         if output::bypasses_program_memory(number, &arguments) {
             return denied::refuse_transfer(thread, number);
         }
-        let resolved = relive_calls::resolve(number, &arguments, &Program);
+        let row = relive_calls::row(number);
+        let resolved = row.resolve(number, &arguments, &Program);
         let is_recorded =
             matches!(resolved, Ok(Resolved::Emulate(_) | Resolved::Execute(Effect::Wait | Effect::Signals)));
-        let wait = masks::Wait::begin(number, &arguments);
+        let wait = masks::Wait::begin(row, number, &arguments);
         let logged = event_log::syscalls::begin(number, &arguments);
         let result = match resolved {
-            Ok(Resolved::Emulate(outputs)) => {
-                sysv_ipc::in_order(number, &arguments, || emulate::emulate(thread, number, &arguments, outputs))
-            }
+            Ok(Resolved::Emulate(outputs)) => sysv_ipc::in_order(row, number, &arguments, || {
+                emulate::emulate(thread, row, number, &arguments, outputs)
+            }),
             // Once the recording has stopped, nothing is refused.
             Ok(Resolved::Refuse(_)) if control::mode() == Mode::Record && !writer::is_recorded(thread) => {
                 program_call::program_syscall(number, &arguments)
             }
             Ok(Resolved::Refuse(errno)) => denied::refuse(number, &arguments, errno),
             Ok(Resolved::Pretend) => denied::pretend_filter(number, &arguments),
-            Ok(Resolved::Execute(effect)) => execute(thread, number, &arguments, effect),
+            Ok(Resolved::Execute(effect)) => execute(thread, row, number, &arguments, effect),
             Err(named) => unsupported::handle(thread, number, &arguments, &named),
         };
         event_log::syscalls::end(logged, number, &arguments, result);
-        signals::after_syscall::returns(thread, (number, &arguments, result), is_recorded, wait);
+        signals::after_syscall::returns(thread, (number, &arguments, result), row, is_recorded, wait);
         if control::mode() == Mode::Replay {
             replayed::publish_if_done();
         } else if jit::tsc_trap_pending(thread) {
@@ -366,17 +367,17 @@ pub(crate) fn active_thread() -> Option<&'static mut Thread> {
 /// # Safety
 /// The arguments must be valid for the system call.
 #[inline(never)]
-unsafe fn execute(thread: &mut Thread, number: usize, arguments: &[usize; 6], effect: Effect) -> isize {
+unsafe fn execute(thread: &mut Thread, row: &Call, number: usize, arguments: &[usize; 6], effect: Effect) -> isize {
     if control::mode() == Mode::Replay {
         timed_waits::release_waiters();
     }
     // SAFETY: guaranteed by the caller.
     unsafe {
         match effect {
-            Effect::Memory if matches!(number, PRLIMIT64 | SETRLIMIT) => handle_rlimit(thread, number, arguments),
+            Effect::Memory if matches!(number, PRLIMIT64 | SETRLIMIT) => handle_rlimit(thread, row, number, arguments),
             Effect::Memory => memory::handle(thread, number, arguments),
             Effect::Wait => {
-                let result = emulate::emulate(thread, number, arguments, relive_calls::execute_outputs(number));
+                let result = emulate::emulate(thread, row, number, arguments, row.execute_outputs);
                 if control::mode() == Mode::Replay {
                     process::waited(number, arguments, result);
                 }
@@ -385,9 +386,9 @@ unsafe fn execute(thread: &mut Thread, number: usize, arguments: &[usize; 6], ef
                 }
                 result
             }
-            Effect::Signals if process::sends_signal(number) => process::signal(thread, number, arguments),
+            Effect::Signals if row.sends_signal() => process::signal(thread, number, arguments),
             // The other signal calls are emulated: replay delivers signals at their recorded points.
-            Effect::Signals => emulate::emulate(thread, number, arguments, relive_calls::execute_outputs(number)),
+            Effect::Signals => emulate::emulate(thread, row, number, arguments, row.execute_outputs),
             Effect::Exit => process::exit(number, arguments),
             Effect::ThreadState => {
                 if control::mode() == Mode::Replay {
@@ -395,9 +396,11 @@ unsafe fn execute(thread: &mut Thread, number: usize, arguments: &[usize; 6], ef
                     jit::hide_tsc_trap(number, arguments, result);
                 }
                 // The result may be a thread id, so the program gets the recorded result.
-                emulate::emulate(thread, number, arguments, relive_calls::execute_outputs(number))
+                emulate::emulate(thread, row, number, arguments, row.execute_outputs)
             }
-            Effect::Futex if futex::is_recorded(number, arguments) => emulate::emulate(thread, number, arguments, &[]),
+            Effect::Futex if futex::is_recorded(number, arguments) => {
+                emulate::emulate(thread, row, number, arguments, &[])
+            }
             Effect::Exec => exec::handle_exec(thread, number, arguments),
             _ => program_call::program_syscall(number, arguments),
         }
@@ -409,7 +412,7 @@ unsafe fn execute(thread: &mut Thread, number: usize, arguments: &[usize; 6], ef
 ///
 /// # Safety
 /// The arguments must be valid for the system call.
-unsafe fn handle_rlimit(thread: &mut Thread, number: usize, arguments: &[usize; 6]) -> isize {
+unsafe fn handle_rlimit(thread: &mut Thread, row: &Call, number: usize, arguments: &[usize; 6]) -> isize {
     const RLIMIT_CORE: u32 = constants::RLIMIT_CORE as u32;
     const RLIMIT_NOFILE: u32 = constants::RLIMIT_NOFILE as u32;
     let [first, second, third, ..] = *arguments;
@@ -417,7 +420,7 @@ unsafe fn handle_rlimit(thread: &mut Thread, number: usize, arguments: &[usize; 
     let is_skipped = matches!(if number == PRLIMIT64 { second } else { first } as u32, RLIMIT_CORE | RLIMIT_NOFILE);
     // SAFETY: guaranteed by the caller; the second call has no output pointer.
     unsafe {
-        let result = emulate::emulate(thread, number, arguments, relive_calls::execute_outputs(number));
+        let result = emulate::emulate(thread, row, number, arguments, row.execute_outputs);
         inputs_file::forget_file_limit();
         if control::mode() == Mode::Replay && !is_skipped {
             // The recorded pid is not valid in replay; 0 means the calling process.

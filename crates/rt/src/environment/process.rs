@@ -29,8 +29,8 @@ use relive_sys::interpose::runtime_stack;
 use relive_sys::linux::constants::{self, CLONE_THREAD, CLONE_VFORK, SIG_IGN, errno};
 use relive_sys::linux::signal::Context;
 use relive_sys::linux::syscall::number::{
-    CLONE, CLONE3, EXIT, EXIT_GROUP, FORK, KILL, PIDFD_SEND_SIGNAL, RT_SIGACTION, RT_SIGQUEUEINFO, RT_TGSIGQUEUEINFO,
-    TGKILL, TKILL, VFORK,
+    CLONE, CLONE3, EXIT, EXIT_GROUP, FORK, KILL, PIDFD_SEND_SIGNAL, RT_SIGACTION, RT_TGSIGQUEUEINFO, TGKILL, TKILL,
+    VFORK,
 };
 use relive_sys::linux::{syscall, syscall_dispatch};
 use relive_trace::control::flag;
@@ -276,11 +276,6 @@ fn finish_clone(flags: usize, result: isize) -> isize {
         return result;
     }
     translate_child_pid(result)
-}
-
-/// Whether a call sends a signal to a process or thread.
-pub(super) fn sends_signal(number: usize) -> bool {
-    matches!(number, KILL | TKILL | TGKILL | RT_SIGQUEUEINFO | RT_TGSIGQUEUEINFO | PIDFD_SEND_SIGNAL)
 }
 
 /// Records or replays a call that sends a signal. Replay never signals a process outside the recording.

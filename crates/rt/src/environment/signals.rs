@@ -16,15 +16,14 @@ use super::dispatch::Trapped;
 use crate::state::checked_memory;
 use crate::state::control::{self, Mode};
 use crate::state::thread::{self, Thread};
+use relive_calls::{Call, SignalMask};
 use relive_patch::syscalls::program_call;
 use relive_sys::interpose::runtime_stack;
 use relive_sys::linux::constants::neg_errno::EFAULT;
 use relive_sys::linux::constants::{SIGSYS, SIGTRAP};
 use relive_sys::linux::signal::{self, Context, Info};
 use relive_sys::linux::syscall;
-use relive_sys::linux::syscall::number::{
-    EPOLL_PWAIT, EPOLL_PWAIT2, PPOLL, PSELECT6, RT_SIGACTION, RT_SIGPROCMASK, RT_SIGRETURN, RT_SIGSUSPEND, SIGALTSTACK,
-};
+use relive_sys::linux::syscall::number::{RT_SIGACTION, RT_SIGPROCMASK, RT_SIGRETURN, SIGALTSTACK};
 
 const ACTION_WORDS: usize = 4;
 const MASK_BYTES: usize = 8;
@@ -51,12 +50,14 @@ pub(super) struct Mask {
 impl Mask {
     /// Returns the arguments of a call with its temporary mask, if any, replaced by this copy. Handlers that run during
     /// the wait make system calls too, and need the reserved signals.
-    pub(super) fn without_reserved(&mut self, number: usize, arguments: &[usize; 6]) -> [usize; 6] {
+    pub(super) fn without_reserved(&mut self, row: &Call, arguments: &[usize; 6]) -> [usize; 6] {
         let mut given = *arguments;
-        let Some(index) = mask_argument(number) else { return given };
+        let Some(mask) = row.mask else { return given };
+        let index = mask.argument();
+        let is_indirect = matches!(mask, SignalMask::Indirect(_));
         let mut address = arguments[index];
         let mut pair = [0u8; 16];
-        if number == PSELECT6 && address != 0 && checked_memory::read(address, &mut pair) {
+        if is_indirect && address != 0 && checked_memory::read(address, &mut pair) {
             self.set_and_length = [0, 8].map(|at| usize::from_le_bytes(*pair[at..].first_chunk().expect("two words")));
             address = self.set_and_length[0];
         }
@@ -64,23 +65,12 @@ impl Mask {
         if address != 0 && checked_memory::read(address, &mut set) {
             self.set = u64::from_le_bytes(set) & !reserved_mask();
             given[index] = (&raw const self.set).addr();
-            if number == PSELECT6 {
+            if is_indirect {
                 self.set_and_length[0] = given[index];
                 given[index] = self.set_and_length.as_ptr().addr();
             }
         }
         given
-    }
-}
-
-/// The index of the argument that holds a call's temporary signal mask.
-pub(super) const fn mask_argument(number: usize) -> Option<usize> {
-    match number {
-        RT_SIGSUSPEND => Some(0),
-        PPOLL => Some(3),
-        EPOLL_PWAIT | EPOLL_PWAIT2 => Some(4),
-        PSELECT6 => Some(5),
-        _ => None,
     }
 }
 

@@ -19,7 +19,7 @@ use crate::state::reserved_fds;
 use crate::state::thread::Thread;
 use crate::stream::writer;
 use crate::tools::races;
-use relive_calls::{Before, Output};
+use relive_calls::{Before, Call, Output};
 use relive_patch::syscalls::program_call;
 use relive_sys::linux::syscall::number::{DUP2, DUP3, GETTID};
 
@@ -29,20 +29,21 @@ use relive_sys::linux::syscall::number::{DUP2, DUP3, GETTID};
 /// The arguments must be valid for the system call.
 unsafe fn record_call(
     thread: &mut Thread,
+    row: &Call,
     number: usize,
     arguments: &[usize; 6],
     outputs: &[Output],
     before: &Before,
 ) -> isize {
     let mut shape = *arguments;
-    let count_index = output_size::count_argument(number, arguments);
+    let count_index = output_size::count_argument(row, number, arguments);
     if let Some(index) = count_index {
         shape[index] = output_size::real_count(number, arguments);
     }
     // SAFETY: guaranteed by the caller; after the call the kernel has written the output ranges.
     unsafe {
         let mut mask = signals::Mask::default();
-        let given = mask.without_reserved(number, arguments);
+        let given = mask.without_reserved(row, arguments);
         let writing = output::begin(thread, number, arguments);
         let answered = proc_exe::read_link(number, arguments)
             .or_else(|| reserved_fds::emulate_close(number, &given, program_call::program_syscall));
@@ -54,8 +55,7 @@ unsafe fn record_call(
         jit::hide_tsc_trap(number, arguments, result);
         let change = Change::of(number, arguments, result);
         let check = output::check(number, arguments, result);
-        let progress =
-            (result == 0 && timed_waits::is_timed_wait(number, arguments)).then(|| timed_waits::record_end(thread));
+        let progress = (result == 0 && row.is_timed_wait(arguments)).then(|| timed_waits::record_end(thread));
         writer::append_syscall(thread, number, result, &|visit| {
             if let Some(index) = count_index {
                 visit(shape[index..].as_ptr().addr(), size_of::<usize>());
@@ -76,7 +76,7 @@ unsafe fn record_call(
         output::record_received(thread, number, arguments, result);
         changes::record_after_call(thread, number, arguments, result);
         output::follow(number, arguments, result);
-        if result == 0 && replayed::is_sleep(number) {
+        if result == 0 && row.is_sleep() {
             // Replay does not match sleeps one to one, but must still distinguish a signal before the sleep from one
             // after it.
             thread.count_call(false);
@@ -90,18 +90,24 @@ unsafe fn record_call(
 /// # Safety
 /// The arguments must be valid for the system call.
 #[inline(never)]
-pub(crate) unsafe fn emulate(thread: &mut Thread, number: usize, arguments: &[usize; 6], outputs: &[Output]) -> isize {
+pub(crate) unsafe fn emulate(
+    thread: &mut Thread,
+    row: &Call,
+    number: usize,
+    arguments: &[usize; 6],
+    outputs: &[Output],
+) -> isize {
     let before = relive_calls::before(outputs, arguments, &Program);
     let is_anchor = thread.serial.is_on() && !replayed::reads_clock(number) && !new_thread::may_skip(thread, number);
     let result = if control::mode() == Mode::Record {
         // SAFETY: guaranteed by the caller.
-        unsafe { record_call(thread, number, arguments, outputs, &before) }
+        unsafe { record_call(thread, row, number, arguments, outputs, &before) }
     } else {
         if is_anchor {
             schedule::before_call(thread);
         }
         // SAFETY: guaranteed by the caller.
-        unsafe { replay_call(thread, number, arguments, outputs, &before) }
+        unsafe { replay_call(thread, row, number, arguments, outputs, &before) }
     };
     if is_anchor {
         schedule::completed_call(thread);
@@ -115,6 +121,7 @@ pub(crate) unsafe fn emulate(thread: &mut Thread, number: usize, arguments: &[us
 /// The arguments must be valid for the system call.
 unsafe fn replay_call(
     thread: &mut Thread,
+    row: &Call,
     number: usize,
     arguments: &[usize; 6],
     outputs: &[Output],
@@ -122,8 +129,8 @@ unsafe fn replay_call(
 ) -> isize {
     // The arguments that determine which memory the kernel wrote.
     let mut shape = *arguments;
-    let count_index = output_size::count_argument(number, arguments);
-    if replayed::is_sleep(number) && replayed::sleep(number) {
+    let count_index = output_size::count_argument(row, number, arguments);
+    if row.is_sleep() && replayed::sleep(number) {
         thread.count_call(false);
         return 0;
     }
@@ -150,13 +157,13 @@ unsafe fn replay_call(
             change.replay(number, arguments, result);
         }
     }
-    if result == 0 && timed_waits::is_timed_wait(number, arguments) {
+    if result == 0 && row.is_timed_wait(arguments) {
         timed_waits::replay_end(&mut filler);
     }
     filler.finish(number);
     // SAFETY: the path argument is still valid, as it was in the recording.
     unsafe { output::follow(number, arguments, result) };
-    if result == 0 && replayed::is_sleep(number) {
+    if result == 0 && row.is_sleep() {
         thread.count_call(false);
     }
     if number == GETTID {

@@ -12,21 +12,22 @@ use crate::environment::ordering::{sysv_ipc, timed_waits};
 use crate::environment::output::{self, fd_table};
 use crate::environment::process::setxid;
 use crate::environment::signals;
-use crate::gate::replay::syscalls as replayed;
 use crate::gate::schedule;
 use crate::state::control::{self, Mode};
 use crate::state::{reserved_fds, thread};
 use crate::stream::writer;
-use relive_calls::{Output, Treatment};
+use relive_calls::{Call, NUMBERS_END, Output, Treatment};
 use relive_sys::interpose::runtime_stack;
 use relive_sys::linux::constants::F_DUPFD_CLOEXEC;
-use relive_sys::linux::syscall::number::{CLOSE, DUP, EPOLL_WAIT, FCNTL, GETPID, POLL};
+use relive_sys::linux::syscall::number::{CLOSE, DUP, FCNTL, GETPID};
 
 /// The handling that a system call needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Class {
     /// The call only has to be made and recorded.
     Plain,
+    /// The call may be a timed wait.
+    Timed,
     /// The call takes a path, which may be `/proc/self/exe`.
     Named,
     /// The call may duplicate or close a descriptor of the session's output, or name a reserved descriptor.
@@ -35,7 +36,7 @@ enum Class {
     Other,
 }
 
-/// The fast-path table entry for one system call number.
+/// What the fast path needs of a call's row, computed at compile time.
 #[derive(Clone, Copy, Debug)]
 struct Row {
     class: Class,
@@ -43,50 +44,54 @@ struct Row {
     output: Option<Output>,
 }
 
-static ROWS: [Row; COUNT] = {
-    let mut rows = [Row { class: Class::Other, output: None }; COUNT];
+static ROWS: [Row; NUMBERS_END] = {
+    let mut rows = [Row { class: Class::Other, output: None }; NUMBERS_END];
     let mut number = 0;
-    while number < COUNT {
+    while number < NUMBERS_END {
         rows[number] = row_of(number);
         number += 1;
     }
     rows
 };
-const COUNT: usize = 472;
 
 const fn row_of(number: usize) -> Row {
-    let output = match relive_calls::find(number) {
-        Some(call) => match call.treatment {
-            Treatment::Emulate([]) => None,
-            Treatment::Emulate(outputs) if relive_calls::is_single(outputs) => Some(outputs[0]),
-            // The `fcntl` commands of the fast path write no memory.
-            _ if number == FCNTL => None,
-            _ => return Row { class: Class::Other, output: None },
-        },
-        None => return Row { class: Class::Other, output: None },
+    let call = relive_calls::row(number);
+    let output = match call.treatment {
+        Treatment::Emulate([]) => None,
+        Treatment::Emulate(outputs) if relive_calls::is_single(outputs) => Some(outputs[0]),
+        // The `fcntl` commands of the fast path write no memory.
+        _ if number == FCNTL => None,
+        _ => return Row { class: Class::Other, output: None },
     };
-    Row { class: class_of(number), output }
+    Row { class: class_of(call, number), output }
 }
 
-const fn class_of(number: usize) -> Class {
+const fn class_of(call: &Call, number: usize) -> Class {
     if matches!(number, CLOSE | FCNTL | DUP) {
         return Class::Descriptor;
     }
     if proc_exe::names_file(number) {
         return Class::Named;
     }
-    // Ask each module that treats calls specially, so that there is no second list to maintain.
+    // Ask the row and each module that treats calls specially, so that there is no second list to maintain.
     let special = number == GETPID
         || schedule::arms_timer(number)
         || setxid::is_changed_by(number)
-        || replayed::is_sleep(number)
-        || fd_table::takes_sets(number)
+        || call.is_sleep()
+        || call.sends_signal()
+        || call.takes_sets()
         || proc_exe::link_argument(number).is_some()
         || output::destination(number).is_some()
-        || signals::mask_argument(number).is_some()
-        || sysv_ipc::kind_of(number).is_some()
+        || call.mask.is_some()
+        || sysv_ipc::kind_of(call).is_some()
         || reserved_fds::may_close(number);
-    if special { Class::Other } else { Class::Plain }
+    if special {
+        Class::Other
+    } else if call.timeout.is_some() {
+        Class::Timed
+    } else {
+        Class::Plain
+    }
 }
 
 /// Whether this is a common `fcntl` command that only returns a value. The slow path searches a list for the others.
@@ -109,7 +114,7 @@ pub(crate) fn is_fast_path(number: usize, arguments: &[usize; 6]) -> bool {
     } else if output::is_echoed(number, arguments) || changed::is_possible(number, arguments) {
         // The first kind waits for other writes before the call; the second must record its effect on a shared mapping.
         return false;
-    } else if matches!(number, POLL | EPOLL_WAIT) && faults::hides_signals() {
+    } else if row.class == Class::Timed && faults::hides_signals() {
         // `SA_RESTART` doesn't restart these, and the runtime can do so only on the slow path.
         return false;
     }
@@ -151,7 +156,7 @@ unsafe extern "C" fn record_on_runtime_stack(
         let outputs = row.output.as_slice();
         let check = output::check(number, arguments, result);
         let range = check.range().unwrap_or_else(|| relive_calls::single(outputs, arguments, result));
-        if result == 0 && timed_waits::is_timed_wait(number, arguments) {
+        if row.class == Class::Timed && result == 0 && relive_calls::row(number).is_timed_wait(arguments) {
             let progress = timed_waits::record_end(thread);
             let ranges = [range, progress.range()];
             writer::append_syscall(thread, number, result, &|visit| {
@@ -172,16 +177,16 @@ unsafe extern "C" fn record_on_runtime_stack(
         if jit::tsc_trap_pending(thread) {
             jit::enable_tsc_trap(thread);
         }
-        signals::after_syscall::recorded(thread, number, result);
+        signals::after_syscall::recorded(thread, number, result, false);
         result
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{COUNT, Class, ROWS, is_plain_command};
+    use super::{Class, ROWS, is_plain_command};
     use crate::environment::dispatch::program_memory::Program;
-    use relive_calls::Resolved;
+    use relive_calls::{NUMBERS_END, Resolved};
     use relive_sys::linux::syscall::number::{
         CLOSE, EXIT_GROUP, FCNTL, FORK, GETPID, MMAP, MQ_TIMEDSEND, NEWFSTATAT, PPOLL, READ, RT_SIGACTION, SEMOP,
         SENDFILE, WAIT4,
@@ -198,7 +203,7 @@ mod tests {
 
     #[test]
     fn rows_agree_with_the_table() {
-        for number in (0..COUNT).filter(|&number| number != FCNTL && ROWS[number].class != Class::Other) {
+        for number in (0..NUMBERS_END).filter(|&number| number != FCNTL && ROWS[number].class != Class::Other) {
             let resolved = relive_calls::resolve(number, &[0; 6], &Program);
             let Ok(Resolved::Emulate(outputs)) = resolved else { panic!("{number}: {resolved:?}") };
             assert_eq!(outputs, ROWS[number].output.as_slice(), "{number}");

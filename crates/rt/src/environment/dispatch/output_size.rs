@@ -3,12 +3,13 @@
 
 use crate::environment::ordering::sysv_ipc;
 use crate::environment::output::fd_table;
+use relive_calls::Call;
 use relive_sys::linux::syscall::number::SEMCTL;
 
 /// The index of the argument to replace by the real count when the outputs are sized. The count is recorded before the
 /// outputs.
-pub(crate) fn count_argument(number: usize, arguments: &[usize; 6]) -> Option<usize> {
-    if fd_table::depends_on_table(number, arguments) {
+pub(crate) fn count_argument(row: &Call, number: usize, arguments: &[usize; 6]) -> Option<usize> {
+    if fd_table::depends_on_table(row, arguments) {
         return Some(0);
     }
     sysv_ipc::is_getall(number, arguments).then_some(1)

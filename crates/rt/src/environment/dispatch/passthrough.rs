@@ -36,14 +36,15 @@ pub(crate) unsafe fn handle(number: usize, arguments: &[usize; 6]) -> isize {
             if number == MMAP {
                 return memory::map_unrecorded(arguments);
             }
-            if process::sends_signal(number) {
+            let row = relive_calls::row(number);
+            if row.sends_signal() {
                 return match control::process_mode() {
                     Mode::Replay => process::send(number, arguments),
                     _ => pending::send(number, arguments),
                 };
             }
             if control::process_mode() == Mode::Replay
-                && let Ok(Resolved::Emulate(_)) = relive_calls::resolve(number, arguments, &Program)
+                && let Ok(Resolved::Emulate(_)) = row.resolve(number, arguments, &Program)
             {
                 return prints::write(number, arguments, false).unwrap_or_else(|| fake_result(number, arguments));
             }

@@ -12,8 +12,6 @@
 //! libc also makes calls inside other events. A thread that has always been the only one has no such events, unless its
 //! process shares memory.
 
-mod table;
-
 use super::{futex, ordered_lock};
 use crate::environment::output::fd_table;
 use crate::gate::kernel_clock;
@@ -23,9 +21,9 @@ use crate::state::{shared_mappings, thread};
 use crate::tools::races;
 use core::ops::Range;
 use core::sync::atomic::{AtomicUsize, Ordering};
+use relive_calls::Order;
 use relive_order::Kind;
 use relive_sys::linux::constants::{O_ACCMODE, O_TRUNC};
-use table::{Classification, KINDS};
 
 /// The channel that a call synchronises through, which selects the object of its events.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -85,14 +83,39 @@ impl IoSync {
     /// How the system call with this number and these arguments synchronises.
     #[inline]
     pub fn of(number: usize, arguments: &[usize; 6]) -> Self {
-        match KINDS.get(number) {
-            Some(Classification::Always(sync)) => *sync,
-            Some(Classification::OnDescriptor(sync)) => sync.on_descriptor(arguments[0]),
-            Some(Classification::Opens(flags)) => Self::of_opening(arguments[usize::from(*flags)]),
-            Some(Classification::Fcntl) if locks_file(arguments[1]) => Self::EXCHANGES.on_descriptor(arguments[0]),
-            Some(Classification::Ioctl) if arguments[1] as u32 == FIONREAD => Self::ACQUIRES,
-            None | Some(Classification::Fcntl | Classification::Ioctl) => Self::NOTHING,
+        let order = relive_calls::row(number).order;
+        match order {
+            Some(Order::ByOpenFlags(flags)) => Self::of_opening(arguments[usize::from(flags)]),
+            Some(Order::ByFcntlCommand) if !locks_file(arguments[1]) => Self::NOTHING,
+            Some(Order::ByIoctlRequest) if arguments[1] as u32 != FIONREAD => Self::NOTHING,
+            _ if Self::has_descriptor(order) => Self::of_order(order).on_descriptor(arguments[0]),
+            _ => Self::of_order(order),
         }
+    }
+
+    /// The most that a call with this order does, whatever its arguments are.
+    #[inline]
+    pub(crate) const fn of_order(order: Option<Order>) -> Self {
+        let Some(order) = order else { return Self::NOTHING };
+        match order {
+            Order::Releases | Order::ReleasesDescriptor => Self::RELEASES,
+            Order::Acquires | Order::ByIoctlRequest => Self::ACQUIRES,
+            Order::Exchanges | Order::ExchangesDescriptor | Order::ByFcntlCommand => Self::EXCHANGES,
+            Order::Awaits => Self::AWAITS,
+            Order::Observes => Self::OBSERVES,
+            Order::ChangesNames | Order::ByOpenFlags(_) => Self::MODIFIES_AND_OBSERVES,
+            Order::SendsSignal => Self::SENDS,
+            Order::ReceivesSignal => Self::RECEIVES,
+            Order::Reaps => Self::REAPS,
+            Order::FutexWord => Self::FUTEX,
+            // `sysv_ipc` orders these, on objects of their own.
+            Order::SemaphoreSet | Order::MessageQueue | Order::PosixQueue => Self::NOTHING,
+        }
+    }
+
+    /// Whether a call with this order releases only through the descriptor in its first argument.
+    pub(crate) const fn has_descriptor(order: Option<Order>) -> bool {
+        matches!(order, Some(Order::ReleasesDescriptor | Order::ExchangesDescriptor | Order::ByFcntlCommand))
     }
 
     /// How the call synchronises, given that it acts only on `descriptor`.
@@ -285,15 +308,14 @@ pub(crate) fn is_in_libc(pc: usize) -> bool {
 pub(crate) fn around_instruction(
     number: usize,
     arguments: &[usize; 6],
-    pc: impl FnOnce() -> usize,
+    pc: usize,
     call: impl FnOnce() -> Option<isize>,
 ) -> Option<isize> {
-    let sync = IoSync::of(number, arguments);
-    if !sync.synchronises() {
+    if is_in_libc(pc) {
         return call();
     }
-    let pc = pc();
-    if is_in_libc(pc) {
+    let sync = IoSync::of(number, arguments);
+    if !sync.synchronises() {
         return call();
     }
     sync.begins(arguments, pc);
@@ -302,4 +324,40 @@ pub(crate) fn around_instruction(
         sync.ended(result, pc);
     }
     result
+}
+
+#[cfg(test)]
+mod tests {
+    use super::IoSync;
+    use relive_sys::linux::syscall::number::{
+        CLOSE, EPOLL_PWAIT, FCNTL, GETPID, OPENAT, READ, SENDFILE, TGKILL, WRITE,
+    };
+
+    #[test]
+    fn calls_synchronise_as_their_rows_say() {
+        let expected = [
+            (READ, IoSync::ACQUIRES),
+            (WRITE, IoSync::RELEASES.on_descriptor(0)),
+            (CLOSE, IoSync::RELEASES.on_descriptor(0)),
+            (SENDFILE, IoSync::EXCHANGES),
+            (EPOLL_PWAIT, IoSync::AWAITS),
+            (TGKILL, IoSync::SENDS),
+            (GETPID, IoSync::NOTHING),
+            (usize::MAX, IoSync::NOTHING),
+        ];
+        for (number, sync) in expected {
+            assert_eq!(IoSync::of(number, &[0; 6]), sync, "{number}");
+        }
+    }
+
+    #[test]
+    fn arguments_distinguish_file_locks_and_file_creation() {
+        let of = |number, argument: [usize; 3]| IoSync::of(number, &[argument[0], argument[1], argument[2], 0, 0, 0]);
+        assert_eq!(
+            [1, 6, 7, 37, 38].map(|command| of(FCNTL, [3, command, 0]).synchronises()),
+            [false, true, true, true, true]
+        );
+        assert_eq!(of(OPENAT, [0, 0, 0o2_000_000]), IoSync::OBSERVES);
+        assert_eq!(of(OPENAT, [0, 0, 0o301]), IoSync::MODIFIES_AND_OBSERVES);
+    }
 }

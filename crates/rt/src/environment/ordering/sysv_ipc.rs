@@ -10,10 +10,9 @@ use super::ordered_lock;
 use crate::gate::kernel_clock;
 use crate::state::object_clock::{self, ObjectClock, SyncDirection};
 use core::sync::atomic::{AtomicU64, Ordering};
+use relive_calls::{Call, Order};
 use relive_sys::linux::constants::IPC_STAT;
-use relive_sys::linux::syscall::number::{
-    MQ_TIMEDRECEIVE, MQ_TIMEDSEND, MSGCTL, MSGRCV, MSGSND, SEMCTL, SEMOP, SEMTIMEDOP,
-};
+use relive_sys::linux::syscall::number::{SEMCTL, SEMOP, SEMTIMEDOP};
 use relive_sys::linux::syscall::syscall6;
 
 const GETALL: usize = 13;
@@ -36,18 +35,18 @@ pub(crate) fn cell(kind: IpcKind, id: usize) -> &'static ObjectClock {
 }
 
 /// The kind of IPC object that a system call operates on, if this module orders the call.
-pub(crate) const fn kind_of(number: usize) -> Option<IpcKind> {
-    match number {
-        SEMOP | SEMTIMEDOP | SEMCTL => Some(IpcKind::Set),
-        MSGSND | MSGRCV | MSGCTL => Some(IpcKind::Queue),
-        MQ_TIMEDSEND | MQ_TIMEDRECEIVE => Some(IpcKind::PosixQueue),
+pub(crate) const fn kind_of(row: &Call) -> Option<IpcKind> {
+    match row.order {
+        Some(Order::SemaphoreSet) => Some(IpcKind::Set),
+        Some(Order::MessageQueue) => Some(IpcKind::Queue),
+        Some(Order::PosixQueue) => Some(IpcKind::PosixQueue),
         _ => None,
     }
 }
 
 /// Runs `call`, between a release and an acquire event if it operates on an IPC object.
-pub(crate) fn in_order(number: usize, arguments: &[usize; 6], call: impl FnOnce() -> isize) -> isize {
-    let Some(kind) = kind_of(number) else { return call() };
+pub(crate) fn in_order(row: &Call, number: usize, arguments: &[usize; 6], call: impl FnOnce() -> isize) -> isize {
+    let Some(kind) = kind_of(row) else { return call() };
     let id = if matches!(kind, IpcKind::PosixQueue) { 0 } else { arguments[0] };
     let cell = cell(kind, id);
     ordered_lock::event(cell, SyncDirection::Release, 0);

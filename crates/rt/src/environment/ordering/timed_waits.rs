@@ -23,21 +23,10 @@ use crate::gate::replay::timed_waits::{self, OTHERS_MAX};
 use crate::state::object_clock::pack_event;
 use crate::state::thread::{self, Thread};
 use crate::state::{control, slow_path};
-use relive_sys::linux::syscall::number::{EPOLL_PWAIT, EPOLL_WAIT, POLL};
 use relive_trace::layout::TIMED_WAITS_SINCE;
 
 /// In a process with more threads than this, their progress is not recorded.
 const THREADS_MAX: usize = 1000;
-
-/// Whether a call with these arguments that returned 0 was a timed wait.
-#[inline]
-pub(crate) fn is_timed_wait(number: usize, arguments: &[usize; 6]) -> bool {
-    match number {
-        POLL => arguments[2] as i32 != 0,
-        EPOLL_WAIT | EPOLL_PWAIT => arguments[3] as i32 != 0,
-        _ => replayed::may_time_out(number),
-    }
-}
 
 /// The other threads' progress, as stored with the record of a timed wait.
 #[derive(Debug)]

@@ -3,11 +3,10 @@
 
 use crate::environment::process::vfork;
 use core::sync::atomic::{AtomicBool, AtomicU8, Ordering};
+use relive_calls::Call;
 use relive_sys::linux::constants::F_DUPFD_CLOEXEC;
 use relive_sys::linux::syscall;
-use relive_sys::linux::syscall::number::{
-    CLOSE, CLOSE_RANGE, DUP, DUP2, DUP3, FCNTL, PIDFD_OPEN, PSELECT6, SELECT, SIGNALFD, SIGNALFD4,
-};
+use relive_sys::linux::syscall::number::{CLOSE, CLOSE_RANGE, DUP, DUP2, DUP3, FCNTL, PIDFD_OPEN, SIGNALFD, SIGNALFD4};
 
 /// Only descriptors below this number are tracked. Output written to a higher one is not echoed.
 const TRACKED_MAX: usize = 4096;
@@ -60,13 +59,8 @@ fn duplicate(from: usize, to: usize) {
 
 /// Whether this is a `select` for more than `FD_SETSIZE` descriptors, as made by programs that pass their descriptor
 /// limit. The kernel then uses only as much of the sets as its descriptor table covers.
-pub(crate) fn depends_on_table(number: usize, arguments: &[usize; 6]) -> bool {
-    takes_sets(number) && arguments[0] as i32 > FD_SETSIZE
-}
-
-/// Whether a call takes `fd_set` arguments.
-pub(crate) const fn takes_sets(number: usize) -> bool {
-    matches!(number, SELECT | PSELECT6)
+pub(crate) fn depends_on_table(row: &Call, arguments: &[usize; 6]) -> bool {
+    row.takes_sets() && arguments[0] as i32 > FD_SETSIZE
 }
 
 /// The size of this process's descriptor table (`FDSize`), beyond which `select` ignores its sets; `usize::MAX` if
@@ -125,10 +119,10 @@ mod tests {
 
     #[test]
     fn sets_above_fd_setsize_depend_on_the_descriptor_table() {
-        assert!(depends_on_table(SELECT, &[1025, 0, 0, 0, 0, 0]));
-        assert!(!depends_on_table(SELECT, &[1024, 0, 0, 0, 0, 0]));
+        assert!(depends_on_table(relive_calls::row(SELECT), &[1025, 0, 0, 0, 0, 0]));
+        assert!(!depends_on_table(relive_calls::row(SELECT), &[1024, 0, 0, 0, 0, 0]));
         // The kernel takes a 32-bit count, and fails if it is negative.
-        assert!(!depends_on_table(SELECT, &[0xffff_ffff, 0, 0, 0, 0, 0]));
+        assert!(!depends_on_table(relive_calls::row(SELECT), &[0xffff_ffff, 0, 0, 0, 0, 0]));
         assert_eq!(stated_size(b"Name:\tx\nFDSize:\t256\nGroups:\t0 \n"), Some(256));
         assert_eq!(stated_size(b"Name:\tx\n"), None);
         assert!((64..1 << 20).contains(&table_size()));

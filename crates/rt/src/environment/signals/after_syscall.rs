@@ -6,13 +6,13 @@
 //! `Signal` record tells the replay to deliver it at the return of that call.
 
 use super::masks;
-use crate::environment::process;
 use crate::gate::replay::syscalls;
 use crate::gate::signals;
 use crate::gate::signals::deferred::{self, AtReturn};
 use crate::state::control::{self, Mode};
 use crate::state::slow_path;
 use crate::state::thread::{self, Thread};
+use relive_calls::Call;
 use relive_sys::abi::tls;
 use relive_sys::linux::constants::neg_errno::EINTR;
 
@@ -26,10 +26,9 @@ pub(crate) fn has_deferred() -> bool {
 }
 
 /// Called during recording when a call that has a record is about to return `result`. Runs the handlers that are tied
-/// to the call.
+/// to the call. `sends` says that the call sends a signal.
 #[inline]
-pub(crate) fn recorded(thread: &mut Thread, number: usize, result: isize) {
-    let sends = process::sends_signal(number);
+pub(crate) fn recorded(thread: &mut Thread, number: usize, result: isize, sends: bool) {
     if sends {
         deferred::count_send(thread);
     }
@@ -49,11 +48,12 @@ pub(crate) fn recorded(thread: &mut Thread, number: usize, result: isize) {
 pub(crate) fn returns(
     thread: &mut Thread,
     (number, arguments, result): (usize, &[usize; 6], isize),
+    row: &Call,
     is_recorded: bool,
     wait: Option<masks::Wait>,
 ) {
     let mut deliver = || match control::mode() {
-        Mode::Record if is_recorded => recorded(thread, number, result),
+        Mode::Record if is_recorded => recorded(thread, number, result, row.sends_signal()),
         Mode::Replay => signals::replay::deliver_at_return(0),
         _ => {}
     };

@@ -7,17 +7,18 @@
 //! temporary mask.
 
 use super::pending::{self, Pending};
-use super::{MASK_BYTES, after_syscall, mask_argument, reserved_mask};
+use super::{MASK_BYTES, after_syscall, reserved_mask};
 use crate::state::control::{self, Mode, has_environment};
 use crate::state::{checked_memory, thread};
 use core::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use relive_calls::{Call, SignalMask};
 use relive_patch::syscalls::program_call;
 use relive_sys::linux::constants;
 use relive_sys::linux::constants::neg_errno::EINTR;
 use relive_sys::linux::constants::neg_errno::{EFAULT, EINVAL};
 use relive_sys::linux::signal::{self, Context, bit};
 use relive_sys::linux::syscall;
-use relive_sys::linux::syscall::number::{PSELECT6, RT_SIGPROCMASK, RT_SIGTIMEDWAIT};
+use relive_sys::linux::syscall::number::{RT_SIGPROCMASK, RT_SIGTIMEDWAIT};
 use relive_trace::layout::MASKS_SINCE;
 
 const SIG_BLOCK: u32 = constants::SIG_BLOCK as u32;
@@ -233,17 +234,21 @@ pub(crate) struct Wait {
 impl Wait {
     /// Prepares the call. `None` for calls that have nothing to do with masks.
     #[inline]
-    pub(crate) fn begin(number: usize, arguments: &[usize; 6]) -> Option<Self> {
-        let has_mask = mask_argument(number).is_some_and(|index| arguments[index] != 0);
-        (has_mask || matches!(number, RT_SIGPENDING | RT_SIGTIMEDWAIT)).then(|| Self::prepare(number, arguments))?
+    pub(crate) fn begin(row: &Call, number: usize, arguments: &[usize; 6]) -> Option<Self> {
+        let has_mask = row.mask.is_some_and(|mask| arguments[mask.argument()] != 0);
+        (has_mask || matches!(number, RT_SIGPENDING | RT_SIGTIMEDWAIT))
+            .then(|| Self::prepare(row, number, arguments))?
     }
 
     #[inline(never)]
-    fn prepare(number: usize, arguments: &[usize; 6]) -> Option<Self> {
+    fn prepare(row: &Call, number: usize, arguments: &[usize; 6]) -> Option<Self> {
         let mut wait = Self::default();
-        let visible = match mask_argument(number) {
-            Some(index) => {
-                let address = if number == PSELECT6 { read(arguments[index])? as usize } else { arguments[index] };
+        let visible = match row.mask {
+            Some(place) => {
+                let address = match place {
+                    SignalMask::Direct(index) => arguments[usize::from(index)],
+                    SignalMask::Indirect(index) => read(arguments[usize::from(index)])? as usize,
+                };
                 let mask = (address != 0).then(|| read(address))??;
                 (wait.temporary, wait.blocked) = (Some(mask), Some(store(mask)));
                 !mask

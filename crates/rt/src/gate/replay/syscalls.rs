@@ -14,8 +14,7 @@ use relive_order::Kind;
 use relive_sys::interpose::trampoline;
 use relive_sys::linux::syscall;
 use relive_sys::linux::syscall::number::{
-    BRK, CLOCK_GETTIME, CLOCK_NANOSLEEP, EPOLL_PWAIT, EPOLL_PWAIT2, EPOLL_WAIT, EXECVE, FSTAT, FUTEX, GETRANDOM,
-    GETTIMEOFDAY, IOCTL, MMAP, MPROTECT, MUNMAP, NANOSLEEP, NEWFSTATAT, POLL, PPOLL, PSELECT6, SELECT, TIME,
+    BRK, CLOCK_GETTIME, EXECVE, FSTAT, FUTEX, GETRANDOM, GETTIMEOFDAY, IOCTL, MMAP, MPROTECT, MUNMAP, NEWFSTATAT, TIME,
 };
 use relive_trace::control::cause;
 use relive_trace::record::{Record, Storage, instruction};
@@ -161,7 +160,7 @@ pub(super) fn is_futex(record: &Record) -> bool {
 
 /// Whether system call `number` may sleep or time out, and returns 0 when it does.
 pub const fn may_time_out(number: usize) -> bool {
-    is_sleep(number) || matches!(number, POLL | PPOLL | SELECT | PSELECT6 | EPOLL_WAIT | EPOLL_PWAIT | EPOLL_PWAIT2)
+    relive_calls::row(number).timeout.is_some()
 }
 
 /// Whether `record` is a timed wait. The thread joined other threads' clocks there
@@ -189,7 +188,7 @@ pub fn is_counted_timed_wait(record: &Record) -> bool {
 
 /// Whether system call `number` only sleeps.
 pub const fn is_sleep(number: usize) -> bool {
-    matches!(number, NANOSLEEP | CLOCK_NANOSLEEP)
+    relive_calls::row(number).is_sleep()
 }
 
 /// Replays an uninterrupted sleep. Normally this only yields. A thread that keeps sleeping more often than in the

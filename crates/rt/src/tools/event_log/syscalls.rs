@@ -6,13 +6,13 @@
 use super::{Object, flag, log_completion, log_request, logging_thread, named};
 use crate::state::checked_memory;
 use crate::state::thread::Thread;
+use relive_calls::Timeout;
 use relive_eventlog::{Op, Record};
 use relive_sys::linux::constants::PR_SET_NAME;
 use relive_sys::linux::constants::neg_errno::ETIMEDOUT;
 use relive_sys::linux::syscall::number::{
-    CLOCK_GETRES, CLOCK_GETTIME, CLOCK_NANOSLEEP, EPOLL_PWAIT, EPOLL_PWAIT2, EPOLL_WAIT, EXECVE, EXECVEAT, EXIT,
-    EXIT_GROUP, FUTEX, GETCPU, GETTIMEOFDAY, NANOSLEEP, PIPE, PIPE2, POLL, PPOLL, PRCTL, PSELECT6, SCHED_YIELD, SELECT,
-    SOCKETPAIR, TIME, WAITID,
+    CLOCK_GETRES, CLOCK_GETTIME, EXECVE, EXECVEAT, EXIT, EXIT_GROUP, FUTEX, GETCPU, GETTIMEOFDAY, PIPE, PIPE2, PRCTL,
+    SCHED_YIELD, SOCKETPAIR, TIME, WAITID,
 };
 
 const NANOSECONDS: u64 = 1_000_000_000;
@@ -111,19 +111,17 @@ fn complete(thread: &mut Thread, &Requested { op, timeout }: &Requested, number:
 /// The timeout of the call in nanoseconds; 0 if it has none.
 fn timeout(thread: &Thread, number: usize, a: &[usize; 6]) -> u64 {
     const TIMER_ABSTIME: usize = 1;
-    let milliseconds = |count: usize| u64::try_from(count as i32).unwrap_or(0) * 1_000_000;
-    match number {
-        NANOSLEEP => duration(a[0], 1),
-        CLOCK_NANOSLEEP if a[1] & TIMER_ABSTIME != 0 => until(thread, a[2]),
-        CLOCK_NANOSLEEP | PPOLL => duration(a[2], 1),
-        POLL => milliseconds(a[2]),
-        EPOLL_WAIT | EPOLL_PWAIT => milliseconds(a[3]),
-        EPOLL_PWAIT2 => duration(a[3], 1),
-        SELECT => duration(a[4], 1000),
-        PSELECT6 => duration(a[4], 1),
-        FUTEX if a[1] & FUTEX_COMMAND == FUTEX_WAIT => duration(a[3], 1),
-        FUTEX if a[1] & FUTEX_COMMAND == FUTEX_WAIT_BITSET => until(thread, a[3]),
-        _ => 0,
+    let argument = |index: u8| a[usize::from(index)];
+    match relive_calls::row(number).timeout {
+        Some(Timeout::Milliseconds(count)) => u64::try_from(argument(count) as i32).unwrap_or(0) * 1_000_000,
+        Some(Timeout::TimespecOrDeadline { time, flags }) if argument(flags) & TIMER_ABSTIME != 0 => {
+            until(thread, argument(time))
+        }
+        Some(Timeout::Timespec(time) | Timeout::TimespecOrDeadline { time, .. }) => duration(argument(time), 1),
+        Some(Timeout::Timeval(time)) => duration(argument(time), 1000),
+        None if number == FUTEX && a[1] & FUTEX_COMMAND == FUTEX_WAIT => duration(a[3], 1),
+        None if number == FUTEX && a[1] & FUTEX_COMMAND == FUTEX_WAIT_BITSET => until(thread, a[3]),
+        None => 0,
     }
 }
 

@@ -7,6 +7,7 @@ use super::hooks::word_at;
 use crate::state::object_clock::IoTarget;
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
+pub(super) use relive_calls::DescriptorUse as Effect;
 use relive_dbi::read_own_memory;
 use relive_race::descriptors::{Channel, Descriptors};
 use relive_sys::linux::constants::F_DUPFD_CLOEXEC;
@@ -17,69 +18,6 @@ pub(super) struct Syscall<'a> {
     pub(super) effect: Effect,
     pub(super) arguments: &'a [usize; 6],
     pub(super) result: isize,
-}
-
-/// What a system call does to descriptors, and what it observes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Effect {
-    /// Opens the path in the argument with this index.
-    Opens(usize),
-    /// Creates a pipe or socket pair, in the array in the argument with this index.
-    CreatesPair(usize),
-    CreatesPrivate,
-    CreatesPoller,
-    CreatesSocket,
-    Accepts,
-    Duplicates,
-    /// `dup2` or `dup3`.
-    Replaces,
-    Fcntl,
-    Closes,
-    ClosesRange,
-    AddsToPoller,
-    /// Observes the descriptor in its first argument.
-    Reads,
-    Polls,
-    Selects,
-    /// Observes the file system.
-    LooksUp,
-    /// `newfstatat` or `statx`, which observes a name or a descriptor.
-    Stats,
-    /// May observe any channel.
-    ObservesAll,
-}
-
-impl Effect {
-    /// The effect of the system call with this number, if it has one.
-    pub(super) fn of(number: usize) -> Option<Self> {
-        const CHANGE_NAMES: [&str; 7] = ["unlink", "rename", "mkdir", "rmdir", "link", "symlink", "mknod"];
-        Some(match relive_calls::find(number)?.name {
-            "open" | "creat" => Self::Opens(0),
-            "openat" | "openat2" => Self::Opens(1),
-            "pipe" | "pipe2" => Self::CreatesPair(0),
-            "socketpair" => Self::CreatesPair(3),
-            "eventfd" | "eventfd2" | "timerfd_create" => Self::CreatesPrivate,
-            "epoll_create" | "epoll_create1" => Self::CreatesPoller,
-            "socket" => Self::CreatesSocket,
-            "accept" | "accept4" => Self::Accepts,
-            "dup" => Self::Duplicates,
-            "dup2" | "dup3" => Self::Replaces,
-            "fcntl" => Self::Fcntl,
-            "close" => Self::Closes,
-            "close_range" => Self::ClosesRange,
-            "epoll_ctl" => Self::AddsToPoller,
-            "read" | "readv" | "pread64" | "preadv" | "preadv2" | "recvfrom" | "recvmsg" | "recvmmsg" | "getdents"
-            | "getdents64" | "connect" | "flock" | "ioctl" | "fstat" | "epoll_wait" | "epoll_pwait"
-            | "epoll_pwait2" => Self::Reads,
-            "poll" | "ppoll" => Self::Polls,
-            "select" | "pselect6" => Self::Selects,
-            "stat" | "lstat" | "access" | "faccessat" | "faccessat2" | "readlink" | "readlinkat" => Self::LooksUp,
-            "newfstatat" | "statx" => Self::Stats,
-            "splice" | "tee" | "vmsplice" | "copy_file_range" | "sendfile" => Self::ObservesAll,
-            name if CHANGE_NAMES.iter().any(|start| name.starts_with(start)) => Self::LooksUp,
-            _ => return None,
-        })
-    }
 }
 
 /// The process's descriptors, and the channels that each thread's last system call has observed.
@@ -127,9 +65,10 @@ impl Channels {
         let descriptors = &mut self.descriptors;
         let [first, second, third, ..] = call.arguments.map(|argument| argument as u32);
         match call.effect {
-            Effect::Opens(path) => descriptors.open(result, channel_of_path(call.arguments[path])),
+            Effect::Opens(path) => descriptors.open(result, channel_of_path(call.arguments[usize::from(path)])),
             Effect::CreatesPair(array) => {
-                let (ends, channel) = (word_at(call.arguments[array] as u64), descriptors.new_channel());
+                let ends = word_at(call.arguments[usize::from(array)] as u64);
+                let channel = descriptors.new_channel();
                 descriptors.open(ends as u32, channel);
                 descriptors.open((ends >> 32) as u32, channel);
             }
@@ -140,7 +79,7 @@ impl Channels {
             Effect::CreatesPoller => descriptors.open_poller(result),
             Effect::CreatesSocket | Effect::Accepts => descriptors.open(result, Channel::Sockets),
             Effect::Duplicates => descriptors.duplicate(first, result),
-            Effect::Fcntl if matches!(second as usize, F_DUPFD | F_DUPFD_CLOEXEC) => {
+            Effect::Controls if matches!(second as usize, F_DUPFD | F_DUPFD_CLOEXEC) => {
                 descriptors.duplicate(first, result);
             }
             Effect::Replaces if first != result => {
@@ -160,7 +99,7 @@ impl Channels {
         let sources = |descriptor| self.descriptors.sources(descriptor);
         let [first, second, ..] = *call.arguments;
         Some(match call.effect {
-            Effect::Reads | Effect::Accepts | Effect::Fcntl => sources(first as u32).collect(),
+            Effect::Reads | Effect::Accepts | Effect::Controls => sources(first as u32).collect(),
             // An empty path stands for the descriptor.
             Effect::Stats if word_at(second as u64) as u8 == 0 => sources(first as u32).collect(),
             Effect::Opens(_) | Effect::LooksUp | Effect::Stats => [Channel::Files].into(),
