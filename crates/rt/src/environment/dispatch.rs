@@ -11,6 +11,7 @@ pub mod passthrough;
 pub(crate) mod program_memory;
 pub(crate) mod unsupported;
 pub mod vdso;
+pub mod wrapped;
 use crate::environment::code::faults::past_eof;
 use crate::environment::code::{atomics, jit, nondet_insns, syscall_sites};
 use crate::environment::files::{packed, proc_exe};

@@ -2,12 +2,15 @@
 //!
 //! Each one increments the thread's call count. Threads can wake each other through these calls, so each also
 //! propagates clocks through the kernel. While the environment is recorded, they also take the events of I/O
-//! synchronisation. This file holds the table of these functions and the properties in which they differ.
+//! synchronisation. The table here names the system call that each function wraps, and adds only what libc decides.
+//! Everything else comes from that call's row in `crates/calls`.
 
-use super::eintr::{self, OnSignal};
+use super::eintr;
+use super::eintr::OnSignal::{self, Fails, FailsIfBlocking, FailsWithout, Never, ReturnsRemaining, ReturnsWithout};
 use super::{cancel_self, enter, interruption, leave, mask_restored, note_interruption, unwound, wait_for_signal};
 use crate::real::{self, Real, look_up_early};
-use core::ffi::c_int;
+use core::ffi::{CStr, c_int};
+use relive_rt::environment::dispatch::wrapped::Wrapped;
 use relive_rt::environment::mpi::{self, values};
 use relive_rt::environment::ordering::io::{self, IoSync};
 use relive_rt::environment::output::prints;
@@ -34,74 +37,49 @@ const FLAGS_SHIFT: u32 = 4;
 
 /// The properties of a cancellation point.
 #[derive(Clone, Copy, Debug)]
-#[expect(clippy::struct_excessive_bools, reason = "columns of a table")]
 pub(crate) struct CancelPointInfo {
-    /// The call returns the remaining sleep time.
+    call: Wrapped,
+    /// The function returns the remaining sleep time.
     sleeps: bool,
-    /// The call waits only for a signal.
-    waits: bool,
-    /// The call reaps a child process.
-    reaps: bool,
-    /// The call is `read`, or `close`.
+    /// The function has the arguments and the result of `read`.
     reads: bool,
-    closes: bool,
     /// The call may be a print statement that was added to a rebuilt program.
     prints: bool,
-    /// What the call releases to other threads or acquires from them.
-    io_sync: IoSync,
-    /// The call releases only through the descriptor in its first argument.
-    has_descriptor: bool,
-    /// For calls that open a file: the index of the flags argument, which determines the I/O synchronisation instead.
-    opens: Option<usize>,
-    /// The index of the argument that holds the signal mask for the duration of the call.
-    mask: Option<usize>,
     on_signal: OnSignal,
 }
 
-const PLAIN: CancelPointInfo = CancelPointInfo {
-    sleeps: false,
-    waits: false,
-    reaps: false,
-    reads: false,
-    closes: false,
-    prints: false,
-    io_sync: IoSync::NOTHING,
-    has_descriptor: false,
-    opens: None,
-    mask: None,
-    on_signal: OnSignal::Never,
-};
-pub(crate) const RELEASE: CancelPointInfo =
-    CancelPointInfo { io_sync: IoSync::RELEASES, has_descriptor: true, ..PLAIN };
-const PRINT: CancelPointInfo = CancelPointInfo { prints: true, ..RELEASE };
-const ACQUIRE: CancelPointInfo = CancelPointInfo { io_sync: IoSync::ACQUIRES, ..PLAIN };
-const COPY: CancelPointInfo = CancelPointInfo { io_sync: IoSync::EXCHANGES, ..PLAIN };
-const BOTH: CancelPointInfo = CancelPointInfo { has_descriptor: true, ..COPY };
-const READY: CancelPointInfo = CancelPointInfo { io_sync: IoSync::AWAITS, on_signal: OnSignal::Fails, ..PLAIN };
-pub(crate) const CREATE: CancelPointInfo = CancelPointInfo { io_sync: IoSync::MODIFIES_AND_OBSERVES, ..PLAIN };
-const RECEIVE: CancelPointInfo = CancelPointInfo { io_sync: IoSync::RECEIVES, ..PLAIN };
-const RECEIVE_OR_FAIL: CancelPointInfo = CancelPointInfo { on_signal: OnSignal::Fails, ..RECEIVE };
-const BLOCKING_READ: CancelPointInfo = CancelPointInfo { on_signal: OnSignal::FailsIfBlocking(None), ..ACQUIRE };
-const READ: CancelPointInfo = CancelPointInfo { reads: true, ..BLOCKING_READ };
-const CLOSE: CancelPointInfo = CancelPointInfo { closes: true, ..RELEASE };
-const SLEEP: CancelPointInfo = CancelPointInfo { sleeps: true, ..PLAIN };
-const SLEEP_SECONDS: CancelPointInfo = CancelPointInfo { on_signal: OnSignal::ReturnsRemaining, ..SLEEP };
-const NANOSLEEP: CancelPointInfo = CancelPointInfo { on_signal: OnSignal::FailsWithout(1), ..PLAIN };
-const WAIT: CancelPointInfo = CancelPointInfo { waits: true, on_signal: OnSignal::Fails, ..PLAIN };
-const SUSPEND: CancelPointInfo = CancelPointInfo { mask: Some(0), ..WAIT };
-const REAP: CancelPointInfo = CancelPointInfo { reaps: true, io_sync: IoSync::REAPS, ..PLAIN };
-
-const fn opens(argument: usize) -> CancelPointInfo {
-    CancelPointInfo { opens: Some(argument), ..PLAIN }
+/// A function that makes the system call `name`. It must take the descriptor, the open flags and the signal mask in the
+/// same arguments as that call.
+const fn wraps(name: &str) -> CancelPointInfo {
+    CancelPointInfo { call: Wrapped::named(name), sleeps: false, reads: false, prints: false, on_signal: Never }
 }
 
-const fn socket_read(flags: usize) -> CancelPointInfo {
-    CancelPointInfo { on_signal: OnSignal::FailsIfBlocking(Some(flags)), ..ACQUIRE }
+impl CancelPointInfo {
+    const fn sleeps(self) -> Self {
+        Self { sleeps: true, ..self }
+    }
+
+    const fn reads(self) -> Self {
+        Self { reads: true, ..self }
+    }
+
+    const fn prints(self) -> Self {
+        Self { prints: true, ..self }
+    }
+
+    const fn on_signal(self, on_signal: OnSignal) -> Self {
+        Self { on_signal, ..self }
+    }
+
+    /// For a function whose request is not one of those that order threads.
+    const fn unordered(mut self) -> Self {
+        self.call.io_sync = IoSync::NOTHING;
+        self
+    }
 }
 
-const fn masked(argument: usize) -> CancelPointInfo {
-    CancelPointInfo { mask: Some(argument), ..READY }
-}
+pub(crate) const RELEASE: CancelPointInfo = wraps("write");
+pub(crate) const CREATE: CancelPointInfo = wraps("openat2");
 
 /// Runs before a cancellation point. Returns the function to call, or 0 if the result is already in the frame.
 ///
@@ -124,25 +102,25 @@ pub(crate) unsafe fn before(frame: *mut Frame, real: &Real, info: &CancelPointIn
                 (*frame).args[2] as u32 as usize,
             ));
         }
-        let carries = info.opens.map_or(info.io_sync, |flags| IoSync::of_opening((*frame).args[flags]));
-        let carries = if info.has_descriptor { carries.on_descriptor((*frame).args[0]) } else { carries };
+        let carries = info.call.opens.map_or(info.call.io_sync, |flags| IoSync::of_opening((*frame).args[flags]));
+        let carries = if info.call.has_descriptor { carries.on_descriptor((*frame).args[0]) } else { carries };
         // This may take an event, so it must precede `enter`, whose call count is relative to the last event.
         carries.before((*frame).pc);
         (*frame).scratch[CARRIES] = carries.as_word();
-        (*frame).scratch[ENDS] = usize::from(info.sleeps) | usize::from(info.reaps) << 1;
-        (*frame).scratch[ENDS] |= usize::from(info.reads) * READS + (info.opens.unwrap_or(0) << FLAGS_SHIFT);
-        if info.closes {
+        (*frame).scratch[ENDS] = usize::from(info.sleeps) | usize::from(info.call.reaps) << 1;
+        (*frame).scratch[ENDS] |= usize::from(info.reads) * READS + (info.call.opens.unwrap_or(0) << FLAGS_SHIFT);
+        if info.call.closes {
             values::closed((*frame).args[0] as c_int);
         }
         let own = replayed_mask(&(*frame).args, info).map(masks::set);
         let cancelled = enter(frame, unwound);
-        if info.waits && !cancelled {
+        if info.call.waits && !cancelled {
             wait_for_signal();
         }
         if let Some(own) = own {
             masks::set(own);
             if !cancelled {
-                mask_restored(frame, info.waits);
+                mask_restored(frame, info.call.waits);
             }
         }
         if cancelled {
@@ -163,7 +141,7 @@ pub(crate) unsafe fn before(frame: *mut Frame, real: &Real, info: &CancelPointIn
 /// In replay, returns the mask that the kernel would install during this call. A signal that arrived here in the
 /// recording passed that mask, but the thread's own mask may block it.
 unsafe fn replayed_mask(args: &[usize; 6], info: &CancelPointInfo) -> Option<u64> {
-    let mask = args[info.mask?] as *const u64;
+    let mask = args[info.call.mask?] as *const u64;
     if mode() != Mode::Replay {
         return None;
     }
@@ -198,71 +176,102 @@ pub(crate) unsafe extern "C" fn after(frame: *mut Frame) -> usize {
     }
 }
 
+const fn symbol(terminated: &str) -> &CStr {
+    match CStr::from_bytes_with_nul(terminated.as_bytes()) {
+        Ok(symbol) => symbol,
+        Err(_) => panic!("a symbol ends with its only NUL"),
+    }
+}
+
 macro_rules! points {
-    ($($name:ident = $symbol:literal $(: $nature:expr)?),* $(,)?) => {
-        $(
+    ($($($name:ident),+ => $info:expr;)*) => {
+        $($(
             mod $name {
                 use super::*;
 
-                pub(super) static REAL: Real = Real::new($symbol, None);
+                pub(super) static REAL: Real = Real::new(symbol(concat!(stringify!($name), "\0")), None);
                 $crate::real::in_time!(REAL);
-                static NATURE: CancelPointInfo = points!(@nature $($nature)?);
+                static INFO: CancelPointInfo = $info;
 
                 pub(super) unsafe extern "C" fn before(frame: *mut Frame) -> usize {
                     // SAFETY: the arguments are passed on unchanged, under the same contract.
-                    unsafe { super::before(frame, &REAL, &NATURE) }
+                    unsafe { super::before(frame, &REAL, &INFO) }
                 }
             }
             trampoline!(runtime_stack $name, $name::before, after);
-        )*
+        )+)*
 
-        look_up_early!($($name::REAL,)* real::at::control, real::at::request);
+        look_up_early!($($($name::REAL,)+)* real::at::control, real::at::request);
+
+        // The build fails with the name of a cancellation point that no function wraps. `openat2` is in `newer`.
+        const _: () = if let Some(lacks_interceptor) = Wrapped::first_missing(&[$($info.call,)* CREATE.call]) {
+            panic!("{}", lacks_interceptor);
+        };
     };
-    (@nature) => { PLAIN };
-    (@nature $nature:expr) => { $nature };
 }
 
-#[rustfmt::skip]
 points! {
-    read = c"read": READ, readv = c"readv": BLOCKING_READ, pread = c"pread": ACQUIRE, pread64 = c"pread64": ACQUIRE,
-    preadv = c"preadv": ACQUIRE, preadv64 = c"preadv64": ACQUIRE, preadv2 = c"preadv2": ACQUIRE,
-    preadv64v2 = c"preadv64v2": ACQUIRE, eventfd_read = c"eventfd_read": ACQUIRE, __read_chk = c"__read_chk": READ,
-    __pread_chk = c"__pread_chk": ACQUIRE, __pread64_chk = c"__pread64_chk": ACQUIRE, __read = c"__read": READ,
-    __pread64 = c"__pread64": ACQUIRE,
-    write = c"write": PRINT, writev = c"writev": PRINT, pwrite = c"pwrite": RELEASE, pwrite64 = c"pwrite64": RELEASE,
-    pwritev = c"pwritev": RELEASE, pwritev64 = c"pwritev64": RELEASE, pwritev2 = c"pwritev2": RELEASE,
-    pwritev64v2 = c"pwritev64v2": RELEASE, eventfd_write = c"eventfd_write": RELEASE, vdprintf = c"vdprintf": RELEASE,
-    __vdprintf_chk = c"__vdprintf_chk": RELEASE, __write = c"__write": RELEASE,
-    __pwrite64 = c"__pwrite64": RELEASE,
-    open = c"open": opens(1), open64 = c"open64": opens(1), openat = c"openat": opens(2),
-    openat64 = c"openat64": opens(2), creat = c"creat": CREATE, creat64 = c"creat64": CREATE, __open_2 = c"__open_2": opens(1),
-    __open64_2 = c"__open64_2": opens(1), __openat_2 = c"__openat_2": opens(2), __openat64_2 = c"__openat64_2": opens(2),
-    __open = c"__open": opens(1), __open64 = c"__open64": opens(1),
-    close = c"close": CLOSE, __close = c"__close": CLOSE,
-    fsync = c"fsync", fdatasync = c"fdatasync", msync = c"msync", tcdrain = c"tcdrain", fallocate = c"fallocate": RELEASE,
-    fallocate64 = c"fallocate64": RELEASE, sync_file_range = c"sync_file_range", splice = c"splice": COPY, tee = c"tee": COPY,
-    vmsplice = c"vmsplice": COPY, copy_file_range = c"copy_file_range": COPY, sendfile = c"sendfile": COPY, sendfile64 = c"sendfile64": COPY,
-    sleep = c"sleep": SLEEP_SECONDS, usleep = c"usleep": CancelPointInfo { on_signal: OnSignal::Fails, ..PLAIN },
-    nanosleep = c"nanosleep": NANOSLEEP, __nanosleep = c"__nanosleep": NANOSLEEP,
-    clock_nanosleep = c"clock_nanosleep": CancelPointInfo { on_signal: OnSignal::ReturnsWithout(3), ..SLEEP },
-    thrd_sleep = c"thrd_sleep": SLEEP,
-    poll = c"poll": READY, __poll = c"__poll": READY, __poll_chk = c"__poll_chk": READY, ppoll = c"ppoll": masked(3),
-    __ppoll_chk = c"__ppoll_chk": masked(3), select = c"select": READY, __select = c"__select": READY,
-    pselect = c"pselect": masked(5), epoll_wait = c"epoll_wait": READY, epoll_pwait = c"epoll_pwait": masked(4),
-    epoll_pwait2 = c"epoll_pwait2": masked(4),
-    accept = c"accept": BLOCKING_READ, accept4 = c"accept4": BLOCKING_READ, connect = c"connect": BOTH, __connect = c"__connect": BOTH,
-    recv = c"recv": socket_read(3), recvfrom = c"recvfrom": socket_read(3), recvmsg = c"recvmsg": socket_read(2), recvmmsg = c"recvmmsg": ACQUIRE,
-    __recv_chk = c"__recv_chk": ACQUIRE, __recvfrom_chk = c"__recvfrom_chk": ACQUIRE,
-    send = c"send": RELEASE, __send = c"__send": RELEASE, sendto = c"sendto": RELEASE, sendmsg = c"sendmsg": RELEASE,
-    sendmmsg = c"sendmmsg": RELEASE,
-    wait = c"wait": REAP, waitpid = c"waitpid": REAP, __waitpid = c"__waitpid": REAP, wait3 = c"wait3": REAP,
-    wait4 = c"wait4": REAP, waitid = c"waitid": REAP,
-    pause = c"pause": WAIT, sigsuspend = c"sigsuspend": SUSPEND, __sigsuspend = c"__sigsuspend": SUSPEND,
-    sigwait = c"sigwait": RECEIVE, sigwaitinfo = c"sigwaitinfo": RECEIVE_OR_FAIL,
-    sigtimedwait = c"sigtimedwait": RECEIVE_OR_FAIL,
-    flock = c"flock": BOTH, lockf = c"lockf": BOTH, lockf64 = c"lockf64": BOTH,
-    msgsnd = c"msgsnd", msgrcv = c"msgrcv", mq_send = c"mq_send", mq_timedsend = c"mq_timedsend",
-    mq_receive = c"mq_receive", mq_timedreceive = c"mq_timedreceive",
+    read, __read_chk, __read => wraps("read").on_signal(FailsIfBlocking(None)).reads();
+    readv => wraps("readv").on_signal(FailsIfBlocking(None));
+    pread, pread64, __pread_chk, __pread64_chk, __pread64 => wraps("pread64");
+    preadv, preadv64 => wraps("preadv");
+    preadv2, preadv64v2 => wraps("preadv2");
+    eventfd_read => wraps("read");
+    write => wraps("write").prints();
+    writev => wraps("writev").prints();
+    pwrite, pwrite64, __pwrite64 => wraps("pwrite64");
+    pwritev, pwritev64 => wraps("pwritev");
+    pwritev2, pwritev64v2 => wraps("pwritev2");
+    eventfd_write, vdprintf, __vdprintf_chk, __write => wraps("write");
+    open, open64, __open_2, __open64_2, __open, __open64 => wraps("open");
+    openat, openat64, __openat_2, __openat64_2 => wraps("openat");
+    creat, creat64 => wraps("creat");
+    close, __close => wraps("close");
+    fsync => wraps("fsync");
+    fdatasync => wraps("fdatasync");
+    msync => wraps("msync");
+    tcdrain => wraps("ioctl").unordered();
+    fallocate, fallocate64 => wraps("fallocate");
+    sync_file_range => wraps("sync_file_range");
+    splice => wraps("splice");
+    tee => wraps("tee");
+    vmsplice => wraps("vmsplice");
+    copy_file_range => wraps("copy_file_range");
+    sendfile, sendfile64 => wraps("sendfile");
+    sleep => wraps("clock_nanosleep").on_signal(ReturnsRemaining).sleeps();
+    usleep => wraps("clock_nanosleep").on_signal(Fails);
+    nanosleep, __nanosleep => wraps("nanosleep").on_signal(FailsWithout(1));
+    clock_nanosleep => wraps("clock_nanosleep").on_signal(ReturnsWithout(3)).sleeps();
+    thrd_sleep => wraps("clock_nanosleep").sleeps();
+    poll, __poll, __poll_chk => wraps("poll").on_signal(Fails);
+    ppoll, __ppoll_chk => wraps("ppoll").on_signal(Fails);
+    select, __select => wraps("select").on_signal(Fails);
+    pselect => wraps("pselect6").on_signal(Fails);
+    epoll_wait => wraps("epoll_wait").on_signal(Fails);
+    epoll_pwait => wraps("epoll_pwait").on_signal(Fails);
+    epoll_pwait2 => wraps("epoll_pwait2").on_signal(Fails);
+    accept => wraps("accept").on_signal(FailsIfBlocking(None));
+    accept4 => wraps("accept4").on_signal(FailsIfBlocking(None));
+    connect, __connect => wraps("connect");
+    recv, recvfrom => wraps("recvfrom").on_signal(FailsIfBlocking(Some(3)));
+    recvmsg => wraps("recvmsg").on_signal(FailsIfBlocking(Some(2)));
+    recvmmsg => wraps("recvmmsg");
+    __recv_chk, __recvfrom_chk => wraps("recvfrom");
+    send, __send, sendto => wraps("sendto");
+    sendmsg => wraps("sendmsg");
+    sendmmsg => wraps("sendmmsg");
+    wait, waitpid, __waitpid, wait3, wait4 => wraps("wait4");
+    waitid => wraps("waitid");
+    pause => wraps("pause").on_signal(Fails);
+    sigsuspend, __sigsuspend => wraps("rt_sigsuspend").on_signal(Fails);
+    sigwait => wraps("rt_sigtimedwait");
+    sigwaitinfo, sigtimedwait => wraps("rt_sigtimedwait").on_signal(Fails);
+    flock => wraps("flock");
+    lockf, lockf64 => wraps("fcntl");
+    msgsnd => wraps("msgsnd");
+    msgrcv => wraps("msgrcv");
+    mq_send, mq_timedsend => wraps("mq_timedsend");
+    mq_receive, mq_timedreceive => wraps("mq_timedreceive");
 }
 
 /// Dispatches `fcntl`. File lock commands may wait and are cancellation points. All other commands go straight to libc.
@@ -273,7 +282,7 @@ unsafe extern "C" fn before_control(_: usize, command: usize, _: usize, _: usize
 
 unsafe extern "C" fn before_locking(frame: *mut Frame) -> usize {
     // SAFETY: `frame` is the trampoline's live frame.
-    unsafe { before(frame, &real::at::control, &BOTH) }
+    unsafe { before(frame, &real::at::control, &const { wraps("fcntl") }) }
 }
 
 trampoline!(private runtime_stack locking, before_locking, after);
@@ -298,7 +307,7 @@ unsafe extern "C" fn before_request(_: usize, request: usize, _: usize, _: usize
 
 unsafe extern "C" fn before_asking(frame: *mut Frame) -> usize {
     // SAFETY: `frame` is the trampoline's live frame.
-    unsafe { before(frame, &real::at::request, &ACQUIRE) }
+    unsafe { before(frame, &real::at::request, &const { wraps("ioctl") }) }
 }
 
 trampoline!(private runtime_stack asking, before_asking, after);
