@@ -1,10 +1,11 @@
 // A hybrid job whose output shows which thread came first in each OpenMP construct. Without an argument it runs all
-// constructs that an order trace orders. The arguments `tasks`, `race`, `unread-race` and `crash` choose something else.
+// constructs that an order trace orders. The arguments in `main` choose something else.
 #include <mpi.h>
 #include <omp.h>
 #include <sched.h>
 #include <stdio.h>
 #include <string.h>
+#include <unistd.h>
 #include <x86intrin.h>
 
 #define ROUNDS 300
@@ -198,6 +199,8 @@ static word race(void) {
     return unguarded;
 }
 
+static word *volatile missing;
+
 static word crash(void) {
     word hash = 0;
 #pragma omp parallel for schedule(dynamic)
@@ -206,10 +209,24 @@ static word crash(void) {
 #pragma omp critical
         {
             hash = mixed(hash);
-            if (i == ROUNDS / 2) printf("hash=%lu\n", hash), fflush(stdout), *(volatile int *)8 = 0;
+            if (i == ROUNDS / 2) printf("hash=%lu\n", hash), fflush(stdout), __sync_bool_compare_and_swap(missing, 0, 1);
         }
     }
     return hash;
+}
+
+static word deadlock(void) {
+    omp_lock_t two[2];
+    omp_init_lock(&two[0]);
+    omp_init_lock(&two[1]);
+#pragma omp parallel num_threads(2)
+    {
+        omp_set_lock(&two[omp_get_thread_num()]);
+#pragma omp barrier
+        if (write(1, "locked\n", 7) != 7) perror("write");
+        omp_set_lock(&two[1 - omp_get_thread_num()]); /* deadlock */
+    }
+    return 0;
 }
 
 static int rank;
@@ -229,6 +246,7 @@ int main(int argc, char **argv) {
     if (argc == 1) RUN(locks), RUN(atomics), RUN(reductions), RUN(singles), RUN(loops), RUN(streams), RUN(clocks);
     for (int i = 1; i < argc; i++) {
         if (!strcmp(argv[i], "tasks")) RUN(tasks);
+        if (!strcmp(argv[i], "deadlock")) RUN(deadlock);
         if (!strcmp(argv[i], "race")) RUN(race);
         if (!strcmp(argv[i], "unread-race")) race();
         if (!strcmp(argv[i], "crash")) report("crash", rank == 0 ? crash() : loops());

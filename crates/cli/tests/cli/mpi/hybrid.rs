@@ -69,6 +69,21 @@ fn a_crash_in_a_dynamic_loop_happens_again() {
     for replay in ["relive replay T", "relive replay --rank 0 T"] {
         assert_eq!(printed(&site.run(replay).expect_code(139)), recorded, "{replay}");
     }
+    needs::GDB.require();
+    let text = site.run("relive replay --rank 0 --gdb --gdb-batch --gdb-command run T").text();
+    assert!(text.contains("SIGSEGV") && text.contains("compare_and_swap(missing"), "{text}");
+}
+
+#[test(full)]
+fn threads_that_wait_for_each_others_openmp_locks_are_a_deadlock() {
+    let site = site(Mpi::Mpich, "gcc", "-O0");
+    site.run("relive record -o A -- $MPIRUN -n 1 ./guest && relive locks A").expect_code(0);
+    site.run(
+        "touch out; relive record -o T -- $MPIRUN -n 1 ./guest deadlock > out & \
+         until [ $(grep -o locked out | wc -l) = 2 ]; do sleep 0.05; done; kill $!; wait",
+    );
+    let found = site.run("relive locks T").expect_code(66).text();
+    assert!(found.contains(&format!("openmp.c:{}", line_of("mpi/openmp.c", "/* deadlock */"))), "{found}");
 }
 
 #[test(full)]

@@ -14,6 +14,7 @@ use super::instructions::Pending;
 use super::{Role, divergence, known_state, per_thread, role};
 use crate::gate::schedule;
 use crate::state::thread;
+use crate::tools::event_log;
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
 use core::ffi::CStr;
@@ -34,13 +35,15 @@ pub(super) struct State {
     order: Option<Box<order::Order>>,
 }
 
-/// A loaded OpenMP runtime, with the functions that relive calls itself.
+/// A loaded OpenMP runtime, with the functions that relive calls or names.
 #[derive(Debug)]
 struct Runtime {
     is_llvm: bool,
     team_size: usize,
     single_start: usize,
     ordered_start: usize,
+    critical_start: usize,
+    atomic_start: usize,
     /// The wrappers that stand for the body of a parallel region, for gcc's code and for clang's.
     bodies: [AtomicUsize; 2],
 }
@@ -95,6 +98,8 @@ pub(super) fn intercept(module: &Module, replaced: &mut BTreeMap<usize, usize>) 
         team_size,
         single_start: find(b"GOMP_single_start"),
         ordered_start: find(b"GOMP_ordered_start"),
+        critical_start: find(b"GOMP_critical_start"),
+        atomic_start: find(b"GOMP_atomic_start"),
         bodies: Default::default(),
     }));
     wrappers::handle_by(dispatch);
@@ -104,6 +109,9 @@ pub(super) fn intercept(module: &Module, replaced: &mut BTreeMap<usize, usize>) 
     let mut real_by_name = BTreeMap::new();
     let replacement = |symbol: &Symbol| {
         let function = Function::named(symbol.name.to_str().ok()?)?;
+        if matches!(function, Function::Unlock(_)) && !logs_locks() {
+            return None;
+        }
         // SAFETY: the module is loaded and relocated.
         let real = unsafe { symbol.function() }?;
         real_by_name.insert(symbol.name, real);
@@ -142,6 +150,12 @@ pub(super) fn hide_openblas(module: &Module) {
     if role() == Role::RecordOrder && thread::current_if_known().is_some() {
         order();
     }
+}
+
+/// Whether locks go into an event log. A derived trace has no wrappers for the unlocks, and its replay can add none.
+#[inline]
+fn logs_locks() -> bool {
+    event_log::is_on() && role() == Role::ReplayOrder
 }
 
 #[inline]

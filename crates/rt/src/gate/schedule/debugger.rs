@@ -397,7 +397,9 @@ pub(crate) fn before_fatal_signal(number: u32, interrupted: &mut signal::Context
         return false;
     }
     let general = core::array::from_fn(|register| *interrupted.operand(register));
-    let context = Context { general, flags: *interrupted.flags_register(), ip: interrupted.pc() as u64 };
+    // The debugger has no symbols for the stub in which an atomic instruction has faulted.
+    let pc = relive_patch::atomics::original(interrupted.pc()).unwrap_or(interrupted.pc());
+    let context = Context { general, flags: *interrupted.flags_register(), ip: pc as u64 };
     let mut diverted = None;
     natively(|| {
         // SAFETY: this runs natively in a translated thread.

@@ -4,14 +4,16 @@
 //! in the same order, so the runtime gives the same answers. Each function here returns what the wrapper calls next, or
 //! 0. The frame is on the program's stack, so a derived trace and its replay must write the same into it.
 
-use super::functions::{Fork, Function};
+use super::functions::{self, Fork, Function};
 use super::order::{Last, may_have_waited};
-use super::{Binding, Runtime, is_in_team, order};
+use super::{Binding, Runtime, is_in_team, logs_locks, order};
 use crate::environment::mpi::{Role, contained, per_thread, role};
+use crate::gate::operation::{Details, Operation, Wait};
 use crate::state::control::{self, Mode};
 use crate::state::{log, thread};
 use core::mem::transmute;
 use core::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use relive_order::Kind;
 use relive_sys::interpose::wrappers::Frame;
 use relive_sys::linux::syscall;
 use relive_sys::sync::lock::{Guard, Lock};
@@ -94,6 +96,9 @@ pub(super) unsafe fn next_function(binding: &Binding, frame: &mut Frame) -> usiz
         }
         if frame.calls == 0 {
             scratch::<Saved>(frame).write(Saved { member: enter(), held: None });
+        }
+        if logs_locks() && takes_part() {
+            describe_lock(binding, frame);
         }
         let saved = &mut *scratch::<Saved>(frame);
         let next = match frame.calls {
@@ -179,8 +184,8 @@ unsafe fn in_team(binding: &Binding, frame: &mut Frame, saved: &mut Saved) -> us
     let team: &'static Team = unsafe { &*saved.member.team };
     match (binding.function, frame.calls) {
         (Function::Lock(_), 0) => _ = order().begin_access(frame.pc),
-        (Function::Lock(at), _) => return has_locked(at.map_or(binding.real, |at| frame.arguments[at])),
-        (Function::TestLock(at), _) => return test_lock(binding, frame, at),
+        (Function::Lock(lock), _) => return has_locked(address_of(lock, binding, frame)),
+        (Function::TestLock(lock), _) => return test_lock(binding, frame, lock),
         (Function::BeginLoop, 0) => {
             // clang runs a region with a false `if` clause in place, and the other threads do not count its loops.
             saved.member.loops += usize::from(binding.runtime.has_team_mates());
@@ -201,7 +206,7 @@ unsafe fn in_team(binding: &Binding, frame: &mut Frame, saved: &mut Saved) -> us
             return binding.runtime.single_start;
         }
         (Function::SingleCopy, 1) if frame.result as u8 == 0 => has_competed(saved),
-        (Function::SingleCopy, 1) => {}
+        (Function::SingleCopy, 1) | (Function::Unlock(_), 0) => {}
         (Function::Task, 0) => say_unordered("tasks"),
         (_, 0) => pass(frame.pc),
         (function, _) => {
@@ -231,6 +236,29 @@ fn has_competed(saved: &mut Saved) {
     }
 }
 
+/// The address that stands for a lock. The runtime's own locks get addresses in its code.
+fn address_of(lock: functions::Lock, binding: &Binding, frame: &Frame) -> usize {
+    match lock {
+        functions::Lock::Plain(at) | functions::Lock::Nestable(at) => frame.arguments[at],
+        functions::Lock::Critical => binding.runtime.critical_start,
+        functions::Lock::Atomic => binding.runtime.atomic_start,
+    }
+}
+
+/// Describes a step of a call on a lock, so that `relive locks` sees deadlocks.
+#[cold]
+fn describe_lock(binding: &Binding, frame: &Frame) {
+    let (lock, kind, wait) = match binding.function {
+        Function::Lock(lock) => (lock, Kind::Lock, Wait::Forever),
+        Function::TestLock(lock) if frame.result as u32 != 0 => (lock, Kind::Lock, Wait::MayFail),
+        Function::Unlock(lock) if frame.calls == 0 => (lock, Kind::Unlock, Wait::Forever),
+        _ => return,
+    };
+    let details = || Details { wait, is_reentrant: matches!(lock, functions::Lock::Nestable(_)), ..Details::default() };
+    let operation = Operation { kind, object: address_of(lock, binding, frame), pc: frame.pc, details };
+    if kind == Kind::Lock && frame.calls == 0 { operation.requested() } else { operation.completed() }
+}
+
 fn has_locked(address: usize) -> usize {
     if role() == Role::RecordOrder {
         order().record_at(address);
@@ -240,7 +268,7 @@ fn has_locked(address: usize) -> usize {
     0
 }
 
-fn test_lock(binding: &Binding, frame: &Frame, at: usize) -> usize {
+fn test_lock(binding: &Binding, frame: &Frame, lock: functions::Lock) -> usize {
     let is_recording = role() == Role::RecordOrder;
     if frame.calls == 0 {
         let mut succeeds = order().begin_access(frame.pc);
@@ -254,7 +282,7 @@ fn test_lock(binding: &Binding, frame: &Frame, at: usize) -> usize {
         if is_recording {
             order().mark();
         }
-        return has_locked(frame.arguments[at]);
+        return has_locked(address_of(lock, binding, frame));
     } else if !is_recording {
         // It is this thread's turn, but the last one still holds the lock.
         syscall::sched_yield();

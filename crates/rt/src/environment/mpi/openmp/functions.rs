@@ -9,10 +9,11 @@ pub(super) enum Function {
     GccBody,
     /// The body of a region: `body(&global_id, &team_id, shared...)`.
     ClangBody,
-    /// Takes the lock that the argument with this index points to, or without one a lock of the runtime.
-    Lock(Option<usize>),
-    /// Takes that lock if it returns true.
-    TestLock(usize),
+    Lock(Lock),
+    /// Takes the lock if it returns true.
+    TestLock(Lock),
+    /// Only the event log needs this.
+    Unlock(Lock),
     /// Begins a loop or `sections`, and may hand out the first part.
     BeginLoop,
     /// Hands out the next part.
@@ -31,6 +32,19 @@ pub(super) enum Function {
     Cancel,
     /// Starts threads that relive does not order. The text names the construct.
     Unordered(&'static str),
+}
+
+/// Which lock a function uses.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Lock {
+    /// The one that the argument with this index points to.
+    Plain(usize),
+    /// The same, for a lock that admits its owner again.
+    Nestable(usize),
+    /// That of gcc's critical section without a name.
+    Critical,
+    /// That of the updates that have no atomic instruction.
+    Atomic,
 }
 
 /// The arguments of a function that runs a parallel region.
@@ -56,9 +70,20 @@ impl Function {
             return Self::of_clang(name);
         }
         // Fortran's names end in an underscore.
-        match name.trim_end_matches('_') {
-            "omp_set_lock" | "omp_set_nest_lock" => Some(Self::Lock(Some(0))),
-            "omp_test_lock" | "omp_test_nest_lock" => Some(Self::TestLock(0)),
+        Self::of_lock(name.strip_prefix("omp_")?.trim_end_matches('_'), 0)
+    }
+
+    /// The functions of the lock whose address is argument `at`.
+    fn of_lock(name: &str, at: usize) -> Option<Self> {
+        let (verb, lock) = match name.split_once('_')? {
+            (verb, "lock") => (verb, Lock::Plain(at)),
+            (verb, "nest_lock") => (verb, Lock::Nestable(at)),
+            _ => return None,
+        };
+        match verb {
+            "set" => Some(Self::Lock(lock)),
+            "test" => Some(Self::TestLock(lock)),
+            "unset" => Some(Self::Unlock(lock)),
             _ => None,
         }
     }
@@ -66,8 +91,12 @@ impl Function {
     fn of_gcc(name: &str) -> Option<Self> {
         let shares_work = name.starts_with("loop_") || name.starts_with("sections");
         Some(match name.trim_end_matches("_cancel") {
-            "critical_start" | "atomic_start" => Self::Lock(None),
-            "critical_name_start" => Self::Lock(Some(0)),
+            "atomic_start" => Self::Lock(Lock::Atomic),
+            "atomic_end" => Self::Unlock(Lock::Atomic),
+            "critical_start" => Self::Lock(Lock::Critical),
+            "critical_end" => Self::Unlock(Lock::Critical),
+            "critical_name_start" => Self::Lock(Lock::Plain(0)),
+            "critical_name_end" => Self::Unlock(Lock::Plain(0)),
             "single_start" => Self::Single,
             "single_copy_start" => Self::SingleCopy,
             "task" | "taskloop" | "taskloop_ull" => Self::Task,
@@ -100,9 +129,10 @@ impl Function {
             "fork_call" => Self::Parallel(Fork::Clang),
             "fork_call_if" => Self::Parallel(Fork::ClangIf),
             "fork_teams" => Self::Unordered("teams"),
-            "critical" | "critical_with_hint" | "set_lock" | "set_nest_lock" => Self::Lock(Some(2)),
-            "atomic_start" => Self::Lock(None),
-            "test_lock" | "test_nest_lock" => Self::TestLock(2),
+            "atomic_start" => Self::Lock(Lock::Atomic),
+            "atomic_end" => Self::Unlock(Lock::Atomic),
+            "critical" | "critical_with_hint" => Self::Lock(Lock::Plain(2)),
+            "end_critical" => Self::Unlock(Lock::Plain(2)),
             "single" => Self::Single,
             "sections_init" => Self::BeginLoop,
             "next_section" => Self::Next,
@@ -125,14 +155,14 @@ impl Function {
             _ if name.contains("barrier") || name.starts_with("dispatch_fini") => Self::Wait,
             _ if name.starts_with("dispatch_init") => Self::BeginLoop,
             _ if name.starts_with("dispatch_next") => Self::Next,
-            _ => return None,
+            _ => return Self::of_lock(name, 2),
         })
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{Fork, Function};
+    use super::{Fork, Function, Lock};
 
     #[test]
     fn families_of_names_have_their_meaning() {
@@ -145,8 +175,8 @@ mod tests {
             ("GOMP_loop_end_nowait", None),
             ("GOMP_cancel", Some(Function::Cancel)),
             ("__kmpc_dispatch_init_8u", Some(Function::BeginLoop)),
-            ("omp_test_nest_lock_", Some(Function::TestLock(0))),
-            ("omp_unset_lock", None),
+            ("omp_test_nest_lock_", Some(Function::TestLock(Lock::Nestable(0)))),
+            ("omp_init_lock", None),
         ] {
             assert_eq!(Function::named(name), expected, "{name}");
         }

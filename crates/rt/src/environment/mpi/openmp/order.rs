@@ -6,7 +6,7 @@
 
 use crate::environment::mpi::{Role, lifecycle, log, role, turn_slot};
 use crate::gate::replay::{self, turn};
-use crate::state::{control, slow_path, thread};
+use crate::state::{checked_memory, control, slow_path, thread};
 use alloc::boxed::Box;
 use core::sync::atomic::Ordering::Relaxed;
 use relive_patch::atomics::effects::Comparison;
@@ -225,7 +225,10 @@ impl Order {
     /// need one attempt more, or fewer, for the same update.
     #[inline]
     pub(super) fn await_instruction(&mut self, saved: &SavedRegisters) -> bool {
-        let comparison = Comparison::of(saved);
+        // In a derived trace a bad address must fault at the program's instruction, as it will in the replay.
+        let may_read =
+            |_: &Comparison| role() != Role::Derive || checked_memory::read(atomics::operand(saved), &mut [0]);
+        let comparison = Comparison::of(saved).filter(may_read);
         loop {
             let has_failed = self.begin_access(atomics::instruction_pc(saved) + 1);
             // SAFETY: the instruction is about to read the same operand.
