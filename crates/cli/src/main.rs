@@ -1,40 +1,30 @@
 //! The `relive` binary: dispatches to the command, and turns an error into one line and an exit status.
 //!
-//! All code that prints or exits is in this crate. Each command has its own module.
+//! All code that prints or exits is in this crate. Each command has a module in [`commands`]. The other modules hold
+//! what commands share, in the layers that `xtask/src/tidy/layers.rs` lists.
 #![forbid(unsafe_code)]
 
-mod args;
-mod chaos;
-mod completions;
-mod divergence;
-mod doctor;
-mod dump;
+mod commands;
+mod describe;
+mod detector;
 mod embedded;
-mod hunt;
-mod learn;
-mod library;
-mod ls;
+mod exit;
+mod flags;
 mod message;
 mod missing;
 mod mpi;
+mod open;
 mod output;
-mod pack;
-mod races;
-mod record;
-mod replay;
-mod rm;
-mod run;
-mod stats;
+mod progress;
+mod recorder;
 mod timeline;
 mod version;
 
-use args::{Arguments, Command};
 use clap::{CommandFactory, FromArgMatches};
+use commands::{Arguments, Command};
 use relive_session::host::file_limit;
 use std::process::ExitCode;
 
-/// The exit status for a divergence or a failure of relive itself.
-const OWN_FAILURE: u8 = 125;
 /// The exit status for an invalid command line.
 const USAGE: i32 = 125;
 
@@ -51,50 +41,19 @@ fn main() -> ExitCode {
     if !matches!(arguments.command, Command::Run(_)) {
         file_limit::raise();
     }
-    let starts = matches!(
-        arguments.command,
-        Command::Record(_)
-            | Command::Hunt(_)
-            | Command::Replay(_)
-            | Command::Races(_)
-            | Command::Locks(_)
-            | Command::CriticalPath(_)
-            | Command::View(_)
-            | Command::Export(_)
-            | Command::Run(_)
-    );
-    if starts && embedded::is_recorded() {
+    if arguments.command.starts_program() && embedded::is_recorded() {
         message::say(
             "start a program: relive itself is being recorded or replayed, which can't be nested; start it outside",
         );
-        return ExitCode::from(OWN_FAILURE);
+        return ExitCode::from(exit::OWN_FAILURE);
     }
-    let outcome = match arguments.command {
-        Command::Record(options) => record::run(&options),
-        Command::Hunt(options) => hunt::run(&options),
-        Command::Replay(options) => replay::run(&options.with_gdb_options()),
-        Command::Races(options) => races::run(&options),
-        Command::Locks(options) => timeline::locks::run(&options),
-        Command::CriticalPath(options) => timeline::critical_path::run(&options),
-        Command::View(options) => timeline::export::view(&options),
-        Command::Export(options) => timeline::export::export(&options),
-        Command::Run(options) => run::run(&options),
-        Command::Stats(options) => stats::run(&options),
-        Command::Dump(options) => dump::run(&options),
-        Command::Pack(options) => pack::pack(&options),
-        Command::Unpack(options) => pack::unpack(&options),
-        Command::Ls(options) => ls::run(&options),
-        Command::Rm(options) => rm::run(&options),
-        Command::Doctor(options) => doctor::run(&options),
-        Command::Completions(options) => completions::completions(&options),
-        Command::Man(options) => completions::man(&options),
-    };
+    let outcome = arguments.command.run();
     embedded::remove_links();
     match outcome {
         Ok(code) => ExitCode::from(code),
         Err(error) => {
             message::error(&error);
-            ExitCode::from(message::exit_code(&error).unwrap_or(OWN_FAILURE))
+            ExitCode::from(exit::of_error(&error))
         }
     }
 }

@@ -1,7 +1,7 @@
-//! Warnings about processes that are missing from a trace, in whole or in part, and about files that are no longer on
-//! this machine. Several commands print the same lines.
+//! Warnings about processes and requests that are missing from a trace, and about files that are no longer on this
+//! machine. Several commands print the same lines.
 
-use crate::message;
+use crate::{message, output};
 use relive_session::replay::Replayer;
 use relive_trace::manifest::CutOff;
 
@@ -35,4 +35,15 @@ pub(crate) fn report_outdated(replayer: &Replayer, offers_rebuilt: bool) {
     };
     let advice = if offers_rebuilt && first.exists() { "; --allow-rebuilt runs the new build" } else { "" };
     message::say(line + advice);
+}
+
+/// Warns about `count` requests that the recording served but could not order.
+pub(crate) fn warn_of_unrecorded(count: u64) {
+    if count > 0 {
+        message::say(format_args!(
+            "unrecorded: {} from clients without relive-rpc's layer, or from tasks of tokio::spawn that share a client \
+             or use a primitive; a replay may differ there; `relive dump` lists them",
+            output::counted(count, "request")
+        ));
+    }
 }

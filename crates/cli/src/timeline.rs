@@ -3,14 +3,12 @@
 //! The event logs come from the trace's folder if an earlier command has kept them there, and otherwise from a replay.
 
 pub(crate) mod blocked;
-pub(crate) mod critical_path;
-pub(crate) mod export;
-pub(crate) mod locks;
+pub(crate) mod file;
 mod trace;
 
-use crate::message::{self, ExitWith};
-use crate::mpi::OtherData;
-use crate::{OWN_FAILURE, pack};
+use crate::exit::{self, ExitWith, OWN_FAILURE};
+use crate::flags::OtherData;
+use crate::{detector, message, open};
 use anyhow::{Context, Result};
 use clap::Args;
 use relive_session::replay::Allow;
@@ -23,7 +21,7 @@ use trace::{Collected, Trace};
 #[derive(Debug, Default, Args)]
 pub(crate) struct TimelineArgs {
     /// The trace: a folder, a packed trace, or a name in the trace folder [default: the latest]
-    trace: Option<PathBuf>,
+    pub(crate) trace: Option<PathBuf>,
     /// Replay and measure again, even if the trace has an event log
     #[arg(long)]
     refresh: bool,
@@ -39,14 +37,14 @@ pub(crate) struct TimelineArgs {
 
 /// The timeline of a trace.
 pub(crate) struct Loaded {
-    folder: PathBuf,
-    timeline: Timeline,
-    schedule: Schedule,
+    pub(crate) folder: PathBuf,
+    pub(crate) timeline: Timeline,
+    pub(crate) schedule: Schedule,
 }
 
 impl Loaded {
     /// The exit status of a command that has found nothing.
-    fn status(&self) -> u8 {
+    pub(crate) fn status(&self) -> u8 {
         if self.timeline.is_cut_short() { OWN_FAILURE } else { 0 }
     }
 }
@@ -57,11 +55,8 @@ impl TimelineArgs {
     }
 
     /// Loads the timeline. `marks_races` runs the race detector unless the trace has its results.
-    fn load(&self, marks_races: bool) -> Result<Loaded> {
-        let folder = match &self.trace {
-            Some(folder) if folder.is_dir() => std::fs::canonicalize(folder)?,
-            named => pack::find(named.as_deref())?,
-        };
+    pub(crate) fn load(&self, marks_races: bool) -> Result<Loaded> {
+        let folder = open::find_to_replay(self.trace.as_deref())?;
         let timeline = self.build(&folder, marks_races)?;
         Ok(Loaded { schedule: Schedule::new(&timeline, &Scales::default()), folder, timeline })
     }
@@ -70,9 +65,10 @@ impl TimelineArgs {
         let fail = || format!("build the timeline of {}", folder.display());
         let mut trace = Trace::open(folder, self.allow())?;
         trace.check().with_context(fail)?;
+        let races = marks_races.then(|| detector::Settings::allowing(self.allow(), self.quiet));
         if let Some(logs) = EventLogs::kept(folder, trace.digest(self.allow())).filter(|_| !self.refresh) {
             // Logs that are missing or damaged are only a cache, and are collected again.
-            match trace.run(&logs, None, marks_races, self).map(Timeline::build) {
+            match trace.run(&logs, None, races.as_ref()).map(Timeline::build) {
                 Ok(Err(BuildError::Damaged)) => {}
                 Err(error) if error.is::<std::io::Error>() => {}
                 built => return built?.with_context(fail),
@@ -87,10 +83,10 @@ impl TimelineArgs {
             Collected::Whole => None,
             Collected::Diverged(why) => Some(why),
             Collected::Interrupted(signal) => {
-                return Err(ExitWith { code: 128 + signal as u8, message: String::new() }.into());
+                return Err(ExitWith { code: exit::of_signal(signal), message: String::new() }.into());
             }
         };
-        let run = trace.run(&logs, diverged.as_deref(), marks_races, self).with_context(fail)?;
+        let run = trace.run(&logs, diverged.as_deref(), races.as_ref()).with_context(fail)?;
         let timeline = Timeline::build(run).with_context(fail)?;
         if !timeline.is_cut_short() {
             logs.keep(folder, trace.digest(self.allow()));

@@ -34,7 +34,17 @@ const LAYERS: &[(&str, &[&str])] = &[
             "host",
         ],
     ),
+    (
+        "crates/cli",
+        &[
+            "main", "commands", "timeline", "recorder", "detector", "open", "mpi", "missing", "describe", "embedded",
+            "flags", "progress", "output", "message", "exit", "version",
+        ],
+    ),
 ];
+
+/// The sources of the binary, for which [`cli_violation`] has further rules.
+const CLI: &str = "crates/cli/src/";
 
 /// The list of exceptions: the one file of `rt` that may name any layer, and that any layer may use.
 const UPCALLS: &str = "crates/rt/src/upcalls.rs";
@@ -61,6 +71,14 @@ pub(super) fn check(name: &str, text: &str, findings: &mut Findings) {
         let what = format!("`{}` is in a layer above `{}`: move the item or its user", path.join("::"), module[0]);
         findings.errors.push(Finding::new(format!("{name}:{line}"), what));
     }
+    if name.starts_with(CLI) {
+        for (line, path) in &found.paths {
+            if let Some(why) = cli_violation(&module, path, layers) {
+                let what = format!("`{}` {why}: move it to a module below `commands`", path.join("::"));
+                findings.errors.push(Finding::new(format!("{name}:{line}"), what));
+            }
+        }
+    }
     for (line, implemented) in found.impls.iter().filter(|_| name.starts_with("crates/rt/")) {
         let allowed = METHODS.iter().find(|(kind, _)| kind == implemented).map(|(_, folders)| *folders);
         if let Some(folders) = allowed.filter(|folders| !folders.iter().any(|folder| name.starts_with(folder))) {
@@ -68,6 +86,17 @@ pub(super) fn check(name: &str, text: &str, findings: &mut Findings) {
             findings.errors.push(Finding::new(format!("{name}:{line}"), what));
         }
     }
+}
+
+/// Why `module` of the binary must not use `path`, if it must not. Either use would let modules form a cycle.
+fn cli_violation(module: &[String], path: &[String], layers: &[&str]) -> Option<&'static str> {
+    if module[0] != "main" && !layers.contains(&path[0].as_str()) {
+        return Some("is defined in main.rs");
+    }
+    let command = module.get(..2)?;
+    // `pub(super)` in a command reads as the bare path `commands`.
+    let is_in_commands = command[0] == "commands" && path[0] == "commands" && path.len() > 1;
+    (is_in_commands && !path.starts_with(command)).then_some("is outside this command")
 }
 
 /// The module path of a file within its crate, and that crate's layers. `None` if the rule does not apply to the file.
@@ -201,6 +230,22 @@ mod tests {
             assert_eq!(errors("crates/rt/src/stream/a.rs", text), 0, "{text}");
         }
         assert_eq!(errors(UPCALLS, "use crate::environment;"), 0);
+    }
+
+    #[test]
+    fn a_command_uses_only_itself_and_shared_modules() {
+        for (file, text, expected) in [
+            ("commands/replay.rs", "use crate::open; pub(super) fn run() {}", 0),
+            ("commands/replay/job.rs", "use super::program;", 0),
+            ("commands.rs", "use crate::commands::ls;", 0),
+            ("commands/stats.rs", "use super::ls::status;", 1),
+            ("commands/stats/job.rs", "use crate::commands::{ls, stats};", 1),
+            ("commands/man.rs", "use super::Arguments;", 1),
+            ("open.rs", "use crate::commands::pack;", 1),
+            ("open.rs", "use crate::USAGE;", 1),
+        ] {
+            assert_eq!(errors(&format!("crates/cli/src/{file}"), text), expected, "{file}: {text}");
+        }
     }
 
     #[test]

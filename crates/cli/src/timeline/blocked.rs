@@ -4,7 +4,7 @@
 
 use super::TimelineArgs;
 use super::trace::Trace;
-use crate::mpi::OtherData;
+use crate::flags::OtherData;
 use crate::{message, output};
 use anyhow::Result;
 use relive_session::mpi::JobTrace;
@@ -52,15 +52,10 @@ pub(crate) fn report_program(replayer: &Replayer, logs: &EventLogs) {
     print(build());
 }
 
-/// Whether the job was ended from outside, as one that hangs is.
-pub(crate) fn job_may_have_hung(job: &JobTrace) -> bool {
-    job.has_failed() && job.failed_first().is_none()
-}
-
 /// Reports on a replay of a whole job that has written `logs`.
 pub(crate) fn report_job(folder: &Path, allow: Allow, logs: &EventLogs) {
     let build = || {
-        let run = Trace::of_job(JobTrace::open(folder)?, allow)?.run(logs, None, false, &TimelineArgs::default())?;
+        let run = Trace::of_job(JobTrace::open(folder)?, allow)?.run(logs, None, None)?;
         Ok(Timeline::build(run)?)
     };
     print(build());

@@ -1,12 +1,11 @@
 //! The three kinds of trace that have a timeline: a program, an MPI job, and RPC processors.
 
-use super::TimelineArgs;
-use crate::message::ExitWith;
-use crate::mpi::replay::{self as job_replay, JobReplayOptions};
-use crate::{OWN_FAILURE, embedded, output, races, replay};
+use crate::exit::{ExitWith, OWN_FAILURE};
+use crate::mpi::replay::{JobReplayOptions, Product, replay_job};
+use crate::{describe, detector, embedded, mpi, output};
 use anyhow::{Result, bail};
 use relive_session::library::{LibraryTrace, Replay, Verdict};
-use relive_session::mpi::JobTrace;
+use relive_session::mpi::{JobTrace, Output};
 use relive_session::replay::{Allow, Ending, Replayer};
 use relive_session::store::event_log::EventLogs;
 use relive_tape::header::Kind;
@@ -134,13 +133,12 @@ impl Trace {
         }
     }
 
-    /// Reads `logs`. `diverged` says why they end before the recording does.
+    /// Reads `logs`. `diverged` says why they end before the recording does. With `races`, data races are marked.
     pub(super) fn run(
         &self,
         logs: &EventLogs,
         diverged: Option<&str>,
-        marks_races: bool,
-        options: &TimelineArgs,
+        races: Option<&detector::Settings<'_>>,
     ) -> Result<Run> {
         let mut run = Run { is_cut_short: diverged.is_some(), ..Run::default() };
         run.partial.extend(diverged.map(|why| format!("the replay diverged: {why}")));
@@ -150,9 +148,13 @@ impl Trace {
             run.replays.push(source::Replay { log: std::fs::read(logs.log(0))?, ..source::Replay::default() });
         }
         for (rank, replayer) in self.replayers().iter().enumerate() {
-            let wanted = marks_races && self.has_inputs();
-            let races = wanted.then(|| races::saved_or_found(replayer.folder(), options.allow(), options.quiet));
-            match replayer.logged_replay(logs, races.transpose()?.flatten().as_ref()) {
+            let races = match races {
+                Some(settings) if self.has_inputs() => {
+                    detector::saved_or_found(replayer.folder(), settings.allow, settings.quiet)?
+                }
+                _ => None,
+            };
+            match replayer.logged_replay(logs, races.as_ref()) {
                 // The rank has run on a host that does not share the trace's folder.
                 Err(error)
                     if error.kind() == ErrorKind::NotFound && matches!(self, Self::Job(..)) && !logs.is_kept() =>
@@ -175,7 +177,7 @@ impl Trace {
 fn collect_one(replayer: &mut Replayer, logs: &mut EventLogs) -> Result<Collected> {
     Ok(match replayer.collect_events(logs)? {
         Ending::RecordingEnds(outcome) => {
-            logs.ends_early.get_or_insert(replay::why_it_ends(replayer.recording(), outcome));
+            logs.ends_early.get_or_insert(describe::why_it_ends(replayer.recording(), outcome));
             Collected::Whole
         }
         Ending::Diverged(report) => Collected::Diverged(report.headline),
@@ -185,11 +187,13 @@ fn collect_one(replayer: &mut Replayer, logs: &mut EventLogs) -> Result<Collecte
 }
 
 fn collect_job(job: &JobTrace, logs: &mut EventLogs, allow: Allow) -> Result<Collected> {
-    if super::blocked::job_may_have_hung(job) {
+    if mpi::job_may_have_hung(job) {
         logs.ends_early = Some("the job was ended from outside".to_owned());
     }
     let how = JobReplayOptions { allow, quiet: true, verbose: false };
-    let Err(error) = job_replay::collect_events(job, how, logs) else { return Ok(Collected::Whole) };
+    let Err(error) = replay_job(job, Product::EventLogs(logs), how, Output::Hidden) else {
+        return Ok(Collected::Whole);
+    };
     match error.downcast_ref::<ExitWith>() {
         // A rank has printed its report.
         Some(ExitWith { code: OWN_FAILURE, .. }) => Ok(Collected::Diverged("see the report of the rank".to_owned())),

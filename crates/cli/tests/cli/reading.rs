@@ -319,7 +319,7 @@ fn commands(store: &Store) -> Vec<String> {
 #[test]
 fn the_command_line_reference_is_current() {
     let store = Store::empty();
-    let mut page = "# Command line\n\nMade from the definitions in `crates/cli/src/args.rs`; to make it again, run\n\n\
+    let mut page = "# Command line\n\nMade from the definitions in `crates/cli/src`; to make it again, run\n\n\
         ```\nRELIVE_WRITE_DOCS=1 cargo test --test cli reading::\n```\n"
         .to_owned();
     let commands = commands(&store);

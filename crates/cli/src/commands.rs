@@ -1,0 +1,138 @@
+//! The list of commands. Each has a module here, which uses the shared modules of the crate but no other command.
+//!
+//! The doc comments of the clap types are the text of `--help`. The shell completions, the man pages and `docs/cli.md`
+//! are generated from these types.
+
+mod completions;
+mod critical_path;
+mod doctor;
+mod dump;
+mod export;
+mod hunt;
+mod locks;
+mod ls;
+mod man;
+mod pack;
+mod races;
+mod record;
+mod replay;
+mod rm;
+mod run;
+mod stats;
+mod unpack;
+mod view;
+
+use crate::recorder::args::RecordArgs;
+use anyhow::Result;
+use clap::{CommandFactory, Parser, Subcommand};
+
+/// Record a parallel program once, replay it as often as you need.
+#[derive(Debug, Parser)]
+#[command(name = "relive", version, about)]
+pub(crate) struct Arguments {
+    /// The command to run.
+    #[command(subcommand)]
+    pub(crate) command: Command,
+}
+
+/// The commands of `relive`.
+#[derive(Debug, Subcommand)]
+pub(crate) enum Command {
+    /// Run a program and record it
+    Record(RecordArgs),
+    /// Record a program under adversarial thread schedules until it fails
+    Hunt(hunt::HuntArgs),
+    /// Replay a recording
+    Replay(replay::args::ReplayArgs),
+    /// Find data races by replaying a recording
+    Races(races::RacesArgs),
+    /// Find deadlocks, lock-order inversions and contended locks in a recording
+    Locks(locks::LocksArgs),
+    /// Show the chain of events that decided the run time, and predict the effect of changes
+    CriticalPath(critical_path::CriticalPathArgs),
+    /// Write the timeline of a recording as one HTML page
+    View(view::ViewArgs),
+    /// Write the timeline of a recording for Perfetto, Pajé tools or a spreadsheet
+    Export(export::ExportArgs),
+    /// Run a program under the binary translator, without recording it
+    Run(run::RunArgs),
+    /// Show statistics of a recording
+    Stats(stats::StatsArgs),
+    /// Print the records of a trace
+    Dump(dump::DumpArgs),
+    /// Pack a trace and the programs it needs into one file
+    Pack(pack::PackArgs),
+    /// Extract a packed trace into a folder
+    Unpack(unpack::UnpackArgs),
+    /// List the traces
+    Ls(ls::LsArgs),
+    /// Remove traces
+    Rm(rm::RmArgs),
+    /// Check whether recording works on this machine, and for a given program
+    Doctor(doctor::DoctorArgs),
+    /// Print a completion script for a shell
+    Completions(completions::CompletionsArgs),
+    /// Print the manual page
+    Man(man::ManArgs),
+}
+
+impl Command {
+    /// Whether the command may start a program under the runtime.
+    pub(crate) fn starts_program(&self) -> bool {
+        matches!(
+            self,
+            Self::Record(_)
+                | Self::Hunt(_)
+                | Self::Replay(_)
+                | Self::Races(_)
+                | Self::Locks(_)
+                | Self::CriticalPath(_)
+                | Self::View(_)
+                | Self::Export(_)
+                | Self::Run(_)
+        )
+    }
+
+    /// Runs the command and returns its exit status.
+    pub(crate) fn run(self) -> Result<u8> {
+        match self {
+            Self::Record(options) => record::run(&options),
+            Self::Hunt(options) => hunt::run(&options),
+            Self::Replay(options) => replay::run(&options.with_gdb_options()),
+            Self::Races(options) => races::run(&options),
+            Self::Locks(options) => locks::run(&options),
+            Self::CriticalPath(options) => critical_path::run(&options),
+            Self::View(options) => view::run(&options),
+            Self::Export(options) => export::run(&options),
+            Self::Run(options) => run::run(&options),
+            Self::Stats(options) => stats::run(&options),
+            Self::Dump(options) => dump::run(&options),
+            Self::Pack(options) => pack::run(&options),
+            Self::Unpack(options) => unpack::run(&options),
+            Self::Ls(options) => ls::run(&options),
+            Self::Rm(options) => rm::run(&options),
+            Self::Doctor(options) => doctor::run(&options),
+            Self::Completions(options) => completions::run(&options, Arguments::command()),
+            Self::Man(options) => man::run(&options, Arguments::command()),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Arguments, Command};
+    use clap::{CommandFactory, Parser};
+
+    #[test]
+    fn the_definitions_are_consistent() {
+        Arguments::command().debug_assert();
+    }
+
+    #[test]
+    fn options_after_the_program_belong_to_the_program() {
+        let parsed = Arguments::parse_from(["relive", "record", "-o", "t", "prog", "-o", "--", "x"]);
+        let Command::Record(record) = parsed.command else { panic!("not record") };
+        assert_eq!(record.program, ["prog", "-o", "--", "x"]);
+        assert_eq!(record.output.as_deref(), Some(std::path::Path::new("t")));
+    }
+}

@@ -1,0 +1,170 @@
+//! `relive dump` of a trace of the library level: each tape, and then its records.
+
+use crate::{describe, output};
+use anyhow::{Result, bail};
+use relive_session::library::{LibraryTrace, Tape};
+use relive_tape::header::Kind;
+use relive_tape::rpc::{Check, Note};
+use relive_tape::{access, rpc};
+use serde_json::{Map, Value, json};
+use std::collections::BTreeMap;
+use std::fmt::Write as _;
+use std::io::{self, Write};
+use std::ops::RangeInclusive;
+use std::path::Path;
+
+/// A record's name and fields.
+type Line = (&'static str, Vec<(&'static str, Value)>);
+
+/// Prints the records with an index in `range`, of the threads and processors in `names`, or of all if that is empty.
+pub(super) fn run(folder: &Path, names: &[String], range: &RangeInclusive<u64>, is_json: bool) -> Result<u8> {
+    let trace = LibraryTrace::open(folder)?;
+    let has_name = |tape: &Tape, name: &String| tape.header.kind != Kind::Process && tape.header.name() == name;
+    if let Some(name) = names.iter().find(|name| !trace.tapes().iter().any(|tape| has_name(tape, name))) {
+        bail!("dump thread {name}: no such thread or processor; `relive stats --all` lists them");
+    }
+    let tapes = trace.tapes().iter().filter(|tape| names.is_empty() || names.iter().any(|name| has_name(tape, name)));
+    output::print(|out| {
+        if is_json {
+            write!(out, "{{\"trace\":{},\"level\":\"library\",\"tapes\":[", json!(folder.to_string_lossy()))?;
+        }
+        for (position, tape) in tapes.enumerate() {
+            let records = (0..).zip(lines(tape)).filter(|(index, _)| range.contains(index));
+            if is_json {
+                write!(out, "{}", if position == 0 { "\n" } else { ",\n" })?;
+                print_json(out, &trace, tape, records)?;
+            } else {
+                print_text(out, &trace, tape, records)?;
+            }
+        }
+        write!(out, "{}", if is_json { "]}\n" } else { "" })
+    })?;
+    Ok(0)
+}
+
+fn print_text(
+    out: &mut dyn Write,
+    trace: &LibraryTrace,
+    tape: &Tape,
+    records: impl Iterator<Item = (u64, Line)>,
+) -> io::Result<()> {
+    match (tape.header.kind, describe::command_of(tape)) {
+        (Kind::Process, Some(command)) => {
+            writeln!(out, "{} ({}): {command}", trace.describe(tape), tape.header.ending)?;
+        }
+        (Kind::Process, None) => writeln!(out, "{} ({}): forked", trace.describe(tape), tape.header.ending)?,
+        _ => writeln!(out, "{}", trace.describe(tape))?,
+    }
+    for (index, (record, fields)) in records {
+        write!(out, "{} {index} {record}", tape.header.name().escape_debug())?;
+        for (name, value) in fields {
+            match value {
+                Value::String(text) => write!(out, " {name}={}", output::command([text.as_ref()]))?,
+                number => write!(out, " {name}={number}")?,
+            }
+        }
+        writeln!(out)?;
+    }
+    Ok(())
+}
+
+fn print_json(
+    out: &mut dyn Write,
+    trace: &LibraryTrace,
+    tape: &Tape,
+    records: impl Iterator<Item = (u64, Line)>,
+) -> io::Result<()> {
+    let kind = format!("{:?}", tape.header.kind).to_lowercase();
+    let (name, process) = (json!(tape.header.name()), trace.process_number(tape));
+    write!(out, "{{\"kind\":\"{kind}\",\"name\":{name},\"process\":{process},\"records\":[")?;
+    for (position, (index, (record, fields))) in records.enumerate() {
+        let members = [("index", json!(index)), ("record", json!(record))].into_iter().chain(fields);
+        let object: Map<String, Value> = members.map(|(name, value)| (name.to_owned(), value)).collect();
+        write!(out, "{}{}", if position == 0 { "\n" } else { ",\n" }, Value::Object(object))?;
+    }
+    write!(out, "]}}")
+}
+
+fn lines(tape: &Tape) -> Box<dyn Iterator<Item = Line> + '_> {
+    let mut handlers = BTreeMap::new();
+    match tape.header.kind {
+        Kind::Process => Box::new(std::iter::empty()),
+        Kind::Thread => Box::new(access::records(&tape.records).flatten().map(of_thread)),
+        Kind::Processor => {
+            Box::new(rpc::decode(&tape.records).flatten().map(move |it| of_processor(it, &mut handlers)))
+        }
+    }
+}
+
+fn hexadecimal(bytes: &[u8]) -> Value {
+    let mut text = String::new();
+    for byte in bytes {
+        let _ = write!(text, "{byte:02x}");
+    }
+    text.into()
+}
+
+fn of_thread(record: access::Record<'_>) -> Line {
+    match record {
+        access::Record::Access(access::Access { version, readers, polled }) => {
+            let fields = [("version", Some(version)), ("readers", readers), ("polled", polled)];
+            let fields = fields.into_iter().filter_map(|(name, number)| Some((name, number?.into())));
+            (if readers.is_some() { "write" } else { "read" }, fields.collect())
+        }
+        access::Record::Value(value) => ("value", vec![("bytes", hexadecimal(value.bytes()))]),
+    }
+}
+
+fn of_check(check: Check) -> Line {
+    match check {
+        Check::Begin => ("checked", vec![]),
+        Check::Bodies([request, reply]) => {
+            ("checksums", vec![("of_request", request.into()), ("of_reply", reply.into())])
+        }
+        Check::Totals([requests, replies]) => {
+            ("totals", vec![("of_requests", requests.content.into()), ("of_replies", replies.content.into())])
+        }
+        Check::Open(body, prefix) => (
+            "open",
+            vec![("body", body.into()), ("messages", prefix.messages.into()), ("checksum", prefix.content.into())],
+        ),
+    }
+}
+
+/// `handlers` counts the admissions of each entry point.
+fn of_processor(record: rpc::Record, handlers: &mut BTreeMap<String, u64>) -> Line {
+    match record {
+        rpc::Record::Admitted { entry, method, request } => {
+            let handler = *handlers.entry(entry.clone()).and_modify(|count| *count += 1).or_insert(1);
+            let (entry, method, request) = (entry.into(), method.into(), request.to_string().into());
+            ("admitted", vec![("entry", entry), ("handler", handler.into()), ("request", request), ("method", method)])
+        }
+        rpc::Record::Unrecorded(method) => ("unrecorded", vec![("method", method.into())]),
+        rpc::Record::Peer(name) => ("peer", vec![("processor", name.into())]),
+        rpc::Record::Answered { method, request } => {
+            ("answered", vec![("request", request.to_string().into()), ("method", method.into())])
+        }
+        rpc::Record::Check(check) => of_check(check),
+        rpc::Record::Details(task, details) => {
+            let names: Vec<&str> = details.metadata.iter().map(|(name, _)| name.as_str()).collect();
+            let fields = vec![
+                ("task", task.to_string().into()),
+                ("request", details.request.into()),
+                ("bytes", hexadecimal(&details.bytes)),
+                ("metadata", names.join(",").into()),
+            ];
+            ("details", fields)
+        }
+        rpc::Record::Note(task, note) => {
+            let ((record, names), (_, numbers, bytes)) = (note.names(), note.parts());
+            let mut fields = vec![("task", task.to_string().into())];
+            fields.extend(names.iter().copied().zip(numbers.into_iter().map(Value::from)));
+            match note {
+                Note::Value(_) => fields.push(("bytes", hexadecimal(bytes))),
+                _ if !bytes.is_empty() => fields.push(("message", String::from_utf8_lossy(bytes).into())),
+                _ => {}
+            }
+            (record, fields)
+        }
+    }
+}

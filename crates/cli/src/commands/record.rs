@@ -1,0 +1,45 @@
+//! `relive record`: runs a program, an MPI job or a part of the library level, and writes its trace.
+
+mod job;
+mod library;
+
+use crate::detector::{self, RacesFormat, Settings};
+use crate::recorder::args::{Level, RecordArgs, Then};
+use crate::recorder::record_to_folder;
+use anyhow::{Result, bail};
+use std::io::{self, IsTerminal, Write};
+use std::path::Path;
+
+/// Records the program and returns its exit status, or that of the `--then` analysis if the program succeeded.
+pub(super) fn run(options: &RecordArgs) -> Result<u8> {
+    if options.level == Level::Library && !options.chaos.is_on {
+        return library::run(options);
+    }
+    if options.part.is_some() {
+        bail!("record a part: --part works only at the library level; add --level library");
+    }
+    if let Some(status) = job::run(options)? {
+        return Ok(status);
+    }
+    let (folder, status) = record_to_folder(options)?;
+    match options.then {
+        None => Ok(status),
+        Some(Then::Races) => {
+            let found = report_races(&folder, options)?;
+            Ok(if status == 0 { found } else { status })
+        }
+    }
+}
+
+/// Looks for races in the new recording. The report goes to stderr, because stdout belongs to the program.
+fn report_races(folder: &Path, options: &RecordArgs) -> Result<u8> {
+    let settings = Settings { learnt: options.learnt.as_deref(), quiet: options.quiet, ..Settings::default() };
+    let report = match detector::analyse(folder, &settings)? {
+        Ok((report, _)) => report,
+        Err(status) => return Ok(status),
+    };
+    let text = detector::format_report(&report, RacesFormat::Text, io::stderr().is_terminal())?;
+    // Ignore write errors, as for all messages on stderr.
+    let _ = io::stderr().write_all(text.as_bytes());
+    Ok(detector::status(&report))
+}

@@ -1,0 +1,201 @@
+//! `relive record` of an MPI job.
+
+use crate::exit::{OWN_FAILURE, with_exit_code};
+use crate::mpi::{fresh_name, own_command, reported_once};
+use crate::recorder::args::{Level, RecordArgs};
+use crate::recorder::{create_named, record_into, report_choice};
+use crate::{describe, message, output};
+use anyhow::{Context, Result, anyhow, bail};
+use relive_session::host::program::Program;
+use relive_session::launch::supervise::Outcome;
+use relive_session::mpi::{
+    JobError, JobTrace, Launcher, Linked, Member, Output, create_rank_folder, find_program, linked,
+};
+use relive_session::record::Chaos;
+use relive_session::store::Store;
+use relive_trace::job;
+use relive_trace::manifest::{self, Hang, Manifest};
+use std::ffi::{OsStr, OsString};
+use std::os::unix::ffi::OsStrExt;
+use std::path::{Path, PathBuf};
+use std::time::SystemTime;
+
+/// Records a job or one of its ranks, and returns the exit status; `None` if the command has nothing to do with MPI
+/// jobs.
+pub(super) fn run(options: &RecordArgs) -> Result<Option<u8>> {
+    if let Some(member) = Member::from_environment() {
+        let member = Member { job: options.job.clone().unwrap_or(member.job), ..member };
+        let is_of_job =
+            |folder: PathBuf| Manifest::read(&folder).is_ok_and(|it| it.mpi.is_some_and(|it| it.job == member.job));
+        let has_rank =
+            |folder: &Path| job::ranks_in(folder).into_iter().any(|rank| is_of_job(job::rank_folder(folder, rank)));
+        let has_started = || options.output.as_deref().is_none_or(has_rank);
+        return reported_once(&member, rank(options, &member), has_started).map(Some);
+    }
+    if options.job.is_some() {
+        bail!(
+            "record the job: the launcher gives this process no rank or no number of ranks; with srun add --mpi=pmix or \
+             --mpi=pmi2, and with mpiexec leave out -pmi-port"
+        );
+    }
+    let program = Program::find(&options.program).map_err(with_exit_code)?;
+    if let Some(launcher) = Launcher::of(&program)? {
+        return record_with_launcher(launcher, options).map(Some);
+    }
+    if options.order_only && linked(&program.executable, false) == Linked::Shared {
+        let member = Member { job: fresh_name(), ..Member::singleton() };
+        return rank(options, &member).map(Some);
+    }
+    Ok(None)
+}
+
+fn check(options: &RecordArgs) -> Result<()> {
+    let unsupported = [
+        (
+            options.learn,
+            "--learn",
+            "record with --learnt FILE, run `relive races --rank N --learnt FILE`, and record again",
+        ),
+        (
+            options.chaos.is_on && is_self_contained(options),
+            "--chaos with a self-contained trace",
+            "leave out --messages and --level",
+        ),
+        (options.then.is_some(), "--then", "run `relive races --rank N` afterwards"),
+        (options.duration.is_some(), "--duration", "its ranks would stop at inconsistent points"),
+        (options.max_size.is_some(), "--max-size", "its ranks would stop at inconsistent points"),
+    ];
+    match unsupported.into_iter().find(|(is_given, ..)| *is_given) {
+        Some((_, flag, advice)) => bail!("record the job: {flag} does not work for an MPI job; {advice}"),
+        None => Ok(()),
+    }
+}
+
+fn is_self_contained(options: &RecordArgs) -> bool {
+    options.messages
+        || options.environment
+        || matches!(options.level, Level::Atomics | Level::Serial)
+        || options.learnt.is_some()
+}
+
+fn rank(options: &RecordArgs, member: &Member) -> Result<u8> {
+    check(options)?;
+    if options.chaos.is_on && !options.chaos.has_seed() {
+        bail!("record the job: its ranks must use the same strategy; add --seed to --chaos");
+    }
+    let program = find_program(&options.program, &std::env::current_dir()?).map_err(with_exit_code)?;
+    if linked(&program.executable, true) == Linked::Static {
+        bail!("record {}: MPI is linked statically into it; link it with a shared MPI library", program.path.display());
+    }
+    let job = match &options.output {
+        Some(folder) => folder.clone(),
+        None if member.job.is_empty() => {
+            bail!("record the job: its ranks cannot agree on a name; name a folder with -o")
+        }
+        None => Store::from_environment()?.for_job(&options.program[0], &member.job),
+    };
+    let folder = create_rank_folder(&job, member)?;
+    // Only ranks on the MPI launcher's host can see the launcher. With `--job`, the outer relive has already written
+    // its description.
+    if options.job.is_none()
+        && !job.join(job::JOB).exists()
+        && let Some(launcher) = Launcher::of_ancestor()
+    {
+        let written = launcher.described(&options.redact_env).write(&job, &member.rank.to_string());
+        written.with_context(|| format!("write trace {}", job.display()))?;
+    }
+    let is_self_contained = is_self_contained(options);
+    let of_rank = RecordArgs { order_only: !is_self_contained, environment: is_self_contained, ..options.clone() };
+    if options.job.is_none() && member.rank == 0 && !options.quiet {
+        message::say(format_args!("recording {} to {}", output::counted(member.size.into(), "rank"), job.display()));
+    }
+    let recorded = record_into(&of_rank, &program, Some(member), || Ok(folder))?.1;
+    if member.rank == 0 && !options.quiet {
+        recorded.choice.iter().for_each(report_choice);
+    }
+    recorded.incomplete.iter().for_each(message::say);
+    Ok(recorded.outcome.exit_status())
+}
+
+/// The command that records one rank into `folder`, up to the program.
+fn rank_command(options: &RecordArgs, folder: &Path, chaos: Option<&Chaos>) -> Result<Vec<OsString>> {
+    let mut words = own_command("record")?;
+    let mut add =
+        |flag: &str, value: Option<&OsStr>| words.extend(std::iter::once(flag.into()).chain(value.map(Into::into)));
+    add("--output", Some(folder.as_os_str()));
+    add("--job", Some(fresh_name().as_ref()));
+    for pattern in &options.redact_env {
+        add("--redact-env", Some(OsStr::from_bytes(pattern.text())));
+    }
+    if let Some(chaos) = chaos {
+        add("--chaos", None);
+        add("--seed", Some(chaos.seed.to_string().as_ref()));
+    }
+    if let Some(learnt) = &options.learnt {
+        add("--learnt", Some(std::path::absolute(learnt)?.as_os_str()));
+    }
+    let flags = [
+        (is_self_contained(options), "--messages"),
+        (options.level == Level::Atomics, "--level=atomics"),
+        (options.level == Level::Serial, "--level=serial"),
+        (options.level == Level::Sync, "--level=sync"),
+        (options.quiet, "--quiet"),
+    ];
+    flags.into_iter().filter(|(is_given, _)| *is_given).for_each(|(_, flag)| add(flag, None));
+    add("--", None);
+    Ok(words)
+}
+
+fn record_with_launcher(launcher: Launcher, options: &RecordArgs) -> Result<u8> {
+    check(options)?;
+    let folder = match &options.output {
+        Some(folder) => create_named(folder)?,
+        None => Store::from_environment()?.create(launcher.program())?,
+    };
+    let chaos = options.chaos.parameters();
+    let launcher = launcher.with_timeout(chaos.as_ref().and_then(|chaos| chaos.timeout));
+    let command = rank_command(options, &folder, chaos.as_ref())?;
+    let mut job = launcher.described(&options.redact_env);
+    let write =
+        |job: &job::Job| job.write(&folder, "launcher").with_context(|| format!("write trace {}", folder.display()));
+    write(&job)?;
+    let ran = launcher.run(|program| [&command, program].concat(), Output::Shown);
+    let status = ran.as_ref().map_or(OWN_FAILURE, |ran| ran.outcome.exit_status());
+    if status != 0 && job::ranks_in(&folder).is_empty() {
+        // The MPI launcher or a rank has already printed the reason.
+        let _ = std::fs::remove_dir_all(&folder);
+        return ran.map(|_| status).map_err(|error| anyhow!(error));
+    }
+    let ran = ran?;
+    job.chaos = chaos.map(|chaos| chaos.described_for_job(ran.has_timed_out.then_some(Hang::Timeout)));
+    if ran.has_timed_out && !options.quiet {
+        message::say("the job reached the timeout, and was ended");
+    }
+    job.outcome = Some(match ran.outcome {
+        Outcome::Exited(code) => manifest::Outcome::Exited(code as u8),
+        Outcome::Killed(signal) => manifest::Outcome::Killed(signal as u8),
+    });
+    job.ended_ms = SystemTime::UNIX_EPOCH.elapsed().ok().map(|now| now.as_millis() as u64);
+    write(&job)?;
+    match JobTrace::open(&folder) {
+        Ok(trace) => {
+            if !options.quiet {
+                let ranks = output::counted(trace.size().into(), "rank");
+                let failure = describe::first_failure(&trace).map(|text| format!("; {text}")).unwrap_or_default();
+                let seed = job.chaos.map_or(String::new(), |chaos| format!(", seed {}", chaos.seed));
+                message::say(format_args!("recorded to {} ({ranks}{seed}{failure})", folder.display()));
+            }
+            // MPI launchers differ in how they combine the exit statuses of the ranks.
+            Ok(trace.exit_status())
+        }
+        Err(JobError::MissingRank { rank, .. }) if status == 0 && !launcher.may_use_other_hosts() => {
+            bail!("record the job: rank {rank} was not recorded; put `relive record --` right before the program")
+        }
+        // Ranks on other hosts may have written to local folders.
+        Err(error) if status != 0 || matches!(error, JobError::MissingRank { .. }) => {
+            message::say(error);
+            Ok(status)
+        }
+        Err(error) => Err(error.into()),
+    }
+}

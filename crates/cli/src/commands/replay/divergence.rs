@@ -1,0 +1,118 @@
+//! Prints the report of a divergence: what differed and where, a few other threads, the likely cause, and one command
+//! that helps.
+//!
+//! Without `--verbose` a report has at most eight lines. That leaves two of ten for an earlier non-fatal divergence.
+
+use super::args::ReplayArgs;
+use crate::{detector, embedded, message, output};
+use relive_session::mpi::has_started_launcher;
+use relive_session::replay::Replayer;
+use relive_session::replay::divergence::{Remedy, Report};
+use relive_session::service::level::DivergedPrograms;
+use relive_trace::manifest::{Level, Manifest};
+use std::ffi::OsStr;
+use std::path::Path;
+
+/// The most lines about other threads without `--verbose`, including the one that says that there are more.
+const DETAILS_MAX: usize = 5;
+
+/// Prints `report`, which a replay by `replayer` has produced.
+pub(super) fn report(replayer: &Replayer, report: &Report, options: &ReplayArgs) {
+    let manifest = &replayer.recording().manifest;
+    let rank = manifest.mpi.as_ref().map(|rank| format!("rank {}, ", rank.rank)).unwrap_or_default();
+    let (folder, headline) = (replayer.folder().display(), &report.headline);
+    if report.likely.is_empty() {
+        return message::say(format_args!("replay {folder}: {rank}{headline}"));
+    }
+    message::say(format_args!("replay {folder} diverged: {rank}{headline}"));
+    details(&report.thread_lines, options);
+    if replayer.lacks_loader_cache() {
+        return message::say(format_args!(
+            "likely cause: /etc/ld.so.cache has changed since the recording, and this trace has no copy of it; or {}{}",
+            report.likely, report.timeouts
+        ));
+    }
+    if manifest.mpi.is_none() && has_started_launcher(replayer.folder()) {
+        return message::say(
+            "likely cause: the program started an MPI job, which was not recorded as one; put `relive record --` right \
+             before the launcher",
+        );
+    }
+    let is_automatic = report.remedy == Remedy::RecordSerial
+        && manifest.level_chosen
+        && manifest.mpi.is_none()
+        && !options.allow_rebuilt;
+    let race = (is_automatic && !options.gdb && options.serve.is_none())
+        .then(|| detector::first_race(replayer, report, &detector::Settings::allowing(options.allow(), options.quiet)))
+        .flatten();
+    message::say(format_args!("likely cause: {}{}", race.as_ref().unwrap_or(&report.likely), report.timeouts));
+    if is_automatic && remember(report, manifest).is_ok() {
+        let command = record_command(manifest, &["--level", "serial"]);
+        message::say(format_args!(
+            "to record every context switch, which is now the default for this program: {command}"
+        ));
+    } else if !(options.gdb && report.remedy == Remedy::Debug) {
+        message::say(advice(report.remedy, replayer.folder(), manifest, options));
+    }
+}
+
+/// Makes `--level auto` choose the serial level for the program that diverged.
+fn remember(report: &Report, manifest: &Manifest) -> anyhow::Result<()> {
+    let program = report.program.as_deref().unwrap_or(manifest.program.path.as_path());
+    Ok(DivergedPrograms::of(&embedded::runtime()?).add(program)?)
+}
+
+/// Prints indented lines about the other threads or ranks: all with `--verbose`, otherwise the first few.
+pub(super) fn details(lines: &[String], options: &ReplayArgs) {
+    let is_cut = !options.verbose && lines.len() > DETAILS_MAX;
+    for line in &lines[..if is_cut { DETAILS_MAX - 1 } else { lines.len() }] {
+        message::say(format_args!("  {line}"));
+    }
+    if is_cut {
+        message::say("  and others, which --verbose lists");
+    }
+}
+
+/// A command that replays the trace in `folder` with the further `flags`.
+pub(super) fn replay_command(folder: &Path, flags: &[&str], options: &ReplayArgs) -> String {
+    let allowed = [(options.allow_rebuilt, "--allow-rebuilt"), (options.allow_processor, "--allow-processor")];
+    let allowed = allowed.into_iter().filter_map(|(is_given, flag)| is_given.then_some(flag));
+    let words = ["relive", "replay"].into_iter().chain(flags.iter().copied()).chain(allowed).map(OsStr::new);
+    output::command(words.chain([folder.as_os_str()]))
+}
+
+/// The last line of a report: what a command is for, and the command.
+fn advice(remedy: Remedy, folder: &Path, manifest: &Manifest, options: &ReplayArgs) -> String {
+    let level: &[&str] = if manifest.level == Level::Atomics { &["--level", "atomics"] } else { &[] };
+    let process = options.process.map(|number| format!("--process={number}"));
+    let (purpose, command) = match remedy {
+        Remedy::RecordInputs => ("record the inputs too", record_command(manifest, level)),
+        Remedy::RecordSerial => ("record every context switch", record_command(manifest, &["--level", "serial"])),
+        // The gdb server debugs only the first process, unless `--process` names another.
+        Remedy::Debug if manifest.level == Level::Serial && process.is_none() && manifest.files.len() > 1 => {
+            ("stop there in gdb (add --process N for a child process)", replay_command(folder, &["--gdb"], options))
+        }
+        Remedy::AllowOtherData => {
+            // The rank of an order trace replays only with its job, whose folder holds `folder`.
+            let job = folder.parent().filter(|_| !manifest.environment_recorded).unwrap_or(folder);
+            ("replay without this check", replay_command(job, &["--allow-other-data"], options))
+        }
+        Remedy::ReplayAllProcesses => ("replay all processes", replay_command(folder, &[], options)),
+        Remedy::Debug => {
+            let flags: Vec<&str> = ["--gdb"].into_iter().chain(process.as_deref()).collect();
+            ("stop there in gdb", replay_command(folder, &flags, options))
+        }
+    };
+    format!("to {purpose}: {command}")
+}
+
+/// A command that records the program of `manifest` again, with its inputs and with `flags`.
+fn record_command(manifest: &Manifest, flags: &[&str]) -> String {
+    let size = manifest.mpi.as_ref().map(|rank| rank.size.to_string());
+    let head = match &size {
+        Some(size) => vec!["mpiexec", "-n", size, "relive", "record", "--messages"],
+        None => vec!["relive", "record"],
+    };
+    let words = head.into_iter().chain(flags.iter().copied()).chain(["--"]).map(OsStr::new);
+    output::command(words.chain(manifest.command.iter().map(|word| word.0.as_os_str())))
+}

@@ -1,0 +1,350 @@
+//! Replays one program or self-contained MPI rank, directly or under gdb, and reports how the replay ended.
+
+use super::args::ReplayArgs;
+use super::divergence;
+use crate::describe::why_it_ends;
+use crate::exit::{self, OWN_FAILURE};
+use crate::timeline::blocked;
+use crate::{detector, embedded, message, missing};
+use anyhow::{Result, bail};
+use relive_session::debugger::at_race::RaceBreakpoints;
+use relive_session::debugger::gdb::Debugger;
+use relive_session::debugger::run::Note;
+use relive_session::debugger::server::Listener;
+use relive_session::launch::signals;
+use relive_session::launch::supervise::Outcome;
+use relive_session::replay::{Ending, NonFatalDivergences, Replayed, Replayer};
+use relive_session::store::process_tree;
+use relive_trace::layout::fatal::is_crash_signal;
+use relive_trace::manifest::State;
+use relive_trace::recording::Recording;
+use rustix::io::Errno;
+use std::hash::{DefaultHasher, Hasher};
+use std::io::{self, Write};
+use std::path::Path;
+
+/// If the output pipe is closed, relive exits as if this signal had killed it.
+const SIGPIPE: i32 = 13;
+
+/// Replays the trace of one program or MPI rank and returns the exit status.
+pub(super) fn of_folder(folder: &Path, options: &ReplayArgs) -> Result<u8> {
+    Ok(replay_and_check(folder, options)?.0)
+}
+
+/// Like [`of_folder`], but also returns whether the replay matched the recording.
+pub(super) fn replay_and_check(folder: &Path, options: &ReplayArgs) -> Result<(u8, bool)> {
+    let replayer = Replayer::open(folder, &embedded::runtime()?, options.allow())?;
+    let manifest = &replayer.recording().manifest;
+    if let Some(rank) = manifest.mpi.as_ref().filter(|_| !manifest.environment_recorded) {
+        let folder = folder.display();
+        bail!("replay {folder}: it is one rank of an MPI job; name the job's folder and add --rank {}", rank.rank);
+    }
+    let replayer = if options.ptrace { replayer.without_schedules() } else { replayer };
+    if !options.quiet {
+        missing::report_outdated(&replayer, !options.allow_rebuilt);
+        if replayer.recording().has_dropped_schedules() {
+            message::say(
+                "replaying the serial trace at the sync level, without its context switches; atomics and data races \
+                 may turn out differently",
+            );
+        }
+    }
+    let replayer = match options.process {
+        None => replayer,
+        Some(number) => replayer.only(number)?,
+    };
+    let replayer = if options.dbi { replayer.translated() } else { replayer };
+    let replayer = if options.serial { replayer.driven()? } else { replayer };
+    let replayer = match options.checkpoint_memory {
+        None => replayer,
+        Some(bytes) => replayer.with_checkpoint_memory(bytes),
+    };
+    if let Some(name) = &options.at_race {
+        return Ok((at_race(replayer, name, options)?, true));
+    }
+    if let Some(address) = &options.serve {
+        return Ok((serve(&replayer, address, options)?, true));
+    }
+    if options.gdb {
+        return Ok((debug(&replayer, None, options)?, true));
+    }
+    let mut replayer = if options.quiet { replayer.silent() } else { replayer };
+    match options.repeat {
+        None => {
+            let mut nowhere = Tap::new(false);
+            let output = options.quiet.then_some(&mut nowhere);
+            let reports_deadlock = !options.quiet && options.process.is_none() && !options.dbi;
+            let logs = reports_deadlock.then(|| blocked::prepare_program(&mut replayer)).flatten();
+            let ending = replay_once(&replayer, options, output)?;
+            let status = conclude(&replayer, &ending, options);
+            if let Some(logs) = logs.filter(|_| matches_recording(&ending)) {
+                blocked::report_program(&replayer, &logs);
+            }
+            Ok((status, matches_recording(&ending)))
+        }
+        Some(count) => repeat(&replayer, options, count),
+    }
+}
+
+fn matches_recording(ending: &Ending) -> bool {
+    matches!(ending, Ending::AsRecorded(_) | Ending::RecordingEnds(_))
+}
+
+/// Replays once. If a replay in derived or relaxed order diverges, retries in strict timestamp order. Only
+/// the result of the retry is reported, unless the user has asked for `--verbose`.
+fn replay_once(replayer: &Replayer, options: &ReplayArgs, output: Option<&mut Tap>) -> Result<Ending> {
+    let rule = replayer.first_policy();
+    let relaxed = replayer.is_relaxed(&rule);
+    let derived = rule.is_derived();
+    let (mut output, mut replayed) = match output {
+        None => (None, replayer.run(&rule, None)?),
+        Some(tap) => {
+            let replayed = replayer.run(&rule, Some(tap))?;
+            (Some(tap), replayed)
+        }
+    };
+    // A non-fatal divergence in the output does not cause a retry under a derived order: the replay in strict timestamp
+    // order that derived it had the same output, or also differed.
+    let report = match (&replayed.ending, &replayed.nonfatal) {
+        (Ending::Diverged(report), _) => Some((report, &report.thread_lines[..])),
+        (Ending::AsRecorded(_) | Ending::RecordingEnds(_), Some(passed)) if !derived => Some((&passed.report, &[][..])),
+        _ => None,
+    };
+    if let (true, Some((report, thread_lines))) = (relaxed, report) {
+        if options.verbose {
+            let how = if derived { "in the derived order" } else { "with relaxed ordering" };
+            message::say(format_args!("the replay {how} diverged: {}", report.headline));
+            divergence::details(thread_lines, options);
+            message::say("retrying in strict timestamp order");
+        } else if !options.quiet && !replayer.recording().manifest.environment_recorded {
+            // Without recorded inputs the retry is visible, so it needs an explanation.
+            message::say("starting the program again in a stricter order; its output so far is repeated");
+        }
+        if let Some(tap) = output.as_mut().filter(|_| !replayer.recording().manifest.environment_recorded) {
+            tap.restart();
+        }
+        replayed = replayer.run_again(&rule, &replayed, output.map(|tap| tap as &mut (dyn Write + Send)))?;
+    }
+    report_unsaved_order(&replayed, options);
+    if let (true, (count @ 1.., checksum)) = (options.verbose, replayed.switches) {
+        message::say(format_args!("the scheduler chose {count} context switches; their checksum is {checksum:016x}"));
+    }
+    if let Some(passed) = &replayed.nonfatal {
+        report_nonfatal(passed);
+    }
+    Ok(replayed.ending)
+}
+
+/// Reports a non-fatal divergence. The replay could continue, because it does not depend on the bytes that the program
+/// wrote.
+fn report_nonfatal(NonFatalDivergences { report, count }: &NonFatalDivergences) {
+    let more = match count - 1 {
+        0 => String::new(),
+        1 => ", and once more".to_owned(),
+        more => format!(", and {more} more times"),
+    };
+    message::say(format_args!("{}{more}; the replay went on", report.headline));
+    message::say(format_args!("likely cause: {}", report.likely));
+}
+
+fn report_unsaved_order(replayed: &Replayed, options: &ReplayArgs) {
+    if let Some(why) = replayed.derive_error.as_ref().filter(|_| !options.quiet) {
+        message::say(format_args!("the order derived by this replay was not saved: {why}"));
+    }
+}
+
+/// Reports the ending and what the trace lacks, and returns the exit status.
+fn conclude(replayer: &Replayer, ending: &Ending, options: &ReplayArgs) -> u8 {
+    let status = report_ending(replayer, ending, options);
+    if !matches_recording(ending) || options.process.is_some() {
+        return status;
+    }
+    let lost = replayer.recording().manifest.lost_processes;
+    missing::report(&process_tree::cut_off(replayer.recording(), replayer.folder()), lost);
+    if lost > 0 {
+        return OWN_FAILURE;
+    }
+    // An unfinished trace holds no exit status, so the replay must not report success.
+    if status == 0 && replayer.recording().manifest.state == State::Unfinished {
+        if options.quiet || !matches!(ending, Ending::RecordingEnds(_)) {
+            message::say("the program's exit status is unknown: the recorder did not finish the trace");
+        }
+        return OWN_FAILURE;
+    }
+    status
+}
+
+fn report_ending(replayer: &Replayer, ending: &Ending, options: &ReplayArgs) -> u8 {
+    match ending {
+        Ending::AsRecorded(outcome) => {
+            if let (Outcome::Killed(signal), false) = (outcome, options.quiet) {
+                message::say(format_args!("killed by {}, as recorded", signals::name(*signal)));
+            }
+            outcome.exit_status()
+        }
+        Ending::RecordingEnds(Some(Outcome::Killed(signal))) if ends_before_crash(replayer.recording(), *signal) => {
+            report_recording_end(replayer, None);
+            let signal = signals::name(*signal);
+            message::say(format_args!("the program crashed with {signal} later, which this trace cannot replay"));
+            OWN_FAILURE
+        }
+        Ending::RecordingEnds(outcome) => {
+            if !options.quiet {
+                report_recording_end(replayer, *outcome);
+            }
+            outcome.map_or(0, Outcome::exit_status)
+        }
+        Ending::Interrupted(signal) => exit::of_signal(*signal),
+        Ending::OutputClosed(Errno::PIPE) => exit::of_signal(SIGPIPE),
+        Ending::OutputClosed(error) => {
+            let cause = io::Error::from(*error);
+            message::say(format_args!(
+                "replay {}: write the program's output: {cause}; check where it is redirected",
+                replayer.folder().display()
+            ));
+            OWN_FAILURE
+        }
+        Ending::SharesMemory { process } => {
+            message::say(format_args!(
+                "replay {} --process: process {process} shares writable memory with its child processes, so they \
+                 can only be replayed together; leave out --process",
+                replayer.folder().display()
+            ));
+            OWN_FAILURE
+        }
+        Ending::Diverged(report) => {
+            divergence::report(replayer, report, options);
+            OWN_FAILURE
+        }
+    }
+}
+
+fn ends_before_crash(recording: &Recording, signal: i32) -> bool {
+    recording.ends_early() && is_crash_signal(signal.cast_unsigned())
+}
+
+fn report_recording_end(replayer: &Replayer, outcome: Option<Outcome>) {
+    message::say(format_args!("the recording ends here: {}", why_it_ends(replayer.recording(), outcome)));
+}
+
+/// Replays `count` times and compares each output and exit status with those of the first replay.
+fn repeat(replayer: &Replayer, options: &ReplayArgs, count: u32) -> Result<(u8, bool)> {
+    let mut first = None;
+    for number in 1..=count {
+        let mut tap = Tap::new(first.is_none() && !options.quiet);
+        let ending = replay_once(replayer, options, Some(&mut tap))?;
+        let status = conclude(replayer, &ending, options);
+        if !matches_recording(&ending) {
+            return Ok((status, false));
+        }
+        let seen = (status, tap.bytes, tap.hash.finish());
+        match first {
+            None => first = Some(seen),
+            Some(first) if first == seen => {}
+            Some((status, bytes, _)) if (status, bytes) != (seen.0, seen.1) => {
+                bail!(
+                    "replay {number} of {count} differs from the first: exit status {} and {} bytes of output, first \
+                     {status} and {bytes}; the program's input or environment changed, or it has a data race",
+                    seen.0,
+                    seen.1
+                );
+            }
+            Some(_) => bail!(
+                "replay {number} of {count} differs from the first in its output; the program's input or environment \
+                 changed, or it has a data race"
+            ),
+        }
+    }
+    if !options.quiet {
+        message::say(format_args!("{count} replays, same output and exit status"));
+    }
+    Ok((first.map_or(0, |(status, _, _)| status), true))
+}
+
+/// Replays under gdb and stops before each access of the race `name`.
+fn at_race(replayer: Replayer, name: &str, options: &ReplayArgs) -> Result<u8> {
+    let search = detector::Settings::allowing(options.allow(), options.quiet);
+    let breakpoints = match detector::race_breakpoints(replayer.folder(), name, &search)? {
+        Ok(breakpoints) => breakpoints,
+        Err(status) => return Ok(status),
+    };
+    let replayer = match replayer.process_of(&breakpoints) {
+        None => replayer,
+        Some(process) => replayer.only(process)?,
+    };
+    debug(&replayer, Some(&breakpoints), options)
+}
+
+fn debug(replayer: &Replayer, breakpoints: Option<&RaceBreakpoints>, options: &ReplayArgs) -> Result<u8> {
+    let debugger = Debugger { race: breakpoints, ..options.debugger() };
+    let mut has_diverged = false;
+    let notify = |note| {
+        has_diverged |= matches!(note, Note::Diverged(_));
+        report_note(replayer, note, options);
+    };
+    // The hits that lead to a race were counted in a parallel replay. Under the scheduler its races may end otherwise.
+    let is_counted = breakpoints.is_some() && !replayer.recording().is_serial();
+    let outcome = if replayer.prefers_server() && !is_counted && !options.ptrace {
+        replayer.serve_gdb(&debugger, notify)?
+    } else {
+        replayer.debug(&debugger, notify)?
+    };
+    Ok(if has_diverged && outcome.exit_status() == 0 { OWN_FAILURE } else { outcome.exit_status() })
+}
+
+fn serve(replayer: &Replayer, address: &Path, options: &ReplayArgs) -> Result<u8> {
+    let listener = Listener::bind(address)?;
+    let ready = |program: &Path| {
+        message::say(format_args!(
+            "debugging {}; in gdb: target extended-remote {}",
+            program.display(),
+            listener.address()
+        ));
+    };
+    let mut has_diverged = false;
+    replayer.serve(&listener, ready, |note| {
+        has_diverged |= matches!(note, Note::Diverged(_));
+        report_note(replayer, note, options);
+    })?;
+    Ok(if has_diverged { OWN_FAILURE } else { 0 })
+}
+
+fn report_note(replayer: &Replayer, note: Note, options: &ReplayArgs) {
+    match note {
+        Note::Diverged(report) => divergence::report(replayer, &report, options),
+        Note::NonFatal(report) => message::say(format_args!("{}; the replay goes on", report.headline)),
+        Note::RecordingEnds(outcome) => report_recording_end(replayer, outcome),
+    }
+}
+
+/// Counts and hashes a replay's output, and optionally forwards it to stdout.
+struct Tap {
+    pass_on: bool,
+    bytes: u64,
+    hash: DefaultHasher,
+}
+
+impl Tap {
+    fn new(pass_on: bool) -> Self {
+        Self { pass_on, bytes: 0, hash: DefaultHasher::new() }
+    }
+
+    fn restart(&mut self) {
+        *self = Self::new(self.pass_on);
+    }
+}
+
+impl Write for Tap {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.bytes += bytes.len() as u64;
+        self.hash.write(bytes);
+        if self.pass_on {
+            io::stdout().write_all(bytes)?;
+        }
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        io::stdout().flush()
+    }
+}

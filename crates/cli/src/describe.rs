@@ -1,0 +1,128 @@
+//! Phrases about a recording, mostly about how it ended, that several commands print.
+
+use crate::output;
+use relive_session::launch::signals;
+use relive_session::launch::supervise::Outcome;
+use relive_session::library::Tape;
+use relive_session::mpi::JobTrace;
+use relive_trace::layout::stop;
+use relive_trace::library::Part;
+use relive_trace::manifest::{self, FileEntry, Hang, Manifest, State};
+use relive_trace::recording::{End, Recording};
+use std::ffi::OsStr;
+use std::os::unix::ffi::OsStrExt;
+
+/// How the recording ended, in a few words.
+pub(crate) fn status(manifest: &Manifest) -> String {
+    ended(manifest.state, manifest.outcome)
+}
+
+/// Like [`status`], for one part of a library-level trace.
+pub(crate) fn status_of_part(part: &Part) -> String {
+    ended(if part.outcome.is_some() { State::Complete } else { State::Unfinished }, part.outcome)
+}
+
+fn ended(state: State, outcome: Option<manifest::Outcome>) -> String {
+    match (state, outcome) {
+        (State::Unfinished, _) => "unfinished".to_owned(),
+        (State::Complete, Some(manifest::Outcome::Exited(code))) => format!("exited {code}"),
+        (State::Complete, Some(manifest::Outcome::Killed(signal))) => {
+            format!("killed by {}", signals::name(signal.into()))
+        }
+        (State::Complete, None) => "ended".to_owned(),
+    }
+}
+
+/// How the recording of a process ended, in a few words.
+pub(crate) fn end(end: End) -> String {
+    match end {
+        End::Live => "live".to_owned(),
+        End::Exited { code, .. } => format!("exited {code}"),
+        End::Executed { .. } => "executed".to_owned(),
+        End::Stopped { reason, .. } => match reason {
+            stop::NO_SPACE => "stopped: no space".to_owned(),
+            stop::NO_LAUNCHER => "stopped: no launcher".to_owned(),
+            stop::CLOSED => "stopped: recording closed".to_owned(),
+            stop::REFUSED => "stopped: refused".to_owned(),
+            stop::LIMIT => "stopped: limit".to_owned(),
+            stop::FILE_SIZE => "stopped: file size".to_owned(),
+            stop::DESCRIPTORS => "stopped: descriptors".to_owned(),
+            stop::NO_MEMORY => "stopped: no memory".to_owned(),
+            other => format!("stopped: reason {other}"),
+        },
+    }
+}
+
+/// Why a replay stops before the program has ended by itself.
+pub(crate) fn why_it_ends(recording: &Recording, outcome: Option<Outcome>) -> String {
+    let stopped = recording.processes().find_map(|process| match process.end {
+        End::Stopped { reason, .. } => Some(reason),
+        _ => None,
+    });
+    let lacks = |file: &FileEntry| recording.process(file.process).is_none();
+    match (stopped, outcome) {
+        (None, Some(Outcome::Exited(_))) if recording.manifest.files.iter().any(lacks) => {
+            "one of its processes had no space for its trace file, or could not open it".to_owned()
+        }
+        (Some(stop::NO_SPACE), _) => "the disk was full".to_owned(),
+        (Some(stop::NO_LAUNCHER), _) => "the recorder was killed".to_owned(),
+        (Some(stop::CLOSED), _) | (None, Some(Outcome::Exited(_))) => {
+            "a process was still running when the first process ended".to_owned()
+        }
+        (Some(stop::LIMIT), _) => "it reached its time or size limit".to_owned(),
+        (Some(reason), _) => {
+            stop::resource_limit(reason).unwrap_or("the program did something that can't be recorded").to_owned()
+        }
+        (None, Some(Outcome::Killed(signal))) => match recording.manifest.chaos.as_ref().and_then(|chaos| chaos.hang) {
+            Some(Hang::Deadlock) => "the program deadlocked".to_owned(),
+            Some(Hang::Timeout) => "the program reached the timeout".to_owned(),
+            None => format!("killed by {}", signals::name(signal)),
+        },
+        (None, None) => "it was not finished".to_owned(),
+    }
+}
+
+/// Describes which rank failed first, how, and at which MPI call.
+pub(crate) fn first_failure(trace: &JobTrace) -> Option<String> {
+    let (rank, calls) = trace.failed_first()?;
+    let how = match (calls.abort, trace.outcome(rank)) {
+        (Some((code, _)), _) => {
+            return Some(format!("rank {rank} called MPI_Abort with {code} as its MPI call {}", calls.calls));
+        }
+        (_, Some(Outcome::Killed(signal))) => format!("was killed by {}", signals::name(signal)),
+        (_, Some(Outcome::Exited(code))) => format!("exited with {code}"),
+        (_, None) if calls.ended_job_ms.is_some() => "had a fatal error".to_owned(),
+        (_, None) => "exited".to_owned(),
+    };
+    let when = match (calls.calls, calls.is_inside) {
+        (0, _) => "before its first MPI call".to_owned(),
+        (count, true) => format!("in its MPI call {count}, {}", calls.last),
+        (count, false) => format!("after its MPI call {count}, {}", calls.last),
+    };
+    Some(format!("rank {rank} {how} {when}"))
+}
+
+/// The command line on a process tape; `None` for a forked child.
+pub(crate) fn command_of(tape: &Tape) -> Option<String> {
+    let words = tape.records.strip_suffix(b"\0").unwrap_or(&tape.records).split(|&byte| byte == 0);
+    (tape.header.parent == 0).then(|| output::command(words.map(OsStr::from_bytes)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::ended;
+    use relive_trace::manifest::{Outcome, State};
+
+    #[test]
+    fn status_shows_exit_codes_and_signal_names() {
+        let cases = [
+            ((State::Complete, Some(Outcome::Exited(7))), "exited 7"),
+            ((State::Complete, Some(Outcome::Killed(6))), "killed by SIGABRT"),
+            ((State::Complete, None), "ended"),
+            ((State::Unfinished, None), "unfinished"),
+        ];
+        for ((state, outcome), text) in cases {
+            assert_eq!(ended(state, outcome), text);
+        }
+    }
+}

@@ -1,0 +1,347 @@
+//! Runs the data race detector on a trace, with a progress bar, and formats its report.
+//!
+//! `relive races`, `record --then races`, `record --learn`, `replay --at-race`, `view` and the report of a divergence
+//! all use it.
+
+use crate::exit::{self, ExitWith, OWN_FAILURE};
+use crate::{embedded, message, missing};
+use anyhow::{Context, Result, bail};
+use indicatif::{ProgressBar, ProgressStyle};
+use relive_findings::raw::Certainty;
+use relive_findings::{Options, Report, Style, Suppressions, Verdict, rule_file, sarif};
+use relive_session::debugger::at_race::{RaceBreakpoints, RaceStopError};
+use relive_session::host::program::final_obstacle;
+use relive_session::host::restrictions::AddressSpaceLimit;
+use relive_session::launch::signals::BlockedSignals;
+use relive_session::ordered_accesses::{AccessLists, Declared, OrderedAccesses};
+use relive_session::races::saved::SavedRaces;
+use relive_session::races::{AnalysisExtras, Pass, RaceAnalysis};
+use relive_session::replay::divergence::Report as DivergenceReport;
+use relive_session::replay::{Allow, Replayer};
+use relive_session::store::process_tree;
+use relive_trace::manifest::Level;
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::sync::mpsc::{self, RecvTimeoutError};
+use std::thread;
+use std::time::{Duration, Instant};
+
+/// The exit status if races were found, as in `ThreadSanitizer`.
+const RACES: u8 = 66;
+
+/// The result of an analysis, or the exit status for the signal with which the user interrupted it.
+pub(crate) type OrInterrupted<T> = std::result::Result<T, u8>;
+
+/// How to run the race detector.
+#[derive(Debug, Default)]
+pub(crate) struct Settings<'a> {
+    pub(crate) allow: Allow,
+    pub(crate) suppressions: &'a [PathBuf],
+    pub(crate) annotations: &'a [PathBuf],
+    /// Also count segments, for `--segments`.
+    pub(crate) segments: bool,
+    /// Where to save the accesses that later recordings should order; `None` for the user's cache.
+    pub(crate) learnt: Option<&'a Path>,
+    pub(crate) quiet: bool,
+    pub(crate) verbose: bool,
+}
+
+impl Settings<'_> {
+    /// The settings of an analysis that another command needs. It always runs the recorded build.
+    pub(crate) fn allowing(allow: Allow, quiet: bool) -> Self {
+        Self { allow: Allow { rebuilt: false, ..allow }, quiet, ..Self::default() }
+    }
+}
+
+/// The value of `--format`: how races are printed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+pub(crate) enum RacesFormat {
+    /// Readable text
+    Text,
+    /// One JSON object; its schema is docs/races.schema.json
+    Json,
+    /// SARIF 2.1.0, for code review tools
+    Sarif,
+}
+
+/// What the race detector found in one round of `--learn`.
+#[derive(Debug)]
+pub(crate) struct RoundFindings {
+    /// The accesses that the recording should have ordered but did not.
+    pub(crate) accesses: OrderedAccesses,
+    /// True if threads synchronise through these accesses; otherwise they may be mere races.
+    pub(crate) ordering: bool,
+    /// True if the recording already replays.
+    pub(crate) replays: bool,
+}
+
+/// Runs the race detector on the recording in `folder` to find further accesses that should be ordered.
+pub(crate) fn learn(folder: &Path) -> Result<RoundFindings> {
+    let settings = Settings::allowing(Allow::default(), true);
+    let replayer = Replayer::open(folder, &embedded::runtime()?, settings.allow)?;
+    let ordered = OrderedAccesses::from_manifest(&replayer.recording().manifest.accesses);
+    let extras = AnalysisExtras { segments: false, accesses: true, ordering_first: true };
+    let analysis = run_detector(replayer, &report_options(&settings)?, &settings, extras)?;
+    match analysis.interrupted {
+        Some(signal) => {
+            let message = "interrupted by a signal while looking for accesses to order".to_owned();
+            Err(ExitWith { code: exit::of_signal(signal), message }.into())
+        }
+        None => Ok(RoundFindings {
+            accesses: analysis.accesses.without(&ordered),
+            ordering: analysis.ordering,
+            replays: analysis.replays,
+        }),
+    }
+}
+
+/// Names the data race that has most likely caused the divergence `diverged`, if that takes little time.
+pub(crate) fn first_race(replayer: &Replayer, diverged: &DivergenceReport, settings: &Settings<'_>) -> Option<String> {
+    /// The detector slows a program down several times, and a stuck replay waits for a multiple of that.
+    const RECORDING_MS_MAX: u64 = 1000;
+    const CAUSE_SEARCH_TIME: Duration = Duration::from_secs(5);
+    let manifest = &replayer.recording().manifest;
+    if manifest.ended_ms?.saturating_sub(manifest.started_ms) > RECORDING_MS_MAX || diverged.stuck_spin.is_some() {
+        return None;
+    }
+    let searching = Replayer::open(replayer.folder(), &embedded::runtime().ok()?, settings.allow).ok()?;
+    let searching = searching.until(Instant::now() + CAUSE_SEARCH_TIME);
+    let bar = bar(replayer.recording().events(), settings.quiet).with_message("looking for a data race ");
+    let analysis = run_passes(searching, &Options::default(), AnalysisExtras::default(), &bar, |_| {}).ok()?;
+    // A later race, or one that may be an atomic access, can be an effect of the divergence or no race at all.
+    let report = Report::new(&analysis.found, &Options::default());
+    report.races.first().filter(|race| race.certainty == Certainty::Certain).map(relive_findings::text::headline)
+}
+
+/// The races of the trace in `folder`: those that the last analysis has saved, or else those of a new one. Returns `None`
+/// with a message if the detector cannot run.
+pub(crate) fn saved_or_found(folder: &Path, allow: Allow, quiet: bool) -> Result<Option<SavedRaces>> {
+    if let Some(saved) = SavedRaces::read(folder).filter(SavedRaces::has_positions) {
+        return Ok(Some(saved));
+    }
+    if !quiet {
+        message::say("looking for data races to mark; --no-races leaves that out");
+    }
+    match analyse(folder, &Settings::allowing(allow, true)) {
+        Ok(Ok((_, saved))) => Ok(Some(saved)),
+        Ok(Err(code)) => Err(ExitWith { code, message: String::new() }.into()),
+        Err(error) => {
+            message::say(format_args!("no data races are marked: {error:#}"));
+            Ok(None)
+        }
+    }
+}
+
+/// Runs the detector on the trace in `folder`, and saves the races there.
+pub(crate) fn analyse(folder: &Path, settings: &Settings<'_>) -> Result<OrInterrupted<(Report, SavedRaces)>> {
+    let report = report_options(settings)?;
+    let replayer = Replayer::open(folder, &embedded::runtime()?, settings.allow)?;
+    let manifest = &replayer.recording().manifest;
+    if !manifest.environment_recorded {
+        let why = final_obstacle(manifest.program.path.as_path()).unwrap_or(
+            "the program's inputs were not recorded, so its addresses may differ between replays; record it without \
+             --order-only",
+        );
+        bail!("look for races in {}: {why}", folder.display());
+    }
+    if !settings.quiet {
+        missing::report_outdated(&replayer, false);
+    }
+    missing::report(&process_tree::cut_off(replayer.recording(), folder), 0);
+    let (level, program) = (manifest.level, manifest.program.path.as_path().to_owned());
+    let ordered = (level == Level::Atomics).then(|| OrderedAccesses::from_manifest(&manifest.accesses));
+    let extras = AnalysisExtras { segments: settings.segments, accesses: ordered.is_some(), ordering_first: false };
+    let analysis = run_detector(replayer, &report, settings, extras)?;
+    if let Some(signal) = analysis.interrupted {
+        return Ok(Err(exit::of_signal(signal)));
+    }
+    if let Some(ordered) = ordered {
+        save_ordered_accesses(&ordered, &analysis, settings)?;
+    }
+    let report = Report::new(&analysis.found, &report);
+    if level == Level::Sync && report.counts().certain > 0 && !settings.quiet {
+        suggest_level(&program)?;
+    }
+    let is_whole = analysis.found.complete && analysis.found.diverged.is_none();
+    if !is_whole && let Some(limit) = AddressSpaceLimit::current() {
+        message::say(format_args!("the analysis may have run out of memory: {limit}"));
+    }
+    let known = SavedRaces::new(&analysis, &report);
+    // If the races cannot be saved, `--at-race` runs the analysis again.
+    let _ = known.save(folder);
+    Ok(Ok((report, known)))
+}
+
+/// Suggests another level if `program` has plain accesses to atomic or volatile variables, which the sync level does
+/// not order. At every level, data that a volatile flag publishes races unless the flag is annotated.
+fn suggest_level(program: &Path) -> Result<()> {
+    let count = Declared::of(&embedded::runtime()?).count_in(program);
+    if count > 0 {
+        message::say(format_args!(
+            "debug information shows plain accesses to atomic or volatile variables ({count}), which this recording \
+             does not order; if threads synchronise through them, the replay may differ from the recorded run: record \
+             with --level serial (an MPI job with --level atomics), and declare volatile flags with --annotations"
+        ));
+    }
+    Ok(())
+}
+
+/// Saves the accesses found in a recording at the atomics level, so that later recordings of the program order them.
+fn save_ordered_accesses(ordered: &OrderedAccesses, analysis: &RaceAnalysis, settings: &Settings<'_>) -> Result<()> {
+    let runtime = embedded::runtime()?;
+    let lists = AccessLists::of(&runtime, settings.learnt);
+    let fail = "save the learned accesses";
+    let new = lists.save(&analysis.accesses).context(fail)?;
+    if new > 0 {
+        // This recording may have ordered accesses that were learned in an older build. Add them to this build's list
+        // too.
+        let declared = Declared::of(&runtime).in_files_of(&analysis.accesses);
+        lists.save(&ordered.in_files_of(&analysis.accesses).without(&declared)).context(fail)?;
+        if !settings.quiet {
+            message::say(format_args!("{new} more accesses are ordered in later recordings with --level atomics"));
+        }
+    }
+    Ok(())
+}
+
+/// Computes the breakpoints for one race of the recording. `name` is the race's number in the most recent report, or
+/// its fingerprint.
+pub(crate) fn race_breakpoints(
+    folder: &Path,
+    name: &str,
+    settings: &Settings<'_>,
+) -> Result<OrInterrupted<RaceBreakpoints>> {
+    let known = match SavedRaces::read(folder) {
+        Some(known) => known,
+        None => match analyse(folder, settings)? {
+            Ok((_, known)) => known,
+            Err(status) => return Ok(Err(status)),
+        },
+    };
+    let Some(race) = known.find(name) else {
+        match known.count() {
+            0 => bail!("{}: no race was found in it", folder.display()),
+            count => bail!("{}: there is no race {name} among the {count} that `relive races` lists", folder.display()),
+        }
+    };
+    if !settings.quiet {
+        message::say(format_args!("going to race {}: replaying once more to locate its accesses", race.number));
+    }
+    match Replayer::open(folder, &embedded::runtime()?, settings.allow)?.race_breakpoints(&known, race) {
+        Err(RaceStopError::Interrupted(signal)) => Ok(Err(exit::of_signal(signal))),
+        met => Ok(Ok(met?)),
+    }
+}
+
+/// Runs all passes of the race detector, with a progress bar on a terminal.
+fn run_detector(
+    replayer: Replayer,
+    report: &Options,
+    settings: &Settings<'_>,
+    extras: AnalysisExtras,
+) -> Result<RaceAnalysis> {
+    let bar = bar(replayer.recording().events(), settings.quiet);
+    run_passes(replayer, report, extras, &bar, |pass| announce_pass(pass, settings))
+}
+
+fn run_passes(
+    replayer: Replayer,
+    report: &Options,
+    extras: AnalysisExtras,
+    bar: &ProgressBar,
+    announce: impl Fn(Pass),
+) -> Result<RaceAnalysis> {
+    const POLL_INTERVAL: Duration = Duration::from_millis(100);
+    let progress = replayer.progress();
+    let (searching, over) = mpsc::channel::<()>();
+    thread::scope(|scope| {
+        let shown = bar.clone();
+        // Block signals in the progress thread. They must reach the thread that waits for the replay; here they would
+        // kill relive without cleaning up its files.
+        let held = BlockedSignals::new()?;
+        scope.spawn(move || {
+            // The sender is dropped when the analysis ends.
+            while over.recv_timeout(POLL_INTERVAL) == Err(RecvTimeoutError::Timeout) {
+                if let Some(events) = progress.events() {
+                    shown.set_position(events);
+                }
+            }
+            shown.finish_and_clear();
+        });
+        drop(held);
+        let analysis = replayer.races(report, extras, &mut |pass| {
+            bar.reset();
+            bar.suspend(|| announce(pass));
+        });
+        drop(searching);
+        Ok(analysis?)
+    })
+}
+
+fn bar(events: u64, quiet: bool) -> ProgressBar {
+    let bar = if quiet { ProgressBar::hidden() } else { ProgressBar::new(events) };
+    let style = ProgressStyle::with_template("{msg}{wide_bar} {human_pos} of {human_len} events, {eta} left");
+    bar.with_style(style.unwrap_or_else(|_| ProgressStyle::default_bar()))
+}
+
+/// The exit status for `report`.
+pub(crate) fn status(report: &Report) -> u8 {
+    match report.verdict() {
+        Verdict::Clean => 0,
+        Verdict::Races => RACES,
+        Verdict::Unfinished => OWN_FAILURE,
+    }
+}
+
+fn report_options(settings: &Settings<'_>) -> Result<Options> {
+    let mut all = Options::default();
+    let read = |file: &Path, what| {
+        fs::read(file).map(|bytes| rule_file::decode(&bytes)).with_context(|| format!("read {what} {}", file.display()))
+    };
+    for file in settings.suppressions {
+        let text = read(file, "suppressions")?;
+        all.suppressions.extend(Suppressions::parse(&text, &file.display().to_string())?);
+    }
+    for file in settings.annotations {
+        all.annotations.add(&read(file, "annotations")?, &file.display().to_string())?;
+    }
+    Ok(all)
+}
+
+fn announce_pass(pass: Pass, settings: &Settings<'_>) {
+    let is_retry = matches!(pass, Pass::Misspeculated | Pass::EachRead | Pass::AtomicEdges | Pass::StrictOrder);
+    if settings.quiet || is_retry && !settings.verbose {
+        return;
+    }
+    match pass {
+        Pass::Plain => message::say("looking for races: replaying without the detector to check for a divergence"),
+        Pass::Detection => message::say("looking for races: first replay, to find the racing bytes"),
+        Pass::Misspeculated => message::say("looking for races: first replay again, with accesses that it had skipped"),
+        Pass::EachRead => {
+            message::say("looking for races: first replay again, with every read of frequently read memory");
+        }
+        Pass::AtomicEdges => {
+            message::say("looking for races: first replay again, with synchronisation through atomics");
+        }
+        Pass::Identification { bytes: 0 } => {
+            message::say("looking for races: second replay, to find how threads synchronise");
+        }
+        Pass::Identification { bytes } => {
+            message::say(format_args!("looking for races: second replay, to find accesses to {bytes} racing bytes"));
+        }
+        Pass::StrictOrder => message::say("looking for races: the replay diverged; retrying in strict timestamp order"),
+    }
+}
+
+pub(crate) fn format_report(report: &Report, format: RacesFormat, colour: bool) -> Result<String> {
+    let mut text = String::new();
+    match format {
+        RacesFormat::Text => report.text(&mut text, Style { colour, ..Style::default() })?,
+        RacesFormat::Json => text = report.json(),
+        RacesFormat::Sarif => text = report.sarif(sarif::source_root(report.source_files()).as_deref()),
+    }
+    if !text.ends_with('\n') {
+        text.push('\n');
+    }
+    Ok(text)
+}

@@ -1,0 +1,47 @@
+//! The flags and value parsers that several commands have.
+
+use clap::Args;
+
+/// The option of every command that replays an MPI job or a rank.
+#[derive(Clone, Copy, Debug, Default, Args)]
+pub(crate) struct OtherData {
+    /// Replay even if MPI or RPC messages, or the output of an MPI job, differ from the recording, as happens if they
+    /// contain addresses or uninitialised bytes
+    #[arg(id = "allow_other_data", long = "allow-other-data")]
+    pub(crate) is_allowed: bool,
+}
+
+/// The smallest value of `--max-size`. A smaller trace would hold almost nothing.
+const MAX_SIZE_MIN_BYTES: u64 = 64 << 10;
+
+/// Parses a number of bytes, with an optional suffix K, M, G or T for powers of 1024.
+pub(crate) fn size(text: &str) -> Result<u64, String> {
+    let digits = text.trim_end_matches(|c: char| c.is_ascii_alphabetic());
+    let shift = match &*text[digits.len()..].to_ascii_uppercase() {
+        "" => 0,
+        "K" | "KIB" => 10,
+        "M" | "MIB" => 20,
+        "G" | "GIB" => 30,
+        "T" | "TIB" => 40,
+        unit => return Err(format!("{unit} is not a unit of size; use K, M, G or T")),
+    };
+    let number: u64 = digits.parse().map_err(|_| "a whole number is needed, such as 500M".to_owned())?;
+    let bytes = number.checked_mul(1 << shift).ok_or("it is too large")?;
+    if bytes < MAX_SIZE_MIN_BYTES { Err("it must be at least 64K".to_owned()) } else { Ok(bytes) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::size;
+
+    #[test]
+    fn sizes_have_units() {
+        assert_eq!(size("500M"), Ok(500 << 20));
+        assert_eq!(size("2g"), Ok(2 << 30));
+        assert_eq!(size("3000000"), Ok(3_000_000));
+        assert_eq!(size("4096KiB"), Ok(4 << 20));
+        for wrong in ["", "M", "1.5G", "-3M", "5X", "63K", "99999999T", "3 G", "\u{661}M"] {
+            assert!(size(wrong).is_err(), "{wrong}");
+        }
+    }
+}

@@ -1,0 +1,76 @@
+//! Resolves the TRACE argument and `--rank` to the folder of a trace.
+//!
+//! That may take a while: a packed trace is unpacked, and the self-contained trace of a rank is derived by a replay.
+
+use crate::embedded;
+use crate::mpi::replay;
+use crate::progress::{advance, bar};
+use anyhow::{Result, bail};
+use relive_session::mpi::JobTrace;
+use relive_session::store::Store;
+use relive_session::store::unpack::{PackedTrace, is_packed};
+use relive_trace::job;
+use std::path::{Path, PathBuf};
+
+/// The subfolder of the cache for unpacked traces.
+const UNPACKED: &str = "unpacked";
+
+/// Resolves a TRACE argument to a folder; `None` means the latest trace. A packed trace is unpacked into the cache.
+pub(crate) fn find(named: Option<&Path>) -> Result<PathBuf> {
+    let store = Store::from_environment();
+    if let Some(named) = named {
+        let in_store = store.as_ref().ok().map(|store| store.root().join(named));
+        if let Some(file) = [Some(named.to_owned()), in_store].into_iter().flatten().find(|path| is_packed(path)) {
+            let cache = embedded::cache_folder()?.join(UNPACKED);
+            let packed = PackedTrace::open(&file)?;
+            let bar = bar("unpacking", false);
+            let folder = packed.unpack_once(&cache, &mut |done, all| advance(&bar, done, all));
+            bar.finish_and_clear();
+            return Ok(folder?);
+        }
+    }
+    Ok(store?.resolve(named)?)
+}
+
+/// Like [`find`], but a folder gets its canonical path, because the replayed program runs in another directory.
+pub(crate) fn find_to_replay(named: Option<&Path>) -> Result<PathBuf> {
+    match named {
+        Some(folder) if folder.is_dir() => Ok(std::fs::canonicalize(folder)?),
+        named => find(named),
+    }
+}
+
+/// Which trace of a rank a command needs.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Needs {
+    /// The trace as it was recorded.
+    Recorded,
+    /// A self-contained trace, which is derived if there is none.
+    SelfContained(replay::JobReplayOptions),
+}
+
+/// The trace of one program: `folder` itself, or that of `rank` if `folder` holds an MPI job.
+pub(crate) fn select(folder: PathBuf, rank: Option<u32>, needs: Needs) -> Result<PathBuf> {
+    if relive_trace::library::is_library(&folder) {
+        let folder = folder.display();
+        bail!(
+            "open trace {folder}: it was recorded with --level library, so it has no inputs and no ranks; record without that"
+        );
+    }
+    match (job::is_job(&folder), rank) {
+        (false, None) => Ok(folder),
+        (false, Some(_)) => {
+            bail!("open trace {}: it is not the trace of an MPI job; leave out --rank", folder.display())
+        }
+        (true, None) => {
+            bail!("open trace {}: it is the trace of an MPI job; name a rank with --rank N", folder.display())
+        }
+        (true, Some(rank)) => {
+            let trace = JobTrace::open(&folder)?;
+            match needs {
+                Needs::Recorded => Ok(trace.rank_folder(rank)?),
+                Needs::SelfContained(deriving) => replay::self_contained(&trace, rank, deriving),
+            }
+        }
+    }
+}

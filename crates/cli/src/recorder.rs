@@ -1,0 +1,262 @@
+//! Records one program or MPI rank and says what the trace holds, for `relive record` and `relive races --live`.
+
+pub(crate) mod args;
+mod chaos;
+mod learn;
+
+use crate::exit::{ExitWith, NOT_EXECUTABLE, with_exit_code};
+use crate::{embedded, message, missing, mpi, output};
+use anyhow::{Context, Result, anyhow, bail};
+use args::RecordArgs;
+use relive_session::host::private_folder;
+use relive_session::host::program::{Program, final_obstacle};
+use relive_session::mpi::Member;
+use relive_session::ordered_accesses::{AccessLists, OrderedAccesses};
+use relive_session::record::{RecordError, RecordOptions, Recorded, record, record_rank};
+use relive_session::service::level::Choice;
+use relive_session::service::limits::{Limit, Limits};
+use relive_session::store::Store;
+use relive_trace::manifest::{Hang, Level};
+use std::fs::{self, File, TryLockError};
+use std::path::{Path, PathBuf};
+
+const SAVE_CONTEXT: &str = "save the learned accesses";
+
+/// Records the program into a new trace folder. Returns the folder and the program's exit status.
+pub(crate) fn record_to_folder(options: &RecordArgs) -> Result<(PathBuf, u8)> {
+    let program = Program::find(&options.program).map_err(with_exit_code)?;
+    let create = || match &options.output {
+        Some(folder) => create_named(folder),
+        None => Ok(Store::from_environment()?.create(&options.program[0])?),
+    };
+    let (folder, recorded) = record_into(options, &program, mpi::singleton(&program).as_ref(), create)?;
+    report(&recorded, &folder, options.quiet);
+    Ok((folder, recorded.outcome.exit_status()))
+}
+
+/// Records `program`, as the MPI rank `member` if there is one, into the folder that `create` makes.
+pub(crate) fn record_into(
+    options: &RecordArgs,
+    program: &Program,
+    member: Option<&Member>,
+    create: impl FnOnce() -> Result<PathBuf>,
+) -> Result<(PathBuf, Recorded)> {
+    let is_order_of_rank = member.is_some() && options.order_only;
+    let level = if is_order_of_rank { Level::Sync } else { level_of(options)? };
+    let chaos = options.chaos.parameters();
+    let environment = records_environment(options, program, level)?;
+    let runtime = embedded::runtime()?;
+    let lists = AccessLists::of(&runtime, options.learnt.as_deref());
+    let mut ordered_accesses = match level {
+        Level::Sync | Level::Serial => OrderedAccesses::default(),
+        Level::Atomics => load_ordered_accesses(&lists, program, options)?,
+    };
+    let folder = create()?;
+    let once = |ordered_accesses: &OrderedAccesses| {
+        let options_of_session = RecordOptions {
+            program,
+            runtime: &runtime,
+            folder: &folder,
+            version: env!("CARGO_PKG_VERSION"),
+            environment,
+            level,
+            chooses_level: options.level == args::Level::Auto && level == Level::Sync && environment,
+            chaos: chaos.as_ref(),
+            accesses: ordered_accesses,
+            quiet: options.quiet,
+            redacted: &options.redact_env,
+            limits: Limits { duration: options.duration, bytes: options.max_size },
+            wait: options.wait,
+        };
+        let reached = &mut |limit| report_limit(limit, options);
+        let recorded = match member {
+            Some(member) => record_rank(&options_of_session, member, reached),
+            None => record(&options_of_session, reached),
+        };
+        let recorded = recorded.map_err(|error| {
+            if !matches!(error, RecordError::FolderInUse(_)) {
+                let _ = fs::remove_dir_all(&folder);
+            }
+            start_failure(error)
+        })?;
+        anyhow::Ok(recorded)
+    };
+    let mut recorded = once(&ordered_accesses)?;
+    if options.learn {
+        learn::until_ordered(&mut ordered_accesses, &folder, recorded.ordered, options.quiet, |ordered_accesses| {
+            lists.save(ordered_accesses).context(SAVE_CONTEXT)?;
+            clear_folder(&folder)?;
+            recorded = once(ordered_accesses)?;
+            Ok(recorded.ordered)
+        })?;
+    }
+    Ok((folder, recorded))
+}
+
+/// The level that the options ask for. `--level auto` starts from the sync level.
+fn level_of(options: &RecordArgs) -> Result<Level> {
+    let learns = options.learn || options.learnt.is_some();
+    Ok(match options.level {
+        args::Level::Serial if learns => bail!("record: --learn and --learnt are for --level atomics; leave them out"),
+        args::Level::Auto | args::Level::Serial if options.chaos.is_on => Level::Serial,
+        _ if options.chaos.is_on => bail!("record: --chaos needs the serial level; leave out --level"),
+        args::Level::Serial => Level::Serial,
+        args::Level::Atomics => Level::Atomics,
+        _ if learns => Level::Atomics,
+        _ => Level::Sync,
+    })
+}
+
+/// Whether to record the program's inputs: yes, unless `--order-only` is given or they cannot be recorded. Fails if
+/// they cannot be recorded and another option needs them.
+fn records_environment(options: &RecordArgs, program: &Program, level: Level) -> Result<bool> {
+    if options.order_only {
+        return Ok(false);
+    }
+    let Some(why) = program.obstacle_to_environment() else { return Ok(true) };
+    let path = program.path.display();
+    if options.environment || options.messages || options.then.is_some() || level != Level::Sync {
+        bail!("record {path}: {}", final_obstacle(&program.executable).unwrap_or(why));
+    }
+    // Warn even with `--quiet`, because a replay of this recording will have side effects.
+    message::say(format_args!(
+        "the inputs of {path} are not recorded: {why}; a replay will read and write files again"
+    ));
+    Ok(false)
+}
+
+/// Loads the accesses learned earlier for the program and for any library that it may load.
+fn load_ordered_accesses(lists: &AccessLists, program: &Program, options: &RecordArgs) -> Result<OrderedAccesses> {
+    if let (AccessLists::File(list), false) = (lists, options.learn || options.quiet)
+        && !list.exists()
+    {
+        message::say(format_args!("{} does not exist, so no learned accesses are ordered", list.display()));
+    }
+    let load_ordered_accesses =
+        lists.load(&program.executable, &program.loader).context("read the learned accesses")?;
+    if load_ordered_accesses.from_other_builds > 0 {
+        // If none was found, they belong to an unrelated program of the same name.
+        if load_ordered_accesses.matched > 0 && !options.quiet {
+            message::say(format_args!(
+                "{} of {} accesses learned in other builds are ordered in this one",
+                load_ordered_accesses.matched, load_ordered_accesses.from_other_builds
+            ));
+        }
+        // Only `--learn` and `relive races` write to the user's `--learnt` file. If the cache cannot be written, the
+        // accesses are looked up again next time.
+        if let AccessLists::Cache(_) = lists {
+            let _ = lists.save(&load_ordered_accesses.accesses);
+        }
+    }
+    Ok(load_ordered_accesses.accesses)
+}
+
+/// Deletes the contents of `folder` before another recording.
+fn clear_folder(folder: &Path) -> Result<()> {
+    let fail = || format!("empty trace folder {}", folder.display());
+    for entry in fs::read_dir(folder).with_context(fail)? {
+        let path = entry.with_context(fail)?.path();
+        if path.is_dir() { fs::remove_dir_all(&path) } else { fs::remove_file(&path) }.with_context(fail)?;
+    }
+    Ok(())
+}
+
+/// Reports that a limit was reached. The program keeps running, so the user should know where the trace ends.
+fn report_limit(limit: Limit, options: &RecordArgs) {
+    let reached = match limit {
+        Limit::Duration => format!("after {}", humantime::format_duration(options.duration.unwrap_or_default())),
+        Limit::Bytes => format!("at a size of {}", output::bytes(options.max_size.unwrap_or_default())),
+    };
+    if !options.quiet {
+        message::say(format_args!("recording stopped {reached}; the program goes on, the trace is valid up to here"));
+    }
+}
+
+fn report(recorded: &Recorded, folder: &Path, quiet: bool) {
+    if let Some(why) = &recorded.incomplete {
+        message::say(why);
+        return;
+    }
+    recorded.hidden_warnings.iter().for_each(message::say);
+    missing::report(&recorded.cut_off, recorded.lost);
+    if quiet {
+        return;
+    }
+    if recorded.lacks_copies {
+        message::say(
+            "some binaries could not be copied into the trace, so it replays only while they are unchanged; check the \
+             free space, or `relive pack` it to another disk",
+        );
+    }
+    let size = output::bytes(recorded.bytes);
+    let processes = match recorded.files {
+        1 => String::new(),
+        count => format!("{count} processes, "),
+    };
+    let rest = match (recorded.left_running, recorded.stopped) {
+        (0, 0) => String::new(),
+        (0, _) => ", stopped early".to_owned(),
+        (count, _) => format!(", {count} still running and recorded up to here"),
+    };
+    match recorded.hang {
+        Some(Hang::Deadlock) => message::say("the program deadlocked, and was killed"),
+        Some(Hang::Timeout) => message::say("the program reached the timeout, and was killed"),
+        None => {}
+    }
+    recorded.choice.iter().for_each(report_choice);
+    let seed = recorded.seed.map_or(String::new(), |seed| format!(", seed {seed}"));
+    message::say(format_args!("recorded to {} ({processes}{size}{seed}{rest})", folder.display()));
+    if recorded.unordered_waits > 0 {
+        let times = output::counted(recorded.unordered_waits, "time");
+        message::say(format_args!(
+            "the program's threads waited for each other {times} through direct futex calls, which this level does \
+             not order; if the replay diverges, record with --level serial"
+        ));
+    }
+}
+
+/// Says which level `--level auto` has chosen, why, and how to choose the other.
+pub(crate) fn report_choice(choice: &Choice) {
+    let name = choice.program.file_name().unwrap_or_default().to_string_lossy().replace(char::is_control, " ");
+    message::say(match choice.serial {
+        Some(reason) => format!("level serial, because {name} {reason}; --level sync runs its threads in parallel"),
+        None => {
+            format!("level sync, because {name} synchronises through pthread calls; data races need --level serial")
+        }
+    });
+}
+
+/// Creates the trace folder that the user named, or accepts an existing empty one, and locks it until relive exits.
+/// Returns its canonical path.
+pub(crate) fn create_named(folder: &Path) -> Result<PathBuf> {
+    let fail = || format!("create trace folder {}", folder.display());
+    if fs::read_dir(folder).is_err() {
+        private_folder::create_all(folder).map_err(|cause| anyhow!("{}: {cause}; name another one", fail()))?;
+    }
+    let opened = File::open(folder).with_context(fail)?;
+    // Some network file systems cannot lock a folder, which is no reason to refuse it.
+    if matches!(opened.try_lock(), Err(TryLockError::WouldBlock)) {
+        return Err(RecordError::FolderInUse(folder.to_owned()).into());
+    }
+    if fs::read_dir(folder).with_context(fail)?.next().is_some() {
+        bail!("{}: it exists and is not empty; name a new folder", fail());
+    }
+    std::mem::forget(opened);
+    fs::canonicalize(folder).with_context(fail)
+}
+
+fn start_failure(error: RecordError) -> anyhow::Error {
+    match error {
+        RecordError::Start { .. } => ExitWith { code: NOT_EXECUTABLE, message: error.to_string() }.into(),
+        RecordError::NestedJob(job) => {
+            let place = job
+                .place
+                .as_ref()
+                .map(|(script, line)| format!(" at {}:{line}", output::command([script.as_os_str()])));
+            let place = place.unwrap_or_default();
+            let command = output::command(job.command.iter().map(AsRef::as_ref));
+            anyhow!("{job}; run it without relive, and change its call{place} to: relive record -- {command}")
+        }
+        error => error.into(),
+    }
+}

@@ -1,0 +1,170 @@
+//! The flags of `relive record`. `relive races --live` fills them in for its own recording.
+
+use super::chaos::ChaosArgs;
+use crate::flags::size;
+use clap::Args;
+use clap::builder::{OsStringValueParser, TypedValueParser};
+use relive_session::service::redact::Pattern;
+use std::ffi::OsString;
+use std::path::PathBuf;
+use std::time::Duration;
+
+/// Arguments of `relive record`.
+#[derive(Clone, Debug, Args)]
+#[command(after_help = "The exit status is the program's; 128+S if signal S killed it; 125 if recording failed, \
+126 if the program can't be executed, 127 if it wasn't found.")]
+#[expect(clippy::struct_excessive_bools, reason = "each is a flag of the command line")]
+pub(crate) struct RecordArgs {
+    #[arg(
+        short,
+        long,
+        value_name = "DIR",
+        help = "Folder to create for the trace [default: PROGRAM-N in $RELIVE_TRACE_DIR or the user's data folder]"
+    )]
+    pub(crate) output: Option<PathBuf>,
+    /// Record only the order of synchronisation, not the inputs: a replay uses real files and sockets
+    ///
+    /// The trace is smaller and contains no data that the program read. It can't be packed or checked for races.
+    #[arg(long, conflicts_with_all = ["environment", "messages", "level", "learn", "learnt", "then", "chaos"])]
+    pub(crate) order_only: bool,
+    /// Fail if the program's inputs can't be recorded, instead of falling back to --order-only
+    ///
+    /// Inputs can't be recorded on Linux before 5.11, or for a Go program.
+    #[arg(long)]
+    pub(crate) environment: bool,
+    /// For an MPI job, record each rank's inputs and received messages, so that a rank can be replayed on its own
+    ///
+    /// Without this option only the order is recorded, and a replay runs the whole job again.
+    #[arg(long)]
+    pub(crate) messages: bool,
+    /// The job's name; the relive process that starts the MPI launcher passes it to the ranks
+    #[arg(long, hide = true)]
+    pub(crate) job: Option<String>,
+    /// Which operations to order between threads: auto, library, sync, atomics or serial
+    ///
+    /// auto: serial for each process that has threads and is known to synchronise in other ways than through pthread
+    /// calls (Rust, OpenMP, Python, Java, Node.js, atomic instructions, futures, direct futex calls), that has writable
+    /// shared memory, or whose last recording diverged; sync for the others.
+    ///
+    /// library: only the operations that the program declares through relive-sync, relive.h or relive-rpc. A replay
+    /// runs everything else for real.
+    ///
+    /// sync: calls of synchronisation functions, such as those of pthreads, and communication between threads through
+    /// the kernel.
+    ///
+    /// atomics: as sync, plus every atomic read-modify-write instruction in the program and its libraries, and every
+    /// access to a variable that debug information declares atomic or volatile. Use it for locks and queues that are
+    /// built from atomics. Implies --environment.
+    ///
+    /// serial: one thread runs at a time, and every context switch is recorded. Use it for programs with data
+    /// races, atomics or custom locks. It does not work for MPI jobs. Implies --environment.
+    #[arg(long, value_name = "LEVEL", default_value = "auto", hide_possible_values = true)]
+    pub(crate) level: Level,
+    #[command(flatten)]
+    pub(crate) chaos: ChaosArgs,
+    /// With --level library, record one part of a trace whose other parts are started separately, for example on other
+    /// hosts
+    ///
+    /// Give each part its own name. Pass the same folder to -o for all parts, or use local folders and copy their
+    /// contents into one afterwards.
+    #[arg(long, value_name = "NAME", requires = "output", value_parser = part_name)]
+    pub(crate) part: Option<String>,
+    /// Record repeatedly to learn which plain memory accesses must be ordered for the program to replay; implies
+    /// --level atomics
+    ///
+    /// Threads may synchronise through plain loads and stores, of a variable that is atomic or should be. relive runs
+    /// the race detector on each recording to find such accesses, and the next recording orders them too. The accesses
+    /// are saved, so later recordings of the program at this level order them from the start.
+    ///
+    /// Learning stops when two recordings in a row reveal no new access, or when four recordings in a row have each
+    /// replayed three times. The last recording is kept.
+    #[arg(long)]
+    pub(crate) learn: bool,
+    /// Order the accesses listed in this file, and save newly learned ones there; implies --level atomics
+    ///
+    /// By default, learned accesses are kept in the user's cache and apply to all recordings. The file can be checked
+    /// in with the program: accesses learned in one build are found in other builds by function and variable name, if
+    /// those builds have symbols. Only --learn and `relive races` write to the file.
+    #[arg(long, value_name = "FILE")]
+    pub(crate) learnt: Option<PathBuf>,
+    /// Keep the values of matching environment variables out of the trace; may be repeated
+    ///
+    /// PATTERN is a shell glob that is matched against the variable's name: --redact-env '*TOKEN*'. The program sees
+    /// the real values while it is recorded. In a replay each value is a string of x's of the same length, so that
+    /// addresses stay the same. Copies that the program makes of a value (in its output, in a file, in a command line)
+    /// are not redacted. Except with --order-only, /proc/PID/environ shows the x's during the recording too.
+    #[arg(long, value_name = "PATTERN", value_parser = OsStringValueParser::new().try_map(Pattern::new))]
+    pub(crate) redact_env: Vec<Pattern>,
+    /// Keep recording until all processes that the program started have exited
+    ///
+    /// By default the recording ends when the first process exits, and relive lists the processes that were cut off.
+    /// Ctrl-C, --duration and --max-size end the wait.
+    #[arg(long)]
+    pub(crate) wait: bool,
+    /// Stop recording after this time, such as 90s or 10m; the program keeps running
+    #[arg(long, value_name = "TIME", value_parser = humantime::parse_duration)]
+    pub(crate) duration: Option<Duration>,
+    /// Stop recording when the trace reaches this size, such as 500M or 2G; the program keeps running
+    ///
+    /// The copies of binaries, which traces share, do not count.
+    #[arg(long, value_name = "SIZE", value_parser = size)]
+    pub(crate) max_size: Option<u64>,
+    /// Print only errors
+    #[arg(short, long)]
+    pub(crate) quiet: bool,
+    /// Run an analysis on the finished recording; implies --environment
+    ///
+    /// races: look for data races, as `relive races` does, and print the report on standard error. The exit status is
+    /// the program's; if that is 0, it is the exit status of `relive races`.
+    #[arg(long, value_name = "COMMAND")]
+    pub(crate) then: Option<Then>,
+    /// The program and its arguments
+    #[arg(required = true, trailing_var_arg = true, allow_hyphen_values = true, value_name = "PROGRAM")]
+    pub(crate) program: Vec<OsString>,
+}
+
+impl RecordArgs {
+    /// The arguments for the recording that `relive races --live` makes, which must include the program's inputs.
+    pub(crate) fn for_live_races(program: Vec<OsString>, quiet: bool) -> Self {
+        Self {
+            output: None,
+            order_only: false,
+            environment: true,
+            messages: false,
+            job: None,
+            level: Level::Auto,
+            chaos: ChaosArgs::default(),
+            part: None,
+            learn: false,
+            learnt: None,
+            redact_env: Vec::new(),
+            wait: false,
+            duration: None,
+            max_size: None,
+            quiet,
+            then: None,
+            program,
+        }
+    }
+}
+
+/// The value of `--level`: which operations a recording orders.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+pub(crate) enum Level {
+    Auto,
+    Library,
+    Sync,
+    Atomics,
+    Serial,
+}
+
+/// The value of `--then`: the analysis to run after recording.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+pub(crate) enum Then {
+    /// Look for data races
+    Races,
+}
+
+fn part_name(text: &str) -> Result<String, &'static str> {
+    relive_tape::is_valid_name(text).then(|| text.to_owned()).ok_or(relive_tape::NAME_RULE)
+}
