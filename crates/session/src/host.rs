@@ -4,6 +4,7 @@ pub mod binary_id;
 pub mod cpu_features;
 pub(crate) mod cpuid;
 pub mod file_limit;
+pub(crate) mod maps;
 pub mod nested;
 pub mod private_folder;
 pub mod procfs;

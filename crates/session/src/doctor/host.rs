@@ -2,6 +2,7 @@
 //!
 //! Most checks try the feature and undo the change at once.
 
+use crate::host::maps;
 use crate::host::program::Program;
 use crate::host::restrictions::{self, AddressSpaceLimit};
 use crate::launch::Runtime;
@@ -108,7 +109,7 @@ fn shared_memory() -> Check {
 }
 
 fn processes() -> Check {
-    match fs::read_to_string("/proc/self/maps").and_then(|_| fs::read_dir("/proc/self/fd")) {
+    match maps::own().and_then(|_| fs::read_dir("/proc/self/fd")) {
         Ok(_) => check("proc", State::Fine, "/proc is mounted"),
         Err(error) => check("proc", State::Broken, format!("/proc/self: {error}; mount proc")),
     }

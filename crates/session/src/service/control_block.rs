@@ -6,6 +6,7 @@
 
 mod snapshot;
 
+use crate::host::maps;
 use crate::ordered_accesses::OrderedAccesses;
 use crate::service::redact::Pattern;
 use crate::store::file_store::FileStore;
@@ -18,7 +19,7 @@ use relive_trace::layout::FORMAT_VERSION;
 use relive_trace::saved_files::ENTRY_WORDS;
 use rustix::fs::{MemfdFlags, SealFlags};
 pub(crate) use snapshot::Snapshot;
-use std::fs::{self, File};
+use std::fs::File;
 use std::io::{self, BufWriter, Seek, SeekFrom, Write};
 use std::iter;
 use std::mem::offset_of;
@@ -309,9 +310,9 @@ impl ControlBlock {
     /// Whether process `pid` has this control block mapped. If so, it belongs to this session and has not merely reused
     /// the ID of a process that ended.
     pub fn is_mapped_by(&self, pid: u32) -> bool {
-        let inode = self.file.metadata().map(|metadata| metadata.ino().to_string()).unwrap_or_default();
-        let maps = fs::read_to_string(format!("/proc/{pid}/maps")).unwrap_or_default();
-        maps.lines().filter(|line| line.contains(NAME)).any(|line| line.split(' ').nth(4) == Some(inode.as_str()))
+        let Ok(file) = self.file.metadata() else { return false };
+        let mappings = maps::of(pid).unwrap_or_default();
+        mappings.iter().any(|mapping| mapping.inode == file.ino() && mapping.path.to_string_lossy().contains(NAME))
     }
 
     /// Returns the header of the control block. Read only its atomic fields.

@@ -6,6 +6,7 @@
 
 mod binary;
 
+use crate::host::maps;
 use crate::launch::Runtime;
 use relive_trace::accesses;
 use relive_trace::control::scheduler::{Scheduler, answer};
@@ -238,13 +239,9 @@ fn is_git_grep(program: &Path, pid: u32) -> bool {
 /// The files from which process `pid` has mapped code, by ascending address, without relive's own. The executable
 /// comes first.
 pub(crate) fn mapped_code(pid: u32) -> Vec<PathBuf> {
-    let maps = fs::read(format!("/proc/{pid}/maps")).unwrap_or_default();
-    let file = |line: &[u8]| {
-        let is_code = line.split(|&byte| byte == b' ').nth(1)?.contains(&b'x');
-        let path = &line[line.iter().position(|&byte| byte == b'/')?..];
-        is_code.then(|| PathBuf::from(std::ffi::OsStr::from_bytes(path)))
-    };
-    let mut files: Vec<PathBuf> = maps.split(|&byte| byte == b'\n').filter_map(file).collect();
+    let mut mappings = maps::of(pid).unwrap_or_default();
+    mappings.retain(|mapping| mapping.is_file() && mapping.is_executable());
+    let mut files: Vec<PathBuf> = mappings.into_iter().map(|mapping| mapping.path).collect();
     files.dedup();
     files.retain(|file| !OWN.iter().any(|prefix| name(file).starts_with(prefix)));
     files

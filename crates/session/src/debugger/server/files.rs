@@ -4,6 +4,7 @@
 
 use super::ServerError;
 use super::target::{Debuggee, transfer};
+use crate::host::maps::Mapping;
 use gdbstub::target::ext::host_io::{
     HostIo, HostIoClose, HostIoCloseOps, HostIoErrno, HostIoError, HostIoOpen, HostIoOpenFlags, HostIoOpenMode,
     HostIoOpenOps, HostIoPread, HostIoPreadOps,
@@ -21,14 +22,10 @@ type Reply<T> = Result<T, HostIoError<ServerError>>;
 
 /// Drops the runtime's own mappings, with their details, from the text of `maps` or `smaps`.
 fn without_runtime(text: &[u8]) -> Vec<u8> {
-    let range_of = |line: &[u8]| {
-        let (start, end) = str::from_utf8(line.split(|&byte| byte == b' ').next()?).ok()?.split_once('-')?;
-        Some(u64::from_str_radix(start, 16).ok()?..u64::from_str_radix(end, 16).ok()?)
-    };
     let mut is_kept = true;
     let keeps = |line: &&[u8]| {
-        if let Some(range) = range_of(line) {
-            is_kept = !RUNTIME_AREA.contains(&(range.start as usize));
+        if let Some(mapping) = Mapping::parse(line) {
+            is_kept = !RUNTIME_AREA.contains(&(mapping.range.start as usize));
         }
         is_kept
     };

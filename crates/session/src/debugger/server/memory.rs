@@ -1,34 +1,11 @@
 //! The debugged process's memory as gdb sees it: with the code bytes of its files, which the runtime has patched.
 
-use std::ffi::OsStr;
-use std::fs::{self, File};
+use crate::host::maps::{self, Mapping};
+use std::fs::File;
 use std::io;
-use std::ops::Range;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::FileExt;
-use std::path::{Path, PathBuf};
-
-/// A mapping of a file.
-#[derive(Debug, PartialEq, Eq)]
-struct Mapping {
-    range: Range<u64>,
-    is_code: bool,
-    offset: u64,
-    path: PathBuf,
-}
-
-impl Mapping {
-    /// Parses a line of `/proc/PID/maps`. The path is the rest of the line, and may contain blanks.
-    fn parse(line: &[u8]) -> Option<Self> {
-        let (fields, path) = line.split_at(line.iter().position(|&byte| byte == b'/')?);
-        let mut fields = str::from_utf8(fields).ok()?.split(' ');
-        let number = |text| u64::from_str_radix(text, 16).ok();
-        let (start, end) = fields.next()?.split_once('-')?;
-        let (range, is_code, offset) =
-            (number(start)?..number(end)?, fields.next()? == "r-xp", number(fields.next()?)?);
-        Some(Self { range, is_code, offset, path: OsStr::from_bytes(path).into() })
-    }
-}
+use std::path::Path;
 
 /// The memory of a halted process. It is valid until the process runs again.
 #[derive(Debug)]
@@ -40,8 +17,8 @@ pub(super) struct Memory {
 impl Memory {
     /// Opens the memory of the process that has the live thread `tid`.
     pub(super) fn open(tid: u32) -> io::Result<Self> {
-        let maps = fs::read(format!("/proc/{tid}/maps"))?;
-        let mappings = maps.split(|&byte| byte == b'\n').filter_map(Mapping::parse).collect();
+        let mut mappings = maps::of(tid)?;
+        mappings.retain(Mapping::is_file);
         Ok(Self { file: File::options().read(true).write(true).open(format!("/proc/{tid}/mem"))?, mappings })
     }
 
@@ -49,7 +26,8 @@ impl Memory {
     pub(super) fn read(&self, address: u64, into: &mut [u8]) -> usize {
         let count = self.file.read_at(into, address).unwrap_or(0);
         let end = address + count as u64;
-        for mapping in self.mappings.iter().filter(|it| it.is_code && it.range.start < end && address < it.range.end) {
+        for mapping in self.mappings.iter().filter(|it| it.is_text() && it.range.start < end && address < it.range.end)
+        {
             let (from, to) = (address.max(mapping.range.start), end.min(mapping.range.end));
             let part = &mut into[(from - address) as usize..(to - address) as usize];
             let offset = mapping.offset + (from - mapping.range.start);
@@ -62,7 +40,7 @@ impl Memory {
     /// Changes data. Code cannot be changed, because the process runs a translation of it.
     pub(super) fn write(&self, address: u64, bytes: &[u8]) -> io::Result<()> {
         let end = address.saturating_add(bytes.len() as u64);
-        if self.mappings.iter().any(|it| it.is_code && it.range.start < end && address < it.range.end) {
+        if self.mappings.iter().any(|it| it.is_text() && it.range.start < end && address < it.range.end) {
             return Err(io::ErrorKind::PermissionDenied.into());
         }
         self.file.write_all_at(bytes, address)
@@ -87,25 +65,11 @@ impl Memory {
     }
 
     pub(super) fn has_mapped(&self, path: &Path) -> bool {
-        self.mappings.iter().any(|mapping| mapping.is_code && mapping.path == path)
+        self.mappings.iter().any(|mapping| mapping.is_text() && mapping.path == path)
     }
 
     /// The file that is mapped at `address`.
     pub(super) fn file_at(&self, address: u64) -> Option<&Path> {
         self.mappings.iter().find(|mapping| mapping.range.contains(&address)).map(|mapping| mapping.path.as_path())
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::Mapping;
-
-    #[test]
-    fn a_path_keeps_its_blanks_and_anonymous_memory_has_none() {
-        let line = b"7f00-7f80 r-xp 00002000 fe:00 17      /my files/a-b.so";
-        let expected =
-            Mapping { range: 0x7F00..0x7F80, is_code: true, offset: 0x2000, path: "/my files/a-b.so".into() };
-        assert_eq!(Mapping::parse(line), Some(expected));
-        assert_eq!(Mapping::parse(b"7f00-7f80 rw-p 00000000 00:00 0      [stack]"), None);
     }
 }

@@ -1,11 +1,12 @@
 //! Symbolizes addresses of a running process as file, line and function, for divergence reports.
 
+use crate::host::maps::{self, Mapping};
 use crate::store::recorded_paths::RecordedPaths;
 use addr2line::Loader;
 use relive_findings::frames::short;
 use relive_findings::names::Functions;
 use std::collections::BTreeMap;
-use std::fs::{self, File};
+use std::fs::File;
 use std::io::Read;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
@@ -32,19 +33,10 @@ struct DebugInfo {
     fixed: bool,
 }
 
-#[derive(Clone, Debug)]
-struct Mapping {
-    start: u64,
-    end: u64,
-    executable: bool,
-    path: PathBuf,
-}
-
 impl Symbolizer {
     /// Creates a symbolizer for process `pid`. It resolves nothing if the process is gone.
     pub fn of(pid: u32) -> Self {
-        let maps = fs::read_to_string(format!("/proc/{pid}/maps")).unwrap_or_default();
-        let mappings = maps.lines().filter_map(mapping).collect();
+        let mappings = maps::of(pid).unwrap_or_default();
         Self {
             mappings,
             loaders: BTreeMap::new(),
@@ -88,7 +80,7 @@ impl Symbolizer {
 
     /// A near call (`E8` or `FF /2`) ends right before `address`, in code of the program.
     fn follows_call(&self, address: u64) -> bool {
-        let in_program = self.find(address).is_some_and(|mapping| mapping.executable && !is_system(&mapping.path));
+        let in_program = self.find(address).is_some_and(|mapping| mapping.is_executable() && !is_system(&mapping.path));
         let mut before = [0u8; 7];
         let read = |memory: &File| memory.read_exact_at(&mut before, address.saturating_sub(7)).is_ok();
         if !in_program || !self.memory.as_ref().is_some_and(read) {
@@ -99,12 +91,13 @@ impl Symbolizer {
     }
 
     fn find(&self, address: u64) -> Option<&Mapping> {
-        self.mappings.iter().find(|mapping| (mapping.start..mapping.end).contains(&address))
+        self.mappings.iter().find(|mapping| mapping.range.contains(&address))
     }
 
     fn describe(&mut self, address: u64) -> Option<String> {
         let path = self.find(address)?.path.clone();
-        let base = self.mappings.iter().filter(|mapping| mapping.path == path).map(|mapping| mapping.start).min()?;
+        let base =
+            self.mappings.iter().filter(|mapping| mapping.path == path).map(|mapping| mapping.range.start).min()?;
         let loader = self.loaders.entry(path.clone()).or_insert_with(|| load(&path));
         let named = self.recorded.path(&path).unwrap_or_else(|| path.clone());
         let name = named.file_name().unwrap_or(named.as_os_str()).to_string_lossy().into_owned();
@@ -153,20 +146,9 @@ fn is_own(path: &Path) -> bool {
     ["preload-", "librelive"].iter().any(|prefix| name.starts_with(prefix))
 }
 
-/// Parses a line like `7f00-7f10 r-xp 00001000 08:01 1234   /lib/libc.so.6`.
-fn mapping(line: &str) -> Option<Mapping> {
-    let mut fields = line.splitn(6, ' ');
-    let (start, end) = fields.next()?.split_once('-')?;
-    let executable = fields.next()?.contains('x');
-    let path = PathBuf::from(fields.nth(3)?.trim_start());
-    let hex = |text| u64::from_str_radix(text, 16).ok();
-    Some(Mapping { start: hex(start)?, end: hex(end)?, executable, path })
-}
-
 #[cfg(test)]
 mod tests {
-    use super::{Symbolizer, mapping};
-    use std::path::Path;
+    use super::Symbolizer;
 
     #[inline(never)]
     fn somewhere() -> u64 {
@@ -180,12 +162,5 @@ mod tests {
         assert!(place.contains("symbolize.rs:") && place.contains("somewhere"), "{place}");
         assert_eq!(places.call_site(0), None);
         assert_eq!(places.call_site(1), None);
-    }
-
-    #[test]
-    fn maps_are_read_with_blanks_in_their_paths() {
-        let found = mapping("7f00-7f10 r-xp 00001000 08:01 1234                       /a b/l.so").unwrap();
-        assert_eq!((found.start, found.end, found.executable), (0x7f00, 0x7f10, true));
-        assert_eq!(found.path, Path::new("/a b/l.so"));
     }
 }

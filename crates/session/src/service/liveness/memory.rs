@@ -3,6 +3,7 @@
 //! Reads are cached in blocks, because the walk reads a few bytes at a time and each access to another process is a
 //! system call.
 
+use crate::host::maps::{self, Mapping};
 use iced_x86::{Decoder, DecoderOptions, Instruction};
 use object::{Object, ObjectSection, ObjectSegment};
 use relive_findings::raw::RawModule;
@@ -29,25 +30,6 @@ impl Patch {
     pub(super) fn new([address, length, before]: [u64; 3]) -> Option<Self> {
         (length > 0).then(|| Self { address, length: length.min(8) as usize, before: before.to_le_bytes() })
     }
-}
-
-/// A line of `/proc/PID/maps`.
-struct Mapping<'a> {
-    range: Range<u64>,
-    rights: &'a str,
-    offset: u64,
-    name: &'a str,
-}
-
-fn mappings(maps: &str) -> impl Iterator<Item = Mapping<'_>> {
-    let number = |text| u64::from_str_radix(text, 16).ok();
-    maps.lines().filter_map(move |line| {
-        let mut fields = line.splitn(6, ' ');
-        let (start, end) = fields.next()?.split_once('-')?;
-        let (rights, offset) = (fields.next()?, number(fields.next()?)?);
-        let name = fields.nth(2)?.trim_start();
-        Some(Mapping { range: number(start)?..number(end)?, rights, offset, name })
-    })
 }
 
 /// An executable or library that the process has mapped.
@@ -122,20 +104,16 @@ impl Memory {
 
     /// Returns the executable file mappings of the process.
     pub(super) fn code(&self) -> Vec<RawModule> {
-        let maps = self.maps();
-        let code = mappings(&maps).filter(|mapping| mapping.rights.contains('x') && mapping.name.starts_with('/'));
-        let module = |Mapping { range, offset, name, .. }: Mapping<'_>| RawModule {
-            file: name.to_owned(),
+        let maps = maps::of(self.pid).unwrap_or_default();
+        let code = maps.iter().filter(|mapping| mapping.is_executable() && mapping.is_file());
+        let module = |Mapping { range, offset, path, .. }: &Mapping| RawModule {
+            file: path.to_string_lossy().into_owned(),
             start: range.start,
             end: range.end,
-            bias: range.start.wrapping_sub(offset),
+            bias: range.start.wrapping_sub(*offset),
             ..Default::default()
         };
         code.map(module).collect()
-    }
-
-    fn maps(&self) -> String {
-        std::fs::read_to_string(format!("/proc/{}/maps", self.pid)).unwrap_or_default()
     }
 
     /// Returns the module whose code contains `pc`. The first result is cached, because a query concerns only one
@@ -146,8 +124,8 @@ impl Memory {
 
     fn find_module(&self, pc: u64) -> Option<Module> {
         const NAMES: [&str; 4] = [".rodata", ".data.rel.ro", ".data", ".init_array"];
-        let maps = self.maps();
-        let Mapping { range: code, offset, name: path, .. } = mappings(&maps).find(|it| it.range.contains(&pc))?;
+        let maps = maps::of(self.pid).unwrap_or_default();
+        let Mapping { range: code, offset, path, .. } = maps.iter().find(|it| it.range.contains(&pc))?;
         let file = std::fs::read(path).ok()?;
         let file = object::File::parse(&*file).ok()?;
         let in_file = pc - code.start + offset;
@@ -168,7 +146,7 @@ impl Memory {
         });
         let tables = read.collect();
         // `mprotect` splits the code into several mappings.
-        let code_ranges = || mappings(&maps).filter(|it| it.name == path && it.rights.contains('x')).map(|it| it.range);
+        let code_ranges = || maps.iter().filter(|it| it.path == *path && it.is_executable()).map(|it| &it.range);
         let code = code_ranges().map(|it| it.start).min()?..code_ranges().map(|it| it.end).max()?;
         Some(Module { code, tables })
     }

@@ -1,0 +1,91 @@
+//! The launcher's reader of `/proc/PID/maps`. It works on bytes, because a path need not be UTF-8.
+//!
+//! The runtime cannot allocate, so it reads its own mappings with `relive_sys::linux::maps`.
+
+use std::ffi::OsStr;
+use std::ops::Range;
+use std::os::unix::ffi::OsStrExt;
+use std::path::PathBuf;
+use std::{fs, io};
+
+/// A line of `/proc/PID/maps`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Mapping {
+    pub(crate) range: Range<u64>,
+    permissions: [u8; 4],
+    pub(crate) offset: u64,
+    pub(crate) inode: u64,
+    /// As the kernel prints it: a path that may end in ` (deleted)`, a name such as `[stack]`, or nothing.
+    pub(crate) path: PathBuf,
+}
+
+impl Mapping {
+    /// Parses a line like `7f00-7f10 r-xp 00001000 08:01 1234   /lib/libc.so.6`. The path may contain blanks.
+    pub(crate) fn parse(line: &[u8]) -> Option<Self> {
+        let mut fields = line.splitn(6, |&byte| byte == b' ');
+        let mut field = || str::from_utf8(fields.next()?).ok();
+        let hex = |text| u64::from_str_radix(text, 16).ok();
+        let (start, end) = field()?.split_once('-')?;
+        let permissions = field()?.as_bytes().try_into().ok()?;
+        let offset = hex(field()?)?;
+        let _device = field()?;
+        let inode = field()?.trim_end().parse().ok()?;
+        let path = OsStr::from_bytes(fields.next().unwrap_or_default().trim_ascii_start()).into();
+        Some(Self { range: hex(start)?..hex(end)?, permissions, offset, inode, path })
+    }
+
+    pub(crate) fn is_file(&self) -> bool {
+        self.path.is_absolute()
+    }
+
+    pub(crate) fn is_executable(&self) -> bool {
+        self.permissions.contains(&b'x')
+    }
+
+    /// Whether it is mapped as a loader maps a text segment: executable, private and not writable.
+    pub(crate) fn is_text(&self) -> bool {
+        self.permissions == *b"r-xp"
+    }
+}
+
+/// The mappings of the process or thread `pid`, by ascending address.
+pub(crate) fn of(pid: u32) -> io::Result<Vec<Mapping>> {
+    read(&format!("/proc/{pid}/maps"))
+}
+
+/// The mappings of this process. Its own ID would be wrong if `/proc` belongs to another PID namespace.
+pub(crate) fn own() -> io::Result<Vec<Mapping>> {
+    read("/proc/self/maps")
+}
+
+fn read(path: &str) -> io::Result<Vec<Mapping>> {
+    Ok(fs::read(path)?.split(|&byte| byte == b'\n').filter_map(Mapping::parse).collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Mapping, OsStr, OsStrExt};
+
+    #[test]
+    fn a_path_keeps_its_blanks_and_bytes() {
+        let found = Mapping::parse(b"7f00-7f80 r-xp 00002000 fe:00 17      /my files/a-\xff.so").unwrap();
+        let path = OsStr::from_bytes(b"/my files/a-\xff.so").into();
+        assert_eq!(found, Mapping { range: 0x7F00..0x7F80, permissions: *b"r-xp", offset: 0x2000, inode: 17, path });
+        assert!(found.is_file() && found.is_text());
+    }
+
+    #[test]
+    fn anonymous_memory_is_no_file() {
+        for name in ["", " ", "    [stack]", "    [anon:a/b]"] {
+            let found = Mapping::parse(format!("7f00-7f80 rwxp 00000000 00:00 0{name}").as_bytes()).unwrap();
+            assert!(found.is_executable() && !found.is_file() && !found.is_text(), "{name}");
+        }
+    }
+
+    #[test]
+    fn the_details_in_smaps_are_no_mappings() {
+        for line in ["", "Size:      4 kB", "VmFlags: rd ex mr mw me"] {
+            assert_eq!(Mapping::parse(line.as_bytes()), None);
+        }
+    }
+}
