@@ -4,11 +4,11 @@
 //! number for each such field. A lock or unlock takes about eight bytes. The tag is never 0, so a zero byte ends a chunk.
 
 use crate::Op;
+use relive_tape::varint;
 
 /// The bit of the tag that marks a request.
 const REQUEST: u8 = 0x80;
 const FIELDS: usize = 8;
-const NUMBER_BYTES_MAX: usize = 10;
 
 /// What a thread did. [`Op`] says what `object`, `key` and `detail` mean.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -44,7 +44,7 @@ impl Record<'_> {
 
     /// An upper bound on the size of the encoded record.
     pub const fn bytes_max(&self) -> usize {
-        2 + FIELDS * NUMBER_BYTES_MAX + self.payload.len()
+        2 + FIELDS * varint::BYTES_MAX + self.payload.len()
     }
 }
 
@@ -79,14 +79,9 @@ impl Codec {
         ];
         *self = Self { stamp: record.stamp, events: record.events, object: record.object };
         let (mut present, mut length) = (0, 2);
-        for (index, mut value) in fields.into_iter().enumerate().filter(|&(_, value)| value != 0) {
+        for (index, value) in fields.into_iter().enumerate().filter(|&(_, value)| value != 0) {
             present |= 1 << index;
-            while value >= 0x80 {
-                into[length] = value as u8 | 0x80;
-                (length, value) = (length + 1, value >> 7);
-            }
-            into[length] = value as u8;
-            length += 1;
+            length = varint::write_at(into, length, value);
         }
         into[1] = present;
         if !record.payload.is_empty() {
@@ -104,7 +99,7 @@ impl Codec {
         let mut fields = [0; FIELDS];
         for (index, field) in fields.iter_mut().enumerate() {
             if present & 1 << index != 0 {
-                *field = number(&mut rest)?;
+                *field = varint::read(&mut rest).ok()?;
             }
         }
         let [stamp, work, events, site, object, key, detail, length] = fields;
@@ -114,19 +109,6 @@ impl Codec {
         (*self, *bytes) = (Self { stamp, events, object }, rest);
         Some(Record { op, is_request: tag & REQUEST != 0, stamp, work, events, site, object, key, detail, payload })
     }
-}
-
-#[inline]
-fn number(bytes: &mut &[u8]) -> Option<u64> {
-    let mut value = 0;
-    for shift in (0..u64::BITS).step_by(7) {
-        let byte = *bytes.split_off_first()?;
-        value |= u64::from(byte & 0x7F) << shift;
-        if byte < 0x80 {
-            return Some(value);
-        }
-    }
-    None
 }
 
 #[cfg(test)]

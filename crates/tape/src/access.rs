@@ -12,7 +12,7 @@
 //! 5  length << 3, bytes        longer value
 //! ```
 
-use crate::{Malformed, varint};
+use crate::{Malformed, take, varint};
 use core::fmt;
 
 const READ: u64 = 0;
@@ -117,7 +117,7 @@ impl<'a> Record<'a> {
             (SHORT_VALUE, length @ 0..=8, None) => {
                 Ok(Self::Value(Value::Short(varint::read(rest)?.to_le_bytes(), length as usize)))
             }
-            (LONG_VALUE, length @ 9.., None) => Ok(Self::Value(Value::Long(varint::take(rest, length)?))),
+            (LONG_VALUE, length @ 9.., None) => Ok(Self::Value(Value::Long(take(rest, length)?))),
             _ => Err(Malformed),
         }
     }

@@ -20,11 +20,22 @@ pub mod control;
 pub mod header;
 #[cfg(feature = "rpc")]
 pub mod rpc;
-mod varint;
+pub mod varint;
 
 /// Bytes that no writer produces.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Malformed;
+
+impl From<varint::Error> for Malformed {
+    fn from(_: varint::Error) -> Self {
+        Self
+    }
+}
+
+/// Takes `count` bytes from the start of `rest`.
+fn take<'a>(rest: &mut &'a [u8], count: u64) -> Result<&'a [u8], Malformed> {
+    rest.split_off(..count as usize).ok_or(Malformed)
+}
 
 /// A hash of `bytes` that continues `seed` (FNV-1a). Ids of tapes are made with it, so it must never change.
 pub fn hash(seed: u64, bytes: &[u8]) -> u64 {

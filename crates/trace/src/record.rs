@@ -32,10 +32,10 @@
 mod decode;
 
 use core::ops::RangeInclusive;
-pub(crate) use decode::read_varint;
 pub use decode::{Decoder, Malformed};
 use relive_order::Kind;
 use relive_order::kind::Family;
+use relive_tape::varint::{self, zigzag};
 
 /// After [`Record::DepsPartial`], dependencies with at least this gap may be omitted.
 pub const OMITTED_GAP_MIN: u64 = 16;
@@ -296,21 +296,9 @@ impl Encoded {
         self.len += 1;
     }
 
-    fn varint(&mut self, mut v: u64) {
-        while v >= 0x80 {
-            self.byte(v as u8 | 0x80);
-            v >>= 7;
-        }
-        self.byte(v as u8);
+    fn varint(&mut self, number: u64) {
+        self.len = varint::write_at(&mut self.bytes, self.len, number);
     }
-}
-
-const fn zigzag(v: i64) -> u64 {
-    ((v << 1) ^ (v >> 63)) as u64
-}
-
-pub(crate) const fn unzigzag(v: u64) -> i64 {
-    (v >> 1) as i64 ^ -((v & 1) as i64)
 }
 
 /// The one-byte encoding of a clock jump, if `steps` and `extra` are small enough. They nearly always are.
@@ -449,14 +437,8 @@ pub fn encode(steps: u64, record: Record) -> Encoded {
 pub fn encode_call(into: &mut [u8; RECORD_BYTES_MAX], steps: u64, number: u16, result: i64, bytes: u32) -> usize {
     into[0] = TAG_CALL;
     let mut length = 1;
-    for mut value in [steps, u64::from(number), zigzag(result), u64::from(bytes)] {
-        while value >= 0x80 && length < RECORD_BYTES_MAX - 1 {
-            into[length] = value as u8 | 0x80;
-            value >>= 7;
-            length += 1;
-        }
-        into[length] = value as u8;
-        length += 1;
+    for value in [steps, u64::from(number), zigzag(result), u64::from(bytes)] {
+        length = varint::write_at(into, length, value);
     }
     length
 }

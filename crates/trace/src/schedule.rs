@@ -4,7 +4,8 @@
 //! A schedule is stored in chunks of its own, because a thread can be switched out while it writes its stream.
 //! `docs/trace-format.md` lists the codes.
 
-use crate::record::{Malformed, read_varint};
+use crate::record::Malformed;
+use relive_tape::varint;
 
 /// The size of the longest entry.
 pub const ENTRY_BYTES_MAX: usize = 42;
@@ -87,13 +88,8 @@ impl Entry {
         };
         into[0] = code;
         let mut size = 1;
-        for mut value in fields.iter().copied() {
-            while value >= 0x80 {
-                into[size] = value as u8 | 0x80;
-                (size, value) = (size + 1, value >> 7);
-            }
-            into[size] = value as u8;
-            size += 1;
+        for &value in fields {
+            size = varint::write_at(into, size, value);
         }
         size
     }
@@ -115,7 +111,7 @@ impl<'a> Entries<'a> {
     }
 
     fn position(&mut self) -> Result<Position, Malformed> {
-        let [anchors, ticks, events] = [(); 3].map(|()| read_varint(&mut self.0));
+        let [anchors, ticks, events] = [(); 3].map(|()| varint::read(&mut self.0));
         Ok(Position { anchors: anchors?, ticks: ticks?, events: events? })
     }
 
@@ -123,16 +119,16 @@ impl<'a> Entries<'a> {
     fn fields(&mut self, code: u8) -> Option<Entry> {
         const WAKES: [Wake; 4] = [Wake::Woken, Wake::TimedOut, Wake::Interrupted, Wake::Restarted];
         Some(match code {
-            START => Entry::Start { trigger: read_varint(&mut self.0).ok()? },
+            START => Entry::Start { trigger: varint::read(&mut self.0).ok()? },
             WAIT => Entry::Wait(self.position().ok()?),
-            PREEMPT => Entry::Preempt(self.position().ok()?, read_varint(&mut self.0).ok()?),
+            PREEMPT => Entry::Preempt(self.position().ok()?, varint::read(&mut self.0).ok()?),
             SIGNAL => {
-                let (at, ip) = (self.position().ok()?, read_varint(&mut self.0).ok()?);
-                let number = u8::try_from(read_varint(&mut self.0).ok()?).ok();
+                let (at, ip) = (self.position().ok()?, varint::read(&mut self.0).ok()?);
+                let number = u8::try_from(varint::read(&mut self.0).ok()?).ok();
                 Entry::Signal(at, ip, number.filter(|number| (1..=SIGNAL_MAX).contains(number))?)
             }
             _ if code & !7 == RESUME => Entry::Resume {
-                ticket: read_varint(&mut self.0).ok()?,
+                ticket: varint::read(&mut self.0).ok()?,
                 is_shared: code & 4 != 0,
                 wake: WAKES[usize::from(code & 3)],
             },

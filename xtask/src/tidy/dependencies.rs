@@ -23,7 +23,7 @@ struct Rule {
 /// runs there, too: of outside crates it has the decoder alone.
 const RULES: &[Rule] = &[
     Rule { package: "relive-order", workspace: &[], outside: Some(&[]) },
-    Rule { package: "relive-trace", workspace: &["relive-order"], outside: Some(&[]) },
+    Rule { package: "relive-trace", workspace: &["relive-order", "relive-tape"], outside: Some(&[]) },
     Rule { package: "relive-symbols", workspace: &[], outside: Some(&[]) },
     Rule { package: "relive-calls", workspace: &[], outside: Some(&[]) },
     Rule { package: "relive-mpi", workspace: &[], outside: Some(&[]) },
@@ -35,7 +35,7 @@ const RULES: &[Rule] = &[
     Rule { package: "relive-race", workspace: &["relive-order", "relive-sys"], outside: None },
     Rule { package: "relive-accesses", workspace: &["relive-dbi", "relive-race"], outside: Some(&["iced-x86"]) },
     Rule { package: "relive-findings", workspace: &["relive-trace", "relive-sys", "relive-patch"], outside: None },
-    Rule { package: "relive-eventlog", workspace: &["relive-sys"], outside: Some(&[]) },
+    Rule { package: "relive-eventlog", workspace: &["relive-sys", "relive-tape"], outside: Some(&[]) },
     Rule {
         package: "relive-timeline",
         workspace: &[

@@ -23,7 +23,7 @@
 //! Words and checksums are no varints; `check.rs` describes them.
 
 use super::{Check, Details, Note, Prefix, Record, RequestId, TaskId, Total};
-use crate::{Malformed, varint};
+use crate::{Malformed, take, varint};
 use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::vec;
@@ -150,7 +150,7 @@ impl Encoder {
         for (at, (number, last)) in numbers().zip(last).enumerate() {
             if mask & mask_bit(at) != 0 {
                 let difference = number.wrapping_sub(*last) as i64;
-                put(out, (difference << 1 ^ difference >> 63) as u64);
+                put(out, varint::zigzag(difference));
             }
             *last = number;
         }
@@ -261,7 +261,7 @@ impl<'a> Decoder<'a> {
         numbers.resize(*count as usize, 0);
         for (_, number) in numbers.iter_mut().enumerate().filter(|(at, _)| head & mask_bit(*at) != 0) {
             let zigzag = varint::read(&mut self.rest)?;
-            *number = number.wrapping_add(zigzag >> 1 ^ (zigzag & 1).wrapping_neg());
+            *number = number.wrapping_add(varint::unzigzag(zigzag) as u64);
         }
         let (&number, path) = numbers.split_last().ok_or(Malformed)?;
         let task = TaskId { entry: (*from).into(), path: path.to_vec() };
@@ -278,7 +278,7 @@ impl<'a> Decoder<'a> {
     }
 
     fn array<const N: usize>(&mut self) -> Result<[u8; N], Malformed> {
-        varint::take(&mut self.rest, N as u64)?.try_into().map_err(|_| Malformed)
+        take(&mut self.rest, N as u64)?.try_into().map_err(|_| Malformed)
     }
 
     fn word(&mut self) -> Result<u64, Malformed> {
@@ -286,7 +286,7 @@ impl<'a> Decoder<'a> {
     }
 
     fn number(&mut self) -> Result<u64, Malformed> {
-        varint::read(&mut self.rest)
+        Ok(varint::read(&mut self.rest)?)
     }
 
     fn numbers(&mut self, count: u64) -> Result<Vec<u64>, Malformed> {
@@ -295,7 +295,7 @@ impl<'a> Decoder<'a> {
 
     fn bytes(&mut self) -> Result<&'a [u8], Malformed> {
         let length = self.number()?;
-        varint::take(&mut self.rest, length)
+        take(&mut self.rest, length)
     }
 
     fn text(&mut self) -> Result<&'a str, Malformed> {

@@ -5,6 +5,7 @@
 
 use super::{Envelope, Signature};
 use crate::record::Malformed;
+use relive_tape::varint;
 
 /// Most bytes in one [`Entry::Bytes`].
 pub const BYTES_MAX: usize = 64;
@@ -134,17 +135,13 @@ impl Output<'_> {
         self
     }
 
-    fn unsigned(&mut self, mut value: u64) -> &mut Self {
-        while value >= 0x80 {
-            self.byte(value as u8 | 0x80);
-            value >>= 7;
-        }
-        self.byte(value as u8)
+    fn unsigned(&mut self, value: u64) -> &mut Self {
+        self.length = varint::write_at(self.bytes, self.length, value);
+        self
     }
 
     fn signed(&mut self, value: impl Into<i64>) -> &mut Self {
-        let value: i64 = value.into();
-        self.unsigned(((value << 1) ^ (value >> 63)) as u64)
+        self.unsigned(varint::zigzag(value.into()))
     }
 
     fn optional(&mut self, value: Option<u32>) -> &mut Self {
@@ -304,11 +301,11 @@ impl<'a> Decoder<'a> {
     }
 
     fn unsigned(&mut self) -> Result<u64, Malformed> {
-        crate::record::read_varint(&mut self.rest)
+        Ok(varint::read(&mut self.rest)?)
     }
 
     fn signed(&mut self) -> Result<i64, Malformed> {
-        self.unsigned().map(crate::record::unzigzag)
+        self.unsigned().map(varint::unzigzag)
     }
 
     fn int(&mut self) -> Result<i32, Malformed> {

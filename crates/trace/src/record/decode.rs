@@ -3,10 +3,11 @@
 use super::{
     CALL_BYTES_MAX, GAPS_COMPACT, Print, Record, Storage, TAG_CALL, TAG_CALL_INPUTS, TAG_CANCELLED, TAG_CLOCK_JUMP,
     TAG_DEPENDENCY, TAG_DEPENDENCY_COMPACT, TAG_DEPS_COMPLETE, TAG_HASH, TAG_OLDER, TAG_PRINT, TAG_RUN, TAG_SIGNAL,
-    TAG_STREAM, TAG_STREAM_COMPACT, TAG_TALLY, TAG_VALUE, TAG_WAIT, TAG_WON, unzigzag,
+    TAG_STREAM, TAG_STREAM_COMPACT, TAG_TALLY, TAG_VALUE, TAG_WAIT, TAG_WON,
 };
 use relive_order::Kind;
 use relive_order::kind::Family;
+use relive_tape::varint::{self, unzigzag};
 
 /// Why a stream can't be decoded further.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -76,22 +77,14 @@ impl<'a> Decoder<'a> {
     }
 }
 
-/// Takes a LEB128 number off the front of `rest`.
-#[inline]
-pub(crate) fn read_varint(rest: &mut &[u8]) -> Result<u64, Malformed> {
-    let mut v = 0u64;
-    for shift in (0..64).step_by(7) {
-        let b = *rest.split_off_first().ok_or(Malformed::Truncated)?;
-        let part = (b & 0x7F) as u64;
-        if shift == 63 && part > 1 {
-            return Err(Malformed::Range);
-        }
-        v |= part << shift;
-        if b & 0x80 == 0 {
-            return Ok(v);
+impl From<varint::Error> for Malformed {
+    #[inline]
+    fn from(error: varint::Error) -> Self {
+        match error {
+            varint::Error::Truncated => Self::Truncated,
+            varint::Error::Overflow => Self::Range,
         }
     }
-    Err(Malformed::Range)
 }
 
 struct Reader<'a> {
@@ -106,7 +99,7 @@ impl Reader<'_> {
     }
 
     fn varint(&mut self) -> Result<u64, Malformed> {
-        read_varint(&mut self.rest)
+        Ok(varint::read(&mut self.rest)?)
     }
 
     fn narrow(&mut self) -> Result<u32, Malformed> {
