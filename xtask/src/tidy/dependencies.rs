@@ -29,7 +29,8 @@ const RULES: &[Rule] = &[
     Rule { package: "relive-mpi", workspace: &[], outside: Some(&[]) },
     Rule { package: "relive-heap", workspace: &[], outside: Some(&[]) },
     Rule { package: "relive-strategy", workspace: &[], outside: Some(&[]) },
-    Rule { package: "relive-sys", workspace: &[], outside: Some(&[]) },
+    // Only constants come from `linux-raw-sys`, so it adds no code to the recorded program.
+    Rule { package: "relive-sys", workspace: &[], outside: Some(&["linux-raw-sys"]) },
     Rule { package: "relive-patch", workspace: &["relive-sys"], outside: Some(&[]) },
     Rule { package: "relive-dbi", workspace: &["relive-sys"], outside: Some(&["iced-x86"]) },
     Rule { package: "relive-race", workspace: &["relive-order", "relive-sys"], outside: None },

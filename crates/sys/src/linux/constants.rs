@@ -1,59 +1,62 @@
 //! Constants of the Linux x86-64 interface that several files need, under the names of the man pages.
 //!
 //! Each has the type that most of its users need. A file that needs another type converts the value defined here.
+//! The values come from `linux-raw-sys`, except for the few for which it has no integer.
 // The man pages document these names.
 #![allow(missing_docs)]
 
+use linux_raw_sys::{auxvec, elf, general, prctl};
+
 // The size of a page, and the longest path with its NUL.
 pub const PAGE: usize = 4096;
-pub const PATH_MAX: usize = 4096;
+pub const PATH_MAX: usize = general::PATH_MAX as usize;
 
 // Signal numbers.
-pub const SIGILL: u32 = 4;
-pub const SIGTRAP: u32 = 5;
-pub const SIGBUS: u32 = 7;
-pub const SIGFPE: u32 = 8;
-pub const SIGKILL: u32 = 9;
-pub const SIGSEGV: u32 = 11;
-pub const SIGPIPE: u32 = 13;
-pub const SIGCHLD: u32 = 17;
-pub const SIGXFSZ: u32 = 25;
-pub const SIGSYS: u32 = 31;
+pub const SIGILL: u32 = general::SIGILL;
+pub const SIGTRAP: u32 = general::SIGTRAP;
+pub const SIGBUS: u32 = general::SIGBUS;
+pub const SIGFPE: u32 = general::SIGFPE;
+pub const SIGKILL: u32 = general::SIGKILL;
+pub const SIGSEGV: u32 = general::SIGSEGV;
+pub const SIGPIPE: u32 = general::SIGPIPE;
+pub const SIGCHLD: u32 = general::SIGCHLD;
+pub const SIGXFSZ: u32 = general::SIGXFSZ;
+pub const SIGSYS: u32 = general::SIGSYS;
 
 // `sigaction(2)` and `sigprocmask(2)`.
 pub const SIG_DFL: usize = 0;
 pub const SIG_IGN: usize = 1;
-pub const SIG_BLOCK: usize = 0;
-pub const SIG_UNBLOCK: usize = 1;
-pub const SIG_SETMASK: usize = 2;
-pub const SA_SIGINFO: usize = 4;
-pub const SA_RESTORER: usize = 0x0400_0000;
-pub const SA_ONSTACK: usize = 0x0800_0000;
-pub const SA_RESTART: usize = 0x1000_0000;
-pub const SA_NODEFER: u64 = 0x4000_0000;
-pub const SA_RESETHAND: usize = 0x8000_0000;
+pub const SIG_BLOCK: usize = general::SIG_BLOCK as usize;
+pub const SIG_UNBLOCK: usize = general::SIG_UNBLOCK as usize;
+pub const SIG_SETMASK: usize = general::SIG_SETMASK as usize;
+pub const SA_SIGINFO: usize = general::SA_SIGINFO as usize;
+pub const SA_RESTORER: usize = general::SA_RESTORER as usize;
+pub const SA_ONSTACK: usize = general::SA_ONSTACK as usize;
+pub const SA_RESTART: usize = general::SA_RESTART as usize;
+pub const SA_NODEFER: u64 = general::SA_NODEFER as u64;
+pub const SA_RESETHAND: usize = general::SA_RESETHAND as usize;
 
 // `si_code` and `sigevent(7)`.
-pub const SI_KERNEL: i32 = 0x80;
-pub const SI_TIMER: i32 = -2;
-pub const CLD_EXITED: u32 = 1;
-pub const SIGEV_THREAD: i32 = 2;
+pub const SI_KERNEL: i32 = general::SI_KERNEL as i32;
+pub const SI_TIMER: i32 = general::SI_TIMER;
+pub const CLD_EXITED: u32 = general::CLD_EXITED;
+pub const SIGEV_THREAD: i32 = general::SIGEV_THREAD as i32;
 
 // `mmap(2)`, `mremap(2)` and `madvise(2)`.
-pub const PROT_READ: usize = 1;
-pub const PROT_WRITE: usize = 2;
-pub const PROT_EXEC: usize = 4;
-pub const MAP_SHARED: usize = 1;
-pub const MAP_PRIVATE: usize = 2;
-pub const MAP_TYPE: usize = 15;
-pub const MAP_FIXED: usize = 0x10;
-pub const MAP_ANONYMOUS: usize = 0x20;
-pub const MAP_FIXED_NOREPLACE: usize = 0x10_0000;
-pub const MREMAP_MAYMOVE: usize = 1;
-pub const MREMAP_FIXED: usize = 2;
-pub const MREMAP_DONTUNMAP: usize = 4;
-pub const MADV_DONTNEED: usize = 4;
-pub const MADV_NOHUGEPAGE: usize = 15;
+pub const PROT_READ: usize = general::PROT_READ as usize;
+pub const PROT_WRITE: usize = general::PROT_WRITE as usize;
+pub const PROT_EXEC: usize = general::PROT_EXEC as usize;
+pub const MAP_SHARED: usize = general::MAP_SHARED as usize;
+pub const MAP_PRIVATE: usize = general::MAP_PRIVATE as usize;
+pub const MAP_TYPE: usize = general::MAP_TYPE as usize;
+pub const MAP_FIXED: usize = general::MAP_FIXED as usize;
+pub const MAP_ANONYMOUS: usize = general::MAP_ANONYMOUS as usize;
+pub const MAP_FIXED_NOREPLACE: usize = general::MAP_FIXED_NOREPLACE as usize;
+pub const MREMAP_MAYMOVE: usize = general::MREMAP_MAYMOVE as usize;
+pub const MREMAP_FIXED: usize = general::MREMAP_FIXED as usize;
+pub const MREMAP_DONTUNMAP: usize = general::MREMAP_DONTUNMAP as usize;
+pub const MADV_DONTNEED: usize = general::MADV_DONTNEED as usize;
+pub const MADV_NOHUGEPAGE: usize = general::MADV_NOHUGEPAGE as usize;
 
 // `shmat(2)` and `shmctl(2)`.
 pub const SHM_REMAP: usize = 0o40000;
@@ -61,67 +64,69 @@ pub const SHM_EXEC: usize = 0o100_000;
 pub const IPC_STAT: usize = 2;
 
 // `open(2)`, `fcntl(2)`, `access(2)` and `memfd_create(2)`.
-pub const O_RDWR: isize = 2;
-pub const O_ACCMODE: usize = 0o3;
-pub const O_TRUNC: usize = 0o1000;
-pub const O_APPEND: u32 = 0o2000;
-pub const O_CLOEXEC: usize = 0x8_0000;
-pub const AT_FDCWD: isize = -100;
-pub const AT_EMPTY_PATH: usize = 0x1000;
-pub const F_GETFL: usize = 3;
-pub const F_DUPFD_CLOEXEC: usize = 1030;
-pub const X_OK: usize = 1;
-pub const MFD_CLOEXEC: usize = 1;
+pub const O_RDWR: isize = general::O_RDWR as isize;
+pub const O_ACCMODE: usize = general::O_ACCMODE as usize;
+pub const O_TRUNC: usize = general::O_TRUNC as usize;
+pub const O_APPEND: u32 = general::O_APPEND;
+pub const O_CLOEXEC: usize = general::O_CLOEXEC as usize;
+pub const AT_FDCWD: isize = general::AT_FDCWD as isize;
+pub const AT_EMPTY_PATH: usize = general::AT_EMPTY_PATH as usize;
+pub const F_GETFL: usize = general::F_GETFL as usize;
+pub const F_DUPFD_CLOEXEC: usize = general::F_DUPFD_CLOEXEC as usize;
+pub const X_OK: usize = general::X_OK as usize;
+pub const MFD_CLOEXEC: usize = general::MFD_CLOEXEC as usize;
 
 // `clone(2)` and `waitid(2)`.
-pub const CLONE_VM: u64 = 0x100;
-pub const CLONE_VFORK: usize = 0x4000;
-pub const CLONE_THREAD: usize = 0x1_0000;
-pub const P_PID: usize = 1;
-pub const WEXITED: usize = 4;
+pub const CLONE_VM: u64 = general::CLONE_VM as u64;
+pub const CLONE_VFORK: usize = general::CLONE_VFORK as usize;
+pub const CLONE_THREAD: usize = general::CLONE_THREAD as usize;
+pub const P_PID: usize = general::P_PID as usize;
+pub const WEXITED: usize = general::WEXITED as usize;
 
 // `getrlimit(2)`.
-pub const RLIMIT_STACK: usize = 3;
-pub const RLIMIT_CORE: usize = 4;
-pub const RLIMIT_NOFILE: usize = 7;
+pub const RLIMIT_STACK: usize = general::RLIMIT_STACK as usize;
+pub const RLIMIT_CORE: usize = general::RLIMIT_CORE as usize;
+pub const RLIMIT_NOFILE: usize = general::RLIMIT_NOFILE as usize;
 
 // `prctl(2)` and `arch_prctl(2)`.
-pub const PR_SET_NAME: usize = 15;
-pub const PR_GET_TSC: usize = 25;
-pub const PR_SET_TSC: usize = 26;
-pub const PR_TSC_ENABLE: usize = 1;
-pub const PR_SET_SYSCALL_USER_DISPATCH: usize = 59;
-pub const PR_SET_PTRACER: usize = 0x5961_6D61;
+pub const PR_SET_NAME: usize = prctl::PR_SET_NAME as usize;
+pub const PR_GET_TSC: usize = prctl::PR_GET_TSC as usize;
+pub const PR_SET_TSC: usize = prctl::PR_SET_TSC as usize;
+pub const PR_TSC_ENABLE: usize = prctl::PR_TSC_ENABLE as usize;
+pub const PR_SET_SYSCALL_USER_DISPATCH: usize = prctl::PR_SET_SYSCALL_USER_DISPATCH as usize;
+pub const PR_SET_PTRACER: usize = prctl::PR_SET_PTRACER as usize;
 pub const ARCH_SET_GS: usize = 0x1001;
 
 // The auxiliary vector, `getauxval(3)`, and program headers, `elf(5)`.
-pub const AT_NULL: usize = 0;
-pub const AT_IGNORE: usize = 1;
-pub const AT_PHDR: usize = 3;
-pub const AT_PHNUM: usize = 5;
-pub const AT_ENTRY: usize = 9;
-pub const AT_EXECFN: usize = 31;
-pub const AT_SYSINFO_EHDR: usize = 33;
-pub const PT_LOAD: u32 = 1;
-pub const PT_DYNAMIC: u32 = 2;
+pub const AT_NULL: usize = auxvec::AT_NULL as usize;
+pub const AT_IGNORE: usize = auxvec::AT_IGNORE as usize;
+pub const AT_PHDR: usize = auxvec::AT_PHDR as usize;
+pub const AT_PHNUM: usize = auxvec::AT_PHNUM as usize;
+pub const AT_ENTRY: usize = auxvec::AT_ENTRY as usize;
+pub const AT_EXECFN: usize = auxvec::AT_EXECFN as usize;
+pub const AT_SYSINFO_EHDR: usize = auxvec::AT_SYSINFO_EHDR as usize;
+pub const PT_LOAD: u32 = elf::PT_LOAD;
+pub const PT_DYNAMIC: u32 = elf::PT_DYNAMIC;
 
 /// Error numbers as libc stores them in `errno`, and as the pthread functions return them.
 pub mod errno {
-    pub const EPERM: i32 = 1;
-    pub const ENOENT: i32 = 2;
-    pub const EINTR: i32 = 4;
-    pub const EIO: i32 = 5;
-    pub const EBADF: i32 = 9;
-    pub const EAGAIN: i32 = 11;
-    pub const ENOMEM: i32 = 12;
-    pub const EACCES: i32 = 13;
-    pub const EFAULT: i32 = 14;
-    pub const EBUSY: i32 = 16;
-    pub const EEXIST: i32 = 17;
-    pub const EINVAL: i32 = 22;
-    pub const EMFILE: i32 = 24;
-    pub const ENOSYS: i32 = 38;
-    pub const ETIMEDOUT: i32 = 110;
+    use linux_raw_sys::errno;
+
+    pub const EPERM: i32 = errno::EPERM as i32;
+    pub const ENOENT: i32 = errno::ENOENT as i32;
+    pub const EINTR: i32 = errno::EINTR as i32;
+    pub const EIO: i32 = errno::EIO as i32;
+    pub const EBADF: i32 = errno::EBADF as i32;
+    pub const EAGAIN: i32 = errno::EAGAIN as i32;
+    pub const ENOMEM: i32 = errno::ENOMEM as i32;
+    pub const EACCES: i32 = errno::EACCES as i32;
+    pub const EFAULT: i32 = errno::EFAULT as i32;
+    pub const EBUSY: i32 = errno::EBUSY as i32;
+    pub const EEXIST: i32 = errno::EEXIST as i32;
+    pub const EINVAL: i32 = errno::EINVAL as i32;
+    pub const EMFILE: i32 = errno::EMFILE as i32;
+    pub const ENOSYS: i32 = errno::ENOSYS as i32;
+    pub const ETIMEDOUT: i32 = errno::ETIMEDOUT as i32;
 }
 
 /// Error numbers as a raw system call returns them: negated.
