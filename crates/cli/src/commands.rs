@@ -25,6 +25,7 @@ mod view;
 use crate::recorder::args::RecordArgs;
 use anyhow::Result;
 use clap::{CommandFactory, Parser, Subcommand};
+use relive_session::service::redact::Pattern;
 
 /// Record a parallel program once, replay it as often as you need.
 #[derive(Debug, Parser)]
@@ -91,6 +92,15 @@ impl Command {
                 | Self::Export(_)
                 | Self::Run(_)
         )
+    }
+
+    /// The patterns of `--redact-env`.
+    pub(crate) fn redacted(&self) -> Vec<Pattern> {
+        match self {
+            Self::Record(options) => options.redact_env.clone(),
+            Self::Hunt(options) => options.redact_env.iter().cloned().flat_map(Pattern::new).collect(),
+            _ => Vec::new(),
+        }
     }
 
     /// Runs the command and returns its exit status.

@@ -271,6 +271,7 @@ fn run_passes(
         drop(held);
         let analysis = replayer.races(report, extras, &mut |pass| {
             bar.reset();
+            log::debug!("race detector pass: {pass:?}");
             bar.suspend(|| announce(pass));
         });
         drop(searching);

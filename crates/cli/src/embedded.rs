@@ -96,7 +96,9 @@ impl Location {
 
     fn library(&self, library: &Embedded) -> Result<PathBuf> {
         let file = self.file(library)?;
-        Ok(if matches!(self, Self::Disk(_)) { asan_compatible_link(file) } else { file })
+        let is_on_disk = matches!(self, Self::Disk(_));
+        log::debug!("runtime {}, {}", file.display(), if is_on_disk { "on disk" } else { "in memory" });
+        Ok(if is_on_disk { asan_compatible_link(file) } else { file })
     }
 
     fn file(&self, file: &Embedded) -> Result<PathBuf> {

@@ -10,6 +10,7 @@ mod detector;
 mod embedded;
 mod exit;
 mod flags;
+mod logging;
 mod message;
 mod missing;
 mod mpi;
@@ -37,6 +38,8 @@ fn main() -> ExitCode {
             std::process::exit(code);
         }
     };
+    logging::start(&arguments.command.redacted());
+    log::debug!("relive {}", version::text());
     // `relive run` replaces this process with the program, which must inherit the original limit.
     if !matches!(arguments.command, Command::Run(_)) {
         file_limit::raise();

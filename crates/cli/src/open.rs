@@ -22,6 +22,7 @@ pub(crate) fn find(named: Option<&Path>) -> Result<PathBuf> {
         let in_store = store.as_ref().ok().map(|store| store.root().join(named));
         if let Some(file) = [Some(named.to_owned()), in_store].into_iter().flatten().find(|path| is_packed(path)) {
             let cache = embedded::cache_folder()?.join(UNPACKED);
+            log::debug!("{} is packed, so its copy in {} is used", file.display(), cache.display());
             let packed = PackedTrace::open(&file)?;
             let bar = bar("unpacking", false);
             let folder = packed.unpack_once(&cache, &mut |done, all| advance(&bar, done, all));

@@ -31,3 +31,6 @@ pub mod replay;
 pub mod service;
 pub mod store;
 mod timeline;
+
+/// The variable that makes the CLI print what this crate logs. Never log the program's arguments, environment or data.
+pub const ENV_LOG: &str = "RELIVE_LOG";

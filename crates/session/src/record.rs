@@ -188,6 +188,8 @@ fn begin(
     manifest.accesses = accesses.to_manifest();
     // If the dynamic loader is missing, let the kernel start the program, because it reports that error best.
     manifest.start = (environment && program.loader.exists()).then(|| starter::choose(&program.path));
+    log::debug!("recording {} to {}", program.path.display(), folder.display());
+    log::debug!("level {:?}; automatic: {}; inputs: {environment}", options.level, options.chooses_level);
     let leaves = if environment { cpuid::read_leaves() } else { Vec::new() };
     manifest.cpuid = cpuid::to_text(&leaves);
     data_file::create_first(&Series::Recorded.path(folder, 0)).map_err(|cause| match cause.kind() {
@@ -293,6 +295,7 @@ fn summary(shared: &ControlBlock, folder: &Path, outcome: Outcome, finished: io:
         Ok(entries) => (entries.len(), folder_bytes(folder), None),
         Err(cause) => (0, 0, Some(RecordError::Trace { path: folder.to_owned(), cause })),
     };
+    log::debug!("the recording ended: {outcome:?}; {files} data files, {bytes} bytes");
     Recorded {
         outcome,
         files,
@@ -342,7 +345,15 @@ fn launch(
     let (path, command, library) = (&program.path, &program.command, &runtime.library);
     let launch =
         Launch { path, command, environment, folder: None, library, control, capture: false, silent: false, start };
-    blocked.with_original_state(|| launch.start())
+    let started = blocked.with_original_state(|| launch.start());
+    let loader = if launch.start.is_some() { "starter" } else { "kernel" };
+    match &started {
+        Ok(started) => {
+            log::debug!("the {loader} loads pid {}; fixed layout: {}", started.child.id(), started.fixed_layout);
+        }
+        Err(cause) => log::debug!("the {loader} cannot load the program: {cause}"),
+    }
+    started
 }
 
 /// Returns the control block flags that recording and replay share.

@@ -45,6 +45,7 @@ pub(crate) mod ending;
 mod error;
 mod gaps;
 mod instrument;
+mod logging;
 mod nonfatal;
 mod paths;
 mod peers;
@@ -235,6 +236,7 @@ impl Replayer {
         let replayed = self.attempt(&again, Attempt { echoed: before.echoed, uses_relaxed_order: false }, output)?;
         let is_invalidated = policy.is_derived() || before.nonfatal.is_some() && replayed.nonfatal.is_none();
         if is_invalidated && matches!(replayed.ending, Ending::AsRecorded(_) | Ending::RecordingEnds(_)) {
+            log::debug!("only the retry matched the recording, so later replays use no derived order");
             DerivedOrder::invalidate(&self.folder, &self.recording);
         }
         Ok(replayed)
@@ -320,6 +322,7 @@ impl Replayer {
     }
 
     pub(crate) fn prepare(&self, policy: &Policy, flags: u32) -> Result<Arc<ControlBlock>, ReplayError> {
+        logging::plan(self, policy, flags);
         self.check_images()?;
         let files = self.packed.as_ref().map_or(&[][..], Packed::identities);
         let kept = self.images.entries(&self.recording, self.rebuilt);

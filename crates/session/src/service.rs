@@ -196,6 +196,7 @@ impl Work {
         match data_file::grow(&path, reserved, wanted) {
             Ok(()) => slot.reserved.store(wanted, Release),
             Err(error) => {
+                log::debug!("pid {pid} stops writing {}, which cannot grow to {wanted} bytes: {error}", path.display());
                 self.refused.store(true, Release);
                 slot.error.store(error.raw_os_error().unwrap_or(EIO), Release);
             }

@@ -38,7 +38,7 @@ const LAYERS: &[(&str, &[&str])] = &[
         "crates/cli",
         &[
             "main", "commands", "timeline", "recorder", "detector", "open", "mpi", "missing", "describe", "embedded",
-            "flags", "progress", "output", "message", "exit", "version",
+            "flags", "logging", "progress", "output", "message", "exit", "version",
         ],
     ),
 ];

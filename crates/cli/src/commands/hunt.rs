@@ -69,7 +69,7 @@ pub(crate) struct HuntArgs {
     output: Option<PathBuf>,
     /// Keep the values of matching environment variables out of the trace, as in `relive record`
     #[arg(long, value_name = "PATTERN")]
-    redact_env: Vec<OsString>,
+    pub(super) redact_env: Vec<OsString>,
     /// Print the result as JSON; the output of the failed run then goes to standard error
     #[arg(long)]
     json: bool,

@@ -102,6 +102,7 @@ pub(crate) fn replay_job(trace: &JobTrace, product: Product<'_>, how: JobReplayO
 
 fn judge(trace: &JobTrace, board: &Board, ran: &Ran) -> Result<()> {
     let (status, folder) = (ran.outcome.exit_status(), trace.folder().display());
+    log::debug!("the MPI launcher exited with {status}; the recorded status is {}", trace.exit_status());
     let end = |code| Err(ExitWith { code, message: String::new() }.into());
     if let Some(signal) = ran.interrupted {
         return end(exit::of_signal(signal));

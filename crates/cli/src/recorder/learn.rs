@@ -93,6 +93,7 @@ fn run_rounds(
         let RoundFindings { accesses, ordering, replays } = search()?;
         let taken = ordering || !replays || accesses.count() <= RACING_MAX;
         let new = if taken { ordered_accesses.merge(&accesses) } else { 0 };
+        log::debug!("round {round}: {new} new accesses; replays: {replays}");
         stable_rounds = if new == 0 { stable_rounds + 1 } else { 0 };
         replaying = if replays { replaying + 1 } else { 0 };
         if stable_rounds >= STABLE_ROUNDS && replays || replaying == REPLAYING_ROUNDS || round == ROUNDS_MAX && replays

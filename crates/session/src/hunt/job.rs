@@ -80,6 +80,9 @@ impl Job {
         command.args(["record", "--quiet", "--chaos", "--output"]).arg(folder.join(TRACE));
         command.arg(format!("--seed={seed}")).arg(format!("--timeout={}ms", options.timeout.as_millis()));
         command.args(known.options(seed)).args(options.record_options).arg("--").args(options.command);
+        // The recorder's standard error is kept as the program's, and is searched for the recorder's last message.
+        command.env_remove(crate::ENV_LOG);
+        log::debug!("run {run} has seed {seed}");
         let [stdout, stderr] = OUTPUT.map(|name| File::create(folder.join(name)));
         let child = spawn(command.stdin(Stdio::null()).stdout(stdout?).stderr(stderr?), blocked)?;
         let (stage, started) = (Stage::Record, Instant::now());

@@ -44,6 +44,7 @@ pub(super) fn prepare(part: &Part, runtime: &Path, control: &Control<'_>) -> Res
 }
 
 pub(super) fn start(command: &mut Command, held: &BlockedSignals) -> Result<SupervisedChild, LibraryError> {
+    log::debug!("starting {} at the library level", command.get_program().display());
     held.with_original_state(|| command.spawn())
         .and_then(SupervisedChild::new)
         .map_err(LibraryError::of("start", command.get_program()))

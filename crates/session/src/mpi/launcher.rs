@@ -270,6 +270,7 @@ impl Launcher {
         if self.folder.is_dir() {
             command.current_dir(&self.folder);
         }
+        log::debug!("starting the MPI launcher {}", self.path.display());
         running::run(&mut command, output, self.timeout)
             .map_err(|cause| JobError::Start { path: self.path.clone(), cause })
     }

@@ -36,6 +36,7 @@ pub(super) fn choose(
         if binary_id::is_same(file, &found) {
             continue;
         }
+        log::debug!("{} is missing or is not the recorded build", found.display());
         if allow.rebuilt && found.exists() {
             is_rebuilt = true;
             images.prefer_host_file(path);

@@ -5,7 +5,7 @@
 use super::divergence::{Report, ReportContext};
 use super::peers::{POLL, Peers};
 use super::watchdog::{Proc, Stuck, TICK, Verdict, Watchdog};
-use super::{Policy, Replayer, processes_of};
+use super::{Policy, Replayer, logging, processes_of};
 use crate::host::procfs;
 use crate::launch::signals::BlockedSignals;
 use crate::launch::supervise::{Outcome, SupervisedChild, Woken};
@@ -102,6 +102,13 @@ impl Run<'_> {
 
     /// Waits until the ending is known. The program may still live then.
     pub(super) fn until_ending(&self) -> io::Result<Ending> {
+        log::debug!("supervising pid {}", self.watched.pid());
+        let ending = self.supervise()?;
+        logging::ending(&ending, self.replayer.recording(), self.shared);
+        Ok(ending)
+    }
+
+    fn supervise(&self) -> io::Result<Ending> {
         let mut watch = self.watch();
         loop {
             let is_held = self.shared.control().rank.hold.load(Relaxed) != 0;
@@ -276,6 +283,9 @@ impl Run<'_> {
             && watch.calls_complete(turns, &Proc)
             && self.threads_with_mpi_calls_left().next().is_none();
         let still = watch.standstill(now);
+        if let Verdict::Stuck(stuck) = verdict {
+            log::debug!("the watchdog finds {stuck:?} after {still:.1?} without progress");
+        }
         let here = || Some(Ending::RecordingEnds(self.recorded()));
         match verdict {
             Verdict::AtEnd | Verdict::Stuck(_) if let Some(report) = self.missing_crash() => Some(diverged(report)),

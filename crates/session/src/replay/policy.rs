@@ -46,11 +46,15 @@ impl Policy {
     pub fn choose(recording: &Recording, folder: &Path) -> Self {
         // The order that a replay with schedules derives lacks what only the schedules imply.
         if recording.has_dropped_schedules() || DerivedOrder::is_invalidated(folder, recording) {
+            log::debug!("no derived order is used: one has diverged, or the schedules were dropped");
             return Policy::Timestamps;
         }
         match DerivedOrder::read(folder, recording) {
             Ok(order) => Policy::Derived(Box::new(order)),
-            Err(_) => Self::start_deriving(folder),
+            Err(why) => {
+                log::debug!("{why}, so this replay derives one");
+                Self::start_deriving(folder)
+            }
         }
     }
 
@@ -60,7 +64,10 @@ impl Policy {
         let order_folder = folder.join(format!("{DERIVE_FOLDER_PREFIX}{}", std::process::id()));
         match private_folder::create(&order_folder) {
             Ok(()) => Policy::Derive(order_folder),
-            Err(_) => Policy::Timestamps,
+            Err(cause) => {
+                log::debug!("no order can be derived in {}: {cause}", order_folder.display());
+                Policy::Timestamps
+            }
         }
     }
 
@@ -110,6 +117,7 @@ impl Policy {
         let mut files = order_files(folder).map_err(SaveOrderError::Write)?;
         files.sort_unstable();
         let order = DerivedOrder::from_wait_files(recording, files.iter().map(PathBuf::as_path))?;
+        log::debug!("saving the derived order");
         order.write(trace).map_err(SaveOrderError::Write)
     }
 

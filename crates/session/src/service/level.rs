@@ -163,6 +163,12 @@ impl Chooser {
             choice.serial = Some(Reason::KnownRace);
         }
         let is_serial = choice.as_ref().is_some_and(|choice| choice.serial.is_some());
+        if let Some(Choice { program, serial }) = &choice {
+            match serial {
+                Some(reason) => log::debug!("level serial for pid {pid}, because {} {reason}", program.display()),
+                None => log::debug!("level sync for pid {pid}, {}", program.display()),
+            }
+        }
         if let Ok(mut first) = self.choice.lock()
             && first.as_ref().is_none_or(|first| first.serial.is_none() && is_serial)
         {

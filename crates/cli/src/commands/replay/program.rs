@@ -285,8 +285,10 @@ fn debug(replayer: &Replayer, breakpoints: Option<&RaceBreakpoints>, options: &R
     // The hits that lead to a race were counted in a parallel replay. Under the scheduler its races may end otherwise.
     let is_counted = breakpoints.is_some() && !replayer.recording().is_serial();
     let outcome = if replayer.prefers_server() && !is_counted && !options.ptrace {
+        log::debug!("gdb connects to relive's server");
         replayer.serve_gdb(&debugger, notify)?
     } else {
+        log::debug!("gdb traces the process itself");
         replayer.debug(&debugger, notify)?
     };
     Ok(if has_diverged && outcome.exit_status() == 0 { OWN_FAILURE } else { outcome.exit_status() })
