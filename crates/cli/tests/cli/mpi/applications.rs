@@ -30,3 +30,22 @@ fn a_rank_that_uses_hwloc_and_rdtsc_replays_alone(mpi: Mpi) {
 }
 
 for_both!(windows_replay_in_a_self_contained_trace(full), a_rank_that_uses_hwloc_and_rdtsc_replays_alone(full));
+
+/// The real library has races of its own, so one with its name stands in.
+#[test(full)]
+fn the_race_detector_sees_the_locks_of_openblas() {
+    let site = Mpi::Mpich.site();
+    site.write(
+        "pool.c",
+        "#include <pthread.h>\nstatic pthread_mutex_t lock; static int count;\n\
+         static void *add(void *unused) { pthread_mutex_lock(&lock); count++; pthread_mutex_unlock(&lock); return 0; }\n\
+         void work(void) { pthread_t other; pthread_create(&other, 0, add, 0); add(0); pthread_join(other, 0); }\n",
+    );
+    site.write(
+        "main.c",
+        "#include <mpi.h>\nvoid work(void);\nint main(void) { MPI_Init(0, 0); work(); MPI_Finalize(); }\n",
+    );
+    site.run("cc -shared -fPIC -o libopenblas.so pool.c && $MPICC -o guest main.c $PWD/libopenblas.so").expect_code(0);
+    let found = site.run("relive record -o T -- $MPIRUN -n 1 ./guest && relive races --rank 0 T").expect_code(0);
+    assert!(found.text().starts_with("no data races"), "{}", found.text());
+}

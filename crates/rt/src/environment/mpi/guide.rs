@@ -91,6 +91,17 @@ pub(super) fn begin_process() {
     }
 }
 
+/// Runs `work`, whose events the order trace lacks.
+pub(super) fn unguided<R>(work: impl FnOnce() -> R) -> R {
+    if guide().is_none() {
+        return work();
+    }
+    slow_path::clear(slow_path::GUIDED);
+    let result = work();
+    slow_path::raise(slow_path::GUIDED);
+    result
+}
+
 /// Completes the calling thread's next event of the order trace.
 pub(super) fn complete(kind: Kind) {
     let Some(guide) = guide() else { return };

@@ -10,7 +10,7 @@
 
 use super::library::{self, Library};
 use super::target::Target;
-use super::{Role, boundary, call, callbacks, divergence, instructions, is_hybrid_format, openmp, role, values};
+use super::{Role, boundary, call, callbacks, divergence, guide, instructions, is_hybrid_format, openmp, role, values};
 use crate::state::opaque;
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
@@ -36,6 +36,8 @@ pub(super) enum Binding {
     Value(&'static values::Source, usize),
     /// The address of `omp_get_wtime` in LLVM's OpenMP runtime.
     OpenMpTime(usize),
+    /// The address of an interceptor, for calls that the order trace lacks.
+    Unguided(usize),
     /// A function of the program that the library calls.
     Callback(callbacks::Registered),
 }
@@ -59,6 +61,7 @@ unsafe extern "C" fn dispatch(entered: &Entered) -> usize {
             &Binding::Unknown(name, real) => call::intercept_unknown(name, real, entered),
             &Binding::Value(source, real) => values::intercept(source, real, entered),
             &Binding::OpenMpTime(real) => values::openmp_time(real, entered),
+            &Binding::Unguided(real) => guide::unguided(|| stubs::call(real, &entered.arguments, 0).word),
             Binding::Callback(registered) => callbacks::run(registered, entered),
         }
     }
@@ -180,7 +183,9 @@ pub fn modules_changed() {
             intercept_values(runtime, &mut stubs);
         }
         let (pools, others): (Vec<_>, _) = others.into_iter().partition(|module| openmp::is_openblas(module.name()));
-        pools.into_iter().for_each(openmp::hide_openblas);
+        for pool in pools {
+            openmp::hide_openblas(pool, &all);
+        }
         instructions::patch(others);
     }
     if stubs.is_empty() && wrappers.is_empty() {

@@ -11,7 +11,7 @@ mod functions;
 mod order;
 
 use super::instructions::Pending;
-use super::{Role, divergence, known_state, per_thread, role};
+use super::{Role, divergence, interpose, known_state, per_thread, role};
 use crate::gate::schedule;
 use crate::state::thread;
 use crate::tools::event_log;
@@ -130,10 +130,13 @@ pub(super) fn intercept(module: &Module, replaced: &mut BTreeMap<usize, usize>) 
     }
 }
 
+fn is_wait(name: &CStr) -> bool {
+    const WAITS: [&[u8]; 3] = [b"pthread_mutex_", b"pthread_cond_", b"pthread_spin_"];
+    WAITS.iter().any(|prefix| name.to_bytes().starts_with(prefix))
+}
+
 /// Leaves the pthread locks of a thread pool out of the trace, because how often its threads sleep depends on timing.
 fn hide_waits(module: &Module) {
-    const WAITS: [&[u8]; 3] = [b"pthread_mutex_", b"pthread_cond_", b"pthread_spin_"];
-    let is_wait = |name: &CStr| WAITS.iter().any(|prefix| name.to_bytes().starts_with(prefix));
     // SAFETY: these are the functions that the references would have without relive.
     unsafe { module.rebind(|name, _| is_wait(name).then(|| next_default_symbol(name))) };
 }
@@ -143,8 +146,15 @@ pub(super) fn is_openblas(name: &[u8]) -> bool {
     name.starts_with(b"libopenblas") || name.starts_with(b"libscipy_openblas")
 }
 
-/// Treats the thread pool of `OpenBLAS` like the insides of an OpenMP runtime.
-pub(super) fn hide_openblas(module: &Module) {
+/// Leaves the thread pool of `OpenBLAS` out of an order trace. A derived trace has its locks, which the race detector
+/// needs, but the guide must not count them.
+pub(super) fn hide_openblas(module: &Module, all: &[Module]) {
+    if role().is_contained() {
+        let own = all.iter().find(|other| other.range().contains(&wrappers::address(0)));
+        let unguided = |name: &CStr| interpose::bind(interpose::Binding::Unguided(own?.find(name.to_bytes())?));
+        // SAFETY: each stub calls the interceptor that it replaces.
+        return unsafe { module.rebind(|name, _| if is_wait(name) { unguided(name) } else { None }) };
+    }
     hide_waits(module);
     // The log's entry makes a derived trace serial.
     if role() == Role::RecordOrder && thread::current_if_known().is_some() {
