@@ -129,6 +129,14 @@ static void *first_to_get_wrongly(void *argument)
     return argument;
 }
 
+// The other thread spins for long enough that the detector stops checking each round.
+static void *late_to_get_wrongly(void *argument)
+{
+    for (volatile int round = 0; round < 20000000; round++)
+        continue;
+    return first_to_get_wrongly(argument);
+}
+
 // It finds the thing made, so that it never takes the lock.
 static void *second_to_get_wrongly(void *argument)
 {
@@ -192,6 +200,7 @@ int main(int argc, char **argv)
         {"hasty", hasty_maker, user_of_hasty},
         {"unasked", maker_before_exchange, user_without_look},
         {"double_checked", first_to_get_wrongly, second_to_get_wrongly},
+        {"double_checked_late", late_to_get_wrongly, second_to_get_wrongly},
         {"double_checked_rightly", first_to_get_rightly, second_to_get_rightly},
         {"locked", locked_getter, locked_getter},
     };

@@ -49,6 +49,9 @@ pub(super) use progress::AllProgress;
 pub(crate) use saturated::is_saturated;
 pub(super) use stacks::stack_of_caller;
 
+/// After this many consecutive duplicate accesses, the instruction that makes one is skipped. That covers a spin loop,
+/// and the accesses after it are still checked.
+const REPEATED_SKIP: u32 = 500;
 /// After this many consecutive duplicate accesses, accesses to the same bytes are ignored until the thread's next
 /// event. A race of another instruction in that time, which would be one more pair on the same bytes, is missed.
 const REPEATED_MAX: u32 = 1000;
@@ -316,11 +319,11 @@ impl IdentifyPass {
             self.order(me, clocks);
         }
         if self.variables.overlapping(access.range.clone()).next().is_none() {
-            let is_loop = self.threads.get(&me).is_some_and(|info| info.repeated >= REPEATED_MAX);
-            return match (is_loop, is_checked && is_hot(access.ip)) {
-                (true, _) => Later::Pass,
-                (false, true) => Later::Skip,
-                (false, false) => Later::Report,
+            return match self.threads.get(&me).map_or(0, |info| info.repeated) {
+                REPEATED_MAX.. => Later::Pass,
+                REPEATED_SKIP.. => Later::Skip,
+                _ if is_checked && is_hot(access.ip) => Later::Skip,
+                _ => Later::Report,
             };
         }
         self.synchronise(me, clocks, access);
