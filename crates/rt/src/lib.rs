@@ -13,6 +13,8 @@
 //! - [`stream`]: writing the trace.
 //! - [`state`]: the mode, the control block, threads and object clocks.
 #![cfg_attr(not(test), no_std)]
+// A constant of cells is the initial state of each thread.
+#![allow(clippy::declare_interior_mutable_const)]
 // Every pointer that these functions take points into the runtime's memory or into an object that the gate orders. The
 // file headers give the reasons.
 #![allow(clippy::missing_panics_doc)]

@@ -15,7 +15,7 @@ use crate::gate::{divergence, record, schedule};
 use crate::state::control::{self, Mode};
 use crate::state::fork_child::ForkChildId;
 use crate::state::thread::{self, Thread};
-use crate::state::{arena, log, slow_path};
+use crate::state::{arena, log, replay_options, slow_path, vfork_child};
 use crate::stream::{chunk, writer};
 use crate::tools::event_log::{self, Object, Op};
 use crate::tools::races;
@@ -38,9 +38,9 @@ pub use ending::{
 pub use finishing::thread_finished;
 pub use starting::start;
 
-fn open_derived_stream(thread: &mut Thread) {
+fn open_derived_stream(thread: &Thread) {
     if control::has_flag(flag::DERIVE_ORDER) {
-        let start = control::plan().thread(thread.index).start_clock;
+        let start = control::plan().thread(thread.index.get()).start_clock;
         writer::open_stream(thread, start);
     }
 }
@@ -62,10 +62,10 @@ fn child_in_plan(parent: u32, number: u32, pc: Option<usize>) -> u32 {
 }
 
 /// Opens a thread's recorded stream and registers the thread with the replay scheduler.
-fn begin_replay(thread: &mut Thread, index: u32) {
+fn begin_replay(thread: &Thread, index: u32) {
     let control = control::control_block();
-    thread.index = index;
-    thread.replay.start(index);
+    thread.index.set(index);
+    thread.replay.replace(replay::Replay::start(index));
     schedule::open(thread);
     let slot = thread.replay.slot();
     slot.pid.store(control::pid(), Ordering::Relaxed);
@@ -77,15 +77,15 @@ fn begin_replay(thread: &mut Thread, index: u32) {
 }
 
 /// Publishes the thread's kernel IDs for the launcher. Runs in the thread itself.
-fn enter_replay(thread: &mut Thread) {
-    thread.replay.slot().tid.store(thread.tid, Ordering::Relaxed);
+fn enter_replay(thread: &Thread) {
+    thread.replay.slot().tid.store(thread.tid.get(), Ordering::Relaxed);
     thread.replay.slot().pid.store(control::pid(), Ordering::Relaxed);
     upcalls::begin_single_replay();
-    replay::notify_debugger_if_due(&mut thread.replay);
+    replay::notify_debugger_if_due(&thread.replay);
 }
 
 /// The thread state that a parent prepares for a new thread.
-pub type Child = *mut Thread;
+pub type Child = *const Thread;
 
 /// What the caller of [`before_create`] must do.
 #[derive(Clone, Copy, Debug)]
@@ -109,7 +109,7 @@ pub fn before_create(pc: usize) -> Creation {
             let time = record::without_object(Kind::Create);
             // SAFETY: no other thread knows the child's state and chunk yet.
             unsafe { starts_at(child, time) };
-            thread.newborn = child;
+            thread.newborn.set(child);
             Creation::Child(child)
         }
         Mode::Replay => {
@@ -119,45 +119,47 @@ pub fn before_create(pc: usize) -> Creation {
                 return Creation::Fails(syscalls::failure_after_syscalls(Kind::Create).unwrap_or(0));
             }
             thread.replay.expect_child();
-            let index = child_in_plan(thread.index, thread.children, Some(pc));
-            let Some(child) = thread::allocate(index, thread.index, thread.children) else { return Creation::Unknown };
+            let index = child_in_plan(thread.index.get(), thread.children.get(), Some(pc));
+            let Some(child) = thread::allocate(index, thread.index.get(), thread.children.get()) else {
+                return Creation::Unknown;
+            };
             // SAFETY: no other thread knows the child's state yet.
             unsafe {
-                begin_replay(&mut *child, index);
-                open_derived_stream(&mut *child);
+                begin_replay(&*child, index);
+                open_derived_stream(&*child);
             }
             event_log::complete(Op::Create, pc, || (Object::thread(index), 0));
             // As in the recording, the creation's own effects, such as mapping a stack, come after the event.
             replay::leave(Kind::Create, &[], false);
-            thread.newborn = child;
+            thread.newborn.set(child);
             Creation::Child(child)
         }
     }
 }
 
-fn prepare_child(thread: &mut Thread) -> Option<Child> {
-    if !thread.spare.is_null() {
-        let child = core::mem::replace(&mut thread.spare, core::ptr::null_mut());
+fn prepare_child(thread: &Thread) -> Option<Child> {
+    if !thread.spare.get().is_null() {
+        let child = thread.spare.replace(core::ptr::null_mut());
         // Forks and spawned images may have used up child numbers since the state was prepared.
         //
         // SAFETY: the state and chunk belong to a thread that was never created.
         unsafe {
-            (*child).child_number = thread.children;
-            if !(*child).header.is_null() {
-                (*(*child).header).child_number = thread.children;
+            (*child).child_number.set(thread.children.get());
+            if !(*child).header.get().is_null() {
+                (*(*child).header.get()).child_number = thread.children.get();
             }
         }
         return Some(child);
     }
     let child = thread::allocate(
-        Observers::index_of_child(thread.index, thread.children).unwrap_or_else(control::new_thread_index),
-        thread.index,
-        thread.children,
+        Observers::index_of_child(thread.index.get(), thread.children.get()).unwrap_or_else(control::new_thread_index),
+        thread.index.get(),
+        thread.children.get(),
     )?;
     // SAFETY: no other thread knows the child's state yet. The caller sets its start clock.
     unsafe {
-        writer::open_stream(&mut *child, thread.clock_base() + 1);
-        Observers::prepare_thread(&mut *child);
+        writer::open_stream(&*child, thread.clock_base() + 1);
+        Observers::prepare_thread(&*child);
     }
     Some(child)
 }
@@ -168,16 +170,16 @@ fn prepare_child(thread: &mut Thread) -> Option<Child> {
 /// `child` must be what [`before_create`] returned for this creation.
 pub unsafe fn after_create(child: Child, handle: usize, detached: bool, error: i32, pc: usize) {
     let thread = thread::current();
-    thread.newborn = core::ptr::null_mut();
+    thread.newborn.set(core::ptr::null_mut());
     if control::mode() == Mode::Replay && error != 0 {
         replay::failed(Kind::Create, pc, 0, i64::from(error));
     }
     if error != 0 {
         record::failure_before_signals(Kind::Create, error);
-        thread.spare = child;
+        thread.spare.set(child);
         return;
     }
-    thread.children += 1;
+    thread.children.set(thread.children.get() + 1);
     // SAFETY: the child's state lives until the child is joined, or has exited detached.
     unsafe {
         if detached {
@@ -200,7 +202,7 @@ pub unsafe fn thread_started(child: Child, handle: usize) {
     }
     // SAFETY: guaranteed by the caller.
     unsafe {
-        if !schedule::thread_started(&mut *child) {
+        if !schedule::thread_started(&*child) {
             replay::park(&(*child).replay);
         }
         thread::announce(child, handle);
@@ -211,9 +213,9 @@ pub unsafe fn thread_started(child: Child, handle: usize) {
                 Observers::thread_starts();
             }
             Mode::Replay => {
-                enter_replay(&mut *child);
+                enter_replay(&*child);
                 races::started();
-                event_log::start_thread(&mut *child);
+                event_log::start_thread(&*child);
                 syscalls::publish_if_done();
             }
             Mode::Off => {}
@@ -237,12 +239,12 @@ pub unsafe fn joined(child: Child, pc: usize) {
             Mode::Replay => {
                 check_complete(&*child, pc);
                 replay::enter(Kind::Join, pc);
-                races::joined((*child).index);
-                event_log::complete(Op::Join, pc, || (Object::thread((*child).index), 0));
+                races::joined((*child).index.get());
+                event_log::complete(Op::Join, pc, || (Object::thread((*child).index.get()), 0));
                 replay::leave(Kind::Join, &[], false);
             }
         }
-        upcalls::free_joined_stack(&mut *child);
+        upcalls::free_joined_stack(&*child);
         thread::forget(child);
     }
 }
@@ -252,7 +254,7 @@ fn check_complete(child: &Thread, pc: usize) {
     if done < total {
         divergence::diverge(divergence::DivergenceInfo {
             cause: cause::FEWER_EVENTS,
-            thread: child.index,
+            thread: child.index.get(),
             did: None,
             event: done,
             expected: total,
@@ -265,20 +267,21 @@ fn check_complete(child: &Thread, pc: usize) {
 
 /// Whether [`before_fork`] has already run for the calling thread's fork, or is not needed.
 pub fn fork_is_announced() -> bool {
-    thread::current_if_known().is_none_or(|thread| thread.forking.is_some())
+    thread::current_if_known().is_none_or(|thread| thread.forking.get().is_some())
 }
 
 /// Takes the fork event, and closes the thread's fast path until the thread knows whether it is the parent or the
 /// child.
 pub fn before_fork(pc: usize) {
     let Some(thread) = thread::current_if_known() else { return };
-    let child_number = thread.children;
+    let child_number = thread.children.get();
     let fork_child = match control::mode() {
         Mode::Off => return,
         Mode::Record => {
             let clock = record::without_object(Kind::Fork);
             ForkChildId {
-                index: Observers::index_of_child(thread.index, child_number).unwrap_or_else(control::new_thread_index),
+                index: Observers::index_of_child(thread.index.get(), child_number)
+                    .unwrap_or_else(control::new_thread_index),
                 child_number,
                 clock,
             }
@@ -287,21 +290,21 @@ pub fn before_fork(pc: usize) {
             races::creates_process();
             replay::enter(Kind::Fork, pc);
             thread.replay.expect_child();
-            if replay::is_last() && control::plan().child(thread.index, child_number).is_none() {
+            if replay::is_last() && control::plan().child(thread.index.get(), child_number).is_none() {
                 // The recording ended after the fork event but before the child started.
                 replay::leave(Kind::Fork, &[], false);
                 replay::enter(Kind::Fork, pc);
             }
-            let index = child_process_in_plan(thread.index, child_number, pc);
-            if index != NONE && !upcalls::is_absent(index) {
+            let index = child_process_in_plan(thread.index.get(), child_number, pc);
+            if index != NONE && !replay_options::is_absent(index) {
                 announce_child_process(index, pc);
             }
             replay::leave(Kind::Fork, &[], false);
             ForkChildId { index, child_number, clock: 0 }
         }
     };
-    thread.children += 1;
-    thread.forking = Some(fork_child);
+    thread.children.set(thread.children.get() + 1);
+    thread.forking.set(Some(fork_child));
     tls::set::<{ tls::HEADER }>(0);
 }
 
@@ -317,8 +320,7 @@ fn child_process_in_plan(parent: u32, number: u32, pc: usize) -> u32 {
 /// Publishes the child's first timestamp. This must happen before the fork event completes.
 fn announce_child_process(index: u32, pc: usize) {
     event_log::complete(Op::Create, pc, || (Object::thread(index), 0));
-    let mut placeholder = replay::Replay::idle();
-    placeholder.start(index);
+    let placeholder = replay::Replay::start(index);
     placeholder.publish();
     placeholder.slot().state.store(state::RUNNING, Ordering::Release);
     let control = control::control_block();
@@ -330,8 +332,8 @@ fn announce_child_process(index: u32, pc: usize) {
 /// events on process-shared memory may precede the next events of other threads.
 pub fn announce_image() {
     let thread = thread::current();
-    let image = control::plan().child(thread.index, thread.children);
-    if let Some(index) = image.filter(|&index| !upcalls::is_absent(index)) {
+    let image = control::plan().child(thread.index.get(), thread.children.get());
+    if let Some(index) = image.filter(|&index| !replay_options::is_absent(index)) {
         thread.replay.expect_child();
         announce_child_process(index, 0);
     }
@@ -340,8 +342,8 @@ pub fn announce_image() {
 /// In a replay: whether `thread`'s current attempt to start an image led to a recorded image, directly or through a
 /// program that it started.
 pub fn has_recorded_image(thread: &Thread) -> bool {
-    let number = thread.children.checked_sub(1);
-    number.and_then(|number| control::plan().child(thread.index, number)).is_some()
+    let number = thread.children.get().checked_sub(1);
+    number.and_then(|number| control::plan().child(thread.index.get(), number)).is_some()
 }
 
 /// Called just before the kernel forks. Raises the child's start clock past the events that `fork` has taken so far.
@@ -349,8 +351,8 @@ pub fn has_recorded_image(thread: &Thread) -> bool {
 pub fn about_to_fork() {
     if let Some(thread) = thread::current_if_known() {
         let clock = thread.clock();
-        if let Some(fork_child) = &mut thread.forking {
-            fork_child.clock = fork_child.clock.max(clock);
+        if let Some(fork_child) = thread.forking.get() {
+            thread.forking.set(Some(ForkChildId { clock: fork_child.clock.max(clock), ..fork_child }));
         }
     }
 }
@@ -385,28 +387,36 @@ pub fn is_forked() -> bool {
 /// Gives a fork child its own identity if it still has its parent's. Every entry to the gate calls this, because the
 /// fork handlers of other libraries run before the runtime's.
 #[inline]
-pub fn init_fork_child(thread: &mut Thread) {
-    if let Some(fork_child) = thread.forking {
+pub fn init_fork_child(thread: &Thread) {
+    if let Some(fork_child) = thread.forking.get() {
         init_fork_child_slow(thread, fork_child);
     }
 }
 
 #[cold]
 #[inline(never)]
-fn init_fork_child_slow(thread: &mut Thread, fork_child: ForkChildId) {
-    if syscall::getpid() == upcalls::current_pid() {
+fn init_fork_child_slow(thread: &Thread, fork_child: ForkChildId) {
+    if syscall::getpid() == vfork_child::current_pid() {
         return;
     }
-    upcalls::reset_vfork_after_fork(thread);
+    thread.vfork.reset_after_fork();
     if fork_child.index == NONE && control::mode() == Mode::Replay {
         log::hold_unknown();
     }
-    let was_serial = core::mem::replace(&mut thread.serial, schedule::Serial::OFF).is_on();
-    thread.tally = Default::default();
-    (thread.forking, thread.libc_tid) = (None, 0);
-    let parent = core::mem::replace(&mut thread.index, fork_child.index);
-    (thread.parent, thread.child_number, thread.children) = (parent, fork_child.child_number, 0);
-    (thread.header, thread.stored, thread.joined, thread.spare) = (core::ptr::null_mut(), 0, 0, core::ptr::null_mut());
+    let was_serial = thread.serial.replace(schedule::Serial::OFF).is_on();
+    for count in &thread.tally {
+        count.set(0);
+    }
+    thread.forking.set(None);
+    thread.libc_tid.set(0);
+    let parent = thread.index.replace(fork_child.index);
+    thread.parent.set(parent);
+    thread.child_number.set(fork_child.child_number);
+    thread.children.set(0);
+    thread.header.set(core::ptr::null_mut());
+    thread.stored.set(0);
+    thread.joined.set(0);
+    thread.spare.set(core::ptr::null_mut());
     tls::set::<{ tls::SLOW_PATH }>(0);
     let recorded = (control::mode() == Mode::Replay).then(|| control::plan().thread(fork_child.index).process);
     FORKED.store(true, Ordering::Relaxed);
@@ -418,7 +428,7 @@ fn init_fork_child_slow(thread: &mut Thread, fork_child: ForkChildId) {
             syscall::getpid()
         ));
     }
-    let handle = core::mem::replace(&mut thread.handle, 0);
+    let handle = thread.handle.replace(0);
     // SAFETY: this is the only thread of a fork child.
     unsafe {
         arena::reset_after_fork();
@@ -431,7 +441,7 @@ fn init_fork_child_slow(thread: &mut Thread, fork_child: ForkChildId) {
     match control::mode() {
         Mode::Record => {
             if writer::open_stream(thread, fork_child.clock) {
-                tls::set::<{ tls::HEADER }>(thread.header as usize);
+                tls::set::<{ tls::HEADER }>(thread.header.get() as usize);
             }
         }
         Mode::Replay => {

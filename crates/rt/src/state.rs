@@ -5,6 +5,7 @@
 
 pub mod allocator;
 pub mod arena;
+pub mod cell;
 pub(crate) mod checked_memory;
 pub mod control;
 pub(crate) mod fork_child;
@@ -15,8 +16,10 @@ pub mod object_clock;
 pub mod opaque;
 pub mod parent_link;
 pub mod path;
+pub mod replay_options;
 pub(crate) mod reserved_fds;
 pub(crate) mod shared_mappings;
+pub mod signal_masks;
 pub(crate) mod slow_path;
 pub mod thread;
-pub(crate) mod thread_log;
+pub mod vfork_child;

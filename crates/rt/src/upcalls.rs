@@ -18,23 +18,11 @@ pub(crate) use crate::environment::process::vfork::end_child_if_complete as end_
 /// At the same moment, a thread that may be about to crash must wait for the others.
 pub(crate) use crate::environment::signals::fatal::before_unlocated_crash;
 
-/// A thread can enable the `rdtsc` trap only for itself, so it checks at its events whether it has to.
-pub(crate) use crate::environment::code::jit::tsc_trap_pending;
-
-/// Enables and records that trap.
-pub(crate) use crate::environment::code::jit::enable_tsc_trap;
-
-/// Enables that trap when a replay reads the record.
+/// A thread enables the `rdtsc` trap at an event, but the environment owns its signal.
 pub(crate) use crate::environment::code::jit::start_tsc_trap;
 
 /// A rebuilt program may omit prints, whose records lie in the stream before the next event.
 pub(crate) use crate::environment::output::prints::skip_unmade_prints;
-
-/// Prints that a rebuilt program adds change which waits the derived order needs.
-pub(crate) use crate::environment::output::prints::may_be_added as prints_may_be_added;
-
-/// Signal delivery is an event, but the environment emulates the mask of the reserved signals.
-pub(crate) use crate::environment::signals::masks::is_blocked as is_signal_blocked;
 
 /// The environment knows which signals it has reserved.
 pub(crate) use crate::environment::signals::without_reserved as without_reserved_signals;
@@ -59,20 +47,8 @@ pub(crate) use crate::environment::dispatch::reset_after_fork as reset_environme
 /// A fork child of a rank gets an MPI state of its own.
 pub(crate) use crate::environment::mpi::forked as reset_mpi_after_fork;
 
-/// A fork child must forget the `vfork` children of its parent.
-pub(crate) use crate::environment::process::vfork::reset_after_fork as reset_vfork_after_fork;
-
-/// The exit of a `vfork` child must not end the threads of its parent.
-pub(crate) use crate::environment::process::vfork::is_child as is_vfork_child;
-
-/// A `vfork` child has another process id than its thread state, without being a fork child.
-pub(crate) use crate::environment::process::vfork::current_pid;
-
 /// Under `--process`, the selected process waits for the debugger when it starts.
 pub(crate) use crate::environment::process::single_replay::begin as begin_single_replay;
-
-/// Under `--process`, the other processes are not created.
-pub(crate) use crate::environment::process::single_replay::is_absent;
 
 /// The environment allocates thread stacks, and a join frees one.
 pub(crate) use crate::environment::memory::thread_stacks::joined as free_joined_stack;
@@ -83,30 +59,10 @@ pub(crate) use crate::environment::memory::thread_stacks::thread_ends as retire_
 /// A process must not exit between another thread's write and its record.
 pub(crate) use crate::environment::signals::fatal::writes::finish_all as finish_all_writes;
 
-// Calls from `state`.
-
-/// A thread's state owns its MPI state, and frees it.
-pub(crate) use crate::environment::mpi::free_state as free_mpi_state;
-
 // Types that a lower layer embeds or names. Moving one down would open its private fields to the whole crate.
 
 /// A field of `Thread`.
-pub(crate) use crate::environment::code::atomics::AtomicState;
-
-/// A field of `Thread`.
 pub(crate) use crate::environment::memory::malloc::Malloc;
-
-/// A field of `Thread`.
-pub(crate) use crate::environment::memory::thread_stacks::Stack;
-
-/// A field of `Thread`.
-pub(crate) use crate::environment::memory::thread_stacks::Unused;
-
-/// A field of `Thread`.
-pub(crate) use crate::environment::mpi::PerThread as MpiState;
-
-/// A field of `Thread`.
-pub(crate) use crate::environment::process::vfork::Child as VforkChild;
 
 /// A field of `Thread`. The race detector also calls its methods that read the thread's progress.
 pub(crate) use crate::gate::replay::Replay;
@@ -116,18 +72,6 @@ pub(crate) use crate::gate::schedule::Serial;
 
 /// A field of `Thread`.
 pub(crate) use crate::gate::signals::deferred::Deferred;
-
-/// A field of `Thread`.
-pub(crate) use crate::tools::races::ClockCache;
-
-/// A field of `Thread`.
-pub(crate) use crate::tools::races::RedundantUnlocks;
-
-/// A field of `Thread`.
-pub(crate) use crate::stream::writer::Provisional;
-
-/// A field of `Deferred`.
-pub(crate) use crate::environment::signals::masks::Masks;
 
 /// The race detector reads from `Replay` what a waiting thread depends on.
 pub(crate) use crate::gate::replay::wake_prediction::WakeDeps;

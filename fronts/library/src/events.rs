@@ -1,7 +1,7 @@
 //! The functions of the interface for shared objects and values: one set that records, and one that replays.
 
 use crate::crew::State;
-use crate::thread::{self, Reader, Tape, Thread};
+use crate::thread::{self, Reader, Thread};
 use crate::{control, process, rpc};
 use core::fmt;
 use relive_interface::{Access, Interface, Mode, NOT_READY, Object};
@@ -33,7 +33,12 @@ pub(crate) static REPLAY: Interface = Interface {
 
 #[inline]
 fn append(record: Record<'_>, extra_bytes: usize) {
-    if let Tape::Writing(writer) = &mut thread::with_tape().tape {
+    let Ok(mut writer) = thread::with_tape().writer.try_borrow_mut() else {
+        control::get().refuse(format_args!(
+            "a signal handler uses a shared object while its thread does; use it outside the handler"
+        ))
+    };
+    if let Some(writer) = &mut *writer {
         writer.append(access::BYTES_MAX + extra_bytes, |room| {
             let mut length = 0;
             record.encode(|byte| {
@@ -87,7 +92,8 @@ unsafe extern "C" fn record_value(bytes: *mut u8, length: usize) {
 
 /// The calling thread's next record, not yet consumed.
 struct Next {
-    reader: &'static mut Reader,
+    thread: &'static Thread,
+    reader: Reader,
     record: Record<'static>,
     rest: &'static [u8],
 }
@@ -96,20 +102,21 @@ impl Next {
     /// Does not return if the tape has ended.
     #[inline]
     fn get() -> Self {
-        if let Tape::Reading(reader) = &mut thread::with_tape().tape {
+        let thread = thread::with_tape();
+        if let Some(reader) = thread.reader.get() {
             let mut rest = reader.rest;
             if let Ok(record) = Record::decode(&mut rest) {
-                return Self { reader, record, rest };
+                return Self { thread, reader, record, rest };
             }
         }
-        past_the_end(thread::with_tape())
+        past_the_end(thread)
     }
 
     #[inline]
     fn consume(self) {
-        self.reader.rest = self.rest;
-        self.reader.done += 1;
-        self.reader.slot.set(slot::DONE, self.reader.done);
+        let done = self.reader.done + 1;
+        self.thread.reader.set(Some(Reader { rest: self.rest, done, ..self.reader }));
+        self.reader.slot.set(slot::DONE, done);
     }
 
     fn diverge(&self, found: fmt::Arguments<'_>) -> ! {
@@ -126,14 +133,13 @@ fn past_the_end(thread: &Thread) -> ! {
     let Some(process) = process::opened().and_then(|process| process.slot) else {
         control.diverge(0, format_args!("a process that had no events in the recording uses a shared object"))
     };
-    let name = thread.name.text.as_str();
-    let _waiting = match &thread.tape {
-        Tape::Reading(Reader { slot, done, .. }) if slot.recorded_ending() != Ending::Unknown => {
+    let name = thread.name.get().text;
+    let name = name.as_str();
+    let _waiting = match thread.reader.get() {
+        Some(Reader { slot, done, .. }) if slot.recorded_ending() != Ending::Unknown => {
             control.diverge(thread.id(), format_args!("goes on after its {done} recorded events"))
         }
-        Tape::Reading(Reader { slot, done, .. }) => {
-            slot.waiting(format_args!("goes on after its {done} recorded events"))
-        }
+        Some(Reader { slot, done, .. }) => slot.waiting(format_args!("goes on after its {done} recorded events")),
         _ => process.waiting(format_args!("thread {name} has an event, but had none in the recording")),
     };
     loop {

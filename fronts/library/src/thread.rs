@@ -7,6 +7,7 @@ use crate::control::{self, Control, Slot};
 use crate::tape::{Mapped, Writer};
 use crate::text::Text;
 use crate::{libc, process};
+use core::cell::{Cell, RefCell};
 use core::ffi::{CStr, c_int, c_void};
 use core::sync::atomic::{AtomicPtr, AtomicU32, Ordering};
 use relive_sys::linux::syscall;
@@ -26,31 +27,26 @@ pub(crate) struct Name {
     pub(crate) parent: Option<u64>,
 }
 
-/// A thread's tape.
-pub(crate) enum Tape {
-    /// The thread has had no event yet.
-    Unopened,
-    Writing(Writer),
-    Reading(Reader),
-    /// The recording has stopped, or the replay has no tape for this thread.
-    Absent,
-}
-
 /// A tape that is being replayed.
+#[derive(Clone, Copy)]
 pub(crate) struct Reader {
-    file: Mapped,
     pub(crate) rest: &'static [u8],
     pub(crate) slot: Slot,
     pub(crate) done: u64,
 }
 
-/// The state of a thread. Only that thread uses it.
+/// The state of a thread. Only that thread and its signal handlers use it.
 pub(crate) struct Thread {
-    pub(crate) tape: Tape,
-    pub(crate) name: Name,
-    children: u64,
+    /// The thread has had an event. It may still have no tape: the recording has stopped, or had none for it.
+    is_open: Cell<bool>,
+    pub(crate) writer: RefCell<Option<Writer>>,
+    pub(crate) reader: Cell<Option<Reader>>,
+    /// The file that `reader` reads.
+    file: Cell<Option<Mapped>>,
+    pub(crate) name: Cell<Name>,
+    children: Cell<u64>,
     /// How often the key's destructor has run.
-    destructions: u32,
+    destructions: Cell<u32>,
     start: Option<(Start, *mut c_void)>,
 }
 
@@ -69,33 +65,54 @@ impl Name {
 impl Thread {
     fn allocate(name: Name, start: Option<(Start, *mut c_void)>) -> Option<*mut Self> {
         let state = libc::map(None, size_of::<Self>(), true).ok()?.cast::<Self>();
+        let fresh = Self {
+            is_open: Cell::new(false),
+            writer: RefCell::new(None),
+            reader: Cell::new(None),
+            file: Cell::new(None),
+            name: Cell::new(name),
+            children: Cell::new(0),
+            destructions: Cell::new(0),
+            start,
+        };
         // SAFETY: the fresh mapping has the size of the state.
-        unsafe { state.write(Self { tape: Tape::Unopened, name, children: 0, destructions: 0, start }) };
+        unsafe { state.write(fresh) };
         Some(state)
     }
 
     /// The id of the thread's tape.
     pub(crate) fn id(&self) -> u64 {
-        process::tape_id(Kind::Thread, self.name.path)
+        process::tape_id(Kind::Thread, self.name.get().path)
     }
 
     #[cold]
-    fn open_tape(&mut self, control: Control) {
+    fn open_tape(&self, control: Control) {
         process::open(control);
-        self.tape = if control.is_replay() {
-            control.find(self.id()).filter(|slot| slot.claim()).map_or(Tape::Absent, |slot| {
-                let file = Mapped::open(control, self.id());
-                Tape::Reading(Reader { rest: file.records, file, slot, done: 0 })
-            })
-        } else {
-            let created = Writer::create(control, &process::header(Kind::Thread, &self.name));
-            created.ok().flatten().map_or(Tape::Absent, Tape::Writing)
-        };
+        if !control.is_replay() {
+            let created = Writer::create(control, &process::header(Kind::Thread, &self.name.get()));
+            self.writer.replace(created.ok().flatten());
+        } else if let Some(slot) = control.find(self.id()).filter(|slot| slot.claim()) {
+            let file = Mapped::open(control, self.id());
+            self.reader.set(Some(Reader { rest: file.records, slot, done: 0 }));
+            self.file.set(Some(file));
+        }
+        self.is_open.set(true);
+    }
+
+    /// Counts a new thread or process.
+    fn count_child(&self) {
+        self.children.update(|children| children + 1);
+    }
+
+    fn name_of_last_child(&self) -> Name {
+        self.name.get().child(self.children.get())
     }
 
     /// Records that the thread has no more events. In a replay, checks that.
     pub(crate) fn end(&self) {
-        if let Tape::Writing(writer) = &self.tape {
+        // If a signal handler exits in the middle of a record, the tape ends as that of an interrupted thread.
+        let Ok(writer) = self.writer.try_borrow() else { return };
+        if let Some(writer) = &*writer {
             writer.set_ending(Ending::Exited(0));
         } else if process::is_started()
             && let Some(slot) = control::get().find(self.id())
@@ -111,22 +128,22 @@ impl Thread {
 
 /// The calling thread's state; `None` if relive has not seen the thread start.
 #[inline]
-pub(crate) fn current() -> Option<&'static mut Thread> {
+pub(crate) fn current() -> Option<&'static Thread> {
     let key = KEY.load(Ordering::Relaxed).checked_sub(1)?;
-    // SAFETY: the key holds null or this thread's state. No caller keeps the reference across another call.
-    unsafe { libc::pthread_getspecific(key).cast::<Thread>().as_mut() }
+    // SAFETY: the key holds null or this thread's state.
+    unsafe { libc::pthread_getspecific(key).cast::<Thread>().as_ref() }
 }
 
 /// The calling thread's state, with its tape opened.
 #[inline]
-pub(crate) fn with_tape() -> &'static mut Thread {
+pub(crate) fn with_tape() -> &'static Thread {
     let Some(thread) = current() else {
         control::get().refuse(format_args!(
             "a thread that neither pthread_create nor thrd_create has started uses a shared object; let a thread of the \
              program do that"
         ))
     };
-    if matches!(thread.tape, Tape::Unopened) {
+    if !thread.is_open.get() {
         thread.open_tape(control::get());
     }
     thread
@@ -153,15 +170,16 @@ unsafe extern "C" fn destroy(state: *mut c_void) {
     const PTHREAD_DESTRUCTOR_ITERATIONS: u32 = 4;
     // SAFETY: the key held this thread's state, and nothing uses the state or its tape after the last round.
     unsafe {
-        let thread = &mut *state.cast::<Thread>();
-        thread.destructions += 1;
-        if thread.destructions < PTHREAD_DESTRUCTOR_ITERATIONS {
+        let thread = &*state.cast::<Thread>();
+        thread.destructions.update(|count| count + 1);
+        if thread.destructions.get() < PTHREAD_DESTRUCTOR_ITERATIONS {
             libc::pthread_setspecific(KEY.load(Ordering::Relaxed) - 1, state);
             return;
         }
         thread.end();
-        if let Tape::Reading(reader) = core::mem::replace(&mut thread.tape, Tape::Absent) {
-            reader.file.close();
+        thread.writer.take();
+        if let Some(file) = thread.file.take() {
+            file.close();
         }
         syscall::munmap(state as usize, size_of::<Thread>());
     }
@@ -169,14 +187,21 @@ unsafe extern "C" fn destroy(state: *mut c_void) {
 
 extern "C" fn before_fork() {
     if let Some(thread) = current() {
-        thread.children += 1;
+        thread.count_child();
     }
 }
 
 extern "C" fn in_forked_child() {
     if let Some(thread) = current() {
-        (thread.name, thread.children, thread.tape) = (thread.name.child(thread.children), 0, Tape::Unopened);
-        process::become_forked_child(thread.name);
+        thread.name.set(thread.name_of_last_child());
+        thread.children.set(0);
+        // A signal handler may have forked in the middle of a record.
+        if let Ok(mut writer) = thread.writer.try_borrow_mut() {
+            *writer = None;
+        }
+        thread.reader.set(None);
+        thread.is_open.set(false);
+        process::become_forked_child(thread.name.get());
     }
 }
 
@@ -194,8 +219,8 @@ unsafe extern "C" fn run(state: *mut c_void) -> *mut c_void {
 fn create(start: Start, argument: *mut c_void, real: impl FnOnce(Start, *mut c_void) -> c_int) -> c_int {
     set_up();
     let name = current().map(|creator| {
-        creator.children += 1;
-        creator.name.child(creator.children)
+        creator.count_child();
+        creator.name_of_last_child()
     });
     let Some(state) = name.and_then(|name| Thread::allocate(name, Some((start, argument)))) else {
         return real(start, argument);

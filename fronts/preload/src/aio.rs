@@ -90,7 +90,7 @@ unsafe fn publish(block: usize, result: isize) {
 }
 
 /// Starts a request. Returns 0 or an error number.
-unsafe fn request(locked: &Locked, block: *mut Aiocb, how: c_int, list: Option<usize>) -> c_int {
+unsafe fn request(locked: &mut Locked, block: *mut Aiocb, how: c_int, list: Option<usize>) -> c_int {
     // SAFETY: the pointer is a live block that the program passed.
     unsafe {
         let (fd, event) = ((*block).fd, Some((*block).event));

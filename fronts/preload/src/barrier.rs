@@ -60,7 +60,7 @@ unsafe extern "C" fn wait(barrier: Object, pc: usize) -> c_int {
             let operation = |kind| Operation { kind, object: barrier.addr(), pc, details };
             replay::enter(Kind::Arrive, pc);
             operation(Kind::Arrive).completed();
-            thread::current().parties = parties;
+            thread::current().parties.set(parties);
             replay::leave(Kind::Arrive, &[cell], false);
             operation(Kind::Depart).requested();
             replay::enter(Kind::Depart, pc);

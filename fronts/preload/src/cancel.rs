@@ -81,7 +81,7 @@ pub(crate) unsafe fn enter(frame: *mut Frame, unwound: unsafe extern "C" fn(*mut
         let Some(thread) = thread::current_if_known() else { return false };
         let count = thread.count_call(false);
         (*frame).scratch[COUNT] = count as usize | (thread.events() as usize) << EVENTS_BIT;
-        (*frame).scratch[HANDLED] = thread.signals.delivered as usize;
+        (*frame).scratch[HANDLED] = thread.signals.delivered.get() as usize;
         if mode == Mode::Replay {
             return was_cancelled(count);
         }
@@ -154,7 +154,7 @@ pub(crate) unsafe fn mask_restored(frame: *mut Frame, waits: bool) {
 unsafe fn was_interrupted(frame: *mut Frame) -> bool {
     // SAFETY: guaranteed by the caller.
     let before = unsafe { (*frame).scratch[HANDLED] };
-    before != NOT_SEEN && thread::current_if_known().is_some_and(|t| t.signals.delivered as usize != before)
+    before != NOT_SEEN && thread::current_if_known().is_some_and(|t| t.signals.delivered.get() as usize != before)
 }
 
 /// Records the result of a call that a signal interrupted, because the kernel will not interrupt it in replay. `sleeps`
@@ -202,7 +202,7 @@ pub(crate) fn cancel_self(pc: usize) -> usize {
     replay::enter(Kind::ThreadExit, pc);
     replay::leave(Kind::ThreadExit, &[internal(Internal::Signals)], false);
     if let Some(thread) = thread::current_if_known() {
-        thread.ending = true;
+        thread.ending.set(true);
         schedule::cancellation_begins(thread);
     }
     // SAFETY: a thread may cancel itself. Deferred cancellation only sets a flag.
@@ -224,10 +224,10 @@ pub(crate) unsafe fn unwinding(frame: *mut Frame) -> bool {
     // SAFETY: guaranteed by the caller.
     let forced = unsafe { (*frame).result } & FORCED != 0;
     // Neither an exception nor `pthread_exit` is a cancellation.
-    if thread.ending || !forced {
+    if thread.ending.get() || !forced {
         return false;
     }
-    thread.ending = true;
+    thread.ending.set(true);
     // SAFETY: guaranteed by the caller.
     let entered = unsafe { (*frame).scratch[COUNT] };
     let inside = (thread.events() as u32).wrapping_sub((entered >> EVENTS_BIT) as u32);
@@ -252,13 +252,13 @@ pub(crate) unsafe extern "C" fn unwound(frame: *mut Frame) {
 /// uncounted point. Records and reports the last case, which cannot be replayed.
 pub(crate) fn thread_unwound() {
     let Some(thread) = thread::current_if_known() else { return };
-    if mode() != Mode::Record || thread.ending || unsupported::has_ended() {
+    if mode() != Mode::Record || thread.ending.get() || unsupported::has_ended() {
         return;
     }
     record::note(Record::Cancelled { calls: UNKNOWN_CALL });
     log::line(format_args!(
         "thread {} was cancelled in a call that is not recorded; a replay will not get past this point",
-        thread.index
+        thread.index.get()
     ));
 }
 
@@ -345,7 +345,7 @@ unsafe extern "C" fn set_type(kind: c_int, old: *mut c_int, pc: usize) -> c_int 
 
 unsafe extern "C" fn before_exit(_: usize, _: usize, _: usize, _: usize, _: usize, _pc: usize) -> usize {
     if let Some(thread) = thread::current_if_known() {
-        thread.ending = true;
+        thread.ending.set(true);
     }
     real::at::exit_thread.address()
 }
@@ -357,7 +357,7 @@ detour!(
 
 unsafe extern "C" fn before_c11_exit(_: usize, _: usize, _: usize, _: usize, _: usize, _pc: usize) -> usize {
     if let Some(thread) = thread::current_if_known() {
-        thread.ending = true;
+        thread.ending.set(true);
     }
     real::at::c11_exit_thread.address()
 }

@@ -50,7 +50,7 @@ static LOCK: ForkSafeLock = ForkSafeLock::new();
 static HOLDER: AtomicU32 = AtomicU32::new(0);
 
 fn own_id() -> u32 {
-    thread::current_if_known().map_or(0, |t| t.libc_tid)
+    thread::current_if_known().map_or(0, |t| t.libc_tid.get())
 }
 
 fn holds() -> bool {

@@ -114,14 +114,14 @@ fn reset_after_fork() {
 }
 
 /// Runs `use_it` with the lock held.
-pub(crate) fn with<R>(use_it: impl FnOnce(&Locked) -> R) -> R {
+pub(crate) fn with<R>(use_it: impl FnOnce(&mut Locked) -> R) -> R {
     reset_after_fork();
     // SAFETY: the interceptors have the signatures of the functions that they interpose.
     unsafe {
         let lock: OnMutex = core::mem::transmute(mutex::pthread_mutex_lock as *const ());
         let unlock: OnMutex = core::mem::transmute(mutex::pthread_mutex_unlock as *const ());
         lock(JOB_QUEUE.mutex.get());
-        let result = use_it(&Locked(&JOB_QUEUE));
+        let result = use_it(&mut Locked(&JOB_QUEUE));
         unlock(JOB_QUEUE.mutex.get());
         result
     }
@@ -151,14 +151,13 @@ pub(crate) unsafe fn deadline(after: *const [i64; 2]) -> Deadline {
 }
 
 impl Locked {
-    #[expect(clippy::mut_from_ref, reason = "the lock is held, and no two uses of the table overlap")]
-    fn table(&self) -> &mut Table {
-        // SAFETY: the lock is held; each use ends before the next begins.
+    fn table(&mut self) -> &mut Table {
+        // SAFETY: the lock is held, and only a wait, which also borrows this proof, releases it.
         unsafe { &mut *self.0.table.get() }
     }
 
     /// Waits until a job completes. Returns `false` if the deadline has passed.
-    pub(crate) fn wait(&self, until: Deadline) -> bool {
+    pub(crate) fn wait(&mut self, until: Deadline) -> bool {
         const DISABLED: c_int = 1;
         let mut before = 0;
         // SAFETY: the interceptors have these signatures. Cancellation is disabled, because nothing may unwind through
@@ -181,7 +180,7 @@ impl Locked {
     }
 
     /// Wakes all waiters.
-    fn wake(&self) {
+    fn wake(&mut self) {
         // SAFETY: the interceptor has this signature.
         unsafe {
             let wake: OnCondition = core::mem::transmute(condition::pthread_cond_broadcast as *const ());
@@ -190,7 +189,7 @@ impl Locked {
     }
 
     /// Allocates a list for the requests that follow. Returns `None` if there are too many lists.
-    pub(crate) fn list(&self, event: Option<SigEvent>) -> Option<usize> {
+    pub(crate) fn list(&mut self, event: Option<SigEvent>) -> Option<usize> {
         let lists = &mut self.table().lists;
         let index = lists.iter().position(Option::is_none)?;
         // The initial count keeps the list open until its last request has been submitted.
@@ -199,7 +198,7 @@ impl Locked {
     }
 
     /// Decrements the count of a list. Returns the list's notification if the count reached zero.
-    pub(crate) fn release_list(&self, list: usize) -> Option<SigEvent> {
+    pub(crate) fn release_list(&mut self, list: usize) -> Option<SigEvent> {
         let slot = &mut self.table().lists[list];
         let list = slot.as_mut()?;
         list.left -= 1;
@@ -210,7 +209,7 @@ impl Locked {
     }
 
     /// Starts a request in a new thread. Returns `false` if the table is full or the thread cannot be created.
-    pub(crate) fn begin(&self, job: Job) -> bool {
+    pub(crate) fn begin(&mut self, job: Job) -> bool {
         let table = self.table();
         let Some(index) = table.jobs.iter().position(Option::is_none) else { return false };
         table.made += 1;
@@ -232,11 +231,11 @@ impl Locked {
     }
 
     /// Whether any pending request satisfies `wanted`.
-    pub(crate) fn any(&self, wanted: impl Fn(&Job) -> bool) -> bool {
+    pub(crate) fn any(&mut self, wanted: impl Fn(&Job) -> bool) -> bool {
         self.table().jobs.iter().flatten().any(|(_, job)| wanted(job))
     }
 
-    fn runnable_job(&self, index: usize) -> Option<Job> {
+    fn runnable_job(&mut self, index: usize) -> Option<Job> {
         let jobs = &self.table().jobs;
         let (made, job) = jobs[index]?;
         let is_ahead = |&(other, before): &(u64, Job)| other < made && before.queue == job.queue;

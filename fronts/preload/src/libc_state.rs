@@ -25,7 +25,7 @@ pub(crate) fn thread_mode() -> Mode {
         mode => match thread::current_if_known() {
             None => Mode::Off,
             Some(thread) => {
-                if thread.forking.is_some() {
+                if thread.forking.get().is_some() {
                     lifecycle::init_fork_child(thread);
                 }
                 mode
@@ -39,7 +39,8 @@ pub(crate) fn thread_mode() -> Mode {
 #[inline]
 pub(crate) fn multithreaded_mode() -> Mode {
     let mode = thread_mode();
-    let is_single_threaded = || thread::current_if_known().is_some_and(|t| t.was_always_single_threaded());
+    let is_single_threaded =
+        || thread::current_if_known().is_some_and(relive_rt::state::thread::Thread::was_always_single_threaded);
     if mode == Mode::Off || is_single_threaded() { Mode::Off } else { mode }
 }
 

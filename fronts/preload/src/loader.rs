@@ -43,7 +43,7 @@ pub(crate) struct Section {
 }
 
 fn own_id() -> u32 {
-    thread::current_if_known().map_or(0, |t| t.libc_tid)
+    thread::current_if_known().map_or(0, |t| t.libc_tid.get())
 }
 
 pub(crate) static LOADER: Section = Section::new(Internal::Loader);

@@ -31,7 +31,7 @@ pub(crate) fn is_absent_in_replay() -> bool {
 /// an entry for each module that has thread-local variables, and the replay lacks the library's plug-ins.
 #[inline]
 pub(crate) fn sizes_depend_on_library() -> bool {
-    mpi::role().is_contained() && thread::current_if_known().is_some_and(|thread| !thread.newborn.is_null())
+    mpi::role().is_contained() && thread::current_if_known().is_some_and(|thread| !thread.newborn.get().is_null())
 }
 
 /// Runs `MPI_Init` or `MPI_Finalize`. Changes that the program can see are made afterwards, as if by the program.

@@ -91,7 +91,7 @@ unsafe fn record_acquired(m: *mut Mutex, result: c_int) -> c_int {
 
 fn note_owner(m: *mut Mutex) {
     if let Some(t) = thread::current_if_known() {
-        Mutex::cell(m).last.store(object_clock::pack_event(t.index, 0), core::sync::atomic::Ordering::Relaxed);
+        Mutex::cell(m).last.store(object_clock::pack_event(t.index.get(), 0), core::sync::atomic::Ordering::Relaxed);
     }
 }
 

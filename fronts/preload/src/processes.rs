@@ -79,7 +79,7 @@ pub(crate) fn arrange() {
     }
     // A fork that bypassed the interceptor must not take the lock, because nothing would release it.
     extern "C" fn prepare_streams() {
-        let is_seen = thread::current_if_known().is_some_and(|thread| thread.forking.is_some());
+        let is_seen = thread::current_if_known().is_some_and(|thread| thread.forking.get().is_some());
         if is_seen && list::forking() {
             LOCKS_STREAMS.store(true, Ordering::Relaxed);
         }
@@ -158,8 +158,8 @@ fn starting(pc: usize) -> Option<ParentLink> {
             0
         }
     };
-    let link = ParentLink { parent: thread.index, child_number: thread.children, clock };
-    thread.children += 1;
+    let link = ParentLink { parent: thread.index.get(), child_number: thread.children.get(), clock };
+    thread.children.set(thread.children.get() + 1);
     Some(link)
 }
 
@@ -393,7 +393,9 @@ front!(
 unsafe extern "C" fn quick_exit_front(code: c_int, pc: usize) {
     lifecycle::exiting(code as u32, pc);
     match mode() {
-        Mode::Record => chunk::note_end(end::EXITED, code as u32, thread::current_if_known().map_or(0, |t| t.index)),
+        Mode::Record => {
+            chunk::note_end(end::EXITED, code as u32, thread::current_if_known().map_or(0, |t| t.index.get()));
+        }
         // `exit` waits for the other threads after the library destructors. `quick_exit` runs none, so wait here.
         Mode::Replay => lifecycle::ended(),
         Mode::Off => {}

@@ -163,7 +163,7 @@ pub(crate) unsafe fn release_rwlock(lock: Object, clocks: impl Clocks, pc: usize
 
 fn record_release(lock: Object, clocks: impl Clocks) {
     let (w, r) = (clocks(lock, WRITERS), clocks(lock, READERS));
-    let is_writer = thread::current_if_known().is_some_and(|t| field(lock, CURRENT_WRITER) == t.libc_tid);
+    let is_writer = thread::current_if_known().is_some_and(|t| field(lock, CURRENT_WRITER) == t.libc_tid.get());
     if is_writer {
         record::shared_joining(&w.clock, r.clock.load(Ordering::Acquire), Kind::RwUnlock);
     } else {

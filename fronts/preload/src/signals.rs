@@ -129,7 +129,7 @@ unsafe extern "C" fn before_handler(frame: *mut Frame) -> usize {
         Action::StartsHandler(number as u32).report();
         let flags = disposition.flags.load(Ordering::Relaxed);
         if let Some(thread) = thread::current_if_known() {
-            thread.signals.restarts = flags & SA_RESTART != 0;
+            thread.signals.restarts.set(flags & SA_RESTART != 0);
         }
         masks::enter_handler(number as u32, flags & SA_NODEFER == 0, &mut *(context as *mut Context));
         if flags & SA_RESETHAND != 0 {
@@ -185,8 +185,7 @@ fn act_by_default(info: &Info) {
 /// passthrough operation when a thread sends a signal to itself. A jump out of the handler also abandons that
 /// operation. Returns the flag bit that restores passthrough.
 fn suspend_passthrough() -> usize {
-    let was_passthrough =
-        thread::current_if_known().is_some_and(|thread| core::mem::replace(&mut thread.passthrough, false));
+    let was_passthrough = thread::current_if_known().is_some_and(|thread| thread.passthrough.replace(false));
     if was_passthrough { WAS_PASSTHROUGH } else { 0 }
 }
 
@@ -203,7 +202,7 @@ unsafe extern "C" fn after_handler(frame: *mut Frame) -> usize {
         if (*frame).scratch[HANDLER_FLAGS] & WAS_PASSTHROUGH != 0
             && let Some(thread) = thread::current_if_known()
         {
-            thread.passthrough = true;
+            thread.passthrough.set(true);
         }
         restore_visibility((*frame).scratch[HANDLER_FLAGS]);
         if (*frame).scratch[HANDLER_FLAGS] & WAS_IN_ALLOCATOR != 0 {
@@ -297,7 +296,7 @@ fn is_fault(info: &Info) -> bool {
 
 /// Whether the thread has just sent this signal to itself with `tgkill`, through `raise`, `abort` or `pthread_kill`.
 fn is_sent_here(info: &Info, thread: &Thread, call: Option<Interrupted>) -> bool {
-    let us = [u64::from(control::pid()), u64::from(thread.tid), info.number as u64];
+    let us = [u64::from(control::pid()), u64::from(thread.tid.get()), info.number as u64];
     // A replay of a recorded environment does not send job control signals, so their delivery must be recorded.
     let is_job_control = JOB_CONTROL.contains(&info.number) && control::has_environment();
     // Only the call's arguments are still in the registers. `pthread_sigqueue` has the same ones, hence the test of
@@ -318,7 +317,7 @@ fn recurs_in_replay(info: &Info, thread: &Thread, pc: usize, call: Option<Interr
     else {
         return false;
     };
-    let (pid, tid, number) = (u64::from(control::pid()), u64::from(thread.tid), info.number as u64);
+    let (pid, tid, number) = (u64::from(control::pid()), u64::from(thread.tid.get()), info.number as u64);
     match call.result as isize {
         syscall::EPIPE => number == SIGPIPE,
         syscall::EFBIG => number == SIGXFSZ,

@@ -31,11 +31,10 @@ use list::Filter;
 use relive_order::Kind;
 use relive_rt::Mode;
 use relive_rt::environment::ordering::io;
-use relive_rt::environment::output::prints;
 use relive_rt::gate::imposed;
 use relive_rt::gate::{kernel_clock, replay};
 use relive_rt::state::object_clock::{Internal, internal};
-use relive_rt::state::thread;
+use relive_rt::state::{replay_options, thread};
 use relive_sys::interpose::trampoline::{FORCED, Frame};
 use stream::File;
 
@@ -177,7 +176,7 @@ unsafe extern "C" fn step(call: *mut Operating) -> usize {
 
 #[inline(always)]
 fn on(call: &mut Operating, which: Which) -> usize {
-    if prints::may_be_added()
+    if replay_options::prints_may_be_added()
         && thread_mode() == Mode::Replay
         && let Some(print) = print::mark_of(call, stream_of(call, which))
     {
@@ -315,7 +314,7 @@ fn leave_list(call: &Operating) {
 /// Replays the event that follows a cancellation.
 fn cancelled_again(pc: usize) {
     if let Some(thread) = thread::current_if_known() {
-        thread.ending = true;
+        thread.ending.set(true);
         replay::enter(Kind::ThreadExit, pc);
         replay::leave(Kind::ThreadExit, &[internal(Internal::Signals)], false);
     }

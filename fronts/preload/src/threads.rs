@@ -71,10 +71,10 @@ pub(crate) unsafe extern "C" fn before_create(frame: *mut Frame) -> usize {
             thread_stacks::give_back(stack);
         } else {
             // SAFETY: the child's thread state was just created. The attributes are null or the program's.
-            frame.args[1] = unsafe { stack::give(&mut *child, stack, frame.args[1] as Object) };
+            frame.args[1] = unsafe { stack::give(&*child, stack, frame.args[1] as Object) };
             if frame.scratch[STATE] & DETACHED != 0 {
                 // SAFETY: as above.
-                thread_stacks::starts_detached(unsafe { &mut *child });
+                thread_stacks::starts_detached(unsafe { &*child });
             }
         }
     }
@@ -110,7 +110,7 @@ pub(crate) fn prepare(frame: &mut Frame, start: usize, attributes: Object, real:
             frame.scratch[CHILD] = child as usize;
             // SAFETY: the child's thread state was just created. The attributes are null or the program's.
             unsafe {
-                (*child).start = [frame.args[start], frame.args[start + 1]];
+                (*child).start.set([frame.args[start], frame.args[start + 1]]);
                 let held = signals::block_for_create(frame, child, attributes);
                 if !attributes.is_null() {
                     frame.args[1] = held.addr();
@@ -166,7 +166,7 @@ unsafe extern "C" fn before_run(frame: *mut Frame) -> usize {
     // SAFETY: `frame` is the trampoline's live frame. Its argument is the thread state from `before_create`, which owns
     // the runtime stack.
     unsafe {
-        runtime_stack::install((*((*frame).args[0] as lifecycle::Child)).runtime_stack);
+        runtime_stack::install((*((*frame).args[0] as lifecycle::Child)).runtime_stack.get());
         // Keep nothing on this stack across the call, because the thread state's address differs in replay.
         let start = runtime_stack::run(begin, frame.addr(), 0, 0, 0, 0);
         if runtime_stack::is_installed() {
@@ -186,7 +186,7 @@ unsafe extern "C" fn begin(frame: usize, _: usize, _: usize, _: usize, _: usize)
     // SAFETY: guaranteed by the caller. The frame's argument is the thread state.
     unsafe {
         let child = (*frame).args[0] as lifecycle::Child;
-        let [start, argument] = (*child).start;
+        let [start, argument] = (*child).start.get();
         lifecycle::thread_started(child, real::thread_self());
         signals::started((*child).start_mask.take());
         forget_specific();
@@ -256,7 +256,7 @@ pub(crate) unsafe fn before_any_join(frame: *mut Frame, real: &Real, blocking: &
     frame.scratch[CHILD] = thread::find(frame.args[0]).map_or(0, |t| t as usize);
     if mode() != Mode::Replay {
         if let Some(thread) = thread::current_if_known() {
-            thread.joining = frame.scratch[CHILD] as lifecycle::Child;
+            thread.joining.set(frame.scratch[CHILD] as lifecycle::Child);
         }
         return match imposed::attempt(Kind::Join, frame.pc) {
             Attempt::Free => real.address(),
@@ -278,7 +278,7 @@ pub(crate) unsafe fn before_any_join(frame: *mut Frame, real: &Real, blocking: &
     if let Some(child) = unsafe { (frame.scratch[CHILD] as lifecycle::Child).as_ref() } {
         let wait = if core::ptr::eq(real, blocking) { Wait::Forever } else { Wait::MayFail };
         let details = || Details { wait, ..Details::default() };
-        Operation { kind: Kind::Join, object: child.index as usize, pc: frame.pc, details }.requested();
+        Operation { kind: Kind::Join, object: child.index.get() as usize, pc: frame.pc, details }.requested();
     }
     blocking.address()
 }
@@ -292,7 +292,7 @@ pub(crate) unsafe extern "C" fn after_any_join(frame: *mut Frame) -> usize {
     let child = frame.scratch[CHILD] as lifecycle::Child;
     let result = frame.result as c_int;
     if let Some(thread) = thread::current_if_known() {
-        thread.joining = core::ptr::null_mut();
+        thread.joining.set(core::ptr::null_mut());
     }
     heap::set_defer_frees(false);
     match mode() {
@@ -360,7 +360,7 @@ unsafe extern "C" fn set_name(handle: usize, name: *const c_char, _pc: usize) ->
     unsafe {
         let result = real::set_name(handle, name);
         if let (0, Some(thread_state)) = (result, thread::find(handle)) {
-            Action::NamesThread((*thread_state).index, core::ffi::CStr::from_ptr(name)).report();
+            Action::NamesThread((*thread_state).index.get(), core::ffi::CStr::from_ptr(name)).report();
         }
         result
     }

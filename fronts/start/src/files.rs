@@ -9,7 +9,7 @@
 
 use crate::saved_files::{self, Entry};
 use crate::scratch;
-use core::cell::UnsafeCell;
+use core::cell::{Cell, RefCell};
 use core::ffi::CStr;
 use core::mem::offset_of;
 use relive_patch::handover::Handover;
@@ -34,42 +34,41 @@ const NONE: usize = usize::MAX;
 /// The file settings read from the session.
 struct Files {
     /// The folder under which paths are resolved; empty for the machine's root.
-    root: [u8; FOLDER_BYTES_MAX + ROOT.len()],
-    root_bytes: usize,
+    root: RefCell<[u8; FOLDER_BYTES_MAX + ROOT.len()]>,
+    root_bytes: Cell<usize>,
     /// The path of relive's library: the first entry of `LD_PRELOAD`.
-    library: &'static [u8],
+    library: Cell<&'static [u8]>,
     /// That library's descriptor while the loader has it open.
-    own: usize,
+    own: Cell<usize>,
     /// The descriptor that the loader opened last, with what the recording found there.
-    last: Option<(usize, Entry)>,
+    last: Cell<Option<(usize, Entry)>>,
     /// That file is the loader's cache.
-    is_last_cache: bool,
+    is_last_cache: Cell<bool>,
     /// The path of the control block.
-    control: &'static [u8],
+    control: Cell<&'static [u8]>,
     /// The offset of the list of packed files in the control block, and its length.
-    list: [u64; 2],
+    list: Cell<[u64; 2]>,
 }
 
 /// A wrapper for a global. The process has only one thread while the starter is active.
-struct SingleThreaded(UnsafeCell<Files>);
+struct SingleThreaded(Files);
 
 // SAFETY: no second thread exists before the runtime takes over, and the system call handler is not reentered.
 unsafe impl Sync for SingleThreaded {}
 
-static FILES: SingleThreaded = SingleThreaded(UnsafeCell::new(Files {
-    root: [0; FOLDER_BYTES_MAX + ROOT.len()],
-    root_bytes: 0,
-    library: &[],
-    own: NONE,
-    last: None,
-    is_last_cache: false,
-    control: b"\0",
-    list: [0; 2],
-}));
+static FILES: SingleThreaded = SingleThreaded(Files {
+    root: RefCell::new([0; FOLDER_BYTES_MAX + ROOT.len()]),
+    root_bytes: Cell::new(0),
+    library: Cell::new(&[]),
+    own: Cell::new(NONE),
+    last: Cell::new(None),
+    is_last_cache: Cell::new(false),
+    control: Cell::new(b"\0"),
+    list: Cell::new([0; 2]),
+});
 
-fn files() -> &'static mut Files {
-    // SAFETY: there is one thread, and no caller keeps the reference across a call of another function here.
-    unsafe { &mut *FILES.0.get() }
+fn files() -> &'static Files {
+    &FILES.0
 }
 
 /// A buffer for a path with the root folder prepended.
@@ -88,10 +87,10 @@ pub(crate) fn start(handover: &mut Handover) -> RecordedAuxv {
     let value =
         |name: &str| entries().find_map(|e| e.to_bytes_with_nul().strip_prefix(name.as_bytes())?.strip_prefix(b"="));
     if let Some(preloaded) = value("LD_PRELOAD") {
-        files().library = preloaded.split(|&byte| matches!(byte, b':' | b' ' | 0)).next().unwrap_or(&[]);
+        files().library.set(preloaded.split(|&byte| matches!(byte, b':' | b' ' | 0)).next().unwrap_or(&[]));
     }
-    files().control = value(ENV_CONTROL).unwrap_or(b"\0");
-    if let Some(control) = open_control(files().control, syscall::O_RDONLY) {
+    files().control.set(value(ENV_CONTROL).unwrap_or(b"\0"));
+    if let Some(control) = open_control(files().control.get(), syscall::O_RDONLY) {
         let session_mode = read_settings(control);
         if let Some(session_mode) = session_mode {
             let link = value(ENV_LINK).and_then(|text| text.strip_suffix(b"\0"));
@@ -125,7 +124,7 @@ pub(crate) fn open_control(path: &[u8], flags: u32) -> Option<u32> {
 
 /// Sends an encoded request to the launcher, and returns the descriptor with which it replies.
 pub(crate) fn ask_launcher(request: &[u8]) -> Option<u32> {
-    request_fd(files().control, request)
+    request_fd(files().control.get(), request)
 }
 
 /// Like [`ask_launcher`], for the session whose control block has the path `control`.
@@ -147,17 +146,15 @@ fn read_settings(control: u32) -> Option<u32> {
     if flags & flag::PACKED != 0 {
         let length = u32::from_le_bytes(field(control, offset_of!(Control, source_len))?) as usize;
         let files = files();
-        for (value, at) in
-            files.list.iter_mut().zip([offset_of!(Control, files_offset), offset_of!(Control, files_count)])
-        {
-            *value = u64::from_le_bytes(field(control, at)?);
-        }
-        let folder = files.root.get_mut(..length)?;
+        let word = |at| field(control, at).map(u64::from_le_bytes);
+        files.list.set([word(offset_of!(Control, files_offset))?, word(offset_of!(Control, files_count))?]);
+        let mut root = files.root.borrow_mut();
+        let folder = root.get_mut(..length)?;
         if syscall::read_at(control, folder, offset_of!(Control, source) as u64) != length as isize {
             return None;
         }
-        files.root_bytes = length + ROOT.len();
-        files.root.get_mut(length..files.root_bytes)?.copy_from_slice(ROOT.as_bytes());
+        files.root_bytes.set(length + ROOT.len());
+        root.get_mut(length..files.root_bytes.get())?.copy_from_slice(ROOT.as_bytes());
     }
     (flags & flag::ENVIRONMENT != 0).then_some(mode)
 }
@@ -177,12 +174,17 @@ fn real<'a>(path: &'a CStr, buffer: &'a mut Buffer) -> &'a [u8] {
     }
     let (files, name) = (files(), path.to_bytes());
     let kernels = [&b"/proc/"[..], b"/dev/", b"/sys/"].iter().any(|folder| name.starts_with(folder));
-    if files.root_bytes == 0 || !name.starts_with(b"/") || kernels || name == files.library || name.len() >= PATH_MAX {
+    if files.root_bytes.get() == 0
+        || !name.starts_with(b"/")
+        || kernels
+        || name == files.library.get()
+        || name.len() >= PATH_MAX
+    {
         return path.to_bytes_with_nul();
     }
-    let absolute = &mut buffer[..=files.root_bytes + name.len()];
-    absolute[..files.root_bytes].copy_from_slice(&files.root[..files.root_bytes]);
-    absolute[files.root_bytes..].copy_from_slice(path.to_bytes_with_nul());
+    let absolute = &mut buffer[..=files.root_bytes.get() + name.len()];
+    absolute[..files.root_bytes.get()].copy_from_slice(&files.root.borrow()[..files.root_bytes.get()]);
+    absolute[files.root_bytes.get()..].copy_from_slice(path.to_bytes_with_nul());
     absolute
 }
 
@@ -209,7 +211,7 @@ pub(crate) fn known<'a>(name: &'a CStr, fd: u32, path: &'a mut [u8]) -> &'a [u8]
     let Some(path) = syscall::path_of(fd, path) else { return name.to_bytes() };
     saved_files::save_canonical(name, fd, path);
     let files = files();
-    path.strip_prefix(&files.root[..files.root_bytes]).unwrap_or(path)
+    path.strip_prefix(&files.root.borrow()[..files.root_bytes.get()]).unwrap_or(path)
 }
 
 /// Performs a system call of the loader whose argument number `index` is a path.
@@ -223,14 +225,14 @@ pub(crate) unsafe fn by_name(number: usize, index: usize, arguments: [usize; 6],
     unsafe {
         let path = CStr::from_ptr(arguments[index] as *const _);
         if !path.is_empty() {
-            if path.to_bytes() != files().library && saved_files::was_missing(path) {
+            if path.to_bytes() != files().library.get() && saved_files::was_missing(path) {
                 return ENOENT;
             }
             given[index] = real(path, &mut buffer).as_ptr().addr();
         }
         let [first, second, third, fourth, fifth, sixth] = given;
         let mut result = syscall6(number, first, second, third, fourth, fifth, sixth);
-        if result == EACCES && matches!(number, OPEN | OPENAT) && path.to_bytes() == files().library {
+        if result == EACCES && matches!(number, OPEN | OPENAT) && path.to_bytes() == files().library.get() {
             result = ask_launcher(&FdRequest::Library.to_bytes()).map_or(EACCES, |fd| fd as isize);
         }
         let had_folder = || saved_files::find(path).is_some_and(|entry| entry.source == source::FOLDER);
@@ -240,10 +242,10 @@ pub(crate) unsafe fn by_name(number: usize, index: usize, arguments: [usize; 6],
         match (number, u32::try_from(result)) {
             (OPEN | OPENAT, Ok(fd)) => {
                 note(path, fd, handover);
-                files().last = saved_files::find(path).map(|entry| (fd as usize, entry));
-                files().is_last_cache = path.to_bytes() == LOADER_CACHE.as_bytes();
-                if path.to_bytes() == files().library {
-                    files().own = fd as usize;
+                files().last.set(saved_files::find(path).map(|entry| (fd as usize, entry)));
+                files().is_last_cache.set(path.to_bytes() == LOADER_CACHE.as_bytes());
+                if path.to_bytes() == files().library.get() {
+                    files().own.set(fd as usize);
                 }
             }
             (NEWFSTATAT, Ok(0)) if path.is_empty() => as_recorded(first, third),
@@ -279,8 +281,8 @@ pub(crate) unsafe fn by_descriptor(arguments: [usize; 6]) -> isize {
 unsafe fn as_recorded(fd: usize, stat: usize) {
     // SAFETY: guaranteed by the caller; `struct stat` begins with the device and the inode.
     let identity = unsafe { &mut *(stat as *mut [u64; 2]) };
-    let (control, list) = (files().control, files().list);
-    if fd == files().own {
+    let (control, list) = (files().control.get(), files().list.get());
+    if fd == files().own.get() {
         *identity = [u64::MAX; 2];
         return;
     }
@@ -304,14 +306,14 @@ unsafe fn as_recorded(fd: usize, stat: usize) {
 }
 
 fn last_opened(fd: usize) -> Option<Entry> {
-    let (last, entry) = files().last?;
+    let (last, entry) = files().last.get()?;
     (last == fd).then_some(entry)
 }
 
 /// The size that the loader's cache had in the recording, if `fd` is open on it.
 pub(crate) fn recorded_cache_bytes(fd: usize) -> Option<usize> {
     let entry = last_opened(fd)?;
-    files().is_last_cache.then_some(entry.version[0] as usize)
+    files().is_last_cache.get().then_some(entry.version[0] as usize)
 }
 
 /// Begins the list with the working directory, by which a replay understands relative paths.
@@ -323,7 +325,7 @@ fn note_working_folder(handover: &mut Handover) {
 
 fn note(path: &CStr, fd: u32, handover: &mut Handover) {
     if !handover.opened.list.is_null()
-        && path.to_bytes() != files().library
+        && path.to_bytes() != files().library.get()
         && let Some(stat) = syscall::file_stat(fd)
     {
         saved_files::opened(path, fd, &stat);
@@ -334,7 +336,7 @@ fn note(path: &CStr, fd: u32, handover: &mut Handover) {
 
 fn note_as(path: &CStr, identity: [u64; 5], handover: &mut Handover) {
     let name = path.to_bytes();
-    if handover.opened.list.is_null() || name == files().library {
+    if handover.opened.list.is_null() || name == files().library.get() {
         return;
     }
     let mut folder = [0; PATH_MAX];
@@ -362,10 +364,10 @@ pub(crate) fn absolute<'a>(path: &'a CStr, folder: &'a mut [u8; PATH_MAX]) -> [&
 /// for any other mapping.
 pub(crate) fn map_own_library(arguments: &[usize; 6]) -> Option<isize> {
     let [_, length, protection, flags, fd, offset] = *arguments;
-    if fd != files().own || length > OWN.len() {
+    if fd != files().own.get() || length > OWN.len() {
         return None;
     }
-    files().own = NONE;
+    files().own.set(NONE);
     // SAFETY: this is a new mapping in a range that is reserved for it.
     Some(unsafe { syscall6(MMAP, OWN.start, length, protection, flags | MAP_FIXED_NOREPLACE, fd, offset) })
 }

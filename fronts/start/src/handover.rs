@@ -27,7 +27,10 @@ fn is(entry: &CStr, name: &str) -> bool {
 }
 
 /// Maps and fills the handover, except for the program's path. Also returns the recorded auxiliary vector entries.
-pub(crate) fn build(passed: &Passed) -> (&'static mut Handover, RecordedAuxv) {
+///
+/// # Safety
+/// Call it once.
+pub(crate) unsafe fn build(passed: &Passed) -> (&'static mut Handover, RecordedAuxv) {
     // SAFETY: environment entries are C strings.
     let texts = || passed.environment.iter().map(|&entry| unsafe { CStr::from_ptr(entry) });
     let session = || texts().filter(|entry| is_session(entry));

@@ -49,7 +49,7 @@ use vdso::is_in_vdso;
 /// The process id that the program sees: the recorded id when the environment is replayed.
 pub fn program_pid() -> u32 {
     if let Some(child) = process::vfork::child() {
-        child.recorded_pid
+        child.recorded_pid.get()
     } else if has_environment() && control::process_mode() == Mode::Replay {
         control::plan().process(control::process()).pid
     } else {
@@ -84,9 +84,9 @@ pub unsafe fn begin(auxiliary: *const [usize; 2]) {
         packed::record_opened(&handover.opened);
     }
     if let Some(thread) = thread::current_if_known() {
-        thread.runtime_stack = allocate_runtime_stack();
+        thread.runtime_stack.set(allocate_runtime_stack());
         // SAFETY: the stack lives as long as the thread state.
-        unsafe { runtime_stack::install(thread.runtime_stack) };
+        unsafe { runtime_stack::install(thread.runtime_stack.get()) };
     }
     // SAFETY: guaranteed by the caller.
     unsafe { vdso::start(auxiliary) };
@@ -348,8 +348,8 @@ pub unsafe fn call(number: usize, arguments: [usize; 6]) -> isize {
         signals::after_syscall::returns(thread, (number, &arguments, result), row, is_recorded, wait);
         if control::mode() == Mode::Replay {
             replayed::publish_if_done();
-        } else if jit::tsc_trap_pending(thread) {
-            jit::enable_tsc_trap(thread);
+        } else {
+            crate::gate::record::catch_up_with_tsc_trap(thread);
         }
         schedule::after_syscall(thread, number, &arguments, result);
         result
@@ -357,10 +357,10 @@ pub unsafe fn call(number: usize, arguments: [usize; 6]) -> isize {
 }
 
 /// The calling thread's state, if its system calls are being recorded or replayed.
-pub(crate) fn active_thread() -> Option<&'static mut Thread> {
+pub(crate) fn active_thread() -> Option<&'static Thread> {
     let thread = thread::current_if_known()?;
     lifecycle::init_fork_child(thread);
-    (control::mode() != Mode::Off && !thread.passthrough).then_some(thread)
+    (control::mode() != Mode::Off && !thread.passthrough.get()).then_some(thread)
 }
 
 /// Handles a call that the table marks as executed.
@@ -368,7 +368,7 @@ pub(crate) fn active_thread() -> Option<&'static mut Thread> {
 /// # Safety
 /// The arguments must be valid for the system call.
 #[inline(never)]
-unsafe fn execute(thread: &mut Thread, row: &Call, number: usize, arguments: &[usize; 6], effect: Effect) -> isize {
+unsafe fn execute(thread: &Thread, row: &Call, number: usize, arguments: &[usize; 6], effect: Effect) -> isize {
     if control::mode() == Mode::Replay {
         timed_waits::release_waiters();
     }
@@ -413,7 +413,7 @@ unsafe fn execute(thread: &mut Thread, row: &Call, number: usize, arguments: &[u
 ///
 /// # Safety
 /// The arguments must be valid for the system call.
-unsafe fn handle_rlimit(thread: &mut Thread, row: &Call, number: usize, arguments: &[usize; 6]) -> isize {
+unsafe fn handle_rlimit(thread: &Thread, row: &Call, number: usize, arguments: &[usize; 6]) -> isize {
     const RLIMIT_CORE: u32 = constants::RLIMIT_CORE as u32;
     const RLIMIT_NOFILE: u32 = constants::RLIMIT_NOFILE as u32;
     let [first, second, third, ..] = *arguments;

@@ -77,7 +77,7 @@ pub(super) unsafe fn reset_after_fork() {
 ///
 /// # Safety
 /// The arguments must be valid for the system call.
-pub(super) unsafe fn handle(thread: &mut Thread, number: usize, arguments: &[usize; 6]) -> isize {
+pub(super) unsafe fn handle(thread: &Thread, number: usize, arguments: &[usize; 6]) -> isize {
     shared_files::note(number, arguments);
     if matches!(number, SHMAT | SHMDT) {
         // SAFETY: guaranteed by the caller.
@@ -139,7 +139,7 @@ pub(super) unsafe fn map_unrecorded(arguments: &[usize; 6]) -> isize {
     mapped
 }
 
-unsafe fn record(thread: &mut Thread, number: usize, arguments: &[usize; 6]) -> isize {
+unsafe fn record(thread: &Thread, number: usize, arguments: &[usize; 6]) -> isize {
     let mut space = SPACE.lock_unordered();
     // SAFETY: guaranteed by the caller.
     unsafe {
@@ -165,8 +165,8 @@ unsafe fn record(thread: &mut Thread, number: usize, arguments: &[usize; 6]) -> 
         }
         // libc unmaps a thread's stack inside `pthread_join`, which must come after everything that the joined thread
         // did.
-        if !thread.joining.is_null() {
-            thread.join_clock((*thread.joining).clock_base());
+        if !thread.joining.get().is_null() {
+            thread.join_clock((*thread.joining.get()).clock_base());
         }
         record::shared_no_signals(&internal(Internal::Memory).clock, Kind::LibcCall);
         if let Some(file) = file {
@@ -231,7 +231,7 @@ fn replaced(number: usize, arguments: &[usize; 6], result: isize) {
 /// Records the mapping of a file, with its contents or its identity. Returns the file's clock if the mapping is shared.
 #[inline(never)] // Keeps its buffers out of the stack frame of every system call.
 unsafe fn record_file(
-    thread: &mut Thread,
+    thread: &Thread,
     space: &mut AddressSpace,
     arguments: &[usize; 6],
     result: isize,
@@ -289,7 +289,7 @@ unsafe fn record_file(
 
 /// Records the mapping of `held` bytes of a file with those bytes. Returns the file's clock if the mapping is shared.
 unsafe fn record_contents(
-    thread: &mut Thread,
+    thread: &Thread,
     &[_, _, protection, _, fd, offset]: &[usize; 6],
     result: isize,
     held: usize,
@@ -332,7 +332,7 @@ unsafe fn record_contents(
 
 /// Stops the recording with a message, because the program uses `what`, which replay could not reproduce.
 #[inline(never)] // Keeps its buffers out of the stack frame of every system call.
-pub(super) fn refuse(thread: &mut Thread, what: &str) {
+pub(super) fn refuse(thread: &Thread, what: &str) {
     log::line(format_args!("recording stopped: the program uses {what}; it goes on, the trace is valid up to here"));
     unsupported::end_here(thread);
 }

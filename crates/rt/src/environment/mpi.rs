@@ -47,10 +47,10 @@ pub mod values;
 mod windows;
 
 use crate::state::control::{self, Mode};
-use crate::state::thread::{self, Thread};
-use alloc::boxed::Box;
+use crate::state::thread::{self, Local, Thread};
 use alloc::vec::Vec;
 pub use contained::exchange;
+use core::cell::{Cell, OnceCell, RefCell};
 use core::sync::atomic::{AtomicBool, AtomicU8, Ordering};
 pub use interpose::{is_library, loaded_modules, modules_changed};
 pub use lifecycle::{Hooks, library_writes};
@@ -140,7 +140,7 @@ fn is_hybrid_format() -> bool {
 
 /// Whether the calling thread belongs to a rank, and is inside `dlopen` or `dlclose`.
 pub fn is_loading() -> bool {
-    known_state().is_some_and(|state| state.loading != 0)
+    known_state().is_some_and(|state| state.loading.get() != 0)
 }
 
 /// Called before the program creates a thread. If a constructor inside `dlopen` does so, the new modules must be
@@ -155,12 +155,12 @@ pub fn before_thread() {
 ///
 /// # Safety
 /// Only in a fork child, after the thread has taken its new identity.
-pub(crate) unsafe fn forked(thread: &mut Thread) {
+pub(crate) unsafe fn forked(thread: &Thread) {
     if role() == Role::None {
         return;
     }
     // The parent's state is not freed: the fork may have come from a callback that still uses it.
-    thread.mpi = core::ptr::null_mut();
+    STATE.abandon(thread);
     // SAFETY: guaranteed by the caller.
     unsafe {
         crate::state::allocator::reset_after_fork();
@@ -172,64 +172,42 @@ pub(crate) unsafe fn forked(thread: &mut Thread) {
 }
 
 /// What the runtime keeps for one thread of a rank. It is allocated at the thread's first use.
-#[derive(Debug, Default)]
-pub struct PerThread {
-    log: Option<log::Log>,
-    guide: Option<guide::Guide>,
+#[derive(Default)]
+struct PerThread {
+    log: OnceCell<log::Log>,
+    guide: OnceCell<guide::Guide>,
     stack: library::Stack,
-    layouts: datatype::Cache,
+    layouts: RefCell<datatype::Cache>,
     /// Reused by completion calls for a copy of the handles, and for statuses that the program ignores.
-    scratch: (Vec<usize>, Vec<u64>),
+    scratch: Cell<(Vec<usize>, Vec<u64>)>,
     /// For each predefined attribute, the address of a copy of the library's `int` on the program's heap, or 0.
-    attributes: [usize; 7],
+    attributes: [Cell<usize>; 7],
     /// The thread holds the lock that orders posts.
-    is_posting: bool,
+    is_posting: Cell<bool>,
     /// How many calls of `dlopen` the thread is in.
-    loading: u32,
+    loading: Cell<u32>,
     openmp: openmp::State,
-    pending: instructions::Pending,
+    pending: Cell<instructions::Pending>,
     /// In a replay, the last logged value of the time stamp counter minus the real one.
-    counter_offset: u64,
+    counter_offset: Cell<u64>,
 }
 
-/// The MPI state of `thread`, allocated at the first use.
-#[inline(always)]
-fn state_of(thread: &mut Thread) -> &'static mut PerThread {
-    #[cold]
-    #[inline(never)]
-    fn allocate() -> *mut PerThread {
-        Box::into_raw(Box::default())
-    }
-    if thread.mpi.is_null() {
-        thread.mpi = allocate();
-    }
-    // SAFETY: only this thread uses the box, and it lives as long as the thread's state.
-    unsafe { &mut *thread.mpi }
-}
+static STATE: Local<PerThread> = Local::new(|_| PerThread::default());
 
-/// Frees what [`PerThread`] holds, when the thread has ended.
-pub(crate) fn free_state(thread: &mut Thread) {
-    if !thread.mpi.is_null() {
-        // SAFETY: the box that `state_of` made, which the ended thread no longer uses.
-        drop(unsafe { Box::from_raw(core::mem::take(&mut thread.mpi)) });
-    }
-}
-
-/// The calling thread's state. A callback may use it too, so do not keep the reference across a call of the library.
+/// The calling thread's state.
 #[inline]
-fn per_thread() -> &'static mut PerThread {
-    state_of(thread::current())
+fn per_thread() -> &'static PerThread {
+    STATE.of(thread::current())
 }
 
 /// Like [`per_thread`], for any thread; `None` if it has no state.
 #[inline]
-fn known_state() -> Option<&'static mut PerThread> {
-    // SAFETY: as in `state_of`.
-    unsafe { thread::current_if_known()?.mpi.as_mut() }
+fn known_state() -> Option<&'static PerThread> {
+    STATE.existing(thread::current_if_known()?)
 }
 
 /// The slot through which the launcher's watchdog sees the calling thread, if the thread follows a log.
 #[inline]
 fn turn_slot() -> Option<&'static TurnSlot> {
-    if role().follows() { control::turns().get(thread::current().index as usize) } else { None }
+    if role().follows() { control::turns().get(thread::current().index.get() as usize) } else { None }
 }

@@ -71,5 +71,5 @@ fn replay_observed_bytes(bytes: &mut [u8], pc: usize) {
 /// Reports a divergence: the recording has no observed value of this length here.
 fn report_other_value(pc: usize) -> ! {
     let thread = thread::current();
-    divergence::diverge_plain(cause::VALUE, thread.index, Some(Kind::LibcCall), thread.replay.events(), pc)
+    divergence::diverge_plain(cause::VALUE, thread.index.get(), Some(Kind::LibcCall), thread.replay.events(), pc)
 }

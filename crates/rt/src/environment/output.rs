@@ -114,7 +114,7 @@ pub(super) unsafe fn follow(number: usize, arguments: &[usize; 6], result: isize
 
 /// Called during recording, after a call's record. Gives a write to the session's output its sequence number.
 #[inline(always)]
-pub(super) fn wrote(thread: &mut Thread, number: usize, arguments: &[usize; 6], result: isize) {
+pub(super) fn wrote(thread: &Thread, number: usize, arguments: &[usize; 6], result: isize) {
     printed::copy(number, [arguments[0], arguments[1], arguments[2]]);
     if result > 0 && is_echoed(number, arguments) {
         order::wrote(thread);

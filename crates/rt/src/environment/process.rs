@@ -213,7 +213,7 @@ fn translate_child_pid_with_pidfd(live_result: isize, address: usize) -> isize {
         Mode::Replay => {
             let taken = replayed::take(CLONE);
             if live_result > 0 && taken.result > 0 {
-                let first_thread = thread.forking.map_or(layout::NONE, |child| child.index);
+                let first_thread = thread.forking.get().map_or(layout::NONE, |child| child.index);
                 children::remember(taken.result as u32, live_result as u32, first_thread);
             }
             // SAFETY: the kernel wrote there in this run, or in the recording. No descriptor of a replayed program is
@@ -261,18 +261,18 @@ fn finish_clone(flags: usize, result: isize) -> isize {
     }
     if flags & CLONE_THREAD != 0
         && let Some(thread) = thread::current_if_known()
-        && !thread.newborn.is_null()
+        && !thread.newborn.get().is_null()
     {
-        let child = thread.newborn;
+        let child = thread.newborn.get();
         // SAFETY: the new thread's state exists whether or not `clone` succeeded, and lives until the thread is joined.
         unsafe {
-            if (*child).is_foreign {
-                lifecycle::after_create(child, (*child).start[0], false, -result.min(0) as i32, 0);
+            if (*child).is_foreign.get() {
+                lifecycle::after_create(child, (*child).start.get()[0], false, -result.min(0) as i32, 0);
             }
         }
         return result;
     }
-    if flags & CLONE_THREAD != 0 || thread::current_if_known().is_none_or(|thread| thread.passthrough) {
+    if flags & CLONE_THREAD != 0 || thread::current_if_known().is_none_or(|thread| thread.passthrough.get()) {
         return result;
     }
     translate_child_pid(result)
@@ -282,7 +282,7 @@ fn finish_clone(flags: usize, result: isize) -> isize {
 ///
 /// # Safety
 /// The arguments must be valid for the system call.
-pub(super) unsafe fn signal(thread: &mut Thread, number: usize, arguments: &[usize; 6]) -> isize {
+pub(super) unsafe fn signal(thread: &Thread, number: usize, arguments: &[usize; 6]) -> isize {
     if control::mode() == Mode::Record {
         kernel_clock::may_wake();
         // SAFETY: guaranteed by the caller.
@@ -304,8 +304,8 @@ pub(super) unsafe fn signal(thread: &mut Thread, number: usize, arguments: &[usi
 fn live_tid(named: u32, process: u32) -> u32 {
     let mut found = None;
     thread::each(|thread| {
-        if thread.recorded_tid == named || thread.libc_tid == named {
-            found = Some(thread.tid);
+        if thread.recorded_tid() == named || thread.libc_tid() == named {
+            found = Some(thread.tid());
         }
         found.is_none()
     });
@@ -372,7 +372,9 @@ pub(super) unsafe fn exit(number: usize, arguments: &[usize; 6]) -> isize {
         sysv_ipc::end();
         lifecycle::before_kernel_exit();
     }
-    if number == EXIT && thread::current_if_known().is_some_and(|thread| thread.is_foreign && !thread.finished) {
+    if number == EXIT
+        && thread::current_if_known().is_some_and(|thread| thread.is_foreign.get() && !thread.finished.get())
+    {
         lifecycle::thread_finished();
     }
     if number == EXIT {

@@ -196,9 +196,9 @@ unsafe fn exchange_action(arguments: &[usize; 6]) -> isize {
 
 /// The calling thread's state, if the caller is a child of `posix_spawn` or `vfork`. That child has its own actions in
 /// the kernel, but shares the runtime's tables with its parent.
-pub(super) fn spawn_child() -> Option<&'static mut Thread> {
+pub(super) fn spawn_child() -> Option<&'static Thread> {
     let is_child =
-        |thread: &&mut Thread| thread.vfork.is_some() || thread.passthrough && syscall::getpid() != control::pid();
+        |thread: &&Thread| thread.vfork.is_running() || thread.passthrough.get() && syscall::getpid() != control::pid();
     thread::current_if_known().filter(is_child)
 }
 

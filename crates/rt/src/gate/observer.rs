@@ -39,7 +39,7 @@ pub(crate) trait Observer {
 
     /// A recording is about to take the event that creates `thread`.
     #[inline(always)]
-    fn prepare_thread(_thread: &mut Thread) {}
+    fn prepare_thread(_thread: &Thread) {}
 
     /// The calling thread starts to run.
     #[inline(always)]
@@ -109,7 +109,7 @@ impl<A: Observer, B: Observer> Observer for (A, B) {
     }
 
     #[inline(always)]
-    fn prepare_thread(thread: &mut Thread) {
+    fn prepare_thread(thread: &Thread) {
         A::prepare_thread(thread);
         B::prepare_thread(thread);
     }

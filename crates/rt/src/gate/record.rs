@@ -30,9 +30,11 @@ pub use lock_deps::{locked, locked_no_signals, set_last_thread, try_jump, try_lo
 use relive_order::hash::CHECK_INTERVAL;
 use relive_order::kind::Family;
 use relive_order::{CheckHash, Kind, stamp, stamp_two};
+use relive_patch::nondet::tsc_trap;
 use relive_sys::abi::tls;
 use relive_trace::layout::ChunkHeader;
 use relive_trace::record::Record;
+use relive_trace::record::instruction;
 
 /// The calling thread's current chunk, or null if its next event can't take the fast path.
 #[inline(always)]
@@ -81,7 +83,7 @@ pub unsafe fn exclusive(clock: *mut u64, kind: Kind) {
     if kind.family() != Family::Mutex
         && let Some(thread) = thread::current_if_known()
     {
-        thread.tally[kind.family() as usize] += 1;
+        thread.tally[kind.family() as usize].set(thread.tally[kind.family() as usize].get() + 1);
     }
     // SAFETY: guaranteed by the caller.
     unsafe {
@@ -113,7 +115,7 @@ pub fn shared(clock: &AtomicU64, kind: Kind) {
 /// Like [`shared`], but runs no deferred signal handlers. For callers that hold a lock which a handler could need.
 pub fn shared_no_signals(clock: &AtomicU64, kind: Kind) {
     let Some(thread) = recorder_no_signals(clock.load(Ordering::Relaxed)) else { return };
-    thread.tally[kind.family() as usize] += 1;
+    thread.tally[kind.family() as usize].set(thread.tally[kind.family() as usize].get() + 1);
     prepare(thread);
     let base = thread.clock_base();
     let mut seen = clock.load(Ordering::Relaxed);
@@ -141,7 +143,7 @@ pub fn shared_joining_no_signals(clock: &AtomicU64, also: u64, kind: Kind) {
 #[inline]
 pub(crate) fn after_no_signals(mut clock: u64, kind: Kind) {
     let Some(thread) = recorder_no_signals(clock) else { return };
-    thread.tally[kind.family() as usize] += 1;
+    thread.tally[kind.family() as usize].set(thread.tally[kind.family() as usize].get() + 1);
     // SAFETY: the clock is a local variable.
     if !unsafe { try_exclusive(&raw mut clock, kind) } {
         contended(clock, kind);
@@ -244,7 +246,7 @@ pub fn failure_before_signals(kind: Kind, result: i32) {
 pub fn deliver_deferred_signals() {
     if tls::get::<{ tls::SLOW_PATH }>() & slow_path::SIGNAL != 0
         && let Some(thread) = thread::current_if_known()
-        && thread.forking.is_none()
+        && thread.forking.get().is_none()
     {
         crate::gate::signals::deferred::deliver_pending(thread);
     }
@@ -269,30 +271,28 @@ pub fn note_no_signals(record: Record) {
 /// Runs deferred handlers and returns the calling thread, if it records. `clock` is the object's clock, which sets the
 /// cutoff if the caller is a foreign thread.
 #[inline]
-fn recorder(clock: u64) -> Option<&'static mut Thread> {
+fn recorder(clock: u64) -> Option<&'static Thread> {
     let thread = recorder_no_signals(clock)?;
     crate::gate::signals::deferred::deliver_if_deferred(thread);
-    if upcalls::tsc_trap_pending(thread) {
-        upcalls::enable_tsc_trap(thread);
-    }
+    catch_up_with_tsc_trap(thread);
     Some(thread)
 }
 
 /// Returns the calling thread, if it records. The fast path is closed from a fork until the end of the fork handlers,
 /// so a child gets here, and gets its own chunk, before it could write into its parent's.
 #[inline]
-fn recorder_no_signals(clock: u64) -> Option<&'static mut Thread> {
+fn recorder_no_signals(clock: u64) -> Option<&'static Thread> {
     let Some(thread) = thread::current_if_known() else {
         crate::stream::unsupported::on_foreign_thread(clock);
         return None;
     };
-    if thread.forking.is_some() {
+    if thread.forking.get().is_some() {
         upcalls::init_fork_child(thread);
     }
     if tls::get::<{ tls::SLOW_PATH }>() & slow_path::CHAOS != 0 {
         schedule::request_point(thread);
     }
-    (!thread.header.is_null()).then_some(thread)
+    (!thread.header.get().is_null()).then_some(thread)
 }
 
 #[inline(always)]
@@ -314,7 +314,7 @@ unsafe fn commit(h: *mut ChunkHeader, time: u64, kind: Kind) {
 fn store_hash() {
     let thread = thread::current();
     // SAFETY: this is the thread's current chunk, which `commit` has just written.
-    let hash = unsafe { (*thread.header).hash };
+    let hash = unsafe { (*thread.header.get()).hash };
     writer::append(thread, Record::Hash(hash));
     lock_deps::hash_stored(thread);
 }
@@ -329,7 +329,7 @@ fn contended(object_clock: u64, kind: Kind) -> u64 {
 }
 
 /// Does the work that the slow-path flags request, before an event or a record.
-fn prepare(thread: &mut Thread) {
+fn prepare(thread: &Thread) {
     if tls::get::<{ tls::SLOW_PATH }>() & slow_path::FAILURE_RUN != 0 {
         writer::close_failure_run(thread);
     }
@@ -337,29 +337,47 @@ fn prepare(thread: &mut Thread) {
     if may_have_waited {
         slow_path::clear(slow_path::MAY_HAVE_WAITED);
     }
-    if thread.finished || may_have_waited {
+    if thread.finished.get() || may_have_waited {
         thread.join_clock(thread::clock_of_all());
     }
 }
 
-fn finish(thread: &mut Thread, time: u64, kind: Kind) {
-    if thread.joined != 0 {
-        thread.joined = 0;
+fn finish(thread: &Thread, time: u64, kind: Kind) {
+    if thread.joined.get() != 0 {
+        thread.joined.set(0);
         slow_path::clear(slow_path::JOINED);
     }
-    if thread.header.is_null() {
+    if thread.header.get().is_null() {
         return;
     }
     // SAFETY: this is the thread's current chunk, which is not null.
-    let jump = time - unsafe { (*thread.header).clock } - 1;
+    let jump = time - unsafe { (*thread.header.get()).clock } - 1;
     if jump > 0 {
         writer::append(thread, Record::ClockJump { extra: jump });
     }
-    if !thread.header.is_null() {
+    if !thread.header.get().is_null() {
         // SAFETY: this is the thread's current chunk, reloaded because `append` may have replaced it.
-        unsafe { commit(thread.header, time, kind) };
+        unsafe { commit(thread.header.get(), time, kind) };
     }
     if tls::get::<{ tls::SLOW_PATH }>() & slow_path::GUIDED != 0 {
         Observers::recorded(kind);
+    }
+}
+
+/// Enables `PR_SET_TSC` trapping for this thread and records the point, so that replay enables it there too.
+#[cold]
+#[inline(never)]
+fn enable_tsc_trap(thread: &Thread) {
+    thread.traps_tsc.set(true);
+    upcalls::start_tsc_trap();
+    // SAFETY: the record has no data.
+    unsafe { writer::append_syscall(thread, usize::from(instruction::TSC_TRAP), 0, &|_| {}) };
+}
+
+/// Enables the `rdtsc` trap if another thread has needed it. A thread can do that only for itself.
+#[inline(always)]
+pub(crate) fn catch_up_with_tsc_trap(thread: &Thread) {
+    if tsc_trap::is_on() && !thread.traps_tsc.get() {
+        enable_tsc_trap(thread);
     }
 }

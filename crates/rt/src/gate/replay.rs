@@ -35,11 +35,13 @@ use crate::gate::divergence::DivergenceInfo;
 pub use crate::gate::signals::replay::{
     deliver_async, deliver_before_event, deliver_before_operation, deliver_due, is_due,
 };
+use crate::state::cell::OnlyCells;
 use crate::state::control;
 use crate::state::object_clock::{ObjectClock, pack_event};
 use crate::state::thread::{self, Thread};
 use crate::tools::races;
 use crate::upcalls;
+use core::cell::Cell;
 use core::sync::atomic::Ordering;
 use cursor::Cursor;
 pub use end::{busy, failed};
@@ -60,9 +62,9 @@ const KNOWN: usize = 32;
 /// The calling thread's state. In a fork child the handlers of other libraries run before the runtime's, so the child
 /// gets its own identity here, at their first event.
 #[inline(always)]
-pub(crate) fn replaying_thread() -> &'static mut Thread {
+pub(crate) fn replaying_thread() -> &'static Thread {
     let thread = thread::current();
-    if thread.forking.is_some() {
+    if thread.forking.get().is_some() {
         upcalls::init_fork_child(thread);
     }
     thread
@@ -81,9 +83,8 @@ enum Policy {
 
 /// A thread's position in its recorded stream, and the rest of its replay state.
 #[derive(Debug)]
-#[expect(clippy::struct_excessive_bools, reason = "independent facts about one thread")]
 pub struct Replay {
-    pub(super) slot: Option<&'static TurnSlot>,
+    pub(super) slot: Cell<Option<&'static TurnSlot>>,
     /// Reads clock jumps and lock dependencies.
     order: Cursor,
     /// Reads all other records: results, failure runs, check hashes.
@@ -94,166 +95,173 @@ pub struct Replay {
     wait_state: timed_waits::WaitState,
     /// Reads the waits of the derived order.
     derived: Cursor,
-    pub(super) events: u64,
-    total: u64,
-    finished_in_recording: bool,
-    clock: u64,
-    next_time: u64,
-    hash: CheckHash,
+    pub(super) events: Cell<u64>,
+    total: Cell<u64>,
+    finished_in_recording: Cell<bool>,
+    clock: Cell<u64>,
+    next_time: Cell<u64>,
+    hash: Cell<CheckHash>,
     /// No other thread has an event with a smaller timestamp left. This stays true when another thread creates a child,
     /// which starts after that thread's next event. For a child of this thread see `expect_child`.
-    safe: u64,
-    joined: bool,
+    safe: Cell<u64>,
+    joined: Cell<bool>,
     /// A thread creation timed out waiting for its turn, so later creations do not wait.
-    create_timed_out: bool,
-    policy: Policy,
-    dep_coverage: DepCoverage,
+    create_timed_out: Cell<bool>,
+    policy: Cell<Policy>,
+    dep_coverage: Cell<DepCoverage>,
     /// The lock dependencies stored so far all have smaller timestamps than this.
-    deps_until: u64,
+    deps_until: Cell<u64>,
     /// Before this event number the stream has only ordering records. It is at most the total number of events. The
     /// value stays a valid lower bound, because cursors only advance.
-    record_free_until: u64,
+    record_free_until: Cell<u64>,
     /// Under the derived order: before this event number there is no wait record either.
-    wait_free_until: u64,
+    wait_free_until: Cell<u64>,
     /// The thread has a schedule. Every call then has its record, and no timed wait needs to order threads.
-    is_serial: bool,
+    is_serial: Cell<bool>,
     /// The event number at which the serial scheduler next acts on the thread.
-    next_switch: u64,
+    next_switch: Cell<u64>,
     /// The event after which a debugger is notified.
-    stop: Option<stops::DebuggerStop>,
+    stop: Cell<Option<stops::DebuggerStop>>,
     /// An event number, and the number of sleeps since that event.
-    sleeps: (u64, u32),
+    sleeps: Cell<(u64, u32)>,
     /// The sequence number of the thread's next write to the session's output, if it directly follows its last one.
-    next_output_number: u64,
+    next_output_number: Cell<u64>,
     /// For some other threads, the number of events that the waits derived so far already cover.
-    known: [(u32, u64); KNOWN],
+    known: [Cell<(u32, u64)>; KNOWN],
     /// Like `known`, for the number of timed waits that those threads have completed.
-    known_timed_waits: [(u32, u64); KNOWN],
+    known_timed_waits: [Cell<(u32, u64)>; KNOWN],
 }
+
+// SAFETY: each field is a cell, or consists of cells.
+unsafe impl OnlyCells for Replay {}
 
 impl Replay {
     /// The state of a thread that doesn't replay.
     pub const fn idle() -> Self {
         Self {
-            slot: None,
+            slot: Cell::new(None),
             order: Cursor::empty(),
             values: Cursor::empty(),
             timed_waits: Cursor::empty(),
             polling: timed_waits::Polling::NOTHING,
             wait_state: timed_waits::WaitState::START,
             derived: Cursor::empty(),
-            events: 0,
-            total: 0,
-            finished_in_recording: false,
-            clock: 0,
-            next_time: 0,
-            hash: CheckHash(0),
-            safe: 0,
-            joined: false,
-            create_timed_out: false,
-            policy: Policy::Timestamps,
-            dep_coverage: DepCoverage::Unknown,
-            deps_until: 0,
-            record_free_until: 0,
-            wait_free_until: 0,
-            is_serial: false,
-            next_switch: u64::MAX,
-            stop: None,
-            sleeps: (0, 0),
-            next_output_number: 0,
-            known: [(u32::MAX, 0); KNOWN],
-            known_timed_waits: [(u32::MAX, 0); KNOWN],
+            events: Cell::new(0),
+            total: Cell::new(0),
+            finished_in_recording: Cell::new(false),
+            clock: Cell::new(0),
+            next_time: Cell::new(0),
+            hash: Cell::new(CheckHash(0)),
+            safe: Cell::new(0),
+            joined: Cell::new(false),
+            create_timed_out: Cell::new(false),
+            policy: Cell::new(Policy::Timestamps),
+            dep_coverage: Cell::new(DepCoverage::Unknown),
+            deps_until: Cell::new(0),
+            record_free_until: Cell::new(0),
+            wait_free_until: Cell::new(0),
+            is_serial: Cell::new(false),
+            next_switch: Cell::new(u64::MAX),
+            stop: Cell::new(None),
+            sleeps: Cell::new((0, 0)),
+            next_output_number: Cell::new(0),
+            known: [const { Cell::new((u32::MAX, 0)) }; KNOWN],
+            known_timed_waits: [const { Cell::new((u32::MAX, 0)) }; KNOWN],
         }
     }
 
     /// The number of events completed so far.
     pub fn events(&self) -> u64 {
-        self.events
+        self.events.get()
     }
 
     /// The timestamp of the event that the thread is taking.
     pub(crate) fn timestamp(&self) -> u64 {
-        self.next_time
+        self.next_time.get()
     }
 
     /// The number of events in the recording.
     pub fn total(&self) -> u64 {
-        self.total
+        self.total.get()
     }
 
     /// Opens the recorded stream of thread `index` and publishes its first timed wait.
-    pub fn start(&mut self, index: u32) {
+    pub fn start(index: u32) -> Self {
         let plan = control::plan();
         let recorded = plan.thread(index);
         let stream = plan.stream(recorded);
-        *self = Self::idle();
-        self.slot = Some(&control::turns()[index as usize]);
-        self.is_serial = recorded.schedule_len > 0;
-        self.values = if self.is_serial {
+        let mut replay = Self::idle();
+        replay.slot.set(Some(&control::turns()[index as usize]));
+        replay.is_serial.set(recorded.schedule_len > 0);
+        replay.values = if replay.is_serial.get() {
             Cursor::new(stream, |r| !cursor::is_order(r))
         } else if control::has_flag(flag::WITHOUT_SCHEDULES) {
             Cursor::new(stream, |r| !cursor::is_order(r) && !syscalls::is_full_sleep(r) && !syscalls::is_futex(r))
         } else {
             Cursor::new(stream, |r| !cursor::is_order(r) && !syscalls::is_full_sleep(r))
         };
-        self.derived = Cursor::new(plan.derived(recorded), |_| true);
-        if control::format_is_at_least(TIMED_WAITS_SINCE) && control::has_flag(flag::ENVIRONMENT) && !self.is_serial {
-            self.timed_waits = Cursor::new(stream, syscalls::is_timed_wait);
+        replay.derived = Cursor::new(plan.derived(recorded), |_| true);
+        if control::format_is_at_least(TIMED_WAITS_SINCE)
+            && control::has_flag(flag::ENVIRONMENT)
+            && !replay.is_serial.get()
+        {
+            replay.timed_waits = Cursor::new(stream, syscalls::is_timed_wait);
         }
-        self.total = recorded.events;
-        self.finished_in_recording = recorded.finished != 0;
-        self.clock = recorded.start_clock;
-        self.policy = if control::has_flag(flag::DERIVED) {
+        replay.total.set(recorded.events);
+        replay.finished_in_recording.set(recorded.finished != 0);
+        replay.clock.set(recorded.start_clock);
+        replay.policy.set(if control::has_flag(flag::DERIVED) {
             Policy::Derived
         } else if control::has_flag(flag::DERIVE_ORDER) {
             Policy::Deriving
         } else {
             Policy::Timestamps
-        };
-        if self.policy != Policy::Derived {
-            self.order = Cursor::new(stream, cursor::is_order);
+        });
+        if replay.policy.get() != Policy::Derived {
+            replay.order = Cursor::new(stream, cursor::is_order);
         }
-        self.stop = stops::DebuggerStop::of(index);
-        self.dep_coverage = DepCoverage::at_start();
-        self.compute_next_time();
-        self.look_ahead();
-        self.publish_next_timed_wait();
+        replay.stop.set(stops::DebuggerStop::of(index));
+        replay.dep_coverage.set(DepCoverage::at_start());
+        replay.compute_next_time();
+        replay.look_ahead();
+        replay.publish_next_timed_wait();
+        replay
     }
 
     /// Invalidates the `safe` timestamp before the thread creates a child, whose first event may be earlier.
-    pub fn expect_child(&mut self) {
-        self.safe = 0;
+    pub fn expect_child(&self) {
+        self.safe.set(0);
     }
 
     /// Whether the thread has a schedule.
     pub fn is_serial(&self) -> bool {
-        self.is_serial
+        self.is_serial.get()
     }
 
     /// Closes the fast path from event number `event` on, at which the serial scheduler next acts on the thread.
-    pub(super) fn expect_switch(&mut self, event: u64) {
-        self.next_switch = event;
+    pub(super) fn expect_switch(&self, event: u64) {
+        self.next_switch.set(event);
         self.look_ahead();
     }
 
     /// Like [`joined`], for a thread that may not be the calling one yet.
-    pub(super) fn note_joined(&mut self) {
-        self.joined = true;
+    pub(super) fn note_joined(&self) {
+        self.joined.set(true);
     }
 
     /// The thread's turn slot, on which other threads wait.
     pub fn slot(&self) -> &'static TurnSlot {
-        self.slot.expect("a thread in a replay has a slot")
+        self.slot.get().expect("a thread in a replay has a slot")
     }
 
     /// Advances past the ordering record of the event just completed, and computes the next timestamp.
     #[inline(never)]
-    fn pass_order(&mut self) {
-        if let Some(record) = self.order.at(self.events - 1) {
+    fn pass_order(&self) {
+        if let Some(record) = self.order.at(self.events.get() - 1) {
             if control::format_is_at_least(ALL_DEPS_SINCE) {
-                self.deps_until = self.clock;
-            } else if matches!(record, Record::Dependency { .. }) && self.dep_coverage == DepCoverage::Complete {
-                self.dep_coverage = DepCoverage::Partial;
+                self.deps_until.set(self.clock.get());
+            } else if matches!(record, Record::Dependency { .. }) && self.dep_coverage.get() == DepCoverage::Complete {
+                self.dep_coverage.set(DepCoverage::Partial);
             }
             self.order.advance();
         }
@@ -261,26 +269,26 @@ impl Replay {
     }
 
     #[inline(always)]
-    fn compute_next_time(&mut self) {
+    fn compute_next_time(&self) {
         while let Some(record @ (Record::DepsComplete | Record::DepsPartial | Record::Older { .. })) =
-            self.order.at(self.events)
+            self.order.at(self.events.get())
         {
-            self.dep_coverage = self.dep_coverage.after(record);
+            self.dep_coverage.set(self.dep_coverage.get().after(record));
             self.order.advance();
         }
-        self.next_time = if self.events == self.total {
+        self.next_time.set(if self.events.get() == self.total.get() {
             u64::MAX
         } else {
-            match self.order.at(self.events) {
-                Some(Record::ClockJump { extra }) => self.clock + 1 + extra,
-                _ => self.clock + 1,
+            match self.order.at(self.events.get()) {
+                Some(Record::ClockJump { extra }) => self.clock.get() + 1 + extra,
+                _ => self.clock.get() + 1,
             }
-        };
+        });
     }
 
     /// Publishes this thread's progress to the other threads.
     pub fn publish(&self) {
-        turn::publish(self.slot(), self.earliest(), self.events, self.policy == Policy::Derived);
+        turn::publish(self.slot(), self.earliest(), self.events.get(), self.policy.get() == Policy::Derived);
     }
 }
 
@@ -319,7 +327,7 @@ pub fn leave_untouched(kind: Kind, object: &ObjectClock) {
         return;
     }
     let thread = replaying_thread();
-    if thread.replay.policy == Policy::Deriving {
+    if thread.replay.policy.get() == Policy::Deriving {
         thread.derive_wait(object.last.load(Ordering::Acquire));
     }
     complete(thread, kind);
@@ -328,17 +336,18 @@ pub fn leave_untouched(kind: Kind, object: &ObjectClock) {
 #[inline(never)]
 fn leave_slow(kind: Kind, objects: &[&ObjectClock], exact: bool) {
     let thread = replaying_thread();
-    let time = thread.replay.next_time;
-    if exact && thread.replay.policy != Policy::Derived {
+    let time = thread.replay.next_time.get();
+    if exact && thread.replay.policy.get() != Policy::Derived {
         thread.check_clock(kind, objects[0], time);
     }
     for (index, object) in objects.iter().enumerate() {
-        if thread.replay.policy == Policy::Deriving {
-            let before = object.last.swap(pack_event(thread.index, thread.replay.events + 1), Ordering::AcqRel);
+        if thread.replay.policy.get() == Policy::Deriving {
+            let before =
+                object.last.swap(pack_event(thread.index.get(), thread.replay.events.get() + 1), Ordering::AcqRel);
             thread.derive_wait(before);
         }
         // Update the clock last, because a thread that waits for it may then proceed and destroy the object.
-        if thread.replay.policy != Policy::Derived {
+        if thread.replay.policy.get() != Policy::Derived {
             if exact && index == 0 {
                 // `check_clock` found the clock smaller, and no other thread has the turn at this object.
                 object.clock.store(time, Ordering::Release);
@@ -351,23 +360,23 @@ fn leave_slow(kind: Kind, objects: &[&ObjectClock], exact: bool) {
 }
 
 /// The common end of every event that is not wait-free, after its objects have been updated.
-fn complete(thread: &mut Thread, kind: Kind) {
-    let r = &mut thread.replay;
-    let (time, is_record_free) = (r.next_time, r.is_record_free());
-    r.hash = r.hash.then(kind);
-    r.clock = time;
-    r.events += 1;
-    r.joined = false;
+fn complete(thread: &Thread, kind: Kind) {
+    let r = &thread.replay;
+    let (time, is_record_free) = (r.next_time.get(), r.is_record_free());
+    r.hash.set(r.hash.get().then(kind));
+    r.clock.set(time);
+    r.events.set(r.events.get() + 1);
+    r.joined.set(false);
     r.pass_timed_waits();
     r.pass_order();
-    if r.policy == Policy::Deriving {
+    if r.policy.get() == Policy::Deriving {
         thread.note_derived_progress();
     }
     thread.replay.publish();
     if is_record_free && !thread.replay.is_malformed() {
         return thread.replay.look_for_waits();
     }
-    stops::notify_debugger_if_due(&mut thread.replay);
+    stops::notify_debugger_if_due(&thread.replay);
     // After a delivery event its handler must run first, so a later signal only gets its breakpoint here.
     if kind == Kind::Deliver {
         replay::arm_async_breakpoint();
@@ -381,17 +390,17 @@ fn complete(thread: &mut Thread, kind: Kind) {
 /// Whether the event that [`enter()`] began is the calling thread's last recorded one.
 pub fn is_last() -> bool {
     let r = &thread::current().replay;
-    r.events + 1 == r.total
+    r.events.get() + 1 == r.total.get()
 }
 
 /// Sets the sequence number of the calling thread's next write to the session's output.
 pub fn set_next_output_number(number: u64) {
-    replaying_thread().replay.next_output_number = number;
+    replaying_thread().replay.next_output_number.set(number);
 }
 
 /// The number that [`set_next_output_number`] set.
 pub fn next_output_number() -> u64 {
-    replaying_thread().replay.next_output_number
+    replaying_thread().replay.next_output_number.get()
 }
 
 /// Publishes whether the calling thread is blocked, without a timeout, in a real primitive called at `pc`.
@@ -415,14 +424,14 @@ impl Replay {
 
     /// Verifies and skips the check hashes at the current event number, and skips records that are only markers. Also
     /// enables the TSC trap if the recording did so here.
-    pub(in crate::gate) fn skip_hashes(&mut self) {
+    pub(in crate::gate) fn skip_hashes(&self) {
         loop {
-            match self.values.at(self.events) {
-                Some(Record::Hash(expected)) if expected != self.hash.0 => self.hash_mismatch(expected),
+            match self.values.at(self.events.get()) {
+                Some(Record::Hash(expected)) if expected != self.hash.get().0 => self.hash_mismatch(expected),
                 Some(Record::Hash(_) | Record::Stream | Record::Print(_) | Record::Tally { .. }) => {
                     self.values.advance();
                 }
-                found => match found.or_else(|| self.values.at(self.events + 1)) {
+                found => match found.or_else(|| self.values.at(self.events.get() + 1)) {
                     Some(Record::Call { number: instruction::TSC_TRAP, .. }) => {
                         self.values.advance();
                         upcalls::start_tsc_trap();
@@ -438,11 +447,11 @@ impl Replay {
         let thread = replaying_thread();
         divergence::diverge(DivergenceInfo {
             cause: cause::HASH,
-            thread: thread.index,
+            thread: thread.index.get(),
             did: None,
-            event: self.events,
+            event: self.events.get(),
             expected: expected as u64,
-            found: self.hash.0 as u64,
+            found: self.hash.get().0 as u64,
             pc: self.slot().pc.load(Ordering::Relaxed) as usize,
             object: 0,
         })
@@ -452,8 +461,8 @@ impl Replay {
 impl Thread {
     /// Verifies the check hashes at this event number, and reports a divergence if a record is left over. Such a record
     /// is the result of an operation that the program did not perform this time.
-    fn check_leftover_records(&mut self, kind: Kind, pc: usize) {
-        let r = &mut self.replay;
+    fn check_leftover_records(&self, kind: Kind, pc: usize) {
+        let r = &self.replay;
         r.skip_hashes();
         r.skip_timed_waits_before(kind);
         let left_over = match r.values.position() {
@@ -461,15 +470,15 @@ impl Thread {
             // it. The same holds for a system call, which the event's own effect may make.
             Some(at) => {
                 let later = |record| matches!(record, Record::Value(_) | Record::Call { .. });
-                at < r.events || (at == r.events && !r.values.at(at).is_some_and(later))
+                at < r.events.get() || (at == r.events.get() && !r.values.at(at).is_some_and(later))
             }
             None => false,
         };
         if left_over {
-            divergence::diverge_plain(cause::VALUE, self.index, Some(kind), r.events, pc);
+            divergence::diverge_plain(cause::VALUE, self.index.get(), Some(kind), r.events.get(), pc);
         }
         if r.is_malformed() {
-            divergence::diverge_plain(cause::MALFORMED, self.index, Some(kind), r.events, pc);
+            divergence::diverge_plain(cause::MALFORMED, self.index.get(), Some(kind), r.events.get(), pc);
         }
     }
 }

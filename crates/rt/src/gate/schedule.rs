@@ -21,8 +21,10 @@ mod recording;
 mod replaying;
 mod starting;
 
+use crate::state::cell::{OnlyCells, Replaceable};
 use crate::state::control::{self, Mode};
 use crate::state::thread::{self, Thread};
+use core::cell::Cell;
 use relive_dbi::{Context, Progress};
 use relive_order::Kind;
 use relive_trace::control::debugger::ThreadView;
@@ -44,63 +46,66 @@ pub(crate) use starting::{
 };
 
 /// A thread's state at the serial level.
-#[derive(Debug)]
 pub struct Serial {
     /// The thread's tick counter, once it is under the scheduler.
-    progress: Option<&'static Progress>,
-    anchors: u64,
+    progress: Cell<Option<&'static Progress>>,
+    anchors: Cell<u64>,
     /// The number of ticks at the last anchor.
-    base: u64,
+    base: Cell<u64>,
     /// The number of occasions so far at which the process could have come under the scheduler.
-    triggers: u64,
+    triggers: Cell<u64>,
     /// While the thread works [`outside`] its runs: the number of ticks when the last one ended.
-    outside_since: Option<u64>,
+    outside_since: Cell<Option<u64>>,
     /// In a replay that the scheduler drives: the numbers of events and ticks at the end of its last run.
-    noted: (u64, u64),
+    noted: Cell<(u64, u64)>,
     /// Where the gdb server finds its registers.
-    view: ThreadView,
+    view: Cell<ThreadView>,
     /// Under that server, the number of events that it has begun.
-    entered: u64,
+    entered: Cell<u64>,
     /// Under that server, its registers when it was last preempted.
-    preempted: Context,
-    recording: recording::State,
-    replaying: replaying::State,
+    preempted: Cell<Context>,
+    recording: Replaceable<recording::State>,
+    replaying: Replaceable<replaying::State>,
 }
+
+// SAFETY: each field is a cell, or consists of cells.
+unsafe impl OnlyCells for Serial {}
 
 impl Serial {
     /// The state of a thread that is not under the scheduler.
     pub(crate) const OFF: Self = Self {
-        progress: None,
-        anchors: 0,
-        base: 0,
-        triggers: 0,
-        outside_since: None,
-        noted: (0, 0),
-        view: ThreadView { context: 0, vectors: 0, fs_base: 0, outer: 0, frames: 0, awaited: [0; 4] },
-        entered: 0,
-        preempted: Context { general: [0; 16], flags: 0, ip: 0 },
-        recording: recording::State::NEW,
-        replaying: replaying::State::NEW,
+        progress: Cell::new(None),
+        anchors: Cell::new(0),
+        base: Cell::new(0),
+        triggers: Cell::new(0),
+        outside_since: Cell::new(None),
+        noted: Cell::new((0, 0)),
+        view: Cell::new(ThreadView { context: 0, vectors: 0, fs_base: 0, outer: 0, frames: 0, awaited: [0; 4] }),
+        entered: Cell::new(0),
+        preempted: Cell::new(Context { general: [0; 16], flags: 0, ip: 0 }),
+        recording: Replaceable::new(recording::State::NEW),
+        replaying: Replaceable::new(replaying::State::NEW),
     };
 
     /// Whether the thread's schedule is being recorded or replayed.
     #[inline(always)]
     pub fn is_on(&self) -> bool {
-        self.progress.is_some() && !is_driven()
+        self.progress.get().is_some() && !is_driven()
     }
 
     fn progress(&self) -> &'static Progress {
-        self.progress.expect("the thread is under the scheduler")
+        self.progress.get().expect("the thread is under the scheduler")
     }
 
     /// The number of ticks since the last anchor.
     fn ticks(&self) -> u64 {
-        self.progress().ticks() - self.base
+        self.progress().ticks() - self.base.get()
     }
 
     /// Starts counting ticks afresh, so that a difference between recording and replay does not outlast an operation.
-    fn anchor(&mut self) {
-        (self.anchors, self.base) = (self.anchors + 1, self.progress().ticks());
+    fn anchor(&self) {
+        self.anchors.set(self.anchors.get() + 1);
+        self.base.set(self.progress().ticks());
     }
 }
 
@@ -112,7 +117,7 @@ fn follows_schedule() -> bool {
 fn position(thread: &Thread) -> Position {
     let is_replay = control::process_mode() == Mode::Replay;
     let events = if is_replay { thread.replay.events() } else { thread.events() };
-    Position { anchors: thread.serial.anchors, ticks: thread.serial.ticks(), events }
+    Position { anchors: thread.serial.anchors.get(), ticks: thread.serial.ticks(), events }
 }
 
 /// Whether events of this kind are anchors. The others have fast paths, which must not pay for the serial level.
@@ -123,7 +128,7 @@ pub(crate) const fn is_anchor(kind: Kind) -> bool {
 
 /// Called when a recording has taken an event.
 #[inline(always)]
-pub(crate) fn recorded_event(thread: &mut Thread, kind: Kind) {
+pub(crate) fn recorded_event(thread: &Thread, kind: Kind) {
     if is_anchor(kind) && thread.serial.is_on() {
         thread.serial.anchor();
         if kind == Kind::ThreadExit {
@@ -134,7 +139,7 @@ pub(crate) fn recorded_event(thread: &mut Thread, kind: Kind) {
 
 /// Called when an emulated system call other than a clock read has been recorded or replayed.
 #[inline]
-pub(crate) fn completed_call(thread: &mut Thread) {
+pub(crate) fn completed_call(thread: &Thread) {
     if thread.serial.is_on() {
         thread.serial.anchor();
         replaying::set_budget(&thread.serial);
@@ -143,7 +148,7 @@ pub(crate) fn completed_call(thread: &mut Thread) {
 
 /// Makes an anchor where there is no event. A replay first makes the switches that the recording made before it.
 #[inline]
-pub(crate) fn anchor(thread: &mut Thread) {
+pub(crate) fn anchor(thread: &Thread) {
     if control::process_mode() == Mode::Replay {
         before_call(thread);
     }
@@ -153,7 +158,7 @@ pub(crate) fn anchor(thread: &mut Thread) {
 /// Called when a signal handler of the program has returned. Its last instructions and those that it interrupted would
 /// otherwise share a tick, and could have the same address.
 pub fn handler_returned(thread: &Thread) {
-    thread.serial.progress.inspect(|progress| progress.tick());
+    thread.serial.progress.get().inspect(|progress| progress.tick());
 }
 
 /// In a replay, runs `wait`, which waits for something that the kernel had already done at this point of the recording.

@@ -14,9 +14,9 @@ use crate::tools::races;
 pub(super) unsafe fn starts_at(child: Child, time: u64) {
     // SAFETY: guaranteed by the caller.
     unsafe {
-        if !(*child).header.is_null() {
-            (*(*child).header).clock = time;
-            (*(*child).header).start_clock = time;
+        if !(*child).header.get().is_null() {
+            (*(*child).header.get()).clock = time;
+            (*(*child).header.get()).start_clock = time;
         }
     }
 }
@@ -26,14 +26,14 @@ pub(super) unsafe fn starts_at(child: Child, time: u64) {
 /// replay.
 pub fn about_to_clone() {
     if let Some(thread) = thread::current_if_known()
-        && !thread.newborn.is_null()
+        && !thread.newborn.get().is_null()
     {
         // SAFETY: the new thread does not run yet.
         unsafe {
             match control::mode() {
-                Mode::Record => starts_at(thread.newborn, thread.clock()),
+                Mode::Record => starts_at(thread.newborn.get(), thread.clock()),
                 // The creator's writes to the new stack happen before everything that the new thread does.
-                Mode::Replay => races::created((*thread.newborn).index),
+                Mode::Replay => races::created((*thread.newborn.get()).index.get()),
                 Mode::Off => {}
             }
         }

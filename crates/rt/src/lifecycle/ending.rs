@@ -6,7 +6,7 @@ use super::check_complete;
 use crate::gate::replay::{self, turn};
 use crate::gate::{kernel_clock, record};
 use crate::state::control::{self, Mode};
-use crate::state::thread;
+use crate::state::{thread, vfork_child};
 use crate::stream::{chunk, writer};
 use crate::tools::event_log::{self, Op};
 use crate::tools::races;
@@ -19,14 +19,14 @@ use relive_trace::layout::{NONE, end};
 
 /// Takes the event for a call of `exit`, so that a replay knows which thread exited.
 pub fn exiting(code: u32, pc: usize) {
-    let Some(thread) = thread::current_if_known().filter(|_| !upcalls::is_vfork_child()) else { return };
+    let Some(thread) = thread::current_if_known().filter(|_| !vfork_child::is_child()) else { return };
     match control::mode() {
         Mode::Off => {}
         Mode::Record => {
             record::without_object(Kind::Exit);
             writer::append_tally(thread);
             EXIT.0.store(code, Ordering::Relaxed);
-            EXIT.1.store(thread.index, Ordering::Relaxed);
+            EXIT.1.store(thread.index.get(), Ordering::Relaxed);
         }
         Mode::Replay => {
             replay::enter(Kind::Exit, pc);
@@ -43,7 +43,7 @@ static HANDLERS_ARE_GONE: AtomicBool = AtomicBool::new(false);
 
 /// Called when libc has run the exit handlers.
 pub fn exit_handlers_ran() {
-    HANDLERS_ARE_GONE.fetch_or(upcalls::is_vfork_child(), Ordering::Relaxed);
+    HANDLERS_ARE_GONE.fetch_or(vfork_child::is_child(), Ordering::Relaxed);
     ended();
 }
 
@@ -52,12 +52,12 @@ static EXIT: (AtomicU32, AtomicU32) = (AtomicU32::new(0), AtomicU32::new(NONE));
 /// Called at the very end of the process: after the exit handlers, or in `_exit`.
 pub fn ended() {
     match control::mode() {
-        _ if upcalls::is_vfork_child() => {}
+        _ if vfork_child::is_child() => {}
         Mode::Off => {}
         Mode::Record => {
             let by = match EXIT.1.load(Ordering::Relaxed) {
                 // The last thread ended, and libc called `exit` for it.
-                NONE => thread::current_if_known().map_or(NONE, |t| t.index),
+                NONE => thread::current_if_known().map_or(NONE, |t| t.index.get()),
                 known => known,
             };
             chunk::note_end(end::EXITED, EXIT.0.load(Ordering::Relaxed), by);
@@ -68,7 +68,7 @@ pub fn ended() {
             }
         }
         Mode::Replay if exiting_thread_has_events() => {
-            ENDS_LATER.store(thread::current_if_known().map_or(NONE, |t| t.index), Ordering::Relaxed);
+            ENDS_LATER.store(thread::current_if_known().map_or(NONE, |t| t.index.get()), Ordering::Relaxed);
         }
         Mode::Replay => wait_for_all(),
     }
@@ -83,7 +83,7 @@ fn exiting_thread_has_events() -> bool {
         end::STOPPED => true,
         _ => false,
     };
-    thread::current_if_known().is_some_and(|t| ends(t.index) && t.replay.events() < t.replay.total())
+    thread::current_if_known().is_some_and(|t| ends(t.index.get()) && t.replay.events() < t.replay.total())
 }
 
 /// The thread that will end the process once it has replayed all its records.
@@ -92,7 +92,7 @@ static ENDS_LATER: AtomicU32 = AtomicU32::new(NONE);
 /// Called when a thread has replayed all its records. If [`ended`] left the exit to this thread, waits for the other
 /// threads now.
 pub fn finish_deferred_exit() {
-    let me = thread::current_if_known().map_or(NONE, |t| t.index);
+    let me = thread::current_if_known().map_or(NONE, |t| t.index.get());
     if me != NONE && ENDS_LATER.compare_exchange(me, NONE, Ordering::Relaxed, Ordering::Relaxed).is_ok() {
         wait_for_all();
     }
@@ -132,7 +132,7 @@ pub fn wait_for_all() {
     // A schedule already puts the exit after all that the other threads did, and they cannot run meanwhile.
     for index in (0..control::control_block().thread_count).filter(|_| !thread.serial.is_on()) {
         let recorded = plan.thread(index);
-        if recorded.process == control::process() && index != thread.index {
+        if recorded.process == control::process() && index != thread.index.get() {
             turn::wait_for_end(thread.replay.slot(), index, recorded.events);
         }
     }
@@ -147,7 +147,7 @@ pub fn wait_until_last_thread() {
     let plan = control::plan();
     replay::set_blocked(true, 0);
     for (other, slot) in (0..).zip(control::turns()) {
-        if other == thread.index || plan.thread(other).process != control::process() {
+        if other == thread.index.get() || plan.thread(other).process != control::process() {
             continue;
         }
         turn::wait_for_end(thread.replay.slot(), other, plan.thread(other).events);

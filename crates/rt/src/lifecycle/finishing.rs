@@ -52,7 +52,7 @@ pub fn thread_finished() -> bool {
     }
     event_log::end_thread(Op::Finish);
     let recorded = control::plan().process(control::process());
-    let last = recorded.end == end::EXITED && recorded.exit_thread == thread.index;
+    let last = recorded.end == end::EXITED && recorded.exit_thread == thread.index.get();
     if !last {
         thread.replay.slot().state.store(state::ENDED, Ordering::Release);
     }
@@ -60,12 +60,12 @@ pub fn thread_finished() -> bool {
 }
 
 /// Marks the thread as having left its start routine.
-fn mark_finished(thread: &mut Thread) {
-    thread.finished = true;
+fn mark_finished(thread: &Thread) {
+    thread.finished.set(true);
     writer::append_tally(thread);
     slow_path::raise(slow_path::FINISHED);
-    if !thread.header.is_null() {
+    if !thread.header.get().is_null() {
         // SAFETY: this is the thread's own current chunk.
-        unsafe { (*thread.header).flags |= THREAD_FINISHED };
+        unsafe { (*thread.header.get()).flags |= THREAD_FINISHED };
     }
 }

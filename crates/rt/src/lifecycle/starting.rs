@@ -56,8 +56,8 @@ fn start_recording(link: Option<ParentLink>) {
         chunk::start_file(index);
         thread::adopt(state);
         thread::announce(state, tls::thread_pointer());
-        if writer::open_stream(&mut *state, link.clock) {
-            tls::set::<{ tls::HEADER }>((*state).header as usize);
+        if writer::open_stream(&*state, link.clock) {
+            tls::set::<{ tls::HEADER }>((*state).header.get() as usize);
         }
     }
 }
@@ -82,10 +82,10 @@ fn start_replaying(link: Option<ParentLink>) {
     unsafe {
         thread::adopt(state);
         thread::announce(state, tls::thread_pointer());
-        begin_replay(&mut *state, index);
+        begin_replay(&*state, index);
         chunk::start_file(index);
-        open_derived_stream(&mut *state);
-        enter_replay(&mut *state);
-        event_log::start_process(&mut *state);
+        open_derived_stream(&*state);
+        enter_replay(&*state);
+        event_log::start_process(&*state);
     }
 }

@@ -83,7 +83,7 @@ mod tests {
         let state = thread::allocate(7, 0, 0).unwrap();
         tls::set::<{ tls::THREAD }>(state.addr());
         tls::set::<{ tls::SLOW_PATH }>(5);
-        let index = || thread::current_if_known().map(|thread| thread.index);
+        let index = || thread::current_if_known().map(|thread| thread.index.get());
         enter();
         enter();
         assert!(is_on() && index().is_none());

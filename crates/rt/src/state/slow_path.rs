@@ -44,10 +44,10 @@ pub(crate) fn clear(bit: usize) {
 /// Opens the calling thread's fast path, if the thread is recording and nothing requires the slow path.
 pub(crate) fn open_fast_path() {
     if let Some(thread) = thread::current_if_known()
-        && thread.forking.is_none()
+        && thread.forking.get().is_none()
         && tls::get::<{ tls::SLOW_PATH }>() == 0
         && control::mode() == Mode::Record
     {
-        tls::set::<{ tls::HEADER }>(thread.header as usize);
+        tls::set::<{ tls::HEADER }>(thread.header.get() as usize);
     }
 }

@@ -61,7 +61,7 @@ pub fn refuse(what: &str, pc: usize) {
             "recording of process {} ends here: thread {} uses {what} (called at {pc:#x}), \
              which can't be recorded; the program goes on",
             control::pid(),
-            thread.index
+            thread.index.get()
         ));
     }
     go_on_unrecorded(thread);
@@ -74,7 +74,7 @@ pub(crate) fn cut_here() {
     go_on_unrecorded(thread);
 }
 
-fn go_on_unrecorded(thread: &mut thread::Thread) {
+fn go_on_unrecorded(thread: &thread::Thread) {
     // The thread must stop writing, because a process that it creates could share its chunk and write there too.
     writer::close_failure_run(thread);
     writer::go_on_unrecorded(thread);

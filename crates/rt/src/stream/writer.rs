@@ -3,8 +3,7 @@
 //! A recording writes its events this way, and a replay writes the derived order.
 
 use super::inputs_file;
-use crate::state::lock_deps::LockDeps;
-use crate::state::thread::Thread;
+use crate::state::thread::{Provisional, Thread};
 use crate::state::{arena, control, slow_path};
 use crate::stream::{chunk, limit};
 use crate::{Mode, mode};
@@ -20,11 +19,11 @@ use relive_trace::record::{CALL_BYTES_MAX, RECORD_BYTES_MAX, Record, Storage, en
 const _: () = assert!(RECORD_BYTES_MAX as u32 + CALL_BYTES_MAX + CHUNK_HEADER_BYTES <= CHUNK_SIZES[1]);
 
 /// Gives a thread its first chunk, or a scratch chunk if the recording has stopped. Returns `false` if it gets neither.
-pub(crate) fn open_stream(thread: &mut Thread, start_clock: u64) -> bool {
+pub(crate) fn open_stream(thread: &Thread, start_clock: u64) -> bool {
     let seed = ChunkHeader {
         magic: 0,
         size: CHUNK_SIZES[0],
-        thread: thread.index,
+        thread: thread.index.get(),
         sequence: 0,
         used: 0,
         hash: 0,
@@ -34,14 +33,14 @@ pub(crate) fn open_stream(thread: &mut Thread, start_clock: u64) -> bool {
         flags: 0,
         run_result: 0,
         run_count: 0,
-        parent: thread.parent,
-        child_number: thread.child_number,
+        parent: thread.parent.get(),
+        child_number: thread.child_number.get(),
         start_clock,
     };
     // A fork child has inherited its parent's dependencies, which belong to another stream.
-    thread.lock_deps = LockDeps::EMPTY;
-    thread.header = chunk::allocate(&seed).unwrap_or_else(|| scratch(&seed));
-    !thread.header.is_null()
+    thread.lock_deps.clear();
+    thread.header.set(chunk::allocate(&seed).unwrap_or_else(|| scratch(&seed)));
+    !thread.header.get().is_null()
 }
 
 /// Allocates a scratch chunk outside the trace, marked by a magic of 0. A thread that can no longer record still needs
@@ -61,7 +60,7 @@ fn scratch(seed: &ChunkHeader) -> *mut ChunkHeader {
 /// Appends `record` at the thread's current event number.
 ///
 /// If the recording has to stop, the thread's stream ends here and the thread continues in a scratch chunk.
-pub(crate) fn append(thread: &mut Thread, record: Record) {
+pub(crate) fn append(thread: &Thread, record: Record) {
     append_with(thread, record, |_| {});
 }
 
@@ -72,7 +71,7 @@ pub(crate) type Ranges<'a> = &'a dyn Fn(&mut dyn FnMut(usize, usize));
 ///
 /// # Safety
 /// The ranges must be readable.
-pub(crate) unsafe fn append_syscall(thread: &mut Thread, number: usize, result: isize, ranges: Ranges<'_>) {
+pub(crate) unsafe fn append_syscall(thread: &Thread, number: usize, result: isize, ranges: Ranges<'_>) {
     if has_ended(thread) {
         return;
     }
@@ -112,13 +111,13 @@ pub(crate) unsafe fn append_syscall(thread: &mut Thread, number: usize, result: 
 /// # Safety
 /// The range must be readable.
 #[inline]
-pub(crate) unsafe fn append_single(thread: &mut Thread, number: usize, result: isize, [address, length]: [usize; 2]) {
-    let h = thread.header;
+pub(crate) unsafe fn append_single(thread: &Thread, number: usize, result: isize, [address, length]: [usize; 2]) {
+    let h = thread.header.get();
     // SAFETY: this is the thread's own current chunk, if not null. No other thread writes it, and the record fits.
     unsafe {
         let plain = !h.is_null() && (*h).magic != 0 && (*h).run_count == 0 && length <= CALL_BYTES_MAX as usize;
         if !plain
-            || thread.provisional.is_some()
+            || thread.provisional.get().is_some()
             || (*h).used + (RECORD_BYTES_MAX + length) as u32 > (*h).size - CHUNK_HEADER_BYTES
             || limit::is_reached()
         {
@@ -129,13 +128,13 @@ pub(crate) unsafe fn append_single(thread: &mut Thread, number: usize, result: i
             });
         }
         let payload = h.cast::<u8>().add((CHUNK_HEADER_BYTES + (*h).used) as usize);
-        let steps = (*h).events - thread.stored;
+        let steps = (*h).events - thread.stored.get();
         let into = &mut *payload.cast::<[u8; RECORD_BYTES_MAX]>();
         let encoded = encode_call(into, steps, number as u16, result as i64, length as u32);
         if length > 0 {
             core::ptr::copy_nonoverlapping(address as *const u8, payload.add(encoded), length);
         }
-        thread.stored = (*h).events;
+        thread.stored.set((*h).events);
         (*h).used += (encoded + length) as u32;
     }
 }
@@ -148,14 +147,14 @@ pub(crate) fn is_recorded(thread: &Thread) -> bool {
 /// Whether the thread's stream has ended.
 fn has_ended(thread: &Thread) -> bool {
     // SAFETY: this is the thread's own current chunk, which is not null.
-    thread.header.is_null() || unsafe { (*thread.header).magic == 0 }
+    thread.header.get().is_null() || unsafe { (*thread.header.get()).magic == 0 }
 }
 
 /// Ends the thread's stream because a system call can't be stored. A replay would mistake the next call for this one.
 ///
 /// At a time or size limit the cutoff is not lowered. The thread's clock moves past it instead.
 #[cold]
-fn end_stream(thread: &mut Thread, reason: u32) {
+fn end_stream(thread: &Thread, reason: u32) {
     let cut = if reason == stop::LIMIT { control::control_block().cut.load(Ordering::Acquire) } else { thread.clock() };
     chunk::stop_recording(reason, cut);
     go_on_unrecorded(thread);
@@ -165,111 +164,104 @@ fn end_stream(thread: &mut Thread, reason: u32) {
 }
 
 /// Switches the thread to a scratch chunk, so that nothing more of it reaches the trace.
-pub(crate) fn go_on_unrecorded(thread: &mut Thread) {
+pub(crate) fn go_on_unrecorded(thread: &Thread) {
     if has_ended(thread) {
         return;
     }
     // SAFETY: this is the thread's own current chunk, since its stream has not ended.
-    let last = unsafe { *thread.header };
+    let last = unsafe { *thread.header.get() };
     let was_recording = tls::get::<{ tls::HEADER }>() != 0;
-    thread.header = scratch(&last);
+    thread.header.set(scratch(&last));
     if was_recording {
-        tls::set::<{ tls::HEADER }>(thread.header as usize);
+        tls::set::<{ tls::HEADER }>(thread.header.get() as usize);
     }
 }
 
-/// Where the provisional records at the end of a stream begin and end.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Provisional {
-    header: *mut ChunkHeader,
-    used: [u32; 2],
-    stored: u64,
-}
-
 /// Appends up to two records that count only if the thread appends no other: its next record replaces them.
-pub(crate) fn append_provisionally(thread: &mut Thread, records: impl Iterator<Item = Record>) {
+pub(crate) fn append_provisionally(thread: &Thread, records: impl Iterator<Item = Record>) {
     retract(thread);
     close_failure_run(thread);
     if has_ended(thread) || limit::is_reached() || !make_room(thread, 2 * RECORD_BYTES_MAX as u32) {
         return;
     }
-    let (header, stored) = (thread.header, thread.stored);
+    let (header, stored) = (thread.header.get(), thread.stored.get());
     // SAFETY: this is the thread's own current chunk, which has room for both records.
     let used = || unsafe { (*header).used };
     let before = used();
     records.take(2).for_each(|record| append(thread, record));
-    thread.provisional = Some(Provisional { header, used: [before, used()], stored });
+    thread.provisional.set(Some(Provisional { header, used: [before, used()], stored }));
 }
 
 /// Removes the provisional records, if they are still the last ones.
-fn retract(thread: &mut Thread) {
+fn retract(thread: &Thread) {
     let Some(Provisional { header, used: [before, after], stored }) = thread.provisional.take() else { return };
     // SAFETY: the header is dereferenced only if it is the thread's own current chunk.
     unsafe {
-        if header == thread.header && (*header).used == after {
-            ((*header).used, thread.stored) = (before, stored);
+        if header == thread.header.get() && (*header).used == after {
+            (*header).used = before;
+            thread.stored.set(stored);
         }
     }
 }
 
 /// Appends `record`. For a system call, `fill` writes the payload that follows the record.
-fn append_with(thread: &mut Thread, record: Record, fill: impl FnOnce(*mut u8)) {
+fn append_with(thread: &Thread, record: Record, fill: impl FnOnce(*mut u8)) {
     retract(thread);
     close_failure_run_before(thread, record);
     let payload_bytes = match record {
         Record::Call { bytes, storage: Storage::Stream, .. } => bytes,
         _ => 0,
     };
-    if thread.header.is_null() || !make_room(thread, RECORD_BYTES_MAX as u32 + payload_bytes) {
+    if thread.header.get().is_null() || !make_room(thread, RECORD_BYTES_MAX as u32 + payload_bytes) {
         return;
     }
     // SAFETY: this is the thread's own current chunk. No other thread writes it, and the longest record fits.
     unsafe {
-        let h = thread.header;
-        let encoded = encode((*h).events - thread.stored, record);
+        let h = thread.header.get();
+        let encoded = encode((*h).events - thread.stored.get(), record);
         let bytes = encoded.as_bytes();
         let payload = h.cast::<u8>().add((CHUNK_HEADER_BYTES + (*h).used) as usize);
         core::ptr::copy_nonoverlapping(bytes.as_ptr(), payload, bytes.len());
         fill(payload.add(bytes.len()));
         (*h).used += bytes.len() as u32 + payload_bytes;
-        thread.stored = (*h).events + u64::from(matches!(record, Record::ClockJump { .. }));
+        thread.stored.set((*h).events + u64::from(matches!(record, Record::ClockJump { .. })));
     }
 }
 
 /// Closes an open failure run before a system call record, which must follow those failures in the stream.
-fn close_failure_run_before(thread: &mut Thread, record: Record) {
+fn close_failure_run_before(thread: &Thread, record: Record) {
     if matches!(record, Record::Call { .. }) {
         close_failure_run(thread);
     }
 }
 
-fn make_room(thread: &mut Thread, bytes: u32) -> bool {
+fn make_room(thread: &Thread, bytes: u32) -> bool {
     // SAFETY: this is the thread's own current chunk.
-    let h = unsafe { &*thread.header };
+    let h = unsafe { &*thread.header.get() };
     if h.used + bytes <= h.size - CHUNK_HEADER_BYTES {
         return true;
     }
     let full = *h;
     if full.magic == 0 {
         // SAFETY: this is the thread's own scratch chunk, whose records are never read.
-        unsafe { (*thread.header).used = 0 };
+        unsafe { (*thread.header.get()).used = 0 };
         return bytes <= full.size - CHUNK_HEADER_BYTES;
     }
     let sequence = full.sequence + 1;
     let size = CHUNK_SIZES[(sequence as usize).min(CHUNK_SIZES.len() - 1)];
     let seed = ChunkHeader { magic: 0, size, sequence, used: 0, ..full };
     let was_recording = tls::get::<{ tls::HEADER }>() != 0;
-    thread.header = chunk::allocate(&seed).unwrap_or_else(|| scratch(&seed));
+    thread.header.set(chunk::allocate(&seed).unwrap_or_else(|| scratch(&seed)));
     if was_recording {
-        tls::set::<{ tls::HEADER }>(thread.header as usize);
+        tls::set::<{ tls::HEADER }>(thread.header.get() as usize);
     }
-    !thread.header.is_null()
+    !thread.header.get().is_null()
 }
 
 /// Stores the number of events in each object family, for `stats`. The mutex count is implied by the total.
-pub(crate) fn append_tally(thread: &mut Thread) {
+pub(crate) fn append_tally(thread: &Thread) {
     for family in Family::ALL {
-        let count = core::mem::take(&mut thread.tally[family as usize]);
+        let count = thread.tally[family as usize].take();
         if count > 0 && family != Family::Mutex {
             close_failure_run(thread);
             append(thread, Record::Tally { family, count });
@@ -278,10 +270,10 @@ pub(crate) fn append_tally(thread: &mut Thread) {
 }
 
 /// Counts one failed attempt. Consecutive equal failures are stored as one failure run.
-pub(crate) fn failure(thread: &mut Thread, kind: Kind, result: i32) {
+pub(crate) fn failure(thread: &Thread, kind: Kind, result: i32) {
     // SAFETY: this is the thread's own current chunk, checked for null first.
     unsafe {
-        let h = thread.header;
+        let h = thread.header.get();
         if h.is_null() {
             return;
         }
@@ -294,7 +286,7 @@ pub(crate) fn failure(thread: &mut Thread, kind: Kind, result: i32) {
     close_failure_run(thread);
     // SAFETY: this is the thread's own current chunk, reloaded because `close_failure_run` may have replaced it.
     unsafe {
-        let h = thread.header;
+        let h = thread.header.get();
         if !h.is_null() {
             (*h).run_kind = kind as u8;
             (*h).run_result = result as i16;
@@ -305,10 +297,10 @@ pub(crate) fn failure(thread: &mut Thread, kind: Kind, result: i32) {
 }
 
 /// Moves an open failure run from the chunk header into the stream.
-pub(crate) fn close_failure_run(thread: &mut Thread) {
+pub(crate) fn close_failure_run(thread: &Thread) {
     // SAFETY: this is the thread's own current chunk, checked for null first.
     unsafe {
-        let h = thread.header;
+        let h = thread.header.get();
         if h.is_null() || (*h).run_count == 0 {
             return;
         }
@@ -317,10 +309,10 @@ pub(crate) fn close_failure_run(thread: &mut Thread) {
         // Append the record before clearing the count. A kill in between leaves both, and the reader drops a header run
         // that equals the last record at the same event number.
         append(thread, Record::Run { kind, result, count });
-        if !thread.header.is_null() {
-            (*thread.header).run_count = 0;
+        if !thread.header.get().is_null() {
+            (*thread.header.get()).run_count = 0;
         }
-        if thread.header != h {
+        if thread.header.get() != h {
             (*h).run_count = 0;
         }
     }

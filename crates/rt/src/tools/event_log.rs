@@ -11,10 +11,10 @@
 mod sites;
 mod stopwatch;
 pub(crate) mod syscalls;
+mod thread_log;
 
 use crate::state::control;
-use crate::state::thread::{self, Thread};
-use crate::state::thread_log::ThreadLog;
+use crate::state::thread::{self, Local, Thread};
 use crate::upcalls;
 use core::ptr::null_mut;
 use core::sync::atomic::{AtomicPtr, Ordering};
@@ -22,9 +22,12 @@ use relive_eventlog::{LogFile, Record};
 pub(crate) use relive_eventlog::{Op, flag};
 use relive_sys::abi::tls;
 use relive_sys::linux::signal::Context;
+use thread_log::ThreadLog;
 
 /// The process's log file, or null if the launcher wants no log.
 static FILE: AtomicPtr<LogFile<'static>> = AtomicPtr::new(null_mut());
+
+static LOG: Local<ThreadLog> = Local::new(|thread| ThreadLog::new(thread.index.get()));
 
 /// A synchronisation object.
 #[derive(Clone, Copy, Debug, Default)]
@@ -64,17 +67,22 @@ fn file() -> &'static LogFile<'static> {
 
 /// The calling thread, if it writes to the log.
 #[inline(always)]
-pub(crate) fn logging_thread() -> Option<&'static mut Thread> {
+pub(crate) fn logging_thread() -> Option<&'static Thread> {
     let thread = if is_on() { thread::current_if_known()? } else { return None };
     // The fork handlers of other libraries run before the runtime's, and a child must not write to its parent's chunk.
-    if thread.forking.is_some() {
+    if thread.forking.get().is_some() {
         upcalls::init_fork_child(thread);
     }
     Some(thread)
 }
 
+/// The stopwatch of a thread that writes to the log.
+pub(crate) fn stopwatch(thread: &Thread) -> &thread_log::Stopwatch {
+    &LOG.of(thread).stopwatch
+}
+
 /// Opens the log, if the launcher wants one, and logs the start of the first thread. A fork child calls it again.
-pub(crate) fn start_process(thread: &mut Thread) {
+pub(crate) fn start_process(thread: &Thread) {
     if !is_on() {
         let Some(file) = control::event_log_path().and_then(LogFile::open) else { return };
         let Some(memory) = crate::state::arena::allocate(size_of::<LogFile<'_>>()) else { return };
@@ -83,34 +91,36 @@ pub(crate) fn start_process(thread: &mut Thread) {
         FILE.store(memory.cast(), Ordering::Release);
     }
     // A fork child has inherited its parent's chunk.
-    thread.log.writer.close();
-    thread.log = ThreadLog { own_stack: thread.log.own_stack.clone(), ..ThreadLog::new(thread.index) };
+    LOG.of(thread).writer.borrow_mut().close();
+    let own_stack = LOG.of(thread).own_stack.take();
+    LOG.abandon(thread);
+    LOG.of(thread).own_stack.replace(own_stack);
     sites::start_process(thread);
     log_start(thread);
 }
 
 /// Logs the start of the calling thread, which another thread of the process has created.
-pub(crate) fn start_thread(thread: &mut Thread) {
+pub(crate) fn start_thread(thread: &Thread) {
     if is_on() {
         // glibc puts the thread control block at the upper end of the stack.
-        thread.log.own_stack = tls::thread_pointer()..tls::thread_pointer();
+        LOG.of(thread).own_stack.replace(tls::thread_pointer()..tls::thread_pointer());
         log_start(thread);
     }
 }
 
-fn log_start(thread: &mut Thread) {
-    let stamp = thread.log.stopwatch.pause();
+fn log_start(thread: &Thread) {
+    let stamp = LOG.of(thread).stopwatch.pause();
     append(thread, Record { stamp, ..Record::new(Op::Start) });
-    thread.log.stopwatch.resume();
+    LOG.of(thread).stopwatch.resume();
 }
 
 /// Discards the time that the runtime has taken to start up in this process. `auxiliary` is the address of the
 /// auxiliary vector, which lies above all frames of the main thread.
 pub(crate) fn program_starts(auxiliary: usize) {
     if let Some(thread) = logging_thread() {
-        thread.log.own_stack = auxiliary..auxiliary;
-        thread.log.stopwatch.resume();
-        thread.log.stopwatch.exchange((0, 0));
+        LOG.of(thread).own_stack.replace(auxiliary..auxiliary);
+        LOG.of(thread).stopwatch.resume();
+        LOG.of(thread).stopwatch.exchange((0, 0));
     }
 }
 
@@ -118,16 +128,17 @@ pub(crate) fn program_starts(auxiliary: usize) {
 /// replay's waits for other threads follow, so the thread's time counts again only after a further record.
 pub(crate) fn end_thread(op: Op) {
     if let Some(thread) = logging_thread() {
-        let stamp = thread.log.stopwatch.pause();
+        let stamp = LOG.of(thread).stopwatch.pause();
         append(thread, Record { stamp, ..Record::new(op) });
-        thread.log.writer.close();
+        LOG.of(thread).writer.borrow_mut().close();
     }
 }
 
 /// Logs that the calling thread has crashed with `signal` in `context`.
 pub(crate) fn crashed(signal: u32, context: &Context) {
-    if let Some(thread) = logging_thread() {
-        let stamp = thread.log.stopwatch.pause();
+    // A signal from another thread may have interrupted the log's own code.
+    if let Some(thread) = logging_thread().filter(|thread| !LOG.of(thread).is_in_use()) {
+        let stamp = LOG.of(thread).stopwatch.pause();
         let site = sites::of_context(thread, context);
         append(thread, Record { stamp, site, detail: signal.into(), ..Record::new(Op::Crash) });
     }
@@ -152,46 +163,48 @@ pub(crate) fn complete(op: Op, pc: usize, describe: impl FnOnce() -> (Object, u6
 }
 
 #[inline(never)]
-fn log_request(thread: &mut Thread, record: Record<'_>, pc: usize) {
-    let stamp = thread.log.stopwatch.pause();
+fn log_request(thread: &Thread, record: Record<'_>, pc: usize) {
+    let stamp = LOG.of(thread).stopwatch.pause();
     log_request_at(thread, Record { stamp, ..record }, pc);
 }
 
 /// Logs a request that has its stamp already.
-pub(crate) fn log_request_at(thread: &mut Thread, record: Record<'_>, pc: usize) {
+pub(crate) fn log_request_at(thread: &Thread, record: Record<'_>, pc: usize) {
     let site = sites::of_call(thread, pc, record.op);
-    thread.log.requested = Some((record.op, site));
+    LOG.of(thread).requested.set(Some((record.op, site)));
     append(thread, Record { is_request: true, site, ..record });
 }
 
 #[inline(never)]
-pub(crate) fn log_completion(thread: &mut Thread, record: Record<'_>, pc: usize) {
-    let stamp = thread.log.stopwatch.pause();
+pub(crate) fn log_completion(thread: &Thread, record: Record<'_>, pc: usize) {
+    let stamp = LOG.of(thread).stopwatch.pause();
     // A signal handler may have left the requested operation, or be running inside it.
-    let site = match thread.log.requested.take() {
+    let site = match LOG.of(thread).requested.take() {
         Some((op, site)) if op == record.op || record.op == Op::Sleep => site,
         _ => sites::of_call(thread, pc, record.op),
     };
     append(thread, Record { stamp, site, ..record });
-    thread.log.stopwatch.resume();
+    LOG.of(thread).stopwatch.resume();
 }
 
 /// Appends `record` with the time that the thread has run since its previous one.
 #[inline]
-fn append(thread: &mut Thread, record: Record<'_>) {
-    let (log, events) = (&mut thread.log, thread.replay.events());
+fn append(thread: &Thread, record: Record<'_>) {
+    let (log, events) = (LOG.of(thread), thread.replay.events());
     let (mut work, blocked) = log.stopwatch.exchange((0, 0));
     if blocked > 0 {
         let (stamp, work) = (record.stamp, core::mem::take(&mut work));
-        log.writer.append(file(), &Record { stamp, work, events, detail: blocked, ..Record::new(Op::Blocked) });
+        log.writer
+            .borrow_mut()
+            .append(file(), &Record { stamp, work, events, detail: blocked, ..Record::new(Op::Blocked) });
     }
-    log.writer.append(file(), &Record { work, events, ..record });
+    log.writer.borrow_mut().append(file(), &Record { work, events, ..record });
 }
 
 /// Appends a record that only defines or describes something, and takes no time.
-pub(crate) fn append_note(thread: &mut Thread, record: Record<'_>) {
-    let (stamp, events) = (thread.log.stopwatch.since, thread.replay.events());
-    thread.log.writer.append(file(), &Record { stamp, events, ..record });
+pub(crate) fn append_note(thread: &Thread, record: Record<'_>) {
+    let (stamp, events) = (LOG.of(thread).stopwatch.since.get(), thread.replay.events());
+    LOG.of(thread).writer.borrow_mut().append(file(), &Record { stamp, events, ..record });
 }
 
 /// Logs that the program has given thread `index` the zero-terminated `name`.
@@ -221,8 +234,8 @@ pub(crate) struct Pause(bool);
 impl Pause {
     #[inline(always)]
     pub(crate) fn begin() -> Self {
-        let running = logging_thread().filter(|thread| thread.log.stopwatch.is_running);
-        Self(running.map(|thread| thread.log.stopwatch.pause()).is_some())
+        let running = logging_thread().filter(|thread| LOG.of(thread).stopwatch.is_running.get());
+        Self(running.map(|thread| LOG.of(thread).stopwatch.pause()).is_some())
     }
 }
 
@@ -230,7 +243,7 @@ impl Drop for Pause {
     #[inline(always)]
     fn drop(&mut self) {
         if self.0 {
-            thread::current().log.stopwatch.resume();
+            LOG.of(thread::current()).stopwatch.resume();
         }
     }
 }

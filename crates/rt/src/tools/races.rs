@@ -53,8 +53,6 @@ pub(crate) use hooks::is_hooked;
 pub(crate) use identify::{is_hot, is_saturated};
 pub(crate) use misuse::unlocks_foreign_mutex;
 pub(crate) use openmp::follows_constructs as follows_openmp_constructs;
-pub(crate) use redundant_unlocks::RedundantUnlocks;
-pub(crate) use release_epoch::ClockCache;
 use relive_order::Kind;
 pub(crate) use relive_race::Touch;
 use relive_sys::linux::constants::PR_SET_NAME;
@@ -152,9 +150,9 @@ enum Pass {
 #[must_use]
 pub(crate) fn begin() -> bool {
     let Some(pass) = wanted() else { return true };
-    let begun = Detector::begin(pass, thread::current().index);
+    let begun = Detector::begin(pass, thread::current().index.get());
     hooks::look_up();
-    tls::look_up(thread::current().handle as u64);
+    tls::look_up(thread::current().handle.get() as u64);
     ON.store(true, Ordering::Release);
     begun
 }
@@ -330,7 +328,7 @@ pub(crate) fn futex_word(word: usize) {
 
 extern "C" fn note_variable(word: usize) {
     if thread::current_if_known().is_some() {
-        Detector::get().futex_word(thread::current().index, &range(word, size_of::<u32>()));
+        Detector::get().futex_word(thread::current().index.get(), &range(word, size_of::<u32>()));
     }
 }
 
@@ -357,10 +355,10 @@ pub(crate) fn syscall_read(start: usize, bytes: usize) {
 pub(crate) unsafe fn syscall_returned(number: usize, arguments: &[usize; 6], result: isize) {
     if (number, arguments[0], result) == (PRCTL, PR_SET_NAME, 0) {
         // SAFETY: the caller guarantees that the name is readable.
-        unsafe { named(thread::current().index, arguments[1]) };
+        unsafe { named(thread::current().index.get(), arguments[1]) };
     }
     // A vfork child shares the detector, but has its own descriptors.
-    if let Some(effect) = channels::Effect::of(number).filter(|_| thread::current().vfork.is_none()) {
+    if let Some(effect) = channels::Effect::of(number).filter(|_| !thread::current().vfork.is_running()) {
         dispatch(&DetectorEvent::Syscall(channels::Syscall { effect, arguments, result }));
     }
 }
@@ -400,8 +398,8 @@ extern "C" fn handle_natively(detector_event: usize) {
     // SAFETY: `dispatch` keeps the event borrowed until this function returns.
     let detector_event = unsafe { &*(detector_event as *const DetectorEvent<'_>) };
     if let DetectorEvent::Created(_) = detector_event {
-        Detector::get().end_quiescence(thread::current().index);
+        Detector::get().end_quiescence(thread::current().index.get());
         single_threaded::ends();
     }
-    Detector::get().handle(thread::current().index, detector_event);
+    Detector::get().handle(thread::current().index.get(), detector_event);
 }

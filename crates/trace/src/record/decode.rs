@@ -21,7 +21,7 @@ pub enum Malformed {
 }
 
 /// Reads records from one thread's stream (the payloads of its chunks, in sequence).
-#[derive(Clone, Debug)]
+#[derive(Clone, Copy, Debug)]
 pub struct Decoder<'a> {
     rest: &'a [u8],
     payload: &'a [u8],

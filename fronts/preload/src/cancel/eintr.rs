@@ -56,7 +56,7 @@ pub(super) unsafe fn ends_call(frame: *mut Frame, how: OnSignal) -> bool {
             }
             OnSignal::FailsIfBlocking(flags) => {
                 let waits = flags.is_none_or(|flags| arguments[flags] & DO_NOT_WAIT == 0);
-                let restarts = thread::current_if_known().is_none_or(|thread| thread.signals.restarts);
+                let restarts = thread::current_if_known().is_none_or(|thread| thread.signals.restarts.get());
                 (waits && !restarts && would_block(arguments[0] as u32)).then_some(usize::MAX)
             }
         };

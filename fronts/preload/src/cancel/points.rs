@@ -16,7 +16,7 @@ use relive_rt::environment::ordering::io::{self, IoSync};
 use relive_rt::environment::output::prints;
 use relive_rt::environment::signals::masks;
 use relive_rt::gate::kernel_clock;
-use relive_rt::state::opaque;
+use relive_rt::state::{opaque, replay_options};
 use relive_rt::{Mode, mode};
 use relive_sys::detour;
 use relive_sys::interpose::trampoline::Frame;
@@ -89,7 +89,11 @@ pub(crate) unsafe fn before(frame: *mut Frame, real: &Real, info: &CancelPointIn
     kernel_clock::may_wake();
     // SAFETY: `frame` is the trampoline's live frame.
     unsafe {
-        if info.prints && prints::may_be_added() && io::is_ordered() && prints::is_added_write((*frame).args[0]) {
+        if info.prints
+            && replay_options::prints_may_be_added()
+            && io::is_ordered()
+            && prints::is_added_write((*frame).args[0])
+        {
             // An added print takes no event and does not increment the call count.
             ((*frame).scratch[CARRIES], (*frame).scratch[ENDS]) = (IoSync::NOTHING.as_word(), 0);
             (*frame).watch(unwound);

@@ -78,7 +78,7 @@ impl Mutex {
     pub(super) fn is_own(m: *mut Mutex) -> bool {
         // SAFETY: the program passed a mutex. A stale owner never equals the calling thread.
         let owner = unsafe { (&raw const (*m).owner).read_volatile() };
-        thread::current_if_known().is_some_and(|t| owner as u32 == t.libc_tid)
+        thread::current_if_known().is_some_and(|t| owner as u32 == t.libc_tid.get())
     }
 
     /// Whether another thread of this process may hold the mutex.

@@ -32,7 +32,7 @@ pub(super) unsafe fn try_take_as_default(m: *mut Mutex) -> bool {
     unsafe {
         let taken = exchange(m, 0, 1);
         if taken {
-            ((*m).owner, (*m).users) = (thread::current().libc_tid as c_int, (*m).users.wrapping_add(1));
+            ((*m).owner, (*m).users) = (thread::current().libc_tid.get() as c_int, (*m).users.wrapping_add(1));
         }
         taken
     }

@@ -33,31 +33,31 @@ const EXTENSION_WORD: usize = 5;
 pub(crate) unsafe fn block_for_create(frame: &mut Frame, child: lifecycle::Child, attributes: Object) -> Object {
     let held = HAS_HANDLERS.load(Ordering::Relaxed);
     // SAFETY: guaranteed by the caller.
-    let child = unsafe { &mut *child };
+    let child = unsafe { &*child };
     frame.scratch[HELD] = usize::from(held);
-    child.start_mask = None;
+    child.start_mask.set(None);
     let mut own = [0u64; 16];
     // SAFETY: the caller guarantees `attributes`, and `own` has the size of a `sigset_t`.
     let has_own = !attributes.is_null() && unsafe { real::attributes_mask(attributes, (&raw mut own).cast()) } == 0;
-    child.signals.masks.inherit(if has_own { own[0] } else { masks::blocked() });
+    masks::inherit(&child.masks, if has_own { own[0] } else { masks::blocked() });
     if !held {
         return attributes;
     }
     let before = masks::block_temporarily();
     frame.scratch[MASK] = before as usize;
-    child.start_mask = Some(before);
+    child.start_mask.set(Some(before));
     if !has_own {
         return attributes;
     }
-    child.start_mask = Some(own[0]);
-    let copy: Object = child.attributes.as_mut_ptr().cast();
+    child.start_mask.set(Some(own[0]));
+    let copy: Object = child.attributes.as_ptr().cast();
     // SAFETY: the caller guarantees `attributes`. Attributes with a mask have an extension of the size that is copied
     // here. The copy gets its own extension, so that the program's attributes keep their mask. The CPU set that it
     // points to stays shared, and `pthread_create` only reads it.
     unsafe {
-        child.attributes = *attributes.cast();
-        child.attributes_extension = *(child.attributes[EXTENSION_WORD] as *const _);
-        child.attributes[EXTENSION_WORD] = child.attributes_extension.as_ptr().addr() as u64;
+        child.attributes.set(*attributes.cast());
+        child.attributes_extension.set(*(child.attributes.get()[EXTENSION_WORD] as *const _));
+        (*child.attributes.as_ptr())[EXTENSION_WORD] = child.attributes_extension.as_ptr().addr() as u64;
         set_mask(copy, core::ptr::null_mut());
     }
     copy

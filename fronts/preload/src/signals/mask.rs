@@ -15,7 +15,7 @@ use relive_sys::front;
 fn change(pc: usize, effect: impl FnOnce() -> c_int) -> c_int {
     let mark = |is_event| {
         if let Some(thread) = thread::current_if_known() {
-            thread.signals.mask_call_is_event = is_event;
+            thread.signals.mask_call_is_event.set(is_event);
         }
     };
     let effect = || {

@@ -182,7 +182,7 @@ front!(
 );
 
 unsafe extern "C" fn tgkill_front(pid: c_int, tid: c_int, number: c_int, pc: usize) -> c_int {
-    let own = thread::current_if_known().is_some_and(|t| t.tid == tid as u32);
+    let own = thread::current_if_known().is_some_and(|t| t.tid.get() == tid as u32);
     let real = signal_target(pid);
     let target = if own { Target::Caller } else { process(real.unwrap_or(pid)) };
     // SAFETY: the arguments are passed on unchanged, under the same contract.

@@ -75,7 +75,7 @@ unsafe extern "C" fn thread_id(handle: usize, pc: usize) -> c_int {
             if let Some(target) = thread::find(handle).filter(|_| recorded > 0) {
                 // SAFETY: this is the state of a thread that has not been joined. `tgkill` uses this field to translate
                 // the id.
-                unsafe { (*target).recorded_tid = recorded as u32 };
+                unsafe { (*target).recorded_tid.set(recorded as u32) };
             }
             recorded
         }

@@ -76,19 +76,19 @@ pub(crate) fn load_unwinder() {
 ///
 /// # Safety
 /// `attributes` must be null or point to a `pthread_attr_t`.
-pub(super) unsafe fn give(child: &mut Thread, stack: Stack, attributes: Object) -> usize {
-    let copy: Object = child.attributes.as_mut_ptr().cast();
+pub(super) unsafe fn give(child: &Thread, stack: Stack, attributes: Object) -> usize {
+    let copy: Object = child.attributes.as_ptr().cast();
     // SAFETY: guaranteed by the caller. The extension that the copy shares outlives the creation.
     unsafe {
         if attributes.is_null() {
             real::attributes_default(copy);
         } else if attributes != copy {
-            core::ptr::copy_nonoverlapping(attributes.cast(), child.attributes.as_mut_ptr(), WORDS);
+            core::ptr::copy_nonoverlapping(attributes.cast(), child.attributes.as_ptr().cast::<u64>(), WORDS);
         }
         real::attributes_set_stack(copy, stack.bottom(), stack.size());
     }
-    child.heap = stack.heap();
-    child.stack = Some(stack);
+    child.heap.set(stack.heap());
+    child.stack.set(Some(stack));
     copy.addr()
 }
 
@@ -101,7 +101,8 @@ unsafe extern "C" fn attributes_of(handle: usize, attributes: Object, _pc: usize
     // SAFETY: the arguments are passed on. The thread that the program names is alive, and so is its thread state.
     unsafe {
         let result = real::attributes_of(handle, attributes);
-        let guard = thread::find(handle).and_then(|thread_state| (*thread_state).stack).map(|stack| stack.guard());
+        let guard =
+            thread::find(handle).and_then(|thread_state| (*thread_state).stack.get()).map(|stack| stack.guard());
         if let (0, Some(guard)) = (result, guard) {
             real::attributes_set_guard(attributes, guard);
         }

@@ -44,23 +44,6 @@ const CLOCKS: usize = 1 << 12;
 /// order.
 static TABLE: [AtomicInsnLock<ObjectClock>; CLOCKS] = [const { AtomicInsnLock::new(ObjectClock::new()) }; CLOCKS];
 
-/// A thread's state during an ordered instruction or futex call.
-#[derive(Debug)]
-pub(crate) struct AtomicState {
-    /// The number of consecutive loads in a spin loop, and the thread's event count at the last one.
-    spins: (u32, u64),
-    /// In replay: the object that the instruction modifies.
-    object: Option<usize>,
-    /// For the race detector: the instruction's address, its bytes, and the address of its operand.
-    access: Option<(usize, &'static [u8], usize)>,
-    /// The futex word that the thread is waiting on or waking.
-    pub(crate) futex_word: Option<usize>,
-}
-
-impl AtomicState {
-    pub(crate) const NOTHING: Self = Self { spins: (0, 0), object: None, access: None, futex_word: None };
-}
-
 /// Whether atomic instructions are events in this session.
 pub(crate) fn are_ordered() -> bool {
     control::has_flag(flag::ATOMICS)
@@ -156,8 +139,11 @@ fn before_instruction(saved: &SavedRegisters) {
     if races::follows_atomic_edges()
         && let Some(thread) = active_thread()
     {
-        thread.ordered_operation.access =
-            Some((atomics::instruction_pc(saved), atomics::code(saved), atomics::operand(saved)));
+        thread.ordered_operation.access.set(Some((
+            atomics::instruction_pc(saved),
+            atomics::code(saved),
+            atomics::operand(saved),
+        )));
     }
 }
 
@@ -167,10 +153,10 @@ fn back_off() {
     const SPINS_PER_PAUSE: u32 = 16;
     const SPINS_BEFORE_YIELD: u32 = 1024;
     let Some(thread) = active_thread() else { return };
-    let (times, events) = thread.ordered_operation.spins;
+    let (times, events) = thread.ordered_operation.spins.get();
     let now = thread.events();
     let times = if now == events + 1 { times.saturating_add(1) } else { 0 };
-    thread.ordered_operation.spins = (times, now);
+    thread.ordered_operation.spins.set((times, now));
     for _ in 0..(times / SPINS_PER_PAUSE).min(SPINS_PER_PAUSE) {
         core::hint::spin_loop();
     }
@@ -193,16 +179,16 @@ fn begin(address: usize, pc: impl FnOnce() -> usize) {
     let object = address & !(OBJECT_BYTES - 1);
     if control::mode() == Mode::Replay {
         replay::enter_with_dependency(Kind::Atomic, pc());
-        thread.ordered_operation.object = Some(object);
+        thread.ordered_operation.object.set(Some(object));
         return;
     }
     if record::header().is_null() {
         record::before_event();
     }
-    thread.tally[Family::Atomic as usize] += 1;
+    thread.tally[Family::Atomic as usize].set(thread.tally[Family::Atomic as usize].get() + 1);
     let (held, cell) = match shared_mappings::shared_offset(object) {
         None => (&TABLE[clock_of(object)], TABLE[clock_of(object)].take()),
-        Some(pc) => (shared_line(pc), shared_line(pc).take_among_processes(thread.tid)),
+        Some(pc) => (shared_line(pc), shared_line(pc).take_among_processes(thread.tid.get())),
     };
     // SAFETY: the object's lock is held until the instruction has run.
     unsafe { record::locked_no_signals(cell, Kind::Atomic) };
@@ -270,7 +256,7 @@ pub(crate) fn on_fault(pc: usize) -> Option<usize> {
     // The other instructions that were relocated with it hold no lock.
     if atomics::is_ordered(pc) {
         if let Some(thread) = thread::current_if_known() {
-            thread.ordered_operation.access = None;
+            thread.ordered_operation.access.set(None);
         }
         complete();
     }

@@ -19,8 +19,9 @@ pub(crate) fn install() {
 /// answer is yes only once, so neither a signal handler that interrupts the call nor a `longjmp` out of it inherits the
 /// selection.
 fn take_selection(number: usize) -> bool {
-    thread::current_if_known()
-        .is_some_and(|thread| thread.cancellation.system_call.take_if(|it| *it == number).is_some())
+    let Some(thread) = thread::current_if_known() else { return false };
+    let selected = &thread.cancellation.system_call;
+    selected.get() == Some(number) && selected.take().is_some()
 }
 
 /// The handler of the stub's site.
@@ -32,7 +33,7 @@ pub(crate) unsafe extern "C" fn on_site(number: usize, arguments: *const [usize;
 unsafe extern "C" fn handle_site(number: usize, arguments: usize, _: usize, _: usize, _: usize) -> Answer {
     // SAFETY: the site's stub saved the program's arguments in its frame.
     let arguments = unsafe { &*(arguments as *const [usize; 6]) };
-    let select = |call| thread::current_if_known().map(|it| core::mem::replace(&mut it.cancellation.system_call, call));
+    let select = |call| thread::current_if_known().map(|it| it.cancellation.system_call.replace(call));
     // SAFETY: the program's own call, from the stub.
     Answer::done(unsafe {
         match select(Some(number)) {

@@ -83,7 +83,8 @@ fn is_ignored(signal: u32) -> bool {
 
 /// The shared signals that the program ignores, as a mask.
 pub(crate) fn ignored() -> u64 {
-    let reset = spawn_child().map(|thread| thread.signals.spawn_defaults).filter(|&(pid, _)| pid == syscall::getpid());
+    let reset =
+        spawn_child().map(|thread| thread.signals.spawn_defaults.get()).filter(|&(pid, _)| pid == syscall::getpid());
     let all = SIGNALS.into_iter().filter(|&signal| is_ignored(signal));
     all.map(bit).sum::<u64>() & !reset.map_or(0, |(_, signals)| signals)
 }
@@ -178,8 +179,8 @@ fn exchange(signal: u32, new: Option<&Action>, old: &mut Action) -> isize {
 
 fn store(signal: u32, set: &Action) {
     if let Some(thread) = spawn_child() {
-        let (pid, (last, reset)) = (syscall::getpid(), thread.signals.spawn_defaults);
-        thread.signals.spawn_defaults = (pid, bit(signal) | if last == pid { reset } else { 0 });
+        let (pid, (last, reset)) = (syscall::getpid(), thread.signals.spawn_defaults.get());
+        thread.signals.spawn_defaults.set((pid, bit(signal) | if last == pid { reset } else { 0 }));
         return;
     }
     for (word, value) in wanted(signal).into_iter().flatten().zip(set) {

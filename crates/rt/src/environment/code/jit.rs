@@ -11,22 +11,20 @@
 
 use super::{faults, nondet_insns};
 use crate::state::checked_memory;
-use crate::state::thread::{self, Thread};
-use crate::stream::writer;
+use crate::state::thread;
 use core::ops::Range;
 use relive_patch::nondet::tsc_trap;
 use relive_sys::linux::constants::SIGSEGV;
 use relive_sys::linux::constants::{self, PR_GET_TSC, PR_SET_TSC, PROT_EXEC, PROT_READ, PROT_WRITE, SIG_UNBLOCK};
 use relive_sys::linux::syscall::number::{PRCTL, RT_SIGPROCMASK};
 use relive_sys::linux::syscall::syscall6;
-use relive_trace::record::instruction;
 
 const PR_TSC_ENABLE: u32 = constants::PR_TSC_ENABLE as u32;
 
 /// Whether the calling thread already traps `rdtsc`. The state is per thread because in replay other threads may run
 /// ahead.
 fn traps_tsc() -> bool {
-    thread::current_if_known().map_or(tsc_trap::is_on(), |thread| thread.traps_tsc)
+    thread::current_if_known().map_or(tsc_trap::is_on(), |thread| thread.traps_tsc.get())
 }
 
 /// Called for memory whose contents are unknown or may change. Enables the trap if `protection` is executable.
@@ -63,7 +61,7 @@ fn may_read_tsc(range: &Range<usize>) -> bool {
 pub(crate) fn start_tsc_trap() {
     set_tsc_mode();
     if let Some(thread) = thread::current_if_known() {
-        thread.traps_tsc = true;
+        thread.traps_tsc.set(true);
     }
 }
 
@@ -75,22 +73,6 @@ fn set_tsc_mode() {
         // SAFETY: the kernel reads a mask of eight bytes.
         unsafe { syscall6(RT_SIGPROCMASK, SIG_UNBLOCK, (&raw const mask).addr(), 0, 8, 0, 0) };
     }
-}
-
-/// Whether some thread has generated code that may contain `rdtsc`, and `thread` does not trap `rdtsc` yet.
-#[inline]
-pub(crate) fn tsc_trap_pending(thread: &Thread) -> bool {
-    tsc_trap::is_on() && !thread.traps_tsc
-}
-
-/// Enables `PR_SET_TSC` trapping for this thread and records the point, so that replay enables it there too.
-#[cold]
-#[inline(never)]
-pub(crate) fn enable_tsc_trap(thread: &mut Thread) {
-    thread.traps_tsc = true;
-    set_tsc_mode();
-    // SAFETY: the record has no data.
-    unsafe { writer::append_syscall(thread, usize::from(instruction::TSC_TRAP), 0, &|_| {}) };
 }
 
 /// Disables the trap before `execve`: the new image would inherit it without a handler.

@@ -28,7 +28,7 @@ use relive_sys::linux::syscall::number::{DUP2, DUP3, GETTID};
 /// # Safety
 /// The arguments must be valid for the system call.
 unsafe fn record_call(
-    thread: &mut Thread,
+    thread: &Thread,
     row: &Call,
     number: usize,
     arguments: &[usize; 6],
@@ -91,7 +91,7 @@ unsafe fn record_call(
 /// The arguments must be valid for the system call.
 #[inline(never)]
 pub(crate) unsafe fn emulate(
-    thread: &mut Thread,
+    thread: &Thread,
     row: &Call,
     number: usize,
     arguments: &[usize; 6],
@@ -120,7 +120,7 @@ pub(crate) unsafe fn emulate(
 /// # Safety
 /// The arguments must be valid for the system call.
 unsafe fn replay_call(
-    thread: &mut Thread,
+    thread: &Thread,
     row: &Call,
     number: usize,
     arguments: &[usize; 6],
@@ -167,7 +167,7 @@ unsafe fn replay_call(
         thread.count_call(false);
     }
     if number == GETTID {
-        thread.recorded_tid = result as u32;
+        thread.recorded_tid.set(result as u32);
     }
     // SAFETY: the program's write buffers are readable: the kernel read them in the recording.
     unsafe {

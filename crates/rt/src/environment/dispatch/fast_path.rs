@@ -3,7 +3,7 @@
 //!
 //! Most calls that programs make are of these few kinds, and skip the checks for special cases.
 
-use crate::environment::code::{faults, jit};
+use crate::environment::code::faults;
 use crate::environment::files::proc_exe;
 use crate::environment::memory::changes;
 use crate::environment::memory::shared_files::changed;
@@ -124,9 +124,9 @@ pub(crate) fn is_fast_path(number: usize, arguments: &[usize; 6]) -> bool {
 
 /// The calling thread's state, if it is recording and is neither forking nor in passthrough mode.
 #[inline(always)]
-pub(crate) fn recording() -> Option<&'static mut thread::Thread> {
+pub(crate) fn recording() -> Option<&'static thread::Thread> {
     thread::current_if_known()
-        .filter(|thread| thread.forking.is_none() && !thread.passthrough && control::mode() == Mode::Record)
+        .filter(|thread| thread.forking.get().is_none() && !thread.passthrough.get() && control::mode() == Mode::Record)
 }
 
 /// Records a fast-path call that returned `result`. Returns the result for the program.
@@ -174,9 +174,7 @@ unsafe extern "C" fn record_on_runtime_stack(
         }
         changes::record_after_call(thread, number, arguments, result);
         output::opened(number, arguments, result);
-        if jit::tsc_trap_pending(thread) {
-            jit::enable_tsc_trap(thread);
-        }
+        crate::gate::record::catch_up_with_tsc_trap(thread);
         signals::after_syscall::recorded(thread, number, result, false);
         result
     }

@@ -29,7 +29,7 @@ pub(crate) unsafe fn handle(number: usize, arguments: &[usize; 6]) -> isize {
     }
     // SAFETY: guaranteed by the caller.
     unsafe {
-        if let Some(thread) = thread::current_if_known().filter(|thread| thread.passthrough) {
+        if let Some(thread) = thread::current_if_known().filter(|thread| thread.passthrough.get()) {
             if matches!(number, EXECVE | EXECVEAT) {
                 return exec::handle_exec(thread, number, arguments);
             }
@@ -83,7 +83,7 @@ pub fn with_passthrough<R>(operation: impl FnOnce() -> R) -> R {
 pub fn set_passthrough(now: bool) -> bool {
     let Some(thread) = thread::current_if_known().filter(|_| has_environment()) else { return false };
     heap::close_fast_path();
-    core::mem::replace(&mut thread.passthrough, now)
+    thread.passthrough.replace(now)
 }
 
 /// Runs libc's `fork` in the recorded order, which also orders libc's internal locks and the `pthread_atfork` handlers.
@@ -91,7 +91,7 @@ pub fn set_passthrough(now: bool) -> bool {
 pub fn fork_in_order<R>(fork: impl FnOnce() -> R) -> R {
     let makes_process = |now| {
         if let Some(thread) = thread::current_if_known() {
-            thread.signals.is_creating_process = now;
+            thread.signals.is_creating_process.set(now);
         }
     };
     let fork = || {

@@ -30,7 +30,7 @@ const MSYNC: usize = 26;
 /// # Safety
 /// The arguments must be valid for the system call.
 #[inline(never)] // Keeps its buffers out of the stack frame of every system call.
-pub(crate) unsafe fn handle(thread: &mut Thread, number: usize, arguments: &[usize; 6], unknown: &Unknown) -> isize {
+pub(crate) unsafe fn handle(thread: &Thread, number: usize, arguments: &[usize; 6], unknown: &Unknown) -> isize {
     let stored = number.min(NUMBER_MAX);
     if control::mode() == Mode::Replay {
         // SAFETY: guaranteed by the caller.
@@ -152,7 +152,7 @@ fn each_word(address: usize, length: usize, mut visit: impl FnMut(u64)) -> Optio
 
 /// Stops the recording before this thread's current call. The thread's stream is closed at once, because replay would
 /// mistake the record of a later call for this one if no event came in between.
-pub(crate) fn end_here(thread: &mut Thread) {
+pub(crate) fn end_here(thread: &Thread) {
     chunk::stop_recording(stop::REFUSED, thread.clock_base());
     writer::close_failure_run(thread);
     writer::go_on_unrecorded(thread);

@@ -97,12 +97,12 @@ unsafe fn read_clock(number: usize, a: usize, b: usize) -> Option<isize> {
 
 /// Whether the thread has read the clock too often in this millisecond. A thread that spins on the clock would fill the
 /// trace at 400 MB/s, and loses nothing by taking the slower system call.
-fn spins(thread: &mut Thread, [seconds, nanoseconds]: [isize; 2]) -> bool {
+fn spins(thread: &Thread, [seconds, nanoseconds]: [isize; 2]) -> bool {
     const READS_PER_MS_MAX: u32 = 2048;
     let millisecond = (seconds << 10 | nanoseconds >> 20) as u32;
-    let (last, count) = thread.vdso_clock_reads;
-    thread.vdso_clock_reads = (millisecond, if last == millisecond { count + 1 } else { 0 });
-    thread.vdso_clock_reads.1 >= READS_PER_MS_MAX
+    let (last, count) = thread.vdso_clock_reads.get();
+    thread.vdso_clock_reads.set((millisecond, if last == millisecond { count + 1 } else { 0 }));
+    thread.vdso_clock_reads.get().1 >= READS_PER_MS_MAX
 }
 
 macro_rules! answers {

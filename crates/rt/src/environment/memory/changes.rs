@@ -47,7 +47,7 @@ pub(super) fn forget_descriptors() {
 
 /// Called during recording, after the record of an emulated call. Records the memory that the call changed indirectly.
 #[inline]
-pub(crate) fn record_after_call(thread: &mut Thread, number: usize, arguments: &[usize; 6], result: isize) {
+pub(crate) fn record_after_call(thread: &Thread, number: usize, arguments: &[usize; 6], result: isize) {
     match number {
         CLOSE => cache_entry(arguments[0]).store(0, Ordering::Relaxed),
         DUP2 | DUP3 => cache_entry(arguments[1]).store(0, Ordering::Relaxed),
@@ -65,7 +65,7 @@ pub(crate) fn record_after_call(thread: &mut Thread, number: usize, arguments: &
 
 /// Records the memory that a write of `bytes` bytes changed. Returns `false` if no write to this file changes memory.
 #[inline(never)]
-fn wrote(thread: &mut Thread, number: usize, arguments: &[usize; 6], bytes: usize) -> bool {
+fn wrote(thread: &Thread, number: usize, arguments: &[usize; 6], bytes: usize) -> bool {
     let descriptor = arguments[0] as u32;
     let Some(stat) = syscall::file_stat(descriptor).filter(syscall::Stat::is_regular) else { return false };
     let written = || offset(number, arguments, bytes as u64).map_or(0..0, |at| at as usize..at as usize + bytes);
@@ -84,7 +84,7 @@ fn wrote(thread: &mut Thread, number: usize, arguments: &[usize; 6], bytes: usiz
 }
 
 /// Records the contents of `range`, up to the end of its file. The caller holds the address-space lock.
-pub(super) fn record_range(thread: &mut Thread, range: Range<usize>) {
+pub(super) fn record_range(thread: &Thread, range: Range<usize>) {
     let end = readable_end(&range);
     for start in (range.start..end).step_by(RECORD_BYTES_MAX) {
         // SAFETY: the range was just found readable, and the lock keeps other threads from unmapping it.
@@ -135,7 +135,7 @@ fn replay_next() {
 ///
 /// # Safety
 /// The arguments must be valid for the system call.
-pub(super) unsafe fn advise(thread: &mut Thread, arguments: &[usize; 6]) -> isize {
+pub(super) unsafe fn advise(thread: &Thread, arguments: &[usize; 6]) -> isize {
     /// `MADV_DONTNEED`, `MADV_FREE`, `MADV_DONTNEED_LOCKED`
     const DROPS: [u32; 3] = [4, 8, 24];
     // SAFETY: guaranteed by the caller.

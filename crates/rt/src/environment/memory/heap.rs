@@ -168,7 +168,7 @@ impl UnorderedAccess {
     #[inline]
     fn of_thread() -> Option<Self> {
         match thread::current_if_known() {
-            Some(thread) => thread.passthrough.then_some(Self(&PASSTHROUGH)),
+            Some(thread) => thread.passthrough.get().then_some(Self(&PASSTHROUGH)),
             None => opaque::is_on().then_some(Self(&LIBRARY)),
         }
     }
@@ -192,17 +192,21 @@ impl Shared for OrderedAccess {
     }
 }
 
+/// The calling thread's cache.
+///
+/// # Safety
+/// The reference must be used for one operation of the heap, which a signal handler must not enter again.
 #[inline]
-fn cache() -> Option<&'static mut Cache> {
+unsafe fn cache() -> Option<&'static mut Cache> {
     let thread = thread::current_if_known()?;
-    if thread.heap.is_null() {
-        thread.heap = first_cache();
+    if thread.heap.get().is_null() {
+        thread.heap.set(first_cache());
     }
-    if !malloc::is_used() && !races::is_on() && !thread.defers_frees && !thread.passthrough {
-        tls::set::<{ tls::THREAD_CACHE }>(thread.heap.addr());
+    if !malloc::is_used() && !races::is_on() && !thread.defers_frees.get() && !thread.passthrough.get() {
+        tls::set::<{ tls::THREAD_CACHE }>(thread.heap.get().addr());
     }
     // SAFETY: the pointer is null or refers to this thread's own cache.
-    unsafe { thread.heap.as_mut() }
+    unsafe { thread.heap.get().as_mut() }
 }
 
 /// Closes the calling thread's thread-cache fast path, so that its next heap operation checks the thread's mode.
@@ -242,7 +246,7 @@ pub fn set_defer_frees(quiet: bool) {
     if crate::state::control::has_environment()
         && let Some(thread) = thread::current_if_known()
     {
-        thread.defers_frees = quiet;
+        thread.defers_frees.set(quiet);
         close_fast_path();
     }
 }
@@ -253,7 +257,8 @@ pub fn allocate(size: usize) -> Option<Block> {
     if let Some(mut access) = UnorderedAccess::of_thread() {
         return relive_heap::allocate(None, &mut access, size);
     }
-    report_allocated(relive_heap::allocate(cache(), &mut OrderedAccess, size), size)
+    // SAFETY: `malloc` is not async-signal-safe.
+    report_allocated(relive_heap::allocate(unsafe { cache() }, &mut OrderedAccess, size), size)
 }
 
 /// Reports an allocated block to the race detector.
@@ -284,7 +289,8 @@ pub fn allocate_aligned(size: usize, align: usize) -> Option<Block> {
     if let Some(mut access) = UnorderedAccess::of_thread() {
         return relive_heap::allocate_aligned(None, &mut access, size, align);
     }
-    report_allocated(relive_heap::allocate_aligned(cache(), &mut OrderedAccess, size, align), size)
+    // SAFETY: `malloc` is not async-signal-safe.
+    report_allocated(relive_heap::allocate_aligned(unsafe { cache() }, &mut OrderedAccess, size, align), size)
 }
 
 /// Frees a block.
@@ -304,10 +310,12 @@ pub unsafe fn free(pointer: *mut u8) -> Result<(), InvalidPointer> {
         if opaque::is_on() {
             return Ok(());
         }
-        if let Some(thread) = thread::current_if_known().filter(|thread| thread.defers_frees || thread.passthrough) {
+        if let Some(thread) =
+            thread::current_if_known().filter(|thread| thread.defers_frees.get() || thread.passthrough.get())
+        {
             // A thread on a program-supplied stack that never used the heap has no cache, and leaks what libc frees at
             // its exit.
-            if let Some(cache) = thread.heap.as_mut() {
+            if let Some(cache) = thread.heap.get().as_mut() {
                 cache.free_later(pointer);
             }
             return Ok(());

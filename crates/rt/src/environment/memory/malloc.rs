@@ -16,6 +16,7 @@ use crate::state::thread::{self, Thread};
 use crate::tools::races;
 pub use arenas::Arenas;
 pub(super) use arenas::HEAP_BYTES;
+use core::cell::Cell;
 use core::ops::Range;
 use core::ptr::null_mut;
 use core::sync::atomic::Ordering::{Relaxed, SeqCst};
@@ -64,32 +65,37 @@ fn thread_local(offset: &AtomicIsize) -> usize {
 /// A thread's state for glibc's allocator.
 #[derive(Debug)]
 pub struct Malloc {
-    tcache: Option<Tcache>,
+    tcache: Cell<Option<Tcache>>,
     /// The arenas that the thread has locked, while it is inside the allocator.
-    inside: Option<Arenas>,
+    inside: Cell<Option<Arenas>>,
     /// The thread allocates for the runtime; see [`on_own_heap`].
-    uses_own_heap: bool,
+    uses_own_heap: Cell<bool>,
     reserved: Reserved,
 }
 
 impl Malloc {
-    pub(crate) const NEW: Self = Self { tcache: None, inside: None, uses_own_heap: false, reserved: Reserved::NONE };
+    pub(crate) const NEW: Self = Self {
+        tcache: Cell::new(None),
+        inside: Cell::new(None),
+        uses_own_heap: Cell::new(false),
+        reserved: Reserved::NONE,
+    };
 
     /// Whether the thread is running glibc's allocator.
     pub fn is_inside(&self) -> bool {
-        self.inside.is_some()
+        self.inside.get().is_some()
     }
 
     /// Whether the thread is inside the allocator, and has taken an event for that.
     pub(crate) fn holds_arenas(&self) -> bool {
-        self.inside.is_some_and(|arenas| arenas != Arenas::NONE)
+        self.inside.get().is_some_and(|arenas| arenas != Arenas::NONE)
     }
 
     /// Whether a system call must fail without a record. The first thread that shrinks a heap opens
     /// `/proc/sys/vm/overcommit_memory` for all arenas, and no event says which thread that is.
     #[inline]
     pub(crate) fn hides_call(&self, number: usize) -> bool {
-        number == OPENAT && self.holds_arenas() && self.inside != Some(Arenas::ALL)
+        number == OPENAT && self.holds_arenas() && self.inside.get() != Some(Arenas::ALL)
     }
 }
 
@@ -114,33 +120,33 @@ pub fn is_used() -> bool {
 /// Whether the calling thread must allocate from relive's own heap now.
 #[inline]
 pub fn is_bypassed() -> bool {
-    caller().is_some_and(|thread| thread.passthrough || thread.malloc.uses_own_heap)
+    caller().is_some_and(|thread| thread.passthrough.get() || thread.malloc.uses_own_heap.get())
 }
 
 /// Runs libc functions that only the runtime needs, and keeps their blocks out of the program's heap.
 pub fn on_own_heap(operation: impl FnOnce()) {
     let Some(thread) = thread::current_if_known() else { return operation() };
-    let before = core::mem::replace(&mut thread.malloc.uses_own_heap, true);
+    let before = thread.malloc.uses_own_heap.replace(true);
     heap::close_fast_path();
     operation();
-    thread::current().malloc.uses_own_heap = before;
+    thread::current().malloc.uses_own_heap.set(before);
 }
 
 /// The calling thread, unless it is unknown or the allocator is calling itself.
 #[inline]
-fn caller() -> Option<&'static mut Thread> {
+fn caller() -> Option<&'static Thread> {
     thread::current_if_known().filter(|thread| !thread.malloc.is_inside())
 }
 
 /// Enters the allocator, as an event on `arenas` if the process has had threads. Returns whether [`leave`] must follow.
 #[inline]
 pub fn enter(arenas: impl FnOnce() -> Arenas) -> bool {
-    let Some(thread) = caller().filter(|thread| is_used() && !thread.passthrough) else { return false };
+    let Some(thread) = caller().filter(|thread| is_used() && !thread.passthrough.get()) else { return false };
     let locked = if arenas::are_ordered(thread) { arenas() } else { Arenas::NONE };
     if locked != Arenas::NONE {
         locked.lock();
     }
-    thread::current().malloc.inside = Some(locked);
+    thread::current().malloc.inside.set(Some(locked));
     compiler_fence(SeqCst);
     true
 }
@@ -155,12 +161,12 @@ pub fn leave() -> bool {
 /// Like [`leave`], without a call of the race detector, which does not know a fork child yet.
 #[inline]
 pub fn leave_after_fork() -> bool {
-    let Some(locked) = thread::current_if_known().and_then(|thread| thread.malloc.inside) else { return false };
+    let Some(locked) = thread::current_if_known().and_then(|thread| thread.malloc.inside.get()) else { return false };
     if locked != Arenas::NONE {
         locked.unlock();
     }
     compiler_fence(SeqCst);
-    thread::current().malloc.inside = None;
+    thread::current().malloc.inside.set(None);
     true
 }
 
@@ -182,11 +188,13 @@ pub fn unordered<R>(function: impl FnOnce() -> R) -> R {
 
 /// The calling thread's cache, once its layout is known. Opens the fast path if nothing needs to see the calls.
 #[inline]
-fn known_tcache() -> Option<&'static Tcache> {
+fn known_tcache() -> Option<Tcache> {
     let thread = caller()?;
-    let tcache = thread.malloc.tcache.as_ref()?;
-    if !races::is_on() && !thread.defers_frees && !thread.malloc.uses_own_heap {
-        tls::set::<{ tls::THREAD_CACHE }>(core::ptr::from_ref(tcache).addr());
+    let tcache = thread.malloc.tcache.get()?;
+    if !races::is_on() && !thread.defers_frees.get() && !thread.malloc.uses_own_heap.get() {
+        // SAFETY: the cell is not written while this reference exists.
+        let stored = unsafe { &*thread.malloc.tcache.as_ptr() }.as_ref()?;
+        tls::set::<{ tls::THREAD_CACHE }>(core::ptr::from_ref(stored).addr());
     }
     Some(tcache)
 }
@@ -249,7 +257,7 @@ unsafe fn release(block: *mut u8) {
                 // `free` may create the cache, in the thread's own arena.
                 let arenas = || Arenas::of_block(block).and(Arenas::to_allocate(0));
                 let found = ordered(arenas, || Tcache::observe(block, || original(block)));
-                thread::current().malloc.tcache = found;
+                thread::current().malloc.tcache.set(found);
             }
         }
     }
@@ -265,12 +273,12 @@ pub unsafe fn defer_free(block: *mut u8) -> bool {
     if thread.malloc.reserved.take_back(block) {
         return true;
     }
-    if !thread.defers_frees && !thread.passthrough || heap::is_unordered(block) {
+    if !thread.defers_frees.get() && !thread.passthrough.get() || heap::is_unordered(block) {
         return false;
     }
     // SAFETY: the cache is null or the thread's own, and the caller gives up the block. Without a cache it is leaked.
     unsafe {
-        if let Some(cache) = thread.heap.as_mut() {
+        if let Some(cache) = thread.heap.get().as_mut() {
             cache.set_aside(block);
         }
     }
@@ -282,7 +290,7 @@ pub unsafe fn defer_free(block: *mut u8) -> bool {
 /// # Safety
 /// The cache must be null, the calling thread's, or that of a thread that is gone.
 pub(super) unsafe fn free_deferred(cache: *mut Cache) {
-    if caller().is_none_or(|thread| thread.defers_frees) {
+    if caller().is_none_or(|thread| thread.defers_frees.get()) {
         return;
     }
     // SAFETY: guaranteed by the caller. Each block was passed to `free`.
@@ -300,7 +308,7 @@ pub(super) unsafe fn free_deferred(cache: *mut Cache) {
 /// Runs the original `function`, with which an exiting thread gives up its cache and its arena.
 pub fn thread_exits(function: impl FnOnce()) {
     let Some(thread) = caller() else { return function() };
-    thread.malloc.tcache = None;
+    thread.malloc.tcache.set(None);
     heap::close_fast_path();
     if thread_local(&GLIBC.thread_arena) == 0 {
         function();

@@ -102,7 +102,7 @@ pub(crate) fn note(number: usize, arguments: &[usize; 6]) {
 /// The contents must be mapped.
 #[inline(never)] // Keeps its buffers out of the stack frame of every system call.
 pub(crate) unsafe fn record(
-    thread: &mut Thread,
+    thread: &Thread,
     fd: u32,
     end: u64,
     result: isize,

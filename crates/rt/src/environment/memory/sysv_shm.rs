@@ -92,7 +92,7 @@ impl Segment {
 ///
 /// # Safety
 /// The arguments must be valid for the system call.
-pub(crate) unsafe fn handle(thread: &mut Thread, number: usize, arguments: &[usize; 6]) -> isize {
+pub(crate) unsafe fn handle(thread: &Thread, number: usize, arguments: &[usize; 6]) -> isize {
     // SAFETY: guaranteed by the caller.
     unsafe {
         match (control::mode(), number) {
@@ -104,7 +104,7 @@ pub(crate) unsafe fn handle(thread: &mut Thread, number: usize, arguments: &[usi
     }
 }
 
-unsafe fn attach(thread: &mut Thread, arguments: &[usize; 6]) -> isize {
+unsafe fn attach(thread: &Thread, arguments: &[usize; 6]) -> isize {
     let id = arguments[0];
     let mut space = memory::space();
     // Claim the pool slot first, before other recorded processes can find the segment attached.
@@ -149,13 +149,7 @@ fn identity(id: usize) -> [u64; 2] {
 /// # Safety
 /// The segment must be attached at `result`.
 #[inline(never)]
-unsafe fn record_attachment(
-    thread: &mut Thread,
-    space: &mut AddressSpace,
-    id: usize,
-    segment: &Segment,
-    result: isize,
-) {
+unsafe fn record_attachment(thread: &Thread, space: &mut AddressSpace, id: usize, segment: &Segment, result: isize) {
     let (address, bytes) = (result as usize, segment.bytes.next_multiple_of(PAGE));
     let slot = shared_files::claim_slot(identity(id))
         .filter(|_| bytes as u64 <= if segment.was_attached { memory::CONTENTS_MAX as u64 } else { SLOT_BYTES });
@@ -190,7 +184,7 @@ unsafe fn end_of_data(address: usize, bytes: usize) -> usize {
     (0..bytes).step_by(8).rev().find(is_data).map_or(0, |at| at + 8)
 }
 
-unsafe fn detach(thread: &mut Thread, arguments: &[usize; 6]) -> isize {
+unsafe fn detach(thread: &Thread, arguments: &[usize; 6]) -> isize {
     let mut space = memory::space();
     // SAFETY: guaranteed by the caller; the record has no data.
     unsafe {

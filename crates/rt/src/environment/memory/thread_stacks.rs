@@ -7,12 +7,12 @@
 
 use super::heap::{self, discard};
 use super::malloc;
-use crate::state::thread::{self, Thread};
+pub use crate::state::thread::Stack;
+use crate::state::thread::{self, Thread, Unused};
 use crate::state::{arena, control};
 use crate::tools::races;
 use core::ptr::null_mut;
 use core::sync::atomic::{AtomicU32, Ordering};
-use relive_heap::Cache;
 use relive_sys::linux::constants::PAGE;
 use relive_sys::linux::constants::errno::EINVAL;
 use relive_sys::linux::syscall::number::MPROTECT;
@@ -30,48 +30,6 @@ const WARM_BYTES: usize = 40 << 20;
 const RETIRED_MIN: usize = 16;
 /// The polling interval while a stack's previous owner finishes exiting.
 const PAUSE_MS: u32 = 1;
-
-/// A stack and the guard below it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Stack {
-    /// Lowest address of the guard.
-    start: usize,
-    guard: usize,
-    /// The size in bytes, without the guard.
-    size: usize,
-    /// The previous owner's heap cache, or null. It stays with the stack, because libc frees memory until the very end
-    /// of a thread.
-    heap: *mut Cache,
-}
-
-impl Stack {
-    /// The lowest usable address.
-    pub fn bottom(&self) -> usize {
-        self.start + self.guard
-    }
-
-    /// The size of the guard in bytes.
-    pub fn guard(&self) -> usize {
-        self.guard
-    }
-
-    /// The usable size in bytes.
-    pub fn size(&self) -> usize {
-        self.size
-    }
-
-    /// The heap cache that goes with the stack, or null.
-    pub fn heap(&self) -> *mut Cache {
-        self.heap
-    }
-}
-
-/// The two conditions under which a thread's stack is released without a join.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Unused {
-    ended: bool,
-    detached: bool,
-}
 
 /// The stack of a detached thread that has exited. The entry is not stored in the stack: the thread may still be
 /// running at its top, and the program may have made its bottom inaccessible, as Java does.
@@ -241,7 +199,7 @@ pub fn take(size: usize, guard: usize) -> Option<(Stack, Option<usize>)> {
     // SAFETY: the stack's previous owner is gone, and the other cache is the calling thread's.
     unsafe {
         malloc::free_deferred(stack.heap);
-        malloc::free_deferred(thread::current().heap);
+        malloc::free_deferred(thread::current().heap.get());
     }
     races::reset_range(stack.bottom(), stack.size);
     Some((stack, former.and_then(|former| former.joinable)))
@@ -253,34 +211,34 @@ pub fn give_back(stack: Stack) {
 }
 
 /// Frees the stack and the heap cache of a thread that was joined.
-pub(crate) fn joined(thread: &mut Thread) {
-    let heap = core::mem::replace(&mut thread.heap, null_mut());
+pub(crate) fn joined(thread: &Thread) {
+    let heap = thread.heap.replace(null_mut());
     match thread.stack.take() {
         Some(stack) => give_back(Stack { heap, ..stack }),
         None => heap::release_cache(heap),
     }
     // SAFETY: the cache is the calling thread's.
-    unsafe { malloc::free_deferred(thread::current().heap) };
+    unsafe { malloc::free_deferred(thread::current().heap.get()) };
 }
 
 /// Called when a thread has left its start routine. Retires its stack if the thread is detached.
-pub(crate) fn thread_ends(thread: &mut Thread) {
+pub(crate) fn thread_ends(thread: &Thread) {
     // glibc's allocator shows when the destructors have run; see `malloc::thread_exits`.
     heap::set_defer_frees(!malloc::is_used());
-    if thread.stack.is_some() {
+    if thread.stack.get().is_some() {
         heap::with(|whole| {
-            thread.stack_unused.ended = true;
+            thread.stack_unused.update(|unused| Unused { ended: true, ..unused });
             retire_if_unused(thread, None, &mut whole.stacks);
         });
     }
 }
 
-fn retire_if_unused(thread: &mut Thread, joinable: Option<usize>, stacks: &mut Stacks) {
-    if thread.stack_unused == (Unused { ended: true, detached: true })
+fn retire_if_unused(thread: &Thread, joinable: Option<usize>, stacks: &mut Stacks) {
+    if thread.stack_unused.get() == (Unused { ended: true, detached: true })
         && let Some(stack) = thread.stack.take()
     {
-        let stack = Stack { heap: thread.heap, ..stack };
-        stacks.retire(Retired { stack, tid: thread.tid, index: thread.index, joinable, next: null_mut() });
+        let stack = Stack { heap: thread.heap.get(), ..stack };
+        stacks.retire(Retired { stack, tid: thread.tid.get(), index: thread.index.get(), joinable, next: null_mut() });
     }
 }
 
@@ -293,25 +251,25 @@ fn retire_if_unused(thread: &mut Thread, joinable: Option<usize>, stacks: &mut S
 ///
 /// # Safety
 /// `block` must point to a live thread state.
-pub unsafe fn detach(block: *mut Thread, handle: usize, real: impl FnOnce() -> i32) -> Option<i32> {
+pub unsafe fn detach(block: *const Thread, handle: usize, real: impl FnOnce() -> i32) -> Option<i32> {
     // SAFETY: guaranteed by the caller; the fields are changed only under the heap's lock.
     unsafe {
-        if (*block).stack_unused.detached {
+        if (*block).stack_unused.get().detached {
             return Some(EINVAL);
         }
-        (*block).stack?;
+        (*block).stack.get()?;
         Some(heap::with(|whole| {
-            (*block).stack_unused.detached = true;
-            if !(*block).stack_unused.ended {
+            (*block).stack_unused.update(|unused| Unused { detached: true, ..unused });
+            if !(*block).stack_unused.get().ended {
                 return real();
             }
-            retire_if_unused(&mut *block, Some(handle), &mut whole.stacks);
+            retire_if_unused(&*block, Some(handle), &mut whole.stacks);
             0
         }))
     }
 }
 
 /// Notes that `thread`, which is about to be created, starts detached.
-pub fn starts_detached(thread: &mut Thread) {
-    thread.stack_unused.detached = true;
+pub fn starts_detached(thread: &Thread) {
+    thread.stack_unused.update(|unused| Unused { detached: true, ..unused });
 }

@@ -187,9 +187,9 @@ unsafe fn vector(library: &Library, registered: &Registered, given: &Arguments) 
 unsafe fn store(library: &Library, registered: &Registered, given: &Arguments) -> usize {
     /// The bytes of the library's stack that this function and its callees use before they switch stacks.
     const OWN_FRAMES: usize = 16 << 10;
-    let stack = &mut per_thread().stack;
-    let outer = (stack.free_end, stack.runtime_low);
-    stack.free_end = (&raw const outer).addr() - OWN_FRAMES;
+    let stack = &per_thread().stack;
+    let outer = (stack.free_end.get(), stack.runtime_low.get());
+    stack.free_end.set((&raw const outer).addr() - OWN_FRAMES);
     // SAFETY: the arguments are valid for the function, so the pointees are readable and the outputs writable.
     let result = unsafe {
         let (invocation, outputs) = Invocation::of(library, registered, given);
@@ -213,8 +213,9 @@ unsafe fn store(library: &Library, registered: &Registered, given: &Arguments) -
         };
         invocation.call(registered.function, outer.1, fill, copy_back)
     };
-    let stack = &mut per_thread().stack;
-    (stack.free_end, stack.runtime_low) = outer;
+    let stack = &per_thread().stack;
+    stack.free_end.set(outer.0);
+    stack.runtime_low.set(outer.1);
     result
 }
 

@@ -39,7 +39,7 @@ impl Set {
             Scope::Some => (call.int(0), call.word(1), 4),
             Scope::All => (call.int(0), call.word(1), 2 + has_flag),
         };
-        let (mut handles, mut statuses) = core::mem::take(&mut per_thread().scratch);
+        let (mut handles, mut statuses) = per_thread().scratch.take();
         handles.clear();
         if scope == Scope::One && completion == Completion::Query {
             handles.push(call.handle(0));
@@ -99,7 +99,7 @@ pub(super) unsafe fn complete(call: &mut Call<'_>, scope: Scope, completion: Com
         if let Some(error) = error.filter(|_| call.arguments[set.status_at] != 0) {
             account(call, &set, limit, error);
         }
-        per_thread().scratch = (set.handles, set.statuses);
+        per_thread().scratch.set((set.handles, set.statuses));
         error.unwrap_or(0)
     }
 }

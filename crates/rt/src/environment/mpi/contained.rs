@@ -23,6 +23,7 @@ use crate::stream::writer;
 use crate::tools::races;
 use alloc::vec;
 use alloc::vec::Vec;
+use core::cell::Cell;
 use core::ops::Range;
 use relive_mpi::{Class, Output, Window};
 use relive_order::Kind;
@@ -257,8 +258,8 @@ pub(super) unsafe fn use_programs_heap(call: &Call<'_>) -> Option<usize> {
         }
         Class::GetAttribute => {
             let copy = attribute(call)?;
-            if *copy == 0 {
-                *copy = allocate(size_of::<i32>())?;
+            if copy.get() == 0 {
+                copy.set(allocate(size_of::<i32>())?);
             }
             None
         }
@@ -267,13 +268,13 @@ pub(super) unsafe fn use_programs_heap(call: &Call<'_>) -> Option<usize> {
 }
 
 /// If the call asks for a predefined attribute: where the thread keeps the address of its copy of the value.
-fn attribute(call: &Call<'_>) -> Option<&'static mut usize> {
+fn attribute(call: &Call<'_>) -> Option<&'static Cell<usize>> {
     call.library
         .abi
         .predefined_keys
         .iter()
         .position(|&key| key == call.int(1))
-        .map(|index| &mut per_thread().attributes[index])
+        .map(|index| &per_thread().attributes[index])
 }
 
 /// `MPI_Comm_get_attr`.
@@ -284,7 +285,7 @@ pub(super) unsafe fn get_attribute(call: &mut Call<'_>) -> i32 {
     // SAFETY: guaranteed by the caller; the value of a predefined attribute points to an `int`.
     unsafe {
         let error = call.real();
-        let copy = attribute(call).map_or(0, |copy| *copy);
+        let copy = attribute(call).map_or(0, Cell::get);
         if error == 0 && copy != 0 && *call.pointer::<i32>(3) != 0 {
             let value = call.pointer::<*const i32>(2);
             *(copy as *mut i32) = **value;

@@ -77,14 +77,15 @@ pub(super) struct Cache([(usize, u64, Layout); 16]);
 #[inline]
 pub(super) unsafe fn layout(library: &Library, datatype: usize) -> Layout {
     let (generation, index) = (GENERATION.load(Ordering::Acquire), datatype.wrapping_mul(0x9E37_79B9_7F4A_7C15) >> 60);
-    let (known, since, found) = &per_thread().layouts.0[index];
-    if (*known, *since) == (datatype, generation) {
+    if let (known, since, found) = &per_thread().layouts.borrow().0[index]
+        && (*known, *since) == (datatype, generation)
+    {
         return found.clone();
     }
     let most = if role().stores() { usize::MAX } else { SAMPLED_BLOCKS + 1 };
     // SAFETY: guaranteed by the caller.
     let found = unsafe { decode(library, datatype, most) };
-    per_thread().layouts.0[index] = (datatype, generation, found.clone());
+    per_thread().layouts.borrow_mut().0[index] = (datatype, generation, found.clone());
     found
 }
 

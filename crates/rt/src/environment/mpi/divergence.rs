@@ -65,7 +65,7 @@ pub(super) fn diverge(likely: u64, pc: usize, text: fmt::Arguments<'_>) -> ! {
         log::hold();
     }
     rank.text.iter().zip(text.bytes()).for_each(|(to, byte)| to.store(byte, Ordering::Relaxed));
-    let thread = thread::current().index;
+    let thread = thread::current().index.get();
     divergence::diverge(DivergenceInfo { cause: cause::MPI, thread, expected: likely, pc, ..DivergenceInfo::default() })
 }
 

@@ -18,6 +18,7 @@ use crate::gate::replay::turn::{self, EarlyWake, SkipDiverged};
 use crate::gate::schedule::outside;
 use crate::state::thread::{self, Thread};
 use crate::state::{control, slow_path};
+use core::cell::Cell;
 use core::sync::atomic::Ordering;
 use relive_order::kind::Family;
 use relive_order::{CheckHash, Kind};
@@ -31,44 +32,44 @@ pub(crate) struct Guide {
     slot: &'static TurnSlot,
     jumps: Cursor,
     results: Cursor,
-    events: u64,
+    events: Cell<u64>,
     total: u64,
     /// The timestamp of the next event; `u64::MAX` after the last.
-    next_time: u64,
-    hash: CheckHash,
+    next_time: Cell<u64>,
+    hash: Cell<CheckHash>,
     /// The next event counts, whatever its family.
-    is_announced: bool,
+    is_announced: Cell<bool>,
     /// Calls of `pthread_once` since the last event that counted.
-    once_calls: u64,
+    once_calls: Cell<u64>,
 }
 
 impl Guide {
-    fn look_ahead(&mut self, clock: u64) {
-        self.next_time = match self.jumps.at(self.events) {
-            _ if self.events == self.total => u64::MAX,
+    fn look_ahead(&self, clock: u64) {
+        self.next_time.set(match self.jumps.at(self.events.get()) {
+            _ if self.events.get() == self.total => u64::MAX,
             Some(Record::ClockJump { extra }) => clock + 1 + extra,
             _ => clock + 1,
-        };
-        turn::publish(self.slot, self.next_time, self.events, false);
+        });
+        turn::publish(self.slot, self.next_time.get(), self.events.get(), false);
     }
 
     /// The first record before the next event that `wanted` accepts. Earlier records are consumed; this one is not.
-    fn find<T>(&mut self, wanted: impl Fn(Record) -> Option<T>) -> Option<T> {
-        let found = self.results.all_at(self.events).position(|record| wanted(record).is_some())?;
+    fn find<T>(&self, wanted: impl Fn(Record) -> Option<T>) -> Option<T> {
+        let found = self.results.all_at(self.events.get()).position(|record| wanted(record).is_some())?;
         (0..found).for_each(|_| self.results.advance());
-        self.results.at(self.events).and_then(wanted)
+        self.results.at(self.events.get()).and_then(wanted)
     }
 
     /// Does not return if the thread has no event left, or if the recording has a signal or a cancellation here.
-    fn check_next(&mut self, pc: usize) {
+    fn check_next(&self, pc: usize) {
         let is_asynchronous = |record| matches!(record, Record::Signal { .. } | Record::Cancelled { .. });
-        let is_interrupted = self.results.all_at(self.events).any(is_asynchronous);
+        let is_interrupted = self.results.all_at(self.events.get()).any(is_asynchronous);
         if is_interrupted && control::control_block().rank.reached_end.load(Ordering::Acquire) == 0 {
             let text = "a thread of this rank was cancelled or ran a signal handler, which only `relive record --messages` \
                         can put into a self-contained trace";
             divergence::impossible(pc, format_args!("{text}"));
         }
-        if is_interrupted || self.events == self.total {
+        if is_interrupted || self.events.get() == self.total {
             lifecycle::park(pc);
         }
     }
@@ -76,11 +77,11 @@ impl Guide {
 
 /// The calling thread's guide, if it has one.
 #[inline]
-fn guide() -> Option<&'static mut Guide> {
+fn guide() -> Option<&'static Guide> {
     if tls::get::<{ tls::SLOW_PATH }>() & slow_path::GUIDED == 0 {
         return None;
     }
-    super::state_of(thread::current_if_known()?).guide.as_mut()
+    super::STATE.of(thread::current_if_known()?).guide.get()
 }
 
 /// Starts to guide the first thread of a process.
@@ -106,9 +107,9 @@ pub(super) fn unguided<R>(work: impl FnOnce() -> R) -> R {
 pub(super) fn complete(kind: Kind) {
     let Some(guide) = guide() else { return };
     guide.check_next(0);
-    let (events, hash) = (guide.events, guide.hash.0);
+    let (events, hash) = (guide.events.get(), guide.hash.get().0);
     if guide.find(|record| matches!(record, Record::Hash(recorded) if recorded != hash).then_some(())).is_some() {
-        gate::divergence::diverge_plain(cause::HASH, thread::current().index, Some(kind), events, 0);
+        gate::divergence::diverge_plain(cause::HASH, thread::current().index.get(), Some(kind), events, 0);
     }
     while guide.results.at(events).is_some() {
         guide.results.advance();
@@ -116,8 +117,10 @@ pub(super) fn complete(kind: Kind) {
     if guide.jumps.at(events).is_some() {
         guide.jumps.advance();
     }
-    (guide.events, guide.hash, guide.once_calls) = (events + 1, guide.hash.then(kind), 0);
-    guide.look_ahead(guide.next_time);
+    guide.events.set(events + 1);
+    guide.hash.set(guide.hash.get().then(kind));
+    guide.once_calls.set(0);
+    guide.look_ahead(guide.next_time.get());
 }
 
 /// If the calling thread has a guide: takes the next of the values that the order trace has for its next event.
@@ -136,7 +139,7 @@ impl Observer for Guide {
         let Some(guide) = guide() else { return };
         let is_ambiguous =
             matches!(kind.family(), Family::Libc | Family::Atomic | Family::Mpi) || kind == Kind::Deliver;
-        if core::mem::take(&mut guide.is_announced) || !is_ambiguous {
+        if guide.is_announced.take() || !is_ambiguous {
             complete(kind);
         }
     }
@@ -149,28 +152,30 @@ impl Observer for Guide {
     }
 
     /// Prepares a thread before the event of its creation, so that no later event can overtake its first one.
-    fn prepare_thread(thread: &mut Thread) {
-        let Some(slot) = control::turns().get(thread.index as usize).filter(|_| role() == Role::Derive) else { return };
+    fn prepare_thread(thread: &Thread) {
+        let Some(slot) = control::turns().get(thread.index.get() as usize).filter(|_| role() == Role::Derive) else {
+            return;
+        };
         let (plan, control) = (control::plan(), control::control_block());
-        let recorded = plan.thread(thread.index);
-        let is_sibling = |other| other != thread.index && plan.thread(other).process == recorded.process;
+        let recorded = plan.thread(thread.index.get());
+        let is_sibling = |other| other != thread.index.get() && plan.thread(other).process == recorded.process;
         let stream = plan.stream(recorded);
         if (0..control.thread_count).any(is_sibling) || observed::occurs_in(stream) {
-            let guide = super::state_of(thread).guide.insert(Guide {
+            let guide = super::STATE.of(thread).guide.get_or_init(|| Guide {
                 slot,
                 jumps: Cursor::new(stream, |record| matches!(record, Record::ClockJump { .. })),
                 results: Cursor::new(stream, |record| !crate::gate::replay::cursor::is_order(record)),
-                events: 0,
+                events: Cell::new(0),
                 total: recorded.events,
-                next_time: 0,
-                hash: CheckHash(0),
-                is_announced: false,
-                once_calls: 0,
+                next_time: Cell::new(0),
+                hash: Cell::new(CheckHash(0)),
+                is_announced: Cell::new(false),
+                once_calls: Cell::new(0),
             });
             guide.look_ahead(recorded.start_clock);
         }
         slot.state.store(state::RUNNING, Ordering::Release);
-        control.created_below.fetch_max(thread.index + 1, Ordering::AcqRel);
+        control.created_below.fetch_max(thread.index.get() + 1, Ordering::AcqRel);
         control.created_count.fetch_add(1, Ordering::AcqRel);
     }
 
@@ -179,8 +184,8 @@ impl Observer for Guide {
         let Some(slot) = super::turn_slot().filter(|_| role() == Role::Derive) else { return };
         let thread = thread::current();
         slot.pid.store(control::pid(), Ordering::Relaxed);
-        slot.tid.store(thread.tid, Ordering::Release);
-        if super::state_of(thread).guide.is_some() {
+        slot.tid.store(thread.tid.get(), Ordering::Release);
+        if super::STATE.of(thread).guide.get().is_some() {
             slow_path::raise(slow_path::GUIDED);
         }
     }
@@ -192,10 +197,10 @@ impl Observer for Guide {
             guide.check_next(pc);
             guide.slot.pc.store(pc as u64, Ordering::Relaxed);
             let sooner = EarlyWake { object_turn: None, skip_diverged: SkipDiverged::Never };
-            let index = thread::current().index;
-            let wait = || turn::wait_for_time(guide.slot, index, guide.next_time, sooner);
+            let index = thread::current().index.get();
+            let wait = || turn::wait_for_time(guide.slot, index, guide.next_time.get(), sooner);
             // At the serial level, a thread that ends its run needlessly waits for the next one.
-            if turn::has_come(index, guide.next_time) {
+            if turn::has_come(index, guide.next_time.get()) {
                 wait()
             } else {
                 outside::run(wait)
@@ -207,7 +212,7 @@ impl Observer for Guide {
     #[inline]
     fn announce() {
         if let Some(guide) = guide() {
-            guide.is_announced = true;
+            guide.is_announced.set(true);
         }
     }
 
@@ -241,7 +246,7 @@ impl Observer for Guide {
         if matches!(action, Action::CallsOnce)
             && let Some(guide) = guide()
         {
-            guide.once_calls += 1;
+            guide.once_calls.set(guide.once_calls.get() + 1);
         }
     }
 
@@ -249,8 +254,11 @@ impl Observer for Guide {
     /// one, the call is the last of `pthread_once`.
     fn loses_initialiser(guard: Option<u64>) -> bool {
         guide().is_some_and(|guide| {
-            let wanted = guard.unwrap_or(guide.once_calls.wrapping_sub(1));
-            !guide.results.all_at(guide.events).any(|record| matches!(record, Record::Won { key, .. } if key == wanted))
+            let wanted = guard.unwrap_or(guide.once_calls.get().wrapping_sub(1));
+            !guide
+                .results
+                .all_at(guide.events.get())
+                .any(|record| matches!(record, Record::Won { key, .. } if key == wanted))
         })
     }
 }

@@ -122,14 +122,14 @@ unsafe extern "C" fn before(saved: *mut SavedRegisters) {
         None => openmp::before_instruction(saved),
     };
     if pending != Pending::Nothing {
-        per_thread().pending = pending;
+        per_thread().pending.set(pending);
         tls::set::<{ tls::ATOMIC_LOCK }>(0);
     }
 }
 
 unsafe extern "C" fn after(saved: *mut SavedRegisters) {
     let Some(state) = super::known_state() else { return };
-    match core::mem::take(&mut state.pending) {
+    match state.pending.take() {
         Pending::Nothing => {}
         // SAFETY: the stub passes the registers that it saved.
         Pending::LogCounter => replace_counter(unsafe { &mut *saved }, logged_counter),
@@ -147,9 +147,9 @@ fn logged_counter(real: u64) -> u64 {
         return real;
     }
     if let Some(logged) = log::take_cycles() {
-        per_thread().counter_offset = (logged as u64).wrapping_sub(real);
+        per_thread().counter_offset.set((logged as u64).wrapping_sub(real));
     }
-    real.wrapping_add(per_thread().counter_offset)
+    real.wrapping_add(per_thread().counter_offset.get())
 }
 
 /// The value that a self-contained recording stores for the instruction at `pc`, whose real result is `real`.

@@ -5,6 +5,7 @@ use crate::gate::schedule::outside;
 use crate::state::{control, opaque};
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
+use core::cell::Cell;
 use core::sync::atomic::{AtomicPtr, Ordering};
 use relive_mpi::{Abi, Constant, Family};
 use relive_sys::image::loaded::Module;
@@ -260,29 +261,29 @@ pub(super) fn poll(mut test: impl FnMut(usize) -> i32) -> i32 {
 #[derive(Debug, Default)]
 pub(super) struct Stack {
     /// The start of the mapping, or 0.
-    start: usize,
+    start: Cell<usize>,
     /// The end of the part that no call of the library uses.
-    pub(super) free_end: usize,
+    pub(super) free_end: Cell<usize>,
     /// The lowest address in use on the runtime stack when the thread last left it for this one.
-    pub(super) runtime_low: usize,
+    pub(super) runtime_low: Cell<usize>,
 }
 
 impl Stack {
     const BYTES: usize = 16 << 20;
 
     #[cold]
-    fn map(&mut self) {
+    fn map(&self) {
         let start = syscall::mmap(Self::BYTES, syscall::MAP_PRIVATE_ANONYMOUS, -1, 0);
-        self.start = usize::try_from(start).expect("there is address space for the MPI library's stack");
-        self.free_end = self.start + Self::BYTES;
+        self.start.set(usize::try_from(start).expect("there is address space for the MPI library's stack"));
+        self.free_end.set(self.start.get() + Self::BYTES);
     }
 }
 
 impl Drop for Stack {
     fn drop(&mut self) {
-        if self.start != 0 {
+        if self.start.get() != 0 {
             // SAFETY: the mapping is this value's, and its thread has ended.
-            unsafe { syscall::munmap(self.start, Self::BYTES) };
+            unsafe { syscall::munmap(self.start.get(), Self::BYTES) };
         }
     }
 }
@@ -295,11 +296,12 @@ impl Drop for Stack {
 pub(super) unsafe fn invoke(function: usize, arguments: &Arguments) -> Returned {
     let mut end = 0;
     if role().stores() {
-        let stack = &mut per_thread().stack;
-        if stack.start == 0 {
+        let stack = &per_thread().stack;
+        if stack.start.get() == 0 {
             stack.map();
         }
-        (end, stack.runtime_low) = (stack.free_end, (&raw const end).addr());
+        end = stack.free_end.get();
+        stack.runtime_low.set((&raw const end).addr());
     }
     // SAFETY: guaranteed by the caller; nothing uses the library's stack below `free_end`.
     unsafe { invoke_on(function, arguments, end) }

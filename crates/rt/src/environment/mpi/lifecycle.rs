@@ -213,7 +213,7 @@ pub(super) fn reached_end(hold: Hold) {
     let (rank, plan) = (&control::control_block().rank, control::plan());
     let Some(own) = turn_slot() else { return };
     own.mpi_done.store(1, Ordering::SeqCst);
-    let process = plan.thread(thread::current().index).process;
+    let process = plan.thread(thread::current().index.get()).process;
     let is_done = |(index, slot): (u32, &relive_trace::control::TurnSlot)| {
         let thread = plan.thread(index);
         let has_calls = Prepared::read(plan.mpi_log(thread)).is_some_and(|log| log.head.started.calls > 0);

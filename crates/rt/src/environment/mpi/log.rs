@@ -9,6 +9,7 @@ mod writer;
 
 use super::{divergence, per_thread, role, turn_slot};
 use crate::state::thread;
+use core::cell::Cell;
 use core::fmt::Display;
 use core::sync::atomic::Ordering;
 use reader::Reader;
@@ -32,14 +33,14 @@ enum Direction {
 /// The log of one thread.
 #[derive(Debug)]
 pub(super) struct Log {
-    head: Head,
+    head: Cell<Head>,
     /// The hashes of the data received so far, which enter the head when a call returns: see [`UNTYPED`].
-    data_hash: u32,
-    untyped_hash: u32,
+    data_hash: Cell<u32>,
+    untyped_hash: Cell<u32>,
     /// The number of the call that was checked last, and the number of wildcards by then.
-    checked: (u64, u64),
+    checked: Cell<(u64, u64)>,
     /// Non-blocking receives that were posted.
-    receives: u64,
+    receives: Cell<u64>,
     direction: Direction,
 }
 
@@ -51,34 +52,41 @@ pub(super) struct Begun {
 }
 
 #[inline]
-fn log() -> &'static mut Log {
-    per_thread().log.get_or_insert_with(open)
+fn log() -> &'static Log {
+    per_thread().log.get_or_init(open)
 }
 
 #[cold]
 fn open() -> Log {
-    let index = thread::current().index;
+    let index = thread::current().index.get();
     let direction =
         if role().follows() { Direction::Follow(Reader::open(index)) } else { Direction::Write(Writer::open(index)) };
-    Log { head: Head::default(), data_hash: 0, untyped_hash: 0, checked: (0, 0), receives: 0, direction }
+    Log {
+        head: Cell::new(Head::default()),
+        data_hash: Cell::new(0),
+        untyped_hash: Cell::new(0),
+        checked: Cell::new((0, 0)),
+        receives: Cell::new(0),
+        direction,
+    }
 }
 
 /// Counts a call that is entered. A replay does not return if the call differs, or if the recording ends before it.
 #[inline(always)]
 pub(super) fn begin(call: Signature, pc: usize) -> Begun {
     let log = log();
-    let Counter { calls: before, hash, .. } = log.head.started;
-    let (calls, hash) = (before + 1, call.mix_into(hash ^ log.head.tests_failed as u32));
+    let Counter { calls: before, hash, .. } = log.head.get().started;
+    let (calls, hash) = (before + 1, call.mix_into(hash ^ log.head.get().tests_failed as u32));
     // Kept in registers: a wide load of fields that were just stored one by one stalls the processor.
     let started = Counter { calls, hash, function: call.function };
-    log.head.started = started;
-    let (last, wildcards) = log.checked;
+    log.head.update(|head| Head { started, ..head });
+    let (last, wildcards) = log.checked.get();
     let is_due =
-        calls <= FIRST_CHECKS || calls > last + last / 4 || log.head.wildcards >= wildcards + WILDCARDS_PER_CHECK;
+        calls <= FIRST_CHECKS || calls > last + last / 4 || log.head.get().wildcards >= wildcards + WILDCARDS_PER_CHECK;
     if is_due {
-        log.checked = (calls, log.head.wildcards);
+        log.checked.set((calls, log.head.get().wildcards));
     }
-    match &mut log.direction {
+    match &log.direction {
         Direction::Write(writer) => {
             // The check comes first, so that a call which was entered always has it.
             if is_due {
@@ -86,7 +94,7 @@ pub(super) fn begin(call: Signature, pc: usize) -> Begun {
             }
             writer.started(started);
         }
-        Direction::Follow(reader) => reader.check_call(&log.head, call, is_due, last, pc),
+        Direction::Follow(reader) => reader.check_call(&log.head.get(), call, is_due, last, pc),
     }
     Begun { checked_after: is_due.then_some(last) }
 }
@@ -96,10 +104,10 @@ pub(super) fn begin(call: Signature, pc: usize) -> Begun {
 #[inline]
 pub(super) fn finish(begun: Begun, function: u32, pc: usize) -> bool {
     let log = log();
-    let hash = log.data_hash & !UNTYPED | log.untyped_hash & UNTYPED;
-    let finished = Counter { calls: log.head.finished.calls + 1, hash, function };
-    log.head.finished = finished;
-    match &mut log.direction {
+    let hash = log.data_hash.get() & !UNTYPED | log.untyped_hash.get() & UNTYPED;
+    let finished = Counter { calls: log.head.get().finished.calls + 1, hash, function };
+    log.head.update(|head| Head { finished, ..head });
+    match &log.direction {
         Direction::Write(writer) => {
             if begun.checked_after.is_some() {
                 writer.append(&Entry::Data(hash));
@@ -107,7 +115,7 @@ pub(super) fn finish(begun: Begun, function: u32, pc: usize) -> bool {
             writer.finished(finished);
             false
         }
-        Direction::Follow(reader) => reader.check_data(&log.head, begun.checked_after, log.checked.0, pc),
+        Direction::Follow(reader) => reader.check_data(&log.head.get(), begun.checked_after, log.checked.get().0, pc),
     }
 }
 
@@ -115,28 +123,28 @@ pub(super) fn finish(begun: Begun, function: u32, pc: usize) -> bool {
 #[inline]
 pub(super) fn add_data(words: impl Iterator<Item = u64>) {
     let log = log();
-    log.data_hash = words.fold(log.data_hash, mix);
+    log.data_hash.set(words.fold(log.data_hash.get(), mix));
 }
 
 /// Like [`add_data`], for a message of plain bytes.
 #[inline]
 pub(super) fn add_untyped_data(words: impl Iterator<Item = u64>) {
     let log = log();
-    log.untyped_hash = words.fold(log.untyped_hash, mix);
+    log.untyped_hash.set(words.fold(log.untyped_hash.get(), mix));
 }
 
 /// Numbers a wildcard post. In a replay, also returns the message that it matched, if the recording knows.
 #[inline]
 pub(super) fn next_wildcard() -> (u64, Option<Envelope>) {
     let log = log();
-    let number = log.head.wildcards;
-    log.head.wildcards += 1;
-    match &mut log.direction {
+    let number = log.head.get().wildcards;
+    log.head.update(|head| Head { wildcards: head.wildcards + 1, ..head });
+    match &log.direction {
         Direction::Write(writer) => {
             writer.update(|head| head.wildcards = number + 1);
             (number, None)
         }
-        Direction::Follow(reader) => (number, reader.recorded.matched(number)),
+        Direction::Follow(reader) => (number, reader.receives.borrow_mut().matched(number)),
     }
 }
 
@@ -144,18 +152,22 @@ pub(super) fn next_wildcard() -> (u64, Option<Envelope>) {
 #[inline]
 pub(super) fn next_receive() -> (u64, bool) {
     let log = log();
-    let number = log.receives;
-    log.receives += 1;
+    let number = log.receives.get();
+    log.receives.set(log.receives.get() + 1);
     (
         number,
-        if let Direction::Follow(reader) = &mut log.direction { reader.recorded.was_cancelled(number) } else { false },
+        if let Direction::Follow(reader) = &log.direction {
+            reader.receives.borrow_mut().was_cancelled(number)
+        } else {
+            false
+        },
     )
 }
 
 /// Appends an entry in a recording; does nothing in a replay.
 #[inline]
 pub(super) fn append(entry: &Entry<'_>) {
-    if let Direction::Write(writer) = &mut log().direction {
+    if let Direction::Write(writer) = &log().direction {
         writer.append(entry);
     }
 }
@@ -164,26 +176,26 @@ pub(super) fn append(entry: &Entry<'_>) {
 /// `None` if the recording ends inside the present call.
 pub(super) fn take<T>(what: &dyn Display, pc: usize, wanted: impl FnOnce(Entry<'static>) -> Option<T>) -> Option<T> {
     let log = log();
-    let Direction::Follow(reader) = &mut log.direction else { return None };
+    let Direction::Follow(reader) = &log.direction else { return None };
     if let Some(slot) = turn_slot() {
         slot.calls.store(slot.calls.load(Ordering::Relaxed) + 1, Ordering::Relaxed);
     }
     match reader.next_in_order() {
         Some(entry) => Some(wanted(entry).unwrap_or_else(|| divergence::other_entry(what, &entry, pc))),
-        None if reader.is_in_last_call(&log.head) => None,
+        None if reader.is_in_last_call(&log.head.get()) => None,
         None => reader.past_the_end(what, pc),
     }
 }
 
 /// In a replay, takes the next entry if it is a value of the time stamp counter.
 pub(super) fn take_cycles() -> Option<i64> {
-    let Direction::Follow(reader) = &mut log().direction else { return None };
+    let Direction::Follow(reader) = &log().direction else { return None };
     reader.next_cycles()
 }
 
 /// In a recording, appends an [`Entry::LastPosition`] and returns where its value is. That may be unaligned.
 pub(super) fn append_last_position() -> Option<*mut u64> {
-    let Direction::Write(writer) = &mut log().direction else { return None };
+    let Direction::Write(writer) = &log().direction else { return None };
     writer.append(&Entry::LastPosition(0));
     writer.last_word()
 }
@@ -197,18 +209,18 @@ pub(super) fn entries() -> Decoder<'static> {
 #[inline]
 pub(super) fn next_test_fails() -> bool {
     let log = log();
-    matches!(&mut log.direction, Direction::Follow(reader) if reader.has_failure(&log.head))
+    matches!(&log.direction, Direction::Follow(reader) if reader.has_failure(&log.head.get()))
 }
 
 /// Counts a test of `function` that failed.
 #[inline]
 pub(super) fn test_failed(function: u32) {
     let log = log();
-    let count = log.head.tests_failed + 1;
-    log.head.tests_failed = count;
-    match &mut log.direction {
+    let count = log.head.get().tests_failed + 1;
+    log.head.update(|head| Head { tests_failed: count, ..head });
+    match &log.direction {
         Direction::Write(writer) => writer.update(|head| (head.tests_failed, head.polling) = (count, function.into())),
-        Direction::Follow(reader) => reader.take_failure(&log.head),
+        Direction::Follow(reader) => reader.take_failure(&log.head.get()),
     }
 }
 
@@ -216,16 +228,16 @@ pub(super) fn test_failed(function: u32) {
 #[inline]
 pub(super) fn test_passed() {
     let log = log();
-    if let Direction::Write(writer) = &mut log.direction {
-        writer.close_run(&log.head);
+    if let Direction::Write(writer) = &log.direction {
+        writer.close_run(&log.head.get());
     }
-    log.head.tests_passed += 1;
+    log.head.update(|head| Head { tests_passed: head.tests_passed + 1, ..head });
 }
 
 /// In a replay, whether the thread has entered all its recorded calls.
 pub(super) fn is_at_end() -> bool {
     let log = log();
-    matches!(&log.direction, Direction::Follow(reader) if log.head.started.calls >= reader.recorded.head.started.calls)
+    matches!(&log.direction, Direction::Follow(reader) if log.head.get().started.calls >= reader.recorded.head.started.calls)
 }
 
 /// In a replay, reports `call` as a divergence if the thread ended by itself in the recording.
@@ -237,14 +249,14 @@ pub(super) fn check_not_complete(call: Signature, pc: usize) {
 
 /// Notes in a recording that the library asks the launcher to end the job.
 pub(super) fn note_end_of_job(time_ms: u64) {
-    if let Direction::Write(writer) = &mut log().direction {
+    if let Direction::Write(writer) = &log().direction {
         writer.update(|head| head.polling = Head::ENDS_JOB | time_ms);
     }
 }
 
 /// Writes nothing more to the calling thread's log.
 pub(super) fn stop() {
-    if let Direction::Write(writer) = &mut log().direction {
+    if let Direction::Write(writer) = &log().direction {
         writer.stop();
     }
 }

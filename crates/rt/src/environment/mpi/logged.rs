@@ -55,11 +55,11 @@ pub(super) unsafe fn begin(call: &Call<'_>) -> Option<Logged> {
     let thread = event_log::logging_thread().filter(|_| call.target.is_counted)?;
     // SAFETY: guaranteed by the caller.
     unsafe {
-        let mut logged = Logged { stamp: thread.log.stopwatch.pause(), before: (0, 0), awaited: awaited(call) };
+        let mut logged = Logged { stamp: event_log::stopwatch(thread).pause(), before: (0, 0), awaited: awaited(call) };
         if may_block(call) {
             logged.describe(call);
         }
-        let stopwatch = &mut thread::current().log.stopwatch;
+        let stopwatch = event_log::stopwatch(thread::current());
         logged.before = stopwatch.exchange((0, 0));
         stopwatch.resume();
         Some(logged)
@@ -88,14 +88,14 @@ impl Logged {
     /// # Safety
     /// The call must have returned `result`.
     pub(super) unsafe fn end(self, call: &Call<'_>, result: usize) {
-        let (has_succeeded, stopwatch) = (result as i32 == 0, &mut thread::current().log.stopwatch);
+        let (has_succeeded, stopwatch) = (result as i32 == 0, event_log::stopwatch(thread::current()));
         stopwatch.pause();
         let (work, blocked) = stopwatch.exchange(self.before);
         // SAFETY: a call that has succeeded has written its outputs.
         unsafe {
             if !may_block(call) {
                 if !has_succeeded || call.target.flag.is_some_and(|flag| *call.pointer::<i32>(flag) == 0) {
-                    return thread::current().log.stopwatch.resume();
+                    return event_log::stopwatch(thread::current()).resume();
                 }
                 self.describe(call);
             }

@@ -17,6 +17,7 @@ use crate::state::thread;
 use crate::tools::event_log;
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
+use core::cell::{Cell, OnceCell};
 use core::ffi::CStr;
 use core::ops::Range;
 use core::sync::atomic::{AtomicPtr, AtomicUsize, Ordering};
@@ -31,8 +32,8 @@ const RUNTIMES: [&[u8]; 6] = [b"libgomp.so", b"libgomp-", b"libomp.so", b"libomp
 /// A thread's OpenMP state.
 #[derive(Debug, Default)]
 pub(super) struct State {
-    member: constructs::Member,
-    order: Option<Box<order::Order>>,
+    member: Cell<constructs::Member>,
+    order: OnceCell<Box<order::Order>>,
 }
 
 /// A loaded OpenMP runtime, with the functions that relive calls or names.
@@ -170,13 +171,13 @@ fn logs_locks() -> bool {
 
 #[inline]
 fn is_in_team() -> bool {
-    known_state().is_some_and(|state| state.openmp.member.is_in_team())
+    known_state().is_some_and(|state| state.openmp.member.get().is_in_team())
 }
 
 /// The order of the calling thread's operations.
 #[inline]
-fn order() -> &'static mut order::Order {
-    per_thread().openmp.order.get_or_insert_with(order::Order::open)
+fn order() -> &'static order::Order {
+    per_thread().openmp.order.get_or_init(order::Order::open)
 }
 
 /// Called before an atomic instruction.

@@ -38,13 +38,13 @@ pub(super) fn is_concurrent() -> bool {
 /// Whether the calling thread has to take the lock. A callback inside a post holds it already.
 #[inline]
 fn needs_lock() -> bool {
-    is_concurrent() && !per_thread().is_posting
+    is_concurrent() && !per_thread().is_posting.get()
 }
 
 fn while_posting<R>(post: impl FnOnce() -> R) -> R {
-    per_thread().is_posting = true;
+    per_thread().is_posting.set(true);
     let result = post();
-    per_thread().is_posting = false;
+    per_thread().is_posting.set(false);
     result
 }
 

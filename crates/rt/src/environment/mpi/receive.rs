@@ -56,7 +56,7 @@ impl Pattern {
         if self.is_wildcard(call.library) {
             let (number, recorded) = log::next_wildcard();
             if !role().follows() {
-                self.wildcard = Some((thread::current().index, number));
+                self.wildcard = Some((thread::current().index.get(), number));
                 wanted.source = chaos::source(call, self).unwrap_or(self.source);
             }
             // A receive that was still pending when its process died stays a wildcard.
@@ -106,7 +106,7 @@ impl Pattern {
 }
 
 fn post_of(owner: u32, number: u64) -> Post {
-    Post { owner: (owner != thread::current().index).then_some(owner), number }
+    Post { owner: (owner != thread::current().index.get()).then_some(owner), number }
 }
 
 /// A non-blocking or persistent receive.
@@ -135,7 +135,7 @@ impl Receive {
         const UNUSED_TAG: usize = 32767;
         let [source, tag] = self.pattern.post(call);
         let (number, was_cancelled) = log::next_receive();
-        (self.number, self.will_be_cancelled) = (Some((thread::current().index, number)), was_cancelled);
+        (self.number, self.will_be_cancelled) = (Some((thread::current().index.get(), number)), was_cancelled);
         let communicator = self.pattern.communicator;
         // A receive from the rank itself gets no message, so its cancellation succeeds again.
         match (was_cancelled, lifecycle::has_world()) {

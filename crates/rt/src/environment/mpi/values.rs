@@ -104,8 +104,7 @@ pub fn program_starts() {
 /// The calling thread enters (`true`) or leaves `dlopen`.
 pub fn set_loading(enters: bool) {
     if let Some(thread) = thread::current_if_known().filter(|_| role() != Role::None) {
-        let depth = &mut super::state_of(thread).loading;
-        *depth = if enters { *depth + 1 } else { depth.saturating_sub(1) };
+        super::STATE.of(thread).loading.update(|depth| if enters { depth + 1 } else { depth.saturating_sub(1) });
     }
 }
 
@@ -120,7 +119,7 @@ pub(super) fn is_logged() -> bool {
         return false;
     };
     lifecycle::init_fork_child(thread);
-    control::mode() != Mode::Off && per_thread().loading == 0
+    control::mode() != Mode::Off && per_thread().loading.get() == 0
 }
 
 /// Logs `value`, or replaces it by the logged one.

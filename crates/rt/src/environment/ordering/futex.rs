@@ -35,7 +35,7 @@ pub(crate) fn begins(sync: IoSync, arguments: &[usize; 6], pc: usize) {
         return;
     }
     if let Some(thread) = thread::current_if_known().filter(|thread| thread.serial.is_on()) {
-        thread.ordered_operation.futex_word = Some(arguments[0]);
+        thread.ordered_operation.futex_word.set(Some(arguments[0]));
         return;
     }
     if !atomics::are_ordered() {
@@ -45,7 +45,7 @@ pub(crate) fn begins(sync: IoSync, arguments: &[usize; 6], pc: usize) {
         return;
     }
     if let Some(thread) = thread::current_if_known() {
-        thread.ordered_operation.futex_word = Some(arguments[0]);
+        thread.ordered_operation.futex_word.set(Some(arguments[0]));
     }
     if WAKES.contains(&(arguments[1] & COMMANDS)) {
         atomics::futex_event(arguments[0], pc);
@@ -57,7 +57,8 @@ pub(crate) fn is_recorded(number: usize, arguments: &[usize; 6]) -> bool {
     // Compare the word, because libc may wait on its own futexes in between.
     number == FUTEX
         && is_plain(arguments)
-        && thread::current_if_known().is_some_and(|thread| thread.ordered_operation.futex_word == Some(arguments[0]))
+        && thread::current_if_known()
+            .is_some_and(|thread| thread.ordered_operation.futex_word.get() == Some(arguments[0]))
 }
 
 /// Called after a system call of the program. Takes the event that follows an ordered futex call.

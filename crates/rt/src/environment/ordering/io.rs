@@ -237,7 +237,7 @@ pub fn acquire(pc: usize) {
 
 #[inline]
 fn in_order(channel: Channel, direction: SyncDirection, pc: usize) {
-    let is_traced = || thread::current_if_known().is_some_and(|thread| !thread.passthrough);
+    let is_traced = || thread::current_if_known().is_some_and(|thread| !thread.passthrough.get());
     if !matches!(channel, Channel::Nothing | Channel::Futex) && is_ordered() && is_traced() {
         in_order_of(channel, direction, pc);
     }

@@ -134,9 +134,9 @@ pub(crate) fn event_of(kind: Kind, cells: &[&ObjectClock], direction: Option<Syn
                 replay::enter(kind, pc);
             }
             // Set the direction only now: signal handlers may have had their own events up to here.
-            thread::current().sync_direction = direction;
+            thread::current().sync_direction.set(direction);
             replay::leave(kind, cells, false);
-            thread::current().sync_direction = None;
+            thread::current().sync_direction.set(None);
         }
     }
 }

@@ -45,7 +45,7 @@ impl Progress {
 /// Called when a timed wait ends during recording. Joins all clocks, and returns the progress of the threads whose
 /// clocks are greater than this thread's; timestamp order already covers the rest. With more than `THREADS_MAX` threads
 /// nothing is joined, because visiting them all could take longer than the wait.
-pub(crate) fn record_end(thread: &mut Thread) -> Progress {
+pub(crate) fn record_end(thread: &Thread) -> Progress {
     let mut progress = Progress { words: [0; OTHERS_MAX + 1], count: 0 };
     let (mut clocks, mut visited) = ([0; OTHERS_MAX], 0);
     // Use the clock of the last event: clocks joined since may come from other processes, and delay no thread here.
@@ -55,10 +55,10 @@ pub(crate) fn record_end(thread: &mut Thread) -> Progress {
         visited += 1;
         // Read the clock last. A counted event with a timestamp above the joined clock would wait for the end of this
         // call.
-        let events = other.events();
+        let events = other.recorded_events();
         let clock = other.clock();
         latest = latest.max(clock);
-        if other.index != thread.index && clock > own {
+        if other.index() != thread.index.get() && clock > own {
             // If there are too many threads, keep those with the greatest clocks.
             let slot = if progress.count < OTHERS_MAX {
                 progress.count += 1;
@@ -67,7 +67,7 @@ pub(crate) fn record_end(thread: &mut Thread) -> Progress {
                 (0..OTHERS_MAX).min_by_key(|&slot| clocks[slot]).filter(|&slot| clocks[slot] < clock)
             };
             if let Some(slot) = slot {
-                (clocks[slot], progress.words[slot]) = (clock, pack_event(other.index, events));
+                (clocks[slot], progress.words[slot]) = (clock, pack_event(other.index(), events));
             }
         }
         visited <= THREADS_MAX
@@ -81,14 +81,18 @@ pub(crate) fn record_end(thread: &mut Thread) -> Progress {
 
 /// Counts a system call or instruction that may read the time. A thread that reads it `OFTEN` times between two events
 /// may be spinning on another thread, so its next event joins all clocks.
-pub(crate) fn note_clock_read(thread: &mut Thread, number: usize) {
+pub(crate) fn note_clock_read(thread: &Thread, number: usize) {
     const OFTEN: u32 = 4;
     if !replayed::reads_clock(number) {
         return;
     }
     let events = thread.events();
-    thread.clock_reads = if thread.clock_reads.0 == events { (events, thread.clock_reads.1 + 1) } else { (events, 1) };
-    if thread.clock_reads.1 == OFTEN {
+    thread.clock_reads.set(if thread.clock_reads.get().0 == events {
+        (events, thread.clock_reads.get().1 + 1)
+    } else {
+        (events, 1)
+    });
+    if thread.clock_reads.get().1 == OFTEN {
         slow_path::raise(slow_path::MAY_HAVE_WAITED);
     }
 }

@@ -22,7 +22,7 @@ const PIPE_BUF: usize = 4096;
 const BUFFERS_MAX: usize = 4;
 
 /// Stores the write that the thread is about to make to the session's output number `output`.
-pub(super) fn record(thread: &mut Thread, number: usize, arguments: &[usize; 6], output: u32) {
+pub(super) fn record(thread: &Thread, number: usize, arguments: &[usize; 6], output: u32) {
     let fd = arguments[0] as u32;
     if is_regular_file(fd, output) {
         return;

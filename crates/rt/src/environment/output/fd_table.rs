@@ -2,6 +2,7 @@
 //! `close`. In replay none of the program's descriptors is real, so the kernel cannot be asked.
 
 use crate::environment::process::vfork;
+use crate::state::vfork_child;
 use core::sync::atomic::{AtomicBool, AtomicU8, Ordering};
 use relive_calls::Call;
 use relive_sys::linux::constants::F_DUPFD_CLOEXEC;
@@ -32,7 +33,7 @@ pub(crate) fn may_carry_signals() -> bool {
 pub(crate) fn echo_target(descriptor: usize) -> Option<u32> {
     let index = descriptor as u32 as usize;
     let shown = match vfork::child().and_then(|child| child.outputs.get(index)) {
-        Some(&shown) => shown,
+        Some(shown) => shown.get(),
         None => ECHO_TARGETS.get(index)?.load(Ordering::Relaxed),
     };
     (shown != 0).then_some(u32::from(shown))
@@ -47,7 +48,9 @@ pub(crate) fn low_outputs<const N: usize>() -> [u8; N] {
 pub(crate) fn set(descriptor: usize, shown: u8) {
     let index = descriptor as u32 as usize;
     if let Some(child) = vfork::child() {
-        child.outputs.get_mut(index).into_iter().for_each(|entry| *entry = shown);
+        if let Some(entry) = child.outputs.get(index) {
+            entry.set(shown);
+        }
     } else if let Some(entry) = ECHO_TARGETS.get(index) {
         entry.store(shown, Ordering::Relaxed);
     }
@@ -97,7 +100,7 @@ pub(crate) fn follow(number: usize, arguments: &[usize; 6], result: isize) {
         _ => false,
     };
     // A child that still shares this memory has its own descriptors.
-    if result < 0 || !concerns || syscall::getpid() != vfork::current_pid() {
+    if result < 0 || !concerns || syscall::getpid() != vfork_child::current_pid() {
         return;
     }
     match (number, second) {

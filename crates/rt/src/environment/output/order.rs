@@ -9,10 +9,9 @@
 //! next event. A number may be missing, if a thread was killed between a write and its record, or its recording was cut
 //! short. Replay skips the number when no thread is left that could supply it.
 
-use crate::environment::process::single_replay;
 use crate::gate::replay::{self, syscalls as replayed};
-use crate::state::control;
 use crate::state::thread::Thread;
+use crate::state::{control, replay_options};
 use crate::stream::writer;
 use core::sync::atomic::Ordering;
 use relive_sys::linux::constants::neg_errno;
@@ -23,12 +22,12 @@ use relive_trace::record::OUTPUT_SEQUENCE;
 
 /// Assigns a sequence number to the write that the calling thread has just recorded.
 #[inline(never)]
-pub(super) fn wrote(thread: &mut Thread) {
+pub(super) fn wrote(thread: &Thread) {
     if !writer::is_recorded(thread) {
         return;
     }
     let control = control::control_block();
-    let own = u64::from(thread.index) + 1;
+    let own = u64::from(thread.index.get()) + 1;
     let mut seen = control.last_output.load(Ordering::Acquire);
     loop {
         let follows = seen >> OUTPUT_COUNT_BITS != own;
@@ -58,7 +57,7 @@ pub(super) fn wrote(thread: &mut Thread) {
 /// The sequence number that the thread's next write will record, if the last write was another thread's.
 pub(super) fn next_number(thread: &Thread) -> Option<u64> {
     let last = control::control_block().last_output.load(Ordering::Acquire);
-    (last >> OUTPUT_COUNT_BITS != u64::from(thread.index) + 1).then_some(last & ((1 << OUTPUT_COUNT_BITS) - 1))
+    (last >> OUTPUT_COUNT_BITS != u64::from(thread.index.get()) + 1).then_some(last & ((1 << OUTPUT_COUNT_BITS) - 1))
 }
 
 /// Waits until all writes before the calling thread's current one have been echoed. Returns its sequence number.
@@ -67,7 +66,7 @@ pub(super) fn enter() -> u64 {
         let number = replayed::take(usize::from(OUTPUT_SEQUENCE)).result as u64;
         replay::joined();
         replay::set_next_output_number(number);
-        if !single_replay::is_on() {
+        if !replay_options::has_one_process() {
             wait_for(control::control_block(), number);
         }
     }

@@ -19,7 +19,7 @@ const HEAD_BYTES: usize = 16;
 const RIGHTS: usize = 1 << 32 | 1;
 
 /// Records `descriptor` if it is the session's output.
-pub(super) fn record_descriptor(thread: &mut Thread, descriptor: u32) {
+pub(super) fn record_descriptor(thread: &Thread, descriptor: u32) {
     let shown = session_output(descriptor);
     if shown != 0 {
         fd_table::set(descriptor as usize, shown);
@@ -40,7 +40,7 @@ pub(super) fn replay_descriptors() {
 ///
 /// # Safety
 /// The system call must just have been made with these arguments.
-pub(crate) unsafe fn record_received(thread: &mut Thread, number: usize, arguments: &[usize; 6], result: isize) {
+pub(crate) unsafe fn record_received(thread: &Thread, number: usize, arguments: &[usize; 6], result: isize) {
     let messages = match (number, result) {
         (RECVMSG, 0..) => 1,
         (RECVMMSG, 0..) => result as usize,

@@ -13,22 +13,11 @@
 
 use super::{checksum, each_buffer, echo, echo_unordered, fd_table, order, writes};
 use crate::gate::replay::{self, syscalls as replayed};
-use crate::state::control::{self, Mode};
+use crate::state::replay_options;
 use crate::state::thread::{self, Thread};
 use crate::stream::writer;
 use relive_sys::linux::syscall::number::{FSTAT, NEWFSTATAT};
-use relive_trace::control::flag;
-use relive_trace::layout::PRINTS_SINCE;
 use relive_trace::record::{OUTPUT_SEQUENCE, Print, Record};
-
-/// Whether this is a replay in which prints may have been added.
-#[inline]
-pub fn may_be_added() -> bool {
-    control::mode() == Mode::Replay
-        && control::has_flag(flag::REBUILT)
-        && crate::state::control::has_environment()
-        && control::format_is_at_least(PRINTS_SINCE)
-}
 
 /// The mark for calls on `descriptor`, if it is standard output or error.
 #[inline]
@@ -47,7 +36,7 @@ fn is_fstat(number: usize) -> bool {
 
 /// Marks the call that was just recorded, if it may be part of a print.
 #[inline]
-pub(crate) fn mark(thread: &mut Thread, number: usize, arguments: &[usize; 6]) {
+pub(crate) fn mark(thread: &Thread, number: usize, arguments: &[usize; 6]) {
     if let Some(print) = mark_of(arguments[0]).filter(|_| writes(number) || is_fstat(number)) {
         writer::append(thread, Record::Print(print));
     }
@@ -101,7 +90,7 @@ pub fn is_added_write(descriptor: usize) -> bool {
 /// # Safety
 /// The program's buffers must be readable.
 pub(crate) unsafe fn write(number: usize, arguments: &[usize; 6], may_take: bool) -> Option<isize> {
-    let print = mark_of(arguments[0]).filter(|_| writes(number) && may_be_added())?;
+    let print = mark_of(arguments[0]).filter(|_| writes(number) && replay_options::prints_may_be_added())?;
     let mut length = 0;
     // SAFETY: the caller's guarantee covers all the bytes, since the program is about to pass them to the kernel.
     unsafe {
@@ -129,7 +118,7 @@ pub(crate) unsafe fn write(number: usize, arguments: &[usize; 6], may_take: bool
 /// Skips the recorded writes of prints that the thread did not make. Called when it reaches any other operation.
 #[inline]
 pub(crate) fn skip_unmade_prints() {
-    if may_be_added() {
+    if replay_options::prints_may_be_added() {
         skip_marked_writes();
     }
 }

@@ -38,12 +38,12 @@ impl Drop for Writing {
 /// Called before a system call. For a write to the session's output, waits for other threads' writes and returns a
 /// guard.
 #[inline]
-pub(crate) fn begin(thread: &mut Thread, number: usize, arguments: &[usize; 6]) -> Option<Writing> {
+pub(crate) fn begin(thread: &Thread, number: usize, arguments: &[usize; 6]) -> Option<Writing> {
     if !super::writes(number) {
         return None;
     }
     let shown = fd_table::echo_target(arguments[0]).filter(|_| writer::is_recorded(thread))?;
-    let lock = take(arguments[0] as u32, shown, thread.tid);
+    let lock = take(arguments[0] as u32, shown, thread.tid.get());
     writes::begin(thread);
     super::anticipated::record(thread, number, arguments, shown);
     Some(Writing { lock })

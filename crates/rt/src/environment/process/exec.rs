@@ -20,7 +20,7 @@ use crate::gate::replay::syscalls as replayed;
 use crate::lifecycle;
 use crate::state::control::{self, Mode};
 use crate::state::thread::Thread;
-use crate::state::{checked_memory, log};
+use crate::state::{checked_memory, log, vfork_child};
 use crate::stream::{chunk, writer};
 use core::ffi::CStr;
 use core::sync::atomic::{AtomicPtr, Ordering};
@@ -59,7 +59,7 @@ pub fn set_raw_exec_hook(function: RawExecHook) {
 ///
 /// # Safety
 /// The arguments must be valid for the system call.
-pub(crate) unsafe fn handle_exec(thread: &mut Thread, number: usize, arguments: &[usize; 6]) -> isize {
+pub(crate) unsafe fn handle_exec(thread: &Thread, number: usize, arguments: &[usize; 6]) -> isize {
     jit::before_exec();
     // SAFETY: guaranteed by the caller.
     let result = unsafe { start(thread, number, arguments) };
@@ -67,7 +67,7 @@ pub(crate) unsafe fn handle_exec(thread: &mut Thread, number: usize, arguments: 
     result
 }
 
-unsafe fn start(thread: &mut Thread, number: usize, arguments: &[usize; 6]) -> isize {
+unsafe fn start(thread: &Thread, number: usize, arguments: &[usize; 6]) -> isize {
     // SAFETY: guaranteed by the caller, in each branch.
     unsafe {
         let environment = arguments[if number == EXECVE { 2 } else { 3 }];
@@ -76,7 +76,7 @@ unsafe fn start(thread: &mut Thread, number: usize, arguments: &[usize; 6]) -> i
             return with_kernel_state(|| program_syscall(number, arguments));
         }
         let control = control_in(environment);
-        if !hook.is_null() && syscall::getpid() == vfork::current_pid() && control == Some(0) {
+        if !hook.is_null() && syscall::getpid() == vfork_child::current_pid() && control == Some(0) {
             return core::mem::transmute::<*mut (), RawExecHook>(hook)(number, arguments);
         }
         let list = arguments[if number == EXECVE { 1 } else { 2 }];
@@ -97,7 +97,7 @@ unsafe fn start(thread: &mut Thread, number: usize, arguments: &[usize; 6]) -> i
 }
 
 unsafe fn record(
-    thread: &mut Thread,
+    thread: &Thread,
     number: usize,
     arguments: &[usize; 6],
     control: Option<&CStr>,

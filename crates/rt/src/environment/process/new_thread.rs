@@ -29,21 +29,21 @@ pub fn note_wrapper() {
 /// waits for its locks do not count, since the context switches there must be replayed.
 pub(crate) fn may_skip(thread: &Thread, number: usize) -> bool {
     let is_wait_of_wrapper = matches!(number, FUTEX | SCHED_YIELD) && IS_WRAPPED.load(Relaxed);
-    !thread.newborn.is_null() && !is_wait_of_wrapper
+    !thread.newborn.get().is_null() && !is_wait_of_wrapper
 }
 
 /// The argument for the thread that `clone` creates with these flags and this thread pointer.
 pub(super) fn argument(flags: usize, handle: usize) -> usize {
     let Some(creator) = thread::current_if_known() else { return 0 };
-    if creator.newborn.is_null() {
-        return if flags & CLONE_SETTLS != 0 && !creator.passthrough { register_foreign(handle) } else { 0 };
+    if creator.newborn.get().is_null() {
+        return if flags & CLONE_SETTLS != 0 && !creator.passthrough.get() { register_foreign(handle) } else { 0 };
     }
     if !control::format_is_at_least(CLEARED_REGISTERS_SINCE) {
         return 0;
     }
     // `pthread_create` runs on the runtime stack, whose address may differ in a replay. If the thread inherited its
     // creator's registers, its functions would save that address on their stack.
-    CLEAR_REGISTERS | if IS_WRAPPED.load(Relaxed) { creator.newborn as usize } else { 0 }
+    CLEAR_REGISTERS | if IS_WRAPPED.load(Relaxed) { creator.newborn.get() as usize } else { 0 }
 }
 
 /// Registers a foreign thread: one that libc creates for itself, or that a library creates by bypassing the
@@ -52,8 +52,8 @@ fn register_foreign(handle: usize) -> usize {
     let Creation::Child(child) = lifecycle::before_create(0) else { return 0 };
     // SAFETY: the thread state was just created, and no other thread knows it.
     unsafe {
-        (*child).is_foreign = true;
-        (*child).start = [handle; 2];
+        (*child).is_foreign.set(true);
+        (*child).start.set([handle; 2]);
     }
     child as usize
 }
@@ -66,7 +66,7 @@ pub(super) unsafe fn started(child: Child) {
     // SAFETY: guaranteed by the caller. Nothing below this frame is in use afterwards.
     unsafe {
         lifecycle::thread_started(child, tls::thread_pointer());
-        if !(*child).is_foreign {
+        if !(*child).is_foreign.get() {
             runtime_stack::wipe::<WIPED_BYTES>();
         }
     }

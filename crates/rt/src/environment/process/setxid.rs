@@ -34,7 +34,7 @@ pub(crate) const fn is_changed_by(number: usize) -> bool {
 /// Changes the process's credentials. `function` runs libc's implementation, which is recorded as the system call
 /// `number` with the function's result.
 pub fn change(number: usize, arguments: [usize; 6], function: impl FnOnce() -> isize) -> isize {
-    let is_active = |thread: &&mut Thread| has_environment() && control::mode() != Mode::Off && !thread.passthrough;
+    let is_active = |thread: &&Thread| has_environment() && control::mode() != Mode::Off && !thread.passthrough.get();
     let Some(thread) = thread::current_if_known().filter(is_active) else { return function() };
     if control::mode() == Mode::Replay {
         // SAFETY: these calls write no memory.
@@ -54,21 +54,23 @@ pub fn change(number: usize, arguments: [usize; 6], function: impl FnOnce() -> i
 
 /// Whether this call comes from glibc's setxid handler. If so, the thread is in passthrough mode until the handler
 /// returns ([`handler_returned`]).
-pub(crate) fn is_setxid_handler(number: usize, thread: &mut Thread) -> bool {
+pub(crate) fn is_setxid_handler(number: usize, thread: &Thread) -> bool {
     let callers = CALLERS.load(Ordering::Relaxed);
     let is_setxid_handler = is_changed_by(number)
         && callers >> PID_BIT == u64::from(control::pid())
         && callers as u32 != 0
         && control::mode() == Mode::Record;
     if is_setxid_handler {
-        (thread.in_setxid_handler, thread.passthrough) = (true, true);
+        thread.in_setxid_handler.set(true);
+        thread.passthrough.set(true);
     }
     is_setxid_handler
 }
 
 /// Called at `rt_sigreturn`. Ends the passthrough mode of a setxid handler.
 pub(crate) fn handler_returned() {
-    if let Some(thread) = thread::current_if_known().filter(|thread| thread.in_setxid_handler) {
-        (thread.in_setxid_handler, thread.passthrough) = (false, false);
+    if let Some(thread) = thread::current_if_known().filter(|thread| thread.in_setxid_handler.get()) {
+        thread.in_setxid_handler.set(false);
+        thread.passthrough.set(false);
     }
 }

@@ -8,8 +8,9 @@
 use crate::environment::process;
 use crate::gate::divergence::{self, DivergenceInfo};
 use crate::gate::replay::{self, syscalls as replayed};
-use crate::state::control::{self, Mode};
+use crate::state::control::{self};
 use crate::state::parent_link::ParentLink;
+use crate::state::replay_options::{has_one_process, is_absent};
 use crate::state::{log, thread};
 use core::sync::atomic::{AtomicBool, Ordering};
 use relive_order::Kind;
@@ -18,7 +19,7 @@ use relive_sys::linux::constants::{SIGSYS, neg_errno};
 use relive_sys::linux::syscall::number::{EXECVE, PRCTL, RT_SIGACTION, WAITID};
 use relive_sys::linux::syscall::{self, syscall6};
 use relive_trace::control::{cause, debugger, flag, turn as state};
-use relive_trace::layout::{NONE, end};
+use relive_trace::layout::end;
 use relive_trace::plan::role;
 
 /// This ancestor has created the next process on the path, and now only waits for its exit.
@@ -26,34 +27,25 @@ static FORWARDING_EXIT: AtomicBool = AtomicBool::new(false);
 /// The process has, or had, writable memory that it would share with fork children.
 static SHARES_MEMORY: AtomicBool = AtomicBool::new(false);
 
-pub(crate) fn is_on() -> bool {
-    control::process_mode() == Mode::Replay && control::has_flag(flag::SINGLE_PROCESS)
-}
-
 /// The role that the plan gives the calling process.
 fn own_role() -> u32 {
     control::plan().process(control::process()).role
 }
 
-/// Whether the process whose first thread is `thread` is absent from this replay. `NONE` stands for a process that was
-/// killed before it could be recorded, which is absent too.
-pub fn is_absent(thread: u32) -> bool {
-    let part = |thread| control::plan().process(control::plan().thread(thread).process).role;
-    is_on() && (thread == NONE || part(thread) == role::ABSENT)
-}
-
 /// Whether the process that the calling thread is about to fork is absent from this replay.
 pub(crate) fn forks_absent() -> bool {
-    is_on()
+    has_one_process()
         && thread::current_if_known()
-            .and_then(|thread| thread.forking)
+            .and_then(|thread| thread.forking.get())
             .is_some_and(|child_id| is_absent(child_id.index))
 }
 
 /// If the child of a `posix_spawn` is absent from this replay, skips the records of its start and returns its recorded
 /// pid, or the error with which the call failed.
 pub fn spawned_absent(link: ParentLink) -> Option<Result<u32, i32>> {
-    if !is_on() || control::plan().child(link.parent, link.child_number).is_some_and(|index| !is_absent(index)) {
+    if !has_one_process()
+        || control::plan().child(link.parent, link.child_number).is_some_and(|index| !is_absent(index))
+    {
         return None;
     }
     while replayed::is_next(EXECVE) {
@@ -67,18 +59,18 @@ pub fn spawned_absent(link: ParentLink) -> Option<Result<u32, i32>> {
 
 /// Whether the image that the calling thread has just announced is absent from this replay.
 pub(crate) fn is_last_child_absent() -> bool {
-    is_on() && last_child().is_none_or(is_absent)
+    has_one_process() && last_child().is_none_or(is_absent)
 }
 
 /// Whether the calling thread's vfork child, with the recorded id `pid`, has executed a program that this replay needs.
 pub(crate) fn has_spawned_wanted_process(pid: isize) -> bool {
     let is_that_child = |thread| control::plan().process(control::plan().thread(thread).process).pid as isize == pid;
-    is_on() && last_child().is_some_and(|thread| !is_absent(thread) && is_that_child(thread))
+    has_one_process() && last_child().is_some_and(|thread| !is_absent(thread) && is_that_child(thread))
 }
 
 fn last_child() -> Option<u32> {
     let thread = thread::current();
-    control::plan().child(thread.index, thread.children.checked_sub(1)?)
+    control::plan().child(thread.index.get(), thread.children.get().checked_sub(1)?)
 }
 
 /// Notes that the process mapped memory that fork children share.
@@ -89,14 +81,14 @@ pub(crate) fn note_shared_memory() {
 /// Called before a fork. Ends a single-process replay if the child would share memory: the other processes' writes
 /// would be missing.
 pub(crate) fn check_sharing() {
-    if is_on() && SHARES_MEMORY.load(Ordering::Relaxed) {
+    if has_one_process() && SHARES_MEMORY.load(Ordering::Relaxed) {
         refuse();
     }
 }
 
 /// Called for `shmat`. Ends a single-process replay, because any other process may write to a System V segment.
 pub(crate) fn check_attachment() {
-    if is_on() {
+    if has_one_process() {
         refuse();
     }
 }
@@ -105,7 +97,7 @@ fn refuse() -> ! {
     let thread = thread::current();
     divergence::diverge(DivergenceInfo {
         cause: cause::SHARED,
-        thread: thread.index,
+        thread: thread.index.get(),
         did: Some(Kind::Fork),
         event: thread.replay.events(),
         expected: 0,
@@ -119,7 +111,7 @@ fn refuse() -> ! {
 /// single-process replay echoes all of the process's standard output and error, even if they were redirected, and
 /// nothing of its ancestors.
 pub(crate) fn echo_target(descriptor: usize, shown: Option<u32>) -> Option<u32> {
-    if !is_on() {
+    if !has_one_process() {
         return shown;
     }
     let standard = u32::try_from(descriptor).ok().filter(|number| matches!(number, 1 | 2));
@@ -130,7 +122,7 @@ pub(crate) fn echo_target(descriptor: usize, shown: Option<u32>) -> Option<u32> 
 /// debugger to attach.
 pub fn begin() {
     const PR_SET_PTRACER_ANY: usize = usize::MAX;
-    if !is_on() || !control::has_flag(flag::DEBUGGER) || own_role() != role::TARGET {
+    if !has_one_process() || !control::has_flag(flag::DEBUGGER) || own_role() != role::TARGET {
         return;
     }
     // SAFETY: no pointers.
@@ -146,7 +138,7 @@ pub fn begin() {
 /// Called after a real child was created. In an ancestor of the selected process this never returns: only the child's
 /// exit status remains to be forwarded.
 pub(crate) fn child_created(live_pid: isize) {
-    if live_pid > 0 && is_on() && own_role() == role::ANCESTOR {
+    if live_pid > 0 && has_one_process() && own_role() == role::ANCESTOR {
         forward_exit_of(live_pid as u32);
     }
 }
@@ -172,8 +164,8 @@ fn forward_exit_of(child: u32) -> ! {
     FORWARDING_EXIT.store(true, Ordering::Release);
     let own = thread::current();
     thread::each(|other| {
-        if other.tid != 0 && other.tid != own.tid {
-            syscall::tgkill(control::pid(), other.tid, SIGSYS);
+        if other.tid() != 0 && other.tid() != own.tid.get() {
+            syscall::tgkill(control::pid(), other.tid(), SIGSYS);
         }
         true
     });

@@ -28,12 +28,12 @@ pub(crate) fn has_deferred() -> bool {
 /// Called during recording when a call that has a record is about to return `result`. Runs the handlers that are tied
 /// to the call. `sends` says that the call sends a signal.
 #[inline]
-pub(crate) fn recorded(thread: &mut Thread, number: usize, result: isize, sends: bool) {
+pub(crate) fn recorded(thread: &Thread, number: usize, result: isize, sends: bool) {
     if sends {
         deferred::count_send(thread);
     }
     if has_deferred() {
-        let was_raised = core::mem::take(&mut thread.signals.raised_by_call);
+        let was_raised = thread.signals.raised_by_call.take();
         // A replay may repeat or skip a wait that timed out, so no handler can be tied to one.
         let timed_out = result == 0 && syscalls::may_time_out(number);
         if (sends || was_raised || result == EINTR) && !timed_out {
@@ -46,13 +46,13 @@ pub(crate) fn recorded(thread: &mut Thread, number: usize, result: isize, sends:
 /// returned.
 #[inline]
 pub(crate) fn returns(
-    thread: &mut Thread,
+    thread: &Thread,
     (number, arguments, result): (usize, &[usize; 6], isize),
     row: &Call,
     is_recorded: bool,
     wait: Option<masks::Wait>,
 ) {
-    let mut deliver = || match control::mode() {
+    let deliver = || match control::mode() {
         Mode::Record if is_recorded => recorded(thread, number, result, row.sends_signal()),
         Mode::Replay => signals::replay::deliver_at_return(0),
         _ => {}
@@ -66,12 +66,12 @@ pub(crate) fn returns(
 /// `rt_sigprocmask` has unblocked the signals in `unblocked`. The call has no record, so the thread counts such calls.
 pub(super) fn mask_changed(unblocked: u64) {
     let Some(thread) = thread::current_if_known() else { return };
-    let is_event = core::mem::take(&mut thread.signals.mask_call_is_event);
-    if unblocked == 0 || is_event || thread.passthrough || thread.forking.is_some() {
+    let is_event = thread.signals.mask_call_is_event.take();
+    if unblocked == 0 || is_event || thread.passthrough.get() || thread.forking.get().is_some() {
         return;
     }
-    thread.signals.unblockings = thread.signals.unblockings % AtReturn::UNBLOCKINGS_MAX + 1;
-    let count = thread.signals.unblockings;
+    thread.signals.unblockings.set(thread.signals.unblockings.get() % AtReturn::UNBLOCKINGS_MAX + 1);
+    let count = thread.signals.unblockings.get();
     match control::mode() {
         Mode::Record if has_deferred() && thread.signals.has_any_of(unblocked) => {
             deferred::deliver_at_return(thread, count);

@@ -30,17 +30,17 @@ type Stack = [u64; 3];
 pub fn handler_starts(context: &Context, frame: usize) -> bool {
     let stack = context.altstack();
     let Some(thread) = thread::current_if_known().filter(|_| runtime_stack::is_installed()) else { return false };
-    if thread.altstack.is_some() || !contains(stack, frame as u64) || !set([0, DISABLED, 0]) {
+    if thread.altstack.get().is_some() || !contains(stack, frame as u64) || !set([0, DISABLED, 0]) {
         return false;
     }
-    thread.altstack = Some(stack);
+    thread.altstack.set(Some(stack));
     true
 }
 
 /// The outermost handler on the alternate stack returns. `rt_sigreturn` re-enables the stack.
 pub fn handler_returned() {
     if let Some(thread) = thread::current_if_known() {
-        thread.altstack = None;
+        thread.altstack.set(None);
     }
 }
 
@@ -53,7 +53,7 @@ pub fn handler_jumped_out() {
 
 /// Whether a handler is running on the alternate stack and `pointer` lies in that stack.
 pub fn is_on_active_stack(pointer: usize) -> bool {
-    let used = thread::current_if_known().and_then(|thread| thread.altstack);
+    let used = thread::current_if_known().and_then(|thread| thread.altstack.get());
     used.is_some_and(|stack| contains(stack, pointer as u64))
 }
 
@@ -64,7 +64,7 @@ pub fn is_on_active_stack(pointer: usize) -> bool {
 /// The arguments must be valid for the system call.
 pub(crate) unsafe fn sigaltstack(pointer: Option<usize>, arguments: &[usize; 6]) -> isize {
     let [new, old, ..] = *arguments;
-    let used = thread::current_if_known().and_then(|thread| thread.altstack);
+    let used = thread::current_if_known().and_then(|thread| thread.altstack.get());
     let stack = used.unwrap_or_else(kernel_stack);
     let is_on = pointer.is_some_and(|pointer| contains(stack, pointer as u64));
     if !is_on {

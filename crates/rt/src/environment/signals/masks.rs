@@ -6,11 +6,13 @@
 //! file applies the kernel's rules to those bits: for `rt_sigprocmask`, for handlers, and for calls that wait with a
 //! temporary mask.
 
-use super::pending::{self, Pending};
+use super::pending;
 use super::{MASK_BYTES, after_syscall, reserved_mask};
 use crate::state::control::{self, Mode, has_environment};
+use crate::state::signal_masks::{Masks, own};
+pub use crate::state::signal_masks::{blocked, is_blocked};
 use crate::state::{checked_memory, thread};
-use core::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use core::sync::atomic::{AtomicU64, Ordering};
 use relive_calls::{Call, SignalMask};
 use relive_patch::syscalls::program_call;
 use relive_sys::linux::constants;
@@ -26,72 +28,12 @@ const SIG_UNBLOCK: u32 = constants::SIG_UNBLOCK as u32;
 const SIG_SETMASK: u32 = constants::SIG_SETMASK as u32;
 const RT_SIGPENDING: usize = 127;
 
-/// A thread's state of the reserved signals. Other threads read it to find a receiver for a signal to the process.
-#[derive(Debug)]
-pub struct Masks {
-    /// The reserved signals that the program has blocked.
-    pub(super) blocked: AtomicU64,
-    /// The reserved signals that the thread's `rt_sigtimedwait` accepts.
-    pub(super) awaited: AtomicU64,
-    pub(super) pending: Pending,
-    /// The number of handlers that have returned.
-    returns: AtomicU64,
-    /// The thread is inside `rt_sigprocmask`.
-    is_changing: AtomicBool,
-}
-
-impl Masks {
-    /// Nothing is blocked or pending.
-    pub const fn new() -> Self {
-        Self {
-            blocked: AtomicU64::new(0),
-            awaited: AtomicU64::new(0),
-            pending: Pending::new(),
-            returns: AtomicU64::new(0),
-            is_changing: AtomicBool::new(false),
-        }
-    }
-
-    /// Whether the thread is inside `rt_sigprocmask`, which runs the handlers of the signals that it unblocks by
-    /// itself.
-    pub(crate) fn is_changing(&self) -> bool {
-        self.is_changing.load(Ordering::SeqCst)
-    }
-
-    /// Takes over the reserved bits of `mask`, for a thread that is about to be created. [`start`] or [`end_creation`]
-    /// must follow.
-    pub fn inherit(&self, mask: u64) {
-        pending::STARTING.fetch_add(1, Ordering::SeqCst);
-        self.blocked.store(mask & emulated(), Ordering::SeqCst);
-    }
-}
-
-impl Default for Masks {
-    fn default() -> Self {
-        Self::new()
-    }
-}
-
 /// The reserved bits of each action's `sa_mask`, by signal number.
 static ACTION_MASKS: [AtomicU64; 65] = [const { AtomicU64::new(0) }; 65];
-
-pub(super) fn own() -> Option<&'static Masks> {
-    thread::current_if_known().map(|thread| &thread.signals.masks)
-}
 
 /// The signals whose mask bits are kept here. Older recorders dropped those bits, and their traces replay that way.
 pub(crate) fn emulated() -> u64 {
     if has_environment() && control::format_is_at_least(MASKS_SINCE) { reserved_mask() } else { 0 }
-}
-
-/// The reserved signals that the calling thread has blocked.
-pub fn blocked() -> u64 {
-    own().map_or(0, |masks| masks.blocked.load(Ordering::SeqCst))
-}
-
-/// Whether the program's mask blocks a signal in the calling thread.
-pub fn is_blocked(number: u32) -> bool {
-    blocked() & bit(number) != 0 || signal::is_blocked(number)
 }
 
 /// Sets the reserved bits of the calling thread's mask. Pending signals stay pending.
@@ -111,18 +53,25 @@ pub fn set(mask: u64) -> u64 {
     store_and_release(mask) | syscall::set_signal_mask(super::without_reserved(mask))
 }
 
+/// Takes over the reserved bits of `mask`, for a thread that is about to be created. [`start`] or [`end_creation`]
+/// must follow.
+pub fn inherit(masks: &Masks, mask: u64) {
+    pending::STARTING.fetch_add(1, Ordering::SeqCst);
+    masks.blocked.store(mask & emulated(), Ordering::SeqCst);
+}
+
 /// A new thread is about to run its start routine: sets `mask`, if there is one, and lets early signals arrive.
 pub fn start(mask: Option<u64>) {
     if let Some(mask) = mask {
         set(mask);
     }
     if let Some(thread) = thread::current_if_known() {
-        pending::release_early(thread.tid);
+        pending::release_early(thread.tid.get());
     }
     end_creation();
 }
 
-/// The thread for which [`Masks::inherit`] was called has started, or could not be created.
+/// The thread for which [`inherit`] was called has started, or could not be created.
 pub fn end_creation() {
     pending::STARTING.fetch_sub(1, Ordering::SeqCst);
 }

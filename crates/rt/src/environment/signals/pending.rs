@@ -3,96 +3,29 @@
 //! The kernel delivers them at once, so the runtime keeps them, for the thread or for the process, and sends them again
 //! when the program unblocks or waits for them. As in the kernel, a second instance of a pending signal is dropped.
 
-use super::masks::{self, Masks};
+use super::masks;
 use crate::state::control::{self, Mode};
+use crate::state::signal_masks::{self, Masks, Pending, RESERVED, process_tag};
 use crate::state::{checked_memory, thread};
 use core::mem::offset_of;
-use core::sync::atomic::{AtomicU32, AtomicU64, Ordering};
+use core::sync::atomic::{AtomicU32, Ordering};
 use relive_patch::syscalls::program_call::{is_program_syscall, program_syscall};
-use relive_sys::linux::constants::{SIGILL, SIGSEGV, SIGSYS, SIGTRAP};
+use relive_sys::linux::constants::SIGSYS;
 use relive_sys::linux::signal::{self, Context, Info, SI_TKILL, SI_USER, bit, is_own_code};
 use relive_sys::linux::syscall;
 use relive_sys::linux::syscall::number::{GETUID, TGKILL};
 
-const RESERVED: [u32; 4] = [SIGILL, SIGTRAP, SIGSEGV, SIGSYS];
 /// Replaces `SI_USER` in a signal that is forwarded to another thread: the kernel accepts only negative codes there.
 const SI_FORWARDED: i32 = -0x524C;
-/// [`Slot::owner`] while the slot is being filled.
-const FILLING: u32 = u32::MAX;
-
-/// One pending signal.
-#[derive(Debug)]
-struct Slot {
-    /// The id of the process that received the signal, or 0. So children inherit none, even if they share memory. In
-    /// [`EARLY`] it is the thread's id.
-    owner: AtomicU32,
-    /// `si_code`, `si_pid` with `si_uid`, and `si_value`.
-    words: [AtomicU64; 3],
-}
-
-/// The pending reserved signals of a thread or a process.
-#[derive(Debug)]
-pub(super) struct Pending([Slot; RESERVED.len()]);
-
 static OF_PROCESS: Pending = Pending::new();
 /// The signals of new threads that don't know their state yet, by the low bits of the thread's id.
 static EARLY: [Pending; 16] = [const { Pending::new() }; 16];
 /// The number of such threads.
 pub(super) static STARTING: AtomicU32 = AtomicU32::new(0);
 
-impl Pending {
-    pub(super) const fn new() -> Self {
-        Self([const { Slot { owner: AtomicU32::new(0), words: [const { AtomicU64::new(0) }; 3] } }; RESERVED.len()])
-    }
-
-    /// The slots of the signals in `mask` that are pending for `id`.
-    fn filled(&self, mask: u64, id: impl Fn() -> u32 + Copy) -> impl Iterator<Item = (u32, &Slot)> {
-        RESERVED.into_iter().zip(&self.0).filter(move |(number, slot)| {
-            let owner = slot.owner.load(Ordering::SeqCst);
-            mask & bit(*number) != 0 && owner != 0 && owner == id()
-        })
-    }
-
-    fn put(&self, info: &Info) {
-        self.put_for(process_tag(), info);
-    }
-
-    fn put_for(&self, id: u32, info: &Info) {
-        let Some(index) = RESERVED.iter().position(|&number| number == info.number as u32) else { return };
-        let slot = &self.0[index];
-        let claim = |owner| (owner != id && owner != FILLING).then_some(FILLING);
-        if slot.owner.fetch_update(Ordering::SeqCst, Ordering::SeqCst, claim).is_ok() {
-            for (word, value) in slot.words.iter().zip([info.code as u64, info.address() as u64, info.value]) {
-                word.store(value, Ordering::Relaxed);
-            }
-            slot.owner.store(id, Ordering::SeqCst);
-        }
-    }
-
-    fn take(&self, mask: u64, receive: impl FnMut(&Info)) {
-        self.take_for(process_tag, mask, receive);
-    }
-
-    fn take_for(&self, id: impl Fn() -> u32 + Copy, mask: u64, mut receive: impl FnMut(&Info)) {
-        for (number, slot) in self.filled(mask, id) {
-            let [code, sender, value] = slot.words.each_ref().map(|word| word.load(Ordering::Relaxed));
-            if slot.owner.compare_exchange(id(), 0, Ordering::SeqCst, Ordering::SeqCst).is_ok() {
-                let mut info = Info::new(number as i32, code as i32);
-                info.set_address(sender as usize);
-                info.value = value;
-                receive(&info);
-            }
-        }
-    }
-}
-
-fn process_tag() -> u32 {
-    control::tag(syscall::getpid())
-}
-
 /// The calling thread's pending signals, then the process's.
 fn both() -> impl Iterator<Item = &'static Pending> {
-    masks::own().map(|masks| &masks.pending).into_iter().chain([&OF_PROCESS])
+    signal_masks::own().map(|masks| &masks.pending).into_iter().chain([&OF_PROCESS])
 }
 
 /// The reserved signals that are pending for the calling thread, as a mask.
@@ -117,7 +50,7 @@ pub(super) fn keep_for_process(info: &Info) {
 
 /// Keeps a signal if it has reached a new thread that doesn't know its state yet. [`masks::start`] releases it.
 pub(crate) fn keep_until_started(info: &Info) -> bool {
-    let is_early = masks::own().is_none()
+    let is_early = signal_masks::own().is_none()
         && STARTING.load(Ordering::SeqCst) > 0
         && masks::emulated() & bit(info.number as u32) != 0;
     if is_early {
@@ -135,7 +68,7 @@ pub(super) fn release_early(tid: u32) {
 
 /// Keeps a signal that arrived in `context` while the program has it blocked.
 pub(crate) fn keep(info: &Info, context: &mut Context) {
-    let Some(own) = masks::own() else { return };
+    let Some(own) = signal_masks::own() else { return };
     let (number, in_runtime) = (info.number as u32, is_own_code(context.pc()));
     if in_runtime && own.awaited.load(Ordering::SeqCst) & bit(number) != 0 && control::mode() == Mode::Record {
         // The thread is about to call `rt_sigtimedwait` and has already checked for pending signals. `end_wait`
@@ -188,12 +121,12 @@ fn keep_sigsys_for(tid: u32) -> bool {
         early.put_for(tid, &info);
     }
     thread::each(|other| {
-        if other.tid != tid {
+        if other.tid() != tid {
             return true;
         }
         early.take_for(|| tid, bit(SIGSYS), |_| is_kept = false);
-        if !is_kept && !other.finished {
-            is_kept = keep_if_blocked(&other.signals.masks, &info);
+        if !is_kept && !other.finished() {
+            is_kept = keep_if_blocked(other.masks(), &info);
         }
         false
     });
@@ -215,14 +148,14 @@ fn keep_if_blocked(masks: &Masks, info: &Info) -> bool {
 /// Moves a signal of the process to a thread that accepts it, if there is one.
 fn forward(number: u32) {
     thread::each(|other| {
-        let masks = &other.signals.masks;
+        let masks = other.masks();
         let accepted = !masks.blocked.load(Ordering::SeqCst) | masks.awaited.load(Ordering::SeqCst);
         let mut is_pending = true;
-        if accepted & bit(number) != 0 && other.tid != 0 && !other.finished {
+        if accepted & bit(number) != 0 && other.tid() != 0 && !other.finished() {
             OF_PROCESS.take(bit(number), |info| {
                 let mut sent = *info;
                 sent.code = if info.code == SI_USER { SI_FORWARDED } else { info.code };
-                is_pending = signal::queue(control::pid(), other.tid, &sent) != 0;
+                is_pending = signal::queue(control::pid(), other.tid(), &sent) != 0;
                 if is_pending {
                     OF_PROCESS.put(info);
                 }
@@ -241,7 +174,7 @@ pub(crate) fn restore_code(info: &mut Info) {
 
 /// `rt_sigtimedwait` has returned `result`, and written a `siginfo_t` at `info` unless that is 0.
 pub(super) fn end_wait(result: isize, info: usize) {
-    let awaited = masks::own().map_or(0, |masks| masks.awaited.swap(0, Ordering::SeqCst));
+    let awaited = signal_masks::own().map_or(0, |masks| masks.awaited.swap(0, Ordering::SeqCst));
     if awaited != 0 {
         signal::unblock(awaited);
     }

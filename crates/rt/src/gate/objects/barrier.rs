@@ -47,7 +47,7 @@ impl<'a> Arrival<'a> {
             slot.generations.enter(parties);
         }
         record::shared(&object.clock, Kind::Arrive);
-        Self { object, slot, time: thread::current_if_known().map_or(0, |thread| thread.clock()) }
+        Self { object, slot, time: thread::current_if_known().map_or(0, crate::state::thread::Thread::clock) }
     }
 
     /// Records the departure. The barrier itself may already be destroyed.

@@ -83,7 +83,7 @@ pub fn clock_of(word: &AtomicU32) -> &'static ObjectClock {
 #[inline]
 pub fn enter(word: &AtomicU32, key: impl Fn() -> u64, pc: usize) -> Entered {
     let Some(thread) = thread::current_if_known() else { return claim(word).0 };
-    if thread.forking.is_some() {
+    if thread.forking.get().is_some() {
         upcalls::init_fork_child(thread);
     }
     match mode() {
@@ -100,7 +100,7 @@ pub fn enter(word: &AtomicU32, key: impl Fn() -> u64, pc: usize) -> Entered {
 }
 
 #[inline(never)]
-fn enter_recording(thread: &mut Thread, word: &AtomicU32, key: &dyn Fn() -> u64) -> Entered {
+fn enter_recording(thread: &Thread, word: &AtomicU32, key: &dyn Fn() -> u64) -> Entered {
     if Observers::loses_initialiser(Some(key()).filter(|key| key & LOCATION_KEY != 0)) {
         while !is_done(word) {
             syscall::futex_wait(word, word.load(Ordering::Acquire), Some(1));
@@ -141,7 +141,7 @@ fn owner() -> u32 {
 }
 
 #[inline(never)]
-fn enter_replaying(thread: &mut Thread, word: &AtomicU32, key: &dyn Fn() -> u64, pc: usize) -> Entered {
+fn enter_replaying(thread: &Thread, word: &AtomicU32, key: &dyn Fn() -> u64, pc: usize) -> Entered {
     if !is_done(word) {
         let key = key();
         let won = replay::take(|r| matches!(r, Record::Won { key: recorded, .. } if is_same(key, recorded)));
@@ -169,7 +169,7 @@ fn take_turn(thread: &Thread, word: &AtomicU32, attempt: u32, pc: usize) {
     let seen = wait(word, pc, |seen| seen & STATE == DONE || (seen & ATTEMPTS == before && free(seen)));
     if seen & STATE == DONE {
         // An attempt that failed in the recording has succeeded now.
-        divergence::diverge_plain(cause::VALUE, thread.index, Some(Kind::OnceDone), thread.replay.events(), pc);
+        divergence::diverge_plain(cause::VALUE, thread.index.get(), Some(Kind::OnceDone), thread.replay.events(), pc);
     }
     word.store(before | RUNNING | mine, Ordering::Release);
 }
@@ -218,7 +218,7 @@ pub fn all_threads_reached(clock: u64) -> bool {
     let pid = control::pid();
     let mut all = true;
     thread::each(|t| {
-        all = t.clock() >= clock || (t.finished && t.tid != 0 && !syscall::thread_exists(pid, t.tid));
+        all = t.clock() >= clock || (t.finished() && t.tid() != 0 && !syscall::thread_exists(pid, t.tid()));
         all
     });
     all

@@ -113,7 +113,7 @@ pub unsafe fn try_jump(object: *mut ObjectClock, kind: Kind) -> bool {
     unsafe {
         let clock = (*object).clock.as_ptr();
         let (seen, events) = ((*h).events, (*h).events + 1);
-        let Some(byte) = compact_clock_jump(seen - thread.stored, (*clock).wrapping_sub((*h).clock)) else {
+        let Some(byte) = compact_clock_jump(seen - thread.stored.get(), (*clock).wrapping_sub((*h).clock)) else {
             return false;
         };
         if (*h).used >= (*h).size - CHUNK_HEADER_BYTES || events.is_multiple_of(CHECK_INTERVAL) {
@@ -121,7 +121,7 @@ pub unsafe fn try_jump(object: *mut ObjectClock, kind: Kind) -> bool {
         }
         h.cast::<u8>().add((CHUNK_HEADER_BYTES + (*h).used) as usize).write(byte);
         (*h).used += 1;
-        thread.stored = events;
+        thread.stored.set(events);
         thread.lock_deps.note((*object).last.load(Ordering::Relaxed), *clock);
         (*object).last.store(thread_tag((*h).thread), Ordering::Relaxed);
         *clock += 1;
@@ -151,7 +151,7 @@ unsafe fn try_dependency(object: *mut ObjectClock, kind: Kind) -> bool {
             return false;
         }
         let gap = before - *clock;
-        let Some((bytes, count)) = short_dependency((*h).events - thread.stored, gap) else { return false };
+        let Some((bytes, count)) = short_dependency((*h).events - thread.stored.get(), gap) else { return false };
         if (*h).used + count > (*h).size - CHUNK_HEADER_BYTES || events.is_multiple_of(CHECK_INTERVAL) {
             return false;
         }
@@ -162,9 +162,9 @@ unsafe fn try_dependency(object: *mut ObjectClock, kind: Kind) -> bool {
             to.cast::<[u8; 3]>().write(bytes);
         }
         (*h).used += count;
-        thread.stored = events - 1;
+        thread.stored.set(events - 1);
         thread.lock_deps.note(last, *clock);
-        thread.lock_deps.old += u64::from(gap >= OMITTED_GAP_MIN);
+        thread.lock_deps.old.set(thread.lock_deps.old.get() + u64::from(gap >= OMITTED_GAP_MIN));
         (*h).flags |= OLD_DEP_SEEN;
         (*object).last.store(own, Ordering::Relaxed);
         *clock = before + 1;
@@ -192,7 +192,7 @@ pub unsafe fn locked_no_signals(object: *mut ObjectClock, kind: Kind) {
     unsafe { locked_by(recorder_no_signals, object, kind) };
 }
 
-unsafe fn locked_by(recorder: impl FnOnce(u64) -> Option<&'static mut Thread>, object: *mut ObjectClock, kind: Kind) {
+unsafe fn locked_by(recorder: impl FnOnce(u64) -> Option<&'static Thread>, object: *mut ObjectClock, kind: Kind) {
     // SAFETY: guaranteed by the caller.
     unsafe {
         if try_locked(object, kind) || try_jump(object, kind) || try_dependency(object, kind) {
@@ -201,7 +201,8 @@ unsafe fn locked_by(recorder: impl FnOnce(u64) -> Option<&'static mut Thread>, o
         let clock = (*object).clock.as_ptr();
         let Some(thread) = recorder(*clock) else { return };
         prepare(thread);
-        let (base, own, last) = (thread.clock_base(), thread_tag(thread.index), (*object).last.load(Ordering::Relaxed));
+        let (base, own, last) =
+            (thread.clock_base(), thread_tag(thread.index.get()), (*object).last.load(Ordering::Relaxed));
         if last != own && *clock > thread.lock_deps.until(last) {
             store_dependency(thread, kind, base, (last, *clock));
         }
@@ -214,7 +215,7 @@ unsafe fn locked_by(recorder: impl FnOnce(u64) -> Option<&'static mut Thread>, o
 
 /// Stores, unless it may be omitted, that the next event depends on the event at `clock` of thread `last`. `base` is
 /// the clock from which the next event starts.
-fn store_dependency(thread: &mut Thread, kind: Kind, base: u64, (last, clock): (u64, u64)) {
+fn store_dependency(thread: &Thread, kind: Kind, base: u64, (last, clock): (u64, u64)) {
     let (gap, jumps) = (base.saturating_sub(clock), base.max(clock) != thread.clock());
     let is_old = if jumps { gap > 0 } else { gap >= OMITTED_GAP_MIN };
     let omits_old = set_flags(thread, |flags| flags | if jumps { 0 } else { OLD_DEP_SEEN }) & DEPS_PARTIAL != 0;
@@ -222,38 +223,38 @@ fn store_dependency(thread: &mut Thread, kind: Kind, base: u64, (last, clock): (
         return;
     }
     if !jumps {
-        writer::append(thread, Record::Dependency { gap: stored_gap(thread.events() - thread.stored, gap) });
+        writer::append(thread, Record::Dependency { gap: stored_gap(thread.events() - thread.stored.get(), gap) });
     } else if is_old {
         writer::append(thread, Record::Older { gap });
     }
     thread.lock_deps.note(last, clock);
-    thread.lock_deps.old += u64::from(is_old);
+    thread.lock_deps.old.set(thread.lock_deps.old.get() + u64::from(is_old));
 }
 
 /// Changes the flags in the thread's current chunk and returns the new flags, or 0 if there is no chunk.
-fn set_flags(thread: &mut Thread, change: impl FnOnce(u8) -> u8) -> u8 {
-    if thread.header.is_null() {
+fn set_flags(thread: &Thread, change: impl FnOnce(u8) -> u8) -> u8 {
+    if thread.header.get().is_null() {
         return 0;
     }
     // SAFETY: this is the thread's current chunk, and no other thread writes its flags.
     unsafe {
-        (*thread.header).flags = change((*thread.header).flags);
-        (*thread.header).flags
+        (*thread.header.get()).flags = change((*thread.header.get()).flags);
+        (*thread.header.get()).flags
     }
 }
 
 /// Stores the calling thread as the last accessor of an object with an embedded clock. The thread must own the object.
 pub fn set_last_thread(object: &ObjectClock) {
     if let Some(thread) = thread::current_if_known() {
-        object.last.store(thread_tag(thread.index), Ordering::Relaxed);
+        object.last.store(thread_tag(thread.index.get()), Ordering::Relaxed);
     }
 }
 
 /// Decides after each check hash whether the thread stores or omits old dependencies from now on.
-pub(super) fn hash_stored(thread: &mut Thread) {
+pub(super) fn hash_stored(thread: &Thread) {
     let flags = set_flags(thread, |flags| flags);
     let (omits_old, had_old) = (flags & DEPS_PARTIAL != 0, flags & OLD_DEP_SEEN != 0);
-    let too_many = thread.lock_deps.old > OLD_DEPS_ALLOWANCE + thread.events() / OLD_DEPS_SHARE;
+    let too_many = thread.lock_deps.old.get() > OLD_DEPS_ALLOWANCE + thread.events() / OLD_DEPS_SHARE;
     let from_here = if omits_old { had_old } else { too_many };
     if from_here != omits_old {
         writer::append(thread, if from_here { Record::DepsPartial } else { Record::DepsComplete });

@@ -13,16 +13,16 @@ impl Replay {
     /// Whether the next event is a creation whose wait for its turn has timed out. After one timeout the thread's later
     /// creations do not wait. A creation with a clock jump, from reusing a stack, always waits for its turn.
     #[inline]
-    pub(super) fn goes_before_its_turn(&mut self, kind: Kind, index: u32) -> bool {
+    pub(super) fn goes_before_its_turn(&self, kind: Kind, index: u32) -> bool {
         kind == Kind::Create && self.goes_before(index)
     }
 
     #[inline(never)]
-    fn goes_before(&mut self, index: u32) -> bool {
-        if matches!(self.order.at(self.events), Some(Record::ClockJump { .. })) {
+    fn goes_before(&self, index: u32) -> bool {
+        if matches!(self.order.at(self.events.get()), Some(Record::ClockJump { .. })) {
             return false;
         }
-        self.create_timed_out = self.create_timed_out || !turn::comes_soon(index, self.next_time);
-        self.create_timed_out
+        self.create_timed_out.set(self.create_timed_out.get() || !turn::comes_soon(index, self.next_time.get()));
+        self.create_timed_out.get()
     }
 }

@@ -4,6 +4,7 @@
 //! several cursors.
 
 use super::syscalls;
+use core::cell::Cell;
 use relive_order::Kind;
 use relive_trace::record::{Decoder, Record};
 
@@ -22,36 +23,36 @@ pub(crate) fn is_order(record: &Record) -> bool {
 /// A filtered reader of a stream, with one record of look-ahead.
 #[derive(Clone, Debug)]
 pub(crate) struct Cursor {
-    decoder: Decoder<'static>,
-    wanted: fn(&Record) -> bool,
+    decoder: Cell<Decoder<'static>>,
+    wanted: Cell<fn(&Record) -> bool>,
     /// The event number that the decoder has reached.
-    reached: u64,
+    reached: Cell<u64>,
     /// The current record and its event number.
-    ahead: Option<(u64, Record)>,
+    ahead: Cell<Option<(u64, Record)>>,
     /// The payload that follows the current record.
-    payload: &'static [u8],
-    malformed: bool,
+    payload: Cell<&'static [u8]>,
+    malformed: Cell<bool>,
     /// The last event number at which timed waits or clock reads were skipped, and how many were skipped there.
-    skipped_waits: (u64, u32),
+    skipped_waits: Cell<(u64, u32)>,
 }
 
 impl Cursor {
     /// A cursor without records.
     pub(crate) const fn empty() -> Self {
         Self {
-            decoder: Decoder::new(&[]),
-            wanted: |_| true,
-            reached: 0,
-            ahead: None,
-            payload: &[],
-            malformed: false,
-            skipped_waits: (0, 0),
+            decoder: Cell::new(Decoder::new(&[])),
+            wanted: Cell::new(|_| true),
+            reached: Cell::new(0),
+            ahead: Cell::new(None),
+            payload: Cell::new(&[]),
+            malformed: Cell::new(false),
+            skipped_waits: Cell::new((0, 0)),
         }
     }
 
     /// A cursor at the first record of `stream` that is `wanted`.
     pub(crate) fn new(stream: &'static [u8], wanted: fn(&Record) -> bool) -> Self {
-        let mut cursor = Self { decoder: Decoder::new(stream), wanted, ..Self::empty() };
+        let cursor = Self { decoder: Cell::new(Decoder::new(stream)), wanted: Cell::new(wanted), ..Self::empty() };
         cursor.advance();
         cursor
     }
@@ -59,7 +60,7 @@ impl Cursor {
     /// The current record, if it is at event number `event`.
     #[inline]
     pub(crate) fn at(&self, event: u64) -> Option<Record> {
-        match self.ahead {
+        match self.ahead.get() {
             Some((at, record)) if at == event => Some(record),
             _ => None,
         }
@@ -67,19 +68,19 @@ impl Cursor {
 
     /// The payload of the record that [`Cursor::at`] returns, if that is a system call with its output in the stream.
     pub(crate) fn payload(&self) -> &'static [u8] {
-        self.payload
+        self.payload.get()
     }
 
     /// The event number of the next record.
     pub(crate) fn position(&self) -> Option<u64> {
-        self.ahead.map(|(at, _)| at)
+        self.ahead.get().map(|(at, _)| at)
     }
 
     /// The remaining records at event number `event`. Does not advance the cursor.
     pub(crate) fn all_at(&self, event: u64) -> impl Iterator<Item = Record> + use<> {
-        let mut cursor = self.clone();
+        let cursor = self.clone();
         let up_to_there = core::iter::from_fn(move || {
-            let next = cursor.ahead.filter(|&(at, _)| at <= event)?;
+            let next = cursor.ahead.get().filter(|&(at, _)| at <= event)?;
             cursor.advance();
             Some(next)
         });
@@ -93,30 +94,33 @@ impl Cursor {
 
     /// Whether the stream could not be decoded to its end.
     pub(crate) fn malformed(&self) -> bool {
-        self.malformed
+        self.malformed.get()
     }
 
     /// Advances to the next wanted record.
-    pub(crate) fn advance(&mut self) {
-        self.ahead = None;
+    pub(crate) fn advance(&self) {
+        self.ahead.set(None);
         loop {
-            match self.decoder.next_record() {
+            let mut decoder = self.decoder.get();
+            let next = decoder.next_record();
+            self.decoder.set(decoder);
+            match next {
                 Ok(None) => return,
                 Err(_) => {
-                    self.malformed = true;
+                    self.malformed.set(true);
                     return;
                 }
                 Ok(Some((steps, record))) => {
-                    let at = self.reached + steps;
-                    self.reached = at + u64::from(matches!(record, Record::ClockJump { .. }));
-                    if (self.wanted)(&record) {
-                        self.ahead = Some((at, record));
-                        self.payload = self.decoder.payload();
+                    let at = self.reached.get() + steps;
+                    self.reached.set(at + u64::from(matches!(record, Record::ClockJump { .. })));
+                    if self.wanted.get()(&record) {
+                        self.ahead.set(Some((at, record)));
+                        self.payload.set(self.decoder.get().payload());
                         return;
                     }
                     if syscalls::is_timed_wait(&record) || syscalls::is_clock_read(&record) {
-                        let before = if self.skipped_waits.0 == at { self.skipped_waits.1 } else { 0 };
-                        self.skipped_waits = (at, before + 1);
+                        let before = if self.skipped_waits.get().0 == at { self.skipped_waits.get().1 } else { 0 };
+                        self.skipped_waits.set((at, before + 1));
                     }
                 }
             }
@@ -126,13 +130,15 @@ impl Cursor {
     /// The number of timed waits and clock reads that the filter skipped at event number `event`. Valid if the current
     /// record is at that event number or the stream has ended.
     pub(crate) fn skipped_waits_at(&self, event: u64) -> u32 {
-        if self.skipped_waits.0 == event { self.skipped_waits.1 } else { 0 }
+        if self.skipped_waits.get().0 == event { self.skipped_waits.get().1 } else { 0 }
     }
 
     /// Consumes one failure of the current record, which is a run of `count` failures.
-    pub(crate) fn consume_one_of(&mut self, count: u32) {
-        match &mut self.ahead {
-            Some((_, Record::Run { count: left, .. })) if count > 1 => *left = count - 1,
+    pub(crate) fn consume_one_of(&self, count: u32) {
+        match self.ahead.get() {
+            Some((at, Record::Run { kind, result, .. })) if count > 1 => {
+                self.ahead.set(Some((at, Record::Run { kind, result, count: count - 1 })));
+            }
             _ => self.advance(),
         }
     }
@@ -160,8 +166,8 @@ mod tests {
 
     #[test]
     fn two_cursors_agree_on_event_numbers() {
-        let mut order = Cursor::new(stream(), is_order);
-        let mut values = Cursor::new(stream(), |r| !is_order(r));
+        let order = Cursor::new(stream(), is_order);
+        let values = Cursor::new(stream(), |r| !is_order(r));
         assert_eq!(order.position(), Some(1));
         order.advance();
         assert_eq!(order.position(), Some(2));

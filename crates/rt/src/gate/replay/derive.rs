@@ -5,11 +5,10 @@
 
 use super::{KNOWN, Policy};
 use crate::gate::divergence::{self, DivergenceInfo};
-use crate::state::control;
 use crate::state::object_clock::{ObjectClock, unpack_event};
 use crate::state::thread::Thread;
+use crate::state::{control, replay_options};
 use crate::stream::writer;
-use crate::upcalls;
 use core::sync::atomic::Ordering;
 use relive_order::Kind;
 use relive_trace::control::{cause, flag};
@@ -21,24 +20,30 @@ impl Thread {
     #[inline(always)]
     pub(super) fn check_clock(&self, kind: Kind, object_clock: &ObjectClock, time: u64) {
         let object = object_clock.clock.load(Ordering::Acquire);
-        let jumped = time > self.replay.clock + 1;
-        let slept = || self.replay.order.skipped_waits_at(self.replay.events) > 0;
+        let jumped = time > self.replay.clock.get() + 1;
+        let slept = || self.replay.order.skipped_waits_at(self.replay.events.get()) > 0;
         let may_have_switched = || control::has_flag(flag::WITHOUT_SCHEDULES);
-        let may_have_joined =
-            || self.replay.joined || may_have_switched() || self.finished || slept() || upcalls::prints_may_be_added();
+        let may_have_joined = || {
+            self.replay.joined.get()
+                || may_have_switched()
+                || self.finished.get()
+                || slept()
+                || replay_options::prints_may_be_added()
+        };
         // Only a deriving replay tracks the last event of each object.
-        let last =
-            unpack_event(object_clock.last.load(Ordering::Acquire)).filter(|_| self.replay.policy == Policy::Deriving);
-        let follows_other = last.is_some_and(|(thread, _)| thread != self.index);
-        let may_be_implied = || object < self.replay.deps_until && self.replay.order.at(self.replay.events).is_none();
+        let last = unpack_event(object_clock.last.load(Ordering::Acquire))
+            .filter(|_| self.replay.policy.get() == Policy::Deriving);
+        let follows_other = last.is_some_and(|(thread, _)| thread != self.index.get());
+        let may_be_implied =
+            || object < self.replay.deps_until.get() && self.replay.order.at(self.replay.events.get()).is_none();
         let gap = if follows_other && !may_be_implied() { self.replay.gap(kind) } else { 0 };
         let wrong = object.saturating_add(gap) >= time || (jumped && object + 1 != time && !may_have_joined());
         if wrong {
             divergence::diverge(DivergenceInfo {
                 cause: cause::CLOCK,
-                thread: self.index,
+                thread: self.index.get(),
                 did: Some(kind),
-                event: self.replay.events,
+                event: self.replay.events.get(),
                 expected: time,
                 found: object,
                 pc: self.replay.slot().pc.load(Ordering::Relaxed) as usize,
@@ -49,34 +54,37 @@ impl Thread {
 
     /// Stores up to which event this thread's order has been derived.
     #[inline(always)]
-    pub(super) fn note_derived_progress(&mut self) {
-        if !self.header.is_null() {
+    pub(super) fn note_derived_progress(&self) {
+        if !self.header.get().is_null() {
             // SAFETY: this is the thread's own chunk in the file of the derived order.
-            unsafe { ((*self.header).events, (*self.header).clock) = (self.replay.events, self.replay.clock) };
+            unsafe {
+                (*self.header.get()).events = self.replay.events();
+                (*self.header.get()).clock = self.replay.clock.get();
+            }
         }
     }
 
     /// Stores that this event waits until thread `other` has completed `left` timed waits.
-    pub(super) fn derive_timed_wait(&mut self, other: u32, left: u64) {
-        let known = &mut self.replay.known_timed_waits[other as usize % KNOWN];
-        if *known != (other, left) {
-            *known = (other, left);
+    pub(super) fn derive_timed_wait(&self, other: u32, left: u64) {
+        let known = &self.replay.known_timed_waits[other as usize % KNOWN];
+        if known.replace((other, left)) != (other, left) {
             writer::append(self, Record::Wait { thread: other, events: TIMED_WAITS | left });
         }
     }
 
     /// Stores that this event waits for `before`, the object's last event, unless an earlier wait implies that.
     #[inline(always)]
-    pub(super) fn derive_wait(&mut self, before: u64) {
+    pub(super) fn derive_wait(&self, before: u64) {
         let Some((other, events)) = unpack_event(before) else { return };
-        if other == self.index {
+        if other == self.index.get() {
             return;
         }
-        let known = &mut self.replay.known[other as usize % KNOWN];
-        if known.0 == other && known.1 >= events {
+        let known = &self.replay.known[other as usize % KNOWN];
+        let (known_thread, known_events) = known.get();
+        if known_thread == other && known_events >= events {
             return;
         }
-        *known = (other, events);
+        known.set((other, events));
         writer::append(self, Record::Wait { thread: other, events });
     }
 }

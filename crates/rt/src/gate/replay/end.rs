@@ -14,11 +14,11 @@ use relive_trace::control::{cause, turn as state};
 use relive_trace::record::Record;
 
 #[cold]
-pub(super) fn past_the_end(thread: &mut Thread, kind: Kind, pc: usize) -> ! {
+pub(super) fn past_the_end(thread: &Thread, kind: Kind, pc: usize) -> ! {
     let r = &thread.replay;
     // A thread may still run destructors after its start routine, and the process's exit may have cut those off.
-    if r.finished_in_recording && !thread.finished {
-        divergence::diverge_plain(cause::MORE_EVENTS, thread.index, Some(kind), r.events, pc);
+    if r.finished_in_recording.get() && !thread.finished.get() {
+        divergence::diverge_plain(cause::MORE_EVENTS, thread.index.get(), Some(kind), r.events.get(), pc);
     }
     r.slot().kind.store(kind as u32, Ordering::Relaxed);
     r.slot().pc.store(pc as u64, Ordering::Relaxed);
@@ -35,7 +35,7 @@ pub(crate) fn has_records_left(thread: &Thread, in_operation: bool) -> bool {
     let is_call = |it: Record| {
         matches!(it, Record::Call { .. }) && !syscalls::is_clock_read(&it) && !syscalls::is_timed_wait(&it)
     };
-    r.events + u64::from(in_operation) < r.total || r.values.all_at(r.events).any(is_call)
+    r.events.get() + u64::from(in_operation) < r.total.get() || r.values.all_at(r.events.get()).any(is_call)
 }
 
 /// Parks the thread until the process ends, because its recording ends here.
@@ -50,8 +50,8 @@ pub(crate) fn park(r: &Replay) -> ! {
 }
 
 #[cold]
-pub(super) fn past_the_end_of_calls(thread: &mut Thread, number: usize) -> ! {
-    if thread.replay.finished_in_recording && !thread.finished {
+pub(super) fn past_the_end_of_calls(thread: &Thread, number: usize) -> ! {
+    if thread.replay.finished_in_recording.get() && !thread.finished.get() {
         syscalls::diverge(number);
     }
     park(&thread.replay)
@@ -59,7 +59,9 @@ pub(super) fn past_the_end_of_calls(thread: &mut Thread, number: usize) -> ! {
 
 /// Reports a divergence: the object was not free at this thread's turn, so something unrecorded has taken it.
 pub fn busy(kind: Kind, pc: usize, object: usize) -> ! {
-    let &mut Thread { index: thread, replay: Replay { events: event, .. }, .. } = replaying_thread();
+    let state = replaying_thread();
+    let thread = state.index.get();
+    let event = state.replay.events();
     divergence::diverge(DivergenceInfo {
         cause: cause::BUSY,
         thread,
@@ -75,7 +77,7 @@ pub fn busy(kind: Kind, pc: usize, object: usize) -> ! {
 /// Reports a divergence: an operation failed that succeeded in the recording, or the other way round.
 pub fn failed(kind: Kind, pc: usize, expected: i64, found: i64) -> ! {
     let thread = replaying_thread();
-    let (thread, event) = (thread.index, thread.replay.events);
+    let (thread, event) = (thread.index.get(), thread.replay.events.get());
     let (expected, found) = (expected as u64, found as u64);
     divergence::diverge(DivergenceInfo {
         cause: cause::FAILED,

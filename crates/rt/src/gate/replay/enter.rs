@@ -92,15 +92,16 @@ pub fn await_next() {
     let _pause = Pause::begin();
     let thread = replaying_thread();
     schedule::before_event(thread, Kind::Lock, 0, false);
-    let r = &mut thread.replay;
+    let r = &thread.replay;
     let slot = r.slot();
-    if r.policy == Policy::Derived {
+    if r.policy.get() == Policy::Derived {
         return r.wait_by_derived_order();
     }
-    let (time, skip_diverged) = (r.next_time, if races::is_on() { SkipDiverged::Always } else { SkipDiverged::Never });
-    if time != u64::MAX && time > r.safe {
-        let safe = turn::wait_for_time(slot, thread.index, time, EarlyWake { object_turn: None, skip_diverged });
-        r.safe = r.safe.max(safe.unwrap_or(0));
+    let (time, skip_diverged) =
+        (r.next_time.get(), if races::is_on() { SkipDiverged::Always } else { SkipDiverged::Never });
+    if time != u64::MAX && time > r.safe.get() {
+        let safe = turn::wait_for_time(slot, thread.index.get(), time, EarlyWake { object_turn: None, skip_diverged });
+        r.safe.set(r.safe.get().max(safe.unwrap_or(0)));
     }
 }
 
@@ -109,7 +110,7 @@ fn enter_on(kind: Kind, pc: usize, early: EarlyEntry<'_>) {
     let r = &replaying_thread().replay;
     let is_at_once = r.is_wait_free()
         || matches!(early, EarlyEntry::Next(_) | EarlyEntry::Owned) && r.has_turn_without_waiting(kind, early);
-    if is_at_once && !(schedule::is_anchor(kind) && r.is_serial) {
+    if is_at_once && !(schedule::is_anchor(kind) && r.is_serial.get()) {
         r.publish_location(kind, pc);
     } else {
         enter_slow(kind, pc, early);
@@ -125,23 +126,23 @@ fn enter_slow(kind: Kind, pc: usize, early: EarlyEntry<'_>) {
     schedule::before_event(replaying_thread(), kind, pc, true);
     replaying_thread().replay.leave_timed_waits();
     let thread = replaying_thread();
-    let r = &mut thread.replay;
+    let r = &thread.replay;
     r.publish_location(kind, pc);
     let slot = r.slot();
-    if r.policy == Policy::Derived {
+    if r.policy.get() == Policy::Derived {
         return r.wait_by_derived_order();
     }
     let is_relaxed = control::has_flag(flag::RELAXED_ORDER);
-    if is_relaxed || r.policy == Policy::Deriving {
+    if is_relaxed || r.policy.get() == Policy::Deriving {
         thread.wait_for_timed_waits();
     }
-    let r = &mut thread.replay;
+    let r = &thread.replay;
     let nearest = if is_relaxed { early } else { EarlyEntry::Never };
     let Some((time, object_turn)) = r.awaited(kind, nearest) else { return };
-    if time > r.safe && !r.goes_before_its_turn(kind, thread.index) {
+    if time > r.safe.get() && !r.goes_before_its_turn(kind, thread.index.get()) {
         let skip_diverged = r.skip_diverged(kind, early);
-        let safe = turn::wait_for_time(slot, thread.index, time, EarlyWake { object_turn, skip_diverged });
-        r.safe = r.safe.max(safe.unwrap_or(0));
+        let safe = turn::wait_for_time(slot, thread.index.get(), time, EarlyWake { object_turn, skip_diverged });
+        r.safe.set(r.safe.get().max(safe.unwrap_or(0)));
     }
 }
 
@@ -153,7 +154,7 @@ fn replay_due_records(kind: Kind, pc: usize) {
     let thread = replaying_thread();
     schedule::before_event(thread, kind, pc, false);
     thread.check_leftover_records(kind, pc);
-    if thread.replay.events == thread.replay.total {
+    if thread.replay.events.get() == thread.replay.total.get() {
         past_the_end(thread, kind, pc);
     }
 }
@@ -199,10 +200,12 @@ impl Replay {
     /// depends. Returns `u64::MAX` if there is no new dependency.
     #[inline(always)]
     pub(super) fn gap(&self, kind: Kind) -> u64 {
-        match self.order.at(self.events) {
+        match self.order.at(self.events.get()) {
             Some(Record::Dependency { gap }) => gap,
-            None if kind == Kind::Lock => self.dep_coverage.gap(),
-            None if kind == Kind::Atomic && control::format_is_at_least(ATOMIC_DEPS_SINCE) => self.dep_coverage.gap(),
+            None if kind == Kind::Lock => self.dep_coverage.get().gap(),
+            None if kind == Kind::Atomic && control::format_is_at_least(ATOMIC_DEPS_SINCE) => {
+                self.dep_coverage.get().gap()
+            }
             _ => 0,
         }
     }
@@ -212,7 +215,7 @@ impl Replay {
     #[inline(always)]
     pub(super) fn has_turn_without_waiting(&self, kind: Kind, early: EarlyEntry<'_>) -> bool {
         let is_due = |(time, object_turn): (u64, Option<ObjectTurn<'_>>)| {
-            time <= self.safe || object_turn.is_some_and(|it| it.is_next())
+            time <= self.safe.get() || object_turn.is_some_and(|it| it.is_next())
         };
         self.is_record_free_by_time()
             && control::has_flag(flag::RELAXED_ORDER)
@@ -221,8 +224,8 @@ impl Replay {
     }
 
     /// Performs the derived order's waits for the next event.
-    fn wait_by_derived_order(&mut self) {
-        while let Some(Record::Wait { thread: other, events }) = self.derived.at(self.events) {
+    fn wait_by_derived_order(&self) {
+        while let Some(Record::Wait { thread: other, events }) = self.derived.at(self.events.get()) {
             self.derived.advance();
             turn::wait_for_progress(self.slot(), other, events);
         }
@@ -244,7 +247,7 @@ impl Replay {
     /// end the wait earlier. Returns `None` if the event need not wait.
     #[inline(always)]
     fn awaited<'a>(&self, kind: Kind, early: EarlyEntry<'a>) -> Option<(u64, Option<ObjectTurn<'a>>)> {
-        let time = self.next_time;
+        let time = self.next_time.get();
         match early {
             EarlyEntry::Never | EarlyEntry::Independent => Some((time, None)),
             EarlyEntry::Owned => None,

@@ -23,9 +23,9 @@ pub fn try_fast_path(kind: Kind, pc: usize, object: &ObjectClock, effect: impl F
     let early = if kind == Kind::Lock { EarlyEntry::Next(object) } else { EarlyEntry::Owned };
     let is_wait_free = r.is_wait_free();
     let goes = control::process_mode() == Mode::Replay
-        && thread.forking.is_none()
+        && thread.forking.get().is_none()
         && (is_wait_free || r.has_turn_without_waiting(kind, early))
-        && effect(thread.libc_tid);
+        && effect(thread.libc_tid.get());
     if goes {
         r.publish_location(kind, pc);
         races::mutex(kind, object);
@@ -50,8 +50,8 @@ pub fn leave_mutex(kind: Kind, object: &ObjectClock, exact: bool) {
 impl Thread {
     /// Completes a mutex event, and falls back on [`leave_slow`] if no fast path applies.
     #[inline(always)]
-    fn leave_mutex(&mut self, kind: Kind, object: &ObjectClock) {
-        let r = &mut self.replay;
+    fn leave_mutex(&self, kind: Kind, object: &ObjectClock) {
+        let r = &self.replay;
         if r.try_leave_wait_free(kind) {
             return;
         }
@@ -63,18 +63,22 @@ impl Thread {
 
     /// Completes a record-free event in timestamp order that has no timed wait next to it.
     #[inline(always)]
-    fn step(&mut self, kind: Kind, object: &ObjectClock) {
+    fn step(&self, kind: Kind, object: &ObjectClock) {
         let r = &self.replay;
-        let (time, events, is_deriving) = (r.next_time, r.events + 1, r.policy == Policy::Deriving);
+        let (time, events, is_deriving) = (r.next_time.get(), r.events.get() + 1, r.policy.get() == Policy::Deriving);
         self.check_clock(kind, object, time);
         if is_deriving {
             // No other thread has the turn at this mutex.
             self.derive_wait(object.last.load(Ordering::Acquire));
-            object.last.store(pack_event(self.index, events), Ordering::Release);
+            object.last.store(pack_event(self.index.get(), events), Ordering::Release);
         }
         object.clock.store(time, Ordering::Release);
-        let r = &mut self.replay;
-        (r.hash, r.clock, r.next_time, r.joined, r.events) = (r.hash.then(kind), time, time + 1, false, events);
+        let r = &self.replay;
+        r.hash.set(r.hash.get().then(kind));
+        r.clock.set(time);
+        r.next_time.set(time + 1);
+        r.joined.set(false);
+        r.events.set(events);
         if r.order.position().is_some_and(|at| at <= events) {
             r.pass_order();
             if r.order.malformed() {
@@ -84,14 +88,14 @@ impl Thread {
         if is_deriving {
             self.note_derived_progress();
         }
-        turn::publish(self.replay.slot(), self.replay.next_time, events, false);
+        turn::publish(self.replay.slot(), self.replay.next_time.get(), events, false);
     }
 }
 
 impl Replay {
     /// Completes the event if it is wait-free under the derived order, and returns whether it was.
     #[inline(always)]
-    pub(super) fn try_leave_wait_free(&mut self, kind: Kind) -> bool {
+    pub(super) fn try_leave_wait_free(&self, kind: Kind) -> bool {
         let is_wait_free = self.is_wait_free();
         if is_wait_free {
             self.step_wait_free(kind);
@@ -100,9 +104,9 @@ impl Replay {
     }
 
     #[inline(always)]
-    fn step_wait_free(&mut self, kind: Kind) {
-        self.hash = self.hash.then(kind);
-        self.events += 1;
-        turn::publish_events(self.slot(), self.events, kind == Kind::Lock);
+    fn step_wait_free(&self, kind: Kind) {
+        self.hash.set(self.hash.get().then(kind));
+        self.events.set(self.events.get() + 1);
+        turn::publish_events(self.slot(), self.events.get(), kind == Kind::Lock);
     }
 }

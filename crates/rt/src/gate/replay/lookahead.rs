@@ -12,22 +12,26 @@ use super::{Policy, Replay};
 
 impl Replay {
     /// Computes the ends of the next record-free and wait-free runs. Called at the end of a run.
-    pub(super) fn look_ahead(&mut self) {
-        self.record_free_until = self.values.position().unwrap_or(u64::MAX).min(self.total).min(self.next_switch);
-        if let Some(due) = &self.stop {
-            self.record_free_until = self.record_free_until.min(due.event());
+    pub(super) fn look_ahead(&self) {
+        self.record_free_until
+            .set(self.values.position().unwrap_or(u64::MAX).min(self.total.get()).min(self.next_switch.get()));
+        if let Some(due) = &self.stop.get() {
+            self.record_free_until.set(self.record_free_until.get().min(due.event()));
         }
         if self.is_malformed() {
-            self.record_free_until = 0;
+            self.record_free_until.set(0);
         }
         self.look_for_waits();
     }
 
     /// Computes the end of the next wait-free run inside the current record-free run.
-    pub(super) fn look_for_waits(&mut self) {
+    pub(super) fn look_for_waits(&self) {
         let to = [&self.derived, &self.timed_waits].map(|cursor| cursor.position().unwrap_or(u64::MAX));
-        self.wait_free_until =
-            if self.policy == Policy::Derived { self.record_free_until.min(to[0]).min(to[1]) } else { 0 };
+        self.wait_free_until.set(if self.policy.get() == Policy::Derived {
+            self.record_free_until.get().min(to[0]).min(to[1])
+        } else {
+            0
+        });
     }
 
     /// Whether one of the streams could not be decoded to its end.
@@ -39,18 +43,18 @@ impl Replay {
     /// delivered before or after it, and no check hash is due.
     #[inline(always)]
     pub(super) fn is_record_free(&self) -> bool {
-        self.events + 1 < self.record_free_until
+        self.events.get() + 1 < self.record_free_until.get()
     }
 
     /// Whether the next event is record-free and is scheduled by its timestamp.
     #[inline(always)]
     pub(super) fn is_record_free_by_time(&self) -> bool {
-        self.is_record_free() && self.policy != Policy::Derived
+        self.is_record_free() && self.policy.get() != Policy::Derived
     }
 
     /// Whether the next event is record-free and needs no wait.
     #[inline(always)]
     pub(super) fn is_wait_free(&self) -> bool {
-        self.events + 1 < self.wait_free_until
+        self.events.get() + 1 < self.wait_free_until.get()
     }
 }

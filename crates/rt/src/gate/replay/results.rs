@@ -26,9 +26,9 @@ fn recorded_failure(kind: Kind) -> Option<i32> {
 /// Like [`failure`], for the effect of the event just completed. The program is not yet at its next operation, so no
 /// signal handler runs here.
 pub fn failure_of_last(kind: Kind) -> Option<i32> {
-    let r = &mut replaying_thread().replay;
+    let r = &replaying_thread().replay;
     r.skip_hashes();
-    match r.values.at(r.events) {
+    match r.values.at(r.events.get()) {
         Some(Record::Run { kind: recorded, result, count }) if recorded == kind => {
             r.values.consume_one_of(count);
             Some(result as i32)
@@ -40,21 +40,21 @@ pub fn failure_of_last(kind: Kind) -> Option<i32> {
 /// Whether the effect of the event that was just entered failed in the recording.
 pub fn fails(kind: Kind) -> bool {
     let r = &replaying_thread().replay;
-    r.values.fails_at(r.events + 1, kind)
+    r.values.fails_at(r.events.get() + 1, kind)
 }
 
 /// The recorded value of the next event, if one was stored.
 #[inline(always)]
 pub fn value() -> Option<i64> {
-    let r = &mut replaying_thread().replay;
+    let r = &replaying_thread().replay;
     if r.is_record_free() { None } else { r.recorded_value() }
 }
 
 /// Consumes and returns the record before the next event, if `wanted` accepts it.
 pub fn take(wanted: impl Fn(Record) -> bool) -> Option<Record> {
-    let r = &mut replaying_thread().replay;
+    let r = &replaying_thread().replay;
     r.skip_hashes();
-    let found = r.values.at(r.events).filter(|&f| wanted(f))?;
+    let found = r.values.at(r.events.get()).filter(|&f| wanted(f))?;
     r.values.advance();
     Some(found)
 }
@@ -65,20 +65,20 @@ pub fn is_added_operation() -> bool {
         return false;
     }
     let r = &replaying_thread().replay;
-    !r.values.all_at(r.events + 1).any(|record| record == Record::Stream)
+    !r.values.all_at(r.events.get() + 1).any(|record| record == Record::Stream)
 }
 
 impl Replay {
     /// The records that follow `ahead` further events, without check hashes. Does not consume them.
-    pub(crate) fn records_after(&mut self, ahead: u64) -> impl Iterator<Item = Record> + use<> {
+    pub(crate) fn records_after(&self, ahead: u64) -> impl Iterator<Item = Record> + use<> {
         self.skip_hashes();
-        self.values.all_at(self.events + ahead).filter(|record| !matches!(record, Record::Hash(_)))
+        self.values.all_at(self.events.get() + ahead).filter(|record| !matches!(record, Record::Hash(_)))
     }
 
     #[inline(never)]
-    fn recorded_value(&mut self) -> Option<i64> {
+    fn recorded_value(&self) -> Option<i64> {
         self.skip_hashes();
-        match self.values.at(self.events) {
+        match self.values.at(self.events.get()) {
             Some(Record::Value(v)) => {
                 self.values.advance();
                 Some(v)

@@ -33,8 +33,9 @@ impl DebuggerStop {
 
 /// Notifies the debugger if the calling thread is at its stop. Called at thread start and after an event.
 #[inline]
-pub fn notify_debugger_if_due(replay: &mut Replay) {
-    if let Some(due) = replay.stop.take_if(|due| due.event == replay.events) {
+pub fn notify_debugger_if_due(replay: &Replay) {
+    if let Some(due) = replay.stop.get().filter(|due| due.event == replay.events.get()) {
+        replay.stop.set(None);
         notify_debugger(due.which);
     }
 }

@@ -42,7 +42,7 @@ pub fn take(number: usize) -> RecordedSyscall {
 pub fn take_next(number: usize) -> RecordedSyscall {
     replay::deliver_before_operation();
     let thread = replaying_thread();
-    let r = &mut thread.replay;
+    let r = &thread.replay;
     r.skip_hashes();
     r.leave_out_before(number);
     replay::deliver_overdue();
@@ -60,7 +60,9 @@ pub fn take_next(number: usize) -> RecordedSyscall {
             r.note_for_repeat(number, taken);
             taken
         }
-        None if r.values.position().is_none() && r.events == r.total => past_the_end_of_calls(thread, number),
+        None if r.values.position().is_none() && r.events.get() == r.total.get() => {
+            past_the_end_of_calls(thread, number)
+        }
         _ => {
             upcalls::end_vfork_child_if_complete();
             diverge(number)
@@ -70,7 +72,7 @@ pub fn take_next(number: usize) -> RecordedSyscall {
 
 /// Whether the calling thread's next recorded system call is `number`.
 pub fn is_next(number: usize) -> bool {
-    let r = &mut replaying_thread().replay;
+    let r = &replaying_thread().replay;
     r.skip_hashes();
     matches!(next(r), Some(Record::Call { number: recorded, .. }) if usize::from(recorded) == number)
 }
@@ -80,9 +82,9 @@ pub fn is_next(number: usize) -> bool {
 /// events before the record.
 pub fn follows_preparation(most: u64, wanted: impl Fn(u64, Record) -> bool) -> bool {
     const PREPARES: [usize; 8] = [GETRANDOM, FSTAT, NEWFSTATAT, IOCTL, MMAP, MUNMAP, MPROTECT, BRK];
-    let r = &mut replaying_thread().replay;
+    let r = &replaying_thread().replay;
     r.skip_hashes();
-    let (events, mut ahead) = (r.events, r.values.clone());
+    let (events, ahead) = (r.events.get(), r.values.clone());
     while let Some(at) = ahead.position().filter(|&at| at <= events + most) {
         match ahead.at(at) {
             Some(record) if wanted(at - events, record) => return true,
@@ -95,12 +97,12 @@ pub fn follows_preparation(most: u64, wanted: impl Fn(u64, Record) -> bool) -> b
 
 /// If the calling thread has replayed all its records, publishes that.
 pub fn publish_if_done() {
-    let r = &mut replaying_thread().replay;
-    if r.events == r.total {
+    let r = &replaying_thread().replay;
+    if r.events.get() == r.total.get() {
         // A check hash may follow the last event.
         r.skip_hashes();
     }
-    if r.values.position().is_none() && r.events == r.total {
+    if r.values.position().is_none() && r.events.get() == r.total.get() {
         if r.slot().is_done.swap(1, Ordering::AcqRel) == 0 {
             upcalls::before_unlocated_crash(replaying_thread());
         }
@@ -109,12 +111,12 @@ pub fn publish_if_done() {
 }
 
 pub(super) fn next(r: &Replay) -> Option<Record> {
-    r.values.at(r.events).or_else(|| r.values.at(r.events + 1))
+    r.values.at(r.events.get()).or_else(|| r.values.at(r.events.get() + 1))
 }
 
 /// The next record, if it is a system call. Does not consume it.
 pub(crate) fn peek_syscall(r: &Replay) -> Option<RecordedSyscall> {
-    match r.values.at(r.events) {
+    match r.values.at(r.events.get()) {
         Some(Record::Call { result, bytes, storage: place, .. }) => {
             Some(RecordedSyscall { result: result as isize, bytes, place, payload: r.values.payload() })
         }
@@ -124,7 +126,7 @@ pub(crate) fn peek_syscall(r: &Replay) -> Option<RecordedSyscall> {
 
 /// The error of the `execve` whose record was just consumed, if it failed in the recording.
 pub fn failure_of_exec() -> Option<isize> {
-    let r = &mut replaying_thread().replay;
+    let r = &replaying_thread().replay;
     r.skip_hashes();
     match next(r) {
         Some(Record::Call { number, result, .. }) if usize::from(number) == EXECVE && result < 0 => {
@@ -138,7 +140,7 @@ pub fn failure_of_exec() -> Option<isize> {
 /// The error of an operation that failed in the recording and that this replay does not attempt. Skips the system calls
 /// that it made before failing, none of which had a lasting effect.
 pub fn failure_after_syscalls(kind: Kind) -> Option<i32> {
-    let r = &mut replaying_thread().replay;
+    let r = &replaying_thread().replay;
     r.skip_hashes();
     while matches!(next(r), Some(Record::Call { .. })) {
         r.values.advance();
@@ -198,25 +200,25 @@ pub fn sleep(number: usize) -> bool {
     /// The number of consecutive sleeps that never pause.
     const FREE_SLEEPS: u32 = 4;
     const PAUSE_MS: u32 = 1;
-    if replaying_thread().replay.is_serial {
+    if replaying_thread().replay.is_serial.get() {
         return false;
     }
     replay::deliver_before_operation();
-    let r = &mut replaying_thread().replay;
+    let r = &replaying_thread().replay;
     r.skip_hashes();
-    let next = r.values.at(r.events);
-    let made = if r.sleeps.0 == r.events { r.sleeps.1 } else { 0 };
-    let is_more = made >= r.values.skipped_waits_at(r.events);
+    let next = r.values.at(r.events.get());
+    let made = if r.sleeps.get().0 == r.events.get() { r.sleeps.get().1 } else { 0 };
+    let is_more = made >= r.values.skipped_waits_at(r.events.get());
     // Uninterrupted sleeps may precede the recorded one, for example those of the handler that interrupts it.
     if is_more && matches!(next, Some(Record::Call { number: recorded, .. }) if usize::from(recorded) == number) {
         return false;
     }
-    let at_end = r.values.position().is_none() && r.events == r.total && !r.finished_in_recording;
+    let at_end = r.values.position().is_none() && r.events.get() == r.total.get() && !r.finished_in_recording.get();
     // Whatever followed the last recorded sleep, such as a crash, is also part of the recording.
     if at_end && is_more {
         return false;
     }
-    r.sleeps = (r.events, made + 1);
+    r.sleeps.set((r.events.get(), made + 1));
     timed_waits::end_sleep();
     if is_more && made >= FREE_SLEEPS {
         let never = AtomicU32::new(0);
@@ -233,7 +235,7 @@ pub fn sleep(number: usize) -> bool {
 pub fn refused(number: usize) -> ! {
     let thread = replaying_thread();
     let r = &thread.replay;
-    if r.values.position().is_none() && r.events == r.total {
+    if r.values.position().is_none() && r.events.get() == r.total.get() {
         past_the_end_of_calls(thread, number);
     }
     diverge(number)
@@ -244,11 +246,11 @@ pub fn refused(number: usize) -> ! {
 pub fn diverge(number: usize) -> ! {
     let thread = replaying_thread();
     let r = &thread.replay;
-    let expected = match r.values.at(r.events) {
+    let expected = match r.values.at(r.events.get()) {
         Some(Record::Call { number, .. }) => u64::from(number),
         _ => u64::MAX,
     };
-    let (thread, event, found) = (thread.index, r.events, number as u64);
+    let (thread, event, found) = (thread.index.get(), r.events.get(), number as u64);
     let pc = trampoline::caller();
     divergence::diverge(DivergenceInfo { cause: cause::CALL, thread, did: None, event, expected, found, pc, object: 0 })
 }
@@ -258,7 +260,7 @@ pub fn diverge(number: usize) -> ! {
 #[cold]
 pub fn output_differs(recorded: u32, found: u32, is_nonfatal: bool) {
     let thread = replaying_thread();
-    let (index, event) = (thread.index, thread.replay.events);
+    let (index, event) = (thread.index.get(), thread.replay.events.get());
     let (expected, found) = (u64::from(recorded), u64::from(found));
     let (cause, pc) = (if is_nonfatal { cause::NONFATAL_OUTPUT } else { cause::OUTPUT }, trampoline::caller());
     let info = DivergenceInfo { cause, thread: index, did: None, event, expected, found, pc, object: 0 };
@@ -269,7 +271,7 @@ pub fn output_differs(recorded: u32, found: u32, is_nonfatal: bool) {
 #[cold]
 pub fn address_mismatch(recorded: usize, found: isize) -> ! {
     let thread = replaying_thread();
-    let (index, event) = (thread.index, thread.replay.events);
+    let (index, event) = (thread.index.get(), thread.replay.events.get());
     let (expected, found) = (recorded as u64, found as u64);
     divergence::diverge(DivergenceInfo {
         cause: cause::ADDRESS,

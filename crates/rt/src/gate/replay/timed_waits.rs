@@ -13,6 +13,7 @@ use super::{Policy, Replay, replaying_thread, turn};
 use crate::state::control;
 use crate::state::object_clock::unpack_event;
 use crate::state::thread::Thread;
+use core::cell::Cell;
 use core::num::NonZeroU64;
 use core::sync::atomic::{AtomicU32, Ordering};
 use relive_order::Kind;
@@ -59,21 +60,22 @@ impl<'a> RecordedProgress<'a> {
 #[derive(Debug)]
 pub(super) struct WaitState {
     /// The clock that the last timed wait joined, until the thread reaches its next event or wait. Otherwise 0.
-    joined_clock: u64,
+    joined_clock: Cell<u64>,
     /// The number of timed waits that the thread has completed or skipped.
-    passed: u64,
+    passed: Cell<u64>,
     /// A timestamp up to which no other thread's timed wait blocks this thread, and the `births` count for which that
     /// holds.
-    clear_until: (u64, u32),
+    clear_until: Cell<(u64, u32)>,
 }
 
 impl WaitState {
-    pub(super) const START: Self = Self { joined_clock: 0, passed: 0, clear_until: (0, 0) };
+    pub(super) const START: Self =
+        Self { joined_clock: Cell::new(0), passed: Cell::new(0), clear_until: Cell::new((0, 0)) };
 }
 
 impl Replay {
     fn recorded_progress(&self) -> Option<RecordedProgress<'static>> {
-        self.timed_waits.at(self.events)?;
+        self.timed_waits.at(self.events.get())?;
         RecordedProgress::of(self.timed_waits.payload())
     }
 
@@ -81,21 +83,26 @@ impl Replay {
     /// timestamp, unless a timed wait comes first. The code after a timed wait then runs, up to the next wait, before
     /// the others proceed.
     pub(super) fn earliest(&self) -> u64 {
-        if self.events == self.total {
+        if self.events.get() == self.total.get() {
             // A wait after the last event may never be reached, because the process may exit first.
-            return self.next_time;
+            return self.next_time.get();
         }
         let recorded_progress = || self.recorded_progress().map_or(0, |recorded_progress| recorded_progress.clock);
-        match if self.wait_state.joined_clock > 0 { self.wait_state.joined_clock } else { recorded_progress() } {
-            0 | RELEASED => self.next_time,
-            clock => self.next_time.min(clock),
+        match if self.wait_state.joined_clock.get() > 0 {
+            self.wait_state.joined_clock.get()
+        } else {
+            recorded_progress()
+        } {
+            0 | RELEASED => self.next_time.get(),
+            clock => self.next_time.get().min(clock),
         }
     }
 
     /// Whether this thread has no timed wait directly before or after its next event.
     #[inline(always)]
     pub(super) fn is_clear_of_own_timed_waits(&self) -> bool {
-        self.wait_state.joined_clock == 0 && self.timed_waits.position().is_none_or(|at| at > self.events + 1)
+        self.wait_state.joined_clock.get() == 0
+            && self.timed_waits.position().is_none_or(|at| at > self.events.get() + 1)
     }
 
     /// Whether the next event is known to be unaffected by timed waits, both this thread's and other threads'.
@@ -106,56 +113,56 @@ impl Replay {
 
     #[inline(always)]
     fn is_clear_of_other_timed_waits(&self) -> bool {
-        let (control, (until, births)) = (control::control_block(), self.wait_state.clear_until);
+        let (control, (until, births)) = (control::control_block(), self.wait_state.clear_until.get());
         control.has_timed_waits.load(Ordering::Relaxed) == 0
-            || self.next_time <= until && control.created_count.load(Ordering::Acquire) == births
+            || self.next_time.get() <= until && control.created_count.load(Ordering::Acquire) == births
     }
 
     /// Leaves the last timed wait, and publishes that.
-    fn leave_last(&mut self) {
-        self.wait_state.joined_clock = 0;
+    fn leave_last(&self) {
+        self.wait_state.joined_clock.set(0);
         self.publish_wait_state();
     }
 
     /// Publishes the thread's wait state to the threads that it may block.
     fn publish_wait_state(&self) {
-        let resume_time = if self.is_after_timed_wait() { self.next_time } else { 0 };
+        let resume_time = if self.is_after_timed_wait() { self.next_time.get() } else { 0 };
         turn::publish_resume_time(self.slot(), resume_time);
         self.publish_next_timed_wait();
-        if self.policy != Policy::Derived {
+        if self.policy.get() != Policy::Derived {
             self.publish();
         }
     }
 
     /// Publishes the thread's next timed wait, for replays in which other threads do not wait for its next timestamp.
     pub(super) fn publish_next_timed_wait(&self) {
-        if self.policy != Policy::Timestamps || control::has_flag(flag::RELAXED_ORDER) {
-            let left = self.wait_state.passed - u64::from(self.is_after_timed_wait());
+        if self.policy.get() != Policy::Timestamps || control::has_flag(flag::RELAXED_ORDER) {
+            let left = self.wait_state.passed.get() - u64::from(self.is_after_timed_wait());
             turn::publish_timed_waits(self.slot(), left, self.next_timed_wait_clock());
         }
     }
 
     /// Whether the thread has returned from a timed wait and has not yet reached its next event or wait.
     fn is_after_timed_wait(&self) -> bool {
-        !matches!(self.wait_state.joined_clock, 0 | RELEASED)
+        !matches!(self.wait_state.joined_clock.get(), 0 | RELEASED)
     }
 
     /// Advances past the next timed wait, which has ended or will never happen.
-    fn next_record(&mut self) {
+    fn next_record(&self) {
         self.timed_waits.advance();
-        self.wait_state.passed += 1;
+        self.wait_state.passed.set(self.wait_state.passed.get() + 1);
     }
 
     /// The clock of the timed wait that this thread must leave before later events run in relaxed order, or `u64::MAX`.
     fn next_timed_wait_clock(&self) -> u64 {
-        if self.events == self.total {
+        if self.events.get() == self.total.get() {
             return u64::MAX;
         }
         // A wait after the last event may never be reached; see `earliest`.
-        let is_sure = self.timed_waits.position().is_some_and(|at| at < self.total);
+        let is_sure = self.timed_waits.position().is_some_and(|at| at < self.total.get());
         let next =
             || RecordedProgress::of(self.timed_waits.payload()).map_or(0, |recorded_progress| recorded_progress.clock);
-        match self.wait_state.joined_clock {
+        match self.wait_state.joined_clock.get() {
             0 if is_sure => NonZeroU64::new(next()).map_or(u64::MAX, NonZeroU64::get),
             0 => u64::MAX,
             clock => clock,
@@ -163,9 +170,9 @@ impl Replay {
     }
 
     /// Advances to the next `wanted` timed wait before the next event, or past all of them if there is none.
-    fn skip_to(&mut self, wanted: fn(&Record) -> bool) {
-        while self.timed_waits.position().is_some_and(|at| at < self.events)
-            || self.timed_waits.at(self.events).is_some_and(|record| !wanted(&record))
+    fn skip_to(&self, wanted: fn(&Record) -> bool) {
+        while self.timed_waits.position().is_some_and(|at| at < self.events.get())
+            || self.timed_waits.at(self.events.get()).is_some_and(|record| !wanted(&record))
         {
             self.next_record();
         }
@@ -173,9 +180,11 @@ impl Replay {
 
     /// At an event, skips the recorded waits that the program did not need this time. The waits directly before it are
     /// skipped only for locks, unlocks and atomics, because operations of other kinds may make such calls themselves.
-    pub(super) fn skip_timed_waits_before(&mut self, kind: Kind) {
-        let is_left =
-            |at: u64| at < self.events || at == self.events && matches!(kind, Kind::Lock | Kind::Unlock | Kind::Atomic);
+    pub(super) fn skip_timed_waits_before(&self, kind: Kind) {
+        let is_left = |at: u64| {
+            at < self.events.get()
+                || at == self.events.get() && matches!(kind, Kind::Lock | Kind::Unlock | Kind::Atomic)
+        };
         while let Some(at) = self.values.position().filter(|&at| is_left(at))
             && self.may_leave_out(at)
         {
@@ -186,9 +195,9 @@ impl Replay {
     /// At an event, releases the threads that wait for earlier timed waits, or for those that the event itself may
     /// make.
     #[inline]
-    pub(super) fn leave_timed_waits(&mut self) {
-        if self.wait_state.joined_clock > 0 || self.timed_waits.at(self.events).is_some() {
-            while self.timed_waits.at(self.events).is_some() {
+    pub(super) fn leave_timed_waits(&self) {
+        if self.wait_state.joined_clock.get() > 0 || self.timed_waits.at(self.events.get()).is_some() {
+            while self.timed_waits.at(self.events.get()).is_some() {
                 self.next_record();
             }
             self.leave_last();
@@ -196,8 +205,8 @@ impl Replay {
     }
 
     /// After an event, skips the earlier timed waits that the thread did not reach and now never will.
-    pub(super) fn pass_timed_waits(&mut self) {
-        if self.timed_waits.position().is_some_and(|at| at < self.events) {
+    pub(super) fn pass_timed_waits(&self) {
+        if self.timed_waits.position().is_some_and(|at| at < self.events.get()) {
             self.skip_to(|_| true);
             self.publish_next_timed_wait();
         }
@@ -208,25 +217,25 @@ impl Thread {
     /// Waits until the other threads of the process have left all timed waits that preceded the next event. A deriving
     /// replay stores these waits for later replays.
     #[inline]
-    pub(super) fn wait_for_timed_waits(&mut self) {
+    pub(super) fn wait_for_timed_waits(&self) {
         if !self.replay.is_clear_of_other_timed_waits() {
             let (time, births) =
-                (self.replay.next_time, control::control_block().created_count.load(Ordering::Acquire));
-            let until = turn::wait_for_timed_waits(self.replay.slot(), self.index, time, |other, left| {
-                if self.replay.policy == Policy::Deriving && left > 0 {
+                (self.replay.next_time.get(), control::control_block().created_count.load(Ordering::Acquire));
+            let until = turn::wait_for_timed_waits(self.replay.slot(), self.index.get(), time, |other, left| {
+                if self.replay.policy.get() == Policy::Deriving && left > 0 {
                     self.derive_timed_wait(other, left);
                 }
             });
-            self.replay.wait_state.clear_until = (until, births);
+            self.replay.wait_state.clear_until.set((until, births));
         }
     }
 }
 
 /// Releases the threads that wait for the calling thread's timed wait, because it may now block on them in the kernel.
 pub(crate) fn release_waiters() {
-    let r = &mut replaying_thread().replay;
-    if r.wait_state.joined_clock > 0 || r.timed_waits.at(r.events).is_some() {
-        r.wait_state.joined_clock = RELEASED;
+    let r = &replaying_thread().replay;
+    if r.wait_state.joined_clock.get() > 0 || r.timed_waits.at(r.events.get()).is_some() {
+        r.wait_state.joined_clock.set(RELEASED);
         r.publish_wait_state();
     }
 }
@@ -234,10 +243,10 @@ pub(crate) fn release_waiters() {
 /// Ends a sleep of the calling thread. Sleeps are not matched one by one, so there is no catch-up once the recorded
 /// sleeps before the next event are used up.
 pub(super) fn end_sleep() {
-    let r = &mut replaying_thread().replay;
+    let r = &replaying_thread().replay;
     r.pass_timed_waits();
     r.leave_last();
-    if r.timed_waits.at(r.events).is_some_and(|record| syscalls::is_full_sleep(&record)) {
+    if r.timed_waits.at(r.events.get()).is_some_and(|record| syscalls::is_full_sleep(&record)) {
         catch_up();
     }
 }
@@ -257,54 +266,61 @@ const fn class(number: usize) -> Option<usize> {
 }
 
 /// The thread's latest polling calls since its last event.
-#[derive(Clone, Copy, Debug)]
+#[derive(Debug)]
 pub(super) struct Polling {
     /// For each class, the call's number and record.
-    last: [Option<(usize, RecordedSyscall)>; 2],
+    last: Cell<[Option<(usize, RecordedSyscall)>; 2]>,
     /// The number of events that the thread had completed at those calls.
-    events: u64,
+    events: Cell<u64>,
     /// The number of repetitions so far. `progress` is the progress of all threads at the last one.
-    times: u32,
-    progress: u64,
+    times: Cell<u32>,
+    progress: Cell<u64>,
     /// The current call is a repetition.
-    is_repeating: bool,
+    is_repeating: Cell<bool>,
 }
 
 impl Polling {
-    pub(super) const NOTHING: Self = Self { last: [None; 2], events: 0, times: 0, progress: 0, is_repeating: false };
+    pub(super) const NOTHING: Self = Self {
+        last: Cell::new([None; 2]),
+        events: Cell::new(0),
+        times: Cell::new(0),
+        progress: Cell::new(0),
+        is_repeating: Cell::new(false),
+    };
 }
 
 impl Replay {
     fn last_of(&self, class: usize) -> Option<(usize, RecordedSyscall)> {
-        self.polling.last[class].filter(|_| self.polling.events == self.events)
+        self.polling.last.get()[class].filter(|_| self.polling.events.get() == self.events.get())
     }
 
     /// Returns the last record of call `number` again if the program repeats the call but the trace does not. The
     /// program has then not yet seen what it is polling for.
     #[inline]
-    pub(super) fn repeat_last(&mut self, number: usize) -> Option<RecordedSyscall> {
+    pub(super) fn repeat_last(&self, number: usize) -> Option<RecordedSyscall> {
         let (_, taken) = self.last_of(class(number)?).filter(|&(last, _)| last == number)?;
         self.may_repeat(number).then_some(taken)
     }
 
-    fn may_repeat(&mut self, number: usize) -> bool {
+    fn may_repeat(&self, number: usize) -> bool {
         /// A spinning thread polls often, so the first `YIELDS` repetitions of a clock read only yield. After 2000
         /// further repetitions of 1 ms without progress of any thread, the thread counts as diverged.
         const YIELDS: u32 = 1000;
         const REPEATS_MAX: u32 = YIELDS + 2000;
-        let at_end = self.values.position().is_none() && self.events == self.total;
+        let at_end = self.values.position().is_none() && self.events.get() == self.total.get();
         let is_next =
             matches!(syscalls::next(self), Some(Record::Call { number: next, .. }) if usize::from(next) == number);
-        if self.is_serial || at_end || is_next || self.polling.times == REPEATS_MAX {
+        if self.is_serial.get() || at_end || is_next || self.polling.times.get() == REPEATS_MAX {
             return false;
         }
         let progress = turn::progress_of_all();
-        if progress != self.polling.progress {
-            (self.polling.progress, self.polling.times) = (progress, self.polling.times.min(YIELDS));
+        if progress != self.polling.progress.get() {
+            self.polling.progress.set(progress);
+            self.polling.times.set(self.polling.times.get().min(YIELDS));
         }
-        self.polling.times += 1;
-        self.polling.is_repeating = true;
-        if self.polling.times < YIELDS && syscalls::reads_clock(number) {
+        self.polling.times.set(self.polling.times.get() + 1);
+        self.polling.is_repeating.set(true);
+        if self.polling.times.get() < YIELDS && syscalls::reads_clock(number) {
             syscall::sched_yield();
         } else {
             syscall::futex_wait(&AtomicU32::new(0), 0, Some(1));
@@ -315,19 +331,24 @@ impl Replay {
     /// Remembers a consumed record for [`Self::repeat_last`]. A wait that returned before its timeout is never
     /// repeated.
     #[inline]
-    pub(super) fn note_for_repeat(&mut self, number: usize, taken: RecordedSyscall) {
+    pub(super) fn note_for_repeat(&self, number: usize, taken: RecordedSyscall) {
         let Some(class) = class(number) else { return };
-        let last = if self.polling.events == self.events { self.polling.last } else { [None; 2] };
-        self.polling = Polling { last, events: self.events, ..Polling::NOTHING };
-        self.polling.last[class] = Some((number, taken)).filter(|_| taken.result == 0 || syscalls::reads_clock(number));
+        let polling = &self.polling;
+        let mut last =
+            if polling.events.replace(self.events()) == self.events() { polling.last.get() } else { [None; 2] };
+        last[class] = (taken.result == 0 || syscalls::reads_clock(number)).then_some((number, taken));
+        polling.last.set(last);
+        polling.times.set(0);
+        polling.progress.set(0);
+        polling.is_repeating.set(false);
     }
 
     /// At system call `number`, skips the recorded polling calls that the program did not need this time.
     #[inline]
-    pub(super) fn leave_out_before(&mut self, number: usize) {
+    pub(super) fn leave_out_before(&self, number: usize) {
         let is_next = |record| matches!(record, Record::Call { number: next, .. } if usize::from(next) == number);
-        while let Some(at) = self.values.position().filter(|&at| at <= self.events + 1)
-            && (at < self.events || !self.values.at(at).is_some_and(is_next))
+        while let Some(at) = self.values.position().filter(|&at| at <= self.events.get() + 1)
+            && (at < self.events.get() || !self.values.at(at).is_some_and(is_next))
             && self.may_leave_out(at)
         {
             self.values.advance();
@@ -338,8 +359,8 @@ impl Replay {
     /// Whether the next record, at event number `at`, is a polling call that a program omits if its condition holds
     /// sooner.
     fn may_leave_out(&self, at: u64) -> bool {
-        let has_read_clock = self.polling.events == at && self.polling.last[1].is_some();
-        self.values.at(at).filter(|_| !self.is_serial).is_some_and(|record| {
+        let has_read_clock = self.polling.events.get() == at && self.polling.last.get()[1].is_some();
+        self.values.at(at).filter(|_| !self.is_serial.get()).is_some_and(|record| {
             syscalls::is_counted_timed_wait(&record) || has_read_clock && syscalls::is_clock_read(&record)
         })
     }
@@ -347,8 +368,8 @@ impl Replay {
 
 /// Ends a timed wait other than a sleep.
 pub(crate) fn end_counted() {
-    let r = &mut replaying_thread().replay;
-    if core::mem::take(&mut r.polling.is_repeating) {
+    let r = &replaying_thread().replay;
+    if r.polling.is_repeating.take() {
         return r.leave_last();
     }
     r.skip_to(syscalls::is_counted_timed_wait);
@@ -358,10 +379,10 @@ pub(crate) fn end_counted() {
 
 /// Waits for the other threads to reach their recorded progress, and advances past the timed wait.
 fn catch_up() {
-    let r = &mut replaying_thread().replay;
+    let r = &replaying_thread().replay;
     if let Some(recorded_progress) = r.recorded_progress() {
         turn::catch_up(r.slot(), || recorded_progress.others());
-        r.wait_state.joined_clock = recorded_progress.clock;
+        r.wait_state.joined_clock.set(recorded_progress.clock);
     }
     r.next_record();
     r.publish_wait_state();

@@ -124,7 +124,7 @@ impl EarlyWake<'_> {
     /// thread has an earlier event left, the awaited event on the object must be that thread's.
     fn wakes(&self) -> bool {
         self.object_turn
-            .is_none_or(|object_turn| earlier(super::replaying_thread().index, object_turn.time).nth(1).is_none())
+            .is_none_or(|object_turn| earlier(super::replaying_thread().index.get(), object_turn.time).nth(1).is_none())
     }
 
     fn passes(&self, slot: &TurnSlot) -> bool {
@@ -454,5 +454,5 @@ fn wait_long(slot: &TurnSlot, (polled, word): (&AtomicU64, &AtomicU64), wanted: 
 
 /// Notes that the thread joined a clock without an event, so its next clock jump need not match the object's clock.
 pub fn joined() {
-    super::replaying_thread().replay.joined = true;
+    super::replaying_thread().replay.joined.set(true);
 }

@@ -14,14 +14,14 @@ pub(crate) struct WakeDeps([Option<(u32, u64)>; 2]);
 impl Replay {
     /// The position of the current event: its number from 1 under the derived order, and otherwise its timestamp.
     pub(crate) fn now(&self) -> u64 {
-        if self.policy == Policy::Derived { self.events + 1 } else { self.next_time }
+        if self.policy.get() == Policy::Derived { self.events.get() + 1 } else { self.next_time.get() }
     }
 
     /// The derived waits of the event after the current one.
     pub(crate) fn next_wake_deps(&self) -> WakeDeps {
-        let mut ahead = self.derived.clone();
+        let ahead = self.derived.clone();
         WakeDeps(core::array::from_fn(|_| {
-            let Some(Record::Wait { thread, events }) = ahead.at(self.events + 1) else { return None };
+            let Some(Record::Wait { thread, events }) = ahead.at(self.events.get() + 1) else { return None };
             ahead.advance();
             Some((thread, events))
         }))
@@ -30,8 +30,11 @@ impl Replay {
     /// The position, as in [`Replay::now`], of the event of this thread, `me`, before which none of the `others` can
     /// proceed. Returns `None` if that is the next event or an earlier one.
     pub(crate) fn sole_runner_until<'a>(&self, me: u32, others: impl Iterator<Item = &'a WakeDeps>) -> Option<u64> {
-        let until =
-            if self.policy == Policy::Derived { first_awaited(me, others) } else { self.safe.saturating_sub(1) };
+        let until = if self.policy.get() == Policy::Derived {
+            first_awaited(me, others)
+        } else {
+            self.safe.get().saturating_sub(1)
+        };
         (until > self.now() + 1).then_some(until)
     }
 }

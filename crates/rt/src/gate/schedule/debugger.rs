@@ -65,7 +65,7 @@ pub(super) fn install(auxiliary: usize) {
 }
 
 /// Makes the calling thread, the only one of the debugged process, the runner. It must be translated.
-pub(super) fn begin(thread: &mut Thread) {
+pub(super) fn begin(thread: &Thread) {
     natively(|| {
         let (link, runtime) = (link(), own_code());
         link.auxv.store(AUXV.load(Relaxed), Relaxed);
@@ -94,10 +94,10 @@ fn runner() -> Option<&'static Progress> {
     unsafe { RUNNER.load(Relaxed).as_ref() }
 }
 
-/// The runner's state. Only the runner may call this, and not while it has another reference.
-fn runner_state() -> &'static mut Thread {
+/// The runner's state. Only the runner may call this.
+fn runner_state() -> &'static Thread {
     // SAFETY: `run_begins` has stored the address of the calling thread's state, which outlives the thread.
-    unsafe { &mut *RUNNER_STATE.load(Relaxed) }
+    unsafe { &*RUNNER_STATE.load(Relaxed) }
 }
 
 /// Whether this is the debugged process.
@@ -119,21 +119,21 @@ fn clock(runner: &Progress) -> u64 {
 }
 
 /// Called in a thread whose run begins.
-pub(super) fn run_begins(thread: &mut Thread, progress: &'static Progress) {
+pub(super) fn run_begins(thread: &Thread, progress: &'static Progress) {
     let Some(previous) = runner() else { return };
     note_run(clock(previous));
     RUN_START.store(clock(previous), Relaxed);
-    RUNNER_STATE.store(thread, Relaxed);
+    RUNNER_STATE.store(core::ptr::from_ref(thread).cast_mut(), Relaxed);
     CLOCK_OFFSET.store(clock(previous).wrapping_sub(progress.ticks()), Relaxed);
     RUNNER.store(core::ptr::from_ref(progress).cast_mut(), Relaxed);
-    RUNNER_INDEX.store(thread.index, Relaxed);
+    RUNNER_INDEX.store(thread.index.get(), Relaxed);
     let (fs_base, [context, vectors]) = (tls::thread_pointer() as u64, progress.register_addresses());
     let word = |offset: isize| fs_base.wrapping_add_signed(offset as i64);
     let (outer, frames) = (word(tls::offset::<{ tls::OUTER }>()), word(tls::offset::<{ tls::FRAMES }>()));
-    thread.serial.view = ThreadView { context, vectors, fs_base, outer, frames, ..thread.serial.view };
-    control::turns()[thread.index as usize]
+    thread.serial.view.set(ThreadView { context, vectors, fs_base, outer, frames, ..thread.serial.view.get() });
+    control::turns()[thread.index.get() as usize]
         .view
-        .store((&raw const thread.serial.view).expose_provenance() as u64, Release);
+        .store(thread.serial.view.as_ptr().expose_provenance() as u64, Release);
     plan(progress);
 }
 
@@ -145,7 +145,7 @@ fn note_run(now: u64) {
 }
 
 /// Called in the thread that is about to create `child`.
-pub(super) fn before_clone(child: &mut Thread) {
+pub(super) fn before_clone(child: &Thread) {
     if let Some(runner) = runner() {
         libc_ids::choose(child);
         runner.stop_by(0);
@@ -193,9 +193,9 @@ pub(super) fn before_syscall(runner: &Progress, number: usize, arguments: &[usiz
 
 /// Called when the runner begins an event.
 #[cold]
-pub(super) fn before_event(thread: &mut Thread) {
-    thread.serial.entered = thread.replay.events() + 1;
-    if let Some(runner) = runner().filter(|_| is_goal(thread.serial.entered)) {
+pub(super) fn before_event(thread: &Thread) {
+    thread.serial.entered.set(thread.replay.events() + 1);
+    if let Some(runner) = runner().filter(|_| is_goal(thread.serial.entered.get())) {
         runner.stop_by(0);
     }
 }
@@ -231,7 +231,7 @@ fn plan(runner: &Progress) -> Pace {
     let (link, now) = (link(), clock(runner));
     let limit = link.limit.get().clock;
     let is_close = watch_tool::needs_step() || now >= limit || steps(now) || HAS_NEW_CODE.load(Relaxed);
-    let is_close = is_close || is_goal(runner_state().serial.entered);
+    let is_close = is_close || is_goal(runner_state().serial.entered.get());
     let steps_from = Some(link.steps_from.load(Relaxed)).filter(|&from| from > now);
     let next = limit.min(steps_from.unwrap_or(u64::MAX));
     runner.stop_by(runner.ticks() + if is_close { 0 } else { (next - now).min(POLL_TICKS) });
@@ -271,15 +271,16 @@ fn divert(runner: &Progress, context: &mut Context, diverted: Context) -> Pace {
 
 /// Called before the scheduler switches threads at a stop. The thread later continues without a tick, so the clock
 /// needs another reason to advance.
-pub(super) fn preempts(thread: &mut Thread, context: &Context) {
+pub(super) fn preempts(thread: &Thread, context: &Context) {
     static OUTSIDE_RUNTIME: u64 = 0;
     if runner().is_some() {
         PREEMPTIONS.fetch_add(1, Relaxed);
         // If the recording never resumes the thread, it is parked in the runtime and loses its registers.
-        let serial = &mut thread.serial;
-        serial.preempted = *context;
-        serial.view.context = (&raw const serial.preempted).expose_provenance() as u64;
-        serial.view.outer = (&raw const OUTSIDE_RUNTIME).expose_provenance() as u64;
+        let serial = &thread.serial;
+        serial.preempted.set(*context);
+        let context = serial.preempted.as_ptr().expose_provenance() as u64;
+        let outer = (&raw const OUTSIDE_RUNTIME).expose_provenance() as u64;
+        serial.view.update(|view| ThreadView { context, outer, ..view });
     }
 }
 
@@ -370,7 +371,7 @@ fn halt(stop: Stop) -> Option<Context> {
 }
 
 /// Passes the run to the other threads until none of them makes progress.
-fn catch_up(thread: &mut Thread) {
+fn catch_up(thread: &Thread) {
     let slots = control::turns();
     let events = || slots.iter().map(|slot| slot.events.load(Relaxed)).sum::<u64>();
     let progress = || (runner().map(clock), events());
@@ -407,14 +408,16 @@ pub(crate) fn before_fatal_signal(number: u32, interrupted: &mut signal::Context
         if !is_runner(progress) {
             return;
         }
-        let (view, index) = (&mut runner_state().serial.view, RUNNER_INDEX.load(Relaxed));
-        view.context = core::ptr::from_ref(core::hint::black_box(&context)).expose_provenance() as u64;
-        view.vectors = interrupted.vectors_address();
+        let show = |[context, vectors]: [u64; 2]| {
+            runner_state().serial.view.update(|view| ThreadView { context, vectors, ..view });
+        };
+        let index = RUNNER_INDEX.load(Relaxed);
+        let registers = core::ptr::from_ref(core::hint::black_box(&context)).expose_provenance() as u64;
+        show([registers, interrupted.vectors_address()]);
         let at = Moment::after(clock(progress));
         diverted = halt(Stop { at, thread: index, reason: Reason::Signal(number), access: None });
         if diverted.is_some() {
-            let view = &mut runner_state().serial.view;
-            [view.context, view.vectors] = progress.register_addresses();
+            show(progress.register_addresses());
             plan(progress);
         } else {
             // The other threads only finish their records now.

@@ -31,11 +31,11 @@ pub(super) fn set_driven(is_driven: bool) {
 /// once if no other thread can.
 pub(crate) fn yield_to(index: u32) -> bool {
     let mut has_yielded = false;
-    let Some(thread) = thread::current_if_known().filter(|thread| thread.serial.progress.is_some()) else {
+    let Some(thread) = thread::current_if_known().filter(|thread| thread.serial.progress.get().is_some()) else {
         return false;
     };
     natively(|| {
-        let queue = Queue::lock(thread.tid);
+        let queue = Queue::lock(thread.tid.get());
         let meant = queue.runnable().find(|(_, other)| other.thread.load(Relaxed) == index);
         meant.inspect(|(_, other)| other.arrival.store(0, Relaxed));
         drop(queue);
@@ -44,7 +44,7 @@ pub(crate) fn yield_to(index: u32) -> bool {
     has_yielded
 }
 
-pub(super) fn yield_to_rival(thread: &mut Thread) -> bool {
+pub(super) fn yield_to_rival(thread: &Thread) -> bool {
     let has_rival = recording::has_rival(thread);
     if has_rival {
         recording::switch(thread, Decision::Yield, Entry::Wait(position(thread)));
@@ -59,19 +59,19 @@ pub(crate) fn holding(sleep: impl FnOnce()) {
 
 /// Handles a sleep in one of the runtime's polling loops. If a timeout decided when the thread can run again, replays
 /// would differ.
-pub(super) fn poll(thread: &mut Thread) -> SyscallAction {
+pub(super) fn poll(thread: &Thread) -> SyscallAction {
     if yield_to_rival(thread) { SyscallAction::Return(ETIMEDOUT as i64) } else { SyscallAction::Execute }
 }
 
 /// Adds the end of the thread's run to the session's checksum of positions, unless the thread has only polled.
-pub(super) fn note_run(thread: &mut Thread) {
+pub(super) fn note_run(thread: &Thread) {
     const MULTIPLIER: u64 = 0x9E37_79B9_7F4A_7C15;
     let (events, ticks) = (thread.replay.events(), thread.serial.progress().ticks());
-    if core::mem::replace(&mut thread.serial.noted, (events, ticks)) == (events, ticks) {
+    if thread.serial.noted.replace((events, ticks)) == (events, ticks) {
         return;
     }
     let number = queue::domain().ticket.fetch_add(1, Relaxed);
-    let parts = [number, thread.index.into(), events, ticks];
+    let parts = [number, thread.index.get().into(), events, ticks];
     let hash = parts.into_iter().fold(0u64, |hash, part| (hash ^ part).wrapping_mul(MULTIPLIER).rotate_left(29));
     let scheduler = &control::control_block().scheduler;
     scheduler.switches.fetch_add(1, Relaxed);
@@ -80,12 +80,12 @@ pub(super) fn note_run(thread: &mut Thread) {
 }
 
 /// Takes a thread that will never continue out of the queue.
-pub(super) fn leave(thread: &mut Thread) {
-    if let Some(progress) = thread.serial.progress {
+pub(super) fn leave(thread: &Thread) {
+    if let Some(progress) = thread.serial.progress.get() {
         natively(|| {
             recording::end_run(thread, member::FREE, |_| {});
             progress.owner.store(0, Relaxed);
         });
-        thread.serial.progress = None;
+        thread.serial.progress.set(None);
     }
 }

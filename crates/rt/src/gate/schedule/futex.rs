@@ -113,7 +113,7 @@ pub(super) fn action_after(wake: Wake) -> SyscallAction {
 }
 
 /// Makes the thread wait on a futex while other threads run.
-pub(super) fn wait(thread: &mut Thread, wait: &Wait) -> SyscallAction {
+pub(super) fn wait(thread: &Thread, wait: &Wait) -> SyscallAction {
     // SAFETY: this runs natively in a translated thread.
     let signal = || unsafe { relive_dbi::deferred_signal() };
     if signal().is_some() {
@@ -123,7 +123,7 @@ pub(super) fn wait(thread: &mut Thread, wait: &Wait) -> SyscallAction {
     if !wait.blocks() {
         return SyscallAction::Execute;
     }
-    let own = queue::member(thread.serial.recording.member);
+    let own = queue::member(thread.serial.recording.member.get());
     let state = if wait.deadline.is_some() { member::WAITING_TIMED } else { member::WAITING };
     recording::suspend(thread, Entry::Wait(position(thread)), state, |queue| {
         own.address.store(wait.address as u64, Relaxed);

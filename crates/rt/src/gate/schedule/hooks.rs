@@ -5,9 +5,8 @@ use super::debugger::{diversion, libc_ids};
 use super::futex::{self, Wait};
 use super::queue::{self, Queue};
 use super::{blocking, code, debugger, driven, follows_schedule, policy, position, recording, replaying, starting};
-use crate::state::control;
 use crate::state::thread::Thread;
-use crate::state::{log, opaque};
+use crate::state::{control, log, opaque};
 use crate::tools::dbi;
 use core::ops::RangeInclusive;
 use core::sync::atomic::Ordering::Relaxed;
@@ -39,10 +38,10 @@ pub fn install(auxiliary: *const [usize; 2]) {
 }
 
 /// The state of the thread with this counter, if it is under the scheduler.
-fn owner(progress: &Progress) -> Option<&'static mut Thread> {
+fn owner(progress: &Progress) -> Option<&'static Thread> {
     // SAFETY: the word is 0 or the address of a thread state, which outlives its thread. Only that thread uses it, or
     // its creator before it exists.
-    unsafe { (progress.owner.load(Relaxed) as *mut Thread).as_mut() }
+    unsafe { (progress.owner.load(Relaxed) as *const Thread).as_ref() }
 }
 
 /// The number and the arguments of the system call that a thread is about to make.
@@ -96,9 +95,9 @@ impl Scheduler for Hooks {
         {
             return action;
         }
-        let mut thread = owner(progress);
+        let thread = owner(progress);
         let is_poll = || !is_program_syscall(context.ip as usize) && Wait::of(&arguments).is_some_and(Wait::is_poll);
-        if let Some(thread) = thread.as_deref_mut().filter(|_| driven::is_driven() && number == FUTEX && is_poll()) {
+        if let Some(thread) = thread.filter(|_| driven::is_driven() && number == FUTEX && is_poll()) {
             return driven::poll(thread);
         }
         if number == FUTEX && futex::is_of_session(arguments[0]) {
@@ -107,11 +106,11 @@ impl Scheduler for Hooks {
         if follows_schedule() {
             return thread.map_or(SyscallAction::Execute, |thread| replay_syscall(thread, number, &arguments, context));
         }
-        let tid = || thread.as_ref().map_or_else(syscall::gettid, |thread| thread.tid);
+        let tid = || thread.as_ref().map_or_else(syscall::gettid, |thread| thread.tid.get());
         if let Some(woken) =
             matches!(number, FUTEX | FUTEX_WAKE).then(|| futex::wake(tid(), number, &arguments)).flatten()
         {
-            thread.as_deref_mut().filter(|_| woken > 0).into_iter().for_each(recording::request_point);
+            thread.filter(|_| woken > 0).into_iter().for_each(recording::request_point);
             return SyscallAction::Return(woken as i64);
         }
         thread.map_or(SyscallAction::Execute, |thread| record_syscall(thread, number, &arguments, context.ip as usize))
@@ -119,7 +118,7 @@ impl Scheduler for Hooks {
 
     fn after_syscall(&self, progress: &Progress, has_signal: bool) {
         let Some(thread) = owner(progress) else { return };
-        let own = queue::member(thread.serial.recording.member);
+        let own = queue::member(thread.serial.recording.member.get());
         if own.state.load(Relaxed) != member::IN_KERNEL {
             // An `execve` has failed.
             return starting::share(thread);
@@ -133,18 +132,19 @@ impl Scheduler for Hooks {
     fn thread_prepared(&self, parent: &Progress, child: &'static Progress) -> bool {
         let Some(parent) = owner(parent) else { return true };
         // SAFETY: null, or the state of the thread that is being created, which does not run yet.
-        let Some(new) = (unsafe { parent.newborn.as_mut() }) else { return true };
+        let Some(new) = (unsafe { parent.newborn.get().as_ref() }) else { return true };
         debugger::before_clone(new);
         if follows_schedule() {
-            new.serial.progress = Some(child);
+            new.serial.progress.set(Some(child));
             return true;
         }
-        let Some(member) = Queue::lock(parent.tid).add(parent.tid, new.index) else {
+        let Some(member) = Queue::lock(parent.tid.get()).add(parent.tid.get(), new.index.get()) else {
             log::line(format_args!("a thread was not created: the serial level allows {MEMBERS} at a time"));
             return false;
         };
-        new.serial.recording = recording::State::NEW;
-        (new.serial.recording.member, new.serial.recording.is_logged) = (member, false);
+        new.serial.recording.replace(recording::State::NEW);
+        new.serial.recording.member.set(member);
+        new.serial.recording.is_logged.set(false);
         starting::attach(new, child);
         recording::request_point(parent);
         true
@@ -153,7 +153,7 @@ impl Scheduler for Hooks {
     fn thread_refused(&self, child: &Progress) {
         libc_ids::finish_start();
         if let Some(thread) = owner(child).filter(|_| !follows_schedule()) {
-            queue::member(thread.serial.recording.member).state.store(member::FREE, Relaxed);
+            queue::member(thread.serial.recording.member.get()).state.store(member::FREE, Relaxed);
         }
     }
 
@@ -161,8 +161,8 @@ impl Scheduler for Hooks {
         libc_ids::install();
         // In a replay the thread has no owner yet, and runs freely until `starting::thread_started`.
         let Some(thread) = owner(progress) else { return };
-        thread.tid = syscall::gettid();
-        queue::member(thread.serial.recording.member).tid.store(procfs::outer_tid(thread.tid), Relaxed);
+        thread.tid.set(syscall::gettid());
+        queue::member(thread.serial.recording.member.get()).tid.store(procfs::outer_tid(thread.tid.get()), Relaxed);
         recording::first_run(thread);
     }
 
@@ -178,7 +178,7 @@ impl Scheduler for Hooks {
         if follows_schedule() {
             return replaying::exit(thread);
         }
-        let (exiting, tid) = (&queue::domain().exiting, thread.tid);
+        let (exiting, tid) = (&queue::domain().exiting, thread.tid.get());
         exiting[0].store(control::outer_pid(), Relaxed);
         exiting[1].store(procfs::outer_tid(tid), Relaxed);
         recording::end_run(thread, member::FREE, |queue| futex::wake_at_exit(queue, tid));
@@ -194,7 +194,7 @@ impl Scheduler for Hooks {
     }
 }
 
-fn replay_syscall(thread: &mut Thread, number: usize, arguments: &[usize; 6], context: &mut Context) -> SyscallAction {
+fn replay_syscall(thread: &Thread, number: usize, arguments: &[usize; 6], context: &mut Context) -> SyscallAction {
     match number {
         FUTEX if let Some(wait) = Wait::of(arguments) => replaying::wait(thread, Some(&wait), context),
         SCHED_YIELD => replaying::wait(thread, None, context),
@@ -203,7 +203,7 @@ fn replay_syscall(thread: &mut Thread, number: usize, arguments: &[usize; 6], co
     }
 }
 
-fn record_syscall(thread: &mut Thread, number: usize, arguments: &[usize; 6], pc: usize) -> SyscallAction {
+fn record_syscall(thread: &Thread, number: usize, arguments: &[usize; 6], pc: usize) -> SyscallAction {
     let blocks = match number {
         // The MPI library may hold a spin lock, at which the next thread could not be preempted.
         _ if opaque::is_on() && !(number == FUTEX && futex::is_private(arguments)) => false,
@@ -216,7 +216,7 @@ fn record_syscall(thread: &mut Thread, number: usize, arguments: &[usize; 6], pc
         }
         EXIT_GROUP | EXECVE | EXECVEAT if queue::is_shared() => {
             queue::domain().clock.fetch_max(thread.clock_base(), Relaxed);
-            Queue::lock(thread.tid).stop_sharing(thread.serial.recording.member);
+            Queue::lock(thread.tid.get()).stop_sharing(thread.serial.recording.member.get());
             return if number == EXIT_GROUP { SyscallAction::Execute } else { SyscallAction::Report };
         }
         // A process that stops itself must not hold up the others.

@@ -11,19 +11,21 @@ use relive_trace::control::scheduler::member;
 use relive_trace::schedule::Entry;
 
 #[inline]
-fn scheduled_thread() -> Option<&'static mut Thread> {
+fn scheduled_thread() -> Option<&'static Thread> {
     thread::current_if_known().filter(|thread| thread.serial.is_on() && control::process_mode() == Mode::Record)
 }
 
 /// Ends the calling thread's run. Returns `false` if it has none.
 #[inline]
 pub(crate) fn end_run() -> bool {
-    let Some(thread) = scheduled_thread().filter(|thread| thread.serial.outside_since.is_none()) else { return false };
+    let Some(thread) = scheduled_thread().filter(|thread| thread.serial.outside_since.get().is_none()) else {
+        return false;
+    };
     natively(|| {
         recording::suspend(thread, Entry::Wait(position(thread)), member::IN_KERNEL, |_| {});
         let progress = thread.serial.progress();
         progress.owner.store(0, Relaxed);
-        thread.serial.outside_since = Some(progress.ticks());
+        thread.serial.outside_since.set(Some(progress.ticks()));
     });
     true
 }
@@ -34,8 +36,8 @@ pub(crate) fn begin_run() -> bool {
     let Some(since) = thread.serial.outside_since.take() else { return false };
     natively(|| {
         let progress = thread.serial.progress();
-        progress.owner.store(core::ptr::from_mut(thread).addr(), Relaxed);
-        thread.serial.base += progress.ticks() - since;
+        progress.owner.store(core::ptr::from_ref(thread).addr(), Relaxed);
+        thread.serial.base.set(thread.serial.base.get() + (progress.ticks() - since));
         recording::continue_or_resume(thread, None);
         recording::charge_syscall(thread);
     });

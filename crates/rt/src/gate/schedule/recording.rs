@@ -5,8 +5,10 @@
 use super::queue::{self, Queue};
 use super::{code, debugger, driven, log, policy, position};
 use crate::gate::signals::positioned;
+use crate::state::cell::OnlyCells;
 use crate::state::thread::Thread;
 use crate::state::{control, slow_path};
+use core::cell::Cell;
 use core::ptr::null_mut;
 use core::sync::atomic::Ordering::{Acquire, Relaxed};
 use relive_dbi::{Cause, Context, Pace};
@@ -34,58 +36,67 @@ const PAUSE: [u8; 2] = [0xF3, 0x90];
 pub(super) struct State {
     pub(super) log: log::Log,
     /// The thread's index in the queue.
-    pub(super) member: u32,
+    pub(super) member: Cell<u32>,
     /// The ticket of its last run, and whether that was in the shared domain.
-    ticket: (u64, bool),
-    slice: Slice,
+    ticket: Cell<(u64, bool)>,
+    slice: Cell<Slice>,
     /// The number of steps that it still makes before it acts on `postponed`.
-    steps_left: u64,
-    postponed: Decision,
-    pauses: u32,
+    steps_left: Cell<u64>,
+    postponed: Cell<Decision>,
+    pauses: Cell<u32>,
     /// How often it has reached a named access.
-    hits: u64,
+    hits: Cell<u64>,
     /// Its next stop is a point.
-    is_at_point: bool,
+    is_at_point: Cell<bool>,
     /// It is in one of libc's own signal handlers, which a replay does not run.
-    is_unrepeatable: bool,
+    is_unrepeatable: Cell<bool>,
     /// The number of ticks when such a handler started.
-    handler_start: Option<u64>,
+    handler_start: Cell<Option<u64>>,
     /// It has reached its start routine. A replay creates no thread that libc gives up before that.
-    pub(super) is_logged: bool,
+    pub(super) is_logged: Cell<bool>,
 }
 
+// SAFETY: each field is a cell, or consists of cells.
+unsafe impl OnlyCells for State {}
+
 impl State {
+    fn charge(&self, ticks: u64) {
+        let mut slice = self.slice.get();
+        slice.charge(ticks);
+        self.slice.set(slice);
+    }
+
     pub(super) const NEW: Self = Self {
         log: log::Log::EMPTY,
-        member: 0,
-        ticket: (0, false),
-        slice: Slice::EMPTY,
-        steps_left: 0,
-        postponed: Decision::Yield,
-        pauses: 0,
-        hits: 0,
-        is_at_point: false,
-        is_unrepeatable: false,
-        handler_start: None,
-        is_logged: true,
+        member: Cell::new(0),
+        ticket: Cell::new((0, false)),
+        slice: Cell::new(Slice::EMPTY),
+        steps_left: Cell::new(0),
+        postponed: Cell::new(Decision::Yield),
+        pauses: Cell::new(0),
+        hits: Cell::new(0),
+        is_at_point: Cell::new(false),
+        is_unrepeatable: Cell::new(false),
+        handler_start: Cell::new(None),
+        is_logged: Cell::new(true),
     };
 
     /// Notes what the thread is to do, and returns what it does now.
-    fn follow(&mut self, planned: Planned) -> Decision {
-        self.steps_left = planned.steps;
-        self.postponed = planned.decision;
+    fn follow(&self, planned: Planned) -> Decision {
+        self.steps_left.set(planned.steps);
+        self.postponed.set(planned.decision);
         if planned.steps == 0 { planned.decision } else { Decision::Continue }
     }
 
-    fn at_pause(&mut self) -> Decision {
-        self.pauses = self.pauses.wrapping_add(1);
-        if self.pauses.is_multiple_of(PAUSES_PER_YIELD) { Decision::Yield } else { Decision::Continue }
+    fn at_pause(&self) -> Decision {
+        self.pauses.set(self.pauses.get().wrapping_add(1));
+        if self.pauses.get().is_multiple_of(PAUSES_PER_YIELD) { Decision::Yield } else { Decision::Continue }
     }
 
     /// Whether a woken thread waits, and this one has run long enough by tick `now`.
     fn delays_woken_thread(&self, now: u64) -> bool {
         let is_awaited = queue::domain().has_woken.load(Relaxed) != 0 && !policy::is_chaotic();
-        is_awaited && self.slice.used(now) >= CHECK_INTERVAL / 2
+        is_awaited && self.slice.get().used(now) >= CHECK_INTERVAL / 2
     }
 }
 
@@ -95,9 +106,9 @@ pub(crate) fn request_stop(thread: &Thread) {
 }
 
 /// Under `--chaos`, makes the thread's next tick a point. Called at each synchronisation.
-pub(crate) fn request_point(thread: &mut Thread) {
+pub(crate) fn request_point(thread: &Thread) {
     if policy::is_chaotic() {
-        thread.serial.recording.is_at_point = true;
+        thread.serial.recording.is_at_point.set(true);
         request_stop(thread);
     }
 }
@@ -105,12 +116,12 @@ pub(crate) fn request_point(thread: &mut Thread) {
 /// Sets the budget so that the thread stops at the end of its slice, or at once if a stop was requested.
 fn set_budget(thread: &Thread) {
     let (progress, state) = (thread.serial.progress(), &thread.serial.recording);
-    let is_wanted = state.is_at_point || state.steps_left > 0 || positioned::is_pending(thread);
-    progress.renew(if is_wanted { 0 } else { state.slice.left(progress.ticks()).min(CHECK_INTERVAL) });
+    let is_wanted = state.is_at_point.get() || state.steps_left.get() > 0 || positioned::is_pending(thread);
+    progress.renew(if is_wanted { 0 } else { state.slice.get().left(progress.ticks()).min(CHECK_INTERVAL) });
 }
 
-pub(super) fn charge_syscall(thread: &mut Thread) {
-    thread.serial.recording.slice.charge(TICKS_PER_SYSCALL);
+pub(super) fn charge_syscall(thread: &Thread) {
+    thread.serial.recording.charge(TICKS_PER_SYSCALL);
     set_budget(thread);
     // Each call renews the budget, so a loop of calls would never reach the next check.
     if thread.serial.recording.delays_woken_thread(thread.serial.progress().ticks()) {
@@ -120,11 +131,11 @@ pub(super) fn charge_syscall(thread: &mut Thread) {
 
 /// Whether another thread of the domain could run.
 pub(super) fn has_rival(thread: &Thread) -> bool {
-    Queue::lock(thread.tid).runnable().nth(1).is_some()
+    Queue::lock(thread.tid.get()).runnable().nth(1).is_some()
 }
 
 /// Ends the thread's run with `entry`, and puts the thread into `state`. `prepare` runs under the queue's lock.
-pub(super) fn suspend(thread: &mut Thread, entry: Entry, state: u32, prepare: impl FnOnce(&mut Queue)) {
+pub(super) fn suspend(thread: &Thread, entry: Entry, state: u32, prepare: impl FnOnce(&mut Queue)) {
     log::append(thread, entry);
     if driven::is_driven() {
         driven::note_run(thread);
@@ -134,17 +145,17 @@ pub(super) fn suspend(thread: &mut Thread, entry: Entry, state: u32, prepare: im
 
 /// Like [`suspend`], without an entry.
 pub(super) fn end_run(thread: &Thread, state: u32, prepare: impl FnOnce(&mut Queue)) {
-    let mut queue = Queue::lock(thread.tid);
+    let mut queue = Queue::lock(thread.tid.get());
     queue::domain().clock.fetch_max(thread.clock_base(), Relaxed);
-    queue.set_state(queue::member(thread.serial.recording.member), state);
+    queue.set_state(queue::member(thread.serial.recording.member.get()), state);
     prepare(&mut queue);
     queue.pass_on();
-    queue.try_hold(thread.serial.recording.member);
+    queue.try_hold(thread.serial.recording.member.get());
 }
 
 /// Waits until the thread is the holder. A thread that waits on a futex becomes runnable at a signal or at `deadline`.
-pub(super) fn await_run(thread: &mut Thread, deadline: Option<Deadline>) -> Wake {
-    let (index, progress) = (thread.serial.recording.member, thread.serial.progress());
+pub(super) fn await_run(thread: &Thread, deadline: Option<Deadline>) -> Wake {
+    let (index, progress) = (thread.serial.recording.member.get(), thread.serial.progress());
     let own = queue::member(index);
     progress.interrupt.store(core::ptr::from_ref(&own.bell).cast_mut(), Relaxed);
     let (mut wake, mut has_slept_long) = (Wake::Woken, false);
@@ -153,7 +164,7 @@ pub(super) fn await_run(thread: &mut Thread, deadline: Option<Deadline>) -> Wake
         // SAFETY: this runs natively in a translated thread.
         let has_signal = unsafe { relive_dbi::deferred_signal() }.is_some();
         let left = deadline.map(Deadline::nanoseconds_left);
-        let mut queue = Queue::lock(thread.tid);
+        let mut queue = Queue::lock(thread.tid.get());
         let waits = matches!(own.state.load(Relaxed), member::WAITING | member::WAITING_TIMED);
         let is_runnable = !waits || has_signal || left == Some(0);
         if is_runnable && waits {
@@ -180,11 +191,11 @@ pub(super) fn await_run(thread: &mut Thread, deadline: Option<Deadline>) -> Wake
 }
 
 /// Begins a run of the thread, which has become the holder.
-pub(super) fn resume(thread: &mut Thread, wake: Wake) {
+pub(super) fn resume(thread: &Thread, wake: Wake) {
     let domain = queue::domain();
     queue::await_exit(&domain.exiting);
     debugger::run_begins(thread, thread.serial.progress());
-    if !thread.serial.recording.is_logged {
+    if !thread.serial.recording.is_logged.get() {
         return start_slice(thread);
     }
     let ticket = domain.ticket.load(Relaxed);
@@ -192,31 +203,32 @@ pub(super) fn resume(thread: &mut Thread, wake: Wake) {
     domain.ticket.store(ticket + 1, Relaxed);
     // Timestamp order then agrees with the order of the runs, so a replay never waits for an event of a later run.
     thread.join_clock(domain.clock.load(Relaxed));
-    let state = &mut thread.serial.recording;
-    (state.ticket, state.steps_left) = ((ticket, queue::is_shared()), 0);
+    let state = &thread.serial.recording;
+    state.ticket.set((ticket, queue::is_shared()));
+    state.steps_left.set(0);
     start_slice(thread);
 }
 
-fn start_slice(thread: &mut Thread) {
-    thread.serial.recording.slice = policy::slice(thread.serial.progress().ticks());
+fn start_slice(thread: &Thread) {
+    thread.serial.recording.slice.set(policy::slice(thread.serial.progress().ticks()));
     set_budget(thread);
 }
 
 /// Waits for the thread's next run and begins it. If no other thread has run meanwhile, the last run goes on instead.
-pub(super) fn continue_or_resume(thread: &mut Thread, deadline: Option<Deadline>) {
+pub(super) fn continue_or_resume(thread: &Thread, deadline: Option<Deadline>) {
     await_run(thread, deadline);
     let state = &thread.serial.recording;
     let last = (queue::domain().ticket.load(Relaxed).wrapping_sub(1), queue::is_shared());
-    if state.is_logged && last == state.ticket {
+    if state.is_logged.get() && last == state.ticket.get() {
         queue::await_exit(&queue::domain().exiting);
-        log::retract(&mut thread.serial.recording.log);
+        log::retract(&thread.serial.recording.log);
     } else {
         resume(thread, Wake::Woken);
     }
 }
 
 /// Begins the first run of a thread that has just been added to the queue.
-pub(super) fn first_run(thread: &mut Thread) {
+pub(super) fn first_run(thread: &Thread) {
     if policy::is_chaotic() {
         slow_path::raise(slow_path::CHAOS);
     }
@@ -225,30 +237,32 @@ pub(super) fn first_run(thread: &mut Thread) {
 }
 
 /// Called in a new thread that is about to run its start routine. Its first run is logged as beginning here.
-pub(super) fn start_logging(thread: &mut Thread) {
-    (thread.serial.recording.is_logged, thread.serial.base) = (true, thread.serial.progress().ticks());
+pub(super) fn start_logging(thread: &Thread) {
+    thread.serial.recording.is_logged.set(true);
+    thread.serial.base.set(thread.serial.progress().ticks());
     resume(thread, Wake::Woken);
 }
 
 /// Leaves a handler of libc's own signals out of the thread's position. A replay does not send those signals.
-pub(super) fn skip_handler(thread: &mut Thread, has_returned: bool) {
-    let (now, state) = (thread.serial.progress().ticks(), &mut thread.serial.recording);
-    state.is_unrepeatable = !has_returned;
+pub(super) fn skip_handler(thread: &Thread, has_returned: bool) {
+    let (now, state) = (thread.serial.progress().ticks(), &thread.serial.recording);
+    state.is_unrepeatable.set(!has_returned);
     if !has_returned {
-        state.handler_start = Some(now);
+        state.handler_start.set(Some(now));
     } else if let Some(start) = state.handler_start.take() {
-        thread.serial.base += now - start.max(thread.serial.base);
+        thread.serial.base.set(thread.serial.base.get() + (now - start.max(thread.serial.base.get())));
     }
 }
 
 /// Called when the thread's cancellation has been recorded. libc's handler, if it has acted on it, never returns.
-pub(super) fn cancelled(thread: &mut Thread) {
-    (thread.serial.recording.is_unrepeatable, thread.serial.recording.handler_start) = (false, None);
+pub(super) fn cancelled(thread: &Thread) {
+    thread.serial.recording.is_unrepeatable.set(false);
+    thread.serial.recording.handler_start.set(None);
 }
 
 /// Acts on a decision of the policy. `entry` says where the thread is.
-pub(super) fn switch(thread: &mut Thread, decision: Decision, entry: Entry) {
-    let own = queue::member(thread.serial.recording.member);
+pub(super) fn switch(thread: &Thread, decision: Decision, entry: Entry) {
+    let own = queue::member(thread.serial.recording.member.get());
     match decision {
         Decision::Continue => {}
         Decision::Offer | Decision::Yield => {
@@ -268,34 +282,34 @@ pub(super) fn switch(thread: &mut Thread, decision: Decision, entry: Entry) {
 }
 
 /// Handles a recorded thread's stop before the instruction at `ip`.
-pub(super) fn stop(thread: &mut Thread, ip: u64, cause: Cause) -> Pace {
-    thread.serial.recording.slice.charge(TICKS_PER_POINT);
+pub(super) fn stop(thread: &Thread, ip: u64, cause: Cause) -> Pace {
+    thread.serial.recording.charge(TICKS_PER_POINT);
     let mut decision = if cause == Cause::Point { decide_at_point(thread, ip) } else { decide_when_due(thread) };
     if decision != Decision::Continue && code::is_in_libc_retry_loop(ip as usize) {
         decision = thread.serial.recording.follow(Planned { decision, steps: 1 });
     }
     // A thread that acts on a cancellation reaches the unwinder by another path than in a replay.
-    let may_unwind = cause == Cause::Point && thread.cancellation.sent.load(Relaxed) && !thread.ending;
-    if decision != Decision::Continue && !thread.serial.recording.is_unrepeatable && !may_unwind {
+    let may_unwind = cause == Cause::Point && thread.cancellation.sent.load(Relaxed) && !thread.ending.get();
+    if decision != Decision::Continue && !thread.serial.recording.is_unrepeatable.get() && !may_unwind {
         switch(thread, decision, Entry::Preempt(position(thread), ip));
     }
-    if !thread.serial.recording.is_unrepeatable
+    if !thread.serial.recording.is_unrepeatable.get()
         && let Some(signal) = positioned::take(thread)
     {
         log::append(thread, Entry::Signal(position(thread), ip, signal.number as u8));
         positioned::send(thread, &signal);
-        thread.serial.recording.steps_left = 0;
+        thread.serial.recording.steps_left.set(0);
     }
     set_budget(thread);
-    if thread.serial.recording.steps_left > 0 { Pace::Step } else { Pace::Run }
+    if thread.serial.recording.steps_left.get() > 0 { Pace::Step } else { Pace::Run }
 }
 
 /// Like [`stop`], in a driven replay. Only the number of ticks ends a slice, so a debugger's own stops change nothing.
-pub(super) fn stop_driven(thread: &mut Thread, context: &Context, cause: Cause) -> Pace {
+pub(super) fn stop_driven(thread: &Thread, context: &Context, cause: Cause) -> Pace {
     // Under the gdb server every point is one of the debugger's, even if it lies at a `pause`.
     let is_spinning = cause == Cause::Point && !control::has_gdb_server() && is_pause(context.ip);
     let yields = is_spinning && thread.serial.recording.at_pause() == Decision::Yield;
-    if yields || thread.serial.recording.slice.is_over(thread.serial.progress().ticks()) {
+    if yields || thread.serial.recording.slice.get().is_over(thread.serial.progress().ticks()) {
         if has_rival(thread) {
             debugger::preempts(thread, context);
             switch(thread, Decision::Yield, Entry::Preempt(position(thread), context.ip));
@@ -312,32 +326,39 @@ fn is_pause(ip: u64) -> bool {
     unsafe { (ip as *const [u8; 2]).read() == PAUSE }
 }
 
-fn decide_at_point(thread: &mut Thread, ip: u64) -> Decision {
-    let state = &mut thread.serial.recording;
+fn decide_at_point(thread: &Thread, ip: u64) -> Decision {
+    let state = &thread.serial.recording;
     if is_pause(ip) {
         return state.at_pause();
     }
     if !policy::is_named(ip) {
         return state.follow(policy::at_synchronisation());
     }
-    state.hits += 1;
-    state.follow(policy::at_access(state.hits))
+    state.hits.set(state.hits.get() + 1);
+    state.follow(policy::at_access(state.hits.get()))
 }
 
-fn decide_when_due(thread: &mut Thread) -> Decision {
-    let (now, state) = (thread.serial.progress().ticks(), &mut thread.serial.recording);
-    if state.steps_left > 0 {
-        return state.follow(Planned { decision: state.postponed, steps: state.steps_left - 1 });
+fn decide_when_due(thread: &Thread) -> Decision {
+    let (now, state) = (thread.serial.progress().ticks(), &thread.serial.recording);
+    if state.steps_left.get() > 0 {
+        return state.follow(Planned { decision: state.postponed.get(), steps: state.steps_left.get() - 1 });
     }
-    let is_at_point = core::mem::take(&mut state.is_at_point);
-    if state.slice.is_over(now) || state.delays_woken_thread(now) {
+    let is_at_point = state.is_at_point.take();
+    if state.slice.get().is_over(now) || state.delays_woken_thread(now) {
         // A handler that takes this long has been left by a jump, or spins on another thread.
-        state.is_unrepeatable &= state.handler_start.is_some_and(|start| now - start < HANDLER_TICKS_MAX);
-        if !state.is_unrepeatable && has_rival(thread) {
+        state.is_unrepeatable.set(
+            state.is_unrepeatable.get()
+                & state.handler_start.get().is_some_and(|start| now - start < HANDLER_TICKS_MAX),
+        );
+        if !state.is_unrepeatable.get() && has_rival(thread) {
             thread.serial.recording.follow(policy::at_slice_end());
         }
         start_slice(thread);
     }
-    let state = &mut thread.serial.recording;
-    if is_at_point && state.steps_left == 0 { state.follow(policy::at_synchronisation()) } else { Decision::Continue }
+    let state = &thread.serial.recording;
+    if is_at_point && state.steps_left.get() == 0 {
+        state.follow(policy::at_synchronisation())
+    } else {
+        Decision::Continue
+    }
 }

@@ -8,8 +8,10 @@ use super::futex::{self, Wait};
 use super::{Serial, debugger, driven, is_anchor, natively, position, queue};
 use crate::gate::signals::positioned;
 use crate::gate::{divergence, replay};
+use crate::state::cell::OnlyCells;
 use crate::state::thread::Thread;
 use crate::state::{control, log};
+use core::cell::Cell;
 use core::sync::atomic::Ordering::{Acquire, Relaxed, Release, SeqCst};
 use core::sync::atomic::{AtomicU32, AtomicU64};
 use relive_dbi::{Context, Gpr, Pace, SyscallAction};
@@ -35,37 +37,46 @@ static OWN: Turn = Turn {
 };
 
 /// A thread's position in its schedule.
-#[derive(Debug)]
 pub(super) struct State {
-    next: Option<Entry>,
-    rest: Entries<'static>,
+    next: Cell<Option<Entry>>,
+    rest: Cell<Entries<'static>>,
     /// The turn of the thread's current run.
-    held: Option<&'static Turn>,
+    held: Cell<Option<&'static Turn>>,
     /// The number of events that the thread has entered, including one that it has not completed.
-    entered: u64,
+    entered: Cell<u64>,
     /// The thread has begun to cancel itself, and makes ticks that the recording made before its last anchor.
-    is_cancelling: bool,
+    is_cancelling: Cell<bool>,
 }
 
+// SAFETY: each field is a cell.
+unsafe impl OnlyCells for State {}
+
 impl State {
-    pub(super) const NEW: Self =
-        Self { next: None, rest: Entries::new(&[]), held: None, entered: 0, is_cancelling: false };
+    pub(super) const NEW: Self = Self {
+        next: Cell::new(None),
+        rest: Cell::new(Entries::new(&[])),
+        held: Cell::new(None),
+        entered: Cell::new(0),
+        is_cancelling: Cell::new(false),
+    };
 
     /// The state at the start of recorded thread `index`.
     pub(super) fn of(index: u32) -> Self {
         let plan = control::plan();
-        let mut state = Self { rest: Entries::new(plan.schedule(plan.thread(index))), ..Self::NEW };
+        let state = Self { rest: Cell::new(Entries::new(plan.schedule(plan.thread(index)))), ..Self::NEW };
         state.advance();
         state
     }
 
-    fn advance(&mut self) {
-        self.next = self.rest.next();
+    fn advance(&self) {
+        let mut rest = self.rest.take();
+        self.next.set(rest.next());
+        self.rest.set(rest);
     }
 
     /// Whether the process came under the scheduler at the occasion with this number. If so, consumes that entry.
-    pub(super) fn starts_at(&mut self, trigger: u64) -> bool {
-        let starts = self.next == Some(Entry::Start { trigger });
+    pub(super) fn starts_at(&self, trigger: u64) -> bool {
+        let starts = self.next.get() == Some(Entry::Start { trigger });
         if starts {
             self.advance();
         }
@@ -80,18 +91,20 @@ pub(super) fn reset() {
 }
 
 /// Advances to the thread's next entry. Events from that entry's on must not take the fast path.
-fn advance(thread: &mut Thread) {
+fn advance(thread: &Thread) {
     thread.serial.replaying.advance();
-    if let Some(at) = thread.serial.replaying.next.map_or(Some(u64::MAX), |entry| Some(entry.position()?.events)) {
+    if let Some(at) = thread.serial.replaying.next.get().map_or(Some(u64::MAX), |entry| Some(entry.position()?.events))
+    {
         thread.replay.expect_switch(at);
     }
 }
 
 /// Sets the budget so that the thread stops at the tick of its next entry, or for a wait at the one after.
 pub(super) fn set_budget(serial: &Serial) {
-    let Some(entry) = serial.replaying.next else { return };
-    let Some(at) = entry.position().filter(|at| at.anchors <= serial.anchors) else { return };
-    let stop = if at.anchors < serial.anchors { 0 } else { at.ticks + u64::from(matches!(entry, Entry::Wait(_))) };
+    let Some(entry) = serial.replaying.next.get() else { return };
+    let Some(at) = entry.position().filter(|at| at.anchors <= serial.anchors.get()) else { return };
+    let stop =
+        if at.anchors < serial.anchors.get() { 0 } else { at.ticks + u64::from(matches!(entry, Entry::Wait(_))) };
     serial.progress().allow(stop.saturating_sub(serial.ticks() + 1));
 }
 
@@ -109,40 +122,40 @@ pub(super) fn ring_all() {
 
 /// Stores the thread's kernel id in the turn that it holds, if any.
 pub(super) fn publish_holder(thread: &Thread) {
-    thread.serial.replaying.held.inspect(|turn| turn.holder.store(thread.tid, Release));
+    thread.serial.replaying.held.get().inspect(|turn| turn.holder.store(thread.tid.get(), Release));
 }
 
 /// Ends the thread's run, if it has one.
-pub(super) fn end_run(thread: &mut Thread) {
+pub(super) fn end_run(thread: &Thread) {
     if let Some(turn) = thread.serial.replaying.held.take() {
         pass_turn(turn, turn.ticket.load(Relaxed).saturating_add(1));
     }
 }
 
 /// Ends the run of a thread that is about to exit.
-pub(super) fn exit(thread: &mut Thread) {
-    let [pid, tid] = &thread.serial.replaying.held.unwrap_or(&OWN).exiting;
+pub(super) fn exit(thread: &Thread) {
+    let [pid, tid] = &thread.serial.replaying.held.get().unwrap_or(&OWN).exiting;
     pid.store(control::pid(), Relaxed);
-    tid.store(thread.tid, Relaxed);
+    tid.store(thread.tid.get(), Relaxed);
     end_run(thread);
 }
 
 /// Ends the run of a thread whose records end inside it. If the whole recording was cut off there, the later runs would
 /// miss the rest of this one, so they never begin.
-pub(crate) fn give_up_run(thread: &mut Thread) {
+pub(crate) fn give_up_run(thread: &Thread) {
     if driven::is_driven() {
         return driven::leave(thread);
     }
     let is_cut = || control::plan().processes().iter().any(|process| process.end == end::STOPPED);
-    match thread.serial.replaying.held {
+    match thread.serial.replaying.held.get() {
         Some(turn) if is_cut() => pass_turn(turn, Turn::OVER),
         _ => end_run(thread),
     }
-    thread.serial.replaying = State::NEW;
+    thread.serial.replaying.replace(State::NEW);
 }
 
 /// Waits until `turn` is at `ticket`. Returns `false` if it never will be.
-fn await_ticket(thread: &mut Thread, turn: &Turn, ticket: u64, is_shared: bool) -> bool {
+fn await_ticket(thread: &Thread, turn: &Turn, ticket: u64, is_shared: bool) -> bool {
     let bell = &turn.bells[ticket as usize % BELLS];
     loop {
         let rung = bell.load(SeqCst);
@@ -162,21 +175,21 @@ fn await_ticket(thread: &mut Thread, turn: &Turn, ticket: u64, is_shared: bool) 
 }
 
 /// Waits for the thread's next run and begins it. Returns `None` if the recording has no further one.
-pub(super) fn resume(thread: &mut Thread) -> Option<Wake> {
-    let Some(Entry::Resume { ticket, is_shared, wake }) = thread.serial.replaying.next else { return None };
+pub(super) fn resume(thread: &Thread) -> Option<Wake> {
+    let Some(Entry::Resume { ticket, is_shared, wake }) = thread.serial.replaying.next.get() else { return None };
     let (turn, slot) = (if is_shared { &control::control_block().scheduler.turn } else { &OWN }, thread.replay.slot());
     let before = slot.state.swap(turn::SUSPENDED, Release);
     if !await_ticket(thread, turn, ticket, is_shared) {
         return None;
     }
-    turn.holder.store(thread.tid, Release);
+    turn.holder.store(thread.tid.get(), Release);
     slot.state.store(before, Release);
     // The watchdog counts a switch as progress.
     slot.calls.fetch_add(1, Relaxed);
     queue::await_exit(&turn.exiting);
     debugger::run_begins(thread, thread.serial.progress());
     thread.replay.note_joined();
-    thread.serial.replaying.held = Some(turn);
+    thread.serial.replaying.held.set(Some(turn));
     advance(thread);
     thread.serial.progress().renew(u64::MAX);
     set_budget(&thread.serial);
@@ -184,7 +197,7 @@ pub(super) fn resume(thread: &mut Thread) -> Option<Wake> {
 }
 
 /// Makes the switch that the thread's next entry describes.
-fn switch(thread: &mut Thread) -> Option<Wake> {
+fn switch(thread: &Thread) -> Option<Wake> {
     advance(thread);
     end_run(thread);
     resume(thread)
@@ -192,14 +205,14 @@ fn switch(thread: &mut Thread) -> Option<Wake> {
 
 /// Makes the switches that precede the operation's next event or system call record. `is_replaced` says that the
 /// operation stands for one that a signal or a cancellation interrupted, whose first instructions are not replayed.
-fn switch_inside(thread: &mut Thread, is_replaced: bool, did: Option<Kind>, pc: usize) {
+fn switch_inside(thread: &Thread, is_replaced: bool, did: Option<Kind>, pc: usize) {
     loop {
         let now = position(thread);
         let is_due =
             |entry: &Entry| entry.position().is_some_and(|at| at.anchors <= now.anchors && at.events <= now.events);
-        let Some(entry) = thread.serial.replaying.next.filter(is_due) else { return };
+        let Some(entry) = thread.serial.replaying.next.get().filter(is_due) else { return };
         if !(matches!(entry, Entry::Wait(_)) || is_replaced && matches!(entry, Entry::Preempt(..))) {
-            divergence::diverge_plain(cause::SCHEDULE, thread.index, did, now.events, pc);
+            divergence::diverge_plain(cause::SCHEDULE, thread.index.get(), did, now.events, pc);
         }
         // One switch for each native call, so that libc's own signals arrive in between, as they did in the recording.
         let mut wake = None;
@@ -212,14 +225,14 @@ fn switch_inside(thread: &mut Thread, is_replaced: bool, did: Option<Kind>, pc: 
 
 /// Called before a thread waits for the turn of an event. `is_final` is false if signal handlers may still run first.
 #[inline]
-pub(crate) fn before_event(thread: &mut Thread, kind: Kind, pc: usize, is_final: bool) {
+pub(crate) fn before_event(thread: &Thread, kind: Kind, pc: usize, is_final: bool) {
     if is_final && debugger::is_on() {
         debugger::before_event(thread);
     }
-    if thread.serial.is_on() && thread.serial.replaying.entered <= thread.replay.events() {
+    if thread.serial.is_on() && thread.serial.replaying.entered.get() <= thread.replay.events() {
         switch_inside(thread, matches!(kind, Kind::Deliver | Kind::ThreadExit), Some(kind), pc);
         if is_final {
-            thread.serial.replaying.entered = thread.replay.events() + 1;
+            thread.serial.replaying.entered.set(thread.replay.events() + 1);
             if is_anchor(kind) {
                 thread.serial.anchor();
                 set_budget(&thread.serial);
@@ -229,9 +242,9 @@ pub(crate) fn before_event(thread: &mut Thread, kind: Kind, pc: usize, is_final:
 }
 
 /// Called before a thread takes the record of a system call that is an anchor.
-pub(crate) fn before_call(thread: &mut Thread) {
+pub(crate) fn before_call(thread: &Thread) {
     // Inside an event a switch must wait, because the next run may need that event to be complete.
-    if thread.serial.is_on() && thread.serial.replaying.entered <= thread.replay.events() {
+    if thread.serial.is_on() && thread.serial.replaying.entered.get() <= thread.replay.events() {
         replay::deliver_before_operation();
         switch_inside(thread, false, None, relive_sys::interpose::trampoline::caller());
     }
@@ -239,34 +252,34 @@ pub(crate) fn before_call(thread: &mut Thread) {
 
 /// Called when a thread has replayed the event of its cancellation, and is about to cancel itself. The recording took
 /// that event later, when the unwinder had reached the cancellation point's frame.
-pub fn cancellation_begins(thread: &mut Thread) {
-    thread.serial.replaying.is_cancelling = thread.serial.is_on();
+pub fn cancellation_begins(thread: &Thread) {
+    thread.serial.replaying.is_cancelling.set(thread.serial.is_on());
 }
 
 /// Called when the unwinder reaches the frame of a cancellation point.
-pub fn cancellation_unwound(thread: &mut Thread) {
-    if core::mem::take(&mut thread.serial.replaying.is_cancelling) {
-        thread.serial.base = thread.serial.progress().ticks();
+pub fn cancellation_unwound(thread: &Thread) {
+    if thread.serial.replaying.is_cancelling.take() {
+        thread.serial.base.set(thread.serial.progress().ticks());
         set_budget(&thread.serial);
     }
 }
 
 /// Whether the thread's next entry is a wait since its last anchor and event. With `is_exact` the ticks must agree too.
 fn is_at_wait(thread: &Thread, is_exact: bool) -> bool {
-    let (Some(Entry::Wait(at)), now) = (thread.serial.replaying.next, position(thread)) else { return false };
-    let is_between_events = thread.serial.replaying.entered <= now.events;
+    let (Some(Entry::Wait(at)), now) = (thread.serial.replaying.next.get(), position(thread)) else { return false };
+    let is_between_events = thread.serial.replaying.entered.get() <= now.events;
     is_between_events && at.anchors <= now.anchors && at.events <= now.events && (!is_exact || at.ticks == now.ticks)
 }
 
 /// Handles a futex wait, or with `None` a `sched_yield`.
-pub(super) fn wait(thread: &mut Thread, wait: Option<&Wait>, context: &mut Context) -> SyscallAction {
+pub(super) fn wait(thread: &Thread, wait: Option<&Wait>, context: &mut Context) -> SyscallAction {
     // The runtime also polls for reasons that only a replay has, and always with a timeout.
     let may_be_poll = wait.is_none_or(|wait| wait.deadline.is_some());
     if wait.is_some_and(|wait| !wait.blocks()) || may_be_poll && !is_at_wait(thread, true) {
         return SyscallAction::Execute;
     }
     if !is_at_wait(thread, false) {
-        let is_over = thread.serial.replaying.next.is_none() && !replay::has_records_left(thread, false);
+        let is_over = thread.serial.replaying.next.get().is_none() && !replay::has_records_left(thread, false);
         leave_to(if is_over { park } else { diverge }, thread, context);
     } else if let Some(wake) = switch(thread) {
         return futex::action_after(wake);
@@ -277,26 +290,26 @@ pub(super) fn wait(thread: &mut Thread, wait: Option<&Wait>, context: &mut Conte
 }
 
 /// Makes the remaining switches of a thread that is about to end its process or its image, and ends its run.
-pub(super) fn before_end(thread: &mut Thread, context: &mut Context) -> SyscallAction {
+pub(super) fn before_end(thread: &Thread, context: &mut Context) -> SyscallAction {
     while is_at_wait(thread, false) {
         if switch(thread).is_none() {
             leave_to(park, thread, context);
             return SyscallAction::Resume;
         }
     }
-    if thread.serial.replaying.held.is_some_and(|turn| !core::ptr::eq(turn, &raw const OWN)) {
+    if thread.serial.replaying.held.get().is_some_and(|turn| !core::ptr::eq(turn, &raw const OWN)) {
         end_run(thread);
     }
     SyscallAction::Execute
 }
 
 /// Handles a stop before the instruction at `context.ip`.
-pub(super) fn stop(thread: &mut Thread, context: &mut Context) -> Pace {
+pub(super) fn stop(thread: &Thread, context: &mut Context) -> Pace {
     thread.serial.progress().renew(u64::MAX);
-    if thread.serial.replaying.is_cancelling {
+    if thread.serial.replaying.is_cancelling.get() {
         return Pace::Run;
     }
-    while let Some(entry) = thread.serial.replaying.next
+    while let Some(entry) = thread.serial.replaying.next.get()
         && let Some(at) = entry.position()
     {
         let now = position(thread);
@@ -332,23 +345,23 @@ pub(super) fn stop(thread: &mut Thread, context: &mut Context) -> Pace {
 
 /// Makes a thread call `function`, which never returns, in place of its next instruction. The function needs translated
 /// code, in which signals arrive and the race detector can be called.
-fn leave_to(function: extern "C" fn(&mut Thread, usize) -> !, thread: &mut Thread, context: &mut Context) {
+fn leave_to(function: extern "C" fn(&Thread, usize) -> !, thread: &Thread, context: &mut Context) {
     const RED_ZONE: u64 = 128;
     thread.serial.progress().owner.store(0, Relaxed);
     let [rsp, rdi, rsi] = [Gpr::RSP, Gpr::RDI, Gpr::RSI].map(|register| usize::from(register.number()));
     context.general[rsp] = ((context.general[rsp] - RED_ZONE) & !15) - 8;
-    (context.general[rdi], context.general[rsi]) = (core::ptr::from_mut(thread).addr() as u64, context.ip);
+    (context.general[rdi], context.general[rsi]) = (core::ptr::from_ref(thread).addr() as u64, context.ip);
     (context.ip, context.flags) = (function as usize as u64, 0x202);
 }
 
-extern "C" fn park(thread: &mut Thread, _: usize) -> ! {
-    thread.serial.replaying = State::NEW;
+extern "C" fn park(thread: &Thread, _: usize) -> ! {
+    thread.serial.replaying.replace(State::NEW);
     runtime_stack::with(|| replay::park(&thread.replay))
 }
 
-extern "C" fn diverge(thread: &mut Thread, pc: usize) -> ! {
+extern "C" fn diverge(thread: &Thread, pc: usize) -> ! {
     // The launcher takes the address for a return address, and looks up the byte before it.
     runtime_stack::with(|| {
-        divergence::diverge_plain(cause::SCHEDULE, thread.index, None, thread.replay.events(), pc + 1)
+        divergence::diverge_plain(cause::SCHEDULE, thread.index.get(), None, thread.replay.events(), pc + 1)
     })
 }

@@ -34,18 +34,18 @@ pub(crate) fn has_had_threads() -> bool {
 }
 
 /// Called before the creation event of a thread.
-pub(crate) fn before_thread(thread: &mut Thread) {
+pub(crate) fn before_thread(thread: &Thread) {
     consider(thread, || control::has_flag(flag::SERIAL) || launcher_wants_serial(answer::FIRST_THREAD));
     let is_first = !HAS_HAD_THREADS.swap(true, Relaxed);
     if is_first && control::has_flag(flag::DRIVEN) && !thread.serial.is_on() && translate() {
         driven::set_driven(true);
-        thread.serial.recording.is_logged = false;
+        thread.serial.recording.is_logged.set(false);
         begin(thread, None, false);
     }
 }
 
 /// Called before `MPI_Init`. The library may create threads there, so this is the last trigger that can count.
-pub(crate) fn before_library_threads(thread: &mut Thread) {
+pub(crate) fn before_library_threads(thread: &Thread) {
     consider(thread, || control::has_flag(flag::SERIAL) || launcher_wants_serial(answer::FIRST_THREAD));
     HAS_LIBRARY_THREADS.store(true, Relaxed);
 }
@@ -88,8 +88,8 @@ pub(crate) const fn arms_timer(number: usize) -> bool {
 
 /// Called after each system call of the program that does not take the fast path.
 #[inline]
-pub(crate) fn after_syscall(thread: &mut Thread, number: usize, arguments: &[usize; 6], result: isize) {
-    if result < 0 || !control::has_flag(flag::SERIAL | flag::AUTO) || thread.vfork.is_some() {
+pub(crate) fn after_syscall(thread: &Thread, number: usize, arguments: &[usize; 6], result: isize) {
+    if result < 0 || !control::has_flag(flag::SERIAL | flag::AUTO) || thread.vfork.is_running() {
         return;
     }
     let [_, _, protection, flags, ..] = *arguments;
@@ -102,7 +102,7 @@ pub(crate) fn after_syscall(thread: &mut Thread, number: usize, arguments: &[usi
         _ => false,
     };
     if is_trigger {
-        let is_first = thread.serial.triggers == 0;
+        let is_first = thread.serial.triggers.get() == 0;
         let is_chosen = || {
             if shared_mappings::has_shared_memory() {
                 launcher_wants_serial(answer::SHARED_MEMORY)
@@ -116,13 +116,15 @@ pub(crate) fn after_syscall(thread: &mut Thread, number: usize, arguments: &[usi
 }
 
 /// Counts a trigger. The process comes under the scheduler if `is_wanted` says so, or if it did in the recording.
-fn consider(thread: &mut Thread, is_wanted: impl FnOnce() -> bool) {
-    if thread.serial.progress.is_some() || !control::has_flag(flag::SERIAL | flag::AUTO) || !control::has_environment()
+fn consider(thread: &Thread, is_wanted: impl FnOnce() -> bool) {
+    if thread.serial.progress.get().is_some()
+        || !control::has_flag(flag::SERIAL | flag::AUTO)
+        || !control::has_environment()
     {
         return;
     }
-    thread.serial.triggers += 1;
-    let trigger = thread.serial.triggers;
+    thread.serial.triggers.set(thread.serial.triggers.get() + 1);
+    let trigger = thread.serial.triggers.get();
     let starts = if control::mode() == Mode::Replay {
         thread.serial.replaying.starts_at(trigger)
     } else {
@@ -136,7 +138,7 @@ fn consider(thread: &mut Thread, is_wanted: impl FnOnce() -> bool) {
 }
 
 /// Makes the only thread of a process begin its first run.
-fn begin(thread: &mut Thread, trigger: Option<u64>, is_shared: bool) {
+fn begin(thread: &Thread, trigger: Option<u64>, is_shared: bool) {
     let mut has_run = true;
     natively(|| {
         // SAFETY: this runs natively in a translated thread.
@@ -148,11 +150,11 @@ fn begin(thread: &mut Thread, trigger: Option<u64>, is_shared: bool) {
         }
         queue::reset(is_shared);
         policy::begin();
-        let Some(member) = Queue::lock(thread.tid).add(thread.tid, thread.index) else {
+        let Some(member) = Queue::lock(thread.tid.get()).add(thread.tid.get(), thread.index.get()) else {
             has_run = false;
             return detach(thread);
         };
-        thread.serial.recording.member = member;
+        thread.serial.recording.member.set(member);
         if let Some(trigger) = trigger {
             log::append(thread, Entry::Start { trigger });
         }
@@ -166,15 +168,15 @@ fn begin(thread: &mut Thread, trigger: Option<u64>, is_shared: bool) {
 }
 
 /// Called first in a new thread, when libc has set it up. Returns `false` in a replay if the thread never ran.
-pub(crate) fn thread_started(thread: &mut Thread) -> bool {
-    let Some(progress) = thread.serial.progress.filter(|_| thread.serial.is_on()) else { return true };
+pub(crate) fn thread_started(thread: &Thread) -> bool {
+    let Some(progress) = thread.serial.progress.get().filter(|_| thread.serial.is_on()) else { return true };
     let mut has_run = true;
     natively(|| {
         if control::process_mode() != Mode::Replay {
             return recording::start_logging(thread);
         }
-        thread.tid = syscall::gettid();
-        thread.replay.slot().tid.store(thread.tid, Relaxed);
+        thread.tid.set(syscall::gettid());
+        thread.replay.slot().tid.store(thread.tid.get(), Relaxed);
         attach(thread, progress);
         has_run = replaying::resume(thread).is_some();
         if !has_run {
@@ -185,22 +187,23 @@ pub(crate) fn thread_started(thread: &mut Thread) -> bool {
 }
 
 /// Connects a thread's state with its tick counter.
-pub(super) fn attach(thread: &mut Thread, progress: &'static Progress) {
-    progress.owner.store(core::ptr::from_mut(thread).addr(), Relaxed);
-    (thread.serial.progress, thread.serial.base) = (Some(progress), progress.ticks());
+pub(super) fn attach(thread: &Thread, progress: &'static Progress) {
+    progress.owner.store(core::ptr::from_ref(thread).addr(), Relaxed);
+    thread.serial.progress.set(Some(progress));
+    thread.serial.base.set(progress.ticks());
 }
 
-fn detach(thread: &mut Thread) {
+fn detach(thread: &Thread) {
     thread.serial.progress.take().inspect(|progress| progress.owner.store(0, Relaxed));
 }
 
 /// Opens the schedule of a thread whose replay begins.
-pub(crate) fn open(thread: &mut Thread) {
-    thread.serial.replaying = replaying::State::of(thread.index);
+pub(crate) fn open(thread: &Thread) {
+    thread.serial.replaying.replace(replaying::State::of(thread.index.get()));
 }
 
 /// Called in a fork child that has its own identity. It comes under the scheduler if its parent `was_on`.
-pub(crate) fn forked(thread: &mut Thread, was_on: bool) {
+pub(crate) fn forked(thread: &Thread, was_on: bool) {
     HAS_HAD_THREADS.store(false, Relaxed);
     HAS_LIBRARY_THREADS.store(false, Relaxed);
     driven::set_driven(false);
@@ -211,7 +214,7 @@ pub(crate) fn forked(thread: &mut Thread, was_on: bool) {
 }
 
 /// In a recording, moves a process that has shared memory into the shared domain. A replay follows the schedule.
-fn share_if_needed(thread: &mut Thread) {
+fn share_if_needed(thread: &Thread) {
     let is_needed = shared_mappings::has_shared_memory() && !queue::is_shared();
     if is_needed && thread.serial.is_on() && control::mode() == Mode::Record {
         natively(|| share(thread));
@@ -219,15 +222,15 @@ fn share_if_needed(thread: &mut Thread) {
 }
 
 /// Ends the thread's run in its process's own domain, and begins one in the shared domain.
-pub(super) fn share(thread: &mut Thread) {
-    let index = thread.serial.recording.member;
+pub(super) fn share(thread: &Thread) {
+    let index = thread.serial.recording.member.get();
     let own = queue::member(index);
     log::append(thread, Entry::Wait(position(thread)));
-    Queue::lock(thread.tid).begin_sharing(index);
+    Queue::lock(thread.tid.get()).begin_sharing(index);
     let mut has_slept_long = false;
     loop {
         let bell = own.bell.load(Acquire);
-        let mut queue = Queue::lock(thread.tid);
+        let mut queue = Queue::lock(thread.tid.get());
         if has_slept_long {
             queue.replace_dead_holder();
         }

@@ -24,9 +24,9 @@ mod trap;
 use super::deferred;
 use crate::gate::replay::{Replay, replaying_thread, syscalls};
 use crate::state::checked_memory::read as read_memory;
-use crate::state::control;
 use crate::state::object_clock::unpack_event;
 use crate::state::thread::Thread;
+use crate::state::{control, signal_masks};
 use crate::upcalls;
 use concurrent::ConcurrentSites;
 use core::sync::atomic::{AtomicBool, Ordering};
@@ -127,7 +127,7 @@ static EVER_ARMED: AtomicBool = AtomicBool::new(false);
 
 /// If the next record is a snapshot, the number of calls that the thread had made when it was taken.
 pub(crate) fn next_snapshot(r: &Replay) -> Option<u32> {
-    match r.values.at(r.events) {
+    match r.values.at(r.events.get()) {
         Some(Record::Call { number, result, .. }) if usize::from(number) == RT_SIGRETURN && result > 0 => {
             Some((result - 1) as u32)
         }
@@ -137,32 +137,34 @@ pub(crate) fn next_snapshot(r: &Replay) -> Option<u32> {
 
 /// After an operation, sets a breakpoint if a signal interrupted the user code before the next one.
 #[inline(never)]
-pub(crate) fn arm(thread: &mut Thread) {
+pub(crate) fn arm(thread: &Thread) {
     // Some operations only increment the call count and never get here, so the snapshot may be a few calls ahead.
     let calls = thread.calls_so_far();
     thread.replay.skip_hashes();
-    if next_snapshot(&thread.replay).is_none_or(|recorded| recorded < calls) || thread.signals.breakpoint.is_some() {
+    if next_snapshot(&thread.replay).is_none_or(|recorded| recorded < calls)
+        || thread.signals.breakpoint.get().is_some()
+    {
         return;
     }
     let mut table = TABLE.lock();
     EVER_ARMED.store(true, Ordering::Relaxed);
     let free = table.breakpoints.iter().position(|s| s.owner == 0);
-    thread.signals.breakpoint = free.filter(|&index| table.arm(index, thread).is_some());
-    let is_armed = u32::from(thread.signals.breakpoint.is_some());
+    thread.signals.breakpoint.set(free.filter(|&index| table.arm(index, thread).is_some()));
+    let is_armed = u32::from(thread.signals.breakpoint.get().is_some());
     thread.replay.slot().seeks_signal_point.store(is_armed, Ordering::Release);
 }
 
 /// Removes the breakpoint and skips the snapshot, so that the signal's record is next. Called on a match, and at the
 /// next operation if there was none.
 #[inline(never)]
-pub(crate) fn give_up(thread: &mut Thread) {
+pub(crate) fn give_up(thread: &Thread) {
     disarm(thread);
     if next_snapshot(&thread.replay).is_some() {
         thread.replay.values.advance();
     }
 }
 
-fn disarm(thread: &mut Thread) {
+fn disarm(thread: &Thread) {
     if let Some(index) = thread.signals.breakpoint.take() {
         TABLE.lock().disarm(index);
         thread.replay.slot().seeks_signal_point.store(0, Ordering::Release);
@@ -201,7 +203,7 @@ pub(crate) unsafe fn on_stub(context: &mut Context) {
 /// Compares a hit of the calling thread with its snapshot, and delivers the signal if they match.
 fn on_hit(context: &mut Context) {
     let thread = replaying_thread();
-    let Some(index) = thread.signals.breakpoint else { return };
+    let Some(index) = thread.signals.breakpoint.get() else { return };
     let mut table = TABLE.lock();
     let breakpoint = &mut table.breakpoints[index];
     context.set_pc(breakpoint.pc);
@@ -210,22 +212,22 @@ fn on_hit(context: &mut Context) {
         if let Some(calls @ 1..) = recorded.filter(|&calls| calls > thread.calls_so_far()) {
             // Let the stub check this thread's count of calls since the last event. At the event it may hold an older
             // value.
-            breakpoint.differs(Checked::Memory((&raw const thread.calls).addr(), size_of::<u32>()), u64::from(calls));
+            breakpoint.differs(Checked::Memory(thread.calls.as_ptr().addr(), size_of::<u32>()), u64::from(calls));
         }
         return context.set_pc(breakpoint.stub);
     }
     drop(table);
-    let r = &mut thread.replay;
-    let mut ahead = r.values.clone();
+    let r = &thread.replay;
+    let ahead = r.values.clone();
     ahead.advance();
-    let Some(Record::Signal { number, .. }) = ahead.at(r.events) else { return give_up(thread) };
+    let Some(Record::Signal { number, .. }) = ahead.at(r.events.get()) else { return give_up(thread) };
     let number = u32::from(number);
     give_up(thread);
-    if !upcalls::has_signal_handler(number) || upcalls::is_signal_blocked(number) {
+    if !upcalls::has_signal_handler(number) || signal_masks::is_blocked(number) {
         return;
     }
     thread.replay.slot().unplaced_signals.fetch_sub(1, Ordering::Relaxed);
-    thread.signals.interrupted_at = [context.pc(), context.stack_pointer() as usize];
+    thread.signals.interrupted_at.set([context.pc(), context.stack_pointer() as usize]);
     thread.replay.values.advance();
     deferred::replay_here(thread, number);
 }
@@ -233,12 +235,12 @@ fn on_hit(context: &mut Context) {
 /// Whether a word that was 0 in the snapshot holds this thread's last event on an object, which only a replay stores.
 fn is_clock(found: u64, expected: u64) -> bool {
     let thread = replaying_thread();
-    let own = |(index, events)| index == thread.index && events <= thread.replay.events;
+    let own = |(index, events)| index == thread.index.get() && events <= thread.replay.events.get();
     expected == 0 && unpack_event(found).is_some_and(own)
 }
 
 impl Table {
-    fn arm(&mut self, index: usize, thread: &mut Thread) -> Option<()> {
+    fn arm(&mut self, index: usize, thread: &Thread) -> Option<()> {
         let taken = syscalls::peek_syscall(&thread.replay)?;
         let bytes = taken.bytes as usize;
         if !bytes.is_multiple_of(8) || bytes > WORDS_MAX * 8 {
@@ -275,7 +277,7 @@ impl Table {
         if is_multithreaded {
             self.install_concurrent(index, stub)?;
         } else {
-            self.install(index, pc, stub, thread.signals.interrupted_at[0])?;
+            self.install(index, pc, stub, thread.signals.interrupted_at.get()[0])?;
         }
         self.breakpoints[index].owner = core::ptr::from_ref(thread).addr();
         Some(())

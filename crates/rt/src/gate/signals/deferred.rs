@@ -26,13 +26,15 @@ mod backlog;
 
 use super::{siginfo, snapshot};
 use crate::gate::{divergence, kernel_clock, record, replay, schedule};
+use crate::state::cell::OnlyCells;
 use crate::state::object_clock::{self, Internal, internal};
-use crate::state::thread::{self, Thread};
-use crate::state::{control, slow_path};
+use crate::state::thread::Thread;
+use crate::state::{control, signal_masks, slow_path};
 use crate::stream::writer;
-use crate::upcalls::{self, Masks};
+use crate::upcalls;
 pub use at_return::AtReturn;
 use backlog::Backlog;
+use core::cell::Cell;
 use core::sync::atomic::{Ordering, compiler_fence};
 use relive_order::Kind;
 use relive_patch::syscalls::program_call::is_program_syscall;
@@ -54,90 +56,92 @@ const PENDING: usize = 16;
 /// The thread and the runtime's handlers on that thread both use it, never in parallel. A handler only appends, so the
 /// interrupted code sees its changes as a whole.
 #[derive(Debug)]
-#[expect(clippy::struct_excessive_bools, reason = "independent facts about one thread")]
 pub struct Deferred {
-    pending: [Option<Info>; PENDING],
+    pending: [Cell<Option<Info>>; PENDING],
     backlog: Backlog,
     /// The mask of signals that the thread left to other threads, and blocks until its next operation.
-    left_to_others: u64,
+    left_to_others: Cell<u64>,
     /// The signal that the thread is currently sending to itself.
-    sending: Option<u32>,
+    sending: Cell<Option<u32>>,
     /// At the serial level: the signal that the scheduler has sent the thread at its last stop.
-    pub(super) positioned: Option<Info>,
-    timer: Option<Timer>,
+    pub(super) positioned: Cell<Option<Info>>,
+    timer: Cell<Option<Timer>>,
     /// No signal is delivered just before the event with this number (counted from 1). 0 means no such event.
-    held_until: u64,
+    held_until: Cell<u64>,
     /// The number of handlers run so far.
-    pub delivered: u32,
+    pub delivered: Cell<u32>,
     /// Whether system calls that the last handler interrupted are restarted (`SA_RESTART`).
-    pub restarts: bool,
+    pub restarts: Cell<bool>,
     /// In a replay: the index of the breakpoint on the instruction where the next signal is delivered.
-    pub breakpoint: Option<usize>,
+    pub breakpoint: Cell<Option<usize>>,
     /// The instruction and stack pointer at which the last signal interrupted user code. Its handler returns there.
-    pub interrupted_at: [usize; 2],
+    pub interrupted_at: Cell<[usize; 2]>,
     /// The thread is creating a process and holds a lock that a handler might need, so no handler may run.
-    pub is_creating_process: bool,
+    pub is_creating_process: Cell<bool>,
     /// In a replay: the thread is taking the event of a delivery.
-    pub(super) is_delivering: bool,
-    /// The thread's mask state for the signals that the runtime reserves.
-    pub masks: Masks,
+    pub(super) is_delivering: Cell<bool>,
     /// A signal was deferred that the thread's current system call may have raised.
-    pub(crate) raised_by_call: bool,
+    pub(crate) raised_by_call: Cell<bool>,
     /// The next `rt_sigprocmask` is the effect of an event, after which the interceptor runs the handlers.
-    pub mask_call_is_event: bool,
+    pub mask_call_is_event: Cell<bool>,
     /// The number of other `rt_sigprocmask` calls that unblocked a signal; see [`AtReturn`].
-    pub(crate) unblockings: u32,
+    pub(crate) unblockings: Cell<u32>,
     /// The number of signals that the thread has sent, to any target.
-    sends: u32,
+    sends: Cell<u32>,
     /// In a replay: the page that was made to raise the thread's next `SIGBUS`, or 0.
-    pub(crate) bus_page: usize,
+    pub(crate) bus_page: Cell<usize>,
     /// The id of a `posix_spawn` child that runs on this thread's state, and the reserved signals that it has reset to
     /// `SIG_DFL`.
-    pub(crate) spawn_defaults: (u32, u64),
+    pub(crate) spawn_defaults: Cell<(u32, u64)>,
 }
+
+// SAFETY: each field is a cell, or consists of cells.
+unsafe impl OnlyCells for Deferred {}
 
 impl Deferred {
     /// The initial state, with no deferred signals.
-    #[expect(clippy::declare_interior_mutable_const, reason = "it only initialises a thread's state")]
     pub const NONE: Self = Self {
-        pending: [None; PENDING],
+        pending: [const { Cell::new(None) }; PENDING],
         backlog: Backlog::EMPTY,
-        left_to_others: 0,
-        sending: None,
-        positioned: None,
-        timer: None,
-        held_until: 0,
-        delivered: 0,
-        restarts: false,
-        breakpoint: None,
-        interrupted_at: [0; 2],
-        is_creating_process: false,
-        is_delivering: false,
-        masks: Masks::new(),
-        raised_by_call: false,
-        mask_call_is_event: false,
-        unblockings: 0,
-        sends: 0,
-        bus_page: 0,
-        spawn_defaults: (0, 0),
+        left_to_others: Cell::new(0),
+        sending: Cell::new(None),
+        positioned: Cell::new(None),
+        timer: Cell::new(None),
+        held_until: Cell::new(0),
+        delivered: Cell::new(0),
+        restarts: Cell::new(false),
+        breakpoint: Cell::new(None),
+        interrupted_at: Cell::new([0; 2]),
+        is_creating_process: Cell::new(false),
+        is_delivering: Cell::new(false),
+        raised_by_call: Cell::new(false),
+        mask_call_is_event: Cell::new(false),
+        unblockings: Cell::new(0),
+        sends: Cell::new(0),
+        bus_page: Cell::new(0),
+        spawn_defaults: Cell::new((0, 0)),
     };
+
+    fn pending(&self) -> impl Iterator<Item = Option<Info>> {
+        self.pending.iter().map(Cell::get)
+    }
 
     /// Whether a signal in `mask` is deferred.
     pub(crate) fn has_any_of(&self, mask: u64) -> bool {
-        self.pending.iter().flatten().any(|info| mask & bit(info.number as u32) != 0)
+        self.pending().flatten().any(|info| mask & bit(info.number as u32) != 0)
     }
 
     /// Whether the runtime is sending this signal to the thread in order to run its handler.
     pub(crate) fn is_sending(&self, number: u32) -> bool {
-        self.sending == Some(number) || self.positioned.is_some_and(|info| info.number as u32 == number)
+        self.sending.get() == Some(number) || self.positioned.get().is_some_and(|info| info.number as u32 == number)
     }
 
     /// Returns whether this is the signal that [`deliver_pending`] or [`replay()`] has just sent, and if so clears that
     /// mark.
-    pub fn take_self_sent(&mut self, number: u32) -> bool {
-        let ours = self.sending == Some(number);
+    pub fn take_self_sent(&self, number: u32) -> bool {
+        let ours = self.sending.get() == Some(number);
         if ours {
-            self.sending = None;
+            self.sending.set(None);
         }
         ours
     }
@@ -157,7 +161,7 @@ const FIRST_QUEUED: i32 = 32;
 
 /// Decides whether to handle or defer a signal that arrived during a recording. `now` is true if the thread is blocked
 /// in an interceptor. `inside` is true if the signal interrupted the runtime, where nothing may be recorded.
-pub fn on_arrival(thread: &mut Thread, info: &mut Info, context: &mut Context, now: bool, inside: bool) -> Arrival {
+pub fn on_arrival(thread: &Thread, info: &mut Info, context: &mut Context, now: bool, inside: bool) -> Arrival {
     if info.code == SI_TIMER && info.value == cookie(thread) {
         return on_timeout(thread, info, context, inside);
     }
@@ -165,11 +169,11 @@ pub fn on_arrival(thread: &mut Thread, info: &mut Info, context: &mut Context, n
     let may_wait = |call: Interrupted| !call.finished && call.number.is_none_or(|it| schedule::may_wait(it as usize));
     // SAFETY: the kernel made the context.
     let restarts = || is_program_syscall(context.pc()) && unsafe { context.system_call() }.is_some_and(may_wait);
-    if (now || thread.serial.is_on() && restarts()) && !thread.signals.is_creating_process {
+    if (now || thread.serial.is_on() && restarts()) && !thread.signals.is_creating_process.get() {
         record_delivery(thread, info);
         return Arrival::Run;
     }
-    if thread.finished {
+    if thread.finished.get() {
         // After its start routine the thread may never reach another operation.
         if !inside && !thread.serial.is_on() && !snapshot::is_unreachable(context) {
             record_async_delivery(thread, info, context);
@@ -179,11 +183,11 @@ pub fn on_arrival(thread: &mut Thread, info: &mut Info, context: &mut Context, n
             return Arrival::Return;
         }
     }
-    let same = |p: &Option<Info>| p.is_some_and(|p| p.number == info.number);
-    if info.number >= FIRST_QUEUED || !thread.signals.pending.iter().any(same) {
+    let same = |p: Option<Info>| p.is_some_and(|p| p.number == info.number);
+    if info.number >= FIRST_QUEUED || !thread.signals.pending().any(same) {
         // As in the kernel, a standard signal that is already pending is not queued again.
-        if let Some(free) = thread.signals.pending.iter_mut().find(|p| p.is_none()) {
-            *free = Some(*info);
+        if let Some(free) = thread.signals.pending.iter().find(|p| p.get().is_none()) {
+            free.set(Some(*info));
         } else if !(is_program_syscall(context.pc()) && info.code != SI_TIMER && thread.signals.backlog.push(info)) {
             // A timer's signals may arrive faster than deferred ones are handled.
             record_delivery(thread, info);
@@ -191,7 +195,7 @@ pub fn on_arrival(thread: &mut Thread, info: &mut Info, context: &mut Context, n
         }
     }
     if is_program_syscall(context.pc()) && may_come_from_call(info) {
-        thread.signals.raised_by_call = true;
+        thread.signals.raised_by_call.set(true);
         count_send(thread);
     }
     compiler_fence(Ordering::SeqCst);
@@ -217,57 +221,57 @@ fn may_come_from_call(info: &Info) -> bool {
 }
 
 /// Counts a signal that the thread sends.
-pub fn count_send(thread: &mut Thread) {
-    thread.signals.sends = thread.signals.sends.wrapping_add(1);
+pub fn count_send(thread: &Thread) {
+    thread.signals.sends.set(thread.signals.sends.get().wrapping_add(1));
 }
 
 /// Requeues in the kernel a signal that the thread blocks. A process-directed signal goes back to the process if the
 /// thread may exit without unblocking it.
 fn give_back(thread: &Thread, info: &Info) {
-    let for_all = thread.finished && info.is_process_directed(control::pid());
-    if !for_all || queue_to_process(thread.tid, info) != 0 {
-        queue(control::pid(), thread.tid, info);
+    let for_all = thread.finished.get() && info.is_process_directed(control::pid());
+    if !for_all || queue_to_process(thread.tid.get(), info) != 0 {
+        queue(control::pid(), thread.tid.get(), info);
     }
 }
 
 /// Requeues a signal for the process, and blocks it in this thread both during the current handler, whose mask may not
 /// include it, and after the handler returns. Returns whether that succeeded.
-fn leave_to_others(thread: &mut Thread, info: &Info, context: &mut Context) -> bool {
+fn leave_to_others(thread: &Thread, info: &Info, context: &mut Context) -> bool {
     if upcalls::without_reserved_signals(bit(info.number as u32)) == 0 {
         return false;
     }
     block(info.number as u32);
-    if queue_to_process(thread.tid, info) != 0 {
+    if queue_to_process(thread.tid.get(), info) != 0 {
         return false;
     }
     let bit = 1 << (info.number - 1);
     context.mask |= bit;
-    thread.signals.left_to_others |= bit;
+    thread.signals.left_to_others.set(thread.signals.left_to_others.get() | bit);
     slow_path::raise(slow_path::SIGNAL);
     true
 }
 
 /// At an operation, takes back the signals that the thread left to others and that are still pending.
-fn take_back(thread: &mut Thread) {
-    let left = core::mem::replace(&mut thread.signals.left_to_others, 0);
+fn take_back(thread: &Thread) {
+    let left = thread.signals.left_to_others.replace(0);
     for number in (1..=64).filter(|number| left >> (number - 1) & 1 != 0) {
-        let Some(free) = thread.signals.pending.iter().position(Option::is_none) else { break };
+        let Some(free) = thread.signals.pending().position(|p| p.is_none()) else { break };
         // The deferral timer may have fired meanwhile with the same signal number.
         let of_program = |info: &Info| info.code != SI_TIMER || info.value != cookie(thread);
         let taken = take_pending(number).filter(of_program).or_else(|| take_pending(number));
-        thread.signals.pending[free] = taken;
+        thread.signals.pending[free].set(taken);
     }
     if left != 0 {
         unblock(left);
     }
 }
 
-fn start_timeout(thread: &mut Thread, number: i32) {
-    if thread.signals.timer.is_some() {
+fn start_timeout(thread: &Thread, number: i32) {
+    if thread.signals.timer.get().is_some() {
         return;
     }
-    thread.signals.timer = Timer::new(thread.tid, number as u32, cookie(thread));
-    if let Some(timer) = thread.signals.timer {
+    thread.signals.timer.set(Timer::new(thread.tid.get(), number as u32, cookie(thread)));
+    if let Some(timer) = thread.signals.timer.get() {
         timer.set(DEFER_TIMEOUT_MS);
     }
 }
@@ -278,19 +282,19 @@ fn cookie(thread: &Thread) -> u64 {
 
 /// Handles the deferral timeout: the thread has reached no operation, so the timer's signal is replaced by the deferred
 /// one.
-fn on_timeout(thread: &mut Thread, info: &mut Info, context: &Context, inside: bool) -> Arrival {
+fn on_timeout(thread: &Thread, info: &mut Info, context: &Context, inside: bool) -> Arrival {
     let number = info.number;
-    let Some(waiting) = thread.signals.pending.iter().position(|p| p.is_some_and(|p| p.number == number)) else {
+    let Some(waiting) = thread.signals.pending().position(|p| p.is_some_and(|p| p.number == number)) else {
         return Arrival::Return;
     };
     // At the serial level the timer serves only a thread that is blocked. Any other reaches a tick.
     let awaits_tick = thread.serial.is_on() && !is_program_syscall(context.pc());
-    if inside || awaits_tick || thread.signals.is_creating_process || thread.signals.masks.is_changing() {
+    if inside || awaits_tick || thread.signals.is_creating_process.get() || thread.masks.is_changing() {
         if thread.serial.is_on() {
             schedule::request_stop(thread);
         }
         slow_path::raise(slow_path::SIGNAL);
-        if let Some(timer) = thread.signals.timer {
+        if let Some(timer) = thread.signals.timer.get() {
             timer.set(DEFER_TIMEOUT_MS);
         }
         return Arrival::Return;
@@ -305,10 +309,10 @@ fn on_timeout(thread: &mut Thread, info: &mut Info, context: &Context, inside: b
     } else {
         record_async_delivery(thread, info, context);
     }
-    if thread.signals.pending.iter().all(Option::is_none) {
-        thread.signals.pending[0] = thread.signals.backlog.pop();
+    if thread.signals.pending().all(|p| p.is_none()) {
+        thread.signals.pending[0].set(thread.signals.backlog.pop());
     }
-    if let Some(other) = thread.signals.pending.iter().find_map(|p| *p) {
+    if let Some(other) = thread.signals.pending.iter().find_map(Cell::get) {
         slow_path::raise(slow_path::SIGNAL);
         start_timeout(thread, other.number);
     }
@@ -316,29 +320,29 @@ fn on_timeout(thread: &mut Thread, info: &mut Info, context: &Context, inside: b
 }
 
 /// Calls [`deliver_pending`] if any signal is deferred.
-pub fn deliver_if_deferred(thread: &mut Thread) {
+pub fn deliver_if_deferred(thread: &Thread) {
     if tls::get::<{ tls::SLOW_PATH }>() & slow_path::SIGNAL != 0 {
         deliver_pending(thread);
     }
 }
 
 /// Takes one deferred signal whose handler may run now, for delivery at a stop of the serial scheduler.
-pub(super) fn take_deliverable(thread: &mut Thread) -> Option<Info> {
-    if is_held(thread) || thread.signals.masks.is_changing() {
+pub(super) fn take_deliverable(thread: &Thread) -> Option<Info> {
+    if is_held(thread) || thread.masks.is_changing() {
         return None;
     }
-    let signals = &mut thread.signals;
-    let info = signals.pending.iter_mut().find_map(Option::take)?;
-    if signals.pending.iter().all(Option::is_none) {
-        signals.pending[0] = signals.backlog.pop();
+    let signals = &thread.signals;
+    let info = signals.pending.iter().find_map(Cell::take)?;
+    if signals.pending().all(|p| p.is_none()) {
+        signals.pending[0].set(signals.backlog.pop());
     }
     signals.timer.take().into_iter().for_each(Timer::delete);
-    match signals.pending.iter().find_map(|pending| *pending) {
+    match signals.pending.iter().find_map(Cell::get) {
         Some(other) => start_timeout(thread, other.number),
-        None if signals.left_to_others == 0 => slow_path::clear(slow_path::SIGNAL),
+        None if signals.left_to_others.get() == 0 => slow_path::clear(slow_path::SIGNAL),
         None => {}
     }
-    if upcalls::is_signal_blocked(info.number as u32) {
+    if signal_masks::is_blocked(info.number as u32) {
         give_back(thread, &info);
         return None;
     }
@@ -348,19 +352,19 @@ pub(super) fn take_deliverable(thread: &mut Thread) -> Option<Info> {
 /// Whether no handler may run at present.
 fn is_held(thread: &Thread) -> bool {
     let signals = &thread.signals;
-    let is_sending = signals.sending.is_some() || signals.positioned.is_some();
-    is_sending || signals.is_creating_process || signals.held_until == thread.events() + 1
+    let is_sending = signals.sending.get().is_some() || signals.positioned.get().is_some();
+    is_sending || signals.is_creating_process.get() || signals.held_until.get() == thread.events() + 1
 }
 
 /// Prevents handlers from running until the thread has taken its next event.
-pub fn defer_past_next_event(thread: &mut Thread) {
-    thread.signals.held_until = thread.events() + 1;
+pub fn defer_past_next_event(thread: &Thread) {
+    thread.signals.held_until.set(thread.events() + 1);
 }
 
 /// Runs the handlers of all deferred signals.
 #[cold]
 #[inline(never)]
-pub fn deliver_pending(thread: &mut Thread) {
+pub fn deliver_pending(thread: &Thread) {
     deliver(thread, None);
 }
 
@@ -368,28 +372,28 @@ pub fn deliver_pending(thread: &mut Thread) {
 /// [`AtReturn`].
 #[cold]
 #[inline(never)]
-pub(crate) fn deliver_at_return(thread: &mut Thread, unblockings: u32) {
-    deliver(thread, Some((thread.signals.delivered, unblockings)));
+pub(crate) fn deliver_at_return(thread: &Thread, unblockings: u32) {
+    deliver(thread, Some((thread.signals.delivered.get(), unblockings)));
 }
 
-fn deliver(thread: &mut Thread, call: Option<(u32, u32)>) {
+fn deliver(thread: &Thread, call: Option<(u32, u32)>) {
     loop {
         if is_held(thread) {
             return;
         }
-        let sends = thread.signals.sends;
+        let sends = thread.signals.sends.get();
         deliver_each(thread, call);
         // A signal that a handler sent while it was blocked has arrived with the handler's return. Other new signals
         // wait, because a fast timer could otherwise keep the thread here for ever.
-        if thread::current().signals.sends == sends || tls::get::<{ tls::SLOW_PATH }>() & slow_path::SIGNAL == 0 {
+        if thread.signals.sends.get() == sends || tls::get::<{ tls::SLOW_PATH }>() & slow_path::SIGNAL == 0 {
             return;
         }
     }
 }
 
-fn deliver_each(thread: &mut Thread, call: Option<(u32, u32)>) {
+fn deliver_each(thread: &Thread, call: Option<(u32, u32)>) {
     slow_path::clear(slow_path::SIGNAL);
-    thread.signals.raised_by_call = false;
+    thread.signals.raised_by_call.set(false);
     if let Some(timer) = thread.signals.timer.take() {
         timer.delete();
     }
@@ -402,7 +406,7 @@ fn deliver_each(thread: &mut Thread, call: Option<(u32, u32)>) {
             }
             break;
         };
-        if upcalls::is_signal_blocked(info.number as u32) {
+        if signal_masks::is_blocked(info.number as u32) {
             // The program has blocked the signal meanwhile. The kernel keeps it pending until it is unblocked.
             give_back(thread, &info);
             continue;
@@ -419,12 +423,12 @@ fn deliver_each(thread: &mut Thread, call: Option<(u32, u32)>) {
 }
 
 /// Records that a handler is about to run.
-fn record_delivery(thread: &mut Thread, info: &Info) {
+fn record_delivery(thread: &Thread, info: &Info) {
     record_delivery_with(thread, info, 0);
 }
 
 /// Records that a handler is about to interrupt the program's code in `context`.
-fn record_async_delivery(thread: &mut Thread, info: &Info, context: &Context) {
+fn record_async_delivery(thread: &Thread, info: &Info, context: &Context) {
     // Another signal may arrive meanwhile. Its handler must not come between the snapshot and the record that it
     // belongs to.
     defer_past_next_event(thread);
@@ -434,10 +438,10 @@ fn record_async_delivery(thread: &mut Thread, info: &Info, context: &Context) {
     record_delivery_with(thread, info, IN_USER_CODE);
 }
 
-fn record_delivery_with(thread: &mut Thread, info: &Info, how: u32) {
+fn record_delivery_with(thread: &Thread, info: &Info, how: u32) {
     // The handler of a signal that arrives now would reset the number of calls that the record is about to get.
     defer_past_next_event(thread);
-    thread.signals.delivered = thread.signals.delivered.wrapping_add(1);
+    thread.signals.delivered.set(thread.signals.delivered.get().wrapping_add(1));
     record::note_of_event(Record::Signal { number: info.number as u8, calls: thread.calls_so_far() | how });
     if control::has_environment() {
         siginfo::record_siginfo(thread, info);
@@ -450,19 +454,19 @@ fn record_delivery_with(thread: &mut Thread, info: &Info, how: u32) {
 }
 
 /// Sends a signal to the calling thread. The handler runs before this function returns.
-fn send(thread: &mut Thread, info: &Info) {
-    thread.signals.sending = Some(info.number as u32);
+fn send(thread: &Thread, info: &Info) {
+    thread.signals.sending.set(Some(info.number as u32));
     compiler_fence(Ordering::SeqCst);
-    queue(control::pid(), thread.tid, info);
+    queue(control::pid(), thread.tid.get(), info);
     compiler_fence(Ordering::SeqCst);
-    thread.signals.sending = None;
+    thread.signals.sending.set(None);
 }
 
 /// In a replay, runs the handler of a signal at the point where the recording ran it.
-pub fn replay(thread: &mut Thread, number: u32) {
+pub fn replay(thread: &Thread, number: u32) {
     if !upcalls::has_signal_handler(number) {
         // Without a handler the kernel would apply the signal's default action.
-        divergence::diverge_plain(cause::VALUE, thread.index, Some(Kind::Deliver), thread.replay.events(), 0);
+        divergence::diverge_plain(cause::VALUE, thread.index.get(), Some(Kind::Deliver), thread.replay.events(), 0);
     }
     let mut info = Info::from_us(number as i32, control::pid());
     replay_event(thread, &mut info);
@@ -471,19 +475,19 @@ pub fn replay(thread: &mut Thread, number: u32) {
 
 /// In a replay, queues a signal so that the kernel delivers it at the instruction to which the runtime's current
 /// handler returns.
-pub fn replay_here(thread: &mut Thread, number: u32) {
+pub fn replay_here(thread: &Thread, number: u32) {
     let mut info = Info::from_us(number as i32, control::pid());
     replay_event(thread, &mut info);
     block(number);
-    thread.signals.sending = Some(number);
+    thread.signals.sending.set(Some(number));
     compiler_fence(Ordering::SeqCst);
-    queue(control::pid(), thread.tid, &info);
+    queue(control::pid(), thread.tid.get(), &info);
 }
 
 /// Replays the delivery event of a signal, and fills `info` with the recorded `siginfo_t` data.
-pub fn replay_event(thread: &mut Thread, info: &mut Info) {
-    thread.signals.delivered = thread.signals.delivered.wrapping_add(1);
-    thread::current().signals.is_delivering = true;
+pub fn replay_event(thread: &Thread, info: &mut Info) {
+    thread.signals.delivered.set(thread.signals.delivered.get().wrapping_add(1));
+    thread.signals.is_delivering.set(true);
     replay::enter(Kind::Deliver, 0);
     if control::has_environment() {
         siginfo::replay_siginfo(info);
@@ -491,5 +495,5 @@ pub fn replay_event(thread: &mut Thread, info: &mut Info) {
         (info.code, info.value) = (SI_QUEUE, value as u64);
     }
     replay::leave(Kind::Deliver, &object_clock::clocks_of_signals(), false);
-    thread::current().signals.is_delivering = false;
+    thread.signals.is_delivering.set(false);
 }

@@ -18,7 +18,7 @@ pub(crate) fn is_pending(thread: &Thread) -> bool {
 }
 
 /// Takes the deferred signal whose handler can run at the thread's current stop. Runs natively.
-pub(crate) fn take(thread: &mut Thread) -> Option<Info> {
+pub(crate) fn take(thread: &Thread) -> Option<Info> {
     // A signal that the translator has deferred arrives first, and all others are blocked until then.
     // SAFETY: this runs natively in a translated thread.
     let is_free = is_pending(thread) && unsafe { relive_dbi::deferred_signal() }.is_none();
@@ -26,22 +26,23 @@ pub(crate) fn take(thread: &mut Thread) -> Option<Info> {
 }
 
 /// Sends the thread a signal that arrives when it leaves its current stop. Runs natively.
-pub(crate) fn send(thread: &mut Thread, info: &Info) {
-    thread.signals.positioned = Some(*info);
-    queue(control::pid(), thread.tid, info);
+pub(crate) fn send(thread: &Thread, info: &Info) {
+    thread.signals.positioned.set(Some(*info));
+    queue(control::pid(), thread.tid.get(), info);
 }
 
 /// Returns whether this is the signal that [`send`] has sent. If so, records or replays its delivery, and puts the
 /// right `siginfo_t` into `info`.
-pub fn arrived(thread: &mut Thread, info: &mut Info) -> bool {
-    let Some(sent) = thread.signals.positioned.take_if(|sent| sent.number == info.number) else { return false };
+pub fn arrived(thread: &Thread, info: &mut Info) -> bool {
+    let Some(sent) = thread.signals.positioned.get().filter(|sent| sent.number == info.number) else { return false };
+    thread.signals.positioned.set(None);
     // The kernel may have merged it with another instance.
     *info = sent;
     if control::mode() == Mode::Replay {
         deferred::replay_event(thread, info);
         return true;
     }
-    thread.signals.delivered = thread.signals.delivered.wrapping_add(1);
+    thread.signals.delivered.set(thread.signals.delivered.get().wrapping_add(1));
     deferred::defer_past_next_event(thread);
     siginfo::record_siginfo(thread, info);
     // The sender may be another process, or the signal may report the exit of one.

@@ -6,8 +6,8 @@
 use super::deferred::{self, AtReturn};
 use super::{async_replay, siginfo};
 use crate::gate::replay::replaying_thread;
-use crate::state::control;
 use crate::state::thread::Thread;
+use crate::state::{control, signal_masks};
 use crate::upcalls;
 use relive_sys::linux::signal::Info;
 use relive_trace::control::flag;
@@ -17,7 +17,7 @@ use relive_trace::record::{BUS_ERROR, IN_USER_CODE, Record};
 #[inline]
 pub fn deliver_due() {
     let thread = replaying_thread();
-    if thread.replay.values.position() == Some(thread.replay.events) {
+    if thread.replay.values.position() == Some(thread.replay.events.get()) {
         deliver_recorded(false);
     }
 }
@@ -28,7 +28,7 @@ pub fn deliver_due() {
 #[inline]
 pub fn deliver_before_event() {
     let thread = replaying_thread();
-    if thread.replay.values.position() == Some(thread.replay.events) {
+    if thread.replay.values.position() == Some(thread.replay.events.get()) {
         deliver_recorded(true);
     }
 }
@@ -47,12 +47,12 @@ fn deliver_recorded(before_event: bool) {
         if async_replay::next_snapshot(&thread.replay).is_some_and(|recorded| before_event || recorded < calls) {
             async_replay::give_up(thread);
         }
-        let r = &mut thread.replay;
+        let r = &thread.replay;
         r.skip_hashes();
-        let Some(Record::Signal { number, calls: recorded }) = r.values.at(r.events) else { return };
+        let Some(Record::Signal { number, calls: recorded }) = r.values.at(r.events.get()) else { return };
         // Inside a handler of the same signal the next one has to wait, as it did in the recording.
         let here = before_event || recorded & !IN_USER_CODE == calls || has_passed(recorded, calls);
-        if !here || upcalls::is_signal_blocked(u32::from(number)) {
+        if !here || signal_masks::is_blocked(u32::from(number)) {
             return;
         }
         r.values.advance();
@@ -69,7 +69,7 @@ fn deliver_recorded(before_event: bool) {
 #[inline]
 pub fn deliver_async() {
     let thread = replaying_thread();
-    if thread.replay.values.position() == Some(thread.replay.events) {
+    if thread.replay.values.position() == Some(thread.replay.events.get()) {
         deliver_missed(thread);
         async_replay::arm(thread);
         prepare_fault();
@@ -79,7 +79,7 @@ pub fn deliver_async() {
 /// If the thread's next record is a `SIGBUS` from a mapped file, makes that page fault.
 pub(crate) fn prepare_fault() {
     let thread = replaying_thread();
-    if let Some(Record::Call { number: BUS_ERROR, result, .. }) = thread.replay.values.at(thread.replay.events) {
+    if let Some(Record::Call { number: BUS_ERROR, result, .. }) = thread.replay.values.at(thread.replay.events.get()) {
         upcalls::prepare_fault_past_eof(thread, result as usize);
     }
 }
@@ -89,8 +89,8 @@ pub(crate) fn prepare_fault() {
 #[inline]
 pub(crate) fn deliver_at_return(unblockings: u32) {
     let thread = replaying_thread();
-    if thread.replay.values.position() == Some(thread.replay.events) {
-        let delivered = thread.signals.delivered;
+    if thread.replay.values.position() == Some(thread.replay.events.get()) {
+        let delivered = thread.signals.delivered.get();
         deliver_returning(|signal| signal.is_for(delivered, unblockings));
     }
 }
@@ -99,7 +99,7 @@ pub(crate) fn deliver_at_return(unblockings: u32) {
 #[inline]
 pub(crate) fn deliver_overdue() {
     let r = &replaying_thread().replay;
-    if r.values.at(r.events).and_then(AtReturn::of).is_some() {
+    if r.values.at(r.events.get()).and_then(AtReturn::of).is_some() {
         deliver_returning(|_| true);
     }
 }
@@ -109,16 +109,16 @@ fn deliver_returning(is_due: impl Fn(AtReturn) -> bool) {
     let mut has_run = false;
     loop {
         let thread = replaying_thread();
-        let r = &mut thread.replay;
+        let r = &thread.replay;
         r.skip_hashes();
-        let next = r.values.at(r.events).and_then(AtReturn::of);
-        let Some(signal) = next.filter(|&signal| is_due(signal) && !upcalls::is_signal_blocked(signal.number.into()))
+        let next = r.values.at(r.events.get()).and_then(AtReturn::of);
+        let Some(signal) = next.filter(|&signal| is_due(signal) && !signal_masks::is_blocked(signal.number.into()))
         else {
             break;
         };
         r.values.advance();
         r.skip_hashes();
-        if matches!(r.values.at(r.events), Some(Record::Signal { .. })) {
+        if matches!(r.values.at(r.events.get()), Some(Record::Signal { .. })) {
             r.values.advance();
             deferred::replay(thread, signal.number.into());
             has_run = true;
@@ -133,7 +133,7 @@ fn deliver_returning(is_due: impl Fn(AtReturn) -> bool) {
 /// Like [`deliver_async`], but only sets the breakpoint and runs no handler.
 pub(crate) fn arm_async_breakpoint() {
     let thread = replaying_thread();
-    if thread.replay.values.position() == Some(thread.replay.events) {
+    if thread.replay.values.position() == Some(thread.replay.events.get()) {
         async_replay::arm(thread);
         prepare_fault();
     }
@@ -144,31 +144,31 @@ pub(crate) fn arm_async_breakpoint() {
 #[inline]
 pub fn deliver_before_operation() {
     let thread = replaying_thread();
-    if thread.replay.values.position() == Some(thread.replay.events) {
+    if thread.replay.values.position() == Some(thread.replay.events.get()) {
         deliver_remaining(thread);
     }
 }
 
 #[inline(never)]
-fn deliver_remaining(thread: &mut Thread) {
+fn deliver_remaining(thread: &Thread) {
     loop {
-        let before = thread.replay.events;
+        let before = thread.replay.events.get();
         deliver_recorded(false);
         deliver_missed(thread);
         if async_replay::next_snapshot(&thread.replay).is_some() {
             async_replay::give_up(thread);
-        } else if thread.replay.events == before {
+        } else if thread.replay.events.get() == before {
             return;
         }
     }
 }
 
 #[inline(never)]
-fn deliver_missed(thread: &mut Thread) {
+fn deliver_missed(thread: &Thread) {
     deliver_without_position(thread);
-    if thread.replay.values.position() == Some(thread.replay.events) {
+    if thread.replay.values.position() == Some(thread.replay.events.get()) {
         while let Some(number) = due_async_signal(thread) {
-            if !upcalls::has_signal_handler(number) || upcalls::is_signal_blocked(number) {
+            if !upcalls::has_signal_handler(number) || signal_masks::is_blocked(number) {
                 return;
             }
             thread.replay.values.advance();
@@ -178,11 +178,14 @@ fn deliver_missed(thread: &mut Thread) {
 }
 
 /// In a replay without schedules, runs the handlers that the schedule places between this operation and the next.
-fn deliver_without_position(thread: &mut Thread) {
-    while control::has_flag(flag::WITHOUT_SCHEDULES) && !thread.signals.is_delivering && !thread.malloc.is_inside() {
+fn deliver_without_position(thread: &Thread) {
+    while control::has_flag(flag::WITHOUT_SCHEDULES)
+        && !thread.signals.is_delivering.get()
+        && !thread.malloc.is_inside()
+    {
         thread.replay.skip_hashes();
         let Some(number) = siginfo::next_signal(&thread.replay) else { return };
-        if !upcalls::has_signal_handler(number) || upcalls::is_signal_blocked(number) {
+        if !upcalls::has_signal_handler(number) || signal_masks::is_blocked(number) {
             return;
         }
         deferred::replay(thread, number);
@@ -202,11 +205,11 @@ pub fn is_due(info: &mut Info) -> bool {
 }
 
 #[inline(never)]
-fn due_async_signal(thread: &mut Thread) -> Option<u32> {
+fn due_async_signal(thread: &Thread) -> Option<u32> {
     let calls = thread.calls_so_far();
-    let r = &mut thread.replay;
+    let r = &thread.replay;
     r.skip_hashes();
-    match r.values.at(r.events) {
+    match r.values.at(r.events.get()) {
         Some(Record::Signal { number, calls: recorded })
             if recorded == calls | IN_USER_CODE || has_passed(recorded, calls) =>
         {

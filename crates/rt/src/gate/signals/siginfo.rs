@@ -11,7 +11,7 @@ use relive_trace::record::Record;
 const SIGINFO_BYTES: usize = 48;
 
 /// Records the `siginfo_t` of a handler that is about to run, as the output of an `rt_sigreturn` call.
-pub(super) fn record_siginfo(thread: &mut Thread, info: &Info) {
+pub(super) fn record_siginfo(thread: &Thread, info: &Info) {
     let address = core::ptr::from_ref(info).addr();
     // SAFETY: the range is a prefix of `info`.
     unsafe { writer::append_syscall(thread, RT_SIGRETURN, 0, &|visit| visit(address, SIGINFO_BYTES)) };
@@ -27,7 +27,7 @@ pub(super) fn replay_siginfo(info: &mut Info) {
 
 /// The number of the signal whose `siginfo_t` is the next record.
 pub(super) fn next_signal(replay: &Replay) -> Option<u32> {
-    let Record::Call { number, .. } = replay.values.at(replay.events)? else { return None };
+    let Record::Call { number, .. } = replay.values.at(replay.events.get())? else { return None };
     let signal = replay.values.payload().first_chunk()?;
     (usize::from(number) == RT_SIGRETURN).then(|| u32::from_le_bytes(*signal))
 }

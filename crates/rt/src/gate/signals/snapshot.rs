@@ -62,7 +62,7 @@ pub(super) fn is_unreachable(context: &Context) -> bool {
 
 /// Records a snapshot of the registers in `context` and of the memory reachable from them.
 #[inline(never)]
-pub(super) fn record_snapshot(thread: &mut Thread, context: &Context) {
+pub(super) fn record_snapshot(thread: &Thread, context: &Context) {
     let mapped = syscall::mmap(BUFFER_BYTES, syscall::MAP_PRIVATE_ANONYMOUS, -1, 0);
     if mapped <= 0 {
         return;
@@ -91,7 +91,7 @@ pub(super) fn record_snapshot(thread: &mut Thread, context: &Context) {
 
 /// The address range of the stack that `pointer` lies in, estimated if necessary.
 fn stack_of(thread: &Thread, pointer: u64) -> core::ops::Range<u64> {
-    if let Some(stack) = &thread.stack {
+    if let Some(stack) = &thread.stack.get() {
         let bottom = stack.bottom() as u64;
         let whole = bottom..bottom + stack.size() as u64;
         if whole.contains(&pointer) {

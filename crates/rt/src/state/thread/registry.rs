@@ -3,7 +3,6 @@
 //! Only here does a state pass from one thread to another, always under the registry's lock.
 
 use super::{FORGOTTEN, Thread};
-use crate::upcalls;
 use core::ptr::null_mut;
 use core::sync::atomic::Ordering;
 use relive_sys::linux::syscall;
@@ -12,10 +11,10 @@ use relive_sys::sync::lock::Lock;
 const BUCKETS: usize = 1024;
 
 pub(super) struct Registry {
-    pub(super) buckets: [*mut Thread; BUCKETS],
+    pub(super) buckets: [*const Thread; BUCKETS],
     /// A bit for each non-empty bucket. It speeds up the walk over all threads that a server causes at each request.
     used: [u64; BUCKETS / 64],
-    pub(super) free: *mut Thread,
+    pub(super) free: *const Thread,
     pub(super) unclaimed: u32,
 }
 
@@ -33,43 +32,46 @@ impl Registry {
         Self { buckets: [null_mut(); BUCKETS], used: [0; BUCKETS / 64], free: null_mut(), unclaimed: 0 };
 
     /// The first thread state of each non-empty bucket.
-    pub(super) fn firsts(&self) -> impl Iterator<Item = *mut Thread> {
+    pub(super) fn firsts(&self) -> impl Iterator<Item = *const Thread> {
         self.used.iter().zip(self.buckets.chunks_exact(64)).flat_map(|(&bits, buckets)| {
             let rests = core::iter::successors(Some(bits), |rest| Some(rest & rest.wrapping_sub(1)));
             rests.take_while(|&rest| rest != 0).map(|rest| buckets[rest.trailing_zeros() as usize])
         })
     }
 
-    pub(super) unsafe fn link(&mut self, state: *mut Thread, handle: usize) {
+    pub(super) unsafe fn link(&mut self, state: *const Thread, handle: usize) {
         let index = bucket(handle);
         // SAFETY: the caller guarantees that the state is live and in no list.
-        unsafe { ((*state).handle, (*state).next) = (handle, self.buckets[index]) };
+        unsafe {
+            (*state).handle.set(handle);
+            (*state).next.set(self.buckets[index]);
+        }
         self.buckets[index] = state;
         self.used[index / 64] |= 1 << (index % 64);
     }
 
-    pub(super) unsafe fn unlink(&mut self, state: *mut Thread) {
+    pub(super) unsafe fn unlink(&mut self, state: *const Thread) {
         // SAFETY: the caller guarantees that the state is live; the registry owns the list.
         unsafe {
-            let index = bucket((*state).handle);
+            let index = bucket((*state).handle.get());
             let mut at = &raw mut self.buckets[index];
             while !(*at).is_null() {
                 if *at == state {
-                    *at = (*state).next;
+                    *at = (*state).next.get();
                     self.used[index / 64] &= !(u64::from(self.buckets[index].is_null()) << (index % 64));
                     return;
                 }
-                at = &raw mut (**at).next;
+                at = (**at).next.as_ptr();
             }
         }
     }
 
-    pub(super) unsafe fn put_free(&mut self, state: *mut Thread) {
+    pub(super) unsafe fn put_free(&mut self, state: *const Thread) {
         // SAFETY: the caller guarantees that no other thread uses the state.
         unsafe {
-            upcalls::free_mpi_state(&mut *state);
-            (*state).handle = 0;
-            (*state).next = self.free;
+            (*state).locals.clear();
+            (*state).handle.set(0);
+            (*state).next.set(self.free);
         }
         self.free = state;
     }
@@ -83,12 +85,12 @@ impl Registry {
             while !at.is_null() {
                 // SAFETY: states in the registry are live; a detached thread that has exited no longer uses its state.
                 unsafe {
-                    let next = (*at).next;
-                    if (*at).detached && (*at).tid != 0 && !syscall::thread_exists(pid, (*at).tid) {
+                    let next = (*at).next.get();
+                    if (*at).detached.get() && (*at).tid.get() != 0 && !syscall::thread_exists(pid, (*at).tid.get()) {
                         FORGOTTEN.fetch_max((*at).clock_base(), Ordering::AcqRel);
                         self.unlink(at);
                         self.put_free(at);
-                    } else if (*at).detached {
+                    } else if (*at).detached.get() {
                         left += 1;
                     }
                     at = next;

@@ -4,10 +4,11 @@
 //! a caller further out means something to the user. Unwinding at each event would be too slow. So a site is identified
 //! by a hash of the code addresses near the top of the stack.
 
+use super::LOG;
 use super::append_note;
+use super::thread_log::{RECENT_SITES, RecentSite};
 use crate::state::checked_memory;
 use crate::state::thread::Thread;
-use crate::state::thread_log::{RECENT_SITES, RecentSite};
 use core::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 use core::sync::atomic::{AtomicPtr, AtomicU64, AtomicUsize};
 use relive_eventlog::{Op, Record};
@@ -53,7 +54,7 @@ fn table() -> Option<&'static Table> {
 }
 
 /// Gives the process an empty table, and logs its code mappings.
-pub(super) fn start_process(thread: &mut Thread) {
+pub(super) fn start_process(thread: &Thread) {
     let address = syscall::mmap(size_of::<Table>(), syscall::MAP_PRIVATE_ANONYMOUS, -1, 0);
     TABLE.store(usize::try_from(address).unwrap_or(0) as *mut Table, Release);
     if let Some(table) = table() {
@@ -63,7 +64,7 @@ pub(super) fn start_process(thread: &mut Thread) {
 
 /// The site of the intercepted call that returns to `pc`, or of the system call that the thread is making.
 #[inline]
-pub(super) fn of_call(thread: &mut Thread, pc: usize, op: Op) -> u64 {
+pub(super) fn of_call(thread: &Thread, pc: usize, op: Op) -> u64 {
     let words = if matches!(op, Op::Syscall | Op::FutexWait | Op::FutexWake) { SYSCALL_WORDS } else { CALL_WORDS };
     let Some(left) = runtime_stack::program_stack_pointer() else {
         return of_own_frame(thread, pc, words + OWN_WORDS);
@@ -78,7 +79,7 @@ pub(super) fn of_call(thread: &mut Thread, pc: usize, op: Op) -> u64 {
 
 /// Starts at the runtime's current frame, which the launcher unwinds like any other.
 #[inline(never)]
-fn of_own_frame(thread: &mut Thread, pc: usize, words: usize) -> u64 {
+fn of_own_frame(thread: &Thread, pc: usize, words: usize) -> u64 {
     let mut registers: Registers = [0; 8];
     // SAFETY: the instructions only store registers into the array.
     unsafe {
@@ -93,7 +94,7 @@ fn of_own_frame(thread: &mut Thread, pc: usize, words: usize) -> u64 {
 }
 
 /// The site at which a signal has interrupted the thread.
-pub(super) fn of_context(thread: &mut Thread, context: &Context) -> u64 {
+pub(super) fn of_context(thread: &Thread, context: &Context) -> u64 {
     // The signal of `abort` arrives in the runtime, which has made the system call.
     if is_own_code(context.pc()) && runtime_stack::program_stack_pointer().is_some() {
         return of_call(thread, 0, Op::Syscall);
@@ -118,11 +119,11 @@ unsafe fn stack_word(top: usize, index: usize) -> u64 {
 
 /// Most events repeat a recent site, and checking its few code addresses is cheaper than looking for them again.
 #[inline]
-fn find(thread: &mut Thread, pc: u64, registers: &Registers, words: usize) -> u64 {
+fn find(thread: &Thread, pc: u64, registers: &Registers, words: usize) -> u64 {
     let top = registers[1] as usize & !7;
     let seed = mix(0, pc);
     let position = (mix(seed, top as u64) >> 32) as usize % RECENT_SITES;
-    let recent = thread.log.recent_sites[position];
+    let recent = LOG.of(thread).recent_sites[position].get();
     if recent.top == top && words == CALL_WORDS {
         let (mut hash, mut left) = (seed, recent.code_words);
         while left != 0 {
@@ -145,16 +146,16 @@ fn find(thread: &mut Thread, pc: u64, registers: &Registers, words: usize) -> u6
     }
     let site = table.number(thread, hash | 1, pc, registers);
     if words == CALL_WORDS {
-        thread.log.recent_sites[position] = RecentSite { site, top, code_words, hash };
+        LOG.of(thread).recent_sites[position].set(RecentSite { site, top, code_words, hash });
     }
     site
 }
 
 /// How many of the `wanted` words at `top` certainly belong to the stack. The memory above a stack may be readable now,
 /// and become another thread's guard page at any moment.
-fn readable_words(thread: &mut Thread, top: usize, wanted: usize) -> usize {
+fn readable_words(thread: &Thread, top: usize, wanted: usize) -> usize {
     const STEP_BYTES_MAX: usize = 16 << 20;
-    let (own, page) = (&mut thread.log.own_stack, top / PAGE * PAGE);
+    let (own, page) = (&mut LOG.of(thread).own_stack.borrow_mut(), top / PAGE * PAGE);
     let is_readable = |page| checked_memory::read(page, &mut [0]);
     // A guard page separates the stack of a coroutine or a signal handler from the thread's own.
     if page < own.start && own.start - page <= STEP_BYTES_MAX && (page..own.start).step_by(PAGE).all(is_readable) {
@@ -194,7 +195,7 @@ impl Table {
     }
 
     /// The number of the site with this hash, which is not 0. Logs the site if it is new.
-    fn number(&self, thread: &mut Thread, hash: u64, pc: u64, registers: &Registers) -> u64 {
+    fn number(&self, thread: &Thread, hash: u64, pc: u64, registers: &Registers) -> u64 {
         let mut slot = (hash >> 32) as usize % SLOTS;
         loop {
             match self.hashes[slot].load(Relaxed) {
@@ -212,7 +213,7 @@ impl Table {
 
     #[cold]
     #[inline(never)]
-    fn log_site(&self, thread: &mut Thread, site: u64, pc: u64, registers: &Registers) {
+    fn log_site(&self, thread: &Thread, site: u64, pc: u64, registers: &Registers) {
         // The program may have loaded a library. Its addresses can be anywhere on the stack, so look again now and then.
         if (self.sites.fetch_add(1, Relaxed) + 1).is_power_of_two() || pc != 0 && !self.is_code(pc) {
             self.log_new_modules(thread);
@@ -228,7 +229,7 @@ impl Table {
 
     /// Two threads may both log a mapping, which does no harm.
     #[inline(never)]
-    fn log_new_modules(&self, thread: &mut Thread) {
+    fn log_new_modules(&self, thread: &Thread) {
         maps::each_file_of_code(|range, offset, path| {
             let (start, end) = (range.start as u64, range.end as u64);
             if self.is_code(start) {

@@ -4,8 +4,8 @@
 //! runs while the thread is preempted. So short intervals use the counter, and one that is long enough to hide a
 //! context switch is checked against the CPU clock.
 
+use super::thread_log::Stopwatch;
 use crate::state::control;
-use crate::state::thread_log::Stopwatch;
 use relive_eventlog::ticks;
 use relive_patch::nondet::tsc_trap;
 use relive_sys::linux::clock;
@@ -21,51 +21,51 @@ const CHECK_TICKS: u64 = 8 * LONG_TICKS;
 impl Stopwatch {
     /// Stops counting, and returns the current time.
     #[inline]
-    pub(crate) fn pause(&mut self) -> u64 {
+    pub(crate) fn pause(&self) -> u64 {
         self.lap(false)
     }
 
     /// Counts the time from now on.
     #[inline]
-    pub(crate) fn resume(&mut self) {
+    pub(crate) fn resume(&self) {
         self.lap(true);
     }
 
     /// Replaces the time run and the time blocked, and returns the old values.
-    pub(crate) fn exchange(&mut self, (work, blocked): (u64, u64)) -> (u64, u64) {
-        (core::mem::replace(&mut self.work, work), core::mem::replace(&mut self.blocked, blocked))
+    pub(crate) fn exchange(&self, (work, blocked): (u64, u64)) -> (u64, u64) {
+        (self.work.replace(work), self.blocked.replace(blocked))
     }
 
     #[inline]
-    fn lap(&mut self, will_run: bool) -> u64 {
-        let now = tsc_trap::without_trap(ticks).max(self.since);
-        let elapsed = now - self.since;
-        let used = if elapsed > LONG_TICKS || now - self.checked_at > CHECK_TICKS { self.check(now) } else { elapsed };
-        if self.is_running {
-            self.work += used;
+    fn lap(&self, will_run: bool) -> u64 {
+        let now = tsc_trap::without_trap(ticks).max(self.since.get());
+        let elapsed = now - self.since.get();
+        let used =
+            if elapsed > LONG_TICKS || now - self.checked_at.get() > CHECK_TICKS { self.check(now) } else { elapsed };
+        if self.is_running.get() {
+            self.work.set(self.work.get() + used);
         }
-        (self.since, self.is_running) = (now, will_run);
+        self.since.set(now);
+        self.is_running.set(will_run);
         now
     }
 
     /// The CPU time of the interval that ends `now`.
     #[cold]
-    fn check(&mut self, now: u64) -> u64 {
+    fn check(&self, now: u64) -> u64 {
         let cpu_time =
             (u128::from(clock::thread_cpu_ns()) * u128::from(super::file().ticks_per_ms()) / 1_000_000) as u64;
-        let (elapsed, earlier) = (now - self.since, self.since - self.checked_at);
-        let measured = cpu_time.saturating_sub(self.cpu_time).saturating_sub(earlier);
+        let (elapsed, earlier) = (now - self.since.get(), self.since.get() - self.checked_at.get());
+        let measured = cpu_time.saturating_sub(self.cpu_time.get()).saturating_sub(earlier);
         let used = if elapsed > LONG_TICKS { measured.min(elapsed) } else { elapsed };
-        (self.checked_at, self.cpu_time) = (now, cpu_time);
+        self.checked_at.set(now);
+        self.cpu_time.set(cpu_time);
         // Without recorded inputs the program's system calls are real and not intercepted. A voluntary context switch
         // distinguishes a sleep in one of them from a preemption.
         if !control::has_flag(flag::ENVIRONMENT) {
             let switches = voluntary_switches();
-            if core::mem::replace(&mut self.switches, switches) != switches
-                && self.is_running
-                && elapsed - used > LONG_TICKS
-            {
-                self.blocked += elapsed - used;
+            if self.switches.replace(switches) != switches && self.is_running.get() && elapsed - used > LONG_TICKS {
+                self.blocked.set(self.blocked.get() + (elapsed - used));
             }
         }
         used

@@ -3,6 +3,7 @@
 //! A replay answers them from the trace, so it neither sleeps nor waits for a device. Where the arguments say how long
 //! the recording slept, the record has that time.
 
+use super::LOG;
 use super::{Object, flag, log_completion, log_request, logging_thread, named};
 use crate::state::checked_memory;
 use crate::state::thread::Thread;
@@ -34,8 +35,11 @@ pub(crate) struct Requested {
 #[inline]
 pub(crate) fn begin(number: usize, arguments: &[usize; 6]) -> Option<Requested> {
     let thread = logging_thread()?;
-    let is_part =
-        thread.log.requested.is_some_and(|(op, _)| !matches!(op, Op::Syscall | Op::ChildSyscall | Op::FutexWait));
+    let is_part = LOG
+        .of(thread)
+        .requested
+        .get()
+        .is_some_and(|(op, _)| !matches!(op, Op::Syscall | Op::ChildSyscall | Op::FutexWait));
     let is_slight = matches!(number, CLOCK_GETTIME | CLOCK_GETRES | GETTIMEOFDAY | TIME | GETCPU | SCHED_YIELD);
     // These do not return, and the end of a thread or an image has a record of its own.
     if is_part || is_slight || matches!(number, EXIT | EXIT_GROUP | EXECVE | EXECVEAT) {
@@ -45,7 +49,7 @@ pub(crate) fn begin(number: usize, arguments: &[usize; 6]) -> Option<Requested> 
 }
 
 #[inline(never)]
-fn request(thread: &mut Thread, number: usize, arguments: &[usize; 6]) -> Option<Requested> {
+fn request(thread: &Thread, number: usize, arguments: &[usize; 6]) -> Option<Requested> {
     let (word, timeout) = (Object::private(arguments[0]), timeout(thread, number, arguments));
     let record = match (number, arguments[1] & FUTEX_COMMAND) {
         // A woken thread may log its wait before this call returns.
@@ -58,13 +62,13 @@ fn request(thread: &mut Thread, number: usize, arguments: &[usize; 6]) -> Option
             word.record(Op::FutexWait, if has_changed || arguments[3] != 0 { flag::MAY_FAIL } else { 0 })
         }
         _ => {
-            let op = if thread.vfork.is_some() { Op::ChildSyscall } else { Op::Syscall };
+            let op = if thread.vfork.is_running() { Op::ChildSyscall } else { Op::Syscall };
             Record { object: number as u64, key: arguments[0] as u64, ..Record::new(op) }
         }
     };
     log_request(thread, record, 0);
     if record.op != Op::FutexWait {
-        thread.log.stopwatch.resume();
+        LOG.of(thread).stopwatch.resume();
     }
     Some(Requested { op: record.op, timeout })
 }
@@ -77,10 +81,10 @@ fn request(thread: &mut Thread, number: usize, arguments: &[usize; 6]) -> Option
 pub(crate) unsafe fn end(requested: Option<Requested>, number: usize, arguments: &[usize; 6], result: isize) {
     let Some(thread) = logging_thread() else { return };
     match (number, result) {
-        (CLOCK_GETTIME, 0) => thread.log.last_clock_read = duration(arguments[1], 1),
-        (GETTIMEOFDAY, 0) => thread.log.last_clock_read = duration(arguments[0], 1000),
+        (CLOCK_GETTIME, 0) => LOG.of(thread).last_clock_read.set(duration(arguments[1], 1)),
+        (GETTIMEOFDAY, 0) => LOG.of(thread).last_clock_read.set(duration(arguments[0], 1000)),
         // SAFETY: the kernel has read the name in the recording.
-        (PRCTL, 0) if arguments[0] == PR_SET_NAME => unsafe { named(thread.index, arguments[1]) },
+        (PRCTL, 0) if arguments[0] == PR_SET_NAME => unsafe { named(thread.index.get(), arguments[1]) },
         _ => {}
     }
     if let Some(requested) = requested {
@@ -89,7 +93,7 @@ pub(crate) unsafe fn end(requested: Option<Requested>, number: usize, arguments:
 }
 
 #[inline(never)]
-fn complete(thread: &mut Thread, &Requested { op, timeout }: &Requested, number: usize, a: &[usize; 6], result: isize) {
+fn complete(thread: &Thread, &Requested { op, timeout }: &Requested, number: usize, a: &[usize; 6], result: isize) {
     const SI_PID_OFFSET: usize = 16;
     let call = Record { object: number as u64, key: a[0] as u64, detail: result as u64, ..Record::new(op) };
     let record = match (op, number, result) {
@@ -129,7 +133,7 @@ fn timeout(thread: &Thread, number: usize, a: &[usize; 6]) -> u64 {
 /// evidently of another clock.
 pub(super) fn until(thread: &Thread, deadline: usize) -> u64 {
     const DAY: u64 = 86_400 * NANOSECONDS;
-    let last = Some(thread.log.last_clock_read).filter(|&last| last != 0);
+    let last = Some(LOG.of(thread).last_clock_read.get()).filter(|&last| last != 0);
     last.and_then(|last| duration(deadline, 1).checked_sub(last)).filter(|&left| left < DAY).unwrap_or(0)
 }
 

@@ -303,7 +303,7 @@ impl Detector {
                 None
             }
             Edge::Arrive => {
-                let parties = thread::current().parties;
+                let parties = thread::current().parties.get();
                 clocks.arrive(me, key, (parties != 0).then_some(parties));
                 None
             }

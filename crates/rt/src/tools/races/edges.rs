@@ -70,7 +70,7 @@ pub(super) fn of(kind: Kind, cell: Option<&ObjectClock>) -> Edge {
             // The locks that libc takes for its own state guarantee nothing to the program.
             Some(cell) if is_internal(cell) => Edge::Nothing,
             // Descriptors, files, semaphores and queues: the sender releases and the receiver acquires.
-            Some(_) => match thread::current_if_known().and_then(|thread| thread.sync_direction) {
+            Some(_) => match thread::current_if_known().and_then(|thread| thread.sync_direction.get()) {
                 Some(SyncDirection::Release | SyncDirection::ReleaseTo(_)) => Edge::Release,
                 Some(SyncDirection::Acquire | SyncDirection::AcquireObserved) => Edge::Acquire,
                 Some(SyncDirection::Outward) => Edge::Flush,

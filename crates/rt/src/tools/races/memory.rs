@@ -28,7 +28,7 @@ impl Host for ProcessHost {
     }
 
     fn thread(&self) -> u32 {
-        crate::state::thread::current().index
+        crate::state::thread::current().index.get()
     }
 
     fn pause(&self, times: u32) {

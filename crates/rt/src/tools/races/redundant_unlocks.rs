@@ -13,36 +13,38 @@
 
 use super::release_epoch;
 use crate::state::object_clock::ObjectClock;
+use crate::state::thread::Local;
 use crate::state::{control, thread};
+use core::cell::{Cell, RefCell};
 use relive_race::{Clock, Epoch};
 use relive_trace::edge_sources::Sources;
 
 /// A thread's state for skipping redundant unlocks.
 #[derive(Debug)]
-pub(crate) struct RedundantUnlocks {
+struct RedundantUnlocks {
     /// The thread's current segment, or `None` if it must enter the detector to find out.
-    segment: Option<Epoch>,
-    sources: Option<Sources<'static>>,
+    segment: Cell<Option<Epoch>>,
+    sources: RefCell<Sources<'static>>,
 }
 
-impl RedundantUnlocks {
-    /// The state of a new thread.
-    pub(crate) const INITIAL: Self = Self { segment: None, sources: None };
-}
+static STATE: Local<RedundantUnlocks> = Local::new(|thread| {
+    let plan = control::plan();
+    let sources = Sources::new(plan.edge_sources(plan.thread(thread.index.get())));
+    RedundantUnlocks { segment: Cell::new(None), sources: RefCell::new(sources) }
+});
 
 /// Skips the calling thread's unlock of this mutex if it is redundant. Returns false if the detector must handle it.
 #[inline(always)]
 pub(super) fn try_skip(cell: &ObjectClock) -> bool {
     let Some(thread) = thread::current_if_known() else { return false };
-    let RedundantUnlocks { segment: Some(segment), sources: Some(sources) } = &mut thread.redundant_unlocks else {
-        return false;
-    };
+    let Some(state) = STATE.existing(thread) else { return false };
+    let Some(segment) = state.segment.get() else { return false };
     // A thread that happens after this segment must also happen after all earlier releases of the mutex.
-    let skips = !sources.has(thread.replay.events())
+    let skips = !state.sources.borrow_mut().has(thread.replay.events())
         && !release_epoch::was_waited_with(cell)
         && release_epoch::adds_no_edge(cell);
     if skips {
-        release_epoch::unlock_skipped(cell, *segment);
+        release_epoch::unlock_skipped(cell, segment);
     }
     skips
 }
@@ -50,23 +52,20 @@ pub(super) fn try_skip(cell: &ObjectClock) -> bool {
 /// Notes that the calling thread stays in `segment` until it next enters the detector.
 #[inline(always)]
 pub(super) fn set_segment(segment: Epoch) {
-    let thread = thread::current();
-    thread.redundant_unlocks.segment = Some(segment);
-    if thread.redundant_unlocks.sources.is_none() {
-        let plan = control::plan();
-        thread.redundant_unlocks.sources = Some(Sources::new(plan.edge_sources(plan.thread(thread.index))));
-    }
+    STATE.of(thread::current()).segment.set(Some(segment));
 }
 
 /// Forgets the calling thread's segment, which may be about to end.
 #[inline(always)]
 pub(super) fn clear_segment() {
-    thread::current().redundant_unlocks.segment = None;
+    if let Some(state) = STATE.existing(thread::current()) {
+        state.segment.set(None);
+    }
 }
 
 /// Resets the state in a fork child, where the thread has a new identity.
 pub(super) fn forked() {
-    thread::current().redundant_unlocks = RedundantUnlocks::INITIAL;
+    STATE.abandon(thread::current());
 }
 
 /// True if the object's last unlock was skipped and the segment with `clock` needed its edge.

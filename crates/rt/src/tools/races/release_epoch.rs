@@ -11,7 +11,9 @@
 
 use super::Pass;
 use crate::state::object_clock::ObjectClock;
+use crate::state::thread::Local;
 use crate::state::{control, thread};
+use core::cell::Cell;
 use core::sync::atomic::AtomicBool;
 use core::sync::atomic::Ordering::Relaxed;
 use relive_race::{Clock, Epoch};
@@ -19,8 +21,7 @@ use relive_trace::control::flag;
 
 /// A small cache of the thread's vector clock: pairs of a thread number and a lower bound on that thread's component.
 /// The cache is direct-mapped by thread number modulo [`CACHE_SLOTS`].
-#[derive(Debug)]
-pub(crate) struct ClockCache([(u32, u64); CACHE_SLOTS]);
+static HAPPENS_AFTER: Local<[Cell<(u32, u64)>; CACHE_SLOTS]> = Local::new(|_| [const { Cell::new((u32::MAX, 0)) }; _]);
 
 const CACHE_SLOTS: usize = 16;
 
@@ -29,11 +30,6 @@ const CACHE_SLOTS: usize = 16;
 const SKIPPED: u64 = Epoch::SPARE[0];
 /// Flag, with or without an epoch: some thread has waited on a condition variable with this mutex.
 const WAITED: u64 = Epoch::SPARE[1];
-
-impl ClockCache {
-    /// The empty cache of a new thread.
-    pub(crate) const EMPTY: Self = Self([(u32::MAX, 0); CACHE_SLOTS]);
-}
 
 /// True if threads may use the cached epochs to skip acquires.
 static ON: AtomicBool = AtomicBool::new(false);
@@ -53,9 +49,9 @@ pub(super) fn end() {
 #[inline(always)]
 pub(super) fn adds_no_edge(cell: &ObjectClock) -> bool {
     let (Some(last), Some(thread)) = (last(cell), thread::current_if_known()) else { return false };
-    let known = thread.happens_after.0[last.thread() as usize % CACHE_SLOTS];
+    let known = HAPPENS_AFTER.of(thread)[last.thread() as usize % CACHE_SLOTS].get();
     // The last owner of a mutex is hard to predict, so avoid a separate branch on it.
-    (last.thread() == thread.index) | (known.0 == last.thread()) & (last.time() <= known.1)
+    (last.thread() == thread.index.get()) | (known.0 == last.thread()) & (last.time() <= known.1)
 }
 
 /// The epoch of the object's last release, if that release covers all earlier ones.
@@ -99,7 +95,9 @@ pub(super) fn begin(pass: Pass) {
 /// Caches the component for `other` of the calling thread's `clock`.
 #[inline]
 pub(super) fn cache_component(clock: &Clock, other: u32) {
-    thread::current().happens_after.0[other as usize % CACHE_SLOTS] = (other, clock.time_of(other));
+    if let Some(cache) = HAPPENS_AFTER.existing(thread::current()) {
+        cache[other as usize % CACHE_SLOTS].set((other, clock.time_of(other)));
+    }
 }
 
 /// Records a release. `known` is its epoch, if the object is private to the process and this release covers all earlier
@@ -113,5 +111,5 @@ pub(super) fn released(cell: &ObjectClock, known: Option<Epoch>) {
 
 /// Clears the cache in a fork child, where all clocks restart.
 pub(super) fn forked() {
-    thread::current().happens_after = ClockCache::EMPTY;
+    HAPPENS_AFTER.abandon(thread::current());
 }

@@ -27,13 +27,13 @@ pub(crate) struct Access {
 /// Reports that the calling thread is about to access watched bytes. Runs natively.
 pub(crate) fn access(access: &Access) -> Later {
     let thread = thread::current_if_known().filter(|thread| is_on() && !thread.malloc.is_inside());
-    thread.map_or(Later::Report, |thread| Detector::get().access(thread.index, access))
+    thread.map_or(Later::Report, |thread| Detector::get().access(thread.index.get(), access))
 }
 
 /// Reports that the calling thread has reached a hooked instruction. Runs natively.
 pub(crate) fn hook(context: &Context) {
     if is_on() && thread::current_if_known().is_some() {
-        Detector::get().hook(thread::current().index, &hooks::Call::new(context));
+        Detector::get().hook(thread::current().index.get(), &hooks::Call::new(context));
     }
 }
 
@@ -59,7 +59,7 @@ pub(crate) trait AccessLog {
 /// Drains the calling thread's log, which is full.
 pub(crate) fn log_full(segment: &mut impl AccessLog) {
     if is_on() && thread::current_if_known().is_some() {
-        Detector::get().log_full(thread::current().index, segment);
+        Detector::get().log_full(thread::current().index.get(), segment);
     }
 }
 
@@ -102,7 +102,7 @@ pub(crate) fn around_fork(fork: &mut dyn FnMut()) {
     if is_on()
         && let Some(thread) = thread::current_if_known()
     {
-        Detector::get().around_fork(thread.index, fork);
+        Detector::get().around_fork(thread.index.get(), fork);
     } else {
         fork();
     }
@@ -112,7 +112,7 @@ pub(crate) fn around_fork(fork: &mut dyn FnMut()) {
 pub(crate) fn process_ends() {
     // Ignore a child that shares our memory and ends on its way to `execve`.
     if is_on() && thread::current_if_known().is_some() && syscall::getpid() == control::pid() {
-        Detector::get().process_ends(thread::current().index);
+        Detector::get().process_ends(thread::current().index.get());
     }
 }
 
@@ -121,7 +121,7 @@ pub(crate) fn process_ends() {
 pub(crate) fn process_dies() {
     // Ignore the death of a child that shares our memory.
     if is_on() && thread::current_if_known().is_some() && syscall::getpid() == control::pid() {
-        let me = thread::current().index;
+        let me = thread::current().index.get();
         fatal_signal::wait_for_other_threads(me);
         Detector::get().process_ends(me);
     }
@@ -130,6 +130,6 @@ pub(crate) fn process_dies() {
 /// Reports that the calling thread is exiting. Runs natively, at its last system call.
 pub(crate) fn thread_ends() {
     if is_on() && thread::current_if_known().is_some() {
-        Detector::get().ends(thread::current().index);
+        Detector::get().ends(thread::current().index.get());
     }
 }

@@ -38,8 +38,8 @@ static WAS_USED: AtomicBool = AtomicBool::new(false);
 
 /// In a replay: makes `page` fault, because that is what the thread did next in the recording.
 #[cold]
-pub(crate) fn prepare(thread: &mut Thread, page: usize) {
-    if thread.signals.bus_page != 0 {
+pub(crate) fn prepare(thread: &Thread, page: usize) {
+    if thread.signals.bus_page.get() != 0 {
         return;
     }
     WAS_USED.store(true, Ordering::SeqCst);
@@ -53,7 +53,7 @@ pub(crate) fn prepare(thread: &mut Thread, page: usize) {
     } else {
         return;
     }
-    thread.signals.bus_page = page;
+    thread.signals.bus_page.set(page);
 }
 
 /// Puts an empty file at `page`, and returns where the page's mapping went.
@@ -94,7 +94,7 @@ pub(super) fn faulted(info: &Info, context: &Context, is_handled: bool) -> bool 
     let page = info.address() & !(PAGE - 1);
     let Some(thread) = thread::current_if_known().filter(|_| info.code == BUS_ADRERR) else { return true };
     match control::mode() {
-        Mode::Record if !is_own_code(context.pc()) && !thread.passthrough && !opaque::is_on() => {
+        Mode::Record if !is_own_code(context.pc()) && !thread.passthrough.get() && !opaque::is_on() => {
             // SAFETY: the record has no data.
             unsafe { writer::append_syscall(thread, BUS_ERROR.into(), page as isize, &|_| {}) };
             true
@@ -104,16 +104,16 @@ pub(super) fn faulted(info: &Info, context: &Context, is_handled: bool) -> bool 
     }
 }
 
-fn replay_fault(thread: &mut Thread, page: usize, is_handled: bool) -> bool {
+fn replay_fault(thread: &Thread, page: usize, is_handled: bool) -> bool {
     let mut replaced = REPLACED.lock();
     let Some(entry) = replaced.iter_mut().find(|entry| entry.threads > 0 && entry.page == page) else { return true };
-    if thread.signals.bus_page != page {
+    if thread.signals.bus_page.get() != page {
         // This thread used the page before the file shrank. It waits until the other thread has had its fault.
         drop(replaced);
         syscall::sched_yield();
         return false;
     }
-    thread.signals.bus_page = 0;
+    thread.signals.bus_page.set(0);
     // For the default action the instruction must fault once more.
     if is_handled {
         entry.threads -= 1;

@@ -27,7 +27,7 @@ pub struct Arenas(u32);
 
 /// Whether the thread's calls are events.
 #[inline]
-pub(super) fn are_ordered(thread: &mut Thread) -> bool {
+pub(super) fn are_ordered(thread: &Thread) -> bool {
     lifecycle::init_fork_child(thread);
     schedule::has_had_threads() && control::mode() != Mode::Off
 }
@@ -124,7 +124,7 @@ impl Arenas {
             replay::enter_independent(Kind::LibcCall, pc);
         }
         // No signal handler may run from here on.
-        thread::current().malloc.inside = Some(Self::NONE);
+        thread::current().malloc.inside.set(Some(Self::NONE));
         // The previous call has taken its event, but may still be running.
         for arena in self.each() {
             core::mem::forget(arena.lock.lock());

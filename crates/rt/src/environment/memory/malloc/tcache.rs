@@ -62,7 +62,7 @@ unsafe fn bin_of(block: *const u8) -> Option<usize> {
 }
 
 /// One thread's cache.
-#[derive(Debug)]
+#[derive(Clone, Copy, Debug)]
 pub struct Tcache {
     counters: *mut u16,
     heads: *mut *mut Entry,

@@ -4,6 +4,7 @@ use crate::environment::mpi::divergence::{self, Described};
 use crate::environment::mpi::lifecycle::{self, Hold};
 use crate::environment::mpi::turn_slot;
 use crate::state::control;
+use core::cell::{Cell, RefCell};
 use core::fmt::Display;
 use core::sync::atomic::Ordering;
 use relive_trace::control::rank::option;
@@ -16,14 +17,16 @@ use relive_trace::mpi::{Head, Signature};
 #[derive(Debug)]
 pub(super) struct Reader {
     pub(super) recorded: Prepared<'static>,
+    /// A copy from which the outcomes of receives are consumed.
+    pub(super) receives: RefCell<Prepared<'static>>,
     /// Finds the entries that are taken in the order in which they were written.
-    in_order: Decoder<'static>,
+    in_order: RefCell<Decoder<'static>>,
     /// The next of those, if it has been decoded.
-    ahead: Option<Entry<'static>>,
+    ahead: Cell<Option<Entry<'static>>>,
     /// Finds the runs of failed tests, each of which is written only when it ends.
-    runs: Decoder<'static>,
+    runs: RefCell<Decoder<'static>>,
     /// The next run: how many tests succeed before it, and how many failures are left.
-    run: (u64, u64),
+    run: Cell<(u64, u64)>,
     /// The thread ended by itself in the recording, so its log holds all of its calls.
     is_complete: bool,
 }
@@ -43,46 +46,54 @@ impl Reader {
             thread.finished != 0 || matches!(process.end, end::EXITED | end::EXECUTED) && process.exit_thread == index
         });
         let entries = Decoder::new(recorded.entries);
-        let mut reader =
-            Self { recorded, in_order: entries.clone(), ahead: None, runs: entries, run: (0, 0), is_complete };
+        let reader = Self {
+            receives: RefCell::new(recorded.clone()),
+            recorded,
+            in_order: RefCell::new(entries.clone()),
+            ahead: Cell::new(None),
+            runs: RefCell::new(entries),
+            run: Cell::new((0, 0)),
+            is_complete,
+        };
         reader.find_run(0);
         reader
     }
 
-    pub(super) fn next_in_order(&mut self) -> Option<Entry<'static>> {
+    pub(super) fn next_in_order(&self) -> Option<Entry<'static>> {
         let is_wanted =
             |entry: &Entry<'_>| !matches!(entry, Entry::Number { series: CYCLES, .. }) && is_in_order(entry);
-        self.ahead.take().filter(is_wanted).or_else(|| self.in_order.find(is_wanted))
+        self.ahead.take().filter(is_wanted).or_else(|| self.in_order.borrow_mut().find(is_wanted))
     }
 
     /// Takes the next entry if it is a value of the time stamp counter.
-    pub(super) fn next_cycles(&mut self) -> Option<i64> {
-        let next = self.ahead.take().or_else(|| self.in_order.find(is_in_order));
+    pub(super) fn next_cycles(&self) -> Option<i64> {
+        let next = self.ahead.take().or_else(|| self.in_order.borrow_mut().find(is_in_order));
         if let Some(Entry::Number { series: CYCLES, value }) = next {
             return Some(value);
         }
-        self.ahead = next;
+        self.ahead.set(next);
         None
     }
 
     /// Finds the next run, after `failed` failures in all.
-    fn find_run(&mut self, failed: u64) {
+    fn find_run(&self, failed: u64) {
         let head = &self.recorded.head;
         let stored = self
             .runs
+            .borrow_mut()
             .find_map(|it| if let Entry::Failed { passed, count } = it { Some((passed, count)) } else { None });
-        self.run = stored.unwrap_or((head.tests_passed, head.tests_failed.saturating_sub(failed)));
+        self.run.set(stored.unwrap_or((head.tests_passed, head.tests_failed.saturating_sub(failed))));
     }
 
     #[inline]
     pub(super) fn has_failure(&self, live: &Head) -> bool {
-        self.run.0 == live.tests_passed && self.run.1 > 0
+        self.run.get().0 == live.tests_passed && self.run.get().1 > 0
     }
 
     #[inline]
-    pub(super) fn take_failure(&mut self, live: &Head) {
-        self.run.1 -= 1;
-        if self.run.1 == 0 {
+    pub(super) fn take_failure(&self, live: &Head) {
+        self.run.update(|(passed, count)| (passed, count - 1));
+        if self.run.get().1 == 0 {
             self.find_run(live.tests_failed);
         }
         if let Some(slot) = turn_slot() {
@@ -114,7 +125,7 @@ impl Reader {
 
     /// Checks the call that `live` has just counted. The call with the number `verified` was checked before.
     #[inline]
-    pub(super) fn check_call(&mut self, live: &Head, call: Signature, is_due: bool, verified: u64, pc: usize) {
+    pub(super) fn check_call(&self, live: &Head, call: Signature, is_due: bool, verified: u64, pc: usize) {
         let (number, last) = (live.started.calls, self.recorded.head.started);
         if number > last.calls {
             self.past_the_end(&Described(call), pc);
@@ -146,7 +157,7 @@ impl Reader {
 
     /// Checks the data after the call that `live` has just counted, and returns whether that was the last call.
     #[inline]
-    pub(super) fn check_data(&mut self, live: &Head, checked_after: Option<u64>, verified: u64, pc: usize) -> bool {
+    pub(super) fn check_data(&self, live: &Head, checked_after: Option<u64>, verified: u64, pc: usize) -> bool {
         let recorded = self.recorded.head;
         if live.finished.calls > recorded.finished.calls {
             lifecycle::park(pc);

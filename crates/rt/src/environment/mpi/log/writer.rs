@@ -3,6 +3,7 @@
 use crate::state::thread;
 use crate::stream::{chunk, limit};
 use core::arch::x86_64::{__m128i, _mm_set_epi64x};
+use core::cell::{Cell, RefCell};
 use core::ptr::null_mut;
 use core::sync::atomic::{Ordering, compiler_fence};
 use relive_trace::layout::{CHUNK_HEADER_BYTES, CHUNK_SIZES, ChunkHeader, MPI_LOG, NONE};
@@ -12,11 +13,11 @@ use relive_trace::mpi::{Counter, HEAD_BYTES, Head};
 /// The writing end of a log. Both pointers are null once the recording has stopped.
 #[derive(Debug)]
 pub(super) struct Writer {
-    head: *mut Head,
-    chunk: *mut ChunkHeader,
-    context: Context,
+    head: Cell<*mut Head>,
+    chunk: Cell<*mut ChunkHeader>,
+    context: RefCell<Context>,
     /// Failed tests that entries account for.
-    failures_stored: u64,
+    failures_stored: Cell<u64>,
 }
 
 fn allocate(thread: u32, sequence: u32, used: u32) -> *mut ChunkHeader {
@@ -63,24 +64,30 @@ impl Writer {
         let is_recorded = crate::stream::writer::is_recorded(thread::current());
         let chunk = if is_recorded { allocate(thread, 0, HEAD_BYTES as u32) } else { null_mut() };
         let head = if chunk.is_null() { null_mut() } else { payload(chunk).cast() };
-        Self { head, chunk, context: Context::START, failures_stored: 0 }
+        Self {
+            head: Cell::new(head),
+            chunk: Cell::new(chunk),
+            context: RefCell::new(Context::START),
+            failures_stored: Cell::new(0),
+        }
     }
 
-    pub(super) fn stop(&mut self) {
-        (self.head, self.chunk) = (null_mut(), null_mut());
+    pub(super) fn stop(&self) {
+        self.head.set(null_mut());
+        self.chunk.set(null_mut());
     }
 
     #[inline]
-    pub(super) fn update(&mut self, change: impl FnOnce(&mut Head)) {
+    pub(super) fn update(&self, change: impl FnOnce(&mut Head)) {
         // SAFETY: null, or the head in this thread's first chunk, which stays mapped.
-        if let Some(head) = unsafe { self.head.as_mut() } {
+        if let Some(head) = unsafe { self.head.get().as_mut() } {
             change(head);
             compiler_fence(Ordering::SeqCst);
         }
     }
 
     #[inline]
-    pub(super) fn started(&mut self, counter: Counter) {
+    pub(super) fn started(&self, counter: Counter) {
         if limit::is_reached() {
             self.stop();
         }
@@ -92,7 +99,7 @@ impl Writer {
     }
 
     #[inline]
-    pub(super) fn finished(&mut self, counter: Counter) {
+    pub(super) fn finished(&self, counter: Counter) {
         // SAFETY: a counter of the mapped head.
         self.update(|head| unsafe { publish(&raw mut head.finished, counter) });
     }
@@ -100,8 +107,8 @@ impl Writer {
     /// A test succeeds: stores the run of failures before it. The length of a run that is still open follows from the
     /// head.
     #[inline]
-    pub(super) fn close_run(&mut self, live: &Head) {
-        let count = live.tests_failed - core::mem::replace(&mut self.failures_stored, live.tests_failed);
+    pub(super) fn close_run(&self, live: &Head) {
+        let count = live.tests_failed - self.failures_stored.replace(live.tests_failed);
         if count > 0 {
             self.append(&Entry::Failed { passed: live.tests_passed, count });
         }
@@ -109,17 +116,22 @@ impl Writer {
     }
 
     #[inline]
-    pub(super) fn append(&mut self, entry: &Entry<'_>) {
+    pub(super) fn append(&self, entry: &Entry<'_>) {
         // SAFETY: null, or this thread's live chunk, which no other thread writes. It has room for the longest entry.
         unsafe {
-            if self.chunk.as_ref().is_some_and(|it| it.used + ENTRY_BYTES_MAX as u32 > it.size - CHUNK_HEADER_BYTES) {
+            if self
+                .chunk
+                .get()
+                .as_ref()
+                .is_some_and(|it| it.used + ENTRY_BYTES_MAX as u32 > it.size - CHUNK_HEADER_BYTES)
+            {
                 self.next_chunk();
             }
-            if !self.chunk.is_null() {
-                let room = &mut *payload(self.chunk).add((*self.chunk).used as usize).cast();
-                let bytes = self.context.encode(entry, room);
+            if !self.chunk.get().is_null() {
+                let room = &mut *payload(self.chunk.get()).add((*self.chunk.get()).used as usize).cast();
+                let bytes = self.context.borrow_mut().encode(entry, room);
                 compiler_fence(Ordering::SeqCst);
-                (*self.chunk).used += bytes as u32;
+                (*self.chunk.get()).used += bytes as u32;
             }
         }
     }
@@ -127,18 +139,18 @@ impl Writer {
     /// The last eight bytes that were appended, which stay mapped; `None` if the recording has stopped.
     pub(super) fn last_word(&self) -> Option<*mut u64> {
         // SAFETY: null, or this thread's live chunk.
-        let used = unsafe { self.chunk.as_ref() }?.used as usize;
-        Some(payload(self.chunk).wrapping_add(used - size_of::<u64>()).cast())
+        let used = unsafe { self.chunk.get().as_ref() }?.used as usize;
+        Some(payload(self.chunk.get()).wrapping_add(used - size_of::<u64>()).cast())
     }
 
     /// # Safety
     /// The present chunk must not be null.
     #[cold]
-    unsafe fn next_chunk(&mut self) {
+    unsafe fn next_chunk(&self) {
         // SAFETY: guaranteed by the caller.
-        let full = unsafe { &*self.chunk };
-        self.chunk = allocate(full.thread, full.sequence + 1, 0);
-        if self.chunk.is_null() {
+        let full = unsafe { &*self.chunk.get() };
+        self.chunk.set(allocate(full.thread, full.sequence + 1, 0));
+        if self.chunk.get().is_null() {
             self.stop();
         }
     }

@@ -113,13 +113,13 @@ pub(super) unsafe fn next_function(binding: &Binding, frame: &mut Frame) -> usiz
 /// Takes the thread out of its team until [`leave`].
 #[inline]
 fn enter() -> Member {
-    if takes_part() { core::mem::take(&mut per_thread().openmp.member) } else { Member::default() }
+    if takes_part() { per_thread().openmp.member.take() } else { Member::default() }
 }
 
 #[inline]
 fn leave(member: Member) -> usize {
     if takes_part() {
-        per_thread().openmp.member = member;
+        per_thread().openmp.member.set(member);
         may_have_waited();
     }
     0

@@ -8,6 +8,7 @@ use crate::environment::mpi::{Role, lifecycle, log, role, turn_slot};
 use crate::gate::replay::{self, turn};
 use crate::state::{checked_memory, control, slow_path, thread};
 use alloc::boxed::Box;
+use core::cell::{Cell, RefCell};
 use core::sync::atomic::Ordering::Relaxed;
 use relive_patch::atomics::effects::Comparison;
 use relive_patch::atomics::{self, AtomicInsnLock};
@@ -63,98 +64,101 @@ pub(super) fn may_have_waited() {
 pub(super) struct Order {
     thread: u32,
     /// The position of the present operation.
-    position: u64,
+    position: Cell<u64>,
     /// The position of the last entry that was written or decoded.
-    entry_position: u64,
-    known: Known,
+    entry_position: Cell<u64>,
+    known: RefCell<Known>,
     /// In a recording, the value of the log's [`Entry::LastPosition`].
-    stored_position: Option<*mut u64>,
+    stored_position: Cell<Option<*mut u64>>,
     /// In a replay: where the thread publishes its position, its next entry, and the rest.
     slot: Option<&'static TurnSlot>,
-    next: Option<Entry<'static>>,
-    entries: Decoder<'static>,
+    next: Cell<Option<Entry<'static>>>,
+    entries: RefCell<Decoder<'static>>,
     /// In a replay, the position after which the thread must stop, because its process ended there.
-    last_position: u64,
+    last_position: Cell<u64>,
 }
 
 impl Order {
     #[cold]
     pub(super) fn open() -> Box<Self> {
-        let mut order = Box::new(Self {
-            thread: thread::current().index,
-            position: 0,
-            entry_position: 0,
-            known: Known::default(),
-            stored_position: None,
+        let order = Box::new(Self {
+            thread: thread::current().index.get(),
+            position: Cell::new(0),
+            entry_position: Cell::new(0),
+            known: RefCell::new(Known::default()),
+            stored_position: Cell::new(None),
             slot: turn_slot(),
-            next: None,
-            entries: Decoder::new(&[]),
-            last_position: u64::MAX,
+            next: Cell::new(None),
+            entries: RefCell::new(Decoder::new(&[])),
+            last_position: Cell::new(u64::MAX),
         });
         if role() == Role::RecordOrder {
-            order.stored_position = log::append_last_position();
+            order.stored_position.set(log::append_last_position());
         } else if order.slot.is_some() {
-            order.entries = log::entries();
-            let last = order.entries.find_map(|it| if let Entry::LastPosition(last) = it { Some(last) } else { None });
+            order.entries.replace(log::entries());
+            let last = order
+                .entries
+                .borrow_mut()
+                .find_map(|it| if let Entry::LastPosition(last) = it { Some(last) } else { None });
             let plan = control::plan();
             let process = plan.process(plan.thread(order.thread).process);
             // The thread that ended the process may have done so inside an operation.
             if ![process.exit_thread, process.crash_thread].contains(&order.thread) {
-                order.last_position = last.unwrap_or(0);
+                order.last_position.set(last.unwrap_or(0));
             }
             order.decode_next();
         }
         order
     }
 
-    fn decode_next(&mut self) {
-        self.next = self.entries.find(|entry| matches!(entry, Entry::After { .. } | Entry::Marked(_)));
-        if let Some(Entry::After { step, .. } | Entry::Marked(step)) = self.next {
-            self.entry_position = position::advance(self.entry_position, step);
+    fn decode_next(&self) {
+        self.next.set(self.entries.borrow_mut().find(|entry| matches!(entry, Entry::After { .. } | Entry::Marked(_))));
+        if let Some(Entry::After { step, .. } | Entry::Marked(step)) = self.next.get() {
+            self.entry_position.set(position::advance(self.entry_position.get(), step));
         }
     }
 
     /// The step for a new entry about the present operation.
-    fn step(&mut self) -> u64 {
-        position::step(core::mem::replace(&mut self.entry_position, self.position), self.position)
+    fn step(&self) -> u64 {
+        position::step(self.entry_position.replace(self.position.get()), self.position.get())
     }
 
     /// Begins the operation of a call at `pc` that takes no lock. A replay waits for its turn.
     #[inline]
-    pub(super) fn begin_call(&mut self, pc: usize) {
-        let position = position::next_call(self.position);
+    pub(super) fn begin_call(&self, pc: usize) {
+        let position = position::next_call(self.position.get());
         // Other threads must not wait for operations that this replay has left out.
         if let Some(slot) = self.slot {
             turn::publish_openmp(slot, position - 1);
         }
-        self.position = position;
+        self.position.set(position);
         self.await_turn(pc);
     }
 
     /// Like [`Self::begin_call`], for a lock or an atomic instruction. Returns whether a replay finds it marked.
     #[inline]
-    pub(super) fn begin_access(&mut self, pc: usize) -> bool {
-        self.position += 1;
+    pub(super) fn begin_access(&self, pc: usize) -> bool {
+        self.position.set(self.position.get() + 1);
         self.await_turn(pc)
     }
 
     /// In a replay, waits for all that the operations up to the present one came after. Returns whether that is marked.
     #[inline]
-    fn await_turn(&mut self, pc: usize) -> bool {
+    fn await_turn(&self, pc: usize) -> bool {
         let Some(slot) = self.slot else { return false };
-        if self.position > self.last_position {
+        if self.position.get() > self.last_position.get() {
             lifecycle::park(pc);
         }
         let mut is_marked = false;
-        while let Some(entry) = self.next.filter(|_| self.entry_position <= self.position) {
+        while let Some(entry) = self.next.get().filter(|_| self.entry_position.get() <= self.position.get()) {
             if let Entry::After { thread, other_step, .. } = entry {
-                let awaited = position::advance(self.known.of(thread), other_step);
-                self.known.set(thread, awaited);
+                let awaited = position::advance(self.known.borrow().of(thread), other_step);
+                self.known.borrow_mut().set(thread, awaited);
                 slot.pc.store(pc as u64, Relaxed);
                 turn::wait_for_openmp(slot, thread, awaited);
                 may_have_waited();
             } else {
-                is_marked = self.entry_position == self.position;
+                is_marked = self.entry_position.get() == self.position.get();
             }
             self.decode_next();
         }
@@ -163,12 +167,12 @@ impl Order {
 
     /// Completes the present operation.
     #[inline]
-    pub(super) fn publish(&mut self) {
-        if let Some(stored) = self.stored_position {
+    pub(super) fn publish(&self) {
+        if let Some(stored) = self.stored_position.get() {
             // SAFETY: eight bytes of this thread's log, which stay mapped.
-            unsafe { stored.write_unaligned(self.position) };
+            unsafe { stored.write_unaligned(self.position.get()) };
         } else if let Some(slot) = self.slot {
-            turn::publish_openmp(slot, self.position);
+            turn::publish_openmp(slot, self.position.get());
             // The watchdog counts this as progress.
             slot.calls.store(slot.calls.load(Relaxed) + 1, Relaxed);
         }
@@ -176,20 +180,20 @@ impl Order {
 
     /// Records the present operation as the last one on an object that the thread holds.
     #[inline]
-    pub(super) fn record_on(&mut self, object: &mut Last) {
+    pub(super) fn record_on(&self, object: &mut Last) {
         let Last { thread, position } =
-            core::mem::replace(object, Last { thread: self.thread, position: self.position });
-        let known = self.known.of(thread);
+            core::mem::replace(object, Last { thread: self.thread, position: self.position.get() });
+        let known = self.known.borrow().of(thread);
         if thread != self.thread && position > known {
             log::append(&Entry::After { step: self.step(), thread, other_step: position::step(known, position) });
-            self.known.set(thread, position);
+            self.known.borrow_mut().set(thread, position);
             may_have_waited();
         }
         self.publish();
     }
 
     /// Like [`Self::record_on`], for the lock at `address`.
-    pub(super) fn record_at(&mut self, address: usize) {
+    pub(super) fn record_at(&self, address: usize) {
         let object = object_at(address);
         // SAFETY: the object is used only while its lock is held.
         unsafe {
@@ -199,16 +203,16 @@ impl Order {
     }
 
     /// Marks the present operation in a recording.
-    pub(super) fn mark(&mut self) {
+    pub(super) fn mark(&self) {
         log::append(&Entry::Marked(self.step()));
     }
 
     /// Records the atomic instruction that is about to run. Its stub releases the object.
     #[inline]
-    pub(super) fn record_instruction(&mut self, saved: &SavedRegisters) {
+    pub(super) fn record_instruction(&self, saved: &SavedRegisters) {
         let comparison = Comparison::of(saved);
         let object = object_at(atomics::operand(saved));
-        self.position += 1;
+        self.position.set(self.position.get() + 1);
         // SAFETY: the lock is held until the instruction has run, which reads the same operand.
         unsafe {
             self.record_on(&mut *object.take());
@@ -224,7 +228,7 @@ impl Order {
     /// A compare-and-swap loop starts from a plain load, which may see another value than in the recording. It may then
     /// need one attempt more, or fewer, for the same update.
     #[inline]
-    pub(super) fn await_instruction(&mut self, saved: &SavedRegisters) -> bool {
+    pub(super) fn await_instruction(&self, saved: &SavedRegisters) -> bool {
         // In a derived trace a bad address must fault at the program's instruction, as it will in the replay.
         let may_read =
             |_: &Comparison| role() != Role::Derive || checked_memory::read(atomics::operand(saved), &mut [0]);
@@ -235,7 +239,7 @@ impl Order {
             match comparison.map(|comparison| unsafe { comparison.fails() }) {
                 Some(false) if has_failed => self.publish(),
                 Some(true) if !has_failed => {
-                    self.position -= 1;
+                    self.position.set(self.position.get() - 1);
                     return false;
                 }
                 _ => return true,

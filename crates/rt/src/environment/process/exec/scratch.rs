@@ -83,7 +83,10 @@ pub(crate) fn reset_after_fork() {
 
 /// Returns scratch buffers and room for `count` arguments plus those of the stage-0 loader. They belong to the calling
 /// process until [`release`].
-pub(super) fn borrow(count: usize) -> Option<(&'static mut Scratch, &'static mut [usize])> {
+///
+/// # Safety
+/// The references must not be used after that.
+pub(super) unsafe fn borrow(count: usize) -> Option<(&'static mut Scratch, &'static mut [usize])> {
     let words = count + STAGE0_ARGUMENTS + 2;
     let address = memory_of((size_of::<Scratch>() + words * size_of::<usize>()).next_multiple_of(PAGE))?;
     // SAFETY: the mapping is large enough and has no other user; any contents are valid bytes and words.

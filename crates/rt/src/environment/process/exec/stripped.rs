@@ -16,7 +16,8 @@ const PRELOAD: &str = "LD_PRELOAD";
 /// exhausted.
 pub(super) fn without_session(environment: usize) -> Option<usize> {
     let count = each_pointer(environment, |_, _| true)?;
-    let (scratch, words) = scratch::borrow(count)?;
+    // SAFETY: the memory is released after the `execve`, which is its last use.
+    let (scratch, words) = unsafe { scratch::borrow(count) }?;
     let mut kept = 0;
     each_pointer(environment, |_, entry| {
         let known = read_text(entry, &mut scratch.next).map(|()| text(&scratch.next));

@@ -35,7 +35,7 @@ pub fn note_reported(info: &Info, context: &Context, in_runtime: bool) {
 /// Remembers where the calling thread calls `abort`, whose signal always arrives at the same instruction of libc.
 pub fn note_abort(return_address: usize) {
     if let Some(thread) = thread::current_if_known() {
-        thread.abort_site = return_address;
+        thread.abort_site.set(return_address);
     }
 }
 
@@ -56,20 +56,22 @@ pub(super) fn classify(info: &Info, context: &Context, in_runtime: bool) -> Fata
         1.. if in_runtime => 0,
         1.. => relocated::faulting_instruction(info, context),
         // A return address minus one lies inside its call instruction.
-        SI_TKILL if is_sent_by(thread, signal, context) => thread.abort_site.saturating_sub(1),
+        SI_TKILL if is_sent_by(thread, signal, context) => thread.abort_site.get().saturating_sub(1),
         _ => return sent,
     };
     let is_ours = is_own_code(instruction) || syscalls::is_in_stub(instruction) || breakpoint::is_stub(instruction);
     // Only a recording of the environment fixes all addresses.
     let is_comparable = control::has_environment() && !is_ours;
-    FatalSignal { signal, thread: thread.index, instruction: if is_comparable { instruction as u64 } else { 0 } }
+    FatalSignal { signal, thread: thread.index.get(), instruction: if is_comparable { instruction as u64 } else { 0 } }
 }
 
 /// Whether the thread has just returned from the `tgkill` that sent this signal.
 fn is_sent_by(thread: &Thread, signal: u32, context: &Context) -> bool {
     // SAFETY: the kernel made the context.
     let call = unsafe { context.system_call() };
-    call.is_some_and(|call| call.finished && call.arguments == [control::pid(), thread.tid, signal].map(u64::from))
+    call.is_some_and(|call| {
+        call.finished && call.arguments == [control::pid(), thread.tid.get(), signal].map(u64::from)
+    })
 }
 
 /// Returns when the replayed process may die of the signal. Reports a divergence for another crash than the recorded
@@ -104,7 +106,7 @@ pub(crate) fn before_unlocated_crash(thread: &Thread) {
     /// The wait also ends after this long without progress: the others may spin on a variable that this thread sets.
     const WAIT_MAX_MS: u32 = 2000;
     let plan = control::plan();
-    if plan.process(control::process()).unlocated_crash().is_none() || plan.thread(thread.index).finished != 0 {
+    if plan.process(control::process()).unlocated_crash().is_none() || plan.thread(thread.index.get()).finished != 0 {
         return;
     }
     let (mut progress, mut waited, mut idle) = (0, 0, 0);
@@ -126,8 +128,8 @@ fn verify(thread: &Thread, recorded: Option<FatalSignal>, found: FatalSignal) {
     let is_early = !is_rebuilt && replay::has_records_left(thread, found.instruction == 0);
     let is_same = match recorded {
         // The trace does not name the thread. It cannot be one that returned from its start routine later.
-        None => thread.finished || control::plan().thread(thread.index).finished == 0,
-        Some(recorded) if recorded.thread == thread.index => {
+        None => thread.finished.get() || control::plan().thread(thread.index.get()).finished == 0,
+        Some(recorded) if recorded.thread == thread.index.get() => {
             let is_known = !is_rebuilt && recorded.instruction != 0 && found.instruction != 0;
             recorded.signal == found.signal && (!is_known || recorded.instruction == found.instruction)
         }
@@ -142,7 +144,7 @@ fn verify(thread: &Thread, recorded: Option<FatalSignal>, found: FatalSignal) {
         let found = found.signal.into();
         divergence::diverge(DivergenceInfo {
             cause: cause::CRASH,
-            thread: thread.index,
+            thread: thread.index.get(),
             event,
             found,
             pc,
@@ -166,7 +168,7 @@ fn wait_for_other_threads(own: &Thread, mut keeps_waiting: impl FnMut(&TurnSlot)
             || matches!(slot.state.load(Ordering::Acquire), turn::PARKED | turn::ENDED)
             || has_no_calls && slot.events.load(Ordering::Acquire) >= recorded.events
     };
-    let is_sibling = |index: u32| index != own.index && plan.thread(index).process == control::process();
+    let is_sibling = |index: u32| index != own.index.get() && plan.thread(index).process == control::process();
     let never = AtomicU32::new(0);
     replay::set_blocked(true, 0);
     for (index, slot) in (0..).zip(control::turns()).filter(|&(index, _)| is_sibling(index)) {

@@ -30,9 +30,9 @@ pub(crate) fn reset_after_fork() {
 }
 
 /// Announces a write. Does not return if another thread is ending the process.
-pub(crate) fn begin(thread: &mut Thread) {
+pub(crate) fn begin(thread: &Thread) {
     // The flag is still set if the last write was cancelled, or if a signal handler interrupted it.
-    if !core::mem::replace(&mut thread.is_writing, true) {
+    if !thread.is_writing.replace(true) {
         compiler_fence(Ordering::SeqCst);
         IN_PROGRESS.fetch_add(1, Ordering::SeqCst);
     }
@@ -43,23 +43,23 @@ pub(crate) fn begin(thread: &mut Thread) {
 }
 
 /// Marks the write as recorded. Does not return if a fatal signal arrived during it.
-pub(crate) fn end(thread: &mut Thread) {
-    if thread.is_writing {
+pub(crate) fn end(thread: &Thread) {
+    if thread.is_writing.get() {
         IN_PROGRESS.fetch_sub(1, Ordering::SeqCst);
         compiler_fence(Ordering::SeqCst);
-        thread.is_writing = false;
+        thread.is_writing.set(false);
     }
     compiler_fence(Ordering::SeqCst);
     let signal = DEFERRED.load(Ordering::Relaxed);
-    if signal != 0 && ENDED_BY.load(Ordering::Relaxed) == thread.tid {
-        syscall::tgkill(control::pid(), thread.tid, signal);
+    if signal != 0 && ENDED_BY.load(Ordering::Relaxed) == thread.tid.get() {
+        syscall::tgkill(control::pid(), thread.tid.get(), signal);
     }
 }
 
 /// Whether a fatal signal has interrupted a write, and must wait until the thread has recorded it.
 pub(super) fn defer(info: &Info) -> bool {
     const BACKSTOP: u64 = u64::from_le_bytes(*b"RLVFATAL");
-    let Some(thread) = thread::current_if_known().filter(|thread| thread.is_writing) else { return false };
+    let Some(thread) = thread::current_if_known().filter(|thread| thread.is_writing.get()) else { return false };
     if info.code == SI_TIMER && info.value == BACKSTOP {
         return false;
     }
@@ -67,13 +67,13 @@ pub(super) fn defer(info: &Info) -> bool {
         return true;
     }
     // The thread may be just before a write that blocks for ever. Then this timer ends the process.
-    Timer::new(thread.tid, info.number as u32, BACKSTOP).map(|timer| timer.set(TIMEOUT_MS)).is_some()
+    Timer::new(thread.tid.get(), info.number as u32, BACKSTOP).map(|timer| timer.set(TIMEOUT_MS)).is_some()
 }
 
 /// Stops new writes and waits for those of other threads. If another thread is already ending the process, that one
 /// decides how it ends.
 pub(crate) fn finish_all() {
-    let own = u32::from(thread::current_if_known().is_some_and(|thread| thread.is_writing));
+    let own = u32::from(thread::current_if_known().is_some_and(|thread| thread.is_writing.get()));
     if !claim_end() {
         return wait_for_death();
     }

@@ -48,12 +48,12 @@ pub(super) static PARKED_BELL: AtomicU32 = AtomicU32::new(0);
 
 /// Like [`clock::futex_wait`], for a thread that waits for its next run. It must run natively.
 pub(in crate::gate::schedule) fn sleep(
-    thread: Option<&mut Thread>,
+    thread: Option<&Thread>,
     bell: &AtomicU32,
     seen: u32,
     timeout: Option<u64>,
 ) -> bool {
-    libc_ids::rests(thread.as_deref());
+    libc_ids::rests(thread);
     let phase = PHASE.load(SeqCst);
     if phase.is_multiple_of(2) {
         return clock::futex_wait(bell, seen, timeout);
@@ -138,7 +138,7 @@ fn announce(pid: isize) {
 fn gather(runner: &Thread) -> bool {
     PHASE.fetch_add(1, SeqCst);
     replaying::ring_all();
-    Queue::lock(runner.tid).of_process().for_each(|(_, member)| queue::ring(&member.bell));
+    Queue::lock(runner.tid.get()).of_process().for_each(|(_, member)| queue::ring(&member.bell));
     queue::ring(&PARKED_BELL);
     loop {
         let count = SUSPENDED.load(Acquire);
@@ -153,7 +153,7 @@ fn gather(runner: &Thread) -> bool {
 
 /// Takes a checkpoint if that is possible, and announces its process id. Also returns in each copy that the checkpoint
 /// makes later.
-pub(super) fn take(runner: &mut Thread) {
+pub(super) fn take(runner: &Thread) {
     let mask = syscall::block_signals();
     let is_possible = !HAS_UNCOPIED_MEMORY.load(Relaxed) && !shared_mappings::has_shared_memory() && !has_children();
     if let Some(state) = copyable_state().filter(|_| is_possible) {
@@ -196,7 +196,7 @@ fn make_copies() {
 }
 
 /// Publishes the new process id, and recreates the threads whose list begins at `suspended`.
-fn become_debugged(runner: &mut Thread, state: &KernelState, mut suspended: usize) {
+fn become_debugged(runner: &Thread, state: &KernelState, mut suspended: usize) {
     let (old, new) = (control::pid(), control::remember_debugged_pid());
     let slots = control::turns().iter().map(|slot| &slot.pid).chain([&control::process_slot().pid, &link().pid]);
     slots.for_each(|pid| _ = pid.compare_exchange(old, new, Relaxed, Relaxed));
@@ -218,15 +218,15 @@ fn become_debugged(runner: &mut Thread, state: &KernelState, mut suspended: usiz
 }
 
 /// Makes the calling kernel thread the one of `thread`. libc keeps the id that it has.
-fn adopt_copy(thread: Option<&mut Thread>, state: &KernelState) {
+fn adopt_copy(thread: Option<&Thread>, state: &KernelState) {
     // SAFETY: the calling thread is the copy of the one that saved the state.
     unsafe { state.restore() };
     syscall_dispatch::arm();
     let Some(thread) = thread else { return };
-    let old = core::mem::replace(&mut thread.tid, syscall::gettid());
-    let _ = thread.replay.slot().tid.compare_exchange(old, thread.tid, Relaxed, Relaxed);
-    if driven::is_driven() && thread.serial.progress.is_some() {
-        queue::member(thread.serial.recording.member).tid.store(thread.tid, Relaxed);
+    let old = thread.tid.replace(syscall::gettid());
+    let _ = thread.replay.slot().tid.compare_exchange(old, thread.tid.get(), Relaxed, Relaxed);
+    if driven::is_driven() && thread.serial.progress.get().is_some() {
+        queue::member(thread.serial.recording.member.get()).tid.store(thread.tid.get(), Relaxed);
     }
     replaying::publish_holder(thread);
 }

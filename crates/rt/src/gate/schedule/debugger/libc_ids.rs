@@ -17,10 +17,10 @@ const START_TIMEOUT_NS: u64 = 1_000_000_000;
 static STARTING: AtomicU32 = AtomicU32::new(0);
 
 /// Chooses the id of `thread`.
-pub(super) fn choose(thread: &mut Thread) {
+pub(super) fn choose(thread: &Thread) {
     if thread_copy::tid_address().is_some() {
-        thread.libc_tid = FIRST_FIXED_TID + thread.index;
-        STARTING.store(thread.libc_tid, Release);
+        thread.libc_tid.set(FIRST_FIXED_TID + thread.index.get());
+        STARTING.store(thread.libc_tid.get(), Release);
     }
 }
 
@@ -42,7 +42,7 @@ pub(in crate::gate::schedule) fn install() {
 
 /// Called whenever a thread is about to sleep until its next run. A thread without a state never had a run.
 pub(super) fn rests(thread: Option<&Thread>) {
-    if thread.is_none_or(|thread| STARTING.load(Acquire) == thread.libc_tid) {
+    if thread.is_none_or(|thread| STARTING.load(Acquire) == thread.libc_tid.get()) {
         finish_start();
     }
 }
@@ -72,7 +72,7 @@ pub(super) fn abandon_robust_mutexes(thread: &Thread) {
     let next = |&entry: &usize| word_at(entry).map(|link| usize::from_ne_bytes(link) & !1).filter(|&it| it != head);
     let Some(offset) = word_at(head + size_of::<usize>()).map(usize::from_ne_bytes) else { return };
     for futex in core::iter::successors(next(&head), next).take(ENTRIES_MAX).map(|entry| entry.wrapping_add(offset)) {
-        let owned = |&word: &u32| word & !(WAITERS | OWNER_DIED) == thread.libc_tid;
+        let owned = |&word: &u32| word & !(WAITERS | OWNER_DIED) == thread.libc_tid.get();
         if let Some(word) = word_at(futex).map(u32::from_ne_bytes).filter(owned) {
             checked_memory::write(futex, &(word & WAITERS | OWNER_DIED).to_ne_bytes());
         }

@@ -6,6 +6,7 @@ use crate::state::{control, thread};
 use core::sync::atomic::Ordering::Relaxed;
 use relive_order::Kind;
 use relive_trace::control::debugger::Claim;
+use relive_trace::control::debugger::ThreadView;
 
 fn claim(object: usize, kind: Kind, pc: usize) -> Claim {
     let thread = thread::current();
@@ -13,7 +14,7 @@ fn claim(object: usize, kind: Kind, pc: usize) -> Claim {
         object: object as u64,
         pc: pc as u64,
         event: thread.replay.events(),
-        thread: thread.index,
+        thread: thread.index.get(),
         kind: kind as u32,
     }
 }
@@ -23,7 +24,8 @@ fn claim(object: usize, kind: Kind, pc: usize) -> Claim {
 pub(crate) fn waits_for(object: usize, kind: Kind, pc: usize) {
     if super::is_on() {
         let Claim { object, pc, event, kind, .. } = claim(object, kind, pc);
-        thread::current().serial.view.awaited = [object, pc, event, kind.into()];
+        let awaited = [object, pc, event, kind.into()];
+        thread::current().serial.view.update(|view| ThreadView { awaited, ..view });
     }
 }
 

@@ -4,7 +4,7 @@
 
 use super::concurrent::{NO_SITE, Site};
 use crate::gate::replay::replaying_thread;
-use crate::state::thread;
+use crate::state::{control, thread};
 use core::sync::atomic::Ordering;
 use relive_trace::control::turn;
 
@@ -43,7 +43,7 @@ impl RetiredSites {
             return;
         };
         *entry = RetiredSite { site: *site, inside: 0, events: [0; THREADS] };
-        let own = replaying_thread().index;
+        let own = replaying_thread().index.get();
         each_running(|index, events| match entry.events.get_mut(index as usize) {
             _ if index == own => {}
             Some(known) => (*known, entry.inside) = (events, entry.inside | 1 << index),
@@ -94,10 +94,10 @@ impl RetiredSites {
 /// Calls `visit` with the index and event count of each thread that may be running user code.
 fn each_running(mut visit: impl FnMut(u32, u64)) {
     thread::each(|thread| {
-        if let Some(slot) = thread.replay.slot {
+        if let Some(slot) = control::turns().get(thread.index() as usize) {
             let state = slot.state.load(Ordering::Acquire);
             if ![turn::WAITING, turn::BLOCKED, turn::PARKED, turn::ENDED].contains(&state) {
-                visit(thread.index, slot.events.load(Ordering::Acquire));
+                visit(thread.index(), slot.events.load(Ordering::Acquire));
             }
         }
         true

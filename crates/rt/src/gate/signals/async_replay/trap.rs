@@ -29,10 +29,12 @@ pub(crate) fn on_trap(info: &Info, context: &mut Context) -> bool {
         let breakpoint = &table.breakpoints[index];
         context.set_pc(breakpoint::entry_of(breakpoint.stub) + breakpoint.lead_bytes);
         let thread = replaying_thread();
-        let above = context.stack_pointer() as usize >= thread.signals.interrupted_at[1];
-        let returned = pc != thread.signals.interrupted_at[0];
-        let own = thread.signals.breakpoint == Some(index) && above;
-        thread.signals.interrupted_at[0] *= usize::from(!own);
+        let above = context.stack_pointer() as usize >= thread.signals.interrupted_at.get()[1];
+        let returned = pc != thread.signals.interrupted_at.get()[0];
+        let own = thread.signals.breakpoint.get() == Some(index) && above;
+        if own {
+            thread.signals.interrupted_at.update(|[_, stack]| [0, stack]);
+        }
         if own && returned {
             table.replace_trap_with_jump(index);
         }

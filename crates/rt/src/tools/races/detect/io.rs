@@ -8,7 +8,7 @@ use relive_race::descriptors::Channel;
 impl Detector {
     /// Applies the current event's edge on `cell`. Returns false if that is not the object of I/O events.
     pub(super) fn io_edge(&self, me: u32, cell: &ObjectClock) -> bool {
-        let Some(direction) = thread::current().sync_direction.filter(|_| is_clock_of_files(cell)) else {
+        let Some(direction) = thread::current().sync_direction.get().filter(|_| is_clock_of_files(cell)) else {
             return false;
         };
         match direction {

@@ -6,10 +6,15 @@
 
 use super::Detector;
 use crate::state::thread;
+use crate::state::thread::Local;
+use core::cell::Cell;
 use core::sync::atomic::Ordering;
 
 /// The mark is considered after each round of this many events of a thread, or this many lines of long segments.
 const ROUND_EVENTS: u64 = 128;
+
+/// The round in which each thread last passed a segment to the detector.
+static ROUND: Local<Cell<u64>> = Local::new(|_| Cell::new(0));
 const ROUND_LINES: u64 = 2048;
 /// A segment with this many lines counts as long.
 const LONG_SEGMENT_LINES: u64 = 128;
@@ -23,7 +28,7 @@ impl Detector {
     pub(super) fn with_low_water(&self, me: u32, lines: u64, check: impl FnOnce()) {
         let thread = thread::current();
         let round = thread.replay.events() / ROUND_EVENTS;
-        let new = (core::mem::replace(&mut thread.round, round) != round).then_some(round);
+        let new = (ROUND.of(thread).replace(round) != round).then_some(round);
         if lines >= LONG_SEGMENT_LINES {
             self.raise_low_water(me, new, lines);
         }

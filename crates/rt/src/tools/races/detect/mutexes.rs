@@ -15,7 +15,7 @@ use relive_race::Clock;
 fn with_mutex(cell: usize, action: impl FnOnce(&Detector, u32, &ObjectClock, u64)) {
     // SAFETY: `races::mutex` keeps the object clock borrowed until this returns.
     let cell = unsafe { &*(cell as *const ObjectClock) };
-    let (state, me, key) = (Detector::get(), thread::current().index, key(cell));
+    let (state, me, key) = (Detector::get(), thread::current().index.get(), key(cell));
     let _entry = state.entry_lock.enter(me);
     state.quiescence.before_event(me, &state.clocks);
     // The record is usually in another core's cache. Prefetch it while the segment is submitted.

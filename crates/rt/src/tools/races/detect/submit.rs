@@ -181,7 +181,7 @@ impl Detector {
             self.submit_sticky_lines(clock, reads, segment);
         }
         let mut reads = reads.filter(|_| segment.count() <= SHORT_SEGMENT_LINES);
-        let me = thread::current().index;
+        let me = thread::current().index.get();
         // libc's `memcpy` is instrumented even if OpenMP's runtime calls it.
         let is_dropped = self.openmp.is_inside(me) || is_in_allocator();
         segment.take_all(|lines| {

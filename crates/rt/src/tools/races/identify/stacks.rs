@@ -214,7 +214,7 @@ impl Code {
 
 /// The address range of the calling thread's stack, which contains `pointer`.
 pub(in crate::tools::races) fn stack_of_caller(pointer: u64) -> Range<u64> {
-    if let Some(stack) = thread::current().stack {
+    if let Some(stack) = thread::current().stack.get() {
         return stack.bottom() as u64..(stack.bottom() + stack.size()) as u64;
     }
     let mut found = 0..0;

@@ -47,9 +47,9 @@ impl Area {
 impl PrivateMemory {
     /// The memory of the calling thread, whose stack pointer is `pointer`.
     pub(super) fn new(pointer: u64) -> Self {
-        let handle = thread::current().handle as u64;
+        let handle = thread::current().handle.get() as u64;
         let mut stack = stack_of_caller(pointer);
-        if thread::current().stack.is_none() && syscall::gettid() == syscall::getpid() {
+        if thread::current().stack.get().is_none() && syscall::gettid() == syscall::getpid() {
             stack.start = stack.start.min(stack.end.saturating_sub(INITIAL_STACK_BYTES));
         }
         Self { stack: Area::new(stack), storage: Area::new(handle - tls::static_bytes()..handle) }

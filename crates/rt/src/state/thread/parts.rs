@@ -1,0 +1,87 @@
+//! The small records that a thread's state holds for higher layers.
+
+use core::cell::Cell;
+use core::sync::atomic::{AtomicBool, Ordering};
+use relive_heap::Cache;
+use relive_trace::layout::ChunkHeader;
+
+/// A thread's cancellation state, which other threads also read and write.
+#[derive(Debug, Default)]
+pub struct Cancellation {
+    /// The thread has set `PTHREAD_CANCEL_ASYNCHRONOUS`.
+    pub asynchronous: AtomicBool,
+    /// The thread was sent a cancellation request.
+    pub sent: AtomicBool,
+    /// The number of the system call that the thread is about to make for glibc's cancellation stub.
+    pub system_call: Cell<Option<usize>>,
+}
+
+impl Cancellation {
+    /// Whether the thread was cancelled asynchronously, and so may have stopped at any instruction.
+    pub fn is_async_cancelled(&self) -> bool {
+        self.sent.load(Ordering::SeqCst) && self.asynchronous.load(Ordering::SeqCst)
+    }
+}
+
+/// A stack and the guard below it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Stack {
+    /// Lowest address of the guard.
+    pub(crate) start: usize,
+    pub(crate) guard: usize,
+    /// The size in bytes, without the guard.
+    pub(crate) size: usize,
+    /// The previous owner's heap cache, or null. It stays with the stack, because libc frees memory until the very end
+    /// of a thread.
+    pub(crate) heap: *mut Cache,
+}
+
+impl Stack {
+    /// The lowest usable address.
+    pub fn bottom(&self) -> usize {
+        self.start + self.guard
+    }
+
+    /// The size of the guard in bytes.
+    pub fn guard(&self) -> usize {
+        self.guard
+    }
+
+    /// The usable size in bytes.
+    pub fn size(&self) -> usize {
+        self.size
+    }
+
+    /// The heap cache that goes with the stack, or null.
+    pub fn heap(&self) -> *mut Cache {
+        self.heap
+    }
+}
+
+/// The two conditions under which a thread's stack is released without a join.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Unused {
+    pub(crate) ended: bool,
+    pub(crate) detached: bool,
+}
+
+/// A thread's state during an ordered instruction or futex call.
+#[derive(Debug, Default)]
+pub(crate) struct AtomicState {
+    /// The number of consecutive loads in a spin loop, and the thread's event count at the last one.
+    pub(crate) spins: Cell<(u32, u64)>,
+    /// In replay: the object that the instruction modifies.
+    pub(crate) object: Cell<Option<usize>>,
+    /// For the race detector: the instruction's address, its bytes, and the address of its operand.
+    pub(crate) access: Cell<Option<(usize, &'static [u8], usize)>>,
+    /// The futex word that the thread is waiting on or waking.
+    pub(crate) futex_word: Cell<Option<usize>>,
+}
+
+/// Where the provisional records at the end of a stream begin and end.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Provisional {
+    pub(crate) header: *mut ChunkHeader,
+    pub(crate) used: [u32; 2],
+    pub(crate) stored: u64,
+}

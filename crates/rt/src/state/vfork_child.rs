@@ -1,0 +1,80 @@
+//! Tells a `vfork` child from the suspended thread on whose state it runs.
+
+use super::{control, thread};
+use core::cell::Cell;
+use core::sync::atomic::{AtomicU32, Ordering};
+
+/// The number of running `vfork` children. It keeps the test for one out of hot paths.
+static RUNNING: AtomicU32 = AtomicU32::new(0);
+
+const LOW_DESCRIPTORS: usize = 64;
+
+/// What a `vfork` child does not share with its parent thread.
+#[derive(Debug)]
+pub struct VforkChild {
+    is_running: Cell<bool>,
+    /// The child's process id; 0 until it runs.
+    pub(crate) pid: Cell<u32>,
+    /// The id that the program sees.
+    pub(crate) recorded_pid: Cell<u32>,
+    /// For each low descriptor of the child, which output of the session it is.
+    pub(crate) outputs: [Cell<u8>; LOW_DESCRIPTORS],
+}
+
+impl Default for VforkChild {
+    fn default() -> Self {
+        let outputs = [const { Cell::new(0) }; _];
+        Self { is_running: Cell::new(false), pid: Cell::new(0), recorded_pid: Cell::new(0), outputs }
+    }
+}
+
+impl VforkChild {
+    /// Whether the thread has such a child now.
+    pub fn is_running(&self) -> bool {
+        self.is_running.get()
+    }
+
+    /// The thread is about to create the child, which inherits `outputs`.
+    pub(crate) fn begin(&self, outputs: [u8; LOW_DESCRIPTORS]) {
+        self.pid.set(0);
+        self.recorded_pid.set(0);
+        for (cell, output) in self.outputs.iter().zip(outputs) {
+            cell.set(output);
+        }
+        self.is_running.set(true);
+        RUNNING.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// The thread has resumed.
+    pub(crate) fn end(&self) {
+        self.is_running.set(false);
+        RUNNING.fetch_sub(1, Ordering::Relaxed);
+    }
+
+    /// Makes a fork child forget the `vfork` children of its parent's threads, and that its parent may be one.
+    pub(crate) fn reset_after_fork(&self) {
+        self.is_running.set(false);
+        RUNNING.store(0, Ordering::Relaxed);
+    }
+}
+
+/// The state of the calling child, or `None` for any other caller.
+#[inline]
+pub(crate) fn child() -> Option<&'static VforkChild> {
+    if RUNNING.load(Ordering::Relaxed) == 0 {
+        return None;
+    }
+    let child = &thread::current_if_known()?.vfork;
+    child.is_running().then_some(child)
+}
+
+/// Whether the caller is a `vfork` child.
+#[inline]
+pub fn is_child() -> bool {
+    child().is_some()
+}
+
+/// The kernel's id of the process that the calling thread's state belongs to.
+pub(crate) fn current_pid() -> u32 {
+    child().map_or_else(control::pid, |child| child.pid.get())
+}
