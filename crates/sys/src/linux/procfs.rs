@@ -78,6 +78,11 @@ pub fn is_running(tid: u32) -> bool {
     state(OWN, tid) == Some(b'R')
 }
 
+/// Whether thread `tid` of this process will go on by itself: it runs, or waits for a page or a kernel lock (state `D`).
+pub fn is_active(tid: u32) -> bool {
+    matches!(state(OWN, tid), Some(b'R' | b'D'))
+}
+
 /// Whether thread `tid` of this process is in an interruptible sleep (state `S`).
 pub fn is_asleep(tid: u32) -> bool {
     state(OWN, tid) == Some(b'S')

@@ -23,6 +23,9 @@ const LOOP_CPU_NS: u64 = 50_000_000;
 /// The polling interval and the maximum number of polls. After these two seconds, the logs are read as they are.
 const POLL_INTERVAL_MS: u32 = 5;
 const POLLS_MAX: u32 = 400;
+/// A thread counts as blocked once it has slept at so many polls in a row. A single one may find it waiting for a lock
+/// of the translator.
+const ASLEEP_POLLS: u32 = 3;
 /// How long to wait for other threads to leave the detector, where they never block. On expiry their logs are not read.
 const ENTRY_LOCK_TIMEOUT_MS: u32 = 1000;
 
@@ -95,21 +98,17 @@ impl ProcessExit {
 
     /// Waits until every other thread is blocked or is only touching lines that it has touched before.
     pub(super) fn let_others_run(&self, me: u32) {
-        // For each thread, its number of touched lines and its CPU time when that number last changed.
-        let mut seen: BTreeMap<u32, (u64, u64)> = BTreeMap::new();
+        let mut seen: BTreeMap<u32, Activity> = BTreeMap::new();
         for _ in 0..POLLS_MAX {
             let mut busy = false;
-            for (index, log) in self.others(me).into_iter().filter(|(_, log)| procfs::is_running(log.tid)) {
-                let (lines, time) = (dbi::lines_of(&log.memory), procfs::cpu_time_ns(log.tid));
-                let since = seen.entry(index).or_insert_with(|| {
+            for (index, log) in self.others(me) {
+                let activity = seen.entry(index).or_insert_with(|| {
                     // The identification pass logs hardly any lines by itself.
                     relive_accesses::filter::open(&log.memory);
-                    (lines, time)
+                    Activity::default()
                 });
-                if since.0 != lines {
-                    *since = (lines, time);
-                }
-                busy |= time.saturating_sub(since.1) < LOOP_CPU_NS;
+                let is_asleep = !procfs::is_active(log.tid);
+                busy |= activity.is_busy(dbi::lines_of(&log.memory), procfs::cpu_time_ns(log.tid), is_asleep);
             }
             if !busy {
                 return;
@@ -124,8 +123,50 @@ impl ProcessExit {
     }
 }
 
+/// What the polls have seen of one thread.
+#[derive(Default)]
+struct Activity {
+    lines: u64,
+    cpu_time_ns: u64,
+    /// The CPU time since `lines` last changed.
+    looped_ns: u64,
+    asleep_polls: u32,
+}
+
+impl Activity {
+    /// Takes the values of the next poll, and returns whether the thread may yet touch new lines.
+    fn is_busy(&mut self, lines: u64, cpu_time_ns: u64, is_asleep: bool) -> bool {
+        // One slow page fault, or a pause of a virtual machine, also counts as CPU time.
+        let ran_ns = cpu_time_ns.saturating_sub(self.cpu_time_ns).min(u64::from(POLL_INTERVAL_MS) * 1_000_000);
+        self.looped_ns = if lines == self.lines { self.looped_ns + ran_ns } else { 0 };
+        self.asleep_polls = if is_asleep { self.asleep_polls + 1 } else { 0 };
+        self.lines = lines;
+        self.cpu_time_ns = cpu_time_ns;
+        self.asleep_polls < ASLEEP_POLLS && self.looped_ns < LOOP_CPU_NS
+    }
+}
+
 /// Sleeps for the given time.
 pub(super) fn pause(milliseconds: u32) {
     static NEVER: AtomicU32 = AtomicU32::new(0);
     syscall::futex_wait(&NEVER, 0, Some(milliseconds));
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Activity;
+
+    #[test]
+    fn one_poll_never_decides_that_a_thread_is_done() {
+        let mut activity = Activity::default();
+        assert!(activity.is_busy(1, 0, true));
+        assert!(activity.is_busy(1, 1_000_000_000, false));
+        assert_eq!([true; 3].map(|asleep| activity.is_busy(1, 1_000_000_000, asleep)), [true, true, false]);
+    }
+
+    #[test]
+    fn a_loop_over_known_lines_is_done() {
+        let mut activity = Activity::default();
+        assert_eq!((0..100).find(|poll| !activity.is_busy(1, poll * 5_000_000, false)), Some(10));
+    }
 }
