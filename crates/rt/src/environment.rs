@@ -19,11 +19,10 @@
 //! *Unknown*: a request whose outputs the table does not describe is recorded if it fails, or if its number encodes the
 //! size of its argument. Otherwise the recording stops with a message.
 
-pub(crate) mod code;
+pub mod code;
 pub mod dispatch;
 pub mod files;
 pub mod memory;
-pub mod mpi;
 pub mod observed;
 pub mod ordering;
 pub mod output;

@@ -4,12 +4,12 @@
 //! the thread wait until the event's turn has come. [`event()`] does either, and is all that most new interceptors
 //! need.
 
-pub(crate) mod divergence;
+pub mod divergence;
 pub mod event;
 pub mod imposed;
 pub mod kernel_clock;
 pub mod objects;
-pub(crate) mod observer;
+pub mod observer;
 pub mod operation;
 pub mod record;
 pub mod replay;

@@ -5,13 +5,14 @@
 //!
 //! Each layer uses only those after it in this list; `upcalls.rs` holds the exceptions.
 //!
-//! - `observers`: everything that watches a replay or guides a recording, behind one trait of the gate.
-//! - [`environment`]: system calls, MPI calls and other inputs.
+//! - [`environment`]: system calls and other inputs.
 //! - [`lifecycle`]: the start of a process, thread creation, fork and exit.
 //! - [`gate`]: events. Start reading at [`gate::record`] and [`gate::replay`].
-//! - [`tools`]: the race detector and the glue to the translator.
+//! - [`tools`]: the glue to the translator.
 //! - [`stream`]: writing the trace.
 //! - [`state`]: the mode, the control block, threads and object clocks.
+//!
+//! The race detector, the event log and MPI are crates above this one; see [`gate::observer`].
 #![cfg_attr(not(test), no_std)]
 // A constant of cells is the initial state of each thread.
 #![allow(clippy::declare_interior_mutable_const)]
@@ -24,7 +25,6 @@ extern crate alloc;
 pub mod environment;
 pub mod gate;
 pub mod lifecycle;
-mod observers;
 pub mod state;
 pub mod stream;
 pub mod tools;

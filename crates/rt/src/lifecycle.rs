@@ -9,7 +9,8 @@ mod ending;
 mod finishing;
 mod starting;
 
-use crate::gate::observer::Observer;
+use crate::gate::observer::observers;
+use crate::gate::operation::{Action, Details, Operation};
 use crate::gate::replay::{self, syscalls};
 use crate::gate::{divergence, record, schedule};
 use crate::state::control::{self, Mode};
@@ -17,10 +18,7 @@ use crate::state::fork_child::ForkChildId;
 use crate::state::thread::{self, Thread};
 use crate::state::{arena, log, replay_options, slow_path, vfork_child};
 use crate::stream::{chunk, writer};
-use crate::tools::event_log::{self, Object, Op};
-use crate::tools::races;
 use crate::upcalls;
-use crate::upcalls::Observers;
 use cloning::starts_at;
 use core::sync::atomic::{AtomicBool, Ordering};
 use relive_order::Kind;
@@ -128,7 +126,7 @@ pub fn before_create(pc: usize) -> Creation {
                 begin_replay(&*child, index);
                 open_derived_stream(&*child);
             }
-            event_log::complete(Op::Create, pc, || (Object::thread(index), 0));
+            Operation { kind: Kind::Create, object: index as usize, pc, details: Details::default }.completed();
             // As in the recording, the creation's own effects, such as mapping a stack, come after the event.
             replay::leave(Kind::Create, &[], false);
             thread.newborn.set(child);
@@ -152,14 +150,14 @@ fn prepare_child(thread: &Thread) -> Option<Child> {
         return Some(child);
     }
     let child = thread::allocate(
-        Observers::index_of_child(thread.index.get(), thread.children.get()).unwrap_or_else(control::new_thread_index),
+        observers().index_of_child(thread.index.get(), thread.children.get()).unwrap_or_else(control::new_thread_index),
         thread.index.get(),
         thread.children.get(),
     )?;
     // SAFETY: no other thread knows the child's state yet. The caller sets its start clock.
     unsafe {
         writer::open_stream(&*child, thread.clock_base() + 1);
-        Observers::prepare_thread(&*child);
+        observers().prepare_thread(&*child);
     }
     Some(child)
 }
@@ -210,12 +208,11 @@ pub unsafe fn thread_started(child: Child, handle: usize) {
         match control::mode() {
             Mode::Record => {
                 slow_path::open_fast_path();
-                Observers::thread_starts();
+                observers().thread_starts();
             }
             Mode::Replay => {
                 enter_replay(&*child);
-                races::started();
-                event_log::start_thread(&*child);
+                Action::Starts.report();
                 syscalls::publish_if_done();
             }
             Mode::Off => {}
@@ -239,8 +236,9 @@ pub unsafe fn joined(child: Child, pc: usize) {
             Mode::Replay => {
                 check_complete(&*child, pc);
                 replay::enter(Kind::Join, pc);
-                races::joined((*child).index.get());
-                event_log::complete(Op::Join, pc, || (Object::thread((*child).index.get()), 0));
+                Action::Joined((*child).index.get()).report();
+                Operation { kind: Kind::Join, object: (*child).index.get() as usize, pc, details: Details::default }
+                    .completed();
                 replay::leave(Kind::Join, &[], false);
             }
         }
@@ -280,14 +278,15 @@ pub fn before_fork(pc: usize) {
         Mode::Record => {
             let clock = record::without_object(Kind::Fork);
             ForkChildId {
-                index: Observers::index_of_child(thread.index.get(), child_number)
+                index: observers()
+                    .index_of_child(thread.index.get(), child_number)
                     .unwrap_or_else(control::new_thread_index),
                 child_number,
                 clock,
             }
         }
         Mode::Replay => {
-            races::creates_process();
+            Action::CreatesProcess.report();
             replay::enter(Kind::Fork, pc);
             thread.replay.expect_child();
             if replay::is_last() && control::plan().child(thread.index.get(), child_number).is_none() {
@@ -319,7 +318,7 @@ fn child_process_in_plan(parent: u32, number: u32, pc: usize) -> u32 {
 
 /// Publishes the child's first timestamp. This must happen before the fork event completes.
 fn announce_child_process(index: u32, pc: usize) {
-    event_log::complete(Op::Create, pc, || (Object::thread(index), 0));
+    Operation { kind: Kind::Create, object: index as usize, pc, details: Details::default }.completed();
     let placeholder = replay::Replay::start(index);
     placeholder.publish();
     placeholder.slot().state.store(state::RUNNING, Ordering::Release);
@@ -449,12 +448,11 @@ fn init_fork_child_slow(thread: &Thread, fork_child: ForkChildId) {
             begin_replay(thread, fork_child.index);
             open_derived_stream(thread);
             enter_replay(thread);
-            races::forked();
-            event_log::start_process(thread);
+            observers().process_starts(thread);
         }
         Mode::Off => {}
     }
     // SAFETY: this is a fork child, and it now has its own identity.
-    unsafe { upcalls::reset_mpi_after_fork(thread) };
+    unsafe { observers().forked(thread) };
     schedule::forked(thread, was_serial);
 }

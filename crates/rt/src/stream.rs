@@ -4,6 +4,6 @@
 
 pub mod chunk;
 pub(crate) mod inputs_file;
-pub(crate) mod limit;
+pub mod limit;
 pub mod unsupported;
-pub(crate) mod writer;
+pub mod writer;

@@ -36,16 +36,10 @@ pub(crate) use crate::environment::code::faults::past_eof::prepare as prepare_fa
 /// The serial scheduler lets a thread keep running through a short write to the session's output.
 pub(crate) use crate::environment::output::fd_table::echo_target;
 
-/// The gate and `lifecycle` call all observers through one trait, and need their type for static dispatch.
-pub(crate) use crate::observers::Observers;
-
 // Calls from `lifecycle`.
 
 /// A fork child must release the environment's locks.
 pub(crate) use crate::environment::dispatch::reset_after_fork as reset_environment_after_fork;
-
-/// A fork child of a rank gets an MPI state of its own.
-pub(crate) use crate::environment::mpi::forked as reset_mpi_after_fork;
 
 /// Under `--process`, the selected process waits for the debugger when it starts.
 pub(crate) use crate::environment::process::single_replay::begin as begin_single_replay;
@@ -64,7 +58,7 @@ pub(crate) use crate::environment::signals::fatal::writes::finish_all as finish_
 /// A field of `Thread`.
 pub(crate) use crate::environment::memory::malloc::Malloc;
 
-/// A field of `Thread`. The race detector also calls its methods that read the thread's progress.
+/// A field of `Thread`.
 pub(crate) use crate::gate::replay::Replay;
 
 /// A field of `Thread`.
@@ -72,6 +66,3 @@ pub(crate) use crate::gate::schedule::Serial;
 
 /// A field of `Thread`.
 pub(crate) use crate::gate::signals::deferred::Deferred;
-
-/// The race detector reads from `Replay` what a waiting thread depends on.
-pub(crate) use crate::gate::replay::wake_prediction::WakeDeps;

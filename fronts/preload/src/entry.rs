@@ -8,13 +8,14 @@ use core::ffi::{CStr, c_char, c_int, c_void};
 use core::sync::atomic::{AtomicUsize, Ordering};
 use relive_patch::handover;
 use relive_patch::syscalls::cancellable;
+use relive_rt::environment::dispatch;
 use relive_rt::environment::process::exec;
 use relive_rt::environment::signals::fatal;
-use relive_rt::environment::{dispatch, mpi};
 use relive_rt::gate::operation::Action;
 use relive_rt::lifecycle;
 use relive_rt::state::{control, parent_link};
 use relive_rt::tools::dbi;
+use relive_rt_mpi as mpi;
 use relive_sys::interpose::trampoline::Frame;
 use relive_sys::interpose::{hide_segments, runtime_stack};
 use relive_sys::linux::syscall_dispatch;
@@ -100,7 +101,7 @@ unsafe fn start_up(strings: Strings) {
     unsafe { crate::mpi::writes::start() };
     if translate {
         // SAFETY: the process has only one thread at start-up.
-        unsafe { dbi::begin(control::has_environment()) };
+        unsafe { crate::observers::begin_translation(control::has_environment()) };
     }
     Action::StartsProgram(auxiliary.addr()).report();
     relive_rt::gate::schedule::image_starts();

@@ -38,6 +38,7 @@ mod mpi;
 mod mutex;
 mod newer;
 mod notify;
+mod observers;
 mod once;
 mod processes;
 mod real;

@@ -1,4 +1,4 @@
-//! The maximum length of a function, measured on the syntax tree.
+//! The rules for a function, checked on the syntax tree: its length, and what a safe one may return.
 
 use super::{Finding, Findings};
 use proc_macro2::Span;
@@ -28,7 +28,27 @@ impl Lengths<'_> {
             let what = format!("`{}` has {lines} lines, at most {FUNCTION_LINES_MAX}", signature.ident);
             self.findings.errors.push(Finding::new(format!("{}:{first}", self.name), what));
         }
+        // A test may leak fresh memory.
+        if may_alias(signature) && !self.name.contains("/tests/") {
+            let what = format!("`{}` is safe and returns `&'static mut`: use a cell or a lock", signature.ident);
+            self.findings.errors.push(Finding::new(format!("{}:{first}", self.name), what));
+        }
     }
+}
+
+/// Whether two calls could return the same mutable reference. A method of `&mut self` can hand out parts of its own.
+fn may_alias(signature: &syn::Signature) -> bool {
+    struct Found(bool);
+    impl Visit<'_> for Found {
+        fn visit_type_reference(&mut self, reference: &syn::TypeReference) {
+            let is_static = reference.lifetime.as_ref().is_some_and(|lifetime| lifetime.ident == "static");
+            self.0 |= is_static && reference.mutability.is_some();
+        }
+    }
+    let mut found = Found(false);
+    found.visit_return_type(&signature.output);
+    let is_exclusive = |own: &syn::Receiver| matches!(own.kind, syn::ReceiverKind::Reference(_, _, Some(_)));
+    found.0 && !matches!(signature.safety, syn::Safety::Unsafe(_)) && !signature.receiver().is_some_and(is_exclusive)
 }
 
 impl<'ast> Visit<'ast> for Lengths<'_> {
@@ -66,6 +86,12 @@ mod tests {
         assert_eq!(errors(&body(FUNCTION_LINES_MAX - 2)), 0);
         assert_eq!(errors(&body(FUNCTION_LINES_MAX - 1)), 1);
         assert_eq!(errors(&format!("impl A {{ {} }}", body(FUNCTION_LINES_MAX))), 1);
+    }
+
+    #[test]
+    fn only_an_unsafe_function_returns_a_static_mutable_reference() {
+        assert_eq!(errors("fn f() -> Option<&'static mut A> {}"), 1);
+        assert_eq!(errors("unsafe fn f() -> &'static mut A {} fn g() -> &'static A {}"), 0);
     }
 
     #[test]

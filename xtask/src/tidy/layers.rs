@@ -9,7 +9,7 @@ use std::path::Path;
 
 /// The top-level modules of each layered crate, from the highest layer to the lowest.
 const LAYERS: &[(&str, &[&str])] = &[
-    ("crates/rt", &["observers", "environment", "lifecycle", "gate", "tools", "stream", "state"]),
+    ("crates/rt", &["environment", "lifecycle", "gate", "tools", "stream", "state"]),
     (
         "crates/patch",
         &["handover", "allocator", "breakpoint", "atomics", "nondet", "syscalls", "vdso", "rewrite", "analysis"],
@@ -57,6 +57,10 @@ const METHODS: &[(&str, &[&str])] = &[
 
 /// Checks the file `name` (from the repository root), whose content is `text`.
 pub(super) fn check(name: &str, text: &str, findings: &mut Findings) {
+    let names_observer = ["relive_rt_races", "relive_rt_eventlog"].iter().any(|observer| text.contains(observer));
+    if names_observer && name.starts_with("fronts/") && !name.ends_with("/observers.rs") {
+        findings.errors.push(Finding::new(name, "an interceptor names an observer: report an `Action` to the gate"));
+    }
     let Some((module, layers)) = module_of(name) else { return };
     // A file that is not Rust is reported by the rule for functions.
     let Ok(tokens) = text.parse::<TokenStream>() else { return };
@@ -257,5 +261,11 @@ mod tests {
     fn methods_of_a_thread_stay_in_the_lower_layers() {
         assert_eq!(errors("crates/rt/src/environment/a.rs", "impl Thread {}"), 1);
         assert_eq!(errors("crates/rt/src/state/a.rs", "impl Thread {}"), 0);
+    }
+
+    #[test]
+    fn a_front_names_its_observers_in_one_file() {
+        assert_eq!(errors("fronts/preload/src/spin.rs", "use relive_rt_races::A;"), 1);
+        assert_eq!(errors("fronts/preload/src/observers.rs", "use relive_rt_races::A;"), 0);
     }
 }

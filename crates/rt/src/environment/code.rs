@@ -1,6 +1,6 @@
 //! Applies the patches of `relive-patch` to the program's code, and handles the calls and faults that they cause.
 
-pub(crate) mod atomics;
+pub mod atomics;
 mod cancellation;
 pub(crate) mod faults;
 pub(crate) mod jit;

@@ -20,6 +20,7 @@ use crate::environment::ordering::{futex, io, sysv_ipc};
 use crate::environment::output;
 use crate::environment::process::{self, exec, setxid, single_replay};
 use crate::environment::signals::{self, masks};
+use crate::gate::observer::{Interest, observers};
 use crate::gate::replay::{syscalls as replayed, timed_waits};
 use crate::gate::signals::async_replay;
 use crate::gate::{kernel_clock, schedule};
@@ -28,7 +29,6 @@ use crate::state::control::{self, HAS_ENVIRONMENT, Mode, allocate_runtime_stack,
 use crate::state::thread::{self, Thread};
 use crate::state::{log, shared_mappings};
 use crate::stream::{chunk, inputs_file, writer};
-use crate::tools::event_log;
 use core::sync::atomic::Ordering;
 use program_memory::Program;
 use relive_calls::{Call, Effect, Resolved};
@@ -330,8 +330,7 @@ pub unsafe fn call(number: usize, arguments: [usize; 6]) -> isize {
         let is_recorded =
             matches!(resolved, Ok(Resolved::Emulate(_) | Resolved::Execute(Effect::Wait | Effect::Signals)));
         let wait = masks::Wait::begin(row, number, &arguments);
-        let logged = event_log::syscalls::begin(number, &arguments);
-        let result = match resolved {
+        let mut run = || match resolved {
             Ok(Resolved::Emulate(outputs)) => sysv_ipc::in_order(row, number, &arguments, || {
                 emulate::emulate(thread, row, number, &arguments, outputs)
             }),
@@ -344,7 +343,8 @@ pub unsafe fn call(number: usize, arguments: [usize; 6]) -> isize {
             Ok(Resolved::Execute(effect)) => execute(thread, row, number, &arguments, effect),
             Err(named) => unsupported::handle(thread, number, &arguments, &named),
         };
-        event_log::syscalls::end(logged, number, &arguments, result);
+        let is_observed = Interest::Operations.is_declared();
+        let result = if is_observed { observers().syscall(number, &arguments, &mut run) } else { run() };
         signals::after_syscall::returns(thread, (number, &arguments, result), row, is_recorded, wait);
         if control::mode() == Mode::Replay {
             replayed::publish_if_done();

@@ -3,12 +3,12 @@
 //! They are the results of one event on no object: a header with their length, then one value record per eight
 //! bytes. Value records exist in every trace, also in one made with `--order-only`.
 
-use crate::environment::mpi::guide;
 use crate::gate::imposed;
+use crate::gate::observer::observers;
+use crate::gate::operation::Action;
 use crate::gate::replay::cursor::Cursor;
 use crate::gate::{divergence, record, replay};
 use crate::state::thread;
-use crate::tools::races;
 use crate::{Mode, mode};
 use relive_order::Kind;
 use relive_trace::control::cause;
@@ -24,7 +24,7 @@ fn header_of(bytes: &[u8]) -> i64 {
 }
 
 /// Whether a thread's recorded stream has an observed value.
-pub(crate) fn occurs_in(stream: &'static [u8]) -> bool {
+pub fn occurs_in(stream: &'static [u8]) -> bool {
     Cursor::new(stream, |record| matches!(record, Record::Value(..=EMPTY_HEADER))).position().is_some()
 }
 
@@ -39,10 +39,10 @@ pub fn exchange_observed_bytes(bytes: &mut [u8], pc: usize) {
 
 fn record_observed_bytes(bytes: &mut [u8]) {
     // An MPI rank that follows an order trace must see the bytes of that trace.
-    let is_guided = guide::take_value() == Some(header_of(bytes));
+    let is_guided = observers().take_value() == Some(header_of(bytes));
     record::result(header_of(bytes));
     for part in bytes.chunks_mut(WORD_BYTES) {
-        if is_guided && let Some(word) = guide::take_value() {
+        if is_guided && let Some(word) = observers().take_value() {
             part.copy_from_slice(&word.to_le_bytes()[..part.len()]);
         }
         let mut word = [0; WORD_BYTES];
@@ -63,7 +63,7 @@ fn replay_observed_bytes(bytes: &mut [u8], pc: usize) {
         part.copy_from_slice(&word.to_le_bytes()[..part.len()]);
     }
     if !bytes.is_empty() {
-        races::written(bytes.as_ptr().addr(), bytes.len());
+        Action::Writes(bytes.as_ptr().addr(), bytes.len()).report();
     }
     replay::leave(Kind::LibcCall, &[], false);
 }

@@ -16,8 +16,8 @@ pub(super) use opened::opened;
 pub(super) use passed::{record_received, replay_received};
 pub(super) use writing::begin;
 
-use super::mpi::printed;
 use super::process::single_replay;
+use crate::gate::operation::{Action, is_print_wanted};
 use crate::gate::record;
 use crate::gate::replay::{self, syscalls as replayed};
 use crate::state::control::{self, Mode};
@@ -115,7 +115,9 @@ pub(super) unsafe fn follow(number: usize, arguments: &[usize; 6], result: isize
 /// Called during recording, after a call's record. Gives a write to the session's output its sequence number.
 #[inline(always)]
 pub(super) fn wrote(thread: &Thread, number: usize, arguments: &[usize; 6], result: isize) {
-    printed::copy(number, [arguments[0], arguments[1], arguments[2]]);
+    if is_print_wanted(number, arguments[0]) {
+        Action::Prints(number, [arguments[0], arguments[1], arguments[2]]).report();
+    }
     if result > 0 && is_echoed(number, arguments) {
         order::wrote(thread);
     }

@@ -3,10 +3,10 @@
 //! The launcher writes the message. The first divergence wins, and its thread stays alive so that the launcher can read
 //! its stack. Nothing here may allocate or use stdio.
 
+use crate::gate::operation::Action;
 use crate::gate::replay;
 use crate::state::control;
 use crate::state::log::{exit_if_orphaned, hold};
-use crate::tools::races;
 use core::sync::atomic::Ordering;
 use relive_order::Kind;
 use relive_sys::linux::syscall;
@@ -18,7 +18,7 @@ const REPORT_POLLS_MAX: u32 = 50;
 
 /// The details of a divergence, for the launcher's report.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct DivergenceInfo {
+pub struct DivergenceInfo {
     /// One of the constants in [`cause`].
     pub cause: u32,
     /// Index of the thread.
@@ -38,8 +38,8 @@ pub(crate) struct DivergenceInfo {
 }
 
 /// Reports a divergence to the launcher and blocks this thread until the process ends.
-pub(crate) fn diverge(info: DivergenceInfo) -> ! {
-    races::waits();
+pub fn diverge(info: DivergenceInfo) -> ! {
+    Action::Waits.report();
     replay::mark_diverged();
     if info.claim(&control::control_block().divergence) {
         control::notify_launcher();
@@ -85,7 +85,7 @@ impl DivergenceInfo {
 }
 
 /// Like [`diverge`], for a divergence without an expected and a found value.
-pub(crate) fn diverge_plain(cause: u32, thread: u32, did: Option<Kind>, event: u64, pc: usize) -> ! {
+pub fn diverge_plain(cause: u32, thread: u32, did: Option<Kind>, event: u64, pc: usize) -> ! {
     debug_assert!(cause != cause::NONE, "a divergence has a cause");
     diverge(DivergenceInfo { cause, thread, did, event, expected: 0, found: 0, pc, object: 0 })
 }

@@ -1,149 +1,185 @@
-//! The interface of everything that watches a replay or guides a recording. `observers.rs` lists the implementations.
+//! The interface of everything that watches a replay or guides a recording.
 //!
-//! The hooks are dispatched statically, because under translation an indirect call costs a table look-up.
+//! The observers are crates above this one. A front names those that it links in the constant `RELIVE_OBSERVERS`, or
+//! `&()` for none. Link-time optimisation turns each call through that constant into a direct one. That matters, because
+//! under translation an indirect call costs a table look-up.
 
-use super::imposed::Attempt;
-use super::operation::{Action, Details, Operation};
+mod pair;
+
+use crate::gate::imposed::Attempt;
+use crate::gate::operation::{Action, Described};
+use crate::state::object_clock::ObjectClock;
 use crate::state::thread::Thread;
+use core::sync::atomic::{AtomicU8, Ordering};
 use relive_order::Kind;
 
+// SAFETY: each front defines the symbol with this type, and never changes it.
+unsafe extern "Rust" {
+    safe static RELIVE_OBSERVERS: &'static dyn Observer;
+}
+
+/// The observers of the front.
+#[inline(always)]
+pub(crate) fn observers() -> &'static dyn Observer {
+    if cfg!(test) { &() } else { RELIVE_OBSERVERS }
+}
+
+/// What an observer must ask for, because the gate would otherwise spend time on it in every run.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Interest {
+    /// Events with their object clocks, and the actions on memory and on foreign mutexes.
+    Accesses = 1,
+    /// [`Action::OrderedAccess`].
+    OrderedAccesses = 2,
+    /// Operations with their details, and system calls.
+    Operations = 4,
+    /// [`Action::Prints`].
+    Output = 8,
+    /// Only the actions that need no other interest.
+    Actions = 16,
+}
+
+static INTERESTS: AtomicU8 = AtomicU8::new(0);
+
+impl Interest {
+    /// Asks for it in this process and its fork children.
+    pub fn declare(self) {
+        INTERESTS.fetch_or(self as u8, Ordering::Release);
+    }
+
+    /// Reverts [`Self::declare`].
+    pub fn withdraw(self) {
+        INTERESTS.fetch_and(!(self as u8), Ordering::Release);
+    }
+
+    /// Whether an observer has asked for it.
+    #[inline(always)]
+    pub fn is_declared(self) -> bool {
+        INTERESTS.load(Ordering::Relaxed) & self as u8 != 0
+    }
+
+    #[inline(always)]
+    pub(super) fn is_any_declared() -> bool {
+        INTERESTS.load(Ordering::Relaxed) != 0
+    }
+}
+
 /// Each hook does nothing by default. One that does something must first test whether its observer is at work.
-pub(crate) trait Observer {
-    /// A replay is about to wait for the turn of an operation.
+pub trait Observer: Sync {
+    /// A replay is about to wait for the turn of an operation. Needs [`Interest::Operations`].
     #[inline(always)]
-    fn requested(_operation: &Operation<impl Fn() -> Details>) {}
+    fn requested(&self, _operation: &Described) {}
 
-    /// An operation takes effect.
+    /// An operation takes effect. Needs [`Interest::Operations`].
     #[inline(always)]
-    fn completed(_operation: &Operation<impl Fn() -> Details>) {}
+    fn completed(&self, _operation: &Described) {}
 
-    /// The calling thread does something besides its events.
+    /// The calling thread does something besides its events. Needs any interest.
     #[inline(always)]
-    fn action(_action: &Action<'_>) {}
+    fn action(&self, _action: &Action<'_>) {}
 
-    /// Whether it wants the actions on memory and on foreign mutexes.
+    /// The replay of a process begins, also in a fork child. `thread` is the calling one.
     #[inline(always)]
-    fn wants_accesses() -> bool {
+    fn process_starts(&self, _thread: &Thread) {}
+
+    /// A fork child has its identity, in any mode.
+    ///
+    /// # Safety
+    /// `thread` must be the calling thread, and the only one.
+    #[inline(always)]
+    unsafe fn forked(&self, _thread: &Thread) {}
+
+    /// A replay completes an event, and still has its turn. Needs [`Interest::Accesses`].
+    #[inline(always)]
+    fn replayed(&self, _kind: Kind, _objects: &[&ObjectClock], _exact: bool) {}
+
+    /// The same on the fast path of a mutex that has a clock of its own.
+    #[inline(always)]
+    fn replayed_mutex(&self, _kind: Kind, _mutex: &ObjectClock) {}
+
+    /// Whether an event of this kind learns of other threads' accesses through the trace, and not from memory.
+    #[inline(always)]
+    fn acquires(&self, _kind: Kind) -> bool {
+        false
+    }
+
+    /// Wraps a system call of the program, which `call` makes. Needs [`Interest::Operations`].
+    ///
+    /// # Safety
+    /// The arguments must be valid for the system call.
+    #[inline(always)]
+    unsafe fn syscall(&self, _number: usize, _arguments: &[usize; 6], call: &mut dyn FnMut() -> isize) -> isize {
+        call()
+    }
+
+    /// A replay has answered a system call from the trace. Needs [`Interest::Accesses`].
+    ///
+    /// # Safety
+    /// The arguments must be valid for the system call.
+    #[inline(always)]
+    unsafe fn emulated(&self, _number: usize, _arguments: &[usize; 6], _result: isize) {}
+
+    /// The calling thread may wait for the sake of the replay alone. True asks for [`Action::Resumes`] afterwards.
+    #[inline(always)]
+    fn stop_clock(&self) -> bool {
         false
     }
 
     /// A recording has taken an event in a thread whose slow-path flags ask for this call.
     #[inline(always)]
-    fn recorded(_kind: Kind) {}
+    fn recorded(&self, _kind: Kind) {}
 
     /// Chooses the index of a new thread in a recording.
     #[inline(always)]
-    fn index_of_child(_parent: u32, _child_number: u32) -> Option<u32> {
+    fn index_of_child(&self, _parent: u32, _child_number: u32) -> Option<u32> {
         None
     }
 
     /// A recording is about to take the event that creates `thread`.
     #[inline(always)]
-    fn prepare_thread(_thread: &Thread) {}
+    fn prepare_thread(&self, _thread: &Thread) {}
 
-    /// The calling thread starts to run.
+    /// The calling thread starts to run in a recording.
     #[inline(always)]
-    fn thread_starts() {}
+    fn thread_starts(&self) {}
 
     /// Holds the calling thread back until it may take its next event.
     #[inline(always)]
-    fn await_turn(_pc: usize) {}
+    fn await_turn(&self, _pc: usize) {}
 
-    /// See [`super::imposed::announce`].
+    /// See [`crate::gate::imposed::announce`].
     #[inline(always)]
-    fn announce() {}
+    fn announce(&self) {}
 
     /// Decides an attempt to acquire an object.
     #[inline(always)]
-    fn attempt(_kind: Kind, _pc: usize) -> Option<Attempt> {
+    fn attempt(&self, _kind: Kind, _pc: usize) -> Option<Attempt> {
         None
     }
 
     /// Decides the result of the calling thread's next event.
     #[inline(always)]
-    fn result() -> Option<i32> {
+    fn result(&self) -> Option<i32> {
+        None
+    }
+
+    /// Decides the next word of an input that the calling thread records.
+    #[inline(always)]
+    fn take_value(&self) -> Option<i64> {
+        None
+    }
+
+    /// Decides the result of an instruction such as `rdtsc` in a recording.
+    #[inline(always)]
+    fn counter(&self, _real: u64, _pc: &dyn Fn() -> Option<usize>) -> Option<u64> {
         None
     }
 
     /// Whether the calling thread must leave an initialiser to another. `guard` is the key of a C++ guard.
     #[inline(always)]
-    fn loses_initialiser(_guard: Option<u64>) -> bool {
+    fn loses_initialiser(&self, _guard: Option<u64>) -> bool {
         false
     }
 }
 
-/// Both observers, in this order. The first decision counts.
-impl<A: Observer, B: Observer> Observer for (A, B) {
-    #[inline(always)]
-    fn requested(operation: &Operation<impl Fn() -> Details>) {
-        A::requested(operation);
-        B::requested(operation);
-    }
-
-    #[inline(always)]
-    fn completed(operation: &Operation<impl Fn() -> Details>) {
-        A::completed(operation);
-        B::completed(operation);
-    }
-
-    #[inline(always)]
-    fn action(action: &Action<'_>) {
-        A::action(action);
-        B::action(action);
-    }
-
-    #[inline(always)]
-    fn wants_accesses() -> bool {
-        A::wants_accesses() || B::wants_accesses()
-    }
-
-    #[inline(always)]
-    fn recorded(kind: Kind) {
-        A::recorded(kind);
-        B::recorded(kind);
-    }
-
-    #[inline(always)]
-    fn index_of_child(parent: u32, child_number: u32) -> Option<u32> {
-        A::index_of_child(parent, child_number).or_else(|| B::index_of_child(parent, child_number))
-    }
-
-    #[inline(always)]
-    fn prepare_thread(thread: &Thread) {
-        A::prepare_thread(thread);
-        B::prepare_thread(thread);
-    }
-
-    #[inline(always)]
-    fn thread_starts() {
-        A::thread_starts();
-        B::thread_starts();
-    }
-
-    #[inline(always)]
-    fn await_turn(pc: usize) {
-        A::await_turn(pc);
-        B::await_turn(pc);
-    }
-
-    #[inline(always)]
-    fn announce() {
-        A::announce();
-        B::announce();
-    }
-
-    #[inline(always)]
-    fn attempt(kind: Kind, pc: usize) -> Option<Attempt> {
-        A::attempt(kind, pc).or_else(|| B::attempt(kind, pc))
-    }
-
-    #[inline(always)]
-    fn result() -> Option<i32> {
-        A::result().or_else(B::result)
-    }
-
-    #[inline(always)]
-    fn loses_initialiser(guard: Option<u64>) -> bool {
-        A::loses_initialiser(guard) || B::loses_initialiser(guard)
-    }
-}
+impl Observer for () {}

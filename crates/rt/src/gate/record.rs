@@ -18,13 +18,12 @@
 mod lock_deps;
 
 use super::schedule;
-use crate::gate::observer::Observer;
+use crate::gate::observer::observers;
 use crate::state::object_clock::ObjectClock;
 use crate::state::slow_path;
 use crate::state::thread::{self, Thread};
 use crate::stream::writer;
 use crate::upcalls;
-use crate::upcalls::Observers;
 use core::sync::atomic::{AtomicU64, Ordering};
 pub use lock_deps::{locked, locked_no_signals, set_last_thread, try_jump, try_locked, try_same_thread};
 use relive_order::hash::CHECK_INTERVAL;
@@ -360,7 +359,7 @@ fn finish(thread: &Thread, time: u64, kind: Kind) {
         unsafe { commit(thread.header.get(), time, kind) };
     }
     if tls::get::<{ tls::SLOW_PATH }>() & slow_path::GUIDED != 0 {
-        Observers::recorded(kind);
+        observers().recorded(kind);
     }
 }
 

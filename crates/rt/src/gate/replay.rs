@@ -16,7 +16,7 @@
 //! determine are read from the stream.
 
 mod creation;
-pub(crate) mod cursor;
+pub mod cursor;
 mod derive;
 mod end;
 pub mod enter;
@@ -26,12 +26,13 @@ mod results;
 mod stops;
 pub mod syscalls;
 pub(crate) mod timed_waits;
-pub(crate) mod turn;
-pub(crate) mod wake_prediction;
+pub mod turn;
+pub mod wake_prediction;
 
 use super::divergence;
 use super::signals::replay;
 use crate::gate::divergence::DivergenceInfo;
+use crate::gate::operation::{are_accesses_wanted, report_event};
 pub use crate::gate::signals::replay::{
     deliver_async, deliver_before_event, deliver_before_operation, deliver_due, is_due,
 };
@@ -39,7 +40,6 @@ use crate::state::cell::OnlyCells;
 use crate::state::control;
 use crate::state::object_clock::{ObjectClock, pack_event};
 use crate::state::thread::{self, Thread};
-use crate::tools::races;
 use crate::upcalls;
 use core::cell::Cell;
 use core::sync::atomic::Ordering;
@@ -176,7 +176,7 @@ impl Replay {
     }
 
     /// The timestamp of the event that the thread is taking.
-    pub(crate) fn timestamp(&self) -> u64 {
+    pub fn timestamp(&self) -> u64 {
         self.next_time.get()
     }
 
@@ -296,7 +296,7 @@ impl Replay {
 /// `exact` means that no other object shares the first clock, so its value can be checked against the recording.
 #[inline]
 pub fn leave(kind: Kind, objects: &[&ObjectClock], exact: bool) {
-    races::event(kind, objects, exact);
+    report_event(kind, objects, exact);
     if !replaying_thread().replay.try_leave_wait_free(kind) {
         leave_slow(kind, objects, exact);
     }
@@ -305,7 +305,7 @@ pub fn leave(kind: Kind, objects: &[&ObjectClock], exact: bool) {
 /// Like [`leave`], for an event that creates no happens-before edge for the race detector, whatever its kind.
 #[inline]
 pub fn leave_without_edge(kind: Kind, object: &ObjectClock) {
-    races::event(kind, &[], false);
+    report_event(kind, &[], false);
     if !replaying_thread().replay.try_leave_wait_free(kind) {
         leave_slow(kind, &[object], false);
     }
@@ -313,7 +313,7 @@ pub fn leave_without_edge(kind: Kind, object: &ObjectClock) {
 
 /// During race detection, marks the calling thread as diverged, so that other threads may proceed without it.
 pub fn mark_diverged() {
-    if races::is_on()
+    if are_accesses_wanted()
         && let Some(thread) = thread::current_if_known()
     {
         turn::mark_diverged(thread.replay.slot());
@@ -322,7 +322,7 @@ pub fn mark_diverged() {
 
 /// Like [`leave`], for an event that follows the object's last event but does not update the object.
 pub fn leave_untouched(kind: Kind, object: &ObjectClock) {
-    races::event(kind, &[object], false);
+    report_event(kind, &[object], false);
     if replaying_thread().replay.try_leave_wait_free(kind) {
         return;
     }

@@ -14,7 +14,7 @@ mod driven;
 mod futex;
 mod hooks;
 mod log;
-pub(crate) mod outside;
+pub mod outside;
 mod policy;
 mod queue;
 mod recording;
@@ -39,10 +39,10 @@ pub use hooks::install;
 pub(crate) use recording::{request_point, request_stop};
 pub(crate) use replaying::{before_call, before_event, give_up_run};
 pub use replaying::{cancellation_begins, cancellation_unwound};
+pub use starting::before_library_threads;
 pub use starting::image_starts;
 pub(crate) use starting::{
-    after_syscall, arms_timer, before_library_threads, before_thread, forked, has_had_threads, note_action, open,
-    thread_started,
+    after_syscall, arms_timer, before_thread, forked, has_had_threads, note_action, open, thread_started,
 };
 
 /// A thread's state at the serial level.
@@ -148,7 +148,7 @@ pub(crate) fn completed_call(thread: &Thread) {
 
 /// Makes an anchor where there is no event. A replay first makes the switches that the recording made before it.
 #[inline]
-pub(crate) fn anchor(thread: &Thread) {
+pub fn anchor(thread: &Thread) {
     if control::process_mode() == Mode::Replay {
         before_call(thread);
     }

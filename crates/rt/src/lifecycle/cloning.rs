@@ -3,9 +3,9 @@
 //! The creation event comes earlier, before the new thread's stack is set up.
 
 use super::Child;
+use crate::gate::operation::Action;
 use crate::state::control::{self, Mode};
 use crate::state::thread;
-use crate::tools::races;
 
 /// Sets the clock with which `child` starts.
 ///
@@ -33,7 +33,7 @@ pub fn about_to_clone() {
             match control::mode() {
                 Mode::Record => starts_at(thread.newborn.get(), thread.clock()),
                 // The creator's writes to the new stack happen before everything that the new thread does.
-                Mode::Replay => races::created((*thread.newborn.get()).index.get()),
+                Mode::Replay => Action::CreatesThread((*thread.newborn.get()).index.get()).report(),
                 Mode::Off => {}
             }
         }

@@ -3,13 +3,12 @@
 //! The program's exit handlers run between [`exiting`] and [`ended`].
 
 use super::check_complete;
+use crate::gate::operation::Action;
 use crate::gate::replay::{self, turn};
 use crate::gate::{kernel_clock, record};
 use crate::state::control::{self, Mode};
 use crate::state::{thread, vfork_child};
 use crate::stream::{chunk, writer};
-use crate::tools::event_log::{self, Op};
-use crate::tools::races;
 use crate::upcalls;
 use core::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use relive_order::Kind;
@@ -111,7 +110,7 @@ pub fn before_kernel_exit() {
 /// kernel ID survives the `execve`, so it would otherwise appear to be still running in this image.
 pub fn before_exec() {
     wait_for_all();
-    races::leaves_image();
+    Action::LeavesImage.report();
     if let Some(thread) = thread::current_if_known() {
         thread.replay.slot().state.store(state::ENDED, Ordering::Release);
     }
@@ -127,7 +126,7 @@ pub fn after_failed_exec() {
 /// In a replay, waits until every other thread of the process has run all its recorded events.
 pub fn wait_for_all() {
     let Some(thread) = thread::current_if_known() else { return };
-    event_log::end_thread(Op::Exit);
+    Action::Exits.report();
     let plan = control::plan();
     // A schedule already puts the exit after all that the other threads did, and they cannot run meanwhile.
     for index in (0..control::control_block().thread_count).filter(|_| !thread.serial.is_on()) {

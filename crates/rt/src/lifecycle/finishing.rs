@@ -3,6 +3,7 @@
 //! This is not the true end of the thread, for which there is no hook. Destructors of thread-specific data still run
 //! afterwards, and signals can still arrive.
 
+use crate::gate::operation::Action;
 use crate::gate::signals::deferred;
 use crate::gate::{kernel_clock, replay};
 use crate::state::control::{self, Mode};
@@ -10,7 +11,6 @@ use crate::state::slow_path;
 use crate::state::thread::{self, Thread};
 use crate::stream::unsupported;
 use crate::stream::writer;
-use crate::tools::event_log::{self, Op};
 use crate::upcalls;
 use core::sync::atomic::Ordering;
 use relive_trace::control::turn as state;
@@ -50,7 +50,7 @@ pub fn thread_finished() -> bool {
     if control::mode() != Mode::Replay {
         return false;
     }
-    event_log::end_thread(Op::Finish);
+    Action::Finishes.report();
     let recorded = control::plan().process(control::process());
     let last = recorded.end == end::EXITED && recorded.exit_thread == thread.index.get();
     if !last {

@@ -1,14 +1,12 @@
 //! The start of a process image: it attaches to the session and adopts its first thread.
 
 use super::{begin_replay, child_process_in_plan, enter_replay, open_derived_stream};
-use crate::gate::observer::Observer;
+use crate::gate::observer::observers;
 use crate::state::control::mode_of_session::SessionMode;
 use crate::state::control::{self, AttachError, Mode};
 use crate::state::parent_link::{ParentLink, SessionVariables};
 use crate::state::{log, thread};
 use crate::stream::{chunk, limit, writer};
-use crate::tools::event_log;
-use crate::upcalls::Observers;
 use core::sync::atomic::Ordering;
 use relive_sys::abi::tls;
 use relive_sys::linux::{constants, signal, syscall};
@@ -41,7 +39,7 @@ fn start_recording(link: Option<ParentLink>) {
     let control = control::control_block();
     let index = match link {
         Some(link) => {
-            Observers::index_of_child(link.parent, link.child_number).unwrap_or_else(control::new_thread_index)
+            observers().index_of_child(link.parent, link.child_number).unwrap_or_else(control::new_thread_index)
         }
         None => 0,
     };
@@ -86,6 +84,6 @@ fn start_replaying(link: Option<ParentLink>) {
         chunk::start_file(index);
         open_derived_stream(&*state);
         enter_replay(&*state);
-        event_log::start_process(&*state);
+        observers().process_starts(&*state);
     }
 }

@@ -38,7 +38,7 @@ pub(crate) fn around_fork(fork: impl FnOnce()) {
 ///
 /// # Safety
 /// Call only in a fork child while it has one thread.
-pub(crate) unsafe fn reset_after_fork() {
+pub unsafe fn reset_after_fork() {
     // SAFETY: guaranteed by the caller.
     unsafe { BLOCKS.reset_after_fork() };
     let mut blocks = BLOCKS.lock();

@@ -5,7 +5,7 @@ use relive_sys::linux::syscall::number::{PROCESS_VM_READV, PROCESS_VM_WRITEV};
 use relive_sys::linux::syscall::{self, syscall6};
 
 /// Reads memory that may not be mapped. Returns `false` if it is not.
-pub(crate) fn read(address: usize, bytes: &mut [u8]) -> bool {
+pub fn read(address: usize, bytes: &mut [u8]) -> bool {
     copy(PROCESS_VM_READV, address, bytes.as_mut_ptr().addr(), bytes.len())
 }
 

@@ -5,7 +5,7 @@
 //! table hashed by address and updated by compare-and-swap. A collision only adds ordering. That could hide a race, so
 //! race detection uses a collision-free table. Process-shared objects have their clocks in the control block.
 
-pub(crate) mod exact;
+pub mod exact;
 
 use core::sync::atomic::{AtomicPtr, AtomicU64, Ordering};
 use relive_sys::linux::syscall::RUNTIME_AREA;
@@ -23,7 +23,7 @@ pub struct ObjectClock {
     ///   last locker, for a robust mutex.
     /// - In a replay that derives the order: the thread and number of the last event; see [`pack_event`].
     /// - In another replay that detects races: the segment that last released the object
-    ///   (`crates/rt/src/tools/races/release_epoch.rs`).
+    ///   (`crates/rt-races/src/release_epoch.rs`).
     pub last: AtomicU64,
 }
 
@@ -129,7 +129,7 @@ pub(crate) static ARENAS: [ArenaLock; u32::BITS as usize] =
     [const { ArenaLock { lock: Lock::new(()), object: ObjectClock::new() } }; _];
 
 /// Whether `found` is the clock of an arena.
-pub(crate) fn is_of_arena(found: &ObjectClock) -> bool {
+pub fn is_of_arena(found: &ObjectClock) -> bool {
     ARENAS.as_ptr_range().contains(&core::ptr::from_ref(found).cast())
 }
 
@@ -233,7 +233,7 @@ const DESCRIPTORS: u64 = 0x4445_5343_0000_0000;
 static CLOCK_OF_FILES: AtomicPtr<ObjectClock> = AtomicPtr::new(core::ptr::null_mut());
 
 /// Whether `cell` is the object of the events on descriptors and files.
-pub(crate) fn is_clock_of_files(cell: &ObjectClock) -> bool {
+pub fn is_clock_of_files(cell: &ObjectClock) -> bool {
     core::ptr::eq(cell, CLOCK_OF_FILES.load(Ordering::Relaxed))
 }
 

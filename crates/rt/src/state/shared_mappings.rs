@@ -99,11 +99,11 @@ pub(crate) static WAS_REQUESTED: AtomicBool = AtomicBool::new(false);
 
 /// Whether other processes may see this process's writes to memory. If so, its I/O is ordered even if it has one
 /// thread.
-pub(crate) fn has_shared_memory() -> bool {
+pub fn has_shared_memory() -> bool {
     WAS_REQUESTED.load(Ordering::Relaxed)
 }
 
 /// Whether `address` lies in process-shared memory.
-pub(crate) fn is_process_shared(address: usize) -> bool {
+pub fn is_process_shared(address: usize) -> bool {
     shared_offset(address).is_some()
 }

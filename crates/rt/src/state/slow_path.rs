@@ -19,21 +19,21 @@ pub(crate) const SIGNAL: usize = 4;
 pub(crate) const FINISHED: usize = 8;
 /// The thread may have waited for another one without an event, so its next event joins all clocks. It has read the
 /// clock repeatedly (`crates/rt/src/environment/ordering/timed_waits.rs`), or has been in an OpenMP runtime.
-pub(crate) const MAY_HAVE_WAITED: usize = 16;
-/// An order trace guides the thread, and must see each of its events ([`crate::environment::mpi::guide`]).
-pub(crate) const GUIDED: usize = 32;
+pub const MAY_HAVE_WAITED: usize = 16;
+/// An order trace guides the thread, and must see each of its events ([`crate::gate::imposed`]).
+pub const GUIDED: usize = 32;
 
 /// Under `--chaos`, the scheduler may switch threads after each event.
 pub(crate) const CHAOS: usize = 64;
 
 /// Sets a flag for the calling thread, and closes its fast path.
-pub(crate) fn raise(bit: usize) {
+pub fn raise(bit: usize) {
     tls::set::<{ tls::SLOW_PATH }>(tls::get::<{ tls::SLOW_PATH }>() | bit);
     tls::set::<{ tls::HEADER }>(0);
 }
 
 /// Clears a flag for the calling thread. Clearing the last one reopens the fast path.
-pub(crate) fn clear(bit: usize) {
+pub fn clear(bit: usize) {
     let left = tls::get::<{ tls::SLOW_PATH }>() & !bit;
     tls::set::<{ tls::SLOW_PATH }>(left);
     if left == 0 {

@@ -76,7 +76,7 @@ pub struct Thread {
     /// During `fork`: the identity that the child will take.
     pub forking: Cell<Option<crate::state::fork_child::ForkChildId>>,
     /// The `vfork` child that may run on this thread's state.
-    pub(crate) vfork: VforkChild,
+    pub vfork: VforkChild,
     /// The thread was not created through an interceptor.
     pub is_foreign: Cell<bool>,
     /// The thread being created by this one, or null.

@@ -11,7 +11,7 @@ use relive_trace::control::mode;
 
 /// Whether the recording has reached its time or size limit.
 #[inline]
-pub(crate) fn is_reached() -> bool {
+pub fn is_reached() -> bool {
     control::control_block().mode.load(Ordering::Acquire) == mode::LIMIT_REACHED
 }
 

@@ -68,7 +68,7 @@ pub fn refuse(what: &str, pc: usize) {
 }
 
 /// Ends the recording at the calling thread's clock, without a message.
-pub(crate) fn cut_here() {
+pub fn cut_here() {
     let thread = thread::current();
     end_recording(thread.clock_base());
     go_on_unrecorded(thread);

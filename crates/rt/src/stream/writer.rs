@@ -71,7 +71,7 @@ pub(crate) type Ranges<'a> = &'a dyn Fn(&mut dyn FnMut(usize, usize));
 ///
 /// # Safety
 /// The ranges must be readable.
-pub(crate) unsafe fn append_syscall(thread: &Thread, number: usize, result: isize, ranges: Ranges<'_>) {
+pub unsafe fn append_syscall(thread: &Thread, number: usize, result: isize, ranges: Ranges<'_>) {
     if has_ended(thread) {
         return;
     }
@@ -140,7 +140,7 @@ pub(crate) unsafe fn append_single(thread: &Thread, number: usize, result: isize
 }
 
 /// Whether the thread's operations still reach the trace.
-pub(crate) fn is_recorded(thread: &Thread) -> bool {
+pub fn is_recorded(thread: &Thread) -> bool {
     !has_ended(thread)
 }
 

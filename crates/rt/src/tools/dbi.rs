@@ -5,7 +5,6 @@
 //! instrumentation; otherwise there is none. A single thread is translated only on its way to a race under gdb
 //! ([`counting`]), and relive's signal handlers do know about that case.
 
-mod access_tool;
 pub mod counting;
 pub(crate) mod watch_tool;
 
@@ -13,7 +12,6 @@ use crate::state::control::{self, Mode};
 use crate::state::parent_link::SessionVariables;
 use crate::state::{allocator, log};
 use crate::stream::unsupported;
-use crate::tools::races;
 use core::ops::Range;
 use core::ptr::NonNull;
 use core::sync::atomic::{AtomicBool, AtomicPtr, AtomicU64, Ordering};
@@ -25,13 +23,6 @@ use relive_sys::linux::syscall::number::MPROTECT;
 use relive_sys::linux::syscall::{self, syscall6};
 use relive_trace::control::flag;
 use watch_tool::WatchTool;
-
-pub(crate) use access_tool::{
-    changes, clear_other_log, covers, end_skipping, forget_saturated, has_openmp, hit_counts, is_in_file, is_of_openmp,
-    is_of_runtime, lines_of, mapping_of_code, may_stick, memory_for_others, read_other_log, registers, retranslate,
-    switch_view, touched_lines, unknown, unmodelled_calls, uses_object, with_access_log,
-};
-pub(crate) use relive_dbi::RemoteToolMemory;
 
 /// The size of the code cache, enough for large programs. Only the part in use is touched.
 const CODE_BYTES: usize = 256 << 20;
@@ -47,7 +38,8 @@ static WATCHING: AtomicPtr<Engine<Process, WatchTool>> = AtomicPtr::new(core::pt
 static IS_TRANSLATED: AtomicBool = AtomicBool::new(false);
 
 /// This process as the translator's host.
-struct Process;
+#[derive(Debug)]
+pub struct Process;
 
 impl Host for Process {
     fn read(&self, address: u64, into: &mut [u8]) -> usize {
@@ -78,24 +70,8 @@ impl Host for Process {
         Some(unsafe { start.add(reserve.before) })
     }
 
-    fn thread_ends(&self, _memory: NonNull<u8>) {
-        races::thread_ends();
-    }
-
-    fn process_ends(&self) {
-        races::process_ends();
-    }
-
-    fn process_dies(&self) {
-        races::process_dies();
-    }
-
     fn around_fork(&self, fork: &mut dyn FnMut()) {
-        races::around_fork(&mut || allocator::around_fork(&mut *fork));
-    }
-
-    fn remaps(&self, pages: &Range<u64>) {
-        access_tool::remaps(pages);
+        allocator::around_fork(fork);
     }
 
     fn escaped(&self, _ip: u64) {
@@ -117,11 +93,12 @@ impl Host for Process {
 }
 
 /// Returns how often code ran natively, and how often a thread was found to have left the translator.
-pub(crate) fn not_translated() -> [u64; 2] {
+pub fn not_translated() -> [u64; 2] {
     [LOST.load(Ordering::Relaxed), ESCAPED.load(Ordering::Relaxed)]
 }
 
-fn map(bytes: usize) -> Option<NonNull<u8>> {
+/// Maps zeroed private memory.
+pub fn map(bytes: usize) -> Option<NonNull<u8>> {
     let at = syscall::mmap(bytes, syscall::MAP_PRIVATE_ANONYMOUS, -1, 0);
     if at < 0 { None } else { NonNull::new(at as *mut u8) }
 }
@@ -143,25 +120,15 @@ pub fn is_wanted(link: &SessionVariables) -> bool {
 }
 
 /// Translates everything that the process runs after this call returns. If there is not enough memory, prints a message
-/// and continues natively.
+/// and continues natively. `instrument` may begin the translation with an observer's tool.
 ///
 /// # Safety
 /// Must be called once, at start-up, while the initial thread is the only thread.
-pub unsafe fn begin(dispatched: bool) {
-    let has_memory = races::begin();
+pub unsafe fn begin(dispatched: bool, instrument: impl FnOnce() -> Option<Result<(), Error>>) {
     // SAFETY: the caller guarantees that this is the only thread, at start-up.
-    let begun = unsafe {
-        if !has_memory {
-            Err(Error::Memory)
-        } else if races::is_on() {
-            access_tool::begin(dispatched)
-        } else {
-            begin_without_detector(dispatched)
-        }
-    };
+    let begun = instrument().unwrap_or_else(|| unsafe { begin_without_detector(dispatched) });
     IS_TRANSLATED.store(begun.is_ok(), Ordering::Relaxed);
     if let Err(why) = begun {
-        races::give_up();
         log::line(format_args!("the process runs natively: {why}"));
     }
 }
@@ -216,7 +183,10 @@ pub(crate) fn watched_threads() -> usize {
 }
 
 /// Creates an engine that intercepts system calls and is never freed.
-fn engine<H: Host, T: Tool>(host: H, tool: T) -> Result<&'static Engine<H, T>, Error> {
+///
+/// # Errors
+/// If there is not enough memory.
+pub fn engine<H: Host, T: Tool>(host: H, tool: T) -> Result<&'static Engine<H, T>, Error> {
     let storage = map(size_of::<Engine<H, T>>()).ok_or(Error::Memory)?.cast::<Engine<H, T>>();
     // SAFETY: the mappings are new and nothing else uses them.
     unsafe {

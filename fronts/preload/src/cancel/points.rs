@@ -11,13 +11,13 @@ use super::{cancel_self, enter, interruption, leave, mask_restored, note_interru
 use crate::real::{self, Real, look_up_early};
 use core::ffi::{CStr, c_int};
 use relive_rt::environment::dispatch::wrapped::Wrapped;
-use relive_rt::environment::mpi::{self, values};
 use relive_rt::environment::ordering::io::{self, IoSync};
 use relive_rt::environment::output::prints;
 use relive_rt::environment::signals::masks;
 use relive_rt::gate::kernel_clock;
 use relive_rt::state::{opaque, replay_options};
 use relive_rt::{Mode, mode};
+use relive_rt_mpi::{self as mpi, values};
 use relive_sys::detour;
 use relive_sys::interpose::trampoline::Frame;
 use relive_sys::trampoline;

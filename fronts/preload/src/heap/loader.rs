@@ -7,8 +7,8 @@ use super::own;
 use core::ops::RangeInclusive;
 use relive_rt::environment::dispatch::passthrough::with_passthrough;
 use relive_rt::environment::memory::heap;
-use relive_rt::environment::mpi;
 use relive_rt::state::control;
+use relive_rt_mpi as mpi;
 use relive_trace::layout::HYBRID_RANKS_SINCE;
 
 /// The sizes of a thread's table of TLS blocks once it has grown. Outside `dlopen`, all else is a TLS block itself.

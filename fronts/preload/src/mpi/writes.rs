@@ -5,8 +5,8 @@ use crate::heap::libc_symbol;
 use crate::module;
 use core::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use relive_patch::allocator::{Wrapped, wrap};
-use relive_rt::environment::mpi::printed;
 use relive_rt::state::{control, log};
+use relive_rt_mpi::printed;
 use relive_sys::image::real_symbol::next_symbol;
 use relive_sys::linux::syscall::number::{WRITE, WRITEV};
 

@@ -7,13 +7,13 @@ use super::{DISPOSITIONS, HAS_HANDLERS, SA_NODEFER, SA_RESETHAND, SIGNALS, on_si
 use crate::real::{self, set_errno};
 use core::ffi::c_int;
 use core::sync::atomic::Ordering;
-use relive_rt::environment::mpi;
 use relive_rt::environment::process::vfork;
 use relive_rt::environment::signals::fatal;
 use relive_rt::gate::operation;
 use relive_rt::gate::replay;
 use relive_rt::state::{control, opaque};
 use relive_rt::{Mode, mode};
+use relive_rt_mpi as mpi;
 use relive_sys::front;
 use relive_sys::linux::constants::errno::EINVAL;
 use relive_sys::linux::constants::{self, SIG_DFL, SIG_IGN};

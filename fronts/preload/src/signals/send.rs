@@ -9,12 +9,12 @@ use crate::real::{self, Object, errno, set_errno};
 use core::ffi::c_int;
 use relive_order::Kind;
 use relive_rt::environment::dispatch::{self, passthrough};
-use relive_rt::environment::mpi::values::signal_target;
 use relive_rt::gate::signals::deferred;
 use relive_rt::gate::{kernel_clock, record, replay};
 use relive_rt::state::object_clock::{self, Internal, internal};
 use relive_rt::state::{control, thread};
 use relive_rt::{Mode, mode};
+use relive_rt_mpi::values::signal_target;
 use relive_sys::{detour, front};
 
 /// The receiver of a signal.

@@ -6,8 +6,8 @@
 use super::Operating;
 use super::stream::{File, descriptor};
 use core::ffi::{CStr, c_char};
-use relive_rt::environment::mpi::values;
 use relive_rt::gate::operation::{Action, are_accesses_wanted};
+use relive_rt_mpi::values;
 
 /// How a function uses the caller's buffer.
 enum Memory {

@@ -9,9 +9,9 @@ use crate::libc_state::multithreaded_mode;
 use crate::processes::popen;
 use relive_order::Kind;
 use relive_rt::Mode;
-use relive_rt::environment::mpi::values;
 use relive_rt::environment::ordering::io::{self, IoSync};
 use relive_rt::gate::kernel_clock;
+use relive_rt_mpi::values;
 
 /// Slot of [`crate::variadic::Call::own`]: nonzero if the stream being closed could block.
 const COULD_BLOCK: usize = 5;

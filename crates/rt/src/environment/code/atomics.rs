@@ -13,14 +13,15 @@
 //! Generated code is not patched either, because there is no way to know when it is complete.
 
 mod declared;
-pub(crate) mod sites;
+pub mod sites;
 
 use crate::environment::dispatch::active_thread;
+use crate::gate::observer::Interest;
+use crate::gate::operation::Action;
 use crate::gate::{record, replay};
 use crate::state::control::{self, Mode};
 use crate::state::object_clock::{self, ObjectClock};
 use crate::state::{log, shared_mappings, thread};
-use crate::tools::races;
 use alloc::vec::Vec;
 use core::ops::Range;
 use core::sync::atomic::Ordering;
@@ -136,7 +137,7 @@ fn before_instruction(saved: &SavedRegisters) {
         back_off();
     }
     begin(atomics::operand(saved), || atomics::instruction_pc(saved));
-    if races::follows_atomic_edges()
+    if Interest::OrderedAccesses.is_declared()
         && let Some(thread) = active_thread()
     {
         thread.ordered_operation.access.set(Some((
@@ -212,7 +213,7 @@ fn complete() {
     {
         // The thread still has the turn.
         if let Some((place, code, address)) = thread.ordered_operation.access.take() {
-            races::ordered_access(place, code, address);
+            Action::OrderedAccess(place, code, address).report();
         }
         replay::leave(Kind::Atomic, &[cell(object)], false);
     }

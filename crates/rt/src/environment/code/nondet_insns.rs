@@ -8,8 +8,8 @@
 
 use super::{atomics, faults, jit, relocated};
 use crate::environment::dispatch::active_thread;
-use crate::environment::mpi::instructions;
 use crate::environment::ordering::timed_waits;
+use crate::gate::observer::observers;
 use crate::gate::replay::{self, syscalls as replayed};
 use crate::gate::schedule;
 use crate::state::control::{self, Mode};
@@ -212,7 +212,7 @@ unsafe extern "C" fn on_jump(saved: *mut SavedRegisters) {
 }
 
 /// The instruction's result: the real value, which is recorded, or in replay the recorded value.
-fn answer(found: &NondetInsn, pc: impl FnOnce() -> Option<usize>) -> NondetResult {
+fn answer(found: &NondetInsn, pc: impl Fn() -> Option<usize>) -> NondetResult {
     let number = match found.kind {
         // Answered from the table.
         Kind::Processor | Kind::State => return NondetResult::default(),
@@ -238,7 +238,7 @@ fn answer(found: &NondetInsn, pc: impl FnOnce() -> Option<usize>) -> NondetResul
         return answer;
     }
     let mut answer = found.execute();
-    answer.value = instructions::guided_counter(answer.value, pc);
+    answer.value = observers().counter(answer.value, &pc).unwrap_or(answer.value);
     let more = (&raw const answer.more).addr();
     // SAFETY: the data is a field of a local.
     unsafe { writer::append_syscall(thread, number, answer.value as isize, &|visit| visit(more, size_of::<u32>())) };

@@ -12,13 +12,14 @@ use crate::environment::memory::shared_files::changed::Change;
 use crate::environment::ordering::timed_waits;
 use crate::environment::process::new_thread;
 use crate::environment::{output, signals};
+use crate::gate::observer::observers;
+use crate::gate::operation::{Action, are_accesses_wanted};
 use crate::gate::replay::{self, syscalls as replayed};
 use crate::gate::schedule;
 use crate::state::control::{self, Mode};
 use crate::state::reserved_fds;
 use crate::state::thread::Thread;
 use crate::stream::writer;
-use crate::tools::races;
 use relive_calls::{Before, Call, Output};
 use relive_patch::syscalls::program_call;
 use relive_sys::linux::syscall::number::{DUP2, DUP3, GETTID};
@@ -171,9 +172,9 @@ unsafe fn replay_call(
     }
     // SAFETY: the program's write buffers are readable: the kernel read them in the recording.
     unsafe {
-        if races::is_on() {
-            output::each_buffer(number, arguments, result, &mut races::syscall_read);
-            races::syscall_returned(number, arguments, result);
+        if are_accesses_wanted() {
+            output::each_buffer(number, arguments, result, &mut |start, bytes| Action::Reads(start, bytes).report());
+            observers().emulated(number, arguments, result);
         }
         output::echo(number, arguments, result);
     }

@@ -7,11 +7,11 @@ use crate::environment::code::faults;
 use crate::environment::files::proc_exe;
 use crate::environment::memory::changes;
 use crate::environment::memory::shared_files::changed;
-use crate::environment::mpi::printed;
 use crate::environment::ordering::{sysv_ipc, timed_waits};
 use crate::environment::output::{self, fd_table};
 use crate::environment::process::setxid;
 use crate::environment::signals;
+use crate::gate::operation::is_print_wanted;
 use crate::gate::schedule;
 use crate::state::control::{self, Mode};
 use crate::state::{reserved_fds, thread};
@@ -118,7 +118,7 @@ pub(crate) fn is_fast_path(number: usize, arguments: &[usize; 6]) -> bool {
         // `SA_RESTART` doesn't restart these, and the runtime can do so only on the slow path.
         return false;
     }
-    !printed::is_copied(number, arguments[0])
+    !is_print_wanted(number, arguments[0])
         && recording().is_some_and(|thread| !thread.serial.is_on() && !thread.malloc.hides_call(number))
 }
 

@@ -6,9 +6,9 @@ use super::malloc;
 use super::thread_stacks::Stacks;
 use crate::environment::memory;
 use crate::environment::ordering::ordered_lock::{self, Ordered};
+use crate::gate::operation::{Action, are_accesses_wanted};
 use crate::state::object_clock::Internal;
 use crate::state::{arena, control, opaque, thread};
-use crate::tools::races;
 use relive_heap::{Block, Central, InvalidPointer, PageSource, RANGE, Shared};
 use relive_sys::abi::tls;
 use relive_sys::linux::constants::{MADV_DONTNEED, MADV_NOHUGEPAGE};
@@ -60,19 +60,19 @@ pub fn is_unordered(pointer: *const u8) -> bool {
 }
 
 /// Whether the MPI library allocated a block.
-pub(crate) fn is_from_mpi_library(pointer: *const u8) -> bool {
+pub fn is_from_mpi_library(pointer: *const u8) -> bool {
     pointer.addr() >= LIBRARY_START
 }
 
 /// Maps zeros over the first blocks of the MPI library, for the replay of a self-contained trace. Open MPI's Fortran
 /// binding reads flags of the objects that handles point to, and for zeros does what it does for the usual object.
-pub(crate) fn map_library_placeholder() {
+pub fn map_library_placeholder() {
     const BYTES: usize = 1 << 30;
     map_placeholder(LIBRARY_START, BYTES);
 }
 
 /// Maps zeroed memory where the MPI library had memory in the recording. Fails if any of it is mapped.
-pub(crate) fn map_placeholder(address: usize, bytes: usize) -> bool {
+pub fn map_placeholder(address: usize, bytes: usize) -> bool {
     // SAFETY: `MAP_FIXED_NOREPLACE` never replaces an existing mapping.
     unsafe { syscall6(MMAP, address, bytes, READ_WRITE, FRESH, usize::MAX, 0) == address as isize }
 }
@@ -202,7 +202,7 @@ unsafe fn cache() -> Option<&'static mut Cache> {
     if thread.heap.get().is_null() {
         thread.heap.set(first_cache());
     }
-    if !malloc::is_used() && !races::is_on() && !thread.defers_frees.get() && !thread.passthrough.get() {
+    if !malloc::is_used() && !are_accesses_wanted() && !thread.defers_frees.get() && !thread.passthrough.get() {
         tls::set::<{ tls::THREAD_CACHE }>(thread.heap.get().addr());
     }
     // SAFETY: the pointer is null or refers to this thread's own cache.
@@ -264,8 +264,8 @@ pub fn allocate(size: usize) -> Option<Block> {
 /// Reports an allocated block to the race detector.
 #[inline]
 fn report_allocated(block: Option<Block>, size: usize) -> Option<Block> {
-    if let Some(block) = block.as_ref().filter(|_| races::is_on()) {
-        races::allocated(block.address.addr(), usable_size(block.address), size);
+    if let Some(block) = block.as_ref().filter(|_| are_accesses_wanted()) {
+        Action::Allocates(block.address.addr(), usable_size(block.address), size).report();
     }
     block
 }
@@ -279,8 +279,8 @@ fn usable_size(block: *mut u8) -> usize {
 /// Reports a block that is about to be freed to the race detector.
 #[inline]
 fn report_freed(block: *mut u8) {
-    if races::is_on() {
-        races::freed(block.addr(), usable_size(block));
+    if are_accesses_wanted() {
+        Action::Frees(block.addr(), usable_size(block)).report();
     }
 }
 
@@ -363,14 +363,14 @@ pub unsafe fn reallocate(pointer: *mut u8, size: usize) -> Result<Option<*mut u8
         if is_unordered(pointer) {
             return relive_heap::reallocate(None, &mut UnorderedAccess::of_block(pointer), pointer, size);
         }
-        let before = if races::is_on() { usable_size(pointer) } else { 0 };
+        let before = if are_accesses_wanted() { usable_size(pointer) } else { 0 };
         let moved = relive_heap::reallocate(cache(), &mut OrderedAccess, pointer, size);
-        if let (Ok(Some(now)), true) = (moved.as_ref(), races::is_on()) {
+        if let (Ok(Some(now)), true) = (moved.as_ref(), are_accesses_wanted()) {
             if *now != pointer {
-                races::freed(pointer.addr(), before);
-                races::allocated(now.addr(), usable_size(*now), size);
+                Action::Frees(pointer.addr(), before).report();
+                Action::Allocates(now.addr(), usable_size(*now), size).report();
             } else if usable_size(*now) > before {
-                races::reset_range(now.addr() + before, usable_size(*now) - before);
+                Action::ReusesMemory(now.addr() + before, usable_size(*now) - before).report();
             }
         }
         moved

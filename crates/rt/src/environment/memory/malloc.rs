@@ -12,8 +12,8 @@ pub mod reserved;
 pub mod tcache;
 
 use super::heap;
+use crate::gate::operation::{Action, are_accesses_wanted};
 use crate::state::thread::{self, Thread};
-use crate::tools::races;
 pub use arenas::Arenas;
 pub(super) use arenas::HEAP_BYTES;
 use core::cell::Cell;
@@ -87,7 +87,7 @@ impl Malloc {
     }
 
     /// Whether the thread is inside the allocator, and has taken an event for that.
-    pub(crate) fn holds_arenas(&self) -> bool {
+    pub fn holds_arenas(&self) -> bool {
         self.inside.get().is_some_and(|arenas| arenas != Arenas::NONE)
     }
 
@@ -154,7 +154,7 @@ pub fn enter(arenas: impl FnOnce() -> Arenas) -> bool {
 /// Leaves the allocator, if the calling thread is inside. Returns whether it was.
 #[inline]
 pub fn leave() -> bool {
-    races::leaves_allocator();
+    Action::LeavesAllocator.report();
     leave_after_fork()
 }
 
@@ -191,7 +191,7 @@ pub fn unordered<R>(function: impl FnOnce() -> R) -> R {
 fn known_tcache() -> Option<Tcache> {
     let thread = caller()?;
     let tcache = thread.malloc.tcache.get()?;
-    if !races::is_on() && !thread.defers_frees.get() && !thread.malloc.uses_own_heap.get() {
+    if !are_accesses_wanted() && !thread.defers_frees.get() && !thread.malloc.uses_own_heap.get() {
         // SAFETY: the cell is not written while this reference exists.
         let stored = unsafe { &*thread.malloc.tcache.as_ptr() }.as_ref()?;
         tls::set::<{ tls::THREAD_CACHE }>(core::ptr::from_ref(stored).addr());
@@ -321,17 +321,17 @@ pub fn thread_exits(function: impl FnOnce()) {
 
 #[inline]
 fn report_allocated(block: *mut u8, size: usize) -> *mut u8 {
-    if races::is_on() && !block.is_null() && caller().is_some() {
+    if are_accesses_wanted() && !block.is_null() && caller().is_some() {
         // SAFETY: glibc has returned the block.
-        races::allocated(block.addr(), unsafe { chunk::usable_bytes(block) }, size);
+        Action::Allocates(block.addr(), unsafe { chunk::usable_bytes(block) }, size).report();
     }
     block
 }
 
 #[inline]
 fn report_freed(block: *mut u8) {
-    if races::is_on() && caller().is_some() {
+    if are_accesses_wanted() && caller().is_some() {
         // SAFETY: glibc is about to read the same header.
-        races::freed(block.addr(), unsafe { chunk::usable_bytes(block) });
+        Action::Frees(block.addr(), unsafe { chunk::usable_bytes(block) }).report();
     }
 }

@@ -10,11 +10,11 @@ use super::{
 use crate::environment::code::jit;
 use crate::environment::files::packed;
 use crate::environment::process::single_replay;
+use crate::gate::operation::Action;
 use crate::gate::replay;
 use crate::gate::replay::syscalls::{self as replayed, Filler, RecordedSyscall};
 use crate::state::object_clock::{Internal, ObjectClock, internal};
 use crate::state::{control, log};
-use crate::tools::races;
 use relive_order::Kind;
 use relive_sys::linux::constants::{
     MAP_ANONYMOUS, MAP_FIXED, MAP_PRIVATE, MAP_SHARED, MAP_TYPE, PAGE, PATH_MAX, PROT_READ, PROT_WRITE,
@@ -41,7 +41,7 @@ pub(super) unsafe fn replay(number: usize, arguments: &[usize; 6]) -> isize {
         replay::enter(Kind::LibcCall, 0);
         // SAFETY: guaranteed by the caller; the address is the recorded one.
         let file = unsafe { replay_shared(arguments, taken.result as usize, taken.filler().as_new()) };
-        races::reset_range(taken.result as usize, arguments[1]);
+        Action::ReusesMemory(taken.result as usize, arguments[1]).report();
         replay::leave(Kind::LibcCall, &[file], false);
         return taken.result;
     }
@@ -51,7 +51,7 @@ pub(super) unsafe fn replay(number: usize, arguments: &[usize; 6]) -> isize {
             (_, error) if error < 0 => {}
             (MMAP, _) => {
                 replay_mmap(arguments, &taken);
-                races::reset_range(taken.result as usize, arguments[1]);
+                Action::ReusesMemory(taken.result as usize, arguments[1]).report();
             }
             (MREMAP, _) => replay_mremap(arguments, taken.result as usize),
             (BRK, end) => {
@@ -59,7 +59,7 @@ pub(super) unsafe fn replay(number: usize, arguments: &[usize; 6]) -> isize {
                 let before = space.set_break(&[0; 6]);
                 let found = space.set_break(&[end as usize, 0, 0, 0, 0, 0]);
                 if found > before {
-                    races::reset_range(before as usize, (found - before) as usize);
+                    Action::ReusesMemory(before as usize, (found - before) as usize).report();
                 }
                 if found != end {
                     replayed::address_mismatch(end as usize, found);
@@ -89,7 +89,7 @@ unsafe fn replay_mremap(arguments: &[usize; 6], recorded: usize) {
     }
     let stays = if recorded == old { old_length.next_multiple_of(PAGE).min(new_length) } else { 0 };
     if new_length > stays {
-        races::reset_range(recorded + stays, new_length - stays);
+        Action::ReusesMemory(recorded + stays, new_length - stays).report();
     }
     replaced(MREMAP, arguments, found);
 }

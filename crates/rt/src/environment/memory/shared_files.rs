@@ -10,13 +10,13 @@ pub(crate) mod changed;
 mod extent;
 
 use super::{flags_for_recorded_address, map_at};
+use crate::gate::operation::Action;
 use crate::gate::replay::syscalls::{self as replayed, Filler};
 use crate::state::object_clock::{self, ObjectClock, process_shared_clock};
 use crate::state::shared_mappings::{SLOT_BYTES, WAS_REQUESTED};
 use crate::state::thread::Thread;
 use crate::state::{control, log};
 use crate::stream::writer;
-use crate::tools::races;
 use core::ops::Range;
 use core::sync::atomic::Ordering;
 pub(super) use extent::data_end;
@@ -91,7 +91,7 @@ pub(crate) fn note(number: usize, arguments: &[usize; 6]) {
     let [_, _, protection, flags, ..] = *arguments;
     let is_shared = matches!(flags & MAP_TYPE, MAP_SHARED | MAP_SHARED_VALIDATE) && protection & PROT_WRITE != 0;
     if (number == SHMAT || number == MMAP && is_shared) && !WAS_REQUESTED.swap(true, Ordering::Relaxed) {
-        races::memory_shared();
+        Action::SharesMemory.report();
     }
 }
 

@@ -9,6 +9,7 @@ use super::shared_files;
 use crate::environment::memory;
 use crate::environment::ordering::sysv_ipc::{self, IpcKind};
 use crate::environment::process::single_replay;
+use crate::gate::operation::Action;
 use crate::gate::record;
 use crate::gate::replay;
 use crate::gate::replay::syscalls::{self as replayed, Filler};
@@ -18,7 +19,6 @@ use crate::state::object_clock::{self, Internal, internal};
 use crate::state::shared_mappings::SLOT_BYTES;
 use crate::state::thread::Thread;
 use crate::stream::writer;
-use crate::tools::races;
 use core::sync::atomic::Ordering;
 use relive_order::Kind;
 use relive_patch::syscalls::program_call;
@@ -250,7 +250,7 @@ unsafe fn map(space: &mut AddressSpace, arguments: &[usize; 6], address: usize, 
         }
         space.attached.add(address, bytes);
         object_clock::note_shared_mapping();
-        races::reset_range(address, bytes);
+        Action::ReusesMemory(address, bytes).report();
     }
 }
 

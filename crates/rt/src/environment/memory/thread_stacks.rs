@@ -7,10 +7,10 @@
 
 use super::heap::{self, discard};
 use super::malloc;
+use crate::gate::operation::Action;
 pub use crate::state::thread::Stack;
 use crate::state::thread::{self, Thread, Unused};
 use crate::state::{arena, control};
-use crate::tools::races;
 use core::ptr::null_mut;
 use core::sync::atomic::{AtomicU32, Ordering};
 use relive_sys::linux::constants::PAGE;
@@ -201,7 +201,7 @@ pub fn take(size: usize, guard: usize) -> Option<(Stack, Option<usize>)> {
         malloc::free_deferred(stack.heap);
         malloc::free_deferred(thread::current().heap.get());
     }
-    races::reset_range(stack.bottom(), stack.size);
+    Action::ReusesMemory(stack.bottom(), stack.size).report();
     Some((stack, former.and_then(|former| former.joinable)))
 }
 

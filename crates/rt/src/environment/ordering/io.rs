@@ -15,10 +15,10 @@
 use super::{futex, ordered_lock};
 use crate::environment::output::fd_table;
 use crate::gate::kernel_clock;
+use crate::gate::operation::{Action, are_accesses_wanted};
 use crate::state::control::{self, Mode};
 use crate::state::object_clock::{IoTarget, SyncDirection, clock_of_files, clocks_of_signals};
 use crate::state::{shared_mappings, thread};
-use crate::tools::races;
 use core::ops::Range;
 use core::sync::atomic::{AtomicUsize, Ordering};
 use relive_calls::Order;
@@ -180,7 +180,7 @@ impl IoSync {
             kernel_clock::may_wake();
         }
         if self.releases == Channel::Futex {
-            races::futex_word(arguments[0]);
+            Action::UsesFutex(arguments[0]).report();
         }
     }
 
@@ -254,7 +254,7 @@ fn in_order_of(channel: Channel, direction: SyncDirection, pc: usize) {
         }
         // No thread of the program reads what is written to the session's standard output or error.
         (_, SyncDirection::ReleaseTo(IoTarget::Descriptor(descriptor)))
-            if races::is_on() && fd_table::echo_target(descriptor as usize).is_some() =>
+            if are_accesses_wanted() && fd_table::echo_target(descriptor as usize).is_some() =>
         {
             ordered_lock::event(clock_of_files(), SyncDirection::Outward, pc);
         }

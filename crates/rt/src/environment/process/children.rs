@@ -7,9 +7,9 @@
 //! child reports its last accesses.
 
 use crate::gate::divergence::{self, DivergenceInfo};
+use crate::gate::operation::are_accesses_wanted;
 use crate::gate::{replay, schedule};
 use crate::state::control;
-use crate::tools::races;
 use core::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use relive_sys::linux::constants::{self, CLD_EXITED, P_PID, WEXITED};
 use relive_sys::linux::constants::{SIGSYS, neg_errno};
@@ -144,7 +144,7 @@ fn reap(recorded: u32, change: Change, keeps: usize) {
         while !wait(live_pid, WEXITED | WNOHANG | WNOWAIT) && !has_run_all(recorded) {
             schedule::holding(|| _ = syscall::futex_wait(&never, 0, Some(PAUSE_MS)));
         }
-        if races::is_on() {
+        if are_accesses_wanted() {
             send_kill(live_pid, SIGSYS as usize);
             let mut left = RACE_REPORT_TIMEOUT_MS;
             while left > 0 && !wait(live_pid, WEXITED | WNOHANG | WNOWAIT) {
@@ -171,7 +171,7 @@ fn reap(recorded: u32, change: Change, keeps: usize) {
 /// The signal with which a child must crash by itself; `None` if its parent has to end it.
 fn expected_crash(recorded: u32) -> Option<u32> {
     // The race detector needs only the recorded events.
-    let image = control::plan().process(last_image(recorded).filter(|_| !races::is_on())?);
+    let image = control::plan().process(last_image(recorded).filter(|_| !are_accesses_wanted())?);
     image.fatal_signal().filter(FatalSignal::is_crash).map(|crash| crash.signal).or(image.unlocated_crash())
 }
 

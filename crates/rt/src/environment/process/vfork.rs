@@ -11,6 +11,7 @@
 use crate::environment::output::fd_table;
 use crate::environment::process;
 use crate::environment::signals::masks;
+use crate::gate::operation::Action;
 use crate::gate::replay::syscalls as replayed;
 use crate::gate::signals::deferred::Deferred;
 use crate::state::control::{self, Mode};
@@ -20,7 +21,6 @@ use crate::state::thread::{self, Local, Thread};
 pub(crate) use crate::state::vfork_child::child;
 pub use crate::state::vfork_child::is_child;
 use crate::stream::{inputs_file, writer};
-use crate::tools::races;
 use core::cell::Cell;
 use relive_sys::abi::tls;
 use relive_sys::interpose::runtime_stack;
@@ -86,7 +86,7 @@ fn eligible_thread() -> Option<&'static Thread> {
 }
 
 fn begin(thread: &Thread, stack_left_at: usize, mask: Option<u64>, pidfd_address: usize) {
-    races::creates_process();
+    Action::CreatesProcess.report();
     let blocked = masks::blocked();
     let parent = Parent {
         stack_top: tls::get::<{ tls::TOP }>(),

@@ -17,9 +17,9 @@ pub(crate) use crash::before_unlocated_crash;
 pub use crash::{note_abort, note_reported};
 
 use super::spawn_child;
+use crate::gate::operation;
 use crate::state::control::{self, Mode};
 use crate::stream::chunk;
-use crate::tools::event_log;
 use core::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use relive_sys::interpose::runtime_stack;
 use relive_sys::linux::action::{self, Action};
@@ -125,7 +125,7 @@ fn is_ready_to_die(info: &Info, context: &Context, in_runtime: bool) -> bool {
     let fatal = crash::classify(info, context, in_runtime);
     if control::process_mode() == Mode::Replay {
         if fatal.is_crash() {
-            event_log::crashed(fatal.signal, context);
+            operation::Action::Crashes(fatal.signal, context).report();
         }
         crash::replay(info, fatal);
         syscall::forbid_core_dumps();

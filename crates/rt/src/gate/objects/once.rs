@@ -16,14 +16,13 @@
 //!            inherits attempts that none of its threads will end
 //! ```
 
-use crate::gate::observer::Observer;
+use crate::gate::observer::observers;
+use crate::gate::operation::{Action, report_event};
 use crate::gate::{divergence, record, replay};
 use crate::state::control::{self, Mode, mode};
 use crate::state::object_clock::{self, ObjectClock};
 use crate::state::thread::{self, Thread};
-use crate::tools::races;
 use crate::upcalls;
-use crate::upcalls::Observers;
 use core::sync::atomic::{AtomicU32, Ordering};
 use relive_order::Kind;
 use relive_sys::linux::syscall;
@@ -101,7 +100,7 @@ pub fn enter(word: &AtomicU32, key: impl Fn() -> u64, pc: usize) -> Entered {
 
 #[inline(never)]
 fn enter_recording(thread: &Thread, word: &AtomicU32, key: &dyn Fn() -> u64) -> Entered {
-    if Observers::loses_initialiser(Some(key()).filter(|key| key & LOCATION_KEY != 0)) {
+    if observers().loses_initialiser(Some(key()).filter(|key| key & LOCATION_KEY != 0)) {
         while !is_done(word) {
             syscall::futex_wait(word, word.load(Ordering::Acquire), Some(1));
         }
@@ -149,14 +148,14 @@ fn enter_replaying(thread: &Thread, word: &AtomicU32, key: &dyn Fn() -> u64, pc:
             take_turn(thread, word, attempt, pc);
             if attempt > 0 {
                 // The earlier, failed attempts happen before this one.
-                races::once_done(clock_of(word));
+                Action::FindsOnceDone(clock_of(word)).report();
             }
             replay::joined();
             return Entered::Run;
         }
         wait(word, pc, |seen| seen & STATE == DONE);
     }
-    races::once_done(clock_of(word));
+    Action::FindsOnceDone(clock_of(word)).report();
     replay::joined();
     Entered::Done
 }
@@ -196,7 +195,7 @@ pub fn ended(word: &AtomicU32, succeeded: bool, pc: usize) {
         replay::enter(Kind::OnceDone, pc);
         // The detector must see the release before the waiters proceed and acquire it. The event itself completes after
         // the store, as in the recording, and adds no further edge.
-        races::event(Kind::OnceDone, &[object], false);
+        report_event(Kind::OnceDone, &[object], false);
     } else {
         record::shared(&object.clock, Kind::OnceDone);
     }

@@ -9,7 +9,7 @@ use relive_order::Kind;
 use relive_trace::record::{Decoder, Record};
 
 /// Whether `record` is an ordering record: one that decides when an event runs and is not a result.
-pub(crate) fn is_order(record: &Record) -> bool {
+pub fn is_order(record: &Record) -> bool {
     matches!(
         record,
         Record::ClockJump { .. }
@@ -22,7 +22,7 @@ pub(crate) fn is_order(record: &Record) -> bool {
 
 /// A filtered reader of a stream, with one record of look-ahead.
 #[derive(Clone, Debug)]
-pub(crate) struct Cursor {
+pub struct Cursor {
     decoder: Cell<Decoder<'static>>,
     wanted: Cell<fn(&Record) -> bool>,
     /// The event number that the decoder has reached.
@@ -51,7 +51,7 @@ impl Cursor {
     }
 
     /// A cursor at the first record of `stream` that is `wanted`.
-    pub(crate) fn new(stream: &'static [u8], wanted: fn(&Record) -> bool) -> Self {
+    pub fn new(stream: &'static [u8], wanted: fn(&Record) -> bool) -> Self {
         let cursor = Self { decoder: Cell::new(Decoder::new(stream)), wanted: Cell::new(wanted), ..Self::empty() };
         cursor.advance();
         cursor
@@ -59,7 +59,7 @@ impl Cursor {
 
     /// The current record, if it is at event number `event`.
     #[inline]
-    pub(crate) fn at(&self, event: u64) -> Option<Record> {
+    pub fn at(&self, event: u64) -> Option<Record> {
         match self.ahead.get() {
             Some((at, record)) if at == event => Some(record),
             _ => None,
@@ -77,7 +77,7 @@ impl Cursor {
     }
 
     /// The remaining records at event number `event`. Does not advance the cursor.
-    pub(crate) fn all_at(&self, event: u64) -> impl Iterator<Item = Record> + use<> {
+    pub fn all_at(&self, event: u64) -> impl Iterator<Item = Record> + use<> {
         let cursor = self.clone();
         let up_to_there = core::iter::from_fn(move || {
             let next = cursor.ahead.get().filter(|&(at, _)| at <= event)?;
@@ -98,7 +98,7 @@ impl Cursor {
     }
 
     /// Advances to the next wanted record.
-    pub(crate) fn advance(&self) {
+    pub fn advance(&self) {
         self.ahead.set(None);
         loop {
             let mut decoder = self.decoder.get();
@@ -134,7 +134,7 @@ impl Cursor {
     }
 
     /// Consumes one failure of the current record, which is a run of `count` failures.
-    pub(crate) fn consume_one_of(&self, count: u32) {
+    pub fn consume_one_of(&self, count: u32) {
         match self.ahead.get() {
             Some((at, Record::Run { kind, result, .. })) if count > 1 => {
                 self.ahead.set(Some((at, Record::Run { kind, result, count: count - 1 })));

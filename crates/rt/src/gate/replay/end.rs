@@ -4,10 +4,10 @@
 
 use super::{Replay, replaying_thread, syscalls};
 use crate::gate::divergence::{self, DivergenceInfo};
+use crate::gate::operation::Action;
 use crate::gate::schedule;
 use crate::state::control;
 use crate::state::thread::Thread;
-use crate::tools::races;
 use core::sync::atomic::Ordering;
 use relive_order::Kind;
 use relive_trace::control::{cause, turn as state};
@@ -42,7 +42,7 @@ pub(crate) fn has_records_left(thread: &Thread, in_operation: bool) -> bool {
 #[cold]
 pub(crate) fn park(r: &Replay) -> ! {
     // Flush the detector first, because the process may be killed as soon as all threads are parked.
-    races::waits();
+    Action::Waits.report();
     crate::state::thread::current_if_known().into_iter().for_each(schedule::give_up_run);
     r.slot().state.store(state::PARKED, Ordering::Release);
     control::notify_launcher();

@@ -28,11 +28,11 @@
 use super::end::past_the_end;
 use super::turn::{self, EarlyWake, ObjectTurn, SkipDiverged};
 use super::{Policy, Replay, deliver_before_event, replaying_thread};
+use crate::gate::observer::observers;
+use crate::gate::operation::{Pause, are_accesses_wanted};
 use crate::gate::schedule;
 use crate::state::control;
 use crate::state::object_clock::ObjectClock;
-use crate::tools::event_log::Pause;
-use crate::tools::races;
 use crate::upcalls;
 use core::sync::atomic::Ordering;
 use relive_order::Kind;
@@ -98,7 +98,7 @@ pub fn await_next() {
         return r.wait_by_derived_order();
     }
     let (time, skip_diverged) =
-        (r.next_time.get(), if races::is_on() { SkipDiverged::Always } else { SkipDiverged::Never });
+        (r.next_time.get(), if are_accesses_wanted() { SkipDiverged::Always } else { SkipDiverged::Never });
     if time != u64::MAX && time > r.safe.get() {
         let safe = turn::wait_for_time(slot, thread.index.get(), time, EarlyWake { object_turn: None, skip_diverged });
         r.safe.set(r.safe.get().max(safe.unwrap_or(0)));
@@ -233,10 +233,10 @@ impl Replay {
 
     /// Decides when the next event may run without waiting for a thread that has diverged.
     fn skip_diverged<'a>(&self, kind: Kind, early: EarlyEntry<'a>) -> SkipDiverged<'a> {
-        if !races::is_on() {
+        if !are_accesses_wanted() {
             return SkipDiverged::Never;
         }
-        if matches!(early, EarlyEntry::Independent) || races::is_release_or_atomic(kind) {
+        if matches!(early, EarlyEntry::Independent) || !observers().acquires(kind) {
             return SkipDiverged::Always;
         }
         self.awaited(kind, early)

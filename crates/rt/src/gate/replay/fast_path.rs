@@ -5,10 +5,10 @@
 
 use super::enter::EarlyEntry;
 use super::{Policy, Replay, leave_slow, replaying_thread, turn};
+use crate::gate::operation::report_mutex;
 use crate::state::control::{self, Mode};
 use crate::state::object_clock::{ObjectClock, pack_event};
 use crate::state::thread::{self, Thread};
-use crate::tools::races;
 use core::sync::atomic::Ordering;
 use relive_order::Kind;
 
@@ -28,7 +28,7 @@ pub fn try_fast_path(kind: Kind, pc: usize, object: &ObjectClock, effect: impl F
         && effect(thread.libc_tid.get());
     if goes {
         r.publish_location(kind, pc);
-        races::mutex(kind, object);
+        report_mutex(kind, object);
         // The tests above still hold, because the detector moves no cursor.
         let thread = thread::current();
         if is_wait_free { thread.replay.step_wait_free(kind) } else { thread.step(kind, object) }
@@ -40,7 +40,7 @@ pub fn try_fast_path(kind: Kind, pc: usize, object: &ObjectClock, effect: impl F
 #[inline(always)]
 pub fn leave_mutex(kind: Kind, object: &ObjectClock, exact: bool) {
     if exact {
-        races::mutex(kind, object);
+        report_mutex(kind, object);
         replaying_thread().leave_mutex(kind, object);
     } else {
         super::leave(kind, &[object], false);

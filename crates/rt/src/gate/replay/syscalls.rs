@@ -5,9 +5,9 @@
 use super::end::past_the_end_of_calls;
 use super::{Replay, replaying_thread, timed_waits};
 use crate::gate::divergence::{self, DivergenceInfo};
+use crate::gate::operation::Action;
 use crate::gate::signals::replay;
 use crate::stream::inputs_file::InputsReader;
-use crate::tools::races;
 use crate::upcalls;
 use core::sync::atomic::{AtomicU32, Ordering};
 use relive_order::Kind;
@@ -329,7 +329,7 @@ impl Filler {
             return;
         }
         if self.is_access {
-            races::written(address, length);
+            Action::Writes(address, length).report();
         }
         // SAFETY: guaranteed by the caller; the record has `length` bytes left, as checked above.
         unsafe {

@@ -7,9 +7,9 @@ pub(crate) mod catch_up;
 mod driven;
 mod oversubscribed;
 
+use crate::gate::operation::{Action, are_accesses_wanted};
 use crate::gate::schedule;
 use crate::state::{control, log};
-use crate::tools::races;
 use core::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use relive_sys::linux::{procfs, syscall};
 use relive_sys::sync::fence::StoreLoadFence;
@@ -50,7 +50,7 @@ fn progress<'a>(slot: &'a TurnSlot, reached: &'a AtomicU64) -> Progress<'a> {
 
 /// Publishes a thread's progress and wakes the threads that wait for it.
 #[inline(always)]
-pub(crate) fn publish(slot: &TurnSlot, next: u64, events: u64, derived: bool) {
+pub fn publish(slot: &TurnSlot, next: u64, events: u64, derived: bool) {
     slot.events.store(events, Ordering::Release);
     slot.awaited.published_events.store(events, Ordering::Release);
     slot.awaited.next.store(next, Ordering::Release);
@@ -77,7 +77,7 @@ pub(crate) fn publish_events(slot: &TurnSlot, events: u64, takes: bool) {
 /// Timestamps on one object increase strictly, and its clock is the timestamp of its last event. So if the clock is one
 /// less than an event's timestamp, no other event can come between them.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct ObjectTurn<'a> {
+pub struct ObjectTurn<'a> {
     /// The object's clock, which no other object shares.
     pub clock: &'a AtomicU64,
     /// The timestamp of the waiting event.
@@ -94,7 +94,7 @@ impl ObjectTurn<'_> {
 
 /// The conditions under which an event may run before all other threads have reached its timestamp.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct EarlyWake<'a> {
+pub struct EarlyWake<'a> {
     /// The event may run when it is next on its object.
     pub object_turn: Option<ObjectTurn<'a>>,
     /// Whether the event waits for threads that have diverged and so will run no further event.
@@ -103,7 +103,7 @@ pub(crate) struct EarlyWake<'a> {
 
 /// When an event may run although a diverged thread has an earlier event left.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum SkipDiverged<'a> {
+pub enum SkipDiverged<'a> {
     /// The event always waits.
     Never,
     /// If the diverged thread's next timestamp is at least this one, or the object's clock shows that the event is
@@ -148,7 +148,7 @@ pub(crate) fn mark_diverged(slot: &TurnSlot) {
 
 /// Waits until no other thread has an event with a timestamp less than `time` left, and returns the smallest timestamp
 /// that another thread may still run. Returns `None` if one of the `early` conditions ended the wait.
-pub(crate) fn wait_for_time(own: &TurnSlot, index: u32, time: u64, early: EarlyWake<'_>) -> Option<u64> {
+pub fn wait_for_time(own: &TurnSlot, index: u32, time: u64, early: EarlyWake<'_>) -> Option<u64> {
     // This reads one cache line, which the event needs anyway, and avoids reading those of all other threads.
     if early.is_next() {
         return None;
@@ -195,19 +195,19 @@ pub(crate) fn wait_for_time(own: &TurnSlot, index: u32, time: u64, early: EarlyW
 }
 
 /// Whether no thread but `index` has an event before `time` left.
-pub(crate) fn has_come(index: u32, time: u64) -> bool {
+pub fn has_come(index: u32, time: u64) -> bool {
     earlier(index, time).next().is_none()
 }
 
 /// Publishes that a thread has completed its OpenMP operations up to `position`.
 #[inline]
-pub(crate) fn publish_openmp(slot: &TurnSlot, position: u64) {
+pub fn publish_openmp(slot: &TurnSlot, position: u64) {
     slot.awaited.openmp_position.store(position, Ordering::Release);
     progress(slot, &slot.awaited.openmp_position).announce(position, fence());
 }
 
 /// Waits until thread `other` has completed its OpenMP operations up to `position`.
-pub(crate) fn wait_for_openmp(own: &TurnSlot, other: u32, position: u64) {
+pub fn wait_for_openmp(own: &TurnSlot, other: u32, position: u64) {
     let Some(slot) = control::turns().get(other as usize) else { return };
     let word = &slot.awaited.openmp_position;
     if word.load(Ordering::Acquire) < position {
@@ -403,11 +403,11 @@ fn wait_until(
     }
     // Let the detector end its segment now, so that threads which wait for this thread's next release need not wait for
     // that.
-    races::pauses();
+    Action::Pauses.report();
     if let Some(ended) = poll(FIRST_ROUNDS, slot, (polled, word), wanted, early) {
         return ended;
     }
-    races::waits();
+    Action::Waits.report();
     announce_wait(own, other, word, wanted);
     let reached = wait_long(slot, (polled, word), wanted, early);
     own.state.store(state::RUNNING, Ordering::Release);
@@ -427,7 +427,7 @@ fn announce_wait(own: &TurnSlot, other: u32, word: &AtomicU64, wanted: u64) {
 fn wait_long(slot: &TurnSlot, (polled, word): (&AtomicU64, &AtomicU64), wanted: u64, early: EarlyWake<'_>) -> bool {
     let ended = oversubscribed::while_polling(|is_one_of_many| {
         let rounds = if is_one_of_many { 0 } else { ROUNDS - FIRST_ROUNDS };
-        if races::is_on() {
+        if are_accesses_wanted() {
             poll_until_it_runs(rounds, slot, (polled, word), wanted, early)
         } else {
             poll(rounds, slot, (polled, word), wanted, early)

@@ -1,6 +1,6 @@
 //! Predicts for how long a thread will be the only one running, from what the other threads wait for.
 //!
-//! The race detector uses the prediction and verifies it (`crates/rt/src/tools/races/quiescent.rs`). Turns never depend
+//! The race detector uses the prediction and verifies it (`crates/rt-races/src/quiescent.rs`). Turns never depend
 //! on it. All functions here are called inside an event.
 
 use super::{Policy, Replay};
@@ -9,16 +9,16 @@ use core::sync::atomic::Ordering;
 use relive_trace::record::Record;
 
 /// The derived waits of a condition wake-up, as (thread, event count): one on the mutex, one on the condition variable.
-pub(crate) struct WakeDeps([Option<(u32, u64)>; 2]);
+pub struct WakeDeps([Option<(u32, u64)>; 2]);
 
 impl Replay {
     /// The position of the current event: its number from 1 under the derived order, and otherwise its timestamp.
-    pub(crate) fn now(&self) -> u64 {
+    pub fn now(&self) -> u64 {
         if self.policy.get() == Policy::Derived { self.events.get() + 1 } else { self.next_time.get() }
     }
 
     /// The derived waits of the event after the current one.
-    pub(crate) fn next_wake_deps(&self) -> WakeDeps {
+    pub fn next_wake_deps(&self) -> WakeDeps {
         let ahead = self.derived.clone();
         WakeDeps(core::array::from_fn(|_| {
             let Some(Record::Wait { thread, events }) = ahead.at(self.events.get() + 1) else { return None };
@@ -29,7 +29,7 @@ impl Replay {
 
     /// The position, as in [`Replay::now`], of the event of this thread, `me`, before which none of the `others` can
     /// proceed. Returns `None` if that is the next event or an earlier one.
-    pub(crate) fn sole_runner_until<'a>(&self, me: u32, others: impl Iterator<Item = &'a WakeDeps>) -> Option<u64> {
+    pub fn sole_runner_until<'a>(&self, me: u32, others: impl Iterator<Item = &'a WakeDeps>) -> Option<u64> {
         let until = if self.policy.get() == Policy::Derived {
             first_awaited(me, others)
         } else {

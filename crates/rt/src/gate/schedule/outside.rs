@@ -17,7 +17,7 @@ fn scheduled_thread() -> Option<&'static Thread> {
 
 /// Ends the calling thread's run. Returns `false` if it has none.
 #[inline]
-pub(crate) fn end_run() -> bool {
+pub fn end_run() -> bool {
     let Some(thread) = scheduled_thread().filter(|thread| thread.serial.outside_since.get().is_none()) else {
         return false;
     };
@@ -31,7 +31,7 @@ pub(crate) fn end_run() -> bool {
 }
 
 /// Waits for a new run after [`end_run`]. Returns `false` if the thread is not outside its runs.
-pub(crate) fn begin_run() -> bool {
+pub fn begin_run() -> bool {
     let Some(thread) = scheduled_thread() else { return false };
     let Some(since) = thread.serial.outside_since.take() else { return false };
     natively(|| {
@@ -46,7 +46,7 @@ pub(crate) fn begin_run() -> bool {
 
 /// Runs `work` outside the calling thread's runs. It must take no event.
 #[inline]
-pub(crate) fn run<R>(work: impl FnOnce() -> R) -> R {
+pub fn run<R>(work: impl FnOnce() -> R) -> R {
     let has_ended = end_run();
     let result = work();
     if has_ended {
@@ -57,7 +57,7 @@ pub(crate) fn run<R>(work: impl FnOnce() -> R) -> R {
 
 /// Shortens the slice of a thread that polls and has found nothing. Such a loop makes few ticks.
 #[inline]
-pub(crate) fn polled() {
+pub fn polled() {
     if let Some(thread) = scheduled_thread() {
         recording::charge_syscall(thread);
     }

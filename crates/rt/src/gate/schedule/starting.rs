@@ -45,7 +45,7 @@ pub(crate) fn before_thread(thread: &Thread) {
 }
 
 /// Called before `MPI_Init`. The library may create threads there, so this is the last trigger that can count.
-pub(crate) fn before_library_threads(thread: &Thread) {
+pub fn before_library_threads(thread: &Thread) {
     consider(thread, || control::has_flag(flag::SERIAL) || launcher_wants_serial(answer::FIRST_THREAD));
     HAS_LIBRARY_THREADS.store(true, Relaxed);
 }

@@ -30,7 +30,7 @@ struct Entry {
 static TABLE: AtomicPtr<[Entry; ENTRIES]> = AtomicPtr::new(core::ptr::null_mut());
 
 /// Maps the table, so that from now on every object has its own clock. Returns `false` if memory is exhausted.
-pub(crate) fn begin() -> bool {
+pub fn begin() -> bool {
     let at = syscall::mmap(size_of::<[Entry; ENTRIES]>(), syscall::MAP_PRIVATE_ANONYMOUS, -1, 0);
     if at > 0 {
         TABLE.store(at as *mut _, Ordering::Release);

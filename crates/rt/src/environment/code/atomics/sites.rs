@@ -9,7 +9,7 @@ use relive_sys::linux::syscall;
 use relive_trace::control::flag;
 
 /// Which instructions become traps in this session.
-pub(crate) fn traps() -> Traps {
+pub fn traps() -> Traps {
     if !control::has_environment() {
         Traps::Never
     } else if control::has_flag(flag::DEBUGGER) {
@@ -20,12 +20,7 @@ pub(crate) fn traps() -> Traps {
 }
 
 /// Sorts the sites in `code`, which starts at `offset` of its file, and settles how to patch each.
-pub(crate) fn with_safe_windows(
-    mut sites: Vec<Site>,
-    code: &[u8],
-    offset: usize,
-    known: &mut CodeAnalysis<'_>,
-) -> Vec<Site> {
+pub fn with_safe_windows(mut sites: Vec<Site>, code: &[u8], offset: usize, known: &mut CodeAnalysis<'_>) -> Vec<Site> {
     sites.sort_unstable_by_key(|site| site.offset);
     sites.dedup_by_key(|site| site.offset);
     atomics::join(&mut sites);
@@ -37,7 +32,7 @@ pub(crate) fn with_safe_windows(
 
 /// The result of `find`, unless a process of this or an earlier session has cached it. `variant` tells apart searches
 /// of the same code.
-pub(crate) fn cached(
+pub fn cached(
     file: &File,
     code: &[u8],
     offset: usize,

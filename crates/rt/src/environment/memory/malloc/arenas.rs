@@ -6,12 +6,12 @@
 
 use super::chunk::{self, ALIGN, IS_MMAPPED, NON_MAIN_ARENA};
 use super::{GLIBC, thread_local};
+use crate::gate::operation::are_accesses_wanted;
 use crate::gate::{record, replay, schedule};
 use crate::lifecycle;
 use crate::state::control::{self, Mode};
 use crate::state::object_clock::{ARENAS, ArenaLock};
 use crate::state::thread::{self, Thread};
-use crate::tools::races;
 use core::sync::atomic::Ordering::Relaxed;
 use relive_order::Kind;
 use relive_sys::abi::caller_frame::CallerRegisters;
@@ -118,7 +118,7 @@ impl Arenas {
         let pc = program_stack_pointer().map_or(0, |left| unsafe { CallerRegisters::at(left) }.return_address);
         let first = self.first();
         let is_single = self.0.is_power_of_two();
-        if is_single && !races::is_on() {
+        if is_single && !are_accesses_wanted() {
             replay::enter_at(Kind::LibcCall, pc, &first.object);
         } else {
             replay::enter_independent(Kind::LibcCall, pc);

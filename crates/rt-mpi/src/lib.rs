@@ -1,0 +1,224 @@
+//! Recording and replay of one rank of an MPI job, following the ATHAPASCAN-0 report (sections 3 to 5).
+//!
+//! The runtime intercepts the MPI interface and treats the library that implements it as opaque
+//! ([`relive_rt::state::opaque`]). A session has one of five roles:
+//!
+//! | role | MPI log | results of calls | the library runs |
+//! |---|---|---|---|
+//! | record an order trace | written | | yes |
+//! | replay an order trace | followed | | yes |
+//! | record a self-contained trace | written | stored | yes |
+//! | derive a self-contained trace | followed | stored | yes |
+//! | replay a self-contained trace | | restored | no |
+//!
+//! Reading order: `interpose` (how calls get here), `call` (what every call does), `log`, then one family such as
+//! `receive`. `contained` stores and restores results. `guide` orders the threads while a trace is derived.
+//! `openmp` and `instructions` add what hybrid programs need to an order trace.
+#![cfg_attr(not(test), no_std)]
+
+extern crate alloc;
+
+pub mod boundary;
+mod buffers;
+mod call;
+mod callbacks;
+mod chaos;
+mod complete;
+mod contained;
+mod datatype;
+mod divergence;
+pub(crate) mod guide;
+mod hwloc;
+pub(crate) mod instructions;
+mod interpose;
+mod library;
+mod lifecycle;
+mod log;
+mod logged;
+mod openmp;
+mod outputs;
+mod posting;
+pub mod printed;
+mod probe;
+mod receive;
+mod request_calls;
+mod requests;
+mod send;
+mod sent;
+mod target;
+pub mod values;
+mod windows;
+
+use alloc::vec::Vec;
+pub use contained::exchange;
+use core::cell::{Cell, OnceCell, RefCell};
+use core::sync::atomic::{AtomicBool, AtomicU8, Ordering};
+pub use guide::Rank;
+pub use interpose::{is_library, loaded_modules, modules_changed};
+pub use lifecycle::{Hooks, library_writes};
+use relive_rt::gate::observer::Interest;
+use relive_rt::state::control::{self, Mode};
+use relive_rt::state::thread::{self, Local, Thread};
+use relive_trace::control::rank::option;
+use relive_trace::control::{TurnSlot, flag};
+use relive_trace::layout::HYBRID_RANKS_SINCE;
+
+/// What this process does with MPI calls.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[repr(u8)]
+pub enum Role {
+    /// Nothing: it is not an MPI rank.
+    None,
+    /// It records an order trace.
+    RecordOrder,
+    /// It replays an order trace on the real library.
+    ReplayOrder,
+    /// It records a self-contained trace.
+    RecordContained,
+    /// It follows an order trace and records a self-contained one.
+    Derive,
+    /// It replays a self-contained trace, without the library.
+    ReplayContained,
+}
+
+impl Role {
+    /// Whether an MPI log decides what calls return.
+    fn follows(self) -> bool {
+        matches!(self, Self::ReplayOrder | Self::Derive)
+    }
+
+    /// Whether the results of calls go into the trace.
+    fn stores(self) -> bool {
+        matches!(self, Self::RecordContained | Self::Derive)
+    }
+
+    /// Whether the trace that is written or replayed is self-contained.
+    pub fn is_contained(self) -> bool {
+        self.stores() || self == Self::ReplayContained
+    }
+}
+
+static ROLE: AtomicU8 = AtomicU8::new(Role::None as u8);
+
+/// What this process does with MPI calls.
+#[inline(always)]
+pub fn role() -> Role {
+    // SAFETY: only `start` writes the byte, and it stores a `Role`.
+    unsafe { core::mem::transmute::<u8, Role>(ROLE.load(Ordering::Relaxed)) }
+}
+
+/// Starts to intercept MPI, if the session is a rank of a job. The preloaded library calls it from its constructor,
+/// before any other constructor runs.
+pub fn start(hooks: &'static Hooks) {
+    let mode = control::process_mode();
+    if mode == Mode::Off || !control::has_flag(flag::MPI) {
+        return;
+    }
+    let role = match (mode, control::has_flag(flag::ENVIRONMENT)) {
+        (Mode::Replay, false) => Role::ReplayOrder,
+        (Mode::Replay, true) => Role::ReplayContained,
+        (_, false) => Role::RecordOrder,
+        (_, true) if control::has_flag(flag::GUIDED) => Role::Derive,
+        (_, true) => Role::RecordContained,
+    };
+    ROLE.store(role as u8, Ordering::Relaxed);
+    lifecycle::set_hooks(hooks);
+    if role == Role::ReplayContained {
+        relive_rt::environment::memory::heap::map_library_placeholder();
+    }
+    if printed::is_wanted() {
+        Interest::Output.declare();
+    }
+    if self::role() == Role::Derive {
+        Interest::Actions.declare();
+    }
+    guide::begin_process();
+    let mut is_hybrid = !library::has_option(option::BEFORE_HYBRID);
+    // A derived trace behaves like its order trace, which may be older.
+    if control::has_flag(flag::GUIDED) && control::format_is_at_least(HYBRID_RANKS_SINCE) {
+        is_hybrid = contained::exchange_flag(is_hybrid);
+    }
+    IS_HYBRID_FORMAT.store(is_hybrid, Ordering::Relaxed);
+    interpose::start();
+}
+
+static IS_HYBRID_FORMAT: AtomicBool = AtomicBool::new(false);
+
+/// Whether the job was recorded in format [`HYBRID_RANKS_SINCE`] or later.
+fn is_hybrid_format() -> bool {
+    IS_HYBRID_FORMAT.load(Ordering::Relaxed)
+}
+
+/// Whether the calling thread belongs to a rank, and is inside `dlopen` or `dlclose`.
+pub fn is_loading() -> bool {
+    known_state().is_some_and(|state| state.loading.get() != 0)
+}
+
+/// Called before the program creates a thread. If a constructor inside `dlopen` does so, the new modules must be
+/// intercepted before that thread runs their code.
+pub fn before_thread() {
+    if is_hybrid_format() && is_loading() {
+        modules_changed();
+    }
+}
+
+/// Gives the only thread of a fork child a log of its own.
+///
+/// # Safety
+/// Only in a fork child, after the thread has taken its new identity.
+pub(crate) unsafe fn forked(thread: &Thread) {
+    if role() == Role::None {
+        return;
+    }
+    // The parent's state is not freed: the fork may have come from a callback that still uses it.
+    STATE.abandon(thread);
+    // SAFETY: guaranteed by the caller.
+    unsafe {
+        relive_rt::state::allocator::reset_after_fork();
+        interpose::reset_after_fork();
+        instructions::reset_after_fork();
+        openmp::reset_after_fork();
+    }
+    guide::begin_process();
+}
+
+/// What the runtime keeps for one thread of a rank. It is allocated at the thread's first use.
+#[derive(Default)]
+struct PerThread {
+    log: OnceCell<log::Log>,
+    guide: OnceCell<guide::Guide>,
+    stack: library::Stack,
+    layouts: RefCell<datatype::Cache>,
+    /// Reused by completion calls for a copy of the handles, and for statuses that the program ignores.
+    scratch: Cell<(Vec<usize>, Vec<u64>)>,
+    /// For each predefined attribute, the address of a copy of the library's `int` on the program's heap, or 0.
+    attributes: [Cell<usize>; 7],
+    /// The thread holds the lock that orders posts.
+    is_posting: Cell<bool>,
+    /// How many calls of `dlopen` the thread is in.
+    loading: Cell<u32>,
+    openmp: openmp::State,
+    pending: Cell<instructions::Pending>,
+    /// In a replay, the last logged value of the time stamp counter minus the real one.
+    counter_offset: Cell<u64>,
+}
+
+static STATE: Local<PerThread> = Local::new(|_| PerThread::default());
+
+/// The calling thread's state.
+#[inline]
+fn per_thread() -> &'static PerThread {
+    STATE.of(thread::current())
+}
+
+/// Like [`per_thread`], for any thread; `None` if it has no state.
+#[inline]
+fn known_state() -> Option<&'static PerThread> {
+    STATE.existing(thread::current_if_known()?)
+}
+
+/// The slot through which the launcher's watchdog sees the calling thread, if the thread follows a log.
+#[inline]
+fn turn_slot() -> Option<&'static TurnSlot> {
+    if role().follows() { control::turns().get(thread::current().index.get() as usize) } else { None }
+}

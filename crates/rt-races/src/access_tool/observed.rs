@@ -1,0 +1,261 @@
+//! Decides which code is instrumented: the program and its libraries, but not the internal accesses of libc, the loader
+//! and the C++ runtime.
+//!
+//! Their own state is guarded by internal locks that are not recorded, or is atomic in ways that only they know, so a
+//! race there says nothing about the program. Accesses to the program's memory do count if that is the function's
+//! purpose (`memcpy`, `strlen` and the like).
+
+use super::calls;
+use alloc::collections::BTreeSet;
+use alloc::vec::Vec;
+use core::ffi::CStr;
+use core::ops::Range;
+use relive_patch::nondet::jumps;
+use relive_sys::image::address_map::STUB_AREA;
+use relive_sys::image::real_symbol::next_default_symbol;
+use relive_sys::linux::maps;
+use relive_sys::sync::lock::Lock;
+
+/// The name prefixes of the files whose code is not instrumented.
+const RUNTIME: &[&[u8]] =
+    &[b"libc.so", b"libc-", b"ld-linux", b"ld-2", b"libpthread", b"libgcc_s", b"libstdc++", b"libm.so"];
+
+/// The name prefixes of OpenMP runtimes. These are instrumented only in a search for accesses to order.
+const OPENMP: &[&[u8]] = &[b"libgomp.so", b"libgomp-", b"libomp.so", b"libomp5", b"libiomp5"];
+
+/// The libc functions that operate on their caller's memory and are fully instrumented.
+const FUNCTIONS: &[&CStr] = &[
+    c"memcpy",
+    c"memmove",
+    c"mempcpy",
+    c"memccpy",
+    c"memset",
+    c"bcopy",
+    c"bzero",
+    c"explicit_bzero",
+    c"swab",
+    c"__mempcpy",
+    c"wmemcpy",
+    c"wmemmove",
+    c"wmemset",
+    c"__memcpy_chk",
+    c"__memmove_chk",
+    c"__memset_chk",
+    c"__mempcpy_chk",
+    c"__explicit_bzero_chk",
+    c"wmempcpy",
+    c"__wmemcpy_chk",
+    c"__wmemmove_chk",
+    c"__wmempcpy_chk",
+    c"__wmemset_chk",
+];
+/// The libc functions that scan for a terminator. They read whole vectors, including bytes before and after the string
+/// that are not real accesses. Only their writes are instrumented; their reads are modelled (`calls.rs`).
+const STRING_COPY_FUNCTIONS: &[&CStr] = &[
+    c"strcpy",
+    c"strncpy",
+    c"stpcpy",
+    c"stpncpy",
+    c"strcat",
+    c"strncat",
+    c"wcscpy",
+    c"wcsncpy",
+    c"wcscat",
+    c"__strcpy_chk",
+    c"__strncpy_chk",
+    c"__strcat_chk",
+    c"__stpcpy_chk",
+];
+/// An upper bound on the code size of these functions.
+const FUNCTION_BYTES_MAX: u64 = 4096;
+
+/// Which of a function's accesses are instrumented.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Counted {
+    All,
+    Writes,
+    /// None, because the function is modelled. On some processors such a function closely follows an instrumented one.
+    Nothing,
+}
+
+/// The kind of library that code belongs to.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum CodeOwner {
+    Program,
+    Runtime,
+    OpenMp,
+}
+
+impl CodeOwner {
+    fn is_instrumented(self) -> bool {
+        self == Self::Program || self == Self::OpenMp && !crate::follows_openmp_constructs()
+    }
+
+    fn of(name: &[u8]) -> Self {
+        let is_one_of = |names: &[&[u8]]| names.iter().any(|beginning| name.starts_with(beginning));
+        if is_one_of(RUNTIME) {
+            Self::Runtime
+        } else if is_one_of(OPENMP) {
+            Self::OpenMp
+        } else {
+            Self::Program
+        }
+    }
+}
+
+struct Known {
+    /// The mapped code ranges and their owners.
+    files: Vec<(Range<u64>, CodeOwner)>,
+    /// The pages with anonymous code, cached because the kernel's list of mappings is too long to read for each
+    /// instruction.
+    anonymous_pages: BTreeSet<u64>,
+    /// The libc functions, sorted by address, with the accesses to instrument.
+    functions: Vec<(Range<u64>, Counted)>,
+}
+
+const PAGE_BITS: u32 = 12;
+
+static KNOWN: Lock<Known> =
+    Lock::new(Known { files: Vec::new(), anonymous_pages: BTreeSet::new(), functions: Vec::new() });
+
+/// Looks the functions up, once, before anything is translated.
+pub(super) fn look_up() {
+    let named = FUNCTIONS.iter().map(|&name| (name, Counted::All));
+    let named = named.chain(STRING_COPY_FUNCTIONS.iter().map(|&name| (name, Counted::Writes)));
+    let named = named.chain(calls::names().map(|name| (name, Counted::Nothing)));
+    let mut found: Vec<(u64, Counted)> =
+        named.map(|(name, counted)| (next_default_symbol(name) as u64, counted)).collect();
+    found.retain(|&(start, _)| start != 0);
+    // If an address is listed twice, the first entry wins.
+    found.sort_unstable();
+    found.dedup_by_key(|function| function.0);
+    let ends = found.iter().skip(1).map(|function| function.0).chain([u64::MAX]);
+    let functions = found
+        .iter()
+        .zip(ends)
+        .map(|(&(start, counted), next)| (start..next.min(start.saturating_add(FUNCTION_BYTES_MAX)), counted));
+    KNOWN.lock().functions = functions.collect();
+}
+
+/// True if the reads of an instrumented instruction at `ip` count.
+pub(super) fn is_read(ip: u64) -> bool {
+    KNOWN.lock().function(ip).is_none_or(|counted| counted == Counted::All)
+}
+
+/// True if `ip` is the jump of a PLT stub (`jmp [rip + slot]`, `push number`, `jmp`), which reads a GOT slot.
+pub(super) fn is_plt_stub(ip: u64) -> bool {
+    let mut code = [0; 12];
+    ip.is_multiple_of(16)
+        && relive_dbi::read_own_memory(ip, &mut code) == code.len()
+        && matches!(code, [0xFF, 0x25, _, _, _, _, 0x68, _, _, _, _, 0xE9])
+}
+
+impl Known {
+    /// True if the code at `ip` belongs to a file that is instrumented, or to no file.
+    fn counts(&mut self, ip: u64) -> bool {
+        let page = ip >> PAGE_BITS;
+        if let Some(owner) = find(&self.files, ip) {
+            return owner.is_instrumented();
+        }
+        if self.anonymous_pages.contains(&page) {
+            return true;
+        }
+        read(&mut self.files);
+        // Anonymous code was generated by the program.
+        let found = find(&self.files, ip);
+        if found.is_none() {
+            self.anonymous_pages.insert(page);
+        }
+        found.is_none_or(CodeOwner::is_instrumented)
+    }
+
+    /// The accesses to instrument in the listed libc function that contains `ip`, if any.
+    fn function(&self, ip: u64) -> Option<Counted> {
+        let after = self.functions.partition_point(|function| function.0.start <= ip);
+        let (range, counted) = &self.functions[after.checked_sub(1)?];
+        range.contains(&ip).then_some(*counted)
+    }
+}
+
+/// True if the accesses of the instruction at `ip` are instrumented.
+pub(super) fn is_observed(ip: u64) -> bool {
+    // A patch stub counts as the code that it replaces. One such stub wipes the stack after the loader has run.
+    let original = STUB_AREA.contains(&(ip as usize)).then(|| jumps::original(ip as usize)).flatten();
+    let ip = original.map_or(ip, |pc| pc as u64);
+    let mut known = KNOWN.lock();
+    let known = &mut *known;
+    known.counts(ip) || known.function(ip).is_some_and(|counted| counted != Counted::Nothing)
+}
+
+/// Forgets what is cached about a range, because something new was mapped there.
+pub(super) fn forget(range: &Range<u64>) {
+    let mut known = KNOWN.lock();
+    known.files.retain(|(file, _)| file.end <= range.start || range.end <= file.start);
+    let pages = range.start >> PAGE_BITS..range.end.div_ceil(1 << PAGE_BITS);
+    while let Some(&page) = known.anonymous_pages.range(pages.clone()).next() {
+        known.anonymous_pages.remove(&page);
+    }
+}
+
+/// True if `ip` is in the code of libc, the loader or the C++ runtime.
+pub(super) fn is_of_runtime(ip: u64) -> bool {
+    owner(ip) == Some(CodeOwner::Runtime)
+}
+
+/// True if `ip` is in the code of an OpenMP runtime.
+pub(super) fn is_of_openmp(ip: u64) -> bool {
+    owner(ip) == Some(CodeOwner::OpenMp)
+}
+
+/// True if an OpenMP runtime is loaded.
+pub(crate) fn has_openmp() -> bool {
+    let mut known = KNOWN.lock();
+    read(&mut known.files);
+    known.files.iter().any(|(_, owner)| *owner == CodeOwner::OpenMp)
+}
+
+/// The mapping that contains `ip`, if it is from a file other than libc, the loader and the C++ runtime.
+pub(crate) fn mapping_of_code(ip: u64) -> Option<Range<u64>> {
+    let mut known = KNOWN.lock();
+    // This reads the list of mappings again if `ip` is new.
+    known.counts(ip);
+    let file = known.files.iter().find(|(range, owner)| range.contains(&ip) && *owner != CodeOwner::Runtime);
+    file.map(|(range, _)| range.clone())
+}
+
+/// True if `ip` is in file-backed code.
+pub(super) fn is_in_file(ip: u64) -> bool {
+    owner(ip).is_some()
+}
+
+fn owner(ip: u64) -> Option<CodeOwner> {
+    let mut known = KNOWN.lock();
+    if known.files.is_empty() {
+        read(&mut known.files);
+    }
+    find(&known.files, ip)
+}
+
+fn find(files: &[(Range<u64>, CodeOwner)], ip: u64) -> Option<CodeOwner> {
+    files.iter().find(|(range, _)| range.contains(&ip)).map(|(_, owner)| *owner)
+}
+
+fn read(files: &mut Vec<(Range<u64>, CodeOwner)>) {
+    files.clear();
+    maps::each_file_of_code(|range, _, path| {
+        let name = path.rsplit(|&b| b == b'/').next().unwrap_or(path);
+        files.push((range.start as u64..range.end as u64, CodeOwner::of(name)));
+    });
+}
+
+#[cfg(test)]
+mod tests {
+    use super::is_observed;
+
+    #[test]
+    fn own_code_counts_and_the_c_librarys_does_not() {
+        assert!(is_observed(own_code_counts_and_the_c_librarys_does_not as *const () as u64));
+        let exit = relive_sys::image::real_symbol::next_symbol(c"exit", None);
+        assert!(exit != 0 && !is_observed(exit as u64));
+    }
+}

@@ -1,0 +1,32 @@
+//! Recognises library-internal accesses.
+//!
+//! The launcher decides whether they are reported. Here they only must not hide the program's own accesses and races.
+
+use super::report_limit::RacingPair;
+use super::{IdentifyPass, Record, stacks};
+use crate::access_tool;
+
+impl Record {
+    /// True if the access is in a C runtime function that the C runtime itself called. Most instrumented functions
+    /// there keep only their return address on the stack, so the top word is the caller.
+    pub(super) fn is_library_internal(&self) -> bool {
+        let [caller, instruction] = [stacks::top(&self.stack), Some(self.stack[0])];
+        [instruction, caller].iter().all(|code| code.is_some_and(access_tool::is_of_runtime))
+    }
+}
+
+impl IdentifyPass {
+    /// True if the OpenMP runtime races with itself in its own memory. Such a race is not shown, so it must not make
+    /// later races of the program look like its consequences.
+    pub(super) fn is_of_openmp(&self, race: &RacingPair) -> bool {
+        let accesses = race.records.iter().all(|record| {
+            // The OpenMP runtime may call libc to copy or clear memory.
+            let by = self.records.get(record).and_then(|Record { stack, .. }| {
+                if access_tool::is_of_runtime(stack[0]) { stacks::top(stack) } else { Some(stack[0]) }
+            });
+            by.is_some_and(access_tool::is_of_openmp)
+        });
+        let allocated = || self.blocks.of(race.address()).and_then(|(_, block)| stacks::caller(&block.allocated.stack));
+        accesses && allocated().is_some_and(access_tool::is_of_openmp)
+    }
+}

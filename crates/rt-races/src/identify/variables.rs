@@ -1,0 +1,73 @@
+//! Applies the edges of synchronisation variables in the identification pass, and turns further bytes into such
+//! variables.
+
+use super::IdentifyPass;
+use crate::Access;
+use core::ops::Range;
+use relive_race::{Clocks, Touch, ranges, split_lines};
+use relive_trace::races::result_file::tag;
+
+impl IdentifyPass {
+    /// Treats the races of the thread's last access as ordered and their bytes as variables, because the next recording
+    /// will order them.
+    pub(super) fn order(&mut self, me: u32, clocks: &Clocks) {
+        for race in core::mem::take(&mut self.to_order) {
+            ranges(race.line, race.bytes).for_each(|range| self.make_variable(&range));
+            // The segment's accesses have been checked individually, so its clock is not needed.
+            drop(clocks.acquire_clock(me, &race.clocks[0]));
+        }
+    }
+
+    /// Applies the edges of an access to a variable. The launcher is given each new instruction, and repeats the pass if
+    /// it finds that some are relaxed.
+    pub(super) fn synchronise(&mut self, me: u32, clocks: &Clocks, access: &Access) {
+        if self.relaxed_instructions.contains(&access.ip)
+            && self.futex_words.overlapping(access.range.clone()).next().is_none()
+        {
+            return;
+        }
+        if !self.collector.is_learn_only() && self.synchronising.insert(access.ip) {
+            self.write(&[tag::SYNCHRONISES, 1, access.ip]);
+        }
+        if access.touch != Touch::Read {
+            self.variables.store(clocks, me, access.range.clone());
+        }
+        if matches!(access.touch, Touch::Read | Touch::Locked) {
+            self.threads.entry(me).or_default().read.push(access.range.clone());
+        }
+    }
+
+    /// Returns the access as an update, if it completes a plain read-modify-write of a variable.
+    pub(super) fn as_update(&mut self, me: u32, access: &Access) -> Option<Access> {
+        let load = (access.touch == Touch::Read).then_some((access.ip, access.range.start));
+        let last_load = core::mem::replace(&mut self.threads.entry(me).or_default().last_load, load);
+        let load = last_load.filter(|&(_, address)| address == access.range.start).map(|(ip, _)| ip);
+        let is_update = access.touch == Touch::Write
+            && !self.collector.is_learn_only()
+            && self.variables.overlapping(access.range.clone()).next().is_some()
+            && self.updates.is_update(load, access.ip);
+        is_update.then(|| Access { touch: Touch::Update, range: access.range.clone(), ..*access })
+    }
+
+    /// Makes a range a synchronisation variable from now on.
+    pub(super) fn make_variable(&mut self, range: &Range<u64>) {
+        for (line, bytes) in split_lines(range.clone()) {
+            self.detail.watch(line, bytes & self.detail.watched(line), bytes);
+        }
+        self.variables.insert(range.clone());
+        self.saturated.forget();
+    }
+
+    /// Acquires the synchronisation variables that the thread has read.
+    ///
+    /// Accesses are reported before they execute. Releasing early is harmless, because no thread sees the store before
+    /// it executes. A load, however, may see a value stored between its report and its execution. It therefore acquires
+    /// as late as possible, at the thread's next step.
+    pub(crate) fn acquire_pending(&mut self, me: u32, clocks: &Clocks) {
+        let Some(info) = self.threads.get_mut(&me) else { return };
+        for range in info.read.drain(..) {
+            // The segment's accesses have been checked individually, so there is nothing to submit.
+            drop(self.variables.load(clocks, me, range));
+        }
+    }
+}
