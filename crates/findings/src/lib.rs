@@ -9,6 +9,7 @@
 #![forbid(unsafe_code)]
 
 pub mod annotations;
+pub mod code;
 pub mod fingerprint;
 #[cfg(test)]
 mod fixture;

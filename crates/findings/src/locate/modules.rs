@@ -3,6 +3,7 @@
 
 use super::signal;
 use super::tables::Tables;
+use crate::code::CodeFile;
 use crate::names::current_path;
 use crate::names::elf::{self, Elf};
 use crate::raw::RawModule;
@@ -31,6 +32,7 @@ pub(super) struct Module {
     /// Whether the mapping starts at the start of one of the file's code segments.
     begins: bool,
     tables: OnceCell<Option<Tables>>,
+    contents: OnceCell<Option<CodeFile>>,
     /// Cached results of [`Module::undescribed`].
     undescribed: RefCell<HashMap<u64, Option<Undescribed>>>,
 }
@@ -87,7 +89,15 @@ impl Module {
         let file = whole.is_some().then(|| path.to_owned());
         let part = || (raw.clone(), iter::once(raw.start..raw.end).collect(), true);
         let (raw, code, begins) = whole.unwrap_or_else(part);
-        Self { raw, code, file, begins, tables: OnceCell::new(), undescribed: RefCell::default() }
+        Self {
+            raw,
+            code,
+            file,
+            begins,
+            tables: OnceCell::new(),
+            contents: OnceCell::new(),
+            undescribed: RefCell::default(),
+        }
     }
 
     /// Whether `other` is the same file, mapped at another address.
@@ -112,17 +122,17 @@ impl Module {
         if self.tables()?.find(address).is_some() {
             return None;
         }
-        let path = self.file.as_deref()?;
-        let recognise = |file: &Elf<'_>| {
-            let is = |at: Option<u64>, bytes| at.is_some_and(|at| has_code(file, at, bytes));
+        let file = self.contents.get_or_init(|| CodeFile::open(self.file.as_deref()?)).as_ref()?;
+        let recognise = || {
+            let is =
+                |at: Option<u64>, bytes: &[u8]| at.and_then(|at| file.bytes(at, bytes.len())).as_deref() == Some(bytes);
             if is(Some(address), &signal::RETURN) {
                 return Some(Undescribed::SignalReturn);
             }
             let call = is(Some(address), &SYSCALL) || is(address.checked_sub(2), &SYSCALL);
             call.then_some(Undescribed::Clone)
         };
-        let read = || elf::with_elf(path, recognise).flatten();
-        *self.undescribed.borrow_mut().entry(address).or_insert_with(read)
+        *self.undescribed.borrow_mut().entry(address).or_insert_with(recognise)
     }
 }
 
@@ -140,12 +150,6 @@ fn segments(file: &Elf<'_>) -> Vec<Segment> {
         Some(Segment { memory, offset: segment.file_range().0, code: p_flags & object::elf::PF_X != 0 })
     });
     segments.collect()
-}
-
-/// Whether the file has `bytes` at the file address `address`.
-fn has_code(file: &Elf<'_>, address: u64, bytes: &[u8]) -> bool {
-    file.segments()
-        .any(|segment| matches!(segment.data_range(address, bytes.len() as u64), Ok(Some(found)) if found == bytes))
 }
 
 /// Returns the whole module, its code ranges, and whether the mapping starts at the start of a code segment. `None` if

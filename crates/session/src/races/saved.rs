@@ -5,8 +5,8 @@
 
 use super::{RaceAnalysis, WatchedLines};
 use iced_x86::{Decoder, DecoderOptions};
-use object::{Object, ObjectSegment};
 use relive_findings::Report;
+use relive_findings::code::{CodeFile, INSTRUCTION_BYTES_MAX};
 use relive_findings::raw::{RawAccess, RawModule, RawReport};
 use relive_findings::report::{Access, Race};
 use relive_timeline::source::RacingAccess;
@@ -154,18 +154,13 @@ struct Code {
 
 impl Code {
     const BEFORE: usize = 6;
-    /// The maximum length of an x86 instruction.
-    const LONGEST: usize = 15;
 
     fn around(address: u64, modules: &[RawModule]) -> Option<Self> {
         let module = modules.iter().find(|module| (module.start..module.end).contains(&address))?;
-        let data = fs::read(&module.file).ok()?;
-        let file = object::File::parse(&*data).ok()?;
+        let file = CodeFile::open(Path::new(&module.file))?;
         let own = address.wrapping_sub(module.bias);
-        let holds = |start: u64, size: u64| (start..start.saturating_add(size)).contains(&own);
-        let segment = file.segments().find(|segment| holds(segment.address(), segment.size()))?;
-        let (before, after) = segment.data().ok()?.split_at_checked((own - segment.address()) as usize)?;
-        let after = after.iter().take(Self::LONGEST).copied().collect();
+        let before = file.bytes(own.checked_sub(Self::BEFORE as u64)?, Self::BEFORE)?;
+        let after = file.bytes(own, INSTRUCTION_BYTES_MAX)?;
         Some(Self { address, before: *before.last_chunk()?, after })
     }
 

@@ -30,3 +30,14 @@ fn real_programs_replay_with_a_log_and_have_no_findings() {
         assert_eq!(json(&site, "relive locks --json T", 0)["partial"], serde_json::json!([]), "{command}");
     }
 }
+
+#[test]
+fn a_large_program_is_not_read_again_for_each_call_site() {
+    let site = Site::new();
+    site.run("cc -fno-asynchronous-unwind-tables -pthread -o guest \"$GUESTS\"/timeline/large.c").expect_code(0);
+    site.run("relive record --level sync -o T ./guest").expect_code(0);
+    // A shell's counters include the children that it has waited for.
+    let read = site.run("relive locks T >report && sed -n 's/^rchar: //p' /proc/$$/io").expect_code(0).text();
+    let times = read.trim().parse::<u64>().unwrap() / site.path("guest").metadata().unwrap().len();
+    assert!(times < 32, "read {times} times the program's size for 128 call sites");
+}

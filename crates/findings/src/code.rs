@@ -1,0 +1,51 @@
+//! Reads a few bytes of an ELF file's code by their file address, for the unwinder and whoever decodes one instruction.
+//!
+//! A read costs one system call, however large the segment is.
+
+use crate::names::elf;
+use iced_x86::{Decoder, DecoderOptions, Instruction};
+use object::{Object, ObjectSegment};
+use std::fs::File;
+use std::ops::Range;
+use std::os::unix::fs::FileExt;
+use std::path::Path;
+
+/// The maximum length of an x86 instruction.
+pub const INSTRUCTION_BYTES_MAX: usize = 15;
+
+/// An open ELF file.
+#[derive(Debug)]
+pub struct CodeFile {
+    file: File,
+    /// The addresses of each segment's contents, and their offset in the file.
+    segments: Vec<(Range<u64>, u64)>,
+}
+
+impl CodeFile {
+    /// Opens the file at `path`; `None` if it can't be read as ELF.
+    pub fn open(path: &Path) -> Option<Self> {
+        let segments = elf::with_elf(path, |file| {
+            let segments = file.segments().map(|segment| {
+                let (offset, size) = segment.file_range();
+                (segment.address()..segment.address().saturating_add(size), offset)
+            });
+            segments.collect()
+        })?;
+        Some(Self { file: File::open(path).ok()?, segments })
+    }
+
+    /// The `count` bytes at `address`, or fewer at the end of a segment.
+    pub fn bytes(&self, address: u64, count: usize) -> Option<Vec<u8>> {
+        let (range, offset) = self.segments.iter().find(|(range, _)| range.contains(&address))?;
+        let mut bytes = vec![0; count.min((range.end - address) as usize)];
+        self.file.read_exact_at(&mut bytes, offset.checked_add(address - range.start)?).ok()?;
+        Some(bytes)
+    }
+
+    /// The instruction at `address`.
+    pub fn instruction(&self, address: u64) -> Option<Instruction> {
+        let bytes = self.bytes(address, INSTRUCTION_BYTES_MAX)?;
+        let instruction = Decoder::with_ip(64, &bytes, address, DecoderOptions::NONE).decode();
+        (!instruction.is_invalid()).then_some(instruction)
+    }
+}
