@@ -17,7 +17,7 @@ pub(super) fn find(debug: &Debug, pc: u64, frame: u64, address: u64) -> Option<(
     let entries = debug.entries();
     let function = function(&entries, &entries.root(unit)?, pc)?;
     let base = frame_base(&function, frame)?;
-    let found = search(&entries, &function, base, address)?;
+    let found = search(&entries, &function, pc, base, address)?;
     Some((entries.name(&function)?, found))
 }
 
@@ -45,8 +45,10 @@ fn frame_base(function: &Entry<'_>, frame: u64) -> Option<u64> {
     }
 }
 
-/// The variable that contains `address`, in `within` or in its nested blocks and inlined functions.
-fn search<'a>(entries: &Entries<'a>, within: &Entry<'a>, base: u64, address: u64) -> Option<Variable> {
+/// The variable that contains `address`, in `within` or in those of its nested blocks and inlined functions that contain
+/// `pc`. The variables of the others may have the same slot at another time.
+fn search<'a>(entries: &Entries<'a>, within: &Entry<'a>, pc: u64, base: u64, address: u64) -> Option<Variable> {
+    let is_active = |scope: &Entry<'a>| entries.contains(scope, pc) || entries.ranges(scope).is_empty();
     within.children().into_iter().find_map(|child| match child.tag()? {
         gimli::DW_TAG_variable | gimli::DW_TAG_formal_parameter => {
             let start = address_of(&child, base)?;
@@ -54,7 +56,9 @@ fn search<'a>(entries: &Entries<'a>, within: &Entry<'a>, base: u64, address: u64
             found.address = start;
             Some(found)
         }
-        gimli::DW_TAG_lexical_block | gimli::DW_TAG_inlined_subroutine => search(entries, &child, base, address),
+        gimli::DW_TAG_lexical_block | gimli::DW_TAG_inlined_subroutine if is_active(&child) => {
+            search(entries, &child, pc, base, address)
+        }
         _ => None,
     })
 }

@@ -144,3 +144,14 @@ fn inversions_are_reported_unless_they_cannot_deadlock() {
         assert_eq!(json(&site, &line, 66 * count)["inversions"].as_array().unwrap().len() as i32, count, "{kind}");
     }
 }
+
+#[test]
+fn a_lock_on_the_stack_is_named_after_the_variable_in_scope() {
+    let site = recorded("scopes.c", "");
+    let csv = site.run("relive export T --format csv -o -").expect_code(0).text();
+    for name in ["early", "late"] {
+        let place = at("scopes.c", name).replace(':', ",");
+        let row = csv.lines().find(|row| row.starts_with("event,") && row.contains(&place)).expect(&csv);
+        assert!(row.split(',').any(|field| field == name), "{csv}");
+    }
+}
