@@ -25,6 +25,8 @@ pub struct Report {
     /// The cycles among those that are deadlocked. Each thread waits for the next, and the last for the first.
     cycles: Vec<Vec<CycleStep>>,
     inversions: Vec<Inversion>,
+    /// Cycles with several steps in one thread. They are no findings.
+    possible_inversions: Vec<Inversion>,
     contention: Vec<Contention>,
 }
 
@@ -132,7 +134,7 @@ impl Report {
     fn advise(&mut self, timeline: &Timeline) {
         let holders =
             self.blocked.iter().flat_map(|it| it.holders.iter().map(|holder| &holder.stack).chain([&it.stack]));
-        let nestings = self.inversions.iter().flat_map(|it| &it.steps).flat_map(|it| [&it.stack, &it.held_since]);
+        let nestings = self.nestings().flat_map(|it| [&it.stack, &it.held_since]);
         let stacks = holders.chain(nestings).chain(self.contention.iter().map(|it| &it.stack));
         let modules: BTreeSet<&str> = stacks.flat_map(|stack| &stack.0).filter_map(|it| it.module.as_deref()).collect();
         let is_shown = |note: &&String| modules.iter().any(|module| note.starts_with(module));
@@ -140,6 +142,11 @@ impl Report {
         if self.has_waiting_threads() {
             self.notes.extend(timeline.mismatch.clone());
         }
+    }
+
+    /// The steps of all inversions, including the possible ones.
+    fn nestings(&self) -> impl Iterator<Item = &Nesting> {
+        self.inversions.iter().chain(&self.possible_inversions).flat_map(|inversion| &inversion.steps)
     }
 
     /// The whole report.
@@ -151,6 +158,7 @@ impl Report {
             report.cycles.iter().any(|cycle| inversion.steps.iter().all(|step| is_in(cycle, step)))
         };
         report.inversions = found.inversions.into_iter().filter(|inversion| !has_happened(inversion)).collect();
+        report.possible_inversions = found.possible.into_iter().filter(|inversion| !has_happened(inversion)).collect();
         report.contention = contention::most_contended(timeline, schedule);
         report.advise(timeline);
         if !found.is_exhaustive {

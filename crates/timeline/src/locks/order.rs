@@ -1,7 +1,8 @@
 //! Finds lock-order inversions: cycles of nested locks that another schedule could turn into a deadlock.
 //!
-//! The graph has an edge from each lock to those taken while it is held. A cycle counts only if each of its steps is
-//! in another thread, and no two of those threads hold a common lock that excludes the other.
+//! The graph has an edge from each lock to those taken while it is held. A cycle counts only if no two of its steps
+//! hold a common lock that excludes the other. If two steps are in one thread it is only a possible inversion: it can
+//! deadlock if another run gives them to different threads, as a pool of workers may.
 
 use super::{Inversion, Nesting, Object, Stack};
 use crate::holds::Holds;
@@ -33,6 +34,7 @@ struct Witness {
 
 pub(super) struct Found {
     pub(super) inversions: Vec<Inversion>,
+    pub(super) possible: Vec<Inversion>,
     pub(super) is_exhaustive: bool,
 }
 
@@ -110,6 +112,8 @@ struct Search<'a> {
     pairs: &'a [(u32, u32)],
     path: Vec<&'a Witness>,
     steps: u32,
+    /// Whether several steps of a cycle may be in one thread.
+    shares_threads: bool,
     /// The places of each cycle that has been reported. The same lines with other locks are the same finding.
     seen: BTreeSet<BTreeSet<(u32, u32)>>,
     found: Vec<Inversion>,
@@ -118,6 +122,18 @@ struct Search<'a> {
 impl<'a> Search<'a> {
     fn is_over(&self) -> bool {
         self.steps > STEPS_MAX || self.found.len() >= REPORTS_MAX
+    }
+
+    /// Returns the cycles that no earlier run has found, and whether those are all.
+    fn run(&mut self) -> (Vec<Inversion>, bool) {
+        self.steps = 0;
+        for length_max in CYCLE_LENGTHS {
+            for outgoing in self.pairs.chunk_by(|one, other| one.0 == other.0) {
+                self.extend(outgoing[0].0, outgoing[0].0, length_max);
+            }
+        }
+        let is_exhaustive = !self.is_over();
+        (std::mem::take(&mut self.found), is_exhaustive)
     }
 
     /// Extends the path, which has reached the lock `at`, towards `first`, the smallest lock of its cycle.
@@ -133,7 +149,7 @@ impl<'a> Search<'a> {
                 let is_concurrent = |other: &&Witness| {
                     let has_guard =
                         other.all_held.iter().any(|&one| witness.all_held.iter().any(|&it| excludes(one, it)));
-                    other.track != witness.track && !has_guard
+                    (self.shares_threads || other.track != witness.track) && !has_guard
                 };
                 if !self.path.iter().all(is_concurrent)
                     || self.path.last().is_some_and(|last| !waits_for(last, witness))
@@ -171,11 +187,12 @@ pub(super) fn inversions(timeline: &Timeline) -> Found {
     let witnesses = &nestings(timeline);
     let pairs = &on_cycles(witnesses.keys().copied(), timeline.objects.len());
     let (path, seen, found) = Default::default();
-    let mut search = Search { timeline, witnesses, pairs, path, steps: 0, seen, found };
-    for length_max in CYCLE_LENGTHS {
-        for outgoing in pairs.chunk_by(|one, other| one.0 == other.0) {
-            search.extend(outgoing[0].0, outgoing[0].0, length_max);
-        }
+    let mut search = Search { timeline, witnesses, pairs, path, steps: 0, shares_threads: false, seen, found };
+    let (inversions, is_exhaustive) = search.run();
+    if !is_exhaustive {
+        return Found { inversions, possible: Vec::new(), is_exhaustive };
     }
-    Found { is_exhaustive: !search.is_over(), inversions: search.found }
+    search.shares_threads = true;
+    let (possible, is_exhaustive) = search.run();
+    Found { inversions, possible, is_exhaustive }
 }

@@ -1,4 +1,5 @@
-//! The findings of `relive locks` as SARIF 2.1.0. A deadlock is an error, and a lock-order inversion a warning.
+//! The findings of `relive locks` as SARIF 2.1.0. A deadlock is an error, a lock-order inversion a warning, and a
+//! possible one a note.
 
 use super::{Report, Stack, text};
 use relive_findings::sarif::{self, Locations};
@@ -6,7 +7,7 @@ use serde_json::{Value, json};
 use std::path::Path;
 
 /// The id, level, title and explanation of each rule.
-const RULES: [[&str; 4]; 2] = [
+const RULES: [[&str; 4]; 3] = [
     [
         "deadlock",
         "error",
@@ -18,6 +19,12 @@ const RULES: [[&str; 4]; 2] = [
         "warning",
         "Lock-order inversion",
         "Threads take the same locks in opposite orders, so another schedule can deadlock. Take them in one order.",
+    ],
+    [
+        "possible-lock-order-inversion",
+        "note",
+        "Possible lock-order inversion",
+        "One thread takes the same locks in opposite orders. That can deadlock if different threads run this code.",
     ],
 ];
 
@@ -49,7 +56,7 @@ fn result(rule: usize, message: &str, stacks: &[(&Stack, String)], places: &Loca
 impl Report {
     /// The source files of the findings.
     pub fn source_files(&self) -> impl Iterator<Item = &str> {
-        let steps = self.inversions.iter().flat_map(|inversion| &inversion.steps);
+        let steps = self.nestings();
         let stacks = self.blocked.iter().map(|blocked| &blocked.stack).chain(steps.map(|step| &step.stack));
         stacks.filter_map(|stack| stack.0.first()?.file.as_deref())
     }
@@ -69,7 +76,9 @@ impl Report {
             let summary = self.cycles.first().map_or_else(|| stacks[0].1.clone(), |steps| text::cycle(steps));
             results.push(result(0, &format!("Deadlock: {summary}"), &stacks, &places));
         }
-        for inversion in &self.inversions {
+        let certain = self.inversions.iter().map(|inversion| (1, inversion));
+        let possible = self.possible_inversions.iter().map(|inversion| (2, inversion));
+        for (rule, inversion) in certain.chain(possible) {
             let steps = inversion.steps.iter().flat_map(|step| {
                 let (thread, takes, holds) = (&step.thread, &step.takes.name, &step.holds.name);
                 [
@@ -78,8 +87,8 @@ impl Report {
                 ]
             });
             results.push(result(
-                1,
-                &format!("Lock-order inversion: {}", inversion.order()),
+                rule,
+                &format!("{}: {}", RULES[rule][2], inversion.order()),
                 &steps.collect::<Vec<_>>(),
                 &places,
             ));

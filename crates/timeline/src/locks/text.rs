@@ -1,6 +1,6 @@
 //! The report of `relive locks` as text.
 
-use super::{Blocked, CycleStep, Inversion, Report, Stack};
+use super::{Blocked, CycleStep, Inversion, Nesting, Report, Stack};
 use crate::text::{TIMES, counted, duration, remarks, table};
 use relive_findings::frames;
 use std::fmt::Write;
@@ -32,6 +32,15 @@ impl Inversion {
     pub(super) fn order(&self) -> String {
         let names = self.steps.iter().chain(self.steps.first()).map(|step| step.holds.name.as_str());
         names.collect::<Vec<_>>().join(" -> ")
+    }
+
+    fn text(&self, title: &str) -> String {
+        let mut text = format!("{title}: {}\n", self.order());
+        for Nesting { thread, holds, held_since, takes, stack } in &self.steps {
+            let _ = writeln!(text, "  {thread} takes {} {}{}", takes.class, takes.name, stack.at());
+            let _ = writeln!(text, "    while it holds {}, taken{}", holds.name, held_since.at());
+        }
+        text
     }
 }
 
@@ -90,20 +99,10 @@ impl Report {
     /// The whole report.
     pub fn text(&self) -> String {
         let mut sections = vec![self.blocked_threads()];
-        for inversion in &self.inversions {
-            let mut text = format!("Lock-order inversion: {}\n", inversion.order());
-            for step in &inversion.steps {
-                let _ = writeln!(
-                    text,
-                    "  {} takes {} {}{}",
-                    step.thread,
-                    step.takes.class,
-                    step.takes.name,
-                    step.stack.at()
-                );
-                let _ = writeln!(text, "    while it holds {}, taken{}", step.holds.name, step.held_since.at());
-            }
-            sections.push(text);
+        sections.extend(self.inversions.iter().map(|inversion| inversion.text("Lock-order inversion")));
+        for inversion in &self.possible_inversions {
+            let text = inversion.text("Possible lock-order inversion");
+            sections.push(text + "  This can deadlock only if each step runs in a thread of its own.\n");
         }
         if !self.contention.is_empty() {
             let rows = self.contention.iter().map(|it| {
@@ -120,8 +119,13 @@ impl Report {
             0 => "no lock-order inversion".to_owned(),
             count => counted(count, "lock-order inversion"),
         };
+        let possible = match self.possible_inversions.len() {
+            0 => String::new(),
+            count => format!("; {}", counted(count, "possible inversion")),
+        };
         let scope = if self.is_cut_short { " in the part that was replayed" } else { "" };
-        sections.push(format!("{}{deadlock}, and {inversions}{scope}.\n", remarks(&self.partial, &self.notes)));
+        sections
+            .push(format!("{}{deadlock}, and {inversions}{scope}{possible}.\n", remarks(&self.partial, &self.notes)));
         sections.retain(|section| !section.is_empty());
         sections.join("\n")
     }

@@ -141,7 +141,13 @@ fn inversions_are_reported_unless_they_cannot_deadlock() {
         ["guarded", "readers", "ordered", "reused", "trylock", "one-thread", "atfork"].map(|kind| (kind, 0));
     for (kind, count) in unsafe_kinds.into_iter().chain(safe_kinds) {
         let line = format!("relive record --level sync -o {kind} ./guest {kind}; relive locks --format json {kind}");
-        assert_eq!(json(&site, &line, 66 * count)["inversions"].as_array().unwrap().len() as i32, count, "{kind}");
+        let report = json(&site, &line, 66 * count);
+        assert_eq!(report["inversions"].as_array().unwrap().len() as i32, count, "{kind}");
+        assert_eq!(
+            report["possible_inversions"].as_array().unwrap().len(),
+            usize::from(kind == "one-thread"),
+            "{kind}"
+        );
     }
 }
 
@@ -154,4 +160,13 @@ fn a_lock_on_the_stack_is_named_after_the_variable_in_scope() {
         let row = csv.lines().find(|row| row.starts_with("event,") && row.contains(&place)).expect(&csv);
         assert!(row.split(',').any(|field| field == name), "{csv}");
     }
+}
+
+#[test]
+fn both_orders_in_one_worker_are_a_possible_inversion() {
+    let site = recorded("workers.c", "");
+    let order = "Possible lock-order inversion: account[0] -> account[1] -> account[0]";
+    let parts = [order, &at("workers.c", "inner"), &at("workers.c", "outer"), "; 1 possible inversion."];
+    expect_parts(&site.run("relive locks T").expect_code(0).text(), &parts);
+    assert_eq!(json(&site, "relive locks --format sarif T", 0)["runs"][0]["results"][0]["level"], "note");
 }
