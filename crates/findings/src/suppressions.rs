@@ -183,8 +183,8 @@ pub fn suggestion(stacks: [&[Frame]; 2], variable: Option<&str>) -> Option<Strin
     let itself = |side: &&Side<'_>| side.kind == RuleKind::RaceTop;
     let named = |side: &Side<'_>| {
         let name = frames::plain(side.frame.function.as_deref()?);
-        // Every C++ lambda has this name.
-        (name != "operator()").then(|| rule(side.kind, &name))
+        // Every C++ lambda is an `operator()`.
+        (name != "operator()" && !is_main(&name)).then(|| rule(side.kind, &name))
     };
     let placed = |side: &Side<'_>| rule(side.kind, &frames::short_location(side.frame));
     let top = sides().filter(itself).find_map(named);
@@ -193,6 +193,12 @@ pub fn suggestion(stacks: [&[Frame]; 2], variable: Option<&str>) -> Option<Strin
     // A rule for a thread's start function would hide everything that the thread does.
     let called = || sides().filter(|side| !side.outermost).find_map(named);
     top.or_else(called).or_else(|| sides().next().map(placed))
+}
+
+/// Whether this is `main` in C, Rust or Fortran, or a part that the compiler has split off it, such as `main._omp_fn.0`.
+fn is_main(function: &str) -> bool {
+    let whole = function.split('.').next().unwrap_or(function);
+    matches!(whole, "main" | "MAIN__") || whole.ends_with("::main")
 }
 
 /// The user code that is responsible for one access.
@@ -209,7 +215,9 @@ impl<'a> Side<'a> {
         let mut own = stack.iter().enumerate().filter(|(_, frame)| !frames::is_system(frame));
         let (index, frame) = own.next()?;
         let kind = if index == 0 { RuleKind::RaceTop } else { RuleKind::Race };
-        Some(Self { frame, kind, outermost: own.next().is_none() })
+        // Start-up code such as `_start`, and libraries that run threads, have no lines.
+        let has_caller = own.any(|(_, caller)| caller.line.is_some());
+        Some(Self { frame, kind, outermost: !has_caller })
     }
 }
 

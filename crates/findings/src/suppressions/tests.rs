@@ -118,7 +118,7 @@ fn what_is_suggested_hides_the_race_and_not_its_neighbour() {
         (vec![libc.clone(), bare.clone(), start.clone()], None, "race:^stripped.so+0x1196$"),
         // A rule for `main` would hide everything that the thread does.
         (vec![libc.clone(), main.clone(), start.clone()], None, "race:^main.cc:7$"),
-        (vec![main.clone(), start.clone()], Some("table"), "race_top:^main$"),
+        (vec![main.clone(), start.clone()], Some("table"), "race_top:^main.cc:7$"),
     ];
     let neighbour = Frame { offset: 0x1197, ..bare };
     let others = [
@@ -137,4 +137,15 @@ fn what_is_suggested_hides_the_race_and_not_its_neighbour() {
     }
     assert_eq!(suggestion([&[libc.clone(), start.clone()], &[]], None), None, "no function that everybody calls");
     assert_eq!(suggestion([&[], &[]], None), None);
+}
+
+#[test]
+fn start_up_code_does_not_make_a_start_function_narrow() {
+    let libc = frame("memcpy", "", "/lib/libc.so.6");
+    let start = Frame { line: None, ..frame("_start", "", "/opt/program") };
+    for name in ["main", "tool::main", "main._omp_fn.0", "MAIN__", "worker"] {
+        let own = Frame { line: Some(7), ..frame(name, "/src/a.c", "/opt/program") };
+        let stack = [libc.clone(), own, start.clone()];
+        assert_eq!(suggestion([&stack, &[]], None).as_deref(), Some("race:^a.c:7$"), "{name}");
+    }
 }
