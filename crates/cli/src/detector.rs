@@ -18,7 +18,7 @@ use relive_session::races::saved::SavedRaces;
 use relive_session::races::{AnalysisExtras, Pass, RaceAnalysis};
 use relive_session::replay::divergence::Report as DivergenceReport;
 use relive_session::replay::{Allow, Replayer};
-use relive_session::store::process_tree;
+use relive_session::store::{process_tree, source_facts};
 use relive_trace::manifest::Level;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -81,7 +81,8 @@ pub(crate) fn learn(folder: &Path) -> Result<RoundFindings> {
     let replayer = Replayer::open(folder, &embedded::runtime()?, settings.allow)?;
     let ordered = OrderedAccesses::from_manifest(&replayer.recording().manifest.accesses);
     let extras = AnalysisExtras { segments: false, accesses: true, ordering_first: true };
-    let analysis = run_detector(replayer, &report_options(&settings)?, &settings, extras)?;
+    let options = with_sources(Options::default(), &replayer);
+    let analysis = run_detector(replayer, &options, &settings, extras)?;
     match analysis.interrupted {
         Some(signal) => {
             let message = "interrupted by a signal while looking for accesses to order".to_owned();
@@ -107,9 +108,10 @@ pub(crate) fn first_race(replayer: &Replayer, diverged: &DivergenceReport, setti
     let searching = Replayer::open(replayer.folder(), &embedded::runtime().ok()?, settings.allow).ok()?;
     let searching = searching.until(Instant::now() + CAUSE_SEARCH_TIME);
     let bar = bar(replayer.recording().events(), settings.quiet).with_message("looking for a data race ");
-    let analysis = run_passes(searching, &Options::default(), AnalysisExtras::default(), &bar, |_| {}).ok()?;
+    let options = with_sources(Options::default(), replayer);
+    let analysis = run_passes(searching, &options, AnalysisExtras::default(), &bar, |_| {}).ok()?;
     // A later race, or one that may be an atomic access, can be an effect of the divergence or no race at all.
-    let report = Report::new(&analysis.found, &Options::default());
+    let report = Report::new(&analysis.found, &options);
     report.races.first().filter(|race| race.certainty == Certainty::Certain).map(relive_findings::text::headline)
 }
 
@@ -134,7 +136,7 @@ pub(crate) fn saved_or_found(folder: &Path, allow: Allow, quiet: bool) -> Result
 
 /// Runs the detector on the trace in `folder`, and saves the races there.
 pub(crate) fn analyse(folder: &Path, settings: &Settings<'_>) -> Result<OrInterrupted<(Report, SavedRaces)>> {
-    let report = report_options(settings)?;
+    let options = report_options(settings)?;
     let replayer = Replayer::open(folder, &embedded::runtime()?, settings.allow)?;
     let manifest = &replayer.recording().manifest;
     if !manifest.environment_recorded {
@@ -151,14 +153,18 @@ pub(crate) fn analyse(folder: &Path, settings: &Settings<'_>) -> Result<OrInterr
     let (level, program) = (manifest.level, manifest.program.path.as_path().to_owned());
     let ordered = (level == Level::Atomics).then(|| OrderedAccesses::from_manifest(&manifest.accesses));
     let extras = AnalysisExtras { segments: settings.segments, accesses: ordered.is_some(), ordering_first: false };
-    let analysis = run_detector(replayer, &report, settings, extras)?;
+    let options = with_sources(options, &replayer);
+    let analysis = run_detector(replayer, &options, settings, extras)?;
     if let Some(signal) = analysis.interrupted {
         return Ok(Err(exit::of_signal(signal)));
     }
     if let Some(ordered) = ordered {
         save_ordered_accesses(&ordered, &analysis, settings)?;
     }
-    let report = Report::new(&analysis.found, &report);
+    let report = Report::new(&analysis.found, &options);
+    if let Err(cause) = source_facts::save(folder, &options.sources) {
+        log::debug!("the next analysis needs the source again: {cause}");
+    }
     if level == Level::Sync && report.counts().certain > 0 && !settings.quiet {
         suggest_level(&program)?;
     }
@@ -292,6 +298,10 @@ pub(crate) fn status(report: &Report) -> u8 {
         Verdict::Races => RACES,
         Verdict::Unfinished => OWN_FAILURE,
     }
+}
+
+fn with_sources(options: Options, replayer: &Replayer) -> Options {
+    Options { sources: source_facts::open(replayer.folder(), replayer.recording()), ..options }
 }
 
 fn report_options(settings: &Settings<'_>) -> Result<Options> {

@@ -162,6 +162,7 @@ pub(crate) fn report() -> Report {
         created: if number > 0 { vec![libc("pthread_create"), frame("main", 60, line)] } else { Vec::new() },
     };
     Report {
+        undecided: Vec::new(),
         races,
         atomics: Vec::new(),
         atomic_instructions: Vec::new(),

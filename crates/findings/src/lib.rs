@@ -3,12 +3,13 @@
 //! A replayed process writes its results as 64-bit words ([`wire`]), which decode to a report with bare addresses
 //! ([`raw`]). [`Report::new`] unwinds the stacks ([`locate`]), symbolizes them ([`names`]), groups races with the same
 //! source locations, and hides those that match [`suppressions`]. The report is then formatted as [`text`], JSON or
-//! SARIF.
+//! SARIF. [`classify`] says which instructions are atomic, from the binary and its [`sources`].
 //!
 //! This crate does not know how races are detected, and it prints nothing.
 #![forbid(unsafe_code)]
 
 pub mod annotations;
+pub mod classify;
 pub mod code;
 pub mod fingerprint;
 #[cfg(test)]
@@ -22,7 +23,7 @@ pub mod raw;
 pub mod report;
 pub mod rule_file;
 pub mod sarif;
-pub mod source_atomics;
+pub mod sources;
 pub mod suppressions;
 pub mod text;
 pub mod wire;

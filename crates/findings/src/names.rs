@@ -12,6 +12,7 @@ mod scalar;
 mod typed;
 mod types;
 mod typing;
+mod units;
 mod variables;
 
 use crate::raw::{RawModule, RawStack};
@@ -23,7 +24,9 @@ use std::borrow::Cow;
 use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
+use std::rc::Rc;
 use typing::Units;
+pub(crate) use units::{CompiledFile, Language, SourceUnit};
 use variables::{StorageClass, Variable};
 
 /// The folder in which distributions install separate debug information.
@@ -37,6 +40,13 @@ pub fn shared_code(path: &Path, roots: &[PathBuf]) -> Option<(AtomicCode, BTreeS
     let entries = debug.entries();
     let bytes = std::fs::read(path).unwrap_or_default();
     Some((atomics::atomic_code(&entries), typed::accesses(&typing::typing(&entries, path, Units::C), &bytes)))
+}
+
+/// Calls `visit` with each compilation unit of the file at `path` that is in C, C++ or Rust.
+pub(crate) fn source_units(path: &Path, roots: &[PathBuf], mut visit: impl FnMut(&SourceUnit)) {
+    let Some(debug) = elf::debug(path, roots) else { return };
+    let units = debug.entries().unit_starts().into_iter().filter_map(|offset| units::read(&debug, offset));
+    units.filter(|unit| unit.language != Language::Other).for_each(|unit| visit(&unit));
 }
 
 /// One frame of a stack; an inlined function has one of its own.
@@ -138,6 +148,7 @@ struct Module {
     raw: RawModule,
     image: OnceCell<Result<Image, ImageError>>,
     code: OnceCell<Code>,
+    units: RefCell<BTreeMap<usize, Option<Rc<SourceUnit>>>>,
     was_used: Cell<bool>,
 }
 
@@ -166,7 +177,7 @@ impl Symbols {
     pub fn new(modules: &[RawModule], roots: &[PathBuf], relocated: &[(PathBuf, PathBuf)]) -> Self {
         let module = |raw: &RawModule| {
             let (image, code, asked) = (OnceCell::new(), OnceCell::new(), Cell::new(false));
-            Module { raw: raw.clone(), image, code, was_used: asked }
+            Module { raw: raw.clone(), image, code, units: RefCell::default(), was_used: asked }
         };
         let modules = modules.iter().map(module).collect();
         Self { modules, roots: roots.to_vec(), relocated: relocated.to_vec(), known: RefCell::default() }
@@ -206,6 +217,14 @@ impl Symbols {
             last.function.get_or_insert_with(|| demangle(&symbol.name));
         }
         frames
+    }
+
+    /// The compilation unit of the code at `address`.
+    pub(crate) fn unit(&self, address: u64) -> Option<Rc<SourceUnit>> {
+        let module = self.module(address)?;
+        let debug = self.image(module)?.debug.as_ref()?;
+        let offset = debug.unit_of(address.wrapping_sub(module.raw.bias))?;
+        module.units.borrow_mut().entry(offset).or_insert_with(|| units::read(debug, offset).map(Rc::new)).clone()
     }
 
     /// The global variable at `address`; `None` if the address is in no module.

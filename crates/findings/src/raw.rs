@@ -36,6 +36,8 @@ pub struct RawReport {
     pub unplaced: RawUnplaced,
     /// How much the recording covers, if it ended early for a reason other than a user's limit.
     pub broken_off: Option<BrokenOff>,
+    /// Which source file would show whether atomic operations order the possible races, as a clause.
+    pub lacking: Option<String>,
 }
 
 /// A recording that ended before its program, other than by `--duration` or `--max-size`.

@@ -9,13 +9,14 @@ mod grouping;
 mod naming;
 
 use crate::annotations::Annotations;
+use crate::classify::Class;
 use crate::fingerprint;
 use crate::names::{DEBUG_ROOT, Frame, Global, Local, Scalar};
 use crate::raw::{
     AccessKind, BrokenOff, Certainty, RaceKind, RawDivergence, RawReport, RawSegments, RawUnobserved, RawUnplaced,
     Setting,
 };
-use crate::source_atomics::Atomicity;
+use crate::sources::{Sources, Unusable};
 use crate::suppressions::{self, Subject, Suppressions};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -31,6 +32,8 @@ pub struct Options {
     pub debug_roots: Vec<PathBuf>,
     /// Modules whose files have moved, as (recorded path, current path).
     pub relocated: Vec<(PathBuf, PathBuf)>,
+    /// What is known of the source. Building a report adds to it.
+    pub sources: Sources,
 }
 
 impl Default for Options {
@@ -40,6 +43,7 @@ impl Default for Options {
             annotations: Annotations::default(),
             debug_roots: vec![DEBUG_ROOT.into()],
             relocated: Vec::new(),
+            sources: Sources::default(),
         }
     }
 }
@@ -56,6 +60,8 @@ pub struct Report {
     pub atomics: Vec<(u64, u64)>,
     /// Instructions whose accesses to any heap block are declared atomic. They are used like `atomics`.
     pub atomic_instructions: Vec<u64>,
+    /// The racing accesses that may both be atomic, for all that is known without their source.
+    pub undecided: Vec<UndecidedPair>,
     /// Number of location pairs that were dropped because both accesses are atomic.
     pub atomic_pairs: usize,
     /// What could not be observed.
@@ -74,6 +80,19 @@ pub struct Report {
     pub advice: Vec<String>,
     /// Suppressions that matched no race, each with its file and line.
     pub unused: Vec<String>,
+}
+
+/// Two racing accesses that only their source could tell from atomic operations.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct UndecidedPair {
+    /// The first racing byte.
+    pub address: u64,
+    /// The racing bytes, as a mask.
+    pub bytes: u64,
+    /// The instructions, except those in system libraries.
+    pub instructions: Vec<u64>,
+    /// The source file.
+    pub lacking: Unusable,
 }
 
 /// The number of races in each class.
@@ -113,8 +132,8 @@ pub struct Race {
     pub kind: RaceKind,
     /// How certain the race is.
     pub certainty: Certainty,
-    /// The reason, if both accesses could be atomic operations and so not a race.
-    pub doubt: Option<&'static str>,
+    /// The reason, if both accesses could be atomic operations, or ordered by some, and so not a race.
+    pub doubt: Option<String>,
     /// The first racing byte.
     pub address: u64,
     /// The racing bytes: bit `i` stands for the byte at `address + i`.
@@ -168,8 +187,10 @@ pub struct Access {
     pub kind: AccessKind,
     /// Whether the static type of the accessed memory is atomic. Computed only if the object is not a variable.
     pub typed_atomic: bool,
-    /// What the source code says about the access.
-    pub atomicity: Atomicity,
+    /// The class of the instruction. An access that a call makes is plain.
+    pub class: Class,
+    /// The source line of the innermost frame of user code, if its file is the compiled one.
+    pub source_line: Option<String>,
     /// Address of the first accessed byte.
     pub address: u64,
     /// Size in bytes; 0 if unknown.
@@ -317,12 +338,6 @@ impl Race {
     }
 }
 
-/// The instructions that have created edges in a replay, and that the source shows to be relaxed atomic operations.
-pub fn relaxed_instructions(raw: &RawReport, options: &Options) -> Vec<u64> {
-    let raw = crate::locate::located(raw, &options.relocated);
-    raw.all_images().flat_map(|image| naming::Namer::new(image, options).relaxed_instructions()).collect()
-}
-
 impl Report {
     /// Builds the report: symbolizes, suppresses, groups and numbers the raw races.
     pub fn new(raw: &RawReport, options: &Options) -> Self {
@@ -334,6 +349,7 @@ impl Report {
         let perhaps = races.iter().filter(|race| atomics::are_perhaps_both(race));
         let atomics = atomic.iter().chain(perhaps).map(|race| (race.address, race.bytes)).collect();
         let atomic_instructions = atomics::instructions(&atomic);
+        let undecided = atomics::mark_undecided(&mut races, raw.lacking.as_deref(), &options.annotations);
         let rules = options.suppressions.rules();
         let mut used = vec![false; rules.len()];
         for race in &mut races {
@@ -350,7 +366,7 @@ impl Report {
         }
         let mut races = grouping::group(races);
         for race in &mut races {
-            race.doubt = atomics::doubt(race);
+            race.doubt = race.doubt.take().or(atomics::doubt(race).map(str::to_owned));
             race.suppression = suppressions::suggestion(race.stacks(), race.object.variable());
             race.fingerprint = fingerprint::of(race);
         }
@@ -365,6 +381,7 @@ impl Report {
             races,
             atomics,
             atomic_instructions,
+            undecided,
             atomic_pairs: grouping::group(atomic).len(),
             threads: naming::threads(&namers),
             unobserved: raw.unobserved.clone(),

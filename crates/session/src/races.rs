@@ -6,6 +6,7 @@
 
 pub mod coverage;
 mod detect;
+mod identify;
 mod library_internal;
 mod ordering;
 pub mod saved;
@@ -16,10 +17,10 @@ use crate::host::restrictions;
 use crate::ordered_accesses::OrderedAccesses;
 use crate::replay::{Ending, Instrument, Policy, ReplayError, Replayed, Replayer};
 use detect::{DetectionResult, UNFLUSHED_RESULTS};
+use identify::Identification;
 use ordering::PlainReplay;
+use relive_findings::Options;
 use relive_findings::raw::{NO_THREAD, RawDivergence, RawReport, RawThread, RawUnobserved, RawUnplaced};
-use relive_findings::report::relaxed_instructions;
-use relive_findings::{Options, Report};
 use relive_trace::control::flag;
 use relive_trace::races::{FOUND, RESULTS};
 use scratch::{Scratch, take_result_files};
@@ -182,7 +183,8 @@ impl Replayer {
         let first_gaps = first.gaps.clone();
         let (mut last, mut watched) = (first, lines);
         if wanted && goes_on {
-            (found, last) = self.identification_pass(&folder, &mut watched, &found, options, bytes, on_pass)?;
+            let task = Identification { folder: &folder, before: &found, options, bytes };
+            (found, last) = self.identification_pass(&task, &mut watched, on_pass)?;
         }
         let is_partial = left_at.is_some() && reached_end(&last.ending);
         let left_at = headline(&last.ending).or(left_at);
@@ -197,39 +199,6 @@ impl Replayer {
         let learns = extras.ordering_first || matches!(plain, PlainReplay::Diverges { .. });
         let (ordering, learnt) = (false, if learns { learnt } else { OrderedAccesses::default() });
         Ok((RaceAnalysis { found, interrupted, accesses: learnt, ordering, replays, watched }, is_partial))
-    }
-
-    /// Runs the identification pass. Repeats it whenever debug information or the user marks racing bytes as atomic,
-    /// because the order that those bytes create is known only in the next run. Repeats it too if relaxed atomic
-    /// operations may have hidden races.
-    fn identification_pass(
-        &mut self,
-        folder: &Scratch,
-        lines: &mut WatchedLines,
-        before: &RawReport,
-        options: &Options,
-        bytes: u64,
-        on_pass: &mut dyn FnMut(Pass),
-    ) -> Result<(RawReport, Replayed), ReplayError> {
-        let recorded = self.recorded();
-        loop {
-            folder.watch(lines).map_err(ReplayError::Races)?;
-            on_pass(Pass::Identification { bytes });
-            let last = self.pass(flag::RACES_WATCHED, &folder.0, lines.bytes(), on_pass)?;
-            let mut found = before.clone();
-            let met = folder.read_races(&mut found, &recorded).map_err(ReplayError::Races)?;
-            let are_hidden = lines.note_unidentified_bytes(&met, &last.ending, &mut found);
-            let report = Report::new(&found, options);
-            let known = |new, &(address, bytes): &_| add_variable(lines, address, bytes) || new;
-            let new = report.atomics.iter().fold(false, known);
-            let known = |new, &instruction: &u64| lines.atomic_instructions.insert(instruction) || new;
-            let new = report.atomic_instructions.iter().fold(new, known);
-            let relaxed = if are_hidden && !new { relaxed_instructions(&found, options) } else { Vec::new() };
-            let new = relaxed.into_iter().fold(new, |new, instruction| lines.relaxed.insert(instruction) || new);
-            if !new || !reached_end(&last.ending) {
-                return Ok((found, last));
-            }
-        }
     }
 
     /// Runs one pass with relaxed ordering. Uses strict timestamp order if that diverges or is known to diverge.

@@ -13,6 +13,7 @@ pub mod packed;
 pub mod process_tree;
 pub(crate) mod recorded_paths;
 pub(crate) mod saved_files;
+pub mod source_facts;
 pub mod unpack;
 
 pub use entries::Entry;

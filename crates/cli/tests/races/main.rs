@@ -15,6 +15,7 @@ mod random_trial;
 mod real_programs;
 mod report;
 mod segments;
+mod sources;
 mod speculation;
 mod table;
 

@@ -69,7 +69,7 @@ type Units<'a> = BTreeMap<(bool, usize), Rc<Unit<Slice<'a>>>>;
 
 /// The entries of one file, with a cache of parsed units.
 pub(super) struct Entries<'a> {
-    dwarf: Dwarf<Slice<'a>>,
+    pub(super) dwarf: Dwarf<Slice<'a>>,
     units: RefCell<Units<'a>>,
     /// The offsets of the units in the main and the supplementary file.
     starts: [OnceCell<Vec<usize>>; 2],

@@ -210,7 +210,7 @@ fn by_build_id(build_id: &[u8]) -> Option<PathBuf> {
 }
 
 /// Formats bytes in hexadecimal, as `readelf` prints a build-id.
-pub(super) fn hex(bytes: &[u8]) -> String {
+pub(crate) fn hex(bytes: &[u8]) -> String {
     bytes.iter().fold(String::new(), |mut text, byte| {
         let _ = write!(text, "{byte:02x}");
         text

@@ -3,17 +3,13 @@
 //! On x86-64 atomic loads and most atomic stores are plain `mov` instructions, so the detector can't recognise them.
 //! Debug information often can: the variable has an atomic type, or the access was inlined from an atomics library. The
 //! source shows built-in atomic functions, and the user can annotate the rest. Two atomic accesses do not race, but an
-//! atomic and a plain one do. Without debug information the question stays open, and the report says so.
+//! atomic and a plain one do. Without debug information or source the question stays open, and the report says so.
 
-use super::{Access, Object, Race};
+use super::{Access, Object, Race, UndecidedPair};
 use crate::annotations::Annotations;
-use crate::frames::{is_system_module, plain};
-use crate::names::{base_name, is_atomic_operation};
-use crate::raw::{AccessKind, RaceKind};
-use crate::source_atomics::Atomicity;
-
-/// The library that implements the atomic operations for which there is no instruction.
-const ATOMIC_LIBRARY: &str = "libatomic.so";
+use crate::classify::{Class, Reason, is_atomic_function};
+use crate::frames::is_system_module;
+use crate::raw::{AccessKind, Certainty, RaceKind};
 
 /// Whether debug information or the user says that both accesses are atomic operations.
 pub(super) fn are_both(race: &Race, annotations: &Annotations) -> bool {
@@ -28,17 +24,57 @@ pub(super) fn are_both(race: &Race, annotations: &Annotations) -> bool {
 
 /// Whether the source suggests that both accesses are atomic operations.
 pub(super) fn are_perhaps_both(race: &Race) -> bool {
-    let one = |access: &Access| is_atomic(access) || access.atomicity == Atomicity::Perhaps;
-    race.kind == RaceKind::Data && race.accesses.iter().all(one)
+    race.kind == RaceKind::Data && race.accesses.iter().all(is_perhaps_atomic)
+}
+
+fn is_perhaps_atomic(access: &Access) -> bool {
+    is_atomic(access) || matches!(access.class, Class::Undecided { reason: Reason::Macro, .. })
+}
+
+/// Makes the races possible ones whose source could show both accesses to be atomic, and returns them. Those that are
+/// possible already get the reason `lacking`.
+pub(super) fn mark_undecided(
+    races: &mut [Race],
+    lacking: Option<&str>,
+    annotations: &Annotations,
+) -> Vec<UndecidedPair> {
+    let mut pairs = Vec::new();
+    for race in races {
+        if let Some(pair) = undecided(race, annotations) {
+            race.certainty = Certainty::PossibleAtomic;
+            race.doubt = Some(format!("both accesses may be atomic, and {}", pair.lacking));
+            pairs.push(pair);
+        } else if race.certainty == Certainty::PossibleAtomic {
+            race.doubt = lacking.map(|lacking| format!("atomic operations may order the accesses, and {lacking}"));
+        }
+    }
+    pairs
+}
+
+fn undecided(race: &Race, annotations: &Annotations) -> Option<UndecidedPair> {
+    let is_open = |it: &Access| it.class.lacks().is_some() || is_perhaps_atomic(it) || annotations.is_atomic_access(it);
+    if race.kind != RaceKind::Data || !race.accesses.iter().all(is_open) {
+        return None;
+    }
+    let lacking = race.accesses.iter().find_map(|access| access.class.lacks())?.clone();
+    Some(UndecidedPair {
+        address: race.address,
+        bytes: race.bytes,
+        instructions: own_instructions(race).collect(),
+        lacking,
+    })
 }
 
 /// The instructions of the atomic races on heap blocks. They also access other blocks, for which the detector reported
 /// no further race. Instructions in system libraries are excluded, because all kinds of callers share them.
 pub(super) fn instructions(atomic: &[Race]) -> Vec<u64> {
     let of_heap = atomic.iter().filter(|race| matches!(race.object, Object::Heap(_)));
-    let accesses = of_heap.flat_map(|race| &race.accesses);
-    let own = accesses.filter(|access| access.stack.first().is_some_and(|frame| !is_system_module(frame)));
-    own.map(|access| access.pc).collect()
+    of_heap.flat_map(own_instructions).collect()
+}
+
+fn own_instructions(race: &Race) -> impl Iterator<Item = u64> {
+    let own = race.accesses.iter().filter(|access| access.stack.first().is_some_and(|frame| !is_system_module(frame)));
+    own.map(|access| access.pc)
 }
 
 /// The reason, if both accesses could be atomic operations.
@@ -49,15 +85,10 @@ pub(super) fn doubt(race: &Race) -> Option<&'static str> {
 }
 
 fn is_atomic(access: &Access) -> bool {
-    let innermost = access.stack.first();
-    let function = innermost.and_then(|frame| frame.function.as_deref()).unwrap_or_default();
-    let module = innermost.and_then(|frame| frame.module.as_deref()).map(base_name).unwrap_or_default();
-    let name = plain(function);
     matches!(access.kind, AccessKind::AtomicRead | AccessKind::AtomicWrite)
         || access.typed_atomic
-        || access.atomicity == Atomicity::Atomic
-        || is_atomic_operation(&name)
-        || module.starts_with(ATOMIC_LIBRARY)
+        || access.class.is_atomic()
+        || access.stack.first().is_some_and(is_atomic_function)
 }
 
 /// Whether the access is an aligned 1, 2, 4 or 8 byte move, as an atomic would be, in user code without line

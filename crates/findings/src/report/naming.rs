@@ -1,13 +1,13 @@
 //! Symbolizes a raw report. There is one function for each type of the raw model.
 
 use super::{Access, Block, Lock, Object, Options, Origin, Race, Sync, Thread};
+use crate::classify::{Class, Classifier};
+use crate::frames::user_frame;
 use crate::names::{Frame, Local, Symbols, Typed};
 use crate::raw::{
     AccessKind, NO_THREAD, RaceKind, RawAccess, RawBlock, RawLock, RawOrigin, RawRace, RawReport, RawStack, RawSync,
     RawThread,
 };
-use crate::source_atomics::{Atomicity, Sources};
-use std::cell::RefCell;
 
 /// Symbolizes all threads. The creation stack of a thread in another image is symbolized with that image's modules.
 pub(super) fn threads(namers: &[Namer<'_>]) -> Vec<Thread> {
@@ -27,23 +27,20 @@ pub(super) fn threads(namers: &[Namer<'_>]) -> Vec<Thread> {
 /// Symbolizes the raw report of one image.
 pub(super) struct Namer<'a> {
     raw: &'a RawReport,
-    symbols: Symbols,
-    sources: RefCell<Sources>,
+    classifier: Classifier<'a>,
 }
 
 impl<'a> Namer<'a> {
-    pub(super) fn new(raw: &'a RawReport, options: &Options) -> Self {
-        let symbols = Symbols::new(&raw.modules, &options.debug_roots, &options.relocated);
-        Self { raw, symbols, sources: RefCell::default() }
+    pub(super) fn new(raw: &'a RawReport, options: &'a Options) -> Self {
+        Self { raw, classifier: Classifier::of_whole(&raw.modules, options) }
     }
 
-    pub(super) fn relaxed_instructions(&self) -> Vec<u64> {
-        let is_relaxed = |&pc: &u64| self.sources.borrow_mut().is_relaxed(&self.symbols.frames(pc, false));
-        self.raw.synchronising.iter().copied().filter(is_relaxed).collect()
+    fn symbols(&self) -> &Symbols {
+        &self.classifier.symbols
     }
 
     pub(super) fn advice(&self) -> Vec<String> {
-        self.symbols.advice()
+        self.symbols().advice()
     }
 
     pub(super) fn races(&self) -> impl Iterator<Item = Race> {
@@ -71,7 +68,7 @@ impl<'a> Namer<'a> {
                 // something else.
                 let access = raw.accesses[which].stack.exact.contains(&0).then_some(&mut accesses[which])?;
                 let within = raw.address.checked_sub(access.address).filter(|within| *within < access.size)?;
-                let typed = self.symbols.by_type(access.pc, access.size, within)?;
+                let typed = self.symbols().by_type(access.pc, access.size, within)?;
                 access.typed_atomic = raw.kind == RaceKind::Data && typed.is_atomic;
                 Some(typed)
             });
@@ -93,20 +90,18 @@ impl<'a> Namer<'a> {
     }
 
     fn access(&self, raw: &RawAccess) -> Access {
-        let stack = self.symbols.stack(&raw.stack);
-        let atomicity = match raw.kind {
-            AccessKind::Read => self.sources.borrow_mut().atomicity(&stack, false),
-            AccessKind::Write => self.sources.borrow_mut().atomicity(&stack, true),
-            _ => Atomicity::Plain,
-        };
+        let stack = self.symbols().stack(&raw.stack);
+        let pc = raw.stack.addresses.first().copied().unwrap_or(0);
+        let is_move = matches!(raw.kind, AccessKind::Read | AccessKind::Write) && raw.stack.exact.contains(&0);
         Access {
             thread: raw.thread,
             event: raw.event,
-            pc: raw.stack.addresses.first().copied().unwrap_or(0),
+            pc,
             count_since_event: raw.count_since_event,
             kind: raw.kind,
             typed_atomic: false,
-            atomicity,
+            class: if is_move { self.classifier.classify(pc) } else { Class::Plain },
+            source_line: user_frame(&stack).and_then(|frame| self.classifier.source_line(frame)),
             address: raw.address,
             size: raw.size,
             value: raw.value,
@@ -133,11 +128,11 @@ impl<'a> Namer<'a> {
     }
 
     fn variable(&self, address: u64) -> Option<String> {
-        self.symbols.global(address)?.name
+        self.symbols().global(address)?.name
     }
 
     fn calls(&self, stack: &RawStack) -> Vec<Frame> {
-        self.symbols.stack(stack)
+        self.symbols().stack(stack)
     }
 
     fn object(&self, race: &RawRace) -> Object {
@@ -145,13 +140,13 @@ impl<'a> Namer<'a> {
             return Object::Heap(self.block(block));
         }
         if let Some(owner) = self.tls_owner(race) {
-            let variable = self.symbols.thread_local(owner.thread_pointer, race.address);
+            let variable = self.symbols().thread_local(owner.thread_pointer, race.address);
             return Object::ThreadLocal { thread: owner.number, variable };
         }
         if let Some(owner) = self.stack_owner(race) {
             return Object::Stack { thread: owner.number, local: self.local(race, owner.number) };
         }
-        self.symbols.global(race.address).map_or(Object::Unknown, Object::Global)
+        self.symbols().global(race.address).map_or(Object::Unknown, Object::Global)
     }
 
     /// The thread whose stack contains the racing bytes. If several threads used that stack in turn, prefers one that
@@ -167,7 +162,8 @@ impl<'a> Namer<'a> {
         const STATIC_TLS_BYTES_MAX: u64 = 1 << 16;
         let below = |thread: &RawThread| thread.thread_pointer.checked_sub(race.address).filter(|&below| below > 0);
         self.one_of(race, &|thread| {
-            below(thread).is_some_and(|below| below <= STATIC_TLS_BYTES_MAX && below <= self.symbols.static_tls_bytes())
+            below(thread)
+                .is_some_and(|below| below <= STATIC_TLS_BYTES_MAX && below <= self.symbols().static_tls_bytes())
         })
     }
 
@@ -197,7 +193,7 @@ impl<'a> Namer<'a> {
         let parties = parties.filter_map(|number| self.raw.threads.iter().find(|thread| thread.number == number));
         let created = parties.filter(|thread| thread.creator == owner).map(|thread| &thread.created);
         let mut stacks = own.chain(created);
-        stacks.find_map(|stack| self.symbols.local(stack, race.address))
+        stacks.find_map(|stack| self.symbols().local(stack, race.address))
     }
 }
 

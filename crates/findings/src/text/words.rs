@@ -67,9 +67,11 @@ pub(super) fn certainty(race: &Race) -> String {
         Certainty::Certain if race.kind.is_misuse() => "certain: POSIX leaves the behaviour undefined",
         Certainty::Certain => "certain: the recording has no race before it",
         Certainty::AfterFirst => "after the first race: it may be a consequence of that one",
-        Certainty::PossibleAtomic => return "possible: atomic accesses are plain moves as well".to_owned(),
+        Certainty::PossibleAtomic => {
+            return format!("possible: {}", race.doubt.as_deref().unwrap_or("atomic accesses are plain moves as well"));
+        }
     };
-    let doubt = race.doubt.map(|doubt| format!("; but {doubt}")).unwrap_or_default();
+    let doubt = race.doubt.as_ref().map(|doubt| format!("; but {doubt}")).unwrap_or_default();
     format!("{class}{doubt}")
 }
 

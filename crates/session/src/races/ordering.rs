@@ -4,6 +4,7 @@
 //! Most other races exist only because these accesses are unordered. Ordering those as well would slow later recordings
 //! down and change nothing.
 
+use super::identify::Identification;
 use super::scratch::Scratch;
 use super::{Pass, RaceAnalysis, WatchedLines};
 use crate::ordered_accesses::OrderedAccesses;
@@ -46,8 +47,8 @@ impl Replayer {
         if watched.bytes() == 0 {
             return Ok(None);
         }
-        let bytes = watched.bytes();
-        let (found, last) = self.identification_pass(folder, &mut watched, before, options, bytes, on_pass)?;
+        let task = Identification { folder, before, options, bytes: watched.bytes() };
+        let (found, last) = self.identification_pass(&task, &mut watched, on_pass)?;
         let learnt = folder.read_accesses(self.known_unless(false), &self.recorded()).map_err(ReplayError::Races)?;
         let interrupted = if let Ending::Interrupted(signal) = last.ending { Some(signal) } else { None };
         let is_new = OrderedAccesses::from_manifest(&self.recording.manifest.accesses).merge(&learnt) > 0;

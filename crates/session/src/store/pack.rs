@@ -9,6 +9,7 @@ mod write;
 
 use crate::store::packed::{self, PackedError};
 use crate::store::saved_files::{self, ImageFiles, SavedFiles, is_loader_file};
+use crate::store::source_facts;
 use crate::store::unpack::is_member;
 use collect::Collection;
 use relive_trace::error::ReadError;
@@ -111,6 +112,15 @@ pub fn pack(folder: &Path, to: &Path, progress: &mut dyn FnMut(u64, u64)) -> Res
         None => of_this_machine(folder, &recording)?,
     };
     let mut members = trace_members(folder, &recording)?;
+    let unwritable = |cause| PackError::Write { path: to.to_owned(), cause };
+    let binaries = members.iter().map(|member| &member.source).chain(&sources).map(PathBuf::as_path);
+    let known = source_facts::open(folder, &recording);
+    // The trace may be read-only.
+    let facts = source_facts::complete(&known, binaries, to.parent().unwrap_or(to)).map_err(unwritable)?;
+    if let Some(file) = &facts {
+        let bytes = file.as_file().metadata().map_err(unwritable)?.len();
+        members.push(Member { name: source_facts::FILE.to_owned(), source: file.path().to_owned(), bytes });
+    }
     for (number, (file, source)) in index.files.iter().zip(sources).enumerate() {
         members.push(Member { name: write::content_name(number), source, bytes: file.bytes });
     }
@@ -151,7 +161,7 @@ fn trace_members(folder: &Path, recording: &Recording) -> Result<Vec<Member>, Pa
     for entry in fs::read_dir(folder).map_err(fail)? {
         let entry = entry.map_err(fail)?;
         let name = entry.file_name().to_string_lossy().into_owned();
-        if is_member(&name) && !unused.contains(&entry.path()) {
+        if is_member(&name) && name != source_facts::FILE && !unused.contains(&entry.path()) {
             let bytes = entry.metadata().map_err(fail)?.len();
             members.push(Member { name, source: entry.path(), bytes });
         }

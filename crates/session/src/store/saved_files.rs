@@ -74,11 +74,16 @@ impl SavedFiles {
         self.path(original, original, version)
     }
 
+    /// The same for a copy without a label.
+    pub(crate) fn unlabelled(&self, original: &Path, version: Version) -> PathBuf {
+        self.path(Path::new(""), original, version)
+    }
+
     /// The copy that a replay must use in place of `original`.
     pub(crate) fn replacement(&self, original: &Path, version: Version) -> Option<PathBuf> {
         /// File times lag the clock by less than this.
         const LAG_SECONDS: u64 = 1;
-        let plain = self.path(Path::new(""), original, version);
+        let plain = self.unlabelled(original, version);
         if plain.is_file() {
             return Some(plain);
         }

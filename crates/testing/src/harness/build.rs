@@ -64,10 +64,12 @@ impl Guest {
         let mut hasher = DefaultHasher::new();
         BUILD_VERSION.hash(&mut hasher);
         (&self.compiler, &self.flags).hash(&mut hasher);
-        for source in self.sources().chain(["transcript.h", "rounds.h"]) {
+        for source in self.sources().chain(["transcript.h", "rounds.h", "races/twins.h"]) {
             let path = registry::folder().join(source);
             source.hash(&mut hasher);
             std::fs::read(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display())).hash(&mut hasher);
+            // The race detector distrusts source that is newer than the program, as it is after a checkout.
+            path.metadata().and_then(|file| file.modified()).ok().hash(&mut hasher);
         }
         hasher.finish()
     }

@@ -1,0 +1,215 @@
+//! Classifies an instruction's memory access as plain, relaxed, ordering or undecided.
+//!
+//! The instruction itself is asked first, then the debug information, and the [source](crate::sources) only for what
+//! those leave open. Each binary, compilation unit and source file is read once, and each answer is cached.
+
+use crate::Options;
+use crate::code::CodeFile;
+use crate::frames::plain;
+use crate::names::{Frame, Language, SourceUnit, Symbols, base_name, current_path, is_atomic_operation};
+use crate::raw::{RawModule, RawReport};
+use crate::sources::{Binary, Moves, Unusable, is_library};
+use iced_x86::{Instruction, InstructionInfoFactory, Mnemonic, OpAccess, OpKind};
+use std::cell::{OnceCell, RefCell};
+use std::collections::HashMap;
+
+/// The library that implements the atomic operations for which there is no instruction.
+const ATOMIC_LIBRARY: &str = "libatomic.so";
+
+/// What an instruction's memory access means in the program.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub enum Class {
+    /// It is not atomic.
+    #[default]
+    Plain,
+    /// It is atomic and orders nothing.
+    Relaxed,
+    /// It is atomic and must be taken to order other accesses: its order is stronger than relaxed or is not spelled out
+    /// in the call, or its compilation unit uses a fence.
+    Ordering,
+    /// What is known does not decide.
+    Undecided {
+        /// Whether it is certainly atomic, so that only its order is open.
+        is_atomic: bool,
+        /// What is lacking.
+        reason: Reason,
+    },
+}
+
+/// Why an instruction is undecided.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Reason {
+    /// There is no debug information for it, or no file.
+    #[error("the code has no line information")]
+    NoLines,
+    /// The source suggests an atomic operation, but does not say which of the instructions there it is.
+    #[error("the code is part of a macro or a line with an atomic operation")]
+    Macro,
+    /// The source would decide.
+    #[error(transparent)]
+    Source(#[from] Unusable),
+}
+
+impl Class {
+    /// Whether the access is certainly atomic.
+    pub fn is_atomic(&self) -> bool {
+        matches!(self, Self::Relaxed | Self::Ordering | Self::Undecided { is_atomic: true, .. })
+    }
+
+    /// The source file for want of which the access is undecided.
+    pub fn lacks(&self) -> Option<&Unusable> {
+        if let Self::Undecided { reason: Reason::Source(why), .. } = self { Some(why) } else { None }
+    }
+}
+
+/// What an instruction does to memory.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Shape {
+    Locked,
+    Load,
+    Store,
+    /// A read-modify-write without a lock.
+    Update,
+    /// Nothing that a built-in atomic function compiles to.
+    Other,
+}
+
+fn shape(instruction: &Instruction) -> Shape {
+    let Some(operand) = instruction.op_kinds().position(|kind| kind == OpKind::Memory) else { return Shape::Other };
+    if instruction.has_lock_prefix() || instruction.mnemonic() == Mnemonic::Xchg {
+        return Shape::Locked;
+    }
+    if !matches!(instruction.memory_size().size(), 1 | 2 | 4 | 8) {
+        return Shape::Other;
+    }
+    match InstructionInfoFactory::new().info(instruction).op_access(operand as u32) {
+        OpAccess::Read | OpAccess::CondRead => Shape::Load,
+        OpAccess::Write => Shape::Store,
+        OpAccess::ReadWrite => Shape::Update,
+        _ => Shape::Other,
+    }
+}
+
+/// Whether the frame is one of the atomic operations of a library.
+pub(crate) fn is_atomic_function(frame: &Frame) -> bool {
+    frame.function.as_deref().is_some_and(|function| is_atomic_operation(&plain(function)))
+        || frame.module.as_deref().is_some_and(|module| base_name(module).starts_with(ATOMIC_LIBRARY))
+}
+
+/// Whether the caller of this library function chooses a memory order. That of `Arc::drop` or `operator++` does not.
+fn takes_order(frame: &Frame) -> bool {
+    let is_atomic =
+        is_atomic_function(frame) || frame.file.as_deref().is_some_and(|it| base_name(it).starts_with("atomic"));
+    is_atomic && !frame.function.as_deref().is_some_and(|function| function.contains("operator"))
+}
+
+struct Module {
+    raw: RawModule,
+    file: OnceCell<Option<(CodeFile, Binary)>>,
+}
+
+/// Classifies the instructions of one process image.
+pub struct Classifier<'a> {
+    pub(crate) symbols: Symbols,
+    modules: Vec<Module>,
+    options: &'a Options,
+    known: RefCell<HashMap<u64, Class>>,
+}
+
+impl<'a> Classifier<'a> {
+    /// `modules` are whole modules, or code mappings as a process reports them. What is learnt from the source is added
+    /// to [`Options::sources`].
+    pub fn new(modules: &[RawModule], options: &'a Options) -> Self {
+        let reported = RawReport { modules: modules.to_vec(), ..RawReport::default() };
+        Self::of_whole(&crate::locate::located(&reported, &options.relocated).modules, options)
+    }
+
+    pub(crate) fn of_whole(modules: &[RawModule], options: &'a Options) -> Self {
+        let symbols = Symbols::new(modules, &options.debug_roots, &options.relocated);
+        let modules = modules.iter().map(|raw| Module { raw: raw.clone(), file: OnceCell::new() }).collect();
+        Self { symbols, modules, options, known: RefCell::default() }
+    }
+
+    /// Classifies the instruction at `address` in the process. The user's annotations are not applied.
+    pub fn classify(&self, address: u64) -> Class {
+        self.known.borrow_mut().entry(address).or_insert_with(|| self.look_up(address)).clone()
+    }
+
+    /// The text of a frame's source line, if its file is the compiled one.
+    pub(crate) fn source_line(&self, frame: &Frame) -> Option<String> {
+        let module = self.modules.iter().find(|module| Some(module.raw.path()) == frame.module.as_deref())?;
+        let unit = self.symbols.unit(frame.offset.wrapping_add(module.raw.bias))?;
+        self.options.sources.line(&self.open(module)?.1, &unit, frame)
+    }
+
+    fn open<'m>(&self, module: &'m Module) -> Option<&'m (CodeFile, Binary)> {
+        let path = current_path(&module.raw.file, &self.options.relocated);
+        module.file.get_or_init(|| Some((CodeFile::open(path)?, self.options.sources.binary(path)?))).as_ref()
+    }
+
+    fn decode(&self, address: u64) -> Option<(Instruction, &Binary)> {
+        let module = self.modules.iter().find(|module| (module.raw.start..module.raw.end).contains(&address))?;
+        let (code, binary) = self.open(module)?;
+        Some((code.instruction(address.wrapping_sub(module.raw.bias))?, binary))
+    }
+
+    fn look_up(&self, address: u64) -> Class {
+        let Some((instruction, binary)) = self.decode(address) else {
+            return Class::Undecided { is_atomic: false, reason: Reason::NoLines };
+        };
+        let shape = shape(&instruction);
+        let frames = self.symbols.frames(address, false);
+        let is_atomic = shape == Shape::Locked || is_atomic_function(&frames[0]);
+        let by_binary = if is_atomic { Class::Ordering } else { Class::Plain };
+        let Some(own) = frames.iter().position(|frame| !is_library(frame)) else { return by_binary };
+        if shape == Shape::Other || own > 0 && !takes_order(&frames[own - 1]) {
+            return by_binary;
+        }
+        let Some(unit) = self.symbols.unit(address).filter(|_| frames[own].line.is_some()) else {
+            return Class::Undecided { is_atomic, reason: Reason::NoLines };
+        };
+        let is_atomic =
+            is_atomic || own > 0 || unit.language == Language::C && self.has_atomic_type(address, &instruction);
+        // Rust has no built-in atomic functions, and only clang merges an atomic load and store into one instruction.
+        let is_plain = !is_atomic && (unit.language == Language::Rust || shape == Shape::Update && unit.is_from_gcc);
+        if is_plain || unit.language == Language::Other {
+            return by_binary;
+        }
+        self.by_source(binary, &unit, &frames[own], shape, is_atomic)
+    }
+
+    /// In C, any use of an `_Atomic` variable is an atomic operation.
+    fn has_atomic_type(&self, address: u64, instruction: &Instruction) -> bool {
+        if instruction.is_ip_rel_memory_operand() {
+            let bias = address.wrapping_sub(instruction.ip());
+            let variable = self.symbols.global(instruction.ip_rel_memory_address().wrapping_add(bias));
+            return variable.is_some_and(|variable| variable.atomic);
+        }
+        self.symbols.by_type(address, instruction.memory_size().size() as u64, 0).is_some_and(|typed| typed.is_atomic)
+    }
+
+    fn by_source(&self, binary: &Binary, unit: &SourceUnit, frame: &Frame, shape: Shape, is_atomic: bool) -> Class {
+        let operation = match self.options.sources.operation(binary, unit, frame) {
+            Ok(operation) => operation,
+            Err(why) => return Class::Undecided { is_atomic, reason: why.into() },
+        };
+        let is_relaxed = operation.is_some_and(|operation| operation.relaxed);
+        // The other accesses of the statement, such as the load of the value to store, are plain.
+        match (operation.map(|operation| operation.moves), shape) {
+            _ if is_atomic => {}
+            (Some(Moves::Perhaps), _) if !is_relaxed => return Class::Undecided { is_atomic, reason: Reason::Macro },
+            (Some(Moves::Perhaps), _)
+            | (Some(Moves::Loads), Shape::Load)
+            | (Some(Moves::Stores), Shape::Store | Shape::Update) => {}
+            _ => return Class::Plain,
+        }
+        if !is_relaxed {
+            return Class::Ordering;
+        }
+        match self.options.sources.has_fence(binary, unit) {
+            Ok(true) => Class::Ordering,
+            Ok(false) => Class::Relaxed,
+            Err(why) => Class::Undecided { is_atomic: true, reason: why.into() },
+        }
+    }
+}

@@ -1,0 +1,98 @@
+//! Reads one source file, and decides whether it is the text that was compiled.
+//!
+//! A checksum in the line table decides alone. gcc and rustc usually write none. The file must then be no newer than the
+//! binary, untouched since the recording, and have a token at each position of the line table.
+
+use super::fences::{self, Definition};
+use super::includes;
+use super::operations::{self, Operation};
+use super::tokens::{Kind, Position, Syntax, Token, tokens};
+use crate::names::CompiledFile;
+use md5::{Digest, Md5};
+use std::fs;
+use std::ops::RangeInclusive;
+use std::os::unix::fs::MetadataExt;
+use std::time::Duration;
+
+/// A larger file counts as unreadable.
+const FILE_BYTES_MAX: u64 = 64 << 20;
+
+/// A source file as it is on this machine. Times count from the epoch.
+#[derive(Debug)]
+pub(super) struct SourceFile {
+    lines: Vec<String>,
+    md5: [u8; 16],
+    modified: Duration,
+    /// The last change of status, which `mv` and `cp -p` cannot set back.
+    touched: Duration,
+    /// The positions that a line table may have, in ascending order.
+    anchors: Vec<RangeInclusive<Position>>,
+    pub(super) operations: Vec<Operation>,
+    pub(super) definitions: Vec<Definition>,
+    pub(super) includes: Vec<String>,
+}
+
+pub(super) fn time(seconds: i64, nanoseconds: i64) -> Duration {
+    Duration::new(seconds.max(0) as u64, nanoseconds as u32)
+}
+
+impl SourceFile {
+    pub(super) fn read(path: &str, syntax: Syntax) -> Option<Self> {
+        // Debug information may name anything, such as a device or a pipe.
+        fs::metadata(path).ok().filter(|found| found.is_file() && found.len() <= FILE_BYTES_MAX)?;
+        let text = fs::read(path).ok()?;
+        // Taken last, the times also show an edit during the read.
+        let status = fs::metadata(path).ok()?;
+        let modified = time(status.mtime(), status.mtime_nsec());
+        let touched = time(status.ctime(), status.ctime_nsec());
+        Some(Self { modified, touched, ..Self::parse(&text, syntax) })
+    }
+
+    pub(super) fn parse(text: &[u8], syntax: Syntax) -> Self {
+        let tokens = tokens(text, syntax);
+        Self {
+            lines: String::from_utf8_lossy(text).lines().map(str::to_owned).collect(),
+            md5: Md5::digest(text).into(),
+            modified: Duration::ZERO,
+            touched: Duration::ZERO,
+            anchors: tokens.iter().map(|token| anchor(token, syntax)).collect(),
+            operations: operations::find(&tokens),
+            definitions: fences::definitions(&tokens),
+            includes: includes::names(&tokens),
+        }
+    }
+
+    pub(super) fn line(&self, number: u32) -> Option<&str> {
+        self.lines.get(number.checked_sub(1)? as usize).map(String::as_str)
+    }
+
+    /// Whether this is the `compiled` text of a binary that was written at `built`, and `recorded` at that time.
+    pub(super) fn is(&self, compiled: &CompiledFile, built: Duration, recorded: Option<Duration>) -> bool {
+        if let Some(md5) = compiled.md5 {
+            return md5 == self.md5;
+        }
+        self.modified <= built
+            && recorded.is_none_or(|recorded| self.touched <= recorded.max(built))
+            && compiled.positions.iter().all(|&position| self.has_token_at(position))
+    }
+
+    fn has_token_at(&self, position: Position) -> bool {
+        let next = self.anchors.partition_point(|anchor| *anchor.end() < position);
+        if self.anchors.get(next).is_some_and(|anchor| anchor.contains(&position)) {
+            return true;
+        }
+        // Column 0 is unknown, generated code has column 1, and compilers count other characters in different ways.
+        self.line(position.0).is_some_and(|line| position.1 <= 1 || !line.is_ascii())
+    }
+}
+
+/// rustc also uses the end of a token and the inside of a format string, and clang the end of a directive.
+fn anchor(token: &Token<'_>, syntax: Syntax) -> RangeInclusive<Position> {
+    if token.directive.is_some() {
+        (token.start.0, 0)..=(token.end.0, u32::MAX)
+    } else if syntax == Syntax::Rust || token.kind == Kind::Literal {
+        token.start..=token.end
+    } else {
+        token.start..=token.start
+    }
+}
