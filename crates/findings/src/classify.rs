@@ -94,6 +94,13 @@ fn shape(instruction: &Instruction) -> Shape {
 pub(crate) fn is_atomic_function(frame: &Frame) -> bool {
     frame.function.as_deref().is_some_and(|function| is_atomic_operation(&plain(function)))
         || frame.module.as_deref().is_some_and(|module| base_name(module).starts_with(ATOMIC_LIBRARY))
+        // With line tables only, Rust's functions have no qualified names.
+        || frame.file.as_deref().is_some_and(|file| file.ends_with("/core/src/sync/atomic.rs"))
+}
+
+/// libstdc++ reads the counts of a `shared_ptr` with built-in functions, and its source is not consulted.
+fn is_reference_count(frame: &Frame) -> bool {
+    frame.function.as_deref().is_some_and(|function| function.starts_with("std::_Sp_counted_base<"))
 }
 
 /// Whether the caller of this library function chooses a memory order. That of `Arc::drop` or `operator++` does not.
@@ -125,7 +132,7 @@ impl<'a> Classifier<'a> {
     }
 
     pub(crate) fn of_whole(modules: &[RawModule], options: &'a Options) -> Self {
-        let symbols = Symbols::new(modules, &options.debug_roots, &options.relocated);
+        let symbols = Symbols::with_cache(modules, &options.debug_roots, &options.relocated, &options.debug_cache);
         let modules = modules.iter().map(|raw| Module { raw: raw.clone(), file: OnceCell::new() }).collect();
         Self { symbols, modules, options, known: RefCell::default() }
     }
@@ -158,8 +165,10 @@ impl<'a> Classifier<'a> {
             return Class::Undecided { is_atomic: false, reason: Reason::NoLines };
         };
         let shape = shape(&instruction);
-        let frames = self.symbols.frames(address, false);
-        let is_atomic = shape == Shape::Locked || is_atomic_function(&frames[0]);
+        let frames = self.symbols.positions(address);
+        let is_atomic = shape == Shape::Locked
+            || is_atomic_function(&frames[0])
+            || shape == Shape::Load && is_reference_count(&frames[0]);
         let by_binary = if is_atomic { Class::Ordering } else { Class::Plain };
         let Some(own) = frames.iter().position(|frame| !is_library(frame)) else { return by_binary };
         if shape == Shape::Other || own > 0 && !takes_order(&frames[own - 1]) {

@@ -146,10 +146,29 @@ pub struct Symbols {
 
 struct Module {
     raw: RawModule,
+    parsed: Rc<Parsed>,
+    was_used: Cell<bool>,
+}
+
+/// What has been read of one file, wherever it is loaded.
+#[derive(Default)]
+struct Parsed {
     image: OnceCell<Result<Image, ImageError>>,
     code: OnceCell<Code>,
     units: RefCell<BTreeMap<usize, Option<Rc<SourceUnit>>>>,
-    was_used: Cell<bool>,
+}
+
+/// A file's current path and its build-id.
+type FileKey = (PathBuf, Vec<u8>);
+
+/// The debug information that the symbolizers of one analysis share, so that each file is parsed once.
+#[derive(Clone, Default)]
+pub struct DebugCache(RefCell<BTreeMap<FileKey, Rc<Parsed>>>);
+
+impl std::fmt::Debug for DebugCache {
+    fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        out.debug_set().entries(self.0.borrow().keys()).finish()
+    }
 }
 
 /// A module's bytes and type information, for the static analysis of accesses.
@@ -175,9 +194,19 @@ impl Symbols {
     /// Creates a symbolizer for one process. `roots` are searched for separate debug information. `relocated` has the
     /// recorded and the current path of each file that has moved.
     pub fn new(modules: &[RawModule], roots: &[PathBuf], relocated: &[(PathBuf, PathBuf)]) -> Self {
+        Self::with_cache(modules, roots, relocated, &DebugCache::default())
+    }
+
+    pub(crate) fn with_cache(
+        modules: &[RawModule],
+        roots: &[PathBuf],
+        relocated: &[(PathBuf, PathBuf)],
+        cache: &DebugCache,
+    ) -> Self {
         let module = |raw: &RawModule| {
-            let (image, code, asked) = (OnceCell::new(), OnceCell::new(), Cell::new(false));
-            Module { raw: raw.clone(), image, code, units: RefCell::default(), was_used: asked }
+            let key = (current_path(&raw.file, relocated).to_owned(), raw.build_id.clone());
+            let parsed = Rc::clone(cache.0.borrow_mut().entry(key).or_default());
+            Module { raw: raw.clone(), parsed, was_used: Cell::new(false) }
         };
         let modules = modules.iter().map(module).collect();
         Self { modules, roots: roots.to_vec(), relocated: relocated.to_vec(), known: RefCell::default() }
@@ -195,13 +224,17 @@ impl Symbols {
         if let Some(known) = self.known.borrow().get(&(address, call)) {
             return known.clone();
         }
-        let frames = self.look_up(address, call);
+        let frames = self.look_up(address.saturating_sub(call.into()), Declarations::Read);
         self.known.borrow_mut().insert((address, call), frames.clone());
         frames
     }
 
-    fn look_up(&self, address: u64, call: bool) -> Vec<Frame> {
-        let probe = address.saturating_sub(call.into());
+    /// Like [`Symbols::frames`], but without [`Frame::declared`], which takes most of the time.
+    pub(crate) fn positions(&self, address: u64) -> Vec<Frame> {
+        self.look_up(address, Declarations::Skip)
+    }
+
+    fn look_up(&self, probe: u64, declarations: Declarations) -> Vec<Frame> {
         let Some(module) = self.module(probe) else { return vec![Frame { offset: probe, ..Frame::default() }] };
         module.was_used.set(true);
         let offset = probe.wrapping_sub(module.raw.bias);
@@ -209,7 +242,7 @@ impl Symbols {
         let Some(image) = self.image(module) else { return vec![unknown] };
         let symbol = image.function(offset);
         let base = Frame { function_offset: symbol.map(|symbol| offset - symbol.address), ..unknown };
-        let mut frames = debug_frames(image, &base);
+        let mut frames = debug_frames(image, &base, declarations);
         if frames.is_empty() {
             frames.push(base);
         }
@@ -224,7 +257,13 @@ impl Symbols {
         let module = self.module(address)?;
         let debug = self.image(module)?.debug.as_ref()?;
         let offset = debug.unit_of(address.wrapping_sub(module.raw.bias))?;
-        module.units.borrow_mut().entry(offset).or_insert_with(|| units::read(debug, offset).map(Rc::new)).clone()
+        module
+            .parsed
+            .units
+            .borrow_mut()
+            .entry(offset)
+            .or_insert_with(|| units::read(debug, offset).map(Rc::new))
+            .clone()
     }
 
     /// The global variable at `address`; `None` if the address is in no module.
@@ -278,7 +317,7 @@ impl Symbols {
     pub fn by_type(&self, pc: u64, size: u64, within: u64) -> Option<Typed> {
         let module = self.module(pc)?;
         let debug = self.image(module)?.debug.as_ref()?;
-        let code = module.code.get_or_init(|| {
+        let code = module.parsed.code.get_or_init(|| {
             let path = current_path(&module.raw.file, &self.relocated);
             let bytes = std::fs::read(path).unwrap_or_default();
             Code { typing: typing::typing(&debug.entries(), path, Units::All), bytes, known: RefCell::default() }
@@ -310,7 +349,7 @@ impl Symbols {
 
     fn image<'a>(&self, module: &'a Module) -> Option<&'a Image> {
         let read = || Image::open(current_path(&module.raw.file, &self.relocated), &module.raw.build_id, &self.roots);
-        module.image.get_or_init(read).as_ref().ok()
+        module.parsed.image.get_or_init(read).as_ref().ok()
     }
 }
 
@@ -340,13 +379,23 @@ fn named(found: Global, symbol: Option<&Symbol>, variable: Option<Variable>, bas
     Global { name: Some(name), path_len: path.len(), start, size: symbol.size, ..found }
 }
 
+/// Whether to look up the line on which each frame's function is declared.
+#[derive(Clone, Copy)]
+enum Declarations {
+    Read,
+    Skip,
+}
+
 /// Expands `base` into frames with source lines and inlined functions from the debug information.
-fn debug_frames(image: &Image, base: &Frame) -> Vec<Frame> {
+fn debug_frames(image: &Image, base: &Frame, declarations: Declarations) -> Vec<Frame> {
     let mut frames: Vec<Frame> = Vec::new();
     let Some(mut found) = image.loader.as_ref().and_then(|loader| loader.find_frames(base.offset).ok()) else {
         return frames;
     };
-    let entries = image.debug.as_ref().map(|debug| (debug.entries(), debug.unit_of(base.offset)));
+    let entries = match declarations {
+        Declarations::Read => image.debug.as_ref().map(|debug| (debug.entries(), debug.unit_of(base.offset))),
+        Declarations::Skip => None,
+    };
     while let Ok(Some(frame)) = found.next() {
         let function = frame.function.and_then(|name| name.demangle().ok().map(Cow::into_owned));
         let declared = entries.as_ref().and_then(|(entries, unit)| {
@@ -379,7 +428,7 @@ fn advise(module: &Module) -> Option<String> {
     }
     let name = base_name(file);
     let id = if build_id.is_empty() { String::new() } else { format!(" (build id {})", elf::hex(build_id)) };
-    match module.image.get()? {
+    match module.parsed.image.get()? {
         Err(ImageError::Missing) => Some(format!("{file} is gone: its functions have no names")),
         Err(ImageError::Changed) => Some(format!("{file} is not the file that ran{id}: its functions have no names")),
         Ok(Image { loader: Some(_), .. }) => None,

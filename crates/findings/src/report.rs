@@ -11,7 +11,7 @@ mod naming;
 use crate::annotations::Annotations;
 use crate::classify::Class;
 use crate::fingerprint;
-use crate::names::{DEBUG_ROOT, Frame, Global, Local, Scalar};
+use crate::names::{DEBUG_ROOT, DebugCache, Frame, Global, Local, Scalar};
 use crate::raw::{
     AccessKind, BrokenOff, Certainty, RaceKind, RawDivergence, RawReport, RawSegments, RawUnobserved, RawUnplaced,
     Setting,
@@ -34,6 +34,8 @@ pub struct Options {
     pub relocated: Vec<(PathBuf, PathBuf)>,
     /// What is known of the source. Building a report adds to it.
     pub sources: Sources,
+    /// The debug information that has been read with these options.
+    pub debug_cache: DebugCache,
 }
 
 impl Default for Options {
@@ -44,6 +46,7 @@ impl Default for Options {
             debug_roots: vec![DEBUG_ROOT.into()],
             relocated: Vec::new(),
             sources: Sources::default(),
+            debug_cache: DebugCache::default(),
         }
     }
 }

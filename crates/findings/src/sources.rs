@@ -97,7 +97,8 @@ pub struct Sources {
 /// Whether the frame is in a system library, or in a header or crate that comes with the compiler. Their source is never
 /// consulted.
 pub(crate) fn is_library(frame: &Frame) -> bool {
-    const FOLDERS: [&str; 3] = ["/include/c++/", "/lib/clang/", "/rust/deps/"];
+    // clang reaches the system's headers through `/usr/bin/../lib/gcc`.
+    const FOLDERS: [&str; 4] = ["/include/c++/", "/lib/gcc/", "/lib/clang/", "/rust/deps/"];
     is_system(frame) || frame.file.as_ref().is_some_and(|file| FOLDERS.iter().any(|folder| file.contains(folder)))
 }
 
