@@ -14,6 +14,11 @@ const EDITS: [&str; 5] = [
 ];
 const PROGRAMS: [(&str, &[&str]); 2] = [("published.c", &[]), ("relaxed.c", &["certain guest"])];
 
+/// All variants in the long tier, and otherwise the first.
+fn variants<T>(all: impl IntoIterator<Item = T>) -> impl Iterator<Item = T> {
+    all.into_iter().take(if relive_testing::long() { usize::MAX } else { 1 })
+}
+
 /// Runs `build` on a copy of the guests, and records the result into `T`.
 fn recorded(build: &str) -> Site {
     let site = Site::new();
@@ -50,12 +55,14 @@ fn an_edit_after_the_first_analysis_changes_nothing() {
         let site = recorded(&format!("gcc -g -O1 {source}"));
         site.run("md5sum T/* >sums").expect_code(0);
         expect(&site, "T", races);
-        for how in EDITS {
+        for how in variants(EDITS) {
             edit(&site, source, how);
             expect(&site, "T", races);
         }
-        site.run("rm a.out").expect_code(0);
-        expect(&site, "T", races);
+        if relive_testing::long() {
+            site.run("rm a.out").expect_code(0);
+            expect(&site, "T", races);
+        }
         site.run("md5sum -c sums").expect_code(0);
     }
 }
@@ -66,7 +73,8 @@ fn an_edit_before_it_leaves_possible_races_with_the_reason() {
         [("published.c", &["possible letter", "possible posted"][..]), ("relaxed.c", &["possible guest"])]
     {
         let site = recorded(&format!("gcc -g -O1 {source}"));
-        for how in EDITS {
+        // The first of these edits leaves the positions and the modification time plausible.
+        for how in variants([3, 0, 1, 2, 4].map(|index| EDITS[index])) {
             edit(&site, source, how);
             let why = if how.starts_with("rm") { "is missing" } else { "has changed since the build" };
             assert!(expect(&site, "T", races).contains(&format!("{source} {why}")), "{how}");
@@ -77,8 +85,8 @@ fn an_edit_before_it_leaves_possible_races_with_the_reason() {
 #[test]
 fn the_line_table_shows_an_edit_between_compiling_and_linking() {
     let site = recorded("gcc -g -O1 -c published.c && sed -i 1d published.c && gcc published.o");
-    expect(&site, "T", &["possible letter", "possible posted"]);
     let text = site.run("relive races T").text();
+    assert!(text.starts_with("no data races; 2 possible"), "{text}");
     assert!(text.contains("possible: both accesses may be atomic") && !text.contains(" | "), "{text}");
 }
 
@@ -93,20 +101,24 @@ fn a_checksum_recognises_restored_source() {
 }
 
 #[test]
-fn a_race_that_no_source_could_explain_stays_certain() {
+fn a_race_that_no_source_could_explain_stands() {
     let site = recorded("gcc -g -O1 -fno-builtin mixed.c && rm mixed.c");
-    expect(&site, "T", &["certain scrap", "possible letter", "possible posted"]);
+    let ended = site.run("relive races -q T");
+    let text = ended.text();
+    assert!(text.starts_with("1 data race") && text.contains("; 2 possible"), "{text}");
+    assert!(text.lines().any(|line| line.starts_with("#1 ") && line.contains("scrap")), "{text}");
+    ended.expect_code(66);
 }
 
 #[test]
 fn a_pack_needs_no_source_even_if_the_trace_was_never_analysed() {
-    for (source, races) in PROGRAMS {
+    for (source, races) in variants(PROGRAMS) {
         let site = recorded(&format!("gcc -g -O1 {source}"));
         site.run(&format!("relive pack -o first T && rm a.out && relive pack -o second T && rm {source}"))
             .expect_code(0);
         site.run("relive unpack first U && relive pack -o third U && relive unpack second V && relive unpack third W")
             .expect_code(0);
-        for trace in ["U", "V", "W"] {
+        for trace in variants(["W", "V", "U"]) {
             expect(&site, trace, races);
         }
     }
@@ -116,7 +128,7 @@ fn a_pack_needs_no_source_even_if_the_trace_was_never_analysed() {
 fn facts_that_are_damaged_or_cannot_be_saved_do_not_stop_an_analysis() {
     let site = recorded("gcc -g -O1 relaxed.c");
     // Unlike a lack of permission, a folder in the file's place stops root too.
-    for damage in ["echo '{' >T/sources.json", "rm T/sources.json; mkdir T/sources.json"] {
+    for damage in variants(["echo '{' >T/sources.json", "rm T/sources.json; mkdir T/sources.json"]) {
         site.run(damage).expect_code(0);
         expect(&site, "T", &["certain guest"]);
     }
@@ -124,7 +136,7 @@ fn facts_that_are_damaged_or_cannot_be_saved_do_not_stop_an_analysis() {
 
 #[test]
 fn fences_in_a_header_order_relaxed_operations() {
-    for flags in ["-O2", "-O2 -DFUNCTIONS", "-O0 -DFUNCTIONS"] {
+    for flags in variants(["-O2 -DFUNCTIONS", "-O2", "-O0 -DFUNCTIONS"]) {
         expect(&recorded(&format!("gcc -g {flags} -Iinclude fenced.c")), "T", &[]);
     }
     let beside =
@@ -139,11 +151,11 @@ fn fences_in_a_header_order_relaxed_operations() {
 #[test(full)]
 fn the_orders_of_cpp_and_rust_come_from_the_source_too() {
     needs::CLANG.require();
-    for (build, variable) in [
-        ("g++ -g -O2 relaxed.cpp", "guest"),
+    for (build, variable) in variants([
         ("clang++ -g -O2 relaxed.cpp", "guest"),
+        ("g++ -g -O2 relaxed.cpp", "guest"),
         ("rustc -g -O -o a.out relaxed.rs", "relaxed::GUEST"),
-    ] {
+    ]) {
         let site = recorded(build);
         expect(&site, "T", &[&format!("certain {variable}")]);
         site.run("rm relaxed.* T/sources.json").expect_code(0);
