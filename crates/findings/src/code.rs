@@ -1,4 +1,4 @@
-//! Reads a few bytes of an ELF file's code by their file address, for the unwinder and whoever decodes one instruction.
+//! Reads a few bytes of an ELF file's code by their file address, for the unwinder and the decoders of instructions.
 //!
 //! A read costs one system call, however large the segment is.
 
