@@ -192,8 +192,8 @@ pub struct Access {
     pub typed_atomic: bool,
     /// The class of the instruction. An access that a call makes is plain.
     pub class: Class,
-    /// The source line of the innermost frame of user code, if its file is the compiled one.
-    pub source_line: Option<String>,
+    /// Whether the source of the innermost frame of user code is missing or changed, and so must not be quoted.
+    pub lacks_source: bool,
     /// Address of the first accessed byte.
     pub address: u64,
     /// Size in bytes; 0 if unknown.

@@ -27,7 +27,7 @@ pub struct Style {
     pub colour: bool,
     /// Columns that a line should not exceed.
     pub width: usize,
-    /// Whether to quote source lines.
+    /// Whether to quote source lines from files that can be read.
     pub sources: bool,
 }
 

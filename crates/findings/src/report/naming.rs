@@ -101,7 +101,7 @@ impl<'a> Namer<'a> {
             kind: raw.kind,
             typed_atomic: false,
             class: if is_move { self.classifier.classify(pc) } else { Class::Plain },
-            source_line: user_frame(&stack).and_then(|frame| self.classifier.source_line(frame)),
+            lacks_source: user_frame(&stack).and_then(|frame| self.classifier.source_line(frame)).is_none(),
             address: raw.address,
             size: raw.size,
             value: raw.value,

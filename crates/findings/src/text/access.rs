@@ -18,8 +18,9 @@ const NAME_MAX: usize = 48;
 pub(super) fn write(page: &mut Page<'_>, report: &Report, race: &Race, access: &Access, again: bool) -> fmt::Result {
     page.hanging(2, 4, Paint::Bold, &what(report, race, access))?;
     if let Some(frame) = user_frame(&access.stack)
-        && let (Some(line), Some(text)) = (frame.line, &access.source_line)
-        && page.quotes_source()
+        && let (Some(file), Some(line)) = (&frame.file, frame.line)
+        && !access.lacks_source
+        && let Some(text) = page.source(file, line)
     {
         page.line(4, Paint::Source, &format!("{line} | {text}"))?;
     }

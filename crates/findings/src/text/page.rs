@@ -1,7 +1,9 @@
 //! Writes lines of limited width, with or without colour.
 
 use super::Style;
+use std::collections::BTreeMap;
 use std::fmt;
+use std::fs;
 
 /// The highlighting of a line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,15 +30,16 @@ impl Paint {
     }
 }
 
-/// The output.
+/// The output, with a cache of the source files that it quotes.
 pub(super) struct Page<'a> {
     out: &'a mut dyn fmt::Write,
     style: Style,
+    sources: BTreeMap<String, Option<Vec<String>>>,
 }
 
 impl<'a> Page<'a> {
     pub(super) fn new(out: &'a mut dyn fmt::Write, style: Style) -> Self {
-        Self { out, style }
+        Self { out, style, sources: BTreeMap::new() }
     }
 
     pub(super) const fn width(&self) -> usize {
@@ -83,8 +86,15 @@ impl<'a> Page<'a> {
         }
     }
 
-    pub(super) const fn quotes_source(&self) -> bool {
-        self.style.sources
+    /// The text of a source line, if quoting is enabled and the file can be read.
+    pub(super) fn source(&mut self, file: &str, line: u32) -> Option<String> {
+        if !self.style.sources {
+            return None;
+        }
+        let read = || Some(fs::read_to_string(file).ok()?.lines().map(str::to_owned).collect());
+        let lines = self.sources.entry(file.to_owned()).or_insert_with(read).as_ref()?;
+        let text = lines.get(usize::try_from(line).ok()?.checked_sub(1)?)?.trim();
+        (!text.is_empty()).then(|| text.to_owned())
     }
 }
 
