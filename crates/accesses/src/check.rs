@@ -26,6 +26,7 @@
 //! to a line, if the thread already knows that the line's region has no watched or contested lines. Accesses that cross
 //! a line boundary, and all other cases, go to a routine that all blocks share.
 
+use crate::atomics::AtomicAccess;
 use crate::classify::MemoryOperand;
 use crate::descriptor::{Class, Kind};
 use crate::layout::{
@@ -151,6 +152,7 @@ pub(crate) fn insert(
     insert: &mut Inserter<'_, '_>,
     operand: &MemoryOperand<'_>,
     wanted: CheckedBytes,
+    atomic: Option<AtomicAccess>,
 ) {
     let bits = how.bits;
     let place = EffectiveAddress::of(&operand.access, wanted.offset).expect("the address has no vector index");
@@ -190,7 +192,7 @@ pub(crate) fn insert(
         (_, Some(count)) => test_wide(code, &borrowed, count, &wanted),
         _ => test_small(code, &borrowed, &wanted),
     };
-    insert.cold_path(condition, |path| slow(path, how, &borrowed, &wanted));
+    insert.cold_path(condition, |path| slow(path, how, &borrowed, &wanted, atomic));
     for register in [Some(bits_register), third, own].into_iter().flatten() {
         insert.give_back(register);
     }
@@ -261,10 +263,17 @@ fn test_wide(code: &mut Assembler<'_>, borrowed: &Borrowed, count: Gpr, wanted: 
     Condition::NotEqual
 }
 
-fn slow(path: &mut ColdPath, how: CheckOptions, borrowed: &Borrowed, wanted: &CheckedBytes) {
+fn slow(
+    path: &mut ColdPath,
+    how: CheckOptions,
+    borrowed: &Borrowed,
+    wanted: &CheckedBytes,
+    atomic: Option<AtomicAccess>,
+) {
     if borrowed.lost {
         path.write(|code| borrowed.place.write_offset(code, borrowed.address));
     }
+    let to_sink = atomic.map(|it| (it, path.write(|code| it.branch(code, how.bits, borrowed.address, borrowed.bits))));
     if let Some(third) = borrowed.third
         && wanted.kind != Kind::Locked
         && how.bits != BmiLevel::Plain
@@ -272,6 +281,10 @@ fn slow(path: &mut ColdPath, how: CheckOptions, borrowed: &Borrowed, wanted: &Ch
         add_to_line(path, how.bits, borrowed, third, wanted);
     }
     call_routine(path, borrowed.address, borrowed.bits, wanted);
+    if let Some((access, branch)) = to_sink {
+        path.write(|code| code.bind(branch));
+        access.call_sink(path, borrowed.address, borrowed.bits);
+    }
 }
 
 /// Ends a cold path with the routine for an access at `address`. `temporary` may be the same register.

@@ -6,6 +6,7 @@
 mod states;
 mod strings;
 
+use crate::atomics::AtomicAccess;
 use crate::descriptor::{Class, Descriptor, Kind};
 use crate::layout::{LINE_BITS, ones, word};
 use crate::segment::{LockedBytes, Segment};
@@ -36,6 +37,7 @@ pub(crate) fn clean_call<S: Sink>(accesses: &Accesses<'_, S>, clean_call: &mut C
         Class::Translate => found.touch(accesses, clean_call, found.context.general[0] & 0xFF, 1),
         Class::Returned => calls::returned(accesses, clean_call),
         Class::Abandoned => calls::abandoned(accesses, clean_call),
+        Class::Atomic => accesses.sink.atomic(&AtomicAccess::of_key(key, address)),
         Class::Hook => accesses.sink.hook(&found.context),
         Class::Unknown => accesses.tables.count_unknown(u16::from_le_bytes([what.element, what.lanes])),
     }
@@ -61,6 +63,16 @@ impl PendingAccess {
         let stores = self.stores_to_watched(accesses, address, bytes);
         let stored = if stores { stored::of(clean_call, &self.context, address, bytes) } else { Stored::Unknown };
         self.touch_with(accesses, clean_call, address..address.wrapping_add(bytes), stored);
+        if (self.what.class, self.what.kind) == (Class::Bit, Kind::Locked) && accesses.sink.variables().is_some() {
+            let ip = self.context.ip;
+            accesses.sink.atomic(&AtomicAccess {
+                ip,
+                address,
+                bytes: bytes as u8,
+                kind: Kind::Locked,
+                is_declared: true,
+            });
+        }
     }
 
     fn touch_with<S: Sink>(

@@ -27,12 +27,18 @@ impl<S: Sink> Accesses<'_, S> {
         }
     }
 
-    fn check_options(&self) -> CheckOptions {
+    pub(crate) fn check_options(&self) -> CheckOptions {
         CheckOptions { bits: self.processor.bits, exact: self.exact }
     }
 
     /// Emits a check for `wanted`, unless it is empty.
-    fn check(&self, ip: u64, insert: &mut Inserter<'_, '_>, operand: &MemoryOperand<'_>, mut wanted: CheckedBytes) {
+    pub(crate) fn check(
+        &self,
+        ip: u64,
+        insert: &mut Inserter<'_, '_>,
+        operand: &MemoryOperand<'_>,
+        mut wanted: CheckedBytes,
+    ) {
         if wanted.span != 0 {
             let gap = wanted.span.trailing_zeros();
             wanted.span >>= gap;
@@ -40,7 +46,7 @@ impl<S: Sink> Accesses<'_, S> {
             if self.exact {
                 filter::insert(insert, ip, operand, wanted);
             } else {
-                check::insert(self.check_options(), insert, operand, wanted);
+                check::insert(self.check_options(), insert, operand, wanted, None);
             }
         }
     }
@@ -59,7 +65,7 @@ impl<S: Sink> Accesses<'_, S> {
 impl<S: Sink> Tool for Accesses<'_, S> {
     fn analyze_block(&self, block: &mut DecodedBlock<'_>) {
         if !self.exact && !self.sink.is_single_threaded() {
-            plan::survey(block, &self.sink);
+            plan::survey(block, self);
         }
     }
 
@@ -84,13 +90,20 @@ impl<S: Sink> Tool for Accesses<'_, S> {
         if !self.sink.is_single_threaded() {
             calls::insert(&self.sink, site, insert);
         }
-        if self.sink.is_single_threaded() && !site.is_locked() || !self.sink.observes(ip) {
+        if self.sink.is_single_threaded() && !site.is_locked() {
             return;
         }
-        if site.flow() == Flow::IndirectJump && !self.sink.observes_jump(ip) {
-            return;
-        }
+        let is_observed = self.sink.observes(ip);
         let decision = Decision::of(site.note());
+        if (is_observed || site.is_locked())
+            && !decision.skips(0)
+            && let Some((operand, atomicity)) = self.atomic_operand(site)
+        {
+            return self.check_atomic(ip, insert, &operand, atomicity);
+        }
+        if !is_observed || site.flow() == Flow::IndirectJump && !self.sink.observes_jump(ip) {
+            return;
+        }
         let reads = self.sink.observes_reads(ip);
         for (number, operand) in memory_operands(site).enumerate() {
             let kind = operand.what.kind;
@@ -151,6 +164,7 @@ impl<S: Sink> Tool for Accesses<'_, S> {
             (word::LOG_END, address.wrapping_add(at(LOG) + self.log_lines.min(at(LOG_END - LOG) / 8) * 8)),
             (word::LOCKED_NEXT, address.wrapping_add(at(LOCKED_LOG))),
             (word::LOCKED_END, address.wrapping_add(at(LOCKED_LOG_END))),
+            (word::VARIABLES, self.sink.variables().unwrap_or(0)),
             (word::SPECIAL, special),
             (word::FILTER, filter),
             (word::SPREAD, HASH_MULTIPLIER),

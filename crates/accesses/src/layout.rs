@@ -132,6 +132,8 @@ pub(crate) mod word {
     /// segment.
     pub(crate) const LASTING_SALT: usize = PREFETCH_END + 1;
     pub(crate) const SEGMENT_SALT: usize = LASTING_SALT + 1;
+    /// The address of the sink's bitmap of synchronisation variables.
+    pub(crate) const VARIABLES: usize = SEGMENT_SALT + 1;
 }
 
 /// The index of the line that contains `address`.

@@ -18,6 +18,7 @@
 #![cfg_attr(not(test), no_std)]
 #![forbid(unsafe_code)]
 
+pub mod atomics;
 mod calls;
 mod check;
 mod classify;
@@ -45,6 +46,7 @@ pub use segment::{LockedBytes, Segment, WatchedAccess};
 pub use stored::Stored;
 pub use tables::{Full, Tables};
 
+use atomics::{AtomicAccess, Atomicity};
 use core::ops::Range;
 use core::sync::atomic::AtomicU64;
 use core::sync::atomic::Ordering::Relaxed;
@@ -148,6 +150,22 @@ pub trait Sink: Sync + Sized {
     /// recorded. Dead registers may hold any value.
     fn hook(&self, context: &Context) {
         let _ = context;
+    }
+
+    /// The address of the bitmap of synchronisation variables, if the sink follows [`atomics`].
+    fn variables(&self) -> Option<u64> {
+        None
+    }
+
+    /// What is known of the scalar or locked access of the instruction at `ip`. Called at translation time.
+    fn atomicity(&self, ip: u64, kind: Kind) -> Atomicity {
+        let _ = (ip, kind);
+        Atomicity::Never
+    }
+
+    /// Called before an access that may synchronise, and after [`Self::watched`]. The thread's registers are unknown.
+    fn atomic(&self, access: &AtomicAccess) {
+        let _ = access;
     }
 
     /// Called when the thread's log fills up in the middle of a segment. The sink must take both the lines and the

@@ -10,10 +10,11 @@
 //!
 //! A group has separate bitmaps for reads and writes, which start at its lowest byte.
 
-use crate::Sink;
+use crate::atomics::Atomicity;
 use crate::classify::{MemoryOperand, memory_operands};
 use crate::descriptor::Kind;
 use crate::layout::ones;
+use crate::{Accesses, Sink};
 use iced_x86::{Instruction, Mnemonic, OpKind, Register};
 use relive_dbi::{DecodedBlock, Flow, Gpr, GprSet, Note, Site};
 
@@ -165,11 +166,17 @@ impl Plan {
         }
     }
 
-    fn look(&mut self, index: usize, site: &Site<'_>, changed: GprSet, sink: &impl Sink) {
+    fn look(&mut self, index: usize, site: &Site<'_>, changed: GprSet, tool: &Accesses<'_, impl Sink>) {
+        let atomic = tool.atomic_operand(site);
         for (number, operand) in memory_operands(site).enumerate().take(8) {
             let bytes = operand.plain_bytes().filter(|&bytes| u64::from(bytes) <= GROUP_BYTES);
-            if is_constant(&operand, sink) {
+            if is_constant(&operand, &tool.sink) {
                 self.decisions[index].skipped |= 1 << number;
+            } else if let Some((_, atomicity)) = atomic {
+                // The sink may end the segment here.
+                if atomicity != Atomicity::Unknown || operand.what.kind == Kind::Write {
+                    self.forget(|_| true);
+                }
             } else if let Some(bytes) = bytes.filter(|_| operand.what.kind != Kind::Locked) {
                 self.decide(index, number, &operand, u64::from(bytes));
             }
@@ -222,14 +229,15 @@ fn step(instruction: &Instruction) -> Option<(Register, u64)> {
 }
 
 /// Plans a block's checks and attaches the decisions to its instructions as notes.
-pub(crate) fn survey(block: &mut DecodedBlock<'_>, sink: &impl Sink) {
+pub(crate) fn survey(block: &mut DecodedBlock<'_>, tool: &Accesses<'_, impl Sink>) {
+    let sink = &tool.sink;
     let observes = |ip| sink.observes(ip) && sink.observes_reads(ip);
     let count = block.count();
     let Some(first) = (0..count).find(|&index| observes(block.ip(index))) else { return };
     let mut plan = Plan { groups: [None; GROUPS_MAX], next: 0, decisions: [Decision::default(); 64] };
     for index in first..count {
         if observes(block.ip(index)) {
-            block.look(index, |site, changed| plan.look(index, site, changed, sink));
+            block.look(index, |site, changed| plan.look(index, site, changed, tool));
         } else {
             plan.forget(|_| true);
         }

@@ -1,7 +1,7 @@
 //! The shared routines that handle failed checks.
 //!
 //! There is one routine for each power-of-two size of read and of write, one each for reads and writes of other sizes,
-//! one for locked instructions, two for tracked calls, and one for `rep stos`. The block passes the address in one of
+//! two for atomic instructions, two for tracked calls, and one for `rep stos`. The block passes the address in one of
 //! the tool's slots.
 
 pub(crate) mod rep_stos;
@@ -34,6 +34,8 @@ pub(crate) enum Routine {
     /// Not code, but the `pext` masks for a line's shadow word and for a shadow byte.
     IndexMask,
     ByteMask,
+    /// For an access that may synchronise.
+    Atomic,
 }
 
 impl Routine {
@@ -57,6 +59,7 @@ impl Routine {
             Self::RepStos => 2 * SIZES + 5,
             Self::IndexMask => 2 * SIZES + 6,
             Self::ByteMask => 2 * SIZES + 7,
+            Self::Atomic => 2 * SIZES + 8,
         }
     }
 }
@@ -79,6 +82,10 @@ pub(crate) fn write(w: &mut RoutineWriter<'_, '_>, how: CheckOptions) {
     for (routine, mask) in [(Routine::IndexMask, INDEX_MASK), (Routine::ByteMask, BYTE_MASK)] {
         assert_eq!(w.word(mask), routine.number(), "routines are written in the order of their numbers");
     }
+    assert_eq!(w.begin(1), Routine::Atomic.number(), "routines are written in the order of their numbers");
+    w.code().constant(ADDRESS, Descriptor::new(Class::Atomic, Kind::Read, 0).pack());
+    w.code().store(tool(word::WHAT), ADDRESS);
+    w.leave_saving_sse();
 }
 
 const ADDRESS: Gpr = Gpr::RAX;

@@ -11,7 +11,7 @@
 
 pub(crate) mod kernel_boundary;
 
-use crate::routine::CLEAN_CALL_LIGHT;
+use crate::routine::{CLEAN_CALL_LIGHT, CLEAN_CALL_SSE};
 use crate::spill_area::{Area, BLOCKED, CONTEXT, EXIT, LEAVE, MASK, SERVE, STACK, TARGET, VECTOR_MASK, VECTORS};
 use core::arch::{asm, global_asm};
 use relive_sys::linux::constants::ARCH_SET_GS;
@@ -58,6 +58,8 @@ global_asm!(
     "mov gs:[{context} + 120], r15",
     "cmp dword ptr gs:[{exit}], {plainly}",
     "je 4f",
+    "cmp dword ptr gs:[{exit}], {sse}",
+    "je 7f",
     "mov eax, gs:[{mask}]",
     "xor edx, edx",
     "test eax, {optimized}",
@@ -118,6 +120,22 @@ global_asm!(
     ".globl relive_dbi_open_end",
     ".hidden relive_dbi_open_end",
     "relive_dbi_open_end:",
+    // The translator and its tools are compiled for SSE2, which leaves the rest of the vector state alone. The `xsave`
+    // image must not be used for this, because `xsaveopt` relies on its contents.
+    "7:",
+    "sub rsp, 256",
+    ".irp n, 0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15",
+    r"movups [rsp + 16 * \n], xmm\n",
+    ".endr",
+    "mov rdi, gs:[0]",
+    "call qword ptr gs:[{serve}]",
+    ".irp n, 0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15",
+    r"movups xmm\n, [rsp + 16 * \n]",
+    ".endr",
+    // A routine may change the arithmetic flags, so `popf` is needed only for the direction and alignment check flags.
+    "test dword ptr gs:[{context} + 128], 0x40400",
+    "jz relive_dbi_load_unflagged",
+    "jmp relive_dbi_load",
     "4:",
     "mov rdi, gs:[0]",
     "call qword ptr gs:[{serve}]",
@@ -200,6 +218,7 @@ global_asm!(
     serve = const SERVE,
     exit = const EXIT,
     plainly = const CLEAN_CALL_LIGHT as i32,
+    sse = const CLEAN_CALL_SSE as i32,
     target = const TARGET,
     blocked = const BLOCKED,
     signal_mask = const MASK,

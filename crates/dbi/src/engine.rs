@@ -14,7 +14,7 @@ use crate::layout::Rights;
 use crate::memory::{RemoteToolMemory, ToolMemory};
 use crate::process::{Process, SYSCALL_BYTES};
 use crate::register::GprSet;
-use crate::routine::{CLEAN_CALL, CLEAN_CALL_LIGHT};
+use crate::routine::{CLEAN_CALL, CLEAN_CALL_LIGHT, CLEAN_CALL_SSE};
 use crate::schedule::Scheduler;
 use crate::spill_area::{AREA_BYTES, Area, Context};
 use crate::stubs::INDIRECT;
@@ -311,7 +311,7 @@ impl<H: Host, T: Tool> Engine<H, T> {
             area.target = self.report_syscall(area, false);
             return;
         }
-        if area.exit == CLEAN_CALL_LIGHT {
+        if matches!(area.exit, CLEAN_CALL_LIGHT | CLEAN_CALL_SSE) {
             area.target = area.back;
             let context = Context { ip: area.back, ..area.context };
             return self.clean_call(area, context);

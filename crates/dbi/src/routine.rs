@@ -14,6 +14,8 @@ pub(crate) const ROUTINES_MAX: usize = 48;
 pub(crate) const CLEAN_CALL: u32 = u32::MAX - 1;
 /// The exit number of a light clean call from a routine, which does not save the vector registers.
 pub(crate) const CLEAN_CALL_LIGHT: u32 = u32::MAX - 2;
+/// The exit number of a light clean call that saves xmm0 to xmm15.
+pub(crate) const CLEAN_CALL_SSE: u32 = u32::MAX - 4;
 /// The registers that a routine can save for its own use, in this order.
 const REGISTERS: [Gpr; ROUTINE_REGISTERS_MAX] = [Gpr::RAX, Gpr::RCX, Gpr::RDX, Gpr::RSI, Gpr::RDI, Gpr::R8];
 
@@ -135,6 +137,13 @@ impl<'w, 'a> RoutineWriter<'w, 'a> {
     pub fn leave_light(&mut self) {
         self.restore_registers();
         self.code.store_immediate(Operand::area(EXIT), CLEAN_CALL_LIGHT);
+        self.code.jump_through(Operand::area(LEAVE));
+    }
+
+    /// Like [`Self::leave_light`], for any point. The tool must not use vector instructions beyond SSE, as libc does.
+    pub fn leave_saving_sse(&mut self) {
+        self.restore_registers();
+        self.code.store_immediate(Operand::area(EXIT), CLEAN_CALL_SSE);
         self.code.jump_through(Operand::area(LEAVE));
     }
 

@@ -3,6 +3,8 @@
 //! The instruction itself is asked first, then the debug information, and the [source](crate::sources) only for what
 //! those leave open. Each binary, compilation unit and source file is read once, and each answer is cached.
 
+mod moves;
+
 use crate::Options;
 use crate::code::CodeFile;
 use crate::frames::plain;

@@ -23,6 +23,7 @@ pub use scalar::{Scalar, ScalarKind};
 use std::borrow::Cow;
 use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use typing::Units;
@@ -250,6 +251,16 @@ impl Symbols {
             last.function.get_or_insert_with(|| demangle(&symbol.name));
         }
         frames
+    }
+
+    /// The rows of the line table for the code in `range`, with their positions; `None` if its module has no such table.
+    pub(crate) fn rows(&self, range: &Range<u64>) -> Option<Vec<(Range<u64>, addr2line::Location<'_>)>> {
+        let module = self.module(range.start)?;
+        let bias = module.raw.bias;
+        let loader = self.image(module)?.loader.as_ref()?;
+        let rows = loader.find_location_range(range.start.wrapping_sub(bias), range.end.wrapping_sub(bias));
+        let placed = |start: u64, bytes: u64| start.wrapping_add(bias)..start.wrapping_add(bias).wrapping_add(bytes);
+        Some(rows.into_iter().flatten().map(|(start, bytes, position)| (placed(start, bytes), position)).collect())
     }
 
     /// The compilation unit of the code at `address`.

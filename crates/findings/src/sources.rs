@@ -119,6 +119,12 @@ impl Sources {
         Self { facts: facts.into(), recorded: Some(recorded), copies, ..Self::default() }
     }
 
+    /// Returns a function that makes a copy in another thread.
+    pub fn for_thread(&self) -> impl FnOnce() -> Self + Send + use<> {
+        let (facts, recorded, copies) = (self.facts(), self.recorded, self.copies.clone());
+        move || Self { facts: facts.into(), recorded, copies, ..Self::default() }
+    }
+
     /// All that is known by now.
     pub fn facts(&self) -> Facts {
         self.facts.borrow().clone()

@@ -162,6 +162,13 @@ impl Clocks {
         }
     }
 
+    /// Whether an acquire of the synchronisation variable would raise the thread's clock.
+    #[inline]
+    pub fn has_news(&self, thread: u32, key: u64) -> bool {
+        let Some(object) = self.objects.get(key) else { return false };
+        object.exclusive.as_ref().is_some_and(|left| !self.threads.with_clock(thread, |own| own.covers(left)))
+    }
+
     #[inline]
     fn acquire_of(&self, object: &Object, thread: u32) -> Option<Clock> {
         let exclusive = object.exclusive.as_ref().and_then(|clock| self.threads.acquire(thread, clock));

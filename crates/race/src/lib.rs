@@ -38,6 +38,7 @@ mod lines;
 mod mix;
 pub mod openmp;
 pub mod recplay;
+mod variable_map;
 mod variables;
 
 pub use crate::access_tracker::{Access, AccessTracker, Notice, Pair, Touch};
@@ -48,6 +49,7 @@ pub use finding::{Kind, Race};
 pub use frontier::{Frontier, Order, Precedence};
 pub use history::{History, StickyRead, StickyThresholds, ThreadReads};
 pub use lines::{LINE_BYTES, Line, ranges, split_lines};
+pub use variable_map::VariableMap;
 pub use variables::Variables;
 
 #[cfg(test)]

@@ -6,8 +6,9 @@ mod objects;
 mod observed;
 
 pub(crate) use objects::uses_object;
-pub(crate) use observed::{has_openmp, mapping_of_code};
+pub(crate) use observed::{has_openmp, is_of_cxx_runtime, is_of_program, mapping_of_code};
 
+use crate::atomics;
 use crate::host::ObservedProcess;
 use crate::{AccessLog, Content, Touch};
 use constants::Constants;
@@ -15,6 +16,7 @@ use core::mem::MaybeUninit;
 use core::ops::Range;
 use core::ptr::NonNull;
 use core::sync::atomic::{AtomicPtr, AtomicU64, Ordering};
+use relive_accesses::atomics::{AtomicAccess, Atomicity};
 use relive_accesses::{
     Accesses, COUNTED, Kind, Later, LineMetadata, Segment, Sink, Tables, TrackedCall, TrackedFunction, WatchedAccess,
     remote,
@@ -105,6 +107,18 @@ impl Sink for Watcher {
 
     fn hook(&self, context: &Context) {
         crate::hook(context);
+    }
+
+    fn variables(&self) -> Option<u64> {
+        atomics::get().map(|atomics| atomics.bitmap)
+    }
+
+    fn atomicity(&self, ip: u64, kind: Kind) -> Atomicity {
+        atomics::get().map_or(Atomicity::Never, |atomics| atomics.atomicity(ip, kind))
+    }
+
+    fn atomic(&self, access: &AtomicAccess) {
+        crate::translator::atomic(access);
     }
 
     fn full(&self, segment: &mut Segment<'_, '_, '_, Self>) {

@@ -34,6 +34,7 @@ use relive_trace::races::{FOUND, word};
 use submit::{StickyState, closes_sticky_reads};
 
 mod atomic_edges;
+mod atomics;
 mod hooked;
 mod io;
 mod low_water;
@@ -107,7 +108,8 @@ impl Detector {
     /// Creates the process's detector. Returns false if there is not enough memory for it.
     pub(crate) fn begin(pass: Pass, first: u32) -> bool {
         let history = if pass == Pass::Detect { memory::history() } else { None };
-        let begun = (pass == Pass::Identify || history.is_some()) && object_clock::exact::begin();
+        let begun =
+            (pass == Pass::Identify || history.is_some()) && object_clock::exact::begin() && crate::atomics::begin();
         let threads = control::control_block().thread_count;
         let expects_openmp = openmp::follows_constructs()
             && (pass == Pass::Identify || control::has_flag(flag::EACH_READ) || access_tool::has_openmp());
@@ -271,6 +273,7 @@ impl Detector {
 
     /// Acquires the synchronisation variables that the thread has read, before it does anything else.
     fn acquire_pending(&self, me: u32) {
+        crate::atomics::acquire_pending(me, &self.clocks);
         if self.progress.has_accessed(me) {
             self.identify.lock().acquire_pending(me, &self.clocks);
         }
@@ -360,6 +363,7 @@ impl Detector {
         release_epoch::forked();
         redundant_unlocks::forked();
         self.forget_reads(me);
+        crate::atomics::LAST_LOAD.abandon(thread::current());
         self.clocks.reset();
         start(&self.clocks, me);
         // This also clears the cell locks that other threads held.

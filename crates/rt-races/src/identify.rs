@@ -6,7 +6,7 @@
 use super::content::SavedValue;
 use super::result_file::{ResultFile, read_input};
 use super::{Access, Content, Pass};
-use crate::access_tool;
+use crate::{access_tool, atomics};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -25,7 +25,7 @@ use relive_trace::races::{RESULTS, WATCH, word};
 use report_limit::{RacingPair, ReportLimit};
 use saturated::Saturation;
 use stacks::{RSP, Stack, Stacks, pointer_of_program};
-use stores::Updates;
+pub(crate) use stores::Updates;
 
 mod blocks;
 mod dedup;
@@ -192,7 +192,8 @@ impl IdentifyPass {
                     ranges(line, bytes).for_each(|range| self.report_limit.watch(range));
                 }
                 [word::VARIABLE, line, bytes] => {
-                    self.detail.watch(line, bytes, bytes);
+                    let watched = if atomics::get().is_some() { bytes & self.detail.watched(line) } else { bytes };
+                    self.detail.watch(line, watched, bytes);
                     ranges(line, bytes).for_each(|range| self.variables.insert(range));
                 }
                 [word::MISUSED, line, bytes] => self.detail.watch(line, bytes, 0),
@@ -210,7 +211,8 @@ impl IdentifyPass {
     /// The lines to watch, each with its byte mask, in address order.
     pub(super) fn lines() -> BTreeMap<u64, u64> {
         let mut lines = BTreeMap::new();
-        let is_line = |record: &&[u64]| matches!(record[0], word::RACING | word::VARIABLE);
+        let is_line =
+            |record: &&[u64]| record[0] == word::RACING || record[0] == word::VARIABLE && atomics::get().is_none();
         for record in read_input(WATCH).chunks_exact(word::COUNT).filter(is_line) {
             *lines.entry(record[1]).or_default() |= record[2];
         }
@@ -304,6 +306,7 @@ impl IdentifyPass {
     /// Handles an access before it executes. Unless it `is_checked`, the access can only synchronise.
     pub(super) fn access(&mut self, me: u32, clocks: &Clocks, access: &Access, is_checked: bool) -> Later {
         self.progress.set_accessed(me, true);
+        self.adopt_variables(access);
         // An update's own load must not order it after the atomic operations whose results it overwrites.
         let update = self.as_update(me, access);
         let clock_before = update.is_some().then(|| clocks.current(me));
@@ -315,6 +318,7 @@ impl IdentifyPass {
         }
         if is_checked && self.collector.wants_race(access.ip, &access.range) {
             let clock = clock_before.unwrap_or_else(|| clocks.current(me));
+            let update = update.or_else(|| self.as_plain_store(access));
             self.check_and_save(me, &clock, update.as_ref().unwrap_or(access));
             self.order(me, clocks);
         }

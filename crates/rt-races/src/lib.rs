@@ -21,6 +21,7 @@ extern crate alloc;
 
 mod access_tool;
 mod annotations;
+mod atomics;
 mod channels;
 mod content;
 mod detect;

@@ -57,6 +57,7 @@ impl Observer for RaceDetector {
             Action::UsesFutex(word) if control::has_flag(flag::RACES) => {
                 return relive_dbi::native(note_variable, word);
             }
+            Action::EndsRun => return Detector::get().run_ends(),
             Action::LeavesImage => return relive_dbi::native(report_process_end, 0),
             Action::InstallsHandler(signal) => return hand_overs::installs_handler(signal),
             Action::StartsHandler(signal) => return hand_overs::starts_handler(signal),

@@ -4,6 +4,7 @@ use super::detect::Detector;
 use super::{Content, Pass, Touch, fatal_signal, hooks, identify, is_on, wanted};
 use alloc::vec::Vec;
 use core::ops::Range;
+use relive_accesses::atomics::AtomicAccess;
 use relive_accesses::{Later, LineMetadata};
 use relive_dbi::Context;
 use relive_race::{Line, StickyRead};
@@ -27,6 +28,14 @@ pub(crate) struct Access {
 pub(crate) fn access(access: &Access) -> Later {
     let thread = thread::current_if_known().filter(|thread| is_on() && !thread.malloc.is_inside());
     thread.map_or(Later::Report, |thread| Detector::get().access(thread.index.get(), access))
+}
+
+/// Reports that the calling thread is about to make an access that may synchronise. Runs natively.
+#[inline]
+pub(crate) fn atomic(access: &AtomicAccess) {
+    if let (Some(atomics), Some(thread)) = (crate::atomics::get(), thread::current_if_known()) {
+        Detector::get().atomic(atomics, thread, access);
+    }
 }
 
 /// Reports that the calling thread has reached a hooked instruction. Runs natively.

@@ -9,6 +9,7 @@ mod detect;
 mod identify;
 mod library_internal;
 mod ordering;
+mod queries;
 pub mod saved;
 pub(crate) mod scratch;
 mod segments;
@@ -287,6 +288,12 @@ pub(crate) struct WatchedLines {
     #[serde(default)]
     #[serde(rename = "open")]
     last_reads: BTreeMap<u64, u64>,
+    /// The passes find most variables as they run, so that `variables` need not be complete.
+    #[serde(default)]
+    follows_atomics: bool,
+    /// In such a pass, an instruction whose source is unusable is taken to order.
+    #[serde(default)]
+    unsourced_orders: bool,
 }
 
 impl WatchedLines {
@@ -313,8 +320,8 @@ impl WatchedLines {
             left.entry(*line).and_modify(|left| *left &= !bytes);
         }
         let bytes: u64 = left.values().map(|bytes| u64::from(bytes.count_ones())).sum();
-        // Only the identification pass knows the order that atomics create.
-        let certain = bytes > 0 && self.variables.is_empty();
+        // Only the identification pass knows all the order that atomics create.
+        let certain = bytes > 0 && self.variables.is_empty() && !self.follows_atomics;
         match ending {
             Ending::AsRecorded(_) | Ending::RecordingEnds(_) if certain => {
                 let what = "bytes that race in the first replay, and for which nobody raced in the second".to_owned();

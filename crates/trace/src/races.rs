@@ -3,6 +3,7 @@
 //!
 //! These are files, not part of the control block, because they must outlive the processes.
 
+pub mod queries;
 pub mod result_file;
 
 use core::ffi::CStr;
@@ -140,6 +141,9 @@ pub mod word {
     pub const MISUSED: u64 = 20;
     /// The atomic instruction whose address is the second word is relaxed, and creates no edge.
     pub const RELAXED: u64 = 21;
+    /// The pass applies the edges of atomic instructions as they run, and the launcher answers [queries](super::queries).
+    /// The second word is 1 if an instruction whose source is unusable is taken to order.
+    pub const FOLLOW_ATOMICS: u64 = 22;
 
     /// Why something was not observed.
     pub mod not_translated {
@@ -153,6 +157,8 @@ pub mod word {
         pub const UNCLEAR: u64 = 3;
         /// A function of libc did not return to its caller, or was interrupted by another one.
         pub const LEFT: u64 = 4;
+        /// The launcher did not answer a query.
+        pub const UNANSWERED: u64 = 5;
         /// This value plus an index into [`UNOBSERVED_FUNCTIONS`](super::super::UNOBSERVED_FUNCTIONS): that function
         /// was called.
         pub const FUNCTIONS: u64 = 16;

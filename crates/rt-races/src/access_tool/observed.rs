@@ -10,10 +10,13 @@ use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use core::ffi::CStr;
 use core::ops::Range;
+use core::sync::atomic::AtomicU64;
+use core::sync::atomic::Ordering::Relaxed;
 use relive_patch::nondet::jumps;
 use relive_sys::image::address_map::STUB_AREA;
 use relive_sys::image::real_symbol::next_default_symbol;
 use relive_sys::linux::maps;
+use relive_sys::linux::signal::is_own_code;
 use relive_sys::sync::lock::Lock;
 
 /// The name prefixes of the files whose code is not instrumented.
@@ -202,6 +205,20 @@ pub(super) fn is_of_runtime(ip: u64) -> bool {
     owner(ip) == Some(CodeOwner::Runtime)
 }
 
+/// True if all accesses of the code at `ip` are instrumented.
+pub(crate) fn is_of_program(ip: u64) -> bool {
+    !is_own_code(ip as usize) && !STUB_AREA.contains(&(ip as usize)) && KNOWN.lock().counts(ip)
+}
+
+/// The start and end of libstdc++'s code.
+static CXX_RUNTIME: [AtomicU64; 2] = [const { AtomicU64::new(0) }; 2];
+
+/// True if `ip`, which has been translated, is in libstdc++.
+#[inline]
+pub(crate) fn is_of_cxx_runtime(ip: u64) -> bool {
+    (CXX_RUNTIME[0].load(Relaxed)..CXX_RUNTIME[1].load(Relaxed)).contains(&ip)
+}
+
 /// True if `ip` is in the code of an OpenMP runtime.
 pub(super) fn is_of_openmp(ip: u64) -> bool {
     owner(ip) == Some(CodeOwner::OpenMp)
@@ -242,10 +259,16 @@ fn find(files: &[(Range<u64>, CodeOwner)], ip: u64) -> Option<CodeOwner> {
 
 fn read(files: &mut Vec<(Range<u64>, CodeOwner)>) {
     files.clear();
+    let mut cxx = 0..0;
     maps::each_file_of_code(|range, _, path| {
         let name = path.rsplit(|&b| b == b'/').next().unwrap_or(path);
         files.push((range.start as u64..range.end as u64, CodeOwner::of(name)));
+        if name.starts_with(b"libstdc++") {
+            cxx = if cxx.end == range.start { cxx.start..range.end } else { range };
+        }
     });
+    CXX_RUNTIME[0].store(cxx.start as u64, Relaxed);
+    CXX_RUNTIME[1].store(cxx.end as u64, Relaxed);
 }
 
 #[cfg(test)]

@@ -2,7 +2,7 @@
 
 use super::Detector;
 use crate::access_tool;
-use crate::{Pass, hooks};
+use crate::{Pass, atomics, hooks};
 use core::ops::Range;
 use relive_race::{Line, Touch, split_lines};
 
@@ -11,6 +11,7 @@ impl Detector {
     pub(super) fn remapped(&self, me: u32, range: &Range<u64>) {
         self.reset_range(me, range);
         hooks::forget(range);
+        atomics::get().inspect(|atomics| atomics.instructions.remapped(range));
         if self.pass == Pass::Identify {
             self.identify.lock().code_changes();
         }
@@ -37,6 +38,8 @@ impl Detector {
         if access_tool::covers(range) {
             self.submit(me);
         }
+        self.acquire_pending(me);
+        atomics::get().inspect(|atomics| atomics.reset_range(range));
         self.clocks.forget_range(range.clone());
         self.forget_history(me, range);
     }

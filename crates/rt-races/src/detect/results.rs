@@ -4,7 +4,7 @@ use super::Detector;
 use crate::Pass;
 use crate::access_tool;
 use alloc::vec::Vec;
-use relive_race::{Kind, Race};
+use relive_race::{Kind, Race, ranges};
 use relive_rt::state::control;
 use relive_trace::races::word::{self, not_translated};
 
@@ -20,7 +20,9 @@ impl Detector {
     pub(super) fn report_unobserved(&self) {
         let found = self.found.lock();
         let [code_ranges, threads] = relive_rt::tools::dbi::not_translated();
-        for (what, count) in [(not_translated::CODE_RANGE, code_ranges), (not_translated::THREAD, threads)] {
+        let unanswered = (not_translated::UNANSWERED, crate::atomics::unanswered());
+        for (what, count) in [(not_translated::CODE_RANGE, code_ranges), (not_translated::THREAD, threads), unanswered]
+        {
             if count > 0 {
                 found.result_file.append(&[word::NATIVE, what, count]);
             }
@@ -61,15 +63,26 @@ impl Detector {
 
     /// Appends a record for the racing bytes of a line that have not been reported yet.
     pub(super) fn report_race(&self, race: Race, words: &mut Vec<u64>) {
-        if race.older.thread() == race.newer.thread() {
-            return;
+        if race.older.thread() != race.newer.thread() {
+            self.report_bytes(race.line, race.bytes(), words);
         }
+    }
+
+    /// Appends a record for the bytes that the identification pass must watch.
+    pub(super) fn report_bytes(&self, line: u64, bytes: u64, words: &mut Vec<u64>) {
         let mut found = self.found.lock();
-        let reported = found.racing.entry(race.line).or_default();
-        let new = race.bytes() & !*reported;
+        let reported = found.racing.entry(line).or_default();
+        let new = bytes & !*reported;
         *reported |= new;
+        drop(found);
         if new != 0 {
-            words.extend([word::RACING, race.line, new]);
+            words.extend([word::RACING, line, new]);
+        }
+        // The earlier access may have been an atomic store that came before the variable was known.
+        if let Some(atomics) = crate::atomics::get().filter(|it| it.variables.overlaps(&(line * 64..line * 64 + 64))) {
+            for range in ranges(line, bytes) {
+                atomics.variables.each(&range, |variable| self.variable(word::VARIABLE, &variable, words));
+            }
         }
     }
 

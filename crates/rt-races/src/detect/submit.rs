@@ -44,9 +44,12 @@ impl StickyState {
     ///
     /// Sticky reads are disabled if the recording orders memory accesses, because a stuck replay is then searched for
     /// the threads' last reads, which must all be in the logs. They are also disabled for segment statistics, which
-    /// need each segment's reads, and for OpenMP, where the consecutive segments of a thread may be concurrent.
+    /// need each segment's reads, and for OpenMP, where the consecutive segments of a thread may be concurrent. A
+    /// pass that follows atomics has none either: a sticky read would hide a load, and most hand-overs would misspeculate.
     pub(super) fn new(pass: Pass, threads: u32, openmp: bool) -> Self {
-        let without = openmp || [flag::ATOMICS, flag::SEGMENTS, flag::EACH_READ].into_iter().any(control::has_flag);
+        let without = openmp
+            || crate::atomics::get().is_some()
+            || [flag::ATOMICS, flag::SEGMENTS, flag::EACH_READ].into_iter().any(control::has_flag);
         let enabled = pass == Pass::Detect && !without && control::control_block().stuck_thread == 0;
         let one = |_| ThreadSlot(BiasedLock::new(nothing_read()));
         let threads = if enabled { threads } else { 0 };

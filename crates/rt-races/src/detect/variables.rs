@@ -16,6 +16,7 @@ impl Detector {
     pub(crate) fn futex_word(&self, me: u32, range: &Range<u64>) {
         let _entry = self.entry_lock.enter(me);
         if !self.openmp.is_inside(me) {
+            crate::atomics::get().inspect(|atomics| _ = atomics.variables.define(range));
             self.gather(|found| self.variable(word::WAITED, range, found));
         }
     }

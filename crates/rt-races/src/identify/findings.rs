@@ -15,7 +15,8 @@ impl IdentifyPass {
             // A thread that uses a block after freeing it itself has a bug, but not a race.
             return false;
         }
-        if !self.is_of_openmp(race) {
+        // Accesses to a variable order what follows them, so they put no later race in doubt.
+        if !race.perhaps_atomic && !self.is_of_openmp(race) {
             self.frontier.add(&race.clocks[0], &race.clocks[1]);
         }
         self.collector.races(race.line, race.bytes);

@@ -13,12 +13,12 @@ const INSTRUCTION_BYTES_MAX: usize = 15;
 
 /// Which stores complete a read-modify-write, by the address of the preceding load and their own.
 #[derive(Default)]
-pub(super) struct Updates(BTreeMap<(u64, u64), bool>);
+pub(crate) struct Updates(BTreeMap<(u64, u64), bool>);
 
 impl Updates {
     /// True if the store at `store` writes back what it has read itself, or what the instruction at `load` has just read
     /// from the same bytes.
-    pub(super) fn is_update(&mut self, load: Option<u64>, store: u64) -> bool {
+    pub(crate) fn is_update(&mut self, load: Option<u64>, store: u64) -> bool {
         let start = load.filter(|&load| load < store && store - load <= UPDATE_BYTES_MAX).unwrap_or(store);
         *self.0.entry((start, store)).or_insert_with(|| {
             let mut code = [0; UPDATE_BYTES_MAX as usize + INSTRUCTION_BYTES_MAX];

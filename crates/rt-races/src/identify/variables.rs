@@ -2,9 +2,10 @@
 //! variables.
 
 use super::IdentifyPass;
-use crate::Access;
+use crate::{Access, atomics};
 use core::ops::Range;
 use relive_race::{Clocks, Touch, ranges, split_lines};
+use relive_trace::races::queries::Meaning;
 use relive_trace::races::result_file::tag;
 
 impl IdentifyPass {
@@ -21,6 +22,9 @@ impl IdentifyPass {
     /// Applies the edges of an access to a variable. The launcher is given each new instruction, and repeats the pass if
     /// it finds that some are relaxed.
     pub(super) fn synchronise(&mut self, me: u32, clocks: &Clocks, access: &Access) {
+        if atomics::get().is_some() {
+            return;
+        }
         if self.relaxed_instructions.contains(&access.ip)
             && self.futex_words.overlapping(access.range.clone()).next().is_none()
         {
@@ -49,6 +53,27 @@ impl IdentifyPass {
         is_update.then(|| Access { touch: Touch::Update, range: access.range.clone(), ..*access })
     }
 
+    /// Takes over the variables that the access uses or defines, in a pass that follows atomics.
+    pub(super) fn adopt_variables(&mut self, access: &Access) {
+        let Some(atomics) = atomics::get().filter(|_| access.range.end - access.range.start <= 16) else { return };
+        if access.touch == Touch::Locked {
+            atomics.variables.define(&access.range);
+        }
+        atomics.variables.each(&access.range, |variable| {
+            if self.variables.overlapping(variable.clone()).next().is_none() {
+                self.make_variable(&variable);
+            }
+        });
+    }
+
+    /// Returns a store to a variable as an update if it is certainly not atomic, so that it races with locked accesses.
+    pub(super) fn as_plain_store(&self, access: &Access) -> Option<Access> {
+        let is_plain = access.touch == Touch::Write
+            && self.variables.overlapping(access.range.clone()).next().is_some()
+            && atomics::get()?.meaning(access.ip, &access.range) == Meaning::Plain;
+        is_plain.then(|| Access { touch: Touch::Update, range: access.range.clone(), ..*access })
+    }
+
     /// Makes a range a synchronisation variable from now on.
     pub(super) fn make_variable(&mut self, range: &Range<u64>) {
         for (line, bytes) in split_lines(range.clone()) {
@@ -64,6 +89,7 @@ impl IdentifyPass {
     /// it executes. A load, however, may see a value stored between its report and its execution. It therefore acquires
     /// as late as possible, at the thread's next step.
     pub(crate) fn acquire_pending(&mut self, me: u32, clocks: &Clocks) {
+        atomics::acquire_pending(me, clocks);
         let Some(info) = self.threads.get_mut(&me) else { return };
         for range in info.read.drain(..) {
             // The segment's accesses have been checked individually, so there is nothing to submit.

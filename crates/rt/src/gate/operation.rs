@@ -142,6 +142,8 @@ pub enum Action<'a> {
     Pauses,
     /// It is about to wait for a long time, or has diverged.
     Waits,
+    /// Its run ends in the replay of a serial trace. Unlike the other actions, this one is reported natively.
+    EndsRun,
     /// Its time counts as the program's again.
     Resumes,
     /// It has written to standard output or error in a recording, with this system call and these arguments.

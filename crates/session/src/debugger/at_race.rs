@@ -53,6 +53,7 @@ impl Replayer {
     /// [`RaceStopError`] if the replay fails, is interrupted or does not reproduce the race.
     pub fn race_breakpoints(mut self, known: &SavedRaces, race: &SavedRace) -> Result<RaceBreakpoints, RaceStopError> {
         let folder = Scratch::new().map_err(ReplayError::Races)?;
+        folder.answer_queries(&self).map_err(ReplayError::Races)?;
         let instructions = race.sites.map(|place| place.counted);
         folder.watch_and_count(&known.lines, &instructions).map_err(ReplayError::Races)?;
         let last = self.pass(flag::RACES_WATCHED, folder.path(), known.lines.bytes(), &mut |_| ())?;

@@ -4,8 +4,8 @@
 //! some cache lines undecided, the pass is repeated with every read of those lines logged. If further lines are then
 //! undecided, a third run logs every read.
 //!
-//! The pass does not know the order that atomics create. If many lines seem to race in a recording that orders atomics,
-//! it is repeated with the synchronisation variables that it has found.
+//! In a serial trace the pass follows atomics as they run. If many lines seem to race and it has missed such edges, it is
+//! repeated with the synchronisation variables that it has found.
 
 use super::scratch::{Scratch, take_result_files};
 use super::{Pass, WatchedLines, reached_end, segments};
@@ -16,6 +16,7 @@ use relive_trace::manifest::Level;
 use relive_trace::races::word::{self, not_translated};
 use relive_trace::races::{FOUND, UNOBSERVED_FUNCTIONS, WATCH};
 use std::collections::{BTreeMap, BTreeSet};
+use std::io::Write;
 use std::{fs, io};
 
 /// The result of the detection pass.
@@ -44,16 +45,27 @@ impl Replayer {
         folder: &Scratch,
         on_pass: &mut dyn FnMut(Pass),
     ) -> Result<(Replayed, DetectionResult), ReplayError> {
-        let (replayed, detected) = self.detect_until_decided(segments, folder, on_pass)?;
-        let much = detected.lines.racing.len() > FEW_RACING_LINES && !detected.lines.variables.is_empty();
-        if !much || self.recording.manifest.level != Level::Atomics || !reached_end(&replayed.ending) {
+        let level = self.recording.manifest.level;
+        let is_for_races =
+            !self.instrument.learning && !self.instrument.diverges && self.instrument.stuck_spin.is_none();
+        let may_follow = is_for_races && !segments && level != Level::Atomics;
+        let mut known =
+            WatchedLines { follows_atomics: may_follow && level == Level::Serial, ..WatchedLines::default() };
+        let (replayed, detected) = self.detect_until_decided(segments, folder, &known, on_pass)?;
+        let DetectionResult { lines, .. } = &detected;
+        let races = |(line, bytes): &(u64, u64)| lines.racing.get(line).is_some_and(|racing| racing & bytes != 0);
+        let lacks_edges =
+            if known.follows_atomics { lines.variables.iter().any(races) } else { !lines.variables.is_empty() };
+        let would_help =
+            lacks_edges && lines.racing.len() > FEW_RACING_LINES && (may_follow || level == Level::Atomics);
+        if !would_help || !reached_end(&replayed.ending) {
             return Ok((replayed, detected));
         }
-        on_pass(Pass::AtomicEdges);
-        let variables = WatchedLines { variables: detected.lines.variables.clone(), ..WatchedLines::default() };
-        folder.watch(&variables).map_err(ReplayError::Races)?;
-        let again = self.pass(flag::RACES, folder.path(), 0, on_pass)?;
-        let mut detected_again = folder.read_detection_result().map_err(ReplayError::Races)?;
+        known.follows_atomics = may_follow;
+        known.variables.clone_from(&lines.variables);
+        known.waited.clone_from(&lines.waited);
+        let mut announce = |pass| on_pass(if pass == Pass::Detection { Pass::AtomicEdges } else { pass });
+        let (again, mut detected_again) = self.detect_until_decided(false, folder, &known, &mut announce)?;
         if !reached_end(&again.ending) {
             let ended = if matches!(again.ending, Ending::Interrupted(_)) { again } else { replayed };
             return Ok((ended, detected));
@@ -68,13 +80,20 @@ impl Replayer {
         &mut self,
         segments: bool,
         folder: &Scratch,
+        known: &WatchedLines,
         on_pass: &mut dyn FnMut(Pass),
     ) -> Result<(Replayed, DetectionResult), ReplayError> {
+        folder.watch(known).map_err(ReplayError::Races)?;
+        if known.follows_atomics {
+            folder.answer_queries(self).map_err(ReplayError::Races)?;
+        }
         let wanted = if segments { flag::RACES | flag::SEGMENTS } else { flag::RACES };
         for (pass, flags) in [(Pass::Detection, 0), (Pass::Misspeculated, 0), (Pass::EachRead, flag::EACH_READ)] {
             on_pass(pass);
             let replayed = self.pass(wanted | flags, folder.path(), 0, on_pass)?;
-            let detected = folder.read_detection_result().map_err(ReplayError::Races)?;
+            let mut detected = folder.read_detection_result().map_err(ReplayError::Races)?;
+            detected.lines.follows_atomics = known.follows_atomics;
+            log::debug!("{} lines race; {} variables", detected.lines.racing.len(), detected.lines.variables.len());
             if detected.undecided.is_empty() || matches!(replayed.ending, Ending::Interrupted(_)) {
                 return Ok((replayed, detected));
             }
@@ -125,6 +144,7 @@ fn describe_unobserved(what: u64, which: u64) -> String {
         (word::NATIVE, not_translated::PROCESS) => "a process that could not be translated: nothing of it".to_owned(),
         (word::NATIVE, not_translated::UNCLEAR) => "parts of what formatted input and output accessed".to_owned(),
         (word::NATIVE, not_translated::LEFT) => "calls of the C library that did not return in order".to_owned(),
+        (word::NATIVE, not_translated::UNANSWERED) => "what debug information says about atomics".to_owned(),
         (word::NATIVE, which @ not_translated::FUNCTIONS..) => {
             match UNOBSERVED_FUNCTIONS.get((which - not_translated::FUNCTIONS) as usize) {
                 Some(name) => format!("what {}() accesses of its caller's memory", name.to_string_lossy()),
@@ -143,7 +163,8 @@ impl Scratch {
     /// Makes the next detection pass log every read of these lines.
     fn watch_undecided(&self, lines: &BTreeSet<u64>) -> io::Result<()> {
         let words = lines.iter().flat_map(|&line| [word::MISSPECULATED, line, 0]);
-        fs::write(self.path().join(WATCH), words.flat_map(u64::to_le_bytes).collect::<Vec<u8>>())
+        let mut file = fs::OpenOptions::new().append(true).open(self.path().join(WATCH))?;
+        file.write_all(&words.flat_map(u64::to_le_bytes).collect::<Vec<u8>>())
     }
 
     /// Reads and merges the detection pass's results from all processes.
@@ -223,7 +244,7 @@ mod tests {
 
     #[test]
     fn what_several_processes_found_is_watched_once() {
-        let folder = Scratch(tempfile::tempdir().unwrap().keep());
+        let folder = Scratch(tempfile::tempdir().unwrap().keep(), std::cell::OnceCell::new());
         let bytes = |words: &[u64]| words.iter().flat_map(|word| word.to_le_bytes()).collect::<Vec<u8>>();
         fs::write(
             folder.0.join(format!("{FOUND}-0")),

@@ -49,10 +49,11 @@ impl Replayer {
     ) -> Result<(RawReport, Replayed), ReplayError> {
         let most = self.settle(task, lines, Assumed::Unordered, on_pass)?;
         let lacking = most.weakened.values().chain(most.report.undecided.iter().map(|pair| &pair.lacking)).next();
+        let lacking = lacking.or_else(|| task.folder.1.get()?.lacking());
         let needs_proof = most.report.races.iter().any(|race| race.certainty != Certainty::PossibleAtomic);
         let goes_on = needs_proof && !self.instrument.learning && !matches!(most.last.ending, Ending::Interrupted(_));
         let Some(lacking) = lacking.filter(|_| goes_on) else { return Ok((most.found, most.last)) };
-        let mut ordered = lines.clone();
+        let mut ordered = WatchedLines { unsourced_orders: true, ..lines.clone() };
         ordered.relaxed.retain(|instruction| !most.weakened.contains_key(instruction));
         assume_atomic(&mut ordered, &most.report);
         let mut least = self.settle(task, &mut ordered, Assumed::Ordering, on_pass)?;

@@ -1,15 +1,18 @@
 //! The temporary folder in which the passes of the race detector leave their results, and the reading of those results.
 
+use super::queries::QueryServer;
 use crate::host::private_folder;
 use crate::host::procfs;
 use crate::ordered_accesses::OrderedAccesses;
 use crate::races::{WatchedLines, library_internal};
+use crate::replay::Replayer;
 use crate::store::recorded_paths::RecordedPaths;
 use relive_findings::locate::located;
 use relive_findings::raw::{RawRace, RawReport, RawUnobserved};
 use relive_findings::{images, wire};
 use relive_trace::manifest::Accesses;
 use relive_trace::races::{ORDERED_ACCESS, RESULTS, WATCH, word};
+use std::cell::OnceCell;
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
 use std::fs::{self};
@@ -33,9 +36,9 @@ pub(super) fn take_result_files(folder: &Path, kind: &str) -> io::Result<Vec<Vec
     Ok(all)
 }
 
-/// The temporary folder of one race analysis. It is removed on drop.
+/// The temporary folder of one race analysis, and the server that listens in it. It is removed on drop.
 #[derive(Debug)]
-pub(crate) struct Scratch(pub(super) PathBuf);
+pub(crate) struct Scratch(pub(super) PathBuf, pub(super) OnceCell<QueryServer>);
 
 impl Scratch {
     pub(crate) fn new() -> io::Result<Self> {
@@ -48,11 +51,19 @@ impl Scratch {
         let folder = place.join(format!("{prefix}{}", std::process::id()));
         let _ = fs::remove_dir_all(&folder);
         private_folder::create(&folder)?;
-        Ok(Self(folder))
+        Ok(Self(folder, OnceCell::new()))
     }
 
     pub(crate) fn path(&self) -> &Path {
         &self.0
+    }
+
+    /// Answers the detector's queries about the program of `replayer` from now on.
+    pub(crate) fn answer_queries(&self, replayer: &Replayer) -> io::Result<()> {
+        if self.1.get().is_none() {
+            _ = self.1.set(QueryServer::start(&self.0, replayer)?);
+        }
+        Ok(())
     }
 
     pub(super) fn watch(&self, lines: &WatchedLines) -> io::Result<()> {
@@ -69,8 +80,9 @@ impl Scratch {
         let waited = lines.waited.iter().map(|&(line, bytes)| [word::WAITED, line, bytes]);
         let misused = lines.misused.iter().map(|&(line, bytes)| [word::MISUSED, line, bytes]);
         let relaxed = lines.relaxed.iter().map(|&instruction| [word::RELAXED, instruction, 0]);
+        let follows = lines.follows_atomics.then_some([word::FOLLOW_ATOMICS, lines.unsourced_orders.into(), 0]);
         let bytes = racing.chain(variables).chain(waited).chain(misused);
-        let words = bytes.chain(meant).chain(relaxed).chain(counted).flatten();
+        let words = bytes.chain(meant).chain(relaxed).chain(counted).chain(follows).flatten();
         let bytes: Vec<u8> = words.flat_map(u64::to_le_bytes).collect();
         fs::write(self.0.join(WATCH), bytes)
     }

@@ -48,15 +48,28 @@ struct Message {
 /// Sends `request` to the process `owner`, which listens on the abstract socket `name`, and returns the descriptor it
 /// replies with, close-on-exec. `None` if it sends none, or if another process listens there.
 pub fn request_fd(name: &[u8], owner: u32, request: &[u8]) -> Option<u32> {
-    const AF_UNIX: usize = 1;
-    const SOCK_STREAM_CLOEXEC: usize = 1 | 0o2_000_000;
-    // SAFETY: no pointers.
-    let socket = unsafe { syscall6(SOCKET, AF_UNIX, SOCK_STREAM_CLOEXEC, 0, 0, 0, 0) };
-    let socket = u32::try_from(socket).ok()?;
-    let sent = connect(socket, name) && listener(socket) == Some(owner) && send(socket, request);
+    let socket = new_socket()?;
+    let sent = connect(socket, 1, name) && listener(socket) == Some(owner) && send(socket, request);
     let got = if sent { receive(socket) } else { None };
     syscall::close(socket);
     got
+}
+
+/// Sends `request` to the socket at `path`, and returns the connection.
+pub fn send_request(path: &[u8], request: &[u8]) -> Option<u32> {
+    let socket = new_socket()?;
+    if connect(socket, 0, path) && send(socket, request) {
+        return Some(socket);
+    }
+    syscall::close(socket);
+    None
+}
+
+fn new_socket() -> Option<u32> {
+    const AF_UNIX: usize = 1;
+    const SOCK_STREAM_CLOEXEC: usize = 1 | 0o2_000_000;
+    // SAFETY: no pointers.
+    u32::try_from(unsafe { syscall6(SOCKET, AF_UNIX, SOCK_STREAM_CLOEXEC, 0, 0, 0, 0) }).ok()
 }
 
 /// Repeats `call` while it fails with `EINTR`.
@@ -69,12 +82,13 @@ fn retry_on_eintr(call: impl Fn() -> isize) -> isize {
     }
 }
 
-fn connect(socket: u32, name: &[u8]) -> bool {
+/// `zeros` is 1 for an abstract name, and 0 for a path.
+fn connect(socket: u32, zeros: usize, name: &[u8]) -> bool {
     let mut address = Address { family: 1, path: [0; 108] };
-    let Some(path) = address.path.get_mut(1..=name.len()) else { return false };
+    let Some(path) = address.path.get_mut(zeros..zeros + name.len()) else { return false };
     path.copy_from_slice(name);
     // The family, the leading NUL of an abstract name, and the name.
-    let length = size_of::<u16>() + 1 + name.len();
+    let length = size_of::<u16>() + zeros + name.len();
     // SAFETY: an address of this length.
     retry_on_eintr(|| unsafe { syscall6(CONNECT, socket as usize, (&raw const address).addr(), length, 0, 0, 0) }) == 0
 }

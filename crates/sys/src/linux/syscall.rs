@@ -8,8 +8,8 @@ mod stat;
 
 pub use limits::{address_space_limit, descriptor_limit, file_limit, forbid_core_dumps, set_file_limit};
 pub use stat::{
-    Stat, combine_key, file_birth, file_identity, file_mode, file_size, file_stat, is_blocking, is_readable,
-    is_writable,
+    Stat, becomes_readable, combine_key, file_birth, file_identity, file_mode, file_size, file_stat, is_blocking,
+    is_readable, is_writable,
 };
 
 use crate::linux::constants::neg_errno::EEXIST;

@@ -6,6 +6,7 @@
 
 use super::futex::{self, Wait};
 use super::{Serial, debugger, driven, is_anchor, natively, position, queue};
+use crate::gate::operation::Action;
 use crate::gate::signals::positioned;
 use crate::gate::{divergence, replay};
 use crate::state::cell::OnlyCells;
@@ -199,6 +200,7 @@ pub(super) fn resume(thread: &Thread) -> Option<Wake> {
 /// Makes the switch that the thread's next entry describes.
 fn switch(thread: &Thread) -> Option<Wake> {
     advance(thread);
+    Action::EndsRun.report();
     end_run(thread);
     resume(thread)
 }

@@ -68,8 +68,13 @@ pub fn is_blocking(fd: u32) -> bool {
 
 /// Whether a read would return data, end of file or an error without blocking.
 pub fn is_readable(fd: u32) -> bool {
+    becomes_readable(fd, 0)
+}
+
+/// Like [`is_readable`], but waits up to `milliseconds`.
+pub fn becomes_readable(fd: u32, milliseconds: u32) -> bool {
     const POLLIN: u16 = 1;
-    poll(fd, POLLIN, 0) != 0
+    poll(fd, POLLIN, milliseconds) != 0
 }
 
 /// Waits up to `milliseconds` until a write would not block. Returns whether the descriptor is writable or has an

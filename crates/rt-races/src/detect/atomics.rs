@@ -1,0 +1,145 @@
+//! Applies the edges of atomic instructions as they run: a store to a variable releases, and a load acquires.
+//!
+//! The detection pass may miss an edge, which only makes the identification pass look at more bytes. It logs an atomic
+//! access as a read, which races with a plain store and with a free, but not with another atomic access.
+//!
+//! In a serial replay no other thread stores during a run. A repeated load therefore has nothing new to acquire and
+//! passes its inline check, provided that the log is drained at the end of each run.
+
+use super::{Detector, signal_progress};
+use crate::atomics::{self, Atomics, LAST_LOAD, LastLoad};
+use crate::{Pass, access_tool, single_threaded};
+use core::ops::Range;
+use relive_accesses::Kind;
+use relive_accesses::atomics::AtomicAccess;
+use relive_race::{Line, split_lines};
+use relive_rt::state::thread::{self, Thread};
+use relive_trace::races::queries::Meaning;
+use relive_trace::races::word;
+
+fn bytes_of(access: &AtomicAccess) -> Range<u64> {
+    access.address..access.address.saturating_add(access.bytes.into())
+}
+
+impl Detector {
+    /// Handles an access of `thread` that may synchronise, before it executes.
+    #[inline]
+    pub(crate) fn atomic(&self, atomics: &Atomics, thread: &Thread, access: &AtomicAccess) {
+        let (me, range) = (thread.index.get(), bytes_of(access));
+        let _entry = self.entry_lock.enter(me);
+        // In a parallel replay a load can overtake the definition, so the next pass must know the variable beforehand.
+        if access.is_declared
+            && atomics.variables.define(&range)
+            && self.pass == Pass::Detect
+            && !thread.serial.is_on()
+            && !single_threaded::has_one_thread()
+        {
+            self.gather(|found| self.variable(word::VARIABLE, &range, found));
+        }
+        if single_threaded::has_one_thread() || self.openmp.is_inside(me) {
+            return;
+        }
+        if !access.is_declared && !atomics.variables.overlaps(&range) {
+            return self.log(access, access.kind);
+        }
+        atomics::acquire_pending(me, &self.clocks);
+        let meaning = atomics.meaning(access.ip, &range);
+        match access.kind {
+            _ if meaning == Meaning::Relaxed => self.log_read(atomics, thread, access),
+            Kind::Read => self.load(atomics, thread, access),
+            Kind::Write => self.store(atomics, thread, access, meaning),
+            Kind::Locked if access_tool::is_of_cxx_runtime(access.ip) => self.count_reference(me, access),
+            Kind::Locked => {
+                self.log(access, Kind::Read);
+                self.submit(me);
+                atomics.variables.each(&range, |variable| self.clocks.acquire_release(me, variable.start));
+                if self.pass == Pass::Identify && !thread.serial.is_on() {
+                    self.load(atomics, thread, access);
+                }
+            }
+        }
+    }
+
+    #[inline]
+    fn log(&self, access: &AtomicAccess, kind: Kind) {
+        if self.pass == Pass::Detect {
+            access_tool::with_access_log(|segment| segment.log_atomic(access, kind));
+        }
+    }
+
+    fn has_news(&self, atomics: &Atomics, me: u32, access: &AtomicAccess) -> bool {
+        let mut has_news = false;
+        atomics.variables.each(&bytes_of(access), |variable| has_news |= self.clocks.has_news(me, variable.start));
+        has_news
+    }
+
+    /// Logs an access as a read. Its shadow bits stay clear if a later load of these bytes could acquire something.
+    fn log_read(&self, atomics: &Atomics, thread: &Thread, access: &AtomicAccess) {
+        let me = thread.index.get();
+        if self.pass == Pass::Identify {
+            return signal_progress();
+        }
+        if thread.serial.is_on() && !self.has_news(atomics, me, access) {
+            return self.log(access, Kind::Read);
+        }
+        self.touched_range(me, &bytes_of(access));
+        for (number, read) in split_lines(bytes_of(access)) {
+            self.clocks.with_current(me, |clock| self.check_lines(clock, &[Line { number, read, written: 0 }], None));
+        }
+    }
+
+    fn load(&self, atomics: &Atomics, thread: &Thread, access: &AtomicAccess) {
+        let me = thread.index.get();
+        let pending_bytes = if self.pass == Pass::Identify { access.bytes.into() } else { 0 };
+        LAST_LOAD.of(thread).set(LastLoad { ip: access.ip, start: access.address, pending_bytes });
+        if self.pass == Pass::Identify {
+            signal_progress();
+            return access_tool::end_skipping();
+        }
+        if self.has_news(atomics, me, access) {
+            self.submit(me);
+            atomics.variables.each(&bytes_of(access), |variable| self.clocks.acquire_in_place(me, variable.start));
+        }
+        if thread.serial.is_on() { self.log(access, Kind::Read) } else { self.log_read(atomics, thread, access) }
+    }
+
+    /// A plain store releases too, because hand-made locks rely on that.
+    fn store(&self, atomics: &Atomics, thread: &Thread, access: &AtomicAccess, meaning: Meaning) {
+        let (me, range) = (thread.index.get(), bytes_of(access));
+        if self.pass == Pass::Detect && !access.is_declared {
+            let last = LAST_LOAD.of(thread).take();
+            // The update's own load has acquired, so the history cannot tell whether it races.
+            if atomics.instructions.is_update((last.start == access.address).then_some(last.ip), access.ip) {
+                self.gather(|found| {
+                    split_lines(range.clone()).for_each(|(line, bytes)| self.report_bytes(line, bytes, found));
+                });
+            }
+        }
+        self.log(access, if meaning == Meaning::Plain { Kind::Write } else { Kind::Read });
+        self.submit(me);
+        atomics.variables.each(&range, |variable| _ = self.clocks.release(me, variable.start));
+    }
+
+    /// Handles a locked instruction of the C++ runtime, which counts references. Only the last owner acquires. Otherwise
+    /// all threads that use a stream would be ordered through the counts of its locale.
+    fn count_reference(&self, me: u32, access: &AtomicAccess) {
+        let mut count = [0; 4];
+        relive_dbi::read_own_memory(access.address, &mut count);
+        self.submit(me);
+        if i32::from_le_bytes(count) <= 1 {
+            self.clocks.acquire_in_place(me, access.address);
+        }
+        self.clocks.release(me, access.address);
+    }
+
+    /// Handles the end of the calling thread's run in a serial replay. Runs natively.
+    pub(crate) fn run_ends(&self) {
+        let Some(thread) = atomics::get().and(thread::current_if_known()) else { return };
+        let me = thread.index.get();
+        let _entry = self.entry_lock.enter(me);
+        atomics::acquire_pending(me, &self.clocks);
+        if access_tool::touched_lines() > 0 {
+            self.submit(me);
+        }
+    }
+}
