@@ -106,6 +106,8 @@ pub enum DescriptorUse {
     CreatesPair(u8),
     /// Creates a descriptor that is connected only to its duplicates.
     CreatesPrivate,
+    /// Creates a descriptor that may be connected to any other.
+    CreatesOther,
     /// Creates an epoll instance.
     CreatesPoller,
     /// Creates a socket.

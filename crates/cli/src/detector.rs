@@ -17,7 +17,7 @@ use relive_session::ordered_accesses::{AccessLists, Declared, OrderedAccesses};
 use relive_session::races::saved::SavedRaces;
 use relive_session::races::{AnalysisExtras, Pass, RaceAnalysis};
 use relive_session::replay::divergence::Report as DivergenceReport;
-use relive_session::replay::{Allow, Replayer};
+use relive_session::replay::{Allow, OUT_OF_TIME, Replayer};
 use relive_session::store::{process_tree, source_facts};
 use relive_trace::manifest::Level;
 use std::fs;
@@ -42,6 +42,8 @@ pub(crate) struct Settings<'a> {
     pub(crate) segments: bool,
     /// Where to save the accesses that later recordings should order; `None` for the user's cache.
     pub(crate) learnt: Option<&'a Path>,
+    /// The time after which the analysis reports what it has.
+    pub(crate) time: Option<Duration>,
     pub(crate) quiet: bool,
     pub(crate) verbose: bool,
 }
@@ -136,8 +138,18 @@ pub(crate) fn saved_or_found(folder: &Path, allow: Allow, quiet: bool) -> Result
 
 /// Runs the detector on the trace in `folder`, and saves the races there.
 pub(crate) fn analyse(folder: &Path, settings: &Settings<'_>) -> Result<OrInterrupted<(Report, SavedRaces)>> {
+    let (report, saved) = analyse_until_stopped(folder, settings)?;
+    Ok(saved.map(|saved| (report, saved)))
+}
+
+/// Like [`analyse`], but an interrupted analysis has a report too.
+pub(crate) fn analyse_until_stopped(
+    folder: &Path,
+    settings: &Settings<'_>,
+) -> Result<(Report, OrInterrupted<SavedRaces>)> {
     let options = report_options(settings)?;
     let replayer = Replayer::open(folder, &embedded::runtime()?, settings.allow)?;
+    let replayer = replayer.within(settings.time.unwrap_or(Duration::MAX));
     let manifest = &replayer.recording().manifest;
     if !manifest.environment_recorded {
         let why = final_obstacle(manifest.program.path.as_path()).unwrap_or(
@@ -155,8 +167,8 @@ pub(crate) fn analyse(folder: &Path, settings: &Settings<'_>) -> Result<OrInterr
     let extras = AnalysisExtras { segments: settings.segments, accesses: ordered.is_some(), ordering_first: false };
     let options = with_sources(options, &replayer);
     let analysis = run_detector(replayer, &options, settings, extras)?;
-    if let Some(signal) = analysis.interrupted {
-        return Ok(Err(exit::of_signal(signal)));
+    if let Some(signal) = analysis.interrupted.filter(|&signal| signal != OUT_OF_TIME) {
+        return Ok((Report::new(&analysis.found, &options), Err(exit::of_signal(signal))));
     }
     if let Some(ordered) = ordered {
         save_ordered_accesses(&ordered, &analysis, settings)?;
@@ -174,8 +186,10 @@ pub(crate) fn analyse(folder: &Path, settings: &Settings<'_>) -> Result<OrInterr
     }
     let known = SavedRaces::new(&analysis, &report);
     // If the races cannot be saved, `--at-race` runs the analysis again.
-    let _ = known.save(folder);
-    Ok(Ok((report, known)))
+    if analysis.interrupted.is_none() || known.count() > 0 {
+        let _ = known.save(folder);
+    }
+    Ok((report, Ok(known)))
 }
 
 /// Suggests another level if `program` has plain accesses to atomic or volatile variables, which the sync level does
@@ -301,7 +315,8 @@ pub(crate) fn status(report: &Report) -> u8 {
 }
 
 fn with_sources(options: Options, replayer: &Replayer) -> Options {
-    Options { sources: source_facts::open(replayer.folder(), replayer.recording()), ..options }
+    let uses_atomics = replayer.recording().manifest.level == Level::Serial;
+    Options { uses_atomics, sources: source_facts::open(replayer.folder(), replayer.recording()), ..options }
 }
 
 fn report_options(settings: &Settings<'_>) -> Result<Options> {

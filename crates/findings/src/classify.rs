@@ -177,7 +177,11 @@ impl<'a> Classifier<'a> {
             return by_binary;
         }
         let Some(unit) = self.symbols.unit(address).filter(|_| frames[own].line.is_some()) else {
-            return Class::Undecided { is_atomic, reason: Reason::NoLines };
+            let is_open = self.options.uses_atomics
+                && matches!(shape, Shape::Load | Shape::Store)
+                && self.symbols.is_stripped(address);
+            let stripped = frames[own].module.clone().filter(|_| is_open).map(Unusable::Stripped);
+            return Class::Undecided { is_atomic, reason: stripped.map_or(Reason::NoLines, Reason::Source) };
         };
         let is_atomic =
             is_atomic || own > 0 || unit.language == Language::C && self.has_atomic_type(address, &instruction);

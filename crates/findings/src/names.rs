@@ -253,6 +253,12 @@ impl Symbols {
         frames
     }
 
+    /// Whether the module that holds `address` has neither a symbol table nor lines.
+    pub(crate) fn is_stripped(&self, address: u64) -> bool {
+        let image = self.module(address).and_then(|module| self.image(module));
+        image.is_some_and(|image| !image.has_symbols && image.loader.is_none())
+    }
+
     /// The rows of the line table for the code in `range`, with their positions; `None` if its module has no such table.
     pub(crate) fn rows(&self, range: &Range<u64>) -> Option<Vec<(Range<u64>, addr2line::Location<'_>)>> {
         let module = self.module(range.start)?;

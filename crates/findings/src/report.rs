@@ -18,6 +18,7 @@ use crate::raw::{
 };
 use crate::sources::{Sources, Unusable};
 use crate::suppressions::{self, Subject, Suppressions};
+use relive_trace::races::DESCRIPTORS;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
@@ -36,6 +37,8 @@ pub struct Options {
     pub sources: Sources,
     /// The debug information that has been read with these options.
     pub debug_cache: DebugCache,
+    /// The program is taken to synchronise through atomics, so any move in stripped code may be one.
+    pub uses_atomics: bool,
 }
 
 impl Default for Options {
@@ -47,6 +50,7 @@ impl Default for Options {
             relocated: Vec::new(),
             sources: Sources::default(),
             debug_cache: DebugCache::default(),
+            uses_atomics: false,
         }
     }
 }
@@ -318,6 +322,12 @@ impl Object {
 }
 
 impl Race {
+    /// The file descriptor, if this is a race between its use and its `close`.
+    pub fn descriptor(&self) -> Option<u64> {
+        (self.object == Object::Unknown && self.size() == 1 && DESCRIPTORS.contains(&self.address))
+            .then(|| self.address - DESCRIPTORS.start)
+    }
+
     /// Bytes from the first racing one to the last.
     pub fn size(&self) -> u64 {
         u64::from(u64::BITS - self.bytes.leading_zeros())

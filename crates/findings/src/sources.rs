@@ -36,6 +36,9 @@ pub enum Unusable {
     /// An included file is in none of the likely folders.
     #[error("the header {0}, which may define a fence, was not found")]
     Header(String),
+    /// The binary has neither symbols nor lines.
+    #[error("{0} is stripped")]
+    Stripped(String),
 }
 
 /// What has been learnt from the source of each binary. It holds paths and positions, but no source text.

@@ -55,6 +55,8 @@ struct Slot {
     /// Opens minus closes. A replay does not order the opening of a descriptor after another thread's close of the same
     /// number, so there may be several. The channel is then unknown.
     opens: u32,
+    /// There has been only one at a time since `opens` was last 0.
+    is_sole: bool,
     channel: Channel,
     /// For an epoll instance, the channels of the descriptors that have been added to it.
     watched: Option<BTreeSet<Channel>>,
@@ -78,7 +80,12 @@ impl Descriptors {
     pub fn open(&mut self, descriptor: u32, channel: Channel) {
         let slot = self.slots.entry(descriptor).or_default();
         let channel = if slot.opens == 0 { channel } else { Channel::Unknown };
-        *slot = Slot { opens: slot.opens + 1, channel, watched: None };
+        *slot = Slot { opens: slot.opens + 1, is_sole: slot.opens == 0, channel, watched: None };
+    }
+
+    /// Whether all current uses of the number refer to one descriptor, whose opening was seen.
+    pub fn is_sole(&self, descriptor: u32) -> bool {
+        self.slots.get(&descriptor).is_some_and(|slot| slot.is_sole)
     }
 
     /// Notes a new epoll instance.

@@ -182,7 +182,9 @@ pub(super) unsafe fn begin(dispatched: bool) -> Result<(), Error> {
     }
     maps::each(|range| {
         // The patch stubs hold no program data, and the heap starts at the same shadow address.
-        if !STUB_AREA.contains(&range.start) {
+        // The bitmaps of variables would claim a quarter of the window.
+        let is_bitmap = atomics::get().is_some_and(|atomics| range.contains(&(atomics.bitmap as usize)));
+        if !STUB_AREA.contains(&range.start) && !is_bitmap {
             TABLES.cover(&(range.start as u64..range.end as u64));
         }
     });

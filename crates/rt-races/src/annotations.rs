@@ -55,6 +55,12 @@ impl Annotation {
 
 /// The edges of the client request at the thread's instruction, if there is one. rax points to its code and arguments.
 pub(super) fn of_client_request(call: &Call) -> Option<Edges> {
+    // SAFETY: the thread is about to execute this instruction, and the second byte is read only after a prefix.
+    let byte = |offset: usize| unsafe { (call.ip as *const u8).add(offset).read() };
+    // Most hooks are return addresses, and the read below is a system call.
+    if (0..2).any(|offset| byte(offset) != CLIENT_REQUEST[ROTATIONS_BYTES as usize + offset]) {
+        return None;
+    }
     let mut code = [0; CLIENT_REQUEST.len()];
     relive_dbi::read_own_memory(call.ip.wrapping_sub(ROTATIONS_BYTES), &mut code);
     let object = || Some(word_at(call.result.wrapping_add(8)));

@@ -12,12 +12,39 @@ use relive_race::descriptors::{Channel, Descriptors};
 use relive_rt::state::object_clock::IoTarget;
 use relive_sys::linux::constants::F_DUPFD_CLOEXEC;
 
+const F_DUPFD: usize = 0;
+
 /// A system call that has returned.
 #[derive(Debug)]
 pub(super) struct Syscall<'a> {
     pub(super) effect: Effect,
     pub(super) arguments: &'a [usize; 6],
     pub(super) result: isize,
+}
+
+impl Syscall<'_> {
+    /// The descriptors that the call has created.
+    pub(super) fn created(&self) -> [Option<u32>; 2] {
+        let result = u32::try_from(self.result).ok();
+        match self.effect {
+            Effect::CreatesPair(array) => {
+                let ends = result.map(|_| word_at(self.arguments[usize::from(array)] as u64));
+                [0, 32].map(|shift| ends.map(|ends| (ends >> shift) as u32))
+            }
+            Effect::Controls if matches!(self.arguments[1] as u32 as usize, F_DUPFD | F_DUPFD_CLOEXEC) => {
+                [result, None]
+            }
+            Effect::Opens(_)
+            | Effect::CreatesPrivate
+            | Effect::CreatesOther
+            | Effect::CreatesPoller
+            | Effect::CreatesSocket
+            | Effect::Accepts
+            | Effect::Duplicates
+            | Effect::Replaces => [result, None],
+            _ => [None; 2],
+        }
+    }
 }
 
 /// The process's descriptors, and the channels that each thread's last system call has observed.
@@ -42,6 +69,11 @@ impl Channels {
         self.observed.remove(&me).unwrap_or_else(|| [Channel::Unknown].into())
     }
 
+    /// See [`Descriptors::is_sole`].
+    pub(super) fn is_sole(&self, descriptor: u32) -> bool {
+        self.descriptors.is_sole(descriptor)
+    }
+
     /// Notes that another process has the same descriptors from now on.
     pub(super) fn share(&mut self) {
         self.descriptors.share();
@@ -60,7 +92,6 @@ impl Channels {
     }
 
     fn update(&mut self, call: &Syscall<'_>, result: u32) {
-        const F_DUPFD: usize = 0;
         const CLOSE_RANGE_CLOEXEC: u32 = 4;
         let descriptors = &mut self.descriptors;
         let [first, second, third, ..] = call.arguments.map(|argument| argument as u32);
@@ -76,6 +107,7 @@ impl Channels {
                 let channel = descriptors.new_channel();
                 descriptors.open(result, channel);
             }
+            Effect::CreatesOther => descriptors.open(result, Channel::Unknown),
             Effect::CreatesPoller => descriptors.open_poller(result),
             Effect::CreatesSocket | Effect::Accepts => descriptors.open(result, Channel::Sockets),
             Effect::Duplicates => descriptors.duplicate(first, result),

@@ -4,6 +4,7 @@
 //! histories before its thread's next release. If an acquire ends a segment, it is submitted with the clock that it had
 //! before.
 
+use super::allocators::Allocators;
 use super::channels::Channels;
 use super::edges::{self, Edge};
 use super::entry_lock::EntryLock;
@@ -33,8 +34,10 @@ use relive_trace::control::flag;
 use relive_trace::races::{FOUND, word};
 use submit::{StickyState, closes_sticky_reads};
 
+mod allocators;
 mod atomic_edges;
 mod atomics;
+mod descriptors;
 mod hooked;
 mod io;
 mod low_water;
@@ -61,6 +64,7 @@ pub(super) struct Detector {
     writers: Lock<BTreeSet<(u32, u64)>>,
     robust: Lock<RobustOwners>,
     channels: Lock<Channels>,
+    allocators: Lock<Allocators>,
     identify: Lock<IdentifyPass>,
     progress: AllProgress,
     segment_stats: SegmentStats,
@@ -124,6 +128,7 @@ impl Detector {
             writers: Lock::new(BTreeSet::new()),
             robust: Lock::new(RobustOwners::default()),
             channels: Lock::new(Channels::default()),
+            allocators: Lock::default(),
             identify: Lock::new(IdentifyPass::new(pass, progress)),
             progress,
             segment_stats: SegmentStats::new(pass == Pass::Detect && control::has_flag(flag::SEGMENTS)),
@@ -215,7 +220,7 @@ impl Detector {
             DetectorEvent::LeavesAllocator => self.submit(me),
             DetectorEvent::Named { thread, name } => thread_names::set(*thread, *name),
             DetectorEvent::OrderedAccess(instruction) => self.ordered_access(me, instruction),
-            DetectorEvent::Syscall(call) => self.channels.lock().follow(me, call),
+            DetectorEvent::Syscall(call) => self.follow_syscall(me, call),
             DetectorEvent::SyscallAccess { written, range } => self.syscall_access(me, *written, range),
         }
     }
@@ -439,6 +444,9 @@ impl Detector {
         let is_checked = !self.openmp.is_inside(me);
         if counts && is_checked {
             self.touched_range(me, &access.range);
+            if let Some(chunk) = self.openmp.chunks(me).and_then(|chunks| chunks.running()) {
+                self.identify.lock().access_in_chunk(me, chunk, &self.clocks.current(me), access);
+            }
         }
         if counts { self.identify.lock().access(me, &self.clocks, access, is_checked) } else { Later::Pass }
     }

@@ -1,5 +1,5 @@
-//! The instructions before which a thread enters the detector: the entry points of OpenMP's runtime, annotations, and
-//! `pthread_mutex_destroy`.
+//! The instructions before which a thread enters the detector: the entry points of OpenMP's runtime and of other
+//! allocators, annotations, and `pthread_mutex_destroy`.
 //!
 //! Functions are found in a file's symbol tables when the first of its code is translated. Return addresses and the
 //! functions that the runtime calls back are known only at run time. They are hooked then, which discards their
@@ -9,7 +9,7 @@
 
 use super::annotations::{self, Annotation};
 use super::openmp::{self, Function};
-use crate::access_tool;
+use crate::{access_tool, allocators};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use core::ops::Range;
@@ -27,6 +27,7 @@ pub(super) enum Entry {
     OpenMp(Function),
     Annotation(Annotation),
     DestroyMutex,
+    Allocator(allocators::Function),
 }
 
 /// A thread's registers at a hook, named for the entry of a function.
@@ -99,12 +100,25 @@ impl Table {
             let Some(Ok(descriptor)) = overlaps.then(|| u32::try_from(syscall::open(path, syscall::O_RDONLY))) else {
                 return;
             };
-            each_function(File::open(descriptor).bytes(), prefixes, |name, offset| {
-                let address = range.start.wrapping_add(offset.wrapping_sub(first));
-                if let (true, Ok(name)) = (range.contains(&address), str::from_utf8(name)) {
+            let file = File::open(descriptor);
+            let place = |offset: usize| {
+                Some(range.start.wrapping_add(offset.wrapping_sub(first))).filter(|address| range.contains(address))
+            };
+            let mut has_allocator = false;
+            each_function(file.bytes(), &[prefixes, allocators::MARKERS].concat(), |name, offset| {
+                has_allocator |= allocators::MARKERS.contains(&name);
+                if let (Some(address), Ok(name)) = (place(offset), str::from_utf8(name)) {
                     self.insert(address as u64, name);
                 }
             });
+            // A search for accesses to order needs those of the allocator too.
+            if has_allocator && openmp::follows_constructs() {
+                each_function(file.bytes(), allocators::PREFIXES, |name, offset| {
+                    let function = str::from_utf8(name).ok().and_then(allocators::Function::named);
+                    self.entries
+                        .extend(place(offset).map(|address| address as u64).zip(function.map(Entry::Allocator)));
+                });
+            }
             syscall::close(descriptor);
         });
     }
@@ -113,7 +127,7 @@ impl Table {
     fn insert(&mut self, address: u64, name: &str) {
         let new = Function::named(name).map(Entry::OpenMp).or(Annotation::named(name).map(Entry::Annotation));
         let merged = match (self.entries.get(&address), new) {
-            (_, None) | (Some(_), Some(Entry::OpenMp(Function::Other))) => return,
+            (_, None) | (Some(_), Some(Entry::OpenMp(Function::Other | Function::Unknown))) => return,
             (Some(Entry::Annotation(old)), Some(Entry::Annotation(new))) => Entry::Annotation(old.and(new)),
             (_, Some(new)) => new,
         };
@@ -142,8 +156,7 @@ pub(crate) fn is_hooked(ip: u64) -> bool {
     {
         table.search(&mapping);
     }
-    table.requested.contains(&ip)
-        || table.entries.get(&ip).is_some_and(|entry| !matches!(entry, Entry::OpenMp(Function::OfThread)))
+    table.requested.contains(&ip) || table.entries.contains_key(&ip)
 }
 
 /// The function that starts at `ip`.
@@ -163,33 +176,28 @@ pub(super) fn forget(range: &Range<u64>) {
 
 /// Addresses that a thread has hooked, and whose translations it must discard before it continues.
 #[derive(Debug, Default)]
-pub(super) struct Requests(Vec<u64>);
+pub(super) struct Requests {
+    hooked: Vec<u64>,
+    /// The only thread begins work whose parts are concurrent, so its code must be instrumented.
+    pub(super) ends_single_threaded: bool,
+}
 
 impl Requests {
     pub(super) fn add(&mut self, ip: u64) {
         let mut table = TABLE.lock();
         if !table.ready.contains(&ip) {
             table.requested.insert(ip);
-            self.0.push(ip);
-        }
-    }
-
-    /// Hooks the functions that matter only in OpenMP's tasks.
-    pub(super) fn add_functions_of_thread(&mut self) {
-        let is_one = |(&ip, entry): (&u64, &Entry)| matches!(entry, Entry::OpenMp(Function::OfThread)).then_some(ip);
-        let all: Vec<u64> = TABLE.lock().entries.iter().filter_map(is_one).collect();
-        for ip in all {
-            self.add(ip);
+            self.hooked.push(ip);
         }
     }
 
     /// Discards the translations. The caller must be outside the detector, because a forking thread holds the
     /// translator's lock while it waits for those inside. `enter` enters the detector.
     pub(super) fn carry_out<Guard>(self, enter: impl FnOnce() -> Guard) {
-        if !self.0.is_empty() {
-            self.0.iter().for_each(|&ip| access_tool::retranslate(ip));
+        if !self.hooked.is_empty() {
+            self.hooked.iter().for_each(|&ip| access_tool::retranslate(ip));
             let _entry = enter();
-            TABLE.lock().ready.extend(self.0);
+            TABLE.lock().ready.extend(self.hooked);
         }
     }
 }

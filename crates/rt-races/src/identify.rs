@@ -28,6 +28,7 @@ use stacks::{RSP, Stack, Stacks, pointer_of_program};
 pub(crate) use stores::Updates;
 
 mod blocks;
+mod chunks;
 mod dedup;
 mod encode;
 mod findings;
@@ -81,8 +82,10 @@ pub(super) struct IdentifyPass {
     report_limit: ReportLimit,
     /// The mapped code files as of the last reported race.
     modules: Vec<u64>,
+    are_modules_known: bool,
     threads: BTreeMap<u32, ThreadInfo>,
     blocks: Blocks,
+    chunks: chunks::ChunkConflicts,
     saturated: Saturation,
     counts: AccessCounts,
     collector: OrderedAccessCollector,
@@ -168,8 +171,10 @@ impl IdentifyPass {
             stacks: Stacks::new(collector.is_learn_only()),
             report_limit: ReportLimit::default(),
             modules: Vec::new(),
+            are_modules_known: false,
             threads: BTreeMap::new(),
             blocks: Blocks::default(),
+            chunks: chunks::ChunkConflicts::default(),
             saturated: Saturation::default(),
             counts: AccessCounts::default(),
             collector,
@@ -196,6 +201,7 @@ impl IdentifyPass {
                     self.detail.watch(line, watched, bytes);
                     ranges(line, bytes).for_each(|range| self.variables.insert(range));
                 }
+                [word::CHUNKS_CONFLICT, line, bytes] => *self.chunks.bytes.entry(line).or_default() |= bytes,
                 [word::MISUSED, line, bytes] => self.detail.watch(line, bytes, 0),
                 [word::RELAXED, instruction, _] => _ = self.relaxed_instructions.insert(instruction),
                 [word::WAITED, line, bytes] => {
@@ -256,6 +262,7 @@ impl IdentifyPass {
     /// Notes that the set of mapped files may have changed.
     pub(super) fn code_changes(&mut self) {
         self.stacks.code_changes();
+        self.are_modules_known = false;
     }
 
     /// Writes the buffered records: always if `all` is set, otherwise only if there are many.
@@ -407,7 +414,8 @@ impl IdentifyPass {
         let Self { detail, stacks, threads, records, progress, .. } = self;
         let (info, mut progress) = (threads.entry(me).or_default(), progress.of(me));
         let event = thread::current().replay.events();
-        let stack = stacks.of(&access.general, access.ip, &info.stack, STACK_WORDS_MAX, &mut progress.recent);
+        let words = if is_hot(access.ip) { stacks::HOT_WORDS } else { STACK_WORDS_MAX };
+        let stack = stacks.of(&access.general, access.ip, &info.stack, words, &mut progress.recent);
         let several = records.len() >= SEPARATE_RECORDS_MAX;
         // If there was no room to save the stack, only the instruction is known.
         let path = if stacks::is_whole(&stack) { Arc::as_ptr(&stack).addr() } else { 0 };

@@ -20,6 +20,7 @@
 extern crate alloc;
 
 mod access_tool;
+mod allocators;
 mod annotations;
 mod atomics;
 mod channels;

@@ -14,6 +14,7 @@ use relive_rt::state::thread::{self, Thread};
 use relive_sys::linux::constants::PR_SET_NAME;
 use relive_sys::linux::syscall::number::PRCTL;
 use relive_trace::control::flag;
+use relive_trace::races::LOADER_LOCK;
 
 /// The observer that detects data races.
 #[derive(Debug)]
@@ -30,6 +31,8 @@ impl Observer for RaceDetector {
             Action::CreatesThread(index) => DetectorEvent::Created(index),
             Action::Joined(index) => DetectorEvent::Joined(index),
             Action::CreatesProcess => DetectorEvent::DescriptorsShared,
+            Action::LocksLoader => DetectorEvent::Acquire(LOADER_LOCK),
+            Action::UnlocksLoader => DetectorEvent::Release(LOADER_LOCK),
             Action::Pauses => DetectorEvent::Pauses,
             Action::Waits => DetectorEvent::Waits,
             Action::FindsOnceDone(cell) => DetectorEvent::OnceDone(cell),

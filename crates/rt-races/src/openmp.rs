@@ -6,6 +6,7 @@
 //! parallel region or of a task. [`relive_race::openmp`] keeps the clocks.
 
 mod arguments;
+mod chunks;
 mod constructs;
 mod functions;
 mod private_memory;
@@ -15,14 +16,15 @@ use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
+use chunks::Chunks;
 use core::ops::Range;
-use core::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use core::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use functions::Abi;
 use private_memory::PrivateMemory;
 use relive_race::openmp::{Member, OpenMp, Task, TaskStack};
 use relive_race::{Clocks, Line, THREADS_MAX};
 use relive_rt::state::control;
-use relive_sys::sync::lock::Lock;
+use relive_sys::sync::lock::{Guard, Lock};
 use relive_trace::control::flag;
 
 pub(super) use functions::{Function, PREFIXES};
@@ -51,6 +53,8 @@ pub(super) struct Constructs {
     openmp: OpenMp,
     /// True once any thread has entered the runtime.
     is_used: AtomicBool,
+    has_workers: AtomicBool,
+    unknown_calls: AtomicU64,
     bodies: Lock<BTreeMap<u64, Body>>,
     threads: Box<[ThreadState]>,
 }
@@ -59,6 +63,8 @@ pub(super) struct Constructs {
 #[derive(Clone, Copy, Debug)]
 enum Body {
     Region(Abi),
+    /// libgomp calls it once for each team of a league.
+    Team,
     /// GCC's task gets a block of this size.
     GccTask(u64),
     /// Clang's task gets a block whose first word points to a second one. These are their sizes.
@@ -68,6 +74,9 @@ enum Body {
 #[derive(Default)]
 struct ThreadState {
     is_inside: AtomicBool,
+    /// The thread runs an allocator other than glibc's, which counts as inside too.
+    is_in_allocator: AtomicBool,
+    chunks: Lock<Chunks>,
     private: Lock<Option<PrivateMemory>>,
     calls: Lock<Calls>,
 }
@@ -79,6 +88,8 @@ struct Calls {
     tasks: TaskStack,
     /// True if the task that Clang's code has allocated last is final.
     allocated_final: bool,
+    /// True if the program has last asked for teams of one thread.
+    wants_one_thread: bool,
 }
 
 struct OpenCall {
@@ -91,6 +102,7 @@ enum Callee {
     /// An entry point, and the task that it creates.
     Runtime(Function, Option<Arc<Task>>),
     RegionBody,
+    TeamBody,
     /// A task, and the blocks that the runtime has passed to it.
     TaskBody([Range<u64>; 2]),
 }
@@ -111,6 +123,8 @@ impl Constructs {
         Self {
             openmp: OpenMp::new(threads..(threads + slots).min(THREADS_MAX)),
             is_used: AtomicBool::new(false),
+            has_workers: AtomicBool::new(false),
+            unknown_calls: AtomicU64::new(0),
             bodies: Lock::default(),
             threads: (0..threads).map(|_| ThreadState::default()).collect(),
         }
@@ -138,11 +152,32 @@ impl Constructs {
     /// True if the thread is inside the runtime.
     #[inline(always)]
     pub(super) fn is_inside(&self, thread: u32) -> bool {
-        self.is_used() && self.threads[thread as usize].is_inside.load(Relaxed)
+        self.is_in_allocator(thread) || self.threads[thread as usize].is_inside.load(Relaxed)
+    }
+
+    #[inline(always)]
+    pub(super) fn is_in_allocator(&self, thread: u32) -> bool {
+        self.threads[thread as usize].is_in_allocator.load(Relaxed)
+    }
+
+    pub(super) fn set_in_allocator(&self, thread: u32, is_inside: bool) {
+        self.threads[thread as usize].is_in_allocator.store(is_inside, Relaxed);
+    }
+
+    /// The thread's share of its current loop or sections, once OpenMP is in use.
+    #[inline(always)]
+    pub(super) fn chunks(&self, thread: u32) -> Option<Guard<'_, Chunks>> {
+        self.is_used().then(|| self.threads[thread as usize].chunks.lock())
+    }
+
+    /// The number of calls of entry points whose meaning is unknown.
+    pub(super) fn unknown_calls(&self) -> u64 {
+        self.unknown_calls.load(Relaxed)
     }
 
     /// Notes that thread `me` creates `child`, which is a worker if the runtime does so.
     pub(super) fn created(&self, me: u32, child: u32) {
+        self.has_workers.fetch_or(self.threads[me as usize].is_inside.load(Relaxed), Relaxed);
         self.threads[child as usize].is_inside.store(self.is_inside(me), Relaxed);
     }
 
@@ -158,8 +193,10 @@ impl Constructs {
     /// Notes that the runtime has allocated a block. While libgomp creates a task, that may be the task's memory.
     pub(super) fn allocated(&self, me: u32, clocks: &Clocks, block: &Range<u64>) {
         let Calls { open, tasks, .. } = &mut *self.threads[me as usize].calls.lock();
-        if let Some(Callee::Runtime(Function::Task(Abi::Gcc) | Function::Taskloop(Abi::Gcc), Some(task))) =
-            open.last().map(|open| &open.callee)
+        if let Some(Callee::Runtime(
+            Function::Task(Abi::Gcc) | Function::Taskloop(Abi::Gcc) | Function::Target,
+            Some(task),
+        )) = open.last().map(|open| &open.callee)
         {
             Member { openmp: &self.openmp, clocks, thread: me, stack: tasks }.place_task(task, block.clone());
         }
@@ -183,6 +220,8 @@ impl Constructs {
         let mut step = Step { constructs: self, analysis, me, calls, requests };
         let has_returned = step.close_calls(call);
         match (self.is_inside(me), function) {
+            // Programs call this in their inner loops, and it accesses nothing.
+            (false, Some(Function::OfThread)) if !self.has_tasks() => step.chunks().depend_on_thread(),
             (false, Some(function)) => step.enter(function, call),
             (true, None) if !has_returned => return step.begin_body(call),
             _ => return has_returned,
@@ -195,6 +234,10 @@ impl<A: Analysis> Step<'_, A> {
     fn member(&mut self) -> Member<'_> {
         let (openmp, clocks) = (&self.constructs.openmp, self.analysis.clocks());
         Member { openmp, clocks, thread: self.me, stack: &mut self.calls.tasks }
+    }
+
+    fn chunks(&self) -> Guard<'_, Chunks> {
+        self.constructs.threads[self.me as usize].chunks.lock()
     }
 
     fn set_inside(&self, is_inside: bool) {
@@ -217,7 +260,11 @@ impl<A: Analysis> Step<'_, A> {
             self.set_inside(!matches!(callee, Callee::Runtime(..)));
             match callee {
                 Callee::Runtime(function, _) => self.after(function, &call, here.result),
-                Callee::RegionBody => self.member().end_implicit_task(),
+                Callee::RegionBody => {
+                    *self.chunks() = Chunks::default();
+                    self.member().end_implicit_task();
+                }
+                Callee::TeamBody => {}
                 Callee::TaskBody(blocks) => {
                     self.switch_memory(&blocks, here.stack);
                     self.member().end_task();
@@ -237,10 +284,7 @@ impl<A: Analysis> Step<'_, A> {
     /// Hooks a function that the runtime is going to call.
     fn expect_body(&mut self, function: u64, body: Body) {
         self.requests.add(function);
-        let is_new = self.constructs.bodies.lock().insert(function, body).is_none();
-        if is_new && !matches!(body, Body::Region(_)) {
-            self.requests.add_functions_of_thread();
-        }
+        self.constructs.bodies.lock().insert(function, body);
     }
 
     /// Leaves the runtime if `call` is that of a body. Returns false if not.
@@ -254,7 +298,13 @@ impl<A: Analysis> Step<'_, A> {
                 // Without shared variables, Clang's third argument is not one.
                 let mut arguments = [if abi == Abi::Gcc { first } else { third }, 0].into_iter();
                 let has_begun = arguments.any(|argument| self.member().begin_implicit_task([call.ip, argument]));
+                let is_shared = self.has_other_threads();
+                *self.chunks() = if is_shared { Chunks::below(call.stack) } else { Chunks::default() };
                 has_begun.then_some(Callee::RegionBody)
+            }
+            Body::Team => {
+                self.chunks().advance(true);
+                Some(Callee::TeamBody)
             }
             // An empty block lies at the very end of the task's memory, which begins with the runtime's own data.
             Body::GccTask(bytes) => self.begin_task(call, first.wrapping_sub(1), [block(first, bytes), 0..0]),
@@ -263,6 +313,18 @@ impl<A: Analysis> Step<'_, A> {
             }
         };
         callee.map(|callee| self.open(call, callee)).is_some()
+    }
+
+    /// Whether the region that the thread begins is known to have other threads. A nested one seldom has.
+    fn has_other_threads(&self) -> bool {
+        match &self.calls.open[..] {
+            [] => true,
+            [OpenCall { callee: Callee::Runtime(Function::Parallel(abi), _), call, .. }] => {
+                let is_alone = *abi == Abi::Gcc && call.arguments[2] as u32 == 1 || self.calls.wants_one_thread;
+                !is_alone && self.constructs.has_workers.load(Relaxed)
+            }
+            _ => false,
+        }
     }
 
     fn begin_task(&mut self, call: &Call, address: u64, blocks: [Range<u64>; 2]) -> Option<Callee> {

@@ -44,6 +44,11 @@ impl ResultFile {
     }
 }
 
+/// Creates an empty file in the races folder.
+pub(super) fn create_marker(name: &str) {
+    ResultFile { path: [control::races_folder(), b"/", name.as_bytes(), &[0]].concat() }.append(&[]);
+}
+
 /// Reads the words of an input file that the launcher has prepared for this pass.
 pub(super) fn read_input(name: &str) -> Vec<u64> {
     let mut path = control::races_folder().to_vec();

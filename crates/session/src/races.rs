@@ -10,6 +10,7 @@ mod identify;
 mod library_internal;
 mod ordering;
 mod queries;
+mod sample;
 pub mod saved;
 pub(crate) mod scratch;
 mod segments;
@@ -160,14 +161,14 @@ impl Replayer {
             lines.last_reads.clear();
         }
         // A replay that diverged was killed, so missing final results are expected.
-        let complete = unflushed == 0 || left_at.is_some();
+        let complete = unflushed == 0 || left_at.is_some() || matches!(first.ending, Ending::Interrupted(_));
         if !complete {
             missed.push(RawUnobserved { what: UNFLUSHED_RESULTS.to_owned(), count: unflushed });
         }
         let bytes =
             lines.racing.values().chain(lines.last_reads.values()).map(|bytes| u64::from(bytes.count_ones())).sum();
         let mut found = RawReport { complete, unobserved: missed, segments, ..RawReport::default() };
-        let goes_on = !matches!(first.ending, Ending::Interrupted(_));
+        let goes_on = self.goes_on_after(&first.ending);
         let ordering = if goes_on && (extras.ordering_first || self.instrument.stuck_spin.is_some()) {
             self.ordering_pass(&folder, &lines, &found, options, on_pass)?
         } else {
@@ -180,12 +181,17 @@ impl Replayer {
             }
             other => other.map(|analysis| analysis.accesses),
         };
-        let wanted = bytes > 0 || !lines.misused.is_empty() || extras.accesses && !lines.variables.is_empty();
+        let wanted = bytes > 0
+            || !lines.misused.is_empty()
+            || !lines.of_chunks.is_empty()
+            || extras.accesses && !lines.variables.is_empty();
         let first_gaps = first.gaps.clone();
         let (mut last, mut watched) = (first, lines);
         if wanted && goes_on {
             let task = Identification { folder: &folder, before: &found, options, bytes };
-            (found, last) = self.identification_pass(&task, &mut watched, on_pass)?;
+            (found, last) = self.identify_sample_or_all(&task, &mut watched, extras, on_pass)?;
+        } else if wanted {
+            found.unplaced = RawUnplaced { bytes, certain: false };
         }
         let is_partial = left_at.is_some() && reached_end(&last.ending);
         let left_at = headline(&last.ending).or(left_at);
@@ -202,8 +208,29 @@ impl Replayer {
         Ok((RaceAnalysis { found, interrupted, accesses: learnt, ordering, replays, watched }, is_partial))
     }
 
-    /// Runs one pass with relaxed ordering. Uses strict timestamp order if that diverges or is known to diverge.
+    /// Runs one pass. If it is interrupted, its gaps say how far it got.
     pub(crate) fn pass(
+        &mut self,
+        flag: u32,
+        folder: &Path,
+        watched: u64,
+        on_pass: &mut dyn FnMut(Pass),
+    ) -> Result<Replayed, ReplayError> {
+        let mut replayed = self.pass_in_some_order(flag, folder, watched, on_pass)?;
+        if let Ending::Interrupted(_) = replayed.ending {
+            let pass = if flag & flag::RACES == 0 { "racing accesses" } else { "racing bytes" };
+            let what = format!(
+                "the rest of the run: the search for {pass} was stopped after {} of {} events",
+                replayed.events,
+                self.recording.events()
+            );
+            replayed.gaps.push(RawUnobserved { what, count: 1 });
+        }
+        Ok(replayed)
+    }
+
+    /// Runs one pass with relaxed ordering. Uses strict timestamp order if that diverges or is known to diverge.
+    fn pass_in_some_order(
         &mut self,
         flag: u32,
         folder: &Path,
@@ -288,6 +315,9 @@ pub(crate) struct WatchedLines {
     #[serde(default)]
     #[serde(rename = "open")]
     last_reads: BTreeMap<u64, u64>,
+    /// For each line, the bytes on which two chunks of an OpenMP loop conflict within one thread.
+    #[serde(default)]
+    of_chunks: BTreeMap<u64, u64>,
     /// The passes find most variables as they run, so that `variables` need not be complete.
     #[serde(default)]
     follows_atomics: bool,
@@ -327,7 +357,8 @@ impl WatchedLines {
                 let what = "bytes that race in the first replay, and for which nobody raced in the second".to_owned();
                 found.unobserved.push(RawUnobserved { what, count: bytes });
             }
-            Ending::Interrupted(_) | Ending::AsRecorded(_) | Ending::RecordingEnds(_) => {}
+            Ending::Interrupted(_) => found.unplaced = RawUnplaced { bytes, certain: false },
+            Ending::AsRecorded(_) | Ending::RecordingEnds(_) => {}
             _ => found.unplaced = RawUnplaced { bytes, certain },
         }
         bytes > 0

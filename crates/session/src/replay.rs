@@ -90,7 +90,12 @@ pub struct Replayer {
     progress: Progress,
     /// When a replay is ended as if the user had interrupted it.
     deadline: Option<Instant>,
+    /// From then on a detection pass ends once it has found racing bytes, which leaves time to identify them.
+    half_time: Option<Instant>,
 }
+
+/// The signal in [`Ending::Interrupted`] if a time limit has ended the replay.
+pub const OUT_OF_TIME: i32 = rustix::process::Signal::ALARM.as_raw();
 
 /// The differences from the recording that a replay accepts.
 #[derive(Clone, Copy, Debug, Default)]
@@ -117,6 +122,8 @@ struct Attempt {
 pub struct Replayed {
     /// How many bytes of standard output and standard error the runtime has echoed.
     echoed: [u64; 2],
+    /// How many events have run.
+    pub(crate) events: u64,
     /// How the replay ended.
     pub ending: Ending,
     /// The non-fatal divergences, if there were any.
@@ -183,6 +190,7 @@ impl Replayer {
             checkpoint_bytes: None,
             progress: Progress::default(),
             deadline: None,
+            half_time: None,
         })
     }
 
@@ -284,8 +292,15 @@ impl Replayer {
             kill_all(&shared);
             (ending, run.nonfatal_divergences())
         });
+        let events = self.progress.events().unwrap_or(0);
         self.progress.set(None);
-        let ending = ending?;
+        let mut ending = ending?;
+        // A race analysis would go on to its next replay, and the signal would be lost.
+        if self.instrument.races.is_some()
+            && let Some(signal) = blocked.last().and(blocked.termination_signal())
+        {
+            ending = Ending::Interrupted(signal);
+        }
         let faithful = !matches!(
             ending,
             Ending::Diverged(_) | Ending::Interrupted(_) | Ending::SharesMemory { .. } | Ending::OutputClosed(_)
@@ -303,7 +318,7 @@ impl Replayer {
         let echoed = shared.control().output_bytes.each_ref().map(|bytes| bytes.load(Relaxed));
         let scheduler = &shared.control().scheduler;
         let switches = (scheduler.switches.load(Relaxed), scheduler.checksum.load(Relaxed));
-        Ok(Replayed { echoed, ending, nonfatal, derive_error, switches, gaps: gaps::of(&shared) })
+        Ok(Replayed { echoed, events, ending, nonfatal, derive_error, switches, gaps: gaps::of(&shared) })
     }
 
     /// Returns a handle for reading the progress of this trace's replays.

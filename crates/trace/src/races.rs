@@ -10,6 +10,8 @@ use core::ffi::CStr;
 
 /// Name prefix of the detection pass's results. Each process image writes `found-N`.
 pub const FOUND: &str = "found";
+/// Name of an empty file that exists once a detection pass has found racing bytes.
+pub const HAS_RACES: &str = "has-races";
 /// Name of the file that lists what the identification pass must watch.
 pub const WATCH: &str = "watch";
 /// Name prefix of the identification pass's results. Each process image writes `told-N`, which `relive-findings` reads.
@@ -25,6 +27,11 @@ pub const ORDERED_ACCESS: &str = "learnt";
 pub const OPENMP_CRITICAL: u64 = 0x801;
 /// Stands for the address of the lock under which libgomp updates what has no atomic instruction.
 pub const OPENMP_ATOMIC: u64 = 0x803;
+/// Stands for the address of the dynamic loader's lock.
+pub const LOADER_LOCK: u64 = 0x805;
+/// Each of these bytes stands for one file descriptor, from 0 on: a use reads it, and `close` writes it. The kernel maps
+/// nothing there.
+pub const DESCRIPTORS: core::ops::Range<u64> = 0x1000..0x1_0000;
 
 /// Functions of libc whose accesses to the caller's memory the detector does not see.
 pub const UNOBSERVED_FUNCTIONS: &[&CStr] = &[
@@ -144,6 +151,8 @@ pub mod word {
     /// The pass applies the edges of atomic instructions as they run, and the launcher answers [queries](super::queries).
     /// The second word is 1 if an instruction whose source is unusable is taken to order.
     pub const FOLLOW_ATOMICS: u64 = 22;
+    /// Two chunks of an OpenMP loop that one thread has run conflict on these bytes.
+    pub const CHUNKS_CONFLICT: u64 = 23;
 
     /// Why something was not observed.
     pub mod not_translated {
@@ -159,6 +168,8 @@ pub mod word {
         pub const LEFT: u64 = 4;
         /// The launcher did not answer a query.
         pub const UNANSWERED: u64 = 5;
+        /// An unknown entry point of OpenMP's runtime was called.
+        pub const OPENMP: u64 = 6;
         /// This value plus an index into [`UNOBSERVED_FUNCTIONS`](super::super::UNOBSERVED_FUNCTIONS): that function
         /// was called.
         pub const FUNCTIONS: u64 = 16;

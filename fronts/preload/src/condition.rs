@@ -12,7 +12,7 @@ use crate::{cancel, layout, newer, sharing};
 use core::ffi::c_int;
 use relive_order::Kind;
 use relive_rt::gate::imposed;
-use relive_rt::gate::operation::{Details, Operation, Wait};
+use relive_rt::gate::operation::{Action, Details, Operation, Wait};
 use relive_rt::gate::{self, record, replay};
 use relive_rt::state::object_clock::ObjectClock;
 use relive_rt::{Mode, mode};
@@ -156,6 +156,8 @@ trampoline!(
 /// thread sleeps in the condition variable.
 fn notify(condition: Object, kind: Kind, pc: usize) {
     gate::event(kind, pc, || cell(condition), || operation(condition, kind, Wait::Forever, pc).completed());
+    // A waiter may wake spuriously and free the condition variable, so the call's own edge does not protect that.
+    Action::Reads(condition.addr(), 1).report();
 }
 
 front!(

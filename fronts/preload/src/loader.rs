@@ -17,6 +17,7 @@ use core::ffi::{CStr, c_char};
 use core::sync::atomic::{AtomicU32, Ordering};
 use relive_order::Kind;
 use relive_rt::gate::imposed;
+use relive_rt::gate::operation::Action;
 use relive_rt::gate::{record, replay};
 use relive_rt::state::control::format_is_at_least;
 use relive_rt::state::object_clock::{Internal, internal};
@@ -152,6 +153,9 @@ unsafe extern "C" fn step(call: *mut Running) -> usize {
                 imposed::wait_and_announce(call.frame.pc);
             }
             section.enter(call.frame.pc);
+            if !call.subject.looks_up {
+                Action::LocksLoader.report();
+            }
         }
         if call.subject.loads {
             values::set_loading(true);
@@ -182,6 +186,9 @@ fn end(call: &Running) {
     if call.own[INSIDE] != 0 {
         if !values::runs_constructors() {
             imposed::announce();
+        }
+        if !call.subject.looks_up {
+            Action::UnlocksLoader.report();
         }
         call.subject.section.leave(call.frame.pc);
     }

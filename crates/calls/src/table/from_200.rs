@@ -7,8 +7,8 @@ use crate::Bytes::{
 };
 use crate::Call;
 use crate::DescriptorUse::{
-    Accepts, AddsToPoller, CreatesPair, CreatesPoller, CreatesPrivate, LooksUp, ObservesAll, Opens, Polls, Reads,
-    Replaces, Selects, Stats,
+    Accepts, AddsToPoller, CreatesOther, CreatesPair, CreatesPoller, CreatesPrivate, LooksUp, ObservesAll, Opens,
+    Polls, Reads, Replaces, Selects, Stats,
 };
 use crate::Effect::{Exit, Futex, Memory, Signals, ThreadState, Wait};
 use crate::Order::{
@@ -75,7 +75,7 @@ pub(super) const CALLS: [Call; 100] = [
     call("set_mempolicy", PLAIN),
     call("get_mempolicy", Emulate(&[out(0, Fixed(4)), out(1, Nodes { most: 2 })])),
     /* 240 */
-    call("mq_open", PLAIN),
+    call("mq_open", PLAIN).descriptors(CreatesOther),
     call("mq_unlink", PLAIN),
     call("mq_timedsend", PLAIN).blocks(Indefinitely).orders(PosixQueue).cancellation_point(),
     call("mq_timedreceive", Emulate(&[out(1, Returned), out(3, Fixed(4))]))
@@ -93,7 +93,7 @@ pub(super) const CALLS: [Call; 100] = [
     call("keyctl", ByRequest(Keyctl)),
     call("ioprio_set", PLAIN),
     call("ioprio_get", PLAIN),
-    call("inotify_init", PLAIN),
+    call("inotify_init", PLAIN).descriptors(CreatesOther),
     call("inotify_add_watch", PLAIN),
     call("inotify_rm_watch", PLAIN),
     call("migrate_pages", PLAIN),
@@ -135,7 +135,7 @@ pub(super) const CALLS: [Call; 100] = [
     call("epoll_pwait", Emulate(&[out(1, Counted { each: 12, most: 2 })]))
         .blocks(Indefinitely).timeout(Milliseconds(3)).mask(Direct(4)).orders(Awaits).descriptors(Reads)
         .cancellation_point(),
-    call("signalfd", PLAIN),
+    call("signalfd", PLAIN).descriptors(CreatesOther),
     call("timerfd_create", PLAIN).descriptors(CreatesPrivate),
     call("eventfd", PLAIN).descriptors(CreatesPrivate),
     call("fallocate", PLAIN).orders(ReleasesDescriptor).cancellation_point(),
@@ -143,13 +143,13 @@ pub(super) const CALLS: [Call; 100] = [
     call("timerfd_gettime", Emulate(&[out(1, Fixed(32))])),
     call("accept4", Emulate(&[out(1, Address { length: 2 })]))
         .blocks(OnDescriptor).orders(Acquires).descriptors(Accepts).cancellation_point(),
-    call("signalfd4", PLAIN),
+    call("signalfd4", PLAIN).descriptors(CreatesOther),
     /* 290 */
     call("eventfd2", PLAIN).descriptors(CreatesPrivate),
     call("epoll_create1", PLAIN).descriptors(CreatesPoller),
     call("dup3", PLAIN).orders(Releases).descriptors(Replaces),
     call("pipe2", Emulate(&[out(0, Fixed(8))])).descriptors(CreatesPair(0)),
-    call("inotify_init1", PLAIN),
+    call("inotify_init1", PLAIN).descriptors(CreatesOther),
     call("preadv", Emulate(&[out(1, Buffers { count: 2 })])).orders(Acquires).descriptors(Reads).cancellation_point(),
     call("pwritev", PLAIN).orders(ReleasesDescriptor).cancellation_point(),
     call("rt_tgsigqueueinfo", Execute(Signals)).orders(SendsSignal),

@@ -4,7 +4,7 @@ use super::{E2BIG, ENOSYS, EOVERFLOW, EPERM, PLAIN, call, on, out};
 use crate::Blocking::{Indefinitely, OnDescriptor};
 use crate::Bytes::{Buffers, Counted, Fixed, Flagged, Handle, Result as Returned, Whole};
 use crate::Call;
-use crate::DescriptorUse::{LooksUp, ObservesAll, Reads, Stats};
+use crate::DescriptorUse::{CreatesOther, LooksUp, ObservesAll, Reads, Stats};
 use crate::Effect::{Exec, Memory, Schedule};
 use crate::Order::{Acquires, ChangesNames, Exchanges, Observes, ReleasesDescriptor};
 use crate::Request::Prlimit;
@@ -44,7 +44,7 @@ pub(super) const CALLS: [Call; 35] = [
     call("renameat2", PLAIN).orders(ChangesNames).descriptors(LooksUp),
     call("seccomp", Pretend),
     call("getrandom", Emulate(&[out(0, Returned)])),
-    call("memfd_create", PLAIN),
+    call("memfd_create", PLAIN).descriptors(CreatesOther),
     /* 320 */
     call("kexec_file_load", EPERM),
     call("bpf", EPERM),

@@ -4,7 +4,7 @@ use super::{E2BIG, ENOSYS, PLAIN, call, on, out};
 use crate::Blocking::{Indefinitely, OnPathAt};
 use crate::Bytes::{Attribute, Counted, Fitting, Fixed, Sized, Value, Whole};
 use crate::Call;
-use crate::DescriptorUse::{ClosesRange, LooksUp, Opens, Reads};
+use crate::DescriptorUse::{ClosesRange, CreatesOther, LooksUp, Opens, Reads};
 use crate::Effect::{Futex, Memory, Signals};
 use crate::Order::{Awaits, ChangesNames, FutexWord, Observes, Releases, SendsSignal};
 use crate::Request::QuotactlFd;
@@ -31,12 +31,12 @@ pub(super) const CALLS: &[Call] = &[
     call("fsconfig", PLAIN),
     call("fsmount", PLAIN),
     call("fspick", PLAIN),
-    call("pidfd_open", PLAIN),
+    call("pidfd_open", PLAIN).descriptors(CreatesOther),
     // libc falls back to `clone`, whose arguments are in registers.
     call("clone3", ENOSYS),
     call("close_range", PLAIN).orders(Releases).descriptors(ClosesRange),
     call("openat2", PLAIN).blocks(OnPathAt).orders(ChangesNames).descriptors(Opens(1)).cancellation_point(),
-    call("pidfd_getfd", PLAIN),
+    call("pidfd_getfd", PLAIN).descriptors(CreatesOther),
     call("faccessat2", PLAIN).orders(Observes).descriptors(LooksUp),
     /* 440 */
     // This call could discard pages of the calling process itself.

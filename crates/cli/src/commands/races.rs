@@ -13,12 +13,13 @@ use relive_session::replay::Allow;
 use std::ffi::OsString;
 use std::io::{self, IsTerminal};
 use std::path::PathBuf;
+use std::time::Duration;
 
 /// Arguments of `relive races`.
 #[derive(Debug, Args)]
 #[command(
     after_help = "The exit status is 0 if no race was found, 66 if races were found, 125 if the replay diverged \
-from the recording or the recording can't be used."
+from the recording, the recording can't be used, or --time ended the analysis before it found a race."
 )]
 #[expect(clippy::struct_excessive_bools, reason = "each is a flag of the command line")]
 pub(crate) struct RacesArgs {
@@ -48,6 +49,9 @@ pub(crate) struct RacesArgs {
     /// Save the accesses that later recordings with --level atomics should order in this file, not in the user's cache
     #[arg(long, value_name = "FILE")]
     learnt: Option<PathBuf>,
+    /// Stop after this time, such as 90s or 10m, and report what was found so far; so does Ctrl-C
+    #[arg(long, value_name = "TIME", value_parser = humantime::parse_duration)]
+    time: Option<Duration>,
     /// Print only the report and errors
     #[arg(short, long)]
     quiet: bool,
@@ -73,6 +77,7 @@ impl RacesArgs {
             annotations: &self.annotations,
             segments: self.segments,
             learnt: self.learnt.as_deref(),
+            time: self.time,
             quiet: self.quiet,
             verbose: self.verbose,
         }
@@ -88,13 +93,10 @@ pub(super) fn run(options: &RacesArgs) -> Result<u8> {
     } else {
         open::select(open::find_to_replay(options.trace.as_deref())?, options.rank, needs)?
     };
-    let report = match detector::analyse(&folder, &settings)? {
-        Ok((report, _)) => report,
-        Err(status) => return Ok(status),
-    };
+    let (report, saved) = detector::analyse_until_stopped(&folder, &settings)?;
     let text = detector::format_report(&report, options.format, io::stdout().is_terminal())?;
     output::print(|out| out.write_all(text.as_bytes()))?;
-    Ok(detector::status(&report))
+    Ok(saved.err().unwrap_or(detector::status(&report)))
 }
 
 fn record_first(options: &RacesArgs) -> Result<PathBuf> {

@@ -53,7 +53,8 @@ pub(super) fn mark_undecided(
 
 fn undecided(race: &Race, annotations: &Annotations) -> Option<UndecidedPair> {
     let is_open = |it: &Access| it.class.lacks().is_some() || is_perhaps_atomic(it) || annotations.is_atomic_access(it);
-    if race.kind != RaceKind::Data || !race.accesses.iter().all(is_open) {
+    let is_aligned = race.accesses.iter().all(|it| it.address.is_multiple_of(it.size.max(1)));
+    if race.kind != RaceKind::Data || !is_aligned || !race.accesses.iter().all(is_open) {
         return None;
     }
     let lacking = race.accesses.iter().find_map(|access| access.class.lacks())?.clone();

@@ -39,12 +39,13 @@ pub(super) fn write(page: &mut Page<'_>, report: &Report, race: &Race, access: &
 fn what(report: &Report, race: &Race, access: &Access) -> String {
     let size = match access.kind {
         AccessKind::Synchronise | AccessKind::Lock | AccessKind::Unlock | AccessKind::Destroy => " it".to_owned(),
+        _ if race.descriptor().is_some() => " it".to_owned(),
         _ if access.kind == AccessKind::Free || access.size == 0 => String::new(),
         _ => format!(" {}", plural(access.size, "byte")),
     };
     let value = words::value(race, access).map(|value| format!(", {value}")).unwrap_or_default();
     let setting = words::setting(access.setting).map(|setting| format!(", {setting}")).unwrap_or_default();
-    format!("{} {}{size}{value}{setting}", thread(report, access.thread), words::verb(access.kind))
+    format!("{} {}{size}{value}{setting}", thread(report, access.thread), words::verb_in(race, access))
 }
 
 fn stack(page: &mut Page<'_>, stack: &[Frame]) -> fmt::Result {

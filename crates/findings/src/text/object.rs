@@ -13,6 +13,7 @@ const CALLS_MAX: usize = 3;
 pub(super) fn write(page: &mut Page<'_>, report: &Report, race: &Race) -> fmt::Result {
     let bytes = format!("{} at {:#x}", plural(race.size(), "byte"), race.address);
     let text = match &race.object {
+        _ if let Some(number) = race.descriptor() => format!("file descriptor {number}, whose number may be reused"),
         Object::Unknown => format!("{}{bytes}, not in any known module, heap block or stack", member(race)),
         Object::Global(global) => {
             let module = base_name(&global.module);

@@ -11,7 +11,7 @@ pub fn headline(race: &Race) -> String {
     let [first, second] = &race.accesses;
     let object = object(race);
     let (first_at, second_at) = (location(&first.stack), location(&second.stack));
-    let (does, then) = (verb(first.kind), verb(second.kind));
+    let (does, then) = (verb_in(race, first), verb_in(race, second));
     match race.kind {
         RaceKind::Data => format!("data race: {first_at} {does} {object}, {second_at} {then} it, unordered"),
         RaceKind::Free => format!("race with free: {first_at} {does} {object}, {second_at} {then} it, unordered"),
@@ -27,6 +27,15 @@ pub fn headline(race: &Race) -> String {
 
 fn location(stack: &[Frame]) -> String {
     user_frame(stack).map_or_else(|| "an unknown place".to_owned(), describe)
+}
+
+/// The verb for an access of this race.
+pub(super) fn verb_in(race: &Race, access: &Access) -> &'static str {
+    match (race.descriptor(), access.kind) {
+        (None, kind) => verb(kind),
+        (_, AccessKind::Write) => "closes",
+        _ => "uses",
+    }
 }
 
 /// The verb for an access.
@@ -47,6 +56,7 @@ pub(crate) const fn verb(kind: AccessKind) -> &'static str {
 /// The racing data in a few words.
 fn object(race: &Race) -> String {
     match &race.object {
+        _ if let Some(number) = race.descriptor() => format!("file descriptor {number}"),
         Object::Heap(_) => match &race.member {
             Some(member) => format!("{member} in a heap block"),
             None => "a heap block".to_owned(),

@@ -26,6 +26,9 @@ const RUNTIME: &[&[u8]] =
 /// The name prefixes of OpenMP runtimes. These are instrumented only in a search for accesses to order.
 const OPENMP: &[&[u8]] = &[b"libgomp.so", b"libgomp-", b"libomp.so", b"libomp5", b"libiomp5"];
 
+/// The name prefixes of other allocators, whose calls are followed instead (`allocators.rs`).
+const ALLOCATORS: &[&[u8]] = &[b"libjemalloc", b"libtcmalloc", b"libmimalloc", b"libasan.so"];
+
 /// The libc functions that operate on their caller's memory and are fully instrumented.
 const FUNCTIONS: &[&CStr] = &[
     c"memcpy",
@@ -87,11 +90,12 @@ enum CodeOwner {
     Program,
     Runtime,
     OpenMp,
+    Allocator,
 }
 
 impl CodeOwner {
     fn is_instrumented(self) -> bool {
-        self == Self::Program || self == Self::OpenMp && !crate::follows_openmp_constructs()
+        self == Self::Program || self != Self::Runtime && !crate::follows_openmp_constructs()
     }
 
     fn of(name: &[u8]) -> Self {
@@ -100,6 +104,8 @@ impl CodeOwner {
             Self::Runtime
         } else if is_one_of(OPENMP) {
             Self::OpenMp
+        } else if is_one_of(ALLOCATORS) {
+            Self::Allocator
         } else {
             Self::Program
         }

@@ -43,6 +43,7 @@ impl Detector {
             return self.log(access, access.kind);
         }
         atomics::acquire_pending(me, &self.clocks);
+        self.depend_on_thread(me);
         let meaning = atomics.meaning(access.ip, &range);
         match access.kind {
             _ if meaning == Meaning::Relaxed => self.log_read(atomics, thread, access),

@@ -4,18 +4,42 @@ use super::Detector;
 use crate::annotations::{self, Edges};
 use crate::hooks::{self, Call, Entry, Requests};
 use crate::openmp::Analysis;
-use crate::{DetectorEvent, Pass, misuse, redundant_unlocks};
+use crate::{DetectorEvent, Pass, misuse, redundant_unlocks, single_threaded};
 use core::ops::Range;
-use relive_race::{Clocks, Kind};
+use relive_race::{Clock, Clocks, Kind, Line, ranges};
+use relive_trace::races::word;
 
 impl Detector {
     /// Handles a hook of thread `me`.
     pub(crate) fn hook(&self, me: u32, call: &Call) {
         let mut requests = Requests::default();
         let Edges { acquires, releases } = self.follow(me, call, &mut requests).unwrap_or_default();
+        if requests.ends_single_threaded {
+            single_threaded::ends();
+        }
         requests.carry_out(|| self.entry_lock.enter(me));
         let events = acquires.map(DetectorEvent::Acquire).into_iter().chain(releases.map(DetectorEvent::Release));
         events.for_each(|event| self.handle(me, &event));
+    }
+
+    /// Reports the bytes on which these accesses conflict with the thread's earlier chunks of an OpenMP loop.
+    #[inline]
+    pub(super) fn compare_chunks(&self, me: u32, clock: &Clock, lines: &[Line]) {
+        if let Some(mut chunks) = self.openmp.chunks(me).filter(|_| self.pass == Pass::Detect) {
+            self.gather(|found| {
+                chunks.touch(clock.epoch(), lines, |line, bytes| {
+                    ranges(line, bytes).for_each(|range| self.variable(word::CHUNKS_CONFLICT, &range, found));
+                });
+            });
+        }
+    }
+
+    /// Ends the comparison of the thread's chunks.
+    #[inline]
+    pub(super) fn depend_on_thread(&self, me: u32) {
+        if let Some(mut chunks) = self.openmp.chunks(me) {
+            chunks.depend_on_thread();
+        }
     }
 
     /// Applies OpenMP's edges, and returns those of an annotation.
@@ -23,7 +47,14 @@ impl Detector {
         let _entry = self.entry_lock.enter(me);
         let _counted = self.segment_stats.lock_events();
         redundant_unlocks::clear_segment();
+        if self.openmp.is_in_allocator(me) {
+            self.leave_allocator(me, call);
+        }
         let function = match hooks::entry_at(call.ip) {
+            Some(Entry::Allocator(function)) => {
+                self.enter_allocator(me, function, call, requests);
+                return None;
+            }
             Some(Entry::Annotation(annotation)) => return Some(annotation.edges(call)),
             Some(Entry::DestroyMutex) => {
                 self.misuse(me, Kind::DestroyedLocked, misuse::destroyed_while_locked(call)?);

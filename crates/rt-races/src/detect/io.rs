@@ -25,6 +25,9 @@ impl Detector {
     }
 
     fn release_channel(&self, me: u32, target: IoTarget) {
+        if let IoTarget::Descriptor(descriptor) = target {
+            self.writes_to(me, descriptor);
+        }
         let channel = self.channels.lock().released(target);
         for key in channel.released() {
             self.segment_stats.ends(|| self.clocks.current(me));

@@ -21,6 +21,8 @@ impl Detector {
         self.reset_range(me, block);
         if self.openmp.is_inside(me) {
             self.openmp.allocated(me, &self.clocks, block);
+        } else {
+            self.depend_on_thread(me);
         }
         if self.pass == Pass::Identify {
             self.identify.lock().allocated(me, block, asked);

@@ -18,6 +18,9 @@ fn with_mutex(cell: usize, action: impl FnOnce(&Detector, u32, &ObjectClock, u64
     let (state, me, key) = (Detector::get(), thread::current().index.get(), key(cell));
     let _entry = state.entry_lock.enter(me);
     state.quiescence.before_event(me, &state.clocks);
+    if state.openmp.is_in_allocator(me) {
+        return;
+    }
     // The record is usually in another core's cache. Prefetch it while the segment is submitted.
     if let Some(record) = state.clocks.address_of(key) {
         memory::prefetch_for_write(record);

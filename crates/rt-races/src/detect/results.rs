@@ -21,8 +21,12 @@ impl Detector {
         let found = self.found.lock();
         let [code_ranges, threads] = relive_rt::tools::dbi::not_translated();
         let unanswered = (not_translated::UNANSWERED, crate::atomics::unanswered());
-        for (what, count) in [(not_translated::CODE_RANGE, code_ranges), (not_translated::THREAD, threads), unanswered]
-        {
+        for (what, count) in [
+            (not_translated::CODE_RANGE, code_ranges),
+            (not_translated::THREAD, threads),
+            unanswered,
+            (not_translated::OPENMP, self.openmp.unknown_calls()),
+        ] {
             if count > 0 {
                 found.result_file.append(&[word::NATIVE, what, count]);
             }
@@ -71,6 +75,9 @@ impl Detector {
     /// Appends a record for the bytes that the identification pass must watch.
     pub(super) fn report_bytes(&self, line: u64, bytes: u64, words: &mut Vec<u64>) {
         let mut found = self.found.lock();
+        if found.racing.is_empty() {
+            crate::result_file::create_marker(relive_trace::races::HAS_RACES);
+        }
         let reported = found.racing.entry(line).or_default();
         let new = bytes & !*reported;
         *reported |= new;

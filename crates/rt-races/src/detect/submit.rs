@@ -188,18 +188,22 @@ impl Detector {
         let me = thread::current().index.get();
         // libc's `memcpy` is instrumented even if OpenMP's runtime calls it.
         let is_dropped = self.openmp.is_inside(me) || is_in_allocator();
+        self.gather(|found| self.take_variables(segment, found));
         segment.take_all(|lines| {
             if !is_dropped {
                 self.openmp.touched(me, lines);
+                self.compare_chunks(me, clock, lines);
                 self.check_lines(clock, lines, reads.as_deref_mut());
             }
         });
-        self.gather(|found| self.take_variables(segment, found));
     }
 
     #[inline(always)]
     fn take_variables(&self, segment: &mut impl AccessLog, found: &mut Vec<u64>) {
-        segment.take_ranges(|range| self.variable(word::VARIABLE, &range, found));
+        segment.take_ranges(|range| {
+            self.depend_on_thread(thread::current().index.get());
+            self.variable(word::VARIABLE, &range, found);
+        });
     }
 
     /// Submits the new accesses to lines on which the thread has sticky reads.

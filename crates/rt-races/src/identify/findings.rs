@@ -34,8 +34,13 @@ impl IdentifyPass {
             return extent == ReportExtent::Bytes;
         }
         let is_misuse = matches!(race.kind, Kind::ForeignUnlock | Kind::DestroyedLocked);
-        let certain =
-            is_misuse || self.frontier.order().precedence(&race.clocks[0], &race.clocks[1]) == Precedence::First;
+        let is_of_chunks = race.clocks[0].epoch() == race.clocks[1].epoch();
+        let certain = is_misuse
+            || if is_of_chunks {
+                !self.frontier.is_before(&race.clocks[0])
+            } else {
+                self.frontier.order().precedence(&race.clocks[0], &race.clocks[1]) == Precedence::First
+            };
         let mut words = Vec::new();
         let owner = self.threads.iter().find(|(_, info)| info.stack.contains(&race.address())).map(|(&owner, _)| owner);
         let owner = owner.or_else(|| thread::tls_owner(race.address() as usize));
@@ -60,8 +65,8 @@ impl IdentifyPass {
             self.result_file.append(&encode::header());
         }
         // The mapped files may have changed since the last records.
-        let modules = encode::modules();
-        if modules != self.modules {
+        let modules = (!core::mem::replace(&mut self.are_modules_known, true)).then(encode::modules);
+        if let Some(modules) = modules.filter(|modules| *modules != self.modules) {
             self.result_file.append(&modules);
             self.modules = modules;
         }

@@ -19,6 +19,8 @@ use relive_trace::races::result_file::STACK_WORDS_MAX;
 pub(super) const RSP: usize = 4;
 /// The number of stack words saved where a lock is taken.
 pub(super) const LOCK_WORDS: usize = 384;
+/// The number of stack words saved for a hot instruction.
+pub(super) const HOT_WORDS: usize = 192;
 /// The number of words saved when stacks will not be shown: enough to identify an access's function and its variables.
 const FEW_WORDS: usize = 32;
 /// The limit for all stacks together: 32 MiB. Beyond it, only the registers are saved.

@@ -36,6 +36,13 @@ pub(super) fn gcc_task(call: &Call) -> NewTask {
     }
 }
 
+/// `GOMP_target_ext(device, fn, count, addresses, sizes, kinds, flags, depend, ...)`.
+pub(super) fn gcc_target(call: &Call) -> NewTask {
+    const NO_WAIT: u64 = 1;
+    let dependences = if call.on_stack(1) == 0 { Vec::new() } else { gcc_dependences(call.on_stack(1)) };
+    NewTask { routine: call.arguments[1], is_undeferred: call.on_stack(0) & NO_WAIT == 0, is_final: false, dependences }
+}
+
 /// `GOMP_taskloop(fn, data, cpyfn, size, align, flags, ...)`.
 pub(super) fn gcc_taskloop(call: &Call) -> NewTask {
     let [routine, .., flags] = call.arguments;

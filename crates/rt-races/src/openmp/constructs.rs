@@ -2,21 +2,44 @@
 //! returns.
 
 use super::functions::{Abi, Function, Object};
-use super::{Analysis, Body, Step, arguments};
+use super::{Analysis, Body, Chunks, Step, arguments};
 use crate::hooks::{Call, word_at};
 use alloc::sync::Arc;
+use core::sync::atomic::Ordering::Relaxed;
 use relive_race::openmp::{NewTask, Task};
 use relive_trace::races::{OPENMP_ATOMIC, OPENMP_CRITICAL};
 
 impl<A: Analysis> Step<'_, A> {
     /// Handles a call. Returns the task that it creates, if any.
     pub(super) fn before(&mut self, function: Function, call: &Call) -> Option<Arc<Task>> {
+        if matches!(
+            function,
+            Function::OfThread | Function::Lock(_) | Function::TryLock(_) | Function::BeginSerialRegion
+        ) {
+            self.chunks().depend_on_thread();
+        }
         match function {
             Function::Parallel(abi) => {
                 let region = arguments::region(abi, call);
                 self.expect_body(region[0], Body::Region(abi));
                 self.member().fork(region);
             }
+            Function::ParallelIf => {
+                self.expect_body(call.arguments[2], Body::Region(Abi::Clang));
+                self.member().fork([call.arguments[2], 0]);
+            }
+            Function::Teams => {
+                self.expect_body(call.arguments[0], Body::Team);
+                *self.chunks() = Chunks::below(call.stack);
+                self.requests.ends_single_threaded = true;
+            }
+            Function::Target => {
+                self.expect_body(call.arguments[1], Body::GccTask(0));
+                return Some(self.member().create_task(arguments::gcc_target(call)));
+            }
+            // Fortran passes a pointer.
+            Function::SetThreads(index) => self.calls.wants_one_thread = !(2..1 << 16).contains(&call.arguments[index]),
+            Function::Unknown => _ = self.constructs.unknown_calls.fetch_add(1, Relaxed),
             Function::Barrier | Function::BeginReduction { waits: true } => self.member().arrive(),
             Function::EndReduction { waits } => {
                 self.member().pass_turn();
@@ -51,6 +74,13 @@ impl<A: Analysis> Step<'_, A> {
         let is_true = result as u32 != 0;
         match function {
             Function::Parallel(abi) => self.member().join(arguments::region(abi, call)),
+            Function::ParallelIf => self.member().join([call.arguments[2], 0]),
+            Function::Teams => *self.chunks() = Chunks::default(),
+            Function::NextChunk { is_bool } => self.chunks().advance(if is_bool { result as u8 != 0 } else { is_true }),
+            Function::AllocateArray(count) if result != 0 => {
+                let bytes = call.arguments[count].saturating_mul(call.arguments[count + 1]);
+                self.analysis.forget(&(result..result.saturating_add(bytes)));
+            }
             Function::BeginSerialRegion => self.member().begin_serial_region(),
             Function::EndSerialRegion => self.member().end_serial_region(),
             Function::Barrier | Function::EndReduction { waits: true } => self.member().depart(),

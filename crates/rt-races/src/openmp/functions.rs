@@ -30,7 +30,21 @@ pub(crate) enum Object {
 pub(crate) enum Function {
     /// Orders nothing, whatever the runtime does inside it.
     Other,
+    /// An entry point of a newer runtime. It is treated like [`Self::Other`], and the report counts its calls.
+    Unknown,
     Parallel(Abi),
+    /// `__kmpc_fork_call_if`.
+    ParallelIf,
+    /// GCC's `teams` on the host.
+    Teams,
+    /// GCC's `target`, which is a task on the host.
+    Target,
+    /// The argument with this index is the size of later teams.
+    SetThreads(usize),
+    /// Returns true if the thread has another chunk that any thread could have got. `is_bool` is false for an `int`.
+    NextChunk {
+        is_bool: bool,
+    },
     BeginSerialRegion,
     EndSerialRegion,
     Barrier,
@@ -57,10 +71,12 @@ pub(crate) enum Function {
     BeginGroup,
     EndGroup,
     FulfilEvent,
-    /// Its result depends on the calling thread. It matters only in tasks, and is hooked once there are any.
+    /// Its result depends on the calling thread.
     OfThread,
     /// Returns memory that the runtime may have recycled. The argument with this index is its size.
     Allocate(usize),
+    /// The same, where the size is the product of that argument and the next.
+    AllocateArray(usize),
 }
 
 impl Function {
@@ -76,6 +92,15 @@ impl Function {
         }
     }
 
+    fn without_edges(name: &str) -> Self {
+        /// Parts of the names of the entry points that order nothing.
+        const KNOWN: &str = "loop_ sections_ single master masked scope dispatch_ doacross_ static_init cancel flush \
+            push_ pop_ _num _lock alloc free yield taskred_ _reduction_ threadprivate_ offload error warning get_ set_ \
+            in_parallel ok_to_fork _affinity completion_event";
+        let is_known = matches!(name, "begin" | "end") || KNOWN.split(' ').any(|part| name.contains(part));
+        if is_known { Self::Other } else { Self::Unknown }
+    }
+
     fn of_api(name: &str) -> Option<Self> {
         Some(match name {
             "set_lock" | "set_nest_lock" => Self::Lock(Object::Argument(0)),
@@ -84,7 +109,10 @@ impl Function {
             "get_thread_num" => Self::OfThread,
             "fulfill_event" => Self::FulfilEvent,
             "alloc" => Self::Allocate(0),
-            "aligned_alloc" => Self::Allocate(1),
+            "aligned_alloc" | "realloc" => Self::Allocate(1),
+            "calloc" => Self::AllocateArray(0),
+            "aligned_calloc" => Self::AllocateArray(1),
+            "set_num_threads" => Self::SetThreads(0),
             _ => return None,
         })
     }
@@ -117,23 +145,29 @@ impl Function {
             "taskgroup_end" => Self::EndGroup,
             "task_reduction_remap" => Self::OfThread,
             "alloc" => Self::Allocate(1),
+            "teams_reg" => Self::Teams,
+            "target_ext" => Self::Target,
+            "sections_start" | "sections2_start" | "sections_next" => Self::NextChunk { is_bool: false },
+            _ if name.starts_with("loop_") && (name.contains("dynamic") || name.contains("guided")) => {
+                Self::NextChunk { is_bool: true }
+            }
             // These are called for each chunk of a loop, or call the program's code in the calling thread.
             _ if name.ends_with("_next") || name.starts_with("target") || name.starts_with("teams") => return None,
             // The pairs of `*_start` and `parallel_end` are those of GCC before 4.9.
             _ if name.starts_with("parallel") && !name.ends_with("_start") && name != "parallel_end" => {
                 Self::Parallel(Abi::Gcc)
             }
-            _ => Self::Other,
+            _ => Self::without_edges(name),
         })
     }
 
     fn of_clang(name: &str) -> Option<Self> {
-        const FREQUENT: [&str; 4] = ["dispatch_next", "for_static", "atomic_", "global_thread_num"];
+        const FREQUENT: [&str; 3] = ["for_static", "atomic_", "global_thread_num"];
         Some(match name {
             "fork_call" | "fork_teams" => Self::Parallel(Abi::Clang),
             "serialized_parallel" => Self::BeginSerialRegion,
             "end_serialized_parallel" => Self::EndSerialRegion,
-            "barrier" | "cancel_barrier" | "copyprivate" => Self::Barrier,
+            "barrier" | "cancel_barrier" | "copyprivate" | "copyprivate_light" => Self::Barrier,
             "critical" | "critical_with_hint" | "set_lock" | "set_nest_lock" => Self::Lock(Object::Argument(2)),
             "test_lock" | "test_nest_lock" => Self::TryLock(Object::Argument(2)),
             "end_critical" | "unset_lock" | "unset_nest_lock" => Self::Unlock(Object::Argument(2)),
@@ -153,9 +187,13 @@ impl Function {
             "end_taskgroup" | "task_reduction_modifier_fini" => Self::EndGroup,
             "task_reduction_get_th_data" | "threadprivate" | "threadprivate_cached" => Self::OfThread,
             "alloc" => Self::Allocate(1),
-            "aligned_alloc" => Self::Allocate(2),
+            "aligned_alloc" | "realloc" => Self::Allocate(2),
+            "calloc" => Self::AllocateArray(1),
+            "fork_call_if" => Self::ParallelIf,
+            "push_num_threads" => Self::SetThreads(2),
+            _ if name.starts_with("dispatch_next") => Self::NextChunk { is_bool: false },
             _ if FREQUENT.iter().any(|part| name.contains(part)) => return None,
-            _ => Self::Other,
+            _ => Self::without_edges(name),
         })
     }
 }
@@ -169,8 +207,11 @@ mod tests {
         for (name, expected) in [
             ("GOMP_parallel_loop_nonmonotonic_dynamic", Some(Function::Parallel(Abi::Gcc))),
             ("GOMP_parallel_loop_static_start", Some(Function::Other)),
-            ("GOMP_loop_dynamic_next", None),
-            ("__kmpc_dispatch_next_4u", None),
+            ("GOMP_loop_static_next", None),
+            ("GOMP_loop_dynamic_next", Some(Function::NextChunk { is_bool: true })),
+            ("__kmpc_fork_call_if", Some(Function::ParallelIf)),
+            ("GOMP_interop", Some(Function::Unknown)),
+            ("__kmpc_dispatch_next_4u", Some(Function::NextChunk { is_bool: false })),
             ("__kmpc_dispatch_init_4u", Some(Function::Other)),
             ("omp_set_lock_", Some(Function::Lock(Object::Argument(0)))),
             ("omp_get_wtime", None),

@@ -102,6 +102,10 @@ pub enum Action<'a> {
     InstallsHandler(u32),
     /// It is about to run the handler of this signal.
     StartsHandler(u32),
+    /// It takes the dynamic loader's lock, to load, unload or list modules.
+    LocksLoader,
+    /// It releases that lock.
+    UnlocksLoader,
     /// It calls `pthread_once`.
     CallsOnce,
     /// It is about to unlock the mutex at this address, which it does not hold.

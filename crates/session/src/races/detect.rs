@@ -76,7 +76,7 @@ impl Replayer {
     }
 
     /// Repeats the detection pass with less speculation until no line is undecided.
-    fn detect_until_decided(
+    pub(super) fn detect_until_decided(
         &mut self,
         segments: bool,
         folder: &Scratch,
@@ -145,6 +145,9 @@ fn describe_unobserved(what: u64, which: u64) -> String {
         (word::NATIVE, not_translated::UNCLEAR) => "parts of what formatted input and output accessed".to_owned(),
         (word::NATIVE, not_translated::LEFT) => "calls of the C library that did not return in order".to_owned(),
         (word::NATIVE, not_translated::UNANSWERED) => "what debug information says about atomics".to_owned(),
+        (word::NATIVE, not_translated::OPENMP) => {
+            "what an unknown function of OpenMP's runtime runs and orders".to_owned()
+        }
         (word::NATIVE, which @ not_translated::FUNCTIONS..) => {
             match UNOBSERVED_FUNCTIONS.get((which - not_translated::FUNCTIONS) as usize) {
                 Some(name) => format!("what {}() accesses of its caller's memory", name.to_string_lossy()),
@@ -181,6 +184,7 @@ impl Scratch {
                         lines.variables.insert((line, bytes));
                         lines.waited.insert((line, bytes));
                     }
+                    [word::CHUNKS_CONFLICT, line, bytes] => *lines.of_chunks.entry(line).or_default() |= bytes,
                     [word::MISUSED, line, bytes] => _ = lines.misused.insert((line, bytes)),
                     [word::OPEN, line, bytes] => *lines.last_reads.entry(line).or_default() |= bytes,
                     [word::MISSPECULATED, line, _] => _ = undecided.insert(line),

@@ -97,6 +97,11 @@ impl Replayer {
                     is_new |= (class == Class::Relaxed || lacking.is_some()) && lines.relaxed.insert(instruction);
                 }
             }
+            // The atomics that this pass has found may order any of its races.
+            if is_new && matches!(last.ending, Ending::Interrupted(_)) {
+                let races = found.races.iter_mut().chain(found.images.iter_mut().flat_map(|image| &mut image.races));
+                races.for_each(|race| race.certainty = Certainty::PossibleAtomic);
+            }
             if !is_new || !reached_end(&last.ending) {
                 return Ok(Settled { found, last, report, weakened });
             }

@@ -73,7 +73,12 @@ impl Scratch {
     /// Writes the watch list for the next pass: the `lines` to watch and the instructions whose hits are to be
     /// `counted`.
     pub(crate) fn watch_and_count(&self, lines: &WatchedLines, counted: &[u64]) -> io::Result<()> {
-        let racing = lines.racing.iter().chain(&lines.last_reads).map(|(&line, &bytes)| [word::RACING, line, bytes]);
+        let racing = lines
+            .racing
+            .iter()
+            .chain(&lines.last_reads)
+            .chain(&lines.of_chunks)
+            .map(|(&line, &bytes)| [word::RACING, line, bytes]);
         let variables = lines.variables.iter().map(|&(line, bytes)| [word::VARIABLE, line, bytes]);
         let meant = lines.atomic_instructions.iter().map(|&instruction| [word::DECLARED_ATOMIC, instruction, 0]);
         let counted = counted.iter().map(|&instruction| [word::COUNTED, instruction, 0]);
@@ -81,7 +86,8 @@ impl Scratch {
         let misused = lines.misused.iter().map(|&(line, bytes)| [word::MISUSED, line, bytes]);
         let relaxed = lines.relaxed.iter().map(|&instruction| [word::RELAXED, instruction, 0]);
         let follows = lines.follows_atomics.then_some([word::FOLLOW_ATOMICS, lines.unsourced_orders.into(), 0]);
-        let bytes = racing.chain(variables).chain(waited).chain(misused);
+        let of_chunks = lines.of_chunks.iter().map(|(&line, &bytes)| [word::CHUNKS_CONFLICT, line, bytes]);
+        let bytes = racing.chain(of_chunks).chain(variables).chain(waited).chain(misused);
         let words = bytes.chain(meant).chain(relaxed).chain(counted).chain(follows).flatten();
         let bytes: Vec<u8> = words.flat_map(u64::to_le_bytes).collect();
         fs::write(self.0.join(WATCH), bytes)

@@ -270,7 +270,7 @@ impl Run<'_> {
 
     fn poll_ending(&self, watch: &mut Watchdog) -> Option<Ending> {
         if self.replayer.is_out_of_time() {
-            return Some(Ending::Interrupted(Signal::ALARM.as_raw()));
+            return Some(Ending::Interrupted(super::OUT_OF_TIME));
         }
         self.poll_nonfatal();
         if let Some(ControlFlow::Break(ending)) = self.peers.map(|peers| peers.look(self)) {

@@ -1,10 +1,11 @@
 //! The instrumentation of a replay: the translator, the race detector, the serial scheduler and the event log.
 
-use super::{ReplayError, Replayer};
+use super::{Ending, OUT_OF_TIME, ReplayError, Replayer};
 use crate::store::event_log::EventLogs;
 use relive_trace::control::flag;
+use relive_trace::races::HAS_RACES;
 use std::path::PathBuf;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 /// The instrumentation of a replay.
 #[derive(Clone, Debug, Default)]
@@ -58,8 +59,25 @@ impl Replayer {
         Self { deadline: Some(deadline), ..self }
     }
 
+    /// Limits a race analysis to `time`.
+    #[must_use]
+    pub fn within(self, time: Duration) -> Self {
+        let now = Instant::now();
+        Self { deadline: now.checked_add(time), half_time: now.checked_add(time / 2), ..self }
+    }
+
+    /// Whether an analysis may start another replay after one that ended so.
+    pub(crate) fn goes_on_after(&self, ending: &Ending) -> bool {
+        match ending {
+            Ending::Interrupted(signal) => *signal == OUT_OF_TIME && !has_passed(self.deadline),
+            _ => true,
+        }
+    }
+
     pub(super) fn is_out_of_time(&self) -> bool {
-        self.deadline.is_some_and(|deadline| Instant::now() >= deadline)
+        let folder = self.instrument.races.as_ref().filter(|_| self.instrument.flags & flag::RACES != 0);
+        has_passed(self.deadline)
+            || has_passed(self.half_time) && folder.is_some_and(|folder| folder.join(HAS_RACES).exists())
     }
 
     /// Makes the replay discard the program's standard error.
@@ -73,4 +91,8 @@ impl Replayer {
     pub fn log_events(&mut self, logs: &EventLogs) {
         self.instrument.event_log = Some(logs.log(self.recording.manifest.mpi.as_ref().map_or(0, |rank| rank.rank)));
     }
+}
+
+fn has_passed(time: Option<Instant>) -> bool {
+    time.is_some_and(|time| Instant::now() >= time)
 }
