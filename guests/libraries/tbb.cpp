@@ -11,9 +11,9 @@ static long counters[2];
 static std::atomic<int> started;
 
 static void count_in(int which) {
+    counters[which]++;  // planted
     started++;
     while (started < 2) std::this_thread::yield();
-    counters[which]++;  // planted
 }
 
 int main(int count, char **) {

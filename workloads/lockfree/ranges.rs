@@ -16,7 +16,8 @@ fn option(name: &str) -> usize {
 fn take(range: &AtomicU64, share: fn(u64) -> u64) -> Option<(u64, u64)> {
     let start = |word: u64| word & 0xFFFF_FFFF;
     let length = |word: u64| (word >> 32) - start(word);
-    let old = range.fetch_update(AcqRel, Acquire, |word| (length(word) > 0).then(|| word + share(length(word)))).ok()?;
+    let old =
+        range.fetch_update(AcqRel, Acquire, |word| (length(word) > 0).then(|| word + share(length(word)))).ok()?;
     Some((start(old), start(old) + share(length(old))))
 }
 

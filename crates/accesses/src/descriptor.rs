@@ -48,13 +48,11 @@ pub(crate) enum Class {
     Abandoned,
     /// Not an access: the thread has reached an instruction that the sink has hooked.
     Hook,
-    /// An access that may synchronise, described by the slot `KEY`.
-    Atomic,
     /// Unknown. `element` and `lanes` hold the low and high byte of the mnemonic's number.
     Unknown,
 }
 
-const CLASSES: [Class; 17] = [
+const CLASSES: [Class; 16] = [
     Class::Plain,
     Class::Span,
     Class::Keyed,
@@ -70,7 +68,6 @@ const CLASSES: [Class; 17] = [
     Class::Returned,
     Class::Abandoned,
     Class::Hook,
-    Class::Atomic,
     Class::Unknown,
 ];
 

@@ -37,7 +37,6 @@ pub(crate) fn clean_call<S: Sink>(accesses: &Accesses<'_, S>, clean_call: &mut C
         Class::Translate => found.touch(accesses, clean_call, found.context.general[0] & 0xFF, 1),
         Class::Returned => calls::returned(accesses, clean_call),
         Class::Abandoned => calls::abandoned(accesses, clean_call),
-        Class::Atomic => accesses.sink.atomic(&AtomicAccess::of_key(key, address)),
         Class::Hook => accesses.sink.hook(&found.context),
         Class::Unknown => accesses.tables.count_unknown(u16::from_le_bytes([what.element, what.lanes])),
     }

@@ -1,5 +1,6 @@
 //! Decides which code is inserted before each instruction, and prepares each thread's memory for it.
 
+use crate::atomics::AtomicAccess;
 use crate::check::{self, CheckOptions, CheckedBytes};
 use crate::classify::{self, MemoryOperand, memory_operands};
 use crate::descriptor::{Class, Descriptor, Kind};
@@ -188,6 +189,10 @@ impl<S: Sink> Tool for Accesses<'_, S> {
         for (n, element) in [2, 4, 8].into_iter().enumerate() {
             memory.set_word(word::ELEMENTS + n, u64::MAX / ones(element));
         }
+    }
+
+    fn quick_call(&self, memory: &ToolMemory<'_>) {
+        self.sink.atomic(&AtomicAccess::of_key(memory.word(word::KEY), memory.word(word::ADDRESS)));
     }
 
     fn clean_call(&self, call: &mut CleanCall<'_>) {

@@ -82,9 +82,7 @@ pub(crate) fn write(w: &mut RoutineWriter<'_, '_>, how: CheckOptions) {
     for (routine, mask) in [(Routine::IndexMask, INDEX_MASK), (Routine::ByteMask, BYTE_MASK)] {
         assert_eq!(w.word(mask), routine.number(), "routines are written in the order of their numbers");
     }
-    assert_eq!(w.begin(1), Routine::Atomic.number(), "routines are written in the order of their numbers");
-    w.code().constant(ADDRESS, Descriptor::new(Class::Atomic, Kind::Read, 0).pack());
-    w.code().store(tool(word::WHAT), ADDRESS);
+    assert_eq!(w.begin(0), Routine::Atomic.number(), "routines are written in the order of their numbers");
     w.leave_saving_sse();
 }
 
@@ -282,22 +280,23 @@ fn locked(w: &mut RoutineWriter<'_, '_>) {
     leave(w, [Some(special), Some(full)], Descriptor::new(Class::Keyed, Kind::Locked, 1));
 }
 
-/// Emits the routine for the return of a tracked call. It makes a clean call, which is a light one unless exact mode
-/// needs the registers or the result is in a vector register.
+/// Emits the routine for the return of a tracked call. It makes a clean call, which is a light one unless the
+/// result is in a vector register.
 fn returned(w: &mut RoutineWriter<'_, '_>, how: CheckOptions) {
     let number = w.begin(1);
     debug_assert_eq!(number, Routine::Returned.number());
     let what = Descriptor::new(Class::Returned, Kind::Read, 0);
-    if how.exact {
-        return leave(w, [], what);
-    }
     let code = w.code();
     // The highest byte of the slot's lower half.
     code.test(Operand::area(relive_dbi::tool_offset(word::FUNCTION) as usize + 3), (FLOATING >> 24) as u8);
     let floating = code.jump_if(Condition::NotEqual);
     code.constant(ADDRESS, what.pack());
     code.store(tool(word::WHAT), ADDRESS);
-    w.leave_light();
+    if how.exact {
+        w.leave_without_vectors();
+    } else {
+        w.leave_light();
+    }
     leave(w, [Some(floating)], what);
 }
 

@@ -11,7 +11,7 @@
 
 pub(crate) mod kernel_boundary;
 
-use crate::routine::{CLEAN_CALL_LIGHT, CLEAN_CALL_SSE};
+use crate::routine::{CLEAN_CALL_GENERAL, CLEAN_CALL_LIGHT, CLEAN_CALL_SSE};
 use crate::spill_area::{Area, BLOCKED, CONTEXT, EXIT, LEAVE, MASK, SERVE, STACK, TARGET, VECTOR_MASK, VECTORS};
 use core::arch::{asm, global_asm};
 use relive_sys::linux::constants::ARCH_SET_GS;
@@ -60,6 +60,8 @@ global_asm!(
     "je 4f",
     "cmp dword ptr gs:[{exit}], {sse}",
     "je 7f",
+    "cmp dword ptr gs:[{exit}], {general}",
+    "je 4f",
     "mov eax, gs:[{mask}]",
     "xor edx, edx",
     "test eax, {optimized}",
@@ -218,6 +220,7 @@ global_asm!(
     serve = const SERVE,
     exit = const EXIT,
     plainly = const CLEAN_CALL_LIGHT as i32,
+    general = const CLEAN_CALL_GENERAL as i32,
     sse = const CLEAN_CALL_SSE as i32,
     target = const TARGET,
     blocked = const BLOCKED,

@@ -14,7 +14,7 @@ use crate::layout::Rights;
 use crate::memory::{RemoteToolMemory, ToolMemory};
 use crate::process::{Process, SYSCALL_BYTES};
 use crate::register::GprSet;
-use crate::routine::{CLEAN_CALL, CLEAN_CALL_LIGHT, CLEAN_CALL_SSE};
+use crate::routine::{CLEAN_CALL, CLEAN_CALL_GENERAL, CLEAN_CALL_LIGHT, CLEAN_CALL_SSE};
 use crate::schedule::Scheduler;
 use crate::spill_area::{AREA_BYTES, Area, Context};
 use crate::stubs::INDIRECT;
@@ -301,6 +301,11 @@ impl<H: Host, T: Tool> Engine<H, T> {
 
     /// The dispatcher: handles the exit that is recorded in the thread's spill area.
     fn serve(&self, area: &mut Area) {
+        if area.exit == CLEAN_CALL_SSE {
+            area.target = area.back;
+            // SAFETY: the area belongs to the calling thread.
+            return self.tool.quick_call(&unsafe { ToolMemory::new(NonNull::from(area).cast(), self.tool.reserve()) });
+        }
         if area.exit == INDIRECT {
             let ip = area.target;
             return self.arrive(area, ip, Some(INDIRECT), true);
@@ -311,12 +316,12 @@ impl<H: Host, T: Tool> Engine<H, T> {
             area.target = self.report_syscall(area, false);
             return;
         }
-        if matches!(area.exit, CLEAN_CALL_LIGHT | CLEAN_CALL_SSE) {
+        if area.exit == CLEAN_CALL_LIGHT {
             area.target = area.back;
             let context = Context { ip: area.back, ..area.context };
             return self.clean_call(area, context);
         }
-        if area.exit == CLEAN_CALL {
+        if matches!(area.exit, CLEAN_CALL | CLEAN_CALL_GENERAL) {
             let mut context = Context { ip: area.back, ..area.context };
             let found = self.cache.lock().restore(&mut context, area);
             assert!(found.is_some(), "a tool routine's return address must be in a block");

@@ -16,6 +16,8 @@ pub(crate) const CLEAN_CALL: u32 = u32::MAX - 1;
 pub(crate) const CLEAN_CALL_LIGHT: u32 = u32::MAX - 2;
 /// The exit number of a light clean call that saves xmm0 to xmm15.
 pub(crate) const CLEAN_CALL_SSE: u32 = u32::MAX - 4;
+/// The exit number of a light clean call that recovers the general-purpose registers.
+pub(crate) const CLEAN_CALL_GENERAL: u32 = u32::MAX - 5;
 /// The registers that a routine can save for its own use, in this order.
 const REGISTERS: [Gpr; ROUTINE_REGISTERS_MAX] = [Gpr::RAX, Gpr::RCX, Gpr::RDX, Gpr::RSI, Gpr::RDI, Gpr::R8];
 
@@ -126,24 +128,30 @@ impl<'w, 'a> RoutineWriter<'w, 'a> {
 
     /// Emits a clean call to [`Tool::clean_call`](crate::Tool::clean_call), followed by the return to the block.
     pub fn leave(&mut self) {
-        self.restore_registers();
-        self.code.store_immediate(Operand::area(EXIT), CLEAN_CALL);
-        self.code.jump_through(Operand::area(LEAVE));
+        self.leave_by(CLEAN_CALL);
     }
 
     /// Like [`Self::leave`] but five times as fast, for points at which the vector registers are dead, such as a
     /// function's return (System V ABI, 3.2.1). The tool sees the raw registers, some of which the block may have
     /// spilled, and an `ip` in the cache.
     pub fn leave_light(&mut self) {
-        self.restore_registers();
-        self.code.store_immediate(Operand::area(EXIT), CLEAN_CALL_LIGHT);
-        self.code.jump_through(Operand::area(LEAVE));
+        self.leave_by(CLEAN_CALL_LIGHT);
     }
 
-    /// Like [`Self::leave_light`], for any point. The tool must not use vector instructions beyond SSE, as libc does.
+    /// Emits a call of [`Tool::quick_call`](crate::Tool::quick_call) at any point.
+    /// The tool must not use vector instructions beyond SSE, as libc does.
     pub fn leave_saving_sse(&mut self) {
+        self.leave_by(CLEAN_CALL_SSE);
+    }
+
+    /// Like [`Self::leave`], for points at which the vector registers are dead.
+    pub fn leave_without_vectors(&mut self) {
+        self.leave_by(CLEAN_CALL_GENERAL);
+    }
+
+    fn leave_by(&mut self, exit: u32) {
         self.restore_registers();
-        self.code.store_immediate(Operand::area(EXIT), CLEAN_CALL_SSE);
+        self.code.store_immediate(Operand::area(EXIT), exit);
         self.code.jump_through(Operand::area(LEAVE));
     }
 

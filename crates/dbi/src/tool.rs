@@ -62,6 +62,11 @@ pub trait Tool: Sync {
     fn clean_call(&self, call: &mut CleanCall<'_>) {
         let _ = call;
     }
+
+    /// Like [`Self::clean_call`], for [`RoutineWriter::leave_saving_sse`]. The thread's registers are unknown.
+    fn quick_call(&self, memory: &ToolMemory<'_>) {
+        let _ = memory;
+    }
 }
 
 /// A tool that inserts nothing.

@@ -6,12 +6,12 @@
 mod moves;
 
 use crate::Options;
-use crate::code::CodeFile;
+use crate::code::{CodeFile, is_locked};
 use crate::frames::plain;
 use crate::names::{Frame, Language, SourceUnit, Symbols, base_name, current_path, is_atomic_operation};
 use crate::raw::{RawModule, RawReport};
 use crate::sources::{Binary, Moves, Unusable, is_library};
-use iced_x86::{Instruction, InstructionInfoFactory, Mnemonic, OpAccess, OpKind};
+use iced_x86::{Instruction, InstructionInfoFactory, OpAccess, OpKind};
 use std::cell::{OnceCell, RefCell};
 use std::collections::HashMap;
 
@@ -78,7 +78,7 @@ enum Shape {
 
 fn shape(instruction: &Instruction) -> Shape {
     let Some(operand) = instruction.op_kinds().position(|kind| kind == OpKind::Memory) else { return Shape::Other };
-    if instruction.has_lock_prefix() || instruction.mnemonic() == Mnemonic::Xchg {
+    if is_locked(instruction) {
         return Shape::Locked;
     }
     if !matches!(instruction.memory_size().size(), 1 | 2 | 4 | 8) {
@@ -179,7 +179,7 @@ impl<'a> Classifier<'a> {
         let Some(unit) = self.symbols.unit(address).filter(|_| frames[own].line.is_some()) else {
             let is_open = self.options.uses_atomics
                 && matches!(shape, Shape::Load | Shape::Store)
-                && self.symbols.is_stripped(address);
+                && self.symbols.is_stripped_with_atomics(address);
             let stripped = frames[own].module.clone().filter(|_| is_open).map(Unusable::Stripped);
             return Class::Undecided { is_atomic, reason: stripped.map_or(Reason::NoLines, Reason::Source) };
         };

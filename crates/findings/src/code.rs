@@ -3,8 +3,8 @@
 //! A read costs one system call, however large the segment is.
 
 use crate::names::elf;
-use iced_x86::{Decoder, DecoderOptions, Instruction};
-use object::{Object, ObjectSegment};
+use iced_x86::{Decoder, DecoderOptions, Instruction, Mnemonic, OpKind};
+use object::{Object, ObjectSection, ObjectSegment};
 use std::fs::File;
 use std::ops::Range;
 use std::os::unix::fs::FileExt;
@@ -12,6 +12,21 @@ use std::path::Path;
 
 /// The maximum length of an x86 instruction.
 pub const INSTRUCTION_BYTES_MAX: usize = 15;
+
+/// Whether the instruction is an atomic read-modify-write.
+pub(crate) fn is_locked(instruction: &Instruction) -> bool {
+    let has_memory = || instruction.op_kinds().any(|kind| kind == OpKind::Memory);
+    instruction.has_lock_prefix() || instruction.mnemonic() == Mnemonic::Xchg && has_memory()
+}
+
+/// Whether the code of the file at `path` has such an instruction.
+pub(crate) fn has_locked_instruction(path: &Path) -> bool {
+    let found = elf::with_elf(path, |file| {
+        let code = file.section_by_name(".text").and_then(|section| section.data().ok()).unwrap_or_default();
+        Decoder::new(64, code, DecoderOptions::NONE).iter().any(|instruction| is_locked(&instruction))
+    });
+    found == Some(true)
+}
 
 /// An open ELF file.
 #[derive(Debug)]

@@ -156,6 +156,7 @@ struct Module {
 struct Parsed {
     image: OnceCell<Result<Image, ImageError>>,
     code: OnceCell<Code>,
+    has_atomics: OnceCell<bool>,
     units: RefCell<BTreeMap<usize, Option<Rc<SourceUnit>>>>,
 }
 
@@ -253,10 +254,12 @@ impl Symbols {
         frames
     }
 
-    /// Whether the module that holds `address` has neither a symbol table nor lines.
-    pub(crate) fn is_stripped(&self, address: u64) -> bool {
-        let image = self.module(address).and_then(|module| self.image(module));
-        image.is_some_and(|image| !image.has_symbols && image.loader.is_none())
+    /// Whether the module that holds `address` has neither a symbol table nor lines, and has locked instructions.
+    pub(crate) fn is_stripped_with_atomics(&self, address: u64) -> bool {
+        let Some(module) = self.module(address) else { return false };
+        let scan = || crate::code::has_locked_instruction(current_path(&module.raw.file, &self.relocated));
+        self.image(module).is_some_and(|image| !image.has_symbols && image.loader.is_none())
+            && *module.parsed.has_atomics.get_or_init(scan)
     }
 
     /// The rows of the line table for the code in `range`, with their positions; `None` if its module has no such table.

@@ -112,6 +112,7 @@ impl<'m> VariableMap<'m> {
 #[cfg(test)]
 mod tests {
     use super::{AtomicU8, VariableMap};
+    use alloc::vec::Vec;
 
     #[test]
     fn an_access_uses_each_variable_that_it_overlaps() {

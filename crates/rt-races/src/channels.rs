@@ -60,7 +60,7 @@ impl Channels {
         match target {
             IoTarget::Unknown => Channel::Unknown,
             IoTarget::Names => Channel::Files,
-            IoTarget::Descriptor(descriptor) => self.descriptors.channel(descriptor),
+            IoTarget::Descriptor(descriptor) | IoTarget::Stream(descriptor) => self.descriptors.channel(descriptor),
         }
     }
 

@@ -17,6 +17,8 @@ const LINE_BYTES: u64 = 64;
 pub(crate) enum Content {
     /// The value is not available.
     Unknown,
+    /// The access stands for the use of a synchronisation object, and has no value.
+    Object,
     /// The value is in memory.
     Memory,
     /// The value follows from the operands of the instruction, whose access starts at the given address.
@@ -27,7 +29,7 @@ impl Content {
     /// Copies the accessed bytes from `address` on into `into`. Returns false if they are unknown.
     pub(super) fn at(&self, address: u64, into: &mut [u8]) -> bool {
         match self {
-            Self::Unknown => false,
+            Self::Unknown | Self::Object => false,
             Self::Memory => read_own_memory(address, into) == into.len(),
             Self::Stored(start, stored) => stored.at(address.wrapping_sub(*start), into),
         }
@@ -39,6 +41,8 @@ impl Content {
 pub(super) struct SavedValue {
     /// The whole value, if the access has at most eight bytes.
     pub(super) value: Option<u64>,
+    /// See [`Content::Object`].
+    pub(super) is_object: bool,
     /// For a larger access, the watched lines with the accessed bytes filled in.
     lines: Vec<(u64, [u8; LINE_BYTES as usize])>,
 }
@@ -46,13 +50,13 @@ pub(super) struct SavedValue {
 impl SavedValue {
     pub(super) fn of(content: &Content, range: &Range<u64>, detail: &AccessTracker) -> Self {
         let bytes = (range.end - range.start) as usize;
-        if matches!(content, Content::Unknown) {
-            return Self::default();
+        if matches!(content, Content::Unknown | Content::Object) {
+            return Self { is_object: matches!(content, Content::Object), ..Self::default() };
         }
         if bytes <= 8 {
             let mut word = [0; 8];
             let known = content.at(range.start, &mut word[..bytes]);
-            return Self { value: known.then(|| u64::from_le_bytes(word)), lines: Vec::new() };
+            return Self { value: known.then(|| u64::from_le_bytes(word)), ..Self::default() };
         }
         let mut lines = Vec::new();
         for line in detail.watched_lines(range).take(LINES_MAX) {
@@ -63,7 +67,7 @@ impl SavedValue {
                 lines.push((line, there));
             }
         }
-        Self { value: None, lines }
+        Self { lines, ..Self::default() }
     }
 
     /// The saved contents of the first contiguous run of racing bytes in a line.

@@ -213,6 +213,7 @@ impl Detector {
                 }
             }
             DetectorEvent::DescriptorsShared => self.channels.lock().share(),
+            DetectorEvent::UsesObject(byte) => self.runtime_access(me, false, byte, super::Content::Object),
             DetectorEvent::Forked => self.fork(me),
             DetectorEvent::Reset(range) => self.remapped(me, range),
             DetectorEvent::Allocated { block, asked } => self.allocated(me, block, *asked),

@@ -56,6 +56,9 @@ const REPEATED_SKIP: u32 = 500;
 /// After this many consecutive duplicate accesses, accesses to the same bytes are ignored until the thread's next
 /// event. A race of another instruction in that time, which would be one more pair on the same bytes, is missed.
 const REPEATED_MAX: u32 = 1000;
+/// After this many accesses in a pass that follows atomics, only the first read and the first write of each byte in a
+/// segment are checked. Each racing byte is still found, but not each pair of instructions.
+const DETAILED_ACCESSES_MAX: u64 = 500_000;
 /// Once this many records exist, accesses with the same instruction, call path and segment share one record.
 const SEPARATE_RECORDS_MAX: usize = 1 << 14;
 
@@ -78,6 +81,7 @@ pub(super) struct IdentifyPass {
     frontier: Frontier,
     records: BTreeMap<u32, Record>,
     next: u32,
+    accesses: u64,
     stacks: Stacks,
     report_limit: ReportLimit,
     /// The mapped code files as of the last reported race.
@@ -168,6 +172,7 @@ impl IdentifyPass {
             frontier: Frontier::new(),
             records: BTreeMap::new(),
             next: 0,
+            accesses: 0,
             stacks: Stacks::new(collector.is_learn_only()),
             report_limit: ReportLimit::default(),
             modules: Vec::new(),
@@ -313,6 +318,7 @@ impl IdentifyPass {
     /// Handles an access before it executes. Unless it `is_checked`, the access can only synchronise.
     pub(super) fn access(&mut self, me: u32, clocks: &Clocks, access: &Access, is_checked: bool) -> Later {
         self.progress.set_accessed(me, true);
+        self.accesses += 1;
         self.adopt_variables(access);
         // An update's own load must not order it after the atomic operations whose results it overwrites.
         let update = self.as_update(me, access);
@@ -332,6 +338,7 @@ impl IdentifyPass {
         if self.variables.overlapping(access.range.clone()).next().is_none() {
             return match self.threads.get(&me).map_or(0, |info| info.repeated) {
                 REPEATED_MAX.. => Later::Pass,
+                _ if is_checked && self.accesses > DETAILED_ACCESSES_MAX && atomics::get().is_some() => Later::Pass,
                 REPEATED_SKIP.. => Later::Skip,
                 _ if is_checked && is_hot(access.ip) => Later::Skip,
                 _ => Later::Report,
@@ -346,15 +353,13 @@ impl IdentifyPass {
             let freed = self.here(me);
             self.blocks.at(range.start).expect("the block was just found").freed = Some(freed);
         }
-        self.by_runtime(me, clock, Touch::Free, range);
+        self.by_runtime(me, clock, Touch::Free, range, Content::Unknown);
     }
 
     /// Handles an access that the runtime makes for the program. It is attributed to the program's call instruction.
-    pub(super) fn by_runtime(&mut self, me: u32, clock: &Clock, touch: Touch, range: Range<u64>) {
+    pub(super) fn by_runtime(&mut self, me: u32, clock: &Clock, touch: Touch, range: Range<u64>, content: Content) {
         if self.detail.watches(&range) {
             let (general, ip) = access_tool::registers();
-            // A system call's results are already in memory.
-            let content = if touch == Touch::Free { Content::Unknown } else { Content::Memory };
             self.check_and_save(me, clock, &Access { touch, range, general, ip, content });
         }
     }

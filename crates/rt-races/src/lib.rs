@@ -95,6 +95,8 @@ enum DetectorEvent<'a> {
     Forget(Range<u64>),
     /// The thread is about to misuse the mutex at this address.
     Misuse(relive_race::Kind, u64),
+    /// The thread uses the synchronisation object with this first byte.
+    UsesObject(Range<u64>),
     /// The thread has to wait, at least briefly.
     Pauses,
     /// The thread is about to wait, perhaps forever.

@@ -62,6 +62,14 @@ pub const PYTHON: Need = Need { name: "/usr/bin/python3", probe: Probe::Program,
 /// clang and its OpenMP runtime.
 pub const CLANG: Need =
     probed("clang with OpenMP", "test -f \"$(clang -print-file-name=include/omp.h)\"", Install("clang and libomp-dev"));
+/// jemalloc and tcmalloc.
+pub const ALLOCATORS: Need = probed(
+    "jemalloc and tcmalloc",
+    "gcc -shared -x c /dev/null -l:libjemalloc.so.2 -l:libtcmalloc_minimal.so.4 -o /dev/null",
+    Install("libjemalloc2 and libtcmalloc-minimal4"),
+);
+/// oneTBB.
+pub const TBB: Need = probed("oneTBB", "gcc -shared -x c /dev/null -ltbb -o /dev/null", Install("libtbb-dev"));
 /// The names of network services.
 pub const SERVICES: Need = probed("/etc/services", "getent services http", Install("netbase"));
 /// The annotations of Helgrind.

@@ -157,7 +157,7 @@ trampoline!(
 fn notify(condition: Object, kind: Kind, pc: usize) {
     gate::event(kind, pc, || cell(condition), || operation(condition, kind, Wait::Forever, pc).completed());
     // A waiter may wake spuriously and free the condition variable, so the call's own edge does not protect that.
-    Action::Reads(condition.addr(), 1).report();
+    Action::UsesObject(condition.addr()).report();
 }
 
 front!(

@@ -27,7 +27,7 @@ usage: cargo xtask bench [--quick] [--small] [--threads 2,4] [--runs N] [--only 
   --timeline    measure only the event log, the exports, the page and the predictions of critical-path
   --races       compare only the race detector's overhead and findings with other tools:
                 2 threads unless --threads says otherwise; cargo xtask setup --bench installs them
-  --racy        compare only the race detector with ThreadSanitizer on programs that have races: 6 runs
+  --racy        compare only the race detector with ThreadSanitizer on race-free, racy and lock-free programs: 6 runs
   --segments    count only what a segment-based race detector would store and compare:
                 small sizes, once each, written to bench/
 

@@ -2,6 +2,7 @@
 
 use crate::run::{self, Outcome};
 use crate::setup::pypi;
+use std::process::Command;
 
 /// The Python file that is part of relive. mypy checks it too.
 const PYTHON_SOURCE: &str = "crates/session/src/debugger/server/hide_runtime.py";
@@ -17,6 +18,10 @@ pub(super) fn rust() -> Outcome {
     // `std` feature that the rest of the workspace enables, or with a profile that unwinds.
     let runtimes = ["clippy", "--quiet", "--profile=runtime", "--package=relive-preload", "--package=relive-library"];
     run::step(run::cargo(&runtimes).args(["--", "-D", "warnings"]))?;
+    for source in ["workloads/lockfree/channels.rs", "workloads/lockfree/ranges.rs"] {
+        let flags = ["--edition=2024", "--emit=metadata", "--out-dir=target/lockfree", "-Dwarnings", source];
+        run::step(Command::new("clippy-driver").args(flags).current_dir(run::root()))?;
+    }
     let field = ["clippy", "--quiet", "--locked", "--tests", "--manifest-path=workloads/field/rust/Cargo.toml"];
     run::step(run::cargo(&field).args(["--target-dir=target", "--", "-D", "warnings"]))
 }

@@ -73,6 +73,15 @@ fn work_that_rayon_steals_is_stolen_again() {
 }
 
 #[test(full)]
+fn only_the_planted_race_is_found_in_a_rayon_program() {
+    let (sandbox, program) = (Sandbox::new(), program("rayon_race"));
+    let clean = sandbox.relive(["races", "--live", "--", &*program.to_string_lossy()]);
+    assert_eq!(clean.status, Some(0), "{}", clean.stdout);
+    let racy = sandbox.relive(["races", "--live", "--", &*program.to_string_lossy(), "racy"]);
+    assert!(racy.status == Some(66) && racy.stdout.contains("COUNTERS"), "{}", racy.stdout);
+}
+
+#[test(full)]
 fn tasks_of_tokio_run_where_and_when_they_ran() {
     check("with_tokio");
 }

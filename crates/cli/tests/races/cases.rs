@@ -26,12 +26,20 @@ pub(crate) fn tests() -> Vec<Test> {
             } else {
                 Tier::Long
             };
-            tests.push(Test::new(format!("cases::{name}"), tier, move || {
-                if let Some(feature) = case.lacking_feature() {
-                    skip(&format!("needs a processor with {feature}"));
+            // The detector works differently on a serial trace, which few of these programs get by themselves.
+            for (module, tier, flags) in [("cases", tier, &[][..]), ("serial_cases", Tier::Long, &["--level=serial"])] {
+                // The serial level refuses code that cannot be translated.
+                if !flags.is_empty() && case.guest == "untranslated.c" {
+                    continue;
                 }
-                known(&name, judge::check(case, run))
-            }));
+                let name = name.clone();
+                tests.push(Test::new(format!("{module}::{name}"), tier, move || {
+                    if let Some(feature) = case.lacking_feature() {
+                        skip(&format!("needs a processor with {feature}"));
+                    }
+                    known(&name, judge::check(case, run, flags))
+                }));
+            }
         }
     }
     tests

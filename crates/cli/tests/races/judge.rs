@@ -11,10 +11,10 @@ use std::fmt::Write;
 const CLEAN: i32 = 0;
 const RACES: i32 = 66;
 
-/// Records the program of `case` with `arguments`, and checks its race report.
-pub(crate) fn check(case: &Case, arguments: &str) -> Result<(), String> {
+/// Records the program of `case` with `arguments` and these `flags` of `record`, and checks its race report.
+pub(crate) fn check(case: &Case, arguments: &str, flags: &'static [&'static str]) -> Result<(), String> {
     let program = case.program()?;
-    let settings = Settings { environment: true, ..Settings::default() };
+    let settings = Settings { environment: true, flags, ..Settings::default() };
     let words: Vec<&str> = arguments.split(' ').collect();
     let recording = program.record(&words, &settings);
     if recording.ended.status != Some(case.status) {

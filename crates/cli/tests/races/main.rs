@@ -8,6 +8,7 @@ mod cases;
 mod command;
 mod heap;
 mod judge;
+mod libraries;
 mod oracle;
 mod random;
 mod random_program;
@@ -17,6 +18,7 @@ mod report;
 mod segments;
 mod sources;
 mod speculation;
+mod stopping;
 mod table;
 
 /// The binary under test.

@@ -107,6 +107,7 @@ fn a_race_that_no_source_could_explain_stands() {
     let text = ended.text();
     assert!(text.starts_with("1 data race") && text.contains("; 2 possible"), "{text}");
     assert!(text.lines().any(|line| line.starts_with("#1 ") && line.contains("scrap")), "{text}");
+    assert!(text.contains("  certain: "), "{text}");
     ended.expect_code(66);
 }
 

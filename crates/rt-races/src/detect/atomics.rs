@@ -42,7 +42,9 @@ impl Detector {
         if !access.is_declared && !atomics.variables.overlaps(&range) {
             return self.log(access, access.kind);
         }
-        atomics::acquire_pending(me, &self.clocks);
+        if self.pass == Pass::Identify {
+            atomics::acquire_pending(me, &self.clocks);
+        }
         self.depend_on_thread(me);
         let meaning = atomics.meaning(access.ip, &range);
         match access.kind {
@@ -97,10 +99,7 @@ impl Detector {
             signal_progress();
             return access_tool::end_skipping();
         }
-        if self.has_news(atomics, me, access) {
-            self.submit(me);
-            atomics.variables.each(&bytes_of(access), |variable| self.clocks.acquire_in_place(me, variable.start));
-        }
+        atomics.variables.each(&bytes_of(access), |variable| self.ended(self.clocks.acquire(me, variable.start)));
         if thread.serial.is_on() { self.log(access, Kind::Read) } else { self.log_read(atomics, thread, access) }
     }
 
@@ -141,6 +140,8 @@ impl Detector {
         atomics::acquire_pending(me, &self.clocks);
         if access_tool::touched_lines() > 0 {
             self.submit(me);
+            // The thread may wait for long, and would hold the low-water mark back.
+            self.clocks.publish(me);
         }
     }
 }

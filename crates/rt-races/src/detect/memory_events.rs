@@ -2,7 +2,7 @@
 
 use super::Detector;
 use crate::access_tool;
-use crate::{Pass, atomics, hooks};
+use crate::{Content, Pass, atomics, hooks};
 use core::ops::Range;
 use relive_race::{Line, Touch, split_lines};
 
@@ -77,7 +77,12 @@ impl Detector {
         }
     }
 
+    /// A system call's results are already in memory.
     pub(super) fn syscall_access(&self, me: u32, written: bool, range: &Range<u64>) {
+        self.runtime_access(me, written, range, Content::Memory);
+    }
+
+    pub(super) fn runtime_access(&self, me: u32, written: bool, range: &Range<u64>, content: Content) {
         if self.openmp.is_inside(me) {
             return;
         }
@@ -93,7 +98,7 @@ impl Detector {
             }
             Pass::Identify => {
                 let touch = if written { Touch::Write } else { Touch::Read };
-                self.identify.lock().by_runtime(me, &clock, touch, range.clone());
+                self.identify.lock().by_runtime(me, &clock, touch, range.clone(), content);
             }
         }
     }

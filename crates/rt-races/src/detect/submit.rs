@@ -146,7 +146,7 @@ impl Detector {
     #[inline(always)]
     pub(super) fn check_inline(&self, clock: &Clock) {
         let (Some((history, _)), Some(mut reads)) = (&self.history, self.sticky.of(clock.epoch().thread())) else {
-            return access_tool::with_access_log(|segment| self.take(clock, None, segment));
+            return self.check_without_sticky_reads(clock);
         };
         // With sticky reads enabled, none of the other consumers in `check_lines` needs the lines.
         if access_tool::touched_lines() > PREFETCHED_LINES || reads.is_sampling() || single_threaded::has_one_thread() {
@@ -155,22 +155,42 @@ impl Detector {
             if !reads.open().is_empty() {
                 access_tool::with_access_log(|segment| self.submit_sticky_lines(clock, &mut reads, segment));
             }
-            signal_progress();
-            let report = &mut |race| self.gather(|found| self.report_race(race, found));
-            access_tool::with_access_log(
-                #[inline(always)]
-                |segment| {
-                    segment.take_few(
-                        #[inline(always)]
-                        |line| history.check_one(clock, line, report),
-                    );
-                },
-            );
-            self.gather(|found| access_tool::with_access_log(|segment| self.take_variables(segment, found)));
+            self.check_few(history, clock);
         }
         if history.needs_sticky_update(clock, &reads, access_tool::changes()) {
             access_tool::with_access_log(|segment| update_sticky_lines(history, clock, &mut reads, segment));
         }
+    }
+
+    /// Atomics make many short segments, whose lines go straight to the history if nothing else needs them.
+    #[inline(never)]
+    fn check_without_sticky_reads(&self, clock: &Clock) {
+        let is_plain = crate::atomics::get().is_some()
+            && access_tool::touched_lines() <= PREFETCHED_LINES
+            && !self.openmp.is_used()
+            && !self.openmp.is_inside(clock.epoch().thread())
+            && !is_in_allocator()
+            && !single_threaded::has_one_thread();
+        match &self.history {
+            Some((history, _)) if is_plain => self.check_few(history, clock),
+            _ => access_tool::with_access_log(|segment| self.take(clock, None, segment)),
+        }
+    }
+
+    #[inline(always)]
+    fn check_few(&self, history: &History<'_, ProcessHost>, clock: &Clock) {
+        signal_progress();
+        let report = &mut |race| self.gather(|found| self.report_race(race, found));
+        access_tool::with_access_log(
+            #[inline(always)]
+            |segment| {
+                segment.take_few(
+                    #[inline(always)]
+                    |line| history.check_one(clock, line, report),
+                );
+            },
+        );
+        self.gather(|found| access_tool::with_access_log(|segment| self.take_variables(segment, found)));
     }
 
     /// Drains a log that has filled up in the middle of a segment.

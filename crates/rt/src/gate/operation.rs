@@ -106,6 +106,8 @@ pub enum Action<'a> {
     LocksLoader,
     /// It releases that lock.
     UnlocksLoader,
+    /// It still uses the synchronisation object at this address, after its event.
+    UsesObject(usize),
     /// It calls `pthread_once`.
     CallsOnce,
     /// It is about to unlock the mutex at this address, which it does not hold.

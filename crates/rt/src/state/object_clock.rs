@@ -223,6 +223,8 @@ pub enum IoTarget {
     Names,
     /// Whatever this descriptor refers to.
     Descriptor(u32),
+    /// The same for the descriptor of a stream, whose lock protects it.
+    Stream(u32),
 }
 
 /// The session-wide key of the object for descriptors and files. It is above the keys that are hashed from mapped

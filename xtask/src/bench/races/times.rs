@@ -25,7 +25,7 @@ pub(super) const HELGRIND_NEAR: f64 = 15.0;
 /// A kernel and the arguments for its two problem sizes.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::bench) struct Program {
-    /// The kernel's name. Its source is `workloads/NAME.c`.
+    /// The kernel's name. Its source is `workloads/NAME.c`, or a C++ or Rust file in `workloads/lockfree`.
     pub(in crate::bench) name: &'static str,
     /// Arguments for a third of a second to a second of CPU time.
     pub(super) normal: &'static str,
@@ -43,9 +43,16 @@ impl Program {
     /// Compiles the program into the folder for `build`.
     pub(super) fn build(&self, build: Build, built: &Path) -> Result<(), Box<dyn Error>> {
         fs::create_dir_all(build.folder(built))?;
-        let mut compiler = build.compiler(false).ok_or("no C compiler")?;
-        compiler.args(["-O2", "-g", "-pthread"]).args(self.flags).arg("-o").arg(build.folder(built).join(self.name));
-        Ok(run::step(compiler.arg(run::root().join(format!("workloads/{}.c", self.name))).arg("-lm"))?)
+        let [cpp, rust] =
+            ["cpp", "rs"].map(|ending| run::root().join(format!("workloads/lockfree/{}.{ending}", self.name)));
+        let output = build.folder(built).join(self.name);
+        if rust.exists() {
+            return Ok(run::step(build.rustc().arg("-o").arg(output).arg(rust))?);
+        }
+        let mut compiler = build.compiler(cpp.exists()).ok_or("no compiler")?;
+        let source = if cpp.exists() { cpp } else { run::root().join(format!("workloads/{}.c", self.name)) };
+        compiler.args(["-O2", "-g", "-pthread"]).args(self.flags).arg("-o").arg(output);
+        Ok(run::step(compiler.arg(source).arg("-lm"))?)
     }
 }
 
@@ -137,6 +144,9 @@ pub(super) struct Run {
 pub(super) struct Kernel {
     /// The kernel's name.
     pub(super) name: &'static str,
+    /// Whether it was built with a race.
+    #[serde(skip)]
+    pub(super) races: bool,
     /// See [`Program::target`].
     #[serde(rename = "bar")]
     pub(super) target: Option<f64>,
@@ -184,7 +194,13 @@ pub(super) struct Bench<'a> {
 /// Runs one kernel in each of `modes`, `options.runs` times.
 pub(super) fn measure(bench: Bench<'_>, modes: &[Mode]) -> Kernel {
     let program = bench.program;
-    let mut kernel = Kernel { name: program.name, target: program.target, rounds: Vec::new(), remarks: Vec::new() };
+    let mut kernel = Kernel {
+        name: program.name,
+        races: program.races,
+        target: program.target,
+        rounds: Vec::new(),
+        remarks: Vec::new(),
+    };
     for round in 0..bench.options.runs {
         let mut runs = Vec::new();
         let is_near = kernel.is_near_helgrind();

@@ -110,6 +110,17 @@ impl Build {
         })
     }
 
+    /// The command that compiles an optimised Rust program. Its standard library is never instrumented.
+    pub(super) fn rustc(self) -> Command {
+        let mut command = Command::new("rustc");
+        command.args(["--edition=2024", "-O", "-g"]);
+        if self != Self::Plain {
+            // Sanitizers are unstable, but the stable toolchain has their runtimes.
+            command.env("RUSTC_BOOTSTRAP", "1").args(["-Zsanitizer=thread", "-Cunsafe-allow-abi-mismatch=sanitizer"]);
+        }
+        command
+    }
+
     /// The command of the C or C++ compiler, if it is installed.
     pub(super) fn compiler(self, cpp: bool) -> Option<Command> {
         let names: &[&str] = match (self, cpp) {

@@ -221,12 +221,12 @@ pub const fn locks_file(command: usize) -> bool {
     matches!(command as u32 as usize, F_SETLK | F_SETLKW | F_OFD_SETLK | F_OFD_SETLKW)
 }
 
-/// A release event: the calling thread is about to make a call that may unblock another thread through `descriptor`.
+/// A release event: the calling thread may be about to unblock another thread through the `descriptor` of a stream.
 ///
 /// `pc` is the return address into the program.
 #[inline]
 pub fn release(descriptor: usize, pc: usize) {
-    IoSync::RELEASES.on_descriptor(descriptor).before(pc);
+    IoSync { target: IoTarget::Stream(descriptor as u32), ..IoSync::RELEASES }.before(pc);
 }
 
 /// An acquire event: the calling thread has made a call that may have waited for another thread's call.
@@ -253,7 +253,7 @@ fn in_order_of(channel: Channel, direction: SyncDirection, pc: usize) {
             ordered_lock::event_of(Kind::Deliver, &clocks_of_signals(), None, pc);
         }
         // No thread of the program reads what is written to the session's standard output or error.
-        (_, SyncDirection::ReleaseTo(IoTarget::Descriptor(descriptor)))
+        (_, SyncDirection::ReleaseTo(IoTarget::Descriptor(descriptor) | IoTarget::Stream(descriptor)))
             if are_accesses_wanted() && fd_table::echo_target(descriptor as usize).is_some() =>
         {
             ordered_lock::event(clock_of_files(), SyncDirection::Outward, pc);

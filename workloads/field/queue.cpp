@@ -1,0 +1,28 @@
+// Producers and consumers pass strings through moodycamel's lock-free queue.
+#include <atomic>
+#include <concurrentqueue/concurrentqueue.h>
+#include <cstdio>
+#include <string>
+#include <thread>
+#include <vector>
+
+int main() {
+    constexpr int ITEMS = 100000;
+    moodycamel::ConcurrentQueue<std::string> queue;
+    std::atomic<size_t> total{0};
+    std::vector<std::thread> threads;
+    for (int pair = 0; pair < 2; pair++) {
+        threads.emplace_back([&] {
+            for (int item = 0; item < ITEMS; item++) queue.enqueue(std::string(item % 50, 'x'));
+        });
+        threads.emplace_back([&] {
+            std::string text;
+            for (int item = 0; item < ITEMS; item++) {
+                while (!queue.try_dequeue(text)) std::this_thread::yield();
+                total.fetch_add(text.size(), std::memory_order_relaxed);
+            }
+        });
+    }
+    for (auto &thread : threads) thread.join();
+    std::printf("%zu\n", total.load());
+}
