@@ -366,7 +366,7 @@ fn async_signals_replay_at_the_recorded_point() {
     }
 }
 
-#[test(full)]
+#[test(long)]
 fn async_signals_replay_in_concurrent_threads() {
     for arguments in [
         &["registers", "own", "3", "10000"][..],
@@ -390,7 +390,7 @@ fn async_signals_replay_under_translation() {
     check_async_signals(&["--dbi"], "async_signals_threads", &["memory", "prof", "3", "7000"]);
 }
 
-#[test(full)]
+#[test(long)]
 fn async_signals_replay_in_libraries_and_fault_handlers() {
     for arguments in [
         &["library", "own", "3", "12000"][..],

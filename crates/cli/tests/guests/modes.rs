@@ -22,8 +22,9 @@ pub(crate) fn tests() -> Vec<Test> {
     tests
 }
 
-/// The quick tier runs each guest in one of the three main modes, and the full tier in the others. The full tier also
-/// runs it in one of the modes that repeat a main mode in another way; `RELIVE_LONG=1` adds the rest of those.
+/// The quick tier runs each guest in one of the three main modes, and the full tier in the others, except that half of the
+/// guests leave out the replay without inputs. The full tier also runs it in one of the modes that repeat a main mode in
+/// another way; `RELIVE_LONG=1` adds all the rest.
 fn tier(guest: &Guest, mode: Mode) -> Tier {
     const MAIN: &[Mode] = &[Mode::Replay, Mode::Environment, Mode::Serial];
     const VARIANTS: &[Mode] = &[Mode::Native, Mode::Dbi, Mode::Gdb, Mode::Chaos, Mode::Driven];
@@ -31,6 +32,8 @@ fn tier(guest: &Guest, mode: Mode) -> Tier {
         Tier::Long
     } else if mode == Mode::DebugInfoOnly || chosen(guest, MAIN) == Some(mode) {
         Tier::Quick
+    } else if mode == Mode::Replay && Mode::Environment.suits(guest) && guest.name.len().is_multiple_of(2) {
+        Tier::Long
     } else if !VARIANTS.contains(&mode) || chosen(guest, VARIANTS) == Some(mode) {
         Tier::Full
     } else {

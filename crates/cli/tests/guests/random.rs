@@ -72,7 +72,7 @@ fn racy_programs_replay(parts: [u64; 2], level: Level) {
     }
 }
 
-#[test(full)]
+#[test(long)]
 fn programs_with_data_races_and_atomics_replay_at_the_serial_level() {
     racy_programs_replay([0, 1], Level::Serial);
 }

@@ -416,11 +416,12 @@ fn a_terminated_analysis_leaves_no_temporary_files() {
     sandbox.relive(["record", "-q", "--", "./long"]);
     let ended = sandbox.shell(
         "mkdir tmp; export TMPDIR=\"$PWD/tmp\"
-         \"$RELIVE\" races -q & searcher=$!
+         \"$RELIVE\" races -q >report & searcher=$!
          until cat /proc/$searcher/task/*/children | grep -q .; do kill -0 $searcher || exit 1; done
          kill -TERM $searcher; wait $searcher; echo $?; ls tmp",
     );
     assert_eq!((ended.stdout.as_str(), ended.stderr.as_str()), ("143\n", ""));
+    assert!(std::fs::read_to_string(sandbox.path("report")).unwrap().contains("was stopped after"));
 }
 
 #[test]

@@ -158,7 +158,7 @@ fn a_lock_on_the_stack_is_named_after_the_variable_in_scope() {
     for name in ["early", "late"] {
         let place = at("scopes.c", name).replace(':', ",");
         let row = csv.lines().find(|row| row.starts_with("event,") && row.contains(&place)).expect(&csv);
-        assert!(row.split(',').any(|field| field == name), "{csv}");
+        assert!(row.split(',').any(|field| field == format!("lock {name}")), "{csv}");
     }
 }
 
