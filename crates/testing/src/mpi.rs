@@ -84,12 +84,14 @@ pub fn printed(ended: &Ended) -> String {
 
 /// Defines, for each function, one test for each of Debian's MPI implementations. The functions take an [`Mpi`].
 ///
-/// Open MPI takes longer to start, so its tests are in the full tier. A tier in brackets is that of the MPICH test.
+/// Open MPI takes longer to start, so its test is one tier above that of MPICH, which stands in brackets.
 #[macro_export]
 macro_rules! for_both {
-    ($($name:ident $(($tier:ident))?),* $(,)?) => {$(
+    (@tiers $name:ident) => { $crate::for_both!(@tests $name, full,); };
+    (@tiers $name:ident $tier:ident) => { $crate::for_both!(@tests $name, long, $tier); };
+    (@tests $name:ident, $open:ident, $($tier:ident)?) => {
         mod $name {
-            #[test(full)]
+            #[test($open)]
             fn open_mpi() {
                 $crate::mpi::Mpi::Open.with_newer().into_iter().for_each(super::$name);
             }
@@ -99,5 +101,6 @@ macro_rules! for_both {
                 $crate::mpi::Mpi::Mpich.with_newer().into_iter().for_each(super::$name);
             }
         }
-    )*};
+    };
+    ($($name:ident $(($tier:ident))?),* $(,)?) => { $($crate::for_both!(@tiers $name $($tier)?);)* };
 }
