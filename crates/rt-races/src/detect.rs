@@ -417,7 +417,7 @@ impl Detector {
         self.acquire_pending(me);
         self.last_reads.begins();
         self.submit(me);
-        self.process_exit.let_others_run(me);
+        self.process_exit.let_others_run(me, &self.entry_lock);
         let earlier_logs = self.isolate_spin_loops(me);
         self.process_exit.collect_logs(me, &self.entry_lock, |other, memory| {
             let clock = self.clocks.current(other);

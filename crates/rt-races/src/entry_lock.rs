@@ -109,6 +109,11 @@ impl EntryLock {
         self.barrier.heavy();
     }
 
+    /// Waits until each running thread of the process has passed a memory barrier.
+    pub(super) fn fence_other_threads(&self) {
+        self.barrier.heavy();
+    }
+
     /// Undoes [`EntryLock::close`].
     pub(super) fn open(&self) {
         self.closed_by.store(0, Ordering::SeqCst);

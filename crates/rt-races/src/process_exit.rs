@@ -98,7 +98,7 @@ impl ProcessExit {
     }
 
     /// Waits until every other thread is blocked or is only touching lines that it has touched before.
-    pub(super) fn let_others_run(&self, me: u32) {
+    pub(super) fn let_others_run(&self, me: u32, entry_lock: &EntryLock) {
         let mut seen: BTreeMap<u32, Activity> = BTreeMap::new();
         for _ in 0..POLLS_MAX {
             let mut busy = false;
@@ -119,6 +119,9 @@ impl ProcessExit {
                 thread.replay.slot().calls.fetch_add(1, Ordering::Relaxed);
             }
             pause(POLL_INTERVAL_MS);
+            // A thread's CPU clock goes on while a hypervisor has paused its processor. The fence waits for that
+            // processor, so such a pause counts as one poll.
+            entry_lock.fence_other_threads();
         }
         control::expired(Timeout::LastAccesses);
     }
