@@ -134,3 +134,10 @@ fn a_sample_of_a_large_array_shows_its_race() {
     let text = racy(&built("gcc -O1 $G/array.c"), "", "cells");
     assert!(text.contains("lonely") && text.contains("a further cache line with racing bytes"), "{text}");
 }
+
+#[test(full)]
+fn a_sample_with_only_possible_races_is_no_success() {
+    let ended = built("cp $G/array.c . && gcc -O1 array.c").run("rm array.c; relive races --live -- ./a.out");
+    assert!(ended.text().starts_with("no data races found in what was observed; "), "{}", ended.text());
+    ended.expect_code(125);
+}

@@ -1,14 +1,14 @@
 //! Identifies the accesses to a sample of the racing bytes, if there are very many.
 //!
 //! An access to watched bytes costs a hundred times as much as another one, and a few lines of an array show the same
-//! pairs of instructions as all of them. A flag that guards the array lies apart from it, so small groups of lines are
+//! pairs of instructions as all of them. A flag that guards the array is usually far from it, so small groups of lines are
 //! kept whole.
 
 use super::identify::Identification;
 use super::{AnalysisExtras, Pass, WatchedLines, reached_end};
 use crate::replay::{ReplayError, Replayed, Replayer};
-use relive_findings::Report;
 use relive_findings::raw::{RawReport, RawUnobserved};
+use relive_findings::{Report, Verdict};
 use std::collections::BTreeMap;
 
 /// Up to this many racing lines are all watched.
@@ -41,8 +41,11 @@ impl Replayer {
             let chosen = sample(&lines.racing);
             let all = std::mem::replace(&mut lines.racing, chosen);
             let (mut found, last) = self.identification_pass(task, lines, on_pass)?;
-            let has_race = Report::new(&found, task.options).races.iter().any(|race| race.suppressed.is_none());
+            let report = Report::new(&found, task.options);
+            let has_race = report.races.iter().any(|race| race.suppressed.is_none());
             if has_race || !reached_end(&last.ending) {
+                // If the sample has only possible races, another line may have a certain one.
+                found.complete &= report.verdict() == Verdict::Races;
                 let what = "the accesses to a further cache line with racing bytes".to_owned();
                 found.unobserved.push(RawUnobserved { what, count: (all.len() - lines.racing.len()) as u64 });
                 return Ok((found, last));
@@ -72,7 +75,7 @@ impl Replayer {
 #[cfg(test)]
 mod tests {
     #[test]
-    fn a_sample_keeps_what_lies_apart_and_the_ends_of_an_array() {
+    fn a_sample_keeps_isolated_lines_and_the_ends_of_an_array() {
         let chosen = super::sample(&(1000..90_000).chain([5, 6, 100_000]).map(|line| (line, 1)).collect());
         assert!([5, 6, 1000, 89_999, 100_000].iter().all(|line| chosen.contains_key(line)));
         assert!(chosen.len() <= super::SAMPLE_LINES);
