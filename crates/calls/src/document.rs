@@ -262,6 +262,7 @@ impl Display for Errno {
             14 => "EFAULT",
             19 => "ENODEV",
             22 => "EINVAL",
+            25 => "ENOTTY",
             34 => "ERANGE",
             38 => "ENOSYS",
             53 => "EBADR",

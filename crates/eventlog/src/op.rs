@@ -95,6 +95,17 @@ operations! {
     Name,
     /// An event of an RPC processor. `detail` is a `relive_interface::RpcEvent`, and the payload has its texts.
     Rpc,
+    /// The thread reads `key` bytes at `object`, of which `detail` has the first eight. Only a replay that inspects
+    /// context switches has this operation and the following three.
+    Read,
+    /// The thread writes `key` bytes at `object`, and perhaps reads them first.
+    Write,
+    /// The thread frees the block of `key` bytes at `object`.
+    Free,
+    /// An inspected switch. `detail` is 1 if it is at an instruction of the thread, and 0 if the thread runs after it.
+    Switch,
+    /// The payload is the next argument of the program that the thread has started.
+    Argument,
 }
 
 /// The bits in the `detail` of an operation that may wait.
@@ -109,6 +120,8 @@ pub mod flag {
     pub const NOT_WOKEN: u64 = 8;
     /// The mutex passes to a waiter when its holder ends.
     pub const ROBUST: u64 = 16;
+    /// The futex wait has `FUTEX_PRIVATE_FLAG`, so no other process can end it.
+    pub const PRIVATE: u64 = 32;
     /// The position of the value above the flags.
-    pub const VALUE_SHIFT: u32 = 5;
+    pub const VALUE_SHIFT: u32 = 6;
 }

@@ -9,6 +9,8 @@ use crate::kind::Kind;
 pub const CHECK_INTERVAL: u64 = 256;
 
 const MULTIPLIER: u32 = 0x9E37_79B1;
+/// This many low bits of a [`CheckHash`] depend only on the kinds.
+const KIND_BITS: u32 = 20;
 
 /// Rolling hash over the kinds of a thread's events, in program order.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -20,6 +22,19 @@ impl CheckHash {
     #[must_use]
     pub const fn then(self, kind: Kind) -> Self {
         Self((self.0 ^ kind as u32).wrapping_mul(MULTIPLIER))
+    }
+
+    /// Returns the hash after a call of `pthread_mutex_lock` that returns to `pc`. That changes only the high bits, and no
+    /// later step carries them into the low ones.
+    #[inline(always)]
+    #[must_use]
+    pub const fn with_site(self, pc: usize) -> Self {
+        Self(self.0 ^ (pc as u32) << KIND_BITS)
+    }
+
+    /// Whether two hashes agree in the bits that call sites do not change.
+    pub const fn has_kinds_of(self, other: Self) -> bool {
+        (self.0 ^ other.0).trailing_zeros() >= KIND_BITS
     }
 }
 
@@ -94,6 +109,8 @@ mod tests {
         assert_ne!(h.then(Kind::Lock).then(Kind::Unlock), h.then(Kind::Unlock).then(Kind::Lock));
         assert_ne!(h.then(Kind::Lock), h.then(Kind::Unlock));
         assert_ne!(h.then(Kind::Lock), h);
+        let [here, there] = [0x1234, 0x1239].map(|pc| h.with_site(pc).then(Kind::Lock).then(Kind::Unlock));
+        assert!(here != there && here.has_kinds_of(there) && !here.has_kinds_of(h));
     }
 
     fn check(buffers: &[&[u8]]) -> u32 {

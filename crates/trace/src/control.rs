@@ -21,6 +21,7 @@ pub mod debugger;
 pub mod flag;
 pub mod rank;
 pub mod scheduler;
+pub mod search;
 mod shared;
 pub mod timeout;
 
@@ -235,6 +236,8 @@ pub struct Control {
     pub scheduler: scheduler::Scheduler,
     /// Under the gdb server: the locks that the debugged process holds.
     pub locks: debugger::HeldLocks,
+    /// The order of racing accesses, for `relive replay --search` and the traces that it has solved.
+    pub search: search::Search,
     /// The link to the gdb server. It is the last field, and the only one that a checkpoint does not restore.
     pub gdb: debugger::Link,
 }
@@ -395,6 +398,8 @@ pub struct TurnSlot {
     pub wants_time: AtomicU32,
     /// Under the gdb server: the address of the thread's [`debugger::ThreadView`] while it lives, else 0.
     pub view: AtomicU64,
+    /// Its last racing access; see [`search::Access::publish`].
+    pub access: AtomicU64,
 }
 
 /// Values of [`Divergence::cause`].

@@ -84,6 +84,10 @@ pub const CLEARED_REGISTERS_SINCE: u32 = 17;
 pub const GLIBC_HEAP_SINCE: u32 = 17;
 /// The first version that saves all binaries, and lists each image's working directory before its files.
 pub const ALL_SAVED_SINCE: u32 = 17;
+/// The first format whose check hashes cover the call sites of `pthread_mutex_lock`.
+pub const CALL_SITES_SINCE: u32 = 17;
+/// The first version that records a `clone` with no flag but `SIGCHLD` as a fork.
+pub const CLONE_AS_FORK_SINCE: u32 = 17;
 /// The first version in which `pthread_getcpuclockid` is an event.
 pub const CPU_CLOCKS_SINCE: u32 = 17;
 /// The first version that turns off the leak check of `AddressSanitizer`, records its code at the start of a thread,

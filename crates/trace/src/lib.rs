@@ -59,6 +59,7 @@ pub mod recording;
 pub mod saved_files;
 pub mod scan_cache;
 pub mod schedule;
+pub mod script;
 pub mod snapshot;
 #[cfg(feature = "std")]
 pub mod stream;

@@ -4,6 +4,9 @@
 //! normally. Only a complete manifest has the data files' checksums. The last member is a checksum of all the others,
 //! so an edited argument or environment causes an error instead of a different execution.
 
+mod syscall_level;
+
+pub use syscall_level::SyscallLevel;
 mod text;
 
 use crate::error::{Fault, Problem, ReadError};
@@ -55,6 +58,9 @@ pub struct Manifest {
     /// Whether relive chose the level. Added in format 16.
     #[serde(default, skip_serializing_if = "is_default")]
     pub level_chosen: bool,
+    /// Which programs run at the syscall level. Added in format 17.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub syscall_level: SyscallLevel,
     /// How an adversarial schedule was made. Added in format 16.
     #[serde(default, skip_serializing_if = "is_default")]
     pub chaos: Option<Chaos>,
@@ -116,8 +122,14 @@ pub struct Chaos {
     pub strategy: String,
     /// The most scheduling points that one process had.
     pub points: u64,
+    /// The same by a hash of the process's arguments, for the later runs of a hunt.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub process_points: Vec<(u8, u64)>,
     /// Why the launcher killed the program, if it did.
     pub hang: Option<Hang>,
+    /// `free` has overwritten its blocks.
+    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
+    pub poisons: bool,
 }
 
 /// How a program failed to end.
@@ -312,6 +324,7 @@ impl Manifest {
             environment_recorded: false,
             level: Level::Sync,
             level_chosen: false,
+            syscall_level: SyscallLevel::Never,
             chaos: None,
             accesses: Vec::new(),
             start: None,

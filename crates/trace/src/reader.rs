@@ -11,6 +11,7 @@ mod verify;
 
 use crate::bytes::{capacity, read_chunk_header, read_fatal_signal, read_file_header};
 use crate::error::{Fault, Problem, ReadError};
+use crate::layout::fatal::CrashState;
 use crate::layout::fatal::{self, FatalSignal};
 use crate::layout::{
     CHUNK_HEADER_BYTES, CHUNK_MAGIC, CHUNK_SIZES, CRASHES_SINCE, ChunkHeader, FILE_HEADER_BYTES, FILE_MAGIC,
@@ -43,6 +44,8 @@ pub struct DataFile {
     pub header: FileHeader,
     /// The signal that ended the process, if the runtime saw it.
     pub fatal_signal: Option<FatalSignal>,
+    /// The registers and the address of that fault.
+    pub crash_state: CrashState,
     /// The threads that ran in this process image, by ascending index.
     pub threads: Vec<ThreadStream>,
     /// Bytes up to the end of the last chunk.
@@ -111,9 +114,10 @@ impl DataFile {
             offset += window.len() as u64;
         }
         let walk = walk.expect("the first window, even an empty one, starts the walk");
+        let crash_state = walk.crash_state;
         let (header, fatal_signal, used_bytes) = (walk.header, walk.fatal_signal, walk.used);
         let threads = walk.finish().map_err(|(at, problem)| ReadError::new(name, Some(at), problem))?;
-        Ok(Self { header, fatal_signal, threads, used_bytes, file_bytes: offset, checksum: hash.finish() })
+        Ok(Self { header, fatal_signal, crash_state, threads, used_bytes, file_bytes: offset, checksum: hash.finish() })
     }
 }
 
@@ -122,6 +126,7 @@ type Located<T> = Result<T, (u64, Problem)>;
 struct Walk {
     header: FileHeader,
     fatal_signal: Option<FatalSignal>,
+    crash_state: CrashState,
     series: Series,
     threads: BTreeMap<u32, Verifier>,
     /// By thread and chunk flag: how many chunks of its MPI log or schedule were read, and their payloads.
@@ -141,7 +146,10 @@ impl Walk {
         }
         let (fatal_signal, rest) = fatal_signal(&header, window)?;
         expect_zeros(&window[rest..FILE_HEADER_BYTES as usize], rest as u64)?;
-        let mut walk = Self { header, fatal_signal, series, threads, logs, used: FILE_HEADER_BYTES, ended: false };
+        let (words, _) = window[fatal::STATE_OFFSET..].as_chunks();
+        let crash_state = std::array::from_fn(|index| u64::from_le_bytes(words[index]));
+        let mut walk =
+            Self { header, fatal_signal, crash_state, series, threads, logs, used: FILE_HEADER_BYTES, ended: false };
         walk.window(0, FILE_HEADER_BYTES as usize, window)?;
         Ok(walk)
     }
@@ -280,8 +288,12 @@ fn fatal_signal(header: &FileHeader, page: &[u8]) -> Located<(Option<FatalSignal
     if found.signal > SIGNAL_MAX {
         return Err((fatal::OFFSET as u64, field("fatal signal", found.signal).into()));
     }
-    // The runtime writes the number last, and a kill can come before that.
-    Ok(((found.signal != 0).then_some(found), fatal::OFFSET + size_of::<FatalSignal>()))
+    if found.signal == 0 {
+        // The runtime writes the number after the other fields, and a kill can come in between.
+        return Ok((None, fatal::STATE_OFFSET));
+    }
+    let state_bytes = if header.version >= fatal::STATE_SINCE { size_of::<CrashState>() } else { 0 };
+    Ok((Some(found), fatal::STATE_OFFSET + state_bytes))
 }
 
 fn file_header(window: &[u8]) -> Located<FileHeader> {

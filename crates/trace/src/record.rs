@@ -80,6 +80,10 @@ pub const RETURNS: u16 = 0xFFE0;
 /// Pseudo system call: the thread got `SIGBUS` from a mapped page past the end of its file. The result is the page's
 /// address.
 pub const BUS_ERROR: u16 = 0xFFE1;
+/// At the syscall level: a signal is delivered. The result is its number, and the data its details and the registers.
+pub const DELIVERY: u16 = 0xFFE2;
+/// At the syscall level: the result is a set of signals that a new image has inherited as blocked, or then as ignored.
+pub const INHERITED: u16 = 0xFFE3;
 
 /// The name of a pseudo system call in a [`Record::Call`]; `None` for a real system call.
 pub fn name_of(number: u16) -> Option<&'static str> {
@@ -90,6 +94,8 @@ pub fn name_of(number: u16) -> Option<&'static str> {
         MPI => Some("mpi"),
         CALLBACK => Some("mpi callback"),
         RETURNS => Some("signal at return"),
+        DELIVERY => Some("signal delivery"),
+        INHERITED => Some("inherited signals"),
         BUS_ERROR => Some("bus error"),
         _ => instruction::name(number),
     }

@@ -6,10 +6,12 @@ mod files;
 mod tree;
 
 use crate::error::{Fault, Problem, ReadError};
+use crate::layout::fatal::CrashState;
 use crate::layout::fatal::FatalSignal;
 use crate::layout::{self, NONE, end, stop};
 use crate::manifest::{Manifest, State};
 use crate::reader::DataFile;
+use crate::schedule::{Entries, Entry, FIRST_INSTRUCTION};
 use crate::stream::ThreadStream;
 pub use files::inputs_name;
 use std::path::Path;
@@ -45,6 +47,8 @@ pub struct Process {
     pub end: End,
     /// The signal that ended it, if the runtime saw it.
     pub fatal_signal: Option<FatalSignal>,
+    /// The registers and the address of that fault.
+    pub crash_state: CrashState,
     /// Bytes of its chunks.
     pub bytes: u64,
     /// The threads that ran in it, by ascending index.
@@ -189,6 +193,19 @@ impl Recording {
         self.threads().any(|thread| !thread.schedule.is_empty())
     }
 
+    /// Whether the process image `index` ran at the syscall level.
+    pub fn is_at_syscall_level(&self, index: u32) -> bool {
+        let first = self.process(index).and_then(|process| self.thread(process.main_thread));
+        first.is_some_and(|thread| {
+            Entries::new(&thread.schedule).next() == Some(Entry::Start { trigger: FIRST_INSTRUCTION })
+        })
+    }
+
+    /// The first image that did.
+    pub fn first_at_syscall_level(&self) -> Option<u32> {
+        self.processes().map(|process| process.index).find(|&index| self.is_at_syscall_level(index))
+    }
+
     /// Forgets the context switches. What remains is what the sync level would have recorded of the same run.
     pub fn drop_schedules(&mut self) {
         self.has_dropped_schedules |= self.is_serial();
@@ -261,6 +278,7 @@ fn process(file: &DataFile) -> Process {
             _ => End::Live,
         },
         fatal_signal: file.fatal_signal,
+        crash_state: file.crash_state,
         bytes: file.used_bytes - layout::FILE_HEADER_BYTES,
         threads: file.threads.iter().map(|thread| thread.index).collect(),
     }

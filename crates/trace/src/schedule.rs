@@ -10,6 +10,9 @@ use relive_tape::varint;
 /// The size of the longest entry.
 pub const ENTRY_BYTES_MAX: usize = 42;
 
+/// The trigger of a process at the syscall level, which is under the scheduler from its first instruction.
+pub const FIRST_INSTRUCTION: u64 = 0;
+
 const START: u8 = 1;
 const WAIT: u8 = 2;
 const PREEMPT: u8 = 3;
@@ -48,7 +51,8 @@ pub enum Wake {
 pub enum Entry {
     /// The thread's process came under the scheduler.
     Start {
-        /// The number of the occasion, from 1, among those at which the process could have done so.
+        /// The number of the occasion, from 1, among those at which the process could have done so, or
+        /// [`FIRST_INSTRUCTION`].
         trigger: u64,
     },
     /// The thread began a run.

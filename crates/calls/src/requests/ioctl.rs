@@ -1,10 +1,11 @@
 //! `ioctl` requests to terminals, files and sockets.
 
-use super::{Row, plain, writes};
+use super::{Row, plain, refused, writes};
 use crate::Bytes::{Extents, Fixed, Interfaces};
 use crate::When::SuccessOr;
 use crate::table::{on, out};
 
+const ENOTTY: u16 = 25;
 /// `FS_IOC_FIEMAP` fails with this error and writes back the flags that it did not understand.
 const EBADR: u16 = 53;
 
@@ -86,6 +87,8 @@ pub(super) const FILES: &[Row] = &[
     plain("FICLONE", 0x4004_9409),
     plain("FICLONERANGE", 0x4020_940d),
     writes("FS_IOC_FIEMAP", 0xc020_660b, &[on(2, Extents, SuccessOr(EBADR))]),
+    // The program reads a filtered copy of its maps. Kernels before 6.11 fail with this error too.
+    refused("PROCMAP_QUERY", 0xc068_6611, ENOTTY),
     writes("FS_IOC_GETFLAGS", 0x8008_6601, &[out(2, Fixed(4))]),
     plain("FS_IOC_SETFLAGS", 0x4008_6602),
     writes("FS_IOC_GETVERSION", 0x8008_7601, &[out(2, Fixed(4))]),

@@ -1,5 +1,7 @@
 //! Parses ELF headers and `#!` lines, as far as loading a program needs them.
 
+pub mod symbols;
+
 /// The ELF header of a dynamically linked x86-64 program, or of its dynamic linker.
 #[derive(Clone, Copy, Debug)]
 pub struct Elf {

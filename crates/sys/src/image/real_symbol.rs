@@ -17,9 +17,24 @@ type Dlsym = unsafe extern "C" fn(*mut c_void, *const c_char) -> *mut c_void;
 
 const RTLD_NEXT: *mut c_void = -1isize as *mut c_void;
 
+static LOOKUPS: AtomicUsize = AtomicUsize::new(0);
+
 /// The address of the next definition of `name` after the calling library, or 0. Prefers `version` if it is given and
 /// exists.
 pub fn next_symbol(name: &CStr, version: Option<&CStr>) -> usize {
+    LOOKUPS.fetch_add(1, Ordering::Relaxed);
+    let address = look_up_next(name, version);
+    LOOKUPS.fetch_sub(1, Ordering::Relaxed);
+    address
+}
+
+/// Whether a thread is in [`next_symbol`]. A debugger's user does not want to stop there.
+pub fn is_looking_up() -> bool {
+    LOOKUPS.load(Ordering::Relaxed) != 0
+}
+
+#[inline(always)]
+fn look_up_next(name: &CStr, version: Option<&CStr>) -> usize {
     // SAFETY: both strings are NUL-terminated. `dlsym` allocates only for a detailed error message, which is not
     // requested here.
     unsafe {
@@ -131,4 +146,12 @@ fn single_threaded_flag() -> *mut u8 {
             out(reg) flag, options(nostack, pure, nomem, preserves_flags));
     }
     flag
+}
+
+/// The address of libc's variable `environ`.
+pub fn environ_address() -> usize {
+    unsafe extern "C" {
+        static environ: *const *const core::ffi::c_char;
+    }
+    (&raw const environ).addr()
 }

@@ -23,6 +23,11 @@ fn now(clock: usize) -> u64 {
     time[0] * NANOSECONDS + time[1]
 }
 
+/// The time of the monotonic clock, in nanoseconds.
+pub fn monotonic_ns() -> u64 {
+    now(MONOTONIC)
+}
+
 /// The processor time that the calling thread has used, in nanoseconds.
 pub fn thread_cpu_ns() -> u64 {
     const THREAD_CPUTIME: usize = 3;

@@ -56,6 +56,7 @@ pub const MREMAP_MAYMOVE: usize = general::MREMAP_MAYMOVE as usize;
 pub const MREMAP_FIXED: usize = general::MREMAP_FIXED as usize;
 pub const MREMAP_DONTUNMAP: usize = general::MREMAP_DONTUNMAP as usize;
 pub const MADV_DONTNEED: usize = general::MADV_DONTNEED as usize;
+pub const MADV_HUGEPAGE: usize = general::MADV_HUGEPAGE as usize;
 pub const MADV_NOHUGEPAGE: usize = general::MADV_NOHUGEPAGE as usize;
 
 // `shmat(2)` and `shmctl(2)`.

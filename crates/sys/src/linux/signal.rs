@@ -3,6 +3,7 @@
 //! The runtime uses them to inspect and change an interrupted thread, and to re-send a signal so that its handler runs
 //! as if the kernel had sent it.
 
+mod frame;
 pub mod inherited;
 
 use crate::abi::caller_frame::CallerRegisters;

@@ -4,7 +4,10 @@
 //! until the request is met, writes a [`Stop`], and sets the state to [`HALTED`]. Both sides wait on that word.
 //! `docs/internals/debugger.md` describes the design.
 
+pub mod conditions;
+pub mod history;
 mod locks;
+pub mod processes;
 
 use core::sync::atomic::{AtomicU32, AtomicU64, Ordering::Relaxed};
 pub use locks::{Claim, HELD_LOCKS_MAX, HeldLocks};
@@ -39,6 +42,8 @@ pub mod command {
 
 /// The maximum number of breakpoint addresses.
 pub const BREAKPOINTS_MAX: usize = 4096;
+/// The size of [`Link::caught_syscalls`].
+pub const SYSCALL_WORDS: usize = 8;
 /// The maximum number of watched ranges.
 pub const WATCHES_MAX: usize = 256;
 
@@ -56,6 +61,30 @@ impl Moment {
     pub const START: Self = Self { clock: 0, ip: 0 };
     /// Is never reached.
     pub const NEVER: Self = Self::after(u64::MAX);
+
+    /// Code that is not counted runs after all other instructions of its tick. So its moments have this bit in `ip`.
+    const UNCOUNTED: u64 = 1 << 63;
+    const SYSCALL: u64 = 3 << 62;
+
+    /// The first instruction, at `entry`, of a function that is not counted and that the program calls.
+    pub const fn of_call(clock: u64, entry: u64) -> Self {
+        Self { clock, ip: Self::UNCOUNTED | entry }
+    }
+
+    /// The inverse of [`Self::of_call`].
+    pub fn called(self) -> Option<u64> {
+        (self.ip & Self::SYSCALL == Self::UNCOUNTED).then_some(self.ip ^ Self::UNCOUNTED)
+    }
+
+    /// The entry to, or the return from, a system call. `count` of those have come before it in the same tick.
+    pub const fn of_syscall(clock: u64, count: u64) -> Self {
+        Self { clock, ip: Self::SYSCALL | count }
+    }
+
+    /// Whether [`Self::of_syscall`] has made it.
+    pub const fn is_of_syscall(self) -> bool {
+        self.ip >= Self::SYSCALL && self.ip != u64::MAX
+    }
 
     /// Follows every instruction that runs at `clock`.
     pub const fn after(clock: u64) -> Self {
@@ -107,6 +136,8 @@ pub enum Reason {
     Blocked,
     /// Outside the recording, it is about to exit.
     Exit,
+    /// It enters or leaves the system call in [`Link::syscall`].
+    Syscall,
 }
 
 /// A stop of the process, or one that a scan has passed.
@@ -146,6 +177,7 @@ impl SharedStop {
             7 => Reason::Library,
             8 => Reason::Blocked,
             9 => Reason::Exit,
+            10 => Reason::Syscall,
             _ => return None,
         };
         let access = Some(self.access.get()).filter(|&access| access != Moment::START);
@@ -164,6 +196,7 @@ impl SharedStop {
             Reason::Library => (7, 0),
             Reason::Blocked => (8, 0),
             Reason::Exit => (9, 0),
+            Reason::Syscall => (10, 0),
         };
         self.at.set(stop.at);
         self.access.set(stop.access.unwrap_or(Moment::START));
@@ -187,6 +220,8 @@ pub struct Watch {
     pub on_read: bool,
     /// Whether a write does. Without `on_read`, only a write that changes the value counts.
     pub on_write: bool,
+    /// Whether a write of an equal value counts all the same.
+    pub on_equal_write: bool,
 }
 
 /// A list of [`Watch`]es in shared memory.
@@ -207,7 +242,8 @@ impl Watches {
     pub fn get(&self) -> impl Iterator<Item = Watch> + Clone {
         self.entries.iter().take(self.count.load(Relaxed) as usize).map(|[address, rest]| {
             let (address, rest) = (address.load(Relaxed), rest.load(Relaxed));
-            Watch { address, bytes: rest as u32, on_read: rest >> 32 & 1 != 0, on_write: rest >> 33 != 0 }
+            let has = |bit: u32| rest >> bit & 1 != 0;
+            Watch { address, bytes: rest as u32, on_read: has(32), on_write: has(33), on_equal_write: has(34) }
         })
     }
 
@@ -216,7 +252,8 @@ impl Watches {
         let mut count = 0;
         for ([address, rest], watch) in self.entries.iter().zip(watches) {
             address.store(watch.address, Relaxed);
-            let kinds = u64::from(watch.on_read) | u64::from(watch.on_write) << 1;
+            let kinds =
+                u64::from(watch.on_read) | u64::from(watch.on_write) << 1 | u64::from(watch.on_equal_write) << 2;
             rest.store(u64::from(watch.bytes) | kinds << 32, Relaxed);
             count += 1;
         }
@@ -294,6 +331,8 @@ pub struct Link {
     pub restore: AtomicU32,
     /// Futex: the id of the new checkpoint or copy, or [`NO_COPY`]. The server clears it first.
     pub copy: AtomicU32,
+    /// The processes of the last checkpoint.
+    pub processes: processes::CopiedProcesses,
     /// The server sets this to make a running process halt soon.
     pub interrupt: AtomicU32,
     /// The kernel's id of the debugged process, once it has started.
@@ -320,6 +359,8 @@ pub struct Link {
     pub steps_from: AtomicU64,
     /// The value of its [`ThreadView::frames`] word where the user is. A step passes over intercepted calls below it.
     pub step_frames: AtomicU64,
+    /// A step passes over the instructions in this range of addresses.
+    pub step_range: [AtomicU64; 2],
     /// One more than the last clock value at which that thread has run, or 0.
     pub stepper_ran_until: AtomicU64,
     /// Why the process has halted.
@@ -328,8 +369,30 @@ pub struct Link {
     pub last_hit: SharedStop,
     /// The last step that it has passed.
     pub last_step: SharedStop,
+    /// The number of breakpoints and watches that it has passed.
+    pub hit_count: AtomicU64,
+    /// If not 0, it notes only the breakpoints at which the stack pointer has this value.
+    pub hit_stack: AtomicU64,
+    /// If not 0, translated code need not keep the registers and flags that the program no longer uses.
+    pub ignores_dead_values: AtomicU64,
+    /// The log of its steps.
+    pub step_log: history::StepLog,
+    /// The heap block that it watches.
+    pub heap: history::HeapWatch,
     /// The breakpoints of the request.
     pub breakpoints: Breakpoints,
+    /// Those among them that are at the start of a function of libc, and that do not count if its interceptor calls that.
+    pub intercepted: Breakpoints,
+    /// Those that are at the start of a function that is not counted. Others in such code are never hit.
+    pub entries: Breakpoints,
+    /// Their conditions.
+    pub conditions: conditions::Conditions,
+    /// A bit for each system call at which the process halts.
+    pub caught_syscalls: [AtomicU64; SYSCALL_WORDS],
+    /// At such a halt: the call's number, its six arguments, 1 if it has returned, and its result.
+    pub syscall: [AtomicU64; 9],
+    /// At a halt for a signal: the address of its `siginfo_t`.
+    pub siginfo: AtomicU64,
     /// Its watches.
     pub watches: Watches,
 }

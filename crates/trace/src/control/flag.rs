@@ -52,3 +52,9 @@ pub const SERIAL: u32 = 1 << 28;
 pub const AUTO: u32 = 1 << 29;
 /// Replay: the serial scheduler also drives the processes that have no schedule.
 pub const DRIVEN: u32 = 1 << 30;
+/// The race detector takes no edge from an unlock to a lock, and so finds the races that another order might show.
+pub const IGNORES_LOCKS: u32 = 1 << 23;
+/// Every program runs at the syscall level.
+pub const SYSCALL: u32 = 64;
+/// Those programs do that the preloaded library cannot record.
+pub const SYSCALL_IF_NEEDED: u32 = 128;

@@ -1,7 +1,7 @@
 //! The part of the control block for the serial level: the run queue of a recording, the shared turn of a replay, and
 //! what `relive hunt` exchanges with the scheduler.
 
-use core::sync::atomic::{AtomicU32, AtomicU64};
+use core::sync::atomic::{AtomicU8, AtomicU32, AtomicU64};
 
 /// Maximum number of threads under the scheduler at one time, over all processes.
 pub const MEMBERS: usize = 1 << 14;
@@ -9,11 +9,15 @@ pub const MEMBERS: usize = 1 << 14;
 pub const BELLS: usize = 64;
 /// Maximum number of instructions in [`Chaos::accesses`].
 pub const CHAOS_ACCESSES: usize = 64;
+/// The size of [`Chaos::points`].
+pub const POINT_SLOTS: usize = 1 << u8::BITS;
 
 /// The state of the serial level.
 #[derive(Debug)]
 #[repr(C)]
 pub struct Scheduler {
+    /// The number of images that have started at the syscall level.
+    pub syscall_level_images: AtomicU32,
     /// The kernel id of the thread that may change `shared` and `members`, or 0.
     pub lock: AtomicU32,
     /// All members from this index on are free.
@@ -36,6 +40,10 @@ pub struct Scheduler {
     pub turn: Turn,
     /// How schedules are chosen.
     pub chaos: Chaos,
+    /// The context switches around which a replay reports accesses.
+    pub inspection: Inspection,
+    /// A bit for each process image that the race detector leaves out.
+    pub unanalysed: [AtomicU64; 64],
     /// Futex: at `--level auto`, the id of a process that asks whether to come under the scheduler, or 0. The low bits
     /// hold the question, and then the launcher's [`answer`].
     pub question: AtomicU32,
@@ -138,6 +146,48 @@ pub mod strategy {
     pub const STARVATION: u32 = 3;
     /// Random priorities, lowered at the instructions in [`super::Chaos::accesses`].
     pub const ACCESSES: u32 = 4;
+    /// Random priorities, lowered for every thread that reaches one of a few places.
+    pub const HOLD_BACK: u32 = 5;
+    /// One thread sleeps before one of the instructions in [`super::Chaos::accesses`].
+    pub const DELAYED_ACCESS: u32 = 6;
+    /// The threads follow the [script](crate::script).
+    pub const SCRIPT: u32 = 7;
+    /// Random priorities, lowered at random around the operations on a few objects.
+    pub const FEW_OBJECTS: u32 = 8;
+}
+
+/// Bits of [`Chaos::options`].
+pub mod option {
+    /// `free` overwrites its block. A replay does that too.
+    pub const POISONS: u32 = 1;
+    /// Other threads run between a `vfork` or `posix_spawn` and its `execve`.
+    pub const DELAYS_EXEC: u32 = 2;
+    /// Some waits on condition variables and futexes end without a wake-up.
+    pub const WAKES_SPURIOUSLY: u32 = 4;
+    /// The replay has an [`Inspection`](super::Inspection).
+    pub const INSPECTS: u32 = 8;
+}
+
+/// The most switches of an [`Inspection`].
+pub const INSPECTED_SWITCHES: usize = 3;
+/// The most address ranges of an [`Inspection`].
+pub const INSPECTED_RANGES: usize = 48;
+
+/// Makes a replay log the accesses of one process, from shortly before a context switch on.
+#[derive(Debug)]
+#[repr(C)]
+pub struct Inspection {
+    /// The index of the process.
+    pub process: AtomicU32,
+    /// The number of `switches`.
+    pub switch_count: AtomicU32,
+    /// In their order: a ticket, the ticks since that run began, the anchors and the ticks of the position, and
+    /// the address of the next instruction or 0 for a wait. A replay may begin a run a tick later than the recording did.
+    pub switches: [[AtomicU64; 5]; INSPECTED_SWITCHES],
+    /// The number of `ranges`. With 0, all accesses are logged, but without their stacks.
+    pub range_count: AtomicU32,
+    /// The start and end of the memory whose accesses are logged.
+    pub ranges: [[AtomicU64; 2]; INSPECTED_RANGES],
 }
 
 /// The launcher's parameters for an adversarial schedule, and what the run reports back.
@@ -150,10 +200,18 @@ pub struct Chaos {
     pub changes: AtomicU32,
     /// The seed of all random choices.
     pub seed: AtomicU64,
-    /// How many points a run is expected to have.
-    pub expected_points: AtomicU64,
-    /// The most points that a process of this run has had.
-    pub points: AtomicU64,
+    /// Bits of [`option`].
+    pub options: AtomicU32,
+    /// The seed of the choices that `options` ask for.
+    pub options_seed: AtomicU64,
+    /// The length of the sleep under [`strategy::DELAYED_ACCESS`].
+    pub delay_us: AtomicU64,
+    /// The zero-terminated path of the [script file](crate::script), if there is one.
+    pub script_path: [AtomicU8; 48],
+    /// How many points a process is expected to have, by a hash of its arguments. A test has far fewer than its runner.
+    pub expected_points: [AtomicU64; POINT_SLOTS],
+    /// How many points the processes of this run have had.
+    pub points: [AtomicU64; POINT_SLOTS],
     /// Addresses of instructions at which threads may be preempted. A zero ends the list.
     pub accesses: [AtomicU64; CHAOS_ACCESSES],
 }

@@ -25,6 +25,17 @@ impl FatalSignal {
     }
 }
 
+/// The first format with a [`CrashState`].
+pub const STATE_SINCE: u32 = 17;
+/// Its offset in a data file.
+pub const STATE_OFFSET: usize = OFFSET + size_of::<FatalSignal>();
+/// Its length.
+pub const STATE_WORDS: usize = 17;
+
+/// The 16 general registers of a thread at its fault, in the order of their encodings, and then the fault's address. All
+/// are zero unless an instruction of the program has faulted.
+pub type CrashState = [u64; STATE_WORDS];
+
 /// Whether `signal` is `SIGILL`, `SIGABRT`, `SIGBUS`, `SIGFPE` or `SIGSEGV`.
 pub const fn is_crash_signal(signal: u32) -> bool {
     matches!(signal, 4 | 6 | 7 | 8 | 11)

@@ -207,8 +207,8 @@ impl Verifier {
             Some(at) if at == events => CheckHash(self.last_hash),
             _ => return Ok(()),
         };
-        let next = || Kind::ALL.iter().any(|&kind| known.then(kind).0 == self.header.hash);
-        if known.0 == self.header.hash || next() { Ok(()) } else { Err(Fault::Hash { thread }) }
+        let next = || Kind::ALL.iter().any(|&kind| known.then(kind).has_kinds_of(CheckHash(self.header.hash)));
+        if known.has_kinds_of(CheckHash(self.header.hash)) || next() { Ok(()) } else { Err(Fault::Hash { thread }) }
     }
 
     /// Appends the open failure run to the stream, unless a kill left it in both the stream and the header.

@@ -23,6 +23,7 @@ fn the_fuzzing_corpus_passes() {
     each("manifest", fuzzed::manifest);
     each("mpi_log", fuzzed::mpi_log);
     each("opened", fuzzed::opened);
+    each("condition", fuzzed::condition);
     each("packed_head", fuzzed::packed_head);
     each("packed_index", fuzzed::packed_index);
     each("schedule", fuzzed::schedule);

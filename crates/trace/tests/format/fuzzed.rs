@@ -183,3 +183,20 @@ pub(crate) fn schedule(input: &[u8]) {
     let decoded = input.len() - entries.remaining();
     assert!(schedule::first_fault(input).map_or(decoded == input.len(), |offset| offset <= decoded));
 }
+
+/// The evaluation of a breakpoint's condition ends, and reads at most a word at a time.
+pub(crate) fn condition(input: &[u8]) {
+    use relive_trace::control::debugger::conditions::{Machine, evaluate};
+    struct Identity;
+    impl Machine for Identity {
+        fn register(&self, number: u64) -> Option<u64> {
+            Some(number)
+        }
+
+        fn load(&self, address: u64, bytes: usize) -> Option<u64> {
+            assert!(bytes <= 8);
+            Some(address)
+        }
+    }
+    evaluate(input, &Identity);
+}

@@ -131,6 +131,12 @@ fn a_recording_of_version_17_reads_as_ever() {
     check_environment("v17", 17);
 }
 
+#[test]
+fn a_recording_of_version_17_at_the_syscall_level_reads_as_ever() {
+    check_environment("syscall17", 17);
+    assert!(Recording::open(&Path::new(GOLDEN).join("syscall17")).unwrap().is_at_syscall_level(0));
+}
+
 /// Checks facts about the recorded program that hold for any thread schedule.
 #[test]
 fn the_golden_recording_matches_its_program() {

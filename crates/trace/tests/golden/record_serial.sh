@@ -1,10 +1,10 @@
 #!/bin/sh
 # Records v1.c at the serial level, as kept in v16/ and v17/. The schedule is adversarial, so that it has preemptions.
-# usage: record_serial.sh RELIVE NAME
+# usage: record_serial.sh RELIVE NAME [FLAG]. With the compiler flag -static, it made syscall17/.
 set -eu
 here=$(cd "$(dirname "$0")" && pwd)
 mkdir -p /tmp/demo
-gcc -g -O1 -pthread -o /tmp/demo/v1 "$here/v1.c"
+gcc -g -O1 -pthread ${3-} -o /tmp/demo/v1 "$here/v1.c"
 cd /tmp/demo
 unshare -u sh -c 'hostname demo; exec "$@"' sh \
     env -i PATH=/usr/bin:/bin HOME=/tmp/demo "$1" record --chaos --seed 1 -o "$here/$2" -- ./v1 || test $? = 5

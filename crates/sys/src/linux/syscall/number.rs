@@ -154,3 +154,6 @@ pub const OPENAT2: usize = general::__NR_openat2 as usize;
 pub const FACCESSAT2: usize = general::__NR_faccessat2 as usize;
 pub const FUTEX_WAKE: usize = general::__NR_futex_wake as usize;
 pub const FUTEX_WAIT: usize = general::__NR_futex_wait as usize;
+pub const PIDFD_GETFD: usize = general::__NR_pidfd_getfd as usize;
+pub const GETDENTS64: usize = general::__NR_getdents64 as usize;
+pub const FUTEX_REQUEUE: usize = general::__NR_futex_requeue as usize;
