@@ -8,10 +8,14 @@ use crate::random::Random;
 use crate::runnable::Candidate;
 use crate::slice::Slice;
 use crate::strategies::Strategy;
+use crate::strategies::delayed_access::DelayedAccess;
 use crate::strategies::driven::Driven;
+use crate::strategies::few_objects::FewObjects;
+use crate::strategies::hold_back::HoldBack;
 use crate::strategies::pct::Pct;
 use crate::strategies::racing_accesses::RacingAccesses;
 use crate::strategies::round_robin::RoundRobin;
+use crate::strategies::scripted::Scripted;
 use crate::strategies::starvation::Starvation;
 use crate::strategies::uniform::Uniform;
 
@@ -33,6 +37,14 @@ pub enum Kind {
     Starvation,
     /// Random priorities, lowered at named accesses.
     RacingAccesses,
+    /// Random priorities, lowered for every thread at a few places.
+    HoldBack,
+    /// One thread sleeps at a named access, after [`Parameters::changes`] arrivals there.
+    DelayedAccess,
+    /// The caller sets the priorities and preempts threads.
+    Scripted,
+    /// Random priorities, lowered at random around the operations on a few objects.
+    FewObjects,
 }
 
 /// Everything that determines a policy.
@@ -48,6 +60,8 @@ pub struct Parameters {
     pub changes: u32,
     /// How many points the process is expected to have, or 0 if that is unknown.
     pub expected_points: u64,
+    /// The length of the sleep under [`Kind::DelayedAccess`].
+    pub delay_us: u64,
 }
 
 /// Holds any strategy in place, because the runtime has no heap for a `Box`.
@@ -59,6 +73,10 @@ enum AnyStrategy {
     Uniform(Uniform),
     Starvation(Starvation),
     RacingAccesses(RacingAccesses),
+    HoldBack(HoldBack),
+    DelayedAccess(DelayedAccess),
+    Scripted(Scripted),
+    FewObjects(FewObjects),
 }
 
 impl AnyStrategy {
@@ -74,6 +92,12 @@ impl AnyStrategy {
             Kind::Pct => Self::Pct(Pct { slice_doublings, changes }),
             Kind::Uniform => Self::Uniform(walk),
             Kind::Starvation => Self::Starvation(Starvation { walk, changes }),
+            Kind::HoldBack => Self::HoldBack(HoldBack::new(random)),
+            Kind::DelayedAccess => {
+                Self::DelayedAccess(DelayedAccess { passing: Some(parameters.changes), delay_us: parameters.delay_us })
+            }
+            Kind::Scripted => Self::Scripted(Scripted),
+            Kind::FewObjects => Self::FewObjects(FewObjects::new(random)),
             Kind::RacingAccesses => {
                 Self::RacingAccesses(RacingAccesses { slice_doublings, hits_offset: 1 + switch_rarity })
             }
@@ -87,6 +111,10 @@ impl AnyStrategy {
             Self::Pct(strategy) => strategy,
             Self::Uniform(strategy) => strategy,
             Self::Starvation(strategy) => strategy,
+            Self::HoldBack(strategy) => strategy,
+            Self::DelayedAccess(strategy) => strategy,
+            Self::Scripted(strategy) => strategy,
+            Self::FewObjects(strategy) => strategy,
             Self::RacingAccesses(strategy) => strategy,
         }
     }
@@ -139,9 +167,13 @@ impl Policy {
         Planned::new(Decision::Yield, 1 + self.random.below(STEPS_AFTER_SLICE_MAX))
     }
 
-    /// Decides after a synchronisation call or before an atomic instruction.
-    pub fn at_synchronisation(&mut self) -> Planned {
+    /// Decides after a synchronisation call or before an atomic instruction. `place` identifies the code, or for
+    /// [`Kind::FewObjects`] the object.
+    pub fn at_synchronisation(&mut self, place: u64) -> Planned {
         let decision = self.at_point();
+        if let Some(steps) = self.strategy.get().yields_at(&mut self.random, place) {
+            return Planned::new(Decision::Yield, steps);
+        }
         let is_switch = match decision {
             Decision::Continue => false,
             Decision::Offer => self.strategy.get().switches_at_offers(),

@@ -17,3 +17,15 @@ pub(crate) fn initial(random: &mut Random) -> u64 {
 pub fn lowered(arrival: u64) -> u64 {
     (HIGH - 1).saturating_sub(arrival)
 }
+
+/// The priority of a thread whose next turn has this index in a script.
+pub fn scripted(index: usize) -> u64 {
+    SIGNALLED - 1 - index as u64
+}
+
+/// Like [`lowered`], and also below the threads that arrive soon after. The window that a preemption opens then stays open
+/// while the other threads wait for each other, but not for ever.
+pub fn held_back(arrival: u64) -> u64 {
+    const ARRIVALS: u64 = 1000;
+    lowered(arrival.saturating_add(ARRIVALS))
+}

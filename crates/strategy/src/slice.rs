@@ -7,7 +7,9 @@ use crate::random::Random;
 const FIRST_LIMIT: u64 = 1 << 12;
 const DOUBLINGS_MAX: u64 = 9;
 /// The longest slice: about a millisecond of a tight loop, and a hundred times the cost of a switch.
-const LENGTH_MAX: u64 = FIRST_LIMIT << DOUBLINGS_MAX;
+pub(crate) const LENGTH_MAX: u64 = FIRST_LIMIT << DOUBLINGS_MAX;
+/// A script must be able to join several slices into one turn.
+pub(crate) const SCRIPTED_LENGTH: u64 = 8 * LENGTH_MAX;
 
 /// Draws the length of a slice whose limit has doubled this many times.
 pub(crate) fn random_length(random: &mut Random, doublings: u64) -> u64 {
@@ -27,7 +29,7 @@ impl Slice {
 
     pub(crate) fn new(now: u64, length: u64) -> Self {
         assert!(length > 0, "a thread makes progress in each slice");
-        assert!(length <= LENGTH_MAX, "a spinning thread soon lets the others run");
+        assert!(length <= SCRIPTED_LENGTH, "a spinning thread soon lets the others run");
         Self { length, last_tick: now.saturating_add(length) }
     }
 

@@ -1,9 +1,13 @@
 //! The trait of a scheduling strategy, and a module for each implementation. Only the policy calls them.
 
+pub(crate) mod delayed_access;
 pub(crate) mod driven;
+pub(crate) mod few_objects;
+pub(crate) mod hold_back;
 pub(crate) mod pct;
 pub(crate) mod racing_accesses;
 pub(crate) mod round_robin;
+pub(crate) mod scripted;
 pub(crate) mod starvation;
 pub(crate) mod uniform;
 
@@ -30,6 +34,11 @@ pub(crate) trait Strategy {
 
     /// Decides when a thread reaches a named access for the `hits`-th time. `None` makes it a point like any other.
     fn at_access(&mut self, _random: &mut Random, _hits: u64) -> Option<Decision> {
+        None
+    }
+
+    /// If the thread yields after the synchronisation that `place` identifies: how many instructions later.
+    fn yields_at(&self, _random: &mut Random, _place: u64) -> Option<u64> {
         None
     }
 

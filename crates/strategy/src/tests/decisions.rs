@@ -25,7 +25,7 @@ fn digest(parameters: Parameters) -> u64 {
         answers.push(chosen.map_or(u64::MAX, u64::from));
         queue.push(Candidate { index, arrival: index.into(), priority: policy.first_priority() });
         answers.push(policy.slice(0).left(0));
-        for planned in [policy.at_synchronisation(), policy.at_access(index.into()), policy.at_slice_end()] {
+        for planned in [policy.at_synchronisation(0), policy.at_access(index.into()), policy.at_slice_end()] {
             answers.push(planned.steps);
             answers.push(match planned.decision {
                 Decision::Continue => 0,
@@ -44,8 +44,14 @@ fn a_seed_keeps_its_decisions() {
     for (kind, expected) in DIGESTS {
         let mut hash = 0;
         for seed in 0..48 {
-            hash ^=
-                digest(Parameters { kind, seed, process: 1, changes: seed as u32 % 4, expected_points: seed % 3 * 20 });
+            hash ^= digest(Parameters {
+                kind,
+                seed,
+                process: 1,
+                changes: seed as u32 % 4,
+                expected_points: seed % 3 * 20,
+                delay_us: 5,
+            });
         }
         assert_eq!(hash, expected, "{kind:?}");
     }
@@ -61,8 +67,14 @@ fn each_process_has_its_own_random_numbers() {
 fn extreme_inputs_reach_no_assertion() {
     for (kind, _) in DIGESTS {
         for extreme in [0, 1, u64::MAX] {
-            let parameters =
-                Parameters { kind, seed: extreme, process: u32::MAX, changes: u32::MAX, expected_points: extreme };
+            let parameters = Parameters {
+                kind,
+                seed: extreme,
+                process: u32::MAX,
+                changes: u32::MAX,
+                expected_points: extreme,
+                delay_us: extreme,
+            };
             digest(parameters);
             let mut policy = Policy::new(parameters);
             policy.at_access(extreme);
@@ -121,7 +133,7 @@ fn starvation_can_delay_a_thread_at_each_expected_point() {
         let mut policy =
             Policy::new(Parameters { changes: 1, expected_points: 10, ..parameters(Kind::Starvation, seed) });
         for point in 1..=20 {
-            if let Decision::Delay(microseconds) = policy.at_synchronisation().decision {
+            if let Decision::Delay(microseconds) = policy.at_synchronisation(0).decision {
                 points.insert(point);
                 delays.insert(microseconds);
             }
@@ -140,4 +152,22 @@ fn a_thread_yields_on_both_sides_of_a_racing_access_and_mostly_early() {
         let late = (0..2000).filter(|&seed| decide(seed, 50) == wanted).count();
         assert!(late > 0 && early > 5 * late, "{early} early and {late} late");
     }
+}
+
+#[test]
+fn only_the_chosen_arrival_at_an_access_is_delayed() {
+    let mut policy = Policy::new(Parameters { changes: 1, delay_us: 7, ..parameters(Kind::DelayedAccess, 1) });
+    assert_eq!(
+        [1, 1, 2].map(|hits| policy.at_access(hits).decision),
+        [Decision::Continue, Decision::Delay(7), Decision::Continue]
+    );
+}
+
+#[test]
+fn threads_yield_only_at_the_chosen_objects_and_not_always_there() {
+    let mut policy = Policy::new(parameters(Kind::FewObjects, 1));
+    let mut yields =
+        |object: u64| (0..200).filter(|_| policy.at_synchronisation(object << 12).decision == Decision::Yield).count();
+    let chosen: Vec<usize> = (0..100).map(&mut yields).filter(|&count| count > 0).collect();
+    assert!((5..70).contains(&chosen.len()) && chosen.iter().all(|count| (60..140).contains(count)), "{chosen:?}");
 }

@@ -36,7 +36,7 @@ fn run(parameters: Parameters, threads: u32, steps: usize) -> Vec<Step> {
         while decision == Decision::Continue && done[thread] < steps {
             order.push((index, done[thread]));
             done[thread] += 1;
-            decision = policy.at_synchronisation().decision;
+            decision = policy.at_synchronisation(done[thread] as u64).decision;
         }
         queue[thread].arrival = u64::from(threads) + order.len() as u64;
         if decision == Decision::Yield {
@@ -90,4 +90,12 @@ fn threads_take_turns_without_chaos() {
     for kind in [Kind::RoundRobin, Kind::Driven] {
         assert_eq!(run(parameters(kind, 1), 3, 2), [(0, 0), (1, 0), (2, 0), (0, 1), (1, 1), (2, 1)]);
     }
+}
+
+#[test]
+fn holding_back_stops_forty_threads_in_one_window() {
+    let is_open = |order: Vec<Step>| order[..40].iter().all(|&(_, step)| step == 0);
+    let count = |kind| (0..200).filter(|&seed| is_open(run(parameters(kind, seed), 40, 2))).count();
+    assert!(count(Kind::HoldBack) >= 10);
+    assert_eq!(count(Kind::Uniform), 0);
 }
