@@ -19,7 +19,6 @@ mod views;
 
 use crate::arena::{Arena, Array};
 use crate::assembler::Assembler;
-use crate::cold::ColdBuffer;
 use crate::decode::Block;
 use crate::error::Error;
 use crate::host::Host;
@@ -30,7 +29,7 @@ use crate::schedule::RESTORER;
 use crate::state::Mark;
 use crate::stubs::Stubs;
 use crate::tool::Tool;
-use crate::translate::{BLOCK_BYTES, BlockExit, Parameters, Translated, translate};
+use crate::translate::{BLOCK_BYTES, BlockExit, Buffers, Parameters, Translated, translate};
 use core::ptr::NonNull;
 use find::{Index, Pages, Recent};
 use iced_x86::{Decoder, DecoderOptions, InstructionInfoFactory};
@@ -69,6 +68,7 @@ pub const fn data_bytes(code_bytes: usize) -> usize {
         + 2 * Index::bytes(blocks)
         + Layout::BYTES
         + Recent::BYTES
+        + size_of::<Buffers>()
         + code_bytes / SOURCE_SHARE
         + code_bytes / 20 * size_of::<Exit>()
         + code_bytes / 2 * size_of::<Mark>()
@@ -169,8 +169,8 @@ pub(crate) struct Cache {
     pub(crate) table: Table,
     pub(crate) stubs: Stubs,
     factory: InstructionInfoFactory,
-    /// Reused across blocks, because initialising it takes as long as translating a small block.
-    cold: ColdBuffer,
+    /// One element. It lies in the arena because a new cache is moved through small stacks.
+    buffers: Array<Buffers>,
     /// The tool's current view (see `Engine::set_view`).
     view: u8,
     /// How many times the cache has been emptied.
@@ -200,6 +200,8 @@ impl Cache {
         };
         let recent = Recent::new(&mut arena).ok_or(Error::Memory)?;
         let sources = arena.array(capacity / SOURCE_SHARE).ok_or(Error::Memory)?;
+        let mut buffers = arena.array(1).ok_or(Error::Memory)?;
+        buffers.fill_up(Buffers::new());
         let mut cache = Self {
             code: memory.code,
             capacity,
@@ -218,7 +220,7 @@ impl Cache {
             table,
             stubs: Stubs::NONE,
             factory: preallocated_factory(),
-            cold: ColdBuffer::new(),
+            buffers,
             view: 0,
             emptied: 0,
         };
@@ -293,7 +295,8 @@ impl Cache {
             return Err(Error::NotExecutable { ip: start });
         }
         let mut block = Block::read(host, start)?;
-        let counted_by = host.scheduler().filter(|scheduler| scheduler.counts(start) && !block.starts_with(&RESTORER));
+        let is_left_out = host.kernel().is_none() && block.starts_with(&RESTORER);
+        let counted_by = host.scheduler().filter(|scheduler| scheduler.counts(start) && !is_left_out);
         let role = match (spilled, counted_by) {
             (None, _) => Role::Step,
             (_, Some(_)) => Role::Counted,
@@ -328,7 +331,7 @@ impl Cache {
         loop {
             // SAFETY: no address from `used` on has been given to a thread since the cache was last empty.
             let assembler = unsafe { writable(self.code, code, self.capacity) };
-            let done = translate(&params, &block, assembler, &mut self.marks, &mut self.cold, &mut self.factory);
+            let done = translate(&params, &block, assembler, &mut self.marks, &mut self.buffers[0], &mut self.factory);
             let done =
                 done.and_then(|translated| self.register(&block, code, marks, &translated, (code_kind, spilled, role)));
             if done.is_err() {
@@ -380,7 +383,7 @@ impl Cache {
             CodeKind::Fixed => NONE,
             CodeKind::Generated | CodeKind::Writable => self.save_source(block).ok_or(Error::DataFull)?,
         };
-        for &out in done.exits() {
+        for &out in &self.buffers[0].exits[..done.exit_count] {
             let pushed = self.exits.push(Exit { out, fragment, to: NONE, next: NONE, taken: 0 });
             pushed.map_err(|_| {
                 self.exits.truncate(first_exit);
@@ -397,7 +400,7 @@ impl Cache {
             spilled,
             spilled_entry: done.spilled_entry,
             first_exit: first_exit as u32,
-            exit_count: done.exits().len() as u32,
+            exit_count: done.exit_count as u32,
             first_mark: first_mark as u32,
             mark_count: done.marks,
             first_linked: NONE,

@@ -138,6 +138,7 @@ struct StoredPath {
 }
 
 /// The cold paths of the block that is being translated.
+#[derive(Clone, Copy)]
 pub(crate) struct ColdBuffer {
     bytes: [u8; BYTES],
     used: usize,

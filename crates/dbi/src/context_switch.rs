@@ -3,7 +3,7 @@
 //! Code in the cache jumps to `relive_dbi_leave` to call the dispatcher. That stub switches to the translator stack and
 //! saves all of the program's registers, including the vector registers, because the dispatcher is ordinary compiled
 //! code. It then restores them and jumps to the spill area's `target`. Light clean calls skip the vector registers. The
-//! x87 state is not saved, because the translator does not use it.
+//! x87 state is saved for the debugger; the translator does not use it.
 //!
 //! `relive_dbi_go` enters the cache with the spill area's context and the current vector registers. `relive_dbi_call`
 //! calls a translated function with the C calling convention. That function returns to `relive_dbi_returned`, which
@@ -18,8 +18,8 @@ use relive_sys::linux::constants::ARCH_SET_GS;
 use relive_sys::linux::syscall::syscall6;
 
 const ARCH_PRCTL: usize = 158;
-/// The `xsave` components to save: SSE, AVX and the three of AVX-512.
-const VECTOR_STATE: u32 = 0xE6;
+/// The `xsave` components to save: x87, SSE, AVX and the three of AVX-512.
+const VECTOR_STATE: u32 = 0xE7;
 /// Set in the mask if the processor has `xsaveopt`, which skips components that are in their initial state or unchanged
 /// since they were last restored from the same buffer. No processor has a component with this bit number.
 const OPTIMIZED: u32 = 1 << 31;
@@ -135,13 +135,14 @@ global_asm!(
     r"movups xmm\n, [rsp + 16 * \n]",
     ".endr",
     // A routine may change the arithmetic flags, so `popf` is needed only for the direction and alignment check flags.
+    "8:",
     "test dword ptr gs:[{context} + 128], 0x40400",
     "jz relive_dbi_load_unflagged",
     "jmp relive_dbi_load",
     "4:",
     "mov rdi, gs:[0]",
     "call qword ptr gs:[{serve}]",
-    "jmp relive_dbi_load",
+    "jmp 8b",
     ".balign 16",
     ".globl relive_dbi_go",
     ".hidden relive_dbi_go",

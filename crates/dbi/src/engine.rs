@@ -12,6 +12,8 @@ use crate::error::Error;
 use crate::host::{EventAction, Host};
 use crate::layout::Rights;
 use crate::memory::{RemoteToolMemory, ToolMemory};
+use crate::process::emulation::Kernel;
+use crate::process::emulation::interrupts::FAULTED;
 use crate::process::{Process, SYSCALL_BYTES};
 use crate::register::GprSet;
 use crate::routine::{CLEAN_CALL, CLEAN_CALL_GENERAL, CLEAN_CALL_LIGHT, CLEAN_CALL_SSE};
@@ -310,6 +312,9 @@ impl<H: Host, T: Tool> Engine<H, T> {
             let ip = area.target;
             return self.arrive(area, ip, Some(INDIRECT), true);
         }
+        if area.exit == FAULTED {
+            return self.serve_fault(area);
+        }
         if area.exit == SYSCALL_RETURNED {
             // A signal may arrive before the thread is back in the cache, and then finds this context.
             area.context.ip += SYSCALL_BYTES;
@@ -352,6 +357,9 @@ impl<H: Host, T: Tool> Engine<H, T> {
     /// Passes the instruction at exit `out` to the host. `back` is the address of its copy.
     fn event(&self, area: &mut Area, out: &BlockExit, back: u64) {
         area.context.ip = out.ip;
+        if self.host.kernel().is_some() {
+            return self.emulate(area, false, |kernel, context| kernel.instruction(context));
+        }
         match self.host.event(&mut area.context) {
             EventAction::Execute => area.target = back,
             EventAction::Skip => _ = self.find(area, out.target, None),
@@ -406,7 +414,17 @@ impl<H: Host, T: Tool> Engine<H, T> {
     pub(crate) unsafe extern "C" fn serve_area(area: *mut Area) {
         // SAFETY: the area comes from gs, so it belongs to this thread. It points to its engine, which outlives it.
         let (area, engine) = unsafe { (&mut *area, &*(*area).engine.cast::<Self>()) };
-        engine.serve(area);
+        // SAFETY: a block belongs to the area's thread.
+        unsafe {
+            let block = area.block.as_ref();
+            if let Some(block) = block {
+                block.program_fs.set(block.enter());
+            }
+            engine.serve(area);
+            if let Some(block) = block {
+                block.leave();
+            }
+        }
     }
 }
 
@@ -424,5 +442,9 @@ impl<H: Host, T: Tool> Host for EngineHost<'_, H, T> {
 
     fn scheduler(&self) -> Option<&dyn Scheduler> {
         self.0.host.scheduler()
+    }
+
+    fn kernel(&self) -> Option<&dyn Kernel> {
+        self.0.host.kernel()
     }
 }

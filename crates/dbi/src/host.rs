@@ -5,6 +5,7 @@
 
 use crate::error::Error;
 use crate::memory::Reserve;
+use crate::process::emulation::Kernel;
 use crate::schedule::Scheduler;
 use crate::spill_area::Context;
 use core::ops::Range;
@@ -37,6 +38,11 @@ pub trait Host: Sync {
 
     /// The scheduler of a translated process, if it has one. The answer must never change.
     fn scheduler(&self) -> Option<&dyn Scheduler> {
+        None
+    }
+
+    /// What stands in for the kernel, if the host does. The answer must never change.
+    fn kernel(&self) -> Option<&dyn Kernel> {
         None
     }
 

@@ -61,9 +61,14 @@ pub use error::{Error, Refusal};
 pub use host::{EventAction, Host, read_own_memory};
 pub use inserter::Inserter;
 pub use memory::{RemoteToolMemory, Reserve, ToolMemory};
+pub use process::emulation::interrupts::{FAULT_SIGNALS, Fault, RESTART};
+pub use process::emulation::{Emulator, Kernel, ThreadBlock};
 pub use process::native;
 pub use register::{Gpr, GprSet};
 pub use routine::RoutineWriter;
-pub use schedule::{BUDGET_MAX, Cause, Pace, PointKind, Progress, Scheduler, SyscallAction, deferred_signal};
+pub use schedule::{
+    BUDGET_MAX, Cause, MemoryOperand, Pace, PointKind, Progress, Scheduler, SyscallAction, deferred_signal,
+    operand_address,
+};
 pub use thread::Thread;
 pub use tool::{Access, AccessKind, DecodedBlock, Note, Plain, Site, Tool, Treatment};

@@ -18,6 +18,7 @@
 //! If a thread does leave the cache, for untranslatable code, that is counted. Translation resumes at the next signal,
 //! new thread or [`native`] call.
 
+pub(crate) mod emulation;
 mod mappings;
 mod signals;
 mod syscalls;

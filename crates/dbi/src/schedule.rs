@@ -13,19 +13,20 @@ mod dispatch;
 use crate::context_switch;
 use crate::spill_area::{CONTEXT, Context, PROGRESS, VECTORS};
 use core::sync::atomic::{AtomicPtr, AtomicU32, AtomicU64, AtomicUsize, Ordering::Relaxed};
+use iced_x86::{Decoder, DecoderOptions, Instruction, Mnemonic, OpKind};
 
 /// Decides when the threads of a translated process run. All methods run natively on the translator stack.
 pub trait Scheduler: Sync {
     /// Whether the code at `address` is counted. The answer must not change while that code is mapped.
     fn counts(&self, address: u64) -> bool;
 
-    /// The offset from the thread pointer of a word that suspends counting while it is not zero.
-    fn suspend_word(&self) -> i32;
+    /// The offset from the thread pointer of a word that suspends counting while it is not zero, if there is one.
+    fn suspend_word(&self) -> Option<i32>;
 
     /// Whether a thread calls [`Self::stop`] before every execution of the counted instruction at `address`.
     fn is_point(&self, address: u64, kind: PointKind) -> bool;
 
-    /// Like [`Self::is_point`], for an instruction of any kind.
+    /// Like [`Self::is_point`], for an instruction of any kind, counted or not.
     fn is_breakpoint(&self, address: u64) -> bool;
 
     /// Called before the counted instruction at `context.ip`. The thread continues with `context`.
@@ -192,12 +193,51 @@ pub unsafe fn deferred_signal() -> Option<u32> {
     // SAFETY: guaranteed by the caller. The reads are volatile because a signal handler writes these fields.
     unsafe {
         let area = context_switch::area();
+        if let Some(block) = (*area).block.as_ref() {
+            return block.signal().map(|info| info.number as u32);
+        }
         let is_blocked = (&raw const (*area).blocked).read_volatile() != 0;
         Some((&raw const (*area).deferred_signal).read_volatile()).filter(|&signal| is_blocked && signal != 0)
     }
 }
 
-/// `mov rax, 15; syscall`: libc's signal restorer. It is never counted, because it also follows handlers that run in
+/// The memory operand of an instruction.
+#[derive(Clone, Copy, Debug)]
+pub struct MemoryOperand(Instruction);
+
+impl MemoryOperand {
+    /// Decodes the instruction at `ip`.
+    pub fn at(ip: u64) -> Self {
+        let mut code = [0; 15];
+        let length = crate::read_own_memory(ip, &mut code);
+        Self(Decoder::with_ip(64, &code[..length], ip, DecoderOptions::NONE).decode())
+    }
+
+    /// Its address for a thread that has stopped before the instruction, without a segment's base.
+    pub fn address(&self, context: &Context) -> Option<u64> {
+        let operand = self.0.op_kinds().position(|kind| kind == OpKind::Memory)?;
+        self.0.virtual_address(operand as u32, 0, |register, _, _| {
+            Some(if register.is_gpr64() { context.general[register.number()] } else { 0 })
+        })
+    }
+
+    /// Whether the instruction may write memory, by itself or in a function that it calls.
+    pub fn may_be_written(&self) -> bool {
+        use Mnemonic::{Bt, Call, Cmp, Div, Idiv, Jmp, Push, Test};
+        match self.0.mnemonic() {
+            Call => true,
+            Bt | Cmp | Div | Idiv | Jmp | Push | Test => false,
+            _ => matches!(self.0.op0_kind(), OpKind::Memory | OpKind::MemoryESRDI),
+        }
+    }
+}
+
+/// The [address](MemoryOperand::address) that the instruction accesses before which a thread has stopped.
+pub fn operand_address(context: &Context) -> Option<u64> {
+    MemoryOperand::at(context.ip).address(context)
+}
+
+/// `mov rax, 15; syscall`: libc's signal restorer. Beside a translated host it is not counted, because it also follows handlers that run in
 /// only one of two executions.
 pub(crate) const RESTORER: [u8; 9] = [0x48, 0xC7, 0xC0, 0x0F, 0, 0, 0, 0x0F, 0x05];
 

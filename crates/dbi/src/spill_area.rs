@@ -9,6 +9,7 @@
 //! and the tool's slots. The translator stack follows the area.
 
 use crate::assembler::Operand;
+use crate::process::emulation::ThreadBlock;
 use crate::schedule::Progress;
 use core::mem::offset_of;
 
@@ -95,6 +96,8 @@ pub(crate) struct Area {
     pub(crate) reported_until: u64,
     /// Address of the function that a new thread runs first.
     pub(crate) start_thread: usize,
+    /// Null unless the host stands in for the kernel.
+    pub(crate) block: *const ThreadBlock,
     pub(crate) progress: Progress,
     pub(crate) tool: [u64; TOOL_WORDS],
     pub(crate) vectors: Vectors,

@@ -25,7 +25,7 @@ mod restore_stubs;
 mod tick;
 
 use crate::arena::Array;
-use crate::assembler::{Assembler, Operand};
+use crate::assembler::{Assembler, Forward, Operand};
 use crate::cold::ColdBuffer;
 use crate::context_switch::kernel_boundary::native_call;
 use crate::decode::{Block, Flow, INSTRUCTIONS_MAX};
@@ -127,13 +127,20 @@ pub(crate) struct Translated {
     /// Bytes of code.
     pub(crate) length: u32,
     pub(crate) marks: u32,
-    exits: [BlockExit; EXITS_MAX],
-    count: usize,
+    /// The number of exits that the block has left in [`Buffers::exits`].
+    pub(crate) exit_count: usize,
 }
 
-impl Translated {
-    pub(crate) fn exits(&self) -> &[BlockExit] {
-        &self.exits[..self.count]
+/// Memory that all blocks reuse, because initialising it takes as long as translating a small block.
+#[derive(Clone, Copy)]
+pub(crate) struct Buffers {
+    cold: ColdBuffer,
+    pub(crate) exits: [BlockExit; EXITS_MAX],
+}
+
+impl Buffers {
+    pub(crate) fn new() -> Self {
+        Self { cold: ColdBuffer::new(), exits: [BlockExit::new(ExitKind::Native, 0, 0); EXITS_MAX] }
     }
 }
 
@@ -149,10 +156,12 @@ struct Translation<'a, 'w, H, T> {
     params: &'a Parameters<'a, H, T>,
     block: &'a Block,
     w: Writer<'w>,
-    exits: [BlockExit; EXITS_MAX],
+    exits: &'a mut [BlockExit; EXITS_MAX],
     count: usize,
     /// The return address of the call that ends the block.
     pushed: Option<Reference>,
+    /// The jump from the tick into the self-check.
+    into_check: Option<Forward>,
     /// The expected program bytes for the self-check.
     compared: [Option<Reference>; check::WORDS],
 }
@@ -163,7 +172,7 @@ pub(crate) fn translate<'a, H: Host, T: Tool>(
     block: &'a Block,
     code: Assembler<'a>,
     marks: &'a mut Array<Mark>,
-    cold: &'a mut ColdBuffer,
+    Buffers { cold, exits }: &'a mut Buffers,
     factory: &mut InstructionInfoFactory,
 ) -> Result<Translated, Error> {
     cold.clear();
@@ -172,9 +181,10 @@ pub(crate) fn translate<'a, H: Host, T: Tool>(
         params,
         block,
         w,
-        exits: [BlockExit::new(ExitKind::Native, 0, 0); EXITS_MAX],
+        exits,
         count: 0,
         pushed: None,
+        into_check: None,
         compared: [None; check::WORDS],
     };
     let mut notes = [Note::default(); INSTRUCTIONS_MAX];
@@ -202,7 +212,8 @@ pub(crate) fn translate<'a, H: Host, T: Tool>(
         };
         let flow = block.flows()[index];
         let site = Site { instruction, flow, memory, note: notes[index] };
-        let treatment = params.tool.treatment(&site);
+        let is_emulated = tick::is_nondeterministic(instruction) && params.host.kernel().is_some();
+        let treatment = if is_emulated { Treatment::Event } else { params.tool.treatment(&site) };
         let is_point = translation.is_point(&site);
         let stays = matches!(flow, Flow::Next | Flow::Conditional(_) | Flow::Jump(_)) && !is_point;
         translation.precede(&site, &live, index);
@@ -232,8 +243,11 @@ impl<H: Host, T: Tool> Translation<'_, '_, H, T> {
         stubs::entry(&mut self.w);
         let tick = self.w.code.offset() as u32;
         if let Some(scheduler) = self.params.counted_by.filter(|_| !self.params.is_step) {
-            // The liveness of a self-checking block is unknown until the check has passed.
-            self.tick(scheduler.suspend_word(), live.before(0).flags == 0 && !self.params.checked);
+            if self.params.checked {
+                self.tick_before_check(scheduler.suspend_word());
+            } else {
+                self.tick(scheduler.suspend_word(), live.before(0).flags == 0);
+            }
         }
         self.w.state.ticks = false;
         self.w.mark();
@@ -250,10 +264,10 @@ impl<H: Host, T: Tool> Translation<'_, '_, H, T> {
     }
 
     fn is_point(&self, site: &Site<'_>) -> bool {
-        let Some(scheduler) = self.params.counted_by.filter(|_| !self.params.is_step) else { return false };
+        let Some(scheduler) = self.params.host.scheduler().filter(|_| !self.params.is_step) else { return false };
         let kind = match site.instruction.mnemonic() {
             _ if scheduler.is_breakpoint(site.ip()) => return true,
-            _ if site.flow != Flow::Next => return false,
+            _ if site.flow != Flow::Next || self.params.counted_by.is_none() => return false,
             Mnemonic::Pause => PointKind::Pause,
             _ if site.is_locked() => PointKind::Atomic,
             _ if site.memory.is_empty() => return false,
@@ -280,8 +294,7 @@ impl<H: Host, T: Tool> Translation<'_, '_, H, T> {
         if self.w.code.is_full() {
             return Err(Error::CodeFull);
         }
-        let mut natives = [None; EXITS_MAX];
-        for (number, native) in natives.iter_mut().enumerate().take(self.count) {
+        for number in 0..self.count {
             let exit = self.exits[number];
             let stub = self.w.code.offset();
             self.exits[number].stub = stub as u32;
@@ -300,7 +313,6 @@ impl<H: Host, T: Tool> Translation<'_, '_, H, T> {
                 self.exits[number].kind = ExitKind::Native;
                 // jmp [rip + word]
                 self.w.code.bytes(&[0xFF, 0x25, 0, 0, 0, 0]);
-                *native = Some(Reference { at: self.w.code.offset() - 4, word: exit.target });
             } else if let ExitKind::SystemCall(at) = exit.kind
                 && exit.ip == native_call()
             {
@@ -316,7 +328,9 @@ impl<H: Host, T: Tool> Translation<'_, '_, H, T> {
             }
         }
         self.w.code.align(8, 0);
-        for reference in natives[..self.count].iter().chain([&self.pushed]).chain(&self.compared).flatten() {
+        let natives = self.exits[..self.count].iter().filter(|exit| exit.kind == ExitKind::Native);
+        let targets = natives.map(|exit| Reference { at: exit.stub as usize + 2, word: exit.target });
+        for reference in targets.chain(self.pushed).chain(self.compared.into_iter().flatten()) {
             let here = self.w.code.offset();
             self.w.code.patch(reference.at, (here - reference.at - 4) as i32);
             self.w.code.bytes(&reference.word.to_le_bytes());
@@ -329,6 +343,6 @@ impl<H: Host, T: Tool> Translation<'_, '_, H, T> {
         }
         let length = self.w.code.offset() as u32;
         let marks = self.w.mark_count() as u32;
-        Ok(Translated { tick, body, spilled_entry, length, marks, exits: self.exits, count: self.count })
+        Ok(Translated { tick, body, spilled_entry, length, marks, exit_count: self.count })
     }
 }

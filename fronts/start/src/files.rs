@@ -48,6 +48,8 @@ struct Files {
     control: Cell<&'static [u8]>,
     /// The offset of the list of packed files in the control block, and its length.
     list: Cell<[u64; 2]>,
+    /// The session's flags.
+    flags: Cell<u32>,
 }
 
 /// A wrapper for a global. The process has only one thread while the starter is active.
@@ -65,6 +67,7 @@ static FILES: SingleThreaded = SingleThreaded(Files {
     is_last_cache: Cell::new(false),
     control: Cell::new(b"\0"),
     list: Cell::new([0; 2]),
+    flags: Cell::new(0),
 });
 
 fn files() -> &'static Files {
@@ -143,6 +146,7 @@ fn read_settings(control: u32) -> Option<u32> {
     }
     let mode = u32::from_le_bytes(field(control, offset_of!(Control, mode))?);
     let flags = u32::from_le_bytes(field(control, offset_of!(Control, flags))?);
+    files().flags.set(flags);
     if flags & flag::PACKED != 0 {
         let length = u32::from_le_bytes(field(control, offset_of!(Control, source_len))?) as usize;
         let files = files();
@@ -186,6 +190,19 @@ fn real<'a>(path: &'a CStr, buffer: &'a mut Buffer) -> &'a [u8] {
     absolute[..files.root_bytes.get()].copy_from_slice(&files.root.borrow()[..files.root_bytes.get()]);
     absolute[files.root_bytes.get()..].copy_from_slice(path.to_bytes_with_nul());
     absolute
+}
+
+pub(crate) fn has_flag(bit: u32) -> bool {
+    files().flags.get() & bit != 0
+}
+
+/// Opens relive's library.
+pub(crate) fn open_library() -> Option<u32> {
+    let mut path = BUFFER;
+    let name = files().library.get();
+    path.get_mut(..name.len())?.copy_from_slice(name);
+    let opened = syscall::open(path.get(..=name.len())?, syscall::O_RDONLY);
+    u32::try_from(opened).ok().or_else(|| ask_launcher(&FdRequest::Library.to_bytes()))
 }
 
 /// Opens a file for the starter itself.

@@ -1,7 +1,7 @@
 //! Maps an ELF executable and its dynamic loader.
 
 use crate::scratch::{Scratch, map};
-use crate::{fail, nondet, script};
+use crate::{fail, level, nondet, script};
 use core::ffi::CStr;
 use core::ops::Range;
 use relive_patch::handover::Handover;
@@ -27,7 +27,9 @@ pub(crate) struct Mapped {
 #[derive(Debug)]
 pub(crate) struct Program {
     pub(crate) own: Mapped,
+    /// For a static program: no bias, and its own entry point.
     pub(crate) loader: Mapped,
+    pub(crate) is_syscall_level: bool,
     /// The start and end of the code. `data` holds those of the data.
     pub(crate) code: [usize; 2],
     pub(crate) data: [usize; 2],
@@ -52,6 +54,13 @@ pub(crate) fn program(path: &CStr, fd: u32, head: &[u8], scratch: &mut Scratch, 
     let align = segments().filter(|segment| segment.kind == LOAD).map(|segment| segment.align).max().unwrap_or(PAGE);
     let base = PROGRAM.next_multiple_of(align.clamp(PAGE, 1 << 30));
     let bias = if elf.position_independent { base.wrapping_sub(span.start) } else { 0 };
+    let name = elf.interpreter(head).map(|place| read_name(fd, place, scratch));
+    let opened = name.map(|name| (name, script::open(name, scratch, handover)));
+    let is_syscall_level = level::is_syscall_level(fd, head, opened.map(|(_, (loader, _))| loader));
+    if is_syscall_level {
+        // The translator sees those instructions.
+        handover.patched_sites = None;
+    }
     let own = map_at(path, fd, (&elf, head), bias, handover.patched_sites);
     let range = |flag: u32| {
         let wanted = || segments().filter(move |segment| segment.kind == LOAD && segment.flags & flag != 0);
@@ -59,14 +68,11 @@ pub(crate) fn program(path: &CStr, fd: u32, head: &[u8], scratch: &mut Scratch, 
         let end = wanted().map(|segment| segment.address + segment.in_file).max().unwrap_or(start);
         [bias.wrapping_add(start), bias.wrapping_add(end)]
     };
-    let Some((at, length)) = elf.interpreter(head) else { fail(path, "it is statically linked", 0) };
-    let name = scratch.take(length + 1);
-    // SAFETY: the memory is fresh and has `length + 1` zeroed bytes, so the text is NUL-terminated.
-    let name = unsafe {
-        syscall::read_at(fd, core::slice::from_raw_parts_mut(name, length), at as u64);
-        CStr::from_ptr(name.cast())
+    let loader = match opened {
+        Some((name, file)) => map_loader(name, file, handover),
+        None if is_syscall_level => Mapped { bias: 0, ..own },
+        None => fail(path, "it is statically linked", 0),
     };
-    let loader = map_loader(name, scratch, handover);
     let has_near_break = !elf.position_independent && nondet::format_is_at_least(NEAR_BREAK_SINCE);
     if let Some(end_of_data) = Break::after_program(span.end).filter(|_| has_near_break) {
         handover.end_of_data = end_of_data;
@@ -74,11 +80,27 @@ pub(crate) fn program(path: &CStr, fd: u32, head: &[u8], scratch: &mut Scratch, 
     let end_of_data = handover.end_of_data;
     let stack = segments().find(|segment| segment.kind == STACK);
     let stack_executable = stack.is_some_and(|segment| segment.flags & EXECUTABLE != 0);
-    Program { own, loader, code: range(EXECUTABLE), data: range(WRITABLE), end_of_data, stack_executable }
+    Program {
+        own,
+        loader,
+        is_syscall_level,
+        code: range(EXECUTABLE),
+        data: range(WRITABLE),
+        end_of_data,
+        stack_executable,
+    }
 }
 
-fn map_loader(name: &CStr, scratch: &mut Scratch, handover: &mut Handover) -> Mapped {
-    let (fd, head) = script::open(name, scratch, handover);
+fn read_name(fd: u32, (at, length): (usize, usize), scratch: &mut Scratch) -> &'static CStr {
+    let name = scratch.take(length + 1);
+    // SAFETY: the memory is fresh and has `length + 1` zeroed bytes, so the text is NUL-terminated.
+    unsafe {
+        syscall::read_at(fd, core::slice::from_raw_parts_mut(name, length), at as u64);
+        CStr::from_ptr(name.cast())
+    }
+}
+
+fn map_loader(name: &CStr, (fd, head): (u32, &[u8]), handover: &mut Handover) -> Mapped {
     let Some((elf, span)) = Elf::read(head).and_then(|elf| Some((elf, span(&elf, head)?))) else {
         fail(name, "it is not an x86-64 ELF dynamic loader", 0)
     };
@@ -93,13 +115,24 @@ fn map_loader(name: &CStr, scratch: &mut Scratch, handover: &mut Handover) -> Ma
     mapped
 }
 
-fn map_at(path: &CStr, fd: u32, (elf, head): (&Elf, &[u8]), bias: usize, places: Option<&PatchedSites>) -> Mapped {
+pub(crate) fn map_at(
+    path: &CStr,
+    fd: u32,
+    (elf, head): (&Elf, &[u8]),
+    bias: usize,
+    places: Option<&PatchedSites>,
+) -> Mapped {
     let mut headers = 0;
     let mut fixed = MAP_FIXED_NOREPLACE;
     for segment in elf.segments(head) {
         let at = bias.wrapping_add(segment.address);
         match segment.kind {
             LOAD => {
+                if segment.in_file > 0
+                    && syscall::file_size(fd) < Some(segment.offset.saturating_add(segment.in_file) as u64)
+                {
+                    fail(path, "it is truncated", 0);
+                }
                 map_segment(path, fd, &segment, at, fixed, places);
                 // A later segment may share a page with the previous one.
                 fixed = MAP_FIXED;

@@ -3,7 +3,8 @@
 //! It maps the program and its dynamic loader, builds a stack and moves the vDSO, all at fixed addresses, and then
 //! jumps to the loader. The kernel's own choices depend on ASLR, which can't be disabled everywhere, on resource
 //! limits, and on the size of the environment. Until the preloaded library takes over, [`crate::syscalls`] intercepts
-//! the loader's system calls, so that its mappings get the same addresses too.
+//! the loader's system calls, so that its mappings get the same addresses too. At the syscall level it jumps to the
+//! runtime instead, which translates the program or its loader.
 #![no_std]
 #![no_main]
 
@@ -11,8 +12,10 @@ mod arguments;
 mod files;
 mod handover;
 mod kernel;
+mod level;
 mod load;
 mod nondet;
+mod runtime;
 mod saved_files;
 mod scratch;
 mod script;
@@ -30,7 +33,7 @@ global_asm!(
     ".section .bss",
     ".balign 16",
     "relive_start_stack:",
-    ".zero 65536",
+    ".zero 262144",
     "relive_start_stack_end:",
     ".text",
     ".globl _start",
@@ -59,6 +62,11 @@ unsafe extern "C" fn begin(passed: *const usize) -> ! {
         let program = script::follow(&mut passed, &mut scratch, handover);
         let stack = stack::build(&passed, &program, handover, &recorded_auxv);
         kernel::describe_program(&passed, &program, &stack);
+        if program.is_syscall_level {
+            let entry = runtime::load(&mut scratch);
+            scratch::Scratch::give_back();
+            entry(stack.pointer, program.loader.entry);
+        }
         syscalls::start();
         scratch::Scratch::give_back();
         stack.enter(program.loader.entry, passed.debugger)

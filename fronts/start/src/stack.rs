@@ -138,6 +138,8 @@ pub(crate) unsafe fn build(
         let mut down = Down { at: STACK_END - size_of::<usize>() };
         let texts = put_texts(passed, &mut down);
         let preload = handover.session.iter().find(|&&entry| !entry.is_null() && handover::is_preload(text(entry)));
+        // Programs without glibc find the auxiliary vector after the environment, so no entry can be removed later.
+        let preload = preload.filter(|&&entry| !program.is_syscall_level || text(entry).to_bytes().contains(&b':'));
         let entries = own(passed).count() + usize::from(preload.is_some());
         let tables = (1 + passed.arguments.len() + 1 + entries + 1) * size_of::<usize>();
         let pointer = (down.at - tables - ENTRIES * size_of::<[usize; 2]>()) & !15;
@@ -205,7 +207,9 @@ unsafe fn put_auxiliary(
             let [kind, given] = *entry;
             let known = mapped.iter().chain(&texts.values).find(|(known, _)| *known == kind);
             let recorded = recorded_auxv().find(|entry| entry[0] == kind).map(|entry| entry[1]);
-            if kind != AT_IGNORE && (recorded.is_some() || !instead(kind)) {
+            // Without a vDSO, clocks are read by system calls.
+            let is_hidden = kind == AT_IGNORE || kind == constants::AT_SYSINFO_EHDR && program.is_syscall_level;
+            if !is_hidden && (recorded.is_some() || !instead(kind)) {
                 up.put(kind);
                 up.put(recorded.or(known.map(|&(_, value)| value)).unwrap_or(given));
                 left -= 1;

@@ -65,7 +65,9 @@ impl Cache {
     /// unless the block is reused (see `versions`).
     pub(crate) fn flush(&mut self, range: &Range<u64>) -> usize {
         let mut count = 0;
-        if !self.pages.may_overlap(range) {
+        // The filter lets every large range pass, and a garbage collector unmaps such ranges all the time.
+        let is_data = self.layout.known && !self.layout.concerns(range);
+        if is_data || !self.pages.may_overlap(range) {
             return 0;
         }
         for number in 0..self.fragments.len() {

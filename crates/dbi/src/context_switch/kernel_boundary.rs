@@ -191,6 +191,9 @@ global_asm!(
     "mov eax, 186",
     "syscall",
     "mov gs:[{tid}], eax",
+    ".globl relive_dbi_start_thread",
+    ".hidden relive_dbi_start_thread",
+    "relive_dbi_start_thread:",
     "mov rsp, gs:[{stack}]",
     "mov rdi, gs:[0]",
     "call qword ptr gs:[{start_thread}]",
@@ -238,6 +241,7 @@ unsafe extern "C" {
     fn relive_dbi_return_from_signal(context: u64) -> !;
     fn relive_dbi_clone(number: usize, arguments: *const usize, child: *mut Area) -> isize;
     fn relive_dbi_exit(status: usize) -> !;
+    fn relive_dbi_start_thread() -> !;
     fn relive_dbi_go() -> !;
     fn relive_dbi_open();
     fn relive_dbi_open_end();
@@ -365,4 +369,13 @@ pub(crate) unsafe fn clone(number: usize, arguments: &[usize; 5], child: *mut Ar
 pub(crate) unsafe fn exit(status: usize) -> ! {
     // SAFETY: guaranteed by the caller.
     unsafe { relive_dbi_exit(status) }
+}
+
+/// Continues as the child of [`clone`] does.
+///
+/// # Safety
+/// The thread's spill area is attached and fully initialised.
+pub(crate) unsafe fn start_thread() -> ! {
+    // SAFETY: guaranteed by the caller.
+    unsafe { relive_dbi_start_thread() }
 }

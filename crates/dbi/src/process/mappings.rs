@@ -61,8 +61,7 @@ fn pages(start: u64, bytes: u64) -> Range<u64> {
 }
 
 impl MappingCall {
-    fn of(number: usize, area: &Area) -> Self {
-        let arguments = [0, 1, 2, 3, 4, 5].map(|index| area.argument(index));
+    fn of(number: usize, arguments: [u64; 6]) -> Self {
         let [first, bytes, third, flags, fifth, _] = arguments;
         let given = pages(first, bytes);
         let changes = match number {
@@ -163,10 +162,23 @@ impl<H: Host, T: Tool> Engine<H, T> {
         self.cache.lock().layout.code_kind(address).is_some()
     }
 
+    /// Like [`Self::change_mapping`], for a call that the host has made while no other thread ran.
+    pub(super) fn note_mapping(&self, number: usize, arguments: [u64; 6], result: i64) {
+        let call = MappingCall::of(number, arguments);
+        let mut cache = self.cache.lock();
+        for range in &call.changes {
+            cache.flush(range);
+        }
+        if call.maps() || call.changes.iter().any(|range| cache.layout.concerns(range)) {
+            let before = cache.layout.mapped(arguments[0]);
+            call.update_layout(&mut cache.layout, result, before);
+        }
+    }
+
     /// Flushes the affected code. If the call involves executable or shared memory, also makes the call and returns its
     /// result.
     pub(super) fn change_mapping(&self, number: usize, area: &Area) -> Option<i64> {
-        let call = MappingCall::of(number, area);
+        let call = MappingCall::of(number, [0, 1, 2, 3, 4, 5].map(|index| area.argument(index)));
         let (slots, before) = {
             let mut cache = self.cache.lock();
             for range in &call.changes {

@@ -332,7 +332,7 @@ fn is_fatal(number: usize) -> bool {
 }
 
 /// Copies the registers out of a `ucontext_t`.
-fn read_ucontext(context: &mut signal::Context) -> Context {
+pub(super) fn read_ucontext(context: &mut signal::Context) -> Context {
     let mut program = Context { ip: context.pc() as u64, flags: *context.flags_register(), ..Context::default() };
     for (number, register) in program.general.iter_mut().enumerate() {
         *register = *context.operand(number);
@@ -340,7 +340,7 @@ fn read_ucontext(context: &mut signal::Context) -> Context {
     program
 }
 
-fn write_ucontext(context: &mut signal::Context, program: &Context) {
+pub(super) fn write_ucontext(context: &mut signal::Context, program: &Context) {
     for (number, register) in program.general.iter().enumerate() {
         *context.operand(number) = *register;
     }
@@ -349,7 +349,7 @@ fn write_ucontext(context: &mut signal::Context, program: &Context) {
 }
 
 /// Whether the signal can be raised synchronously by an instruction.
-fn is_fault(number: i32) -> bool {
+pub(super) fn is_fault(number: i32) -> bool {
     const SIGILL: i32 = constants::SIGILL as i32;
     const SIGTRAP: i32 = constants::SIGTRAP as i32;
     const SIGBUS: i32 = constants::SIGBUS as i32;

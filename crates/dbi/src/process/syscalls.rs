@@ -56,6 +56,9 @@ impl<H: Host, T: Tool> Engine<H, T> {
     /// Handles the system call at exit `out`. `copy` is the address of the `syscall` instruction's copy in the cache.
     pub(crate) fn system_call(&self, area: &mut Area, out: &BlockExit, copy: u64) {
         area.context.ip = out.ip;
+        if self.host.kernel().is_some() {
+            return self.emulate(area, true, |kernel, context| kernel.system_call(context));
+        }
         if area.dispatched && !is_own_code(out.ip as usize) {
             // Execute the copy, so that Syscall User Dispatch raises `SIGSYS` as it would natively.
             area.target = copy;

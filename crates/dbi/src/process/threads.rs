@@ -106,7 +106,19 @@ impl<H: Host, T: Tool> Engine<H, T> {
 
     fn fork(&self, area: &mut Area, mut request: CloneRequest) -> i64 {
         request.drop_stack_argument();
-        let [first, second, third, fourth, fifth] = request.arguments;
+        let result = self.fork_with(area, request.number, request.arguments);
+        if result == 0 && request.stack != 0 {
+            area.set_general(Gpr::RSP, request.stack);
+        }
+        result as i64
+    }
+
+    pub(super) fn fork_with(
+        &self,
+        area: &mut Area,
+        number: usize,
+        [first, second, third, fourth, fifth]: [usize; 5],
+    ) -> isize {
         let mut result = 0;
         // Hold the lock across the fork, so that the child gets a consistent list and a free lock.
         let mut areas = self.process.areas.lock();
@@ -114,7 +126,7 @@ impl<H: Host, T: Tool> Engine<H, T> {
             self.host.around_fork(&mut || {
                 // SAFETY: this is the call that the program asked for. The child returns here, on its copy of this
                 // stack.
-                result = unsafe { syscall6(request.number, first, second, third, fourth, fifth, 0) };
+                result = unsafe { syscall6(number, first, second, third, fourth, fifth, 0) };
             });
             result == 0
         });
@@ -123,11 +135,8 @@ impl<H: Host, T: Tool> Engine<H, T> {
             area.dispatched = false;
             areas.retain_only(area);
             self.host.scheduler().inspect(|scheduler| scheduler.forked(&area.progress));
-            if request.stack != 0 {
-                area.set_general(Gpr::RSP, request.stack);
-            }
         }
-        result as i64
+        result
     }
 
     fn clone(&self, area: &mut Area, out: &BlockExit, request: &CloneRequest) -> i64 {

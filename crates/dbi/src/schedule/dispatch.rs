@@ -11,10 +11,11 @@ use core::arch::asm;
 
 /// Whether the calling thread's ticks count at present.
 fn is_counting(scheduler: &dyn Scheduler) -> bool {
+    let Some(offset) = scheduler.suspend_word() else { return true };
     let word: u64;
     // SAFETY: the scheduler names a word of the thread-local storage, which translated code reads in the same way.
     unsafe {
-        asm!("mov {}, fs:[{}]", out(reg) word, in(reg) i64::from(scheduler.suspend_word()),
+        asm!("mov {}, fs:[{}]", out(reg) word, in(reg) i64::from(offset),
             options(nostack, readonly, preserves_flags));
     }
     word == 0
@@ -96,6 +97,14 @@ impl<H: Host, T: Tool> Engine<H, T> {
     pub(crate) unsafe extern "C" fn start_thread(area: *mut Area) {
         // SAFETY: as in `serve_area`.
         let (area, engine) = unsafe { (&mut *area, &*(*area).engine.cast::<Self>()) };
+        // SAFETY: a block belongs to the area's thread.
+        unsafe {
+            if let Some(block) = area.block.as_ref() {
+                block.enter();
+                engine.emulate(area, true, |kernel, _| kernel.starts());
+                return block.leave();
+            }
+        }
         if let Some(scheduler) = engine.host.scheduler() {
             scheduler.thread_starts(&area.progress);
         }

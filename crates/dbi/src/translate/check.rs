@@ -39,11 +39,27 @@ fn parts(block: &Block) -> impl Iterator<Item = Part> + '_ {
 }
 
 impl<H: Host, T: Tool> Translation<'_, '_, H, T> {
+    fn free_rax_and_flags(&mut self) {
+        assert!(self.w.spill(Gpr::RAX), "a self-checking block must start without spills");
+        self.w.save_flags(true);
+    }
+
+    /// Emits a tick that leaves the flags saved for the self-check. An interpreter makes both for each bytecode.
+    pub(super) fn tick_before_check(&mut self, suspend_word: Option<i32>) {
+        let at_entry = self.w.state;
+        self.free_rax_and_flags();
+        self.tick(suspend_word, true);
+        self.into_check = Some(self.w.code.jump_short());
+        self.w.state = at_entry;
+    }
+
     /// Emits the self-check. It leaves rax and the flags spilled.
     pub(super) fn check(&mut self) {
         let block = self.block;
-        assert!(self.w.spill(Gpr::RAX), "a self-checking block must start without spills");
-        self.w.save_flags(true);
+        self.free_rax_and_flags();
+        if let Some(jump) = self.into_check.take() {
+            self.w.code.bind(jump);
+        }
         let mut leave = None;
         for (number, part) in parts(block).enumerate() {
             self.compare(number, &part);

@@ -21,14 +21,17 @@ const SKIPPED_BYTES: u8 = 15;
 
 impl<H: Host, T: Tool> Translation<'_, '_, H, T> {
     /// Emits the tick. The flags are saved around it unless they are dead.
-    pub(super) fn tick(&mut self, suspend_word: i32, are_flags_dead: bool) {
+    pub(super) fn tick(&mut self, suspend_word: Option<i32>, are_flags_dead: bool) {
         if !are_flags_dead {
             self.w.save_flags(false);
         }
         let code = &mut self.w.code;
-        code.bytes(&[0x64, 0x48, 0x83, 0x3C, 0x25]);
-        code.bytes(&suspend_word.to_le_bytes());
-        code.bytes(&[0, 0x75, SKIPPED_BYTES, 0x65, 0x83, 0x2C, 0x25]);
+        if let Some(offset) = suspend_word {
+            code.bytes(&[0x64, 0x48, 0x83, 0x3C, 0x25]);
+            code.bytes(&offset.to_le_bytes());
+            code.bytes(&[0, 0x75, SKIPPED_BYTES]);
+        }
+        code.bytes(&[0x65, 0x83, 0x2C, 0x25]);
         code.bytes(&(PROGRESS as i32).to_le_bytes());
         code.bytes(&[1]);
         self.w.state.ticks = false;

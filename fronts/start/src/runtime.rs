@@ -1,0 +1,68 @@
+//! Loads relive's library for the syscall level, where no dynamic loader knows about it.
+//!
+//! Its imports stay null, because that level calls no function of libc.
+
+use crate::scratch::Scratch;
+use crate::{fail, files, load};
+use core::ffi::CStr;
+use relive_sys::image::address_map::OWN;
+use relive_sys::image::elf::{Elf, HEAD_BYTES};
+use relive_sys::linux::syscall;
+
+const NAME: &CStr = c"relive's runtime";
+const PT_DYNAMIC: u32 = 2;
+const DT_SYMTAB: usize = 6;
+/// `DT_RELA` with `DT_RELASZ`, and `DT_JMPREL` with `DT_PLTRELSZ`.
+const RELOCATIONS: [[usize; 2]; 2] = [[7, 8], [23, 2]];
+const DT_RELR: usize = 36;
+const R_ABSOLUTE: u32 = 1;
+const R_GLOB_DAT: u32 = 6;
+const R_JUMP_SLOT: u32 = 7;
+const R_RELATIVE: u32 = 8;
+const R_TPOFF: u32 = 18;
+/// The size of the library's thread-local storage.
+const TLS_BYTES: usize = 64;
+
+/// The library's entry point. It takes the program's stack pointer and first instruction.
+pub(crate) type Entry = unsafe extern "C" fn(stack: usize, first: usize) -> !;
+
+pub(crate) fn load(scratch: &mut Scratch) -> Entry {
+    let Some(fd) = files::open_library() else { fail(NAME, "it can't be opened", 0) };
+    // SAFETY: the memory is fresh and has this size.
+    let head = unsafe { core::slice::from_raw_parts_mut(scratch.take(HEAD_BYTES), HEAD_BYTES) };
+    syscall::read_at(fd, head, 0);
+    let Some(elf) = Elf::read(head) else { fail(NAME, "it is damaged", 0) };
+    let mapped = load::map_at(NAME, fd, (&elf, head), OWN.start, None);
+    syscall::close(fd);
+    // SAFETY: this is the library that was built with the starter, and it has just been mapped.
+    unsafe {
+        for dynamic in elf.segments(head).filter(|segment| segment.kind == PT_DYNAMIC) {
+            relocate(core::slice::from_raw_parts((OWN.start + dynamic.address) as *const _, dynamic.in_file / 16));
+        }
+        core::mem::transmute::<usize, Entry>(mapped.entry)
+    }
+}
+
+unsafe fn relocate(dynamic: &[[usize; 2]]) {
+    let value = |wanted: usize| dynamic.iter().find(|[tag, _]| *tag == wanted).map_or(0, |&[_, value]| value);
+    let table = |tag: usize| (OWN.start + value(tag)) as *const [usize; 3];
+    if value(DT_RELR) != 0 {
+        fail(NAME, "it is linked with packed relocations", 0);
+    }
+    for [start, size] in RELOCATIONS {
+        // SAFETY: the dynamic section describes these tables, and the relocations name writable words of the library.
+        unsafe {
+            for &[place, about, addend] in core::slice::from_raw_parts(table(start), value(size) / 24) {
+                let [_, symbol, _] = *table(DT_SYMTAB).add(about >> 32);
+                let base = match about as u32 {
+                    R_RELATIVE => OWN.start,
+                    R_TPOFF => symbol.wrapping_sub(TLS_BYTES),
+                    R_ABSOLUTE | R_GLOB_DAT | R_JUMP_SLOT if symbol == 0 => 0,
+                    R_ABSOLUTE | R_GLOB_DAT | R_JUMP_SLOT => OWN.start + symbol,
+                    other => fail(NAME, "it has an unknown relocation", other as isize),
+                };
+                ((OWN.start + place) as *mut usize).write_unaligned(base.wrapping_add(addend));
+            }
+        }
+    }
+}
