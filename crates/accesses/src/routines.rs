@@ -166,6 +166,10 @@ fn mark(code: &mut Assembler<'_>, how: CheckOptions, kind: Kind, leaves: &mut [O
     let special = how.exact.then(|| if_special(code));
     code.compare_with_zero(line_at(INDEX));
     let known = code.jump_if(Condition::NotEqual);
+    // An access to the upper half faults, and its log entry would pass for one with bytes.
+    code.copy(TEMPORARY, ADDRESS);
+    code.shift_right(TEMPORARY, 63);
+    let wild = code.jump_if(Condition::NotEqual);
     let [watched, contested] = special.unwrap_or_else(|| {
         let branches = if_special(code);
         note_plain(code);
@@ -189,6 +193,7 @@ fn mark(code: &mut Assembler<'_>, how: CheckOptions, kind: Kind, leaves: &mut [O
         to_written(code, INDEX);
         code.or_to(written_at(INDEX), MASK);
     }
+    code.bind(wild);
     if let Some(branch) = has_passed {
         code.bind(branch);
     }

@@ -240,6 +240,10 @@ impl<S: Sink> Segment<'_, '_, '_, S> {
 
     /// Sets the bits `mask` in the line that contains `address`.
     pub(crate) fn mark(&mut self, address: u64, mask: u64, kind: Kind) {
+        // Such an access faults.
+        if address & WITH_BYTES != 0 {
+            return;
+        }
         let changed = if kind == Kind::Read { 0 } else { mask };
         if self.accesses.tables.is_contested(address) {
             return self.mark_without_shadow(address, mask & !changed, changed);

@@ -119,7 +119,8 @@ struct Module {
 
 /// Classifies the instructions of one process image.
 pub struct Classifier<'a> {
-    pub(crate) symbols: Symbols,
+    /// The symbolizer of the image.
+    pub symbols: Symbols,
     modules: Vec<Module>,
     options: &'a Options,
     known: RefCell<HashMap<u64, Class>>,
@@ -145,7 +146,7 @@ impl<'a> Classifier<'a> {
     }
 
     /// The text of a frame's source line, if its file is the compiled one.
-    pub(crate) fn source_line(&self, frame: &Frame) -> Option<String> {
+    pub fn source_line(&self, frame: &Frame) -> Option<String> {
         let module = self.modules.iter().find(|module| Some(module.raw.path()) == frame.module.as_deref())?;
         let unit = self.symbols.unit(frame.offset.wrapping_add(module.raw.bias))?;
         self.options.sources.line(&self.open(module)?.1, &unit, frame)

@@ -22,6 +22,13 @@ pub fn is_system(frame: &Frame) -> bool {
         || SYSTEM_FILES.iter().any(|system| file.starts_with(system) || file.contains("/rustlib/src/"))
 }
 
+/// Whether the frame's source belongs to a package that Cargo, Conan, vcpkg or `CMake` has fetched.
+pub fn is_dependency(frame: &Frame) -> bool {
+    const FOLDERS: [&str; 6] =
+        ["/registry/src/", "/git/checkouts/", "/rust/deps/", "/.conan2/", "/vcpkg_installed/", "/_deps/"];
+    frame.file.as_deref().is_some_and(|file| FOLDERS.iter().any(|folder| file.contains(folder)))
+}
+
 /// The innermost frame of user code, even if it has no name. Falls back to the innermost frame.
 pub fn user_frame(stack: &[Frame]) -> Option<&Frame> {
     stack.iter().find(|frame| !is_system(frame)).or_else(|| stack.first())

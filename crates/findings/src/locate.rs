@@ -99,6 +99,16 @@ impl Unwinder {
         all.map(|range| placed(range.start)..placed(range.end)).collect()
     }
 
+    /// Unwinds a snapshot, and leaves out the frames of relive's library.
+    pub fn stack(&self, snapshot: &StackSnapshot) -> RawStack {
+        without_runtime_frames(&unwind::unwind(&self.modules, snapshot), &self.modules)
+    }
+
+    /// The whole module that contains `address`.
+    pub fn module(&self, address: u64) -> Option<&RawModule> {
+        self.modules.find(address).map(|module| &module.raw)
+    }
+
     /// The callers of a snapshot's innermost frame, from the inside out, as far as they can be unwound.
     pub fn callers(&self, snapshot: &StackSnapshot) -> Vec<CallerFrame> {
         const CALLEE_SAVED: [u16; 6] = [Registers::RBX, Registers::RBP, 12, 13, 14, 15];

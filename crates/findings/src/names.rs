@@ -8,6 +8,7 @@ mod dwarf;
 pub(crate) mod elf;
 mod functions;
 mod locals;
+pub mod lookup;
 mod scalar;
 mod typed;
 mod types;
@@ -232,7 +233,7 @@ impl Symbols {
     }
 
     /// Like [`Symbols::frames`], but without [`Frame::declared`], which takes most of the time.
-    pub(crate) fn positions(&self, address: u64) -> Vec<Frame> {
+    pub fn positions(&self, address: u64) -> Vec<Frame> {
         self.look_up(address, Declarations::Skip)
     }
 

@@ -17,7 +17,8 @@ pub struct RawReport {
     pub threads: Vec<RawThread>,
     /// The races, in the order in which their second accesses happened.
     pub races: Vec<RawRace>,
-    /// The instructions that have created edges through synchronisation variables.
+    /// The instructions that have created edges through synchronisation variables. For a search, also all that have touched
+    /// racing bytes.
     pub synchronising: Vec<u64>,
     /// For each cache line, the bytes to which a store was no race because it changed nothing.
     pub harmless: BTreeMap<u64, u64>,

@@ -51,6 +51,8 @@ use untouched::Untouched;
 const PREFETCH_LINES: usize = 8;
 /// The prefetch distance for a cell's overflow list. It is shorter because the cell must have arrived first.
 const LIST_PREFETCH_LINES: usize = 4;
+/// A line with more entries than this is not searched for expired ones at each visit.
+const LONG_LIST: usize = 6;
 const _: () = assert!(LIST_PREFETCH_LINES < PREFETCH_LINES);
 
 /// The access history of all memory.
@@ -302,9 +304,17 @@ impl<'m, H: Host> History<'m, H> {
         let cell = &mut cell;
         let (mut count, mut free_slot, mut joined) = (cell.count(), None, newer);
         let mut index = 0;
+        // Expired entries of a long list are dropped when it would have to grow.
+        let keeps_others = count > LONG_LIST && !(count - INLINE).is_power_of_two();
+        let further = cell.list().map_or(&[][..], |list| self.lists.entries(list));
         while index < count {
-            let slot = self.entry(cell, index);
+            let slot = if index < INLINE { cell.inline(index) } else { &further[index - INLINE] };
             let before = slot.load();
+            // In an array of small elements, most entries are about other elements.
+            if index >= INLINE && !before.overlaps(newer) && !before.has_same_stamp(newer) && keeps_others {
+                index += 1;
+                continue;
+            }
             let older = before.check_against(newer, clock, line, &mut |race| {
                 if before.is_lease() { self.on_lease_race(race) } else { report(race) }
             });

@@ -145,6 +145,7 @@ impl Detector {
         if !expects_openmp {
             release_epoch::begin(pass);
         }
+        edges::IGNORES_LOCKS.store(control::has_flag(flag::IGNORES_LOCKS), Ordering::Relaxed);
         start(&state.clocks, first);
         state.report_image(word::BEGUN);
         STATE.store(Box::leak(state), Ordering::Release);

@@ -3,9 +3,13 @@
 //! Edges come from what a primitive guarantees, not from timestamps: an event's position in the replay's total order is
 //! not synchronisation.
 
+use core::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use relive_order::Kind;
 use relive_rt::state::object_clock::{Internal, ObjectClock, SyncDirection, internal, is_internal, is_of_arena};
 use relive_rt::state::thread;
+
+/// A lock acquires nothing, so that the pass finds the races that another order of critical sections might show.
+pub(super) static IGNORES_LOCKS: AtomicBool = AtomicBool::new(false);
 
 /// The effect of an event on its objects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -35,6 +39,7 @@ pub(super) enum Edge {
 /// Returns the edge that an event of `kind` creates on the object `cell`.
 pub(super) fn of(kind: Kind, cell: Option<&ObjectClock>) -> Edge {
     match kind {
+        Kind::Lock | Kind::SpinLock | Kind::ReadLock | Kind::WriteLock if IGNORES_LOCKS.load(Relaxed) => Edge::Flush,
         // Sent and delivered signals, and cancellations, all use one object per process.
         Kind::Lock
         | Kind::SpinLock

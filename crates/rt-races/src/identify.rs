@@ -320,6 +320,7 @@ impl IdentifyPass {
         self.progress.set_accessed(me, true);
         self.accesses += 1;
         self.adopt_variables(access);
+        self.tell_search(access);
         // An update's own load must not order it after the atomic operations whose results it overwrites.
         let update = self.as_update(me, access);
         let clock_before = update.is_some().then(|| clocks.current(me));

@@ -122,6 +122,7 @@ pub(crate) fn process_dies() {
     // Ignore the death of a child that shares our memory.
     if is_on() && thread::current_if_known().is_some() && syscall::getpid() == control::pid() {
         let me = thread::current().index.get();
+        relive_rt::gate::schedule::leave_natively(thread::current());
         fatal_signal::wait_for_other_threads(me);
         Detector::get().process_ends(me);
     }

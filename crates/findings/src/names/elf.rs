@@ -119,6 +119,10 @@ impl Image {
         self.thread_locals.find(offset)
     }
 
+    pub(super) fn objects(&self) -> &[Symbol] {
+        &self.data.0
+    }
+
     /// The object that contains `address`.
     pub(super) fn object(&self, address: u64) -> Option<&Symbol> {
         self.data.find(address)

@@ -22,7 +22,7 @@ pub(super) fn find(debug: &Debug, pc: u64, frame: u64, address: u64) -> Option<(
 }
 
 /// The innermost non-inlined function that contains `pc`.
-fn function<'a>(entries: &Entries<'a>, root: &Entry<'a>, pc: u64) -> Option<Entry<'a>> {
+pub(super) fn function<'a>(entries: &Entries<'a>, root: &Entry<'a>, pc: u64) -> Option<Entry<'a>> {
     let mut cursor = root.unit.entries();
     let mut found = None;
     while let Ok(Some((_, entry))) = cursor.next_dfs() {
@@ -36,7 +36,7 @@ fn function<'a>(entries: &Entries<'a>, root: &Entry<'a>, pc: u64) -> Option<Entr
     found
 }
 
-fn frame_base(function: &Entry<'_>, frame: u64) -> Option<u64> {
+pub(super) fn frame_base(function: &Entry<'_>, frame: u64) -> Option<u64> {
     let expression = function.value(gimli::DW_AT_frame_base)?.exprloc_value()?;
     match expression.operations(function.unit.encoding()).next().ok()?? {
         gimli::Operation::CallFrameCFA => Some(frame),

@@ -6,7 +6,7 @@ use gimli::UnitOffset;
 use std::fmt::Write;
 
 /// Maximum length of a chain of type references. Anything longer is corrupt.
-const DEPTH_MAX: usize = 64;
+pub(super) const DEPTH_MAX: usize = 64;
 
 /// A variable with a fixed address.
 pub(super) struct Global {
@@ -55,6 +55,20 @@ pub(super) fn find(debug: &Debug, which: StorageClass, address: u64) -> Option<V
     let before = globals.partition_point(|global| global.address <= address);
     let candidates = globals[..before].iter().rev().take(4);
     candidates.into_iter().find_map(|global| describe(&entries, global, address))
+}
+
+/// The file address and the entry of the global that is called `name`. One outside all functions and namespaces is preferred.
+pub(super) fn named<'a>(debug: &Debug, entries: &Entries<'a>, name: &str) -> Option<(u64, Entry<'a>)> {
+    let globals = debug.globals.get_or_init(|| collect(entries, StorageClass::Fixed));
+    let is_meant = |global: &&Global| {
+        let offsets = global.scope.iter().chain([&global.offset]);
+        let names: Vec<String> =
+            offsets.filter_map(|&offset| entries.name(&entries.at(global.unit, offset)?)).collect();
+        // The linker gives a variable that it has discarded the address 0.
+        global.address != 0 && !names.is_empty() && super::lookup::is_called(&names.join("::"), name)
+    };
+    let global = globals.iter().filter(is_meant).min_by_key(|global| global.scope.len())?;
+    Some((global.address, entries.at(global.unit, global.offset)?))
 }
 
 fn collect(entries: &Entries<'_>, which: StorageClass) -> Vec<Global> {
@@ -135,7 +149,7 @@ pub(super) fn part<'a>(entries: &Entries<'a>, of: Entry<'a>, at: u64) -> (String
 }
 
 /// Strips typedefs and qualifiers. Returns the underlying type, and whether one of them was `_Atomic`.
-fn strip<'a>(entries: &Entries<'a>, mut of: Entry<'a>) -> Option<(Entry<'a>, bool)> {
+pub(super) fn strip<'a>(entries: &Entries<'a>, mut of: Entry<'a>) -> Option<(Entry<'a>, bool)> {
     let mut atomic = false;
     for _ in 0..DEPTH_MAX {
         match of.tag()? {

@@ -101,6 +101,12 @@ impl Entry {
         self.is_free() || self.written & (newer.read | newer.written) | self.read & newer.written != 0
     }
 
+    /// True if both entries have a byte in common.
+    #[inline]
+    pub(super) fn overlaps(self, other: Self) -> bool {
+        (self.read | self.written) & (other.read | other.written) != 0
+    }
+
     /// True if the entry has no bytes left.
     #[inline]
     pub(super) fn is_empty(self) -> bool {
@@ -131,7 +137,7 @@ impl Entry {
     /// covers freed bytes.
     #[inline]
     pub(super) fn check_against(self, newer: Self, clock: &Clock, line: u64, report: &mut impl FnMut(Race)) -> Self {
-        if (self.read | self.written) & (newer.read | newer.written) == 0 {
+        if !self.overlaps(newer) {
             return self;
         }
         let ordered = clock.happens_after(self.epoch());

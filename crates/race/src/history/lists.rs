@@ -80,6 +80,12 @@ impl<'m> Lists<'m> {
         &self.slots[list.position as usize - 1 + index]
     }
 
+    /// All slots of a list. The caller must hold the cell of the list's line.
+    #[inline]
+    pub(super) fn entries(&self, list: List) -> &'m [Slot] {
+        &self.slots[list.position as usize - 1..][..capacity(list.class)]
+    }
+
     /// Makes the chunk at `position` (0 for none) the calling thread's spare of its class. Returns the chunk that is
     /// left over.
     fn exchange(&self, host: &impl Host, class: usize, position: u64) -> Option<List> {

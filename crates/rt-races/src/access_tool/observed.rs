@@ -259,8 +259,10 @@ fn owner(ip: u64) -> Option<CodeOwner> {
     find(&known.files, ip)
 }
 
+/// `files` are in address order, as the kernel lists them.
 fn find(files: &[(Range<u64>, CodeOwner)], ip: u64) -> Option<CodeOwner> {
-    files.iter().find(|(range, _)| range.contains(&ip)).map(|(_, owner)| *owner)
+    let (range, owner) = files.get(files.partition_point(|(range, _)| range.end <= ip))?;
+    range.contains(&ip).then_some(*owner)
 }
 
 fn read(files: &mut Vec<(Range<u64>, CodeOwner)>) {

@@ -9,21 +9,30 @@ use core::sync::atomic::Ordering::Relaxed;
 
 /// An instruction is hot after this many accesses.
 const HOT_ACCESSES: u32 = 10_000;
-const SLOTS: usize = 4096;
+/// Unrolled code spreads its accesses over thousands of instructions. So after this many counted accesses in all, an
+/// instruction is hot after [`LATE_HOT_ACCESSES`].
+const EARLY_ACCESSES: u64 = 100_000;
+const LATE_HOT_ACCESSES: u32 = 4;
+const SLOTS: usize = 1 << 17;
 
 /// The hot instructions, by their low bits. Threads read this without the lock of the identification pass.
 static HOT: [AtomicU64; SLOTS] = [const { AtomicU64::new(0) }; SLOTS];
 
 /// The number of accesses of each instruction.
 #[derive(Default)]
-pub(super) struct AccessCounts(BTreeMap<u64, u32>);
+pub(super) struct AccessCounts {
+    by_instruction: BTreeMap<u64, u32>,
+    total: u64,
+}
 
 impl AccessCounts {
     /// Counts an access of the instruction at `ip`, which is not hot. It may replace another that is.
     pub(super) fn count(&mut self, ip: u64) {
-        let count = self.0.entry(ip).or_default();
+        let count = self.by_instruction.entry(ip).or_default();
         *count += 1;
-        if *count == HOT_ACCESSES {
+        self.total += 1;
+        let limit = if self.total > EARLY_ACCESSES { LATE_HOT_ACCESSES } else { HOT_ACCESSES };
+        if *count >= limit {
             *count = 0;
             HOT[ip as usize % SLOTS].store(ip, Relaxed);
         }

@@ -4,11 +4,22 @@
 use super::IdentifyPass;
 use crate::{Access, atomics};
 use core::ops::Range;
+use core::sync::atomic::Ordering::Relaxed;
 use relive_race::{Clocks, Touch, ranges, split_lines};
+use relive_rt::state::control;
+use relive_trace::control::search::mode;
 use relive_trace::races::queries::Meaning;
 use relive_trace::races::result_file::tag;
 
 impl IdentifyPass {
+    /// Reports the instruction to a search. A race names only a thread's last access, but the earlier ones race too.
+    pub(super) fn tell_search(&mut self, access: &Access) {
+        let is_wanted = control::control_block().search.mode.load(Relaxed) == mode::DETECTS;
+        if is_wanted && self.synchronising.insert(access.ip) {
+            self.write(&[tag::SYNCHRONISES, 1, access.ip]);
+        }
+    }
+
     /// Treats the races of the thread's last access as ordered and their bytes as variables, because the next recording
     /// will order them.
     pub(super) fn order(&mut self, me: u32, clocks: &Clocks) {

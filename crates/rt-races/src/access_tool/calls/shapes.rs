@@ -7,6 +7,7 @@ use super::formats;
 use super::numbers;
 use core::ops::Range;
 use relive_accesses::{Kind, TrackedCall};
+use relive_sys::image::real_symbol::environ_address;
 
 /// Read access to the memory that holds a function's arguments.
 pub(super) trait Memory {
@@ -111,6 +112,8 @@ pub(super) enum Effect {
     Search,
     /// Searches for the third argument, whose length is the fourth, like `memmem`.
     SearchWithin,
+    /// Reads `environ`, which stands for the whole environment.
+    ReadEnvironment,
     /// The accesses of `strsep`.
     Strsep,
     /// The accesses of `strtok_r`.
@@ -170,6 +173,10 @@ impl<M: Memory> ReturnedCall<'_, M> {
             Effect::Search => self.search(),
             Effect::SearchWithin => {
                 self.search_within();
+                Some(())
+            }
+            Effect::ReadEnvironment => {
+                self.bytes(environ_address() as u64, 8, Kind::Read);
                 Some(())
             }
             Effect::Strsep => self.separate(),

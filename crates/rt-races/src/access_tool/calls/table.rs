@@ -68,6 +68,7 @@ impl Row {
 const OBJECT: &[Effect] = &[Write(0, Bytes(1))];
 
 pub(super) const ROWS: &[Row] = &[
+    row(&[c"getenv", c"secure_getenv"], 1, &[Read(0, Whole), Effect::ReadEnvironment]),
     // Lengths and character searches.
     row(&[c"strlen"], 1, &[Read(0, Result)]),
     row(&[c"strnlen"], 2, &[Read(0, ResultUpTo(1))]),
