@@ -4,5 +4,6 @@
 fn main() {
     println!("cargo:rerun-if-changed=build.rs");
     println!("cargo:rustc-cdylib-link-arg=-Wl,-z,initfirst");
+    println!("cargo:rustc-cdylib-link-arg=-Wl,-e,relive_syscall_level");
     println!("cargo:rustc-cdylib-link-arg=-Wl,-soname,librelive_preload.so");
 }

@@ -11,6 +11,7 @@
 
 extern crate alloc;
 
+mod accesses;
 mod observer;
 mod sites;
 mod stopwatch;

@@ -2,6 +2,7 @@
 
 use crate::thread_log::Stopwatch;
 use crate::{Object, Op, flag, logging_thread, stopwatch, syscalls};
+use relive_eventlog::Record;
 use relive_order::Kind;
 use relive_rt::gate::observer::Observer;
 use relive_rt::gate::operation::{Action, Described, Details, Wait};
@@ -35,6 +36,12 @@ impl Observer for EventLog {
             Action::NamesThread(thread, name) => unsafe { crate::named(thread, name.as_ptr().addr()) },
             Action::Starts => crate::start_thread(thread::current()),
             Action::Resumes => stopwatch(thread::current()).resume(),
+            Action::Executes(context) => crate::accesses::executes(context),
+            Action::PassesSwitch(context) => crate::accesses::passes_switch(context),
+            Action::Frees(start, bytes) if crate::is_on() => crate::accesses::frees(start as u64, bytes as u64),
+            Action::HasArgument(text) if let Some(thread) = logging_thread() => {
+                crate::append_note(thread, Record { payload: text.to_bytes(), ..Record::new(Op::Argument) });
+            }
             Action::Finishes => crate::end_thread(Op::Finish),
             Action::Exits => crate::end_thread(Op::Exit),
             Action::Crashes(signal, context) => crate::crashed(signal, context),

@@ -29,6 +29,10 @@ const SYSCALL_WORDS: usize = 256;
 const OWN_WORDS: usize = 192;
 /// How many words of the stack are logged for a new site.
 const SAVED_WORDS: usize = 768;
+/// A thread's last events are those that a deadlock report shows. Their sites are identified by this many words, and all
+/// of those are logged, so that the stack reaches the user's code through the frames of a lock library.
+const LAST_EVENTS: u64 = 16;
+const DEEP_WORDS: usize = 2048;
 
 /// rip, rsp, rbp, rbx and r12 to r15.
 type Registers = [u64; 8];
@@ -65,7 +69,18 @@ pub(super) fn start_process(thread: &Thread) {
 /// The site of the intercepted call that returns to `pc`, or of the system call that the thread is making.
 #[inline]
 pub(super) fn of_call(thread: &Thread, pc: usize, op: Op) -> u64 {
-    let words = if matches!(op, Op::Syscall | Op::FutexWait | Op::FutexWake) { SYSCALL_WORDS } else { CALL_WORDS };
+    let words = match op {
+        // These are not events, so a thread may make any number of them after its last one.
+        Op::Syscall | Op::FutexWake => SYSCALL_WORDS,
+        _ if thread.replay.is_cut_off_within(LAST_EVENTS) => DEEP_WORDS,
+        Op::FutexWait => SYSCALL_WORDS,
+        _ => CALL_WORDS,
+    };
+    if thread.serial.is_on()
+        && let Some(context) = relive_rt::state::level::program_registers()
+    {
+        return find(thread, context.ip, &unwind_registers(&context), words);
+    }
     let Some(left) = runtime_stack::program_stack_pointer() else {
         return of_own_frame(thread, pc, words + OWN_WORDS);
     };
@@ -102,6 +117,16 @@ pub(super) fn of_context(thread: &Thread, context: &Context) -> u64 {
     find(thread, context.pc() as u64, &context.unwind_registers(), CALL_WORDS)
 }
 
+/// The site of the instruction before which the translator has stopped the thread.
+pub(super) fn of_instruction(thread: &Thread, context: &relive_dbi::Context) -> u64 {
+    find(thread, context.ip, &unwind_registers(context), SYSCALL_WORDS)
+}
+
+fn unwind_registers(context: &relive_dbi::Context) -> Registers {
+    let [_, _, _, rbx, rsp, rbp, .., r12, r13, r14, r15] = context.general;
+    [context.ip, rsp, rbp, rbx, r12, r13, r14, r15]
+}
+
 const ODD: u64 = 0x9E37_79B9_7F4A_7C15;
 
 #[inline(always)]
@@ -121,7 +146,7 @@ unsafe fn stack_word(top: usize, index: usize) -> u64 {
 #[inline]
 fn find(thread: &Thread, pc: u64, registers: &Registers, words: usize) -> u64 {
     let top = registers[1] as usize & !7;
-    let seed = mix(0, pc);
+    let seed = mix(registers[0], pc);
     let position = (mix(seed, top as u64) >> 32) as usize % RECENT_SITES;
     let recent = LOG.of(thread).recent_sites[position].get();
     if recent.top == top && words == CALL_WORDS {
@@ -144,7 +169,9 @@ fn find(thread: &Thread, pc: u64, registers: &Registers, words: usize) -> u64 {
             (hash, code_words) = (mix(hash, word), code_words | 1 << (index % CALL_WORDS));
         }
     }
-    let site = table.number(thread, hash | 1, pc, registers);
+    // A site with few words must not stand in for one with many.
+    let key = if words < DEEP_WORDS { hash } else { mix(hash, 1) };
+    let site = table.number(thread, key | 1, pc, registers, words.clamp(SAVED_WORDS, DEEP_WORDS));
     if words == CALL_WORDS {
         LOG.of(thread).recent_sites[position].set(RecentSite { site, top, code_words, hash });
     }
@@ -194,15 +221,15 @@ impl Table {
         modules.iter().any(|[start, end]| (start.load(Relaxed)..end.load(Relaxed)).contains(&word))
     }
 
-    /// The number of the site with this hash, which is not 0. Logs the site if it is new.
-    fn number(&self, thread: &Thread, hash: u64, pc: u64, registers: &Registers) -> u64 {
+    /// The number of the site with this hash, which is not 0. Logs a new site with `words` of the stack.
+    fn number(&self, thread: &Thread, hash: u64, pc: u64, registers: &Registers, words: usize) -> u64 {
         let mut slot = (hash >> 32) as usize % SLOTS;
         loop {
             match self.hashes[slot].load(Relaxed) {
                 found if found == hash => return slot as u64 + 1,
                 0 if self.sites.load(Relaxed) >= SLOTS / 2 => return 0,
                 0 if self.hashes[slot].compare_exchange(0, hash, Relaxed, Relaxed).is_ok() => {
-                    runtime_stack::with_room(|| self.log_site(thread, slot as u64 + 1, pc, registers));
+                    runtime_stack::with_room(|| self.log_site(thread, slot as u64 + 1, pc, registers, words));
                     return slot as u64 + 1;
                 }
                 0 => {}
@@ -213,15 +240,16 @@ impl Table {
 
     #[cold]
     #[inline(never)]
-    fn log_site(&self, thread: &Thread, site: u64, pc: u64, registers: &Registers) {
+    #[expect(clippy::large_stack_arrays, reason = "the caller provides a runtime stack")]
+    fn log_site(&self, thread: &Thread, site: u64, pc: u64, registers: &Registers, words: usize) {
         // The program may have loaded a library. Its addresses can be anywhere on the stack, so look again now and then.
         if (self.sites.fetch_add(1, Relaxed) + 1).is_power_of_two() || pc != 0 && !self.is_code(pc) {
             self.log_new_modules(thread);
         }
-        let mut saved = [0u64; size_of::<Registers>() / 8 + SAVED_WORDS];
+        let mut saved = [0u64; size_of::<Registers>() / 8 + DEEP_WORDS];
         let (head, stack) = saved.split_at_mut(registers.len());
         head.copy_from_slice(registers);
-        let words = copy_stack(registers[1] as usize & !7, stack);
+        let words = copy_stack(registers[1] as usize & !7, &mut stack[..words]);
         // SAFETY: the bytes of initialised words.
         let payload = unsafe { core::slice::from_raw_parts(saved.as_ptr().cast(), (registers.len() + words) * 8) };
         append_note(thread, Record { site, object: pc, payload, ..Record::new(Op::Site) });

@@ -21,6 +21,7 @@ const FUTEX_WAIT: usize = 0;
 const FUTEX_WAKE: usize = 1;
 const FUTEX_WAIT_BITSET: usize = 9;
 const FUTEX_WAKE_BITSET: usize = 10;
+const FUTEX_PRIVATE_FLAG: usize = 0x80;
 const FUTEX_COMMAND: usize = 0x7F;
 
 /// A system call whose request has been logged.
@@ -59,7 +60,8 @@ fn request(thread: &Thread, number: usize, arguments: &[usize; 6]) -> Option<Req
         }
         (FUTEX, FUTEX_WAIT | FUTEX_WAIT_BITSET) => {
             let has_changed = read(arguments[0]).is_none_or(|now| u32::from_le_bytes(now) != arguments[2] as u32);
-            word.record(Op::FutexWait, if has_changed || arguments[3] != 0 { flag::MAY_FAIL } else { 0 })
+            let private = if arguments[1] & FUTEX_PRIVATE_FLAG == 0 { 0 } else { flag::PRIVATE };
+            word.record(Op::FutexWait, private | if has_changed || arguments[3] != 0 { flag::MAY_FAIL } else { 0 })
         }
         _ => {
             let op = if thread.vfork.is_running() { Op::ChildSyscall } else { Op::Syscall };

@@ -107,8 +107,13 @@ pub(super) fn unguided<R>(work: impl FnOnce() -> R) -> R {
 pub(super) fn complete(kind: Kind) {
     let Some(guide) = guide() else { return };
     guide.check_next(0);
-    let (events, hash) = (guide.events.get(), guide.hash.get().0);
-    if guide.find(|record| matches!(record, Record::Hash(recorded) if recorded != hash).then_some(())).is_some() {
+    let (events, hash) = (guide.events.get(), guide.hash.get());
+    if guide
+        .find(|record| {
+            matches!(record, Record::Hash(recorded) if !hash.has_kinds_of(CheckHash(recorded))).then_some(())
+        })
+        .is_some()
+    {
         gate::divergence::diverge_plain(cause::HASH, thread::current().index.get(), Some(kind), events, 0);
     }
     while guide.results.at(events).is_some() {

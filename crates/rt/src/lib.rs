@@ -27,6 +27,7 @@ pub mod gate;
 pub mod lifecycle;
 pub mod state;
 pub mod stream;
+pub mod syscall_level;
 pub mod tools;
 mod upcalls;
 

@@ -10,6 +10,7 @@ pub mod checked_memory;
 pub mod control;
 pub(crate) mod fork_child;
 pub(crate) mod launcher_fds;
+pub mod level;
 pub(crate) mod lock_deps;
 pub mod log;
 pub mod object_clock;

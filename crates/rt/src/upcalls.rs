@@ -36,6 +36,12 @@ pub(crate) use crate::environment::code::faults::past_eof::prepare as prepare_fa
 /// The serial scheduler lets a thread keep running through a short write to the session's output.
 pub(crate) use crate::environment::output::fd_table::echo_target;
 
+/// At the syscall level the scheduler knows when a signal is due, but not the program's handlers.
+pub(crate) use crate::syscall_level::delivery::at_stop as deliver_signal;
+
+/// Only the gate sees that a thread of a killed process has reached its end.
+pub(crate) use crate::syscall_level::last_run_ends;
+
 // Calls from `lifecycle`.
 
 /// A fork child must release the environment's locks.

@@ -233,7 +233,7 @@ pub const GROUPS: &[Group] = &[
     // Processes.
     group(Ordered, Thread, "the child process is recorded too, and is ordered after its creation", &[
         "fork", "__fork", "__libc_fork", "_Fork", "vfork", "__vfork", "posix_spawn", "posix_spawnp", "system",
-        "__libc_system", "popen", "_IO_popen",
+        "__libc_system", "popen", "_IO_popen", "daemon", "forkpty",
     ]),
     group(Ordered, Thread, "the new program stays in the recording, whatever its environment variables", &[
         "execve", "execv", "execvp", "execvpe", "execl", "execlp", "execle", "fexecve", "execveat",
@@ -242,8 +242,8 @@ pub const GROUPS: &[Group] = &[
     group(Ordered, Thread, "records which thread ends the process, and when", &[
         "exit", "_exit", "_Exit", "quick_exit",
     ]),
-    group(Refused, Thread, "creates a thread or process without an intercepted pthread_create or fork", &[
-        "clone", "__clone", "daemon", "forkpty",
+    group(Refused, Thread, "needs the syscall level, unless the only flag is SIGCHLD", &[
+        "clone", "__clone",
     ]),
     group(Ordered, Thread, "with SIGEV_THREAD, the callback's thread is recorded as a child of the caller", &[
         "timer_create", "mq_notify", "aio_read", "aio_read64", "aio_write", "aio_write64", "aio_fsync", "aio_fsync64",

@@ -13,6 +13,7 @@ use core::ffi::c_int;
 use relive_order::Kind;
 use relive_rt::gate::imposed;
 use relive_rt::gate::operation::{Action, Details, Operation, Wait};
+use relive_rt::gate::schedule;
 use relive_rt::gate::{self, record, replay};
 use relive_rt::state::object_clock::ObjectClock;
 use relive_rt::{Mode, mode};
@@ -67,6 +68,10 @@ pub(crate) unsafe fn before_wait(frame: *mut Frame, real: &real::Real, deadline:
             Mode::Record => {
                 mutex::record_release(m, Kind::WaitRelease);
                 cancel::enter(frame, unwound);
+                if schedule::wakes_spuriously() {
+                    (*frame).result = 0;
+                    return 0;
+                }
                 let Some(result) = imposed::result() else { return real.address() };
                 // When an order trace guides the recording, the wait ends as in replay, at the turn of its second
                 // event.

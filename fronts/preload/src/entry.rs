@@ -14,6 +14,7 @@ use relive_rt::environment::signals::fatal;
 use relive_rt::gate::operation::Action;
 use relive_rt::lifecycle;
 use relive_rt::state::{control, parent_link};
+use relive_rt::syscall_level::{self, Image};
 use relive_rt::tools::dbi;
 use relive_rt_mpi as mpi;
 use relive_sys::interpose::trampoline::Frame;
@@ -34,11 +35,11 @@ static DESTRUCTOR: extern "C" fn() = destructor;
 /// Upper bound on the constructor's use of the main stack.
 const WIPED_BYTES: usize = 64 << 10;
 
-unsafe extern "C" fn constructor(_count: c_int, _arguments: Strings, strings: Strings) {
-    // SAFETY: `strings` comes from the dynamic linker. The main stack is larger than the wiped range, and everything
+unsafe extern "C" fn constructor(count: c_int, arguments: Strings, strings: Strings) {
+    // SAFETY: the arguments come from the dynamic linker. The main stack is larger than the wiped range, and everything
     // below this frame is unused.
     unsafe {
-        start_up(strings);
+        start_up(core::slice::from_raw_parts(arguments, count as usize), strings);
         if control::has_environment() {
             // Start-up ran on the program's stack, and leaves different data there in recording and replay.
             runtime_stack::wipe::<WIPED_BYTES>();
@@ -48,7 +49,7 @@ unsafe extern "C" fn constructor(_count: c_int, _arguments: Strings, strings: St
 
 /// Not inlined, so that its frame is wiped too.
 #[inline(never)]
-unsafe fn start_up(strings: Strings) {
+unsafe fn start_up(arguments: &[*const core::ffi::c_char], strings: Strings) {
     // SAFETY: the auxiliary vector follows the environment array on the initial stack.
     let (auxiliary, handover) = unsafe {
         let auxiliary = auxiliary_vector(strings);
@@ -104,7 +105,32 @@ unsafe fn start_up(strings: Strings) {
         unsafe { crate::observers::begin_translation(control::has_environment()) };
     }
     Action::StartsProgram(auxiliary.addr()).report();
-    relive_rt::gate::schedule::image_starts();
+    // SAFETY: each argument is a string.
+    relive_rt::gate::schedule::image_starts(arguments.iter().map(|&text| unsafe { core::ffi::CStr::from_ptr(text) }));
+}
+
+// The library's entry point, which the program must not see as a symbol.
+core::arch::global_asm!(
+    ".text",
+    ".globl relive_syscall_level",
+    ".hidden relive_syscall_level",
+    "relive_syscall_level: jmp {}",
+    sym start_without_libc,
+);
+
+/// Called by the starter for a program at the syscall level, in place of the constructor. No interceptor will run.
+unsafe extern "C" fn start_without_libc(stack: *const usize, first_instruction: usize) -> ! {
+    // SAFETY: the starter has built this stack as the kernel would, with a handover in its auxiliary vector.
+    unsafe {
+        let strings = stack.add(*stack + 2).cast();
+        let auxiliary = auxiliary_vector(strings);
+        let handover = &*handover::handover(auxiliary).expect("the starter has left a handover");
+        crate::processes::remember(handover.session.as_ptr(), true);
+        let session = parent_link::read(handover.session.as_ptr());
+        hide(strings, handover.session);
+        exec::set_raw_exec_hook(crate::processes::raw_exec);
+        syscall_level::start(session, handover, &Image { stack, auxiliary, first_instruction })
+    }
 }
 
 /// Removes this library from the `LD_PRELOAD` that the program sees, so that its behaviour does not depend on relive's

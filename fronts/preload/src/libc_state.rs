@@ -10,11 +10,13 @@ use core::ffi::{CStr, c_char, c_int, c_long, c_uint};
 use core::sync::atomic::{AtomicU32, Ordering};
 use relive_order::Kind;
 use relive_rt::gate::imposed;
+use relive_rt::gate::operation::Action;
 use relive_rt::gate::{record, replay};
 use relive_rt::state::object_clock::{Internal, internal};
 use relive_rt::state::{control, opaque, thread};
 use relive_rt::{Mode, lifecycle, mode};
 use relive_sys::front;
+use relive_sys::image::real_symbol::environ_address;
 use relive_sys::linux::syscall::{futex_wait, futex_wake};
 
 /// Returns the calling thread's mode. A thread that has no thread state, as at start-up, is in [`Mode::Off`].
@@ -109,6 +111,10 @@ impl State {
                 result
             }
             Mode::Replay => {
+                // `getenv` does not take libc's lock, so it races with any change.
+                if core::ptr::eq(self, &raw const ENVIRONMENT) {
+                    Action::Writes(environ_address(), size_of::<usize>()).report();
+                }
                 replay::enter(Kind::LibcCall, pc);
                 self.lock.acquire();
                 replay::leave(Kind::LibcCall, &[internal(self.object)], false);

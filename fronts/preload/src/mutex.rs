@@ -14,6 +14,7 @@ use core::ffi::c_int;
 pub(crate) use fields::Mutex;
 use fields::{ROBUST, SHARED, TYPE_BITS};
 use relive_order::Kind;
+use relive_rt::gate::call_sites;
 use relive_rt::gate::imposed;
 use relive_rt::gate::operation::{Action, Details, Operation, Wait, are_accesses_wanted};
 use relive_rt::gate::{kernel_clock, record, replay, schedule};
@@ -186,6 +187,7 @@ pub(crate) unsafe extern "C" fn lock(m: *mut Mutex, pc: usize) -> c_int {
         if record::header().is_null() || !Mutex::has_inline_clock(m) {
             return lock_replay_fast(m, pc);
         }
+        call_sites::note_in(record::header(), pc);
         if !uncontended::try_take(m) {
             return lock_by_libc(m);
         }
@@ -245,6 +247,7 @@ unsafe fn wait_briefly(m: *mut Mutex) {
 /// The replay fast path of [`lock`], which handles most locks.
 #[inline(never)]
 unsafe fn lock_replay_fast(m: *mut Mutex, pc: usize) -> c_int {
+    call_sites::note(pc);
     // SAFETY: the program passed a mutex. A mutex of the default kind has an inline clock.
     unsafe {
         let takes =

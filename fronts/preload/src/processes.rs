@@ -6,6 +6,7 @@
 
 mod arguments;
 mod call;
+mod clone;
 mod environment;
 pub(crate) mod popen;
 mod system;
@@ -172,17 +173,25 @@ unsafe fn for_library(program: Strings) -> Option<Environment> {
 
 /// Replaces the process image by calling `effect` with the new environment. Returns only on failure.
 fn replace(program: Strings, pc: usize, effect: impl FnOnce(Strings) -> c_int) -> c_int {
+    set_errno(try_replace(program, pc, |environment| {
+        effect(environment);
+        errno()
+    }));
+    -1
+}
+
+/// Like [`replace`], without libc's `errno`: `effect` returns the error, and so does this function.
+fn try_replace(program: Strings, pc: usize, effect: impl FnOnce(Strings) -> c_int) -> c_int {
     let Some(link) = starting(pc) else {
         // SAFETY: the program passed an environment.
         return effect(unsafe { for_library(program) }.as_ref().map_or(program, Environment::strings));
     };
     if let Some(error) = recorded_failure() {
-        set_errno(error);
-        return -1;
+        return error;
     }
     // SAFETY: the program passed an environment.
     let built = unsafe { Environment::build(program, is_reachable().then_some(link)) };
-    let Some(environment) = built else { return no_memory() };
+    let Some(environment) = built else { return ENOMEM };
     // A `vfork` child shares its parent's image, which does not end here.
     let ending = if relive_rt::environment::process::vfork::is_child() { Mode::Off } else { mode() };
     relive_rt::environment::process::vfork::free_after_exec(environment.mapping());
@@ -193,8 +202,7 @@ fn replace(program: Strings, pc: usize, effect: impl FnOnce(Strings) -> c_int) -
         Mode::Replay => lifecycle::before_exec(),
         Mode::Off => {}
     }
-    let result = effect(environment.strings());
-    let error = errno();
+    let error = effect(environment.strings());
     relive_rt::environment::process::vfork::free_after_exec([0; 2]);
     match ending {
         Mode::Record => chunk::note_end(end::LIVE, 0, relive_trace::layout::NONE),
@@ -202,9 +210,7 @@ fn replace(program: Strings, pc: usize, effect: impl FnOnce(Strings) -> c_int) -
         Mode::Off => {}
     }
     failed(error, pc);
-    drop(environment);
-    set_errno(error);
-    result
+    error
 }
 
 /// Whether the next image will be able to preload this library. Reports it if not. When relive's ELF loader starts
@@ -240,20 +246,13 @@ fn failed(error: c_int, pc: usize) {
 pub(crate) unsafe extern "C" fn raw_exec(number: usize, arguments: *const [usize; 6]) -> isize {
     // SAFETY: these are the program's own arguments, with only the environment replaced.
     unsafe {
-        let (kept, mut given) = (errno(), *arguments);
+        let mut given = *arguments;
         let index = if number == EXECVE { 2 } else { 3 };
-        let mut result = 0;
-        replace(given[index] as Strings, 0, |environment| {
+        let error = try_replace(given[index] as Strings, 0, |environment| {
             given[index] = environment.addr();
-            result = dispatch::call(number, given);
-            set_errno(-result as c_int);
-            -1
+            -dispatch::call(number, given) as c_int
         });
-        if result == 0 {
-            result = -(errno() as isize);
-        }
-        set_errno(kept);
-        result
+        -(error as isize)
     }
 }
 

@@ -1,10 +1,8 @@
-//! Interceptors of calls that cannot be recorded, such as those that create threads without passing an interceptor.
-//! Each is reported in one line and ends the recording.
+//! Calls that cannot be recorded. Each is reported in one line and ends the recording.
 
 use crate::callbacks::asks_for_thread;
 use crate::real::{Object, Real};
 use core::ffi::c_int;
-use relive_rt::environment::process::refuse_clone;
 use relive_rt::stream::unsupported;
 use relive_sys::detour;
 
@@ -29,32 +27,12 @@ pub(crate) unsafe fn list_by_thread(list: usize, count: usize, event: usize) -> 
     }
 }
 
-/// Defines interceptors that pass their call site to a function that refuses the call, and then run the real function.
-macro_rules! refused {
-    ($($name:ident = $symbol:literal, $refuse:expr;)*) => {
-        $(
-            mod $name {
-                use super::*;
+static SET_CEILING: Real = Real::new(c"pthread_mutex_setprioceiling", None);
+crate::real::in_time!(SET_CEILING);
 
-                static REAL: Real = Real::new($symbol, None);
-                $crate::real::in_time!(REAL);
-
-                pub(super) extern "C" fn before(_: usize, _: usize, _: usize, _: usize, _: usize, pc: usize) -> usize {
-                    $refuse(pc);
-                    REAL.address()
-                }
-            }
-            detour!($name, $name::before);
-        )*
-    };
-}
-
-fn refuse_ceiling(pc: usize) {
+extern "C" fn refuse_ceiling(_: usize, _: usize, _: usize, _: usize, _: usize, pc: usize) -> usize {
     refuse("pthread_mutex_setprioceiling", pc);
+    SET_CEILING.address()
 }
 
-refused! {
-    clone = c"clone", refuse_clone;
-    __clone = c"__clone", refuse_clone;
-    pthread_mutex_setprioceiling = c"pthread_mutex_setprioceiling", refuse_ceiling;
-}
+detour!(pthread_mutex_setprioceiling, refuse_ceiling);

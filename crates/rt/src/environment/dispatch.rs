@@ -26,6 +26,7 @@ use crate::gate::signals::async_replay;
 use crate::gate::{kernel_clock, schedule};
 use crate::lifecycle;
 use crate::state::control::{self, HAS_ENVIRONMENT, Mode, allocate_runtime_stack, has_environment};
+use crate::state::level::is_syscall_level;
 use crate::state::thread::{self, Thread};
 use crate::state::{log, shared_mappings};
 use crate::stream::{chunk, inputs_file, writer};
@@ -70,19 +71,9 @@ pub unsafe fn begin(auxiliary: *const [usize; 2]) {
         return report_missing_dispatch();
     }
     syscall_dispatch::after_clone(process::created, process::started);
-    HAS_ENVIRONMENT.store(true, Ordering::Relaxed);
-    if control::process_mode() == Mode::Replay {
-        syscall::forbid_core_dumps();
-    }
-    output::start();
-    schedule::install(auxiliary);
     // SAFETY: guaranteed by the caller; the stage-0 loader no longer uses its handover.
     let handover = unsafe { handover::handover(auxiliary).map(|handover| &*handover) };
-    if let Some(handover) = handover {
-        memory::start(handover);
-        proc_exe::start(handover);
-        packed::record_opened(&handover.opened);
-    }
+    start_inputs(auxiliary, handover);
     if let Some(thread) = thread::current_if_known() {
         thread.runtime_stack.set(allocate_runtime_stack());
         // SAFETY: the stack lives as long as the thread state.
@@ -93,6 +84,21 @@ pub unsafe fn begin(auxiliary: *const [usize; 2]) {
     patch_syscall_sites();
     nondet_insns::start(handover);
     signals::exec::start(handover.map_or(inherited, |handover| handover.signals));
+}
+
+/// The part of [`begin`] that does not depend on how system calls reach the runtime.
+pub(crate) fn start_inputs(auxiliary: *const [usize; 2], handover: Option<&'static handover::Handover>) {
+    HAS_ENVIRONMENT.store(true, Ordering::Relaxed);
+    if control::process_mode() == Mode::Replay {
+        syscall::forbid_core_dumps();
+    }
+    output::start();
+    schedule::install(auxiliary);
+    if let Some(handover) = handover {
+        memory::start(handover);
+        proc_exe::start(handover);
+        packed::record_opened(&handover.opened);
+    }
 }
 
 /// Patches the `syscall` instructions of all code mapped so far into jumps.
@@ -172,7 +178,7 @@ pub(crate) unsafe fn handle_patched_call(number: usize, arguments: &[usize; 6]) 
 ///
 /// # Safety
 /// The arguments must be valid for the system call.
-unsafe fn handle_raw_fork(number: usize, arguments: &[usize; 6]) -> Option<isize> {
+pub(crate) unsafe fn handle_raw_fork(number: usize, arguments: &[usize; 6]) -> Option<isize> {
     // A child with its own stack does not return through this frame.
     let forks =
         matches!(number, FORK | VFORK) || number == CLONE && arguments[0] & CLONE_THREAD == 0 && arguments[1] == 0;
@@ -343,6 +349,13 @@ pub unsafe fn call(number: usize, arguments: [usize; 6]) -> isize {
             Ok(Resolved::Execute(effect)) => execute(thread, row, number, &arguments, effect),
             Err(named) => unsupported::handle(thread, number, &arguments, &named),
         };
+        // The syscall level shows the debugger each call itself, also those that never come here.
+        let show = |result| {
+            if !is_syscall_level() {
+                schedule::at_syscall(thread, number, &arguments, result);
+            }
+        };
+        show(None);
         let is_observed = Interest::Operations.is_declared();
         let result = if is_observed { observers().syscall(number, &arguments, &mut run) } else { run() };
         signals::after_syscall::returns(thread, (number, &arguments, result), row, is_recorded, wait);
@@ -352,6 +365,7 @@ pub unsafe fn call(number: usize, arguments: [usize; 6]) -> isize {
             crate::gate::record::catch_up_with_tsc_trap(thread);
         }
         schedule::after_syscall(thread, number, &arguments, result);
+        show(Some(result));
         result
     }
 }
@@ -387,6 +401,10 @@ unsafe fn execute(thread: &Thread, row: &Call, number: usize, arguments: &[usize
                 }
                 result
             }
+            // The schedule has all that these do to a thread.
+            Effect::Signals | Effect::Futex | Effect::Schedule if is_syscall_level() => {
+                emulate::emulate(thread, row, number, arguments, row.execute_outputs)
+            }
             Effect::Signals if row.sends_signal() => process::signal(thread, number, arguments),
             // The other signal calls are emulated: replay delivers signals at their recorded points.
             Effect::Signals => emulate::emulate(thread, row, number, arguments, row.execute_outputs),
@@ -400,6 +418,13 @@ unsafe fn execute(thread: &Thread, row: &Call, number: usize, arguments: &[usize
                 emulate::emulate(thread, row, number, arguments, row.execute_outputs)
             }
             Effect::Futex if futex::is_recorded(number, arguments) => {
+                emulate::emulate(thread, row, number, arguments, &[])
+            }
+            Effect::Futex if futex::is_rare_call(thread, number, arguments) => {
+                if number == syscall::number::FUTEX && control::mode() == Mode::Replay {
+                    // `FUTEX_WAKE_OP` changes a word.
+                    program_call::program_syscall(number, arguments);
+                }
                 emulate::emulate(thread, row, number, arguments, &[])
             }
             Effect::Exec => exec::handle_exec(thread, number, arguments),

@@ -15,6 +15,7 @@ use super::code::{faults, relocated};
 use super::dispatch::Trapped;
 use crate::state::checked_memory;
 use crate::state::control::{self, Mode};
+use crate::state::level::is_syscall_level;
 use crate::state::thread::{self, Thread};
 use relive_calls::{Call, SignalMask};
 use relive_patch::syscalls::program_call;
@@ -31,6 +32,9 @@ const MASK_BYTES: usize = 8;
 /// The mask of the reserved signals, which must never be blocked in the kernel (see `masks`). It includes `SIGTRAP`
 /// because any thread may hit a breakpoint of the replay.
 pub(super) fn reserved_mask() -> u64 {
+    if is_syscall_level() {
+        return 0;
+    }
     1 << (SIGSYS - 1) | 1 << (SIGTRAP - 1) | faults::reserved_mask()
 }
 

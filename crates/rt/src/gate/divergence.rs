@@ -3,10 +3,11 @@
 //! The launcher writes the message. The first divergence wins, and its thread stays alive so that the launcher can read
 //! its stack. Nothing here may allocate or use stdio.
 
-use crate::gate::operation::Action;
+use crate::gate::operation::{Action, are_accesses_wanted};
 use crate::gate::replay;
-use crate::state::control;
+use crate::gate::schedule::{self, holds};
 use crate::state::log::{exit_if_orphaned, hold};
+use crate::state::{control, thread};
 use core::sync::atomic::Ordering;
 use relive_order::Kind;
 use relive_sys::linux::syscall;
@@ -44,12 +45,22 @@ pub fn diverge(info: DivergenceInfo) -> ! {
     if info.claim(&control::control_block().divergence) {
         control::notify_launcher();
     }
+    if holds::is_attempt() {
+        syscall::futex_wake(&control::control_block().gdb.state, 1);
+        // The search reads the logs now, so no other thread may run.
+        schedule::holding(|| hold());
+    } else if holds::is_on() && are_accesses_wanted() {
+        thread::current_if_known().into_iter().for_each(schedule::give_up_run);
+    }
     hold()
 }
 
 /// Reports a divergence that does not end the replay. For the first one the thread waits until the launcher has written
 /// its report, which needs the process alive. The wait is short, because the launcher may be busy.
 pub(crate) fn diverge_nonfatal(info: DivergenceInfo) {
+    if holds::is_attempt() {
+        diverge(info);
+    }
     let session = control::control_block();
     session.nonfatal_count.fetch_add(1, Ordering::Relaxed);
     if !info.claim(&session.nonfatal) {

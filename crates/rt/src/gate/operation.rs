@@ -94,6 +94,8 @@ impl<D: Fn() -> Details> Operation<D> {
 pub enum Action<'a> {
     /// The runtime has started up. The auxiliary vector is at this address.
     StartsProgram(usize),
+    /// The program that has just started has this argument.
+    HasArgument(&'a CStr),
     /// It is about to create a process.
     CreatesProcess,
     /// It gives the thread with this index this name.
@@ -148,8 +150,12 @@ pub enum Action<'a> {
     Pauses,
     /// It is about to wait for a long time, or has diverged.
     Waits,
-    /// Its run ends in the replay of a serial trace. Unlike the other actions, this one is reported natively.
+    /// Its run ends in the replay of a serial trace. This and the next two actions are reported natively.
     EndsRun,
+    /// It is about to execute this instruction, near a context switch that the launcher has named.
+    Executes(&'a relive_dbi::Context),
+    /// It is at such a switch, or begins the run after one that is a wait.
+    PassesSwitch(Option<&'a relive_dbi::Context>),
     /// Its time counts as the program's again.
     Resumes,
     /// It has written to standard output or error in a recording, with this system call and these arguments.

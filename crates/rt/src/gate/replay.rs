@@ -15,6 +15,7 @@
 //! Locks do not block in a replay, because the turn implies that the lock is free. Results that the order does not
 //! determine are read from the stream.
 
+mod checks;
 mod creation;
 pub mod cursor;
 mod derive;
@@ -29,9 +30,8 @@ pub(crate) mod timed_waits;
 pub mod turn;
 pub mod wake_prediction;
 
-use super::divergence;
+use super::call_sites::Sites;
 use super::signals::replay;
-use crate::gate::divergence::DivergenceInfo;
 use crate::gate::operation::{are_accesses_wanted, report_event};
 pub use crate::gate::signals::replay::{
     deliver_async, deliver_before_event, deliver_before_operation, deliver_due, is_due,
@@ -50,9 +50,9 @@ use enter::DepCoverage;
 pub use enter::{await_next, enter, enter_at, enter_holding, enter_independent, enter_with_dependency};
 pub use fast_path::{leave_mutex, try_fast_path};
 use relive_order::{CheckHash, Kind};
-use relive_trace::control::{TurnSlot, cause, flag, turn as state};
+use relive_trace::control::{TurnSlot, flag, turn as state};
 use relive_trace::layout::{ALL_DEPS_SINCE, TIMED_WAITS_SINCE};
-use relive_trace::record::{Record, instruction};
+use relive_trace::record::Record;
 pub use results::{fails, failure, failure_of_last, is_added_operation, take, value};
 pub use stops::notify_debugger_if_due;
 pub use turn::joined;
@@ -100,7 +100,8 @@ pub struct Replay {
     finished_in_recording: Cell<bool>,
     clock: Cell<u64>,
     next_time: Cell<u64>,
-    hash: Cell<CheckHash>,
+    pub(super) hash: Cell<CheckHash>,
+    pub(super) sites: Cell<Sites>,
     /// No other thread has an event with a smaller timestamp left. This stays true when another thread creates a child,
     /// which starts after that thread's next event. For a child of this thread see `expect_child`.
     safe: Cell<u64>,
@@ -152,6 +153,7 @@ impl Replay {
             clock: Cell::new(0),
             next_time: Cell::new(0),
             hash: Cell::new(CheckHash(0)),
+            sites: Cell::new(Sites::Last(None)),
             safe: Cell::new(0),
             joined: Cell::new(false),
             create_timed_out: Cell::new(false),
@@ -180,9 +182,19 @@ impl Replay {
         self.next_time.get()
     }
 
+    /// The timestamp of its last event.
+    pub(super) fn clock(&self) -> u64 {
+        self.clock.get()
+    }
+
     /// The number of events in the recording.
     pub fn total(&self) -> u64 {
         self.total.get()
+    }
+
+    /// Whether the recording has at most `events` more events of the thread, and ends before the thread does.
+    pub fn is_cut_off_within(&self, events: u64) -> bool {
+        self.events() + events >= self.total() && !self.finished_in_recording.get()
     }
 
     /// Opens the recorded stream of thread `index` and publishes its first timed wait.
@@ -340,6 +352,7 @@ fn leave_slow(kind: Kind, objects: &[&ObjectClock], exact: bool) {
     if exact && thread.replay.policy.get() != Policy::Derived {
         thread.check_clock(kind, objects[0], time);
     }
+    turn::overtaking::check(kind, objects, time);
     for (index, object) in objects.iter().enumerate() {
         if thread.replay.policy.get() == Policy::Deriving {
             let before =
@@ -364,6 +377,9 @@ fn complete(thread: &Thread, kind: Kind) {
     let r = &thread.replay;
     let (time, is_record_free) = (r.next_time.get(), r.is_record_free());
     r.hash.set(r.hash.get().then(kind));
+    if kind == Kind::Deliver {
+        r.sites.set(Sites::Unknown);
+    }
     r.clock.set(time);
     r.events.set(r.events.get() + 1);
     r.joined.set(false);
@@ -420,65 +436,5 @@ impl Replay {
         let slot = self.slot();
         slot.kind.store(kind as u32, Ordering::Relaxed);
         slot.pc.store(pc as u64, Ordering::Relaxed);
-    }
-
-    /// Verifies and skips the check hashes at the current event number, and skips records that are only markers. Also
-    /// enables the TSC trap if the recording did so here.
-    pub(in crate::gate) fn skip_hashes(&self) {
-        loop {
-            match self.values.at(self.events.get()) {
-                Some(Record::Hash(expected)) if expected != self.hash.get().0 => self.hash_mismatch(expected),
-                Some(Record::Hash(_) | Record::Stream | Record::Print(_) | Record::Tally { .. }) => {
-                    self.values.advance();
-                }
-                found => match found.or_else(|| self.values.at(self.events.get() + 1)) {
-                    Some(Record::Call { number: instruction::TSC_TRAP, .. }) => {
-                        self.values.advance();
-                        upcalls::start_tsc_trap();
-                    }
-                    _ => return,
-                },
-            }
-        }
-    }
-
-    #[cold]
-    fn hash_mismatch(&self, expected: u32) -> ! {
-        let thread = replaying_thread();
-        divergence::diverge(DivergenceInfo {
-            cause: cause::HASH,
-            thread: thread.index.get(),
-            did: None,
-            event: self.events.get(),
-            expected: expected as u64,
-            found: self.hash.get().0 as u64,
-            pc: self.slot().pc.load(Ordering::Relaxed) as usize,
-            object: 0,
-        })
-    }
-}
-
-impl Thread {
-    /// Verifies the check hashes at this event number, and reports a divergence if a record is left over. Such a record
-    /// is the result of an operation that the program did not perform this time.
-    fn check_leftover_records(&self, kind: Kind, pc: usize) {
-        let r = &self.replay;
-        r.skip_hashes();
-        r.skip_timed_waits_before(kind);
-        let left_over = match r.values.position() {
-            // A value belongs to the event that is about to run: either the event consumes it or the next event reports
-            // it. The same holds for a system call, which the event's own effect may make.
-            Some(at) => {
-                let later = |record| matches!(record, Record::Value(_) | Record::Call { .. });
-                at < r.events.get() || (at == r.events.get() && !r.values.at(at).is_some_and(later))
-            }
-            None => false,
-        };
-        if left_over {
-            divergence::diverge_plain(cause::VALUE, self.index.get(), Some(kind), r.events.get(), pc);
-        }
-        if r.is_malformed() {
-            divergence::diverge_plain(cause::MALFORMED, self.index.get(), Some(kind), r.events.get(), pc);
-        }
     }
 }

@@ -10,19 +10,25 @@
 mod blocking;
 mod code;
 mod debugger;
+pub(crate) mod direct;
 mod driven;
 mod futex;
+pub(crate) mod holds;
 mod hooks;
+mod inspection;
 mod log;
 pub mod outside;
+mod perturbation;
 mod policy;
 mod queue;
 mod recording;
 mod replaying;
+mod script;
 mod starting;
 
 use crate::state::cell::{OnlyCells, Replaceable};
 use crate::state::control::{self, Mode};
+use crate::state::level::is_syscall_level;
 use crate::state::thread::{self, Thread};
 use core::cell::Cell;
 use relive_dbi::{Context, Progress};
@@ -33,9 +39,13 @@ use relive_trace::schedule::Position;
 pub(crate) use blocking::may_wait;
 pub(crate) use code::{note_code, note_vdso};
 pub(crate) use debugger::locks;
-pub(crate) use debugger::{before_fatal_signal, hold};
+pub(crate) use debugger::uncounted::at_syscall;
+pub(crate) use debugger::{allow_checkpoint, before_fatal_signal, hold};
+pub use driven::leave_natively;
 pub(crate) use driven::{holding, is_driven, yield_to};
 pub use hooks::install;
+pub use perturbation::wakes_spuriously;
+pub(crate) use policy::has_option;
 pub(crate) use recording::{request_point, request_stop};
 pub(crate) use replaying::{before_call, before_event, give_up_run};
 pub use replaying::{cancellation_begins, cancellation_unwound};
@@ -52,18 +62,29 @@ pub struct Serial {
     anchors: Cell<u64>,
     /// The number of ticks at the last anchor.
     base: Cell<u64>,
+    /// The number of ticks when its current run began.
+    run_start: Cell<u64>,
+    /// The ticks and the address at its last stop.
+    last_stop: Cell<(u64, u64)>,
+    /// At the syscall level: its last stop has taken it to a signal handler.
+    stops_again: Cell<bool>,
     /// The number of occasions so far at which the process could have come under the scheduler.
     triggers: Cell<u64>,
     /// While the thread works [`outside`] its runs: the number of ticks when the last one ended.
     outside_since: Cell<Option<u64>>,
     /// In a replay that the scheduler drives: the numbers of events and ticks at the end of its last run.
     noted: Cell<(u64, u64)>,
+    /// In a replay that follows [`holds`]: the instruction before which it always waits, or 0.
+    always_held: Cell<u64>,
+    activity: Cell<holds::stalls::Activity>,
     /// Where the gdb server finds its registers.
     view: Cell<ThreadView>,
     /// Under that server, the number of events that it has begun.
     entered: Cell<u64>,
     /// Under that server, its registers when it was last preempted.
     preempted: Cell<Context>,
+    /// Under that server, its call of the allocator whose result a scan wants.
+    heap_call: Cell<Option<debugger::history::HeapCall>>,
     recording: Replaceable<recording::State>,
     replaying: Replaceable<replaying::State>,
 }
@@ -77,12 +98,18 @@ impl Serial {
         progress: Cell::new(None),
         anchors: Cell::new(0),
         base: Cell::new(0),
+        run_start: Cell::new(0),
+        last_stop: Cell::new((0, 0)),
+        stops_again: Cell::new(false),
         triggers: Cell::new(0),
         outside_since: Cell::new(None),
         noted: Cell::new((0, 0)),
+        always_held: Cell::new(0),
+        activity: Cell::new(holds::stalls::Activity::NONE),
         view: Cell::new(ThreadView { context: 0, vectors: 0, fs_base: 0, outer: 0, frames: 0, awaited: [0; 4] }),
         entered: Cell::new(0),
         preempted: Cell::new(Context { general: [0; 16], flags: 0, ip: 0 }),
+        heap_call: Cell::new(None),
         recording: Replaceable::new(recording::State::NEW),
         replaying: Replaceable::new(replaying::State::NEW),
     };
@@ -100,6 +127,12 @@ impl Serial {
     /// The number of ticks since the last anchor.
     fn ticks(&self) -> u64 {
         self.progress().ticks() - self.base.get()
+    }
+
+    /// Whether this is the thread's first stop before this execution of the instruction. A point at a tick has two.
+    fn is_new_stop(&self, ip: u64) -> bool {
+        let now = (self.progress().ticks(), ip);
+        self.last_stop.replace(now) != now
     }
 
     /// Starts counting ticks afresh, so that a difference between recording and replay does not outlast an operation.
@@ -177,6 +210,9 @@ fn natively<F: FnOnce()>(work: F) {
     extern "C" fn call<F: FnOnce()>(work: usize) {
         // SAFETY: the argument is the address of the local below, which outlives this call.
         unsafe { (*(work as *mut Option<F>)).take() }.into_iter().for_each(|work| work());
+    }
+    if is_syscall_level() {
+        return work();
     }
     let mut work = Some(work);
     relive_dbi::native(call::<F>, (&raw mut work).addr());

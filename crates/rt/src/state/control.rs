@@ -3,6 +3,7 @@
 //! Nearly every other module uses this one. Each new image, and each fork child, takes its own process slot here.
 
 use super::launcher_fds;
+use crate::state::level::is_syscall_level;
 use crate::state::log;
 use crate::state::opaque;
 use core::ffi::CStr;
@@ -35,7 +36,8 @@ static PROCESS: AtomicU32 = AtomicU32::new(0);
 static SLOT: AtomicU32 = AtomicU32::new(0);
 static PID: AtomicU32 = AtomicU32::new(0);
 static OUTER_PID: AtomicU32 = AtomicU32::new(0);
-static DEBUGGED_PID: AtomicU32 = AtomicU32::new(u32::MAX);
+/// The ID of a process that the gdb server debugs or has copied, and its [`tag`].
+static TAGGED: [AtomicU32; 2] = [const { AtomicU32::new(u32::MAX) }; 2];
 
 /// The mode for the calling thread: `Off` if the thread is opaque, or is a foreign thread in a replay.
 #[inline(always)]
@@ -285,14 +287,24 @@ pub(crate) fn remember_pid() -> u32 {
 
 /// Like [`remember_pid`], in the process that the gdb server debugs.
 pub(crate) fn remember_debugged_pid() -> u32 {
-    DEBUGGED_PID.store(remember_pid(), Ordering::Relaxed);
+    remember_pid_with_tag(1)
+}
+
+/// Like [`remember_pid`], in the copy of a checkpoint.
+pub(crate) fn remember_pid_of_copy() -> u32 {
+    remember_pid_with_tag(tag(pid()))
+}
+
+fn remember_pid_with_tag(tag: u32) -> u32 {
+    TAGGED[0].store(remember_pid(), Ordering::Relaxed);
+    TAGGED[1].store(tag, Ordering::Relaxed);
     pid()
 }
 
 /// The number with which the process `pid` marks state that its fork children must not take for their own. The debugged
 /// process gets another ID whenever the gdb server goes back, so it uses that of `init`, which is never replayed.
 pub fn tag(pid: u32) -> u32 {
-    if pid == DEBUGGED_PID.load(Ordering::Relaxed) { 1 } else { pid }
+    if pid == TAGGED[0].load(Ordering::Relaxed) { TAGGED[1].load(Ordering::Relaxed) } else { pid }
 }
 
 /// Frees this process's slot. Nothing may be recorded afterwards. If a request to the launcher is pending, the slot is
@@ -440,7 +452,7 @@ pub fn has_environment() -> bool {
 
 /// Allocates the runtime stack of a new thread. Returns its top, or 0 if the runtime stays on the program's stack.
 pub(crate) fn allocate_runtime_stack() -> usize {
-    has_environment().then(runtime_stack::allocate).flatten().unwrap_or(0)
+    (has_environment() && !is_syscall_level()).then(runtime_stack::allocate).flatten().unwrap_or(0)
 }
 
 /// Warns once that a foreign thread has reached an interceptor in a replay. Returns [`Mode::Off`] for that thread.

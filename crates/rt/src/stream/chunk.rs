@@ -282,13 +282,15 @@ pub fn note_end(how: u32, code: u32, thread: u32) {
 
 /// Stores in the file which signal is killing this process, unless another one was stored first. Takes no lock, because
 /// the calling signal handler may have interrupted the lock's holder.
-pub fn note_fatal_signal(fatal: FatalSignal) {
+pub fn note_fatal_signal(fatal: FatalSignal, state: &fatal::CrashState) {
     let Some(page) = core::num::NonZero::new(HEADER_PAGE.swap(0, Ordering::AcqRel)) else { return };
     let stored = (page.get() + fatal::OFFSET) as *mut FatalSignal;
     // SAFETY: the mapped and reserved header page; the swap made this thread the only writer of these bytes.
     unsafe {
         stored.write_volatile(FatalSignal { signal: 0, ..fatal });
         (&raw mut (*stored).signal).write_volatile(fatal.signal);
+        // The reader takes registers without a signal for damage, so they come last.
+        ((page.get() + fatal::STATE_OFFSET) as *mut fatal::CrashState).write_volatile(*state);
     }
 }
 

@@ -50,6 +50,12 @@ pub fn on_foreign_thread(clock: u64) {
     }
 }
 
+/// What follows the message about something that only the interceptors cannot handle.
+fn advice() -> &'static str {
+    let is_useless = crate::state::level::is_syscall_level() || control::has_flag(relive_trace::control::flag::MPI);
+    if is_useless { "" } else { "; try --level syscall" }
+}
+
 /// Ends the recording, with a message, because the calling thread uses the unsupported feature `what` at `pc`.
 pub fn refuse(what: &str, pc: usize) {
     if control::mode() != Mode::Record {
@@ -59,9 +65,10 @@ pub fn refuse(what: &str, pc: usize) {
     if end_recording(thread.clock_base()) {
         log::line(format_args!(
             "recording of process {} ends here: thread {} uses {what} (called at {pc:#x}), \
-             which can't be recorded; the program goes on",
+             which can't be recorded; the program goes on{}",
             control::pid(),
-            thread.index.get()
+            thread.index.get(),
+            advice()
         ));
     }
     go_on_unrecorded(thread);

@@ -6,6 +6,7 @@
 //! ([`counting`]), and relive's signal handlers do know about that case.
 
 pub mod counting;
+pub(crate) mod heap_watch;
 pub(crate) mod watch_tool;
 
 use crate::state::control::{self, Mode};
@@ -14,10 +15,12 @@ use crate::state::{allocator, log};
 use crate::stream::unsupported;
 use core::ops::Range;
 use core::ptr::NonNull;
-use core::sync::atomic::{AtomicBool, AtomicPtr, AtomicU64, Ordering};
+use core::sync::atomic::{AtomicBool, AtomicPtr, AtomicU64, AtomicUsize, Ordering};
 use relive_dbi::{
-    AREA_BYTES, Engine, Error, Host, Memory, Plain, Reserve, Scheduler, Tool, data_bytes, read_own_memory,
+    AREA_BYTES, Emulator, Engine, Error, Host, Kernel, Memory, Plain, Reserve, Scheduler, Tool, data_bytes,
+    read_own_memory,
 };
+use relive_sys::linux::constants::MADV_HUGEPAGE;
 use relive_sys::linux::signal::is_own_code;
 use relive_sys::linux::syscall::number::MPROTECT;
 use relive_sys::linux::syscall::{self, syscall6};
@@ -26,6 +29,8 @@ use watch_tool::WatchTool;
 
 /// The size of the code cache, enough for large programs. Only the part in use is touched.
 const CODE_BYTES: usize = 256 << 20;
+/// The part of the code cache that has no huge pages.
+const SMALL_PAGES_BYTES: usize = 1 << 20;
 const READ_WRITE_EXECUTE: usize = 7;
 
 /// How often code had to run natively, and how often a thread was found outside the translator.
@@ -33,8 +38,13 @@ static LOST: AtomicU64 = AtomicU64::new(0);
 static ESCAPED: AtomicU64 = AtomicU64::new(0);
 
 static SCHEDULER: AtomicPtr<&'static dyn Scheduler> = AtomicPtr::new(core::ptr::null_mut());
+static KERNEL: AtomicPtr<&'static dyn Kernel> = AtomicPtr::new(core::ptr::null_mut());
 /// The engine of a process under the gdb server.
 static WATCHING: AtomicPtr<Engine<Process, WatchTool>> = AtomicPtr::new(core::ptr::null_mut());
+/// The engine of a process without a tool.
+static PLAIN: AtomicPtr<Engine<Process, Plain>> = AtomicPtr::new(core::ptr::null_mut());
+/// The start and end of libc's code.
+pub(crate) static LIBC: [AtomicUsize; 2] = [const { AtomicUsize::new(0) }; 2];
 static IS_TRANSLATED: AtomicBool = AtomicBool::new(false);
 
 /// This process as the translator's host.
@@ -43,14 +53,16 @@ pub struct Process;
 
 impl Host for Process {
     fn read(&self, address: u64, into: &mut [u8]) -> usize {
-        // Half of the code that a short program runs is relive's, and a read through the kernel is a tenth of a block's
+        // Most code that a short program runs is relive's or libc's, and a read through the kernel is a tenth of a block's
         // translation time.
         let start = address as usize;
-        if !is_own_code(start) || !is_own_code(start + into.len()) {
+        let end = start.saturating_add(into.len());
+        let is_of_libc = LIBC[0].load(Ordering::Relaxed) <= start && end <= LIBC[1].load(Ordering::Relaxed);
+        if !(is_of_libc || is_own_code(start) && is_own_code(end)) {
             return read_own_memory(address, into);
         }
-        // SAFETY: both ends lie in the first segments of relive's library, which are contiguous, readable and never
-        // unmapped.
+        // SAFETY: both ends lie in libc's code or in the first segments of relive's library, which are contiguous,
+        // readable and never unmapped.
         into.copy_from_slice(unsafe { core::slice::from_raw_parts(start as *const u8, into.len()) });
         into.len()
     }
@@ -62,6 +74,11 @@ impl Host for Process {
     fn scheduler(&self) -> Option<&dyn Scheduler> {
         // SAFETY: the pointer is null or was made from a reference that lives for ever.
         unsafe { SCHEDULER.load(Ordering::Relaxed).as_ref() }.copied()
+    }
+
+    fn kernel(&self) -> Option<&dyn Kernel> {
+        // SAFETY: the pointer is null or was made from a reference that lives for ever.
+        unsafe { KERNEL.load(Ordering::Relaxed).as_ref() }.copied()
     }
 
     fn thread_memory(&self, reserve: Reserve) -> Option<NonNull<u8>> {
@@ -108,6 +125,10 @@ fn memory() -> Option<Memory> {
     let code = map(CODE_BYTES)?;
     // SAFETY: this changes the protection of the new mapping only.
     let executable = unsafe { syscall6(MPROTECT, code.as_ptr().addr(), CODE_BYTES, READ_WRITE_EXECUTE, 0, 0, 0) == 0 };
+    // Hot blocks lie far apart in a large program. A small one does not get as far as the first huge page.
+    let rest = code.as_ptr().addr() + SMALL_PAGES_BYTES;
+    // SAFETY: the advice changes no contents.
+    unsafe { syscall6(syscall::number::MADVISE, rest, CODE_BYTES - SMALL_PAGES_BYTES, MADV_HUGEPAGE, 0, 0, 0) };
     let data_bytes = data_bytes(CODE_BYTES);
     let data = map(data_bytes)?;
     executable.then_some(Memory { code, code_bytes: CODE_BYTES, data, data_bytes })
@@ -115,8 +136,13 @@ fn memory() -> Option<Memory> {
 
 /// True if this process is to be translated. The session decides, or the environment if there is no session.
 pub fn is_wanted(link: &SessionVariables) -> bool {
-    let in_session = control::process_mode() != Mode::Off;
-    if in_session { control::has_flag(flag::TRANSLATED) || control::is_debugged() } else { link.translate }
+    if control::process_mode() == Mode::Off {
+        return link.translate;
+    }
+    let process = control::process() as usize;
+    let unanalysed = control::control_block().scheduler.unanalysed.get(process / 64);
+    let is_left_out = unanalysed.is_some_and(|bits| bits.load(Ordering::Relaxed) >> (process % 64) & 1 != 0);
+    control::has_flag(flag::TRANSLATED) && !is_left_out || control::is_debugged()
 }
 
 /// Translates everything that the process runs after this call returns. If there is not enough memory, prints a message
@@ -161,8 +187,10 @@ pub(crate) unsafe fn begin_scheduled() -> Result<(), Error> {
 unsafe fn begin_without_detector(dispatched: bool) -> Result<(), Error> {
     // Any process of the session may fork the debugged one, which keeps its engine.
     if !control::has_gdb_server() {
+        let engine = engine(Process, Plain)?;
+        PLAIN.store(core::ptr::from_ref(engine).cast_mut(), Ordering::Relaxed);
         // SAFETY: guaranteed by the caller.
-        return unsafe { engine(Process, Plain)?.begin(dispatched) };
+        return unsafe { engine.begin(dispatched) };
     }
     let engine = engine(Process, WatchTool)?;
     WATCHING.store(core::ptr::from_ref(engine).cast_mut(), Ordering::Relaxed);
@@ -170,10 +198,35 @@ unsafe fn begin_without_detector(dispatched: bool) -> Result<(), Error> {
     unsafe { engine.begin(dispatched) }
 }
 
-/// Under the gdb server, discards the translations of `range`. Must run natively.
+/// Creates the translator of a process at the syscall level.
+pub(crate) fn create_emulator(kernel: &'static &'static dyn Kernel) -> Result<(), Error> {
+    KERNEL.store(core::ptr::from_ref(kernel).cast_mut(), Ordering::Relaxed);
+    if control::has_gdb_server() {
+        WATCHING.store(core::ptr::from_ref(engine(Process, WatchTool)?).cast_mut(), Ordering::Relaxed);
+    } else {
+        PLAIN.store(core::ptr::from_ref(engine(Process, Plain)?).cast_mut(), Ordering::Relaxed);
+    }
+    IS_TRANSLATED.store(true, Ordering::Relaxed);
+    Ok(())
+}
+
+/// That translator.
+pub(crate) fn emulator() -> &'static dyn Emulator {
+    // SAFETY: the pointers are null, or their engines live for ever.
+    unsafe {
+        match PLAIN.load(Ordering::Relaxed).as_ref() {
+            Some(plain) => plain,
+            None => WATCHING.load(Ordering::Relaxed).as_ref().expect("the process has a translator"),
+        }
+    }
+}
+
+/// Discards the translations of `range`, unless an observer's tool has made them. Must run natively.
 pub(crate) fn flush(range: &Range<u64>) {
     // SAFETY: the pointer is null, or the engine lives for ever.
     unsafe { WATCHING.load(Ordering::Relaxed).as_ref() }.inspect(|engine| _ = engine.flush(range));
+    // SAFETY: as above.
+    unsafe { PLAIN.load(Ordering::Relaxed).as_ref() }.inspect(|engine| _ = engine.flush(range));
 }
 
 /// The number of threads in the process that the gdb server debugs.

@@ -212,7 +212,7 @@ unsafe extern "C" fn on_jump(saved: *mut SavedRegisters) {
 }
 
 /// The instruction's result: the real value, which is recorded, or in replay the recorded value.
-fn answer(found: &NondetInsn, pc: impl Fn() -> Option<usize>) -> NondetResult {
+pub(crate) fn answer(found: &NondetInsn, pc: impl Fn() -> Option<usize>) -> NondetResult {
     let number = match found.kind {
         // Answered from the table.
         Kind::Processor | Kind::State => return NondetResult::default(),

@@ -98,7 +98,7 @@ pub(crate) fn pretend_filter(number: usize, arguments: &[usize; 6]) -> isize {
             if should_warn(&SAID) {
                 let id = control::pid();
                 log::line(format_args!(
-                    "process {id}: its seccomp filter is not in force while it is recorded; with --order-only it is"
+                    "process {id}: its seccomp filter is not in force while it is recorded; with --order-only it is, and with --level syscall"
                 ));
             }
             0

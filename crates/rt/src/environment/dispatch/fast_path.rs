@@ -19,7 +19,7 @@ use crate::stream::writer;
 use relive_calls::{Call, NUMBERS_END, Output, Treatment};
 use relive_sys::interpose::runtime_stack;
 use relive_sys::linux::constants::F_DUPFD_CLOEXEC;
-use relive_sys::linux::syscall::number::{CLOSE, DUP, FCNTL, GETPID};
+use relive_sys::linux::syscall::number::{CLOSE, DUP, FCNTL, GETDENTS64, GETPID, PIDFD_GETFD};
 
 /// The handling that a system call needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,7 +28,7 @@ enum Class {
     Plain,
     /// The call may be a timed wait.
     Timed,
-    /// The call takes a path, which may be `/proc/self/exe`.
+    /// The call takes a path, which may be `/proc/self/exe`, or lists a folder, which may be `/proc/self/fd`.
     Named,
     /// The call may duplicate or close a descriptor of the session's output, or name a reserved descriptor.
     Descriptor,
@@ -70,11 +70,11 @@ const fn class_of(call: &Call, number: usize) -> Class {
     if matches!(number, CLOSE | FCNTL | DUP) {
         return Class::Descriptor;
     }
-    if proc_exe::names_file(number) {
+    if proc_exe::names_file(number) || number == GETDENTS64 {
         return Class::Named;
     }
     // Ask the row and each module that treats calls specially, so that there is no second list to maintain.
-    let special = number == GETPID
+    let special = matches!(number, GETPID | PIDFD_GETFD)
         || schedule::arms_timer(number)
         || setxid::is_changed_by(number)
         || call.is_sleep()

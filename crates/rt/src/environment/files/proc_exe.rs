@@ -50,7 +50,13 @@ pub(crate) fn is_open_as(descriptor: u32, names: &[&[u8]]) -> bool {
     parts.next().and_then(decimal) == Some(program_pid()) && parts.next_back().is_some_and(|name| names.contains(&name))
 }
 
-fn decimal(text: &[u8]) -> Option<u32> {
+/// Whether `descriptor` is the memory of any process.
+pub(crate) fn is_memory(descriptor: u32) -> bool {
+    syscall::path_of(descriptor, &mut [0; 64])
+        .is_some_and(|path| path.starts_with(b"/proc/") && path.ends_with(b"/mem"))
+}
+
+pub(super) fn decimal(text: &[u8]) -> Option<u32> {
     text.iter().try_fold(0u32, |value, &byte| value.checked_mul(10)?.checked_add((byte as char).to_digit(10)?))
 }
 
@@ -119,6 +125,10 @@ fn path_argument(number: usize, arguments: &[usize; 6]) -> Option<usize> {
 pub(crate) unsafe fn fix_up(number: usize, arguments: &[usize; 6], result: isize) -> isize {
     if matches!(number, OPEN | OPENAT | OPENAT2) && result >= 0 {
         proc_filter::opened(result as usize);
+    }
+    if number == syscall::number::GETDENTS64 && result > 0 {
+        // SAFETY: guaranteed by the caller.
+        return unsafe { proc_filter::hide_descriptors(arguments, result as usize) };
     }
     let Some(index) = path_argument(number, arguments).filter(|_| result != EFAULT) else { return result };
     // SAFETY: the kernel has just read the path.

@@ -4,11 +4,12 @@
 //! process's own `maps` and `smaps` omit the runtime's memory: garbage collectors scan everything listed there, the
 //! runtime's memory differs in replay, and the trace's mapping is longer than its file.
 
-use crate::state::control;
+use super::proc_exe;
+use crate::state::{control, reserved_fds};
 use relive_sys::image::address_map::{OWN, SCRATCH, STUB_AREA};
 use relive_sys::linux::constants::{MFD_CLOEXEC, O_CLOEXEC, PATH_MAX};
 use relive_sys::linux::maps;
-use relive_sys::linux::syscall::number::{DUP3, FCNTL, LSEEK, MEMFD_CREATE};
+use relive_sys::linux::syscall::number::{DUP3, FCNTL, GETDENTS64, LSEEK, MEMFD_CREATE};
 use relive_sys::linux::syscall::{self, syscall6};
 use relive_trace::pattern::{self, PLACEHOLDER};
 
@@ -51,6 +52,37 @@ pub(crate) fn filter_maps(descriptor: u32) {
     });
     replace(descriptor, copy);
     syscall::close(copy);
+}
+
+/// Removes the trace's descriptors from the `bytes` that `getdents64` has returned, and returns the new result.
+///
+/// # Safety
+/// The call must just have been made with these arguments.
+pub(super) unsafe fn hide_descriptors(arguments: &[usize; 6], mut bytes: usize) -> isize {
+    const LENGTH: usize = 16;
+    const NAME: usize = 19;
+    let [folder, buffer, room, ..] = *arguments;
+    // SAFETY: the kernel has written these bytes.
+    let entries = unsafe { core::slice::from_raw_parts_mut(buffer as *mut u8, bytes) };
+    let mut at = 0;
+    while at + NAME < bytes {
+        let length =
+            usize::from(u16::from_le_bytes([entries[at + LENGTH], entries[at + LENGTH + 1]])).clamp(NAME, bytes - at);
+        let number = entries[at + NAME..].split(|&byte| byte == 0).next().and_then(proc_exe::decimal);
+        if number.is_some_and(|it| reserved_fds::is_reserved(it as usize))
+            && proc_exe::is_open_as(folder as u32, &[b"fd", b"fdinfo"])
+        {
+            entries.copy_within(at + length..bytes, at);
+            bytes -= length;
+        } else {
+            at += length;
+        }
+    }
+    if bytes > 0 {
+        return bytes as isize;
+    }
+    // SAFETY: the program's own call. It would take an empty result for the end of the folder.
+    unsafe { proc_exe::fix_up(GETDENTS64, arguments, syscall6(GETDENTS64, folder, buffer, room, 0, 0, 0)) }
 }
 
 fn empty_file() -> Option<u32> {

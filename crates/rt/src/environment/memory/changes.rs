@@ -75,6 +75,12 @@ fn wrote(thread: &Thread, number: usize, arguments: &[usize; 6], bytes: usize) -
         record_range(thread, written());
         return true;
     }
+    if stat.size == 0 && proc_exe::is_memory(descriptor) {
+        crate::state::log::line(format_args!(
+            "process {}: its write to another process's memory will be missing in a replay; --order-only repeats it",
+            control::pid()
+        ));
+    }
     let copies = copies::hold(&mut space);
     let is_mapped = copies.ranges_mapping(stat.identity, 0..usize::MAX).next().is_some();
     if is_mapped {
@@ -137,7 +143,9 @@ fn replay_next() {
 /// The arguments must be valid for the system call.
 pub(super) unsafe fn advise(thread: &Thread, arguments: &[usize; 6]) -> isize {
     /// `MADV_DONTNEED`, `MADV_FREE`, `MADV_DONTNEED_LOCKED`
-    const DROPS: [u32; 3] = [4, 8, 24];
+    const DROPS: [u32; 4] = [4, 8, 24, GUARD_REMOVE];
+    /// The file shows through again after this, which a replay cannot skip.
+    const GUARD_REMOVE: u32 = 103;
     // SAFETY: guaranteed by the caller.
     let make = || unsafe { program_call::program_syscall(MADVISE, arguments) };
     if control::mode() == Mode::Replay {
@@ -152,7 +160,7 @@ pub(super) unsafe fn advise(thread: &Thread, arguments: &[usize; 6]) -> isize {
     let dropped = if DROPS.contains(&(arguments[2] as u32)) { pages(arguments[0], arguments[1]) } else { 0..0 };
     let mut space = space();
     let copies = copies::hold(&mut space);
-    let is_same = !dropped.is_empty() && copies.is_unwritten(&dropped);
+    let is_same = arguments[2] as u32 != GUARD_REMOVE && !dropped.is_empty() && copies.is_unwritten(&dropped);
     // SAFETY: the recorded byte is a local variable.
     unsafe { writer::append_single(thread, MADVISE, result, [(&raw const is_same).addr(), is_same.into()]) };
     if !is_same {

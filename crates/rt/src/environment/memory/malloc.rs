@@ -13,6 +13,7 @@ pub mod tcache;
 
 use super::heap;
 use crate::gate::operation::{Action, are_accesses_wanted};
+use crate::gate::schedule::has_option;
 use crate::state::thread::{self, Thread};
 pub use arenas::Arenas;
 pub(super) use arenas::HEAP_BYTES;
@@ -25,6 +26,7 @@ use relive_heap::Cache;
 use relive_patch::allocator::Private;
 use relive_sys::abi::tls;
 use relive_sys::linux::syscall::number::OPENAT;
+use relive_trace::control::scheduler::option;
 use reserved::Reserved;
 use tcache::Tcache;
 
@@ -191,7 +193,8 @@ pub fn unordered<R>(function: impl FnOnce() -> R) -> R {
 fn known_tcache() -> Option<Tcache> {
     let thread = caller()?;
     let tcache = thread.malloc.tcache.get()?;
-    if !are_accesses_wanted() && !thread.defers_frees.get() && !thread.malloc.uses_own_heap.get() {
+    let are_calls_wanted = are_accesses_wanted() || has_option(option::POISONS | option::INSPECTS);
+    if !are_calls_wanted && !thread.defers_frees.get() && !thread.malloc.uses_own_heap.get() {
         // SAFETY: the cell is not written while this reference exists.
         let stored = unsafe { &*thread.malloc.tcache.as_ptr() }.as_ref()?;
         tls::set::<{ tls::THREAD_CACHE }>(core::ptr::from_ref(stored).addr());
@@ -240,6 +243,9 @@ pub unsafe fn free(block: *mut u8) {
             return;
         }
         report_freed(block);
+        if caller().is_some() && has_option(option::POISONS) {
+            chunk::poison(block);
+        }
         release(block);
     }
 }
@@ -330,7 +336,7 @@ fn report_allocated(block: *mut u8, size: usize) -> *mut u8 {
 
 #[inline]
 fn report_freed(block: *mut u8) {
-    if are_accesses_wanted() && caller().is_some() {
+    if caller().is_some() && (are_accesses_wanted() || has_option(option::INSPECTS)) {
         // SAFETY: glibc is about to read the same header.
         Action::Frees(block.addr(), unsafe { chunk::usable_bytes(block) }).report();
     }

@@ -16,6 +16,7 @@ use crate::gate::replay::syscalls::{self as replayed, Filler, RecordedSyscall};
 use crate::state::object_clock::{Internal, ObjectClock, internal};
 use crate::state::{control, log};
 use relive_order::Kind;
+use relive_sys::linux::constants::neg_errno::EFAULT;
 use relive_sys::linux::constants::{
     MAP_ANONYMOUS, MAP_FIXED, MAP_PRIVATE, MAP_SHARED, MAP_TYPE, PAGE, PATH_MAX, PROT_READ, PROT_WRITE,
 };
@@ -83,7 +84,16 @@ unsafe fn replay_mremap(arguments: &[usize; 6], recorded: usize) {
     let [old, old_length, new_length, flags, ..] = *arguments;
     let flags = if recorded == old { flags & !MREMAP_MAYMOVE } else { flags | MREMAP_MAYMOVE | MREMAP_FIXED };
     // SAFETY: guaranteed by the caller.
-    let found = unsafe { syscall6(MREMAP, old, old_length, new_length, flags, recorded, 0) };
+    let remap = |at: usize, had, wanted| unsafe { syscall6(MREMAP, old + at, had, wanted, flags, recorded + at, 0) };
+    let mut found = remap(0, old_length, new_length);
+    if found == EFAULT && (1..=new_length).contains(&old_length) {
+        // A replay opens a file anew for each mapping, so the kernel has not merged neighbours as it did in the recording.
+        let last = (old_length - 1) & !(PAGE - 1);
+        let has_moved = (0..last).step_by(PAGE).all(|at| remap(at, PAGE, PAGE) > 0);
+        if has_moved && remap(last, PAGE, new_length - last) > 0 {
+            found = recorded as isize;
+        }
+    }
     if found != recorded as isize {
         replayed::address_mismatch(recorded, found);
     }
@@ -140,6 +150,9 @@ unsafe fn replay_mmap(arguments: &[usize; 6], taken: &RecordedSyscall) {
                 single_replay::note_shared_memory();
             }
             map_at(address, length, protection, flags_for_recorded_address(flags), fd, offset);
+            if flags & MAP_TYPE == MAP_SHARED && control::has_gdb_server() {
+                shared_files::move_to_pool(address, length, protection);
+            }
             mapped_empty(MMAP, arguments, address as isize);
             return filler.finish(MMAP);
         }

@@ -168,6 +168,26 @@ pub(crate) unsafe fn replay(arguments: &[usize; 6], address: usize, mut filler: 
     clock([about[0], about[1]])
 }
 
+/// Replaces new anonymous shared memory by a part of the pool, which the gdb server's checkpoints include.
+///
+/// # Safety
+/// The range must have just been mapped.
+pub(crate) unsafe fn move_to_pool(address: usize, length: usize, protection: usize) {
+    const OF_NO_FILE: [u64; 2] = [u64::MAX; 2];
+    let Some((index, file, _)) = claim_slot(OF_NO_FILE) else { return };
+    let bytes = length.next_multiple_of(relive_sys::linux::constants::PAGE) as u64;
+    let offset = file.filled_until.fetch_add(bytes, Ordering::AcqRel);
+    let Ok(pool) = u32::try_from(syscall::open(crate::state::path::Path::pool().as_bytes(), syscall::O_RDWR)) else {
+        return;
+    };
+    if offset + bytes <= SLOT_BYTES {
+        let within = index * SLOT_BYTES as usize + offset as usize;
+        // SAFETY: guaranteed by the caller.
+        unsafe { map_at(address, length, protection, MAP_FIXED | MAP_SHARED, pool as usize, within) };
+    }
+    syscall::close(pool);
+}
+
 /// Copies the recorded contents into a mapping of a slot, except for the part that an earlier mapping has filled.
 ///
 /// # Safety

@@ -68,7 +68,9 @@ pub(crate) unsafe fn compare(filler: &mut Filler, number: usize, arguments: &[us
     if !writes(number) || result <= 0 {
         return;
     }
-    let Some(recorded) = filler.word() else { return };
+    let Some(recorded) = filler.word() else {
+        return control::control_block().search.has_unchecked_write.store(1, core::sync::atomic::Ordering::Relaxed);
+    };
     // A rebuilt program is expected to print differently, and race analysis must continue to find the race that caused
     // the difference.
     if control::has_flag(flag::REBUILT | flag::RACES | flag::RACES_WATCHED) {

@@ -7,7 +7,7 @@ use super::{fd_table, session_output};
 use crate::gate::replay::syscalls as replayed;
 use crate::state::thread::Thread;
 use crate::stream::writer;
-use relive_sys::linux::syscall::number::{RECVMMSG, RECVMSG};
+use relive_sys::linux::syscall::number::{PIDFD_GETFD, RECVMMSG, RECVMSG};
 use relive_trace::record::OUTPUT;
 
 /// The size of `struct mmsghdr` in words, and the word index of `msg_control` and its length in it and in
@@ -36,12 +36,13 @@ pub(super) fn replay_descriptors() {
     }
 }
 
-/// Records the output descriptors that a `recvmsg` or `recvmmsg` received.
+/// Records the output descriptors that a `recvmsg`, `recvmmsg` or `pidfd_getfd` received.
 ///
 /// # Safety
 /// The system call must just have been made with these arguments.
 pub(crate) unsafe fn record_received(thread: &Thread, number: usize, arguments: &[usize; 6], result: isize) {
     let messages = match (number, result) {
+        (PIDFD_GETFD, 0..) => return record_descriptor(thread, result as u32),
         (RECVMSG, 0..) => 1,
         (RECVMMSG, 0..) => result as usize,
         _ => return,
@@ -64,9 +65,9 @@ pub(crate) unsafe fn record_received(thread: &Thread, number: usize, arguments: 
     }
 }
 
-/// Replays the output descriptors that a `recvmsg` or `recvmmsg` received.
+/// Replays the output descriptors that a `recvmsg`, `recvmmsg` or `pidfd_getfd` received.
 pub(crate) fn replay_received(number: usize) {
-    if matches!(number, RECVMSG | RECVMMSG) {
+    if matches!(number, RECVMSG | RECVMMSG | PIDFD_GETFD) {
         replay_descriptors();
     }
 }

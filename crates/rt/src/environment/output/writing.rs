@@ -64,6 +64,7 @@ fn take(fd: u32, shown: u32, tid: u32) -> Option<(&'static AtomicU32, u32)> {
             return None;
         }
         polls += 1;
+        crate::gate::schedule::direct::let_others_run(0);
         if polls <= YIELDS || holder == UNLOCKED {
             expected = UNLOCKED;
             syscall::sched_yield();

@@ -13,13 +13,16 @@ use crate::state::control;
 use core::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use relive_sys::linux::constants::{self, CLD_EXITED, P_PID, WEXITED};
 use relive_sys::linux::constants::{SIGSYS, neg_errno};
+use relive_sys::linux::procfs;
 use relive_sys::linux::syscall::number::{KILL, WAIT4, WAITID};
 use relive_sys::linux::syscall::{self, syscall6};
 use relive_trace::control::timeout::Timeout;
 use relive_trace::control::{cause, turn};
 use relive_trace::layout::fatal::{FatalSignal, is_crash_signal};
 use relive_trace::layout::{self, NONE};
+use relive_trace::plan::role;
 
+const PAUSE_MS: u32 = 1;
 const WNOHANG: usize = 1;
 const WNOWAIT: usize = 0x100_0000;
 const CLD_STOPPED: u32 = 5;
@@ -125,7 +128,6 @@ fn decode_status(status: u32) -> Change {
 }
 
 fn reap(recorded: u32, change: Change, keeps: usize) {
-    const PAUSE_MS: u32 = 1;
     /// How long the child may take to report its races before it is killed. This is longer than the child waits for its
     /// threads.
     const RACE_REPORT_TIMEOUT_MS: u32 = 10_000;
@@ -141,13 +143,11 @@ fn reap(recorded: u32, change: Change, keeps: usize) {
     let expected = if change == Change::Killed { expected_crash(recorded) } else { None };
     if change == Change::Killed && expected.is_none() {
         let never = AtomicU32::new(0);
-        while !wait(live_pid, WEXITED | WNOHANG | WNOWAIT) && !has_run_all(recorded) {
-            schedule::holding(|| _ = syscall::futex_wait(&never, 0, Some(PAUSE_MS)));
-        }
+        poll_until(|| has_ended(live_pid) || has_run_all(recorded));
         if are_accesses_wanted() {
             send_kill(live_pid, SIGSYS as usize);
             let mut left = RACE_REPORT_TIMEOUT_MS;
-            while left > 0 && !wait(live_pid, WEXITED | WNOHANG | WNOWAIT) {
+            while left > 0 && !has_ended(live_pid) {
                 syscall::futex_wait(&never, 0, Some(PAUSE_MS));
                 left -= 1;
             }
@@ -156,6 +156,10 @@ fn reap(recorded: u32, change: Change, keeps: usize) {
             }
         }
         send_kill(live_pid, SIGKILL);
+    }
+    if control::has_gdb_server() {
+        // A process that waits in the kernel cannot take part in a checkpoint.
+        poll_until(|| has_ended(live_pid));
     }
     let info = wait_info(live_pid, WEXITED | keeps);
     let found = info.ok().and_then(crash);
@@ -172,6 +176,10 @@ fn reap(recorded: u32, change: Change, keeps: usize) {
 fn expected_crash(recorded: u32) -> Option<u32> {
     // The race detector needs only the recorded events.
     let image = control::plan().process(last_image(recorded).filter(|_| !are_accesses_wanted())?);
+    // A vfork child whose program is left out of a replay with `--process` simply exits.
+    if image.role == role::ABSENT {
+        return None;
+    }
     image.fatal_signal().filter(FatalSignal::is_crash).map(|crash| crash.signal).or(image.unlocated_crash())
 }
 
@@ -202,13 +210,31 @@ fn report_crash(recorded: u32, signal: u32) {
 
 /// Sends a fatal signal to a child. The pid is still valid, because only this process can reap the child.
 fn send_kill(live_pid: u32, signal: usize) {
-    // SAFETY: no pointers.
-    unsafe { syscall6(KILL, live_pid as usize, signal, 0, 0, 0, 0) };
+    if !has_ended(live_pid) {
+        // SAFETY: no pointers.
+        unsafe { syscall6(KILL, copy_of(live_pid).unwrap_or(live_pid) as usize, signal, 0, 0, 0, 0) };
+    }
 }
 
-/// Calls `waitid`. Returns `true` if the child has a status to report, or never will.
-fn wait(live_pid: u32, how: usize) -> bool {
-    !wait_info(live_pid, how).is_ok_and(|info| info[0] == 0)
+/// The copy by which the gdb server has replaced a child. That is the server's child, and stays a zombie when it ends.
+fn copy_of(live_pid: u32) -> Option<u32> {
+    if control::has_gdb_server() { control::control_block().gdb.processes.copy_of(live_pid) } else { None }
+}
+
+/// Whether the child has a status to report, or never will.
+fn has_ended(live_pid: u32) -> bool {
+    match wait_info(live_pid, WEXITED | WNOHANG | WNOWAIT) {
+        Ok(info) => info[0] != 0,
+        Err(_) => copy_of(live_pid).is_none_or(procfs::has_ended),
+    }
+}
+
+fn poll_until(is_done: impl Fn() -> bool) {
+    let never = AtomicU32::new(0);
+    while !is_done() {
+        schedule::holding(|| _ = syscall::futex_wait(&never, 0, Some(PAUSE_MS)));
+        schedule::allow_checkpoint();
+    }
 }
 
 /// The `siginfo_t` that `waitid` returns for a child, or the error.

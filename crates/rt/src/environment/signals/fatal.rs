@@ -28,7 +28,7 @@ use relive_sys::linux::constants::{SIGBUS, SIGSEGV};
 use relive_sys::linux::signal::{self, Context, Info, restore_default_action};
 use relive_sys::linux::syscall;
 use relive_trace::control::flag;
-use relive_trace::layout::fatal::is_crash_signal;
+use relive_trace::layout::fatal::{FatalSignal, is_crash_signal};
 
 const SIGNALS: usize = 65;
 /// The id of the first process of a PID namespace, which ignores signals that have their default action.
@@ -104,7 +104,7 @@ unsafe extern "C" fn on_signal(_signal: i32, info: *mut Info, context: *mut Cont
     let signal = info.number as u32;
     syscall::block_signals();
     let (pid, in_runtime) = (syscall::getpid(), runtime_stack::program_stack_pointer().is_some());
-    if pid == control::pid() && crate::gate::schedule::before_fatal_signal(signal, context) {
+    if pid == control::pid() && crate::gate::schedule::before_fatal_signal(info, context) {
         return;
     }
     // A child that shares or has just copied this memory is not the process that the runtime's state describes.
@@ -122,17 +122,22 @@ unsafe extern "C" fn on_signal(_signal: i32, info: *mut Info, context: *mut Cont
 
 /// Does the work that must precede the process's death. Returns false if the thread has to record a write first.
 fn is_ready_to_die(info: &Info, context: &Context, in_runtime: bool) -> bool {
-    let fatal = crash::classify(info, context, in_runtime);
+    prepare_death(crash::classify(info, context, in_runtime), info, context)
+}
+
+/// Like [`is_ready_to_die`], for a signal that is classified already.
+pub(crate) fn prepare_death(fatal: FatalSignal, info: &Info, context: &Context) -> bool {
     if control::process_mode() == Mode::Replay {
         if fatal.is_crash() {
             operation::Action::Crashes(fatal.signal, context).report();
         }
+        crash::publish_state(fatal, info, context);
         crash::replay(info, fatal);
         syscall::forbid_core_dumps();
         return true;
     }
     if writes::claim_end() {
-        chunk::note_fatal_signal(fatal);
+        chunk::note_fatal_signal(fatal, &crash::state(fatal, info, context));
     }
     if !fatal.is_crash() && writes::defer(info) {
         return false;

@@ -14,7 +14,7 @@ impl Replay {
     /// creations do not wait. A creation with a clock jump, from reusing a stack, always waits for its turn.
     #[inline]
     pub(super) fn goes_before_its_turn(&self, kind: Kind, index: u32) -> bool {
-        kind == Kind::Create && self.goes_before(index)
+        kind == Kind::Create && !crate::gate::schedule::holds::is_on() && self.goes_before(index)
     }
 
     #[inline(never)]

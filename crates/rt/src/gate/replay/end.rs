@@ -41,12 +41,26 @@ pub(crate) fn has_records_left(thread: &Thread, in_operation: bool) -> bool {
 /// Parks the thread until the process ends, because its recording ends here.
 #[cold]
 pub(crate) fn park(r: &Replay) -> ! {
+    if schedule::holds::is_attempt() {
+        expect_no_ending(replaying_thread());
+    }
     // Flush the detector first, because the process may be killed as soon as all threads are parked.
     Action::Waits.report();
+    crate::upcalls::last_run_ends();
     crate::state::thread::current_if_known().into_iter().for_each(schedule::give_up_run);
     r.slot().state.store(state::PARKED, Ordering::Release);
     control::notify_launcher();
     schedule::hold(r.slot())
+}
+
+/// Reports a divergence if the thread should have ended its process. A search cannot wait for the watchdog to find that.
+fn expect_no_ending(thread: &Thread) {
+    let recorded = control::plan().process(control::process());
+    let index = thread.index.get();
+    let has_exited = recorded.end == relive_trace::layout::end::EXITED && recorded.exit_thread == index;
+    if has_exited || recorded.fatal_signal().is_some_and(|fatal| fatal.thread == index) {
+        divergence::diverge_plain(cause::MORE_EVENTS, index, None, thread.replay.events(), 0);
+    }
 }
 
 #[cold]

@@ -18,7 +18,7 @@
 //!
 //! Unordered behaviour, such as racing accesses or the locks that a fork child finds held, stays closest to the
 //! recording in strict order. So relaxed order (`flag::RELAXED_ORDER`) is used only in replays that are retried in
-//! strict order if they diverge.
+//! strict order if they diverge, and in a driven replay while an earlier thread seems to spin.
 //!
 //! During race detection the other threads continue as far as they can after one has diverged, because the divergence
 //! may well be one half of a race. The diverged thread's missing events do not block an event whose result does not
@@ -132,7 +132,10 @@ fn enter_slow(kind: Kind, pc: usize, early: EarlyEntry<'_>) {
     if r.policy.get() == Policy::Derived {
         return r.wait_by_derived_order();
     }
-    let is_relaxed = control::has_flag(flag::RELAXED_ORDER);
+    let may_be_held_up =
+        schedule::is_driven() && !matches!(early, EarlyEntry::Never) && r.next_time.get() > r.safe.get();
+    let is_relaxed = control::has_flag(flag::RELAXED_ORDER)
+        || may_be_held_up && turn::is_held_up(slot, thread.index.get(), r.next_time.get());
     if is_relaxed || r.policy.get() == Policy::Deriving {
         thread.wait_for_timed_waits();
     }

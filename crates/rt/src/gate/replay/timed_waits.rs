@@ -136,7 +136,7 @@ impl Replay {
 
     /// Publishes the thread's next timed wait, for replays in which other threads do not wait for its next timestamp.
     pub(super) fn publish_next_timed_wait(&self) {
-        if self.policy.get() != Policy::Timestamps || control::has_flag(flag::RELAXED_ORDER) {
+        if self.policy.get() != Policy::Timestamps || control::has_flag(flag::RELAXED_ORDER | flag::DRIVEN) {
             let left = self.wait_state.passed.get() - u64::from(self.is_after_timed_wait());
             turn::publish_timed_waits(self.slot(), left, self.next_timed_wait_clock());
         }

@@ -6,6 +6,7 @@
 pub(crate) mod catch_up;
 mod driven;
 mod oversubscribed;
+pub(super) mod overtaking;
 
 use crate::gate::operation::{Action, are_accesses_wanted};
 use crate::gate::schedule;
@@ -19,6 +20,7 @@ use relive_trace::control::{TurnSlot, flag, turn as state};
 use relive_trace::record::TIMED_WAITS;
 
 pub(crate) use catch_up::{catch_up, publish_resume_time, publish_timed_waits, wait_for_timed_waits};
+pub(super) use driven::is_held_up;
 pub(crate) use oversubscribed::reset_after_fork;
 
 /// Spins per round: about a microsecond, which is longer than a hand-over between two running cores.
@@ -36,6 +38,8 @@ const FIRST_ROUNDS: u32 = 4;
 const DETECTOR_ROUNDS: u32 = 64;
 /// How often a sleeper rechecks an object's clock, whose update wakes no thread.
 const OBJECT_POLL_MS: u32 = 2;
+/// How often it looks whether the gdb server wants a checkpoint.
+const CHECKPOINT_POLL_MS: u32 = 10;
 /// A spinning thread reads the object's clock only once in this many spins, because the owner needs that cache line.
 const OBJECT_POLL_SPINS: u32 = 4;
 
@@ -151,6 +155,9 @@ pub(crate) fn mark_diverged(slot: &TurnSlot) {
 pub fn wait_for_time(own: &TurnSlot, index: u32, time: u64, early: EarlyWake<'_>) -> Option<u64> {
     // This reads one cache line, which the event needs anyway, and avoids reading those of all other threads.
     if early.is_next() {
+        return None;
+    }
+    if schedule::holds::is_on() && overtaking::wait(own, index, time, early) {
         return None;
     }
     if schedule::is_driven() {
@@ -439,11 +446,13 @@ fn wait_long(slot: &TurnSlot, (polled, word): (&AtomicU64, &AtomicU64), wanted: 
     let (mut spin_watch, mut slept) = (catch_up::SpinWatch::default(), false);
     let next_sleep = || {
         if core::mem::replace(&mut slept, true) {
+            schedule::allow_checkpoint();
             log::exit_if_orphaned();
         }
         spin_watch = spin_watch.poll(slot, || procfs::cpu_time_ns(slot.tid.load(Ordering::Relaxed)));
         let base_ms = match control::control_block().has_timed_waits.load(Ordering::Relaxed) {
             _ if early.object_turn.is_some() => OBJECT_POLL_MS,
+            0 if control::has_gdb_server() => CHECKPOINT_POLL_MS,
             0 => SLEEP_MS,
             _ => catch_up::SPIN_POLL_MS,
         };

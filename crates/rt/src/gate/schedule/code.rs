@@ -4,6 +4,9 @@
 //! loader and the unwinder, whose loops run over the runtime's symbols and unwind tables. Only a recording runs the
 //! code of the vDSO.
 
+use crate::state::level::is_syscall_level;
+use crate::tools::dbi::LIBC;
+use core::ffi::c_char;
 use core::ops::Range;
 use core::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use relive_patch::nondet::is_loader;
@@ -12,9 +15,6 @@ use relive_sys::linux::signal::is_own_code;
 
 /// The start and end of the code of the dynamic loader, the unwinder and the vDSO.
 static UNCOUNTED: [[AtomicUsize; 2]; 3] = [const { [const { AtomicUsize::new(0) }; 2] }; 3];
-
-/// The start and end of libc's code.
-static LIBC: [AtomicUsize; 2] = [const { AtomicUsize::new(0) }; 2];
 
 fn note([start, end]: &[AtomicUsize; 2], range: &Range<usize>) {
     if start.compare_exchange(0, range.start, Relaxed, Relaxed).is_ok() {
@@ -45,7 +45,10 @@ pub(crate) fn note_vdso(range: &Range<usize>) {
 }
 
 pub(super) fn is_counted(address: usize) -> bool {
-    !is_own_code(address) && !is_in_stub(address) && !UNCOUNTED.iter().any(|range| load(range).contains(&address))
+    is_syscall_level()
+        || !is_own_code(address)
+            && !is_in_stub(address)
+            && !UNCOUNTED.iter().any(|range| load(range).contains(&address))
 }
 
 /// Whether `address` may lie in one of libc's compare-and-swap loops. Some of them update a thread's cancellation flags.
@@ -60,5 +63,39 @@ pub(super) fn is_in_libc_retry_loop(address: usize) -> bool {
         let ahead = unsafe { core::slice::from_raw_parts(address as *const u8, LOOP_BYTES.min(libc.end - address)) };
         let has_rex = |bytes: &[u8]| bytes[1] & 0xF0 == 0x40 && [bytes[0], bytes[2], bytes[3]] == LOCK_CMPXCHG;
         ahead.windows(4).any(|bytes| bytes[..3] == LOCK_CMPXCHG || has_rex(bytes))
+    }
+}
+
+/// Whether `address` is in one of the libc functions that read shared state without a lock. The race detector does not look
+/// inside libc, so no report names their instructions. The range may include a neighbouring function, which does no harm.
+pub(super) fn reads_unlocked_state(address: usize) -> bool {
+    const FUNCTION_BYTES: usize = 256;
+    unsafe extern "C" {
+        fn getenv(name: *const c_char) -> *mut c_char;
+        fn strtok_r(text: *mut c_char, separators: *const c_char, state: *mut *mut c_char) -> *mut c_char;
+    }
+    // `strtok` passes its own state to `strtok_r`.
+    [getenv as *const (), strtok_r as *const ()].iter().any(|start| address.wrapping_sub(start.addr()) < FUNCTION_BYTES)
+}
+
+/// Reads the bytes of the instruction before which a thread has stopped. The caller must not read beyond its end.
+fn bytes_at(ip: u64) -> impl Iterator<Item = u8> {
+    // SAFETY: the translator has decoded the instruction, and the callers go on only after a prefix or an opcode with operands.
+    (ip..).map(|address| unsafe { (address as *const u8).read() })
+}
+
+/// Whether a thread has stopped before a `pause`.
+pub(super) fn is_pause(ip: u64) -> bool {
+    bytes_at(ip).take(2).eq([0xF3, 0x90])
+}
+
+/// Whether a thread has stopped before a locked instruction, or an `xchg` with memory.
+pub(super) fn is_atomic(ip: u64) -> bool {
+    const LOCK: u8 = 0xF0;
+    const REGISTER_OPERAND: u8 = 0xC0;
+    let mut bytes = bytes_at(ip).skip_while(|byte| matches!(byte, 0x40..=0x4F | 0x66));
+    match bytes.next() {
+        Some(0x86 | 0x87) => bytes.next() < Some(REGISTER_OPERAND),
+        first => first == Some(LOCK),
     }
 }

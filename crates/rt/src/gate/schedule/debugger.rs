@@ -4,21 +4,27 @@
 //! the schedule, so every pass has the same moments. `docs/internals/debugger.md` describes the design.
 
 mod checkpoint;
+mod conditions;
 pub(super) mod diversion;
+mod fatal;
+pub(crate) mod history;
 pub(super) mod libc_ids;
 pub(crate) mod locks;
+pub(super) mod uncounted;
 
 use super::{driven, natively};
 use crate::state::thread::{self, Thread};
-use crate::state::{control, log};
-use crate::tools::dbi::{self, watch_tool};
+use crate::state::{control, level, log, shared_mappings};
+use crate::tools::dbi::{self, heap_watch, watch_tool};
+pub(crate) use checkpoint::allow_checkpoint;
 pub(super) use checkpoint::sleep;
 use core::ops::Range;
 use core::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 use core::sync::atomic::{AtomicBool, AtomicPtr, AtomicU32, AtomicU64};
+pub(crate) use fatal::before_fatal_signal;
 use relive_dbi::{Context, Gpr, Pace, Progress, SyscallAction};
 use relive_sys::abi::tls;
-use relive_sys::linux::signal::{self, own_code};
+use relive_sys::linux::signal::own_code;
 use relive_sys::linux::syscall::{
     self,
     number::{EXIT_GROUP, MADVISE, SETPGID},
@@ -87,6 +93,7 @@ pub(super) fn begin(thread: &Thread) {
 /// Called in a fork child, which is not the debugged process.
 pub(super) fn forked() {
     RUNNER.store(core::ptr::null_mut(), Relaxed);
+    watch_tool::forget();
 }
 
 fn runner() -> Option<&'static Progress> {
@@ -111,17 +118,23 @@ pub(super) fn is_runner(progress: &Progress) -> bool {
 }
 
 pub(super) fn is_breakpoint(address: u64) -> bool {
-    ARMED.contains(address)
+    ARMED.contains(address) || uncounted::is_goal(address)
 }
 
 fn clock(runner: &Progress) -> u64 {
     CLOCK_OFFSET.load(Relaxed).wrapping_add(runner.ticks())
 }
 
+/// The clock, or 0 if this process is not debugged.
+pub(super) fn now() -> u64 {
+    runner().map_or(0, clock)
+}
+
 /// Called in a thread whose run begins.
 pub(super) fn run_begins(thread: &Thread, progress: &'static Progress) {
     let Some(previous) = runner() else { return };
     note_run(clock(previous));
+    note_last_write(clock(previous));
     RUN_START.store(clock(previous), Relaxed);
     RUNNER_STATE.store(core::ptr::from_ref(thread).cast_mut(), Relaxed);
     CLOCK_OFFSET.store(clock(previous).wrapping_sub(progress.ticks()), Relaxed);
@@ -130,10 +143,15 @@ pub(super) fn run_begins(thread: &Thread, progress: &'static Progress) {
     let (fs_base, [context, vectors]) = (tls::thread_pointer() as u64, progress.register_addresses());
     let word = |offset: isize| fs_base.wrapping_add_signed(offset as i64);
     let (outer, frames) = (word(tls::offset::<{ tls::OUTER }>()), word(tls::offset::<{ tls::FRAMES }>()));
+    let fs_base = level::program_thread_pointer();
     thread.serial.view.set(ThreadView { context, vectors, fs_base, outer, frames, ..thread.serial.view.get() });
     control::turns()[thread.index.get() as usize]
         .view
         .store(thread.serial.view.as_ptr().expose_provenance() as u64, Release);
+    if shared_mappings::has_shared_memory() && !watch_tool::wants_every_write() {
+        // Another process may have run.
+        watch_tool::may_change(progress);
+    }
     plan(progress);
 }
 
@@ -141,6 +159,21 @@ pub(super) fn run_begins(thread: &Thread, progress: &'static Progress) {
 fn note_run(now: u64) {
     if now != RUN_START.load(Relaxed) && link().stepper.load(Relaxed) == RUNNER_INDEX.load(Relaxed) + 1 {
         link().stepper_ran_until.store(now + 1, Relaxed);
+    }
+}
+
+/// Notes a write that the runner has made in the runtime at the end of its run. The next stop is another thread's.
+fn note_last_write(now: u64) {
+    if watch_tool::wants_every_write()
+        && let Some((index, _)) = watch_tool::take_hit()
+    {
+        let at = Moment { clock: now + 1, ip: 0 };
+        link().last_hit.set(Stop {
+            at,
+            thread: RUNNER_INDEX.load(Relaxed),
+            reason: Reason::Watch(index),
+            access: None,
+        });
     }
 }
 
@@ -162,10 +195,15 @@ pub(super) fn thread_ends(progress: &Progress) {
 
 /// Blocks a thread whose recording has ended until the process ends.
 pub(crate) fn hold(slot: &TurnSlot) -> ! {
-    const LAUNCHER_POLL_NS: u64 = 1_000_000_000;
-    while is_on() {
+    const POLL_NS: u64 = 20_000_000;
+    while control::has_gdb_server() {
         let seen = checkpoint::PARKED_BELL.load(Acquire);
-        natively(|| _ = sleep(thread::current_if_known(), &checkpoint::PARKED_BELL, seen, Some(LAUNCHER_POLL_NS)));
+        let rest = || _ = sleep(thread::current_if_known(), &checkpoint::PARKED_BELL, seen, Some(POLL_NS));
+        if dbi::is_scheduled() {
+            natively(rest);
+        } else {
+            rest();
+        }
         slot.tid.store(syscall::gettid(), Relaxed);
         log::exit_if_orphaned();
     }
@@ -185,8 +223,15 @@ pub(super) fn before_syscall(runner: &Progress, number: usize, arguments: &[usiz
     // If the recording ends in this call, the server has to know when that was.
     link().last_call[0].store(clock(runner), Relaxed);
     link().last_call[1].store(RUNNER_INDEX.load(Relaxed).into(), Relaxed);
-    if number == EXIT_GROUP {
-        libc_ids::abandon_robust_mutexes(runner_state());
+    in_any_process(Some(runner_state()), number, arguments)
+}
+
+/// The part of [`before_syscall`] for each process that a checkpoint may copy.
+pub(super) fn in_any_process(thread: Option<&Thread>, number: usize, arguments: &[usize; 6]) -> Option<SyscallAction> {
+    if let Some(thread) = thread
+        && number == EXIT_GROUP
+    {
+        libc_ids::abandon_robust_mutexes(thread);
     }
     (number == MADVISE).then(|| checkpoint::advise(arguments[2]))
 }
@@ -231,7 +276,7 @@ fn plan(runner: &Progress) -> Pace {
     let (link, now) = (link(), clock(runner));
     let limit = link.limit.get().clock;
     let is_close = watch_tool::needs_step() || now >= limit || steps(now) || HAS_NEW_CODE.load(Relaxed);
-    let is_close = is_close || is_goal(runner_state().serial.entered.get());
+    let is_close = is_close || is_goal(runner_state().serial.entered.get()) || history::open_call().is_some();
     let steps_from = Some(link.steps_from.load(Relaxed)).filter(|&from| from > now);
     let next = limit.min(steps_from.unwrap_or(u64::MAX));
     runner.stop_by(runner.ticks() + if is_close { 0 } else { (next - now).min(POLL_TICKS) });
@@ -243,7 +288,7 @@ pub(super) fn stop(runner: &Progress, context: &mut Context, schedule: impl FnOn
     let (ip, before) = (context.ip, clock(runner));
     libc_ids::await_rest();
     if !is_starting_up(context)
-        && let Some(diverted) = arrive(Moment { clock: before, ip }, true)
+        && let Some(diverted) = arrive(Moment { clock: before, ip }, context, true)
     {
         return divert(runner, context, diverted);
     }
@@ -251,12 +296,12 @@ pub(super) fn stop(runner: &Progress, context: &mut Context, schedule: impl FnOn
     let preemptions = PREEMPTIONS.load(Relaxed);
     let pace = schedule(context);
     if context.ip != ip {
-        // The thread's recording ends here, and it is on its way to being parked.
+        // The thread's recording ends here, and it is on its way to being parked. Or it has gone to a signal handler.
         return pace;
     }
     if PREEMPTIONS.load(Relaxed) != preemptions {
         CLOCK_OFFSET.fetch_add(1, Relaxed);
-        if let Some(diverted) = arrive(Moment { clock: clock(runner), ip }, false) {
+        if let Some(diverted) = arrive(Moment { clock: clock(runner), ip }, context, false) {
             return divert(runner, context, diverted);
         }
     }
@@ -299,7 +344,7 @@ fn is_starting_up(context: &Context) -> bool {
 
 /// Halts at the moment `at` if the request says so. Unless the thread `has_moved`, it has only been resumed there.
 /// Returns new registers if the server diverts it.
-fn arrive(at: Moment, has_moved: bool) -> Option<Context> {
+fn arrive(at: Moment, context: &Context, has_moved: bool) -> Option<Context> {
     let (link, previous) = (link(), SEEN.get());
     if at == previous && !diversion::is_on() {
         return None;
@@ -311,13 +356,19 @@ fn arrive(at: Moment, has_moved: bool) -> Option<Context> {
     let library = HAS_NEW_CODE.swap(false, Relaxed).then(|| stop(Reason::Library));
     let is_over = || at >= link.limit.get() || is_goal(runner_state().replay.events());
     let is_scan = || link.is_scan.load(Relaxed) != 0;
-    let breakpoint = || (has_moved && !is_over() && ARMED.contains(at.ip)).then(|| stop(Reason::Breakpoint));
+    let is_armed = || conditions::is_hit(context) || heap_watch::stops_at(at.ip);
+    let breakpoint = || (has_moved && !is_over() && is_armed()).then(|| stop(Reason::Breakpoint));
+    let is_out_of_range = || !(link.step_range[0].load(Relaxed)..link.step_range[1].load(Relaxed)).contains(&at.ip);
     let step = || {
-        ((has_moved || is_scan()) && !is_over() && steps(at.clock) && is_at_users_depth()).then(|| stop(Reason::Step))
+        ((has_moved || is_scan()) && !is_over() && steps(at.clock) && is_at_users_depth() && is_out_of_range())
+            .then(|| stop(Reason::Step))
     };
     let note = |watch: Option<Stop>| {
-        breakpoint().or(watch).inspect(|&hit| link.last_hit.set(hit));
-        step().inspect(|&step| link.last_step.set(step));
+        note_hit(at, context, breakpoint(), watch);
+        if let Some(step) = step() {
+            link.last_step.set(step);
+            history::log_step(at, context);
+        }
         None
     };
     let found =
@@ -329,6 +380,24 @@ fn arrive(at: Moment, has_moved: bool) -> Option<Context> {
         note(None);
     }
     diverted
+}
+
+/// Notes the breakpoint or the watch that a scan passes at the moment `at`, if there is one.
+fn note_hit(at: Moment, context: &Context, breakpoint: Option<Stop>, watch: Option<Stop>) {
+    let only_thread = link().hit[0].load(Relaxed);
+    let only_stack = link().hit_stack.load(Relaxed);
+    let call = if history::watches_heap() {
+        let returned = history::leave_heap(at, context).or(history::leave_malloc(at));
+        breakpoint.and_then(|_| history::enter_heap(at, context)).or(returned)
+    } else if only_stack != 0 && only_stack != context.general[usize::from(Gpr::RSP.number())] {
+        None
+    } else {
+        breakpoint.filter(|stop| only_thread == 0 || only_thread == u64::from(stop.thread) + 1)
+    };
+    if let Some(hit) = call.or(watch) {
+        link().last_hit.set(hit);
+        link().hit_count.fetch_add(1, Relaxed);
+    }
 }
 
 /// Called at each breakpoint. Returns whether the runner halts there.
@@ -349,6 +418,9 @@ fn is_at_users_depth() -> bool {
 fn halt(stop: Stop) -> Option<Context> {
     let link = link();
     note_run(stop.at.clock);
+    if level::is_syscall_level() {
+        runner_state().serial.view.update(|view| ThreadView { fs_base: level::program_thread_pointer(), ..view });
+    }
     loop {
         link.stop.set(stop);
         link.state.store(HALTED, Release);
@@ -388,45 +460,6 @@ fn take_request() {
     let removed = ARMED.get().filter(|&address| !wanted.contains(address));
     added.chain(removed).for_each(|address| dbi::flush(&(address..address + 1)));
     ARMED.set(wanted.get());
+    uncounted::set_goal(link().limit.get());
     watch_tool::set(&link().watches);
-}
-
-/// Halts the debugged process before a signal ends it. `interrupted` has the thread's registers. Returns `true` if the
-/// server has diverted the thread, which then continues from the changed `interrupted`.
-pub(crate) fn before_fatal_signal(number: u32, interrupted: &mut signal::Context) -> bool {
-    if runner().is_none() {
-        return false;
-    }
-    let general = core::array::from_fn(|register| *interrupted.operand(register));
-    // The debugger has no symbols for the stub in which an atomic instruction has faulted.
-    let pc = relive_patch::atomics::original(interrupted.pc()).unwrap_or(interrupted.pc());
-    let context = Context { general, flags: *interrupted.flags_register(), ip: pc as u64 };
-    let mut diverted = None;
-    natively(|| {
-        // SAFETY: this runs natively in a translated thread.
-        let progress = unsafe { Progress::current() };
-        if !is_runner(progress) {
-            return;
-        }
-        let show = |[context, vectors]: [u64; 2]| {
-            runner_state().serial.view.update(|view| ThreadView { context, vectors, ..view });
-        };
-        let index = RUNNER_INDEX.load(Relaxed);
-        let registers = core::ptr::from_ref(core::hint::black_box(&context)).expose_provenance() as u64;
-        show([registers, interrupted.vectors_address()]);
-        let at = Moment::after(clock(progress));
-        diverted = halt(Stop { at, thread: index, reason: Reason::Signal(number), access: None });
-        if diverted.is_some() {
-            show(progress.register_addresses());
-            plan(progress);
-        } else {
-            // The other threads only finish their records now.
-            RUNNER.store(core::ptr::null_mut(), Relaxed);
-        }
-    });
-    let Some(Context { general, flags, ip }) = diverted else { return false };
-    general.into_iter().enumerate().for_each(|(register, value)| *interrupted.operand(register) = value);
-    *interrupted.flags_register() = flags;
-    interrupted.set_pc(ip as usize);
-    true
 }

@@ -35,13 +35,17 @@ pub(crate) fn yield_to(index: u32) -> bool {
         return false;
     };
     natively(|| {
-        let queue = Queue::lock(thread.tid.get());
-        let meant = queue.runnable().find(|(_, other)| other.thread.load(Relaxed) == index);
-        meant.inspect(|(_, other)| other.arrival.store(0, Relaxed));
-        drop(queue);
+        prefer(thread, index);
         has_yielded = yield_to_rival(thread);
     });
     has_yielded
+}
+
+/// Moves the thread with this index to the front of the queue, if it can run.
+pub(super) fn prefer(caller: &Thread, index: u32) {
+    let queue = Queue::lock(caller.tid.get());
+    let meant = queue.runnable().find(|(_, other)| other.thread.load(Relaxed) == index);
+    meant.inspect(|(_, other)| other.arrival.store(0, Relaxed));
 }
 
 pub(super) fn yield_to_rival(thread: &Thread) -> bool {
@@ -81,11 +85,16 @@ pub(super) fn note_run(thread: &Thread) {
 
 /// Takes a thread that will never continue out of the queue.
 pub(super) fn leave(thread: &Thread) {
-    if let Some(progress) = thread.serial.progress.get() {
-        natively(|| {
-            recording::end_run(thread, member::FREE, |_| {});
-            progress.owner.store(0, Relaxed);
-        });
+    if thread.serial.progress.get().is_some() {
+        natively(|| leave_natively(thread));
+    }
+}
+
+/// Like `leave`, for a thread that runs natively. Does nothing unless the process is driven.
+pub fn leave_natively(thread: &Thread) {
+    if let Some(progress) = thread.serial.progress.get().filter(|_| is_driven()) {
+        recording::end_run(thread, member::FREE, |_| {});
+        progress.owner.store(0, Relaxed);
         thread.serial.progress.set(None);
     }
 }

@@ -5,7 +5,7 @@
 //! process outside the recording may wake them.
 
 use super::queue::{self, Queue};
-use super::{position, recording};
+use super::{perturbation, position, recording};
 use crate::state::thread::Thread;
 use crate::state::{checked_memory, control, shared_mappings};
 use core::sync::atomic::Ordering::Relaxed;
@@ -13,8 +13,8 @@ use relive_dbi::SyscallAction;
 use relive_sys::linux::clock::Deadline;
 use relive_sys::linux::constants::SA_RESTART;
 use relive_sys::linux::constants::neg_errno::{EAGAIN, EINTR, ETIMEDOUT};
-use relive_sys::linux::syscall::number::{FUTEX, FUTEX_WAKE};
-use relive_sys::linux::{action, syscall};
+use relive_sys::linux::syscall::number::{FUTEX, FUTEX_REQUEUE, FUTEX_WAKE};
+use relive_sys::linux::{action, syscall, thread_copy};
 use relive_trace::control::flag;
 use relive_trace::control::scheduler::{Member, member};
 use relive_trace::schedule::{Entry, Wake};
@@ -124,7 +124,13 @@ pub(super) fn wait(thread: &Thread, wait: &Wait) -> SyscallAction {
         return SyscallAction::Execute;
     }
     let own = queue::member(thread.serial.recording.member.get());
-    let state = if wait.deadline.is_some() { member::WAITING_TIMED } else { member::WAITING };
+    let state = if perturbation::wakes_spuriously() {
+        member::RUNNABLE
+    } else if wait.deadline.is_some() {
+        member::WAITING_TIMED
+    } else {
+        member::WAITING
+    };
     recording::suspend(thread, Entry::Wait(position(thread)), state, |queue| {
         own.address.store(wait.address as u64, Relaxed);
         own.expected.store(wait.expected, Relaxed);
@@ -144,9 +150,12 @@ pub(super) fn wait(thread: &Thread, wait: &Wait) -> SyscallAction {
     action_after(wake)
 }
 
+fn waits(member: &Member) -> bool {
+    matches!(member.state.load(Relaxed), member::WAITING | member::WAITING_TIMED)
+}
+
 /// Makes up to `count` waiting threads of this process runnable, in the order in which they began to wait.
 fn wake_some(queue: &mut Queue, count: usize, is_meant: impl Fn(&Member) -> bool) -> usize {
-    let waits = |member: &Member| matches!(member.state.load(Relaxed), member::WAITING | member::WAITING_TIMED);
     let waiters = queue.of_process().map(|(_, member)| member).filter(|member| waits(member) && is_meant(member));
     let mut woken = 0;
     while woken < count
@@ -159,16 +168,40 @@ fn wake_some(queue: &mut Queue, count: usize, is_meant: impl Fn(&Member) -> bool
 }
 
 /// Wakes the threads that the kernel would wake when thread `tid` exits: those that join it, and those that wait for a
-/// robust mutex that it holds. Both expect its id in the futex. In a replay they may expect its recorded id, so there
+/// robust mutex that it holds. The latter expect its id in the futex. In a replay they may expect its recorded id, so there
 /// all waiting threads are woken.
 pub(super) fn wake_at_exit(queue: &mut Queue, tid: u32) {
-    let is_meant = |member: &Member| super::is_driven() || member.expected.load(Relaxed) & OWNER == tid;
+    let exit_word = thread_copy::tid_address().map(|address| address as u64);
+    let is_meant = |member: &Member| {
+        super::is_driven()
+            || Some(member.address.load(Relaxed)) == exit_word
+            || member.expected.load(Relaxed) & OWNER == tid
+    };
     wake_some(queue, usize::MAX, |member| member.address.load(Relaxed) != 0 && is_meant(member));
+}
+
+/// The arguments of `futex` that do the same as a valid `futex_requeue`.
+fn as_older_requeue(&[pair, flags, woken, moved, ..]: &[usize; 6]) -> Option<[usize; 6]> {
+    const FOUR_BYTES: usize = 2;
+    let mut words = [[0; 8]; 6];
+    checked_memory::read(pair, words.as_flattened_mut()).then_some(())?;
+    let [expected, from, kind, _, to, _] = words.map(usize::from_le_bytes);
+    (flags as u32 == 0 && kind & !PRIVATE == FOUR_BYTES).then_some([
+        from,
+        CMP_REQUEUE | kind & PRIVATE,
+        woken,
+        moved,
+        to,
+        expected,
+    ])
 }
 
 /// Emulates a call that wakes threads. Returns `None` for any other call. `tid` is the caller, which need not be under
 /// the scheduler.
 pub(super) fn wake(tid: u32, number: usize, arguments: &[usize; 6]) -> Option<isize> {
+    if number == FUTEX_REQUEUE {
+        return wake(tid, FUTEX, &as_older_requeue(arguments)?);
+    }
     let [address, operation, count, count_or_timeout, other, third] = *arguments;
     let at_least_one = (count as i32).max(1) as usize;
     let (count, bitset) = match (number, operation & COMMAND) {
@@ -176,8 +209,7 @@ pub(super) fn wake(tid: u32, number: usize, arguments: &[usize; 6]) -> Option<is
         (_, WAKE | WAKE_OP) => (at_least_one, ANY),
         (_, WAKE_BITSET) => (at_least_one, third as u32),
         (_, CMP_REQUEUE) if value_at(address) != Some(third as u32) => return Some(EAGAIN),
-        // A waiter must expect spurious wake-ups, so waking it is as good as moving it.
-        (_, REQUEUE | CMP_REQUEUE) => (count as u32 as usize + count_or_timeout as u32 as usize, ANY),
+        (_, REQUEUE | CMP_REQUEUE) => (count as u32 as usize, ANY),
         _ => return None,
     };
     let is_wake_op = number == FUTEX && operation & COMMAND == WAKE_OP;
@@ -188,10 +220,19 @@ pub(super) fn wake(tid: u32, number: usize, arguments: &[usize; 6]) -> Option<is
         }
     };
     let mut woken = wake_some(&mut queue, count, at(address));
+    let is_requeue = number == FUTEX && matches!(operation & COMMAND, REQUEUE | CMP_REQUEUE);
+    let count = count + if is_requeue { count_or_timeout as u32 as usize } else { 0 };
+    if is_requeue {
+        let waiters =
+            queue.of_process().map(|(_, member)| member).filter(|member| waits(member) && at(address)(member));
+        for moved in waiters.take(count_or_timeout as u32 as usize) {
+            moved.address.store(other as u64, Relaxed);
+            woken += 1;
+        }
+    }
     if is_wake_op {
-        // A replay makes this call itself, and its kernel has no waiter to count.
+        // Only the kernel evaluates the condition, and a waiter must expect spurious wake-ups.
         wake_some(&mut queue, usize::MAX, at(other));
-        woken = 0;
     }
     if queue::domain().holder.load(Relaxed) == 0 {
         queue.pass_on();
@@ -199,7 +240,8 @@ pub(super) fn wake(tid: u32, number: usize, arguments: &[usize; 6]) -> Option<is
     drop(queue);
     // Threads may also wait in the kernel: in `futex_waitv`, in a `vfork` child, or in another process.
     let [a0, a1, a2, a3, a4, a5] = *arguments;
+    let has_rest = woken < count || is_wake_op;
     // SAFETY: the program's own call.
-    let rest = if woken < count { unsafe { syscall::syscall6(number, a0, a1, a2, a3, a4, a5) } } else { 0 };
+    let rest = if has_rest { unsafe { syscall::syscall6(number, a0, a1, a2, a3, a4, a5) } } else { 0 };
     Some(if rest < 0 { rest } else { (woken + rest as usize).min(count) as isize })
 }

@@ -4,7 +4,11 @@
 use super::debugger::{diversion, libc_ids};
 use super::futex::{self, Wait};
 use super::queue::{self, Queue};
-use super::{blocking, code, debugger, driven, follows_schedule, policy, position, recording, replaying, starting};
+use super::{
+    blocking, code, debugger, driven, follows_schedule, holds, inspection, perturbation, policy, position, recording,
+    replaying, script, starting,
+};
+use crate::state::level::is_syscall_level;
 use crate::state::thread::Thread;
 use crate::state::{control, log, opaque};
 use crate::tools::dbi;
@@ -14,10 +18,12 @@ use relive_dbi::{Cause, Context, Gpr, Pace, PointKind, Progress, Scheduler, Sysc
 use relive_patch::syscalls::program_call::is_program_syscall;
 use relive_strategy::Decision;
 use relive_sys::abi::tls;
-use relive_sys::linux::syscall::number::{EXECVE, EXECVEAT, EXIT_GROUP, FUTEX, FUTEX_WAKE, KILL, SCHED_YIELD, TGKILL};
+use relive_sys::linux::syscall::number::{
+    EXECVE, EXECVEAT, EXIT_GROUP, FUTEX, FUTEX_REQUEUE, FUTEX_WAKE, KILL, SCHED_YIELD, TGKILL,
+};
 use relive_sys::linux::{procfs, syscall};
 use relive_trace::control::flag;
-use relive_trace::control::scheduler::{MEMBERS, member};
+use relive_trace::control::scheduler::{MEMBERS, member, strategy};
 use relive_trace::schedule::Entry;
 
 /// The signals with which libc cancels a thread, and changes the credentials of all threads.
@@ -25,7 +31,7 @@ const LIBC_SIGNALS: [u32; 2] = [32, 33];
 /// `SIGSTOP` and the other signals that stop a process.
 const STOP_SIGNALS: RangeInclusive<usize> = 19..=22;
 
-struct Hooks;
+pub(super) struct Hooks;
 
 /// Gives the translator its scheduler, if the session has one. Called at start-up, before anything is translated.
 pub fn install(auxiliary: *const [usize; 2]) {
@@ -56,36 +62,39 @@ impl Scheduler for Hooks {
         code::is_counted(address as usize)
     }
 
-    fn suspend_word(&self) -> i32 {
-        tls::offset::<{ tls::OUTER }>() as i32
+    fn suspend_word(&self) -> Option<i32> {
+        (!is_syscall_level()).then(|| tls::offset::<{ tls::OUTER }>() as i32)
     }
 
     fn is_point(&self, address: u64, kind: PointKind) -> bool {
-        !follows_schedule()
-            && match kind {
-                // A single step passes over a point, so a debugger would change the schedule.
-                PointKind::Pause => !control::has_gdb_server(),
-                PointKind::Atomic => policy::is_chaotic(),
-                PointKind::Access => policy::is_chaotic() && policy::is_named(address),
-            }
+        if follows_schedule() {
+            return kind != PointKind::Pause && inspection::is_point(address);
+        }
+        match kind {
+            // A single step passes over a point, so a debugger would change the schedule.
+            PointKind::Pause => !control::has_gdb_server(),
+            PointKind::Atomic => policy::is_chaotic(),
+            PointKind::Access => policy::is_chaotic() && policy::is_named(address),
+        }
     }
 
     fn is_breakpoint(&self, address: u64) -> bool {
+        // The launcher may name the call of a lock, which is no access.
+        let is_delayed = policy::has_strategy(strategy::DELAYED_ACCESS) && policy::is_named(address);
         debugger::is_breakpoint(address)
+            || (is_delayed || holds::is_site(address) || inspection::is_breakpoint(address))
+                && code::is_counted(address as usize)
     }
 
     fn stop(&self, progress: &Progress, context: &mut Context, cause: Cause) -> Pace {
-        let schedule = |context: &mut Context| match owner(progress).filter(|_| !diversion::is_on() && !opaque::is_on())
-        {
-            Some(thread) if follows_schedule() => replaying::stop(thread, context),
-            Some(thread) if driven::is_driven() => recording::stop_driven(thread, context, cause),
-            Some(thread) => recording::stop(thread, context.ip, cause),
-            None => {
-                progress.renew(u64::MAX);
-                Pace::Run
-            }
-        };
-        if debugger::is_runner(progress) { debugger::stop(progress, context, schedule) } else { schedule(context) }
+        if cause == Cause::Point && !code::is_counted(context.ip as usize) {
+            return debugger::uncounted::at_call(progress, context);
+        }
+        let mut pace = stop_once(progress, context, cause);
+        while owner(progress).is_some_and(|thread| thread.serial.stops_again.take()) {
+            pace = stop_once(progress, context, Cause::Due);
+        }
+        pace
     }
 
     fn before_syscall(&self, progress: &Progress, context: &mut Context) -> SyscallAction {
@@ -96,6 +105,9 @@ impl Scheduler for Hooks {
             return action;
         }
         let thread = owner(progress);
+        if control::has_gdb_server() && !debugger::is_on() {
+            debugger::in_any_process(thread, number, &arguments);
+        }
         let is_poll = || !is_program_syscall(context.ip as usize) && Wait::of(&arguments).is_some_and(Wait::is_poll);
         if let Some(thread) = thread.filter(|_| driven::is_driven() && number == FUTEX && is_poll()) {
             return driven::poll(thread);
@@ -107,8 +119,9 @@ impl Scheduler for Hooks {
             return thread.map_or(SyscallAction::Execute, |thread| replay_syscall(thread, number, &arguments, context));
         }
         let tid = || thread.as_ref().map_or_else(syscall::gettid, |thread| thread.tid.get());
-        if let Some(woken) =
-            matches!(number, FUTEX | FUTEX_WAKE).then(|| futex::wake(tid(), number, &arguments)).flatten()
+        if let Some(woken) = matches!(number, FUTEX | FUTEX_WAKE | FUTEX_REQUEUE)
+            .then(|| futex::wake(tid(), number, &arguments))
+            .flatten()
         {
             thread.filter(|_| woken > 0).into_iter().for_each(recording::request_point);
             return SyscallAction::Return(woken as i64);
@@ -145,6 +158,7 @@ impl Scheduler for Hooks {
         new.serial.recording.replace(recording::State::NEW);
         new.serial.recording.member.set(member);
         new.serial.recording.is_logged.set(false);
+        script::added(new, Some(parent));
         starting::attach(new, child);
         recording::request_point(parent);
         true
@@ -160,7 +174,7 @@ impl Scheduler for Hooks {
     fn thread_starts(&self, progress: &Progress) {
         libc_ids::install();
         // In a replay the thread has no owner yet, and runs freely until `starting::thread_started`.
-        let Some(thread) = owner(progress) else { return };
+        let Some(thread) = owner(progress) else { return perturbation::delay_exec() };
         thread.tid.set(syscall::gettid());
         queue::member(thread.serial.recording.member.get()).tid.store(procfs::outer_tid(thread.tid.get()), Relaxed);
         recording::first_run(thread);
@@ -175,6 +189,7 @@ impl Scheduler for Hooks {
     fn thread_ends(&self, progress: &Progress) {
         debugger::thread_ends(progress);
         let Some(thread) = owner(progress) else { return };
+        libc_ids::abandon_robust_mutexes(thread);
         if follows_schedule() {
             return replaying::exit(thread);
         }
@@ -190,8 +205,30 @@ impl Scheduler for Hooks {
         progress.stop_by(u64::MAX);
         // SAFETY: the translator calls this hook in a fork child, before its first instruction.
         unsafe { policy::reset_after_fork() };
+        holds::forked();
         debugger::forked();
     }
+}
+
+fn stop_once(progress: &Progress, context: &mut Context, cause: Cause) -> Pace {
+    let schedule = |context: &mut Context| match owner(progress).filter(|_| !diversion::is_on() && !opaque::is_on()) {
+        Some(thread) if follows_schedule() => {
+            inspection::before_stop(thread, context);
+            let pace = replaying::stop(thread, context);
+            // A thread that has no further run has lost its state, and executes nothing more.
+            if owner(progress).is_some() {
+                inspection::after_stop(thread, context);
+            }
+            pace
+        }
+        Some(thread) if driven::is_driven() => recording::stop_driven(thread, context, cause),
+        Some(thread) => recording::stop(thread, context, cause),
+        None => {
+            progress.renew(u64::MAX);
+            Pace::Run
+        }
+    };
+    if debugger::is_runner(progress) { debugger::stop(progress, context, schedule) } else { schedule(context) }
 }
 
 fn replay_syscall(thread: &Thread, number: usize, arguments: &[usize; 6], context: &mut Context) -> SyscallAction {
@@ -225,11 +262,12 @@ fn record_syscall(thread: &Thread, number: usize, arguments: &[usize; 6], pc: us
             queue::MAY_BE_SIGNALLED.store(true, Relaxed);
             STOP_SIGNALS.contains(&arguments[2])
         }
-        _ if is_program_syscall(pc) => {
+        _ if is_syscall_level() || is_program_syscall(pc) => {
             recording::charge_syscall(thread);
-            // Without a rival, ending the run costs less than finding out whether the call blocks.
+            // Without a rival, ending the run costs less than finding out whether the call blocks. But the turns
+            // of an adversarial run must not depend on when a rival wakes up.
             blocking::may_block(number, arguments)
-                && !(recording::has_rival(thread) && blocking::is_prompt(number, arguments))
+                && !((policy::is_chaotic() || recording::has_rival(thread)) && blocking::is_prompt(number, arguments))
         }
         _ => false,
     };

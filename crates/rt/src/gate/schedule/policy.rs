@@ -4,17 +4,18 @@
 //! The functions that lock the policy must run natively, with signals deferred. They take no other lock and never wait
 //! meanwhile, so the caller may hold the queue's lock.
 
-use super::is_driven;
+use super::{code, is_driven, script};
 use crate::state::control;
 use core::sync::atomic::Ordering::Relaxed;
+use relive_dbi::{Context, Gpr};
 use relive_strategy::{Candidate, Kind, Parameters, Planned, Policy, Slice, priority};
 use relive_sys::sync::lock::Lock;
-use relive_trace::control::scheduler::{Chaos, Member, strategy};
+use relive_trace::control::scheduler::{Chaos, Member, POINT_SLOTS, strategy};
 
 /// Only the thread that runs, or that holds the queue's lock, uses the policy, so the lock is nearly always free.
 static POLICY: Lock<Policy> = Lock::new(Policy::UNSEEDED);
 
-fn chaos() -> &'static Chaos {
+pub(super) fn chaos() -> &'static Chaos {
     &control::control_block().scheduler.chaos
 }
 
@@ -22,8 +23,21 @@ pub(super) fn is_chaotic() -> bool {
     chaos().strategy.load(Relaxed) != strategy::ROUND_ROBIN
 }
 
-/// Whether the launcher has named the instruction at `address`.
+pub(super) fn has_strategy(strategy: u32) -> bool {
+    chaos().strategy.load(Relaxed) == strategy
+}
+
+/// Whether the session has one of these [`option`](relive_trace::control::scheduler::option)s.
+#[inline]
+pub(crate) fn has_option(bits: u32) -> bool {
+    chaos().options.load(Relaxed) & bits != 0
+}
+
+/// Whether the launcher has named the instruction at `address`, or it reads libc's unlocked state.
 pub(super) fn is_named(address: u64) -> bool {
+    if has_strategy(strategy::ACCESSES) && code::reads_unlocked_state(address as usize) {
+        return true;
+    }
     chaos().accesses.iter().map(|access| access.load(Relaxed)).take_while(|&it| it != 0).any(|it| it == address)
 }
 
@@ -36,8 +50,22 @@ fn kind() -> Kind {
         strategy::UNIFORM => Kind::Uniform,
         strategy::STARVATION => Kind::Starvation,
         strategy::ACCESSES => Kind::RacingAccesses,
+        strategy::HOLD_BACK => Kind::HoldBack,
+        strategy::DELAYED_ACCESS => Kind::DelayedAccess,
+        strategy::SCRIPT => Kind::Scripted,
+        strategy::FEW_OBJECTS => Kind::FewObjects,
         _ => Kind::RoundRobin,
     }
+}
+
+/// Whether a point counts even if no other thread can run. Only a delay can change anything there, and the other strategies
+/// would waste most of their change points on a test's set-up.
+pub(super) fn counts_all_points() -> bool {
+    has_strategy(strategy::STARVATION)
+}
+
+fn point_slot() -> usize {
+    (script::process_key() as usize ^ usize::from(counts_all_points())) % POINT_SLOTS
 }
 
 /// Gives a process that comes under the scheduler its policy.
@@ -47,7 +75,8 @@ pub(super) fn begin() {
         seed: chaos().seed.load(Relaxed),
         process: control::process(),
         changes: chaos().changes.load(Relaxed),
-        expected_points: chaos().expected_points.load(Relaxed),
+        delay_us: chaos().delay_us.load(Relaxed),
+        expected_points: chaos().expected_points[point_slot()].load(Relaxed),
     });
 }
 
@@ -92,8 +121,13 @@ pub(super) fn at_slice_end() -> Planned {
     POLICY.lock().at_slice_end()
 }
 
-pub(super) fn at_synchronisation() -> Planned {
-    at_point(Policy::at_synchronisation)
+pub(super) fn at_synchronisation(context: &Context) -> Planned {
+    // The stacks of all threads start at the same offset in a page, so that offset tells the callers of a wrapper apart.
+    let place = context.ip ^ context.general[usize::from(Gpr::RSP.number())] << 52;
+    // The object of a call is not known here, so its place stands for it.
+    let has_object = has_strategy(strategy::FEW_OBJECTS) && code::is_atomic(context.ip);
+    let place = if has_object { relive_dbi::operand_address(context).unwrap_or(place) } else { place };
+    at_point(|policy| policy.at_synchronisation(place))
 }
 
 pub(super) fn at_access(hits: u64) -> Planned {
@@ -104,6 +138,6 @@ fn at_point(decide: impl FnOnce(&mut Policy) -> Planned) -> Planned {
     let mut policy = POLICY.lock();
     let planned = decide(&mut policy);
     // The launcher needs the count even if the process is killed.
-    chaos().points.fetch_max(policy.points(), Relaxed);
+    chaos().points[point_slot()].fetch_max(policy.points(), Relaxed);
     planned
 }

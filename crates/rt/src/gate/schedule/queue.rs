@@ -4,7 +4,7 @@
 //! to the one domain of all processes that share memory. In each domain at most one thread, the holder, runs. All code
 //! here runs natively, with signals deferred.
 
-use super::policy;
+use super::{policy, script};
 use crate::state::control;
 use core::sync::atomic::Ordering::{Acquire, Relaxed, Release, SeqCst};
 use core::sync::atomic::{AtomicBool, AtomicU32, AtomicU64};
@@ -152,7 +152,7 @@ impl Queue {
 
     /// Makes the member that the policy chooses the holder, or leaves the domain without one if none can run.
     pub(super) fn pass_on(&mut self) {
-        let next = policy::choose(self.runnable());
+        let next = policy::choose(self.runnable()).filter(|&chosen| !script::must_wait(chosen, self.of_domain()));
         self.grant(domain(), next);
         let waits_for_ever = |(_, member): (u32, &Member)| member.state.load(Relaxed) == member::WAITING;
         if next.is_none() && self.of_process().next().is_some() && self.of_process().all(waits_for_ever) {
@@ -177,6 +177,9 @@ impl Queue {
 
     /// Returns whether member `index` is the holder. It becomes the holder if it can run and there is none.
     pub(super) fn try_hold(&mut self, index: u32) -> bool {
+        if domain().holder.load(Relaxed) == 0 && script::must_wait(index, self.of_domain()) {
+            return false;
+        }
         self.try_hold_in(domain(), index)
     }
 

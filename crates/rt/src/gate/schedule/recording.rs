@@ -3,11 +3,11 @@
 //! Apart from the two requests, everything here runs natively in a hook of the translator.
 
 use super::queue::{self, Queue};
-use super::{code, debugger, driven, log, policy, position};
+use super::{code, debugger, direct, driven, holds, log, policy, position, script};
 use crate::gate::signals::positioned;
 use crate::state::cell::OnlyCells;
 use crate::state::thread::Thread;
-use crate::state::{control, slow_path};
+use crate::state::{control, level, slow_path};
 use core::cell::Cell;
 use core::ptr::null_mut;
 use core::sync::atomic::Ordering::{Acquire, Relaxed};
@@ -17,7 +17,7 @@ use relive_sys::linux::clock::Deadline;
 use relive_trace::control::scheduler::member;
 use relive_trace::schedule::{Entry, Wake};
 
-/// How often a waiting thread checks that the holder of the shared domain is alive.
+/// How often a waiting thread checks that the holder of the shared domain is alive, or that a script still waits.
 const HOLDER_POLL_NS: u64 = 20_000_000;
 /// A thread yields at every this many `pause` instructions, because what it spins on cannot change meanwhile.
 const PAUSES_PER_YIELD: u32 = 8;
@@ -29,12 +29,14 @@ const TICKS_PER_POINT: u64 = 50;
 const CHECK_INTERVAL: u64 = 1 << 15;
 /// For this many ticks a thread in one of libc's own signal handlers is not preempted.
 const HANDLER_TICKS_MAX: u64 = 1 << 20;
-const PAUSE: [u8; 2] = [0xF3, 0x90];
 
 /// A thread's scheduling state in a recording.
 #[derive(Debug)]
 pub(super) struct State {
     pub(super) log: log::Log,
+    pub(super) script: script::State,
+    /// The number of its random choices in `perturbation.rs`.
+    pub(super) draws: Cell<u64>,
     /// The thread's index in the queue.
     pub(super) member: Cell<u32>,
     /// The ticket of its last run, and whether that was in the shared domain.
@@ -68,6 +70,8 @@ impl State {
 
     pub(super) const NEW: Self = Self {
         log: log::Log::EMPTY,
+        script: script::State::NEW,
+        draws: Cell::new(0),
         member: Cell::new(0),
         ticket: Cell::new((0, false)),
         slice: Cell::new(Slice::EMPTY),
@@ -109,15 +113,29 @@ pub(crate) fn request_stop(thread: &Thread) {
 pub(crate) fn request_point(thread: &Thread) {
     if policy::is_chaotic() {
         thread.serial.recording.is_at_point.set(true);
+        thread.serial.recording.script.has_synchronised.set(true);
         request_stop(thread);
     }
+}
+
+/// Whether a signal waits for its delivery at the syscall level.
+fn has_arrived_signal() -> bool {
+    level::thread_block().is_some_and(|block| block.signal().is_some())
 }
 
 /// Sets the budget so that the thread stops at the end of its slice, or at once if a stop was requested.
 fn set_budget(thread: &Thread) {
     let (progress, state) = (thread.serial.progress(), &thread.serial.recording);
     let is_wanted = state.is_at_point.get() || state.steps_left.get() > 0 || positioned::is_pending(thread);
-    progress.renew(if is_wanted { 0 } else { state.slice.get().left(progress.ticks()).min(CHECK_INTERVAL) });
+    let scripted = state.script.step_from().saturating_sub(progress.ticks() + 1);
+    progress.renew(if is_wanted {
+        0
+    } else {
+        state.slice.get().left(progress.ticks()).min(CHECK_INTERVAL).min(scripted)
+    });
+    if has_arrived_signal() {
+        request_stop(thread);
+    }
 }
 
 pub(super) fn charge_syscall(thread: &Thread) {
@@ -145,10 +163,14 @@ pub(super) fn suspend(thread: &Thread, entry: Entry, state: u32, prepare: impl F
 
 /// Like [`suspend`], without an entry.
 pub(super) fn end_run(thread: &Thread, state: u32, prepare: impl FnOnce(&mut Queue)) {
+    if holds::is_on() {
+        holds::stalls::run_ends(thread);
+    }
     let mut queue = Queue::lock(thread.tid.get());
     queue::domain().clock.fetch_max(thread.clock_base(), Relaxed);
     queue.set_state(queue::member(thread.serial.recording.member.get()), state);
     prepare(&mut queue);
+    script::turn_ends(thread);
     queue.pass_on();
     queue.try_hold(thread.serial.recording.member.get());
 }
@@ -159,6 +181,7 @@ pub(super) fn await_run(thread: &Thread, deadline: Option<Deadline>) -> Wake {
     let own = queue::member(index);
     progress.interrupt.store(core::ptr::from_ref(&own.bell).cast_mut(), Relaxed);
     let (mut wake, mut has_slept_long) = (Wake::Woken, false);
+    let mut has_woken_itself = false;
     loop {
         let bell = own.bell.load(Acquire);
         // SAFETY: this runs natively in a translated thread.
@@ -172,6 +195,7 @@ pub(super) fn await_run(thread: &Thread, deadline: Option<Deadline>) -> Wake {
         }
         if is_runnable && own.state.load(Relaxed) != member::RUNNABLE {
             queue.set_state(own, member::RUNNABLE);
+            has_woken_itself = true;
         }
         if has_signal {
             policy::raise(own);
@@ -181,10 +205,11 @@ pub(super) fn await_run(thread: &Thread, deadline: Option<Deadline>) -> Wake {
         }
         if queue.try_hold(index) {
             progress.interrupt.store(null_mut(), Relaxed);
+            script::turn_begins(thread, has_woken_itself);
             return wake;
         }
         drop(queue);
-        let poll = queue::is_shared().then_some(HOLDER_POLL_NS);
+        let poll = (queue::is_shared() || script::is_followed()).then_some(HOLDER_POLL_NS);
         let timeout = left.filter(|_| !is_runnable).into_iter().chain(poll).min();
         has_slept_long = debugger::sleep(Some(thread), &own.bell, bell, timeout);
     }
@@ -204,13 +229,19 @@ pub(super) fn resume(thread: &Thread, wake: Wake) {
     // Timestamp order then agrees with the order of the runs, so a replay never waits for an event of a later run.
     thread.join_clock(domain.clock.load(Relaxed));
     let state = &thread.serial.recording;
+    thread.serial.run_start.set(thread.serial.progress().ticks());
     state.ticket.set((ticket, queue::is_shared()));
     state.steps_left.set(0);
     start_slice(thread);
 }
 
 fn start_slice(thread: &Thread) {
-    thread.serial.recording.slice.set(policy::slice(thread.serial.progress().ticks()));
+    let now = thread.serial.progress().ticks();
+    let mut slice = policy::slice(now);
+    if holds::is_on() {
+        slice.charge(slice.left(now).saturating_sub(holds::slice_limit(thread)));
+    }
+    thread.serial.recording.slice.set(slice);
     set_budget(thread);
 }
 
@@ -234,6 +265,8 @@ pub(super) fn first_run(thread: &Thread) {
     }
     await_run(thread, None);
     resume(thread, Wake::Woken);
+    // A script counts from the last point, so one must come before any preemption.
+    request_point(thread);
 }
 
 /// Called in a new thread that is about to run its start routine. Its first run is logged as beginning here.
@@ -281,16 +314,28 @@ pub(super) fn switch(thread: &Thread, decision: Decision, entry: Entry) {
     }
 }
 
-/// Handles a recorded thread's stop before the instruction at `ip`.
-pub(super) fn stop(thread: &Thread, ip: u64, cause: Cause) -> Pace {
-    thread.serial.recording.charge(TICKS_PER_POINT);
-    let mut decision = if cause == Cause::Point { decide_at_point(thread, ip) } else { decide_when_due(thread) };
+/// Handles a recorded thread's stop before the instruction at `context.ip`.
+pub(super) fn stop(thread: &Thread, context: &mut Context, cause: Cause) -> Pace {
+    let ip = context.ip;
+    let state = &thread.serial.recording;
+    state.charge(TICKS_PER_POINT);
+    let is_new = thread.serial.is_new_stop(ip);
+    let is_scripted = is_new && script::at_stop(thread, context);
+    let is_spinning = is_new && code::is_pause(ip) && state.at_pause() == Decision::Yield;
+    let mut decision =
+        if cause == Cause::Point { decide_at_point(thread, context) } else { decide_when_due(thread, context) };
+    if is_scripted || is_spinning {
+        decision = Decision::Yield;
+    }
     if decision != Decision::Continue && code::is_in_libc_retry_loop(ip as usize) {
         decision = thread.serial.recording.follow(Planned { decision, steps: 1 });
     }
     // A thread that acts on a cancellation reaches the unwinder by another path than in a replay.
     let may_unwind = cause == Cause::Point && thread.cancellation.sent.load(Relaxed) && !thread.ending.get();
     if decision != Decision::Continue && !thread.serial.recording.is_unrepeatable.get() && !may_unwind {
+        if is_scripted || !is_spinning {
+            script::preempts(thread, ip);
+        }
         switch(thread, decision, Entry::Preempt(position(thread), ip));
     }
     if !thread.serial.recording.is_unrepeatable.get()
@@ -300,14 +345,20 @@ pub(super) fn stop(thread: &Thread, ip: u64, cause: Cause) -> Pace {
         positioned::send(thread, &signal);
         thread.serial.recording.steps_left.set(0);
     }
+    // At a point, registers that the program no longer needs may have other values than in a replay.
+    if cause == Cause::Due && has_arrived_signal() {
+        direct::deliver(thread, context);
+    }
     set_budget(thread);
-    if thread.serial.recording.steps_left.get() > 0 { Pace::Step } else { Pace::Run }
+    let is_near_preemption = thread.serial.progress().ticks() >= state.script.step_from();
+    if state.steps_left.get() > 0 || is_near_preemption { Pace::Step } else { Pace::Run }
 }
 
 /// Like [`stop`], in a driven replay. Only the number of ticks ends a slice, so a debugger's own stops change nothing.
 pub(super) fn stop_driven(thread: &Thread, context: &Context, cause: Cause) -> Pace {
     // Under the gdb server every point is one of the debugger's, even if it lies at a `pause`.
-    let is_spinning = cause == Cause::Point && !control::has_gdb_server() && is_pause(context.ip);
+    let is_spinning =
+        cause == Cause::Point && !control::has_gdb_server() && !holds::is_on() && code::is_pause(context.ip);
     let yields = is_spinning && thread.serial.recording.at_pause() == Decision::Yield;
     if yields || thread.serial.recording.slice.get().is_over(thread.serial.progress().ticks()) {
         if has_rival(thread) {
@@ -316,29 +367,39 @@ pub(super) fn stop_driven(thread: &Thread, context: &Context, cause: Cause) -> P
         }
         start_slice(thread);
     }
+    if holds::is_on() {
+        holds::at_stop(thread, context);
+    }
     set_budget(thread);
     Pace::Run
 }
 
-/// Whether the point at which a thread has stopped is a `pause` instruction.
-fn is_pause(ip: u64) -> bool {
-    // SAFETY: the translator has decoded the instruction there, and every point has at least two bytes.
-    unsafe { (ip as *const [u8; 2]).read() == PAUSE }
+pub(super) fn has_used_half_slice(thread: &Thread) -> bool {
+    let slice = thread.serial.recording.slice.get();
+    let now = thread.serial.progress().ticks();
+    slice.used(now) >= slice.left(now)
 }
 
-fn decide_at_point(thread: &Thread, ip: u64) -> Decision {
-    let state = &thread.serial.recording;
-    if is_pause(ip) {
-        return state.at_pause();
+fn decide_at_synchronisation(thread: &Thread, context: &Context) -> Decision {
+    if !policy::counts_all_points() && !has_rival(thread) {
+        return Decision::Continue;
     }
-    if !policy::is_named(ip) {
-        return state.follow(policy::at_synchronisation());
+    thread.serial.recording.follow(policy::at_synchronisation(context))
+}
+
+fn decide_at_point(thread: &Thread, context: &Context) -> Decision {
+    let state = &thread.serial.recording;
+    if code::is_pause(context.ip) {
+        return Decision::Continue;
+    }
+    if !policy::is_named(context.ip) {
+        return decide_at_synchronisation(thread, context);
     }
     state.hits.set(state.hits.get() + 1);
     state.follow(policy::at_access(state.hits.get()))
 }
 
-fn decide_when_due(thread: &Thread) -> Decision {
+fn decide_when_due(thread: &Thread, context: &Context) -> Decision {
     let (now, state) = (thread.serial.progress().ticks(), &thread.serial.recording);
     if state.steps_left.get() > 0 {
         return state.follow(Planned { decision: state.postponed.get(), steps: state.steps_left.get() - 1 });
@@ -357,7 +418,7 @@ fn decide_when_due(thread: &Thread) -> Decision {
     }
     let state = &thread.serial.recording;
     if is_at_point && state.steps_left.get() == 0 {
-        state.follow(policy::at_synchronisation())
+        decide_at_synchronisation(thread, context)
     } else {
         Decision::Continue
     }

@@ -5,11 +5,12 @@
 //! call record, and the first tick after the operation.
 
 use super::futex::{self, Wait};
-use super::{Serial, debugger, driven, is_anchor, natively, position, queue};
+use super::{Serial, debugger, direct, driven, inspection, is_anchor, natively, position, queue};
 use crate::gate::operation::Action;
 use crate::gate::signals::positioned;
 use crate::gate::{divergence, replay};
 use crate::state::cell::OnlyCells;
+use crate::state::level::is_syscall_level;
 use crate::state::thread::Thread;
 use crate::state::{control, log};
 use core::cell::Cell;
@@ -116,9 +117,9 @@ fn pass_turn(turn: &Turn, ticket: u64) {
     turn.bells[if ticket == Turn::OVER { 0..BELLS } else { own..own + 1 }].iter().for_each(queue::ring);
 }
 
-/// Wakes all threads that wait for the turn of this process.
+/// Wakes all threads that wait for the turn of this process, or for the shared one.
 pub(super) fn ring_all() {
-    OWN.bells.iter().for_each(queue::ring);
+    OWN.bells.iter().chain(&control::control_block().scheduler.turn.bells).for_each(queue::ring);
 }
 
 /// Stores the thread's kernel id in the turn that it holds, if any.
@@ -189,6 +190,8 @@ pub(super) fn resume(thread: &Thread) -> Option<Wake> {
     slot.calls.fetch_add(1, Relaxed);
     queue::await_exit(&turn.exiting);
     debugger::run_begins(thread, thread.serial.progress());
+    thread.serial.run_start.set(thread.serial.progress().ticks());
+    inspection::run_begins(thread, ticket);
     thread.replay.note_joined();
     thread.serial.replaying.held.set(Some(turn));
     advance(thread);
@@ -201,6 +204,9 @@ pub(super) fn resume(thread: &Thread) -> Option<Wake> {
 fn switch(thread: &Thread) -> Option<Wake> {
     advance(thread);
     Action::EndsRun.report();
+    if thread.serial.replaying.next.get().is_none() {
+        crate::upcalls::last_run_ends();
+    }
     end_run(thread);
     resume(thread)
 }
@@ -327,7 +333,11 @@ pub(super) fn stop(thread: &Thread, context: &mut Context) -> Pace {
             Entry::Preempt(_, ip) if ip == context.ip => {}
             Entry::Signal(_, ip, number) if ip == context.ip => {
                 advance(thread);
-                positioned::send(thread, &Info::from_us(number.into(), control::pid()));
+                if is_syscall_level() {
+                    direct::deliver(thread, context);
+                } else {
+                    positioned::send(thread, &Info::from_us(number.into(), control::pid()));
+                }
                 return Pace::Run;
             }
             _ => {
@@ -350,6 +360,9 @@ pub(super) fn stop(thread: &Thread, context: &mut Context) -> Pace {
 fn leave_to(function: extern "C" fn(&Thread, usize) -> !, thread: &Thread, context: &mut Context) {
     const RED_ZONE: u64 = 128;
     thread.serial.progress().owner.store(0, Relaxed);
+    if is_syscall_level() {
+        function(thread, context.ip as usize);
+    }
     let [rsp, rdi, rsi] = [Gpr::RSP, Gpr::RDI, Gpr::RSI].map(|register| usize::from(register.number()));
     context.general[rsp] = ((context.general[rsp] - RED_ZONE) & !15) - 8;
     (context.general[rdi], context.general[rsi]) = (core::ptr::from_ref(thread).addr() as u64, context.ip);

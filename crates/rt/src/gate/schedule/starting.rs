@@ -4,13 +4,16 @@
 //! interrupt it anywhere, or generated code. Each such occasion is a *trigger*, and a replay counts them.
 
 use super::queue::{self, Queue};
-use super::{debugger, driven, follows_schedule, log, natively, policy, position, recording, replaying};
+use super::{debugger, driven, follows_schedule, log, natively, policy, position, recording, replaying, script};
+use crate::gate::operation::Action;
 use crate::gate::replay;
 use crate::state::control::{self, Mode};
+use crate::state::level::is_syscall_level;
 use crate::state::thread::Thread;
 use crate::state::{log as messages, shared_mappings};
 use crate::stream::unsupported;
 use crate::tools::dbi;
+use core::ffi::CStr;
 use core::sync::atomic::AtomicBool;
 use core::sync::atomic::Ordering::{AcqRel, Acquire, Relaxed};
 use relive_dbi::Progress;
@@ -19,7 +22,7 @@ use relive_sys::linux::syscall::number::{ALARM, MMAP, MPROTECT, PKEY_MPROTECT, S
 use relive_sys::linux::{procfs, syscall};
 use relive_trace::control::scheduler::answer;
 use relive_trace::control::{flag, mode};
-use relive_trace::schedule::{Entry, Wake};
+use relive_trace::schedule::{Entry, FIRST_INSTRUCTION, Wake};
 
 /// How often a process that waits for the launcher or for a killed process checks on it.
 const POLL_MS: u32 = 20;
@@ -50,8 +53,14 @@ pub fn before_library_threads(thread: &Thread) {
     HAS_LIBRARY_THREADS.store(true, Relaxed);
 }
 
-/// Called at the end of the runtime's start-up in a new image.
-pub fn image_starts() {
+/// Called at the end of the runtime's start-up in a new image, with the program's arguments.
+pub fn image_starts<'a>(arguments: impl Iterator<Item = &'a CStr>) {
+    for argument in arguments {
+        Action::HasArgument(argument).report();
+        if control::has_environment() && policy::is_chaotic() {
+            argument.to_bytes_with_nul().iter().for_each(|&byte| script::extend_process_key(byte.into()));
+        }
+    }
     // Other processes may have run between the event of `execve` and the call. If this image's timestamps were lower
     // than theirs, a replay would make them wait for an image that starts only after their runs.
     if control::has_environment() && control::has_flag(flag::SERIAL | flag::AUTO) {
@@ -137,6 +146,14 @@ fn consider(thread: &Thread, is_wanted: impl FnOnce() -> bool) {
     }
 }
 
+/// Like [`begin`], at the syscall level.
+pub(super) fn begin_at_first_instruction(thread: &Thread, is_shared: bool) {
+    if follows_schedule() && !thread.serial.replaying.starts_at(FIRST_INSTRUCTION) {
+        replay::park(&thread.replay);
+    }
+    begin(thread, Some(FIRST_INSTRUCTION), is_shared);
+}
+
 /// Makes the only thread of a process begin its first run.
 fn begin(thread: &Thread, trigger: Option<u64>, is_shared: bool) {
     let mut has_run = true;
@@ -155,6 +172,7 @@ fn begin(thread: &Thread, trigger: Option<u64>, is_shared: bool) {
             return detach(thread);
         };
         thread.serial.recording.member.set(member);
+        script::added(thread, None);
         if let Some(trigger) = trigger {
             log::append(thread, Entry::Start { trigger });
         }
@@ -206,8 +224,11 @@ pub(crate) fn open(thread: &Thread) {
 pub(crate) fn forked(thread: &Thread, was_on: bool) {
     HAS_HAD_THREADS.store(false, Relaxed);
     HAS_LIBRARY_THREADS.store(false, Relaxed);
+    script::extend_process_key(thread.child_number.get().into());
     driven::set_driven(false);
-    if was_on {
+    if is_syscall_level() {
+        begin_at_first_instruction(thread, shared_mappings::has_shared_memory());
+    } else if was_on {
         begin(thread, None, shared_mappings::has_shared_memory());
     }
     begin_debugging();

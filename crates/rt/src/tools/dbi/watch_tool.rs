@@ -4,17 +4,19 @@
 //! range makes a clean call, which stops the thread. The debugger steps over the instruction, and then
 //! asks [`take_hit`]. Whether a write counts is decided by comparing the contents, which also finds the kernel's writes.
 
+use super::heap_watch::{self, SHAPE};
+use crate::state::control;
 use core::ops::Range;
 use core::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering::Relaxed};
 use relive_dbi::{
     Access, AccessKind, CleanCall, Condition, Gpr, Inserter, Operand, Progress, RoutineWriter, Site, Tool,
     read_own_memory, tool_word,
 };
+use relive_sys::linux::signal::is_own_code;
 use relive_trace::control::debugger::{WATCHES_MAX, Watch, Watches};
 
-/// The tool's words in the spill area: the address of the access, and its size with the bits below.
+/// The tool's word in the spill area for the address of the access. [`SHAPE`] has its size with the bits below.
 const ADDRESS: usize = 0;
-const SHAPE: usize = 1;
 const READS: u32 = 1 << 16;
 const WRITES: u32 = 1 << 17;
 const REPEATS: u32 = 1 << 18;
@@ -30,8 +32,11 @@ static MAY_HAVE_CHANGED: AtomicBool = AtomicBool::new(false);
 static WANTS_STEP: AtomicBool = AtomicBool::new(false);
 /// The access was such a step, and not made by the runtime or the kernel.
 static IS_DIRECT: AtomicBool = AtomicBool::new(false);
-/// One more than the index of a range that stops at reads and has been accessed, or 0.
+/// One more than the index of a range that stops without a change and has been accessed, or 0.
 static ACCESSED: AtomicU32 = AtomicU32::new(0);
+
+/// The request is a scan for watches, without steps or conditions, so nobody will look at the registers.
+static IS_ONLY_SCANNING: AtomicBool = AtomicBool::new(false);
 
 /// The tool.
 pub(super) struct WatchTool;
@@ -48,6 +53,19 @@ fn shape_of(access: &Access<'_>) -> u32 {
     };
     let bytes = if access.bytes == 0 && !access.repeated { STATE_BYTES } else { access.bytes };
     bytes as u32 | kinds | if access.repeated { REPEATS } else { 0 }
+}
+
+/// Whether an access needs a comparison with `watch`.
+fn may_hit(site: &Site<'_>, access: &Access<'_>, watch: Watch) -> bool {
+    let memory = access.memory();
+    let instruction = site.instruction();
+    if instruction.is_ip_rel_memory_operand() && memory.displacement() == instruction.ip_rel_memory_address() {
+        let near = watch.address.saturating_sub(STATE_BYTES as u64)..watch.address + u64::from(watch.bytes);
+        return near.contains(&memory.displacement());
+    }
+    // Most of the runtime's stores go to its own frames, which hold no value of the program.
+    let is_in_frame = memory.base().is_gpr64() && memory.base().number() == usize::from(Gpr::RSP.number());
+    !(watch.on_equal_write && is_in_frame && is_own_code(site.ip() as usize))
 }
 
 /// Emits the comparisons for one access.
@@ -96,19 +114,20 @@ fn accessed_range(call: &mut CleanCall<'_>, shape: u32) -> Range<u64> {
 
 impl Tool for WatchTool {
     fn instrument(&self, site: &Site<'_>, insert: &mut Inserter<'_, '_>) {
+        heap_watch::instrument(site, insert);
         for access in site.accesses() {
             let mut shape = shape_of(&access);
             if access.repeated {
                 shape |= site.instruction().memory_size().size() as u32;
             }
-            if WATCHES.get().any(|watch| applies(watch, shape)) {
+            if WATCHES.get().any(|watch| applies(watch, shape) && may_hit(site, &access, watch)) {
                 check(&access, shape, insert);
             }
         }
     }
 
     fn keeps_dead_values(&self) -> bool {
-        true
+        control::control_block().gdb.ignores_dead_values.load(Relaxed) == 0 && !IS_ONLY_SCANNING.load(Relaxed)
     }
 
     fn routines(&self, write: &mut RoutineWriter<'_, '_>) {
@@ -118,6 +137,9 @@ impl Tool for WatchTool {
 
     fn clean_call(&self, call: &mut CleanCall<'_>) {
         let shape = call.memory().word(SHAPE) as u32;
+        if shape == 0 {
+            return WANTS_STEP.store(heap_watch::clean_call(call), Relaxed);
+        }
         let range = accessed_range(call, shape);
         let overlaps = |watch: Watch| range.start < watch.address + u64::from(watch.bytes) && watch.address < range.end;
         for (number, watch) in (1..).zip(WATCHES.get()).filter(|&(_, watch)| applies(watch, shape) && overlaps(watch)) {
@@ -125,7 +147,8 @@ impl Tool for WatchTool {
                 return WANTS_STEP.store(true, Relaxed);
             }
             IS_DIRECT.store(call.is_counted(), Relaxed);
-            if watch.on_read {
+            // The size of an `xsave` is only a bound, so the contents must show whether it has written here.
+            if watch.on_read || watch.on_equal_write && shape & 0xFFFF != STATE_BYTES as u32 {
                 ACCESSED.store(number, Relaxed);
             }
             // SAFETY: a clean call runs natively in a translated thread.
@@ -147,11 +170,20 @@ fn hash(watch: Watch) -> u64 {
 
 /// Watches `wanted` from now on.
 pub(crate) fn set(wanted: &Watches) {
-    if !wanted.get().eq(WATCHES.get()) {
+    let link = &control::control_block().gdb;
+    let reads_registers = link.stepper.load(Relaxed) != 0 || !link.conditions.is_empty();
+    let is_only_scanning = link.is_scan.load(Relaxed) != 0 && wanted.get().next().is_some() && !reads_registers;
+    let has_changed = IS_ONLY_SCANNING.swap(is_only_scanning, Relaxed) != is_only_scanning;
+    if heap_watch::update() || has_changed || !wanted.get().eq(WATCHES.get()) {
         WATCHES.set(wanted.get());
         super::flush(&(0..u64::MAX));
     }
     WATCHES.get().zip(&CONTENTS).for_each(|(watch, contents)| contents.store(hash(watch), Relaxed));
+}
+
+/// Ends all watches in a fork child. Its translated code still compares addresses, but no debugger would step over a hit.
+pub(crate) fn forget() {
+    WATCHES.set(core::iter::empty());
 }
 
 /// Notes that the thread is about to write to a watched range, or that the kernel may. It then stops at its next tick.
@@ -160,6 +192,11 @@ pub(crate) fn may_change(progress: &Progress) {
         MAY_HAVE_CHANGED.store(true, Relaxed);
         progress.stop_by(0);
     }
+}
+
+/// Whether the debugger wants every write, and the thread that made it.
+pub(crate) fn wants_every_write() -> bool {
+    WATCHES.get().any(|watch| watch.on_equal_write)
 }
 
 /// Whether the thread must stop at its next instruction.

@@ -36,3 +36,24 @@ pub(super) unsafe fn usable_bytes(block: *const u8) -> usize {
     let is_mapped = || checked_memory::read(block.addr().saturating_add(bytes - 1), &mut [0]);
     if bytes <= UNCHECKED_BYTES_MAX || is_mapped() { bytes } else { 0 }
 }
+
+/// Overwrites a block that is being freed, so that a later use fails. `MALLOC_PERTURB_` skips the blocks of the thread's cache.
+///
+/// # Safety
+/// As for `free`.
+#[cold]
+pub(super) unsafe fn poison(block: *mut u8) {
+    /// Eight of these are no canonical address.
+    const POISON: u8 = 0xA5;
+    /// glibc writes the first two words itself, and recognises a double free by them.
+    const KEPT_BYTES: usize = 16;
+    const BYTES_MAX: usize = 64 << 10;
+    // SAFETY: the caller gives up the block.
+    unsafe {
+        if header(block) & IS_MMAPPED == 0 {
+            block
+                .wrapping_add(KEPT_BYTES)
+                .write_bytes(POISON, usable_bytes(block).min(BYTES_MAX).saturating_sub(KEPT_BYTES));
+        }
+    }
+}

@@ -11,8 +11,10 @@ use relive_sys::image::elf::{Elf, is_go, script};
 use relive_sys::linux::constants::PATH_MAX;
 use relive_sys::linux::constants::neg_errno::{EAGAIN, EINVAL, ENOSYS, EPERM};
 use relive_sys::linux::constants::{self, AT_EMPTY_PATH, X_OK};
+use relive_sys::linux::copy_file::{Content, save_file};
 use relive_sys::linux::syscall::number::{EXECVE, EXECVEAT, FACCESSAT, FCNTL, FGETXATTR};
 use relive_sys::linux::syscall::{self, syscall6};
+use relive_trace::control::flag;
 
 const AT_FDCWD: u32 = constants::AT_FDCWD as u32;
 
@@ -46,12 +48,28 @@ pub(super) fn find(number: usize, arguments: &[usize; 6], scratch: &mut Scratch)
     let fd = open(&scratch.path)?;
     let identity = syscall::file_identity(fd);
     let length = syscall::path_of(fd, &mut scratch.file).map(<[u8]>::len);
+    scratch.file[length.unwrap_or(0)] = 0;
+    let again = open(&scratch.file);
+    let is_same = again.is_some_and(|again| syscall::file_identity(again) == identity);
+    if let Some(again) = again {
+        syscall::close(again);
+    }
+    let is_found = can_start(scratch) && (is_same || save_nameless(fd, scratch).is_some());
     syscall::close(fd);
-    scratch.file[length?] = 0;
-    let again = open(&scratch.file)?;
-    let same = syscall::file_identity(again) == identity;
-    syscall::close(again);
-    (same && can_start(scratch)).then_some(())
+    is_found.then_some(())
+}
+
+/// Copies a program without a name, such as a memfd, into the trace, and makes that copy the file to start.
+#[inline(never)]
+fn save_nameless(fd: u32, scratch: &mut Scratch) -> Option<()> {
+    let control = control::control_block();
+    let thread = crate::state::thread::current_if_known()?;
+    let [parent, child] = [thread.index.get(), thread.children.get()].map(decimal);
+    let mut name = [0; 48];
+    let name = join(&mut name, [b"nameless-", text(&parent).to_bytes(), b"-", text(&child).to_bytes()])?.to_bytes();
+    let folder = join(&mut scratch.next, [&control.source[..control.source_len as usize]])?;
+    join(&mut scratch.file, [folder.to_bytes(), b"/", name])?;
+    save_file(folder, name, Content::Whole(fd, syscall::file_size(fd)?)).then_some(())
 }
 
 /// Whether the kernel would execute the file as a dynamically linked program, or as a script whose interpreter is one.
@@ -96,9 +114,14 @@ fn inspect(fd: u32, scratch: &mut Scratch) -> Next {
         return if join(&mut scratch.next, [interpreter]).is_some() { Next::Interpreter } else { Next::No };
     }
     let read = |into: &mut [u8], at| usize::try_from(syscall::read_at(fd, into, at as u64)).unwrap_or(0);
-    scratch.is_go = u32::from(is_go(head, read));
+    let takes_any = control::has_flag(flag::SYSCALL_IF_NEEDED);
+    scratch.is_go = u32::from(!takes_any && is_go(head, read));
     let has_no_loader = Elf::read(head).is_some_and(|elf| elf.interpreter(head).is_none());
-    scratch.is_static = u32::from(has_no_loader && !is_loader(text(&scratch.next).to_bytes()));
+    let is_static = has_no_loader && (control::has_flag(flag::SYSCALL) || !is_loader(text(&scratch.next).to_bytes()));
+    if is_static && takes_any {
+        return Next::Runs;
+    }
+    scratch.is_static = u32::from(is_static);
     let loader = Elf::read(head).and_then(|elf| elf.interpreter(head)).filter(|&(_, length)| length < PATH_MAX);
     let Some((offset, length)) = loader else { return Next::No };
     scratch.next[length] = 0;

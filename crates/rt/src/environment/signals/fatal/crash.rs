@@ -7,6 +7,7 @@
 use crate::environment::code::relocated;
 use crate::gate::divergence::{self, DivergenceInfo};
 use crate::gate::replay;
+use crate::state::level::is_syscall_level;
 use crate::state::thread::{self, Thread};
 use crate::state::{control, log, opaque};
 use core::sync::atomic::{AtomicU32, AtomicU64, Ordering};
@@ -15,7 +16,7 @@ use relive_sys::linux::signal::{Context, Info, SI_TKILL, is_own_code};
 use relive_sys::linux::{procfs, syscall};
 use relive_trace::control::timeout::Timeout;
 use relive_trace::control::{TurnSlot, cause, flag, turn};
-use relive_trace::layout::fatal::{FatalSignal, is_crash_signal};
+use relive_trace::layout::fatal::{CrashState, FatalSignal, is_crash_signal};
 use relive_trace::layout::{NONE, end};
 
 /// The signal, thread and instruction of the crash that a handler of the MPI library is reporting.
@@ -63,6 +64,25 @@ pub(super) fn classify(info: &Info, context: &Context, in_runtime: bool) -> Fata
     // Only a recording of the environment fixes all addresses.
     let is_comparable = control::has_environment() && !is_ours;
     FatalSignal { signal, thread: thread.index.get(), instruction: if is_comparable { instruction as u64 } else { 0 } }
+}
+
+/// The registers and the address of a fault in the program's code.
+pub(super) fn state(fatal: FatalSignal, info: &Info, context: &Context) -> CrashState {
+    // A register may hold a part of a redacted value.
+    if fatal.instruction == 0 || info.code <= 0 || control::control_block().redacted_len > 0 {
+        return CrashState::default();
+    }
+    let mut context = *context;
+    core::array::from_fn(|index| if index < 16 { *context.operand(index) } else { info.address() as u64 })
+}
+
+/// Shows a search the state of the thread that crashed in the recording, if that is the calling one.
+pub(super) fn publish_state(found: FatalSignal, info: &Info, context: &Context) {
+    if control::plan().process(control::process()).fatal_signal() == Some(found) {
+        for (word, value) in control::control_block().search.crash.iter().zip(state(found, info, context)) {
+            word.store(value, Ordering::Relaxed);
+        }
+    }
 }
 
 /// Whether the thread has just returned from the `tgkill` that sent this signal.
@@ -157,7 +177,8 @@ fn verify(thread: &Thread, recorded: Option<FatalSignal>, found: FatalSignal) {
 /// Gives up when `keeps_waiting`, which is called about once a millisecond, returns false.
 fn wait_for_other_threads(own: &Thread, mut keeps_waiting: impl FnMut(&TurnSlot) -> bool) {
     // The ranks of a job have their own protocol for a recorded failure.
-    if control::has_flag(flag::MPI) {
+    // At the syscall level the schedule has put those records first.
+    if control::has_flag(flag::MPI) || is_syscall_level() {
         return;
     }
     let plan = control::plan();

@@ -82,7 +82,9 @@ pub(crate) fn finish_all() {
         if count <= own {
             return;
         }
-        syscall::futex_wait(&IN_PROGRESS, count, Some(1));
+        if !crate::gate::schedule::direct::let_others_run(1000) {
+            syscall::futex_wait(&IN_PROGRESS, count, Some(1));
+        }
     }
     control::expired(Timeout::LastWrites);
 }

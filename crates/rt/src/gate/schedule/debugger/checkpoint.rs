@@ -2,19 +2,22 @@
 //! Each of its children recreates the other threads and becomes the debugged process.
 //!
 //! All threads but the runner sleep in [`sleep`]. For a checkpoint they wake up and suspend themselves.
+//!
+//! The other processes of the replay are copied in the same way. In each, the first thread that sees the server's request
+//! takes the runner's part.
 
 use super::super::queue::{self, Queue};
-use super::super::{driven, replaying};
+use super::super::{driven, natively, replaying};
 use super::{libc_ids, link};
-use crate::state::thread::Thread;
-use crate::state::{control, shared_mappings};
+use crate::state::thread::{self, Thread};
+use crate::state::{control, log};
 use crate::tools::dbi;
 use core::sync::atomic::Ordering::{AcqRel, Acquire, Relaxed, Release, SeqCst};
 use core::sync::atomic::{AtomicBool, AtomicU32};
 use relive_dbi::SyscallAction;
 use relive_sys::abi::tls;
-use relive_sys::linux::constants::{SIGCHLD, WEXITED};
-use relive_sys::linux::syscall::number::{CLONE, RT_SIGPENDING, WAITID};
+use relive_sys::linux::constants::{SIGCHLD, SIGKILL};
+use relive_sys::linux::syscall::number::{CLONE, RT_SIGPENDING};
 use relive_sys::linux::syscall::{self, syscall6};
 use relive_sys::linux::thread_copy::{self, KernelState};
 use relive_sys::linux::{clock, syscall_dispatch};
@@ -41,6 +44,8 @@ static FIRST: Lock<usize> = Lock::new(0);
 static PHASE: AtomicU32 = AtomicU32::new(0);
 /// The number of suspended threads. In a new copy it falls as they get ready.
 static SUSPENDED: AtomicU32 = AtomicU32::new(0);
+/// The number of the last pause that this process has seen.
+static LAST_PAUSE: AtomicU32 = AtomicU32::new(0);
 /// Whether the program has memory that a fork would not copy.
 static HAS_UNCOPIED_MEMORY: AtomicBool = AtomicBool::new(false);
 /// What threads sleep on whose recording has ended.
@@ -54,9 +59,48 @@ pub(in crate::gate::schedule) fn sleep(
     timeout: Option<u64>,
 ) -> bool {
     libc_ids::rests(thread);
+    !takes_part(thread) && clock::futex_wait(bell, seen, timeout)
+}
+
+/// Lets the server copy this process, if it wants to. Called now and then by a thread that waits for another process.
+pub(crate) fn allow_checkpoint() {
+    let thread = thread::current_if_known();
+    if pause().is_none() || thread.is_some_and(|thread| thread.vfork.is_running()) {
+        return;
+    }
+    if dbi::is_scheduled() {
+        natively(|| _ = takes_part(thread));
+    } else {
+        takes_part(thread);
+    }
+}
+
+/// The number of the pause that the server wants, unless this is the debugged process.
+fn pause() -> Option<u32> {
+    let number = link().processes.pause.load(Acquire);
+    (!number.is_multiple_of(2) && !control::is_debugged()).then_some(number)
+}
+
+fn await_end_of(wanted: Option<u32>) {
+    while let Some(number) = wanted
+        && pause() == wanted
+    {
+        syscall::futex_wait(&link().processes.pause, number, Some(LAUNCHER_POLL_MS));
+        log::exit_if_orphaned();
+    }
+}
+
+/// Does the calling thread's part in a checkpoint. Returns false if none is being taken.
+fn takes_part(thread: Option<&Thread>) -> bool {
+    if let Some((thread, number)) = thread.zip(pause())
+        && LAST_PAUSE.swap(number, AcqRel) != number
+    {
+        take(thread);
+        return true;
+    }
     let phase = PHASE.load(SeqCst);
     if phase.is_multiple_of(2) {
-        return clock::futex_wait(bell, seen, timeout);
+        return false;
     }
     let mask = syscall::block_signals();
     match copyable_state() {
@@ -64,6 +108,7 @@ pub(in crate::gate::schedule) fn sleep(
             adopt_copy(thread, &state);
             SUSPENDED.fetch_sub(1, AcqRel);
             syscall::futex_wake(&SUSPENDED, 1);
+            await_end_of(Some(LAST_PAUSE.load(Acquire)));
         }
         Some(_) => {}
         None => {
@@ -73,7 +118,7 @@ pub(in crate::gate::schedule) fn sleep(
         }
     }
     syscall::set_signal_mask(mask);
-    false
+    true
 }
 
 extern "C" fn wait_for_fork(stack: usize, phase: usize) {
@@ -113,15 +158,6 @@ pub(super) fn advise(advice: usize) -> SyscallAction {
     SyscallAction::Execute
 }
 
-fn has_children() -> bool {
-    const ECHILD: isize = -10;
-    /// `WNOHANG`, `WNOWAIT` and `__WALL`.
-    const ONLY_LOOK: usize = 1 | 0x100_0000 | 0x4000_0000;
-    let mut info = [0u64; 16];
-    // SAFETY: the buffer holds a `siginfo_t`.
-    unsafe { syscall6(WAITID, 0, 0, info.as_mut_ptr().addr(), WEXITED | ONLY_LOOK, 0, 0) != ECHILD }
-}
-
 /// Forks a sibling, so that the server can wait for it and the program has no further child.
 fn fork_sibling() -> isize {
     const CLONE_PARENT: usize = 0x8000;
@@ -134,6 +170,20 @@ fn announce(pid: isize) {
     syscall::futex_wake(&link().copy, 1);
 }
 
+/// Tells the server that this process has made the fork `pid`, or has failed to. Then waits for the other processes.
+fn answer(own: u32, pid: isize) {
+    if control::is_debugged() {
+        return announce(pid);
+    }
+    let wanted = Some(LAST_PAUSE.load(Acquire));
+    match link().processes.find(own).filter(|_| pause() == wanted) {
+        Some(entry) => entry.answer.store(u32::try_from(pid).unwrap_or(NO_COPY), Release),
+        None if pid > 0 => _ = syscall::tgkill(pid as u32, pid as u32, SIGKILL),
+        None => {}
+    }
+    await_end_of(wanted);
+}
+
 /// Makes all other threads suspend themselves. Returns whether they have.
 fn gather(runner: &Thread) -> bool {
     PHASE.fetch_add(1, SeqCst);
@@ -142,10 +192,11 @@ fn gather(runner: &Thread) -> bool {
     queue::ring(&PARKED_BELL);
     loop {
         let count = SUSPENDED.load(Acquire);
-        if count as usize + 1 == dbi::watched_threads() {
-            return true;
+        if count as usize + 1 >= dbi::watched_threads() {
+            return count & REFUSED == 0;
         }
-        if count & REFUSED != 0 || clock::futex_wait(&SUSPENDED, count, Some(GATHER_TIMEOUT_NS)) {
+        let timeout_ns = if control::is_debugged() { GATHER_TIMEOUT_NS } else { GATHER_TIMEOUT_NS / 20 };
+        if clock::futex_wait(&SUSPENDED, count, Some(timeout_ns)) {
             return false;
         }
     }
@@ -155,24 +206,31 @@ fn gather(runner: &Thread) -> bool {
 /// makes later.
 pub(super) fn take(runner: &Thread) {
     let mask = syscall::block_signals();
-    let is_possible = !HAS_UNCOPIED_MEMORY.load(Relaxed) && !shared_mappings::has_shared_memory() && !has_children();
+    let own = control::pid();
+    let is_possible = !HAS_UNCOPIED_MEMORY.load(Relaxed) && !runner.vfork.is_running();
     if let Some(state) = copyable_state().filter(|_| is_possible) {
         let is_gathered = gather(runner);
         let mut first = FIRST.lock();
         let pid = if is_gathered { fork_sibling() } else { -1 };
         let suspended = core::mem::take(&mut *first);
+        if pid != 0 {
+            answer(own, pid);
+        }
         PHASE.fetch_add(1, SeqCst);
         drop(first);
         if pid == 0 {
             make_copies();
-            become_debugged(runner, &state, suspended);
+            LAST_PAUSE.store(pause().unwrap_or(0), Release);
+            replace_original(runner, &state, suspended);
+            if !control::is_debugged() {
+                answer(own, control::pid() as isize);
+            }
         } else {
             SUSPENDED.store(0, Release);
             syscall::futex_wake(&PHASE, i32::MAX as u32);
-            announce(pid);
         }
     } else {
-        announce(-1);
+        answer(own, -1);
     }
     syscall::set_signal_mask(mask);
 }
@@ -196,8 +254,8 @@ fn make_copies() {
 }
 
 /// Publishes the new process id, and recreates the threads whose list begins at `suspended`.
-fn become_debugged(runner: &Thread, state: &KernelState, mut suspended: usize) {
-    let (old, new) = (control::pid(), control::remember_debugged_pid());
+fn replace_original(runner: &Thread, state: &KernelState, mut suspended: usize) {
+    let (old, new) = (control::pid(), control::remember_pid_of_copy());
     let slots = control::turns().iter().map(|slot| &slot.pid).chain([&control::process_slot().pid, &link().pid]);
     slots.for_each(|pid| _ = pid.compare_exchange(old, new, Relaxed, Relaxed));
     Queue::lock(new).of_process().for_each(|(_, member)| member.pid.store(new, Relaxed));
@@ -224,6 +282,9 @@ fn adopt_copy(thread: Option<&Thread>, state: &KernelState) {
     syscall_dispatch::arm();
     let Some(thread) = thread else { return };
     let old = thread.tid.replace(syscall::gettid());
+    if thread.libc_tid.get() == 0 {
+        thread.libc_tid.set(old);
+    }
     let _ = thread.replay.slot().tid.compare_exchange(old, thread.tid.get(), Relaxed, Relaxed);
     if driven::is_driven() && thread.serial.progress.get().is_some() {
         queue::member(thread.serial.recording.member.get()).tid.store(thread.tid.get(), Relaxed);

@@ -34,8 +34,11 @@ pub(super) fn begin() -> Context {
     if !IS_ON.swap(true, Relaxed) {
         control::set_mode(Mode::Off);
     }
-    // SAFETY: no other thread runs again.
-    unsafe { thread_copy::set_thread_pointer(fs_base as usize) };
+    match crate::state::level::thread_block() {
+        Some(block) => block.program_fs.set(fs_base),
+        // SAFETY: no other thread runs again.
+        None => unsafe { thread_copy::set_thread_pointer(fs_base as usize) },
+    }
     // The server shows a thread outside the runtime, and the thread continues from there.
     tls::set::<{ tls::OUTER }>(0);
     tls::set::<{ tls::FRAMES }>(0);

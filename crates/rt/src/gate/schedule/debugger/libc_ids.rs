@@ -62,11 +62,14 @@ fn word_at<const BYTES: usize>(address: usize) -> Option<[u8; BYTES]> {
 }
 
 /// Marks the robust mutexes that the exiting thread holds. The kernel would look for its own id of the thread.
-pub(super) fn abandon_robust_mutexes(thread: &Thread) {
+pub(in crate::gate::schedule) fn abandon_robust_mutexes(thread: &Thread) {
     const WAITERS: u32 = 1 << 31;
     const OWNER_DIED: u32 = 1 << 30;
     /// The kernel's limit for a list that the program has corrupted.
     const ENTRIES_MAX: usize = 2048;
+    if thread.libc_tid.get() == 0 {
+        return;
+    }
     let head = thread_copy::robust_list();
     // The lowest bit of a link marks priority inheritance.
     let next = |&entry: &usize| word_at(entry).map(|link| usize::from_ne_bytes(link) & !1).filter(|&it| it != head);

@@ -1,0 +1,101 @@
+//! Halts in code whose ticks are not counted: where the program calls an interceptor or the unwinder, and at system calls.
+//!
+//! The next counted instruction has a new tick, so these moments can follow all others of the present one. The scheduler does
+//! not see these stops.
+
+use super::super::code;
+use super::{
+    RUNNER_INDEX, SEEN, clock, conditions, diversion, divert, halt, is_on, is_runner, libc_ids, link, natively, plan,
+    runner,
+};
+use crate::state::thread::Thread;
+use crate::tools::dbi;
+use core::sync::atomic::AtomicU64;
+use core::sync::atomic::Ordering::Relaxed;
+use relive_dbi::{Context, Pace, Progress};
+use relive_trace::control::debugger::{Moment, Reason, Stop};
+
+/// The function at whose call the request ends, or 0.
+static GOAL: AtomicU64 = AtomicU64::new(0);
+/// The clock at the last system call, and the number of entries and returns at that value.
+static SYSCALLS: [AtomicU64; 2] = [AtomicU64::new(0), AtomicU64::new(0)];
+
+pub(super) fn is_goal(address: u64) -> bool {
+    GOAL.load(Relaxed) == address
+}
+
+pub(super) fn set_goal(limit: Moment) {
+    let entry = limit.called().unwrap_or(0);
+    if GOAL.swap(entry, Relaxed) != entry && entry != 0 {
+        dbi::flush(&(entry..entry + 1));
+    }
+}
+
+/// Halts at the moment `at`, or notes it, if the request says so. Returns new registers if the server diverts the thread.
+fn arrive(at: Moment, reason: Reason, is_wanted: impl Fn() -> bool) -> Option<Context> {
+    let link = link();
+    let stop = Stop { at, thread: RUNNER_INDEX.load(Relaxed), reason, access: None };
+    let is_scan = || link.is_scan.load(Relaxed) != 0;
+    let mut diverted = None;
+    if at == link.limit.get() || !is_scan() && is_wanted() {
+        libc_ids::await_rest();
+        diverted = halt(stop);
+    }
+    // A scan includes the moment at which it begins.
+    if is_scan() && is_wanted() {
+        link.last_hit.set(stop);
+    }
+    diverted
+}
+
+/// Whether the process has reached its first instruction, and follows the recording.
+fn has_moments() -> bool {
+    SEEN.get() != Moment::START && !diversion::is_on()
+}
+
+/// Handles a breakpoint at the first instruction of a function that is not counted.
+pub(in crate::gate::schedule) fn at_call(progress: &Progress, context: &mut Context) -> Pace {
+    if !is_runner(progress) {
+        return Pace::Run;
+    }
+    let is_entry = link().entries.contains(context.ip) || is_goal(context.ip);
+    if has_moments() && is_entry && code::is_counted(conditions::caller(context)) {
+        let at = Moment::of_call(clock(progress), context.ip);
+        if let Some(diverted) = arrive(at, Reason::Breakpoint, || conditions::is_hit(context)) {
+            return divert(progress, context, diverted);
+        }
+    }
+    plan(progress)
+}
+
+/// Called before each system call of the program, and after it with its `result`.
+#[inline]
+pub(crate) fn at_syscall(thread: &Thread, number: usize, arguments: &[usize; 6], result: Option<isize>) {
+    if is_on() && thread.index.get() == RUNNER_INDEX.load(Relaxed) && !thread.vfork.is_running() {
+        count_syscall(number, arguments, result);
+    }
+}
+
+#[cold]
+fn count_syscall(number: usize, arguments: &[usize; 6], result: Option<isize>) {
+    let Some(runner) = runner().filter(|_| has_moments()) else { return };
+    let now = clock(runner);
+    if SYSCALLS[0].swap(now, Relaxed) != now {
+        SYSCALLS[1].store(0, Relaxed);
+    }
+    let at = Moment::of_syscall(now, SYSCALLS[1].fetch_add(1, Relaxed));
+    let is_caught =
+        || link().caught_syscalls.get(number / 64).is_some_and(|bits| bits.load(Relaxed) >> (number % 64) & 1 != 0);
+    if !is_caught() && at != link().limit.get() {
+        return;
+    }
+    let words =
+        [number].into_iter().chain(*arguments).chain([result.is_some().into(), result.unwrap_or(0).cast_unsigned()]);
+    for (word, value) in link().syscall.iter().zip(words) {
+        word.store(value as u64, Relaxed);
+    }
+    natively(|| {
+        arrive(at, Reason::Syscall, is_caught);
+        plan(runner);
+    });
+}

@@ -1,0 +1,90 @@
+//! The scheduler's entries for the syscall level.
+//!
+//! At the other levels the runtime is translated too, and the translator shows the scheduler its system calls. Here the
+//! runtime runs natively, and calls the same hooks itself.
+
+use super::debugger::{self, diversion};
+use super::hooks::Hooks;
+use super::{log, perturbation, position, recording, starting};
+use crate::state::control::{self, Mode};
+use crate::state::level::is_syscall_level;
+use crate::state::thread::{self, Thread};
+use relive_dbi::{Context, Gpr, Progress, RESTART, Scheduler, SyscallAction};
+use relive_strategy::Decision;
+use relive_trace::schedule::Entry;
+
+fn progress() -> &'static Progress {
+    // SAFETY: at this level the runtime always runs natively in a translated thread.
+    unsafe { Progress::current() }
+}
+
+/// The address of the calling thread's `xsave` image.
+pub(crate) fn vectors_address() -> u64 {
+    progress().register_addresses()[1]
+}
+
+/// Brings the first thread of an image under the scheduler.
+pub(crate) fn image_begins(thread: &Thread) {
+    starting::begin_at_first_instruction(thread, false);
+}
+
+/// Called first in each further thread.
+pub(crate) fn thread_begins() {
+    Hooks.thread_starts(progress());
+}
+
+/// Called first in a `vfork` child.
+pub(crate) fn vfork_child_begins() {
+    perturbation::delay_exec();
+}
+
+/// Called at each `syscall` instruction. Returns what becomes of the call if gdb has taken the thread out of its recording.
+pub(crate) fn enters_kernel(number: usize, arguments: &[usize; 6]) -> Option<SyscallAction> {
+    if !debugger::is_runner(progress()) {
+        return None;
+    }
+    debugger::before_syscall(progress(), number, arguments).filter(|_| diversion::is_on())
+}
+
+/// Lets the scheduler handle a system call. If it is left to the kernel, `make` is called with whether it may block.
+pub(crate) fn system_call(number: usize, arguments: &[usize; 6], make: impl FnOnce(bool) -> isize) -> isize {
+    let mut context = Context::default();
+    context.general[0] = number as u64;
+    for (register, &argument) in [Gpr::RDI, Gpr::RSI, Gpr::RDX, Gpr::R10, Gpr::R8, Gpr::R9].iter().zip(arguments) {
+        context.general[usize::from(register.number())] = argument as u64;
+    }
+    match Hooks.before_syscall(progress(), &mut context) {
+        SyscallAction::Execute => make(false),
+        SyscallAction::Return(result) => result as isize,
+        SyscallAction::Resume => RESTART,
+        SyscallAction::Report => {
+            let result = make(true);
+            // SAFETY: as in `progress`.
+            Hooks.after_syscall(progress(), unsafe { relive_dbi::deferred_signal() }.is_some());
+            result
+        }
+    }
+}
+
+/// Ends the run of a recorded thread that waits for another one in the runtime, for at least `microseconds`. Returns false
+/// at the other levels, where the translator sees the wait.
+pub(crate) fn let_others_run(microseconds: u64) -> bool {
+    if is_syscall_level() && control::mode() == Mode::Record {
+        let thread = thread::current();
+        let decision = if microseconds == 0 { Decision::Yield } else { Decision::Delay(microseconds) };
+        recording::switch(thread, decision, Entry::Wait(position(thread)));
+    }
+    is_syscall_level()
+}
+
+/// Logs that the recorded thread gets a signal before the instruction at `ip`.
+pub(crate) fn log_signal(thread: &Thread, ip: u64, number: i32) {
+    log::append(thread, Entry::Signal(position(thread), ip, number as u8));
+}
+
+/// Delivers the signal that is due at a stop. The handler begins with a tick, and the thread stops there again.
+pub(super) fn deliver(thread: &Thread, context: &mut Context) {
+    crate::upcalls::deliver_signal(context);
+    thread.serial.progress().tick();
+    thread.serial.stops_again.set(true);
+}

@@ -1,0 +1,51 @@
+//! What `--chaos` changes besides the order of the threads: spurious wake-ups, and the time that a child takes to its exec.
+//!
+//! The choices do not use the strategy's random numbers, so they stay the same when `hunt --why` edits the schedule.
+
+use super::{follows_schedule, policy, position, recording, script};
+use crate::state::thread::{self, Thread};
+use core::sync::atomic::Ordering::Relaxed;
+use relive_strategy::Decision;
+use relive_sys::linux::constants::SIGKILL;
+use relive_sys::linux::syscall::number::PRCTL;
+use relive_sys::linux::syscall::syscall6;
+use relive_trace::control::scheduler::option;
+use relive_trace::schedule::Entry;
+
+fn draw(thread: &Thread) -> u64 {
+    let state = &thread.serial.recording;
+    state.draws.set(state.draws.get() + 1);
+    script::mix(script::mix(policy::chaos().options_seed.load(Relaxed), state.script.key.get()), state.draws.get())
+}
+
+/// Whether the wait that the calling thread is about to record ends at once.
+#[inline]
+pub fn wakes_spuriously() -> bool {
+    const ONE_IN: u64 = 4;
+    policy::has_option(option::WAKES_SPURIOUSLY)
+        && thread::current_if_known().is_some_and(|thread| thread.serial.is_on() && draw(thread).is_multiple_of(ONE_IN))
+}
+
+fn set_parent_death_signal(signal: u32) {
+    const PR_SET_PDEATHSIG: usize = 1;
+    // SAFETY: no memory is involved.
+    unsafe { syscall6(PRCTL, PR_SET_PDEATHSIG, signal as usize, 0, 0, 0, 0) };
+}
+
+/// Called in a child that shares its parent's memory, before its first instruction. The child of `vfork` or `posix_spawn`
+/// runs on the state of its suspended parent, so it can end that thread's run. Meanwhile it holds copies of all descriptors.
+pub(super) fn delay_exec() {
+    const DELAY_US_MIN: u64 = 1000;
+    if !policy::has_option(option::DELAYS_EXEC) || follows_schedule() {
+        return;
+    }
+    let Some(thread) = thread::current_if_known() else { return };
+    let is_spawning = thread.passthrough.get() != thread.vfork.is_running();
+    if !is_spawning || !thread.serial.is_on() || !recording::has_rival(thread) {
+        return;
+    }
+    // If the process ends meanwhile, no run follows. The effect is as if it had ended before the spawn.
+    set_parent_death_signal(SIGKILL);
+    recording::switch(thread, Decision::Delay(DELAY_US_MIN << (draw(thread) % 5)), Entry::Wait(position(thread)));
+    set_parent_death_signal(0);
+}

@@ -1,0 +1,273 @@
+//! Logs the turns of a recording for `relive hunt --why`, and makes the threads follow a script of such turns.
+//!
+//! A thread's priority is the place of its next turn in the script. A logged schedule thus repeats exactly, and an edited one
+//! is followed as closely as the program allows. Everything here runs natively.
+
+use super::queue;
+use super::{code, policy};
+use crate::state::control;
+use crate::state::thread::Thread;
+use core::cell::Cell;
+use core::ptr::null_mut;
+use core::sync::atomic::Ordering::Relaxed;
+use core::sync::atomic::{AtomicPtr, AtomicU32, AtomicU64};
+use relive_dbi::{Context, Gpr};
+use relive_strategy::{priority, random};
+use relive_sys::linux::{clock, syscall};
+use relive_trace::control::scheduler::{Member, member, strategy};
+use relive_trace::script::{Preemption, ScriptFile, Turn};
+
+/// How much longer than twice its logged wait the other threads wait for a thread whose turn it is.
+const PATIENCE_NS: u64 = 50_000_000;
+const SITES: usize = 1 << 20;
+
+/// How often each site has been reached. Sites that collide share a count, which does not disturb an unedited script.
+type Hits = [AtomicU32; SITES];
+
+static FILE: AtomicPtr<ScriptFile> = AtomicPtr::new(null_mut());
+static HITS: AtomicPtr<Hits> = AtomicPtr::new(null_mut());
+static PROCESS_KEY: AtomicU64 = AtomicU64::new(0);
+
+/// A thread's position in the script and in the log.
+#[derive(Debug)]
+pub(super) struct State {
+    pub(super) key: Cell<u64>,
+    /// It has made a synchronisation call since its last stop.
+    pub(super) has_synchronised: Cell<bool>,
+    /// Its stack pointer at its first stop.
+    stack_base: Cell<u64>,
+    /// Its last site, the hits of that, and its ticks then.
+    site: Cell<(u64, u64, u64)>,
+    /// The index of its current or next turn in the script.
+    next: Cell<Option<usize>>,
+    /// The index of its next turn with a preemption. After an edit the thread may get there without the waits before it.
+    next_preempted: Cell<Option<usize>>,
+    /// It has reached that preemption.
+    is_due: Cell<bool>,
+    /// The index of its last turn in the log.
+    logged: Cell<usize>,
+    /// Where it is being preempted.
+    preemption: Cell<Option<Preemption>>,
+    blocked_since_ns: Cell<u64>,
+    waited_ns: Cell<u64>,
+}
+
+impl State {
+    pub(super) const NEW: Self = Self {
+        key: Cell::new(0),
+        has_synchronised: Cell::new(false),
+        stack_base: Cell::new(0),
+        site: Cell::new((0, 0, 0)),
+        next: Cell::new(None),
+        next_preempted: Cell::new(None),
+        is_due: Cell::new(false),
+        logged: Cell::new(usize::MAX),
+        preemption: Cell::new(None),
+        blocked_since_ns: Cell::new(0),
+        waited_ns: Cell::new(0),
+    };
+
+    fn turn(&self) -> Option<Turn> {
+        scripted(self.next.get()?)
+    }
+
+    /// Finds the thread's first turn from index `start` on.
+    fn seek(&self, file: &ScriptFile, start: usize) {
+        let length = file.script.len().min(file.script_length.load(Relaxed) as usize);
+        let mut own = (start..length).filter(|&index| file.script[index][0].load(Relaxed) == self.key.get()).peekable();
+        self.next.set(own.peek().copied());
+        if self.is_due.take() || start == 0 {
+            self.next_preempted.set(own.find(|&index| scripted(index).is_some_and(|turn| turn.preemption.is_some())));
+        }
+    }
+
+    /// The tick and the address of the thread's next preemption, if that comes before its next site.
+    fn goal(&self) -> Option<(u64, u64)> {
+        let wanted = scripted(self.next_preempted.get()?)?.preemption?;
+        let (site, hit, ticks) = self.site.get();
+        ((wanted.site, wanted.hit) == (site, hit)).then_some((ticks + wanted.ticks, wanted.ip))
+    }
+
+    /// The number of the tick from which the thread must step.
+    pub(super) fn step_from(&self) -> u64 {
+        self.goal().map_or(u64::MAX, |(tick, _)| tick)
+    }
+}
+
+#[inline]
+fn file() -> Option<&'static ScriptFile> {
+    // SAFETY: the pointer is null, or a mapping of that size which is never removed.
+    unsafe { FILE.load(Relaxed).as_ref() }
+}
+
+fn scripted(index: usize) -> Option<Turn> {
+    Some(Turn::decode(file()?.script[index].each_ref().map(|word| word.load(Relaxed))))
+}
+
+pub(super) fn is_followed() -> bool {
+    file().is_some() && policy::has_strategy(strategy::SCRIPT)
+}
+
+pub(super) fn mix(hash: u64, word: u64) -> u64 {
+    random::output(hash.wrapping_add(random::STEP) ^ word)
+}
+
+pub(super) fn process_key() -> u64 {
+    PROCESS_KEY.load(Relaxed)
+}
+
+/// Adds to what tells this process from the others: a byte of its arguments, or its number among the children of a fork.
+pub(super) fn extend_process_key(word: u64) {
+    PROCESS_KEY.store(mix(PROCESS_KEY.load(Relaxed), word), Relaxed);
+}
+
+/// Maps the file. If that fails, the process logs no turns, and the launcher finds that its schedule does not repeat.
+fn open() -> Option<()> {
+    let path = policy::chaos().script_path.each_ref().map(|byte| byte.load(Relaxed));
+    if path[0] == 0 {
+        return None;
+    }
+    let fd = u32::try_from(syscall::open(&path, syscall::O_RDWR)).ok()?;
+    let file = syscall::mmap(size_of::<ScriptFile>(), syscall::MAP_SHARED, fd as i32, 0);
+    syscall::close(fd);
+    let hits = syscall::mmap(size_of::<Hits>(), syscall::MAP_PRIVATE_ANONYMOUS, -1, 0);
+    HITS.store(usize::try_from(hits).ok()? as *mut Hits, Relaxed);
+    FILE.store(usize::try_from(file).ok()? as *mut ScriptFile, Relaxed);
+    Some(())
+}
+
+/// Called when `thread` has been added to the run queue. The first thread of a process has no `creator`.
+pub(super) fn added(thread: &Thread, creator: Option<&Thread>) {
+    let state = &thread.serial.recording.script;
+    state.key.set(match creator {
+        Some(creator) => mix(creator.serial.recording.script.key.get(), !u64::from(thread.child_number.get())),
+        None => PROCESS_KEY.load(Relaxed),
+    });
+    if creator.is_none() && file().is_none() {
+        open();
+    }
+    if let Some(file) = file().filter(|_| is_followed()) {
+        state.seek(file, 0);
+        let own = queue::member(thread.serial.recording.member.get());
+        own.priority
+            .store(state.next.get().map_or(priority::lowered(own.arrival.load(Relaxed)), priority::scripted), Relaxed);
+    }
+}
+
+/// Called once for each execution of an instruction before which the thread stops. Returns whether the script preempts it.
+pub(super) fn at_stop(thread: &Thread, context: &Context) -> bool {
+    // SAFETY: as for `FILE`.
+    let Some(hits) = (unsafe { HITS.load(Relaxed).as_ref() }) else { return false };
+    let state = &thread.serial.recording.script;
+    let now = thread.serial.progress().ticks();
+    // A single step passes over points, so the cause of the stop does not show every atomic instruction.
+    if state.has_synchronised.take() || code::is_atomic(context.ip) {
+        // The thread has taken a shorter path than the one on which it was preempted.
+        if state.goal().is_some() {
+            state.is_due.set(true);
+        }
+        let pointer = context.general[usize::from(Gpr::RSP.number())];
+        if state.stack_base.get() == 0 {
+            state.stack_base.set(pointer);
+        }
+        let site = mix(mix(state.key.get(), context.ip), state.stack_base.get().wrapping_sub(pointer));
+        let hit = hits[site as usize % SITES].fetch_add(1, Relaxed);
+        state.site.set((site, hit.into(), now));
+    }
+    if state.goal().is_some_and(|goal| (now, context.ip) >= goal) {
+        state.is_due.set(true);
+    }
+    state.is_due.get()
+}
+
+/// Called before the thread is preempted at `ip`. Under a script the end of a slice counts as a yield, since no edit removes it.
+pub(super) fn preempts(thread: &Thread, ip: u64) {
+    let state = &thread.serial.recording.script;
+    if !is_followed() || state.is_due.get() {
+        let (site, hit, since) = state.site.get();
+        state.preemption.set(Some(Preemption { site, hit, ticks: thread.serial.progress().ticks() - since, ip }));
+    }
+}
+
+fn log(file: &ScriptFile, thread: &Thread, ticket: u64, run_ticks: u64) {
+    let state = &thread.serial.recording.script;
+    let Some(words) = file.log.get(state.logged.get()) else { return };
+    let turn = Turn {
+        thread_key: state.key.get(),
+        process_key: PROCESS_KEY.load(Relaxed),
+        preemption: state.preemption.get(),
+        waited_ns: state.waited_ns.get(),
+        process: control::process(),
+        is_shared: queue::is_shared(),
+        end: [thread.serial.anchors.get(), thread.serial.ticks()],
+        ticket,
+        run_ticks,
+    };
+    for (word, value) in words.iter().zip(turn.encode()) {
+        word.store(value, Relaxed);
+    }
+}
+
+/// Called when the thread has become the holder. The turn is logged now, because a crash may end it.
+pub(super) fn turn_begins(thread: &Thread, has_woken_itself: bool) {
+    let Some(file) = file() else { return };
+    let state = &thread.serial.recording.script;
+    let is_last = file.log_length.load(Relaxed) as usize == state.logged.get().wrapping_add(1);
+    let was_preempted = state.preemption.take().is_some();
+    if !(was_preempted && is_last) {
+        state.logged.set(file.log_length.fetch_add(1, Relaxed) as usize);
+        let has_waited = has_woken_itself && !was_preempted;
+        state.waited_ns.set(if has_waited { clock::monotonic_ns() - state.blocked_since_ns.get() } else { 0 });
+    }
+    log(file, thread, queue::domain().ticket.load(Relaxed), 0);
+}
+
+/// Called under the queue's lock when the thread has its new state, before the next holder is chosen.
+pub(super) fn turn_ends(thread: &Thread) {
+    let Some(file) = file() else { return };
+    let recording = &thread.serial.recording;
+    let state = &recording.script;
+    let run_ticks = thread.serial.progress().ticks().saturating_sub(thread.serial.run_start.get());
+    log(file, thread, queue::domain().ticket.load(Relaxed).saturating_sub(1), run_ticks);
+    let own = queue::member(recording.member.get());
+    let can_run = own.state.load(Relaxed) == member::RUNNABLE;
+    if !can_run {
+        state.blocked_since_ns.set(clock::monotonic_ns());
+    }
+    if !is_followed() {
+        return;
+    }
+    let is_complete = state.is_due.get() || state.turn().is_some_and(|turn| turn.preemption.is_none());
+    let ended = if state.is_due.get() { &state.next_preempted } else { &state.next };
+    if is_complete && let Some(index) = ended.get() {
+        state.seek(file, index + 1);
+    }
+    let arrival = own.arrival.load(Relaxed);
+    let priority = match state.next.get() {
+        // A thread that spins on the way to its preemption must let the others run.
+        Some(index) if is_complete || !can_run => priority::scripted(index),
+        _ if can_run => priority::held_back(arrival),
+        _ => priority::lowered(arrival),
+    };
+    own.priority.store(priority, Relaxed);
+    let until = match state.turn() {
+        Some(Turn { waited_ns: waited @ 1.., .. }) => state.blocked_since_ns.get() + 2 * waited + PATIENCE_NS,
+        _ => 0,
+    };
+    file.awaited_until_ns[recording.member.get() as usize].store(until, Relaxed);
+}
+
+/// Whether member `chosen` must wait, because one of `members` comes earlier in the script and should wake up soon.
+pub(super) fn must_wait(chosen: u32, mut members: impl Iterator<Item = (u32, &'static Member)>) -> bool {
+    let Some(file) = file().filter(|_| is_followed()) else { return false };
+    let priority = queue::member(chosen).priority.load(Relaxed);
+    members.any(|(index, other)| {
+        other.priority.load(Relaxed) > priority
+            && match other.state.load(Relaxed) {
+                member::IN_KERNEL | member::WAITING_TIMED => {
+                    file.awaited_until_ns[index as usize].load(Relaxed) > clock::monotonic_ns()
+                }
+                state => state == member::RUNNABLE,
+            }
+    })
+}

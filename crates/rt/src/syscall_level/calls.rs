@@ -1,0 +1,180 @@
+//! Receives each system call of the program, and decides who handles it.
+
+use super::memory::{Outcome, load, store};
+use super::task::Task;
+use super::{R11, RAX, RCX, RDI, RDX, RSI, RSP, actions, cloning, delivery, exiting, frame, futex, is_replay, seccomp};
+use crate::environment::dispatch;
+use crate::environment::ordering::io;
+use crate::gate::kernel_clock;
+use crate::gate::replay::syscalls as replayed;
+use crate::gate::schedule::{self, direct};
+use crate::state::{control, log, shared_mappings, thread};
+use crate::tools::dbi;
+use relive_calls::SignalMask;
+use relive_dbi::{Context, RESTART, SyscallAction};
+use relive_sys::linux::constants::ARCH_SET_GS;
+use relive_sys::linux::constants::neg_errno::{EINTR, EINVAL, EPERM};
+use relive_sys::linux::syscall::number::{
+    ARCH_PRCTL, BRK, CLONE, CLONE3, EXECVE, EXECVEAT, EXIT, EXIT_GROUP, FORK, FUTEX, GET_ROBUST_LIST, GETPID, GETTID,
+    MMAP, MPROTECT, MREMAP, MUNMAP, PKEY_MPROTECT, PRCTL, RT_SIGACTION, RT_SIGPROCMASK, RT_SIGRETURN, SET_ROBUST_LIST,
+    SET_TID_ADDRESS, SHMAT, SIGALTSTACK, TGKILL, TKILL, VFORK,
+};
+use relive_sys::linux::syscall_dispatch::plain_call;
+
+const SYSCALL_BYTES: u64 = 2;
+const RSEQ: usize = 334;
+const ARCH_SET_FS: usize = 0x1002;
+const ARCH_GET_FS: usize = 0x1003;
+const ARCH_GET_GS: usize = 0x1004;
+const PR_GET_TID_ADDRESS: usize = 40;
+const ROBUST_HEAD_BYTES: usize = 24;
+
+/// Leaves the registers as the `syscall` instruction does.
+pub(super) fn complete(context: &mut Context, result: isize) {
+    context.ip += SYSCALL_BYTES;
+    context.general[RAX] = result as u64;
+    context.general[RCX] = context.ip;
+    context.general[R11] = context.flags;
+}
+
+pub(super) fn handle(task: &Task, context: &mut Context) {
+    let number = context.general[RAX] as u32 as usize;
+    let arguments = [RDI, RSI, RDX, 10, 8, 9].map(|register| context.general[register] as usize);
+    if let Some(action) = direct::enters_kernel(number, &arguments) {
+        return complete(context, outside_recording(number, &arguments, action));
+    }
+    task.state.waiting_mask.set(None);
+    if !seccomp::allows(task, context, number, &arguments) {
+        return;
+    }
+    let thread = thread::current();
+    schedule::at_syscall(thread, number, &arguments, None);
+    if number == RT_SIGRETURN {
+        if frame::leave(task, context).is_err() {
+            delivery::bad_frame(task, context);
+        }
+    } else {
+        let (Ok(result) | Err(result)) = emulate(task, context, number, &arguments);
+        schedule::at_syscall(thread, number, &arguments, Some(result));
+        if result != RESTART {
+            complete(context, result);
+        }
+    }
+    if is_replay() {
+        replayed::publish_if_done();
+    } else if task.block.signal().is_some() {
+        schedule::request_stop(thread);
+    }
+}
+
+/// The result of a system call of a function that gdb has called.
+fn outside_recording(number: usize, arguments: &[usize; 6], action: SyscallAction) -> isize {
+    match (action, number) {
+        (SyscallAction::Return(result), _) => result as isize,
+        // The kernel's break is the starter's, and its signal state the runtime's.
+        (_, BRK | RT_SIGACTION | RT_SIGPROCMASK | RT_SIGRETURN | SIGALTSTACK) => 0,
+        // SAFETY: the program's own call, which the debugger's filter has allowed.
+        _ => unsafe { plain_call(number, arguments) },
+    }
+}
+
+fn emulate(task: &Task, context: &mut Context, number: usize, arguments: &[usize; 6]) -> Outcome {
+    let [first, second, third, ..] = *arguments;
+    let state = &task.state;
+    let tid = state.tid.get() as isize;
+    match (number, first as u32 as usize) {
+        (RT_SIGACTION, _) => actions::sigaction(task, arguments),
+        (RT_SIGPROCMASK, _) => actions::sigprocmask(task, arguments),
+        (SIGALTSTACK, _) => actions::sigaltstack(task, arguments, context.general[RSP]),
+        (CLONE | CLONE3 | FORK | VFORK, _) => cloning::create(task, context, number, arguments),
+        (EXIT | EXIT_GROUP, _) => exiting::exit(task, context, number),
+        (EXECVE | EXECVEAT, _) if state.is_process.get() => {
+            refuse("execute a program from a clone that shares its memory")
+        }
+        (FUTEX, _) => futex::call(task, arguments),
+        (seccomp::CALL, _) => seccomp::install(task, first as u32, second as u32, third),
+        (PRCTL, seccomp::PR_SET) => seccomp::install(task, (second as u32).wrapping_sub(1), 0, third),
+        (PRCTL, seccomp::PR_GET) if state.filter.get().is_some() => Ok(2),
+        (PRCTL, PR_GET_TID_ADDRESS) => store(second, &state.exit_word.get()),
+        (GETTID, _) => Ok(tid),
+        (GETPID, _) if state.is_process.get() => Ok(tid),
+        // The kernel would write to the area at any time. Each libc does without it.
+        (RSEQ, _) => Err(relive_sys::linux::constants::neg_errno::ENOSYS),
+        (SET_TID_ADDRESS, _) => {
+            state.exit_word.set(first);
+            Ok(tid)
+        }
+        (SET_ROBUST_LIST, _) if second != ROBUST_HEAD_BYTES => Err(EINVAL),
+        (SET_ROBUST_LIST, _) => {
+            state.robust_list.set(first);
+            if !is_replay() {
+                // SAFETY: the kernel only notes the address. It needs it if `SIGKILL` ends the process.
+                unsafe { plain_call(number, arguments) };
+            }
+            Ok(0)
+        }
+        (GET_ROBUST_LIST, 0) => store(second, &state.robust_list.get()).and_then(|_| store(third, &ROBUST_HEAD_BYTES)),
+        (ARCH_PRCTL, ARCH_SET_FS) => set_thread_pointer(task, second),
+        (ARCH_PRCTL, ARCH_GET_FS) => store(second, &task.block.program_fs.get()),
+        (ARCH_PRCTL, ARCH_GET_GS) => store(second, &0u64),
+        (ARCH_PRCTL, ARCH_SET_GS) => refuse("use the gs register"),
+        _ => Ok(pass_on(task, number, arguments)),
+    }
+}
+
+pub(super) fn set_thread_pointer(task: &Task, base: usize) -> Outcome {
+    if base >> 47 != 0 {
+        return Err(EPERM);
+    }
+    task.block.program_fs.set(base as u64);
+    Ok(0)
+}
+
+fn refuse(what: &str) -> Outcome {
+    if !is_replay() {
+        log::line(format_args!(
+            "process {}: it can't {what} at the syscall level; the call fails with EPERM",
+            control::pid()
+        ));
+    }
+    Err(EPERM)
+}
+
+/// Records or replays a call as the other levels do.
+pub(super) fn pass_on(task: &Task, number: usize, arguments: &[usize; 6]) -> isize {
+    let row = relive_calls::row(number);
+    // SAFETY: the program is responsible for its own arguments.
+    let call = || unsafe { dispatch::call(number, *arguments) };
+    let result = if row.order.is_none() || number == FUTEX {
+        call()
+    } else if shared_mappings::has_shared_memory() {
+        io::around_instruction(number, arguments, 0, || Some(call())).unwrap_or_default()
+    } else {
+        // The schedule orders the threads. The clocks keep a cut of the trace consistent between processes.
+        kernel_clock::may_wake();
+        let result = call();
+        kernel_clock::may_have_waited();
+        result
+    };
+    match number {
+        MMAP | MUNMAP | MPROTECT | PKEY_MPROTECT | MREMAP | SHMAT => {
+            dbi::emulator().remapped(number, arguments, result);
+        }
+        TKILL | TGKILL => {
+            let target = usize::from(number == TGKILL);
+            let is_to_itself = arguments[target] as u32 == task.state.tid.get();
+            task.state.raised.set(if is_to_itself { arguments[target + 1] as u32 } else { 0 });
+        }
+        _ if result == EINTR => task.state.waiting_mask.set(row.mask.and_then(|place| mask_at(place, arguments).ok())),
+        _ => {}
+    }
+    if row.order.is_some() && !is_replay() {
+        schedule::request_point(thread::current());
+    }
+    result
+}
+
+fn mask_at(place: SignalMask, arguments: &[usize; 6]) -> Outcome<u64> {
+    let address = arguments[place.argument()];
+    load(if let SignalMask::Indirect(_) = place { load(address)? } else { address })
+}

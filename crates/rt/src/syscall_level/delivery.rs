@@ -1,0 +1,151 @@
+//! Delivers signals to the program.
+//!
+//! A fault recurs in a replay. Any other signal is delivered at a stop, whose position is in the schedule. A record holds
+//! the `siginfo_t`, and the registers: those that the program no longer needs depend on how its code was translated.
+
+use super::actions::{self, Actions};
+use super::task::Task;
+use super::{RAX, exiting, frame, is_replay};
+use crate::gate::kernel_clock;
+use crate::gate::replay::syscalls as replayed;
+use crate::gate::schedule::direct;
+use crate::state::control::{self, Mode};
+use crate::state::{log, thread};
+use crate::stream::writer;
+use relive_dbi::{Context, Fault};
+use relive_sys::linux::constants::neg_errno::ENOSYS;
+use relive_sys::linux::constants::{SIG_DFL, SIG_IGN, SIGBUS, SIGSEGV, SIGSYS};
+use relive_sys::linux::signal::{Info, bit};
+use relive_sys::linux::syscall_dispatch::SYS_USER_DISPATCH;
+use relive_trace::record::DELIVERY;
+
+const SA_NODEFER: usize = 0x4000_0000;
+const SA_RESETHAND: usize = 0x8000_0000;
+const SI_KERNEL: i32 = 0x80;
+
+/// The data of a [`DELIVERY`] record.
+#[repr(C)]
+struct Delivery {
+    signal: Fault,
+    context: Context,
+}
+
+/// Stores the signal and the registers, or replaces both by the recorded ones.
+fn as_recorded(signal: Fault, context: &mut Context) -> Fault {
+    let mut data = Delivery { signal, context: *context };
+    let address = (&raw mut data).expose_provenance();
+    // SAFETY: the data is a local that consists of integers.
+    unsafe {
+        if is_replay() {
+            let mut filler = replayed::take(DELIVERY.into()).filler().as_new();
+            filler.fill(address, size_of::<Delivery>());
+            filler.finish(DELIVERY.into());
+            replayed::publish_if_done();
+        } else {
+            let number = signal.info.number as isize;
+            writer::append_syscall(thread::current(), DELIVERY.into(), number, &|visit| {
+                visit(address, size_of::<Delivery>());
+            });
+        }
+    }
+    let is_same =
+        data.context.ip == context.ip && (is_fault(&data.signal.info) || data.context.general == context.general);
+    if !is_same || !(1..=64).contains(&data.signal.info.number) {
+        replayed::diverge(DELIVERY.into());
+    }
+    *context = data.context;
+    data.signal
+}
+
+pub(super) fn is_fault(info: &Info) -> bool {
+    info.code > 0 && (1..=64).contains(&info.number) && bit(info.number as u32) & relive_dbi::FAULT_SIGNALS != 0
+}
+
+/// Delivers the signal that has arrived, or in a replay the one that the schedule names.
+pub(crate) fn at_stop(context: &mut Context) {
+    let task = Task::current();
+    let info = task.block.take_signal().unwrap_or(Info::new(0, 0));
+    at_position(task, context, Fault { info, details: [0; 4] });
+}
+
+fn at_position(task: &Task, context: &mut Context, signal: Fault) {
+    if !is_replay() {
+        direct::log_signal(thread::current(), context.ip, signal.info.number);
+    }
+    // The sender may be another process, or the signal may report the exit of one.
+    kernel_clock::may_have_waited();
+    let signal = as_recorded(signal, context);
+    act(task, context, &signal);
+}
+
+pub(super) fn at_fault(task: &Task, context: &mut Context, fault: &Fault) {
+    let number = fault.info.number as u32;
+    if number == SIGSYS && fault.info.code == SYS_USER_DISPATCH {
+        return at_hidden_call(context, &fault.info);
+    }
+    if control::process_mode() == Mode::Off {
+        return exiting::die(task, context, &fault.info);
+    }
+    if number == SIGBUS && !is_replay() {
+        // A replay has anonymous memory in the place of a file, so an access past its end would not fault again.
+        return at_position(task, context, *fault);
+    }
+    let signal = if can_handle(task, number) { as_recorded(*fault, context) } else { *fault };
+    act(task, context, &signal);
+}
+
+/// Handles a system call that the translator has not seen.
+fn at_hidden_call(context: &mut Context, info: &Info) {
+    if !info.is_int80() {
+        // The thread has run natively, and the recording has ended there. It makes the call again under translation.
+        context.ip -= 2;
+        return;
+    }
+    if !is_replay() {
+        log::line(format_args!(
+            "process {}: its 32-bit system call can't be recorded and fails with ENOSYS",
+            control::pid()
+        ));
+    }
+    context.general[RAX] = ENOSYS as u64;
+}
+
+/// A fault that is blocked or ignored ends the process.
+fn can_handle(task: &Task, fault: u32) -> bool {
+    Actions::of(task).get(fault)[0] > SIG_IGN && task.state.mask.get() & bit(fault) == 0
+}
+
+/// Raises a fault that follows from the program's state alone, and so needs no record.
+pub(super) fn force(task: &Task, context: &mut Context, info: &Info) {
+    act(task, context, &Fault { info: *info, details: [0; 4] });
+}
+
+pub(super) fn bad_frame(task: &Task, context: &mut Context) {
+    force(task, context, &Info::new(SIGSEGV as i32, SI_KERNEL));
+}
+
+/// Takes the signal's action.
+fn act(task: &Task, context: &mut Context, signal: &Fault) {
+    let number = signal.info.number as u32;
+    let action @ [handler, flags, restorer, blocked] = Actions::of(task).get(number);
+    // The first process of a PID namespace ignores the signals for which it has no handler.
+    let is_fatal =
+        handler == SIG_DFL && actions::is_fatal_by_default(number) && crate::environment::dispatch::program_pid() != 1;
+    if is_fatal || is_fault(&signal.info) && !can_handle(task, number) {
+        return exiting::die(task, context, &signal.info);
+    }
+    let mask = task.state.waiting_mask.take().unwrap_or(task.state.mask.get());
+    if handler <= SIG_IGN {
+        return actions::apply_mask(task);
+    }
+    if flags & SA_RESETHAND != 0 {
+        Actions::of(task).set(number, [SIG_DFL, flags, restorer, blocked]);
+    }
+    match frame::enter(task, context, signal, action) {
+        Ok(()) => {
+            actions::set_mask(task, mask | blocked as u64 | if flags & SA_NODEFER == 0 { bit(number) } else { 0 });
+        }
+        Err(_) if number == SIGSEGV => exiting::die(task, context, &signal.info),
+        Err(_) => bad_frame(task, context),
+    }
+}
