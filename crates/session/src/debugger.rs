@@ -2,5 +2,6 @@
 
 pub mod at_race;
 pub mod gdb;
+pub(crate) mod position;
 pub mod run;
 pub mod server;

@@ -116,6 +116,10 @@ impl RaceBreakpoints {
         &self.stops
     }
 
+    pub(crate) fn is_after_call(&self, which: usize) -> bool {
+        self.after_call[which]
+    }
+
     /// Writes the gdb script, which ends with the command `start`, and returns its path.
     ///
     /// # Errors

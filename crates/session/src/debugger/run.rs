@@ -35,6 +35,8 @@ use tempfile::TempDir;
 pub enum Note {
     /// The replay has diverged.
     Diverged(Box<Report>),
+    /// gdb stops at a race of a parallel recording. This line belongs on standard output, where it also is with ptrace.
+    AtRace(String),
     /// A non-fatal divergence; the replay continues.
     NonFatal(Box<Report>),
     /// Every recorded event has run. In the recording the process was killed at this point.

@@ -1,13 +1,20 @@
 //! A gdb remote server for a replay. It runs the replay under the serial scheduler, forwards and backwards, and shows
 //! gdb only the program. `docs/internals/debugger.md` describes the design.
 
+mod arguments;
+pub(crate) mod attempts;
 mod checkpoints;
 mod connection;
+mod entries;
 mod files;
 mod image;
+pub(crate) mod inspector;
+mod loops;
 mod memory;
 mod monitor;
+mod packets;
 mod pass;
+mod peer;
 mod registers;
 mod scratch;
 mod target;
@@ -24,13 +31,15 @@ use crate::store::process_tree;
 use connection::Ending;
 pub use connection::Listener;
 use object::Object;
+pub use peer::Users;
 use relive_findings::locate::FileUnwinder;
+use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::{fs, io};
 use target::Debuggee;
 use tempfile::TempDir;
-use timeline::Timeline;
+use timeline::{INTERVAL, Settings, Timeline};
 
 /// The name of the file that gdb loads in place of the runtime. `hide_runtime.py` knows it too.
 const STAND_IN: &str = "relive-runtime";
@@ -66,6 +75,9 @@ pub enum ServerError {
     /// The pass for `--at-race` has ended, or was interrupted, before an access of the race.
     #[error("stop at the race: the replay did not reach both of its accesses")]
     RaceMissed,
+    /// The user has interrupted a search.
+    #[error("search the replay: interrupted")]
+    Interrupted,
     /// The process has died while it made a checkpoint.
     #[error("take a checkpoint: the replayed process has ended; try --checkpoint-memory 0")]
     Checkpoint,
@@ -75,6 +87,9 @@ pub enum ServerError {
     /// The client has sent something that is not gdb's remote protocol.
     #[error("talk to gdb: {0}")]
     Protocol(String),
+    /// lldb could not be started.
+    #[error("start lldb: {0}; install it, or use --gdb")]
+    Lldb(io::Error),
     /// Any other system call has failed.
     #[error("serve gdb: {0}")]
     Io(#[from] io::Error),
@@ -94,14 +109,24 @@ impl Replayer {
     /// of a process. An earlier program with debug information is probably more than a wrapper.
     pub fn prefers_server(&self) -> bool {
         let recording = &self.recording;
-        let mut earlier = process_tree::images_from(recording, self.selection.only().unwrap_or(0));
+        let mut earlier = process_tree::images_from(recording, self.selection.chosen().unwrap_or(0));
         let is_alone = self.selection.only().is_some() || earlier.len() == recording.processes().count();
         earlier.pop();
         let is_wrapped = || {
             let members = process_tree::members(recording, &self.folder).into_iter();
             !members.filter(|it| earlier.contains(&it.index)).filter_map(|it| it.program).any(|it| has_debug_info(&it))
         };
-        recording.manifest.environment_recorded && (recording.is_serial() || is_alone && is_wrapped())
+        // In such a trace, a process without a schedule has one thread.
+        let is_of_hunt = recording.manifest.chaos.is_some() && !recording.has_dropped_schedules();
+        recording.manifest.environment_recorded
+            && (recording.is_serial() || is_of_hunt || is_alone && (self.selection.stays_before_exec || is_wrapped()))
+    }
+
+    /// Makes the server debug the chosen program, and not the last one that its process executes.
+    #[must_use]
+    pub fn before_exec(mut self) -> Self {
+        self.selection.stays_before_exec = true;
+        self
     }
 
     /// Serves one client of `listener`. `ready` is called with the program's file once the process waits at its start.
@@ -111,6 +136,7 @@ impl Replayer {
     pub fn serve(
         &self,
         listener: &Listener,
+        users: Users,
         ready: impl FnOnce(&Path),
         mut notify: impl FnMut(Note),
     ) -> Result<(), ServerError> {
@@ -118,7 +144,7 @@ impl Replayer {
         let stand_in = folder.path().join(STAND_IN);
         let mut debuggee = self.debuggee(&blocked, &stand_in, &mut notify)?;
         ready(&debuggee.executable().unwrap_or_default());
-        serve_one(listener, &mut debuggee, &Ending { blocked: &blocked, gdb: None })
+        serve_one(listener, users, &mut debuggee, &Ending { blocked: &blocked, gdb: None })
     }
 
     /// Starts gdb as a client of the server. Returns gdb's exit status.
@@ -145,26 +171,31 @@ impl Replayer {
             .arg(filter)
             .args(debuggee.executable());
         command.arg("-ex").arg(format!("target extended-remote {}", listener.address()));
-        // With `--process` the user types `continue`, as after attaching.
-        let is_first = self.selection.only().is_none_or(|process| process == 0);
+        // With `--process` the user may type `continue`, as after attaching, or `run`.
+        let is_first = self.selection.chosen().is_none();
         if is_first {
             debuggee.await_run();
         }
         command.args(debugger.race.iter().flat_map(|_| ["-ex", if is_first { "run" } else { "continue" }]));
         add_commands(&mut command, None, debugger);
         let gdb = SupervisedChild::new(blocked.with_original_state(|| command.spawn()).map_err(ReplayError::Gdb)?)?;
-        let ending = Ending { blocked: &blocked, gdb: Some(gdb.descriptor()) };
-        let served = serve_one(&listener, &mut debuggee, &ending);
-        drop(debuggee);
-        if served.is_err() || ending.is_signalled() {
-            gdb.kill();
-            return served.map(|()| Outcome::Killed(blocked.termination_signal().unwrap_or_default()));
-        }
-        loop {
-            if let Woken::Ended(outcome) = gdb.wait(&blocked, None, None)? {
-                return Ok(outcome);
-            }
-        }
+        serve_child(&listener, debuggee, &blocked, &gdb)
+    }
+
+    /// Starts lldb with `options` as a client of the server. Returns lldb's exit status.
+    ///
+    /// # Errors
+    /// As for [`Replayer::serve`], and if lldb could not be started.
+    pub fn serve_lldb(&self, options: &[OsString], mut notify: impl FnMut(Note)) -> Result<Outcome, ServerError> {
+        let blocked = BlockedSignals::new()?;
+        let folder = TempDir::with_prefix("relive-gdb-")?;
+        let stand_in = folder.path().join(STAND_IN);
+        let listener = Listener::bind(Path::new("0"))?;
+        let debuggee = self.debuggee(&blocked, &stand_in, &mut notify)?;
+        let mut command = Command::new("lldb");
+        command.args(debuggee.executable()).arg("-o").arg(format!("gdb-remote {}", listener.address())).args(options);
+        let lldb = SupervisedChild::new(blocked.with_original_state(|| command.spawn()).map_err(ServerError::Lldb)?)?;
+        serve_child(&listener, debuggee, &blocked, &lldb)
     }
 
     /// Replays up to the start of the selected process. If that process executes other programs, the last one is
@@ -181,10 +212,12 @@ impl Replayer {
         let library = &self.runtime.library;
         fs::write(stand_in, image::stand_in(&fs::read(library)?)?)?;
         let unwinder = FileUnwinder::open(library).ok_or_else(|| io::Error::other("the runtime is no ELF file"))?;
-        let selected = self.selection.only().unwrap_or(0);
-        let image = process_tree::images_from(&self.recording, selected).pop().unwrap_or(selected);
+        let selected = self.selection.chosen().unwrap_or(0);
+        let last = process_tree::images_from(&self.recording, selected).pop().unwrap_or(selected);
+        let image = if self.selection.stays_before_exec { selected } else { last };
         let budget = self.checkpoint_bytes.unwrap_or(CHECKPOINT_BYTES);
-        Debuggee::new(Timeline::new(self, blocked, image, budget, notify)?, unwinder, stand_in)
+        let settings = Settings { budget, interval: INTERVAL, shows_output: true };
+        Debuggee::new(Timeline::new(self, blocked, image, settings, notify)?, unwinder, stand_in)
     }
 }
 
@@ -193,6 +226,32 @@ fn has_debug_info(program: &Path) -> bool {
     object::File::parse(&*bytes).is_ok_and(|file| file.has_debug_symbols())
 }
 
-fn serve_one(listener: &Listener, debuggee: &mut Debuggee<'_>, ending: &Ending<'_>) -> Result<(), ServerError> {
-    listener.accept(ending)?.map_or(Ok(()), |socket| connection::serve(&socket, debuggee, ending))
+fn serve_one(
+    listener: &Listener,
+    users: Users,
+    debuggee: &mut Debuggee<'_>,
+    ending: &Ending<'_>,
+) -> Result<(), ServerError> {
+    listener.accept(users, ending)?.map_or(Ok(()), |socket| connection::serve(&socket, debuggee, ending))
+}
+
+/// Serves a debugger that relive has started, and returns its exit status.
+fn serve_child(
+    listener: &Listener,
+    mut debuggee: Debuggee<'_>,
+    blocked: &BlockedSignals,
+    gdb: &SupervisedChild,
+) -> Result<Outcome, ServerError> {
+    let ending = Ending { blocked, gdb: Some(gdb.descriptor()) };
+    let served = serve_one(listener, Users::Owner, &mut debuggee, &ending);
+    drop(debuggee);
+    if served.is_err() || ending.is_signalled() {
+        gdb.kill();
+        return served.map(|()| Outcome::Killed(blocked.termination_signal().unwrap_or_default()));
+    }
+    loop {
+        if let Woken::Ended(outcome) = gdb.wait(blocked, None, None)? {
+            return Ok(outcome);
+        }
+    }
 }

@@ -1,27 +1,46 @@
 //! The checkpoints of a pass, and which of them to drop. They get sparser with their distance from the present.
 
+use crate::host::maps::{self, Mapping};
 use crate::launch::supervise::SupervisedChild;
-use crate::service::control_block::Snapshot;
+use crate::service::control_block::{POOL_NAME, Snapshot};
+use relive_sys::linux::syscall::RUNTIME_AREA;
 use relive_trace::control::debugger::{Moment, Stop};
+use relive_trace::control::search::Reached;
 use std::fs;
 
 const COUNT_MAX: usize = 40;
+/// A moment that is only visited again needs no checkpoint nearer than this many ticks.
+const NEAR_ENOUGH: u64 = 1 << 20;
 
-/// A frozen fork of the debugged process. Dropping it kills that process.
+/// A frozen fork of a process. Dropping it kills the fork.
+#[derive(Debug)]
+pub(super) struct Frozen {
+    pub(super) fork: SupervisedChild,
+    /// The id under which the process's parent knows it, and its id at the fork.
+    pub(super) first_pid: u32,
+    pub(super) pid: u32,
+    /// Whether its end is that of the replay.
+    pub(super) is_root: bool,
+}
+
+/// The state of the replay at one moment.
 #[derive(Debug)]
 pub(super) struct Checkpoint {
     pub(super) stop: Stop,
-    pub(super) process: SupervisedChild,
+    /// The debugged process is the first.
+    pub(super) processes: Vec<Frozen>,
     pub(super) shared: Snapshot,
     /// See [`Pass::events`](super::pass::Pass::events).
     pub(super) events: Vec<Option<u64>>,
+    /// How far each thread has come among its racing accesses.
+    pub(super) reached: Vec<Reached>,
     /// An upper bound of the memory that it takes.
     pub(super) bytes: u64,
 }
 
-impl Drop for Checkpoint {
+impl Drop for Frozen {
     fn drop(&mut self) {
-        self.process.kill();
+        self.fork.kill();
     }
 }
 
@@ -38,50 +57,78 @@ pub(super) fn resident_bytes(tid: u32) -> u64 {
     proc_bytes(tid, "status", "RssAnon:").unwrap_or(0)
 }
 
+/// Whether that process has shared memory that neither a fork nor a [`Snapshot`] would copy. A snapshot has the pool, which
+/// stands in for shared files.
+pub(super) fn has_uncopied_memory(tid: u32) -> bool {
+    let is_uncopied = |mapping: &Mapping| {
+        let is_of_program = !RUNTIME_AREA.contains(&(mapping.range.start as usize));
+        mapping.is_shared()
+            && mapping.is_writable()
+            && is_of_program
+            && !mapping.path.to_string_lossy().contains(POOL_NAME)
+    };
+    maps::of(tid).map_or(true, |mappings| mappings.iter().any(is_uncopied))
+}
+
 /// Checkpoints in the order of their moments.
 #[derive(Debug, Default)]
-pub(super) struct Checkpoints(Vec<Checkpoint>);
+pub(super) struct Checkpoints {
+    list: Vec<Checkpoint>,
+    /// The clock values to which the client will return. They count like the present.
+    revisited: Vec<u64>,
+}
 
 impl Checkpoints {
     /// The last one for which `is_early_enough` holds.
     pub(super) fn last(&self, is_early_enough: impl Fn(&Checkpoint) -> bool) -> Option<&Checkpoint> {
-        self.0.iter().rfind(|it| is_early_enough(it))
+        self.list.iter().rfind(|it| is_early_enough(it))
+    }
+
+    pub(super) fn retain(&mut self, is_valid: impl Fn(&Checkpoint) -> bool) {
+        self.list.retain(is_valid);
+    }
+
+    pub(super) fn keep_near(&mut self, clock: u64) {
+        self.revisited.push(clock);
     }
 
     pub(super) fn has(&self, at: Moment) -> bool {
-        self.0.iter().any(|it| it.stop.at == at)
+        self.list.iter().any(|it| it.stop.at == at)
     }
 
     pub(super) fn count(&self) -> usize {
-        self.0.len()
+        self.list.len()
     }
 
     /// The memory that they take. Pages that several of them share count once.
     pub(super) fn measure(&self) -> u64 {
-        let share = |it: &Checkpoint| proc_bytes(it.process.pid(), "smaps_rollup", "Pss_Anon:");
-        self.0.iter().map(|it| share(it).map_or(it.bytes, |share| share + it.shared.bytes())).sum()
+        let of_process = |it: &Frozen| proc_bytes(it.fork.pid(), "smaps_rollup", "Pss_Anon:");
+        let share = |it: &Checkpoint| it.processes.iter().map(of_process).sum::<Option<u64>>();
+        self.list.iter().map(|it| share(it).map_or(it.bytes, |share| share + it.shared.bytes())).sum()
     }
 
     /// Adds a checkpoint of the present, and drops others until all fit into `budget` bytes.
     pub(super) fn add(&mut self, new: Checkpoint, budget: u64) {
         let (now, reserve) = (new.stop.at, new.bytes);
-        self.0.insert(self.0.partition_point(|it| it.stop.at < now), new);
+        self.list.insert(self.list.partition_point(|it| it.stop.at < now), new);
         // Measuring reads all page tables. The process may still write to each page that it shares with the new one.
-        while self.0.len() > COUNT_MAX
-            || self.0.iter().map(|it| it.bytes).sum::<u64>() > budget && self.measure() + reserve > budget
+        while self.list.len() > COUNT_MAX
+            || self.list.iter().map(|it| it.bytes).sum::<u64>() > budget && self.measure() + reserve > budget
         {
-            let clocks: Vec<u64> = self.0.iter().map(|it| it.stop.at.clock).collect();
-            self.0.remove(least_useful(&clocks, now.clock));
+            let clocks: Vec<u64> = self.list.iter().map(|it| it.stop.at.clock).collect();
+            self.list.remove(least_useful(&clocks, now.clock, &self.revisited));
         }
     }
 }
 
 /// The index of the clock value that leaves the smallest gap in relation to its distance from `now`. The first one
 /// leaves the largest, because without it the replay must start again.
-fn least_useful(clocks: &[u64], now: u64) -> usize {
+fn least_useful(clocks: &[u64], now: u64, revisited: &[u64]) -> usize {
     let loss = |index: usize| {
         let gap = clocks.get(index + 1).unwrap_or(&clocks[index]) - clocks[index - 1];
-        (u128::from(gap) << 32) / (u128::from(clocks[index].abs_diff(now)) + 1)
+        let distances = revisited.iter().filter_map(|later| later.checked_sub(clocks[index]));
+        let distance = distances.map(|it| it.max(NEAR_ENOUGH)).fold(clocks[index].abs_diff(now), u64::min);
+        (u128::from(gap) << 32) / (u128::from(distance) + 1)
     };
     (1..clocks.len()).min_by_key(|&index| loss(index)).unwrap_or(0)
 }
@@ -96,7 +143,7 @@ mod tests {
         for now in 0..100_000 {
             clocks.push(now);
             if clocks.len() > COUNT_MAX {
-                clocks.remove(least_useful(&clocks, now));
+                clocks.remove(least_useful(&clocks, now, &[]));
             }
         }
         assert_eq!((clocks[0], clocks[COUNT_MAX - 1]), (0, 99_999));

@@ -20,8 +20,9 @@ define goto
 end
 document goto
 Go forwards or backwards to a place, past all breakpoints.
-Usage: goto start | end | EVENT | THREAD EVENT | NAME
+Usage: goto start | end | EVENT | THREAD EVENT | POSITION | NAME
 THREAD is a name such as 0.1, which "info threads" shows. NAME is that of a checkpoint.
+POSITION is one that "relive why" has printed, such as 812:401a2c.
 end
 
 set confirm off
@@ -52,4 +53,24 @@ end
 document catch-up
 Let the other threads run until they would have to wait for the running one.
 They return to their places when the replay goes on.
+end
+
+# The protocol has only single steps backwards. These hooks tell the server when it may pass over a loop.
+define hook-reverse-next
+  monitor step-by lines
+end
+define hook-reverse-step
+  monitor step-by lines
+end
+define hook-reverse-nexti
+  monitor step-by instructions
+end
+define hook-reverse-stepi
+  monitor step-by instructions
+end
+define hook-nexti
+  monitor step-by instructions
+end
+define hook-stepi
+  monitor step-by instructions
 end

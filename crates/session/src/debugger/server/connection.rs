@@ -1,8 +1,9 @@
 //! The socket to gdb, and the loop that passes its packets to the target.
 
 use super::ServerError;
+use super::packets::{self, packet};
+use super::peer::Users;
 use super::target::Debuggee;
-use super::thread_local::Query;
 use crate::launch::signals::BlockedSignals;
 use gdbstub::conn::Connection;
 use gdbstub::stub::state_machine::GdbStubStateMachine as State;
@@ -58,19 +59,23 @@ impl Listener {
     }
 
     /// Waits for a client. Returns `None` if the server must end first.
-    pub(super) fn accept(&self, ending: &Ending<'_>) -> io::Result<Option<File>> {
+    pub(super) fn accept(&self, users: Users, ending: &Ending<'_>) -> io::Result<Option<File>> {
         let descriptor = match self {
             Self::Unix(listener, _) => listener.as_fd(),
             Self::Tcp(listener) => listener.as_fd(),
         };
-        if !ending.wait_for(descriptor)? {
-            return Ok(None);
+        while ending.wait_for(descriptor)? {
+            let stream = match self {
+                Self::Unix(listener, _) => return Ok(Some(OwnedFd::from(listener.accept()?.0).into())),
+                Self::Tcp(listener) => listener.accept()?.0,
+            };
+            if users.admit(&stream) {
+                stream.set_nodelay(true)?;
+                return Ok(Some(OwnedFd::from(stream).into()));
+            }
+            log::debug!("refused a client that is not this user's");
         }
-        let socket: OwnedFd = match self {
-            Self::Unix(listener, _) => listener.accept()?.0.into(),
-            Self::Tcp(listener) => listener.accept().and_then(|(it, _)| it.set_nodelay(true).map(|()| it))?.into(),
-        };
-        Ok(Some(socket.into()))
+        Ok(None)
     }
 }
 
@@ -113,6 +118,7 @@ impl Ending<'_> {
 struct Sender<'a> {
     socket: &'a File,
     pending: Vec<u8>,
+    is_lldb: bool,
 }
 
 impl Connection for Sender<'_> {
@@ -124,7 +130,8 @@ impl Connection for Sender<'_> {
     }
 
     fn flush(&mut self) -> io::Result<()> {
-        self.socket.write_all(&std::mem::take(&mut self.pending))
+        let sent = packets::with_extensions(std::mem::take(&mut self.pending));
+        self.socket.write_all(&if self.is_lldb { packets::quiet_library_stop(sent) } else { sent })
     }
 }
 
@@ -141,24 +148,21 @@ fn next_byte(receiver: &mut BufReader<&File>, ending: &Ending<'_>) -> io::Result
     Ok(byte)
 }
 
-/// If `first` begins a query for a thread-local variable, takes the rest of it. gdb writes a packet in one piece.
-fn take_query(first: u8, receiver: &mut BufReader<&File>) -> Option<Query> {
+/// If `first` begins a packet that `gdbstub` does not know, takes the rest of it and returns the reply. A client writes a
+/// packet in one piece.
+fn answer_extension(first: u8, receiver: &mut BufReader<&File>, debuggee: &mut Debuggee<'_>) -> Option<Vec<u8>> {
     const CHECKSUM_BYTES: usize = 3;
     let rest = Some(receiver.buffer()).filter(|_| first == b'$')?;
-    let length = rest.iter().position(|&byte| byte == b'#')? + CHECKSUM_BYTES;
-    let query = Query::parse(&[&[first], rest.get(..length)?].concat())?;
-    receiver.consume(length);
-    Some(query)
+    let length = rest.iter().position(|&byte| byte == b'#').filter(|length| length + CHECKSUM_BYTES <= rest.len())?;
+    let reply = debuggee.answer_extension(str::from_utf8(&rest[..length]).ok()?)?;
+    receiver.consume(length + CHECKSUM_BYTES);
+    Some(reply)
 }
 
 /// Whether the client has sent Ctrl-C or has gone. It sends nothing else while the process runs.
 fn is_interrupted(receiver: &BufReader<&File>) -> bool {
     let mut source = [PollFd::new(receiver.get_ref(), PollFlags::IN)];
     !receiver.buffer().is_empty() || poll(&mut source, Some(&Timespec { tv_sec: 0, tv_nsec: 0 })) == Ok(1)
-}
-
-fn packet(body: &str) -> String {
-    format!("${body}#{:02x}", body.bytes().fold(0, u8::wrapping_add))
 }
 
 fn failure(error: GdbStubError<ServerError, io::Error>) -> ServerError {
@@ -170,7 +174,8 @@ fn failure(error: GdbStubError<ServerError, io::Error>) -> ServerError {
 pub(super) fn serve(socket: &File, debuggee: &mut Debuggee<'_>, ending: &Ending<'_>) -> Result<(), ServerError> {
     const CTRL_C: u8 = 3;
     let mut receiver = BufReader::new(socket);
-    let builder = GdbStub::builder(Sender { socket, pending: Vec::new() }).packet_buffer_size(PACKET_BYTES);
+    let builder =
+        GdbStub::builder(Sender { socket, pending: Vec::new(), is_lldb: false }).packet_buffer_size(PACKET_BYTES);
     let stub = builder.build().map_err(|error| ServerError::Protocol(error.to_string()))?;
     let mut state = stub.run_state_machine(debuggee).map_err(failure)?;
     loop {
@@ -179,10 +184,9 @@ pub(super) fn serve(socket: &File, debuggee: &mut Debuggee<'_>, ending: &Ending<
                 // An acknowledgement is not flushed by itself.
                 idle.borrow_conn().flush()?;
                 let Some(byte) = next_byte(&mut receiver, ending)? else { return Ok(()) };
-                if let Some(query) = take_query(byte, &mut receiver) {
-                    let reply =
-                        debuggee.thread_local(&query).map_or("E01".to_owned(), |address| format!("{address:x}"));
-                    idle.borrow_conn().pending.extend(format!("+{}", packet(&reply)).bytes());
+                if let Some(reply) = answer_extension(byte, &mut receiver, debuggee) {
+                    idle.borrow_conn().pending.push(b'+');
+                    idle.borrow_conn().pending.extend(packet(&reply));
                     Ok(idle.into())
                 } else {
                     idle.incoming_data(debuggee, byte)
@@ -198,8 +202,9 @@ pub(super) fn serve(socket: &File, debuggee: &mut Debuggee<'_>, ending: &Ending<
                 }
                 for message in debuggee.messages.drain(..) {
                     let text = message.bytes().fold("O".to_owned(), |text, byte| format!("{text}{byte:02x}"));
-                    running.borrow_conn().pending.extend(packet(&text).bytes());
+                    running.borrow_conn().pending.extend(packet(text.as_bytes()));
                 }
+                running.borrow_conn().is_lldb = debuggee.client.is_lldb;
                 running.report_stop(debuggee, stop)
             }
             // The process has halted already.

@@ -1,6 +1,6 @@
 //! The files that gdb may read through the server: the process's map, from which `gcore` works, and its mapped files.
 //!
-//! Any user can connect to a TCP port, so the server opens nothing that is not in the process's memory anyway.
+//! With `--serve-any-user` anyone can connect to a TCP port, so the server opens nothing that is not in the process's memory anyway.
 
 use super::ServerError;
 use super::target::{Debuggee, transfer};

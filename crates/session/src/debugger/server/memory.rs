@@ -68,6 +68,18 @@ impl Memory {
         self.mappings.iter().any(|mapping| mapping.is_text() && mapping.path == path)
     }
 
+    /// Where the library that is mapped at `address` begins.
+    pub(super) fn base_of(&self, address: u64) -> Option<u64> {
+        let path = self.file_at(address)?;
+        Some(
+            self.mappings
+                .iter()
+                .rfind(|it| it.path == path && it.offset == 0 && it.range.start <= address)?
+                .range
+                .start,
+        )
+    }
+
     /// The file that is mapped at `address`.
     pub(super) fn file_at(&self, address: u64) -> Option<&Path> {
         self.mappings.iter().find(|mapping| mapping.range.contains(&address)).map(|mapping| mapping.path.as_path())

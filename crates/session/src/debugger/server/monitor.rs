@@ -5,10 +5,15 @@
 use super::ServerError;
 use super::target::Debuggee;
 use super::timeline::{Arrival, Place};
+use crate::debugger::position;
+use crate::host::maps;
 use crate::replay::divergence::symbolize::Symbolizer;
 use gdbstub::common::Tid;
 use gdbstub::target::ext::monitor_cmd::{ConsoleOutput, MonitorCmd};
 use gdbstub::target::ext::thread_extra_info::ThreadExtraInfo;
+use relive_findings::locate::located;
+use relive_findings::names::Symbols;
+use relive_findings::raw::RawReport;
 use relive_order::Kind;
 use relive_trace::control::debugger::Claim;
 use std::fmt::Write as _;
@@ -16,7 +21,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 const HELP: &str = "\
 when               show the event at which the replay is
-goto PLACE         at the next continue, go to PLACE: start, end, EVENT, THREAD EVENT, or a checkpoint's name
+goto PLACE         at the next continue, go to PLACE: start, end, EVENT, THREAD EVENT, POSITION, or a checkpoint's name
 checkpoint [NAME]  give this point a name, or list the names
 locks              show which thread holds or waits for which lock
 catch-up           at the next continue, let the other threads run until they would have to wait for this one
@@ -31,7 +36,7 @@ pub(super) enum Order {
     Stay,
 }
 
-fn object_name(claim: &Claim) -> String {
+fn object_name(claim: &Claim, symbols: &Symbols) -> String {
     let kind = match Kind::from_code(claim.kind as u8) {
         Some(Kind::ReadLock) => "read lock",
         Some(Kind::WriteLock) => "write lock",
@@ -41,7 +46,13 @@ fn object_name(claim: &Claim) -> String {
         Some(Kind::Depart) => "barrier",
         _ => "mutex",
     };
-    format!("{kind} {:#x}", claim.object)
+    let variable = symbols.global(claim.object).and_then(|global| global.name);
+    format!("{kind} {:#x}{}", claim.object, variable.map(|name| format!(" <{name}>")).unwrap_or_default())
+}
+
+fn symbols_of(tid: u32) -> Symbols {
+    let code = RawReport { modules: maps::code_of(tid), ..RawReport::default() };
+    Symbols::new(&located(&code, &[]).modules, &[], &[])
 }
 
 impl Debuggee<'_> {
@@ -65,13 +76,14 @@ impl Debuggee<'_> {
             ["start"] => return Ok(Place::Start),
             ["end"] => return Ok(Place::End),
             [name] if let Some(&(stop, _)) = self.named.get(name) => return Ok(Place::Stop(stop)),
+            [text] if let Some(at) = position::parse(text) => return Ok(Place::Moment(at)),
             [event] => (running, event),
             [name, event] => {
                 let threads = recording.process_of(running).map_or(&[][..], |process| &process.threads);
                 let thread = threads.iter().find(|&&thread| recording.name(thread) == name);
                 (*thread.ok_or(format!("this process has no thread {name}; `info threads` shows their names"))?, event)
             }
-            _ => return Err("goto takes start, end, EVENT, THREAD EVENT, or a checkpoint's name".to_owned()),
+            _ => return Err("goto takes start, end, EVENT, THREAD EVENT, POSITION, or a checkpoint's name".to_owned()),
         };
         let count = event.parse().map_err(|_| format!("{event} is neither an event's number nor a checkpoint"))?;
         match self.recorded_events(thread) {
@@ -89,12 +101,18 @@ impl Debuggee<'_> {
     fn locks(&self) -> Option<String> {
         let shared = &self.timeline.pass.as_ref()?.shared;
         let (held, name) = (shared.control().locks.get(), |thread| self.timeline.replayer.recording.name(thread));
-        let mut places = Symbolizer::of(shared.turns()[self.threads().next()? as usize].tid.load(Relaxed));
+        let mut places = Symbolizer::of(self.live_tid()?);
+        let symbols = symbols_of(self.live_tid()?);
         let mut at = |claim: &Claim| places.call_site(claim.pc).unwrap_or_else(|| format!("{:#x}", claim.pc));
         let mut text = String::new();
         for claim in held.clone() {
-            let _ =
-                writeln!(text, "thread {} holds {}, taken at {}", name(claim.thread), object_name(&claim), at(&claim));
+            let _ = writeln!(
+                text,
+                "thread {} holds {}, taken at {}",
+                name(claim.thread),
+                object_name(&claim, &symbols),
+                at(&claim)
+            );
         }
         for claim in self.threads().filter_map(|thread| self.awaited(thread)) {
             let holder = held.clone().find(|it| it.object == claim.object);
@@ -103,7 +121,7 @@ impl Debuggee<'_> {
                 text,
                 "thread {} waits for {}{holder} at {}",
                 name(claim.thread),
-                object_name(&claim),
+                object_name(&claim, &symbols),
                 at(&claim)
             );
         }
@@ -121,6 +139,11 @@ impl Debuggee<'_> {
     }
 
     fn answer(&mut self, words: &[&str]) -> Result<String, String> {
+        if let ["step-by", unit] = *words {
+            self.steps.are_of_lines = unit == "lines";
+            self.steps.clear();
+            return Ok(String::new());
+        }
         if let ["goto" | "catch-up", ..] = words {
             self.order = Some(Order::Stay);
         }
@@ -128,6 +151,9 @@ impl Debuggee<'_> {
         let stop = stop.ok_or("the program is not being run")?;
         match *words {
             ["when"] => return Ok(self.progress(stop.thread) + "\n"),
+            ["locks"] if self.timeline.replayer.recording.is_at_syscall_level(self.timeline.image) => {
+                return Err("the syscall level shows no locks; `relive locks` lists the futex waits".into());
+            }
             ["locks"] => return Ok(self.locks().unwrap_or_else(|| "no thread holds or waits for a lock\n".to_owned())),
             ["checkpoint"] => return Ok(self.checkpoint_list()),
             ["checkpoint", name] if matches!(name, "start" | "end") || name.parse::<u64>().is_ok() => {

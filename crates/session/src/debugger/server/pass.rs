@@ -1,9 +1,11 @@
 //! One replay under the gdb server: its control block, its present process and its checkpoints.
 
+mod copying;
+pub(super) mod trying;
+
 use super::ServerError;
-use super::checkpoints::{Checkpoint, Checkpoints, resident_bytes};
+use super::checkpoints::Checkpoints;
 use crate::debugger::run::{Note, poll_watchdog};
-use crate::host::procfs;
 use crate::launch::signals::BlockedSignals;
 use crate::launch::supervise::{Outcome, SupervisedChild};
 use crate::replay::ending::Run;
@@ -12,7 +14,7 @@ use crate::replay::{Ending, Policy, Replayer, kill_all, processes_of};
 use crate::service::Service;
 use crate::service::control_block::ControlBlock;
 use crate::store::data_file::Series;
-use relive_trace::control::debugger::{HALTED, Link, Moment, NO_COPY, RUNNING, Stop, Watch, command};
+use relive_trace::control::debugger::{HALTED, Link, Moment, RUNNING, SYSCALL_WORDS, Stop, Watch, command};
 use relive_trace::control::{TurnSlot, claim, flag};
 use rustix::process::{getpid, set_child_subreaper};
 use rustix::thread::futex;
@@ -29,6 +31,24 @@ const POLL: futex::Timespec = futex::Timespec { tv_sec: 0, tv_nsec: 2_000_000 };
 pub(super) struct Traps {
     pub(super) breakpoints: BTreeSet<u64>,
     pub(super) watches: Vec<Watch>,
+    /// See the fields of [`Link`].
+    pub(super) intercepted: BTreeSet<u64>,
+    pub(super) entries: BTreeSet<u64>,
+    pub(super) conditions: Vec<(u64, Vec<u8>)>,
+    pub(super) syscalls: [u64; SYSCALL_WORDS],
+    pub(super) step_range: [u64; 2],
+}
+
+impl Traps {
+    pub(super) const NONE: Self = Self {
+        breakpoints: BTreeSet::new(),
+        watches: Vec::new(),
+        intercepted: BTreeSet::new(),
+        entries: BTreeSet::new(),
+        conditions: Vec::new(),
+        syscalls: [0; SYSCALL_WORDS],
+        step_range: [0; 2],
+    };
 }
 
 /// A thread that is to step. See the fields of [`Link`].
@@ -61,7 +81,7 @@ impl Request<'static> {
         command: command::RUN,
         limit: Moment::NEVER,
         is_scan: false,
-        traps: &Traps { breakpoints: BTreeSet::new(), watches: Vec::new() },
+        traps: &Traps::NONE,
         stepper: None,
         event: None,
         hit: None,
@@ -88,6 +108,8 @@ pub(super) struct Pass<'a> {
     /// The first process, or the copy of a checkpoint.
     root: SupervisedChild,
     has_ended: bool,
+    /// The other copies.
+    copies: Vec<SupervisedChild>,
     pub(super) checkpoints: Checkpoints,
 }
 
@@ -103,13 +125,20 @@ impl<'a> Pass<'a> {
         let shared = replayer.prepare(&Policy::Timestamps, flag::DRIVEN)?;
         shared.control().gdb.process.store(image + 1, Relaxed);
         skip_output(&shared, echoed);
-        if replayer.selection.only().is_some() {
-            // A checkpoint is a sibling of the debugged process, and outlives the ancestors.
-            set_child_subreaper(Some(getpid())).map_err(std::io::Error::from)?;
-        }
+        // A frozen fork is a sibling of its process, and outlives that one's parent.
+        set_child_subreaper(Some(getpid())).map_err(std::io::Error::from)?;
         let service = Service::start(Arc::clone(&shared), replayer.folder.clone(), Series::Derived, None)?;
         let root = SupervisedChild::new(replayer.start(&shared, blocked, false)?)?;
-        Ok(Self { replayer, blocked, shared, service, root, has_ended: false, checkpoints: Checkpoints::default() })
+        Ok(Self {
+            replayer,
+            blocked,
+            shared,
+            service,
+            root,
+            has_ended: false,
+            copies: Vec::new(),
+            checkpoints: Checkpoints::default(),
+        })
     }
 
     pub(super) fn link(&self) -> &Link {
@@ -149,6 +178,15 @@ impl<'a> Pass<'a> {
             words[1].store(wanted.map_or(0, |(_, count)| count), Relaxed);
         }
         link.breakpoints.set(request.traps.breakpoints.iter().copied());
+        link.intercepted.set(request.traps.intercepted.iter().copied());
+        link.entries.set(request.traps.entries.iter().copied());
+        link.conditions.set(request.traps.conditions.iter().map(|(address, code)| (*address, &code[..])));
+        let words = link
+            .caught_syscalls
+            .iter()
+            .zip(request.traps.syscalls)
+            .chain(link.step_range.iter().zip(request.traps.step_range));
+        words.for_each(|(word, value)| word.store(value, Relaxed));
         link.watches.set(request.traps.watches.iter().copied());
         self.send(request.command);
     }
@@ -162,48 +200,6 @@ impl<'a> Pass<'a> {
         let _ = futex::wake(&link.state, futex::Flags::empty(), 1);
     }
 
-    /// Takes a checkpoint of the process, which has halted at `stop`, unless it cannot be copied or is too large for
-    /// `budget` bytes.
-    pub(super) fn checkpoint(&mut self, stop: Stop, budget: u64) -> Result<(), ServerError> {
-        let bytes = resident_bytes(self.shared.turns()[stop.thread as usize].tid.load(Relaxed));
-        // With `--process` the other processes are ancestors that only wait.
-        let is_alone = || self.replayer.selection.only().is_some() || processes_of(&self.shared).len() == 1;
-        if bytes >= budget || self.checkpoints.has(stop.at) || !is_alone() {
-            return Ok(());
-        }
-        self.link().copy.store(0, Relaxed);
-        self.send(command::CHECKPOINT);
-        let Event::Halted(_) = self.wait(&mut || false, &mut |_| {})? else { return Err(ServerError::Checkpoint) };
-        if let Some(pid) = self.new_copy() {
-            let (process, shared, events) = (SupervisedChild::adopt(pid)?, self.shared.snapshot()?, self.events());
-            self.checkpoints.add(Checkpoint { stop, process, bytes: bytes + shared.bytes(), shared, events }, budget);
-        }
-        Ok(())
-    }
-
-    fn new_copy(&self) -> Option<u32> {
-        Some(self.link().copy.load(Acquire)).filter(|pid| !matches!(*pid, 0 | NO_COPY))
-    }
-
-    /// Replaces the processes by a copy of the checkpoint at the moment `at`. Returns `false` if that has failed.
-    pub(super) fn restore(&mut self, at: Moment, echoed: [u64; 2]) -> Result<bool, ServerError> {
-        self.kill();
-        let Some(checkpoint) = self.checkpoints.last(|it| it.stop.at == at) else { return Ok(false) };
-        self.shared.restore(&checkpoint.shared)?;
-        skip_output(&self.shared, echoed);
-        let link = self.link();
-        link.state.store(RUNNING, Relaxed);
-        link.copy.store(0, Relaxed);
-        link.restore.store(checkpoint.process.pid(), Release);
-        let _ = futex::wake(&link.restore, futex::Flags::empty(), i32::MAX as u32);
-        while link.copy.load(Acquire) == 0 && procfs::alive(checkpoint.process.pid()) {
-            let _ = futex::wait(&link.copy, futex::Flags::empty(), 0, Some(&POLL));
-        }
-        let Some(pid) = self.new_copy() else { return Ok(false) };
-        (self.root, self.has_ended) = (SupervisedChild::adopt(pid)?, false);
-        Ok(matches!(self.wait(&mut || false, &mut |_| {})?, Event::Halted(_)))
-    }
-
     /// Kills the processes, but not the checkpoints, and waits until none can write to the control block.
     fn kill(&mut self) {
         let others = processes_of(&self.shared);
@@ -211,8 +207,17 @@ impl<'a> Pass<'a> {
         if !std::mem::replace(&mut self.has_ended, true) {
             self.root.kill();
         }
+        self.copies.drain(..).for_each(|copy| copy.kill());
         while others.iter().any(|&pid| self.shared.is_mapped_by(pid)) {
             std::thread::yield_now();
+        }
+    }
+
+    /// Whether the debugged process runs, or may still start, apart from the first one.
+    fn outlives_root(&self) -> bool {
+        match self.link().pid.load(Relaxed) {
+            0 => !processes_of(&self.shared).is_empty(),
+            pid => pid != self.root.pid() && self.shared.is_mapped_by(pid),
         }
     }
 
@@ -237,13 +242,18 @@ impl<'a> Pass<'a> {
             if control.divergence.claimed.load(Acquire) == claim::COMPLETE {
                 return Ok(Event::Stuck(Note::Diverged(Box::new(run.report_context().reported(&control.divergence)))));
             }
-            if let Some(outcome) = self.root.try_wait()? {
+            if self.root.has_ended()?
+                && !self.outlives_root()
+                && let Some(outcome) = self.root.try_wait()?
+            {
                 let note = match run.after_first(outcome, &mut run.watch()) {
                     Ending::Diverged(report) => Some(Note::Diverged(report)),
                     _ => None,
                 };
                 self.has_ended = true;
-                return Ok(Event::Ended(outcome, note));
+                let own =
+                    self.replayer.selection.outcome_of_chosen(&self.replayer.recording).filter(|_| note.is_none());
+                return Ok(Event::Ended(own.unwrap_or(outcome), note));
             }
             if is_interrupted() {
                 control.gdb.interrupt.store(1, Relaxed);

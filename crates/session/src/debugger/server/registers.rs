@@ -2,11 +2,14 @@
 //!
 //! A thread that is inside the runtime is shown at the program's call, with the registers that a call preserves.
 
+use super::entries;
 use super::memory::Memory;
 use gdbstub::arch::{Arch, Registers};
+use iced_x86::Instruction;
 use relive_findings::locate::FileUnwinder;
 use relive_findings::raw::StackSnapshot;
 use relive_trace::control::debugger::ThreadView;
+use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::ops::Range;
 use std::sync::LazyLock;
@@ -28,7 +31,7 @@ const YMM_HIGH: usize = 576;
 const XSAVE_BYTES: usize = YMM_HIGH + 256;
 /// The user-mode values of cs, ss, ds, es, fs and gs.
 const SELECTORS: [u32; 6] = [0x33, 0x2B, 0, 0, 0, 0];
-/// The size of the x87 registers, which the translator does not save.
+/// The size of the x87 registers.
 const X87_BYTES: usize = 8 * 10 + 8 * 4;
 
 /// Offsets in a `g` packet.
@@ -62,8 +65,29 @@ impl RegisterFile {
         [self.word(PACKET_RIP), self.word(PACKET_RSP)]
     }
 
+    /// Drops the upper halves of the AVX registers.
+    pub(super) fn without_avx(mut self) -> Self {
+        self.bytes.truncate(PACKET_BYTES - 256);
+        self
+    }
+
+    fn set_word(&mut self, start: usize, word: u64) {
+        self.bytes.iter_mut().skip(start).zip(word.to_le_bytes()).for_each(|(byte, new)| *byte = Some(new));
+    }
+
+    /// Shows the words of [`Link::syscall`](relive_trace::control::debugger::Link::syscall) as the kernel would.
+    pub(super) fn set_syscall(&mut self, [number, arguments @ .., has_returned, result]: [u64; 9]) {
+        const ARGUMENTS: [usize; 6] = [5, 4, 3, 10, 8, 9];
+        const ENOSYS: u64 = 38;
+        for (place, argument) in ARGUMENTS.into_iter().zip(arguments) {
+            self.set_word(8 * place, argument);
+        }
+        self.set_word(0, if has_returned == 0 { ENOSYS.wrapping_neg() } else { result });
+        self.set_word(PACKET_FS_BASE - 8, number);
+    }
+
     pub(super) fn set_pc(&mut self, pc: u64) {
-        self.bytes.iter_mut().skip(PACKET_RIP).zip(pc.to_le_bytes()).for_each(|(byte, new)| *byte = Some(new));
+        self.set_word(PACKET_RIP, pc);
     }
 
     /// The words of [`Link::registers`](relive_trace::control::debugger::Link::registers).
@@ -115,7 +139,7 @@ impl Registers for RegisterFile {
 
     fn gdb_deserialize(&mut self, bytes: &[u8]) -> Result<(), ()> {
         self.bytes = bytes.iter().copied().map(Some).collect();
-        if bytes.len() == PACKET_BYTES { Ok(()) } else { Err(()) }
+        if [PACKET_BYTES, PACKET_BYTES - 256].contains(&bytes.len()) { Ok(()) } else { Err(()) }
     }
 }
 
@@ -129,11 +153,24 @@ pub(super) fn view_at(memory: &Memory, address: u64) -> Option<ThreadView> {
 pub(super) struct Runtime<'a> {
     pub(super) code: Range<u64>,
     pub(super) unwinder: &'a FileUnwinder,
+    /// See [`Inserted::shown`](super::traps::Inserted::shown).
+    pub(super) shown: &'a BTreeMap<u64, (u64, Vec<Instruction>)>,
+}
+
+/// If a thread has halted for a moved breakpoint, takes its `context` there. Returns the words that this would store.
+pub(super) fn go_to_breakpoint(
+    context: &mut [u64; 18],
+    shown: &BTreeMap<u64, (u64, Vec<Instruction>)>,
+) -> Option<Vec<(u64, u64)>> {
+    let (address, prologue) = shown.get(&context[RIP])?;
+    context[RIP] = *address;
+    entries::execute(prologue, context)
 }
 
 /// Reads a thread's registers.
 pub(super) fn read(memory: &Memory, view: &ThreadView, runtime: &Runtime<'_>) -> Option<RegisterFile> {
     let (mut context, [outer]) = (memory.words::<18>(view.context)?, memory.words(view.outer)?);
+    go_to_breakpoint(&mut context, runtime.shown);
     let is_in_runtime = outer != 0 || runtime.code.contains(&context[RIP]);
     if is_in_runtime {
         let registers = if outer == 0 { PRESERVED.map(|index| context[index]) } else { at_entry(memory, outer)? };
@@ -153,12 +190,34 @@ pub(super) fn read(memory: &Memory, view: &ThreadView, runtime: &Runtime<'_>) ->
     let words = packet_order().map(|index| context[index]);
     let halves = [context[FLAGS] as u32].into_iter().chain(SELECTORS).flat_map(u32::to_le_bytes);
     let mut bytes: Vec<_> = words.flat_map(u64::to_le_bytes).chain(halves).map(Some).collect();
-    bytes.extend([None; X87_BYTES]);
+    bytes.extend(x87(&image).into_iter().map(|byte| has_vectors.then_some(byte)));
     bytes.extend(part(XMM, 256, 1).chain(part(MXCSR, 4, 0)));
     // No system call is to be restarted, and the program has no gs base.
     bytes.extend([u64::MAX, view.fs_base, 0].into_iter().flat_map(u64::to_le_bytes).map(Some));
     bytes.extend(part(YMM_HIGH, 256, 2));
     Some(RegisterFile { bytes })
+}
+
+/// The x87 registers of an `xsave` image, in the order of a `g` packet.
+fn x87(image: &[u8; XSAVE_BYTES]) -> Vec<u8> {
+    const INITIAL_CONTROL: [u8; 2] = [0x7F, 3];
+    let mut legacy = [0; XMM];
+    let saved = if image[IN_USE] & 1 == 0 { &INITIAL_CONTROL[..] } else { &image[..XMM] };
+    legacy[..saved.len()].copy_from_slice(saved);
+    let half = |at: usize| u32::from(u16::from_le_bytes([legacy[at], legacy[at + 1]]));
+    let word = |at: usize| half(at) | half(at + 2) << 16;
+    let register = |number: usize| &legacy[32 + 16 * number..][..10];
+    let top = half(2) as usize >> 11 & 7;
+    // The image only says which registers are empty. The full tags are valid, zero, special and empty.
+    let tag = |physical: usize| match *register((physical + 8 - top) % 8) {
+        _ if legacy[4] >> physical & 1 == 0 => 3,
+        [0, 0, 0, 0, 0, 0, 0, 0, 0, 0 | 0x80] => 1,
+        [.., 0xFF, 0x7F | 0xFF] | [.., 0, 0 | 0x80] | [.., 0..0x80, _, _] => 2,
+        _ => 0,
+    };
+    let tags = (0..8).fold(0, |tags, physical| tags | tag(physical) << (2 * physical));
+    let control = [half(0), half(2), tags, word(12), word(8), word(20), word(16), half(6)];
+    (0..8).flat_map(register).copied().chain(control.into_iter().flat_map(u32::to_le_bytes)).collect()
 }
 
 /// The registers that a thread saved when it switched to the runtime stack, with the stack pointer `outer`.

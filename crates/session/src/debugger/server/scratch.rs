@@ -38,9 +38,12 @@ impl Scratch {
         self.registers.iter().find(|(_, both)| has_moved(both) && !self.has_crashed).map(|(&thread, _)| thread)
     }
 
-    /// Shows gdb the return addresses that it has stored, in `bytes` that were read from `address`.
-    pub(super) fn patch(&self, address: u64, bytes: &mut [u8]) {
-        for (at, byte) in self.returns.iter().flat_map(|&(target, slot)| (slot..).zip(target.to_le_bytes())) {
+    /// Shows gdb the return addresses that it has stored and the `pushed` words, in `bytes` that were read from `address`.
+    pub(super) fn patch(&self, pushed: &[(u64, u64)], address: u64, bytes: &mut [u8]) {
+        let returns = self.returns.iter().map(|&(target, slot)| (slot, target));
+        for (at, byte) in
+            returns.chain(pushed.iter().copied()).flat_map(|(slot, word)| (slot..).zip(word.to_le_bytes()))
+        {
             bytes.get_mut(at.wrapping_sub(address) as usize).into_iter().for_each(|it| *it = byte);
         }
     }
@@ -49,7 +52,8 @@ impl Scratch {
 impl Debuggee<'_> {
     /// Prepares for a change. Returns `false` if no thread could act on it.
     pub(super) fn begin_change(&mut self) -> Result<bool, ServerError> {
-        let is_halted = matches!(self.timeline.now, Arrival::At(_) | Arrival::Start(_));
+        let is_halted =
+            matches!(self.timeline.now, Arrival::At(stop) | Arrival::Start(stop) if !stop.at.is_of_syscall());
         if is_halted && !self.timeline.is_dirty {
             self.timeline.mark_dirty()?;
         }

@@ -1,39 +1,32 @@
-//! Answers gdb's requests: the debugged process as a target of the `gdbstub` crate.
+//! The debugged process as gdb sees it, and the movements that gdb asks for.
 
+mod requests;
+
+use super::loops::Steps;
 use super::memory::Memory;
 use super::monitor::Order;
+use super::packets::Client;
 use super::pass::{Request, Stepper};
-use super::registers::{self, Amd64, RegisterFile, Runtime};
+use super::registers::{self, RegisterFile, Runtime};
 use super::scratch::Scratch;
 use super::thread_local::Query;
 use super::timeline::{Arrival, Interrupt, Timeline};
+use super::traps::Inserted;
 use super::{ServerError, image};
+use crate::debugger::run::Note;
 use crate::launch::supervise::Outcome;
-use gdbstub::common::{Pid, Signal, Tid};
+use crate::replay::divergence::symbolize::Symbolizer;
+use gdbstub::common::{Signal, Tid};
 use gdbstub::stub::MultiThreadStopReason as StopReason;
-use gdbstub::target::ext::auxv::{Auxv, AuxvOps};
-use gdbstub::target::ext::base::BaseOps;
-use gdbstub::target::ext::base::multithread as threads;
-use gdbstub::target::ext::base::reverse_exec::{
-    ReplayLogPosition, ReverseCont, ReverseContOps, ReverseStep, ReverseStepOps,
-};
-use gdbstub::target::ext::breakpoints::BreakpointsOps;
-use gdbstub::target::ext::exec_file::{ExecFile, ExecFileOps};
-use gdbstub::target::ext::extended_mode as extended;
-use gdbstub::target::ext::host_io::HostIoOps;
-use gdbstub::target::ext::libraries::{LibrariesSvr4, LibrariesSvr4Ops};
-use gdbstub::target::ext::monitor_cmd::MonitorCmdOps;
-use gdbstub::target::ext::thread_extra_info::ThreadExtraInfoOps;
-use gdbstub::target::{Target, TargetError, TargetResult};
+use gdbstub::target::ext::base::reverse_exec::ReplayLogPosition;
+use gdbstub::target::ext::catch_syscalls::CatchSyscallPosition;
 use relive_findings::locate::FileUnwinder;
 use relive_trace::control::debugger::{FIRST_FIXED_TID, Reason, Stop, ThreadView, command};
 use std::collections::BTreeMap;
 use std::ops::Range;
-use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::Ordering::{Acquire, Relaxed};
 
-const EPERM: u8 = 1;
 /// gdb's numbers for the Linux signals 1 to 31.
 const SIGNALS: [u8; 31] = [
     1, 2, 3, 4, 5, 6, 10, 8, 9, 30, 11, 31, 13, 14, 15, 143, 20, 19, 17, 18, 21, 22, 16, 24, 25, 26, 27, 28, 23, 32, 12,
@@ -47,12 +40,17 @@ pub(super) struct Debuggee<'a> {
     pub(super) stand_in: &'a Path,
     /// The contents of the files that gdb has open.
     pub(super) files: BTreeMap<u32, Vec<u8>>,
-    memory: Option<Memory>,
+    pub(super) memory: Option<Memory>,
+    pub(super) breakpoints: Inserted,
+    pub(super) client: Client,
     /// The thread of the last stop, or of the last read since then.
     focus: u32,
     /// To gdb there is no process, although one may wait at its start for the next `run`.
     is_killed: bool,
     stepping: Option<u32>,
+    step_range: [u64; 2],
+    pub(super) steps: Steps,
+    symbolizer: Symbolizer,
     is_reverse: bool,
     pub(super) order: Option<Order>,
     pub(super) scratch: Scratch,
@@ -77,7 +75,13 @@ fn quietly(thread: u32) -> StopReason<u64> {
 }
 
 fn signal_of(number: u32) -> Signal {
-    number.checked_sub(1).and_then(|index| SIGNALS.get(index as usize)).map_or(Signal::UNKNOWN, |&it| Signal(it))
+    match number {
+        1..=31 => Signal(SIGNALS[number as usize - 1]),
+        32 => Signal::SIG32,
+        33..=63 => Signal(Signal::SIG33.0 + (number - 33) as u8),
+        64 => Signal::SIG64,
+        _ => Signal::UNKNOWN,
+    }
 }
 
 /// Copies the part of `all` that a `qXfer` packet asks for.
@@ -96,7 +100,12 @@ impl<'a> Debuggee<'a> {
             stand_in,
             files: BTreeMap::new(),
             memory: None,
+            breakpoints: Inserted::default(),
+            client: Client::default(),
+            step_range: [0; 2],
             focus: 0,
+            steps: Steps::default(),
+            symbolizer: Symbolizer::default(),
             is_killed: false,
             stepping: None,
             is_reverse: false,
@@ -119,10 +128,7 @@ impl<'a> Debuggee<'a> {
 
     /// Opens the memory again after the process has run.
     pub(super) fn refresh(&mut self) -> Result<(), ServerError> {
-        // The main thread may have exited, and its files in `/proc` are empty then.
-        let slot = self.timeline.pass.as_ref().zip(self.threads().next());
-        let tid = slot.map(|(pass, thread)| pass.shared.turns()[thread as usize].tid.load(Relaxed));
-        self.memory = tid.map(Memory::open).transpose().map_err(ServerError::Memory)?;
+        self.memory = self.live_tid().map(Memory::open).transpose().map_err(ServerError::Memory)?;
         Ok(())
     }
 
@@ -158,6 +164,9 @@ impl<'a> Debuggee<'a> {
 
     /// Runs the process as gdb has asked, and returns the reply.
     pub(super) fn execute(&mut self, interrupt: Interrupt<'_>) -> Result<StopReason<u64>, ServerError> {
+        self.breakpoints.arm(&mut self.timeline.traps);
+        let asked = std::mem::take(&mut self.step_range);
+        self.timeline.traps.step_range = self.loop_within_line(asked).unwrap_or(asked);
         let stepping = self.stepping.take();
         let (is_reverse, order) = (std::mem::take(&mut self.is_reverse), self.order.take());
         if let Some(thread) = self.scratch.diverted().filter(|_| !is_reverse && order.is_none()) {
@@ -187,8 +196,17 @@ impl<'a> Debuggee<'a> {
         self.focus = arrival.stop().map_or(0, |stop| stop.thread);
         let is_here = |at| !is_reverse && order.is_none() && arrival.stop().is_some_and(|stop| stop.at == at);
         if let Some((_, message)) = self.timeline.halts.iter().find(|(at, _)| is_here(*at)).cloned() {
-            self.say(&message);
+            if self.timeline.replayer.recording.is_serial() {
+                self.say(&message);
+            } else {
+                (self.timeline.notify)(Note::AtRace(message));
+            }
             return Ok(quietly(self.focus));
+        }
+        if let Arrival::At(Stop { reason: Reason::Watch(_), access: None, .. }) = arrival
+            && self.timeline.replayer.selection.has_sharers()
+        {
+            self.say("a system call or another process has made this change");
         }
         let at_edge = |stop: Stop, pos| {
             let thread = self.threads().find(|&it| it == stop.thread).or_else(|| self.threads().next());
@@ -202,6 +220,43 @@ impl<'a> Debuggee<'a> {
             Arrival::Gone(Outcome::Exited(code)) => StopReason::Exited(code as u8),
             Arrival::Gone(Outcome::Killed(signal)) => StopReason::Terminated(signal_of(signal.unsigned_abs())),
         })
+    }
+
+    /// The addresses of the loop that the coming step may pass over. `asked` is gdb's own range.
+    fn loop_within_line(&mut self, asked: [u64; 2]) -> Option<[u64; 2]> {
+        let is_of_line = if self.is_reverse { self.steps.are_of_lines } else { asked != [0; 2] };
+        let Some(thread) = self.stepping.filter(|_| is_of_line) else {
+            self.steps.clear();
+            return None;
+        };
+        let place = self.registers_of(thread)?.place();
+        let passed = if self.is_reverse { place[0]..place[0].saturating_add(1) } else { asked[0]..asked[1] };
+        let round = self.steps.closes_loop(place, passed)?;
+        self.symbolizer.move_to(self.live_tid()?);
+        self.symbolizer.is_one_line(round.clone()).then_some([round.start, round.end])
+    }
+
+    /// The kernel's id of a thread. The main thread may have exited, and its files in `/proc` are empty then.
+    pub(super) fn live_tid(&self) -> Option<u32> {
+        Some(self.timeline.pass.as_ref()?.shared.turns()[self.threads().next()? as usize].tid.load(Relaxed))
+    }
+
+    pub(super) fn libraries(&self) -> Option<String> {
+        let (memory, auxv, runtime) = self.image()?;
+        Some(image::library_list(memory, &auxv, &runtime, self.stand_in))
+    }
+
+    fn syscall(&self) -> [u64; 9] {
+        self.timeline.pass.as_ref().map_or([0; 9], |pass| pass.link().syscall.each_ref().map(|word| word.load(Relaxed)))
+    }
+
+    /// The words that the halted thread would have pushed on its way to a moved breakpoint.
+    fn pushed(&self) -> Option<Vec<(u64, u64)>> {
+        let stop = self.timeline.now.stop().filter(|stop| stop.at.called().is_some())?;
+        registers::go_to_breakpoint(
+            &mut self.memory.as_ref()?.words(self.view(stop.thread)?.context)?,
+            &self.breakpoints.shown,
+        )
     }
 
     /// Lets the other threads run as far as they can without the one that has halted.
@@ -221,7 +276,7 @@ impl<'a> Debuggee<'a> {
     /// The registers that the process has for `thread`.
     pub(super) fn registers_in_process(&self, thread: u32) -> Option<RegisterFile> {
         let ((memory, _, code), view) = self.image().zip(self.view(thread))?;
-        registers::read(memory, &view, &Runtime { code, unwinder: &self.unwinder })
+        registers::read(memory, &view, &Runtime { shown: &self.breakpoints.shown, code, unwinder: &self.unwinder })
     }
 
     /// The registers of `thread`, with gdb's changes.
@@ -237,207 +292,16 @@ impl<'a> Debuggee<'a> {
             Reason::Watch(index) if let Some(&watch) = self.timeline.traps.watches.get(index as usize) => {
                 StopReason::Watch { tid, kind: super::traps::kind_of(watch), addr: watch.address }
             }
+            Reason::Syscall => {
+                let [number, .., has_returned, _] = self.syscall();
+                let position =
+                    if has_returned == 0 { CatchSyscallPosition::Entry } else { CatchSyscallPosition::Return };
+                StopReason::CatchSyscall { tid: Some(tid), number, position }
+            }
             Reason::Library => StopReason::Library(tid),
             Reason::Interrupt => with(Signal::SIGINT),
             Reason::Signal(number) => with(signal_of(number)),
             Reason::Limit | Reason::Step | Reason::Watch(_) | Reason::Blocked | Reason::Exit => with(Signal::SIGTRAP),
         }
-    }
-}
-
-impl Target for Debuggee<'_> {
-    type Arch = Amd64;
-    type Error = ServerError;
-
-    fn base_ops(&mut self) -> BaseOps<'_, Amd64, ServerError> {
-        BaseOps::MultiThread(self)
-    }
-
-    fn support_breakpoints(&mut self) -> Option<BreakpointsOps<'_, Self>> {
-        Some(self)
-    }
-
-    fn support_extended_mode(&mut self) -> Option<extended::ExtendedModeOps<'_, Self>> {
-        Some(self)
-    }
-
-    fn support_monitor_cmd(&mut self) -> Option<MonitorCmdOps<'_, Self>> {
-        Some(self)
-    }
-
-    fn support_host_io(&mut self) -> Option<HostIoOps<'_, Self>> {
-        Some(self)
-    }
-
-    fn support_auxv(&mut self) -> Option<AuxvOps<'_, Self>> {
-        Some(self)
-    }
-
-    fn support_exec_file(&mut self) -> Option<ExecFileOps<'_, Self>> {
-        Some(self)
-    }
-
-    fn support_libraries_svr4(&mut self) -> Option<LibrariesSvr4Ops<'_, Self>> {
-        Some(self)
-    }
-}
-
-impl threads::MultiThreadBase for Debuggee<'_> {
-    fn read_registers(&mut self, into: &mut RegisterFile, tid: Tid) -> TargetResult<(), Self> {
-        self.focus = index_of(tid);
-        *into = self.registers_of(index_of(tid)).ok_or(TargetError::NonFatal)?;
-        Ok(())
-    }
-
-    fn write_registers(&mut self, new: &RegisterFile, tid: Tid) -> TargetResult<(), Self> {
-        let may_change = self.begin_change().map_err(TargetError::Fatal)?;
-        may_change.then(|| self.set_registers(index_of(tid), new.clone())).flatten().ok_or(TargetError::Errno(EPERM))
-    }
-
-    fn read_addrs(&mut self, address: u64, into: &mut [u8], tid: Tid) -> TargetResult<usize, Self> {
-        self.focus = index_of(tid);
-        let count = self.memory.as_ref().map(|memory| memory.read(address, into));
-        self.scratch.patch(address, into);
-        count.filter(|&count| count > 0).ok_or(TargetError::NonFatal)
-    }
-
-    fn write_addrs(&mut self, address: u64, bytes: &[u8], _: Tid) -> TargetResult<(), Self> {
-        let may_change = self.begin_change().map_err(TargetError::Fatal)?;
-        let memory = self.memory.as_ref().filter(|_| may_change).ok_or(TargetError::Errno(EPERM))?;
-        Ok(memory.write(address, bytes)?)
-    }
-
-    fn list_active_threads(&mut self, visit: &mut dyn FnMut(Tid)) -> Result<(), ServerError> {
-        self.threads().map(tid_of).for_each(visit);
-        Ok(())
-    }
-
-    fn support_thread_extra_info(&mut self) -> Option<ThreadExtraInfoOps<'_, Self>> {
-        Some(self)
-    }
-
-    fn support_resume(&mut self) -> Option<threads::MultiThreadResumeOps<'_, Self>> {
-        Some(self)
-    }
-}
-
-/// The recording decides which thread runs and which signals it gets, whatever gdb asks for.
-impl threads::MultiThreadResume for Debuggee<'_> {
-    fn resume(&mut self) -> Result<(), ServerError> {
-        Ok(())
-    }
-
-    fn clear_resume_actions(&mut self) -> Result<(), ServerError> {
-        self.stepping = None;
-        Ok(())
-    }
-
-    fn set_resume_action_continue(&mut self, _: Tid, _: Option<Signal>) -> Result<(), ServerError> {
-        Ok(())
-    }
-
-    fn support_single_step(&mut self) -> Option<threads::MultiThreadSingleStepOps<'_, Self>> {
-        Some(self)
-    }
-
-    fn support_scheduler_locking(&mut self) -> Option<threads::MultiThreadSchedulerLockingOps<'_, Self>> {
-        Some(self)
-    }
-
-    fn support_reverse_step(&mut self) -> Option<ReverseStepOps<'_, Tid, Self>> {
-        Some(self)
-    }
-
-    fn support_reverse_cont(&mut self) -> Option<ReverseContOps<'_, Tid, Self>> {
-        Some(self)
-    }
-}
-
-impl threads::MultiThreadSingleStep for Debuggee<'_> {
-    fn set_resume_action_step(&mut self, tid: Tid, _: Option<Signal>) -> Result<(), ServerError> {
-        self.stepping = Some(index_of(tid));
-        Ok(())
-    }
-}
-
-/// gdb asks for this at each step over a breakpoint. The other threads still run where the recording says so.
-impl threads::MultiThreadSchedulerLocking for Debuggee<'_> {
-    fn set_resume_action_scheduler_lock(&mut self) -> Result<(), ServerError> {
-        Ok(())
-    }
-}
-
-impl ReverseStep<Tid> for Debuggee<'_> {
-    fn reverse_step(&mut self, tid: Tid) -> Result<(), ServerError> {
-        // gdb mostly asks for "any thread" and means the selected one, which `gdbstub` turns into the first.
-        let is_any = self.threads().next() == Some(index_of(tid));
-        (self.stepping, self.is_reverse) = (Some(if is_any { self.focus } else { index_of(tid) }), true);
-        Ok(())
-    }
-}
-
-impl ReverseCont<Tid> for Debuggee<'_> {
-    fn reverse_cont(&mut self) -> Result<(), ServerError> {
-        (self.stepping, self.is_reverse) = (None, true);
-        Ok(())
-    }
-}
-
-impl extended::ExtendedMode for Debuggee<'_> {
-    fn run(&mut self, _: Option<&[u8]>, _: extended::Args<'_, '_>) -> TargetResult<Pid, Self> {
-        self.restart().map_err(TargetError::Fatal)?;
-        Ok(Pid::MIN)
-    }
-
-    fn attach(&mut self, _: Pid) -> TargetResult<(), Self> {
-        Err(TargetError::Errno(EPERM))
-    }
-
-    fn query_if_attached(&mut self, _: Pid) -> TargetResult<extended::AttachKind, Self> {
-        Ok(extended::AttachKind::Run)
-    }
-
-    fn kill(&mut self, _: Option<Pid>) -> TargetResult<extended::ShouldTerminate, Self> {
-        self.await_run();
-        Ok(extended::ShouldTerminate::No)
-    }
-
-    fn restart(&mut self) -> Result<(), ServerError> {
-        self.timeline.run_again()?;
-        (self.is_killed, self.scratch, self.order) = (false, Scratch::default(), None);
-        self.timeline.traps = super::pass::Traps::default();
-        self.refresh()
-    }
-
-    fn support_current_active_pid(&mut self) -> Option<extended::CurrentActivePidOps<'_, Self>> {
-        Some(self)
-    }
-}
-
-impl extended::CurrentActivePid for Debuggee<'_> {
-    fn current_active_pid(&mut self) -> Result<Pid, ServerError> {
-        Ok(Pid::MIN)
-    }
-}
-
-impl Auxv for Debuggee<'_> {
-    fn get_auxv(&self, offset: u64, length: usize, into: &mut [u8]) -> TargetResult<usize, Self> {
-        let (_, auxv, _) = self.image().ok_or(TargetError::NonFatal)?;
-        let bytes: Vec<u8> = auxv.into_iter().flatten().flat_map(u64::to_le_bytes).collect();
-        Ok(transfer(&bytes, offset, length, into))
-    }
-}
-
-impl ExecFile for Debuggee<'_> {
-    fn get_exec_file(&self, _: Option<Pid>, offset: u64, length: usize, into: &mut [u8]) -> TargetResult<usize, Self> {
-        let path = self.executable().ok_or(TargetError::NonFatal)?;
-        Ok(transfer(path.as_os_str().as_bytes(), offset, length, into))
-    }
-}
-
-impl LibrariesSvr4 for Debuggee<'_> {
-    fn get_libraries_svr4(&self, offset: u64, length: usize, into: &mut [u8]) -> TargetResult<usize, Self> {
-        let (memory, auxv, runtime) = self.image().ok_or(TargetError::NonFatal)?;
-        Ok(transfer(image::library_list(memory, &auxv, &runtime, self.stand_in).as_bytes(), offset, length, into))
     }
 }

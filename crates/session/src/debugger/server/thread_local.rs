@@ -22,9 +22,9 @@ pub(super) struct Query {
 }
 
 impl Query {
-    /// Parses a whole packet. Returns `None` for any other kind.
-    pub(super) fn parse(packet: &[u8]) -> Option<Self> {
-        let (arguments, _) = str::from_utf8(packet.strip_prefix(b"$qGetTLSAddr:")?).ok()?.split_once('#')?;
+    /// Parses a packet's body. Returns `None` for any other kind.
+    pub(super) fn parse(body: &str) -> Option<Self> {
+        let arguments = body.strip_prefix("qGetTLSAddr:")?;
         let mut numbers = arguments.split(',').map(|text| u64::from_str_radix(text.rsplit('.').next()?, 16).ok());
         Some(Self { tid: numbers.next()??.try_into().ok()?, offset: numbers.next()??, link_map: numbers.next()?? })
     }
@@ -57,10 +57,10 @@ mod tests {
     #[test]
     fn a_query_has_three_numbers_and_may_name_the_process() {
         let expected = Some(Query { tid: 0x1A, offset: 0x10, link_map: 0x7F00 });
-        assert_eq!(Query::parse(b"$qGetTLSAddr:p1.1a,10,7f00#00"), expected);
-        assert_eq!(Query::parse(b"$qGetTLSAddr:1a,10,7f00#00"), expected);
-        for other in ["$g#67", "$qGetTLSAddr:1,2#00", "$qGetTLSAddr:1,2,x#00", "$qGetTLSAddr:100000000,2,3#00"] {
-            assert_eq!(Query::parse(other.as_bytes()), None, "{other}");
+        assert_eq!(Query::parse("qGetTLSAddr:p1.1a,10,7f00"), expected);
+        assert_eq!(Query::parse("qGetTLSAddr:1a,10,7f00"), expected);
+        for other in ["g", "qGetTLSAddr:1,2", "qGetTLSAddr:1,2,x", "qGetTLSAddr:100000000,2,3"] {
+            assert_eq!(Query::parse(other), None, "{other}");
         }
     }
 }

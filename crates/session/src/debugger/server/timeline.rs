@@ -1,6 +1,7 @@
 //! Moves the debugged process forwards in time, and takes checkpoints on the way.
 
 mod backward;
+pub(super) mod history;
 mod places;
 
 use super::ServerError;
@@ -16,9 +17,9 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
 /// The process runs at least this long between two checkpoints, and at least [`COST_FACTOR`] times as long as the last
-/// one took.
-const INTERVAL: Duration = Duration::from_millis(100);
-const COST_FACTOR: u32 = 20;
+/// one took. Most of its cost comes later, when the process writes to the pages that they share.
+pub(super) const INTERVAL: Duration = Duration::from_millis(100);
+const COST_FACTOR: u32 = 40;
 /// On the way to a distant moment, a checkpoint is taken this many ticks before it. Further steps back start there.
 const NEAR_TICKS: u64 = 1 << 12;
 
@@ -35,14 +36,23 @@ pub(super) enum Arrival {
     Gone(Outcome),
 }
 
+/// What differs between the clients of a [`Timeline`].
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Settings {
+    /// The most memory that checkpoints may take, and the least time between two.
+    pub(super) budget: u64,
+    pub(super) interval: Duration,
+    pub(super) shows_output: bool,
+}
+
 /// The debugged process, and the moment at which it is.
 pub(super) struct Timeline<'a> {
     pub(super) replayer: &'a Replayer,
     blocked: &'a BlockedSignals,
-    image: u32,
+    pub(super) image: u32,
     /// The most memory that checkpoints may take.
     budget: u64,
-    notify: &'a mut dyn FnMut(Note),
+    pub(super) notify: &'a mut dyn FnMut(Note),
     pub(super) traps: Traps,
     /// Further moments at which a forward run halts, in their order, with the message for each.
     pub(super) halts: Vec<(Moment, String)>,
@@ -52,8 +62,12 @@ pub(super) struct Timeline<'a> {
     start: Moment,
     /// The process is not in the state that the replay has at `now`, and must be replaced before the replay goes on.
     pub(super) is_dirty: bool,
+    /// The user hears nothing of this pass.
+    is_trial: bool,
     /// How much of the program's output the user has seen.
     echoed: [u64; 2],
+    /// The least time between two checkpoints.
+    interval: Duration,
     until_checkpoint: Duration,
 }
 
@@ -76,9 +90,10 @@ impl<'a> Timeline<'a> {
         replayer: &'a Replayer,
         blocked: &'a BlockedSignals,
         image: u32,
-        budget: u64,
+        settings: Settings,
         notify: &'a mut dyn FnMut(Note),
     ) -> Result<Self, ServerError> {
+        let Settings { budget, interval, shows_output } = settings;
         let mut timeline = Self {
             replayer,
             blocked,
@@ -91,8 +106,10 @@ impl<'a> Timeline<'a> {
             now: Arrival::Gone(Outcome::Exited(0)),
             start: Moment::START,
             is_dirty: false,
-            echoed: [0; 2],
-            until_checkpoint: INTERVAL,
+            is_trial: false,
+            echoed: [if shows_output { 0 } else { u64::MAX }; 2],
+            interval,
+            until_checkpoint: interval,
         };
         timeline.restart()?;
         Ok(timeline)
@@ -146,7 +163,7 @@ impl<'a> Timeline<'a> {
         if let Some((stop, pass)) = self.live().zip(self.pass.as_mut()) {
             pass.checkpoint(stop, self.budget)?;
         }
-        self.until_checkpoint = INTERVAL.max(start.elapsed() * COST_FACTOR);
+        self.until_checkpoint = self.interval.max(start.elapsed() * COST_FACTOR);
         Ok(())
     }
 
@@ -161,14 +178,14 @@ impl<'a> Timeline<'a> {
             && pass.restore(stop.at, self.echoed)?
         {
             self.now = if stop.at == self.start { Arrival::Start(stop) } else { Arrival::At(stop) };
-            (self.is_dirty, self.until_checkpoint) = (false, self.until_checkpoint.max(INTERVAL));
+            (self.is_dirty, self.until_checkpoint) = (false, self.until_checkpoint.max(self.interval));
             return Ok(());
         }
         self.restart()
     }
 
-    /// Carries out one request, and interrupts it for checkpoints. A scan reports no notes, because the user has
-    /// already seen them.
+    /// Carries out one request, and interrupts it for checkpoints. A scan with a limit reports no notes, because the
+    /// user has already seen them.
     fn run(&mut self, request: &Request<'_>, interrupt: Interrupt<'_>) -> Result<Arrival, ServerError> {
         let Some(pass) = self.pass.as_ref().filter(|_| !matches!(self.now, Arrival::End(_))) else {
             return Ok(self.now);
@@ -181,7 +198,7 @@ impl<'a> Timeline<'a> {
                 is_wanted = is_wanted || interrupt();
                 is_wanted || start.elapsed() > allowed
             };
-            self.now = self.wait(request.is_scan || self.is_dirty, &mut halts)?;
+            self.now = self.wait(request.is_scan && request.limit != Moment::NEVER || self.is_dirty, &mut halts)?;
             self.until_checkpoint = self.until_checkpoint.saturating_sub(start.elapsed());
             self.note_output();
             if is_wanted || !matches!(self.now, Arrival::At(Stop { reason: Reason::Interrupt, .. })) {
@@ -195,7 +212,7 @@ impl<'a> Timeline<'a> {
     fn wait(&mut self, is_silent: bool, interrupt: Interrupt<'_>) -> Result<Arrival, ServerError> {
         let Some(pass) = self.pass.as_mut() else { return Ok(self.now) };
         let mut notify = |note| {
-            if !is_silent {
+            if !is_silent && !self.is_trial {
                 (self.notify)(note);
             }
         };

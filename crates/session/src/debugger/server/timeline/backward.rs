@@ -13,7 +13,7 @@ use std::sync::atomic::Ordering::Relaxed;
 const FIRST_WINDOW: u64 = 16;
 const WIDENING: u64 = 16;
 /// The value of [`Stepper::frames`] with which a step passes over nothing.
-const ANY_DEPTH: u64 = 1;
+pub(super) const ANY_DEPTH: u64 = 1;
 
 /// The result of a search.
 enum Found {
@@ -32,6 +32,14 @@ impl Timeline<'_> {
         interrupt: Interrupt<'_>,
     ) -> Result<Found, ServerError> {
         let mut window = FIRST_WINDOW;
+        let has_checkpoints = self.pass.as_ref().is_some_and(|pass| pass.checkpoints.count() > 0);
+        if stepper.is_none() && has_checkpoints && limit > self.start {
+            // Each hit costs a scan microseconds, and there may be millions. This leaves a checkpoint just before the last ones.
+            self.rewind(false, |it| it.stop.at < limit)?;
+            if !self.scan(&Request { limit, ..Request::FREE }, interrupt)? {
+                return Ok(Found::Interrupted);
+            }
+        }
         while limit > self.start {
             let from_clock = limit.clock.saturating_sub(window);
             self.rewind(false, |it| it.stop.at < limit)?;
@@ -67,7 +75,10 @@ impl Timeline<'_> {
     ) -> Result<Arrival, ServerError> {
         let Some(Stop { at: limit, .. }) = self.now.stop() else { return Ok(self.now) };
         let traps = self.traps.clone();
-        let is_aimless = stepper.is_none() && traps.breakpoints.is_empty() && traps.watches.is_empty();
+        let is_aimless = stepper.is_none()
+            && traps.breakpoints.is_empty()
+            && traps.watches.is_empty()
+            && traps.syscalls == Traps::NONE.syscalls;
         let found = if is_aimless { Found::Nothing } else { self.search(limit, stepper, &traps, interrupt)? };
         let mut goal = match found {
             Found::Stop(stop) => stop,

@@ -19,6 +19,8 @@ pub(in super::super) enum Place {
     Event(u32, u64),
     /// A stop that the user has named.
     Stop(Stop),
+    /// A position that `relive why` has printed. If the replay has no such moment, the next one, or the end.
+    Moment(Moment),
 }
 
 impl Timeline<'_> {
@@ -27,6 +29,11 @@ impl Timeline<'_> {
         let event = match place {
             Place::Start => return self.go_to_start(),
             Place::Stop(stop) => return self.go_to(stop, interrupt),
+            Place::Moment(at) => match self.reach(at, interrupt) {
+                Err(ServerError::Unrepeatable) if self.now.stop().is_none() => return self.go_before_exit(interrupt),
+                Ok(()) | Err(ServerError::Unrepeatable | ServerError::Interrupted) => return Ok(self.now),
+                Err(error) => return Err(error),
+            },
             Place::End => None,
             Place::Event(thread, count) => Some((thread, count)),
         };
@@ -60,7 +67,7 @@ impl Timeline<'_> {
             // A breakpoint is not hit where the thread already is.
             let count = count.saturating_sub(self.now.stop().is_some_and(|stop| stop.at.ip == address).into());
             if count > 0 {
-                let traps = &Traps { breakpoints: [address].into(), watches: Vec::new() };
+                let traps = &Traps { breakpoints: [address].into(), ..Traps::NONE };
                 self.run_past_libraries(&Request { traps, hit: Some((thread, count)), ..Request::FREE }, interrupt)?;
             }
         }
@@ -75,10 +82,17 @@ impl Timeline<'_> {
     ) -> Result<(), ServerError> {
         self.echoed = [u64::MAX; 2];
         self.pass.iter().for_each(|pass| skip_output(&pass.shared, self.echoed));
+        self.is_trial = true;
         let mut found = Vec::new();
         for (which, access) in race.stops().iter().enumerate() {
             found.push((self.find_access(access, interrupt)?.ok_or(ServerError::RaceMissed)?.at, which));
+            // The hits were counted in a parallel replay, in which earlier races may have ended otherwise.
+            let events = self.pass.as_ref().and_then(|pass| pass.events()[access.thread as usize - 1]);
+            if !self.replayer.recording.is_serial() && !race.is_after_call(which) && events != Some(access.event) {
+                return Err(ServerError::RaceMissed);
+            }
         }
+        self.is_trial = false;
         found.sort_unstable();
         self.halts =
             found.into_iter().enumerate().map(|(nth, (at, which))| (at, race.message(which, nth == 0))).collect();
