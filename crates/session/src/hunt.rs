@@ -4,22 +4,35 @@
 //! teach later ones how many scheduling points to expect. A few of them also go through the race detector, whose
 //! reports name the instructions at which a preemption matters most.
 
+mod budget;
+mod edits;
+mod inspect;
 mod job;
 mod knowledge;
+mod script;
+mod shrink;
+mod trials;
 
 use crate::launch::signals::BlockedSignals;
 use crate::launch::supervise::Outcome;
-use job::{Job, Progress};
+use budget::Budget;
+pub use inspect::{InspectError, compare};
+use job::{Analysis, Job, Progress, RunPlan};
 use knowledge::Knowledge;
 use relive_trace::manifest::Chaos;
+use relive_trace::script::Turn;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
+pub use shrink::{Pair, RUNS_MAX, Shrunk, shrink};
 use std::ffi::{OsStr, OsString};
 use std::io;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 /// How often the time limits are checked.
 const TICK: Timespec = Timespec { tv_sec: 0, tv_nsec: 100_000_000 };
+
+/// The search for candidates watches all data under locks, so it may take this many times as long as an analysis.
+const CANDIDATES_FACTOR: u32 = 10;
 
 /// What to hunt in, and for how long.
 #[derive(Clone, Debug)]
@@ -44,6 +57,12 @@ pub struct HuntOptions<'a> {
     pub jobs: usize,
     /// A shell command that judges a run by its output.
     pub check: Option<&'a OsStr>,
+    /// Every run is analysed, and a data race is a failure.
+    pub fails_on_races: bool,
+    /// Files that hide races.
+    pub suppressions: &'a [PathBuf],
+    /// Each run logs its turns, so that [`shrink`] can start from the failed one.
+    pub logs_turns: bool,
 }
 
 /// How a run failed.
@@ -57,6 +76,8 @@ pub enum Failure {
     Timeout,
     /// The check did not succeed.
     Check(Outcome),
+    /// The trace has a data race.
+    Race,
 }
 
 /// A failed run. Its files are in the scratch folder.
@@ -72,6 +93,22 @@ pub struct Found {
     pub trace: PathBuf,
     /// The files with its standard output and standard error. The latter ends with the output of the check.
     pub output: [PathBuf; 2],
+    /// `None` if they were not logged, or were too many.
+    turns: Option<Vec<Turn>>,
+}
+
+/// What the runs that passed have shown.
+#[derive(Clone, Debug, Default)]
+pub struct Summary {
+    /// Their number.
+    pub passed: u64,
+    /// How many of them were analysed to their end.
+    pub analysed: u64,
+    /// A sentence for each data race.
+    pub races: Vec<String>,
+    /// The pairs of accesses that only a lock's order kept from racing.
+    pub candidates: usize,
+    longest_run: Duration,
 }
 
 /// How a hunt ended.
@@ -105,37 +142,123 @@ pub enum HuntError {
 ///
 /// # Errors
 /// [`HuntError`] if a run could not be made.
-pub fn hunt(options: &HuntOptions<'_>, on_passed: &mut dyn FnMut()) -> Result<Hunted, HuntError> {
+pub fn hunt(options: &HuntOptions<'_>, on_passed: &mut dyn FnMut()) -> Result<(Hunted, Summary), HuntError> {
     let blocked = BlockedSignals::new()?;
-    let (start, mut started) = (Instant::now(), 0);
-    let mut knowledge = Knowledge::default();
-    let mut jobs: Vec<Job> = Vec::new();
-    loop {
-        while jobs.len() < options.jobs && started < options.runs && options.time.is_none_or(|it| start.elapsed() < it)
-        {
-            started += 1;
-            jobs.push(Job::start(options, started, &knowledge, &blocked)?);
-        }
-        if jobs.is_empty() {
-            return Ok(Hunted::Nothing);
-        }
-        let sources = jobs.iter().map(Job::descriptor).chain([blocked.descriptor()]);
-        let mut sources: Vec<PollFd<'_>> = sources.map(|fd| PollFd::from_borrowed_fd(fd, PollFlags::IN)).collect();
-        // After any error the jobs are simply looked at again.
-        let _ = poll(&mut sources, Some(&TICK));
-        // A signal from the terminal has also reached the programs, whose deaths are then no findings.
-        if let Some(signal) = blocked.last().and(blocked.termination_signal()) {
-            return Ok(Hunted::Interrupted(signal));
-        }
-        for index in (0..jobs.len()).rev() {
-            match jobs[index].advance(options, &mut knowledge, &blocked)? {
-                Progress::Busy => {}
-                Progress::Failed(found) => return Ok(Hunted::Found(found)),
-                Progress::Passed => {
+    let mut hunt = Hunt {
+        options,
+        blocked,
+        knowledge: Knowledge::default(),
+        budget: Budget::new(options),
+        summary: Summary::default(),
+    };
+    let hunted = hunt.run(on_passed)?;
+    Ok((hunted, Summary { candidates: hunt.knowledge.candidate_count(), races: hunt.knowledge.seen, ..hunt.summary }))
+}
+
+/// Waits until one of `jobs` may have advanced. Returns the signal with which the user has ended the hunt, if any.
+fn wait(jobs: &[Job], blocked: &BlockedSignals) -> Option<i32> {
+    let sources = jobs.iter().map(Job::descriptor).chain([blocked.descriptor()]);
+    let mut sources: Vec<PollFd<'_>> = sources.map(|fd| PollFd::from_borrowed_fd(fd, PollFlags::IN)).collect();
+    // After any error the jobs are simply looked at again.
+    let _ = poll(&mut sources, Some(&TICK));
+    // A signal from the terminal has also reached the programs, whose deaths are then no findings.
+    blocked.last().and(blocked.termination_signal())
+}
+
+struct Hunt<'a> {
+    options: &'a HuntOptions<'a>,
+    blocked: BlockedSignals,
+    knowledge: Knowledge,
+    budget: Budget,
+    summary: Summary,
+}
+
+impl Hunt<'_> {
+    fn run(&mut self, on_passed: &mut dyn FnMut()) -> Result<Hunted, HuntError> {
+        let mut started = 0;
+        let mut jobs: Vec<Job> = Vec::new();
+        loop {
+            while jobs.len() < self.options.jobs && started < self.options.runs && !self.budget.time_left().is_zero() {
+                started += 1;
+                let plan = self.plan(started);
+                jobs.push(Job::start(self.options, &plan, &self.blocked)?);
+            }
+            if jobs.is_empty() {
+                return Ok(Hunted::Nothing);
+            }
+            if let Some(signal) = wait(&jobs, &self.blocked) {
+                return Ok(Hunted::Interrupted(signal));
+            }
+            for index in (0..jobs.len()).rev() {
+                let job = &mut jobs[index];
+                let next = match job.advance(self.options, &self.blocked)? {
+                    Progress::Busy => continue,
+                    Progress::Failed(failure) => return Ok(Hunted::Found(Box::new(job.found(failure)?))),
+                    Progress::Analysed(Analysis::Races, job::HAS_RACES) if self.options.fails_on_races => {
+                        return Ok(Hunted::Found(Box::new(job.found(Failure::Race)?)));
+                    }
+                    Progress::Passed => self.after_run(job),
+                    Progress::Analysed(analysis, outcome) => self.after_analysis(job, analysis, outcome)?,
+                };
+                if let Some((analysis, time)) = next.filter(|(_, time)| !time.is_zero()) {
+                    job.analyse(analysis, time, self.options, &self.blocked)?;
+                } else {
                     jobs.swap_remove(index).remove_files();
+                    self.summary.passed += 1;
                     on_passed();
                 }
             }
         }
+    }
+
+    fn plan(&mut self, run: u64) -> RunPlan<'static> {
+        const DELAY_MIN: Duration = Duration::from_millis(20);
+        let seed = self.options.seed.wrapping_add(run - 1);
+        // The delay must outlast the other threads, and must not cause a timeout.
+        let delay = (self.budget.shortest_run() * 2 + DELAY_MIN)
+            .min(self.options.timeout.saturating_sub(self.summary.longest_run) / 4);
+        let steered = if run.is_multiple_of(2) { self.knowledge.next_candidate(delay) } else { None };
+        let flags = steered.unwrap_or_else(|| self.knowledge.options(seed));
+        RunPlan {
+            run,
+            folder: self.options.scratch.join(run.to_string()),
+            seed,
+            flags,
+            timeout: self.options.timeout,
+            script: &[],
+        }
+    }
+
+    /// Learns from a run that has passed. Returns its analysis and the time for that, if it gets one.
+    fn after_run(&mut self, job: &Job) -> Option<(Analysis, Duration)> {
+        self.knowledge.add_points(&job.chaos.process_points);
+        self.budget.add_run(job.elapsed());
+        self.summary.longest_run = self.summary.longest_run.max(job.elapsed());
+        if job.is_mpi_job() {
+            return None;
+        }
+        let time = if self.options.fails_on_races { self.budget.time_left() } else { self.budget.reserve(job.run)? };
+        Some((Analysis::Races, time))
+    }
+
+    fn after_analysis(
+        &mut self,
+        job: &Job,
+        analysis: Analysis,
+        outcome: Outcome,
+    ) -> io::Result<Option<(Analysis, Duration)>> {
+        let is_complete = matches!(outcome, Outcome::Exited(0) | job::HAS_RACES);
+        if analysis == Analysis::Candidates {
+            self.knowledge.add_candidates(&job.report()?);
+            return Ok(None);
+        }
+        self.knowledge.add_races(&job.report()?);
+        self.summary.analysed += u64::from(is_complete);
+        if !self.options.fails_on_races {
+            self.budget.settle(job.elapsed(), is_complete);
+            return Ok(None);
+        }
+        let time = (job.elapsed() * CANDIDATES_FACTOR + Duration::from_secs(5)).min(self.budget.time_left());
+        Ok((job.run.is_power_of_two() && job.run < self.options.runs).then_some((Analysis::Candidates, time)))
     }
 }

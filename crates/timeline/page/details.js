@@ -39,7 +39,7 @@ function eventNodes(track, event) {
 
 /** @param {ShownRun} run @param {import("./data.js").Mark[]} marks @returns {Node[]} */
 export function markDetails(run, marks) {
-  const heading = { deadlock: "Deadlock", crash: "Crash" }[marks[0].type] ?? "Data race";
+  const heading = { deadlock: "Deadlock", crash: "Crash", switch: "Decisive switch" }[marks[0].type] ?? "Data race";
   const line = (/** @type {import("./data.js").Mark} */ mark) => {
     const place = placeNodes(run, mark.place);
     return element("p", mark.text, ...(place.length > 0 ? [" at ", ...place] : []));

@@ -74,7 +74,8 @@ function fillText() {
   document.title = `${run.title} · relive`;
   byId("title").textContent = byId("title").title = run.title;
   byId("summary").textContent = [formatTime(run.length), count(tracks.length, "track"), count(run.eventCount, "event")].join(" · ");
-  for (const [type, name] of Object.entries({ deadlock: "Deadlock", crash: "Crash", race: "Data races" })) {
+  const names = { deadlock: "Deadlock", crash: "Crash", switch: "Decisive switch", race: "Data races" };
+  for (const [type, name] of Object.entries(names)) {
     const mark = run.marks.find((it) => it.type === type);
     if (!mark) continue;
     const button = element("button", name);

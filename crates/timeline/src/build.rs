@@ -7,18 +7,19 @@
 mod files;
 mod graph;
 mod locks;
-mod merge;
+pub(crate) mod merge;
 mod mpi;
 mod rpc;
 mod threads;
 mod waits;
 
 use crate::model::Timeline;
-use crate::source::Run;
+use crate::source::{Replay, Run};
 use graph::Graph;
 use merge::Merge;
 use relive_eventlog::Op;
 use relive_eventlog::file::{self, word};
+use std::collections::BTreeMap;
 
 /// The most events that a timeline may have. They take about 50 bytes each.
 pub const EVENTS_MAX: usize = 100_000_000;
@@ -32,6 +33,22 @@ pub enum BuildError {
     /// The run has more than [`EVENTS_MAX`] events.
     #[error("the run has more than {EVENTS_MAX} events; record a shorter one, for example with --duration")]
     TooLarge,
+}
+
+impl Replay {
+    /// The arguments of each process image that has started a program. A damaged log gives those before the damage.
+    pub fn arguments(&self) -> BTreeMap<u32, Vec<Vec<u8>>> {
+        let mut all: BTreeMap<u32, Vec<Vec<u8>>> = BTreeMap::new();
+        let mut records = Merge::new(&self.log);
+        while let Ok(Some((writer, record))) = records.next() {
+            if record.op == Op::Argument
+                && let Some(thread) = self.threads.get(&writer)
+            {
+                all.entry(thread.process).or_default().push(record.payload.to_vec());
+            }
+        }
+        all
+    }
 }
 
 impl Timeline {
@@ -52,6 +69,7 @@ impl Timeline {
                 graph.timeline.partial.push("the event log is incomplete: there was no room for it".to_owned());
                 graph.timeline.is_cut_short = true;
             }
+            graph.timeline.has_deadlocked |= replay.has_deadlocked;
             graph.ticks_per_ms = ticks_per_ms;
             let mut threads = threads::Threads::new(&replay, &mut graph, &mut job);
             let mut processors = rpc::Processors::default();

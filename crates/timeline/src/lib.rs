@@ -14,6 +14,7 @@ mod build;
 pub mod critical_path;
 pub mod export;
 mod holds;
+pub mod interleaving;
 pub mod locks;
 mod model;
 mod names;
@@ -25,4 +26,6 @@ mod text;
 
 pub use build::{BuildError, EVENTS_MAX};
 pub use model::Timeline;
+pub use names::{frame_json, without_private_members};
 pub use schedule::{Scales, Schedule};
+pub use text::printable;

@@ -22,6 +22,11 @@ pub struct Report {
     notes: Vec<String>,
     /// The threads that were blocked when the recording ended.
     blocked: Vec<Blocked>,
+    /// The other threads that had not ended.
+    running: Vec<Running>,
+    /// The recorder has seen a deadlock, whether or not the replay shows its threads.
+    #[serde(skip)]
+    has_deadlocked: bool,
     /// The cycles among those that are deadlocked. Each thread waits for the next, and the last for the first.
     cycles: Vec<Vec<CycleStep>>,
     inversions: Vec<Inversion>,
@@ -44,6 +49,8 @@ struct Stack(Vec<Frame>);
 #[derive(Debug, Serialize)]
 struct Blocked {
     thread: String,
+    /// The number of its process, as `--process` takes it.
+    process: Option<u32>,
     /// No thread that can still run can end the wait.
     deadlocked: bool,
     object: Object,
@@ -53,6 +60,16 @@ struct Blocked {
     holders: Vec<Holder>,
     /// The MPI ranks that it waits for.
     ranks: Vec<u32>,
+    /// It is in a fork child, and waits for a thread that `fork` did not copy.
+    is_fork_child: bool,
+}
+
+#[derive(Debug, Serialize)]
+struct Running {
+    thread: String,
+    process: Option<u32>,
+    /// Where it had its last event or system call.
+    stack: Stack,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -125,6 +142,8 @@ impl Report {
         let (blocked, cycles) = deadlock::describe(timeline);
         let (partial, is_cut_short) = (timeline.partial.clone(), timeline.is_cut_short);
         let mut report = Self { partial, is_cut_short, blocked, cycles, ..Self::default() };
+        report.running = deadlock::running(timeline);
+        report.has_deadlocked = timeline.has_deadlocked;
         report.advise(timeline);
         report
     }
@@ -174,7 +193,12 @@ impl Report {
 
     /// Whether some thread is deadlocked.
     pub fn has_deadlock(&self) -> bool {
-        self.blocked.iter().any(|blocked| blocked.deadlocked)
+        self.has_deadlocked || self.blocked.iter().any(|blocked| blocked.deadlocked)
+    }
+
+    /// The number of the first process with a deadlocked thread.
+    pub fn deadlocked_process(&self) -> Option<u32> {
+        self.blocked.iter().find(|blocked| blocked.deadlocked)?.process
     }
 
     /// Whether there is a deadlock or a lock-order inversion.

@@ -4,6 +4,7 @@
 //! millions.
 
 use crate::names::Names;
+use crate::source::Mark;
 
 /// The index that refers to nothing.
 pub(crate) const NONE: u32 = u32::MAX;
@@ -16,10 +17,12 @@ pub struct Timeline {
     pub(crate) events: Vec<Event>,
     pub(crate) objects: Vec<Object>,
     pub(crate) names: Names,
-    /// The event that follows each access of a data race, and its description.
-    pub(crate) races: Vec<(u32, String)>,
+    /// The event that follows each mark.
+    pub(crate) marks: Vec<(u32, Mark)>,
     pub(crate) partial: Vec<String>,
     pub(crate) is_cut_short: bool,
+    /// See [`Replay::has_deadlocked`](crate::source::Replay::has_deadlocked).
+    pub(crate) has_deadlocked: bool,
     pub(crate) notes: Vec<String>,
     /// The first collective MPI operation in which the ranks differ in function or root.
     pub(crate) mismatch: Option<String>,
@@ -86,6 +89,10 @@ impl Timeline {
 pub(crate) struct Group {
     pub(crate) name: String,
     pub(crate) rank: Option<u32>,
+    /// The number of its process image in the trace.
+    pub(crate) process: Option<u32>,
+    /// The group that created it with `fork`.
+    pub(crate) forked_from: Option<u32>,
     pub(crate) is_processor: bool,
     pub(crate) has_ended: bool,
     pub(crate) calls_mpi: bool,
@@ -114,6 +121,8 @@ pub(crate) enum Fate {
 /// What a blocked track waits for.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Need {
+    /// The unlock of a lock that was held at the `fork` which created the process. The event took it, if that is known.
+    Inherited(Option<u32>),
     /// A timeout, or something outside the program.
     Outside,
     /// Each of these lock events must be followed by its unlock.

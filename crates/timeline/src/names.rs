@@ -17,7 +17,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 /// How many frames of the user's code a site keeps.
-const FRAMES_MAX: usize = 6;
+const FRAMES_MAX: usize = 32;
 /// Where the name of a lock ends and its private members begin, in glibc, libstdc++, libc++ and Rust's std.
 const PRIVATE_MEMBERS: [&str; 8] = [".__", "._M_", "._IO_", "._flags", ".inner.", ".futex", ".state.v", ".v.value"];
 
@@ -184,6 +184,15 @@ impl Names {
         }
     }
 
+    /// The global at `address`, or the variable there in a frame of `site`.
+    pub(crate) fn variable_at(&self, site: u32, address: u64) -> Option<String> {
+        let site = self.sites.get(site as usize)?;
+        let symbols = &self.symbols[*self.symbols_of.get(&site.group)?];
+        let global = symbols.global(address).and_then(|global| global.name);
+        let name = global.or_else(|| Some(symbols.local(&site.stack, address)?.name))?;
+        Some(printable(without_private_members(&name)))
+    }
+
     /// The global variable or the variable on a stack that holds `object`.
     fn variable(&self, timeline: &Timeline, object: &Object) -> Option<String> {
         let (track, site) = object.first_use;
@@ -231,12 +240,13 @@ fn own_frames(stack: &RawStack, return_address: u64, modules: &[RawModule], symb
 }
 
 /// A frame as JSON, with the keys of the race report.
-pub(crate) fn frame_json(frame: &Frame) -> serde_json::Value {
+pub fn frame_json(frame: &Frame) -> serde_json::Value {
     let Frame { function, file, line, module, offset, .. } = frame;
     serde_json::json!({ "function": function, "file": file, "line": line, "module": module, "offset": format!("{offset:#x}") })
 }
 
-fn without_private_members(name: &str) -> String {
+/// Shortens the name of a lock's first word to that of the lock.
+pub fn without_private_members(name: &str) -> String {
     let end = PRIVATE_MEMBERS.iter().filter_map(|member| name.find(member)).min().unwrap_or(name.len());
     let name = &name[..end];
     name.strip_prefix("_IO_2_1_").and_then(|stream| stream.split('_').next()).unwrap_or(name).to_owned()

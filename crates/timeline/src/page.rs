@@ -52,7 +52,7 @@ impl Used {
     }
 }
 
-/// The deadlock, the crash and the races.
+/// The deadlock, the crash, the decisive switch and the races.
 fn marks(timeline: &Timeline, schedule: &Schedule, places: &mut Used) -> Vec<Value> {
     let mut mark = |kind: &str, index: u32, text: String, awaited: Option<u32>| {
         let event = timeline.event(index);
@@ -74,10 +74,11 @@ fn marks(timeline: &Timeline, schedule: &Schedule, places: &mut Used) -> Vec<Val
         all.push(mark("crash", index, format!("crashes with {}", timeline.object_name(event.object)), None));
     }
     // The access lies somewhere in the work before the event, whose line is not that of the access.
-    for (index, text) in timeline.races.iter().take(MARKS_MAX) {
-        let mut race = mark("race", *index, text.clone(), None);
-        race["place"] = json!(-1);
-        all.push(race);
+    let (switches, races): (Vec<_>, Vec<_>) = timeline.marks.iter().partition(|(_, moment)| moment.is_switch);
+    for (index, moment) in switches.into_iter().chain(races).take(MARKS_MAX) {
+        let mut marked = mark(if moment.is_switch { "switch" } else { "race" }, *index, moment.text.clone(), None);
+        marked["place"] = json!(-1);
+        all.push(marked);
     }
     all
 }

@@ -36,8 +36,10 @@ pub struct Replay {
     pub processes: BTreeMap<u32, Process>,
     /// Finds the recorded path of a file that the replay has mapped from elsewhere.
     pub recorded_paths: Option<Box<dyn RecordedPaths>>,
-    /// The accesses of known data races.
-    pub races: Vec<RacingAccess>,
+    /// The accesses of known data races, and the decisive switch.
+    pub marks: Vec<Mark>,
+    /// The recorder ended the run because all threads of one process waited for each other.
+    pub has_deadlocked: bool,
 }
 
 /// Maps the paths of a replay to those of the recording.
@@ -66,15 +68,19 @@ pub struct Process {
     pub name: String,
     /// It exited, crashed or called `execve`, so the end of the recording did not interrupt it.
     pub has_ended: bool,
+    /// The index of the image that created it with `fork`, if one did.
+    pub forked_from: Option<u32>,
 }
 
-/// One access of a data race.
+/// A moment between two events of a thread.
 #[derive(Clone, Debug, Default)]
-pub struct RacingAccess {
+pub struct Mark {
     /// The index of the thread.
     pub thread: u32,
     /// How many events of the recording the thread had completed.
     pub events: u64,
     /// What to say about it.
     pub text: String,
+    /// It is the switch that decides the failure, and not an access of a data race.
+    pub is_switch: bool,
 }

@@ -7,7 +7,7 @@ pub(crate) const TIMES: &str =
     "Durations were measured in a replay. Times show the recorded order with a processor for each thread.";
 
 /// Replaces control characters by escapes, so that a name stays on one line and cannot control a terminal.
-pub(crate) fn printable(text: String) -> String {
+pub fn printable(text: String) -> String {
     if !text.contains(char::is_control) {
         return text;
     }

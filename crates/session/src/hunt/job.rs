@@ -1,6 +1,6 @@
 //! One run of a hunt: a recording, then the user's check, then perhaps a race analysis. Each stage is a child process.
 
-use super::knowledge::Knowledge;
+use super::script::Script;
 use super::{Failure, Found, HuntError, HuntOptions};
 use crate::host::procfs;
 use crate::launch::signals::BlockedSignals;
@@ -8,6 +8,7 @@ use crate::launch::supervise::{Outcome, SupervisedChild};
 use crate::mpi::JobTrace;
 use relive_trace::job::is_job;
 use relive_trace::manifest::{self, Chaos, Hang, Manifest, State};
+use relive_trace::script::Turn;
 use rustix::process::Signal;
 use std::fs::{self, File};
 use std::io;
@@ -16,18 +17,37 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-const TRACE: &str = "trace";
-const OUTPUT: [&str; 2] = ["stdout", "stderr"];
+pub(super) const TRACE: &str = "trace";
+pub(super) const OUTPUT: [&str; 2] = ["stdout", "stderr"];
 const RACES: &str = "races.json";
-/// A race analysis may take this long, plus `ANALYSIS_FACTOR` times as long as its run. It only gives hints.
-const ANALYSIS_TIME: Duration = Duration::from_secs(5);
-const ANALYSIS_FACTOR: u32 = 30;
+/// How `relive races` ends if it has found a race.
+pub(super) const HAS_RACES: Outcome = Outcome::Exited(66);
+
+/// What a run is to be.
+#[derive(Debug)]
+pub(super) struct RunPlan<'a> {
+    pub(super) run: u64,
+    pub(super) folder: PathBuf,
+    pub(super) seed: u64,
+    /// Further options for `relive record`.
+    pub(super) flags: Vec<String>,
+    pub(super) timeout: Duration,
+    pub(super) script: &'a [Turn],
+}
+
+/// What the race detector looks for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Analysis {
+    Races,
+    /// The accesses that might race if locks were taken in another order.
+    Candidates,
+}
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Stage {
     Record,
     Check,
-    Analysis,
+    Analysis(Analysis),
 }
 
 /// What has become of a run.
@@ -35,13 +55,14 @@ enum Stage {
 pub(super) enum Progress {
     Busy,
     Passed,
-    Failed(Box<Found>),
+    Failed(Failure),
+    Analysed(Analysis, Outcome),
 }
 
 /// A run that has not been judged yet. Dropping it ends its processes.
 #[derive(Debug)]
 pub(super) struct Job {
-    run: u64,
+    pub(super) run: u64,
     folder: PathBuf,
     stage: Stage,
     child: SupervisedChild,
@@ -49,7 +70,8 @@ pub(super) struct Job {
     started: Instant,
     /// When the current stage is ended. A recording has its own timeout.
     deadline: Option<Instant>,
-    chaos: Chaos,
+    pub(super) chaos: Chaos,
+    script: Option<Script>,
 }
 
 fn spawn(command: &mut Command, blocked: &BlockedSignals) -> io::Result<SupervisedChild> {
@@ -66,27 +88,34 @@ fn read_ending(trace: &Path) -> Option<(manifest::Outcome, Chaos)> {
 }
 
 impl Job {
-    /// Starts recording run number `run`.
-    pub(super) fn start(
-        options: &HuntOptions<'_>,
-        run: u64,
-        known: &Knowledge,
-        blocked: &BlockedSignals,
-    ) -> io::Result<Self> {
-        let folder = options.scratch.join(run.to_string());
+    /// Starts the recording.
+    pub(super) fn start(options: &HuntOptions<'_>, plan: &RunPlan<'_>, blocked: &BlockedSignals) -> io::Result<Self> {
+        let RunPlan { run, seed, .. } = *plan;
+        let folder = plan.folder.clone();
         fs::create_dir(&folder)?;
-        let seed = options.seed.wrapping_add(run - 1);
+        let script = options.logs_turns.then(|| Script::new(plan.script)).transpose()?;
         let mut command = Command::new(options.relive);
         command.args(["record", "--quiet", "--chaos", "--output"]).arg(folder.join(TRACE));
-        command.arg(format!("--seed={seed}")).arg(format!("--timeout={}ms", options.timeout.as_millis()));
-        command.args(known.options(seed)).args(options.record_options).arg("--").args(options.command);
+        command.arg(format!("--seed={seed}")).arg(format!("--timeout={}ms", plan.timeout.as_millis()));
+        command.args(script.as_ref().map(Script::flag));
+        command.args(&plan.flags).args(options.record_options).arg("--").args(options.command);
         // The recorder's standard error is kept as the program's, and is searched for the recorder's last message.
         command.env_remove(crate::ENV_LOG);
         log::debug!("run {run} has seed {seed}");
         let [stdout, stderr] = OUTPUT.map(|name| File::create(folder.join(name)));
         let child = spawn(command.stdin(Stdio::null()).stdout(stdout?).stderr(stderr?), blocked)?;
         let (stage, started) = (Stage::Record, Instant::now());
-        Ok(Self { run, folder, stage, child, is_running: true, started, deadline: None, chaos: Chaos::default() })
+        Ok(Self {
+            run,
+            folder,
+            stage,
+            child,
+            is_running: true,
+            started,
+            deadline: None,
+            chaos: Chaos::default(),
+            script,
+        })
     }
 
     /// Readable once the current stage has ended.
@@ -98,7 +127,6 @@ impl Job {
     pub(super) fn advance(
         &mut self,
         options: &HuntOptions<'_>,
-        known: &mut Knowledge,
         blocked: &BlockedSignals,
     ) -> Result<Progress, HuntError> {
         let outcome = match self.child.try_wait()? {
@@ -110,35 +138,60 @@ impl Job {
         let failure = match self.stage {
             Stage::Record => self.judge_recording(outcome)?,
             Stage::Check => (outcome != Outcome::Exited(0)).then_some(Failure::Check(outcome)),
-            Stage::Analysis => {
-                known.add_races(&fs::read(self.folder.join(RACES))?);
-                return Ok(Progress::Passed);
+            Stage::Analysis(analysis) => return Ok(Progress::Analysed(analysis, outcome)),
+        };
+        match (failure, options.check) {
+            (Some(failure), _) => Ok(Progress::Failed(failure)),
+            (None, Some(check)) if self.stage == Stage::Record => {
+                self.begin(Stage::Check, &mut self.check(check.as_ref())?, options.timeout, blocked)?;
+                Ok(Progress::Busy)
             }
-        };
-        if let Some(failure) = failure {
-            let (trace, output) = (self.folder.join(TRACE), OUTPUT.map(|name| self.folder.join(name)));
-            return Ok(Progress::Failed(Box::new(Found {
-                run: self.run,
-                failure,
-                chaos: self.chaos.clone(),
-                trace,
-                output,
-            })));
+            (None, _) => Ok(Progress::Passed),
         }
-        known.add_points(self.chaos.points);
-        let (stage, mut command, time) = match options.check.filter(|_| self.stage == Stage::Record) {
-            Some(check) => (Stage::Check, self.check(check.as_ref())?, options.timeout),
-            None if is_job(&self.folder.join(TRACE)) => return Ok(Progress::Passed),
-            None if Knowledge::wants_analysis(self.run) && self.run < options.runs => (
-                Stage::Analysis,
-                self.analysis(options.relive)?,
-                ANALYSIS_TIME + self.started.elapsed() * ANALYSIS_FACTOR,
-            ),
-            None => return Ok(Progress::Passed),
-        };
-        self.child = spawn(&mut command, blocked)?;
-        (self.stage, self.is_running, self.deadline) = (stage, true, Instant::now().checked_add(time));
-        Ok(Progress::Busy)
+    }
+
+    fn begin(
+        &mut self,
+        stage: Stage,
+        command: &mut Command,
+        time: Duration,
+        blocked: &BlockedSignals,
+    ) -> io::Result<()> {
+        self.child = spawn(command, blocked)?;
+        self.stage = stage;
+        self.is_running = true;
+        self.deadline = Instant::now().checked_add(time);
+        Ok(())
+    }
+
+    /// The time since the start of the recording, or of its analysis.
+    pub(super) fn elapsed(&self) -> Duration {
+        self.started.elapsed()
+    }
+
+    pub(super) fn is_mpi_job(&self) -> bool {
+        is_job(&self.folder.join(TRACE))
+    }
+
+    /// The JSON report of the last analysis.
+    pub(super) fn report(&self) -> io::Result<Vec<u8>> {
+        fs::read(self.folder.join(RACES))
+    }
+
+    /// The turns of the run, if it has logged them all.
+    pub(super) fn turns(&self) -> io::Result<Option<Vec<Turn>>> {
+        self.script.as_ref().map_or(Ok(None), Script::logged)
+    }
+
+    pub(super) fn found(&self, failure: Failure) -> io::Result<Found> {
+        Ok(Found {
+            run: self.run,
+            failure,
+            chaos: self.chaos.clone(),
+            trace: self.folder.join(TRACE),
+            output: OUTPUT.map(|name| self.folder.join(name)),
+            turns: self.turns()?,
+        })
     }
 
     /// Reads how the program ended from the manifest, because the recorder's exit status may be its own.
@@ -168,11 +221,23 @@ impl Job {
         Ok(command)
     }
 
-    fn analysis(&self, relive: &Path) -> io::Result<Command> {
-        let mut command = Command::new(relive);
-        command.args(["races", "--quiet", "--format=json"]).arg(self.folder.join(TRACE));
+    /// Starts an analysis, which is ended after `time`.
+    pub(super) fn analyse(
+        &mut self,
+        analysis: Analysis,
+        time: Duration,
+        options: &HuntOptions<'_>,
+        blocked: &BlockedSignals,
+    ) -> io::Result<()> {
+        let scope = if analysis == Analysis::Races { "--scope=tests" } else { "--scope=candidates" };
+        let mut command = Command::new(options.relive);
+        command.args(["races", "--quiet", "--format=json", scope]).arg(self.folder.join(TRACE));
+        for file in options.suppressions {
+            command.arg("--suppressions").arg(file);
+        }
         command.stdin(Stdio::null()).stdout(File::create(self.folder.join(RACES))?).stderr(Stdio::null());
-        Ok(command)
+        self.started = Instant::now();
+        self.begin(Stage::Analysis(analysis), &mut command, time, blocked)
     }
 
     /// Kills the current stage with all that it has started. relive itself gets the chance to remove its files.

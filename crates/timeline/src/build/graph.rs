@@ -25,10 +25,11 @@ impl Graph {
             events: Vec::new(),
             objects: Vec::new(),
             names: Names::default(),
-            races: Vec::new(),
+            marks: Vec::new(),
             partial: partial.into_iter().map(printable).collect(),
             is_cut_short,
             notes: Vec::new(),
+            has_deadlocked: false,
             mismatch: None,
         };
         let (named, numbered) = (FxHashMap::default(), FxHashMap::default());

@@ -4,7 +4,7 @@
 
 use super::graph::Graph;
 use super::threads::Step;
-use crate::model::{Class, Event, Fate, Kind, NONE, Need};
+use crate::model::{Class, Event, Fate, Kind, NONE, Need, Timeline};
 use relive_eventlog::{Op, flag};
 use rustc_hash::FxHashMap;
 
@@ -91,11 +91,28 @@ impl Locks {
             _ => !step.has(flag::ROBUST) || timeline.track(holder.track).fate != Fate::Finished,
         };
         let held: Vec<u32> = lock.holders.iter().filter(excludes).map(|holder| holder.event).collect();
+        let object = lock.object;
         let need = match held[..] {
+            [] if lock.holders.is_empty() && lock.last_unlock == NONE => self.inherited(timeline, step),
             [] => None,
             _ if timeline.object(lock.object).is_passed_on => Some(Need::AnyThread { is_shared: step.is_shared() }),
             _ => Some(Need::Unlocks(held)),
         };
-        (lock.object, need)
+        (object, need)
+    }
+
+    /// What a fork child waits for at a lock that it has never taken: another thread of its parent may have held that.
+    fn inherited(&self, timeline: &Timeline, step: &Step<'_>) -> Option<Need> {
+        let parent = timeline.groups[step.group as usize].forked_from?;
+        let object = self.0.get(&(parent, step.record.object))?.object;
+        let start = *timeline.tracks.iter().find(|track| track.group == step.group)?.events.first()?;
+        let fork = timeline.event(start).link;
+        let forking = timeline.events.get(fork as usize)?.track;
+        let last = (0..fork).rfind(|&event| timeline.event(event).object == object);
+        let excludes = |kind| kind == Kind::Lock || kind == Kind::ReadLock && step.record.op == Op::WriteLock;
+        let taken = last.filter(|&event| excludes(timeline.event(event).kind));
+        // A fork handler may have unlocked what the forking thread held, or have made the lock anew.
+        let is_lost = taken.is_some_and(|event| timeline.event(event).track != forking) && !step.has(flag::FRESH);
+        (is_lost || timeline.has_deadlocked).then_some(Need::Inherited(taken))
     }
 }

@@ -28,7 +28,7 @@ impl Stream<'_> {
     }
 }
 
-pub(super) struct Merge<'a> {
+pub(crate) struct Merge<'a> {
     streams: Vec<Stream<'a>>,
     /// The stamp of each stream's next record, and the stream's index.
     order: BinaryHeap<Reverse<(u64, usize)>>,
@@ -37,7 +37,7 @@ pub(super) struct Merge<'a> {
 }
 
 impl<'a> Merge<'a> {
-    pub(super) fn new(log: &'a [u8]) -> Self {
+    pub(crate) fn new(log: &'a [u8]) -> Self {
         let mut chunks: BTreeMap<u32, VecDeque<&[u8]>> = BTreeMap::new();
         file::chunks(log).for_each(|(writer, chunk)| chunks.entry(writer).or_default().push_back(chunk));
         let streams =
@@ -46,7 +46,7 @@ impl<'a> Merge<'a> {
     }
 
     /// The next record and its writer.
-    pub(super) fn next(&mut self) -> Result<Option<(u32, Record<'a>)>, BuildError> {
+    pub(crate) fn next(&mut self) -> Result<Option<(u32, Record<'a>)>, BuildError> {
         while let Some(stream) = self.streams.get_mut(self.opened) {
             self.order.extend(stream.advance()?.map(|stamp| Reverse((stamp, self.opened))));
             self.opened += 1;

@@ -6,7 +6,7 @@ use super::locks::Locks;
 use super::mpi::{Job, Rank};
 use super::waits::Waits;
 use crate::model::{Class, Event, Fate, Group, Kind, NONE, Need, Span};
-use crate::source::{RacingAccess, Replay};
+use crate::source::{Mark, Replay};
 use crate::text::printable;
 use relive_eventlog::{Op, Record, flag};
 use rustc_hash::FxHashMap;
@@ -46,7 +46,7 @@ struct Thread<'a> {
     /// The request that the thread has not completed.
     request: Option<Step<'a>>,
     /// The racing accesses that the thread has yet to reach, the earliest last.
-    races: Vec<&'a RacingAccess>,
+    marks: Vec<&'a Mark>,
 }
 
 pub(super) struct Threads<'a, 'g> {
@@ -74,16 +74,23 @@ impl<'a, 'g> Threads<'a, 'g> {
                 Some(rank) => format!("rank {rank}, process {index}: {}", process.name),
                 None => format!("process {index}: {}", process.name),
             };
-            let group = Group { name, rank: replay.rank, has_ended: process.has_ended, ..Group::default() };
+            let group = Group {
+                name,
+                rank: replay.rank,
+                process: Some(index),
+                forked_from: process.forked_from.and_then(|parent| groups.get(&parent).copied()),
+                has_ended: process.has_ended,
+                ..Group::default()
+            };
             groups.insert(index, graph.add_group(group));
         }
         let mut threads = FxHashMap::default();
         for (&index, thread) in &replay.threads {
             let Some(&group) = groups.get(&thread.process) else { continue };
-            let mut races: Vec<_> = replay.races.iter().filter(|access| access.thread == index).collect();
-            races.sort_by_key(|access| std::cmp::Reverse(access.events));
+            let mut marks: Vec<_> = replay.marks.iter().filter(|access| access.thread == index).collect();
+            marks.sort_by_key(|access| std::cmp::Reverse(access.events));
             let track = graph.add_track(group, format!("thread {}", thread.name));
-            threads.insert(index, Thread { track, group, request: None, races });
+            threads.insert(index, Thread { track, group, request: None, marks });
         }
         let (creations, joins, rank) = (FxHashMap::default(), Vec::new(), Rank::new(replay, job));
         let (locks, waits, files) = (Locks::default(), Waits::default(), Files::default());
@@ -97,6 +104,7 @@ impl<'a, 'g> Threads<'a, 'g> {
         match record.op {
             Op::Site => return names.define_site(step.site, record),
             Op::Module => return names.add_module(group, record, self.replay.recorded_paths.as_deref()),
+            Op::Read | Op::Write | Op::Free | Op::Switch | Op::Argument => return,
             Op::Name => return self.rename(record),
             Op::MpiSend | Op::MpiReceive | Op::MpiCollective | Op::MpiStart | Op::MpiAwait => {
                 return self.rank.add_part(self.graph, writer, &step);
@@ -115,11 +123,11 @@ impl<'a, 'g> Threads<'a, 'g> {
         } else {
             self.complete(writer, &step);
         }
-        let races = &mut self.by_index.get_mut(&writer).expect("it was found above").races;
+        let marks = &mut self.by_index.get_mut(&writer).expect("it was found above").marks;
         while first < self.graph.next_event()
-            && let Some(access) = races.pop_if(|access| access.events <= record.events)
+            && let Some(access) = marks.pop_if(|access| access.events <= record.events)
         {
-            self.graph.timeline.races.push((first, printable(access.text.clone())));
+            self.graph.timeline.marks.push((first, Mark { text: printable(access.text.clone()), ..*access }));
         }
     }
 
@@ -202,6 +210,15 @@ impl<'a, 'g> Threads<'a, 'g> {
         requests.sort_by_key(|step| step.track);
         for step in &requests {
             self.block(step);
+        }
+        // A thread that never ran again has no event after its switch.
+        for thread in self.by_index.values() {
+            let last = self.graph.last_event(thread.track);
+            let switches = thread.marks.iter().filter(|mark| mark.is_switch && last != NONE);
+            self.graph
+                .timeline
+                .marks
+                .extend(switches.map(|&mark| (last, Mark { text: printable(mark.text.clone()), ..*mark })));
         }
         self.rank.finish();
     }

@@ -125,8 +125,7 @@ impl Waits {
             Op::Depart => self.arrived_at.get(&step.track).is_none_or(|&index| self.generations[index].missing == 0),
             _ => self.since.get(&step.track).and_then(|&since| state.take_wake_up(since)).is_some(),
         };
-        // The log does not say whether other processes share a futex word.
-        let is_shared = step.is_shared() || step.record.op == Op::FutexWait;
+        let is_shared = step.is_shared() || step.record.op == Op::FutexWait && !step.has(flag::PRIVATE);
         (state.object, (!is_over).then_some(Need::AnyThread { is_shared }))
     }
 }

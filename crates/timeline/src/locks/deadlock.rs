@@ -3,7 +3,7 @@
 //! A thread that can run may yet do anything: unlock, signal, post, send or end. So a blocked thread is live if live
 //! threads can give it what it needs, and deadlocked if no chain of such steps reaches it.
 
-use super::{Blocked, CycleStep, Holder, Object, Stack};
+use super::{Blocked, CycleStep, Holder, Object, Running, Stack};
 use crate::model::{Class, Fate, Need, Timeline};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,12 +15,22 @@ pub(crate) struct Liveness<'a> {
     groups: BTreeSet<u32>,
     ranks: BTreeSet<u32>,
     any_process: bool,
+    /// Whether another process may end a wait on an object that is marked as shared.
+    shares_objects: bool,
 }
 
 impl<'a> Liveness<'a> {
     pub(crate) fn of(timeline: &'a Timeline) -> Self {
+        let found = Self::assuming(timeline, true);
+        // The recorder knows which objects really are in shared memory.
+        let is_refuted =
+            timeline.has_deadlocked && !(0..timeline.tracks.len() as u32).any(|it| found.is_deadlocked(it));
+        if is_refuted { Self::assuming(timeline, false) } else { found }
+    }
+
+    fn assuming(timeline: &'a Timeline, shares_objects: bool) -> Self {
         let (is_live, groups, ranks) = (vec![false; timeline.tracks.len()], BTreeSet::new(), BTreeSet::new());
-        let mut found = Self { timeline, is_live, groups, ranks, any_process: false };
+        let mut found = Self { timeline, is_live, groups, ranks, any_process: false, shares_objects };
         let mut open: Vec<u32> = (0..timeline.tracks.len() as u32).collect();
         loop {
             let before = open.len();
@@ -39,13 +49,13 @@ impl<'a> Liveness<'a> {
             self.is_live[other as usize] && (group == track.group || !timeline.groups[group as usize].has_ended)
         };
         let is_live = match &track.fate {
-            Fate::Finished => false,
+            Fate::Finished | Fate::Blocked(Need::Inherited(_)) => false,
             Fate::Runnable | Fate::Blocked(Need::Outside) => true,
             Fate::Blocked(Need::Unlocks(held)) => held.iter().all(|&event| helps(timeline.event(event).track)),
             Fate::Blocked(Need::End(other)) => helps(*other),
             Fate::Blocked(Need::AnyTask(tracks, _)) => tracks.iter().any(|&other| self.is_live[other as usize]),
             Fate::Blocked(Need::AnyThread { is_shared }) => {
-                self.groups.contains(&track.group) || *is_shared && self.any_process
+                self.groups.contains(&track.group) || *is_shared && self.shares_objects && self.any_process
             }
             Fate::Blocked(Need::AllRanks(ranks)) => ranks.iter().all(|rank| self.ranks.contains(rank)),
             Fate::Blocked(Need::AnyRank(ranks)) => ranks.iter().any(|rank| self.ranks.contains(rank)),
@@ -130,15 +140,48 @@ pub(super) fn describe(timeline: &Timeline) -> (Vec<Blocked>, Vec<Vec<CycleStep>
         };
         Some(Blocked {
             thread: timeline.track_name(track),
+            process: timeline.groups[timeline.track(track).group as usize].process,
             deadlocked,
             object: object(track),
             description: what_it_waits_for(timeline, track, deadlocked),
             stack: Stack::of(timeline, blocking_event(timeline, track)),
-            holders: if let Need::Unlocks(held) = need { held.iter().map(holder).collect() } else { Vec::new() },
+            holders: match need {
+                Need::Unlocks(held) => held.iter().map(holder).collect(),
+                Need::Inherited(taken) => taken.iter().map(holder).collect(),
+                _ => Vec::new(),
+            },
+            is_fork_child: is_orphaned(timeline, track, need),
             ranks: if let Need::AllRanks(ranks) | Need::AnyRank(ranks) = need { ranks.clone() } else { Vec::new() },
         })
     });
     (blocked.collect(), cycles.iter().map(|cycle| cycle.iter().map(step).collect()).collect())
+}
+
+/// Whether `track` is in a fork child, and waits for a thread that only the parent has.
+fn is_orphaned(timeline: &Timeline, track: u32, need: &Need) -> bool {
+    let threads = |group: u32| timeline.tracks.iter().filter(|other| other.group == group).count();
+    let group = timeline.track(track).group;
+    let parent = timeline.groups[group as usize].forked_from;
+    match need {
+        Need::Inherited(_) => true,
+        Need::AnyThread { is_shared: false } => parent.is_some_and(|it| threads(it) > 1 && threads(group) == 1),
+        _ => false,
+    }
+}
+
+/// The threads that were not blocked when the recording ended their process.
+pub(super) fn running(timeline: &Timeline) -> Vec<Running> {
+    let mut running = Vec::new();
+    for (index, track) in (0..).zip(&timeline.tracks) {
+        let group = &timeline.groups[track.group as usize];
+        let is_of_program = group.process.is_some() && group.rank.is_none();
+        if track.fate == Fate::Runnable && is_of_program && !group.has_ended && !timeline.is_cut_short {
+            let stack = track.events.iter().rev().map(|&it| Stack::of(timeline, it)).find(|it| !it.0.is_empty());
+            let thread = timeline.track_name(index);
+            running.push(Running { thread, process: group.process, stack: stack.unwrap_or_default() });
+        }
+    }
+    running
 }
 
 /// Says what a blocked track waits for, without naming the track.
@@ -157,6 +200,9 @@ pub(crate) fn what_it_waits_for(timeline: &Timeline, track: u32, is_deadlocked: 
         (_, Fate::Blocked(Need::AnyTask(_, text))) => text.clone(),
         (Class::Syscall, _) => format!("is in the system call {name}"),
         (Class::Thread, _) => format!("waits to join {name}"),
+        (Class::Condition | Class::Semaphore | Class::Futex, Fate::Blocked(Need::Outside)) => {
+            format!("waits on {kind} {name}, for a limited time")
+        }
         (Class::Condition, _) => format!("waits on {kind} {name}{}", reason("signal")),
         (Class::Futex, _) => format!("waits on {kind} {name}{}", reason("wake")),
         (Class::Semaphore, _) => format!("waits on {kind} {name}{}", reason("post")),

@@ -1,20 +1,36 @@
 //! The report of `relive locks` as text.
 
-use super::{Blocked, CycleStep, Inversion, Nesting, Report, Stack};
+use super::{Blocked, CycleStep, Inversion, Nesting, Report, Running, Stack};
 use crate::text::{TIMES, counted, duration, remarks, table};
 use relive_findings::frames;
 use std::fmt::Write;
 
 /// How many threads that wait in the same way are named.
 const NAMED_MAX: usize = 4;
-/// How many frames of a stack are shown.
-const FRAMES_MAX: usize = 3;
+/// How many running threads are listed.
+const RUNNING_MAX: usize = 8;
+/// How many frames of a stack are shown, and how many of them on one line.
+const FRAMES_MAX: usize = 12;
+const FRAMES_PER_LINE: usize = 3;
 
 impl Stack {
-    /// ` at f() a.c:3, called from g() a.c:9`; empty if the stack is unknown.
+    /// ` at f() a.c:3, called from g() a.c:9`; empty if the stack is unknown. Of the frames in other people's packages,
+    /// it has only those that the user's code has called.
     fn at(&self) -> String {
-        let frames: Vec<String> = self.0.iter().take(FRAMES_MAX).map(frames::describe).collect();
-        if frames.is_empty() { String::new() } else { format!(" at {}", frames.join(", called from ")) }
+        let has_own = !self.0.iter().all(frames::is_dependency);
+        let mut shown = Vec::new();
+        for (index, frame) in self.0.iter().enumerate() {
+            if !(has_own && frames::is_dependency(frame) && self.0.get(index + 1).is_none_or(frames::is_dependency)) {
+                shown.push(frames::describe(frame));
+            }
+        }
+        shown.dedup();
+        // The user's code is at the outer end.
+        if shown.len() > FRAMES_MAX {
+            shown.splice(FRAMES_PER_LINE..=shown.len() - (FRAMES_MAX - FRAMES_PER_LINE), ["...".to_owned()]);
+        }
+        let lines: Vec<String> = shown.chunks(FRAMES_PER_LINE).map(|line| line.join(", called from ")).collect();
+        if lines.is_empty() { String::new() } else { format!(" at {}", lines.join(",\n      called from ")) }
     }
 }
 
@@ -61,9 +77,17 @@ fn list<'a>(text: &mut String, all: impl Iterator<Item = &'a Blocked>) {
         if !blocked.stack.0.is_empty() {
             let _ = writeln!(text, "   {}", blocked.stack.at());
         }
+        if blocked.is_fork_child {
+            text.push_str(
+                "    it is in a fork child, which has its parent's locks but not the threads that held them\n",
+            );
+        }
         for holder in &blocked.holders {
-            let verb =
-                if holder.has_ended { "has ended without unlocking it, and took it" } else { "holds it, and took it" };
+            let verb = match holder.has_ended {
+                _ if blocked.is_fork_child => "held it at the fork, and took it",
+                true => "has ended without unlocking it, and took it",
+                false => "holds it, and took it",
+            };
             let _ = writeln!(text, "    {} {verb}{}", holder.thread, holder.stack.at());
         }
         let (named, more) = others.split_at(others.len().min(NAMED_MAX));
@@ -88,10 +112,26 @@ impl Report {
             let _ = writeln!(text, "Deadlock: {} can never continue", counted(stuck.len(), "thread"));
             self.cycles.iter().for_each(|steps| _ = writeln!(text, "  cycle: {}", cycle(steps)));
             list(&mut text, stuck.into_iter());
+        } else if self.has_deadlocked {
+            text.push_str("Deadlock: all threads of one process waited for each other when it was recorded\n");
         }
         if !others.is_empty() {
-            text.push_str("Blocked when the recording ended, but not deadlocked:\n");
+            text.push_str(if self.has_deadlock() {
+                "Also blocked when the recording ended:\n"
+            } else {
+                "Blocked when the recording ended, but not deadlocked:\n"
+            });
             list(&mut text, others.into_iter());
+        }
+        if !self.running.is_empty() {
+            text.push_str("Running when the recording ended:\n");
+        }
+        for Running { thread, stack, .. } in self.running.iter().take(RUNNING_MAX) {
+            let seen = if stack.0.is_empty() { "" } else { ", last seen" };
+            let _ = writeln!(text, "  {thread}{seen}{}", stack.at());
+        }
+        if let Some(more @ 1..) = self.running.len().checked_sub(RUNNING_MAX) {
+            let _ = writeln!(text, "  and {more} more");
         }
         text
     }

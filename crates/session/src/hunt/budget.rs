@@ -1,0 +1,96 @@
+//! Limits the race analyses that only give hints to a fifth of the time that a hunt would take if no run failed.
+
+use super::HuntOptions;
+use std::time::{Duration, Instant};
+
+/// An analysis takes at least this many times as long as its run, and gets at most `FACTOR_MAX` times plus `EXTRA_MAX`.
+const FACTOR_MIN: u32 = 4;
+const FACTOR_MAX: u32 = 30;
+const EXTRA_MAX: Duration = Duration::from_secs(5);
+
+#[derive(Debug)]
+pub(super) struct Budget {
+    start: Instant,
+    time: Duration,
+    runs: u32,
+    /// The first run may have compiled the tests, so the shortest one is the best estimate of the others.
+    shortest_run: Option<Duration>,
+    last_run: Duration,
+    spent: Duration,
+    /// What the next analysis is expected to take. `None` while one runs, and after one that did not finish.
+    expected: Option<Duration>,
+}
+
+impl Budget {
+    pub(super) fn new(options: &HuntOptions<'_>) -> Self {
+        Self::of(options.time.unwrap_or(Duration::MAX), options.runs.try_into().unwrap_or(u32::MAX))
+    }
+
+    fn of(time: Duration, runs: u32) -> Self {
+        Self {
+            start: Instant::now(),
+            time,
+            runs,
+            shortest_run: None,
+            last_run: Duration::ZERO,
+            spent: Duration::ZERO,
+            expected: Some(Duration::ZERO),
+        }
+    }
+
+    pub(super) fn time_left(&self) -> Duration {
+        self.time.saturating_sub(self.start.elapsed())
+    }
+
+    pub(super) fn shortest_run(&self) -> Duration {
+        self.shortest_run.unwrap_or_default()
+    }
+
+    pub(super) fn add_run(&mut self, time: Duration) {
+        self.last_run = time;
+        self.shortest_run = Some(self.shortest_run.unwrap_or(time).min(time));
+    }
+
+    /// The time for an analysis of run number `run`, which has just ended. Other schedules show other races, but fewer and fewer.
+    pub(super) fn reserve(&mut self, run: u64) -> Option<Duration> {
+        // The margin covers the time that it takes to end an analysis.
+        let whole = (self.time / 6).min(self.shortest_run().saturating_mul(self.runs) / 5);
+        let left = whole.saturating_sub(self.spent).min(self.time_left());
+        if !run.is_power_of_two() || left < self.expected?.max(self.last_run * FACTOR_MIN) {
+            return None;
+        }
+        self.expected = None;
+        Some(left.min(self.last_run * FACTOR_MAX + EXTRA_MAX))
+    }
+
+    pub(super) fn settle(&mut self, time: Duration, is_complete: bool) {
+        self.spent += time;
+        self.expected = is_complete.then_some(time);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Budget, Duration};
+
+    const HOUR: Duration = Duration::from_hours(1);
+
+    /// The time that the analyses of 100 runs of an hour each get, if each needs `hours`.
+    fn spent(mut budget: Budget, hours: u32) -> Duration {
+        for run in 1..=100 {
+            budget.add_run(HOUR);
+            if let Some(time) = budget.reserve(run) {
+                budget.settle(time.min(HOUR * hours), HOUR * hours <= time);
+            }
+        }
+        budget.spent
+    }
+
+    #[test]
+    fn analyses_get_at_most_a_fifth_of_the_hunt() {
+        assert_eq!(spent(Budget::of(Duration::MAX, 100), 2), HOUR * 14);
+        assert_eq!(spent(Budget::of(Duration::MAX, 100), 9), HOUR * 18);
+        assert_eq!(spent(Budget::of(HOUR * 60, u32::MAX), 500), HOUR * 10);
+        assert_eq!(spent(Budget::of(HOUR * 10, u32::MAX), 1), Duration::ZERO);
+    }
+}

@@ -1,0 +1,42 @@
+//! The launcher's side of a [script file](relive_trace::script).
+
+use relive_trace::script::{ScriptFile, TURN_WORDS, TURNS_MAX, Turn};
+use rustix::fs::{MemfdFlags, memfd_create};
+use std::fs::File;
+use std::io;
+use std::mem::offset_of;
+use std::os::fd::AsRawFd;
+use std::os::unix::fs::FileExt;
+
+/// The file of one run. It is in memory, because a store to a hole on a full disk would kill the program.
+#[derive(Debug)]
+pub(super) struct Script(File);
+
+impl Script {
+    pub(super) fn new(turns: &[Turn]) -> io::Result<Self> {
+        let file = File::from(memfd_create("relive-script", MemfdFlags::CLOEXEC)?);
+        file.set_len(size_of::<ScriptFile>() as u64)?;
+        let bytes: Vec<u8> = turns.iter().flat_map(Turn::encode).flat_map(u64::to_le_bytes).collect();
+        file.write_all_at(&bytes, offset_of!(ScriptFile, script) as u64)?;
+        file.write_all_at(&turns.len().to_le_bytes(), offset_of!(ScriptFile, script_length) as u64)?;
+        Ok(Self(file))
+    }
+
+    /// The option that passes the file to `relive record`.
+    pub(super) fn flag(&self) -> String {
+        format!("--script=/proc/{}/fd/{}", std::process::id(), self.0.as_raw_fd())
+    }
+
+    /// The turns that the run has had. `None` if they were too many.
+    pub(super) fn logged(&self) -> io::Result<Option<Vec<Turn>>> {
+        let mut length = [0; 8];
+        self.0.read_exact_at(&mut length, offset_of!(ScriptFile, log_length) as u64)?;
+        let length = usize::from_le_bytes(length);
+        if length > TURNS_MAX {
+            return Ok(None);
+        }
+        let mut turns = vec![[[0; 8]; TURN_WORDS]; length];
+        self.0.read_exact_at(turns.as_flattened_mut().as_flattened_mut(), offset_of!(ScriptFile, log) as u64)?;
+        Ok(Some(turns.into_iter().map(|words| Turn::decode(words.map(u64::from_le_bytes))).collect()))
+    }
+}

@@ -1,0 +1,237 @@
+//! Shrinks a failing schedule to the preemptions that matter, and finds a passing one that differs in one switch.
+//!
+//! A replay cannot try another schedule, so each trial is a new recording that follows a script. The next script is always
+//! made from the turns that a trial really had. `docs/internals/shrinking.md` has the steps.
+
+use super::edits::{self, continued, postponed, preemptions};
+use super::job::{OUTPUT, TRACE};
+use super::trials::{Stop, Trial, Trials, Verdict};
+use super::{Found, HuntError, HuntOptions, Summary};
+use relive_trace::script::Turn;
+use std::path::PathBuf;
+use std::rc::Rc;
+use std::time::Duration;
+
+/// The most recordings that shrinking makes.
+pub const RUNS_MAX: u64 = 300;
+/// No edit is tried after this many, so that the later steps have enough.
+const EDITING_RUNS_MAX: u64 = 200;
+/// The most schedulers that are tried as the cause.
+const DOMAINS_MAX: usize = 4;
+/// If this many random schedules fail too, the failure does not depend on the schedule.
+const RANDOM_RUNS: u64 = 24;
+/// Each of the two final schedules is repeated this often. One run in all may end otherwise.
+const CONFIRMATIONS: usize = 4;
+
+/// A failing and a passing run. Dropping it removes their files.
+#[derive(Debug)]
+pub struct Pair {
+    pub(super) failing: Rc<Trial>,
+    pub(super) passing: Rc<Trial>,
+    /// The index of the turn after which, or in which, they differ.
+    pub(super) last_common: usize,
+    /// The preemptions of the hunt's run.
+    pub preemptions_before: usize,
+    /// Whether each remaining preemption was removed on trial, and the failure with it.
+    pub is_minimal: bool,
+}
+
+impl Pair {
+    /// The failing and the passing trace.
+    pub fn traces(&self) -> [PathBuf; 2] {
+        [&self.failing, &self.passing].map(|trial| trial.folder.join(TRACE))
+    }
+
+    /// The output of the failing run, as in [`Found::output`].
+    pub fn output(&self) -> [PathBuf; 2] {
+        OUTPUT.map(|name| self.failing.folder.join(name))
+    }
+
+    /// The number of preemptions in the failing run.
+    pub fn preemptions(&self) -> usize {
+        preemptions(&self.failing.turns).len()
+    }
+}
+
+/// The result of [`shrink`].
+#[derive(Debug)]
+pub enum Shrunk {
+    /// The failure depends on the schedule.
+    Pair(Pair),
+    /// No schedule passed.
+    AlwaysFails,
+    /// The same schedule gave different results.
+    DoesNotRepeat,
+    /// The run had too many turns for a script.
+    TooLong,
+    /// The user ended the search with this signal.
+    Interrupted(i32),
+}
+
+/// Shrinks the schedule of `found`, which a hunt with these `options` has logged. `on_run` is called after each recording.
+///
+/// # Errors
+/// [`HuntError`] if a run could not be made.
+pub fn shrink(
+    options: &HuntOptions<'_>,
+    found: &Found,
+    summary: &Summary,
+    on_run: &mut dyn FnMut(),
+) -> Result<Shrunk, HuntError> {
+    let Some(log) = &found.turns else { return Ok(Shrunk::TooLong) };
+    // Many trials of a hang would otherwise take a minute each.
+    let ample = summary.longest_run * 10 + Duration::from_secs(2);
+    let timeout = if summary.passed == 0 { options.timeout } else { options.timeout.min(ample) };
+    match search(&mut Trials::new(options, found, timeout, on_run)?, log) {
+        Ok(shrunk) => Ok(shrunk),
+        Err(Stop::Interrupted(signal)) => Ok(Shrunk::Interrupted(signal)),
+        Err(Stop::Error(error)) => Err(error),
+    }
+}
+
+fn search(trials: &mut Trials<'_>, log: &[Turn]) -> Result<Shrunk, Stop> {
+    let Some(repeated) = repeat(trials, log)? else { return Ok(Shrunk::DoesNotRepeat) };
+    let preemptions_before = preemptions(&repeated.turns).len();
+    let plain = trials.follow(&[])?;
+    let mut failing = if plain.verdict == Verdict::Fails { Rc::clone(&plain) } else { minimise(trials, repeated)? };
+    let is_minimal = trials.count < EDITING_RUNS_MAX;
+    let mut passing = without_one_preemption(trials, &failing)?;
+    if passing.is_none() && plain.verdict == Verdict::Passes {
+        let (shortest, shorter) = shortest_prefix(trials, Rc::clone(&failing))?;
+        failing = shortest;
+        passing = Some(shorter.filter(|trial| trial.verdict == Verdict::Passes).unwrap_or(plain));
+    }
+    let passing = if let Some(passing) = passing {
+        passing
+    } else {
+        let Some(random) = passing_at_random(trials)? else { return Ok(Shrunk::AlwaysFails) };
+        minimise(trials, random)?
+    };
+    let Some(last_common) = edits::last_common(&failing.turns, &passing.turns) else {
+        return Ok(Shrunk::DoesNotRepeat);
+    };
+    let mut surprises = 0;
+    for trial in [&failing, &passing].repeat(CONFIRMATIONS) {
+        surprises += usize::from(trials.follow(&trial.turns)?.verdict != trial.verdict);
+    }
+    if surprises > 1 {
+        return Ok(Shrunk::DoesNotRepeat);
+    }
+    Ok(Shrunk::Pair(Pair { failing, passing, last_common, preemptions_before, is_minimal }))
+}
+
+/// Finds the scheduler whose turns alone bring the failure about, and makes it the one under study.
+fn repeat(trials: &mut Trials<'_>, log: &[Turn]) -> Result<Option<Rc<Trial>>, Stop> {
+    const ATTEMPTS: usize = 3;
+    let mut domains: Vec<_> = edits::by_domain(log).into_iter().collect();
+    domains.retain(|(_, turns)| turns.iter().any(|turn| turn.thread_key != turns[0].thread_key));
+    domains.sort_by_key(|(_, turns)| turns.iter().map(|turn| turn.process.abs_diff(trials.failed_process)).min());
+    domains.resize_with(domains.len().clamp(1, DOMAINS_MAX), Default::default);
+    for (domain, turns) in domains {
+        trials.domain = domain;
+        for _ in 0..ATTEMPTS {
+            let trial = trials.follow(&turns)?;
+            if trial.verdict == Verdict::Fails {
+                return Ok(Some(trial));
+            }
+        }
+    }
+    Ok(None)
+}
+
+fn passing_at_random(trials: &mut Trials<'_>) -> Result<Option<Rc<Trial>>, Stop> {
+    for _ in 0..RANDOM_RUNS {
+        let trial = trials.at_random()?;
+        if trial.verdict == Verdict::Passes {
+            return Ok(Some(trial));
+        }
+        // A program with one thread has one schedule.
+        if trial.turns.is_empty() && trials.count > 2 * CONFIRMATIONS as u64 {
+            break;
+        }
+    }
+    Ok(None)
+}
+
+/// Bisects for a prefix of the schedule that keeps its verdict, which the empty one does not. Also returns the run of the
+/// prefix with one turn less, unless that is empty.
+fn shortest_prefix(trials: &mut Trials<'_>, mut best: Rc<Trial>) -> Result<(Rc<Trial>, Option<Rc<Trial>>), Stop> {
+    let turns = best.turns.clone();
+    let mut lengths = 0..turns.len();
+    let mut shorter = None;
+    while lengths.len() > 1 {
+        let middle = lengths.start.midpoint(lengths.end);
+        let trial = trials.follow(&turns[..middle])?;
+        if trial.verdict == best.verdict {
+            lengths.end = middle;
+            best = trial;
+        } else {
+            lengths.start = middle;
+            shorter = Some(trial);
+        }
+    }
+    Ok((best, shorter))
+}
+
+/// Replaces `best` by the run of the first script that keeps its verdict with fewer preemptions.
+fn improve(trials: &mut Trials<'_>, best: &mut Rc<Trial>, scripts: &[Vec<Turn>]) -> Result<bool, Stop> {
+    for script in scripts.iter().take(EDITING_RUNS_MAX.saturating_sub(trials.count) as usize) {
+        let trial = trials.follow(script)?;
+        if trial.verdict == best.verdict && preemptions(&trial.turns).len() < preemptions(&best.turns).len() {
+            *best = trial;
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+/// Removes preemptions by delta debugging, until the removal of any single one changes the verdict.
+fn minimise(trials: &mut Trials<'_>, start: Rc<Trial>) -> Result<Rc<Trial>, Stop> {
+    let (mut best, _) = shortest_prefix(trials, start)?;
+    // Most bugs need only the last few preemptions of that prefix.
+    for kept in 1..=3 {
+        let all = preemptions(&best.turns);
+        let Some(first @ 1..) = all.len().checked_sub(kept) else { break };
+        let alone = all[first..].iter().map(|&index| best.turns[index]).collect();
+        let scripts = [continued(&best.turns, &all[..first]), best.turns[all[first]..].to_vec(), alone];
+        improve(trials, &mut best, &scripts)?;
+    }
+    let mut size = usize::MAX;
+    loop {
+        size = (size.min(preemptions(&best.turns).len()) / 2).max(1);
+        let has_improved = remove_groups(trials, &mut best, size)?;
+        if size == 1 && !has_improved {
+            return Ok(best);
+        }
+    }
+}
+
+/// Tries to remove each group of `size` consecutive preemptions. Returns whether any was removed.
+fn remove_groups(trials: &mut Trials<'_>, best: &mut Rc<Trial>, size: usize) -> Result<bool, Stop> {
+    let mut has_improved = false;
+    let mut index = 0;
+    while trials.count < EDITING_RUNS_MAX
+        && let Some(group) = preemptions(&best.turns).chunks(size).nth(index)
+    {
+        let scripts = [continued(&best.turns, group), postponed(&best.turns, group)];
+        if improve(trials, best, &scripts)? {
+            has_improved = true;
+        } else {
+            index += 1;
+        }
+    }
+    Ok(has_improved)
+}
+
+/// A run that passes because it lacks one of the last preemptions of `run`.
+fn without_one_preemption(trials: &mut Trials<'_>, run: &Trial) -> Result<Option<Rc<Trial>>, Stop> {
+    for edit in [continued, postponed] {
+        for &index in preemptions(&run.turns).iter().rev().take(3) {
+            let trial = trials.follow(&edit(&run.turns, &[index]))?;
+            if trial.verdict == Verdict::Passes {
+                return Ok(Some(trial));
+            }
+        }
+    }
+    Ok(None)
+}

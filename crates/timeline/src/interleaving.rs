@@ -1,0 +1,163 @@
+//! The failing and the passing interleaving of `relive hunt --why`: the few steps whose order differs, with their source lines.
+//!
+//! Accesses under locks count like any others, because many such bugs have no data race.
+
+mod steps;
+mod windows;
+
+use crate::source::Mark;
+use relive_eventlog::Op;
+use relive_findings::frames::short_location;
+use serde::Serialize;
+use std::collections::BTreeSet;
+use std::ops::Range;
+use steps::Step;
+pub use steps::Steps;
+use windows::Window;
+
+/// No further conflict is shown if a column would get more rows than this: for the nearest one on a side of a switch, and
+/// for the others, which are less likely to matter.
+const ROWS_MAX: [usize; 2] = [12, 8];
+/// The most conflicts on each side of a switch that are shown.
+const CONFLICTS_MAX: usize = 3;
+
+/// One step of a thread.
+#[derive(Clone, Debug, Serialize)]
+pub struct Row {
+    /// The thread's name.
+    pub thread: String,
+    /// What it does, such as `reads`.
+    pub action: &'static str,
+    /// What it does that to, if debug information names it.
+    pub variable: Option<String>,
+    /// The value that it reads.
+    pub value: Option<String>,
+    /// `file:line`, or a module and an offset.
+    pub location: String,
+    /// The path of the source file.
+    pub file: Option<String>,
+    /// The line's number.
+    pub line: Option<u32>,
+    /// The line's text.
+    pub source: Option<String>,
+    /// It is a switch, or the place of one in the other run.
+    #[serde(rename = "switch")]
+    pub is_switch: bool,
+    /// The runs differ from here on.
+    #[serde(rename = "decisive")]
+    pub is_decisive: bool,
+}
+
+/// Both interleavings.
+#[derive(Clone, Debug, Serialize)]
+pub struct Comparison {
+    /// The steps of the failing run.
+    pub failing: Vec<Row>,
+    /// Those of the passing run.
+    pub passing: Vec<Row>,
+    /// The decisive switch in the failing run.
+    #[serde(skip)]
+    pub mark: Option<Mark>,
+}
+
+/// Up to `count` ranges of memory whose accesses may explain why the first of `runs` fails. Switch number `decisive` is
+/// where the runs begin to differ.
+pub fn contested(runs: &[Steps; 2], decisive: usize, count: usize) -> Vec<Range<u64>> {
+    let windows = Window::all(runs, decisive);
+    let conflicts = |window: &Window| window.conflicts(runs, count / 2 / windows.len(), |_, step| step.is_access());
+    windows.iter().flat_map(conflicts).flatten().collect()
+}
+
+/// The conflicts on memory or else on locks: first the nearest on each side of each switch, then the next, and so on.
+fn ranked(runs: &[Steps; 2], decisive: usize, on_memory: bool) -> Vec<(usize, (Window, Range<u64>))> {
+    let is_wanted = |run: &Steps, step: &Step| step.is_access() == on_memory && run.names.place(step.site).is_some();
+    let mut all = Vec::new();
+    for window in Window::all(runs, decisive) {
+        for side in window.conflicts(runs, CONFLICTS_MAX, is_wanted) {
+            all.extend(side.into_iter().map(|bytes| (window, bytes)).enumerate());
+        }
+    }
+    all.sort_by_key(|(rank, _)| *rank);
+    all
+}
+
+impl Comparison {
+    /// Compares a failing and a passing run whose accesses have their stacks.
+    pub fn of(mut runs: [Steps; 2], decisive: usize) -> Self {
+        for run in &mut runs {
+            run.names.resolve();
+        }
+        let is_landmark = |step: &Step| matches!(step.op, Op::Switch | Op::Crash);
+        let mut shown: [BTreeSet<usize>; 2] =
+            runs.each_ref().map(|run| (0..run.all.len()).filter(|&index| is_landmark(&run.all[index])).collect());
+        let on_memory = ranked(&runs, decisive, true);
+        let mut on_locks = ranked(&runs, decisive, false);
+        // A lock matters if a thread never gets it, or if nothing else conflicts.
+        let failing = &runs[0];
+        on_locks.retain(|(_, (_, bytes))| {
+            on_memory.is_empty() || failing.blocked.iter().any(|&index| failing.all[index].touches(bytes))
+        });
+        for (rank, (window, bytes)) in on_locks.into_iter().chain(on_memory) {
+            let mut more = shown.clone();
+            for (indices, run) in more.iter_mut().zip(&runs) {
+                indices.extend(window.steps_on(run, &bytes, window.changes(&runs, &bytes)));
+            }
+            if more.iter().zip(&runs).all(|(indices, run)| run.rows(indices, decisive).len() <= ROWS_MAX[rank.min(1)]) {
+                shown = more;
+            }
+        }
+        let mark = failing.switches.get(decisive).map(|&index| {
+            let Step { thread, events, .. } = failing.all[index];
+            let row = failing.row(index, decisive);
+            let text = if row.location.is_empty() {
+                row.action.to_owned()
+            } else {
+                format!("{} at {}", row.action, row.location)
+            };
+            Mark { thread, events, text, is_switch: true }
+        });
+        Self { failing: failing.rows(&shown[0], decisive), passing: runs[1].rows(&shown[1], decisive), mark }
+    }
+}
+
+impl Steps {
+    fn row(&self, index: usize, decisive: usize) -> Row {
+        let step = &self.all[index];
+        let place = self.names.place(step.site);
+        let action = match step.op {
+            Op::Switch if step.detail == 0 => "runs next",
+            Op::Switch if self.all.get(index + 1).is_some_and(|next| next.thread == step.thread) => "goes on",
+            _ if self.blocked.contains(&index) => "blocks on",
+            op => steps::verb(op).unwrap_or_default(),
+        };
+        let size = step.bytes.end - step.bytes.start;
+        Row {
+            thread: self.threads[&step.thread].clone(),
+            action,
+            variable: if size == 0 { None } else { self.names.variable_at(step.site, step.bytes.start) },
+            value: (step.op == Op::Read && size <= 8).then(|| value(step.detail, size)),
+            location: place.map(|place| short_location(&place.frame)).unwrap_or_default(),
+            file: place.and_then(|place| place.frame.file.clone()),
+            line: place.and_then(|place| place.frame.line),
+            source: place.and_then(|place| place.source()).map(str::to_owned),
+            is_switch: step.op == Op::Switch,
+            is_decisive: self.switches.get(decisive) == Some(&index),
+        }
+    }
+
+    /// Consecutive accesses of one line share a row, which shows the first change or else the first read.
+    fn rows(&self, indices: &BTreeSet<usize>, decisive: usize) -> Vec<Row> {
+        let line = |step: &Step| step.is_access().then(|| (step.thread, self.names.place_index(step.site)));
+        let indices: Vec<usize> = indices.iter().copied().collect();
+        let lines =
+            indices.chunk_by(|&one, &next| line(&self.all[one]).is_some_and(|one| Some(one) == line(&self.all[next])));
+        let chosen = lines.map(|line| line.iter().copied().find(|&index| self.all[index].changes()).unwrap_or(line[0]));
+        chosen.map(|index| self.row(index, decisive)).collect()
+    }
+}
+
+/// Small numbers of either sign are decimal, and the others are most likely addresses or hashes.
+fn value(bits: u64, size: u64) -> String {
+    let number = if size == 4 { i64::from(bits as i32) } else { bits.cast_signed() };
+    if (-1 << 20..1 << 24).contains(&number) { number.to_string() } else { format!("{bits:#x}") }
+}

@@ -1,0 +1,111 @@
+//! Reads what the threads of one process did near the inspected switches, from an event log.
+
+use crate::BuildError;
+use crate::build::merge::Merge;
+use crate::names::Names;
+use crate::source::Replay;
+use relive_eventlog::Op;
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+/// An access, an operation on a synchronisation object, a switch or a crash.
+#[derive(Clone, Debug)]
+pub(super) struct Step {
+    pub(super) thread: u32,
+    pub(super) op: Op,
+    /// Empty for a switch or a crash.
+    pub(super) bytes: Range<u64>,
+    pub(super) detail: u64,
+    pub(super) site: u32,
+    pub(super) events: u64,
+}
+
+impl Step {
+    pub(super) fn is_access(&self) -> bool {
+        matches!(self.op, Op::Read | Op::Write | Op::Free)
+    }
+
+    pub(super) fn changes(&self) -> bool {
+        !matches!(self.op, Op::Read | Op::ReadLock)
+    }
+
+    pub(super) fn touches(&self, bytes: &Range<u64>) -> bool {
+        self.bytes.start < bytes.end && bytes.start < self.bytes.end
+    }
+}
+
+/// What a step does, if the report shows such steps. Unlocks are left out, because their locks say the same.
+pub(super) fn verb(op: Op) -> Option<&'static str> {
+    Some(match op {
+        Op::Read => "reads",
+        Op::Write => "writes",
+        Op::Free => "frees",
+        Op::Lock | Op::SpinLock | Op::ReadLock | Op::WriteLock => "locks",
+        Op::ConditionWait | Op::FutexWait | Op::SemaphoreWait => "waits on",
+        Op::Signal | Op::Broadcast | Op::FutexWake => "signals",
+        Op::Post => "posts",
+        Op::Crash => "crashes",
+        Op::Switch => "is preempted",
+        _ => return None,
+    })
+}
+
+/// The steps of one run, in their order.
+pub struct Steps {
+    pub(super) all: Vec<Step>,
+    /// The indices of the switches.
+    pub(super) switches: Vec<usize>,
+    pub(super) names: Names,
+    pub(super) threads: BTreeMap<u32, String>,
+    /// The operations that never completed.
+    pub(super) blocked: Vec<usize>,
+}
+
+impl Steps {
+    /// Reads the steps of the process with this index.
+    ///
+    /// # Errors
+    /// [`BuildError`] if the log is damaged.
+    pub fn read(replay: &Replay, process: u32) -> Result<Self, BuildError> {
+        let threads = replay.threads.iter().filter(|(_, thread)| thread.process == process);
+        let threads: BTreeMap<u32, String> = threads.map(|(&index, thread)| (index, thread.name.clone())).collect();
+        let mut names = Names::default();
+        let mut all = Vec::new();
+        let mut requests = BTreeMap::new();
+        let mut records = Merge::new(&replay.log);
+        while let Some((thread, record)) = records.next()? {
+            if !threads.contains_key(&thread) {
+                continue;
+            }
+            let site = names.site(process, record.site);
+            let size = match record.op {
+                Op::Site => {
+                    names.define_site(site, &record);
+                    continue;
+                }
+                Op::Module => {
+                    names.add_module(process, &record, replay.recorded_paths.as_deref());
+                    continue;
+                }
+                Op::Read | Op::Write | Op::Free => record.key,
+                Op::Switch | Op::Crash => 0,
+                op if verb(op).is_none() => continue,
+                _ if record.is_request => {
+                    requests.insert(thread, all.len());
+                    1
+                }
+                _ if requests.remove(&thread).is_some() => continue,
+                _ => 1,
+            };
+            let bytes = record.object..record.object.saturating_add(size);
+            all.push(Step { thread, op: record.op, bytes, detail: record.detail, site, events: record.events });
+        }
+        let switches = (0..all.len()).filter(|&index| all[index].op == Op::Switch).collect();
+        Ok(Self { all, switches, names, threads, blocked: requests.into_values().collect() })
+    }
+
+    /// The steps after switch number `switch`.
+    pub(super) fn after(&self, switch: usize) -> &[Step] {
+        self.switches.get(switch).map_or(&[], |&index| &self.all[index + 1..])
+    }
+}
