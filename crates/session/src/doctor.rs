@@ -68,7 +68,9 @@ pub struct ProgramReport {
 /// [`DoctorError`] if the program is missing, unreadable or damaged. A program that cannot be recorded yields a
 /// verdict, not an error.
 pub fn check_program(name: &OsString) -> Result<ProgramReport, DoctorError> {
-    let (path, not_recordable) = match Program::find(std::slice::from_ref(name)) {
+    let found = Program::find_any(std::slice::from_ref(name));
+    let lacks_glibc = found.as_ref().is_ok_and(|program| program.lacks_glibc().is_some());
+    let (path, not_recordable) = match found {
         Ok(program) => (program.executable, None),
         Err(ProgramError::NotRecordable { path, why }) => (path, Some(why)),
         Err(other) => return Err(other.into()),
@@ -84,7 +86,7 @@ pub fn check_program(name: &OsString) -> Result<ProgramReport, DoctorError> {
     let mut modules = vec![main];
     let mut known: BTreeSet<String> = BTreeSet::new();
     let mut queue: VecDeque<(String, usize)> = modules[0].needed.iter().map(|name| (name.clone(), 0)).collect();
-    while let Some((name, by)) = queue.pop_front() {
+    while !lacks_glibc && let Some((name, by)) = queue.pop_front() {
         if !known.insert(name.clone()) {
             continue;
         }
@@ -97,7 +99,11 @@ pub fn check_program(name: &OsString) -> Result<ProgramReport, DoctorError> {
             None => missing.push(name),
         }
     }
-    let verdicts = verdict::verdicts_for(not_recordable, &modules, &missing);
+    let verdicts = if lacks_glibc {
+        vec![verdict::without_glibc()]
+    } else {
+        verdict::verdicts_for(not_recordable, &modules, &missing)
+    };
     let program = path.to_string_lossy().into_owned();
     let not_recordable = not_recordable.map(str::to_owned);
     Ok(ProgramReport { program, not_recordable, modules, missing, verdicts })

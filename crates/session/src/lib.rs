@@ -4,6 +4,8 @@
 //!
 //! - `timeline`: replays that collect an event log.
 //! - [`library`]: recording and replay at the library level.
+//! - [`search`]: an order of racing accesses with which a parallel recording replays.
+//! - [`why`]: where the bad value of a failure came from.
 //! - [`doctor`]: whether this machine can record a program.
 //! - [`debugger`]: replays under gdb.
 //! - [`races`]: the passes of the race detector.
@@ -28,9 +30,11 @@ pub mod ordered_accesses;
 pub mod races;
 pub mod record;
 pub mod replay;
+pub mod search;
 pub mod service;
 pub mod store;
 mod timeline;
+pub mod why;
 
 /// The variable that makes the CLI print what this crate logs. Never log the program's arguments, environment or data.
 pub const ENV_LOG: &str = "RELIVE_LOG";

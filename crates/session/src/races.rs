@@ -7,11 +7,13 @@
 pub mod coverage;
 mod detect;
 mod identify;
+mod instructions;
 mod library_internal;
 mod ordering;
 mod queries;
 mod sample;
 pub mod saved;
+mod scope;
 pub(crate) mod scratch;
 mod segments;
 
@@ -242,18 +244,13 @@ impl Replayer {
         // A search for accesses to order needs those of OpenMP's runtime too.
         let openmp = if learning || diverges || stuck_spin.is_some() { 0 } else { flag::OPENMP_CONSTRUCTS };
         let flags = flag::TRANSLATED | flag | learns | openmp | if diverges { 0 } else { flag::RELAXED_ORDER };
-        self.instrument = Instrument {
-            flags,
-            races: Some(folder.to_owned()),
-            watched,
-            stuck_spin,
-            learning,
-            diverges,
-            event_log: None,
-        };
+        self.instrument.flags = flags | self.instrument.flags & flag::IGNORES_LOCKS;
+        self.instrument.races = Some(folder.to_owned());
+        self.instrument.watched = watched;
+        self.instrument.event_log = None;
         // Discard the program's output, which the user saw during the recording.
         let mut nowhere = io::sink();
-        if diverges {
+        if diverges || self.is_solved() {
             return self.run(&Policy::Timestamps, Some(&mut nowhere));
         }
         let policy = Policy::choose_without_deriving(&self.recording, &self.folder);

@@ -8,7 +8,7 @@ mod closing;
 mod startup;
 mod waiting;
 
-pub use chaos::{Chaos, random_seed};
+pub use chaos::{Chaos, Steering, random_seed};
 pub(crate) use closing::{Cut, finish, hidden_warnings};
 
 use crate::host::program::Program;
@@ -31,6 +31,7 @@ use crate::store::file_store::{self, FileStore};
 use relive_trace::bytes::read_file_header;
 use relive_trace::control::{flag, mode};
 use relive_trace::layout::{FileHeader, end};
+use relive_trace::manifest::SyscallLevel;
 use relive_trace::manifest::{CutOff, FileEntry, Hang, Level, Manifest, Text};
 use rustix::thread::{MembarrierQuery, membarrier_query};
 use std::ffi::OsString;
@@ -61,6 +62,8 @@ pub struct RecordOptions<'a> {
     pub level: Level,
     /// With [`Level::Sync`] and `environment`: record the processes that need it at the serial level.
     pub chooses_level: bool,
+    /// Which programs run at the syscall level.
+    pub syscall_level: SyscallLevel,
     /// With [`Level::Serial`] or for an MPI rank: make an adversarial run.
     pub chaos: Option<&'a Chaos>,
     /// The plain accesses that [`Level::Atomics`] should also order.
@@ -78,6 +81,8 @@ pub struct RecordOptions<'a> {
 /// A finished recording.
 #[derive(Debug)]
 pub struct Recorded {
+    /// The number of programs that ran at the syscall level.
+    pub syscall_level_images: u32,
     /// How the program ended.
     pub outcome: Outcome,
     /// The number of data files.
@@ -187,7 +192,8 @@ fn begin(
     let trace_error = |cause| RecordError::Trace { path: folder.to_owned(), cause };
     manifest.accesses = accesses.to_manifest();
     // If the dynamic loader is missing, let the kernel start the program, because it reports that error best.
-    manifest.start = (environment && program.loader.exists()).then(|| starter::choose(&program.path));
+    manifest.start =
+        (environment && (program.is_static() || program.loader.exists())).then(|| starter::choose(&program.path));
     log::debug!("recording {} to {}", program.path.display(), folder.display());
     log::debug!("level {:?}; automatic: {}; inputs: {environment}", options.level, options.chooses_level);
     let leaves = if environment { cpuid::read_leaves() } else { Vec::new() };
@@ -268,7 +274,8 @@ fn record_as(
     manifest.cut_off.clone_from(&cut_off);
     let choice = service.choice();
     drop((service, fd_server));
-    if choice.as_ref().is_some_and(|choice| choice.serial.is_some()) {
+    let syscall_level_images = shared.control().scheduler.syscall_level_images.load(Relaxed);
+    if syscall_level_images > 0 || choice.as_ref().is_some_and(|choice| choice.serial.is_some()) {
         manifest.level = Level::Serial;
     }
     manifest.chaos = options.chaos.map(|chaos| chaos.described(shared.control(), hang));
@@ -297,6 +304,7 @@ fn summary(shared: &ControlBlock, folder: &Path, outcome: Outcome, finished: io:
     };
     log::debug!("the recording ended: {outcome:?}; {files} data files, {bytes} bytes");
     Recorded {
+        syscall_level_images: shared.control().scheduler.syscall_level_images.load(Relaxed),
         outcome,
         files,
         ordered: 0,
@@ -331,7 +339,7 @@ fn flags_of(options: &RecordOptions<'_>) -> u32 {
         Level::Serial => flag::SERIAL,
     };
     let quiet = if options.quiet { flag::QUIET } else { 0 };
-    common_flags() | environment | level | quiet
+    common_flags() | environment | level | quiet | options.syscall_level.flags()
 }
 
 fn launch(
@@ -380,6 +388,7 @@ fn begin_manifest(
     manifest.host = binary_id::host();
     manifest.started_ms = now_ms();
     manifest.environment_recorded = options.environment;
+    manifest.syscall_level = options.syscall_level;
     (manifest.level, manifest.level_chosen) = (options.level, options.chooses_level);
     manifest.mpi = member.map(Member::described);
     if member.is_some() {

@@ -17,11 +17,12 @@ use crate::store::data_file::Series;
 use crate::store::event_log;
 use crate::store::packed::Packed;
 use crate::store::saved_files::ImageFiles;
+use crate::store::solution::{Solution, Unusable};
 use ending::Run;
 use paths::{find_program, working_folder};
 use relive_findings::raw::RawUnobserved;
 use relive_sys::linux::time_slice::ShortSlices;
-use relive_trace::control::{flag, mode};
+use relive_trace::control::{flag, mode, search};
 use relive_trace::derived::DerivedOrder;
 use relive_trace::edge_sources;
 use relive_trace::layout::{ALL_SAVED_SINCE, ENVIRONMENT_SINCE};
@@ -58,7 +59,7 @@ pub mod watchdog;
 
 pub use ending::Ending;
 pub use error::ReplayError;
-pub(crate) use instrument::Instrument;
+pub(crate) use instrument::{Inspection, Instrument};
 pub use nonfatal::NonFatalDivergences;
 pub use policy::{Policy, SaveOrderError};
 pub(crate) use processes::{kill_all, processes_of};
@@ -79,7 +80,7 @@ pub struct Replayer {
     /// The files that the process images were started from.
     images: ImageFiles,
     /// Which differences from the recording the user accepts.
-    allow: Allow,
+    pub(crate) allow: Allow,
     /// The working directory of the replay.
     working_directory: PathBuf,
     pub(crate) selection: Selection,
@@ -87,6 +88,8 @@ pub struct Replayer {
     pub(crate) instrument: Instrument,
     /// The most memory that the gdb server's checkpoints may take, if the user has said.
     pub(crate) checkpoint_bytes: Option<u64>,
+    /// The order of racing accesses that the replay follows, or why a stored one is ignored.
+    pub(crate) solution: Result<Option<Solution>, Unusable>,
     progress: Progress,
     /// When a replay is ended as if the user had interrupted it.
     deadline: Option<Instant>,
@@ -173,8 +176,12 @@ impl Replayer {
         let working = working_folder(working, packed.as_ref());
         // A schedule names instructions, so it fits no other build.
         if rebuilt {
+            if let Some(process) = recording.first_at_syscall_level() {
+                return Err(ReplayError::RebuiltAtSyscallLevel(process));
+            }
             recording.drop_schedules();
         }
+        let solution = Solution::read(folder, &recording).map(|found| found.filter(|it| it.is_complete && !rebuilt));
         Ok(Self {
             folder: folder.to_owned(),
             runtime: runtime.clone(),
@@ -188,6 +195,7 @@ impl Replayer {
             selection,
             instrument: Instrument::default(),
             checkpoint_bytes: None,
+            solution,
             progress: Progress::default(),
             deadline: None,
             half_time: None,
@@ -203,10 +211,19 @@ impl Replayer {
         Ok(Self { selection: Selection::single(&self.recording, &self.folder, number)?, ..self })
     }
 
+    /// Like [`Self::only`], for the gdb server. If the process shares memory, the others run too.
+    ///
+    /// # Errors
+    /// As for [`Self::only`].
+    pub fn debugging(self, number: u32) -> Result<Self, ReplayError> {
+        let alone = self.only(number)?;
+        Ok(Self { selection: alone.selection.with_sharers(&alone.recording), ..alone })
+    }
+
     /// Returns the replay policy for the first attempt.
     pub fn first_policy(&self) -> Policy {
         match self.selection.only() {
-            _ if self.instrument.flags & flag::DRIVEN != 0 => Policy::Timestamps,
+            _ if self.instrument.flags & flag::DRIVEN != 0 || self.is_solved() => Policy::Timestamps,
             None => Policy::choose(&self.recording, &self.folder),
             // A replay of a single process cannot derive the order of all processes.
             Some(_) => Policy::choose_without_deriving(&self.recording, &self.folder),
@@ -271,6 +288,7 @@ impl Replayer {
         output: Option<&mut (dyn Write + Send)>,
     ) -> Result<Replayed, ReplayError> {
         let blocked = BlockedSignals::new()?;
+        let policy = if self.is_solved() { &Policy::Timestamps } else { policy };
         let shared = self.prepare(policy, if attempt.uses_relaxed_order { flag::RELAXED_ORDER } else { 0 })?;
         for (word, echoed) in shared.control().output_bytes_before.iter().zip(attempt.echoed) {
             word.store(echoed, Relaxed);
@@ -370,6 +388,12 @@ impl Replayer {
             shared.set_event_log(path)?;
         }
         self.configure_checks(&shared);
+        self.configure_scheduler(&shared.control().scheduler);
+        if let Ok(Some(solution)) = &self.solution {
+            let mode = if self.instrument.serves_search { search::mode::DETECTS } else { search::mode::FOLLOWS };
+            solution.install(&shared.control().search, mode);
+            shared.control().search.slow_thread.store(self.instrument.slow_thread.map_or(0, |it| it + 1), Relaxed);
+        }
         shared.list_files(files.len(), kept.len())?;
         let mut writer = shared.plan_writer()?;
         plan.write(&mut writer)?;
@@ -383,12 +407,14 @@ impl Replayer {
         let flags = [
             (flag::ENVIRONMENT, self.recording.manifest.environment_recorded),
             (flag::ATOMICS, self.recording.manifest.level == Level::Atomics),
+            (self.recording.manifest.syscall_level.flags(), true),
             (flag::SERIAL, self.recording.is_serial()),
             (flag::WITHOUT_SCHEDULES, self.recording.has_dropped_schedules()),
             (flag::MPI, self.recording.manifest.mpi.is_some()),
             (flag::GUIDED, self.recording.manifest.mpi.as_ref().is_some_and(|rank| rank.derived)),
             (flag::PACKED, self.packed.is_some()),
             (flag::SINGLE_PROCESS, self.selection.only().is_some()),
+            (flag::DRIVEN | flag::RELAXED_ORDER, self.is_solved()),
             (flag::REBUILT, self.rebuilt),
         ];
         flags.into_iter().filter(|&(_, holds)| holds).fold(self.instrument.flags, |all, (flag, _)| all | flag)
@@ -441,7 +467,7 @@ impl Replayer {
         pairs.map(|(name, value)| (name.0.clone(), value.0.clone())).collect()
     }
 
-    fn duration(&self) -> Duration {
+    pub(crate) fn duration(&self) -> Duration {
         let manifest = &self.recording.manifest;
         let ended = manifest.ended_ms.unwrap_or(manifest.started_ms);
         Duration::from_millis(ended.saturating_sub(manifest.started_ms))

@@ -5,14 +5,17 @@
 
 pub(crate) mod checksums;
 pub mod data_file;
+pub(crate) mod decisive_switch;
 mod entries;
 pub mod event_log;
+pub mod failure;
 pub mod file_store;
 pub mod pack;
 pub mod packed;
 pub mod process_tree;
 pub(crate) mod recorded_paths;
 pub(crate) mod saved_files;
+pub mod solution;
 pub mod source_facts;
 pub mod unpack;
 

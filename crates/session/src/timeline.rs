@@ -2,10 +2,12 @@
 
 use crate::races::saved::SavedRaces;
 use crate::replay::{Ending, Policy, ReplayError, Replayer};
+use crate::store::decisive_switch;
 use crate::store::event_log::EventLogs;
-use crate::store::process_tree;
+use crate::store::process_tree::{self, Member, Origin};
 use crate::store::recorded_paths::RecordedPaths;
 use relive_timeline::source;
+use relive_trace::manifest::Hang;
 use relive_trace::recording::End;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -46,12 +48,15 @@ impl Replayer {
             Some((thread.index, source::Thread { name, process, mpi: mpi.remove(&thread.index).unwrap_or_default() }))
         });
         let members = process_tree::members(recording, &self.folder);
-        let names: BTreeMap<u32, String> = members.iter().map(|member| (member.index, member.name())).collect();
+        let members: BTreeMap<u32, &Member> = members.iter().map(|member| (member.index, member)).collect();
         let processes = recording.processes().map(|process| {
             let has_ended = matches!(process.end, End::Exited { .. } | End::Executed { .. })
                 || process.fatal_signal.is_some_and(|fatal| fatal.is_crash());
-            let name = names.get(&process.index).cloned().unwrap_or_default();
-            (process.index, source::Process { pid: process.pid, name, has_ended })
+            let member = members.get(&process.index);
+            let name = member.map(|member| member.name()).unwrap_or_default();
+            let forked_from =
+                member.and_then(|it| if let Origin::Fork(parent) = it.origin { Some(parent) } else { None });
+            (process.index, source::Process { pid: process.pid, name, has_ended, forked_from })
         });
         Ok(source::Replay {
             log: fs::read(logs.log(rank.unwrap_or(0)))?,
@@ -61,7 +66,12 @@ impl Replayer {
             threads: threads.collect(),
             processes: processes.collect(),
             recorded_paths: Some(Box::new(self.recorded())),
-            races: races.map(SavedRaces::accesses).unwrap_or_default(),
+            marks: races
+                .into_iter()
+                .flat_map(SavedRaces::accesses)
+                .chain(decisive_switch::read(&self.folder))
+                .collect(),
+            has_deadlocked: rank.is_none() && manifest.chaos.as_ref().is_some_and(|it| it.hang == Some(Hang::Deadlock)),
         })
     }
 }

@@ -169,7 +169,7 @@ fn has_guards(elf: &Elf<'_>, bytes: &[u8], needed: &[String]) -> bool {
 }
 
 fn contains(bytes: &[u8], wanted: &[u8]) -> bool {
-    bytes.windows(wanted.len()).any(|window| window == wanted)
+    memchr::memmem::find(bytes, wanted).is_some()
 }
 
 fn language(elf: &Elf<'_>) -> Option<Language> {

@@ -52,7 +52,7 @@ pub(super) fn verdicts_for(not_recordable: Option<&str>, modules: &[Module], mis
     for module in modules.iter().filter(|module| matches!(module.role, Role::Program | Role::Library)) {
         of_module(module, &mut say);
     }
-    // A Go program can't be recorded with `--level serial`, which these verdicts recommend.
+    // A Go program runs at the syscall level anyway.
     if modules.first().is_none_or(|program| program.language != Some(Language::Go)) {
         of_atomics(modules, &mut say);
     }
@@ -61,12 +61,17 @@ pub(super) fn verdicts_for(not_recordable: Option<&str>, modules: &[Module], mis
     verdicts
 }
 
+pub(super) fn without_glibc() -> Verdict {
+    let text = "it is static or uses musl, so it is recorded at the syscall level, where `relive races` does not work";
+    Verdict { level: Level::Note, about: "syscall-level", text: text.to_owned() }
+}
+
 fn of_module(module: &Module, say: &mut impl FnMut(Level, &'static str, String)) {
     let name = file_name(&module.path);
     let code = &module.code;
     if module.language == Some(Language::Go) {
-        let text = format!("{name} is made with Go, whose threads and locks no level orders: {GO_ADVICE}");
-        return say(Level::Warning, "go", text);
+        let text = format!("{name} is made with Go: {GO_ADVICE}");
+        return say(if module.role == Role::Program { Level::Note } else { Level::Warning }, "go", text);
     }
     if module.guards_inside {
         let text = format!(

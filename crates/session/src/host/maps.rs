@@ -2,6 +2,7 @@
 //!
 //! The runtime cannot allocate, so it reads its own mappings with `relive_sys::linux::maps`.
 
+use relive_findings::raw::RawModule;
 use std::ffi::OsStr;
 use std::ops::Range;
 use std::os::unix::ffi::OsStrExt;
@@ -38,6 +39,18 @@ impl Mapping {
         self.path.is_absolute()
     }
 
+    pub(crate) fn is_readable(&self) -> bool {
+        self.permissions.contains(&b'r')
+    }
+
+    pub(crate) fn is_writable(&self) -> bool {
+        self.permissions.contains(&b'w')
+    }
+
+    pub(crate) fn is_shared(&self) -> bool {
+        self.permissions.contains(&b's')
+    }
+
     pub(crate) fn is_executable(&self) -> bool {
         self.permissions.contains(&b'x')
     }
@@ -60,6 +73,20 @@ pub(crate) fn own() -> io::Result<Vec<Mapping>> {
 
 fn read(path: &str) -> io::Result<Vec<Mapping>> {
     Ok(fs::read(path)?.split(|&byte| byte == b'\n').filter_map(Mapping::parse).collect())
+}
+
+/// Returns the executable file mappings of a process.
+pub(crate) fn code_of(pid: u32) -> Vec<RawModule> {
+    let maps = of(pid).unwrap_or_default();
+    let code = maps.iter().filter(|mapping| mapping.is_executable() && mapping.is_file());
+    let module = |Mapping { range, offset, path, .. }: &Mapping| RawModule {
+        file: path.to_string_lossy().into_owned(),
+        start: range.start,
+        end: range.end,
+        bias: range.start.wrapping_sub(*offset),
+        ..Default::default()
+    };
+    code.map(module).collect()
 }
 
 #[cfg(test)]

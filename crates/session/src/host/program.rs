@@ -20,10 +20,9 @@ const SCRIPT_DEPTH_MAX: usize = 5;
 const HEAD_BYTES: u64 = 4096;
 
 /// Why the inputs of a Go program can't be recorded.
-const GO_OBSTACLE: &str = "it is a Go program, whose stacks have no room for what records its calls";
+const GO_OBSTACLE: &str = "it is a Go program, whose stacks have no room for the runtime of this level";
 /// What a user of Go can and cannot do. It recommends no option of relive, because none would help.
-pub(crate) const GO_ADVICE: &str = "no option of relive records the inputs or goroutines of a Go program, or finds its \
-                                    races; use `go build -race` for races, and rr for a replay";
+pub(crate) const GO_ADVICE: &str = "--level syscall records it, and `go build -race` finds its races";
 
 /// A program that can be recorded.
 #[derive(Clone, Debug)]
@@ -32,7 +31,7 @@ pub struct Program {
     pub path: PathBuf,
     /// Its ELF file: `path` itself, or the interpreter of a script.
     pub executable: PathBuf,
-    /// The dynamic loader that the executable names in `PT_INTERP`.
+    /// The dynamic loader that the executable names in `PT_INTERP`. It is empty for a static program.
     pub loader: PathBuf,
     /// `argv`, as given.
     pub command: Vec<OsString>,
@@ -81,6 +80,38 @@ impl Program {
     /// # Errors
     /// As [`Program::find`].
     pub fn find_as(command: &[OsString], search_path: Option<&OsStr>, from: &Path) -> Result<Self, ProgramError> {
+        Self::locate(command, search_path, from)?.with_glibc()
+    }
+
+    /// Like [`Program::find`], but also accepts a program that only the syscall level can record.
+    ///
+    /// # Errors
+    /// As [`Program::find`].
+    pub fn find_any(command: &[OsString]) -> Result<Self, ProgramError> {
+        Self::locate(command, env::var_os("PATH").as_deref(), Path::new(""))
+    }
+
+    pub(crate) fn is_static(&self) -> bool {
+        self.loader.as_os_str().is_empty()
+    }
+
+    /// Why no library of relive can be loaded into the program, if so.
+    pub fn lacks_glibc(&self) -> Option<&'static str> {
+        if self.is_static() {
+            return Some("it is statically linked; only `relive record --level syscall` takes such a program");
+        }
+        let is_musl = self.loader.as_os_str().as_bytes().windows(7).any(|part| part == b"ld-musl");
+        is_musl.then_some("it uses musl; only `relive record --level syscall` takes such a program")
+    }
+
+    fn with_glibc(self) -> Result<Self, ProgramError> {
+        match self.lacks_glibc() {
+            Some(why) => Err(ProgramError::NotRecordable { path: self.executable, why }),
+            None => Ok(self),
+        }
+    }
+
+    pub(crate) fn locate(command: &[OsString], search_path: Option<&OsStr>, from: &Path) -> Result<Self, ProgramError> {
         let Some(name) = command.first().filter(|name| !name.is_empty()) else {
             return Err(ProgramError::NotFound { name: PathBuf::new(), place: String::new() });
         };
@@ -97,11 +128,11 @@ impl Program {
 
     /// Returns why this program's inputs cannot be recorded on this machine, if so. The order of its synchronisation
     /// can still be recorded.
-    pub fn obstacle_to_environment(&self) -> Option<&'static str> {
+    pub fn obstacle_to_environment(&self, has_syscall_level: bool) -> Option<&'static str> {
         if !relive_sys::linux::syscall_dispatch::is_supported() {
             return Some("this system has no Syscall User Dispatch (Linux 5.11)");
         }
-        is_go_program(&self.executable).then_some(GO_OBSTACLE)
+        (!has_syscall_level && is_go_program(&self.executable)).then_some(GO_OBSTACLE)
     }
 }
 
@@ -111,7 +142,7 @@ fn is_go_program(path: &Path) -> bool {
     is_go(&head, |into, at| file.read_at(into, at as u64).unwrap_or(0))
 }
 
-/// Why `executable` can't be recorded with its inputs whatever the options are, and what to do instead.
+/// Why `executable` can't be recorded with its inputs below the syscall level, and what to do instead.
 pub fn final_obstacle(executable: &Path) -> Option<&'static str> {
     static FOR_GO: LazyLock<String> = LazyLock::new(|| format!("{GO_OBSTACLE}; {GO_ADVICE}"));
     if is_go_program(executable) {
@@ -222,17 +253,13 @@ fn loader_of(path: &Path, head: &[u8]) -> Result<PathBuf, ProgramError> {
     let segments =
         header.program_headers(LittleEndian, head).map_err(|_| foreign("its program headers are damaged"))?;
     let loader = segments.iter().find_map(|segment| segment.interpreter(LittleEndian, head).ok().flatten());
-    match loader {
-        Some(loader) if loader.windows(7).any(|part| part == b"ld-musl") => {
-            Err(foreign("it uses musl, whose loader can't load relive's runtime; link it against glibc"))
-        }
-        None if is_go_program(path) => Err(foreign(
-            "it is a statically linked Go program, and relive does not support Go; use `go build -race` for races, and rr \
-             for a replay",
-        )),
-        Some(loader) => Ok(PathBuf::from(OsStr::from_bytes(loader))),
-        None => Err(foreign("it is statically linked, so its synchronisation can't be seen; link it dynamically")),
+    let bytes = fs::metadata(path).map_or(0, |metadata| metadata.len());
+    let mut loaded =
+        segments.iter().filter(|it| it.p_type(LittleEndian) == elf::PT_LOAD).map(|it| it.file_range(LittleEndian));
+    if loaded.any(|(offset, size)| size > 0 && offset.saturating_add(size) > bytes) {
+        return Err(foreign("it is truncated; build or copy it again"));
     }
+    Ok(PathBuf::from(OsStr::from_bytes(loader.unwrap_or_default())))
 }
 
 #[cfg(test)]

@@ -22,11 +22,18 @@ const TERMINATING: [Signal; 4] = [Signal::SIGINT, Signal::SIGTERM, Signal::SIGHU
 /// program.
 const FROM_KERNEL: i32 = 0x80;
 
+thread_local! {
+    /// The thread's mask before its outermost guard. A search runs replays, which have guards of their own.
+    static ORIGINAL: Cell<Option<SigSet>> = const { Cell::new(None) };
+}
+
 /// A guard that blocks these signals in this thread and the threads that it starts, and reads them from a signalfd.
 #[derive(Debug)]
 pub struct BlockedSignals {
     source: SignalFd,
     before: SigSet,
+    /// [`ORIGINAL`] before this guard.
+    outer: Option<SigSet>,
     last: Cell<Option<i32>>,
     termination_signal: Cell<Option<i32>>,
     /// The signals that the launcher inherited as ignored, with bit 0 for signal 1.
@@ -46,9 +53,12 @@ impl BlockedSignals {
         let source = SignalFd::with_flags(&mask, SfdFlags::SFD_CLOEXEC | SfdFlags::SFD_NONBLOCK)?;
         let before = SigSet::thread_get_mask()?;
         mask.thread_block()?;
+        let outer = ORIGINAL.get();
+        ORIGINAL.set(outer.or(Some(before)));
         Ok(Self {
             source,
             before,
+            outer,
             last: Cell::new(None),
             termination_signal: Cell::new(None),
             ignored: procfs::ignored_signals(),
@@ -63,7 +73,7 @@ impl BlockedSignals {
         let blocked = SigSet::thread_get_mask();
         let numbers = BLOCKED.map(|signal| signal as i32);
         let caught = SpawnSignalGuard::begin(&numbers);
-        let _ = self.before.thread_set_mask();
+        let _ = self.outer.unwrap_or(self.before).thread_set_mask();
         let limit = ProgramLimit::enter();
         let result = start();
         drop(limit);
@@ -118,6 +128,7 @@ impl Drop for BlockedSignals {
         // Drain pending signals, which would otherwise kill the launcher when they are unblocked.
         let _ = self.to_forward();
         let _ = self.before.thread_set_mask();
+        ORIGINAL.set(self.outer);
     }
 }
 

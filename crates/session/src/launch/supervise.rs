@@ -113,9 +113,12 @@ impl SupervisedChild {
     /// # Errors
     /// Any error from `poll` or `waitpid`.
     pub fn try_wait(&self) -> io::Result<Option<Outcome>> {
+        self.has_ended()?.then(|| self.reap()).transpose()
+    }
+
+    pub(crate) fn has_ended(&self) -> io::Result<bool> {
         let mut source = [PollFd::new(&self.descriptor, PollFlags::IN)];
-        let has_ended = poll(&mut source, Some(&Timespec { tv_sec: 0, tv_nsec: 0 }))? > 0;
-        has_ended.then(|| self.reap()).transpose()
+        Ok(poll(&mut source, Some(&Timespec { tv_sec: 0, tv_nsec: 0 }))? > 0)
     }
 
     /// Kills the process and reaps it.

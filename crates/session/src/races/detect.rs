@@ -88,6 +88,8 @@ impl Replayer {
             folder.answer_queries(self).map_err(ReplayError::Races)?;
         }
         let wanted = if segments { flag::RACES | flag::SEGMENTS } else { flag::RACES };
+        // Each speculation assumes that most accesses are ordered.
+        let wanted = if self.instrument.flags & flag::IGNORES_LOCKS == 0 { wanted } else { wanted | flag::EACH_READ };
         for (pass, flags) in [(Pass::Detection, 0), (Pass::Misspeculated, 0), (Pass::EachRead, flag::EACH_READ)] {
             on_pass(pass);
             let replayed = self.pass(wanted | flags, folder.path(), 0, on_pass)?;

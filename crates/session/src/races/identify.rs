@@ -119,7 +119,7 @@ fn synchronising(found: &RawReport, options: &Options) -> Vec<(u64, Class)> {
 }
 
 /// Makes the report's undecided accesses synchronise. Returns whether any of their instructions is new.
-fn assume_atomic(lines: &mut WatchedLines, report: &Report) -> bool {
+pub(super) fn assume_atomic(lines: &mut WatchedLines, report: &Report) -> bool {
     let before = lines.atomic_instructions.len();
     for pair in &report.undecided {
         add_variable(lines, pair.address, pair.bytes);
@@ -129,7 +129,7 @@ fn assume_atomic(lines: &mut WatchedLines, report: &Report) -> bool {
 }
 
 /// Adds the races of `more` whose stacks have no race in `found`.
-fn add_as_possible(found: &mut RawReport, more: &RawReport) {
+pub(super) fn add_as_possible(found: &mut RawReport, more: &RawReport) {
     let stacks = |race: &RawRace| BTreeSet::from(race.accesses.each_ref().map(|it| it.stack.addresses.clone()));
     let known: BTreeSet<_> = found.all_images().flat_map(|image| &image.races).map(stacks).collect();
     for image in more.all_images() {

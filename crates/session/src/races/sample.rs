@@ -4,7 +4,7 @@
 //! pairs of instructions as all of them. A flag that guards the array is usually far from it, so small groups of lines are
 //! kept whole.
 
-use super::identify::Identification;
+use super::identify::{Identification, add_as_possible, assume_atomic};
 use super::{AnalysisExtras, Pass, WatchedLines, reached_end};
 use crate::replay::{ReplayError, Replayed, Replayer};
 use relive_findings::raw::{RawReport, RawUnobserved};
@@ -44,8 +44,10 @@ impl Replayer {
             let report = Report::new(&found, task.options);
             let has_race = report.races.iter().any(|race| race.suppressed.is_none());
             if has_race || !reached_end(&last.ending) {
-                // If the sample has only possible races, another line may have a certain one.
-                found.complete &= report.verdict() == Verdict::Races;
+                let mut last = last;
+                if report.verdict() != Verdict::Races && reached_end(&last.ending) {
+                    last = self.search_for_certain_races(task, lines, &mut found, on_pass)?.unwrap_or(last);
+                }
                 let what = "the accesses to a further cache line with racing bytes".to_owned();
                 found.unobserved.push(RawUnobserved { what, count: (all.len() - lines.racing.len()) as u64 });
                 return Ok((found, last));
@@ -69,6 +71,40 @@ impl Replayer {
             }
         }
         self.identification_pass(task, lines, on_pass)
+    }
+
+    /// Follows a sample that has `found` only possible races. If their instructions are taken to order, few lines still race,
+    /// and only those can have a certain race. Returns the last replay, if there was one.
+    fn search_for_certain_races(
+        &mut self,
+        task: &Identification<'_>,
+        lines: &mut WatchedLines,
+        found: &mut RawReport,
+        on_pass: &mut dyn FnMut(Pass),
+    ) -> Result<Option<Replayed>, ReplayError> {
+        let mut ordered = WatchedLines { follows_atomics: true, unsourced_orders: true, ..lines.clone() };
+        if !assume_atomic(&mut ordered, &Report::new(found, task.options)) {
+            found.complete = false;
+            return Ok(None);
+        }
+        let (replayed, detected) =
+            self.detect_until_decided(false, task.folder, &ordered, &mut |_| on_pass(Pass::AtomicEdges))?;
+        ordered.racing = detected.lines.racing;
+        ordered.variables.extend(detected.lines.variables);
+        let is_decidable = reached_end(&replayed.ending) && ordered.racing.len() <= WHOLE_LINES_MAX;
+        found.complete &= is_decidable;
+        if !is_decidable || ordered.racing.is_empty() {
+            return Ok(Some(replayed));
+        }
+        let (mut rest, last) = self.identification_pass(task, &mut ordered, on_pass)?;
+        if Report::new(&rest, task.options).verdict() == Verdict::Races {
+            *lines = ordered;
+        }
+        add_as_possible(&mut rest, found);
+        rest.complete &= found.complete;
+        rest.lacking = found.lacking.take().or(rest.lacking);
+        *found = rest;
+        Ok(Some(last))
     }
 }
 

@@ -9,7 +9,7 @@ use relive_findings::Report;
 use relive_findings::code::{CodeFile, INSTRUCTION_BYTES_MAX};
 use relive_findings::raw::{RawAccess, RawModule, RawReport};
 use relive_findings::report::{Access, Race};
-use relive_timeline::source::RacingAccess;
+use relive_timeline::source::Mark;
 use serde::{Deserialize, Serialize};
 use std::fs::{self, OpenOptions};
 use std::io::{self, Write};
@@ -99,10 +99,11 @@ impl SavedRaces {
     }
 
     /// The accesses of all races, for the timeline.
-    pub(crate) fn accesses(&self) -> Vec<RacingAccess> {
+    pub(crate) fn accesses(&self) -> Vec<Mark> {
         let of_race = |race: &SavedRace| {
             let text = format!("has an access of race {} just before here; {}", race.number, race.headline);
-            race.positions.clone().into_iter().map(move |(thread, events)| RacingAccess {
+            race.positions.clone().into_iter().map(move |(thread, events)| Mark {
+                is_switch: false,
                 thread,
                 events,
                 text: text.clone(),

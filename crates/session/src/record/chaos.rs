@@ -4,7 +4,7 @@
 use crate::host::procfs;
 use relive_trace::control::Control;
 use relive_trace::control::rank::chaos::{DELAYS, MATCHES, UNBUFFERED};
-use relive_trace::control::scheduler::{Scheduler, strategy};
+use relive_trace::control::scheduler::{Scheduler, option, strategy};
 use relive_trace::manifest::{self, Hang};
 use std::hash::{BuildHasher, RandomState};
 use std::sync::atomic::Ordering::{Acquire, Relaxed};
@@ -23,9 +23,9 @@ const STRATEGIES: [(u32, u32); 8] = [
     (strategy::ACCESSES, 0),
     (strategy::STARVATION, 1),
     (strategy::PRIORITIES, 2),
-    (strategy::ACCESSES, 0),
+    (strategy::FEW_OBJECTS, 0),
     (strategy::STARVATION, 3),
-    (strategy::ACCESSES, 0),
+    (strategy::HOLD_BACK, 0),
 ];
 
 /// The same for an MPI job, with their names.
@@ -41,12 +41,37 @@ const JOB_STRATEGIES: [(u32, &str); 4] = [
 pub struct Chaos {
     /// Selects the strategy, and seeds its random choices.
     pub seed: u64,
-    /// How many scheduling points earlier runs had, or 0.
-    pub expected_points: u64,
+    /// How many scheduling points earlier runs had, as in [`manifest::Chaos::process_points`].
+    pub expected_points: Vec<(u8, u64)>,
     /// The addresses of instructions that raced in earlier runs.
     pub accesses: Vec<u64>,
     /// The run is ended after this time.
     pub timeout: Option<Duration>,
+    /// Some waits end without a wake-up.
+    pub wakes_spuriously: bool,
+    /// What chooses the schedule.
+    pub steering: Steering,
+    /// The path of a [script file](relive_trace::script), in which the run logs its turns.
+    pub script: Option<String>,
+}
+
+/// What chooses the schedule of an adversarial run. The seed always chooses the rest, such as whether `free` poisons.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Steering {
+    /// The seed.
+    #[default]
+    Seed,
+    /// Another seed.
+    OtherSeed(u64),
+    /// The script.
+    Script,
+    /// A thread sleeps before one of [`Chaos::accesses`].
+    Delay {
+        /// How many arrivals there pass first.
+        passing: u32,
+        /// For how long it sleeps.
+        time: Duration,
+    },
 }
 
 /// A seed that differs from call to call. It is short enough to be typed, and to be exact as a JSON number.
@@ -55,11 +80,25 @@ pub fn random_seed() -> u64 {
 }
 
 impl Chaos {
+    fn schedule_seed(&self) -> u64 {
+        if let Steering::OtherSeed(seed) = self.steering { seed } else { self.seed }
+    }
+
     fn strategy(&self) -> (u32, u32) {
-        match STRATEGIES[(self.seed % STRATEGIES.len() as u64) as usize] {
-            (strategy::ACCESSES, _) if self.accesses.is_empty() => (strategy::PRIORITIES, (self.seed / 8 % 3) as u32),
-            chosen => chosen,
+        let seed = self.schedule_seed();
+        match (self.steering, STRATEGIES[(seed % STRATEGIES.len() as u64) as usize]) {
+            (Steering::Script, _) => (strategy::SCRIPT, 0),
+            (Steering::Delay { passing, .. }, _) => (strategy::DELAYED_ACCESS, passing),
+            // Without known races the strategy has only libc's unlocked state, so it needs fewer runs.
+            (_, (strategy::ACCESSES, _)) if self.accesses.is_empty() && seed % 32 != 2 => (strategy::FEW_OBJECTS, 0),
+            (_, chosen) => chosen,
         }
+    }
+
+    /// The period is prime to the number of strategies, so each of those meets each option.
+    fn options(&self) -> u32 {
+        let by_seed = [0, option::POISONS, option::DELAYS_EXEC][(self.seed % 3) as usize];
+        by_seed | if self.wakes_spuriously { option::WAKES_SPURIOUSLY } else { 0 }
     }
 
     fn job_strategy(&self) -> (u32, &'static str) {
@@ -69,20 +108,36 @@ impl Chaos {
     /// Passes the parameters to the runtime.
     pub(super) fn install(&self, control: &Control, is_rank: bool) {
         let shared = &control.scheduler.chaos;
-        shared.seed.store(self.seed, Relaxed);
+        shared.seed.store(self.schedule_seed(), Relaxed);
         if is_rank {
             return control.rank.chaos.store(self.job_strategy().0, Relaxed);
         }
         let (strategy, changes) = self.strategy();
         shared.strategy.store(strategy, Relaxed);
+        shared.options.store(self.options(), Relaxed);
+        shared.options_seed.store(self.seed, Relaxed);
+        if let Steering::Delay { time, .. } = self.steering {
+            shared.delay_us.store(time.as_micros() as u64, Relaxed);
+        }
+        let path = self.script.as_deref().filter(|path| path.len() < shared.script_path.len()).unwrap_or_default();
+        for (slot, byte) in shared.script_path.iter().zip(path.bytes()) {
+            slot.store(byte, Relaxed);
+        }
         shared.changes.store(changes, Relaxed);
-        shared.expected_points.store(self.expected_points, Relaxed);
+        for &(slot, points) in &self.expected_points {
+            shared.expected_points[usize::from(slot)].store(points, Relaxed);
+        }
         shared.accesses.iter().zip(&self.accesses).for_each(|(word, &address)| word.store(address, Relaxed));
     }
 
     /// Describes the finished run of an MPI job.
     pub fn described_for_job(&self, hang: Option<Hang>) -> manifest::Chaos {
-        manifest::Chaos { seed: self.seed, strategy: self.job_strategy().1.to_owned(), points: 0, hang }
+        manifest::Chaos {
+            seed: self.seed,
+            strategy: self.job_strategy().1.to_owned(),
+            hang,
+            ..manifest::Chaos::default()
+        }
     }
 
     /// Describes the finished run for the manifest.
@@ -90,13 +145,26 @@ impl Chaos {
         if control.rank.chaos.load(Relaxed) != 0 {
             return self.described_for_job(hang);
         }
+        let counts = control.scheduler.chaos.points.iter().map(|points| points.load(Relaxed));
+        let process_points: Vec<_> = (0..=u8::MAX).zip(counts).filter(|&(_, points)| points != 0).collect();
         let strategy = match self.strategy() {
             (strategy::UNIFORM, _) => "uniform".to_owned(),
             (strategy::STARVATION, _) => "starvation".to_owned(),
             (strategy::ACCESSES, _) => "racing accesses".to_owned(),
+            (strategy::HOLD_BACK, _) => "holding back".to_owned(),
+            (strategy::DELAYED_ACCESS, _) => "delayed access".to_owned(),
+            (strategy::SCRIPT, _) => "script".to_owned(),
+            (strategy::FEW_OBJECTS, _) => "few objects".to_owned(),
             (_, changes) => format!("PCT depth {}", changes + 1),
         };
-        manifest::Chaos { seed: self.seed, strategy, points: control.scheduler.chaos.points.load(Relaxed), hang }
+        manifest::Chaos {
+            seed: self.seed,
+            strategy,
+            points: process_points.iter().map(|&(_, points)| points).max().unwrap_or(0),
+            process_points,
+            hang,
+            poisons: self.options() & option::POISONS != 0,
+        }
     }
 }
 

@@ -61,7 +61,7 @@ impl Run<'_> {
     }
 
     /// Whether some process is still due to crash.
-    pub(super) fn awaits_crash(&self) -> bool {
+    pub(crate) fn awaits_crash(&self) -> bool {
         self.overdue_crash().is_some()
     }
 

@@ -17,6 +17,7 @@ use crate::service::control_block::ControlBlock;
 use crate::service::level::mapped_code;
 use crate::store::recorded_paths::RecordedPaths;
 use relive_order::Kind;
+use relive_trace::control::flag;
 use relive_trace::control::{Divergence, TurnSlot, cause, turn};
 use relive_trace::manifest::Level;
 use relive_trace::record::{TIMED_WAITS, instruction};
@@ -50,6 +51,8 @@ pub enum Remedy {
     RecordInputs,
     /// Record again at the serial level.
     RecordSerial,
+    /// Record again at the syscall level.
+    RecordSyscall,
     /// Replay an MPI job without comparing the contents of its messages.
     AllowOtherData,
     /// Replay all processes instead of one.
@@ -293,10 +296,16 @@ impl<'a> ReportContext<'a> {
         // `--level auto` chooses for each process. One with a single thread has no races at any level.
         let is_scheduled = self.recording.thread(thread).is_some_and(|thread| !thread.schedule.is_empty());
         let is_alone = self.recording.process_of(thread).is_some_and(|process| process.threads.len() == 1);
+        let is_lowest =
+            self.recording.process_of(thread).is_some_and(|it| self.recording.is_at_syscall_level(it.index));
+        let last_resort = if is_lowest || manifest.mpi.is_some() { Remedy::Debug } else { Remedy::RecordSyscall };
         match manifest.level {
+            Level::Sync if manifest.level_chosen && self.recording.thread_count() == 1 => {
+                (Some(UNRECORDED_INPUT), last_resort)
+            }
             Level::Serial if self.recording.has_dropped_schedules() => (Some(WITHOUT_SCHEDULES), Remedy::Debug),
             Level::Serial if !manifest.level_chosen || is_scheduled || is_alone => {
-                (Some(UNRECORDED_INPUT), Remedy::Debug)
+                (Some(UNRECORDED_INPUT), last_resort)
             }
             _ => (None, Remedy::RecordSerial),
         }
@@ -336,6 +345,10 @@ impl<'a> ReportContext<'a> {
     }
 
     fn thread_lines(&mut self, except: u32) -> Vec<String> {
+        // A race analysis shows only the headline, and the threads' places may need the debug information of libc.
+        if self.shared.control().flags & (flag::RACES | flag::RACES_WATCHED) != 0 {
+            return Vec::new();
+        }
         let live = |slot: &TurnSlot| !matches!(slot.state.load(Acquire), turn::UNBORN | turn::ENDED);
         let turns = self.shared.turns();
         let mut threads: Vec<u32> =

@@ -11,7 +11,7 @@ use crate::launch::signals::BlockedSignals;
 use crate::launch::supervise::{Outcome, SupervisedChild, Woken};
 use crate::service::Service;
 use crate::service::control_block::ControlBlock;
-use relive_trace::control::{IN_USE, TurnSlot, cause, claim, flag, turn};
+use relive_trace::control::{IN_USE, TurnSlot, cause, claim, flag, search, turn};
 use relive_trace::recording::End;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::io::Errno;
@@ -52,7 +52,7 @@ const AFTER_KILL_TIMEOUT: Duration = Duration::from_millis(300);
 const EXIT_TIMEOUT: Duration = Duration::from_millis(900);
 /// The slowdown relative to the recording that the watchdog allows under binary translation.
 const TRANSLATED_SLOWDOWN: u32 = 8;
-/// The slowdown that the watchdog allows under the race detector.
+/// The slowdown that the watchdog allows under the race detector, and if threads stop at racing accesses.
 const DETECTOR_SLOWDOWN: u32 = 25;
 /// How long the other threads may keep running after a divergence during race analysis. Then the replay is ended
 /// anyway.
@@ -144,10 +144,16 @@ impl Run<'_> {
     fn wait_for_other_threads(&self) {
         let end = Instant::now() + OTHER_THREADS_TIMEOUT;
         let mut still = 0;
-        while still < IDLE_POLLS && Instant::now() < end && !self.replayer.is_out_of_time() {
+        while still < IDLE_POLLS && !self.is_search_stuck() && Instant::now() < end && !self.replayer.is_out_of_time() {
             std::thread::sleep(POLL_INTERVAL);
             still = if self.any_runs() { 0 } else { still + 1 };
         }
+    }
+
+    /// Whether this is the race analysis of a search, and its threads only wait for each other.
+    fn is_search_stuck(&self) -> bool {
+        self.replayer.instrument.serves_search
+            && self.shared.control().search.empty_runs.load(Relaxed) > search::EMPTY_RUNS_MAX
     }
 
     /// Sends `SIGSYS` to every process of the replay and waits for them to exit. On that signal the runtime writes out
@@ -163,7 +169,7 @@ impl Run<'_> {
         }
     }
 
-    fn any_runs(&self) -> bool {
+    pub(crate) fn any_runs(&self) -> bool {
         let used = self.shared.turns().iter().filter(|slot| slot.tid.load(Acquire) != 0);
         let state = |slot: &TurnSlot| procfs::thread_state(slot.pid.load(Acquire), slot.tid.load(Acquire));
         used.filter_map(state).any(|state| state.letter == 'R')
@@ -172,7 +178,7 @@ impl Run<'_> {
     pub(crate) fn watch(&self) -> Watchdog {
         let totals = self.totals();
         let slower = match &self.replayer.instrument {
-            instrument if instrument.races.is_some() => DETECTOR_SLOWDOWN,
+            instrument if instrument.races.is_some() || self.replayer.is_solved() => DETECTOR_SLOWDOWN,
             instrument if instrument.flags & (flag::TRANSLATED | flag::DRIVEN) != 0 => TRANSLATED_SLOWDOWN,
             _ => 1,
         };
@@ -272,6 +278,9 @@ impl Run<'_> {
         if self.replayer.is_out_of_time() {
             return Some(Ending::Interrupted(super::OUT_OF_TIME));
         }
+        if self.is_search_stuck() {
+            return Some(diverged(self.report_context().stuck(self.going_on())));
+        }
         self.poll_nonfatal();
         if let Some(ControlFlow::Break(ending)) = self.peers.map(|peers| peers.look(self)) {
             return ending;
@@ -331,7 +340,7 @@ impl Run<'_> {
     }
 
     /// Whether the recording of some process ends before that process did.
-    fn cut_short(&self) -> bool {
+    pub(crate) fn cut_short(&self) -> bool {
         !matches!(self.recorded(), Some(Outcome::Exited(_)))
             || self.is_cut()
             || self.replayer.selection.processes(self.replayer.recording()).any(|process| process.end == End::Live)

@@ -13,6 +13,11 @@ use std::path::PathBuf;
 /// Why a trace cannot be replayed.
 #[derive(Debug, thiserror::Error)]
 pub enum ReplayError {
+    /// Such a process has nothing but its schedule to order its threads.
+    #[error(
+        "replay a rebuilt program: process {0} ran at the syscall level, which fits only the recorded build; leave out --allow-rebuilt"
+    )]
+    RebuiltAtSyscallLevel(u32),
     /// The temporary folder for the race analysis cannot be used.
     #[error("look for races: {0}; set TMPDIR to a writable folder")]
     Races(io::Error),

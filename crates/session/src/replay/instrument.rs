@@ -2,9 +2,13 @@
 
 use super::{Ending, OUT_OF_TIME, ReplayError, Replayer};
 use crate::store::event_log::EventLogs;
+use crate::store::solution::Unusable;
 use relive_trace::control::flag;
+use relive_trace::control::scheduler::{Scheduler, option};
 use relive_trace::races::HAS_RACES;
+use std::ops::Range;
 use std::path::PathBuf;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
 /// The instrumentation of a replay.
@@ -21,13 +25,60 @@ pub(crate) struct Instrument {
     pub(crate) stuck_spin: Option<(u32, u64)>,
     /// The race analysis serves `--learn`: it looks for accesses that a later recording should order.
     pub(crate) learning: bool,
+    /// The race analysis serves `relive replay --search`.
+    pub(crate) serves_search: bool,
+    /// The thread that such an analysis slows down.
+    pub(crate) slow_thread: Option<u32>,
     /// A replay with relaxed ordering has diverged, so use strict timestamp order.
     pub(crate) diverges: bool,
     /// The path of the event log that the replay writes.
     pub(crate) event_log: Option<PathBuf>,
+    /// What that log has besides the events.
+    pub(crate) inspection: Option<Inspection>,
+    /// The process images that the race detector leaves out.
+    pub(crate) unanalysed: Vec<u32>,
+}
+
+/// The context switches around which a replay logs accesses; see [`relive_trace::control::scheduler::Inspection`].
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Inspection {
+    pub(crate) process: u32,
+    pub(crate) switches: Vec<[u64; 5]>,
+    pub(crate) ranges: Vec<Range<u64>>,
+}
+
+impl Inspection {
+    fn install(&self, scheduler: &Scheduler) {
+        let shared = &scheduler.inspection;
+        scheduler.chaos.options.fetch_or(option::INSPECTS, Relaxed);
+        shared.process.store(self.process, Relaxed);
+        shared.switch_count.store(self.switches.len() as u32, Relaxed);
+        shared.range_count.store(self.ranges.len() as u32, Relaxed);
+        for (word, &value) in shared.switches.as_flattened().iter().zip(self.switches.as_flattened()) {
+            word.store(value, Relaxed);
+        }
+        for ([start, end], range) in shared.ranges.iter().zip(&self.ranges) {
+            start.store(range.start, Relaxed);
+            end.store(range.end, Relaxed);
+        }
+    }
 }
 
 impl Replayer {
+    pub(super) fn configure_scheduler(&self, scheduler: &Scheduler) {
+        if self.recording.manifest.chaos.as_ref().is_some_and(|chaos| chaos.poisons) {
+            scheduler.chaos.options.store(option::POISONS, Relaxed);
+        }
+        if let Some(inspection) = &self.instrument.inspection {
+            inspection.install(scheduler);
+        }
+        for &process in &self.instrument.unanalysed {
+            if let Some(bits) = scheduler.unanalysed.get(process as usize / 64) {
+                bits.fetch_or(1 << (process % 64), Relaxed);
+            }
+        }
+    }
+
     /// Makes the replay run under binary translation, with a tool that inserts no code.
     #[must_use]
     pub fn translated(self) -> Self {
@@ -46,11 +97,22 @@ impl Replayer {
         Ok(self)
     }
 
-    /// Makes a serial trace replay in parallel, from its events alone.
+    /// Makes a serial or solved trace replay in parallel, from its events alone.
     #[must_use]
     pub fn without_schedules(mut self) -> Self {
         self.recording.drop_schedules();
+        self.solution = Ok(None);
         self
+    }
+
+    /// Whether the replay follows a solution of `relive replay --search`.
+    pub fn is_solved(&self) -> bool {
+        matches!(self.solution, Ok(Some(_)))
+    }
+
+    /// Why the trace's stored solution is ignored, if it is.
+    pub fn ignored_solution(&self) -> Option<Unusable> {
+        self.solution.as_ref().err().copied()
     }
 
     /// Interrupts any replay that still runs at `deadline`.

@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 pub(super) fn find_program(manifest: &Manifest) -> PathBuf {
     let command: Vec<OsString> = manifest.command.iter().map(|word| word.0.clone()).collect();
     let search_path = manifest.environment.iter().find(|(name, _)| name.0 == "PATH").map(|(_, value)| &value.0);
-    match Program::find_as(&command, search_path.map(OsString::as_os_str), manifest.folder.as_path()) {
+    match Program::locate(&command, search_path.map(OsString::as_os_str), manifest.folder.as_path()) {
         Ok(found) if same_file(&found.executable, manifest.program.path.as_path()) => found.path,
         _ => manifest.program.path.as_path().to_owned(),
     }

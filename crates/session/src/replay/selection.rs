@@ -9,6 +9,7 @@ use crate::store::process_tree;
 use relive_trace::manifest;
 use relive_trace::plan::role;
 use relive_trace::recording::{End, Process, Recording};
+use relive_trace::schedule::{Entries, Entry};
 use std::path::Path;
 
 /// The most processes that an error message lists.
@@ -21,11 +22,15 @@ pub(crate) struct Selection {
     only: Option<u32>,
     /// The role of each image by index. Empty if all images replay in full.
     roles: Vec<u32>,
+    /// The image that the user wants to debug, even if all must run for that.
+    chosen: Option<u32>,
+    /// The gdb server debugs that image even if it executes another.
+    pub(crate) stays_before_exec: bool,
 }
 
 impl Selection {
     pub(super) fn all() -> Self {
-        Self { only: None, roles: Vec::new() }
+        Self { only: None, roles: Vec::new(), chosen: None, stays_before_exec: false }
     }
 
     /// Selects the process image `number` of the recording in `folder` and the images that it executes. Its ancestors
@@ -47,7 +52,31 @@ impl Selection {
             set(image, role::WHOLE);
         }
         set(number, role::TARGET);
-        Ok(Self { only: Some(number), roles })
+        Ok(Self { only: Some(number), roles, chosen: Some(number), ..Self::all() })
+    }
+
+    /// Selects all processes if the chosen one, or an ancestor, has shared memory with others under the scheduler.
+    pub(super) fn with_sharers(self, recording: &Recording) -> Self {
+        let is_shared = |entry| matches!(entry, Entry::Resume { is_shared: true, .. });
+        let threads = recording.threads().filter(|thread| Entries::new(&thread.schedule).any(is_shared));
+        let sharers: Vec<&Process> = threads.filter_map(|thread| recording.process_of(thread.index)).collect();
+        let is_needed = sharers.iter().any(|process| process.pid != sharers[0].pid)
+            && sharers.iter().any(|process| self.runs(process.index));
+        if is_needed { Self { chosen: self.chosen, ..Self::all() } } else { self }
+    }
+
+    pub(crate) fn chosen(&self) -> Option<u32> {
+        self.chosen
+    }
+
+    /// How the chosen process ended in the recording.
+    pub(crate) fn outcome_of_chosen(&self, recording: &Recording) -> Option<Outcome> {
+        Self { only: Some(self.chosen?), ..Self::all() }.recorded(recording)
+    }
+
+    /// Whether all processes run because the chosen one shares memory.
+    pub(crate) fn has_sharers(&self) -> bool {
+        self.chosen.is_some() && self.only.is_none()
     }
 
     pub(crate) fn only(&self) -> Option<u32> {
@@ -124,7 +153,7 @@ fn describe_processes(recording: &Recording, folder: &Path) -> String {
     };
     let text = members.iter().take(LISTED_PROCESSES_MAX).map(describe).collect::<Vec<_>>().join(", ");
     match members.len().checked_sub(LISTED_PROCESSES_MAX) {
-        Some(more @ 1..) => format!("{text} and {more} more, which `relive stats` lists"),
+        Some(more @ 1..) => format!("{text} and {more} more, which `relive ps` lists"),
         _ => text,
     }
 }

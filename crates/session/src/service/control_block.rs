@@ -64,7 +64,7 @@ pub struct ControlBlock {
 
 /// The name of the memfd, as `/proc` shows it.
 const NAME: &str = "relive-control";
-const POOL_NAME: &str = "relive-shared";
+pub(crate) const POOL_NAME: &str = "relive-shared";
 const POOL_BYTES: u64 = SHARED_FILES as u64 * SHARED_FILE_BYTES;
 /// The most by which file timestamps lag the system clock.
 const FILE_TIME_LAG_MAX: Duration = Duration::from_millis(10);

@@ -16,7 +16,7 @@ const STRING_TABLE_BYTES_MAX: u64 = 1 << 30;
 /// Whether the program in `file`, which starts with `head`, was built with `ThreadSanitizer`. Returns `false` if that
 /// cannot be determined.
 pub(super) fn uses_thread_sanitizer(file: &File, head: &[u8]) -> bool {
-    names(file, head).is_some_and(|names| names.windows(INIT.len()).any(|part| part == INIT))
+    names(file, head).is_some_and(|names| memchr::memmem::find(&names, INIT).is_some())
 }
 
 /// Reads the dynamic string table (`DT_STRTAB`).

@@ -50,6 +50,17 @@ impl Symbolizer {
         Self { recorded: recorded.clone(), ..self }
     }
 
+    /// Turns to another process, and keeps the files that are loaded.
+    pub(crate) fn move_to(&mut self, pid: u32) {
+        *self = Self { loaders: std::mem::take(&mut self.loaders), ..Self::of(pid) };
+    }
+
+    /// Whether all these addresses have the same source line. Without line numbers, a function counts as one line.
+    pub(crate) fn is_one_line(&mut self, mut addresses: std::ops::Range<u64>) -> bool {
+        let first = self.describe(addresses.start);
+        first.is_some() && addresses.all(|address| self.describe(address) == first)
+    }
+
     /// Describes the call site of the return address `address`. Returns `None` for 0.
     pub fn call_site(&mut self, address: u64) -> Option<String> {
         self.describe(address.checked_sub(1)?)

@@ -104,16 +104,7 @@ impl Memory {
 
     /// Returns the executable file mappings of the process.
     pub(super) fn code(&self) -> Vec<RawModule> {
-        let maps = maps::of(self.pid).unwrap_or_default();
-        let code = maps.iter().filter(|mapping| mapping.is_executable() && mapping.is_file());
-        let module = |Mapping { range, offset, path, .. }: &Mapping| RawModule {
-            file: path.to_string_lossy().into_owned(),
-            start: range.start,
-            end: range.end,
-            bias: range.start.wrapping_sub(*offset),
-            ..Default::default()
-        };
-        code.map(module).collect()
+        maps::code_of(self.pid)
     }
 
     /// Returns the module whose code contains `pc`. The first result is cached, because a query concerns only one

@@ -1,0 +1,181 @@
+//! Decides which holds to try next.
+//!
+//! Failed attempts form a tree, in which a child has one more hold than its parent. A proposal's cost is the logarithm of
+//! the product of the weights on its path, and the cheapest one is tried. An attempt that gets further than all before it
+//! starts below their costs, so the search goes on from there, and returns to the others if that does not help.
+
+use super::failure::Failure;
+use super::proposals::{self, Proposal};
+use relive_order::hash::CHECK_INTERVAL;
+use relive_trace::control::search::{HOLDS_MAX, Hold, Until};
+use std::cmp::Reverse;
+use std::collections::{BTreeSet, BinaryHeap, HashMap, HashSet};
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
+
+/// The rows of some holds.
+pub(super) type Holds = BTreeSet<[u64; 8]>;
+
+/// The factor by which the proposals of a new best attempt are preferred to those of the last one.
+const PROGRESS_FACTOR: u32 = 32;
+/// The weight of a hold that has not even changed how the attempt fails.
+const NO_EFFECT: u32 = 4;
+/// The weight of a hold that makes a thread fail earlier.
+const HARMFUL: u32 = 16;
+/// The numbers of proposals that are kept for a best attempt, and for another one.
+const KEPT_OF_BEST: usize = 2048;
+const KEPT_OF_OTHER: usize = 48;
+
+fn cost(weight: u32) -> i64 {
+    (f64::from(weight).ln() * 1e6) as i64
+}
+
+/// A proposal in the tree.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Choice {
+    pub(super) proposal: Proposal,
+    parent: usize,
+    cost: i64,
+    /// How many accesses in a row the same access has been moved past.
+    moves: u32,
+    /// How many misses of its hold the cost includes.
+    misses: u32,
+}
+
+struct Node {
+    choice: Option<Choice>,
+    place: (Option<u32>, u64),
+    /// The untried ones, with the cheapest last.
+    choices: Vec<Choice>,
+}
+
+/// The attempts so far, and what is left to try.
+#[derive(Default)]
+pub(super) struct Frontier {
+    first_holds: Holds,
+    nodes: Vec<Node>,
+    /// The cost of each node's next choice.
+    queue: BinaryHeap<(Reverse<i64>, usize)>,
+    /// Hashes of the sets of holds that were tried.
+    tried: HashSet<u64>,
+    outcomes: HashSet<(u64, (Option<u32>, u64))>,
+    /// The most records that each thread, and all together, have replayed in a best attempt.
+    reached: HashMap<Option<u32>, u64>,
+    /// How often each hold has failed to help.
+    misses: HashMap<[u64; 8], u32>,
+    best_cost: i64,
+}
+
+/// Whether `new` moves an access one step further in the direction in which `last` has moved it.
+fn continues(last: Hold, new: Hold) -> bool {
+    let (Until::Made(awaited), Until::Made(next)) = (last.until, new.until) else { return false };
+    last.access == new.access && awaited.thread == next.thread
+        || awaited == next && last.access.thread == new.access.thread
+}
+
+impl Frontier {
+    pub(super) fn new(first_holds: Holds) -> Self {
+        Self { first_holds, ..Self::default() }
+    }
+
+    /// Adds the failure of `choice`, or of the first attempt. Returns whether it is the best attempt so far.
+    pub(super) fn add(&mut self, choice: Option<Choice>, failure: &Failure) -> bool {
+        let place = failure.place();
+        let unhelpful = choice.filter(|choice| !self.is_progress(choice, failure));
+        if let Some(last) = unhelpful {
+            *self.misses.entry(last.proposal.hold.row()).or_default() += 1;
+        }
+        if !self.outcomes.insert((failure.checksum, place)) {
+            return false;
+        }
+        let is_harmful = Some(&place.1) < self.reached.get(&place.0);
+        let base = match unhelpful {
+            Some(last) if self.nodes[last.parent].place == place => last.cost + cost(NO_EFFECT),
+            Some(last) if is_harmful => last.cost + cost(HARMFUL),
+            Some(last) => last.cost,
+            None => {
+                for thread in failure.records.keys().copied().map(Some).chain([None]) {
+                    let most = self.reached.entry(thread).or_default();
+                    *most = failure.records_of(thread).max(*most);
+                }
+                self.misses.values_mut().for_each(|count| *count /= 2);
+                self.best_cost -= cost(PROGRESS_FACTOR);
+                self.best_cost
+            }
+        };
+        let parent = self.nodes.len();
+        let weigh = |proposal: Proposal| match unhelpful
+            .filter(|last| !is_harmful && continues(last.proposal.hold, proposal.hold))
+        {
+            // A checksum does not say how far to move, so n steps in one direction weigh only n times as much as one.
+            Some(last) => {
+                let moves = last.moves + 1;
+                Choice { proposal, parent, cost: last.cost + cost(moves) - cost(last.moves), moves, misses: u32::MAX }
+            }
+            // Each step would be progress, and would keep the search from a hold that makes them all at once.
+            None if choice.is_some_and(|last| continues(last.proposal.hold, proposal.hold)) => {
+                Choice { proposal, parent, cost: base + cost(NO_EFFECT * proposal.weight), moves: 1, misses: 0 }
+            }
+            None => Choice { proposal, parent, cost: base + cost(proposal.weight), moves: 1, misses: 0 },
+        };
+        let mut choices: Vec<_> = proposals::of(failure).into_iter().map(weigh).collect();
+        choices.sort_by_key(|choice| choice.cost);
+        choices.truncate(if unhelpful.is_some() { KEPT_OF_OTHER } else { KEPT_OF_BEST });
+        choices.shrink_to_fit();
+        choices.reverse();
+        self.queue.extend(choices.last().map(|next| (Reverse(next.cost), parent)));
+        self.nodes.push(Node { choice, place, choices });
+        unhelpful.is_none()
+    }
+
+    /// Whether the thread that has failed in the parent has now come further than ever.
+    fn is_progress(&self, choice: &Choice, failure: &Failure) -> bool {
+        let (thread, records) = self.nodes[choice.parent].place;
+        let reached = |thread| self.reached.get(&thread).copied().unwrap_or(0);
+        // A wrong path may count up to one check hash too many records.
+        let is_setback = failure.place().1 + CHECK_INTERVAL < reached(failure.thread);
+        failure.records_of(thread) > records.max(reached(thread)) && !is_setback
+    }
+
+    /// The cheapest untried choice, and all its holds.
+    pub(super) fn next(&mut self) -> Option<(Choice, Holds)> {
+        loop {
+            let (_, index) = self.queue.pop()?;
+            let choices = &mut self.nodes[index].choices;
+            let mut choice = choices.pop()?;
+            let misses = self.misses.get(&choice.proposal.hold.row()).copied().unwrap_or(0);
+            let is_postponed = misses > choice.misses;
+            if is_postponed {
+                choice.cost += cost(1 + misses) - cost(1 + choice.misses);
+                choice.misses = misses;
+                choices.insert(choices.partition_point(|other| other.cost > choice.cost), choice);
+            }
+            self.queue.extend(choices.last().map(|next| (Reverse(next.cost), index)));
+            if is_postponed {
+                continue;
+            }
+            let holds = self.holds(choice);
+            if holds.len() <= HOLDS_MAX
+                && self.tried.insert(BuildHasherDefault::<DefaultHasher>::new().hash_one(&holds))
+            {
+                return Some((choice, holds));
+            }
+        }
+    }
+
+    fn holds(&self, last: Choice) -> Holds {
+        let path: Vec<_> = std::iter::successors(Some(last), |choice| self.nodes[choice.parent].choice).collect();
+        let mut holds: HashMap<_, _> = self.first_holds.iter().map(|&row| (Hold::of(row).access, row)).collect();
+        for choice in path.iter().rev() {
+            let hold = choice.proposal.hold;
+            if let Some(replaced) = self.nodes[choice.parent].choice.filter(|_| choice.moves > 1) {
+                holds.remove(&replaced.proposal.hold.access);
+            }
+            // The awaited access may have been held for this one.
+            if let Until::Made(awaited) = hold.until {
+                holds.remove(&awaited);
+            }
+            holds.insert(hold.access, hold.row());
+        }
+        holds.into_values().collect()
+    }
+}

@@ -1,0 +1,16 @@
+//! The file in which `relive hunt --why` notes the decisive switch of a trace, for `relive view`.
+
+use relive_timeline::source::Mark;
+use std::path::Path;
+use std::{fs, io};
+
+const NAME: &str = "decisive-switch.json";
+
+pub(crate) fn save(trace: &Path, mark: &Mark) -> io::Result<()> {
+    fs::write(trace.join(NAME), serde_json::to_vec(&(mark.thread, mark.events, &mark.text))?)
+}
+
+pub(crate) fn read(trace: &Path) -> Option<Mark> {
+    let (thread, events, text) = serde_json::from_slice(&fs::read(trace.join(NAME)).ok()?).ok()?;
+    Some(Mark { thread, events, text, is_switch: true })
+}
