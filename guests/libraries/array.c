@@ -4,7 +4,12 @@
 static volatile struct { long cells[100000], gap[1000], lonely; } all;
 
 static void *fill(void *unused) {
-    for (int at = 0; at < 100000; at++) all.cells[at] = at;
+    for (int at = 0; at < 100000; at++)
+        if (at < 50100 || at > 50140) all.cells[at] = at;
+#ifdef VECTOR
+    // No atomic operation compiles to this, and a sample of the array leaves its line out.
+    __asm__ volatile("movups %%xmm0, %0" : "=m"(all.cells[50120]) : : "memory");
+#endif
     all.lonely = 1;
     return unused;
 }

@@ -660,7 +660,7 @@ static volatile unsigned long *cell(int which)
 static void update_racily(int which, int rounds)
 {
     for (int round = 0; round <= rounds * 20; round++)
-        *cell(which) = *cell(which) * 3 + (unsigned long)round;
+        *cell(which) = *cell(which) * 3 + (unsigned long)round + 1;
     mine('u', (int)(*cell(which) & 0xffff));
 }
 

@@ -13,6 +13,7 @@ mod locks;
 mod ls;
 mod man;
 mod pack;
+mod ps;
 mod races;
 mod record;
 mod replay;
@@ -21,6 +22,7 @@ mod run;
 mod stats;
 mod unpack;
 mod view;
+mod why;
 
 use crate::recorder::args::RecordArgs;
 use anyhow::Result;
@@ -43,6 +45,8 @@ pub(crate) enum Command {
     Record(RecordArgs),
     /// Record a program under adversarial thread schedules until it fails
     Hunt(hunt::HuntArgs),
+    /// Follow the bad value of a crash back to where it came from
+    Why(why::WhyArgs),
     /// Replay a recording
     Replay(replay::args::ReplayArgs),
     /// Find data races by replaying a recording
@@ -65,6 +69,8 @@ pub(crate) enum Command {
     Pack(pack::PackArgs),
     /// Extract a packed trace into a folder
     Unpack(unpack::UnpackArgs),
+    /// List the processes of a recording, with their arguments and how they ended
+    Ps(ps::PsArgs),
     /// List the traces
     Ls(ls::LsArgs),
     /// Remove traces
@@ -84,6 +90,7 @@ impl Command {
             self,
             Self::Record(_)
                 | Self::Hunt(_)
+                | Self::Why(_)
                 | Self::Replay(_)
                 | Self::Races(_)
                 | Self::Locks(_)
@@ -108,6 +115,7 @@ impl Command {
         match self {
             Self::Record(options) => record::run(&options),
             Self::Hunt(options) => hunt::run(&options),
+            Self::Why(options) => why::run(&options),
             Self::Replay(options) => replay::run(&options.with_gdb_options()),
             Self::Races(options) => races::run(&options),
             Self::Locks(options) => locks::run(&options),
@@ -119,6 +127,7 @@ impl Command {
             Self::Dump(options) => dump::run(&options),
             Self::Pack(options) => pack::run(&options),
             Self::Unpack(options) => unpack::run(&options),
+            Self::Ps(options) => ps::run(&options),
             Self::Ls(options) => ls::run(&options),
             Self::Rm(options) => rm::run(&options),
             Self::Doctor(options) => doctor::run(&options),

@@ -8,6 +8,7 @@ use crate::{embedded, message, missing};
 use anyhow::{Context, Result, bail};
 use indicatif::{ProgressBar, ProgressStyle};
 use relive_findings::raw::Certainty;
+use relive_findings::raw::RawUnobserved;
 use relive_findings::{Options, Report, Style, Suppressions, Verdict, rule_file, sarif};
 use relive_session::debugger::at_race::{RaceBreakpoints, RaceStopError};
 use relive_session::host::program::final_obstacle;
@@ -20,6 +21,8 @@ use relive_session::replay::divergence::Report as DivergenceReport;
 use relive_session::replay::{Allow, OUT_OF_TIME, Replayer};
 use relive_session::store::{process_tree, source_facts};
 use relive_trace::manifest::Level;
+use relive_trace::recording::Recording;
+use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::{self, RecvTimeoutError};
@@ -46,6 +49,19 @@ pub(crate) struct Settings<'a> {
     pub(crate) time: Option<Duration>,
     pub(crate) quiet: bool,
     pub(crate) verbose: bool,
+    pub(crate) scope: Scope,
+}
+
+/// What an analysis covers.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
+pub(crate) enum Scope {
+    /// Every process
+    #[default]
+    All,
+    /// All but runners and compilers
+    Tests,
+    /// The same, and locks order nothing
+    Candidates,
 }
 
 impl Settings<'_> {
@@ -150,6 +166,11 @@ pub(crate) fn analyse_until_stopped(
     let options = report_options(settings)?;
     let replayer = Replayer::open(folder, &embedded::runtime()?, settings.allow)?;
     let replayer = replayer.within(settings.time.unwrap_or(Duration::MAX));
+    let replayer = match settings.scope {
+        Scope::All => replayer,
+        Scope::Tests => replayer.without_tools(),
+        Scope::Candidates => replayer.without_tools().without_lock_order(),
+    };
     let manifest = &replayer.recording().manifest;
     if !manifest.environment_recorded {
         let why = final_obstacle(manifest.program.path.as_path()).unwrap_or(
@@ -161,12 +182,15 @@ pub(crate) fn analyse_until_stopped(
     if !settings.quiet {
         missing::report_outdated(&replayer, false);
     }
+    let unseen = unseen_programs(replayer.recording(), folder)?;
     missing::report(&process_tree::cut_off(replayer.recording(), folder), 0);
     let (level, program) = (manifest.level, manifest.program.path.as_path().to_owned());
     let ordered = (level == Level::Atomics).then(|| OrderedAccesses::from_manifest(&manifest.accesses));
     let extras = AnalysisExtras { segments: settings.segments, accesses: ordered.is_some(), ordering_first: false };
     let options = with_sources(options, &replayer);
-    let analysis = run_detector(replayer, &options, settings, extras)?;
+    let mut analysis = run_detector(replayer, &options, settings, extras)?;
+    analysis.found.complete &= unseen.is_empty();
+    analysis.found.unobserved.extend(unseen);
     if let Some(signal) = analysis.interrupted.filter(|&signal| signal != OUT_OF_TIME) {
         return Ok((Report::new(&analysis.found, &options), Err(exit::of_signal(signal))));
     }
@@ -186,10 +210,30 @@ pub(crate) fn analyse_until_stopped(
     }
     let known = SavedRaces::new(&analysis, &report);
     // If the races cannot be saved, `--at-race` runs the analysis again.
-    if analysis.interrupted.is_none() || known.count() > 0 {
+    if settings.scope != Scope::Candidates && (analysis.interrupted.is_none() || known.count() > 0) {
         let _ = known.save(folder);
     }
     Ok((report, Ok(known)))
+}
+
+pub(crate) fn has_analysable_process(recording: &Recording) -> bool {
+    recording.processes().any(|process| !recording.is_at_syscall_level(process.index))
+}
+
+/// Names the programs whose synchronisation the trace lacks. Fails if all do.
+fn unseen_programs(recording: &Recording, folder: &Path) -> Result<Vec<RawUnobserved>> {
+    let mut unseen = process_tree::members(recording, folder);
+    unseen.retain(|member| recording.is_at_syscall_level(member.index));
+    let names: BTreeSet<String> = unseen.iter().map(|member| relive_timeline::printable(member.name())).collect();
+    if let Some(name) = names.first().filter(|_| !has_analysable_process(recording)) {
+        bail!(
+            "look for races in {}: {name} ran at the syscall level, which shows no synchronisation; record a program that \
+             is linked dynamically against glibc with --level sync, or use `go build -race`",
+            folder.display()
+        );
+    }
+    let gap = |name| RawUnobserved { what: format!("the program {name}, which ran at the syscall level"), count: 1 };
+    Ok(names.iter().map(gap).collect())
 }
 
 /// Suggests another level if `program` has plain accesses to atomic or volatile variables, which the sync level does
@@ -319,7 +363,7 @@ fn with_sources(options: Options, replayer: &Replayer) -> Options {
     Options { uses_atomics, sources: source_facts::open(replayer.folder(), replayer.recording()), ..options }
 }
 
-fn report_options(settings: &Settings<'_>) -> Result<Options> {
+pub(crate) fn report_options(settings: &Settings<'_>) -> Result<Options> {
     let mut all = Options::default();
     let read = |file: &Path, what| {
         fs::read(file).map(|bytes| rule_file::decode(&bytes)).with_context(|| format!("read {what} {}", file.display()))

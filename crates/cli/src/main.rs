@@ -4,6 +4,7 @@
 //! what commands share, in the layers that `xtask/src/tidy/layers.rs` lists.
 #![forbid(unsafe_code)]
 
+mod cause;
 mod commands;
 mod describe;
 mod detector;

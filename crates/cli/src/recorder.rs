@@ -16,6 +16,7 @@ use relive_session::record::{RecordError, RecordOptions, Recorded, record, recor
 use relive_session::service::level::Choice;
 use relive_session::service::limits::{Limit, Limits};
 use relive_session::store::Store;
+use relive_trace::manifest::SyscallLevel;
 use relive_trace::manifest::{Hang, Level};
 use std::fs::{self, File, TryLockError};
 use std::path::{Path, PathBuf};
@@ -24,12 +25,23 @@ const SAVE_CONTEXT: &str = "save the learned accesses";
 
 /// Records the program into a new trace folder. Returns the folder and the program's exit status.
 pub(crate) fn record_to_folder(options: &RecordArgs) -> Result<(PathBuf, u8)> {
-    let program = Program::find(&options.program).map_err(with_exit_code)?;
+    let find = if syscall_level_of(options) == SyscallLevel::Never { Program::find } else { Program::find_any };
+    let program = find(&options.program).map_err(with_exit_code)?;
     let create = || match &options.output {
         Some(folder) => create_named(folder),
         None => Ok(Store::from_environment()?.create(&options.program[0])?),
     };
-    let (folder, recorded) = record_into(options, &program, mpi::singleton(&program).as_ref(), create)?;
+    let (folder, recorded) = record_into(
+        options,
+        &program,
+        mpi::singleton(&program).filter(|_| options.level != args::Level::Syscall).as_ref(),
+        create,
+    )?;
+    if recorded.syscall_level_images > 0 && options.level != args::Level::Syscall && !options.quiet {
+        message::say(
+            "level syscall for what is static, musl or Go, or goes below pthreads; `relive ps` lists the processes",
+        );
+    }
     report(&recorded, &folder, options.quiet);
     Ok((folder, recorded.outcome.exit_status()))
 }
@@ -61,6 +73,11 @@ pub(crate) fn record_into(
             environment,
             level,
             chooses_level: options.level == args::Level::Auto && level == Level::Sync && environment,
+            syscall_level: if environment && member.is_none() {
+                syscall_level_of(options)
+            } else {
+                SyscallLevel::Never
+            },
             chaos: chaos.as_ref(),
             accesses: ordered_accesses,
             quiet: options.quiet,
@@ -97,14 +114,25 @@ pub(crate) fn record_into(
 fn level_of(options: &RecordArgs) -> Result<Level> {
     let learns = options.learn || options.learnt.is_some();
     Ok(match options.level {
-        args::Level::Serial if learns => bail!("record: --learn and --learnt are for --level atomics; leave them out"),
-        args::Level::Auto | args::Level::Serial if options.chaos.is_on => Level::Serial,
+        args::Level::Serial | args::Level::Syscall if learns => {
+            bail!("record: --learn and --learnt are for --level atomics; leave them out")
+        }
+        args::Level::Auto | args::Level::Serial | args::Level::Syscall if options.chaos.is_on => Level::Serial,
         _ if options.chaos.is_on => bail!("record: --chaos needs the serial level; leave out --level"),
-        args::Level::Serial => Level::Serial,
+        args::Level::Serial | args::Level::Syscall => Level::Serial,
         args::Level::Atomics => Level::Atomics,
         _ if learns => Level::Atomics,
         _ => Level::Sync,
     })
+}
+
+fn syscall_level_of(options: &RecordArgs) -> SyscallLevel {
+    match options.level {
+        _ if options.order_only || options.learn || options.learnt.is_some() => SyscallLevel::Never,
+        args::Level::Auto | args::Level::Serial => SyscallLevel::IfNeeded,
+        args::Level::Syscall => SyscallLevel::Always,
+        _ => SyscallLevel::Never,
+    }
 }
 
 /// Whether to record the program's inputs: yes, unless `--order-only` is given or they cannot be recorded. Fails if
@@ -113,7 +141,9 @@ fn records_environment(options: &RecordArgs, program: &Program, level: Level) ->
     if options.order_only {
         return Ok(false);
     }
-    let Some(why) = program.obstacle_to_environment() else { return Ok(true) };
+    let Some(why) = program.obstacle_to_environment(syscall_level_of(options) != SyscallLevel::Never) else {
+        return Ok(true);
+    };
     let path = program.path.display();
     if options.environment || options.messages || options.then.is_some() || level != Level::Sync {
         bail!("record {path}: {}", final_obstacle(&program.executable).unwrap_or(why));

@@ -136,6 +136,13 @@ impl Recording {
         text.lines().any(|line| line.contains("call name=rt_sigreturn result=") && !line.contains("result=0 "))
     }
 
+    /// Whether a process ran at the syscall level.
+    pub fn is_at_syscall_level(&self) -> bool {
+        let mut command = relive();
+        command.arg("ps").arg(self.trace());
+        run::run(command, &self.settings.limits(false)).text().contains("syscall level")
+    }
+
     /// Leaves the trace on disk for debugging a failure, and returns its path.
     pub fn keep(self) -> PathBuf {
         self.folder.keep().join("trace")

@@ -43,12 +43,18 @@ pub fn program(name: &str) -> Need<'_> {
     let package = match name {
         "/usr/bin/python3" => "python3",
         "7zz" => "7zip",
+        "busybox" => "busybox-static",
+        "ctest" => "cmake",
         "dpkg-shlibdeps" => "dpkg-dev",
+        "etcd" => "etcd-server and etcd-client",
         "find" => "findutils",
+        "go" => "golang-go",
         "ip" => "iproute2",
         "javac" => "default-jdk-headless",
+        "musl-gcc" => "musl-tools",
         "nginx" => "nginx-light",
         "node" => "nodejs",
+        "pytest" => "python3-pytest",
         "xz" => "xz-utils",
         _ => name,
     };
@@ -78,6 +84,8 @@ pub const HELGRIND_HEADER: Need =
 /// What `gcc -static` links. Debian has it in libc6-dev.
 pub const STATIC_LIBC: Need =
     probed("a static libc", "test -f \"$(gcc -print-file-name=libc.a)\"", Install("glibc-static"));
+/// The test framework for C++.
+pub const GOOGLETEST: Need = probed("GoogleTest", "test -f /usr/include/gtest/gtest.h", Install("libgtest-dev"));
 /// What `g++ -static-libstdc++` links. Debian installs it with g++.
 pub const STATIC_LIBSTDCXX: Need =
     probed("a static libstdc++", "test -f \"$(g++ -print-file-name=libstdc++.a)\"", Install("libstdc++-static"));
@@ -130,6 +138,15 @@ pub const DECODERS: Need = probed(
     "command -v pj_dump && test -x target/python/bin/python && test -d target/python/lib/python*/site-packages/perfetto",
     SETUP,
 );
+/// conda-forge's gdb and lldb.
+pub const NEWER_DEBUGGERS: Need = probed(
+    "conda-forge's gdb and lldb",
+    "test -x target/tools/conda/bin/gdb && test -x target/tools/conda/bin/lldb",
+    Other("install micromamba, and run `cargo xtask setup`"),
+);
+/// conda-forge's Go.
+pub const NEWER_GO: Need =
+    probed("conda-forge's Go", "test -x target/go/conda/bin/go", Other("run `RELIVE_LONG=1 cargo xtask setup`"));
 /// The builds of earlier releases.
 pub const RELEASES: Need = probed(
     "the earlier releases",

@@ -1,8 +1,11 @@
 //! `relive hunt`: records a program under adversarial schedules until it fails, and keeps the trace of that run.
 
-use crate::exit::{ExitWith, with_exit_code};
+mod explanation;
+mod report;
+
+use crate::detector::{self, Scope, Settings};
+use crate::exit::{self, ExitWith, OWN_FAILURE, with_exit_code};
 use crate::recorder::create_named;
-use crate::timeline::blocked;
 use crate::{embedded, message, mpi, output};
 use anyhow::{Context, Result, bail};
 use clap::Args;
@@ -11,18 +14,15 @@ use indicatif::{ProgressBar, ProgressStyle};
 use relive_session::host::private_folder;
 use relive_session::host::procfs::remove_stale_folders;
 use relive_session::host::program::Program;
-use relive_session::hunt::{Failure, Found, HuntError, HuntOptions, Hunted, hunt};
-use relive_session::launch::signals;
-use relive_session::launch::supervise::Outcome;
+use relive_session::hunt::Found;
+use relive_session::hunt::{Failure, HuntError, HuntOptions, Hunted, RUNS_MAX, Shrunk, Summary, hunt, shrink};
+use relive_session::mpi::Launcher;
 use relive_session::record::random_seed;
-use relive_session::replay::Allow;
 use relive_session::store::Store;
 use relive_session::store::file_store::FileStore;
-use relive_trace::job::is_job;
 use serde_json::{Value, json};
 use std::ffi::OsString;
-use std::fs::{self, File};
-use std::io;
+use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
@@ -40,6 +40,7 @@ long, or does not pass --check. The program reads no standard input, and only th
 
 The exit status is 66 if a run failed, 0 if none did, and 125, 126 or 127 as for `relive record`."
 )]
+#[expect(clippy::struct_excessive_bools, reason = "each is a flag of the command line")]
 pub(crate) struct HuntArgs {
     /// Stop after this many runs [default: 1000, or no limit with --time]
     #[arg(short = 'n', long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
@@ -59,6 +60,23 @@ pub(crate) struct HuntArgs {
     /// Count a run as failed if this shell command fails; it reads the run's standard output
     #[arg(long, value_name = "COMMAND")]
     check: Option<OsString>,
+    /// Explain the failure: shrink its schedule, compare it with a passing one, and follow the bad value backwards
+    ///
+    /// This runs the program up to 300 more times. The passing run's trace is the folder `passing` in the failing one's.
+    #[arg(long)]
+    why: bool,
+    /// Count a run with a data race as failed, and steer runs towards races that the order of locks has hidden
+    #[arg(long)]
+    races: bool,
+    /// Hide the races that match this suppressions file, as in `relive races`; may be repeated
+    #[arg(long, value_name = "FILE")]
+    suppressions: Vec<PathBuf>,
+    /// End some waits on condition variables and futexes without a wake-up, as POSIX allows
+    #[arg(long)]
+    spurious_wakeups: bool,
+    /// Record at this level; serial chooses syscall for the programs that need it
+    #[arg(long, value_name = "LEVEL", value_parser = ["serial", "syscall"])]
+    level: Option<String>,
     #[arg(
         short,
         long,
@@ -81,12 +99,36 @@ pub(crate) struct HuntArgs {
     program: Vec<OsString>,
 }
 
+impl HuntArgs {
+    fn detector_settings(&self) -> Settings<'_> {
+        Settings { suppressions: &self.suppressions, scope: Scope::Tests, quiet: true, ..Settings::default() }
+    }
+
+    fn record_options(&self) -> Vec<OsString> {
+        let redacted = self.redact_env.iter().flat_map(|pattern| ["--redact-env".into(), pattern.clone()]);
+        let level = self.level.iter().map(|level| format!("--level={level}").into());
+        redacted.chain(level).chain(self.spurious_wakeups.then(|| "--spurious-wakeups".into())).collect()
+    }
+}
+
 /// Hunts, reports the result and returns the exit status.
 pub(super) fn run(options: &HuntArgs) -> Result<u8> {
-    let program = Program::find(&options.program).map_err(with_exit_code)?;
+    let program = Program::find_any(&options.program).map_err(with_exit_code)?;
     if mpi::singleton(&program).is_some() {
         bail!("hunt in {0}: it is an MPI program; give it a launcher, as in `mpirun -n 2 {0}`", program.path.display());
     }
+    if (options.why || options.races || options.spurious_wakeups) && Launcher::of(&program)?.is_some() {
+        bail!("hunt in an MPI job: --why, --races and --spurious-wakeups need the serial level; leave them out");
+    }
+    let is_unseen = program.lacks_glibc().is_some() || program.obstacle_to_environment(false).is_some();
+    if options.races && (is_unseen || options.level.as_deref() == Some("syscall")) {
+        bail!(
+            "hunt in {}: it runs at the syscall level, which shows no races; leave out --races",
+            program.path.display()
+        );
+    }
+    // An error in a suppressions file must not pass for an analysis without races.
+    detector::report_options(&options.detector_settings())?;
     let is_new = options.output.as_ref().is_some_and(|folder| !folder.exists());
     let named = options.output.as_deref().map(create_named).transpose()?;
     // The trace is moved to its folder at the end, so the runs must be on the same file system.
@@ -110,12 +152,11 @@ pub(super) fn run(options: &HuntArgs) -> Result<u8> {
 
 fn hunt_in(scratch: &Path, named: Option<&Path>, options: &HuntArgs) -> Result<u8> {
     let relive = std::env::current_exe().context("find relive's own executable")?;
-    let redacted = options.redact_env.iter().flat_map(|pattern| ["--redact-env".into(), pattern.clone()]);
     let runs = options.runs.or(options.time.is_none().then_some(DEFAULT_RUNS));
     let settings = HuntOptions {
         relive: &relive,
         command: &options.program,
-        record_options: &redacted.collect::<Vec<_>>(),
+        record_options: &options.record_options(),
         scratch,
         runs: runs.unwrap_or(u64::MAX),
         time: options.time,
@@ -123,27 +164,73 @@ fn hunt_in(scratch: &Path, named: Option<&Path>, options: &HuntArgs) -> Result<u
         seed: options.seed.unwrap_or_else(random_seed),
         jobs: options.jobs,
         check: options.check.as_deref(),
+        fails_on_races: options.races,
+        suppressions: &options.suppressions,
+        logs_turns: options.why,
     };
-    let (bar, start, mut passed) = (bar(runs, options.quiet), Instant::now(), 0);
-    let hunted = hunt(&settings, &mut || {
-        passed += 1;
+    let bar = bar(runs, options.quiet);
+    let start = Instant::now();
+    let hunted = hunt(&settings, &mut || bar.inc(1));
+    bar.finish_and_clear();
+    let seconds = start.elapsed().as_secs_f64();
+    let (hunted, summary) = hunted.map_err(|error| match error {
+        HuntError::Record { status, message } => ExitWith { code: status, message }.into(),
+        HuntError::Start(_) => anyhow::Error::from(error),
+    })?;
+    let (status, failure) = match hunted {
+        Hunted::Found(found) => {
+            let is_shrunk = options.why && found.failure != Failure::Race;
+            let shrunk = is_shrunk.then(|| shrink_with_bar(&settings, &found, &summary, options.quiet)).flatten();
+            (FOUND, report::keep_and_report(&found, shrunk.as_ref(), named, options)?)
+        }
+        Hunted::Interrupted(signal) => (exit::of_signal(signal), Value::Null),
+        Hunted::Nothing if options.races && summary.analysed == 0 => (OWN_FAILURE, Value::Null),
+        Hunted::Nothing => (0, Value::Null),
+    };
+    if options.json {
+        output::json(&json!({
+            "passed": summary.passed, "seconds": seconds, "seed": settings.seed, "failure": failure,
+            "analysed": summary.analysed, "races": summary.races, "unconfirmed": summary.candidates,
+        }))?;
+    }
+    if status == OWN_FAILURE || failure.is_null() && !options.quiet && !options.json {
+        message::say(format_args!("no failure in {} ({seconds:.1} s)", output::counted(summary.passed, "run")));
+        mention_races(&summary, options);
+    }
+    Ok(status)
+}
+
+/// Returns the result and the number of runs. An error is only reported, because the hunt's own trace must not be lost.
+fn shrink_with_bar(settings: &HuntOptions<'_>, found: &Found, summary: &Summary, quiet: bool) -> Option<(Shrunk, u64)> {
+    let style = ProgressStyle::with_template("shrinking the schedule {wide_bar} {pos} of at most {len} runs");
+    let bar = bar(Some(RUNS_MAX), quiet).with_style(style.unwrap_or_else(|_| ProgressStyle::default_bar()));
+    let mut runs = 0;
+    let shrunk = shrink(settings, found, summary, &mut || {
+        runs += 1;
         bar.inc(1);
     });
     bar.finish_and_clear();
-    let seconds = start.elapsed().as_secs_f64();
-    let (status, failure) = match hunted {
-        Err(HuntError::Record { status, message }) => return Err(ExitWith { code: status, message }.into()),
-        Err(error) => return Err(error.into()),
-        Ok(Hunted::Found(found)) => (FOUND, report(&found, &keep(&found, named, options)?, options)?),
-        Ok(Hunted::Interrupted(signal)) => (Outcome::Killed(signal).exit_status(), Value::Null),
-        Ok(Hunted::Nothing) => (0, Value::Null),
-    };
-    if options.json {
-        output::json(&json!({ "passed": passed, "seconds": seconds, "seed": settings.seed, "failure": failure }))?;
-    } else if failure.is_null() && !options.quiet {
-        message::say(format_args!("no failure in {} ({seconds:.1} s)", output::counted(passed, "run")));
+    Some((shrunk.inspect_err(|error| message::say(format_args!("can't shrink the schedule: {error}"))).ok()?, runs))
+}
+
+fn mention_races(summary: &Summary, options: &HuntArgs) {
+    if let Some(first) = summary.races.first() {
+        let count = output::counted(summary.races.len() as u64, "data race");
+        message::say(format_args!("the runs had {count}; --races makes that a failure, and keeps its trace"));
+        message::say(format_args!("  {}", relive_timeline::printable(first.clone())));
     }
-    Ok(status)
+    if options.races && summary.analysed < summary.passed {
+        let count = output::counted(summary.passed - summary.analysed, "run");
+        message::say(format_args!(
+            "the race analysis of {count} did not finish; allow more time, or see what `relive races --live` says"
+        ));
+    }
+    if summary.candidates > 0 {
+        let count = output::counted(summary.candidates as u64, "pair");
+        message::say(format_args!(
+            "only locks have ordered {count} of accesses without a common lock; no run made them race"
+        ));
+    }
 }
 
 fn bar(runs: Option<u64>, quiet: bool) -> ProgressBar {
@@ -153,56 +240,4 @@ fn bar(runs: Option<u64>, quiet: bool) -> ProgressBar {
         None => (ProgressBar::no_length(), "{spinner} {human_pos} runs passed in {elapsed}"),
     };
     bar.with_style(ProgressStyle::with_template(template).unwrap_or_else(|_| ProgressStyle::default_bar()))
-}
-
-/// Moves the trace of the failed run to its final folder, and returns that.
-fn keep(found: &Found, named: Option<&Path>, options: &HuntArgs) -> Result<PathBuf> {
-    let folder = match named {
-        Some(folder) => folder.to_owned(),
-        None => Store::from_environment()?.create(&options.program[0])?,
-    };
-    let fail = || format!("move the trace to {}", folder.display());
-    for entry in fs::read_dir(&found.trace).with_context(fail)? {
-        let entry = entry.with_context(fail)?;
-        fs::rename(entry.path(), folder.join(entry.file_name())).with_context(fail)?;
-    }
-    Ok(folder)
-}
-
-/// Shows the failed run's output and says how to replay it. Returns its description for `--json`.
-fn report(found: &Found, folder: &Path, options: &HuntArgs) -> Result<Value> {
-    let [stdout, stderr] = found.output.each_ref().map(File::open);
-    let (mut stdout, mut stderr) = (stdout?, stderr?);
-    if options.json {
-        // Ignore write errors, as for all messages on stderr.
-        let _ = io::copy(&mut stdout, &mut io::stderr());
-    } else {
-        output::print(|out| io::copy(&mut stdout, out).map(drop))?;
-    }
-    let _ = io::copy(&mut stderr, &mut io::stderr());
-    let ended = |outcome| match outcome {
-        Outcome::Exited(code) => format!("exited with {code}"),
-        Outcome::Killed(signal) => format!("was killed by {}", signals::name(signal)),
-    };
-    let (kind, what) = match found.failure {
-        Failure::Ended(outcome @ Outcome::Exited(_)) => ("exit", format!("the program {}", ended(outcome))),
-        Failure::Ended(outcome) => ("signal", format!("the program {}", ended(outcome))),
-        Failure::Deadlock => ("deadlock", "the program deadlocked".to_owned()),
-        Failure::Timeout => {
-            ("timeout", format!("the program took over {}", humantime::format_duration(options.timeout)))
-        }
-        Failure::Check(outcome) => ("check", format!("the check {}", ended(outcome))),
-    };
-    let (run, seed, strategy) = (found.run, found.chaos.seed, &found.chaos.strategy);
-    let replay = output::command(["relive".as_ref(), "replay".as_ref(), folder.as_os_str()]);
-    message::say(format_args!("run {run} failed: {what} (seed {seed}, strategy: {strategy})"));
-    // Only the replay of a job shows whether its ranks wait for each other.
-    let may_be_deadlock = found.failure == Failure::Deadlock || found.failure == Failure::Timeout && is_job(folder);
-    let locks = may_be_deadlock.then(|| blocked::replay_and_report(folder, Allow::default())).flatten();
-    message::say(format_args!("to replay it: {replay}"));
-    let trace = folder.to_string_lossy();
-    Ok(json!({
-        "run": run, "kind": kind, "description": what, "seed": seed, "strategy": strategy, "trace": trace,
-        "replay": replay, "locks": locks,
-    }))
 }

@@ -52,6 +52,9 @@ pub(crate) struct RacesArgs {
     /// Stop after this time, such as 90s or 10m, and report what was found so far; so does Ctrl-C
     #[arg(long, value_name = "TIME", value_parser = humantime::parse_duration)]
     time: Option<Duration>,
+    /// What a hunt wants analysed
+    #[arg(long, hide = true, default_value = "all")]
+    scope: detector::Scope,
     /// Print only the report and errors
     #[arg(short, long)]
     quiet: bool,
@@ -78,6 +81,7 @@ impl RacesArgs {
             segments: self.segments,
             learnt: self.learnt.as_deref(),
             time: self.time,
+            scope: self.scope,
             quiet: self.quiet,
             verbose: self.verbose,
         }

@@ -1,10 +1,12 @@
 //! `relive replay`: finds the trace, and passes it to the module for its kind.
 
 pub(super) mod args;
+mod debugging;
 mod divergence;
 mod job;
 mod library;
 mod program;
+mod search;
 
 use crate::open::{self, Needs};
 use anyhow::{Result, bail};
@@ -15,6 +17,9 @@ use relive_trace::library::is_library;
 /// Replays the trace and returns the recorded exit status.
 pub(super) fn run(options: &ReplayArgs) -> Result<u8> {
     let folder = open::find_to_replay(options.trace.as_deref())?;
+    if options.search && !search::solves(&folder, options)? {
+        return Ok(crate::exit::OWN_FAILURE);
+    }
     if is_library(&folder) {
         return library::run(&folder, options);
     }

@@ -29,7 +29,7 @@ pub(crate) struct RecordArgs {
     pub(crate) order_only: bool,
     /// Fail if the program's inputs can't be recorded, instead of falling back to --order-only
     ///
-    /// Inputs can't be recorded on Linux before 5.11, or for a Go program.
+    /// Inputs can't be recorded on Linux before 5.11, or for a Go program with --level sync.
     #[arg(long)]
     pub(crate) environment: bool,
     /// For an MPI job, record each rank's inputs and received messages, so that a rank can be replayed on its own
@@ -40,7 +40,7 @@ pub(crate) struct RecordArgs {
     /// The job's name; the relive process that starts the MPI launcher passes it to the ranks
     #[arg(long, hide = true)]
     pub(crate) job: Option<String>,
-    /// Which operations to order between threads: auto, library, sync, atomics or serial
+    /// Which operations to order between threads: auto, library, sync, atomics, serial or syscall
     ///
     /// auto: serial for each process that has threads and is known to synchronise in other ways than through pthread
     /// calls (Rust, OpenMP, Python, Java, Node.js, atomic instructions, futures, direct futex calls), that has writable
@@ -58,6 +58,9 @@ pub(crate) struct RecordArgs {
     ///
     /// serial: one thread runs at a time, and every context switch is recorded. Use it for programs with data
     /// races, atomics or custom locks. It does not work for MPI jobs. Implies --environment.
+    ///
+    /// syscall: as serial, but no function of libc is intercepted, so `relive races` does not work. auto and serial choose
+    /// it for static, musl and Go programs. Use it when another level refuses a program. Implies --environment.
     #[arg(long, value_name = "LEVEL", default_value = "auto", hide_possible_values = true)]
     pub(crate) level: Level,
     #[command(flatten)]
@@ -156,6 +159,7 @@ pub(crate) enum Level {
     Sync,
     Atomics,
     Serial,
+    Syscall,
 }
 
 /// The value of `--then`: the analysis to run after recording.

@@ -63,9 +63,18 @@ pub(crate) fn report_job(folder: &Path, allow: Allow, logs: &EventLogs) {
 
 /// Replays the trace in `folder`, and reports on that. Returns the report.
 pub(crate) fn replay_and_report(folder: &Path, allow: Allow) -> Option<Report> {
+    print(timeline(folder, allow))
+}
+
+/// Replays the trace in `folder`, and returns the report without printing it. Its verdict is that of `relive locks`.
+pub(crate) fn report(folder: &Path, allow: Allow) -> Result<Report> {
+    Ok(Report::of_blocked_threads(&timeline(folder, allow)?))
+}
+
+fn timeline(folder: &Path, allow: Allow) -> Result<Timeline> {
     let other_data = OtherData { is_allowed: allow.other_data };
     let options = TimelineArgs { quiet: true, allow_processor: allow.processor, other_data, ..TimelineArgs::default() };
-    print(options.build(folder, false))
+    options.build(folder, false)
 }
 
 fn print(timeline: Result<Timeline>) -> Option<Report> {

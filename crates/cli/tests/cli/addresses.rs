@@ -337,14 +337,16 @@ fn a_program_sees_only_the_users_own_ld_preload() {
 }
 
 #[test]
-fn static_and_missing_programs_are_refused() {
+fn the_sync_level_refuses_static_and_missing_programs() {
     needs::STATIC_LIBC.require();
     let scratch = tempfile::tempdir().expect("a folder");
     let source = scratch.path().join("main.c");
     std::fs::write(&source, "int main(void) { return 0; }\n").unwrap();
     let program = scratch.path().join("program");
     run(Command::new("cc").arg("-static").arg("-o").arg(&program).arg(source), LIMIT).expect_code(0);
-    let refused = run(&mut record(&scratch.path().join("trace"), &[text(&program)]), LIMIT).expect_code(125);
+    let mut recorder = Command::new(RELIVE);
+    recorder.args(["record", "--level=sync", "-o"]).arg(scratch.path().join("trace")).arg(program);
+    let refused = run(&mut recorder, LIMIT).expect_code(125);
     assert!(refused.stderr.contains("statically linked"), "{}", refused.stderr);
     let missing = run(&mut record(&scratch.path().join("other"), &["/no/such/program"]), LIMIT).expect_code(127);
     assert!(missing.stderr.contains("no such program"), "{}", missing.stderr);

@@ -84,14 +84,13 @@ fn atomics_and_futexes_are_counted() {
 }
 
 #[test]
-fn a_static_program_cannot_be_recorded() {
+fn a_static_program_gets_the_syscall_level() {
     needs::STATIC_LIBC.require();
     let build_dir = BuildDir::new();
     let program = build_dir.build("gcc", "static", "int main(void) { return 0; }", &["-static"]);
     let (code, report) = doctor(&program);
-    assert_eq!((code, &report["recordable"]), (1, &false.into()));
-    let fatal = verdicts(&report, "not-recordable");
-    assert!(fatal.len() == 1 && fatal[0].0 == "fatal" && fatal[0].1.contains("statically linked"), "{fatal:?}");
+    assert_eq!((code, &report["recordable"]), (0, &true.into()));
+    assert!(report.to_string().contains("recorded at the syscall level"), "{report}");
 }
 
 #[test]

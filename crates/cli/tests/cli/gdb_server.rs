@@ -4,6 +4,9 @@ mod backwards;
 mod calls;
 mod clients;
 mod forwards;
+mod other_debuggers;
+mod processes;
+mod stops;
 mod time;
 
 use relive_testing::needs;
@@ -14,9 +17,12 @@ use std::path::Path;
 fn recorded(source: &str, recorder: &str) -> Sandbox {
     needs::GDB.require();
     let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../guests").join(source);
-    let is_rust = source.extension().is_some_and(|kind| kind == "rs");
-    // gdb 13 makes a reverse step for each column of a line.
-    let compiler = if is_rust { "rustc --edition 2024" } else { "gcc -gno-column-info -pthread -D_GNU_SOURCE" };
+    let compiler = match source.extension().and_then(|kind| kind.to_str()) {
+        Some("rs") => "rustc --edition 2024",
+        Some("cpp") => "g++",
+        // gdb 13 makes a reverse step for each column of a line.
+        _ => "gcc -gno-column-info -pthread -D_GNU_SOURCE",
+    };
     let sandbox = Sandbox::new();
     let run = sandbox.shell(&format!("{compiler} -g '{}' -o program && {recorder}", source.display()));
     assert!(sandbox.path("trace/manifest.json").exists(), "{run:?}");

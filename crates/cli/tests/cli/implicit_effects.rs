@@ -65,7 +65,10 @@ fn stdout_is_tracked_across_fd_passing_and_exec() {
 
 #[test]
 fn an_unenforced_seccomp_filter_gets_a_warning() {
-    check("filtered", "its seccomp filter is not in force while it is recorded; with --order-only it is");
+    check(
+        "filtered",
+        "its seccomp filter is not in force while it is recorded; with --order-only it is, and with --level syscall",
+    );
 }
 
 #[test]

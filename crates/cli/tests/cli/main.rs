@@ -35,6 +35,7 @@ mod released;
 mod replay;
 mod rust_crates;
 mod sanitizers;
+mod search;
 mod serial;
 mod servers;
 mod setups;
@@ -44,6 +45,7 @@ mod shared_output;
 mod signal_before_exit;
 mod stack_residue;
 mod symbols;
+mod syscall_level;
 mod syscalls;
 mod timed_waits;
 mod timeline;
@@ -51,6 +53,7 @@ mod transparency;
 mod unrecorded_children;
 mod verdicts;
 mod version;
+mod why;
 
 /// The binary under test.
 const RELIVE: &str = env!("CARGO_BIN_EXE_relive");

@@ -48,7 +48,7 @@ fn an_unrecordable_program_is_refused_in_one_line_and_leaves_no_trace() {
         vec!["record", "./text"],
         vec!["record", "./garbage"],
         vec!["record", "./full"],
-        vec!["record", "./fixed"],
+        vec!["record", "--level=sync", "./fixed"],
         vec!["record", "-o", "full", "true"],
         vec!["record", "-o", "text/trace", "true"],
     ] {
@@ -62,7 +62,7 @@ fn an_unrecordable_program_is_refused_in_one_line_and_leaves_no_trace() {
     126 relive: start ./text: Permission denied (os error 13)
     126 relive: start ./garbage: not an ELF program, and it has no #! line; if it is a script, name its interpreter: sh FILE
     126 relive: start ./full: not a regular file
-    125 relive: record ./fixed: it is statically linked, so its synchronisation can't be seen; link it dynamically
+    125 relive: record ./fixed: it is statically linked; only `relive record --level syscall` takes such a program
     125 relive: create trace folder full: it exists and is not empty; name a new folder
     125 relive: create trace folder text/trace: Not a directory (os error 20); name another one
     ");

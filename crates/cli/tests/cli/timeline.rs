@@ -3,6 +3,7 @@
 
 mod deadlocks;
 mod exports;
+mod hangs;
 mod jobs;
 mod page;
 mod runtimes;

@@ -1,4 +1,4 @@
-//! Tests programs that cannot be recorded but are started by a recorded program. The recording names them, the trace
+//! Tests programs that the sync level cannot record, as children of one that it can. The recording names them, the trace
 //! does not contain them, and a replay does not run them again.
 
 use crate::RELIVE;
@@ -77,7 +77,7 @@ impl Fixture {
     }
 
     fn record(&self, script: &str) -> Ended {
-        self.relive(&["record", "-o", "trace", "--", "sh", "-c", script])
+        self.relive(&["record", "--level=sync", "-o", "trace", "--", "sh", "-c", script])
     }
 
     fn marks(&self) -> u64 {
@@ -147,9 +147,9 @@ fn a_go_program_runs_once() {
     assert_eq!(site.marks(), 2);
     assert_replays_report(&site, &recorded, "go was not recorded and is not started");
     assert_eq!(site.marks(), 2);
-    let refused = site.relive(&["record", "--environment", "-o", "itself", "./go"]).expect_code(125);
+    let refused = site.relive(&["record", "--level=sync", "--environment", "-o", "itself", "./go"]).expect_code(125);
     assert!(refused.stderr.starts_with("relive: record ./go: it is a Go program"), "{}", refused.stderr);
-    let ordered = site.relive(&["record", "-q", "-o", "itself", "./go"]).expect_code(5);
+    let ordered = site.relive(&["record", "-q", "--level=sync", "-o", "itself", "./go"]).expect_code(5);
     assert!(
         ordered.stderr.starts_with("relive: the inputs of ./go are not recorded: it is a Go"),
         "{}",
@@ -170,11 +170,7 @@ fn the_advice_for_a_go_program_names_no_option_that_fails_too() {
         ("races trace", 125),
         ("races --live -- ./go", 125),
         ("record --then races ./go", 125),
-        ("record --level atomics ./go", 125),
-        ("pack trace", 125),
-        ("doctor ./go", 0),
-        ("record ./static", 125),
-        ("doctor ./static", 1),
+        ("races --live -- ./static", 125),
     ] {
         let ended = site.relive(&command.split(' ').collect::<Vec<_>>()).expect_code(code);
         let said = ended.text() + &ended.stderr;
@@ -226,7 +222,7 @@ fn a_clone_vm_process_ends_the_recording_without_harming_the_program() {
     fs::write(site.path("shares.c"), SHARES).expect("a source");
     run(Command::new("cc").args(["-o", "shares", "shares.c"]).current_dir(&site.0), LIMIT).expect_code(0);
     for _ in 0..5 {
-        let recorded = site.relive(&["record", "-o", "trace", "./shares"]).expect_code(0);
+        let recorded = site.relive(&["record", "--level=sync", "-o", "trace", "./shares"]).expect_code(0);
         assert_eq!(recorded.text(), "before\nafter\n");
         assert!(recorded.stderr.contains("uses clone"), "{}", recorded.stderr);
         let replayed = site.relive(&["replay", "trace"]).expect_code(0);
@@ -249,7 +245,8 @@ fn a_replay_creates_no_child_of_clone() {
             fs::remove_dir(site.path("made")).expect("the recorded program has made it");
             let replayed = site.relive(&["replay", "trace"]).expect_code(0);
             assert!(!site.path("made").exists(), "{flags}, {level}");
-            assert!(replayed.stderr.starts_with("relive: the recording ends here"), "{}", replayed.stderr);
+            let is_cut = replayed.stderr.starts_with("relive: the recording ends here");
+            assert_eq!(is_cut, level == "--level=sync", "{}", replayed.stderr);
             fs::remove_dir_all(site.path("trace")).expect("the trace");
         }
     }

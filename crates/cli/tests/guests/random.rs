@@ -11,6 +11,7 @@ mod trial;
 mod walks;
 
 use proptest::strategy::ValueTree;
+use relive_testing::harness::compare_runs;
 use relive_testing::needs;
 use relive_testing::seeds;
 use trial::Level;
@@ -80,6 +81,27 @@ fn programs_with_data_races_and_atomics_replay_at_the_serial_level() {
 #[test(full)]
 fn programs_with_data_races_and_atomics_replay_under_chaos() {
     racy_programs_replay([2, 3], Level::Chaos);
+}
+
+#[test(full)]
+fn a_search_never_succeeds_with_other_output() {
+    let interpreter = trial::interpreter();
+    let wanted = if relive_testing::long() { 200 } else { 12 };
+    let texts = (0..).map(|seed| text::with_races(&trial::generated(seed).current(), text::Races::Sparse));
+    let mut solved = 0;
+    for text in texts.filter(|text| (2..=4).contains(&text.matches("u0,0").count())).take(wanted) {
+        let recording = trial::record(&interpreter, &text, Level::Parallel).unwrap_or_else(|it| panic!("{text}\n{it}"));
+        let searched = recording.replay(&["--search", "--time=3s"]);
+        if searched.stderr.contains("relive: solved") {
+            solved += 1;
+            for replayed in [searched, recording.replay(&[])] {
+                assert_eq!(compare_runs(&recording.ended, &replayed), Ok(()), "{text}");
+            }
+        } else {
+            assert_eq!((searched.status, &*searched.text()), (Some(125), ""), "{text}\n{}", searched.stderr);
+        }
+    }
+    assert!(solved > 0, "no search has succeeded");
 }
 
 /// A deterministic program would replay correctly without any recording, and so would prove nothing.

@@ -192,7 +192,7 @@ fn gdb_stops_in_the_loop_iteration_that_races() {
         assert_contains(said, "#0  worker (argument=");
         assert_contains(said, "start_thread (");
     }
-    let listed = |said: &str| said.lines().filter(|line| line.contains(" Thread 0x")).count();
+    let listed = |said: &str| said.lines().filter(|line| line.contains("    Thread ")).count();
     assert!(listed(&stops[0]) >= 2, "gdb must list all threads: {}", stops[0]);
 }
 

@@ -136,8 +136,11 @@ fn a_sample_of_a_large_array_shows_its_race() {
 }
 
 #[test(full)]
-fn a_sample_with_only_possible_races_is_no_success() {
-    let ended = built("cp $G/array.c . && gcc -O1 array.c").run("rm array.c; relive races --live -- ./a.out");
-    assert!(ended.text().starts_with("no data races found in what was observed; "), "{}", ended.text());
-    ended.expect_code(125);
+fn a_certain_race_is_found_outside_a_sample_with_only_possible_races() {
+    for (flag, headline, status) in [("", "no data races; ", 0), ("-DVECTOR", "1 data race", 66)] {
+        let ended = built(&format!("cp $G/array.c . && gcc -O1 {flag} array.c"))
+            .run("rm array.c; relive races --live -- ./a.out");
+        assert!(ended.text().starts_with(headline), "{}", ended.text());
+        ended.expect_code(status);
+    }
 }

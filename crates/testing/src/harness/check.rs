@@ -40,6 +40,8 @@ pub enum Mode {
     Dbi,
     /// Recorded at `--level serial`, then replayed. No replay may diverge, even if the guest has data races.
     Serial,
+    /// The same at `--level syscall`.
+    Syscall,
     /// The same with `--chaos`.
     Chaos,
     /// Recorded in parallel with its inputs, then replayed with `--serial`.
@@ -58,6 +60,7 @@ impl Mode {
         Mode::DebugInfoOnly,
         Mode::Dbi,
         Mode::Serial,
+        Mode::Syscall,
         Mode::Chaos,
         Mode::Driven,
     ];
@@ -73,7 +76,9 @@ impl Mode {
             Mode::Driven => guest.environment && guest.replay == Promise::Same,
             // `--chaos` ends a deadlock before the harness can.
             Mode::Chaos if guest.name == "deadlock" => false,
-            Mode::Serial | Mode::Chaos => guest.environment || guest.atomics || guest.replay == Promise::MayDiverge,
+            Mode::Serial | Mode::Syscall | Mode::Chaos => {
+                guest.environment || guest.atomics || guest.replay == Promise::MayDiverge
+            }
             _ => true,
         }
     }
@@ -90,6 +95,7 @@ impl Mode {
             Mode::DebugInfoOnly => "untaught",
             Mode::Dbi => "dbi",
             Mode::Serial => "serial",
+            Mode::Syscall => "syscall",
             Mode::Chaos => "chaos",
             Mode::Driven => "driven",
         }
@@ -110,7 +116,7 @@ fn argument_lines(guest: &Guest, mode: Mode) -> Vec<&String> {
         Mode::Native | Mode::Record | Mode::Replay => true,
         Mode::Atomics => !guest.plain && !guest.debug_info_only,
         Mode::DebugInfoOnly => !guest.plain,
-        Mode::Gdb | Mode::Environment | Mode::Dbi | Mode::Serial | Mode::Chaos | Mode::Driven => false,
+        Mode::Gdb | Mode::Environment | Mode::Dbi | Mode::Serial | Mode::Syscall | Mode::Chaos | Mode::Driven => false,
     };
     if long() || is_main_mode {
         return guest.args.iter().collect();
@@ -131,6 +137,7 @@ pub fn check(guest: &Guest, mode: Mode) -> Result<(), String> {
     let program = guest.program()?;
     let flags: &[&str] = match mode {
         Mode::Serial => &["--level=serial"],
+        Mode::Syscall => &["--level=syscall"],
         Mode::Chaos => &["--chaos"],
         Mode::Environment | Mode::Dbi | Mode::Driven if guest.environment => &["--level=sync"],
         _ => &[],
@@ -157,7 +164,7 @@ pub fn check(guest: &Guest, mode: Mode) -> Result<(), String> {
             Mode::Atomics => case.replays_after_learn(),
             Mode::DebugInfoOnly => (0..runs()).try_for_each(|_| case.replays_with_atomics()),
             Mode::Dbi => case.translated(),
-            Mode::Serial | Mode::Chaos => (0..runs()).try_for_each(|_| case.replays_exactly()),
+            Mode::Serial | Mode::Syscall | Mode::Chaos => (0..runs()).try_for_each(|_| case.replays_exactly()),
             Mode::Driven => case.replays_driven(),
             // Run gdb before and after a replay has derived an order.
             Mode::Gdb => case.record().and_then(|recording| {
@@ -241,6 +248,8 @@ impl Case<'_> {
         self.expected(&recording.ended).map_err(|cause| format!("recorded run: {cause}"))?;
         match (recorder_warning(&recording.ended), &self.guest.says) {
             (None, None) => Ok(recording),
+            // The syscall level records what the others warn about.
+            (None, Some(_)) if recording.is_at_syscall_level() => Ok(recording),
             (Some(line), Some(words)) if line.contains(words.as_str()) => Ok(recording),
             (Some(line), _) => Err(format!("the recording is incomplete: {line}")),
             (None, Some(words)) => Err(format!("the recorder did not print `{words}`\n{}", recording.ended.stderr)),
@@ -360,7 +369,7 @@ impl Case<'_> {
     /// Checks that the replay matches the recording, says why it stopped if the recording was killed, and saves the
     /// derived order.
     fn as_recorded(&self, recording: &Recording, replayed: &Ended) -> Result<(), String> {
-        if self.guest.replay == Promise::Beginning {
+        if self.guest.replay == Promise::Beginning && !recording.is_at_syscall_level() {
             return check_prefix(&recording.ended, replayed);
         }
         compare_runs(&recording.ended, replayed)?;
@@ -394,11 +403,12 @@ fn check_prefix(recorded: &Ended, replayed: &Ended) -> Result<(), String> {
     ))
 }
 
-/// The first warning from the recorder, which means that something was not recorded. The trace's location and two
+/// The first warning from the recorder, which means that something was not recorded. The trace's location and the
 /// harmless notices do not count.
 fn recorder_warning(recorded: &Ended) -> Option<&str> {
     let harmless = |line: &str| {
         line.starts_with("relive: recorded to ")
+            || line.starts_with("relive: level syscall ")
             || line.contains(" is shared memory: ")
             || line.contains(" through direct futex calls, ")
     };

@@ -27,6 +27,9 @@ pub(super) fn run(options: &RecordArgs) -> Result<Option<u8>> {
         let member = Member { job: options.job.clone().unwrap_or(member.job), ..member };
         let is_of_job =
             |folder: PathBuf| Manifest::read(&folder).is_ok_and(|it| it.mpi.is_some_and(|it| it.job == member.job));
+        if options.level == Level::Syscall {
+            bail!("record the rank: the syscall level does not work for MPI; leave out --level");
+        }
         let has_rank =
             |folder: &Path| job::ranks_in(folder).into_iter().any(|rank| is_of_job(job::rank_folder(folder, rank)));
         let has_started = || options.output.as_deref().is_none_or(has_rank);
@@ -38,8 +41,11 @@ pub(super) fn run(options: &RecordArgs) -> Result<Option<u8>> {
              --mpi=pmi2, and with mpiexec leave out -pmi-port"
         );
     }
-    let program = Program::find(&options.program).map_err(with_exit_code)?;
+    let program = Program::find_any(&options.program).map_err(with_exit_code)?;
     if let Some(launcher) = Launcher::of(&program)? {
+        if options.level == Level::Syscall {
+            bail!("record the job: the syscall level does not work for MPI; leave out --level");
+        }
         return record_with_launcher(launcher, options).map(Some);
     }
     if options.order_only && linked(&program.executable, false) == Linked::Shared {

@@ -17,21 +17,24 @@ replay diverged from the recording.")]
 pub(crate) struct ReplayArgs {
     /// The trace: a folder, a packed file, or a name in the trace folder [default: the latest]
     pub(crate) trace: Option<PathBuf>,
-    /// Options for gdb, after `--`, such as -i=mi
-    #[arg(value_name = "GDB-OPTION", requires = "gdb")]
+    /// Options for gdb or lldb, after `--`, such as -i=mi
+    #[arg(value_name = "GDB-OPTION", requires = "debugger")]
     pub(crate) gdb_options: Vec<OsString>,
-    /// Replay only this process of the recording; `relive stats` lists the process numbers
+    /// Replay only this process: a number from `relive ps`, a program's name, or `failed`
     ///
     /// The standard output and error of the process are shown, even if they were redirected in the recording, and
     /// relive exits with the status of that process. Its ancestors run silently up to the fork that leads to it. No
     /// other process is started, not even its children.
     ///
-    /// With --gdb, gdb attaches to the process as it starts: set breakpoints and type `continue`, not `run` as in a
-    /// full replay.
+    /// With --gdb, the process waits at its start: set breakpoints, and type `continue` or `run`. If it shares memory
+    /// in a serial trace, all other processes run too.
     ///
     /// At the library level all processes run, and this option only selects the one that --gdb attaches to.
-    #[arg(long, value_name = "N")]
-    pub(crate) process: Option<u32>,
+    #[arg(long, value_name = "PROCESS")]
+    pub(crate) process: Option<String>,
+    /// If the process of --process calls exec, debug it before that, and not in its last program
+    #[arg(long, requires = "process", conflicts_with = "ptrace")]
+    pub(crate) before_exec: bool,
     /// For an MPI job, replay only this rank, without an MPI launcher
     ///
     /// If the job was recorded without --messages, relive first replays the whole job once to derive a self-contained
@@ -55,17 +58,23 @@ pub(crate) struct ReplayArgs {
     #[arg(long, hide = true)]
     pub(crate) event_logs: Option<PathBuf>,
     /// Run the replay under gdb, which can also go backwards if the trace has recorded inputs
-    #[arg(long)]
+    #[arg(long, group = "debugger")]
     pub(crate) gdb: bool,
-    /// Let gdb trace the process itself: forwards only, but it can stop in the functions that relive replaces
+    /// Run the replay under lldb; version 21 goes backwards with `process continue -R`
+    #[arg(long, group = "debugger", conflicts_with_all = ["serve", "repeat", "dbi", "serial", "ptrace", "at_race", "gdb_command", "gdb_batch"])]
+    pub(crate) lldb: bool,
+    /// Let gdb trace the process itself: forwards only, but it can follow forks and stop inside the dynamic loader
     #[arg(long, requires = "gdb")]
     pub(crate) ptrace: bool,
     /// Wait for one gdb on this Unix socket, or on this TCP port of the loopback interface, and replay as it asks
     ///
-    /// Connect with `target extended-remote`. The replay can also run backwards. Only its owner can use the socket,
-    /// while any user of the machine can use the port, and run code as you. Port 0 chooses a free one.
+    /// Connect with `target extended-remote`. The replay can also run backwards. Only its owner can use the socket
+    /// or the port. Port 0 chooses a free one.
     #[arg(long, value_name = "SOCKET-OR-PORT", conflicts_with_all = ["gdb", "repeat", "dbi", "serial"])]
     pub(crate) serve: Option<PathBuf>,
+    /// Let every user of the machine connect to the port of --serve, and thus run code as you
+    #[arg(long, requires = "serve")]
+    pub(crate) serve_any_user: bool,
     /// Stop in gdb just before the first access of a data race, given by its number or fingerprint from `relive races`
     ///
     /// `continue` then runs to just before the second access. If `relive races` has not analysed the trace yet, that
@@ -100,6 +109,14 @@ pub(crate) struct ReplayArgs {
     /// If the trace has several processes, the positions repeat only with --process.
     #[arg(long, conflicts_with_all = ["gdb", "at_race"])]
     pub(crate) serial: bool,
+    /// First try orders of the racing accesses until the whole trace replays, and store that solution with the trace
+    ///
+    /// Use it when a parallel recording diverges. From then on all commands use the solution by themselves.
+    #[arg(long, conflicts_with_all = ["allow_rebuilt", "ptrace"])]
+    pub(crate) search: bool,
+    /// Stop the search after this long, such as 90s or 10m; the next search goes on from there [default: 60s]
+    #[arg(long, value_name = "TIME", requires = "search", value_parser = humantime::parse_duration)]
+    pub(crate) time: Option<Duration>,
     /// Hide the program's output (except under gdb) and print only errors
     #[arg(short, long)]
     pub(crate) quiet: bool,
@@ -111,6 +128,8 @@ pub(crate) struct ReplayArgs {
 impl ReplayArgs {
     /// Moves the first word after `--` to gdb's options if it is an option and no trace.
     pub(crate) fn with_gdb_options(mut self) -> Self {
+        // What applies to gdb applies to any debugger.
+        self.gdb |= self.lldb;
         let is_option = |word: &mut PathBuf| word.as_os_str().as_encoded_bytes().starts_with(b"-") && !word.exists();
         let option = self.trace.take_if(|word| self.gdb && is_option(word));
         self.gdb_options.splice(..0, option.map(PathBuf::into_os_string));

@@ -1,5 +1,5 @@
-//! Prints the report of a divergence: what differed and where, a few other threads, the likely cause, and one command
-//! that helps.
+//! Prints the report of a divergence: what differed and where, a few other threads, the likely cause, and the commands
+//! that help.
 //!
 //! Without `--verbose` a report has at most eight lines. That leaves two of ten for an earlier non-fatal divergence.
 
@@ -14,7 +14,7 @@ use std::ffi::OsStr;
 use std::path::Path;
 
 /// The most lines about other threads without `--verbose`, including the one that says that there are more.
-const DETAILS_MAX: usize = 5;
+const DETAILS_MAX: usize = 4;
 
 /// Prints `report`, which a replay by `replayer` has produced.
 pub(super) fn report(replayer: &Replayer, report: &Report, options: &ReplayArgs) {
@@ -46,6 +46,15 @@ pub(super) fn report(replayer: &Replayer, report: &Report, options: &ReplayArgs)
         .then(|| detector::first_race(replayer, report, &detector::Settings::allowing(options.allow(), options.quiet)))
         .flatten();
     message::say(format_args!("likely cause: {}{}", race.as_ref().unwrap_or(&report.likely), report.timeouts));
+    // The recorded failure may never happen again.
+    if report.remedy == Remedy::RecordSerial
+        && !options.allow_rebuilt
+        && replayer.obstacle_to_search().is_none()
+        && !replayer.recording().has_dropped_schedules()
+    {
+        let command = replay_command(replayer.folder(), &["--search"], options);
+        message::say(format_args!("to search for the order of the races in this recording: {command}"));
+    }
     if is_automatic && remember(report, manifest).is_ok() {
         let command = record_command(manifest, &["--level", "serial"]);
         message::say(format_args!(
@@ -84,10 +93,14 @@ pub(super) fn replay_command(folder: &Path, flags: &[&str], options: &ReplayArgs
 /// The last line of a report: what a command is for, and the command.
 fn advice(remedy: Remedy, folder: &Path, manifest: &Manifest, options: &ReplayArgs) -> String {
     let level: &[&str] = if manifest.level == Level::Atomics { &["--level", "atomics"] } else { &[] };
-    let process = options.process.map(|number| format!("--process={number}"));
+    let process = options.process.as_ref().map(|number| format!("--process={number}"));
     let (purpose, command) = match remedy {
         Remedy::RecordInputs => ("record the inputs too", record_command(manifest, level)),
         Remedy::RecordSerial => ("record every context switch", record_command(manifest, &["--level", "serial"])),
+        Remedy::RecordSyscall if options.allow_rebuilt => return advice(Remedy::Debug, folder, manifest, options),
+        Remedy::RecordSyscall => {
+            ("record without intercepting libc", record_command(manifest, &["--level", "syscall"]))
+        }
         // The gdb server debugs only the first process, unless `--process` names another.
         Remedy::Debug if manifest.level == Level::Serial && process.is_none() && manifest.files.len() > 1 => {
             ("stop there in gdb (add --process N for a child process)", replay_command(folder, &["--gdb"], options))
@@ -107,7 +120,7 @@ fn advice(remedy: Remedy, folder: &Path, manifest: &Manifest, options: &ReplayAr
 }
 
 /// A command that records the program of `manifest` again, with its inputs and with `flags`.
-fn record_command(manifest: &Manifest, flags: &[&str]) -> String {
+pub(super) fn record_command(manifest: &Manifest, flags: &[&str]) -> String {
     let size = manifest.mpi.as_ref().map(|rank| rank.size.to_string());
     let head = match &size {
         Some(size) => vec!["mpiexec", "-n", size, "relive", "record", "--messages"],

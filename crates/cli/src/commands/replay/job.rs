@@ -57,6 +57,7 @@ pub(super) fn run(folder: &Path, options: &ReplayArgs) -> Result<u8> {
 
 fn check(options: &ReplayArgs, is_rank: bool) -> Result<()> {
     let of_one_rank = [
+        (options.lldb, "--lldb"),
         (options.gdb, "--gdb"),
         (options.serve.is_some(), "--serve"),
         (options.dbi, "--dbi"),

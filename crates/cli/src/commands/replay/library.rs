@@ -4,7 +4,7 @@ use super::args::ReplayArgs;
 use super::divergence;
 use crate::exit::OWN_FAILURE;
 use crate::{embedded, message, missing, output};
-use anyhow::{Result, bail};
+use anyhow::{Context, Result, bail};
 use relive_session::launch::signals;
 use relive_session::library::{Divergence, LibraryTrace, Output, Replay, Verdict, debug};
 use relive_tape::header::Kind;
@@ -35,8 +35,13 @@ pub(super) fn run(folder: &Path, options: &ReplayArgs) -> Result<u8> {
     }
     if options.gdb {
         let debugger = options.debugger();
-        return Ok(debug(&replay, options.process, &debugger, &|divergence| report(folder, divergence, options))?
-            .exit_status());
+        let process = options
+            .process
+            .as_deref()
+            .map(str::parse)
+            .transpose()
+            .context("at the library level, --process takes a number")?;
+        return Ok(debug(&replay, process, &debugger, &|divergence| report(folder, divergence, options))?.exit_status());
     }
     repeat(&replay, options)
 }
@@ -44,6 +49,7 @@ pub(super) fn run(folder: &Path, options: &ReplayArgs) -> Result<u8> {
 fn check(folder: &Path, options: &ReplayArgs) -> Result<()> {
     let flags = [
         (options.rank.is_some(), "--rank"),
+        (options.lldb, "--lldb"),
         (options.dbi, "--dbi"),
         (options.serial, "--serial"),
         (options.at_race.is_some(), "--at-race"),

@@ -1,16 +1,14 @@
 //! Replays one program or self-contained MPI rank, directly or under gdb, and reports how the replay ended.
 
 use super::args::ReplayArgs;
+use super::debugging::{at_race, debug, serve};
 use super::divergence;
 use crate::describe::why_it_ends;
 use crate::exit::{self, OWN_FAILURE};
+use crate::open::process;
 use crate::timeline::blocked;
-use crate::{detector, embedded, message, missing};
+use crate::{embedded, message, missing};
 use anyhow::{Result, bail};
-use relive_session::debugger::at_race::RaceBreakpoints;
-use relive_session::debugger::gdb::Debugger;
-use relive_session::debugger::run::Note;
-use relive_session::debugger::server::Listener;
 use relive_session::launch::signals;
 use relive_session::launch::supervise::Outcome;
 use relive_session::replay::{Ending, NonFatalDivergences, Replayed, Replayer};
@@ -39,6 +37,15 @@ pub(super) fn replay_and_check(folder: &Path, options: &ReplayArgs) -> Result<(u
         let folder = folder.display();
         bail!("replay {folder}: it is one rank of an MPI job; name the job's folder and add --rank {}", rank.rank);
     }
+    if options.ptrace
+        && let Some(number) = replayer.recording().first_at_syscall_level()
+    {
+        bail!(
+            "debug {}: process {number} ran at the syscall level, and cannot run natively; leave out --ptrace",
+            folder.display()
+        );
+    }
+    report_unused_solution(&replayer, options);
     let replayer = if options.ptrace { replayer.without_schedules() } else { replayer };
     if !options.quiet {
         missing::report_outdated(&replayer, !options.allow_rebuilt);
@@ -49,10 +56,14 @@ pub(super) fn replay_and_check(folder: &Path, options: &ReplayArgs) -> Result<(u
             );
         }
     }
-    let replayer = match options.process {
+    let chosen = options.process.as_ref().map(|choice| process::resolve(choice, replayer.recording(), folder));
+    let replayer = match chosen.transpose()? {
         None => replayer,
+        Some(number) if options.gdb || options.serve.is_some() => replayer.debugging(number)?,
         Some(number) => replayer.only(number)?,
     };
+    let is_named = options.process.as_ref().is_some_and(|choice| choice.parse::<u32>().is_err());
+    let replayer = if options.before_exec || is_named { replayer.before_exec() } else { replayer };
     let replayer = if options.dbi { replayer.translated() } else { replayer };
     let replayer = if options.serial { replayer.driven()? } else { replayer };
     let replayer = match options.checkpoint_memory {
@@ -83,6 +94,15 @@ pub(super) fn replay_and_check(folder: &Path, options: &ReplayArgs) -> Result<(u
             Ok((status, matches_recording(&ending)))
         }
         Some(count) => repeat(&replayer, options, count),
+    }
+}
+
+fn report_unused_solution(replayer: &Replayer, options: &ReplayArgs) {
+    if let Some(why) = replayer.ignored_solution() {
+        message::say(format_args!("{why}, and is ignored; --search replaces it"));
+    }
+    if options.ptrace && replayer.is_solved() {
+        message::say("with --ptrace the replay does not follow the solution, and may diverge");
     }
 }
 
@@ -223,7 +243,7 @@ fn ends_before_crash(recording: &Recording, signal: i32) -> bool {
     recording.ends_early() && is_crash_signal(signal.cast_unsigned())
 }
 
-fn report_recording_end(replayer: &Replayer, outcome: Option<Outcome>) {
+pub(super) fn report_recording_end(replayer: &Replayer, outcome: Option<Outcome>) {
     message::say(format_args!("the recording ends here: {}", why_it_ends(replayer.recording(), outcome)));
 }
 
@@ -259,64 +279,6 @@ fn repeat(replayer: &Replayer, options: &ReplayArgs, count: u32) -> Result<(u8, 
         message::say(format_args!("{count} replays, same output and exit status"));
     }
     Ok((first.map_or(0, |(status, _, _)| status), true))
-}
-
-/// Replays under gdb and stops before each access of the race `name`.
-fn at_race(replayer: Replayer, name: &str, options: &ReplayArgs) -> Result<u8> {
-    let search = detector::Settings::allowing(options.allow(), options.quiet);
-    let breakpoints = match detector::race_breakpoints(replayer.folder(), name, &search)? {
-        Ok(breakpoints) => breakpoints,
-        Err(status) => return Ok(status),
-    };
-    let replayer = match replayer.process_of(&breakpoints) {
-        None => replayer,
-        Some(process) => replayer.only(process)?,
-    };
-    debug(&replayer, Some(&breakpoints), options)
-}
-
-fn debug(replayer: &Replayer, breakpoints: Option<&RaceBreakpoints>, options: &ReplayArgs) -> Result<u8> {
-    let debugger = Debugger { race: breakpoints, ..options.debugger() };
-    let mut has_diverged = false;
-    let notify = |note| {
-        has_diverged |= matches!(note, Note::Diverged(_));
-        report_note(replayer, note, options);
-    };
-    // The hits that lead to a race were counted in a parallel replay. Under the scheduler its races may end otherwise.
-    let is_counted = breakpoints.is_some() && !replayer.recording().is_serial();
-    let outcome = if replayer.prefers_server() && !is_counted && !options.ptrace {
-        log::debug!("gdb connects to relive's server");
-        replayer.serve_gdb(&debugger, notify)?
-    } else {
-        log::debug!("gdb traces the process itself");
-        replayer.debug(&debugger, notify)?
-    };
-    Ok(if has_diverged && outcome.exit_status() == 0 { OWN_FAILURE } else { outcome.exit_status() })
-}
-
-fn serve(replayer: &Replayer, address: &Path, options: &ReplayArgs) -> Result<u8> {
-    let listener = Listener::bind(address)?;
-    let ready = |program: &Path| {
-        message::say(format_args!(
-            "debugging {}; in gdb: target extended-remote {}",
-            program.display(),
-            listener.address()
-        ));
-    };
-    let mut has_diverged = false;
-    replayer.serve(&listener, ready, |note| {
-        has_diverged |= matches!(note, Note::Diverged(_));
-        report_note(replayer, note, options);
-    })?;
-    Ok(if has_diverged { OWN_FAILURE } else { 0 })
-}
-
-fn report_note(replayer: &Replayer, note: Note, options: &ReplayArgs) {
-    match note {
-        Note::Diverged(report) => divergence::report(replayer, &report, options),
-        Note::NonFatal(report) => message::say(format_args!("{}; the replay goes on", report.headline)),
-        Note::RecordingEnds(outcome) => report_recording_end(replayer, outcome),
-    }
 }
 
 /// Counts and hashes a replay's output, and optionally forwards it to stdout.

@@ -9,7 +9,7 @@ use relive_trace::manifest::Manifest;
 fn races_names_a_child_that_was_left_out() {
     needs::STATIC_LIBC.require();
     let sandbox = sandbox_with("racy_counter.c", "-static");
-    run(&sandbox, "relive record -q sh -c './p; true'");
+    run(&sandbox, "relive record -q --level sync sh -c './p; true'");
     let found = sandbox.relive(["races", "-q"]);
     assert_eq!(found.status, Some(125));
     assert!(found.stdout.contains("the program ./p, which was not recorded"), "{}", found.stdout);

@@ -84,3 +84,18 @@ fn what_cannot_be_served_is_refused() {
     }
     assert_eq!(std::fs::read_to_string(sandbox.path("taken")).unwrap(), "mine\n");
 }
+
+#[test(full)]
+fn a_port_refuses_another_user_unless_that_is_allowed() {
+    relive_testing::needs::ROOT.require();
+    let sandbox = recorded("debugger/locked.c", SERIAL);
+    let gdb = r#"gdb -batch -ex "$(grep -o 'target .*' said)" -ex 'monitor when' 2>&1 | grep -c 'thread 0, event'"#;
+    let other_user = format!("setpriv --reuid 65534 {gdb}");
+    for (flag, clients, answers) in
+        [("", format!("{other_user}; {gdb}"), "0\n1\n"), ("--serve-any-user", other_user, "1\n")]
+    {
+        let serve = SERVE.replace("--serve socket", &format!("--serve 0 {flag}"));
+        let run = sandbox.shell(&format!("rm -f said; {serve}\n{clients}; wait $server"));
+        assert_eq!((run.status, &*run.stdout), (Some(0), answers), "{run:?}");
+    }
+}

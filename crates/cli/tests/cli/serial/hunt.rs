@@ -1,5 +1,9 @@
 //! `relive hunt` and `relive record --chaos`.
 
+mod runners;
+mod why;
+mod windows;
+
 use super::{shell, succeeds, with_guest};
 use relive_testing::repetitions;
 use relive_testing::sandbox::Sandbox;

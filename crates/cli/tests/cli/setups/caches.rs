@@ -120,8 +120,8 @@ fn doctor_does_not_approve_a_runtime_that_cannot_be_unpacked() {
 }
 
 #[test]
-fn a_program_for_musl_is_refused() {
+fn the_sync_level_refuses_a_program_for_musl() {
     let sandbox = Sandbox::new();
     sandbox.build_with("alpine", "int main(void) { return 0; }", &["-Wl,--dynamic-linker=/lib/ld-musl-x86_64.so.1"]);
-    expect(&sandbox.relive(["record", "./alpine"]), 125, &["it uses musl"]);
+    expect(&sandbox.relive(["record", "--level=sync", "./alpine"]), 125, &["it uses musl"]);
 }

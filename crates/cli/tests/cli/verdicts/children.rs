@@ -161,6 +161,6 @@ fn a_redirected_stderr_does_not_hide_an_unrecorded_program() {
     needs::STATIC_LIBC.require();
     let sandbox = Sandbox::new();
     sandbox.build_with("static", "int main(void) { return 0; }", &["-static"]);
-    let recorded = sandbox.relive(["record", "-q", "sh", "-c", "./static 2> /dev/null; exit 0"]);
+    let recorded = sandbox.relive(["record", "-q", "--level=sync", "sh", "-c", "./static 2> /dev/null; exit 0"]);
     assert!(recorded.stderr.contains("./static is not recorded: it is statically linked"), "{recorded:?}");
 }

@@ -91,7 +91,7 @@ pub(crate) enum Op {
     Sleep(u8),
     Spin(u8),
     UnlockNotHeld(u8),
-    /// Updates a cell without a lock. Only programs for the serial level keep this operation.
+    /// Updates a cell without a lock. Only programs for the serial level and the search keep this operation.
     Update {
         cell: u8,
         rounds: u8,

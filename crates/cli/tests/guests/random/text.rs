@@ -11,7 +11,20 @@ const THREADS_MAX: u32 = 24;
 
 /// The text of `program`, with or without its data races and atomics.
 pub(crate) fn text(program: &[Op], has_races: bool) -> String {
-    let mut writer = Writer { text: String::new(), threads: 0, has_races };
+    with_races(program, if has_races { Races::Dense } else { Races::None })
+}
+
+/// What becomes of a program's updates without a lock.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Races {
+    None,
+    /// Each is one plain update of a private cell.
+    Sparse,
+    Dense,
+}
+
+pub(crate) fn with_races(program: &[Op], races: Races) -> String {
+    let mut writer = Writer { text: String::new(), threads: 0, races };
     writer.ops(program, &Context { may_quit: !has_processes(program), ..Context::default() });
     writer.text
 }
@@ -56,7 +69,7 @@ enum Origin {
 struct Writer {
     text: String,
     threads: u32,
-    has_races: bool,
+    races: Races,
 }
 
 impl Context {
@@ -309,7 +322,8 @@ impl Writer {
             Op::UnlockNotHeld(which) if !context.held.contains(&Object::Mutex(which)) => {
                 self.write(format_args!("m{which}"));
             }
-            Op::Update { cell, rounds, is_atomic } if self.has_races => {
+            Op::Update { .. } if self.races == Races::Sparse => self.text.push_str("u0,0"),
+            Op::Update { cell, rounds, is_atomic } if self.races == Races::Dense => {
                 self.write(format_args!("{}{cell},{rounds}", if is_atomic { 'i' } else { 'u' }));
             }
             Op::Quit if free && context.may_quit && context.processes_deep == 0 => self.text.push('!'),

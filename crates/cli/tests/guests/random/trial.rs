@@ -42,6 +42,8 @@ pub(crate) enum Level {
     Serial,
     /// The same with `--chaos`.
     Chaos,
+    /// With `--level sync` and its inputs. The program has a few data races.
+    Parallel,
 }
 
 /// The harness settings for these tests.
@@ -49,6 +51,7 @@ fn settings(level: Level) -> Settings {
     let flags: &[&str] = match level {
         Level::Sync => &[],
         Level::Serial => &["--level=serial", "--quiet"],
+        Level::Parallel => &["--level=sync", "--quiet"],
         Level::Chaos => &["--chaos", "--quiet"],
     };
     Settings { timeout: LIMIT, environment: level != Level::Sync, flags, ..Settings::default() }

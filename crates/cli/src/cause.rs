@@ -1,0 +1,124 @@
+//! Finds the cause of a trace's failure, for `relive why` and `relive hunt --why`. It shows a progress bar, and leaves
+//! the printing of the result to its caller.
+
+mod json;
+mod text;
+
+use crate::exit::{self, ExitWith};
+use crate::open::process;
+use crate::timeline::blocked;
+use crate::{embedded, output};
+use anyhow::{Context, Result};
+use indicatif::{ProgressBar, ProgressStyle};
+use relive_session::launch::supervise::Outcome;
+use relive_session::replay::{Allow, Replayer};
+use relive_session::store::failure::{FailedProcess, describe_process, failed_process};
+use relive_session::why::{Explanation, Progress, Question, WhyError};
+use relive_timeline::locks::Report;
+use relive_trace::layout::fatal::is_crash_signal;
+use std::ffi::OsStr;
+use std::path::{Path, PathBuf};
+pub(crate) use text::Detail;
+
+/// What to explain, and how.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Request<'a> {
+    /// The process, in place of the one in which the failure began.
+    pub(crate) process: Option<&'a str>,
+    /// The variable or address to follow.
+    pub(crate) value: Option<&'a str>,
+    pub(crate) allow: Allow,
+    /// Show no progress bar.
+    pub(crate) quiet: bool,
+}
+
+/// The answer. [`Cause::lines`] and [`Cause::json`] render it.
+#[derive(Debug)]
+pub(crate) struct Cause {
+    /// The trace, as the commands in the answer name it.
+    pub(crate) trace: PathBuf,
+    pub(crate) process: FailedProcess,
+    /// The trace has other processes, so those commands need `--process`.
+    has_others: bool,
+    pub(crate) finding: Finding,
+}
+
+#[derive(Debug)]
+pub(crate) enum Finding {
+    /// The process exited with status 0.
+    NoFailure,
+    /// It was ended from outside.
+    Hang(Box<Report>),
+    Explained(Box<Explanation>),
+}
+
+/// Explains the failure of the trace in `folder`.
+pub(crate) fn find(folder: &Path, request: &Request<'_>) -> Result<Cause> {
+    let fail = || format!("explain the failure in {}", folder.display());
+    let canonical = std::fs::canonicalize(folder).with_context(fail)?;
+    let replayer = Replayer::open(&canonical, &embedded::runtime()?, request.allow)?;
+    let recording = replayer.recording();
+    let has_others = recording.process_count() > 1;
+    let chosen = request.process.map(|choice| process::resolve(choice, recording, &canonical)).transpose()?;
+    let number = chosen.or_else(|| Some(failed_process(recording, &canonical)?.number)).unwrap_or(0);
+    let missing = || format!("it has no process {number}; `relive ps` lists them");
+    let mut process = describe_process(recording, &canonical, number).with_context(missing).with_context(fail)?;
+    let has_ended_itself = match process.outcome {
+        Some(Outcome::Killed(signal)) => is_crash_signal(signal.cast_unsigned()),
+        outcome => outcome.is_some(),
+    };
+    let finding = if request.value.is_none() && process.outcome == Some(Outcome::Exited(0)) {
+        Finding::NoFailure
+    } else if request.value.is_none() && !has_ended_itself {
+        let report = blocked::report(&canonical, request.allow)?;
+        if let Some(deadlocked) = report.deadlocked_process().filter(|_| request.process.is_none()) {
+            process = describe_process(recording, &canonical, deadlocked).unwrap_or(process);
+        }
+        if process.arguments.is_none() {
+            process.arguments = replayer.arguments_of(process.number).ok();
+        }
+        Finding::Hang(Box::new(report))
+    } else {
+        let bar = if request.quiet { ProgressBar::hidden() } else { ProgressBar::new(1) };
+        let style = ProgressStyle::with_template("{msg} {wide_bar} {elapsed}");
+        bar.set_style(style.unwrap_or_else(|_| ProgressStyle::default_bar()));
+        let progress = |progress| show(&bar, progress);
+        let explained = replayer.explain(&Question { process: &process, value: request.value, progress: &progress });
+        bar.finish_and_clear();
+        if let Err(WhyError::Interrupted(signal)) = explained {
+            return Err(ExitWith { code: exit::of_signal(signal), message: String::new() }.into());
+        }
+        let mut explanation = explained.with_context(fail)?;
+        process.arguments = process.arguments.or(explanation.arguments.take());
+        Finding::Explained(Box::new(explanation))
+    };
+    Ok(Cause { trace: folder.to_owned(), process, has_others, finding })
+}
+
+fn show(bar: &ProgressBar, progress: Progress) {
+    let (what, done, all) = match progress {
+        Progress::Replaying(events, all) => ("replaying to the failure", events, all),
+        Progress::Searching(clock, all) => ("searching backwards", all.saturating_sub(clock), all),
+    };
+    bar.set_message(what);
+    crate::progress::advance(bar, done, all.max(1));
+}
+
+impl Cause {
+    fn debug_command(&self) -> String {
+        self.command(&["replay", "--gdb"])
+    }
+
+    /// A command of relive with `words`, for this trace and process.
+    fn command(&self, words: &[&str]) -> String {
+        let number = self.process.number.to_string();
+        let process: &[&str] = if self.has_others { &["--process", &number] } else { &[] };
+        self.command_with(words, process)
+    }
+
+    fn command_with(&self, words: &[&str], process: &[&str]) -> String {
+        let is_like_option = self.trace.as_os_str().as_encoded_bytes().starts_with(b"-");
+        let trace = if is_like_option { Path::new(".").join(&self.trace) } else { self.trace.clone() };
+        output::command(["relive"].iter().chain(words).chain(process).map(OsStr::new).chain([trace.as_os_str()]))
+    }
+}

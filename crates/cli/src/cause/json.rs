@@ -1,0 +1,96 @@
+//! The answer of `relive why` as JSON. `docs/why.md` lists the keys.
+
+use super::{Cause, Finding};
+use relive_session::launch::signals;
+use relive_session::launch::supervise::Outcome;
+use relive_session::why::{Chain, Failure, Link, Site};
+use relive_timeline::frame_json;
+use serde_json::{Value, json};
+
+impl Cause {
+    pub(crate) fn json(&self) -> Value {
+        let process = &self.process;
+        let arguments = process.arguments.as_ref();
+        let mut all = json!({
+            "process": {
+                "number": process.number,
+                "program": process.program.as_ref().map(|path| path.to_string_lossy()),
+                "arguments": arguments.map(|words| words.iter().map(|word| word.to_string_lossy()).collect::<Vec<_>>()),
+                "status": if let Some(Outcome::Exited(code)) = process.outcome { Some(code) } else { None },
+                "signal": if let Some(Outcome::Killed(it)) = process.outcome { Some(signals::name(it)) } else { None },
+            },
+            "failure": null,
+            "chains": [],
+            "locks": null,
+            "notes": [],
+            "debug_command": self.debug_command(),
+        });
+        match &self.finding {
+            Finding::NoFailure => {}
+            Finding::Hang(report) => {
+                all["failure"] = json!({ "kind": if report.has_deadlock() { "deadlock" } else { "unfinished" } });
+                all["locks"] = json!(report);
+            }
+            Finding::Explained(explanation) => {
+                if process.outcome != Some(Outcome::Exited(0)) {
+                    all["failure"] = failure(explanation.failure, &explanation.site);
+                }
+                all["chains"] = explanation.chains.iter().map(chain).collect();
+                all["notes"] = json!(explanation.notes);
+            }
+        }
+        all
+    }
+}
+
+fn hexadecimal(address: Option<u64>) -> Value {
+    json!(address.map(|address| format!("{address:#x}")))
+}
+
+fn failure(failure: Failure, at: &Site) -> Value {
+    let (kind, address) = match failure {
+        Failure::BadAccess { address, writes: false } => ("bad_read", Some(address)),
+        Failure::BadAccess { address, writes: true } => ("bad_write", Some(address)),
+        Failure::BadJump { address } => ("bad_jump", Some(address)),
+        Failure::DoubleFree { address } => ("double_free", Some(address)),
+        Failure::BadFree { address } => ("bad_free", Some(address)),
+        Failure::Division { .. } => ("division", None),
+        Failure::StackOverflow => ("stack_overflow", None),
+        Failure::CorruptHeap => ("corrupt_heap", None),
+        Failure::Abort => ("abort", None),
+        Failure::Panic => ("panic", None),
+        Failure::Signal => ("signal", None),
+        Failure::Exit => ("exit", None),
+        Failure::Unfinished => ("unfinished", None),
+    };
+    let mut all = site(at);
+    all["kind"] = json!(kind);
+    all["address"] = hexadecimal(address);
+    all
+}
+
+fn site(site: &Site) -> Value {
+    json!({
+        "thread": site.thread,
+        "position": site.position,
+        "place": frame_json(&site.place),
+        "source": site.source,
+        "stack": site.stack.iter().map(frame_json).collect::<Value>(),
+        "locks": site.locks,
+    })
+}
+
+fn chain(chain: &Chain) -> Value {
+    json!({ "links": chain.links.iter().map(link).collect::<Value>(), "end": chain.end })
+}
+
+fn link(link: &Link) -> Value {
+    let mut all = site(&link.site);
+    all["kind"] = json!(link.action);
+    all["address"] = hexadecimal(link.address);
+    all["size"] = json!(Some(link.size).filter(|&size| size > 0));
+    all["variable"] = json!(link.variable);
+    all["value"] = json!(link.value);
+    all["is_local"] = json!(link.is_local);
+    all
+}

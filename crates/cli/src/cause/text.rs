@@ -1,0 +1,205 @@
+//! The answer of `relive why` as lines of text, without control characters.
+
+use super::{Cause, Finding};
+use crate::output;
+use relive_findings::frames;
+use relive_session::launch::signals;
+use relive_session::launch::supervise::Outcome;
+use relive_session::why::{Action, Chain, End, Explanation, Failure, Link, Site};
+use relive_timeline::printable;
+use std::ffi::OsString;
+
+/// How many links the compact form shows in all, and how many lines of a lock report.
+const COMPACT_LINKS: usize = 6;
+const COMPACT_LOCK_LINES: usize = 12;
+/// How many callers of the failure are shown.
+const CALLERS_MAX: usize = 4;
+const SOURCE_CHARACTERS_MAX: usize = 100;
+
+/// How much the text says.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Detail {
+    /// At most 13 lines: one for each link, without the process, source text or gdb's command.
+    Compact,
+    Full,
+}
+
+impl Cause {
+    pub(crate) fn lines(&self, detail: Detail) -> Vec<String> {
+        let mut lines = Vec::new();
+        if detail == Detail::Full && self.has_others && !matches!(self.finding, Finding::NoFailure) {
+            let program = self.process.program.iter().map(OsString::from).collect();
+            let words = self.process.arguments.clone().unwrap_or(program);
+            lines.push(format!(
+                "Process {}: {}",
+                self.process.number,
+                output::command(words.iter().map(AsRef::as_ref))
+            ));
+        }
+        match &self.finding {
+            Finding::NoFailure => lines.push(format!(
+                "No failure: the program exited with status 0. To follow a wrong result: {}",
+                self.command(&["why", "--value", "NAME"])
+            )),
+            Finding::Hang(report) => {
+                if !report.has_deadlock() && !report.is_cut_short() {
+                    lines.push("No crash and no deadlock: the program was killed, or its recording ends early.".into());
+                }
+                lines.extend(report.blocked_text().lines().map(str::to_owned));
+                if detail == Detail::Compact && lines.len() > COMPACT_LOCK_LINES + 1 {
+                    lines.truncate(COMPACT_LOCK_LINES);
+                    lines.push(format!("  ... for the rest: {}", self.command(&["why"])));
+                }
+            }
+            Finding::Explained(explanation) => self.explain(explanation, detail, &mut lines),
+        }
+        lines.into_iter().map(printable).collect()
+    }
+
+    fn explain(&self, explanation: &Explanation, detail: Detail, lines: &mut Vec<String>) {
+        let Explanation { failure, site, chains, notes, .. } = explanation;
+        let ending = match self.process.outcome {
+            Some(Outcome::Killed(signal)) => signals::name(signal),
+            Some(Outcome::Exited(code)) => format!("Exit status {code}"),
+            None => "End of the recording".to_owned(),
+        };
+        lines.push(format!("{ending}: {}", sentence(site, &what_failed(*failure))));
+        if detail == Detail::Full {
+            lines.extend(source(site));
+            let callers = site.stack.iter().skip_while(|&frame| *frame != site.place).skip(1);
+            let own = callers.filter(|it| !frames::is_system(it) && it.line.is_some() == site.place.line.is_some());
+            lines.extend(own.take(CALLERS_MAX).map(|frame| format!("    called from {}", frames::describe(frame))));
+        }
+        for chain in chains {
+            if detail == Detail::Full {
+                lines.push(String::new());
+            }
+            describe(chain, detail, COMPACT_LINKS / chains.len(), lines);
+        }
+        if detail == Detail::Full {
+            lines.push(String::new());
+            lines.extend(notes.iter().map(|note| format!("Note: {note}")));
+        }
+        let is_asked = chains.iter().flat_map(|chain| &chain.links).any(|link| link.action == Action::Held);
+        let is_open = !is_asked && chains.iter().all(|chain| chain.end == End::Computed);
+        if is_open
+            || detail == Detail::Full && !is_asked && matches!(failure, Failure::Abort | Failure::Panic | Failure::Exit)
+        {
+            lines.push(format!("To follow a variable: {}", self.command(&["why", "--value", "NAME"])));
+        }
+        if detail == Detail::Full {
+            let command = self.debug_command();
+            let start = if self.has_others { "" } else { "`starti` and " };
+            lines.push(format!("To stop at a [position]: {command}, then {start}`goto {}`", site.position));
+        }
+    }
+}
+
+fn what_failed(failure: Failure) -> String {
+    match failure {
+        Failure::BadAccess { address, writes: false } => format!("read from the bad address {address:#x}"),
+        Failure::BadAccess { address, writes: true } => format!("wrote to the bad address {address:#x}"),
+        Failure::BadJump { address } => format!("jumped to the bad address {address:#x}"),
+        Failure::DoubleFree { address } => format!("freed the block {address:#x} a second time"),
+        Failure::BadFree { address } => format!("freed the bad pointer {address:#x}"),
+        Failure::Division { is_by_zero: true } => "divided by zero".to_owned(),
+        Failure::Division { is_by_zero: false } => "overflowed a division".to_owned(),
+        Failure::StackOverflow => "overflowed its stack".to_owned(),
+        Failure::CorruptHeap => "found the heap corrupted".to_owned(),
+        Failure::Abort => "aborted".to_owned(),
+        Failure::Panic => "panicked".to_owned(),
+        Failure::Signal => "got the signal".to_owned(),
+        Failure::Exit => "exited".to_owned(),
+        Failure::Unfinished => "ran last".to_owned(),
+    }
+}
+
+/// `thread 0.1 read NULL from cache[3] at use() a.c:65, holding lock  [812:401a2c]`
+fn sentence(site: &Site, what: &str) -> String {
+    let locks = if site.locks.is_empty() { String::new() } else { format!(", holding {}", site.locks.join(" and ")) };
+    format!("thread {} {what} at {}{locks}  [{}]", site.thread, frames::describe(&site.place), site.position)
+}
+
+fn source(site: &Site) -> Option<String> {
+    let text: String = site.source.as_ref()?.replace('\t', " ").chars().take(SOURCE_CHARACTERS_MAX).collect();
+    Some(format!("    {:>4} | {text}", site.place.line?))
+}
+
+fn link_text(link: &Link) -> String {
+    let size = output::counted(link.size, "byte");
+    let value = link.value.as_ref().unwrap_or(&size);
+    let place = link.variable.clone().or(link.address.map(|address| format!("{address:#x}"))).unwrap_or_default();
+    let what = match link.action {
+        Action::Held if link.value.is_none() => {
+            return format!("{place} has {size}, of which these were written last:");
+        }
+        Action::Held => return format!("{place} held {value}"),
+        Action::Read => format!("read {value} from {place}"),
+        Action::Stored => format!("stored {value} in {place}"),
+        Action::Set if link.value.is_none() => "took a constant".to_owned(),
+        Action::Set => format!("took the constant {value}"),
+        Action::Tested => "had taken that path after a test".to_owned(),
+        Action::Computed if link.value.is_none() => "computed the value".to_owned(),
+        Action::Computed => format!("computed {value}"),
+        Action::Returned => format!("got the result {value}"),
+        Action::Received => format!("made a call that stored {value} in {place}"),
+        Action::Allocated => format!("allocated the block {place} of {size}"),
+        Action::Freed => format!("freed the block {place}"),
+    };
+    sentence(&link.site, &what)
+}
+
+fn is_same_line(one: &Site, other: &Site) -> bool {
+    one.thread == other.thread && frames::short_location(&one.place) == frames::short_location(&other.place)
+}
+
+/// The links that say something. Of those on a thread's own stack, only assignments to the user's variables remain.
+fn shown(chain: &Chain, detail: Detail) -> Vec<&Link> {
+    let mut shown: Vec<&Link> = Vec::new();
+    for (index, link) in chain.links.iter().enumerate() {
+        let is_last = index + 1 == chain.links.len() && chain.end != End::Limit;
+        let is_users = link.variable.is_some() && link.site.stack.first() == Some(&link.site.place);
+        let repeats_line = shown.last().is_some_and(|later| is_same_line(&later.site, &link.site));
+        let is_shown = match link.action {
+            Action::Set | Action::Computed | Action::Tested => !repeats_line,
+            Action::Stored if link.is_local => (is_last || detail == Detail::Full && is_users) && !repeats_line,
+            _ => !link.is_local,
+        };
+        if is_shown {
+            shown.push(link);
+        }
+    }
+    shown
+}
+
+fn describe(chain: &Chain, detail: Detail, compact_links: usize, lines: &mut Vec<String>) {
+    let mut links = shown(chain, detail);
+    let mut left_out = 0;
+    while detail == Detail::Compact && links.len() > compact_links {
+        let is_of_heap =
+            |link: &Link| chain.end == End::Freed && matches!(link.action, Action::Freed | Action::Allocated);
+        links.remove(links.iter().rposition(|link| !is_of_heap(link)).unwrap_or(0));
+        left_out += 1;
+    }
+    for (index, link) in links.iter().enumerate() {
+        lines.push(format!("  {}", link_text(link)));
+        let continues = links.get(index + 1).is_some_and(|earlier| is_same_line(&earlier.site, &link.site));
+        if detail == Detail::Full && link.action != Action::Held && !continues {
+            lines.extend(source(&link.site));
+        }
+    }
+    if left_out > 0 && chain.end != End::Freed {
+        return lines.push(format!("  ... and {}.", output::counted(left_out, "earlier link")));
+    }
+    let end = match chain.end {
+        End::Constant => "The value is a constant there.",
+        End::Computed => "The value was computed there from several inputs.",
+        End::Outside => "The value came from the kernel, or from a function that relive intercepts.",
+        End::Initial => "Nothing had written that memory since the process started.",
+        End::Unwritten => "Nothing had written that memory since it was allocated.",
+        End::Allocation => "The value is an address in that block, or was computed from it.",
+        End::Freed => "The block was used after it had been freed.",
+        End::Limit => "The value has an earlier history, which was not followed.",
+    };
+    lines.push(format!("  {end}"));
+}

@@ -1,0 +1,121 @@
+//! The report of `relive hunt --why`: the two interleavings side by side, and where the bad value came from.
+
+use super::report::PASSING;
+use crate::cause::{self, Detail, Request};
+use crate::{embedded, message, output};
+use anyhow::Result;
+use relive_session::hunt::{Failure, Pair, Shrunk, compare};
+use relive_timeline::interleaving::{Comparison, Row};
+use serde_json::{Value, json};
+use std::path::Path;
+
+/// The width of the report in a log, and the least on a terminal.
+const LOG_COLUMNS: usize = 160;
+const COLUMNS_MIN: usize = 80;
+
+/// Prints the report on the trace in `folder`, and returns it as JSON.
+pub(super) fn show(shrunk: &Shrunk, runs: u64, failure: Failure, folder: &Path, quiet: bool) -> Value {
+    let (verdict, sentence) = match shrunk {
+        Shrunk::Pair(pair) => ("depends-on-schedule", headline(pair)),
+        Shrunk::AlwaysFails => {
+            ("always-fails", "the failure does not depend on the schedule: no schedule passed".to_owned())
+        }
+        Shrunk::DoesNotRepeat => (
+            "does-not-repeat",
+            "the failure does not repeat with its schedule: it also depends on input, time or other processes"
+                .to_owned(),
+        ),
+        Shrunk::TooLong => {
+            ("too-long", "the run has too many context switches to shrink; hunt in a single test".to_owned())
+        }
+        Shrunk::Interrupted(_) => {
+            ("interrupted", "shrinking was interrupted; the trace is that of the hunt's run".to_owned())
+        }
+    };
+    message::say(format_args!("{sentence} ({})", output::counted(runs, "more run")));
+    let mut report = json!({ "verdict": verdict, "runs": runs, "schedule": null, "cause": null });
+    if let Shrunk::Pair(pair) = shrunk {
+        report["schedule"] = show_schedules(pair, folder);
+    }
+    // A program that fails only its check has no failure in its trace.
+    if !matches!(shrunk, Shrunk::Interrupted(_)) && !matches!(failure, Failure::Check(_)) {
+        match cause::find(folder, &Request { quiet, ..Request::default() }) {
+            Ok(cause) => {
+                cause.lines(Detail::Compact).iter().for_each(message::say);
+                report["cause"] = cause.json();
+            }
+            Err(error) => message::error(&error),
+        }
+    }
+    if let Shrunk::Pair(_) = shrunk {
+        message::say(format_args!("the passing run: {}", output::command([folder.join(PASSING).as_os_str()])));
+    }
+    report
+}
+
+fn headline(pair: &Pair) -> String {
+    let needed = output::counted(pair.preemptions() as u64, "preemption");
+    let bound = if pair.is_minimal { "" } else { "at most " };
+    match pair.preemptions() {
+        0 => "the failure needs no preemption, only this order of the threads".to_owned(),
+        _ => format!("the failure needs {bound}{needed} of {}", pair.preemptions_before.max(pair.preemptions())),
+    }
+}
+
+fn show_schedules(pair: &Pair, folder: &Path) -> Value {
+    let passing = folder.join(PASSING);
+    let compared = || -> Result<Comparison> { Ok(compare(pair, [folder, &passing], &embedded::runtime()?)?) };
+    let comparison =
+        compared().inspect_err(|error| message::say(format_args!("can't compare the two runs: {error:#}"))).ok();
+    let terminal = rustix::termios::tcgetwinsize(std::io::stderr());
+    let columns = terminal.map_or(LOG_COLUMNS, |size| usize::from(size.ws_col).max(COLUMNS_MIN));
+    if let Some(comparison) = &comparison {
+        side_by_side(comparison, columns).iter().for_each(message::say);
+    }
+    json!({
+        "preemptions": pair.preemptions(), "preemptions_before": pair.preemptions_before, "minimal": pair.is_minimal,
+        "passing_trace": passing.to_string_lossy(), "steps": comparison,
+    })
+}
+
+/// What follows a row's thread and location. The note on a source line is left out if there is no room for it.
+fn step_text(row: &Row, room: usize) -> String {
+    let variable = row.variable.as_deref();
+    let note = match (&row.value, variable) {
+        (Some(value), Some(variable)) => format!("{variable} is {value}"),
+        (Some(value), None) => format!("reads {value}"),
+        (None, Some(variable)) => format!("{} {variable}", row.action),
+        (None, None) => row.action.trim_end_matches(" on").to_owned(),
+    };
+    match &row.source {
+        _ if row.is_switch => format!("--- {} ---", row.action),
+        Some(source) if source.chars().count() + note.chars().count() + 4 <= room => format!("{source}  [{note}]"),
+        Some(source) => source.clone(),
+        None => note,
+    }
+}
+
+fn column(title: &str, rows: &[Row], width: usize) -> Vec<String> {
+    let threads = rows.iter().map(|row| row.thread.len()).max().unwrap_or(0);
+    let locations = rows.iter().map(|row| row.location.chars().count()).max().unwrap_or(0);
+    let cell = |row: &Row| {
+        let mark = if row.is_decisive { '>' } else { ' ' };
+        let start = format!("{mark} {:threads$} {:locations$} ", row.thread, row.location);
+        let text = step_text(row, width.saturating_sub(start.chars().count()));
+        let whole = start + &text;
+        if whole.chars().count() <= width { whole } else { whole.chars().take(width - 1).chain(['…']).collect() }
+    };
+    std::iter::once(format!("  {title}")).chain(rows.iter().map(cell)).collect()
+}
+
+fn side_by_side(comparison: &Comparison, columns: usize) -> Vec<String> {
+    let room = (columns - "relive:  |".len()) / 2;
+    let left = column("failing run", &comparison.failing, room);
+    let right = column("passing run", &comparison.passing, room);
+    let width = left.iter().map(|cell| cell.chars().count()).max().unwrap_or(0);
+    let line = |index: usize| {
+        let [left, right] = [&left, &right].map(|cells| cells.get(index).map_or("", String::as_str));
+        format!("{left:width$} |{right}")
+    };
+    (0..left.len().max(right.len())).map(line).collect()
+}

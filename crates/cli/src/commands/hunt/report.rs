@@ -1,0 +1,153 @@
+//! Keeps the trace of a hunt's failed run, and says what failed and how to look at it.
+
+use super::{HuntArgs, explanation};
+use crate::detector::{self, RacesFormat};
+use crate::timeline::blocked;
+use crate::{embedded, message, output};
+use anyhow::{Context, Result};
+use relive_session::hunt::{Failure, Found, Shrunk};
+use relive_session::launch::signals;
+use relive_session::launch::supervise::Outcome;
+use relive_session::replay::{Allow, Replayer};
+use relive_session::store::Store;
+use relive_session::store::failure::{describe_process, failed_process};
+use relive_timeline::locks::Report;
+use relive_timeline::printable;
+use relive_trace::job::is_job;
+use serde_json::{Value, json};
+use std::ffi::{OsStr, OsString};
+use std::fs::{self, File};
+use std::io;
+use std::path::{Path, PathBuf};
+
+/// The name of the passing run's trace in the folder of the failing one.
+pub(super) const PASSING: &str = "passing";
+
+/// Moves `trace` to its final folder, and returns that.
+fn keep(trace: &Path, named: Option<&Path>, options: &HuntArgs) -> Result<PathBuf> {
+    let folder = match named {
+        Some(folder) => folder.to_owned(),
+        None => Store::from_environment()?.create(&options.program[0])?,
+    };
+    let fail = || format!("move the trace to {}", folder.display());
+    for entry in fs::read_dir(trace).with_context(fail)? {
+        let entry = entry.with_context(fail)?;
+        fs::rename(entry.path(), folder.join(entry.file_name())).with_context(fail)?;
+    }
+    Ok(folder)
+}
+
+fn show_output([stdout, stderr]: &[PathBuf; 2], options: &HuntArgs) -> Result<()> {
+    let mut stdout = File::open(stdout)?;
+    if options.json {
+        // Ignore write errors, as for all messages on stderr.
+        let _ = io::copy(&mut stdout, &mut io::stderr());
+    } else {
+        output::print(|out| io::copy(&mut stdout, out).map(drop))?;
+    }
+    let _ = io::copy(&mut File::open(stderr)?, &mut io::stderr());
+    Ok(())
+}
+
+fn ended(outcome: Outcome) -> String {
+    match outcome {
+        Outcome::Exited(code) => format!("exited with {code}"),
+        Outcome::Killed(signal) => format!("was killed by {}", signals::name(signal)),
+    }
+}
+
+/// The kind of a failure, and a sentence. Only the replay shows whether the processes of a run that took too long wait for each other.
+fn describe(failure: Failure, locks: Option<&Report>, options: &HuntArgs) -> (&'static str, String) {
+    match failure {
+        Failure::Ended(outcome @ Outcome::Exited(_)) => ("exit", format!("the program {}", ended(outcome))),
+        Failure::Ended(outcome) => ("signal", format!("the program {}", ended(outcome))),
+        Failure::Timeout if !locks.is_some_and(Report::has_deadlock) => {
+            ("timeout", format!("the program took over {}", humantime::format_duration(options.timeout)))
+        }
+        Failure::Deadlock | Failure::Timeout => ("deadlock", "the program deadlocked".to_owned()),
+        Failure::Check(outcome) => ("check", format!("the check {}", ended(outcome))),
+        Failure::Race => ("race", "the program has a data race".to_owned()),
+    }
+}
+
+fn command(words: &[&str], folder: &Path) -> String {
+    output::command(["relive"].iter().chain(words).map(OsStr::new).chain([folder.as_os_str()]))
+}
+
+/// Names the process in which the failure began, unless that is the first. Returns its number and its JSON.
+fn name_process(folder: &Path, locks: Option<&Report>) -> Option<(u32, Value)> {
+    let replayer = Replayer::open(folder, &embedded::runtime().ok()?, Allow::default()).ok()?;
+    let process = match locks.and_then(Report::deadlocked_process) {
+        Some(number) => describe_process(replayer.recording(), folder, number)?,
+        None => failed_process(replayer.recording(), folder)?,
+    };
+    let number = process.number;
+    let arguments = process.arguments.or_else(|| replayer.arguments_of(number).ok());
+    let arguments = arguments.unwrap_or_else(|| process.program.iter().map(OsString::from).collect());
+    let ending = process.outcome.map_or("did not end".to_owned(), ended);
+    if number != 0 {
+        let words = printable(output::command(arguments.iter().map(AsRef::as_ref)));
+        message::say(format_args!("process {number} {ending}: {words}"));
+    }
+    let arguments: Vec<_> = arguments.iter().map(|word| word.to_string_lossy()).collect();
+    Some((number, json!({ "number": number, "arguments": arguments, "ending": ending })))
+}
+
+/// Whether a process had relive's heap, which is the one that poisons. At the syscall level none has.
+fn uses_own_heap(folder: &Path) -> bool {
+    let replayer = embedded::runtime().ok().and_then(|runtime| Replayer::open(folder, &runtime, Allow::default()).ok());
+    replayer.is_none_or(|replayer| detector::has_analysable_process(replayer.recording()))
+}
+
+fn show_races(folder: &Path, options: &HuntArgs) -> Result<Value> {
+    let (report, _) = detector::analyse_until_stopped(folder, &options.detector_settings())?;
+    detector::format_report(&report, RacesFormat::Text, false)?.lines().for_each(message::say);
+    Ok(serde_json::from_str(&report.json())?)
+}
+
+/// Returns the failure's description for `--json`. `shrunk` comes with the number of runs that it has taken.
+pub(super) fn keep_and_report(
+    found: &Found,
+    shrunk: Option<&(Shrunk, u64)>,
+    named: Option<&Path>,
+    options: &HuntArgs,
+) -> Result<Value> {
+    let (folder, output) = if let Some((Shrunk::Pair(pair), _)) = shrunk {
+        let [failing, passing] = pair.traces();
+        fs::rename(passing, failing.join(PASSING)).context("move the trace of the passing run")?;
+        (keep(&failing, named, options)?, pair.output())
+    } else {
+        (keep(&found.trace, named, options)?, found.output.clone())
+    };
+    show_output(&output, options)?;
+    let is_hang = matches!(found.failure, Failure::Deadlock | Failure::Timeout);
+    let replayed = is_hang.then(|| blocked::report(&folder, Allow::default()));
+    let locks = replayed.as_ref().and_then(|report| report.as_ref().ok());
+    // The kind of a job's hang has always been `timeout`.
+    let (kind, what) = describe(found.failure, locks.filter(|_| !is_job(&folder)), options);
+    let (run, seed, strategy) = (found.run, found.chaos.seed, &found.chaos.strategy);
+    let poisoned = if found.chaos.poisons && uses_own_heap(&folder) { ", freed memory poisoned" } else { "" };
+    message::say(format_args!("run {run} failed: {what} (seed {seed}, strategy: {strategy}{poisoned})"));
+    let (number, process) = name_process(&folder, locks).unwrap_or_default();
+    let why = shrunk.map(|(shrunk, runs)| explanation::show(shrunk, *runs, found.failure, &folder, options.quiet));
+    match &replayed {
+        Some(Ok(report)) if why.is_none() => report.blocked_text().lines().for_each(message::say),
+        Some(Err(error)) => message::say(format_args!("can't tell where the threads wait: {error:#}")),
+        _ => {}
+    }
+    let races = (found.failure == Failure::Race).then(|| show_races(&folder, options)).transpose()?;
+    let debug = match number {
+        _ if is_job(&folder) => command(&["replay", "--gdb", "--rank", "0"], &folder),
+        _ if races.is_some() => command(&["replay", "--gdb", "--at-race", "1"], &folder),
+        0 => command(&["replay", "--gdb"], &folder),
+        _ => command(&["replay", "--gdb", "--process", &number.to_string()], &folder),
+    };
+    let replay = command(&["replay"], &folder);
+    message::say(format_args!("to debug it: {debug}"));
+    message::say(format_args!("to replay it: {replay}"));
+    Ok(json!({
+        "run": run, "kind": kind, "description": what, "seed": seed, "strategy": strategy,
+        "trace": folder.to_string_lossy(), "replay": replay, "debug": debug, "process": process, "locks": locks,
+        "races": races, "why": why,
+    }))
+}

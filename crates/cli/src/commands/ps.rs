@@ -1,0 +1,131 @@
+//! `relive ps`: lists the tree of a recording's processes.
+
+use crate::open::{self, Needs};
+use crate::output::{self, Align};
+use crate::{embedded, exit, message};
+use anyhow::{Result, bail};
+use clap::Args;
+use relive_session::launch::signals;
+use relive_session::launch::supervise::Outcome;
+use relive_session::replay::{Allow, Ending, Replayer};
+use relive_session::store::event_log::EventLogs;
+use relive_session::store::failure::{FailedProcess, describe_all, failed_process};
+use relive_session::store::process_tree::{self, Origin};
+use relive_timeline::printable;
+use relive_trace::recording::Recording;
+use serde::Serialize;
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+/// Arguments of `relive ps`.
+#[derive(Debug, Args)]
+#[command(after_help = "A trace has the arguments of its first program only. For the others relive replays it.")]
+pub(crate) struct PsArgs {
+    /// The trace: a folder, a packed file, or a name in the trace folder [default: the latest]
+    trace: Option<PathBuf>,
+    /// For an MPI job, the rank to list
+    #[arg(long, value_name = "N")]
+    rank: Option<u32>,
+    /// Run nothing of the trace, and show the other programs without their arguments
+    #[arg(long)]
+    no_replay: bool,
+    /// Print a JSON array
+    #[arg(long)]
+    json: bool,
+}
+
+/// A process image.
+#[derive(Serialize)]
+struct Row {
+    number: u32,
+    parent: Option<u32>,
+    origin: String,
+    pid: Option<u32>,
+    program: Option<String>,
+    arguments: Option<Vec<String>>,
+    ending: String,
+    /// The failure began here.
+    failed: bool,
+    syscall_level: bool,
+    /// Its ancestors and itself.
+    #[serde(skip)]
+    path: Vec<u32>,
+}
+
+fn rows(recording: &Recording, folder: &Path) -> Vec<Row> {
+    let failed = failed_process(recording, folder).map(|process| process.number);
+    let row = |(image, process): (process_tree::Member, FailedProcess)| Row {
+        number: image.index,
+        parent: image.origin.parent(),
+        origin: image.origin.to_string(),
+        pid: recording.process(image.index).map(|process| process.pid),
+        program: image.program.map(|path| path.display().to_string()),
+        arguments: (image.origin == Origin::First)
+            .then(|| recording.manifest.command.iter().map(|word| word.0.to_string_lossy().into_owned()).collect()),
+        ending: match process.outcome {
+            _ if process.number != image.index => "exec".to_owned(),
+            Some(Outcome::Exited(code)) => format!("exit {code}"),
+            Some(Outcome::Killed(signal)) => signals::name(signal),
+            None => "unfinished".to_owned(),
+        },
+        syscall_level: recording.is_at_syscall_level(image.index),
+        failed: failed == Some(image.index),
+        path: [process_tree::ancestors(recording, image.index), vec![image.index]].concat(),
+    };
+    let mut rows: Vec<Row> = describe_all(recording, folder).into_iter().map(row).collect();
+    rows.sort_by(|one, other| one.path.cmp(&other.path));
+    rows
+}
+
+/// Replays for the arguments of the programs. Returns the signal with which the user has interrupted that, if any.
+fn add_arguments(rows: &mut [Row], folder: &Path) -> Result<Option<i32>> {
+    let mut replayer = Replayer::open(folder, &embedded::runtime()?, Allow::default())?;
+    let logs = EventLogs::create(folder)?;
+    let ending = replayer.collect_events(&logs)?;
+    let found: BTreeMap<_, _> = replayer.logged_replay(&logs, None)?.arguments();
+    for row in rows {
+        if let Some(words) = found.get(&row.number) {
+            row.arguments = Some(words.iter().map(|word| String::from_utf8_lossy(word).into_owned()).collect());
+        }
+    }
+    match ending {
+        Ending::Diverged(report) => bail!("{}", report.headline),
+        Ending::Interrupted(signal) => Ok(Some(signal)),
+        _ => Ok(None),
+    }
+}
+
+fn cells(row: &Row) -> [String; 4] {
+    let words = row.arguments.as_deref().unwrap_or(row.program.as_slice());
+    let command = printable(output::command(words.iter().map(AsRef::as_ref)));
+    let mark = if row.failed { " (failed)" } else { "" };
+    [
+        row.number.to_string(),
+        row.origin.clone() + if row.syscall_level { ", syscall level" } else { "" },
+        format!("{}{mark}", row.ending),
+        "  ".repeat(row.path.len() - 1) + &command,
+    ]
+}
+
+/// Prints the list.
+pub(super) fn run(options: &PsArgs) -> Result<u8> {
+    let folder = open::select(open::find_to_replay(options.trace.as_deref())?, options.rank, Needs::Recorded)?;
+    let recording = Recording::open(&folder)?;
+    let mut rows = rows(&recording, &folder);
+    let mut status = 0;
+    // Without recorded inputs, a replay would have effects.
+    if rows.len() > 1 && recording.manifest.environment_recorded && !options.no_replay {
+        match add_arguments(&mut rows, &folder) {
+            Ok(signal) => status = signal.map_or(0, exit::of_signal),
+            Err(error) => message::say(format_args!("some arguments are unknown: {error:#}")),
+        }
+    }
+    if options.json {
+        output::json(&rows)?;
+    } else {
+        let head =
+            [("process", Align::Right), ("origin", Align::Left), ("ending", Align::Left), ("command", Align::Left)];
+        output::print(|out| output::columns(out, head, &rows.iter().map(cells).collect::<Vec<_>>()))?;
+    }
+    Ok(status)
+}

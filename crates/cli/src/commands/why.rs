@@ -1,0 +1,75 @@
+//! `relive why`: follows the bad value of a failure back to where it came from.
+
+use crate::cause::{self, Detail, Finding, Request};
+use crate::exit::OWN_FAILURE;
+use crate::mpi::replay::JobReplayOptions;
+use crate::open::{self, Needs};
+use crate::output;
+use anyhow::Result;
+use clap::Args;
+use relive_session::launch::supervise::Outcome;
+use relive_session::replay::Allow;
+use std::path::PathBuf;
+
+/// The exit status if the trace has a failure.
+const FOUND: u8 = 66;
+
+/// Arguments of `relive why`.
+#[derive(Debug, Args)]
+#[command(
+    after_help = "The exit status is 66 if the process failed, and 0 if it did not. It is 125 if the trace can't \
+be replayed to the failure, the value does not exist, or relive itself fails; and 128+S if signal S interrupted it."
+)]
+#[expect(clippy::struct_excessive_bools, reason = "they are flags of the command line")]
+pub(crate) struct WhyArgs {
+    /// The trace: a folder, a packed trace, or a name in the trace folder [default: the latest]
+    trace: Option<PathBuf>,
+    /// Follow this variable or address back from the failure, or from the exit
+    ///
+    /// A name is that of a global, or of a local of the failing thread. It may select a part, as in
+    /// `queue->items[2].size`. An address has the form 0x4010 or 0x4010:BYTES.
+    #[arg(long, value_name = "NAME-OR-ADDRESS")]
+    value: Option<String>,
+    /// Explain this process: a number from `relive ps`, or a program's name [default: the one in which the failure began]
+    #[arg(long, value_name = "PROCESS")]
+    process: Option<String>,
+    /// For an MPI job, explain this rank
+    #[arg(long, value_name = "N")]
+    rank: Option<u32>,
+    /// Print only the main links, each on one line
+    #[arg(long, conflicts_with = "json")]
+    short: bool,
+    /// Print one JSON object, with all links and their stacks
+    #[arg(long)]
+    json: bool,
+    /// Replay even if this CPU lacks features of the CPU that made the recording
+    #[arg(long)]
+    allow_processor: bool,
+    /// Show no progress bar
+    #[arg(short, long)]
+    quiet: bool,
+}
+
+/// Prints the answer and returns the exit status.
+pub(super) fn run(options: &WhyArgs) -> Result<u8> {
+    let WhyArgs { rank, quiet, .. } = *options;
+    let process = options.process.as_deref();
+    let allow = Allow { processor: options.allow_processor, ..Allow::default() };
+    let needs = Needs::SelfContained(JobReplayOptions { allow, quiet, verbose: false });
+    let folder = open::select(open::find_to_replay(options.trace.as_deref())?, rank, needs)?;
+    let mut cause = cause::find(&folder, &Request { process, value: options.value.as_deref(), allow, quiet })?;
+    if let (Some(named), None) = (&options.trace, rank) {
+        cause.trace.clone_from(named);
+    }
+    if options.json {
+        output::json(&cause.json())?;
+    } else {
+        let lines = cause.lines(if options.short { Detail::Compact } else { Detail::Full });
+        output::print(|out| writeln!(out, "{}", lines.join("\n")))?;
+    }
+    Ok(match cause.finding {
+        Finding::Hang(report) if report.is_cut_short() => OWN_FAILURE,
+        _ if cause.process.outcome == Some(Outcome::Exited(0)) => 0,
+        _ => FOUND,
+    })
+}

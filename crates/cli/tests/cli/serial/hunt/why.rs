@@ -1,0 +1,96 @@
+//! `relive hunt --why`.
+
+use super::{GUESTS, hunt, shell, succeeds, with_guest};
+use relive_testing::sandbox::Sandbox;
+use serde_json::Value;
+
+fn steps<'a>(result: &'a Value, run: &str) -> &'a [Value] {
+    result["failure"]["why"]["schedule"]["steps"][run].as_array().map_or(&[], Vec::as_slice)
+}
+
+#[test]
+fn the_interleavings_of_a_bug_without_a_race_differ_in_one_switch() {
+    let sandbox = with_guest("hunt/overdraft.c");
+    let (status, result) = hunt(&sandbox, "--why ./program");
+    assert_eq!((status, &result["failure"]["why"]["schedule"]["preemptions"]), (Some(66), &1.into()), "{result}");
+    let story = |run| {
+        let sentence = |step: &Value| match step["switch"].as_bool() {
+            Some(true) => step["action"].to_string(),
+            _ => format!("{} {} {} {}", step["line"], step["action"], step["variable"], step["value"] == "100"),
+        };
+        steps(&result, run).iter().map(sentence).collect::<Vec<_>>().join(", ").replace('"', "")
+    };
+    assert!(
+        story("failing").starts_with("21 reads balance true, is preempted, 21 reads balance true, 30 writes"),
+        "{result}"
+    );
+    assert!(
+        story("passing").starts_with("21 reads balance true, goes on, 30 writes balance false, 21 reads balance false"),
+        "{result}"
+    );
+    assert_eq!(shell(&sandbox, "$RELIVE replay found").status, Some(1));
+    succeeds(&sandbox, "$RELIVE replay found/passing");
+    succeeds(&sandbox, r"$RELIVE view --no-races -o page found && grep -q 'is preempted at overdraft.c' page");
+}
+
+#[test(full)]
+fn the_report_of_a_crash_ends_with_its_chain_and_fits_a_screen() {
+    let sandbox = with_guest("demo/eviction.c");
+    let report = shell(&sandbox, "$RELIVE hunt --why --seed 1 -o found ./program").stderr;
+    for part in ["--- is preempted ---", "eviction.c:37 cache[slot] = NULL;", "read NULL from cache[", "stored NULL"] {
+        assert!(report.contains(part), "{part}: {report}");
+    }
+    assert!(report.lines().count() <= 24, "{report}");
+    assert_eq!(shell(&sandbox, "$RELIVE pack found -o pack && $RELIVE replay pack").status, Some(139));
+}
+
+#[test(full)]
+fn a_stripped_program_has_module_offsets() {
+    let report = shell(&with_guest("hunt/transfer.c"), "strip program; $RELIVE hunt --why --seed 1 ./program").stderr;
+    assert!(report.lines().any(|line| line.contains("program+0x") && line.contains("blocks")), "{report}");
+    assert!(report.contains("Deadlock: 3 threads"), "{report}");
+}
+
+#[test(full)]
+fn a_failure_with_another_cause_is_not_blamed_on_the_schedule() {
+    let sandbox = with_guest("hunt/transfer.c");
+    for (arguments, verdict) in [
+        ("false", "always-fails"),
+        ("--check false ./program fixed", "always-fails"),
+        ("--check '! mkdir once' ./program fixed", "does-not-repeat"),
+    ] {
+        let (status, result) = hunt(&sandbox, &format!("--why {arguments}"));
+        assert_eq!((status, &result["failure"]["why"]["verdict"]), (Some(66), &verdict.into()), "{result}");
+        succeeds(&sandbox, "test -f found/manifest.json && rm -r found");
+    }
+}
+
+/// The column `guilty lines` has groups such as `35|36`. The interleavings must have a line of each group.
+#[test(long)]
+fn the_guilty_lines_of_most_guests_are_named() {
+    for level in [0, 2] {
+        let mut missed = Vec::new();
+        for row in GUESTS.lines().skip(1).map(|line| line.split('\t').collect::<Vec<_>>()) {
+            let compiler = match row[0].rsplit('.').next() {
+                Some("rs") => "rustc --edition 2024 -Copt-level=",
+                Some("cpp") => "g++ -pthread -O",
+                _ => "gcc -pthread -O",
+            };
+            let sandbox = Sandbox::new();
+            succeeds(&sandbox, &format!("{compiler}{level} -g $GUESTS/hunt/{} -o program", row[0]));
+            let (_, result) = hunt(&sandbox, "--why -j2 ./program");
+            let named: Vec<String> = ["failing", "passing"]
+                .iter()
+                .flat_map(|run| steps(&result, run))
+                .map(|step| step["line"].to_string())
+                .collect();
+            let is_named =
+                row[3].split(' ').all(|group| group.split('|').any(|line| named.iter().any(|it| it == line)));
+            let schedule = &result["failure"]["why"]["schedule"];
+            if !is_named || schedule["minimal"] != true || schedule["preemptions"].as_u64() > Some(3) {
+                missed.push(row[0]);
+            }
+        }
+        assert!(missed.len() <= 4, "at level {level}: {missed:?}");
+    }
+}

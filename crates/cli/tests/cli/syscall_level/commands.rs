@@ -1,0 +1,51 @@
+//! Tests the commands that read or make a trace of a static program.
+
+use super::{back_after, built, expect, replays};
+use relive_testing::needs;
+
+#[test(full)]
+fn hunt_why_and_gdb_reach_the_guilty_write() {
+    let site = built("gcc -static", "demo/eviction.c");
+    let found = site.run("relive hunt --seed 1 -j2 -o t ./p").expect_code(66);
+    assert!(found.stderr.contains("SIGSEGV") && !found.stderr.contains("poisoned"), "{}", found.stderr);
+    expect(&site, "relive why t", 66, &["eviction.c:65", "eviction.c:37"]);
+    expect(&site, &back_after(&["run", "watch -l cache[slot]"]), 0, &["cache[slot] = NULL;"]);
+}
+
+#[test]
+fn locks_and_view_show_futex_waits() {
+    let site = built("gcc -static", "any_binary/deadlock.c");
+    expect(&site, "relive hunt -o t ./p", 66, &["deadlock"]);
+    expect(&site, "relive locks t", 66, &["futex", "deadlock.c:7", "deadlock.c:15"]);
+    expect(&site, "relive view t -o page.html", 0, &["futex waits"]);
+    expect(&site, "relive stats t", 0, &["switches"]);
+}
+
+#[test]
+fn races_never_calls_such_a_process_clean() {
+    let site = built("gcc -static", "serial/racy.c");
+    replays(&site, "./p");
+    expect(&site, "relive races -q t", 125, &["p ran at the syscall level"]);
+    replays(&site, "sh -c './p; true'");
+    for format in ["text", "json"] {
+        let command = format!("relive races -q --format {format} t 2> /dev/null");
+        expect(&site, &command, 125, &["the program p, which ran at the syscall level"]);
+    }
+    expect(&site, "relive hunt --races ./p", 125, &["leave out --races"]);
+}
+
+#[test]
+fn an_executable_that_cannot_run_gets_one_line() {
+    needs::ROOT.require();
+    let site = built("gcc -static", "serial/racy.c");
+    for (make, cause) in [
+        ("head -c 100 p > q", "damaged"),
+        ("head -c 20000 p > q", "truncated"),
+        ("echo '.globl _start; _start: hlt' | gcc -m32 -nostdlib -static -x assembler -o q -", "not a 64-bit"),
+        ("cp p q; chown 65534 q; chmod u+s q", "set-uid"),
+    ] {
+        let ended = site.run(&format!("rm -f q; {make}; chmod +x q; relive record -o t ./q"));
+        assert!(ended.stderr.lines().count() == 1 && ended.stderr.contains(cause), "{make}: {}", ended.stderr);
+        assert!(matches!(ended.code, 125 | 126) && !site.path("t").exists(), "{make}");
+    }
+}

@@ -1,0 +1,30 @@
+//! A test suite for `relive why`: one test crashes, one fails an assertion, and one deadlocks.
+#![cfg(test)]
+
+use std::sync::atomic::{AtomicPtr, AtomicU32, Ordering::SeqCst};
+use std::sync::mpsc;
+use std::thread;
+
+static CURRENT: AtomicPtr<u32> = AtomicPtr::new(std::ptr::null_mut());
+static TOTAL: AtomicU32 = AtomicU32::new(0);
+
+#[test]
+fn crashes() {
+    thread::spawn(|| CURRENT.store(64 as *mut u32, SeqCst)).join().unwrap(); // crashes: stored
+    let current = CURRENT.load(SeqCst); // crashes: read
+    // SAFETY: none; this is the bug.
+    assert_eq!(unsafe { *current }, 1);
+}
+
+#[test]
+fn panics() {
+    thread::spawn(|| TOTAL.store(7, SeqCst)).join().unwrap(); // panics: stored
+    let total = TOTAL.load(SeqCst); // panics: read
+    assert_eq!(total, 8);
+}
+
+#[test]
+fn hangs() {
+    let (_sender, receiver) = mpsc::channel::<()>();
+    receiver.recv().unwrap(); // awaited
+}
