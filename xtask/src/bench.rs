@@ -7,6 +7,7 @@
 
 mod debugger;
 mod environment;
+mod hunt;
 mod isolated;
 mod kernels;
 mod library;
@@ -17,6 +18,7 @@ mod mpi;
 mod options;
 mod races;
 mod report;
+mod search;
 mod segments;
 mod serial;
 mod statistics;
@@ -94,7 +96,7 @@ pub(crate) fn run(args: &[String]) -> Result<(), Box<dyn Error>> {
     };
     match options.subject {
         Subject::Library => {}
-        Subject::Mpi | Subject::Serial | Subject::Debugger | Subject::Timeline => setup::run()?,
+        Subject::Mpi | Subject::Search | Subject::Serial | Subject::Debugger | Subject::Timeline => setup::run()?,
         _ => setup::bench()?,
     }
     let target = target_folder()?;
@@ -109,6 +111,8 @@ pub(crate) fn run(args: &[String]) -> Result<(), Box<dyn Error>> {
             let measured = environment::measure(&paths, &options)?;
             return publish(&folder, "environment.md", &environment::markdown(&measured, &about));
         }
+        Subject::Hunt => return publish(&folder, "hunt.md", &hunt::measure(&paths, &options, &machine)?),
+        Subject::Search => return publish(&folder, "search.md", &search::measure(&paths, &options, &about)?),
         Subject::Serial => return publish(&folder, "serial.md", &serial::measure(&paths, &options, &about)?),
         Subject::Debugger => return publish(&folder, "debugger.md", &debugger::measure(&paths, &options, &about)?),
         Subject::Timeline => return publish(&folder, "timeline.md", &timeline::measure(&paths, &options, &about)?),

@@ -129,7 +129,8 @@ pub(crate) fn start_quick() -> Outcome<Downloads> {
 }
 
 fn missing_prerequisite(platform: Platform) -> Option<String> {
-    let source = if platform.debian_suite().is_some() { debian::mirror().err() } else { sysroot::installer().err() };
+    let source =
+        if platform.debian_suite().is_some() { debian::mirror().err() } else { crate::setup::conda::installer().err() };
     source.or_else(|| namespace::check().err()).map(|problem| format!("test on {}: {problem}", platform.name()))
 }
 

@@ -1,5 +1,6 @@
 //! `cargo xtask setup`: installs the packages that the tests need and, with `--bench`, those that the benchmarks need.
 
+pub(crate) mod conda;
 pub(crate) mod pypi;
 pub(crate) mod web;
 
@@ -35,9 +36,13 @@ pub(crate) fn run() -> Outcome {
     pypi::install_ruff()?;
     pypi::install_packages()?;
     web::install()?;
+    conda::install_tools()?;
     if is_long() {
         install(LONG)?;
         pypi::install_mpi()?;
+        if Command::new("cargo-nextest").arg("--version").output().is_err() {
+            crate::run::step(Command::new("cargo").args(["install", "--locked", "cargo-nextest"]))?;
+        }
     }
     Ok(())
 }

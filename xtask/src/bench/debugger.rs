@@ -12,26 +12,57 @@ use std::time::Instant;
 /// The argument of the program.
 const ROUNDS: u32 = 15_000;
 
-/// What is measured, the commands that prepare for it, the command itself, and the project's target.
-const MOVES: &[(&str, &[&str], &str, &str)] = &[
-    ("`continue` to the crash", &["break main", "run", "delete"], "continue", "one replay"),
-    ("`reverse-step` from the crash", &[], "reverse-step", "0.2 s"),
-    ("`reverse-step` again", &[], "reverse-step", "0.2 s"),
-    ("`reverse-continue` to a recent write", &["watch -l finished"], "reverse-continue", "1 s"),
+/// What is measured, the commands that prepare for it, the command itself, and what gdb must print for it.
+type Move = (&'static str, &'static [&'static str], &'static str, &'static str);
+
+const MOVES: &[Move] = &[
+    ("`continue` to the crash", &["break main", "run", "delete"], "continue", "SIGSEGV"),
+    ("`reverse-step` from the crash", &[], "reverse-step", "sum"),
+    ("`reverse-step` again", &[], "reverse-step", "sum"),
+    ("`reverse-continue` to a recent write", &["watch -l finished"], "reverse-continue", "Old value"),
     (
         "`reverse-continue` to a write at the start",
         &["delete", "goto end", "watch -l rounds"],
         "reverse-continue",
-        "one replay",
+        "Old value",
     ),
-    ("`continue` with a watchpoint", &["delete", "watch -l never_written"], "continue", "three replays"),
+    ("`continue` with a watchpoint", &["delete", "watch -l never_written"], "continue", "SIGSEGV"),
 ];
 
-/// Runs all moves in one gdb. Returns their times in seconds, and gdb's line about the checkpoints.
-fn session(paths: &Paths) -> Result<(Vec<f64>, String), Box<dyn Error>> {
+const MOVES_IN_LOOPS: &[Move] = &[
+    ("`reverse-next` over a one-line loop of 100,000 rounds", &["tbreak 16", "run"], "reverse-next", "total += 2"),
+    ("a false condition, 5,000 hits backwards", &["break add if id == 195000"], "reverse-continue", "id=195000"),
+];
+
+/// Records `guests/debugger/NAME.c`.
+fn record(paths: &Paths, name: &str, rounds: u32) -> Result<(), Box<dyn Error>> {
+    let source = crate::run::root().join(format!("guests/debugger/{name}.c"));
+    let program = paths.scratch.join(name);
+    run(Command::new("cc").args(["-g", "-gno-column-info", "-pthread", "-o"]).arg(&program).arg(source))?;
+    let _ = std::fs::remove_dir_all(paths.trace());
+    // The program crashes, so the exit status says nothing.
+    paths
+        .relive(&["record", "--level", "serial", "-o"])
+        .arg(paths.trace())
+        .arg(&program)
+        .arg(rounds.to_string())
+        .output()?;
+    Ok(())
+}
+
+fn add_rows(report: &mut String, moves: &[Move], sessions: &[(Vec<f64>, String)]) -> std::fmt::Result {
+    for (index, (name, ..)) in moves.iter().enumerate() {
+        let times: Vec<f64> = sessions.iter().map(|(times, _)| times[index]).collect();
+        writeln!(report, "| {name} | {:.2} s |", median(&times))?;
+    }
+    Ok(())
+}
+
+/// Runs `moves` in one gdb. Returns their times in seconds, and gdb's line about the checkpoints.
+fn session(paths: &Paths, moves: &[Move]) -> Result<(Vec<f64>, String), Box<dyn Error>> {
     let mut command = paths.replay();
     command.args(["--gdb", "--gdb-batch"]);
-    for (_, before, measured, _) in MOVES {
+    for (_, before, measured, _) in moves {
         let timed = format!(
             "python import time; t = time.time(); gdb.execute('{measured}'); print('timed seconds=%f' % (time.time() - t))"
         );
@@ -40,7 +71,8 @@ fn session(paths: &Paths) -> Result<(Vec<f64>, String), Box<dyn Error>> {
     let (text, _) = run(command.args(["--gdb-command", "pipe checkpoint | cat"]))?;
     let lines = text.lines().filter(|line| line.starts_with("timed "));
     let times = lines.map(|line| field(line, "seconds")).collect::<Result<Vec<_>, _>>()?;
-    if times.len() != MOVES.len() || text.matches("Old value").count() != 2 {
+    let has_arrived = text.split("timed ").zip(moves).all(|(said, (.., wanted))| said.contains(wanted));
+    if times.len() != moves.len() || !has_arrived {
         return Err(format!("gdb did not make all moves:\n{text}").into());
     }
     Ok((times, text.lines().rfind(|line| line.contains("checkpoints")).unwrap_or_default().to_owned()))
@@ -48,33 +80,26 @@ fn session(paths: &Paths) -> Result<(Vec<f64>, String), Box<dyn Error>> {
 
 /// Returns the report. `about` describes the machine and the command.
 pub(super) fn measure(paths: &Paths, options: &Options, about: &str) -> Result<String, Box<dyn Error>> {
-    let (source, program) = (crate::run::root().join("guests/debugger/long_run.c"), paths.scratch.join("long_run"));
-    run(Command::new("cc").args(["-g", "-pthread", "-o"]).arg(&program).arg(source))?;
     let rounds = if options.small { ROUNDS / 10 } else { ROUNDS };
-    // The program crashes, so the exit status of these commands says nothing.
-    paths
-        .relive(&["record", "--level", "serial", "-o"])
-        .arg(paths.trace())
-        .arg(&program)
-        .arg(rounds.to_string())
-        .output()?;
+    record(paths, "long_run", rounds)?;
     let (mut replays, mut sessions) = (Vec::new(), Vec::new());
     for _ in 0..options.runs {
         let start = Instant::now();
         paths.replay().output()?;
         replays.push(start.elapsed().as_secs_f64());
-        sessions.push(session(paths)?);
+        sessions.push(session(paths, MOVES)?);
     }
     let mut report = format!(
         "# How fast the debugger moves\n\n{about}\n\nMedian wall times for `guests/debugger/long_run.c`, in which two threads \
-         write the watched counter {} times.\n\n| command | time | target |\n|---|---|---|\n| `relive replay` | {:.2} s | |\n",
+         write the watched counter {} times.\n\n| command | time |\n|---|---|\n| `relive replay` | {:.2} s |\n",
         2 * rounds,
         median(&replays)
     );
-    for (index, (name, .., target)) in MOVES.iter().enumerate() {
-        let times: Vec<f64> = sessions.iter().map(|(times, _)| times[index]).collect();
-        writeln!(report, "| {name} | {:.2} s | {target} |", median(&times))?;
-    }
+    add_rows(&mut report, MOVES, &sessions)?;
     writeln!(report, "\nAt the end, {}.", sessions.last().map_or("", |(_, line)| line))?;
+    record(paths, "rounds", 0)?;
+    let sessions = (0..options.runs).map(|_| session(paths, MOVES_IN_LOOPS)).collect::<Result<Vec<_>, _>>()?;
+    report += "\nFor `guests/debugger/rounds.c`:\n\n| command | time |\n|---|---|\n";
+    add_rows(&mut report, MOVES_IN_LOOPS, &sessions)?;
     Ok(report)
 }

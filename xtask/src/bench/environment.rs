@@ -53,6 +53,12 @@ struct Case {
     field: Option<&'static str>,
 }
 
+/// Records the server `program` at the sync level, under load.
+pub(super) fn record_server(paths: &Paths, program: &str) -> Result<(), String> {
+    let case = server::cases(paths).into_iter().find(|case| case.command[0] == program).ok_or("no such server")?;
+    server::serve(paths, &case, paths.record(program.as_ref(), &case.command[1..]), false).map(drop)
+}
+
 fn cases(paths: &Paths, small: bool) -> Vec<Case> {
     let scratch = paths.scratch.display();
     let source = crate::run::root().join("workloads/lu.c");

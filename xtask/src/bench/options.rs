@@ -1,6 +1,6 @@
 //! Parses the arguments of `cargo xtask bench`.
 
-use super::{kernels, library, mpi, races, serial};
+use super::{hunt, kernels, library, mpi, races, search, serial};
 use std::path::PathBuf;
 
 /// The help text.
@@ -8,7 +8,7 @@ pub(super) const USAGE: &str = "\
 usage: cargo xtask bench [--quick] [--small] [--threads 2,4] [--runs N] [--only NAME]
                          [--relive PATH]
                          [--debugger | --environment | --library | --mpi | --races | --racy | --segments
-                          | --serial | --timeline]
+                          | --hunt | --search | --serial | --timeline]
 
   --quick       3 runs, 2 threads: a rough estimate with unreliable intervals
   --small       use small problem sizes, to test the benchmark itself
@@ -23,7 +23,9 @@ usage: cargo xtask bench [--quick] [--small] [--threads 2,4] [--runs N] [--only 
                 layers, gauss, divide, search, iteration, master or strassen
   --environment measure only the overhead of recording the environment
   --debugger    measure only gdb's commands, forwards and backwards
-  --serial      measure only the serial level and relive hunt; --only takes a name in bench/serial.md, or hunt
+  --serial      measure only the serial level; --only takes a name in bench/serial.md
+  --hunt        measure only relive hunt and relive why, once; --only takes rates, why or guests
+  --search      measure only relive replay --search, on --runs recordings of each program; --only takes guests, length or real
   --timeline    measure only the event log, the exports, the page and the predictions of critical-path
   --races       compare only the race detector's overhead and findings with other tools:
                 2 threads unless --threads says otherwise; cargo xtask setup --bench installs them
@@ -58,6 +60,10 @@ pub(super) enum Subject {
     Racy,
     /// The storage that a segment-based race detector would need.
     Segments,
+    /// `relive hunt` and `relive why`.
+    Hunt,
+    /// `relive replay --search`.
+    Search,
     /// The serial level.
     Serial,
     /// The gdb server.
@@ -126,6 +132,8 @@ impl Options {
                 "--segments" => options.subject = Subject::Segments,
                 "--timeline" => options.subject = Subject::Timeline,
                 "--debugger" => options.subject = Subject::Debugger,
+                "--hunt" => options.subject = Subject::Hunt,
+                "--search" => options.subject = Subject::Search,
                 "--serial" => options.subject = Subject::Serial,
                 "--runs" => runs = Some(number(arg, value()?)?),
                 "--only" => options.only = Some(value()?.clone()),
@@ -164,6 +172,8 @@ fn known(name: &str, subject: Subject) -> Result<(), String> {
         Subject::Races | Subject::Segments => races::names().collect(),
         Subject::Racy => races::racy::programs().map(|program| program.name).collect(),
         Subject::Library => library::PARTS.to_vec(),
+        Subject::Hunt => hunt::PARTS.to_vec(),
+        Subject::Search => search::PARTS.to_vec(),
         Subject::Serial => serial::PARTS.to_vec(),
         Subject::Debugger | Subject::Timeline => Vec::new(),
         Subject::Mpi => mpi::PARTS.to_vec(),

@@ -1,4 +1,4 @@
-//! `cargo xtask bench --serial`: measures recording and replay at the serial level, and the rate of `relive hunt`.
+//! `cargo xtask bench --serial`: measures recording and replay at the serial level.
 
 use super::Paths;
 use super::measure::{Sample, run};
@@ -9,9 +9,24 @@ use std::fmt::Write as _;
 use std::process::Command;
 
 /// The names that `--only` takes.
-pub(super) const PARTS: &[&str] =
-    &["fft", "lu", "ocean", "raytrace", "water_nsq", "lockmicro", "pigz", "python", "java", "gcc", "find", "hunt"];
-const HUNT_RUNS: usize = 400;
+pub(super) const PARTS: &[&str] = &[
+    "fft",
+    "lu",
+    "ocean",
+    "raytrace",
+    "water_nsq",
+    "lockmicro",
+    "pigz",
+    "python",
+    "java",
+    "gcc",
+    "find",
+    "fft_static",
+    "raytrace_static",
+    "go_garbage",
+    "go_http",
+    "start_static",
+];
 
 /// The times of one round.
 struct Round {
@@ -36,14 +51,35 @@ fn case(paths: &Paths, name: &str, small: bool) -> (Vec<String>, &'static str) {
         "java" => (words(&["java", "-cp", &scratch, "Threads", &size(5_000_000)]), "20"),
         "gcc" => (words(&["gcc", "-O2", "-c", &path("workloads/lu.c"), "-o", &format!("{scratch}/o")]), "1.2"),
         "find" => (words(&["find", "/usr", "-name", "nothing"]), "1.2"),
+        "fft_static" | "raytrace_static" => (kernel(), "1.3 of CPU time"),
+        "go_garbage" => (words(&[&program, "garbage", &size(2_000)]), "3 of CPU time"),
+        "go_http" => (words(&[&program, "http", &size(20_000)]), "4 of CPU time"),
+        "start_static" => (words(&["busybox", "true"]), "30 ms"),
         _ => (kernel(), "2.4"),
     }
+}
+
+/// Builds the programs that run at the syscall level.
+fn build_static(paths: &Paths) -> Result<(), String> {
+    let root = crate::run::root();
+    for kernel in ["fft", "raytrace"] {
+        let mut compiler = Command::new("gcc");
+        compiler.args(["-O2", "-static", "-pthread", "-o"]).arg(paths.programs.join(format!("{kernel}_static")));
+        run(compiler.arg(root.join(format!("workloads/{kernel}.c"))).arg("-lm"))?;
+    }
+    for name in ["go_garbage", "go_http"] {
+        let mut compiler = Command::new("go");
+        compiler.args(["build", "-o"]).arg(paths.programs.join(name));
+        run(compiler.current_dir(root.join("guests/any_binary/go/load")))?;
+    }
+    Ok(())
 }
 
 /// Measures the chosen parts, and returns the report. `about` describes the machine and the command.
 pub(super) fn measure(paths: &Paths, options: &Options, about: &str) -> Result<String, Box<dyn Error>> {
     let source = crate::run::root().join("guests/serial/Threads.java");
     run(Command::new("javac").arg("-d").arg(&paths.scratch).arg(source))?;
+    build_static(paths)?;
     let lines = (0..if options.small { 300_000u64 } else { 3_000_000 }).map(|line| line * line % 1_000_003);
     let text = lines.fold(String::new(), |text, number| text + &number.to_string() + "\n");
     std::fs::write(paths.scratch.join("text"), text)?;
@@ -53,7 +89,7 @@ pub(super) fn measure(paths: &Paths, options: &Options, about: &str) -> Result<S
     );
     for &name in PARTS.iter().filter(|&name| options.only.as_ref().is_none_or(|only| only == name)) {
         eprintln!("{name}");
-        report += &if name == "hunt" { hunt(paths, options)? } else { row(paths, name, options)? };
+        report += &row(paths, name, options)?;
     }
     Ok(report)
 }
@@ -63,7 +99,7 @@ fn row(paths: &Paths, name: &str, options: &Options) -> Result<String, String> {
     let rounds = (0..options.runs).map(|number| round(paths, &command, number % 2 == 0));
     let rounds = rounds.collect::<Result<Vec<_>, _>>()?;
     let all = |value: fn(&Round) -> f64| rounds.iter().map(value).collect::<Vec<_>>();
-    let mut row = format!("| {name} | {:.2} s |", median(&all(|it| it.native.wall)));
+    let mut row = format!("| {name} | {:.1} ms |", 1000.0 * median(&all(|it| it.native.wall)));
     let ratios: [fn(&Round) -> f64; 3] = [
         |it| it.recorded.wall / it.native.wall,
         |it| it.recorded.cpu / it.native.cpu,
@@ -96,20 +132,4 @@ fn round(paths: &Paths, command: &[String], is_native_first: bool) -> Result<Rou
         return Err(format!("the replay of {} printed something else", command[0]));
     }
     Ok(Round { native: first.map_or_else(native, Ok)?, recorded, replayed })
-}
-
-/// Measures how many runs of a tiny correct program one job of `relive hunt` makes in a second.
-fn hunt(paths: &Paths, options: &Options) -> Result<String, String> {
-    let program = paths.programs.join("transfer");
-    let source = crate::run::root().join("guests/hunt/transfer.c");
-    run(Command::new("cc").args(["-O1", "-g", "-pthread", "-o"]).arg(&program).arg(source))?;
-    let rate = |_| {
-        let mut hunt = paths.relive(&["hunt", "-n", &HUNT_RUNS.to_string(), "--"]);
-        run(hunt.arg(&program).arg("fixed")).map(|(_, sample)| HUNT_RUNS as f64 / sample.wall.max(sample.cpu))
-    };
-    let rate = median(&(0..options.runs.min(3)).map(rate).collect::<Result<Vec<_>, _>>()?);
-    Ok(format!(
-        "\n`relive hunt -n {HUNT_RUNS}` on `guests/hunt/transfer.c fixed` makes {rate:.0} runs a second per core, race \
-         analyses included. The target is 40.\n"
-    ))
 }

@@ -3,12 +3,12 @@
 //! This machine's `libgcc_s` and `libstdc++` need a newer glibc, so conda-forge's are used too. Like Red Hat's, that
 //! unwinder finds modules with `dl_iterate_phdr`.
 
-use super::{at, output_of, recreate};
-use crate::run::{self, Failure, Outcome};
+use super::{at, recreate};
+use crate::run::Outcome;
+use crate::setup::conda;
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 
 const PACKAGES: [&str; 3] = ["sysroot_linux-64=2.34", "libgcc", "libstdcxx"];
 const COMPILERS: [&str; 4] = ["cc", "c++", "gcc", "g++"];
@@ -29,29 +29,14 @@ pub(super) fn compilers(folder: &Path) -> PathBuf {
     folder.join("bin")
 }
 
-/// The program that installs conda packages, or what the developer has to do to get one.
-pub(super) fn installer() -> Result<&'static str, String> {
-    let found =
-        ["micromamba", "mamba", "conda"].into_iter().find(|name| run::succeeds(Command::new(name).arg("--version")));
-    found.ok_or_else(|| "it comes from conda-forge; install micromamba, mamba or conda, and put it in PATH".to_owned())
-}
-
 /// Installs the sysroot in `folder`, unless it is there, and writes the wrappers.
 pub(super) fn fetch(folder: &Path) -> Outcome {
-    // Written last, so an interrupted run leaves nothing that counts as complete.
-    let stamp = folder.join("packages");
-    if fs::read_to_string(&stamp).ok() != Some(PACKAGES.join("\n")) {
-        println!("distros: fetching glibc 2.34");
-        recreate(folder)?;
-        let mut install = Command::new(installer().map_err(Failure::Other)?);
-        install.args(["create", "--yes", "--quiet", "--override-channels", "--channel", "conda-forge", "--prefix"]);
-        output_of(install.arg(folder.join("conda")).args(PACKAGES).env("CONDA_PKGS_DIRS", folder.join("downloads")))?;
-    }
+    conda::install(folder, &PACKAGES)?;
     let compilers = compilers(folder);
     recreate(&compilers)?;
     for wrapper in COMPILERS.map(|name| compilers.join(name)) {
         fs::write(&wrapper, WRAPPER).map_err(at(&wrapper))?;
         fs::set_permissions(&wrapper, fs::Permissions::from_mode(0o755)).map_err(at(&wrapper))?;
     }
-    fs::write(&stamp, PACKAGES.join("\n")).map_err(at(&stamp))
+    Ok(())
 }

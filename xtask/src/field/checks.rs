@@ -73,10 +73,12 @@ pub(super) fn try_workload<'w>(workload: &'w Workload, steps: &Steps) -> Outcome
     };
     let budget = BUDGET_BASE + Duration::from_secs_f64(BUDGET_FACTOR * native.cpu_seconds);
     let gdb = GDB_COMMANDS.map(|command| format!("--gdb-command '{command}'")).join(" ");
+    let process = workload.process.as_ref().map(|process| format!("--process {process}")).unwrap_or_default();
+    let debug = format!("replay {rank} {process} {TRACE} --gdb --gdb-batch {gdb}");
     let analyses = [
         ("races", judge_analysis(&relive(steps, "races", &format!("races {rank} {TRACE}"), budget)?)),
         ("locks", judge_analysis(&relive(steps, "locks", &format!("locks {TRACE}"), budget)?)),
-        ("gdb", judge_gdb(&relive(steps, "gdb", &format!("replay {rank} {TRACE} --gdb --gdb-batch {gdb}"), budget)?)),
+        ("gdb", judge_gdb(&relive(steps, "gdb", &debug, budget)?)),
         // The hunt comes last, because its runs may change files that the trace refers to.
         ("hunt", judge_hunt(&relive(steps, "hunt", &format!("{HUNT} --json -- {}", workload.command), budget)?)),
     ];
@@ -91,11 +93,18 @@ fn json(ended: &Ended) -> Value {
     serde_json::from_slice(&ended.stdout).unwrap_or_default()
 }
 
+fn names_syscall_level(ended: &Ended) -> bool {
+    String::from_utf8_lossy(&ended.stdout).contains("syscall level") || ended.stderr.contains("syscall level")
+}
+
 /// The level that relive has chosen, from the manifest of the trace or of its rank.
 fn level(workload: &Workload, steps: &Steps) -> String {
     let rank = workload.rank.map(|rank| format!("rank-{rank}")).unwrap_or_default();
     let bytes = std::fs::read(steps.path("trace").join(rank).join("manifest.json")).unwrap_or_default();
     let Ok(manifest) = serde_json::from_slice::<Value>(&bytes) else { return "unknown".to_owned() };
+    if relive(steps, "ps", &format!("ps {TRACE}"), RUN_LIMIT).is_ok_and(|listed| names_syscall_level(&listed)) {
+        return "syscall".to_owned();
+    }
     // A manifest names only the other levels.
     let level = manifest["level"].as_str().unwrap_or("sync");
     if manifest["environment_recorded"] == true { level.to_owned() } else { format!("{level}, order only") }
@@ -132,7 +141,9 @@ fn replay(workload: &Workload, steps: &Steps, recorded: &Ended, expected: &[u8])
         Err(fault("ends early", &replayed))
     } else if replayed.status != Some(0) {
         Err(fault("does not replay", &replayed))
-    } else if replayed.stdout != recorded.stdout || result_of(workload, steps, "replay")? != expected {
+    } else if lines(workload, &replayed) != lines(workload, recorded)
+        || result_of(workload, steps, "replay")? != expected
+    {
         Err(Fault { kind: "differs silently", detail: "the replay exits with 0, but has other output".to_owned() })
     } else {
         Ok("replays".to_owned())
@@ -140,7 +151,20 @@ fn replay(workload: &Workload, steps: &Steps, recorded: &Ended, expected: &[u8])
     Ok(verdict)
 }
 
+/// The lines of the standard output. Those of an MPI job are sorted, because the launcher, which is not recorded, decides
+/// how the lines of different ranks interleave.
+fn lines<'e>(workload: &Workload, ended: &'e Ended) -> Vec<&'e [u8]> {
+    let mut lines: Vec<_> = ended.stdout.split(|&byte| byte == b'\n').collect();
+    if workload.rank.is_some() {
+        lines.sort_unstable();
+    }
+    lines
+}
+
 fn judge_analysis(ended: &Ended) -> Verdict {
+    if ended.status == Some(125) && names_syscall_level(ended) {
+        return Err(Fault { kind: "refused", detail: "the syscall level shows no races".to_owned() });
+    }
     match ended.status {
         Some(0) => Ok(format!("none, {:.1} s", ended.wall_seconds)),
         Some(FOUND) => Ok(format!("found, {:.1} s", ended.wall_seconds)),

@@ -19,6 +19,7 @@ pub(super) struct Workload {
     pub(super) command: String,
     pub(super) result: Option<String>,
     pub(super) rank: Option<u32>,
+    pub(super) process: Option<String>,
 }
 
 #[derive(Deserialize)]

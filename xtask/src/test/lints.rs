@@ -4,11 +4,17 @@ use crate::run::{self, Outcome};
 use crate::setup::pypi;
 use std::process::Command;
 
-/// The Python file that is part of relive. mypy checks it too.
-const PYTHON_SOURCE: &str = "crates/session/src/debugger/server/hide_runtime.py";
+/// The Python files that are part of relive. mypy checks them too.
+const PYTHON_SOURCE: [&str; 2] = ["crates/session/src/debugger/server/hide_runtime.py", "editors/gdb_step_back.py"];
 /// The Python files and folders that ruff checks. Add each new one.
-const PYTHON_FILES: &[&str] =
-    &[PYTHON_SOURCE, "guests/mpi/workers.py", "guests/serial/threads.py", "crates/testing/readers", "workloads/field"];
+const PYTHON_FILES: &[&str] = &[
+    "guests/hunt/test_sleep.py",
+    "guests/debugger",
+    "guests/mpi/workers.py",
+    "guests/serial/threads.py",
+    "crates/testing/readers",
+    "workloads/field",
+];
 
 /// Checks the format and the lints of the workspace.
 pub(super) fn rust() -> Outcome {
@@ -29,9 +35,11 @@ pub(super) fn rust() -> Outcome {
 /// Checks the lints and the format of [`PYTHON_FILES`], and the types of [`PYTHON_SOURCE`].
 pub(super) fn python() -> Outcome {
     for check in [["check"].as_slice(), &["format", "--check"]] {
-        run::step(pypi::ruff().args(check).arg("--no-cache").args(PYTHON_FILES).current_dir(run::root()))?;
+        run::step(
+            pypi::ruff().args(check).arg("--no-cache").args(PYTHON_SOURCE).args(PYTHON_FILES).current_dir(run::root()),
+        )?;
     }
-    run::step(pypi::mypy().args(["--strict", "--cache-dir=/dev/null", PYTHON_SOURCE]).current_dir(run::root()))
+    run::step(pypi::mypy().args(["--strict", "--cache-dir=/dev/null"]).args(PYTHON_SOURCE).current_dir(run::root()))
 }
 
 /// Checks advisories and sources if cargo-deny is installed. `tidy` always checks licences and duplicates, from the

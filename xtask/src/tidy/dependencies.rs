@@ -82,6 +82,7 @@ const RULES: &[Rule] = &[
         package: "relive-rt-eventlog",
         workspace: &[
             "relive-calls",
+            "relive-dbi",
             "relive-eventlog",
             "relive-order",
             "relive-patch",
@@ -89,7 +90,7 @@ const RULES: &[Rule] = &[
             "relive-sys",
             "relive-trace",
         ],
-        outside: Some(&[]),
+        outside: Some(&["iced-x86"]),
     },
     Rule {
         package: "relive-rt-mpi",

@@ -9,7 +9,7 @@ use std::path::Path;
 
 /// The top-level modules of each layered crate, from the highest layer to the lowest.
 const LAYERS: &[(&str, &[&str])] = &[
-    ("crates/rt", &["environment", "lifecycle", "gate", "tools", "stream", "state"]),
+    ("crates/rt", &["syscall_level", "environment", "lifecycle", "gate", "tools", "stream", "state"]),
     (
         "crates/patch",
         &["handover", "allocator", "breakpoint", "atomics", "nondet", "syscalls", "vdso", "rewrite", "analysis"],
@@ -21,6 +21,8 @@ const LAYERS: &[(&str, &[&str])] = &[
             "timeline",
             "library",
             "hunt",
+            "search",
+            "why",
             "doctor",
             "debugger",
             "races",
@@ -37,8 +39,8 @@ const LAYERS: &[(&str, &[&str])] = &[
     (
         "crates/cli",
         &[
-            "main", "commands", "timeline", "recorder", "detector", "open", "mpi", "missing", "describe", "embedded",
-            "flags", "logging", "progress", "output", "message", "exit", "version",
+            "main", "commands", "cause", "timeline", "recorder", "detector", "open", "mpi", "missing", "describe",
+            "embedded", "flags", "logging", "progress", "output", "message", "exit", "version",
         ],
     ),
 ];

@@ -1,0 +1,43 @@
+//! Installs from conda-forge the programs of which Debian's versions are too old.
+
+use crate::run::{self, Failure, Outcome};
+use std::fs;
+use std::path::Path;
+use std::process::Command;
+
+/// This gdb has a debug adapter, and this lldb runs backwards.
+const TOOLS: [&str; 2] = ["gdb", "lldb=21"];
+
+/// The program that installs conda packages, or what the developer has to do to get one.
+pub(crate) fn installer() -> Result<&'static str, String> {
+    let found =
+        ["micromamba", "mamba", "conda"].into_iter().find(|name| run::succeeds(Command::new(name).arg("--version")));
+    found.ok_or_else(|| "it comes from conda-forge; install micromamba, mamba or conda, and put it in PATH".to_owned())
+}
+
+/// Installs `packages` in `folder/conda`, unless they are there.
+pub(crate) fn install(folder: &Path, packages: &[&str]) -> Outcome {
+    // Written last, so an interrupted run leaves nothing that counts as complete.
+    let stamp = folder.join("packages");
+    let listed = packages.join("\n");
+    if fs::read_to_string(&stamp).is_ok_and(|installed| installed == listed) {
+        return Ok(());
+    }
+    println!("setup: installing {}", packages.join(" "));
+    let _ = fs::remove_dir_all(folder);
+    let mut create = Command::new(installer().map_err(Failure::Other)?);
+    create.args(["create", "--yes", "--quiet", "--override-channels", "--channel", "conda-forge", "--prefix"]);
+    run::step(create.arg(folder.join("conda")).args(packages).env("CONDA_PKGS_DIRS", folder.join("downloads")))?;
+    fs::write(&stamp, listed).map_err(|error| Failure::Other(format!("write {}: {error}", stamp.display())))
+}
+
+/// Installs [`TOOLS`], and the newest Go for the exhaustive run. Without an installer, the tests that need them say so.
+pub(super) fn install_tools() -> Outcome {
+    if installer().is_err() {
+        return Ok(());
+    }
+    if super::is_long() {
+        install(&run::root().join("target/go"), &["go-nocgo"])?;
+    }
+    install(&run::root().join("target/tools"), &TOOLS)
+}
