@@ -46,13 +46,15 @@ fn lines_in_a_file() {
     check("1000 12", ">kept 2>&1; cat kept");
 }
 
-/// One process fills a pipe that is not read for a while, and is killed during its write. Then another process writes.
-const KILLED: &str = "sh -c 'head -c 300000 /dev/zero & victim=$!; sleep 0.3; kill -9 $victim; wait; echo behind it'";
+/// One process fills a pipe that is not read yet, and is killed during its write. Then another process writes.
+const KILLED: &str = "sh -c 'head -c 300000 /dev/zero & sleep 0.3; kill -9 $!; wait; : >killed; echo behind it'";
+/// Reads only after the kill, so that the first writer cannot finish.
+const LATE_READER: &str = "{ until [ -e killed ]; do sleep 0.05; done; cat; }";
 
 #[test]
 fn a_process_killed_during_a_write_blocks_no_other_writer() {
     let sandbox = Sandbox::new();
-    let recorded = sandbox.shell(&format!("$RELIVE record -q -- {KILLED} | {{ sleep 0.6; cat; }} | tail -c 10"));
+    let recorded = sandbox.shell(&format!("$RELIVE record -q -- {KILLED} | {LATE_READER} | tail -c 10"));
     assert_eq!((recorded.status, &*recorded.stdout, &*recorded.stderr), (Some(0), "behind it\n", ""));
     let replayed = sandbox.shell("$RELIVE replay | tail -c 10");
     assert_eq!((replayed.status, &*replayed.stdout), (Some(0), "behind it\n"), "{}", replayed.stderr);
