@@ -16,6 +16,26 @@ pub(crate) fn random_length(random: &mut Random, doublings: u64) -> u64 {
     1 + random.below(FIRST_LIMIT << doublings.min(DOUBLINGS_MAX))
 }
 
+/// Slices for a strategy that wants few switches besides its own. They are long until threads use them up, as one that
+/// polls does. They are random, because each wake-up of a third thread gives the polling one a new slice: it would never
+/// reach the end of a fixed one.
+#[derive(Debug, Default)]
+pub(crate) struct ShrinkingSlices {
+    ended: u64,
+}
+
+impl ShrinkingSlices {
+    pub(crate) fn length(&self, random: &mut Random) -> u64 {
+        const SLICES_PER_HALVING: u64 = 4;
+        const HALVINGS_MAX: u64 = 5;
+        random_length(random, DOUBLINGS_MAX - (self.ended / SLICES_PER_HALVING).min(HALVINGS_MAX))
+    }
+
+    pub(crate) fn end_one(&mut self) {
+        self.ended += 1;
+    }
+}
+
 /// How long a thread may run while another one could.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Slice {

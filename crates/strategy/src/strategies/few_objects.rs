@@ -4,10 +4,11 @@
 use super::Strategy;
 use crate::random::{self, Random};
 use crate::runnable::{Candidate, Runnable};
-use crate::slice;
+use crate::slice::ShrinkingSlices;
 
 #[derive(Debug)]
 pub(crate) struct FewObjects {
+    slices: ShrinkingSlices,
     salt: u64,
     /// One in this many objects is chosen.
     rarity: u64,
@@ -17,7 +18,12 @@ pub(crate) struct FewObjects {
 
 impl FewObjects {
     pub(crate) fn new(random: &mut Random) -> Self {
-        Self { salt: random.below(u64::MAX), rarity: 2 << random.below(3), size_bits: 3 + 3 * random.below(3) }
+        Self {
+            slices: ShrinkingSlices::default(),
+            salt: random.below(u64::MAX),
+            rarity: 2 << random.below(3),
+            size_bits: 3 + 3 * random.below(3),
+        }
     }
 }
 
@@ -26,8 +32,12 @@ impl Strategy for FewObjects {
         runnable.highest_priority()
     }
 
-    fn slice_length(&mut self, _random: &mut Random) -> u64 {
-        slice::LENGTH_MAX
+    fn slice_length(&mut self, random: &mut Random) -> u64 {
+        self.slices.length(random)
+    }
+
+    fn slice_ended(&mut self) {
+        self.slices.end_one();
     }
 
     fn yields_at(&self, random: &mut Random, place: u64) -> Option<u64> {

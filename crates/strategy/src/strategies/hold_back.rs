@@ -4,10 +4,11 @@
 use super::Strategy;
 use crate::random::{self, Random};
 use crate::runnable::{Candidate, Runnable};
-use crate::slice;
+use crate::slice::ShrinkingSlices;
 
 #[derive(Debug)]
 pub(crate) struct HoldBack {
+    slices: ShrinkingSlices,
     salt: u64,
     /// One in this many places holds threads back.
     rarity: u64,
@@ -15,7 +16,7 @@ pub(crate) struct HoldBack {
 
 impl HoldBack {
     pub(crate) fn new(random: &mut Random) -> Self {
-        Self { salt: random.below(u64::MAX), rarity: 4 << random.below(4) }
+        Self { slices: ShrinkingSlices::default(), salt: random.below(u64::MAX), rarity: 4 << random.below(4) }
     }
 }
 
@@ -24,8 +25,12 @@ impl Strategy for HoldBack {
         runnable.highest_priority()
     }
 
-    fn slice_length(&mut self, _random: &mut Random) -> u64 {
-        slice::LENGTH_MAX
+    fn slice_length(&mut self, random: &mut Random) -> u64 {
+        self.slices.length(random)
+    }
+
+    fn slice_ended(&mut self) {
+        self.slices.end_one();
     }
 
     fn yields_at(&self, _random: &mut Random, place: u64) -> Option<u64> {

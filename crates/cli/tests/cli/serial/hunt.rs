@@ -51,6 +51,13 @@ fn rare_bugs_are_found_and_each_trace_replays_to_the_same_failure() {
     assert!(missed.len() <= repetitions(0, MISSES_MAX), "not found: {missed:?}");
 }
 
+#[test]
+fn no_strategy_lets_a_polling_and_a_sleeping_thread_starve_the_others() {
+    let sandbox = with_guest("thread/identity.c");
+    let (status, result) = hunt(&sandbox, "-n 8 -- ./program 1");
+    assert_eq!((status, &result["passed"]), (Some(0), &8.into()), "{result}");
+}
+
 #[test(full)]
 fn correct_programs_pass_and_leave_no_trace() {
     for (name, _) in guests() {
