@@ -406,7 +406,7 @@ impl IdentifyPass {
                 self.to_order.push(race);
             }
         }
-        if raced && !brought && self.variables.overlapping(access.range.clone()).next().is_none() {
+        if raced && !brought && self.may_saturate(access) {
             self.saturated.raced(access.ip, &access.range);
         }
         for record in unused {

@@ -20,6 +20,13 @@ impl IdentifyPass {
         }
     }
 
+    /// Whether the access may go unchecked after many races. In a solved trace, the race that decides the run often
+    /// follows thousands of harmless ones of the same instruction.
+    pub(super) fn may_saturate(&self, access: &Access) -> bool {
+        let is_solved = control::control_block().search.mode.load(Relaxed) == mode::FOLLOWS;
+        !is_solved && self.variables.overlapping(access.range.clone()).next().is_none()
+    }
+
     /// Treats the races of the thread's last access as ordered and their bytes as variables, because the next recording
     /// will order them.
     pub(super) fn order(&mut self, me: u32, clocks: &Clocks) {
