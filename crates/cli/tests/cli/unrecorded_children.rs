@@ -232,10 +232,10 @@ fn a_clone_vm_process_ends_the_recording_without_harming_the_program() {
 }
 
 #[test]
-fn a_replay_creates_no_child_of_clone() {
+fn a_child_of_clone_changes_no_file_in_a_replay() {
     let site = Fixture::build();
     let marks = SHARES.replace("return argument != 0;", r#"return mkdir("made", 0700);"#);
-    for flags in ["CLONE_VM | CLONE_FILES", "0"] {
+    for flags in ["CLONE_VM | CLONE_FILES", "CLONE_FILES", "0"] {
         let source =
             marks.replace("CLONE_VM | CLONE_FILES", flags).replace("<unistd.h>", "<unistd.h>\n#include <sys/stat.h>");
         fs::write(site.path("marks.c"), source).expect("a source");
@@ -246,7 +246,8 @@ fn a_replay_creates_no_child_of_clone() {
             let replayed = site.relive(&["replay", "trace"]).expect_code(0);
             assert!(!site.path("made").exists(), "{flags}, {level}");
             let is_cut = replayed.stderr.starts_with("relive: the recording ends here");
-            assert_eq!(is_cut, level == "--level=sync", "{}", replayed.stderr);
+            // A child that shares nothing is recorded as a fork.
+            assert_eq!(is_cut, level == "--level=sync" && flags != "0", "{}", replayed.stderr);
             fs::remove_dir_all(site.path("trace")).expect("the trace");
         }
     }

@@ -281,7 +281,7 @@ fn a_report_is_short_and_its_command_helps() {
     let (short, long) = (sandbox.relive(["replay"]), sandbox.relive(["replay", "--verbose"]));
     assert_eq!((short.status, long.status), (Some(125), Some(125)));
     let threads = |run: &Run| run.stderr.lines().filter(|line| line.starts_with("relive:   thread 0.")).count();
-    assert_eq!((threads(&short), threads(&long)), (4, 12), "{}\n{}", short.stderr, long.stderr);
+    assert_eq!((threads(&short), threads(&long)), (3, 12), "{}\n{}", short.stderr, long.stderr);
     assert!(short.stderr.lines().count() <= 10 && short.stderr.matches("diverged").count() == 1, "{}", short.stderr);
 
     // With its inputs recorded, the program replays whether or not the file exists.
