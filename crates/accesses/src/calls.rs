@@ -149,10 +149,5 @@ fn number(memory: &ToolMemory<'_>) -> u32 {
 
 /// Handles the clean call for a tracked call that starts before the previous one has returned.
 pub(crate) fn abandoned<S: Sink>(accesses: &Accesses<'_, S>, clean_call: &mut CleanCall<'_>) {
-    let stack = clean_call.context().general[RSP];
-    let memory = clean_call.memory();
-    // An unchanged stack pointer means a tail call, which continues the same call.
-    if memory.word(word::RETURNS) != stack {
-        accesses.sink.abandoned(number(memory));
-    }
+    accesses.sink.abandoned(number(clean_call.memory()));
 }

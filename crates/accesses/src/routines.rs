@@ -305,11 +305,15 @@ fn returned(w: &mut RoutineWriter<'_, '_>, how: CheckOptions) {
     leave(w, [Some(floating)], what);
 }
 
-/// Emits the routine for an abandoned tracked call, which just makes a clean call.
+/// Emits the routine for a tracked call that starts before the previous one has returned.
 fn abandoned(w: &mut RoutineWriter<'_, '_>) {
     let number = w.begin(1);
     debug_assert_eq!(number, Routine::Abandoned.number());
-    leave(w, [], Descriptor::new(Class::Abandoned, Kind::Read, 0));
+    // An unchanged stack pointer means a tail call, which continues the same call.
+    w.code().compare(Gpr::RSP, tool(word::RETURNS));
+    let is_new = w.code().jump_if(Condition::NotEqual);
+    w.back();
+    leave(w, [Some(is_new)], Descriptor::new(Class::Abandoned, Kind::Read, 0));
 }
 
 /// Binds `branches` to a clean call with the descriptor `what`.

@@ -90,6 +90,12 @@ impl Clock {
         self.epoch
     }
 
+    /// The clock of the thread's earlier segment at `time`, since which it has acquired nothing.
+    #[must_use]
+    pub fn backdated(&self, time: u64) -> Self {
+        Self::new(Epoch::new(self.epoch.thread(), time), self.others.clone())
+    }
+
     /// The component for `thread`: its segments up to this number happened before this segment, or are this segment.
     #[inline]
     pub fn time_of(&self, thread: u32) -> u64 {

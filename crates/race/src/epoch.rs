@@ -50,7 +50,8 @@ impl Epoch {
     }
 
     /// The segment that follows in the same thread.
-    pub(crate) const fn next(self) -> Self {
+    #[must_use]
+    pub const fn next(self) -> Self {
         Self::new(self.thread(), self.time() + 1)
     }
 

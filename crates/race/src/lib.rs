@@ -49,6 +49,7 @@ pub use finding::{Kind, Race};
 pub use frontier::{Frontier, Order, Precedence};
 pub use history::{History, StickyRead, StickyThresholds, ThreadReads};
 pub use lines::{LINE_BYTES, Line, ranges, split_lines};
+pub use mix::{Mix, Table};
 pub use variable_map::VariableMap;
 pub use variables::Variables;
 

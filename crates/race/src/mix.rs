@@ -2,11 +2,12 @@
 
 use core::hash::{BuildHasherDefault, Hasher};
 
-/// A hash table with `u64` keys.
-pub(crate) type Table<V> = hashbrown::HashMap<u64, V, BuildHasherDefault<Mix>>;
+/// A hash table whose keys are integers, or tuples of them.
+pub type Table<V, K = u64> = hashbrown::HashMap<K, V, BuildHasherDefault<Mix>>;
 
+/// The hash function of a [`Table`].
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Mix(u64);
+pub struct Mix(u64);
 
 impl Hasher for Mix {
     fn finish(&self) -> u64 {
@@ -17,6 +18,16 @@ impl Hasher for Mix {
         for &byte in bytes {
             self.write_u64(u64::from(byte));
         }
+    }
+
+    #[inline]
+    fn write_u32(&mut self, value: u32) {
+        self.write_u64(value.into());
+    }
+
+    #[inline]
+    fn write_usize(&mut self, value: usize) {
+        self.write_u64(value as u64);
     }
 
     #[inline]

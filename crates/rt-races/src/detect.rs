@@ -32,7 +32,9 @@ use relive_rt::state::{control, shared_mappings, thread};
 use relive_sys::sync::lock::Lock;
 use relive_trace::control::flag;
 use relive_trace::races::{FOUND, word};
+use repeated_releases::RepeatedReleases;
 use submit::{StickyState, closes_sticky_reads};
+use suspects::Suspects;
 
 mod allocators;
 mod atomic_edges;
@@ -43,9 +45,11 @@ mod io;
 mod low_water;
 mod memory_events;
 pub(crate) mod mutexes;
+mod repeated_releases;
 mod results;
 mod stuck_spin;
 mod submit;
+mod suspects;
 mod variables;
 
 /// A log with at most this many lines delays no other thread if it is submitted later.
@@ -74,6 +78,8 @@ pub(super) struct Detector {
     sticky: StickyState,
     quiescence: Quiescence,
     atomic_edges: Option<AtomicEdges>,
+    repeated_releases: Lock<RepeatedReleases>,
+    suspects: Option<Suspects>,
     openmp: Constructs,
     /// True if the pass takes none of the shortcuts that fail if a thread switches between OpenMP's tasks.
     expects_openmp: bool,
@@ -138,6 +144,9 @@ impl Detector {
             quiescence: Quiescence::new(sticky.may_speculate()),
             sticky,
             atomic_edges: AtomicEdges::load(pass),
+            repeated_releases: Lock::default(),
+            // OpenMP's tasks and chunks need all lines.
+            suspects: (pass == Pass::Detect && !expects_openmp).then(Suspects::load).flatten(),
             // RecPlay's segments belong to threads.
             openmp: Constructs::new(threads, expects_openmp && !control::has_flag(flag::SEGMENTS)),
             expects_openmp,
@@ -380,6 +389,7 @@ impl Detector {
         *self.found.lock() = Found::new();
         self.writers.lock().clear();
         self.robust.lock().clear();
+        self.repeated_releases.lock().clear();
         self.segment_stats.fork();
         self.quiescence.fork();
         self.openmp.fork();
@@ -403,6 +413,7 @@ impl Detector {
         self.acquire_pending(me);
         self.submit(me);
         self.end_reads(me);
+        self.suspects.iter().for_each(Suspects::run_ends);
         // The kernel passes these mutexes to other threads after the exit.
         let left = self.robust.lock().take_those_of(me);
         self.segment_stats.ends(|| self.clocks.current(me));

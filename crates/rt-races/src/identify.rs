@@ -18,7 +18,7 @@ use locks::HeldLock;
 use ordered_accesses::OrderedAccessCollector;
 use relive_accesses::Later;
 use relive_order::Kind;
-use relive_race::{AccessTracker, Clock, Clocks, Epoch, Frontier, Touch, Variables, ranges};
+use relive_race::{AccessTracker, Clock, Clocks, Epoch, Frontier, Table, Touch, Variables, ranges};
 use relive_rt::state::thread;
 use relive_trace::races::result_file::STACK_WORDS_MAX;
 use relive_trace::races::{RESULTS, WATCH, word};
@@ -79,7 +79,7 @@ pub(super) struct IdentifyPass {
     harmless: BTreeSet<u64>,
     progress: AllProgress,
     frontier: Frontier,
-    records: BTreeMap<u32, Record>,
+    records: Table<Record, u32>,
     next: u32,
     accesses: u64,
     stacks: Stacks,
@@ -103,6 +103,8 @@ pub(super) struct IdentifyPass {
 struct Record {
     thread: u32,
     event: u64,
+    /// The instruction. The stack has it too, but is rarely in the processor's cache.
+    ip: u64,
     /// True if the record stands for several accesses. The address and `passes` are then those of the first.
     several: bool,
     /// How often the thread has executed each counted instruction since `event`.
@@ -170,7 +172,7 @@ impl IdentifyPass {
             harmless: BTreeSet::new(),
             progress,
             frontier: Frontier::new(),
-            records: BTreeMap::new(),
+            records: Table::default(),
             next: 0,
             accesses: 0,
             stacks: Stacks::new(collector.is_learn_only()),
@@ -374,7 +376,7 @@ impl IdentifyPass {
         }
         // Drop duplicates, which come from loops over racing data.
         let records = &self.records;
-        let here = |record| records.get(&record).is_some_and(|kept| kept.stack[0] == access.ip);
+        let here = |record| records.get(&record).is_some_and(|kept| kept.ip == access.ip);
         let Self { detail, threads, .. } = self;
         let info = threads.entry(me).or_default();
         let mut is_repeat = || {
@@ -444,6 +446,7 @@ impl IdentifyPass {
         let kept = Record {
             thread: me,
             event,
+            ip: access.ip,
             several,
             passes: since(progress.passed, access_tool::hit_counts()),
             touch: access.touch,

@@ -321,6 +321,9 @@ pub(crate) struct WatchedLines {
     /// In such a pass, an instruction whose source is unusable is taken to order.
     #[serde(default)]
     unsourced_orders: bool,
+    /// The lines that have raced in an earlier detection pass over a serial trace. A repetition checks no others.
+    #[serde(skip)]
+    suspects: Vec<u64>,
 }
 
 impl WatchedLines {

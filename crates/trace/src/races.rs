@@ -153,6 +153,8 @@ pub mod word {
     pub const FOLLOW_ATOMICS: u64 = 22;
     /// Two chunks of an OpenMP loop that one thread has run conflict on these bytes.
     pub const CHUNKS_CONFLICT: u64 = 23;
+    /// This line has raced in a detection pass with fewer edges. If there are such records, no other line can race.
+    pub const SUSPECT: u64 = 24;
 
     /// Why something was not observed.
     pub mod not_translated {

@@ -60,6 +60,13 @@ fn a_race_behind_a_lock_free_queue_is_found() {
 }
 
 #[test(full)]
+fn a_counter_publishes_only_what_precedes_the_count_that_was_read() {
+    let site = built("g++ -O2 $G/progress.cpp");
+    assert_eq!(clean(&site, "99"), 1);
+    racy(&site, "100", "data[100]");
+}
+
+#[test(full)]
 fn only_the_planted_race_counts_in_a_tbb_program() {
     needs::TBB.require();
     let site = built("g++ -O1 $G/tbb.cpp -ltbb");

@@ -3,10 +3,11 @@
 
 use super::dwarf::Debug;
 use object::read::elf::ProgramHeader;
-use object::{Object, ObjectSection, ObjectSymbol, ReadCache, SymbolKind};
+use object::{Object, ObjectSection, ObjectSymbol, ReadCache, StringTable, SymbolKind};
 use std::borrow::Cow;
 use std::fmt::Write;
 use std::fs::File;
+use std::iter::repeat;
 use std::path::{Path, PathBuf};
 
 pub(crate) type Elf<'a> = object::File<'a, &'a ReadCache<File>>;
@@ -166,10 +167,19 @@ pub(super) struct Symbols {
 
 pub(super) fn symbols(elf: &Elf<'_>) -> Symbols {
     let mut symbols = Symbols { has_symtab: elf.symbols().next().is_some(), ..Symbols::default() };
-    let all = elf.symbols().chain(elf.dynamic_symbols());
+    let object::File::Elf64(elf) = elf else { return symbols };
+    // `name()` would make two system calls for each symbol.
+    let [full, dynamic] = [elf.elf_symbol_table(), elf.elf_dynamic_symbol_table()].map(|table| {
+        let bytes = elf.section_by_index(table.string_section()).and_then(|section| section.data()).unwrap_or_default();
+        repeat(StringTable::new(bytes, 0, bytes.len() as u64))
+    });
+    let all = elf.symbols().zip(full).chain(elf.dynamic_symbols().zip(dynamic));
     // The `object` crate does not count TLS symbols as definitions.
-    for symbol in all.filter(|one| one.is_definition() || one.kind() == SymbolKind::Tls && !one.is_undefined()) {
-        let Some(name) = symbol.name().ok().filter(|name| !name.is_empty()) else { continue };
+    for (symbol, names) in
+        all.filter(|(one, _)| one.is_definition() || one.kind() == SymbolKind::Tls && !one.is_undefined())
+    {
+        let name = names.get(symbol.elf_symbol().st_name.get(elf.endian())).unwrap_or_default();
+        let Some(name) = str::from_utf8(name).ok().filter(|name| !name.is_empty()) else { continue };
         let name = name.split('@').next().unwrap_or(name).to_owned();
         let found = Symbol { address: symbol.address(), size: symbol.size(), name };
         match symbol.kind() {

@@ -166,6 +166,8 @@ impl<'m> CellGuard<'m> {
                 } else if stays(old) {
                     second.store(newer);
                     self.set_count(2);
+                } else if old.has_same_stamp(newer) && !old.is_free() {
+                    first.store(newer.union(old));
                 } else {
                     return false;
                 }

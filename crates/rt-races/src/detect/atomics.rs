@@ -6,14 +6,16 @@
 //! In a serial replay no other thread stores during a run. A repeated load therefore has nothing new to acquire and
 //! passes its inline check, provided that the log is drained at the end of each run.
 
-use super::{Detector, signal_progress};
+use super::{Detector, Suspects, signal_progress};
 use crate::atomics::{self, Atomics, LAST_LOAD, LastLoad};
 use crate::{Pass, access_tool, single_threaded};
 use core::ops::Range;
 use relive_accesses::Kind;
 use relive_accesses::atomics::AtomicAccess;
 use relive_race::{Line, split_lines};
+use relive_rt::state::control;
 use relive_rt::state::thread::{self, Thread};
+use relive_trace::control::flag;
 use relive_trace::races::queries::Meaning;
 use relive_trace::races::word;
 
@@ -27,14 +29,8 @@ impl Detector {
     pub(crate) fn atomic(&self, atomics: &Atomics, thread: &Thread, access: &AtomicAccess) {
         let (me, range) = (thread.index.get(), bytes_of(access));
         let _entry = self.entry_lock.enter(me);
-        // In a parallel replay a load can overtake the definition, so the next pass must know the variable beforehand.
-        if access.is_declared
-            && atomics.variables.define(&range)
-            && self.pass == Pass::Detect
-            && !thread.serial.is_on()
-            && !single_threaded::has_one_thread()
-        {
-            self.gather(|found| self.variable(word::VARIABLE, &range, found));
+        if access.is_declared && atomics.variables.define(&range) && self.pass == Pass::Detect {
+            self.defined(thread, &range);
         }
         if single_threaded::has_one_thread() || self.openmp.is_inside(me) {
             return;
@@ -54,12 +50,22 @@ impl Detector {
             Kind::Locked if access_tool::is_of_cxx_runtime(access.ip) => self.count_reference(me, access),
             Kind::Locked => {
                 self.log(access, Kind::Read);
-                self.submit(me);
+                self.submit_before_release(thread, access);
                 atomics.variables.each(&range, |variable| self.clocks.acquire_release(me, variable.start));
                 if self.pass == Pass::Identify && !thread.serial.is_on() {
                     self.load(atomics, thread, access);
                 }
             }
+        }
+    }
+
+    fn defined(&self, thread: &Thread, variable: &Range<u64>) {
+        if let Some(suspects) = &self.suspects {
+            suspects.defined(variable);
+        }
+        // In a parallel replay a load can overtake the definition, so the next pass must know the variable beforehand.
+        if !thread.serial.is_on() && !single_threaded::has_one_thread() {
+            self.gather(|found| self.variable(word::VARIABLE, variable, found));
         }
     }
 
@@ -116,8 +122,22 @@ impl Detector {
             }
         }
         self.log(access, if meaning == Meaning::Plain { Kind::Write } else { Kind::Read });
-        self.submit(me);
+        self.submit_before_release(thread, access);
         atomics.variables.each(&range, |variable| _ = self.clocks.release(me, variable.start));
+    }
+
+    /// Submits the segment that `access` ends.
+    fn submit_before_release(&self, thread: &Thread, access: &AtomicAccess) {
+        let me = thread.index.get();
+        // A driven replay does not report the ends of its runs, and OpenMP's tasks change within one.
+        let knows_runs = thread.serial.is_on() && !control::has_flag(flag::DRIVEN) && !self.openmp.is_used();
+        if self.pass == Pass::Identify || !knows_runs {
+            return self.submit(me);
+        }
+        self.submit_with(me, |clock| {
+            let first = self.repeated_releases.lock().first_segment(bytes_of(access), clock.epoch());
+            if first == clock.epoch() { self.check(clock) } else { self.check(&clock.backdated(first.time())) }
+        });
     }
 
     /// Handles a locked instruction of the C++ runtime, which counts references. Only the last owner acquires. Otherwise
@@ -143,5 +163,7 @@ impl Detector {
             // The thread may wait for long, and would hold the low-water mark back.
             self.clocks.publish(me);
         }
+        self.suspects.iter().for_each(Suspects::run_ends);
+        self.repeated_releases.lock().clear();
     }
 }

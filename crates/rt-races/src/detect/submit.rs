@@ -166,6 +166,7 @@ impl Detector {
     #[inline(never)]
     fn check_without_sticky_reads(&self, clock: &Clock) {
         let is_plain = crate::atomics::get().is_some()
+            && self.suspects.is_none()
             && access_tool::touched_lines() <= PREFETCHED_LINES
             && !self.openmp.is_used()
             && !self.openmp.is_inside(clock.epoch().thread())
@@ -209,6 +210,10 @@ impl Detector {
         // libc's `memcpy` is instrumented even if OpenMP's runtime calls it.
         let is_dropped = self.openmp.is_inside(me) || is_in_allocator();
         self.gather(|found| self.take_variables(segment, found));
+        if let Some(suspects) = self.suspects.as_ref().filter(|_| !is_dropped) {
+            signal_progress();
+            return suspects.take(segment, |lines| self.check_lines(clock, lines, None));
+        }
         segment.take_all(|lines| {
             if !is_dropped {
                 self.openmp.touched(me, lines);

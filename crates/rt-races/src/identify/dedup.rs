@@ -5,8 +5,7 @@
 //! interpreter that tests one flag at the end of each of its dozens of opcodes.
 
 use crate::Access;
-use alloc::collections::BTreeMap;
-use relive_race::{Epoch, Touch};
+use relive_race::{Epoch, Table, Touch};
 
 /// When the table reaches this size, it is cleared.
 const KNOWN_MAX: usize = 1 << 12;
@@ -14,7 +13,7 @@ const KNOWN_MAX: usize = 1 << 12;
 /// One thread's recent accesses. Maps instruction, start, end and kind to the segment and the conflict counter at that
 /// time.
 #[derive(Default)]
-pub(super) struct RecentAccesses(BTreeMap<(u64, u64, u64, Touch), (Epoch, u64)>);
+pub(super) struct RecentAccesses(Table<(Epoch, u64), (u64, u64, u64, Touch)>);
 
 impl RecentAccesses {
     /// Remembers an access. Returns true if the same access occurred before in this segment and the conflict counter

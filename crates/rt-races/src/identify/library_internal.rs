@@ -10,8 +10,7 @@ impl Record {
     /// True if the access is in a C runtime function that the C runtime itself called. Most instrumented functions
     /// there keep only their return address on the stack, so the top word is the caller.
     pub(super) fn is_library_internal(&self) -> bool {
-        let [caller, instruction] = [stacks::top(&self.stack), Some(self.stack[0])];
-        [instruction, caller].iter().all(|code| code.is_some_and(access_tool::is_of_runtime))
+        access_tool::is_of_runtime(self.ip) && stacks::top(&self.stack).is_some_and(access_tool::is_of_runtime)
     }
 }
 

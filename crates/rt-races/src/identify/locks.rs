@@ -37,6 +37,7 @@ impl HeldLock {
         Record {
             thread,
             event: self.event,
+            ip: self.taken[0],
             several: false,
             passes: [0; 2],
             touch: Touch::Write,

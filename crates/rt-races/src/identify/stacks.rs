@@ -5,10 +5,10 @@
 
 use super::recent_stacks::{Position, RecentStacks};
 use crate::access_tool;
-use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::ops::Range;
+use relive_race::Table;
 use relive_rt::state::thread;
 use relive_sys::interpose::runtime_stack;
 use relive_sys::linux::maps;
@@ -36,7 +36,7 @@ pub(super) type Stack = Arc<Vec<u64>>;
 
 /// The deduplicated set of saved stacks.
 pub(super) struct Stacks {
-    known: BTreeMap<CallPath, Stack>,
+    known: Table<Stack, CallPath>,
     /// The total number of words in `known`.
     words: usize,
     /// The requests without room that are left until the next sweep, and the current interval between sweeps.
@@ -55,7 +55,7 @@ impl Stacks {
     pub(super) fn new(short: bool) -> Self {
         let read = alloc::vec![0; if short { FEW_WORDS } else { STACK_WORDS_MAX }];
         Self {
-            known: BTreeMap::new(),
+            known: Table::default(),
             words: 0,
             until_sweep: 0,
             sweep_interval: SWEEP_INTERVAL,
@@ -102,20 +102,20 @@ impl Stacks {
         let (rest, from) = (&mut buffer[of_runtime..], registers[1] + 8 * of_runtime as u64);
         let is_own = own.contains(&from) && from.is_multiple_of(8);
         let count = of_runtime + if is_own { read_own(from, own.end, rest) } else { read_by_kernel(from, rest) };
-        let stack = self.intern(registers, count, most);
+        let mut callers = self.code.callers(&self.read[..count]);
+        let stack = self.intern(registers, count, (registers[0], registers[1], hash(&callers), most));
         if is_own && is_whole(&stack) {
-            let start = |index| if index < of_runtime { general[RSP] } else { registers[1] };
-            let callers = self.read[..count].iter().enumerate().filter(|(_, word)| self.code.contains(**word));
-            let callers = callers.map(|(index, &word)| (start(index) + 8 * index as u64, word)).collect();
+            for (offset, _) in &mut callers {
+                *offset += if *offset < 8 * of_runtime as u64 { general[RSP] } else { registers[1] };
+            }
             // SAFETY: these words have just been read from the thread's two stacks.
-            unsafe { recent.insert(position, callers, stack.clone()) };
+            unsafe { recent.insert(position, callers, &stack) };
         }
         stack
     }
 
     /// Returns the saved stack with these registers and the first `count` words that were read.
-    fn intern(&mut self, registers: [u64; REGISTERS], count: usize, most: usize) -> Stack {
-        let path = (registers[0], registers[1], self.code.callers(&self.read[..count]), most);
+    fn intern(&mut self, registers: [u64; REGISTERS], count: usize, path: CallPath) -> Stack {
         if let Some(known) = self.known.get(&path) {
             return known.clone();
         }
@@ -169,13 +169,18 @@ pub(super) fn caller(stack: &Stack) -> Option<u64> {
     words.filter(|&word| !is_ours(word)).find(|&word| access_tool::is_in_file(word))
 }
 
+const GRANULE_BITS: u32 = 16;
+const GRANULES: usize = 1 << 16;
+
 /// The address ranges of file-backed code.
 #[derive(Default)]
 struct Code {
     /// Sorted by address. Empty if not read yet.
     ranges: Vec<Range<u64>>,
-    /// The hulls of the program's and of the libraries' code, for a quick test. They contain little else.
+    /// The hulls of the program's and of the libraries' code.
     hulls: [Range<u64>; 2],
+    /// Whether a granule may hold code, by its number modulo [`GRANULES`]. That excludes most words of a stack.
+    granules: Vec<bool>,
 }
 
 impl Code {
@@ -191,27 +196,33 @@ impl Code {
         let gap = |at: &usize| ranges[*at].start - ranges[at - 1].end;
         let (low, high) = ranges.split_at((1..ranges.len()).max_by_key(gap).unwrap_or(0));
         self.hulls = [hull(low), hull(high)];
+        self.granules = alloc::vec![false; GRANULES];
+        for granule in ranges.iter().flat_map(|range| range.start >> GRANULE_BITS..=(range.end - 1) >> GRANULE_BITS) {
+            self.granules[granule as usize % GRANULES] = true;
+        }
     }
 
     fn contains(&self, word: u64) -> bool {
-        let near = self.hulls.iter().any(|hull| hull.contains(&word));
-        near && {
+        self.granules[(word >> GRANULE_BITS) as usize % GRANULES] && {
             let after = self.ranges.partition_point(|range| range.start <= word);
             after > 0 && word < self.ranges[after - 1].end
         }
     }
 
-    /// Hashes the code addresses among `words` together with their offsets.
-    fn callers(&mut self, words: &[u64]) -> u64 {
-        const ODD: u64 = 0x9E37_79B9_7F4A_7C15;
+    /// The code addresses among `words`, each after its offset in bytes.
+    fn callers(&mut self, words: &[u64]) -> Vec<(u64, u64)> {
         if self.ranges.is_empty() {
             self.read();
         }
-        let callers = (0u64..).zip(words).filter(|(_, word)| self.contains(**word));
-        callers.fold(ODD, |hash, (offset, &word)| {
-            ((hash.rotate_left(29) ^ word).wrapping_mul(ODD) ^ offset).wrapping_mul(ODD)
-        })
+        (0..).step_by(8).zip(words.iter().copied()).filter(|&(_, word)| self.contains(word)).collect()
     }
+}
+
+fn hash(callers: &[(u64, u64)]) -> u64 {
+    const ODD: u64 = 0x9E37_79B9_7F4A_7C15;
+    callers
+        .iter()
+        .fold(ODD, |hash, &(offset, word)| ((hash.rotate_left(29) ^ word).wrapping_mul(ODD) ^ offset).wrapping_mul(ODD))
 }
 
 /// The address range of the calling thread's stack, which contains `pointer`.
@@ -302,9 +313,10 @@ mod tests {
         let here = the_hash_depends_only_on_code_addresses as *const () as u64;
         assert!(code.contains(here) && !code.contains(0) && !code.contains(u64::MAX));
         assert!(!code.contains(core::ptr::from_ref(&here).addr() as u64));
-        assert_eq!(code.callers(&[here, 1, 2]), code.callers(&[here, 3, 4]));
-        assert_ne!(code.callers(&[here, 1]), code.callers(&[here + 1, 1]));
-        assert_ne!(code.callers(&[here, 1]), code.callers(&[1, here]));
+        let mut hash = |words: &[u64]| super::hash(&code.callers(words));
+        assert_eq!(hash(&[here, 1, 2]), hash(&[here, 3, 4]));
+        assert_ne!(hash(&[here, 1]), hash(&[here + 1, 1]));
+        assert_ne!(hash(&[here, 1]), hash(&[1, here]));
     }
 
     #[test]

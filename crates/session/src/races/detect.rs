@@ -63,6 +63,7 @@ impl Replayer {
         }
         known.follows_atomics = may_follow;
         known.variables.clone_from(&lines.variables);
+        known.suspects.clone_from(&lines.suspects);
         known.waited.clone_from(&lines.waited);
         let mut announce = |pass| on_pass(if pass == Pass::Detection { Pass::AtomicEdges } else { pass });
         let (again, mut detected_again) = self.detect_until_decided(false, folder, &known, &mut announce)?;
@@ -95,6 +96,10 @@ impl Replayer {
             let replayed = self.pass(wanted | flags, folder.path(), 0, on_pass)?;
             let mut detected = folder.read_detection_result().map_err(ReplayError::Races)?;
             detected.lines.follows_atomics = known.follows_atomics;
+            if known.follows_atomics && self.recording.manifest.level == Level::Serial && reached_end(&replayed.ending)
+            {
+                detected.lines.suspects = detected.lines.racing.keys().copied().collect();
+            }
             log::debug!("{} lines race; {} variables", detected.lines.racing.len(), detected.lines.variables.len());
             if detected.undecided.is_empty() || matches!(replayed.ending, Ending::Interrupted(_)) {
                 return Ok((replayed, detected));
