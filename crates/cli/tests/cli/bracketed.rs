@@ -123,7 +123,7 @@ fn forked_processes_share_an_object() {
     check_sync_level(&sandbox_with("processes"), &["fork"]);
 }
 
-#[test]
+#[test(full)]
 fn separately_started_processes_share_an_object() {
     check_sync_level(&sandbox_with("processes"), &["exec"]);
 }
@@ -152,7 +152,7 @@ fn check_header(compilers: [&str; 2]) {
     }
 }
 
-#[test]
+#[test(full)]
 fn data_inside_brackets_does_not_race() {
     let sandbox = sandbox_with("races");
     check_no_races(&sandbox, DEFAULT, &[]);
@@ -185,7 +185,7 @@ fn gdb_stops_in_a_replay_and_continues_to_the_recorded_output() {
     }
 }
 
-#[test]
+#[test(full)]
 fn another_interface_version_is_one_error() {
     let sandbox = Sandbox::new();
     compile(&sandbox, "gcc -DRELIVE_INTERFACE_VERSION=99", "spin_lock");

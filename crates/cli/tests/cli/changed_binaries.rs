@@ -71,7 +71,7 @@ fn assert_replays_as(trace: &Path, recorded: &Ended) {
     assert_eq!((replayed.code, replayed.stderr.as_str()), (0, ""), "{}", replayed.line);
 }
 
-#[test]
+#[test(full)]
 fn programs_built_changed_and_deleted_during_the_recording_replay() {
     let scratch = tempfile::tempdir().expect("a folder");
     let folder = scratch.path().join("work");

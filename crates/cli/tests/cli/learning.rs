@@ -68,7 +68,7 @@ fn a_race_is_reported_even_if_replay_diverges_before_its_second_access() {
     assert_eq!((0..20).filter(has_diverged).take(wanted).count(), wanted);
 }
 
-#[test]
+#[test(full)]
 fn learn_orders_a_flag_even_if_replay_diverges_before_it_is_set() {
     let sandbox = Sandbox::new();
     sandbox.build("stop", STOP);
@@ -183,7 +183,7 @@ fn check_ruby(mode: &str, script: &str) {
     }
 }
 
-#[test]
+#[test(full)]
 fn a_conservative_collector_replays_at_the_atomics_level() {
     check_ruby("--level=atomics", "puts 1");
 }

@@ -98,7 +98,7 @@ fn an_access_list_applies_elsewhere_and_only_learn_changes_it() {
     assert_eq!(found(&check(&sandbox, &["--learnt", LIST], &["./stop"])), None, "--learn must update the list");
 }
 
-#[test]
+#[test(full)]
 fn an_invalid_access_list_is_refused() {
     let sandbox = Sandbox::new();
     fs::write(sandbox.path(LIST), "[1]").unwrap();

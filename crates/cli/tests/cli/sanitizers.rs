@@ -95,7 +95,7 @@ fn an_address_sanitizer_error_ends_the_program_as_it_does_natively() {
 }
 
 /// `LeakSanitizer` stops all threads with `ptrace`, from a process that shares their memory.
-#[test]
+#[test(full)]
 fn the_leak_check_runs_only_on_request_and_then_ends_the_recording() {
     needs::SANITIZERS.require();
     let sandbox = Sandbox::new();

@@ -44,7 +44,7 @@ fn expect_usable(site: &Site, recorded: &Ended) {
     assert!(!said.contains("diverged"), "{said}");
 }
 
-#[test]
+#[test(full)]
 fn a_divergence_advises_the_search_which_changes_no_recorded_file() {
     let site = built("search/stop_flag");
     let recorded = diverging(&site, "./p");
@@ -83,7 +83,7 @@ fn call_sites_tell_two_paths_apart() {
     expect_same(&site, "relive replay --search t", &recorded);
 }
 
-#[test]
+#[test(full)]
 fn the_program_gets_the_signals_that_the_search_blocks() {
     let site = built("search/stop_flag");
     let recorded =

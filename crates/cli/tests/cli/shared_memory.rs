@@ -44,7 +44,7 @@ fn atomics_are_ordered_in_inherited_memory() {
     check_tickets("inherited");
 }
 
-#[test]
+#[test(full)]
 fn atomics_are_ordered_in_a_file_mapped_at_different_offsets() {
     check_tickets("mapped");
 }
@@ -59,7 +59,7 @@ fn atomics_are_ordered_in_files_mapped_concurrently() {
     }
 }
 
-#[test]
+#[test(full)]
 fn atomics_are_ordered_in_sysv_shared_memory() {
     check_tickets("attached");
 }

@@ -4,7 +4,7 @@
 
 use relive_testing::replay_check::{check, guest_with, words};
 
-#[test]
+#[test(full)]
 fn each_operation_leaves_the_same_stack_residue_in_replay() {
     let printed = check(true, guest_with("leftovers", &[]));
     // The guest counts XSAVE headers on the stack. What the processor omits from an XSAVE area depends on the kernel's

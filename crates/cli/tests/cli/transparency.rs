@@ -109,7 +109,7 @@ fn the_signals_that_the_runtime_needs_can_be_blocked_ignored_and_handled() {
     }
 }
 
-#[test]
+#[test(full)]
 fn a_blocked_sigsys_from_another_thread_does_not_collide_with_a_trapped_call() {
     let guest = Guest::build("sigsys_to_thread");
     for level in ["--level=sync", "--level=serial"] {

@@ -72,7 +72,7 @@ fn a_value_is_followed_to_its_origin() {
     ]);
 }
 
-#[test]
+#[test(full)]
 fn heap_blocks_show_their_allocation_and_release() {
     check(&[
         ("freed", "bad_read", "freed"),
@@ -85,7 +85,7 @@ fn heap_blocks_show_their_allocation_and_release() {
     ]);
 }
 
-#[test]
+#[test(full)]
 fn each_kind_of_crash_has_its_operand() {
     check(&[
         ("divide", "division", "constant"),
@@ -101,7 +101,7 @@ fn each_kind_of_crash_has_its_operand() {
     ]);
 }
 
-#[test]
+#[test(full)]
 fn the_eviction_is_another_threads_store() {
     for flags in ["-g -O0", "-g -O2"] {
         let site = built("demo/eviction.c", flags);
@@ -117,7 +117,7 @@ fn the_eviction_is_another_threads_store() {
     }
 }
 
-#[test]
+#[test(full)]
 fn a_choice_is_followed_to_the_thread_that_caused_it() {
     let guests =
         [("expired_observer.cpp", "-O2", 51), ("expired_observer.cpp", "-O0", 51), ("pure_virtual.cpp", "-O0", 22)];
@@ -130,7 +130,7 @@ fn a_choice_is_followed_to_the_thread_that_caused_it() {
     }
 }
 
-#[test]
+#[test(full)]
 fn gdb_goes_to_each_position() {
     needs::GDB.require();
     let site = built("why/crashes.c", "-g");
@@ -157,7 +157,7 @@ fn gdb_goes_to_each_position() {
     }
 }
 
-#[test]
+#[test(full)]
 fn a_value_is_named_by_the_user() {
     let site = built("why/crashes.c", "-g");
     record(&site, "./guest assertion");
@@ -217,7 +217,7 @@ fn a_child_that_shares_memory_is_replayed_with_its_parent() {
     expect_marked_links(&why(&site, "T"), "crashes.c", "thread");
 }
 
-#[test]
+#[test(full)]
 fn a_failure_is_found_through_cargo_test() {
     let site = Site::new().with_variable("RUST_BACKTRACE", "0").with_variable("CARGO_TARGET_DIR", "target");
     site.write("Cargo.toml", "[workspace]\n[package]\nname = 'suite'\nedition = '2024'\n[lib]\npath = 'suite.rs'\n");

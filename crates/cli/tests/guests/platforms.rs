@@ -133,7 +133,7 @@ fn threads_that_scan_one_stream_replay() {
     }
 }
 
-#[test]
+#[test(full)]
 fn races_through_functions_that_glibc_renamed_are_found() {
     check_races_through(&["strtol", "atoi", "sscanf", "fscanf"]);
 }

@@ -19,7 +19,7 @@ fn gaussian_elimination() {
     assert!(stats["bytes_per_access"].as_f64().unwrap() <= 4.0, "{stats}");
 }
 
-#[test]
+#[test(full)]
 fn the_queens_farm() {
     let site = with_rust("queens");
     site.expect_varied_and_replayed("./program");

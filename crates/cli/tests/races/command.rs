@@ -45,7 +45,7 @@ fn races_live_records_and_analyses_in_one_command() {
     assert_eq!(sandbox.relive(["replay"]).stdout, TALLY_OUTPUT);
 }
 
-#[test]
+#[test(full)]
 fn record_then_races_analyses_the_new_recording() {
     let sandbox = Sandbox::new();
     build_tally(&sandbox);

@@ -49,7 +49,7 @@ fn expect(site: &Site, trace: &str, expected: &[&str]) -> String {
     races.iter().filter_map(|race| race["reason"].as_str()).collect()
 }
 
-#[test]
+#[test(full)]
 fn an_edit_after_the_first_analysis_changes_nothing() {
     for (source, races) in PROGRAMS {
         let site = recorded(&format!("gcc -g -O1 {source}"));

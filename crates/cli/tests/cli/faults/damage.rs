@@ -128,7 +128,7 @@ fn a_truncated_file_is_found_or_a_prefix() {
     check_samples(&SampleTrace::finished(), 22, cut);
 }
 
-#[test]
+#[test(full)]
 fn a_changed_byte_of_an_unfinished_trace_never_replays_wrongly() {
     check_samples(&SampleTrace::unfinished(), 23, |rng, bytes| {
         // Most of a small data file is its empty first page, so change a byte after that.

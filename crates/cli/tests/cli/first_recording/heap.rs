@@ -36,7 +36,7 @@ fn ending(run: &Run) -> (Option<i32>, Option<String>) {
     (run.status, run.stderr.lines().find(is_of_glibc).map(str::to_owned))
 }
 
-#[test]
+#[test(full)]
 fn random_heap_errors_end_as_they_do_natively() {
     let sandbox = sandbox_with("random_heap_error.c", "");
     let mut stable = 0;
@@ -64,7 +64,7 @@ fn random_heap_errors_end_as_they_do_natively() {
     assert!(different.iter().all(|different| different.len() * 20 <= stable), "of {stable} errors: {different:#?}");
 }
 
-#[test]
+#[test(full)]
 fn threads_get_their_recorded_addresses_and_the_allocator_has_no_races() {
     let sandbox = sandbox_with("busy_heap.c", "");
     for level in LEVELS {

@@ -17,7 +17,7 @@ fn check(file: &str, status: i32, output: &str) -> Sandbox {
     sandbox
 }
 
-#[test]
+#[test(full)]
 fn cpp_is_serial_with_futures_and_parallel_without() {
     for (flags, choice) in [("-O1 -DFUTURES", "level serial, because p uses C++ futures"), ("", "level sync")] {
         let sandbox = sandbox_with("future_pool.cpp", flags);
@@ -27,7 +27,7 @@ fn cpp_is_serial_with_futures_and_parallel_without() {
     }
 }
 
-#[test]
+#[test(full)]
 fn atomic_instructions_choose_the_serial_level_also_for_live_races() {
     let sandbox = sandbox_with("racy_counter.c", "");
     for operation in ["__sync_fetch_and_add", "__sync_lock_test_and_set"] {

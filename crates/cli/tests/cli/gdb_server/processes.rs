@@ -42,7 +42,7 @@ fn the_trace_of_a_hunt_without_threads_runs_backwards() {
     expect(&debug(&sandbox, ["run", "watch ended", "reverse-continue"])[2], &["on_child"]);
 }
 
-#[test]
+#[test(full)]
 fn a_worker_that_shares_memory_has_checkpoints() {
     for recorder in [PARALLEL, "$RELIVE record -q -o trace sh -c './program; exit 3'"] {
         let sandbox = recorded("first_recording/shared_tickets.c", recorder);
@@ -75,7 +75,7 @@ fn a_worker_that_shares_memory_has_checkpoints() {
     }
 }
 
-#[test]
+#[test(full)]
 fn a_program_can_be_debugged_before_its_exec() {
     let sandbox = Sandbox::new();
     let source =

@@ -59,7 +59,7 @@ fn exceptions_and_the_unwinder_can_be_caught() {
     expect(&refused, &["relive: the replay cannot stop at"]);
 }
 
-#[test]
+#[test(full)]
 fn system_calls_are_caught_and_a_signal_has_its_details() {
     let sandbox = recorded("debugger/closed_twice.c", HUNT);
     let [_, info, _, returned, result, entered, stack, again] = debug(
@@ -83,7 +83,7 @@ fn system_calls_are_caught_and_a_signal_has_its_details() {
     expect(&again, &["returned from syscall close"]);
 }
 
-#[test]
+#[test(full)]
 fn conditions_and_loops_within_a_line_need_few_packets() {
     let sandbox = recorded("debugger/rounds.c", PARALLEL);
     let [_, _, _, forwards, after, backwards, before, _, found] = debug(

@@ -3,7 +3,7 @@
 use super::{HUNT, PARALLEL, SERIAL, debug, debug_with, expect, recorded};
 use relive_testing::sandbox::Sandbox;
 
-#[test]
+#[test(full)]
 fn goto_reaches_an_event_a_name_and_both_ends() {
     for recorder in [PARALLEL, SERIAL] {
         let sandbox = recorded("debugger/locked.c", recorder);

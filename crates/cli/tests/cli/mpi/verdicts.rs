@@ -4,7 +4,7 @@ use relive_testing::mpi::Mpi;
 use relive_testing::site::{expect_message, line_of};
 use relive_testing::timed::TOOL_FAILED;
 
-#[test]
+#[test(full)]
 fn other_output_is_a_divergence_unless_the_launch_explains_it() {
     let site = Mpi::Mpich.site_with("mpi/verdicts.c");
     site.run("PALS_APID=first relive record -o T -- $MPIRUN -prepend-rank -n 2 ./guest output").expect_code(0);

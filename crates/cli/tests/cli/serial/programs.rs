@@ -77,7 +77,7 @@ fn timer_signals_in_a_loop_without_calls() {
     check(&with_guest("transparency/timer_spin.c"), SERIAL, "./program 50", 1);
 }
 
-#[test]
+#[test(full)]
 fn parallel_sort() {
     let sandbox = Sandbox::new();
     // Below 128 Ki lines `sort` starts no thread.

@@ -19,7 +19,7 @@ fn runs_as_natively(site: &Site, command: &str, flags: &[&str]) {
     }
 }
 
-#[test]
+#[test(full)]
 fn threads_below_the_pthread_interface_replay() {
     for name in ["async_cancel", "exit_word", "raw_clone", "robust_inheriting_mutex"] {
         runs_as_natively(&guest(name), "./p", &["", FORCED]);

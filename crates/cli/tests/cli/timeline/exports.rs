@@ -75,7 +75,7 @@ fn the_critical_path_names_the_lock_and_its_lines() {
     expect_parts(&text, &["hot", &lines, "With hot × 0.5, the same execution would take", "measured in a replay"]);
 }
 
-#[test]
+#[test(full)]
 fn the_programs_text_stays_text() {
     let [csv, paje, perfetto] = decoded(&recorded("pool.c", "6 names"));
     let tracks = json!(["thread 0", "thread 0.0 (</script><b>)", "thread 0.1 (=1+1,\"x\")", "thread 0.2 (a\\nb # c)"]);

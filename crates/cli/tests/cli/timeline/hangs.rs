@@ -42,7 +42,7 @@ fn a_fork_child_waits_for_a_lock_of_libc() {
     expect_deadlock(&hunted("cc -pthread", "hangs.c", "./guest zone"), &["stamp()", "fork child"]);
 }
 
-#[test]
+#[test(full)]
 fn a_timeout_lists_every_thread() {
     let site = hunted("cc -pthread", "hangs.c", "--timeout 2s ./guest spin");
     let parts = ["not deadlocked", &at("hangs.c", "joining"), "Running", &at("hangs.c", "spinning")];
@@ -50,7 +50,7 @@ fn a_timeout_lists_every_thread() {
     expect_parts(&site.run("relive why T").expect_code(66).text(), &parts);
 }
 
-#[test]
+#[test(full)]
 fn stacks_reach_through_the_standard_libraries() {
     let site = hunted("rustc --edition 2024 --test", "suite.rs", "-- ./guest --test-threads 1 hangs");
     expect_deadlock(&site, &[&at("suite.rs", "awaited")]);

@@ -8,7 +8,7 @@ fn steps<'a>(result: &'a Value, run: &str) -> &'a [Value] {
     result["failure"]["why"]["schedule"]["steps"][run].as_array().map_or(&[], Vec::as_slice)
 }
 
-#[test]
+#[test(full)]
 fn the_interleavings_of_a_bug_without_a_race_differ_in_one_switch() {
     let sandbox = with_guest("hunt/overdraft.c");
     let (status, result) = hunt(&sandbox, "--why ./program");
