@@ -92,6 +92,15 @@ fn the_program_gets_the_signals_that_the_search_blocks() {
     expect_same(&site, "relive replay --search", &recorded);
 }
 
+#[test]
+fn a_search_does_not_wait_for_the_parent_of_the_process() {
+    let site = built("search/stop_flag");
+    let recorded = site.run("relive record --level sync sh -c './p; true'").expect_code(0);
+    let said = expect_same(&site, "RELIVE_LOG=debug relive replay --search", &recorded);
+    let mut requests = said.lines().filter(|line| line.contains("have outlived")).peekable();
+    assert!(requests.peek().is_some() && requests.all(|line| line.contains("] 0 processes")), "{said}");
+}
+
 #[test(long)]
 fn most_recordings_of_each_kind_are_solved() {
     for kind in [

@@ -53,7 +53,11 @@ fn record_hang(site: &Site, arguments: &str, dots: usize, spinning: usize) -> i3
         quiet_polls > 10
     }));
     site.run(&format!("kill -TERM {}", running.pid())).expect_code(0);
-    running.wait(LIMIT).code
+    let group = format!("-{}", running.pid());
+    let code = running.wait(LIMIT).code;
+    // A deadlocked child outlives the program, as it does natively.
+    timed::kill(&group);
+    code
 }
 
 /// Fails the test unless `text` contains the parts in this order.

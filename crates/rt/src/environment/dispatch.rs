@@ -240,7 +240,8 @@ unsafe extern "C" fn handle_sigsys(info: usize, context: usize, _: usize, _: usi
     let (info, context) = unsafe { (&mut *(info as *mut Info), &mut *(context as *mut Context)) };
     crate::tools::dbi::counting::in_handler(info, context, info.code == SYS_USER_DISPATCH);
     if single_replay::is_forwarding_exit() {
-        single_replay::park();
+        single_replay::park_unless_forwarding();
+        return 0;
     }
     if info.code != SYS_USER_DISPATCH {
         return signals::foreign(info, context);

@@ -167,6 +167,8 @@ impl Run<'_> {
         while pids.iter().any(|&pid| procfs::alive(pid)) && Instant::now() < end && !self.replayer.is_out_of_time() {
             std::thread::sleep(TICK / 10);
         }
+        let left = pids.iter().filter(|&&pid| procfs::alive(pid)).count();
+        log::debug!("{left} processes have outlived the request for their race results");
     }
 
     pub(crate) fn any_runs(&self) -> bool {

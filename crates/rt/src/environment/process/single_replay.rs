@@ -12,7 +12,7 @@ use crate::state::control::{self};
 use crate::state::parent_link::ParentLink;
 use crate::state::replay_options::{has_one_process, is_absent};
 use crate::state::{log, thread};
-use core::sync::atomic::{AtomicBool, Ordering};
+use core::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use relive_order::Kind;
 use relive_sys::linux::constants::{CLD_EXITED, P_PID, PR_SET_PTRACER, SIGCHLD, WEXITED};
 use relive_sys::linux::constants::{SIGSYS, neg_errno};
@@ -22,8 +22,8 @@ use relive_trace::control::{cause, debugger, flag, turn as state};
 use relive_trace::layout::end;
 use relive_trace::plan::role;
 
-/// This ancestor has created the next process on the path, and now only waits for its exit.
-static FORWARDING_EXIT: AtomicBool = AtomicBool::new(false);
+/// The thread of this ancestor that has created the next process on the path and now only waits for its exit, or 0.
+static FORWARDING_THREAD: AtomicU32 = AtomicU32::new(0);
 /// The process has, or had, writable memory that it would share with fork children.
 static SHARES_MEMORY: AtomicBool = AtomicBool::new(false);
 
@@ -145,12 +145,16 @@ pub(crate) fn child_created(live_pid: isize) {
 
 /// Whether this process is an ancestor that only waits for its child's exit.
 pub(crate) fn is_forwarding_exit() -> bool {
-    FORWARDING_EXIT.load(Ordering::Relaxed)
+    FORWARDING_THREAD.load(Ordering::Relaxed) != 0
 }
 
-/// Parks another thread of such an ancestor forever.
+/// Parks a thread of such an ancestor forever, except the waiting one. That one gets `SIGSYS` from the launcher at the end
+/// of a race analysis, and must still exit with its child.
 #[cold]
-pub(crate) fn park() -> ! {
+pub(crate) fn park_unless_forwarding() {
+    if syscall::gettid() == FORWARDING_THREAD.load(Ordering::Relaxed) {
+        return;
+    }
     if let Some(thread) = thread::current_if_known() {
         thread.replay.slot().state.store(state::ENDED, Ordering::Release);
     }
@@ -161,7 +165,7 @@ pub(crate) fn park() -> ! {
 fn forward_exit_of(child: u32) -> ! {
     // This comes first: while `SIGCHLD` is ignored, the kernel discards the child's exit status.
     set_default(SIGCHLD);
-    FORWARDING_EXIT.store(true, Ordering::Release);
+    FORWARDING_THREAD.store(syscall::gettid(), Ordering::Release);
     let own = thread::current();
     thread::each(|other| {
         if other.tid() != 0 && other.tid() != own.tid.get() {
