@@ -40,7 +40,7 @@ fn lines_and_calls_can_be_undone() {
 fn a_deadlock_shows_where_each_thread_waits() {
     let sandbox = recorded("hunt/transfer.c", HUNT);
     let [end, threads, _, _, back] =
-        debug(&sandbox, ["run", "info threads", "break 29", "thread 2", "reverse-continue"]);
+        debug(&sandbox, ["run", "info threads", "break transfer.c:29", "thread 2", "reverse-continue"]);
     expect(&end, &["the program deadlocked"]);
     assert_eq!(threads.matches("transfer.c:30").count(), 2, "{threads}");
     expect(&back, &["hit Breakpoint 1, execute ("]);

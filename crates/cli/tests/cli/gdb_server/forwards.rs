@@ -21,7 +21,7 @@ fn a_step_passes_over_an_intercepted_call() {
     for recorder in [PARALLEL, SERIAL] {
         let sandbox = recorded("debugger/locked.c", recorder);
         let [_, _, lock, _, _, print, end] =
-            debug(&sandbox, ["tbreak add", "run", "step", "tbreak 32", "continue", "step", "continue"]);
+            debug(&sandbox, ["tbreak add", "run", "step", "tbreak locked.c:32", "continue", "step", "continue"]);
         expect(&lock, &["12\t    total = total"]);
         expect(&print, &["33\t    return 0;"]);
         expect(&end, &["exited normally"]);

@@ -16,7 +16,7 @@ fn a_breakpoint_on_an_intercepted_function_is_hit_once_for_each_call_in_both_dir
                 "run",
                 "bt",
                 "ignore 1 100",
-                "break 32",
+                "break locked.c:32",
                 "continue",
                 "info breakpoints 1",
                 "ignore 1 0",
@@ -30,6 +30,31 @@ fn a_breakpoint_on_an_intercepted_function_is_hit_once_for_each_call_in_both_dir
         expect(&count, &["hit 10 times"]);
         expect(&last, &["mutex in section"]);
         expect(&caller, &["total = total * 3"]);
+    }
+}
+
+#[test]
+fn no_hit_is_lost_when_threads_switch_during_the_step_over_a_breakpoint() {
+    for recorder in [PARALLEL, SERIAL] {
+        let sandbox = recorded("debugger/meeting.c", recorder);
+        let [.., forwards, _, both_ways] = debug(
+            &sandbox,
+            [
+                "break main",
+                "break meeting.c:23",
+                "run",
+                "break pthread_barrier_wait",
+                "break meeting.c:10",
+                "ignore 3 100",
+                "ignore 4 100",
+                "continue",
+                "info breakpoints",
+                "reverse-continue",
+                "info breakpoints",
+            ],
+        );
+        assert_eq!(forwards.matches("hit 12 times").count(), 2, "{forwards}");
+        assert_eq!(both_ways.matches("hit 24 times").count(), 2, "{both_ways}");
     }
 }
 

@@ -15,6 +15,8 @@ pub(super) struct Client {
     pub(super) has_description: bool,
     parses_xml: bool,
     pub(super) is_lldb: bool,
+    /// The only thread that it wants to run backwards, if it has named one.
+    pub(super) resumed_thread: Option<u64>,
 }
 
 pub(super) fn packet(body: &[u8]) -> Vec<u8> {
@@ -63,6 +65,9 @@ impl Debuggee<'_> {
         self.client.parses_xml |= body.starts_with("qSupported") && body.contains("xmlRegisters=");
         self.client.has_description |= self.client.parses_xml && body.starts_with("qXfer:features:read");
         self.client.is_lldb |= body == "qHostInfo";
+        if let Some(thread) = body.strip_prefix("Hc").and_then(|id| id.rsplit('.').next()) {
+            self.client.resumed_thread = number(thread).filter(|&tid| tid != 0);
+        }
         let reply = if let Some(query) = Query::parse(body) {
             self.thread_local(&query).map(|address| format!("{address:x}").into_bytes())
         } else if let Some((address, conditions)) = conditional_breakpoint(body) {

@@ -1,6 +1,7 @@
 //! The debugged process as gdb sees it, and the movements that gdb asks for.
 
 mod requests;
+mod step_over;
 
 use super::loops::Steps;
 use super::memory::Memory;
@@ -48,6 +49,9 @@ pub(super) struct Debuggee<'a> {
     /// To gdb there is no process, although one may wait at its start for the next `run`.
     is_killed: bool,
     stepping: Option<u32>,
+    /// gdb wants no other thread to run during its step forwards.
+    is_scheduler_locked: bool,
+    deferred: Option<step_over::Deferred>,
     step_range: [u64; 2],
     pub(super) steps: Steps,
     symbolizer: Symbolizer,
@@ -108,6 +112,8 @@ impl<'a> Debuggee<'a> {
             symbolizer: Symbolizer::default(),
             is_killed: false,
             stepping: None,
+            is_scheduler_locked: false,
+            deferred: None,
             is_reverse: false,
             order: None,
             scratch: Scratch::default(),
@@ -162,9 +168,8 @@ impl<'a> Debuggee<'a> {
         query.address(self.memory.as_ref()?, self.view(query.tid.checked_sub(FIRST_FIXED_TID)?)?.fs_base)
     }
 
-    /// Runs the process as gdb has asked, and returns the reply.
-    pub(super) fn execute(&mut self, interrupt: Interrupt<'_>) -> Result<StopReason<u64>, ServerError> {
-        self.breakpoints.arm(&mut self.timeline.traps);
+    /// Runs the process as gdb has asked, with the traps that are armed. Returns why it has stopped.
+    fn move_process(&mut self, interrupt: Interrupt<'_>) -> Result<StopReason<u64>, ServerError> {
         let asked = std::mem::take(&mut self.step_range);
         self.timeline.traps.step_range = self.loop_within_line(asked).unwrap_or(asked);
         let stepping = self.stepping.take();
@@ -281,7 +286,8 @@ impl<'a> Debuggee<'a> {
 
     /// The registers of `thread`, with gdb's changes.
     pub(super) fn registers_of(&self, thread: u32) -> Option<RegisterFile> {
-        self.scratch.registers(thread).cloned().or_else(|| self.registers_in_process(thread))
+        let changed = self.scratch.registers(thread).or_else(|| self.deferred.as_ref()?.registers(thread));
+        changed.cloned().or_else(|| self.registers_in_process(thread))
     }
 
     fn reply(&self, stop: Stop) -> StopReason<u64> {

@@ -43,7 +43,28 @@ pub(super) struct Inserted {
     exports: Exports,
 }
 
+/// After a prologue that sets up a frame, the process has neither the registers of a condition, nor a return address on top.
+fn has_no_effect(prologue: &[Instruction]) -> bool {
+    prologue.iter().all(|instruction| instruction.code() == Code::Endbr64)
+}
+
 impl Inserted {
+    /// Adds the breakpoint at `address` to `traps`, if there has been one. gdb evaluates its condition itself.
+    pub(super) fn arm_removed(&self, address: u64, traps: &mut Traps) {
+        match self.placements.get(&address) {
+            Some(Placement::Plain) => _ = traps.breakpoints.insert(address),
+            Some(Placement::Moved { entries, prologue }) => {
+                traps.entries.extend(entries);
+                traps.breakpoints.extend(entries);
+                if has_no_effect(prologue) {
+                    traps.intercepted.insert(address);
+                    traps.breakpoints.insert(address);
+                }
+            }
+            Some(Placement::Refused) | None => {}
+        }
+    }
+
     /// Replaces the breakpoints in `traps`.
     pub(super) fn arm(&self, traps: &mut Traps) {
         *traps = Traps { watches: std::mem::take(&mut traps.watches), syscalls: traps.syscalls, ..Traps::NONE };
@@ -52,8 +73,7 @@ impl Inserted {
             if let Some(Placement::Moved { entries, prologue }) = self.placements.get(&address) {
                 traps.entries.extend(entries);
                 traps.breakpoints.extend(entries);
-                // After a prologue the process has neither the registers of the condition, nor a return address on top.
-                if prologue.iter().all(|instruction| instruction.code() == Code::Endbr64) {
+                if has_no_effect(prologue) {
                     traps.intercepted.insert(address);
                     addresses.extend(entries);
                 }

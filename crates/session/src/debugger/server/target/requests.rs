@@ -113,6 +113,7 @@ impl threads::MultiThreadResume for Debuggee<'_> {
 
     fn clear_resume_actions(&mut self) -> Result<(), ServerError> {
         self.stepping = None;
+        self.is_scheduler_locked = false;
         Ok(())
     }
 
@@ -159,6 +160,7 @@ impl threads::MultiThreadRangeStepping for Debuggee<'_> {
 /// gdb asks for this at each step over a breakpoint. The other threads still run where the recording says so.
 impl threads::MultiThreadSchedulerLocking for Debuggee<'_> {
     fn set_resume_action_scheduler_lock(&mut self) -> Result<(), ServerError> {
+        self.is_scheduler_locked = true;
         Ok(())
     }
 }
@@ -203,6 +205,7 @@ impl extended::ExtendedMode for Debuggee<'_> {
         (self.is_killed, self.scratch, self.order) = (false, Scratch::default(), None);
         self.timeline.traps = Traps::NONE;
         self.breakpoints.set.clear();
+        self.deferred = None;
         self.refresh()
     }
 
