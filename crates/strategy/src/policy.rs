@@ -16,6 +16,7 @@ use crate::strategies::pct::Pct;
 use crate::strategies::racing_accesses::RacingAccesses;
 use crate::strategies::round_robin::RoundRobin;
 use crate::strategies::scripted::Scripted;
+use crate::strategies::slow_threads::SlowThreads;
 use crate::strategies::starvation::Starvation;
 use crate::strategies::uniform::Uniform;
 
@@ -45,6 +46,8 @@ pub enum Kind {
     Scripted,
     /// Random priorities, lowered at random around the operations on a few objects.
     FewObjects,
+    /// Like [`Self::Uniform`], and after a change point all threads but one sleep often.
+    SlowThreads,
 }
 
 /// Everything that determines a policy.
@@ -77,6 +80,7 @@ enum AnyStrategy {
     DelayedAccess(DelayedAccess),
     Scripted(Scripted),
     FewObjects(FewObjects),
+    SlowThreads(SlowThreads),
 }
 
 impl AnyStrategy {
@@ -92,6 +96,7 @@ impl AnyStrategy {
             Kind::Pct => Self::Pct(Pct { slice_doublings, changes }),
             Kind::Uniform => Self::Uniform(walk),
             Kind::Starvation => Self::Starvation(Starvation { walk, changes }),
+            Kind::SlowThreads => Self::SlowThreads(SlowThreads::new(random, walk, changes)),
             Kind::HoldBack => Self::HoldBack(HoldBack::new(random)),
             Kind::DelayedAccess => {
                 Self::DelayedAccess(DelayedAccess { passing: Some(parameters.changes), delay_us: parameters.delay_us })
@@ -111,6 +116,7 @@ impl AnyStrategy {
             Self::Pct(strategy) => strategy,
             Self::Uniform(strategy) => strategy,
             Self::Starvation(strategy) => strategy,
+            Self::SlowThreads(strategy) => strategy,
             Self::HoldBack(strategy) => strategy,
             Self::DelayedAccess(strategy) => strategy,
             Self::Scripted(strategy) => strategy,
@@ -154,6 +160,11 @@ impl Policy {
     pub fn choose(&mut self, runnable: &(impl Iterator<Item = Candidate> + Clone)) -> Option<u32> {
         let chosen = self.strategy.get().choose(&mut self.random, runnable)?;
         Some(chosen.index)
+    }
+
+    /// Names the thread that reaches the next points. One that wakes while no other runs is never chosen.
+    pub fn set_running(&mut self, index: u32) {
+        self.strategy.get().set_running(index);
     }
 
     /// The next slice of a thread that has made `now` ticks.

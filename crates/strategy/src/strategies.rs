@@ -8,6 +8,7 @@ pub(crate) mod pct;
 pub(crate) mod racing_accesses;
 pub(crate) mod round_robin;
 pub(crate) mod scripted;
+pub(crate) mod slow_threads;
 pub(crate) mod starvation;
 pub(crate) mod uniform;
 
@@ -19,6 +20,9 @@ use crate::runnable::{Candidate, Runnable};
 pub(crate) trait Strategy {
     /// Chooses the thread that runs next. It must choose one if there is any.
     fn choose(&mut self, random: &mut Random, runnable: &dyn Runnable) -> Option<Candidate>;
+
+    /// Names the thread that reaches the next points.
+    fn set_running(&mut self, _index: u32) {}
 
     /// The number of ticks in a thread's next slice.
     fn slice_length(&mut self, random: &mut Random) -> u64;

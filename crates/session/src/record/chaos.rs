@@ -91,6 +91,8 @@ impl Chaos {
             (Steering::Delay { passing, .. }, _) => (strategy::DELAYED_ACCESS, passing),
             // Without known races the strategy has only libc's unlocked state, so it needs fewer runs.
             (_, (strategy::ACCESSES, _)) if self.accesses.is_empty() && seed % 32 != 2 => (strategy::FEW_OBJECTS, 0),
+            // These runs sleep longest, so they are few.
+            (_, (strategy::STARVATION, _)) if seed % 16 == 14 => (strategy::SLOW_THREADS, 1),
             (_, chosen) => chosen,
         }
     }
@@ -150,6 +152,7 @@ impl Chaos {
         let strategy = match self.strategy() {
             (strategy::UNIFORM, _) => "uniform".to_owned(),
             (strategy::STARVATION, _) => "starvation".to_owned(),
+            (strategy::SLOW_THREADS, _) => "slow threads".to_owned(),
             (strategy::ACCESSES, _) => "racing accesses".to_owned(),
             (strategy::HOLD_BACK, _) => "holding back".to_owned(),
             (strategy::DELAYED_ACCESS, _) => "delayed access".to_owned(),

@@ -144,6 +144,22 @@ fn starvation_can_delay_a_thread_at_each_expected_point() {
 }
 
 #[test]
+fn slow_threads_are_delayed_for_a_limited_time_and_the_fast_one_never() {
+    for seed in 0..20 {
+        let mut policy =
+            Policy::new(Parameters { changes: 1, expected_points: 1, ..parameters(Kind::SlowThreads, seed) });
+        let mut slept = [0; 2];
+        for index in [1, 0].repeat(2000) {
+            policy.set_running(index);
+            if let Decision::Delay(microseconds) = policy.at_synchronisation(0).decision {
+                slept[index as usize] += microseconds;
+            }
+        }
+        assert!((275_000..=300_000).contains(&slept[0]) && slept[1] == 0, "{slept:?}");
+    }
+}
+
+#[test]
 fn a_thread_yields_on_both_sides_of_a_racing_access_and_mostly_early() {
     for steps in [0, 1] {
         let wanted = Planned { decision: Decision::Yield, steps };

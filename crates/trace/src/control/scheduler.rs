@@ -154,6 +154,8 @@ pub mod strategy {
     pub const SCRIPT: u32 = 7;
     /// Random priorities, lowered at random around the operations on a few objects.
     pub const FEW_OBJECTS: u32 = 8;
+    /// Like [`UNIFORM`], and from a random point on all threads but one sleep often.
+    pub const SLOW_THREADS: u32 = 9;
 }
 
 /// Bits of [`Chaos::options`].

@@ -49,6 +49,7 @@ fn kind() -> Kind {
         strategy::PRIORITIES => Kind::Pct,
         strategy::UNIFORM => Kind::Uniform,
         strategy::STARVATION => Kind::Starvation,
+        strategy::SLOW_THREADS => Kind::SlowThreads,
         strategy::ACCESSES => Kind::RacingAccesses,
         strategy::HOLD_BACK => Kind::HoldBack,
         strategy::DELAYED_ACCESS => Kind::DelayedAccess,
@@ -61,7 +62,11 @@ fn kind() -> Kind {
 /// Whether a point counts even if no other thread can run. Only a delay can change anything there, and the other strategies
 /// would waste most of their change points on a test's set-up.
 pub(super) fn counts_all_points() -> bool {
-    has_strategy(strategy::STARVATION)
+    has_strategy(strategy::STARVATION) || slows_threads()
+}
+
+pub(super) fn slows_threads() -> bool {
+    has_strategy(strategy::SLOW_THREADS)
 }
 
 fn point_slot() -> usize {
@@ -121,21 +126,22 @@ pub(super) fn at_slice_end() -> Planned {
     POLICY.lock().at_slice_end()
 }
 
-pub(super) fn at_synchronisation(context: &Context) -> Planned {
+pub(super) fn at_synchronisation(member: u32, context: &Context) -> Planned {
     // The stacks of all threads start at the same offset in a page, so that offset tells the callers of a wrapper apart.
     let place = context.ip ^ context.general[usize::from(Gpr::RSP.number())] << 52;
     // The object of a call is not known here, so its place stands for it.
     let has_object = has_strategy(strategy::FEW_OBJECTS) && code::is_atomic(context.ip);
     let place = if has_object { relive_dbi::operand_address(context).unwrap_or(place) } else { place };
-    at_point(|policy| policy.at_synchronisation(place))
+    at_point(member, |policy| policy.at_synchronisation(place))
 }
 
-pub(super) fn at_access(hits: u64) -> Planned {
-    at_point(|policy| policy.at_access(hits))
+pub(super) fn at_access(member: u32, hits: u64) -> Planned {
+    at_point(member, |policy| policy.at_access(hits))
 }
 
-fn at_point(decide: impl FnOnce(&mut Policy) -> Planned) -> Planned {
+fn at_point(member: u32, decide: impl FnOnce(&mut Policy) -> Planned) -> Planned {
     let mut policy = POLICY.lock();
+    policy.set_running(member);
     let planned = decide(&mut policy);
     // The launcher needs the count even if the process is killed.
     chaos().points[point_slot()].fetch_max(policy.points(), Relaxed);

@@ -98,6 +98,12 @@ impl Queue {
         self.of_domain().filter(|(_, member)| member.state.load(Relaxed) == member::RUNNABLE)
     }
 
+    /// Whether the domain has other members than `index`, and they all wait without a time limit.
+    pub(super) fn do_all_wait_for(&self, index: u32) -> bool {
+        let mut others = self.of_domain().filter(|&(other, _)| other != index).peekable();
+        others.peek().is_some() && others.all(|(_, member)| member.state.load(Relaxed) == member::WAITING)
+    }
+
     /// Adds a runnable thread of this process, with this kernel id and index. Returns `None` if the table is full.
     pub(super) fn add(&mut self, tid: u32, thread: u32) -> Option<u32> {
         /// The table may grow by this many entries beyond twice its live ones before it is swept again.

@@ -384,7 +384,12 @@ fn decide_at_synchronisation(thread: &Thread, context: &Context) -> Decision {
     if !policy::counts_all_points() && !has_rival(thread) {
         return Decision::Continue;
     }
-    thread.serial.recording.follow(policy::at_synchronisation(context))
+    let state = &thread.serial.recording;
+    // These delays are limited, and one for which all other threads wait changes nothing.
+    if policy::slows_threads() && Queue::lock(thread.tid.get()).do_all_wait_for(state.member.get()) {
+        return Decision::Continue;
+    }
+    state.follow(policy::at_synchronisation(state.member.get(), context))
 }
 
 fn decide_at_point(thread: &Thread, context: &Context) -> Decision {
@@ -396,7 +401,7 @@ fn decide_at_point(thread: &Thread, context: &Context) -> Decision {
         return decide_at_synchronisation(thread, context);
     }
     state.hits.set(state.hits.get() + 1);
-    state.follow(policy::at_access(state.hits.get()))
+    state.follow(policy::at_access(state.member.get(), state.hits.get()))
 }
 
 fn decide_when_due(thread: &Thread, context: &Context) -> Decision {
