@@ -107,7 +107,9 @@ fn files(folder: &Path) -> Outcome<Vec<PathBuf>> {
         let entry = entry.map_err(failed)?;
         let name = entry.file_name();
         let name = name.to_string_lossy();
-        let built = name == "target" || name == "artifacts" || name.starts_with('.');
+        // A Rust module may be called `target` too.
+        let built =
+            name == "target" && !folder.join("target.rs").exists() || name == "artifacts" || name.starts_with('.');
         match entry.file_type().map_err(failed)? {
             kind if kind.is_dir() && !built => found.extend(files(&entry.path())?),
             kind if kind.is_file() => found.push(entry.path()),

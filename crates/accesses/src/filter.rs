@@ -94,12 +94,22 @@ pub(crate) fn insert(insert: &mut Inserter<'_, '_>, ip: u64, operand: &MemoryOpe
 /// Enters the watched lines into the thread's filter, and empties its site slots.
 #[cold]
 pub(crate) fn refresh(memory: &mut ToolMemory<'_>, watched: &Watched<'_>) {
+    watched.lines().for_each(|line| enter(memory, line, true));
+    empty_sites(memory);
+}
+
+fn enter(memory: &mut ToolMemory<'_>, watched_line: u64, is_wanted: bool) {
     // An access that starts in the line before may reach into a watched one.
-    for line in watched.lines().flat_map(|line| [line - 1, line]) {
+    for line in [watched_line - 1, watched_line] {
         let byte = line as usize % FILTER_LINES;
         let offset = FILTER + (byte & !7) as isize;
-        memory.store(offset, memory.load(offset) | 1 << (8 * (byte % 8)));
+        let bit = 1 << (8 * (byte % 8));
+        memory.store(offset, if is_wanted { memory.load(offset) | bit } else { memory.load(offset) & !bit });
     }
+}
+
+#[cold]
+pub(crate) fn empty_sites(memory: &mut ToolMemory<'_>) {
     // The slots may be those of a former thread, so no salt is ever used twice.
     let number = SALTS.fetch_add(1, Ordering::Relaxed);
     memory.set_word(word::LASTING_SALT, number.wrapping_mul(HASH_MULTIPLIER.swap_bytes() | 1));
@@ -112,6 +122,16 @@ pub fn open(memory: &RemoteToolMemory) {
 }
 
 impl<S: Sink> Segment<'_, '_, '_, S> {
+    /// Lets this thread's inline checks pass the watched lines that are not `wanted`, until the next call. Some accesses to
+    /// those are still reported. All lines must have been watched before the first call.
+    pub fn watch_only(&mut self, wanted: impl Fn(u64) -> bool) {
+        self.accesses.sink_sets_filters.store(self.accesses.exact, Ordering::Relaxed);
+        // Lines share bytes of the filter, so the wanted ones come last.
+        let watched = &self.accesses.watched;
+        watched.lines().for_each(|line| enter(self.memory, line, false));
+        watched.lines().filter(|&line| wanted(line)).for_each(|line| enter(self.memory, line, true));
+    }
+
     /// Reports accesses again that the sink has answered with [`Later::Skip`].
     #[inline]
     pub fn end_skipping(&mut self) {

@@ -48,7 +48,7 @@ pub use tables::{Full, Tables};
 
 use atomics::{AtomicAccess, Atomicity};
 use core::ops::Range;
-use core::sync::atomic::AtomicU64;
+use core::sync::atomic::{AtomicBool, AtomicU64};
 use core::sync::atomic::Ordering::Relaxed;
 use iced_x86::Mnemonic;
 use layout::{ones, word};
@@ -214,6 +214,8 @@ pub struct Accesses<'t, S> {
     pub(crate) sink: S,
     pub(crate) processor: Processor,
     exact: bool,
+    /// The sink keeps the threads' filters up to date, with [`Segment::watch_only`].
+    sink_sets_filters: AtomicBool,
     counted: [u64; COUNTED],
     log_lines: u64,
 }
@@ -231,6 +233,7 @@ impl<'t, S: Sink> Accesses<'t, S> {
             sink,
             processor: Processor::detect(),
             exact: false,
+            sink_sets_filters: AtomicBool::new(false),
             counted: [0; COUNTED],
             log_lines: u64::MAX,
         }

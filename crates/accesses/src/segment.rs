@@ -134,7 +134,9 @@ impl<S: Sink> Segment<'_, '_, '_, S> {
         let changes = self.accesses.tables.changes();
         if changes != self.memory.word(word::CHANGES) {
             forget_plain(self.memory);
-            if self.accesses.exact {
+            if self.accesses.sink_sets_filters.load(Ordering::Relaxed) {
+                filter::empty_sites(self.memory);
+            } else if self.accesses.exact {
                 filter::refresh(self.memory, &self.accesses.watched);
             }
             self.memory.set_word(word::CHANGES, changes);

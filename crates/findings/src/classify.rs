@@ -180,7 +180,7 @@ impl<'a> Classifier<'a> {
         let Some(unit) = self.symbols.unit(address).filter(|_| frames[own].line.is_some()) else {
             let is_open = self.options.uses_atomics
                 && matches!(shape, Shape::Load | Shape::Store)
-                && self.symbols.is_stripped_with_atomics(address);
+                && self.symbols.is_prebuilt_with_atomics(address);
             let stripped = frames[own].module.clone().filter(|_| is_open).map(Unusable::Stripped);
             return Class::Undecided { is_atomic, reason: stripped.map_or(Reason::NoLines, Reason::Source) };
         };

@@ -28,6 +28,12 @@ pub(crate) fn has_locked_instruction(path: &Path) -> bool {
     found == Some(true)
 }
 
+/// Whether a package has installed the file at this recorded path. The user's own builds may be in `/usr/local` or `/usr/src`.
+pub(crate) fn is_of_system(path: &str) -> bool {
+    let rest = path.strip_prefix("/usr").unwrap_or(path);
+    ["/bin/", "/sbin/", "/lib/", "/lib64/", "/libexec/"].iter().any(|folder| rest.starts_with(folder))
+}
+
 /// An open ELF file.
 #[derive(Debug)]
 pub struct CodeFile {
@@ -62,5 +68,16 @@ impl CodeFile {
         let bytes = self.bytes(address, INSTRUCTION_BYTES_MAX)?;
         let instruction = Decoder::with_ip(64, &bytes, address, DecoderOptions::NONE).decode();
         (!instruction.is_invalid()).then_some(instruction)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::is_of_system;
+
+    #[test]
+    fn the_users_own_builds_are_no_part_of_the_system() {
+        assert!(["/usr/bin/node", "/lib/x86_64-linux-gnu/libtbb.so", "/usr/lib64/a.so"].into_iter().all(is_of_system));
+        assert!(!["/usr/local/bin/a", "/usr/src/app/a", "/home/a/bin/a", "/library/a"].into_iter().any(is_of_system));
     }
 }

@@ -255,12 +255,13 @@ impl Symbols {
         frames
     }
 
-    /// Whether the module that holds `address` has neither a symbol table nor lines, and has locked instructions.
-    pub(crate) fn is_stripped_with_atomics(&self, address: u64) -> bool {
+    /// Whether the module that holds `address` has locked instructions, and is stripped or a part of the system. The user has
+    /// not built such a module, and so cannot add the missing lines.
+    pub(crate) fn is_prebuilt_with_atomics(&self, address: u64) -> bool {
         let Some(module) = self.module(address) else { return false };
         let scan = || crate::code::has_locked_instruction(current_path(&module.raw.file, &self.relocated));
-        self.image(module).is_some_and(|image| !image.has_symbols && image.loader.is_none())
-            && *module.parsed.has_atomics.get_or_init(scan)
+        let is_stripped = self.image(module).is_some_and(|image| !image.has_symbols && image.loader.is_none());
+        (is_stripped || crate::code::is_of_system(module.raw.path())) && *module.parsed.has_atomics.get_or_init(scan)
     }
 
     /// The rows of the line table for the code in `range`, with their positions; `None` if its module has no such table.

@@ -104,6 +104,8 @@ pub struct RawModule {
     pub tls_offset: u64,
     /// The file's build id (`NT_GNU_BUILD_ID`); empty if it has none.
     pub build_id: Vec<u8>,
+    /// This is a second mapping of a part of the file, and `bias` has been corrected already.
+    pub is_located_part: bool,
 }
 
 /// A thread.

@@ -36,8 +36,8 @@ pub enum Unusable {
     /// An included file is in none of the likely folders.
     #[error("the header {0}, which may define a fence, was not found")]
     Header(String),
-    /// The binary has neither symbols nor lines.
-    #[error("{0} is stripped")]
+    /// The binary is stripped, or is a part of the system and has no lines for the code.
+    #[error("{0} is stripped of its debug information")]
     Stripped(String),
 }
 

@@ -34,6 +34,8 @@ pub enum Precedence {
 
 /// The number of distinct pairs kept. Beyond it, only the race frontier is used.
 const PAIRS_MAX: usize = 1 << 16;
+/// The same holds once the calls of [`Frontier::classify`] have visited this many pairs in all.
+const VISITS_MAX: usize = 1 << 19;
 
 /// The races reported so far.
 #[derive(Debug)]
@@ -41,7 +43,8 @@ pub struct Frontier {
     pairs: BTreeSet<(Epoch, Epoch)>,
     pairs_max: usize,
     clocks: BTreeMap<Epoch, Clock>,
-    /// True once the number of pairs has exceeded `pairs_max`.
+    visits: usize,
+    /// True once the pairs or their visits have exceeded their limit.
     overflowed: bool,
     /// The first racing segment of each thread.
     first: BTreeMap<u32, Epoch>,
@@ -69,7 +72,7 @@ impl Frontier {
 
     /// Like [`Frontier::new`], with a different limit on the number of pairs.
     pub(crate) fn with_limit(pairs_max: usize) -> Self {
-        Self { pairs: BTreeSet::new(), pairs_max, clocks: BTreeMap::new(), overflowed: false, first: BTreeMap::new() }
+        Self { pairs: BTreeSet::new(), pairs_max, clocks: BTreeMap::new(), visits: 0, overflowed: false, first: BTreeMap::new() }
     }
 
     /// Records a race between two segments.
@@ -85,10 +88,23 @@ impl Frontier {
             self.clocks.entry(clock.epoch()).or_insert_with(|| clock.clone());
         }
         if self.pairs.len() > self.pairs_max {
-            self.overflowed = true;
-            self.pairs.clear();
-            self.clocks.clear();
+            self.overflow();
         }
+    }
+
+    fn overflow(&mut self) {
+        self.overflowed = true;
+        self.pairs.clear();
+        self.clocks.clear();
+    }
+
+    /// Classifies a race by those that are known so far. The total cost is bounded, so this may follow each new race.
+    pub fn classify(&mut self, older: &Clock, newer: &Clock) -> Precedence {
+        self.visits += self.pairs.len();
+        if self.visits > VISITS_MAX {
+            self.overflow();
+        }
+        self.order().precedence(older, newer)
     }
 
     /// The race frontier: the first racing segment of each thread that has one.

@@ -237,6 +237,11 @@ pub(crate) fn end_skipping() {
     engine.tool().segment(&mut unsafe { engine.tool_memory() }).end_skipping();
 }
 
+/// Lets the calling thread pass the watched lines that are not `wanted`. Runs natively.
+pub(crate) fn watch_only(wanted: impl Fn(u64) -> bool) {
+    with_access_log(|segment| segment.watch_only(wanted));
+}
+
 /// Reports accesses again that were saturated, starting with each thread's next segment.
 pub(crate) fn forget_saturated() {
     TABLES.forget_ignored();

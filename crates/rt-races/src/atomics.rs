@@ -18,9 +18,10 @@ use instructions::Instructions;
 pub(crate) use launcher::unanswered;
 use relive_accesses::Kind;
 use relive_accesses::atomics::{Atomicity, BITMAP_BYTES};
-use relive_race::{Clocks, LINE_BYTES, VariableMap, Variables, ranges};
+use relive_race::{Clocks, LINE_BYTES, Table, VariableMap, Variables, ranges};
 use relive_rt::state::thread::{self, Local};
 use relive_rt::tools::dbi;
+use relive_sys::sync::lock::Lock;
 use relive_trace::races::queries::Meaning;
 use relive_trace::races::{WATCH, word};
 
@@ -33,6 +34,8 @@ pub(crate) struct LastLoad {
     pub(crate) start: u64,
     /// The number of bytes that the thread has yet to acquire: see [`acquire_pending`].
     pub(crate) pending_bytes: u64,
+    /// In the detection pass: whether it has raised the thread's clock.
+    pub(crate) has_acquired: bool,
 }
 
 pub(crate) static LAST_LOAD: Local<Cell<LastLoad>> = Local::new(|_| Cell::default());
@@ -42,6 +45,8 @@ pub(crate) struct Atomics {
     /// The address of their bitmap.
     pub(crate) bitmap: u64,
     pub(crate) instructions: Instructions,
+    /// The addresses of the variables that a plain read-modify-write has changed.
+    pub(crate) updated: Lock<Table<(), u64>>,
     /// The variables that an earlier pass has found. They last for the whole run.
     lasting: Variables,
     /// Those on which threads wait in the kernel. Even relaxed accesses to them create edges.
@@ -77,6 +82,7 @@ pub(crate) fn begin() -> bool {
         variables: VariableMap::new(memory, BITMAP_BYTES),
         bitmap: start.as_ptr().addr() as u64,
         instructions: Instructions::new(),
+        updated: Lock::default(),
         lasting,
         futex_words,
         declared: records(word::DECLARED_ATOMIC).map(|record| record[1]).collect(),

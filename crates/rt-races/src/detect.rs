@@ -12,6 +12,7 @@ use super::identify::{AllProgress, IdentifyPass};
 use super::last_reads::LastReads;
 use super::memory::{self, Mapped, ProcessHost};
 use super::openmp::{self, Constructs};
+use super::periods::Periods;
 use super::process_exit::ProcessExit;
 use super::quiescent::Quiescence;
 use super::result_file::ResultFile;
@@ -80,6 +81,7 @@ pub(super) struct Detector {
     atomic_edges: Option<AtomicEdges>,
     repeated_releases: Lock<RepeatedReleases>,
     suspects: Option<Suspects>,
+    periods: Periods,
     openmp: Constructs,
     /// True if the pass takes none of the shortcuts that fail if a thread switches between OpenMP's tasks.
     expects_openmp: bool,
@@ -147,6 +149,7 @@ impl Detector {
             repeated_releases: Lock::default(),
             // OpenMP's tasks and chunks need all lines.
             suspects: (pass == Pass::Detect && !expects_openmp).then(Suspects::load).flatten(),
+            periods: Periods::load(threads),
             // RecPlay's segments belong to threads.
             openmp: Constructs::new(threads, expects_openmp && !control::has_flag(flag::SEGMENTS)),
             expects_openmp,
@@ -390,12 +393,14 @@ impl Detector {
         self.writers.lock().clear();
         self.robust.lock().clear();
         self.repeated_releases.lock().clear();
+        self.periods.fork(me);
         self.segment_stats.fork();
         self.quiescence.fork();
         self.openmp.fork();
         self.process_exit.fork();
         self.report_image(word::BEGUN);
         self.identify.lock().fork(self.pass, me);
+        access_tool::watch_only(|_| true);
         single_threaded::forked();
     }
 

@@ -38,6 +38,7 @@ mod memory;
 mod misuse;
 mod observer;
 mod openmp;
+mod periods;
 mod process_exit;
 mod quiescent;
 mod redundant_unlocks;

@@ -324,6 +324,9 @@ pub(crate) struct WatchedLines {
     /// The lines that have raced in an earlier detection pass over a serial trace. A repetition checks no others.
     #[serde(skip)]
     suspects: Vec<u64>,
+    /// When the lines have raced in a serial trace. The identification pass is faster with this.
+    #[serde(skip)]
+    periods: Vec<[u64; 2]>,
 }
 
 impl WatchedLines {

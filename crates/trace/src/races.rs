@@ -155,6 +155,8 @@ pub mod word {
     pub const CHUNKS_CONFLICT: u64 = 23;
     /// This line has raced in a detection pass with fewer edges. If there are such records, no other line can race.
     pub const SUSPECT: u64 = 24;
+    /// When a thread has raced on this line. The launcher passes these records on without reading them.
+    pub const PERIODS: u64 = 25;
 
     /// Why something was not observed.
     pub mod not_translated {

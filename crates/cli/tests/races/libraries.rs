@@ -102,6 +102,17 @@ fn a_plain_store_races_with_an_atomic_update() {
     racy(&built("gcc $G/plain_store.c"), "", "served = 0");
 }
 
+#[test(full)]
+fn a_plain_update_of_an_atomic_counter_needs_a_second_replay_only_if_it_races() {
+    for level in ["-O0", "-O2"] {
+        let site = built(&format!("gcc {level} $G/plain_update.c"));
+        for order in ["ap", "pa"] {
+            racy(&site, order, "served++");
+            assert_eq!(clean(&site, &format!("{order}m")), 1, "{level} {order}");
+        }
+    }
+}
+
 #[test]
 fn a_signal_after_the_unlock_races_with_free() {
     racy(&built("gcc $G/late_signal.c"), "", "pthread_cond_broadcast(call)");

@@ -109,6 +109,7 @@ impl Module {
     /// time, and the memory around it belongs to something else.
     fn restrict_to(&mut self, mapped: &RawModule) {
         (self.raw.start, self.raw.end) = (mapped.start, mapped.end);
+        self.raw.is_located_part = true;
         self.code = iter::once(mapped.start..mapped.end).collect();
     }
 
@@ -155,6 +156,9 @@ fn segments(file: &Elf<'_>) -> Vec<Segment> {
 /// Returns the whole module, its code ranges, and whether the mapping starts at the start of a code segment. `None` if
 /// the mapping is not code of this file.
 fn whole(raw: &RawModule, file: &Elf<'_>) -> Option<(RawModule, Vec<Range<u64>>, bool)> {
+    if raw.is_located_part {
+        return Some((raw.clone(), iter::once(raw.start..raw.end).collect(), false));
+    }
     let segments = segments(file);
     let first = segments.iter().map(|segment| segment.memory.start).min()? / PAGE * PAGE;
     let last = segments.iter().map(|segment| segment.memory.end).max()?;
@@ -241,7 +245,9 @@ mod tests {
             ..code.clone()
         };
         let bias = whole.bias + shift;
-        assert_eq!(corrected(&[code, again.clone()]), [whole, RawModule { bias, ..again }]);
+        let once = corrected(&[code, again.clone()]);
+        assert_eq!(once, [whole, RawModule { bias, is_located_part: true, ..again }]);
+        assert_eq!(corrected(&once), once, "a report is located more than once");
     }
 
     #[test]

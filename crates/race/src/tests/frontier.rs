@@ -119,6 +119,17 @@ fn races_that_affect_each_other_are_first_together() {
 }
 
 #[test]
+fn each_race_of_a_long_series_is_classified_as_it_comes() {
+    let [a, b] = segments(20_000);
+    let mut frontier = Frontier::new();
+    for (index, (older, newer)) in a.iter().zip(&b).enumerate() {
+        frontier.add(older, newer);
+        assert_eq!(frontier.classify(older, newer) == Precedence::First, index == 0);
+    }
+    assert_eq!(frontier.classify(&a[0], &b[0]), Precedence::First);
+}
+
+#[test]
 fn no_race_is_before_nothing() {
     let [a, _] = segments(1);
     assert!(!Frontier::new().is_before(&a[0]));

@@ -100,30 +100,53 @@ impl Detector {
     fn load(&self, atomics: &Atomics, thread: &Thread, access: &AtomicAccess) {
         let me = thread.index.get();
         let pending_bytes = if self.pass == Pass::Identify { access.bytes.into() } else { 0 };
-        LAST_LOAD.of(thread).set(LastLoad { ip: access.ip, start: access.address, pending_bytes });
+        let load = LastLoad { ip: access.ip, start: access.address, pending_bytes, has_acquired: false };
+        LAST_LOAD.of(thread).set(load);
         if self.pass == Pass::Identify {
             signal_progress();
             return access_tool::end_skipping();
         }
-        atomics.variables.each(&bytes_of(access), |variable| self.ended(self.clocks.acquire(me, variable.start)));
+        atomics.variables.each(&bytes_of(access), |variable| {
+            let ended = self.clocks.acquire(me, variable.start);
+            if ended.is_some() {
+                LAST_LOAD.of(thread).set(LastLoad { has_acquired: true, ..load });
+                // A load may race with the plain update that it acquires, so it also belongs to the segment that ends.
+                if atomics.updated.lock().contains_key(&access.address) {
+                    self.log(access, Kind::Read);
+                }
+            }
+            self.ended(ended);
+        });
         if thread.serial.is_on() { self.log(access, Kind::Read) } else { self.log_read(atomics, thread, access) }
     }
 
     /// A plain store releases too, because hand-made locks rely on that.
     fn store(&self, atomics: &Atomics, thread: &Thread, access: &AtomicAccess, meaning: Meaning) {
         let (me, range) = (thread.index.get(), bytes_of(access));
-        if self.pass == Pass::Detect && !access.is_declared {
-            let last = LAST_LOAD.of(thread).take();
-            // The update's own load has acquired, so the history cannot tell whether it races.
-            if atomics.instructions.is_update((last.start == access.address).then_some(last.ip), access.ip) {
-                self.gather(|found| {
-                    split_lines(range.clone()).for_each(|(line, bytes)| self.report_bytes(line, bytes, found));
-                });
-            }
-        }
-        self.log(access, if meaning == Meaning::Plain { Kind::Write } else { Kind::Read });
+        let is_update = self.pass == Pass::Detect && !access.is_declared && self.check_update(atomics, thread, access);
+        self.log(access, if meaning == Meaning::Plain || is_update { Kind::Write } else { Kind::Read });
         self.submit_before_release(thread, access);
         atomics.variables.each(&range, |variable| _ = self.clocks.release(me, variable.start));
+    }
+
+    /// Returns whether a store completes a plain read-modify-write. If its own load has acquired something, the history
+    /// cannot tell whether it races, so the identification pass gets its bytes.
+    fn check_update(&self, atomics: &Atomics, thread: &Thread, access: &AtomicAccess) -> bool {
+        let load = Some(LAST_LOAD.of(thread).take()).filter(|load| load.start == access.address);
+        if !atomics.instructions.is_update(load.map(|load| load.ip), access.ip) {
+            return false;
+        }
+        atomics.updated.lock().insert(access.address, ());
+        // In a parallel replay, other threads may have acted since the load.
+        if load.is_some_and(|load| load.has_acquired) || !thread.serial.is_on() {
+            self.gather(|found| {
+                for (line, bytes) in split_lines(bytes_of(access)) {
+                    self.report_bytes(line, bytes, found);
+                    self.periods.may_always_race(line, found);
+                }
+            });
+        }
+        true
     }
 
     /// Submits the segment that `access` ends.
@@ -165,5 +188,9 @@ impl Detector {
         }
         self.suspects.iter().for_each(Suspects::run_ends);
         self.repeated_releases.lock().clear();
+        let period_ends = !self.openmp.is_used() && self.periods.run_ends(self.clocks.current(me).epoch());
+        if period_ends && self.pass == Pass::Identify {
+            access_tool::watch_only(self.periods.lines_of(me));
+        }
     }
 }

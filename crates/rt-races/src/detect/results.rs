@@ -67,8 +67,16 @@ impl Detector {
 
     /// Appends a record for the racing bytes of a line that have not been reported yet.
     pub(super) fn report_race(&self, race: Race, words: &mut Vec<u64>) {
-        if race.older.thread() != race.newer.thread() {
-            self.report_bytes(race.line, race.bytes(), words);
+        if race.older.thread() == race.newer.thread() {
+            return;
+        }
+        self.report_bytes(race.line, race.bytes(), words);
+        if self.openmp.is_used() {
+            // A task's segments belong to no thread.
+            self.periods.may_always_race(crate::periods::ALL, words);
+        } else if crate::atomics::get().is_some() {
+            self.periods.raced(race.line, race.older, words);
+            self.periods.raced(race.line, race.newer, words);
         }
     }
 

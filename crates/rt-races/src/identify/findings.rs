@@ -39,7 +39,7 @@ impl IdentifyPass {
             || if is_of_chunks {
                 !self.frontier.is_before(&race.clocks[0])
             } else {
-                self.frontier.order().precedence(&race.clocks[0], &race.clocks[1]) == Precedence::First
+                self.frontier.classify(&race.clocks[0], &race.clocks[1]) == Precedence::First
             };
         let mut words = Vec::new();
         let owner = self.threads.iter().find(|(_, info)| info.stack.contains(&race.address())).map(|(&owner, _)| owner);

@@ -99,6 +99,8 @@ impl Replayer {
             if known.follows_atomics && self.recording.manifest.level == Level::Serial && reached_end(&replayed.ending)
             {
                 detected.lines.suspects = detected.lines.racing.keys().copied().collect();
+            } else {
+                detected.lines.periods.clear();
             }
             log::debug!("{} lines race; {} variables", detected.lines.racing.len(), detected.lines.variables.len());
             if detected.undecided.is_empty() || matches!(replayed.ending, Ending::Interrupted(_)) {
@@ -192,6 +194,7 @@ impl Scratch {
                         lines.waited.insert((line, bytes));
                     }
                     [word::CHUNKS_CONFLICT, line, bytes] => *lines.of_chunks.entry(line).or_default() |= bytes,
+                    [word::PERIODS, line, when] => lines.periods.push([line, when]),
                     [word::MISUSED, line, bytes] => _ = lines.misused.insert((line, bytes)),
                     [word::OPEN, line, bytes] => *lines.last_reads.entry(line).or_default() |= bytes,
                     [word::MISSPECULATED, line, _] => _ = undecided.insert(line),

@@ -65,6 +65,7 @@ impl Replayer {
                 break;
             }
             lines.racing = detected.lines.racing;
+            lines.periods = detected.lines.periods;
             lines.variables.extend(detected.lines.variables);
             if lines.racing.is_empty() {
                 return Ok((found, last));
@@ -90,6 +91,7 @@ impl Replayer {
         let (replayed, detected) =
             self.detect_until_decided(false, task.folder, &ordered, &mut |_| on_pass(Pass::AtomicEdges))?;
         ordered.racing = detected.lines.racing;
+        ordered.periods = detected.lines.periods;
         ordered.variables.extend(detected.lines.variables);
         let is_decidable = reached_end(&replayed.ending) && ordered.racing.len() <= WHOLE_LINES_MAX;
         found.complete &= is_decidable;
