@@ -162,7 +162,7 @@ fn modules() -> impl Strategy<Value = RawModule> {
             bias,
             tls_offset: storage,
             build_id,
-            recorded: None,
+            ..RawModule::default()
         },
     )
 }

@@ -82,7 +82,15 @@ impl Program {
     pub(crate) fn module(&self) -> RawModule {
         let file = self.path.to_str().expect("a path").to_owned();
         let build_id = self.build_id();
-        RawModule { file, start: BIAS, end: BIAS + 0x10_0000, bias: BIAS, tls_offset: 32, build_id, recorded: None }
+        RawModule {
+            file,
+            start: BIAS,
+            end: BIAS + 0x10_0000,
+            bias: BIAS,
+            tls_offset: 32,
+            build_id,
+            ..RawModule::default()
+        }
     }
 
     pub(crate) fn symbols(&self) -> Symbols {
