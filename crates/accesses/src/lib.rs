@@ -48,8 +48,8 @@ pub use tables::{Full, Tables};
 
 use atomics::{AtomicAccess, Atomicity};
 use core::ops::Range;
-use core::sync::atomic::{AtomicBool, AtomicU64};
 use core::sync::atomic::Ordering::Relaxed;
+use core::sync::atomic::{AtomicBool, AtomicU64};
 use iced_x86::Mnemonic;
 use layout::{ones, word};
 use processor::Processor;

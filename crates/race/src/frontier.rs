@@ -72,7 +72,14 @@ impl Frontier {
 
     /// Like [`Frontier::new`], with a different limit on the number of pairs.
     pub(crate) fn with_limit(pairs_max: usize) -> Self {
-        Self { pairs: BTreeSet::new(), pairs_max, clocks: BTreeMap::new(), visits: 0, overflowed: false, first: BTreeMap::new() }
+        Self {
+            pairs: BTreeSet::new(),
+            pairs_max,
+            clocks: BTreeMap::new(),
+            visits: 0,
+            overflowed: false,
+            first: BTreeMap::new(),
+        }
     }
 
     /// Records a race between two segments.
