@@ -257,6 +257,7 @@ static void taskloop(void)
     }
 }
 
+// Both tasks are untied. With one of each kind, libomp 14 deadlocks natively once in about 40 runs on a busy machine.
 static int fibonacci(int n)
 {
     int a, b;
@@ -264,7 +265,7 @@ static int fibonacci(int n)
         return n;
 #pragma omp task shared(a) untied
     a = fibonacci(n - 1);
-#pragma omp task shared(b) final(n < 5)
+#pragma omp task shared(b) untied final(n < 5)
     b = fibonacci(n - 2);
 #pragma omp taskwait
     return a + b;
