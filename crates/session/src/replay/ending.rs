@@ -215,6 +215,13 @@ impl Run<'_> {
         }
     }
 
+    /// Whether the program was killed from outside, and the replay has run all its events and system calls.
+    pub(crate) fn has_reached_kill(&self) -> bool {
+        let watch = self.watch();
+        let turns = self.shared.turns();
+        self.killed_from_outside() && watch.complete(turns) && watch.calls_complete(turns, &Proc)
+    }
+
     /// Determines the ending after the first process has ended, waiting for the other recorded processes first.
     pub(crate) fn after_first(&self, outcome: Outcome, watch: &mut Watchdog) -> Ending {
         let is_left_out = self.shared.control().left_out.load(Acquire) == self.watched.pid();

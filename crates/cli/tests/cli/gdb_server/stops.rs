@@ -58,6 +58,19 @@ fn no_hit_is_lost_when_threads_switch_during_the_step_over_a_breakpoint() {
     }
 }
 
+#[test(full)]
+fn a_program_that_was_killed_in_an_endless_loop_stops_there_and_goes_back() {
+    for recorder in [PARALLEL, SERIAL] {
+        let killed =
+            format!("{{ {recorder} > out & until [ -s out ]; do sleep 0.02; done; sleep 0.3; kill $!; wait; }}");
+        let sandbox = recorded("debugger/endless.c", &killed);
+        let [end, threads, _, back] = debug(&sandbox, ["run", "info threads", "watch rounds", "reverse-continue"]);
+        expect(&end, &["the recording ends here"]);
+        expect(&threads, &["count (unused"]);
+        expect(&back, &["Old value", "rounds++"]);
+    }
+}
+
 #[test]
 fn exceptions_and_the_unwinder_can_be_caught() {
     let sandbox = recorded("debugger/thrown.cpp", PARALLEL);

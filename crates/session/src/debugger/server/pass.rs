@@ -158,6 +158,17 @@ impl<'a> Pass<'a> {
         self.shared.turns().iter().map(events).collect()
     }
 
+    /// A number that grows with each event, system call and context switch.
+    pub(super) fn progress(&self) -> u64 {
+        self.shared.turns().iter().map(|slot| slot.events.load(Relaxed) + slot.calls.load(Relaxed)).sum()
+    }
+
+    /// The note for the end of a recording that was killed, if the replay has run all its records.
+    pub(super) fn note_of_kill(&self) -> Option<Note> {
+        let run = Run::new(self.replayer, &self.shared, &self.root, self.blocked, &self.service, &Policy::Timestamps);
+        run.has_reached_kill().then(|| Note::RecordingEnds(run.recorded()))
+    }
+
     /// Forgets what the last scan has noted.
     pub(super) fn clear_notes(&self) {
         self.link().last_hit.clear();

@@ -22,6 +22,10 @@ pub(super) const INTERVAL: Duration = Duration::from_millis(100);
 const COST_FACTOR: u32 = 40;
 /// On the way to a distant moment, a checkpoint is taken this many ticks before it. Further steps back start there.
 const NEAR_TICKS: u64 = 1 << 12;
+/// A trace does not show where a running thread was killed. So a request without a limit ends after the last record, once it
+/// has taken this many times as long as the recording, plus the margin.
+const KILLED_FACTOR: u32 = 3;
+const KILLED_MARGIN: Duration = Duration::from_secs(2);
 
 /// Where a movement has ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -191,7 +195,10 @@ impl<'a> Timeline<'a> {
             return Ok(self.now);
         };
         pass.resume(request);
+        let is_open_ended = request.limit == Moment::NEVER && !request.is_scan && !self.is_dirty;
+        let resumed = Instant::now();
         loop {
+            let progress = self.pass.as_ref().map(Pass::progress);
             let (start, mut is_wanted) = (Instant::now(), false);
             let allowed = if self.is_dirty { Duration::MAX } else { self.until_checkpoint };
             let mut halts = || {
@@ -202,6 +209,15 @@ impl<'a> Timeline<'a> {
             self.until_checkpoint = self.until_checkpoint.saturating_sub(start.elapsed());
             self.note_output();
             if is_wanted || !matches!(self.now, Arrival::At(Stop { reason: Reason::Interrupt, .. })) {
+                return Ok(self.now);
+            }
+            if is_open_ended
+                && resumed.elapsed() > self.replayer.duration() * KILLED_FACTOR + KILLED_MARGIN
+                && let Some(pass) = self.pass.as_ref().filter(|pass| Some(pass.progress()) == progress)
+                && let Some((note, stop)) = pass.note_of_kill().zip(self.now.stop())
+            {
+                (self.notify)(note);
+                self.now = Arrival::At(Stop { reason: Reason::Limit, ..stop });
                 return Ok(self.now);
             }
             self.checkpoint()?;
