@@ -184,10 +184,11 @@ pub(crate) unsafe extern "C" fn lock(m: *mut Mutex, pc: usize) -> c_int {
     // SAFETY: the program passed a mutex. A thread has a chunk header only after relive's constructor has resolved the
     // real functions.
     unsafe {
-        if record::header().is_null() || !Mutex::has_inline_clock(m) {
+        let header = record::header();
+        if header.is_null() || !Mutex::has_inline_clock(m) {
             return lock_replay_fast(m, pc);
         }
-        call_sites::note_in(record::header(), pc);
+        call_sites::note_in(header, pc);
         if !uncontended::try_take(m) {
             return lock_by_libc(m);
         }

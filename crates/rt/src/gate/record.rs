@@ -36,6 +36,8 @@ use relive_trace::record::Record;
 use relive_trace::record::instruction;
 
 /// The calling thread's current chunk, or null if its next event can't take the fast path.
+///
+/// A signal may make it null at any instruction, so a caller must use the very value that it has tested.
 #[inline(always)]
 pub fn header() -> *mut ChunkHeader {
     tls::get::<{ tls::HEADER }>() as *mut ChunkHeader

@@ -32,7 +32,7 @@ pub extern "C" fn enter() {
 pub extern "C" fn leave() {
     let word = tls::get::<{ tls::SLOW_PATH }>();
     if word & DEPTH > ONE_LEVEL {
-        tls::set::<{ tls::SLOW_PATH }>(word - ONE_LEVEL);
+        change_state(word, word - ONE_LEVEL);
     } else {
         show(word >> THREAD_SHIFT);
     }
@@ -53,12 +53,19 @@ pub fn resume(depth: usize) {
     hide(depth);
 }
 
+/// Changes the word from `old` to `new`, and keeps any flag that a signal handler has raised since `old` was read.
+#[inline(always)]
+fn change_state(old: usize, new: usize) {
+    tls::flip_bits::<{ tls::SLOW_PATH }>(old ^ new);
+}
+
 #[inline(always)]
 fn hide(levels: usize) {
     tls::set::<{ tls::HEADER }>(0);
     tls::set::<{ tls::THREAD_CACHE }>(0);
     let thread = tls::get::<{ tls::THREAD }>();
-    tls::set::<{ tls::SLOW_PATH }>((tls::get::<{ tls::SLOW_PATH }>() + levels) | thread << THREAD_SHIFT);
+    let word = tls::get::<{ tls::SLOW_PATH }>();
+    change_state(word, (word + levels) | thread << THREAD_SHIFT);
     tls::set::<{ tls::THREAD }>(0);
 }
 
@@ -67,7 +74,7 @@ fn show(thread: usize) {
     // The pointer is set twice. A signal handler must never find the thread neither known nor opaque, and a handler of
     // the library that runs in between hides the thread again.
     tls::set::<{ tls::THREAD }>(thread);
-    tls::set::<{ tls::SLOW_PATH }>(tls::get::<{ tls::SLOW_PATH }>() % ONE_LEVEL);
+    tls::clear_bits::<{ tls::SLOW_PATH }>(!(ONE_LEVEL - 1));
     tls::set::<{ tls::THREAD }>(thread);
     slow_path::open_fast_path();
 }

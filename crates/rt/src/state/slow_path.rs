@@ -1,10 +1,10 @@
 //! The per-thread flags that send the next event of a recording down the slow path.
 //!
 //! The fast path finds the thread's chunk through a TLS word. Raising a flag clears that word, and clearing the last
-//! flag restores it.
+//! flag restores it. A signal handler may raise a flag between any two instructions of these functions.
 
 use crate::state::control::{self, Mode};
-use crate::state::thread;
+use crate::state::thread::{self, Thread};
 use relive_sys::abi::tls;
 
 /// A failure run is open in the chunk header.
@@ -28,15 +28,14 @@ pub(crate) const CHAOS: usize = 64;
 
 /// Sets a flag for the calling thread, and closes its fast path.
 pub fn raise(bit: usize) {
-    tls::set::<{ tls::SLOW_PATH }>(tls::get::<{ tls::SLOW_PATH }>() | bit);
+    tls::set_bits::<{ tls::SLOW_PATH }>(bit);
     tls::set::<{ tls::HEADER }>(0);
 }
 
 /// Clears a flag for the calling thread. Clearing the last one reopens the fast path.
 pub fn clear(bit: usize) {
-    let left = tls::get::<{ tls::SLOW_PATH }>() & !bit;
-    tls::set::<{ tls::SLOW_PATH }>(left);
-    if left == 0 {
+    tls::clear_bits::<{ tls::SLOW_PATH }>(bit);
+    if tls::get::<{ tls::SLOW_PATH }>() == 0 {
         open_fast_path();
     }
 }
@@ -48,6 +47,14 @@ pub(crate) fn open_fast_path() {
         && tls::get::<{ tls::SLOW_PATH }>() == 0
         && control::mode() == Mode::Record
     {
-        tls::set::<{ tls::HEADER }>(thread.header.get() as usize);
+        use_current_chunk(thread);
+    }
+}
+
+/// Gives the fast path the thread's current chunk, unless a flag has been raised since the caller looked.
+pub(crate) fn use_current_chunk(thread: &Thread) {
+    tls::set::<{ tls::HEADER }>(thread.header.get() as usize);
+    if tls::get::<{ tls::SLOW_PATH }>() != 0 {
+        tls::set::<{ tls::HEADER }>(0);
     }
 }

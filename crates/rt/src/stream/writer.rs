@@ -173,7 +173,7 @@ pub(crate) fn go_on_unrecorded(thread: &Thread) {
     let was_recording = tls::get::<{ tls::HEADER }>() != 0;
     thread.header.set(scratch(&last));
     if was_recording {
-        tls::set::<{ tls::HEADER }>(thread.header.get() as usize);
+        slow_path::use_current_chunk(thread);
     }
 }
 
@@ -253,7 +253,7 @@ fn make_room(thread: &Thread, bytes: u32) -> bool {
     let was_recording = tls::get::<{ tls::HEADER }>() != 0;
     thread.header.set(chunk::allocate(&seed).unwrap_or_else(|| scratch(&seed)));
     if was_recording {
-        tls::set::<{ tls::HEADER }>(thread.header.get() as usize);
+        slow_path::use_current_chunk(thread);
     }
     !thread.header.get().is_null()
 }

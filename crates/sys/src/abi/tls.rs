@@ -62,6 +62,36 @@ pub fn set<const WORD: usize>(value: usize) {
     }
 }
 
+/// Sets bits of a word in one instruction, so that no change by a signal handler is lost.
+#[inline(always)]
+pub fn set_bits<const WORD: usize>(bits: usize) {
+    // SAFETY: as in `set`.
+    unsafe {
+        asm!("mov {t}, qword ptr [rip + relive_tls_slot@gottpoff]", "or qword ptr fs:[{t} + {w}], {v}",
+            t = out(reg) _, v = in(reg) bits, w = const WORD, options(nostack));
+    }
+}
+
+/// Clears bits of a word in one instruction, like [`set_bits`].
+#[inline(always)]
+pub fn clear_bits<const WORD: usize>(bits: usize) {
+    // SAFETY: as in `set`.
+    unsafe {
+        asm!("mov {t}, qword ptr [rip + relive_tls_slot@gottpoff]", "and qword ptr fs:[{t} + {w}], {v}",
+            t = out(reg) _, v = in(reg) !bits, w = const WORD, options(nostack));
+    }
+}
+
+/// Inverts bits of a word in one instruction, like [`set_bits`].
+#[inline(always)]
+pub fn flip_bits<const WORD: usize>(bits: usize) {
+    // SAFETY: as in `set`.
+    unsafe {
+        asm!("mov {t}, qword ptr [rip + relive_tls_slot@gottpoff]", "xor qword ptr fs:[{t} + {w}], {v}",
+            t = out(reg) _, v = in(reg) bits, w = const WORD, options(nostack));
+    }
+}
+
 /// The offset of a word of the slot from the thread pointer. It is the same in all threads.
 pub fn offset<const WORD: usize>() -> isize {
     let value: isize;
