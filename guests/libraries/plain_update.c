@@ -1,5 +1,6 @@
 // A plain increment of a counter that is also incremented atomically. The two letters of the argument say what the
 // worker does, and what the main thread does many context switches later. With a third letter, a mutex orders them.
+// The letters are a for atomic, p for plain, and r for a relaxed load and store.
 #include <pthread.h>
 #include <unistd.h>
 
@@ -22,6 +23,8 @@ static void count(char how)
         pthread_mutex_lock(&mutex);
     if (how == 'a')
         __atomic_fetch_add(&served, 1, __ATOMIC_SEQ_CST);
+    else if (how == 'r')
+        __atomic_store_n(&served, __atomic_load_n(&served, __ATOMIC_RELAXED) + 1, __ATOMIC_RELAXED);
     else
         served++;
     if (is_locked)

@@ -402,7 +402,8 @@ impl IdentifyPass {
             relive_race::Notice::Unused(record) => unused.push(record),
         });
         let (raced, mut brought) = (!pairs.is_empty(), false);
-        for race in pairs {
+        for mut race in pairs {
+            race.perhaps_atomic = race.perhaps_atomic && !self.are_plain_stores(&race);
             brought |= self.report_race(&race);
             if self.collector.is_learn_only() && race.kind == relive_race::Kind::Accesses && !race.perhaps_atomic {
                 self.to_order.push(race);

@@ -106,11 +106,19 @@ fn a_plain_store_races_with_an_atomic_update() {
 fn a_plain_update_of_an_atomic_counter_needs_a_second_replay_only_if_it_races() {
     for level in ["-O0", "-O2"] {
         let site = built(&format!("gcc {level} $G/plain_update.c"));
-        for order in ["ap", "pa"] {
+        for order in ["ap", "pa", "pp"] {
             racy(&site, order, "served++");
             assert_eq!(clean(&site, &format!("{order}m")), 1, "{level} {order}");
         }
     }
+}
+
+#[test(full)]
+fn relaxed_loads_and_stores_of_an_atomic_counter_are_never_a_certain_race() {
+    let site = built("gcc -O2 $G/plain_update.c");
+    clean(&site, "rr");
+    let stripped = site.run("strip a.out && relive races --live -- ./a.out rr").expect_code(0);
+    assert!(stripped.text().starts_with("no data races"), "{}", stripped.text());
 }
 
 #[test]

@@ -2,6 +2,7 @@
 //! variables.
 
 use super::IdentifyPass;
+use super::report_limit::RacingPair;
 use crate::{Access, atomics};
 use core::ops::Range;
 use core::sync::atomic::Ordering::Relaxed;
@@ -90,6 +91,17 @@ impl IdentifyPass {
             && self.variables.overlapping(access.range.clone()).next().is_some()
             && atomics::get()?.meaning(access.ip, &access.range) == Meaning::Plain;
         is_plain.then(|| Access { touch: Touch::Update, range: access.range.clone(), ..*access })
+    }
+
+    /// Whether the source shows that both accesses to a variable are plain stores. The instructions alone do not: a
+    /// relaxed load and a relaxed store compile to the same update as `hits++`.
+    pub(super) fn are_plain_stores(&self, race: &RacingPair) -> bool {
+        let Some(atomics) = atomics::get() else { return false };
+        let first_byte = race.address()..race.address() + 1;
+        race.records.iter().all(|number| {
+            let store = self.records.get(number).filter(|record| record.touch == Touch::Update);
+            store.is_some_and(|store| atomics.meaning(store.stack[0], &first_byte) == Meaning::Plain)
+        })
     }
 
     /// Makes a range a synchronisation variable from now on.
