@@ -259,8 +259,8 @@ points! {
     connect, __connect => wraps("connect");
     recv, recvfrom => wraps("recvfrom").on_signal(FailsIfBlocking(Some(3)));
     recvmsg => wraps("recvmsg").on_signal(FailsIfBlocking(Some(2)));
-    recvmmsg => wraps("recvmmsg");
-    __recv_chk, __recvfrom_chk => wraps("recvfrom");
+    recvmmsg => wraps("recvmmsg").on_signal(FailsIfBlocking(Some(3)));
+    __recv_chk, __recvfrom_chk => wraps("recvfrom").on_signal(FailsIfBlocking(Some(4)));
     send, __send, sendto => wraps("sendto");
     sendmsg => wraps("sendmsg");
     sendmmsg => wraps("sendmmsg");
