@@ -23,6 +23,7 @@
 
 mod at_return;
 mod backlog;
+mod timeout;
 
 use super::{siginfo, snapshot};
 use crate::gate::{divergence, kernel_clock, record, replay, schedule};
@@ -42,13 +43,13 @@ use relive_sys::abi::tls;
 use relive_sys::linux::constants;
 use relive_sys::linux::constants::SI_TIMER;
 use relive_sys::linux::signal::{
-    Context, Info, Interrupted, SI_MESGQ, SI_QUEUE, Timer, bit, block, queue, queue_to_process, take_pending, unblock,
+    Context, Info, Interrupted, SI_MESGQ, SI_QUEUE, bit, block, queue, queue_to_process, take_pending, unblock,
 };
 use relive_trace::control::cause;
 use relive_trace::record::{IN_USER_CODE, RETURNS, Record};
+pub use timeout::DEFER_TIMEOUT_MS;
+use timeout::Timeout;
 
-/// How long a signal is deferred at most. After that its handler interrupts the thread's user code.
-pub const DEFER_TIMEOUT_MS: u32 = 10;
 const PENDING: usize = 16;
 
 /// A thread's deferred signals and related state.
@@ -65,7 +66,7 @@ pub struct Deferred {
     sending: Cell<Option<u32>>,
     /// At the serial level: the signal that the scheduler has sent the thread at its last stop.
     pub(super) positioned: Cell<Option<Info>>,
-    timer: Cell<Option<Timer>>,
+    timeout: Timeout,
     /// No signal is delivered just before the event with this number (counted from 1). 0 means no such event.
     held_until: Cell<u64>,
     /// The number of handlers run so far.
@@ -106,7 +107,7 @@ impl Deferred {
         left_to_others: Cell::new(0),
         sending: Cell::new(None),
         positioned: Cell::new(None),
-        timer: Cell::new(None),
+        timeout: Timeout::stopped(),
         held_until: Cell::new(0),
         delivered: Cell::new(0),
         restarts: Cell::new(false),
@@ -162,7 +163,7 @@ const FIRST_QUEUED: i32 = 32;
 /// Decides whether to handle or defer a signal that arrived during a recording. `now` is true if the thread is blocked
 /// in an interceptor. `inside` is true if the signal interrupted the runtime, where nothing may be recorded.
 pub fn on_arrival(thread: &Thread, info: &mut Info, context: &mut Context, now: bool, inside: bool) -> Arrival {
-    if info.code == SI_TIMER && info.value == cookie(thread) {
+    if thread.signals.timeout.has_sent(info) {
         return on_timeout(thread, info, context, inside);
     }
     // A system call that starts again may block for ever, and a thread makes no tick meanwhile.
@@ -200,7 +201,7 @@ pub fn on_arrival(thread: &Thread, info: &mut Info, context: &mut Context, now: 
     }
     compiler_fence(Ordering::SeqCst);
     slow_path::raise(slow_path::SIGNAL);
-    start_timeout(thread, info.number);
+    thread.signals.timeout.start(thread.tid.get(), info.number);
     if thread.serial.is_on() {
         schedule::request_stop(thread);
     }
@@ -228,6 +229,13 @@ pub fn count_send(thread: &Thread) {
 /// Requeues in the kernel a signal that the thread blocks. A process-directed signal goes back to the process if the
 /// thread may exit without unblocking it.
 fn give_back(thread: &Thread, info: &Info) {
+    // If the deferral timer's signal were pending, the kernel would merge this one into it, and no handler would run.
+    if info.number < FIRST_QUEUED
+        && let Some(earlier) = take_pending(info.number as u32)
+        && earlier.is_process_directed(control::pid())
+    {
+        queue_to_process(thread.tid.get(), &earlier);
+    }
     let for_all = thread.finished.get() && info.is_process_directed(control::pid());
     if !for_all || queue_to_process(thread.tid.get(), info) != 0 {
         queue(control::pid(), thread.tid.get(), info);
@@ -257,27 +265,13 @@ fn take_back(thread: &Thread) {
     for number in (1..=64).filter(|number| left >> (number - 1) & 1 != 0) {
         let Some(free) = thread.signals.pending().position(|p| p.is_none()) else { break };
         // The deferral timer may have fired meanwhile with the same signal number.
-        let of_program = |info: &Info| info.code != SI_TIMER || info.value != cookie(thread);
+        let of_program = |info: &Info| !thread.signals.timeout.has_sent(info);
         let taken = take_pending(number).filter(of_program).or_else(|| take_pending(number));
         thread.signals.pending[free].set(taken);
     }
     if left != 0 {
         unblock(left);
     }
-}
-
-fn start_timeout(thread: &Thread, number: i32) {
-    if thread.signals.timer.get().is_some() {
-        return;
-    }
-    thread.signals.timer.set(Timer::new(thread.tid.get(), number as u32, cookie(thread)));
-    if let Some(timer) = thread.signals.timer.get() {
-        timer.set(DEFER_TIMEOUT_MS);
-    }
-}
-
-fn cookie(thread: &Thread) -> u64 {
-    core::ptr::from_ref(thread).addr() as u64 ^ 0x5EED_0FF5_16A1_0000
 }
 
 /// Handles the deferral timeout: the thread has reached no operation, so the timer's signal is replaced by the deferred
@@ -294,16 +288,17 @@ fn on_timeout(thread: &Thread, info: &mut Info, context: &Context, inside: bool)
             schedule::request_stop(thread);
         }
         slow_path::raise(slow_path::SIGNAL);
-        if let Some(timer) = thread.signals.timer.get() {
-            timer.set(DEFER_TIMEOUT_MS);
-        }
+        thread.signals.timeout.set(DEFER_TIMEOUT_MS);
+        return Arrival::Return;
+    }
+    // SAFETY: the kernel made the context.
+    let is_blocked = unsafe { context.system_call() }.is_some_and(|call| !call.finished);
+    if !is_blocked && thread.signals.timeout.extend() {
         return Arrival::Return;
     }
     *info = thread.signals.pending[waiting].take().expect("the signal that was found is pending");
     slow_path::clear(slow_path::SIGNAL);
-    if let Some(timer) = thread.signals.timer.take() {
-        timer.delete();
-    }
+    thread.signals.timeout.stop();
     if thread.serial.is_on() {
         record_delivery(thread, info);
     } else {
@@ -314,7 +309,7 @@ fn on_timeout(thread: &Thread, info: &mut Info, context: &Context, inside: bool)
     }
     if let Some(other) = thread.signals.pending.iter().find_map(Cell::get) {
         slow_path::raise(slow_path::SIGNAL);
-        start_timeout(thread, other.number);
+        thread.signals.timeout.start(thread.tid.get(), other.number);
     }
     Arrival::Run
 }
@@ -336,9 +331,9 @@ pub(super) fn take_deliverable(thread: &Thread) -> Option<Info> {
     if signals.pending().all(|p| p.is_none()) {
         signals.pending[0].set(signals.backlog.pop());
     }
-    signals.timer.take().into_iter().for_each(Timer::delete);
+    signals.timeout.stop();
     match signals.pending.iter().find_map(Cell::get) {
-        Some(other) => start_timeout(thread, other.number),
+        Some(other) => thread.signals.timeout.start(thread.tid.get(), other.number),
         None if signals.left_to_others.get() == 0 => slow_path::clear(slow_path::SIGNAL),
         None => {}
     }
@@ -394,9 +389,7 @@ fn deliver(thread: &Thread, call: Option<(u32, u32)>) {
 fn deliver_each(thread: &Thread, call: Option<(u32, u32)>) {
     slow_path::clear(slow_path::SIGNAL);
     thread.signals.raised_by_call.set(false);
-    if let Some(timer) = thread.signals.timer.take() {
-        timer.delete();
-    }
+    thread.signals.timeout.stop();
     take_back(thread);
     for i in 0.. {
         let next = if i < PENDING { thread.signals.pending[i].take() } else { thread.signals.backlog.pop() };
