@@ -24,3 +24,4 @@ pub mod signal_masks;
 pub mod slow_path;
 pub mod thread;
 pub mod vfork_child;
+pub(crate) mod yields;

@@ -428,10 +428,20 @@ unsafe fn execute(thread: &Thread, row: &Call, number: usize, arguments: &[usize
                 }
                 emulate::emulate(thread, row, number, arguments, &[])
             }
+            Effect::Schedule if number == syscall::number::SCHED_YIELD && skips_yield(thread) => 0,
             Effect::Exec => exec::handle_exec(thread, number, arguments),
             _ => program_call::program_syscall(number, arguments),
         }
     }
+}
+
+/// Counts a `sched_yield` in a parallel replay, and returns whether to skip it.
+fn skips_yield(thread: &Thread) -> bool {
+    if control::mode() != Mode::Replay || thread.serial.is_on() {
+        return false;
+    }
+    thread.yields.update(|yields| yields.counted(thread.replay.events()));
+    thread.yields.get().skips()
 }
 
 /// Handles `prlimit64` and `setrlimit`. Replay applies the limit if it is permitted to, and returns the recorded

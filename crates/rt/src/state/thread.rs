@@ -30,6 +30,7 @@ use crate::state::cell::{Replaceable, Shared};
 use crate::state::lock_deps::LockDeps;
 use crate::state::object_clock::SyncDirection;
 use crate::state::vfork_child::VforkChild;
+use crate::state::yields::Yields;
 use crate::upcalls::{Deferred, Malloc, Replay, Serial};
 use core::cell::Cell;
 use core::ptr::null_mut;
@@ -59,6 +60,7 @@ pub struct Thread {
     pub joined: Shared<u64>,
     /// The event number at the last clock read, and the number of clock reads at that event number.
     pub clock_reads: Cell<(u64, u32)>,
+    pub(crate) yields: Cell<Yields>,
     /// The millisecond of the last clock read through the vDSO, and the number of such reads in it.
     pub vdso_clock_reads: Cell<(u32, u32)>,
     /// The thread's index in the recording.
@@ -272,6 +274,7 @@ pub fn allocate(index: u32, parent: u32, child_number: u32) -> Option<*const Thr
         provisional: Cell::new(None),
         joined: Shared::new(0),
         clock_reads: Cell::new((0, 0)),
+        yields: Cell::new(Yields::NONE),
         vdso_clock_reads: Cell::new((0, 0)),
         index: Shared::new(index),
         parent: Cell::new(parent),

@@ -2,6 +2,7 @@
 
 use insta::assert_snapshot;
 use relive_testing::sandbox::{Run, Sandbox};
+use relive_testing::site::Site;
 use std::fmt::Write as _;
 use std::fs;
 
@@ -292,4 +293,30 @@ fn a_report_is_short_and_its_command_helps() {
     assert!(!sandbox.path("injected").exists(), "the program's arguments stay text");
     fs::write(sandbox.path("switch"), "").unwrap();
     assert_eq!(sandbox.relive(["replay"]).status, Some(0));
+}
+
+const YIELDS: &str = r#"
+#include <sched.h>
+#include <stdio.h>
+
+static volatile int way = WAY;
+
+int main(void) {
+    while (way == 2) sched_yield();
+    puts("done");
+}
+"#;
+
+#[test(full)]
+fn a_loop_of_yields_is_reported_although_its_processor_is_busy() {
+    let site = Site::new();
+    site.write("yields.c", YIELDS);
+    site.run("gcc -DWAY=1 yields.c && relive record --level sync ./a.out && gcc -DWAY=2 yields.c").expect_code(0);
+    let replayed = site.run(
+        "taskset -cp $(cut -d' ' -f39 /proc/self/stat) $$
+         for _ in 1 2 3; do while kill -0 $$; do :; done >/dev/null 2>&1 & done
+         relive replay --allow-rebuilt",
+    );
+    assert!(replayed.stderr.contains("spins outside any recorded operation"), "{}", replayed.stderr);
+    replayed.expect_code(125);
 }
