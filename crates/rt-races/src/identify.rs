@@ -339,6 +339,7 @@ impl IdentifyPass {
             self.order(me, clocks);
         }
         if self.variables.overlapping(access.range.clone()).next().is_none() {
+            self.may_become_variable(me, access);
             return match self.threads.get(&me).map_or(0, |info| info.repeated) {
                 REPEATED_MAX.. => Later::Pass,
                 _ if is_checked && self.accesses > DETAILED_ACCESSES_MAX && atomics::get().is_some() => Later::Pass,

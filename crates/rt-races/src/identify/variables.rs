@@ -38,6 +38,14 @@ impl IdentifyPass {
         }
     }
 
+    /// Lets a load acquire its bytes if [`Self::order`] makes them a variable before the thread's next step. The load may
+    /// then see the store that it has raced with.
+    pub(super) fn may_become_variable(&mut self, me: u32, access: &Access) {
+        if self.collector.is_learn_only() && access.touch == Touch::Read {
+            self.threads.entry(me).or_default().read.push(access.range.clone());
+        }
+    }
+
     /// Applies the edges of an access to a variable. The launcher is given each new instruction, and repeats the pass if
     /// it finds that some are relaxed.
     pub(super) fn synchronise(&mut self, me: u32, clocks: &Clocks, access: &Access) {
