@@ -24,7 +24,7 @@ use core::ops::RangeInclusive;
 /// First eight bytes of a data file.
 pub const FILE_MAGIC: [u8; 8] = *b"RELIVE\x1a\x01";
 /// The version of all formats that this crate stores. Any change to one of them increments it.
-pub const FORMAT_VERSION: u32 = 17;
+pub const FORMAT_VERSION: u32 = 18;
 /// The first version in which system calls that synchronise threads are events, and faults that the program handles are
 /// counted. Older recordings that include the environment can't be replayed.
 pub const ENVIRONMENT_SINCE: u32 = 3;
@@ -97,6 +97,19 @@ pub const SANITIZERS_SINCE: u32 = 17;
 pub const SENT_DATA_SINCE: u32 = 17;
 /// The first version whose MPI ranks order OpenMP, log `rdtsc`, store windows and initialise hwloc before MPI.
 pub const HYBRID_RANKS_SINCE: u32 = 17;
+/// The first version whose syscall level hands over PI futexes, walks robust lists at `execve`, and follows the kernel
+/// in `clone` and in signal frames.
+pub const KERNEL_RULES_SINCE: u32 = 18;
+/// The first version whose MPI ranks order `omp atomic write`, and atomic constructs in every library.
+pub const ALL_OPENMP_ATOMICS_SINCE: u32 = 18;
+/// The first version that stores whole pages of a mapped file, and leaves out the holes of a sparse one.
+pub const WHOLE_PAGES_SINCE: u32 = 18;
+/// The first version that leaves room for a raised stack limit.
+pub const GROWING_STACK_SINCE: u32 = 18;
+/// The first version in which `aio_cancel` cancels requests that have not begun.
+pub const AIO_CANCEL_SINCE: u32 = 18;
+/// The first version that records `lsl` and the state components in use of `xgetbv`, and can hide processor features.
+pub const PROCESSOR_STATE_SINCE: u32 = 18;
 /// The versions that can be read. Version 2 added system calls, version 4 write checksums, version 6 the `atomics`
 /// level, version 10 the offsets at which calls change mapped files, version 15 MPI logs, and version 16 schedules. The `*_SINCE` constants
 /// describe the other changes.
