@@ -104,6 +104,10 @@ pub struct Summary {
     pub passed: u64,
     /// How many of them were analysed to their end.
     pub analysed: u64,
+    /// How many of those have a possible race outside the system's libraries, and no other race.
+    pub undecided: u64,
+    /// What would decide the first of them.
+    pub to_decide: Vec<String>,
     /// A sentence for each data race.
     pub races: Vec<String>,
     /// The pairs of accesses that only a lock's order kept from racing.
@@ -247,12 +251,18 @@ impl Hunt<'_> {
         analysis: Analysis,
         outcome: Outcome,
     ) -> io::Result<Option<(Analysis, Duration)>> {
-        let is_complete = matches!(outcome, Outcome::Exited(0) | job::HAS_RACES);
         if analysis == Analysis::Candidates {
             self.knowledge.add_candidates(&job.report()?);
             return Ok(None);
         }
-        self.knowledge.add_races(&job.report()?);
+        let report = job.report()?;
+        let to_decide = knowledge::to_decide(&report);
+        let is_complete = matches!(outcome, Outcome::Exited(0) | job::HAS_RACES) || to_decide.is_some();
+        self.summary.undecided += u64::from(to_decide.is_some());
+        if self.summary.to_decide.is_empty() {
+            self.summary.to_decide = to_decide.unwrap_or_default();
+        }
+        self.knowledge.add_races(&report);
         self.summary.analysed += u64::from(is_complete);
         if !self.options.fails_on_races {
             self.budget.settle(job.elapsed(), is_complete);

@@ -184,17 +184,24 @@ fn hunt_in(scratch: &Path, named: Option<&Path>, options: &HuntArgs) -> Result<u
             (FOUND, report::keep_and_report(&found, shrunk.as_ref(), named, options)?)
         }
         Hunted::Interrupted(signal) => (exit::of_signal(signal), Value::Null),
-        Hunted::Nothing if options.races && summary.analysed == 0 => (OWN_FAILURE, Value::Null),
+        Hunted::Nothing if options.races && (summary.analysed == 0 || summary.undecided > 0) => (OWN_FAILURE, Value::Null),
         Hunted::Nothing => (0, Value::Null),
     };
     if options.json {
         output::json(&json!({
             "passed": summary.passed, "seconds": seconds, "seed": settings.seed, "failure": failure,
             "analysed": summary.analysed, "races": summary.races, "unconfirmed": summary.candidates,
+            "undecided": summary.undecided, "to_decide": summary.to_decide,
         }))?;
     }
     if status == OWN_FAILURE || failure.is_null() && !options.quiet && !options.json {
-        message::say(format_args!("no failure in {} ({seconds:.1} s)", output::counted(summary.passed, "run")));
+        let runs = output::counted(summary.passed, "run");
+        if options.races && summary.undecided > 0 {
+            message::say(format_args!("undecided: possible races in {} of {runs} ({seconds:.1} s)", summary.undecided));
+            summary.to_decide.iter().for_each(|line| message::say(relive_timeline::printable(line.clone())));
+        } else {
+            message::say(format_args!("no failure in {runs} ({seconds:.1} s)"));
+        }
         mention_races(&summary, options);
     }
     Ok(status)

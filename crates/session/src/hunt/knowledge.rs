@@ -28,6 +28,10 @@ pub(super) struct Knowledge {
 #[derive(Deserialize)]
 struct Report {
     races: Vec<Race>,
+    #[serde(default)]
+    verdict: String,
+    #[serde(default)]
+    to_decide: Vec<String>,
 }
 
 #[derive(Default, Deserialize)]
@@ -68,6 +72,12 @@ fn number(hexadecimal: &str) -> u64 {
 /// The races of a JSON report. An analysis that did not finish has none.
 fn races_in(report: &[u8]) -> Vec<Race> {
     serde_json::from_slice::<Report>(report).map(|report| report.races).unwrap_or_default()
+}
+
+/// What would decide the verdict of a JSON report, if that is undecided.
+pub(super) fn to_decide(report: &[u8]) -> Option<Vec<String>> {
+    let report = serde_json::from_slice::<Report>(report).ok()?;
+    (report.verdict == "undecided").then_some(report.to_decide)
 }
 
 impl Race {
