@@ -9,6 +9,7 @@ mod edits;
 mod inspect;
 mod job;
 mod knowledge;
+mod runners;
 mod script;
 mod shrink;
 mod trials;
@@ -21,6 +22,7 @@ use job::{Analysis, Job, Progress, RunPlan};
 use knowledge::Knowledge;
 use relive_trace::manifest::Chaos;
 use relive_trace::script::Turn;
+pub use runners::NoTest;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 pub use shrink::{Pair, RUNS_MAX, Shrunk, shrink};
 use std::ffi::{OsStr, OsString};
@@ -112,6 +114,8 @@ pub struct Summary {
     pub races: Vec<String>,
     /// The pairs of accesses that only a lock's order kept from racing.
     pub candidates: usize,
+    /// What relive has said during the first of them, such as that a program was not recorded.
+    pub warnings: Vec<String>,
     longest_run: Duration,
 }
 
@@ -132,6 +136,17 @@ pub enum HuntError {
     /// A process or a file of a run could not be created.
     #[error("start a run: {0}")]
     Start(#[from] io::Error),
+    /// The command is a test runner that has run no test.
+    #[error("hunt: {0}")]
+    NoTest(NoTest),
+    /// A run has passed, but a part of it ran without the scheduler, and a failure there would not have replayed.
+    #[error("hunt: run {run} passed, but was recorded only in part: {why}")]
+    Partial {
+        /// The number of the run.
+        run: u64,
+        /// What the runtime has said, or else what to do.
+        why: String,
+    },
     /// `relive record` made no complete trace.
     #[error("{message}")]
     Record {
@@ -195,7 +210,9 @@ impl Hunt<'_> {
             }
             for index in (0..jobs.len()).rev() {
                 let job = &mut jobs[index];
-                let next = match job.advance(self.options, &self.blocked)? {
+                let progress = job.advance(self.options, &self.blocked)?;
+                job.check_verdict(&progress)?;
+                let next = match progress {
                     Progress::Busy => continue,
                     Progress::Failed(failure) => return Ok(Hunted::Found(Box::new(job.found(failure)?))),
                     Progress::Analysed(Analysis::Races, job::HAS_RACES) if self.options.fails_on_races => {
@@ -237,6 +254,9 @@ impl Hunt<'_> {
     fn after_run(&mut self, job: &Job) -> Option<(Analysis, Duration)> {
         self.knowledge.add_points(&job.chaos.process_points);
         self.budget.add_run(job.elapsed());
+        if job.run == 1 {
+            self.summary.warnings = job.own_lines().unwrap_or_default();
+        }
         self.summary.longest_run = self.summary.longest_run.max(job.elapsed());
         if job.is_mpi_job() {
             return None;

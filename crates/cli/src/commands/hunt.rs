@@ -38,7 +38,8 @@ const SCRATCH_PREFIX: &str = ".hunt.";
     after_help = "A run fails if it exits with another status than 0, is killed by a signal, deadlocks, takes too \
 long, or does not pass --check. The program reads no standard input, and only the output of the failed run is shown.
 
-The exit status is 66 if a run failed, 0 if none did, and 125, 126 or 127 as for `relive record`."
+The exit status is 66 if a run failed, 0 if none did, and 125, 126 or 127 as for `relive record`. It is also 125 if a \
+test runner ran no test, or a run was recorded only in part."
 )]
 #[expect(clippy::struct_excessive_bools, reason = "each is a flag of the command line")]
 pub(crate) struct HuntArgs {
@@ -175,7 +176,7 @@ fn hunt_in(scratch: &Path, named: Option<&Path>, options: &HuntArgs) -> Result<u
     let seconds = start.elapsed().as_secs_f64();
     let (hunted, summary) = hunted.map_err(|error| match error {
         HuntError::Record { status, message } => ExitWith { code: status, message }.into(),
-        HuntError::Start(_) => anyhow::Error::from(error),
+        error => anyhow::Error::from(error),
     })?;
     let (status, failure) = match hunted {
         Hunted::Found(found) => {
@@ -184,7 +185,9 @@ fn hunt_in(scratch: &Path, named: Option<&Path>, options: &HuntArgs) -> Result<u
             (FOUND, report::keep_and_report(&found, shrunk.as_ref(), named, options)?)
         }
         Hunted::Interrupted(signal) => (exit::of_signal(signal), Value::Null),
-        Hunted::Nothing if options.races && (summary.analysed == 0 || summary.undecided > 0) => (OWN_FAILURE, Value::Null),
+        Hunted::Nothing if options.races && (summary.analysed == 0 || summary.undecided > 0) => {
+            (OWN_FAILURE, Value::Null)
+        }
         Hunted::Nothing => (0, Value::Null),
     };
     if options.json {
@@ -193,6 +196,9 @@ fn hunt_in(scratch: &Path, named: Option<&Path>, options: &HuntArgs) -> Result<u
             "analysed": summary.analysed, "races": summary.races, "unconfirmed": summary.candidates,
             "undecided": summary.undecided, "to_decide": summary.to_decide,
         }))?;
+    }
+    if failure.is_null() {
+        summary.warnings.iter().for_each(|line| message::say(relive_timeline::printable(line.clone())));
     }
     if status == OWN_FAILURE || failure.is_null() && !options.quiet && !options.json {
         let runs = output::counted(summary.passed, "run");

@@ -1,17 +1,20 @@
 //! One run of a hunt: a recording, then the user's check, then perhaps a race analysis. Each stage is a child process.
 
 use super::script::Script;
-use super::{Failure, Found, HuntError, HuntOptions};
+use super::{Failure, Found, HuntError, HuntOptions, NoTest};
 use crate::host::procfs;
 use crate::launch::signals::BlockedSignals;
 use crate::launch::supervise::{Outcome, SupervisedChild};
 use crate::mpi::JobTrace;
-use relive_trace::job::is_job;
-use relive_trace::manifest::{self, Chaos, Hang, Manifest, State};
+use crate::store::data_file::Series;
+use relive_trace::bytes::read_file_header;
+use relive_trace::job::{is_job, rank_folder, ranks_in};
+use relive_trace::layout::{FileHeader, end, stop};
+use relive_trace::manifest::{self, Chaos, FileEntry, Hang, Manifest, State};
 use relive_trace::script::Turn;
 use rustix::process::Signal;
 use std::fs::{self, File};
-use std::io;
+use std::io::{self, Read};
 use std::os::fd::BorrowedFd;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -85,6 +88,18 @@ fn read_ending(trace: &Path) -> Option<(manifest::Outcome, Chaos)> {
     }
     let manifest = Manifest::read(trace).ok().filter(|it| it.state == State::Complete)?;
     manifest.outcome.zip(manifest.chaos)
+}
+
+/// Whether the trace in `folder` lacks a process, or the end of one that did not outlive the first.
+fn is_partial(folder: &Path) -> bool {
+    let Ok(manifest) = Manifest::read(folder) else { return false };
+    let has_stopped = |file: &FileEntry| {
+        let mut head = [0; size_of::<FileHeader>()];
+        let read = File::open(Series::Recorded.path(folder, file.process)).and_then(|mut it| it.read_exact(&mut head));
+        let header = read.ok().and(read_file_header(&head));
+        header.is_some_and(|header| header.end == end::STOPPED && header.stop_reason != stop::CLOSED)
+    };
+    manifest.lost_processes > 0 || manifest.files.iter().any(has_stopped)
 }
 
 impl Job {
@@ -197,9 +212,8 @@ impl Job {
     /// Reads how the program ended from the manifest, because the recorder's exit status may be its own.
     fn judge_recording(&mut self, recorder: Outcome) -> Result<Option<Failure>, HuntError> {
         let Some((outcome, chaos)) = read_ending(&self.folder.join(TRACE)) else {
-            let said = String::from_utf8_lossy(&fs::read(self.folder.join(OUTPUT[1]))?).into_owned();
-            let message = said.lines().rev().find_map(|line| line.strip_prefix("relive: "));
-            let message = message.unwrap_or("record a run: the recorder ended without a trace").to_owned();
+            let message = self.own_lines()?.pop();
+            let message = message.unwrap_or_else(|| "record a run: the recorder ended without a trace".to_owned());
             return Err(HuntError::Record { status: recorder.exit_status(), message });
         };
         self.chaos = chaos;
@@ -210,6 +224,39 @@ impl Job {
             (None, manifest::Outcome::Exited(code)) => Some(Failure::Ended(Outcome::Exited(code.into()))),
             (None, manifest::Outcome::Killed(signal)) => Some(Failure::Ended(Outcome::Killed(signal.into()))),
         })
+    }
+
+    /// The lines that the recorder and the runtime have printed.
+    pub(super) fn own_lines(&self) -> io::Result<Vec<String>> {
+        let said = fs::read(self.folder.join(OUTPUT[1]))?;
+        let said = String::from_utf8_lossy(&said);
+        Ok(said.lines().filter_map(|line| Some(line.strip_prefix("relive: ")?.to_owned())).collect())
+    }
+
+    /// Refuses a verdict that says nothing about the program: no test has run, or a passing run was not recorded to its
+    /// end.
+    pub(super) fn check_verdict(&self, progress: &Progress) -> Result<(), HuntError> {
+        let status = match *progress {
+            Progress::Passed | Progress::Failed(Failure::Check(_)) => 0,
+            Progress::Failed(Failure::Ended(outcome @ Outcome::Exited(_))) => outcome.exit_status(),
+            _ => return Ok(()),
+        };
+        let trace = self.folder.join(TRACE);
+        let manifest = Manifest::read(&trace).ok();
+        let childless = manifest
+            .filter(|it| it.files.len() == 1 && status == 0)
+            .and_then(|manifest| NoTest::of_childless(manifest.program.path.as_path().file_name()?.to_str()?));
+        if let Some(no_test) = NoTest::in_output(&OUTPUT.map(|name| self.folder.join(name)), status)?.or(childless) {
+            return Err(HuntError::NoTest(no_test));
+        }
+        let ranks = ranks_in(&trace).into_iter().map(|rank| rank_folder(&trace, rank));
+        if matches!(progress, Progress::Passed) && ranks.chain([trace.clone()]).any(|folder| is_partial(&folder)) {
+            let mut said = self.own_lines()?;
+            let line = said.iter().position(|line| line.starts_with("recording ")).map(|at| said.remove(at));
+            let why = line.or(said.pop()).unwrap_or_else(|| "`relive record --chaos` shows why".to_owned());
+            return Err(HuntError::Partial { run: self.run, why });
+        }
+        Ok(())
     }
 
     /// The user's check, which reads the program's standard output.

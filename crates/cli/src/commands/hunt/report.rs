@@ -1,6 +1,7 @@
 //! Keeps the trace of a hunt's failed run, and says what failed and how to look at it.
 
 use super::{HuntArgs, explanation};
+use crate::describe::why_it_ends;
 use crate::detector::{self, RacesFormat};
 use crate::timeline::blocked;
 use crate::{embedded, message, output};
@@ -14,6 +15,7 @@ use relive_session::store::failure::{describe_process, failed_process};
 use relive_timeline::locks::Report;
 use relive_timeline::printable;
 use relive_trace::job::is_job;
+use relive_trace::recording::Recording;
 use serde_json::{Value, json};
 use std::ffi::{OsStr, OsString};
 use std::fs::{self, File};
@@ -128,6 +130,9 @@ pub(super) fn keep_and_report(
     let (run, seed, strategy) = (found.run, found.chaos.seed, &found.chaos.strategy);
     let poisoned = if found.chaos.poisons && uses_own_heap(&folder) { ", freed memory poisoned" } else { "" };
     message::say(format_args!("run {run} failed: {what} (seed {seed}, strategy: {strategy}{poisoned})"));
+    if let Some(recording) = Recording::open(&folder).ok().filter(Recording::ends_early) {
+        message::say(format_args!("the recording ends before the run did: {}", why_it_ends(&recording, None)));
+    }
     let (number, process) = name_process(&folder, locks).unwrap_or_default();
     let why = shrunk.map(|(shrunk, runs)| explanation::show(shrunk, *runs, found.failure, &folder, options.quiet));
     match &replayed {
