@@ -125,6 +125,12 @@ fn row(module: &Module) -> [String; 9] {
 
 fn conclusion(report: &Report) -> (Style, &'static str) {
     if !report.recordable {
+        // Order traces need none of these.
+        let is_partial = |check: &Check| ["dispatch", "patching", "translator"].contains(&check.name);
+        let mut broken = report.host.iter().filter(|check| check.state == State::Broken);
+        if report.program.is_none() && broken.all(is_partial) {
+            return (BAD, "recording is restricted here, and `relive hunt` does not work, for the reasons above");
+        }
         return (BAD, "cannot be recorded");
     }
     let warned = |program: &ProgramReport| program.verdicts.iter().any(|verdict| verdict.level == Level::Warning);

@@ -4,7 +4,7 @@
 
 use crate::host::maps;
 use crate::host::program::Program;
-use crate::host::restrictions::{self, AddressSpaceLimit};
+use crate::host::restrictions::{self, AddressSpaceLimit, Restriction};
 use crate::launch::Runtime;
 use crate::launch::loading::loader_error;
 use nix::sys::personality::{self, Persona};
@@ -23,7 +23,7 @@ pub enum State {
     Fine,
     /// Recording works, but something is slower or unavailable.
     Lacking,
-    /// Recording doesn't work.
+    /// Recording with the default options doesn't work, at least for some programs.
     Broken,
 }
 
@@ -48,6 +48,7 @@ pub fn check_host(traces: Option<&Path>) -> Vec<Check> {
         membarrier(),
         addresses(),
         dispatch(),
+        patching(),
         translator(),
         address_space(),
         debugger(),
@@ -81,7 +82,12 @@ fn kernel() -> Check {
     let (release, machine) = (system.release().to_string_lossy(), system.machine().to_string_lossy());
     // Linux 4.14 added `MADV_WIPEONFORK`. Without it a fork child would write into its parent's chunk.
     let state = if machine == "x86_64" && at_least(&release, (4, 14)) { State::Fine } else { State::Broken };
-    let remedy = if state == State::Fine { "" } else { "; Linux 4.14 or later on x86-64 is needed" };
+    // Distributions add features to old releases, so the check `dispatch` decides about those.
+    let (state, remedy) = match state {
+        State::Fine if !at_least(&release, (5, 11)) => (State::Lacking, "; recording inputs needs Linux 5.11 or later"),
+        State::Fine => (state, ""),
+        _ => (state, "; Linux 5.11 or later on x86-64 is needed"),
+    };
     check("kernel", state, format!("{} {release} {machine}{remedy}", system.sysname().to_string_lossy()))
 }
 
@@ -144,15 +150,24 @@ fn dispatch() -> Check {
     if relive_sys::linux::syscall_dispatch::is_supported() {
         check("dispatch", State::Fine, "system calls can be handed over: inputs are recorded")
     } else {
-        let found = "no Syscall User Dispatch (Linux 5.11): only the order is recorded, no inputs";
-        check("dispatch", State::Lacking, found)
+        let found = "no Syscall User Dispatch: only `record --order-only` works, for programs that use glibc; use Linux \
+                     5.11 or later";
+        check("dispatch", State::Broken, found)
+    }
+}
+
+fn patching() -> Check {
+    match restrictions::check_patching() {
+        Ok(()) => check("patching", State::Fine, "memory can be made executable"),
+        Err(cause) => check("patching", State::Broken, cause.to_string()),
     }
 }
 
 fn translator() -> Check {
-    match restrictions::check_reading() {
+    match restrictions::check_translator() {
         Ok(()) => check("translator", State::Fine, "can read the program's code"),
-        Err(cause) => check("translator", State::Lacking, cause.to_string()),
+        Err(Restriction::ExecutableMemory(_)) => check("translator", State::Broken, "needs executable memory too"),
+        Err(cause) => check("translator", State::Broken, cause.to_string()),
     }
 }
 

@@ -137,7 +137,7 @@ impl Program {
 }
 
 /// Whether a Go compiler made the ELF file at `path`.
-fn is_go_program(path: &Path) -> bool {
+pub(crate) fn is_go_program(path: &Path) -> bool {
     let (Ok(head), Ok(file)) = (read_head(path), File::open(path)) else { return false };
     is_go(&head, |into, at| file.read_at(into, at as u64).unwrap_or(0))
 }
@@ -145,11 +145,10 @@ fn is_go_program(path: &Path) -> bool {
 /// Why `executable` can't be recorded with its inputs below the syscall level, and what to do instead.
 pub fn final_obstacle(executable: &Path) -> Option<&'static str> {
     static FOR_GO: LazyLock<String> = LazyLock::new(|| format!("{GO_OBSTACLE}; {GO_ADVICE}"));
-    if is_go_program(executable) {
-        return Some(&FOR_GO);
+    if !relive_sys::linux::syscall_dispatch::is_supported() {
+        return Some("this system has no Syscall User Dispatch; record on Linux 5.11 or later");
     }
-    let old_kernel = "this system has no Syscall User Dispatch; record on Linux 5.11 or later";
-    (!relive_sys::linux::syscall_dispatch::is_supported()).then_some(old_kernel)
+    is_go_program(executable).then(|| FOR_GO.as_str())
 }
 
 fn search(name: &OsStr, folders: &OsStr, from: &Path) -> Result<PathBuf, ProgramError> {

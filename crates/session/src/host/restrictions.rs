@@ -1,11 +1,14 @@
-//! Restrictions of this process that the race detector cannot work under. A replayed program inherits them.
+//! Restrictions of this process that the runtime, the translator or the race detector cannot work under. A recorded or
+//! replayed program inherits them.
 
+use memmap2::MmapMut;
 use nix::errno::Errno;
-use nix::sys::uio::{RemoteIoVec, process_vm_readv};
+use nix::sys::uio::{RemoteIoVec, process_vm_readv, process_vm_writev};
 use nix::unistd::getpid;
 use rustix::process::{Resource, getrlimit};
 use std::fmt;
-use std::io::IoSliceMut;
+use std::io::{IoSlice, IoSliceMut};
+use std::path::PathBuf;
 
 /// The address space that the detector reserves for each thread: `RESERVE` in `crates/accesses/src/layout.rs`.
 const THREAD_GIB: u64 = 24;
@@ -23,6 +26,30 @@ pub enum Restriction {
         .0.desc()
     )]
     ReadOwnMemory(Errno),
+    /// The runtime cannot write to addresses that the program names.
+    #[error(
+        "process_vm_writev fails ({}), but the binary translator writes memory with it; allow that system call in the \
+         seccomp profile",
+        .0.desc()
+    )]
+    WriteOwnMemory(Errno),
+    /// No instruction can be patched, and none translated.
+    #[error(
+        "this process may not make memory executable ({}), but relive patches and translates the program's code; lift \
+         that restriction (PR_SET_MDWE, MemoryDenyWriteExecute= of systemd, or execmem of SELinux)",
+        .0.desc()
+    )]
+    ExecutableMemory(Errno),
+}
+
+/// A program that cannot be recorded under a restriction.
+#[derive(Debug, thiserror::Error)]
+#[error("record {}: {cause}", path.display())]
+pub struct Restricted {
+    /// The program.
+    pub path: PathBuf,
+    /// The restriction.
+    pub cause: Restriction,
 }
 
 /// The soft `RLIMIT_AS` of this process.
@@ -49,16 +76,27 @@ impl fmt::Display for AddressSpaceLimit {
     }
 }
 
-/// Checks that this process may read its own memory with `process_vm_readv`.
-pub(crate) fn check_reading() -> Result<(), Restriction> {
+/// Checks that this process may execute memory that it has written. Only order traces do without.
+pub(crate) fn check_patching() -> Result<(), Restriction> {
+    match MmapMut::map_anon(1).and_then(MmapMut::make_exec).map_err(|error| error.raw_os_error().map(Errno::from_raw)) {
+        Err(Some(errno @ (Errno::EACCES | Errno::EPERM))) => Err(Restriction::ExecutableMemory(errno)),
+        _ => Ok(()),
+    }
+}
+
+/// Checks what the binary translator needs, and so the serial and syscall levels.
+pub(crate) fn check_translator() -> Result<(), Restriction> {
+    check_patching()?;
     let (from, mut to) = ([0u8], [0u8]);
-    let from = RemoteIoVec { base: from.as_ptr().addr(), len: from.len() };
-    process_vm_readv(getpid(), &mut [IoSliceMut::new(&mut to)], &[from]).map(drop).map_err(Restriction::ReadOwnMemory)
+    let remote = RemoteIoVec { base: from.as_ptr().addr(), len: from.len() };
+    process_vm_readv(getpid(), &mut [IoSliceMut::new(&mut to)], &[remote]).map_err(Restriction::ReadOwnMemory)?;
+    let remote = RemoteIoVec { base: to.as_mut_ptr().expose_provenance(), len: to.len() };
+    process_vm_writev(getpid(), &[IoSlice::new(&from)], &[remote]).map(drop).map_err(Restriction::WriteOwnMemory)
 }
 
 /// Checks for the restrictions under which the detector can observe nothing.
 pub(crate) fn check_detector() -> Result<(), Restriction> {
-    check_reading()?;
+    check_translator()?;
     match AddressSpaceLimit::current() {
         Some(limit) if limit.bytes <= THREAD_GIB << 30 => Err(Restriction::AddressSpace(limit)),
         _ => Ok(()),

@@ -1,13 +1,55 @@
-//! Checks after a recording that the runtime has started in the program, and finds out why if it has not.
+//! Checks that this machine lets the runtime work, and after a recording that it has started in the program. Also
+//! chooses the program's environment.
 
-use crate::host::program::Program;
+mod go_test;
+
+use super::RecordOptions;
+use crate::host::program::{Program, is_go_program};
+use crate::host::restrictions::{self, Restricted};
 use crate::launch::loading::{NotLoaded, loader_error};
 use crate::launch::supervise::Outcome;
-use crate::launch::{Runtime, signals};
+use crate::launch::{self, Runtime, signals};
+use crate::mpi::without_memory_hooks;
 use crate::service::control_block::ControlBlock;
 use crate::service::limits;
 use crate::store::data_file::{self, Series};
+use relive_trace::manifest::Level;
+use std::ffi::OsString;
 use std::path::Path;
+
+/// The program's environment, unless that is the launcher's own.
+pub(super) fn variables(options: &RecordOptions<'_>, is_rank: bool) -> Option<Vec<(OsString, OsString)>> {
+    if is_rank {
+        return options.environment.then(|| without_memory_hooks(launch::own_environment()));
+    }
+    if options.chaos.is_none() && !go_test::may_be_started_by(options.program) {
+        return None;
+    }
+    let (name, value) = go_test::uncached(options.runtime.cache())?;
+    let mut variables = launch::own_environment();
+    variables.retain(|(other, _)| other != name);
+    variables.push((name.into(), value));
+    Some(variables)
+}
+
+/// Checks, before the program starts, that no restriction of this machine defeats the recording.
+pub(super) fn check_machine(options: &RecordOptions<'_>) -> Result<(), Restricted> {
+    let program = options.program;
+    if !options.environment {
+        return Ok(());
+    }
+    restrictions::check_patching().map_err(|cause| Restricted { path: program.path.clone(), cause })?;
+    let needs_syscall_level = program.lacks_glibc().is_some() || is_go_program(&program.executable);
+    check_level(program, if needs_syscall_level { Level::Serial } else { options.level })
+}
+
+/// Checks that `level` works on this machine. With `--level auto` it is known only after the run.
+pub(super) fn check_level(program: &Program, level: Level) -> Result<(), Restricted> {
+    if level != Level::Serial {
+        return Ok(());
+    }
+    restrictions::check_translator().map_err(|cause| Restricted { path: program.path.clone(), cause })
+}
 
 /// Checks, after the program has ended, that the runtime has begun the trace in `folder`.
 pub(crate) fn check_started(
