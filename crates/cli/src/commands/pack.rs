@@ -9,7 +9,9 @@ use crate::progress::{advance, bar};
 use anyhow::{Result, bail};
 use clap::Args;
 use relive_session::replay::Allow;
+use relive_session::store::file_store::copies;
 use relive_session::store::pack;
+use relive_trace::manifest::Manifest;
 use relive_trace::packed::EXTENSION;
 use std::path::PathBuf;
 
@@ -47,6 +49,7 @@ pub(super) fn run(options: &PackArgs) -> Result<u8> {
     let allow = Allow { other_data: options.other_data.is_allowed, ..Allow::default() };
     let needs = Needs::SelfContained(JobReplayOptions { allow, quiet: options.quiet, verbose: false });
     let folder = open::select(folder, options.rank, needs)?;
+    copies::verify(&folder, &Manifest::read(&folder)?, &crate::embedded::cache_folder()?, false)?;
     let bar = bar("packing", options.quiet);
     let done = pack::pack(&folder, &to, &mut |done, all| advance(&bar, done, all));
     bar.finish_and_clear();

@@ -2,9 +2,11 @@
 
 use super::{Allow, ReplayError, Replayer};
 use crate::host::binary_id;
+use crate::host::restrictions::{self, Restriction};
 use crate::launch::loading::is_noexec;
 use crate::store::packed::{Packed, below};
 use crate::store::saved_files::{self, FileProblem, ImageFiles, is_loader_file, version_of};
+use relive_trace::control::flag;
 use relive_trace::manifest::Manifest;
 use std::collections::BTreeSet;
 use std::os::unix::fs::symlink;
@@ -79,9 +81,20 @@ impl Replayer {
         self.images.lacks_loader_cache()
     }
 
-    /// Checks that the files of every process image are unchanged or saved. A file that turns out to be missing
+    fn check_restrictions(&self) -> Result<(), Restriction> {
+        if self.recording.is_serial() || self.instrument.flags & (flag::TRANSLATED | flag::DRIVEN) != 0 {
+            restrictions::check_translator()
+        } else if self.recording.manifest.environment_recorded {
+            restrictions::check_patching()
+        } else {
+            Ok(())
+        }
+    }
+
+    /// Checks that this machine can run the process images, and that their files are unchanged or saved. A failure
     /// during the replay would look like a divergence.
     pub(super) fn check_images(&self) -> Result<(), ReplayError> {
+        self.check_restrictions().map_err(|cause| ReplayError::Machine { folder: self.folder.clone(), cause })?;
         if self.packed.is_some() || self.allow.rebuilt {
             return Ok(());
         }

@@ -4,6 +4,7 @@ use crate::host::cpu_features::MissingFeatures;
 use crate::host::file_limit;
 use crate::host::program::ProgramError;
 use crate::host::restrictions::Restriction;
+use crate::store::file_store::copies::CopyError;
 use crate::store::packed::PackedError;
 use relive_trace::error::ReadError;
 use relive_trace::layout::ENVIRONMENT_SINCE;
@@ -24,6 +25,17 @@ pub enum ReplayError {
     /// The race detector cannot run on this machine.
     #[error("look for races: {0}")]
     Restricted(Restriction),
+    /// A restriction of this machine keeps the runtime from working.
+    #[error("replay {}: {cause}", folder.display())]
+    Machine {
+        /// The trace.
+        folder: PathBuf,
+        /// The restriction.
+        cause: Restriction,
+    },
+    /// A saved copy of a program, library or mapped file is damaged.
+    #[error(transparent)]
+    Copy(#[from] CopyError),
     /// The trace can't be read or trusted.
     #[error(transparent)]
     Trace(#[from] ReadError),

@@ -203,6 +203,7 @@ pub(crate) fn is_member(name: &str) -> bool {
     name == MANIFEST
         || name == DERIVED
         || name == LIST
+        || name == super::file_store::copies::FILE
         || name == super::solution::FILE
         || name == super::source_facts::FILE
         || saved_files::is_name(name)

@@ -1,12 +1,25 @@
 //! Saves copies of files in a directory, atomically.
 //!
 //! A copy appears complete or not at all, even if several processes make it at once or one of them is killed.
+//!
+//! A copy is *sealed*: the nanoseconds of its modification time have a fixed value, which any write to it replaces. Only
+//! sealed copies are shared.
 
 use crate::linux::constants;
 use crate::linux::constants::neg_errno::EEXIST;
-use crate::linux::syscall::number::{FSTATFS, IOCTL, LINKAT, OPENAT, RENAMEAT, RENAMEAT2, SENDFILE, UNLINKAT};
+use crate::linux::syscall::number::{
+    FSTATFS, IOCTL, LINKAT, OPENAT, RENAMEAT, RENAMEAT2, SENDFILE, UNLINKAT, UTIMENSAT,
+};
 use crate::linux::syscall::{self, syscall6};
 use core::ffi::CStr;
+
+/// The nanoseconds in the modification time of a sealed copy.
+pub const SEAL_NANOSECONDS: u64 = 271_828_000;
+
+/// Whether a copy whose modification time has these nanoseconds may be unchanged. Some file systems store none.
+pub fn may_be_sealed(nanoseconds: u64) -> bool {
+    matches!(nanoseconds, 0 | SEAL_NANOSECONDS)
+}
 
 /// The content of a copy.
 #[derive(Clone, Copy, Debug)]
@@ -47,7 +60,10 @@ pub fn save_shared(folder: &CStr, name: &[u8], file: &Shared<'_>) -> bool {
         *digit = b"0123456789abcdef"[(file.key >> (4 * place)) as usize & 15];
     }
     let save = |folder| {
-        if exists(folder, &whole) || in_folder(file.store, |store| link((store, &key), (folder, &whole))).is_some() {
+        let share = |store| link((store, &key), (folder, &whole));
+        if exists(folder, &whole)
+            || in_folder(file.store, |store| is_sealed(store, &key).then(|| share(store))?).is_some()
+        {
             return Some(());
         }
         let is_short = file_system(folder).is_some_and(|system| system.free_bytes < file.bytes + SPARE_BYTES);
@@ -55,7 +71,13 @@ pub fn save_shared(folder: &CStr, name: &[u8], file: &Shared<'_>) -> bool {
             return None;
         }
         fill(folder, name, Content::Whole(file.fd, file.bytes))?;
-        in_folder(file.store, |store| link((folder, &whole), (store, &key)));
+        in_folder(file.store, |store| {
+            if !is_sealed(store, &key) {
+                // SAFETY: the name is NUL-terminated.
+                unsafe { syscall6(UNLINKAT, store as usize, key.as_ptr().addr(), 0, 0, 0, 0) };
+            }
+            link((folder, &whole), (store, &key))
+        });
         Some(())
     };
     in_folder(folder, save).is_some()
@@ -107,6 +129,21 @@ fn exists(folder: u32, name: &[u8]) -> bool {
     u32::try_from(open(folder, name, syscall::O_RDONLY)).map(syscall::close).is_ok()
 }
 
+fn is_sealed(folder: u32, name: &[u8]) -> bool {
+    let Ok(fd) = u32::try_from(open(folder, name, syscall::O_RDONLY)) else { return false };
+    let stat = syscall::file_stat(fd);
+    syscall::close(fd);
+    stat.is_some_and(|stat| may_be_sealed(stat.changed[1]))
+}
+
+/// If this fails, the file is copied again next time.
+fn seal(fd: u32) {
+    let Some(stat) = syscall::file_stat(fd) else { return };
+    let times = [[stat.changed[0], SEAL_NANOSECONDS]; 2];
+    // SAFETY: the kernel reads two `struct timespec`. Without a path it changes the open file.
+    unsafe { syscall6(UTIMENSAT, fd as usize, 0, times.as_ptr().addr(), 0, 0, 0) };
+}
+
 fn link(from: (u32, &[u8]), to: (u32, &[u8])) -> Option<()> {
     const AT_SYMLINK_FOLLOW: usize = 0x400;
     let [old, new] = [from.1, to.1].map(|name| name.as_ptr().addr());
@@ -143,6 +180,7 @@ fn fill(folder: u32, name: &[u8], content: Content<'_>) -> Option<()> {
         Content::Whole(from, bytes) => copy(from, to, bytes),
         Content::Bytes(bytes) => syscall::write(to, bytes) == bytes.len() as isize,
     };
+    seal(to);
     syscall::close(to);
     let (fresh, whole) = (fresh.as_ptr().addr(), whole.as_ptr().addr());
     // SAFETY: both names are NUL-terminated.

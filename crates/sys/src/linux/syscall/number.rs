@@ -115,6 +115,7 @@ pub const WAITID: usize = general::__NR_waitid as usize;
 pub const OPENAT: usize = general::__NR_openat as usize;
 pub const NEWFSTATAT: usize = general::__NR_newfstatat as usize;
 pub const UNLINKAT: usize = general::__NR_unlinkat as usize;
+pub const UTIMENSAT: usize = general::__NR_utimensat as usize;
 pub const RENAMEAT: usize = general::__NR_renameat as usize;
 pub const LINKAT: usize = general::__NR_linkat as usize;
 pub const READLINKAT: usize = general::__NR_readlinkat as usize;
