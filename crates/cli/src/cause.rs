@@ -7,8 +7,8 @@ mod text;
 use crate::exit::{self, ExitWith};
 use crate::open::process;
 use crate::timeline::blocked;
-use crate::{embedded, output};
-use anyhow::{Context, Result};
+use crate::{describe, embedded, output};
+use anyhow::{Context, Result, bail};
 use indicatif::{ProgressBar, ProgressStyle};
 use relive_session::launch::supervise::Outcome;
 use relive_session::replay::{Allow, Replayer};
@@ -16,6 +16,8 @@ use relive_session::store::failure::{FailedProcess, describe_process, failed_pro
 use relive_session::why::{Explanation, Progress, Question, WhyError};
 use relive_timeline::locks::Report;
 use relive_trace::layout::fatal::is_crash_signal;
+use relive_trace::layout::stop;
+use relive_trace::recording::{End, Recording};
 use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 pub(crate) use text::Detail;
@@ -67,10 +69,15 @@ pub(crate) fn find(folder: &Path, request: &Request<'_>) -> Result<Cause> {
         Some(Outcome::Killed(signal)) => is_crash_signal(signal.cast_unsigned()),
         outcome => outcome.is_some(),
     };
+    let early_end = recording.ends_early().then(|| early_end(recording));
     let finding = if request.value.is_none() && process.outcome == Some(Outcome::Exited(0)) {
         Finding::NoFailure
     } else if request.value.is_none() && !has_ended_itself {
         let report = blocked::report(&canonical, request.allow)?;
+        // Where the threads were when the recording stopped says nothing about a later hang.
+        if let (Some(why), false) = (early_end, report.has_deadlock()) {
+            bail!("{}: {why}", fail());
+        }
         if let Some(deadlocked) = report.deadlocked_process().filter(|_| request.process.is_none()) {
             process = describe_process(recording, &canonical, deadlocked).unwrap_or(process);
         }
@@ -88,11 +95,25 @@ pub(crate) fn find(folder: &Path, request: &Request<'_>) -> Result<Cause> {
         if let Err(WhyError::Interrupted(signal)) = explained {
             return Err(ExitWith { code: exit::of_signal(signal), message: String::new() }.into());
         }
+        if let (Some(why), Err(WhyError::NotRepeated { .. })) = (early_end, &explained) {
+            bail!("{}: {why}", fail());
+        }
         let mut explanation = explained.with_context(fail)?;
         process.arguments = process.arguments.or(explanation.arguments.take());
         Finding::Explained(Box::new(explanation))
     };
     Ok(Cause { trace: folder.to_owned(), process, has_others, finding })
+}
+
+/// Says why a recording that stopped early lacks the failure, and what to do.
+fn early_end(recording: &Recording) -> String {
+    let has_limit = recording.processes().any(|it| matches!(it.end, End::Stopped { reason: stop::LIMIT, .. }));
+    let advice = if has_limit {
+        "record again with a larger --max-size or --duration"
+    } else {
+        "remove that cause, and record again"
+    };
+    format!("the recording ends before the program did: {}; {advice}", describe::why_it_ends(recording, None))
 }
 
 fn show(bar: &ProgressBar, progress: Progress) {

@@ -42,12 +42,14 @@ pub enum WhyError {
     /// Without recorded inputs a replay cannot go back.
     #[error("the trace has no recorded inputs, so its replay can't go back; record it again with the default options")]
     NeedsInputs,
-    /// The replay has not reached the failure, for this reason.
-    #[error(
-        "the replay did not repeat the failure: {0}; if the program has data races, record it with `relive hunt` or \
-         --level serial"
-    )]
-    NotRepeated(String),
+    /// The replay has not reached the failure.
+    #[error("the replay did not repeat the failure: {how}; {advice}")]
+    NotRepeated {
+        /// What it did instead.
+        how: String,
+        /// What to do.
+        advice: &'static str,
+    },
     /// This signal has ended the search.
     #[error("interrupted by signal {0}")]
     Interrupted(i32),
@@ -134,7 +136,17 @@ impl Replayer {
         if let Some(signal) = blocked.last().and(blocked.termination_signal()) {
             return Err(WhyError::Interrupted(signal));
         }
-        divergence.take().map_or(explained, |headline| Err(WhyError::NotRepeated(headline)))
+        divergence.take().map_or(explained, |headline| Err(self.not_repeated(headline)))
+    }
+
+    fn not_repeated(&self, how: String) -> WhyError {
+        let may_race = !self.recording.is_serial() && self.recording.processes().any(|it| it.threads.len() > 1);
+        let advice = if may_race {
+            "if the program has data races, record it with `relive hunt` or --level serial"
+        } else {
+            "`relive replay` shows where it differs"
+        };
+        WhyError::NotRepeated { how, advice }
     }
 
     fn examine<'a>(&self, mut inspector: Inspector<'a>, question: &Question<'a>) -> Result<Explanation, WhyError> {
@@ -208,7 +220,7 @@ impl Replayer {
             Finish::Over(at, _) if !has_crashed && !matches!(recorded, Some(Outcome::Exited(_))) => {
                 (at, Failure::Unfinished)
             }
-            _ => return Err(WhyError::NotRepeated("it ends in another way than the recorded run".to_owned())),
+            _ => return Err(self.not_repeated("it ends in another way than the recorded run".to_owned())),
         };
         inspector.go_to(at)?;
         Ok(Ending::Other(failure))
