@@ -4,9 +4,11 @@
 
 use relive_findings::raw::RawModule;
 use std::ffi::OsStr;
+use std::fs::File;
 use std::ops::Range;
+use std::os::fd::AsRawFd;
 use std::os::unix::ffi::OsStrExt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 /// A line of `/proc/PID/maps`.
@@ -73,6 +75,27 @@ pub(crate) fn own() -> io::Result<Vec<Mapping>> {
 
 fn read(path: &str) -> io::Result<Vec<Mapping>> {
     Ok(fs::read(path)?.split(|&byte| byte == b'\n').filter_map(Mapping::parse).collect())
+}
+
+/// The files from which process `pid` has mapped code, by ascending address, without the files `except`.
+pub(crate) fn code_files(pid: u32, except: &[&Path]) -> Vec<PathBuf> {
+    let except: Vec<PathBuf> = except.iter().filter_map(|path| shown_path(path)).collect();
+    let code = of(pid).unwrap_or_default().into_iter().filter(|mapping| mapping.is_file() && mapping.is_executable());
+    let mut files: Vec<PathBuf> = code.map(|mapping| without_deleted(&mapping.path)).collect();
+    files.dedup();
+    files.retain(|file| !except.contains(file));
+    files
+}
+
+/// The path that a mapping of the file at `path` has. Unlike `realpath` this follows a link to a memfd.
+fn shown_path(path: &Path) -> Option<PathBuf> {
+    let file = File::open(path).ok()?;
+    Some(without_deleted(&fs::read_link(format!("/proc/self/fd/{}", file.as_raw_fd())).ok()?))
+}
+
+fn without_deleted(path: &Path) -> PathBuf {
+    let bytes = path.as_os_str().as_bytes();
+    OsStr::from_bytes(bytes.strip_suffix(b" (deleted)").unwrap_or(bytes)).into()
 }
 
 /// Returns the executable file mappings of a process.

@@ -4,6 +4,10 @@
 //! Both replay and `relive pack` use this. A replay checks these files before it starts, because a missing or changed
 //! file would later look like a divergence.
 
+mod executable;
+
+pub(crate) use executable::Executable;
+
 use super::file_store::are_equal;
 use super::pack::recorded_files;
 use crate::host::binary_id;
