@@ -4,7 +4,7 @@
 //! all use it.
 
 use crate::exit::{self, ExitWith, OWN_FAILURE};
-use crate::{embedded, message, missing};
+use crate::{describe, embedded, message, missing};
 use anyhow::{Context, Result, bail};
 use indicatif::{ProgressBar, ProgressStyle};
 use relive_findings::raw::Certainty;
@@ -183,6 +183,7 @@ pub(crate) fn analyse_until_stopped(
         missing::report_outdated(&replayer, false);
     }
     let unseen = unseen_programs(replayer.recording(), folder)?;
+    let after_end = after_early_end(replayer.recording());
     missing::report(&process_tree::cut_off(replayer.recording(), folder), 0);
     let (level, program) = (manifest.level, manifest.program.path.as_path().to_owned());
     let ordered = (level == Level::Atomics).then(|| OrderedAccesses::from_manifest(&manifest.accesses));
@@ -190,7 +191,7 @@ pub(crate) fn analyse_until_stopped(
     let options = with_sources(options, &replayer);
     let mut analysis = run_detector(replayer, &options, settings, extras)?;
     analysis.found.complete &= unseen.is_empty();
-    analysis.found.unobserved.extend(unseen);
+    analysis.found.unobserved.extend(unseen.into_iter().chain(after_end));
     if let Some(signal) = analysis.interrupted.filter(|&signal| signal != OUT_OF_TIME) {
         return Ok((Report::new(&analysis.found, &options), Err(exit::of_signal(signal))));
     }
@@ -218,6 +219,15 @@ pub(crate) fn analyse_until_stopped(
 
 pub(crate) fn has_analysable_process(recording: &Recording) -> bool {
     recording.processes().any(|process| !recording.is_at_syscall_level(process.index))
+}
+
+/// The part of the run that a recording lacks if it has stopped early, as at a limit.
+fn after_early_end(recording: &Recording) -> Option<RawUnobserved> {
+    recording.ends_early().then(|| {
+        let what =
+            format!("the rest of the run, since the recording ends early: {}", describe::why_it_ends(recording, None));
+        RawUnobserved { what, count: 1 }
+    })
 }
 
 /// Names the programs whose synchronisation the trace lacks. Fails if all do.

@@ -22,6 +22,7 @@ pub mod names;
 pub mod raw;
 pub mod report;
 pub mod rule_file;
+pub mod runtime_file;
 pub mod sarif;
 pub mod sources;
 pub mod suppressions;

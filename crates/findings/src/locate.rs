@@ -15,11 +15,10 @@ mod stubs;
 mod tables;
 mod unwind;
 
-use crate::names::base_name;
 use crate::raw::{RawModule, RawReport, RawStack, StackSnapshot};
 pub(crate) use frames::Frames;
 use machine::{Origin, Registers};
-use modules::Modules;
+use modules::{Module, Modules};
 pub use one_file::FileUnwinder;
 use std::ops::Range;
 use std::path::PathBuf;
@@ -41,7 +40,7 @@ pub fn located(raw: &RawReport, relocated: &[(PathBuf, PathBuf)]) -> RawReport {
     for access in found.races.iter_mut().flat_map(|race| &mut race.accesses) {
         for sync in [&mut access.before, &mut access.after].into_iter().flatten() {
             // An object in relive's library represents something that has no address in the program.
-            if modules.find(sync.object).is_some_and(|module| is_runtime(&module.raw)) {
+            if modules.find(sync.object).is_some_and(Module::is_runtime) {
                 sync.object = 0;
             }
         }
@@ -146,7 +145,7 @@ fn stacks(raw: &mut RawReport) -> impl Iterator<Item = &mut RawStack> {
 fn without_runtime_frames(stack: &RawStack, modules: &Modules) -> RawStack {
     let mut own = RawStack::default();
     for (index, &address) in stack.addresses.iter().enumerate() {
-        if modules.find(address).is_some_and(|module| is_runtime(&module.raw)) {
+        if modules.find(address).is_some_and(Module::is_runtime) {
             continue;
         }
         if stack.exact.contains(&index) {
@@ -156,10 +155,4 @@ fn without_runtime_frames(stack: &RawStack, modules: &Modules) -> RawStack {
         own.slots.extend(stack.slots.get(index));
     }
     own
-}
-
-/// Whether the module is relive's preloaded library.
-fn is_runtime(module: &RawModule) -> bool {
-    let name = base_name(&module.file);
-    name.starts_with("preload-") || name.contains("librelive_preload")
 }

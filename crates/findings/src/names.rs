@@ -6,6 +6,7 @@
 mod atomics;
 mod dwarf;
 pub(crate) mod elf;
+mod flags;
 mod functions;
 mod locals;
 pub mod lookup;
@@ -19,6 +20,7 @@ mod variables;
 use crate::raw::{RawModule, RawStack};
 pub use atomics::{AtomicCode, AtomicRange, Merged, is_atomic_operation};
 use elf::{Image, ImageError, Symbol};
+pub use flags::shared_flag;
 pub use functions::Functions;
 pub use scalar::{Scalar, ScalarKind};
 use std::borrow::Cow;

@@ -31,6 +31,7 @@ pub(super) struct Module {
     file: Option<PathBuf>,
     /// Whether the mapping starts at the start of one of the file's code segments.
     begins: bool,
+    is_runtime: OnceCell<bool>,
     tables: OnceCell<Option<Tables>>,
     contents: OnceCell<Option<CodeFile>>,
     /// Cached results of [`Module::undescribed`].
@@ -84,6 +85,11 @@ impl Modules {
 }
 
 impl Module {
+    /// Whether the module is relive's preloaded library.
+    pub(super) fn is_runtime(&self) -> bool {
+        *self.is_runtime.get_or_init(|| crate::runtime_file::is_runtime(Path::new(&self.raw.file)))
+    }
+
     fn new(raw: &RawModule, path: &Path) -> Self {
         let whole = raw.file.starts_with('/').then(|| elf::with_elf(path, |file| whole(raw, file))).flatten().flatten();
         let file = whole.is_some().then(|| path.to_owned());
@@ -96,6 +102,7 @@ impl Module {
             begins,
             tables: OnceCell::new(),
             contents: OnceCell::new(),
+            is_runtime: OnceCell::new(),
             undescribed: RefCell::default(),
         }
     }

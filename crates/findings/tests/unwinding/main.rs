@@ -168,7 +168,8 @@ fn what_compilers_leave_out_is_found_elsewhere_or_not_at_all() {
 
 #[test]
 fn runtime_frames_are_attributed_to_the_call_site() {
-    let library = Program::new("ours.c").flags(&["-O2", "-shared", "-fPIC"]).compile("preload-0123456789abcdef.so");
+    let flags = ["-O2", "-shared", "-fPIC", "-Wl,-soname,librelive_preload.so"];
+    let library = Program::new("ours.c").flags(&flags).compile("preload-0123456789abcdef.so");
     let output = Program::new("user.c").flags(&["-O2", library.to_str().expect("a path")]).run();
     let (found, truth) = output.stacks().next().expect("a stack");
     // take(), inside() and release() lie in the library, then clean() in the program, then each() in the library.
