@@ -283,6 +283,7 @@ pub fn before_fork(pc: usize) {
                     .unwrap_or_else(control::new_thread_index),
                 child_number,
                 clock,
+                is_child: false,
             }
         }
         Mode::Replay => {
@@ -299,7 +300,7 @@ pub fn before_fork(pc: usize) {
                 announce_child_process(index, pc);
             }
             replay::leave(Kind::Fork, &[], false);
-            ForkChildId { index, child_number, clock: 0 }
+            ForkChildId { index, child_number, clock: 0, is_child: false }
         }
     };
     thread.children.set(thread.children.get() + 1);
@@ -356,6 +357,13 @@ pub fn about_to_fork() {
     }
 }
 
+/// Called when the kernel's fork has returned 0. Without `/proc`, nothing else may show that this is the child.
+pub fn note_fork_child() {
+    if let Some(thread) = thread::current_if_known() {
+        thread.forking.set(thread.forking.get().map(|fork_child| ForkChildId { is_child: true, ..fork_child }));
+    }
+}
+
 /// Completes a fork, in both parent and child. `error` is 0, or the error with which it failed.
 pub fn after_fork(error: i32, pc: usize) {
     let Some(thread) = thread::current_if_known() else { return };
@@ -395,9 +403,10 @@ pub fn init_fork_child(thread: &Thread) {
 #[cold]
 #[inline(never)]
 fn init_fork_child_slow(thread: &Thread, fork_child: ForkChildId) {
-    if syscall::getpid() == vfork_child::current_pid() {
+    if !fork_child.is_child && vfork_child::owns_thread_state() {
         return;
     }
+    control::retag_fork_child();
     thread.vfork.reset_after_fork();
     if fork_child.index == NONE && control::mode() == Mode::Replay {
         log::hold_unknown();

@@ -5,6 +5,7 @@ pub mod clock;
 pub mod constants;
 pub mod copy_file;
 pub mod fd_passing;
+pub mod identity;
 pub mod int80;
 pub mod maps;
 pub mod procfs;

@@ -114,6 +114,11 @@ impl PlanProcess {
         (self.end == end::LIVE && self.exit_code != 0).then_some(self.exit_code)
     }
 
+    /// Whether it ended by `exit` or `execve`. A signal may still kill a process that has begun to exit.
+    pub fn ends_by_itself(&self) -> bool {
+        matches!(self.end, end::EXITED | end::EXECUTED) && self.signal == 0
+    }
+
     /// The signal that ended the process, if the trace has it.
     pub fn fatal_signal(&self) -> Option<FatalSignal> {
         let (signal, thread, instruction) = (self.signal, self.crash_thread, self.crash_instruction);

@@ -121,7 +121,12 @@ impl Recording {
         let mut threads = Vec::new();
         let known = files.iter().map(|file| file.threads.len() as u32).sum::<u32>();
         for file in files {
-            let process = process(&file);
+            let mut process = process(&file);
+            // Without the environment, an exit may overtake a crash that another thread has already stored.
+            let has_exited = matches!(manifest.outcome, Some(crate::manifest::Outcome::Exited(_)));
+            if process.index == 0 && has_exited && matches!(process.end, End::Exited { .. }) {
+                (process.fatal_signal, process.crash_state) = (None, CrashState::default());
+            }
             put(&mut processes, process.index, process, known).map_err(fail)?;
             for mut thread in file.threads {
                 if let Some(clock) = cut {

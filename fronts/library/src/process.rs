@@ -11,8 +11,9 @@ use crate::{ending, libc};
 use core::cell::UnsafeCell;
 use core::ffi::CStr;
 use core::sync::atomic::Ordering::{Acquire, Relaxed, Release};
-use core::sync::atomic::{AtomicU32, AtomicU64};
+use core::sync::atomic::AtomicU64;
 use relive_sys::linux::constants::PR_SET_PTRACER;
+use relive_sys::linux::identity;
 use relive_sys::linux::syscall::{self, number, syscall6};
 use relive_tape::control::{self as layout, slot};
 use relive_tape::hash;
@@ -21,12 +22,12 @@ use relive_tape::header::{Ending, Header, Identity, Kind};
 /// The number of a program that the recording does not have.
 const UNKNOWN_PROGRAM: u64 = u64::MAX;
 const NOT_STARTED: u64 = u64::MAX - 1;
-const OPENING: u32 = u32::MAX;
+const OPENING: u64 = u64::MAX;
 
 /// The number of this program in its part.
 static PROGRAM: AtomicU64 = AtomicU64::new(NOT_STARTED);
-/// 0, then [`OPENING`], then the id of the process whose [`STATE`] is complete.
-static OPENED_BY: AtomicU32 = AtomicU32::new(0);
+/// 0, then [`OPENING`], then the identity of the process whose [`STATE`] is complete.
+static OPENED_BY: AtomicU64 = AtomicU64::new(0);
 static STATE: StateCell = StateCell(UnsafeCell::new(State { first_thread: Name::ROOT, writer: None, slot: None }));
 
 pub(crate) struct State {
@@ -56,7 +57,7 @@ pub(crate) fn is_started() -> bool {
 /// The state, if this process has a tape. The child of `vfork` has none, although it sees its parent's memory.
 pub(crate) fn opened() -> Option<&'static State> {
     // SAFETY: a complete state is not written again in this process.
-    (OPENED_BY.load(Acquire) == syscall::getpid()).then(|| unsafe { &*STATE.0.get() })
+    identity::Identity::from_bits(OPENED_BY.load(Acquire)).is_caller().then(|| unsafe { &*STATE.0.get() })
 }
 
 /// The id of the tape of the thread with this path, or of the process that began as that thread.
@@ -111,7 +112,7 @@ pub(crate) fn start_program(control: Control) {
         state.writer = Writer::create(control, &header).ok().flatten();
         state.writer.iter_mut().for_each(|writer| writer.append_bytes(command));
     }
-    OPENED_BY.store(syscall::getpid(), Release);
+    OPENED_BY.store(identity::Identity::of_caller().to_bits(), Release);
     ending::watch_exit();
     await_debugger(control);
 }
@@ -138,7 +139,7 @@ pub(crate) fn open(control: Control) {
             }
         }
         await_debugger(control);
-        OPENED_BY.store(syscall::getpid(), Release);
+        OPENED_BY.store(identity::Identity::of_caller().to_bits(), Release);
     }
     while OPENED_BY.load(Acquire) == OPENING {
         libc::sleep(1);

@@ -22,6 +22,7 @@ use crate::lifecycle::{self, Child};
 use crate::state::control::{self, Mode};
 use crate::state::object_clock::Internal;
 use crate::state::thread::{self, Thread};
+use crate::state::vfork_child;
 use crate::stream::{unsupported, writer};
 use children::live_pid;
 use relive_patch::syscalls::program_call;
@@ -169,6 +170,9 @@ unsafe fn fork(number: usize, arguments: &[usize; 6]) -> isize {
         // SAFETY: guaranteed by the caller.
         unsafe { program_call::program_syscall(number, arguments) }
     };
+    if live_result == 0 {
+        lifecycle::note_fork_child();
+    }
     drop(held);
     if has_locked_arenas {
         malloc::leave_after_fork();
@@ -348,7 +352,7 @@ pub(super) unsafe fn send(number: usize, arguments: &[usize; 6]) -> isize {
 /// signal that it was sent without a handler was then accepted by `sigwait` or a signalfd. Replay emulates those, so
 /// the signal would stay pending forever.
 fn ends_by_itself() -> bool {
-    matches!(control::plan().process(control::process()).end, layout::end::EXITED | layout::end::EXECUTED)
+    control::plan().process(control::process()).ends_by_itself()
 }
 
 /// Whether `signal` has no handler of the program, and is not one of libc's two internal signals.
@@ -368,7 +372,7 @@ fn is_left_to_kernel(signal: usize) -> bool {
 /// The arguments must be valid for the system call.
 pub(super) unsafe fn exit(number: usize, arguments: &[usize; 6]) -> isize {
     // A child that shares this memory and has not reached `execve` is not the recorded process.
-    if number == EXIT_GROUP && syscall::getpid() == control::pid() {
+    if number == EXIT_GROUP && vfork_child::is_own_process() {
         sysv_ipc::end();
         lifecycle::before_kernel_exit();
     }

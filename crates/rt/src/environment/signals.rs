@@ -202,7 +202,7 @@ unsafe fn exchange_action(arguments: &[usize; 6]) -> isize {
 /// the kernel, but shares the runtime's tables with its parent.
 pub(super) fn spawn_child() -> Option<&'static Thread> {
     let is_child =
-        |thread: &&Thread| thread.vfork.is_running() || thread.passthrough.get() && syscall::getpid() != control::pid();
+        |thread: &&Thread| thread.vfork.is_running() || thread.passthrough.get() && !control::identity().is_caller();
     thread::current_if_known().filter(is_child)
 }
 

@@ -13,7 +13,8 @@ use crate::upcalls;
 use core::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use relive_order::Kind;
 use relive_sys::linux::{procfs, syscall};
-use relive_trace::control::turn as state;
+use relive_trace::control::timeout::Timeout;
+use relive_trace::control::{flag, turn as state};
 use relive_trace::layout::{NONE, end};
 
 /// Takes the event for a call of `exit`, so that a replay knows which thread exited.
@@ -69,8 +70,33 @@ pub fn ended() {
         Mode::Replay if exiting_thread_has_events() => {
             ENDS_LATER.store(thread::current_if_known().map_or(NONE, |t| t.index.get()), Ordering::Relaxed);
         }
-        Mode::Replay => wait_for_all(),
+        Mode::Replay => wait_before_exit(),
     }
+}
+
+/// Like [`wait_for_all`], but also gives another thread time for its recorded crash. Without the environment the runtime
+/// does not see `exit_group`, and the crash may need what this thread does before that call. So the wait is bounded.
+fn wait_before_exit() {
+    /// After this time the thread goes on with its exit.
+    const CRASH_WAIT_MS: u32 = 2000;
+    wait_for_all();
+    if !control::has_environment() && is_overtaken_by_signal() {
+        let never = AtomicU32::new(0);
+        syscall::futex_wait(&never, 0, Some(CRASH_WAIT_MS));
+        control::expired(Timeout::Crash);
+    }
+}
+
+/// Whether a signal ended the process in the recording, before the calling thread could complete its exit.
+fn is_overtaken_by_signal() -> bool {
+    let Some(thread) = thread::current_if_known() else { return false };
+    let process = control::plan().process(control::process());
+    let Some(fatal) = process.fatal_signal() else { return false };
+    // The launcher ends the first process for a signal from outside. Of any other, the parent gets the recorded status.
+    let is_awaited =
+        if fatal.is_crash() { fatal.thread != thread.index.get() } else { process.pid == control::plan().process(0).pid };
+    // The ranks of a job have their own protocol for a recorded failure.
+    is_awaited && !control::has_flag(flag::MPI)
 }
 
 /// In a replay: whether the calling thread, which also ended the process in the recording, has events left. Libraries
@@ -93,7 +119,7 @@ static ENDS_LATER: AtomicU32 = AtomicU32::new(NONE);
 pub fn finish_deferred_exit() {
     let me = thread::current_if_known().map_or(NONE, |t| t.index.get());
     if me != NONE && ENDS_LATER.compare_exchange(me, NONE, Ordering::Relaxed, Ordering::Relaxed).is_ok() {
-        wait_for_all();
+        wait_before_exit();
     }
 }
 
@@ -103,6 +129,8 @@ pub fn before_kernel_exit() {
         upcalls::finish_all_writes();
         kernel_clock::ending();
         control::leave_process();
+    } else if control::mode() == Mode::Replay && is_overtaken_by_signal() {
+        replay::park(&thread::current().replay);
     }
 }
 
@@ -135,7 +163,7 @@ pub fn wait_for_all() {
             turn::wait_for_end(thread.replay.slot(), index, recorded.events);
         }
     }
-    if thread.replay.events() < thread.replay.total() && !control::has_flag(relive_trace::control::flag::DEBUGGER) {
+    if thread.replay.events() < thread.replay.total() && !control::has_flag(flag::DEBUGGER) {
         check_complete(thread, 0);
     }
 }

@@ -8,9 +8,10 @@ use crate::state::log;
 use crate::state::opaque;
 use core::ffi::CStr;
 use core::sync::atomic::AtomicBool;
-use core::sync::atomic::{AtomicPtr, AtomicU8, AtomicU32, Ordering};
+use core::sync::atomic::{AtomicPtr, AtomicU8, AtomicU32, AtomicU64, Ordering};
 use relive_sys::abi::{tls, valgrind};
 use relive_sys::interpose::runtime_stack;
+use relive_sys::linux::identity::Identity;
 use relive_sys::linux::{procfs, syscall};
 use relive_sys::sync::fence;
 use relive_trace::control::timeout::Timeout;
@@ -34,7 +35,7 @@ static MODE: AtomicU8 = AtomicU8::new(Mode::Off as u8);
 static CONTROL: AtomicPtr<Control> = AtomicPtr::new(core::ptr::null_mut());
 static PROCESS: AtomicU32 = AtomicU32::new(0);
 static SLOT: AtomicU32 = AtomicU32::new(0);
-static PID: AtomicU32 = AtomicU32::new(0);
+static IDENTITY: AtomicU64 = AtomicU64::new(0);
 static OUTER_PID: AtomicU32 = AtomicU32::new(0);
 /// The ID of a process that the gdb server debugs or has copied, and its [`tag`].
 static TAGGED: [AtomicU32; 2] = [const { AtomicU32::new(u32::MAX) }; 2];
@@ -83,7 +84,12 @@ pub fn process() -> u32 {
 
 /// The process ID as of the last attach or fork. In a `vfork` child it differs from the kernel's.
 pub fn pid() -> u32 {
-    PID.load(Ordering::Relaxed)
+    identity().pid
+}
+
+/// Like [`pid`], with the PID namespace.
+pub(crate) fn identity() -> Identity {
+    Identity::from_bits(IDENTITY.load(Ordering::Relaxed))
 }
 
 /// Like [`pid`], in the launcher's PID namespace.
@@ -279,10 +285,9 @@ fn free_slot(slots: &[ProcessSlot]) -> Option<usize> {
 
 /// Caches the current process ID for [`pid`], and returns it.
 pub(crate) fn remember_pid() -> u32 {
-    let pid = syscall::getpid();
-    PID.store(pid, Ordering::Relaxed);
+    IDENTITY.store(Identity::of_caller().to_bits(), Ordering::Relaxed);
     OUTER_PID.store(procfs::look_up_outer_pid(), Ordering::Relaxed);
-    pid
+    pid()
 }
 
 /// Like [`remember_pid`], in the process that the gdb server debugs.
@@ -293,6 +298,14 @@ pub(crate) fn remember_debugged_pid() -> u32 {
 /// Like [`remember_pid`], in the copy of a checkpoint.
 pub(crate) fn remember_pid_of_copy() -> u32 {
     remember_pid_with_tag(tag(pid()))
+}
+
+/// Gives a fork child another [`tag`] than its parent's, if a PID namespace has given it the same ID.
+pub(crate) fn retag_fork_child() {
+    if syscall::getpid() == pid() {
+        // Some users keep only the lower 16 bits.
+        remember_pid_with_tag(tag(pid()) + 0x4001);
+    }
 }
 
 fn remember_pid_with_tag(tag: u32) -> u32 {

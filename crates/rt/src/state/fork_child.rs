@@ -9,4 +9,6 @@ pub struct ForkChildId {
     pub(crate) child_number: u32,
     /// The clock at which the stream of the child starts.
     pub(crate) clock: u64,
+    /// The kernel has returned 0 to this copy of the thread.
+    pub(crate) is_child: bool,
 }

@@ -3,6 +3,7 @@
 use super::{control, thread};
 use core::cell::Cell;
 use core::sync::atomic::{AtomicU32, Ordering};
+use relive_sys::linux::identity::Identity;
 
 /// The number of running `vfork` children. It keeps the test for one out of hot paths.
 static RUNNING: AtomicU32 = AtomicU32::new(0);
@@ -13,8 +14,8 @@ const LOW_DESCRIPTORS: usize = 64;
 #[derive(Debug)]
 pub struct VforkChild {
     is_running: Cell<bool>,
-    /// The child's process id; 0 until it runs.
-    pub(crate) pid: Cell<u32>,
+    /// Who the child is. Its id is 0 until it runs.
+    pub(crate) identity: Cell<Identity>,
     /// The id that the program sees.
     pub(crate) recorded_pid: Cell<u32>,
     /// For each low descriptor of the child, which output of the session it is.
@@ -24,7 +25,7 @@ pub struct VforkChild {
 impl Default for VforkChild {
     fn default() -> Self {
         let outputs = [const { Cell::new(0) }; _];
-        Self { is_running: Cell::new(false), pid: Cell::new(0), recorded_pid: Cell::new(0), outputs }
+        Self { is_running: Cell::new(false), identity: Cell::default(), recorded_pid: Cell::new(0), outputs }
     }
 }
 
@@ -36,7 +37,7 @@ impl VforkChild {
 
     /// The thread is about to create the child, which inherits `outputs`.
     pub(crate) fn begin(&self, outputs: [u8; LOW_DESCRIPTORS]) {
-        self.pid.set(0);
+        self.identity.take();
         self.recorded_pid.set(0);
         for (cell, output) in self.outputs.iter().zip(outputs) {
             cell.set(output);
@@ -74,7 +75,17 @@ pub fn is_child() -> bool {
     child().is_some()
 }
 
+/// Whether the caller is the process that the runtime's state describes, and no child that shares or has copied it.
+pub fn is_own_process() -> bool {
+    !is_child() && control::identity().is_caller()
+}
+
+/// Like [`is_own_process`], but the `vfork` child that runs in the thread's place counts too.
+pub(crate) fn owns_thread_state() -> bool {
+    child().map_or_else(control::identity, |child| child.identity.get()).is_caller()
+}
+
 /// The kernel's id of the process that the calling thread's state belongs to.
 pub(crate) fn current_pid() -> u32 {
-    child().map_or_else(control::pid, |child| child.pid.get())
+    child().map_or_else(control::pid, |child| child.identity.get().pid)
 }

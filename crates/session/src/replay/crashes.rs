@@ -21,7 +21,7 @@ fn recorded_crash(recording: &Recording, process: &Process) -> Option<FatalSigna
     if process.end != End::Live {
         return None;
     }
-    let is_first = recording.process(0).is_some_and(|first| first.pid == process.pid);
+    let is_first = process_tree::is_of_first_process(recording, process);
     let signal = match (is_first, recording.manifest.outcome) {
         (true, Some(relive_trace::manifest::Outcome::Killed(signal))) => signal.into(),
         (true, _) => return None,

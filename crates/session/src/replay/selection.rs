@@ -60,7 +60,8 @@ impl Selection {
         let is_shared = |entry| matches!(entry, Entry::Resume { is_shared: true, .. });
         let threads = recording.threads().filter(|thread| Entries::new(&thread.schedule).any(is_shared));
         let sharers: Vec<&Process> = threads.filter_map(|thread| recording.process_of(thread.index)).collect();
-        let is_needed = sharers.iter().any(|process| process.pid != sharers[0].pid)
+        let of_first = sharers.first().map(|first| process_tree::images_from(recording, first.index));
+        let is_needed = of_first.is_some_and(|images| sharers.iter().any(|process| !images.contains(&process.index)))
             && sharers.iter().any(|process| self.runs(process.index));
         if is_needed { Self { chosen: self.chosen, ..Self::all() } } else { self }
     }
@@ -130,14 +131,14 @@ impl Selection {
         }
         let images = process_tree::images_from(recording, self.only.unwrap_or(0));
         let last = recording.process(*images.last()?)?;
-        let first_pid = recording.process(0).map(|first| first.pid);
-        let outcome = recording.manifest.outcome.filter(|_| self.only.is_none() || Some(last.pid) == first_pid);
+        let is_first = self.only.is_none() || process_tree::is_of_first_process(recording, last);
+        let outcome = if is_first { recording.manifest.outcome } else { None };
         match outcome {
             Some(manifest::Outcome::Exited(code)) => Some(Outcome::Exited(code.into())),
             Some(manifest::Outcome::Killed(signal)) => Some(Outcome::Killed(signal.into())),
             None if self.only.is_some() => process_tree::outcome(recording, last),
             None => match recording.process(0)?.end {
-                End::Exited { code, .. } => Some(Outcome::Exited((code & 0xFF) as i32)),
+                End::Exited { .. } => process_tree::outcome(recording, recording.process(0)?),
                 _ => None,
             },
         }

@@ -135,7 +135,7 @@ impl Tree<'_> {
         if let Some(crash) = process.fatal_signal.filter(FatalSignal::is_crash) {
             return Some(Outcome::Killed(crash.signal.cast_signed()));
         }
-        if self.recording.process(0)?.pid != process.pid {
+        if !process_tree::is_of_first_process(self.recording, process) {
             return process_tree::outcome(self.recording, process);
         }
         match self.recording.manifest.outcome? {

@@ -94,7 +94,7 @@ pub fn members(recording: &Recording, folder: &Path) -> Vec<Member> {
             continue;
         };
         let executed = started.get(&process.main_thread).map(|call| call.path(folder));
-        let same_process = parent.pid == process.pid && matches!(parent.end, End::Executed { .. });
+        let same_process = parent.pid == process.pid && successor(recording, parent.index) == Some(process.index);
         let origin = match executed {
             _ if same_process => Origin::Exec(parent.index),
             Some(_) => Origin::Spawn(parent.index),
@@ -142,6 +142,11 @@ pub fn images_from(recording: &Recording, index: u32) -> Vec<u32> {
     images
 }
 
+/// Whether `image` belongs to the process that the recording began with. Others may have its id, in a PID namespace.
+pub fn is_of_first_process(recording: &Recording, image: &Process) -> bool {
+    recording.process(0).is_some_and(|first| first.pid == image.pid) && images_from(recording, 0).contains(&image.index)
+}
+
 fn successor(recording: &Recording, index: u32) -> Option<u32> {
     let process = recording.process(index).filter(|process| matches!(process.end, End::Executed { .. }))?;
     let next = |other: &&Process| {
@@ -168,14 +173,19 @@ fn parent_of<'a>(recording: &'a Recording, process: &Process) -> Option<&'a Proc
     recording.process_of(thread).filter(|parent| parent.index != process.index)
 }
 
-/// Returns how a process ended, from its own exit record or else from the recorded `wait4` or `waitid` that reaped it.
+/// Returns how a process ended, from its own records or else from the recorded `wait4` or `waitid` that reaped it.
 pub fn outcome(recording: &Recording, process: &Process) -> Option<Outcome> {
     if let End::Exited { code, .. } = process.end {
-        return Some(Outcome::Exited((code & 0xFF) as i32));
+        // A signal may still kill a process that has begun to exit.
+        let killed = process.fatal_signal.map(|fatal| Outcome::Killed(fatal.signal.cast_signed()));
+        return killed.or(Some(Outcome::Exited((code & 0xFF) as i32)));
     }
-    let parent =
-        recording.processes().flat_map(|process| &process.threads).filter_map(|&index| recording.thread(index));
-    parent.filter_map(|thread| waited_for(thread, process.pid)).last()
+    // Only an ancestor reaps a process. In another PID namespace, the id may be another process's.
+    ancestors(recording, process.index).into_iter().rev().find_map(|ancestor| {
+        let images = images_from(recording, ancestor).into_iter().filter_map(|image| recording.process(image));
+        let threads = images.flat_map(|image| &image.threads).filter_map(|&index| recording.thread(index));
+        threads.filter_map(|thread| waited_for(thread, process.pid)).last()
+    })
 }
 
 fn waited_for(thread: &ThreadStream, pid: u32) -> Option<Outcome> {

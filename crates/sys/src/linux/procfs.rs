@@ -31,13 +31,19 @@ pub fn outer_tid(tid: u32) -> u32 {
     if is_nested() { id_in(c"/proc/thread-self").unwrap_or(tid) } else { tid }
 }
 
+/// The inode number of the calling process's PID namespace.
+pub(crate) fn pid_namespace() -> Option<u32> {
+    id_in(c"/proc/self/ns/pid")
+}
+
 /// The number at the end of a link in `/proc`.
 fn id_in(link: &CStr) -> Option<u32> {
     let mut target = [0u8; 32];
     let into = target.as_mut_ptr().addr();
     // SAFETY: the path is a C string, and the buffer has the stated size.
     let length = unsafe { syscall::syscall6(number::READLINK, link.as_ptr().addr(), into, target.len(), 0, 0, 0) };
-    str::from_utf8(target.get(..usize::try_from(length).ok()?)?).ok()?.rsplit('/').next()?.parse().ok()
+    let text = str::from_utf8(target.get(..usize::try_from(length).ok()?)?).ok()?;
+    text.trim_end_matches(']').rsplit(['/', '[']).next()?.parse().ok()
 }
 
 /// Whether `/proc` has a process or thread.

@@ -23,7 +23,7 @@ use relive_sys::linux::constants::{SIGILL, SIGSEGV, SIGSYS, SIGTRAP};
 use relive_sys::linux::signal::{self, Context, Info, bit, restore_default_action};
 use relive_sys::linux::syscall::number::RT_SIGACTION;
 use relive_sys::linux::{syscall, syscall_dispatch};
-use relive_trace::layout::{MASKS_SINCE, end};
+use relive_trace::layout::MASKS_SINCE;
 
 const ACTION_WORDS: usize = 4;
 const FLAGS: usize = 1;
@@ -290,7 +290,7 @@ pub(crate) fn forward_to_program(signal: u32, info: &mut Info, context: &mut Con
 fn was_harmless(info: &Info) -> bool {
     control::process_mode() == Mode::Replay
         && info.pid as u32 == control::pid()
-        && matches!(control::plan().process(control::process()).end, end::EXITED | end::EXECUTED)
+        && control::plan().process(control::process()).ends_by_itself()
 }
 
 /// Makes this signal end the process, at the interrupted instruction, as soon as the runtime's handler has returned.

@@ -259,24 +259,41 @@ fn last_image(recorded: u32) -> Option<u32> {
     let first_thread = slot.map_or(NONE, |slot| FIRST_THREADS[slot].load(Ordering::Acquire));
     // Thread 0 is no child: the thread that created this one has not stored the index yet.
     if matches!(first_thread, 0 | NONE) {
-        return (0..plan.process_count()).rev().find(|&index| plan.process(index).pid == recorded);
+        return (0..plan.process_count()).rev().find(|&index| plan.process(index).pid == recorded && is_descendant(index));
     }
     let mut image = plan.thread(first_thread).process;
-    for index in first_thread + 1..control::control_block().thread_count {
-        if plan.process(image).end != layout::end::EXECUTED {
-            break;
-        }
-        let later = plan.thread(index);
-        let is_child = later.parent != NONE && plan.thread(later.parent).process == image;
-        if is_child && plan.process(later.process).pid == plan.process(image).pid {
-            image = later.process;
-        }
+    while let Some(next) = successor(image) {
+        image = next;
     }
     Some(image)
 }
 
+/// The image that created `image`. Its index is smaller.
+fn parent_of(image: u32) -> Option<u32> {
+    let plan = control::plan();
+    let first = plan.process(image).main_thread;
+    let creator = if first == NONE { NONE } else { plan.thread(first).parent };
+    (creator != NONE).then(|| plan.thread(creator).process).filter(|&parent| parent < image)
+}
+
+/// Whether `image` descends from the calling one. A process in another PID namespace may have the id of a child.
+fn is_descendant(image: u32) -> bool {
+    core::iter::successors(parent_of(image), |&parent| parent_of(parent)).any(|parent| parent == control::process())
+}
+
+/// The image that replaced `image` by `execve`. Children that it forked before may have its id too, in a new namespace.
+fn successor(image: u32) -> Option<u32> {
+    let plan = control::plan();
+    let before = plan.process(image);
+    if before.end != layout::end::EXECUTED {
+        return None;
+    }
+    let is_next = |&later: &u32| plan.process(later).pid == before.pid && parent_of(later) == Some(image);
+    (image + 1..plan.process_count()).rev().find(is_next)
+}
+
 fn ended_by_itself(recorded: u32) -> bool {
-    last_image(recorded).is_some_and(|image| control::plan().process(image).end == layout::end::EXITED)
+    last_image(recorded).is_some_and(|image| control::plan().process(image).ends_by_itself())
 }
 
 /// Whether the process with this recorded pid has replayed all its records.

@@ -76,7 +76,7 @@ unsafe fn start(thread: &Thread, number: usize, arguments: &[usize; 6]) -> isize
             return with_kernel_state(|| program_syscall(number, arguments));
         }
         let control = control_in(environment);
-        if !hook.is_null() && syscall::getpid() == vfork_child::current_pid() && control == Some(0) {
+        if !hook.is_null() && vfork_child::owns_thread_state() && control == Some(0) {
             return core::mem::transmute::<*mut (), RawExecHook>(hook)(number, arguments);
         }
         let list = arguments[if number == EXECVE { 1 } else { 2 }];
@@ -153,7 +153,7 @@ unsafe fn replay(
         return error;
     }
     replayed::publish_if_done();
-    let is_own = syscall::getpid() == control::pid();
+    let is_own = vfork_child::is_own_process();
     // An image that the kernel started directly may still be recorded: through the dynamic loader run as a program or,
     // before trace format 13, through a static program.
     if vfork::is_child() && single_replay::is_last_child_absent() {

@@ -25,6 +25,7 @@ use core::cell::Cell;
 use relive_sys::abi::tls;
 use relive_sys::interpose::runtime_stack;
 use relive_sys::linux::constants::SIGKILL;
+use relive_sys::linux::identity::Identity;
 use relive_sys::linux::syscall::number::{CLONE, GETPID};
 use relive_sys::linux::{syscall, syscall_dispatch};
 use relive_trace::layout::VFORK_SINCE;
@@ -111,15 +112,16 @@ fn begin(thread: &Thread, stack_left_at: usize, mask: Option<u64>, pidfd_address
 pub fn child_started() {
     runtime_stack::with(|| {
         let Some(child) = child() else { return };
-        child.pid.set(syscall::getpid());
-        child.recorded_pid.set(child.pid.get());
+        child.identity.set(Identity::of_caller());
+        let pid = child.identity.get().pid;
+        child.recorded_pid.set(pid);
         if control::has_environment() {
             syscall_dispatch::arm();
             if control::mode() == Mode::Replay {
                 child.recorded_pid.set(replayed::take(GETPID).result as u32);
             } else {
                 // SAFETY: the record holds no memory.
-                unsafe { writer::append_syscall(thread::current(), GETPID, child.pid.get() as isize, &|_| {}) };
+                unsafe { writer::append_syscall(thread::current(), GETPID, pid as isize, &|_| {}) };
             }
         }
         SUSPENDED.of(thread::current()).mask.get().map(syscall::set_signal_mask);
@@ -144,7 +146,7 @@ pub(crate) fn end_child() -> ! {
 pub fn parent_resumed(result: isize) -> Option<isize> {
     let child = child()?;
     // The caller is the `vfork` child itself, resuming after a child that glibc's `posix_spawn` created for it.
-    if child.pid.get() == syscall::getpid() {
+    if child.identity.get().is_caller() {
         return None;
     }
     let parent = SUSPENDED.existing(thread::current())?.parent.get();

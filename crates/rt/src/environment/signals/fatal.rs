@@ -19,6 +19,7 @@ pub use crash::{note_abort, note_reported};
 use super::spawn_child;
 use crate::gate::operation;
 use crate::state::control::{self, Mode};
+use crate::state::vfork_child;
 use crate::stream::chunk;
 use core::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use relive_sys::interpose::runtime_stack;
@@ -104,11 +105,12 @@ unsafe extern "C" fn on_signal(_signal: i32, info: *mut Info, context: *mut Cont
     let signal = info.number as u32;
     syscall::block_signals();
     let (pid, in_runtime) = (syscall::getpid(), runtime_stack::program_stack_pointer().is_some());
-    if pid == control::pid() && crate::gate::schedule::before_fatal_signal(info, context) {
+    let is_own = vfork_child::is_own_process();
+    if is_own && crate::gate::schedule::before_fatal_signal(info, context) {
         return;
     }
     // A child that shares or has just copied this memory is not the process that the runtime's state describes.
-    if pid == control::pid() && pid != INIT && !runtime_stack::with(|| is_ready_to_die(info, context, in_runtime)) {
+    if is_own && pid != INIT && !runtime_stack::with(|| is_ready_to_die(info, context, in_runtime)) {
         return;
     }
     restore_default_action(signal);

@@ -100,8 +100,11 @@ pub(super) fn replay(info: &Info, found: FatalSignal) {
     let Some(thread) = thread::current_if_known().filter(|_| !opaque::is_on()) else { return };
     let process = control::plan().process(control::process());
     let recorded = process.fatal_signal();
-    // The launcher or the parent reports a process that dies although it exited in the recording.
     if recorded.is_none() && process.end != end::LIVE {
+        if found.is_crash() && was_overtaken(thread) {
+            replay::park(&thread.replay);
+        }
+        // The launcher or the parent reports a process that dies although it exited in the recording.
         return;
     }
     if found.is_crash() {
@@ -115,6 +118,18 @@ pub(super) fn replay(info: &Info, found: FatalSignal) {
     if !replay::has_records_left(thread, false) {
         wait_for_other_threads(thread, |_| true);
     }
+}
+
+/// Whether the thread is past the end of its recording, where another one ended the process by `exit` or `execve`.
+fn was_overtaken(thread: &Thread) -> bool {
+    let (plan, index) = (control::plan(), thread.index.get());
+    let process = plan.process(control::process());
+    let was_running = thread.finished.get() || plan.thread(index).finished == 0;
+    process.ends_by_itself()
+        && ![index, NONE].contains(&process.exit_thread)
+        && was_running
+        && !control::has_flag(flag::REBUILT | flag::MPI)
+        && !replay::has_records_left(thread, false)
 }
 
 /// Called when a thread has replayed all its records. If the trace does not say which thread crashed, no handler ran in

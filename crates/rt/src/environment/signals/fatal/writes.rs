@@ -98,9 +98,12 @@ pub(super) fn claim_end() -> bool {
 /// Waits for another thread to end the process. Returns only if the signal did not kill, because the program changed
 /// its action in the meantime.
 fn wait_for_death() {
-    let never = AtomicU32::new(0);
-    for _ in 0..8 {
-        syscall::futex_wait(&never, 0, Some(TIMEOUT_MS));
+    const PERIODS: u32 = 8;
+    if !crate::gate::schedule::direct::let_others_run(u64::from(PERIODS * TIMEOUT_MS) * 1000) {
+        let never = AtomicU32::new(0);
+        for _ in 0..PERIODS {
+            syscall::futex_wait(&never, 0, Some(TIMEOUT_MS));
+        }
     }
     control::expired(Timeout::FatalSignal);
     ENDED_BY.store(0, Ordering::SeqCst);
