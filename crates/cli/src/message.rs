@@ -3,11 +3,13 @@
 //! Commands print through this module, so that all messages and errors have the same form.
 
 use anyhow::Error;
+use relive_timeline::printable;
 use std::fmt::Display;
 use std::io::Write;
 
-/// Prints one `relive: …` line. Write errors, such as a closed stderr, are ignored.
+/// Prints one `relive: …` line, with its control characters escaped. Write errors, such as a closed stderr, are ignored.
 pub(crate) fn say(line: impl Display) {
+    let line = printable(line.to_string());
     // Use a single write, because the ranks of an MPI job share their standard error.
     let _ = std::io::stderr().write_all(format!("relive: {line}\n").as_bytes());
 }

@@ -6,8 +6,9 @@
 use anstream::AutoStream;
 use anstyle::{AnsiColor, Style};
 use anyhow::Result;
+pub(crate) use relive_session::host::shell::{command, word};
+use relive_timeline::printable;
 use serde::Serialize;
-use std::ffi::OsStr;
 use std::fmt::Write as _;
 use std::io::{self, BufWriter, ErrorKind, Write};
 
@@ -32,7 +33,15 @@ pub(crate) fn print(print: impl FnOnce(&mut dyn Write) -> io::Result<()>) -> Res
 
 /// Prints one JSON value.
 pub(crate) fn json(value: &impl Serialize) -> Result<()> {
-    let text = serde_json::to_string_pretty(value)?;
+    let mut text = String::new();
+    for letter in serde_json::to_string_pretty(value)?.chars() {
+        // JSON allows these in a string, but a terminal acts on them.
+        if ('\u{7f}'..='\u{9f}').contains(&letter) {
+            write!(text, "\\u{:04x}", u32::from(letter))?;
+        } else {
+            text.push(letter);
+        }
+    }
     print(|out| writeln!(out, "{text}"))
 }
 
@@ -49,8 +58,9 @@ pub(crate) fn columns<const N: usize>(
     head: [(&str, Align); N],
     rows: &[[String; N]],
 ) -> io::Result<()> {
+    let rows: Vec<_> = rows.iter().map(|row| row.clone().map(printable)).collect();
     let mut widths = head.map(|(name, _)| name.len());
-    for row in rows {
+    for row in &rows {
         for (width, cell) in widths.iter_mut().zip(row) {
             *width = (*width).max(cell.chars().count());
         }
@@ -94,27 +104,9 @@ pub(crate) fn counted(count: u64, thing: &str) -> String {
     format!("{count} {thing}{plural}")
 }
 
-/// Formats a command as one line with shell quoting. Control characters are escaped.
-pub(crate) fn command<'a>(words: impl IntoIterator<Item = &'a OsStr>) -> String {
-    let words: Vec<_> = words.into_iter().map(|word| quoted(&word.to_string_lossy())).collect();
-    words.join(" ")
-}
-
-fn quoted(word: &str) -> String {
-    let plain = |c: char| c.is_alphanumeric() || "%+,-./:=@_^".contains(c);
-    if !word.is_empty() && word.chars().all(plain) {
-        return word.to_owned();
-    }
-    if word.chars().any(char::is_control) {
-        return format!("$'{}'", word.escape_default().to_string().replace("\\\"", "\""));
-    }
-    format!("'{}'", word.replace('\'', r"'\''"))
-}
-
 #[cfg(test)]
 mod tests {
-    use super::{Align, bytes, columns, command};
-    use std::ffi::OsStr;
+    use super::{Align, bytes, columns};
 
     #[test]
     fn columns_fit_their_widest_cell_without_trailing_spaces() {
@@ -131,11 +123,5 @@ mod tests {
         assert_eq!(bytes(102_399), "102399 B");
         assert_eq!(bytes(102_400), "100.0 KiB");
         assert_eq!(bytes(3 << 30), "3.0 GiB");
-    }
-
-    #[test]
-    fn commands_are_quoted_where_a_shell_needs_it() {
-        let words = ["a.out", "-n=3", "", "two words", "it's", "bell\u{7}\n"].map(OsStr::new);
-        assert_eq!(command(words), r"a.out -n=3 '' 'two words' 'it'\''s' $'bell\u{7}\n'");
     }
 }

@@ -10,3 +10,4 @@ pub mod private_folder;
 pub mod procfs;
 pub mod program;
 pub mod restrictions;
+pub mod shell;

@@ -91,6 +91,11 @@ pub enum StoreError {
     },
 }
 
+/// The start of the names of a program's traces. Users have to read and type it.
+fn folder_name(program: &OsStr) -> String {
+    Path::new(program).file_name().unwrap_or(program).to_string_lossy().replace(char::is_control, "_")
+}
+
 impl Store {
     /// Opens the store at `$RELIVE_TRACE_DIR`, or else in the user's data folder.
     ///
@@ -118,7 +123,7 @@ impl Store {
     pub fn create(&self, program: &OsStr) -> Result<PathBuf, StoreError> {
         let fail = |path: &Path, cause| StoreError::Create { path: path.to_owned(), cause };
         private_folder::create_all(&self.root).map_err(|cause| fail(&self.root, cause))?;
-        let name = Path::new(program).file_name().unwrap_or(program).to_string_lossy().into_owned();
+        let name = folder_name(program);
         let mut number = self.last_number(&name) + 1;
         loop {
             let entry = format!("{name}-{number}");
@@ -137,7 +142,7 @@ impl Store {
     /// Returns the folder for the MPI job named `job`, and points `latest` at it. All ranks compute the same path
     /// without communicating.
     pub fn for_job(&self, program: &OsStr, job: &str) -> PathBuf {
-        let name = Path::new(program).file_name().unwrap_or(program).to_string_lossy();
+        let name = folder_name(program);
         let entry = format!("{name}-job-{:08x}", relive_mpi::id_of(job.as_bytes()));
         let _ = private_folder::create_all(&self.root);
         self.point_latest(&entry);

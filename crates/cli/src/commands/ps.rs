@@ -11,10 +11,11 @@ use relive_session::replay::{Allow, Ending, Replayer};
 use relive_session::store::event_log::EventLogs;
 use relive_session::store::failure::{FailedProcess, describe_all, failed_process};
 use relive_session::store::process_tree::{self, Origin};
-use relive_timeline::printable;
 use relive_trace::recording::Recording;
-use serde::Serialize;
+use serde::{Serialize, Serializer};
 use std::collections::BTreeMap;
+use std::ffi::{OsStr, OsString};
+use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
 /// Arguments of `relive ps`.
@@ -41,8 +42,10 @@ struct Row {
     parent: Option<u32>,
     origin: String,
     pid: Option<u32>,
-    program: Option<String>,
-    arguments: Option<Vec<String>>,
+    #[serde(serialize_with = "as_path_text")]
+    program: Option<PathBuf>,
+    #[serde(serialize_with = "as_text")]
+    arguments: Option<Vec<OsString>>,
     ending: String,
     /// The failure began here.
     failed: bool,
@@ -52,6 +55,16 @@ struct Row {
     path: Vec<u32>,
 }
 
+#[expect(clippy::ref_option, reason = "serde passes the field")]
+fn as_text<S: Serializer>(words: &Option<Vec<OsString>>, to: S) -> Result<S::Ok, S::Error> {
+    words.as_ref().map(|words| words.iter().map(|word| word.to_string_lossy()).collect::<Vec<_>>()).serialize(to)
+}
+
+#[expect(clippy::ref_option, reason = "serde passes the field")]
+fn as_path_text<S: Serializer>(path: &Option<PathBuf>, to: S) -> Result<S::Ok, S::Error> {
+    path.as_ref().map(|path| path.to_string_lossy()).serialize(to)
+}
+
 fn rows(recording: &Recording, folder: &Path) -> Vec<Row> {
     let failed = failed_process(recording, folder).map(|process| process.number);
     let row = |(image, process): (process_tree::Member, FailedProcess)| Row {
@@ -59,9 +72,9 @@ fn rows(recording: &Recording, folder: &Path) -> Vec<Row> {
         parent: image.origin.parent(),
         origin: image.origin.to_string(),
         pid: recording.process(image.index).map(|process| process.pid),
-        program: image.program.map(|path| path.display().to_string()),
+        program: image.program,
         arguments: (image.origin == Origin::First)
-            .then(|| recording.manifest.command.iter().map(|word| word.0.to_string_lossy().into_owned()).collect()),
+            .then(|| recording.manifest.command.iter().map(|word| word.0.clone()).collect()),
         ending: match process.outcome {
             _ if process.number != image.index => "exec".to_owned(),
             Some(Outcome::Exited(code)) => format!("exit {code}"),
@@ -85,7 +98,7 @@ fn add_arguments(rows: &mut [Row], folder: &Path) -> Result<Option<i32>> {
     let found: BTreeMap<_, _> = replayer.logged_replay(&logs, None)?.arguments();
     for row in rows {
         if let Some(words) = found.get(&row.number) {
-            row.arguments = Some(words.iter().map(|word| String::from_utf8_lossy(word).into_owned()).collect());
+            row.arguments = Some(words.iter().map(|word| OsStr::from_bytes(word).to_owned()).collect());
         }
     }
     match ending {
@@ -96,8 +109,10 @@ fn add_arguments(rows: &mut [Row], folder: &Path) -> Result<Option<i32>> {
 }
 
 fn cells(row: &Row) -> [String; 4] {
-    let words = row.arguments.as_deref().unwrap_or(row.program.as_slice());
-    let command = printable(output::command(words.iter().map(AsRef::as_ref)));
+    let command = match &row.arguments {
+        Some(words) => output::command(words.iter().map(AsRef::as_ref)),
+        None => output::command(row.program.as_ref().map(|path| path.as_os_str())),
+    };
     let mark = if row.failed { " (failed)" } else { "" };
     [
         row.number.to_string(),

@@ -2,7 +2,7 @@
 
 use super::{fresh_name, own_command};
 use crate::exit::{self, ExitWith, OWN_FAILURE};
-use crate::{embedded, message};
+use crate::{embedded, message, output};
 use anyhow::{Result, bail};
 use relive_session::mpi::{Board, JobTrace, Launcher, Output, Ran, derived_folder, keep_unfinished};
 use relive_session::replay::{Allow, Replayer};
@@ -121,7 +121,8 @@ fn judge(trace: &JobTrace, board: &Board, ran: &Ran) -> Result<()> {
     let _ = std::io::stderr().write_all(ran.errors.as_bytes());
     bail!(
         "replay {folder}: the launcher exited with {status} before the ranks had ended; if it lacks hosts or options here, \
-         run your own `mpirun -n {} relive replay {folder}`",
-        trace.size()
+         run your own `mpirun -n {} relive replay {}`",
+        trace.size(),
+        output::word(trace.folder().as_os_str())
     )
 }

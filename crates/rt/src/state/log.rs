@@ -16,10 +16,12 @@ struct Line {
 
 impl Write for Line {
     fn write_str(&mut self, s: &str) -> fmt::Result {
-        let room = self.bytes.len() - 1 - self.len;
-        let take = s.len().min(room);
-        self.bytes[self.len..self.len + take].copy_from_slice(&s.as_bytes()[..take]);
-        self.len += take;
+        // A name from the program must not control the terminal.
+        for letter in s.chars().map(|letter| if letter.is_control() { '?' } else { letter }) {
+            if self.len + letter.len_utf8() < self.bytes.len() {
+                self.len += letter.encode_utf8(&mut self.bytes[self.len..]).len();
+            }
+        }
         Ok(())
     }
 }

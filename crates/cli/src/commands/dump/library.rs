@@ -59,7 +59,7 @@ fn print_text(
         write!(out, "{} {index} {record}", tape.header.name().escape_debug())?;
         for (name, value) in fields {
             match value {
-                Value::String(text) => write!(out, " {name}={}", output::command([text.as_ref()]))?,
+                Value::String(text) => write!(out, " {name}={}", output::word(text.as_ref()))?,
                 number => write!(out, " {name}={number}")?,
             }
         }
