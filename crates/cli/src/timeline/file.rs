@@ -35,7 +35,9 @@ pub(crate) fn write_file(
         File::create(path).and_then(|file| write_to(Box::new(file)))
     } else {
         let temporary = path.with_file_name(format!(".relive-export.{}", std::process::id()));
-        let written = File::create(&temporary).and_then(|file| write_to(Box::new(file)));
+        // What another user has put there under this name must not be written to.
+        let _ = fs::remove_file(&temporary);
+        let written = File::create_new(&temporary).and_then(|file| write_to(Box::new(file)));
         written.and_then(|()| fs::rename(&temporary, path)).inspect_err(|_| _ = fs::remove_file(&temporary))
     };
     written.with_context(|| format!("write {}", path.display()))

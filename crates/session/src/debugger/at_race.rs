@@ -8,13 +8,13 @@
 //! The two accesses are unordered, so the one reached first is called the first. Neither thread is held back, because
 //! that could keep the other from reaching its access.
 
+use crate::host::private_folder;
 use crate::races::saved::{AccessSite, SavedRace, SavedRaces, pc_of};
 use crate::races::scratch::Scratch;
 use crate::replay::{Ending, ReplayError, Replayer};
 use relive_findings::raw::{RawAccess, RawRace, RawReport};
 use relive_trace::control::{GDB_HITS_MAX, STOPS, Stop, flag};
 use std::fmt::Write as _;
-use std::fs;
 use std::path::PathBuf;
 
 /// The two points at which gdb stops for a race.
@@ -126,7 +126,7 @@ impl RaceBreakpoints {
     /// [`ReplayError`] if the file cannot be written.
     pub(crate) fn script(&self, start: &str) -> Result<PathBuf, ReplayError> {
         let path = self.folder.path().join("gdb");
-        fs::write(&path, self.commands(start)).map_err(ReplayError::Races)?;
+        private_folder::write(&path, self.commands(start)).map_err(ReplayError::Races)?;
         Ok(path)
     }
 

@@ -296,7 +296,10 @@ pub(super) fn write(path: &Path, content: &impl Serialize) -> Result<(), ListErr
     let mut text = serde_json::to_vec_pretty(content).map_err(|cause| fail(cause.into()))?;
     text.push(b'\n');
     let part = path.with_extension(format!("part{}", std::process::id()));
-    fs::write(&part, text).and_then(|()| fs::rename(&part, path)).map_err(fail)
+    // The user chooses the folder. What another user has put there under this name must not be written to.
+    let _ = fs::remove_file(&part);
+    let written = fs::File::create_new(&part).and_then(|mut file| std::io::Write::write_all(&mut file, &text));
+    written.and_then(|()| fs::rename(&part, path)).map_err(fail)
 }
 
 #[cfg(test)]

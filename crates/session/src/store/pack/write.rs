@@ -3,11 +3,11 @@
 //! The file is written under a temporary name, and gets its final name only when it is complete.
 
 use super::{Member, PackError};
+use crate::host::private_folder;
 use relive_trace::packed::{CONTENTS, HEAD_BYTES, Head, INDEX, Index};
 use relive_trace::reader::checksum;
-use std::fs::{self, File, OpenOptions};
+use std::fs::{self, File};
 use std::io::{self, BufWriter, Read, Seek, SeekFrom, Write};
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::thread;
 
@@ -48,7 +48,7 @@ pub(super) fn write(
 ) -> Result<u64, Failed> {
     let name = to.file_name().unwrap_or_default().to_string_lossy();
     let fresh = to.with_file_name(format!(".{name}.{}", std::process::id()));
-    let file = OpenOptions::new().read(true).write(true).create(true).truncate(true).mode(0o600).open(&fresh);
+    let file = private_folder::create_file(&fresh);
     let written = file.map_err(Failed::Writing).and_then(|mut file| {
         let bytes = write_file(&mut file, index, members, progress)?;
         // Never overwrite: `link` fails on an existing file where `rename` would replace it. `rename` is the fallback
