@@ -12,6 +12,11 @@ use anyhow::{Result, bail};
 use relive_session::mpi::{Board, JobTrace, Member, Output, derived_folder};
 use relive_session::replay::{Ending, RankOptions, Replayer};
 use relive_session::store::event_log::EventLogs;
+use rustix::stdio::dup2_stdin;
+use std::ffi::OsString;
+use std::fs::File;
+use std::io::{self, IsTerminal};
+use std::os::fd::AsFd;
 use std::path::Path;
 
 /// Replays the job in `folder`, or one rank of it if an MPI launcher started this process.
@@ -28,7 +33,7 @@ pub(super) fn run(folder: &Path, options: &ReplayArgs) -> Result<u8> {
     let trace = JobTrace::open(folder)?;
     let how = options.for_job();
     if let Some(rank) = options.rank {
-        return program::of_folder(&self_contained(&trace, rank, how)?, options);
+        return program::of_folder(&sparing_commands(options, || self_contained(&trace, rank, how))?, options);
     }
     check(options, false)?;
     let reports_deadlock = job_may_have_hung(&trace) && !how.quiet && options.repeat.is_none();
@@ -53,6 +58,20 @@ pub(super) fn run(folder: &Path, options: &ReplayArgs) -> Result<u8> {
         message::say(format_args!("{count} replays, same MPI calls, data and exit status"));
     }
     Ok(trace.exit_status())
+}
+
+/// Runs `replay` without standard input if a debugger is to read its commands from there. An MPI launcher would take them
+/// all for rank 0.
+fn sparing_commands<T>(options: &ReplayArgs, replay: impl FnOnce() -> Result<T>) -> Result<T> {
+    let is_batch = |word: &OsString| word == "-batch" || word == "--batch";
+    if !options.gdb || options.gdb_batch || options.gdb_options.iter().any(is_batch) || io::stdin().is_terminal() {
+        return replay();
+    }
+    let commands = io::stdin().as_fd().try_clone_to_owned()?;
+    dup2_stdin(File::open("/dev/null")?)?;
+    let result = replay();
+    dup2_stdin(commands)?;
+    result
 }
 
 fn check(options: &ReplayArgs, is_rank: bool) -> Result<()> {
