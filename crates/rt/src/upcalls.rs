@@ -70,5 +70,8 @@ pub(crate) use crate::gate::replay::Replay;
 /// A field of `Thread`.
 pub(crate) use crate::gate::schedule::Serial;
 
+/// The part of that field which other threads change.
+pub(crate) use crate::gate::schedule::ThreadName;
+
 /// A field of `Thread`.
 pub(crate) use crate::gate::signals::deferred::Deferred;

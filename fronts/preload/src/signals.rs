@@ -124,6 +124,13 @@ unsafe extern "C" fn before_handler(frame: *mut Frame) -> usize {
             restore_visibility(visibility);
             return 0;
         }
+        let left_at = if was_on_runtime_stack { (*frame).scratch[PROGRAM_STACK_POINTER] } else { 0 };
+        if schedule::before_handler(info, &mut *(context as *mut Context), left_at) {
+            // gdb calls a function instead, which runs outside the runtime.
+            (*frame).scratch[FRAMES] = 0;
+            (*frame).scratch[PROGRAM_STACK_POINTER] = 0;
+            return 0;
+        }
         // The handler may allocate, wait for a thread that does, or never return.
         let was_in_allocator = if malloc::leave() { WAS_IN_ALLOCATOR } else { 0 };
         Action::StartsHandler(number as u32).report();

@@ -2,11 +2,16 @@
 
 mod backwards;
 mod calls;
+mod children;
 mod clients;
 mod forwards;
 mod other_debuggers;
+mod printed;
 mod processes;
+mod scripts;
+mod signals;
 mod stops;
+mod thread_names;
 mod time;
 
 use relive_testing::needs;
@@ -32,6 +37,8 @@ fn recorded(source: &str, recorder: &str) -> Sandbox {
 const PARALLEL: &str = "$RELIVE record -q -o trace ./program";
 const HUNT: &str = "$RELIVE hunt --seed 1 -j2 -o trace ./program";
 const SERIAL: &str = "$RELIVE record -q --level serial -o trace ./program";
+const SYNC: &str = "$RELIVE record -q --level sync -o trace ./program";
+const SYSCALL: &str = "$RELIVE record -q --level syscall -o trace ./program";
 
 /// Shell words with which gdb runs `commands`, and prints a mark before each. `option` introduces a command.
 fn marked(option: &str, commands: &[&str]) -> String {

@@ -39,8 +39,10 @@ use relive_trace::schedule::Position;
 pub(crate) use blocking::may_wait;
 pub(crate) use code::{note_code, note_vdso};
 pub(crate) use debugger::locks;
-pub(crate) use debugger::uncounted::at_syscall;
-pub(crate) use debugger::{allow_checkpoint, before_fatal_signal, hold};
+pub(crate) use debugger::names::Name as ThreadName;
+pub use debugger::signals::before_handler;
+pub(crate) use debugger::uncounted::{at_fork, at_syscall};
+pub(crate) use debugger::{allow_checkpoint, hold, signals::before_fatal_signal};
 pub use driven::leave_natively;
 pub(crate) use driven::{holding, is_driven, yield_to};
 pub use hooks::install;
@@ -79,6 +81,8 @@ pub struct Serial {
     activity: Cell<holds::stalls::Activity>,
     /// Where the gdb server finds its registers.
     view: Cell<ThreadView>,
+    /// Under that server, its name.
+    pub(crate) name: ThreadName,
     /// Under that server, the number of events that it has begun.
     entered: Cell<u64>,
     /// Under that server, its registers when it was last preempted.
@@ -106,7 +110,16 @@ impl Serial {
         noted: Cell::new((0, 0)),
         always_held: Cell::new(0),
         activity: Cell::new(holds::stalls::Activity::NONE),
-        view: Cell::new(ThreadView { context: 0, vectors: 0, fs_base: 0, outer: 0, frames: 0, awaited: [0; 4] }),
+        view: Cell::new(ThreadView {
+            context: 0,
+            vectors: 0,
+            fs_base: 0,
+            outer: 0,
+            frames: 0,
+            name: 0,
+            awaited: [0; 4],
+        }),
+        name: ThreadName::empty(),
         entered: Cell::new(0),
         preempted: Cell::new(Context { general: [0; 16], flags: 0, ip: 0 }),
         heap_call: Cell::new(None),

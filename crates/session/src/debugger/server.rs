@@ -7,6 +7,7 @@ mod checkpoints;
 mod connection;
 mod entries;
 mod files;
+mod forks;
 mod image;
 pub(crate) mod inspector;
 mod loops;
@@ -17,13 +18,16 @@ mod pass;
 mod peer;
 mod registers;
 mod scratch;
+mod signals;
 mod target;
+mod thread_list;
 mod thread_local;
 mod timeline;
 mod traps;
 
 use crate::debugger::gdb::{Debugger, add_commands};
 use crate::debugger::run::Note;
+use crate::host::private_folder;
 use crate::launch::signals::BlockedSignals;
 use crate::launch::supervise::{Outcome, SupervisedChild, Woken};
 use crate::replay::{ReplayError, Replayer};
@@ -38,7 +42,6 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::{fs, io};
 use target::Debuggee;
-use tempfile::TempDir;
 use timeline::{INTERVAL, Settings, Timeline};
 
 /// The name of the file that gdb loads in place of the runtime. `hide_runtime.py` knows it too.
@@ -87,6 +90,11 @@ pub enum ServerError {
     /// The client has sent something that is not gdb's remote protocol.
     #[error("talk to gdb: {0}")]
     Protocol(String),
+    /// The client has detached from the debugged process, and kept its child.
+    #[error(
+        "follow a fork: the server debugs one process; set follow-fork-mode parent, and choose the child with --process"
+    )]
+    Child,
     /// lldb could not be started.
     #[error("start lldb: {0}; install it, or use --gdb")]
     Lldb(io::Error),
@@ -140,7 +148,7 @@ impl Replayer {
         ready: impl FnOnce(&Path),
         mut notify: impl FnMut(Note),
     ) -> Result<(), ServerError> {
-        let (blocked, folder) = (BlockedSignals::new()?, TempDir::with_prefix("relive-gdb-")?);
+        let (blocked, folder) = (BlockedSignals::new()?, private_folder::temporary("relive-gdb-")?);
         let stand_in = folder.path().join(STAND_IN);
         let mut debuggee = self.debuggee(&blocked, &stand_in, &mut notify)?;
         ready(&debuggee.executable().unwrap_or_default());
@@ -152,12 +160,14 @@ impl Replayer {
     /// # Errors
     /// As for [`Replayer::serve`], and if gdb could not be started.
     pub fn serve_gdb(&self, debugger: &Debugger<'_>, mut notify: impl FnMut(Note)) -> Result<Outcome, ServerError> {
-        let (blocked, folder) = (BlockedSignals::new()?, TempDir::with_prefix("relive-gdb-")?);
-        let names = [STAND_IN, "socket", "hide_runtime.py", "commands.gdb"];
-        let [stand_in, socket, filter, commands] = names.map(|name| folder.path().join(name));
-        fs::write(&commands, include_str!("server/commands.gdb"))?;
-        fs::write(&filter, include_str!("server/hide_runtime.py"))?;
-        let listener = Listener::bind(&socket)?;
+        let (blocked, folder) = (BlockedSignals::new()?, private_folder::temporary("relive-gdb-")?);
+        let names = [STAND_IN, "socket", "hide_runtime.py", "commands.gdb", "forks.gdb"];
+        let [stand_in, socket, filter, commands, forks] = names.map(|name| folder.path().join(name));
+        private_folder::write(&commands, include_str!("server/commands.gdb"))?;
+        private_folder::write(&forks, include_str!("server/forks.gdb"))?;
+        private_folder::write(&filter, include_str!("server/hide_runtime.py"))?;
+        // The temporary folder's path may be too long for a socket, or have a colon.
+        let listener = Listener::unix(&socket).or_else(|_| Listener::tcp("0"))?;
         let mut debuggee = self.debuggee(&blocked, &stand_in, &mut notify)?;
         if let Some(race) = debugger.race {
             debuggee.timeline.halt_at(race, &mut || Ending { blocked: &blocked, gdb: None }.is_signalled())?;
@@ -170,7 +180,7 @@ impl Replayer {
             .arg("-x")
             .arg(filter)
             .args(debuggee.executable());
-        command.arg("-ex").arg(format!("target extended-remote {}", listener.address()));
+        command.arg("-ex").arg(format!("target extended-remote {}", listener.address())).arg("-x").arg(forks);
         // With `--process` the user may type `continue`, as after attaching, or `run`.
         let is_first = self.selection.chosen().is_none();
         if is_first {
@@ -188,9 +198,9 @@ impl Replayer {
     /// As for [`Replayer::serve`], and if lldb could not be started.
     pub fn serve_lldb(&self, options: &[OsString], mut notify: impl FnMut(Note)) -> Result<Outcome, ServerError> {
         let blocked = BlockedSignals::new()?;
-        let folder = TempDir::with_prefix("relive-gdb-")?;
+        let folder = private_folder::temporary("relive-gdb-")?;
         let stand_in = folder.path().join(STAND_IN);
-        let listener = Listener::bind(Path::new("0"))?;
+        let listener = Listener::tcp("0")?;
         let debuggee = self.debuggee(&blocked, &stand_in, &mut notify)?;
         let mut command = Command::new("lldb");
         command.args(debuggee.executable()).arg("-o").arg(format!("gdb-remote {}", listener.address())).args(options);
@@ -210,7 +220,7 @@ impl Replayer {
             return Err(ServerError::NeedsInputs(self.folder.clone()));
         }
         let library = &self.runtime.library;
-        fs::write(stand_in, image::stand_in(&fs::read(library)?)?)?;
+        private_folder::write(stand_in, image::stand_in(&fs::read(library)?)?)?;
         let unwinder = FileUnwinder::open(library).ok_or_else(|| io::Error::other("the runtime is no ELF file"))?;
         let selected = self.selection.chosen().unwrap_or(0);
         let last = process_tree::images_from(&self.recording, selected).pop().unwrap_or(selected);

@@ -53,20 +53,26 @@ pub unsafe fn set_thread_pointer(fs_base: usize) {
     unsafe { syscall6(ARCH_PRCTL, ARCH_SET_FS, fs_base, 0, 0, 0, 0) };
 }
 
+/// The name of the calling thread, padded with zeroes.
+pub fn name() -> Option<[u8; 16]> {
+    let mut name = [0; 16];
+    // SAFETY: the kernel writes 16 bytes.
+    (unsafe { syscall6(PRCTL, PR_GET_NAME, name.as_mut_ptr().addr(), 0, 0, 0, 0) } == 0).then_some(name)
+}
+
 impl KernelState {
     /// The state of the calling thread, if the kernel reports all of it.
     pub fn save() -> Option<Self> {
-        let (mut gs_base, mut altstack, mut name) = (0usize, [0usize; 3], [0u8; 16]);
+        let (mut gs_base, mut altstack, name) = (0usize, [0usize; 3], name()?);
         // SAFETY: each buffer has the size that its call writes.
         let results = unsafe {
             [
                 syscall6(ARCH_PRCTL, ARCH_GET_GS, (&raw mut gs_base).addr(), 0, 0, 0, 0),
                 syscall6(SIGALTSTACK, 0, altstack.as_mut_ptr().addr(), 0, 0, 0, 0),
-                syscall6(PRCTL, PR_GET_NAME, name.as_mut_ptr().addr(), 0, 0, 0, 0),
             ]
         };
         let state = Self { gs_base, altstack, robust_list: robust_list(), tid_address: tid_address()?, name };
-        (results == [0; 3]).then_some(state)
+        (results == [0; 2]).then_some(state)
     }
 
     /// Gives the calling thread this state.

@@ -44,6 +44,8 @@ pub mod command {
 pub const BREAKPOINTS_MAX: usize = 4096;
 /// The size of [`Link::caught_syscalls`].
 pub const SYSCALL_WORDS: usize = 8;
+/// The size of a thread's name, as in the kernel.
+pub const THREAD_NAME_BYTES: usize = 16;
 /// The maximum number of watched ranges.
 pub const WATCHES_MAX: usize = 256;
 
@@ -64,7 +66,7 @@ impl Moment {
 
     /// Code that is not counted runs after all other instructions of its tick. So its moments have this bit in `ip`.
     const UNCOUNTED: u64 = 1 << 63;
-    const SYSCALL: u64 = 3 << 62;
+    const KERNEL: u64 = 3 << 62;
 
     /// The first instruction, at `entry`, of a function that is not counted and that the program calls.
     pub const fn of_call(clock: u64, entry: u64) -> Self {
@@ -73,17 +75,18 @@ impl Moment {
 
     /// The inverse of [`Self::of_call`].
     pub fn called(self) -> Option<u64> {
-        (self.ip & Self::SYSCALL == Self::UNCOUNTED).then_some(self.ip ^ Self::UNCOUNTED)
+        (self.ip & Self::KERNEL == Self::UNCOUNTED).then_some(self.ip ^ Self::UNCOUNTED)
     }
 
-    /// The entry to, or the return from, a system call. `count` of those have come before it in the same tick.
-    pub const fn of_syscall(clock: u64, count: u64) -> Self {
-        Self { clock, ip: Self::SYSCALL | count }
+    /// The entry to or the return from a system call, a fork, or the delivery of a signal to its handler. `count` of those
+    /// have come before it in the same tick.
+    pub const fn in_kernel(clock: u64, count: u64) -> Self {
+        Self { clock, ip: Self::KERNEL | count }
     }
 
-    /// Whether [`Self::of_syscall`] has made it.
-    pub const fn is_of_syscall(self) -> bool {
-        self.ip >= Self::SYSCALL && self.ip != u64::MAX
+    /// Whether [`Self::in_kernel`] has made it.
+    pub const fn is_in_kernel(self) -> bool {
+        self.ip >= Self::KERNEL && self.ip != u64::MAX
     }
 
     /// Follows every instruction that runs at `clock`.
@@ -138,6 +141,12 @@ pub enum Reason {
     Exit,
     /// It enters or leaves the system call in [`Link::syscall`].
     Syscall,
+    /// It is about to run the program's handler of this signal.
+    Handler(u32),
+    /// It has created the process with this recorded id.
+    Fork(u32),
+    /// The same for a child that has shared its memory, and no longer does.
+    Vfork(u32),
 }
 
 /// A stop of the process, or one that a scan has passed.
@@ -178,6 +187,9 @@ impl SharedStop {
             8 => Reason::Blocked,
             9 => Reason::Exit,
             10 => Reason::Syscall,
+            11 => Reason::Handler(number),
+            12 => Reason::Fork(number),
+            13 => Reason::Vfork(number),
             _ => return None,
         };
         let access = Some(self.access.get()).filter(|&access| access != Moment::START);
@@ -197,6 +209,9 @@ impl SharedStop {
             Reason::Blocked => (8, 0),
             Reason::Exit => (9, 0),
             Reason::Syscall => (10, 0),
+            Reason::Handler(number) => (11, number),
+            Reason::Fork(child) => (12, child),
+            Reason::Vfork(child) => (13, child),
         };
         self.at.set(stop.at);
         self.access.set(stop.access.unwrap_or(Moment::START));
@@ -313,6 +328,8 @@ pub struct ThreadView {
     pub outer: u64,
     /// The word that holds the innermost frame of an interceptor that has called the program's code.
     pub frames: u64,
+    /// The [`THREAD_NAME_BYTES`] of its name.
+    pub name: u64,
     /// The object, return address, event and kind of its last [`Claim`] that may have had to wait.
     pub awaited: [u64; 4],
 }
@@ -391,6 +408,14 @@ pub struct Link {
     pub caught_syscalls: [AtomicU64; SYSCALL_WORDS],
     /// At such a halt: the call's number, its six arguments, 1 if it has returned, and its result.
     pub syscall: [AtomicU64; 9],
+    /// The mask of the signals before whose handlers it halts.
+    pub caught_signals: AtomicU64,
+    /// The mask of those that it has handled so far.
+    pub handled_signals: AtomicU64,
+    /// If not 0, it halts when it has created a process.
+    pub catches_forks: AtomicU32,
+    /// If not 0, it has created one.
+    pub has_forked: AtomicU32,
     /// At a halt for a signal: the address of its `siginfo_t`.
     pub siginfo: AtomicU64,
     /// Its watches.

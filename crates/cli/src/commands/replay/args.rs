@@ -69,7 +69,7 @@ pub(crate) struct ReplayArgs {
     /// Wait for one gdb on this Unix socket, or on this TCP port of the loopback interface, and replay as it asks
     ///
     /// Connect with `target extended-remote`. The replay can also run backwards. Only its owner can use the socket
-    /// or the port. Port 0 chooses a free one.
+    /// or the port. A port is PORT, :PORT or localhost:PORT, and 0 chooses a free one.
     #[arg(long, value_name = "SOCKET-OR-PORT", conflicts_with_all = ["gdb", "repeat", "dbi", "serial"])]
     pub(crate) serve: Option<PathBuf>,
     /// Let every user of the machine connect to the port of --serve, and thus run code as you

@@ -1,5 +1,6 @@
 //! conda-forge's gdb, lldb, and gdb as an editor's debug adapter.
 
+use super::scripts::GLOBALS;
 use super::{PARALLEL, SERIAL, SERVE, expect, recorded};
 use relive_testing::needs;
 
@@ -37,4 +38,12 @@ fn the_debug_adapter_steps_back() {
     let editor = format!("/usr/bin/python3 '{ROOT}/guests/debugger/editor.py' '{ROOT}/editors'");
     let said = with_newer_debuggers(PARALLEL, &format!("{SERVE}\n{editor} && wait $server"));
     assert_eq!(said, "supportsStepBack True\ncontinue 11\nnext 12\nnext 13\nstepBack 12\nreverseContinue 11\n");
+}
+
+#[test(full)]
+fn the_debug_adapters_script_leaves_no_name_in_gdbs_python() {
+    let script = format!("-ex 'python __import__(\"gdb.dap\")' -x '{ROOT}/editors/gdb_step_back.py'");
+    let said = with_newer_debuggers(PARALLEL, &format!("gdb -batch -ex '{GLOBALS}' {script} -ex '{GLOBALS}' 2>&1"));
+    let lines: Vec<_> = said.lines().collect();
+    assert!(lines.len() == 2 && lines[0] == lines[1] && said.contains("'__name__'"), "{said}");
 }

@@ -43,11 +43,14 @@ fn locks_names_the_holders_and_waiters_of_a_deadlock() {
     expect(&locks, &["which thread 0.0 holds", "which thread 0.1 holds"]);
 }
 
+/// `owners.c` handles this signal.
+const PASS: &str = "handle SIGUSR1 noprint";
+
 #[test]
 fn catch_up_runs_another_thread_until_it_needs_this_one() {
     let sandbox = recorded("debugger/owners.c", PARALLEL);
-    let commands = ["tbreak 20", "run", "catch-up", "thread apply 1 bt 1", "locks", "continue"];
-    let [_, _, own, other, locks, end] = debug(&sandbox, commands);
+    let commands = [PASS, "tbreak 20", "run", "catch-up", "thread apply 1 bt 1", "locks", "continue"];
+    let [_, _, _, own, other, locks, end] = debug(&sandbox, commands);
     expect(&own, &["20\t    while (sem_wait(&go)"]);
     // The main thread was waiting for `ready`, and is now past that.
     assert!(other.contains("owners.c:") && !other.contains("owners.c:36"), "{other}");
@@ -61,8 +64,9 @@ fn restored_threads_keep_their_mutexes_and_get_their_signals() {
     for recorder in [PARALLEL, SERIAL] {
         let sandbox = recorded("debugger/owners.c", recorder);
         let owner = "print recursive.__data.__owner";
-        let commands = ["tbreak milestone", "run", owner, "call milestone()", "checkpoint", "next", owner, "continue"];
-        let [_, _, before, _, list, _, after, end] = debug(&sandbox, commands);
+        let commands =
+            [PASS, "tbreak milestone", "run", owner, "call milestone()", "checkpoint", "next", owner, "continue"];
+        let [_, _, _, before, _, list, _, after, end] = debug(&sandbox, commands);
         assert!(!list.starts_with("0 ") && !list.starts_with("1 "), "{list}");
         expect(&before, &[" = 10000002\n"]);
         expect(&after, &[" = 10000002\n"]);

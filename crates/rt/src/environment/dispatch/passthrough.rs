@@ -111,5 +111,7 @@ pub fn child_made(live_pid: u32) -> u32 {
     }
     let seen = process::translate_child_pid(live_pid as isize);
     single_replay::child_created(live_pid as isize);
+    // libc's `posix_spawn` uses `CLONE_VFORK`.
+    crate::gate::schedule::at_fork(seen, true);
     seen as u32
 }

@@ -53,7 +53,11 @@ pub fn spawned_absent(link: ParentLink) -> Option<Result<u32, i32>> {
     }
     Some(match replay::failure_of_last(Kind::Spawn) {
         Some(error) => Err(error),
-        None => Ok(process::translate_child_pid(-1) as u32),
+        None => {
+            let seen = process::translate_child_pid(-1);
+            crate::gate::schedule::at_fork(seen, true);
+            Ok(seen as u32)
+        }
     })
 }
 

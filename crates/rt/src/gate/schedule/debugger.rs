@@ -6,10 +6,11 @@
 mod checkpoint;
 mod conditions;
 pub(super) mod diversion;
-mod fatal;
 pub(crate) mod history;
 pub(super) mod libc_ids;
 pub(crate) mod locks;
+pub(super) mod names;
+pub(super) mod signals;
 pub(super) mod uncounted;
 
 use super::{driven, natively};
@@ -21,7 +22,6 @@ pub(super) use checkpoint::sleep;
 use core::ops::Range;
 use core::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 use core::sync::atomic::{AtomicBool, AtomicPtr, AtomicU32, AtomicU64};
-pub(crate) use fatal::before_fatal_signal;
 use relive_dbi::{Context, Gpr, Pace, Progress, SyscallAction};
 use relive_sys::abi::tls;
 use relive_sys::linux::signal::own_code;
@@ -80,6 +80,7 @@ pub(super) fn begin(thread: &Thread) {
         link.pid.store(control::remember_debugged_pid(), Relaxed);
         libc_ids::choose(thread);
         libc_ids::install();
+        names::begin(thread);
         libc_ids::finish_start();
         // SAFETY: this runs natively in a translated thread.
         let progress = unsafe { Progress::current() };
@@ -143,8 +144,8 @@ pub(super) fn run_begins(thread: &Thread, progress: &'static Progress) {
     let (fs_base, [context, vectors]) = (tls::thread_pointer() as u64, progress.register_addresses());
     let word = |offset: isize| fs_base.wrapping_add_signed(offset as i64);
     let (outer, frames) = (word(tls::offset::<{ tls::OUTER }>()), word(tls::offset::<{ tls::FRAMES }>()));
-    let fs_base = level::program_thread_pointer();
-    thread.serial.view.set(ThreadView { context, vectors, fs_base, outer, frames, ..thread.serial.view.get() });
+    let (fs_base, name) = (level::program_thread_pointer(), thread.serial.name.address());
+    thread.serial.view.set(ThreadView { context, vectors, fs_base, outer, frames, name, ..thread.serial.view.get() });
     control::turns()[thread.index.get() as usize]
         .view
         .store(thread.serial.view.as_ptr().expose_provenance() as u64, Release);
@@ -181,6 +182,7 @@ fn note_last_write(now: u64) {
 pub(super) fn before_clone(child: &Thread) {
     if let Some(runner) = runner() {
         libc_ids::choose(child);
+        names::inherit(runner_state(), child);
         runner.stop_by(0);
     }
 }

@@ -3,6 +3,7 @@
 use super::registry::REGISTRY;
 use super::{FORGOTTEN, Thread};
 use crate::state::signal_masks::Masks;
+use crate::upcalls::ThreadName;
 use core::sync::atomic::Ordering;
 
 /// The state of any thread. It gives access only to what is atomic.
@@ -43,6 +44,11 @@ impl<'a> Peer<'a> {
     /// The number of events so far, in a recording.
     pub fn recorded_events(self) -> u64 {
         self.0.recorded_events()
+    }
+
+    /// Its name under the gdb server.
+    pub(crate) fn name(self) -> &'a ThreadName {
+        &self.0.serial.name
     }
 
     /// See [`Thread::masks`].

@@ -92,6 +92,11 @@ impl Checkpoints {
         self.revisited.push(clock);
     }
 
+    /// The ids of all frozen forks.
+    pub(super) fn pids(&self) -> impl Iterator<Item = u32> {
+        self.list.iter().flat_map(|it| &it.processes).map(|frozen| frozen.fork.pid())
+    }
+
     pub(super) fn has(&self, at: Moment) -> bool {
         self.list.iter().any(|it| it.stop.at == at)
     }

@@ -31,23 +31,41 @@ pub enum Listener {
 }
 
 impl Listener {
-    /// Listens on a port if `address` is a number, and otherwise on the Unix socket with that path. Port 0 chooses a
-    /// free one.
+    /// Listens on a port of the loopback interface if `address` is `PORT`, `:PORT` or `localhost:PORT`, and otherwise on the
+    /// Unix socket with that path. Port 0 chooses a free one.
     ///
     /// # Errors
     /// [`ServerError::Listen`] if the address is taken or invalid.
     pub fn bind(address: &Path) -> Result<Self, ServerError> {
-        let text = address.to_str().filter(|text| text.bytes().all(|byte| byte.is_ascii_digit()));
-        let bound = if let Some(digits) = text {
-            let port = digits.parse().map_err(|_| io::Error::other("a port is at most 65535"));
-            port.and_then(|port: u16| TcpListener::bind((Ipv4Addr::LOCALHOST, port))).map(Self::Tcp)
-        } else {
-            let before = umask(Mode::RWXG | Mode::RWXO);
-            let bound = UnixListener::bind(address);
-            umask(before);
-            bound.map(|listener| Self::Unix(listener, address.to_owned()))
+        let text = address.to_string_lossy();
+        let bound = match text.rsplit_once(':').unwrap_or(("", &text)) {
+            (host, port)
+                if port.is_empty() || !port.bytes().all(|byte| byte.is_ascii_digit()) || host.contains('/') =>
+            {
+                Self::unix(address)
+            }
+            ("" | "localhost" | "127.0.0.1", port) => Self::tcp(port),
+            (_, port) => Err(io::Error::other(format!(
+                "a client can run code as you, so the server listens only on 127.0.0.1; use localhost:{port}, and ssh -L \
+                 from another machine"
+            ))),
         };
         bound.map_err(|cause| ServerError::Listen { address: address.to_owned(), cause })
+    }
+
+    pub(super) fn tcp(port: &str) -> io::Result<Self> {
+        let port: u16 = port.parse().map_err(|_| io::Error::other("a port is at most 65535"))?;
+        TcpListener::bind((Ipv4Addr::LOCALHOST, port)).map(Self::Tcp)
+    }
+
+    pub(super) fn unix(path: &Path) -> io::Result<Self> {
+        if path.to_string_lossy().contains(':') {
+            return Err(io::Error::other("gdb takes a colon for HOST:PORT; use localhost:PORT, or a path without one"));
+        }
+        let before = umask(Mode::RWXG | Mode::RWXO);
+        let bound = UnixListener::bind(path);
+        umask(before);
+        bound.map(|listener| Self::Unix(listener, path.to_owned()))
     }
 
     /// The argument of gdb's `target extended-remote`.
@@ -119,6 +137,10 @@ struct Sender<'a> {
     socket: &'a File,
     pending: Vec<u8>,
     is_lldb: bool,
+    /// What to add to the reply to `qSupported`.
+    features: String,
+    /// What to add to the next stop reply.
+    event: Option<String>,
 }
 
 impl Connection for Sender<'_> {
@@ -130,7 +152,10 @@ impl Connection for Sender<'_> {
     }
 
     fn flush(&mut self) -> io::Result<()> {
-        let sent = packets::with_extensions(std::mem::take(&mut self.pending));
+        let mut sent = packets::with_extensions(std::mem::take(&mut self.pending), &self.features);
+        if let Some(event) = self.event.take() {
+            sent = packets::with_event(&sent, &event);
+        }
         self.socket.write_all(&if self.is_lldb { packets::quiet_library_stop(sent) } else { sent })
     }
 }
@@ -174,8 +199,8 @@ fn failure(error: GdbStubError<ServerError, io::Error>) -> ServerError {
 pub(super) fn serve(socket: &File, debuggee: &mut Debuggee<'_>, ending: &Ending<'_>) -> Result<(), ServerError> {
     const CTRL_C: u8 = 3;
     let mut receiver = BufReader::new(socket);
-    let builder =
-        GdbStub::builder(Sender { socket, pending: Vec::new(), is_lldb: false }).packet_buffer_size(PACKET_BYTES);
+    let sender = Sender { socket, pending: Vec::new(), is_lldb: false, features: debuggee.features(), event: None };
+    let builder = GdbStub::builder(sender).packet_buffer_size(PACKET_BYTES);
     let stub = builder.build().map_err(|error| ServerError::Protocol(error.to_string()))?;
     let mut state = stub.run_state_machine(debuggee).map_err(failure)?;
     loop {
@@ -189,6 +214,9 @@ pub(super) fn serve(socket: &File, debuggee: &mut Debuggee<'_>, ending: &Ending<
                     idle.borrow_conn().pending.extend(packet(&reply));
                     Ok(idle.into())
                 } else {
+                    if byte == b'$' {
+                        idle.borrow_conn().features = debuggee.features();
+                    }
                     idle.incoming_data(debuggee, byte)
                 }
             }
@@ -205,12 +233,15 @@ pub(super) fn serve(socket: &File, debuggee: &mut Debuggee<'_>, ending: &Ending<
                     running.borrow_conn().pending.extend(packet(text.as_bytes()));
                 }
                 running.borrow_conn().is_lldb = debuggee.client.is_lldb;
+                let (stop, event) = debuggee.forks.report(stop);
+                running.borrow_conn().event = event;
                 running.report_stop(debuggee, stop)
             }
             // The process has halted already.
             State::CtrlCInterrupt(late) => late.interrupt_handled(debuggee, None::<MultiThreadStopReason<u64>>),
             State::Disconnected(over) => match over.get_reason() {
                 DisconnectReason::TargetExited(_) | DisconnectReason::TargetTerminated(_) => Ok(over.return_to_idle()),
+                DisconnectReason::Disconnect if debuggee.forks.is_child_followed() => return Err(ServerError::Child),
                 DisconnectReason::Disconnect | DisconnectReason::Kill => return Ok(()),
             },
         }

@@ -65,7 +65,7 @@ impl Debuggee<'_> {
         self.timeline.replayer.recording.thread(thread).map_or(0, |it| it.events)
     }
 
-    fn progress(&self, thread: u32) -> String {
+    pub(super) fn progress(&self, thread: u32) -> String {
         let name = self.timeline.replayer.recording.name(thread);
         format!("thread {name}, event {} of {}", self.events(thread), self.recorded_events(thread))
     }
@@ -144,6 +144,10 @@ impl Debuggee<'_> {
             self.steps.clear();
             return Ok(String::new());
         }
+        if let ["catch-forks-backwards"] = words {
+            self.forks.are_caught_backwards = true;
+            return Ok(String::new());
+        }
         if let ["goto" | "catch-up", ..] = words {
             self.order = Some(Order::Stay);
         }
@@ -188,6 +192,9 @@ impl MonitorCmd for Debuggee<'_> {
 
 impl ThreadExtraInfo for Debuggee<'_> {
     fn thread_extra_info(&self, tid: Tid, into: &mut [u8]) -> Result<usize, ServerError> {
-        Ok(super::target::transfer(self.progress(super::target::index_of(tid)).as_bytes(), 0, usize::MAX, into))
+        // Only a client without XML asks for this, and it has no other way to get the name.
+        let thread = super::target::index_of(tid);
+        let name = self.thread_name(thread).map(|name| format!("\"{name}\", ")).unwrap_or_default();
+        Ok(super::target::transfer((name + &self.progress(thread)).as_bytes(), 0, usize::MAX, into))
     }
 }

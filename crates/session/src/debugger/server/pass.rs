@@ -1,6 +1,7 @@
 //! One replay under the gdb server: its control block, its present process and its checkpoints.
 
 mod copying;
+mod strays;
 pub(super) mod trying;
 
 use super::ServerError;
@@ -36,6 +37,8 @@ pub(super) struct Traps {
     pub(super) entries: BTreeSet<u64>,
     pub(super) conditions: Vec<(u64, Vec<u8>)>,
     pub(super) syscalls: [u64; SYSCALL_WORDS],
+    pub(super) signals: u64,
+    pub(super) forks: bool,
     pub(super) step_range: [u64; 2],
 }
 
@@ -47,6 +50,8 @@ impl Traps {
         entries: BTreeSet::new(),
         conditions: Vec::new(),
         syscalls: [0; SYSCALL_WORDS],
+        signals: 0,
+        forks: false,
         step_range: [0; 2],
     };
 }
@@ -198,6 +203,8 @@ impl<'a> Pass<'a> {
             .zip(request.traps.syscalls)
             .chain(link.step_range.iter().zip(request.traps.step_range));
         words.for_each(|(word, value)| word.store(value, Relaxed));
+        link.caught_signals.store(request.traps.signals, Relaxed);
+        link.catches_forks.store(request.traps.forks.into(), Relaxed);
         link.watches.set(request.traps.watches.iter().copied());
         self.send(request.command);
     }
@@ -214,6 +221,7 @@ impl<'a> Pass<'a> {
     /// Kills the processes, but not the checkpoints, and waits until none can write to the control block.
     fn kill(&mut self) {
         let others = processes_of(&self.shared);
+        let groups = self.groups(&others);
         kill_all(&self.shared);
         if !std::mem::replace(&mut self.has_ended, true) {
             self.root.kill();
@@ -222,6 +230,7 @@ impl<'a> Pass<'a> {
         while others.iter().any(|&pid| self.shared.is_mapped_by(pid)) {
             std::thread::yield_now();
         }
+        self.kill_strays(&groups);
     }
 
     /// Whether the debugged process runs, or may still start, apart from the first one.

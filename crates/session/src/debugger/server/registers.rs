@@ -145,8 +145,8 @@ impl Registers for RegisterFile {
 
 /// Reads the view of the thread whose turn slot has `address`.
 pub(super) fn view_at(memory: &Memory, address: u64) -> Option<ThreadView> {
-    let [context, vectors, fs_base, outer, frames, awaited @ ..] = memory.words::<9>(address)?;
-    Some(ThreadView { context, vectors, fs_base, outer, frames, awaited })
+    let [context, vectors, fs_base, outer, frames, name, awaited @ ..] = memory.words::<10>(address)?;
+    Some(ThreadView { context, vectors, fs_base, outer, frames, name, awaited })
 }
 
 /// The runtime library in the debugged process.

@@ -52,10 +52,14 @@ impl Scratch {
 impl Debuggee<'_> {
     /// Prepares for a change. Returns `false` if no thread could act on it.
     pub(super) fn begin_change(&mut self) -> Result<bool, ServerError> {
-        let is_halted =
-            matches!(self.timeline.now, Arrival::At(stop) | Arrival::Start(stop) if !stop.at.is_of_syscall());
+        let can_divert = |stop: Stop| !stop.at.is_in_kernel() || matches!(stop.reason, Reason::Handler(_));
+        let is_halted = matches!(self.timeline.now, Arrival::At(stop) | Arrival::Start(stop) if can_divert(stop));
         if is_halted && !self.timeline.is_dirty {
             self.timeline.mark_dirty()?;
+        }
+        if is_halted && let Some(registers) = self.registers_of(self.focus) {
+            // The frame of a call may overwrite the runtime's frames, from which these registers are found.
+            self.set_registers(self.focus, registers);
         }
         Ok(is_halted)
     }

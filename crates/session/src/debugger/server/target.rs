@@ -3,6 +3,7 @@
 mod requests;
 mod step_over;
 
+use super::forks::Forks;
 use super::loops::Steps;
 use super::memory::Memory;
 use super::monitor::Order;
@@ -10,8 +11,9 @@ use super::packets::Client;
 use super::pass::{Request, Stepper};
 use super::registers::{self, RegisterFile, Runtime};
 use super::scratch::Scratch;
+use super::signals::signal_of;
 use super::thread_local::Query;
-use super::timeline::{Arrival, Interrupt, Timeline};
+use super::timeline::{ANY_DEPTH, Arrival, Interrupt, Timeline};
 use super::traps::Inserted;
 use super::{ServerError, image};
 use crate::debugger::run::Note;
@@ -28,11 +30,6 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::Ordering::{Acquire, Relaxed};
 
-/// gdb's numbers for the Linux signals 1 to 31.
-const SIGNALS: [u8; 31] = [
-    1, 2, 3, 4, 5, 6, 10, 8, 9, 30, 11, 31, 13, 14, 15, 143, 20, 19, 17, 18, 21, 22, 16, 24, 25, 26, 27, 28, 23, 32, 12,
-];
-
 /// The debugged process, and what gdb has asked it to do next.
 pub(super) struct Debuggee<'a> {
     pub(super) timeline: Timeline<'a>,
@@ -44,8 +41,9 @@ pub(super) struct Debuggee<'a> {
     pub(super) memory: Option<Memory>,
     pub(super) breakpoints: Inserted,
     pub(super) client: Client,
+    pub(super) forks: Forks,
     /// The thread of the last stop, or of the last read since then.
-    focus: u32,
+    pub(super) focus: u32,
     /// To gdb there is no process, although one may wait at its start for the next `run`.
     is_killed: bool,
     stepping: Option<u32>,
@@ -65,7 +63,7 @@ pub(super) struct Debuggee<'a> {
 }
 
 /// gdb's id of the thread with this index.
-fn tid_of(thread: u32) -> Tid {
+pub(super) fn tid_of(thread: u32) -> Tid {
     Tid::MIN.saturating_add((FIRST_FIXED_TID - 1) as usize + thread as usize)
 }
 
@@ -73,19 +71,14 @@ pub(super) fn index_of(tid: Tid) -> u32 {
     (tid.get() as u32).wrapping_sub(FIRST_FIXED_TID)
 }
 
+/// gdb's id of the child with this recorded id. The debugged process has 1.
+fn child_tid(pid: u32) -> Tid {
+    Tid::MIN.saturating_add(pid.max(2) as usize - 1)
+}
+
 /// A stop for which gdb names no cause.
 fn quietly(thread: u32) -> StopReason<u64> {
     StopReason::SignalWithThread { tid: tid_of(thread), signal: Signal::SIGZERO }
-}
-
-fn signal_of(number: u32) -> Signal {
-    match number {
-        1..=31 => Signal(SIGNALS[number as usize - 1]),
-        32 => Signal::SIG32,
-        33..=63 => Signal(Signal::SIG33.0 + (number - 33) as u8),
-        64 => Signal::SIG64,
-        _ => Signal::UNKNOWN,
-    }
 }
 
 /// Copies the part of `all` that a `qXfer` packet asks for.
@@ -106,6 +99,7 @@ impl<'a> Debuggee<'a> {
             memory: None,
             breakpoints: Inserted::default(),
             client: Client::default(),
+            forks: Forks::default(),
             step_range: [0; 2],
             focus: 0,
             steps: Steps::default(),
@@ -188,8 +182,14 @@ impl<'a> Debuggee<'a> {
         }
         let stepper = stepping.map(|thread| {
             let frames = self.view(thread).and_then(|view| self.memory.as_ref()?.words(view.frames));
-            Stepper { thread, from_clock: 0, frames: frames.map_or(0, |[frames]| frames) }
+            // As in plain gdb, a step from the stop for a signal enters its handler.
+            let is_at_signal = |stop: Stop| stop.thread == thread && matches!(stop.reason, Reason::Handler(_));
+            let enters_handler = !is_reverse && self.timeline.now.stop().is_some_and(is_at_signal);
+            let frames = if enters_handler { ANY_DEPTH } else { frames.map_or(0, |[frames]| frames) };
+            Stepper { thread, from_clock: 0, frames }
         });
+        self.timeline.traps.signals = self.client.passed.caught(stepping.is_some());
+        self.timeline.traps.forks = self.forks.are_wanted(is_reverse);
         let arrival = match order {
             Some(Order::Stay) => self.timeline.now,
             Some(Order::Visit(place)) => self.timeline.visit(place, interrupt)?,
@@ -306,7 +306,9 @@ impl<'a> Debuggee<'a> {
             }
             Reason::Library => StopReason::Library(tid),
             Reason::Interrupt => with(Signal::SIGINT),
-            Reason::Signal(number) => with(signal_of(number)),
+            Reason::Signal(number) | Reason::Handler(number) => with(signal_of(number)),
+            Reason::Fork(child) => StopReason::Fork { cur_tid: tid, new_tid: child_tid(child) },
+            Reason::Vfork(child) => StopReason::VFork { cur_tid: tid, new_tid: child_tid(child) },
             Reason::Limit | Reason::Step | Reason::Watch(_) | Reason::Blocked | Reason::Exit => with(Signal::SIGTRAP),
         }
     }

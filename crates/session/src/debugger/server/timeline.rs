@@ -11,6 +11,7 @@ use crate::debugger::run::Note;
 use crate::launch::signals::BlockedSignals;
 use crate::launch::supervise::Outcome;
 use crate::replay::Replayer;
+pub(super) use backward::ANY_DEPTH;
 pub(super) use places::Place;
 use relive_trace::control::debugger::{Moment, Reason, Stop, command};
 use std::sync::atomic::Ordering::Relaxed;

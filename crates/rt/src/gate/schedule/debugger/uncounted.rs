@@ -1,12 +1,13 @@
-//! Halts in code whose ticks are not counted: where the program calls an interceptor or the unwinder, and at system calls.
+//! Halts in code whose ticks are not counted: where the program calls an interceptor or the unwinder, at system calls, and
+//! after a fork.
 //!
 //! The next counted instruction has a new tick, so these moments can follow all others of the present one. The scheduler does
 //! not see these stops.
 
 use super::super::code;
 use super::{
-    RUNNER_INDEX, SEEN, clock, conditions, diversion, divert, halt, is_on, is_runner, libc_ids, link, natively, plan,
-    runner,
+    RUNNER_INDEX, SEEN, clock, conditions, diversion, divert, halt, is_on, is_runner, libc_ids, link, names, natively,
+    plan, runner, runner_state,
 };
 use crate::state::thread::Thread;
 use crate::tools::dbi;
@@ -17,8 +18,8 @@ use relive_trace::control::debugger::{Moment, Reason, Stop};
 
 /// The function at whose call the request ends, or 0.
 static GOAL: AtomicU64 = AtomicU64::new(0);
-/// The clock at the last system call, and the number of entries and returns at that value.
-static SYSCALLS: [AtomicU64; 2] = [AtomicU64::new(0), AtomicU64::new(0)];
+/// The clock at the last [`next_moment`], and the number of those moments at that value.
+static IN_KERNEL: [AtomicU64; 2] = [AtomicU64::new(0), AtomicU64::new(0)];
 
 pub(super) fn is_goal(address: u64) -> bool {
     GOAL.load(Relaxed) == address
@@ -32,7 +33,7 @@ pub(super) fn set_goal(limit: Moment) {
 }
 
 /// Halts at the moment `at`, or notes it, if the request says so. Returns new registers if the server diverts the thread.
-fn arrive(at: Moment, reason: Reason, is_wanted: impl Fn() -> bool) -> Option<Context> {
+pub(super) fn arrive(at: Moment, reason: Reason, is_wanted: impl Fn() -> bool) -> Option<Context> {
     let link = link();
     let stop = Stop { at, thread: RUNNER_INDEX.load(Relaxed), reason, access: None };
     let is_scan = || link.is_scan.load(Relaxed) != 0;
@@ -72,18 +73,46 @@ pub(in crate::gate::schedule) fn at_call(progress: &Progress, context: &mut Cont
 #[inline]
 pub(crate) fn at_syscall(thread: &Thread, number: usize, arguments: &[usize; 6], result: Option<isize>) {
     if is_on() && thread.index.get() == RUNNER_INDEX.load(Relaxed) && !thread.vfork.is_running() {
+        if let Some(result @ 0..) = result {
+            names::after_syscall(thread, number, arguments, result.cast_unsigned());
+        }
         count_syscall(number, arguments, result);
     }
 }
 
+/// Called in the parent when a call that creates a process has the `result` that the program will see.
+#[inline]
+pub(crate) fn at_fork(result: isize, is_vfork: bool) {
+    if is_on() && result > 0 {
+        natively(|| {
+            // SAFETY: this runs natively in a translated thread.
+            let progress = unsafe { Progress::current() };
+            if let Some(at) = is_runner(progress).then(|| next_moment(progress)).flatten() {
+                let reason = if is_vfork { Reason::Vfork(result as u32) } else { Reason::Fork(result as u32) };
+                link().has_forked.store(1, Relaxed);
+                arrive(at, reason, || link().catches_forks.load(Relaxed) != 0);
+                plan(progress);
+            }
+        });
+    }
+}
+
+/// The moment of what the runner does now in the kernel, unless it has left the recording, or a `vfork` child does that.
+pub(super) fn next_moment(runner: &Progress) -> Option<Moment> {
+    if !has_moments() || runner_state().vfork.is_running() {
+        return None;
+    }
+    let now = clock(runner);
+    if IN_KERNEL[0].swap(now, Relaxed) != now {
+        IN_KERNEL[1].store(0, Relaxed);
+    }
+    Some(Moment::in_kernel(now, IN_KERNEL[1].fetch_add(1, Relaxed)))
+}
+
 #[cold]
 fn count_syscall(number: usize, arguments: &[usize; 6], result: Option<isize>) {
-    let Some(runner) = runner().filter(|_| has_moments()) else { return };
-    let now = clock(runner);
-    if SYSCALLS[0].swap(now, Relaxed) != now {
-        SYSCALLS[1].store(0, Relaxed);
-    }
-    let at = Moment::of_syscall(now, SYSCALLS[1].fetch_add(1, Relaxed));
+    let Some(runner) = runner() else { return };
+    let Some(at) = next_moment(runner) else { return };
     let is_caught =
         || link().caught_syscalls.get(number / 64).is_some_and(|bits| bits.load(Relaxed) >> (number % 64) & 1 != 0);
     if !is_caught() && at != link().limit.get() {

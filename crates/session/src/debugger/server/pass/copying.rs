@@ -81,8 +81,8 @@ impl Pass<'_> {
 
     /// Takes a checkpoint at `stop`, unless a process cannot be copied, or they are too large for `budget` bytes.
     pub(in super::super) fn checkpoint(&mut self, stop: Stop, budget: u64) -> Result<(), ServerError> {
-        // A copy would not describe its system call again.
-        if stop.at.is_of_syscall() || self.checkpoints.has(stop.at) {
+        // A copy would not describe its system call again, and a new child may not be listed yet.
+        if stop.at.is_in_kernel() || self.checkpoints.has(stop.at) {
             return Ok(());
         }
         let Some(pids) = self.copied_pids() else { return Ok(()) };

@@ -17,6 +17,7 @@ use gdbstub::target::ext::libraries::{LibrariesSvr4, LibrariesSvr4Ops};
 use gdbstub::target::ext::monitor_cmd::MonitorCmdOps;
 use gdbstub::target::ext::thread_extra_info::ThreadExtraInfoOps;
 use gdbstub::target::{Target, TargetError, TargetResult};
+use relive_trace::control::debugger::Reason;
 use std::os::unix::ffi::OsStrExt;
 
 const EPERM: u8 = 1;
@@ -27,6 +28,19 @@ impl Target for Debuggee<'_> {
 
     fn base_ops(&mut self) -> BaseOps<'_, Amd64, ServerError> {
         BaseOps::MultiThread(self)
+    }
+
+    // `forks` writes these replies, because `gdbstub` gives a child the id of its parent's process.
+    fn use_fork_stop_reason(&self) -> bool {
+        false
+    }
+
+    fn use_vfork_stop_reason(&self) -> bool {
+        false
+    }
+
+    fn use_vforkdone_stop_reason(&self) -> bool {
+        false
     }
 
     fn support_breakpoints(&mut self) -> Option<BreakpointsOps<'_, Self>> {
@@ -66,7 +80,7 @@ impl threads::MultiThreadBase for Debuggee<'_> {
     fn read_registers(&mut self, into: &mut RegisterFile, tid: Tid) -> TargetResult<(), Self> {
         self.focus = index_of(tid);
         let mut registers = self.registers_of(index_of(tid)).ok_or(TargetError::NonFatal)?;
-        if self.timeline.now.stop().is_some_and(|stop| stop.at.is_of_syscall() && stop.thread == index_of(tid)) {
+        if self.timeline.now.stop().is_some_and(|stop| stop.reason == Reason::Syscall && stop.thread == index_of(tid)) {
             registers.set_syscall(self.syscall());
         }
         *into = if self.client.has_description { registers } else { registers.without_avx() };
@@ -206,6 +220,7 @@ impl extended::ExtendedMode for Debuggee<'_> {
         self.timeline.traps = Traps::NONE;
         self.breakpoints.set.clear();
         self.deferred = None;
+        self.forks.forget();
         self.refresh()
     }
 

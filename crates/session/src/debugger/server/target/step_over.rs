@@ -26,6 +26,8 @@ fn stopped_thread(reply: StopReason<u64>) -> Option<u32> {
     match reply {
         StopReason::SwBreak(tid)
         | StopReason::Library(tid)
+        | StopReason::Fork { cur_tid: tid, .. }
+        | StopReason::VFork { cur_tid: tid, .. }
         | StopReason::Watch { tid, .. }
         | StopReason::SignalWithThread { tid, .. }
         | StopReason::CatchSyscall { tid: Some(tid), .. } => Some(index_of(tid)),
@@ -36,6 +38,10 @@ fn stopped_thread(reply: StopReason<u64>) -> Option<u32> {
 impl Debuggee<'_> {
     /// Runs the process as gdb has asked, and returns the reply.
     pub(in super::super) fn execute(&mut self, interrupt: Interrupt<'_>) -> Result<StopReason<u64>, ServerError> {
+        if let Some(parent) = self.forks.take_vfork() {
+            (self.stepping, self.step_range, self.is_reverse) = (None, [0; 2], false);
+            return Ok(StopReason::VForkDone(parent));
+        }
         let is_reverse = self.is_reverse;
         let is_alone = if is_reverse { self.client.resumed_thread.is_some() } else { self.is_scheduler_locked };
         let is_replaying = self.order.is_none() && self.scratch.diverted().is_none();

@@ -13,7 +13,7 @@ use std::sync::atomic::Ordering::Relaxed;
 const FIRST_WINDOW: u64 = 16;
 const WIDENING: u64 = 16;
 /// The value of [`Stepper::frames`] with which a step passes over nothing.
-pub(super) const ANY_DEPTH: u64 = 1;
+pub(in super::super) const ANY_DEPTH: u64 = 1;
 
 /// The result of a search.
 enum Found {
@@ -75,7 +75,11 @@ impl Timeline<'_> {
     ) -> Result<Arrival, ServerError> {
         let Some(Stop { at: limit, .. }) = self.now.stop() else { return Ok(self.now) };
         let traps = self.traps.clone();
+        let has_passed_catch = self.pass.as_ref().map(super::Pass::link).is_some_and(|link| {
+            link.handled_signals.load(Relaxed) & traps.signals != 0 || traps.forks && link.has_forked.load(Relaxed) != 0
+        });
         let is_aimless = stepper.is_none()
+            && !has_passed_catch
             && traps.breakpoints.is_empty()
             && traps.watches.is_empty()
             && traps.syscalls == Traps::NONE.syscalls;

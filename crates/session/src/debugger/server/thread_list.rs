@@ -1,0 +1,33 @@
+//! The list of threads with their names, for `qXfer:threads:read`.
+
+use super::target::{Debuggee, tid_of};
+use relive_trace::control::debugger::THREAD_NAME_BYTES;
+use std::fmt::Write as _;
+
+fn escaped(text: &str) -> String {
+    text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;").replace('"', "&quot;")
+}
+
+impl Debuggee<'_> {
+    /// The name that the program has given to `thread`, or that it has inherited.
+    pub(super) fn thread_name(&self, thread: u32) -> Option<String> {
+        let mut bytes = [0; THREAD_NAME_BYTES];
+        self.memory.as_ref()?.read(self.view(thread)?.name, &mut bytes);
+        let name = String::from_utf8_lossy(bytes.split(|&byte| byte == 0).next()?);
+        // XML has no way to write these, and gdb would print them.
+        let is_forbidden = |letter: char| letter.is_control() || matches!(letter, '\u{fffe}' | '\u{ffff}');
+        Some(name.replace(is_forbidden, "?")).filter(|name| !name.is_empty())
+    }
+
+    pub(super) fn thread_list(&self) -> String {
+        let mut list = "<threads>".to_owned();
+        let process = if self.client.has_processes { "p1." } else { "" };
+        for thread in self.threads() {
+            let name =
+                self.thread_name(thread).map(|name| format!(r#" name="{}""#, escaped(&name))).unwrap_or_default();
+            let _ =
+                write!(list, r#"<thread id="{process}{:x}"{name}>{}</thread>"#, tid_of(thread), self.progress(thread));
+        }
+        list + "</threads>"
+    }
+}
