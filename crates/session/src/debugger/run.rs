@@ -17,7 +17,6 @@ use crate::replay::watchdog::{Stuck, TICK, Verdict, Watchdog};
 use crate::replay::{Policy, ReplayError, Replayer, kill_all};
 use crate::service::Service;
 use crate::service::control_block::ControlBlock;
-use crate::service::level::mapped_code;
 use crate::store::data_file::Series;
 use crate::store::packed::Packed;
 use relive_trace::control::{TurnSlot, debugger as word, flag};
@@ -109,7 +108,7 @@ impl Replayer {
     fn attach(&self, number: u32, shared: &ControlBlock, script: Option<&Path>, debugger: &Debugger<'_>) -> Command {
         let pid = pid_of(shared, self.first_thread(number));
         // This is a script's interpreter, or the saved copy of a program that has changed.
-        let program = mapped_code(pid).into_iter().next();
+        let program = self.recorded().executable(number, pid).map(|program| program.mapped);
         gdb::attach(pid, program.as_deref(), script, debugger)
     }
 }
