@@ -1,6 +1,7 @@
-//! What relive gives gdb: its scripts, their folder, and the server's address.
+//! What relive gives gdb: its scripts, their folder, its input, and the server's address.
 
 use super::{PARALLEL, debug, debug_with, expect, recorded};
+use relive_testing::mpi::Mpi;
 use relive_testing::needs;
 use relive_testing::sandbox::Sandbox;
 
@@ -61,4 +62,14 @@ fn the_server_takes_gdbservers_addresses_on_this_machine() {
         let run = sandbox.shell(&format!("$RELIVE replay trace --serve {address}"));
         assert!(run.status == Some(125) && run.stderr.contains(why) && !sandbox.path(address).exists(), "{run:?}");
     }
+}
+
+#[test(full)]
+fn piped_commands_reach_gdb_after_the_replay_of_an_mpi_job() {
+    needs::GDB.require();
+    let site = Mpi::Open.site_with("mpi/failures.c");
+    site.run("relive record -o T -- $MPIRUN -n 3 ./guest segv").expect_code(139);
+    let debugged = site.run(r"printf 'run\nbt\n' | relive replay --rank 1 --gdb T");
+    expect(&debugged.stderr, &["replaying the job once"]);
+    expect(&debugged.text(), &["in fail_here"]);
 }
