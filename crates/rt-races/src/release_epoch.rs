@@ -57,33 +57,32 @@ pub(super) fn adds_no_edge(cell: &ObjectClock) -> bool {
 /// The epoch of the object's last release, if that release covers all earlier ones.
 #[inline]
 pub(super) fn last(cell: &ObjectClock) -> Option<Epoch> {
-    // Relaxed is enough: the replay has ordered the two threads, which published the release.
-    let word = cell.last.load(Relaxed);
+    let word = cell.last_accessor();
     (word & !WAITED != 0).then(|| Epoch::from_bits(word))
 }
 
 /// The epoch of the last release, if that release was skipped and so did not end its segment.
 pub(super) fn last_skipped(cell: &ObjectClock) -> Option<Epoch> {
-    last(cell).filter(|_| is_enabled() && cell.last.load(Relaxed) & SKIPPED != 0)
+    last(cell).filter(|_| is_enabled() && cell.last_accessor() & SKIPPED != 0)
 }
 
 /// Records a skipped unlock in `segment`, which covers all earlier releases and continues.
 #[inline(always)]
 pub(super) fn unlock_skipped(cell: &ObjectClock, segment: Epoch) {
-    cell.last.store(segment.bits() | SKIPPED, Relaxed);
+    cell.set_last_accessor(segment.bits() | SKIPPED);
 }
 
 /// Records that a thread waits on a condition variable with this mutex.
 pub(super) fn waits_with(cell: &ObjectClock) {
     if is_enabled() {
-        cell.last.fetch_or(WAITED, Relaxed);
+        cell.set_last_accessor(cell.last_accessor() | WAITED);
     }
 }
 
 /// True if any thread has waited on a condition variable with this mutex.
 #[inline(always)]
 pub(super) fn was_waited_with(cell: &ObjectClock) -> bool {
-    cell.last.load(Relaxed) & WAITED != 0
+    cell.last_accessor() & WAITED != 0
 }
 
 /// Enables the cached epochs at start-up, unless the replay needs their words itself.
@@ -108,7 +107,7 @@ pub(super) fn cache_component(clock: &Clock, other: u32) {
 #[inline]
 pub(super) fn released(cell: &ObjectClock, known: Option<Epoch>) {
     if is_enabled() {
-        cell.last.store(known.map_or(0, Epoch::bits) | cell.last.load(Relaxed) & WAITED, Relaxed);
+        cell.set_last_accessor(known.map_or(0, Epoch::bits) | cell.last_accessor() & WAITED);
     }
 }
 

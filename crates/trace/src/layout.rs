@@ -110,7 +110,8 @@ pub const GROWING_STACK_SINCE: u32 = 18;
 pub const AIO_CANCEL_SINCE: u32 = 18;
 /// The first version that records `lsl` and the state components in use of `xgetbv`, and can hide processor features.
 pub const PROCESSOR_STATE_SINCE: u32 = 18;
-/// The first version in which the words that the runtime keeps in a used mutex are never zero.
+/// The first version in which the words that the runtime keeps in thread-local storage and in a used mutex are
+/// never zero.
 pub const MARKED_WORDS_SINCE: u32 = 18;
 /// The first version whose writes have checksums although variables are redacted.
 pub const REDACTED_CHECKSUMS_SINCE: u32 = 18;

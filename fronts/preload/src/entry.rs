@@ -17,10 +17,12 @@ use relive_rt::state::{control, parent_link};
 use relive_rt::syscall_level::{self, Image};
 use relive_rt::tools::dbi;
 use relive_rt_mpi as mpi;
+use relive_sys::abi::tls;
 use relive_sys::interpose::trampoline::Frame;
 use relive_sys::interpose::{hide_segments, runtime_stack};
 use relive_sys::linux::syscall_dispatch;
 use relive_sys::{detour, front, trampoline};
+use relive_trace::layout::MARKED_WORDS_SINCE;
 
 type Strings = *const *const c_char;
 
@@ -81,6 +83,9 @@ unsafe fn start_up(arguments: &[*const core::ffi::c_char], strings: Strings) {
     cancellable::look_up();
     let unknown_layout = crate::layout::probe();
     lifecycle::start(found);
+    if control::has_environment() && !control::format_is_at_least(MARKED_WORDS_SINCE) {
+        tls::mark_only_header();
+    }
     let translate = dbi::is_wanted(&found);
     // SAFETY: this is the process's own auxiliary vector.
     unsafe { dispatch::begin(auxiliary) };

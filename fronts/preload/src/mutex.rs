@@ -92,14 +92,13 @@ unsafe fn record_acquired(m: *mut Mutex, result: c_int) -> c_int {
 
 fn note_owner(m: *mut Mutex) {
     if let Some(t) = thread::current_if_known() {
-        Mutex::cell(m).last.store(object_clock::pack_event(t.index.get(), 0), core::sync::atomic::Ordering::Relaxed);
+        Mutex::cell(m).set_last_accessor(object_clock::pack_event(t.index.get(), 0));
     }
 }
 
 /// Joins the clock of a robust mutex's dead owner, so that all its events precede the takeover.
 pub(crate) fn join_dead_owner(m: *mut Mutex) {
-    let last = Mutex::cell(m).last.load(core::sync::atomic::Ordering::Relaxed);
-    let Some((owner, _)) = object_clock::unpack_event(last) else { return };
+    let Some((owner, _)) = object_clock::unpack_event(Mutex::cell(m).last_accessor()) else { return };
     // An owner in another process is not in the thread registry. The session's kernel wake-up clock covers its
     // progress.
     let clock = thread::clock_of(owner).max(kernel_clock::latest());

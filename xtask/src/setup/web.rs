@@ -13,6 +13,7 @@ const SOURCE: &str = "crates/timeline/page";
 const TESTS: &str = "crates/testing/readers";
 /// Scripts of the field test.
 const WORKLOADS: &str = "workloads/field";
+const GUESTS: &str = "guests/environment";
 
 fn folder() -> PathBuf {
     run::root().join("target/web")
@@ -49,7 +50,9 @@ pub(crate) fn check() -> Outcome {
         command.current_dir(run::root());
         command
     };
-    run::step(tool("eslint").arg("--config").arg(folder().join("eslint.config.mjs")).args([SOURCE, TESTS, WORKLOADS]))?;
+    run::step(
+        tool("eslint").arg("--config").arg(folder().join("eslint.config.mjs")).args([SOURCE, TESTS, WORKLOADS, GUESTS]),
+    )?;
     let flags = ["--noEmit", "--allowJs", "--checkJs", "--strict", "--target", "es2022", "--module", "es2022"];
     run::step(tool("tsc").args(flags).arg(format!("{SOURCE}/main.js")))
 }

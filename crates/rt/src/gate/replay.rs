@@ -340,7 +340,7 @@ pub fn leave_untouched(kind: Kind, object: &ObjectClock) {
     }
     let thread = replaying_thread();
     if thread.replay.policy.get() == Policy::Deriving {
-        thread.derive_wait(object.last.load(Ordering::Acquire));
+        thread.derive_wait(object.last_accessor());
     }
     complete(thread, kind);
 }
@@ -355,8 +355,7 @@ fn leave_slow(kind: Kind, objects: &[&ObjectClock], exact: bool) {
     turn::overtaking::check(kind, objects, time);
     for (index, object) in objects.iter().enumerate() {
         if thread.replay.policy.get() == Policy::Deriving {
-            let before =
-                object.last.swap(pack_event(thread.index.get(), thread.replay.events.get() + 1), Ordering::AcqRel);
+            let before = object.swap_last_accessor(pack_event(thread.index.get(), thread.replay.events.get() + 1));
             thread.derive_wait(before);
         }
         // Update the clock last, because a thread that waits for it may then proceed and destroy the object.

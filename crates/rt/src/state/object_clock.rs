@@ -4,6 +4,9 @@
 //! that the lock operation owns anyway, and is protected by the mutex itself. Every other object has its clock in a
 //! table hashed by address and updated by compare-and-swap. A collision only adds ordering. That could hide a race, so
 //! race detection uses a collision-free table. Process-shared objects have their clocks in the control block.
+//!
+//! A conservative garbage collector sees the two words in a mutex on a stack, also after its function has returned. Their
+//! values differ between the modes, so from the first lock on neither is zero or looks like an address in any mode.
 
 pub mod exact;
 
@@ -17,7 +20,7 @@ use relive_sys::sync::lock::Lock;
 pub struct ObjectClock {
     /// Lamport clock.
     pub clock: AtomicU64,
-    /// The last accessor. The meaning depends on the mode:
+    /// The last accessor, combined with [`USED`]; 0 before the first. The meaning depends on the mode:
     ///
     /// - In a recording: the thread of the last event, for a mutex with an embedded clock or an atomic variable; the
     ///   last locker, for a robust mutex.
@@ -32,6 +35,45 @@ impl ObjectClock {
     pub const fn new() -> Self {
         Self { clock: AtomicU64::new(0), last: AtomicU64::new(0) }
     }
+
+    /// The last accessor, or 0 if there is none.
+    #[inline(always)]
+    pub fn last_accessor(&self) -> u64 {
+        accessor_in(self.last.load(Ordering::Acquire))
+    }
+
+    /// Stores the last accessor. No other thread may do that at the same time.
+    #[inline(always)]
+    pub fn set_last_accessor(&self, accessor: u64) {
+        self.last.store(accessor ^ USED, Ordering::Release);
+    }
+
+    /// Stores the last accessor, and returns the previous one.
+    #[inline(always)]
+    pub fn swap_last_accessor(&self, accessor: u64) -> u64 {
+        accessor_in(self.last.swap(accessor ^ USED, Ordering::AcqRel))
+    }
+
+    /// Makes the words of a mutex that the calling thread has locked in a replay non-zero, as they were in the
+    /// recording. Only a replay that `keeps_clocks` would write the first, and only some would write the second.
+    #[inline(always)]
+    pub(crate) fn mark_used(&self, keeps_clocks: bool) {
+        if self.last.load(Ordering::Relaxed) == 0 {
+            self.set_last_accessor(0);
+            if !keeps_clocks {
+                self.clock.store(1, Ordering::Relaxed);
+            }
+        }
+    }
+}
+
+/// What a last accessor is combined with by exclusive or. It fits the immediate operand of one instruction.
+const USED: u64 = -0x2152_4111_i64 as u64;
+
+/// The accessor in a word of [`ObjectClock::last`].
+#[inline(always)]
+pub const fn accessor_in(word: u64) -> u64 {
+    if word == 0 { 0 } else { word ^ USED }
 }
 
 const TABLE_BITS: u32 = 16;
@@ -133,11 +175,10 @@ pub fn is_of_arena(found: &ObjectClock) -> bool {
     ARENAS.as_ptr_range().contains(&core::ptr::from_ref(found).cast())
 }
 
-/// The value that a recording stores in [`ObjectClock::last`] for `thread`. It is meaningful only if the clock is
-/// not 0.
+/// The value that a recording stores in [`ObjectClock::last`] for `thread`.
 #[inline(always)]
 pub const fn thread_tag(thread: u32) -> u64 {
-    thread as u64
+    thread as u64 ^ USED
 }
 
 const EVENT_BITS: u32 = 40;

@@ -2,8 +2,13 @@
 //!
 //! `__tls_get_addr` would cost more than a recorded event, and may allocate from the program's heap. The library is
 //! always preloaded, so static TLS is always available. The slot is all zero in a thread that the runtime has not seen.
+//!
+//! glibc keeps a thread's TLS inside the stack that `pthread_getattr_np` reports, so a conservative garbage collector
+//! scans the slot. V8's takes a lock for each word that is not zero. A word that is zero in only one of recording and
+//! replay therefore carries the bit [`MARK_BIT`], which the functions here add and remove.
 
 use core::arch::{asm, global_asm};
+use core::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 global_asm!(
     ".section .tbss,\"awT\",@nobits",
@@ -40,6 +45,30 @@ pub enum Word {
     ThreadCache = 56,
 }
 
+/// The number of a bit that no address has.
+pub const MARK_BIT: u32 = 63;
+const MARK: usize = 1 << MARK_BIT;
+
+const fn mark_of(word: usize) -> usize {
+    if word == HEADER || word == SLOW_PATH || word == THREAD_CACHE { MARK } else { 0 }
+}
+
+/// Adds the bit [`MARK_BIT`] to the words that carry it, which a replay may never write.
+pub fn mark() {
+    set_bits::<HEADER>(MARK);
+    if !MARKS_ONLY_HEADER.load(Relaxed) {
+        set_bits::<SLOW_PATH>(MARK);
+        set_bits::<THREAD_CACHE>(MARK);
+    }
+}
+
+static MARKS_ONLY_HEADER: AtomicBool = AtomicBool::new(false);
+
+/// Called for the replay of a recording that had no marks. Its header word was the only one that a replay leaves zero.
+pub fn mark_only_header() {
+    MARKS_ONLY_HEADER.store(true, Relaxed);
+}
+
 /// Reads a word of the calling thread's slot.
 #[inline(always)]
 pub fn get<const WORD: usize>() -> usize {
@@ -49,7 +78,7 @@ pub fn get<const WORD: usize>() -> usize {
         asm!("mov {v}, qword ptr [rip + relive_tls_slot@gottpoff]", "mov {v}, qword ptr fs:[{v} + {w}]",
             v = out(reg) value, w = const WORD, options(nostack, readonly, preserves_flags));
     }
-    value
+    value & !mark_of(WORD)
 }
 
 /// Writes a word of the calling thread's slot.
@@ -58,7 +87,7 @@ pub fn set<const WORD: usize>(value: usize) {
     // SAFETY: as in `get`; no reference to the slot exists.
     unsafe {
         asm!("mov {t}, qword ptr [rip + relive_tls_slot@gottpoff]", "mov qword ptr fs:[{t} + {w}], {v}",
-            t = out(reg) _, v = in(reg) value, w = const WORD, options(nostack, preserves_flags));
+            t = out(reg) _, v = in(reg) value | mark_of(WORD), w = const WORD, options(nostack, preserves_flags));
     }
 }
 
@@ -78,7 +107,7 @@ pub fn clear_bits<const WORD: usize>(bits: usize) {
     // SAFETY: as in `set`.
     unsafe {
         asm!("mov {t}, qword ptr [rip + relive_tls_slot@gottpoff]", "and qword ptr fs:[{t} + {w}], {v}",
-            t = out(reg) _, v = in(reg) !bits, w = const WORD, options(nostack));
+            t = out(reg) _, v = in(reg) !bits | mark_of(WORD), w = const WORD, options(nostack));
     }
 }
 

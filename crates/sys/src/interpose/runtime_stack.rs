@@ -44,6 +44,7 @@ pub fn allocate() -> Option<usize> {
 /// # Safety
 /// Nothing else may use that stack while the thread lives.
 pub unsafe fn install(top: usize) {
+    tls::mark();
     tls::set::<{ tls::TOP }>(top);
 }
 

@@ -365,6 +365,7 @@ macro_rules! front {
             $crate::front!(@body
                 "mov r10, [rip + relive_tls_slot@gottpoff]
                  mov rsi, fs:[r10 + {thread_cache}]
+                 btr rsi, {mark_bit}
                  test rsi, rsi
                  jz 2f
                  push rdi
@@ -376,7 +377,8 @@ macro_rules! front {
                  jnz {done}
                  2:",
                 $target, $crate::interpose::runtime_stack::back_from_slow_path,
-                quick = sym $quick, done = sym $crate::interpose::runtime_stack::end_fast_path, thread_cache = const $crate::abi::tls::THREAD_CACHE)
+                quick = sym $quick, done = sym $crate::interpose::runtime_stack::end_fast_path, thread_cache = const $crate::abi::tls::THREAD_CACHE,
+                mark_bit = const $crate::abi::tls::MARK_BIT)
         }
     };
     (@runtime_stack $(#[$doc:meta])* $name:ident, $load:literal, $target:path) => {

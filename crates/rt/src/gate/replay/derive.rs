@@ -31,8 +31,7 @@ impl Thread {
                 || replay_options::prints_may_be_added()
         };
         // Only a deriving replay tracks the last event of each object.
-        let last = unpack_event(object_clock.last.load(Ordering::Acquire))
-            .filter(|_| self.replay.policy.get() == Policy::Deriving);
+        let last = unpack_event(object_clock.last_accessor()).filter(|_| self.replay.policy.get() == Policy::Deriving);
         let follows_other = last.is_some_and(|(thread, _)| thread != self.index.get());
         let may_be_implied =
             || object < self.replay.deps_until.get() && self.replay.order.at(self.replay.events.get()).is_none();

@@ -28,6 +28,7 @@ pub fn try_fast_path(kind: Kind, pc: usize, object: &ObjectClock, effect: impl F
         && effect(thread.libc_tid.get());
     if goes {
         r.publish_location(kind, pc);
+        r.mark_locked(kind, object);
         report_mutex(kind, object);
         // The tests above still hold, because the detector moves no cursor.
         let thread = thread::current();
@@ -40,6 +41,7 @@ pub fn try_fast_path(kind: Kind, pc: usize, object: &ObjectClock, effect: impl F
 #[inline(always)]
 pub fn leave_mutex(kind: Kind, object: &ObjectClock, exact: bool) {
     if exact {
+        replaying_thread().replay.mark_locked(kind, object);
         report_mutex(kind, object);
         replaying_thread().leave_mutex(kind, object);
     } else {
@@ -69,8 +71,8 @@ impl Thread {
         self.check_clock(kind, object, time);
         if is_deriving {
             // No other thread has the turn at this mutex.
-            self.derive_wait(object.last.load(Ordering::Acquire));
-            object.last.store(pack_event(self.index.get(), events), Ordering::Release);
+            self.derive_wait(object.last_accessor());
+            object.set_last_accessor(pack_event(self.index.get(), events));
         }
         object.clock.store(time, Ordering::Release);
         let r = &self.replay;
@@ -93,6 +95,14 @@ impl Thread {
 }
 
 impl Replay {
+    /// See [`ObjectClock::mark_used`].
+    #[inline(always)]
+    fn mark_locked(&self, kind: Kind, object: &ObjectClock) {
+        if kind == Kind::Lock {
+            object.mark_used(self.policy.get() != Policy::Derived);
+        }
+    }
+
     /// Completes the event if it is wait-free under the derived order, and returns whether it was.
     #[inline(always)]
     pub(super) fn try_leave_wait_free(&self, kind: Kind) -> bool {

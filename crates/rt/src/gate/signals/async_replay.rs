@@ -24,7 +24,8 @@ mod trap;
 use super::deferred;
 use crate::gate::replay::{Replay, replaying_thread, syscalls};
 use crate::state::checked_memory::read as read_memory;
-use crate::state::object_clock::unpack_event;
+use crate::state::control::format_is_at_least;
+use crate::state::object_clock::{accessor_in, thread_tag, unpack_event};
 use crate::state::thread::Thread;
 use crate::state::{control, signal_masks};
 use crate::upcalls;
@@ -37,6 +38,7 @@ use relive_sys::linux::syscall::number::RT_SIGRETURN;
 use relive_sys::linux::{constants, syscall};
 use relive_sys::sync::lock::Lock;
 use relive_trace::control::flag;
+use relive_trace::layout::MARKED_WORDS_SINCE;
 use relive_trace::record::Record;
 use relive_trace::snapshot::{
     CODE_BYTES, FLAGS, LEAD_BYTES, LivenessQuery, RANGES, RIP, RSP, Snapshot, VECTORS, WORDS_MAX, mask,
@@ -232,11 +234,14 @@ fn on_hit(context: &mut Context) {
     deferred::replay_here(thread, number);
 }
 
-/// Whether a word that was 0 in the snapshot holds this thread's last event on an object, which only a replay stores.
+/// Whether two words both name this thread as the last accessor of a mutex, which a replay stores in another way.
+/// Before format 18 the word of the first thread was 0.
 fn is_clock(found: u64, expected: u64) -> bool {
     let thread = replaying_thread();
     let own = |(index, events)| index == thread.index.get() && events <= thread.replay.events.get();
-    expected == 0 && unpack_event(found).is_some_and(own)
+    let was_own =
+        expected == thread_tag(thread.index.get()) || expected == 0 && !format_is_at_least(MARKED_WORDS_SINCE);
+    was_own && found != 0 && (accessor_in(found) == 0 || unpack_event(accessor_in(found)).is_some_and(own))
 }
 
 impl Table {
