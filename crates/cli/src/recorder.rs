@@ -78,6 +78,7 @@ pub(crate) fn record_into(
             } else {
                 SyscallLevel::Never
             },
+            cpu: options.cpu,
             chaos: chaos.as_ref(),
             accesses: ordered_accesses,
             quiet: options.quiet,
@@ -145,7 +146,8 @@ fn records_environment(options: &RecordArgs, program: &Program, level: Level) ->
         return Ok(true);
     };
     let path = program.path.display();
-    if options.environment || options.messages || options.then.is_some() || level != Level::Sync {
+    let is_implied = options.messages || options.then.is_some() || options.cpu.is_some() || level != Level::Sync;
+    if options.environment || is_implied {
         bail!("record {path}: {}", final_obstacle(&program.executable).unwrap_or(why));
     }
     // Warn even with `--quiet`, because a replay of this recording will have side effects.

@@ -68,7 +68,7 @@ pub use register::{Gpr, GprSet};
 pub use routine::RoutineWriter;
 pub use schedule::{
     BUDGET_MAX, Cause, MemoryOperand, Pace, PointKind, Progress, Scheduler, SyscallAction, deferred_signal,
-    operand_address,
+    leave_lsl_alone, operand_address,
 };
 pub use thread::Thread;
 pub use tool::{Access, AccessKind, DecodedBlock, Note, Plain, Site, Tool, Treatment};

@@ -12,8 +12,19 @@ mod dispatch;
 
 use crate::context_switch;
 use crate::spill_area::{CONTEXT, Context, PROGRESS, VECTORS};
-use core::sync::atomic::{AtomicPtr, AtomicU32, AtomicU64, AtomicUsize, Ordering::Relaxed};
+use core::sync::atomic::{AtomicBool, AtomicPtr, AtomicU32, AtomicU64, AtomicUsize, Ordering::Relaxed};
 use iced_x86::{Decoder, DecoderOptions, Instruction, Mnemonic, OpKind};
+
+static EMULATES_LSL: AtomicBool = AtomicBool::new(true);
+
+/// From now on `lsl` is translated like any other instruction, for a host that has no recorded results of it.
+pub fn leave_lsl_alone() {
+    EMULATES_LSL.store(false, Relaxed);
+}
+
+pub(crate) fn emulates_lsl() -> bool {
+    EMULATES_LSL.load(Relaxed)
+}
 
 /// Decides when the threads of a translated process run. All methods run natively on the translator stack.
 pub trait Scheduler: Sync {

@@ -22,11 +22,16 @@ use crate::rewrite::saved_regs::RegisterAccess;
 use core::arch::asm;
 pub use fault::{Decide, install, is_wrapped, wrap_action};
 pub use patched_sites::{PatchedSites, is_libc, is_loader, patch};
+use relive_sys::abi::cpuid::{Leaf, emulate_cpuid, emulate_xgetbv};
 use relive_sys::linux::signal::Context;
 pub use searched::ScanCache;
 
 /// A prefix without effect that marks the runtime's own nondeterministic instructions, which must not be patched.
 const MARK: u8 = 0x2E;
+const RAX: usize = 0;
+const RCX: usize = 1;
+const RDX: usize = 2;
+const RBX: usize = 3;
 
 impl RegisterAccess for Context {
     fn operand(&mut self, number: usize) -> &mut u64 {
@@ -45,6 +50,10 @@ pub enum Kind {
     Processor,
     /// `xgetbv`
     State,
+    /// `xgetbv` with ecx = 1, once [`NondetInsn::with_input`] has seen that.
+    StateInUse,
+    /// `lsl` from a register. Linux keeps the processor's number in the limit of a segment.
+    Limit,
     /// `rdtsc`
     Time,
     /// `rdtscp`
@@ -65,17 +74,21 @@ pub struct NondetInsn {
     /// The length in bytes.
     pub length: usize,
     /// The destination register, if the instruction has an explicit one.
-    register: usize,
+    register: u8,
     /// The size of that register in bytes.
-    width: usize,
+    width: u8,
+    /// The register that holds the selector of `lsl`.
+    source: u8,
+    /// That selector, or the state components in use. Set by [`NondetInsn::with_input`].
+    input: Option<u32>,
 }
 
 /// The result of a nondeterministic instruction.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct NondetResult {
-    /// The time stamp counter, the random number, or the processor id of `rdpid`.
+    /// The time stamp counter, the random number, the processor id of `rdpid`, the limit, or the components in use.
     pub value: u64,
-    /// The processor id of `rdtscp`, or the carry flag of `rdrand` and `rdseed`, which is set on success.
+    /// The processor id of `rdtscp`, or the flag with which `rdrand`, `rdseed` and `lsl` report success.
     pub more: u32,
 }
 
@@ -94,23 +107,46 @@ impl NondetInsn {
             (1, 0xA2, _) => Kind::Processor,
             (1, 0x31, _) => Kind::Time,
             (1, 0x01, 0xD0) => Kind::State,
+            (1, 0x03, 0xC0..) => Kind::Limit,
             (1, 0x01, 0xF9) => Kind::TimeAndPlace,
             (1, 0xC7, 0xF0..=0xF7) if found.repeat == 0 => Kind::Random,
             (1, 0xC7, 0xF8..=0xFF) if found.repeat == 0xF3 => Kind::Place,
             (1, 0xC7, 0xF8..=0xFF) if found.repeat == 0 => Kind::Seed,
             _ => return None,
         };
-        let register = usize::from(operands & 7 | (found.rex & 1) << 3);
+        let source = operands & 7 | (found.rex & 1) << 3;
+        let register = if kind == Kind::Limit { operands >> 3 & 7 | (found.rex & 4) << 1 } else { source };
         let width = match (found.rex & 8 != 0, found.has_size_prefix) {
             (true, _) => 8,
             (false, true) => 2,
             (false, false) => 4,
         };
-        Some(Self { kind, length: found.length, register, width })
+        Some(Self { kind, length: found.length, register, width, source, input: None })
     }
 
-    /// Executes the instruction natively. Not for [`Kind::Processor`] and [`Kind::State`], which take inputs in
-    /// registers.
+    /// Adds what [`NondetInsn::execute`] needs from the program's registers. `vectors` is the `xsave` image of its
+    /// vector registers, or 0 if they are still in the processor.
+    ///
+    /// # Safety
+    /// The image must be readable.
+    #[must_use]
+    pub unsafe fn with_input(self, context: &mut impl RegisterAccess, vectors: u64, leaves: &[Leaf]) -> Self {
+        /// The offset of `XSTATE_BV` in an image.
+        const IN_USE: u64 = 512;
+        /// The bit of leaf 0xD, subleaf 1, that offers this form of `xgetbv`.
+        const HAS_IN_USE: u32 = 1 << 2;
+        match self.kind {
+            Kind::Limit => Self { input: Some(*context.operand(self.source.into()) as u32), ..self },
+            Kind::State if *context.operand(RCX) as u32 == 1 && emulate_cpuid(leaves, 0xD, 1)[0] & HAS_IN_USE != 0 => {
+                // SAFETY: guaranteed by the caller.
+                let input = (vectors != 0).then(|| unsafe { ((vectors + IN_USE) as *const u32).read_unaligned() });
+                Self { kind: Kind::StateInUse, input, ..self }
+            }
+            _ => self,
+        }
+    }
+
+    /// Executes the instruction natively. Not for [`Kind::Processor`] and [`Kind::State`], which a table answers.
     pub fn execute(&self) -> NondetResult {
         match self.kind {
             Kind::Time | Kind::TimeAndPlace => tsc_trap::without_trap(|| self.execute_untrapped()),
@@ -143,44 +179,51 @@ impl NondetInsn {
                     asm!(".byte 0x2e", "rdseed rax", "setc cl", "movzx ecx, cl", out("rax") low, out("ecx") more, options(nomem, nostack));
                     NondetResult { value: low, more }
                 }
+                Kind::Limit => {
+                    let selector = self.input.unwrap_or(0);
+                    asm!(".byte 0x2e", "lsl eax, ecx", "setz cl", "movzx ecx, cl", inout("rax") 0u64 => low, inout("ecx") selector => more, options(nomem, nostack));
+                    NondetResult { value: low, more }
+                }
+                Kind::StateInUse if self.input.is_none() => {
+                    asm!(".byte 0x2e", "xgetbv", in("ecx") 1, out("rax") low, out("rdx") high, options(nomem, nostack));
+                    NondetResult { value: high << 32 | low, more: 0 }
+                }
+                Kind::StateInUse => NondetResult { value: self.input.map_or(0, u64::from), more: 0 },
                 Kind::Processor | Kind::State => NondetResult::default(),
             }
         }
     }
 
     /// Calls [`NondetInsn::write_result`] and advances the PC past the instruction.
-    pub fn emulate(&self, context: &mut Context, answer: NondetResult, leaves: &[relive_sys::abi::cpuid::Leaf]) {
+    pub fn emulate(&self, context: &mut Context, answer: NondetResult, leaves: &[Leaf]) {
         self.write_result(context, answer, leaves);
         context.set_pc(context.pc() + self.length);
     }
 
     /// Sets the registers as the instruction would for the result `answer`. `cpuid` and `xgetbv` are answered from
     /// `leaves`.
-    pub fn write_result(
-        &self,
-        context: &mut impl RegisterAccess,
-        answer: NondetResult,
-        leaves: &[relive_sys::abi::cpuid::Leaf],
-    ) {
-        const RAX: usize = 0;
-        const RCX: usize = 1;
-        const RDX: usize = 2;
-        const RBX: usize = 3;
+    pub fn write_result(&self, context: &mut impl RegisterAccess, answer: NondetResult, leaves: &[Leaf]) {
         /// The arithmetic flags, which `rdrand` and `rdseed` overwrite. The carry flag reports success.
         const FLAGS: u64 = 0x8D5;
         const CARRY: u64 = 1;
+        const ZERO: u64 = 0x40;
         let halves = |value: u64| (value & u64::from(u32::MAX), value >> 32);
         match self.kind {
             Kind::Processor => {
                 let asked = [RAX, RCX].map(|register| *context.operand(register) as u32);
-                let values = relive_sys::abi::cpuid::emulate_cpuid(leaves, asked[0], asked[1]);
+                let values = emulate_cpuid(leaves, asked[0], asked[1]);
                 for (register, value) in [RAX, RBX, RCX, RDX].into_iter().zip(values) {
                     *context.operand(register) = u64::from(value);
                 }
             }
-            Kind::State => {
-                let values = relive_sys::abi::cpuid::emulate_xgetbv(leaves);
-                (*context.operand(RAX), *context.operand(RDX)) = halves(values);
+            Kind::State => (*context.operand(RAX), *context.operand(RDX)) = halves(emulate_xgetbv(leaves)),
+            Kind::StateInUse => {
+                (*context.operand(RAX), *context.operand(RDX)) = halves(answer.value & emulate_xgetbv(leaves));
+            }
+            Kind::Limit if answer.more == 0 => *context.flags() &= !ZERO,
+            Kind::Limit => {
+                self.write_register(context, answer.value);
+                *context.flags() |= ZERO;
             }
             Kind::Time | Kind::TimeAndPlace => {
                 let (low, high) = halves(answer.value);
@@ -190,18 +233,22 @@ impl NondetInsn {
                     *context.operand(RCX) = u64::from(answer.more);
                 }
             }
-            Kind::Place => *context.operand(self.register) = answer.value,
+            Kind::Place => *context.operand(self.register.into()) = answer.value,
             Kind::Random | Kind::Seed => {
-                let target = context.operand(self.register);
-                *target = match self.width {
-                    8 => answer.value,
-                    4 => answer.value & u64::from(u32::MAX),
-                    _ => *target & !0xFFFF | answer.value & 0xFFFF,
-                };
+                self.write_register(context, answer.value);
                 let flags = context.flags();
                 *flags = *flags & !FLAGS | if answer.more != 0 { CARRY } else { 0 };
             }
         }
+    }
+
+    fn write_register(&self, context: &mut impl RegisterAccess, value: u64) {
+        let target = context.operand(self.register.into());
+        *target = match self.width {
+            8 => value,
+            4 => value & u64::from(u32::MAX),
+            _ => *target & !0xFFFF | value & 0xFFFF,
+        };
     }
 }
 
@@ -250,6 +297,7 @@ fn each_candidate(code: &[u8], mut visit: impl FnMut(usize)) {
         let one = match second {
             0xA2 | 0x31 => true,
             0x01 => matches!(third, 0xD0 | 0xF9),
+            0x03 => third >= 0xC0,
             0xC7 => third >= 0xF0,
             _ => false,
         };
@@ -257,7 +305,7 @@ fn each_candidate(code: &[u8], mut visit: impl FnMut(usize)) {
             visit(at);
         }
     };
-    crate::analysis::byte_scan::each_pair(code, 0x0F, [0xA2, 0x31, 0x01, 0xC7], &mut suspect);
+    crate::analysis::byte_scan::each_pair(code, 0x0F, [0xA2, 0x31, 0x01, 0x03, 0xC7], &mut suspect);
 }
 
 const _: () = assert!(MAX_INSTRUCTION_BYTES >= 5);
@@ -280,6 +328,7 @@ mod tests {
         assert_eq!(known(&[0x49, 0x0F, 0xC7, 0xF2]), Some((Kind::Random, 4, 10, 8)));
         assert_eq!(known(&[0x66, 0x41, 0x0F, 0xC7, 0xF4]), Some((Kind::Random, 5, 12, 2)));
         assert_eq!(known(&[0x0F, 0xC7, 0xFE]), Some((Kind::Seed, 3, 6, 4)));
+        assert_eq!(known(&[0x44, 0x0F, 0x03, 0xC8]), Some((Kind::Limit, 4, 9, 4)));
         assert_eq!(known(&[0x0F, 0xC7, 0x0F]), None, "cmpxchg8b");
         assert_eq!(known(&[0x2E, 0x0F, 0x31]), None, "our own");
         assert_eq!(known(&[0xF0, 0x0F, 0x31]), None, "data");

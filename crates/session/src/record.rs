@@ -11,6 +11,7 @@ mod waiting;
 pub use chaos::{Chaos, Steering, random_seed};
 pub(crate) use closing::{Cut, finish, hidden_warnings};
 
+use crate::host::cpu_features::{self, BelowLevel, CpuLevel};
 use crate::host::program::Program;
 use crate::host::{binary_id, cpuid, file_limit};
 use crate::launch::signals::BlockedSignals;
@@ -64,6 +65,8 @@ pub struct RecordOptions<'a> {
     pub chooses_level: bool,
     /// Which programs run at the syscall level.
     pub syscall_level: SyscallLevel,
+    /// With `environment`: hide the processor's features beyond this level.
+    pub cpu: Option<CpuLevel>,
     /// With [`Level::Serial`] or for an MPI rank: make an adversarial run.
     pub chaos: Option<&'a Chaos>,
     /// The plain accesses that [`Level::Atomics`] should also order.
@@ -135,6 +138,9 @@ pub enum RecordError {
     /// The launcher cannot set up its own resources, such as the control block or its threads.
     #[error("prepare the recording{}: {}", file_limit::remedy(.0), .0)]
     Session(io::Error),
+    /// The processor lacks features of [`RecordOptions::cpu`].
+    #[error(transparent)]
+    BelowLevel(#[from] BelowLevel),
     /// The program ran without the runtime.
     #[error(transparent)]
     NotLoaded(#[from] launch::loading::NotLoaded),
@@ -196,7 +202,11 @@ fn begin(
         (environment && (program.is_static() || program.loader.exists())).then(|| starter::choose(&program.path));
     log::debug!("recording {} to {}", program.path.display(), folder.display());
     log::debug!("level {:?}; automatic: {}; inputs: {environment}", options.level, options.chooses_level);
-    let leaves = if environment { cpuid::read_leaves() } else { Vec::new() };
+    let mut leaves = if environment { cpuid::read_leaves() } else { Vec::new() };
+    if let Some(level) = options.cpu {
+        assert!(environment, "only a recording with inputs answers cpuid");
+        cpu_features::restrict(&mut leaves, level)?;
+    }
     manifest.cpuid = cpuid::to_text(&leaves);
     data_file::create_first(&Series::Recorded.path(folder, 0)).map_err(|cause| match cause.kind() {
         io::ErrorKind::AlreadyExists => RecordError::FolderInUse(folder.to_owned()),

@@ -3,7 +3,7 @@
 //!
 //! [`Replayer`] is the entry point for plain replays, replays under gdb, race analysis and MPI ranks.
 
-use crate::host::{binary_id, cpu_features, cpuid};
+use crate::host::cpuid;
 use crate::launch::signals::BlockedSignals;
 use crate::launch::starter::Start;
 use crate::launch::supervise::SupervisedChild;
@@ -52,6 +52,7 @@ mod paths;
 mod peers;
 mod policy;
 mod processes;
+mod processor;
 mod progress;
 mod rank;
 mod selection;
@@ -156,13 +157,12 @@ impl Replayer {
         if !working.is_dir() && !manifest.environment_recorded {
             return Err(missing(working));
         }
-        // Without recorded inputs the program queries the real CPU again and adapts to it.
-        if manifest.environment_recorded && !allow.processor {
-            let fits = cpu_features::check(&manifest.host, &binary_id::host());
-            fits.map_err(|cause| ReplayError::Processor { folder: folder.to_owned(), cause })?;
-        }
         let packed = Packed::open(folder)?;
         let mut images = ImageFiles::of(folder, manifest);
+        // Without recorded inputs the program queries the real CPU again and adapts to it.
+        if manifest.environment_recorded && !allow.processor {
+            processor::check(folder, &recording, packed.as_ref(), &images)?;
+        }
         let rebuilt = binaries::choose(folder, manifest, packed.as_ref(), &mut images, allow)?;
         let first = images.opened_by(|image| image == 0).next();
         let program = match (first, &manifest.start) {

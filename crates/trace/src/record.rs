@@ -85,11 +85,16 @@ pub const DELIVERY: u16 = 0xFFE2;
 /// At the syscall level: the result is a set of signals that a new image has inherited as blocked, or then as ignored.
 pub const INHERITED: u16 = 0xFFE3;
 
+/// Pseudo system call: the previous `mremap` extended a shared mapping over more of its file. The bytes are as for a new
+/// mapping of that part, and the result is its offset in the file. An event on the file follows.
+pub const GROWN: u16 = 0xFFD2;
+
 /// The name of a pseudo system call in a [`Record::Call`]; `None` for a real system call.
 pub fn name_of(number: u16) -> Option<&'static str> {
     match number {
         OUTPUT_SEQUENCE => Some("shown"),
         CHANGED => Some("changed"),
+        GROWN => Some("grown"),
         OUTPUT => Some("output"),
         MPI => Some("mpi"),
         CALLBACK => Some("mpi callback"),
@@ -116,11 +121,19 @@ pub mod instruction {
     /// Not an instruction: from here on this thread traps `rdtsc`, because another thread has generated code that may
     /// use it.
     pub const TSC_TRAP: u16 = 0xFFF5;
+    /// `xgetbv` with ecx = 1. The result is the set of state components in use.
+    pub const XGETBV: u16 = 0xFFD0;
+    /// `lsl`. The result is the segment's limit, and the four data bytes say whether the selector was valid.
+    pub const LSL: u16 = 0xFFD1;
 
     /// The name of the instruction with this pseudo system call number.
     pub fn name(number: u16) -> Option<&'static str> {
         const NAMES: [&str; 6] = ["rdtsc", "rdtscp", "rdpid", "rdrand", "rdseed", "no rdtsc"];
-        NAMES.get(usize::from(number.checked_sub(RDTSC)?)).copied()
+        match number {
+            XGETBV => Some("xgetbv"),
+            LSL => Some("lsl"),
+            _ => NAMES.get(usize::from(number.checked_sub(RDTSC)?)).copied(),
+        }
     }
 }
 

@@ -12,13 +12,14 @@ use core::sync::atomic::{AtomicPtr, AtomicU32, AtomicU64, Ordering};
 use relive_patch::analysis::functions::File;
 use relive_patch::handover::Handover;
 use relive_patch::nondet::{self, Kind, NondetResult, PatchedSites, ScanCache};
+use relive_sys::abi::cpuid::restrict_hwcap2;
 use relive_sys::image::address_map::{CONTROL, HANDOVER};
 use relive_sys::linux::constants::SIGILL;
 use relive_sys::linux::signal::{self, Context, Info};
 use relive_sys::linux::syscall::number::MMAP;
 use relive_sys::linux::syscall::{self, syscall6};
 use relive_trace::control::{CONTROL_MAGIC, Control, ENV_CONTROL, mode};
-use relive_trace::layout::FORMAT_VERSION;
+use relive_trace::layout::{FORMAT_VERSION, PROCESSOR_STATE_SINCE};
 
 /// The increment of the emulated time-stamp counter per read.
 const TICK: u64 = 1000;
@@ -70,7 +71,18 @@ pub(crate) fn start(passed: &Passed) -> Option<&'static PatchedSites> {
     let places = PatchedSites::own()?;
     // SAFETY: the starter has one thread.
     unsafe { places.set_leaves(leaves) };
+    if !format_is_at_least(PROCESSOR_STATE_SINCE) {
+        places.leave_lsl_alone();
+    }
     nondet::install(SIGILL, 0, on_trap).then_some(places)
+}
+
+/// The value of `AT_HWCAP2` on the processor that the session's table describes.
+pub(crate) fn hwcap2(value: usize) -> usize {
+    match control_block().and_then(cpuid_table) {
+        Some(leaves) if format_is_at_least(PROCESSOR_STATE_SINCE) => restrict_hwcap2(leaves, value),
+        _ => value,
+    }
 }
 
 /// The session's `cpuid` table, if it has one and is still running.
@@ -120,6 +132,8 @@ unsafe extern "C" fn on_trap(signal: i32, _info: *mut Info, context: *mut Contex
     };
     let answer = match found.kind {
         Kind::Time | Kind::TimeAndPlace => NondetResult { value: TIME.fetch_add(TICK, Ordering::Relaxed), more: 0 },
+        // Processor 0, as `rdtscp` and `rdpid` say.
+        Kind::Limit => NondetResult { value: 0, more: 1 },
         // `rdrand` and `rdseed` may fail, and their callers are prepared for that.
         _ => NondetResult::default(),
     };

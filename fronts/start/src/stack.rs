@@ -6,7 +6,7 @@ use crate::files::RecordedAuxv;
 use crate::kernel::find;
 use crate::load::Program;
 use crate::scratch::map;
-use crate::{fail, handover};
+use crate::{fail, handover, nondet};
 use core::arch::asm;
 use core::ffi::{CStr, c_char};
 use relive_patch::handover::{AT_HANDOVER, Handover};
@@ -18,6 +18,7 @@ const AT_BASE: usize = 7;
 const AT_PLATFORM: usize = 15;
 const AT_BASE_PLATFORM: usize = 24;
 const AT_RANDOM: usize = 25;
+const AT_HWCAP2: usize = 26;
 
 const READ_WRITE: usize = 3;
 const MAP_GROWSDOWN: usize = 0x100;
@@ -211,7 +212,8 @@ unsafe fn put_auxiliary(
             let is_hidden = kind == AT_IGNORE || kind == constants::AT_SYSINFO_EHDR && program.is_syscall_level;
             if !is_hidden && (recorded.is_some() || !instead(kind)) {
                 up.put(kind);
-                up.put(recorded.or(known.map(|&(_, value)| value)).unwrap_or(given));
+                let value = recorded.or(known.map(|&(_, value)| value)).unwrap_or(given);
+                up.put(if kind == AT_HWCAP2 { nondet::hwcap2(value) } else { value });
                 left -= 1;
             }
             entry = entry.add(1);

@@ -3,7 +3,8 @@
 use super::chaos::ChaosArgs;
 use crate::flags::size;
 use clap::Args;
-use clap::builder::{OsStringValueParser, TypedValueParser};
+use clap::builder::{OsStringValueParser, PossibleValuesParser, TypedValueParser};
+use relive_session::host::cpu_features::CpuLevel;
 use relive_session::service::redact::Pattern;
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -25,7 +26,7 @@ pub(crate) struct RecordArgs {
     /// Record only the order of synchronisation, not the inputs: a replay uses real files and sockets
     ///
     /// The trace is smaller and contains no data that the program read. It can't be packed or checked for races.
-    #[arg(long, conflicts_with_all = ["environment", "messages", "level", "learn", "learnt", "then", "chaos"])]
+    #[arg(long, conflicts_with_all = ["environment", "messages", "level", "learn", "learnt", "then", "chaos", "cpu"])]
     pub(crate) order_only: bool,
     /// Fail if the program's inputs can't be recorded, instead of falling back to --order-only
     ///
@@ -57,12 +58,19 @@ pub(crate) struct RecordArgs {
     /// built from atomics. Implies --environment.
     ///
     /// serial: one thread runs at a time, and every context switch is recorded. Use it for programs with data
-    /// races, atomics or custom locks. It does not work for MPI jobs. Implies --environment.
+    /// races, atomics or custom locks. Implies --environment, and for an MPI job --messages.
     ///
     /// syscall: as serial, but no function of libc is intercepted, so `relive races` does not work. auto and serial choose
     /// it for static, musl and Go programs. Use it when another level refuses a program. Implies --environment.
     #[arg(long, value_name = "LEVEL", default_value = "auto", hide_possible_values = true)]
     pub(crate) level: Level,
+    /// Hide the processor's features beyond this level, so that the trace replays on other processors; implies
+    /// --environment
+    ///
+    /// libc, the loader and other code that asks the processor then choose their instructions for that level.
+    /// Instructions that the program was compiled to use, as with -march=native, still run.
+    #[arg(long, value_name = "LEVEL", value_parser = cpu_level())]
+    pub(crate) cpu: Option<CpuLevel>,
     #[command(flatten)]
     pub(crate) chaos: ChaosArgs,
     /// With --level library, record one part of a trace whose other parts are started separately, for example on other
@@ -136,6 +144,7 @@ impl RecordArgs {
             messages: false,
             job: None,
             level: Level::Auto,
+            cpu: None,
             chaos: ChaosArgs::default(),
             part: None,
             learn: false,
@@ -167,6 +176,12 @@ pub(crate) enum Level {
 pub(crate) enum Then {
     /// Look for data races
     Races,
+}
+
+/// The parser of `--cpu`.
+pub(crate) fn cpu_level() -> impl TypedValueParser<Value = CpuLevel> {
+    let names = PossibleValuesParser::new([CpuLevel::V2.name(), CpuLevel::V3.name()]);
+    names.map(|name| if name == CpuLevel::V2.name() { CpuLevel::V2 } else { CpuLevel::V3 })
 }
 
 fn part_name(text: &str) -> Result<String, &'static str> {

@@ -47,6 +47,10 @@ impl<H: Host, T: Tool> Translation<'_, '_, H, T> {
 /// Whether the instruction's result is not a function of registers and memory. Counted code gets `ud2` in its place, so
 /// that the host can record it. This reaches generated code, which the host cannot patch.
 pub(super) fn is_nondeterministic(instruction: &Instruction) -> bool {
-    use Mnemonic::{Cpuid, Rdpid, Rdrand, Rdseed, Rdtsc, Rdtscp, Xgetbv};
-    matches!(instruction.mnemonic(), Cpuid | Xgetbv | Rdtsc | Rdtscp | Rdpid | Rdrand | Rdseed)
+    use Mnemonic::{Cpuid, Lsl, Rdpid, Rdrand, Rdseed, Rdtsc, Rdtscp, Xgetbv};
+    match instruction.mnemonic() {
+        Cpuid | Xgetbv | Rdtsc | Rdtscp | Rdpid | Rdrand | Rdseed => true,
+        Lsl => instruction.op1_kind() == iced_x86::OpKind::Register && crate::schedule::emulates_lsl(),
+        _ => false,
+    }
 }

@@ -60,7 +60,7 @@ pub(crate) fn each_target(code: &[u8], mut visit: impl FnMut(usize, usize)) {
 /// Calls `visit` with the offset of each byte `first` that one of `seconds` follows. Such pairs are rare even if
 /// `first` is common.
 #[inline]
-pub(crate) fn each_pair(code: &[u8], first: u8, seconds: [u8; 4], mut visit: impl FnMut(usize)) {
+pub(crate) fn each_pair<const N: usize>(code: &[u8], first: u8, seconds: [u8; N], mut visit: impl FnMut(usize)) {
     let mut done = 0;
     while let Some(window) = code.get(done..=done + STEP) {
         // SAFETY: the loads read sixteen bytes of the window, from offsets 0 and 1; every x86-64 processor has SSE2.
@@ -68,8 +68,7 @@ pub(crate) fn each_pair(code: &[u8], first: u8, seconds: [u8; 4], mut visit: imp
             let equal = |bytes, byte: u8| _mm_cmpeq_epi8(bytes, _mm_set1_epi8(byte as i8));
             let bytes = _mm_loadu_si128(window.as_ptr().cast::<__m128i>());
             let next = _mm_loadu_si128(window.as_ptr().add(1).cast::<__m128i>());
-            let [a, b, c, d] = seconds.map(|second| equal(next, second));
-            let any = _mm_or_si128(_mm_or_si128(a, b), _mm_or_si128(c, d));
+            let any = seconds.iter().fold(_mm_set1_epi8(0), |any, &second| _mm_or_si128(any, equal(next, second)));
             _mm_movemask_epi8(_mm_and_si128(equal(bytes, first), any)) as u32
         };
         while found != 0 {

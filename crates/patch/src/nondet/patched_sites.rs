@@ -5,13 +5,13 @@
 //! it.
 
 use super::searched::{EntryBuilder, ScanCache};
-use super::{NondetInsn, Tally, find};
+use super::{Kind, NondetInsn, Tally, find};
 use crate::analysis::functions::{CodeAnalysis, File};
 use core::cell::{OnceCell, UnsafeCell};
 use core::ops::Range;
-use core::sync::atomic::{AtomicU32, AtomicU64, AtomicUsize, Ordering};
+use core::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering};
 use relive_sys::abi::cpuid::Leaf;
-use relive_sys::image::address_map::PATCHED_SITES;
+use relive_sys::image::address_map::{OWN, PATCHED_SITES};
 use relive_sys::linux::constants::neg_errno::EEXIST;
 use relive_sys::linux::constants::{PAGE, PATH_MAX};
 use relive_sys::linux::syscall::number::{MMAP, MPROTECT};
@@ -51,6 +51,8 @@ pub struct PatchedSites {
     unsure_tsc: AtomicU32,
     /// The number of entries in the `cpuid` table.
     leaf_count: AtomicU32,
+    /// Set for a trace that was recorded before `lsl` was patched.
+    leaves_lsl_alone: AtomicBool,
     leaves: UnsafeCell<[Leaf; LEAVES_MAX]>,
     list: [PatchedSite; MAX_SITES],
 }
@@ -112,6 +114,11 @@ impl PatchedSites {
         }
     }
 
+    /// From now on `lsl` is not patched, as in a recording of an older format.
+    pub fn leave_lsl_alone(&self) {
+        self.leaves_lsl_alone.store(true, Ordering::Relaxed);
+    }
+
     /// How many hits were not patched because they may be data.
     pub fn unsure(&self) -> u32 {
         self.unsure.load(Ordering::Relaxed)
@@ -170,8 +177,16 @@ pub unsafe fn patch(
     known: &ScanCache<'_>,
 ) -> Tally {
     let range = &file.clip_to_file(range, offset);
+    // The runtime must learn of the real processor, whose registers it saves, and not of the program's.
+    if OWN.contains(&range.start) || range.contains(&(patch as *const ()).addr()) {
+        return Tally::default();
+    }
     let unrecorded = OnceCell::new();
     let mut keep = |at: usize, kept: [u8; SAVED_BYTES]| {
+        let is_lsl = NondetInsn::at(&kept).is_some_and(|found| found.kind == Kind::Limit);
+        if is_lsl && patched.leaves_lsl_alone.load(Ordering::Relaxed) {
+            return;
+        }
         let unrecorded = *unrecorded.get_or_init(|| if is_libc(file.descriptor()) { UNRECORDED } else { 0 });
         patched.keep((range.start + at) | unrecorded, kept);
     };

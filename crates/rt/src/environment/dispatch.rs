@@ -44,7 +44,7 @@ use relive_sys::linux::syscall::number::{CLONE, FORK, GETPID, PRLIMIT64, SETRLIM
 use relive_sys::linux::syscall_dispatch::{self, SYS_USER_DISPATCH};
 use relive_sys::linux::{maps, syscall};
 use relive_trace::control::flag;
-use relive_trace::layout::stop;
+use relive_trace::layout::{PROCESSOR_STATE_SINCE, stop};
 use vdso::is_in_vdso;
 
 /// The process id that the program sees: the recorded id when the environment is replayed.
@@ -91,6 +91,9 @@ pub(crate) fn start_inputs(auxiliary: *const [usize; 2], handover: Option<&'stat
     HAS_ENVIRONMENT.store(true, Ordering::Relaxed);
     if control::process_mode() == Mode::Replay {
         syscall::forbid_core_dumps();
+    }
+    if !control::format_is_at_least(PROCESSOR_STATE_SINCE) {
+        relive_dbi::leave_lsl_alone();
     }
     output::start();
     schedule::install(auxiliary);

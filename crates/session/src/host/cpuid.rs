@@ -2,10 +2,18 @@
 //!
 //! People read the manifest too, so each leaf is one line of hexadecimal words.
 
+use super::cpu_features;
 use relive_sys::abi::cpuid::{self, Leaf};
 
-/// Returns all `cpuid` leaves of the current CPU.
+/// Returns the leaves that a program gets when it is recorded on this CPU.
 pub(crate) fn read_leaves() -> Vec<Leaf> {
+    let mut leaves = live_leaves();
+    cpu_features::hide_untranslatable(&mut leaves);
+    leaves
+}
+
+/// Returns all `cpuid` leaves of the current CPU.
+pub(super) fn live_leaves() -> Vec<Leaf> {
     let mut leaves = Vec::new();
     cpuid::each_leaf(|leaf| leaves.push(leaf));
     leaves

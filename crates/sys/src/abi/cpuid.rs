@@ -7,14 +7,15 @@ use core::arch::x86_64::__cpuid_count;
 /// The leaf, the subleaf, and the resulting eax, ebx, ecx and edx.
 pub type Leaf = [u32; 6];
 
-/// The pseudo-leaf under which the table stores the result of `xgetbv` (XCR0).
-const STATE: u32 = 0xFFFF_FFFF;
+/// The pseudo-leaf under which the table stores the result of `xgetbv` (XCR0), in eax and edx. If that hides state
+/// components, ebx has those that the recording's kernel had enabled.
+pub const STATE: u32 = 0xFFFF_FFFF;
 const EXTENDED: u32 = 0x8000_0000;
 const HYPERVISOR: u32 = 0x4000_0000;
 /// Leaf 1 has the APIC id in the top byte of ebx.
 const APIC_ID_MASK: u32 = 0xFF00_0000;
 /// The subleaf value of a leaf that has no subleaves.
-const NO_SUBLEAF: u32 = u32::MAX;
+pub const NO_SUBLEAF: u32 = u32::MAX;
 
 fn cpuid(leaf: u32, subleaf: u32) -> [u32; 4] {
     let values = __cpuid_count(leaf, subleaf);
@@ -149,6 +150,19 @@ pub fn emulate_cpuid(leaves: &[Leaf], leaf: u32, subleaf: u32) -> [u32; 4] {
 pub fn emulate_xgetbv(leaves: &[Leaf]) -> u64 {
     let found = leaves.iter().find(|leaf| leaf[0] == STATE);
     found.map_or(0, |&[_, _, low, _, _, high]| u64::from(high) << 32 | u64::from(low))
+}
+
+/// The state components that the recorded program can have used, whether or not `xgetbv` has told it of them.
+pub fn enabled_state(leaves: &[Leaf]) -> u64 {
+    let hidden = leaves.iter().find(|leaf| leaf[0] == STATE).map_or(0, |&[_, _, _, enabled, ..]| enabled);
+    emulate_xgetbv(leaves) | u64::from(hidden)
+}
+
+/// Takes the features that the table lacks out of the value of `AT_HWCAP2`.
+pub fn restrict_hwcap2(leaves: &[Leaf], value: usize) -> usize {
+    let has_mwait = emulate_cpuid(leaves, 1, 0)[2] >> 3 & 1 != 0;
+    let has_fsgsbase = emulate_cpuid(leaves, 7, 0)[1] & 1 != 0;
+    value & !(usize::from(!has_mwait) | usize::from(!has_fsgsbase) << 1)
 }
 
 #[cfg(test)]

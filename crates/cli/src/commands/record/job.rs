@@ -82,6 +82,7 @@ fn is_self_contained(options: &RecordArgs) -> bool {
         || options.environment
         || matches!(options.level, Level::Atomics | Level::Serial)
         || options.learnt.is_some()
+        || options.cpu.is_some()
 }
 
 fn rank(options: &RecordArgs, member: &Member) -> Result<u8> {
@@ -136,6 +137,9 @@ fn rank_command(options: &RecordArgs, folder: &Path, chaos: Option<&Chaos>) -> R
     if let Some(chaos) = chaos {
         add("--chaos", None);
         add("--seed", Some(chaos.seed.to_string().as_ref()));
+    }
+    if let Some(level) = options.cpu {
+        add("--cpu", Some(level.name().as_ref()));
     }
     if let Some(learnt) = &options.learnt {
         add("--learnt", Some(std::path::absolute(learnt)?.as_os_str()));

@@ -57,6 +57,7 @@ fn check(options: &RecordArgs) -> Result<()> {
     let flags = [
         (options.environment, "--environment"),
         (options.messages, "--messages"),
+        (options.cpu.is_some(), "--cpu"),
         (options.learn, "--learn"),
         (options.learnt.is_some(), "--learnt"),
         (options.then.is_some(), "--then"),

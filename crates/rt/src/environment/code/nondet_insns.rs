@@ -21,7 +21,7 @@ use relive_patch::atomics::stub_for_trap;
 use relive_patch::handover::Handover;
 use relive_patch::nondet::jumps::{self, lazy_binding};
 use relive_patch::nondet::{self, Kind, NondetInsn, NondetResult, PatchedSites, ScanCache, tsc_trap};
-use relive_patch::rewrite::saved_regs::SavedRegisters;
+use relive_patch::rewrite::saved_regs::{RegisterAccess, SavedRegisters};
 use relive_sys::abi::cpuid::Leaf;
 use relive_sys::image::address_map::CONTROL;
 use relive_sys::interpose::runtime_stack;
@@ -29,6 +29,7 @@ use relive_sys::linux::constants::{PATH_MAX, SIGILL, SIGSEGV};
 use relive_sys::linux::signal::{Context, Info};
 use relive_sys::linux::{maps, syscall};
 use relive_trace::control::{Control, flag};
+use relive_trace::layout::PROCESSOR_STATE_SINCE;
 use relive_trace::record::instruction;
 
 /// The process's table of patched instructions; null if they are not patched.
@@ -61,14 +62,16 @@ pub(crate) fn start(handover: Option<&Handover>) {
         // SAFETY: this is the stage-0 loader's mapping of the control block, and no references into it remain.
         unsafe { syscall::munmap(CONTROL, size_of::<Control>()) };
     }
-    let table = &control::control_block().cpuid;
-    let leaves = table.leaves.get(..table.count as usize).unwrap_or(&[]);
+    let leaves = leaves();
     if leaves.is_empty() {
         return;
     }
     let Some(places) = PatchedSites::own() else { return };
     // SAFETY: the process has one thread.
     unsafe { places.set_leaves(leaves) };
+    if !control::format_is_at_least(PROCESSOR_STATE_SINCE) {
+        places.leave_lsl_alone();
+    }
     PLACES.store(core::ptr::from_ref(places).cast_mut(), Ordering::Release);
     install(SIGILL, 0);
     let patched = handover.is_some_and(|handover| handover.patched_sites.is_some());
@@ -181,9 +184,36 @@ unsafe fn handle_fault(signal: u32, info: *mut Info, context: *mut Context) -> u
         relocated::translate_to_original(info, context);
         return faults::forward_to_program(signal, info, context);
     };
-    let answer = if wanted { answer(&found, || Some(context.pc())) } else { found.execute() };
-    found.emulate(context, answer, leaves());
+    if wanted {
+        let pc = context.pc();
+        // SAFETY: the kernel has saved the vector registers in the signal frame.
+        unsafe { emulate(found, context, Some(pc)) };
+    } else {
+        // SAFETY: there is no image.
+        let found = if found.kind == Kind::Limit { unsafe { found.with_input(context, 0, leaves()) } } else { found };
+        found.emulate(context, found.execute(), leaves());
+    }
     0
+}
+
+/// Records or replays the instruction at which `context` has stopped, and moves on to the next.
+///
+/// # Safety
+/// The image of the vector registers that `context` names must be readable.
+pub(crate) unsafe fn emulate(found: NondetInsn, context: &mut Context, pc: Option<usize>) {
+    let vectors = context.vectors_address();
+    // SAFETY: guaranteed by the caller.
+    let found = unsafe { with_input(found, context, vectors) };
+    found.emulate(context, answer(&found, || pc), leaves());
+}
+
+/// [`NondetInsn::with_input`], unless the trace is too old to have the results that depend on an input.
+unsafe fn with_input(found: NondetInsn, registers: &mut impl RegisterAccess, vectors: u64) -> NondetInsn {
+    if !control::format_is_at_least(PROCESSOR_STATE_SINCE) {
+        return found;
+    }
+    // SAFETY: guaranteed by the caller.
+    unsafe { found.with_input(registers, vectors, leaves()) }
 }
 
 /// The instruction at `pc`, if the translator has made it trap, and whether its result is recorded.
@@ -197,7 +227,8 @@ fn translated(pc: usize) -> Option<(NondetInsn, bool)> {
 }
 
 fn leaves() -> &'static [Leaf] {
-    places().map_or(&[], PatchedSites::leaves)
+    let table = &control::control_block().cpuid;
+    table.leaves.get(..table.count as usize).unwrap_or(&[])
 }
 
 /// The handler of instructions that were patched into jumps.
@@ -205,7 +236,8 @@ unsafe extern "C" fn on_jump(saved: *mut SavedRegisters) {
     runtime_stack::with(|| {
         // SAFETY: the stub passes the registers that it saved.
         let saved = unsafe { &mut *saved };
-        let found = saved.nondet_insn();
+        // SAFETY: there is no image.
+        let found = unsafe { with_input(saved.nondet_insn(), saved, 0) };
         let answer = answer(&found, || saved.nondet_pc());
         found.write_result(saved, answer, leaves());
     });
@@ -216,6 +248,8 @@ pub(crate) fn answer(found: &NondetInsn, pc: impl Fn() -> Option<usize>) -> Nond
     let number = match found.kind {
         // Answered from the table.
         Kind::Processor | Kind::State => return NondetResult::default(),
+        Kind::StateInUse => instruction::XGETBV,
+        Kind::Limit => instruction::LSL,
         Kind::Time => instruction::RDTSC,
         Kind::TimeAndPlace => instruction::RDTSCP,
         Kind::Place => instruction::RDPID,
@@ -238,7 +272,9 @@ pub(crate) fn answer(found: &NondetInsn, pc: impl Fn() -> Option<usize>) -> Nond
         return answer;
     }
     let mut answer = found.execute();
-    answer.value = observers().counter(answer.value, &pc).unwrap_or(answer.value);
+    if !matches!(found.kind, Kind::StateInUse | Kind::Limit) {
+        answer.value = observers().counter(answer.value, &pc).unwrap_or(answer.value);
+    }
     let more = (&raw const answer.more).addr();
     // SAFETY: the data is a field of a local.
     unsafe { writer::append_syscall(thread, number, answer.value as isize, &|visit| visit(more, size_of::<u32>())) };
