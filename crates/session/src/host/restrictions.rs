@@ -33,6 +33,9 @@ pub enum Restriction {
         .0.desc()
     )]
     WriteOwnMemory(Errno),
+    /// System calls cannot be answered from a trace.
+    #[error("this system has no Syscall User Dispatch; use Linux 5.11 or later")]
+    OldKernel,
     /// No instruction can be patched, and none translated.
     #[error(
         "this process may not make memory executable ({}), but relive patches and translates the program's code; lift \

@@ -6,6 +6,7 @@ use crate::host::restrictions::{self, Restriction};
 use crate::launch::loading::is_noexec;
 use crate::store::packed::{Packed, below};
 use crate::store::saved_files::{self, FileProblem, ImageFiles, is_loader_file, version_of};
+use relive_sys::linux::syscall_dispatch;
 use relive_trace::control::flag;
 use relive_trace::manifest::Manifest;
 use std::collections::BTreeSet;
@@ -82,12 +83,16 @@ impl Replayer {
     }
 
     fn check_restrictions(&self) -> Result<(), Restriction> {
+        if !self.recording.manifest.environment_recorded && self.instrument.flags & flag::TRANSLATED == 0 {
+            return Ok(());
+        }
+        if self.recording.manifest.environment_recorded && !syscall_dispatch::is_supported() {
+            return Err(Restriction::OldKernel);
+        }
         if self.recording.is_serial() || self.instrument.flags & (flag::TRANSLATED | flag::DRIVEN) != 0 {
             restrictions::check_translator()
-        } else if self.recording.manifest.environment_recorded {
-            restrictions::check_patching()
         } else {
-            Ok(())
+            restrictions::check_patching()
         }
     }
 
