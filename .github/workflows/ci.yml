@@ -18,11 +18,11 @@ jobs:
       # The tests make namespaces and mounts, and leave orphans for init to reap. MPI and Chromium use /dev/shm.
       options: --privileged --init --shm-size=2g
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v5
         with:
           persist-credentials: false
       # It fetches glibc 2.34.
-      - uses: mamba-org/setup-micromamba@v2
+      - uses: mamba-org/setup-micromamba@v3
         with:
           init-shell: none
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
