@@ -25,6 +25,8 @@ pub enum Atomicity {
     Unknown,
     /// The same, for an atomic load.
     Load,
+    /// The same in exact mode, for a load in code that is not observed.
+    Unobserved,
     /// It is atomic, but its repeats within a segment need not be passed.
     Relaxed,
     /// It is atomic, and is always passed.
@@ -112,6 +114,7 @@ impl<S: Sink> Accesses<'_, S> {
         }
         match self.sink.atomicity(site.ip(), operand.what.kind) {
             Atomicity::Never => None,
+            Atomicity::Unobserved if !self.exact || is_unlikely_atomic(site.instruction()) => None,
             Atomicity::Unknown if !self.exact && is_unlikely_atomic(site.instruction()) => None,
             atomicity => Some((operand, atomicity)),
         }

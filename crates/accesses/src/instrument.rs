@@ -96,7 +96,7 @@ impl<S: Sink> Tool for Accesses<'_, S> {
         }
         let is_observed = self.sink.observes(ip);
         let decision = Decision::of(site.note());
-        if (is_observed || site.is_locked())
+        if (is_observed || site.is_locked() || self.exact)
             && !decision.skips(0)
             && let Some((operand, atomicity)) = self.atomic_operand(site)
         {

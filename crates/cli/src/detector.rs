@@ -364,7 +364,7 @@ pub(crate) fn status(report: &Report) -> u8 {
     match report.verdict() {
         Verdict::Clean => 0,
         Verdict::Races => RACES,
-        Verdict::Unfinished => OWN_FAILURE,
+        Verdict::Unfinished | Verdict::Undecided => OWN_FAILURE,
     }
 }
 

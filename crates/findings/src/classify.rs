@@ -3,14 +3,17 @@
 //! The instruction itself is asked first, then the debug information, and the [source](crate::sources) only for what
 //! those leave open. Each binary, compilation unit and source file is read once, and each answer is cached.
 
+mod loads;
 mod moves;
 
+pub use loads::LoadUse;
+
 use crate::Options;
-use crate::code::{CodeFile, is_locked};
+use crate::code::{CodeFile, is_locked, is_of_system, is_system_library};
 use crate::frames::plain;
 use crate::names::{Frame, Language, SourceUnit, Symbols, base_name, current_path, is_atomic_operation};
 use crate::raw::{RawModule, RawReport};
-use crate::sources::{Binary, Moves, Unusable, is_library};
+use crate::sources::{Binary, Lacking, Moves, Unusable, is_library};
 use iced_x86::{Instruction, InstructionInfoFactory, OpAccess, OpKind};
 use std::cell::{OnceCell, RefCell};
 use std::collections::HashMap;
@@ -56,6 +59,11 @@ impl Class {
     /// Whether the access is certainly atomic.
     pub fn is_atomic(&self) -> bool {
         matches!(self, Self::Relaxed | Self::Ordering | Self::Undecided { is_atomic: true, .. })
+    }
+
+    /// Whether the access is undecided because its code has no line information.
+    pub fn lacks_lines(&self) -> bool {
+        matches!(self, Self::Undecided { reason: Reason::NoLines | Reason::Source(Unusable::Stripped(_)), .. })
     }
 
     /// The source file for want of which the access is undecided.
@@ -145,6 +153,29 @@ impl<'a> Classifier<'a> {
         self.known.borrow_mut().entry(address).or_insert_with(|| self.look_up(address)).clone()
     }
 
+    /// What the code does with the value that the instruction at `address` loads. Only Rust is taken to synchronise:
+    /// C and C++ have the same instructions for `volatile` variables, which race.
+    pub(crate) fn load_use(&self, address: u64) -> LoadUse {
+        let Some((load, _)) = self.decode(address) else { return LoadUse::Control };
+        let bias = address.wrapping_sub(load.ip());
+        match loads::use_of(&load, &|ip| Some(self.decode(ip.wrapping_add(bias))?.0)) {
+            LoadUse::Synchronising if !self.symbols.has_rust(address) => LoadUse::Control,
+            found => found,
+        }
+    }
+
+    /// Whether debug information says that the code at `address` is C++.
+    pub(crate) fn is_cpp(&self, address: u64) -> bool {
+        self.symbols.unit(address).is_some_and(|unit| unit.language == Language::Cpp)
+    }
+
+    /// What is missing to classify the instruction at `address`, if anything.
+    pub fn lacking(&self, address: u64) -> Option<Lacking> {
+        let why = self.classify(address).lacks()?.clone();
+        let module = self.modules.iter().find(|module| (module.raw.start..module.raw.end).contains(&address))?;
+        Some(Lacking { why, is_of_system: is_system_library(module.raw.path()) })
+    }
+
     /// The text of a frame's source line, if its file is the compiled one.
     pub fn source_line(&self, frame: &Frame) -> Option<String> {
         let module = self.modules.iter().find(|module| Some(module.raw.path()) == frame.module.as_deref())?;
@@ -178,8 +209,11 @@ impl<'a> Classifier<'a> {
             return by_binary;
         }
         let Some(unit) = self.symbols.unit(address).filter(|_| frames[own].line.is_some()) else {
+            // Packages also synchronise through assembly and `volatile`, which the user can't annotate.
+            let is_packaged = frames[own].module.as_deref().is_some_and(is_of_system);
             let is_open = self.options.uses_atomics
                 && matches!(shape, Shape::Load | Shape::Store)
+                && (is_packaged || loads::is_move(&instruction))
                 && self.symbols.is_prebuilt_with_atomics(address);
             let stripped = frames[own].module.clone().filter(|_| is_open).map(Unusable::Stripped);
             return Class::Undecided { is_atomic, reason: stripped.map_or(Reason::NoLines, Reason::Source) };

@@ -2,7 +2,7 @@
 //!
 //! A read costs one system call, however large the segment is.
 
-use crate::names::elf;
+use crate::names::{base_name, elf};
 use iced_x86::{Decoder, DecoderOptions, Instruction, Mnemonic, OpKind};
 use object::{Object, ObjectSection, ObjectSegment};
 use std::fs::File;
@@ -32,6 +32,21 @@ pub(crate) fn has_locked_instruction(path: &Path) -> bool {
 pub(crate) fn is_of_system(path: &str) -> bool {
     let rest = path.strip_prefix("/usr").unwrap_or(path);
     ["/bin/", "/sbin/", "/lib/", "/lib64/", "/libexec/"].iter().any(|folder| rest.starts_with(folder))
+}
+
+/// Whether the file at this recorded path is a shared library that a package has installed.
+pub(crate) fn is_system_library(path: &str) -> bool {
+    is_of_system(path) && base_name(path).split('.').skip(1).any(|extension| extension == "so")
+}
+
+/// Whether the file at `path` has Rust's standard library linked in, whose panic messages name its source files.
+pub(crate) fn has_rust(path: &Path) -> bool {
+    const SOURCES: &[u8] = b"library/std/src/";
+    let found = elf::with_elf(path, |file| {
+        let constants = file.section_by_name(".rodata").and_then(|section| section.data().ok()).unwrap_or_default();
+        constants.windows(SOURCES.len()).any(|text| text == SOURCES)
+    });
+    found == Some(true)
 }
 
 /// An open ELF file.
@@ -73,7 +88,14 @@ impl CodeFile {
 
 #[cfg(test)]
 mod tests {
-    use super::is_of_system;
+    use super::{is_of_system, is_system_library};
+
+    #[test]
+    fn programs_are_no_libraries() {
+        assert!(["/usr/lib/x86_64-linux-gnu/libtbb.so.12.8", "/lib64/a.so"].into_iter().all(is_system_library));
+        let others = ["/usr/bin/node", "/usr/lib/postgresql/15/bin/postgres", "/usr/local/lib/a.so", "/lib/a.solve"];
+        assert!(!others.into_iter().any(is_system_library));
+    }
 
     #[test]
     fn the_users_own_builds_are_no_part_of_the_system() {

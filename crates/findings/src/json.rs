@@ -7,9 +7,10 @@ use crate::names::Frame;
 use crate::raw::{
     AccessKind, BrokenOff, Certainty, NO_THREAD, RaceKind, RawSegments, RawStored, RawUnobserved, Setting,
 };
-use crate::report::{Access, Block, Counts, Lock, Object, Origin, Race, Report, Sync};
+use crate::report::{Access, Block, Counts, Lock, Object, Origin, Race, Report, Sync, Verdict};
 use crate::text::digits;
 use serde::Serialize;
+use std::collections::BTreeSet;
 
 impl Report {
     /// The report as one JSON object, without a trailing newline.
@@ -23,6 +24,8 @@ impl Report {
 
 #[derive(Serialize)]
 struct Document<'a> {
+    verdict: &'static str,
+    to_decide: BTreeSet<&'a str>,
     races: Vec<RaceJson<'a>>,
     counts: CountsJson,
     unobserved: Vec<UnobservedJson<'a>>,
@@ -40,6 +43,7 @@ struct CountsJson {
     certain: usize,
     after_first: usize,
     possible: usize,
+    undecided: usize,
     atomic: usize,
     suppressed: usize,
 }
@@ -95,6 +99,7 @@ struct RaceJson<'a> {
     fingerprint: &'a str,
     certainty: &'static str,
     reason: Option<&'a str>,
+    to_decide: Option<&'a str>,
     kind: &'static str,
     summary: String,
     address: String,
@@ -186,6 +191,15 @@ struct SyncJson<'a> {
     name: Option<&'a str>,
 }
 
+pub(crate) const fn verdict(verdict: Verdict) -> &'static str {
+    match verdict {
+        Verdict::Clean => "no-races",
+        Verdict::Races => "races",
+        Verdict::Undecided => "undecided",
+        Verdict::Unfinished => "incomplete",
+    }
+}
+
 fn hex(number: u64) -> String {
     format!("{number:#x}")
 }
@@ -210,11 +224,13 @@ impl<'a> FrameJson<'a> {
 
 impl<'a> Document<'a> {
     fn new(report: &'a Report) -> Self {
-        let Counts { certain, after_first, possible, atomic, suppressed } = report.counts();
+        let Counts { certain, after_first, possible, undecided, atomic, suppressed } = report.counts();
         let unobserved = |one: &'a RawUnobserved| UnobservedJson { what: &one.what, count: one.count };
         Self {
+            verdict: verdict(report.verdict()),
+            to_decide: report.to_decide(),
             races: report.races.iter().map(|race| RaceJson::new(report, race)).collect(),
-            counts: CountsJson { certain, after_first, possible, atomic, suppressed },
+            counts: CountsJson { certain, after_first, possible, undecided, atomic, suppressed },
             unobserved: report.unobserved.iter().map(unobserved).collect(),
             diverged: report.diverged.as_ref().map(|diverged| {
                 // A divergence without a thread has no event number either.
@@ -242,6 +258,7 @@ impl<'a> RaceJson<'a> {
             fingerprint: &race.fingerprint,
             certainty: certainty(race.certainty),
             reason: race.doubt.as_deref(),
+            to_decide: race.to_decide.as_deref(),
             kind: race_kind(race.kind),
             summary: crate::text::headline(race),
             address: hex(race.address),

@@ -160,6 +160,7 @@ struct Parsed {
     image: OnceCell<Result<Image, ImageError>>,
     code: OnceCell<Code>,
     has_atomics: OnceCell<bool>,
+    has_rust: OnceCell<bool>,
     units: RefCell<BTreeMap<usize, Option<Rc<SourceUnit>>>>,
 }
 
@@ -264,6 +265,12 @@ impl Symbols {
         let scan = || crate::code::has_locked_instruction(current_path(&module.raw.file, &self.relocated));
         let is_stripped = self.image(module).is_some_and(|image| !image.has_symbols && image.loader.is_none());
         (is_stripped || crate::code::is_of_system(module.raw.path())) && *module.parsed.has_atomics.get_or_init(scan)
+    }
+
+    /// Whether the module that holds `address` is at least partly written in Rust.
+    pub(crate) fn has_rust(&self, address: u64) -> bool {
+        let Some(module) = self.module(address) else { return false };
+        *module.parsed.has_rust.get_or_init(|| crate::code::has_rust(current_path(&module.raw.file, &self.relocated)))
     }
 
     /// The rows of the line table for the code in `range`, with their positions; `None` if its module has no such table.

@@ -3,6 +3,7 @@
 //! It is the interface between detection and reporting. The replayed process knows nothing of files or debug
 //! information, and the reader knows nothing of how races are found. [`crate::wire`] defines the encoding.
 
+use crate::sources::Lacking;
 use std::collections::BTreeMap;
 
 /// The thread number for an unknown thread, and for the first thread's creator.
@@ -37,8 +38,6 @@ pub struct RawReport {
     pub unplaced: RawUnplaced,
     /// How much the recording covers, if it ended early for a reason other than a user's limit.
     pub broken_off: Option<BrokenOff>,
-    /// Which source file would show whether atomic operations order the possible races, as a clause.
-    pub lacking: Option<String>,
 }
 
 /// A recording that ended before its program, other than by `--duration` or `--max-size`.
@@ -228,6 +227,10 @@ pub struct RawRace {
     pub accesses: [RawAccess; 2],
     /// The heap block in which the bytes lie.
     pub block: Option<RawBlock>,
+    /// For a possible race: what would show whether atomic operations order it. The launcher adds this.
+    pub lacking: Option<Lacking>,
+    /// Whether the replay has seen a locked instruction or a futex call use the bytes. The launcher adds this.
+    pub is_on_variable: bool,
 }
 
 impl RawRace {

@@ -1,22 +1,23 @@
 //! The symbolized race report: one race for each pair of source locations and variable, certain races first.
 //!
 //! [`Report::new`] builds it from a [`RawReport`]. It unwinds the stacks ([`crate::locate`]), symbolizes them
-//! (`naming`), drops pairs of atomic accesses (`atomics`), marks suppressed races, merges races with the same locations
-//! (`grouping`), and numbers the result.
+//! (`naming`), drops pairs of atomic accesses (`atomics`), marks possible (`possible`) and suppressed races,
+//! merges races with the same locations (`grouping`), and numbers the result.
 
 mod atomics;
 mod grouping;
 mod naming;
+mod possible;
 
 use crate::annotations::Annotations;
-use crate::classify::Class;
+use crate::classify::{Class, LoadUse};
 use crate::fingerprint;
 use crate::names::{DEBUG_ROOT, DebugCache, Frame, Global, Local, Scalar};
 use crate::raw::{
     AccessKind, BrokenOff, Certainty, RaceKind, RawDivergence, RawReport, RawSegments, RawUnobserved, RawUnplaced,
     Setting,
 };
-use crate::sources::{Sources, Unusable};
+use crate::sources::{Lacking, Sources};
 use crate::suppressions::{self, Subject, Suppressions};
 use relive_trace::races::DESCRIPTORS;
 use std::collections::{BTreeMap, BTreeSet};
@@ -98,8 +99,8 @@ pub struct UndecidedPair {
     pub bytes: u64,
     /// The instructions, except those in system libraries.
     pub instructions: Vec<u64>,
-    /// The source file.
-    pub lacking: Unusable,
+    /// What would decide.
+    pub lacking: Lacking,
 }
 
 /// The number of races in each class.
@@ -111,6 +112,8 @@ pub struct Counts {
     pub after_first: usize,
     /// Races whose accesses may be intended as atomics.
     pub possible: usize,
+    /// Those of the possible races that leave the verdict undecided.
+    pub undecided: usize,
     /// Pairs of atomic operations, which are not listed as races.
     pub atomic: usize,
     /// Suppressed races of any certainty.
@@ -120,8 +123,10 @@ pub struct Counts {
 /// The overall result of a report.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// No race, or only possible and suppressed ones.
+    /// No race, or only suppressed ones and possible ones that depend on the system's libraries alone.
     Clean,
+    /// No certain race, but a possible one outside the system's libraries.
+    Undecided,
     /// At least one race.
     Races,
     /// No race, but the analysis is incomplete: the replay diverged or died, or the recording ended early.
@@ -141,6 +146,12 @@ pub struct Race {
     pub certainty: Certainty,
     /// The reason, if both accesses could be atomic operations, or ordered by some, and so not a race.
     pub doubt: Option<String>,
+    /// For a possible race: what is missing, if that is a file.
+    pub lacking: Option<Lacking>,
+    /// For a possible race outside the system's libraries: what the user can do to decide it.
+    pub to_decide: Option<String>,
+    /// Whether the replay has seen a locked instruction or a futex call use the bytes.
+    pub is_on_variable: bool,
     /// The first racing byte.
     pub address: u64,
     /// The racing bytes: bit `i` stands for the byte at `address + i`.
@@ -196,6 +207,10 @@ pub struct Access {
     pub typed_atomic: bool,
     /// The class of the instruction. An access that a call makes is plain.
     pub class: Class,
+    /// For a load whose class is undecided: what the code does with the value.
+    pub load_use: LoadUse,
+    /// Whether debug information says that the instruction is C++.
+    pub is_cpp: bool,
     /// Whether the source of the innermost frame of user code is missing or changed, and so must not be quoted.
     pub lacks_source: bool,
     /// Address of the first accessed byte.
@@ -358,11 +373,11 @@ impl Report {
         let namers: Vec<_> = raw.all_images().map(|image| naming::Namer::new(image, options)).collect();
         let races = namers.iter().flat_map(naming::Namer::races);
         let (atomic, mut races): (Vec<Race>, Vec<Race>) =
-            races.partition(|race| atomics::are_both(race, &options.annotations));
+            races.partition(|race| atomics::are_both(race, &options.annotations) || possible::are_atomic_moves(race));
         let perhaps = races.iter().filter(|race| atomics::are_perhaps_both(race));
         let atomics = atomic.iter().chain(perhaps).map(|race| (race.address, race.bytes)).collect();
         let atomic_instructions = atomics::instructions(&atomic);
-        let undecided = atomics::mark_undecided(&mut races, raw.lacking.as_deref(), &options.annotations);
+        let undecided = possible::mark(&mut races, &options.annotations);
         let rules = options.suppressions.rules();
         let mut used = vec![false; rules.len()];
         for race in &mut races {
@@ -383,7 +398,7 @@ impl Report {
             race.suppression = suppressions::suggestion(race.stacks(), race.object.variable());
             race.fingerprint = fingerprint::of(race);
         }
-        races.sort_by_key(|race| (race.suppressed.is_some(), race.certainty));
+        races.sort_by_key(|race| (race.suppressed.is_some(), race.certainty, race.to_decide.is_none()));
         races.iter_mut().enumerate().for_each(|(index, race)| race.number = index + 1);
         let about_races = |rule: &suppressions::Rule| !matches!(rule.kind, suppressions::RuleKind::Other(_));
         // Advice about missing symbols is useful only if some race is shown.
@@ -423,6 +438,7 @@ impl Report {
                 (None, Certainty::AfterFirst) => &mut counts.after_first,
                 (None, Certainty::PossibleAtomic) => &mut counts.possible,
             } += 1;
+            counts.undecided += usize::from(race.suppressed.is_none() && race.to_decide.is_some());
         }
         counts
     }
@@ -432,14 +448,22 @@ impl Report {
         self.complete && self.diverged.is_none() && self.broken_off.is_none()
     }
 
-    /// The overall result. Possible races don't count. A certain race from the detection pass counts even if the
-    /// identification pass diverged before reaching it.
+    /// What would decide the undecided races, one line for each cause.
+    pub fn to_decide(&self) -> BTreeSet<&str> {
+        let shown = self.races.iter().filter(|race| race.suppressed.is_none());
+        shown.filter_map(|race| race.to_decide.as_deref()).collect()
+    }
+
+    /// The overall result. A certain race from the detection pass counts even if the identification pass diverged before
+    /// reaching it.
     pub fn verdict(&self) -> Verdict {
         let counts = self.counts();
         if counts.certain + counts.after_first > 0 || self.unplaced.certain {
             Verdict::Races
         } else if !self.is_exhaustive() {
             Verdict::Unfinished
+        } else if counts.undecided > 0 {
+            Verdict::Undecided
         } else {
             Verdict::Clean
         }

@@ -1,8 +1,8 @@
 //! Writes a race report as SARIF 2.1.0, for tools that show findings next to the source.
 //!
 //! Each race is a result located at its first access, with the second access as a related location. Its code flow has
-//! two thread flows, each from the thread's creation down its stack to the access. Certain races are errors, later ones
-//! warnings, and possible ones notes. Suppressed races are left out, because GitHub code scanning would show
+//! two thread flows, each from the thread's creation down its stack to the access. Certain races are errors, later and
+//! undecided ones warnings, and other possible ones notes. Suppressed races are left out, because GitHub code scanning would show
 //! them as open alerts. Code without line information is located by module and address.
 
 mod locations;
@@ -10,7 +10,7 @@ mod locations;
 use crate::frames::{describe, user_frame};
 use crate::json;
 use crate::raw::{Certainty, RaceKind};
-use crate::report::{Access, Object, Race, Report};
+use crate::report::{Access, Object, Race, Report, Verdict};
 use crate::text::{coverage, headline};
 pub use locations::{Locations, source_root};
 use serde_json::{Value, json};
@@ -79,8 +79,14 @@ impl Report {
             notifications.push(notification("error", format!("the replay left its recording: {}", diverged.what)));
         }
         notifications.extend(self.broken_off.iter().map(|broken_off| notification("error", coverage(broken_off))));
+        let is_undecided = self.verdict() == Verdict::Undecided;
+        if is_undecided {
+            notifications
+                .extend(self.to_decide().iter().map(|line| notification("error", format!("undecided: {line}"))));
+        }
         json!({
-            "executionSuccessful": self.is_exhaustive(),
+            "executionSuccessful": self.is_exhaustive() && !is_undecided,
+            "properties": { "verdict": json::verdict(self.verdict()) },
             "toolExecutionNotifications": notifications,
         })
     }
@@ -93,7 +99,7 @@ impl Report {
         json!({
             "ruleId": json::race_kind(race.kind),
             "ruleIndex": RULES.iter().position(|&kind| kind == race.kind),
-            "level": level(race.certainty),
+            "level": level(race),
             "message": { "text": headline(race) },
             "locations": main.into_iter().collect::<Vec<_>>(),
             "relatedLocations": numbered(self.related(race, second, places)),
@@ -109,6 +115,7 @@ impl Report {
                 "number": race.number,
                 "certainty": json::certainty(race.certainty),
                 "reason": race.doubt,
+                "toDecide": race.to_decide,
                 "address": format!("{:#x}", race.address),
                 "suppression": race.suppression,
             },
@@ -214,10 +221,11 @@ fn rule(kind: RaceKind) -> Value {
     })
 }
 
-const fn level(certainty: Certainty) -> &'static str {
-    match certainty {
+const fn level(race: &Race) -> &'static str {
+    match race.certainty {
         Certainty::Certain => "error",
         Certainty::AfterFirst => "warning",
+        Certainty::PossibleAtomic if race.to_decide.is_some() => "warning",
         Certainty::PossibleAtomic => "note",
     }
 }

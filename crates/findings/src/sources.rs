@@ -41,6 +41,28 @@ pub enum Unusable {
     Stripped(String),
 }
 
+impl Unusable {
+    /// What the user can do about it.
+    pub(crate) fn remedy(&self) -> &'static str {
+        match self {
+            Self::Missing(_) | Self::Changed(_) => {
+                "build and record again, and run `relive races` or `relive pack` while the source is in place"
+            }
+            Self::Header(_) => "copy it next to the file that includes it, then build and record again",
+            Self::Stripped(_) => "build it with -g, do not strip it, and record again",
+        }
+    }
+}
+
+/// What is missing to decide a possible race.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Lacking {
+    /// The file, and what is wrong with it.
+    pub why: Unusable,
+    /// Whether the code in question belongs to one of the system's libraries.
+    pub is_of_system: bool,
+}
+
 /// What has been learnt from the source of each binary. It holds paths and positions, but no source text.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Facts {

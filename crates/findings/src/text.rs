@@ -15,7 +15,7 @@ pub use words::headline;
 pub(crate) use words::{digits, verb};
 
 use crate::raw::{BrokenOff, Certainty, NO_THREAD, RaceKind};
-use crate::report::{Race, Report};
+use crate::report::{Race, Report, Verdict};
 use page::{Page, Paint};
 use std::fmt;
 use words::plural;
@@ -48,6 +48,12 @@ impl Report {
     pub fn text(&self, out: &mut dyn fmt::Write, style: Style) -> fmt::Result {
         let page = &mut Page::new(out, style);
         page.line(0, Paint::Bold, &self.summary())?;
+        if self.verdict() == Verdict::Undecided {
+            for line in self.to_decide() {
+                page.hanging(2, 4, Paint::Plain, line)?;
+            }
+            page.hanging(2, 4, Paint::Plain, "--suppressions hides those that you know to be atomic")?;
+        }
         let shown: Vec<&Race> = self.races.iter().filter(|race| race.suppressed.is_none()).collect();
         list(page, &shown)?;
         for (index, race) in shown.iter().enumerate() {
@@ -65,8 +71,8 @@ impl Report {
     pub fn summary(&self) -> String {
         let counts = self.counts();
         let races = counts.certain + counts.after_first;
-        let unsuppressed = self.races.iter().filter(|race| race.suppressed.is_none());
-        let what = match unsuppressed.map(|race| race.kind).max() {
+        let is_counted = |race: &&Race| race.suppressed.is_none() && race.certainty != Certainty::PossibleAtomic;
+        let what = match self.races.iter().filter(is_counted).map(|race| race.kind).max() {
             None | Some(RaceKind::Data) => "data race",
             Some(RaceKind::Free | RaceKind::UseAfterFree) => "race",
             Some(RaceKind::ForeignUnlock | RaceKind::DestroyedLocked) => "error",
@@ -84,6 +90,7 @@ impl Report {
                 Some("no data races found before the recording broke off".to_owned())
             }
             (0, None) if !self.complete => Some("no data races found in what was observed".to_owned()),
+            (0, None) if counts.undecided > 0 => Some("undecided".to_owned()),
             (0, None) => Some("no data races".to_owned()),
             _ => Some(plural(races as u64, what) + &certainty),
         };

@@ -34,6 +34,8 @@ pub(crate) struct LastLoad {
     pub(crate) start: u64,
     /// The number of bytes that the thread has yet to acquire: see [`acquire_pending`].
     pub(crate) pending_bytes: u64,
+    /// Whether they hold a reference count, which only its last owner acquires.
+    pub(crate) is_count: bool,
     /// In the detection pass: whether it has raised the thread's clock.
     pub(crate) has_acquired: bool,
 }
@@ -103,17 +105,30 @@ pub(crate) fn acquire_pending(me: u32, clocks: &Clocks) {
     let load = last.get();
     if load.pending_bytes != 0 {
         last.set(LastLoad { pending_bytes: 0, ..load });
+        if load.is_count && reference_count(load.start) > 0 {
+            return;
+        }
         let range = load.start..load.start + load.pending_bytes;
         atomics.variables.each(&range, |variable| clocks.acquire_in_place(me, variable.start));
     }
+}
+
+/// The value of the C++ runtime's reference count at `address`.
+pub(crate) fn reference_count(address: u64) -> i32 {
+    let mut count = [0; 4];
+    relive_dbi::read_own_memory(address, &mut count);
+    i32::from_le_bytes(count)
 }
 
 impl Atomics {
     /// How the instruction at `ip` is instrumented. Called at translation time.
     pub(crate) fn atomicity(&self, ip: u64, kind: Kind) -> Atomicity {
         if !access_tool::is_of_program(ip) {
-            let counts = kind == Kind::Locked && access_tool::is_of_cxx_runtime(ip);
-            return if counts { Atomicity::Ordering } else { Atomicity::Never };
+            return match (kind, access_tool::is_of_cxx_runtime(ip)) {
+                (Kind::Locked, true) => Atomicity::Ordering,
+                (Kind::Read, true) => Atomicity::Unobserved,
+                _ => Atomicity::Never,
+            };
         }
         if single_threaded::is_uninstrumented() || self.declared.contains(&ip) {
             return Atomicity::Ordering;

@@ -105,18 +105,18 @@ impl Table {
                 Some(range.start.wrapping_add(offset.wrapping_sub(first))).filter(|address| range.contains(address))
             };
             let mut has_allocator = false;
-            each_function(file.bytes(), &[prefixes, allocators::MARKERS].concat(), |name, offset| {
+            each_function(file.bytes(), &[prefixes, allocators::MARKERS].concat(), |name, code| {
                 has_allocator |= allocators::MARKERS.contains(&name);
-                if let (Some(address), Ok(name)) = (place(offset), str::from_utf8(name)) {
+                if let (Some(address), Ok(name)) = (place(code.start), str::from_utf8(name)) {
                     self.insert(address as u64, name);
                 }
             });
             // A search for accesses to order needs those of the allocator too.
             if has_allocator && openmp::follows_constructs() {
-                each_function(file.bytes(), allocators::PREFIXES, |name, offset| {
+                each_function(file.bytes(), allocators::PREFIXES, |name, code| {
                     let function = str::from_utf8(name).ok().and_then(allocators::Function::named);
                     self.entries
-                        .extend(place(offset).map(|address| address as u64).zip(function.map(Entry::Allocator)));
+                        .extend(place(code.start).map(|address| address as u64).zip(function.map(Entry::Allocator)));
                 });
             }
             syscall::close(descriptor);

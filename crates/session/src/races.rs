@@ -190,7 +190,8 @@ impl Replayer {
         let first_gaps = first.gaps.clone();
         let (mut last, mut watched) = (first, lines);
         if wanted && goes_on {
-            let task = Identification { folder: &folder, before: &found, options, bytes };
+            let variables = watched.variables.clone();
+            let task = Identification { folder: &folder, before: &found, variables, options, bytes };
             (found, last) = self.identify_sample_or_all(&task, &mut watched, extras, on_pass)?;
         } else if wanted {
             found.unplaced = RawUnplaced { bytes, certain: false };

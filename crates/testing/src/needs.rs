@@ -74,6 +74,9 @@ pub const ALLOCATORS: Need = probed(
     "gcc -shared -x c /dev/null -l:libjemalloc.so.2 -l:libtcmalloc_minimal.so.4 -o /dev/null",
     Install("libjemalloc2 and libtcmalloc-minimal4"),
 );
+/// `RocksDB`.
+pub const ROCKSDB: Need =
+    probed("RocksDB", "gcc -shared -x c /dev/null -lrocksdb -o /dev/null", Install("librocksdb-dev"));
 /// oneTBB.
 pub const TBB: Need = probed("oneTBB", "gcc -shared -x c /dev/null -ltbb -o /dev/null", Install("libtbb-dev"));
 /// The names of network services.

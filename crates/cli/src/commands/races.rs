@@ -17,10 +17,9 @@ use std::time::Duration;
 
 /// Arguments of `relive races`.
 #[derive(Debug, Args)]
-#[command(
-    after_help = "The exit status is 0 if no race was found, 66 if races were found, 125 if the replay diverged \
-from the recording, the recording can't be used, or --time ended the analysis before it found a race."
-)]
+#[command(after_help = "The exit status is 0 if no race was found, 66 if races were found, 125 if possible races are \
+undecided, the replay diverged from the recording, the recording can't be used, or --time ended the analysis before it \
+found a race.")]
 #[expect(clippy::struct_excessive_bools, reason = "each is a flag of the command line")]
 pub(crate) struct RacesArgs {
     /// The trace: a folder, a packed file, or a name in the trace folder [default: the latest]

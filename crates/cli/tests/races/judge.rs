@@ -10,6 +10,7 @@ use std::fmt::Write;
 /// Exit statuses of `relive races`.
 const CLEAN: i32 = 0;
 const RACES: i32 = 66;
+const UNDECIDED: i32 = 125;
 
 /// Records the program of `case` with `arguments` and these `flags` of `record`, and checks its race report.
 pub(crate) fn check(case: &Case, arguments: &str, flags: &'static [&'static str]) -> Result<(), String> {
@@ -31,7 +32,8 @@ fn judge(case: &Case, recording: &Recording, settings: &Settings) -> Result<(), 
     let mut command = relive();
     command.args(["races", "--format", "json"]).arg(recording.trace());
     let ended = run::run(command, &run::Limits { timeout: settings.timeout, stop: None });
-    if ended.status != Some(CLEAN) && ended.status != Some(RACES) {
+    let is_undecided = ended.status == Some(UNDECIDED) && ended.text().contains(r#""verdict": "undecided""#);
+    if ended.status != Some(CLEAN) && ended.status != Some(RACES) && !is_undecided {
         return Err(format!("relive races: {}\n{}", ended.status_text(), ended.stderr_tail()));
     }
     let may_be_partial = case.may_diverge || case.partial;
@@ -48,7 +50,10 @@ fn judge(case: &Case, recording: &Recording, settings: &Settings) -> Result<(), 
     report.agrees_with_itself()?;
     let sure = report.races.iter().any(|race| race.certainty != Certainty::PossibleAtomic);
     match ended.status {
-        Some(CLEAN) if sure => Err("races were found, and the exit status says that none were".to_owned()),
+        Some(CLEAN) if !report.races.is_empty() => {
+            Err("races were found, and the exit status says that none were".to_owned())
+        }
+        Some(UNDECIDED) if sure || report.races.is_empty() => Err("nothing is undecided".to_owned()),
         Some(RACES) if report.races.is_empty() => Err("the exit status indicates races, but none is listed".to_owned()),
         _ => Ok(()),
     }

@@ -90,6 +90,26 @@ fn reference_counts_of_libstdcxx_and_the_loaders_lock_order() {
     clean(&built("gcc $G/loader.c"), "");
 }
 
+#[test(full)]
+fn the_last_owner_of_an_exceptions_message_frees_it_at_every_level() {
+    let site = built("g++ -O2 $G/message.cpp");
+    for level in ["sync", "atomics", "serial"] {
+        let ended = site.run(&format!("relive races --live --level {level} -- ./a.out"));
+        assert!(ended.text().starts_with("no data races\n"), "{level}: {}{}", ended.text(), ended.stderr);
+    }
+    assert!(racy(&site, "racy", "// planted").starts_with("1 data race #1"));
+}
+
+#[test(full)]
+fn the_last_owner_of_any_object_of_libstdcxx_frees_it() {
+    const PROGRAMS: &str = "filesystem_error recursive locale exception_ptr runtime_error logic_error system_error \
+                            callbacks init directory shared_ptr weak_ptr future";
+    let site = built("g++ -O1 $G/counts.cpp");
+    for program in PROGRAMS.split(' ').take(if relive_testing::long() { usize::MAX } else { 4 }) {
+        clean(&site, program);
+    }
+}
+
 #[test]
 fn a_descriptors_use_races_with_its_close() {
     let site = built("gcc $G/close.c");
@@ -117,8 +137,8 @@ fn a_plain_update_of_an_atomic_counter_needs_a_second_replay_only_if_it_races() 
 fn relaxed_loads_and_stores_of_an_atomic_counter_are_never_a_certain_race() {
     let site = built("gcc -O2 $G/plain_update.c");
     clean(&site, "rr");
-    let stripped = site.run("strip a.out && relive races --live -- ./a.out rr").expect_code(0);
-    assert!(stripped.text().starts_with("no data races"), "{}", stripped.text());
+    let stripped = site.run("strip a.out && relive races --live -- ./a.out rr").expect_code(125);
+    assert!(stripped.text().starts_with("undecided; "), "{}", stripped.text());
 }
 
 #[test]
@@ -163,7 +183,7 @@ fn a_sample_of_a_large_array_shows_its_race() {
 
 #[test(full)]
 fn a_certain_race_is_found_outside_a_sample_with_only_possible_races() {
-    for (flag, headline, status) in [("", "no data races; ", 0), ("-DVECTOR", "1 data race", 66)] {
+    for (flag, headline, status) in [("", "undecided; ", 125), ("-DVECTOR", "1 data race", 66)] {
         let ended = built(&format!("cp $G/array.c . && gcc -O1 {flag} array.c"))
             .run("rm array.c; relive races --live -- ./a.out");
         assert!(ended.text().starts_with(headline), "{}", ended.text());

@@ -19,6 +19,7 @@ mod segments;
 mod sources;
 mod speculation;
 mod stopping;
+mod stripped;
 mod table;
 
 /// The binary under test.

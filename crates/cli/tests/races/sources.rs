@@ -45,7 +45,11 @@ fn expect(site: &Site, trace: &str, expected: &[&str]) -> String {
     found.sort();
     found.dedup();
     assert_eq!(found, expected, "{report}");
-    ended.expect_code(if expected.iter().any(|race| race.starts_with("certain")) { 66 } else { 0 });
+    ended.expect_code(match expected {
+        [] => 0,
+        _ if expected.iter().any(|race| race.starts_with("certain")) => 66,
+        _ => 125,
+    });
     races.iter().filter_map(|race| race["reason"].as_str()).collect()
 }
 
@@ -86,7 +90,7 @@ fn an_edit_before_it_leaves_possible_races_with_the_reason() {
 fn the_line_table_shows_an_edit_between_compiling_and_linking() {
     let site = recorded("gcc -g -O1 -c published.c && sed -i 1d published.c && gcc published.o");
     let text = site.run("relive races T").text();
-    assert!(text.starts_with("no data races; 2 possible"), "{text}");
+    assert!(text.starts_with("undecided; 2 possible"), "{text}");
     assert!(text.contains("possible: both accesses may be atomic") && !text.contains(" | "), "{text}");
 }
 

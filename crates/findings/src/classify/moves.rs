@@ -13,8 +13,11 @@ use std::ops::Range;
 const OPTIMISED_ACCESSES_MAX: usize = 2;
 
 fn is_in_frame(instruction: &Instruction) -> bool {
-    let base = instruction.memory_base();
-    base == Register::RSP || base == Register::RBP && (instruction.memory_displacement64() as i64) < 0
+    is_frame_slot(instruction.memory_base(), instruction.memory_displacement64())
+}
+
+pub(super) fn is_frame_slot(base: Register, displacement: u64) -> bool {
+    base == Register::RSP || base == Register::RBP && (displacement as i64) < 0
 }
 
 impl Classifier<'_> {

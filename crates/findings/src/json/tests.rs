@@ -122,8 +122,8 @@ fn a_race_as_json() {
     let mut report = fixture::report();
     report.races.truncate(1);
     assert_snapshot!(folded(&report.json()), @r##"
-    {"races": [{"id": 1,"fingerprint": "cac9de5691894e6c","certainty": "certain","reason": null,
-    "kind": "data-race",
+    {"verdict": "races","to_decide": [],"races": [{"id": 1,"fingerprint": "cac9de5691894e6c",
+    "certainty": "certain","reason": null,"to_decide": null,"kind": "data-race",
     "summary": "data race: add() race.c:7 writes total, reader() race.c:40 reads it, unordered",
     "address": "0x555555558010","size": 4,"bytes": "0xf","bytes_in_all": 4,"object": {"kind": "global",
     "name": "total","start": "0x555555558010","size": 4,"offset": 0,"module": "/opt/bin/race",
@@ -159,7 +159,7 @@ fn a_race_as_json() {
     "inlined": false},{"function": "main","file": "/src/race.c","line": 66,"column": 5,
     "module": "/opt/bin/race","offset": "0x1142","inlined": false}]}],"suppressed": null,
     "suppression": "race_top:^add$"}],"counts": {"certain": 1,"after_first": 0,"possible": 0,
-    "atomic": 1,"suppressed": 0},"unobserved": [{
+    "undecided": 0,"atomic": 1,"suppressed": 0},"unobserved": [{
     "what": "instructions that can't be decoded in libodd.so","count": 2}],"diverged": null,
     "broken_off": null,"complete": true,"segments": null,"unplaced": {"bytes": 0,"certain": false},
     "advice": ["/opt/libodd.so has no debug information: install it"],"unused_suppressions": [

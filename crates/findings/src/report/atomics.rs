@@ -5,11 +5,11 @@
 //! source shows built-in atomic functions, and the user can annotate the rest. Two atomic accesses do not race, but an
 //! atomic and a plain one do. Without debug information or source the question stays open, and the report says so.
 
-use super::{Access, Object, Race, UndecidedPair};
+use super::{Access, Object, Race};
 use crate::annotations::Annotations;
 use crate::classify::{Class, Reason, is_atomic_function};
 use crate::frames::is_system_module;
-use crate::raw::{AccessKind, Certainty, RaceKind};
+use crate::raw::{AccessKind, RaceKind};
 
 /// Whether debug information or the user says that both accesses are atomic operations.
 pub(super) fn are_both(race: &Race, annotations: &Annotations) -> bool {
@@ -27,43 +27,8 @@ pub(super) fn are_perhaps_both(race: &Race) -> bool {
     race.kind == RaceKind::Data && race.accesses.iter().all(is_perhaps_atomic)
 }
 
-fn is_perhaps_atomic(access: &Access) -> bool {
+pub(super) fn is_perhaps_atomic(access: &Access) -> bool {
     is_atomic(access) || matches!(access.class, Class::Undecided { reason: Reason::Macro, .. })
-}
-
-/// Makes the races possible ones whose source could show both accesses to be atomic, and returns them. Those that are
-/// possible already get the reason `lacking`.
-pub(super) fn mark_undecided(
-    races: &mut [Race],
-    lacking: Option<&str>,
-    annotations: &Annotations,
-) -> Vec<UndecidedPair> {
-    let mut pairs = Vec::new();
-    for race in races {
-        if let Some(pair) = undecided(race, annotations) {
-            race.certainty = Certainty::PossibleAtomic;
-            race.doubt = Some(format!("both accesses may be atomic, and {}", pair.lacking));
-            pairs.push(pair);
-        } else if race.certainty == Certainty::PossibleAtomic {
-            race.doubt = lacking.map(|lacking| format!("atomic operations may order the accesses, and {lacking}"));
-        }
-    }
-    pairs
-}
-
-fn undecided(race: &Race, annotations: &Annotations) -> Option<UndecidedPair> {
-    let is_open = |it: &Access| it.class.lacks().is_some() || is_perhaps_atomic(it) || annotations.is_atomic_access(it);
-    let is_aligned = race.accesses.iter().all(|it| it.address.is_multiple_of(it.size.max(1)));
-    if race.kind != RaceKind::Data || !is_aligned || !race.accesses.iter().all(is_open) {
-        return None;
-    }
-    let lacking = race.accesses.iter().find_map(|access| access.class.lacks())?.clone();
-    Some(UndecidedPair {
-        address: race.address,
-        bytes: race.bytes,
-        instructions: own_instructions(race).collect(),
-        lacking,
-    })
 }
 
 /// The instructions of the atomic races on heap blocks. They also access other blocks, for which the detector reported
@@ -73,7 +38,7 @@ pub(super) fn instructions(atomic: &[Race]) -> Vec<u64> {
     of_heap.flat_map(own_instructions).collect()
 }
 
-fn own_instructions(race: &Race) -> impl Iterator<Item = u64> {
+pub(super) fn own_instructions(race: &Race) -> impl Iterator<Item = u64> {
     let own = race.accesses.iter().filter(|access| access.stack.first().is_some_and(|frame| !is_system_module(frame)));
     own.map(|access| access.pc)
 }
@@ -85,7 +50,7 @@ pub(super) fn doubt(race: &Race) -> Option<&'static str> {
         .then_some("without debug information, atomic loads and stores look like this, too")
 }
 
-fn is_atomic(access: &Access) -> bool {
+pub(super) fn is_atomic(access: &Access) -> bool {
     matches!(access.kind, AccessKind::AtomicRead | AccessKind::AtomicWrite)
         || access.typed_atomic
         || access.class.is_atomic()

@@ -12,10 +12,10 @@ use crate::raw::{Certainty, RaceKind};
 use std::collections::BTreeMap;
 
 type Location = Vec<(Option<String>, String, u64)>;
-type Key = (RaceKind, bool, Option<String>, Option<String>, [Location; 2]);
+type Key = (RaceKind, [bool; 2], Option<String>, Option<String>, [Location; 2]);
 
 /// Returns one race for each key, in order of first occurrence. The most certain race represents its group, with the
-/// summed counts and all racing bytes. Possible races are never merged with the others.
+/// summed counts and all racing bytes. Possible races are never merged with the others, nor undecided ones.
 pub(super) fn group(races: Vec<Race>) -> Vec<Race> {
     let mut groups: Vec<Race> = Vec::new();
     let mut known: BTreeMap<Key, usize> = BTreeMap::new();
@@ -40,7 +40,8 @@ fn key(race: &Race) -> Key {
     let mut locations = race.stacks().map(location);
     locations.sort();
     let variable = race.object.variable().map(str::to_owned);
-    (race.kind, race.certainty == Certainty::PossibleAtomic, race.suppressed.clone(), variable, locations)
+    let class = [race.certainty == Certainty::PossibleAtomic, race.to_decide.is_some()];
+    (race.kind, class, race.suppressed.clone(), variable, locations)
 }
 
 fn location(stack: &[Frame]) -> Location {

@@ -1,7 +1,7 @@
 //! Symbolizes a raw report. There is one function for each type of the raw model.
 
 use super::{Access, Block, Lock, Object, Options, Origin, Race, Sync, Thread};
-use crate::classify::{Class, Classifier};
+use crate::classify::{Class, Classifier, LoadUse};
 use crate::frames::user_frame;
 use crate::names::{Frame, Local, Symbols, Typed};
 use crate::raw::{
@@ -84,6 +84,8 @@ impl<'a> Namer<'a> {
             member: typed.member,
             scalar: typed.scalar,
             count: raw.count,
+            lacking: raw.lacking.clone(),
+            is_on_variable: raw.is_on_variable,
             accesses,
             ..Race::default()
         }
@@ -93,6 +95,8 @@ impl<'a> Namer<'a> {
         let stack = self.symbols().stack(&raw.stack);
         let pc = raw.stack.addresses.first().copied().unwrap_or(0);
         let is_move = matches!(raw.kind, AccessKind::Read | AccessKind::Write) && raw.stack.exact.contains(&0);
+        let class = if is_move { self.classifier.classify(pc) } else { Class::Plain };
+        let is_open_load = raw.kind == AccessKind::Read && (class.lacks().is_some() || class.lacks_lines());
         Access {
             thread: raw.thread,
             event: raw.event,
@@ -100,7 +104,9 @@ impl<'a> Namer<'a> {
             count_since_event: raw.count_since_event,
             kind: raw.kind,
             typed_atomic: false,
-            class: if is_move { self.classifier.classify(pc) } else { Class::Plain },
+            class,
+            load_use: if is_open_load { self.classifier.load_use(pc) } else { LoadUse::Data },
+            is_cpp: is_move && self.classifier.is_cpp(pc),
             lacks_source: user_frame(&stack).and_then(|frame| self.classifier.source_line(frame)).is_none(),
             address: raw.address,
             size: raw.size,

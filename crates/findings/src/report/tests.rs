@@ -9,6 +9,7 @@ use crate::raw::{
     RawReport, RawStack, RawThread, RawUnplaced,
 };
 use crate::report::{Object, Race, atomics, grouping};
+use crate::sources::{Lacking, Unusable};
 use crate::suppressions::Suppressions;
 
 fn access(thread: u32, addresses: &[u64]) -> RawAccess {
@@ -43,7 +44,7 @@ fn one_pair_of_locations_is_one_race_in_either_order() {
     assert_eq!(races, [(1, Certain, 4), (2, AfterFirst, 2), (3, PossibleAtomic, 2)]);
     assert_eq!(found.races[0].accesses[0].pc, 0x40, "the certain one speaks for both");
     assert_eq!(found.races[0].size(), 12);
-    assert_eq!(found.counts(), Counts { certain: 1, after_first: 1, possible: 1, ..Counts::default() });
+    assert_eq!(found.counts(), Counts { certain: 1, after_first: 1, possible: 1, undecided: 1, ..Counts::default() });
     let other = RawRace { kind: RaceKind::Free, ..race(Certain, &[0x10, 0x20], &[0x40, 0x50]) };
     assert_eq!(report(vec![race(Certain, &[0x10, 0x20], &[0x40, 0x50]), other]).races.len(), 2);
 }
@@ -93,10 +94,14 @@ fn suppressed_races_come_last_and_do_not_count() {
 }
 
 #[test]
-fn only_certain_races_and_those_after_make_a_verdict() {
+fn possible_races_leave_the_verdict_undecided_outside_the_systems_libraries() {
     let of = |races| report(races).verdict();
     assert_eq!(of(vec![]), Verdict::Clean);
-    assert_eq!(of(vec![race(PossibleAtomic, &[1], &[2])]), Verdict::Clean);
+    assert_eq!(of(vec![race(PossibleAtomic, &[1], &[2])]), Verdict::Undecided);
+    for (is_of_system, verdict) in [(true, Verdict::Clean), (false, Verdict::Undecided)] {
+        let lacking = Some(Lacking { why: Unusable::Stripped("libtbb.so".to_owned()), is_of_system });
+        assert_eq!(of(vec![RawRace { lacking, ..race(PossibleAtomic, &[1], &[2]) }]), verdict);
+    }
     assert_eq!(of(vec![race(AfterFirst, &[1], &[2])]), Verdict::Races);
     let died = RawReport { complete: false, ..raw(vec![]) };
     assert_eq!(Report::new(&died, &Options::default()).verdict(), Verdict::Unfinished);

@@ -41,7 +41,7 @@ const KINDS: &[Kind] = &[
     Kind("configuration", &[("level", "")], &[]),
     Kind(
         "invocation",
-        &[("executionSuccessful", ""), ("toolExecutionNotifications", "notification")],
+        &[("executionSuccessful", ""), ("toolExecutionNotifications", "notification"), ("properties", "")],
         &["executionSuccessful"],
     ),
     Kind("notification", &[("level", ""), ("message", "message")], &["message"]),
@@ -199,18 +199,18 @@ fn a_race_as_sarif() {
     "text": "data race: add() race.c:7 writes total, reader() race.c:40 reads it, unordered"},
     "occurrenceCount": 12,"partialFingerprints": {"reliveRace/v2": "cac9de5691894e6c"},"properties": {
     "address": "0x555555558010","certainty": "certain","number": 4,"reason": null,
-    "suppression": "race_top:^add$"},"relatedLocations": [{"id": 1,"logicalLocations": [{
-    "fullyQualifiedName": "reader","kind": "function"}],"message": {"text": "thread 0.2 reads"},
+    "suppression": "race_top:^add$","toDecide": null},"relatedLocations": [{"id": 1,
+    "logicalLocations": [{"fullyQualifiedName": "reader","kind": "function"}],"message": {
+    "text": "thread 0.2 reads"},"physicalLocation": {"artifactLocation": {"uri": "file:///src/race.c"},
+    "region": {"startColumn": 5,"startLine": 40}}}],"ruleId": "data-race","ruleIndex": 0,"stacks": [{
+    "frames": [{"location": {"logicalLocations": [{"fullyQualifiedName": "add","kind": "function"}],
     "physicalLocation": {"artifactLocation": {"uri": "file:///src/race.c"},"region": {"startColumn": 5,
-    "startLine": 40}}}],"ruleId": "data-race","ruleIndex": 0,"stacks": [{"frames": [{"location": {
-    "logicalLocations": [{"fullyQualifiedName": "add","kind": "function"}],"physicalLocation": {
-    "artifactLocation": {"uri": "file:///src/race.c"},"region": {"startColumn": 5,"startLine": 7}}},
-    "module": "/opt/bin/race"},{"location": {"logicalLocations": [{"fullyQualifiedName": "worker",
-    "kind": "function"}],"physicalLocation": {"artifactLocation": {"uri": "file:///src/race.c"},
-    "region": {"startColumn": 5,"startLine": 31}}},"module": "/opt/bin/race"},{"location": {
-    "logicalLocations": [{"fullyQualifiedName": "start_thread","kind": "function"}],
-    "physicalLocation": {"address": {"kind": "instruction","relativeAddress": 561652},
-    "artifactLocation": {"uri": "file:///lib/x86_64-linux-gnu/libc.so.6"}}},
+    "startLine": 7}}},"module": "/opt/bin/race"},{"location": {"logicalLocations": [{
+    "fullyQualifiedName": "worker","kind": "function"}],"physicalLocation": {"artifactLocation": {
+    "uri": "file:///src/race.c"},"region": {"startColumn": 5,"startLine": 31}}},
+    "module": "/opt/bin/race"},{"location": {"logicalLocations": [{"fullyQualifiedName": "start_thread",
+    "kind": "function"}],"physicalLocation": {"address": {"kind": "instruction",
+    "relativeAddress": 561652},"artifactLocation": {"uri": "file:///lib/x86_64-linux-gnu/libc.so.6"}}},
     "module": "/lib/x86_64-linux-gnu/libc.so.6"}],"message": {"text": "thread 0.1 \"worker\" writes"}},{
     "frames": [{"location": {"logicalLocations": [{"fullyQualifiedName": "reader","kind": "function"}],
     "physicalLocation": {"artifactLocation": {"uri": "file:///src/race.c"},"region": {"startColumn": 5,

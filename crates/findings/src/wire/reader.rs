@@ -212,7 +212,17 @@ impl<'a> Reader<'a> {
                         _ => record.wrong(Problem::Accesses(found)).into(),
                     })?;
                     let more = BTreeMap::new();
-                    return Ok(RawRace { address, bytes, more, kind, certainty, count, accesses, block });
+                    return Ok(RawRace {
+                        address,
+                        bytes,
+                        more,
+                        kind,
+                        certainty,
+                        count,
+                        accesses,
+                        block,
+                        ..RawRace::default()
+                    });
                 }
             }
             if accesses.len() > 2 {

@@ -247,6 +247,7 @@ fn races() -> impl Strategy<Value = RawRace> {
             count,
             accesses,
             block,
+            ..RawRace::default()
         },
     )
 }

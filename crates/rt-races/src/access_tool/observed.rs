@@ -3,20 +3,21 @@
 //!
 //! Their own state is guarded by internal locks that are not recorded, or is atomic in ways that only they know, so a
 //! race there says nothing about the program. Accesses to the program's memory do count if that is the function's
-//! purpose (`memcpy`, `strlen` and the like).
+//! purpose (`memcpy`, `strlen`, the members of `std::string` and the like).
 
 use super::calls;
-use alloc::collections::BTreeSet;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use core::ffi::CStr;
 use core::ops::Range;
 use core::sync::atomic::AtomicU64;
 use core::sync::atomic::Ordering::Relaxed;
+use relive_patch::analysis::functions::{File, each_function};
 use relive_patch::nondet::jumps;
 use relive_sys::image::address_map::STUB_AREA;
 use relive_sys::image::real_symbol::next_default_symbol;
-use relive_sys::linux::maps;
 use relive_sys::linux::signal::is_own_code;
+use relive_sys::linux::{maps, syscall};
 use relive_sys::sync::lock::Lock;
 
 /// The name prefixes of the files whose code is not instrumented.
@@ -72,6 +73,16 @@ const STRING_COPY_FUNCTIONS: &[&CStr] = &[
     c"__strcat_chk",
     c"__stpcpy_chk",
 ];
+/// The name prefixes of the functions of libstdc++ that work on their caller's container: the members of `std::string`,
+/// and the operations on the nodes of `std::map`, `std::set` and `std::list`. All other containers are inlined.
+const CONTAINER_FUNCTIONS: &[&[u8]] = &[
+    b"_ZNSt7__cxx1112basic_stringI",
+    b"_ZNKSt7__cxx1112basic_stringI",
+    b"_ZSt18_Rb_tree_",
+    b"_ZSt28_Rb_tree_",
+    b"_ZSt29_Rb_tree_",
+    b"_ZNSt8__detail15_List_node_base",
+];
 /// An upper bound on the code size of these functions.
 const FUNCTION_BYTES_MAX: u64 = 4096;
 
@@ -120,12 +131,14 @@ struct Known {
     anonymous_pages: BTreeSet<u64>,
     /// The libc functions, sorted by address, with the accesses to instrument.
     functions: Vec<(Range<u64>, Counted)>,
+    /// The start and end of each of the [`CONTAINER_FUNCTIONS`], once they have been looked up.
+    containers: Option<BTreeMap<u64, u64>>,
 }
 
 const PAGE_BITS: u32 = 12;
 
 static KNOWN: Lock<Known> =
-    Lock::new(Known { files: Vec::new(), anonymous_pages: BTreeSet::new(), functions: Vec::new() });
+    Lock::new(Known { files: Vec::new(), anonymous_pages: BTreeSet::new(), functions: Vec::new(), containers: None });
 
 /// Looks the functions up, once, before anything is translated.
 pub(super) fn look_up() {
@@ -184,6 +197,29 @@ impl Known {
         let (range, counted) = &self.functions[after.checked_sub(1)?];
         range.contains(&ip).then_some(*counted)
     }
+
+    fn is_of_container(&mut self, ip: u64) -> bool {
+        is_of_cxx_runtime(ip)
+            && self.containers.get_or_insert_with(find_containers).range(..=ip).next_back().is_some_and(|it| ip < *it.1)
+    }
+}
+
+fn find_containers() -> BTreeMap<u64, u64> {
+    let mut found = BTreeMap::new();
+    maps::each_file_of_code(|range, first, path| {
+        if !is_of_cxx_runtime(range.start as u64) {
+            return;
+        }
+        let Ok(descriptor) = u32::try_from(syscall::open(path, syscall::O_RDONLY)) else { return };
+        each_function(File::open(descriptor).bytes(), CONTAINER_FUNCTIONS, |_, code| {
+            let start = range.start.wrapping_add(code.start.wrapping_sub(first));
+            if range.contains(&start) {
+                found.insert(start as u64, (start + code.len()) as u64);
+            }
+        });
+        syscall::close(descriptor);
+    });
+    found
 }
 
 /// True if the accesses of the instruction at `ip` are instrumented.
@@ -193,13 +229,18 @@ pub(super) fn is_observed(ip: u64) -> bool {
     let ip = original.map_or(ip, |pc| pc as u64);
     let mut known = KNOWN.lock();
     let known = &mut *known;
-    known.counts(ip) || known.function(ip).is_some_and(|counted| counted != Counted::Nothing)
+    known.counts(ip)
+        || known.function(ip).is_some_and(|counted| counted != Counted::Nothing)
+        || known.is_of_container(ip)
 }
 
 /// Forgets what is cached about a range, because something new was mapped there.
 pub(super) fn forget(range: &Range<u64>) {
     let mut known = KNOWN.lock();
     known.files.retain(|(file, _)| file.end <= range.start || range.end <= file.start);
+    if range.start < CXX_RUNTIME[1].load(Relaxed) && CXX_RUNTIME[0].load(Relaxed) < range.end {
+        known.containers = None;
+    }
     let pages = range.start >> PAGE_BITS..range.end.div_ceil(1 << PAGE_BITS);
     while let Some(&page) = known.anonymous_pages.range(pages.clone()).next() {
         known.anonymous_pages.remove(&page);

@@ -45,9 +45,9 @@ impl Detector {
         let meaning = atomics.meaning(access.ip, &range);
         match access.kind {
             _ if meaning == Meaning::Relaxed => self.log_read(atomics, thread, access),
+            _ if access_tool::is_of_cxx_runtime(access.ip) => self.count_reference(atomics, thread, access),
             Kind::Read => self.load(atomics, thread, access),
             Kind::Write => self.store(atomics, thread, access, meaning),
-            Kind::Locked if access_tool::is_of_cxx_runtime(access.ip) => self.count_reference(me, access),
             Kind::Locked => {
                 self.log(access, Kind::Read);
                 self.submit_before_release(thread, access);
@@ -100,7 +100,7 @@ impl Detector {
     fn load(&self, atomics: &Atomics, thread: &Thread, access: &AtomicAccess) {
         let me = thread.index.get();
         let pending_bytes = if self.pass == Pass::Identify { access.bytes.into() } else { 0 };
-        let load = LastLoad { ip: access.ip, start: access.address, pending_bytes, has_acquired: false };
+        let load = LastLoad { ip: access.ip, start: access.address, pending_bytes, ..LastLoad::default() };
         LAST_LOAD.of(thread).set(load);
         if self.pass == Pass::Identify {
             signal_progress();
@@ -163,16 +163,24 @@ impl Detector {
         });
     }
 
-    /// Handles a locked instruction of the C++ runtime, which counts references. Only the last owner acquires. Otherwise
-    /// all threads that use a stream would be ordered through the counts of its locale.
-    fn count_reference(&self, me: u32, access: &AtomicAccess) {
-        let mut count = [0; 4];
-        relive_dbi::read_own_memory(access.address, &mut count);
+    /// Handles an access of the C++ runtime to a variable, which is a reference count. Each change releases, but only the
+    /// last owner acquires. Otherwise all threads that use a stream would be ordered through the counts of its locale.
+    ///
+    /// An owner may also learn that it is the last by a plain load, as those of a `shared_ptr` and a copy-on-write string do.
+    fn count_reference(&self, atomics: &Atomics, thread: &Thread, access: &AtomicAccess) {
+        let me = thread.index.get();
         self.submit(me);
-        if i32::from_le_bytes(count) <= 1 {
-            self.clocks.acquire_in_place(me, access.address);
+        if atomics::reference_count(access.address) <= 1 {
+            atomics.variables.each(&bytes_of(access), |variable| self.clocks.acquire_in_place(me, variable.start));
         }
-        self.clocks.release(me, access.address);
+        if access.kind == Kind::Locked {
+            self.clocks.release(me, access.address);
+        }
+        // In a parallel replay, the other owners may leave between now and the instruction.
+        if self.pass == Pass::Identify && !thread.serial.is_on() {
+            let (ip, start, pending_bytes) = (access.ip, access.address, access.bytes.into());
+            LAST_LOAD.of(thread).set(LastLoad { ip, start, pending_bytes, is_count: true, has_acquired: false });
+        }
     }
 
     /// Handles the end of the calling thread's run in a serial replay. Runs natively.

@@ -47,7 +47,8 @@ impl Replayer {
         if watched.bytes() == 0 {
             return Ok(None);
         }
-        let task = Identification { folder, before, options, bytes: watched.bytes() };
+        let task =
+            Identification { folder, before, variables: watched.variables.clone(), options, bytes: watched.bytes() };
         let (found, last) = self.identification_pass(&task, &mut watched, on_pass)?;
         let learnt = folder.read_accesses(self.known_unless(false), &self.recorded()).map_err(ReplayError::Races)?;
         let interrupted = if let Ending::Interrupted(signal) = last.ending { Some(signal) } else { None };

@@ -8,7 +8,7 @@ use crate::store::source_facts;
 use relive_findings::Options;
 use relive_findings::classify::{Class, Classifier};
 use relive_findings::raw::RawModule;
-use relive_findings::sources::Unusable;
+use relive_findings::sources::Lacking;
 use relive_trace::races::queries::{ATOMIC_MOVES, CHUNK_BYTES, END, HEADER_WORDS, Meaning, NO_LINES, SOCKET};
 use std::collections::HashMap;
 use std::fs::File;
@@ -16,7 +16,7 @@ use std::io::{self, BufRead, BufReader, Read, Write};
 use std::os::fd::AsRawFd;
 use std::os::unix::net::{UnixListener, UnixStream};
 use std::path::Path;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::{self, JoinHandle};
 
 const PATH_BYTES_MAX: u64 = 4096;
@@ -26,7 +26,7 @@ const PATH_BYTES_MAX: u64 = 4096;
 pub(super) struct QueryServer {
     listener: UnixListener,
     thread: Option<JoinHandle<()>>,
-    lacking: Arc<OnceLock<Unusable>>,
+    lacking: Arc<Mutex<Vec<Lacking>>>,
 }
 
 impl QueryServer {
@@ -57,9 +57,9 @@ impl QueryServer {
         Ok(server)
     }
 
-    /// The first source file for want of which an answer was [`Meaning::Unsourced`].
-    pub(super) fn lacking(&self) -> Option<&Unusable> {
-        self.lacking.get()
+    /// The source files for want of which answers were [`Meaning::Unsourced`].
+    pub(super) fn lacking(&self) -> Vec<Lacking> {
+        self.lacking.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 }
 
@@ -74,7 +74,7 @@ impl Drop for QueryServer {
 struct Answers<'a> {
     options: &'a Options,
     recorded: RecordedPaths,
-    lacking: Arc<OnceLock<Unusable>>,
+    lacking: Arc<Mutex<Vec<Lacking>>>,
     /// By the path and the start of a mapping.
     classifiers: HashMap<(String, u64), Classifier<'a>>,
 }
@@ -106,9 +106,12 @@ impl Answers<'_> {
             _ => vec![(address, classifier.classify(address))],
         };
         let word = |(instruction, class): (u64, Class)| {
-            let meaning = match (&class, class.lacks()) {
-                (_, Some(why)) => {
-                    self.lacking.get_or_init(|| why.clone());
+            let meaning = match (&class, classifier.lacking(instruction)) {
+                (_, Some(lacking)) => {
+                    let mut known = self.lacking.lock().unwrap_or_else(PoisonError::into_inner);
+                    if !known.contains(&lacking) {
+                        known.push(lacking);
+                    }
                     Meaning::Unsourced
                 }
                 (Class::Relaxed, _) => Meaning::Relaxed,

@@ -4,7 +4,7 @@
 //! pairs of instructions as all of them. A flag that guards the array is usually far from it, so small groups of lines are
 //! kept whole.
 
-use super::identify::{Identification, add_as_possible, assume_atomic};
+use super::identify::{Assumed, Identification, add_as_possible, assume_atomic};
 use super::{AnalysisExtras, Pass, WatchedLines, reached_end};
 use crate::replay::{ReplayError, Replayed, Replayer};
 use relive_findings::raw::{RawReport, RawUnobserved};
@@ -84,7 +84,9 @@ impl Replayer {
         on_pass: &mut dyn FnMut(Pass),
     ) -> Result<Option<Replayed>, ReplayError> {
         let mut ordered = WatchedLines { follows_atomics: true, unsourced_orders: true, ..lines.clone() };
-        if !assume_atomic(&mut ordered, &Report::new(found, task.options)) {
+        let report = Report::new(found, task.options);
+        let cause = report.undecided.iter().map(|pair| pair.lacking.clone()).min_by_key(|it| it.is_of_system);
+        if !assume_atomic(&mut ordered, &report, Assumed::Ordering) {
             found.complete = false;
             return Ok(None);
         }
@@ -102,9 +104,8 @@ impl Replayer {
         if Report::new(&rest, task.options).verdict() == Verdict::Races {
             *lines = ordered;
         }
-        add_as_possible(&mut rest, found);
+        add_as_possible(&mut rest, found, cause.as_ref());
         rest.complete &= found.complete;
-        rest.lacking = found.lacking.take().or(rest.lacking);
         *found = rest;
         Ok(Some(last))
     }

@@ -75,9 +75,9 @@ pub(super) fn around(file: &[u8], address: usize) -> (Option<Range<usize>>, usiz
     (found, next)
 }
 
-/// Calls `visit` with the name and file offset of each function whose name starts with one of `prefixes`. A function
+/// Calls `visit` with the name and file offsets of each function whose name starts with one of `prefixes`. A function
 /// that is in both symbol tables is visited twice.
-pub fn each_function(file: &[u8], prefixes: &[&[u8]], mut visit: impl FnMut(&[u8], usize)) {
+pub fn each_function(file: &[u8], prefixes: &[&[u8]], mut visit: impl FnMut(&[u8], Range<usize>)) {
     let section = |index: usize| sections(file).nth(index);
     let content = |section: usize| extent(file, section).and_then(|[at, length]| file.get(at..at.checked_add(length)?));
     let is_table = |section: &usize| number(file, section + 4, 4).is_some_and(|kind| TABLES.contains(&kind));
@@ -89,12 +89,16 @@ pub fn each_function(file: &[u8], prefixes: &[&[u8]], mut visit: impl FnMut(&[u8
             // Section 0 stands for an undefined symbol.
             let code = number(symbol, 6, 2).filter(|&index| index != 0).and_then(section)?;
             let within = number(symbol, 8, 8)?.checked_sub(number(file, code + 16, 8)?)?;
+            let start = extent(file, code)?[0].checked_add(within)?;
             // A linker may append the version to the name.
-            Some((name.split(|&byte| byte == 0 || byte == b'@').next()?, extent(file, code)?[0].checked_add(within)?))
+            Some((
+                name.split(|&byte| byte == 0 || byte == b'@').next()?,
+                start..start.checked_add(number(symbol, 16, 8)?)?,
+            ))
         };
         let symbols = content(table).unwrap_or_default().chunks_exact(SYMBOL_BYTES);
-        for (name, offset) in symbols.filter(|symbol| symbol[4] & 15 == FUNCTION).filter_map(function) {
-            visit(name, offset);
+        for (name, offsets) in symbols.filter(|symbol| symbol[4] & 15 == FUNCTION).filter_map(function) {
+            visit(name, offsets);
         }
     }
 }
@@ -109,7 +113,7 @@ mod tests {
         let path = maps.lines().find(|line| line.contains("/libc.so")).and_then(|line| line.split(' ').next_back());
         let mut file = std::fs::read(path.expect("libc is mapped")).unwrap();
         let mut found = std::collections::BTreeMap::new();
-        each_function(&file, &[b"qsort", b"_rtld_global"], |name, offset| _ = found.insert(name.to_vec(), offset));
+        each_function(&file, &[b"qsort", b"_rtld_global"], |name, code| _ = found.insert(name.to_vec(), code.start));
         assert!(found.keys().eq([b"qsort".as_slice(), b"qsort_r"]), "{found:?}");
         assert!(found.values().all(|&offset| code_with(&file, offset).is_some()));
         file.truncate(file.len() / 2);
