@@ -139,6 +139,7 @@ impl<'a> Search<'_, 'a> {
                     return if is_marked { Mark::Pointer } else { Mark::None };
                 }
                 Some(tag) if is_transparent(tag) => {}
+                Some(gimli::DW_TAG_base_type) if name().starts_with("atomic_") => return Mark::Atomic,
                 _ if is_atomic_class(self.entries, &of) => return Mark::Atomic,
                 // A pointer to volatile bytes serves to wipe or touch memory.
                 _ if is_target && name().ends_with("char") => return Mark::None,
