@@ -59,6 +59,15 @@ impl Path {
         path
     }
 
+    /// The file with the name of this process's thread `tid`.
+    pub(crate) fn thread_name(tid: u32) -> Self {
+        let mut path = Self { bytes: [0; 4200], len: 0 };
+        path.push(b"/proc/self/task/");
+        path.decimal(tid, 1);
+        path.push(b"/comm\0");
+        path
+    }
+
     /// The path with its terminating NUL, for a system call.
     pub fn as_bytes(&self) -> &[u8] {
         &self.bytes[..self.len]

@@ -1,7 +1,7 @@
 //! conda-forge's gdb, lldb, and gdb as an editor's debug adapter.
 
 use super::scripts::GLOBALS;
-use super::{PARALLEL, SERIAL, SERVE, expect, recorded};
+use super::{PARALLEL, SERIAL, SERVE, SYSCALL, expect, recorded};
 use relive_testing::needs;
 
 const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
@@ -31,6 +31,13 @@ fn lldb_stops_only_at_its_breakpoints_in_both_directions() {
         &["stop reason = breakpoint 1.1", "stop reason = breakpoint 2.1", "program`work(", "exited with status = 0"],
     );
     assert!(!running.contains("SIGTRAP"), "{said}");
+}
+
+#[test(full)]
+fn lldb_does_not_stop_at_a_fork() {
+    let children = format!("gcc -D_GNU_SOURCE '{ROOT}/guests/debugger/children.c' -o program && {SYSCALL}");
+    let said = with_newer_debuggers(&children, "$RELIVE replay trace --lldb -- --batch -o continue");
+    expect(&said, &["exited with status = 0"]);
 }
 
 #[test(full)]

@@ -1,6 +1,6 @@
 //! The names of threads.
 
-use super::{SERIAL, SYNC, SYSCALL, debug, expect, recorded};
+use super::{SERIAL, SYNC, SYSCALL, debug, debug_with, expect, recorded};
 
 fn has_the_names_of_each_moment(recorder: &str) {
     let sandbox = recorded("debugger/named.c", recorder);
@@ -39,4 +39,11 @@ fn threads_have_their_names() {
 fn threads_have_their_names_at_the_other_levels() {
     has_the_names_of_each_moment(SYNC);
     has_the_names_of_each_moment(SYSCALL);
+}
+
+#[test]
+fn threads_have_their_names_under_ptrace() {
+    let sandbox = recorded("debugger/named.c", SYNC);
+    let [_, _, threads] = debug_with(&sandbox, "--ptrace", ["break named.c:8", "run", "info threads"]);
+    expect(&threads, &[r#""a name that is ""#, r#""worker""#, r#""<&"$#*}"#, r#""inherited""#]);
 }

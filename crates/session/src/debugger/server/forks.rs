@@ -69,7 +69,9 @@ impl Forks {
     pub(super) fn answer(&mut self, body: &str) -> Option<&'static [u8]> {
         if let Some(features) = body.strip_prefix("qSupported:") {
             let has = |wanted| features.split(';').any(|feature| feature == wanted);
-            self.are_reported = has("multiprocess+") && has("fork-events+") && has("vfork-events+");
+            // lldb has no catchpoints, and would show the user a stop. Only it lists these architectures.
+            let is_lldb = features.contains("xmlRegisters=i386,arm,mips");
+            self.are_reported = has("multiprocess+") && has("fork-events+") && has("vfork-events+") && !is_lldb;
         }
         let is_child = |id: &str| {
             let pid = id.split('.').next().and_then(|pid| usize::from_str_radix(pid, 16).ok());

@@ -1,14 +1,18 @@
-//! The names of the debugged process's threads. A replay does not pass them to the kernel, so they are taken from the
-//! program's system calls: `PR_SET_NAME`, and writes to a thread's `comm` file.
+//! The names of threads, for gdb. A replay does not make the system calls that set them, `PR_SET_NAME` and writes to a
+//! thread's `comm` file. So this module follows those calls. The server reads the names here, and a gdb that uses ptrace
+//! gets them from the kernel.
 
+use crate::state::path::Path;
 use crate::state::thread::{self, Peer, Thread};
 use crate::state::{checked_memory, control};
 use core::sync::atomic::Ordering::Relaxed;
 use core::sync::atomic::{AtomicBool, AtomicU8, AtomicU32, AtomicUsize};
 use relive_sys::linux::constants::{PAGE, PR_SET_NAME};
 use relive_sys::linux::syscall::number::{CLONE, CLONE3, CLOSE, GETTID, OPEN, OPENAT, PRCTL, SET_TID_ADDRESS, WRITE};
+use relive_sys::linux::syscall::{self, O_WRONLY};
 use relive_sys::linux::thread_copy;
 use relive_trace::control::debugger::THREAD_NAME_BYTES;
+use relive_trace::control::flag;
 
 /// The index of the thread that was created last.
 static NEWEST: AtomicU32 = AtomicU32::new(0);
@@ -53,17 +57,18 @@ pub(super) fn inherit(parent: &Thread, child: &Thread) {
 
 /// Called after each system call of `caller` that has succeeded.
 pub(super) fn after_syscall(caller: &Thread, number: usize, &[first, second, ..]: &[usize; 6], result: usize) {
+    let is_open = |it: Peer<'_>| it.name().file.load(Relaxed) == first as u32 as usize + 1;
     match number {
-        PRCTL if first == PR_SET_NAME => caller.serial.name.set(text_at(second, usize::MAX)),
+        PRCTL if first == PR_SET_NAME => rename(|it| it.index() == caller.index.get(), text_at(second, usize::MAX)),
         GETTID | SET_TID_ADDRESS => caller.serial.name.id.store(result as u32, Relaxed),
         CLONE | CLONE3 => {
             let newest = NEWEST.swap(0, Relaxed);
-            update(|it| newest != 0 && it.index() == newest, |name| name.id.store(result as u32, Relaxed));
+            update(|it| newest != 0 && it.index() == newest, |it| it.name().id.store(result as u32, Relaxed));
         }
         OPEN | OPENAT => opened(caller, if number == OPEN { first } else { second }, result),
         WRITE | CLOSE if !HAS_OPENED.load(Relaxed) => {}
-        WRITE => update(|it| it.name().file.load(Relaxed) == first + 1, |name| name.set(text_at(second, result))),
-        CLOSE => update(|it| it.name().file.load(Relaxed) == first + 1, |name| name.file.store(0, Relaxed)),
+        WRITE => rename(is_open, text_at(second, result)),
+        CLOSE => update(is_open, |it| it.name().file.store(0, Relaxed)),
         _ => {}
     }
 }
@@ -77,17 +82,31 @@ fn opened(caller: &Thread, path: usize, descriptor: usize) {
     let is_named = |it: Peer<'_>| match folder {
         "thread-self" => it.index() == caller.index.get(),
         "self" => it.index() == first,
-        _ => id.is_some_and(|id| [it.name().id.load(Relaxed), it.recorded_tid(), it.libc_tid()].contains(&id)),
+        _ => {
+            id.is_some_and(|id| [it.name().id.load(Relaxed), it.recorded_tid(), it.libc_tid(), it.tid()].contains(&id))
+        }
     };
-    update(is_named, |name| name.file.store(descriptor + 1, Relaxed));
+    update(is_named, |it| it.name().file.store(descriptor + 1, Relaxed));
     HAS_OPENED.store(true, Relaxed);
 }
 
-/// Changes the name of each thread for which `is_meant` holds.
-fn update(is_meant: impl Fn(Peer<'_>) -> bool, change: impl Fn(&Name)) {
+fn rename(is_meant: impl Fn(Peer<'_>) -> bool, name: [u8; THREAD_NAME_BYTES]) {
+    update(is_meant, |thread| {
+        thread.name().set(name);
+        if control::has_flag(flag::DEBUGGER)
+            && let Ok(file) = u32::try_from(syscall::open(Path::thread_name(thread.tid()).as_bytes(), O_WRONLY))
+        {
+            syscall::write(file, &name);
+            syscall::close(file);
+        }
+    });
+}
+
+/// Calls `change` for each thread for which `is_meant` holds.
+fn update(is_meant: impl Fn(Peer<'_>) -> bool, change: impl Fn(Peer<'_>)) {
     thread::each(|peer| {
         if is_meant(peer) {
-            change(peer.name());
+            change(peer);
         }
         true
     });

@@ -9,12 +9,14 @@ use super::{
     RUNNER_INDEX, SEEN, clock, conditions, diversion, divert, halt, is_on, is_runner, libc_ids, link, names, natively,
     plan, runner, runner_state,
 };
+use crate::state::control;
 use crate::state::thread::Thread;
 use crate::tools::dbi;
 use core::sync::atomic::AtomicU64;
 use core::sync::atomic::Ordering::Relaxed;
 use relive_dbi::{Context, Pace, Progress};
 use relive_trace::control::debugger::{Moment, Reason, Stop};
+use relive_trace::control::flag;
 
 /// The function at whose call the request ends, or 0.
 static GOAL: AtomicU64 = AtomicU64::new(0);
@@ -72,10 +74,13 @@ pub(in crate::gate::schedule) fn at_call(progress: &Progress, context: &mut Cont
 /// Called before each system call of the program, and after it with its `result`.
 #[inline]
 pub(crate) fn at_syscall(thread: &Thread, number: usize, arguments: &[usize; 6], result: Option<isize>) {
-    if is_on() && thread.index.get() == RUNNER_INDEX.load(Relaxed) && !thread.vfork.is_running() {
-        if let Some(result @ 0..) = result {
-            names::after_syscall(thread, number, arguments, result.cast_unsigned());
-        }
+    if !is_on() && !control::has_flag(flag::DEBUGGER) || thread.vfork.is_running() {
+        return;
+    }
+    if let Some(result @ 0..) = result {
+        names::after_syscall(thread, number, arguments, result.cast_unsigned());
+    }
+    if thread.index.get() == RUNNER_INDEX.load(Relaxed) {
         count_syscall(number, arguments, result);
     }
 }
