@@ -5,12 +5,14 @@ mod report;
 
 use crate::detector::{self, Scope, Settings};
 use crate::exit::{self, ExitWith, OWN_FAILURE, with_exit_code};
+use crate::recorder::args::cpu_level;
 use crate::recorder::create_named;
 use crate::{embedded, message, mpi, output};
 use anyhow::{Context, Result, bail};
 use clap::Args;
 use clap::builder::RangedU64ValueParser;
 use indicatif::{ProgressBar, ProgressStyle};
+use relive_session::host::cpu_features::CpuLevel;
 use relive_session::host::private_folder;
 use relive_session::host::procfs::remove_stale_folders;
 use relive_session::host::program::Program;
@@ -78,6 +80,9 @@ pub(crate) struct HuntArgs {
     /// Record at this level; serial chooses syscall for the programs that need it
     #[arg(long, value_name = "LEVEL", value_parser = ["serial", "syscall"])]
     level: Option<String>,
+    /// Hide the processor's features beyond this level, as in `relive record`
+    #[arg(long, value_name = "LEVEL", value_parser = cpu_level())]
+    cpu: Option<CpuLevel>,
     #[arg(
         short,
         long,
@@ -108,7 +113,8 @@ impl HuntArgs {
     fn record_options(&self) -> Vec<OsString> {
         let redacted = self.redact_env.iter().flat_map(|pattern| ["--redact-env".into(), pattern.clone()]);
         let level = self.level.iter().map(|level| format!("--level={level}").into());
-        redacted.chain(level).chain(self.spurious_wakeups.then(|| "--spurious-wakeups".into())).collect()
+        let cpu = self.cpu.iter().map(|cpu| format!("--cpu={}", cpu.name()).into());
+        redacted.chain(level).chain(cpu).chain(self.spurious_wakeups.then(|| "--spurious-wakeups".into())).collect()
     }
 }
 
@@ -116,7 +122,8 @@ impl HuntArgs {
 pub(super) fn run(options: &HuntArgs) -> Result<u8> {
     let program = Program::find_any(&options.program).map_err(with_exit_code)?;
     if mpi::singleton(&program).is_some() {
-        bail!("hunt in {0}: it is an MPI program; give it a launcher, as in `mpirun -n 2 {0}`", program.path.display());
+        let path = output::word(program.path.as_os_str());
+        bail!("hunt in {path}: it is an MPI program; give it a launcher, as in `mpirun -n 2 {path}`");
     }
     if (options.why || options.races || options.spurious_wakeups) && Launcher::of(&program)?.is_some() {
         bail!("hunt in an MPI job: --why, --races and --spurious-wakeups need the serial level; leave them out");

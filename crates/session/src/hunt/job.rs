@@ -242,11 +242,8 @@ impl Job {
             _ => return Ok(()),
         };
         let trace = self.folder.join(TRACE);
-        let manifest = Manifest::read(&trace).ok();
-        let childless = manifest
-            .filter(|it| it.files.len() == 1 && status == 0)
-            .and_then(|manifest| NoTest::of_childless(manifest.program.path.as_path().file_name()?.to_str()?));
-        if let Some(no_test) = NoTest::in_output(&OUTPUT.map(|name| self.folder.join(name)), status)?.or(childless) {
+        let by_command = Manifest::read(&trace).ok().and_then(|manifest| NoTest::in_manifest(&manifest, status));
+        if let Some(no_test) = NoTest::in_output(&OUTPUT.map(|name| self.folder.join(name)), status)?.or(by_command) {
             return Err(HuntError::NoTest(no_test));
         }
         let ranks = ranks_in(&trace).into_iter().map(|rank| rank_folder(&trace, rank));

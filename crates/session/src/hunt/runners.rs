@@ -4,6 +4,7 @@
 //! A run is refused only if some runner says that it ran nothing and none says that it ran something. Any other output
 //! is taken to come from the program under test.
 
+use relive_trace::manifest::Manifest;
 use std::fs::File;
 use std::io::Read;
 use std::path::PathBuf;
@@ -13,7 +14,8 @@ const OUTPUT_BYTES_MAX: u64 = 1 << 20;
 /// No summary of a runner is longer.
 const LINE_BYTES_MAX: usize = 400;
 
-/// What a line says about the number of tests that ran. In its pattern `*` stands for any text, and `{}` for a number.
+/// What a line says about the number of tests that ran. In its pattern `*` stands for any text, `^` for a digit,
+/// and `{}` for a number.
 #[derive(Clone, Copy, Debug)]
 enum Line {
     /// None ran in this part of the run.
@@ -42,7 +44,7 @@ const RUNNERS: &[Runner] = &[
     ] },
     Runner { name: "go test", statuses: &[], lines: &[
         Zero("ok * [no tests to run]"), Zero("ok * (cached)*"), Zero("? * [no test files]"),
-        Zero("testing: warning: no tests to run"), Ran("ok * *s*"), Ran("Benchmark* ns/op*"),
+        Zero("testing: warning: no tests to run"), Ran("ok * *^.^^^s*"), Ran("Benchmark* ns/op*"),
     ] },
     Runner { name: "cargo nextest", statuses: &[4], lines: &[Zero("error: no tests to run*"), Ran("Summary [*] {} test* run*")] },
     Runner { name: "cargo test", statuses: &[], lines: &[
@@ -95,10 +97,19 @@ impl NoTest {
         Self { runner, evidence: format!("it printed \"{}\"", line.replace(char::is_control, " ")), advice }
     }
 
-    /// For a command that has started no process, and so cannot have run a test, even if it was told to be quiet.
-    pub(super) fn of_childless(program: &str) -> Option<Self> {
-        let runner = ["ctest", "make", "gmake", "ninja"].into_iter().find(|&runner| runner == program)?;
-        Some(Self { runner, evidence: "it started no process".to_owned(), advice: Self::SELECT })
+    /// Judges a run that has exited with `status` by its command, for runners that print no summary or were told not to.
+    pub(super) fn in_manifest(manifest: &Manifest, status: u8) -> Option<Self> {
+        const PYTEST_FOUND_NONE: u8 = 5;
+        let has_word = |word| manifest.command.iter().any(|it| it.as_path().ends_with(word));
+        let program = manifest.program.path.as_path();
+        let starter = ["ctest", "make", "gmake", "ninja"].into_iter().find(|name| program.ends_with(name));
+        let (runner, evidence) = match (status, starter) {
+            (0, Some(runner)) if manifest.files.len() == 1 => (runner, "it started no process"),
+            (0, _) if has_word("--gtest_list_tests") => ("GoogleTest", "it only listed them"),
+            (PYTEST_FOUND_NONE, _) if has_word("pytest") => ("pytest", "it exited with 5"),
+            _ => return None,
+        };
+        Some(Self { runner, evidence: evidence.to_owned(), advice: Self::SELECT })
     }
 
     /// Judges a run that has exited with `status` by the files with its `output`.
@@ -176,6 +187,7 @@ fn number_in(pattern: &str, text: &str) -> Option<i64> {
         return (0..=text.len()).find_map(|at| number_in(rest, text.get(at..)?));
     }
     match pattern.chars().next() {
+        Some('^') => number_in(&pattern[1..], text.strip_prefix(|letter: char| letter.is_ascii_digit())?),
         Some(letter) => number_in(&pattern[letter.len_utf8()..], text.strip_prefix(letter)?),
         None => text.is_empty().then_some(1),
     }
@@ -207,6 +219,7 @@ mod tests {
             ("pytest", 5, "\x1b[33m==== \x1b[1m2 deselected\x1b[0m, 1 warning in 0.01s ====\x1b[0m"),
             ("pytest", 2, "no tests ran in 0.00s\nmake: *** [Makefile:2: check] Error 5"),
             ("unittest", 0, "s\nRan 1 test in 0.000s\n\nOK (skipped=1)"),
+            ("node --test", 0, "ok 1 - a.js # SKIP test name does not match pattern\n# pass 0"),
             ("GoogleTest", 0, "[  PASSED  ] 0 tests."),
         ] {
             assert_eq!(runner(text, status), Some(name), "{text}");
@@ -219,7 +232,7 @@ mod tests {
             (0, "0 tests\nhello"),
             (0, &format!("{NO_RUST}\n{RUST}\n{NO_RUST}")),
             (101, NO_RUST),
-            (0, "ok  \ta\t0.002s [no tests to run]\nok  \ta/b\t0.1s\tcoverage: 1.0% of statements"),
+            (0, "ok  \ta\t0.002s [no tests to run]\nok  \ta/b\t0.100s\tcoverage: 1.0% of statements"),
             (0, "1 passed, 2 deselected in 0.01s"),
             (0, &format!("{CTEST_SKIP}100% tests passed, 0 tests failed out of 2")),
             (0, "No tests were found!!!\n[  PASSED  ] 1 test."),
