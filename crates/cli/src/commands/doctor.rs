@@ -11,6 +11,7 @@ use relive_session::doctor::{
     Check, Level, Module, ProgramReport, Role, State, check_host, check_program, check_runtime,
 };
 use relive_session::store::Store;
+use relive_timeline::printable;
 use serde::Serialize;
 use std::ffi::OsString;
 use std::io::{self, Write};
@@ -66,7 +67,7 @@ fn print(out: &mut dyn Write, report: &Report) -> io::Result<()> {
         line(out, style, word, &format!("{}: {}", check.name, check.found))?;
     }
     if let Some(program) = &report.program {
-        writeln!(out, "\n{HEAD}{}{HEAD:#}", program.program)?;
+        writeln!(out, "\n{HEAD}{}{HEAD:#}", printable(program.program.clone()))?;
         modules(out, &program.modules)?;
         writeln!(out)?;
         for verdict in &program.verdicts {
@@ -84,7 +85,7 @@ fn print(out: &mut dyn Write, report: &Report) -> io::Result<()> {
 }
 
 fn line(out: &mut dyn Write, style: Style, word: &str, text: &str) -> io::Result<()> {
-    writeln!(out, "  {style}{word:<8}{style:#} {text}")
+    writeln!(out, "  {style}{word:<8}{style:#} {}", printable(text.to_owned()))
 }
 
 fn modules(out: &mut dyn Write, modules: &[Module]) -> io::Result<()> {

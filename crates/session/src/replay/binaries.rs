@@ -1,8 +1,8 @@
 //! Decides which builds of the program and its libraries a replay runs, and shows them to gdb.
 
 use super::{Allow, ReplayError, Replayer};
-use crate::host::binary_id;
 use crate::host::restrictions::{self, Restriction};
+use crate::host::{binary_id, private_folder};
 use crate::launch::loading::is_noexec;
 use crate::store::packed::{Packed, below};
 use crate::store::saved_files::{self, FileProblem, ImageFiles, is_loader_file, version_of};
@@ -141,7 +141,7 @@ impl Replayer {
         if !has_copy {
             return Ok(None);
         }
-        let root = TempDir::with_prefix("relive-gdb-")?;
+        let root = private_folder::temporary("relive-gdb-")?;
         // All folders come first, so that no path from the trace leads through a link.
         let places = links.iter().map(|(_, path)| create_parents(root.path(), path)).collect::<io::Result<Vec<_>>>()?;
         for ((target, _), place) in links.iter().zip(places) {
