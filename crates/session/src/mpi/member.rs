@@ -2,11 +2,12 @@
 
 use crate::host::procfs;
 use crate::launch;
+use nix::libc::{S_IFMT, S_IFSOCK};
 use object::read::elf::{Dyn, ElfFile64};
 use object::{LittleEndian, Object, ObjectSymbol, ReadCache, elf};
+use relive_sys::linux::syscall::{file_stat, write};
 use relive_trace::manifest::Rank;
-use rustix::net::{SendFlags, send};
-use rustix::process::{PidfdFlags, PidfdGetfdFlags, getpid, getppid, pidfd_getfd, pidfd_open};
+use rustix::process::getppid;
 use rustix::thread::sched_getaffinity;
 use std::env;
 use std::ffi::{OsStr, OsString};
@@ -87,13 +88,11 @@ impl Member {
     pub fn abort_job(code: u8) {
         /// The delay before the abort, because Hydra drops any output that it has not yet forwarded.
         const FORWARDING: Duration = Duration::from_millis(200);
-        let connection = || {
-            let own = pidfd_open(getpid(), PidfdFlags::empty()).ok()?;
-            pidfd_getfd(own, number("PMI_FD")?.try_into().ok()?, PidfdGetfdFlags::empty()).ok()
-        };
-        if let Some(connection) = connection() {
+        let is_socket = |&descriptor: &u32| file_stat(descriptor).is_some_and(|stat| stat.mode & S_IFMT == S_IFSOCK);
+        if let Some(connection) = number("PMI_FD").filter(is_socket) {
             std::thread::sleep(FORWARDING);
-            let _ = send(connection, format!("cmd=abort exitcode={code}\n").as_bytes(), SendFlags::NOSIGNAL);
+            // If Hydra has gone, the job is over anyway.
+            write(connection, format!("cmd=abort exitcode={code}\n").as_bytes());
         }
     }
 

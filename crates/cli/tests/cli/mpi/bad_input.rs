@@ -70,3 +70,11 @@ fn an_unknown_or_static_library_is_refused() {
     refused(&site, "relive record -o A -- $MPIRUN -n 2 ./unknown", "an MPI library that relive does not know");
     refused(&site, "relive record -o B -- $MPIRUN -n 2 ./static", "MPI is linked statically");
 }
+
+#[test(full)]
+fn a_rank_that_cannot_start_ends_the_job_without_pidfd_getfd() {
+    let site = Mpi::Mpich.site_with("mpi/values.c");
+    site.run("cc -o confined \"$GUESTS\"/mpi/no_pidfd_getfd.c").expect_code(0);
+    // Rank 1 runs without relive, and waits in `MPI_Init` for rank 0.
+    refused(&site, "mkdir T; touch T/file; ./confined $MPIRUN -n 1 relive record -o T -- ./guest : -n 1 ./guest", "T");
+}
