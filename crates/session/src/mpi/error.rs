@@ -1,5 +1,6 @@
 //! Why a job cannot be recorded or replayed.
 
+use crate::host::shell;
 use relive_trace::error::ReadError;
 use std::io;
 use std::path::PathBuf;
@@ -50,7 +51,7 @@ pub enum JobError {
         started: u32,
     },
     /// The recorded launcher is unknown, or not on this machine.
-    #[error("replay {0}: {1}; start it with your launcher, as in `mpirun -n {size} relive replay {0}`", folder.display(), absent(launcher.as_ref()))]
+    #[error("replay {0}: {1}; start it with your launcher, as in `mpirun -n {size} relive replay {0}`", shell::word(folder.as_os_str()), absent(launcher.as_ref()))]
     NoLauncher {
         /// The job's trace.
         folder: PathBuf,
