@@ -5,9 +5,9 @@
 
 use crate::check::Fields;
 use crate::lock;
-use crate::plan::Plan;
+use crate::plan::{Plan, paced_mark};
 use relive_interface::{LogRpcEvent, Mode, Recorded, Rpc, RpcEvent, RpcExtension, Slice, Tape};
-use relive_tape::rpc::{Check, Encoder, Record, RequestId};
+use relive_tape::rpc::{Check, Encoder, Note, Record, RequestId};
 use std::collections::{BTreeMap, HashSet};
 use std::fmt::Display;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -38,6 +38,7 @@ pub(crate) struct Writer {
     pub(crate) fields: Fields,
     events: u64,
     peers: HashSet<String>,
+    has_paced_mark: bool,
     /// In a replay: replies that have not yet reached the point where they broke off for their callers.
     owed_replies: usize,
     /// In a replay: what each entry point or call waits for.
@@ -77,6 +78,7 @@ impl Journal {
             fields: Fields::default(),
             events: 0,
             peers: HashSet::new(),
+            has_paced_mark: false,
             owed_replies: plan.as_ref().map_or(0, |plan| plan.cut_replies.len()),
             waits: BTreeMap::new(),
         };
@@ -125,9 +127,18 @@ impl Journal {
         self.update(|writer| {
             writer.events += 1;
             if let Some(record) = record.filter(|_| self.plan.is_none()) {
+                let has_point = matches!(record, Record::Note(_, Note::TimedOut { .. } | Note::Cancelled { .. }));
+                if has_point && !std::mem::replace(&mut writer.has_paced_mark, true) {
+                    writer.encode(&Record::Note(paced_mark(), Note::Value(Vec::new())));
+                }
                 writer.encoder.encode(record, &mut writer.bytes);
             }
         });
+    }
+
+    /// Whether incoming bodies are [`crate::paced`]. That matters only to a tape with points.
+    pub(crate) fn is_paced(&self) -> bool {
+        self.plan.as_ref().is_none_or(|plan| plan.is_paced)
     }
 
     /// Stores a record that is no event, unless this is a replay.

@@ -70,6 +70,7 @@ mod entry_point;
 mod headers;
 mod journal;
 mod mutex;
+mod paced;
 mod plan;
 mod primitives;
 mod processor;

@@ -28,9 +28,17 @@ pub(crate) struct Plan {
     /// For each reply of this processor that broke off, how many bytes the caller had received.
     pub(crate) cut_replies: HashMap<RequestId, u64>,
     pub(crate) checksums: Expectations,
+    /// The tape has the note of [`paced_mark`].
+    pub(crate) is_paced: bool,
     /// The processors whose tasks were all dropped before they exited, so that each of their calls has a recorded end.
     orderly: HashSet<String>,
     notes: Mutex<HashMap<TaskId, Notes>>,
+}
+
+/// The task of a note which says that the tape's points count the steps of [`crate::paced`]. No real task has this
+/// identifier, and a note is a record that every released relive can read.
+pub(crate) fn paced_mark() -> TaskId {
+    TaskId { entry: rpc::MAIN.to_owned(), path: vec![1] }
 }
 
 /// Where a request or reply broke off. Without a status, it was dropped.
@@ -123,6 +131,7 @@ impl Plan {
                         plan.orderly.extend(recording.has_exited.then(|| recording.name.clone()));
                         plan.finished_at = plan.finished_at.or(is_own.then_some(events));
                     }
+                    Record::Note(task, _) if task == paced_mark() => plan.is_paced |= is_own,
                     Record::Note(task, note) => {
                         if let Note::ReplyCut { request: number, received, .. } = note {
                             cuts.insert(

@@ -210,6 +210,9 @@ pub struct Elapsed;
 /// # }
 /// ```
 ///
+/// Calls, streams, [`Spawned`] and [`crate::Mutex`] keep back what `future` did not get in the recording. A channel
+/// cannot, so a replay diverges if a value comes through one before a recorded expiry.
+///
 /// # Errors
 /// [`Elapsed`] if `limit` passes first. The future is then dropped.
 pub async fn timeout<F: Future>(limit: Duration, future: F) -> Result<F::Output, Elapsed> {
@@ -226,7 +229,13 @@ pub async fn timeout<F: Future>(limit: Duration, future: F) -> Result<F::Output,
     let (mut future, mut tracker) = (pin!(future), Tracker::new(end));
     let run = poll_fn(|context| match tracker.poll(context, |context| future.as_mut().poll(context)) {
         Poll::Pending if tracker.is_at_end() => Poll::Ready(None),
-        polled => polled.map(|output| end.is_none().then_some(output)),
+        Poll::Ready(_) if end.is_some() => {
+            if size_of::<F::Output>() > 0 {
+                report_lost_result(&task, number);
+            }
+            Poll::Ready(None)
+        }
+        polled => polled.map(Some),
     });
     let output = if task.is_replayed() { run.await } else { tokio::time::timeout(limit, run).await.ok().flatten() };
     if output.is_none() {
@@ -236,4 +245,22 @@ pub async fn timeout<F: Future>(limit: Duration, future: F) -> Result<F::Output,
         task.event(Some(Note::TimedOut { number, point: tracker.point }));
     }
     output.ok_or(Elapsed)
+}
+
+/// A future has a result in the replay, although its time limit expired in the recording. It may have taken that from a
+/// channel, where the task would never see it.
+fn report_lost_result(task: &Task, number: u64) {
+    if task.journal.extension.is_some_and(|extension| (extension.allows_other_data)()) {
+        return;
+    }
+    let difference = format!(
+        "timeout {number} of task {} expired in the recording, but its future has a result already, which is lost; it \
+         waits for something that relive does not order, such as a channel",
+        task.id
+    );
+    // An older tape cannot keep back the messages of a stream, and has replayed like this.
+    if task.journal.is_paced() && task.journal.extension.is_some() {
+        task.journal.diverge(format_args!("{difference}; --allow-other-data accepts this"));
+    }
+    task.journal.warn(difference);
 }

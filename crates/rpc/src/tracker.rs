@@ -35,6 +35,11 @@ pub(crate) fn is_at_last_step() -> bool {
     STEPS.get() >= LAST_STEP.get()
 }
 
+/// How many more steps the running future took in the recording before it was dropped; very many if it was not.
+pub(crate) fn steps_left() -> u64 {
+    LAST_STEP.get().saturating_sub(STEPS.get())
+}
+
 /// Polls one future and keeps its [`Point`].
 pub(crate) struct Tracker {
     alarm: Arc<Alarm>,

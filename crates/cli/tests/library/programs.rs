@@ -11,6 +11,7 @@ mod knight;
 mod lab;
 #[path = "../../../rpc/examples/models.rs"]
 mod models;
+mod polls;
 #[path = "../../../rpc/examples/queens.rs"]
 mod queens;
 
@@ -28,6 +29,7 @@ pub(crate) fn run(name: &str) {
         ("models", _) => models::main(),
         ("queens", _) => queens::main(),
         ("limit", []) => runtime().block_on(limit()),
+        ("polls", [case]) => runtime().block_on(polls::run(case)),
         ("panics", []) => panics(),
         ("lab", [role, name, addresses @ ..]) if role == "serve" => runtime().block_on(lab::serve(name, addresses)),
         ("lab", [case, name, address]) => runtime().block_on(clients::run(case, name, address)),

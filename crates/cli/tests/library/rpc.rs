@@ -276,3 +276,22 @@ fn random_graphs_keep_their_mapping_and_emissions() {
         site.expect_replays(&recorded, 2);
     }
 }
+
+#[test(full)]
+fn what_comes_before_a_recorded_expiry_is_kept_back() {
+    let site = with_rust("polls").isolated();
+    for (case, messages) in [("client", "102030"), ("handler", "102030"), ("call", "30")] {
+        let recorded = site.run(&format!("rm -rf T slow_ms; printf 150 > gap_ms; $RECORD T ./program {case}"));
+        assert_eq!(recorded.text().replace('.', "").trim(), messages, "{}", recorded.stderr);
+        site.run("rm gap_ms; printf 100 > slow_ms").expect_code(0);
+        site.expect_replays(&recorded, 1);
+    }
+}
+
+#[test(full)]
+fn a_result_that_cannot_be_kept_back_is_a_divergence() {
+    let site = with_rust("polls").isolated();
+    site.run("printf 300 > gap_ms; $RECORD T ./program unordered").expect_code(0);
+    let replayed = site.run("rm gap_ms; printf 500 > slow_ms; relive replay T").expect_code(125);
+    expect_message(&replayed, &["expired in the recording, but its future has a result already"]);
+}

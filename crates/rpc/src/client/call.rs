@@ -60,7 +60,7 @@ impl Call {
                     && !history.notes.taken_positions.contains(&position)
             }
         };
-        if !is_turn {
+        if !is_turn || self.is_held_back() {
             if !history.waiting_calls.iter().any(|waiting| waiting.will_wake(context.waker())) {
                 history.waiting_calls.push(context.waker().clone());
             }
@@ -71,6 +71,12 @@ impl Call {
         self.close(&mut history, None);
         tracker::step(1);
         Poll::Ready(())
+    }
+
+    /// Replay: whether the running future was dropped in the recording before the call's next step. A later future may
+    /// go on with the call.
+    pub(crate) fn is_held_back(&self) -> bool {
+        self.task.journal.is_paced() && tracker::is_at_last_step()
     }
 
     /// The task drops the call before its end.

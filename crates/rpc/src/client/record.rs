@@ -3,6 +3,7 @@
 use super::call::{Call, on_network};
 use super::{Request, Response, checked, classify, is_trailers_only};
 use crate::body::{self, Next};
+use crate::paced::Paced;
 use crate::{BoxFuture, check, headers, tracker};
 use relive_tape::rpc::{self, Note, Record};
 use std::sync::Arc;
@@ -44,7 +45,10 @@ pub(super) fn start<F: Future<Output = Result<Response, Status>> + Send + 'stati
         }
         tracker::step(1);
         recorder.received = Some(0);
-        let response = response.map(|mut reply| body::from_fn(move |context| recorder.poll_reply(&mut reply, context)));
+        let response = response.map(|reply| {
+            let mut reply = Paced::new(reply, true);
+            body::from_fn(move |context| recorder.poll_reply(&mut reply, context))
+        });
         Ok(checked(response, checker))
     })
 }
@@ -58,12 +62,12 @@ fn counted(mut request: Body, sent: Arc<AtomicU64>) -> Body {
 }
 
 impl Recorder {
-    fn poll_reply(&mut self, reply: &mut Body, context: &mut Context<'_>) -> Poll<Next> {
+    fn poll_reply(&mut self, reply: &mut Paced, context: &mut Context<'_>) -> Poll<Next> {
         if !self.call.is_open {
             return Poll::Ready(None);
         }
         tracker::touch_network();
-        let next = ready!(body::poll_next(reply, context));
+        let next = ready!(reply.poll(context, u64::MAX));
         match (body::data_length(&next), &next) {
             (Some(length), _) => {
                 tracker::step(length);

@@ -7,6 +7,7 @@ use super::call::{Call, on_network};
 use super::{Request, Response, checked, classify, is_trailers_only};
 use crate::body::{self, Next, Prefetched};
 use crate::check::Expectations;
+use crate::paced::Paced;
 use crate::plan::Cut;
 use crate::task::Task;
 use crate::{BoxFuture, headers, lock, tracker};
@@ -29,7 +30,7 @@ struct Replayer {
     call: Call,
     /// Where the call broke off in the recording. For a reply, `bytes` counts down.
     cut: Option<Cut>,
-    reply: Option<Body>,
+    reply: Option<Paced>,
     /// The last frame of the reply, while the call waits for its turn to end.
     last: Option<Next>,
 }
@@ -116,9 +117,14 @@ impl Replayer {
         let result = classify(on_network(send_when_up(&task, &id, &parts, request, &mut send)).await, &task);
         let result = match result {
             Ok(response) if !is_trailers_only(&response) => {
+                poll_fn(|_| {
+                    tracker::touch_network();
+                    if self.call.is_held_back() { Poll::Pending } else { Poll::Ready(()) }
+                })
+                .await;
                 tracker::step(1);
                 Ok(response.map(|reply| {
-                    self.reply = Some(reply);
+                    self.reply = Some(Paced::new(reply, task.journal.is_paced()));
                     body::from_fn(move |context| self.poll_reply(context))
                 }))
             }
@@ -147,13 +153,15 @@ impl Replayer {
     fn poll_reply(&mut self, context: &mut Context<'_>) -> Poll<Next> {
         let Some(reply) = self.reply.as_mut().filter(|_| self.call.is_open) else { return Poll::Ready(None) };
         tracker::touch_network();
+        if reply.is_held_back() {
+            return Poll::Pending;
+        }
         if let (Some(Cut { bytes: 0, status }), None) = (&self.cut, &self.last) {
             let Some(status) = status else { return Poll::Pending };
             self.last = Some(Some(Err(status.clone())));
         }
         if self.last.is_none() {
-            let mut next = ready!(body::poll_next(reply, context));
-            body::truncate(&mut next, self.cut.as_ref().map_or(u64::MAX, |cut| cut.bytes));
+            let next = ready!(reply.poll(context, self.cut.as_ref().map_or(u64::MAX, |cut| cut.bytes)));
             match (body::data_length(&next), &next) {
                 (Some(length), _) => {
                     self.cut.iter_mut().for_each(|cut| cut.bytes -= length);
@@ -196,8 +204,8 @@ impl Drop for Replayer {
         }
         // Resetting the stream could discard a part of the request that the handler had read in the recording.
         let is_cut = self.cut.is_some() && server_of(&task, &id).is_some();
-        if let (Some(mut reply), Ok(runtime), true) = (self.reply.take(), tokio::runtime::Handle::try_current(), is_cut)
-        {
+        let rest = self.reply.take().map(Paced::into_rest);
+        if let (Some(mut reply), Ok(runtime), true) = (rest, tokio::runtime::Handle::try_current(), is_cut) {
             runtime.spawn(async move {
                 while body::data_length(&poll_fn(|context| body::poll_next(&mut reply, context)).await).is_some() {}
             });

@@ -7,6 +7,7 @@ use super::Response;
 use crate::body::{self, Next};
 use crate::check::Checker;
 use crate::headers;
+use crate::paced::Paced;
 use crate::plan::{Cancellation, Cut};
 use crate::task::{Context, Task};
 use crate::tracker::{self, Tracker};
@@ -81,6 +82,7 @@ impl Handler {
             cut.get_or_insert(Cut { bytes: received, status: None });
         }
         let limit = self.cancellation.filter(|it| !it.has_read_all).map(|cancellation| cancellation.received);
+        let body = Paced::new(body, self.task.journal.is_paced());
         let mut request =
             Request { body, task: Arc::clone(&self.task), reading: Arc::clone(&self.reading), cut, limit };
         match checker {
@@ -172,7 +174,7 @@ impl Drop for Handler {
 
 /// The body of the handler's request.
 struct Request {
-    body: Body,
+    body: Paced,
     task: Arc<Task>,
     reading: Arc<Reading>,
     /// In a replay: where the request broke off.
@@ -187,15 +189,17 @@ impl Request {
             return Poll::Ready(None);
         }
         tracker::touch_network();
+        if self.body.is_held_back() {
+            return Poll::Pending;
+        }
         let received = self.reading.bytes.load(Relaxed);
         // A task that outlives a cancelled handler reads on to the cut.
         let left = self.cut.as_ref().map(|cut| cut.bytes).or(self.limit).map_or(u64::MAX, |limit| limit - received);
         let mut next = match (left, &self.cut) {
             (0, Some(cut)) => cut.status.clone().map(Err),
             (0, None) => return Poll::Pending,
-            _ => ready!(body::poll_next(&mut self.body, context)),
+            _ => ready!(self.body.poll(context, left)),
         };
-        body::truncate(&mut next, left);
         match (body::data_length(&next), &mut next) {
             (Some(length), _) => self.reading.bytes.store(received + length, Relaxed),
             (None, Some(Err(status))) if left > 0 => {
@@ -216,6 +220,9 @@ impl Request {
                 self.task.journal.store(&self.task.record(Note::RequestCut { received, status: None }));
             }
             (None, _) => {}
+        }
+        if self.body.is_paced {
+            tracker::step(body::data_length(&next).unwrap_or(1));
         }
         self.reading.has_ended.store(body::data_length(&next).is_none(), Relaxed);
         Poll::Ready(next)
