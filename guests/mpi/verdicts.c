@@ -20,6 +20,12 @@ int main(int count, char **arguments) {
         printf("on %s at %p in application %s\n", host, (void *)&rank, getenv("PALS_APID") ?: "none");
         printf("file: %d\n", has_file);
     }
+    if (!strncmp(kind, "abort", 5) && rank == 0) {
+        FILE *stream = kind[5] ? stderr : stdout;
+        fprintf(stream, "counts %s%s", has_file ? "11 1" : "1 11", kind[5] ? "" : "\n");
+        fflush(stream);
+        MPI_Abort(MPI_COMM_WORLD, 3);
+    }
     if (!strcmp(kind, "padding")) {
         long double values[4];
         memset(values, has_file, sizeof values);

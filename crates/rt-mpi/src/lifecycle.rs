@@ -6,7 +6,7 @@
 
 use super::call::Call;
 use super::library::{self, Helper, Library, out};
-use super::{Role, contained, divergence, hwloc, log, posting, role, turn_slot, values};
+use super::{Role, contained, divergence, hwloc, log, posting, printed, role, turn_slot, values};
 use alloc::string::String;
 use alloc::vec;
 use core::sync::atomic::{AtomicBool, AtomicPtr, AtomicU32, Ordering};
@@ -142,7 +142,9 @@ pub(super) unsafe fn finalize(call: &Call<'_>) -> i32 {
 pub(super) unsafe fn abort(call: &mut Call<'_>) -> i32 {
     // SAFETY: the call has written nothing; the program's arguments.
     unsafe {
-        log::append(&Entry::Abort { code: call.int(1), time_ms: now_ms() });
+        let time_ms = now_ms();
+        printed::before_end_of_job();
+        log::append(&Entry::Abort { code: call.int(1), time_ms });
         if role().stores() {
             contained::store(call, 0);
         }
@@ -178,6 +180,7 @@ pub fn library_writes(bytes: &[u8]) {
         && let Some(depth) = opaque::suspend()
     {
         log::note_end_of_job(now_ms());
+        printed::before_end_of_job();
         opaque::resume(depth);
     }
 }

@@ -3,12 +3,12 @@
 //! A pipe to the launcher would change the program's buffering, and lose the last lines when a job is killed.
 
 use super::{Role, role};
-use core::sync::atomic::Ordering::Relaxed;
+use core::sync::atomic::Ordering::{AcqRel, Acquire, Relaxed};
 use relive_rt::state::{control, thread};
 use relive_sys::linux::constants::O_APPEND;
 use relive_sys::linux::syscall::number::{WRITE, WRITEV};
 use relive_sys::linux::syscall::{self, syscall6};
-use relive_trace::control::rank::{FILE_LIMIT_MIN, OUTPUT_BYTES_MAX};
+use relive_trace::control::rank::{FILE_LIMIT_MIN, OUTPUT_BYTES_MAX, hashes};
 
 /// Whether the launcher has asked for the copies.
 pub fn is_wanted() -> bool {
@@ -45,4 +45,21 @@ pub fn copy(number: usize, [descriptor, address, count]: [usize; 3]) {
         unsafe { syscall6(number, copy as usize, address, count, 0, 0, 0) };
     }
     syscall::close(copy);
+}
+
+/// Waits until the launcher has stored the hashes of the output so far. The MPI launcher is about to kill it.
+pub(crate) fn before_end_of_job() {
+    /// A launcher that is stopped must not keep the job from ending. Its earlier hashes then stay.
+    const STORE_ROUNDS: u32 = 300;
+    const ROUND_MS: u32 = 100;
+    let state = &control::control_block().rank.output_hashes;
+    // If this fails, nothing is kept or another thread has asked.
+    let _ = state.compare_exchange(hashes::KEPT, hashes::WANTED, AcqRel, Acquire);
+    syscall::futex_wake(state, i32::MAX as u32);
+    for _ in 0..STORE_ROUNDS {
+        if state.load(Acquire) != hashes::WANTED || control::has_lost_launcher() {
+            return;
+        }
+        syscall::futex_wait(state, hashes::WANTED, Some(ROUND_MS));
+    }
 }

@@ -22,7 +22,7 @@ pub use launcher::{Launcher, Output, Ran, find_program, has_started_launcher};
 pub use member::{Linked, Member, linked};
 pub(crate) use member::{environment_for_replay, without_memory_hooks};
 pub use nested::NestedJob;
-pub(crate) use printed::{Extent, Printed};
+pub(crate) use printed::{Extent, Keeper, Printed};
 pub use trace::{Calls, JobTrace, create_rank_folder, derived_folder, keep_unfinished};
 pub(crate) use trace::{DERIVING, abort_of, function_name};
 

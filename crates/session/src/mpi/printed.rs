@@ -4,15 +4,20 @@
 //! hold redacted values. One hash is that of the line itself. The other leaves out the words that differ between
 //! launches of a correct job. Lines may come in another order, because nothing orders the threads' `write` calls.
 
+mod keeper;
+
+pub(crate) use keeper::Keeper;
+
 use super::member::{LAUNCHER_PREFIXES, has_prefix};
 use crate::launch;
 use relive_sys::linux::syscall::{file_limit, file_stat};
 use relive_trace::control::rank::{FILE_LIMIT_MIN, OUTPUT_BYTES_MAX, Rank};
+use relive_trace::layout::{FORMAT_VERSION, OUTPUT_FIELDS_SINCE};
 use relive_trace::mpi::mix;
 use rustix::fs::{MemfdFlags, memfd_create};
 use std::collections::{BTreeSet, HashMap};
 use std::fs::{self, File};
-use std::io::{self, Read, Write};
+use std::io::{self, Read, Seek, Write};
 use std::os::fd::AsRawFd;
 use std::path::Path;
 use std::sync::atomic::Ordering::Relaxed;
@@ -22,6 +27,8 @@ use tempfile::NamedTempFile;
 const STREAMS: [(&str, &str); 2] = [("stdout.lines", "standard output"), ("stderr.lines", "standard error")];
 /// A report shows this many characters of a line.
 const SHOWN_MAX: usize = 200;
+/// How many unmatched lines of a replay are tried as the continuation of the recording's last one.
+const CANDIDATES_MAX: usize = 1024;
 
 /// The hash of a line, and the hash without its varying words.
 type Hashes = [u32; 2];
@@ -32,7 +39,9 @@ pub(crate) enum Extent {
     All,
     /// Further lines are allowed. A derived recording also sees the messages that libc writes by a system call.
     Recorded,
-    /// The rank was killed, so either run may have got further. Standard error is left out, since crash reports differ.
+    /// The rank has ended itself while its other threads ran, so either run may have got further.
+    StartOfBoth,
+    /// The same for a rank that was killed. Standard error is left out, since crash reports differ.
     Start,
 }
 
@@ -58,10 +67,15 @@ impl Printed {
         Ok(Some(Self(files)))
     }
 
+    /// How much the rank has written.
+    fn bytes(&self) -> u64 {
+        self.0.iter().map(|copy| copy.metadata().map_or(0, |file| file.len())).sum()
+    }
+
     /// Stores the hashes in the rank's `folder`.
-    pub(crate) fn store(self, folder: &Path) -> io::Result<()> {
-        let varying = Varying::of_this_launch();
-        for (copy, (name, _)) in self.0.into_iter().zip(STREAMS) {
+    pub(crate) fn store(&self, folder: &Path) -> io::Result<()> {
+        let varying = Varying::of_this_launch(FORMAT_VERSION);
+        for (copy, (name, _)) in self.0.iter().zip(STREAMS) {
             let text = read(copy)?;
             let mut words: Vec<u32> = lines(&text).flat_map(|line| varying.hashes(line)).collect();
             words.push(checksum(&words));
@@ -72,11 +86,11 @@ impl Printed {
         Ok(())
     }
 
-    /// Describes the first difference from the recording in `folder`, if there is one.
-    pub(crate) fn difference(self, folder: &Path, extent: Extent) -> io::Result<Option<String>> {
-        let varying = Varying::of_this_launch();
+    /// Describes the first difference from the recording in `folder`, which is in this `format`.
+    pub(crate) fn difference(self, folder: &Path, format: u32, extent: Extent) -> io::Result<Option<String>> {
+        let varying = Varying::of_this_launch(format);
         let count = if extent == Extent::Start { 1 } else { STREAMS.len() };
-        for (copy, (name, stream)) in self.0.into_iter().zip(STREAMS).take(count) {
+        for (copy, (name, stream)) in self.0.iter().zip(STREAMS).take(count) {
             let stored = match fs::read(folder.join(name)) {
                 // The trace is older than format 17, or the launcher killed its recorder.
                 Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
@@ -100,7 +114,8 @@ fn checksum(words: &[u32]) -> u32 {
     words.iter().fold(1, |hash, &word| mix(hash, word.into()))
 }
 
-fn read(copy: File) -> io::Result<Vec<u8>> {
+fn read(mut copy: &File) -> io::Result<Vec<u8>> {
+    copy.rewind()?;
     let mut text = Vec::new();
     copy.take(OUTPUT_BYTES_MAX).read_to_end(&mut text)?;
     Ok(text)
@@ -122,10 +137,13 @@ fn compare(recorded: &[Hashes], text: &[u8], varying: &Varying, extent: Extent) 
         remove_matched(&mut missing, |index| recorded[index][kind], of_replay);
         remove_matched(&mut further, |index| hashes[index][kind], of_recording);
     }
-    if extent == Extent::Start || text.len() as u64 == OUTPUT_BYTES_MAX {
-        // The last line of either run may be incomplete.
-        missing.retain(|index| index + 1 < recorded.len());
-        further.retain(|index| index + 1 < replayed.len());
+    let is_at_limit = text.len() as u64 == OUTPUT_BYTES_MAX;
+    if matches!(extent, Extent::Start | Extent::StartOfBoth) || is_at_limit {
+        // The last line of either run may be incomplete. That of the recording is then the start of a replayed line.
+        let mut candidates = further.iter().take(CANDIDATES_MAX);
+        let mut is_start = |hashes| candidates.any(|&index| varying.has_start(replayed[index], hashes));
+        missing.pop_if(|index| *index + 1 == recorded.len() && (is_at_limit || is_start(recorded[*index])));
+        further.retain(|&index| replayed[index].ends_with(b"\n"));
         if missing.is_empty() || further.is_empty() {
             return None;
         }
@@ -152,10 +170,14 @@ fn remove_matched(lines: &mut Vec<usize>, hash_of: impl Fn(usize) -> u32, others
 }
 
 /// The words that belong to one launch: the host's name, and values of the launcher's variables such as a job's id.
-struct Varying(BTreeSet<Vec<u8>>);
+struct Varying {
+    words: BTreeSet<Vec<u8>>,
+    /// The trace is older than [`OUTPUT_FIELDS_SINCE`].
+    ignores_all_blanks: bool,
+}
 
 impl Varying {
-    fn of_this_launch() -> Self {
+    fn of_this_launch(format: u32) -> Self {
         /// Shorter values, such as ranks, would hide differences in the program's own numbers.
         const VALUE_BYTES_MIN: usize = 5;
         let host = rustix::system::uname().nodename().to_bytes().to_vec();
@@ -166,7 +188,18 @@ impl Varying {
                 words.insert(value.into_encoded_bytes());
             }
         }
-        Self(words)
+        Self { words, ignores_all_blanks: format < OUTPUT_FIELDS_SINCE }
+    }
+
+    /// Whether `wanted` are the hashes of an incomplete line with which `line` begins.
+    fn has_start(&self, line: &[u8], wanted: Hashes) -> bool {
+        /// Each start is searched anew for varying words, so only this many bytes are.
+        const SEARCHED_MAX: usize = 256;
+        let mut hash = 1;
+        line.iter().enumerate().any(|(index, &byte)| {
+            hash = mix(hash, byte.into());
+            hash == wanted[0] || index < SEARCHED_MAX && self.hashes(&line[..=index])[1] == wanted[1]
+        })
     }
 
     fn hashes(&self, line: &[u8]) -> Hashes {
@@ -176,12 +209,20 @@ impl Varying {
         let is_kept = |word: &&[u8]| {
             let word = word.strip_suffix(b".").unwrap_or(word);
             let is_address = word.len() == ADDRESS_BYTES && word.starts_with(b"0x");
-            !is_address && !self.0.contains(word)
+            !is_address && !self.words.contains(word)
         };
         let words = line.chunk_by(|one, next| is_of_word(one) && is_of_word(next));
         let add = |hash, byte: &u8| mix(hash, (*byte).into());
+        let exact = line.iter().fold(1, add);
         // Blanks may pad a host's name to a column.
-        [line.iter().fold(1, add), words.filter(is_kept).flatten().filter(|&&byte| byte != b' ').fold(1, add)]
+        let kept = words.clone().filter(is_kept).filter(|&word| word != b" ");
+        if self.ignores_all_blanks {
+            return [exact, kept.flatten().fold(1, add)];
+        }
+        if words.clone().all(|word| is_kept(&word)) {
+            return [exact, exact];
+        }
+        [exact, kept.flat_map(|word| word.iter().chain(b" ")).fold(1, add)]
     }
 }
 
@@ -192,7 +233,8 @@ mod tests {
 
     /// The index of the first line that differs between a recording on `alpha` and a replay on `beta`.
     fn differs(recorded: &str, replayed: &str, extent: Extent) -> Option<usize> {
-        let [alpha, beta] = ["alpha", "beta"].map(|host| Varying([host.into()].into()));
+        let [alpha, beta] =
+            ["alpha", "beta"].map(|host| Varying { words: [host.into()].into(), ignores_all_blanks: false });
         let hashes: Vec<_> = lines(recorded.as_bytes()).map(|line| alpha.hashes(line)).collect();
         compare(&hashes, replayed.as_bytes(), &beta, extent).map(|(index, _)| index)
     }
@@ -216,5 +258,23 @@ mod tests {
     fn a_killed_rank_may_get_further_but_not_elsewhere() {
         assert_eq!(differs("a\nb", "a\nbc\nd\ne\n", Start), None);
         assert_eq!(differs("a\nb\nc\n", "a\nx\nc\n", Start), Some(1));
+        assert_eq!(differs("a\nalpha: b", "a\nbeta: b c\n", Start), None);
+        assert_eq!(differs("a\nbc\n", "a\nb", Start), None);
+        assert_eq!(differs("a\nb\n", "a\nx\n", Start), Some(1));
+        assert_eq!(differs("a\nb", "a\nx\n", Start), Some(1));
+    }
+
+    #[test]
+    fn blanks_separate_fields_and_may_pad_a_host() {
+        assert_eq!(differs("1 11\n", "11 1\n", All), Some(0));
+        assert_eq!(differs("| 5  |\n", "|  5 |\n", All), Some(0));
+        assert_eq!(differs("1 alpha 11\n", "11 beta 1\n", All), Some(0));
+        assert_eq!(differs("[alpha] 1 11\n", "[ beta] 1 11\n", All), None);
+    }
+
+    #[test]
+    fn an_older_trace_keeps_its_hashes() {
+        let varying = Varying { words: [b"alpha".into()].into(), ignores_all_blanks: true };
+        assert_eq!(varying.hashes(b"on alpha: 1 11\n")[1], varying.hashes(b"on:111\n")[0]);
     }
 }

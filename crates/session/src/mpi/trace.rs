@@ -224,6 +224,13 @@ impl JobTrace {
             .then_some(rank)
     }
 
+    /// The rank that failed first, if it called `MPI_Abort` or `exit`.
+    pub(crate) fn ended_the_job(&self) -> Option<u32> {
+        let (rank, calls) = self.failed_first()?;
+        let has_exited = !calls.is_inside && matches!(self.outcome(rank), Some(Outcome::Exited(_)));
+        (calls.abort.is_some() || has_exited).then_some(rank)
+    }
+
     /// How a rank ended, if its recorder saw that.
     pub fn outcome(&self, rank: u32) -> Option<Outcome> {
         self.manifests.get(rank as usize)?.outcome.map(outcome_of)

@@ -12,6 +12,7 @@ use crate::launch::signals::BlockedSignals;
 use crate::launch::starter::{self, Start};
 use crate::launch::supervise::{Outcome, SupervisedChild};
 use crate::mpi::{self, Board, DERIVING, Extent, JobTrace, Member, Printed};
+use crate::ordered_accesses::OrderedAccesses;
 use crate::record::{self, common_flags};
 use crate::service::control_block::{ControlBlock, Setup};
 use crate::service::{Service, scan_cache};
@@ -20,7 +21,7 @@ use crate::store::file_store::FileStore;
 use relive_sys::linux::constants;
 use relive_trace::control::rank::option;
 use relive_trace::control::{flag, mode};
-use relive_trace::layout::{HYBRID_RANKS_SINCE, SENT_DATA_SINCE};
+use relive_trace::layout::{ALL_OPENMP_ATOMICS_SINCE, COMPLETE_REQUESTS_SINCE, HYBRID_RANKS_SINCE, SENT_DATA_SINCE};
 use relive_trace::manifest::{Level, Manifest, Text};
 use relive_trace::mpi::Log;
 use relive_trace::plan_builder::PlanBuilder;
@@ -99,6 +100,8 @@ impl Replayer {
             let outcome = if let Ending::AsRecorded(outcome) = ending { Some(outcome) } else { killed };
             let outcome = outcome.unwrap_or(Outcome::Killed(SIGKILL));
             finish_derived(&shared, &folder, manifest, outcome)?;
+            // Whoever opens the trace is told of a damaged copy.
+            FileStore::of(&folder, self.runtime.cache()).take_in(&folder);
             fs::rename(&folder, mpi::derived_folder(&self.folder))
         });
         if is_faithful && !matches!(kept, Some(Err(_))) {
@@ -113,23 +116,23 @@ impl Replayer {
 
     /// Turns `ending` into a divergence if the rank has printed something else than in the recording.
     fn check_output(&self, printed: Printed, ending: Ending, peers: &Peers<'_>) -> Ending {
+        let whole = if peers.derives { Extent::Recorded } else { Extent::All };
+        let rank = self.recording.manifest.mpi.as_ref().map(|rank| rank.rank);
         let extent = match ending {
-            Ending::AsRecorded(Outcome::Exited(_)) if !peers.trace.has_failed() => {
-                if peers.derives {
-                    Extent::Recorded
-                } else {
-                    Extent::All
-                }
+            Ending::AsRecorded(Outcome::Exited(_)) if !peers.trace.has_failed() => whole,
+            Ending::AsRecorded(_) | Ending::RecordingEnds(_) if peers.trace.ended_the_job() == rank => {
+                if self.recording.thread_count() == 1 { whole } else { Extent::StartOfBoth }
             }
             Ending::AsRecorded(_) | Ending::RecordingEnds(_) => Extent::Start,
             _ => return ending,
         };
-        let report = match printed.difference(&self.folder, extent) {
+        let report = match printed.difference(&self.folder, self.recording.manifest.format, extent) {
             Ok(None) => return ending,
-            Ok(Some(headline)) => Report::of_other_output(headline),
+            Ok(Some(headline)) => Report::of_other_output(&self.recording, headline),
             // A report without a likely cause does not blame the program.
             Err(error) => {
-                Report { likely: String::new(), ..Report::of_other_output(format!("check its output: {error}")) }
+                let headline = format!("check its output: {error}");
+                Report { likely: String::new(), ..Report::of_other_output(&self.recording, headline) }
             }
         };
         Ending::Diverged(Box::new(report))
@@ -142,11 +145,15 @@ impl Replayer {
         if self.allow.other_data {
             rank.options.fetch_or(option::ANY_DATA, Relaxed);
         }
-        if self.recording.manifest.format < HYBRID_RANKS_SINCE {
-            rank.options.fetch_or(option::BEFORE_HYBRID, Relaxed);
-        }
-        if self.recording.manifest.format < SENT_DATA_SINCE {
-            rank.options.fetch_or(option::CHECKS_PADDING, Relaxed);
+        for (since, older) in [
+            (HYBRID_RANKS_SINCE, option::BEFORE_HYBRID),
+            (SENT_DATA_SINCE, option::CHECKS_PADDING),
+            (COMPLETE_REQUESTS_SINCE, option::BEFORE_COMPLETE_REQUESTS),
+            (ALL_OPENMP_ATOMICS_SINCE, option::BEFORE_ALL_OPENMP_ATOMICS),
+        ] {
+            if self.recording.manifest.format < since {
+                rank.options.fetch_or(older, Relaxed);
+            }
         }
     }
 
@@ -173,6 +180,7 @@ impl Replayer {
         if self.recording.thread_count() > 1 && logs.any(Log::has_thread_pool) {
             manifest.level = Level::Serial;
         }
+        manifest.accesses.clone_from(&recorded.accesses);
         manifest.start = Some(starter::choose(&self.program));
         manifest.cpuid = cpuid::to_text(&cpuid::read_leaves());
         manifest.mpi = recorded.mpi.clone().map(|rank| relive_trace::manifest::Rank { derived: true, ..rank });
@@ -201,6 +209,7 @@ impl Replayer {
             cpuid: &cpuid::from_text(&manifest.cpuid),
         })?;
         self.configure_checks(&shared);
+        shared.set_ordered_accesses(&OrderedAccesses::from_manifest(&manifest.accesses))?;
         shared.control().next_thread.store(self.recording.thread_count(), Relaxed);
         scan_cache::ScanCache::load(&self.runtime, &shared);
         shared.save_files_in(&FileStore::of(folder, self.runtime.cache()))?;

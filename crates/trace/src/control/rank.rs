@@ -30,6 +30,10 @@ pub struct Rank {
     pub output_copies: [[AtomicU8; COPY_PATH_BYTES]; 2],
     /// The inodes of the launcher's own standard output and standard error.
     pub output_inodes: [AtomicU64; 2],
+    /// Futex. In a recording: one of [`hashes`].
+    pub output_hashes: AtomicU32,
+    /// In a recording: one of [`unseen`], for the last file about which the runtime has asked the launcher.
+    pub unseen_atomics: AtomicU32,
     /// Bytes used of `text`.
     pub text_len: AtomicU32,
     /// What differed, for [`super::cause::MPI`].
@@ -49,6 +53,38 @@ pub mod option {
     pub const CHECKS_PADDING: u32 = 8;
     /// The trace that is followed or replayed is older than [`crate::layout::HYBRID_RANKS_SINCE`].
     pub const BEFORE_HYBRID: u32 = 16;
+    /// It is older than [`crate::layout::COMPLETE_REQUESTS_SINCE`].
+    pub const BEFORE_COMPLETE_REQUESTS: u32 = 32;
+    /// It is older than [`crate::layout::ALL_OPENMP_ATOMICS_SINCE`].
+    pub const BEFORE_ALL_OPENMP_ATOMICS: u32 = 64;
+}
+
+/// What the launcher does about the hashes of a rank's output.
+pub mod hashes {
+    /// Nothing.
+    pub const NOT_KEPT: u32 = 0;
+    /// It stores them now and then.
+    pub const KEPT: u32 = 1;
+    /// The rank is about to end the job, and waits until they are stored.
+    pub const WANTED: u32 = 2;
+    /// The rank has ended, and the launcher stores them for the last time.
+    pub const COMPLETE: u32 = 3;
+}
+
+/// Why an order trace may lack an `omp atomic` construct of a file.
+pub mod unseen {
+    /// It lacks none.
+    pub const NONE: u32 = 0;
+    /// The file, or some of its OpenMP code, has no line table.
+    pub const NO_LINES: u32 = 1;
+    /// A source file cannot be read.
+    pub const NO_SOURCE: u32 = 2;
+    /// A source file is newer than the build.
+    pub const CHANGED_SOURCE: u32 = 3;
+    /// The construct is there, but its access cannot be patched.
+    pub const NOT_PATCHED: u32 = 4;
+    /// The file was loaded before the OpenMP runtime, and nothing showed then that it may have such constructs.
+    pub const LOADED_EARLY: u32 = 5;
 }
 
 /// Bits of [`Rank::chaos`]: which of the freedoms that the MPI standard gives a library a recording uses.

@@ -67,3 +67,21 @@ fn damaged_hashes_of_the_output_are_named() {
     expect_message(&site.run("relive replay T").expect_code(TOOL_FAILED), &["rank-0/stdout.lines is damaged"]);
     site.run("relive replay --allow-other-data T").expect_code(0);
 }
+
+fn the_last_words_of_a_rank_and_its_fields_are_compared(mpi: Mpi) {
+    let site = mpi.site_with("mpi/verdicts.c");
+    let cases = [
+        ("abort", 3, r#"standard output differs from the recording: "counts 11 1""#),
+        ("abort-stderr", 3, r#"standard error differs from the recording: "counts 11 1""#),
+    ];
+    for (kind, code, report) in cases {
+        site.run(&format!("rm -f file; relive record -o {kind} -- $MPIRUN -n 2 ./guest {kind}")).expect_code(code);
+        site.run(&format!("relive replay {kind}")).expect_code(code);
+        let replayed = site.run(&format!("touch file; relive replay {kind}")).expect_code(TOOL_FAILED);
+        expect_message(&replayed, &[report]);
+        expect_message(&replayed, &["cause", "unknown", "--messages"]);
+        assert!(!replayed.stderr.contains("threads") && !replayed.stderr.contains("data race"), "{}", replayed.stderr);
+    }
+}
+
+for_both!(the_last_words_of_a_rank_and_its_fields_are_compared(full));

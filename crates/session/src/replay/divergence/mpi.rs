@@ -4,31 +4,54 @@ use super::{Remedy, Report, ReportContext};
 use crate::mpi::function_name;
 use relive_trace::control::Divergence;
 use relive_trace::control::rank::likely;
+use relive_trace::manifest::Level;
+use relive_trace::recording::Recording;
 use std::sync::atomic::Ordering::{Acquire, Relaxed};
 
-const OTHER_CALLS: &str = "the program or its input files changed, it branches on an unrecorded input, or it has a \
-                           data race";
-const OTHER_DATA: &str = "an input file changed, a message holds addresses or uninitialised bytes, or the sender uses \
-    OpenMP tasks or atomic loads or has a data race, which `relive record --level serial` orders";
-const OTHER_SENT_DATA: &str = "the rank's threads use OpenMP or atomics or have a data race, which `relive record \
-    --level serial` orders; or the rank sends uninitialised bytes";
-const OTHER_OUTPUT: &str = "the line depends on a file, which `relive record --messages` stores; or the rank's threads use \
-    tasks or atomic loads or have a data race, which `relive record --level serial` orders";
+// A difference alone does not show its cause. So these say what the trace lacks, and speak of threads only if the rank
+// has several.
+const UNKNOWN: &str =
+    "unknown; an order trace lacks the files that a job reads, which `relive record --messages` stores";
+const UNKNOWN_WITH_THREADS: &str = "unknown; an order trace lacks the files that a job reads, and the order of some \
+    accesses of this rank's threads; `relive record --level serial` stores both";
+const OTHER_DATA: &str = "unknown; an order trace lacks the files that a job reads, and compares any addresses and \
+    uninitialised bytes in a message too";
+const OTHER_SENT_DATA: &str = "unknown; if the program is unchanged and sends only initialised bytes, report this as a \
+    bug in relive, with the trace";
+const OTHER_SENT_DATA_WITH_THREADS: &str = "unknown; the trace lacks the order of some accesses of this rank's threads, \
+    which `relive record --level serial` stores";
 /// The most other ranks that a report lists.
 const RANKS_MAX: usize = 16;
 
 /// Whether `--allow-other-data` accepts a divergence with this likely cause.
 pub(super) fn is_other_data(likely: &str) -> bool {
-    likely == OTHER_DATA || likely == OTHER_SENT_DATA
+    [OTHER_DATA, OTHER_SENT_DATA, OTHER_SENT_DATA_WITH_THREADS].contains(&likely)
+}
+
+/// Whether a process of the rank has threads that ran in parallel. Those of the MPI library are not in the trace.
+fn has_parallel_threads(recording: &Recording) -> bool {
+    let has_threads = |thread| recording.process_of(thread).is_some_and(|process| process.threads.len() > 1);
+    recording.manifest.level != Level::Serial && (0..recording.thread_count()).any(has_threads)
+}
+
+/// What is known about the cause of other calls or other output.
+fn cause(recording: &Recording) -> &'static str {
+    if recording.manifest.environment_recorded {
+        super::NOT_RECORDED
+    } else if has_parallel_threads(recording) {
+        UNKNOWN_WITH_THREADS
+    } else {
+        UNKNOWN
+    }
 }
 
 impl Report {
     /// A rank has made its recorded calls, but has printed something else.
-    pub(crate) fn of_other_output(headline: String) -> Self {
+    pub(crate) fn of_other_output(recording: &Recording, headline: String) -> Self {
         Self {
             headline,
             thread_lines: Vec::new(),
-            likely: OTHER_OUTPUT.to_owned(),
+            likely: cause(recording).to_owned(),
             timeouts: String::new(),
             remedy: Remedy::AllowOtherData,
             stuck_spin: None,
@@ -46,10 +69,10 @@ impl ReportContext<'_> {
         let text = String::from_utf8_lossy(&bytes.collect::<Vec<_>>()).replace(char::is_control, " ");
         match divergence.expected.load(Relaxed) {
             likely::IMPOSSIBLE => (text, ""),
-            likely::DATA if self.recording.manifest.environment_recorded => (text, OTHER_SENT_DATA),
-            likely::DATA => (text, OTHER_DATA),
-            _ if self.recording.manifest.environment_recorded => (text, super::NOT_RECORDED),
-            _ => (text, OTHER_CALLS),
+            likely::DATA if !self.recording.manifest.environment_recorded => (text, OTHER_DATA),
+            likely::DATA if has_parallel_threads(self.recording) => (text, OTHER_SENT_DATA_WITH_THREADS),
+            likely::DATA => (text, OTHER_SENT_DATA),
+            _ => (text, cause(self.recording)),
         }
     }
 
@@ -66,7 +89,8 @@ impl ReportContext<'_> {
         let what = format!(
             "MPI call {made} of {total}, {function}, is blocked and no rank can continue, unlike in the recording"
         );
-        let mut report = self.finish(thread, &what, place, OTHER_CALLS.to_owned());
+        let likely = cause(self.recording).to_owned();
+        let mut report = self.finish(thread, &what, place, likely);
         // The other ranks explain a deadlock better than this rank's other threads, and a short report shows only a few.
         report.thread_lines.splice(..0, ranks.take(RANKS_MAX));
         report
@@ -76,6 +100,7 @@ impl ReportContext<'_> {
     pub(crate) fn too_few_calls(self, thread: u32) -> Report {
         let (made, total) = self.mpi_calls(thread);
         let what = format!("the process ended after {made} of the thread's {total} recorded MPI calls");
-        self.finish(thread, &what, None, OTHER_CALLS.to_owned())
+        let likely = cause(self.recording).to_owned();
+        self.finish(thread, &what, None, likely)
     }
 }
