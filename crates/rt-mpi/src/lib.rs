@@ -61,7 +61,7 @@ use relive_rt::state::control::{self, Mode};
 use relive_rt::state::thread::{self, Local, Thread};
 use relive_trace::control::rank::option;
 use relive_trace::control::{TurnSlot, flag};
-use relive_trace::layout::HYBRID_RANKS_SINCE;
+use relive_trace::layout::{ALL_OPENMP_ATOMICS_SINCE, HYBRID_RANKS_SINCE};
 
 /// What this process does with MPI calls.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -133,16 +133,33 @@ pub fn start(hooks: &'static Hooks) {
         Interest::Actions.declare();
     }
     guide::begin_process();
-    let mut is_hybrid = !library::has_option(option::BEFORE_HYBRID);
-    // A derived trace behaves like its order trace, which may be older.
-    if control::has_flag(flag::GUIDED) && control::format_is_at_least(HYBRID_RANKS_SINCE) {
-        is_hybrid = contained::exchange_flag(is_hybrid);
-    }
-    IS_HYBRID_FORMAT.store(is_hybrid, Ordering::Relaxed);
+    IS_HYBRID_FORMAT.store(job_is_at_least(HYBRID_RANKS_SINCE, option::BEFORE_HYBRID), Ordering::Relaxed);
+    let orders_all = job_is_at_least(ALL_OPENMP_ATOMICS_SINCE, option::BEFORE_ALL_OPENMP_ATOMICS);
+    ORDERS_ALL_ATOMICS.store(orders_all, Ordering::Relaxed);
     interpose::start();
 }
 
+/// Whether the job was recorded in the format `since` or later. The launcher sets `older` if its own trace was not.
+fn job_is_at_least(since: u32, older: u32) -> bool {
+    let is_new = !library::has_option(older);
+    // A derived trace behaves like its order trace, which may be older.
+    let is_stored = control::has_flag(flag::GUIDED) && control::format_is_at_least(since);
+    if is_stored { contained::exchange_flag(is_new) } else { is_new }
+}
+
 static IS_HYBRID_FORMAT: AtomicBool = AtomicBool::new(false);
+static ORDERS_ALL_ATOMICS: AtomicBool = AtomicBool::new(false);
+
+/// Whether the job was recorded in format [`ALL_OPENMP_ATOMICS_SINCE`] or later.
+fn orders_all_atomics() -> bool {
+    ORDERS_ALL_ATOMICS.load(Ordering::Relaxed)
+}
+
+/// Whether the MPI log checks the buffers of a request with a shared handle at the call that creates it.
+#[inline]
+fn checks_complete_requests() -> bool {
+    !library::has_option(option::BEFORE_COMPLETE_REQUESTS)
+}
 
 /// Whether the job was recorded in format [`HYBRID_RANKS_SINCE`] or later.
 fn is_hybrid_format() -> bool {

@@ -4,6 +4,7 @@ use super::{per_thread, role};
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
 use core::cell::Cell;
+use core::ops::Range;
 use core::sync::atomic::{AtomicPtr, Ordering};
 use relive_mpi::{Abi, Constant, Family};
 use relive_rt::gate::schedule::outside;
@@ -49,6 +50,8 @@ pub(super) struct Library {
     pub(super) request_null: usize,
     pub(super) byte: usize,
     pub(super) packed: usize,
+    /// Open MPI's handles for requests that are complete at once; 0 for one that the library lacks.
+    empty_requests: [usize; 2],
     /// The `PMPI_` functions by their names without that prefix.
     functions: BTreeMap<&'static [u8], usize>,
     helpers: [usize; HELPERS.len()],
@@ -80,6 +83,8 @@ pub(super) fn install(family: Family, module: &Module, program: &Module) -> Resu
         request_null: constant(abi.request_null)?,
         byte: constant(abi.byte)?,
         packed: constant(abi.packed)?,
+        empty_requests: ["ompi_request_empty", "ompi_request_empty_send"]
+            .map(|name| constant(Constant::Symbol(name)).unwrap_or(0)),
         helpers: core::array::from_fn(|index| functions.get(HELPERS[index].as_bytes()).copied().unwrap_or(0)),
         functions,
     }));
@@ -154,6 +159,14 @@ impl Library {
     #[inline]
     pub(super) fn handle(&self, argument: usize) -> usize {
         if self.abi.handle_bytes == 4 { argument as u32 as usize } else { argument }
+    }
+
+    /// Whether `handle` is one that the library gives to all requests of a kind that are complete at once.
+    #[inline]
+    pub(super) fn is_shared_request(&self, handle: usize) -> bool {
+        /// MPICH's built-in requests, which its build with the standard ABI passes on as they are.
+        const BUILT_IN: Range<usize> = 0x6C00_0000..0x7000_0000;
+        if self.empty_requests[0] == 0 { BUILT_IN.contains(&handle) } else { self.empty_requests.contains(&handle) }
     }
 
     /// The address of element `index` of an array of handles.

@@ -7,8 +7,7 @@ use super::buffers::Span;
 use super::call::Call;
 use super::library::{self, Helper, Library, Status, out};
 use super::requests::{self, Operation, Request};
-use super::{chaos, divergence, lifecycle, log, posting, role};
-use alloc::boxed::Box;
+use super::{chaos, divergence, lifecycle, log, posting, request_calls, role};
 use relive_mpi::{Argument, Form};
 use relive_rt::state::thread;
 use relive_trace::mpi::Envelope;
@@ -249,10 +248,7 @@ unsafe fn create(call: &mut Call<'_>, is_persistent: bool) -> i32 {
             library.call(Helper::TypeContiguous, [1, call.word(2), out(&mut receive.datatype)]);
             library.call(Helper::TypeCommit, [out(&mut receive.datatype)]);
         }
-        requests::post(
-            library.read_handle(call.word(6)),
-            Box::new(Request::new(Operation::Receive(receive), is_persistent)),
-        );
+        request_calls::created(call, 6, Request::new(Operation::Receive(receive), is_persistent));
     }
     0
 }
@@ -270,7 +266,7 @@ pub(super) unsafe fn matched(call: &mut Call<'_>, form: Form) -> i32 {
             }
             None if error == 0 => {
                 let request = Request::new(Operation::Matched(Span::of(call, 0, 1, 2)), false);
-                requests::post(call.library.read_handle(call.word(4)), Box::new(request));
+                request_calls::created(call, 4, request);
             }
             _ => {}
         }

@@ -7,7 +7,7 @@ use super::call::{self, Call};
 use super::library::{Helper, out};
 use super::receive::{self, Receive};
 use super::requests::{self, Operation, Request};
-use super::{buffers, callbacks, posting, role, sent};
+use super::{buffers, callbacks, checks_complete_requests, posting, role, sent};
 use alloc::boxed::Box;
 use core::sync::atomic::{AtomicUsize, Ordering};
 use relive_mpi::{Argument, Callback, Start};
@@ -33,6 +33,32 @@ pub(super) fn deactivate(request: &mut Request) {
     }
 }
 
+/// Takes note of the request that `call` has just stored through its argument `at`.
+///
+/// A shared handle cannot say which request a later call completes, and timing decides which sends get it. But such a
+/// request has written its buffers already, so they are results of this call and the table needs no entry.
+///
+/// # Safety
+/// The call must have succeeded.
+#[inline]
+pub(super) unsafe fn created(call: &mut Call<'_>, at: Argument, request: Request) {
+    // SAFETY: guaranteed by the caller.
+    let handle = unsafe { call.library.read_handle(call.word(at)) };
+    if request.is_persistent || !call.library.is_shared_request(handle) {
+        return requests::post(handle, Box::new(request));
+    }
+    // A receive gets such a handle only from `MPI_PROC_NULL`, and then writes nothing.
+    let spans = if let Operation::Other(spans) = &request.operation { &spans[..] } else { &[] };
+    if checks_complete_requests() {
+        // SAFETY: the request is complete.
+        return spans.iter().for_each(|span| unsafe { span.filled(call) });
+    }
+    // An older order trace has the checksums at the call that takes the entry.
+    // SAFETY: as above.
+    spans.iter().for_each(|span| unsafe { span.clone().unchecked().filled(call) });
+    requests::post(handle, Box::new(request));
+}
+
 /// Creates a request for a collective or another deterministic operation.
 pub(super) unsafe fn create(call: &mut Call<'_>, request: Argument, start: Start) -> i32 {
     // SAFETY: the arguments are valid for the function.
@@ -43,7 +69,7 @@ pub(super) unsafe fn create(call: &mut Call<'_>, request: Argument, start: Start
         let error = call.real();
         if error == 0 {
             let entry = Request::new(Operation::Other(buffers::of_call(call)), start == Start::Persistent);
-            requests::post(call.library.read_handle(call.word(request)), Box::new(entry));
+            created(call, request, entry);
         }
         error
     }
@@ -110,7 +136,7 @@ pub(super) unsafe fn cancel(call: &mut Call<'_>) -> i32 {
     // SAFETY: the argument is null or points to a request.
     unsafe {
         let handle = if call.word(0) == 0 { library.request_null } else { library.read_handle(call.word(0)) };
-        if handle == library.request_null {
+        if handle == library.request_null || library.is_shared_request(handle) && checks_complete_requests() {
             return call.real();
         }
         if !posting::is_multiple() && requests::change(handle, |_| ()).is_none() {

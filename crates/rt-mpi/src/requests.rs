@@ -1,8 +1,8 @@
 //! The requests that are pending, by handle.
 //!
-//! A handle alone does not identify a request. Sends that are complete at once share one handle, and the library reuses
-//! a freed handle before the thread that completed the request has come back here. So each entry has a serial number,
-//! and a call looks only at entries that existed when it began ([`now`]).
+//! A handle alone does not identify a request. The library reuses a freed handle before the thread that completed the
+//! request has come back here. So each entry has a serial number, and a call looks only at entries that existed when it
+//! began ([`now`]). Requests that share a handle because they are complete at once have no entry.
 
 use super::buffers::Span;
 use super::receive::Receive;

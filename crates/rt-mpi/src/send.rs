@@ -5,10 +5,9 @@
 use super::buffers::Span;
 use super::call::{self, Call};
 use super::library::{self, Helper, out};
-use super::posting;
 use super::receive::{self, OF_REPLACE, Pattern, Positions};
-use super::requests::{self, Operation, Request};
-use alloc::boxed::Box;
+use super::requests::{Operation, Request};
+use super::{posting, request_calls};
 use alloc::vec;
 use alloc::vec::Vec;
 use relive_mpi::Form;
@@ -36,7 +35,7 @@ pub(super) unsafe fn send(call: &mut Call<'_>, form: Form) -> i32 {
         let error = if is_persistent { call.real() } else { posting::in_order(call, |call| call.real()) };
         // Without an entry of its own, a reused handle could be taken for another thread's receive.
         if error == 0 && posting::is_multiple() {
-            requests::post(library.read_handle(call.word(6)), Box::new(Request::new(Operation::Send, is_persistent)));
+            request_calls::created(call, 6, Request::new(Operation::Send, is_persistent));
         }
         error
     }
@@ -59,7 +58,7 @@ pub(super) unsafe fn exchange(call: &mut Call<'_>, form: Form, at: Positions) ->
             // Nor does the status say how much arrived.
             let buffer = Span::of(call, at[0], at[1], at[2]).unchecked();
             let request = Request::new(Operation::Other(vec![buffer]), false);
-            requests::post(call.library.read_handle(call.word(at[5] + 1)), Box::new(request));
+            request_calls::created(call, at[5] + 1, request);
         }
         error
     }
