@@ -106,6 +106,11 @@ operations! {
     Switch,
     /// The payload is the next argument of the program that the thread has started.
     Argument,
+    /// A part of an MPI call that opens, flushes or closes an epoch of the window `object`. `key` is the target of a
+    /// lock plus one, or 0. `detail` is 1 if the call asks for an exclusive lock.
+    MpiEpoch,
+    /// The process has initialised MPI below `MPI_THREAD_MULTIPLE`, so its threads may only take turns to call it.
+    MpiSerialized,
 }
 
 /// The bits in the `detail` of an operation that may wait.

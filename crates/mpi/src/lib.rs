@@ -18,3 +18,9 @@ pub use function::{
     Amount, Argument, Buffer, Callback, Class, Completion, Form, Function, Output, Ranks, Scope, Start, Window,
 };
 pub use table::{Entry, all, extensions, find, find_by_id, find_extension, id_of};
+
+/// Whether the library with this file name is `OpenBLAS`. The threads of its pool only compute for its callers, and give
+/// the same results in any order.
+pub fn is_openblas(name: &[u8]) -> bool {
+    name.starts_with(b"libopenblas") || name.starts_with(b"libscipy_openblas")
+}

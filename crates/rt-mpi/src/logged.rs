@@ -3,10 +3,12 @@
 //! The records repeat the arguments: peers, tags, communicators and requests. The launcher matches sends with receives,
 //! and takes the sources of wildcards from the trace. So this works whether or not the library runs in the replay.
 
+mod windows;
+
 use super::call::Call;
 use super::library::{Helper, out};
 use super::receive::{OF_REPLACE, OF_SENDRECV};
-use super::{Role, role};
+use super::{Role, posting, role};
 use alloc::vec::Vec;
 use relive_eventlog::{Op, Record};
 use relive_mpi::{Argument, Class, Completion, Output, Ranks, Scope, Start};
@@ -102,6 +104,8 @@ impl Logged {
             if has_succeeded {
                 self.describe_completions(call);
                 describe_communicator(call);
+                describe_thread_level(call);
+                windows::describe_created(call);
             }
         }
         let record = Record { object: call.target.id.into(), detail: work + blocked, ..Record::new(Op::MpiCall) };
@@ -142,6 +146,8 @@ impl Logged {
                     let request = if let Class::Request { request: at, .. } = class { request(at) } else { 0 };
                     note(Op::MpiCollective, call.handle(communicator), request, root_of(call));
                 }
+                // SAFETY: the program's arguments.
+                unsafe { windows::describe(call) };
             }
         }
     }
@@ -160,6 +166,19 @@ impl Logged {
                 }
             }
         }
+    }
+}
+
+/// Logs that the call has initialised MPI for one caller at a time, if it has.
+unsafe fn describe_thread_level(call: &Call<'_>) {
+    let is_multiple = match call.target.entry.function.name {
+        "Init" => posting::is_multiple(),
+        // SAFETY: the call has stored the level that it provides.
+        "Init_thread" => call.library.abi.thread_multiple == unsafe { *call.pointer::<i32>(3) },
+        _ => return,
+    };
+    if !is_multiple {
+        note(Op::MpiSerialized, 0, 0, 0);
     }
 }
 

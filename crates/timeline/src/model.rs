@@ -96,6 +96,8 @@ pub(crate) struct Group {
     pub(crate) is_processor: bool,
     pub(crate) has_ended: bool,
     pub(crate) calls_mpi: bool,
+    /// The track that ends in an MPI call, if the thread level forbids calls of other tracks until that returns.
+    pub(crate) only_caller: Option<u32>,
 }
 
 /// A thread, or a series of RPC tasks that do not overlap.
@@ -105,6 +107,8 @@ pub(crate) struct Track {
     pub(crate) group: u32,
     pub(crate) events: Vec<u32>,
     pub(crate) fate: Fate,
+    /// It waits in a thread pool, without an event, until another track of its group needs it.
+    pub(crate) is_idle: bool,
 }
 
 /// The state of a track where the log ends.

@@ -9,7 +9,7 @@ use crate::text::printable;
 use relive_eventlog::Record;
 use relive_findings::frames;
 use relive_findings::locate::unwound;
-use relive_findings::names::{DEBUG_ROOT, Frame, Symbols};
+use relive_findings::names::{DEBUG_ROOT, Frame, Symbols, base_name};
 use relive_findings::raw::{RawModule, RawStack, StackSnapshot};
 use rustc_hash::FxHashMap;
 use std::cell::OnceCell;
@@ -113,6 +113,14 @@ impl Names {
             bias: record.object.wrapping_sub(record.detail),
             ..RawModule::default()
         });
+    }
+
+    /// The file name of the module that made the call at a site. Only valid before [`Names::resolve`].
+    pub(crate) fn calling_module(&self, site: u32) -> Option<&str> {
+        let site = self.sites.get(site as usize)?;
+        let mut modules = self.mappings.get(&site.group)?.iter().rev();
+        let module = modules.find(|module| (module.start..module.end).contains(&site.return_address))?;
+        Some(base_name(module.recorded.as_ref().unwrap_or(&module.file)))
     }
 
     /// Finds the place of every site. Returns advice on the files that lack symbols.

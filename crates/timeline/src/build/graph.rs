@@ -42,7 +42,8 @@ impl Graph {
     }
 
     pub(super) fn add_track(&mut self, group: u32, name: String) -> u32 {
-        self.timeline.tracks.push(Track { name: printable(name), group, events: Vec::new(), fate: Fate::Runnable });
+        let name = printable(name);
+        self.timeline.tracks.push(Track { name, group, events: Vec::new(), fate: Fate::Runnable, is_idle: false });
         self.work.push(0);
         self.timeline.tracks.len() as u32 - 1
     }

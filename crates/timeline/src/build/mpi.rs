@@ -2,19 +2,22 @@
 //!
 //! A call has an event for each operation that it starts, and then one for each that it completes.
 
+mod epochs;
 mod job;
 
 use super::graph::Graph;
 use super::threads::Step;
 use crate::model::{Class, Event, Kind};
 use crate::source::Replay;
+use epochs::Epoch;
 pub(super) use job::Job;
 use job::{Call, Called, Moment, Part};
 use relive_eventlog::Op;
 use relive_mpi::{Class as Function, Form, Start};
-use relive_trace::mpi::Signature;
+use relive_trace::mpi::entry::{Decoder, Entry};
 use relive_trace::mpi::plan::Prepared;
-use rustc_hash::FxHashMap;
+use relive_trace::mpi::{Signature, position};
+use rustc_hash::{FxHashMap, FxHashSet};
 
 /// The arguments of a send, a receive or a collective operation.
 #[derive(Clone, Copy)]
@@ -62,13 +65,15 @@ pub(super) struct Rank<'a, 'j> {
     requests: FxHashMap<(u32, u64), Vec<Request>>,
     communicators: FxHashMap<(u32, u64), usize>,
     functions: FxHashMap<u64, Option<(Function, &'static str)>>,
+    /// The groups whose threads may only take turns to call MPI.
+    serialized: FxHashSet<u32>,
 }
 
 impl<'a, 'j> Rank<'a, 'j> {
     pub(super) fn new(replay: &'a Replay, job: &'j mut Job) -> Self {
         let (number, clock) = (replay.rank.unwrap_or(0), job.clock(replay.clock.as_deref()));
-        let (threads, requests, communicators, functions) = Default::default();
-        Self { job, replay, number, clock, threads, requests, communicators, functions }
+        let (threads, requests, communicators, functions, serialized) = Default::default();
+        Self { job, replay, number, clock, threads, requests, communicators, functions, serialized }
     }
 
     pub(super) fn begin(&mut self, graph: &mut Graph, writer: u32, step: &Step<'_>) {
@@ -76,6 +81,10 @@ impl<'a, 'j> Rank<'a, 'j> {
         let find = || relive_mpi::find_by_id(id as u32).map(|entry| (entry.function.class, entry.function.name));
         let Some((function, name)) = *self.functions.entry(id).or_insert_with(find) else { return };
         graph.timeline.groups[step.group as usize].calls_mpi = true;
+        // A program that ignores its thread level may do so again.
+        if self.threads.iter().any(|(&other, thread)| other != writer && thread.open.is_some()) {
+            self.serialized.remove(&step.group);
+        }
         let call = Call {
             track: step.track,
             object: graph.numbered(Class::MpiFunction, id),
@@ -88,6 +97,7 @@ impl<'a, 'j> Rank<'a, 'j> {
             is_start_or_end: matches!(function, Function::Init | Function::Finalize),
             needs_all: !matches!(function, Function::Complete(relive_mpi::Scope::Any | relive_mpi::Scope::Some, _)),
             parts: Vec::new(),
+            epoch: None,
         };
         let recorded = || self.replay.threads.get(&writer).and_then(|thread| Prepared::read(&thread.mpi));
         let thread = self
@@ -106,6 +116,14 @@ impl<'a, 'j> Rank<'a, 'j> {
         let Some(open) = &mut thread.open else { return };
         let (function, handle) = (open.function, (step.group, record.key));
         match record.op {
+            Op::MpiSerialized => _ = self.serialized.insert(step.group),
+            Op::MpiEpoch => {
+                if let Some(&window) = self.communicators.get(&(step.group, record.object)) {
+                    let target = (record.key as u32).checked_sub(1);
+                    self.job
+                        .begin_epoch_call(&mut open.call, Epoch { window, target, is_exclusive: record.detail != 0 });
+                }
+            }
             Op::MpiAwait => open.awaited.push((record.key, false)),
             Op::MpiComplete => open.awaited.get_mut(record.detail as usize).into_iter().for_each(|it| it.1 = true),
             Op::MpiStart => {
@@ -165,10 +183,14 @@ impl<'a, 'j> Rank<'a, 'j> {
     }
 
     /// Passes on the calls that never returned.
-    pub(super) fn finish(self) {
+    pub(super) fn finish(self, graph: &mut Graph) {
         let mut unfinished: Vec<OpenCall> = self.threads.into_values().filter_map(|thread| thread.open).collect();
         unfinished.sort_by_key(|open| open.call.track);
         for OpenCall { mut call, awaited, .. } in unfinished {
+            let group = graph.timeline.track(call.track).group;
+            if self.serialized.contains(&group) {
+                graph.timeline.groups[group as usize].only_caller = Some(call.track);
+            }
             let is_awaited = |key: &(u32, u64)| awaited.iter().any(|&(handle, _)| handle == key.1);
             let requests =
                 self.requests.iter().filter(|(key, _)| is_awaited(key)).filter_map(|(_, sharing)| sharing.last());
@@ -176,6 +198,20 @@ impl<'a, 'j> Rank<'a, 'j> {
             self.job.leave_unfinished(call);
         }
     }
+}
+
+/// The indices of the threads that waited in the OpenMP runtime when the recording ended.
+pub(super) fn waiting_in_openmp(replay: &Replay) -> FxHashSet<u32> {
+    let last_position = |log| {
+        let mut entries = Decoder::new(Prepared::read(log)?.entries);
+        entries.find_map(|entry| if let Entry::LastPosition(last) = entry { Some(last) } else { None })
+    };
+    let positions: Vec<(u32, u64)> =
+        replay.threads.iter().filter_map(|(&index, thread)| Some((index, last_position(&thread.mpi)?))).collect();
+    if positions.iter().any(|(_, last)| last & position::HAS_UNORDERED_WORK != 0) {
+        return FxHashSet::default();
+    }
+    positions.into_iter().filter(|(_, last)| last & position::WAITS != 0).map(|(index, _)| index).collect()
 }
 
 fn is_persistent(function: Function) -> bool {

@@ -3,7 +3,7 @@
 use super::files::Files;
 use super::graph::Graph;
 use super::locks::Locks;
-use super::mpi::{Job, Rank};
+use super::mpi::{Job, Rank, waiting_in_openmp};
 use super::waits::Waits;
 use crate::model::{Class, Event, Fate, Group, Kind, NONE, Need, Span};
 use crate::source::{Mark, Replay};
@@ -109,7 +109,9 @@ impl<'a, 'g> Threads<'a, 'g> {
             Op::MpiSend | Op::MpiReceive | Op::MpiCollective | Op::MpiStart | Op::MpiAwait => {
                 return self.rank.add_part(self.graph, writer, &step);
             }
-            Op::MpiComplete | Op::MpiCommunicator => return self.rank.add_part(self.graph, writer, &step),
+            Op::MpiComplete | Op::MpiCommunicator | Op::MpiEpoch | Op::MpiSerialized => {
+                return self.rank.add_part(self.graph, writer, &step);
+            }
             _ => {}
         }
         thread.request = record.is_request.then_some(step);
@@ -220,7 +222,22 @@ impl<'a, 'g> Threads<'a, 'g> {
                 .marks
                 .extend(switches.map(|&mark| (last, Mark { text: printable(mark.text.clone()), ..*mark })));
         }
-        self.rank.finish();
+        if self.replay.rank.is_some() {
+            self.mark_idle_threads();
+        }
+        self.rank.finish(self.graph);
+    }
+
+    /// The order trace of a rank has no events for the waits inside an OpenMP runtime and `OpenBLAS`.
+    fn mark_idle_threads(&mut self) {
+        let waiting = waiting_in_openmp(self.replay);
+        let timeline = &mut self.graph.timeline;
+        for (index, thread) in &self.by_index {
+            let creation = self.creations.get(&thread.track).map(|&event| timeline.event(event).site);
+            let creator = creation.and_then(|site| timeline.names.calling_module(site));
+            let is_of_openblas = creator.is_some_and(|name| relive_mpi::is_openblas(name.as_bytes()));
+            timeline.tracks[thread.track as usize].is_idle = is_of_openblas || waiting.contains(index);
+        }
     }
 
     /// The last event of the thread that ended each process, by recorded process id. A later image replaces an earlier.

@@ -50,6 +50,7 @@ impl<'a> Liveness<'a> {
         };
         let is_live = match &track.fate {
             Fate::Finished | Fate::Blocked(Need::Inherited(_)) => false,
+            Fate::Runnable if track.is_idle => self.groups.contains(&track.group),
             Fate::Runnable | Fate::Blocked(Need::Outside) => true,
             Fate::Blocked(Need::Unlocks(held)) => held.iter().all(|&event| helps(timeline.event(event).track)),
             Fate::Blocked(Need::End(other)) => helps(*other),
@@ -66,7 +67,9 @@ impl<'a> Liveness<'a> {
             self.groups.insert(track.group);
             self.any_process |= !group.has_ended;
             // The MPI launcher ends the job when a rank fails, and then no rank is at fault for not answering.
-            self.ranks.extend(group.rank.filter(|_| group.calls_mpi));
+            if group.calls_mpi && group.only_caller.is_none_or(|caller| caller == index) {
+                self.ranks.extend(group.rank);
+            }
         }
         is_live
     }
@@ -82,7 +85,10 @@ impl<'a> Liveness<'a> {
             let rank_of = |other: u32| timeline.groups[timeline.track(other).group as usize].rank;
             let others =
                 (0..timeline.tracks.len() as u32).filter(|&it| rank_of(it).is_some_and(|rank| ranks.contains(&rank)));
-            others.filter(|&other| self.is_deadlocked(other)).min_by_key(|&other| rank_of(other) == rank_of(track))
+            let is_in_mpi =
+                |other| matches!(timeline.track(other).fate, Fate::Blocked(Need::AllRanks(_) | Need::AnyRank(_)));
+            let deadlocked = others.filter(|&other| self.is_deadlocked(other));
+            deadlocked.min_by_key(|&other| (rank_of(other) == rank_of(track), !is_in_mpi(other)))
         };
         match &timeline.track(track).fate {
             Fate::Blocked(Need::Unlocks(held)) => {

@@ -9,6 +9,16 @@ const LOW: u64 = (1 << LOW_BITS) - 1;
 /// A step that counts calls has room for lower bits below this.
 const SHORT: u64 = 8;
 
+/// In the last position that a log stores: the thread waits in the OpenMP runtime for other threads of its process.
+pub const WAITS: u64 = 1 << 63;
+/// In the same: the thread has created tasks or teams, which other threads may run while they seem to wait.
+pub const HAS_UNORDERED_WORK: u64 = 1 << 62;
+
+/// The last position that a log stores, without its flags.
+pub const fn of_last(stored: u64) -> u64 {
+    stored & !(WAITS | HAS_UNORDERED_WORK)
+}
+
 /// The position of the call that follows the operation at `position`.
 pub const fn next_call(position: u64) -> u64 {
     (position | LOW) + 1

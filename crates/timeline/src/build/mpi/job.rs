@@ -6,6 +6,7 @@
 //! A call's cost is the time from the last thing that it waited for until it returned. That needs a common clock; without
 //! one it is [`ASSUMED_LATENCY_NS`]. Ranks that share a processor preempt each other, and that time is subtracted.
 
+use super::epochs::{Epoch, Epochs};
 use crate::build::graph::Graph;
 use crate::model::{Event, Kind, NONE, Need, Span};
 use relive_trace::mpi::Signature;
@@ -51,6 +52,7 @@ pub(super) struct Call {
     /// It returns when all of its parts are complete, as opposed to one.
     pub(super) needs_all: bool,
     pub(super) parts: Vec<Part>,
+    pub(super) epoch: Option<Epoch>,
 }
 
 /// A call that has returned. It has an event for each of its parts, from `first_event` on.
@@ -142,6 +144,7 @@ pub(in crate::build) struct Job {
     parts: Vec<Part>,
     completed: Vec<Completed>,
     unfinished: Vec<Call>,
+    epochs: Epochs,
     /// How many operations were on communicators whose members are unknown.
     unknown: u64,
 }
@@ -222,8 +225,17 @@ impl Job {
         Part::Collective(index as u32)
     }
 
+    /// `call` opens, flushes or closes an epoch of a window.
+    pub(super) fn begin_epoch_call(&mut self, call: &mut Call, epoch: Epoch) {
+        self.epochs.begin(call.rank, call.name, epoch);
+        call.epoch = Some(epoch);
+    }
+
     /// Adds the events of a call that has returned at the stamp `end`, and was not preempted for `active` ticks.
     pub(super) fn complete(&mut self, graph: &mut Graph, mut call: Call, end: u64, active: u64) {
+        if let Some(epoch) = call.epoch {
+            self.epochs.end(call.rank, call.name, epoch);
+        }
         let event = |kind| Event::new(kind, call.object, call.site);
         if call.parts.is_empty() {
             let cost = graph.span(active);
@@ -335,7 +347,8 @@ impl Job {
     fn need(&self, call: &Call) -> Option<Need> {
         let needs: Vec<Option<Need>> = call.parts.iter().map(|&part| self.need_of_part(call.rank, part)).collect();
         if needs.is_empty() {
-            return Some(Need::Outside);
+            let of_epoch = |it: Epoch| self.epochs.need(call.rank, call.name, it, &self.communicators[it.window]);
+            return call.epoch.and_then(of_epoch).or(Some(Need::Outside));
         }
         let (mut each, mut any) = (Vec::new(), Vec::new());
         for need in needs {
