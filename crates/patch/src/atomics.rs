@@ -22,6 +22,7 @@
 mod access;
 pub mod effects;
 pub mod encoding;
+pub mod hops;
 mod lock;
 mod sites;
 pub mod spins;

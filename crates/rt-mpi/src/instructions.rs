@@ -1,23 +1,27 @@
-//! The instructions that an order trace needs: reads of the time stamp counter, and atomic updates in OpenMP code.
+//! The instructions that an order trace needs: reads of the time stamp counter, and the accesses of `omp atomic`.
 //!
 //! Both run in the stubs of [`atomics`]. An order trace has no handler for traps, so the rare instruction that has no
-//! room for a jump is left out. A derived trace intercepts every counter read anyway, and gives the logged values to
+//! room for a jump, nor padding near it, is left out, and the recording says so. A derived trace intercepts every counter read anyway, and gives the logged values to
 //! those that the order trace has patched.
 
+use super::openmp::Atomics;
 use super::{Role, log, openmp, per_thread, role, values};
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use core::ops::Range;
+use core::sync::atomic::Ordering::Relaxed;
 use relive_patch::analysis::functions::{CodeAnalysis, File};
 use relive_patch::atomics::effects::{counter_read_length, replace_counter};
-use relive_patch::atomics::{self, Site};
+use relive_patch::atomics::{self, Site, Traps, hops};
 use relive_patch::rewrite::saved_regs::SavedRegisters;
-use relive_rt::environment::code::atomics::sites;
+use relive_rt::environment::code::atomics::{ordered, sites};
+use relive_rt::state::control;
 use relive_sys::abi::tls;
 use relive_sys::image::loaded::Module;
 use relive_sys::interpose::runtime_stack;
 use relive_sys::linux::{maps, syscall};
 use relive_sys::sync::lock::Lock;
+use relive_trace::control::rank::unseen;
 use relive_trace::mpi::entry::{CYCLES, Entry};
 
 /// Libraries that use these instructions only for their own waits and statistics.
@@ -45,36 +49,92 @@ pub(super) fn patch(mut modules: Vec<&Module>) {
     let mut mappings = Vec::new();
     maps::each_file_of_code(|range, offset, path| {
         if let Some(module) = modules.iter().find(|module| module.range().contains(&range.start)) {
-            mappings.push((range, offset, path.to_vec(), openmp::is_used_by(module)));
+            mappings.push((range, offset, path.to_vec(), openmp::atomics_of(module)));
         }
     });
-    for (range, offset, path, has_openmp) in mappings {
+    for (range, offset, path, wanted) in mappings {
         if let Ok(descriptor) = u32::try_from(syscall::open(&path, syscall::O_RDONLY)) {
-            patch_mapping(&range, &File::open(descriptor), offset, has_openmp);
+            openmp::unordered::atomics_of(&path, patch_mapping(&range, &File::open(descriptor), offset, wanted));
             syscall::close(descriptor);
         }
     }
 }
 
-fn patch_mapping(range: &Range<usize>, file: &File, offset: usize, has_openmp: bool) {
+/// Returns one of [`unseen`].
+fn patch_mapping(range: &Range<usize>, file: &File, offset: usize, wanted: Atomics) -> u32 {
     let range = file.clip_to_file(range, offset);
-    let Some(code) = file.bytes().get(offset..offset + range.len()) else { return };
-    let mut found = sites::cached(file, code, offset, [u64::MAX, has_openmp.into()], || {
-        let known = &mut CodeAnalysis::of(file);
-        let mut found = Vec::new();
-        atomics::find_counter_reads(code, offset, known, |site| found.push(site));
-        if has_openmp {
-            atomics::find(code, offset, known, |site| found.push(site));
-        }
-        sites::with_safe_windows(found, code, offset, known)
-    });
-    found.retain(|site| site.window[1] != 0);
+    let Some(code) = file.bytes().get(offset..offset + range.len()) else { return unseen::NONE };
+    let moves = match wanted {
+        Atomics::Constructs => ordered(file.bytes(), file.descriptor(), offset..offset + code.len()),
+        Atomics::Instructions | Atomics::Nothing => Vec::new(),
+    };
+    let variant = [u64::MAX, wanted as u64].into_iter().chain(moves.iter().map(|&at| at as u64));
+    let mut found = sites::cached(file, code, offset, variant, || find(file, code, offset, wanted, &moves));
+    let is_atomic = |site: &Site| counter_read_length(&code[site.offset as usize..]).is_none();
+    let short: Vec<Site> = found.extract_if(.., |site| site.window[1] == 0).filter(is_atomic).collect();
+    let hops = if wanted == Atomics::Constructs { hops_for(&short, file, code, offset) } else { Vec::new() };
+    let is_found = |&at: &usize| found.iter().chain(&short).any(|site| site.offset as usize == at);
+    let mut is_whole = moves.iter().all(is_found) && hops.len() == short.len();
+    atomics::forget(&range);
     if role().is_contained() {
         found = without_counter_reads(&found, code, &range);
+        found.extend(hops.iter().map(|hop| hop.site));
+        found.sort_unstable_by_key(|site| site.offset);
+    } else {
+        patch_hops(&hops, range.start, code);
     }
-    atomics::forget(&range);
     // SAFETY: the module is new, so at most its constructors have run. The loader's section excludes other callers.
-    unsafe { atomics::patch_sites(range.start, code, &found, sites::traps(), [before, after]) };
+    let patched = unsafe { atomics::patch_sites(range.start, code, &found, sites::traps(), [before, after]) };
+    is_whole &= patched.jumps == found.len();
+    match control::control_block().rank.unseen_atomics.swap(unseen::NONE, Relaxed) {
+        unseen::NONE if wanted == Atomics::Constructs && !is_whole => unseen::NOT_PATCHED,
+        reason => reason,
+    }
+}
+
+/// The sites in `code`, which starts at `offset` of the file. `moves` are the offsets of plain accesses in it.
+fn find(file: &File, code: &[u8], offset: usize, wanted: Atomics, moves: &[usize]) -> Vec<Site> {
+    let known = &mut CodeAnalysis::of(file);
+    let mut found = Vec::new();
+    atomics::find_counter_reads(code, offset, known, |site| found.push(site));
+    if wanted != Atomics::Nothing {
+        atomics::find(code, offset, known, |site| found.push(site));
+        atomics::at(code, offset, known, moves.iter().copied(), |site| found.push(site));
+    }
+    let found = sites::with_safe_windows(found, code, offset, known);
+    // A site that has just lost its window may still be reached from the stub of the one before it.
+    if wanted == Atomics::Constructs && found.iter().any(|site| site.window[1] == 0) {
+        return sites::with_safe_windows(found, code, offset, known);
+    }
+    found
+}
+
+/// A site without a window, and the offset of the padding through which it reaches its stub.
+struct Hop {
+    site: Site,
+    padding: usize,
+}
+
+fn hops_for(sites: &[Site], file: &File, code: &[u8], offset: usize) -> Vec<Hop> {
+    let mut found: Vec<Hop> = Vec::new();
+    let mut known = None;
+    for &site in sites {
+        let known = known.get_or_insert_with(|| CodeAnalysis::of(file));
+        let is_free = |place| found.iter().all(|hop| hop.padding != place);
+        found.extend(hops::padding_near(code, offset, known, site, is_free).map(|padding| Hop { site, padding }));
+    }
+    found
+}
+
+fn patch_hops(all: &[Hop], start: usize, code: &[u8]) {
+    let sites: Vec<Site> = all.iter().map(|hop| hop.site).collect();
+    // SAFETY: as for the other sites. No trap stays, and each has padding of its own.
+    unsafe {
+        let traps = atomics::patch_sites(start, code, &sites, Traps::IfNeeded, [before, after]).traps;
+        let replaced =
+            all.iter().filter_map(|hop| hops::replace_trap(start + hop.site.offset as usize, start + hop.padding));
+        assert_eq!(replaced.count(), traps, "what could be made a trap can be made a jump");
+    }
 }
 
 /// Moves the counter reads to [`LOGGED_READS`]. The sites that shared a jump with one become traps.

@@ -84,6 +84,10 @@ const SHARED_WITH_PROGRAMS: [&[u8]; 13] = [
     b"libomp.so",
 ];
 
+pub(super) fn is_shared_with_programs(module: &Module) -> bool {
+    SHARED_WITH_PROGRAMS.iter().any(|name| module.name().starts_with(name))
+}
+
 /// Prefixes of the functions that the library calls directly, bypassing the interceptors.
 const LOCKS: [&[u8]; 3] = [b"pthread_mutex_", b"pthread_rwlock_", b"pthread_spin_"];
 
@@ -178,11 +182,15 @@ pub fn modules_changed() {
     if !is_opaque && values::applies() && is_hybrid_format() {
         let own = fresh.iter().filter(|module| is_of_program(module));
         let (runtimes, others): (Vec<_>, _) = own.partition(|module| openmp::is_runtime(module.name()));
+        if !runtimes.is_empty() && !openmp::has_runtime() {
+            openmp::note_early_libraries(&fresh, &all);
+        }
         for runtime in runtimes {
             openmp::intercept(runtime, &mut wrappers);
             intercept_values(runtime, &mut stubs);
         }
-        let (pools, others): (Vec<_>, _) = others.into_iter().partition(|module| openmp::is_openblas(module.name()));
+        let (pools, others): (Vec<_>, _) =
+            others.into_iter().partition(|module| relive_mpi::is_openblas(module.name()));
         for pool in pools {
             openmp::hide_openblas(pool, &all);
         }
@@ -286,7 +294,7 @@ fn intercept_values(module: &Module, stubs: &mut BTreeMap<usize, usize>) {
 
 /// Marks `module` and all that it needs as the library's, and makes their destructors opaque.
 pub(super) fn give_to_library(module: &Module, all: &[Module]) {
-    if SHARED_WITH_PROGRAMS.iter().any(|name| module.name().starts_with(name)) {
+    if is_shared_with_programs(module) {
         return;
     }
     let mark = |seen: &mut KnownModule| !core::mem::replace(&mut seen.belongs_to_library, true);

@@ -9,9 +9,10 @@
 mod constructs;
 mod functions;
 mod order;
+pub(super) mod unordered;
 
 use super::instructions::Pending;
-use super::{Role, divergence, interpose, known_state, per_thread, role};
+use super::{Role, divergence, interpose, known_state, orders_all_atomics, per_thread, role};
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
 use core::cell::{Cell, OnceCell};
@@ -26,6 +27,7 @@ use relive_rt_eventlog as event_log;
 use relive_sys::image::loaded::{Module, Symbol};
 use relive_sys::image::real_symbol::next_default_symbol;
 use relive_sys::interpose::wrappers::{self, Frame};
+use relive_trace::control::rank::unseen;
 
 const RUNTIMES: [&[u8]; 6] = [b"libgomp.so", b"libgomp-", b"libomp.so", b"libomp-", b"libomp5", b"libiomp5"];
 
@@ -80,9 +82,52 @@ pub(super) fn is_runtime(name: &[u8]) -> bool {
     RUNTIMES.iter().any(|prefix| name.starts_with(prefix))
 }
 
-/// Whether `module` may hold the code of `omp atomic`. clang leaves wide types to libatomic.
-pub(super) fn is_used_by(module: &Module) -> bool {
-    module.needed().any(is_runtime) || module.name().starts_with(b"libatomic.so")
+/// What a module may have to do with `omp atomic`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Atomics {
+    Nothing,
+    /// Only its atomic instructions are ordered.
+    Instructions,
+    /// The plain moves of its constructs are ordered too.
+    Constructs,
+}
+
+/// Says what is ordered in `module`, which has just been loaded.
+pub(super) fn atomics_of(module: &Module) -> Atomics {
+    // clang leaves wide types to libatomic.
+    if module.name().starts_with(b"libatomic.so") {
+        return Atomics::Instructions;
+    }
+    let uses_runtime = module.needed().any(is_runtime);
+    if !orders_all_atomics() {
+        return if uses_runtime { Atomics::Instructions } else { Atomics::Nothing };
+    }
+    // `omp atomic` calls no function, so the linker may have dropped the module's dependency on the runtime.
+    if uses_runtime || has_runtime() && may_be_users(module) { Atomics::Constructs } else { Atomics::Nothing }
+}
+
+/// Whether an OpenMP runtime has been intercepted.
+pub(super) fn has_runtime() -> bool {
+    BOUND.load(Ordering::Relaxed) != 0
+}
+
+/// Whether `module` is neither a part of the system, nor a language's runtime, nor an allocator. How many atomic
+/// instructions those run depends on timing, which would shift the positions of the program's own.
+fn may_be_users(module: &Module) -> bool {
+    const SYSTEM: [&[u8]; 3] = [b"/lib", b"/usr/lib", b"linux-vdso"];
+    !SYSTEM.iter().any(|prefix| module.path.to_bytes().starts_with(prefix))
+        && !interpose::is_shared_with_programs(module)
+        && module.find(b"malloc").is_none()
+}
+
+/// Called when `fresh` has brought the first runtime. Its libraries that were loaded earlier may be running by now.
+pub(super) fn note_early_libraries(fresh: &[Module], all: &[Module]) {
+    let is_needed = |module: &Module| fresh.iter().any(|user| user.needed().any(|name| name == module.name()));
+    let is_early = |module: &Module| fresh.iter().all(|other| other.range() != module.range());
+    let is_missed = |it: &&Module| is_early(it) && is_needed(it) && may_be_users(it) && interpose::is_of_program(it);
+    for module in all.iter().filter(is_missed) {
+        unordered::atomics_of(module.path.to_bytes(), unseen::LOADED_EARLY);
+    }
 }
 
 /// Whether `pc` lies in LLVM's runtime, which reads clocks for its own waits and needs the real process id.
@@ -140,11 +185,6 @@ fn is_wait(name: &CStr) -> bool {
 fn hide_waits(module: &Module) {
     // SAFETY: these are the functions that the references would have without relive.
     unsafe { module.rebind(|name, _| is_wait(name).then(|| next_default_symbol(name))) };
-}
-
-/// Whether a module is `OpenBLAS`. Its threads spin on plain variables, but give the same results in any order.
-pub(super) fn is_openblas(name: &[u8]) -> bool {
-    name.starts_with(b"libopenblas") || name.starts_with(b"libscipy_openblas")
 }
 
 /// Leaves the thread pool of `OpenBLAS` out of an order trace. A derived trace has its locks, which the race detector
@@ -215,8 +255,11 @@ pub(super) fn before_serial_instruction(saved: &SavedRegisters) {
 /// # Safety
 /// Only in a fork child while it has one thread.
 pub(super) unsafe fn reset_after_fork() {
-    if BOUND.load(Ordering::Relaxed) != 0 {
+    if has_runtime() {
         // SAFETY: guaranteed by the caller.
-        unsafe { order::reset_after_fork() };
+        unsafe {
+            order::reset_after_fork();
+            unordered::reset_after_fork();
+        }
     }
 }

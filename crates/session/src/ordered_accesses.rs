@@ -13,6 +13,7 @@ use std::path::{Path, PathBuf};
 mod builds;
 pub(crate) mod declared;
 mod lists;
+pub(crate) mod openmp;
 
 pub use declared::Declared;
 pub(crate) use declared::count as declared;

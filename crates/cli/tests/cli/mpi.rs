@@ -1,7 +1,9 @@
 //! Tests MPI jobs under Open MPI and MPICH: order traces, failures, replay of a single rank, and bad input.
 
 mod applications;
+mod atomics;
 mod bad_input;
+mod deadlocks;
 mod failures;
 mod hunting;
 mod hybrid;

@@ -6,17 +6,18 @@
 
 use super::functions::{self, Fork, Function};
 use super::order::{Last, may_have_waited};
-use super::{Binding, Runtime, is_in_team, logs_locks, order};
+use super::{Binding, Runtime, is_in_team, logs_locks, order, unordered};
 use crate::{Role, contained, per_thread, role};
 use core::mem::transmute;
-use core::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use core::sync::atomic::Ordering::Relaxed;
 use relive_order::Kind;
 use relive_rt::gate::operation::{Details, Operation, Wait};
 use relive_rt::state::control::{self, Mode};
-use relive_rt::state::{log, thread};
+use relive_rt::state::thread;
 use relive_sys::interpose::wrappers::Frame;
 use relive_sys::linux::syscall;
 use relive_sys::sync::lock::{Guard, Lock};
+use relive_trace::mpi::position;
 
 /// libomp blocks a thread that is seven `nowait` loops ahead, so each of those loops needs a lock of its own.
 const LOOP_LOCKS: usize = 11;
@@ -83,15 +84,15 @@ pub(super) unsafe fn next_function(binding: &Binding, frame: &mut Frame) -> usiz
     unsafe {
         match binding.function {
             Function::Parallel(fork) if frame.calls == 0 => return begin_region(binding, fork, frame),
-            Function::Parallel(_) => return leave((*scratch::<Team>(frame)).outer),
+            Function::Parallel(_) => return end_region((*scratch::<Team>(frame)).outer),
             Function::GccBody | Function::ClangBody if frame.calls == 0 => return begin_body(binding, frame),
             Function::GccBody | Function::ClangBody => {
                 if is_in_team() {
-                    pass(frame.pc);
+                    pass_and_wait(frame.pc);
                 }
                 return leave(*scratch(frame));
             }
-            Function::Unordered(what) => say_unordered(what),
+            Function::Unordered(what) => unordered::construct(what),
             _ => {}
         }
         if frame.calls == 0 {
@@ -129,6 +130,20 @@ fn leave(member: Member) -> usize {
 fn pass(pc: usize) {
     order().begin_call(pc);
     order().publish();
+}
+
+/// Like [`pass`], before the thread waits for others. Its next operation ends that state.
+fn pass_and_wait(pc: usize) {
+    pass(pc);
+    order().store_position(position::WAITS);
+}
+
+/// The thread that began a region no longer waits for its team.
+fn end_region(outer: Member) -> usize {
+    if takes_part() {
+        per_thread().openmp.order.get().inspect(|order| order.store_position(0));
+    }
+    leave(outer)
 }
 
 unsafe fn begin_region(binding: &Binding, fork: Fork, frame: &mut Frame) -> usize {
@@ -171,10 +186,11 @@ unsafe fn begin_body(binding: &Binding, frame: &mut Frame) -> usize {
     if takes_part() && (has_mates || team.outer.is_in_team()) {
         leave(Member { team, loops: 0 });
         pass(team.body + 1);
+        unordered::team_runs();
     }
     // libomp gives a nested team whichever threads are idle.
     if has_mates && team.outer.is_in_team() && binding.runtime.is_llvm {
-        say_unordered("nested teams");
+        unordered::construct("nested teams");
     }
     team.body
 }
@@ -193,7 +209,7 @@ unsafe fn in_team(binding: &Binding, frame: &mut Frame, saved: &mut Saved) -> us
         }
         // The thread must not hold the team's lock while it waits.
         (Function::NextOrdered, 0) => {
-            pass(frame.pc);
+            pass_and_wait(frame.pc);
             return binding.runtime.ordered_start;
         }
         (Function::Next, 0) | (Function::NextOrdered, 1) => {
@@ -205,13 +221,17 @@ unsafe fn in_team(binding: &Binding, frame: &mut Frame, saved: &mut Saved) -> us
             compete(&team.singles, frame.pc, saved);
             return binding.runtime.single_start;
         }
-        (Function::SingleCopy, 1) if frame.result as u8 == 0 => has_competed(saved),
+        (Function::SingleCopy, 1) if frame.result as u8 == 0 => {
+            has_competed(saved);
+            order().store_position(position::WAITS);
+        }
         (Function::SingleCopy, 1) | (Function::Unlock(_), 0) => {}
-        (Function::Task, 0) => say_unordered("tasks"),
+        (Function::Task, 0) => unordered::construct("tasks"),
+        (Function::Wait, 0) => pass_and_wait(frame.pc),
         (_, 0) => pass(frame.pc),
         (function, _) => {
             if function == Function::Cancel && frame.result as u8 != 0 {
-                say_unordered("cancellation");
+                unordered::construct("cancellation");
             }
             has_competed(saved);
             return 0;
@@ -290,16 +310,4 @@ fn test_lock(binding: &Binding, frame: &Frame, lock: functions::Lock) -> usize {
     }
     order().publish();
     0
-}
-
-#[cold]
-fn say_unordered(what: &str) {
-    static HAS_SAID: AtomicBool = AtomicBool::new(false);
-    if role() == Role::RecordOrder && !HAS_SAID.load(Relaxed) && !HAS_SAID.swap(true, Relaxed) {
-        let rank = control::control_block().rank.number.load(Relaxed);
-        log::line(format_args!(
-            "rank {rank} uses OpenMP {what}, which an order trace does not order; if the replay diverges, record with \
-             --level serial"
-        ));
-    }
 }

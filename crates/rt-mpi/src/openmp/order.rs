@@ -14,6 +14,7 @@ use relive_patch::rewrite::saved_regs::SavedRegisters;
 use relive_rt::gate::replay::{self, turn};
 use relive_rt::state::{checked_memory, control, slow_path, thread};
 use relive_sys::abi::tls;
+use relive_sys::linux::syscall;
 use relive_trace::control::TurnSlot;
 use relive_trace::mpi::entry::{Decoder, Entry};
 use relive_trace::mpi::position::{self, Known};
@@ -70,6 +71,9 @@ pub(super) struct Order {
     known: RefCell<Known>,
     /// In a recording, the value of the log's [`Entry::LastPosition`].
     stored_position: Cell<Option<*mut u64>>,
+    /// In a recording, the flags that stay in that value, and how often the thread has polled since its last wait.
+    flags: Cell<u64>,
+    polls: Cell<u32>,
     /// In a replay: where the thread publishes its position, its next entry, and the rest.
     slot: Option<&'static TurnSlot>,
     next: Cell<Option<Entry<'static>>>,
@@ -87,6 +91,8 @@ impl Order {
             entry_position: Cell::new(0),
             known: RefCell::new(Known::default()),
             stored_position: Cell::new(None),
+            flags: Cell::new(0),
+            polls: Cell::new(0),
             slot: turn_slot(),
             next: Cell::new(None),
             entries: RefCell::new(Decoder::new(&[])),
@@ -104,7 +110,7 @@ impl Order {
             let process = plan.process(plan.thread(order.thread).process);
             // The thread that ended the process may have done so inside an operation.
             if ![process.exit_thread, process.crash_thread].contains(&order.thread) {
-                order.last_position.set(last.unwrap_or(0));
+                order.last_position.set(last.map_or(0, position::of_last));
             }
             order.decode_next();
         }
@@ -168,14 +174,27 @@ impl Order {
     /// Completes the present operation.
     #[inline]
     pub(super) fn publish(&self) {
-        if let Some(stored) = self.stored_position.get() {
-            // SAFETY: eight bytes of this thread's log, which stay mapped.
-            unsafe { stored.write_unaligned(self.position.get()) };
-        } else if let Some(slot) = self.slot {
+        self.store_position(0);
+        if let Some(slot) = self.slot {
             turn::publish_openmp(slot, self.position.get());
             // The watchdog counts this as progress.
             slot.calls.store(slot.calls.load(Relaxed) + 1, Relaxed);
         }
+    }
+
+    /// In a recording, stores the present position with these flags of [`position`].
+    #[inline]
+    pub(super) fn store_position(&self, flags: u64) {
+        if let Some(stored) = self.stored_position.get() {
+            // SAFETY: eight bytes of this thread's log, which stay mapped.
+            unsafe { stored.write_unaligned(self.position.get() | self.flags.get() | flags) };
+        }
+    }
+
+    /// In a recording, notes that the thread creates tasks or teams.
+    pub(super) fn note_unordered_work(&self) {
+        self.flags.set(position::HAS_UNORDERED_WORK);
+        self.store_position(0);
     }
 
     /// Records the present operation as the last one on an object that the thread holds.
@@ -187,6 +206,7 @@ impl Order {
         if thread != self.thread && position > known {
             log::append(&Entry::After { step: self.step(), thread, other_step: position::step(known, position) });
             self.known.borrow_mut().set(thread, position);
+            self.polls.set(0);
             may_have_waited();
         }
         self.publish();
@@ -210,6 +230,11 @@ impl Order {
     /// Records the atomic instruction that is about to run. Its stub releases the object.
     #[inline]
     pub(super) fn record_instruction(&self, saved: &SavedRegisters) {
+        /// A loop that polls for longer gives way, or the writer could hardly get the object.
+        const POLLS_BEFORE_YIELD: u32 = 64;
+        if atomics::spins(saved) && self.polls.replace(self.polls.get().saturating_add(1)) >= POLLS_BEFORE_YIELD {
+            syscall::sched_yield();
+        }
         let comparison = Comparison::of(saved);
         let object = object_at(atomics::operand(saved));
         self.position.set(self.position.get() + 1);

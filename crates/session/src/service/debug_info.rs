@@ -1,12 +1,14 @@
 //! Answers queries from recorded processes about which accesses in an executable or library are atomic according to its
-//! debug information (see [`Declared`]).
+//! debug information (see [`Declared`]), or for the order trace of an MPI rank its source (see [`AtomicMoves`]).
 //!
 //! The service thread calls [`answer`]. Reading debug information can take seconds, and requests to grow a data file
 //! must not wait that long, so each query runs on its own thread.
 
 use crate::host::procfs;
 use crate::ordered_accesses::Declared;
+use crate::ordered_accesses::openmp::AtomicMoves;
 use crate::service::control_block::ControlBlock;
+use relive_trace::control::{Control, flag};
 use relive_trace::declared::{DeclaredAccesses, state};
 use relive_trace::manifest::{Accesses, Manifest};
 use rustix::thread::futex;
@@ -33,8 +35,13 @@ pub(crate) fn answer(shared: &Arc<ControlBlock>, declared: Option<&Declared>, fo
         let (own, declared, folder) = (Arc::clone(shared), declared.cloned(), folder.to_owned());
         let worker = move || {
             let asked = &own.control().declared;
-            if let Some(declared) = declared {
-                answer_query(asked, &declared, pid, &folder);
+            let open = PathBuf::from(format!("/proc/{pid}/fd/{}", asked.descriptor.load(Relaxed)));
+            let found = match declared {
+                Some(declared) => declared.in_open_file(&open),
+                None => openmp_moves(own.control(), &open),
+            };
+            if let Some((key, offsets)) = found {
+                store_answer(asked, key, &offsets, &folder);
             }
             mark_answered(asked);
         };
@@ -53,10 +60,17 @@ fn mark_answered(asked: &DeclaredAccesses) {
     let _ = futex::wake(&asked.state, futex::Flags::empty(), i32::MAX as u32);
 }
 
-fn answer_query(asked: &DeclaredAccesses, declared: &Declared, pid: u32, folder: &Path) {
-    let descriptor = asked.descriptor.load(Relaxed);
-    let open = PathBuf::from(format!("/proc/{pid}/fd/{descriptor}"));
-    let Some((key, offsets)) = declared.in_open_file(&open) else { return };
+/// The file's key and the plain moves of its `omp atomic` constructs, if the session records an order trace.
+fn openmp_moves(control: &Control, open: &Path) -> Option<(u64, Vec<u64>)> {
+    if control.flags & (flag::MPI | flag::ENVIRONMENT) != flag::MPI {
+        return None;
+    }
+    let found = AtomicMoves::find(open)?;
+    control.rank.unseen_atomics.store(found.unseen, Relaxed);
+    Some((found.key, found.offsets))
+}
+
+fn store_answer(asked: &DeclaredAccesses, key: u64, offsets: &[u64], folder: &Path) {
     let _guard = UPDATE_LOCK.lock().unwrap_or_else(PoisonError::into_inner);
     let taken = asked.add(key, offsets.iter().copied());
     if taken > 0

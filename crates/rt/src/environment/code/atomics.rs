@@ -86,7 +86,7 @@ fn find(code: &[u8], offset: usize, known: &mut CodeAnalysis<'_>, ordered: &[usi
 
 /// The sorted offsets, relative to `part`, of the file's accesses that `--learn` chose to order or that its debug
 /// information declares atomic.
-fn ordered(file: &[u8], descriptor: u32, part: Range<usize>) -> Vec<usize> {
+pub fn ordered(file: &[u8], descriptor: u32, part: Range<usize>) -> Vec<usize> {
     const BITS: usize = u64::BITS as usize;
     let session = &control::control_block().accesses;
     let all = &session.list[..(session.count as usize).min(ACCESSES_MAX)];

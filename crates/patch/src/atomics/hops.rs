@@ -1,0 +1,86 @@
+//! Leads to a stub from an instruction that has no patch window, where no handler for traps can be installed.
+//!
+//! The instruction becomes a jump of two bytes to the padding after a nearby `ret`, which holds the jump to the stub.
+//! That serves above all a function that only reads or writes a variable, and is shorter than one long jump.
+
+use super::sites::Site;
+use super::stubs::stub_for_trap;
+use crate::analysis::decode::Instruction;
+use crate::analysis::functions::{CodeAnalysis, Found};
+use crate::rewrite::window::JUMP_BYTES;
+use crate::rewrite::window::relocate::Code;
+use crate::syscalls::protect;
+
+const RET: u8 = 0xC3;
+const SHORT_JUMP: u8 = 0xEB;
+const SHORT_JUMP_BYTES: usize = 2;
+/// The smallest alignment to which compilers pad the code after a `ret`, if they do.
+const ALIGNMENT: usize = 8;
+
+/// The offset of room for a jump that `site` can reach and that `is_free`. `code` starts at `offset` of its file.
+pub fn padding_near(
+    code: &[u8],
+    offset: usize,
+    known: &mut CodeAnalysis<'_>,
+    site: Site,
+    is_free: impl Fn(usize) -> bool,
+) -> Option<usize> {
+    let from = site.offset as usize + SHORT_JUMP_BYTES;
+    let reach = from.saturating_sub(i8::MIN.unsigned_abs().into())..code.len().min(from + i8::MAX as usize);
+    let is_return = |&at: &usize| code[at] == RET && known.with_opcode(offset + at) == Found::At(offset + at);
+    let mut places = reach.clone().filter(is_return).flat_map(|at| {
+        let room = padding_bytes(&code[at + 1..], offset + at + 1) / JUMP_BYTES;
+        (0..room).map(move |index| at + 1 + index * JUMP_BYTES)
+    });
+    places.find(|&place| reach.contains(&place) && is_free(place))
+}
+
+/// How many bytes at the start of `code` only pad it up to an aligned address. No branch leads into those.
+fn padding_bytes(code: &[u8], offset: usize) -> usize {
+    let (mut at, mut aligned) = (0, 0);
+    while let Some(found) = code.get(at..).and_then(Instruction::at) {
+        let is_nop = matches!((found.map, found.opcode, found.rex), (0, 0x90, 0) | (1, 0x1F, _));
+        // The next function may begin with `nop`.
+        if !is_nop || (offset + at).is_multiple_of(2 * ALIGNMENT) {
+            break;
+        }
+        at += found.length;
+        if (offset + at).is_multiple_of(ALIGNMENT) {
+            aligned = at;
+        }
+    }
+    aligned
+}
+
+/// Replaces the trap at `pc` by a jump through the room at `padding`. Does nothing if there is no trap.
+///
+/// # Safety
+/// As for [`super::patch_sites`]. [`padding_near`] must have chosen `padding` for this instruction.
+pub unsafe fn replace_trap(pc: usize, padding: usize) -> Option<()> {
+    let (mut long, mut short) = (Code::at(padding, JUMP_BYTES), Code::at(pc, SHORT_JUMP_BYTES));
+    long.jump(stub_for_trap(pc)?)?;
+    short.put(&[SHORT_JUMP, padding.wrapping_sub(pc + SHORT_JUMP_BYTES) as u8])?;
+    let (start, end) = (pc.min(padding), (pc + SHORT_JUMP_BYTES).max(padding + JUMP_BYTES));
+    // SAFETY: guaranteed by the caller; the code is writable while it is patched.
+    unsafe {
+        (protect(start, end, true) == 0).then_some(())?;
+        long.write();
+        short.write();
+        protect(start, end, false);
+    }
+    Some(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::padding_bytes;
+
+    #[test]
+    fn padding_ends_at_an_aligned_address() {
+        const NOP_5: [u8; 5] = [0x0F, 0x1F, 0x44, 0, 0];
+        assert_eq!(padding_bytes(&[&NOP_5[..], &NOP_5].concat(), 11), 5, "the next function begins with nop");
+        assert_eq!(padding_bytes(&[&NOP_5[..], &[0x53]].concat(), 3), 5);
+        assert_eq!(padding_bytes(&[&NOP_5[..], &[0x53]].concat(), 4), 0, "a branch may lead here");
+        assert_eq!(padding_bytes(&NOP_5, 16), 0);
+    }
+}
