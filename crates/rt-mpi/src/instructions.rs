@@ -101,10 +101,13 @@ fn find(file: &File, code: &[u8], offset: usize, wanted: Atomics, moves: &[usize
         atomics::find(code, offset, known, |site| found.push(site));
         atomics::at(code, offset, known, moves.iter().copied(), |site| found.push(site));
     }
-    let found = sites::with_safe_windows(found, code, offset, known);
-    // A site that has just lost its window may still be reached from the stub of the one before it.
-    if wanted == Atomics::Constructs && found.iter().any(|site| site.window[1] == 0) {
-        return sites::with_safe_windows(found, code, offset, known);
+    found = sites::with_safe_windows(found, code, offset, known);
+    if wanted == Atomics::Constructs {
+        // A site that has just lost its window may still be reached from the stub of the one before it.
+        if found.iter().any(|site| site.window[1] == 0) {
+            found = sites::with_safe_windows(found, code, offset, known);
+        }
+        hops::separate_unreached(code, &mut found);
     }
     found
 }

@@ -8,7 +8,7 @@ use super::stubs::stub_for_trap;
 use crate::analysis::decode::Instruction;
 use crate::analysis::functions::{CodeAnalysis, Found};
 use crate::rewrite::window::JUMP_BYTES;
-use crate::rewrite::window::relocate::Code;
+use crate::rewrite::window::relocate::{Code, Relocation};
 use crate::syscalls::protect;
 
 const RET: u8 = 0xC3;
@@ -16,6 +16,28 @@ const SHORT_JUMP: u8 = 0xEB;
 const SHORT_JUMP_BYTES: usize = 2;
 /// The smallest alignment to which compilers pad the code after a `ret`, if they do.
 const ALIGNMENT: usize = 8;
+
+/// Takes the windows from the covered sites that the stub before them never leads to, because it returns or jumps
+/// away. Such a site begins a function or a case of a `switch`, and no direct branch shows that.
+pub fn separate_unreached(code: &[u8], sites: &mut [Site]) {
+    for index in 1..sites.len() {
+        let (before, site) = (sites[index - 1], sites[index]);
+        if site.covered && (before.window[1] == 0 || leaves(&code[before.offset as usize..site.offset as usize])) {
+            sites[index] = site.as_trap();
+        }
+    }
+}
+
+/// Whether one of the instructions in `code` never goes on to the next.
+fn leaves(mut code: &[u8]) -> bool {
+    while let Some(found) = Instruction::at(code) {
+        if Relocation::of(&found, code).is_some_and(Relocation::leaves) {
+            return true;
+        }
+        code = &code[found.length..];
+    }
+    false
+}
 
 /// The offset of room for a jump that `site` can reach and that `is_free`. `code` starts at `offset` of its file.
 pub fn padding_near(

@@ -41,6 +41,11 @@ fn atomics_of_clang_replay(mpi: Mpi) {
 for_both!(atomics_of_gcc_replay(full), atomics_of_clang_replay(full));
 
 #[test(full)]
+fn functions_without_padding_between_them_replay() {
+    replays_with_the_other_thread_late(&built(Mpi::Mpich, "gcc", "-g -Os"), &["relive replay T"]);
+}
+
+#[test(full)]
 fn atomics_of_fortran_replay() {
     let site = Mpi::Mpich.site();
     site.run("mpif90.mpich -g -O2 -fopenmp -o guest \"$GUESTS\"/mpi/atomics.f90").expect_code(0);
