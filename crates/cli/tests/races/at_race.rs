@@ -158,7 +158,7 @@ int main(void) {
 fn gdb_output_at_both_accesses(sandbox: &Sandbox, source: &str, commands: &[&str]) -> [String; 2] {
     needs::GDB.require();
     sandbox.build("program", source);
-    sandbox.relive(["record", "-q", "--", "./program"]);
+    sandbox.relive(["record", "-q", "--level=sync", "--", "./program"]);
     let found = sandbox.relive(["races", "-q"]);
     assert_eq!(found.status, Some(66), "{found:?}");
     let mut arguments = vec!["replay", "--gdb", "--gdb-batch", "--at-race", "1"];

@@ -105,7 +105,7 @@ fn reports_show_the_racing_bytes_of_wide_accesses() {
 fn a_race_is_reported_even_if_replay_diverges_before_its_second_access() {
     let sandbox = Sandbox::new();
     sandbox.build("late", LATE);
-    let recorded = sandbox.relive(["record", "-q", "--", "./late"]);
+    let recorded = sandbox.relive(["record", "-q", "--level=sync", "--", "./late"]);
     assert_eq!(recorded.stdout, "ready\n");
     let found = sandbox.relive(["races", "-q"]);
     let text = races(&found);
@@ -272,7 +272,7 @@ fn reports_on_stripped_programs_give_offsets_and_cannot_identify_atomics() {
 fn a_flag_annotated_as_atomic_orders_the_data_that_it_guards() {
     let sandbox = Sandbox::new();
     sandbox.build("flag", FLAG);
-    sandbox.relive(["record", "-q", "--", "./flag"]);
+    sandbox.relive(["record", "-q", "--level=sync", "--", "./flag"]);
     let plain = sandbox.relive(["races", "-q"]);
     assert!(races(&plain).starts_with("2 data races\n"), "{}", plain.stdout);
     for known in ["atomic:^ready$\n", "# both of its sides\natomic_in:^reader$\natomic_in:^writer$\n"] {
@@ -293,7 +293,7 @@ fn reports_name_heap_members_and_show_their_typed_values() {
     let sandbox = Sandbox::new();
     for level in ["-O0", "-O2"] {
         sandbox.build_with("items", ITEMS, &[level]);
-        sandbox.relive(["record", "-q", "--", "./items"]);
+        sandbox.relive(["record", "-q", "--level=sync", "--", "./items"]);
         let found = sandbox.relive(["races", "-q"]);
         let text = races(&found);
         for (member, size, value) in [("weight", 8, "1.5"), ("color", 4, "GREEN (5)"), ("tags[]", 2, "-7")] {
@@ -307,7 +307,7 @@ fn reports_name_heap_members_and_show_their_typed_values() {
     let mapped = "mmap(0, 4096, PROT_READ | PROT_WRITE, MAP_PRIVATE | MAP_ANONYMOUS, -1, 0)";
     let mapped = ITEMS.replace("calloc(1, sizeof(struct item))", mapped).replace("<stdlib.h>", "<sys/mman.h>");
     sandbox.build("items", &mapped);
-    sandbox.relive(["record", "-q", "--", "./items"]);
+    sandbox.relive(["record", "-q", "--level=sync", "--", "./items"]);
     let found = sandbox.relive(["races", "-q"]);
     let text = races(&found);
     assert!(text.contains("writes item.color at 0x") && text.contains("\n  item.color: 4 bytes at "), "{text}");
@@ -319,7 +319,7 @@ fn atomic_members_order_accesses_to_heap_blocks() {
     let sandbox = Sandbox::new();
     for level in ["-O0", "-O2"] {
         sandbox.build_with("boxes", BOXES, &[level]);
-        sandbox.relive(["record", "-q", "--", "./boxes"]);
+        sandbox.relive(["record", "-q", "--level=sync", "--", "./boxes"]);
         let report = sandbox.relive(["races", "-q"]);
         assert_eq!(report.status, Some(0), "{report:?}");
         assert!(
@@ -338,7 +338,7 @@ fn atomic_members_order_accesses_to_heap_blocks() {
         .zip(["int ready", "__atomic_store_n", "__atomic_load_n", "__ATOMIC_RELEASE", "__ATOMIC_ACQUIRE"])
         .fold(BOXES.to_owned(), |source, (from, to)| source.replace(from, to));
         sandbox.build_with("boxes", &plain, &[level]);
-        sandbox.relive(["record", "-q", "--", "./boxes"]);
+        sandbox.relive(["record", "-q", "--level=sync", "--", "./boxes"]);
         assert_eq!(sandbox.relive(["races", "-q"]).status, Some(0), "the source shows the built-in functions");
     }
 }
@@ -347,7 +347,7 @@ fn atomic_members_order_accesses_to_heap_blocks() {
 fn heap_fields_and_source_lines_can_be_annotated() {
     let sandbox = Sandbox::new();
     sandbox.build("nodes", NODES);
-    sandbox.relive(["record", "-q", "--", "./nodes"]);
+    sandbox.relive(["record", "-q", "--level=sync", "--", "./nodes"]);
     let plain = sandbox.relive(["races", "-q"]);
     assert!(races(&plain).starts_with("2 data races\n"), "{}", plain.stdout);
     for known in ["atomic_heap:^make$+4,4\n", "atomic_at:nodes.c:9\natomic_at:nodes.c:18\n"] {

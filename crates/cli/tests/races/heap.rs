@@ -32,7 +32,7 @@ int main(void) {
 fn a_mutex_on_the_heap_is_reported_by_its_own_address() {
     let sandbox = Sandbox::new();
     sandbox.build("heap", ON_THE_HEAP);
-    let address = sandbox.relive(["record", "-q", "--", "./heap"]).stdout;
+    let address = sandbox.relive(["record", "-q", "--level=sync", "--", "./heap"]).stdout;
     let found = sandbox.relive(["races", "-q"]);
     assert!(found.stdout.contains(&format!("holds {address},")), "{address}: {found:?}");
 }

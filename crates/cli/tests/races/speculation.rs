@@ -13,7 +13,7 @@ fn check(source: &str, cases: &[(&str, usize)]) {
     let sandbox = Sandbox::new();
     sandbox.build_with("guest", source, &[GUESTS]);
     for &(case, retries) in cases {
-        assert_eq!(sandbox.relive(["record", "-q", "--", "./guest", case]).status, Some(0));
+        assert_eq!(sandbox.relive(["record", "-q", "--level=sync", "--", "./guest", case]).status, Some(0));
         let stderr = sandbox.relive(["races", "--verbose"]).stderr;
         assert_eq!(stderr.matches("first replay again").count(), retries, "{case}: {stderr}");
     }
@@ -41,7 +41,7 @@ fn unlocks_are_skipped_unless_another_thread_needs_them() {
 fn a_quiescent_phase_is_skipped_in_timestamp_order_and_in_derived_order() {
     let sandbox = Sandbox::new();
     sandbox.build_with("pool", include_str!("../../../../guests/races/pool.c"), &[GUESTS]);
-    sandbox.relive(["record", "-q", "--", "./pool", "quiet"]);
+    sandbox.relive(["record", "-q", "--level=sync", "--", "./pool", "quiet"]);
     let is_checked = |options: &[&str]| {
         let found = sandbox.relive([&["races", "-q"], options].concat());
         assert_eq!(found.status, Some(0), "{found:?}");

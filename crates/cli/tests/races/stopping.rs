@@ -31,7 +31,8 @@ int main(int count, char **words) {
 fn recorded(arguments: &str) -> Site {
     let site = Site::new();
     site.write("p.c", SLOW);
-    site.run(&format!("gcc -g -O1 -pthread p.c && relive record -q -o T ./a.out {arguments}")).expect_code(0);
+    site.run(&format!("gcc -g -O1 -pthread p.c && relive record -q --level sync -o T ./a.out {arguments}"))
+        .expect_code(0);
     site
 }
 

@@ -9,7 +9,7 @@ use super::elf;
 use super::variables::is_atomic_class;
 use gimli::{DW_AT_location, DW_AT_type, DwTag};
 use object::{Object, ObjectSymbol};
-use std::collections::{HashMap, HashSet};
+use std::collections::HashMap;
 use std::path::Path;
 
 /// A bound on chains of typedefs, which damaged information could make endless.
@@ -21,11 +21,21 @@ const CREATORS: [&str; 3] = ["pthread_create", "thrd_create", "_M_start_thread"]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Mark {
     None,
-    /// With the offset of the qualifier's entry.
-    Volatile(Option<usize>),
+    Volatile,
     Atomic,
     /// A pointer or reference to a marked object.
     Pointer,
+    /// The handle of a thread.
+    Thread,
+}
+
+/// The function whose entries are being read. Most volatile locals only have to survive `longjmp`, or count the rounds
+/// of a delay. One counts if it lies in the outermost block of a function that creates threads, which can get its address.
+#[derive(Debug, Default)]
+struct Function {
+    depth: isize,
+    has_thread: bool,
+    volatile: Option<String>,
 }
 
 /// The name of such a variable in the ELF file at `path`. Debug information that a distribution has installed
@@ -57,38 +67,40 @@ struct Search<'e, 'a> {
 impl<'a> Search<'_, 'a> {
     fn in_unit(&mut self, start: usize) -> Option<String> {
         let root = self.entries.root(start)?;
-        let mut marks = HashMap::new();
-        let (mut volatile_locals, mut pointed_to) = (Vec::new(), HashSet::new());
+        let (mut marks, mut function, mut depth) = (HashMap::new(), Function::default(), 0);
         let mut cursor = root.unit.entries();
-        while let Ok(Some((_, found))) = cursor.next_dfs() {
+        while let Ok(Some((deeper, found))) = cursor.next_dfs() {
             let tag = found.tag();
-            if !is_declaration(tag) && tag != gimli::DW_TAG_pointer_type {
+            depth += deeper;
+            if tag == gimli::DW_TAG_subprogram {
+                function = Function { depth, ..Function::default() };
+            }
+            if !is_declaration(tag) {
                 continue;
             }
             let entry = root.sibling(found.offset());
             let Some(of) = self.type_of(&entry) else { continue };
             let key = (of.supplementary(), of.section_offset());
             let mark = *marks.entry(key).or_insert_with(|| self.mark(of, false));
-            if tag == gimli::DW_TAG_pointer_type {
-                if let Mark::Volatile(qualifier) = mark {
-                    pointed_to.insert(qualifier);
-                }
-                continue;
-            }
             if mark == Mark::None {
                 continue;
             }
             let Some(name) = self.name_of(&entry) else { continue };
             match mark {
                 Mark::Pointer => _ = self.indirect.get_or_insert(name),
+                Mark::Thread => function.has_thread |= depth > function.depth && tag == gimli::DW_TAG_variable,
                 _ if tag == gimli::DW_TAG_member || self.is_static(&entry) => return Some(name),
-                _ if !self.is_local(&entry) => {}
-                Mark::Volatile(qualifier) => volatile_locals.push((name, qualifier)),
-                _ => return Some(name),
+                Mark::Atomic if self.is_local(&entry) => return Some(name),
+                Mark::Volatile if depth == function.depth + 1 && self.is_local(&entry) => {
+                    function.volatile = Some(name)
+                }
+                _ => {}
+            }
+            if function.has_thread && function.volatile.is_some() {
+                return function.volatile;
             }
         }
-        // Most volatile locals only have to survive `longjmp`. Another thread would need a pointer to one.
-        volatile_locals.into_iter().find(|(_, qualifier)| pointed_to.contains(qualifier)).map(|(name, _)| name)
+        None
     }
 
     fn type_of(&self, entry: &Entry<'a>) -> Option<Entry<'a>> {
@@ -125,10 +137,11 @@ impl<'a> Search<'_, 'a> {
             let name = || self.entries.name(&of).unwrap_or_default();
             match of.tag() {
                 Some(gimli::DW_TAG_atomic_type) => return Mark::Atomic,
-                Some(gimli::DW_TAG_volatile_type) if mark == Mark::None => mark = Mark::Volatile(of.section_offset()),
+                Some(gimli::DW_TAG_volatile_type) if mark == Mark::None => mark = Mark::Volatile,
                 Some(gimli::DW_TAG_typedef) => match name().as_str() {
                     // relive orders the calls on a spin lock.
                     "pthread_spinlock_t" => return Mark::None,
+                    "pthread_t" | "thrd_t" if mark == Mark::None && !is_target => return Mark::Thread,
                     "sig_atomic_t" if !self.has_threads => return Mark::None,
                     // Before DWARF 5 nothing else shows an atomic type of C.
                     name if name.starts_with("atomic_") => return Mark::Atomic,
