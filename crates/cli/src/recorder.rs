@@ -147,7 +147,7 @@ fn records_environment(options: &RecordArgs, program: &Program, level: Level) ->
     };
     let path = program.path.display();
     let is_implied = options.messages || options.then.is_some() || options.cpu.is_some() || level != Level::Sync;
-    if options.environment || is_implied {
+    if options.environment || is_implied || program.lacks_glibc().is_some() {
         bail!("record {path}: {}", final_obstacle(&program.executable).unwrap_or(why));
     }
     // Warn even with `--quiet`, because a replay of this recording will have side effects.
@@ -250,7 +250,7 @@ fn report(recorded: &Recorded, folder: &Path, quiet: bool) {
 /// Says which level `--level auto` has chosen, why, and how to choose the other.
 pub(crate) fn report_choice(choice: &Choice) {
     let name = choice.program.file_name().unwrap_or_default().to_string_lossy().replace(char::is_control, " ");
-    message::say(match choice.serial {
+    message::say(match &choice.serial {
         Some(reason) => format!("level serial, because {name} {reason}; --level sync runs its threads in parallel"),
         None => {
             format!("level sync, because {name} synchronises through pthread calls; data races need --level serial")

@@ -19,7 +19,7 @@ use crate::launch::starter::{self, Start};
 use crate::launch::supervise::{Outcome, SupervisedChild};
 use crate::launch::{self, Launch, Runtime};
 use crate::mpi::NestedJob;
-use crate::mpi::{Member, Printed, without_memory_hooks};
+use crate::mpi::{Member, Printed};
 use crate::ordered_accesses::{Declared, OrderedAccesses};
 use crate::service::control_block::{ControlBlock, Setup};
 use crate::service::fd_server::FdServer;
@@ -141,6 +141,9 @@ pub enum RecordError {
     /// The processor lacks features of [`RecordOptions::cpu`].
     #[error(transparent)]
     BelowLevel(#[from] BelowLevel),
+    /// A restriction of this machine keeps the runtime from working.
+    #[error(transparent)]
+    Restricted(#[from] crate::host::restrictions::Restricted),
     /// The program ran without the runtime.
     #[error(transparent)]
     NotLoaded(#[from] launch::loading::NotLoaded),
@@ -242,8 +245,9 @@ fn record_as(
     reached: &mut dyn FnMut(Limit),
 ) -> Result<Recorded, RecordError> {
     let RecordOptions { program, runtime, folder, level, .. } = *options;
+    startup::check_machine(options)?;
     let blocked = BlockedSignals::new().map_err(RecordError::Session)?;
-    let variables = (member.is_some() && options.environment).then(|| without_memory_hooks(launch::own_environment()));
+    let variables = startup::variables(options, member.is_some());
     let mut manifest = begin_manifest(options, member, variables.clone().unwrap_or_else(launch::own_environment))?;
     let declared = (level == Level::Atomics).then(|| Declared::of(runtime));
     let accesses = ordered(options, declared.as_ref());
@@ -289,6 +293,7 @@ fn record_as(
         manifest.level = Level::Serial;
     }
     manifest.chaos = options.chaos.map(|chaos| chaos.described(shared.control(), hang));
+    startup::check_level(program, manifest.level)?;
     startup::check_started(&shared, folder, (program, runtime), outcome)?;
     scan_cache.save(&shared);
     manifest.libraries.extend(libraries.into_iter().flatten());
@@ -300,9 +305,10 @@ fn record_as(
     manifest.fixed_layout = started.fixed_layout;
     let finished = finish(&shared, folder, manifest, outcome, &cut);
     let finished = printed.map_or(Ok(()), |printed| printed.store(folder)).and(finished);
-    FileStore::of(folder, runtime.cache()).take_in(folder);
+    let damaged = FileStore::of(folder, runtime.cache()).take_in(folder);
     let seed = options.chaos.map(|chaos| chaos.seed);
-    let closed = summary(&shared, folder, outcome, finished);
+    let mut closed = summary(&shared, folder, outcome, finished);
+    closed.hidden_warnings.extend(damaged.iter().map(ToString::to_string));
     Ok(Recorded { ordered: met.count(), left_running: cut_off.len(), cut_off, choice, hang, seed, ..closed })
 }
 

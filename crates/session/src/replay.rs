@@ -15,6 +15,7 @@ use crate::service::fd_server::FdServer;
 use crate::service::{Service, scan_cache};
 use crate::store::data_file::Series;
 use crate::store::event_log;
+use crate::store::file_store::copies;
 use crate::store::packed::Packed;
 use crate::store::saved_files::ImageFiles;
 use crate::store::solution::{Solution, Unusable};
@@ -157,6 +158,7 @@ impl Replayer {
         if !working.is_dir() && !manifest.environment_recorded {
             return Err(missing(working));
         }
+        copies::verify(folder, manifest, runtime.cache(), allow.rebuilt)?;
         let packed = Packed::open(folder)?;
         let mut images = ImageFiles::of(folder, manifest);
         // Without recorded inputs the program queries the real CPU again and adapts to it.
