@@ -270,6 +270,9 @@ impl<H: Host, T: Tool> Engine<H, T> {
             (ip, false)
         });
         area.target = target;
+        if area.context.flags & Context::TRAP_FLAG != 0 && self.host.kernel().is_some() {
+            self.find_step(area, ip);
+        }
         is_counted
     }
 
@@ -358,7 +361,10 @@ impl<H: Host, T: Tool> Engine<H, T> {
     fn event(&self, area: &mut Area, out: &BlockExit, back: u64) {
         area.context.ip = out.ip;
         if self.host.kernel().is_some() {
-            return self.emulate(area, false, |kernel, context| kernel.instruction(context));
+            if !self.move_flags(area, out, back) {
+                self.emulate(area, false, |kernel, context| kernel.instruction(context));
+            }
+            return;
         }
         match self.host.event(&mut area.context) {
             EventAction::Execute => area.target = back,
@@ -381,6 +387,8 @@ impl<H: Host, T: Tool> Engine<H, T> {
             assert!(found.is_some(), "no register state recorded for an exit before a block's first instruction");
             if let Some(exit) = changed {
                 cache.flush_changed(exit);
+                // A single step checks its code before its instruction.
+                area.is_trap_due = false;
             }
         }
         area.context = context;
@@ -419,9 +427,11 @@ impl<H: Host, T: Tool> Engine<H, T> {
             let block = area.block.as_ref();
             if let Some(block) = block {
                 block.program_fs.set(block.enter());
+                area.show_trap_flag();
             }
             engine.serve(area);
             if let Some(block) = block {
+                area.hide_trap_flag();
                 block.leave();
             }
         }

@@ -90,6 +90,9 @@ pub(crate) struct Area {
     pub(crate) dispatched: bool,
     /// Whether the thread stops before each counted instruction.
     pub(crate) is_stepping: bool,
+    /// Whether the program has set the trap flag, and whether it was set when the last instruction began.
+    pub(crate) has_trap_flag: bool,
+    pub(crate) is_trap_due: bool,
     /// The signal that made `blocked` nonzero, or 0.
     pub(crate) deferred_signal: u32,
     /// While the scheduler waits for the end of a system call: the cache address after that call. Otherwise 0.

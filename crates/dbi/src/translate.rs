@@ -41,7 +41,7 @@ use crate::state::Mark;
 use crate::stubs::{self, Stubs};
 use crate::tool::{DecodedBlock, Note, Site, Tool, Treatment};
 use crate::writer::Writer;
-use iced_x86::{InstructionInfoFactory, InstructionInfoOptions, Mnemonic};
+use iced_x86::{Instruction, InstructionInfoFactory, InstructionInfoOptions, Mnemonic};
 use restore_stubs::SpillHandoff;
 
 /// Maximum number of exits of a block: each instruction may call out and then branch, and the tick, the self-check and
@@ -212,7 +212,7 @@ pub(crate) fn translate<'a, H: Host, T: Tool>(
         };
         let flow = block.flows()[index];
         let site = Site { instruction, flow, memory, note: notes[index] };
-        let is_emulated = tick::is_nondeterministic(instruction) && params.host.kernel().is_some();
+        let is_emulated = translation.is_emulated(instruction);
         let treatment = if is_emulated { Treatment::Event } else { params.tool.treatment(&site) };
         let is_point = translation.is_point(&site);
         let stays = matches!(flow, Flow::Next | Flow::Conditional(_) | Flow::Jump(_)) && !is_point;
@@ -260,6 +260,16 @@ impl<H: Host, T: Tool> Translation<'_, '_, H, T> {
         self.params.tool.precede(site, &mut insert);
         if insert.wants_clean_call() && insert.finish(true, false) {
             self.call_out(ExitKind::CleanCall, site.ip(), site.instruction.next_ip());
+        }
+    }
+
+    /// Whether the instruction goes to a host that stands in for the kernel, or may see or set the trap flag.
+    fn is_emulated(&self, instruction: &Instruction) -> bool {
+        let Some(kernel) = self.params.host.kernel() else { return false };
+        match instruction.mnemonic() {
+            Mnemonic::Popfq => kernel.emulates_trap_flag(),
+            Mnemonic::Pushfq => kernel.emulates_trap_flag() && self.params.is_step,
+            _ => tick::is_nondeterministic(instruction),
         }
     }
 

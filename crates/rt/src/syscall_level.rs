@@ -14,7 +14,10 @@ mod futex;
 mod memory;
 mod real_calls;
 mod seccomp;
+mod sharing;
+mod suspension;
 mod task;
+mod vdso;
 
 use crate::environment::code::nondet_insns;
 use crate::environment::dispatch;
@@ -36,7 +39,7 @@ use relive_patch::syscalls::program_call;
 use relive_sys::abi::cpuid::Leaf;
 use relive_sys::linux::syscall::number::EXECVE;
 use relive_sys::linux::{signal, syscall, syscall_dispatch};
-use relive_trace::layout::end;
+use relive_trace::layout::{KERNEL_RULES_SINCE, end};
 use task::{Start, Task};
 
 /// Indices in [`Context::general`].
@@ -62,11 +65,11 @@ pub struct Image {
 /// Records or replays the program.
 ///
 /// # Safety
-/// Call it once, in the only thread of a process in which only the starter has run.
+/// Call it once, in the only thread of a process in which only the starter has run. The kernel must allow `wrfsbase`.
 pub unsafe fn start(session: SessionVariables, handover: &'static Handover, image: &Image) -> ! {
-    const FSGSBASE: u32 = 1;
-    if core::arch::x86_64::__cpuid_count(7, 0).ebx & FSGSBASE == 0 {
-        fail("the processor lacks FSGSBASE");
+    // Without it, no code could be translated.
+    if read_own_memory(image.stack.addr() as u64, &mut [0]) == 0 {
+        fail("process_vm_readv is refused here; allow it in the seccomp profile of the container or service");
     }
     let mask = syscall::block_signals() | handover.signals.blocked;
     let Some(task) = Task::allocate() else { fail("there is no memory") };
@@ -83,6 +86,9 @@ pub unsafe fn start(session: SessionVariables, handover: &'static Handover, imag
         }
         control::control_block().scheduler.syscall_level_images.fetch_add(1, Relaxed);
         dispatch::start_inputs(image.auxiliary, Some(handover));
+        if follows_kernel_rules() && !vdso::install(image) {
+            fail("its vDSO cannot be mapped");
+        }
         program_call::route_through(real_calls::make);
         if let Err(why) = dbi::create_emulator(&(&Emulation as &dyn Kernel)) {
             fail(why);
@@ -116,6 +122,11 @@ fn is_replay() -> bool {
     control::process_mode() != Mode::Record
 }
 
+/// Whether the trace has the emulation of [`KERNEL_RULES_SINCE`].
+fn follows_kernel_rules() -> bool {
+    control::format_is_at_least(KERNEL_RULES_SINCE)
+}
+
 /// The result of `find` in the recording, which is stored as that of the call `number`.
 fn recorded(number: usize, find: impl FnOnce() -> isize) -> isize {
     if is_replay() {
@@ -142,7 +153,8 @@ fn from_ucontext(mut saved: signal::Context) -> Context {
     /// The arithmetic, direction, alignment check and identification flags.
     const WRITABLE: u64 = 0x24_0CD5;
     let general = core::array::from_fn(|number| *saved.operand(number));
-    Context { general, flags: *saved.flags_register() & WRITABLE | 0x202, ip: saved.pc() as u64 }
+    let writable = if follows_kernel_rules() { WRITABLE | Context::TRAP_FLAG } else { WRITABLE };
+    Context { general, flags: *saved.flags_register() & writable | 0x202, ip: saved.pc() as u64 }
 }
 
 struct Emulation;
@@ -163,6 +175,10 @@ impl Kernel for Emulation {
 
     fn fault(&self, context: &mut Context, fault: &Fault) {
         delivery::at_fault(Task::current(), context, fault);
+    }
+
+    fn emulates_trap_flag(&self) -> bool {
+        follows_kernel_rules()
     }
 
     fn starts(&self) {

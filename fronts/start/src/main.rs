@@ -63,7 +63,7 @@ unsafe extern "C" fn begin(passed: *const usize) -> ! {
         let stack = stack::build(&passed, &program, handover, &recorded_auxv);
         kernel::describe_program(&passed, &program, &stack);
         if program.is_syscall_level {
-            let entry = runtime::load(&mut scratch);
+            let entry = runtime::load(&passed, &mut scratch);
             scratch::Scratch::give_back();
             entry(stack.pointer, program.loader.entry);
         }

@@ -2,14 +2,17 @@
 //!
 //! Its imports stay null, because that level calls no function of libc.
 
+use crate::arguments::Passed;
 use crate::scratch::Scratch;
-use crate::{fail, files, load};
+use crate::{fail, files, kernel, load};
 use core::ffi::CStr;
 use relive_sys::image::address_map::OWN;
 use relive_sys::image::elf::{Elf, HEAD_BYTES};
 use relive_sys::linux::syscall;
 
 const NAME: &CStr = c"relive's runtime";
+const AT_HWCAP2: usize = 26;
+const HWCAP2_FSGSBASE: usize = 2;
 const PT_DYNAMIC: u32 = 2;
 const DT_SYMTAB: usize = 6;
 /// `DT_RELA` with `DT_RELASZ`, and `DT_JMPREL` with `DT_PLTRELSZ`.
@@ -26,7 +29,11 @@ const TLS_BYTES: usize = 64;
 /// The library's entry point. It takes the program's stack pointer and first instruction.
 pub(crate) type Entry = unsafe extern "C" fn(stack: usize, first: usize) -> !;
 
-pub(crate) fn load(scratch: &mut Scratch) -> Entry {
+pub(crate) fn load(passed: &Passed, scratch: &mut Scratch) -> Entry {
+    // The kernel must have enabled these instructions, which `cpuid` does not show. The program's vector is the recorded one.
+    if kernel::find(passed, AT_HWCAP2).unwrap_or(0) & HWCAP2_FSGSBASE == 0 {
+        fail(NAME, "the syscall level needs FSGSBASE, which the processor lacks or the kernel has disabled (nofsgsbase)", 0);
+    }
     let Some(fd) = files::open_library() else { fail(NAME, "it can't be opened", 0) };
     // SAFETY: the memory is fresh and has this size.
     let head = unsafe { core::slice::from_raw_parts_mut(scratch.take(HEAD_BYTES), HEAD_BYTES) };

@@ -3,6 +3,7 @@
 mod commands;
 mod go;
 mod kernel_interface;
+mod kernel_rules;
 
 use relive_testing::site::Site;
 use relive_testing::timed::Ended;

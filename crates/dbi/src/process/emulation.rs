@@ -5,6 +5,7 @@
 //! frames lie on an alternate stack of the host. So nothing but the program touches the program's stack.
 
 pub(crate) mod interrupts;
+pub(crate) mod trap_flag;
 
 use crate::context_switch::{self, kernel_boundary};
 use crate::engine::Engine;
@@ -31,6 +32,9 @@ pub trait Kernel: Sync {
 
     /// Called when the instruction at `context.ip` has raised a signal. A tick follows.
     fn fault(&self, context: &mut Context, fault: &Fault);
+
+    /// Whether the translator emulates the trap flag. Otherwise the processor gets it.
+    fn emulates_trap_flag(&self) -> bool;
 
     /// Called first in each thread and `vfork` child. A tick follows.
     fn starts(&self);
@@ -126,6 +130,9 @@ pub trait Emulator: Sync {
     /// Ends the calling thread, with the status in the program's `rdi`.
     unsafe fn exit_thread(&self) -> !;
 
+    /// Like [`Self::exit_thread`], but leaves it to the caller to end the thread. Its spill area is not used again.
+    unsafe fn retire_thread(&self);
+
     /// Takes note of a call that has changed mappings.
     fn remapped(&self, number: usize, arguments: &[usize; 6], result: isize);
 
@@ -195,6 +202,11 @@ impl<H: Host, T: Tool> Emulator for Engine<H, T> {
     unsafe fn exit_thread(&self) -> ! {
         // SAFETY: the caller has an area.
         self.end_thread(unsafe { &mut *context_switch::area() })
+    }
+
+    unsafe fn retire_thread(&self) {
+        // SAFETY: the caller has an area.
+        self.retire(unsafe { &mut *context_switch::area() });
     }
 
     fn remapped(&self, number: usize, arguments: &[usize; 6], result: isize) {

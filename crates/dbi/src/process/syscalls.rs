@@ -57,6 +57,8 @@ impl<H: Host, T: Tool> Engine<H, T> {
     pub(crate) fn system_call(&self, area: &mut Area, out: &BlockExit, copy: u64) {
         area.context.ip = out.ip;
         if self.host.kernel().is_some() {
+            // Linux returns to the next instruction without a trap.
+            area.is_trap_due = false;
             return self.emulate(area, true, |kernel, context| kernel.system_call(context));
         }
         if area.dispatched && !is_own_code(out.ip as usize) {

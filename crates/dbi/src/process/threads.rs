@@ -184,11 +184,16 @@ impl<H: Host, T: Tool> Engine<H, T> {
 
     /// Emulates the program's `exit` system call.
     pub(super) fn end_thread(&self, area: &mut Area) -> ! {
+        self.retire(area);
+        // SAFETY: the thread is finished, and its area is reused only when the kernel no longer knows the thread.
+        unsafe { kernel_boundary::exit(area.argument(0) as usize) }
+    }
+
+    /// Tells the host and the scheduler that the thread has executed its last instruction.
+    pub(super) fn retire(&self, area: &mut Area) {
         syscall::block_signals();
         self.host.thread_ends(NonNull::from(&mut *area).cast());
         self.host.scheduler().inspect(|scheduler| scheduler.thread_ends(&area.progress));
         self.threads.fetch_sub(1, Ordering::AcqRel);
-        // SAFETY: the thread is finished, and its area is reused only when the kernel no longer knows the thread.
-        unsafe { kernel_boundary::exit(area.argument(0) as usize) }
     }
 }

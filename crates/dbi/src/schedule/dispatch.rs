@@ -24,6 +24,9 @@ fn is_counting(scheduler: &dyn Scheduler) -> bool {
 impl<H: Host, T: Tool> Engine<H, T> {
     /// Like [`Self::find`], but first makes a tick if `ticks` is set, and stops the thread if that is due.
     pub(crate) fn arrive(&self, area: &mut Area, ip: u64, from: Option<u32>, ticks: bool) {
+        if core::mem::take(&mut area.is_trap_due) {
+            return self.raise_trap(area, ip, ticks);
+        }
         let is_counted = self.find(area, ip, from);
         let Some(scheduler) = self.host.scheduler().filter(|&scheduler| is_counted && is_counting(scheduler)) else {
             return;
@@ -102,6 +105,7 @@ impl<H: Host, T: Tool> Engine<H, T> {
             if let Some(block) = area.block.as_ref() {
                 block.enter();
                 engine.emulate(area, true, |kernel, _| kernel.starts());
+                area.hide_trap_flag();
                 return block.leave();
             }
         }

@@ -2,7 +2,7 @@
 
 use super::memory::{Outcome, load, store};
 use super::task::Task;
-use super::{R11, RAX, RCX, RDI, RDX, RSI, RSP, actions, cloning, delivery, exiting, frame, futex, is_replay, seccomp};
+use super::{R11, RAX, RCX, RDI, RDX, RSI, RSP, actions, cloning, delivery, exiting, frame, futex, is_replay, seccomp, sharing};
 use crate::environment::dispatch;
 use crate::environment::ordering::io;
 use crate::gate::kernel_clock;
@@ -12,11 +12,11 @@ use crate::state::{control, log, shared_mappings, thread};
 use crate::tools::dbi;
 use relive_calls::SignalMask;
 use relive_dbi::{Context, RESTART, SyscallAction};
-use relive_sys::linux::constants::ARCH_SET_GS;
+use relive_sys::linux::constants::{ARCH_SET_GS, SIGKILL};
 use relive_sys::linux::constants::neg_errno::{EINTR, EINVAL, EPERM};
 use relive_sys::linux::syscall::number::{
     ARCH_PRCTL, BRK, CLONE, CLONE3, EXECVE, EXECVEAT, EXIT, EXIT_GROUP, FORK, FUTEX, GET_ROBUST_LIST, GETPID, GETTID,
-    MMAP, MPROTECT, MREMAP, MUNMAP, PKEY_MPROTECT, PRCTL, RT_SIGACTION, RT_SIGPROCMASK, RT_SIGRETURN, SET_ROBUST_LIST,
+    MMAP, MPROTECT, MREMAP, MUNMAP, PKEY_MPROTECT, PRCTL, RT_SIGACTION, RT_SIGPROCMASK, RT_SIGRETURN, SCHED_YIELD, SET_ROBUST_LIST,
     SET_TID_ADDRESS, SHMAT, SIGALTSTACK, TGKILL, TKILL, VFORK,
 };
 use relive_sys::linux::syscall_dispatch::plain_call;
@@ -90,6 +90,10 @@ fn emulate(task: &Task, context: &mut Context, number: usize, arguments: &[usize
         (EXIT | EXIT_GROUP, _) => exiting::exit(task, context, number),
         (EXECVE | EXECVEAT, _) if state.is_process.get() => {
             refuse("execute a program from a clone that shares its memory")
+        }
+        (EXECVE | EXECVEAT, _) => Ok(exiting::execute(task, number, arguments)),
+        _ if sharing::victim(number, arguments).is_some_and(|victim| core::ptr::eq(victim, task)) => {
+            exiting::end_sharer(task, context, SIGKILL)
         }
         (FUTEX, _) => futex::call(task, arguments),
         (seccomp::CALL, _) => seccomp::install(task, first as u32, second as u32, third),
@@ -167,6 +171,12 @@ pub(super) fn pass_on(task: &Task, number: usize, arguments: &[usize; 6]) -> isi
         }
         _ if result == EINTR => task.state.waiting_mask.set(row.mask.and_then(|place| mask_at(place, arguments).ok())),
         _ => {}
+    }
+    if (row.blocking.is_some() || row.sends_signal() || matches!(number, FUTEX | SCHED_YIELD)) && sharing::exist() {
+        if let (0, Some(victim)) = (result, sharing::victim(number, arguments)) {
+            sharing::await_death(victim);
+        }
+        sharing::release_killed();
     }
     if row.order.is_some() && !is_replay() {
         schedule::request_point(thread::current());

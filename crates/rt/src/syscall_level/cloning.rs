@@ -4,23 +4,24 @@
 
 use super::actions::{self, Actions};
 use super::memory::{Outcome, load, store};
+use super::suspension::{self, Suspension};
 use super::task::{Start, Task};
-use super::{RSP, calls, is_replay, recorded};
+use super::{RSP, calls, follows_kernel_rules, is_replay, recorded};
 use crate::environment::dispatch;
 use crate::environment::process::vfork;
-use crate::gate::schedule::{self, direct};
+use crate::gate::schedule::{self, direct, direct::Sharer};
 use crate::lifecycle::{self, Child, Creation};
 use crate::state::thread;
 use crate::tools::dbi;
 use relive_dbi::Context;
 use relive_sys::linux::constants::neg_errno::{EAGAIN, EINVAL, ENOMEM, ENOSYS};
-use relive_sys::linux::constants::{CLONE_THREAD, CLONE_VFORK, SIGCHLD, SIGKILL};
-use relive_sys::linux::syscall::number::{CLONE, FORK, PRCTL, VFORK};
-use relive_sys::linux::syscall::syscall6;
+use relive_sys::linux::constants::{CLONE_THREAD, CLONE_VFORK, SIGCHLD};
+use relive_sys::linux::syscall::number::{CLONE, FORK, VFORK};
 
 const VM: usize = 0x100;
 const SIGHAND: usize = 0x800;
 const PIDFD: usize = 0x1000;
+const PIDFD_OPEN: usize = 434;
 const SETTLS: usize = 0x8_0000;
 const PARENT_SETTID: usize = 0x10_0000;
 const CHILD_CLEARTID: usize = 0x20_0000;
@@ -116,6 +117,9 @@ pub(super) fn create(task: &Task, context: &mut Context, number: usize, argument
     if request.has(CLONE_THREAD) && !request.has(SIGHAND) || request.has(SIGHAND) && !request.has(VM) {
         return Err(EINVAL);
     }
+    if request.has(PIDFD) && request.has(PARENT_SETTID) && request.pidfd == request.parent_tid && follows_kernel_rules() {
+        return Err(EINVAL);
+    }
     actions::block_all(task, u64::MAX);
     let pidfd = if request.has(PIDFD) { request.pidfd } else { 0 };
     let result = if request.has(CLONE_THREAD) || request.has(VM) && !request.has(CLONE_VFORK) {
@@ -134,6 +138,11 @@ pub(super) fn create(task: &Task, context: &mut Context, number: usize, argument
 
 fn create_thread(parent: &Task, context: &Context, request: &Request) -> isize {
     let Some(task) = Task::allocate() else { return ENOMEM };
+    let is_process = !request.has(CLONE_THREAD);
+    if is_process && !is_replay() {
+        let Some(sharer) = Sharer::allocate() else { return ENOMEM };
+        task.sharer.set(Some(sharer));
+    }
     let state = match lifecycle::before_create(context.ip as usize) {
         Creation::Child(state) => state,
         Creation::Fails(error) => return -(error as isize),
@@ -142,11 +151,18 @@ fn create_thread(parent: &Task, context: &Context, request: &Request) -> isize {
     task.start.set(Start::Thread(state));
     task.block.program_fs.set(parent.block.program_fs.get());
     lifecycle::about_to_clone();
-    let flags = if is_replay() { REPLAYED_THREAD } else { request.flags & !(EMULATED | PIDFD | CLONE_VFORK) };
+    let flags = if is_replay() { REPLAYED_THREAD } else { request.flags & !(EMULATED | CLONE_VFORK) };
+    let arguments = match task.sharer.get() {
+        Some(sharer) => [flags | CHILD_CLEARTID, 0, request.pidfd, sharer.is_alive.as_ptr().addr(), 0],
+        None => [flags, 0, request.pidfd, 0, 0],
+    };
     // SAFETY: signals are blocked, and the state is that of this creation. The child waits for its first run.
     let live = unsafe {
         (*state).start.set([task.address(); 2]);
-        let live = dbi::emulator().spawn(&[flags, 0, 0, 0, 0], &task.block, &request.child_context(context));
+        let live = dbi::emulator().spawn(&arguments, &task.block, &request.child_context(context));
+        if let (1.., Some(sharer)) = (live, task.sharer.get()) {
+            direct::watch_sharer(thread::current(), sharer, &*state);
+        }
         lifecycle::after_create(state, task.address(), true, -live.min(0) as i32, 0);
         live
     };
@@ -154,9 +170,13 @@ fn create_thread(parent: &Task, context: &Context, request: &Request) -> isize {
         return live;
     }
     let tid = recorded(relive_sys::linux::syscall::number::GETTID, || live);
+    if request.has(PIDFD) && follows_kernel_rules() {
+        let descriptor = recorded(PIDFD_OPEN, || load::<u32>(request.pidfd).map_or(-1, |fd| fd as isize));
+        let _ = store(request.pidfd, &(descriptor as u32));
+    }
     task.state.assign(&parent.state);
     task.state.stack.take();
-    task.state.is_process.set(!request.has(CLONE_THREAD));
+    task.state.is_process.set(is_process);
     if !request.has(SIGHAND) {
         task.state.actions.set(Actions::of(parent).lasting_copy());
     }
@@ -165,16 +185,9 @@ fn create_thread(parent: &Task, context: &Context, request: &Request) -> isize {
 }
 
 pub(super) fn thread_starts(task: &Task, state: Child) {
-    const PR_SET_PDEATHSIG: usize = 1;
     direct::thread_begins();
-    // SAFETY: `create_thread` has prepared the state for this thread. `prctl` gets no pointers.
-    unsafe {
-        lifecycle::thread_started(state, task.address());
-        if task.state.is_process.get() && !is_replay() {
-            // Without its parent it would wait for a run for ever.
-            syscall6(PRCTL, PR_SET_PDEATHSIG, SIGKILL as usize, 0, 0, 0, 0);
-        }
-    }
+    // SAFETY: `create_thread` has prepared the state for this thread.
+    unsafe { lifecycle::thread_started(state, task.address()) };
 }
 
 fn run_vfork_child(task: &Task, context: &Context, request: &Request) -> isize {
@@ -209,7 +222,7 @@ pub(super) fn vfork_child_starts(task: &Task, request: &Request) {
 }
 
 fn fork(task: &Task, context: &mut Context, request: &Request) -> isize {
-    // A parent that waited in the kernel would keep its run.
+    let suspension = (request.has(CLONE_VFORK) && follows_kernel_rules()).then(Suspension::prepare);
     let flags = request.flags & !(EMULATED | CLONE_VFORK | SIGHAND);
     // SAFETY: the call copies the process, and the only pointer is the program's.
     let result = unsafe { dispatch::handle_raw_fork(CLONE, &[flags, 0, request.pidfd, 0, 0, 0]) }.unwrap_or(EAGAIN);
@@ -217,6 +230,10 @@ fn fork(task: &Task, context: &mut Context, request: &Request) -> isize {
         Task::live().for_each(|other| other.begin(0));
         request.take_over(task);
         context.general[RSP] = request.child_context(context).general[RSP];
+        task.sharer.set(None);
+        suspension::child_begins(suspension);
+    } else if let Some(suspension) = suspension {
+        suspension.wait(result);
     }
     result
 }

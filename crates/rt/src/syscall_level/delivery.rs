@@ -5,7 +5,7 @@
 
 use super::actions::{self, Actions};
 use super::task::Task;
-use super::{RAX, exiting, frame, is_replay};
+use super::{RAX, calls, exiting, follows_kernel_rules, frame, is_replay};
 use crate::gate::kernel_clock;
 use crate::gate::replay::syscalls as replayed;
 use crate::gate::schedule::direct;
@@ -81,7 +81,7 @@ fn at_position(task: &Task, context: &mut Context, signal: Fault) {
 pub(super) fn at_fault(task: &Task, context: &mut Context, fault: &Fault) {
     let number = fault.info.number as u32;
     if number == SIGSYS && fault.info.code == SYS_USER_DISPATCH {
-        return at_hidden_call(context, &fault.info);
+        return at_hidden_call(task, context, &fault.info);
     }
     if control::process_mode() == Mode::Off {
         return exiting::die(task, context, &fault.info);
@@ -95,10 +95,12 @@ pub(super) fn at_fault(task: &Task, context: &mut Context, fault: &Fault) {
 }
 
 /// Handles a system call that the translator has not seen.
-fn at_hidden_call(context: &mut Context, info: &Info) {
+fn at_hidden_call(task: &Task, context: &mut Context, info: &Info) {
     if !info.is_int80() {
-        // The thread has run natively, and the recording has ended there. It makes the call again under translation.
+        // The thread has run natively, and the recording has ended there. If it made the call again, that code might
+        // again not be translated.
         context.ip -= 2;
+        calls::handle(task, context);
         return;
     }
     if !is_replay() {
@@ -129,8 +131,9 @@ fn act(task: &Task, context: &mut Context, signal: &Fault) {
     let number = signal.info.number as u32;
     let action @ [handler, flags, restorer, blocked] = Actions::of(task).get(number);
     // The first process of a PID namespace ignores the signals for which it has no handler.
-    let is_fatal =
-        handler == SIG_DFL && actions::is_fatal_by_default(number) && crate::environment::dispatch::program_pid() != 1;
+    let is_init =
+        crate::environment::dispatch::program_pid() == 1 && !(task.state.is_process.get() && follows_kernel_rules());
+    let is_fatal = handler == SIG_DFL && actions::is_fatal_by_default(number) && !is_init;
     if is_fatal || is_fault(&signal.info) && !can_handle(task, number) {
         return exiting::die(task, context, &signal.info);
     }

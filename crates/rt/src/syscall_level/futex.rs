@@ -3,12 +3,15 @@
 //! A plain wait or wake is a record, which a replay does not execute. The other operations are built from those two here,
 //! and run in both modes. No other thread runs meanwhile, so they need no atomic instructions.
 
+pub(super) mod inheritance;
+
 use super::calls::pass_on;
 use super::memory::{Outcome, load, store};
 use super::task::Task;
 use super::{is_replay, real_calls};
+use inheritance::lock;
 use relive_dbi::RESTART;
-use relive_sys::linux::constants::neg_errno::{EAGAIN, EINTR, EINVAL, ENOSYS, EPERM};
+use relive_sys::linux::constants::neg_errno::{EAGAIN, EINVAL, ENOSYS};
 use relive_sys::linux::syscall::number::FUTEX;
 
 const WAKE: usize = 1;
@@ -48,8 +51,7 @@ pub(super) fn call(task: &Task, arguments: &[usize; 6]) -> Outcome {
         LOCK_PI => lock(task, address, flags | REALTIME, Some(timeout)),
         LOCK_PI2 => lock(task, address, flags, Some(timeout)),
         TRYLOCK_PI => lock(task, address, flags, None),
-        UNLOCK_PI if load::<u32>(address)? & OWNER != task.state.tid.get() => Err(EPERM),
-        UNLOCK_PI => store(address, &0u32).and_then(|_| wake(address, 1)).map(|_| 0),
+        UNLOCK_PI => inheritance::unlock(task, address, flags),
         WAIT_REQUEUE_PI => {
             plain([address, WAIT_BITSET | flags, value, timeout, 0, ANY])?;
             lock(task, other, flags, Some(timeout)).map_err(|error| if error == RESTART { EAGAIN } else { error })
@@ -73,55 +75,34 @@ fn apply(address: usize, encoded: u32) -> Outcome<bool> {
     comparisons.get(encoded as usize >> 24 & 15).copied().ok_or(ENOSYS)
 }
 
-/// Takes a futex with priority inheritance. `deadline` is the address of one or 0, or `None` if the thread only tries.
-fn lock(task: &Task, address: usize, flags: usize, deadline: Option<usize>) -> Outcome {
-    let tid = task.state.tid.get();
-    let mut waiters = 0;
-    loop {
-        let word: u32 = load(address)?;
-        match word & OWNER {
-            0 => return store(address, &(word | waiters | tid)),
-            owner if owner == tid => return Err(EDEADLK),
-            owner if flags & PRIVATE != 0 && Task::live().all(|other| other.state.tid.get() != owner) => {
-                return Err(ESRCH);
-            }
-            _ => {}
-        }
-        let deadline = deadline.ok_or(EAGAIN)?;
-        // Others may wait too, so its own unlock must come here.
-        waiters = WAITERS;
-        store(address, &(word | WAITERS))?;
-        match plain([address, WAIT_BITSET | flags, (word | WAITERS) as usize, deadline, 0, ANY]) {
-            Ok(_) | Err(EAGAIN) => {}
-            Err(EINTR) => return Err(RESTART),
-            Err(error) => return Err(error),
-        }
+/// Wakes `count` threads as the kernel does when another one exits.
+pub(super) fn wake_unrecorded(address: usize, count: usize) {
+    if !is_replay() {
+        // SAFETY: a wake touches no memory.
+        unsafe { real_calls::make(FUTEX, &[address, WAKE, count, 0, 0, 0]) };
     }
 }
 
-/// Wakes a thread as the kernel does when another one exits.
-pub(super) fn wake_unrecorded(address: usize) {
-    if !is_replay() {
-        // SAFETY: a wake touches no memory.
-        unsafe { real_calls::make(FUTEX, &[address, WAKE, 1, 0, 0, 0]) };
-    }
+/// The robust futexes that a thread holds, with their values.
+pub(super) fn held_robust(task: &Task) -> impl Iterator<Item = (usize, u32)> {
+    /// The kernel's limit for a list that the program has corrupted.
+    const ENTRIES_MAX: usize = 2048;
+    let head = task.state.robust_list.get();
+    // The lowest bit of a link marks priority inheritance.
+    let next = move |&entry: &usize| load::<usize>(entry).ok().map(|link| link & !1).filter(|&entry| entry != head);
+    let addresses = load::<[usize; 3]>(head).into_iter().flat_map(move |[_, offset, pending]| {
+        let entries = core::iter::successors(next(&head), next).take(ENTRIES_MAX).chain([pending & !1]);
+        entries.map(move |entry| entry.wrapping_add(offset))
+    });
+    let words = addresses.filter_map(|address| Some((address, load::<u32>(address).ok()?)));
+    words.filter(|(_, word)| word & OWNER == task.state.tid.get())
 }
 
 /// Marks the robust futexes that an ending thread holds.
 pub(super) fn release_robust(task: &Task) {
-    /// The kernel's limit for a list that the program has corrupted.
-    const ENTRIES_MAX: usize = 2048;
-    let head = task.state.robust_list.get();
-    let Ok([_, offset, pending]) = load::<[usize; 3]>(head) else { return };
-    // The lowest bit of a link marks priority inheritance.
-    let next = |&entry: &usize| load::<usize>(entry).ok().map(|link| link & !1).filter(|&entry| entry != head);
-    for entry in core::iter::successors(next(&head), next).take(ENTRIES_MAX).chain([pending & !1]) {
-        let address = entry.wrapping_add(offset);
-        if let Ok(word) = load::<u32>(address)
-            && word & OWNER == task.state.tid.get()
-            && store(address, &(word & WAITERS | OWNER_DIED)).is_ok()
-        {
-            wake_unrecorded(address);
+    for (address, word) in held_robust(task) {
+        if store(address, &(word & WAITERS | OWNER_DIED)).is_ok() {
+            wake_unrecorded(address, 1);
         }
     }
 }

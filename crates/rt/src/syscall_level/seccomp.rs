@@ -4,7 +4,8 @@ mod bpf;
 
 use super::memory::{Outcome, load};
 use super::task::Task;
-use super::{calls, delivery, exiting, recorded};
+use super::{calls, delivery, exiting, follows_kernel_rules, recorded, vdso};
+use crate::environment::dispatch::denied;
 use crate::state::{checked_memory, control, log};
 use alloc::boxed::Box;
 use alloc::vec;
@@ -59,6 +60,7 @@ pub(super) fn install(task: &Task, operation: u32, flags: u32, address: usize) -
     let code = match (operation, flags) {
         (STRICT, 0) => Vec::new(),
         (FILTER, _) if flags & !KNOWN_FLAGS == 0 => read_filter(address)?,
+        (HAS_ACTION, 0) if follows_kernel_rules() => return Ok(denied::has_seccomp_action(address)),
         (HAS_ACTION, 0) => return Ok(0),
         _ => return Err(EINVAL),
     };
@@ -79,9 +81,17 @@ pub(super) fn warn_at_exec(task: &Task) {
     }
 }
 
+/// Whether the task's process has other threads.
+fn has_siblings(task: &Task) -> bool {
+    if follows_kernel_rules() { exiting::has_siblings(task) } else { Task::live().nth(1).is_some() }
+}
+
 /// Whether the call is to be made. If not, this function has taken the filter's action.
 pub(super) fn allows(task: &Task, context: &mut Context, number: usize, arguments: &[usize; 6]) -> bool {
     let Some(last) = task.state.filter.get() else { return true };
+    if vdso::answers(context.ip, number, arguments) {
+        return true;
+    }
     let mut after = *context;
     calls::complete(&mut after, number as isize);
     let mut data = [u64::from(AUDIT_ARCH_X86_64) << 32 | number as u64, after.ip, 0, 0, 0, 0, 0, 0];
@@ -105,7 +115,7 @@ pub(super) fn allows(task: &Task, context: &mut Context, number: usize, argument
             *context = after;
             delivery::force(task, context, &info);
         }
-        KILL_THREAD if Task::live().nth(1).is_some() => exiting::exit(task, context, EXIT),
+        KILL_THREAD if has_siblings(task) => exiting::exit(task, context, EXIT),
         _ => exiting::die(task, context, &info),
     }
     false

@@ -5,7 +5,9 @@
 use super::Image;
 use super::actions::{Actions, AlternateStack};
 use super::cloning::Request;
+use super::futex::inheritance::Waiting;
 use super::seccomp::Filter;
+use crate::gate::schedule::direct::Sharer;
 use crate::lifecycle::Child;
 use crate::state::level;
 use crate::tools::dbi;
@@ -71,6 +73,10 @@ pub(super) struct Task {
     pub(super) block: ThreadBlock,
     pub(super) state: State,
     pub(super) start: Cell<Start>,
+    /// The futex with priority inheritance that it waits for.
+    pub(super) waiting: Cell<Option<Waiting>>,
+    /// In a recording, its process if that is not this one.
+    pub(super) sharer: Cell<Option<&'static Sharer>>,
     next: *mut Task,
 }
 
@@ -94,7 +100,8 @@ impl Task {
                 (new, FIRST.swap(new, Relaxed))
             };
             let start = Cell::new(Start::Thread(core::ptr::null()));
-            place.write(Self { block: ThreadBlock::default(), state: State::default(), start, next });
+            let (waiting, sharer) = Default::default();
+            place.write(Self { block: ThreadBlock::default(), state: State::default(), start, waiting, sharer, next });
             Some(&*place)
         }
     }
@@ -103,6 +110,7 @@ impl Task {
         self.state.tid.set(tid);
         self.state.exit_word.set(0);
         self.state.robust_list.set(0);
+        self.waiting.set(None);
     }
 
     pub(super) fn current() -> &'static Self {

@@ -67,7 +67,12 @@ pub fn is_gone(pid: u32, tid: u32) -> bool {
 
 /// Whether thread `tid` of any process is known to have ended.
 pub fn has_ended(tid: u32) -> bool {
-    !exists(tid) || state(ALL, tid).is_some_and(is_over)
+    !exists(tid) || is_zombie(tid)
+}
+
+/// Whether `/proc` shows that thread `tid` of any process has ended.
+pub fn is_zombie(tid: u32) -> bool {
+    state(ALL, tid).is_some_and(is_over)
 }
 
 /// Whether thread `tid` of any process is stopped by a signal.

@@ -134,6 +134,7 @@ impl<H: Host, T: Tool> Engine<H, T> {
     pub(crate) fn serve_fault(&self, area: &mut Area) {
         // SAFETY: only a thread with a block takes this exit.
         let fault = unsafe { (*area.block).fault.get() };
+        area.is_trap_due = false;
         self.emulate(area, true, |kernel, context| kernel.fault(context, &fault));
     }
 }

@@ -5,7 +5,7 @@
 
 use super::program_memory::Program;
 use crate::state::control::{self, Mode};
-use crate::state::log;
+use crate::state::{checked_memory, log};
 use crate::state::thread::Thread;
 use crate::stream::writer;
 use core::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -13,7 +13,7 @@ use relive_calls::{Denied, Errno, Memory};
 use relive_sys::linux::constants::CLONE_VM;
 use relive_sys::linux::constants::neg_errno::{EFAULT, EINVAL};
 use relive_sys::linux::syscall::number::{CLONE3, COPY_FILE_RANGE, PRCTL};
-use relive_trace::layout::FILTERS_SINCE;
+use relive_trace::layout::{FILTERS_SINCE, KERNEL_RULES_SINCE};
 
 /// Whether the recording must print a once-per-process warning now. Sets `said`.
 fn should_warn(said: &AtomicBool) -> bool {
@@ -74,6 +74,18 @@ fn report_once(number: usize, case: &str, errno: &str) {
     }
 }
 
+/// The result of `SECCOMP_GET_ACTION_AVAIL` for the action at `address`.
+pub(crate) fn has_seccomp_action(address: usize) -> isize {
+    const EOPNOTSUPP: isize = -95;
+    /// The upper halves of `KILL_PROCESS`, `KILL_THREAD`, `TRAP`, `ERRNO`, `USER_NOTIF`, `TRACE`, `LOG` and `ALLOW`.
+    const ACTIONS: [u32; 8] = [0x8000, 0, 3, 5, 0x7FC0, 0x7FF0, 0x7FFC, 0x7FFF];
+    let mut action = [0; 4];
+    if !checked_memory::read(address, &mut action) {
+        return EFAULT;
+    }
+    if ACTIONS.iter().any(|known| known << 16 == u32::from_le_bytes(action)) { 0 } else { EOPNOTSUPP }
+}
+
 /// The result of `seccomp` or `PR_SET_SECCOMP`, as from a kernel whose filters allow everything and have no listener.
 #[cold]
 pub(crate) fn pretend_filter(number: usize, arguments: &[usize; 6]) -> isize {
@@ -93,6 +105,7 @@ pub(crate) fn pretend_filter(number: usize, arguments: &[usize; 6]) -> isize {
         (FILTER, _) if flags & !FLAGS != 0 => EINVAL,
         // libseccomp probes for supported flags with a null filter.
         (FILTER, _) if arguments[2] == 0 => EFAULT,
+        (HAS_ACTION, 0) if control::format_is_at_least(KERNEL_RULES_SINCE) => has_seccomp_action(arguments[2]),
         (HAS_ACTION, 0) => 0,
         (STRICT, 0) | (FILTER, _) => {
             if should_warn(&SAID) {

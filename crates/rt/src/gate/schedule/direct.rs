@@ -5,6 +5,8 @@
 
 use super::debugger::{self, diversion};
 use super::hooks::Hooks;
+use super::queue::Queue;
+pub(crate) use super::queue::sharers::Sharer;
 use super::{log, perturbation, position, recording, starting};
 use crate::state::control::{self, Mode};
 use crate::state::level::is_syscall_level;
@@ -31,6 +33,16 @@ pub(crate) fn image_begins(thread: &Thread) {
 /// Called first in each further thread.
 pub(crate) fn thread_begins() {
     Hooks.thread_starts(progress());
+}
+
+/// Called in a recorded `parent` that has created the process `sharer`, whose state is `child`.
+pub(crate) fn watch_sharer(parent: &Thread, sharer: &'static Sharer, child: &Thread) {
+    sharer.watch(child.serial.recording.member.get(), parent.tid.get());
+}
+
+/// Takes the sharers that have died out of the queue.
+pub(crate) fn check_sharers(thread: &Thread) {
+    Queue::lock(thread.tid.get()).check_sharers(false);
 }
 
 /// Called first in a `vfork` child.

@@ -4,6 +4,8 @@
 //! to the one domain of all processes that share memory. In each domain at most one thread, the holder, runs. All code
 //! here runs natively, with signals deferred.
 
+pub(super) mod sharers;
+
 use super::{policy, script};
 use crate::state::control;
 use core::sync::atomic::Ordering::{Acquire, Relaxed, Release, SeqCst};
@@ -46,6 +48,7 @@ pub(super) fn reset(is_shared: bool) {
     IS_SHARED.store(is_shared, Relaxed);
     OWN.exiting.iter().chain([&OWN.holder]).for_each(|word| word.store(0, Relaxed));
     OWN.ticket.store(0, Relaxed);
+    sharers::reset();
 }
 
 /// Holds the lock of the table. Dropping it wakes the thread that has become the holder.
@@ -212,7 +215,7 @@ impl Queue {
         let of_holder = self.all().filter(|(_, member)| member.process.load(Relaxed) == process);
         if process == control::process() {
             return;
-        } else if procfs::has_ended(tid) {
+        } else if procfs::has_ended(tid) && procfs::has_ended(holder.pid.load(Relaxed)) {
             of_holder.for_each(|(_, member)| member.state.store(member::FREE, Relaxed));
         } else if table().shared.is_taken.load(Relaxed) == 0 && procfs::is_stopped(tid) {
             // The thread makes itself runnable again when its process continues.

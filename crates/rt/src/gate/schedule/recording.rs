@@ -188,6 +188,7 @@ pub(super) fn await_run(thread: &Thread, deadline: Option<Deadline>) -> Wake {
         let has_signal = unsafe { relive_dbi::deferred_signal() }.is_some();
         let left = deadline.map(Deadline::nanoseconds_left);
         let mut queue = Queue::lock(thread.tid.get());
+        queue.check_sharers(has_slept_long);
         let waits = matches!(own.state.load(Relaxed), member::WAITING | member::WAITING_TIMED);
         let is_runnable = !waits || has_signal || left == Some(0);
         if is_runnable && waits {
@@ -209,7 +210,7 @@ pub(super) fn await_run(thread: &Thread, deadline: Option<Deadline>) -> Wake {
             return wake;
         }
         drop(queue);
-        let poll = (queue::is_shared() || script::is_followed()).then_some(HOLDER_POLL_NS);
+        let poll = (queue::is_shared() || script::is_followed() || queue::sharers::exist()).then_some(HOLDER_POLL_NS);
         let timeout = left.filter(|_| !is_runnable).into_iter().chain(poll).min();
         has_slept_long = debugger::sleep(Some(thread), &own.bell, bell, timeout);
     }

@@ -1,0 +1,100 @@
+//! A vDSO whose functions only make their system calls.
+//!
+//! The kernel's would read clocks that no record holds, and differs between machines. Without any, libc would make the
+//! calls itself, and a seccomp filter would see calls that natively never reach it.
+
+use super::Image;
+use core::ops::Range;
+use relive_patch::handover::AT_HANDOVER;
+use relive_sys::image::address_map::VDSO;
+use relive_sys::linux::constants::{AT_NULL, AT_SYSINFO_EHDR, MAP_ANONYMOUS, MAP_FIXED_NOREPLACE, PROT_EXEC};
+use relive_sys::linux::syscall::number::{CLOCK_GETTIME, MMAP, MPROTECT};
+use relive_sys::linux::syscall::syscall6;
+
+const BYTES: usize = 4096;
+/// Above the kernel's vDSO.
+const PAGE: Range<usize> = VDSO + (1 << 20)..VDSO + (1 << 20) + BYTES;
+const CLOCK_GETRES: usize = 229;
+
+// An ELF file with one segment, a hash table with one bucket, and one FDE for functions that have no frame.
+core::arch::global_asm!(
+    ".pushsection .rodata.relive_vdso,\"a\"",
+    ".balign 16",
+    ".globl relive_vdso, relive_vdso_end",
+    ".hidden relive_vdso, relive_vdso_end",
+    "relive_vdso:",
+    ".byte 0x7F, 0x45, 0x4C, 0x46, 2, 1, 1, 0; .quad 0",
+    ".short 3, 62; .long 1; .quad 0, 64, 0; .long 0; .short 64, 56, 3, 64, 0, 0",
+    // `PT_LOAD`, `PT_DYNAMIC` and `PT_GNU_EH_FRAME`.
+    ".long 1, 5; .quad 0, 0, 0, {bytes}, {bytes}, {bytes}",
+    ".long 2, 4; .rept 3; .quad .Lvdso_dynamic - relive_vdso; .endr; .quad 112, 112, 8",
+    ".long 0x6474E550, 4; .rept 3; .quad .Lvdso_index - relive_vdso; .endr; .quad 20, 20, 4",
+    ".Lvdso_dynamic:",
+    ".quad 14, 1, 4, .Lvdso_hash - relive_vdso, 5, .Lvdso_names - relive_vdso, 6, .Lvdso_symbols - relive_vdso",
+    ".quad 10, .Lvdso_names_end - .Lvdso_names, 11, 24, 0, 0",
+    ".Lvdso_symbols:",
+    ".zero 24",
+    ".irp name, clock_gettime, clock_getres, gettimeofday, time, getcpu",
+    r".long .Lvdso_name_\name - .Lvdso_names; .byte 0x12, 0; .short 1; .quad .Lvdso_code_\name - relive_vdso, 8",
+    ".endr",
+    ".Lvdso_hash:",
+    ".long 1, 6, 1, 0, 2, 3, 4, 5, 0",
+    ".Lvdso_index:",
+    ".byte 1, 0x1B, 3, 0x3B; .long .Lvdso_cie - ., 1, .Lvdso_code_clock_gettime - .Lvdso_index, .Lvdso_fde - .Lvdso_index",
+    ".Lvdso_cie:",
+    ".long 20, 0; .byte 1, 0x7A, 0x52, 0, 1, 0x78, 16, 1, 0x1B, 0x0C, 7, 8, 0x90, 1, 0, 0",
+    ".Lvdso_fde:",
+    ".long 16, 28; .long .Lvdso_code_clock_gettime - .; .long 40, 0, 0",
+    ".Lvdso_names:",
+    ".byte 0; .asciz \"linux-vdso.so.1\"",
+    ".irp name, clock_gettime, clock_getres, gettimeofday, time, getcpu",
+    r#".Lvdso_name_\name: .asciz "__vdso_\name""#,
+    ".endr",
+    ".Lvdso_names_end:",
+    ".Lvdso_code_clock_gettime: mov eax, 228; syscall; ret",
+    ".Lvdso_code_clock_getres: mov eax, 229; syscall; ret",
+    ".Lvdso_code_gettimeofday: mov eax, 96; syscall; ret",
+    ".Lvdso_code_time: mov eax, 201; syscall; ret",
+    ".Lvdso_code_getcpu: mov eax, 309; syscall; ret",
+    "relive_vdso_end:",
+    ".popsection",
+    bytes = const BYTES,
+);
+
+unsafe extern "C" {
+    static relive_vdso: u8;
+    static relive_vdso_end: u8;
+}
+
+/// Maps the vDSO, and names it in the auxiliary vector in place of the starter's handover. Returns whether it could.
+///
+/// # Safety
+/// The program must not have started, and nothing may look for the handover later.
+pub(super) unsafe fn install(image: &Image) -> bool {
+    const PROT_READ: usize = 1;
+    const READ_WRITE: usize = 3;
+    const MAP_PRIVATE: usize = 2;
+    let (start, end) = (&raw const relive_vdso, &raw const relive_vdso_end);
+    // SAFETY: the mapping is new and larger than the file. The vector lies on the program's stack, and ends with `AT_NULL`.
+    unsafe {
+        let flags = MAP_PRIVATE | MAP_ANONYMOUS | MAP_FIXED_NOREPLACE;
+        if syscall6(MMAP, PAGE.start, BYTES, READ_WRITE, flags, usize::MAX, 0) != PAGE.start as isize {
+            return false;
+        }
+        core::ptr::copy_nonoverlapping(start, PAGE.start as *mut u8, end.addr() - start.addr());
+        let mut entry = image.auxiliary.cast_mut();
+        while (*entry)[0] != AT_NULL {
+            if (*entry)[0] == AT_HANDOVER {
+                *entry = [AT_SYSINFO_EHDR, PAGE.start];
+            }
+            entry = entry.add(1);
+        }
+        syscall6(MPROTECT, PAGE.start, BYTES, PROT_READ | PROT_EXEC, 0, 0, 0) == 0
+    }
+}
+
+/// Whether the kernel's vDSO would answer the call at `ip` by itself. It passes on the clocks of CPU time and of alarms.
+pub(super) fn answers(ip: u64, number: usize, arguments: &[usize; 6]) -> bool {
+    let is_passed_on = matches!(number, CLOCK_GETTIME | CLOCK_GETRES) && !matches!(arguments[0] as i32, 0 | 1 | 4..=7 | 11);
+    PAGE.contains(&(ip as usize)) && !is_passed_on
+}
