@@ -19,7 +19,7 @@ use crate::launch::starter::{self, Start};
 use crate::launch::supervise::{Outcome, SupervisedChild};
 use crate::launch::{self, Launch, Runtime};
 use crate::mpi::NestedJob;
-use crate::mpi::{Member, Printed};
+use crate::mpi::{Keeper, Member};
 use crate::ordered_accesses::{Declared, OrderedAccesses};
 use crate::service::control_block::{ControlBlock, Setup};
 use crate::service::fd_server::FdServer;
@@ -253,8 +253,7 @@ fn record_as(
     let accesses = ordered(options, declared.as_ref());
     let shared = Arc::new(begin(options, &mut manifest, &accesses)?);
     let is_order_of_rank = member.is_some() && !options.environment;
-    let printed =
-        if is_order_of_rank { Printed::start(&shared.control().rank).map_err(RecordError::Session)? } else { None };
+    let printed = if is_order_of_rank { Keeper::start(&shared, folder).map_err(RecordError::Session)? } else { None };
     let scan_cache = scan_cache::ScanCache::load(runtime, &shared);
     let service = Service::start(Arc::clone(&shared), folder.to_owned(), Series::Recorded, declared)
         .map_err(RecordError::Session)?;
@@ -303,8 +302,7 @@ fn record_as(
     let met = shared.loaded_accesses(&accesses);
     manifest.accesses = met.to_manifest();
     manifest.fixed_layout = started.fixed_layout;
-    let finished = finish(&shared, folder, manifest, outcome, &cut);
-    let finished = printed.map_or(Ok(()), |printed| printed.store(folder)).and(finished);
+    let finished = printed.map_or(Ok(()), Keeper::finish).and(finish(&shared, folder, manifest, outcome, &cut));
     let damaged = FileStore::of(folder, runtime.cache()).take_in(folder);
     let seed = options.chaos.map(|chaos| chaos.seed);
     let mut closed = summary(&shared, folder, outcome, finished);
