@@ -20,7 +20,7 @@ use crate::store::data_file::{self, Series};
 use control_block::ControlBlock;
 use level::{Choice, Chooser};
 use relive_sys::linux::constants::errno::EIO;
-use relive_trace::control::{IN_USE, ProcessSlot, claim, flag};
+use relive_trace::control::{IN_USE, ProcessSlot, claim};
 use rustix::event::{EventfdFlags, eventfd};
 use rustix::thread::futex;
 use std::collections::BTreeMap;
@@ -90,7 +90,7 @@ impl Service {
 
     /// Makes the service answer the questions of `--level auto`.
     pub(crate) fn choose_levels(&self, runtime: &Runtime) {
-        self.work.chooser.get_or_init(|| Chooser::new(runtime));
+        self.work.chooser.get_or_init(|| Chooser::new(runtime, &self.work.folder));
     }
 
     /// The level that `--level auto` has chosen, if any process has asked.
@@ -147,7 +147,7 @@ impl Work {
                 }
             }
             liveness::answer(&control.liveness);
-            self.chooser.get().inspect(|chooser| chooser.answer(&control.scheduler, control.flags & flag::MPI != 0));
+            self.chooser.get().inspect(|chooser| chooser.answer(control));
             answers.extend(debug_info::answer(&self.shared, self.declared.as_ref(), &self.folder));
             let should_alarm = control.divergence.claimed.load(Acquire) == claim::COMPLETE
                 || limits::is_reached(control)

@@ -5,11 +5,14 @@
 //! no second chance, so anything that the sync level does not order decides for the serial level.
 
 mod binary;
+mod flags;
 
-use crate::host::maps;
+use crate::host::{maps, restrictions};
 use crate::launch::Runtime;
+use crate::store::saved_files::Executable;
 use relive_trace::accesses;
-use relive_trace::control::scheduler::{Scheduler, answer};
+use relive_trace::control::scheduler::answer;
+use relive_trace::control::{Control, IN_USE, flag};
 use rustix::thread::futex;
 use std::collections::BTreeMap;
 use std::fmt;
@@ -36,11 +39,8 @@ const RUNTIMES: &[(&str, Reason)] = &[
 /// callers show by their imports that they reach them.
 const SYSTEM: &[&str] = &["libc.so", "libc-", "ld-linux", "ld-2", "libpthread", "libstdc++", "libc++", "libgcc_s"];
 
-/// The name prefixes of the runtime and the starter, in the cache or in memory.
-const OWN: &[&str] = &["preload-", "start-", "memfd:"];
-
 /// Why a process needs the serial level.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Reason {
     /// Rust's locks and channels are made of atomics and futexes.
     Rust,
@@ -62,6 +62,8 @@ pub enum Reason {
     Atomics,
     /// The program or a library uses the futures, atomic waits or shared pointers of a C++ library.
     Futures,
+    /// The debug information of the program or a library has this `volatile` or atomic variable.
+    SharedFlag(String),
     /// The process has shared, writable memory, or calls functions that create it.
     SharedMemory,
     /// The program is known to have a data race that changes its run.
@@ -83,6 +85,9 @@ impl fmt::Display for Reason {
             Self::Futexes => "makes its own futex calls",
             Self::Atomics => "has threads and atomic instructions",
             Self::Futures => "uses C++ futures, atomic waits or shared pointers",
+            Self::SharedFlag(name) => {
+                return write!(f, "has threads that can share the volatile or atomic variable {}", name.escape_debug());
+            }
             Self::SharedMemory => "uses shared memory",
             Self::KnownRace => "is known to have a data race",
             Self::Diverged => "did not replay from an earlier recording at the sync level",
@@ -126,7 +131,9 @@ impl DivergedPrograms {
 /// Answers the questions of one recording.
 #[derive(Debug)]
 pub struct Chooser {
-    diverged: DivergedPrograms,
+    runtime: Runtime,
+    /// The trace.
+    folder: PathBuf,
     /// What each file that was examined says.
     files: Mutex<BTreeMap<FileVersion, Option<Reason>>>,
     /// The first choice of the serial level, or else the first choice.
@@ -134,8 +141,8 @@ pub struct Chooser {
 }
 
 impl Chooser {
-    pub(crate) fn new(runtime: &Runtime) -> Self {
-        Self { diverged: DivergedPrograms::of(runtime), files: Mutex::default(), choice: Mutex::default() }
+    pub(crate) fn new(runtime: &Runtime, folder: &Path) -> Self {
+        Self { runtime: runtime.clone(), folder: folder.to_owned(), files: Mutex::default(), choice: Mutex::default() }
     }
 
     /// The choice that the user should hear of, if any process has asked.
@@ -144,13 +151,16 @@ impl Chooser {
     }
 
     /// Answers the pending question, if there is one.
-    pub(super) fn answer(&self, scheduler: &Scheduler, is_rank: bool) {
+    pub(super) fn answer(&self, control: &Control) {
+        let (scheduler, is_rank) = (&control.scheduler, control.flags & flag::MPI != 0);
         let asked = scheduler.question.load(Acquire);
         let (pid, kind) = (asked >> answer::BITS, asked % (1 << answer::BITS));
         if pid == 0 || !matches!(kind, answer::FIRST_THREAD | answer::NO_THREAD | answer::SHARED_MEMORY) {
             return;
         }
-        let files = mapped_code(pid);
+        let slots = control.processes.iter().filter(|slot| slot.state.load(Acquire) == IN_USE);
+        let image = slots.filter(|slot| slot.pid.load(Acquire) == pid).map(|slot| slot.process.load(Acquire)).max();
+        let files = self.files_of(image.unwrap_or(u32::MAX), pid);
         let has_threads = kind == answer::FIRST_THREAD;
         let mut choice = if is_rank { choose_for_rank(&files) } else { self.choose(&files, has_threads) };
         if kind == answer::SHARED_MEMORY && !is_rank {
@@ -174,23 +184,38 @@ impl Chooser {
         {
             *first = choice;
         }
+        // Without the translator the process would not run properly. The recording is refused once it has ended.
+        let is_serial = is_serial && restrictions::check_translator().is_ok();
         let given = pid << answer::BITS | if is_serial { answer::SERIAL } else { answer::PARALLEL };
         let _ = scheduler.question.compare_exchange(asked, given, AcqRel, Acquire);
         let _ = futex::wake(&scheduler.question, futex::Flags::empty(), i32::MAX as u32);
+    }
+
+    /// The files from which a process has mapped code, without relive's own. The executable comes first.
+    fn files_of(&self, image: u32, pid: u32) -> Vec<PathBuf> {
+        let mut files = maps::code_files(pid, &[&self.runtime.library, &self.runtime.starter]);
+        if let Some(program) = Executable::of(&self.folder, image, pid) {
+            files.sort_by_key(|file| *file != program.mapped);
+        }
+        files
     }
 
     /// Chooses for a process whose executable is the first of `files`.
     fn choose(&self, files: &[PathBuf], has_threads: bool) -> Option<Choice> {
         let files = files.iter();
         let program = files.clone().next()?.clone();
-        if self.diverged.file(&program).exists() {
+        if DivergedPrograms::of(&self.runtime).file(&program).exists() {
             return Some(Choice { program, serial: Some(Reason::Diverged) });
         }
         let mut known = self.files.lock().ok().filter(|_| has_threads)?;
         let by_name = known_program(&program).or_else(|| files.clone().find_map(|file| runtime_of(file)));
-        let examine = |file: &PathBuf| *known.entry(version(file)).or_insert_with(|| binary::reason_in(file));
-        let mut others = files.filter(|file| !SYSTEM.iter().any(|prefix| name(file).starts_with(prefix)));
-        Some(Choice { serial: by_name.or_else(|| others.find_map(examine)), program })
+        let examine = |file: &PathBuf| known.entry(version(file)).or_insert_with(|| binary::reason_in(file)).clone();
+        let mut own = files.filter(|&file| *file == program || !SYSTEM.iter().any(|it| name(file).starts_with(it)));
+        let by_code = by_name.or_else(|| own.clone().find_map(examine));
+        // Debug information takes longest to read, so it comes last.
+        let serial = by_code
+            .or_else(|| own.find_map(|file| flags::shared_in(file, self.runtime.cache())).map(Reason::SharedFlag));
+        Some(Choice { program, serial })
     }
 }
 
@@ -219,7 +244,7 @@ fn name(file: &Path) -> &str {
 }
 
 fn runtime_of(file: &Path) -> Option<Reason> {
-    RUNTIMES.iter().find(|(prefix, _)| name(file).starts_with(prefix)).map(|&(_, reason)| reason)
+    RUNTIMES.iter().find(|(prefix, _)| name(file).starts_with(prefix)).map(|(_, reason)| reason.clone())
 }
 
 /// Recognises the interpreters that are linked statically into their executables, and common programs with races.
@@ -242,20 +267,16 @@ fn is_git_grep(program: &Path, pid: u32) -> bool {
     arguments.split(|&byte| byte == 0).any(|argument| argument == b"grep")
 }
 
-/// The files from which process `pid` has mapped code, by ascending address, without relive's own. The executable
-/// comes first.
+/// The files from which process `pid` has mapped code, by ascending address, without those named like relive's own.
 pub(crate) fn mapped_code(pid: u32) -> Vec<PathBuf> {
-    let mut mappings = maps::of(pid).unwrap_or_default();
-    mappings.retain(|mapping| mapping.is_file() && mapping.is_executable());
-    let mut files: Vec<PathBuf> = mappings.into_iter().map(|mapping| mapping.path).collect();
-    files.dedup();
-    files.retain(|file| !OWN.iter().any(|prefix| name(file).starts_with(prefix)));
+    let mut files = maps::code_files(pid, &[]);
+    files.retain(|file| !["preload-", "start-", "memfd:"].iter().any(|prefix| name(file).starts_with(prefix)));
     files
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{Chooser, DivergedPrograms, Reason, mapped_code};
+    use super::{Chooser, DivergedPrograms, Reason};
     use crate::launch::Runtime;
     use std::path::PathBuf;
 
@@ -263,7 +284,7 @@ mod tests {
     fn a_process_is_serial_because_of_its_files_or_of_an_earlier_divergence() {
         let cache = tempfile::tempdir().unwrap();
         let runtime = Runtime { library: cache.path().join("preload.so"), starter: cache.path().join("start") };
-        let chooser = Chooser::new(&runtime);
+        let chooser = Chooser::new(&runtime, cache.path());
         let choose = |files: &[&str], has_threads| {
             let files: Vec<PathBuf> = files.iter().map(PathBuf::from).collect();
             chooser.choose(&files, has_threads).map(|choice| choice.serial)
@@ -275,7 +296,7 @@ mod tests {
         assert_eq!(choose(&["/usr/bin/node_exporter"], true), Some(None));
         DivergedPrograms::of(&runtime).add("/bin/true".as_ref()).unwrap();
         assert_eq!(choose(&["/bin/true"], false), Some(Some(Reason::Diverged)));
-        let own = chooser.choose(&mapped_code(std::process::id()), true).unwrap();
+        let own = chooser.choose(&chooser.files_of(0, std::process::id()), true).unwrap();
         assert_eq!((own.program, own.serial), (std::env::current_exe().unwrap(), Some(Reason::Rust)));
     }
 }

@@ -93,7 +93,7 @@ int main(void) {
 fn an_analysis_that_a_timeout_cuts_short_is_not_complete() {
     let sandbox = Sandbox::new();
     sandbox.build("p", NEVER_DONE);
-    let found = sandbox.relive(["races", "--live", "--", "./p"]);
+    let found = sandbox.relive(["races", "--live", "--level=sync", "--", "./p"]);
     assert_eq!(found.status, Some(125), "{}", found.stdout);
     assert!(found.stdout.contains("the wait for the threads of an exiting process"), "{}", found.stdout);
 }

@@ -199,7 +199,7 @@ int main(void) {
 fn an_invalidated_derived_order_is_not_used_again() {
     let sandbox = Sandbox::new();
     sandbox.build("late", &(WAITS.to_owned() + LATE));
-    sandbox.relive(["record", "-q", "-o", "seen", "./late"]);
+    sandbox.relive(["record", "-q", "--level=sync", "-o", "seen", "./late"]);
     let replays: Vec<_> = (0..3).map(|_| sandbox.relive(["replay", "--verbose", "seen"])).collect();
     assert!(replays.iter().all(|replay| replay.status == Some(0) && replay.stdout == "then set\n"), "{replays:#?}");
     assert_eq!([0, 2].map(|number: usize| &*replays[number].stderr), ["", ""]);
@@ -233,7 +233,7 @@ int main(void) {
 fn a_divergence_in_relaxed_order_is_retried_in_timestamp_order() {
     let sandbox = Sandbox::new();
     sandbox.build("early", &(WAITS.to_owned() + EARLY));
-    sandbox.relive(["record", "-q", "-o", "seen", "./early"]);
+    sandbox.relive(["record", "-q", "--level=sync", "-o", "seen", "./early"]);
     let replays: Vec<_> = (0..3).map(|_| sandbox.relive(["replay", "--verbose", "seen"])).collect();
     assert!(replays.iter().all(|replay| replay.status == Some(0) && replay.stdout == "then set\n"), "{replays:#?}");
     // The derived order fails too, because nothing recorded orders the read of `is_set`.
@@ -249,7 +249,7 @@ fn a_divergence_in_relaxed_order_is_retried_in_timestamp_order() {
 fn a_retry_that_succeeds_is_silent() {
     let sandbox = Sandbox::new();
     sandbox.build("early", &(WAITS.to_owned() + EARLY));
-    sandbox.relive(["record", "-q", "-o", "seen", "./early"]);
+    sandbox.relive(["record", "-q", "--level=sync", "-o", "seen", "./early"]);
     for _ in 0..2 {
         let replay = sandbox.relive(["replay", "seen"]);
         assert_eq!((replay.status, &*replay.stdout, &*replay.stderr), (Some(0), "then set\n", ""));

@@ -71,7 +71,8 @@ int main(void) {
 #[test(full)]
 fn after_a_divergence_the_program_is_recorded_serially() {
     let sandbox = Sandbox::new();
-    sandbox.build("program", DIVERGES);
+    // Without types, nothing shows the race in advance.
+    sandbox.build_with("program", DIVERGES, &["-g0", "-g1"]);
     assert_eq!(record(&sandbox, "./program").1, "sync");
     let replayed = shell(&sandbox, "$RELIVE replay trace");
     assert_eq!(replayed.status, Some(125), "{}", replayed.stderr);

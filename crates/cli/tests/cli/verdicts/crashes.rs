@@ -19,7 +19,7 @@ fn a_crash_that_recurs_is_replayed() {
         ("overflow", 139, "SIGSEGV"),
         ("lock", 139, "SIGSEGV"),
     ];
-    for options in ["", "--order-only"] {
+    for options in ["", "--level sync", "--order-only"] {
         for (case, status, signal) in cases {
             assert_eq!(
                 relive(&sandbox, &format!("record -q {options} ./crashes {case}")).status,
@@ -76,7 +76,7 @@ fn another_crash_is_a_divergence() {
 fn gdb_says_that_the_crash_did_not_recur() {
     needs::GDB.require();
     let sandbox = sandbox_with("crashes");
-    sandbox.shell("STEER=a \"$RELIVE\" record -q --redact-env STEER ./crashes thread");
+    sandbox.shell("STEER=a \"$RELIVE\" record -q --level sync --redact-env STEER ./crashes thread");
     let debugged = relive(&sandbox, "replay --gdb --gdb-batch --gdb-command run");
     assert!(debugged.stderr.contains("in the recording, but not in this replay"), "{}", debugged.stderr);
 }
@@ -97,7 +97,7 @@ fn a_crash_that_depends_on_a_race_never_counts_as_replayed_without_a_fault() {
 #[test]
 fn other_threads_finish_their_records_before_the_crash() {
     let sandbox = sandbox_with("crashes");
-    let recorded = relive(&sandbox, "record -q ./crashes output");
+    let recorded = relive(&sandbox, "record -q --level sync ./crashes output");
     let replayed = relive(&sandbox, "replay");
     assert_eq!((replayed.status, replayed.stdout), (Some(139), recorded.stdout));
 }

@@ -5,6 +5,7 @@ use crate::store::recorded_paths::RecordedPaths;
 use addr2line::Loader;
 use relive_findings::frames::short;
 use relive_findings::names::Functions;
+use relive_findings::runtime_file::is_runtime;
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::Read;
@@ -80,7 +81,7 @@ impl Symbolizer {
         let callers: Vec<u64> = self.words(stack).into_iter().filter(|&word| self.follows_call(word)).collect();
         let called = callers.first().and_then(|&caller| self.call_site(caller));
         // Translated code sometimes runs on another stack. A location inside relive's runtime would not help the user.
-        called.or_else(|| self.describe(counter).filter(|_| self.find(counter).is_none_or(|it| !is_own(&it.path))))
+        called.or_else(|| self.describe(counter).filter(|_| self.find(counter).is_none_or(|it| !is_runtime(&it.path))))
     }
 
     fn words(&self, stack: u64) -> Vec<u64> {
@@ -149,12 +150,7 @@ fn load(path: &Path) -> Option<DebugInfo> {
 fn is_system(path: &Path) -> bool {
     let name = path.file_name().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default();
     let system = ["libc.so", "libc-", "ld-linux", "libpthread", "libstdc++", "libgcc_s"];
-    !path.is_absolute() || is_own(path) || system.iter().any(|prefix| name.starts_with(prefix))
-}
-
-fn is_own(path: &Path) -> bool {
-    let name = path.file_name().map(|name| name.to_string_lossy()).unwrap_or_default();
-    ["preload-", "librelive"].iter().any(|prefix| name.starts_with(prefix))
+    !path.is_absolute() || is_runtime(path) || system.iter().any(|prefix| name.starts_with(prefix))
 }
 
 #[cfg(test)]

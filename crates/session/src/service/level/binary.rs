@@ -21,7 +21,7 @@ const SYSCALL: [u8; 2] = [0x0F, 0x05];
 const DISTANCE_MAX: usize = 48;
 
 /// Parts of the names of imported functions that show a reason. The C++ libraries have the atomics behind these.
-const IMPORTS: [(&str, Reason); 8] = [
+const IMPORTS: &[(&str, Reason)] = &[
     ("__atomic_futex_unsigned_base", Reason::Futures),
     ("__wait_impl", Reason::Futures),
     ("__libcpp_atomic_wait", Reason::Futures),
@@ -47,8 +47,8 @@ pub(super) fn reason_in(path: &Path) -> Option<Reason> {
     if has_futex_call(code, || imports().any(|name| name == "syscall")) {
         return Some(Reason::Futexes);
     }
-    if let Some(&(_, reason)) = imports().find_map(|name| IMPORTS.iter().find(|(part, _)| name.contains(part))) {
-        return Some(reason);
+    if let Some((_, reason)) = imports().find_map(|name| IMPORTS.iter().find(|(part, _)| name.contains(part))) {
+        return Some(reason.clone());
     }
     has_atomics(&file, code, text.file_range()?.0 as usize).then_some(Reason::Atomics)
 }
