@@ -1,8 +1,11 @@
 //! Tests that one recording with default flags keeps a failure, replays, still replays later, and gives true verdicts.
 
+mod damaged_copies;
 mod heap;
 mod levels;
+mod restricted;
 mod saved_files;
+mod stop_flags;
 mod verdicts;
 
 use relive_testing::sandbox::{Run, Sandbox};

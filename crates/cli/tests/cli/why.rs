@@ -238,3 +238,18 @@ fn a_failure_is_found_through_ctest() {
     record(&site, "ctest");
     expect_marked_links(&why(&site, "T"), "crashes.c", "thread");
 }
+
+#[test]
+fn a_failure_after_the_size_limit_is_blamed_on_the_limit() {
+    let site = built("why/after_limit.c", "-g");
+    for arguments in ["", "hang"] {
+        site.run(&format!("rm -rf T; relive record --max-size 1M -o T ./guest {arguments} 2> stopped"));
+        let ended = site.run("relive why T").expect_code(125);
+        expect_message(&ended, &["it reached its time or size limit", "a larger --max-size"]);
+        assert!(!ended.stderr.contains("race"), "{}", ended.stderr);
+    }
+    for command in ["races", "locks"] {
+        let report = site.run(&format!("relive {command} T")).expect_code(0).text();
+        assert!(report.contains("the recording ends early: it reached its time or size limit"), "{command}: {report}");
+    }
+}

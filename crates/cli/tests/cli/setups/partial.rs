@@ -40,7 +40,8 @@ fn a_recording_that_the_user_limited_did_not_break_off() {
         &["recording stopped at a size"],
     );
     let run = sandbox.relive(["races", "-q"]);
-    assert_eq!((run.status, run.stdout.as_str()), (Some(0), "no data races\n"));
+    let unseen = "the rest of the run, since the recording ends early: it reached its time or size limit (1 time)";
+    assert_eq!((run.status, run.stdout), (Some(0), format!("no data races\n\nNot observed:\n  {unseen}\n")));
 }
 
 #[test(full)]

@@ -49,3 +49,63 @@ fn pytest() {
     recipe(&sandbox, "pytest", "sleep", &["the program exited with 1"]);
     assert!(shell(&sandbox, "$RELIVE replay").stdout.contains("assert [] == [1]"));
 }
+
+#[track_caller]
+fn expect_no_test(sandbox: &Sandbox, command: &str, runner: &str) {
+    let run = shell(sandbox, &format!("$RELIVE hunt -n 2 -- {command}"));
+    assert_eq!(run.status, Some(125), "{command}: {run:?}");
+    assert!(run.stderr.contains(&format!("{runner} ran no test")) && !run.stderr.contains("no failure"), "{run:?}");
+}
+
+#[test(full)]
+fn a_filter_that_matches_nothing_is_refused() {
+    needs::program("ctest").require();
+    needs::PYTHON.require();
+    let sandbox = Sandbox::new();
+    succeeds(&sandbox, "echo 'add_test(passes true)' >CTestTestfile.cmake; cp \"$GUESTS\"/hunt/test_sleep.py .");
+    for command in ["ctest -R Passes", "ctest -Q -R Passes", "sh -c 'ctest --no-tests=error -R Passes'"] {
+        expect_no_test(&sandbox, command, "ctest");
+    }
+    succeeds(&sandbox, "$RELIVE hunt -n 1 -- ctest -R passes");
+    expect_no_test(&sandbox, "/usr/bin/python3 -m unittest -k none", "unittest");
+    succeeds(&sandbox, "echo '#[test] fn passes() {}' | rustc --test - -o tests; $RELIVE hunt -n 1 -- ./tests passes");
+    expect_no_test(&sandbox, "./tests Passes", "cargo test");
+}
+
+/// It fails if the file `broken` exists, which Go's cache does not notice.
+const GO_TEST: &str = r#"package flaky
+import ("syscall"; "testing")
+func TestFile(t *testing.T) { if syscall.Access("broken", 0) == nil { t.Fatal("has run") } }"#;
+
+/// A sandbox with a Go module in `module`, whose test has a cached pass but fails now.
+fn with_cached_go_test() -> Sandbox {
+    needs::program("go").require();
+    let sandbox = Sandbox::new();
+    let script = format!(
+        "mkdir module; cd module; echo 'module flaky' >go.mod; echo '{GO_TEST}' >flaky_test.go
+        printf 'check:\\n\\tgo list $(GOFLAGS) . && go test -vet=off .\\n' >Makefile
+        {GO_CACHE} go test -vet=off . && touch broken && {GO_CACHE} go test -vet=off . | grep cached"
+    );
+    succeeds(&sandbox, &script);
+    sandbox
+}
+
+const GO_CACHE: &str = concat!("GOCACHE='", env!("CARGO_TARGET_TMPDIR"), "/go-cache'");
+
+#[test(full)]
+fn go_test_runs_although_its_result_is_cached() {
+    let run = shell(&with_cached_go_test(), &format!("{GO_CACHE} $RELIVE hunt -n 1 -- make -C module"));
+    assert!(run.status == Some(66) && run.stdout.contains("has run"), "{run:?}");
+}
+
+#[test(long)]
+fn go_test_also_runs_in_a_recording_or_else_is_refused() {
+    let sandbox = with_cached_go_test();
+    for flags in ["", "GOFLAGS=-mod=mod"] {
+        let run = shell(&sandbox, &format!("cd module; {flags} {GO_CACHE} $RELIVE record go test -vet=off ."));
+        assert!(run.status == Some(1) && run.stdout.contains("has run"), "{run:?}");
+    }
+    for command in ["GOENV=off go test -vet=off .", "go test -run None ."] {
+        expect_no_test(&sandbox, &format!("env -C module {GO_CACHE} {command}"), "go test");
+    }
+}
