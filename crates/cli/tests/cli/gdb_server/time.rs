@@ -102,7 +102,9 @@ fn a_forked_process_goes_back_from_its_own_checkpoints() {
 fn a_serial_recording_stops_at_both_accesses_of_a_race_and_goes_back_from_there() {
     let sandbox = Sandbox::new();
     let source = "#include <pthread.h>
+        #include <signal.h>
         long cells[2][100], shared;
+        void ignore(int number) {}
         void *work(void *own) {
             for (int round = 0; round < 100; round++) {
                 long *cell = round == 57 ? &shared : (long *)own + round;
@@ -112,6 +114,8 @@ fn a_serial_recording_stops_at_both_accesses_of_a_race_and_goes_back_from_there(
         }
         int main(void) {
             pthread_t other;
+            signal(SIGUSR1, ignore);
+            raise(SIGUSR1);
             pthread_create(&other, 0, work, cells[1]);
             work(cells[0]);
             return pthread_join(other, 0);

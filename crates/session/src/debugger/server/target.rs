@@ -188,8 +188,7 @@ impl<'a> Debuggee<'a> {
             let frames = if enters_handler { ANY_DEPTH } else { frames.map_or(0, |[frames]| frames) };
             Stepper { thread, from_clock: 0, frames }
         });
-        self.timeline.traps.signals = self.client.passed.caught(stepping.is_some());
-        self.timeline.traps.forks = self.forks.are_wanted(is_reverse);
+        self.catch_events(stepping.is_some(), is_reverse);
         let arrival = match order {
             Some(Order::Stay) => self.timeline.now,
             Some(Order::Visit(place)) => self.timeline.visit(place, interrupt)?,
@@ -225,6 +224,14 @@ impl<'a> Debuggee<'a> {
             Arrival::Gone(Outcome::Exited(code)) => StopReason::Exited(code as u8),
             Arrival::Gone(Outcome::Killed(signal)) => StopReason::Terminated(signal_of(signal.unsigned_abs())),
         })
+    }
+
+    /// Chooses the signals and forks at which the coming movement halts.
+    fn catch_events(&mut self, is_step: bool, is_reverse: bool) {
+        // `--at-race` leads to the accesses, however many signals the program handles on the way.
+        let is_before_race = !is_reverse && self.timeline.next_halt().is_some();
+        self.timeline.traps.signals = if is_before_race { 0 } else { self.client.passed.caught(is_step) };
+        self.timeline.traps.forks = self.forks.are_wanted(is_reverse);
     }
 
     /// The addresses of the loop that the coming step may pass over. `asked` is gdb's own range.

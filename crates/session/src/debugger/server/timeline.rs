@@ -248,6 +248,12 @@ impl<'a> Timeline<'a> {
         })
     }
 
+    /// The first of [`Self::halts`] that lies ahead.
+    pub(super) fn next_halt(&self) -> Option<Moment> {
+        let now = self.now.stop()?.at;
+        self.halts.iter().map(|&(at, _)| at).find(|&at| now < at)
+    }
+
     /// Runs to the next trap, or until `stepper` has made a step.
     pub(super) fn forward(
         &mut self,
@@ -261,8 +267,7 @@ impl<'a> Timeline<'a> {
             self.checkpoint()?;
         }
         let traps = self.traps.clone();
-        let is_ahead = |&at: &Moment| self.now.stop().is_some_and(|now| now.at < at);
-        let limit = self.halts.iter().map(|&(at, _)| at).find(is_ahead).unwrap_or(Moment::NEVER);
+        let limit = self.next_halt().unwrap_or(Moment::NEVER);
         self.run(&Request { limit, traps: &traps, stepper, ..Request::FREE }, interrupt)
     }
 
