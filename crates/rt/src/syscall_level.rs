@@ -169,7 +169,8 @@ impl Kernel for Emulation {
         let length = read_own_memory(context.ip, &mut code);
         let Some(found) = NondetInsn::at(&code[..length]) else { fail("it has an instruction with unknown prefixes") };
         let mut registers = to_ucontext(context);
-        found.emulate(&mut registers, nondet_insns::answer(&found, || None), leaves());
+        // SAFETY: the translator has saved the vector registers in the image that `registers` names.
+        unsafe { nondet_insns::emulate(found, &mut registers, None) };
         *context = from_ucontext(registers);
     }
 

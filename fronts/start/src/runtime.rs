@@ -32,7 +32,11 @@ pub(crate) type Entry = unsafe extern "C" fn(stack: usize, first: usize) -> !;
 pub(crate) fn load(passed: &Passed, scratch: &mut Scratch) -> Entry {
     // The kernel must have enabled these instructions, which `cpuid` does not show. The program's vector is the recorded one.
     if kernel::find(passed, AT_HWCAP2).unwrap_or(0) & HWCAP2_FSGSBASE == 0 {
-        fail(NAME, "the syscall level needs FSGSBASE, which the processor lacks or the kernel has disabled (nofsgsbase)", 0);
+        fail(
+            NAME,
+            "the syscall level needs FSGSBASE, which the processor lacks or the kernel has disabled (nofsgsbase)",
+            0,
+        );
     }
     let Some(fd) = files::open_library() else { fail(NAME, "it can't be opened", 0) };
     // SAFETY: the memory is fresh and has this size.

@@ -17,7 +17,7 @@ use super::ordering::ordered_lock::Ordered;
 use super::ordering::sysv_ipc;
 use super::signals::pending;
 use crate::gate::replay::syscalls as replayed;
-use crate::gate::{kernel_clock, replay};
+use crate::gate::{kernel_clock, replay, schedule};
 use crate::lifecycle::{self, Child};
 use crate::state::control::{self, Mode};
 use crate::state::object_clock::Internal;
@@ -189,6 +189,7 @@ unsafe fn fork(number: usize, arguments: &[usize; 6]) -> isize {
     }
     let seen = translate_child_pid_with_pidfd(live_result, if number == CLONE { pidfd_address(arguments) } else { 0 });
     single_replay::child_created(live_result);
+    schedule::at_fork(seen, false);
     seen
 }
 
@@ -251,6 +252,7 @@ pub(crate) fn vfork_returned(live_result: isize, pidfd_address: usize) -> isize 
     if control::mode() == Mode::Replay {
         replayed::publish_if_done();
     }
+    schedule::at_fork(seen, true);
     seen
 }
 
@@ -279,7 +281,9 @@ fn finish_clone(flags: usize, result: isize) -> isize {
     if flags & CLONE_THREAD != 0 || thread::current_if_known().is_none_or(|thread| thread.passthrough.get()) {
         return result;
     }
-    translate_child_pid(result)
+    let seen = translate_child_pid(result);
+    schedule::at_fork(seen, flags & CLONE_VFORK != 0);
+    seen
 }
 
 /// Records or replays a call that sends a signal. Replay never signals a process outside the recording.

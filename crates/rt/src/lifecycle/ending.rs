@@ -93,8 +93,11 @@ fn is_overtaken_by_signal() -> bool {
     let process = control::plan().process(control::process());
     let Some(fatal) = process.fatal_signal() else { return false };
     // The launcher ends the first process for a signal from outside. Of any other, the parent gets the recorded status.
-    let is_awaited =
-        if fatal.is_crash() { fatal.thread != thread.index.get() } else { process.pid == control::plan().process(0).pid };
+    let is_awaited = if fatal.is_crash() {
+        fatal.thread != thread.index.get()
+    } else {
+        process.pid == control::plan().process(0).pid
+    };
     // The ranks of a job have their own protocol for a recorded failure.
     is_awaited && !control::has_flag(flag::MPI)
 }

@@ -1,7 +1,8 @@
 //! Reads and writes addresses that may be unmapped, with `process_vm_readv` and `process_vm_writev` on this process.
 
+use relive_sys::image::address_map::{STACK_END, STACK_MAX};
 use relive_sys::linux::constants::neg_errno::EFAULT;
-use relive_sys::linux::syscall::number::{PROCESS_VM_READV, PROCESS_VM_WRITEV};
+use relive_sys::linux::syscall::number::{PROCESS_VM_READV, PROCESS_VM_WRITEV, RT_SIGPROCMASK};
 use relive_sys::linux::syscall::{self, syscall6};
 
 /// Reads memory that may not be mapped. Returns `false` if it is not.
@@ -11,7 +12,18 @@ pub fn read(address: usize, bytes: &mut [u8]) -> bool {
 
 /// Writes memory that may not be mapped or writable. Returns `false` if it is not.
 pub(crate) fn write(address: usize, bytes: &[u8]) -> bool {
-    copy(PROCESS_VM_WRITEV, address, bytes.as_ptr().addr(), bytes.len())
+    let try_write = || copy(PROCESS_VM_WRITEV, address, bytes.as_ptr().addr(), bytes.len());
+    try_write() || extend_stack(address) && try_write()
+}
+
+/// Lets the main stack grow down to `address`, which `process_vm_writev` does not do. Returns false for other addresses.
+fn extend_stack(address: usize) -> bool {
+    let is_on_stack = (STACK_END - STACK_MAX..STACK_END).contains(&address);
+    if is_on_stack {
+        // SAFETY: the kernel reads a signal set there, and then refuses the invalid operation.
+        unsafe { syscall6(RT_SIGPROCMASK, usize::MAX, address & !7, 0, 8, 0, 0) };
+    }
+    is_on_stack
 }
 
 fn copy(number: usize, remote: usize, local: usize, length: usize) -> bool {

@@ -227,6 +227,8 @@ pub mod mode_of_session {
             mode::RECORD => Ok(SessionMode::Record),
             mode::REPLAY => Ok(SessionMode::Replay),
             mode::LIMIT_REACHED => Err(AttachError::LimitReached),
+            // The replay has ended while this image was starting. Without the runtime it would have effects.
+            mode::CLOSED if control.thread_count > 0 => super::syscall::exit_group(125),
             _ => Err(AttachError::Gone),
         }
     }

@@ -2,7 +2,9 @@
 
 use super::memory::{Outcome, load, store};
 use super::task::Task;
-use super::{R11, RAX, RCX, RDI, RDX, RSI, RSP, actions, cloning, delivery, exiting, frame, futex, is_replay, seccomp, sharing};
+use super::{
+    R11, RAX, RCX, RDI, RDX, RSI, RSP, actions, cloning, delivery, exiting, frame, futex, is_replay, seccomp, sharing,
+};
 use crate::environment::dispatch;
 use crate::environment::ordering::io;
 use crate::gate::kernel_clock;
@@ -12,12 +14,12 @@ use crate::state::{control, log, shared_mappings, thread};
 use crate::tools::dbi;
 use relive_calls::SignalMask;
 use relive_dbi::{Context, RESTART, SyscallAction};
-use relive_sys::linux::constants::{ARCH_SET_GS, SIGKILL};
 use relive_sys::linux::constants::neg_errno::{EINTR, EINVAL, EPERM};
+use relive_sys::linux::constants::{ARCH_SET_GS, SIGKILL};
 use relive_sys::linux::syscall::number::{
     ARCH_PRCTL, BRK, CLONE, CLONE3, EXECVE, EXECVEAT, EXIT, EXIT_GROUP, FORK, FUTEX, GET_ROBUST_LIST, GETPID, GETTID,
-    MMAP, MPROTECT, MREMAP, MUNMAP, PKEY_MPROTECT, PRCTL, RT_SIGACTION, RT_SIGPROCMASK, RT_SIGRETURN, SCHED_YIELD, SET_ROBUST_LIST,
-    SET_TID_ADDRESS, SHMAT, SIGALTSTACK, TGKILL, TKILL, VFORK,
+    MMAP, MPROTECT, MREMAP, MUNMAP, PKEY_MPROTECT, PRCTL, RT_SIGACTION, RT_SIGPROCMASK, RT_SIGRETURN, SCHED_YIELD,
+    SET_ROBUST_LIST, SET_TID_ADDRESS, SHMAT, SIGALTSTACK, TGKILL, TKILL, VFORK,
 };
 use relive_sys::linux::syscall_dispatch::plain_call;
 

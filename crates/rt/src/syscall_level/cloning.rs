@@ -117,7 +117,8 @@ pub(super) fn create(task: &Task, context: &mut Context, number: usize, argument
     if request.has(CLONE_THREAD) && !request.has(SIGHAND) || request.has(SIGHAND) && !request.has(VM) {
         return Err(EINVAL);
     }
-    if request.has(PIDFD) && request.has(PARENT_SETTID) && request.pidfd == request.parent_tid && follows_kernel_rules() {
+    if request.has(PIDFD) && request.has(PARENT_SETTID) && request.pidfd == request.parent_tid && follows_kernel_rules()
+    {
         return Err(EINVAL);
     }
     actions::block_all(task, u64::MAX);

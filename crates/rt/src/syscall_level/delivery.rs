@@ -8,7 +8,7 @@ use super::task::Task;
 use super::{RAX, calls, exiting, follows_kernel_rules, frame, is_replay};
 use crate::gate::kernel_clock;
 use crate::gate::replay::syscalls as replayed;
-use crate::gate::schedule::direct;
+use crate::gate::schedule::{self, direct};
 use crate::state::control::{self, Mode};
 use crate::state::{log, thread};
 use crate::stream::writer;
@@ -140,6 +140,12 @@ fn act(task: &Task, context: &mut Context, signal: &Fault) {
     let mask = task.state.waiting_mask.take().unwrap_or(task.state.mask.get());
     if handler <= SIG_IGN {
         return actions::apply_mask(task);
+    }
+    let mut registers = super::to_ucontext(context);
+    if schedule::before_handler(&signal.info, &mut registers, 0) {
+        // gdb calls a function instead.
+        *context = super::from_ucontext(registers);
+        return;
     }
     if flags & SA_RESETHAND != 0 {
         Actions::of(task).set(number, [SIG_DFL, flags, restorer, blocked]);

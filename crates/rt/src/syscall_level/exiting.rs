@@ -2,7 +2,10 @@
 
 use super::memory::store;
 use super::task::Task;
-use super::{RDI, actions, calls, delivery, follows_kernel_rules, from_ucontext, futex, is_replay, recorded, sharing, suspension, to_ucontext};
+use super::{
+    RDI, actions, calls, delivery, follows_kernel_rules, from_ucontext, futex, is_replay, recorded, sharing,
+    suspension, to_ucontext,
+};
 use crate::environment::dispatch;
 use crate::environment::signals::fatal;
 use crate::gate::schedule::{self, direct};

@@ -95,6 +95,7 @@ pub(super) unsafe fn install(image: &Image) -> bool {
 
 /// Whether the kernel's vDSO would answer the call at `ip` by itself. It passes on the clocks of CPU time and of alarms.
 pub(super) fn answers(ip: u64, number: usize, arguments: &[usize; 6]) -> bool {
-    let is_passed_on = matches!(number, CLOCK_GETTIME | CLOCK_GETRES) && !matches!(arguments[0] as i32, 0 | 1 | 4..=7 | 11);
+    let is_passed_on =
+        matches!(number, CLOCK_GETTIME | CLOCK_GETRES) && !matches!(arguments[0] as i32, 0 | 1 | 4..=7 | 11);
     PAGE.contains(&(ip as usize)) && !is_passed_on
 }

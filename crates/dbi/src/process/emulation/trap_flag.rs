@@ -54,10 +54,14 @@ impl<H: Host, T: Tool> Engine<H, T> {
         // The copy does the rest: it needs no trap flag, or it faults.
         area.target = back;
         let moved = match opcode {
-            [PUSHF] if flags & TRAP_FLAG != 0 && write_own_memory(pointer.wrapping_sub(8), &flags.to_le_bytes()) == 8 => {
+            [PUSHF]
+                if flags & TRAP_FLAG != 0 && write_own_memory(pointer.wrapping_sub(8), &flags.to_le_bytes()) == 8 =>
+            {
                 pointer - 8
             }
-            [POPF] if read_own_memory(pointer, &mut word) == 8 && (flags | u64::from_le_bytes(word)) & TRAP_FLAG != 0 => {
+            [POPF]
+                if read_own_memory(pointer, &mut word) == 8 && (flags | u64::from_le_bytes(word)) & TRAP_FLAG != 0 =>
+            {
                 area.context.flags = u64::from_le_bytes(word) & (WRITABLE | TRAP_FLAG) | 0x202;
                 pointer + 8
             }

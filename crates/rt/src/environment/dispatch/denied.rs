@@ -5,8 +5,8 @@
 
 use super::program_memory::Program;
 use crate::state::control::{self, Mode};
-use crate::state::{checked_memory, log};
 use crate::state::thread::Thread;
+use crate::state::{checked_memory, log};
 use crate::stream::writer;
 use core::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use relive_calls::{Denied, Errno, Memory};

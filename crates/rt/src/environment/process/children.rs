@@ -259,7 +259,9 @@ fn last_image(recorded: u32) -> Option<u32> {
     let first_thread = slot.map_or(NONE, |slot| FIRST_THREADS[slot].load(Ordering::Acquire));
     // Thread 0 is no child: the thread that created this one has not stored the index yet.
     if matches!(first_thread, 0 | NONE) {
-        return (0..plan.process_count()).rev().find(|&index| plan.process(index).pid == recorded && is_descendant(index));
+        return (0..plan.process_count())
+            .rev()
+            .find(|&index| plan.process(index).pid == recorded && is_descendant(index));
     }
     let mut image = plan.thread(first_thread).process;
     while let Some(next) = successor(image) {

@@ -11,7 +11,7 @@ use crate::syscall_level::{follows_kernel_rules, leaves};
 use core::arch::asm;
 use core::ops::Range;
 use core::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use relive_sys::abi::cpuid::{emulate_cpuid, emulate_xgetbv};
+use relive_sys::abi::cpuid::{emulate_cpuid, enabled_state};
 use relive_sys::linux::constants::neg_errno::EFAULT;
 
 /// Offsets in an image.
@@ -46,9 +46,9 @@ impl Image {
     pub(super) const EMPTY: Self = Self([0; _]);
 }
 
-/// The components that the program knows about.
+/// The components that the recording processor had.
 fn known() -> u32 {
-    emulate_xgetbv(leaves()) as u32 & if follows_kernel_rules() { VECTORS | RESIDENT } else { VECTORS }
+    enabled_state(leaves()) as u32 & if follows_kernel_rules() { VECTORS | RESIDENT } else { VECTORS }
 }
 
 /// The components that this processor has.

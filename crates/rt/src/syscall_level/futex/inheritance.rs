@@ -3,7 +3,9 @@
 //! The waiters of this process are known, and the first of them gets it. For a waiter in another process the futex is left
 //! without an owner, but with `FUTEX_WAITERS`, and a thread that has not waited yet leaves it alone.
 
-use super::{ANY, EDEADLK, ESRCH, OWNER, OWNER_DIED, PRIVATE, REALTIME, WAIT_BITSET, WAITERS, WAKE, plain, wake_unrecorded};
+use super::{
+    ANY, EDEADLK, ESRCH, OWNER, OWNER_DIED, PRIVATE, REALTIME, WAIT_BITSET, WAITERS, WAKE, plain, wake_unrecorded,
+};
 use crate::syscall_level::memory::{Outcome, load, store};
 use crate::syscall_level::task::Task;
 use crate::syscall_level::{follows_kernel_rules, recorded};
@@ -76,7 +78,8 @@ fn acquire(task: &Task, address: usize, flags: usize, deadline: Option<usize>) -
 
 /// Whether a thread of another process is known to have ended.
 fn has_ended(tid: u32) -> bool {
-    let look = || if procfs::is_nested() { !relive_sys::linux::syscall::process_exists(tid) } else { procfs::has_ended(tid) };
+    let look =
+        || if procfs::is_nested() { !relive_sys::linux::syscall::process_exists(tid) } else { procfs::has_ended(tid) };
     recorded(KILL, || if look() { ESRCH } else { 0 }) != 0
 }
 

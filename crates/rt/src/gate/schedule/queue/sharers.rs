@@ -89,7 +89,8 @@ impl Queue {
                 }
                 member(index).state.store(state::FREE, Relaxed);
                 self.wake_all();
-            } else if has_slept_long && is_holder && !is_running && procfs::is_stopped(member(index).tid.load(Relaxed)) {
+            } else if has_slept_long && is_holder && !is_running && procfs::is_stopped(member(index).tid.load(Relaxed))
+            {
                 // It makes itself runnable again when it continues.
                 member(index).state.store(state::IN_KERNEL, Relaxed);
             } else {
