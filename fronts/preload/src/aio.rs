@@ -12,11 +12,13 @@ use core::ffi::c_int;
 use relive_rt::environment::dispatch::call;
 use relive_rt::environment::ordering::io;
 use relive_rt::gate::kernel_clock;
+use relive_rt::state::control;
 use relive_sys::front;
 use relive_sys::linux::constants::F_GETFL;
 use relive_sys::linux::constants::errno::EAGAIN;
 use relive_sys::linux::constants::errno::{EBADF, EINVAL, EIO};
 use relive_sys::linux::syscall::number::{FCNTL, FDATASYNC, FSYNC, PREAD64, PWRITE64, READ, WRITE};
+use relive_trace::layout::AIO_CANCEL_SINCE;
 
 declare! {
     real_error = c"aio_error", fn(block: *const Aiocb) -> c_int;
@@ -241,8 +243,10 @@ unsafe fn suspend(list: List, count: c_int, timeout: *const [i64; 2]) -> c_int {
     }
 }
 
-/// Implements `aio_cancel`. A started request is never cancelled, just as glibc does not cancel a request in progress.
+/// Implements `aio_cancel`. As in glibc, a request can be cancelled only while it waits behind another one.
 unsafe fn cancel(fd: c_int, block: *mut Aiocb) -> c_int {
+    const ECANCELED: isize = -125;
+    const CANCELED: c_int = 0;
     const NOT_CANCELED: c_int = 1;
     const ALL_DONE: c_int = 2;
     // SAFETY: the call takes no pointers.
@@ -250,5 +254,23 @@ unsafe fn cancel(fd: c_int, block: *mut Aiocb) -> c_int {
         return errno_result(EBADF);
     }
     let is_meant = |job: &Job| job.queue == Some(fd) && (block.is_null() || job.block == block.addr());
-    if jobs::with(|locked| locked.any(is_meant)) { NOT_CANCELED } else { ALL_DONE }
+    let cancels = control::format_is_at_least(AIO_CANCEL_SINCE);
+    // SAFETY: the pointer is null or a live block that the program passed.
+    if cancels && unsafe { block.as_ref() }.is_some_and(|block| block.fd != fd) {
+        return errno_result(EINVAL);
+    }
+    let mut result = ALL_DONE;
+    loop {
+        let (cancelled, is_pending) = jobs::with(|locked| {
+            let cancelled = if cancels { locked.cancel_waiting(is_meant, ECANCELED) } else { None };
+            (cancelled, locked.any(is_meant))
+        });
+        let Some(notifications) = cancelled else { return if is_pending { NOT_CANCELED } else { result } };
+        notifications.iter().flatten().for_each(jobs::send_notification);
+        result = CANCELED;
+        // A handler may have submitted the block again.
+        if !block.is_null() {
+            return result;
+        }
+    }
 }

@@ -56,6 +56,8 @@ struct List {
 struct Table {
     /// Each job with its sequence number.
     jobs: [Option<(u64, Job)>; JOBS],
+    /// The entries whose jobs were cancelled. They stay taken until their threads have seen that.
+    is_cancelled: [bool; JOBS],
     lists: [Option<List>; LISTS],
     made: u64,
 }
@@ -76,7 +78,7 @@ static JOB_QUEUE: JobQueue = JobQueue {
     process: AtomicU32::new(0),
     mutex: UnsafeCell::new([0; 5]),
     condition: UnsafeCell::new([0; 6]),
-    table: UnsafeCell::new(Table { jobs: [None; JOBS], lists: [None; LISTS], made: 0 }),
+    table: UnsafeCell::new(Table { jobs: [None; JOBS], is_cancelled: [false; JOBS], lists: [None; LISTS], made: 0 }),
 };
 
 type OnMutex = unsafe extern "C" fn(*mut [u64; 5]) -> c_int;
@@ -106,6 +108,7 @@ fn reset_after_fork() {
             unsafe {
                 (*JOB_QUEUE.mutex.get(), *JOB_QUEUE.condition.get()) = ([0; 5], [0; 6]);
                 (*JOB_QUEUE.table.get()).jobs.fill(None);
+                (*JOB_QUEUE.table.get()).is_cancelled.fill(false);
                 (*JOB_QUEUE.table.get()).lists.fill(None);
             }
         }
@@ -126,6 +129,9 @@ pub(crate) fn with<R>(use_it: impl FnOnce(&mut Locked) -> R) -> R {
         result
     }
 }
+
+/// What to send when a job has completed: its own notification, and that of its list if it was the last.
+pub(crate) type Notifications = [Option<SigEvent>; 2];
 
 /// Proof that the lock is held.
 #[derive(Debug)]
@@ -211,7 +217,8 @@ impl Locked {
     /// Starts a request in a new thread. Returns `false` if the table is full or the thread cannot be created.
     pub(crate) fn begin(&mut self, job: Job) -> bool {
         let table = self.table();
-        let Some(index) = table.jobs.iter().position(Option::is_none) else { return false };
+        let is_free = |&index: &usize| table.jobs[index].is_none() && !table.is_cancelled[index];
+        let Some(index) = (0..JOBS).find(is_free) else { return false };
         table.made += 1;
         table.jobs[index] = Some((table.made, job));
         // SAFETY: the attributes are a local default object, and the start routine never unwinds.
@@ -235,6 +242,29 @@ impl Locked {
         self.table().jobs.iter().flatten().any(|(_, job)| wanted(job))
     }
 
+    /// Takes the latest job that satisfies `wanted` and waits behind another, and completes it with `result`. Returns the
+    /// notifications to send once the lock is released.
+    pub(crate) fn cancel_waiting(&mut self, wanted: impl Fn(&Job) -> bool, result: isize) -> Option<Notifications> {
+        let jobs = self.table().jobs.iter().enumerate();
+        let (_, index) = jobs
+            .filter_map(|(index, entry)| entry.filter(|(_, job)| wanted(job)).map(|(made, _)| (made, index)))
+            .max()?;
+        if self.runnable_job(index).is_some() {
+            return None;
+        }
+        self.table().is_cancelled[index] = true;
+        Some(self.complete(index, result))
+    }
+
+    fn complete(&mut self, index: usize, result: isize) -> Notifications {
+        let (_, job) = self.table().jobs[index].take().expect("a job is completed once");
+        // SAFETY: the program keeps its block alive until it learns that the request has completed.
+        unsafe { (job.publish)(job.block, result) };
+        let list_event = job.list.and_then(|list| self.release_list(list));
+        self.wake();
+        [job.event, list_event]
+    }
+
     fn runnable_job(&mut self, index: usize) -> Option<Job> {
         let jobs = &self.table().jobs;
         let (made, job) = jobs[index]?;
@@ -249,25 +279,19 @@ extern "C" fn carry_out_request(index: usize) -> usize {
     block_signals();
     let job = with(|locked| {
         loop {
+            if core::mem::take(&mut locked.table().is_cancelled[index]) {
+                return None;
+            }
             if let Some(job) = locked.runnable_job(index) {
-                return job;
+                return Some(job);
             }
             locked.wait(None);
         }
     });
+    let Some(job) = job else { return 0 };
     // SAFETY: the program keeps its block alive until it learns that the request has completed.
     let result = unsafe { (job.perform)(job.block, job.how) };
-    let list_event = with(|locked| {
-        // SAFETY: as above.
-        unsafe { (job.publish)(job.block, result) };
-        locked.table().jobs[index] = None;
-        let list_event = job.list.and_then(|list| locked.release_list(list));
-        locked.wake();
-        list_event
-    });
-    for event in [job.event, list_event].iter().flatten() {
-        send_notification(event);
-    }
+    with(|locked| locked.complete(index, result)).iter().flatten().for_each(send_notification);
     0
 }
 
