@@ -462,7 +462,7 @@ unsafe fn handle_rlimit(thread: &Thread, row: &Call, number: usize, arguments: &
     unsafe {
         let result = emulate::emulate(thread, row, number, arguments, row.execute_outputs);
         inputs_file::forget_file_limit();
-        if control::mode() == Mode::Replay && !is_skipped {
+        if control::mode() == Mode::Replay && result == 0 && !is_skipped {
             // The recorded pid is not valid in replay; 0 means the calling process.
             let first = if number == PRLIMIT64 { 0 } else { first };
             program_call::program_syscall(number, &[first, second, third, 0, 0, 0]);

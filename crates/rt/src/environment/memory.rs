@@ -8,7 +8,10 @@ mod address_space;
 pub(super) mod changes;
 mod copies;
 pub mod heap;
+pub(crate) mod locking;
+pub(crate) mod main_stack;
 pub mod malloc;
+mod pieces;
 mod replay;
 mod saved_data;
 pub(crate) mod shared_files;
@@ -31,14 +34,15 @@ use relive_order::Kind;
 use relive_patch::handover::Handover;
 use relive_patch::syscalls::program_call;
 use relive_sys::linux::constants::{
-    MAP_ANONYMOUS, MAP_FIXED, MAP_FIXED_NOREPLACE, MAP_PRIVATE, MAP_SHARED, MAP_TYPE, PATH_MAX, PROT_EXEC, PROT_READ,
-    PROT_WRITE,
+    MAP_ANONYMOUS, MAP_FIXED, MAP_FIXED_NOREPLACE, MAP_PRIVATE, MAP_SHARED, MAP_TYPE, PAGE, PATH_MAX, PROT_EXEC,
+    PROT_READ, PROT_WRITE,
 };
 use relive_sys::linux::syscall::number::{BRK, MADVISE, MMAP, MPROTECT, MREMAP, MUNMAP, PKEY_MPROTECT, SHMAT, SHMDT};
 use relive_sys::linux::syscall::{self, syscall6};
 use relive_sys::sync::lock::Guard;
 use relive_trace::opened::NAMED;
 
+const MAP_SHARED_VALIDATE: usize = 3;
 /// The tag byte of an `mmap` record that is followed by the file's contents.
 const CONTENTS: u8 = b'C';
 /// Mappings with this many bytes of a file or more cannot be recorded: a record's length has 32 bits.
@@ -52,6 +56,7 @@ static SPACE: Ordered<AddressSpace> = Ordered::new(Internal::Memory, AddressSpac
 /// Takes over the choice of addresses from the stage-0 loader.
 pub(super) fn start(handover: &Handover) {
     SPACE.lock_unordered().take_over(handover);
+    main_stack::start(handover.stack);
 }
 
 /// The ordered lock of the address space, for callers that take it together with another lock.
@@ -154,6 +159,7 @@ unsafe fn record(thread: &Thread, number: usize, arguments: &[usize; 6]) -> isiz
             && syscall::file_stat(arguments[4] as u32).is_some_and(|it| it.is_dev_zero());
         let arguments = &if is_zeros { as_anonymous(arguments) } else { *arguments };
         let grown = copies::hold(&mut space).follow(number, arguments, result);
+        let grown_shared = copies::hold_shared(&mut space).follow(number, arguments, result);
         let mut file = None;
         if number == MMAP && result > 0 && arguments[3] & MAP_ANONYMOUS == 0 {
             file = record_file(thread, &mut space, arguments, result);
@@ -174,9 +180,18 @@ unsafe fn record(thread: &Thread, number: usize, arguments: &[usize; 6]) -> isiz
             // Replay holds the address-space lock until the file's event is complete.
             record::raise(&internal(Internal::Memory).clock);
         }
+        if !grown_shared.is_empty() {
+            let part = copies::hold_shared(&mut space).within(&grown_shared).next();
+            part.inspect(|part| shared_files::grown::record(thread, &mut space, part));
+        }
         changes::record_range(thread, grown);
         result
     }
+}
+
+/// Whether the flags of an `mmap` ask for a shared mapping.
+fn is_shared_type(flags: usize) -> bool {
+    matches!(flags & MAP_TYPE, MAP_SHARED | MAP_SHARED_VALIDATE)
 }
 
 /// The arguments of an `mmap`, changed to an anonymous mapping.
@@ -242,8 +257,9 @@ unsafe fn record_file(
         refuse(thread, "a mapped device, whose contents may change at any time");
         return None;
     };
-    let held = (size.saturating_sub(offset as u64)).min(length as u64) as usize;
-    let is_shared = flags & MAP_TYPE == MAP_SHARED && (protection & PROT_WRITE != 0 || shared_files::is_writable(fd));
+    // The kernel maps whole pages.
+    let held = (size.saturating_sub(offset as u64)).min(length.next_multiple_of(PAGE) as u64) as usize;
+    let is_shared = is_shared_type(flags) && (protection & PROT_WRITE != 0 || shared_files::is_writable(fd));
     let mut head = [0u8; 4];
     // A binary that is mapped shared and writable is recorded by contents, so that replay cannot modify the machine's
     // file.
@@ -267,7 +283,11 @@ unsafe fn record_file(
         }
         return None;
     }
-    if !is_shared {
+    if is_shared {
+        if let Some(identity) = shared_files::identity(fd) {
+            copies::hold_shared(space).add_shared(arguments, result as usize, identity, size);
+        }
+    } else {
         copies::hold(space).add(arguments, result as usize);
         changes::forget_descriptors();
         if writer::is_recorded(thread)
@@ -284,23 +304,28 @@ unsafe fn record_file(
         }
     }
     // SAFETY: guaranteed by the caller.
-    unsafe { record_contents(thread, arguments, result, held, is_shared) }
+    unsafe { record_contents(thread, space, arguments, result, held, is_shared) }
 }
 
 /// Records the mapping of `held` bytes of a file with those bytes. Returns the file's clock if the mapping is shared.
 unsafe fn record_contents(
     thread: &Thread,
+    space: &mut AddressSpace,
     &[_, _, protection, _, fd, offset]: &[usize; 6],
     result: isize,
     held: usize,
     is_shared: bool,
 ) -> Option<&'static ObjectClock> {
-    /// In a smaller private mapping it does not pay to look for a hole at the end.
+    /// In a smaller private mapping it does not pay to look for holes.
     const SPARSE_BYTES_MIN: usize = 64 << 20;
     let fd = fd as u32;
-    let stored =
-        if is_shared || held >= SPARSE_BYTES_MIN { shared_files::data_end(fd, offset as u64, held) } else { held };
-    if stored >= CONTENTS_MAX {
+    let mut pieces = pieces::hold(space);
+    if is_shared || held >= SPARSE_BYTES_MIN {
+        pieces.find(fd, offset as u64, held);
+    } else {
+        pieces.add(0..held);
+    }
+    if pieces.stored_bytes() >= CONTENTS_MAX {
         refuse(thread, "a file mapping with 4 GiB of data or more, which is too large to record");
         return None;
     }
@@ -311,15 +336,15 @@ unsafe fn record_contents(
         let at = if own { syscall6(MMAP, 0, held, PROT_READ, MAP_PRIVATE, fd as usize, offset) } else { result };
         let (tag, held_at) = ([CONTENTS], at.max(0) as usize);
         if is_shared {
-            file = shared_files::record(thread, fd, offset as u64 + held as u64, result, held_at..held_at + stored);
+            file = shared_files::record(thread, fd, offset as u64 + held as u64, result, &pieces, held_at);
             if file.is_none() {
                 refuse(thread, "more shared memory than a replay has room for");
             }
         } else {
             writer::append_syscall(thread, MMAP, result, &|visit| {
                 visit(tag.as_ptr().addr(), 1);
-                if held_at > 0 && stored > 0 {
-                    visit(held_at, stored);
+                if held_at > 0 {
+                    pieces.visit(held_at, visit);
                 }
             });
         }
@@ -339,6 +364,8 @@ pub(super) fn refuse(thread: &Thread, what: &str) {
 
 /// The `mmap` flags for a recorded address. Only a mapping that the program made with `MAP_FIXED` may replace another.
 pub(super) fn flags_for_recorded_address(flags: usize) -> usize {
+    // The recording has validated the flags, and the kernel refuses `MAP_FIXED_NOREPLACE` for that type.
+    let flags = if is_shared_type(flags) { flags & !MAP_TYPE | MAP_SHARED } else { flags };
     if flags & MAP_FIXED != 0 { flags } else { flags | MAP_FIXED_NOREPLACE }
 }
 

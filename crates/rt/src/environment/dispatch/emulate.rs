@@ -7,8 +7,8 @@ use super::program_memory::Program;
 use super::{denied, output_size};
 use crate::environment::code::jit;
 use crate::environment::files::proc_exe;
-use crate::environment::memory::changes;
 use crate::environment::memory::shared_files::changed::Change;
+use crate::environment::memory::{changes, locking, main_stack};
 use crate::environment::ordering::timed_waits;
 use crate::environment::process::new_thread;
 use crate::environment::{output, signals};
@@ -52,6 +52,7 @@ unsafe fn record_call(
             denied::report_reserved_descriptor(number);
         }
         let result = answered
+            .or_else(|| locking::answer(number, arguments))
             .unwrap_or_else(|| proc_exe::fix_up(number, arguments, program_call::program_syscall(number, &given)));
         jit::hide_tsc_trap(number, arguments, result);
         let change = Change::of(number, arguments, result);
@@ -100,6 +101,7 @@ pub(crate) unsafe fn emulate(
 ) -> isize {
     let before = relive_calls::before(outputs, arguments, &Program);
     let is_anchor = thread.serial.is_on() && !replayed::reads_clock(number) && !new_thread::may_skip(thread, number);
+    let stack_limit = main_stack::requested_limit(number, arguments);
     let result = if control::mode() == Mode::Record {
         // SAFETY: guaranteed by the caller.
         unsafe { record_call(thread, row, number, arguments, outputs, &before) }
@@ -110,6 +112,9 @@ pub(crate) unsafe fn emulate(
         // SAFETY: guaranteed by the caller.
         unsafe { replay_call(thread, row, number, arguments, outputs, &before) }
     };
+    if let (Some(limit), 0) = (stack_limit, result) {
+        main_stack::limit_changed(limit);
+    }
     if is_anchor {
         schedule::completed_call(thread);
     }

@@ -5,8 +5,8 @@
 
 use crate::environment::code::faults;
 use crate::environment::files::proc_exe;
-use crate::environment::memory::changes;
 use crate::environment::memory::shared_files::changed;
+use crate::environment::memory::{changes, locking};
 use crate::environment::ordering::{sysv_ipc, timed_waits};
 use crate::environment::output::{self, fd_table};
 use crate::environment::process::setxid;
@@ -77,6 +77,7 @@ const fn class_of(call: &Call, number: usize) -> Class {
     let special = matches!(number, GETPID | PIDFD_GETFD)
         || schedule::arms_timer(number)
         || setxid::is_changed_by(number)
+        || locking::is_special(number)
         || call.is_sleep()
         || call.sends_signal()
         || call.takes_sets()

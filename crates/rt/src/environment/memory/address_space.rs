@@ -6,13 +6,15 @@
 
 use super::malloc::HEAP_BYTES;
 use super::sysv_shm::Attached;
+use super::{MAP_SHARED_VALIDATE, locking};
 use crate::state::thread;
 use core::ops::Range;
 use relive_patch::handover::Handover;
 use relive_sys::image::address_map::{AREA, Break, LOW, WIDE};
-use relive_sys::linux::constants::neg_errno::{EEXIST, ENOMEM};
+use relive_sys::linux::constants::neg_errno::{EAGAIN, EEXIST, ENOMEM};
 use relive_sys::linux::constants::{
-    MAP_ANONYMOUS, MAP_FIXED, MAP_FIXED_NOREPLACE, MREMAP_DONTUNMAP, MREMAP_FIXED, MREMAP_MAYMOVE, PAGE, SHM_REMAP,
+    MAP_ANONYMOUS, MAP_FIXED, MAP_FIXED_NOREPLACE, MAP_TYPE, MREMAP_DONTUNMAP, MREMAP_FIXED, MREMAP_MAYMOVE, PAGE,
+    SHM_REMAP,
 };
 use relive_sys::linux::syscall::number::{BRK, MMAP, MREMAP, MUNMAP, SHMAT};
 use relive_sys::linux::syscall::{self, syscall6};
@@ -145,8 +147,13 @@ impl AddressSpace {
         if is_first && thread::current_if_known().is_some_and(|thread| thread.malloc.is_inside()) {
             self.end_of_data = self.end_of_data.aligned();
         }
-        // SAFETY: guaranteed by the caller.
-        unsafe { self.end_of_data.set(arguments[0]) as isize }
+        let before = self.end_of_data.now();
+        // SAFETY: guaranteed by the caller. Memory that may not be locked is given back before the program sees it.
+        unsafe {
+            let after = self.end_of_data.set(arguments[0]);
+            let is_allowed = locking::lock_new(&(before.next_multiple_of(PAGE)..after.next_multiple_of(PAGE)));
+            (if is_allowed { after } else { self.end_of_data.set(before) }) as isize
+        }
     }
 
     /// `mmap` in a recording.
@@ -154,6 +161,20 @@ impl AddressSpace {
     /// # Safety
     /// The arguments must be valid for the system call.
     pub(crate) unsafe fn map(&mut self, arguments: &[usize; 6]) -> isize {
+        let [address, length, protection, flags, fd, offset] = *arguments;
+        let locks = locking::mmap_flags();
+        // SAFETY: guaranteed by the caller. Memory that may not be locked is given back before the program sees it.
+        unsafe {
+            let result = self.map_anywhere(&[address, length, protection, flags | locks, fd, offset]);
+            if result > 0 && locks == 0 && !locking::lock_new(&(result as usize..result as usize + length)) {
+                self.unmap(&[result as usize, length, 0, 0, 0, 0]);
+                return EAGAIN;
+            }
+            result
+        }
+    }
+
+    unsafe fn map_anywhere(&mut self, arguments: &[usize; 6]) -> isize {
         let [hint, length, _, flags, ..] = *arguments;
         // SAFETY: guaranteed by the caller, for each call.
         unsafe {
@@ -163,7 +184,7 @@ impl AddressSpace {
             else {
                 return call(MMAP, arguments);
             };
-            let at = |address: usize| call(MMAP, &with(arguments, [(0, address), (3, flags | MAP_FIXED_NOREPLACE)]));
+            let at = |address: usize| map_if_free(address, arguments);
             if is_allowed_hint(hint & !(PAGE - 1), bytes, flags & MAP_32BIT != 0) {
                 let found = at(hint & !(PAGE - 1));
                 if found >= 0 {
@@ -287,6 +308,32 @@ impl AddressSpace {
         for (area, range) in [(&mut self.high, AREA), (&mut self.wide, WIDE), (&mut self.low, LOW)] {
             area.give(start.max(range.start)..end.min(range.end));
         }
+    }
+}
+
+/// Makes a mapping at `address`, or fails with `EEXIST` if something is there.
+///
+/// # Safety
+/// The arguments must be valid for `mmap`.
+unsafe fn map_if_free(address: usize, arguments: &[usize; 6]) -> isize {
+    /// `MAP_PRIVATE | MAP_ANONYMOUS | MAP_NORESERVE`
+    const RESERVES: usize = 2 | MAP_ANONYMOUS | 0x4000;
+    let [_, length, _, flags, ..] = *arguments;
+    // SAFETY: guaranteed by the caller. Only the reservation is replaced.
+    unsafe {
+        if flags & MAP_TYPE != MAP_SHARED_VALIDATE {
+            return call(MMAP, &with(arguments, [(0, address), (3, flags | MAP_FIXED_NOREPLACE)]));
+        }
+        // The kernel refuses `MAP_FIXED_NOREPLACE` for this type, and must still validate the program's flags.
+        let reserved = call(MMAP, &[address, length, 0, RESERVES | MAP_FIXED_NOREPLACE, usize::MAX, 0]);
+        if reserved < 0 {
+            return reserved;
+        }
+        let result = call(MMAP, &with(arguments, [(0, address), (3, flags | MAP_FIXED)]));
+        if result < 0 {
+            syscall::munmap(address, length);
+        }
+        result
     }
 }
 

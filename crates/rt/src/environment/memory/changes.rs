@@ -103,7 +103,8 @@ pub(super) fn record_range(thread: &Thread, range: Range<usize>) {
     }
 }
 
-fn readable_end(range: &Range<usize>) -> usize {
+/// The start of the first page in `range` that cannot be read, or the end of the range.
+pub(super) fn readable_end(range: &Range<usize>) -> usize {
     (range.start & !(PAGE - 1)..range.end).step_by(PAGE).find(|&page| !read(page, &mut [0])).unwrap_or(range.end)
 }
 

@@ -2,7 +2,8 @@
 //! contents.
 //!
 //! Only the recording needs this table, to detect when a real mapping would differ from its copy (`changes`). A mapping
-//! that does not fit in the table is not tracked; if that matters, the replay diverges.
+//! that does not fit in the table is not tracked; if that matters, the replay diverges. A second table has the shared
+//! mappings, so that the recording can store what they grow over (`shared_files::grown`).
 
 use super::address_space::AddressSpace;
 use core::ops::Range;
@@ -15,17 +16,22 @@ const COUNT: usize = 1024;
 
 /// A file mapping, or the part of one that is still mapped.
 #[derive(Clone, Copy, Debug)]
-struct Mapping {
-    start: usize,
-    end: usize,
-    /// The file's device and inode.
-    file: [u64; 2],
-    offset: usize,
+pub(super) struct Mapping {
+    pub(super) start: usize,
+    pub(super) end: usize,
+    /// The file's device and inode; for a shared mapping, the identity of its slot.
+    pub(super) file: [u64; 2],
+    pub(super) offset: usize,
+    /// For a shared mapping: the descriptor from which it was made, and the file's size at that time.
+    pub(super) fd: u32,
+    pub(super) size: u64,
     /// Whether the mapping was ever writable, and so may differ from its file.
     written: bool,
 }
 
 impl Mapping {
+    const NONE: Self = Self { start: 0, end: 0, file: [0; 2], offset: 0, fd: 0, size: 0, written: false };
+
     /// The part of the mapping that lies in `range`.
     fn within(&self, range: &Range<usize>) -> Option<Self> {
         let (start, end) = (self.start.max(range.start), self.end.min(range.end));
@@ -40,11 +46,17 @@ pub(super) struct Copies {
 }
 
 static COPIES: Lock<Copies> = Lock::new(Copies::NONE);
+static SHARED: Lock<Copies> = Lock::new(Copies::NONE);
 
 /// Locks this process's table. Requiring the address-space lock, which a fork takes too, ensures that a child never
 /// inherits the table locked.
 pub(super) fn hold(_space: &mut AddressSpace) -> Guard<'_, Copies> {
     COPIES.lock()
+}
+
+/// Like [`hold`], for the table of shared mappings.
+pub(super) fn hold_shared(_space: &mut AddressSpace) -> Guard<'_, Copies> {
+    SHARED.lock()
 }
 
 /// The range that an address and a length denote, rounded up to whole pages.
@@ -54,10 +66,10 @@ pub(super) fn pages(start: usize, bytes: usize) -> Range<usize> {
 
 impl Copies {
     #[expect(clippy::large_stack_arrays, reason = "it is the value of a static")]
-    const NONE: Self =
-        Self { all: [Mapping { start: 0, end: 0, file: [0; 2], offset: 0, written: false }; COUNT], count: 0 };
+    const NONE: Self = Self { all: [Mapping::NONE; COUNT], count: 0 };
 
-    fn within(&self, range: &Range<usize>) -> impl Iterator<Item = Mapping> {
+    /// The parts of tracked mappings that lie in `range`.
+    pub(super) fn within(&self, range: &Range<usize>) -> impl Iterator<Item = Mapping> {
         self.all[..self.count].iter().filter_map(|mapping| mapping.within(range))
     }
 
@@ -91,8 +103,15 @@ impl Copies {
                 file,
                 offset,
                 written: protection & PROT_WRITE != 0,
+                ..Mapping::NONE
             });
         }
+    }
+
+    /// Adds a shared mapping of the file with the identity `file` and `size` bytes.
+    pub(super) fn add_shared(&mut self, arguments: &[usize; 6], start: usize, file: [u64; 2], size: u64) {
+        let [_, length, _, _, fd, offset] = *arguments;
+        self.push(Mapping { start, end: pages(start, length).end, file, offset, fd: fd as u32, size, written: true });
     }
 
     /// Updates the table after a call changed the address space. Returns the range by which a tracked mapping grew.
@@ -120,7 +139,7 @@ impl Copies {
         self.all[..self.count].iter_mut().for_each(|mapping| mapping.written |= mapping.within(range).is_some());
     }
 
-    /// The parts of tracked mappings that lie in `range`.
+    /// The addresses of those parts.
     pub(super) fn parts(&self, range: &Range<usize>) -> impl Iterator<Item = Range<usize>> {
         self.within(range).map(|part| part.start..part.end)
     }
@@ -146,7 +165,7 @@ mod tests {
     #[test]
     fn split_mappings_keep_their_file_offsets() {
         let (mut copies, file) = (Copies::NONE, [1, 2]);
-        copies.push(Mapping { start: 0x10000, end: 0x14000, file, offset: 0x1000, written: false });
+        copies.push(Mapping { start: 0x10000, end: 0x14000, file, offset: 0x1000, ..Mapping::NONE });
         assert!(copies.follow(MUNMAP, &[0x11000, 1, 0, 0, 0, 0], 0).is_empty());
         assert_eq!(copies.follow(MREMAP, &[0x12000, 0x2000, 0x3000, 1, 0, 0], 0x50000), 0x52000..0x53000);
         assert_eq!(

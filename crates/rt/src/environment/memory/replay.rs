@@ -5,7 +5,7 @@
 use super::shared_files::{self, SHARED};
 use super::{
     IDENTITY_BYTES, Identity, SPACE, as_anonymous, flags_for_recorded_address, map_at, mapped_code, mapped_empty,
-    replaced, saved_data,
+    pieces, replaced, saved_data,
 };
 use crate::environment::code::jit;
 use crate::environment::files::packed;
@@ -25,6 +25,7 @@ use relive_sys::linux::syscall::number::{BRK, MMAP, MPROTECT, MREMAP};
 use relive_sys::linux::syscall::{self, syscall6};
 use relive_trace::layout::FILES_SINCE;
 use relive_trace::opened::NAMED;
+use relive_trace::record::GROWN;
 
 /// A mapped file may be larger than the memory.
 const MAP_NORESERVE: usize = 0x4000;
@@ -76,6 +77,9 @@ pub(super) unsafe fn replay(number: usize, arguments: &[usize; 6]) -> isize {
         }
     }
     replay::leave(Kind::LibcCall, &[internal(Internal::Memory)], false);
+    if number == MREMAP && replayed::is_next(GROWN.into()) {
+        shared_files::grown::replay();
+    }
     drop(space);
     taken.result
 }
@@ -169,7 +173,9 @@ unsafe fn replay_mmap(arguments: &[usize; 6], taken: &RecordedSyscall) {
         if tag[0] == saved_data::SAVED {
             saved_data::fill(address, length, offset, &mut filler);
         } else {
-            filler.fill(address, filler.left());
+            while let Some(piece) = pieces::next(&mut filler, length) {
+                filler.fill(address + piece.start, piece.len());
+            }
         }
         filler.finish(MMAP);
         syscall6(MPROTECT, address, length, protection, 0, 0, 0);

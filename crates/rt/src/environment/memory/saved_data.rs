@@ -1,7 +1,8 @@
 //! Large mapped files that are not binaries. The trace saves such a file once, and the record of each mapping names the
 //! copy instead of holding the contents.
 
-use super::shared_files::data_end;
+use super::CONTENTS_MAX;
+use super::shared_files::each_extent;
 use crate::environment::files::packed;
 use crate::gate::replay::syscalls::{self as replayed, Filler};
 use crate::state::{control, log};
@@ -10,6 +11,7 @@ use relive_sys::linux::constants::PAGE;
 use relive_sys::linux::copy_file;
 use relive_sys::linux::syscall::number::MMAP;
 use relive_sys::linux::syscall::{self, Stat};
+use relive_trace::layout::WHOLE_PAGES_SINCE;
 use relive_trace::saved_files::Name;
 
 /// The tag byte of an `mmap` record that is followed by a [`Reference`].
@@ -41,8 +43,15 @@ pub(super) fn save(fd: u32, offset: usize, held: usize) -> Option<Reference> {
     let is_settled = is_settled(fd, &stat);
     let is_large = stat.size > SMALL_FILE_BYTES;
     let is_little = |bytes: usize| (bytes as u64) < stat.size / PARTS;
-    if is_little(held) && (is_large || !is_settled) || is_large && is_little(data_end(fd, offset as u64, held)) {
+    if is_little(held) && (is_large || !is_settled) {
         return None;
+    }
+    if is_large {
+        let mut data = 0;
+        each_extent(fd, offset as u64, held, &mut |extent| data += extent.len());
+        if is_little(data) && data < CONTENTS_MAX {
+            return None;
+        }
     }
     // A copy that was made while the file could change must not be trusted later.
     let key = syscall::combine_key(stat.key(), is_settled.into());
@@ -83,6 +92,7 @@ pub(super) unsafe fn fill(address: usize, length: usize, offset: usize, filler: 
     let mut reference: Reference = [0; 4];
     // SAFETY: the destination is a local array of this size.
     unsafe { filler.fill(reference.as_mut_ptr().addr(), size_of::<Reference>()) };
+    let length = if control::format_is_at_least(WHOLE_PAGES_SINCE) { length.next_multiple_of(PAGE) } else { length };
     let held = (reference[1] as usize).saturating_sub(offset).min(length);
     // SAFETY: guaranteed by the caller.
     let mapping = unsafe { core::slice::from_raw_parts_mut(address as *mut u8, held) };

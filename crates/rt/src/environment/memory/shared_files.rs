@@ -8,8 +8,11 @@
 
 pub(crate) mod changed;
 mod extent;
+mod gaps;
+pub(super) mod grown;
 
-use super::{flags_for_recorded_address, map_at};
+use super::pieces::{self, Pieces};
+use super::{flags_for_recorded_address, is_shared_type, map_at};
 use crate::gate::operation::Action;
 use crate::gate::replay::syscalls::{self as replayed, Filler};
 use crate::state::object_clock::{self, ObjectClock, process_shared_clock};
@@ -19,16 +22,36 @@ use crate::state::{control, log};
 use crate::stream::writer;
 use core::ops::Range;
 use core::sync::atomic::Ordering;
-pub(super) use extent::data_end;
-use relive_sys::linux::constants::{self, F_GETFL, MAP_FIXED, MAP_SHARED, MAP_TYPE, O_RDWR, PATH_MAX, PROT_WRITE};
+pub(super) use extent::each_extent;
+use gaps::Gaps;
+use relive_sys::linux::constants::{self, F_GETFL, MAP_FIXED, MAP_SHARED, O_RDWR, PATH_MAX, PROT_WRITE};
 use relive_sys::linux::syscall::number::{FCNTL, MMAP, MPROTECT, SHMAT};
 use relive_sys::linux::syscall::{self, syscall6};
 use relive_trace::control::{SharedFile, flag};
+use relive_trace::layout::WHOLE_PAGES_SINCE;
 
-/// The tag byte of the `mmap` record of a shared file. It is followed by the file's identity, the end offset of the
-/// mapping, and the contents up to the last byte that was written.
+/// The tag byte of the `mmap` record of a shared file. It is followed by an [`About`], and by the pieces of the
+/// contents.
 pub(crate) const SHARED: u8 = b'S';
 const PROT_READ_WRITE: usize = 3;
+
+/// Which file a record has contents of.
+#[derive(Clone, Copy, Debug, Default)]
+#[repr(C)]
+struct About {
+    identity: [u64; 2],
+    /// The offset in the file at which the mapping or the file ends.
+    end: u64,
+}
+
+impl About {
+    fn read_from(filler: &mut Filler) -> Self {
+        let mut about = Self::default();
+        // SAFETY: the destination is a local of this size, which consists of integers.
+        unsafe { filler.fill((&raw mut about).addr(), size_of::<Self>()) };
+        about
+    }
+}
 
 /// Whether the contents of a shared mapping of `fd` may be written: the descriptor is open for reading and writing, or
 /// the file already has a slot.
@@ -42,7 +65,7 @@ pub(crate) fn is_writable(fd: u32) -> bool {
 
 /// A file's identity: its device mixed with its birth time, and its inode. The birth time is needed because a new file
 /// often reuses the inode of a deleted one.
-fn identity(fd: u32) -> Option<[u64; 2]> {
+pub(super) fn identity(fd: u32) -> Option<[u64; 2]> {
     let [device, inode] = syscall::file_identity(fd)?;
     let made = syscall::file_birth(fd).map_or(0, |[seconds, nanoseconds]| seconds << 30 | nanoseconds);
     Some([device ^ made.rotate_left(20), inode])
@@ -87,26 +110,26 @@ pub(crate) fn claim_slot(identity: [u64; 2]) -> Option<(usize, &'static SharedFi
 /// Called before a memory system call, to note a request for shared memory. Uses only the arguments, which are the same
 /// in replay.
 pub(crate) fn note(number: usize, arguments: &[usize; 6]) {
-    const MAP_SHARED_VALIDATE: usize = 3;
     let [_, _, protection, flags, ..] = *arguments;
-    let is_shared = matches!(flags & MAP_TYPE, MAP_SHARED | MAP_SHARED_VALIDATE) && protection & PROT_WRITE != 0;
+    let is_shared = is_shared_type(flags) && protection & PROT_WRITE != 0;
     if (number == SHMAT || number == MMAP && is_shared) && !WAS_REQUESTED.swap(true, Ordering::Relaxed) {
         Action::SharesMemory.report();
     }
 }
 
-/// Records a shared mapping of `fd`, which lies at `result` and ends at the offset `end`. `contents` are the bytes to store.
-/// Returns the file's clock, or `None` if the mapping cannot be recorded.
+/// Records a shared mapping of `fd`, which lies at `result` and ends at the offset `end`. The `pieces` to store are
+/// read at `contents`. Returns the file's clock, or `None` if the mapping cannot be recorded.
 ///
 /// # Safety
 /// The contents must be mapped.
 #[inline(never)] // Keeps its buffers out of the stack frame of every system call.
-pub(crate) unsafe fn record(
+pub(super) unsafe fn record(
     thread: &Thread,
     fd: u32,
     end: u64,
     result: isize,
-    contents: Range<usize>,
+    pieces: &Pieces,
+    contents: usize,
 ) -> Option<&'static ObjectClock> {
     let identity = identity(fd)?;
     let (index, _, is_new) = claim_slot(identity).filter(|_| end <= SLOT_BYTES)?;
@@ -120,15 +143,13 @@ pub(crate) unsafe fn record(
             name.unwrap_or("a file")
         ));
     }
-    let (tag, about) = ([SHARED], [identity[0], identity[1], end]);
+    let (tag, about) = ([SHARED], About { identity, end });
     // SAFETY: the arrays are locals; the caller guarantees the rest.
     unsafe {
         writer::append_syscall(thread, MMAP, result, &|visit| {
             visit(tag.as_ptr().addr(), 1);
-            visit(about.as_ptr().addr(), size_of_val(&about));
-            if !contents.is_empty() {
-                visit(contents.start, contents.len());
-            }
+            visit((&raw const about).addr(), size_of::<About>());
+            pieces.visit(contents, visit);
         });
     }
     object_clock::note_shared_mapping();
@@ -142,14 +163,11 @@ pub(crate) unsafe fn record(
 /// `address` must be the recorded address of the mapping.
 pub(crate) unsafe fn replay(arguments: &[usize; 6], address: usize, mut filler: Filler) -> &'static ObjectClock {
     let [_, length, protection, flags, _, offset] = *arguments;
-    let mut about = [0u64; 3];
-    // SAFETY: the first destination is a local array; the second is mapped here, with its recorded length.
+    let about = About::read_from(&mut filler);
+    // SAFETY: the destination is mapped here, with its recorded length.
     unsafe {
-        filler.fill(about.as_mut_ptr().addr(), size_of_val(&about));
         let pool = syscall::open(crate::state::path::Path::pool().as_bytes(), syscall::O_RDWR);
-        let Some((index, file, _)) = claim_slot([about[0], about[1]]).filter(|_| pool >= 0) else {
-            replayed::diverge(MMAP)
-        };
+        let Some((index, file, _)) = claim_slot(about.identity).filter(|_| pool >= 0) else { replayed::diverge(MMAP) };
         let within = index * SLOT_BYTES as usize + offset;
         map_at(
             address,
@@ -160,12 +178,17 @@ pub(crate) unsafe fn replay(arguments: &[usize; 6], address: usize, mut filler: 
             within,
         );
         syscall::close(pool as u32);
-        fill_slot(address, offset as u64, about[2], file, &mut filler);
+        if control::format_is_at_least(WHOLE_PAGES_SINCE) {
+            let end = about.end.min((offset + length.next_multiple_of(constants::PAGE)) as u64);
+            fill_pieces(address, &(offset as u64..end), (index, file), &mut filler);
+        } else {
+            fill_slot(address, offset as u64, about.end, file, &mut filler);
+        }
         filler.finish(MMAP);
         syscall6(MPROTECT, address, length, protection, 0, 0, 0);
         object_clock::note_shared_mapping();
     }
-    clock([about[0], about[1]])
+    clock(about.identity)
 }
 
 /// Replaces new anonymous shared memory by a part of the pool, which the gdb server's checkpoints include.
@@ -188,20 +211,69 @@ pub(crate) unsafe fn move_to_pool(address: usize, length: usize, protection: usi
     syscall::close(pool);
 }
 
-/// Copies the recorded contents into a mapping of a slot, except for the part that an earlier mapping has filled.
+/// Maps `length` bytes of the slot `index`, from `offset` on, among the runtime's memory.
+fn map_pool(index: usize, offset: u64, length: usize) -> Option<usize> {
+    let pool = u32::try_from(syscall::open(crate::state::path::Path::pool().as_bytes(), syscall::O_RDWR)).ok()?;
+    let mapped = syscall::mmap(length, syscall::MAP_SHARED, pool as i32, index as u64 * SLOT_BYTES + offset);
+    syscall::close(pool);
+    usize::try_from(mapped).ok()
+}
+
+fn while_busy(file: &SharedFile, work: impl FnOnce()) {
+    while file.busy.swap(1, Ordering::Acquire) != 0 {
+        syscall::sched_yield();
+    }
+    work();
+    file.busy.store(0, Ordering::Release);
+}
+
+/// Copies the recorded pieces into a mapping of the offsets `mapped` of a slot, except where an earlier mapping has
+/// filled it.
+///
+/// # Safety
+/// The mapping at `address` must exist and be writable.
+unsafe fn fill_pieces(address: usize, mapped: &Range<u64>, (index, file): (usize, &SharedFile), filler: &mut Filler) {
+    if mapped.is_empty() {
+        return;
+    }
+    while_busy(file, || {
+        let filled = file.filled_until.fetch_max(mapped.end, Ordering::AcqRel);
+        let mut gaps = Gaps::of(index, filled < mapped.start);
+        while let Some(piece) = pieces::next(filler, (mapped.end - mapped.start) as usize) {
+            let piece = mapped.start + piece.start as u64..mapped.start + piece.end as u64;
+            let mut done = piece.start;
+            let mut fill = |part: Range<u64>| {
+                filler.skip((part.start - done) as usize);
+                // SAFETY: guaranteed by the caller; the part lies in a piece, and that in the mapping.
+                unsafe {
+                    filler.fill(address + (part.start - mapped.start) as usize, (part.end - part.start) as usize)
+                };
+                done = part.end;
+            };
+            if let Some(gaps) = &mut gaps {
+                gaps.each_in(&piece, &mut fill);
+            }
+            fill(filled.clamp(piece.start, piece.end)..piece.end);
+        }
+        match &mut gaps {
+            Some(gaps) if filled < mapped.start => gaps.push(filled..mapped.start),
+            Some(gaps) => gaps.remove(mapped),
+            None => {}
+        }
+    });
+}
+
+/// Like [`fill_pieces`], for contents in one piece, and taking everything below the highest mapping so far as filled.
 ///
 /// # Safety
 /// The mapping at `address` must exist and be writable.
 pub(crate) unsafe fn fill_slot(address: usize, offset: u64, end: u64, file: &SharedFile, filler: &mut Filler) {
     let held = filler.left();
-    while file.busy.swap(1, Ordering::Acquire) != 0 {
-        syscall::sched_yield();
-    }
-    let filled = file.filled_until.load(Ordering::Acquire);
-    let known = (filled.saturating_sub(offset) as usize).min(held);
-    filler.skip(known);
-    // SAFETY: guaranteed by the caller.
-    unsafe { filler.fill(address + known, held - known) };
-    file.filled_until.fetch_max(end, Ordering::AcqRel);
-    file.busy.store(0, Ordering::Release);
+    while_busy(file, || {
+        let filled = file.filled_until.fetch_max(end, Ordering::AcqRel);
+        let known = (filled.saturating_sub(offset) as usize).min(held);
+        filler.skip(known);
+        // SAFETY: guaranteed by the caller.
+        unsafe { filler.fill(address + known, held - known) };
+    });
 }
