@@ -1,6 +1,9 @@
 //! Tests recordings that include the program's inputs. A replay with the input files deleted, other environment
 //! variables and other limits must print the same output and have no effect outside.
 
+mod machine;
+mod processors;
+
 use crate::RELIVE;
 use relive_testing::guest;
 use relive_testing::guest::{guest, library};
@@ -8,7 +11,6 @@ use relive_testing::needs;
 use relive_testing::replay_check::{LIMIT, check, check_async_signals, guest_with, words};
 use relive_testing::runner::skip;
 use relive_testing::timed::run;
-use relive_trace::manifest::Manifest;
 use std::path::Path;
 use std::process::Command;
 
@@ -237,36 +239,6 @@ fn generated_code_reads_the_recorded_tsc() {
 #[test]
 fn faults_in_relocated_instructions_report_the_original_address() {
     check(true, guest_with("neighbours", &["3"]));
-}
-
-#[test]
-fn cpuid_reports_the_recorded_processor() {
-    let scratch = tempfile::tempdir().expect("a folder");
-    let (program, trace) = (guest(scratch.path(), "outside"), scratch.path().join("trace"));
-    // A replay on another processor prints other output. With `--redact-env` that does not count as a divergence.
-    let mut record = Command::new(RELIVE);
-    record.args(["record", "--redact-env", "NONE", "-o"]);
-    let recorded = run(record.arg(&trace).arg(&program), LIMIT).expect_code(0);
-    // Simulate a recording from another processor by changing the model in `cpuid` leaf 1.
-    let mut manifest = Manifest::read(&trace).expect("a manifest");
-    let kind = manifest.cpuid.iter_mut().find(|leaf| leaf.starts_with("1 ffffffff ")).expect("leaf 1");
-    let mut words: Vec<&str> = kind.split(' ').collect();
-    // Keep the length, since the program's output is buffered.
-    let other = "a".repeat(words[2].len());
-    words[2] = &other;
-    let line = words.join(" ");
-    *kind = line;
-    manifest.write(&trace).expect("a writable trace");
-    let replayed = run(Command::new(RELIVE).arg("replay").arg(&trace), LIMIT).expect_code(0);
-    let (before, now) = (recorded.text(), replayed.text());
-    for (before, now) in before.lines().zip(now.lines()) {
-        assert_eq!(
-            now.starts_with("cpuid 1 ") && now.contains(&format!(": {other} ")),
-            before != now,
-            "{before} became {now}"
-        );
-    }
-    assert!(now.contains(&format!("cpuid 1 0: {other} ")), "{now}");
 }
 
 fn raw_calls(threads: &'static str) -> impl Fn(&Path) -> Vec<String> {

@@ -206,29 +206,6 @@ fn files_changed_after_unpacking_are_not_used() {
 }
 
 #[test]
-fn a_trace_that_needs_missing_cpu_features_is_refused_unless_allowed() {
-    let scratch = tempfile::tempdir().expect("a folder");
-    let folder = scratch.path();
-    let trace = folder.join("trace");
-    for (options, refused) in [(&[][..], true), (&["--order-only"], false)] {
-        record(folder, options, &["true"]);
-        let mut manifest = Manifest::read(&trace).expect("a manifest");
-        manifest.host.processor = String::from("Better");
-        manifest.host.features.extend(["avx512_of_tomorrow", "nicer_sleep", "apx_f"].map(str::to_owned));
-        manifest.write(&trace).expect("a manifest");
-        if refused {
-            let said = said(&["replay", text(&trace)], folder);
-            let here = relive_session::host::binary_id::host().processor;
-            assert_snapshot!(said.replace(&format!("({here})"), "(HERE)"), @"relive: replay FOLDER/trace: this processor (HERE) lacks avx512_of_tomorrow, apx_f, which the recording processor (Better) had; replay on a processor with those features, or try --allow-processor");
-            run(&mut relive(&["replay", "--allow-processor", text(&trace)]), LIMIT).expect_code(0);
-        } else {
-            run(&mut relive(&["replay", text(&trace)]), LIMIT).expect_code(0);
-        }
-        fs::remove_dir_all(&trace).expect("a trace");
-    }
-}
-
-#[test]
 fn a_replay_gets_the_recorded_auxiliary_vector() {
     const AT_MINSIGSTKSZ: u64 = 51;
     let scratch = tempfile::tempdir().expect("a folder");
