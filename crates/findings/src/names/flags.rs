@@ -92,7 +92,7 @@ impl<'a> Search<'_, 'a> {
                 _ if tag == gimli::DW_TAG_member || self.is_static(&entry) => return Some(name),
                 Mark::Atomic if self.is_local(&entry) => return Some(name),
                 Mark::Volatile if depth == function.depth + 1 && self.is_local(&entry) => {
-                    function.volatile = Some(name)
+                    function.volatile = Some(name);
                 }
                 _ => {}
             }
