@@ -17,7 +17,7 @@ const HEAD_BYTES: usize = 5;
 pub(crate) struct Paced {
     body: Body,
     /// `false` in the replay of a tape whose points count whole frames of replies, and no requests.
-    pub(crate) is_paced: bool,
+    pub(crate) is_on: bool,
     unread: Bytes,
     /// The bytes of the present message's head that have been handed out, and those of its data that have not.
     head: Vec<u8>,
@@ -25,18 +25,18 @@ pub(crate) struct Paced {
 }
 
 impl Paced {
-    pub(crate) fn new(body: Body, is_paced: bool) -> Self {
-        Self { body, is_paced, unread: Bytes::new(), head: Vec::new(), data_left: 0 }
+    pub(crate) fn new(body: Body, is_on: bool) -> Self {
+        Self { body, is_on, unread: Bytes::new(), head: Vec::new(), data_left: 0 }
     }
 
     /// Whether the running future got no more of any body in the recording. The next future that reads will poll anew.
     pub(crate) fn is_held_back(&self) -> bool {
-        self.is_paced && tracker::is_at_last_step()
+        self.is_on && tracker::is_at_last_step()
     }
 
     /// The next frame, with at most `limit` bytes. The caller counts the steps.
     pub(crate) fn poll(&mut self, context: &mut Context<'_>, limit: u64) -> Poll<Next> {
-        if !self.is_paced {
+        if !self.is_on {
             let mut next = ready!(body::poll_next(&mut self.body, context));
             body::truncate(&mut next, limit);
             return Poll::Ready(next);

@@ -221,7 +221,7 @@ impl Request {
             }
             (None, _) => {}
         }
-        if self.body.is_paced {
+        if self.body.is_on {
             tracker::step(body::data_length(&next).unwrap_or(1));
         }
         self.reading.has_ended.store(body::data_length(&next).is_none(), Relaxed);

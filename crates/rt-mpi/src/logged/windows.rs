@@ -48,7 +48,7 @@ pub(super) unsafe fn describe(call: &Call<'_>) {
         "Win_lock_all" => epoch(1, None, false),
         "Win_post" | "Win_start" => epoch(2, None, false),
         "Win_unlock_all" | "Win_flush_all" | "Win_flush_local_all" | "Win_complete" | "Win_wait" => {
-            epoch(0, None, false)
+            epoch(0, None, false);
         }
         _ if is_collective_on_file(name) => collective(call.handle(0)),
         _ => creator(name).into_iter().for_each(|(communicator, _)| collective(call.handle(communicator))),

@@ -73,7 +73,7 @@ impl Printed {
     }
 
     /// Stores the hashes in the rank's `folder`.
-    pub(crate) fn store(&self, folder: &Path) -> io::Result<()> {
+    fn store(&self, folder: &Path) -> io::Result<()> {
         let varying = Varying::of_this_launch(FORMAT_VERSION);
         for (copy, (name, _)) in self.0.iter().zip(STREAMS) {
             let text = read(copy)?;

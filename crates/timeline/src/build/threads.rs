@@ -106,10 +106,15 @@ impl<'a, 'g> Threads<'a, 'g> {
             Op::Module => return names.add_module(group, record, self.replay.recorded_paths.as_deref()),
             Op::Read | Op::Write | Op::Free | Op::Switch | Op::Argument => return,
             Op::Name => return self.rename(record),
-            Op::MpiSend | Op::MpiReceive | Op::MpiCollective | Op::MpiStart | Op::MpiAwait => {
-                return self.rank.add_part(self.graph, writer, &step);
-            }
-            Op::MpiComplete | Op::MpiCommunicator | Op::MpiEpoch | Op::MpiSerialized => {
+            Op::MpiSend
+            | Op::MpiReceive
+            | Op::MpiCollective
+            | Op::MpiStart
+            | Op::MpiAwait
+            | Op::MpiComplete
+            | Op::MpiCommunicator
+            | Op::MpiEpoch
+            | Op::MpiSerialized => {
                 return self.rank.add_part(self.graph, writer, &step);
             }
             _ => {}
