@@ -78,7 +78,8 @@ fn the_last_words_of_a_rank_and_its_fields_are_compared(mpi: Mpi) {
         site.run(&format!("rm -f file; relive record -o {kind} -- $MPIRUN -n 2 ./guest {kind}")).expect_code(code);
         site.run(&format!("relive replay {kind}")).expect_code(code);
         let replayed = site.run(&format!("touch file; relive replay {kind}")).expect_code(TOOL_FAILED);
-        expect_message(&replayed, &[report]);
+        // The report may follow the rank's unfinished line.
+        assert!(replayed.stderr.contains(report), "{}", replayed.stderr);
         expect_message(&replayed, &["cause", "unknown", "--messages"]);
         assert!(!replayed.stderr.contains("threads") && !replayed.stderr.contains("data race"), "{}", replayed.stderr);
     }
