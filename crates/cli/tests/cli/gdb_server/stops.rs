@@ -1,6 +1,6 @@
 //! Stops in intercepted functions, in the unwinder, at system calls and under conditions.
 
-use super::{HUNT, PARALLEL, SERIAL, debug, debug_with, expect, recorded};
+use super::{HUNT, PARALLEL, SERIAL, SYNC, debug, debug_with, expect, recorded};
 
 const PENDING: &str = "set breakpoint pending on";
 
@@ -60,7 +60,7 @@ fn no_hit_is_lost_when_threads_switch_during_the_step_over_a_breakpoint() {
 
 #[test(full)]
 fn a_program_that_was_killed_in_an_endless_loop_stops_there_and_goes_back() {
-    for recorder in [PARALLEL, SERIAL] {
+    for recorder in [SYNC, SERIAL] {
         let killed =
             format!("{{ {recorder} > out & until [ -s out ]; do sleep 0.02; done; sleep 0.3; kill $!; wait; }}");
         let sandbox = recorded("debugger/endless.c", &killed);
