@@ -49,9 +49,9 @@ fn the_server_takes_gdbservers_addresses_on_this_machine() {
     let sandbox = recorded("debugger/locked.c", PARALLEL);
     for address in ["localhost:0", ":0"] {
         let run = sandbox.shell(&format!(
-            r#": > said; $RELIVE replay trace --serve {address} 2> said & server=$!
+            r": > said; $RELIVE replay trace --serve {address} 2> said & server=$!
             until grep -q 'in gdb: ' said; do kill -0 $server || exit; sleep 0.02; done
-            sed -n 's/.*in gdb: //p' said | tee command; gdb -batch -ex 'set sysroot' -x command -ex continue; wait $server"#
+            sed -n 's/.*in gdb: //p' said | tee command; gdb -batch -ex 'set sysroot' -x command -ex continue; wait $server"
         ));
         expect(&run.stdout, &["target extended-remote 127.0.0.1:", "exited normally"]);
         assert_eq!(run.status, Some(0), "{run:?}");

@@ -51,14 +51,12 @@ pub fn spawned_absent(link: ParentLink) -> Option<Result<u32, i32>> {
     while replayed::is_next(EXECVE) {
         replayed::take(EXECVE);
     }
-    Some(match replay::failure_of_last(Kind::Spawn) {
-        Some(error) => Err(error),
-        None => {
-            let seen = process::translate_child_pid(-1);
-            crate::gate::schedule::at_fork(seen, true);
-            Ok(seen as u32)
-        }
-    })
+    if let Some(error) = replay::failure_of_last(Kind::Spawn) {
+        return Some(Err(error));
+    }
+    let seen = process::translate_child_pid(-1);
+    crate::gate::schedule::at_fork(seen, true);
+    Some(Ok(seen as u32))
 }
 
 /// Whether the image that the calling thread has just announced is absent from this replay.

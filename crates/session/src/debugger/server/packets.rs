@@ -16,8 +16,8 @@ pub(super) struct Client {
     /// It has read the target description. A gdb without XML expects the registers of a processor without AVX.
     pub(super) has_description: bool,
     pub(super) parses_xml: bool,
-    /// It names threads together with their processes.
-    pub(super) has_processes: bool,
+    /// What it expects before the id of a thread.
+    pub(super) process_prefix: &'static str,
     pub(super) passed: Passed,
     pub(super) is_lldb: bool,
     /// The only thread that it wants to run backwards, if it has named one.
@@ -103,7 +103,9 @@ impl Debuggee<'_> {
         self.client.parses_xml |= body.starts_with("qSupported") && body.contains("xmlRegisters=");
         self.client.has_description |= self.client.parses_xml && body.starts_with("qXfer:features:read");
         self.client.is_lldb |= body == "qHostInfo";
-        self.client.has_processes |= body.starts_with("qSupported") && body.contains("multiprocess+");
+        if body.starts_with("qSupported") && body.contains("multiprocess+") {
+            self.client.process_prefix = "p1.";
+        }
         if let Some(thread) = body.strip_prefix("Hc").and_then(|id| id.rsplit('.').next()) {
             self.client.resumed_thread = number(thread).filter(|&tid| tid != 0);
         }

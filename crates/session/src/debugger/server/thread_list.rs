@@ -21,7 +21,7 @@ impl Debuggee<'_> {
 
     pub(super) fn thread_list(&self) -> String {
         let mut list = "<threads>".to_owned();
-        let process = if self.client.has_processes { "p1." } else { "" };
+        let process = self.client.process_prefix;
         for thread in self.threads() {
             let name =
                 self.thread_name(thread).map(|name| format!(r#" name="{}""#, escaped(&name))).unwrap_or_default();

@@ -35,7 +35,9 @@ impl Pass<'_> {
             if strays.is_empty() {
                 return;
             }
-            strays.into_iter().for_each(|pid| procfs::signal(pid, Signal::KILL));
+            for pid in strays {
+                procfs::signal(pid, Signal::KILL);
+            }
             std::thread::yield_now();
         }
     }
