@@ -246,8 +246,8 @@ unsafe fn fill_pieces(address: usize, mapped: &Range<u64>, (index, file): (usize
                 filler.skip((part.start - done) as usize);
                 // SAFETY: guaranteed by the caller; the part lies in a piece, and that in the mapping.
                 unsafe {
-                    filler.fill(address + (part.start - mapped.start) as usize, (part.end - part.start) as usize)
-                };
+                    filler.fill(address + (part.start - mapped.start) as usize, (part.end - part.start) as usize);
+                }
                 done = part.end;
             };
             if let Some(gaps) = &mut gaps {
