@@ -26,12 +26,22 @@ pub(crate) struct Name {
     id: AtomicU32,
     /// One more than the descriptor at which its `comm` file is open, or 0.
     file: AtomicUsize,
+    /// The same for the last such file that it has opened by an id, and that id. Under ptrace the other thread may not have
+    /// started yet, and then only libc knows its id.
+    other_file: AtomicUsize,
+    other_id: AtomicU32,
 }
 
 impl Name {
     pub(in crate::gate::schedule) const fn empty() -> Self {
         let bytes = [const { AtomicU8::new(0) }; THREAD_NAME_BYTES];
-        Self { bytes, id: AtomicU32::new(0), file: AtomicUsize::new(0) }
+        Self {
+            bytes,
+            id: AtomicU32::new(0),
+            file: AtomicUsize::new(0),
+            other_file: AtomicUsize::new(0),
+            other_id: AtomicU32::new(0),
+        }
     }
 
     /// Where the server reads it.
@@ -57,7 +67,8 @@ pub(super) fn inherit(parent: &Thread, child: &Thread) {
 
 /// Called after each system call of `caller` that has succeeded.
 pub(super) fn after_syscall(caller: &Thread, number: usize, &[first, second, ..]: &[usize; 6], result: usize) {
-    let is_open = |it: Peer<'_>| it.name().file.load(Relaxed) == first as u32 as usize + 1;
+    let (own, file) = (&caller.serial.name, first as u32 as usize + 1);
+    let is_open = |it: Peer<'_>| it.name().file.load(Relaxed) == file;
     match number {
         PRCTL if first == PR_SET_NAME => rename(|it| it.index() == caller.index.get(), text_at(second, usize::MAX)),
         GETTID | SET_TID_ADDRESS => caller.serial.name.id.store(result as u32, Relaxed),
@@ -67,8 +78,20 @@ pub(super) fn after_syscall(caller: &Thread, number: usize, &[first, second, ..]
         }
         OPEN | OPENAT => opened(caller, if number == OPEN { first } else { second }, result),
         WRITE | CLOSE if !HAS_OPENED.load(Relaxed) => {}
-        WRITE => rename(is_open, text_at(second, result)),
-        CLOSE => update(is_open, |it| it.name().file.store(0, Relaxed)),
+        WRITE => {
+            if own.other_file.load(Relaxed) == file {
+                tell_kernel(own.other_id.load(Relaxed), &text_at(second, result));
+            }
+            rename(is_open, text_at(second, result));
+        }
+        CLOSE => update(
+            |_| true,
+            |it| {
+                for word in [&it.name().file, &it.name().other_file] {
+                    let _ = word.compare_exchange(file, 0, Relaxed, Relaxed);
+                }
+            },
+        ),
         _ => {}
     }
 }
@@ -87,19 +110,28 @@ fn opened(caller: &Thread, path: usize, descriptor: usize) {
         }
     };
     update(is_named, |it| it.name().file.store(descriptor + 1, Relaxed));
+    if let Some(id) = id {
+        caller.serial.name.other_id.store(id, Relaxed);
+        caller.serial.name.other_file.store(descriptor + 1, Relaxed);
+    }
     HAS_OPENED.store(true, Relaxed);
 }
 
 fn rename(is_meant: impl Fn(Peer<'_>) -> bool, name: [u8; THREAD_NAME_BYTES]) {
     update(is_meant, |thread| {
         thread.name().set(name);
-        if control::has_flag(flag::DEBUGGER)
-            && let Ok(file) = u32::try_from(syscall::open(Path::thread_name(thread.tid()).as_bytes(), O_WRONLY))
-        {
-            syscall::write(file, &name);
-            syscall::close(file);
-        }
+        tell_kernel(thread.tid(), &name);
     });
+}
+
+/// Under ptrace, names the thread of this process that has the kernel's id `tid`, if there is one.
+fn tell_kernel(tid: u32, name: &[u8; THREAD_NAME_BYTES]) {
+    if control::has_flag(flag::DEBUGGER)
+        && let Ok(file) = u32::try_from(syscall::open(Path::thread_name(tid).as_bytes(), O_WRONLY))
+    {
+        syscall::write(file, name);
+        syscall::close(file);
+    }
 }
 
 /// Calls `change` for each thread for which `is_meant` holds.
