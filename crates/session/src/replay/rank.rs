@@ -100,7 +100,7 @@ impl Replayer {
             let outcome = if let Ending::AsRecorded(outcome) = ending { Some(outcome) } else { killed };
             let outcome = outcome.unwrap_or(Outcome::Killed(SIGKILL));
             finish_derived(&shared, &folder, manifest, outcome)?;
-            // Whoever opens the trace is told of a damaged copy.
+            // A command that opens the trace reports a damaged copy.
             FileStore::of(&folder, self.runtime.cache()).take_in(&folder);
             fs::rename(&folder, mpi::derived_folder(&self.folder))
         });

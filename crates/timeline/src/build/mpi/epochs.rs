@@ -58,7 +58,7 @@ impl Epochs {
         self.locks.iter_mut().filter(move |lock| lock.rank == rank && lock.on.overlaps(epoch))
     }
 
-    /// What a call that never returned waits for, if that is known. A library may put off a wait until the epoch ends.
+    /// What a call that never returned waits for, if that is known. A library may defer a wait until the epoch ends.
     pub(super) fn need(&self, rank: u32, name: &str, epoch: Epoch, members: &[u32]) -> Option<Need> {
         let (own, needed) = match name {
             "Win_start" | "Win_complete" => ("Win_start", "Win_post"),
