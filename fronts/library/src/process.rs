@@ -14,7 +14,7 @@ use core::sync::atomic::AtomicU64;
 use core::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 use relive_sys::linux::constants::PR_SET_PTRACER;
 use relive_sys::linux::identity;
-use relive_sys::linux::syscall::{self, number, syscall6};
+use relive_sys::linux::syscall::{number, syscall6};
 use relive_tape::control::{self as layout, slot};
 use relive_tape::hash;
 use relive_tape::header::{Ending, Header, Identity, Kind};
