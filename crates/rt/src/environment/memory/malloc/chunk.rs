@@ -19,6 +19,7 @@ pub(super) unsafe fn header(block: *const u8) -> usize {
     unsafe { block.cast::<usize>().wrapping_sub(1).read_unaligned() }
 }
 
+#[inline(always)]
 pub(super) const fn size(header: usize) -> usize {
     header & !FLAGS
 }

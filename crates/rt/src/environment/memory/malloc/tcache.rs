@@ -45,6 +45,7 @@ struct Entry {
 }
 
 /// Encodes or decodes the link in the block at `entry`, as glibc's `PROTECT_PTR` does.
+#[inline(always)] // A call would leave the address of the cache, which differs in a replay, on the program's stack.
 fn protect(entry: *const Entry, link: usize) -> usize {
     entry.addr() >> 12 ^ link
 }
