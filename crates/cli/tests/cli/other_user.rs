@@ -68,7 +68,7 @@ impl Fixture {
 const ENVIRONMENT: &[&str] = &[];
 const AS_OTHER_USER: &[&str] = &["setpriv", "--reuid=65534", "--regid=65534", "--clear-groups"];
 
-#[test]
+#[test(full)]
 fn children_of_another_user_are_recorded_however_they_are_started() {
     let fixture = Fixture::new();
     let recorded = fixture.record(ENVIRONMENT, &[], &[]).expect_code(7);
@@ -89,7 +89,7 @@ fn children_of_another_user_are_recorded_however_they_are_started() {
     assert!(!said.stderr.contains("not recorded"), "{}", said.stderr);
 }
 
-#[test]
+#[test(full)]
 fn a_program_that_is_only_started_by_another_user_is_recorded() {
     let fixture = Fixture::new();
     let recorded = fixture.record(ENVIRONMENT, AS_OTHER_USER, &["started"]).expect_code(7);
@@ -107,7 +107,7 @@ fn said(recorded: &Ended) -> Vec<String> {
     lines.collect()
 }
 
-#[test]
+#[test(full)]
 fn an_unrecordable_program_is_reported_and_the_rest_replays_to_the_end() {
     needs::NAMESPACES.require();
     let fixture = Fixture::new();
@@ -135,7 +135,7 @@ fn an_unrecordable_program_is_reported_and_the_rest_replays_to_the_end() {
     }
 }
 
-#[test]
+#[test(full)]
 fn a_parent_that_waits_for_an_unrecorded_child_continues_in_replay() {
     let fixture = Fixture::new();
     let (program, secret) = (fixture.path("other_user"), fixture.path("secret"));
@@ -155,7 +155,7 @@ fn a_parent_that_waits_for_an_unrecorded_child_continues_in_replay() {
     assert!(!analysed.text().contains("diverged from its recording"), "{}", analysed.text());
 }
 
-#[test]
+#[test(full)]
 fn order_only_records_another_users_forks_but_not_their_execs() {
     let fixture = Fixture::new();
     let recorded = fixture.record(&["--order-only"], &[], &[]).expect_code(7);
@@ -204,7 +204,7 @@ fn binaries_built_for_another_user_and_deleted_are_saved_in_the_trace() {
     fixture.replays_as(&recorded);
 }
 
-#[test]
+#[test(full)]
 fn a_user_without_a_home_gets_a_private_cache_in_tmpdir() {
     let fixture = Fixture::new();
     let (trace, cache) = (fixture.path("trace"), fixture.path("relive-cache-0"));
@@ -224,7 +224,7 @@ fn a_user_without_a_home_gets_a_private_cache_in_tmpdir() {
     }
 }
 
-#[test]
+#[test(full)]
 fn a_set_uid_program_that_ran_without_its_privileges_does_not_get_them_in_replay() {
     let fixture = Fixture::new();
     let setup = "mkdir -m 777 open && cp /bin/touch . && chown 65534 touch && chmod 4755 touch";

@@ -101,6 +101,8 @@ fn check_samples(sample: &SampleTrace, seed: u64, mut damage: impl FnMut(&mut Rn
         let path = copy.join(name);
         let mut bytes = std::fs::read(&path).expect("a file of the trace");
         let what = damage(&mut rng, &mut bytes);
+        // The copies of programs and libraries are read-only.
+        std::fs::remove_file(&path).expect("a writable folder");
         std::fs::write(&path, &bytes).expect("the damage");
         sample.expect_survivable(&copy, &format!("{name}: {what}"));
     }

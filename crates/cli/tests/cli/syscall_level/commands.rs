@@ -34,7 +34,7 @@ fn races_never_calls_such_a_process_clean() {
     expect(&site, "relive hunt --races ./p", 125, &["leave out --races"]);
 }
 
-#[test]
+#[test(full)]
 fn an_executable_that_cannot_run_gets_one_line() {
     needs::ROOT.require();
     let site = built("gcc -static", "serial/racy.c");
