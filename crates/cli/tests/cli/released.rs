@@ -27,12 +27,20 @@ const CASES: &[Case] = &[
     ("serial", 16, |release| with_inputs(release, "--level serial ./layout input race", 0)),
     ("serial_tree", 16, |release| with_inputs(release, "--level serial ./layout input children", 0)),
     ("chaos", 16, |release| with_inputs(release, "--chaos --seed 1 ./layout input race", 0)),
+    ("syscall", 17, |release| with_inputs(release, "--level syscall ./layout input race", 0)),
+    ("syscall_crash", 17, |release| with_inputs(release, "--level syscall ./layout input crash", 139)),
+    ("syscall_tree", 17, |release| with_inputs(release, "--level syscall ./layout input children", 0)),
+    ("static_and_go", 17, static_and_go),
+    ("redacted", 14, |release| with_inputs(release, "--redact-env HOME ./layout input", 0)),
+    ("solved", 17, solved),
     ("real_programs", 14, real_programs),
     ("analyses", 14, analyses),
     ("order_only", 14, order_only),
     ("learnt_file", 14, learnt_file),
     ("mpich", 16, |release| job(release, Mpi::Mpich)),
     ("open_mpi", 16, |release| job(release, Mpi::Open)),
+    ("hybrid_mpich", 17, |release| hybrid_job(release, Mpi::Mpich)),
+    ("hybrid_open_mpi", 17, |release| hybrid_job(release, Mpi::Open)),
     ("shared_objects", 16, shared_objects),
     ("rpc", 16, rpc),
 ];
@@ -113,6 +121,42 @@ fn real_programs(release: Release) {
     with_inputs(release, &format!("bash -c \"{python}; seq 99999 | xz -1 -T3 --block-size=64KiB | cksum\""), 0);
 }
 
+/// The default level of these programs is the syscall level.
+fn static_and_go(release: Release) {
+    needs::STATIC_LIBC.require();
+    needs::program("go").require();
+    let site = release.site();
+    site.run("gcc -O1 -static -pthread -o fixed \"$GUESTS\"/demo/race_to_print.c").expect_code(0);
+    site.run("GOCACHE=$PWD/go-cache go build -o goroutines \"$GUESTS\"/released/goroutines.go").expect_code(0);
+    for program in ["fixed", "goroutines"] {
+        let recorded = run_release(&site, &format!("record -o {program}.trace ./{program}")).expect_code(0);
+        expect_replays(&site, &format!("{program}.trace"), &recorded);
+    }
+}
+
+/// The release records a race until a replay diverges, and solves it. This build must follow that solution.
+fn solved(release: Release) {
+    const RECORDINGS_MAX: usize = 100;
+    for guest in ["stop_flag", "cleared_pointer"] {
+        let site = release.add_to(Site::new());
+        site.run(&format!("gcc -g -pthread -o p \"$RELEASE\"/guests/search/{guest}.c")).expect_code(0);
+        let record = |_| {
+            site.run("rm -rf T").expect_code(0);
+            run_release(&site, "record -q --level sync -o T ./p")
+        };
+        let diverges = |_: &Ended| run_release(&site, "replay -q T").code == 125;
+        let recorded = (0..RECORDINGS_MAX).map(record).find(diverges).expect("a race changes some replay");
+        run_release(&site, "replay --search T").expect_code(recorded.code);
+        run_release(&site, "pack T -o old.relive").expect_code(0);
+        assert!(site.path("T/solution.json").exists());
+        for trace in ["T", "T", "old.relive"] {
+            let replayed = site.run(&format!("relive replay {trace}")).expect_code(recorded.code);
+            assert_eq!(replayed.text(), recorded.text(), "{trace}: {}", replayed.stderr);
+            assert!(!replayed.stderr.contains("ignored"), "{trace}: {}", replayed.stderr);
+        }
+    }
+}
+
 fn analyses(release: Release) {
     needs::GDB.require();
     let site = release.site();
@@ -155,10 +199,24 @@ fn job(release: Release, mpi: Mpi) {
     }
     site.run("rm -r T M guest").expect_code(0);
     expect_replays(&site, "rank.relive", &contained);
-    // The release has ordered no OpenMP construct, and has not initialised hwloc.
+    // A release of format 16 has ordered no OpenMP construct, and has not initialised hwloc.
     site.run("$MPICC -fopenmp -o hybrid \"$GUESTS\"/mpi/openmp.c -Wl,--no-as-needed -lhwloc").expect_code(0);
     run_release(&site, "record -o H $MPIRUN -n 2 ./hybrid unread-race").expect_code(0);
     site.run("relive replay H && relive replay --rank 1 H").expect_code(0);
+}
+
+/// The output depends on the order of the OpenMP constructs.
+fn hybrid_job(release: Release, mpi: Mpi) {
+    let site = release.add_to(mpi.site()).with_variable("OMP_NUM_THREADS", "3");
+    site.run("$MPICC -g -O2 -fopenmp -o guest \"$RELEASE\"/guests/mpi/openmp.c").expect_code(0);
+    for (trace, flags, arguments) in [("T", "", ""), ("M", "--messages", "race"), ("S", "--level serial", "tasks race")] {
+        let record = format!("record -q {flags} -o {trace} $MPIRUN -n 2 ./guest {arguments}");
+        let recorded = run_release(&site, &record).expect_code(0);
+        assert!(!recorded.stdout.is_empty(), "{}", recorded.stderr);
+        for replay in [format!("relive replay {trace}"), format!("relive replay --rank 0 {trace}")] {
+            assert_eq!(site.run(&replay).expect_code(0).text(), recorded.text(), "{replay}");
+        }
+    }
 }
 
 /// The program is built with the release's `relive.h`.
