@@ -168,6 +168,7 @@ fn judge_analysis(ended: &Ended) -> Verdict {
     match ended.status {
         Some(0) => Ok(format!("none, {:.1} s", ended.wall_seconds)),
         Some(FOUND) => Ok(format!("found, {:.1} s", ended.wall_seconds)),
+        Some(125) if ended.stdout.starts_with(b"undecided; ") => Ok(format!("undecided, {:.1} s", ended.wall_seconds)),
         _ => Err(fault("fails", ended)),
     }
 }
@@ -247,6 +248,7 @@ mod tests {
     #[test]
     fn each_wrong_answer_is_a_fault() {
         assert_eq!(faults(""), [""; 0]);
+        assert_eq!(faults("races*) echo 'undecided; 1 possible'; exit 125;;"), [""; 0]);
         for (arm, kind) in [
             ("record*) exit 125;;", "refused"),
             ("record*) mkdir \"$3\"; exit 1;;", "fails when recorded"),

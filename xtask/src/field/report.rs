@@ -41,7 +41,7 @@ loopback. The runs are short, so the ratios of CPU time include relive's start-u
 | column | what is required |
 |---|---|
 | result | The recorded run has the exit status and the result of the native one. Its first replay reaches the end, with the same standard output; the lines of an MPI job may come in another order. Each gets {RUN_LIMIT:?}. |
-| `races`, `locks` | The command says that it found something, or none. Whether a finding is real is not checked. |
+| `races`, `locks` | The command says that it found something, or none, or that possible races are undecided. Whether a finding is real is not checked. |
 | gdb | gdb goes to the end of the first process, or of the process or rank that the workload names, and steps back by one instruction. |
 | `hunt` | `relive {HUNT}` makes at least one run, and none fails. The cell has the number of runs. |
 
