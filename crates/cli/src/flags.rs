@@ -6,7 +6,7 @@ use clap::Args;
 #[derive(Clone, Copy, Debug, Default, Args)]
 pub(crate) struct OtherData {
     /// Replay even if MPI or RPC messages, or the output of an MPI job, differ from the recording, as happens if they
-    /// contain addresses or uninitialised bytes
+    /// contain addresses or uninitialised bytes; or if output differs that the program computes from a redacted variable
     #[arg(id = "allow_other_data", long = "allow-other-data")]
     pub(crate) is_allowed: bool,
 }

@@ -73,7 +73,7 @@ impl fmt::Display for Error {
             Self::NotExecutable { ip } => write!(f, "the memory at {ip:#x} is not executable"),
             Self::CodeFull => f.write_str("the code cache is full"),
             Self::DataFull => f.write_str("the translator's data memory is full"),
-            Self::Memory => f.write_str("the memory given to the translator is too small or too large"),
+            Self::Memory => f.write_str("there is no memory for the translator; ulimit -v or -d may be too low"),
             Self::NoVectorState => f.write_str("the processor or kernel does not support xsave"),
             Self::NoThreadArea => f.write_str("cannot allocate the thread's spill area or point gs to it"),
         }

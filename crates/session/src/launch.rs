@@ -3,6 +3,7 @@
 //! Recording and replay both start the program through this module, so they use the same loader and get the same
 //! address layout.
 
+pub mod inherited;
 pub mod loading;
 pub mod run_dbi;
 pub mod signals;

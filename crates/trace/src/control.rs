@@ -20,6 +20,7 @@ pub mod children;
 pub mod debugger;
 pub mod flag;
 pub mod rank;
+pub mod redaction;
 pub mod scheduler;
 pub mod search;
 mod shared;
@@ -200,6 +201,8 @@ pub struct Control {
     pub redacted_len: u32,
     /// NUL-terminated name patterns of the environment variables to redact (recording); see [`crate::pattern`].
     pub redacted: [u8; PATTERN_BYTES_MAX],
+    /// The values of those variables.
+    pub redaction: redaction::Redaction,
     /// The last write to the session's output (recording). The low [`OUTPUT_COUNT_BITS`] bits count all writes; the
     /// other bits hold the writer's thread index plus one.
     pub last_output: AtomicU64,
@@ -442,6 +445,8 @@ pub mod cause {
     pub const CRASH: u32 = 17;
     /// A thread did not pass the point at which the serial scheduler switched it out, or blocked where it had not.
     pub const SCHEDULE: u32 = 18;
+    /// Like [`OUTPUT`], in a trace with redacted variables; the replay goes on.
+    pub const REDACTED_OUTPUT: u32 = 19;
 }
 
 /// Values of [`Divergence::claimed`].

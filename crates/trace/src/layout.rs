@@ -113,12 +113,12 @@ pub const PROCESSOR_STATE_SINCE: u32 = 18;
 /// The first version in which the words that the runtime keeps in thread-local storage and in a used mutex are
 /// never zero.
 pub const MARKED_WORDS_SINCE: u32 = 18;
-/// The first version whose writes have checksums although variables are redacted.
-pub const REDACTED_CHECKSUMS_SINCE: u32 = 18;
 /// The first version whose MPI ranks check the buffers of a request that is complete at once when they create it.
 pub const COMPLETE_REQUESTS_SINCE: u32 = 18;
 /// The first version whose hashes of a rank's output keep the blanks between fields.
 pub const OUTPUT_FIELDS_SINCE: u32 = 18;
+/// The first version whose writes have checksums although variables are redacted.
+pub const REDACTED_CHECKSUMS_SINCE: u32 = 18;
 /// The versions that can be read. Version 2 added system calls, version 4 write checksums, version 6 the `atomics`
 /// level, version 10 the offsets at which calls change mapped files, version 15 MPI logs, and version 16 schedules. The `*_SINCE` constants
 /// describe the other changes.

@@ -41,6 +41,9 @@ pub struct Manifest {
     pub command: Vec<Text>,
     /// The environment variables as (name, value), in order.
     pub environment: Vec<(Text, Text)>,
+    /// The variables whose values are redacted and were not empty. Added in format 18.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub redacted: Vec<Text>,
     /// Working folder.
     pub folder: Text,
     /// The shared libraries that the program had loaded, including the dynamic loader.
@@ -172,6 +175,19 @@ pub struct Start {
     #[serde(default, skip_serializing_if = "is_default")]
     #[serde(rename = "told")]
     pub auxv: Vec<(u64, u64)>,
+    /// The signals that the program has inherited. Added in format 18.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub signals: Option<Signals>,
+}
+
+/// The state of signals that `execve` keeps. Each is a mask with bit 0 for signal 1.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Signals {
+    /// The ignored signals.
+    pub ignored: u64,
+    /// The blocked signals.
+    pub blocked: u64,
 }
 
 /// The ordered accesses in one program or library.
@@ -317,6 +333,7 @@ impl Manifest {
             program,
             command,
             environment: Vec::new(),
+            redacted: Vec::new(),
             folder,
             libraries: Vec::new(),
             host: Host::default(),

@@ -3,7 +3,8 @@
 //! The command line is `STARTER OPTIONS FILE NAME ARGUMENT…`: the file to run, the name by which it is run
 //! (`AT_EXECFN`), and its arguments from `argv[0]` on. `OPTIONS` is 32 hexadecimal digits, which are the program's
 //! `AT_RANDOM` bytes, followed by its stack limit in decimal. The limit is passed because the real `RLIMIT_STACK` may
-//! be lower in a replay.
+//! be lower in a replay. For the first process, an `s` and two masks of 16 hexadecimal digits follow: the signals that
+//! the program finds ignored and blocked.
 //!
 //! A trailing `g` in `OPTIONS` means that a debugger started the starter. Then a list of variable names, ended by `--`,
 //! precedes `FILE`, and the values of those variables are the entries of the program's environment. The debugger also
@@ -14,6 +15,7 @@ use crate::scratch::Scratch;
 use core::ffi::{CStr, c_char};
 use relive_sys::image::address_map;
 use relive_sys::linux::constants::{AT_EXECFN, PAGE};
+use relive_sys::linux::signal::inherited::Signals;
 
 /// The number of hexadecimal digits that encode the `AT_RANDOM` bytes.
 pub(crate) const OPTION_DIGITS: usize = 32;
@@ -30,6 +32,8 @@ pub(crate) struct Passed {
     pub(crate) random: [u8; 16],
     /// The program's stack limit in bytes.
     pub(crate) stack: usize,
+    /// The signals that the program starts with, unless it inherits them.
+    pub(crate) signals: Option<Signals>,
     /// A debugger is waiting for a trap that signals that the program is loaded.
     pub(crate) debugger: bool,
     /// The file to run.
@@ -104,12 +108,12 @@ impl Passed {
             let [_, options, rest @ ..] = words else { usage() };
             let starter = address_map::find(auxiliary, AT_EXECFN).map_or(c"", |name| CStr::from_ptr(name as Text));
             let options = CStr::from_ptr(*options);
-            let (random, stack, debugger) = read_options(options.to_bytes()).unwrap_or_else(|| usage());
+            let Options { random, stack, signals, debugger } = read_options(options.to_bytes()).unwrap_or_else(|| usage());
             let (environment, rest) = if debugger { from_debugger(rest, environment) } else { (environment, &*rest) };
             let [file, name, arguments @ ..] = rest else { usage() };
             let (file, name) = (CStr::from_ptr(*file), CStr::from_ptr(*name));
             let auxiliary = auxiliary.cast_mut();
-            Self { starter, options, random, stack, debugger, file, name, arguments, environment, auxiliary }
+            Self { starter, options, random, stack, signals, debugger, file, name, arguments, environment, auxiliary }
         }
     }
 }
@@ -118,7 +122,21 @@ fn usage() -> ! {
     fail(c"without a program", "this is relive's internal ELF loader; use `relive record` instead", 0)
 }
 
-fn read_options(text: &[u8]) -> Option<([u8; 16], usize, bool)> {
+/// The parts of `OPTIONS`.
+struct Options {
+    random: [u8; 16],
+    stack: usize,
+    signals: Option<Signals>,
+    debugger: bool,
+}
+
+fn read_signals(digits: &[u8]) -> Option<Signals> {
+    let mask = |digits| u64::from_str_radix(core::str::from_utf8(digits).ok()?, 16).ok();
+    let (ignored, blocked) = digits.split_at_checked(16)?;
+    Some(Signals { ignored: mask(ignored)?, blocked: mask(blocked)? })
+}
+
+fn read_options(text: &[u8]) -> Option<Options> {
     let (digits, rest) = text.split_at_checked(OPTION_DIGITS)?;
     let mut random = [0; 16];
     for (byte, pair) in random.iter_mut().zip(digits.chunks_exact(2)) {
@@ -127,10 +145,14 @@ fn read_options(text: &[u8]) -> Option<([u8; 16], usize, bool)> {
         }
     }
     let (rest, debugger) = rest.strip_suffix(b"g").map_or((rest, false), |rest| (rest, true));
+    let (rest, signals) = match rest.iter().position(|&letter| letter == b's') {
+        Some(at) => (&rest[..at], Some(read_signals(&rest[at + 1..])?)),
+        None => (rest, None),
+    };
     let decimal =
         |value: usize, &digit: &u8| value.checked_mul(10)?.checked_add((digit as char).to_digit(10)? as usize);
     let stack = rest.iter().try_fold(0, decimal).filter(|_| !rest.is_empty())?;
-    Some((random, stack, debugger))
+    Some(Options { random, stack, signals, debugger })
 }
 
 /// Parses the debugger's form of the command line. Returns the program's environment and the remaining arguments.

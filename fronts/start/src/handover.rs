@@ -51,10 +51,13 @@ pub(crate) unsafe fn build(passed: &Passed) -> (&'static mut Handover, RecordedA
         *slot = keep(entry);
     }
     let options = keep(passed.options);
-    // Cut off the stack limit and the debugger flag, which programs started by this one must not inherit.
+    // Cut off the stack limit, the signals and the debugger flag, which programs started by this one must not inherit.
     //
     // SAFETY: the copy has at least that many digits and a NUL.
     unsafe { options.cast_mut().add(OPTION_DIGITS).write(0) };
+    if let Some(signals) = passed.signals {
+        signals.install();
+    }
     let handover = Handover {
         session: list,
         starter: keep(passed.starter),

@@ -179,7 +179,6 @@ fn a_trace_that_no_search_helps_is_refused() {
     for (flags, why) in [
         ("--order-only", "inputs were not recorded"),
         ("--level serial", "no threads ran in parallel"),
-        ("--level sync --redact-env HOME", "no checksums"),
     ] {
         site.run(&format!("relive record {flags} ./p")).expect_code(0);
         expect(&site.run("relive replay --search").expect_code(125).stderr, &[why]);

@@ -9,9 +9,10 @@ pub(crate) mod opened;
 mod order;
 mod passed;
 pub mod prints;
+mod redacted;
 mod writing;
 
-pub(super) use checksum::{check, compare};
+pub(super) use checksum::{check, compare, has_only_places};
 pub(super) use opened::opened;
 pub(super) use passed::{record_received, replay_received};
 pub(super) use writing::begin;

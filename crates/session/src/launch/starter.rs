@@ -28,17 +28,20 @@ pub struct Start<'a> {
     pub random: &'a str,
     /// The soft stack limit; `None` for unlimited.
     pub stack: Option<u64>,
+    /// The signals that are ignored and blocked; `None` to inherit the launcher's.
+    pub signals: Option<manifest::Signals>,
 }
 
 impl<'a> Start<'a> {
     /// Takes the layout from a manifest.
     pub fn recorded(starter: &'a Path, start: &'a manifest::Start) -> Self {
-        Self { starter, name: start.name.as_os_str(), random: &start.random, stack: start.stack }
+        Self { starter, name: start.name.as_os_str(), random: &start.random, stack: start.stack, signals: start.signals }
     }
 
-    /// Encodes the random bytes and the stack limit as one argument.
+    /// Encodes the random bytes, the stack limit and the signals as one argument.
     fn options(&self) -> String {
-        format!("{}{}", self.random, self.stack.unwrap_or(u64::MAX))
+        let signals = self.signals.map(|signals| format!("s{:016x}{:016x}", signals.ignored, signals.blocked));
+        format!("{}{}{}", self.random, self.stack.unwrap_or(u64::MAX), signals.unwrap_or_default())
     }
 
     /// The command that starts the file at `path` with these arguments.
@@ -62,7 +65,9 @@ impl<'a> Start<'a> {
 /// Chooses the layout parameters for a new recording of the program at `path`.
 pub fn choose(path: &Path) -> manifest::Start {
     let half = || RandomState::new().hash_one(path);
+    let signals = super::inherited::signals();
     manifest::Start {
+        signals: Some(manifest::Signals { ignored: signals.ignored, blocked: signals.blocked }),
         name: path.into(),
         random: format!("{:016x}{:016x}", half(), half()),
         stack: getrlimit(Resource::Stack).current,

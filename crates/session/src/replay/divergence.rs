@@ -3,23 +3,22 @@
 //!
 //! Source locations are read from the replayed processes, so a report must be built while they are alive.
 
+mod blame;
 mod crash;
 mod mpi;
 pub mod symbolize;
 mod thread_pc;
 
 use super::gaps;
-use crate::host::program::final_obstacle;
 use crate::launch::signals;
 use crate::launch::supervise::Outcome;
 use crate::replay::watchdog::Stuck;
 use crate::service::control_block::ControlBlock;
-use crate::service::level::mapped_code;
 use crate::store::recorded_paths::RecordedPaths;
+use blame::{NOT_AT_THIS_LEVEL, NOT_RECORDED, SHARES_MEMORY, UNPLACED_SIGNAL, is_vague, with_unplaced_signal};
 use relive_order::Kind;
 use relive_trace::control::flag;
 use relive_trace::control::{Divergence, TurnSlot, cause, turn};
-use relive_trace::manifest::Level;
 use relive_trace::record::{TIMED_WAITS, instruction};
 use relive_trace::recording::Recording;
 use std::collections::BTreeMap;
@@ -29,20 +28,6 @@ use symbolize::Symbolizer;
 
 /// The most threads that a report describes.
 const LISTED_THREADS_MAX: usize = 16;
-const NOT_RECORDED: &str = "a data race, or unrecorded synchronisation (inline atomics, custom locks, raw futex calls)";
-
-const UNRECORDED_INPUT: &str = "the program depends on something that relive does not record, such as uninitialised memory \
-                                or memory that a process outside the recording writes";
-const WITHOUT_SCHEDULES: &str = "the program has changed too much, or its threads communicate through atomics or data \
-                                 races, which replay only with the recorded context switches";
-const NOT_AT_THIS_LEVEL: &str = "it waits for another thread in a way that was not recorded";
-const LOCKED_UNSEEN: &str = "the object was locked by an operation that was not recorded, or there is a data race";
-const SHARES_MEMORY: &str = "a process that shares memory can't be replayed on its own";
-/// The additional cause for a recording without inputs.
-const NO_INPUTS: &str = "; or an input changed (time, files, sockets, signals)";
-/// The cause if the thread has asynchronous signals that the replay did not deliver at their instruction.
-const UNPLACED_SIGNAL: &str = "an asynchronous signal interrupted a loop without calls, and the replay could not find the \
-                               point at which to deliver it";
 
 /// The next step that is most likely to help the user. The CLI turns it into a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -51,9 +36,9 @@ pub enum Remedy {
     RecordInputs,
     /// Record again at the serial level.
     RecordSerial,
-    /// Record again at the syscall level.
-    RecordSyscall,
-    /// Replay an MPI job without comparing the contents of its messages.
+    /// Look at the divergence in gdb, and report it: relive knows no reason for it.
+    Report,
+    /// Replay without comparing the contents of messages, or output that may depend on a redacted value.
     AllowOtherData,
     /// Replay all processes instead of one.
     ReplayAllProcesses,
@@ -139,7 +124,7 @@ impl<'a> ReportContext<'a> {
             ),
             cause::BUSY => (
                 format!("event {number} of {total}: {did}, but the object {:#x} is not free", d.object.load(Relaxed)),
-                LOCKED_UNSEEN,
+                NOT_RECORDED,
             ),
             cause::FAILED => (
                 format!("event {number} of {total}: {did} returned {}, expected {}", found as i64, expected as i64),
@@ -157,8 +142,9 @@ impl<'a> ReportContext<'a> {
             }
             cause::NONFATAL_OUTPUT => (
                 format!("after event {event} of {total}: its output to a file differs from the recording"),
-                "another thread changes the buffer during the write, or there is a data race",
+                NOT_RECORDED,
             ),
+            cause::REDACTED_OUTPUT => return self.redacted_output(d),
             cause::SCHEDULE => (format!("after event {event} of {total}: it misses a context switch"), NOT_RECORDED),
             cause::CRASH => return self.other_crash(d),
             cause::MPI => self.mpi_text(d),
@@ -177,6 +163,15 @@ impl<'a> ReportContext<'a> {
         let place = self.divergence_location(thread, d.pc.load(Relaxed), of_call);
         let report = self.finish(thread, &what, place, likely.to_owned());
         if mpi::is_other_data(likely) { Report { remedy: Remedy::AllowOtherData, ..report } } else { report }
+    }
+
+    /// Reports output that differs in other places than those of redacted values.
+    fn redacted_output(mut self, d: &Divergence) -> Report {
+        let (thread, event) = (d.thread.load(Relaxed), d.event.load(Relaxed));
+        let what = format!("after event {event} of {}: its output differs from the recording", self.total(thread));
+        let place = self.divergence_location(thread, d.pc.load(Relaxed), true);
+        let report = self.finish(thread, &what, place, NOT_RECORDED.to_owned());
+        if report.remedy == Remedy::Debug { Report { remedy: Remedy::AllowOtherData, ..report } } else { report }
     }
 
     /// Reports a replay that the watchdog has declared stuck.
@@ -237,9 +232,9 @@ impl<'a> ReportContext<'a> {
                 program: None,
             };
         }
-        let (mut likely, remedy) = self.advise(0, NOT_RECORDED.to_owned());
+        let (mut likely, mut remedy) = self.advise(0, NOT_RECORDED.to_owned());
         if self.shared.turns().iter().any(|slot| slot.unplaced_signals.load(Relaxed) > 0) {
-            likely = format!("{UNPLACED_SIGNAL}; or {likely}");
+            (likely, remedy) = with_unplaced_signal(&likely, remedy);
         }
         let timeouts = gaps::timeouts(&self.recording.manifest, self.shared);
         Report {
@@ -273,11 +268,12 @@ impl<'a> ReportContext<'a> {
         let has_missed =
             slot.is_some_and(|slot| slot.unplaced_signals.load(Relaxed) > slot.seeks_signal_point.load(Relaxed));
         let is_vague = is_vague(&likely);
-        let (mut likely, remedy) = self.advise(thread, likely);
+        let (mut likely, mut remedy) = self.advise(thread, likely);
         if has_missed && is_vague {
-            likely = format!("{UNPLACED_SIGNAL}; or {likely}");
+            (likely, remedy) = with_unplaced_signal(&likely, remedy);
         }
-        let program = slot.and_then(|slot| mapped_code(slot.pid.load(Relaxed)).into_iter().next());
+        let image = self.recording.process_of(thread).map_or(0, |process| process.index);
+        let program = slot.and_then(|slot| Some(self.names.executable(image, slot.pid.load(Relaxed))?.recorded));
         let timeouts = gaps::timeouts(&self.recording.manifest, self.shared);
         Report {
             headline,
@@ -287,60 +283,6 @@ impl<'a> ReportContext<'a> {
             remedy,
             stuck_spin: None,
             program,
-        }
-    }
-
-    /// The remedy for what looks like a data race in a trace with inputs, and another cause if a race is ruled out.
-    fn remedy_for_race(&self, thread: u32) -> (Option<&'static str>, Remedy) {
-        let manifest = &self.recording.manifest;
-        // `--level auto` chooses for each process. One with a single thread has no races at any level.
-        let is_scheduled = self.recording.thread(thread).is_some_and(|thread| !thread.schedule.is_empty());
-        let is_alone = self.recording.process_of(thread).is_some_and(|process| process.threads.len() == 1);
-        let is_lowest =
-            self.recording.process_of(thread).is_some_and(|it| self.recording.is_at_syscall_level(it.index));
-        let last_resort = if is_lowest || manifest.mpi.is_some() { Remedy::Debug } else { Remedy::RecordSyscall };
-        match manifest.level {
-            Level::Sync if manifest.level_chosen && self.recording.thread_count() == 1 => {
-                (Some(UNRECORDED_INPUT), last_resort)
-            }
-            Level::Serial if self.recording.has_dropped_schedules() => (Some(WITHOUT_SCHEDULES), Remedy::Debug),
-            Level::Serial if !manifest.level_chosen || is_scheduled || is_alone => {
-                (Some(UNRECORDED_INPUT), last_resort)
-            }
-            _ => (None, Remedy::RecordSerial),
-        }
-    }
-
-    /// Chooses the remedy for the cause `likely`. A vague cause is extended if the trace has no inputs.
-    fn advise(&self, thread: u32, likely: String) -> (String, Remedy) {
-        let manifest = &self.recording.manifest;
-        if manifest.environment_recorded && (is_vague(&likely) || likely == LOCKED_UNSEEN) {
-            let (instead, remedy) = self.remedy_for_race(thread);
-            return (instead.map_or(likely, str::to_owned), remedy);
-        }
-        if !is_vague(&likely) {
-            let remedy = if likely == SHARES_MEMORY { Remedy::ReplayAllProcesses } else { self.general_remedy() };
-            return (likely, remedy);
-        }
-        match final_obstacle(manifest.program.path.as_path()).filter(|_| manifest.mpi.is_none()) {
-            Some(why) => (format!("{likely}; or an input changed: {why}"), Remedy::Debug),
-            None => (likely + NO_INPUTS, self.remedy_without_inputs()),
-        }
-    }
-
-    /// The remedy for a trace without inputs. The serial level stores a rank's inputs, and covers its threads too.
-    fn remedy_without_inputs(&self) -> Remedy {
-        let has_threads = self.recording.process_of(0).is_some_and(|process| process.threads.len() > 1);
-        if self.recording.manifest.mpi.is_some() && has_threads { Remedy::RecordSerial } else { Remedy::RecordInputs }
-    }
-
-    /// The remedy for a cause that has none of its own. gdb cannot replay one rank of a job that diverges.
-    fn general_remedy(&self) -> Remedy {
-        let manifest = &self.recording.manifest;
-        if manifest.mpi.is_some() && !manifest.environment_recorded {
-            self.remedy_without_inputs()
-        } else {
-            Remedy::Debug
         }
     }
 
@@ -431,11 +373,6 @@ impl<'a> ReportContext<'a> {
     fn symbolizer_of(&mut self, pid: u32) -> &mut Symbolizer {
         self.symbolizers.entry(pid).or_insert_with(|| Symbolizer::of(pid).with_recorded_paths(&self.names))
     }
-}
-
-/// Whether the cause `likely` says only that something was not recorded.
-fn is_vague(likely: &str) -> bool {
-    likely == NOT_RECORDED || likely.ends_with(NOT_AT_THIS_LEVEL)
 }
 
 fn kind_name(code: u32) -> &'static str {

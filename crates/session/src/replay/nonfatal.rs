@@ -16,6 +16,8 @@ pub struct NonFatalDivergences {
     pub report: Box<Report>,
     /// How many there were.
     pub count: u64,
+    /// One of them would have ended the replay, had no variables been redacted.
+    pub is_failure: bool,
 }
 
 impl Run<'_> {
@@ -36,6 +38,8 @@ impl Run<'_> {
     pub(super) fn nonfatal_divergences(&self) -> Option<NonFatalDivergences> {
         self.poll_nonfatal();
         let count = self.shared.control().nonfatal_count.load(Relaxed);
-        self.nonfatal_report.get().map(|report| NonFatalDivergences { report: Box::new(report.clone()), count })
+        let is_failure = self.shared.control().redaction.differing_writes.load(Relaxed) > 0;
+        let report = Box::new(self.nonfatal_report.get()?.clone());
+        Some(NonFatalDivergences { report, count, is_failure })
     }
 }

@@ -103,7 +103,7 @@ impl Search<'_> {
         let attempt = attempts.run(holds, near, &|| self.is_over())?;
         if attempt.as_ref().is_some_and(|it| it.shared.control().search.has_unchecked_write.load(Relaxed) != 0) {
             return Err(SearchError::Unsuitable(
-                "it has no checksums of the program's output, as after --redact-env; record with --level serial",
+                "it has no checksums of the program's output, as after --redact-env in format 17; record with --level serial",
             ));
         }
         Ok(attempt)

@@ -8,7 +8,7 @@ mod snapshot;
 
 use crate::host::maps;
 use crate::ordered_accesses::OrderedAccesses;
-use crate::service::redact::Pattern;
+use crate::service::redact::{self, Pattern};
 use crate::store::file_store::FileStore;
 use relive_sys::image::address_map::RECORDED_AUXV;
 use relive_trace::control::{
@@ -185,6 +185,9 @@ impl ControlBlock {
         if bytes.len() > PATTERN_BYTES_MAX {
             return Err(io::Error::new(io::ErrorKind::InvalidInput, "the --redact-env patterns are too long"));
         }
+        let values = redact::values(patterns);
+        self.file.write_all_at(&values, offset_of!(Control, redaction.values) as u64)?;
+        Head { file: &self.file }.u32(offset_of!(Control, redaction.values_len), values.len() as u32)?;
         self.file.write_all_at(&bytes, offset_of!(Control, redacted) as u64)?;
         Head { file: &self.file }.u32(offset_of!(Control, redacted_len), bytes.len() as u32)
     }

@@ -3,6 +3,8 @@
 //! A placeholder has the same length as the value. The environment lies on the stack, so any other length would shift
 //! the addresses in a replay.
 
+use relive_trace::control::redaction::VALUE_BYTES_MAX;
+use relive_trace::manifest::{Manifest, Text};
 use relive_trace::pattern;
 use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
@@ -43,6 +45,30 @@ pub fn redacted(patterns: &[Pattern], name: &OsStr, value: OsString) -> OsString
     } else {
         value
     }
+}
+
+/// Stores `variables` in `manifest`, with placeholders for the values of those that match one of `patterns`.
+pub(crate) fn store(patterns: &[Pattern], variables: Vec<(OsString, OsString)>, manifest: &mut Manifest) {
+    for (name, value) in variables {
+        if !value.is_empty() && patterns.iter().any(|pattern| pattern.matches(&name)) {
+            manifest.redacted.push(Text::from(name.clone()));
+        }
+        let value = redacted(patterns, &name, value);
+        manifest.environment.push((Text::from(name), Text::from(value)));
+    }
+}
+
+/// The launcher's values of the variables that match one of `patterns`, in the form in which the runtime looks for them.
+pub(super) fn values(patterns: &[Pattern]) -> Vec<u8> {
+    let mut all = Vec::new();
+    for (name, value) in std::env::vars_os() {
+        let is_redacted = patterns.iter().any(|pattern| pattern.matches(&name));
+        if is_redacted && !value.is_empty() && all.len() + value.len() < VALUE_BYTES_MAX {
+            all.extend(value.as_bytes());
+            all.push(0);
+        }
+    }
+    all
 }
 
 #[cfg(test)]

@@ -28,8 +28,8 @@ pub(super) fn report(replayer: &Replayer, report: &Report, options: &ReplayArgs)
     details(&report.thread_lines, options);
     if replayer.lacks_loader_cache() {
         return message::say(format_args!(
-            "likely cause: /etc/ld.so.cache has changed since the recording, and this trace has no copy of it; or {}{}",
-            report.likely, report.timeouts
+            "likely cause: /etc/ld.so.cache has changed since the recording, and this trace has no copy of it{}",
+            report.timeouts
         ));
     }
     if manifest.mpi.is_none() && has_started_launcher(replayer.folder()) {
@@ -60,7 +60,12 @@ pub(super) fn report(replayer: &Replayer, report: &Report, options: &ReplayArgs)
         message::say(format_args!(
             "to record every context switch, which is now the default for this program: {command}"
         ));
-    } else if !(options.gdb && report.remedy == Remedy::Debug) {
+        return;
+    }
+    if report.remedy == Remedy::Report && !options.gdb {
+        message::say(advice(Remedy::Debug, replayer.folder(), manifest, options));
+    }
+    if !(options.gdb && report.remedy == Remedy::Debug) {
         message::say(advice(report.remedy, replayer.folder(), manifest, options));
     }
 }
@@ -97,9 +102,9 @@ fn advice(remedy: Remedy, folder: &Path, manifest: &Manifest, options: &ReplayAr
     let (purpose, command) = match remedy {
         Remedy::RecordInputs => ("record the inputs too", record_command(manifest, level)),
         Remedy::RecordSerial => ("record every context switch", record_command(manifest, &["--level", "serial"])),
-        Remedy::RecordSyscall if options.allow_rebuilt => return advice(Remedy::Debug, folder, manifest, options),
-        Remedy::RecordSyscall => {
-            ("record without intercepting libc", record_command(manifest, &["--level", "syscall"]))
+        Remedy::Report => {
+            let words = ["relive", "pack"].map(OsStr::new).into_iter().chain([folder.as_os_str()]);
+            ("report this as a bug in relive, send these lines and, if it holds no secrets, the file from", output::command(words))
         }
         // The gdb server debugs only the first process, unless `--process` names another.
         Remedy::Debug if manifest.level == Level::Serial && process.is_none() && manifest.files.len() > 1 => {

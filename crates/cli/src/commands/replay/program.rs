@@ -11,6 +11,7 @@ use crate::{embedded, message, missing};
 use anyhow::{Result, bail};
 use relive_session::launch::signals;
 use relive_session::launch::supervise::Outcome;
+use relive_session::replay::divergence::Report;
 use relive_session::replay::{Ending, NonFatalDivergences, Replayed, Replayer};
 use relive_session::store::process_tree;
 use relive_trace::layout::fatal::is_crash_signal;
@@ -123,11 +124,11 @@ fn replay_once(replayer: &Replayer, options: &ReplayArgs, output: Option<&mut Ta
             (Some(tap), replayed)
         }
     };
-    // A non-fatal divergence in the output does not cause a retry under a derived order: the replay in strict timestamp
+    // A harmless difference in the output does not cause a retry under a derived order: the replay in strict timestamp
     // order that derived it had the same output, or also differed.
     let report = match (&replayed.ending, &replayed.nonfatal) {
         (Ending::Diverged(report), _) => Some((report, &report.thread_lines[..])),
-        (Ending::AsRecorded(_) | Ending::RecordingEnds(_), Some(passed)) if !derived => Some((&passed.report, &[][..])),
+        (Ending::AsRecorded(_) | Ending::RecordingEnds(_), Some(passed)) if !derived || passed.is_failure => Some((&passed.report, &[][..])),
         _ => None,
     };
     if let (true, Some((report, thread_lines))) = (relaxed, report) {
@@ -149,22 +150,30 @@ fn replay_once(replayer: &Replayer, options: &ReplayArgs, output: Option<&mut Ta
     if let (true, (count @ 1.., checksum)) = (options.verbose, replayed.switches) {
         message::say(format_args!("the scheduler chose {count} context switches; their checksum is {checksum:016x}"));
     }
-    if let Some(passed) = &replayed.nonfatal {
-        report_nonfatal(passed);
+    match replayed.nonfatal {
+        Some(passed) if passed.is_failure && matches_recording(&replayed.ending) => {
+            report_ending(replayer, &replayed.ending, options);
+            let headline = went_on(&passed);
+            return Ok(Ending::Diverged(Box::new(Report { headline, thread_lines: Vec::new(), ..*passed.report })));
+        }
+        Some(passed) => {
+            message::say(went_on(&passed));
+            message::say(format_args!("likely cause: {}", passed.report.likely));
+        }
+        None => {}
     }
     Ok(replayed.ending)
 }
 
-/// Reports a non-fatal divergence. The replay could continue, because it does not depend on the bytes that the program
+/// Describes a non-fatal divergence. The replay could continue, because it does not depend on the bytes that the program
 /// wrote.
-fn report_nonfatal(NonFatalDivergences { report, count }: &NonFatalDivergences) {
+fn went_on(NonFatalDivergences { report, count, .. }: &NonFatalDivergences) -> String {
     let more = match count - 1 {
         0 => String::new(),
         1 => ", and once more".to_owned(),
         more => format!(", and {more} more times"),
     };
-    message::say(format_args!("{}{more}; the replay went on", report.headline));
-    message::say(format_args!("likely cause: {}", report.likely));
+    format!("{}{more}; the replay went on", report.headline)
 }
 
 fn report_unsaved_order(replayed: &Replayed, options: &ReplayArgs) {
@@ -249,6 +258,8 @@ pub(super) fn report_recording_end(replayer: &Replayer, outcome: Option<Outcome>
 
 /// Replays `count` times and compares each output and exit status with those of the first replay.
 fn repeat(replayer: &Replayer, options: &ReplayArgs, count: u32) -> Result<(u8, bool)> {
+    const UNKNOWN: &str = "the cause is unknown, because the trace has no checksums of the output; record again, without \
+                           --order-only";
     let mut first = None;
     for number in 1..=count {
         let mut tap = Tap::new(first.is_none() && !options.quiet);
@@ -264,14 +275,13 @@ fn repeat(replayer: &Replayer, options: &ReplayArgs, count: u32) -> Result<(u8, 
             Some((status, bytes, _)) if (status, bytes) != (seen.0, seen.1) => {
                 bail!(
                     "replay {number} of {count} differs from the first: exit status {} and {} bytes of output, first \
-                     {status} and {bytes}; the program's input or environment changed, or it has a data race",
+                     {status} and {bytes}; {UNKNOWN}",
                     seen.0,
                     seen.1
                 );
             }
             Some(_) => bail!(
-                "replay {number} of {count} differs from the first in its output; the program's input or environment \
-                 changed, or it has a data race"
+                "replay {number} of {count} differs from the first in its output; {UNKNOWN}"
             ),
         }
     }

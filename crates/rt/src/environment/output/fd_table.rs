@@ -100,7 +100,7 @@ pub(crate) fn follow(number: usize, arguments: &[usize; 6], result: isize) {
         _ => false,
     };
     // A child that still shares this memory has its own descriptors.
-    if result < 0 || !concerns || syscall::getpid() != vfork_child::current_pid() {
+    if result < 0 || !concerns || !vfork_child::owns_thread_state() {
         return;
     }
     match (number, second) {

@@ -4,9 +4,8 @@
 //! the path shows this.
 
 use super::fd_table;
-use crate::state::control;
+use crate::state::vfork_child;
 use core::ffi::{CStr, c_char};
-use relive_sys::linux::syscall;
 use relive_sys::linux::syscall::number::{OPEN, OPENAT, OPENAT2};
 
 /// The directories that list descriptors by number.
@@ -24,7 +23,7 @@ pub(crate) unsafe fn opened(number: usize, arguments: &[usize; 6], result: isize
         _ => return,
     };
     // SAFETY: the kernel has read the path, so it is a NUL-terminated string.
-    if result >= 0 && unsafe { may_name(path as *const u8) } && syscall::getpid() == control::pid() {
+    if result >= 0 && unsafe { may_name(path as *const u8) } && vfork_child::is_own_process() {
         // SAFETY: as above. (The pid check excludes a child that shares this memory but has its own descriptors.)
         let path = unsafe { CStr::from_ptr(path as *const c_char) };
         let shown = named(path.to_bytes()).and_then(fd_table::echo_target);

@@ -106,7 +106,7 @@ pub(crate) unsafe fn write(number: usize, arguments: &[usize; 6], may_take: bool
                 && taken
                     .filler()
                     .word()
-                    .is_some_and(|check| Some(check) == checksum::value(number, arguments, taken.result))
+                    .is_some_and(|check| check == checksum::value(number, arguments, taken.result))
         };
         let result = if taken.result <= 0 || is_part() { taken.result } else { length };
         echo(number, arguments, result);

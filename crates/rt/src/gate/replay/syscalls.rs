@@ -256,15 +256,15 @@ pub fn diverge(number: usize) -> ! {
 }
 
 /// Reports that the current system call writes different bytes than in the recording. `recorded` and `found` are the
-/// checksums. If `is_nonfatal`, the replay continues.
+/// checksums. The replay continues unless `cause` is [`cause::OUTPUT`].
 #[cold]
-pub fn output_differs(recorded: u32, found: u32, is_nonfatal: bool) {
+pub fn output_differs(recorded: u32, found: u32, cause: u32) {
     let thread = replaying_thread();
     let (index, event) = (thread.index.get(), thread.replay.events.get());
     let (expected, found) = (u64::from(recorded), u64::from(found));
-    let (cause, pc) = (if is_nonfatal { cause::NONFATAL_OUTPUT } else { cause::OUTPUT }, trampoline::caller());
+    let pc = trampoline::caller();
     let info = DivergenceInfo { cause, thread: index, did: None, event, expected, found, pc, object: 0 };
-    if is_nonfatal { divergence::diverge_nonfatal(info) } else { divergence::diverge(info) }
+    if cause == cause::OUTPUT { divergence::diverge(info) } else { divergence::diverge_nonfatal(info) }
 }
 
 /// Reports a divergence: memory cannot be mapped at its recorded address.
@@ -353,6 +353,12 @@ impl Filler {
         let word = self.taken.payload[self.done..].first_chunk::<4>()?;
         self.done += word.len();
         Some(u32::from_le_bytes(*word))
+    }
+
+    /// The last four bytes of the record as a number, if the stream has them.
+    pub fn last_word(&self) -> Option<u32> {
+        let Storage::Stream = self.taken.place else { return None };
+        self.taken.payload.last_chunk::<4>().copied().map(u32::from_le_bytes)
     }
 
     /// Skips the next `length` bytes.

@@ -1,6 +1,6 @@
 //! Reports of a replay that crashes differently from its recording, or not at all.
 
-use super::{Remedy, Report, ReportContext};
+use super::{NOT_RECORDED, Report, ReportContext};
 use crate::launch::signals;
 use crate::replay::gaps;
 use relive_trace::control::Divergence;
@@ -8,9 +8,7 @@ use relive_trace::layout::fatal::FatalSignal;
 use relive_trace::recording::Process;
 use std::sync::atomic::Ordering::Relaxed;
 
-const DATA_RACE: &str = "a data race decides whether the program crashes; `relive races` finds the race";
-const DATA_RACE_WITHOUT_INPUTS: &str = "an input or a data race decides whether the program crashes";
-const OR_SENT: &str = " (or another process sent the signal, which this trace does not record)";
+const OR_SENT: &str = "; another process may have sent the signal, which this trace does not record";
 
 impl ReportContext<'_> {
     /// Reports that `process` has replayed all its records but does not crash.
@@ -22,7 +20,7 @@ impl ReportContext<'_> {
         };
         let how = self.describe_crash(process.main_thread, crash.signal, crash.instruction);
         let headline = format!("{who} crashed with {how} in the recording, but not in this replay");
-        let (likely, remedy) = self.cause_of_other_crash(process.main_thread);
+        let (likely, remedy) = self.advise(process.main_thread, NOT_RECORDED.to_owned());
         let likely = format!("{likely}{or_sent}");
         Report {
             timeouts: gaps::timeouts(&self.recording.manifest, self.shared),
@@ -52,8 +50,7 @@ impl ReportContext<'_> {
         };
         let total = self.total(thread);
         let what = format!("after event {event} of {total}: it crashed with {found}; in the recording {recorded}");
-        let (likely, remedy) = self.cause_of_other_crash(thread);
-        Report { remedy, ..self.finish(thread, &what, None, likely.to_owned()) }
+        self.finish(thread, &what, None, NOT_RECORDED.to_owned())
     }
 
     /// The signal's name, and the source line of `instruction` in the process of `thread`.
@@ -62,14 +59,5 @@ impl ReportContext<'_> {
         // `call_site` describes the byte before its argument.
         let place = self.symbolizer_of(pid).call_site(instruction.saturating_add(1));
         signals::name(signal.cast_signed()) + &place.map(|place| format!(" at {place}")).unwrap_or_default()
-    }
-
-    fn cause_of_other_crash(&self, thread: u32) -> (&'static str, Remedy) {
-        if self.recording.manifest.environment_recorded {
-            let (instead, remedy) = self.remedy_for_race(thread);
-            (instead.unwrap_or(DATA_RACE), remedy)
-        } else {
-            (DATA_RACE_WITHOUT_INPUTS, self.remedy_without_inputs())
-        }
     }
 }

@@ -4,7 +4,7 @@
 //! still sees it.
 
 use super::{bit, numbers, take_pending, unblock};
-use crate::linux::constants::SIG_IGN;
+use crate::linux::constants::{SIG_DFL, SIG_IGN};
 use crate::linux::constants::{SIGILL, SIGSYS, SIGTRAP};
 use crate::linux::syscall::number::RT_SIGACTION;
 use crate::linux::syscall::syscall6;
@@ -36,6 +36,34 @@ impl Inherited {
             unblock(blocked);
         }
         Self { blocked, pending, ignored }
+    }
+}
+
+/// The signals that a new image finds ignored and blocked, as masks.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Signals {
+    /// The ignored signals.
+    pub ignored: u64,
+    /// The blocked signals.
+    pub blocked: u64,
+}
+
+impl Signals {
+    /// The state of the calling thread.
+    pub fn current() -> Self {
+        let ignored = numbers(u64::MAX).filter(|&number| exchange(number, None)[0] == SIG_IGN).map(bit).sum();
+        Self { ignored, blocked: super::mask() }
+    }
+
+    /// Gives the calling thread this state. The process must have no handlers, as after `execve`.
+    pub fn install(self) {
+        let current = Self::current();
+        for number in numbers(current.ignored ^ self.ignored) {
+            let handler = if self.ignored & bit(number) == 0 { SIG_DFL } else { SIG_IGN };
+            exchange(number, Some(&[handler, 0, 0, 0]));
+        }
+        numbers(self.blocked & !current.blocked).for_each(super::block);
+        unblock(current.blocked & !self.blocked);
     }
 }
 

@@ -34,6 +34,17 @@ pub fn descriptor_limit() -> u64 {
     limit(RLIMIT_NOFILE)[0]
 }
 
+/// Raises the soft limits that could make a call of a replay fail, or kill it, to their hard limits.
+pub fn raise_soft_limits() {
+    use linux_raw_sys::general::{RLIMIT_CPU, RLIMIT_DATA, RLIMIT_MEMLOCK, RLIMIT_NPROC, RLIMIT_SIGPENDING};
+    let others = [RLIMIT_CPU, RLIMIT_DATA, RLIMIT_MEMLOCK, RLIMIT_NPROC, RLIMIT_SIGPENDING].map(|of| of as usize);
+    for of in others.into_iter().chain([RLIMIT_AS, RLIMIT_FSIZE]) {
+        let raised = [limit(of)[1]; 2];
+        // SAFETY: the kernel reads two words.
+        unsafe { syscall6(number::PRLIMIT64, 0, of, raised.as_ptr().addr(), 0, 0, 0) };
+    }
+}
+
 /// Stops the kernel from dumping the core of this process and of its descendants.
 pub fn forbid_core_dumps() {
     // One byte is too small for a core file. The kernel also takes it, unlike zero, to forbid a dump to a pipe.
