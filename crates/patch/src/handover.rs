@@ -34,6 +34,8 @@ pub struct Handover {
     pub patched_sites: Option<&'static PatchedSites>,
     /// The inherited state of the signals that the loader took over.
     pub signals: relive_sys::linux::signal::inherited::Inherited,
+    /// A replayed process has started this image, so it must not run unless it can join the replay.
+    pub needs_replay: bool,
 }
 
 /// The [`Handover`] that the auxiliary vector points to.

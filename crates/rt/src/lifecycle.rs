@@ -34,7 +34,7 @@ pub use ending::{
     wait_for_all, wait_until_last_thread,
 };
 pub use finishing::thread_finished;
-pub use starting::start;
+pub use starting::{exit_unless_replayed, start};
 
 fn open_derived_stream(thread: &Thread) {
     if control::has_flag(flag::DERIVE_ORDER) {

@@ -78,6 +78,9 @@ pub unsafe fn start(session: SessionVariables, handover: &'static Handover, imag
         task.block.enter();
         level::set_syscall_level();
         lifecycle::start(session);
+        if handover.needs_replay {
+            lifecycle::exit_unless_replayed();
+        }
         if control::process_mode() == Mode::Off {
             syscall::set_signal_mask(mask);
             let [arguments, environment] = [1, *image.stack + 2].map(|index| image.stack.add(index).addr());

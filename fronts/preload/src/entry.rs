@@ -83,6 +83,10 @@ unsafe fn start_up(arguments: &[*const core::ffi::c_char], strings: Strings) {
     cancellable::look_up();
     let unknown_layout = crate::layout::probe();
     lifecycle::start(found);
+    // SAFETY: the handover is never unmapped.
+    if handover.is_some_and(|handover| unsafe { (*handover).needs_replay }) {
+        lifecycle::exit_unless_replayed();
+    }
     if control::has_environment() && !control::format_is_at_least(MARKED_WORDS_SINCE) {
         tls::mark_only_header();
     }

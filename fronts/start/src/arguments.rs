@@ -4,7 +4,7 @@
 //! (`AT_EXECFN`), and its arguments from `argv[0]` on. `OPTIONS` is 32 hexadecimal digits, which are the program's
 //! `AT_RANDOM` bytes, followed by its stack limit in decimal. The limit is passed because the real `RLIMIT_STACK` may
 //! be lower in a replay. For the first process, an `s` and two masks of 16 hexadecimal digits follow: the signals that
-//! the program finds ignored and blocked.
+//! the program finds ignored and blocked. For the later images of a replay, an `r` follows.
 //!
 //! A trailing `g` in `OPTIONS` means that a debugger started the starter. Then a list of variable names, ended by `--`,
 //! precedes `FILE`, and the values of those variables are the entries of the program's environment. The debugger also
@@ -34,6 +34,8 @@ pub(crate) struct Passed {
     pub(crate) stack: usize,
     /// The signals that the program starts with, unless it inherits them.
     pub(crate) signals: Option<Signals>,
+    /// A replayed process has started this image.
+    pub(crate) needs_replay: bool,
     /// A debugger is waiting for a trap that signals that the program is loaded.
     pub(crate) debugger: bool,
     /// The file to run.
@@ -108,12 +110,26 @@ impl Passed {
             let [_, options, rest @ ..] = words else { usage() };
             let starter = address_map::find(auxiliary, AT_EXECFN).map_or(c"", |name| CStr::from_ptr(name as Text));
             let options = CStr::from_ptr(*options);
-            let Options { random, stack, signals, debugger } = read_options(options.to_bytes()).unwrap_or_else(|| usage());
+            let Options { random, stack, signals, needs_replay, debugger } =
+                read_options(options.to_bytes()).unwrap_or_else(|| usage());
             let (environment, rest) = if debugger { from_debugger(rest, environment) } else { (environment, &*rest) };
             let [file, name, arguments @ ..] = rest else { usage() };
             let (file, name) = (CStr::from_ptr(*file), CStr::from_ptr(*name));
             let auxiliary = auxiliary.cast_mut();
-            Self { starter, options, random, stack, signals, debugger, file, name, arguments, environment, auxiliary }
+            Self {
+                starter,
+                options,
+                random,
+                stack,
+                signals,
+                needs_replay,
+                debugger,
+                file,
+                name,
+                arguments,
+                environment,
+                auxiliary,
+            }
         }
     }
 }
@@ -127,6 +143,7 @@ struct Options {
     random: [u8; 16],
     stack: usize,
     signals: Option<Signals>,
+    needs_replay: bool,
     debugger: bool,
 }
 
@@ -145,6 +162,7 @@ fn read_options(text: &[u8]) -> Option<Options> {
         }
     }
     let (rest, debugger) = rest.strip_suffix(b"g").map_or((rest, false), |rest| (rest, true));
+    let (rest, needs_replay) = rest.strip_suffix(b"r").map_or((rest, false), |rest| (rest, true));
     let (rest, signals) = match rest.iter().position(|&letter| letter == b's') {
         Some(at) => (&rest[..at], Some(read_signals(&rest[at + 1..])?)),
         None => (rest, None),
@@ -152,7 +170,7 @@ fn read_options(text: &[u8]) -> Option<Options> {
     let decimal =
         |value: usize, &digit: &u8| value.checked_mul(10)?.checked_add((digit as char).to_digit(10)? as usize);
     let stack = rest.iter().try_fold(0, decimal).filter(|_| !rest.is_empty())?;
-    Some(Options { random, stack, signals, debugger })
+    Some(Options { random, stack, signals, needs_replay, debugger })
 }
 
 /// Parses the debugger's form of the command line. Returns the program's environment and the remaining arguments.

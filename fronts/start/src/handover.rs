@@ -51,7 +51,7 @@ pub(crate) unsafe fn build(passed: &Passed) -> (&'static mut Handover, RecordedA
         *slot = keep(entry);
     }
     let options = keep(passed.options);
-    // Cut off the stack limit, the signals and the debugger flag, which programs started by this one must not inherit.
+    // Cut off all that follows the random bytes, which programs started by this one must not inherit.
     //
     // SAFETY: the copy has at least that many digits and a NUL.
     unsafe { options.cast_mut().add(OPTION_DIGITS).write(0) };
@@ -69,6 +69,7 @@ pub(crate) unsafe fn build(passed: &Passed) -> (&'static mut Handover, RecordedA
         opened: Opened::NONE,
         patched_sites: None,
         signals: Inherited::take(),
+        needs_replay: passed.needs_replay,
     };
     // SAFETY: the mapping begins with room for a `Handover`.
     unsafe {

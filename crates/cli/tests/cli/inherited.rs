@@ -61,3 +61,18 @@ fn an_older_trace_says_which_inherited_signal_may_matter() {
     expect_message(&replayed, &["likely cause: unknown", "SIGINT ignored", "env --default-signal"]);
     site.run("env --ignore-signal=INT env --default-signal relive replay T").expect_code(0);
 }
+
+/// The replay's launcher may end while a replayed process is inside `execve`. This starts the new image as that process does.
+#[test]
+fn an_image_whose_replay_is_gone_does_not_run() {
+    let site = Site::new();
+    site.run("XDG_CACHE_HOME=$PWD/cache relive record -o T true").expect_code(0);
+    let session = "RELIVE_CONTROL=$PWD/gone LD_PRELOAD=$(ls $PWD/cache/relive/preload-????????????????.so)";
+    let start =
+        |flag: &str| format!("{session} cache/relive/start-* {:032}8388608{flag} /bin/mkdir mkdir mkdir made", 0);
+    site.run(&start("r")).expect_code(125);
+    assert!(!site.path("made").exists());
+    // The same image of a recording goes on unrecorded.
+    site.run(&start("")).expect_code(0);
+    assert!(site.path("made").exists());
+}

@@ -209,7 +209,8 @@ fn job(release: Release, mpi: Mpi) {
 fn hybrid_job(release: Release, mpi: Mpi) {
     let site = release.add_to(mpi.site()).with_variable("OMP_NUM_THREADS", "3");
     site.run("$MPICC -g -O2 -fopenmp -o guest \"$RELEASE\"/guests/mpi/openmp.c").expect_code(0);
-    for (trace, flags, arguments) in [("T", "", ""), ("M", "--messages", "race"), ("S", "--level serial", "tasks race")] {
+    for (trace, flags, arguments) in [("T", "", ""), ("M", "--messages", "race"), ("S", "--level serial", "tasks race")]
+    {
         let record = format!("record -q {flags} -o {trace} $MPIRUN -n 2 ./guest {arguments}");
         let recorded = run_release(&site, &record).expect_code(0);
         assert!(!recorded.stdout.is_empty(), "{}", recorded.stderr);

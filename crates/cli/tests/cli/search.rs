@@ -176,10 +176,8 @@ fn dense_races_get_the_advice_for_the_serial_level() {
 #[test]
 fn a_trace_that_no_search_helps_is_refused() {
     let site = built("search/queue_length");
-    for (flags, why) in [
-        ("--order-only", "inputs were not recorded"),
-        ("--level serial", "no threads ran in parallel"),
-    ] {
+    for (flags, why) in [("--order-only", "inputs were not recorded"), ("--level serial", "no threads ran in parallel")]
+    {
         site.run(&format!("relive record {flags} ./p")).expect_code(0);
         expect(&site.run("relive replay --search").expect_code(125).stderr, &[why]);
     }

@@ -427,7 +427,9 @@ fn a_terminated_analysis_leaves_no_temporary_files() {
 #[test]
 fn analysis_reports_processes_that_outlived_the_first() {
     let sandbox = Sandbox::new();
-    let left = sandbox.relive(["record", "-q", "--", "sh", "-c", "sleep 1000 >/dev/null 2>&1 & echo $!"]);
+    // On a busy machine the child could otherwise still be starting when it is cut off.
+    let script = "sleep 1000 >/dev/null 2>&1 & until read name </proc/$!/comm && [ $name = sleep ]; do sleep 0.01; done; echo $!";
+    let left = sandbox.relive(["record", "-q", "--", "sh", "-c", script]);
     let killed = sandbox.shell(&format!("kill {}", left.stdout));
     let found = sandbox.relive(["races", "-q"]);
     assert_eq!(

@@ -87,3 +87,11 @@ fn start_replaying(link: Option<ParentLink>) {
         observers().process_starts(&*state);
     }
 }
+
+/// Ends an image that a replayed process has started, if [`start`] found the replay gone. It would have real effects.
+pub fn exit_unless_replayed() {
+    const OWN_FAILURE: u32 = 125;
+    if control::process_mode() != control::Mode::Replay {
+        syscall::exit_group(OWN_FAILURE);
+    }
+}

@@ -84,8 +84,3 @@ pub fn is_own_process() -> bool {
 pub(crate) fn owns_thread_state() -> bool {
     child().map_or_else(control::identity, |child| child.identity.get()).is_caller()
 }
-
-/// The kernel's id of the process that the calling thread's state belongs to.
-pub(crate) fn current_pid() -> u32 {
-    child().map_or_else(control::pid, |child| child.identity.get().pid)
-}

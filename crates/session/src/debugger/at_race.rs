@@ -75,8 +75,7 @@ impl Replayer {
     pub fn process_of(&self, breakpoints: &RaceBreakpoints) -> Option<u32> {
         // `Stop::thread` is the thread index plus one.
         let process = self.recording.process_of(breakpoints.stops[0].thread as u32 - 1)?;
-        let first = self.recording.process(0)?;
-        (process.pid != first.pid).then_some(process.index)
+        (!crate::store::process_tree::is_of_first_process(&self.recording, process)).then_some(process.index)
     }
 }
 

@@ -35,7 +35,13 @@ pub struct Start<'a> {
 impl<'a> Start<'a> {
     /// Takes the layout from a manifest.
     pub fn recorded(starter: &'a Path, start: &'a manifest::Start) -> Self {
-        Self { starter, name: start.name.as_os_str(), random: &start.random, stack: start.stack, signals: start.signals }
+        Self {
+            starter,
+            name: start.name.as_os_str(),
+            random: &start.random,
+            stack: start.stack,
+            signals: start.signals,
+        }
     }
 
     /// Encodes the random bytes, the stack limit and the signals as one argument.

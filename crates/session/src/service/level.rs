@@ -267,13 +267,6 @@ fn is_git_grep(program: &Path, pid: u32) -> bool {
     arguments.split(|&byte| byte == 0).any(|argument| argument == b"grep")
 }
 
-/// The files from which process `pid` has mapped code, by ascending address, without those named like relive's own.
-pub(crate) fn mapped_code(pid: u32) -> Vec<PathBuf> {
-    let mut files = maps::code_files(pid, &[]);
-    files.retain(|file| !["preload-", "start-", "memfd:"].iter().any(|prefix| name(file).starts_with(prefix)));
-    files
-}
-
 #[cfg(test)]
 mod tests {
     use super::{Chooser, DivergedPrograms, Reason};

@@ -6,7 +6,9 @@
 mod limits;
 mod stat;
 
-pub use limits::{raise_soft_limits, address_space_limit, descriptor_limit, file_limit, forbid_core_dumps, set_file_limit};
+pub use limits::{
+    address_space_limit, descriptor_limit, file_limit, forbid_core_dumps, raise_soft_limits, set_file_limit,
+};
 pub use stat::{
     Stat, becomes_readable, combine_key, file_birth, file_identity, file_mode, file_size, file_stat, is_blocking,
     is_readable, is_writable,

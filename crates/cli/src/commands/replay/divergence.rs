@@ -104,7 +104,10 @@ fn advice(remedy: Remedy, folder: &Path, manifest: &Manifest, options: &ReplayAr
         Remedy::RecordSerial => ("record every context switch", record_command(manifest, &["--level", "serial"])),
         Remedy::Report => {
             let words = ["relive", "pack"].map(OsStr::new).into_iter().chain([folder.as_os_str()]);
-            ("report this as a bug in relive, send these lines and, if it holds no secrets, the file from", output::command(words))
+            (
+                "report this as a bug in relive, send these lines and, if it holds no secrets, the file from",
+                output::command(words),
+            )
         }
         // The gdb server debugs only the first process, unless `--process` names another.
         Remedy::Debug if manifest.level == Level::Serial && process.is_none() && manifest.files.len() > 1 => {

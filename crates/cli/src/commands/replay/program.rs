@@ -128,7 +128,9 @@ fn replay_once(replayer: &Replayer, options: &ReplayArgs, output: Option<&mut Ta
     // order that derived it had the same output, or also differed.
     let report = match (&replayed.ending, &replayed.nonfatal) {
         (Ending::Diverged(report), _) => Some((report, &report.thread_lines[..])),
-        (Ending::AsRecorded(_) | Ending::RecordingEnds(_), Some(passed)) if !derived || passed.is_failure => Some((&passed.report, &[][..])),
+        (Ending::AsRecorded(_) | Ending::RecordingEnds(_), Some(passed)) if !derived || passed.is_failure => {
+            Some((&passed.report, &[][..]))
+        }
         _ => None,
     };
     if let (true, Some((report, thread_lines))) = (relaxed, report) {
@@ -280,9 +282,7 @@ fn repeat(replayer: &Replayer, options: &ReplayArgs, count: u32) -> Result<(u8, 
                     seen.1
                 );
             }
-            Some(_) => bail!(
-                "replay {number} of {count} differs from the first in its output; {UNKNOWN}"
-            ),
+            Some(_) => bail!("replay {number} of {count} differs from the first in its output; {UNKNOWN}"),
         }
     }
     if !options.quiet {

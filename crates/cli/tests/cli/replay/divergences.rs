@@ -60,43 +60,43 @@ fn each_kind_of_divergence_has_its_own_report() {
     1: 125
     relive: replay SANDBOX/traces/switch-program-1 diverged: thread 0.0, lock after the last of its 40 recorded events, at SANDBOX/switch-program.c:8 (step)
     relive:   thread 0: 1 of 9 events, is blocked, at SANDBOX/switch-program.c:31 (main)
-    relive: likely cause: a data race, or unrecorded synchronisation (inline atomics, custom locks, raw futex calls); or an input changed (time, files, sockets, signals)
+    relive: likely cause: unknown; threads ran in parallel, so a data race, an inline atomic or a raw futex call may turn out differently; the trace lacks the program's inputs (time, files, sockets, signals)
     relive: to record the inputs too: relive record -- ./switch-program 1
     2: 125
     relive: replay SANDBOX/traces/switch-program-2 diverged: thread 0.0, after event 20 of 40: spins outside any recorded operation, at SANDBOX/switch-program.c:13 (other_way)
     relive:   thread 0: 1 of 9 events, is blocked, at SANDBOX/switch-program.c:31 (main)
-    relive: likely cause: thread 0.0 spins at SANDBOX/switch-program.c:13 (other_way): it waits for another thread in a way that was not recorded; or an input changed (time, files, sockets, signals)
+    relive: likely cause: thread 0.0 spins at SANDBOX/switch-program.c:13 (other_way): it waits for another thread in a way that was not recorded; the trace lacks the program's inputs (time, files, sockets, signals)
     relive: to record the inputs too: relive record -- ./switch-program 2
     3: 125
     relive: replay SANDBOX/traces/switch-program-3 diverged: thread 0.0, event 21 of 40: create of a thread that is not in the recording, at SANDBOX/switch-program.c:14 (other_way)
     relive:   thread 0: 1 of 9 events, is blocked, at SANDBOX/switch-program.c:31 (main)
-    relive: likely cause: a data race, or unrecorded synchronisation (inline atomics, custom locks, raw futex calls); or an input changed (time, files, sockets, signals)
+    relive: likely cause: unknown; threads ran in parallel, so a data race, an inline atomic or a raw futex call may turn out differently; the trace lacks the program's inputs (time, files, sockets, signals)
     relive: to record the inputs too: relive record -- ./switch-program 3
     4: 125
     relive: replay SANDBOX/traces/switch-program-4 diverged: thread 0.0, after event 20 of 40: blocks outside any recorded operation, at SANDBOX/switch-program.c:15 (other_way)
     relive:   thread 0: 1 of 9 events, is blocked, at SANDBOX/switch-program.c:31 (main)
-    relive: likely cause: thread 0.0 blocks at SANDBOX/switch-program.c:15 (other_way): it waits for another thread in a way that was not recorded; or an input changed (time, files, sockets, signals)
+    relive: likely cause: thread 0.0 blocks at SANDBOX/switch-program.c:15 (other_way): it waits for another thread in a way that was not recorded; the trace lacks the program's inputs (time, files, sockets, signals)
     relive: to record the inputs too: relive record -- ./switch-program 4
     5: 125
     relive: replay SANDBOX/traces/switch-program-5 diverged: thread 0.0, after event 25 of 40: it waits in libc-leave for event 9 of thread 0, and no thread can continue, at SANDBOX/switch-program.c:16 (other_way)
     relive:   thread 0: 1 of 9 events, is blocked, at SANDBOX/switch-program.c:31 (main)
-    relive: likely cause: a data race, or unrecorded synchronisation (inline atomics, custom locks, raw futex calls); or an input changed (time, files, sockets, signals)
+    relive: likely cause: unknown; threads ran in parallel, so a data race, an inline atomic or a raw futex call may turn out differently; the trace lacks the program's inputs (time, files, sockets, signals)
     relive: to record the inputs too: relive record -- ./switch-program 5
     6: 125
     relive: replay SANDBOX/traces/switch-program-6 diverged: the program was killed by SIGABRT, but in the recording it exited with 0
     relive:   thread 0: 1 of 9 events, is blocked
     relive:   thread 0.0: 20 of 40 events, runs
-    relive: likely cause: a data race, or unrecorded synchronisation (inline atomics, custom locks, raw futex calls); or an input changed (time, files, sockets, signals)
+    relive: likely cause: unknown; threads ran in parallel, so a data race, an inline atomic or a raw futex call may turn out differently; the trace lacks the program's inputs (time, files, sockets, signals)
     relive: to record the inputs too: relive record -- ./switch-program 6
     7: 125
     relive: replay SANDBOX/traces/switch-program-7 diverged: thread 0.0, event 22 of 40: lock, but the object 0x5555555580a0 is not free, at SANDBOX/switch-program.c:8 (step)
     relive:   thread 0: 1 of 9 events, is blocked, at SANDBOX/switch-program.c:31 (main)
-    relive: likely cause: the object was locked by an operation that was not recorded, or there is a data race
-    relive: to stop there in gdb: relive replay --gdb SANDBOX/traces/switch-program-7
+    relive: likely cause: unknown; threads ran in parallel, so a data race, an inline atomic or a raw futex call may turn out differently; the trace lacks the program's inputs (time, files, sockets, signals)
+    relive: to record the inputs too: relive record -- ./switch-program 7
     8: 125
     relive: replay SANDBOX/traces/switch-program-8 diverged: thread 0.0, it ended after 20 of 40 recorded events, at SANDBOX/switch-program.c:31 (main)
     relive:   thread 0: 1 of 9 events, runs, at SANDBOX/switch-program.c:31 (main)
-    relive: likely cause: a data race, or unrecorded synchronisation (inline atomics, custom locks, raw futex calls); or an input changed (time, files, sockets, signals)
+    relive: likely cause: unknown; threads ran in parallel, so a data race, an inline atomic or a raw futex call may turn out differently; the trace lacks the program's inputs (time, files, sockets, signals)
     relive: to record the inputs too: relive record -- ./switch-program 8
     ");
 }

@@ -103,10 +103,7 @@ pub(crate) unsafe fn write(number: usize, arguments: &[usize; 6], may_take: bool
         // If the recording has a short write of these same bytes, the write of the remainder follows in the trace.
         let is_part = || {
             taken.result < length
-                && taken
-                    .filler()
-                    .word()
-                    .is_some_and(|check| check == checksum::value(number, arguments, taken.result))
+                && taken.filler().word().is_some_and(|check| check == checksum::value(number, arguments, taken.result))
         };
         let result = if taken.result <= 0 || is_part() { taken.result } else { length };
         echo(number, arguments, result);

@@ -138,7 +138,11 @@ impl<'a> Values<'a> {
             for skipped in 0..=skipped_max {
                 let length = rest.len().min(value.len() - skipped);
                 let is_enough = length == value.len() || length >= PART_BYTES_MIN;
-                if is_enough && length > longest && rest[0] == value[skipped] && rest[..length] == value[skipped..][..length] {
+                if is_enough
+                    && length > longest
+                    && rest[0] == value[skipped]
+                    && rest[..length] == value[skipped..][..length]
+                {
                     longest = length;
                 }
             }

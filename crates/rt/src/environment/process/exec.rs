@@ -231,7 +231,11 @@ unsafe fn attempt(
             }
             return program_syscall(number, &given);
         };
-        scratch.write_options(CStr::from_ptr(handover.options), stack);
+        scratch.write_options(
+            CStr::from_ptr(handover.options),
+            stack,
+            control::process_mode() == control::Mode::Replay,
+        );
         let strings = [scratch.options.as_ptr(), scratch.file.as_ptr(), scratch.name.as_ptr()].map(<*const u8>::addr);
         let front = [handover.starter.addr(), strings[0], strings[1], strings[2]];
         words[..STAGE0_ARGUMENTS].copy_from_slice(&front);

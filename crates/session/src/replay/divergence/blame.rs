@@ -27,7 +27,8 @@ const PARALLEL_THREADS: &str =
 const PARALLEL_PROCESSES: &str = "processes ran in parallel, so a data race on shared memory may turn out differently";
 const WITHOUT_SCHEDULES: &str = "this replay does not follow the recorded context switches, so a data race or an atomic \
                                  may turn out differently";
-const SHARED_FILE: &str = "the program has mapped a shared file, and the trace lacks what unrecorded processes wrote there";
+const SHARED_FILE: &str =
+    "the program has mapped a shared file, and the trace lacks what unrecorded processes wrote there";
 
 /// Whether the cause `likely` says only that something was not recorded.
 pub(super) fn is_vague(likely: &str) -> bool {
@@ -126,7 +127,9 @@ impl ReportContext<'_> {
         match &self.recording.manifest.redacted[..] {
             [] => None,
             [name] => Some(format!("the program may compute with the redacted value of {name}")),
-            [name, ..] => Some(format!("the program may compute with the redacted value of {name} or another variable")),
+            [name, ..] => {
+                Some(format!("the program may compute with the redacted value of {name} or another variable"))
+            }
         }
     }
 

@@ -39,8 +39,8 @@ pub(super) struct Scratch {
 }
 
 impl Scratch {
-    /// Writes the options for the stage-0 loader: `random`, then the stack limit in decimal.
-    pub(super) fn write_options(&mut self, random: &CStr, stack: usize) {
+    /// Writes the options for the stage-0 loader: `random`, the stack limit in decimal, and in a replay an `r`.
+    pub(super) fn write_options(&mut self, random: &CStr, stack: usize, is_replay: bool) {
         let (random, mut at, mut left) = (random.to_bytes(), OPTIONS_BYTES - 1, stack);
         let mut digits = [0; OPTIONS_BYTES];
         while left > 0 || at == OPTIONS_BYTES - 1 {
@@ -51,6 +51,7 @@ impl Scratch {
         let number = &digits[at..];
         self.options[..random.len()].copy_from_slice(random);
         self.options[random.len()..][..number.len()].copy_from_slice(number);
+        self.options[random.len() + number.len()] = if is_replay { b'r' } else { 0 };
     }
 }
 
