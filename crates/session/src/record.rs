@@ -394,11 +394,7 @@ fn begin_manifest(
     let command = program.command.iter().cloned().map(Text::from).collect();
     let folder = std::env::current_dir().map_err(RecordError::Folder)?;
     let mut manifest = Manifest::new(version, own, command, Text::from(folder));
-    let shown = variables.into_iter().map(|(name, value)| {
-        let value = redact::redacted(redacted, &name, value);
-        (Text::from(name), Text::from(value))
-    });
-    manifest.environment = shown.collect();
+    redact::store(redacted, variables, &mut manifest);
     manifest.host = binary_id::host();
     manifest.started_ms = now_ms();
     manifest.environment_recorded = options.environment;

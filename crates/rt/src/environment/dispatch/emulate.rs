@@ -155,7 +155,8 @@ unsafe fn replay_call(
         // SAFETY: the kernel wrote this memory in the recording, given the same arguments.
         unsafe { filler.fill(address, length) };
     });
-    let change = Change::read_from(&mut filler, number, arguments);
+    let change =
+        if output::has_only_places(&filler, number) { None } else { Change::read_from(&mut filler, number, arguments) };
     // SAFETY: the program's write buffers are readable: the kernel read them in the recording.
     unsafe {
         output::compare(&mut filler, number, arguments, result);
