@@ -105,7 +105,7 @@ pub(crate) fn start(handover: &mut Handover) -> RecordedAuxv {
                 note_working_folder(handover);
             }
             Some(mode::REPLAY) => {
-                // The program reads its limits from the trace. The real ones are those of whoever started the replay.
+                // The program reads its limits from the trace. The real ones are those of the replay's shell.
                 syscall::raise_soft_limits();
                 for (index, word) in recorded_auxv.as_flattened_mut().iter_mut().enumerate() {
                     let offset = offset_of!(Control, auxv) + index * size_of::<u64>();

@@ -1,4 +1,4 @@
-//! Tests that a replay does not depend on what it inherits from whoever starts it. `guests/environment/inherits.c` lists
+//! Tests that a replay does not depend on what it inherits from its shell. `guests/environment/inherits.c` lists
 //! that state, and varies it by a seed.
 
 use relive_testing::needs;

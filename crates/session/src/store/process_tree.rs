@@ -184,7 +184,7 @@ pub fn outcome(recording: &Recording, process: &Process) -> Option<Outcome> {
     ancestors(recording, process.index).into_iter().rev().find_map(|ancestor| {
         let images = images_from(recording, ancestor).into_iter().filter_map(|image| recording.process(image));
         let threads = images.flat_map(|image| &image.threads).filter_map(|&index| recording.thread(index));
-        threads.filter_map(|thread| waited_for(thread, process.pid)).last()
+        threads.filter_map(|thread| waited_for(thread, process.pid)).next_back()
     })
 }
 

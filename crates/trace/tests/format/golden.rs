@@ -1,7 +1,7 @@
 //! Recordings in each format version, kept in the tree: every later version must decode them identically.
 //!
 //! `golden/v1.c` is the recorded program, and `golden/record_v1.sh` records it. Versions 2 to 15 also record its
-//! environment, and versions 6 to 15 use the `atomics` level. `golden/record_serial.sh` makes versions 16 and 17.
+//! environment, and versions 6 to 15 use the `atomics` level. `golden/record_serial.sh` makes versions 16 to 18.
 
 use relive_trace::manifest::{Outcome, State, Text};
 use relive_trace::recording::{End, Recording};
