@@ -248,8 +248,21 @@ impl Stack {
             if debugger {
                 asm!("int3", options(nostack));
             }
-            asm!("mov rsp, {pointer}", "xor edx, edx", "xor ebp, ebp", "jmp {entry}", pointer = in(reg) self.pointer,
-                entry = in(reg) entry, options(noreturn));
+            // The registers hold the starter's leftovers, which differ in a replay. The loader and `_start` would save
+            // them at the top of the stack, where a conservative garbage collector finds them.
+            asm!(
+                "mov rsp, rdi",
+                ".irp name, ebx, ecx, edx, esi, edi, ebp, r8d, r9d, r10d, r11d, r12d, r13d, r14d, r15d",
+                "xor \\name, \\name",
+                ".endr",
+                ".irp number, 0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15",
+                "pxor xmm\\number, xmm\\number",
+                ".endr",
+                "jmp rax",
+                in("rdi") self.pointer,
+                in("rax") entry,
+                options(noreturn)
+            );
         }
     }
 }

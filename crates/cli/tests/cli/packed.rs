@@ -210,8 +210,8 @@ fn a_replay_gets_the_recorded_auxiliary_vector() {
     const AT_MINSIGSTKSZ: u64 = 51;
     let scratch = tempfile::tempdir().expect("a folder");
     let (trace, site) = (scratch.path().join("trace"), Installed::build(&scratch.path().join("site")));
-    // With `--redact-env`, output that differs from the recording does not count as a divergence.
-    let options = ["--redact-env", "NONE"];
+    // With a redacted variable, `--allow-other-data` accepts output that differs from the recording.
+    let options = ["--redact-env", "PATH"];
     let recorded = record(scratch.path(), &options, &site.program()).expect_code(35);
     let mut manifest = Manifest::read(&trace).expect("a manifest");
     let auxv = &mut manifest.start.as_mut().expect("a start").auxv;
@@ -219,6 +219,6 @@ fn a_replay_gets_the_recorded_auxiliary_vector() {
     let (here, there) = (entry.1, entry.1 ^ 1);
     entry.1 = there;
     manifest.write(&trace).expect("a manifest");
-    let replayed = run(&mut relive(&["replay", text(&trace)]), LIMIT).expect_code(35);
+    let replayed = run(&mut relive(&["replay", "--allow-other-data", text(&trace)]), LIMIT).expect_code(35);
     assert_eq!(replayed.text(), recorded.text().replace(&format!("as {here} "), &format!("as {there} ")));
 }

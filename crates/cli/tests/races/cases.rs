@@ -26,10 +26,12 @@ pub(crate) fn tests() -> Vec<Test> {
             } else {
                 Tier::Long
             };
-            // The detector works differently on a serial trace, which few of these programs get by themselves.
-            for (module, tier, flags) in [("cases", tier, &[][..]), ("serial_cases", Tier::Long, &["--level=serial"])] {
+            // The guest's volatile variables would make `auto` choose the serial level.
+            let default: &[&str] = if case.guest == "untranslated.c" { &["--level=sync"] } else { &[] };
+            // The detector works differently on a serial trace, which not all of these programs get by themselves.
+            for (module, tier, flags) in [("cases", tier, default), ("serial_cases", Tier::Long, &["--level=serial"])] {
                 // The serial level refuses code that cannot be translated.
-                if !flags.is_empty() && case.guest == "untranslated.c" {
+                if module == "serial_cases" && case.guest == "untranslated.c" {
                     continue;
                 }
                 let name = name.clone();

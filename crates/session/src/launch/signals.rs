@@ -72,15 +72,16 @@ impl BlockedSignals {
     pub fn with_original_state<T>(&self, start: impl FnOnce() -> T) -> T {
         let blocked = SigSet::thread_get_mask();
         let numbers = BLOCKED.map(|signal| signal as i32);
+        // This also excludes other threads, whose guard could restore the default actions while the signals are unblocked.
+        let limit = ProgramLimit::enter();
         let caught = SpawnSignalGuard::begin(&numbers);
         let _ = self.outer.unwrap_or(self.before).thread_set_mask();
-        let limit = ProgramLimit::enter();
         let result = start();
-        drop(limit);
         if let Ok(blocked) = blocked {
             let _ = blocked.thread_set_mask();
         }
         drop(caught);
+        drop(limit);
         result
     }
 

@@ -62,7 +62,11 @@ pub(super) fn report(replayer: &Replayer, report: &Report, options: &ReplayArgs)
         ));
         return;
     }
-    if report.remedy == Remedy::Report && !options.gdb {
+    let may_intercept = replayer.recording().first_at_syscall_level().is_none() && manifest.mpi.is_none();
+    if report.remedy == Remedy::Report && may_intercept {
+        let command = record_command(manifest, &["--level", "syscall"]);
+        message::say(format_args!("to find out whether the interception of libc is the cause: {command}"));
+    } else if report.remedy == Remedy::Report && !options.gdb {
         message::say(advice(Remedy::Debug, replayer.folder(), manifest, options));
     }
     if !(options.gdb && report.remedy == Remedy::Debug) {

@@ -38,7 +38,10 @@ fn steered(sandbox: &Sandbox, case: &str, replay_options: &str) -> String {
     sandbox.shell(&format!("STEER=a \"$RELIVE\" record -q --level sync --redact-env STEER ./crashes {case}"));
     let Run { status, stderr, .. } = relive(sandbox, &format!("replay {replay_options}"));
     assert_eq!(status, Some(125), "{case}: {stderr}");
-    assert!(stderr.contains(&format!(": relive record --level serial -- ./crashes {case}")), "{case}: {stderr}");
+    // The serial level is advised only where threads or processes ran in parallel.
+    assert!(stderr.contains("redacted value of STEER"), "{case}: {stderr}");
+    let advises_serial = stderr.contains(&format!(": relive record --level serial -- ./crashes {case}"));
+    assert_eq!(advises_serial, stderr.contains("ran in parallel"), "{case}: {stderr}");
     stderr.lines().rfind(|line| line.contains(" diverged: ")).unwrap().to_owned()
 }
 

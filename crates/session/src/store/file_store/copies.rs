@@ -58,6 +58,8 @@ pub(super) fn write(trace: &Path, checksums: &Checksums) -> io::Result<()> {
     let line =
         |(copy, sum): (&PathBuf, &u64)| format!("{sum:016x} {}\n", copy.file_name().unwrap_or_default().display());
     let mut fresh = NamedTempFile::new_in(trace)?;
+    // The umask may have taken the owner's rights too.
+    fresh.as_file().set_permissions(std::os::unix::fs::PermissionsExt::from_mode(0o600))?;
     fresh.write_all(checksums.iter().map(line).collect::<String>().as_bytes())?;
     fresh.persist(trace.join(FILE))?;
     Ok(())
