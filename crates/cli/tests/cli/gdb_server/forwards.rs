@@ -12,6 +12,8 @@ fn gdb_sees_no_symbol_and_no_frame_of_relive() {
         expect(&set, &["locked.c, line 11"]);
         expect(&hit, &["hit Breakpoint 1, add (amount="]);
         expect(&stacks, &[" in work (", " main () at "]);
+        // A clone is usually called relive, and the guest's source is in it.
+        let stacks = stacks.replace(env!("CARGO_MANIFEST_DIR"), "");
         assert!(!stacks.contains("relive") && !stacks.contains("??"), "{stacks}");
     }
 }
