@@ -163,7 +163,9 @@ fn analyses(release: Release) {
     run_release(&site, "record -o T ./layout input").expect_code(0);
     assert_eq!(site.run("relive races -q T").expect_code(0).text(), "no data races\n");
     assert_eq!(site.json("relive locks --json T")["partial"], serde_json::json!([]));
-    let debugged = site.run("relive replay T --gdb --gdb-batch --gdb-command run").expect_code(0).text();
+    // Like plain gdb, the server stops for the signal that the guest sends itself.
+    let line = "relive replay T --gdb --gdb-batch --gdb-command 'handle SIGUSR1 noprint' --gdb-command run";
+    let debugged = site.run(line).expect_code(0).text();
     assert!(debugged.contains("digest ") && debugged.contains("exited normally"), "{debugged}");
 }
 
