@@ -170,8 +170,9 @@ fn what_compilers_leave_out_is_found_elsewhere_or_not_at_all() {
 fn runtime_frames_are_attributed_to_the_call_site() {
     let flags = ["-O2", "-shared", "-fPIC", "-Wl,-soname,librelive_preload.so"];
     let library = Program::new("ours.c").flags(&flags).compile("librelive_preload.so");
-    let search_path = format!("-Wl,-rpath,{}", library.parent().expect("a folder").display());
-    let output = Program::new("user.c").flags(&["-O2", library.to_str().expect("a path"), &search_path]).run();
+    let path = library.to_str().expect("a path");
+    let (folder, _) = path.rsplit_once('/').expect("a folder");
+    let output = Program::new("user.c").flags(&["-O2", path, &format!("-Wl,-rpath,{folder}")]).run();
     let (found, truth) = output.stacks().next().expect("a stack");
     // take(), inside() and release() lie in the library, then clean() in the program, then each() in the library.
     assert_eq!(found.addresses, [&truth.addresses[3..4], &truth.addresses[5..]].concat());
