@@ -1,4 +1,4 @@
-//! Decides which processor features a recorded program is told of, and whether this processor can replay its run.
+//! Decides which processor features a recorded program sees, and whether this processor can replay its run.
 //!
 //! libc, and programs with code for several processors, choose their code by `cpuid`. A replay gives them the recorded
 //! answers, so this processor needs each feature that those offer and that the run can have used. Further features do no

@@ -6,7 +6,7 @@ use super::table::{
 };
 use relive_sys::abi::cpuid::{Leaf, NO_SUBLEAF, STATE};
 
-/// A level of the x86-64 psABI, whose features alone a recorded program is told of.
+/// A level of the x86-64 psABI. A recorded program sees only its features.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CpuLevel {
     /// Up to SSE4.2.
