@@ -110,6 +110,14 @@ fn the_signals_that_the_runtime_needs_can_be_blocked_ignored_and_handled() {
     }
 }
 
+#[test]
+fn a_signal_before_the_first_instruction_of_a_thread_changes_no_mask() {
+    let guest = Guest::build("signal_to_new_thread");
+    for number in ["4", "10"] {
+        guest.check_with(&["--level=serial"], &[number]).assert_has(&["0 wrong masks"]);
+    }
+}
+
 #[test(full)]
 fn a_blocked_sigsys_from_another_thread_does_not_collide_with_a_trapped_call() {
     let guest = Guest::build("sigsys_to_thread");

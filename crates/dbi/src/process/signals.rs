@@ -23,11 +23,9 @@ use crate::register::Gpr;
 use crate::spill_area::{Area, Context};
 use crate::tool::Tool;
 use core::sync::atomic::Ordering;
-use relive_sys::linux::constants::{
-    self, SA_ONSTACK, SA_RESTORER, SA_SIGINFO, SIG_DFL, SIG_IGN, SIG_SETMASK, neg_errno,
-};
+use relive_sys::linux::constants::{self, SA_ONSTACK, SA_RESTORER, SA_SIGINFO, SIG_DFL, SIG_IGN, neg_errno};
 use relive_sys::linux::signal::{self, Info};
-use relive_sys::linux::syscall::number::{RT_SIGACTION, RT_SIGPROCMASK};
+use relive_sys::linux::syscall::number::RT_SIGACTION;
 use relive_sys::linux::syscall::{self, syscall6};
 
 /// Words in the kernel's `struct sigaction`: handler, flags, restorer, mask.
@@ -143,7 +141,7 @@ impl<H: Host, T: Tool> Engine<H, T> {
     pub(super) unsafe fn end_of_handler(&self, area: &mut Area) -> ! {
         let frame = area.context.general[usize::from(Gpr::RSP.number())];
         // A signal that arrives from here on must wait until the kernel has restored the frame's mask.
-        syscall::block_signals();
+        block_all_signals();
         area.blocked = 0;
         // SAFETY: guaranteed by the caller.
         let context = unsafe { &mut *(frame as *mut signal::Context) };
@@ -177,9 +175,7 @@ impl<H: Host, T: Tool> Engine<H, T> {
             relive_sys::linux::signal::restore_default_action(number as u32);
             return false;
         }
-        let all = u64::MAX;
-        // SAFETY: the kernel reads a mask of eight bytes.
-        unsafe { syscall6(RT_SIGPROCMASK, SIG_SETMASK, (&raw const all).addr(), 0, 8, 0, 0) };
+        block_all_signals();
         assert_eq!(signal::queue(syscall::getpid(), syscall::gettid(), info), 0, "cannot requeue a deferred signal");
         // If handlers are nested, the outermost one gets here last, so its mask wins.
         // SAFETY: only this thread uses these fields, and the interrupted code reads them later.
@@ -189,7 +185,7 @@ impl<H: Host, T: Tool> Engine<H, T> {
                 word.fetch_add(1, Ordering::Release);
             }
         }
-        context.mask = all;
+        context.mask = u64::MAX;
         false
     }
 
@@ -271,7 +267,7 @@ impl<H: Host, T: Tool> Engine<H, T> {
         // which points to its engine.
         let (info, program, area, engine) =
             unsafe { (&*info, &mut *context, &mut *area, &*(*area).engine.cast::<Self>()) };
-        syscall::set_signal_mask(u64::MAX);
+        block_all_signals();
         area.context = engine.interrupted_context(program, area);
         engine.host.process_dies();
         relive_sys::linux::signal::restore_default_action(number as u32);
@@ -305,6 +301,12 @@ impl<H: Host, T: Tool> Engine<H, T> {
         area.set_general(Gpr::RSP, frame);
         engine.arrive(area, handler, None, true);
     }
+}
+
+/// Blocks every signal, and returns the previous mask. The translator raises no `SIGILL`, `SIGTRAP` or `SIGSYS` itself,
+/// but another thread may send one.
+pub(super) fn block_all_signals() -> u64 {
+    syscall::set_signal_mask(u64::MAX)
 }
 
 /// Returns the action to install for a fatal signal that the program sets to `SIG_DFL`.

@@ -3,6 +3,7 @@
 //! A new thread starts with a spill area that its parent has prepared, holding the registers that the program's `clone`
 //! would give it. It inherits its parent's gs base, so all signals stay blocked until it has switched to its own area.
 
+use super::signals::block_all_signals;
 use crate::context_switch::kernel_boundary;
 use crate::engine::Engine;
 use crate::host::{Host, read_own_memory};
@@ -140,13 +141,17 @@ impl<H: Host, T: Tool> Engine<H, T> {
     }
 
     fn clone(&self, area: &mut Area, out: &BlockExit, request: &CloneRequest) -> i64 {
-        let mask = syscall::block_signals();
+        let kernel_mask = block_all_signals();
+        // A deferred signal has blocked all others already, and the spill area has the program's mask.
+        // SAFETY: the thread is attached, and runs the translator.
+        let has_deferred = unsafe { crate::deferred_signal() }.is_some();
+        let mask = if has_deferred { area.mask } else { kernel_mask };
         let result = match self.new_area() {
             // SAFETY: no other thread uses a new area.
             Some(child) => self.clone_into(area, out, request, unsafe { &mut *child }, mask),
             None => ENOMEM,
         };
-        syscall::set_signal_mask(mask);
+        syscall::set_signal_mask(kernel_mask);
         result
     }
 
@@ -191,7 +196,7 @@ impl<H: Host, T: Tool> Engine<H, T> {
 
     /// Tells the host and the scheduler that the thread has executed its last instruction.
     pub(super) fn retire(&self, area: &mut Area) {
-        syscall::block_signals();
+        block_all_signals();
         self.host.thread_ends(NonNull::from(&mut *area).cast());
         self.host.scheduler().inspect(|scheduler| scheduler.thread_ends(&area.progress));
         self.threads.fetch_sub(1, Ordering::AcqRel);
