@@ -1,4 +1,4 @@
-//! Developer commands: `cargo xtask demo | test | setup | tidy | dist | distros | released | field | bench | soak`.
+//! Developer commands: `cargo xtask demo | test | setup | tidy | dist | distros | released | field | bench | soak | stress`.
 //!
 //! Nothing here ships, and nothing that ships depends on it. Each command is a module; this file only chooses one.
 #![forbid(unsafe_code)]
@@ -18,6 +18,7 @@ mod released;
 mod run;
 mod setup;
 mod soak;
+mod stress;
 mod test;
 mod tidy;
 
@@ -40,6 +41,7 @@ usage: cargo xtask COMMAND
   field    try relive on real software, and write bench/field.md; field --help says more
   bench    measure what recording and replaying cost; bench --help says more
   soak     record memcached under load for ten minutes: memory stays flat, the trace is valid
+  stress   record and replay the guests under load, with random stops; stress --help says more
 ";
 
 #[cfg(test)]
@@ -80,6 +82,7 @@ fn command(args: &[String]) -> Result<bool, Box<dyn Error>> {
         "distros" => distros::command(rest)?,
         "bench" => bench::run(rest)?,
         "soak" => soak::run(rest)?,
+        "stress" => stress::command(rest)?,
         _ => return Ok(false),
     }
     Ok(true)

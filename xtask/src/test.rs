@@ -70,7 +70,7 @@ fn rest(tally: &mut Tally) -> Result<(), Box<dyn Error>> {
     stage("rustfmt and clippy", lints::rust)?;
     stage("ruff and mypy", lints::python)?;
     stage("eslint and tsc", setup::web::check)?;
-    stage("dependencies", lints::dependencies)?;
+    stage("dependencies", || lints::dependencies(tally))?;
     stage("cargo package", || libraries::check(if setup::is_long() { Depth::Compiled } else { Depth::Archives }))?;
     if setup::is_long() {
         // No other test needs a release build: the code that runs inside programs is optimised in every profile.

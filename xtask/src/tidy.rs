@@ -85,7 +85,9 @@ fn check() -> Outcome<Findings> {
             documents::check_known_failures(name, &run::read(&path)?, &mut findings);
         }
     }
-    documents::check_workflow(&run::read(&root.join(documents::WORKFLOW))?, &mut findings);
+    for workflow in documents::WORKFLOWS {
+        documents::check_workflow(workflow, &run::read(&root.join(workflow))?, &mut findings);
+    }
     documents::check_map(&run::read(&root.join("ARCHITECTURE.md"))?, &crate_folders(&metadata, root), &mut findings);
     Ok(findings)
 }

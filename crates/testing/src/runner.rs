@@ -6,6 +6,7 @@
 mod process;
 
 pub use inventory::submit;
+pub(crate) use process::reset_terminal_signals;
 pub use process::skip;
 
 use crate::{BUILD, Build, long};

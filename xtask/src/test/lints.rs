@@ -1,5 +1,6 @@
 //! The formatters, linters and type checkers of `cargo xtask test --full`. `tidy` is a test of its own.
 
+use super::tally::Tally;
 use crate::run::{self, Outcome};
 use crate::setup::pypi;
 use std::process::Command;
@@ -42,11 +43,11 @@ pub(super) fn python() -> Outcome {
     run::step(pypi::mypy().args(["--strict", "--cache-dir=/dev/null"]).args(PYTHON_SOURCE).current_dir(run::root()))
 }
 
-/// Checks advisories and sources if cargo-deny is installed. `tidy` always checks licences and duplicates, from the
-/// same `deny.toml`.
-pub(super) fn dependencies() -> Outcome {
+/// Checks advisories and sources if cargo-deny is installed, and otherwise counts that check as skipped. It needs the
+/// network, so only the nightly workflow requires it. `tidy` checks licences and duplicates, from the same `deny.toml`.
+pub(super) fn dependencies(tally: &mut Tally) -> Outcome {
     if !run::succeeds(&mut run::cargo(&["deny", "--version"])) {
-        println!("cargo-deny is not installed: advisories are not checked (licences and duplicates are, by tidy)");
+        tally.skip("cargo deny check", "needs cargo-deny: run `cargo install --locked cargo-deny`");
         return Ok(());
     }
     run::step(&mut run::cargo(&["deny", "check"]))

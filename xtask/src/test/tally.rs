@@ -42,6 +42,12 @@ impl Tally {
         Ok(())
     }
 
+    /// Counts a check that is not a test as skipped.
+    pub(super) fn skip(&mut self, name: &str, reason: &str) {
+        self.skipped += 1;
+        self.skipped_names.entry(reason.to_owned()).or_default().push(name.to_owned());
+    }
+
     /// Whether every command succeeded.
     pub(super) fn verdict(self) -> Outcome {
         self.failure.map_or(Ok(()), Err)

@@ -34,14 +34,14 @@ pub(super) fn check_known_failures(name: &str, text: &str, findings: &mut Findin
     }
 }
 
-/// The GitHub workflow.
-pub(super) const WORKFLOW: &str = ".github/workflows/ci.yml";
+/// The GitHub workflows.
+pub(super) const WORKFLOWS: [&str; 2] = [".github/workflows/ci.yml", ".github/workflows/nightly.yml"];
 
 /// Checks that the workflow builds with `rust-version`. Only a build with that compiler shows that the version is true.
-pub(super) fn check_workflow(text: &str, findings: &mut Findings) {
+pub(super) fn check_workflow(name: &str, text: &str, findings: &mut Findings) {
     let image = concat!("image: rust:", env!("CARGO_PKG_RUST_VERSION"), "-");
     if !text.contains(image) {
-        findings.errors.push(Finding::new(WORKFLOW, format!("must use the rust-version of Cargo.toml: `{image}…`")));
+        findings.errors.push(Finding::new(name, format!("must use the rust-version of Cargo.toml: `{image}…`")));
     }
 }
 
@@ -52,7 +52,7 @@ mod tests {
     #[test]
     fn the_workflow_may_not_use_a_newer_compiler() {
         let mut findings = Findings::default();
-        super::check_workflow("image: rust:latest", &mut findings);
+        super::check_workflow("ci.yml", "image: rust:latest", &mut findings);
         assert_eq!(findings.errors.len(), 1);
     }
 

@@ -6,6 +6,7 @@ extern crate relive_testing;
 mod modes;
 mod platforms;
 mod random;
+mod stress;
 
 fn main() -> std::process::ExitCode {
     run_tests!(modes::tests)

@@ -129,12 +129,8 @@ fn argument_lines(guest: &Guest, mode: Mode) -> Vec<&String> {
     guest.args.iter().filter(|line| seen.insert(without_numbers(line))).collect()
 }
 
-/// Runs `guest` in `mode` with each of its argument lines.
-pub fn check(guest: &Guest, mode: Mode) -> Result<(), String> {
-    if mode == Mode::Gdb {
-        needs::GDB.require();
-    }
-    let program = guest.program()?;
+/// How `guest` is recorded in `mode`.
+pub(crate) fn settings(guest: &Guest, mode: Mode) -> Settings {
     let flags: &[&str] = match mode {
         Mode::Serial => &["--level=serial"],
         Mode::Syscall => &["--level=syscall"],
@@ -150,6 +146,16 @@ pub fn check(guest: &Guest, mode: Mode) -> Result<(), String> {
     if let Some(seconds) = guest.timeout {
         settings.timeout = Duration::from_secs(seconds);
     }
+    settings
+}
+
+/// Runs `guest` in `mode` with each of its argument lines.
+pub fn check(guest: &Guest, mode: Mode) -> Result<(), String> {
+    if mode == Mode::Gdb {
+        needs::GDB.require();
+    }
+    let program = guest.program()?;
+    let settings = settings(guest, mode);
     for line in argument_lines(guest, mode) {
         let case = Case { guest, program: &program, arguments: line.split(' ').collect(), settings: &settings };
         let outcome = match mode {
@@ -178,11 +184,12 @@ pub fn check(guest: &Guest, mode: Mode) -> Result<(), String> {
     Ok(())
 }
 
-struct Case<'a> {
-    guest: &'a Guest,
-    program: &'a Program,
-    arguments: Vec<&'a str>,
-    settings: &'a Settings,
+/// A guest with one line of arguments.
+pub(crate) struct Case<'a> {
+    pub(crate) guest: &'a Guest,
+    pub(crate) program: &'a Program,
+    pub(crate) arguments: Vec<&'a str>,
+    pub(crate) settings: &'a Settings,
 }
 
 impl Case<'_> {
@@ -238,25 +245,30 @@ impl Case<'_> {
         self.as_recorded(&recording, &recording.replay(&["--dbi"]))
     }
 
-    fn native(&self) -> Result<Ended, String> {
+    pub(crate) fn native(&self) -> Result<Ended, String> {
         let ended = self.program.native(&self.arguments, self.settings);
         self.expected(&ended).map(|()| ended)
     }
 
     fn record(&self) -> Result<Recording, String> {
         let recording = self.program.record(&self.arguments, self.settings);
+        self.complete(&recording).map(|()| recording)
+    }
+
+    /// Checks that the recorded guest has ended as expected, and that the recorder has left out nothing unexpected.
+    pub(crate) fn complete(&self, recording: &Recording) -> Result<(), String> {
         self.expected(&recording.ended).map_err(|cause| format!("recorded run: {cause}"))?;
         match (recorder_warning(&recording.ended), &self.guest.says) {
-            (None, None) => Ok(recording),
+            (None, None) => Ok(()),
             // The syscall level records what the others warn about.
-            (None, Some(_)) if recording.is_at_syscall_level() => Ok(recording),
-            (Some(line), Some(words)) if line.contains(words.as_str()) => Ok(recording),
+            (None, Some(_)) if recording.is_at_syscall_level() => Ok(()),
+            (Some(line), Some(words)) if line.contains(words.as_str()) => Ok(()),
             (Some(line), _) => Err(format!("the recording is incomplete: {line}")),
             (None, Some(words)) => Err(format!("the recorder did not print `{words}`\n{}", recording.ended.stderr)),
         }
     }
 
-    fn expected(&self, ended: &Ended) -> Result<(), String> {
+    pub(crate) fn expected(&self, ended: &Ended) -> Result<(), String> {
         if ended.status.is_some_and(|status| self.guest.status.contains(&status)) {
             return Ok(());
         }
@@ -299,10 +311,8 @@ impl Case<'_> {
         let recording = self.record()?;
         (0..REPLAYS).try_for_each(|_| {
             let replayed = recording.replay(&[]);
-            match replayed.stderr.lines().find(|line| line.contains(" diverged")) {
-                Some(line) => Err(line.to_owned()),
-                None => self.as_recorded(&recording, &replayed),
-            }
+            never_diverged(&replayed)?;
+            self.as_recorded(&recording, &replayed)
         })
     }
 
@@ -368,7 +378,7 @@ impl Case<'_> {
 
     /// Checks that the replay matches the recording, says why it stopped if the recording was killed, and saves the
     /// derived order.
-    fn as_recorded(&self, recording: &Recording, replayed: &Ended) -> Result<(), String> {
+    pub(crate) fn as_recorded(&self, recording: &Recording, replayed: &Ended) -> Result<(), String> {
         if self.guest.replay == Promise::Beginning && !recording.is_at_syscall_level() {
             return check_prefix(&recording.ended, replayed);
         }
@@ -415,7 +425,12 @@ fn recorder_warning(recorded: &Ended) -> Option<&str> {
     recorded.stderr.lines().find(|line| line.starts_with("relive: ") && !harmless(line))
 }
 
+/// Checks that the replay reports no divergence, not even one after which it went on.
+pub(crate) fn never_diverged(replayed: &Ended) -> Result<(), String> {
+    replayed.stderr.lines().find(|line| line.contains(" diverged")).map_or(Ok(()), |line| Err(line.to_owned()))
+}
+
 /// Whether the replay ended in a divergence report: exit status 125 and a message from relive.
-fn reported_divergence(replayed: &Ended) -> bool {
+pub(crate) fn reported_divergence(replayed: &Ended) -> bool {
     replayed.status == Some(TOOL_FAILED) && replayed.stderr.lines().any(|line| line.starts_with("relive: "))
 }

@@ -29,6 +29,11 @@ pub struct Guest {
     pub programs: Vec<String>,
     /// Argument lines, each split at spaces.
     pub args: Vec<String>,
+    /// The argument lines for the stress test, if some of `args` take too long for thousands of runs.
+    pub stress_args: Option<Vec<String>>,
+    /// Whether `SIGSTOP` and `SIGCONT` from outside can make a native run fail. The stress test then sends none.
+    #[serde(default)]
+    pub sees_stops: bool,
     /// Whether runs with the same arguments print different things.
     #[serde(default = "yes")]
     pub varies: bool,
@@ -177,7 +182,7 @@ pub fn complaints() -> Vec<String> {
         if guests[..index].iter().any(|earlier| earlier.name == *name) {
             found.push(format!("{name} is registered twice"));
         }
-        if guest.args.is_empty() || guest.status.is_empty() {
+        if guest.args.is_empty() || guest.stress_args.as_ref().is_some_and(Vec::is_empty) || guest.status.is_empty() {
             found.push(format!("{name} needs at least one argument line and one exit status"));
         }
         for source in guest.sources().filter(|source| !folder().join(source).is_file()) {

@@ -3,6 +3,7 @@
 //! The harness starts and kills commands only here, so a hang becomes a failed test and never blocks the test suite.
 
 use super::registry::Stop;
+use super::stops::Stops;
 use rustix::process::{Pid, Signal, kill_process_group};
 use std::io::Read;
 use std::os::unix::process::{CommandExt, ExitStatusExt};
@@ -89,13 +90,21 @@ impl Collected {
 }
 
 /// Runs `command` until it ends or times out, and sends it the signal in `limits`, if any.
-pub fn run(mut command: Command, limits: &Limits) -> Ended {
+pub fn run(command: Command, limits: &Limits) -> Ended {
+    run_with_stops(command, limits, None)
+}
+
+/// Like [`run`], and also stops and continues the command's processes at random moments.
+pub(super) fn run_with_stops(mut command: Command, limits: &Limits, stops: Option<Stops>) -> Ended {
+    if limits.stop.is_some() {
+        crate::runner::reset_terminal_signals(&mut command);
+    }
     command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).process_group(0);
     let mut child = command.spawn().unwrap_or_else(|error| panic!("cannot start {command:?}: {error}"));
     let group = Pid::from_child(&child);
     let stdout = Collected::start(child.stdout.take().expect("piped"));
     let stderr = Collected::start(child.stderr.take().expect("piped"));
-    let status = wait(&mut child, group, limits, &stdout);
+    let status = wait(&mut child, group, limits, &stdout, stops);
     // Kill whatever the command left running in its group.
     let _ = kill_process_group(group, Signal::KILL);
     let _ = child.wait();
@@ -106,7 +115,13 @@ pub fn run(mut command: Command, limits: &Limits) -> Ended {
     }
 }
 
-fn wait(child: &mut Child, group: Pid, limits: &Limits, stdout: &Collected) -> Option<ExitStatus> {
+fn wait(
+    child: &mut Child,
+    group: Pid,
+    limits: &Limits,
+    stdout: &Collected,
+    mut stops: Option<Stops>,
+) -> Option<ExitStatus> {
     let started = Instant::now();
     let mut stop = limits.stop.as_ref();
     while started.elapsed() < limits.timeout {
@@ -117,6 +132,9 @@ fn wait(child: &mut Child, group: Pid, limits: &Limits, stdout: &Collected) -> O
             thread::sleep(SETTLE_TIME);
             let _ = kill_process_group(group, (*signal).into());
             stop = None;
+        }
+        if let Some(stops) = &mut stops {
+            stops.poll(child.id());
         }
         thread::sleep(POLL_INTERVAL);
     }

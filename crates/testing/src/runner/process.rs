@@ -85,7 +85,7 @@ pub(super) fn run(name: &str, settings: &Settings) -> Result<Completion, Failed>
 
 /// `nohup` and a shell's `&` make a process ignore these signals, with which tests end their programs.
 #[expect(unsafe_code, reason = "no safe function sets the action of a signal")]
-fn reset_terminal_signals(command: &mut Command) {
+pub(crate) fn reset_terminal_signals(command: &mut Command) {
     // SAFETY: the closure calls only `signal`, which is async-signal-safe, and installs no handler.
     unsafe {
         command.pre_exec(|| {

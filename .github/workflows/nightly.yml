@@ -1,0 +1,52 @@
+# The checks that take too long for each push. docs/internals/testing.md describes them.
+name: Nightly
+
+on:
+  schedule:
+    - cron: "17 2 * * *"
+  workflow_dispatch:
+
+permissions:
+  contents: read
+
+jobs:
+  check:
+    name: ${{ matrix.name }}
+    strategy:
+      fail-fast: false
+      matrix:
+        include:
+          - name: stress
+            run: cargo xtask stress --recordings 20000 --seconds 14400
+          - name: long tier
+            run: RELIVE_LONG=1 cargo xtask test --full
+          - name: released traces
+            run: cargo xtask setup && cargo xtask released
+          - name: cargo-deny
+            run: cargo install --locked cargo-deny && cargo deny check
+    runs-on: ubuntu-latest
+    timeout-minutes: 330
+    container:
+      # The version is `rust-version` of Cargo.toml, which `cargo xtask tidy` checks.
+      image: rust:1.95-bookworm
+      # The tests make namespaces and mounts, and leave orphans for init to reap. MPI and Chromium use /dev/shm.
+      options: --privileged --init --shm-size=2g
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+          # The earlier releases are built from the history.
+          fetch-depth: 0
+      # It fetches glibc 2.34.
+      - uses: mamba-org/setup-micromamba@v3
+        with:
+          init-shell: none
+      - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      - run: rustup component add clippy rustfmt
+      - run: ${{ matrix.run }}
+      - if: failure() && matrix.name == 'stress'
+        uses: actions/upload-artifact@v4
+        with:
+          name: stress-failures
+          path: target/tmp/stress-failures
+          retention-days: 14
