@@ -48,6 +48,7 @@ pub(crate) fn end(end: End) -> String {
             stop::FILE_SIZE => "stopped: file size".to_owned(),
             stop::DESCRIPTORS => "stopped: descriptors".to_owned(),
             stop::NO_MEMORY => "stopped: no memory".to_owned(),
+            stop::INTERNAL_ERROR => "stopped: internal error".to_owned(),
             other => format!("stopped: reason {other}"),
         },
     }
@@ -69,6 +70,7 @@ pub(crate) fn why_it_ends(recording: &Recording, outcome: Option<Outcome>) -> St
         (Some(stop::CLOSED), _) | (None, Some(Outcome::Exited(_))) => {
             "a process was still running when the first process ended".to_owned()
         }
+        (Some(stop::INTERNAL_ERROR), _) => "relive had an internal error".to_owned(),
         (Some(stop::LIMIT), _) => "it reached its time or size limit".to_owned(),
         (Some(reason), _) => {
             stop::resource_limit(reason).unwrap_or("the program did something that can't be recorded").to_owned()

@@ -314,6 +314,10 @@ impl Replayer {
         });
         let events = self.progress.events().unwrap_or(0);
         self.progress.set(None);
+        if shared.control().broken.is_set() {
+            policy.clean();
+            return Err(ReplayError::BrokenInvariant(shared.control().broken.statement().collect()));
+        }
         let mut ending = ending?;
         // A race analysis would go on to its next replay, and the signal would be lost.
         if self.instrument.races.is_some()

@@ -19,6 +19,7 @@ pub use shared::{SharedFile, SharedLine, SharedObject};
 pub mod children;
 pub mod debugger;
 pub mod flag;
+pub mod invariant;
 pub mod rank;
 pub mod redaction;
 pub mod scheduler;
@@ -74,7 +75,7 @@ pub mod mode {
     pub const RECORD: u32 = 1;
     /// Replaying.
     pub const REPLAY: u32 = 2;
-    /// The recording reached its time or size limit: stop recording silently. The launcher reports it.
+    /// The recording reached its time or size limit, or an invariant is broken: stop recording silently.
     pub const LIMIT_REACHED: u32 = 3;
 }
 
@@ -235,6 +236,8 @@ pub struct Control {
     pub children: children::Children,
     /// The waits that have ended by a timeout.
     pub expiries: timeout::Expiries,
+    /// The first broken invariant of the runtime.
+    pub broken: invariant::Broken,
     /// State that only the serial level uses.
     pub scheduler: scheduler::Scheduler,
     /// Under the gdb server: the locks that the debugged process holds.
@@ -447,6 +450,8 @@ pub mod cause {
     pub const SCHEDULE: u32 = 18;
     /// Like [`OUTPUT`], in a trace with redacted variables; the replay goes on.
     pub const REDACTED_OUTPUT: u32 = 19;
+    /// Not a divergence: [an invariant](super::Control::broken) of the runtime is broken.
+    pub const INVARIANT: u32 = 20;
 }
 
 /// Values of [`Divergence::claimed`].

@@ -167,8 +167,10 @@ pub mod stop {
     pub const DESCRIPTORS: u32 = 7;
     /// There was no memory or address space for the trace.
     pub const NO_MEMORY: u32 = 8;
+    /// An invariant of the runtime was broken.
+    pub const INTERNAL_ERROR: u32 = 9;
     /// The highest reason.
-    pub const LAST: u32 = NO_MEMORY;
+    pub const LAST: u32 = INTERNAL_ERROR;
 
     /// The reason for a failure to open, grow or map a file of the trace. The errno may have either sign.
     pub const fn of_errno(errno: isize) -> u32 {

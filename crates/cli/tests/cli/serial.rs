@@ -3,6 +3,7 @@
 mod auto;
 mod commands;
 mod hunt;
+mod invariants;
 mod programs;
 
 use relive_testing::sandbox::{Run, Sandbox};

@@ -25,6 +25,7 @@ pub fn broken_off(recording: &Recording) -> Option<BrokenOff> {
         Some(stop::LIMIT) => return None,
         Some(stop::NO_SPACE) => "the disk was full",
         Some(stop::NO_LAUNCHER) => "the recorder was killed",
+        Some(stop::INTERNAL_ERROR) => "relive had an internal error",
         Some(stop::CLOSED) => "a process went on after the first one had ended",
         Some(reason) => stop::resource_limit(reason).unwrap_or("the program did something that can't be recorded"),
         None if manifest.state == State::Unfinished => "the recorder did not finish the trace",

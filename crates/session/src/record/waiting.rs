@@ -135,6 +135,9 @@ impl<'a> Session<'a> {
         self.reached = Some(limit);
         self.cut.living = limits::recording_now(self.shared).collect();
         limits::reach(self.shared, self.folder);
-        report(limit);
+        // The runtime ends the recording in the same way at a broken invariant, and reports that itself.
+        if !self.shared.control().broken.is_set() {
+            report(limit);
+        }
     }
 }

@@ -146,6 +146,7 @@ impl<'a> ReportContext<'a> {
             ),
             cause::REDACTED_OUTPUT => return self.redacted_output(d),
             cause::SCHEDULE => (format!("after event {event} of {total}: it misses a context switch"), NOT_RECORDED),
+            cause::INVARIANT => (self.broken_invariant(), "a bug in relive"),
             cause::CRASH => return self.other_crash(d),
             cause::MPI => self.mpi_text(d),
             cause::KILLED => (crashed(event, total, found), NOT_RECORDED),
@@ -163,6 +164,11 @@ impl<'a> ReportContext<'a> {
         let place = self.divergence_location(thread, d.pc.load(Relaxed), of_call);
         let report = self.finish(thread, &what, place, likely.to_owned());
         if mpi::is_other_data(likely) { Report { remedy: Remedy::AllowOtherData, ..report } } else { report }
+    }
+
+    fn broken_invariant(&self) -> String {
+        let statement: String = self.shared.control().broken.statement().collect();
+        format!("internal error: the invariant \"{statement}\" is broken")
     }
 
     /// Reports output that differs in other places than those of redacted values.

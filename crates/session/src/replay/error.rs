@@ -19,6 +19,9 @@ pub enum ReplayError {
         "replay a rebuilt program: process {0} ran at the syscall level, which fits only the recorded build; leave out --allow-rebuilt"
     )]
     RebuiltAtSyscallLevel(u32),
+    /// The runtime has found that this statement does not hold.
+    #[error("replay: internal error: the invariant \"{0}\" is broken; please report this")]
+    BrokenInvariant(String),
     /// The temporary folder for the race analysis cannot be used.
     #[error("look for races: {0}; set TMPDIR to a writable folder")]
     Races(io::Error),

@@ -60,7 +60,9 @@ pub(crate) fn reach(shared: &ControlBlock, folder: &Path) -> u64 {
 /// `living` when the limit was reached, or it has recorded a later timestamp.
 pub(crate) fn mark(control: &Control, path: &Path, living: bool) -> io::Result<()> {
     let cut = control.cut.load(Acquire);
-    if is_reached(control) && (living || data_file::latest_clock(path)? > cut) {
+    if control.broken.is_set() {
+        data_file::mark_internal_error(path, cut)?;
+    } else if is_reached(control) && (living || data_file::latest_clock(path)? > cut) {
         data_file::mark_limit(path, cut)?;
     }
     Ok(())

@@ -140,6 +140,23 @@ pub fn mark_limit(path: &Path, clock: u64) -> io::Result<()> {
     file.write_all_at(&clock.to_le_bytes(), offset_of!(FileHeader, stop_clock) as u64)
 }
 
+/// Marks in the file header that a broken invariant ended the recording at `clock`, or at an earlier stop.
+///
+/// # Errors
+/// Any I/O error.
+pub fn mark_internal_error(path: &Path, clock: u64) -> io::Result<()> {
+    let file = OpenOptions::new().read(true).write(true).open(path)?;
+    let mut head = [0; size_of::<FileHeader>()];
+    file.read_exact_at(&mut head, 0)?;
+    let Some(header) = read_file_header(&head) else { return Ok(()) };
+    if header.magic != layout::FILE_MAGIC {
+        return Ok(());
+    }
+    let stop_clock = if header.end == end::STOPPED { header.stop_clock.min(clock) } else { clock };
+    let marked = FileHeader { end: end::STOPPED, stop_reason: stop::INTERNAL_ERROR, stop_clock, ..header };
+    file.write_all_at(&write_file_header(&marked), 0)
+}
+
 /// Marks the file as cut off at `clock`, if its process was still running then (`was_living`) or has recorded a later
 /// event.
 ///

@@ -81,10 +81,12 @@ pub mod member {
     pub const WAITING: u32 = 3;
     /// Like [`WAITING`], with a timeout.
     pub const WAITING_TIMED: u32 = 4;
+    /// The thread was killed during a run.
+    pub const KILLED: u32 = 5;
 }
 
 /// A thread under the scheduler.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 #[repr(C, align(64))]
 pub struct Member {
     /// One of [`member`].

@@ -43,12 +43,23 @@ timeouts! {
     Detector: "threads to leave the race detector",
     Spin: "a stuck thread to run its loop",
     ChildResults: "a killed child to write its races",
+    Loop: "a thread of an exiting process to leave its loop",
+    OutputHashes: "the hashes of a rank's output to be stored",
+    Stop: "another process to stop",
 }
 
 impl Timeout {
     /// Whether the race detector has missed accesses if this wait has expired.
     pub const fn cuts_analysis(self) -> bool {
-        matches!(self, Self::EventsBeforeSignal | Self::LastAccesses | Self::Detector | Self::Spin | Self::ChildResults)
+        matches!(
+            self,
+            Self::EventsBeforeSignal
+                | Self::LastAccesses
+                | Self::Loop
+                | Self::Detector
+                | Self::Spin
+                | Self::ChildResults
+        )
     }
 }
 

@@ -100,6 +100,7 @@ fn the_codes_are_as_published() {
         (stop::FILE_SIZE, "file size"),
         (stop::DESCRIPTORS, "descriptors"),
         (stop::NO_MEMORY, "no memory"),
+        (stop::INTERNAL_ERROR, "internal error"),
     ];
     assert_eq!(codes("Reasons to stop"), own(&stops));
 }

@@ -1,5 +1,6 @@
 //! Writes a thread's schedule into chunks of the mapped data file. Nothing is buffered, so a kill loses nothing.
 
+use crate::state::invariant;
 use crate::state::thread::Thread;
 use crate::stream::{chunk, writer};
 use core::cell::Cell;
@@ -31,7 +32,8 @@ pub(super) fn append(thread: &Thread, entry: Entry) {
     // SAFETY: null, or the thread's own chunk, which stays mapped.
     let current = unsafe { thread.serial.recording.log.chunk.get().as_ref() };
     let is_full = |chunk: &ChunkHeader| chunk.used + ENTRY_BYTES_MAX as u32 > chunk.size - CHUNK_HEADER_BYTES;
-    if !writer::is_recorded(thread) {
+    // An entry that breaks an invariant would make the whole trace unreadable.
+    if !writer::is_recorded(thread) || invariant::is_any_broken() {
         thread.serial.recording.log.chunk.set(null_mut());
     } else if current.map_or(thread.serial.recording.log.chunks.get() == 0, is_full) {
         next_chunk(thread);

@@ -6,6 +6,7 @@ use super::queue::{self, Queue};
 use super::{code, debugger, direct, driven, holds, log, policy, position, script};
 use crate::gate::signals::positioned;
 use crate::state::cell::OnlyCells;
+use crate::state::invariant::{self, Invariant};
 use crate::state::thread::Thread;
 use crate::state::{control, level, slow_path};
 use core::cell::Cell;
@@ -30,6 +31,13 @@ const CHECK_INTERVAL: u64 = 1 << 15;
 /// For this many ticks a thread in one of libc's own signal handlers is not preempted.
 const HANDLER_TICKS_MAX: u64 = 1 << 20;
 
+/// Names a run among those of one thread.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Run {
+    ticket: u64,
+    is_shared: bool,
+}
+
 /// A thread's scheduling state in a recording.
 #[derive(Debug)]
 pub(super) struct State {
@@ -39,8 +47,7 @@ pub(super) struct State {
     pub(super) draws: Cell<u64>,
     /// The thread's index in the queue.
     pub(super) member: Cell<u32>,
-    /// The ticket of its last run, and whether that was in the shared domain.
-    ticket: Cell<(u64, bool)>,
+    last_run: Cell<Option<Run>>,
     slice: Cell<Slice>,
     /// The number of steps that it still makes before it acts on `postponed`.
     steps_left: Cell<u64>,
@@ -73,7 +80,7 @@ impl State {
         script: script::State::NEW,
         draws: Cell::new(0),
         member: Cell::new(0),
-        ticket: Cell::new((0, false)),
+        last_run: Cell::new(None),
         slice: Cell::new(Slice::EMPTY),
         steps_left: Cell::new(0),
         postponed: Cell::new(Decision::Yield),
@@ -225,13 +232,16 @@ pub(super) fn resume(thread: &Thread, wake: Wake) {
         return start_slice(thread);
     }
     let ticket = domain.ticket.load(Relaxed);
-    log::append(thread, Entry::Resume { ticket, is_shared: queue::is_shared(), wake });
+    let is_shared = queue::is_shared();
+    let state = &thread.serial.recording;
+    if let Some(last) = state.last_run.replace(Some(Run { ticket, is_shared })) {
+        invariant::check(last.is_shared != is_shared || last.ticket < ticket, Invariant::TicketsGrow);
+    }
+    log::append(thread, Entry::Resume { ticket, is_shared, wake });
     domain.ticket.store(ticket + 1, Relaxed);
     // Timestamp order then agrees with the order of the runs, so a replay never waits for an event of a later run.
     thread.join_clock(domain.clock.load(Relaxed));
-    let state = &thread.serial.recording;
     thread.serial.run_start.set(thread.serial.progress().ticks());
-    state.ticket.set((ticket, queue::is_shared()));
     state.steps_left.set(0);
     start_slice(thread);
 }
@@ -250,8 +260,8 @@ fn start_slice(thread: &Thread) {
 pub(super) fn continue_or_resume(thread: &Thread, deadline: Option<Deadline>) {
     await_run(thread, deadline);
     let state = &thread.serial.recording;
-    let last = (queue::domain().ticket.load(Relaxed).wrapping_sub(1), queue::is_shared());
-    if state.is_logged.get() && last == state.ticket.get() {
+    let last = Run { ticket: queue::domain().ticket.load(Relaxed).wrapping_sub(1), is_shared: queue::is_shared() };
+    if state.is_logged.get() && state.last_run.get() == Some(last) {
         queue::await_exit(&queue::domain().exiting);
         log::retract(&thread.serial.recording.log);
     } else {

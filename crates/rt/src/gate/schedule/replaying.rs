@@ -10,6 +10,7 @@ use crate::gate::operation::Action;
 use crate::gate::signals::positioned;
 use crate::gate::{divergence, replay};
 use crate::state::cell::OnlyCells;
+use crate::state::invariant::{self, Invariant};
 use crate::state::level::is_syscall_level;
 use crate::state::thread::Thread;
 use crate::state::{control, log};
@@ -44,6 +45,8 @@ pub(super) struct State {
     rest: Cell<Entries<'static>>,
     /// The turn of the thread's current run.
     held: Cell<Option<&'static Turn>>,
+    /// The ticket of that run.
+    ticket: Cell<u64>,
     /// The number of events that the thread has entered, including one that it has not completed.
     entered: Cell<u64>,
     /// The thread has begun to cancel itself, and makes ticks that the recording made before its last anchor.
@@ -58,6 +61,7 @@ impl State {
         next: Cell::new(None),
         rest: Cell::new(Entries::new(&[])),
         held: Cell::new(None),
+        ticket: Cell::new(0),
         entered: Cell::new(0),
         is_cancelling: Cell::new(false),
     };
@@ -130,7 +134,9 @@ pub(super) fn publish_holder(thread: &Thread) {
 /// Ends the thread's run, if it has one.
 pub(super) fn end_run(thread: &Thread) {
     if let Some(turn) = thread.serial.replaying.held.take() {
-        pass_turn(turn, turn.ticket.load(Relaxed).saturating_add(1));
+        let ticket = thread.serial.replaying.ticket.get();
+        invariant::check(turn.ticket.load(Relaxed) == ticket, Invariant::TurnStays);
+        pass_turn(turn, ticket.saturating_add(1));
     }
 }
 
@@ -194,6 +200,7 @@ pub(super) fn resume(thread: &Thread) -> Option<Wake> {
     inspection::run_begins(thread, ticket);
     thread.replay.note_joined();
     thread.serial.replaying.held.set(Some(turn));
+    thread.serial.replaying.ticket.set(ticket);
     advance(thread);
     thread.serial.progress().renew(u64::MAX);
     set_budget(&thread.serial);
