@@ -20,6 +20,11 @@ pub const SIGKILL: u32 = general::SIGKILL;
 pub const SIGSEGV: u32 = general::SIGSEGV;
 pub const SIGPIPE: u32 = general::SIGPIPE;
 pub const SIGCHLD: u32 = general::SIGCHLD;
+pub const SIGCONT: u32 = general::SIGCONT;
+pub const SIGSTOP: u32 = general::SIGSTOP;
+pub const SIGTTOU: u32 = general::SIGTTOU;
+pub const SIGURG: u32 = general::SIGURG;
+pub const SIGWINCH: u32 = general::SIGWINCH;
 pub const SIGXFSZ: u32 = general::SIGXFSZ;
 pub const SIGSYS: u32 = general::SIGSYS;
 
@@ -96,7 +101,11 @@ pub const PR_SET_TSC: usize = prctl::PR_SET_TSC as usize;
 pub const PR_TSC_ENABLE: usize = prctl::PR_TSC_ENABLE as usize;
 pub const PR_SET_SYSCALL_USER_DISPATCH: usize = prctl::PR_SET_SYSCALL_USER_DISPATCH as usize;
 pub const PR_SET_PTRACER: usize = prctl::PR_SET_PTRACER as usize;
+pub const PR_GET_TID_ADDRESS: usize = prctl::PR_GET_TID_ADDRESS as usize;
 pub const ARCH_SET_GS: usize = 0x1001;
+pub const ARCH_SET_FS: usize = 0x1002;
+pub const ARCH_GET_FS: usize = 0x1003;
+pub const ARCH_GET_GS: usize = 0x1004;
 
 // The auxiliary vector, `getauxval(3)`, and program headers, `elf(5)`.
 pub const AT_NULL: usize = auxvec::AT_NULL as usize;
@@ -109,12 +118,52 @@ pub const AT_SYSINFO_EHDR: usize = auxvec::AT_SYSINFO_EHDR as usize;
 pub const PT_LOAD: u32 = elf::PT_LOAD;
 pub const PT_DYNAMIC: u32 = elf::PT_DYNAMIC;
 
+/// `futex(2)`: the commands, their flags, the parts of a futex that has an owner, and the operations of `FUTEX_WAKE_OP`.
+pub mod futex {
+    use linux_raw_sys::general;
+
+    pub const WAIT: usize = general::FUTEX_WAIT as usize;
+    pub const WAKE: usize = general::FUTEX_WAKE as usize;
+    pub const REQUEUE: usize = general::FUTEX_REQUEUE as usize;
+    pub const CMP_REQUEUE: usize = general::FUTEX_CMP_REQUEUE as usize;
+    pub const WAKE_OP: usize = general::FUTEX_WAKE_OP as usize;
+    pub const LOCK_PI: usize = general::FUTEX_LOCK_PI as usize;
+    pub const UNLOCK_PI: usize = general::FUTEX_UNLOCK_PI as usize;
+    pub const TRYLOCK_PI: usize = general::FUTEX_TRYLOCK_PI as usize;
+    pub const WAIT_BITSET: usize = general::FUTEX_WAIT_BITSET as usize;
+    pub const WAKE_BITSET: usize = general::FUTEX_WAKE_BITSET as usize;
+    pub const WAIT_REQUEUE_PI: usize = general::FUTEX_WAIT_REQUEUE_PI as usize;
+    pub const CMP_REQUEUE_PI: usize = general::FUTEX_CMP_REQUEUE_PI as usize;
+    pub const LOCK_PI2: usize = general::FUTEX_LOCK_PI2 as usize;
+    pub const PRIVATE_FLAG: usize = general::FUTEX_PRIVATE_FLAG as usize;
+    pub const CLOCK_REALTIME: usize = general::FUTEX_CLOCK_REALTIME as usize;
+
+    pub const BITSET_MATCH_ANY: u32 = general::FUTEX_BITSET_MATCH_ANY;
+    pub const WAITERS: u32 = general::FUTEX_WAITERS;
+    pub const OWNER_DIED: u32 = general::FUTEX_OWNER_DIED;
+    pub const TID_MASK: u32 = general::FUTEX_TID_MASK;
+
+    pub const OP_SET: u32 = general::FUTEX_OP_SET;
+    pub const OP_ADD: u32 = general::FUTEX_OP_ADD;
+    pub const OP_OR: u32 = general::FUTEX_OP_OR;
+    pub const OP_ANDN: u32 = general::FUTEX_OP_ANDN;
+    pub const OP_XOR: u32 = general::FUTEX_OP_XOR;
+    pub const OP_OPARG_SHIFT: u32 = general::FUTEX_OP_OPARG_SHIFT;
+    pub const OP_CMP_EQ: u32 = general::FUTEX_OP_CMP_EQ;
+    pub const OP_CMP_NE: u32 = general::FUTEX_OP_CMP_NE;
+    pub const OP_CMP_LT: u32 = general::FUTEX_OP_CMP_LT;
+    pub const OP_CMP_LE: u32 = general::FUTEX_OP_CMP_LE;
+    pub const OP_CMP_GT: u32 = general::FUTEX_OP_CMP_GT;
+    pub const OP_CMP_GE: u32 = general::FUTEX_OP_CMP_GE;
+}
+
 /// Error numbers as libc stores them in `errno`, and as the pthread functions return them.
 pub mod errno {
     use linux_raw_sys::errno;
 
     pub const EPERM: i32 = errno::EPERM as i32;
     pub const ENOENT: i32 = errno::ENOENT as i32;
+    pub const ESRCH: i32 = errno::ESRCH as i32;
     pub const EINTR: i32 = errno::EINTR as i32;
     pub const EIO: i32 = errno::EIO as i32;
     pub const EBADF: i32 = errno::EBADF as i32;
@@ -126,6 +175,7 @@ pub mod errno {
     pub const EEXIST: i32 = errno::EEXIST as i32;
     pub const EINVAL: i32 = errno::EINVAL as i32;
     pub const EMFILE: i32 = errno::EMFILE as i32;
+    pub const EDEADLK: i32 = errno::EDEADLK as i32;
     pub const ENOSYS: i32 = errno::ENOSYS as i32;
     pub const ETIMEDOUT: i32 = errno::ETIMEDOUT as i32;
 }
@@ -136,6 +186,7 @@ pub mod neg_errno {
 
     pub const EPERM: isize = -(errno::EPERM as isize);
     pub const ENOENT: isize = -(errno::ENOENT as isize);
+    pub const ESRCH: isize = -(errno::ESRCH as isize);
     pub const EINTR: isize = -(errno::EINTR as isize);
     pub const EBADF: isize = -(errno::EBADF as isize);
     pub const EAGAIN: isize = -(errno::EAGAIN as isize);
@@ -145,6 +196,7 @@ pub mod neg_errno {
     pub const EEXIST: isize = -(errno::EEXIST as isize);
     pub const EINVAL: isize = -(errno::EINVAL as isize);
     pub const EMFILE: isize = -(errno::EMFILE as isize);
+    pub const EDEADLK: isize = -(errno::EDEADLK as isize);
     pub const ENOSYS: isize = -(errno::ENOSYS as isize);
     pub const ETIMEDOUT: isize = -(errno::ETIMEDOUT as isize);
 }
