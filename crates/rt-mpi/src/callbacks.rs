@@ -10,13 +10,14 @@
 use super::call::Call;
 use super::interpose::{self, Binding};
 use super::library::{self, Helper, Library};
-use super::{boundary, contained, datatype, divergence, per_thread, role, turn_slot};
+use super::{contained, datatype, divergence, per_thread, role, turn_slot};
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::ops::Range;
 use core::sync::atomic::Ordering;
 use relive_mpi::{Argument, Callback};
 use relive_rt::environment::memory::heap;
+use relive_rt::gate::boundary;
 use relive_sys::interpose::runtime_stack;
 use relive_sys::interpose::stubs::{self, ARGUMENTS, Arguments, Entered};
 use relive_sys::sync::lock::Lock;

@@ -221,7 +221,7 @@ unsafe fn restore_result(call: &mut Call<'_>) -> usize {
 }
 
 /// Stores `bytes` in a self-contained recording; replaces them by the stored ones in its replay.
-pub fn exchange(bytes: &mut Vec<u8>) {
+pub(super) fn exchange(bytes: &mut Vec<u8>) {
     if role().stores() {
         // SAFETY: no ranges.
         unsafe { append(MPI, 0, bytes, &[]) };

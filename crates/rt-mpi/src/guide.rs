@@ -15,8 +15,6 @@ use relive_order::{CheckHash, Kind};
 use relive_rt::environment::observed;
 use relive_rt::gate;
 use relive_rt::gate::imposed::Attempt;
-use relive_rt::gate::observer::Observer;
-use relive_rt::gate::operation::Action;
 use relive_rt::gate::replay::cursor::Cursor;
 use relive_rt::gate::replay::turn::{self, EarlyWake, SkipDiverged};
 use relive_rt::gate::schedule::outside;
@@ -87,8 +85,8 @@ fn guide() -> Option<&'static Guide> {
 /// Starts to guide the first thread of a process.
 pub(super) fn begin_process() {
     if let Some(thread) = thread::current_if_known() {
-        Rank.prepare_thread(thread);
-        Rank.thread_starts();
+        prepare_thread(thread);
+        thread_starts();
     }
 }
 
@@ -128,158 +126,141 @@ pub(super) fn complete(kind: Kind) {
     guide.look_ahead(guide.next_time.get());
 }
 
-/// The observer of an MPI rank.
-#[derive(Debug)]
-pub struct Rank;
-
-impl Observer for Rank {
-    /// Called after the recording has recorded an event of `kind`. Advances the guide if the order trace has that event
-    /// too.
-    #[cold]
-    fn recorded(&self, kind: Kind) {
-        let Some(guide) = guide() else { return };
-        let is_ambiguous =
-            matches!(kind.family(), Family::Libc | Family::Atomic | Family::Mpi) || kind == Kind::Deliver;
-        if guide.is_announced.take() || !is_ambiguous {
-            complete(kind);
-        }
+/// Called after the recording has recorded an event of `kind`. Advances the guide if the order trace has that event
+/// too.
+#[cold]
+pub(super) fn recorded(kind: Kind) {
+    let Some(guide) = guide() else { return };
+    let is_ambiguous = matches!(kind.family(), Family::Libc | Family::Atomic | Family::Mpi) || kind == Kind::Deliver;
+    if guide.is_announced.take() || !is_ambiguous {
+        complete(kind);
     }
+}
 
-    /// A new thread gets the index that it has in the order trace.
-    fn index_of_child(&self, parent: u32, child_number: u32) -> Option<u32> {
-        let control = control::control_block();
-        let is_guided = control::has_flag(flag::GUIDED) && parent < control.thread_count;
-        is_guided.then(|| control::plan().child(parent, child_number)).flatten()
+/// A new thread gets the index that it has in the order trace.
+pub(super) fn index_of_child(parent: u32, child_number: u32) -> Option<u32> {
+    let control = control::control_block();
+    let is_guided = control::has_flag(flag::GUIDED) && parent < control.thread_count;
+    is_guided.then(|| control::plan().child(parent, child_number)).flatten()
+}
+
+/// Prepares a thread before the event of its creation, so that no later event can overtake its first one.
+pub(super) fn prepare_thread(thread: &Thread) {
+    if role() != Role::Derive {
+        return;
     }
+    let Some(slot) = control::turns().get(thread.index.get() as usize) else { return };
+    let (plan, control) = (control::plan(), control::control_block());
+    let recorded = plan.thread(thread.index.get());
+    let is_sibling = |other| other != thread.index.get() && plan.thread(other).process == recorded.process;
+    let stream = plan.stream(recorded);
+    if (0..control.thread_count).any(is_sibling) || observed::occurs_in(stream) {
+        let guide = super::STATE.of(thread).guide.get_or_init(|| Guide {
+            slot,
+            jumps: Cursor::new(stream, |record| matches!(record, Record::ClockJump { .. })),
+            results: Cursor::new(stream, |record| !relive_rt::gate::replay::cursor::is_order(record)),
+            events: Cell::new(0),
+            total: recorded.events,
+            next_time: Cell::new(0),
+            hash: Cell::new(CheckHash(0)),
+            is_announced: Cell::new(false),
+            once_calls: Cell::new(0),
+        });
+        guide.look_ahead(recorded.start_clock);
+    }
+    slot.state.store(state::RUNNING, Ordering::Release);
+    control.created_below.fetch_max(thread.index.get() + 1, Ordering::AcqRel);
+    control.created_count.fetch_add(1, Ordering::AcqRel);
+}
 
-    /// Prepares a thread before the event of its creation, so that no later event can overtake its first one.
-    fn prepare_thread(&self, thread: &Thread) {
-        let Some(slot) = control::turns().get(thread.index.get() as usize).filter(|_| role() == Role::Derive) else {
-            return;
+/// Starts to guide the calling thread, which was prepared.
+pub(super) fn thread_starts() {
+    if role() != Role::Derive {
+        return;
+    }
+    let Some(slot) = super::turn_slot() else { return };
+    let thread = thread::current();
+    slot.pid.store(control::pid(), Ordering::Relaxed);
+    slot.tid.store(thread.tid.get(), Ordering::Release);
+    if super::STATE.of(thread).guide.get().is_some() {
+        slow_path::raise(slow_path::GUIDED);
+    }
+}
+
+/// Waits for the turn of the calling thread's next event.
+#[inline]
+pub(super) fn await_turn(pc: usize) {
+    if let Some(guide) = guide() {
+        guide.check_next(pc);
+        guide.slot.pc.store(pc as u64, Ordering::Relaxed);
+        let sooner = EarlyWake { object_turn: None, skip_diverged: SkipDiverged::Never };
+        let index = thread::current().index.get();
+        let wait = || turn::wait_for_time(guide.slot, index, guide.next_time.get(), sooner);
+        // At the serial level, a thread that ends its run needlessly waits for the next one.
+        if turn::has_come(index, guide.next_time.get()) {
+            wait()
+        } else {
+            outside::run(wait)
         };
-        let (plan, control) = (control::plan(), control::control_block());
-        let recorded = plan.thread(thread.index.get());
-        let is_sibling = |other| other != thread.index.get() && plan.thread(other).process == recorded.process;
-        let stream = plan.stream(recorded);
-        if (0..control.thread_count).any(is_sibling) || observed::occurs_in(stream) {
-            let guide = super::STATE.of(thread).guide.get_or_init(|| Guide {
-                slot,
-                jumps: Cursor::new(stream, |record| matches!(record, Record::ClockJump { .. })),
-                results: Cursor::new(stream, |record| !relive_rt::gate::replay::cursor::is_order(record)),
-                events: Cell::new(0),
-                total: recorded.events,
-                next_time: Cell::new(0),
-                hash: Cell::new(CheckHash(0)),
-                is_announced: Cell::new(false),
-                once_calls: Cell::new(0),
-            });
-            guide.look_ahead(recorded.start_clock);
-        }
-        slot.state.store(state::RUNNING, Ordering::Release);
-        control.created_below.fetch_max(thread.index.get() + 1, Ordering::AcqRel);
-        control.created_count.fetch_add(1, Ordering::AcqRel);
     }
+}
 
-    /// Starts to guide the calling thread, which was prepared.
-    fn thread_starts(&self) {
-        let Some(slot) = super::turn_slot().filter(|_| role() == Role::Derive) else { return };
-        let thread = thread::current();
-        slot.pid.store(control::pid(), Ordering::Relaxed);
-        slot.tid.store(thread.tid.get(), Ordering::Release);
-        if super::STATE.of(thread).guide.get().is_some() {
-            slow_path::raise(slow_path::GUIDED);
-        }
+/// Declares that the next event of the libc family that the calling thread records is also in the order trace.
+#[inline]
+pub(super) fn announce() {
+    if let Some(guide) = guide() {
+        guide.is_announced.set(true);
     }
+}
 
-    /// Waits for the turn of the calling thread's next event.
-    #[inline]
-    fn await_turn(&self, pc: usize) {
-        if let Some(guide) = guide() {
-            guide.check_next(pc);
-            guide.slot.pc.store(pc as u64, Ordering::Relaxed);
-            let sooner = EarlyWake { object_turn: None, skip_diverged: SkipDiverged::Never };
-            let index = thread::current().index.get();
-            let wait = || turn::wait_for_time(guide.slot, index, guide.next_time.get(), sooner);
-            // At the serial level, a thread that ends its run needlessly waits for the next one.
-            if turn::has_come(index, guide.next_time.get()) {
-                wait()
-            } else {
-                outside::run(wait)
-            };
-        }
+/// Decides the calling thread's next attempt at an event of `kind`.
+#[inline]
+pub(super) fn attempt(kind: Kind, pc: usize) -> Attempt {
+    let Some(guide) = guide() else { return Attempt::Free };
+    let run = |record| match record {
+        Record::Run { kind: failed, result, count } if failed == kind => Some((result, count)),
+        _ => None,
+    };
+    if let Some((error, count)) = guide.find(run) {
+        guide.results.consume_one_of(count);
+        return Attempt::Fails(error.into());
     }
+    await_turn(pc);
+    Attempt::Blocks
+}
 
-    /// Declares that the next event of the libc family that the calling thread records is also in the order trace.
-    #[inline]
-    fn announce(&self) {
-        if let Some(guide) = guide() {
-            guide.is_announced.set(true);
-        }
-    }
+/// If the calling thread has a guide: the result of its next event in the order trace, or 0 if that has none.
+#[inline]
+pub(super) fn result() -> Option<i32> {
+    guide().map(|guide| {
+        guide.find(|record| if let Record::Value(value) = record { Some(value as i32) } else { None }).unwrap_or(0)
+    })
+}
 
-    /// Decides the calling thread's next attempt at an event of `kind`.
-    #[inline]
-    fn attempt(&self, kind: Kind, pc: usize) -> Option<Attempt> {
-        let guide = guide()?;
-        let run = |record| match record {
-            Record::Run { kind: failed, result, count } if failed == kind => Some((result, count)),
-            _ => None,
-        };
-        if let Some((error, count)) = guide.find(run) {
-            guide.results.consume_one_of(count);
-            return Some(Attempt::Fails(error.into()));
-        }
-        self.await_turn(pc);
-        Some(Attempt::Blocks)
-    }
+/// If the calling thread has a guide: takes the next of the values that the order trace has for its next event.
+pub(super) fn take_value() -> Option<i64> {
+    let guide = guide()?;
+    let value = guide.find(|record| if let Record::Value(value) = record { Some(value) } else { None })?;
+    guide.results.advance();
+    Some(value)
+}
 
-    /// If the calling thread has a guide: the result of its next event in the order trace, or 0 if that has none.
-    #[inline]
-    fn result(&self) -> Option<i32> {
-        guide().map(|guide| {
-            guide.find(|record| if let Record::Value(value) = record { Some(value as i32) } else { None }).unwrap_or(0)
-        })
+/// Counts a call of `pthread_once` as the order trace counted it.
+#[inline]
+pub(super) fn count_once_call() {
+    if let Some(guide) = guide() {
+        guide.once_calls.set(guide.once_calls.get() + 1);
     }
+}
 
-    /// If the calling thread has a guide: takes the next of the values that the order trace has for its next event.
-    fn take_value(&self) -> Option<i64> {
-        let guide = guide()?;
-        let value = guide.find(|record| if let Record::Value(value) = record { Some(value) } else { None })?;
-        guide.results.advance();
-        Some(value)
-    }
-
-    fn counter(&self, real: u64, pc: &dyn Fn() -> Option<usize>) -> Option<u64> {
-        Some(crate::instructions::guided_counter(real, pc))
-    }
-
-    unsafe fn forked(&self, thread: &Thread) {
-        // SAFETY: guaranteed by the caller.
-        unsafe { crate::forked(thread) };
-    }
-
-    /// Copies the rank's output, and counts a call of `pthread_once` as the order trace counted it.
-    #[inline]
-    fn action(&self, action: &Action<'_>) {
-        if let Action::Prints(number, arguments) = *action {
-            crate::printed::copy(number, arguments);
-        }
-        if matches!(action, Action::CallsOnce)
-            && let Some(guide) = guide()
-        {
-            guide.once_calls.set(guide.once_calls.get() + 1);
-        }
-    }
-
-    /// Whether the calling thread must leave an initialiser to another thread. `guard` is the key of a C++ guard; without
-    /// one, the call is the last of `pthread_once`.
-    fn loses_initialiser(&self, guard: Option<u64>) -> bool {
-        guide().is_some_and(|guide| {
-            let wanted = guard.unwrap_or(guide.once_calls.get().wrapping_sub(1));
-            !guide
-                .results
-                .all_at(guide.events.get())
-                .any(|record| matches!(record, Record::Won { key, .. } if key == wanted))
-        })
-    }
+/// Whether the calling thread must leave an initialiser to another thread. `guard` is the key of a C++ guard; without
+/// one, the call is the last of `pthread_once`.
+pub(super) fn loses_initialiser(guard: Option<u64>) -> bool {
+    guide().is_some_and(|guide| {
+        let wanted = guard.unwrap_or(guide.once_calls.get().wrapping_sub(1));
+        !guide
+            .results
+            .all_at(guide.events.get())
+            .any(|record| matches!(record, Record::Won { key, .. } if key == wanted))
+    })
 }

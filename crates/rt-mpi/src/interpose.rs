@@ -10,7 +10,7 @@
 
 use super::library::{self, Library};
 use super::target::Target;
-use super::{Role, boundary, call, callbacks, divergence, guide, instructions, is_hybrid_format, openmp, role, values};
+use super::{Role, call, callbacks, divergence, guide, instructions, is_hybrid_format, openmp, role, values};
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -18,6 +18,7 @@ use core::ffi::CStr;
 use core::ops::Range;
 use core::sync::atomic::{AtomicPtr, AtomicUsize, Ordering};
 use relive_mpi::Family;
+use relive_rt::gate::boundary;
 use relive_rt::state::opaque;
 use relive_sys::image::loaded::{Module, Modules, Symbol};
 use relive_sys::image::real_symbol::next_symbol;
@@ -128,7 +129,7 @@ fn any_seen(address: usize, wanted: impl Fn(&KnownModule) -> bool) -> bool {
 }
 
 /// Whether `address` lies in the MPI library, or in a module that belongs to it.
-pub fn is_library(address: usize) -> bool {
+pub(super) fn is_library(address: usize) -> bool {
     any_seen(address, |seen| seen.belongs_to_library)
 }
 
@@ -138,7 +139,7 @@ pub(super) fn is_fortran_binding(address: usize) -> bool {
 }
 
 /// All loaded modules; none if this process is no rank.
-pub fn loaded_modules() -> Vec<Module> {
+pub(super) fn loaded_modules() -> Vec<Module> {
     // The dynamic linker's lock comes first: a constructor that holds it may ask `is_library`.
     let Some(modules) = KNOWN.lock().modules else { return Vec::new() };
     let mut all = Vec::new();
@@ -152,7 +153,7 @@ pub(super) fn is_of_program(module: &Module) -> bool {
 }
 
 /// Examines the modules that were loaded since the last call. The interceptors of `dlopen` and `dlclose` call it.
-pub fn modules_changed() {
+pub(super) fn modules_changed() {
     let all = loaded_modules();
     if all.is_empty() {
         return;

@@ -11,6 +11,7 @@
 //! | derive a self-contained trace | followed | stored | yes |
 //! | replay a self-contained trace | | restored | no |
 //!
+//! `rank` is what the rest of the runtime sees.
 //! Reading order: `interpose` (how calls get here), `call` (what every call does), `log`, then one family such as
 //! `receive`. `contained` stores and restores results. `guide` orders the threads while a trace is derived.
 //! `openmp` and `instructions` add what hybrid programs need to an order trace.
@@ -18,7 +19,6 @@
 
 extern crate alloc;
 
-pub mod boundary;
 mod buffers;
 mod call;
 mod callbacks;
@@ -27,9 +27,10 @@ mod complete;
 mod contained;
 mod datatype;
 mod divergence;
-pub(crate) mod guide;
+mod exit_handlers;
+mod guide;
 mod hwloc;
-pub(crate) mod instructions;
+mod instructions;
 mod interpose;
 mod library;
 mod lifecycle;
@@ -38,25 +39,24 @@ mod logged;
 mod openmp;
 mod outputs;
 mod posting;
-pub mod printed;
+mod printed;
 mod probe;
+mod rank;
 mod receive;
 mod request_calls;
 mod requests;
 mod send;
 mod sent;
 mod target;
-pub mod values;
+mod values;
 mod windows;
 
 use alloc::vec::Vec;
-pub use contained::exchange;
 use core::cell::{Cell, OnceCell, RefCell};
 use core::sync::atomic::{AtomicBool, AtomicU8, Ordering};
-pub use guide::Rank;
-pub use interpose::{is_library, loaded_modules, modules_changed};
-pub use lifecycle::{Hooks, library_writes};
+pub use rank::Rank;
 use relive_rt::gate::observer::Interest;
+use relive_rt::gate::steering::Hooks;
 use relive_rt::state::control::{self, Mode};
 use relive_rt::state::thread::{self, Local, Thread};
 use relive_trace::control::rank::option;
@@ -66,7 +66,7 @@ use relive_trace::layout::{ALL_OPENMP_ATOMICS_SINCE, HYBRID_RANKS_SINCE};
 /// What this process does with MPI calls.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
-pub enum Role {
+enum Role {
     /// Nothing: it is not an MPI rank.
     None,
     /// It records an order trace.
@@ -93,7 +93,7 @@ impl Role {
     }
 
     /// Whether the trace that is written or replayed is self-contained.
-    pub fn is_contained(self) -> bool {
+    fn is_contained(self) -> bool {
         self.stores() || self == Self::ReplayContained
     }
 }
@@ -102,14 +102,14 @@ static ROLE: AtomicU8 = AtomicU8::new(Role::None as u8);
 
 /// What this process does with MPI calls.
 #[inline(always)]
-pub fn role() -> Role {
+fn role() -> Role {
     // SAFETY: only `start` writes the byte, and it stores a `Role`.
     unsafe { core::mem::transmute::<u8, Role>(ROLE.load(Ordering::Relaxed)) }
 }
 
 /// Starts to intercept MPI, if the session is a rank of a job. The preloaded library calls it from its constructor,
 /// before any other constructor runs.
-pub fn start(hooks: &'static Hooks) {
+fn start(hooks: &'static Hooks) {
     let mode = control::process_mode();
     if mode == Mode::Off || !control::has_flag(flag::MPI) {
         return;
@@ -167,15 +167,15 @@ fn is_hybrid_format() -> bool {
 }
 
 /// Whether the calling thread belongs to a rank, and is inside `dlopen` or `dlclose`.
-pub fn is_loading() -> bool {
+fn is_loading() -> bool {
     known_state().is_some_and(|state| state.loading.get() != 0)
 }
 
 /// Called before the program creates a thread. If a constructor inside `dlopen` does so, the new modules must be
 /// intercepted before that thread runs their code.
-pub fn before_thread() {
+fn before_thread() {
     if is_hybrid_format() && is_loading() {
-        modules_changed();
+        interpose::modules_changed();
     }
 }
 
@@ -193,6 +193,7 @@ pub(crate) unsafe fn forked(thread: &Thread) {
     unsafe {
         relive_rt::state::allocator::reset_after_fork();
         interpose::reset_after_fork();
+        exit_handlers::reset_after_fork();
         instructions::reset_after_fork();
         openmp::reset_after_fork();
     }

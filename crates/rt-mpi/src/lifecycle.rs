@@ -12,6 +12,7 @@ use alloc::vec;
 use core::sync::atomic::{AtomicBool, AtomicPtr, AtomicU32, Ordering};
 use relive_mpi::Family;
 use relive_rt::gate::schedule::{self, outside};
+use relive_rt::gate::steering::Hooks;
 use relive_rt::lifecycle;
 use relive_rt::state::{self, control, opaque, thread};
 use relive_sys::linux::syscall;
@@ -20,14 +21,6 @@ use relive_trace::control::rank::option;
 use relive_trace::control::turn;
 use relive_trace::mpi::entry::{BYTES_MAX, Entry};
 use relive_trace::mpi::plan::Prepared;
-
-/// What the preloaded library does around `MPI_Init` and `MPI_Finalize` for a self-contained trace. The MPI library
-/// changes state of libc there, and a replay without the library must reach the same state.
-#[derive(Debug)]
-pub struct Hooks {
-    /// Runs the call that it is given, in a recording and in a replay.
-    pub keeping_libc_state: fn(&mut dyn FnMut()),
-}
 
 static HOOKS: AtomicPtr<Hooks> = AtomicPtr::new(core::ptr::null_mut());
 /// `MPI_COMM_WORLD` and `MPI_COMM_SELF` can be used.
@@ -172,7 +165,7 @@ fn now_ms() -> u64 {
 /// Called when the library writes `bytes` to a descriptor. After a fatal error MPICH asks Hydra in this way to end the
 /// job, and Hydra kills all ranks and their recorders at once. The note written here is then the only evidence of which
 /// rank failed first.
-pub fn library_writes(bytes: &[u8]) {
+pub(super) fn library_writes(bytes: &[u8]) {
     const ABORT: &[u8] = b"cmd=abort";
     /// PMI-2 puts a length of six characters before the command.
     const STARTS: [usize; 2] = [0, 6];

@@ -11,7 +11,7 @@ use relive_sys::linux::syscall::{self, syscall6};
 use relive_trace::control::rank::{FILE_LIMIT_MIN, OUTPUT_BYTES_MAX, hashes};
 
 /// Whether the launcher has asked for the copies.
-pub fn is_wanted() -> bool {
+pub(super) fn is_wanted() -> bool {
     role() != Role::None && control::control_block().rank.output_copies[0][0].load(Relaxed) != 0
 }
 
@@ -31,7 +31,7 @@ fn is_inner_pipe(descriptor: u32) -> bool {
 }
 
 /// Repeats a `write` or `writev` of the program on the stream's copy. The MPI library's own messages are left out.
-pub fn copy(number: usize, [descriptor, address, count]: [usize; 3]) {
+pub(super) fn copy(number: usize, [descriptor, address, count]: [usize; 3]) {
     if !is_copied(number, descriptor) || thread::current_if_known().is_none() || is_inner_pipe(descriptor as u32) {
         return;
     }

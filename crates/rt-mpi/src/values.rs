@@ -97,19 +97,19 @@ pub(super) fn find(symbol: &[u8]) -> Option<&'static Source> {
 static PROGRAM_RUNS: AtomicBool = AtomicBool::new(false);
 
 /// Called once the constructors of the program's shared libraries have run.
-pub fn program_starts() {
+pub(super) fn program_starts() {
     PROGRAM_RUNS.store(true, Ordering::Relaxed);
 }
 
 /// The calling thread enters (`true`) or leaves `dlopen`.
-pub fn set_loading(enters: bool) {
+pub(super) fn set_loading(enters: bool) {
     if let Some(thread) = thread::current_if_known().filter(|_| role() != Role::None) {
         super::STATE.of(thread).loading.update(|depth| if enters { depth + 1 } else { depth.saturating_sub(1) });
     }
 }
 
 /// Whether the calling thread belongs to a rank, and runs constructors of shared libraries.
-pub fn runs_constructors() -> bool {
+pub(super) fn runs_constructors() -> bool {
     role() != Role::None && (!PROGRAM_RUNS.load(Ordering::Relaxed) || super::is_loading())
 }
 
@@ -239,7 +239,7 @@ static RANDOM_DEVICE: AtomicI32 = AtomicI32::new(-1);
 /// # Safety
 /// `path` must be a string if `fd` is not negative.
 #[inline]
-pub unsafe fn opened(path: usize, fd: i32) {
+pub(super) unsafe fn opened(path: usize, fd: i32) {
     if role() == Role::None || fd < 0 || thread::current_if_known().is_none() {
         return;
     }
@@ -251,13 +251,13 @@ pub unsafe fn opened(path: usize, fd: i32) {
 
 /// Whether the program has `/dev/random` or `/dev/urandom` open.
 #[inline]
-pub fn reads_random_device() -> bool {
+pub(super) fn reads_random_device() -> bool {
     RANDOM_DEVICE.load(Ordering::Relaxed) >= 0
 }
 
 /// The program closes `fd`.
 #[inline]
-pub fn closed(fd: i32) {
+pub(super) fn closed(fd: i32) {
     if RANDOM_DEVICE.load(Ordering::Relaxed) == fd {
         RANDOM_DEVICE.store(-1, Ordering::Relaxed);
     }
@@ -268,7 +268,7 @@ pub fn closed(fd: i32) {
 /// # Safety
 /// The call must have written these bytes.
 #[inline]
-pub unsafe fn has_read(fd: i32, address: usize, length: usize, pc: usize) {
+pub(super) unsafe fn has_read(fd: i32, address: usize, length: usize, pc: usize) {
     if fd >= 0 && fd == RANDOM_DEVICE.load(Ordering::Relaxed) && applies() && is_logged() {
         // SAFETY: guaranteed by the caller.
         bytes("a read from /dev/urandom", unsafe { core::slice::from_raw_parts_mut(address as *mut u8, length) }, pc);
@@ -277,7 +277,7 @@ pub unsafe fn has_read(fd: i32, address: usize, length: usize, pc: usize) {
 
 /// The process that the program means by `pid` when it sends a signal; `None` if the signal must not be sent. A replay
 /// shows the recorded process id, which by now may belong to an unrelated process.
-pub fn signal_target(pid: i32) -> Option<i32> {
+pub(super) fn signal_target(pid: i32) -> Option<i32> {
     if pid <= 0 || !applies() || role() == Role::RecordOrder || thread::current_if_known().is_none() {
         return Some(pid);
     }

@@ -4,6 +4,7 @@
 //! the thread wait until the event's turn has come. [`event()`] does either, and is all that most new interceptors
 //! need.
 
+pub mod boundary;
 pub mod call_sites;
 pub mod divergence;
 pub mod event;
@@ -16,5 +17,6 @@ pub mod record;
 pub mod replay;
 pub mod schedule;
 pub mod signals;
+pub mod steering;
 
 pub use event::event;

@@ -12,6 +12,7 @@ mod starting;
 use crate::gate::observer::observers;
 use crate::gate::operation::{Action, Details, Operation};
 use crate::gate::replay::{self, syscalls};
+use crate::gate::steering::steering;
 use crate::gate::{divergence, record, schedule};
 use crate::state::control::{self, Mode};
 use crate::state::fork_child::ForkChildId;
@@ -150,14 +151,14 @@ fn prepare_child(thread: &Thread) -> Option<Child> {
         return Some(child);
     }
     let child = thread::allocate(
-        observers().index_of_child(thread.index.get(), thread.children.get()).unwrap_or_else(control::new_thread_index),
+        steering().index_of_child(thread.index.get(), thread.children.get()).unwrap_or_else(control::new_thread_index),
         thread.index.get(),
         thread.children.get(),
     )?;
     // SAFETY: no other thread knows the child's state yet. The caller sets its start clock.
     unsafe {
         writer::open_stream(&*child, thread.clock_base() + 1);
-        observers().prepare_thread(&*child);
+        steering().prepare_thread(&*child);
     }
     Some(child)
 }
@@ -208,7 +209,7 @@ pub unsafe fn thread_started(child: Child, handle: usize) {
         match control::mode() {
             Mode::Record => {
                 slow_path::open_fast_path();
-                observers().thread_starts();
+                steering().thread_starts();
             }
             Mode::Replay => {
                 enter_replay(&*child);
@@ -278,7 +279,7 @@ pub fn before_fork(pc: usize) {
         Mode::Record => {
             let clock = record::without_object(Kind::Fork);
             ForkChildId {
-                index: observers()
+                index: steering()
                     .index_of_child(thread.index.get(), child_number)
                     .unwrap_or_else(control::new_thread_index),
                 child_number,
@@ -462,6 +463,6 @@ fn init_fork_child_slow(thread: &Thread, fork_child: ForkChildId) {
         Mode::Off => {}
     }
     // SAFETY: this is a fork child, and it now has its own identity.
-    unsafe { observers().forked(thread) };
+    unsafe { steering().forked(thread) };
     schedule::forked(thread, was_serial);
 }

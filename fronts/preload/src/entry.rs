@@ -12,11 +12,11 @@ use relive_rt::environment::dispatch;
 use relive_rt::environment::process::exec;
 use relive_rt::environment::signals::fatal;
 use relive_rt::gate::operation::Action;
+use relive_rt::gate::steering::steering;
 use relive_rt::lifecycle;
 use relive_rt::state::{control, parent_link};
 use relive_rt::syscall_level::{self, Image};
 use relive_rt::tools::dbi;
-use relive_rt_mpi as mpi;
 use relive_sys::abi::tls;
 use relive_sys::interpose::trampoline::Frame;
 use relive_sys::interpose::{hide_segments, runtime_stack};
@@ -106,7 +106,7 @@ unsafe fn start_up(arguments: &[*const core::ffi::c_char], strings: Strings) {
         crate::unsupported::refuse(what, 0);
     }
     crate::processes::arrange();
-    mpi::start(&crate::mpi::HOOKS);
+    steering().start(&crate::mpi::HOOKS);
     // SAFETY: this is the start-up.
     unsafe { crate::mpi::writes::start() };
     if translate {
@@ -204,7 +204,7 @@ pub unsafe extern "C" fn __libc_start_main(
     stack_end: *mut c_void,
 ) -> c_int {
     MAIN.store(main, Ordering::Relaxed);
-    mpi::values::program_starts();
+    steering().program_starts();
     // SAFETY: the arguments are passed on, and the two wrappers call the functions that they replace.
     unsafe {
         let loaders = exit_handlers::last::wrap_loader_handler(rtld_fini);

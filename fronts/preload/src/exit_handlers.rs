@@ -21,13 +21,14 @@ use core::ffi::c_int;
 use core::sync::atomic::{AtomicU32, AtomicUsize, Ordering};
 use relive_order::Kind;
 use relive_rt::environment::ordering::ordered_lock::{acquire, release};
+use relive_rt::gate::boundary;
 use relive_rt::gate::imposed;
+use relive_rt::gate::steering::steering;
 use relive_rt::gate::{record, replay};
 use relive_rt::state::control::format_is_at_least;
 use relive_rt::state::object_clock::{self, Internal, ObjectClock, internal};
 use relive_rt::state::{arena, opaque, thread};
 use relive_rt::{Mode, lifecycle};
-use relive_rt_mpi::{self as mpi, Role};
 use relive_sys::front;
 use relive_sys::interpose::trampoline::Frame;
 use relive_sys::trampoline;
@@ -174,10 +175,11 @@ fn register_handler(
     register: impl Fn(usize, usize) -> c_int,
 ) -> c_int {
     if crate::mpi::is_absent_in_replay() {
-        crate::mpi::keep_exit_handler(function, argument);
+        // SAFETY: the library registers this handler with this argument.
+        unsafe { steering().keep_exit_handler(function, argument) };
         return 0;
     }
-    let is_mpi_library = opaque::is_on() || mpi::is_library(function);
+    let is_mpi_library = opaque::is_on() || steering().is_library(function);
     let is_wrapped = is_mpi_library || crate::libc_state::thread_mode() != Mode::Off;
     let memory = is_wrapped.then(|| arena::allocate(size_of::<Handler>())).flatten();
     let Some(memory) = memory else {
@@ -242,10 +244,10 @@ unsafe extern "C" fn before<const INDEX: usize>(frame: *mut Frame) -> usize {
         let handler = &*((*frame).args[INDEX] as *const Handler);
         (*frame).args[INDEX] = handler.argument;
         // A library loaded by `dlopen` is recognised as part of the MPI library only after its constructors have run.
-        if handler.is_mpi_library || mpi::is_library(handler.function) {
-            mpi::boundary::enter_library();
+        if handler.is_mpi_library || steering().is_library(handler.function) {
+            boundary::enter_library();
             (*frame).scratch[CHOSEN] = OPAQUE;
-            return if mpi::role() == Role::ReplayContained { 0 } else { handler.function };
+            return if steering().is_library_absent() { 0 } else { handler.function };
         }
         (*frame).scratch[CHOSEN] = usize::from(leave());
         if handler.is_cross_thread && exit_mode() != Mode::Off {
@@ -260,7 +262,7 @@ unsafe extern "C" fn after(frame: *mut Frame) -> usize {
     unsafe {
         match (*frame).scratch[CHOSEN] {
             0 => {}
-            OPAQUE => mpi::boundary::leave_library(),
+            OPAQUE => boundary::leave_library(),
             _ => enter(),
         }
         (*frame).result

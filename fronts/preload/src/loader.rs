@@ -18,12 +18,12 @@ use core::sync::atomic::{AtomicU32, Ordering};
 use relive_order::Kind;
 use relive_rt::gate::imposed;
 use relive_rt::gate::operation::Action;
+use relive_rt::gate::steering::steering;
 use relive_rt::gate::{record, replay};
 use relive_rt::state::control::format_is_at_least;
 use relive_rt::state::object_clock::{Internal, internal};
 use relive_rt::state::{log, thread};
 use relive_rt::{Mode, mode};
-use relive_rt_mpi::{self as mpi, values};
 use relive_sys::interpose::trampoline::Frame;
 use relive_sys::linux::constants::AT_ENTRY;
 use relive_trace::layout::{LIBC_DLSYM_SINCE, LOOK_UPS_SINCE, SANITIZERS_SINCE};
@@ -145,9 +145,10 @@ unsafe extern "C" fn step(call: *mut Running) -> usize {
     if call.state == 0 {
         call.state = 1;
         // The lookups in the MPI library's constructors depend on its settings, so an order trace omits them.
-        let is_in_order_trace = !values::runs_constructors();
-        call.own[INSIDE] =
-            usize::from(call.subject.is_ordered(call.frame.pc) && (is_in_order_trace || mpi::role().is_contained()));
+        let is_in_order_trace = !steering().runs_constructors();
+        call.own[INSIDE] = usize::from(
+            call.subject.is_ordered(call.frame.pc) && (is_in_order_trace || steering().is_self_contained()),
+        );
         if call.own[INSIDE] != 0 {
             if is_in_order_trace {
                 imposed::wait_and_announce(call.frame.pc);
@@ -158,7 +159,7 @@ unsafe extern "C" fn step(call: *mut Running) -> usize {
             }
         }
         if call.subject.loads {
-            values::set_loading(true);
+            steering().loading_begins();
         }
         if !are_all_looked_up() && !is_from_sanitizer(call.frame.pc) {
             look_up_all();
@@ -180,11 +181,10 @@ fn is_from_sanitizer(pc: usize) -> bool {
 
 fn end(call: &Running) {
     if call.subject.loads {
-        values::set_loading(false);
-        mpi::modules_changed();
+        steering().loading_ends();
     }
     if call.own[INSIDE] != 0 {
-        if !values::runs_constructors() {
+        if !steering().runs_constructors() {
             imposed::announce();
         }
         if !call.subject.looks_up {

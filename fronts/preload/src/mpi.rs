@@ -12,11 +12,10 @@ use alloc::vec::Vec;
 use core::ffi::{CStr, c_int};
 use core::sync::atomic::{AtomicU8, AtomicU32, Ordering};
 pub(crate) use environment::{put_variable, remove_variable, set_variable};
+use relive_rt::gate::steering::{Hooks, steering};
 use relive_rt::state::{opaque, thread};
-use relive_rt_mpi::{self as mpi, Hooks};
 use relive_sys::interpose::trampoline::Frame;
 use relive_sys::linux::syscall;
-use relive_sys::sync::lock::Lock;
 use relive_sys::trampoline;
 
 pub(crate) static HOOKS: Hooks = Hooks { keeping_libc_state };
@@ -24,14 +23,14 @@ pub(crate) static HOOKS: Hooks = Hooks { keeping_libc_state };
 /// Whether the caller is the MPI library, and a self-contained trace is being recorded.
 #[inline]
 pub(crate) fn is_absent_in_replay() -> bool {
-    opaque::is_on() && mpi::role().is_contained()
+    opaque::is_on() && steering().is_self_contained()
 }
 
 /// Whether the calling thread is inside `pthread_create` in a self-contained trace. There libc allocates a table with
 /// an entry for each module that has thread-local variables, and the replay lacks the library's plug-ins.
 #[inline]
 pub(crate) fn sizes_depend_on_library() -> bool {
-    mpi::role().is_contained() && thread::current_if_known().is_some_and(|thread| !thread.newborn.get().is_null())
+    steering().is_self_contained() && thread::current_if_known().is_some_and(|thread| !thread.newborn.get().is_null())
 }
 
 /// Runs `MPI_Init` or `MPI_Finalize`. Changes that the program can see are made afterwards, as if by the program.
@@ -44,7 +43,7 @@ fn keeping_libc_state(call: &mut dyn FnMut()) {
     call();
     let mut changes = Vec::from(BUFFERING.each_ref().map(|mode| mode.swap(UNCHANGED, Ordering::Relaxed)));
     environment::describe_change(before, &mut changes);
-    mpi::exchange(&mut changes);
+    steering().exchange(&mut changes);
     let Some((modes, variables)) = changes.split_first_chunk::<2>() else { return };
     for (stream, &mode) in standard_streams().into_iter().zip(modes).filter(|&(_, &mode)| mode != UNCHANGED) {
         static SETVBUF: Real = Real::new(c"setvbuf", None);
@@ -53,31 +52,6 @@ fn keeping_libc_state(call: &mut dyn FnMut()) {
         unsafe { core::mem::transmute::<usize, SetVBuf>(SETVBUF.address())(stream, 0, mode.into(), 0) };
     }
     environment::apply(variables);
-}
-
-/// The exit handlers that the library has registered while a self-contained trace is recorded, with their arguments.
-/// Entries in libc's list would change when the program's own registrations allocate.
-static EXIT_HANDLERS: Lock<Vec<(usize, usize, u32)>> = Lock::new(Vec::new());
-
-/// Registers an exit handler of the library for this process. MPICH uses one to disconnect from its launcher.
-pub(crate) fn keep_exit_handler(function: usize, argument: usize) {
-    EXIT_HANDLERS.lock().push((function, argument, syscall::getpid()));
-}
-
-/// Runs the library's exit handlers, after the program's. Skips those of plug-ins that were unloaded.
-pub(crate) fn run_exit_handlers() {
-    if !mpi::role().is_contained() {
-        return;
-    }
-    let handlers = core::mem::take(&mut *EXIT_HANDLERS.lock());
-    mpi::boundary::enter_library();
-    for &(function, argument, pid) in handlers.iter().rev() {
-        if pid == syscall::getpid() && mpi::is_library(function) {
-            // SAFETY: a function that was registered with this argument, in a module that is still loaded.
-            unsafe { core::mem::transmute::<usize, unsafe extern "C" fn(usize)>(function)(argument) };
-        }
-    }
-    mpi::boundary::leave_library();
 }
 
 static RANDOM: AtomicU32 = AtomicU32::new(1);

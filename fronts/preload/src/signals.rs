@@ -21,14 +21,15 @@ use relive_rt::environment::dispatch::vdso;
 use relive_rt::environment::memory::malloc::{self, Arenas};
 use relive_rt::environment::process::vfork;
 use relive_rt::environment::signals::{altstack, masks};
+use relive_rt::gate::boundary;
 use relive_rt::gate::operation::Action;
 use relive_rt::gate::signals::deferred::{self, Arrival};
 use relive_rt::gate::signals::positioned;
+use relive_rt::gate::steering::steering;
 use relive_rt::gate::{replay, schedule};
 use relive_rt::state::thread::{self, Thread};
 use relive_rt::state::{control, opaque};
 use relive_rt::{Mode, mode};
-use relive_rt_mpi::{self as mpi, Role};
 use relive_sys::abi::tls;
 use relive_sys::interpose::runtime_stack;
 use relive_sys::interpose::trampoline::Frame;
@@ -76,7 +77,7 @@ const ON_STACK: usize = 1;
 const WAS_PASSTHROUGH: usize = 2;
 const FIRST_ON_ALTSTACK: usize = 4;
 /// Flag bit: the handler runs opaque. If it suspended an opaque section instead, the higher bits hold the result of
-/// [`mpi::boundary::enter_program`].
+/// [`boundary::enter_program`].
 const OPAQUE: usize = 8;
 const SUSPENDED: usize = !0xFF;
 /// Flag bit: the handler interrupted glibc's allocator, which has found a heap error or has faulted.
@@ -101,7 +102,7 @@ unsafe extern "C" fn before_handler(frame: *mut Frame) -> usize {
         (*frame).scratch[FRAMES] = tls::get::<{ tls::FRAMES }>();
         let (disposition, info) = (&DISPOSITIONS[number], &mut *(info as *mut Info));
         let is_mpi_library = disposition.is_mpi_library.load(Ordering::Relaxed);
-        if is_mpi_library && mpi::role() == Role::ReplayContained {
+        if is_mpi_library && steering().is_library_absent() {
             act_by_default(info);
             return 0;
         }
@@ -168,14 +169,14 @@ fn change_visibility(is_mpi_library: bool, info: &Info) -> usize {
         opaque::enter();
         return OPAQUE;
     }
-    if is_fault(info) { 0 } else { mpi::boundary::enter_program().unwrap_or(0) }
+    if is_fault(info) { 0 } else { boundary::enter_program().unwrap_or(0) }
 }
 
 fn restore_visibility(bits: usize) {
     if bits & OPAQUE != 0 {
         opaque::leave();
     } else if bits & SUSPENDED != 0 {
-        mpi::boundary::leave_program(bits & SUSPENDED);
+        boundary::leave_program(bits & SUSPENDED);
     }
 }
 

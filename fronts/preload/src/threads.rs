@@ -18,6 +18,7 @@ use relive_rt::environment::memory::{heap, thread_stacks};
 use relive_rt::environment::process::new_thread::{self, WIPED_BYTES};
 use relive_rt::gate::imposed::{self, Attempt};
 use relive_rt::gate::operation::{Action, Details, Operation, Wait};
+use relive_rt::gate::steering::steering;
 use relive_rt::gate::{record, replay};
 use relive_rt::lifecycle::{self, Creation};
 use relive_rt::state::{control, opaque, thread};
@@ -99,7 +100,7 @@ pub(crate) fn prepare(frame: &mut Frame, start: usize, attributes: Object, real:
     }
     preinit_before_threads();
     real::look_up_all();
-    relive_rt_mpi::before_thread();
+    steering().before_thread();
     match lifecycle::before_create(frame.pc) {
         Creation::Unknown => {}
         Creation::Fails(error) => {

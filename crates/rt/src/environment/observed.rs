@@ -4,9 +4,9 @@
 //! bytes. Value records exist in every trace, also in one made with `--order-only`.
 
 use crate::gate::imposed;
-use crate::gate::observer::observers;
 use crate::gate::operation::Action;
 use crate::gate::replay::cursor::Cursor;
+use crate::gate::steering::steering;
 use crate::gate::{divergence, record, replay};
 use crate::state::thread;
 use crate::{Mode, mode};
@@ -39,10 +39,10 @@ pub fn exchange_observed_bytes(bytes: &mut [u8], pc: usize) {
 
 fn record_observed_bytes(bytes: &mut [u8]) {
     // An MPI rank that follows an order trace must see the bytes of that trace.
-    let is_guided = observers().take_value() == Some(header_of(bytes));
+    let is_guided = steering().take_value() == Some(header_of(bytes));
     record::result(header_of(bytes));
     for part in bytes.chunks_mut(WORD_BYTES) {
-        if is_guided && let Some(word) = observers().take_value() {
+        if is_guided && let Some(word) = steering().take_value() {
             part.copy_from_slice(&word.to_le_bytes()[..part.len()]);
         }
         let mut word = [0; WORD_BYTES];

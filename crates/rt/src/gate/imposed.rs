@@ -1,6 +1,6 @@
-//! Lets an observer impose an order and results on a recording. Without one, each function does nothing.
+//! Lets the [steering](super::steering) impose an order and results on a recording. Without one, each function does nothing.
 
-use crate::gate::observer::observers;
+use crate::gate::steering::steering;
 use relive_order::Kind;
 
 /// The required outcome of an attempt to acquire an object.
@@ -17,13 +17,13 @@ pub enum Attempt {
 /// Waits until the calling thread may take its next event. Call it before a lock is taken for that event.
 #[inline]
 pub fn wait(pc: usize) {
-    observers().await_turn(pc);
+    steering().await_turn(pc);
 }
 
 /// Declares that the calling thread's next event of the libc family is also taken in a trace without inputs.
 #[inline]
 pub fn announce() {
-    observers().announce();
+    steering().announce();
 }
 
 /// [`wait`] and [`announce`].
@@ -36,7 +36,7 @@ pub fn wait_and_announce(pc: usize) {
 /// Decides the calling thread's next attempt at an event of `kind`.
 #[inline]
 pub fn attempt(kind: Kind, pc: usize) -> Attempt {
-    observers().attempt(kind, pc).unwrap_or(Attempt::Free)
+    steering().attempt(kind, pc)
 }
 
 /// Carries out the decision of [`attempt`] by calling `free` or `blocking`, which return 0 or an error.
@@ -52,5 +52,5 @@ pub fn acquire(kind: Kind, pc: usize, free: impl FnOnce() -> i32, blocking: impl
 /// The result that the calling thread's next event must have, if any is imposed.
 #[inline]
 pub fn result() -> Option<i32> {
-    observers().result()
+    steering().result()
 }

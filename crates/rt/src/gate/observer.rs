@@ -1,4 +1,4 @@
-//! The interface of everything that watches a replay or guides a recording.
+//! The interface of everything that watches the program. What decides for it is in [`super::steering`].
 //!
 //! The observers are crates above this one. A front names those that it links in the constant `RELIVE_OBSERVERS`, or
 //! `&()` for none. Link-time optimisation turns each call through that constant into a direct one. That matters, because
@@ -6,7 +6,6 @@
 
 mod pair;
 
-use crate::gate::imposed::Attempt;
 use crate::gate::operation::{Action, Described};
 use crate::state::object_clock::ObjectClock;
 use crate::state::thread::Thread;
@@ -82,13 +81,6 @@ pub trait Observer: Sync {
     #[inline(always)]
     fn process_starts(&self, _thread: &Thread) {}
 
-    /// A fork child has its identity, in any mode.
-    ///
-    /// # Safety
-    /// `thread` must be the calling thread, and the only one.
-    #[inline(always)]
-    unsafe fn forked(&self, _thread: &Thread) {}
-
     /// A replay completes an event, and still has its turn. Needs [`Interest::Accesses`].
     #[inline(always)]
     fn replayed(&self, _kind: Kind, _objects: &[&ObjectClock], _exact: bool) {}
@@ -122,62 +114,6 @@ pub trait Observer: Sync {
     /// The calling thread may wait for the sake of the replay alone. True asks for [`Action::Resumes`] afterwards.
     #[inline(always)]
     fn stop_clock(&self) -> bool {
-        false
-    }
-
-    /// A recording has taken an event in a thread whose slow-path flags ask for this call.
-    #[inline(always)]
-    fn recorded(&self, _kind: Kind) {}
-
-    /// Chooses the index of a new thread in a recording.
-    #[inline(always)]
-    fn index_of_child(&self, _parent: u32, _child_number: u32) -> Option<u32> {
-        None
-    }
-
-    /// A recording is about to take the event that creates `thread`.
-    #[inline(always)]
-    fn prepare_thread(&self, _thread: &Thread) {}
-
-    /// The calling thread starts to run in a recording.
-    #[inline(always)]
-    fn thread_starts(&self) {}
-
-    /// Holds the calling thread back until it may take its next event.
-    #[inline(always)]
-    fn await_turn(&self, _pc: usize) {}
-
-    /// See [`crate::gate::imposed::announce`].
-    #[inline(always)]
-    fn announce(&self) {}
-
-    /// Decides an attempt to acquire an object.
-    #[inline(always)]
-    fn attempt(&self, _kind: Kind, _pc: usize) -> Option<Attempt> {
-        None
-    }
-
-    /// Decides the result of the calling thread's next event.
-    #[inline(always)]
-    fn result(&self) -> Option<i32> {
-        None
-    }
-
-    /// Decides the next word of an input that the calling thread records.
-    #[inline(always)]
-    fn take_value(&self) -> Option<i64> {
-        None
-    }
-
-    /// Decides the result of an instruction such as `rdtsc` in a recording.
-    #[inline(always)]
-    fn counter(&self, _real: u64, _pc: &dyn Fn() -> Option<usize>) -> Option<u64> {
-        None
-    }
-
-    /// Whether the calling thread must leave an initialiser to another. `guard` is the key of a C++ guard.
-    #[inline(always)]
-    fn loses_initialiser(&self, _guard: Option<u64>) -> bool {
         false
     }
 }

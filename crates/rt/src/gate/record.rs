@@ -18,7 +18,7 @@
 mod lock_deps;
 
 use super::schedule;
-use crate::gate::observer::observers;
+use crate::gate::steering::steering;
 use crate::state::object_clock::ObjectClock;
 use crate::state::slow_path;
 use crate::state::thread::{self, Thread};
@@ -361,7 +361,7 @@ fn finish(thread: &Thread, time: u64, kind: Kind) {
         unsafe { commit(thread.header.get(), time, kind) };
     }
     if tls::get::<{ tls::SLOW_PATH }>() & slow_path::GUIDED != 0 {
-        observers().recorded(kind);
+        steering().recorded(kind);
     }
 }
 

@@ -2,6 +2,7 @@
 
 use super::{begin_replay, child_process_in_plan, enter_replay, open_derived_stream};
 use crate::gate::observer::observers;
+use crate::gate::steering::steering;
 use crate::state::control::mode_of_session::SessionMode;
 use crate::state::control::{self, AttachError, Mode};
 use crate::state::parent_link::{ParentLink, SessionVariables};
@@ -39,7 +40,7 @@ fn start_recording(link: Option<ParentLink>) {
     let control = control::control_block();
     let index = match link {
         Some(link) => {
-            observers().index_of_child(link.parent, link.child_number).unwrap_or_else(control::new_thread_index)
+            steering().index_of_child(link.parent, link.child_number).unwrap_or_else(control::new_thread_index)
         }
         None => 0,
     };

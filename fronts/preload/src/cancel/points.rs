@@ -15,9 +15,9 @@ use relive_rt::environment::ordering::io::{self, IoSync};
 use relive_rt::environment::output::prints;
 use relive_rt::environment::signals::masks;
 use relive_rt::gate::kernel_clock;
+use relive_rt::gate::steering::steering;
 use relive_rt::state::{opaque, replay_options};
 use relive_rt::{Mode, mode};
-use relive_rt_mpi::{self as mpi, values};
 use relive_sys::detour;
 use relive_sys::interpose::trampoline::Frame;
 use relive_sys::trampoline;
@@ -101,7 +101,7 @@ pub(crate) unsafe fn before(frame: *mut Frame, real: &Real, info: &CancelPointIn
         }
         if info.prints && opaque::is_on() && (*frame).args[1] != 0 {
             // For `writev` these are the first bytes of its array.
-            mpi::library_writes(core::slice::from_raw_parts(
+            steering().library_writes(core::slice::from_raw_parts(
                 (*frame).args[1] as *const u8,
                 (*frame).args[2] as u32 as usize,
             ));
@@ -114,7 +114,7 @@ pub(crate) unsafe fn before(frame: *mut Frame, real: &Real, info: &CancelPointIn
         (*frame).scratch[ENDS] = usize::from(info.sleeps) | usize::from(info.call.reaps) << 1;
         (*frame).scratch[ENDS] |= usize::from(info.reads) * READS + (info.call.opens.unwrap_or(0) << FLAGS_SHIFT);
         if info.call.closes {
-            values::closed((*frame).args[0] as c_int);
+            steering().closed((*frame).args[0] as c_int);
         }
         let own = replayed_mask(&(*frame).args, info).map(masks::set);
         let cancelled = enter(frame, unwound);
@@ -170,9 +170,9 @@ pub(crate) unsafe extern "C" fn after(frame: *mut Frame) -> usize {
         note_interruption(frame, ends & SLEEPS != 0, ends & SYNTHETIC_EINTR != 0);
         let (arguments, result) = ((*frame).args, (*frame).result);
         if ends >> FLAGS_SHIFT != 0 {
-            values::opened(arguments[(ends >> FLAGS_SHIFT) - 1], result as c_int);
+            steering().opened(arguments[(ends >> FLAGS_SHIFT) - 1], result as c_int);
         } else if ends & READS != 0 && result as isize > 0 {
-            values::has_read(arguments[0] as c_int, arguments[1], result, (*frame).pc);
+            steering().has_read(arguments[0] as c_int, arguments[1], result, (*frame).pc);
         }
         let carries = IoSync::from_word((*frame).scratch[CARRIES]);
         carries.after((*frame).result as c_int as isize, (*frame).pc);

@@ -13,6 +13,7 @@
 
 use super::{CHOSEN, after, call, exit_mode, holds, leave, own_id};
 use core::sync::atomic::{AtomicBool, AtomicU32, AtomicUsize, Ordering::Relaxed};
+use relive_rt::gate::steering::steering;
 use relive_rt::state::control::format_is_at_least;
 use relive_rt::{Mode, lifecycle};
 use relive_sys::interpose::trampoline::Frame;
@@ -53,7 +54,7 @@ pub(super) fn is_too_late() -> bool {
 trampoline!(private run_loaders, before_loaders, after);
 
 unsafe extern "C" fn before_loaders(frame: *mut Frame) -> usize {
-    crate::mpi::run_exit_handlers();
+    steering().run_exit_handlers();
     let goes_on_in_order = exit_mode() != Mode::Off && holds() && format_is_at_least(LAST_HANDLERS_SINCE);
     if goes_on_in_order {
         EXITING_TID.store(own_id(), Relaxed);

@@ -7,8 +7,8 @@ use super::own;
 use core::ops::RangeInclusive;
 use relive_rt::environment::dispatch::passthrough::with_passthrough;
 use relive_rt::environment::memory::heap;
+use relive_rt::gate::steering::steering;
 use relive_rt::state::control;
-use relive_rt_mpi as mpi;
 use relive_trace::layout::HYBRID_RANKS_SINCE;
 
 /// The sizes of a thread's table of TLS blocks once it has grown. Outside `dlopen`, all else is a TLS block itself.
@@ -20,7 +20,7 @@ pub(crate) fn separate() {
     if !control::format_is_at_least(HYBRID_RANKS_SINCE) {
         return;
     }
-    let modules = mpi::loaded_modules();
+    let modules = steering().loaded_modules();
     let named = |prefix: &[u8]| modules.iter().find(|module| module.name().starts_with(prefix));
     let (Some(libc), Some(loader)) = (named(b"libc.so"), named(b"ld-linux")) else { return };
     // Another allocator could not free these blocks.
@@ -51,14 +51,14 @@ mod fronts {
 }
 
 unsafe extern "C" fn malloc(size: usize) -> *mut u8 {
-    let is_table = mpi::is_loading() || TLS_TABLE_BYTES.contains(&size) && size.is_multiple_of(TLS_ENTRY_BYTES);
+    let is_table = steering().is_loading() || TLS_TABLE_BYTES.contains(&size) && size.is_multiple_of(TLS_ENTRY_BYTES);
     // SAFETY: any size is valid.
     unsafe { if is_table { with_passthrough(|| own::malloc(size)) } else { own::malloc(size) } }
 }
 
 unsafe extern "C" fn calloc(count: usize, size: usize) -> *mut u8 {
     // A link map, which is the program's handle, is the only block that is counted in bytes.
-    let is_table = mpi::is_loading() && size != 1;
+    let is_table = steering().is_loading() && size != 1;
     // SAFETY: any sizes are valid.
     unsafe { if is_table { with_passthrough(|| own::calloc(count, size)) } else { own::calloc(count, size) } }
 }
@@ -80,5 +80,5 @@ unsafe extern "C" fn realloc(block: *mut u8, size: usize) -> *mut u8 {
 /// A table from before `MPI_Init` is never freed, because the recording may have outgrown it earlier than a replay.
 unsafe extern "C" fn free(block: *mut u8) -> usize {
     // SAFETY: the block is null or live.
-    if mpi::is_loading() && !heap::is_unordered(block) { 1 } else { unsafe { own::free(block) } }
+    if steering().is_loading() && !heap::is_unordered(block) { 1 } else { unsafe { own::free(block) } }
 }

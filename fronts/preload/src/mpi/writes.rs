@@ -5,8 +5,8 @@ use crate::heap::libc_symbol;
 use crate::module;
 use core::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use relive_patch::allocator::{Wrapped, wrap};
+use relive_rt::gate::steering::steering;
 use relive_rt::state::{control, log};
-use relive_rt_mpi::printed;
 use relive_sys::image::real_symbol::next_symbol;
 use relive_sys::linux::syscall::number::{WRITE, WRITEV};
 
@@ -18,7 +18,7 @@ static ORIGINALS: [AtomicUsize; 2] = [const { AtomicUsize::new(0) }; 2];
 /// # Safety
 /// Call once, at start-up.
 pub(crate) unsafe fn start() {
-    if !printed::is_wanted() || control::has_environment() {
+    if !steering().copies_output() || control::has_environment() {
         return;
     }
     let libc = module::find(next_symbol(c"gnu_get_libc_version", None));
@@ -37,7 +37,7 @@ pub(crate) unsafe fn start() {
 
 /// Returns the address of the original function.
 extern "C" fn copy<const INDEX: usize>(descriptor: usize, address: usize, count: usize) -> usize {
-    printed::copy(NUMBERS[INDEX], [descriptor, address, count]);
+    steering().copy_output(NUMBERS[INDEX], descriptor, address, count);
     ORIGINALS[INDEX].load(Relaxed)
 }
 

@@ -11,9 +11,9 @@ use relive_rt::environment::process::vfork;
 use relive_rt::environment::signals::fatal;
 use relive_rt::gate::operation;
 use relive_rt::gate::replay;
+use relive_rt::gate::steering::steering;
 use relive_rt::state::{control, opaque};
 use relive_rt::{Mode, mode};
-use relive_rt_mpi as mpi;
 use relive_sys::front;
 use relive_sys::linux::constants::errno::EINVAL;
 use relive_sys::linux::constants::{self, SIG_DFL, SIG_IGN};
@@ -78,7 +78,7 @@ fn act(number: c_int, new: Option<&Action>, old: Option<&mut Action>) -> c_int {
         Some(action) if index < SIGNALS && action.handler > SIG_IGN && (opaque::is_on() || mode() != Mode::Off) => {
             let wanted = &DISPOSITIONS[index];
             // The program may reinstall a handler of the MPI library that it replaced earlier.
-            let is_mpi_library = mpi::is_library(action.handler);
+            let is_mpi_library = steering().is_library(action.handler);
             wanted.is_mpi_library.store(is_mpi_library, Ordering::Relaxed);
             HAS_HANDLERS.fetch_or(!is_mpi_library, Ordering::Relaxed);
             operation::Action::InstallsHandler(number as u32).report();
@@ -131,7 +131,7 @@ pub(super) fn reset(number: c_int) {
 /// Whether the program has a handler for this signal.
 pub(super) fn is_handled(number: c_int) -> bool {
     let mut now = Action::new(SIG_DFL, 0);
-    act(number, None, Some(&mut now)) == 0 && now.handler > SIG_IGN && !mpi::is_library(now.handler)
+    act(number, None, Some(&mut now)) == 0 && now.handler > SIG_IGN && !steering().is_library(now.handler)
 }
 
 unsafe fn simple(number: c_int, action: &Action) -> usize {

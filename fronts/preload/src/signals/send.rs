@@ -10,11 +10,11 @@ use core::ffi::c_int;
 use relive_order::Kind;
 use relive_rt::environment::dispatch::{self, passthrough};
 use relive_rt::gate::signals::deferred;
+use relive_rt::gate::steering::steering;
 use relive_rt::gate::{kernel_clock, record, replay};
 use relive_rt::state::object_clock::{self, Internal, internal};
 use relive_rt::state::{control, thread};
 use relive_rt::{Mode, mode};
-use relive_rt_mpi::values::signal_target;
 use relive_sys::{detour, front};
 
 /// The receiver of a signal.
@@ -158,7 +158,7 @@ front!(
 );
 
 unsafe extern "C" fn kill_front(pid: c_int, number: c_int, pc: usize) -> c_int {
-    let real = signal_target(pid);
+    let real = steering().signal_target(pid);
     // SAFETY: the arguments are passed on unchanged, under the same contract.
     let effect = || real.map_or(0, |pid| unsafe { real::kill(pid, number) });
     send_or_fail(number, process(real.unwrap_or(pid)), pc, effect)
@@ -170,7 +170,7 @@ front!(
 );
 
 unsafe extern "C" fn group_front(group: c_int, number: c_int, pc: usize) -> c_int {
-    let real = signal_target(group);
+    let real = steering().signal_target(group);
     // SAFETY: the arguments are passed on unchanged, under the same contract.
     let effect = || real.map_or(0, |group| unsafe { real::killpg(group, number) });
     send_or_fail(number, process(real.unwrap_or(group)), pc, effect)
@@ -183,7 +183,7 @@ front!(
 
 unsafe extern "C" fn tgkill_front(pid: c_int, tid: c_int, number: c_int, pc: usize) -> c_int {
     let own = thread::current_if_known().is_some_and(|t| t.tid.get() == tid as u32);
-    let real = signal_target(pid);
+    let real = steering().signal_target(pid);
     let target = if own { Target::Caller } else { process(real.unwrap_or(pid)) };
     // SAFETY: the arguments are passed on unchanged, under the same contract.
     send_or_fail(number, target, pc, || real.map_or(0, |pid| unsafe { real::tgkill(pid, tid, number) }))
@@ -195,7 +195,7 @@ front!(
 );
 
 unsafe extern "C" fn queue_front(pid: c_int, number: c_int, value: Object, pc: usize) -> c_int {
-    let real = signal_target(pid);
+    let real = steering().signal_target(pid);
     // SAFETY: the arguments are passed on unchanged, under the same contract.
     let effect = || real.map_or(0, |pid| unsafe { real::sigqueue(pid, number, value) });
     send_or_fail(number, process(real.unwrap_or(pid)), pc, effect)

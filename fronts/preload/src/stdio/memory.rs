@@ -7,7 +7,7 @@ use super::Operating;
 use super::stream::{File, descriptor};
 use core::ffi::{CStr, c_char};
 use relive_rt::gate::operation::{Action, are_accesses_wanted};
-use relive_rt_mpi::values;
+use relive_rt::gate::steering::steering;
 
 /// How a function uses the caller's buffer.
 enum Memory {
@@ -48,10 +48,10 @@ pub(super) fn begins(call: &Operating) {
 
 /// Reports the writes of an operation that has returned.
 pub(super) fn ends(call: &Operating) {
-    if values::reads_random_device() && matches!(of(call.subject.real.name()), Some(Memory::WritesElements)) {
+    if steering().decides_reads() && matches!(of(call.subject.real.name()), Some(Memory::WritesElements)) {
         let [start, size, _, stream, ..] = call.frame.args;
         // SAFETY: `fread` has read this many elements from this live stream.
-        unsafe { values::has_read(descriptor(stream as File), start, size * call.frame.result, call.frame.pc) };
+        unsafe { steering().has_read(descriptor(stream as File), start, size * call.frame.result, call.frame.pc) };
     }
     if are_accesses_wanted() {
         let [start, size, ..] = call.frame.args;

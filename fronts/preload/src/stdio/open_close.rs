@@ -11,7 +11,7 @@ use relive_order::Kind;
 use relive_rt::Mode;
 use relive_rt::environment::ordering::io::{self, IoSync};
 use relive_rt::gate::kernel_clock;
-use relive_rt_mpi::values;
+use relive_rt::gate::steering::steering;
 
 /// Slot of [`crate::variadic::Call::own`]: nonzero if the stream being closed could block.
 const COULD_BLOCK: usize = 5;
@@ -34,7 +34,7 @@ pub(super) fn opens(call: &mut Operating, by_name: bool) -> usize {
     if !stream.is_null() {
         if by_name {
             // SAFETY: the call has opened the file at this path.
-            unsafe { values::opened(call.frame.args[0], stream::descriptor(stream)) };
+            unsafe { steering().opened(call.frame.args[0], stream::descriptor(stream)) };
         }
         if waiting::can_wait(stream) {
             kernel_clock::may_have_waited();
@@ -91,7 +91,7 @@ fn begin_close(call: &mut Operating, argument: usize) -> usize {
         io::release(stream::descriptor(stream) as usize, call.frame.pc);
     }
     waiting::forget(stream);
-    values::closed(stream::descriptor(stream));
+    steering().closed(stream::descriptor(stream));
     watch(call, stream);
     call.subject.real.address()
 }

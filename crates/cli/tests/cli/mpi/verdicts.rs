@@ -29,6 +29,16 @@ fn what_a_child_writes_to_a_pipe_inside_the_rank_is_no_output() {
     assert_eq!(site.run("echo b > file; relive replay T").expect_code(0).text(), "done\ndone\n");
 }
 
+#[test(full)]
+fn a_descendant_with_the_same_pid_leaves_the_exit_handlers_of_the_library_to_the_rank() {
+    let site = Mpi::Mpich.site_with("mpi/same_pid.c");
+    site.run("cc -DPLUGIN -shared -fPIC -o plugin.so \"$GUESTS\"/mpi/same_pid.c").expect_code(0);
+    // In a namespace of its own the rank has a small ID, which its descendants soon reach.
+    let line = "unshare --pid --fork --mount-proc relive record --messages -o T -- $MPIRUN -n 1 ./guest";
+    let recorded = site.run(line).expect_code(0);
+    assert_eq!(recorded.stderr.matches("the library's exit handler").count(), 1, "{}", recorded.stderr);
+}
+
 fn only_the_padding_of_long_double_may_differ(mpi: Mpi) {
     let site = mpi.site_with("mpi/verdicts.c");
     site.run("relive record -o T -- $MPIRUN -n 2 ./guest padding && touch file && relive replay T").expect_code(0);

@@ -9,9 +9,9 @@
 use super::{atomics, faults, jit, relocated};
 use crate::environment::dispatch::active_thread;
 use crate::environment::ordering::timed_waits;
-use crate::gate::observer::observers;
 use crate::gate::replay::{self, syscalls as replayed};
 use crate::gate::schedule;
+use crate::gate::steering::steering;
 use crate::state::control::{self, Mode};
 use crate::stream::writer;
 use core::ops::Range;
@@ -273,7 +273,7 @@ pub(crate) fn answer(found: &NondetInsn, pc: impl Fn() -> Option<usize>) -> Nond
     }
     let mut answer = found.execute();
     if !matches!(found.kind, Kind::StateInUse | Kind::Limit) {
-        answer.value = observers().counter(answer.value, &pc).unwrap_or(answer.value);
+        answer.value = steering().counter(answer.value, &pc);
     }
     let more = (&raw const answer.more).addr();
     // SAFETY: the data is a field of a local.

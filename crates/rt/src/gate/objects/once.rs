@@ -16,8 +16,8 @@
 //!            inherits attempts that none of its threads will end
 //! ```
 
-use crate::gate::observer::observers;
 use crate::gate::operation::{Action, report_event};
+use crate::gate::steering::steering;
 use crate::gate::{divergence, record, replay};
 use crate::state::control::{self, Mode, mode};
 use crate::state::object_clock::{self, ObjectClock};
@@ -100,7 +100,7 @@ pub fn enter(word: &AtomicU32, key: impl Fn() -> u64, pc: usize) -> Entered {
 
 #[inline(never)]
 fn enter_recording(thread: &Thread, word: &AtomicU32, key: &dyn Fn() -> u64) -> Entered {
-    if observers().loses_initialiser(Some(key()).filter(|key| key & LOCATION_KEY != 0)) {
+    if steering().loses_initialiser(Some(key()).filter(|key| key & LOCATION_KEY != 0)) {
         while !is_done(word) {
             syscall::futex_wait(word, word.load(Ordering::Acquire), Some(1));
         }

@@ -1,9 +1,10 @@
-//! Crossings between the program and the MPI library outside MPI calls: callbacks, signal handlers and destructors.
+//! Crossings between the program and the opaque library, other than calls of its interface: callbacks, signal
+//! handlers and destructors.
 //!
 //! Each changes whether the thread is [`opaque`], and at the serial level whether it has a run.
 
-use relive_rt::gate::schedule::{self, outside};
-use relive_rt::state::{opaque, thread};
+use crate::gate::schedule::{self, outside};
+use crate::state::{opaque, thread};
 use relive_sys::interpose::runtime_stack;
 
 /// The thread had no run. This is the highest bit of an opaque depth, which nesting never reaches.
@@ -38,6 +39,6 @@ pub extern "C" fn leave_library() {
 
 /// Runs before the destructors of each module of the program. The library leaves other lists of handlers in libc than a
 /// replay has, so the last module's `__cxa_finalize` may have made other ticks.
-pub(super) extern "C" fn before_destructors() {
+pub extern "C" fn before_destructors() {
     runtime_stack::with(|| thread::current_if_known().map(schedule::anchor));
 }
