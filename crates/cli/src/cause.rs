@@ -10,10 +10,11 @@ use crate::timeline::blocked;
 use crate::{describe, embedded, output};
 use anyhow::{Context, Result, bail};
 use indicatif::{ProgressBar, ProgressStyle};
-use relive_session::launch::supervise::Outcome;
+use relive_analyses::why::{self, Explanation, Progress, Question, WhyError};
+use relive_checkpoints::arguments::arguments_of;
+use relive_host::launch::supervise::Outcome;
 use relive_session::replay::{Allow, Replayer};
-use relive_session::store::failure::{FailedProcess, describe_process, failed_process};
-use relive_session::why::{Explanation, Progress, Question, WhyError};
+use relive_store::failure::{FailedProcess, describe_process, failed_process};
 use relive_timeline::locks::Report;
 use relive_trace::layout::fatal::is_crash_signal;
 use relive_trace::layout::stop;
@@ -82,7 +83,7 @@ pub(crate) fn find(folder: &Path, request: &Request<'_>) -> Result<Cause> {
             process = describe_process(recording, &canonical, deadlocked).unwrap_or(process);
         }
         if process.arguments.is_none() {
-            process.arguments = replayer.arguments_of(process.number).ok();
+            process.arguments = arguments_of(replayer, process.number).ok();
         }
         Finding::Hang(Box::new(report))
     } else {
@@ -90,7 +91,8 @@ pub(crate) fn find(folder: &Path, request: &Request<'_>) -> Result<Cause> {
         let style = ProgressStyle::with_template("{msg} {wide_bar} {elapsed}");
         bar.set_style(style.unwrap_or_else(|_| ProgressStyle::default_bar()));
         let progress = |progress| show(&bar, progress);
-        let explained = replayer.explain(&Question { process: &process, value: request.value, progress: &progress });
+        let explained =
+            why::explain(replayer, &Question { process: &process, value: request.value, progress: &progress });
         bar.finish_and_clear();
         if let Err(WhyError::Interrupted(signal)) = explained {
             return Err(ExitWith { code: exit::of_signal(signal), message: String::new() }.into());

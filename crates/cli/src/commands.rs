@@ -27,7 +27,7 @@ mod why;
 use crate::recorder::args::RecordArgs;
 use anyhow::Result;
 use clap::{CommandFactory, Parser, Subcommand};
-use relive_session::service::redact::Pattern;
+use relive_service::redact::Pattern;
 
 /// Record a parallel program once, replay it as often as you need.
 #[derive(Debug, Parser)]

@@ -1,9 +1,9 @@
 //! Phrases about a recording, mostly about how it ended, that several commands print.
 
 use crate::output;
-use relive_session::launch::signals;
-use relive_session::launch::supervise::Outcome;
-use relive_session::library::Tape;
+use relive_host::launch::signals;
+use relive_host::launch::supervise::Outcome;
+use relive_library_session::Tape;
 use relive_session::mpi::JobTrace;
 use relive_trace::layout::stop;
 use relive_trace::library::Part;

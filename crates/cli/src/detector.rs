@@ -7,19 +7,20 @@ use crate::exit::{self, ExitWith, OWN_FAILURE};
 use crate::{describe, embedded, message, missing};
 use anyhow::{Context, Result, bail};
 use indicatif::{ProgressBar, ProgressStyle};
+use relive_analyses::races::saved::SavedRaces;
+use relive_analyses::races::stops::{self, RaceStopError};
+use relive_analyses::races::{self, AnalysisExtras, Pass, RaceAnalysis, scope};
+use relive_binaries::ordered_accesses::{AccessLists, Declared, OrderedAccesses};
+use relive_checkpoints::race_stops::RaceStops;
 use relive_findings::raw::Certainty;
 use relive_findings::raw::RawUnobserved;
 use relive_findings::{Options, Report, Style, Suppressions, Verdict, rule_file, sarif};
-use relive_session::debugger::at_race::{RaceBreakpoints, RaceStopError};
-use relive_session::host::program::final_obstacle;
-use relive_session::host::restrictions::AddressSpaceLimit;
-use relive_session::launch::signals::BlockedSignals;
-use relive_session::ordered_accesses::{AccessLists, Declared, OrderedAccesses};
-use relive_session::races::saved::SavedRaces;
-use relive_session::races::{AnalysisExtras, Pass, RaceAnalysis};
+use relive_host::launch::signals::BlockedSignals;
+use relive_host::program::final_obstacle;
+use relive_host::restrictions::AddressSpaceLimit;
 use relive_session::replay::divergence::Report as DivergenceReport;
 use relive_session::replay::{Allow, OUT_OF_TIME, Replayer};
-use relive_session::store::{process_tree, source_facts};
+use relive_store::{process_tree, source_facts};
 use relive_trace::manifest::Level;
 use relive_trace::recording::Recording;
 use std::collections::BTreeSet;
@@ -168,8 +169,8 @@ pub(crate) fn analyse_until_stopped(
     let replayer = replayer.within(settings.time.unwrap_or(Duration::MAX));
     let replayer = match settings.scope {
         Scope::All => replayer,
-        Scope::Tests => replayer.without_tools(),
-        Scope::Candidates => replayer.without_tools().without_lock_order(),
+        Scope::Tests => scope::without_tools(replayer),
+        Scope::Candidates => scope::without_lock_order(scope::without_tools(replayer)),
     };
     let manifest = &replayer.recording().manifest;
     if !manifest.environment_recorded {
@@ -280,11 +281,7 @@ fn save_ordered_accesses(ordered: &OrderedAccesses, analysis: &RaceAnalysis, set
 
 /// Computes the breakpoints for one race of the recording. `name` is the race's number in the most recent report, or
 /// its fingerprint.
-pub(crate) fn race_breakpoints(
-    folder: &Path,
-    name: &str,
-    settings: &Settings<'_>,
-) -> Result<OrInterrupted<RaceBreakpoints>> {
+pub(crate) fn race_breakpoints(folder: &Path, name: &str, settings: &Settings<'_>) -> Result<OrInterrupted<RaceStops>> {
     let known = match SavedRaces::read(folder) {
         Some(known) => known,
         None => match analyse(folder, settings)? {
@@ -301,7 +298,7 @@ pub(crate) fn race_breakpoints(
     if !settings.quiet {
         message::say(format_args!("going to race {}: replaying once more to locate its accesses", race.number));
     }
-    match Replayer::open(folder, &embedded::runtime()?, settings.allow)?.race_breakpoints(&known, race) {
+    match stops::locate(Replayer::open(folder, &embedded::runtime()?, settings.allow)?, &known, race) {
         Err(RaceStopError::Interrupted(signal)) => Ok(Err(exit::of_signal(signal))),
         met => Ok(Ok(met?)),
     }
@@ -343,7 +340,7 @@ fn run_passes(
             shown.finish_and_clear();
         });
         drop(held);
-        let analysis = replayer.races(report, extras, &mut |pass| {
+        let analysis = races::analyse(replayer, report, extras, &mut |pass| {
             bar.reset();
             log::debug!("race detector pass: {pass:?}");
             bar.suspend(|| announce(pass));

@@ -1,12 +1,12 @@
-//! `RELIVE_LOG=debug`: prints what this crate and `relive-session` pass to `log::debug!` on standard error.
+//! `RELIVE_LOG=debug`: prints what the crates of the launcher pass to `log::debug!` on standard error.
 //!
 //! Callers log paths, counts and decisions, and never the program's arguments, environment or data. The logger opens no
 //! descriptor and tells the runtime nothing, so the program runs as it does without the log.
 
 use crate::message;
 use log::{LevelFilter, Log, Metadata, Record};
-use relive_session::ENV_LOG;
-use relive_session::service::redact::Pattern;
+use relive_host::ENV_LOG;
+use relive_service::redact::Pattern;
 use std::cmp::Reverse;
 use std::time::Instant;
 

@@ -24,7 +24,7 @@ mod version;
 
 use clap::{CommandFactory, FromArgMatches};
 use commands::{Arguments, Command};
-use relive_session::host::file_limit;
+use relive_host::file_limit;
 use std::process::ExitCode;
 
 /// The exit status for an invalid command line.

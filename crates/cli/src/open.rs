@@ -9,8 +9,8 @@ use crate::mpi::replay;
 use crate::progress::{advance, bar};
 use anyhow::{Result, bail};
 use relive_session::mpi::JobTrace;
-use relive_session::store::Store;
-use relive_session::store::unpack::{PackedTrace, is_packed};
+use relive_store::Store;
+use relive_store::unpack::{PackedTrace, is_packed};
 use relive_trace::job;
 use std::path::{Path, PathBuf};
 

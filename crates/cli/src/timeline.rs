@@ -12,7 +12,7 @@ use crate::{detector, message, open};
 use anyhow::{Context, Result};
 use clap::Args;
 use relive_session::replay::Allow;
-use relive_session::store::event_log::EventLogs;
+use relive_store::event_log::EventLogs;
 use relive_timeline::{BuildError, Scales, Schedule, Timeline};
 use std::path::{Path, PathBuf};
 use trace::{Collected, Trace};

@@ -11,24 +11,24 @@ mod waiting;
 pub use chaos::{Chaos, Steering, random_seed};
 pub(crate) use closing::{Cut, finish, hidden_warnings};
 
-use crate::host::cpu_features::{self, BelowLevel, CpuLevel};
-use crate::host::program::Program;
-use crate::host::{binary_id, cpuid, file_limit};
-use crate::launch::signals::BlockedSignals;
-use crate::launch::starter::{self, Start};
-use crate::launch::supervise::{Outcome, SupervisedChild};
-use crate::launch::{self, Launch, Runtime};
 use crate::mpi::NestedJob;
 use crate::mpi::{Keeper, Member};
-use crate::ordered_accesses::{Declared, OrderedAccesses};
-use crate::service::control_block::{ControlBlock, Setup};
-use crate::service::fd_server::FdServer;
-use crate::service::level::Choice;
-use crate::service::limits::{self, Limit, Limits};
-use crate::service::redact::{self, Pattern};
-use crate::service::{Service, scan_cache};
-use crate::store::data_file::{self, Series};
-use crate::store::file_store::{self, FileStore};
+use relive_binaries::ordered_accesses::{Declared, OrderedAccesses};
+use relive_host::cpu_features::{self, BelowLevel, CpuLevel};
+use relive_host::launch::signals::BlockedSignals;
+use relive_host::launch::starter::{self, Start};
+use relive_host::launch::supervise::{Outcome, SupervisedChild};
+use relive_host::launch::{self, Launch, Runtime};
+use relive_host::program::Program;
+use relive_host::{binary_id, cpuid, file_limit};
+use relive_service::control_block::{ControlBlock, Setup};
+use relive_service::fd_server::FdServer;
+use relive_service::level::Choice;
+use relive_service::limits::{self, Limit, Limits};
+use relive_service::redact::{self, Pattern};
+use relive_service::{Service, scan_cache};
+use relive_store::data_file::{self, Series};
+use relive_store::file_store::{self, FileStore};
 use relive_trace::bytes::read_file_header;
 use relive_trace::control::{flag, mode};
 use relive_trace::layout::{FileHeader, end};
@@ -143,7 +143,7 @@ pub enum RecordError {
     BelowLevel(#[from] BelowLevel),
     /// A restriction of this machine keeps the runtime from working.
     #[error(transparent)]
-    Restricted(#[from] crate::host::restrictions::Restricted),
+    Restricted(#[from] relive_host::restrictions::Restricted),
     /// The program ran without the runtime.
     #[error(transparent)]
     NotLoaded(#[from] launch::loading::NotLoaded),

@@ -1,40 +1,28 @@
 //! Runs a replay: verifies the trace and its files, writes the plan into the control block, starts the program and
 //! supervises it until it ends or diverges.
 //!
-//! [`Replayer`] is the entry point for plain replays, replays under gdb, race analysis and MPI ranks.
+//! The analyses, the checkpoint engine and the debuggers are functions over a [`Replayer`], in crates of their own.
 
-use crate::host::cpuid;
-use crate::launch::signals::BlockedSignals;
-use crate::launch::starter::Start;
-use crate::launch::supervise::SupervisedChild;
-use crate::launch::{Launch, Runtime};
-use crate::ordered_accesses::OrderedAccesses;
-use crate::record::common_flags;
-use crate::service::control_block::{ControlBlock, Setup};
-use crate::service::fd_server::FdServer;
-use crate::service::{Service, scan_cache};
-use crate::store::data_file::Series;
-use crate::store::event_log;
-use crate::store::file_store::copies;
-use crate::store::packed::Packed;
-use crate::store::saved_files::ImageFiles;
-use crate::store::solution::{Solution, Unusable};
 use ending::Run;
 use paths::{find_program, working_folder};
 use relive_findings::raw::RawUnobserved;
-use relive_sys::linux::time_slice::ShortSlices;
-use relive_trace::control::{flag, mode, search};
+use relive_host::launch::Runtime;
+use relive_host::launch::signals::BlockedSignals;
+use relive_host::launch::supervise::SupervisedChild;
+use relive_service::Service;
+use relive_service::fd_server::FdServer;
+use relive_store::data_file::Series;
+use relive_store::file_store::copies;
+use relive_store::packed::Packed;
+use relive_store::saved_files::ImageFiles;
+use relive_store::solution::{Solution, Unusable};
+use relive_trace::control::flag;
 use relive_trace::derived::DerivedOrder;
-use relive_trace::edge_sources;
 use relive_trace::layout::{ALL_SAVED_SINCE, ENVIRONMENT_SINCE};
-use relive_trace::manifest::Level;
-use relive_trace::plan_builder::PlanBuilder;
 use relive_trace::recording::Recording;
-use selection::Selection;
-use std::ffi::OsString;
 use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
-use std::process::{Child, ChildStdout};
+use std::process::ChildStdout;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::thread;
@@ -43,7 +31,7 @@ use std::time::{Duration, Instant};
 mod binaries;
 mod crashes;
 pub mod divergence;
-pub(crate) mod ending;
+pub mod ending;
 mod error;
 mod gaps;
 mod instrument;
@@ -57,41 +45,41 @@ mod processor;
 mod progress;
 mod rank;
 mod selection;
+mod starting;
 pub mod watchdog;
 
 pub use ending::Ending;
 pub use error::ReplayError;
-pub(crate) use instrument::{Inspection, Instrument};
+pub use instrument::{Inspection, Instrument};
 pub use nonfatal::NonFatalDivergences;
 pub use policy::{Policy, SaveOrderError};
-pub(crate) use processes::{kill_all, processes_of};
+pub use processes::{kill_all, processes_of};
 pub use progress::Progress;
 pub use rank::RankOptions;
+pub use selection::Selection;
 
 /// An opened and verified trace, ready to be replayed any number of times.
 #[derive(Debug)]
 pub struct Replayer {
-    pub(crate) folder: PathBuf,
-    pub(crate) runtime: Runtime,
-    pub(crate) recording: Recording,
+    folder: PathBuf,
+    runtime: Runtime,
+    recording: Recording,
     program: PathBuf,
     /// The program or a library differs from the recorded build.
     rebuilt: bool,
     /// The packed files that replace this machine's, if the trace was packed.
-    pub(crate) packed: Option<Packed>,
+    packed: Option<Packed>,
     /// The files that the process images were started from.
     images: ImageFiles,
     /// Which differences from the recording the user accepts.
-    pub(crate) allow: Allow,
+    allow: Allow,
     /// The working directory of the replay.
     working_directory: PathBuf,
-    pub(crate) selection: Selection,
+    selection: Selection,
     /// Whether the replay runs under binary translation, and with which tool.
-    pub(crate) instrument: Instrument,
-    /// The most memory that the gdb server's checkpoints may take, if the user has said.
-    pub(crate) checkpoint_bytes: Option<u64>,
+    instrument: Instrument,
     /// The order of racing accesses that the replay follows, or why a stored one is ignored.
-    pub(crate) solution: Result<Option<Solution>, Unusable>,
+    solution: Result<Option<Solution>, Unusable>,
     progress: Progress,
     /// When a replay is ended as if the user had interrupted it.
     deadline: Option<Instant>,
@@ -128,7 +116,7 @@ pub struct Replayed {
     /// How many bytes of standard output and standard error the runtime has echoed.
     echoed: [u64; 2],
     /// How many events have run.
-    pub(crate) events: u64,
+    pub events: u64,
     /// How the replay ended.
     pub ending: Ending,
     /// The non-fatal divergences, if there were any.
@@ -138,7 +126,7 @@ pub struct Replayed {
     /// After [`Replayer::driven`]: the number of context switches, and a checksum of their positions.
     pub switches: (u64, u64),
     /// What an analysis of this replay has not seen: programs that were not recorded, and what timeouts cut off.
-    pub(crate) gaps: Vec<RawUnobserved>,
+    pub gaps: Vec<RawUnobserved>,
 }
 
 impl Replayer {
@@ -196,7 +184,6 @@ impl Replayer {
             working_directory: working,
             selection,
             instrument: Instrument::default(),
-            checkpoint_bytes: None,
             solution,
             progress: Progress::default(),
             deadline: None,
@@ -213,7 +200,7 @@ impl Replayer {
         Ok(Self { selection: Selection::single(&self.recording, &self.folder, number)?, ..self })
     }
 
-    /// Like [`Self::only`], for the gdb server. If the process shares memory, the others run too.
+    /// Like [`Self::only`], for the checkpoint engine. If the process shares memory, the others run too.
     ///
     /// # Errors
     /// As for [`Self::only`].
@@ -278,7 +265,10 @@ impl Replayer {
     }
 
     /// Runs one replay whose standard output is discarded.
-    pub(crate) fn run_in_order(&self, policy: &Policy, is_relaxed: bool) -> Result<Ending, ReplayError> {
+    ///
+    /// # Errors
+    /// As [`Replayer::run`].
+    pub fn run_in_order(&self, policy: &Policy, is_relaxed: bool) -> Result<Ending, ReplayError> {
         let attempt = Attempt { echoed: [0; 2], uses_relaxed_order: is_relaxed };
         Ok(self.attempt(policy, attempt, Some(&mut io::sink()))?.ending)
     }
@@ -360,120 +350,28 @@ impl Replayer {
         &self.folder
     }
 
-    pub(crate) fn prepare(&self, policy: &Policy, flags: u32) -> Result<Arc<ControlBlock>, ReplayError> {
-        logging::plan(self, policy, flags);
-        self.check_images()?;
-        let files = self.packed.as_ref().map_or(&[][..], Packed::identities);
-        let kept = self.images.entries(&self.recording, self.rebuilt);
-        let is_first_pass = self.instrument.flags & flag::RACES != 0;
-        let sources = is_first_pass.then(|| edge_sources::find(&self.recording)).flatten().unwrap_or_default();
-        let crashes = crashes::unlocated(&self.recording);
-        let plan = PlanBuilder::new(&self.recording, policy.derived()).with_roles(self.selection.roles());
-        let plan = plan.with_sources(&sources).with_unlocated_crashes(&crashes);
-        let listed = files.iter().flatten().chain(kept.iter().flatten());
-        let listed: Vec<u8> = listed.flat_map(|word| word.to_le_bytes()).collect();
-        let leaves = cpuid::from_text(&self.recording.manifest.cpuid);
-        let shared = ControlBlock::new(&Setup {
-            mode: mode::REPLAY,
-            flags: common_flags() | policy.flag() | flags | self.own_flags(),
-            folder: policy.folder(&self.folder),
-            source: &self.folder,
-            thread_count: self.recording.thread_count(),
-            plan_bytes: plan.bytes() + listed.len() as u64,
-            races: self.instrument.races.as_deref(),
-            cpuid: &leaves,
-        })?;
-        shared.set_recorded_format(self.recording.manifest.format)?;
-        shared.set_start(Duration::from_millis(self.recording.manifest.started_ms))?;
-        scan_cache::ScanCache::load(&self.runtime, &shared);
-        shared.set_auxv(self.recording.manifest.start.as_ref().map_or(&[], |start| &start.auxv))?;
-        shared.set_ordered_accesses(&OrderedAccesses::from_manifest(&self.recording.manifest.accesses))?;
-        shared.set_stuck_thread(self.instrument.stuck_spin.map(|(thread, _)| thread))?;
-        // If the log cannot be created, the replay runs without it and its reader finds none.
-        if let Some(path) = self.instrument.event_log.as_ref().filter(|path| event_log::start(path).is_ok()) {
-            shared.set_event_log(path)?;
-        }
-        self.configure_checks(&shared);
-        self.configure_scheduler(&shared.control().scheduler);
-        if let Ok(Some(solution)) = &self.solution {
-            let mode = if self.instrument.serves_search { search::mode::DETECTS } else { search::mode::FOLLOWS };
-            solution.install(&shared.control().search, mode);
-            shared.control().search.slow_thread.store(self.instrument.slow_thread.map_or(0, |it| it + 1), Relaxed);
-        }
-        shared.list_files(files.len(), kept.len())?;
-        let mut writer = shared.plan_writer()?;
-        plan.write(&mut writer)?;
-        writer.write_all(&listed)?;
-        writer.flush()?;
-        drop(writer);
-        Ok(Arc::new(shared))
+    /// The runtime that the replays use.
+    pub fn runtime(&self) -> &Runtime {
+        &self.runtime
     }
 
-    fn own_flags(&self) -> u32 {
-        let flags = [
-            (flag::ENVIRONMENT, self.recording.manifest.environment_recorded),
-            (flag::ATOMICS, self.recording.manifest.level == Level::Atomics),
-            (self.recording.manifest.syscall_level.flags(), true),
-            (flag::SERIAL, self.recording.is_serial()),
-            (flag::WITHOUT_SCHEDULES, self.recording.has_dropped_schedules()),
-            (flag::MPI, self.recording.manifest.mpi.is_some()),
-            (flag::GUIDED, self.recording.manifest.mpi.as_ref().is_some_and(|rank| rank.derived)),
-            (flag::PACKED, self.packed.is_some()),
-            (flag::SINGLE_PROCESS, self.selection.only().is_some()),
-            (flag::DRIVEN | flag::RELAXED_ORDER, self.is_solved()),
-            (flag::REBUILT, self.rebuilt),
-        ];
-        flags.into_iter().filter(|&(_, holds)| holds).fold(self.instrument.flags, |all, (flag, _)| all | flag)
+    /// The differences from the recording that the replays accept.
+    pub fn allowed(&self) -> Allow {
+        self.allow
     }
 
-    pub(crate) fn start(
-        &self,
-        shared: &ControlBlock,
-        blocked: &BlockedSignals,
-        capture: bool,
-    ) -> Result<Child, ReplayError> {
-        let (control, arguments, environment) = (shared.path(), self.arguments(), self.environment());
-        // With recorded inputs, the runtime echoes the program's output itself and needs standard error for its own
-        // messages.
-        let silent = self.instrument.flags & flag::SILENT != 0 && !self.recording.manifest.environment_recorded;
-        let launch = Launch { capture, silent, ..self.launch(&control, &arguments, &environment) };
-        // Replayed threads hand the turn to each other constantly, so ask for short time slices in case the machine is
-        // busy.
-        let _slices = ShortSlices::begin();
-        let started = blocked.with_original_state(|| launch.start());
-        Ok(started.map_err(|cause| ReplayError::Start { path: self.program.clone(), cause })?.child)
+    /// The processes that run.
+    pub fn selection(&self) -> &Selection {
+        &self.selection
     }
 
-    pub(crate) fn launch<'a>(
-        &'a self,
-        control: &'a Path,
-        arguments: &'a [OsString],
-        environment: &'a [(OsString, OsString)],
-    ) -> Launch<'a> {
-        let start = self.recording.manifest.start.as_ref();
-        Launch {
-            path: &self.program,
-            command: arguments,
-            environment: Some(environment),
-            folder: Some(&self.working_directory),
-            library: &self.runtime.library,
-            control,
-            capture: false,
-            silent: false,
-            start: start.map(|start| Start::recorded(&self.runtime.starter, start)),
-        }
+    /// The folder that stands for the root of the file system, if the trace was packed.
+    pub fn packed_root(&self) -> Option<&Path> {
+        self.packed.as_ref().map(Packed::root)
     }
 
-    pub(crate) fn arguments(&self) -> Vec<OsString> {
-        self.recording.manifest.command.iter().map(|word| word.0.clone()).collect()
-    }
-
-    pub(crate) fn environment(&self) -> Vec<(OsString, OsString)> {
-        let pairs = self.recording.manifest.environment.iter();
-        pairs.map(|(name, value)| (name.0.clone(), value.0.clone())).collect()
-    }
-
-    pub(crate) fn duration(&self) -> Duration {
+    /// How long the recording took.
+    pub fn duration(&self) -> Duration {
         let manifest = &self.recording.manifest;
         let ended = manifest.ended_ms.unwrap_or(manifest.started_ms);
         Duration::from_millis(ended.saturating_sub(manifest.started_ms))

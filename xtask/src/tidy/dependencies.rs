@@ -4,6 +4,7 @@ use super::{Finding, Findings};
 use crate::run::{Failure, Outcome};
 use cargo_metadata::{DependencyKind, Metadata, Package};
 use std::collections::BTreeMap;
+use std::path::Path;
 
 /// What a crate of the workspace may use.
 struct Rule {
@@ -16,7 +17,7 @@ struct Rule {
 
 /// A crate that is not here is an error until it gets a rule.
 ///
-/// Fronts and runtime never see `session`, and `session` never sees them: one
+/// Fronts and runtime never see the [`LAUNCHER`], and it never sees them: one
 /// side lives in the recorded process, the other starts it. `order`, `trace`'s
 /// encoder, the runtime and the preloaded library link nothing from outside,
 /// because whatever they link runs inside the recorded program. The translator
@@ -139,20 +140,96 @@ const RULES: &[Rule] = &[
         outside: Some(&[]),
     },
     Rule {
+        package: "relive-host",
+        workspace: &["relive-trace", "relive-sys", "relive-patch", "relive-findings"],
+        outside: None,
+    },
+    Rule {
+        package: "relive-store",
+        workspace: &[
+            "relive-order",
+            "relive-trace",
+            "relive-mpi",
+            "relive-sys",
+            "relive-findings",
+            "relive-eventlog",
+            "relive-timeline",
+            "relive-host",
+        ],
+        outside: None,
+    },
+    Rule {
+        package: "relive-binaries",
+        workspace: &["relive-trace", "relive-symbols", "relive-sys", "relive-patch", "relive-findings", "relive-host"],
+        outside: None,
+    },
+    Rule {
+        package: "relive-service",
+        workspace: &[
+            "relive-trace",
+            "relive-sys",
+            "relive-patch",
+            "relive-findings",
+            "relive-host",
+            "relive-store",
+            "relive-binaries",
+        ],
+        outside: None,
+    },
+    Rule {
         package: "relive-session",
         workspace: &[
             "relive-order",
             "relive-trace",
-            "relive-symbols",
             "relive-calls",
             "relive-mpi",
             "relive-sys",
-            "relive-patch",
-            "relive-tape",
             "relive-findings",
-            "relive-eventlog",
-            "relive-timeline",
+            "relive-host",
+            "relive-store",
+            "relive-binaries",
+            "relive-service",
         ],
+        outside: None,
+    },
+    Rule {
+        package: "relive-checkpoints",
+        workspace: &["relive-trace", "relive-sys", "relive-host", "relive-store", "relive-service", "relive-session"],
+        outside: None,
+    },
+    Rule {
+        package: "relive-analyses",
+        workspace: &[
+            "relive-order",
+            "relive-trace",
+            "relive-findings",
+            "relive-timeline",
+            "relive-host",
+            "relive-store",
+            "relive-binaries",
+            "relive-session",
+            "relive-checkpoints",
+        ],
+        outside: None,
+    },
+    Rule {
+        package: "relive-gdb",
+        workspace: &[
+            "relive-order",
+            "relive-trace",
+            "relive-sys",
+            "relive-findings",
+            "relive-host",
+            "relive-store",
+            "relive-service",
+            "relive-session",
+            "relive-checkpoints",
+        ],
+        outside: None,
+    },
+    Rule {
+        package: "relive-library-session",
+        workspace: &["relive-trace", "relive-tape", "relive-host", "relive-store", "relive-service"],
         outside: None,
     },
     Rule {
@@ -163,7 +240,15 @@ const RULES: &[Rule] = &[
             "relive-symbols",
             "relive-calls",
             "relive-sys",
+            "relive-host",
+            "relive-store",
+            "relive-binaries",
+            "relive-service",
             "relive-session",
+            "relive-checkpoints",
+            "relive-analyses",
+            "relive-gdb",
+            "relive-library-session",
             "relive-tape",
             "relive-findings",
             "relive-timeline",
@@ -174,6 +259,23 @@ const RULES: &[Rule] = &[
     Rule { package: "relive-testing-macro", workspace: &[], outside: Some(&[]) },
     Rule { package: "xtask", workspace: &["relive-trace"], outside: None },
 ];
+
+/// The crates of the launcher, lowest first.
+const LAUNCHER: &[&str] = &[
+    "relive-host",
+    "relive-store",
+    "relive-binaries",
+    "relive-service",
+    "relive-session",
+    "relive-checkpoints",
+    "relive-analyses",
+    "relive-gdb",
+    "relive-library-session",
+    "relive",
+];
+
+/// The most lines in the `src` folder of one of those. A larger crate has more than one job.
+const LAUNCHER_LINES_MAX: usize = 10_000;
 
 /// Only the binary turns errors into text without a type.
 const ONLY_CLI: &[&str] = &["anyhow", "eyre", "color-eyre"];
@@ -215,6 +317,9 @@ pub(super) fn check(metadata: &Metadata, deny: &str, findings: &mut Findings) ->
             findings.errors.push(Finding::new(package.manifest_path.as_str(), what));
             continue;
         };
+        if LAUNCHER.contains(&name) {
+            check_size(package.manifest_path.with_file_name("src").as_std_path(), findings)?;
+        }
         for dependency in &package.dependencies {
             let is_member = members.iter().any(|m| m.name.as_str() == dependency.name);
             if let Some(what) = verdict(rule, dependency, is_member) {
@@ -225,6 +330,19 @@ pub(super) fn check(metadata: &Metadata, deny: &str, findings: &mut Findings) ->
     let deny: Deny = toml::from_str(deny).map_err(|e| Failure::Other(format!("deny.toml: {e}")))?;
     licences(metadata, &deny.licenses.allow, findings);
     duplicates(metadata, &deny.bans.skip, findings);
+    Ok(())
+}
+
+/// Holds the files under `sources` against [`LAUNCHER_LINES_MAX`].
+fn check_size(sources: &Path, findings: &mut Findings) -> Outcome {
+    let mut lines = 0;
+    for file in super::files(sources)? {
+        lines += crate::run::read(&file)?.lines().count();
+    }
+    if lines > LAUNCHER_LINES_MAX {
+        let what = format!("{lines} lines, at most {LAUNCHER_LINES_MAX}: move one of its jobs to a crate of its own");
+        findings.errors.push(Finding::new(sources.to_string_lossy(), what));
+    }
     Ok(())
 }
 
@@ -281,15 +399,40 @@ fn duplicates(metadata: &Metadata, skip: &[Skip], findings: &mut Findings) {
 
 #[cfg(test)]
 mod tests {
-    use super::RULES;
+    use super::{Findings, LAUNCHER, LAUNCHER_LINES_MAX, RULES, check_size};
+
+    fn allowed(name: &str) -> &'static [&'static str] {
+        RULES.iter().find(|rule| rule.package == name).expect("a rule").workspace
+    }
 
     #[test]
     fn neither_side_of_the_process_border_sees_the_other() {
-        let allowed = |name: &str| RULES.iter().find(|r| r.package == name).expect("a rule").workspace;
-        assert!(!allowed("relive-preload").contains(&"relive-session"));
-        assert!(!allowed("relive-rt").contains(&"relive-session"));
-        assert!(!allowed("relive-session").contains(&"relive-rt"));
-        assert!(!allowed("relive").contains(&"relive-rt"));
+        for launcher in LAUNCHER {
+            assert!(!allowed("relive-preload").contains(launcher));
+            assert!(!allowed("relive-rt").contains(launcher));
+            assert!(!allowed(launcher).contains(&"relive-rt"));
+        }
         assert!(allowed("relive-order").is_empty());
+    }
+
+    #[test]
+    fn only_the_binary_uses_the_debuggers() {
+        let users = RULES.iter().filter(|rule| rule.workspace.contains(&"relive-gdb"));
+        assert_eq!(users.map(|rule| rule.package).collect::<Vec<_>>(), ["relive"]);
+    }
+
+    #[test]
+    fn the_lines_of_all_modules_count_towards_the_size_of_a_crate() {
+        let sources = tempfile::tempdir().unwrap();
+        let errors = || {
+            let mut findings = Findings::default();
+            check_size(sources.path(), &mut findings).unwrap();
+            findings.errors.len()
+        };
+        std::fs::write(sources.path().join("lib.rs"), "\n".repeat(LAUNCHER_LINES_MAX)).unwrap();
+        assert_eq!(errors(), 0);
+        std::fs::create_dir(sources.path().join("inner")).unwrap();
+        std::fs::write(sources.path().join("inner/more.rs"), "\n").unwrap();
+        assert_eq!(errors(), 1);
     }
 }

@@ -29,11 +29,18 @@ const FORBID_UNSAFE: &[&str] = &[
     "crates/calls/src/lib.rs",
     "crates/mpi/src/lib.rs",
     "crates/tape/src/lib.rs",
+    "crates/store/src/lib.rs",
+    "crates/binaries/src/lib.rs",
+    "crates/session/src/lib.rs",
+    "crates/checkpoints/src/lib.rs",
+    "crates/analyses/src/lib.rs",
+    "crates/gdb/src/lib.rs",
+    "crates/library-session/src/lib.rs",
     "crates/cli/src/main.rs",
     "xtask/src/main.rs",
 ];
 /// Crate roots that deny unsafe code, so that a single file can allow it for system calls that no safe crate offers.
-const DENY_UNSAFE: &[&str] = &["crates/session/src/lib.rs"];
+const DENY_UNSAFE: &[&str] = &["crates/host/src/lib.rs", "crates/service/src/lib.rs"];
 
 /// The libraries for users' programs. `cargo xtask test --full` runs the examples in their documentation, and no others.
 const WITH_DOCTESTS: &[&str] = &["crates/sync/src/", "crates/rpc/src/"];
@@ -136,7 +143,7 @@ mod tests {
         assert_eq!(errors("a/mod.rs", "//! x\n").len(), 1);
         assert_eq!(errors("crates/core/lib.rs", "//! x\n").len(), 1);
         assert_eq!(errors("crates/order/src/lib.rs", "//! x\n").len(), 1);
-        assert_eq!(errors("crates/session/src/lib.rs", "//! x\n").len(), 1);
+        assert_eq!(errors("crates/host/src/lib.rs", "//! x\n").len(), 1);
         assert_eq!(errors("a/b.rs", &format!("//! x\n{}", "\n".repeat(600))).len(), 1);
         for (head, tail, _) in FORBIDDEN {
             assert_eq!(errors("a/b.rs", &format!("//! x\n{head}{tail}\n")).len(), 1, "{head}{tail}");

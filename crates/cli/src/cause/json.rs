@@ -1,9 +1,9 @@
 //! The answer of `relive why` as JSON. `docs/why.md` lists the keys.
 
 use super::{Cause, Finding};
-use relive_session::launch::signals;
-use relive_session::launch::supervise::Outcome;
-use relive_session::why::{Chain, Failure, Link, Site};
+use relive_analyses::why::{Chain, Failure, Link, Site};
+use relive_host::launch::signals;
+use relive_host::launch::supervise::Outcome;
 use relive_timeline::frame_json;
 use serde_json::{Value, json};
 

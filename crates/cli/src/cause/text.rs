@@ -2,10 +2,10 @@
 
 use super::{Cause, Finding};
 use crate::output;
+use relive_analyses::why::{Action, Chain, End, Explanation, Failure, Link, Site};
 use relive_findings::frames;
-use relive_session::launch::signals;
-use relive_session::launch::supervise::Outcome;
-use relive_session::why::{Action, Chain, End, Explanation, Failure, Link, Site};
+use relive_host::launch::signals;
+use relive_host::launch::supervise::Outcome;
 use relive_timeline::printable;
 use std::ffi::OsString;
 

@@ -1,16 +1,16 @@
 //! `relive doctor`: prints whether recording works on this machine and, if one is named, for a program.
 //!
-//! The checks are in [`relive_session::doctor`].
+//! The checks are in [`relive_binaries::doctor`].
 
 use crate::embedded;
 use crate::output::{self, Align, BAD, GOOD, HEAD, WARNING};
 use anstyle::Style;
 use anyhow::Result;
 use clap::Args;
-use relive_session::doctor::{
+use relive_binaries::doctor::{
     Check, Level, Module, ProgramReport, Role, State, check_host, check_program, check_runtime,
 };
-use relive_session::store::Store;
+use relive_store::Store;
 use relive_timeline::printable;
 use serde::Serialize;
 use std::ffi::OsString;

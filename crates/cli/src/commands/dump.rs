@@ -11,7 +11,7 @@ use crate::open::{self, Needs};
 use crate::output;
 use anyhow::{Result, bail};
 use clap::{Args, ValueEnum};
-use relive_session::store::process_tree;
+use relive_store::process_tree;
 use relive_trace::record::{Record, name_of};
 use relive_trace::recording::Recording;
 use relive_trace::stream::{Entry, ThreadStream};

@@ -5,12 +5,13 @@ use crate::output::{self, Align};
 use crate::{embedded, exit, message};
 use anyhow::{Result, bail};
 use clap::Args;
-use relive_session::launch::signals;
-use relive_session::launch::supervise::Outcome;
+use relive_analyses::timeline::{collect_events, logged_replay};
+use relive_host::launch::signals;
+use relive_host::launch::supervise::Outcome;
 use relive_session::replay::{Allow, Ending, Replayer};
-use relive_session::store::event_log::EventLogs;
-use relive_session::store::failure::{FailedProcess, describe_all, failed_process};
-use relive_session::store::process_tree::{self, Origin};
+use relive_store::event_log::EventLogs;
+use relive_store::failure::{FailedProcess, describe_all, failed_process};
+use relive_store::process_tree::{self, Origin};
 use relive_trace::recording::Recording;
 use serde::{Serialize, Serializer};
 use std::collections::BTreeMap;
@@ -94,8 +95,8 @@ fn rows(recording: &Recording, folder: &Path) -> Vec<Row> {
 fn add_arguments(rows: &mut [Row], folder: &Path) -> Result<Option<i32>> {
     let mut replayer = Replayer::open(folder, &embedded::runtime()?, Allow::default())?;
     let logs = EventLogs::create(folder)?;
-    let ending = replayer.collect_events(&logs)?;
-    let found: BTreeMap<_, _> = replayer.logged_replay(&logs, None)?.arguments();
+    let ending = collect_events(&mut replayer, &logs)?;
+    let found: BTreeMap<_, _> = logged_replay(&replayer, &logs, None)?.arguments();
     for row in rows {
         if let Some(words) = found.get(&row.number) {
             row.arguments = Some(words.iter().map(|word| OsStr::from_bytes(word).to_owned()).collect());

@@ -3,8 +3,8 @@
 use crate::{embedded, exit, message};
 use anyhow::Result;
 use clap::Args;
-use relive_session::store::Store;
-use relive_session::store::file_store::FileStore;
+use relive_store::Store;
+use relive_store::file_store::FileStore;
 use std::path::PathBuf;
 
 /// Arguments of `relive rm`.

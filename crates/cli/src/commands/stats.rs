@@ -9,7 +9,7 @@ use crate::output::{self, Align};
 use anyhow::Result;
 use clap::Args;
 use relive_order::kind::Family;
-use relive_session::store::process_tree;
+use relive_store::process_tree;
 use relive_trace::job::is_job;
 use relive_trace::layout::CHUNK_HEADER_BYTES;
 use relive_trace::manifest::Text;

@@ -4,7 +4,7 @@ use crate::message;
 use crate::progress::{advance, bar};
 use anyhow::Result;
 use clap::Args;
-use relive_session::store::unpack::PackedTrace;
+use relive_store::unpack::PackedTrace;
 use std::path::PathBuf;
 
 /// Arguments of `relive unpack`.

@@ -6,7 +6,7 @@ use crate::{embedded, message, output};
 use anyhow::{Result, bail};
 use relive_session::mpi::{Board, JobTrace, Launcher, Output, Ran, derived_folder, keep_unfinished};
 use relive_session::replay::{Allow, Replayer};
-use relive_session::store::event_log::EventLogs;
+use relive_store::event_log::EventLogs;
 use std::ffi::OsString;
 use std::io::Write;
 use std::path::PathBuf;

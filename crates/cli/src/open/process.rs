@@ -1,8 +1,8 @@
 //! The value of `--process`: a number, a program's name, or `failed`.
 
 use anyhow::{Result, bail};
-use relive_session::store::failure::failed_process;
-use relive_session::store::process_tree::{self, Origin};
+use relive_store::failure::failed_process;
+use relive_store::process_tree::{self, Origin};
 use relive_trace::recording::Recording;
 use std::path::Path;
 

@@ -16,7 +16,7 @@
 use crate::detector::{self, RoundFindings};
 use crate::message;
 use anyhow::{Result, bail};
-use relive_session::ordered_accesses::OrderedAccesses;
+use relive_binaries::ordered_accesses::OrderedAccesses;
 use std::path::Path;
 
 /// The maximum number of recordings. Without it, a program that does something new in each run would be recorded
@@ -113,7 +113,7 @@ fn run_rounds(
 #[cfg(test)]
 mod tests {
     use super::{GIVE_UP_ROUNDS, LearnOutcome, RACING_MAX, ROUNDS_MAX, RoundFindings, run_rounds};
-    use relive_session::ordered_accesses::OrderedAccesses;
+    use relive_binaries::ordered_accesses::OrderedAccesses;
 
     /// Simulates learning with the given findings for each round. Returns the number of recordings, the number of
     /// learned accesses and the outcome.

@@ -7,9 +7,10 @@ use super::trace::Trace;
 use crate::flags::OtherData;
 use crate::{message, output};
 use anyhow::Result;
+use relive_analyses::timeline::logged_replay;
 use relive_session::mpi::JobTrace;
 use relive_session::replay::{Allow, Replayer};
-use relive_session::store::event_log::EventLogs;
+use relive_store::event_log::EventLogs;
 use relive_timeline::Timeline;
 use relive_timeline::locks::Report;
 use relive_timeline::source::Run;
@@ -48,7 +49,7 @@ pub(crate) fn prepare_program(replayer: &mut Replayer) -> Option<EventLogs> {
 
 /// Reports on a replay that has reached the end of its recording.
 pub(crate) fn report_program(replayer: &Replayer, logs: &EventLogs) {
-    let build = || Ok(Timeline::build(Run { replays: vec![replayer.logged_replay(logs, None)?], ..Run::default() })?);
+    let build = || Ok(Timeline::build(Run { replays: vec![logged_replay(replayer, logs, None)?], ..Run::default() })?);
     print(build());
 }
 

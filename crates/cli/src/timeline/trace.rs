@@ -4,10 +4,11 @@ use crate::exit::{ExitWith, OWN_FAILURE};
 use crate::mpi::replay::{JobReplayOptions, Product, replay_job};
 use crate::{describe, detector, embedded, mpi, output};
 use anyhow::{Result, bail};
-use relive_session::library::{LibraryTrace, Replay, Verdict};
+use relive_analyses::timeline::{collect_events, logged_replay};
+use relive_library_session::{LibraryTrace, Replay, Verdict};
 use relive_session::mpi::{JobTrace, Output};
 use relive_session::replay::{Allow, Ending, Replayer};
-use relive_session::store::event_log::EventLogs;
+use relive_store::event_log::EventLogs;
 use relive_tape::header::Kind;
 use relive_timeline::source::{self, Run};
 use relive_timeline::{BuildError, EVENTS_MAX};
@@ -154,7 +155,7 @@ impl Trace {
                 }
                 _ => None,
             };
-            match replayer.logged_replay(logs, races.as_ref()) {
+            match logged_replay(replayer, logs, races.as_ref()) {
                 // The rank has run on a host that does not share the trace's folder.
                 Err(error)
                     if error.kind() == ErrorKind::NotFound && matches!(self, Self::Job(..)) && !logs.is_kept() =>
@@ -178,7 +179,7 @@ impl Trace {
 }
 
 fn collect_one(replayer: &mut Replayer, logs: &mut EventLogs) -> Result<Collected> {
-    Ok(match replayer.collect_events(logs)? {
+    Ok(match collect_events(replayer, logs)? {
         Ending::RecordingEnds(outcome) => {
             logs.ends_early.get_or_insert(describe::why_it_ends(replayer.recording(), outcome));
             Collected::Whole

@@ -5,8 +5,8 @@
 //! wait for such an invisible rank has a timeout.
 
 use super::JobTrace;
-use crate::host::binary_id;
-use crate::host::private_folder;
+use relive_host::binary_id;
+use relive_host::private_folder;
 use serde::{Deserialize, Serialize};
 use std::fs::{self, File};
 use std::io::ErrorKind;

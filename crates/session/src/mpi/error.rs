@@ -1,6 +1,6 @@
 //! Why a job cannot be recorded or replayed.
 
-use crate::host::shell;
+use relive_host::shell;
 use relive_trace::error::ReadError;
 use std::io;
 use std::path::PathBuf;

@@ -5,12 +5,12 @@ mod running;
 
 use super::JobError;
 use super::member::{ancestors, has_prefix, variables_of, words_of};
-use crate::host::program::{Program, ProgramError};
-use crate::launch;
-use crate::launch::supervise::Outcome;
-use crate::service::redact::{self, Pattern};
-use crate::store::saved_files::opened_files;
 use options::Syntax;
+use relive_host::launch;
+use relive_host::launch::supervise::Outcome;
+use relive_host::program::{Program, ProgramError};
+use relive_service::redact::{self, Pattern};
+use relive_store::saved_files::opened_files;
 use relive_trace::job::Job;
 use relive_trace::layout::FORMAT_VERSION;
 use relive_trace::manifest::Text;
@@ -279,7 +279,7 @@ impl Launcher {
 #[cfg(test)]
 mod tests {
     use super::Launcher;
-    use crate::service::redact::Pattern;
+    use relive_service::redact::Pattern;
     use std::ffi::OsString;
 
     fn words(line: &str) -> Vec<OsString> {

@@ -1,10 +1,10 @@
 //! Whether this process is a rank of an MPI job, and which variables of its environment belong to the launcher.
 
-use crate::host::procfs;
-use crate::launch;
 use nix::libc::{S_IFMT, S_IFSOCK};
 use object::read::elf::{Dyn, ElfFile64};
 use object::{LittleEndian, Object, ObjectSymbol, ReadCache, elf};
+use relive_host::launch;
+use relive_host::procfs;
 use relive_sys::linux::syscall::{file_stat, write};
 use relive_trace::manifest::Rank;
 use rustix::process::getppid;

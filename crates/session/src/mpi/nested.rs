@@ -31,7 +31,7 @@ impl NestedJob {
     }
 
     /// Describes the launcher that process `pid` runs.
-    pub(crate) fn of(pid: u32) -> Self {
+    pub fn of(pid: u32) -> Self {
         let command = words_of(pid, "cmdline");
         let name = command.first().and_then(|word| Path::new(word).file_name()?.to_str());
         let place = name.zip(ancestors(pid).find(|&other| other != pid)).and_then(|(name, parent)| {

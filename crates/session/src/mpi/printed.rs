@@ -9,7 +9,7 @@ mod keeper;
 pub(crate) use keeper::Keeper;
 
 use super::member::{LAUNCHER_PREFIXES, has_prefix};
-use crate::launch;
+use relive_host::launch;
 use relive_sys::linux::syscall::{file_limit, file_stat};
 use relive_trace::control::rank::{FILE_LIMIT_MIN, OUTPUT_BYTES_MAX, Rank};
 use relive_trace::layout::{FORMAT_VERSION, OUTPUT_FIELDS_SINCE};

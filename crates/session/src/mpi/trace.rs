@@ -2,9 +2,9 @@
 //! the exit status and the duration.
 
 use super::{JobError, Launcher, Member};
-use crate::host::private_folder;
-use crate::launch::supervise::Outcome;
-use crate::store::data_file::Series;
+use relive_host::launch::supervise::Outcome;
+use relive_host::private_folder;
+use relive_store::data_file::Series;
 use relive_sys::linux::constants;
 use relive_trace::job::{self, JOB, Job};
 use relive_trace::manifest::{self, Manifest};
@@ -247,7 +247,7 @@ impl JobTrace {
     }
 
     /// For a job that was recorded with `--chaos`: how it ended, and the strategy.
-    pub(crate) fn ending_under_chaos(&self) -> Option<(manifest::Outcome, manifest::Chaos)> {
+    pub fn ending_under_chaos(&self) -> Option<(manifest::Outcome, manifest::Chaos)> {
         let first = self.failed_first().filter(|(_, calls)| calls.abort.is_none());
         let outcome = match first.and_then(|(rank, _)| self.manifests[rank as usize].outcome) {
             Some(killed @ manifest::Outcome::Killed(_)) => killed,

@@ -1,7 +1,7 @@
 //! `--chaos`: the launcher's side of an adversarial schedule. It turns a seed into a strategy, and ends a run that
 //! deadlocks or takes too long.
 
-use crate::host::procfs;
+use relive_host::procfs;
 use relive_trace::control::Control;
 use relive_trace::control::rank::chaos::{DELAYS, MATCHES, UNBUFFERED};
 use relive_trace::control::scheduler::{Scheduler, option, strategy};

@@ -4,12 +4,12 @@
 //! process has reached, so that every process that ended by itself is in the trace as a whole.
 
 use super::now_ms;
-use crate::host::procfs;
-use crate::launch::supervise::Outcome;
-use crate::service::control_block::ControlBlock;
-use crate::service::limits::{self, recording_now};
-use crate::store::checksums;
-use crate::store::data_file::{self, Series};
+use relive_host::launch::supervise::Outcome;
+use relive_host::procfs;
+use relive_service::control_block::ControlBlock;
+use relive_service::limits::{self, recording_now};
+use relive_store::checksums;
+use relive_store::data_file::{self, Series};
 use relive_trace::control::{IN_USE, mode};
 use relive_trace::manifest::{self, CutOff, FileEntry, Manifest, State};
 use relive_trace::reader::{self, DataFile};

@@ -4,15 +4,15 @@
 mod go_test;
 
 use super::RecordOptions;
-use crate::host::program::{Program, is_go_program};
-use crate::host::restrictions::{self, Restricted};
-use crate::launch::loading::{NotLoaded, loader_error};
-use crate::launch::supervise::Outcome;
-use crate::launch::{self, Runtime, signals};
 use crate::mpi::without_memory_hooks;
-use crate::service::control_block::ControlBlock;
-use crate::service::limits;
-use crate::store::data_file::{self, Series};
+use relive_host::launch::loading::{NotLoaded, loader_error};
+use relive_host::launch::supervise::Outcome;
+use relive_host::launch::{self, Runtime, signals};
+use relive_host::program::{Program, is_go_program};
+use relive_host::restrictions::{self, Restricted};
+use relive_service::control_block::ControlBlock;
+use relive_service::limits;
+use relive_store::data_file::{self, Series};
 use relive_trace::manifest::Level;
 use std::ffi::OsString;
 use std::path::Path;

@@ -2,13 +2,13 @@
 
 use super::chaos::{self, HangWatch};
 use super::{Cut, RecordOptions, closing};
-use crate::host::procfs;
-use crate::launch::signals::BlockedSignals;
-use crate::launch::supervise::{Outcome, SupervisedChild, Woken};
 use crate::mpi::NestedJob;
-use crate::service::Service;
-use crate::service::control_block::ControlBlock;
-use crate::service::limits::{self, Limit, Limits};
+use relive_host::launch::signals::BlockedSignals;
+use relive_host::launch::supervise::{Outcome, SupervisedChild, Woken};
+use relive_host::procfs;
+use relive_service::Service;
+use relive_service::control_block::ControlBlock;
+use relive_service::limits::{self, Limit, Limits};
 use relive_trace::manifest::Hang;
 use rustix::process::Signal;
 use std::path::Path;

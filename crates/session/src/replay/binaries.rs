@@ -1,11 +1,11 @@
 //! Decides which builds of the program and its libraries a replay runs, and shows them to gdb.
 
 use super::{Allow, ReplayError, Replayer};
-use crate::host::restrictions::{self, Restriction};
-use crate::host::{binary_id, private_folder};
-use crate::launch::loading::is_noexec;
-use crate::store::packed::{Packed, below};
-use crate::store::saved_files::{self, FileProblem, ImageFiles, is_loader_file, version_of};
+use relive_host::launch::loading::is_noexec;
+use relive_host::restrictions::{self, Restriction};
+use relive_host::{binary_id, private_folder};
+use relive_store::packed::{Packed, below};
+use relive_store::saved_files::{self, FileProblem, ImageFiles, is_loader_file, version_of};
 use relive_sys::linux::syscall_dispatch;
 use relive_trace::control::flag;
 use relive_trace::manifest::Manifest;
@@ -119,14 +119,17 @@ impl Replayer {
     }
 
     /// The file from which the first image runs the recorded program.
-    pub(crate) fn executable(&self) -> PathBuf {
+    pub fn executable(&self) -> PathBuf {
         let program = &self.recording.manifest.program;
         self.images.copy_of(program).unwrap_or_else(|| self.original(program.path.as_path()))
     }
 
     /// If the replay uses saved copies: a folder with a link to each binary under its recorded path. Under ptrace gdb
     /// knows the libraries only by those paths.
-    pub(crate) fn sysroot(&self) -> io::Result<Option<TempDir>> {
+    ///
+    /// # Errors
+    /// If the folder cannot be created.
+    pub fn sysroot(&self) -> io::Result<Option<TempDir>> {
         let started: Vec<_> = self.images.opened_by(|_| true).collect();
         let mut links = Vec::new();
         let mut has_copy = false;

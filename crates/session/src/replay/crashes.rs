@@ -4,10 +4,10 @@
 //! replayed all its records and is still alive.
 
 use super::ending::Run;
-use crate::host::procfs;
-use crate::launch::supervise::Outcome;
 use crate::replay::divergence::Report;
-use crate::store::process_tree;
+use relive_host::launch::supervise::Outcome;
+use relive_host::procfs;
+use relive_store::process_tree;
 use relive_trace::layout::NONE;
 use relive_trace::layout::fatal::{FatalSignal, is_crash_signal};
 use relive_trace::recording::{End, Process, Recording};
@@ -61,12 +61,12 @@ impl Run<'_> {
     }
 
     /// Whether some process is still due to crash.
-    pub(crate) fn awaits_crash(&self) -> bool {
+    pub fn awaits_crash(&self) -> bool {
         self.overdue_crash().is_some()
     }
 
     /// The report of a crash that did not recur. Call this only when the replay cannot go on.
-    pub(crate) fn missing_crash(&self) -> Option<Report> {
+    pub fn missing_crash(&self) -> Option<Report> {
         self.overdue_crash().map(|(process, crash)| self.report_context().missing_crash(process, crash))
     }
 }

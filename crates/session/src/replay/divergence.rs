@@ -10,13 +10,13 @@ pub mod symbolize;
 mod thread_pc;
 
 use super::gaps;
-use crate::launch::signals;
-use crate::launch::supervise::Outcome;
 use crate::replay::watchdog::Stuck;
-use crate::service::control_block::ControlBlock;
-use crate::store::recorded_paths::RecordedPaths;
 use blame::{NOT_AT_THIS_LEVEL, NOT_RECORDED, SHARES_MEMORY, UNPLACED_SIGNAL, is_vague, with_unplaced_signal};
+use relive_host::launch::signals;
+use relive_host::launch::supervise::Outcome;
 use relive_order::Kind;
+use relive_service::control_block::ControlBlock;
+use relive_store::recorded_paths::RecordedPaths;
 use relive_trace::control::flag;
 use relive_trace::control::{Divergence, TurnSlot, cause, turn};
 use relive_trace::record::{TIMED_WAITS, instruction};
@@ -67,7 +67,7 @@ pub struct Report {
 }
 
 /// The inputs of a report. The replayed processes must still be alive.
-pub(crate) struct ReportContext<'a> {
+pub struct ReportContext<'a> {
     recording: &'a Recording,
     shared: &'a ControlBlock,
     derived: bool,
@@ -95,7 +95,7 @@ impl<'a> ReportContext<'a> {
     }
 
     /// Reports a divergence that a replayed process has detected.
-    pub(crate) fn reported(mut self, d: &Divergence) -> Report {
+    pub fn reported(mut self, d: &Divergence) -> Report {
         let (thread, event) = (d.thread.load(Relaxed), d.event.load(Relaxed));
         let (expected, found) = (d.expected.load(Relaxed), d.found.load(Relaxed));
         let did = kind_name(d.did.load(Relaxed));
@@ -181,7 +181,7 @@ impl<'a> ReportContext<'a> {
     }
 
     /// Reports a replay that the watchdog has declared stuck.
-    pub(crate) fn stuck(mut self, stuck: Stuck) -> Report {
+    pub fn stuck(mut self, stuck: Stuck) -> Report {
         let (Stuck::AllWait { thread }
         | Stuck::Spins { thread }
         | Stuck::Sleeps { thread }
@@ -222,7 +222,7 @@ impl<'a> ReportContext<'a> {
     }
 
     /// Reports a process that ended differently from the recording.
-    pub(crate) fn ended(mut self, recorded: Outcome, found: Outcome) -> Report {
+    pub fn ended(mut self, recorded: Outcome, found: Outcome) -> Report {
         let headline = format!("the program {}, but in the recording it {}", describe(found), describe(recorded));
         if found == Outcome::Killed(nix::libc::SIGBUS) && self.shared.lacks_pool() {
             let headline = headline + "; a replay of shared mappings needs an unlimited file size (ulimit -f)";

@@ -6,11 +6,11 @@ use super::divergence::{Report, ReportContext};
 use super::peers::{POLL, Peers};
 use super::watchdog::{Proc, Stuck, TICK, Verdict, Watchdog};
 use super::{Policy, Replayer, logging, processes_of};
-use crate::host::procfs;
-use crate::launch::signals::BlockedSignals;
-use crate::launch::supervise::{Outcome, SupervisedChild, Woken};
-use crate::service::Service;
-use crate::service::control_block::ControlBlock;
+use relive_host::launch::signals::BlockedSignals;
+use relive_host::launch::supervise::{Outcome, SupervisedChild, Woken};
+use relive_host::procfs;
+use relive_service::Service;
+use relive_service::control_block::ControlBlock;
 use relive_trace::control::{IN_USE, TurnSlot, cause, claim, flag, search, turn};
 use relive_trace::recording::End;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
@@ -68,20 +68,28 @@ const KILLED_BY_SIGPIPE: Outcome = Outcome::Killed(13);
 /// The signals that a program's own actions raise, as opposed to signals sent from outside.
 const OWN_SIGNALS: [i32; 10] = [4, 5, 6, 7, 8, 11, 13, 24, 25, 31];
 
-pub(crate) struct Run<'a> {
-    pub(crate) replayer: &'a Replayer,
-    pub(crate) shared: &'a ControlBlock,
-    pub(crate) watched: &'a SupervisedChild,
-    pub(crate) blocked: &'a BlockedSignals,
-    pub(crate) service: &'a Service,
-    pub(crate) policy: &'a Policy,
+/// A running replay, and what is needed to judge how it ends.
+pub struct Run<'a> {
+    /// The trace.
+    pub replayer: &'a Replayer,
+    /// The control block.
+    pub shared: &'a ControlBlock,
+    /// The first process, or the debugger that has started it.
+    pub watched: &'a SupervisedChild,
+    /// The signals that the launcher receives meanwhile.
+    pub blocked: &'a BlockedSignals,
+    /// The service thread.
+    pub service: &'a Service,
+    /// The order that the replay follows.
+    pub policy: &'a Policy,
     pub(crate) nonfatal_report: OnceCell<Report>,
     /// The job, if this is a rank that runs on the real MPI library.
     pub(crate) peers: Option<&'a Peers<'a>>,
 }
 
 impl<'a> Run<'a> {
-    pub(crate) fn new(
+    /// Describes a replay that has been started under `policy`.
+    pub fn new(
         replayer: &'a Replayer,
         shared: &'a ControlBlock,
         watched: &'a SupervisedChild,
@@ -171,13 +179,15 @@ impl Run<'_> {
         log::debug!("{left} processes have outlived the request for their race results");
     }
 
-    pub(crate) fn any_runs(&self) -> bool {
+    /// Whether some thread is running or ready to run.
+    pub fn any_runs(&self) -> bool {
         let used = self.shared.turns().iter().filter(|slot| slot.tid.load(Acquire) != 0);
         let state = |slot: &TurnSlot| procfs::thread_state(slot.pid.load(Acquire), slot.tid.load(Acquire));
         used.filter_map(state).any(|state| state.letter == 'R')
     }
 
-    pub(crate) fn watch(&self) -> Watchdog {
+    /// Creates a watchdog with the timeouts of this replay.
+    pub fn watch(&self) -> Watchdog {
         let totals = self.totals();
         let slower = match &self.replayer.instrument {
             instrument if instrument.races.is_some() || self.replayer.is_solved() => DETECTOR_SLOWDOWN,
@@ -208,7 +218,7 @@ impl Run<'_> {
     }
 
     /// Polls the watchdog. `AtEnd` is passed on only if the recording ends before the program did.
-    pub(crate) fn verdict(&self, watch: &mut Watchdog) -> Verdict {
+    pub fn verdict(&self, watch: &mut Watchdog) -> Verdict {
         match watch.poll(self.shared.turns(), &Proc, Instant::now()) {
             Verdict::AtEnd if !self.cut_short() => Verdict::Going,
             verdict => verdict,
@@ -216,14 +226,14 @@ impl Run<'_> {
     }
 
     /// Whether the program was killed from outside, and the replay has run all its events and system calls.
-    pub(crate) fn has_reached_kill(&self) -> bool {
+    pub fn has_reached_kill(&self) -> bool {
         let watch = self.watch();
         let turns = self.shared.turns();
         self.killed_from_outside() && watch.complete(turns) && watch.calls_complete(turns, &Proc)
     }
 
     /// Determines the ending after the first process has ended, waiting for the other recorded processes first.
-    pub(crate) fn after_first(&self, outcome: Outcome, watch: &mut Watchdog) -> Ending {
+    pub fn after_first(&self, outcome: Outcome, watch: &mut Watchdog) -> Ending {
         let is_left_out = self.shared.control().left_out.load(Acquire) == self.watched.pid();
         let outcome = self.recorded().filter(|_| is_left_out).unwrap_or(outcome);
         if let (Some(signal), true) = (self.blocked.last(), Some(outcome) != self.recorded()) {
@@ -349,7 +359,7 @@ impl Run<'_> {
     }
 
     /// Whether the recording of some process ends before that process did.
-    pub(crate) fn cut_short(&self) -> bool {
+    pub fn cut_short(&self) -> bool {
         !matches!(self.recorded(), Some(Outcome::Exited(_)))
             || self.is_cut()
             || self.replayer.selection.processes(self.replayer.recording()).any(|process| process.end == End::Live)
@@ -390,7 +400,7 @@ impl Run<'_> {
     }
 
     /// Returns how the selected process, or else the first one, ended in the recording, if that is known.
-    pub(crate) fn recorded(&self) -> Option<Outcome> {
+    pub fn recorded(&self) -> Option<Outcome> {
         self.replayer.selection.recorded(self.replayer.recording())
     }
 
@@ -404,7 +414,8 @@ impl Run<'_> {
         }
     }
 
-    pub(crate) fn report_context(&self) -> ReportContext<'_> {
+    /// What a report of a divergence is built from.
+    pub fn report_context(&self) -> ReportContext<'_> {
         ReportContext::new(self.replayer.recording(), self.shared, self.policy.is_derived(), self.replayer.recorded())
     }
 }

@@ -1,11 +1,11 @@
 //! The errors that prevent a replay from starting. Each message names the cause and, where there is one, the remedy.
 
-use crate::host::cpu_features::MissingFeatures;
-use crate::host::file_limit;
-use crate::host::program::ProgramError;
-use crate::host::restrictions::Restriction;
-use crate::store::file_store::copies::CopyError;
-use crate::store::packed::PackedError;
+use relive_host::cpu_features::MissingFeatures;
+use relive_host::file_limit;
+use relive_host::program::ProgramError;
+use relive_host::restrictions::Restriction;
+use relive_store::file_store::copies::CopyError;
+use relive_store::packed::PackedError;
 use relive_trace::error::ReadError;
 use relive_trace::layout::ENVIRONMENT_SINCE;
 use std::io;
@@ -123,9 +123,6 @@ pub enum ReplayError {
         /// The I/O error.
         cause: io::Error,
     },
-    /// gdb could not be started.
-    #[error("start gdb: {0}; install gdb, or add it to $PATH")]
-    Gdb(io::Error),
     /// The program could not be started.
     #[error("start {}: {cause}", path.display())]
     Start {

@@ -1,8 +1,8 @@
 //! What a replay has left out: programs that were not recorded, and waits that ended by a timeout.
 
 use crate::record::hidden_warnings;
-use crate::service::control_block::ControlBlock;
 use relive_findings::raw::RawUnobserved;
+use relive_service::control_block::ControlBlock;
 use relive_trace::manifest::Manifest;
 use std::collections::BTreeMap;
 

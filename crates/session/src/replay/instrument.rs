@@ -1,8 +1,8 @@
 //! The instrumentation of a replay: the translator, the race detector, the serial scheduler and the event log.
 
 use super::{Ending, OUT_OF_TIME, ReplayError, Replayer};
-use crate::store::event_log::EventLogs;
-use crate::store::solution::Unusable;
+use relive_store::event_log::EventLogs;
+use relive_store::solution::{Solution, Unusable};
 use relive_trace::control::flag;
 use relive_trace::control::scheduler::{Scheduler, option};
 use relive_trace::races::HAS_RACES;
@@ -13,38 +13,37 @@ use std::time::{Duration, Instant};
 
 /// The instrumentation of a replay.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Instrument {
+pub struct Instrument {
     /// Bits of `control::flag`.
-    pub(crate) flags: u32,
+    pub flags: u32,
     /// The folder in which the race detector writes its results.
-    pub(crate) races: Option<PathBuf>,
+    pub races: Option<PathBuf>,
     /// How many bytes the identification pass watches.
-    pub(crate) watched: u64,
+    pub watched: u64,
     /// The thread and event count at which an earlier replay got stuck; see
     /// [`Report::stuck_spin`](super::divergence::Report::stuck_spin).
-    pub(crate) stuck_spin: Option<(u32, u64)>,
-    /// The race analysis serves `--learn`: it looks for accesses that a later recording should order.
-    pub(crate) learning: bool,
+    pub stuck_spin: Option<(u32, u64)>,
     /// The race analysis serves `relive replay --search`.
-    pub(crate) serves_search: bool,
+    pub serves_search: bool,
     /// The thread that such an analysis slows down.
-    pub(crate) slow_thread: Option<u32>,
-    /// A replay with relaxed ordering has diverged, so use strict timestamp order.
-    pub(crate) diverges: bool,
+    pub slow_thread: Option<u32>,
     /// The path of the event log that the replay writes.
-    pub(crate) event_log: Option<PathBuf>,
+    pub event_log: Option<PathBuf>,
     /// What that log has besides the events.
-    pub(crate) inspection: Option<Inspection>,
+    pub inspection: Option<Inspection>,
     /// The process images that the race detector leaves out.
-    pub(crate) unanalysed: Vec<u32>,
+    pub unanalysed: Vec<u32>,
 }
 
 /// The context switches around which a replay logs accesses; see [`relive_trace::control::scheduler::Inspection`].
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Inspection {
-    pub(crate) process: u32,
-    pub(crate) switches: Vec<[u64; 5]>,
-    pub(crate) ranges: Vec<Range<u64>>,
+pub struct Inspection {
+    /// The process image.
+    pub process: u32,
+    /// Where each of those runs ends.
+    pub switches: Vec<[u64; 5]>,
+    /// The memory whose accesses are logged.
+    pub ranges: Vec<Range<u64>>,
 }
 
 impl Inspection {
@@ -77,6 +76,22 @@ impl Replayer {
                 bits.fetch_or(1 << (process % 64), Relaxed);
             }
         }
+    }
+
+    /// The instrumentation of the next replays.
+    pub fn instrument(&self) -> &Instrument {
+        &self.instrument
+    }
+
+    /// Lets an analysis choose the instrumentation of its next replay.
+    pub fn instrument_mut(&mut self) -> &mut Instrument {
+        &mut self.instrument
+    }
+
+    /// Makes the replay follow `solution` in place of the stored one.
+    #[must_use]
+    pub fn following(self, solution: Solution) -> Self {
+        Self { solution: Ok(Some(solution)), ..self }
     }
 
     /// Makes the replay run under binary translation, with a tool that inserts no code.
@@ -129,7 +144,7 @@ impl Replayer {
     }
 
     /// Whether an analysis may start another replay after one that ended so.
-    pub(crate) fn goes_on_after(&self, ending: &Ending) -> bool {
+    pub fn goes_on_after(&self, ending: &Ending) -> bool {
         match ending {
             Ending::Interrupted(signal) => *signal == OUT_OF_TIME && !has_passed(self.deadline),
             _ => true,

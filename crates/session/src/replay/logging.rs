@@ -1,8 +1,8 @@
 //! What the debug log says at the start and at the end of each attempt at a replay.
 
 use super::{Ending, Policy, Replayer};
-use crate::service::control_block::ControlBlock;
 use log::{Level, debug, log_enabled};
+use relive_service::control_block::ControlBlock;
 use relive_trace::control::{TurnSlot, flag, turn};
 use relive_trace::recording::Recording;
 use std::sync::atomic::Ordering::Acquire;

@@ -23,7 +23,7 @@ pub struct NonFatalDivergences {
 impl Run<'_> {
     /// If the first non-fatal divergence has just been posted, builds its report, releases the waiting process and
     /// returns the report.
-    pub(crate) fn poll_nonfatal(&self) -> Option<&Report> {
+    pub fn poll_nonfatal(&self) -> Option<&Report> {
         let met = &self.shared.control().nonfatal;
         if met.claimed.load(Acquire) != claim::COMPLETE {
             return None;

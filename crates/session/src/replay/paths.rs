@@ -1,8 +1,8 @@
 //! Chooses the file that a replay executes and its working directory.
 
-use crate::host::program::Program;
-use crate::store::packed::Packed;
-use crate::store::recorded_paths::RecordedPaths;
+use relive_host::program::Program;
+use relive_store::packed::Packed;
+use relive_store::recorded_paths::RecordedPaths;
 use relive_trace::manifest::Manifest;
 use std::ffi::OsString;
 use std::fs;
@@ -30,7 +30,8 @@ fn same_file(one: &Path, other: &Path) -> bool {
 }
 
 impl super::Replayer {
-    pub(crate) fn recorded(&self) -> RecordedPaths {
+    /// Maps the files that a replay uses to their recorded paths.
+    pub fn recorded(&self) -> RecordedPaths {
         RecordedPaths::of(&self.folder, &self.recording, self.packed.as_ref().map(Packed::root))
     }
 }

@@ -4,9 +4,9 @@
 //! last MPI call until all are there. Then they go on to their ends, and the rank that failed first goes last.
 
 use super::ending::{Ending, Run};
-use crate::host::procfs;
-use crate::launch::signals::BlockedSignals;
 use crate::mpi::{Activity, Board, JobTrace, Member, Stage, Status, function_name};
+use relive_host::launch::signals::BlockedSignals;
+use relive_host::procfs;
 use relive_mpi::Class;
 use relive_trace::control::{TurnSlot, turn};
 use std::cell::RefCell;

@@ -3,8 +3,8 @@
 //! The first replay of a trace derives the order of events on each object and saves it in the trace. Later replays
 //! follow that derived order, unless it has been invalidated by a divergence.
 
-use crate::host::private_folder;
-use crate::host::procfs;
+use relive_host::private_folder;
+use relive_host::procfs;
 use relive_trace::control::flag;
 use relive_trace::derived::{DerivedError, DerivedOrder};
 use relive_trace::recording::Recording;
@@ -72,7 +72,7 @@ impl Policy {
     }
 
     /// Like [`Policy::choose`], but never derives an order, because a replay under a debugger may end anywhere.
-    pub(crate) fn choose_without_deriving(recording: &Recording, folder: &Path) -> Self {
+    pub fn choose_without_deriving(recording: &Recording, folder: &Path) -> Self {
         if recording.has_dropped_schedules() {
             return Policy::Timestamps;
         }

@@ -1,9 +1,9 @@
 //! Refuses a replay on a processor that lacks a feature which the recorded run can have used.
 
 use super::ReplayError;
-use crate::host::cpu_features;
-use crate::store::packed::Packed;
-use crate::store::saved_files::{self, ImageFiles};
+use relive_host::cpu_features;
+use relive_store::packed::Packed;
+use relive_store::saved_files::{self, ImageFiles};
 use relive_trace::recording::Recording;
 use std::iter;
 use std::path::{Path, PathBuf};

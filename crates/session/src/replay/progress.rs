@@ -1,6 +1,6 @@
 //! Lets another thread read the progress of a running replay, for a progress bar. The replay never waits for a reader.
 
-use crate::service::control_block::ControlBlock;
+use relive_service::control_block::ControlBlock;
 use relive_trace::control::TurnSlot;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, PoisonError};

@@ -5,19 +5,19 @@ use super::divergence::Report;
 use super::ending::{Ending, Run};
 use super::peers::Peers;
 use super::{Policy, ReplayError, Replayer, kill_all, processes_of};
-use crate::host::private_folder;
-use crate::host::{cpuid, procfs};
-use crate::launch::Launch;
-use crate::launch::signals::BlockedSignals;
-use crate::launch::starter::{self, Start};
-use crate::launch::supervise::{Outcome, SupervisedChild};
 use crate::mpi::{self, Board, DERIVING, Extent, JobTrace, Member, Printed};
-use crate::ordered_accesses::OrderedAccesses;
 use crate::record::{self, common_flags};
-use crate::service::control_block::{ControlBlock, Setup};
-use crate::service::{Service, scan_cache};
-use crate::store::data_file::{self, Series};
-use crate::store::file_store::FileStore;
+use relive_binaries::ordered_accesses::OrderedAccesses;
+use relive_host::launch::Launch;
+use relive_host::launch::signals::BlockedSignals;
+use relive_host::launch::starter::{self, Start};
+use relive_host::launch::supervise::{Outcome, SupervisedChild};
+use relive_host::private_folder;
+use relive_host::{cpuid, procfs};
+use relive_service::control_block::{ControlBlock, Setup};
+use relive_service::{Service, scan_cache};
+use relive_store::data_file::{self, Series};
+use relive_store::file_store::FileStore;
 use relive_sys::linux::constants;
 use relive_trace::control::rank::option;
 use relive_trace::control::{flag, mode};
@@ -165,14 +165,14 @@ impl Replayer {
         version: &str,
     ) -> io::Result<Manifest> {
         let recorded = &self.recording.manifest;
-        let program = crate::host::binary_id::describe(recorded.program.path.as_path())?;
+        let program = relive_host::binary_id::describe(recorded.program.path.as_path())?;
         let mut manifest = Manifest::new(version, program, recorded.command.clone(), recorded.folder.clone());
         let pair = |(name, value): &(OsString, OsString)| (Text::from(name.clone()), Text::from(value.clone()));
         manifest.environment = environment.iter().map(pair).collect();
         let libraries =
-            recorded.libraries.iter().map(|library| crate::host::binary_id::describe(library.path.as_path()));
+            recorded.libraries.iter().map(|library| relive_host::binary_id::describe(library.path.as_path()));
         manifest.libraries = libraries.collect::<io::Result<_>>()?;
-        (manifest.host, manifest.started_ms) = (crate::host::binary_id::host(), record::now_ms());
+        (manifest.host, manifest.started_ms) = (relive_host::binary_id::host(), record::now_ms());
         (manifest.environment_recorded, manifest.fixed_layout) = (true, true);
         // The order trace lacks what happens inside a thread pool, which a rank that replays alone must repeat.
         let mut logs =

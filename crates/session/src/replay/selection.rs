@@ -4,8 +4,8 @@
 //! The plan, the watchdog and the check of the replay's ending all use this selection.
 
 use super::ReplayError;
-use crate::launch::supervise::Outcome;
-use crate::store::process_tree;
+use relive_host::launch::supervise::Outcome;
+use relive_store::process_tree;
 use relive_trace::manifest;
 use relive_trace::plan::role;
 use relive_trace::recording::{End, Process, Recording};
@@ -17,20 +17,18 @@ const LISTED_PROCESSES_MAX: usize = 20;
 
 /// The role of each process image in a replay.
 #[derive(Clone, Debug)]
-pub(crate) struct Selection {
+pub struct Selection {
     /// The image selected with `--process`; `None` for all.
     only: Option<u32>,
     /// The role of each image by index. Empty if all images replay in full.
     roles: Vec<u32>,
     /// The image that the user wants to debug, even if all must run for that.
     chosen: Option<u32>,
-    /// The gdb server debugs that image even if it executes another.
-    pub(crate) stays_before_exec: bool,
 }
 
 impl Selection {
     pub(super) fn all() -> Self {
-        Self { only: None, roles: Vec::new(), chosen: None, stays_before_exec: false }
+        Self { only: None, roles: Vec::new(), chosen: None }
     }
 
     /// Selects the process image `number` of the recording in `folder` and the images that it executes. Its ancestors
@@ -52,7 +50,7 @@ impl Selection {
             set(image, role::WHOLE);
         }
         set(number, role::TARGET);
-        Ok(Self { only: Some(number), roles, chosen: Some(number), ..Self::all() })
+        Ok(Self { only: Some(number), roles, chosen: Some(number) })
     }
 
     /// Selects all processes if the chosen one, or an ancestor, has shared memory with others under the scheduler.
@@ -66,21 +64,23 @@ impl Selection {
         if is_needed { Self { chosen: self.chosen, ..Self::all() } } else { self }
     }
 
-    pub(crate) fn chosen(&self) -> Option<u32> {
+    /// The image that the user wants to debug, even if all must run for that.
+    pub fn chosen(&self) -> Option<u32> {
         self.chosen
     }
 
     /// How the chosen process ended in the recording.
-    pub(crate) fn outcome_of_chosen(&self, recording: &Recording) -> Option<Outcome> {
+    pub fn outcome_of_chosen(&self, recording: &Recording) -> Option<Outcome> {
         Self { only: Some(self.chosen?), ..Self::all() }.recorded(recording)
     }
 
     /// Whether all processes run because the chosen one shares memory.
-    pub(crate) fn has_sharers(&self) -> bool {
+    pub fn has_sharers(&self) -> bool {
         self.chosen.is_some() && self.only.is_none()
     }
 
-    pub(crate) fn only(&self) -> Option<u32> {
+    /// The image that runs without the others, apart from its ancestors.
+    pub fn only(&self) -> Option<u32> {
         self.only
     }
 

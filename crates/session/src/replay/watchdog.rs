@@ -5,7 +5,7 @@
 //! CPU time since then than the whole recording took, or slept throughout. A runnable thread that merely gets no CPU is
 //! never declared stuck.
 
-use crate::host::procfs::{self, SystemCall, ThreadState};
+use relive_host::procfs::{self, SystemCall, ThreadState};
 use relive_trace::control::{TurnSlot, turn};
 use std::sync::atomic::Ordering::{Acquire, Relaxed};
 use std::time::{Duration, Instant};

@@ -2,7 +2,7 @@
 
 use crate::{describe, output};
 use anyhow::{Result, bail};
-use relive_session::library::{LibraryTrace, Tape};
+use relive_library_session::{LibraryTrace, Tape};
 use relive_tape::header::Kind;
 use relive_tape::rpc::{Check, Note};
 use relive_tape::{access, rpc};

@@ -4,7 +4,7 @@ use super::report::PASSING;
 use crate::cause::{self, Detail, Request};
 use crate::{embedded, message, output};
 use anyhow::Result;
-use relive_session::hunt::{Failure, Pair, Shrunk, compare};
+use relive_analyses::hunt::{Failure, Pair, Shrunk, compare};
 use relive_timeline::interleaving::{Comparison, Row};
 use serde_json::{Value, json};
 use std::path::Path;

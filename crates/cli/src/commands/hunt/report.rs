@@ -6,12 +6,13 @@ use crate::detector::{self, RacesFormat};
 use crate::timeline::blocked;
 use crate::{embedded, message, output};
 use anyhow::{Context, Result};
-use relive_session::hunt::{Failure, Found, Shrunk};
-use relive_session::launch::signals;
-use relive_session::launch::supervise::Outcome;
+use relive_analyses::hunt::{Failure, Found, Shrunk};
+use relive_checkpoints::arguments::arguments_of;
+use relive_host::launch::signals;
+use relive_host::launch::supervise::Outcome;
 use relive_session::replay::{Allow, Replayer};
-use relive_session::store::Store;
-use relive_session::store::failure::{describe_process, failed_process};
+use relive_store::Store;
+use relive_store::failure::{describe_process, failed_process};
 use relive_timeline::locks::Report;
 use relive_timeline::printable;
 use relive_trace::job::is_job;
@@ -84,7 +85,7 @@ fn name_process(folder: &Path, locks: Option<&Report>) -> Option<(u32, Value)> {
         None => failed_process(replayer.recording(), folder)?,
     };
     let number = process.number;
-    let arguments = process.arguments.or_else(|| replayer.arguments_of(number).ok());
+    let arguments = process.arguments.or_else(|| arguments_of(replayer, number).ok());
     let arguments = arguments.unwrap_or_else(|| process.program.iter().map(OsString::from).collect());
     let ending = process.outcome.map_or("did not end".to_owned(), ended);
     if number != 0 {

@@ -6,13 +6,13 @@ use crate::recorder::args::{Level, RecordArgs};
 use crate::recorder::{create_named, record_into, report_choice};
 use crate::{describe, message, output};
 use anyhow::{Context, Result, anyhow, bail};
-use relive_session::host::program::Program;
-use relive_session::launch::supervise::Outcome;
+use relive_host::launch::supervise::Outcome;
+use relive_host::program::Program;
 use relive_session::mpi::{
     JobError, JobTrace, Launcher, Linked, Member, Output, create_rank_folder, find_program, linked,
 };
 use relive_session::record::Chaos;
-use relive_session::store::Store;
+use relive_store::Store;
 use relive_trace::job;
 use relive_trace::manifest::{self, Hang, Manifest};
 use std::ffi::{OsStr, OsString};

@@ -5,10 +5,10 @@ use crate::recorder::args::RecordArgs;
 use crate::recorder::create_named;
 use crate::{embedded, message, missing, output};
 use anyhow::{Context, Result, bail};
-use relive_session::host::private_folder;
-use relive_session::host::program::Program;
-use relive_session::library::{RecordOptions, record};
-use relive_session::store::Store;
+use relive_host::private_folder;
+use relive_host::program::Program;
+use relive_library_session::{RecordOptions, record};
+use relive_store::Store;
 use std::fs::{self};
 use std::path::PathBuf;
 

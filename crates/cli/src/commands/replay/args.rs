@@ -3,7 +3,7 @@
 use crate::flags::{OtherData, size};
 use crate::mpi::replay::JobReplayOptions;
 use clap::Args;
-use relive_session::debugger::gdb::Debugger;
+use relive_host::launch::gdb::Debugger;
 use relive_session::replay::Allow;
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -143,7 +143,7 @@ impl ReplayArgs {
 
     /// The options for running gdb.
     pub(crate) fn debugger(&self) -> Debugger<'_> {
-        Debugger { race: None, commands: &self.gdb_command, batch: self.gdb_batch, options: &self.gdb_options }
+        Debugger { commands: &self.gdb_command, batch: self.gdb_batch, options: &self.gdb_options }
     }
 
     /// The options for replaying a whole MPI job.

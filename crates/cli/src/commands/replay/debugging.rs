@@ -6,12 +6,13 @@ use super::program::report_recording_end;
 use crate::exit::OWN_FAILURE;
 use crate::{detector, message};
 use anyhow::Result;
-use relive_session::debugger::at_race::RaceBreakpoints;
-use relive_session::debugger::gdb::Debugger;
-use relive_session::debugger::run::Note;
-use relive_session::debugger::server::{Listener, ServerError, Users};
+use relive_checkpoints::EngineError;
+use relive_checkpoints::note::Note;
+use relive_checkpoints::race_stops::RaceStops;
+use relive_gdb::server::{Listener, Server, Users};
+use relive_gdb::{DebugError, ptrace};
 use relive_session::replay::Replayer;
-use relive_session::store::failure::failed_process;
+use relive_store::failure::failed_process;
 use relive_timeline::printable;
 use std::path::Path;
 
@@ -31,6 +32,11 @@ fn name_failed_process(replayer: &Replayer, options: &ReplayArgs) {
     }
 }
 
+fn server<'a>(replayer: &'a Replayer, options: &ReplayArgs) -> Server<'a> {
+    let is_named = options.process.as_ref().is_some_and(|choice| choice.parse::<u32>().is_err());
+    Server { replayer, checkpoint_bytes: options.checkpoint_memory, stays_before_exec: options.before_exec || is_named }
+}
+
 /// Replays under gdb and stops before each access of the race `name`.
 pub(super) fn at_race(replayer: Replayer, name: &str, options: &ReplayArgs) -> Result<u8> {
     let search = detector::Settings::allowing(options.allow(), options.quiet);
@@ -38,30 +44,32 @@ pub(super) fn at_race(replayer: Replayer, name: &str, options: &ReplayArgs) -> R
         Ok(breakpoints) => breakpoints,
         Err(status) => return Ok(status),
     };
-    let replayer = match replayer.process_of(&breakpoints) {
+    let replayer = match breakpoints.process(replayer.recording()) {
         None => replayer,
         Some(process) => replayer.debugging(process)?,
     };
     debug(&replayer, Some(&breakpoints), options)
 }
 
-pub(super) fn debug(replayer: &Replayer, breakpoints: Option<&RaceBreakpoints>, options: &ReplayArgs) -> Result<u8> {
+pub(super) fn debug(replayer: &Replayer, breakpoints: Option<&RaceStops>, options: &ReplayArgs) -> Result<u8> {
     name_failed_process(replayer, options);
-    let debugger = Debugger { race: breakpoints, ..options.debugger() };
+    let debugger = options.debugger();
+    let server = server(replayer, options);
     let mut has_diverged = false;
     let mut notify = |note| {
         has_diverged |= matches!(note, Note::Diverged(_));
         report_note(replayer, note, options);
     };
     let served = if options.lldb {
-        Some(replayer.serve_lldb(&options.gdb_options, &mut notify))
-    } else if replayer.prefers_server() && !options.ptrace {
+        Some(server.serve_lldb(&options.gdb_options, &mut notify))
+    } else if server.is_preferred() && !options.ptrace {
         log::debug!("gdb connects to relive's server");
-        Some(replayer.serve_gdb(&debugger, &mut notify))
+        Some(server.serve_gdb(&debugger, breakpoints, &mut notify))
     } else {
         None
     };
-    let is_missed = matches!(served, Some(Err(ServerError::RaceMissed))) && !replayer.recording().is_serial();
+    let is_missed =
+        matches!(served, Some(Err(DebugError::Engine(EngineError::RaceMissed)))) && !replayer.recording().is_serial();
     let outcome = match served {
         Some(outcome) if !is_missed => outcome?,
         _ => {
@@ -78,7 +86,7 @@ pub(super) fn debug(replayer: &Replayer, breakpoints: Option<&RaceBreakpoints>, 
             if !options.ptrace && !options.quiet {
                 message::say(format_args!("gdb uses ptrace here, and cannot run backwards; for that, {remedy}"));
             }
-            replayer.debug(&debugger, notify)?
+            ptrace::debug(replayer, &debugger, breakpoints, notify)?
         }
     };
     Ok(if has_diverged && outcome.exit_status() == 0 { OWN_FAILURE } else { outcome.exit_status() })
@@ -96,7 +104,7 @@ pub(super) fn serve(replayer: &Replayer, address: &Path, options: &ReplayArgs) -
     let mut has_diverged = false;
     name_failed_process(replayer, options);
     let users = if options.serve_any_user { Users::Any } else { Users::Owner };
-    replayer.serve(&listener, users, ready, |note| {
+    server(replayer, options).serve(&listener, users, ready, |note| {
         has_diverged |= matches!(note, Note::Diverged(_));
         report_note(replayer, note, options);
     })?;

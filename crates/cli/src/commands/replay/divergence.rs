@@ -5,10 +5,11 @@
 
 use super::args::ReplayArgs;
 use crate::{detector, embedded, message, output};
+use relive_analyses::search;
+use relive_service::level::DivergedPrograms;
 use relive_session::mpi::has_started_launcher;
 use relive_session::replay::Replayer;
 use relive_session::replay::divergence::{Remedy, Report};
-use relive_session::service::level::DivergedPrograms;
 use relive_trace::manifest::{Level, Manifest};
 use std::ffi::OsStr;
 use std::path::Path;
@@ -49,7 +50,7 @@ pub(super) fn report(replayer: &Replayer, report: &Report, options: &ReplayArgs)
     // The recorded failure may never happen again.
     if report.remedy == Remedy::RecordSerial
         && !options.allow_rebuilt
-        && replayer.obstacle_to_search().is_none()
+        && search::obstacle(replayer).is_none()
         && !replayer.recording().has_dropped_schedules()
     {
         let command = replay_command(replayer.folder(), &["--search"], options);

@@ -11,7 +11,7 @@ use crate::{embedded, message, output};
 use anyhow::{Result, bail};
 use relive_session::mpi::{Board, JobTrace, Member, Output, derived_folder};
 use relive_session::replay::{Ending, RankOptions, Replayer};
-use relive_session::store::event_log::EventLogs;
+use relive_store::event_log::EventLogs;
 use rustix::stdio::dup2_stdin;
 use std::ffi::OsString;
 use std::fs::File;

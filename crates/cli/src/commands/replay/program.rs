@@ -9,11 +9,11 @@ use crate::open::process;
 use crate::timeline::blocked;
 use crate::{embedded, message, missing};
 use anyhow::{Result, bail};
-use relive_session::launch::signals;
-use relive_session::launch::supervise::Outcome;
+use relive_host::launch::signals;
+use relive_host::launch::supervise::Outcome;
 use relive_session::replay::divergence::Report;
 use relive_session::replay::{Ending, NonFatalDivergences, Replayed, Replayer};
-use relive_session::store::process_tree;
+use relive_store::process_tree;
 use relive_trace::layout::fatal::is_crash_signal;
 use relive_trace::manifest::State;
 use relive_trace::recording::Recording;
@@ -63,14 +63,8 @@ pub(super) fn replay_and_check(folder: &Path, options: &ReplayArgs) -> Result<(u
         Some(number) if options.gdb || options.serve.is_some() => replayer.debugging(number)?,
         Some(number) => replayer.only(number)?,
     };
-    let is_named = options.process.as_ref().is_some_and(|choice| choice.parse::<u32>().is_err());
-    let replayer = if options.before_exec || is_named { replayer.before_exec() } else { replayer };
     let replayer = if options.dbi { replayer.translated() } else { replayer };
     let replayer = if options.serial { replayer.driven()? } else { replayer };
-    let replayer = match options.checkpoint_memory {
-        None => replayer,
-        Some(bytes) => replayer.with_checkpoint_memory(bytes),
-    };
     if let Some(name) = &options.at_race {
         return Ok((at_race(replayer, name, options)?, true));
     }

@@ -5,8 +5,8 @@ use super::divergence::{details, record_command, replay_command};
 use crate::{embedded, message};
 use anyhow::{Context, Result, bail};
 use indicatif::{ProgressBar, ProgressStyle};
+use relive_analyses::search::{Searched, Status, Verdict, search};
 use relive_session::replay::Replayer;
-use relive_session::search::{Searched, Status, Verdict};
 use relive_timeline::printable;
 use relive_trace::job::is_job;
 use relive_trace::library::is_library;
@@ -23,17 +23,19 @@ pub(super) fn solves(folder: &Path, options: &ReplayArgs) -> Result<bool> {
             folder.display()
         );
     }
-    let mut replayer = Replayer::open(folder, &embedded::runtime()?, options.allow())?;
-    if let Some(bytes) = options.checkpoint_memory {
-        replayer = replayer.with_checkpoint_memory(bytes);
-    }
+    let replayer = Replayer::open(folder, &embedded::runtime()?, options.allow())?;
     let bar = if options.quiet { ProgressBar::hidden() } else { ProgressBar::new(100) };
     bar.set_style(ProgressStyle::with_template("searching {wide_bar} {pos} % verified, attempt {msg}")?);
     let start = Instant::now();
-    let searched = replayer.search(start.checked_add(options.time.unwrap_or(DEFAULT_TIME)), &mut |status| {
-        bar.set_position(percent(status));
-        bar.set_message(status.attempts.to_string());
-    });
+    let searched = search(
+        &replayer,
+        start.checked_add(options.time.unwrap_or(DEFAULT_TIME)),
+        options.checkpoint_memory,
+        &mut |status| {
+            bar.set_position(percent(status));
+            bar.set_message(status.attempts.to_string());
+        },
+    );
     bar.finish_and_clear();
     let searched = searched.with_context(|| format!("search {}", folder.display()))?;
     let effort = format!("at attempt {}, after {:.1} s", searched.status.attempts, start.elapsed().as_secs_f64());

@@ -3,7 +3,7 @@
 use crate::describe::{command_of, status_of_part};
 use crate::output::{self, Align};
 use anyhow::Result;
-use relive_session::library::{LibraryTrace, Tape};
+use relive_library_session::{LibraryTrace, Tape};
 use relive_tape::header::Kind;
 use relive_tape::{access, part_id, rpc};
 use relive_trace::manifest::Text;

@@ -1,9 +1,9 @@
 //! Runs an MPI launcher to the end of its job.
 
 use super::{Output, Ran};
-use crate::host::procfs;
-use crate::launch::signals::BlockedSignals;
-use crate::launch::supervise::{Outcome, SupervisedChild, Woken};
+use relive_host::launch::signals::BlockedSignals;
+use relive_host::launch::supervise::{Outcome, SupervisedChild, Woken};
+use relive_host::procfs;
 use rustix::fs::{MemfdFlags, memfd_create};
 use rustix::process::{Signal, getpid, set_child_subreaper};
 use std::fs::{self, File};

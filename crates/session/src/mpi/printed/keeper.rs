@@ -1,7 +1,7 @@
 //! Stores the hashes of a rank's output while it runs, because Hydra kills every recorder at once when a job fails.
 
 use super::Printed;
-use crate::service::control_block::ControlBlock;
+use relive_service::control_block::ControlBlock;
 use relive_sys::linux::syscall::{futex_wait, futex_wake};
 use relive_trace::control::rank::hashes;
 use std::io;

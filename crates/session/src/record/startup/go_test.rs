@@ -4,7 +4,7 @@
 //! script. `GOFLAGS` is extended only if it is set, and so hides that file: many makefiles pass `$(GOFLAGS)` to
 //! `go build`, which refuses `-count` on its command line.
 
-use crate::host::program::Program;
+use relive_host::program::Program;
 use relive_trace::reader::checksum;
 use std::env;
 use std::ffi::OsString;

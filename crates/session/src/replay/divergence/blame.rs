@@ -4,9 +4,9 @@
 //! trace lacks, and how this replay differs from the recording.
 
 use super::{Remedy, ReportContext};
-use crate::host::cpu_features;
-use crate::host::program::final_obstacle;
-use crate::launch::{inherited, signals};
+use relive_host::cpu_features;
+use relive_host::launch::{inherited, signals};
+use relive_host::program::final_obstacle;
 use relive_sys::linux::signal::numbers;
 use relive_trace::control::flag;
 use relive_trace::manifest::Level;

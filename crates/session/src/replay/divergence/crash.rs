@@ -1,8 +1,8 @@
 //! Reports of a replay that crashes differently from its recording, or not at all.
 
 use super::{NOT_RECORDED, Report, ReportContext};
-use crate::launch::signals;
 use crate::replay::gaps;
+use relive_host::launch::signals;
 use relive_trace::control::Divergence;
 use relive_trace::layout::fatal::FatalSignal;
 use relive_trace::recording::Process;

@@ -1,11 +1,11 @@
 //! Symbolizes addresses of a running process as file, line and function, for divergence reports.
 
-use crate::host::maps::{self, Mapping};
-use crate::store::recorded_paths::RecordedPaths;
 use addr2line::Loader;
 use relive_findings::frames::short;
 use relive_findings::names::Functions;
 use relive_findings::runtime_file::is_runtime;
+use relive_host::maps::{self, Mapping};
+use relive_store::recorded_paths::RecordedPaths;
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::Read;
@@ -52,12 +52,12 @@ impl Symbolizer {
     }
 
     /// Turns to another process, and keeps the files that are loaded.
-    pub(crate) fn move_to(&mut self, pid: u32) {
+    pub fn move_to(&mut self, pid: u32) {
         *self = Self { loaders: std::mem::take(&mut self.loaders), ..Self::of(pid) };
     }
 
     /// Whether all these addresses have the same source line. Without line numbers, a function counts as one line.
-    pub(crate) fn is_one_line(&mut self, mut addresses: std::ops::Range<u64>) -> bool {
+    pub fn is_one_line(&mut self, mut addresses: std::ops::Range<u64>) -> bool {
         let first = self.describe(addresses.start);
         first.is_some() && addresses.all(|address| self.describe(address) == first)
     }

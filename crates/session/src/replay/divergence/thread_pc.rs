@@ -3,10 +3,10 @@
 //! A running thread is stopped briefly with ptrace. That is allowed only in a replay that has already failed.
 
 use super::symbolize::Symbolizer;
-use crate::host::procfs::{system_call, thread_state};
 use nix::sys::ptrace::{self, Options};
 use nix::sys::wait::{WaitPidFlag, waitpid};
 use nix::unistd::Pid;
+use relive_host::procfs::{system_call, thread_state};
 use std::time::{Duration, Instant};
 
 /// How long a thread may take to go to sleep after it has reported a divergence.

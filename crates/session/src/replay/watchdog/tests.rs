@@ -4,8 +4,8 @@ use super::{
     BLOCKED_MAX, DETECTOR_FACTOR, FUTEX, KNOWN_STUCK_TIMEOUT, Kernel, OUTSIDE_MIN, SLEEP_POLL_FACTOR, Stuck,
     THREAD_START_MAX, TICK, Verdict, Watchdog,
 };
-use crate::host::procfs::{SystemCall, ThreadState};
-use crate::service::control_block::{ControlBlock, Setup};
+use relive_host::procfs::{SystemCall, ThreadState};
+use relive_service::control_block::{ControlBlock, Setup};
 use relive_trace::control::{TurnSlot, mode, turn};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;

@@ -1,0 +1,93 @@
+//! Replays a failing and a passing run, to find the accesses whose order differs between them.
+
+use super::edits::preemptions;
+use super::shrink::Pair;
+use crate::timeline::{collect_events, logged_replay};
+use relive_host::launch::Runtime;
+use relive_session::replay::{Allow, Ending, Inspection, ReplayError, Replayer};
+use relive_store::event_log::EventLogs;
+use relive_timeline::BuildError;
+use relive_timeline::interleaving::{self, Comparison, Steps};
+use relive_trace::control::scheduler::{INSPECTED_RANGES, INSPECTED_SWITCHES};
+use relive_trace::script::Turn;
+use std::io;
+use std::ops::Range;
+use std::path::Path;
+
+/// Why two runs could not be compared.
+#[derive(Debug, thiserror::Error)]
+pub enum InspectError {
+    /// A replay could not be started.
+    #[error(transparent)]
+    Replay(#[from] ReplayError),
+    /// A replay diverged or was interrupted.
+    #[error("a replay did not reach its end")]
+    Unfinished,
+    /// A file in the trace could not be used.
+    #[error("use the event log: {0}")]
+    Files(#[from] io::Error),
+    /// The event log is damaged.
+    #[error(transparent)]
+    Log(#[from] BuildError),
+}
+
+fn end_of(turn: &Turn) -> [u64; 5] {
+    [turn.ticket, turn.run_ticks, turn.end[0], turn.end[1], turn.preemption.map_or(0, |at| at.ip)]
+}
+
+/// What to inspect in each run, and the index of the decisive switch among those.
+fn inspections(pair: &Pair) -> ([Inspection; 2], usize) {
+    let runs = [&pair.failing.turns, &pair.passing.turns];
+    let common = runs.map(|turns| turns[pair.last_common]);
+    let mut indices = preemptions(runs[0]);
+    indices.retain(|&index| index != pair.last_common && runs[0][index].process == common[0].process);
+    indices.sort_by_key(|index| index.abs_diff(pair.last_common));
+    indices.truncate(INSPECTED_SWITCHES - 1);
+    let (mut before, mut after): (Vec<_>, Vec<_>) = indices.into_iter().partition(|&index| index < pair.last_common);
+    before.sort_unstable();
+    after.sort_unstable();
+    let earlier =
+        std::cmp::min_by_key(common[0], common[1], |turn| (turn.preemption.is_none(), turn.end, end_of(turn)[4]));
+    let mut both = [0, 1].map(|run| {
+        let mut switches: Vec<_> = before.iter().map(|&index| end_of(&runs[run][index])).collect();
+        switches.push(end_of(&Turn { ticket: common[run].ticket, ..earlier }));
+        Inspection { process: common[run].process, switches, ranges: Vec::new() }
+    });
+    both[0].switches.extend(after.iter().map(|&index| end_of(&runs[0][index])));
+    (both, before.len())
+}
+
+fn steps(trace: &Path, runtime: &Runtime, inspection: Inspection) -> Result<Steps, InspectError> {
+    let mut replayer = Replayer::open(trace, runtime, Allow::default())?;
+    let logs = EventLogs::create(trace)?;
+    let process = inspection.process;
+    replayer.instrument_mut().inspection = Some(inspection);
+    if !matches!(collect_events(&mut replayer, &logs)?, Ending::AsRecorded(_) | Ending::RecordingEnds(_)) {
+        return Err(InspectError::Unfinished);
+    }
+    Ok(Steps::read(&logged_replay(&replayer, &logs, None)?, process)?)
+}
+
+/// Compares the runs of `pair`, whose traces are now in `traces`, and marks the decisive switch in the failing one.
+///
+/// # Errors
+/// [`InspectError`] if a trace does not replay.
+pub fn compare(pair: &Pair, traces: [&Path; 2], runtime: &Runtime) -> Result<Comparison, InspectError> {
+    let (inspections, decisive) = inspections(pair);
+    let replay_both = |ranges: &[Range<u64>]| -> Result<[Steps; 2], InspectError> {
+        let replay = |run: usize| {
+            steps(traces[run], runtime, Inspection { ranges: ranges.to_vec(), ..inspections[run].clone() })
+        };
+        Ok([replay(0)?, replay(1)?])
+    };
+    let mut runs = replay_both(&[])?;
+    let ranges = interleaving::contested(&runs, decisive, INSPECTED_RANGES);
+    if !ranges.is_empty() {
+        runs = replay_both(&ranges)?;
+    }
+    let comparison = Comparison::of(runs, decisive);
+    if let Some(mark) = &comparison.mark {
+        relive_store::decisive_switch::save(traces[0], mark)?;
+    }
+    Ok(comparison)
+}

@@ -1,0 +1,315 @@
+//! One run of a hunt: a recording, then the user's check, then perhaps a race analysis. Each stage is a child process.
+
+use super::script::Script;
+use super::{Failure, Found, HuntError, HuntOptions, NoTest};
+use relive_host::launch::signals::BlockedSignals;
+use relive_host::launch::supervise::{Outcome, SupervisedChild};
+use relive_host::procfs;
+use relive_session::mpi::JobTrace;
+use relive_store::data_file::Series;
+use relive_trace::bytes::read_file_header;
+use relive_trace::job::{is_job, rank_folder, ranks_in};
+use relive_trace::layout::{FileHeader, end, stop};
+use relive_trace::manifest::{self, Chaos, FileEntry, Hang, Manifest, State};
+use relive_trace::script::Turn;
+use rustix::process::Signal;
+use std::fs::{self, File};
+use std::io::{self, Read};
+use std::os::fd::BorrowedFd;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+use std::time::{Duration, Instant};
+
+pub(super) const TRACE: &str = "trace";
+pub(super) const OUTPUT: [&str; 2] = ["stdout", "stderr"];
+const RACES: &str = "races.json";
+/// How `relive races` ends if it has found a race.
+pub(super) const HAS_RACES: Outcome = Outcome::Exited(66);
+
+/// What a run is to be.
+#[derive(Debug)]
+pub(super) struct RunPlan<'a> {
+    pub(super) run: u64,
+    pub(super) folder: PathBuf,
+    pub(super) seed: u64,
+    /// Further options for `relive record`.
+    pub(super) flags: Vec<String>,
+    pub(super) timeout: Duration,
+    pub(super) script: &'a [Turn],
+}
+
+/// What the race detector looks for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Analysis {
+    Races,
+    /// The accesses that might race if locks were taken in another order.
+    Candidates,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Stage {
+    Record,
+    Check,
+    Analysis(Analysis),
+}
+
+/// What has become of a run.
+#[derive(Debug)]
+pub(super) enum Progress {
+    Busy,
+    Passed,
+    Failed(Failure),
+    Analysed(Analysis, Outcome),
+}
+
+/// A run that has not been judged yet. Dropping it ends its processes.
+#[derive(Debug)]
+pub(super) struct Job {
+    pub(super) run: u64,
+    folder: PathBuf,
+    stage: Stage,
+    child: SupervisedChild,
+    is_running: bool,
+    started: Instant,
+    /// When the current stage is ended. A recording has its own timeout.
+    deadline: Option<Instant>,
+    pub(super) chaos: Chaos,
+    script: Option<Script>,
+}
+
+fn spawn(command: &mut Command, blocked: &BlockedSignals) -> io::Result<SupervisedChild> {
+    SupervisedChild::new(blocked.with_original_state(|| command.spawn())?)
+}
+
+/// How the run in `trace` ended, and its strategy. `None` if the trace is incomplete.
+fn read_ending(trace: &Path) -> Option<(manifest::Outcome, Chaos)> {
+    if is_job(trace) {
+        return JobTrace::open(trace).ok()?.ending_under_chaos();
+    }
+    let manifest = Manifest::read(trace).ok().filter(|it| it.state == State::Complete)?;
+    manifest.outcome.zip(manifest.chaos)
+}
+
+/// Whether the trace in `folder` lacks a process, or the end of one that did not outlive the first.
+fn is_partial(folder: &Path) -> bool {
+    let Ok(manifest) = Manifest::read(folder) else { return false };
+    let has_stopped = |file: &FileEntry| {
+        let mut head = [0; size_of::<FileHeader>()];
+        let read = File::open(Series::Recorded.path(folder, file.process)).and_then(|mut it| it.read_exact(&mut head));
+        let header = read.ok().and(read_file_header(&head));
+        header.is_some_and(|header| header.end == end::STOPPED && header.stop_reason != stop::CLOSED)
+    };
+    manifest.lost_processes > 0 || manifest.files.iter().any(has_stopped)
+}
+
+impl Job {
+    /// Starts the recording.
+    pub(super) fn start(options: &HuntOptions<'_>, plan: &RunPlan<'_>, blocked: &BlockedSignals) -> io::Result<Self> {
+        let RunPlan { run, seed, .. } = *plan;
+        let folder = plan.folder.clone();
+        fs::create_dir(&folder)?;
+        let script = options.logs_turns.then(|| Script::new(plan.script)).transpose()?;
+        let mut command = Command::new(options.relive);
+        command.args(["record", "--quiet", "--chaos", "--output"]).arg(folder.join(TRACE));
+        command.arg(format!("--seed={seed}")).arg(format!("--timeout={}ms", plan.timeout.as_millis()));
+        command.args(script.as_ref().map(Script::flag));
+        command.args(&plan.flags).args(options.record_options).arg("--").args(options.command);
+        // The recorder's standard error is kept as the program's, and is searched for the recorder's last message.
+        command.env_remove(relive_host::ENV_LOG);
+        log::debug!("run {run} has seed {seed}");
+        let [stdout, stderr] = OUTPUT.map(|name| File::create(folder.join(name)));
+        let child = spawn(command.stdin(Stdio::null()).stdout(stdout?).stderr(stderr?), blocked)?;
+        let (stage, started) = (Stage::Record, Instant::now());
+        Ok(Self {
+            run,
+            folder,
+            stage,
+            child,
+            is_running: true,
+            started,
+            deadline: None,
+            chaos: Chaos::default(),
+            script,
+        })
+    }
+
+    /// Readable once the current stage has ended.
+    pub(super) fn descriptor(&self) -> BorrowedFd<'_> {
+        self.child.descriptor()
+    }
+
+    /// Starts the next stage if the current one has ended.
+    pub(super) fn advance(
+        &mut self,
+        options: &HuntOptions<'_>,
+        blocked: &BlockedSignals,
+    ) -> Result<Progress, HuntError> {
+        let outcome = match self.child.try_wait()? {
+            Some(outcome) => outcome,
+            None if self.deadline.is_some_and(|deadline| Instant::now() >= deadline) => self.end(),
+            None => return Ok(Progress::Busy),
+        };
+        self.is_running = false;
+        let failure = match self.stage {
+            Stage::Record => self.judge_recording(outcome)?,
+            Stage::Check => (outcome != Outcome::Exited(0)).then_some(Failure::Check(outcome)),
+            Stage::Analysis(analysis) => return Ok(Progress::Analysed(analysis, outcome)),
+        };
+        match (failure, options.check) {
+            (Some(failure), _) => Ok(Progress::Failed(failure)),
+            (None, Some(check)) if self.stage == Stage::Record => {
+                self.begin(Stage::Check, &mut self.check(check.as_ref())?, options.timeout, blocked)?;
+                Ok(Progress::Busy)
+            }
+            (None, _) => Ok(Progress::Passed),
+        }
+    }
+
+    fn begin(
+        &mut self,
+        stage: Stage,
+        command: &mut Command,
+        time: Duration,
+        blocked: &BlockedSignals,
+    ) -> io::Result<()> {
+        self.child = spawn(command, blocked)?;
+        self.stage = stage;
+        self.is_running = true;
+        self.deadline = Instant::now().checked_add(time);
+        Ok(())
+    }
+
+    /// The time since the start of the recording, or of its analysis.
+    pub(super) fn elapsed(&self) -> Duration {
+        self.started.elapsed()
+    }
+
+    pub(super) fn is_mpi_job(&self) -> bool {
+        is_job(&self.folder.join(TRACE))
+    }
+
+    /// The JSON report of the last analysis.
+    pub(super) fn report(&self) -> io::Result<Vec<u8>> {
+        fs::read(self.folder.join(RACES))
+    }
+
+    /// The turns of the run, if it has logged them all.
+    pub(super) fn turns(&self) -> io::Result<Option<Vec<Turn>>> {
+        self.script.as_ref().map_or(Ok(None), Script::logged)
+    }
+
+    pub(super) fn found(&self, failure: Failure) -> io::Result<Found> {
+        Ok(Found {
+            run: self.run,
+            failure,
+            chaos: self.chaos.clone(),
+            trace: self.folder.join(TRACE),
+            output: OUTPUT.map(|name| self.folder.join(name)),
+            turns: self.turns()?,
+        })
+    }
+
+    /// Reads how the program ended from the manifest, because the recorder's exit status may be its own.
+    fn judge_recording(&mut self, recorder: Outcome) -> Result<Option<Failure>, HuntError> {
+        let Some((outcome, chaos)) = read_ending(&self.folder.join(TRACE)) else {
+            let message = self.own_lines()?.pop();
+            let message = message.unwrap_or_else(|| "record a run: the recorder ended without a trace".to_owned());
+            return Err(HuntError::Record { status: recorder.exit_status(), message });
+        };
+        self.chaos = chaos;
+        Ok(match (self.chaos.hang, outcome) {
+            (Some(Hang::Deadlock), _) => Some(Failure::Deadlock),
+            (Some(Hang::Timeout), _) => Some(Failure::Timeout),
+            (None, manifest::Outcome::Exited(0)) => None,
+            (None, manifest::Outcome::Exited(code)) => Some(Failure::Ended(Outcome::Exited(code.into()))),
+            (None, manifest::Outcome::Killed(signal)) => Some(Failure::Ended(Outcome::Killed(signal.into()))),
+        })
+    }
+
+    /// The lines that the recorder and the runtime have printed.
+    pub(super) fn own_lines(&self) -> io::Result<Vec<String>> {
+        let said = fs::read(self.folder.join(OUTPUT[1]))?;
+        let said = String::from_utf8_lossy(&said);
+        Ok(said.lines().filter_map(|line| Some(line.strip_prefix("relive: ")?.to_owned())).collect())
+    }
+
+    /// Refuses a verdict that says nothing about the program: no test has run, or a passing run was not recorded to its
+    /// end.
+    pub(super) fn check_verdict(&self, progress: &Progress) -> Result<(), HuntError> {
+        let status = match *progress {
+            Progress::Passed | Progress::Failed(Failure::Check(_)) => 0,
+            Progress::Failed(Failure::Ended(outcome @ Outcome::Exited(_))) => outcome.exit_status(),
+            _ => return Ok(()),
+        };
+        let trace = self.folder.join(TRACE);
+        let by_command = Manifest::read(&trace).ok().and_then(|manifest| NoTest::in_manifest(&manifest, status));
+        if let Some(no_test) = NoTest::in_output(&OUTPUT.map(|name| self.folder.join(name)), status)?.or(by_command) {
+            return Err(HuntError::NoTest(no_test));
+        }
+        let ranks = ranks_in(&trace).into_iter().map(|rank| rank_folder(&trace, rank));
+        if matches!(progress, Progress::Passed) && ranks.chain([trace.clone()]).any(|folder| is_partial(&folder)) {
+            let mut said = self.own_lines()?;
+            let line = said.iter().position(|line| line.starts_with("recording ")).map(|at| said.remove(at));
+            let why = line.or(said.pop()).unwrap_or_else(|| "`relive record --chaos` shows why".to_owned());
+            return Err(HuntError::Partial { run: self.run, why });
+        }
+        Ok(())
+    }
+
+    /// The user's check, which reads the program's standard output.
+    fn check(&self, script: &Path) -> io::Result<Command> {
+        let said = File::options().append(true).open(self.folder.join(OUTPUT[1]))?;
+        let mut command = Command::new("/bin/sh");
+        command.arg("-c").arg(script).stdin(File::open(self.folder.join(OUTPUT[0]))?);
+        command.stdout(said.try_clone()?).stderr(said);
+        Ok(command)
+    }
+
+    /// Starts an analysis, which is ended after `time`.
+    pub(super) fn analyse(
+        &mut self,
+        analysis: Analysis,
+        time: Duration,
+        options: &HuntOptions<'_>,
+        blocked: &BlockedSignals,
+    ) -> io::Result<()> {
+        let scope = if analysis == Analysis::Races { "--scope=tests" } else { "--scope=candidates" };
+        let mut command = Command::new(options.relive);
+        command.args(["races", "--quiet", "--format=json", scope]).arg(self.folder.join(TRACE));
+        for file in options.suppressions {
+            command.arg("--suppressions").arg(file);
+        }
+        command.stdin(Stdio::null()).stdout(File::create(self.folder.join(RACES))?).stderr(Stdio::null());
+        self.started = Instant::now();
+        self.begin(Stage::Analysis(analysis), &mut command, time, blocked)
+    }
+
+    /// Kills the current stage with all that it has started. relive itself gets the chance to remove its files.
+    fn end(&mut self) -> Outcome {
+        const GRACE: Duration = Duration::from_secs(2);
+        let pid = self.child.pid();
+        procfs::signal(pid, if self.stage == Stage::Check { Signal::STOP } else { Signal::TERM });
+        for (other, _) in procfs::descendants(pid, &[]) {
+            procfs::signal(other, Signal::KILL);
+        }
+        let deadline = Instant::now() + if self.stage == Stage::Check { Duration::ZERO } else { GRACE };
+        while Instant::now() < deadline && procfs::alive(pid) {
+            std::thread::sleep(Duration::from_millis(1));
+        }
+        self.child.kill();
+        Outcome::Killed(Signal::KILL.as_raw())
+    }
+
+    pub(super) fn remove_files(self) {
+        // The caller removes the whole scratch folder later, and reports it if that fails.
+        let _ = fs::remove_dir_all(&self.folder);
+    }
+}
+
+impl Drop for Job {
+    fn drop(&mut self) {
+        if self.is_running {
+            self.end();
+        }
+    }
+}

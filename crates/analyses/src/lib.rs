@@ -1,0 +1,9 @@
+//! The analyses of a trace. Each is a function over a [`Replayer`](relive_session::replay::Replayer), except for
+//! [`hunt`], which makes its own recordings.
+#![forbid(unsafe_code)]
+
+pub mod hunt;
+pub mod races;
+pub mod search;
+pub mod timeline;
+pub mod why;

@@ -1,0 +1,35 @@
+//! Why the engine could not move a process to the wanted moment.
+
+use relive_session::replay::ReplayError;
+use std::io;
+
+/// Why the checkpoint engine has failed.
+#[derive(Debug, thiserror::Error)]
+pub enum EngineError {
+    /// The replay could not be started.
+    #[error(transparent)]
+    Replay(#[from] ReplayError),
+    /// The replay ended before the debugged process began.
+    #[error("debug process {0}: the replay ends before that process starts")]
+    NeverStarts(u32),
+    /// A pass did not reach a moment that an earlier one had.
+    #[error(
+        "go back in the replay: it ran differently this time; only a recording at the serial level repeats data races"
+    )]
+    Unrepeatable,
+    /// The pass for a race has ended, or was interrupted, before an access of the race.
+    #[error("stop at the race: the replay did not reach both of its accesses")]
+    RaceMissed,
+    /// The user has interrupted a search.
+    #[error("search the replay: interrupted")]
+    Interrupted,
+    /// The process has died while it made a checkpoint.
+    #[error("take a checkpoint: the replayed process has ended; try --checkpoint-memory 0")]
+    Checkpoint,
+    /// `/proc` refused access.
+    #[error("read the memory of the replayed process: {0}")]
+    Memory(io::Error),
+    /// Any other system call has failed.
+    #[error("control the replay: {0}")]
+    Io(#[from] io::Error),
+}

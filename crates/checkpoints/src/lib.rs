@@ -1,0 +1,27 @@
+//! The checkpoint engine: moves one replayed process to any of its moments, forwards and backwards.
+//!
+//! A *pass* is one replay under the serial scheduler, and a *checkpoint* is a frozen fork of its processes. Each client
+//! has a type of its own: a debugger uses a [`timeline::Timeline`], `relive why` an [`inspector::Inspector`], and
+//! `replay --search` its [`attempts::Attempts`]. Nothing here speaks a debugger's protocol.
+//! `docs/internals/debugger.md` describes the design.
+#![forbid(unsafe_code)]
+#![expect(clippy::missing_errors_doc, reason = "any movement can fail with any `EngineError`")]
+
+pub mod arguments;
+pub mod attempts;
+pub mod auxv;
+mod checkpoint;
+mod error;
+pub mod inspector;
+pub mod memory;
+pub mod note;
+pub mod operands;
+pub mod pass;
+pub mod position;
+pub mod race_stops;
+pub mod timeline;
+
+pub use error::EngineError;
+
+/// The most memory that checkpoints take by default.
+pub const CHECKPOINT_BYTES: u64 = 1_000_000_000;

@@ -1,0 +1,107 @@
+//! Moves the debugged process to a place that the user names, in whichever direction that lies.
+
+use super::{Arrival, Interrupt, Timeline};
+use crate::EngineError;
+use crate::pass::{Request, Traps, skip_output};
+use crate::race_stops::RaceStops;
+use relive_trace::control;
+use relive_trace::control::debugger::{Moment, Reason, Stop};
+use std::sync::atomic::Ordering::Relaxed;
+
+/// A destination of `goto`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Place {
+    /// The first instruction.
+    Start,
+    /// The crash, the end of the recording, or the last instructions before the process exits.
+    End,
+    /// The first instruction of a thread after it has completed this many events.
+    Event(u32, u64),
+    /// A stop that the user has named.
+    Stop(Stop),
+    /// A position that `relive why` has printed. If the replay has no such moment, the next one, or the end.
+    Moment(Moment),
+}
+
+impl Timeline<'_> {
+    /// Goes to `place`, past all breakpoints and watchpoints.
+    pub fn visit(&mut self, place: Place, interrupt: Interrupt<'_>) -> Result<Arrival, EngineError> {
+        let event = match place {
+            Place::Start => return self.go_to_start(),
+            Place::Stop(stop) => return self.go_to(stop, interrupt),
+            Place::Moment(at) => match self.reach(at, interrupt) {
+                Err(EngineError::Unrepeatable) if self.now.stop().is_none() => return self.go_before_exit(interrupt),
+                Ok(()) | Err(EngineError::Unrepeatable | EngineError::Interrupted) => return Ok(self.now),
+                Err(error) => return Err(error),
+            },
+            Place::End => None,
+            Place::Event(thread, count) => Some((thread, count)),
+        };
+        let is_before =
+            |events: &[Option<u64>]| event.is_none_or(|(thread, count)| events[thread as usize] < Some(count));
+        self.rewind(self.pass.as_ref().is_some_and(|pass| is_before(&pass.events())), |it| is_before(&it.events))?;
+        if self.pass.as_ref().is_some_and(|pass| !is_before(&pass.events())) {
+            return Ok(self.now);
+        }
+        match self.run_past_libraries(&Request { event, ..Request::FREE }, interrupt)? {
+            Arrival::Gone(_) => self.go_before_exit(interrupt),
+            arrival => Ok(arrival),
+        }
+    }
+
+    fn run_past_libraries(&mut self, request: &Request<'_>, interrupt: Interrupt<'_>) -> Result<Arrival, EngineError> {
+        let mut request = *request;
+        while let Arrival::At(Stop { reason: Reason::Library, .. }) = self.run(&request, interrupt)? {
+            let left = self.pass.as_ref().map_or(0, |pass| pass.link().hit[1].load(Relaxed));
+            request.hit = request.hit.map(|(thread, _)| (thread, left));
+        }
+        Ok(self.now)
+    }
+
+    /// Finds the stop before an access of a race, without showing the program's output.
+    fn find_access(&mut self, access: &control::Stop, interrupt: Interrupt<'_>) -> Result<Option<Stop>, EngineError> {
+        let thread = access.thread as u32 - 1;
+        self.visit(Place::Event(thread, access.event), interrupt)?;
+        let last = u64::from(access.counted != access.instruction);
+        for (address, count) in [(access.counted, access.count), (access.instruction, last)] {
+            // A breakpoint is not hit where the thread already is.
+            let count = count.saturating_sub(self.now.stop().is_some_and(|stop| stop.at.ip == address).into());
+            if count > 0 {
+                let traps = &Traps { breakpoints: [address].into(), ..Traps::NONE };
+                self.run_past_libraries(&Request { traps, hit: Some((thread, count)), ..Request::FREE }, interrupt)?;
+            }
+        }
+        Ok(self.live().filter(|stop| stop.thread == thread && stop.reason != Reason::Interrupt))
+    }
+
+    /// Makes every later run halt at the two accesses of `race`, and starts such a run.
+    pub fn halt_at(&mut self, race: &RaceStops, interrupt: Interrupt<'_>) -> Result<(), EngineError> {
+        self.echoed = [u64::MAX; 2];
+        self.pass.iter().for_each(|pass| skip_output(&pass.shared, self.echoed));
+        self.is_trial = true;
+        let mut found = Vec::new();
+        for (which, access) in race.stops.iter().enumerate() {
+            found.push((self.find_access(access, interrupt)?.ok_or(EngineError::RaceMissed)?.at, which));
+            // The hits were counted in a parallel replay, in which earlier races may have ended otherwise.
+            let events = self.pass.as_ref().and_then(|pass| pass.events()[access.thread as usize - 1]);
+            if !self.replayer.recording().is_serial() && !race.after_call[which] && events != Some(access.event) {
+                return Err(EngineError::RaceMissed);
+            }
+        }
+        self.is_trial = false;
+        found.sort_unstable();
+        self.halts =
+            found.into_iter().enumerate().map(|(nth, (at, which))| (at, race.message(which, nth == 0))).collect();
+        self.kill();
+        self.run_again()
+    }
+
+    /// Goes back to the tick in which the process has made its last system call.
+    fn go_before_exit(&mut self, interrupt: Interrupt<'_>) -> Result<Arrival, EngineError> {
+        let clock = self.link().map_or(0, |link| link.last_call[0].load(Relaxed));
+        let limit = Moment { clock, ip: 0 };
+        self.rewind(false, |it| it.stop.at <= limit)?;
+        self.scan(&Request { limit, ..Request::FREE }, interrupt)?;
+        Ok(self.now)
+    }
+}

@@ -1,0 +1,73 @@
+//! Keeps the other threads' stops while gdb steps one thread over a breakpoint.
+//!
+//! gdb removes the breakpoint for that step, and asks that no other thread runs. But the recording may switch threads there.
+//! So the breakpoint stays armed. If another thread then stops, gdb hears that its step is done, because it would abort on
+//! any other reply. It inserts the breakpoint again, resumes all threads, and gets the real stop.
+
+use super::{DebugError, Debuggee, Interrupt, RegisterFile, Signal, StopReason, index_of, tid_of};
+
+/// A stop that gdb has not heard of yet.
+pub(super) struct Deferred {
+    reply: StopReason<u64>,
+    is_reverse: bool,
+    /// The thread whose step gdb believes to be done, and the registers that gdb sees for it.
+    stepper: u32,
+    registers: RegisterFile,
+}
+
+impl Deferred {
+    pub(super) fn registers(&self, thread: u32) -> Option<&RegisterFile> {
+        (thread == self.stepper).then_some(&self.registers)
+    }
+}
+
+/// The thread that `reply` names, unless the replay is at one of its ends.
+fn stopped_thread(reply: StopReason<u64>) -> Option<u32> {
+    match reply {
+        StopReason::SwBreak(tid)
+        | StopReason::Library(tid)
+        | StopReason::Fork { cur_tid: tid, .. }
+        | StopReason::VFork { cur_tid: tid, .. }
+        | StopReason::Watch { tid, .. }
+        | StopReason::SignalWithThread { tid, .. }
+        | StopReason::CatchSyscall { tid: Some(tid), .. } => Some(index_of(tid)),
+        _ => None,
+    }
+}
+
+impl Debuggee<'_> {
+    /// Runs the process as gdb has asked, and returns the reply.
+    pub(in super::super) fn execute(&mut self, interrupt: Interrupt<'_>) -> Result<StopReason<u64>, DebugError> {
+        if let Some(parent) = self.forks.take_vfork() {
+            (self.stepping, self.step_range, self.is_reverse) = (None, [0; 2], false);
+            return Ok(StopReason::VForkDone(parent));
+        }
+        let is_reverse = self.is_reverse;
+        let is_alone = if is_reverse { self.client.resumed_thread.is_some() } else { self.is_scheduler_locked };
+        let is_replaying = self.order.is_none() && self.scratch.diverted().is_none();
+        let deferred = self.deferred.take().filter(|it| is_replaying && it.is_reverse == is_reverse);
+        // A second step of the same thread comes from `set scheduler-locking`, and gdb accepts any reply to that.
+        let is_first = |thread: &u32| deferred.as_ref().is_none_or(|it| it.stepper != *thread);
+        let stepper = self.stepping.filter(|_| is_alone).filter(is_first);
+        let before = stepper.and_then(|thread| self.registers_of(thread));
+        let reply = if let Some(deferred) = deferred {
+            self.stepping = None;
+            self.step_range = [0; 2];
+            self.is_reverse = false;
+            deferred.reply
+        } else {
+            self.breakpoints.arm(&mut self.timeline.traps);
+            if let Some(registers) = before.as_ref().filter(|_| is_replaying) {
+                self.breakpoints.arm_removed(registers.place()[0], &mut self.timeline.traps);
+            }
+            self.move_process(interrupt)?
+        };
+        let Some(stopped) = stopped_thread(reply) else { return Ok(reply) };
+        self.focus = stepper.unwrap_or(stopped);
+        let Some((stepper, mut registers)) = stepper.filter(|&it| it != stopped).zip(before) else { return Ok(reply) };
+        // At the old address, or at that of another instruction, gdb might see a breakpoint and count a hit.
+        registers.set_pc(registers.place()[0].wrapping_add(1));
+        self.deferred = Some(Deferred { reply, is_reverse, stepper, registers });
+        Ok(StopReason::SignalWithThread { tid: tid_of(stepper), signal: Signal::SIGTRAP })
+    }
+}

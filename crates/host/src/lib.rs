@@ -1,0 +1,18 @@
+//! Facts about this machine, its programs and its processes. Only [`launch`] starts a program.
+#![deny(unsafe_code)]
+
+pub mod binary_id;
+pub mod cpu_features;
+pub mod cpuid;
+pub mod file_limit;
+pub mod launch;
+pub mod maps;
+pub mod nested;
+pub mod private_folder;
+pub mod procfs;
+pub mod program;
+pub mod restrictions;
+pub mod shell;
+
+/// The variable that makes the CLI print what the launcher logs. Never log the program's arguments, environment or data.
+pub const ENV_LOG: &str = "RELIVE_LOG";

@@ -1,0 +1,162 @@
+//! Reads the state of other processes and their threads from `/proc`.
+
+use rustix::process::{Pid, Signal, kill_process};
+use std::fs;
+use std::path::Path;
+
+/// The state of a thread, as the kernel's letter, and the CPU time it used, in clock ticks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ThreadState {
+    /// `R`, `S`, `D`, `T`, `Z` or `X`.
+    pub letter: char,
+    /// User and system time in clock ticks.
+    pub ticks: u64,
+}
+
+/// Whether the process exists and is not a zombie.
+pub fn alive(pid: u32) -> bool {
+    parse_stat(&format!("/proc/{pid}/stat")).is_some_and(|state| !matches!(state.letter, 'Z' | 'X'))
+}
+
+/// Whether the process runs and did not start before this one, as is true of every recorded process.
+pub fn runs_and_is_younger(pid: u32) -> bool {
+    let start_time = |fields: &[String]| fields.get(19)?.parse::<u64>().ok();
+    let Some(stat) = fields(&format!("/proc/{pid}/stat")) else { return false };
+    // A process whose main thread has exited is a zombie with more than one thread.
+    let has_ended =
+        matches!(stat.first().map(String::as_str), Some("Z" | "X")) && stat.get(17).is_some_and(|n| n == "1");
+    let is_younger = || start_time(&stat) >= fields("/proc/self/stat").and_then(|own| start_time(&own));
+    !has_ended && pid != std::process::id() && is_younger()
+}
+
+/// The name of a process, as `ps` shows it.
+pub fn name(pid: u32) -> String {
+    let name = fs::read(format!("/proc/{pid}/comm")).unwrap_or_else(|_| b"?".to_vec());
+    String::from_utf8_lossy(name.strip_suffix(b"\n").unwrap_or(&name)).into_owned()
+}
+
+/// Removes the subfolders of `folder` that dead processes left. Their names are `prefix`, a process ID, and optionally
+/// a dot and a suffix.
+pub fn remove_stale_folders(folder: &Path, prefix: &str) {
+    for entry in fs::read_dir(folder).into_iter().flatten().flatten() {
+        let name = entry.file_name();
+        let maker = name.to_str().and_then(|name| name.strip_prefix(prefix)?.split('.').next()?.parse().ok());
+        if maker.is_some_and(|pid| !alive(pid)) {
+            let _ = fs::remove_dir_all(entry.path());
+        }
+    }
+}
+
+/// Sends a signal to a process, ignoring errors.
+pub fn signal(pid: u32, number: Signal) {
+    if let Some(pid) = Pid::from_raw(pid as i32) {
+        let _ = kill_process(pid, number);
+    }
+}
+
+/// The state of a thread; `None` if it is gone.
+pub fn thread_state(pid: u32, tid: u32) -> Option<ThreadState> {
+    parse_stat(&format!("/proc/{pid}/task/{tid}/stat")).filter(|state| !matches!(state.letter, 'Z' | 'X'))
+}
+
+/// Returns the current parent of a process, or `None` if it has none or is gone.
+pub fn parent(pid: u32) -> Option<u32> {
+    let parent = fields(&format!("/proc/{pid}/stat"))?.get(1)?.parse().ok()?;
+    (parent > 0).then_some(parent)
+}
+
+/// The descendants of `ancestor`, zombies included, each with the state of its main thread and the CPU time of all.
+/// Parents come before their children. The processes in `except` and their descendants are left out.
+pub fn descendants(ancestor: u32, except: &[u32]) -> Vec<(u32, ThreadState)> {
+    let names = fs::read_dir("/proc").into_iter().flatten().flatten().map(|entry| entry.file_name());
+    let pids = names.filter_map(|name| name.to_str()?.parse().ok()).filter(|pid| !except.contains(pid));
+    let all: Vec<(u32, u32)> = pids.filter_map(|pid| Some((pid, parent(pid)?))).collect();
+    let mut family = vec![ancestor];
+    let mut next = 0;
+    // The table is not read at one moment, so a reused process id could make a cycle.
+    while let Some(&member) = family.get(next).filter(|_| next <= all.len()) {
+        family.extend(all.iter().filter(|&&(_, parent)| parent == member).map(|&(pid, _)| pid));
+        next += 1;
+    }
+    family[1..].iter().filter_map(|&pid| Some((pid, parse_stat(&format!("/proc/{pid}/stat"))?))).collect()
+}
+
+/// Returns the fields of a `stat` file after the command name, which may itself contain spaces and parentheses.
+fn fields(path: &str) -> Option<Vec<String>> {
+    let text = fs::read(path).ok()?;
+    let text = String::from_utf8_lossy(&text);
+    let (_, rest) = text.rsplit_once(')')?;
+    Some(rest.split_ascii_whitespace().map(str::to_owned).collect())
+}
+
+fn parse_stat(path: &str) -> Option<ThreadState> {
+    let fields = fields(path)?;
+    let number = |index: usize| fields.get(index)?.parse::<u64>().ok();
+    Some(ThreadState { letter: fields.first()?.chars().next()?, ticks: number(11)? + number(12)? })
+}
+
+/// Returns how many bytes a process has written to any descriptor (`wchar`), or 0 if `/proc` does not say.
+pub fn bytes_written(pid: u32) -> u64 {
+    let text = fs::read_to_string(format!("/proc/{pid}/io")).unwrap_or_default();
+    text.lines().find_map(|line| line.strip_prefix("wchar: ")?.parse().ok()).unwrap_or(0)
+}
+
+/// Returns the mask of signals that this process ignores, with bit 0 for signal 1. Returns 0 if `/proc` does not say.
+pub fn ignored_signals() -> u64 {
+    let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
+    let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
+    mask.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok()).unwrap_or(0)
+}
+
+/// Whether a debugger is attached to the process.
+pub fn is_traced(pid: u32) -> bool {
+    let status = fs::read_to_string(format!("/proc/{pid}/status")).unwrap_or_default();
+    let tracer = status.lines().find_map(|line| line.strip_prefix("TracerPid:"));
+    tracer.is_some_and(|tracer| tracer.trim() != "0")
+}
+
+/// The system call a sleeping thread is in; `None` while it runs.
+pub fn system_call(pid: u32, tid: u32) -> Option<SystemCall> {
+    let text = fs::read_to_string(format!("/proc/{pid}/task/{tid}/syscall")).ok()?;
+    let fields: Vec<&str> = text.split_ascii_whitespace().collect();
+    let hex = |index: usize| u64::from_str_radix(fields.get(index)?.strip_prefix("0x")?, 16).ok();
+    Some(SystemCall { number: fields.first()?.parse().ok()?, first_argument: hex(1)?, stack: hex(7)?, pc: hex(8)? })
+}
+
+/// The system call in which a thread is blocked, from `/proc/PID/task/TID/syscall`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct SystemCall {
+    /// The system call number; -1 if the thread is blocked outside any system call.
+    pub number: i64,
+    /// The first argument.
+    pub first_argument: u64,
+    /// Stack pointer.
+    pub stack: u64,
+    /// Program counter.
+    pub pc: u64,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{alive, is_traced, system_call, thread_state};
+    use std::process::{Command, Stdio};
+
+    #[test]
+    fn a_sleeping_child_is_alive_in_its_call_and_a_zombie_is_not() {
+        let mut child = Command::new("/bin/cat").stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
+        let pid = child.id();
+        assert!(alive(pid) && !is_traced(pid));
+        while thread_state(pid, pid).unwrap().letter != 'S' || system_call(pid, pid).is_none_or(|call| call.number != 0)
+        {
+            std::thread::yield_now();
+        }
+        assert_eq!(system_call(pid, pid).unwrap().first_argument, 0);
+        child.kill().unwrap();
+        while alive(pid) {
+            std::thread::yield_now();
+        }
+        assert_eq!(thread_state(pid, pid), None);
+        child.wait().unwrap();
+        assert!(!alive(pid));
+    }
+}

@@ -1,0 +1,147 @@
+//! Keeps the result of `relive replay --search` with its trace: a solution, or the progress towards one.
+//!
+//! The file is derived. Its checksum covers its contents and the recording, so it fits no other trace.
+
+use relive_order::hash::ByteChecksum;
+use relive_trace::control::search::{HOLDS_MAX, SITES_MAX, Search};
+use relive_trace::recording::Recording;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+use std::fs;
+use std::io::{self, Write};
+use std::path::Path;
+use std::sync::atomic::Ordering::Relaxed;
+use tempfile::NamedTempFile;
+
+/// The name of the file in the trace's folder.
+pub const FILE: &str = "solution.json";
+/// Holds only correct the schedule of a driven replay, so a change of that schedule needs a new version.
+const VERSION: u32 = 1;
+
+/// One of the two instructions of a race.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Site {
+    /// The address of the instruction, or for a call that of the next one.
+    pub address: u64,
+    /// The access happens in a function that is called there, such as `free`.
+    pub is_call: bool,
+    /// The function and the source line.
+    pub place: String,
+}
+
+impl Site {
+    /// The addresses at which the instruction may begin. A call of a library has five or six bytes.
+    pub fn starts(&self) -> impl Iterator<Item = u64> {
+        let lengths = if self.is_call { 5..=6 } else { 0..=0 };
+        lengths.map(|length| self.address.wrapping_sub(length))
+    }
+}
+
+/// Two instructions of a process that race.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Race {
+    /// The index of the process.
+    pub process: u32,
+    /// The instructions, in ascending order.
+    pub sites: [Site; 2],
+}
+
+impl Race {
+    /// The addresses at which its instructions may begin.
+    pub fn starts(&self) -> impl Iterator<Item = u64> {
+        self.sites.iter().flat_map(Site::starts)
+    }
+}
+
+/// The racing instructions of a trace, and the order of their accesses.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Solution {
+    /// Whether the whole trace has replayed with it.
+    pub is_complete: bool,
+    /// The races that the search knows.
+    pub races: BTreeSet<Race>,
+    /// The [rows](relive_trace::control::search::Hold::row) of the holds.
+    pub holds: BTreeSet<[u64; 8]>,
+}
+
+/// Why a stored solution is ignored.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Unusable {
+    /// It does not parse, or its checksum is wrong.
+    #[error("{FILE} is damaged or belongs to another trace")]
+    Damaged,
+    /// Its version is unknown.
+    #[error("{FILE} is from another version of relive")]
+    OtherVersion,
+}
+
+#[derive(Serialize, Deserialize)]
+struct Stored {
+    version: u32,
+    checksum: u32,
+    solution: serde_json::Value,
+}
+
+impl Solution {
+    /// Reads the file in `folder`, if there is one.
+    ///
+    /// # Errors
+    /// [`Unusable`] if the file must be ignored.
+    pub fn read(folder: &Path, recording: &Recording) -> Result<Option<Self>, Unusable> {
+        let json = match fs::read(folder.join(FILE)) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+            read => read.map_err(|_| Unusable::Damaged)?,
+        };
+        let stored: Stored = serde_json::from_slice(&json).map_err(|_| Unusable::Damaged)?;
+        if stored.version != VERSION {
+            return Err(Unusable::OtherVersion);
+        }
+        let solution: Self = serde_json::from_value(stored.solution).map_err(|_| Unusable::Damaged)?;
+        if solution.checksum(recording) == stored.checksum && solution.fits() {
+            Ok(Some(solution))
+        } else {
+            Err(Unusable::Damaged)
+        }
+    }
+
+    /// Replaces the file in `folder` atomically.
+    ///
+    /// # Errors
+    /// If the file cannot be written.
+    pub fn save(&self, folder: &Path, recording: &Recording) -> io::Result<()> {
+        let stored =
+            Stored { version: VERSION, checksum: self.checksum(recording), solution: serde_json::to_value(self)? };
+        let mut file = NamedTempFile::new_in(folder)?;
+        file.write_all(&serde_json::to_vec(&stored)?)?;
+        file.persist(folder.join(FILE))?;
+        Ok(())
+    }
+
+    fn checksum(&self, recording: &Recording) -> u32 {
+        let mut checksum = ByteChecksum::new();
+        checksum.add(&recording.digest().to_le_bytes());
+        checksum.add(&serde_json::to_vec(self).expect("a solution has only numbers and text"));
+        checksum.finish()
+    }
+
+    /// Whether the control block has room for it.
+    pub fn fits(&self) -> bool {
+        self.sites().len() <= SITES_MAX && self.holds.len() <= HOLDS_MAX
+    }
+
+    /// The rows of [`Search::sites`]. What a call accesses is unknown, so all that races with calls counts as one location.
+    pub fn sites(&self) -> BTreeSet<[u64; 3]> {
+        let with_calls = self.races.iter().filter(|race| race.sites.iter().any(|site| site.is_call));
+        let grouped: BTreeSet<_> =
+            with_calls.flat_map(|race| race.starts().map(|start| (start, race.process))).collect();
+        let all = self.races.iter().flat_map(|race| race.starts().map(|start| (start, race.process)));
+        all.map(|site| [site.0, site.1.into(), grouped.contains(&site).into()]).collect()
+    }
+
+    /// Gives a replay the sites and the holds. `mode` is one of [`relive_trace::control::search::mode`].
+    pub fn install(&self, search: &Search, mode: u32) {
+        search.mode.store(mode, Relaxed);
+        search.sites.set(self.sites());
+        search.holds.set(self.holds.iter().copied());
+    }
+}
