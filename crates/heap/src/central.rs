@@ -60,16 +60,6 @@ impl Central {
         }
     }
 
-    /// Excludes the not yet mapped addresses below `start`, which must be a multiple of 4 MiB.
-    pub fn begin_at(&mut self, start: usize) {
-        self.units.begin_at(start);
-    }
-
-    /// Sets whether freed multi-megabyte blocks are kept for reuse at the same size. The default is true.
-    pub fn keep_spare(&mut self, wanted: bool) {
-        self.spare.wanted = wanted;
-    }
-
     /// Calls `take`. If memory is exhausted, releases the spare blocks and tries again.
     pub(crate) fn retry_after_trim<T>(
         &mut self,

@@ -17,13 +17,11 @@ const TOTAL: usize = 2 * LARGEST;
 pub(crate) struct Spare {
     blocks: [(usize, usize); TOTAL],
     count: usize,
-    /// Whether blocks are cached at all.
-    pub(crate) wanted: bool,
 }
 
 impl Spare {
     pub(crate) const fn new() -> Self {
-        Self { blocks: [(0, 0); TOTAL], count: 0, wanted: true }
+        Self { blocks: [(0, 0); TOTAL], count: 0 }
     }
 
     /// Removes and returns the newest cached block of `length` segments.
@@ -49,7 +47,7 @@ impl Spare {
         units: &mut Units,
         page_source: &mut dyn PageSource,
     ) {
-        if !self.wanted || length > LARGEST {
+        if length > LARGEST {
             // SAFETY: guaranteed by the caller.
             return unsafe { give_back((start, length), units, page_source) };
         }

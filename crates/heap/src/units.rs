@@ -31,11 +31,6 @@ impl Units {
         Self { free: null_mut(), unmapped: range }
     }
 
-    /// Excludes the not yet mapped addresses below `start`.
-    pub(crate) fn begin_at(&mut self, start: usize) {
-        self.unmapped.start = self.unmapped.start.max(start);
-    }
-
     /// Allocates `units` contiguous segments. They are zeroed except for the first few words.
     pub(crate) fn take(&mut self, units: usize, page_source: &mut dyn PageSource) -> Option<usize> {
         if let Some(found) = self.take_free(units) {

@@ -18,7 +18,7 @@ use relive_store::saved_files::ImageFiles;
 use relive_store::solution::{Solution, Unusable};
 use relive_trace::control::flag;
 use relive_trace::derived::DerivedOrder;
-use relive_trace::layout::{ALL_SAVED_SINCE, ENVIRONMENT_SINCE};
+use relive_trace::layout::ALL_SAVED_SINCE;
 use relive_trace::recording::Recording;
 use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
@@ -138,9 +138,6 @@ impl Replayer {
     pub fn open(folder: &Path, runtime: &Runtime, allow: Allow) -> Result<Self, ReplayError> {
         let mut recording = Recording::open(folder)?;
         let manifest = &recording.manifest;
-        if manifest.environment_recorded && manifest.format < ENVIRONMENT_SINCE {
-            return Err(ReplayError::FormatTooOld { folder: folder.to_owned(), format: manifest.format });
-        }
         let working = manifest.folder.as_path();
         let missing = |path: &Path| ReplayError::Missing { folder: folder.to_owned(), path: path.to_owned() };
         if !working.is_dir() && !manifest.environment_recorded {

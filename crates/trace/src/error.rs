@@ -36,6 +36,12 @@ pub enum Problem {
         /// The file's format version.
         found: u32,
     },
+    /// Written by a development version between two releases.
+    #[error("trace format {found} was never released, and this relive does not read it")]
+    Unreleased {
+        /// The file's format version.
+        found: u32,
+    },
     /// The end is missing.
     #[error("truncated")]
     Truncated,
@@ -48,6 +54,11 @@ pub enum Problem {
 }
 
 impl Problem {
+    /// The problem with a file whose format `found` is not among the readable ones.
+    pub(crate) fn unreadable_format(found: u32) -> Self {
+        if found > crate::layout::FORMAT_VERSION { Problem::Newer { found } } else { Problem::Unreleased { found } }
+    }
+
     /// Advice for the user.
     pub fn remedy(&self) -> &'static str {
         match self {
@@ -55,6 +66,7 @@ impl Problem {
             Problem::Io(_) => "check the trace folder",
             Problem::NotATrace => "name a folder that `relive record` made",
             Problem::Newer { .. } => "read it with the relive that recorded it",
+            Problem::Unreleased { .. } => "record again, or read it with the relive that recorded it",
             Problem::Truncated | Problem::Corrupt(_) => "restore the file or record again",
             Problem::Empty => "`relive doctor PROGRAM` tells why a program can't be recorded",
         }

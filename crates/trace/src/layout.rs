@@ -19,65 +19,20 @@
 pub mod fatal;
 
 use core::mem::offset_of;
-use core::ops::RangeInclusive;
 
 /// First eight bytes of a data file.
 pub const FILE_MAGIC: [u8; 8] = *b"RELIVE\x1a\x01";
 /// The version of all formats that this crate stores. Any change to one of them increments it.
 pub const FORMAT_VERSION: u32 = 18;
-/// The first version in which system calls that synchronise threads are events, and faults that the program handles are
-/// counted. Older recordings that include the environment can't be replayed.
-pub const ENVIRONMENT_SINCE: u32 = 3;
-/// The first version that stores lock dependencies ([`crate::record::Record::Dependency`]).
-pub const LOCKS_SINCE: u32 = 5;
-/// The first version that stores the dependencies of atomic instructions too.
-pub const ATOMIC_DEPS_SINCE: u32 = 7;
-/// The first version in which the heap of a recorded environment starts above the lowest 2 GiB, modulo the race
-/// detector's 64 GiB window.
-pub const HIGH_HEAP_SINCE: u32 = 8;
-/// The first version in which, with a recorded environment, the break of a program linked at a fixed address starts at
-/// the program's end.
-pub const NEAR_BREAK_SINCE: u32 = 9;
-/// The first version in which a timed wait joins the clocks of all threads and stores the clock that it joined.
-pub const TIMED_WAITS_SINCE: u32 = 9;
-/// The first version in which a writable `MAP_SHARED` mapping of a file is also an event on that file.
-pub const FILES_SINCE: u32 = 9;
-/// The first version in which symbol lookups are ordered with other threads' `dlopen` calls.
-pub const LOOK_UPS_SINCE: u32 = 10;
-/// The first version in which each handler that `exit` runs is ordered after the registrations that other threads made
-/// before it was chosen.
-pub const HANDLERS_SINCE: u32 = 11;
-/// The first version in which `exit` stays ordered with registrations after the dynamic loader's exit handler has run.
-pub const LAST_HANDLERS_SINCE: u32 = 13;
-/// The first version in which lookups of users, groups and the like, for which libc loads modules, are ordered with
-/// other threads' `dlopen` calls.
-pub const MODULES_SINCE: u32 = 11;
-/// The first version in which `backtrace` omits the runtime's frames.
-pub const BACKTRACES_SINCE: u32 = 11;
-/// The first version in which, with a recorded environment, a multi-threaded `fork` is ordered with other threads'
-/// opening of stdio streams.
-pub const FORKS_SINCE: u32 = 11;
-/// The first version in which `dlsym` on libc's own handle returns the interceptor, and `_Unwind_Backtrace` omits the
-/// runtime's frames.
-pub const LIBC_DLSYM_SINCE: u32 = 12;
-/// The first version in which a recording of the environment marks prints ([`crate::record::Record::Print`]).
-pub const PRINTS_SINCE: u32 = 13;
-/// The first version in which installing a seccomp filter appears to succeed.
-pub const FILTERS_SINCE: u32 = 13;
-/// The first version in which the heap reuses a freed block of several megabytes for the next request of that size.
-pub const SPARE_SINCE: u32 = 13;
 /// The first version in which the program can block, ignore and handle the signals that the runtime reserves, and a
 /// signal that a thread causes is handled before the call returns.
-pub const MASKS_SINCE: u32 = 15;
-/// The first version that stores every non-transitive lock dependency, however old, or else marks the omission
-/// ([`crate::record::Record::DepsPartial`]).
-pub const ALL_DEPS_SINCE: u32 = 14;
+pub const MASKS_SINCE: u32 = 16;
 /// The first version whose data files name the signal that ended their process ([`fatal`]).
-pub const CRASHES_SINCE: u32 = 15;
+pub const CRASHES_SINCE: u32 = 16;
 /// The first version in which a `vfork` child shares its parent's memory, and is recorded in its parent's stream.
-pub const VFORK_SINCE: u32 = 15;
+pub const VFORK_SINCE: u32 = 16;
 /// The first version whose manifest names the processes that outlived the first one.
-pub const CUT_OFF_SINCE: u32 = 15;
+pub const CUT_OFF_SINCE: u32 = 16;
 /// The first version in which a thread of `pthread_create` starts with its callee-saved registers cleared.
 pub const CLEARED_REGISTERS_SINCE: u32 = 17;
 /// The first version whose programs use glibc's allocator.
@@ -119,10 +74,9 @@ pub const COMPLETE_REQUESTS_SINCE: u32 = 18;
 pub const OUTPUT_FIELDS_SINCE: u32 = 18;
 /// The first version whose writes have checksums although variables are redacted.
 pub const REDACTED_CHECKSUMS_SINCE: u32 = 18;
-/// The versions that can be read. Version 2 added system calls, version 4 write checksums, version 6 the `atomics`
-/// level, version 10 the offsets at which calls change mapped files, version 15 MPI logs, and version 16 schedules. The `*_SINCE` constants
-/// describe the other changes.
-pub const READABLE: RangeInclusive<u32> = 1..=FORMAT_VERSION;
+/// The versions that can be read: the released ones, and the current one. Version 16 added MPI logs, the library level
+/// and schedules. The `*_SINCE` constants describe the other changes.
+pub const READABLE: [u32; 4] = [14, 16, 17, FORMAT_VERSION];
 /// Unit of mapping and of growth, in bytes. A chunk never crosses a multiple of it.
 pub const WINDOW_BYTES: u64 = 1 << 20;
 /// Bytes before the first chunk.
@@ -151,7 +105,7 @@ pub mod end {
 pub mod stop {
     /// Recording did not stop early.
     pub const NONE: u32 = 0;
-    /// The disk is full. Before format 15 this code also covered the three resource limits below.
+    /// The disk is full. In format 14 this code also covered the three resource limits below.
     pub const NO_SPACE: u32 = 1;
     /// The launcher is gone.
     pub const NO_LAUNCHER: u32 = 2;

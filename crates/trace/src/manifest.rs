@@ -52,10 +52,10 @@ pub struct Manifest {
     pub host: Host,
     /// Address-space layout randomisation was off.
     pub fixed_layout: bool,
-    /// Whether system calls and other inputs are recorded. Added in format 2.
+    /// Whether system calls and other inputs are recorded.
     #[serde(default, skip_serializing_if = "is_default")]
     pub environment_recorded: bool,
-    /// Which operations are ordered. Added in format 6.
+    /// Which operations are ordered.
     #[serde(default, skip_serializing_if = "is_default")]
     pub level: Level,
     /// Whether relive chose the level. Added in format 16.
@@ -67,16 +67,16 @@ pub struct Manifest {
     /// How an adversarial schedule was made. Added in format 16.
     #[serde(default, skip_serializing_if = "is_default")]
     pub chaos: Option<Chaos>,
-    /// Plain accesses that are ordered too. Added in format 6.
+    /// Plain accesses that are ordered too.
     #[serde(default, skip_serializing_if = "is_default")]
     pub accesses: Vec<Accesses>,
-    /// What the address layout depends on, if relive chose the addresses. Added in format 2.
+    /// What the address layout depends on, if relive chose the addresses.
     #[serde(default, skip_serializing_if = "is_default")]
     pub start: Option<Start>,
-    /// The `cpuid` results. Each has six hexadecimal numbers: leaf, subleaf and four registers. Added in format 2.
+    /// The `cpuid` results. Each has six hexadecimal numbers: leaf, subleaf and four registers.
     #[serde(default, skip_serializing_if = "is_default")]
     pub cpuid: Vec<String>,
-    /// Which rank of an MPI job this is. Added in format 15.
+    /// Which rank of an MPI job this is. Added in format 16.
     #[serde(default, skip_serializing_if = "is_default")]
     pub mpi: Option<Rank>,
     /// Start, in milliseconds since 1970 UTC.
@@ -87,13 +87,13 @@ pub struct Manifest {
     pub outcome: Option<Outcome>,
     /// The data files; empty while unfinished.
     pub files: Vec<FileEntry>,
-    /// The inputs files of the processes that have one; empty while unfinished. Added in format 2.
+    /// The inputs files of the processes that have one; empty while unfinished.
     #[serde(default, skip_serializing_if = "is_default")]
     pub inputs: Vec<FileEntry>,
-    /// The processes that were still running when the recording ended. Added in format 15.
+    /// The processes that were still running when the recording ended. Added in format 16.
     #[serde(default, skip_serializing_if = "is_default")]
     pub cut_off: Vec<CutOff>,
-    /// How many processes ran without a data file. Added in format 15.
+    /// How many processes ran without a data file. Added in format 16.
     #[serde(default, skip_serializing_if = "is_default")]
     pub lost_processes: u32,
     /// The waits of the recording that ended by a timeout: what was awaited, and how often. Added in format 17.
@@ -171,7 +171,7 @@ pub struct Start {
     pub random: String,
     /// The soft `RLIMIT_STACK` in bytes; `None` if unlimited.
     pub stack: Option<u64>,
-    /// The auxiliary vector entries that describe machine and user, as (type, value). Absent in early format 2 traces.
+    /// The auxiliary vector entries that describe machine and user, as (type, value).
     #[serde(default, skip_serializing_if = "is_default")]
     #[serde(rename = "told")]
     pub auxv: Vec<(u64, u64)>,
@@ -313,13 +313,13 @@ fn invalid_json(name: &Path, error: &serde_json::Error) -> ReadError {
     ReadError::new(name, None, problem)
 }
 
-/// Parses a JSON file of a trace. Its member `format` is checked first, because a newer format may have other members.
+/// Parses a JSON file of a trace. Its member `format` is checked first, because another format may have other members.
 pub(crate) fn parse_versioned<T: DeserializeOwned>(bytes: &[u8], name: &Path) -> Result<T, ReadError> {
     let invalid = |error| invalid_json(name, &error);
     match serde_json::from_slice::<Versioned>(bytes).map_err(invalid)?.format {
         version if READABLE.contains(&version) => serde_json::from_slice(bytes).map_err(invalid),
         0 => Err(ReadError::new(name, None, Fault::Manifest("format 0".to_owned()).into())),
-        found => Err(ReadError::new(name, None, Problem::Newer { found })),
+        found => Err(ReadError::new(name, None, Problem::unreadable_format(found))),
     }
 }
 

@@ -282,9 +282,8 @@ fn check_shape(header: &ChunkHeader) -> Result<usize, Fault> {
 /// Reads the fatal signal from the header page. Also returns the offset from which the page must be zero.
 fn fatal_signal(header: &FileHeader, page: &[u8]) -> Located<(Option<FatalSignal>, usize)> {
     const SIGNAL_MAX: u32 = 64;
-    let Some(found) = read_fatal_signal(&page[fatal::OFFSET..]).filter(|_| header.version >= CRASHES_SINCE) else {
-        return Ok((None, fatal::OFFSET));
-    };
+    let stored = if header.version >= CRASHES_SINCE { read_fatal_signal(&page[fatal::OFFSET..]) } else { None };
+    let Some(found) = stored else { return Ok((None, fatal::OFFSET)) };
     if found.signal > SIGNAL_MAX {
         return Err((fatal::OFFSET as u64, field("fatal signal", found.signal).into()));
     }
@@ -312,7 +311,7 @@ fn file_header(window: &[u8]) -> Located<FileHeader> {
     match header.version {
         version if READABLE.contains(&version) => {}
         0 => return Err((8, field("version", 0u32).into())),
-        found => return Err((8, Problem::Newer { found })),
+        found => return Err((8, Problem::unreadable_format(found))),
     }
     if header.end > end::STOPPED {
         return Err((0, field("end", header.end).into()));

@@ -202,7 +202,7 @@ pub enum Record {
         count: u32,
     },
     /// The next event, a lock or an atomic instruction, depends on another thread's event that is too old to make the
-    /// clock jump. Before [`crate::layout::ALL_DEPS_SINCE`] this record also implied [`Record::DepsPartial`].
+    /// clock jump.
     Dependency {
         /// The thread's clock minus the other event's timestamp, possibly rounded down; see [`stored_gap`].
         gap: u64,

@@ -18,12 +18,10 @@ mod unwind;
 
 use crate::real::real;
 use core::ffi::c_int;
-use relive_rt::state::control::format_is_at_least;
 use relive_rt::{Mode, mode};
 use relive_sys::front;
 use relive_sys::interpose::runtime_stack;
 use relive_sys::linux::syscall;
-use relive_trace::layout::BACKTRACES_SINCE;
 use scan::Scan;
 
 mod call {
@@ -32,10 +30,9 @@ mod call {
     real! { backtrace = c"backtrace", fn(pcs: *mut usize, count: c_int) -> c_int; }
 }
 
-/// Whether relive's frames are hidden, as they are from trace format `since` on. Otherwise only the frames of this
-/// interceptor are hidden.
-fn hides_frames(since: u32) -> bool {
-    mode() != Mode::Off && format_is_at_least(since)
+/// Whether relive's frames are hidden. Otherwise only the frames of this interceptor are.
+fn hides_frames() -> bool {
+    mode() != Mode::Off
 }
 
 front!(
@@ -91,7 +88,8 @@ fn take(pcs: &mut [usize], caller: usize) -> usize {
         scan.see(pc, caller);
     }
     scan.start_second_pass();
-    let (mut kept, hides_frames) = (0, hides_frames(BACKTRACES_SINCE));
+    let hides_frames = hides_frames();
+    let mut kept = 0;
     for at in 0..count {
         let pc = pcs[at];
         if scan.is_visible(pc, caller, hides_frames) {

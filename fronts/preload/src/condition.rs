@@ -22,7 +22,7 @@ use relive_sys::interpose::trampoline::Frame;
 use relive_sys::linux::constants::errno::ETIMEDOUT;
 use relive_sys::trampoline;
 
-/// The offset of `__wrefs` in a `pthread_cond_t` that recorders before format 15 assumed for every glibc.
+/// The offset of `__wrefs` in a `pthread_cond_t` that the recorder of format 14 assumed for every glibc.
 const ASSUMED_WREFS: usize = 36;
 
 /// Slot of [`Frame::scratch`]: nonzero if the wait will fail and takes no event.

@@ -25,14 +25,12 @@ use relive_rt::gate::boundary;
 use relive_rt::gate::imposed;
 use relive_rt::gate::steering::steering;
 use relive_rt::gate::{record, replay};
-use relive_rt::state::control::format_is_at_least;
 use relive_rt::state::object_clock::{self, Internal, ObjectClock, internal};
 use relive_rt::state::{arena, opaque, thread};
 use relive_rt::{Mode, lifecycle};
 use relive_sys::front;
 use relive_sys::interpose::trampoline::Frame;
 use relive_sys::trampoline;
-use relive_trace::layout::HANDLERS_SINCE;
 
 mod call {
     use super::real;
@@ -59,21 +57,13 @@ fn holds() -> bool {
     HOLDER.load(Ordering::Relaxed) == own_id()
 }
 
-/// The calling thread's mode for the ordering of exit handlers.
-fn exit_mode() -> Mode {
-    match multithreaded_mode() {
-        Mode::Replay if !format_is_at_least(HANDLERS_SINCE) => Mode::Off,
-        mode => mode,
-    }
-}
-
 /// The call site of `exit`, for reports. The handlers themselves are called from libc.
 static EXIT_PC: AtomicUsize = AtomicUsize::new(0);
 
 /// Takes the lock and an event before `exit` chooses the next handler.
 fn enter() {
     let pc = EXIT_PC.load(Ordering::Relaxed);
-    match exit_mode() {
+    match multithreaded_mode() {
         Mode::Off => return,
         _ if holds() => return,
         Mode::Record => {
@@ -94,7 +84,7 @@ fn enter() {
 /// Takes an event and releases the lock after `exit` has chosen a handler. Returns false if the choice was not ordered.
 fn leave() -> bool {
     let pc = EXIT_PC.load(Ordering::Relaxed);
-    let mode = exit_mode();
+    let mode = multithreaded_mode();
     if mode == Mode::Off || !holds() {
         return false;
     }
@@ -186,7 +176,7 @@ fn register_handler(
         return registration(pc, || register(function, argument));
     };
     let handler = memory.cast::<Handler>();
-    let is_cross_thread = exit_mode() != Mode::Off;
+    let is_cross_thread = multithreaded_mode() != Mode::Off;
     // SAFETY: the memory is freshly allocated, aligned and large enough.
     let known = unsafe {
         handler.write(Handler { function, argument, is_cross_thread, is_mpi_library });
@@ -250,7 +240,7 @@ unsafe extern "C" fn before<const INDEX: usize>(frame: *mut Frame) -> usize {
             return if steering().is_library_absent() { 0 } else { handler.function };
         }
         (*frame).scratch[CHOSEN] = usize::from(leave());
-        if handler.is_cross_thread && exit_mode() != Mode::Off {
+        if handler.is_cross_thread && multithreaded_mode() != Mode::Off {
             acquire(handler.cell());
         }
         handler.function

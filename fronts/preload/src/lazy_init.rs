@@ -16,11 +16,10 @@ use crate::loader::{LOADER, Section};
 use crate::real::Real;
 use crate::variadic::{Call, entry, steps};
 use core::ffi::CStr;
-use relive_rt::state::control::{self, format_is_at_least};
+use relive_rt::Mode;
+use relive_rt::state::control;
 use relive_rt::state::object_clock::Internal;
-use relive_rt::{Mode, mode};
 use relive_sys::interpose::trampoline::Frame;
-use relive_trace::layout::MODULES_SINCE;
 
 pub(crate) use preinit::{preinit_before_mpi, preinit_before_threads};
 
@@ -46,18 +45,14 @@ enum Needs {
     Log,
 }
 
-/// Whether libc's loading of NSS modules is ordered with the program's `dlopen` calls and with thread creation.
-fn opens_modules() -> bool {
-    mode() != Mode::Replay || format_is_at_least(MODULES_SINCE)
-}
-
 impl Needs {
     /// The sections to enter, in order.
     fn sections(self) -> [Option<&'static Section>; 2] {
         match self {
             Needs::TimeZone => [None, Some(&TIME_ZONE)],
             Needs::Locales => [Some(&LOADER), Some(&LOCALES)],
-            Needs::Names => [Some(&LOADER).filter(|_| opens_modules()), Some(&NAMES)],
+            // libc loads NSS modules for these, like `dlopen`.
+            Needs::Names => [Some(&LOADER), Some(&NAMES)],
             Needs::Hosts => [None, Some(&HOSTS)],
             Needs::Log => [None, Some(&LOG)],
         }

@@ -26,7 +26,7 @@ use relive_rt::state::{log, thread};
 use relive_rt::{Mode, mode};
 use relive_sys::interpose::trampoline::Frame;
 use relive_sys::linux::constants::AT_ENTRY;
-use relive_trace::layout::{LIBC_DLSYM_SINCE, LOOK_UPS_SINCE, SANITIZERS_SINCE};
+use relive_trace::layout::SANITIZERS_SINCE;
 
 mod real {
     crate::real::real! {
@@ -91,7 +91,7 @@ impl Section {
 struct Operation {
     real: Real,
     section: &'static Section,
-    /// The call is a lookup. Lookups are ordered only from trace format `relive_trace::layout::LOOK_UPS_SINCE` on.
+    /// The call is a lookup.
     looks_up: bool,
     /// The call loads or unloads modules.
     loads: bool,
@@ -118,12 +118,7 @@ impl Operation {
     }
 
     fn is_ordered(&self, pc: usize) -> bool {
-        match thread_mode() {
-            Mode::Off => false,
-            _ if self.is_unwinding(pc) => false,
-            Mode::Record => true,
-            Mode::Replay => !self.looks_up || format_is_at_least(LOOK_UPS_SINCE),
-        }
+        thread_mode() != Mode::Off && !self.is_unwinding(pc)
     }
 }
 
@@ -222,14 +217,9 @@ unsafe extern "C" fn step_look_up(call: *mut Running) -> usize {
     }
 }
 
-/// Whether the calling thread is being recorded, or replays a trace of format `relive_trace::layout::LIBC_DLSYM_SINCE`
-/// or later.
+/// Whether the calling thread is being recorded or replayed.
 pub(crate) fn redirects_lookups() -> bool {
-    match thread_mode() {
-        Mode::Off => false,
-        Mode::Record => true,
-        Mode::Replay => format_is_at_least(LIBC_DLSYM_SINCE),
-    }
+    thread_mode() != Mode::Off
 }
 
 /// Returns what `dlsym` should give the program. A lookup directly in libc, as Python's `ctypes` does, gets the

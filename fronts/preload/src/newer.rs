@@ -14,7 +14,7 @@ use relive_sys::linux::constants::errno::ENOSYS;
 use relive_sys::{detour, trampoline};
 
 /// The first trace format whose recorder knew glibc builds other than 2.36.
-const OTHER_GLIBC_SINCE: u32 = 15;
+const OTHER_GLIBC_SINCE: u32 = 16;
 
 /// False in the replay of an older trace, which must treat newer functions and layouts as its recorder did.
 pub(crate) fn is_supported_by_trace() -> bool {

@@ -34,7 +34,7 @@ use relive_sys::front;
 use relive_sys::interpose::runtime_stack;
 use relive_sys::linux::constants::errno::ENOMEM;
 use relive_sys::linux::syscall::number::EXECVE;
-use relive_trace::layout::{FORKS_SINCE, end};
+use relive_trace::layout::end;
 
 pub(crate) use environment::remember;
 
@@ -92,8 +92,7 @@ pub(crate) fn arrange() {
     let after = if malloc::is_used() { unlock_arenas as *const () as usize } else { 0 };
     let handler = match (mode(), control::has_environment()) {
         (Mode::Record, false) => prepare as *const (),
-        (Mode::Record, true) => prepare_streams as *const (),
-        (Mode::Replay, true) if control::format_is_at_least(FORKS_SINCE) => prepare_streams as *const (),
+        (Mode::Record | Mode::Replay, true) => prepare_streams as *const (),
         _ => return,
     };
     // SAFETY: the handler does only what a prepare handler may do, and this library is never unloaded.

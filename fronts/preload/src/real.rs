@@ -7,10 +7,7 @@
 
 use core::ffi::{CStr, c_char, c_int, c_uint, c_void};
 use core::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use relive_rt::state::control::{self, format_is_at_least};
-use relive_rt::{Mode, mode};
 use relive_sys::image::real_symbol::{self, next_default_symbol, next_symbol};
-use relive_trace::layout::LOOK_UPS_SINCE;
 
 /// The next definition of a function in the search order, identified by name and optionally by symbol version.
 #[derive(Debug)]
@@ -95,12 +92,7 @@ pub(crate) fn are_all_looked_up() -> bool {
 /// Resolves all registered functions, once. Called before the first thread is created, or at the start of the first
 /// `dlopen` or similar call, because any lookup clears the pending `dlerror` message.
 pub(crate) fn look_up_all() {
-    if are_all_looked_up() {
-        return;
-    }
-    // A failed lookup allocates on the program's heap, so the replay of an older trace must not add any.
-    let is_known = mode() != Mode::Replay || !control::has_environment() || format_is_at_least(LOOK_UPS_SINCE);
-    if !is_known || ALL_LOOKED_UP.swap(true, Ordering::Relaxed) {
+    if are_all_looked_up() || ALL_LOOKED_UP.swap(true, Ordering::Relaxed) {
         return;
     }
     all().iter().filter(|real| real.known() == 0).for_each(|real| real.look_up_if_present());

@@ -11,7 +11,6 @@ use relive_sys::image::elf::{EXECUTABLE, Elf, HEADERS, LOAD, READABLE, STACK, Se
 use relive_sys::linux::constants::{MAP_FIXED, MAP_FIXED_NOREPLACE, MAP_PRIVATE, PAGE};
 use relive_sys::linux::syscall::number::MMAP;
 use relive_sys::linux::syscall::{self, syscall6};
-use relive_trace::layout::NEAR_BREAK_SINCE;
 
 /// A mapped ELF file.
 #[derive(Debug)]
@@ -73,8 +72,9 @@ pub(crate) fn program(path: &CStr, fd: u32, head: &[u8], scratch: &mut Scratch, 
         None if is_syscall_level => Mapped { bias: 0, ..own },
         None => fail(path, "it is statically linked", 0),
     };
-    let has_near_break = !elf.position_independent && nondet::format_is_at_least(NEAR_BREAK_SINCE);
-    if let Some(end_of_data) = Break::after_program(span.end).filter(|_| has_near_break) {
+    if !elf.position_independent
+        && let Some(end_of_data) = Break::after_program(span.end)
+    {
         handover.end_of_data = end_of_data;
     }
     let end_of_data = handover.end_of_data;

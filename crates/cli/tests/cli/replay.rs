@@ -255,21 +255,19 @@ fn gdb_stops_where_the_recording_of_a_killed_process_ends() {
 }
 
 #[test]
-fn a_format_2_trace_with_inputs_can_be_read_but_not_replayed() {
+fn a_format_that_was_never_released_is_refused_by_its_number() {
     let sandbox = Sandbox::new();
-    let old = concat!(env!("CARGO_MANIFEST_DIR"), "/../trace/tests/golden/v2");
-    for command in ["replay", "races"] {
-        let run = sandbox.relive([command, old]);
-        assert_eq!((run.status, run.stdout.as_str()), (Some(125), ""), "{command}");
-        assert!(
-            run.stderr.contains("trace format 2 is too old: traces with recorded inputs need format 3 or later"),
-            "{}",
-            run.stderr
-        );
-        assert_eq!(run.stderr.lines().count(), 1, "{}", run.stderr);
+    let golden = concat!(env!("CARGO_MANIFEST_DIR"), "/../trace/tests/golden");
+    for (trace, format) in [("v14", 13), ("v16", 15), ("job16", 15), ("library16", 15)] {
+        let edit = format!("find {trace} -name '*.json' | xargs sed -i 's/\"format\": [0-9]*/\"format\": {format}/'");
+        assert_eq!(sandbox.shell(&format!("cp -r '{golden}/{trace}' . && {edit}")).status, Some(0));
+        for command in ["replay", "stats"] {
+            let run = sandbox.relive([command, trace]);
+            assert_eq!((run.status, run.stdout.as_str()), (Some(125), ""), "{command} {trace}");
+            assert!(run.stderr.contains(&format!("trace format {format} was never released")), "{}", run.stderr);
+            assert_eq!(run.stderr.lines().count(), 1, "{}", run.stderr);
+        }
     }
-    assert!(sandbox.relive(["stats", old]).stdout.contains("exited 5"));
-    assert!(sandbox.relive(["dump", old]).stdout.contains("name=openat"));
 }
 
 #[test]

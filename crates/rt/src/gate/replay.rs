@@ -51,7 +51,6 @@ pub use enter::{await_next, enter, enter_at, enter_holding, enter_independent, e
 pub use fast_path::{leave_mutex, try_fast_path};
 use relive_order::{CheckHash, Kind};
 use relive_trace::control::{TurnSlot, flag, turn as state};
-use relive_trace::layout::{ALL_DEPS_SINCE, TIMED_WAITS_SINCE};
 use relive_trace::record::Record;
 pub use results::{fails, failure, failure_of_last, is_added_operation, take, value};
 pub use stops::notify_debugger_if_due;
@@ -158,7 +157,7 @@ impl Replay {
             joined: Cell::new(false),
             create_timed_out: Cell::new(false),
             policy: Cell::new(Policy::Timestamps),
-            dep_coverage: Cell::new(DepCoverage::Unknown),
+            dep_coverage: Cell::new(DepCoverage::Complete),
             deps_until: Cell::new(0),
             record_free_until: Cell::new(0),
             wait_free_until: Cell::new(0),
@@ -213,10 +212,7 @@ impl Replay {
             Cursor::new(stream, |r| !cursor::is_order(r) && !syscalls::is_full_sleep(r))
         };
         replay.derived = Cursor::new(plan.derived(recorded), |_| true);
-        if control::format_is_at_least(TIMED_WAITS_SINCE)
-            && control::has_flag(flag::ENVIRONMENT)
-            && !replay.is_serial.get()
-        {
+        if control::has_flag(flag::ENVIRONMENT) && !replay.is_serial.get() {
             replay.timed_waits = Cursor::new(stream, syscalls::is_timed_wait);
         }
         replay.total.set(recorded.events);
@@ -233,7 +229,7 @@ impl Replay {
             replay.order = Cursor::new(stream, cursor::is_order);
         }
         replay.stop.set(stops::DebuggerStop::of(index));
-        replay.dep_coverage.set(DepCoverage::at_start());
+        replay.dep_coverage.set(DepCoverage::Complete);
         replay.compute_next_time();
         replay.look_ahead();
         replay.publish_next_timed_wait();
@@ -269,12 +265,8 @@ impl Replay {
     /// Advances past the ordering record of the event just completed, and computes the next timestamp.
     #[inline(never)]
     fn pass_order(&self) {
-        if let Some(record) = self.order.at(self.events.get() - 1) {
-            if control::format_is_at_least(ALL_DEPS_SINCE) {
-                self.deps_until.set(self.clock.get());
-            } else if matches!(record, Record::Dependency { .. }) && self.dep_coverage.get() == DepCoverage::Complete {
-                self.dep_coverage.set(DepCoverage::Partial);
-            }
+        if self.order.at(self.events.get() - 1).is_some() {
+            self.deps_until.set(self.clock.get());
             self.order.advance();
         }
         self.compute_next_time();

@@ -2,16 +2,13 @@
 
 use super::control::{self, Mode};
 use relive_trace::control::flag;
-use relive_trace::layout::{NONE, PRINTS_SINCE};
+use relive_trace::layout::NONE;
 use relive_trace::plan::role;
 
 /// Whether this is a replay in which prints may have been added.
 #[inline]
 pub fn prints_may_be_added() -> bool {
-    control::mode() == Mode::Replay
-        && control::has_flag(flag::REBUILT)
-        && control::has_environment()
-        && control::format_is_at_least(PRINTS_SINCE)
+    control::mode() == Mode::Replay && control::has_flag(flag::REBUILT) && control::has_environment()
 }
 
 pub(crate) fn has_one_process() -> bool {

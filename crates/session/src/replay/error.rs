@@ -7,7 +7,6 @@ use relive_host::restrictions::Restriction;
 use relive_store::file_store::copies::CopyError;
 use relive_store::packed::PackedError;
 use relive_trace::error::ReadError;
-use relive_trace::layout::ENVIRONMENT_SINCE;
 use std::io;
 use std::path::PathBuf;
 
@@ -45,18 +44,6 @@ pub enum ReplayError {
     /// The packed files of the trace cannot be used.
     #[error(transparent)]
     Packed(#[from] PackedError),
-    /// The trace has recorded inputs in a format that does not order system calls between threads.
-    #[error(
-        "replay {}: trace format {format} is too old: traces with recorded inputs need format {ENVIRONMENT_SINCE} or \
-         later; record again, or use the version of relive that made this trace",
-        folder.display()
-    )]
-    FormatTooOld {
-        /// The trace.
-        folder: PathBuf,
-        /// The trace's format version.
-        format: u32,
-    },
     /// This CPU lacks features that the recording CPU had.
     #[error("replay {}: {cause}; replay on a processor with those features, or try --allow-processor", folder.display())]
     Processor {

@@ -1,7 +1,6 @@
 //! Computes each thread's edge sources from the recorded lock dependencies. This runs in the launcher, which has all
 //! streams and an allocator.
 
-use crate::layout::ALL_DEPS_SINCE;
 use crate::record::{Record, possible_gaps};
 use crate::recording::Recording;
 use crate::stream::ThreadStream;
@@ -17,7 +16,7 @@ pub fn find(recording: &Recording) -> Option<Vec<Vec<u8>>> {
     let events = recording.threads().try_fold(0, |sum: u64, thread| sum.checked_add(thread.events))?;
     let last = recording.threads().map(|thread| thread.clock).max()?;
     // Clocks exceed twice the event count only if an object brought its clock from elsewhere.
-    if recording.manifest.format < ALL_DEPS_SINCE || events > EVENTS_MAX || last / 2 > events {
+    if events > EVENTS_MAX || last / 2 > events {
         return None;
     }
     let mut times = Times(vec![0; (last / WORD) as usize + 1]);

@@ -6,7 +6,7 @@ use super::NONE;
 pub const OFFSET: usize = 48;
 
 /// The signal that ended a process. The bytes are zero if the runtime saw none: the process exited, the signal was
-/// `SIGKILL` or was blocked, the stack had no room for a handler, or the trace predates format 15.
+/// `SIGKILL` or was blocked, the stack had no room for a handler, or the trace has format 14.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(C)]
 pub struct FatalSignal {

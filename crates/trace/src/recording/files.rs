@@ -39,7 +39,12 @@ pub(super) fn open_listed(folder: &Path, entry: &FileEntry) -> Result<DataFile, 
         Ok(file) if same(file.checksum) => Ok(file),
         Ok(_) => Err(corrupt()),
         // Damage at the start can look like another version, another file, or a process without events.
-        Err(error) if matches!(error.problem, Problem::NotATrace | Problem::Newer { .. } | Problem::Empty) => {
+        Err(error)
+            if matches!(
+                error.problem,
+                Problem::NotATrace | Problem::Newer { .. } | Problem::Unreleased { .. } | Problem::Empty
+            ) =>
+        {
             let bytes = File::open(&path).and_then(checksum).map_err(|error| ReadError::io(&path, error))?;
             Err(if same(bytes) { error } else { corrupt() })
         }

@@ -195,6 +195,16 @@ fn a_missing_chunk_is_found() {
 }
 
 #[test]
+fn a_data_file_of_a_version_that_was_never_released_is_refused() {
+    let (mut file, mut thread) = single_thread();
+    thread.event(&mut file, 0, Kind::Lock);
+    for version in (1..=13).chain([15]) {
+        file.header.version = version;
+        assert!(matches!(parse(&file.bytes()), Err(Problem::Unreleased { found }) if found == version));
+    }
+}
+
+#[test]
 fn a_newer_version_and_a_foreign_file_give_different_errors() {
     let (mut file, mut thread) = single_thread();
     thread.event(&mut file, 0, Kind::Lock);

@@ -1,6 +1,6 @@
 //! Order traces of MPI jobs, kept in the tree: every later version must read the same from them.
 //!
-//! `golden/record_job.sh` recorded three ranks of `guests/mpi/completions.c` on MPICH. `job15.stdout` is what the ranks
+//! `golden/record_job.sh` recorded three ranks of `guests/mpi/completions.c` on MPICH. `job16.stdout` is what the ranks
 //! printed in that run, so it says what the logs must hold without depending on the decoder. `job17` has two ranks of
 //! `guests/mpi/openmp.c`.
 
@@ -17,7 +17,7 @@ use std::path::{Path, PathBuf};
 use twox_hash::XxHash3_64;
 
 fn folder() -> PathBuf {
-    Path::new(GOLDEN).join("job15")
+    Path::new(GOLDEN).join("job16")
 }
 
 fn open(rank: u32) -> Recording {
@@ -41,7 +41,7 @@ fn function_id(name: &str) -> u32 {
 }
 
 #[test]
-fn the_job_of_version_15_reads_as_ever() {
+fn the_job_of_version_16_reads_as_ever() {
     check_description(&folder());
 }
 
@@ -78,7 +78,7 @@ fn check_description(folder: &Path) {
 #[test]
 fn the_job_and_its_ranks_agree() {
     let job = Job::read(&folder()).unwrap().unwrap();
-    assert_eq!((job.format, job.outcome), (15, Some(Outcome::Exited(0))));
+    assert_eq!((job.format, job.outcome), (16, Some(Outcome::Exited(0))));
     assert_eq!(job.words, [Some("mpiexec.mpich"), Some("-n"), Some("3"), None].map(|word| word.map(Text::from)));
     assert_eq!(job::ranks_in(&folder()), [0, 1, 2]);
     let id = open(0).manifest.mpi.unwrap().job;

@@ -189,7 +189,7 @@ fn the_members_of_a_job_and_a_rank_are_as_published() {
         names
     };
     let members = |json: serde_json::Value| json.as_object().expect("an object").keys().cloned().collect::<Vec<_>>();
-    let job = Job::read(&std::path::Path::new(crate::golden::GOLDEN).join("job15")).unwrap();
+    let job = Job::read(&std::path::Path::new(crate::golden::GOLDEN).join("job16")).unwrap();
     let job = Job { chaos: Some(Chaos::default()), ..job.unwrap() };
     assert_eq!(published("job.json"), members(serde_json::to_value(job).unwrap()));
     let rank = Rank { rank: 0, size: 1, job: String::new(), derived: false, terminated: false };

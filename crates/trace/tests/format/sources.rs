@@ -4,7 +4,6 @@ use crate::model::{Model, Op, sample};
 use proptest::prelude::*;
 use relive_order::Kind;
 use relive_trace::edge_sources::{Sources, find};
-use relive_trace::layout::ALL_DEPS_SINCE;
 use relive_trace::record::{Decoder, Record, possible_gaps, short_dependency, stored_gap};
 use relive_trace::recording::Recording;
 use std::collections::BTreeSet;
@@ -78,10 +77,7 @@ proptest! {
 #[test]
 fn no_sources_are_found_if_dependencies_are_partial() {
     let mut model = sample();
-    let mut recording = model.recording();
-    assert!(find(&recording).is_some());
-    recording.manifest.format = ALL_DEPS_SINCE - 1;
-    assert_eq!(find(&recording), None);
+    assert!(find(&model.recording()).is_some());
     model.step(0, &Op::Note(Record::DepsPartial));
     assert_eq!(find(&model.recording()), None);
 }

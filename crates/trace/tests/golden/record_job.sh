@@ -1,8 +1,8 @@
 #!/bin/sh
-# Records the order trace of an MPI job, as kept in job15/ and job17/, and the job's output. Needs MPICH and root.
+# Records the order trace of an MPI job, as kept in job16/ and job17/, and the job's output. Needs MPICH and root.
 # The job gets an empty environment, the host name "demo", and a network with loopback only.
 # usage: record_job.sh RELIVE NAME GUEST RANKS [COMPILER-OPTION]
-#   job15: completions 3    job17: openmp 2 -fopenmp
+#   job16: completions 3    job17: openmp 2 -fopenmp
 set -eu
 here=$(cd "$(dirname "$0")" && pwd)
 mkdir -p /tmp/demo

@@ -1,6 +1,7 @@
 #!/bin/sh
-# Records the trace of the library level that is kept in library15/, its output and its dump. Needs root.
-# PROGRAM is the test binary of crates/cli/tests/library. The working folder is removed afterwards, so that a replay
+# Records the trace of the library level that is kept in library16/, its output and its dump. Needs root.
+# PROGRAM is the test binary of crates/cli/tests/library, of the same commit as RELIVE.
+# The working folder is removed afterwards, so that a replay
 # runs in the current one.
 # usage: record_library.sh RELIVE PROGRAM NAME
 set -eu

@@ -1,4 +1,4 @@
-/* The program whose recording is kept in v1/. One of each: a jump, a check
+/* The program whose recordings are kept here. One of each: a jump, a check
  * hash, a value, a run of failures, a process, a thread that runs exit. */
 #include <errno.h>
 #include <pthread.h>

@@ -14,7 +14,6 @@ use relive_rt::gate::imposed;
 use relive_sys::image::real_symbol::{next_symbol, symbol_in};
 use relive_sys::interpose::trampoline::Frame;
 use relive_sys::trampoline;
-use relive_trace::layout::LIBC_DLSYM_SINCE;
 
 /// Static data of the entry point.
 #[derive(Debug)]
@@ -106,7 +105,7 @@ unsafe extern "C" fn before_shown(frame: *mut Frame) -> usize {
         let call = &mut *((*frame).args[1] as *mut Running);
         let (pc, caller) = (counter((*frame).args[0]), call.frame.pc);
         (*frame).result = 0;
-        if !(*scan(call)).is_visible(pc, caller, hides_frames(LIBC_DLSYM_SINCE)) {
+        if !(*scan(call)).is_visible(pc, caller, hides_frames()) {
             return 0;
         }
         (*frame).args[1] = call.own[ARGUMENT];

@@ -11,14 +11,12 @@
 //!
 //! [`EXITING_TID`] and [`IS_CLOSED`] change only under the list's lock.
 
-use super::{CHOSEN, after, call, exit_mode, holds, leave, own_id};
+use super::{CHOSEN, after, call, holds, leave, multithreaded_mode, own_id};
 use core::sync::atomic::{AtomicBool, AtomicU32, AtomicUsize, Ordering::Relaxed};
 use relive_rt::gate::steering::steering;
-use relive_rt::state::control::format_is_at_least;
 use relive_rt::{Mode, lifecycle};
 use relive_sys::interpose::trampoline::Frame;
 use relive_sys::trampoline;
-use relive_trace::layout::LAST_HANDLERS_SINCE;
 
 static LOADER_HANDLER: AtomicUsize = AtomicUsize::new(0);
 /// The id of the thread that has reached the dynamic linker's handler, or 0.
@@ -55,7 +53,7 @@ trampoline!(private run_loaders, before_loaders, after);
 
 unsafe extern "C" fn before_loaders(frame: *mut Frame) -> usize {
     steering().run_exit_handlers();
-    let goes_on_in_order = exit_mode() != Mode::Off && holds() && format_is_at_least(LAST_HANDLERS_SINCE);
+    let goes_on_in_order = multithreaded_mode() != Mode::Off && holds();
     if goes_on_in_order {
         EXITING_TID.store(own_id(), Relaxed);
         // SAFETY: the sentinel handler ignores its argument.

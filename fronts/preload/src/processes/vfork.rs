@@ -1,6 +1,6 @@
 //! The interceptor of `vfork`; `vfork` explains how the child is recorded.
 //!
-//! It falls back to `fork` in replays of traces before format 15, which were recorded that way, and where the calling
+//! It falls back to `fork` in replays of traces of format 14, which were recorded that way, and where the calling
 //! thread is not recorded.
 
 use super::{call, forked};

@@ -13,7 +13,7 @@ use relive_calls::{Denied, Errno, Memory};
 use relive_sys::linux::constants::CLONE_VM;
 use relive_sys::linux::constants::neg_errno::{EFAULT, EINVAL};
 use relive_sys::linux::syscall::number::{CLONE3, COPY_FILE_RANGE, PRCTL};
-use relive_trace::layout::{FILTERS_SINCE, KERNEL_RULES_SINCE};
+use relive_trace::layout::KERNEL_RULES_SINCE;
 
 /// Whether the recording must print a once-per-process warning now. Sets `said`.
 fn should_warn(said: &AtomicBool) -> bool {
@@ -96,7 +96,6 @@ pub(crate) fn pretend_filter(number: usize, arguments: &[usize; 6]) -> isize {
     const FLAGS: u32 = 0b1_0111;
     static SAID: AtomicBool = AtomicBool::new(false);
     let (operation, flags) = match (number, arguments[1] as u32) {
-        _ if !control::format_is_at_least(FILTERS_SINCE) => return EINVAL,
         (PRCTL, mode @ (1 | 2)) => (mode - 1, 0),
         (PRCTL, _) => return EINVAL,
         (_, flags) => (arguments[0] as u32, flags),

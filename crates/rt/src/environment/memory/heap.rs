@@ -8,14 +8,13 @@ use crate::environment::memory;
 use crate::environment::ordering::ordered_lock::{self, Ordered};
 use crate::gate::operation::{Action, are_accesses_wanted};
 use crate::state::object_clock::Internal;
-use crate::state::{arena, control, opaque, thread};
+use crate::state::{arena, opaque, thread};
 use relive_heap::{Block, Central, InvalidPointer, PageSource, RANGE, Shared};
 use relive_sys::abi::tls;
 use relive_sys::linux::constants::{MADV_DONTNEED, MADV_NOHUGEPAGE};
 use relive_sys::linux::syscall::number::{MADVISE, MMAP, MREMAP};
 use relive_sys::linux::syscall::syscall6;
 use relive_sys::sync::lock::Lock;
-use relive_trace::layout::{HIGH_HEAP_SINCE, SPARE_SINCE};
 
 const READ_WRITE: usize = 3;
 /// `MAP_PRIVATE | MAP_ANONYMOUS | MAP_NORESERVE | MAP_FIXED_NOREPLACE`
@@ -30,10 +29,8 @@ pub(crate) struct SharedHeap {
     pub(crate) stacks: Stacks,
 }
 
-static SHARED_HEAP: Ordered<SharedHeap> = Ordered::new(
-    Internal::Heap,
-    SharedHeap { central: Central::new(RANGE.start..PASSTHROUGH_START), stacks: Stacks::new() },
-);
+static SHARED_HEAP: Ordered<SharedHeap> =
+    Ordered::new(Internal::Heap, SharedHeap { central: Central::new(START..PASSTHROUGH_START), stacks: Stacks::new() });
 
 /// The heap for libc's allocations in passthrough mode. Their number may depend on other threads, so they use a
 /// separate address range and are not ordered.
@@ -48,11 +45,7 @@ const LIBRARY_START: usize = PASSTHROUGH_START + (512 << 30);
 
 /// The race detector distinguishes addresses by their low 36 bits. Starting here keeps the heap clear of programs that
 /// are not position-independent, and of mappings with 32-bit addresses.
-const HIGH_START: usize = RANGE.start + (2 << 30);
-
-fn start() -> usize {
-    if control::format_is_at_least(HIGH_HEAP_SINCE) { HIGH_START } else { RANGE.start }
-}
+const START: usize = RANGE.start + (2 << 30);
 
 /// Whether a block is from one of the heaps whose order is not recorded.
 pub fn is_unordered(pointer: *const u8) -> bool {
@@ -109,7 +102,7 @@ impl PageSource for System {
             return unsafe { syscall6(MMAP, address, bytes, READ_WRITE, FRESH, usize::MAX, 0) == address as isize };
         }
         let mapped = map(address, bytes);
-        if mapped && address == start() {
+        if mapped && address == START {
             // With huge pages, a small program would use two megabytes for each of the first addresses that it touches.
             advise(address, bytes, MADV_NOHUGEPAGE);
         }
@@ -133,11 +126,7 @@ impl PageSource for System {
 
 /// Runs `operation` on the shared heap state, as an event.
 pub(crate) fn with<R>(operation: impl FnOnce(&mut SharedHeap) -> R) -> R {
-    SHARED_HEAP.with(|shared| {
-        shared.central.begin_at(start());
-        shared.central.keep_spare(control::format_is_at_least(SPARE_SINCE));
-        operation(shared)
-    })
+    SHARED_HEAP.with(operation)
 }
 
 /// Locks the heaps and the address space for a fork, as one event. The child must find them consistent, and in the

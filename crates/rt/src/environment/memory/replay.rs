@@ -23,7 +23,6 @@ use relive_sys::linux::constants::{
 use relive_sys::linux::constants::{MREMAP_FIXED, MREMAP_MAYMOVE};
 use relive_sys::linux::syscall::number::{BRK, MMAP, MPROTECT, MREMAP};
 use relive_sys::linux::syscall::{self, syscall6};
-use relive_trace::layout::FILES_SINCE;
 use relive_trace::opened::NAMED;
 use relive_trace::record::GROWN;
 
@@ -38,7 +37,7 @@ pub(super) unsafe fn replay(number: usize, arguments: &[usize; 6]) -> isize {
     let taken = replayed::take(number);
     replay::enter(Kind::LibcCall, 0);
     let mut space = SPACE.lock_unordered();
-    if number == MMAP && control::format_is_at_least(FILES_SINCE) && is_shared_file(arguments, &taken) {
+    if number == MMAP && is_shared_file(arguments, &taken) {
         replay::leave(Kind::LibcCall, &[internal(Internal::Memory)], false);
         replay::enter(Kind::LibcCall, 0);
         // SAFETY: guaranteed by the caller; the address is the recorded one.

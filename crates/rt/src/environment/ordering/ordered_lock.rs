@@ -13,7 +13,6 @@ use crate::state::thread;
 use core::sync::atomic::Ordering;
 use relive_order::Kind;
 use relive_sys::sync::lock::{Guard, Lock};
-use relive_trace::layout::FORKS_SINCE;
 
 /// A value that threads use in the recorded order.
 #[derive(Debug)]
@@ -91,7 +90,6 @@ pub(crate) fn hold_both<A, B>(
             record::raise(&cells[1].clock);
             held
         }
-        Mode::Replay if !control::format_is_at_least(FORKS_SINCE) => (first.enter(), second.enter()),
         Mode::Replay => {
             replay::enter_independent(Kind::LibcCall, 0);
             let held = (first.lock.lock(), second.lock.lock());

@@ -21,9 +21,8 @@
 use crate::gate::replay::syscalls::{self as replayed, Filler};
 use crate::gate::replay::timed_waits::{self, OTHERS_MAX};
 use crate::state::object_clock::pack_event;
+use crate::state::slow_path;
 use crate::state::thread::{self, Thread};
-use crate::state::{control, slow_path};
-use relive_trace::layout::TIMED_WAITS_SINCE;
 
 /// In a process with more threads than this, their progress is not recorded.
 const THREADS_MAX: usize = 1000;
@@ -99,8 +98,6 @@ pub(crate) fn note_clock_read(thread: &Thread, number: usize) {
 
 /// Called when a counted timed wait ends in replay. `filler` is positioned at the recorded progress.
 pub(crate) fn replay_end(filler: &mut Filler) {
-    if control::format_is_at_least(TIMED_WAITS_SINCE) {
-        filler.skip(filler.left());
-        timed_waits::end_counted();
-    }
+    filler.skip(filler.left());
+    timed_waits::end_counted();
 }

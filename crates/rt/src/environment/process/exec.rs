@@ -154,12 +154,11 @@ unsafe fn replay(
     }
     replayed::publish_if_done();
     let is_own = vfork_child::is_own_process();
-    // An image that the kernel started directly may still be recorded: through the dynamic loader run as a program or,
-    // before trace format 13, through a static program.
+    // An image that the kernel started directly may still be recorded: through the dynamic loader run as a program.
     if vfork::is_child() && single_replay::is_last_child_absent() {
         vfork::end_child();
     }
-    // Before format 15, a program that glibc spawned by itself was started without the session.
+    // In format 14, a program that glibc spawned by itself was started without the session.
     if !has_session || scratch.file[0] == 0 && !lifecycle::has_recorded_image(thread) {
         exit_unrecorded(text(&scratch.name), is_own);
     }

@@ -37,7 +37,6 @@ use crate::upcalls;
 use core::sync::atomic::Ordering;
 use relive_order::Kind;
 use relive_trace::control::flag;
-use relive_trace::layout::{ATOMIC_DEPS_SINCE, LOCKS_SINCE};
 use relive_trace::record::{OMITTED_GAP_MIN, Record};
 
 /// What may give an event its turn before all other threads have reached its timestamp.
@@ -170,20 +169,13 @@ pub(super) enum DepCoverage {
     /// Possibly on another thread's event whose timestamp is at least [`OMITTED_GAP_MIN`] less than this thread's
     /// clock.
     Partial,
-    /// Possibly on any event.
-    Unknown,
 }
 
 impl DepCoverage {
-    /// The coverage at the start of a thread.
-    pub(super) fn at_start() -> Self {
-        if control::format_is_at_least(LOCKS_SINCE) { Self::Complete } else { Self::Unknown }
-    }
-
     /// The coverage after the ordering record `record`.
     pub(super) fn after(self, record: Record) -> Self {
         match record {
-            Record::DepsComplete => Self::at_start(),
+            Record::DepsComplete => Self::Complete,
             Record::DepsPartial => Self::Partial,
             _ => self,
         }
@@ -193,7 +185,6 @@ impl DepCoverage {
         match self {
             Self::Complete => u64::MAX,
             Self::Partial => OMITTED_GAP_MIN,
-            Self::Unknown => 0,
         }
     }
 }
@@ -205,10 +196,7 @@ impl Replay {
     pub(super) fn gap(&self, kind: Kind) -> u64 {
         match self.order.at(self.events.get()) {
             Some(Record::Dependency { gap }) => gap,
-            None if kind == Kind::Lock => self.dep_coverage.get().gap(),
-            None if kind == Kind::Atomic && control::format_is_at_least(ATOMIC_DEPS_SINCE) => {
-                self.dep_coverage.get().gap()
-            }
+            None if matches!(kind, Kind::Lock | Kind::Atomic) => self.dep_coverage.get().gap(),
             _ => 0,
         }
     }
