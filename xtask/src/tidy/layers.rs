@@ -40,9 +40,10 @@ const METHODS: &[(&str, &[&str])] = &[
 
 /// Checks the file `name` (from the repository root), whose content is `text`.
 pub(super) fn check(name: &str, text: &str, findings: &mut Findings) {
-    let names_observer = ["relive_rt_races", "relive_rt_eventlog"].iter().any(|observer| text.contains(observer));
+    let names_observer = text.contains("relive_rt_");
     if names_observer && name.starts_with("fronts/") && !name.ends_with("/observers.rs") {
-        findings.errors.push(Finding::new(name, "an interceptor names an observer: report an `Action` to the gate"));
+        let what = "an interceptor names a crate above the runtime: report an `Action`, or ask the gate's `Steering`";
+        findings.errors.push(Finding::new(name, what));
     }
     let Some((module, layers)) = module_of(name) else { return };
     // A file that is not Rust is reported by the rule for functions.
@@ -249,6 +250,7 @@ mod tests {
     #[test]
     fn a_front_names_its_observers_in_one_file() {
         assert_eq!(errors("fronts/preload/src/spin.rs", "use relive_rt_races::A;"), 1);
+        assert_eq!(errors("fronts/preload/src/spin.rs", "use relive_rt_mpi::A;"), 1);
         assert_eq!(errors("fronts/preload/src/observers.rs", "use relive_rt_races::A;"), 0);
     }
 }
