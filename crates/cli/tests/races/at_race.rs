@@ -156,12 +156,18 @@ int main(void) {
 
 /// Records `source` and returns gdb's output for `commands` at each of the two accesses of race 1.
 fn gdb_output_at_both_accesses(sandbox: &Sandbox, source: &str, commands: &[&str]) -> [String; 2] {
+    gdb_output_with_flags(sandbox, source, &[], commands)
+}
+
+/// The same with further `flags` for `relive replay`.
+fn gdb_output_with_flags(sandbox: &Sandbox, source: &str, flags: &[&str], commands: &[&str]) -> [String; 2] {
     needs::GDB.require();
     sandbox.build("program", source);
     sandbox.relive(["record", "-q", "--level=sync", "--", "./program"]);
     let found = sandbox.relive(["races", "-q"]);
     assert_eq!(found.status, Some(66), "{found:?}");
     let mut arguments = vec!["replay", "--gdb", "--gdb-batch", "--at-race", "1"];
+    arguments.extend(flags);
     let all = [commands, &["continue"], commands].concat();
     arguments.extend(all.iter().flat_map(|command| ["--gdb-command", command]));
     let said = sandbox.relive(arguments).stdout;
@@ -197,11 +203,11 @@ fn gdb_stops_in_the_loop_iteration_that_races() {
 }
 
 /// Checks that gdb stops both threads of [`LONG`] in their racing iterations, without counting breakpoint hits itself.
-fn check_long(early: u32, before: &str, within: &str) {
+fn check_long(flags: &[&str], early: u32, before: &str, within: &str) {
     const LATE: u32 = 2_000_000;
     let source =
         format!("#define EARLY {early}\n#define LATE {LATE}\n#define BEFORE {before}\n#define WITHIN {within}\n{LONG}");
-    let stops = gdb_output_at_both_accesses(&Sandbox::new(), &source, &["print round", "print cell == &shared", "bt"]);
+    let stops = gdb_output_with_flags(&Sandbox::new(), &source, flags, &["print round", "print cell == &shared", "bt"]);
     for said in &stops {
         assert_contains(said, " = 1\n");
         assert_contains(said, "start_thread (");
@@ -213,18 +219,24 @@ fn check_long(early: u32, before: &str, within: &str) {
 
 #[test(full)]
 fn gdb_reaches_a_race_after_millions_of_iterations() {
-    check_long(1_900_000, "", "");
+    check_long(&[], 1_900_000, "", "");
+}
+
+/// Without the server, only the thread's own counting keeps gdb from stopping at each iteration.
+#[test(full)]
+fn gdb_reaches_a_race_after_millions_of_iterations_by_ptrace() {
+    check_long(&["--ptrace"], 1_900_000, "", "");
 }
 
 #[test(full)]
 fn one_threads_breakpoint_does_not_stop_hit_counting_in_others() {
-    check_long(300, "pthread_barrier_wait(&barrier)", "");
+    check_long(&[], 300, "pthread_barrier_wait(&barrier)", "");
 }
 
 #[test(full)]
 fn hit_counting_continues_across_syscalls_traps_and_handlers() {
     let within = "if (round == 5) { getppid(); __builtin_ia32_rdtsc(); if (!sigsetjmp(back, 1)) __asm__(\"ud2\"); }";
-    check_long(1_900_000, "signal(SIGUSR2, handler); raise(SIGUSR2); usleep(10)", within);
+    check_long(&[], 1_900_000, "signal(SIGUSR2, handler); raise(SIGUSR2); usleep(10)", within);
 }
 
 #[test(full)]
