@@ -5,6 +5,8 @@ mod commands;
 mod hunt;
 mod invariants;
 mod programs;
+mod stops;
+mod ticks;
 
 use relive_testing::sandbox::{Run, Sandbox};
 use std::path::Path;

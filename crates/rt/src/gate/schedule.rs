@@ -25,6 +25,7 @@ mod recording;
 mod replaying;
 mod script;
 mod starting;
+mod stopping;
 
 use crate::state::cell::{OnlyCells, Replaceable};
 use crate::state::control::{self, Mode};
@@ -216,6 +217,12 @@ pub fn without_switch<R: Default>(wait: impl FnOnce() -> R) -> R {
     let mut result = R::default();
     natively(|| result = wait());
     result
+}
+
+/// Whether the thread has a run of a recorded schedule. The other threads of its process then stand where they did in the
+/// recording.
+pub fn replays_run(thread: &Thread) -> bool {
+    follows_schedule() && thread.serial.replaying.has_run()
 }
 
 /// Runs `work` natively, with signals deferred. The calling thread must be translated.

@@ -15,16 +15,30 @@ use relive_trace::control::{Control, cause, claim, mode};
 /// Something that always holds in the runtime.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Invariant {
+    OneHolder,
+    HolderCanRun,
     TicketsGrow,
     TurnStays,
+    NoEventInsideRecord,
+    NoRecordInsideEvent,
+    TaskHasRun,
+    TaskIsLive,
+    SignalHasArrived,
 }
 
 impl Invariant {
     /// What holds, as the user is told. At most [`relive_trace::control::invariant::STATEMENT_BYTES_MAX`] bytes are kept.
     const fn statement(self) -> &'static str {
         match self {
+            Self::OneHolder => "only the holder of a domain runs",
+            Self::HolderCanRun => "the holder of a domain is a thread that can run",
             Self::TicketsGrow => "the tickets of a domain grow",
             Self::TurnStays => "a domain stays at the ticket of a run until that run ends",
+            Self::NoEventInsideRecord => "a thread takes no event and begins no record while it writes a record",
+            Self::NoRecordInsideEvent => "no record lies between a clock jump and its event",
+            Self::TaskHasRun => "only a thread that has a run makes a system call or gets a signal",
+            Self::TaskIsLive => "the state of a thread that runs is not free",
+            Self::SignalHasArrived => "a thread stops for a signal only if it has one",
         }
     }
 }

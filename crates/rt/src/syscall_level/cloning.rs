@@ -162,7 +162,7 @@ fn create_thread(parent: &Task, context: &Context, request: &Request) -> isize {
         (*state).start.set([task.address(); 2]);
         let live = dbi::emulator().spawn(&arguments, &task.block, &request.child_context(context));
         if let (1.., Some(sharer)) = (live, task.sharer.get()) {
-            direct::watch_sharer(thread::current(), sharer, &*state);
+            direct::watch_sharer(thread::current(), sharer, &*state, live as u32);
         }
         lifecycle::after_create(state, task.address(), true, -live.min(0) as i32, 0);
         live

@@ -109,7 +109,7 @@ pub(super) fn release(task: &Task) {
 fn finish_thread(task: &Task) {
     release(task);
     lifecycle::thread_finished();
-    task.sharer.get().inspect(|sharer| sharer.forget());
+    task.sharer.get().inspect(|sharer| sharer.finish());
 }
 
 fn end_thread(task: &Task) -> ! {

@@ -55,10 +55,8 @@ pub struct Scheduler {
 #[derive(Debug, Default)]
 #[repr(C)]
 pub struct Domain {
-    /// The index plus one of the member that runs, or 0.
+    /// The index plus one of the member that may run, or 0. The highest bit is set once it has begun its run.
     pub holder: AtomicU32,
-    /// 1 once the holder has noticed that it is the holder.
-    pub is_taken: AtomicU32,
     /// 1 while some member is woken ([`Member::is_woken`]).
     pub has_woken: AtomicU32,
     /// The process and thread id of a thread whose exit the next holder must wait for, or zeros.

@@ -62,7 +62,7 @@ fn sandbox() -> Sandbox {
 }
 
 fn wait_for<T>(what: &str, mut find: impl FnMut() -> Option<T>) -> T {
-    let deadline = Instant::now() + Duration::from_secs(60);
+    let deadline = Instant::now() + Duration::from_mins(1);
     loop {
         if let Some(found) = find() {
             return found;
@@ -120,6 +120,13 @@ fn assert_ends_only_the_recording(offset: usize, bytes: &[u8], statement: &str) 
 fn a_repeated_ticket_ends_the_recording_and_the_program_goes_on() {
     let ticket = offset_of!(Control, scheduler.shared.ticket);
     assert_ends_only_the_recording(ticket, &0u64.to_ne_bytes(), "the tickets of a domain grow");
+}
+
+#[test]
+fn a_holder_that_waits_ends_the_recording_and_is_replaced() {
+    let holder = offset_of!(Control, scheduler.shared.holder);
+    let second_member = 2u32.to_ne_bytes();
+    assert_ends_only_the_recording(holder, &second_member, "the holder of a domain is a thread that can run");
 }
 
 #[test]

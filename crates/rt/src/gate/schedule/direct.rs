@@ -4,9 +4,10 @@
 //! runtime runs natively, and calls the same hooks itself.
 
 use super::debugger::{self, diversion};
-use super::hooks::Hooks;
-use super::queue::Queue;
+pub(crate) use super::hooks::system_call as system_call_at;
+use super::hooks::{self, ARGUMENTS, Hooks};
 pub(crate) use super::queue::sharers::Sharer;
+use super::queue::{self, Queue};
 use super::{log, perturbation, position, recording, starting};
 use crate::state::control::{self, Mode};
 use crate::state::level::is_syscall_level;
@@ -22,7 +23,8 @@ fn progress() -> &'static Progress {
 
 /// The address of the calling thread's `xsave` image.
 pub(crate) fn vectors_address() -> u64 {
-    progress().register_addresses()[1]
+    let [_, vectors] = progress().register_addresses();
+    vectors
 }
 
 /// Brings the first thread of an image under the scheduler.
@@ -35,9 +37,9 @@ pub(crate) fn thread_begins() {
     Hooks.thread_starts(progress());
 }
 
-/// Called in a recorded `parent` that has created the process `sharer`, whose state is `child`.
-pub(crate) fn watch_sharer(parent: &Thread, sharer: &'static Sharer, child: &Thread) {
-    sharer.watch(child.serial.recording.member.get(), parent.tid.get());
+/// Called in a recorded `parent` that has created the process `sharer`, whose state is `child` and whose id is `pid`.
+pub(crate) fn watch_sharer(parent: &Thread, sharer: &'static Sharer, child: &Thread, pid: u32) {
+    sharer.watch(child.serial.recording.member.get(), pid, parent.tid.get());
 }
 
 /// Takes the sharers that have died out of the queue.
@@ -55,14 +57,24 @@ pub(crate) fn enters_kernel(number: usize, arguments: &[usize; 6]) -> Option<Sys
     if !debugger::is_runner(progress()) {
         return None;
     }
-    debugger::before_syscall(progress(), number, arguments).filter(|_| diversion::is_on())
+    let action = debugger::before_syscall(progress(), number, arguments);
+    if diversion::is_on() { action } else { None }
+}
+
+/// Whether the calling thread may touch what its process's threads share: it has a run, or uses that of its `vfork` parent.
+pub(crate) fn has_run() -> bool {
+    match hooks::owner(progress()) {
+        Some(thread) if super::follows_schedule() => thread.serial.replaying.has_run(),
+        Some(thread) => queue::has_run(thread.serial.recording.member.get()),
+        None => true,
+    }
 }
 
 /// Lets the scheduler handle a system call. If it is left to the kernel, `make` is called with whether it may block.
 pub(crate) fn system_call(number: usize, arguments: &[usize; 6], make: impl FnOnce(bool) -> isize) -> isize {
     let mut context = Context::default();
-    context.general[0] = number as u64;
-    for (register, &argument) in [Gpr::RDI, Gpr::RSI, Gpr::RDX, Gpr::R10, Gpr::R8, Gpr::R9].iter().zip(arguments) {
+    context.general[usize::from(Gpr::RAX.number())] = number as u64;
+    for (register, &argument) in ARGUMENTS.iter().zip(arguments) {
         context.general[usize::from(register.number())] = argument as u64;
     }
     match Hooks.before_syscall(progress(), &mut context) {

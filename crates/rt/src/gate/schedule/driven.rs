@@ -4,7 +4,7 @@
 //! without a log. A thread runs until its slice ends, it waits on a futex, or its next event must wait for another thread
 //! of the process. None of these depends on time, so every replay switches threads at the same positions.
 
-use super::queue::{self, Queue};
+use super::queue::{self, Queue, State};
 use super::{natively, position, recording};
 use crate::state::control;
 use crate::state::thread::{self, Thread};
@@ -12,7 +12,6 @@ use core::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use relive_dbi::SyscallAction;
 use relive_strategy::Decision;
 use relive_sys::linux::constants::neg_errno::ETIMEDOUT;
-use relive_trace::control::scheduler::member;
 use relive_trace::schedule::Entry;
 
 static IS_DRIVEN: AtomicBool = AtomicBool::new(false);
@@ -92,8 +91,15 @@ pub(super) fn leave(thread: &Thread) {
 
 /// Like `leave`, for a thread that runs natively. Does nothing unless the process is driven.
 pub fn leave_natively(thread: &Thread) {
-    if let Some(progress) = thread.serial.progress.get().filter(|_| is_driven()) {
-        recording::end_run(thread, member::FREE, |_| {});
+    if let Some(progress) = thread.serial.progress.get()
+        && is_driven()
+    {
+        let index = thread.serial.recording.member.get();
+        if queue::has_run(index) {
+            recording::end_run(thread, State::Free, |_| {});
+        } else {
+            Queue::lock(thread.tid.get()).remove(index);
+        }
         progress.owner.store(0, Relaxed);
         thread.serial.progress.set(None);
     }

@@ -4,7 +4,7 @@
 //! wake-up, and a deadlock shows when the last thread waits. Futexes in shared memory stay with the kernel, because a
 //! process outside the recording may wake them.
 
-use super::queue::{self, Queue};
+use super::queue::{self, Locked, Queue, State};
 use super::{perturbation, position, recording};
 use crate::state::thread::Thread;
 use crate::state::{checked_memory, control, shared_mappings};
@@ -12,28 +12,20 @@ use core::sync::atomic::Ordering::Relaxed;
 use relive_dbi::SyscallAction;
 use relive_sys::linux::clock::Deadline;
 use relive_sys::linux::constants::SA_RESTART;
+use relive_sys::linux::constants::futex::{
+    BITSET_MATCH_ANY, CLOCK_REALTIME, CMP_REQUEUE, LOCK_PI, LOCK_PI2, PRIVATE_FLAG, REQUEUE, TID_MASK, WAIT,
+    WAIT_BITSET, WAIT_REQUEUE_PI, WAKE, WAKE_BITSET, WAKE_OP,
+};
 use relive_sys::linux::constants::neg_errno::{EAGAIN, EINTR, ETIMEDOUT};
 use relive_sys::linux::syscall::number::{FUTEX, FUTEX_REQUEUE, FUTEX_WAKE};
 use relive_sys::linux::{action, syscall, thread_copy};
 use relive_trace::control::flag;
-use relive_trace::control::scheduler::{Member, member};
+use relive_trace::control::scheduler::Member;
 use relive_trace::schedule::{Entry, Wake};
 
 const COMMAND: usize = 0x7F;
-const PRIVATE: usize = 128;
-const CLOCK_REALTIME: usize = 256;
-const WAIT: usize = 0;
-const WAKE: usize = 1;
-const REQUEUE: usize = 3;
-const CMP_REQUEUE: usize = 4;
-const WAKE_OP: usize = 5;
-const WAIT_BITSET: usize = 9;
-const WAKE_BITSET: usize = 10;
 /// The commands with priority inheritance that may block.
-const PI_WAITS: [usize; 3] = [6, 11, 13];
-/// The bits of a robust futex that hold its owner's id.
-const OWNER: u32 = 0x3FFF_FFFF;
-const ANY: u32 = u32::MAX;
+const PI_WAITS: [usize; 3] = [LOCK_PI, WAIT_REQUEUE_PI, LOCK_PI2];
 
 /// A valid `FUTEX_WAIT` or `FUTEX_WAIT_BITSET`.
 #[derive(Clone, Copy, Debug)]
@@ -48,7 +40,7 @@ impl Wait {
     /// The wait that a `futex` call with these arguments makes. `None` for other commands and for invalid arguments.
     pub(super) fn of(&[address, operation, expected, timeout, _, bitset]: &[usize; 6]) -> Option<Self> {
         let bitset = match operation & COMMAND {
-            WAIT if operation & CLOCK_REALTIME == 0 => ANY,
+            WAIT if operation & CLOCK_REALTIME == 0 => BITSET_MATCH_ANY,
             WAIT_BITSET => bitset as u32,
             _ => return None,
         };
@@ -91,13 +83,15 @@ pub(super) fn is_of_session(address: usize) -> bool {
 
 /// Whether a `futex` call concerns only the threads of this process.
 pub(super) fn is_private(&[_, operation, ..]: &[usize; 6]) -> bool {
-    operation & PRIVATE != 0
+    operation & PRIVATE_FLAG != 0
 }
 
 /// Whether the kernel must make a `futex` call that may block.
 pub(super) fn blocks_in_kernel(&[address, operation, ..]: &[usize; 6]) -> bool {
     let is_shared = || {
-        operation & PRIVATE == 0 && shared_mappings::has_shared_memory() && shared_mappings::is_process_shared(address)
+        operation & PRIVATE_FLAG == 0
+            && shared_mappings::has_shared_memory()
+            && shared_mappings::is_process_shared(address)
     };
     PI_WAITS.contains(&(operation & COMMAND)) || matches!(operation & COMMAND, WAIT | WAIT_BITSET) && is_shared()
 }
@@ -125,11 +119,11 @@ pub(super) fn wait(thread: &Thread, wait: &Wait) -> SyscallAction {
     }
     let own = queue::member(thread.serial.recording.member.get());
     let state = if perturbation::wakes_spuriously() {
-        member::RUNNABLE
+        State::Runnable
     } else if wait.deadline.is_some() {
-        member::WAITING_TIMED
+        State::WaitingTimed
     } else {
-        member::WAITING
+        State::Waiting
     };
     recording::suspend(thread, Entry::Wait(position(thread)), state, |queue| {
         own.address.store(wait.address as u64, Relaxed);
@@ -137,7 +131,7 @@ pub(super) fn wait(thread: &Thread, wait: &Wait) -> SyscallAction {
         own.bitset.store(wait.bitset, Relaxed);
         // A thread in the MPI library needs no run, and may have woken the futex since the check above.
         if control::has_flag(flag::MPI) && !wait.blocks() {
-            queue.set_state(own, member::RUNNABLE);
+            queue.set_state(own, State::Runnable);
         }
     });
     let restarts = || signal().and_then(action::get).is_some_and(|[_, flags, ..]| flags & SA_RESTART != 0);
@@ -150,34 +144,17 @@ pub(super) fn wait(thread: &Thread, wait: &Wait) -> SyscallAction {
     action_after(wake)
 }
 
-fn waits(member: &Member) -> bool {
-    matches!(member.state.load(Relaxed), member::WAITING | member::WAITING_TIMED)
-}
-
-/// Makes up to `count` waiting threads of this process runnable, in the order in which they began to wait.
-fn wake_some(queue: &mut Queue, count: usize, is_meant: impl Fn(&Member) -> bool) -> usize {
-    let waiters = queue.of_process().map(|(_, member)| member).filter(|member| waits(member) && is_meant(member));
-    let mut woken = 0;
-    while woken < count
-        && let Some(first) = waiters.clone().min_by_key(|member| member.arrival.load(Relaxed))
-    {
-        queue.set_state(first, member::RUNNABLE);
-        woken += 1;
-    }
-    woken
-}
-
 /// Wakes the threads that the kernel would wake when thread `tid` exits: those that join it, and those that wait for a
 /// robust mutex that it holds. The latter expect its id in the futex. In a replay they may expect its recorded id, so there
 /// all waiting threads are woken.
-pub(super) fn wake_at_exit(queue: &mut Queue, tid: u32) {
+pub(super) fn wake_at_exit(queue: &mut Locked, tid: u32) {
     let exit_word = thread_copy::tid_address().map(|address| address as u64);
     let is_meant = |member: &Member| {
         super::is_driven()
             || Some(member.address.load(Relaxed)) == exit_word
-            || member.expected.load(Relaxed) & OWNER == tid
+            || member.expected.load(Relaxed) & TID_MASK == tid
     };
-    wake_some(queue, usize::MAX, |member| member.address.load(Relaxed) != 0 && is_meant(member));
+    queue.wake(usize::MAX, |member| member.address.load(Relaxed) != 0 && is_meant(member));
 }
 
 /// The arguments of `futex` that do the same as a valid `futex_requeue`.
@@ -186,9 +163,9 @@ fn as_older_requeue(&[pair, flags, woken, moved, ..]: &[usize; 6]) -> Option<[us
     let mut words = [[0; 8]; 6];
     checked_memory::read(pair, words.as_flattened_mut()).then_some(())?;
     let [expected, from, kind, _, to, _] = words.map(usize::from_le_bytes);
-    (flags as u32 == 0 && kind & !PRIVATE == FOUR_BYTES).then_some([
+    (flags as u32 == 0 && kind & !PRIVATE_FLAG == FOUR_BYTES).then_some([
         from,
-        CMP_REQUEUE | kind & PRIVATE,
+        CMP_REQUEUE | kind & PRIVATE_FLAG,
         woken,
         moved,
         to,
@@ -206,10 +183,10 @@ pub(super) fn wake(tid: u32, number: usize, arguments: &[usize; 6]) -> Option<is
     let at_least_one = (count as i32).max(1) as usize;
     let (count, bitset) = match (number, operation & COMMAND) {
         (FUTEX_WAKE, _) => (count as u32 as usize, operation as u32),
-        (_, WAKE | WAKE_OP) => (at_least_one, ANY),
+        (_, WAKE | WAKE_OP) => (at_least_one, BITSET_MATCH_ANY),
         (_, WAKE_BITSET) => (at_least_one, third as u32),
         (_, CMP_REQUEUE) if value_at(address) != Some(third as u32) => return Some(EAGAIN),
-        (_, REQUEUE | CMP_REQUEUE) => (count as u32 as usize, ANY),
+        (_, REQUEUE | CMP_REQUEUE) => (count as u32 as usize, BITSET_MATCH_ANY),
         _ => return None,
     };
     let is_wake_op = number == FUTEX && operation & COMMAND == WAKE_OP;
@@ -219,12 +196,14 @@ pub(super) fn wake(tid: u32, number: usize, arguments: &[usize; 6]) -> Option<is
             member.address.load(Relaxed) == address as u64 && member.bitset.load(Relaxed) & bitset != 0
         }
     };
-    let mut woken = wake_some(&mut queue, count, at(address));
+    let mut woken = queue.wake(count, at(address));
     let is_requeue = number == FUTEX && matches!(operation & COMMAND, REQUEUE | CMP_REQUEUE);
     let count = count + if is_requeue { count_or_timeout as u32 as usize } else { 0 };
     if is_requeue {
-        let waiters =
-            queue.of_process().map(|(_, member)| member).filter(|member| waits(member) && at(address)(member));
+        let waiters = queue
+            .of_process()
+            .map(|(_, member)| member)
+            .filter(|member| State::of(member).waits() && at(address)(member));
         for moved in waiters.take(count_or_timeout as u32 as usize) {
             moved.address.store(other as u64, Relaxed);
             woken += 1;
@@ -232,11 +211,9 @@ pub(super) fn wake(tid: u32, number: usize, arguments: &[usize; 6]) -> Option<is
     }
     if is_wake_op {
         // Only the kernel evaluates the condition, and a waiter must expect spurious wake-ups.
-        wake_some(&mut queue, usize::MAX, at(other));
+        queue.wake(usize::MAX, at(other));
     }
-    if queue::domain().holder.load(Relaxed) == 0 {
-        queue.pass_on();
-    }
+    queue.pass_on_if_idle();
     drop(queue);
     // Threads may also wait in the kernel: in `futex_waitv`, in a `vfork` child, or in another process.
     let [a0, a1, a2, a3, a4, a5] = *arguments;

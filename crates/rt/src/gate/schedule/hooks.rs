@@ -3,10 +3,10 @@
 
 use super::debugger::{diversion, libc_ids};
 use super::futex::{self, Wait};
-use super::queue::{self, Queue};
+use super::queue::{self, Queue, State};
 use super::{
     blocking, code, debugger, driven, follows_schedule, holds, inspection, perturbation, policy, position, recording,
-    replaying, script, starting,
+    replaying, script, starting, stopping,
 };
 use crate::state::level::is_syscall_level;
 use crate::state::thread::Thread;
@@ -18,18 +18,19 @@ use relive_dbi::{Cause, Context, Gpr, Pace, PointKind, Progress, Scheduler, Sysc
 use relive_patch::syscalls::program_call::is_program_syscall;
 use relive_strategy::Decision;
 use relive_sys::abi::tls;
+use relive_sys::linux::constants::{SIGSTOP, SIGTTOU};
 use relive_sys::linux::syscall::number::{
     EXECVE, EXECVEAT, EXIT_GROUP, FUTEX, FUTEX_REQUEUE, FUTEX_WAKE, KILL, SCHED_YIELD, TGKILL,
 };
 use relive_sys::linux::{procfs, syscall};
 use relive_trace::control::flag;
-use relive_trace::control::scheduler::{MEMBERS, member, strategy};
+use relive_trace::control::scheduler::{MEMBERS, strategy};
 use relive_trace::schedule::Entry;
 
 /// The signals with which libc cancels a thread, and changes the credentials of all threads.
 const LIBC_SIGNALS: [u32; 2] = [32, 33];
 /// `SIGSTOP` and the other signals that stop a process.
-const STOP_SIGNALS: RangeInclusive<usize> = 19..=22;
+const STOP_SIGNALS: RangeInclusive<usize> = SIGSTOP as usize..=SIGTTOU as usize;
 
 pub(super) struct Hooks;
 
@@ -44,16 +45,19 @@ pub fn install(auxiliary: *const [usize; 2]) {
 }
 
 /// The state of the thread with this counter, if it is under the scheduler.
-fn owner(progress: &Progress) -> Option<&'static Thread> {
+pub(super) fn owner(progress: &Progress) -> Option<&'static Thread> {
     // SAFETY: the word is 0 or the address of a thread state, which outlives its thread. Only that thread uses it, or
     // its creator before it exists.
     unsafe { (progress.owner.load(Relaxed) as *const Thread).as_ref() }
 }
 
+/// The registers that hold the arguments of a system call.
+pub(super) const ARGUMENTS: [Gpr; 6] = [Gpr::RDI, Gpr::RSI, Gpr::RDX, Gpr::R10, Gpr::R8, Gpr::R9];
+
 /// The number and the arguments of the system call that a thread is about to make.
-fn system_call(context: &Context) -> (usize, [usize; 6]) {
+pub(crate) fn system_call(context: &Context) -> (usize, [usize; 6]) {
     let value = |register: Gpr| context.general[usize::from(register.number())] as usize;
-    (value(Gpr::RAX), [Gpr::RDI, Gpr::RSI, Gpr::RDX, Gpr::R10, Gpr::R8, Gpr::R9].map(value))
+    (value(Gpr::RAX), ARGUMENTS.map(value))
 }
 
 impl Scheduler for Hooks {
@@ -109,7 +113,11 @@ impl Scheduler for Hooks {
             debugger::in_any_process(thread, number, &arguments);
         }
         let is_poll = || !is_program_syscall(context.ip as usize) && Wait::of(&arguments).is_some_and(Wait::is_poll);
-        if let Some(thread) = thread.filter(|_| driven::is_driven() && number == FUTEX && is_poll()) {
+        if let Some(thread) = thread
+            && driven::is_driven()
+            && number == FUTEX
+            && is_poll()
+        {
             return driven::poll(thread);
         }
         if number == FUTEX && futex::is_of_session(arguments[0]) {
@@ -119,11 +127,14 @@ impl Scheduler for Hooks {
             return thread.map_or(SyscallAction::Execute, |thread| replay_syscall(thread, number, &arguments, context));
         }
         let tid = || thread.as_ref().map_or_else(syscall::gettid, |thread| thread.tid.get());
-        if let Some(woken) = matches!(number, FUTEX | FUTEX_WAKE | FUTEX_REQUEUE)
-            .then(|| futex::wake(tid(), number, &arguments))
-            .flatten()
+        if matches!(number, FUTEX | FUTEX_WAKE | FUTEX_REQUEUE)
+            && let Some(woken) = futex::wake(tid(), number, &arguments)
         {
-            thread.filter(|_| woken > 0).into_iter().for_each(recording::request_point);
+            if let Some(thread) = thread
+                && woken > 0
+            {
+                recording::request_point(thread);
+            }
             return SyscallAction::Return(woken as i64);
         }
         thread.map_or(SyscallAction::Execute, |thread| record_syscall(thread, number, &arguments, context.ip as usize))
@@ -132,7 +143,7 @@ impl Scheduler for Hooks {
     fn after_syscall(&self, progress: &Progress, has_signal: bool) {
         let Some(thread) = owner(progress) else { return };
         let own = queue::member(thread.serial.recording.member.get());
-        if own.state.load(Relaxed) != member::IN_KERNEL {
+        if State::of(own) != State::InKernel {
             // An `execve` has failed.
             return starting::share(thread);
         }
@@ -151,7 +162,7 @@ impl Scheduler for Hooks {
             new.serial.progress.set(Some(child));
             return true;
         }
-        let Some(member) = Queue::lock(parent.tid.get()).add(parent.tid.get(), new.index.get()) else {
+        let Some(member) = Queue::lock(parent.tid.get()).add_thread(parent.tid.get(), new.index.get()) else {
             log::line(format_args!("a thread was not created: the serial level allows {MEMBERS} at a time"));
             return false;
         };
@@ -166,8 +177,10 @@ impl Scheduler for Hooks {
 
     fn thread_refused(&self, child: &Progress) {
         libc_ids::finish_start();
-        if let Some(thread) = owner(child).filter(|_| !follows_schedule()) {
-            queue::member(thread.serial.recording.member.get()).state.store(member::FREE, Relaxed);
+        if let Some(thread) = owner(child)
+            && !follows_schedule()
+        {
+            Queue::lock(syscall::gettid()).remove(thread.serial.recording.member.get());
         }
     }
 
@@ -181,7 +194,10 @@ impl Scheduler for Hooks {
     }
 
     fn handles(&self, progress: &Progress, signal: u32, has_returned: bool) {
-        if let Some(thread) = owner(progress).filter(|_| LIBC_SIGNALS.contains(&signal) && !follows_schedule()) {
+        if let Some(thread) = owner(progress)
+            && LIBC_SIGNALS.contains(&signal)
+            && !follows_schedule()
+        {
             recording::skip_handler(thread, has_returned);
         }
     }
@@ -193,10 +209,11 @@ impl Scheduler for Hooks {
         if follows_schedule() {
             return replaying::exit(thread);
         }
-        let (exiting, tid) = (&queue::domain().exiting, thread.tid.get());
-        exiting[0].store(control::outer_pid(), Relaxed);
-        exiting[1].store(procfs::outer_tid(tid), Relaxed);
-        recording::end_run(thread, member::FREE, |queue| futex::wake_at_exit(queue, tid));
+        let tid = thread.tid.get();
+        let [exiting_pid, exiting_tid] = &queue::domain().exiting;
+        exiting_pid.store(control::outer_pid(), Relaxed);
+        exiting_tid.store(procfs::outer_tid(tid), Relaxed);
+        recording::end_run(thread, State::Free, |queue| futex::wake_at_exit(queue, tid));
     }
 
     fn forked(&self, progress: &Progress) {
@@ -211,7 +228,8 @@ impl Scheduler for Hooks {
 }
 
 fn stop_once(progress: &Progress, context: &mut Context, cause: Cause) -> Pace {
-    let schedule = |context: &mut Context| match owner(progress).filter(|_| !diversion::is_on() && !opaque::is_on()) {
+    let scheduled = || if diversion::is_on() || opaque::is_on() { None } else { owner(progress) };
+    let schedule = |context: &mut Context| match scheduled() {
         Some(thread) if follows_schedule() => {
             inspection::before_stop(thread, context);
             let pace = replaying::stop(thread, context);
@@ -256,6 +274,9 @@ fn record_syscall(thread: &Thread, number: usize, arguments: &[usize; 6], pc: us
             Queue::lock(thread.tid.get()).stop_sharing(thread.serial.recording.member.get());
             return if number == EXIT_GROUP { SyscallAction::Execute } else { SyscallAction::Report };
         }
+        KILL if let Some(result) = stopping::stop_other(thread, arguments) => {
+            return SyscallAction::Return(result as i64);
+        }
         // A process that stops itself must not hold up the others.
         KILL => STOP_SIGNALS.contains(&arguments[1]),
         TGKILL => {
@@ -274,6 +295,6 @@ fn record_syscall(thread: &Thread, number: usize, arguments: &[usize; 6], pc: us
     if !blocks {
         return SyscallAction::Execute;
     }
-    recording::suspend(thread, Entry::Wait(position(thread)), member::IN_KERNEL, |_| {});
+    recording::suspend(thread, Entry::Wait(position(thread)), State::InKernel, |_| {});
     SyscallAction::Report
 }

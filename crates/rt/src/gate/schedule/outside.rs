@@ -3,11 +3,11 @@
 //! The MPI library is to the scheduler what the kernel is: a thread ends its run before a call that may block, and
 //! needs a new one before it touches the program's state again. In between it runs in parallel with the holder.
 
+use super::queue::State;
 use super::{natively, position, recording};
 use crate::state::control::{self, Mode};
 use crate::state::thread::{self, Thread};
 use core::sync::atomic::Ordering::Relaxed;
-use relive_trace::control::scheduler::member;
 use relive_trace::schedule::Entry;
 
 #[inline]
@@ -22,7 +22,7 @@ pub fn end_run() -> bool {
         return false;
     };
     natively(|| {
-        recording::suspend(thread, Entry::Wait(position(thread)), member::IN_KERNEL, |_| {});
+        recording::suspend(thread, Entry::Wait(position(thread)), State::InKernel, |_| {});
         let progress = thread.serial.progress();
         progress.owner.store(0, Relaxed);
         thread.serial.outside_since.set(Some(progress.ticks()));

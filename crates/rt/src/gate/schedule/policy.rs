@@ -4,6 +4,7 @@
 //! The functions that lock the policy must run natively, with signals deferred. They take no other lock and never wait
 //! meanwhile, so the caller may hold the queue's lock.
 
+use super::queue::Members;
 use super::{code, is_driven, script};
 use crate::state::control;
 use core::sync::atomic::Ordering::Relaxed;
@@ -109,7 +110,7 @@ pub(super) fn raise(member: &Member) {
 }
 
 /// Chooses the next holder.
-pub(super) fn choose(runnable: impl Iterator<Item = (u32, &'static Member)> + Clone) -> Option<u32> {
+pub(super) fn choose<'a>(runnable: impl Members<'a>) -> Option<u32> {
     let candidates = runnable.map(|(index, member)| Candidate {
         index,
         arrival: member.arrival.load(Relaxed),

@@ -2,7 +2,7 @@
 //!
 //! Apart from the two requests, everything here runs natively in a hook of the translator.
 
-use super::queue::{self, Queue};
+use super::queue::{self, Locked, Poll, Queue};
 use super::{code, debugger, direct, driven, holds, log, policy, position, script};
 use crate::gate::signals::positioned;
 use crate::state::cell::OnlyCells;
@@ -15,7 +15,6 @@ use core::sync::atomic::Ordering::{Acquire, Relaxed};
 use relive_dbi::{Cause, Context, Pace};
 use relive_strategy::{Decision, Planned, Slice};
 use relive_sys::linux::clock::Deadline;
-use relive_trace::control::scheduler::member;
 use relive_trace::schedule::{Entry, Wake};
 
 /// How often a waiting thread checks that the holder of the shared domain is alive, or that a script still waits.
@@ -160,7 +159,7 @@ pub(super) fn has_rival(thread: &Thread) -> bool {
 }
 
 /// Ends the thread's run with `entry`, and puts the thread into `state`. `prepare` runs under the queue's lock.
-pub(super) fn suspend(thread: &Thread, entry: Entry, state: u32, prepare: impl FnOnce(&mut Queue)) {
+pub(super) fn suspend(thread: &Thread, entry: Entry, state: queue::State, prepare: impl FnOnce(&mut Locked)) {
     log::append(thread, entry);
     if driven::is_driven() {
         driven::note_run(thread);
@@ -169,56 +168,55 @@ pub(super) fn suspend(thread: &Thread, entry: Entry, state: u32, prepare: impl F
 }
 
 /// Like [`suspend`], without an entry.
-pub(super) fn end_run(thread: &Thread, state: u32, prepare: impl FnOnce(&mut Queue)) {
+pub(super) fn end_run(thread: &Thread, state: queue::State, prepare: impl FnOnce(&mut Locked)) {
     if holds::is_on() {
         holds::stalls::run_ends(thread);
     }
     let mut queue = Queue::lock(thread.tid.get());
     queue::domain().clock.fetch_max(thread.clock_base(), Relaxed);
-    queue.set_state(queue::member(thread.serial.recording.member.get()), state);
-    prepare(&mut queue);
-    script::turn_ends(thread);
-    queue.pass_on();
-    queue.try_hold(thread.serial.recording.member.get());
+    queue.end_run(thread.serial.recording.member.get(), state, |queue| {
+        prepare(queue);
+        script::turn_ends(thread);
+    });
 }
 
 /// Waits until the thread is the holder. A thread that waits on a futex becomes runnable at a signal or at `deadline`.
 pub(super) fn await_run(thread: &Thread, deadline: Option<Deadline>) -> Wake {
-    let (index, progress) = (thread.serial.recording.member.get(), thread.serial.progress());
+    let index = thread.serial.recording.member.get();
+    let progress = thread.serial.progress();
     let own = queue::member(index);
     progress.interrupt.store(core::ptr::from_ref(&own.bell).cast_mut(), Relaxed);
-    let (mut wake, mut has_slept_long) = (Wake::Woken, false);
+    let mut wake = Wake::Woken;
+    let mut has_slept_long = false;
     let mut has_woken_itself = false;
     loop {
+        // A signal rings too, so one that arrives after the next two lines ends the sleep at once.
         let bell = own.bell.load(Acquire);
         // SAFETY: this runs natively in a translated thread.
         let has_signal = unsafe { relive_dbi::deferred_signal() }.is_some();
         let left = deadline.map(Deadline::nanoseconds_left);
+        let ends_wait = has_signal || left == Some(0);
         let mut queue = Queue::lock(thread.tid.get());
-        queue.check_sharers(has_slept_long);
-        let waits = matches!(own.state.load(Relaxed), member::WAITING | member::WAITING_TIMED);
-        let is_runnable = !waits || has_signal || left == Some(0);
-        if is_runnable && waits {
-            wake = if has_signal { Wake::Interrupted } else { Wake::TimedOut };
-        }
-        if is_runnable && own.state.load(Relaxed) != member::RUNNABLE {
-            queue.set_state(own, member::RUNNABLE);
-            has_woken_itself = true;
+        if has_slept_long {
+            queue::sharers::end_if_orphaned(&queue);
         }
         if has_signal {
             policy::raise(own);
         }
-        if has_slept_long && queue::is_shared() {
-            queue.replace_dead_holder();
+        let polled = queue.poll(index, Poll { ends_wait, has_slept_long });
+        if polled.found.waits() && ends_wait {
+            wake = if has_signal { Wake::Interrupted } else { Wake::TimedOut };
         }
-        if queue.try_hold(index) {
+        let still_waits = polled.found.waits() && !ends_wait;
+        has_woken_itself |= !still_waits && polled.found != queue::State::Runnable;
+        if polled.has_run {
             progress.interrupt.store(null_mut(), Relaxed);
             script::turn_begins(thread, has_woken_itself);
             return wake;
         }
+        let poll = (queue.needs_timeout() || script::is_followed()).then_some(HOLDER_POLL_NS);
         drop(queue);
-        let poll = (queue::is_shared() || script::is_followed() || queue::sharers::exist()).then_some(HOLDER_POLL_NS);
-        let timeout = left.filter(|_| !is_runnable).into_iter().chain(poll).min();
+        let timeout = if still_waits { left.into_iter().chain(poll).min() } else { poll };
         has_slept_long = debugger::sleep(Some(thread), &own.bell, bell, timeout);
     }
 }
@@ -310,16 +308,16 @@ pub(super) fn switch(thread: &Thread, decision: Decision, entry: Entry) {
     match decision {
         Decision::Continue => {}
         Decision::Offer | Decision::Yield => {
-            let lower = |_: &mut Queue| {
+            let lower = |_: &mut Locked| {
                 if decision == Decision::Yield {
                     policy::lower(own);
                 }
             };
-            suspend(thread, entry, member::RUNNABLE, lower);
+            suspend(thread, entry, queue::State::Runnable, lower);
             continue_or_resume(thread, None);
         }
         Decision::Delay(microseconds) => {
-            suspend(thread, entry, member::WAITING_TIMED, |_| own.address.store(0, Relaxed));
+            suspend(thread, entry, queue::State::WaitingTimed, |_| own.address.store(0, Relaxed));
             continue_or_resume(thread, Some(Deadline::after(microseconds * 1000)));
         }
     }

@@ -30,6 +30,8 @@ use relive_trace::schedule::{Entries, Entry, Wake};
 /// How often a waiting thread checks that the launcher, and the holder of the shared turn, are alive.
 const POLL_NS: u64 = 20_000_000;
 const LAUNCHER_POLL_NS: u64 = 1_000_000_000;
+/// A thread on its way to a recorded position tells the watchdog so after this many ticks.
+const PROGRESS_TICKS: u64 = 1 << 20;
 
 /// The turn of this process while it shares no memory.
 static OWN: Turn = Turn {
@@ -74,6 +76,10 @@ impl State {
         state
     }
 
+    pub(super) fn has_run(&self) -> bool {
+        self.held.get().is_some()
+    }
+
     fn advance(&self) {
         let mut rest = self.rest.take();
         self.next.set(rest.next());
@@ -111,7 +117,16 @@ pub(super) fn set_budget(serial: &Serial) {
     let Some(at) = entry.position().filter(|at| at.anchors <= serial.anchors.get()) else { return };
     let stop =
         if at.anchors < serial.anchors.get() { 0 } else { at.ticks + u64::from(matches!(entry, Entry::Wait(_))) };
-    serial.progress().allow(stop.saturating_sub(serial.ticks() + 1));
+    serial.progress().allow(stop.saturating_sub(serial.ticks() + 1).min(PROGRESS_TICKS));
+}
+
+/// Counts it as progress if the recording made further ticks from here. The thread stops by itself after those, so no clock
+/// needs to decide whether it spins.
+fn note_recorded_ticks(thread: &Thread) {
+    let Some(next) = thread.serial.replaying.next.get().and_then(|entry| entry.position()) else { return };
+    if next.anchors == thread.serial.anchors.get() && next.ticks > thread.serial.ticks() {
+        thread.replay.slot().calls.fetch_add(1, Relaxed);
+    }
 }
 
 fn pass_turn(turn: &Turn, ticket: u64) {
@@ -358,6 +373,7 @@ pub(super) fn stop(thread: &Thread, context: &mut Context) -> Pace {
             return Pace::Run;
         }
     }
+    note_recorded_ticks(thread);
     set_budget(&thread.serial);
     Pace::Run
 }

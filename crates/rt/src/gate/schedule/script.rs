@@ -3,7 +3,7 @@
 //! A thread's priority is the place of its next turn in the script. A logged schedule thus repeats exactly, and an edited one
 //! is followed as closely as the program allows. Everything here runs natively.
 
-use super::queue;
+use super::queue::{self, Members};
 use super::{code, policy};
 use crate::state::control;
 use crate::state::thread::Thread;
@@ -14,7 +14,7 @@ use core::sync::atomic::{AtomicPtr, AtomicU32, AtomicU64};
 use relive_dbi::{Context, Gpr};
 use relive_strategy::{priority, random};
 use relive_sys::linux::{clock, syscall};
-use relive_trace::control::scheduler::{Member, member, strategy};
+use relive_trace::control::scheduler::{Member, strategy};
 use relive_trace::script::{Preemption, ScriptFile, Turn};
 
 /// How much longer than twice its logged wait the other threads wait for a thread whose turn it is.
@@ -104,8 +104,14 @@ fn scripted(index: usize) -> Option<Turn> {
     Some(Turn::decode(file()?.script[index].each_ref().map(|word| word.load(Relaxed))))
 }
 
+/// The file, if it holds a script for this recording.
+fn followed_file() -> Option<&'static ScriptFile> {
+    let file = file()?;
+    policy::has_strategy(strategy::SCRIPT).then_some(file)
+}
+
 pub(super) fn is_followed() -> bool {
-    file().is_some() && policy::has_strategy(strategy::SCRIPT)
+    followed_file().is_some()
 }
 
 pub(super) fn mix(hash: u64, word: u64) -> u64 {
@@ -146,7 +152,7 @@ pub(super) fn added(thread: &Thread, creator: Option<&Thread>) {
     if creator.is_none() && file().is_none() {
         open();
     }
-    if let Some(file) = file().filter(|_| is_followed()) {
+    if let Some(file) = followed_file() {
         state.seek(file, 0);
         let own = queue::member(thread.serial.recording.member.get());
         own.priority
@@ -230,7 +236,7 @@ pub(super) fn turn_ends(thread: &Thread) {
     let run_ticks = thread.serial.progress().ticks().saturating_sub(thread.serial.run_start.get());
     log(file, thread, queue::domain().ticket.load(Relaxed).saturating_sub(1), run_ticks);
     let own = queue::member(recording.member.get());
-    let can_run = own.state.load(Relaxed) == member::RUNNABLE;
+    let can_run = queue::State::of(own) == queue::State::Runnable;
     if !can_run {
         state.blocked_since_ns.set(clock::monotonic_ns());
     }
@@ -257,17 +263,17 @@ pub(super) fn turn_ends(thread: &Thread) {
     file.awaited_until_ns[recording.member.get() as usize].store(until, Relaxed);
 }
 
-/// Whether member `chosen` must wait, because one of `members` comes earlier in the script and should wake up soon.
-pub(super) fn must_wait(chosen: u32, mut members: impl Iterator<Item = (u32, &'static Member)>) -> bool {
-    let Some(file) = file().filter(|_| is_followed()) else { return false };
-    let priority = queue::member(chosen).priority.load(Relaxed);
+/// Whether `chosen` must wait, because one of `members` comes earlier in the script and should wake up soon.
+pub(super) fn must_wait<'a>(chosen: &Member, mut members: impl Members<'a>) -> bool {
+    let Some(file) = followed_file() else { return false };
+    let priority = chosen.priority.load(Relaxed);
     members.any(|(index, other)| {
         other.priority.load(Relaxed) > priority
-            && match other.state.load(Relaxed) {
-                member::IN_KERNEL | member::WAITING_TIMED => {
+            && match queue::State::of(other) {
+                queue::State::InKernel | queue::State::WaitingTimed => {
                     file.awaited_until_ns[index as usize].load(Relaxed) > clock::monotonic_ns()
                 }
-                state => state == member::RUNNABLE,
+                state => state == queue::State::Runnable,
             }
     })
 }

@@ -14,6 +14,7 @@ use crate::state::{log as messages, shared_mappings};
 use crate::stream::unsupported;
 use crate::tools::dbi;
 use core::ffi::CStr;
+use core::ops::RangeInclusive;
 use core::sync::atomic::AtomicBool;
 use core::sync::atomic::Ordering::{AcqRel, Acquire, Relaxed};
 use relive_dbi::Progress;
@@ -167,7 +168,7 @@ fn begin(thread: &Thread, trigger: Option<u64>, is_shared: bool) {
         }
         queue::reset(is_shared);
         policy::begin();
-        let Some(member) = Queue::lock(thread.tid.get()).add(thread.tid.get(), thread.index.get()) else {
+        let Some(member) = Queue::lock(thread.tid.get()).add_thread(thread.tid.get(), thread.index.get()) else {
             has_run = false;
             return detach(thread);
         };
@@ -187,7 +188,10 @@ fn begin(thread: &Thread, trigger: Option<u64>, is_shared: bool) {
 
 /// Called first in a new thread, when libc has set it up. Returns `false` in a replay if the thread never ran.
 pub(crate) fn thread_started(thread: &Thread) -> bool {
-    let Some(progress) = thread.serial.progress.get().filter(|_| thread.serial.is_on()) else { return true };
+    if !thread.serial.is_on() {
+        return true;
+    }
+    let progress = thread.serial.progress();
     let mut has_run = true;
     natively(|| {
         if control::process_mode() != Mode::Replay {
@@ -251,15 +255,9 @@ pub(super) fn share(thread: &Thread) {
     let mut has_slept_long = false;
     loop {
         let bell = own.bell.load(Acquire);
-        let mut queue = Queue::lock(thread.tid.get());
-        if has_slept_long {
-            queue.replace_dead_holder();
-        }
-        if queue.try_hold_shared(index) {
-            queue.finish_sharing();
+        if Queue::lock(thread.tid.get()).poll_shared(index, has_slept_long) {
             break;
         }
-        drop(queue);
         has_slept_long = syscall::futex_wait(&own.bell, bell, Some(POLL_MS)) != 0;
     }
     recording::resume(thread, Wake::Woken);
@@ -268,7 +266,9 @@ pub(super) fn share(thread: &Thread) {
 /// Called when the program sets a signal's action. A thread that waits for ever may be waiting for that handler. Not so
 /// for faults, or for the signals with which a user ends a program.
 pub(crate) fn note_action(signal: u32, handler: usize) {
-    if handler > SIG_IGN && !matches!(signal, 1..=8 | 11 | 13 | 15 | 31..=33) {
+    /// `SIGHUP` to `SIGFPE`, `SIGSEGV`, `SIGPIPE`, `SIGTERM`, `SIGSYS`, and libc's own two.
+    const NOT_AWAITED: [RangeInclusive<u32>; 5] = [1..=8, 11..=11, 13..=13, 15..=15, 31..=33];
+    if handler > SIG_IGN && !NOT_AWAITED.iter().any(|signals| signals.contains(&signal)) {
         queue::MAY_BE_SIGNALLED.store(true, Relaxed);
     }
 }
