@@ -3,12 +3,13 @@
 //! A recording writes its events this way, and a replay writes the derived order.
 
 use super::inputs_file;
+use crate::state::invariant::{self, Invariant};
 use crate::state::thread::{Provisional, Thread};
 use crate::state::{arena, control, slow_path};
 use crate::stream::{chunk, limit};
 use crate::{Mode, mode};
 use core::ptr::null_mut;
-use core::sync::atomic::Ordering;
+use core::sync::atomic::{Ordering, compiler_fence};
 use relive_order::Kind;
 use relive_order::kind::Family;
 use relive_sys::abi::tls;
@@ -218,13 +219,22 @@ fn append_with(thread: &Thread, record: Record, fill: impl FnOnce(*mut u8)) {
     // SAFETY: this is the thread's own current chunk. No other thread writes it, and the longest record fits.
     unsafe {
         let h = thread.header.get();
-        let encoded = encode((*h).events - thread.stored.get(), record);
+        let (events, used) = ((*h).events, (*h).used);
+        if !invariant::check(thread.stored.get() <= events, Invariant::NoRecordInsideEvent) {
+            return;
+        }
+        let encoded = encode(events - thread.stored.get(), record);
         let bytes = encoded.as_bytes();
-        let payload = h.cast::<u8>().add((CHUNK_HEADER_BYTES + (*h).used) as usize);
+        let payload = h.cast::<u8>().add((CHUNK_HEADER_BYTES + used) as usize);
         core::ptr::copy_nonoverlapping(bytes.as_ptr(), payload, bytes.len());
         fill(payload.add(bytes.len()));
-        (*h).used += bytes.len() as u32 + payload_bytes;
-        thread.stored.set((*h).events + u64::from(matches!(record, Record::ClockJump { .. })));
+        // Only a signal handler could have changed the header, so the compiler must read it again.
+        compiler_fence(Ordering::SeqCst);
+        if !invariant::check(((*h).events, (*h).used) == (events, used), Invariant::NoEventInsideRecord) {
+            return;
+        }
+        (*h).used = used + bytes.len() as u32 + payload_bytes;
+        thread.stored.set(events + u64::from(matches!(record, Record::ClockJump { .. })));
     }
 }
 

@@ -3,18 +3,19 @@
 //! In a recording the kernel has the same masks, so it still queues signals and chooses their threads. But its handler is
 //! always the translator's. In a replay the kernel delivers only faults.
 
-use super::memory::{Outcome, load_given, store_wanted};
+use super::memory::{Outcome, Plain, load_given, store_wanted};
 use super::task::Task;
 use super::{is_replay, recorded};
 use crate::gate::schedule;
 use crate::state::arena;
 use crate::tools::dbi;
-use core::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use core::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
 use relive_dbi::FAULT_SIGNALS;
-use relive_sys::linux::action::{self, Action};
+use relive_sys::linux::action;
 use relive_sys::linux::constants::neg_errno::{EINVAL, ENOMEM, EPERM};
 use relive_sys::linux::constants::{
-    SA_ONSTACK, SA_RESTART, SIG_BLOCK, SIG_DFL, SIG_IGN, SIG_SETMASK, SIG_UNBLOCK, SIGKILL,
+    SA_ONSTACK, SA_RESTART, SIG_BLOCK, SIG_DFL, SIG_IGN, SIG_SETMASK, SIG_UNBLOCK, SIGCHLD, SIGKILL, SIGSTOP, SIGURG,
+    SIGWINCH,
 };
 use relive_sys::linux::signal::inherited::Inherited;
 use relive_sys::linux::signal::{self, bit, numbers};
@@ -22,18 +23,63 @@ use relive_sys::linux::syscall::number::RT_SIGACTION;
 use relive_sys::linux::syscall::{self, syscall6};
 use relive_trace::record::INHERITED;
 
-/// `SIGKILL` and `SIGSTOP`.
-const FIXED: u64 = bit(SIGKILL) | bit(19);
+/// The signals whose action cannot be changed, and that cannot be blocked.
+const FIXED: u64 = bit(SIGKILL) | bit(SIGSTOP);
+const SIGNALS: usize = u64::BITS as usize;
 const MASK_BYTES: usize = 8;
 /// `SA_NOCLDSTOP` and `SA_NOCLDWAIT`.
 const FLAGS_FOR_CHILDREN: usize = 3;
 /// The flags that the kernel knows. It clears the others.
 const KNOWN_FLAGS: usize = 0xDC00_0807;
 
-/// The action of each signal.
-pub(super) struct Actions([[AtomicUsize; 4]; 64]);
+/// The kernel's `struct sigaction`.
+#[derive(Clone, Copy)]
+#[repr(C)]
+pub(super) struct Action {
+    pub(super) handler: usize,
+    pub(super) flags: usize,
+    pub(super) restorer: usize,
+    pub(super) mask: u64,
+}
 
-static OF_PROCESS: Actions = Actions([const { [const { AtomicUsize::new(0) }; 4] }; 64]);
+// SAFETY: it consists of four words.
+unsafe impl Plain for Action {}
+
+impl Action {
+    const DEFAULT: Self = Self { handler: SIG_DFL, flags: 0, restorer: 0, mask: 0 };
+
+    pub(super) fn has_handler(self) -> bool {
+        self.handler > SIG_IGN
+    }
+}
+
+/// An [`Action`] that threads share.
+struct SharedAction {
+    handler: AtomicUsize,
+    flags: AtomicUsize,
+    restorer: AtomicUsize,
+    mask: AtomicU64,
+}
+
+impl SharedAction {
+    const fn new(Action { handler, flags, restorer, mask }: Action) -> Self {
+        Self {
+            handler: AtomicUsize::new(handler),
+            flags: AtomicUsize::new(flags),
+            restorer: AtomicUsize::new(restorer),
+            mask: AtomicU64::new(mask),
+        }
+    }
+}
+
+/// The action of each signal.
+pub(super) struct Actions([SharedAction; SIGNALS]);
+
+static OF_PROCESS: Actions = Actions([const { SharedAction::new(Action::DEFAULT) }; SIGNALS]);
+
+pub(super) fn is_signal(number: i32) -> bool {
+    (1..=SIGNALS as i32).contains(&number)
+}
 
 impl Actions {
     pub(super) fn of(task: &Task) -> &'static Self {
@@ -41,19 +87,29 @@ impl Actions {
     }
 
     pub(super) fn get(&self, signal: u32) -> Action {
-        self.0[signal as usize - 1].each_ref().map(|word| word.load(Relaxed))
+        let SharedAction { handler, flags, restorer, mask } = &self.0[signal as usize - 1];
+        Action {
+            handler: handler.load(Relaxed),
+            flags: flags.load(Relaxed),
+            restorer: restorer.load(Relaxed),
+            mask: mask.load(Relaxed),
+        }
     }
 
     pub(super) fn set(&self, signal: u32, new: Action) {
-        self.0[signal as usize - 1].iter().zip(new).for_each(|(word, value)| word.store(value, Relaxed));
-        schedule::note_action(signal, new[0]);
+        let shared = &self.0[signal as usize - 1];
+        shared.handler.store(new.handler, Relaxed);
+        shared.flags.store(new.flags, Relaxed);
+        shared.restorer.store(new.restorer, Relaxed);
+        shared.mask.store(new.mask, Relaxed);
+        schedule::note_action(signal, new.handler);
         if !is_replay() {
             install(signal, new);
         }
     }
 
     pub(super) fn copy(&self) -> Self {
-        Self(core::array::from_fn(|index| self.get(index as u32 + 1).map(AtomicUsize::new)))
+        Self(core::array::from_fn(|index| SharedAction::new(self.get(index as u32 + 1))))
     }
 
     /// Like [`Self::copy`], into memory that is never freed.
@@ -67,21 +123,23 @@ impl Actions {
     }
 
     pub(super) fn clear_handlers(&self) {
-        numbers(!FIXED).filter(|&signal| self.get(signal)[0] > SIG_IGN).for_each(|signal| self.set(signal, [0; 4]));
+        for signal in numbers(!FIXED).filter(|&signal| self.get(signal).has_handler()) {
+            self.set(signal, Action::DEFAULT);
+        }
     }
 }
 
 /// Whether the signal's default action ends the process. The others are ignored, or stop or continue it.
 pub(super) fn is_fatal_by_default(signal: u32) -> bool {
-    !matches!(signal, 17..=23 | 28)
+    !matches!(signal, SIGCHLD..=SIGURG | SIGWINCH)
 }
 
 /// Gives the kernel the counterpart of the program's action.
-fn install(signal: u32, [handler, flags, ..]: Action) {
+fn install(signal: u32, Action { handler, flags, .. }: Action) {
     if handler == SIG_IGN || handler == SIG_DFL && !is_fatal_by_default(signal) {
-        let plain: Action = [handler, flags & FLAGS_FOR_CHILDREN, 0, 0];
+        let plain = Action { handler, flags: flags & FLAGS_FOR_CHILDREN, ..Action::DEFAULT };
         // SAFETY: the kernel reads an action that has no handler.
-        unsafe { syscall6(RT_SIGACTION, signal as usize, plain.as_ptr().addr(), 0, MASK_BYTES, 0, 0) };
+        unsafe { syscall6(RT_SIGACTION, signal as usize, (&raw const plain).expose_provenance(), 0, MASK_BYTES, 0, 0) };
     } else {
         action::install(signal, dbi::emulator().handler(), SA_ONSTACK | flags & (SA_RESTART | FLAGS_FOR_CHILDREN));
     }
@@ -89,15 +147,16 @@ fn install(signal: u32, [handler, flags, ..]: Action) {
 
 /// Takes over the state that survives `execve`. `taken` is that of the signals that the starter has used.
 pub(super) fn inherit(task: &Task, mask: u64, taken: Inherited) {
-    let is_ignored = |&signal: &u32| action::get(signal).is_some_and(|action| action[0] == SIG_IGN);
+    let is_ignored = |&signal: &u32| action::get(signal).is_some_and(|[handler, ..]| handler == SIG_IGN);
     let find_ignored = || numbers(!FIXED).filter(is_ignored).map(bit).sum::<u64>() | taken.ignored;
     task.state.mask.set(recorded(INHERITED.into(), || mask as isize) as u64);
     let ignored = recorded(INHERITED.into(), || find_ignored() as isize) as u64;
     for signal in numbers(!FIXED) {
-        OF_PROCESS.set(signal, [if ignored & bit(signal) == 0 { SIG_DFL } else { SIG_IGN }, 0, 0, 0]);
+        let handler = if ignored & bit(signal) == 0 { SIG_DFL } else { SIG_IGN };
+        OF_PROCESS.set(signal, Action { handler, ..Action::DEFAULT });
     }
     if is_replay() {
-        numbers(FAULT_SIGNALS).for_each(|signal| install(signal, [0; 4]));
+        numbers(FAULT_SIGNALS).for_each(|signal| install(signal, Action::DEFAULT));
     } else {
         numbers(taken.pending).for_each(|signal| _ = syscall::tgkill(syscall::getpid(), syscall::gettid(), signal));
     }
@@ -143,12 +202,12 @@ pub(super) fn set_mask(task: &Task, mask: u64) {
 
 pub(super) fn sigaction(task: &Task, &[signal, new, old, bytes, ..]: &[usize; 6]) -> Outcome {
     let signal = signal as u32;
-    if bytes != MASK_BYTES || !(1..=64).contains(&signal) || new != 0 && bit(signal) & FIXED != 0 {
+    if bytes != MASK_BYTES || !is_signal(signal.cast_signed()) || new != 0 && bit(signal) & FIXED != 0 {
         return Err(EINVAL);
     }
     let before = Actions::of(task).get(signal);
-    if let Some([handler, flags, restorer, mask]) = load_given::<Action>(new)? {
-        Actions::of(task).set(signal, [handler, flags & KNOWN_FLAGS, restorer, mask & !FIXED as usize]);
+    if let Some(new) = load_given::<Action>(new)? {
+        Actions::of(task).set(signal, Action { flags: new.flags & KNOWN_FLAGS, mask: new.mask & !FIXED, ..new });
     }
     store_wanted(old, &before)
 }

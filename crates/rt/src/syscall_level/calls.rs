@@ -2,9 +2,7 @@
 
 use super::memory::{Outcome, load, store};
 use super::task::Task;
-use super::{
-    R11, RAX, RCX, RDI, RDX, RSI, RSP, actions, cloning, delivery, exiting, frame, futex, is_replay, seccomp, sharing,
-};
+use super::{R11, RAX, RCX, RSP, actions, cloning, delivery, exiting, frame, futex, is_replay, seccomp, sharing};
 use crate::environment::dispatch;
 use crate::environment::ordering::io;
 use crate::gate::kernel_clock;
@@ -14,21 +12,19 @@ use crate::state::{control, log, shared_mappings, thread};
 use crate::tools::dbi;
 use relive_calls::SignalMask;
 use relive_dbi::{Context, RESTART, SyscallAction};
-use relive_sys::linux::constants::neg_errno::{EINTR, EINVAL, EPERM};
-use relive_sys::linux::constants::{ARCH_SET_GS, SIGKILL};
+use relive_sys::linux::constants::neg_errno::{EINTR, EINVAL, ENOSYS, EPERM};
+use relive_sys::linux::constants::{ARCH_GET_FS, ARCH_GET_GS, ARCH_SET_FS, ARCH_SET_GS, PR_GET_TID_ADDRESS, SIGKILL};
 use relive_sys::linux::syscall::number::{
     ARCH_PRCTL, BRK, CLONE, CLONE3, EXECVE, EXECVEAT, EXIT, EXIT_GROUP, FORK, FUTEX, GET_ROBUST_LIST, GETPID, GETTID,
-    MMAP, MPROTECT, MREMAP, MUNMAP, PKEY_MPROTECT, PRCTL, RT_SIGACTION, RT_SIGPROCMASK, RT_SIGRETURN, SCHED_YIELD,
-    SET_ROBUST_LIST, SET_TID_ADDRESS, SHMAT, SIGALTSTACK, TGKILL, TKILL, VFORK,
+    MMAP, MPROTECT, MREMAP, MUNMAP, PKEY_MPROTECT, PRCTL, RSEQ, RT_SIGACTION, RT_SIGPROCMASK, RT_SIGRETURN,
+    SCHED_YIELD, SET_ROBUST_LIST, SET_TID_ADDRESS, SHMAT, SIGALTSTACK, TGKILL, TKILL, VFORK,
 };
 use relive_sys::linux::syscall_dispatch::plain_call;
 
-const SYSCALL_BYTES: u64 = 2;
-const RSEQ: usize = 334;
-const ARCH_SET_FS: usize = 0x1002;
-const ARCH_GET_FS: usize = 0x1003;
-const ARCH_GET_GS: usize = 0x1004;
-const PR_GET_TID_ADDRESS: usize = 40;
+pub(super) const SYSCALL_BYTES: u64 = 2;
+/// The addresses of a program lie below this one.
+const ADDRESS_END: usize = 1 << 47;
+const SECCOMP_MODE_FILTER: isize = 2;
 const ROBUST_HEAD_BYTES: usize = 24;
 
 /// Leaves the registers as the `syscall` instruction does.
@@ -40,11 +36,12 @@ pub(super) fn complete(context: &mut Context, result: isize) {
 }
 
 pub(super) fn handle(task: &Task, context: &mut Context) {
-    let number = context.general[RAX] as u32 as usize;
-    let arguments = [RDI, RSI, RDX, 10, 8, 9].map(|register| context.general[register] as usize);
+    let (number, arguments) = direct::system_call_at(context);
+    let number = number as u32 as usize;
     if let Some(action) = direct::enters_kernel(number, &arguments) {
         return complete(context, outside_recording(number, &arguments, action));
     }
+    task.check_run();
     task.state.waiting_mask.set(None);
     if !seccomp::allows(task, context, number, &arguments) {
         return;
@@ -100,12 +97,12 @@ fn emulate(task: &Task, context: &mut Context, number: usize, arguments: &[usize
         (FUTEX, _) => futex::call(task, arguments),
         (seccomp::CALL, _) => seccomp::install(task, first as u32, second as u32, third),
         (PRCTL, seccomp::PR_SET) => seccomp::install(task, (second as u32).wrapping_sub(1), 0, third),
-        (PRCTL, seccomp::PR_GET) if state.filter.get().is_some() => Ok(2),
+        (PRCTL, seccomp::PR_GET) if state.filter.get().is_some() => Ok(SECCOMP_MODE_FILTER),
         (PRCTL, PR_GET_TID_ADDRESS) => store(second, &state.exit_word.get()),
         (GETTID, _) => Ok(tid),
         (GETPID, _) if state.is_process.get() => Ok(tid),
         // The kernel would write to the area at any time. Each libc does without it.
-        (RSEQ, _) => Err(relive_sys::linux::constants::neg_errno::ENOSYS),
+        (RSEQ, _) => Err(ENOSYS),
         (SET_TID_ADDRESS, _) => {
             state.exit_word.set(first);
             Ok(tid)
@@ -129,7 +126,7 @@ fn emulate(task: &Task, context: &mut Context, number: usize, arguments: &[usize
 }
 
 pub(super) fn set_thread_pointer(task: &Task, base: usize) -> Outcome {
-    if base >> 47 != 0 {
+    if base >= ADDRESS_END {
         return Err(EPERM);
     }
     task.block.program_fs.set(base as u64);
@@ -167,9 +164,9 @@ pub(super) fn pass_on(task: &Task, number: usize, arguments: &[usize; 6]) -> isi
             dbi::emulator().remapped(number, arguments, result);
         }
         TKILL | TGKILL => {
-            let target = usize::from(number == TGKILL);
-            let is_to_itself = arguments[target] as u32 == task.state.tid.get();
-            task.state.raised.set(if is_to_itself { arguments[target + 1] as u32 } else { 0 });
+            let [first, second, third, ..] = arguments.map(|argument| argument as u32);
+            let (target, signal) = if number == TGKILL { (second, third) } else { (first, second) };
+            task.state.raised.set(if target == task.state.tid.get() { signal } else { 0 });
         }
         _ if result == EINTR => task.state.waiting_mask.set(row.mask.and_then(|place| mask_at(place, arguments).ok())),
         _ => {}

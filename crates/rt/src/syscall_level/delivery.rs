@@ -3,25 +3,22 @@
 //! A fault recurs in a replay. Any other signal is delivered at a stop, whose position is in the schedule. A record holds
 //! the `siginfo_t`, and the registers: those that the program no longer needs depend on how its code was translated.
 
-use super::actions::{self, Actions};
+use super::actions::{self, Action, Actions, is_signal};
 use super::task::Task;
 use super::{RAX, calls, exiting, follows_kernel_rules, frame, is_replay};
 use crate::gate::kernel_clock;
 use crate::gate::replay::syscalls as replayed;
 use crate::gate::schedule::{self, direct};
 use crate::state::control::{self, Mode};
+use crate::state::invariant::{self, Invariant};
 use crate::state::{log, thread};
 use crate::stream::writer;
 use relive_dbi::{Context, Fault};
 use relive_sys::linux::constants::neg_errno::ENOSYS;
-use relive_sys::linux::constants::{SIG_DFL, SIG_IGN, SIGBUS, SIGSEGV, SIGSYS};
+use relive_sys::linux::constants::{SA_NODEFER, SA_RESETHAND, SI_KERNEL, SIG_DFL, SIGBUS, SIGSEGV, SIGSYS};
 use relive_sys::linux::signal::{Info, bit};
 use relive_sys::linux::syscall_dispatch::SYS_USER_DISPATCH;
 use relive_trace::record::DELIVERY;
-
-const SA_NODEFER: usize = 0x4000_0000;
-const SA_RESETHAND: usize = 0x8000_0000;
-const SI_KERNEL: i32 = 0x80;
 
 /// The data of a [`DELIVERY`] record.
 #[repr(C)]
@@ -50,7 +47,7 @@ fn as_recorded(signal: Fault, context: &mut Context) -> Fault {
     }
     let is_same =
         data.context.ip == context.ip && (is_fault(&data.signal.info) || data.context.general == context.general);
-    if !is_same || !(1..=64).contains(&data.signal.info.number) {
+    if !is_same || !is_signal(data.signal.info.number) {
         replayed::diverge(DELIVERY.into());
     }
     *context = data.context;
@@ -58,14 +55,23 @@ fn as_recorded(signal: Fault, context: &mut Context) -> Fault {
 }
 
 pub(super) fn is_fault(info: &Info) -> bool {
-    info.code > 0 && (1..=64).contains(&info.number) && bit(info.number as u32) & relive_dbi::FAULT_SIGNALS != 0
+    info.code > 0 && is_signal(info.number) && bit(info.number as u32) & relive_dbi::FAULT_SIGNALS != 0
 }
 
 /// Delivers the signal that has arrived, or in a replay the one that the schedule names.
 pub(crate) fn at_stop(context: &mut Context) {
     let task = Task::current();
-    let info = task.block.take_signal().unwrap_or(Info::new(0, 0));
-    at_position(task, context, Fault { info, details: [0; 4] });
+    task.check_run();
+    let arrived = task.block.take_signal();
+    if invariant::check(arrived.is_some() || is_replay(), Invariant::SignalHasArrived) {
+        // A replay takes the signal from the record.
+        at_position(task, context, without_details(arrived.unwrap_or(Info::new(0, 0))));
+    }
+}
+
+/// A signal that no instruction has raised.
+fn without_details(info: Info) -> Fault {
+    Fault { info, details: Default::default() }
 }
 
 fn at_position(task: &Task, context: &mut Context, signal: Fault) {
@@ -99,7 +105,7 @@ fn at_hidden_call(task: &Task, context: &mut Context, info: &Info) {
     if !info.is_int80() {
         // The thread has run natively, and the recording has ended there. If it made the call again, that code might
         // again not be translated.
-        context.ip -= 2;
+        context.ip -= calls::SYSCALL_BYTES;
         calls::handle(task, context);
         return;
     }
@@ -114,12 +120,12 @@ fn at_hidden_call(task: &Task, context: &mut Context, info: &Info) {
 
 /// A fault that is blocked or ignored ends the process.
 fn can_handle(task: &Task, fault: u32) -> bool {
-    Actions::of(task).get(fault)[0] > SIG_IGN && task.state.mask.get() & bit(fault) == 0
+    Actions::of(task).get(fault).has_handler() && task.state.mask.get() & bit(fault) == 0
 }
 
 /// Raises a fault that follows from the program's state alone, and so needs no record.
 pub(super) fn force(task: &Task, context: &mut Context, info: &Info) {
-    act(task, context, &Fault { info: *info, details: [0; 4] });
+    act(task, context, &without_details(*info));
 }
 
 pub(super) fn bad_frame(task: &Task, context: &mut Context) {
@@ -129,16 +135,16 @@ pub(super) fn bad_frame(task: &Task, context: &mut Context) {
 /// Takes the signal's action.
 fn act(task: &Task, context: &mut Context, signal: &Fault) {
     let number = signal.info.number as u32;
-    let action @ [handler, flags, restorer, blocked] = Actions::of(task).get(number);
+    let action = Actions::of(task).get(number);
     // The first process of a PID namespace ignores the signals for which it has no handler.
     let is_init =
         crate::environment::dispatch::program_pid() == 1 && !(task.state.is_process.get() && follows_kernel_rules());
-    let is_fatal = handler == SIG_DFL && actions::is_fatal_by_default(number) && !is_init;
+    let is_fatal = action.handler == SIG_DFL && actions::is_fatal_by_default(number) && !is_init;
     if is_fatal || is_fault(&signal.info) && !can_handle(task, number) {
         return exiting::die(task, context, &signal.info);
     }
     let mask = task.state.waiting_mask.take().unwrap_or(task.state.mask.get());
-    if handler <= SIG_IGN {
+    if !action.has_handler() {
         return actions::apply_mask(task);
     }
     let mut registers = super::to_ucontext(context);
@@ -147,12 +153,13 @@ fn act(task: &Task, context: &mut Context, signal: &Fault) {
         *context = super::from_ucontext(registers);
         return;
     }
-    if flags & SA_RESETHAND != 0 {
-        Actions::of(task).set(number, [SIG_DFL, flags, restorer, blocked]);
+    if action.flags & SA_RESETHAND != 0 {
+        Actions::of(task).set(number, Action { handler: SIG_DFL, ..action });
     }
     match frame::enter(task, context, signal, action) {
         Ok(()) => {
-            actions::set_mask(task, mask | blocked as u64 | if flags & SA_NODEFER == 0 { bit(number) } else { 0 });
+            let itself = if action.flags as u64 & SA_NODEFER == 0 { bit(number) } else { 0 };
+            actions::set_mask(task, mask | action.mask | itself);
         }
         Err(_) if number == SIGSEGV => exiting::die(task, context, &signal.info),
         Err(_) => bad_frame(task, context),

@@ -5,13 +5,12 @@
 
 mod vectors;
 
-use super::actions::{self, AlternateStack};
+use super::actions::{self, Action, AlternateStack};
 use super::memory::{Outcome, Plain, load, store};
 use super::task::Task;
 use super::{RAX, RDI, RDX, RSI, RSP, from_ucontext};
 use crate::state::checked_memory;
 use relive_dbi::{Context, Fault};
-use relive_sys::linux::action::Action;
 use relive_sys::linux::constants::neg_errno::EFAULT;
 use relive_sys::linux::constants::{SA_ONSTACK, SA_RESTORER};
 use relive_sys::linux::signal::{self, Info};
@@ -35,7 +34,7 @@ pub(super) fn enter(
     task: &Task,
     context: &mut Context,
     signal: &Fault,
-    [handler, flags, restorer, _]: Action,
+    Action { handler, flags, restorer, .. }: Action,
 ) -> Outcome<()> {
     let stack = task.state.stack.get();
     let pointer = context.general[RSP];

@@ -11,27 +11,14 @@ use super::task::Task;
 use super::{is_replay, real_calls};
 use inheritance::lock;
 use relive_dbi::RESTART;
+use relive_sys::linux::constants::futex::{
+    self, BITSET_MATCH_ANY, CLOCK_REALTIME, CMP_REQUEUE_PI, LOCK_PI, LOCK_PI2, OWNER_DIED, PRIVATE_FLAG, TID_MASK,
+    TRYLOCK_PI, UNLOCK_PI, WAIT_BITSET, WAIT_REQUEUE_PI, WAITERS, WAKE, WAKE_OP,
+};
 use relive_sys::linux::constants::neg_errno::{EAGAIN, EINVAL, ENOSYS};
 use relive_sys::linux::syscall::number::FUTEX;
 
-const WAKE: usize = 1;
-const WAKE_OP: usize = 5;
-const LOCK_PI: usize = 6;
-const UNLOCK_PI: usize = 7;
-const TRYLOCK_PI: usize = 8;
-const WAIT_BITSET: usize = 9;
-const WAIT_REQUEUE_PI: usize = 11;
-const CMP_REQUEUE_PI: usize = 12;
-const LOCK_PI2: usize = 13;
-const PRIVATE: usize = 128;
-const REALTIME: usize = 256;
-const ANY: usize = u32::MAX as usize;
-/// The parts of a futex that has an owner.
-const WAITERS: u32 = 1 << 31;
-const OWNER_DIED: u32 = 1 << 30;
-const OWNER: u32 = OWNER_DIED - 1;
-const ESRCH: isize = -3;
-const EDEADLK: isize = -35;
+const ANY: usize = BITSET_MATCH_ANY as usize;
 
 fn plain(arguments: [usize; 6]) -> Outcome {
     let result = pass_on(Task::current(), FUTEX, &arguments);
@@ -40,15 +27,15 @@ fn plain(arguments: [usize; 6]) -> Outcome {
 
 pub(super) fn call(task: &Task, arguments: &[usize; 6]) -> Outcome {
     let [address, operation, value, timeout, other, last] = *arguments;
-    let flags = operation & (PRIVATE | REALTIME);
+    let flags = operation & (PRIVATE_FLAG | CLOCK_REALTIME);
     let wake = |address, count| plain([address, WAKE | flags, count, 0, 0, 0]);
     match operation as u32 as usize & !flags {
-        _ if !address.is_multiple_of(4) => Err(EINVAL),
+        _ if !address.is_multiple_of(align_of::<u32>()) => Err(EINVAL),
         WAKE_OP => {
             let holds = apply(other, last as u32)?;
             Ok(wake(address, value)? + if holds { wake(other, timeout)? } else { 0 })
         }
-        LOCK_PI => lock(task, address, flags | REALTIME, Some(timeout)),
+        LOCK_PI => lock(task, address, flags | CLOCK_REALTIME, Some(timeout)),
         LOCK_PI2 => lock(task, address, flags, Some(timeout)),
         TRYLOCK_PI => lock(task, address, flags, None),
         UNLOCK_PI => inheritance::unlock(task, address, flags),
@@ -62,17 +49,55 @@ pub(super) fn call(task: &Task, arguments: &[usize; 6]) -> Outcome {
     }
 }
 
+/// The last argument of `FUTEX_WAKE_OP`.
+#[derive(Debug, PartialEq, Eq)]
+struct WakeOperation {
+    operation: u32,
+    operand: i32,
+    comparison: u32,
+    bound: i32,
+}
+
+impl WakeOperation {
+    /// From the highest bit on, the word has an operation and a comparison of 4 bits, and two signed numbers of 12 bits.
+    fn decode(word: u32) -> Self {
+        const CODE_BITS: u32 = 4;
+        const NUMBER_BITS: u32 = 12;
+        let code = |before: u32| word << before >> (u32::BITS - CODE_BITS);
+        let number = |before: u32| (word << before).cast_signed() >> (u32::BITS - NUMBER_BITS);
+        let operand = number(2 * CODE_BITS);
+        let is_shift = code(0) & futex::OP_OPARG_SHIFT != 0;
+        Self {
+            operation: code(0) & !futex::OP_OPARG_SHIFT,
+            operand: if is_shift { 1i32.wrapping_shl(operand.cast_unsigned()) } else { operand },
+            comparison: code(CODE_BITS),
+            bound: number(2 * CODE_BITS + NUMBER_BITS),
+        }
+    }
+}
+
 /// Changes the word at `address` for `FUTEX_WAKE_OP`, and returns the result of the comparison.
 fn apply(address: usize, encoded: u32) -> Outcome<bool> {
-    let [mut operand, bound] = [8, 20].map(|unused| (encoded << unused).cast_signed() >> 20);
-    if encoded >> 31 != 0 {
-        operand = 1 << (operand & 31);
-    }
+    let WakeOperation { operation, operand, comparison, bound } = WakeOperation::decode(encoded);
     let old = load::<u32>(address)?.cast_signed();
-    let results = [operand, old.wrapping_add(operand), old | operand, old & !operand, old ^ operand];
-    store(address, &results.get(encoded as usize >> 28 & 7).ok_or(ENOSYS)?.cast_unsigned())?;
-    let comparisons = [old == bound, old != bound, old < bound, old <= bound, old > bound, old >= bound];
-    comparisons.get(encoded as usize >> 24 & 15).copied().ok_or(ENOSYS)
+    let new = match operation {
+        futex::OP_SET => operand,
+        futex::OP_ADD => old.wrapping_add(operand),
+        futex::OP_OR => old | operand,
+        futex::OP_ANDN => old & !operand,
+        futex::OP_XOR => old ^ operand,
+        _ => return Err(ENOSYS),
+    };
+    store(address, &new.cast_unsigned())?;
+    match comparison {
+        futex::OP_CMP_EQ => Ok(old == bound),
+        futex::OP_CMP_NE => Ok(old != bound),
+        futex::OP_CMP_LT => Ok(old < bound),
+        futex::OP_CMP_LE => Ok(old <= bound),
+        futex::OP_CMP_GT => Ok(old > bound),
+        futex::OP_CMP_GE => Ok(old >= bound),
+        _ => Err(ENOSYS),
+    }
 }
 
 /// Wakes `count` threads as the kernel does when another one exits.
@@ -95,7 +120,7 @@ pub(super) fn held_robust(task: &Task) -> impl Iterator<Item = (usize, u32)> {
         entries.map(move |entry| entry.wrapping_add(offset))
     });
     let words = addresses.filter_map(|address| Some((address, load::<u32>(address).ok()?)));
-    words.filter(|(_, word)| word & OWNER == task.state.tid.get())
+    words.filter(|(_, word)| word & TID_MASK == task.state.tid.get())
 }
 
 /// Marks the robust futexes that an ending thread holds.
@@ -104,5 +129,18 @@ pub(super) fn release_robust(task: &Task) {
         if store(address, &(word & WAITERS | OWNER_DIED)).is_ok() {
             wake_unrecorded(address, 1);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{WakeOperation, futex};
+
+    #[test]
+    fn a_wake_operation_has_signed_numbers_and_may_shift() {
+        let plain = WakeOperation { operation: futex::OP_ADD, operand: -1, comparison: futex::OP_CMP_GT, bound: 5 };
+        assert_eq!(WakeOperation::decode(0x14FF_F005), plain);
+        let shifted = WakeOperation { operation: futex::OP_OR, operand: 8, comparison: futex::OP_CMP_NE, bound: -2 };
+        assert_eq!(WakeOperation::decode(0xA102_3FFE), shifted);
     }
 }

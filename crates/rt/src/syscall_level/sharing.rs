@@ -10,7 +10,7 @@ use crate::gate::replay::syscalls as replayed;
 use crate::gate::schedule::direct;
 use crate::state::{control, log, thread, vfork_child};
 use crate::stream::writer;
-use relive_sys::linux::constants::SIGKILL;
+use relive_sys::linux::constants::{SIGKILL, futex};
 use relive_sys::linux::syscall::number::{EXIT, KILL, RT_SIGQUEUEINFO, RT_TGSIGQUEUEINFO, TGKILL, TKILL};
 use relive_sys::linux::syscall::syscall6;
 
@@ -38,12 +38,11 @@ pub(super) fn victim(number: usize, &[first, second, third, ..]: &[usize; 6]) ->
 
 /// Waits until a child that has been sent `SIGKILL` is dead, so that the kernel writes to no memory during a later run.
 pub(super) fn await_death(task: &Task) {
-    const FUTEX_WAIT: usize = 0;
     let Some(sharer) = task.sharer.get() else { return };
     while !sharer.has_died() {
         let word = sharer.is_alive.as_ptr().addr();
         // SAFETY: the kernel reads the word, which is never freed.
-        unsafe { syscall6(relive_sys::linux::syscall::number::FUTEX, word, FUTEX_WAIT, 1, 0, 0, 0) };
+        unsafe { syscall6(relive_sys::linux::syscall::number::FUTEX, word, futex::WAIT, 1, 0, 0, 0) };
     }
 }
 

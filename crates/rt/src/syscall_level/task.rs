@@ -7,8 +7,9 @@ use super::actions::{Actions, AlternateStack};
 use super::cloning::Request;
 use super::futex::inheritance::Waiting;
 use super::seccomp::Filter;
-use crate::gate::schedule::direct::Sharer;
+use crate::gate::schedule::direct::{self, Sharer};
 use crate::lifecycle::Child;
+use crate::state::invariant::{self, Invariant};
 use crate::state::level;
 use crate::tools::dbi;
 use core::cell::Cell;
@@ -117,6 +118,12 @@ impl Task {
         let block = level::thread_block().expect("the process is at the syscall level");
         // SAFETY: each block is the first field of a task.
         unsafe { &*(core::ptr::from_ref(block).addr() as *const Self) }
+    }
+
+    /// Asserts that the calling thread, whose task this is, may touch the tasks.
+    pub(super) fn check_run(&self) {
+        invariant::check(direct::has_run(), Invariant::TaskHasRun);
+        invariant::check(self.state.tid.get() != 0, Invariant::TaskIsLive);
     }
 
     /// The tasks that have a thread.

@@ -3,19 +3,19 @@
 //! The waiters of this process are known, and the first of them gets it. For a waiter in another process the futex is left
 //! without an owner, but with `FUTEX_WAITERS`, and a thread that has not waited yet leaves it alone.
 
-use super::{
-    ANY, EDEADLK, ESRCH, OWNER, OWNER_DIED, PRIVATE, REALTIME, WAIT_BITSET, WAITERS, WAKE, plain, wake_unrecorded,
-};
+use super::{ANY, plain, wake_unrecorded};
 use crate::syscall_level::memory::{Outcome, load, store};
 use crate::syscall_level::task::Task;
 use crate::syscall_level::{follows_kernel_rules, recorded};
 use core::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use relive_dbi::RESTART;
-use relive_sys::linux::constants::neg_errno::{EAGAIN, EINTR, EPERM, ETIMEDOUT};
+use relive_sys::linux::constants::futex::{
+    CLOCK_REALTIME, OWNER_DIED, PRIVATE_FLAG, TID_MASK, WAIT, WAIT_BITSET, WAITERS, WAKE,
+};
+use relive_sys::linux::constants::neg_errno::{EAGAIN, EDEADLK, EINTR, EPERM, ESRCH, ETIMEDOUT};
 use relive_sys::linux::procfs;
 use relive_sys::linux::syscall::number::KILL;
 
-const WAIT: usize = 0;
 const ALL: usize = i32::MAX as usize;
 /// After this time a waiter checks whether a thread of another process, which owns the futex or is about to, has ended.
 static FOREIGN_POLL: [u64; 2] = [0, 100_000_000];
@@ -38,11 +38,11 @@ pub(super) fn lock(task: &Task, address: usize, flags: usize, deadline: Option<u
 
 fn acquire(task: &Task, address: usize, flags: usize, deadline: Option<usize>) -> Outcome {
     let tid = task.state.tid.get();
-    let is_shared = flags & PRIVATE == 0 && follows_kernel_rules();
+    let is_shared = flags & PRIVATE_FLAG == 0 && follows_kernel_rules();
     let mut has_waited = false;
     loop {
         let word: u32 = load(address)?;
-        let owner = word & OWNER;
+        let owner = word & TID_MASK;
         let is_local = Task::live().any(|other| other.state.tid.get() == owner);
         let is_promised = is_shared && word == WAITERS && !has_waited;
         if owner == 0 && !is_promised {
@@ -50,7 +50,7 @@ fn acquire(task: &Task, address: usize, flags: usize, deadline: Option<usize>) -
             return store(address, &(word | tid | if has_waited { WAITERS } else { 0 }));
         } else if owner == tid {
             return Err(EDEADLK);
-        } else if !is_local && flags & PRIVATE != 0 {
+        } else if !is_local && flags & PRIVATE_FLAG != 0 {
             return Err(ESRCH);
         } else if !is_local && is_shared && owner != 0 && has_ended(owner) {
             return if has_waited { store(address, &(tid | WAITERS | OWNER_DIED)) } else { Err(ESRCH) };
@@ -60,7 +60,7 @@ fn acquire(task: &Task, address: usize, flags: usize, deadline: Option<usize>) -
         store(address, &expected)?;
         let polls = is_promised || is_shared && !is_local && deadline == 0;
         let woken = if polls {
-            plain([address, WAIT | flags & !REALTIME, expected as usize, FOREIGN_POLL.as_ptr().addr(), 0, 0])
+            plain([address, WAIT | flags & !CLOCK_REALTIME, expected as usize, FOREIGN_POLL.as_ptr().addr(), 0, 0])
         } else {
             plain([address, WAIT_BITSET | flags, expected as usize, deadline, 0, ANY])
         };
@@ -85,12 +85,12 @@ fn has_ended(tid: u32) -> bool {
 
 pub(super) fn unlock(task: &Task, address: usize, flags: usize) -> Outcome {
     let wake = |count| plain([address, WAKE | flags, count, 0, 0, 0]);
-    if load::<u32>(address)? & OWNER != task.state.tid.get() {
+    if load::<u32>(address)? & TID_MASK != task.state.tid.get() {
         return Err(EPERM);
     }
     if follows_kernel_rules() && hand_over(address, 0) {
         wake(ALL)?;
-    } else if follows_kernel_rules() && flags & PRIVATE == 0 {
+    } else if follows_kernel_rules() && flags & PRIVATE_FLAG == 0 {
         store(address, &WAITERS)?;
         if wake(1)? == 0 {
             store(address, &0u32)?;
@@ -121,7 +121,7 @@ pub(in crate::syscall_level) fn abandon(task: &Task) {
         return;
     }
     for Waiting { address, .. } in Task::live().filter_map(|other| other.waiting.get()) {
-        let is_own = load::<u32>(address).is_ok_and(|word| word & OWNER == task.state.tid.get());
+        let is_own = load::<u32>(address).is_ok_and(|word| word & TID_MASK == task.state.tid.get());
         if is_own && hand_over(address, OWNER_DIED) {
             wake_unrecorded(address, ALL);
         }
