@@ -171,11 +171,12 @@ impl Thread {
 
     /// The timestamp of the thread's last event, in a recording.
     pub fn clock(&self) -> u64 {
-        if self.header.get().is_null() {
+        let header = self.header.get();
+        if header.is_null() {
             return 0;
         }
-        // SAFETY: the chunk belongs to a thread of this process. Another thread may read a value that is one event old.
-        unsafe { (&raw const (*self.header.get()).clock).read_volatile() }
+        // SAFETY: the word is aligned, and its chunk stays mapped. Another thread may read a value that is one event old.
+        unsafe { AtomicU64::from_ptr(&raw mut (*header).clock) }.load(Ordering::Relaxed)
     }
 
     /// Sets `LC(t) = max(LC(t), clock)` without an event. The next event stores the clock jump.
@@ -197,11 +198,12 @@ impl Thread {
     }
 
     fn recorded_events(&self) -> u64 {
-        if self.header.get().is_null() {
+        let header = self.header.get();
+        if header.is_null() {
             return 0;
         }
-        // SAFETY: the chunk belongs to a thread of this process. Another thread may read a value that is one event old.
-        unsafe { (&raw const (*self.header.get()).events).read_volatile() }
+        // SAFETY: the word is aligned, and its chunk stays mapped. Another thread may read a value that is one event old.
+        unsafe { AtomicU64::from_ptr(&raw mut (*header).events) }.load(Ordering::Relaxed)
     }
 
     /// Counts a call since the last event and returns the previous count. `once` selects the counter.
