@@ -434,7 +434,7 @@ impl Detector {
         self.acquire_pending(me);
         self.last_reads.begins();
         self.submit(me);
-        self.process_exit.let_others_run(me, &self.entry_lock);
+        self.process_exit.let_others_run(me, &self.entry_lock, |other| !self.openmp.is_inside(other));
         let earlier_logs = self.isolate_spin_loops(me);
         self.process_exit.collect_logs(me, &self.entry_lock, |other, memory| {
             let clock = self.clocks.current(other);

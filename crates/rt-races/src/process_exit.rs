@@ -1,8 +1,11 @@
 //! Collects the last accesses of all threads when one thread ends the process.
 //!
 //! A thread submits its accesses when it synchronises. A thread that is still running user code at exit never does so
-//! again, and the recording does not say how far it got. The exiting thread therefore lets the others run briefly,
-//! locks them out of the detector, and reads their logs itself. Everything in a log belongs to its thread's current
+//! again. A schedule says at which tick it stopped, but a parallel recording does not say how far it got. There the exiting
+//! thread lets the others run briefly, and the analysis is incomplete unless they all block. It then locks them out of
+//! the detector, and reads their logs itself.
+//!
+//! Everything in a log belongs to its thread's current
 //! segment, because clocks advance and logs are drained only inside the detector. No thread is stopped or signalled,
 //! and every wait is bounded.
 
@@ -12,14 +15,15 @@ use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::sync::atomic::{AtomicU32, Ordering};
 use relive_dbi::RemoteToolMemory;
+use relive_rt::gate::schedule;
 use relive_rt::state::control::{self, Mode};
-use relive_rt::state::thread;
+use relive_rt::state::{thread, vfork_child};
 use relive_sys::linux::{procfs, syscall};
 use relive_sys::sync::lock::Lock;
 use relive_trace::control::timeout::Timeout;
 
 /// A thread that uses this much CPU time without touching a new line is taken to be in a loop, and is no longer waited
-/// for.
+/// for. It may have left that loop in the recording, so the analysis is then incomplete.
 const LOOP_CPU_NS: u64 = 50_000_000;
 /// The polling interval and the maximum number of polls. After these two seconds, the logs are read as they are.
 const POLL_INTERVAL_MS: u32 = 5;
@@ -64,7 +68,7 @@ impl ProcessExit {
     pub(super) fn around(&self, entry_lock: &EntryLock, fork: &mut dyn FnMut()) {
         let _running = self.running.lock();
         fork();
-        if syscall::getpid() != control::pid() {
+        if !vfork_child::is_own_process() {
             // The child continues even if its parent is exiting.
             entry_lock.open();
         }
@@ -97,11 +101,16 @@ impl ProcessExit {
         control::expired(Timeout::Detector);
     }
 
-    /// Waits until every other thread is blocked or is only touching lines that it has touched before.
-    pub(super) fn let_others_run(&self, me: u32, entry_lock: &EntryLock) {
+    /// Waits until every other thread is blocked or is only touching lines that it has touched before. `is_analysed` says whether
+    /// the accesses that a thread makes now matter.
+    pub(super) fn let_others_run(&self, me: u32, entry_lock: &EntryLock, is_analysed: impl Fn(u32) -> bool) {
+        if thread::current_if_known().is_some_and(schedule::replays_run) {
+            return;
+        }
         let mut seen: BTreeMap<u32, Activity> = BTreeMap::new();
         for _ in 0..POLLS_MAX {
             let mut busy = false;
+            let mut loops = false;
             for (index, log) in self.others(me) {
                 let activity = seen.entry(index).or_insert_with(|| {
                     // The identification pass logs hardly any lines by itself.
@@ -109,13 +118,22 @@ impl ProcessExit {
                     Activity::default()
                 });
                 let is_asleep = !procfs::is_active(log.tid);
-                busy |= activity.is_busy(access_tool::lines_of(&log.memory), procfs::cpu_time_ns(log.tid), is_asleep);
+                match activity.poll(access_tool::lines_of(&log.memory), procfs::cpu_time_ns(log.tid), is_asleep) {
+                    Doing::Works => busy = true,
+                    Doing::Loops => loops |= is_analysed(index),
+                    Doing::Sleeps => {}
+                }
             }
             if !busy {
+                if loops {
+                    control::expired(Timeout::Loop);
+                }
                 return;
             }
             // The watchdog must not take a thread that is allowed to run for one that is stuck.
-            if let Some(thread) = thread::current_if_known().filter(|_| control::process_mode() == Mode::Replay) {
+            if let Some(thread) = thread::current_if_known()
+                && control::process_mode() == Mode::Replay
+            {
                 thread.replay.slot().calls.fetch_add(1, Ordering::Relaxed);
             }
             pause(POLL_INTERVAL_MS);
@@ -125,6 +143,15 @@ impl ProcessExit {
         }
         control::expired(Timeout::LastAccesses);
     }
+}
+
+/// What a thread seems to do.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Doing {
+    /// It may yet touch new lines.
+    Works,
+    Loops,
+    Sleeps,
 }
 
 /// What the polls have seen of one thread.
@@ -138,15 +165,21 @@ struct Activity {
 }
 
 impl Activity {
-    /// Takes the values of the next poll, and returns whether the thread may yet touch new lines.
-    fn is_busy(&mut self, lines: u64, cpu_time_ns: u64, is_asleep: bool) -> bool {
+    /// Takes the values of the next poll.
+    fn poll(&mut self, lines: u64, cpu_time_ns: u64, is_asleep: bool) -> Doing {
         // One slow page fault, or a pause of a virtual machine, also counts as CPU time.
         let ran_ns = cpu_time_ns.saturating_sub(self.cpu_time_ns).min(u64::from(POLL_INTERVAL_MS) * 1_000_000);
         self.looped_ns = if lines == self.lines { self.looped_ns + ran_ns } else { 0 };
         self.asleep_polls = if is_asleep { self.asleep_polls + 1 } else { 0 };
         self.lines = lines;
         self.cpu_time_ns = cpu_time_ns;
-        self.asleep_polls < ASLEEP_POLLS && self.looped_ns < LOOP_CPU_NS
+        if self.asleep_polls >= ASLEEP_POLLS {
+            Doing::Sleeps
+        } else if self.looped_ns >= LOOP_CPU_NS && !is_asleep {
+            Doing::Loops
+        } else {
+            Doing::Works
+        }
     }
 }
 
@@ -159,18 +192,19 @@ pub(super) fn pause(milliseconds: u32) {
 #[cfg(test)]
 mod tests {
     use super::Activity;
+    use super::Doing::{Loops, Sleeps, Works};
 
     #[test]
     fn one_poll_never_decides_that_a_thread_is_done() {
         let mut activity = Activity::default();
-        assert!(activity.is_busy(1, 0, true));
-        assert!(activity.is_busy(1, 1_000_000_000, false));
-        assert_eq!([true; 3].map(|asleep| activity.is_busy(1, 1_000_000_000, asleep)), [true, true, false]);
+        assert_eq!(activity.poll(1, 0, true), Works);
+        assert_eq!(activity.poll(1, 1_000_000_000, false), Works);
+        assert_eq!([true; 3].map(|asleep| activity.poll(1, 1_000_000_000, asleep)), [Works, Works, Sleeps]);
     }
 
     #[test]
-    fn a_loop_over_known_lines_is_done() {
+    fn a_loop_over_known_lines_is_no_longer_awaited() {
         let mut activity = Activity::default();
-        assert_eq!((0..100).find(|poll| !activity.is_busy(1, poll * 5_000_000, false)), Some(10));
+        assert_eq!((0..100).find(|poll| activity.poll(1, poll * 5_000_000, false) == Loops), Some(10));
     }
 }

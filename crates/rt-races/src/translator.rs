@@ -8,8 +8,7 @@ use relive_accesses::atomics::AtomicAccess;
 use relive_accesses::{Later, LineMetadata};
 use relive_dbi::Context;
 use relive_race::{Line, StickyRead};
-use relive_rt::state::{control, thread};
-use relive_sys::linux::syscall;
+use relive_rt::state::{thread, vfork_child};
 
 /// An access by the program to a watched line.
 #[derive(Debug)]
@@ -111,7 +110,7 @@ pub(crate) fn around_fork(fork: &mut dyn FnMut()) {
 /// Reports that the process is exiting. Runs natively, at the calling thread's last system call.
 pub(crate) fn process_ends() {
     // Ignore a child that shares our memory and ends on its way to `execve`.
-    if is_on() && thread::current_if_known().is_some() && syscall::getpid() == control::pid() {
+    if is_on() && thread::current_if_known().is_some() && vfork_child::is_own_process() {
         Detector::get().process_ends(thread::current().index.get());
     }
 }
@@ -120,7 +119,7 @@ pub(crate) fn process_ends() {
 /// blocked.
 pub(crate) fn process_dies() {
     // Ignore the death of a child that shares our memory.
-    if is_on() && thread::current_if_known().is_some() && syscall::getpid() == control::pid() {
+    if is_on() && thread::current_if_known().is_some() && vfork_child::is_own_process() {
         let me = thread::current().index.get();
         relive_rt::gate::schedule::leave_natively(thread::current());
         fatal_signal::wait_for_other_threads(me);

@@ -6,6 +6,7 @@ extern crate relive_testing;
 mod at_race;
 mod cases;
 mod command;
+mod exits;
 mod heap;
 mod judge;
 mod libraries;
