@@ -19,6 +19,7 @@ mod lock_deps;
 
 use super::schedule;
 use crate::gate::steering::steering;
+use crate::state::invariant::{self, Invariant};
 use crate::state::object_clock::ObjectClock;
 use crate::state::slow_path;
 use crate::state::thread::{self, Thread};
@@ -352,7 +353,11 @@ fn finish(thread: &Thread, time: u64, kind: Kind) {
         return;
     }
     // SAFETY: this is the thread's current chunk, which is not null.
-    let jump = time - unsafe { (*thread.header.get()).clock } - 1;
+    let clock = unsafe { (*thread.header.get()).clock };
+    if !invariant::check(time > clock, Invariant::ClockGrows) {
+        return;
+    }
+    let jump = time - clock - 1;
     if jump > 0 {
         writer::append(thread, Record::ClockJump { extra: jump });
     }
