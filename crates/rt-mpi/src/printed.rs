@@ -9,6 +9,7 @@ use relive_sys::linux::constants::O_APPEND;
 use relive_sys::linux::syscall::number::{WRITE, WRITEV};
 use relive_sys::linux::syscall::{self, syscall6};
 use relive_trace::control::rank::{FILE_LIMIT_MIN, OUTPUT_BYTES_MAX, hashes};
+use relive_trace::control::timeout::Timeout;
 
 /// Whether the launcher has asked for the copies.
 pub(super) fn is_wanted() -> bool {
@@ -62,4 +63,5 @@ pub(crate) fn before_end_of_job() {
         }
         syscall::futex_wait(state, hashes::WANTED, Some(ROUND_MS));
     }
+    control::expired(Timeout::OutputHashes);
 }
