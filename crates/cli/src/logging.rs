@@ -23,7 +23,7 @@ pub(crate) fn start(redacted: &[Pattern]) {
         return;
     }
     let Ok(level) = setting.to_string_lossy().parse::<LevelFilter>() else {
-        return message::say(format_args!("ignoring {ENV_LOG}: it is not a log level; set it to debug or off"));
+        return message::say(format_args!("ignoring {ENV_LOG}: it is not a log level; set it to debug, trace or off"));
     };
     let mut secrets = Vec::new();
     for (name, value) in std::env::vars_os() {

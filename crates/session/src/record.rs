@@ -5,6 +5,7 @@
 
 mod chaos;
 mod closing;
+pub(crate) mod schedule_log;
 mod startup;
 mod waiting;
 

@@ -3,6 +3,7 @@
 //!
 //! The analyses, the checkpoint engine and the debuggers are functions over a [`Replayer`], in crates of their own.
 
+use crate::record::schedule_log;
 use ending::Run;
 use paths::{find_program, working_folder};
 use relive_findings::raw::RawUnobserved;
@@ -137,6 +138,7 @@ impl Replayer {
     /// a feature.
     pub fn open(folder: &Path, runtime: &Runtime, allow: Allow) -> Result<Self, ReplayError> {
         let mut recording = Recording::open(folder)?;
+        schedule_log::write(&recording);
         let manifest = &recording.manifest;
         let working = manifest.folder.as_path();
         let missing = |path: &Path| ReplayError::Missing { folder: folder.to_owned(), path: path.to_owned() };

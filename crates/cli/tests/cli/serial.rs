@@ -4,6 +4,7 @@ mod auto;
 mod commands;
 mod hunt;
 mod invariants;
+mod log;
 mod programs;
 mod stops;
 mod ticks;

@@ -3,7 +3,7 @@
 //! Other recorded processes may still run. They are *cut off*: the recording ends at the largest timestamp that any
 //! process has reached, so that every process that ended by itself is in the trace as a whole.
 
-use super::now_ms;
+use super::{now_ms, schedule_log};
 use relive_host::launch::supervise::Outcome;
 use relive_host::procfs;
 use relive_service::control_block::ControlBlock;
@@ -133,6 +133,7 @@ pub(crate) fn finish(
         Outcome::Killed(signal) => manifest::Outcome::Killed(signal as u8),
     });
     manifest.write(folder)?;
+    schedule_log::write_recorded(folder);
     Ok(entries)
 }
 
