@@ -2,9 +2,10 @@
 
 use crate::EngineError;
 use crate::checkpoint::Checkpoint;
-use crate::pass::trying::{Standstill, Tried};
+use crate::pass::trying::Tried;
 use crate::pass::{Event, Pass, Request};
 use relive_host::launch::signals::BlockedSignals;
+use relive_host::sampler::Sampler;
 use relive_service::control_block::ControlBlock;
 use relive_session::replay::Replayer;
 use relive_trace::control::cause;
@@ -70,13 +71,13 @@ impl<'a> Attempts<'a> {
         pass.shared.control().search.mode.store(mode::TRIES, Relaxed);
         // The next holds tend to lie a little before this one.
         let goal = near.checked_sub(now).filter(|&distance| distance > NEAR_TICKS).map(|distance| near - distance / 8);
-        let mut standstill = Standstill::new(0);
+        let mut sampler = Sampler::new(Instant::now());
         let mut interval = INTERVAL;
         let mut crashed = None;
         let (is_complete, thread) = loop {
             let limit = goal.filter(|&clock| clock > now).map_or(Moment::NEVER, |clock| Moment { clock, ip: 0 });
             pass.resume(&Request { limit, ..Request::FREE });
-            let stop = match pass.await_trial(&mut standstill, Instant::now() + interval, is_over)? {
+            let stop = match pass.await_trial(&mut sampler, Instant::now() + interval, is_over)? {
                 Tried::Halted(stop) => stop,
                 Tried::Differs(thread) => break (false, thread.or(crashed)),
                 Tried::Complete => break (true, crashed),

@@ -12,7 +12,7 @@ use relive_host::launch::supervise::{Outcome, SupervisedChild};
 use relive_service::Service;
 use relive_service::control_block::ControlBlock;
 use relive_session::replay::ending::Run;
-use relive_session::replay::watchdog::TICK;
+use relive_session::replay::watchdog::{TICK, records};
 use relive_session::replay::{Ending, Policy, Replayer, kill_all, processes_of};
 use relive_store::data_file::Series;
 use relive_trace::control::debugger::{HALTED, Link, Moment, RUNNING, SYSCALL_WORDS, Stop, Watch, command};
@@ -178,9 +178,9 @@ impl<'a> Pass<'a> {
         self.shared.turns().iter().map(events).collect()
     }
 
-    /// A number that grows with each event, system call and context switch.
+    /// A number that grows with each event and system call.
     pub(crate) fn progress(&self) -> u64 {
-        self.shared.turns().iter().map(|slot| slot.events.load(Relaxed) + slot.calls.load(Relaxed)).sum()
+        records(self.shared.turns())
     }
 
     /// The note for the end of a recording that was killed, if the replay has run all its records.

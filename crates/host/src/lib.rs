@@ -12,6 +12,7 @@ pub mod private_folder;
 pub mod procfs;
 pub mod program;
 pub mod restrictions;
+pub mod sampler;
 pub mod shell;
 
 /// The variable that makes the CLI print what the launcher logs. Never log the program's arguments, environment or data.

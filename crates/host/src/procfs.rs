@@ -3,6 +3,10 @@
 use rustix::process::{Pid, Signal, kill_process};
 use std::fs;
 use std::path::Path;
+use std::time::Duration;
+
+/// `USER_HZ`, the unit of CPU time in `/proc`. It is the same on every Linux system.
+const TICKS_PER_SECOND: u32 = 100;
 
 /// The state of a thread, as the kernel's letter, and the CPU time it used, in clock ticks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -11,6 +15,18 @@ pub struct ThreadState {
     pub letter: char,
     /// User and system time in clock ticks.
     pub ticks: u64,
+}
+
+impl ThreadState {
+    /// Whether the thread runs, or waits only for a CPU or a disk.
+    pub fn is_runnable(&self) -> bool {
+        matches!(self.letter, 'R' | 'D')
+    }
+
+    /// The CPU time that it has used since it had `ticks` clock ticks.
+    pub fn cpu_time_since(&self, ticks: u64) -> Duration {
+        Duration::from_secs(self.ticks.saturating_sub(ticks)) / TICKS_PER_SECOND
+    }
 }
 
 /// Whether the process exists and is not a zombie.

@@ -2,7 +2,9 @@
 
 use super::{POLL, Pass};
 use crate::EngineError;
+use relive_host::sampler::Sampler;
 use relive_session::replay::ending::Run;
+use relive_session::replay::watchdog::records;
 use relive_session::replay::{Ending, Policy};
 use relive_trace::control::claim;
 use relive_trace::control::debugger::{HALTED, RUNNING, Stop};
@@ -13,8 +15,11 @@ use std::time::{Duration, Instant};
 
 /// A process whose threads sleep for this long without a record is stuck.
 const SLEEP_MAX: Duration = Duration::from_millis(150);
-/// So is one that runs without a record for this many times the recording's duration, plus a second.
+/// A thread that polls is seen running now and then, so that takes only this much off the sleep.
+const RUNNING_CREDIT: Duration = Duration::from_micros(7500);
+/// A process is also stuck if it runs without a record for this many times the recording's duration, plus the margin.
 const SLOWDOWN_MAX: u32 = 25;
+const SLOWDOWN_MARGIN: Duration = Duration::from_secs(1);
 
 /// How a request of a search has ended.
 pub(crate) enum Tried {
@@ -27,37 +32,22 @@ pub(crate) enum Tried {
     Abandoned,
 }
 
-/// The number of records that a pass had replayed when that last changed.
-pub(crate) struct Standstill {
-    records: u64,
-    since: Instant,
-    asleep_since: Instant,
-}
-
-impl Standstill {
-    pub(crate) fn new(records: u64) -> Self {
-        Self { records, since: Instant::now(), asleep_since: Instant::now() }
+/// Samples the replay, and says whether it has come as far as it will.
+fn is_stuck(sampler: &mut Sampler, run: &Run<'_>) -> bool {
+    let now = Instant::now();
+    if !sampler.sample(records(run.shared.turns()), now).has_progressed && run.any_runs() {
+        sampler.note_brief_activity(RUNNING_CREDIT, now);
     }
-
-    fn is_final(&mut self, run: &Run<'_>) -> bool {
-        let records = run.shared.turns().iter().map(|slot| slot.events.load(Relaxed) + slot.calls.load(Relaxed)).sum();
-        if records != self.records {
-            *self = Self::new(records);
-        } else if run.any_runs() {
-            // A thread that polls is seen running now and then.
-            self.asleep_since += self.asleep_since.elapsed().min(SLEEP_MAX / 20);
-        }
-        run.shared.control().search.empty_runs.load(Relaxed) > EMPTY_RUNS_MAX
-            || self.asleep_since.elapsed() > SLEEP_MAX && !run.any_runs()
-            || self.since.elapsed() > run.replayer.duration() * SLOWDOWN_MAX + Duration::from_secs(1)
-    }
+    run.shared.control().search.empty_runs.load(Relaxed) > EMPTY_RUNS_MAX
+        || sampler.idle(now) > SLEEP_MAX && !run.any_runs()
+        || sampler.standstill(now) > run.replayer.duration() * SLOWDOWN_MAX + SLOWDOWN_MARGIN
 }
 
 impl Pass<'_> {
     /// Waits for the end of the current request, and asks the process to halt from `halt_at` on.
     pub(crate) fn await_trial(
         &mut self,
-        standstill: &mut Standstill,
+        sampler: &mut Sampler,
         halt_at: Instant,
         is_over: &dyn Fn() -> bool,
     ) -> Result<Tried, EngineError> {
@@ -82,7 +72,7 @@ impl Pass<'_> {
                     Tried::Differs(None)
                 });
             }
-            if standstill.is_final(&run) {
+            if is_stuck(sampler, &run) {
                 let is_at_end = run.cut_short() && !run.awaits_crash() && run.watch().complete(self.shared.turns());
                 return Ok(if is_at_end { Tried::Complete } else { Tried::Differs(None) });
             }

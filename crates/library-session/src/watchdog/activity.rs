@@ -5,6 +5,7 @@
 
 use crate::Replay;
 use crate::family::Family;
+use relive_host::sampler::Sampler;
 use std::time::{Duration, Instant};
 
 /// Added to the recorded duration to give the timeout of an idle replay.
@@ -23,11 +24,14 @@ const BUSY_TICKS: u64 = 3;
 pub(super) struct Activity {
     idle_timeout: Duration,
     busy_timeout: Duration,
-    events: u64,
-    last_event: Instant,
+    /// Its progress is events, and its activity is the use of CPU time.
+    sampler: Sampler,
+    /// The CPU time at the last reading, when that was, and for how long the replay had been idle then.
     ticks: u64,
-    last_sample: Instant,
-    idle_since: Instant,
+    last_reading: Instant,
+    idle: Duration,
+    /// The time without an event at the last sample.
+    quiet: Duration,
 }
 
 impl Activity {
@@ -42,44 +46,49 @@ impl Activity {
             busy_timeout: replay
                 .stall_timeout
                 .unwrap_or(duration.saturating_add(IDLE_MARGIN).saturating_mul(BUSY_FACTOR).max(margin)),
-            events: 0,
-            last_event: now,
+            sampler: Sampler::new(now),
             ticks: 0,
-            last_sample: now,
-            idle_since: now,
+            last_reading: now,
+            idle: Duration::ZERO,
+            quiet: Duration::ZERO,
         }
     }
 
     /// Takes a sample; `events` is the number of events so far. Passes any zombie descendants to `reap`.
     pub(super) fn sample(&mut self, events: u64, family: &Family, reap: impl Fn(u32)) {
-        if std::mem::replace(&mut self.events, events) != events {
+        let now = Instant::now();
+        if self.sampler.sample(events, now).has_progressed {
             self.restart();
         }
-        if self.last_sample.elapsed() < PERIOD {
+        self.quiet = self.sampler.standstill(now);
+        if now - self.last_reading < PERIOD {
             return;
         }
         let family = family.members();
         family.iter().filter(|(_, state)| state.letter == 'Z').for_each(|&(pid, _)| reap(pid));
         let ticks: u64 = family.iter().map(|(_, state)| state.ticks).sum();
-        self.last_sample = Instant::now();
         if ticks.abs_diff(std::mem::replace(&mut self.ticks, ticks)) >= BUSY_TICKS {
-            self.idle_since = self.last_sample;
+            self.sampler.note_activity(now);
         }
+        self.last_reading = Instant::now();
+        self.idle = self.sampler.idle(now);
     }
 
     /// Restarts the timeouts.
     pub(super) fn restart(&mut self) {
-        let now = Instant::now();
-        (self.last_event, self.last_sample, self.idle_since) = (now, now, now);
+        self.last_reading = Instant::now();
+        self.sampler.restart(self.last_reading);
+        self.idle = Duration::ZERO;
+        self.quiet = Duration::ZERO;
     }
 
     /// The time since the last event.
     pub(super) fn quiet(&self) -> Duration {
-        self.last_event.elapsed()
+        self.quiet
     }
 
     pub(super) fn has_been_idle(&self, time: Duration) -> bool {
-        self.last_sample - self.idle_since >= time
+        self.idle >= time
     }
 
     pub(super) fn is_stalled(&self) -> bool {

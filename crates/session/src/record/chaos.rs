@@ -2,6 +2,7 @@
 //! deadlocks or takes too long.
 
 use relive_host::procfs;
+use relive_host::sampler::Sampler;
 use relive_trace::control::Control;
 use relive_trace::control::rank::chaos::{DELAYS, MATCHES, UNBUFFERED};
 use relive_trace::control::scheduler::{Scheduler, option, strategy};
@@ -175,26 +176,25 @@ impl Chaos {
 #[derive(Debug)]
 pub(super) struct HangWatch {
     deadline: Option<Instant>,
-    /// Since when every thread of some process has waited, and the scheduler's count of state changes then.
-    waiting: Option<(Instant, u64)>,
+    /// Follows the scheduler's count of state changes while every thread of some process waits.
+    waiting: Sampler<Option<u64>>,
 }
 
 impl HangWatch {
     pub(super) fn start(chaos: &Chaos) -> Self {
-        Self { deadline: chaos.timeout.and_then(|timeout| Instant::now().checked_add(timeout)), waiting: None }
+        let now = Instant::now();
+        Self { deadline: chaos.timeout.and_then(|timeout| now.checked_add(timeout)), waiting: Sampler::new(now) }
     }
 
     pub(super) fn poll(&mut self, scheduler: &Scheduler) -> Option<Hang> {
         let now = Instant::now();
-        let (pid, changes) = (scheduler.deadlock.load(Acquire), scheduler.arrivals.load(Relaxed));
-        self.waiting = match self.waiting {
-            // A process may end while all its threads wait, as when its parent kills it.
-            _ if pid == 0 || !procfs::alive(pid) => None,
-            Some((_, before)) if before == changes => self.waiting,
-            _ => Some((now, changes)),
-        };
+        let pid = scheduler.deadlock.load(Acquire);
+        let changes = scheduler.arrivals.load(Relaxed);
+        // A process may end while all its threads wait, as when its parent kills it.
+        let all_wait = pid != 0 && procfs::alive(pid);
+        self.waiting.sample(all_wait.then_some(changes), now);
         let grace = if scheduler.may_be_signalled.load(Relaxed) == 0 { Duration::ZERO } else { SIGNAL_GRACE };
-        if self.waiting.is_some_and(|(since, _)| now - since >= grace) {
+        if all_wait && self.waiting.standstill(now) >= grace {
             return Some(Hang::Deadlock);
         }
         self.deadline.is_some_and(|deadline| now >= deadline).then_some(Hang::Timeout)

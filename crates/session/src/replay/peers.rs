@@ -4,9 +4,11 @@
 //! last MPI call until all are there. Then they go on to their ends, and the rank that failed first goes last.
 
 use super::ending::{Ending, Run};
+use super::watchdog::records;
 use crate::mpi::{Activity, Board, JobTrace, Member, Stage, Status, function_name};
 use relive_host::launch::signals::BlockedSignals;
 use relive_host::procfs;
+use relive_host::sampler::Sampler;
 use relive_mpi::Class;
 use relive_trace::control::{TurnSlot, turn};
 use std::cell::RefCell;
@@ -42,17 +44,18 @@ pub(crate) struct Peers<'a> {
 #[derive(Debug)]
 struct Seen {
     own: Status,
-    /// The sum of this rank's events and calls, and when it last changed.
-    progress: (u64, Instant),
-    /// The statuses of all ranks, and when they last changed.
-    all: (Vec<Option<Status>>, Instant),
+    /// Follows this rank's events and calls.
+    progress: Sampler,
+    /// Follows the statuses of all ranks.
+    statuses: Sampler<Vec<Option<Status>>>,
 }
 
 impl<'a> Peers<'a> {
     pub(super) fn new(trace: &'a JobTrace, member: &'a Member, board: &'a Board, derives: bool) -> Self {
         let now = Instant::now();
         board.publish(member.rank, &Status::default());
-        let seen = RefCell::new(Seen { own: Status::default(), progress: (0, now), all: (Vec::new(), now) });
+        let seen =
+            RefCell::new(Seen { own: Status::default(), progress: Sampler::new(now), statuses: Sampler::new(now) });
         Self { trace, member, board, duration: trace.duration() * member.ranks_per_processor(), derives, seen }
     }
 
@@ -66,11 +69,11 @@ impl<'a> Peers<'a> {
 
     /// The statuses of all ranks, and for how long none has changed.
     fn poll_statuses(&self) -> (Vec<Option<Status>>, Duration) {
-        let (statuses, all) = (self.board.statuses().collect::<Vec<_>>(), &mut self.seen.borrow_mut().all);
-        if all.0 != statuses {
-            *all = (statuses.clone(), Instant::now());
-        }
-        (statuses, all.1.elapsed())
+        let statuses: Vec<_> = self.board.statuses().collect();
+        let now = Instant::now();
+        let sampler = &mut self.seen.borrow_mut().statuses;
+        sampler.sample(statuses.clone(), now);
+        (statuses, sampler.standstill(now))
     }
 
     /// Whether the MPI launcher ended this rank in the recording.
@@ -124,26 +127,30 @@ impl<'a> Peers<'a> {
             return Break(Some(Ending::Interrupted(0)));
         }
         let (turns, rank) = (run.shared.turns(), &run.shared.control().rank);
-        let progress = turns.iter().map(|slot| slot.events.load(Acquire).wrapping_add(slot.calls.load(Relaxed)));
-        let progress = progress.fold(0, u64::wrapping_add);
+        let progress = records(turns);
         let is_at_end = rank.reached_end.load(Acquire) != 0;
         let releases = is_at_end && rank.hold.load(Acquire) != 0 && self.may_end();
         if releases {
             rank.hold.store(0, Release);
         }
         let still = {
-            let seen = &mut self.seen.borrow_mut().progress;
-            if seen.0 != progress || releases {
-                *seen = (progress, Instant::now());
+            let now = Instant::now();
+            let sampler = &mut self.seen.borrow_mut().progress;
+            sampler.sample(progress, now);
+            if releases {
+                sampler.restart(now);
             }
-            seen.1.elapsed()
+            sampler.standstill(now)
         };
         let stage = if is_at_end { Stage::AtEnd } else { Stage::Running };
         let waiting = turns.iter().position(|slot| slot.state.load(Acquire) == turn::IN_MPI);
-        let Some(thread) = waiting.filter(|_| still >= if is_at_end { END_IDLE_TIME } else { WAITING_THRESHOLD })
-        else {
-            self.publish(Status { stage, ..Status::default() });
-            return if waiting.is_some() { Break(None) } else { Continue(()) };
+        let threshold = if is_at_end { END_IDLE_TIME } else { WAITING_THRESHOLD };
+        let thread = match waiting {
+            Some(thread) if still >= threshold => thread,
+            _ => {
+                self.publish(Status { stage, ..Status::default() });
+                return if waiting.is_some() { Break(None) } else { Continue(()) };
+            }
         };
         let activity = turns.iter().filter_map(activity_of).min().unwrap_or_default();
         self.publish(Status { stage, activity, progress, location: run.describe_call(thread as u32) });

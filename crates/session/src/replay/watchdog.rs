@@ -6,6 +6,8 @@
 //! never declared stuck.
 
 use relive_host::procfs::{self, SystemCall, ThreadState};
+use relive_host::sampler::Sampler;
+use relive_sys::linux::syscall::number;
 use relive_trace::control::{TurnSlot, turn};
 use std::sync::atomic::Ordering::{Acquire, Relaxed};
 use std::time::{Duration, Instant};
@@ -22,17 +24,12 @@ const WAKING_MAX: Duration = Duration::from_millis(1700);
 const OUTSIDE_MIN: Duration = Duration::from_millis(900);
 /// How long no thread may run after the last event before the replay counts as at its end.
 const END_IDLE_TIME: Duration = Duration::from_millis(150);
-/// A longer gap between two polls means that the launcher was paused, and counts towards no timeout.
-const PAUSE_MIN: Duration = Duration::from_millis(500);
-/// `USER_HZ`, the unit of CPU time in `/proc`. It is the same on every Linux system.
-const TICKS_PER_SECOND: u32 = 100;
 /// How long a new thread may take to publish its ID. After that the watchdog stops waiting for it.
 const THREAD_START_MAX: Duration = Duration::from_secs(10);
 /// The shortest sleep in a system call other than `futex` after which a thread is declared stuck.
 const SYSCALL_SLEEP_MIN: Duration = Duration::from_millis(1700);
 /// The lower bound on how long a thread may wait for child processes when none of them is recorded.
 const CHILDREN_MIN: Duration = Duration::from_secs(10);
-const READ: i64 = 0;
 /// How many polls it takes to classify a thread as sleep-polling.
 const SLEEP_POLL_SAMPLES: u32 = 10;
 /// A sleep-polling thread is declared stuck after this multiple of the user code timeout.
@@ -45,9 +42,10 @@ const DETECTOR_FACTOR: u32 = 20;
 const DETECTOR_TIME_PER_BYTE: Duration = Duration::from_micros(20);
 /// The stuck timeout while a thread is at the event where it got stuck in an earlier replay.
 const KNOWN_STUCK_TIMEOUT: Duration = Duration::from_secs(3);
-const WAIT4: i64 = 61;
-const FUTEX: i64 = 202;
-const WAITID: i64 = 247;
+const READ: i64 = number::READ as i64;
+const WAIT4: i64 = number::WAIT4 as i64;
+const FUTEX: i64 = number::FUTEX as i64;
+const WAITID: i64 = number::WAITID as i64;
 
 /// The watchdog's conclusion.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -126,26 +124,19 @@ pub struct Watchdog {
     working: Duration,
     /// By how much idle time has exceeded busy time while the detector was working.
     resting: Duration,
-    progress: u64,
-    since: Instant,
-    looked: Instant,
+    /// Its progress is events and system calls, and its activity is running and writing.
+    sampler: Sampler,
+    started: Instant,
+    /// When the race detector was last seen working.
+    worked: Instant,
+    /// The bytes that the processes had written at the last poll.
+    written: u64,
     rest_since: Option<Instant>,
     /// For each thread that was running when progress stopped: its CPU time then, and how long it has slept.
     running: Vec<Option<Running>>,
     gone: Vec<bool>,
-    active: Activity,
     /// The thread that got stuck in an earlier replay, and how many events it had completed.
     stuck_spin: Option<(u32, u64)>,
-    /// When the last event or call completed. Unlike `since`, the detector's work does not reset this.
-    still_since: Instant,
-}
-
-/// Activity of the replay that leaves no record: running and writing.
-#[derive(Clone, Copy, Debug)]
-struct Activity {
-    start: Instant,
-    last: Instant,
-    written: u64,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -190,15 +181,14 @@ impl Watchdog {
             detected: 0,
             working: Duration::ZERO,
             resting: Duration::ZERO,
-            progress: u64::MAX,
-            since: now,
-            looked: now,
+            sampler: Sampler::new(now),
+            started: now,
+            worked: now,
+            written: 0,
             rest_since: None,
             running: vec![None; count],
             gone: vec![false; count],
-            active: Activity { start: now, last: now, written: 0 },
             stuck_spin: None,
-            still_since: now,
         }
     }
 
@@ -237,13 +227,11 @@ impl Watchdog {
 
     /// Polls the threads once and returns the verdict.
     pub fn poll(&mut self, slots: &[TurnSlot], kernel: &impl Kernel, now: Instant) -> Verdict {
-        let gap = self.leave_out_pause(now);
+        let sample = self.sampler.sample(records(slots), now);
+        self.leave_out(sample.pause);
         let complete = self.complete(slots);
-        let progress = slots
-            .iter()
-            .fold(0u64, |sum, slot| sum.wrapping_add(slot.events.load(Acquire)).wrapping_add(slot.calls.load(Relaxed)));
-        if progress != self.progress {
-            (self.progress, self.since, self.rest_since, self.still_since) = (progress, now, None, now);
+        if sample.has_progressed {
+            self.rest_since = None;
             self.running.fill(None);
             self.gone.fill(false);
             (self.working, self.resting) = (Duration::ZERO, Duration::ZERO);
@@ -252,7 +240,7 @@ impl Watchdog {
         if let Some(thread) = self.known_stuck_thread(slots, now) {
             return Verdict::Stuck(Stuck::Spins { thread });
         }
-        let detector_works = self.detector_works(slots, kernel, now, gap);
+        let detector_works = self.detector_works(slots, kernel, now, sample.gap);
         if let Some(thread) = self.idle_polling_thread(slots) {
             return Verdict::Stuck(Stuck::Spins { thread });
         }
@@ -279,8 +267,9 @@ impl Watchdog {
 
     /// Returns the thread that is stuck at the same event as in an earlier replay.
     fn known_stuck_thread(&self, slots: &[TurnSlot], now: Instant) -> Option<u32> {
-        let (thread, events) = self.stuck_spin.filter(|_| now - self.still_since >= KNOWN_STUCK_TIMEOUT)?;
-        slots.get(thread as usize).filter(|slot| slot.events.load(Acquire) == events).map(|_| thread)
+        let (thread, events) = self.stuck_spin?;
+        let is_there = slots.get(thread as usize)?.events.load(Acquire) == events;
+        (is_there && self.sampler.standstill(now) >= KNOWN_STUCK_TIMEOUT).then_some(thread)
     }
 
     /// Whether the race detector is working and is still within its time budget. CPU time used meanwhile does not count
@@ -293,23 +282,23 @@ impl Watchdog {
         if looked == std::mem::replace(&mut self.detected, looked) || self.working >= self.working_max {
             return false;
         }
-        let (mut most, mut any_is_ready) = (0, false);
+        let mut most = Duration::ZERO;
+        let mut any_is_ready = false;
         for (running, slot) in self.running.iter_mut().zip(slots) {
             let runs = slot.state.load(Acquire) == turn::RUNNING && slot.tid.load(Relaxed) != 0;
             let state = || kernel.state(slot.pid.load(Relaxed), slot.tid.load(Relaxed));
             let state = runs.then(state).flatten();
-            any_is_ready |= state.is_some_and(|state| matches!(state.letter, 'R' | 'D'));
-            let new = state.map(|state| Running::new(state.ticks));
-            if let (Some(before), Some(new)) = (&*running, &new) {
-                most = most.max(new.ticks.saturating_sub(before.ticks));
+            any_is_ready |= state.is_some_and(|state| state.is_runnable());
+            if let (Some(before), Some(state)) = (&*running, state) {
+                most = most.max(state.cpu_time_since(before.ticks));
             }
-            *running = new;
+            *running = state.map(|state| Running::new(state.ticks));
         }
-        let most = Duration::from_secs(most) / TICKS_PER_SECOND;
         self.working += most;
         let is_busy = any_is_ready || most >= gap / 2;
         self.resting = if is_busy { self.resting.saturating_sub(gap) } else { self.resting + gap };
-        (self.since, self.rest_since) = (now, None);
+        self.worked = now;
+        self.rest_since = None;
         true
     }
 
@@ -319,23 +308,23 @@ impl Watchdog {
         (self.resting >= self.outside_max).then(|| slots.iter().position(runs)).flatten().map(|thread| thread as u32)
     }
 
-    /// Returns how long the replay has made no progress.
+    /// Returns how long the replay has made no progress. The work of the race detector counts as progress here.
     pub fn standstill(&self, now: Instant) -> Duration {
-        now - self.since
+        self.sampler.standstill(now).min(now - self.worked)
     }
 
     /// Returns how long the replay has been fully idle: no progress, no thread running at a poll (`runs`), and no
     /// change in the total bytes `written`.
     pub fn idle(&mut self, runs: bool, written: u64, now: Instant) -> Duration {
-        if runs || written != self.active.written {
-            (self.active.last, self.active.written) = (now, written);
+        if std::mem::replace(&mut self.written, written) != written || runs {
+            self.sampler.note_activity(now);
         }
-        (now - self.active.last).min(self.standstill(now))
+        self.sampler.idle(now).min(self.standstill(now))
     }
 
     /// Returns how long the replay has been running.
     pub fn elapsed(&self, now: Instant) -> Duration {
-        now - self.active.start
+        now - self.started
     }
 
     /// Returns how long threads may spend outside recorded operations.
@@ -343,19 +332,13 @@ impl Watchdog {
         self.outside_max
     }
 
-    /// Discounts time in which the launcher did not run, because it was stopped or the machine was suspended. Returns
-    /// the time since the last poll, at most `PAUSE_MIN`.
-    fn leave_out_pause(&mut self, now: Instant) -> Duration {
-        let gap = now - std::mem::replace(&mut self.looked, now);
-        if gap > PAUSE_MIN {
-            self.since += gap;
-            self.still_since += gap;
-            self.rest_since = self.rest_since.map(|since| since + gap);
-            for rest in self.running.iter_mut().flatten().filter_map(|running| running.rest.as_mut()) {
-                rest.since += gap;
-            }
+    /// Discounts time in which the launcher did not run.
+    fn leave_out(&mut self, pause: Duration) {
+        self.worked += pause;
+        self.rest_since = self.rest_since.map(|since| since + pause);
+        for rest in self.running.iter_mut().flatten().filter_map(|running| running.rest.as_mut()) {
+            rest.since += pause;
         }
-        gap.min(PAUSE_MIN)
     }
 
     /// Returns a thread with events left that was gone at two polls in a row. One poll may catch a normal exit.
@@ -401,7 +384,7 @@ impl Watchdog {
         }
         slots.iter().any(|slot| {
             let (pid, tid) = (slot.pid.load(Relaxed), slot.tid.load(Relaxed));
-            let runnable = || kernel.state(pid, tid).is_some_and(|state| matches!(state.letter, 'R' | 'D'));
+            let runnable = || kernel.state(pid, tid).is_some_and(|state| state.is_runnable());
             match slot.state.load(Acquire) {
                 turn::RUNNING => tid == 0 && still < THREAD_START_MAX,
                 // A thread that polls its condition may see it satisfied as soon as it gets a CPU.
@@ -440,7 +423,7 @@ impl Watchdog {
             let sleeps = matches!(state.letter, 'S' | 'D' | 'T') && !waits_for_input(call, pid);
             let timeout = self.timeout(call, slots, pid);
             let seen = self.running[index].get_or_insert(Running::new(state.ticks));
-            let burnt = Duration::from_secs(state.ticks.saturating_sub(seen.ticks)) / TICKS_PER_SECOND;
+            let burnt = state.cpu_time_since(seen.ticks);
             let rest = seen.rest.filter(|rest| rest.ticks == state.ticks);
             seen.rest = sleeps.then(|| rest.unwrap_or(Rest { ticks: state.ticks, since: now }));
             let rested = seen.rest.map(|rest| now - rest.since);
@@ -460,8 +443,9 @@ impl Watchdog {
             }
         }
         waited_enough |= matches!(verdict, Some(Stuck::Spins { .. }));
-        match verdict.filter(|_| all && waited_enough && still >= outside_max) {
-            Some(stuck) if !self.any_can_continue(slots, kernel, now) => Verdict::Stuck(stuck),
+        let is_due = all && waited_enough && still >= outside_max;
+        match verdict {
+            Some(stuck) if is_due && !self.any_can_continue(slots, kernel, now) => Verdict::Stuck(stuck),
             _ => Verdict::Going,
         }
     }
@@ -477,6 +461,12 @@ impl Watchdog {
             Some(_) => SYSCALL_SLEEP_MIN.max(self.outside_max * 2),
         }
     }
+}
+
+/// The number of events and system calls that the threads have replayed. Its change is the progress of a replay.
+pub fn records(slots: &[TurnSlot]) -> u64 {
+    let of_thread = |slot: &TurnSlot| slot.events.load(Acquire).wrapping_add(slot.calls.load(Relaxed));
+    slots.iter().map(of_thread).fold(0, u64::wrapping_add)
 }
 
 fn lives(slot: &TurnSlot, kernel: &impl Kernel) -> bool {
