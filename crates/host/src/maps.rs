@@ -65,6 +65,17 @@ impl Mapping {
         self.permissions.contains(&b'x')
     }
 
+    /// The mapping as a process would report it. `relive_findings::locate` extends that to the whole module.
+    pub fn module(&self) -> RawModule {
+        RawModule {
+            file: self.path.to_string_lossy().into_owned(),
+            start: self.range.start,
+            end: self.range.end,
+            bias: self.range.start.wrapping_sub(self.offset),
+            ..RawModule::default()
+        }
+    }
+
     /// Whether it is mapped as a loader maps a text segment: executable, private and not writable.
     pub fn is_text(&self) -> bool {
         self.permissions == *b"r-xp"
@@ -116,14 +127,7 @@ fn without_deleted(path: &Path) -> PathBuf {
 pub fn code_of(pid: u32) -> Vec<RawModule> {
     let maps = of(pid).unwrap_or_default();
     let code = maps.iter().filter(|mapping| mapping.is_executable() && mapping.is_file());
-    let module = |Mapping { range, offset, path, .. }: &Mapping| RawModule {
-        file: path.to_string_lossy().into_owned(),
-        start: range.start,
-        end: range.end,
-        bias: range.start.wrapping_sub(*offset),
-        ..Default::default()
-    };
-    code.map(module).collect()
+    code.map(Mapping::module).collect()
 }
 
 #[cfg(test)]

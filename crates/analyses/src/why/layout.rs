@@ -27,12 +27,8 @@ impl Layout {
     pub(super) fn new(replayer: &Replayer, mappings: Vec<Mapping>) -> Self {
         let recorded = replayer.recorded();
         let module = |mapping: &Mapping| RawModule {
-            file: mapping.path.to_string_lossy().into_owned(),
             recorded: recorded.path(&mapping.path).map(|path| path.to_string_lossy().into_owned()),
-            start: mapping.range.start,
-            end: mapping.range.end,
-            bias: mapping.range.start.wrapping_sub(mapping.offset),
-            ..RawModule::default()
+            ..mapping.module()
         };
         let code: Vec<RawModule> =
             mappings.iter().filter(|it| it.is_file() && it.is_executable()).map(module).collect();

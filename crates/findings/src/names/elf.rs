@@ -243,3 +243,17 @@ pub(crate) fn with_elf<T>(path: &Path, read: impl FnOnce(&Elf<'_>) -> T) -> Opti
     let elf = Elf::parse(&file).ok()?;
     Some(read(&elf))
 }
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn a_function_ends_where_its_size_says() {
+        let symbol = |address, size, name: &str| super::Symbol { address, size, name: name.to_owned() };
+        let table = super::Table::new(vec![symbol(0x30, 4, "last"), symbol(0x10, 0x10, "first")]);
+        let at = |address| table.find(address).map(|symbol| &*symbol.name);
+        assert_eq!(
+            [0xF, 0x10, 0x1F, 0x20, 0x33, 0x34].map(at),
+            [None, Some("first"), Some("first"), None, Some("last"), None]
+        );
+    }
+}

@@ -1,37 +1,29 @@
-//! Symbolizes addresses of a running process as file, line and function, for divergence reports.
+//! Says where a thread of a running process is, for divergence reports. The names and lines come from [`Symbols`].
 
-use addr2line::Loader;
 use relive_findings::frames::short;
-use relive_findings::names::Functions;
+use relive_findings::locate::located;
+use relive_findings::names::{Frame, Symbols};
+use relive_findings::raw::RawReport;
 use relive_findings::runtime_file::is_runtime;
 use relive_host::maps::{self, Mapping};
 use relive_store::recorded_paths::RecordedPaths;
 use std::collections::BTreeMap;
 use std::fs::File;
-use std::io::Read;
 use std::os::unix::fs::FileExt;
-use std::path::{Path, PathBuf};
+use std::path::Path;
+use std::path::PathBuf;
 
 /// How many words of a stack are searched for a return address in the program.
 const STACK_WORDS: usize = 1024;
-/// `ET_EXEC`, the `e_type` of an executable that is not position-independent.
-const FIXED_ADDRESSES: u16 = 2;
 
 /// A symbolizer for one process. It holds the process's mappings and loads each file's debug information on first use.
 #[derive(Default)]
 pub struct Symbolizer {
     mappings: Vec<Mapping>,
-    loaders: BTreeMap<PathBuf, Option<DebugInfo>>,
+    /// The symbols of each file, by its path and its place in the process.
+    files: BTreeMap<(PathBuf, u64), Symbols>,
     memory: Option<File>,
     recorded: RecordedPaths,
-}
-
-/// The line table and function symbols of one file.
-struct DebugInfo {
-    lines: Loader,
-    functions: Functions,
-    /// The file is not position-independent, so its addresses equal those in the process.
-    fixed: bool,
 }
 
 impl Symbolizer {
@@ -40,7 +32,7 @@ impl Symbolizer {
         let mappings = maps::of(pid).unwrap_or_default();
         Self {
             mappings,
-            loaders: BTreeMap::new(),
+            files: BTreeMap::new(),
             memory: File::open(format!("/proc/{pid}/mem")).ok(),
             recorded: RecordedPaths::default(),
         }
@@ -53,7 +45,7 @@ impl Symbolizer {
 
     /// Turns to another process, and keeps the files that are loaded.
     pub fn move_to(&mut self, pid: u32) {
-        *self = Self { loaders: std::mem::take(&mut self.loaders), ..Self::of(pid) };
+        *self = Self { files: std::mem::take(&mut self.files), ..Self::of(pid) };
     }
 
     /// Whether all these addresses have the same source line. Without line numbers, a function counts as one line.
@@ -81,7 +73,10 @@ impl Symbolizer {
         let callers: Vec<u64> = self.words(stack).into_iter().filter(|&word| self.follows_call(word)).collect();
         let called = callers.first().and_then(|&caller| self.call_site(caller));
         // Translated code sometimes runs on another stack. A location inside relive's runtime would not help the user.
-        called.or_else(|| self.describe(counter).filter(|_| self.find(counter).is_none_or(|it| !is_runtime(&it.path))))
+        if called.is_some() || is_runtime(&self.find(counter)?.path) {
+            return called;
+        }
+        self.describe(counter)
     }
 
     fn words(&self, stack: u64) -> Vec<u64> {
@@ -107,42 +102,41 @@ impl Symbolizer {
     }
 
     fn describe(&mut self, address: u64) -> Option<String> {
-        let path = self.find(address)?.path.clone();
-        let base =
-            self.mappings.iter().filter(|mapping| mapping.path == path).map(|mapping| mapping.range.start).min()?;
-        let loader = self.loaders.entry(path.clone()).or_insert_with(|| load(&path));
-        let named = self.recorded.path(&path).unwrap_or_else(|| path.clone());
-        let name = named.file_name().unwrap_or(named.as_os_str()).to_string_lossy().into_owned();
-        let unknown = format!("{name}+{:#x}", address - base);
-        let Some(loaded) = loader else { return Some(unknown) };
-        let probe = if loaded.fixed { address } else { address - base };
-        let function = function(loaded, probe);
-        let location = loaded.lines.find_location(probe).ok().flatten();
-        let line = location.and_then(|place| Some(format!("{}:{}", place.file?, place.line?)));
-        Some(match (line, function) {
+        let mapping = self.find(address)?.clone();
+        let frame = self.frame(&mapping, address);
+        let path = self.recorded.path(&mapping.path).unwrap_or_else(|| mapping.path.clone());
+        let name = path.file_name().unwrap_or(path.as_os_str()).display();
+        let line = frame.file.zip(frame.line).map(|(file, line)| format!("{file}:{line}"));
+        Some(match (line, frame.function.as_deref().map(without_parameters)) {
             (Some(line), Some(function)) => format!("{line} ({function})"),
             (Some(line), None) => line,
             (None, Some(function)) => format!("{function} in {name}"),
-            (None, None) => unknown,
+            (None, None) => {
+                let first = self.mappings.iter().find(|other| other.path == mapping.path)?;
+                format!("{name}+{:#x}", address - first.range.start)
+            }
         })
+    }
+
+    /// The innermost frame at `address`, which lies in `mapping`.
+    fn frame(&mut self, mapping: &Mapping, address: u64) -> Frame {
+        if !mapping.is_file() {
+            return Frame::default();
+        }
+        let module = mapping.module();
+        let symbols = self.files.entry((mapping.path.clone(), module.bias)).or_insert_with(|| {
+            let whole = located(&RawReport { modules: vec![module], ..RawReport::default() }, &[]);
+            // The distribution's debug information of libc takes long to read, and a report rarely names libc.
+            Symbols::new(&whole.modules, &[], &[])
+        });
+        symbols.positions(address).swap_remove(0)
     }
 }
 
-fn function(loaded: &DebugInfo, probe: u64) -> Option<String> {
-    let inner = loaded.lines.find_frames(probe).ok().and_then(|mut frames| frames.next().ok().flatten());
-    let named = inner.and_then(|frame| Some(frame.function?.demangle().ok()?.into_owned()));
-    let symbol = || Some(addr2line::demangle_auto(loaded.functions.at(probe)?.into(), None).into_owned());
-    let name = named.or_else(symbol)?;
-    // C++ parameters and template arguments would take more lines than a report has.
-    let short = short(&name);
-    Some(short.strip_suffix("()").unwrap_or(&short).to_owned())
-}
-
-fn load(path: &Path) -> Option<DebugInfo> {
-    let mut head = [0u8; 18];
-    File::open(path).and_then(|mut file| file.read_exact(&mut head)).ok()?;
-    let fixed = u16::from_le_bytes([head[16], head[17]]) == FIXED_ADDRESSES;
-    Some(DebugInfo { lines: Loader::new(path).ok()?, functions: Functions::open(path)?, fixed })
+/// C++ parameters and template arguments would take more lines than a report has.
+fn without_parameters(function: &str) -> String {
+    let short = short(function);
+    short.strip_suffix("()").unwrap_or(&short).to_owned()
 }
 
 /// Whether `path` is libc, the dynamic loader, the C++ runtime or relive's runtime. A frame there is less informative
