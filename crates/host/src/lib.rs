@@ -11,6 +11,7 @@ pub mod nested;
 pub mod private_folder;
 pub mod procfs;
 pub mod program;
+pub mod program_names;
 pub mod restrictions;
 pub mod sampler;
 pub mod shell;

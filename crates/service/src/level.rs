@@ -8,6 +8,7 @@ mod binary;
 mod flags;
 
 use relive_host::launch::Runtime;
+use relive_host::program_names::Kind;
 use relive_host::{maps, restrictions};
 use relive_store::saved_files::Executable;
 use relive_trace::accesses;
@@ -24,20 +25,15 @@ use std::sync::Mutex;
 use std::sync::atomic::Ordering::{AcqRel, Acquire};
 use std::time::SystemTime;
 
-/// The name prefixes of files that show a language runtime.
-const RUNTIMES: &[(&str, Reason)] = &[
-    ("libgomp", Reason::OpenMp),
-    ("libomp.so", Reason::OpenMp),
-    ("libomp5", Reason::OpenMp),
-    ("libiomp5", Reason::OpenMp),
-    ("libjli.so", Reason::Java),
-    ("libjvm.so", Reason::Java),
-    ("libpython", Reason::Python),
-    ("libnode.so", Reason::Node),
+/// The executables, and the libraries, that decide for the serial level by their names.
+const PROGRAMS: &[(Kind, Reason)] =
+    &[(Kind::Python, Reason::Python), (Kind::Node, Reason::Node), (Kind::Racy, Reason::KnownRace)];
+const RUNTIMES: &[(Kind, Reason)] = &[
+    (Kind::OpenMpLibrary, Reason::OpenMp),
+    (Kind::JavaLibrary, Reason::Java),
+    (Kind::PythonLibrary, Reason::Python),
+    (Kind::NodeLibrary, Reason::Node),
 ];
-/// The name prefixes of libraries whose atomics and futex calls belong to functions that relive intercepts, or whose
-/// callers show by their imports that they reach them.
-const SYSTEM: &[&str] = &["libc.so", "libc-", "ld-linux", "ld-2", "libpthread", "libstdc++", "libc++", "libgcc_s"];
 
 /// Why a process needs the serial level.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -203,19 +199,25 @@ impl Chooser {
 
     /// Chooses for a process whose executable is the first of `files`.
     fn choose(&self, files: &[PathBuf], has_threads: bool) -> Option<Choice> {
-        let files = files.iter();
-        let program = files.clone().next()?.clone();
+        let program = files.first()?.clone();
         if DivergedPrograms::of(&self.runtime).file(&program).exists() {
             return Some(Choice { program, serial: Some(Reason::Diverged) });
         }
-        let mut known = self.files.lock().ok().filter(|_| has_threads)?;
-        let by_name = known_program(&program).or_else(|| files.clone().find_map(|file| runtime_of(file)));
-        let examine = |file: &PathBuf| known.entry(version(file)).or_insert_with(|| binary::reason_in(file)).clone();
-        let mut own = files.filter(|&file| *file == program || !SYSTEM.iter().any(|it| name(file).starts_with(it)));
-        let by_code = by_name.or_else(|| own.clone().find_map(examine));
+        if !has_threads {
+            return None;
+        }
+        if let Some(reason) = reason_by_name(&program, files) {
+            return Some(Choice { program, serial: Some(reason) });
+        }
+        let mut known = self.files.lock().ok()?;
+        let own: Vec<_> =
+            files.iter().filter(|&file| *file == program || !Kind::SystemLibrary.includes(name(file))).collect();
+        let by_code =
+            own.iter().find_map(|file| known.entry(version(file)).or_insert_with(|| binary::reason_in(file)).clone());
         // Debug information takes longest to read, so it comes last.
-        let serial = by_code
-            .or_else(|| own.find_map(|file| flags::shared_in(file, self.runtime.cache())).map(Reason::SharedFlag));
+        let serial = by_code.or_else(|| {
+            own.iter().find_map(|file| flags::shared_in(file, self.runtime.cache())).map(Reason::SharedFlag)
+        });
         Some(Choice { program, serial })
     }
 }
@@ -224,9 +226,8 @@ impl Chooser {
 /// atomics. So only the names of its files count.
 fn choose_for_rank(files: &[PathBuf]) -> Option<Choice> {
     let program = files.first()?.clone();
-    let has_openblas = files.iter().any(|file| name(file).contains("openblas"));
-    let reason = known_program(&program).or_else(|| files.iter().find_map(|file| runtime_of(file)));
-    let reason = match reason.or(has_openblas.then_some(Reason::OpenBlas))? {
+    let openblas = || files.iter().any(|file| Kind::OpenBlasLibrary.includes(name(file))).then_some(Reason::OpenBlas);
+    let reason = match reason_by_name(&program, files).or_else(openblas)? {
         Reason::Python => Reason::PythonRank,
         reason => reason,
     };
@@ -244,24 +245,15 @@ fn name(file: &Path) -> &str {
     file.file_name().and_then(|name| name.to_str()).unwrap_or_default()
 }
 
-fn runtime_of(file: &Path) -> Option<Reason> {
-    RUNTIMES.iter().find(|(prefix, _)| name(file).starts_with(prefix)).map(|(_, reason)| reason.clone())
+fn reason_by_name(program: &Path, files: &[PathBuf]) -> Option<Reason> {
+    let find = |reasons: &[(Kind, Reason)], file: &Path| {
+        reasons.iter().find(|(kind, _)| kind.includes(name(file))).map(|(_, reason)| reason.clone())
+    };
+    find(PROGRAMS, program).or_else(|| files.iter().find_map(|file| find(RUNTIMES, file)))
 }
 
-/// Recognises the interpreters that are linked statically into their executables, and common programs with races.
-fn known_program(program: &Path) -> Option<Reason> {
-    match name(program).trim_end_matches(|letter: char| letter.is_ascii_digit() || letter == '.') {
-        "python" => Some(Reason::Python),
-        "node" | "nodejs" => Some(Reason::Node),
-        // The threads of GNU sort read the state of a merge without its lock.
-        "sort" => Some(Reason::KnownRace),
-        _ => None,
-    }
-}
-
-/// Unlike those of git's other commands, the threads of `git grep` race to find out whether the output is a terminal.
 fn is_git_grep(program: &Path, pid: u32) -> bool {
-    if name(program) != "git" {
+    if !Kind::RacyInGrep.includes(name(program)) {
         return false;
     }
     let arguments = fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();

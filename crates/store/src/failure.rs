@@ -5,21 +5,17 @@
 
 use crate::process_tree::{self, Member, Origin};
 use relive_host::launch::supervise::Outcome;
+use relive_host::program_names::Kind;
 use relive_trace::layout::fatal::{FatalSignal, is_crash_signal};
 use relive_trace::manifest::{self, Hang};
 use relive_trace::recording::{Process, Recording};
+use rustix::process::Signal;
 use std::cmp::Reverse;
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
-/// Programs that go on after a child has failed, and then fail because of it.
-const RUNNERS: [&str; 11] =
-    ["cargo", "cargo-nextest", "cmake", "ctest", "gmake", "make", "meson", "ninja", "prove", "timeout", "xargs"];
-const SHELLS: [&str; 5] = ["bash", "dash", "ksh", "sh", "zsh"];
-/// Programs whose exit status answers a question.
-const PROBES: [&str; 11] = ["[", "cmp", "diff", "expr", "false", "git", "grep", "ls", "pkg-config", "tty", "which"];
-const SIGABRT: i32 = 6;
-const SIGPIPE: i32 = 13;
+const SIGABRT: i32 = Signal::ABORT.as_raw();
+const SIGPIPE: i32 = Signal::PIPE.as_raw();
 
 /// The process in which a failure began.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -82,13 +78,9 @@ impl Node {
     fn has_failed(&self) -> bool {
         match self.outcome {
             None | Some(Outcome::Exited(0) | Outcome::Killed(SIGPIPE)) => false,
-            Some(Outcome::Exited(_)) => !self.is_one_of(&PROBES),
+            Some(Outcome::Exited(_)) => !Kind::Probe.includes(&self.name),
             Some(Outcome::Killed(_)) => true,
         }
-    }
-
-    fn is_one_of(&self, names: &[&str]) -> bool {
-        names.contains(&self.name.as_str())
     }
 
     fn status(&self) -> Option<u8> {
@@ -105,10 +97,10 @@ fn blamed<'a>(parent: &Node, children: &'a [Node]) -> Option<&'a Node> {
         let has_aborted = parent.outcome == Some(Outcome::Killed(SIGABRT));
         return crashed.filter(|child| child.is_last && (has_aborted || child.outcome == parent.outcome));
     }
-    if parent.is_one_of(&RUNNERS) {
+    if Kind::Runner.includes(&parent.name) {
         return crashed.or(failed.next());
     }
-    if parent.is_one_of(&SHELLS) {
+    if Kind::Shell.includes(&parent.name) {
         return failed.find(|child| child.is_last || child.has_crashed() || child.status() == parent.status());
     }
     // Other programs kill their helpers in the normal course of things.
@@ -170,7 +162,7 @@ impl Tree<'_> {
     /// Whether the process could deadlock by itself: it had threads, or inherited the locks of a process that had.
     fn has_threads(&self, node: &Node) -> bool {
         let is_threaded = |image| self.recording.process(image).is_some_and(|process| process.threads.len() > 1);
-        !node.is_one_of(&RUNNERS) && (is_threaded(node.image) || is_threaded(self.before_forks(node.image)))
+        !Kind::Runner.includes(&node.name) && (is_threaded(node.image) || is_threaded(self.before_forks(node.image)))
     }
 
     /// The process for which a run that was ended from outside was waiting.

@@ -4,6 +4,7 @@
 //! A run is refused only if some runner says that it ran nothing and none says that it ran something. Any other output
 //! is taken to come from the program under test.
 
+use relive_host::program_names::Kind;
 use relive_trace::manifest::Manifest;
 use std::fs::File;
 use std::io::Read;
@@ -84,7 +85,7 @@ const RUNNERS: &[Runner] = &[
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{runner} ran no test: {evidence}; {advice}")]
 pub struct NoTest {
-    runner: &'static str,
+    runner: String,
     evidence: String,
     advice: &'static str,
 }
@@ -94,22 +95,27 @@ impl NoTest {
 
     fn quoting(runner: &'static str, line: &str) -> Self {
         let advice = if line.contains("(cached)") { "add -count=1 to it" } else { Self::SELECT };
-        Self { runner, evidence: format!("it printed \"{}\"", line.replace(char::is_control, " ")), advice }
+        Self {
+            runner: runner.to_owned(),
+            evidence: format!("it printed \"{}\"", line.replace(char::is_control, " ")),
+            advice,
+        }
     }
 
     /// Judges a run that has exited with `status` by its command, for runners that print no summary or were told not to.
     pub(super) fn in_manifest(manifest: &Manifest, status: u8) -> Option<Self> {
         const PYTEST_FOUND_NONE: u8 = 5;
         let has_word = |word| manifest.command.iter().any(|it| it.as_path().ends_with(word));
-        let program = manifest.program.path.as_path();
-        let starter = ["ctest", "make", "gmake", "ninja"].into_iter().find(|name| program.ends_with(name));
-        let (runner, evidence) = match (status, starter) {
-            (0, Some(runner)) if manifest.files.len() == 1 => (runner, "it started no process"),
-            (0, _) if has_word("--gtest_list_tests") => ("GoogleTest", "it only listed them"),
-            (PYTEST_FOUND_NONE, _) if has_word("pytest") => ("pytest", "it exited with 5"),
+        let program = manifest.program.path.as_path().file_name().unwrap_or_default().to_string_lossy();
+        let (runner, evidence) = match status {
+            0 if manifest.files.len() == 1 && Kind::TestStarter.includes(&program) => {
+                (&*program, "it started no process")
+            }
+            0 if has_word("--gtest_list_tests") => ("GoogleTest", "it only listed them"),
+            PYTEST_FOUND_NONE if has_word("pytest") => ("pytest", "it exited with 5"),
             _ => return None,
         };
-        Some(Self { runner, evidence: evidence.to_owned(), advice: Self::SELECT })
+        Some(Self { runner: runner.to_owned(), evidence: evidence.to_owned(), advice: Self::SELECT })
     }
 
     /// Judges a run that has exited with `status` by the files with its `output`.
@@ -202,7 +208,7 @@ mod tests {
     const RUST: &str = "test result: ok. 10 passed; 0 failed; 0 ignored; 0 measured; 0 filtered out; finished in 0.00s";
     const CTEST_SKIP: &str = "1/1 Test #1: a ......***Skipped   0.00 sec\n";
 
-    fn runner(text: &str, status: u8) -> Option<&'static str> {
+    fn runner(text: &str, status: u8) -> Option<String> {
         NoTest::in_text(text, status).map(|found| found.runner)
     }
 
@@ -222,7 +228,7 @@ mod tests {
             ("node --test", 0, "ok 1 - a.js # SKIP test name does not match pattern\n# pass 0"),
             ("GoogleTest", 0, "[  PASSED  ] 0 tests."),
         ] {
-            assert_eq!(runner(text, status), Some(name), "{text}");
+            assert_eq!(runner(text, status).as_deref(), Some(name), "{text}");
         }
     }
 

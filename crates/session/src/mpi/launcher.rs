@@ -9,6 +9,7 @@ use options::Syntax;
 use relive_host::launch;
 use relive_host::launch::supervise::Outcome;
 use relive_host::program::{Program, ProgramError};
+use relive_host::program_names::Kind;
 use relive_service::redact::{self, Pattern};
 use relive_store::saved_files::opened_files;
 use relive_trace::job::Job;
@@ -24,7 +25,6 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-const NAMES: [&str; 5] = ["mpirun", "mpiexec", "orterun", "prterun", "srun"];
 /// Prefixes of the variables that configure a launcher or its library.
 const SETTINGS: [&str; 11] =
     ["OMPI_", "ORTE_", "PRTE_", "OPAL_", "PMIX_", "HYDRA_", "MPIEXEC_", "MPIR_CVAR_", "MPICH_", "UCX_", "FI_"];
@@ -64,8 +64,7 @@ pub struct Ran {
 }
 
 fn is_launcher(path: &Path) -> bool {
-    let stem = path.file_name().and_then(OsStr::to_str).and_then(|name| name.split('.').next());
-    stem.is_some_and(|stem| NAMES.contains(&stem))
+    path.file_name().and_then(OsStr::to_str).is_some_and(|name| Kind::MpiLauncher.includes(name))
 }
 
 /// Whether the recording in `folder`, which is not that of a job, has started a launcher.

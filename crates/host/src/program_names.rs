@@ -1,0 +1,164 @@
+//! The one table of the programs and libraries that relive treats by their names.
+//!
+//! A name is only a rule of thumb: the program under test may be called `diff` too. So the debug log has a line for each
+//! name that matches, with what follows from that.
+
+/// What a name says about a program or a library.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Kind {
+    /// It goes on after a child has failed, and then fails because of it.
+    Runner,
+    /// A shell.
+    Shell,
+    /// Its exit status answers a question.
+    Probe,
+    /// A test runner, build tool, compiler or linker.
+    Tool,
+    /// It runs every test in a process of its own.
+    TestStarter,
+    /// It starts the ranks of an MPI job.
+    MpiLauncher,
+    /// It has a data race that changes its run.
+    Racy,
+    /// Its subcommand `grep` has one.
+    RacyInGrep,
+    /// The executable of Python, which may have the interpreter linked statically.
+    Python,
+    /// The same for Node.js.
+    Node,
+    /// The interpreter of Python.
+    PythonLibrary,
+    /// The runtime of Node.js.
+    NodeLibrary,
+    /// The Java virtual machine.
+    JavaLibrary,
+    /// A runtime of OpenMP.
+    OpenMpLibrary,
+    /// `OpenBLAS`.
+    OpenBlasLibrary,
+    /// Its atomics and futex calls belong to functions that relive intercepts, or its callers show by their imports that
+    /// they reach them.
+    SystemLibrary,
+}
+
+/// How a file's name is compared with the listed ones.
+#[derive(Clone, Copy)]
+enum Form {
+    Exact,
+    Prefix,
+    Part,
+    /// As in `python3.11`.
+    Versioned,
+    /// As in `mpirun.mpich`.
+    WithExtension,
+    /// As in `x86_64-linux-gnu-gcc-12` and `ld.gold`.
+    Toolchain,
+}
+
+struct Row {
+    form: Form,
+    /// The names, separated by spaces.
+    names: &'static str,
+    /// What follows from a match.
+    effect: &'static str,
+}
+
+const SERIAL: &str = "a process with threads that runs it gets the serial level";
+
+const fn row(kind: Kind) -> Row {
+    let (form, names, effect) = match kind {
+        Kind::Runner => (
+            Form::Exact,
+            "cargo cargo-nextest cmake ctest gmake make meson ninja prove timeout xargs",
+            "its failure or hang is blamed on its children",
+        ),
+        Kind::Shell => (Form::Exact, "bash dash ksh sh zsh", "its failure is blamed on a child with the same status"),
+        Kind::Probe => {
+            (Form::Exact, "[ cmp diff expr false git grep ls pkg-config tty which", "its exit status is never blamed")
+        }
+        Kind::Tool => (
+            Form::Toolchain,
+            "ar as bash c++ cargo cargo-nextest cc cc1 cc1plus ccache clang clang++ cmake collect2 ctest dash f951 g++ \
+             gcc gfortran gmake javac ld lld lto1 make mold ninja rust-lld rustc rustdoc rustup sccache sh",
+            "a hunt looks for races in it only if no other program ran",
+        ),
+        Kind::TestStarter => (Form::Exact, "ctest gmake make ninja", "it has run no test if it has started no process"),
+        Kind::MpiLauncher => {
+            (Form::WithExtension, "mpirun mpiexec orterun prterun srun", "it is taken for the launcher of an MPI job")
+        }
+        // The threads of GNU sort read the state of a merge without its lock.
+        Kind::Racy => (Form::Versioned, "sort", SERIAL),
+        // Unlike those of git's other commands, its threads race to find out whether the output is a terminal.
+        Kind::RacyInGrep => (Form::Exact, "git", "with threads and the argument grep it gets the serial level"),
+        Kind::Python => (Form::Versioned, "python", SERIAL),
+        Kind::Node => (Form::Versioned, "node nodejs", SERIAL),
+        Kind::PythonLibrary => (Form::Prefix, "libpython", SERIAL),
+        Kind::NodeLibrary => (Form::Prefix, "libnode.so", SERIAL),
+        Kind::JavaLibrary => (Form::Prefix, "libjli.so libjvm.so", SERIAL),
+        Kind::OpenMpLibrary => (Form::Prefix, "libgomp libomp.so libomp5 libiomp5", SERIAL),
+        Kind::OpenBlasLibrary => (Form::Part, "openblas", "a rank that loads it gets the serial level"),
+        Kind::SystemLibrary => (
+            Form::Prefix,
+            "libc.so libc- ld-linux ld-2 libpthread libstdc++ libc++ libgcc_s",
+            "its code does not count for the choice of the level",
+        ),
+    };
+    Row { form, names, effect }
+}
+
+impl Form {
+    fn matches(self, name: &str, listed: &str) -> bool {
+        match self {
+            Self::Exact => name == listed,
+            Self::Prefix => name.starts_with(listed),
+            Self::Part => name.contains(listed),
+            Self::Versioned => name.trim_end_matches(|it: char| it.is_ascii_digit() || it == '.') == listed,
+            Self::WithExtension => name.split('.').next() == Some(listed),
+            Self::Toolchain => {
+                let name = name.rsplit("-gnu-").next().unwrap_or(name);
+                let name = match name.rsplit_once('-') {
+                    Some((stem, version)) if version.parse::<u8>().is_ok() => stem,
+                    _ => name,
+                };
+                name == listed || listed == "ld" && name.starts_with("ld.")
+            }
+        }
+    }
+}
+
+impl Kind {
+    /// Whether the file name `name` is of this kind. Logs it if so.
+    pub fn includes(self, name: &str) -> bool {
+        let Row { form, names, effect } = row(self);
+        let is_listed = names.split(' ').any(|listed| form.matches(name, listed));
+        if is_listed {
+            log::debug!("{name} is known by its name: {effect}");
+        }
+        is_listed
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Kind;
+
+    #[test]
+    fn each_form_has_its_variants_and_no_others() {
+        for (kind, included, others) in [
+            (
+                Kind::Tool,
+                "cargo x86_64-linux-gnu-gcc-12 ld.gold cc1 gcc",
+                "cargo-3fa9c0de12345678 make_test python3.11 ",
+            ),
+            (Kind::Probe, "[ git", "git2 grep.sh"),
+            (Kind::Python, "python python3.11", "python3-config"),
+            (Kind::Node, "node nodejs", "node_exporter"),
+            (Kind::MpiLauncher, "mpirun mpiexec.hydra", "mpirunner"),
+            (Kind::OpenMpLibrary, "libgomp.so.1", "libompitrace.so"),
+            (Kind::OpenBlasLibrary, "libscipy_openblas64_.so", "libblas.so.3"),
+        ] {
+            assert!(included.split(' ').all(|name| kind.includes(name)), "{kind:?}");
+            assert!(!others.split(' ').any(|name| kind.includes(name)), "{kind:?}");
+        }
+    }
+}
