@@ -6,6 +6,7 @@
 
 mod budget;
 mod edits;
+mod findings;
 mod inspect;
 mod job;
 mod knowledge;
@@ -15,6 +16,8 @@ mod shrink;
 mod trials;
 
 use budget::Budget;
+use findings::Conclusion;
+pub use findings::Findings;
 pub use inspect::{InspectError, compare};
 use job::{Analysis, Job, Progress, RunPlan};
 use knowledge::Knowledge;
@@ -147,6 +150,14 @@ pub enum HuntError {
         /// What the runtime has said, or else what to do.
         why: String,
     },
+    /// The race analysis has claimed a verdict, but its result cannot be read.
+    #[error("read the race analysis of run {run}: {cause}")]
+    Findings {
+        /// The number of the run.
+        run: u64,
+        /// What is wrong with the result.
+        cause: serde_json::Error,
+    },
     /// `relive record` made no complete trace.
     #[error("{message}")]
     Record {
@@ -215,11 +226,13 @@ impl Hunt<'_> {
                 let next = match progress {
                     Progress::Busy => continue,
                     Progress::Failed(failure) => return Ok(Hunted::Found(Box::new(job.found(failure)?))),
-                    Progress::Analysed(Analysis::Races, job::HAS_RACES) if self.options.fails_on_races => {
+                    Progress::Analysed(Analysis::Races, Findings { verdict: Conclusion::Races, .. })
+                        if self.options.fails_on_races =>
+                    {
                         return Ok(Hunted::Found(Box::new(job.found(Failure::Race)?)));
                     }
                     Progress::Passed => self.after_run(job),
-                    Progress::Analysed(analysis, outcome) => self.after_analysis(job, analysis, outcome)?,
+                    Progress::Analysed(analysis, findings) => self.after_analysis(job, analysis, findings),
                 };
                 if let Some((analysis, time)) = next.filter(|(_, time)| !time.is_zero()) {
                     job.analyse(analysis, time, self.options, &self.blocked)?;
@@ -239,12 +252,12 @@ impl Hunt<'_> {
         let delay = (self.budget.shortest_run() * 2 + DELAY_MIN)
             .min(self.options.timeout.saturating_sub(self.summary.longest_run) / 4);
         let steered = if run.is_multiple_of(2) { self.knowledge.next_candidate(delay) } else { None };
-        let flags = steered.unwrap_or_else(|| self.knowledge.options(seed));
+        let plan = steered.unwrap_or_else(|| self.knowledge.plan(seed));
         RunPlan {
             run,
             folder: self.options.scratch.join(run.to_string()),
             seed,
-            flags,
+            plan,
             timeout: self.options.timeout,
             script: &[],
         }
@@ -265,30 +278,25 @@ impl Hunt<'_> {
         Some((Analysis::Races, time))
     }
 
-    fn after_analysis(
-        &mut self,
-        job: &Job,
-        analysis: Analysis,
-        outcome: Outcome,
-    ) -> io::Result<Option<(Analysis, Duration)>> {
+    fn after_analysis(&mut self, job: &Job, analysis: Analysis, findings: Findings) -> Option<(Analysis, Duration)> {
         if analysis == Analysis::Candidates {
-            self.knowledge.add_candidates(&job.report()?);
-            return Ok(None);
+            self.knowledge.add_candidates(&findings.races);
+            return None;
         }
-        let report = job.report()?;
-        let to_decide = knowledge::to_decide(&report);
-        let is_complete = matches!(outcome, Outcome::Exited(0) | job::HAS_RACES) || to_decide.is_some();
-        self.summary.undecided += u64::from(to_decide.is_some());
-        if self.summary.to_decide.is_empty() {
-            self.summary.to_decide = to_decide.unwrap_or_default();
+        let is_complete = findings.verdict != Conclusion::Unfinished && !job.was_cut_short();
+        if let Conclusion::Undecided(to_decide) = findings.verdict {
+            self.summary.undecided += 1;
+            if self.summary.to_decide.is_empty() {
+                self.summary.to_decide = to_decide;
+            }
         }
-        self.knowledge.add_races(&report);
+        self.knowledge.add_races(&findings.races);
         self.summary.analysed += u64::from(is_complete);
         if !self.options.fails_on_races {
             self.budget.settle(job.elapsed(), is_complete);
-            return Ok(None);
+            return None;
         }
         let time = (job.elapsed() * CANDIDATES_FACTOR + Duration::from_secs(5)).min(self.budget.time_left());
-        Ok((job.run.is_power_of_two() && job.run < self.options.runs).then_some((Analysis::Candidates, time)))
+        (job.run.is_power_of_two() && job.run < self.options.runs).then_some((Analysis::Candidates, time))
     }
 }

@@ -50,18 +50,15 @@ pub(crate) struct Settings<'a> {
     pub(crate) time: Option<Duration>,
     pub(crate) quiet: bool,
     pub(crate) verbose: bool,
-    pub(crate) scope: Scope,
+    pub(crate) for_hunt: Option<ForHunt>,
 }
 
-/// What an analysis covers.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
-pub(crate) enum Scope {
-    /// Every process
-    #[default]
-    All,
-    /// All but runners and compilers
-    Tests,
-    /// The same, and locks order nothing
+/// What a hunt wants analysed. Runners and compilers are left out of both.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+pub(crate) enum ForHunt {
+    /// The data races
+    Races,
+    /// The accesses that would race if locks ordered nothing
     Candidates,
 }
 
@@ -167,10 +164,10 @@ pub(crate) fn analyse_until_stopped(
     let options = report_options(settings)?;
     let replayer = Replayer::open(folder, &embedded::runtime()?, settings.allow)?;
     let replayer = replayer.within(settings.time.unwrap_or(Duration::MAX));
-    let replayer = match settings.scope {
-        Scope::All => replayer,
-        Scope::Tests => scope::without_tools(replayer),
-        Scope::Candidates => scope::without_lock_order(scope::without_tools(replayer)),
+    let replayer = match settings.for_hunt {
+        None => replayer,
+        Some(ForHunt::Races) => scope::without_tools(replayer),
+        Some(ForHunt::Candidates) => scope::without_lock_order(scope::without_tools(replayer)),
     };
     let manifest = &replayer.recording().manifest;
     if !manifest.environment_recorded {
@@ -212,7 +209,7 @@ pub(crate) fn analyse_until_stopped(
     }
     let known = SavedRaces::new(&analysis, &report);
     // If the races cannot be saved, `--at-race` runs the analysis again.
-    if settings.scope != Scope::Candidates && (analysis.interrupted.is_none() || known.count() > 0) {
+    if settings.for_hunt != Some(ForHunt::Candidates) && (analysis.interrupted.is_none() || known.count() > 0) {
         let _ = known.save(folder);
     }
     Ok((report, Ok(known)))

@@ -9,7 +9,7 @@ pub(crate) mod schedule_log;
 mod startup;
 mod waiting;
 
-pub use chaos::{Chaos, Steering, random_seed};
+pub use chaos::{Chaos, Plan, Steering, random_seed};
 pub(crate) use closing::{Cut, finish, hidden_warnings};
 
 use crate::mpi::NestedJob;

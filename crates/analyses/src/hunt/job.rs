@@ -1,11 +1,13 @@
 //! One run of a hunt: a recording, then the user's check, then perhaps a race analysis. Each stage is a child process.
 
+use super::findings::Findings;
 use super::script::Script;
 use super::{Failure, Found, HuntError, HuntOptions, NoTest};
 use relive_host::launch::signals::BlockedSignals;
 use relive_host::launch::supervise::{Outcome, SupervisedChild};
 use relive_host::procfs;
 use relive_session::mpi::JobTrace;
+use relive_session::record::Plan;
 use relive_store::data_file::Series;
 use relive_trace::bytes::read_file_header;
 use relive_trace::job::{is_job, rank_folder, ranks_in};
@@ -23,8 +25,6 @@ use std::time::{Duration, Instant};
 pub(super) const TRACE: &str = "trace";
 pub(super) const OUTPUT: [&str; 2] = ["stdout", "stderr"];
 const RACES: &str = "races.json";
-/// How `relive races` ends if it has found a race.
-pub(super) const HAS_RACES: Outcome = Outcome::Exited(66);
 
 /// What a run is to be.
 #[derive(Debug)]
@@ -32,8 +32,8 @@ pub(super) struct RunPlan<'a> {
     pub(super) run: u64,
     pub(super) folder: PathBuf,
     pub(super) seed: u64,
-    /// Further options for `relive record`.
-    pub(super) flags: Vec<String>,
+    /// What its recorder is told, apart from the path of the script.
+    pub(super) plan: Plan,
     pub(super) timeout: Duration,
     pub(super) script: &'a [Turn],
 }
@@ -59,7 +59,7 @@ pub(super) enum Progress {
     Busy,
     Passed,
     Failed(Failure),
-    Analysed(Analysis, Outcome),
+    Analysed(Analysis, Findings),
 }
 
 /// A run that has not been judged yet. Dropping it ends its processes.
@@ -70,6 +70,7 @@ pub(super) struct Job {
     stage: Stage,
     child: SupervisedChild,
     is_running: bool,
+    was_cut_short: bool,
     started: Instant,
     /// When the current stage is ended. A recording has its own timeout.
     deadline: Option<Instant>,
@@ -112,8 +113,8 @@ impl Job {
         let mut command = Command::new(options.relive);
         command.args(["record", "--quiet", "--chaos", "--output"]).arg(folder.join(TRACE));
         command.arg(format!("--seed={seed}")).arg(format!("--timeout={}ms", plan.timeout.as_millis()));
-        command.args(script.as_ref().map(Script::flag));
-        command.args(&plan.flags).args(options.record_options).arg("--").args(options.command);
+        command.arg(Plan { script: script.as_ref().map(Script::path), ..plan.plan.clone() }.option()?);
+        command.args(options.record_options).arg("--").args(options.command);
         // The recorder's standard error is kept as the program's, and is searched for the recorder's last message.
         command.env_remove(relive_host::ENV_LOG);
         log::debug!("run {run} has seed {seed}");
@@ -126,6 +127,7 @@ impl Job {
             stage,
             child,
             is_running: true,
+            was_cut_short: false,
             started,
             deadline: None,
             chaos: Chaos::default(),
@@ -153,7 +155,7 @@ impl Job {
         let failure = match self.stage {
             Stage::Record => self.judge_recording(outcome)?,
             Stage::Check => (outcome != Outcome::Exited(0)).then_some(Failure::Check(outcome)),
-            Stage::Analysis(analysis) => return Ok(Progress::Analysed(analysis, outcome)),
+            Stage::Analysis(analysis) => return Ok(Progress::Analysed(analysis, self.findings(outcome)?)),
         };
         match (failure, options.check) {
             (Some(failure), _) => Ok(Progress::Failed(failure)),
@@ -175,6 +177,7 @@ impl Job {
         self.child = spawn(command, blocked)?;
         self.stage = stage;
         self.is_running = true;
+        self.was_cut_short = false;
         self.deadline = Instant::now().checked_add(time);
         Ok(())
     }
@@ -184,13 +187,19 @@ impl Job {
         self.started.elapsed()
     }
 
+    /// Whether the last stage was ended at its deadline.
+    pub(super) fn was_cut_short(&self) -> bool {
+        self.was_cut_short
+    }
+
     pub(super) fn is_mpi_job(&self) -> bool {
         is_job(&self.folder.join(TRACE))
     }
 
-    /// The JSON report of the last analysis.
-    pub(super) fn report(&self) -> io::Result<Vec<u8>> {
-        fs::read(self.folder.join(RACES))
+    /// The result of the analysis that has ended with `outcome`.
+    fn findings(&self, outcome: Outcome) -> Result<Findings, HuntError> {
+        Findings::read(&fs::read(self.folder.join(RACES))?, outcome)
+            .map_err(|cause| HuntError::Findings { run: self.run, cause })
     }
 
     /// The turns of the run, if it has logged them all.
@@ -273,9 +282,9 @@ impl Job {
         options: &HuntOptions<'_>,
         blocked: &BlockedSignals,
     ) -> io::Result<()> {
-        let scope = if analysis == Analysis::Races { "--scope=tests" } else { "--scope=candidates" };
+        let scope = if analysis == Analysis::Races { "--for-hunt=races" } else { "--for-hunt=candidates" };
         let mut command = Command::new(options.relive);
-        command.args(["races", "--quiet", "--format=json", scope]).arg(self.folder.join(TRACE));
+        command.args(["races", "--quiet", scope]).arg(self.folder.join(TRACE));
         for file in options.suppressions {
             command.arg("--suppressions").arg(file);
         }
@@ -287,6 +296,7 @@ impl Job {
     /// Kills the current stage with all that it has started. relive itself gets the chance to remove its files.
     fn end(&mut self) -> Outcome {
         const GRACE: Duration = Duration::from_secs(2);
+        self.was_cut_short = true;
         let pid = self.child.pid();
         procfs::signal(pid, if self.stage == Stage::Check { Signal::STOP } else { Signal::TERM });
         for (other, _) in procfs::descendants(pid, &[]) {

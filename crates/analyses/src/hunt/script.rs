@@ -22,9 +22,9 @@ impl Script {
         Ok(Self(file))
     }
 
-    /// The option that passes the file to `relive record`.
-    pub(super) fn flag(&self) -> String {
-        format!("--script=/proc/{}/fd/{}", std::process::id(), self.0.as_raw_fd())
+    /// The path under which `relive record` opens the file.
+    pub(super) fn path(&self) -> String {
+        format!("/proc/{}/fd/{}", std::process::id(), self.0.as_raw_fd())
     }
 
     /// The turns that the run has had. `None` if they were too many.

@@ -5,6 +5,7 @@ use super::job::{Job, Progress, RunPlan, TRACE};
 use super::{Failure, Found, HuntError, HuntOptions, wait};
 use relive_host::launch::signals::BlockedSignals;
 use relive_host::launch::supervise::Outcome;
+use relive_session::record::{Plan, Steering};
 use relive_store::failure::failed_process;
 use relive_trace::recording::Recording;
 use relive_trace::script::Turn;
@@ -97,20 +98,20 @@ impl<'a> Trials<'a> {
     }
 
     pub(super) fn follow(&mut self, script: &[Turn]) -> Result<Rc<Trial>, Stop> {
-        self.run("--follow-script".to_owned(), script)
+        self.run(Steering::Script, script)
     }
 
     /// A run under one of the hunt's strategies.
     pub(super) fn at_random(&mut self) -> Result<Rc<Trial>, Stop> {
-        self.run(format!("--schedule-seed={}", self.options.seed.wrapping_add(self.count)), &[])
+        self.run(Steering::OtherSeed(self.options.seed.wrapping_add(self.count)), &[])
     }
 
-    fn run(&mut self, steering: String, script: &[Turn]) -> Result<Rc<Trial>, Stop> {
+    fn run(&mut self, steering: Steering, script: &[Turn]) -> Result<Rc<Trial>, Stop> {
         self.count += 1;
         let folder = self.options.scratch.join(format!("trial-{}", self.count));
-        let flags = vec![steering];
+        let plan = Plan { steering, ..Plan::default() };
         let plan =
-            RunPlan { run: self.count, folder, seed: self.found.chaos.seed, flags, timeout: self.timeout, script };
+            RunPlan { run: self.count, folder, seed: self.found.chaos.seed, plan, timeout: self.timeout, script };
         let mut job = Job::start(self.options, &plan, &self.blocked)?;
         let mut verdict = loop {
             if let Some(signal) = wait(std::slice::from_ref(&job), &self.blocked) {

@@ -3,7 +3,7 @@
 mod explanation;
 mod report;
 
-use crate::detector::{self, Scope, Settings};
+use crate::detector::{self, ForHunt, Settings};
 use crate::exit::{self, ExitWith, OWN_FAILURE, with_exit_code};
 use crate::recorder::args::cpu_level;
 use crate::recorder::create_named;
@@ -107,7 +107,12 @@ pub(crate) struct HuntArgs {
 
 impl HuntArgs {
     fn detector_settings(&self) -> Settings<'_> {
-        Settings { suppressions: &self.suppressions, scope: Scope::Tests, quiet: true, ..Settings::default() }
+        Settings {
+            suppressions: &self.suppressions,
+            for_hunt: Some(ForHunt::Races),
+            quiet: true,
+            ..Settings::default()
+        }
     }
 
     fn record_options(&self) -> Vec<OsString> {

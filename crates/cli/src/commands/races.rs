@@ -9,6 +9,7 @@ use crate::recorder::args::{Level, RecordArgs};
 use crate::recorder::record_to_folder;
 use anyhow::{Result, bail};
 use clap::Args;
+use relive_analyses::hunt::Findings;
 use relive_session::replay::Allow;
 use std::ffi::OsString;
 use std::io::{self, IsTerminal};
@@ -51,9 +52,9 @@ pub(crate) struct RacesArgs {
     /// Stop after this time, such as 90s or 10m, and report what was found so far; so does Ctrl-C
     #[arg(long, value_name = "TIME", value_parser = humantime::parse_duration)]
     time: Option<Duration>,
-    /// What a hunt wants analysed
-    #[arg(long, hide = true, default_value = "all")]
-    scope: detector::Scope,
+    /// What a hunt wants analysed; prints its findings in place of the report
+    #[arg(long, hide = true, conflicts_with = "format")]
+    for_hunt: Option<detector::ForHunt>,
     /// Print only the report and errors
     #[arg(short, long)]
     quiet: bool,
@@ -80,7 +81,7 @@ impl RacesArgs {
             segments: self.segments,
             learnt: self.learnt.as_deref(),
             time: self.time,
-            scope: self.scope,
+            for_hunt: self.for_hunt,
             quiet: self.quiet,
             verbose: self.verbose,
         }
@@ -97,7 +98,10 @@ pub(super) fn run(options: &RacesArgs) -> Result<u8> {
         open::select(open::find_to_replay(options.trace.as_deref())?, options.rank, needs)?
     };
     let (report, saved) = detector::analyse_until_stopped(&folder, &settings)?;
-    let text = detector::format_report(&report, options.format, io::stdout().is_terminal())?;
+    let text = match options.for_hunt {
+        Some(_) => serde_json::to_string(&Findings::of(&report))?,
+        None => detector::format_report(&report, options.format, io::stdout().is_terminal())?,
+    };
     output::print(|out| out.write_all(text.as_bytes()))?;
     Ok(saved.err().unwrap_or(detector::status(&report)))
 }

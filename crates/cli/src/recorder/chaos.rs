@@ -1,7 +1,7 @@
 //! The options of `relive record --chaos`, which makes one run of the kind that `relive hunt` repeats.
 
 use clap::Args;
-use relive_session::record::{Chaos, Steering, random_seed};
+use relive_session::record::{Chaos, Plan, random_seed};
 use std::time::Duration;
 
 /// The options for an adversarial schedule.
@@ -22,35 +22,9 @@ pub(crate) struct ChaosArgs {
     /// With --chaos, end some waits on condition variables and futexes without a wake-up
     #[arg(long, requires = "chaos")]
     spurious_wakeups: bool,
-    /// How many scheduling points the earlier runs of a hunt had
-    #[arg(long, hide = true, default_value = "0")]
-    expected_points: u64,
-    /// The same for the processes whose arguments have one hash, as HASH:POINTS
-    #[arg(long, hide = true, value_parser = parse_points)]
-    process_points: Vec<(u8, u64)>,
-    /// The address of an instruction that raced in an earlier run of a hunt
-    #[arg(long, hide = true)]
-    preempt_at: Vec<u64>,
-    /// For how long a thread sleeps before that instruction
-    #[arg(long, hide = true, value_parser = humantime::parse_duration)]
-    delay: Option<Duration>,
-    /// How many arrivals there pass first
-    #[arg(long, hide = true, default_value = "0")]
-    delay_after: u32,
-    /// The seed of the schedule alone
-    #[arg(long, hide = true)]
-    schedule_seed: Option<u64>,
-    /// The file in which the run logs its turns for `hunt --why`
-    #[arg(long, hide = true)]
-    script: Option<String>,
-    /// Follow the script in that file
-    #[arg(long, hide = true, requires = "script")]
-    follow_script: bool,
-}
-
-fn parse_points(text: &str) -> Result<(u8, u64), std::num::ParseIntError> {
-    let (slot, points) = text.split_once(':').unwrap_or_default();
-    Ok((slot.parse()?, points.parse()?))
+    /// What a hunt has planned for this run
+    #[arg(long, hide = true, requires = "chaos")]
+    plan: Option<Plan>,
 }
 
 impl ChaosArgs {
@@ -62,19 +36,9 @@ impl ChaosArgs {
     pub(crate) fn parameters(&self) -> Option<Chaos> {
         self.is_on.then(|| Chaos {
             seed: self.seed.unwrap_or_else(random_seed),
-            expected_points: (0..=u8::MAX)
-                .map(|slot| (slot, self.expected_points))
-                .chain(self.process_points.clone())
-                .collect(),
-            accesses: self.preempt_at.clone(),
             timeout: self.timeout,
             wakes_spuriously: self.spurious_wakeups,
-            script: self.script.clone(),
-            steering: match self.delay {
-                Some(time) => Steering::Delay { passing: self.delay_after, time },
-                None if self.follow_script => Steering::Script,
-                None => self.schedule_seed.map_or(Steering::Seed, Steering::OtherSeed),
-            },
+            plan: self.plan.clone().unwrap_or_default(),
         })
     }
 }

@@ -7,7 +7,9 @@ use relive_trace::control::Control;
 use relive_trace::control::rank::chaos::{DELAYS, MATCHES, UNBUFFERED};
 use relive_trace::control::scheduler::{Scheduler, option, strategy};
 use relive_trace::manifest::{self, Hang};
+use serde::{Deserialize, Serialize};
 use std::hash::{BuildHasher, RandomState};
+use std::str::FromStr;
 use std::sync::atomic::Ordering::{Acquire, Relaxed};
 use std::time::{Duration, Instant};
 
@@ -42,22 +44,48 @@ const JOB_STRATEGIES: [(u32, &str); 4] = [
 pub struct Chaos {
     /// Selects the strategy, and seeds its random choices.
     pub seed: u64,
-    /// How many scheduling points earlier runs had, as in [`manifest::Chaos::process_points`].
-    pub expected_points: Vec<(u8, u64)>,
-    /// The addresses of instructions that raced in earlier runs.
-    pub accesses: Vec<u64>,
     /// The run is ended after this time.
     pub timeout: Option<Duration>,
     /// Some waits end without a wake-up.
     pub wakes_spuriously: bool,
+    /// What a hunt has planned for this run.
+    pub plan: Plan,
+}
+
+/// What a hunt tells the recorder of one run, in the hidden option `--plan`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Plan {
+    /// How many scheduling points earlier runs had, as in [`manifest::Chaos::process_points`].
+    pub expected_points: Vec<(u8, u64)>,
+    /// The addresses of instructions that raced in earlier runs.
+    pub accesses: Vec<u64>,
     /// What chooses the schedule.
     pub steering: Steering,
     /// The path of a [script file](relive_trace::script), in which the run logs its turns.
     pub script: Option<String>,
 }
 
+impl Plan {
+    /// The option of `relive record` that carries the plan.
+    ///
+    /// # Errors
+    /// If it cannot be written as JSON.
+    pub fn option(&self) -> serde_json::Result<String> {
+        Ok(format!("--plan={}", serde_json::to_string(self)?))
+    }
+}
+
+impl FromStr for Plan {
+    type Err = serde_json::Error;
+
+    fn from_str(text: &str) -> serde_json::Result<Self> {
+        serde_json::from_str(text)
+    }
+}
+
 /// What chooses the schedule of an adversarial run. The seed always chooses the rest, such as whether `free` poisons.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Steering {
     /// The seed.
     #[default]
@@ -66,7 +94,7 @@ pub enum Steering {
     OtherSeed(u64),
     /// The script.
     Script,
-    /// A thread sleeps before one of [`Chaos::accesses`].
+    /// A thread sleeps before one of [`Plan::accesses`].
     Delay {
         /// How many arrivals there pass first.
         passing: u32,
@@ -82,16 +110,18 @@ pub fn random_seed() -> u64 {
 
 impl Chaos {
     fn schedule_seed(&self) -> u64 {
-        if let Steering::OtherSeed(seed) = self.steering { seed } else { self.seed }
+        if let Steering::OtherSeed(seed) = self.plan.steering { seed } else { self.seed }
     }
 
     fn strategy(&self) -> (u32, u32) {
         let seed = self.schedule_seed();
-        match (self.steering, STRATEGIES[(seed % STRATEGIES.len() as u64) as usize]) {
+        match (self.plan.steering, STRATEGIES[(seed % STRATEGIES.len() as u64) as usize]) {
             (Steering::Script, _) => (strategy::SCRIPT, 0),
             (Steering::Delay { passing, .. }, _) => (strategy::DELAYED_ACCESS, passing),
             // Without known races the strategy has only libc's unlocked state, so it needs fewer runs.
-            (_, (strategy::ACCESSES, _)) if self.accesses.is_empty() && seed % 32 != 2 => (strategy::FEW_OBJECTS, 0),
+            (_, (strategy::ACCESSES, _)) if self.plan.accesses.is_empty() && seed % 32 != 2 => {
+                (strategy::FEW_OBJECTS, 0)
+            }
             // These runs sleep longest, so they are few.
             (_, (strategy::STARVATION, _)) if seed % 16 == 14 => (strategy::SLOW_THREADS, 1),
             (_, chosen) => chosen,
@@ -119,18 +149,18 @@ impl Chaos {
         shared.strategy.store(strategy, Relaxed);
         shared.options.store(self.options(), Relaxed);
         shared.options_seed.store(self.seed, Relaxed);
-        if let Steering::Delay { time, .. } = self.steering {
+        if let Steering::Delay { time, .. } = self.plan.steering {
             shared.delay_us.store(time.as_micros() as u64, Relaxed);
         }
-        let path = self.script.as_deref().filter(|path| path.len() < shared.script_path.len()).unwrap_or_default();
+        let path = self.plan.script.as_deref().filter(|path| path.len() < shared.script_path.len()).unwrap_or_default();
         for (slot, byte) in shared.script_path.iter().zip(path.bytes()) {
             slot.store(byte, Relaxed);
         }
         shared.changes.store(changes, Relaxed);
-        for &(slot, points) in &self.expected_points {
+        for &(slot, points) in &self.plan.expected_points {
             shared.expected_points[usize::from(slot)].store(points, Relaxed);
         }
-        shared.accesses.iter().zip(&self.accesses).for_each(|(word, &address)| word.store(address, Relaxed));
+        shared.accesses.iter().zip(&self.plan.accesses).for_each(|(word, &address)| word.store(address, Relaxed));
     }
 
     /// Describes the finished run of an MPI job.
