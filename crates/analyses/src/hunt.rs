@@ -10,6 +10,7 @@ mod findings;
 mod inspect;
 mod job;
 mod knowledge;
+mod recorder;
 mod runners;
 mod script;
 mod shrink;

@@ -5,7 +5,8 @@
 
 use super::edits::{self, continued, postponed, preemptions};
 use super::job::{OUTPUT, TRACE};
-use super::trials::{Stop, Trial, Trials, Verdict};
+use super::recorder::Recorder;
+use super::trials::{Schedule, Stop, Trial, Trials, Verdict};
 use super::{Found, HuntError, HuntOptions, Summary};
 use relive_trace::script::Turn;
 use std::path::PathBuf;
@@ -22,6 +23,12 @@ const DOMAINS_MAX: usize = 4;
 const RANDOM_RUNS: u64 = 24;
 /// Each of the two final schedules is repeated this often. One run in all may end otherwise.
 const CONFIRMATIONS: usize = 4;
+/// This many of a schedule's last preemptions are tried on their own.
+const LAST_PREEMPTIONS: usize = 3;
+/// A trial counts as hung after this many times the longest passing run, plus the margin. Many trials of a hang would
+/// otherwise take a minute each.
+const TRIAL_FACTOR: u32 = 10;
+const TRIAL_MARGIN: Duration = Duration::from_secs(2);
 
 /// A failing and a passing run. Dropping it removes their files.
 #[derive(Debug)]
@@ -39,12 +46,12 @@ pub struct Pair {
 impl Pair {
     /// The failing and the passing trace.
     pub fn traces(&self) -> [PathBuf; 2] {
-        [&self.failing, &self.passing].map(|trial| trial.folder.join(TRACE))
+        [&self.failing, &self.passing].map(|trial| trial.files.path(TRACE))
     }
 
     /// The output of the failing run, as in [`Found::output`].
     pub fn output(&self) -> [PathBuf; 2] {
-        OUTPUT.map(|name| self.failing.folder.join(name))
+        OUTPUT.map(|name| self.failing.files.path(name))
     }
 
     /// The number of preemptions in the failing run.
@@ -79,10 +86,11 @@ pub fn shrink(
     on_run: &mut dyn FnMut(),
 ) -> Result<Shrunk, HuntError> {
     let Some(log) = &found.turns else { return Ok(Shrunk::TooLong) };
-    // Many trials of a hang would otherwise take a minute each.
-    let ample = summary.longest_run * 10 + Duration::from_secs(2);
+    let ample = summary.longest_run * TRIAL_FACTOR + TRIAL_MARGIN;
     let timeout = if summary.passed == 0 { options.timeout } else { options.timeout.min(ample) };
-    match search(&mut Trials::new(options, found, timeout, on_run)?, log) {
+    let recorder = Recorder::new(options, found, timeout)?;
+    let mut oracle = |run, schedule: Schedule<'_>| recorder.record(run, schedule).inspect(|_| on_run());
+    match search(&mut Trials::new(&mut oracle, recorder.failed_process), log) {
         Ok(shrunk) => Ok(shrunk),
         Err(Stop::Interrupted(signal)) => Ok(Shrunk::Interrupted(signal)),
         Err(Stop::Error(error)) => Err(error),
@@ -189,7 +197,7 @@ fn improve(trials: &mut Trials<'_>, best: &mut Rc<Trial>, scripts: &[Vec<Turn>])
 fn minimise(trials: &mut Trials<'_>, start: Rc<Trial>) -> Result<Rc<Trial>, Stop> {
     let (mut best, _) = shortest_prefix(trials, start)?;
     // Most bugs need only the last few preemptions of that prefix.
-    for kept in 1..=3 {
+    for kept in 1..=LAST_PREEMPTIONS {
         let all = preemptions(&best.turns);
         let Some(first @ 1..) = all.len().checked_sub(kept) else { break };
         let alone = all[first..].iter().map(|&index| best.turns[index]).collect();
@@ -226,7 +234,7 @@ fn remove_groups(trials: &mut Trials<'_>, best: &mut Rc<Trial>, size: usize) -> 
 /// A run that passes because it lacks one of the last preemptions of `run`.
 fn without_one_preemption(trials: &mut Trials<'_>, run: &Trial) -> Result<Option<Rc<Trial>>, Stop> {
     for edit in [continued, postponed] {
-        for &index in preemptions(&run.turns).iter().rev().take(3) {
+        for &index in preemptions(&run.turns).iter().rev().take(LAST_PREEMPTIONS) {
             let trial = trials.follow(&edit(&run.turns, &[index]))?;
             if trial.verdict == Verdict::Passes {
                 return Ok(Some(trial));
@@ -235,3 +243,6 @@ fn without_one_preemption(trials: &mut Trials<'_>, run: &Trial) -> Result<Option
     }
     Ok(None)
 }
+
+#[cfg(test)]
+mod tests;
