@@ -76,7 +76,7 @@ impl<'a> Attempts<'a> {
         let mut crashed = None;
         let (is_complete, thread) = loop {
             let limit = goal.filter(|&clock| clock > now).map_or(Moment::NEVER, |clock| Moment { clock, ip: 0 });
-            pass.resume(&Request { limit, ..Request::FREE });
+            pass.resume(&Request { limit, ..Request::FREE })?;
             let stop = match pass.await_trial(&mut sampler, Instant::now() + interval, is_over)? {
                 Tried::Halted(stop) => stop,
                 Tried::Differs(thread) => break (false, thread.or(crashed)),

@@ -1,5 +1,7 @@
 //! The checkpoints of a pass, and which of them to drop. They get sparser with their distance from the present.
 
+use crate::EngineError;
+use crate::error::ensure;
 use relive_host::launch::supervise::SupervisedChild;
 use relive_host::maps::{self, Mapping};
 use relive_service::control_block::{POOL_NAME, Snapshot};
@@ -27,6 +29,8 @@ pub(crate) struct Frozen {
 #[derive(Debug)]
 pub(crate) struct Checkpoint {
     pub(crate) stop: Stop,
+    /// The moment as the process reports it. `stop` may name it with another address.
+    pub(crate) halted_at: Moment,
     /// The debugged process is the first.
     pub(crate) processes: Vec<Frozen>,
     pub(crate) shared: Snapshot,
@@ -113,16 +117,22 @@ impl Checkpoints {
     }
 
     /// Adds a checkpoint of the present, and drops others until all fit into `budget` bytes.
-    pub(crate) fn add(&mut self, new: Checkpoint, budget: u64) {
-        let (now, reserve) = (new.stop.at, new.bytes);
+    pub(crate) fn add(&mut self, new: Checkpoint, budget: u64) -> Result<(), EngineError> {
+        let now = new.stop.at;
+        let reserve = new.bytes;
+        log::debug!("checkpoint at clock {}: {} processes, {reserve} bytes", now.clock, new.processes.len());
         self.list.insert(self.list.partition_point(|it| it.stop.at < now), new);
+        let is_ordered = self.list.is_sorted_by(|earlier, later| earlier.stop.at < later.stop.at);
+        ensure(is_ordered, "two checkpoints have the same moment, or are out of order")?;
         // Measuring reads all page tables. The process may still write to each page that it shares with the new one.
         while self.list.len() > COUNT_MAX
             || self.list.iter().map(|it| it.bytes).sum::<u64>() > budget && self.measure() + reserve > budget
         {
             let clocks: Vec<u64> = self.list.iter().map(|it| it.stop.at.clock).collect();
-            self.list.remove(least_useful(&clocks, now.clock, &self.revisited));
+            let dropped = self.list.remove(least_useful(&clocks, now.clock, &self.revisited));
+            log::debug!("dropped the checkpoint at clock {}; {} are left", dropped.stop.at.clock, self.list.len());
         }
+        Ok(())
     }
 }
 

@@ -29,7 +29,16 @@ pub enum EngineError {
     /// `/proc` refused access.
     #[error("read the memory of the replayed process: {0}")]
     Memory(io::Error),
+    /// An invariant of the engine does not hold.
+    #[error("internal error in the checkpoint engine: {0}; please report this with the log of RELIVE_LOG=debug")]
+    Internal(&'static str),
     /// Any other system call has failed.
     #[error("control the replay: {0}")]
     Io(#[from] io::Error),
+}
+
+/// Asserts an invariant, and says what is `broken` if it does not hold. A panic would abort the launcher, and leave the
+/// frozen forks behind.
+pub(crate) fn ensure(holds: bool, broken: &'static str) -> Result<(), EngineError> {
+    if holds { Ok(()) } else { Err(EngineError::Internal(broken)) }
 }

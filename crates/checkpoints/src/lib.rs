@@ -4,6 +4,14 @@
 //! has a type of its own: a debugger uses a [`timeline::Timeline`], `relive why` an [`inspector::Inspector`], and
 //! `replay --search` its [`attempts::Attempts`]. Nothing here speaks a debugger's protocol.
 //! `docs/internals/debugger.md` describes the design.
+//!
+//! These invariants are asserted. A broken one is an [`EngineError::Internal`].
+//!
+//! 1. Only a halted process gets a request.
+//! 2. The clock of a process never goes back, except when a checkpoint is restored.
+//! 3. A checkpoint is filed under the clock value at which its process has halted, and taking it does not move that.
+//! 4. A restored process halts exactly where the original was.
+//! 5. The checkpoints are in the order of their moments, and no two have the same one.
 #![forbid(unsafe_code)]
 #![expect(clippy::missing_errors_doc, reason = "any movement can fail with any `EngineError`")]
 

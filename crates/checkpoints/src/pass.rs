@@ -6,6 +6,7 @@ pub(crate) mod trying;
 
 use crate::EngineError;
 use crate::checkpoint::Checkpoints;
+use crate::error::ensure;
 use crate::note::{Note, poll_watchdog};
 use relive_host::launch::signals::BlockedSignals;
 use relive_host::launch::supervise::{Outcome, SupervisedChild};
@@ -128,6 +129,8 @@ pub(crate) struct Pass<'a> {
     /// The first process, or the copy of a checkpoint.
     root: SupervisedChild,
     has_ended: bool,
+    /// The moment of the last halt.
+    halted_at: Moment,
     /// The other copies.
     copies: Vec<SupervisedChild>,
     pub(crate) checkpoints: Checkpoints,
@@ -149,6 +152,7 @@ impl<'a> Pass<'a> {
         set_child_subreaper(Some(getpid())).map_err(std::io::Error::from)?;
         let service = Service::start(Arc::clone(&shared), replayer.folder().to_owned(), Series::Derived, None)?;
         let root = SupervisedChild::new(replayer.start(&shared, blocked, false)?)?;
+        log::debug!("a pass starts as pid {}, and halts in process {image}", root.pid());
         Ok(Self {
             replayer,
             blocked,
@@ -156,6 +160,7 @@ impl<'a> Pass<'a> {
             service,
             root,
             has_ended: false,
+            halted_at: Moment::START,
             copies: Vec::new(),
             checkpoints: Checkpoints::default(),
         })
@@ -163,6 +168,19 @@ impl<'a> Pass<'a> {
 
     pub(crate) fn link(&self) -> &Link {
         &self.shared.control().gdb
+    }
+
+    /// The stop at which the process waits for a request, if it does.
+    fn halt(&self) -> Option<Stop> {
+        let link = self.link();
+        if link.state.load(Acquire) == HALTED { link.stop.get() } else { None }
+    }
+
+    /// Notes that a request has ended at `stop`.
+    fn arrive(&mut self, stop: Stop) -> Result<Stop, EngineError> {
+        ensure(stop.at.clock >= self.halted_at.clock, "the clock of a process has gone back")?;
+        self.halted_at = stop.at;
+        Ok(stop)
     }
 
     /// The numbers of bytes that the program has written to standard output and standard error.
@@ -197,7 +215,7 @@ impl<'a> Pass<'a> {
     }
 
     /// Lets the halted process work on `request`.
-    pub(crate) fn resume(&self, request: &Request<'_>) {
+    pub(crate) fn resume(&self, request: &Request<'_>) -> Result<(), EngineError> {
         let link = self.link();
         link.limit.set(request.limit);
         link.is_scan.store(request.is_scan.into(), Relaxed);
@@ -221,16 +239,18 @@ impl<'a> Pass<'a> {
         link.caught_signals.store(request.traps.signals, Relaxed);
         link.catches_forks.store(request.traps.forks.into(), Relaxed);
         link.watches.set(request.traps.watches.iter().copied());
-        self.send(request.command);
+        self.send(request.command)
     }
 
     /// Lets the halted process carry out `command` with the last request.
-    pub(crate) fn send(&self, command: u32) {
+    pub(crate) fn send(&self, command: u32) -> Result<(), EngineError> {
         let link = self.link();
+        ensure(self.halt().is_some(), "a process that has not halted gets a request")?;
         link.command.store(command, Relaxed);
         link.interrupt.store(0, Relaxed);
         link.state.store(RUNNING, Release);
         let _ = futex::wake(&link.state, futex::Flags::empty(), 1);
+        Ok(())
     }
 
     /// Kills the processes, but not the checkpoints, and waits until none can write to the control block.
@@ -271,8 +291,8 @@ impl<'a> Pass<'a> {
             if let Some(report) = run.poll_nonfatal() {
                 notify(Note::NonFatal(Box::new(report.clone())));
             }
-            if let Some(stop) = (control.gdb.state.load(Acquire) == HALTED).then(|| control.gdb.stop.get()).flatten() {
-                return Ok(Event::Halted(stop));
+            if let Some(stop) = self.halt() {
+                return self.arrive(stop).map(Event::Halted);
             }
             if control.divergence.claimed.load(Acquire) == claim::COMPLETE {
                 return Ok(Event::Stuck(Note::Diverged(Box::new(run.report_context().reported(&control.divergence)))));
@@ -286,9 +306,12 @@ impl<'a> Pass<'a> {
                     _ => None,
                 };
                 self.has_ended = true;
-                let own =
-                    self.replayer.selection().outcome_of_chosen(self.replayer.recording()).filter(|_| note.is_none());
-                return Ok(Event::Ended(own.unwrap_or(outcome), note));
+                log::debug!("the pass has ended: {outcome:?}");
+                if note.is_some() {
+                    return Ok(Event::Ended(outcome, note));
+                }
+                let own = self.replayer.selection().outcome_of_chosen(self.replayer.recording());
+                return Ok(Event::Ended(own.unwrap_or(outcome), None));
             }
             if is_interrupted() {
                 control.gdb.interrupt.store(1, Relaxed);

@@ -15,6 +15,7 @@ use relive_host::launch::supervise::Outcome;
 use relive_service::control_block::ControlBlock;
 use relive_session::replay::Replayer;
 use relive_trace::control::debugger::{Link, Moment, Reason, Stop, command};
+use rustix::process::Signal;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
@@ -150,7 +151,8 @@ impl<'a> Timeline<'a> {
 
     /// Kills the process.
     pub fn kill(&mut self) {
-        (self.pass, self.now) = (None, Arrival::Gone(Outcome::Killed(9)));
+        self.pass = None;
+        self.now = Arrival::Gone(Outcome::Killed(Signal::KILL.as_raw()));
     }
 
     /// Begins again as a new run, whose output is shown again.
@@ -179,15 +181,17 @@ impl<'a> Timeline<'a> {
     }
 
     fn note_output(&mut self) {
-        if let Some(echoed) = self.pass.as_ref().filter(|_| !self.is_dirty).map(Pass::echoed) {
+        if let Some(echoed) = self.pass.as_ref().map(Pass::echoed)
+            && !self.is_dirty
+        {
             self.echoed = [0, 1].map(|stream| self.echoed[stream].max(echoed[stream]));
         }
     }
 
     /// The stop from which the process can go on as the replay does.
     fn live(&self) -> Option<Stop> {
-        let is_live = |stop: &Stop| !self.is_dirty && !matches!(stop.reason, Reason::Signal(_));
-        self.now.stop().filter(is_live).filter(|_| !matches!(self.now, Arrival::End(_)))
+        let (Arrival::At(stop) | Arrival::Start(stop)) = self.now else { return None };
+        (!self.is_dirty && !matches!(stop.reason, Reason::Signal(_))).then_some(stop)
     }
 
     /// Takes a checkpoint of the present, if that is possible.
@@ -220,10 +224,10 @@ impl<'a> Timeline<'a> {
     /// Carries out one request, and interrupts it for checkpoints. A scan with a limit reports no notes, because the
     /// user has already seen them.
     fn run(&mut self, request: &Request<'_>, interrupt: Interrupt<'_>) -> Result<Arrival, EngineError> {
-        let Some(pass) = self.pass.as_ref().filter(|_| !matches!(self.now, Arrival::End(_))) else {
-            return Ok(self.now);
-        };
-        pass.resume(request);
+        match &self.pass {
+            Some(pass) if !matches!(self.now, Arrival::End(_)) => pass.resume(request)?,
+            _ => return Ok(self.now),
+        }
         let is_open_ended = request.limit == Moment::NEVER && !request.is_scan && !self.is_dirty;
         let resumed = Instant::now();
         loop {
@@ -250,7 +254,7 @@ impl<'a> Timeline<'a> {
                 return Ok(self.now);
             }
             self.checkpoint()?;
-            self.pass.iter().for_each(|pass| pass.send(command::RUN));
+            self.pass.iter().try_for_each(|pass| pass.send(command::RUN))?;
         }
     }
 
@@ -318,7 +322,9 @@ impl<'a> Timeline<'a> {
 
     /// Replaces a dirty process.
     pub fn undo_changes(&mut self) -> Result<(), EngineError> {
-        if let Some(stop) = self.now.stop().filter(|_| self.is_dirty) {
+        if self.is_dirty
+            && let Some(stop) = self.now.stop()
+        {
             self.go_to(stop, &mut || false)?;
         }
         Ok(())
@@ -327,6 +333,7 @@ impl<'a> Timeline<'a> {
     /// Scans from the present to the limit of `request`. Returns `false` if the user has interrupted that.
     fn scan(&mut self, request: &Request<'_>, interrupt: Interrupt<'_>) -> Result<bool, EngineError> {
         let (limit, now) = (request.limit, self.now.stop().map_or(Moment::START, |stop| stop.at));
+        log::debug!("scanning from clock {} to {}", now.clock, limit.clock);
         self.pass.iter().for_each(Pass::clear_notes);
         let near = Moment { clock: limit.clock.saturating_sub(NEAR_TICKS), ip: 0 };
         for leg in [near, limit].into_iter().filter(|leg| *leg == limit || leg.clock > now.clock + NEAR_TICKS) {

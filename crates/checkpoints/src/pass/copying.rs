@@ -3,6 +3,7 @@
 use super::{Event, POLL, Pass, skip_output};
 use crate::EngineError;
 use crate::checkpoint::{Checkpoint, Frozen, has_uncopied_memory, resident_bytes};
+use crate::error::ensure;
 use relive_host::launch::supervise::SupervisedChild;
 use relive_host::procfs;
 use relive_session::replay::processes_of;
@@ -85,12 +86,21 @@ impl Pass<'_> {
         if stop.at.is_in_kernel() || self.checkpoints.has(stop.at) {
             return Ok(());
         }
-        let Some(pids) = self.copied_pids() else { return Ok(()) };
+        let halted_at = self.halted_at;
+        ensure(halted_at.clock == stop.at.clock, "a checkpoint is wanted for another moment than the present")?;
+        let Some(pids) = self.copied_pids() else {
+            log::debug!(
+                "no checkpoint at clock {}: a process is starting or has ended, or they are too many",
+                stop.at.clock
+            );
+            return Ok(());
+        };
         // The main thread may have exited, and its files in `/proc` are empty then.
         let mut tids = pids.clone();
         tids[0] = self.shared.turns()[stop.thread as usize].tid.load(Relaxed);
         let bytes: u64 = tids.iter().copied().map(resident_bytes).sum();
         if bytes >= budget || tids.into_iter().any(has_uncopied_memory) {
+            log::debug!("no checkpoint at clock {}: its {bytes} bytes are too many, or some are shared", stop.at.clock);
             return Ok(());
         }
         let block = Arc::clone(&self.shared);
@@ -98,19 +108,23 @@ impl Pass<'_> {
         let first_pid = |pid| table.find(pid).map_or(pid, |entry| entry.first_pid.load(Acquire));
         let _pause = Pause::begin(table, &pids.iter().map(|&pid| [first_pid(pid), pid]).collect::<Vec<_>>());
         let processes = self.freeze(&table.entries[..pids.len()])?;
+        ensure(self.halted_at == halted_at, "taking a checkpoint has moved the process")?;
         if processes.len() == pids.len() && (pids.len() == 1 || self.copied_pids() == Some(pids)) {
             let shared = self.shared.snapshot()?;
             let bytes = bytes + shared.bytes();
             let reached = self.shared.turns().iter().map(TurnSlot::reached).collect();
-            self.checkpoints.add(Checkpoint { stop, processes, shared, events: self.events(), reached, bytes }, budget);
+            return self
+                .checkpoints
+                .add(Checkpoint { stop, halted_at, processes, shared, events: self.events(), reached, bytes }, budget);
         }
+        log::debug!("no checkpoint at clock {}: another process has not paused", stop.at.clock);
         Ok(())
     }
 
     /// Returns the forks of those processes that make one.
     fn freeze(&mut self, entries: &[CopiedProcess]) -> Result<Vec<Frozen>, EngineError> {
         self.link().copy.store(0, Relaxed);
-        self.send(command::CHECKPOINT);
+        self.send(command::CHECKPOINT)?;
         let Event::Halted(_) = self.wait(&mut || false, &mut |_| {})? else { return Err(EngineError::Checkpoint) };
         entries[0].answer.store(self.link().copy.load(Acquire), Release);
         let mut forks = Vec::new();
@@ -131,6 +145,9 @@ impl Pass<'_> {
     pub(crate) fn restore(&mut self, at: Moment, echoed: [u64; 2]) -> Result<bool, EngineError> {
         self.kill();
         let Some(checkpoint) = self.checkpoints.last(|it| it.stop.at == at) else { return Ok(false) };
+        log::debug!("restoring the checkpoint at clock {}", at.clock);
+        let halted_at = checkpoint.halted_at;
+        self.halted_at = halted_at;
         self.shared.restore(&checkpoint.shared)?;
         skip_output(&self.shared, echoed);
         let block = Arc::clone(&self.shared);
@@ -154,6 +171,8 @@ impl Pass<'_> {
             }
             entry.pid.store(pid, Release);
         }
-        Ok(matches!(self.wait(&mut || false, &mut |_| {})?, Event::Halted(_)))
+        let Event::Halted(stop) = self.wait(&mut || false, &mut |_| {})? else { return Ok(false) };
+        ensure(stop.at == halted_at, "a restored process is not at the moment of its checkpoint")?;
+        Ok(true)
     }
 }

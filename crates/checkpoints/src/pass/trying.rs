@@ -7,7 +7,7 @@ use relive_session::replay::ending::Run;
 use relive_session::replay::watchdog::records;
 use relive_session::replay::{Ending, Policy};
 use relive_trace::control::claim;
-use relive_trace::control::debugger::{HALTED, RUNNING, Stop};
+use relive_trace::control::debugger::{RUNNING, Stop};
 use relive_trace::control::search::EMPTY_RUNS_MAX;
 use rustix::thread::futex;
 use std::sync::atomic::Ordering::{Acquire, Relaxed};
@@ -57,8 +57,8 @@ impl Pass<'_> {
             if control.divergence.claimed.load(Acquire) == claim::COMPLETE {
                 return Ok(Tried::Differs(Some(control.divergence.thread.load(Relaxed))));
             }
-            if let Some(stop) = (control.gdb.state.load(Acquire) == HALTED).then(|| control.gdb.stop.get()).flatten() {
-                return Ok(Tried::Halted(stop));
+            if let Some(stop) = self.halt() {
+                return self.arrive(stop).map(Tried::Halted);
             }
             if self.root.has_ended()?
                 && !self.outlives_root()

@@ -91,6 +91,22 @@ fn the_log_lists_the_threads_of_a_divergence() {
 }
 
 #[test]
+fn the_log_shows_checkpoints_and_programs_that_are_judged_by_their_names() {
+    let mut run = sandbox()
+        .shell("$RELIVE record -q sh -c './locks; cp locks diff; ./diff; exit 3'; RELIVE_LOG=debug $RELIVE why");
+    let log = take_log(&mut run);
+    for part in [
+        "diff is known by its name: its exit status is never blamed",
+        "a pass starts",
+        "] checkpoint at clock",
+        "restoring the checkpoint",
+        "scanning from clock",
+    ] {
+        assert!(log.contains(part), "{part}: {log}");
+    }
+}
+
+#[test]
 fn the_log_has_no_secrets() {
     let mut run = sandbox().shell(
         "export RELIVE_LOG=trace TOKEN=secret1 OTHER=secret2
