@@ -9,7 +9,7 @@
 
 use relive_sys::linux::spawn_signals::SpawnSignalGuard;
 use rustix::io::Errno;
-use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use rustix::process::{Resource, Rlimit, Signal, getrlimit, setrlimit};
 use std::io;
 use std::sync::{OnceLock, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
@@ -31,7 +31,7 @@ pub fn raise() {
     let _ = ORIGINAL_LIMIT.set(given);
     // Catch the signal, because programs would inherit it if it were ignored or blocked. The handler stays for the life
     // of the process.
-    std::mem::forget(SpawnSignalGuard::begin(&[nix::sys::signal::Signal::SIGXFSZ as i32]));
+    std::mem::forget(SpawnSignalGuard::begin(&[Signal::XFSZ.as_raw()]));
 }
 
 /// Whether the current limit lets this process write a file of `bytes` bytes.

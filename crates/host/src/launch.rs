@@ -11,7 +11,7 @@ pub mod signals;
 pub mod starter;
 pub mod supervise;
 
-use nix::sys::personality::{self, Persona};
+use crate::syscalls::{ADDR_NO_RANDOMIZE, QUERY_PERSONALITY, personality};
 use relive_trace::control::{ENV_CONTROL, ENV_LINK};
 use starter::{StackLimit, Start};
 use std::ffi::{OsStr, OsString};
@@ -154,13 +154,13 @@ pub fn absolute(path: &Path) -> PathBuf {
 
 /// A guard that disables address randomisation for the children that this thread starts.
 struct FixedLayout {
-    before: Option<Persona>,
+    before: Option<u32>,
 }
 
 impl FixedLayout {
     fn enter() -> Self {
-        let before = personality::get().ok();
-        let fixed = before.and_then(|p| personality::set(p | Persona::ADDR_NO_RANDOMIZE).ok());
+        let before = personality(QUERY_PERSONALITY).ok();
+        let fixed = before.and_then(|p| personality(p | ADDR_NO_RANDOMIZE).ok());
         Self { before: fixed.and(before) }
     }
 
@@ -172,7 +172,7 @@ impl FixedLayout {
 impl Drop for FixedLayout {
     fn drop(&mut self) {
         if let Some(before) = self.before {
-            let _ = personality::set(before);
+            let _ = personality(before);
         }
     }
 }

@@ -15,6 +15,7 @@ pub mod program_names;
 pub mod restrictions;
 pub mod sampler;
 pub mod shell;
+pub mod syscalls;
 
 /// The variable that makes the CLI print what the launcher logs. Never log the program's arguments, environment or data.
 pub const ENV_LOG: &str = "RELIVE_LOG";

@@ -1,13 +1,11 @@
 //! Restrictions of this process that the runtime, the translator or the race detector cannot work under. A recorded or
 //! replayed program inherits them.
 
+use crate::syscalls::{describe, try_process_vm_readv, try_process_vm_writev};
 use memmap2::MmapMut;
-use nix::errno::Errno;
-use nix::sys::uio::{RemoteIoVec, process_vm_readv, process_vm_writev};
-use nix::unistd::getpid;
+use rustix::io::Errno;
 use rustix::process::{Resource, getrlimit};
 use std::fmt;
-use std::io::{IoSlice, IoSliceMut};
 use std::path::PathBuf;
 
 /// The address space that the detector reserves for each thread: `RESERVE` in `crates/accesses/src/layout.rs`.
@@ -23,14 +21,14 @@ pub enum Restriction {
     #[error(
         "process_vm_readv fails ({}), but the binary translator reads code with it; allow that system call in the \
          seccomp profile",
-        .0.desc()
+        describe(*.0)
     )]
     ReadOwnMemory(Errno),
     /// The runtime cannot write to addresses that the program names.
     #[error(
         "process_vm_writev fails ({}), but the binary translator writes memory with it; allow that system call in the \
          seccomp profile",
-        .0.desc()
+        describe(*.0)
     )]
     WriteOwnMemory(Errno),
     /// System calls cannot be answered from a trace.
@@ -40,7 +38,7 @@ pub enum Restriction {
     #[error(
         "this process may not make memory executable ({}), but relive patches and translates the program's code; lift \
          that restriction (PR_SET_MDWE, MemoryDenyWriteExecute= of systemd, or execmem of SELinux)",
-        .0.desc()
+        describe(*.0)
     )]
     ExecutableMemory(Errno),
 }
@@ -84,8 +82,8 @@ impl fmt::Display for AddressSpaceLimit {
 /// # Errors
 /// The restriction that is in the way.
 pub fn check_patching() -> Result<(), Restriction> {
-    match MmapMut::map_anon(1).and_then(MmapMut::make_exec).map_err(|error| error.raw_os_error().map(Errno::from_raw)) {
-        Err(Some(errno @ (Errno::EACCES | Errno::EPERM))) => Err(Restriction::ExecutableMemory(errno)),
+    match MmapMut::map_anon(1).and_then(MmapMut::make_exec).map_err(|error| Errno::from_io_error(&error)) {
+        Err(Some(errno @ (Errno::ACCESS | Errno::PERM))) => Err(Restriction::ExecutableMemory(errno)),
         _ => Ok(()),
     }
 }
@@ -96,11 +94,8 @@ pub fn check_patching() -> Result<(), Restriction> {
 /// The restriction that is in the way.
 pub fn check_translator() -> Result<(), Restriction> {
     check_patching()?;
-    let (from, mut to) = ([0u8], [0u8]);
-    let remote = RemoteIoVec { base: from.as_ptr().addr(), len: from.len() };
-    process_vm_readv(getpid(), &mut [IoSliceMut::new(&mut to)], &[remote]).map_err(Restriction::ReadOwnMemory)?;
-    let remote = RemoteIoVec { base: to.as_mut_ptr().expose_provenance(), len: to.len() };
-    process_vm_writev(getpid(), &[IoSlice::new(&from)], &[remote]).map(drop).map_err(Restriction::WriteOwnMemory)
+    try_process_vm_readv().map_err(Restriction::ReadOwnMemory)?;
+    try_process_vm_writev().map_err(Restriction::WriteOwnMemory)
 }
 
 /// Checks for the restrictions under which the detector can observe nothing.

@@ -35,6 +35,7 @@ use relive_trace::control::{flag, mode};
 use relive_trace::layout::{FileHeader, end};
 use relive_trace::manifest::SyscallLevel;
 use relive_trace::manifest::{CutOff, FileEntry, Hang, Level, Manifest, Text};
+use rustix::io::Errno;
 use rustix::thread::{MembarrierQuery, membarrier_query};
 use std::ffi::OsString;
 use std::fs::File;
@@ -166,7 +167,7 @@ fn remedy(cause: &io::Error) -> &'static str {
         io::ErrorKind::NotFound => "the folder was removed or moved; record again",
         io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => "free some space or name another folder with -o",
         io::ErrorKind::FileTooLarge => "raise the limit on file size (ulimit -f)",
-        _ if cause.raw_os_error() == Some(nix::libc::EMFILE) => "raise the limit on open files (ulimit -n)",
+        _ if Errno::from_io_error(cause) == Some(Errno::MFILE) => "raise the limit on open files (ulimit -n)",
         _ => "name another folder with -o",
     }
 }

@@ -200,6 +200,7 @@ const RULES: &[Rule] = &[
     Rule {
         package: "relive-analyses",
         workspace: &[
+            "relive-sys",
             "relive-order",
             "relive-trace",
             "relive-findings",
@@ -351,6 +352,9 @@ fn verdict(rule: &Rule, dependency: &cargo_metadata::Dependency, is_member: bool
     let name = dependency.name.as_str();
     if ONLY_CLI.contains(&name) && rule.package != "relive" {
         return Some(format!("uses {name}: only the binary does; give the error a type"));
+    }
+    if name == "nix" && LAUNCHER.contains(&rule.package) {
+        return Some("uses nix: the launcher uses rustix, and crates/host/src/syscalls.rs for the rest".to_owned());
     }
     // A model checker stands in for the primitives only under `--cfg loom`; nothing that ships links it.
     let model = dependency.target.as_ref().is_some_and(|target| target.to_string() == "cfg(loom)");

@@ -2,12 +2,12 @@
 //!
 //! Most checks try the feature and undo the change at once.
 
-use nix::sys::personality::{self, Persona};
 use relive_host::launch::Runtime;
 use relive_host::launch::loading::loader_error;
 use relive_host::maps;
 use relive_host::program::Program;
 use relive_host::restrictions::{self, AddressSpaceLimit, Restriction};
+use relive_host::syscalls::{ADDR_NO_RANDOMIZE, QUERY_PERSONALITY, personality};
 use rustix::fs::{Access, MemfdFlags};
 use rustix::thread::MembarrierCommand;
 use serde::Serialize;
@@ -133,9 +133,9 @@ fn membarrier() -> Check {
 }
 
 fn addresses() -> Check {
-    let switched = personality::get().and_then(|before| {
-        personality::set(before | Persona::ADDR_NO_RANDOMIZE)?;
-        personality::set(before)
+    let switched = personality(QUERY_PERSONALITY).and_then(|before| {
+        personality(before | ADDR_NO_RANDOMIZE)?;
+        personality(before)
     });
     match switched {
         Ok(_) => check("addresses", State::Fine, "their randomisation can be switched off"),

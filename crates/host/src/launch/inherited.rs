@@ -1,6 +1,6 @@
 //! Remembers which signals relive itself has inherited as ignored or blocked, so that a recorded program starts with them.
 
-use nix::libc::SIGCHLD;
+use relive_sys::linux::constants::SIGCHLD;
 use relive_sys::linux::signal::inherited::Signals;
 use relive_sys::linux::signal::restore_default_action;
 use std::sync::OnceLock;
@@ -15,7 +15,7 @@ static CONSTRUCTOR: extern "C" fn() = {
     extern "C" fn read() {
         signals();
         // If `SIGCHLD` stayed ignored, the kernel would reap the launcher's children and discard their exit statuses.
-        restore_default_action(SIGCHLD.cast_unsigned());
+        restore_default_action(SIGCHLD);
     }
     read
 };

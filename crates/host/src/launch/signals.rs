@@ -6,34 +6,35 @@
 
 use crate::file_limit::ProgramLimit;
 use crate::procfs;
-use nix::sys::signal::{SigSet, Signal};
-use nix::sys::signalfd::{SfdFlags, SignalFd};
+use crate::syscalls::{Received, read_signal, signalfd};
+use relive_sys::linux::signal::{bit, mask};
 use relive_sys::linux::spawn_signals::SpawnSignalGuard;
+use relive_sys::linux::syscall::set_signal_mask;
+use rustix::process::Signal;
 use std::cell::Cell;
 use std::io;
-use std::os::fd::{AsFd, BorrowedFd};
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 
 /// The signals that terminate a program by default and that users commonly send.
-const BLOCKED: [Signal; 6] =
-    [Signal::SIGINT, Signal::SIGTERM, Signal::SIGHUP, Signal::SIGQUIT, Signal::SIGUSR1, Signal::SIGUSR2];
+const BLOCKED: [Signal; 6] = [Signal::INT, Signal::TERM, Signal::HUP, Signal::QUIT, Signal::USR1, Signal::USR2];
 /// The blocked signals whose only purpose is to terminate.
-const TERMINATING: [Signal; 4] = [Signal::SIGINT, Signal::SIGTERM, Signal::SIGHUP, Signal::SIGQUIT];
+const TERMINATING: [Signal; 4] = [Signal::INT, Signal::TERM, Signal::HUP, Signal::QUIT];
 /// `SI_KERNEL`, the `si_code` of a signal from the terminal. The whole foreground process group gets it, including the
 /// program.
 const FROM_KERNEL: i32 = 0x80;
 
 thread_local! {
     /// The thread's mask before its outermost guard. A search runs replays, which have guards of their own.
-    static ORIGINAL: Cell<Option<SigSet>> = const { Cell::new(None) };
+    static ORIGINAL: Cell<Option<u64>> = const { Cell::new(None) };
 }
 
 /// A guard that blocks these signals in this thread and the threads that it starts, and reads them from a signalfd.
 #[derive(Debug)]
 pub struct BlockedSignals {
-    source: SignalFd,
-    before: SigSet,
+    source: OwnedFd,
+    before: u64,
     /// [`ORIGINAL`] before this guard.
-    outer: Option<SigSet>,
+    outer: Option<u64>,
     last: Cell<Option<i32>>,
     termination_signal: Cell<Option<i32>>,
     /// The signals that the launcher inherited as ignored, with bit 0 for signal 1.
@@ -44,15 +45,13 @@ impl BlockedSignals {
     /// Blocks the signals. Call this before the process starts other threads.
     ///
     /// # Errors
-    /// Any error from `signalfd` or from changing the signal mask.
+    /// Any error from `signalfd`.
     pub fn new() -> io::Result<Self> {
-        let mut mask: SigSet = BLOCKED.into_iter().collect();
         // With `SIGXFSZ` blocked, growing a file past the limit is an error and does not kill the launcher. The signal
         // is read like the others, or it would be delivered when the mask is restored.
-        mask.add(Signal::SIGXFSZ);
-        let source = SignalFd::with_flags(&mask, SfdFlags::SFD_CLOEXEC | SfdFlags::SFD_NONBLOCK)?;
-        let before = SigSet::thread_get_mask()?;
-        mask.thread_block()?;
+        let wanted = BLOCKED.into_iter().chain([Signal::XFSZ]).fold(0, |all, signal| all | bit_of(signal.as_raw()));
+        let source = signalfd(wanted)?;
+        let before = set_signal_mask(mask() | wanted);
         let outer = ORIGINAL.get();
         ORIGINAL.set(outer.or(Some(before)));
         Ok(Self {
@@ -70,16 +69,13 @@ impl BlockedSignals {
     /// A signal that arrives meanwhile is raised again once it is blocked, because the program may already be running
     /// before `start` returns.
     pub fn with_original_state<T>(&self, start: impl FnOnce() -> T) -> T {
-        let blocked = SigSet::thread_get_mask();
-        let numbers = BLOCKED.map(|signal| signal as i32);
+        let numbers = BLOCKED.map(Signal::as_raw);
         // This also excludes other threads, whose guard could restore the default actions while the signals are unblocked.
         let limit = ProgramLimit::enter();
         let caught = SpawnSignalGuard::begin(&numbers);
-        let _ = self.outer.unwrap_or(self.before).thread_set_mask();
+        let blocked = set_signal_mask(self.outer.unwrap_or(self.before));
         let result = start();
-        if let Ok(blocked) = blocked {
-            let _ = blocked.thread_set_mask();
-        }
+        set_signal_mask(blocked);
         drop(caught);
         drop(limit);
         result
@@ -93,18 +89,16 @@ impl BlockedSignals {
     /// Reads the pending signals, and returns those that the program has not received directly from the terminal.
     pub fn to_forward(&self) -> Vec<i32> {
         let mut numbers = Vec::new();
-        while let Ok(Some(signal)) = self.source.read_signal() {
-            if signal.ssi_signo == Signal::SIGXFSZ as u32 {
+        while let Some(Received { number, code }) = read_signal(&self.source) {
+            if number == Signal::XFSZ.as_raw() {
                 continue;
             }
-            self.last.set(Some(signal.ssi_signo as i32));
-            if TERMINATING.iter().any(|&ends| ends as u32 == signal.ssi_signo)
-                && self.ignored >> (signal.ssi_signo - 1) & 1 == 0
-            {
-                self.termination_signal.set(Some(signal.ssi_signo as i32));
+            self.last.set(Some(number));
+            if TERMINATING.map(Signal::as_raw).contains(&number) && self.ignored & bit_of(number) == 0 {
+                self.termination_signal.set(Some(number));
             }
-            if signal.ssi_code != FROM_KERNEL {
-                numbers.push(signal.ssi_signo as i32);
+            if code != FROM_KERNEL {
+                numbers.push(number);
             }
         }
         numbers
@@ -128,20 +122,31 @@ impl Drop for BlockedSignals {
     fn drop(&mut self) {
         // Drain pending signals, which would otherwise kill the launcher when they are unblocked.
         let _ = self.to_forward();
-        let _ = self.before.thread_set_mask();
+        set_signal_mask(self.before);
         ORIGINAL.set(self.outer);
     }
 }
 
 /// The name of a signal, e.g. `SIGSEGV`.
 pub fn name(number: i32) -> String {
-    Signal::try_from(number).map_or_else(|_| format!("signal {number}"), |signal| signal.as_str().to_owned())
+    /// From signal 1 on.
+    const NAMES: &str = "HUP INT QUIT ILL TRAP ABRT BUS FPE KILL USR1 SEGV USR2 PIPE ALRM TERM STKFLT CHLD CONT STOP TSTP \
+                         TTIN TTOU URG XCPU XFSZ VTALRM PROF WINCH IO PWR SYS";
+    match (1..).zip(NAMES.split(' ')).find(|&(known, _)| known == number) {
+        Some((_, name)) => format!("SIG{name}"),
+        None => format!("signal {number}"),
+    }
+}
+
+fn bit_of(number: i32) -> u64 {
+    bit(number.cast_unsigned())
 }
 
 #[cfg(test)]
 mod tests {
     use super::{BlockedSignals, name};
-    use nix::sys::signal::{Signal, raise};
+    use crate::syscalls::raise;
+    use rustix::process::Signal;
     use std::os::unix::process::ExitStatusExt;
     use std::process::Command;
 
@@ -149,11 +154,11 @@ mod tests {
     fn a_signal_that_a_process_sent_is_forwarded_and_does_not_end_us() {
         let blocked = BlockedSignals::new().unwrap();
         assert!(blocked.to_forward().is_empty());
-        raise(Signal::SIGUSR1).unwrap();
+        raise(Signal::USR1);
         assert_eq!((blocked.to_forward(), blocked.termination_signal()), (vec![10], None));
-        raise(Signal::SIGTERM).unwrap();
+        raise(Signal::TERM);
         assert_eq!((blocked.to_forward(), blocked.termination_signal()), (vec![15], Some(15)));
-        raise(Signal::SIGHUP).unwrap();
+        raise(Signal::HUP);
         drop(blocked);
     }
 
@@ -161,8 +166,8 @@ mod tests {
     fn a_signal_that_arrives_while_a_program_starts_is_not_lost() {
         let blocked = BlockedSignals::new().unwrap();
         let twice = blocked.with_original_state(|| {
-            raise(Signal::SIGTERM).unwrap();
-            raise(Signal::SIGUSR1).unwrap();
+            raise(Signal::TERM);
+            raise(Signal::USR1);
             Command::new("sh").args(["-c", "kill -TERM $$"]).status().unwrap().signal()
         });
         assert_eq!((twice, blocked.to_forward()), (Some(15), vec![10, 15]));
@@ -171,14 +176,15 @@ mod tests {
     #[test]
     fn sigxfsz_does_not_kill_the_launcher() {
         let blocked = BlockedSignals::new().unwrap();
-        raise(Signal::SIGXFSZ).unwrap();
+        raise(Signal::XFSZ);
         assert!(blocked.to_forward().is_empty() && blocked.last().is_none());
-        raise(Signal::SIGXFSZ).unwrap();
+        raise(Signal::XFSZ);
         drop(blocked);
     }
 
     #[test]
     fn signals_have_names() {
         assert_eq!((name(11).as_str(), name(34).as_str()), ("SIGSEGV", "signal 34"));
+        assert_eq!([0, 1, Signal::SYS.as_raw()].map(name), ["signal 0", "SIGHUP", "SIGSYS"]);
     }
 }

@@ -182,7 +182,7 @@ mod tests {
         let blocked = BlockedSignals::new().unwrap();
         let child = start(&blocked, "exec sleep 1000");
         assert_eq!(child.wait(&blocked, None, Some(Duration::from_millis(1))).unwrap(), Woken::Tick);
-        nix::sys::signal::raise(nix::sys::signal::Signal::SIGTERM).unwrap();
+        crate::syscalls::raise(rustix::process::Signal::TERM);
         assert_eq!(child.wait(&blocked, None, None).unwrap(), Woken::Ended(Outcome::Killed(15)));
     }
 }

@@ -1,12 +1,12 @@
 //! Whether this process is a rank of an MPI job, and which variables of its environment belong to the launcher.
 
-use nix::libc::{S_IFMT, S_IFSOCK};
 use object::read::elf::{Dyn, ElfFile64};
 use object::{LittleEndian, Object, ObjectSymbol, ReadCache, elf};
 use relive_host::launch;
 use relive_host::procfs;
 use relive_sys::linux::syscall::{file_stat, write};
 use relive_trace::manifest::Rank;
+use rustix::fs::FileType;
 use rustix::process::getppid;
 use rustix::thread::sched_getaffinity;
 use std::env;
@@ -88,7 +88,9 @@ impl Member {
     pub fn abort_job(code: u8) {
         /// The delay before the abort, because Hydra drops any output that it has not yet forwarded.
         const FORWARDING: Duration = Duration::from_millis(200);
-        let is_socket = |&descriptor: &u32| file_stat(descriptor).is_some_and(|stat| stat.mode & S_IFMT == S_IFSOCK);
+        let is_socket = |&descriptor: &u32| {
+            file_stat(descriptor).is_some_and(|stat| FileType::from_raw_mode(stat.mode).is_socket())
+        };
         if let Some(connection) = number("PMI_FD").filter(is_socket) {
             std::thread::sleep(FORWARDING);
             // If Hydra has gone, the job is over anyway.

@@ -21,6 +21,7 @@ use relive_trace::control::flag;
 use relive_trace::control::{Divergence, TurnSlot, cause, turn};
 use relive_trace::record::{TIMED_WAITS, instruction};
 use relive_trace::recording::Recording;
+use rustix::process::Signal;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::atomic::Ordering::{Acquire, Relaxed};
@@ -224,7 +225,7 @@ impl<'a> ReportContext<'a> {
     /// Reports a process that ended differently from the recording.
     pub fn ended(mut self, recorded: Outcome, found: Outcome) -> Report {
         let headline = format!("the program {}, but in the recording it {}", describe(found), describe(recorded));
-        if found == Outcome::Killed(nix::libc::SIGBUS) && self.shared.lacks_pool() {
+        if found == Outcome::Killed(Signal::BUS.as_raw()) && self.shared.lacks_pool() {
             let headline = headline + "; a replay of shared mappings needs an unlimited file size (ulimit -f)";
             let (thread_lines, likely) = (Vec::new(), String::new());
             let timeouts = String::new();

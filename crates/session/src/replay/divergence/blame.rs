@@ -153,7 +153,7 @@ impl ReportContext<'_> {
 /// Names a signal that the replayed program has inherited as ignored or blocked, for a trace that lacks that state.
 fn unusual_signal() -> Option<String> {
     /// `posix_spawn` leaves glibc's own two signals ignored, and every program is started with the default `SIGPIPE`.
-    const ALWAYS_SET: u64 = 3 << 31 | 1 << (nix::libc::SIGPIPE - 1);
+    const ALWAYS_SET: u64 = 3 << 31 | 1 << (relive_sys::linux::constants::SIGPIPE - 1);
     let inherited = inherited::signals();
     let (number, state) = match (numbers(inherited.ignored & !ALWAYS_SET).next(), numbers(inherited.blocked).next()) {
         (Some(number), _) => (number, "ignored"),

@@ -3,10 +3,8 @@
 //! A running thread is stopped briefly with ptrace. That is allowed only in a replay that has already failed.
 
 use super::symbolize::Symbolizer;
-use nix::sys::ptrace::{self, Options};
-use nix::sys::wait::{WaitPidFlag, waitpid};
-use nix::unistd::Pid;
 use relive_host::procfs::{system_call, thread_state};
+use relive_host::syscalls::position_of_running;
 use std::time::{Duration, Instant};
 
 /// How long a thread may take to go to sleep after it has reported a divergence.
@@ -29,23 +27,12 @@ pub(crate) fn diverged_thread(places: &mut Symbolizer, pid: u32, tid: u32) -> Op
 
 /// Returns the source location of thread `tid`, if it can be determined.
 pub(crate) fn thread(places: &mut Symbolizer, pid: u32, tid: u32) -> Option<String> {
-    let (counter, stack) = if thread_state(pid, tid)?.letter == 'R' {
-        registers(tid)?
-    } else {
-        let call = system_call(pid, tid)?;
-        (call.pc, call.stack)
-    };
-    places.thread_location(counter, stack)
-}
-
-/// Program counter and stack pointer of a running thread.
-fn registers(tid: u32) -> Option<(u64, u64)> {
-    let thread = Pid::from_raw(tid as i32);
-    ptrace::seize(thread, Options::empty()).ok()?;
-    let stopped = ptrace::interrupt(thread).and_then(|()| waitpid(thread, Some(WaitPidFlag::__WALL)));
-    let registers = stopped.and_then(|_| ptrace::getregs(thread));
-    let _ = ptrace::detach(thread, None);
-    registers.ok().map(|registers| (registers.rip, registers.rsp))
+    if thread_state(pid, tid)?.letter == 'R' {
+        let position = position_of_running(tid).ok()?;
+        return places.thread_location(position.pc, position.stack);
+    }
+    let call = system_call(pid, tid)?;
+    places.thread_location(call.pc, call.stack)
 }
 
 #[cfg(test)]
