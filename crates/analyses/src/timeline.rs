@@ -64,7 +64,7 @@ pub fn logged_replay(replayer: &Replayer, logs: &EventLogs, races: Option<&Saved
         log: fs::read(logs.log(rank.unwrap_or(0)))?,
         rank,
         // Self-contained ranks are replayed one after the other.
-        clock: logs.clock(rank.unwrap_or(0)).filter(|_| !manifest.environment_recorded),
+        clock: if manifest.environment_recorded { None } else { logs.clock(rank.unwrap_or(0)) },
         threads: threads.collect(),
         processes: processes.collect(),
         recorded_paths: Some(Box::new(Paths(replayer.recorded()))),

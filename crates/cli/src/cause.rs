@@ -79,7 +79,9 @@ pub(crate) fn find(folder: &Path, request: &Request<'_>) -> Result<Cause> {
         if let (Some(why), false) = (early_end, report.has_deadlock()) {
             bail!("{}: {why}", fail());
         }
-        if let Some(deadlocked) = report.deadlocked_process().filter(|_| request.process.is_none()) {
+        if let Some(deadlocked) = report.deadlocked_process()
+            && request.process.is_none()
+        {
             process = describe_process(recording, &canonical, deadlocked).unwrap_or(process);
         }
         if process.arguments.is_none() {

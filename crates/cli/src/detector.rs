@@ -233,7 +233,9 @@ fn unseen_programs(recording: &Recording, folder: &Path) -> Result<Vec<RawUnobse
     let mut unseen = process_tree::members(recording, folder);
     unseen.retain(|member| recording.is_at_syscall_level(member.index));
     let names: BTreeSet<String> = unseen.iter().map(|member| relive_timeline::printable(member.name())).collect();
-    if let Some(name) = names.first().filter(|_| !has_analysable_process(recording)) {
+    if let Some(name) = names.first()
+        && !has_analysable_process(recording)
+    {
         bail!(
             "look for races in {}: {name} ran at the syscall level, which shows no synchronisation; record a program that \
              is linked dynamically against glibc with --level sync, or use `go build -race`",

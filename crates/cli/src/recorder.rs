@@ -34,7 +34,7 @@ pub(crate) fn record_to_folder(options: &RecordArgs) -> Result<(PathBuf, u8)> {
     let (folder, recorded) = record_into(
         options,
         &program,
-        mpi::singleton(&program).filter(|_| options.level != args::Level::Syscall).as_ref(),
+        if options.level == args::Level::Syscall { None } else { mpi::singleton(&program) }.as_ref(),
         create,
     )?;
     if recorded.syscall_level_images > 0 && options.level != args::Level::Syscall && !options.quiet {

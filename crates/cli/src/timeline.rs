@@ -66,7 +66,9 @@ impl TimelineArgs {
         let mut trace = Trace::open(folder, self.allow())?;
         trace.check().with_context(fail)?;
         let races = marks_races.then(|| detector::Settings::allowing(self.allow(), self.quiet));
-        if let Some(logs) = EventLogs::kept(folder, trace.digest(self.allow())).filter(|_| !self.refresh) {
+        if let Some(logs) = EventLogs::kept(folder, trace.digest(self.allow()))
+            && !self.refresh
+        {
             log::debug!("using the event logs in {}", logs.folder().display());
             // Logs that are missing or damaged are only a cache, and are collected again.
             match trace.run(&logs, None, races.as_ref()).map(Timeline::build) {

@@ -90,7 +90,9 @@ pub fn descendants(ancestor: u32, except: &[u32]) -> Vec<(u32, ThreadState)> {
     let mut family = vec![ancestor];
     let mut next = 0;
     // The table is not read at one moment, so a reused process id could make a cycle.
-    while let Some(&member) = family.get(next).filter(|_| next <= all.len()) {
+    while let Some(&member) = family.get(next)
+        && next <= all.len()
+    {
         family.extend(all.iter().filter(|&&(_, parent)| parent == member).map(|&(pid, _)| pid));
         next += 1;
     }

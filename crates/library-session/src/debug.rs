@@ -52,11 +52,11 @@ pub fn debug(
     let held = BlockedSignals::new().map_err(LibraryError::of("start", "gdb"))?;
     let family = Family::with_orphans();
     let session = || {
-        let (mut gdb, pid) =
-            match executable_of(replay.parts[0], target).filter(|_| process.is_none() && replay.parts.len() == 1) {
-                Some(executable) => (starting(replay, &control, executable, debugger)?, None),
-                None => attaching(replay, &control, &held, target, debugger).map(|(gdb, pid)| (gdb, Some(pid)))?,
-            };
+        let is_whole = process.is_none() && replay.parts.len() == 1;
+        let (mut gdb, pid) = match executable_of(replay.parts[0], target) {
+            Some(executable) if is_whole => (starting(replay, &control, executable, debugger)?, None),
+            _ => attaching(replay, &control, &held, target, debugger).map(|(gdb, pid)| (gdb, Some(pid)))?,
+        };
         serve(replay, &control, &held, (command::start(&mut gdb, &held)?, pid), report)
     };
     let outcome = session();
@@ -144,7 +144,11 @@ fn serve(
             control.set(PAUSED, 0);
         }
         let divergence = reported(replay.trace, control)?;
-        divergence.iter().filter(|_| !had_diverged).for_each(report);
+        if let Some(divergence) = &divergence
+            && !had_diverged
+        {
+            report(divergence);
+        }
         had_diverged = divergence.is_some();
         if let Woken::Ended(outcome) = woken {
             return Ok(outcome);

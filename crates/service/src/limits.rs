@@ -78,6 +78,8 @@ pub fn is_reached(control: &Control) -> bool {
 
 /// Returns the time until the duration limit, or `None` if there is no such limit or a limit has been reached.
 pub fn time_left(limits: &Limits, start: Instant, reached: Option<Limit>) -> Option<Duration> {
-    let duration = limits.duration.filter(|_| reached.is_none())?;
-    Some(duration.max(DURATION_MIN).saturating_sub(start.elapsed()))
+    if reached.is_some() {
+        return None;
+    }
+    Some(limits.duration?.max(DURATION_MIN).saturating_sub(start.elapsed()))
 }

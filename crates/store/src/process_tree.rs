@@ -136,7 +136,9 @@ pub fn cut_off(recording: &Recording, folder: &Path) -> Vec<CutOff> {
 /// Returns the image `index` and the images that its process becomes through `execve`, in order.
 pub fn images_from(recording: &Recording, index: u32) -> Vec<u32> {
     let mut images = vec![index];
-    while let Some(next) = successor(recording, images[images.len() - 1]).filter(|_| images.len() < IMAGES_MAX) {
+    while let Some(next) = successor(recording, images[images.len() - 1])
+        && images.len() < IMAGES_MAX
+    {
         images.push(next);
     }
     images

@@ -19,7 +19,9 @@ const CALLS_MAX: usize = 2;
 
 /// Follows what has decided that the thread makes the fatal `call`: its target, or the last test before it.
 pub(super) fn of_call(past: &mut Past<'_>, call: &Step) -> Result<Vec<RawChain>, EngineError> {
-    if let Some(target) = call.branch_target().filter(|_| !call.instruction.is_ip_rel_memory_operand()) {
+    if let Some(target) = call.branch_target()
+        && !call.instruction.is_ip_rel_memory_operand()
+    {
         let chain = follow(past, call, target, true)?;
         if chain.links.iter().any(|link| !link.is_local && is_variable(past, link.slot)) {
             return Ok(vec![chain]);

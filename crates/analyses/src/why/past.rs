@@ -154,7 +154,7 @@ impl<'a> Past<'a> {
         if let Some(writer) = self.logged_store(step, slot)? {
             return Ok(writer);
         }
-        let functions = self.layout.heap_functions.filter(|_| self.layout.may_be_heap(step, slot.start));
+        let functions = if self.layout.may_be_heap(step, slot.start) { self.layout.heap_functions } else { None };
         let sought =
             Sought { writes: Some(slot.range()), heap: functions.map(|it| (slot.start, it)), ..Sought::default() };
         let mut limit = step.at;
@@ -313,7 +313,7 @@ impl<'a> Past<'a> {
         let function = self.layout.function(step.at.ip).filter(|function| function.start != step.at.ip);
         let is_jump = step.instruction.mnemonic() == Mnemonic::Jmp;
         // A stub of the linker is entered in the middle of its section.
-        let Some(function) = function.filter(|_| !is_jump) else { return Ok(Leap::To(*step)) };
+        let (Some(function), false) = (function, is_jump) else { return Ok(Leap::To(*step)) };
         let is_result = matches!(slot.register, Register::RAX | Register::RDX);
         let mut factory = InstructionInfoFactory::new();
         let mut is_adjusted = false;

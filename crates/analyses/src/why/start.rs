@@ -10,14 +10,12 @@ use relive_checkpoints::EngineError;
 use relive_checkpoints::inspector::Step;
 use relive_checkpoints::operands::{Access, Slot};
 use relive_host::maps::Mapping;
+use relive_sys::linux::constants::{SIGBUS, SIGFPE, SIGILL, SIGSEGV};
 use relive_trace::control::debugger::Moment;
 use relive_trace::control::debugger::history::HeapFunction;
+use rustix::process::Signal;
 
-const SIGILL: u32 = 4;
-const SIGABRT: u32 = 6;
-const SIGBUS: u32 = 7;
-const SIGFPE: u32 = 8;
-const SIGSEGV: u32 = 11;
+const SIGABRT: u32 = Signal::ABORT.as_raw().cast_unsigned();
 /// A fault this close to the stack pointer is a stack overflow, and one this close to an argument is that argument's.
 const NEAR_BYTES: u64 = 1 << 16;
 
@@ -63,7 +61,9 @@ pub(super) fn of_signal(
     if let Some(function) = past.layout.heap_function(step.at.ip) {
         return in_allocator(past, &step, function);
     }
-    if let Some((access, address)) = faulting_access(past, crash).filter(|_| signal == SIGSEGV) {
+    if let Some((access, address)) = faulting_access(past, crash)
+        && signal == SIGSEGV
+    {
         // The fault is in a function that relive intercepts.
         let is_near = |&register: &Register| address.wrapping_sub(step.get(register)) < NEAR_BYTES;
         let argument = [Register::RDI, Register::RSI, Register::RDX].into_iter().find(is_near);

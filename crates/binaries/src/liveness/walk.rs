@@ -432,7 +432,7 @@ impl Walk<'_> {
         }
         let from = From::Memory(address, length);
         let offset = self.snapshot.offset_of(address, length);
-        let known = offset.filter(|_| length == 8).and_then(|offset| self.snapshot.bytes(offset, 8));
+        let known = if length == 8 { offset.and_then(|offset| self.snapshot.bytes(offset, 8)) } else { None };
         Value { known, from }
     }
 }
@@ -477,7 +477,8 @@ impl State {
 
 /// Evaluates simple instructions that compute addresses. Returns the destination register and its value.
 fn simple(state: &State, instruction: &Instruction) -> Option<(usize, u64)> {
-    let to = number(instruction.op0_register()).filter(|_| instruction.op0_kind() == OpKind::Register)?;
+    let OpKind::Register = instruction.op0_kind() else { return None };
+    let to = number(instruction.op0_register())?;
     let known = match instruction.code() {
         Code::Lea_r64_m => state.address(instruction)?,
         Code::Mov_r64_imm64 | Code::Mov_rm64_imm32 | Code::Mov_r32_imm32 => instruction.immediate(1),

@@ -173,10 +173,10 @@ impl<'a> Code<'a> {
         };
         // With no base register or with `rip`, the displacement is an absolute address.
         let is_address = segment.is_empty() && matches!(memory.base(), Register::None | Register::RIP);
-        match containing(&self.variables, distance).filter(|_| is_address) {
-            Some(variable) => format!("{}+{:#x}{scale}", variable.name, distance - variable.start),
+        match containing(&self.variables, distance) {
+            Some(variable) if is_address => format!("{}+{:#x}{scale}", variable.name, distance - variable.start),
             None if is_address => format!("?{scale}"),
-            None => format!("{segment}{}{scale}", signed(distance as i64)),
+            _ => format!("{segment}{}{scale}", signed(distance as i64)),
         }
     }
 }

@@ -177,7 +177,10 @@ fn next_byte(receiver: &mut BufReader<&File>, ending: &Ending<'_>) -> io::Result
 /// packet in one piece.
 fn answer_extension(first: u8, receiver: &mut BufReader<&File>, debuggee: &mut Debuggee<'_>) -> Option<Vec<u8>> {
     const CHECKSUM_BYTES: usize = 3;
-    let rest = Some(receiver.buffer()).filter(|_| first == b'$')?;
+    if first != b'$' {
+        return None;
+    }
+    let rest = receiver.buffer();
     let length = rest.iter().position(|&byte| byte == b'#').filter(|length| length + CHECKSUM_BYTES <= rest.len())?;
     let reply = debuggee.answer_extension(str::from_utf8(&rest[..length]).ok()?)?;
     receiver.consume(length + CHECKSUM_BYTES);

@@ -151,8 +151,9 @@ impl Debuggee<'_> {
         if let ["goto" | "catch-up", ..] = words {
             self.order = Some(Order::Stay);
         }
-        let stop = self.timeline.now.stop().filter(|_| self.threads().next().is_some());
-        let stop = stop.ok_or("the program is not being run")?;
+        let (Some(stop), Some(_)) = (self.timeline.now.stop(), self.threads().next()) else {
+            return Err("the program is not being run".to_owned());
+        };
         match *words {
             ["when"] => return Ok(self.progress(stop.thread) + "\n"),
             ["locks"] if self.timeline.replayer.recording().is_at_syscall_level(self.timeline.image) => {

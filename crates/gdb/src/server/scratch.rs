@@ -7,6 +7,7 @@
 use super::DebugError;
 use super::registers::{self, RegisterFile};
 use super::target::Debuggee;
+use gdbstub::arch::Registers;
 use relive_checkpoints::auxv;
 use relive_checkpoints::pass::{Request, Stepper};
 use relive_checkpoints::timeline::{Arrival, Interrupt};
@@ -103,7 +104,7 @@ impl Debuggee<'_> {
         self.refresh()?;
         let Some(mut registers) = self.registers_in_process(runner) else { return self.abandon("cannot be read") };
         let mut reason = stop.reason;
-        if registers.place()[0] == landing
+        if registers.pc() == landing
             && let Some((target, _)) = self.scratch.returns.pop()
         {
             registers.set_pc(target);

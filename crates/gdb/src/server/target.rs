@@ -171,7 +171,10 @@ impl<'a> Debuggee<'a> {
         self.timeline.traps.step_range = self.loop_within_line(asked).unwrap_or(asked);
         let stepping = self.stepping.take();
         let (is_reverse, order) = (std::mem::take(&mut self.is_reverse), self.order.take());
-        if let Some(thread) = self.scratch.diverted().filter(|_| !is_reverse && order.is_none()) {
+        if let Some(thread) = self.scratch.diverted()
+            && !is_reverse
+            && order.is_none()
+        {
             let stop = self.run_diverted(thread, stepping.is_some(), interrupt)?;
             self.refresh()?;
             return Ok(stop.map_or(quietly(thread), |stop| self.reply(stop)));
@@ -240,7 +243,7 @@ impl<'a> Debuggee<'a> {
     /// The addresses of the loop that the coming step may pass over. `asked` is gdb's own range.
     fn loop_within_line(&mut self, asked: [u64; 2]) -> Option<[u64; 2]> {
         let is_of_line = if self.is_reverse { self.steps.are_of_lines } else { asked != [0; 2] };
-        let Some(thread) = self.stepping.filter(|_| is_of_line) else {
+        let (Some(thread), true) = (self.stepping, is_of_line) else {
             self.steps.clear();
             return None;
         };

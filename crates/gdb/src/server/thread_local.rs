@@ -35,9 +35,12 @@ impl Query {
             memory.words(self.link_map.checked_add(module_number_offset(memory.file_named("libc.so")?)?)?)?;
         let [_, vector] = memory.words(fs_base)?;
         let [count] = memory.words(vector.checked_sub(ENTRY_BYTES)?)?;
-        let entry = module.checked_mul(ENTRY_BYTES).filter(|_| (1..=count).contains(&module))?;
+        if !(1..=count).contains(&module) {
+            return None;
+        }
+        let entry = module.checked_mul(ENTRY_BYTES)?;
         let [block] = memory.words(vector.checked_add(entry)?)?;
-        block.checked_add(self.offset).filter(|_| block != 0 && block != UNALLOCATED)
+        if block == 0 || block == UNALLOCATED { None } else { block.checked_add(self.offset) }
     }
 }
 

@@ -177,7 +177,7 @@ impl HwBreakpoint for Debuggee<'_> {
 impl HwWatchpoint for Debuggee<'_> {
     fn add_hw_watchpoint(&mut self, address: u64, bytes: u64, kind: WatchKind) -> TargetResult<bool, Self> {
         let watches = &mut self.timeline.traps.watches;
-        let watch = watch_of(address, bytes, kind).filter(|_| watches.len() < WATCHES_MAX);
+        let watch = if watches.len() < WATCHES_MAX { watch_of(address, bytes, kind) } else { None };
         watches.extend(watch);
         Ok(watch.is_some())
     }

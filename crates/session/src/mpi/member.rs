@@ -103,7 +103,7 @@ impl Member {
     pub fn board_name(&self) -> String {
         let started =
             |pid| fs::read_to_string(format!("/proc/{pid}/stat")).ok()?.rsplit(' ').nth(30).map(str::to_owned);
-        let launcher = super::launcher::ancestor().filter(|_| local_ranks() == self.size);
+        let launcher = if local_ranks() == self.size { super::launcher::ancestor() } else { None };
         format!("{}-{}", self.job, launcher.and_then(|(pid, _)| started(pid)).unwrap_or_default())
     }
 

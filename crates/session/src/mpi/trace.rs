@@ -148,7 +148,8 @@ impl JobTrace {
             let is_good = manifest.outcome == Some(manifest::Outcome::Exited(0)) && is_orderly;
             // The launcher may have killed the recorder of a program that had already called `exit`.
             let has_exited = recording.process(0).is_some_and(|it| matches!(it.end, End::Exited { code: 1.., .. }));
-            let ended = manifest.ended_ms.filter(|_| !is_terminated && !is_good).or(has_exited.then_some(u64::MAX));
+            let failed_ms = if is_terminated || is_good { None } else { manifest.ended_ms };
+            let ended = failed_ms.or(has_exited.then_some(u64::MAX));
             failures.extend(
                 calls.abort.map(|(_, time)| time).or(calls.ended_job_ms).or(ended).map(|time| (time, rank, calls)),
             );

@@ -100,7 +100,7 @@ impl<'a> Session<'a> {
 
     /// Kills all processes if one of them is about to start an MPI job.
     fn end_at_job(&mut self, watched: &SupervisedChild) -> bool {
-        let Some(launcher) = self.service.unwanted().filter(|_| self.job.is_none()) else { return false };
+        let (Some(launcher), None) = (self.service.unwanted(), &self.job) else { return false };
         self.job = Some(NestedJob::of(launcher));
         self.kill_all(watched);
         true

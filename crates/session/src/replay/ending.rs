@@ -64,9 +64,20 @@ const FLUSH_TIMEOUT: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 const IDLE_POLLS: u32 = 5;
 /// The outcome of a program that writes to a pipe without a reader: killed by `SIGPIPE`.
-const KILLED_BY_SIGPIPE: Outcome = Outcome::Killed(13);
+const KILLED_BY_SIGPIPE: Outcome = Outcome::Killed(Signal::PIPE.as_raw());
 /// The signals that a program's own actions raise, as opposed to signals sent from outside.
-const OWN_SIGNALS: [i32; 10] = [4, 5, 6, 7, 8, 11, 13, 24, 25, 31];
+const OWN_SIGNALS: [Signal; 10] = [
+    Signal::ILL,
+    Signal::TRAP,
+    Signal::ABORT,
+    Signal::BUS,
+    Signal::FPE,
+    Signal::SEGV,
+    Signal::PIPE,
+    Signal::XCPU,
+    Signal::XFSZ,
+    Signal::SYS,
+];
 
 /// A running replay, and what is needed to judge how it ends.
 pub struct Run<'a> {
@@ -205,7 +216,10 @@ impl Run<'_> {
     fn totals(&self) -> Vec<u64> {
         let recording = self.replayer.recording();
         let mut totals = self.replayer.selection.totals(recording);
-        for process in recording.processes().filter(|_| self.peers.is_some_and(|peers| peers.derives)) {
+        if !self.peers.is_some_and(|peers| peers.derives) {
+            return totals;
+        }
+        for process in recording.processes() {
             if let [only] = process.threads[..] {
                 totals[only as usize] = 0;
             }
@@ -235,7 +249,7 @@ impl Run<'_> {
     /// Determines the ending after the first process has ended, waiting for the other recorded processes first.
     pub fn after_first(&self, outcome: Outcome, watch: &mut Watchdog) -> Ending {
         let is_left_out = self.shared.control().left_out.load(Acquire) == self.watched.pid();
-        let outcome = self.recorded().filter(|_| is_left_out).unwrap_or(outcome);
+        let outcome = if is_left_out { self.recorded().unwrap_or(outcome) } else { outcome };
         if let (Some(signal), true) = (self.blocked.last(), Some(outcome) != self.recorded()) {
             return Ending::Interrupted(signal);
         }
@@ -281,7 +295,7 @@ impl Run<'_> {
         // A crash of one thread does not wait for the MPI calls of the others.
         let has_crashed_at_end = matches!(outcome, Outcome::Killed(_))
             && self.shared.turns().iter().any(|slot| slot.mpi_done.load(Acquire) != 0);
-        let unfinished = self.threads_with_mpi_calls_left().next().filter(|_| !has_crashed_at_end);
+        let unfinished = if has_crashed_at_end { None } else { self.threads_with_mpi_calls_left().next() };
         match self.recorded() {
             // The MPI launcher killed this rank while it was about to end by itself.
             _ if unfinished.is_none() && self.peers.is_some_and(Peers::was_terminated) => Ending::AsRecorded(outcome),
@@ -378,7 +392,7 @@ impl Run<'_> {
 
     fn killed_from_outside(&self) -> bool {
         match self.recorded() {
-            Some(Outcome::Killed(signal)) => !OWN_SIGNALS.contains(&signal),
+            Some(Outcome::Killed(signal)) => !OWN_SIGNALS.map(Signal::as_raw).contains(&signal),
             Some(Outcome::Exited(_)) => false,
             None => true,
         }
@@ -408,9 +422,11 @@ impl Run<'_> {
     fn reported(&self) -> Ending {
         let met = &self.shared.control().divergence;
         let process = self.replayer.recording().process_of(met.thread.load(Acquire));
-        match process.filter(|_| met.cause.load(Acquire) == cause::SHARED) {
-            Some(process) => Ending::SharesMemory { process: process.index },
-            None => diverged(self.report_context().reported(met)),
+        match process {
+            Some(process) if met.cause.load(Acquire) == cause::SHARED => {
+                Ending::SharesMemory { process: process.index }
+            }
+            _ => diverged(self.report_context().reported(met)),
         }
     }
 

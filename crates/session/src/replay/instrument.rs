@@ -152,9 +152,10 @@ impl Replayer {
     }
 
     pub(super) fn is_out_of_time(&self) -> bool {
-        let folder = self.instrument.races.as_ref().filter(|_| self.instrument.flags & flag::RACES != 0);
+        let is_detection = self.instrument.flags & flag::RACES != 0;
+        let has_races = |folder: &PathBuf| folder.join(HAS_RACES).exists();
         has_passed(self.deadline)
-            || has_passed(self.half_time) && folder.is_some_and(|folder| folder.join(HAS_RACES).exists())
+            || has_passed(self.half_time) && is_detection && self.instrument.races.as_ref().is_some_and(has_races)
     }
 
     /// Makes the replay discard the program's standard error.

@@ -189,7 +189,10 @@ impl<'a> Peers<'a> {
             return Some(Ending::RecordingEnds(run.recorded()));
         }
         let describe = |(rank, status): (u32, Option<Status>)| {
-            let status = status.filter(|_| rank != self.member.rank)?;
+            if rank == self.member.rank {
+                return None;
+            }
+            let status = status?;
             Some(format!("rank {rank}: {}", if status.stage == Stage::Done { "has ended" } else { &status.location }))
         };
         Some(Ending::Diverged(Box::new(
@@ -238,7 +241,7 @@ impl Run<'_> {
 
     /// The threads that follow an MPI log and have calls left.
     pub(super) fn threads_with_mpi_calls_left(&self) -> impl Iterator<Item = u32> {
-        let threads = self.replayer.recording().threads().filter(|_| self.peers.is_some());
+        let threads = self.peers.into_iter().flat_map(|_| self.replayer.recording().threads());
         let made = |index: u32| self.shared.turns()[index as usize].mpi_calls.load(Relaxed);
         let logged = threads.filter_map(|thread| Some((thread.index, thread.mpi.as_ref()?.head.started.calls)));
         logged.filter(move |&(index, calls)| made(index) < calls).map(|(index, _)| index)

@@ -95,7 +95,8 @@ impl Replayer {
         conclude(&ending);
         let is_faithful = matches!(ending, Ending::AsRecorded(_) | Ending::RecordingEnds(_));
         // The trace must be complete before the other ranks may end, because the MPI launcher then kills this process.
-        let kept = derived.filter(|_| is_faithful).map(|manifest| {
+        let derived = if is_faithful { derived } else { None };
+        let kept = derived.map(|manifest| {
             let killed = run.recorded().filter(|outcome| matches!(outcome, Outcome::Killed(_)));
             let outcome = if let Ending::AsRecorded(outcome) = ending { Some(outcome) } else { killed };
             let outcome = outcome.unwrap_or(Outcome::Killed(SIGKILL));

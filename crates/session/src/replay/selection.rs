@@ -116,8 +116,10 @@ impl Selection {
     /// Returns, by thread index, whether the thread must also complete its recorded system calls.
     pub(super) fn have_calls(&self, recording: &Recording) -> Vec<bool> {
         let mut have = vec![false; recording.thread_count() as usize];
-        let counted = self.processes(recording).filter(|_| recording.manifest.environment_recorded);
-        for thread in counted.flat_map(|process| &process.threads) {
+        if !recording.manifest.environment_recorded {
+            return have;
+        }
+        for thread in self.processes(recording).flat_map(|process| &process.threads) {
             have[*thread as usize] = recording.thread(*thread).is_some_and(|thread| !thread.stream.is_empty());
         }
         have
@@ -126,7 +128,9 @@ impl Selection {
     /// Returns how the selected process, or else the first one, ended in the recording, if that is known.
     pub(super) fn recorded(&self, recording: &Recording) -> Option<Outcome> {
         // After `MPI_Abort`, the MPI launcher and the rank itself race to end the process.
-        if let Some((code, _)) = crate::mpi::abort_of(recording).filter(|_| self.only.is_none()) {
+        if let Some((code, _)) = crate::mpi::abort_of(recording)
+            && self.only.is_none()
+        {
             return Some(Outcome::Exited(code & 0xFF));
         }
         let images = process_tree::images_from(recording, self.only.unwrap_or(0));

@@ -127,7 +127,7 @@ pub(super) fn keep_and_report(
     let replayed = is_hang.then(|| blocked::report(&folder, Allow::default()));
     let locks = replayed.as_ref().and_then(|report| report.as_ref().ok());
     // The kind of a job's hang has always been `timeout`.
-    let (kind, what) = describe(found.failure, locks.filter(|_| !is_job(&folder)), options);
+    let (kind, what) = describe(found.failure, if is_job(&folder) { None } else { locks }, options);
     let (run, seed, strategy) = (found.run, found.chaos.seed, &found.chaos.strategy);
     let poisoned = if found.chaos.poisons && uses_own_heap(&folder) { ", freed memory poisoned" } else { "" };
     message::say(format_args!("run {run} failed: {what} (seed {seed}, strategy: {strategy}{poisoned})"));

@@ -120,7 +120,7 @@ fn advice(remedy: Remedy, folder: &Path, manifest: &Manifest, options: &ReplayAr
         }
         Remedy::AllowOtherData => {
             // The rank of an order trace replays only with its job, whose folder holds `folder`.
-            let job = folder.parent().filter(|_| !manifest.environment_recorded).unwrap_or(folder);
+            let job = if manifest.environment_recorded { folder } else { folder.parent().unwrap_or(folder) };
             ("replay without this check", replay_command(job, &["--allow-other-data"], options))
         }
         Remedy::ReplayAllProcesses => ("replay all processes", replay_command(folder, &[], options)),

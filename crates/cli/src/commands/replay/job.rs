@@ -54,7 +54,9 @@ pub(super) fn run(folder: &Path, options: &ReplayArgs) -> Result<u8> {
     if let Some(logs) = logs {
         blocked::report_job(folder, how.allow, &logs);
     }
-    if let Some(count) = options.repeat.filter(|_| !how.quiet) {
+    if let Some(count) = options.repeat
+        && !how.quiet
+    {
         message::say(format_args!("{count} replays, same MPI calls, data and exit status"));
     }
     Ok(trace.exit_status())

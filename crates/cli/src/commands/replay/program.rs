@@ -23,7 +23,7 @@ use std::io::{self, Write};
 use std::path::Path;
 
 /// If the output pipe is closed, relive exits as if this signal had killed it.
-const SIGPIPE: i32 = 13;
+const SIGPIPE: i32 = rustix::process::Signal::PIPE.as_raw();
 
 /// Replays the trace of one program or MPI rank and returns the exit status.
 pub(super) fn of_folder(folder: &Path, options: &ReplayArgs) -> Result<u8> {
@@ -34,7 +34,9 @@ pub(super) fn of_folder(folder: &Path, options: &ReplayArgs) -> Result<u8> {
 pub(super) fn replay_and_check(folder: &Path, options: &ReplayArgs) -> Result<(u8, bool)> {
     let replayer = Replayer::open(folder, &embedded::runtime()?, options.allow())?;
     let manifest = &replayer.recording().manifest;
-    if let Some(rank) = manifest.mpi.as_ref().filter(|_| !manifest.environment_recorded) {
+    if let Some(rank) = manifest.mpi.as_ref()
+        && !manifest.environment_recorded
+    {
         let folder = folder.display();
         bail!("replay {folder}: it is one rank of an MPI job; name the job's folder and add --rank {}", rank.rank);
     }
@@ -83,7 +85,9 @@ pub(super) fn replay_and_check(folder: &Path, options: &ReplayArgs) -> Result<(u
             let logs = reports_deadlock.then(|| blocked::prepare_program(&mut replayer)).flatten();
             let ending = replay_once(&replayer, options, output)?;
             let status = conclude(&replayer, &ending, options);
-            if let Some(logs) = logs.filter(|_| matches_recording(&ending)) {
+            if let Some(logs) = logs
+                && matches_recording(&ending)
+            {
                 blocked::report_program(&replayer, &logs);
             }
             Ok((status, matches_recording(&ending)))
@@ -137,7 +141,9 @@ fn replay_once(replayer: &Replayer, options: &ReplayArgs, output: Option<&mut Ta
             // Without recorded inputs the retry is visible, so it needs an explanation.
             message::say("starting the program again in a stricter order; its output so far is repeated");
         }
-        if let Some(tap) = output.as_mut().filter(|_| !replayer.recording().manifest.environment_recorded) {
+        if let Some(tap) = output.as_mut()
+            && !replayer.recording().manifest.environment_recorded
+        {
             tap.restart();
         }
         replayed = replayer.run_again(&rule, &replayed, output.map(|tap| tap as &mut (dyn Write + Send)))?;
@@ -173,7 +179,9 @@ fn went_on(NonFatalDivergences { report, count, .. }: &NonFatalDivergences) -> S
 }
 
 fn report_unsaved_order(replayed: &Replayed, options: &ReplayArgs) {
-    if let Some(why) = replayed.derive_error.as_ref().filter(|_| !options.quiet) {
+    if let Some(why) = replayed.derive_error.as_ref()
+        && !options.quiet
+    {
         message::say(format_args!("the order derived by this replay was not saved: {why}"));
     }
 }

@@ -101,8 +101,10 @@ impl threads::MultiThreadBase for Debuggee<'_> {
 
     fn write_addrs(&mut self, address: u64, bytes: &[u8], _: Tid) -> TargetResult<(), Self> {
         let may_change = self.begin_change().map_err(TargetError::Fatal)?;
-        let memory = self.memory.as_ref().filter(|_| may_change).ok_or(TargetError::Errno(EPERM))?;
-        Ok(memory.write(address, bytes)?)
+        match &self.memory {
+            Some(memory) if may_change => Ok(memory.write(address, bytes)?),
+            _ => Err(TargetError::Errno(EPERM)),
+        }
     }
 
     fn list_active_threads(&mut self, visit: &mut dyn FnMut(Tid)) -> Result<(), DebugError> {

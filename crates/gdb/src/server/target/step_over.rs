@@ -5,6 +5,7 @@
 //! any other reply. It inserts the breakpoint again, resumes all threads, and gets the real stop.
 
 use super::{DebugError, Debuggee, Interrupt, RegisterFile, Signal, StopReason, index_of, tid_of};
+use gdbstub::arch::Registers;
 
 /// A stop that gdb has not heard of yet.
 pub(super) struct Deferred {
@@ -36,10 +37,17 @@ fn stopped_thread(reply: StopReason<u64>) -> Option<u32> {
 }
 
 impl Debuggee<'_> {
+    /// Takes gdb's request as done, although the process has not moved.
+    fn forget_request(&mut self) {
+        self.stepping = None;
+        self.step_range = [0; 2];
+        self.is_reverse = false;
+    }
+
     /// Runs the process as gdb has asked, and returns the reply.
     pub(in super::super) fn execute(&mut self, interrupt: Interrupt<'_>) -> Result<StopReason<u64>, DebugError> {
         if let Some(parent) = self.forks.take_vfork() {
-            (self.stepping, self.step_range, self.is_reverse) = (None, [0; 2], false);
+            self.forget_request();
             return Ok(StopReason::VForkDone(parent));
         }
         let is_reverse = self.is_reverse;
@@ -47,26 +55,30 @@ impl Debuggee<'_> {
         let is_replaying = self.order.is_none() && self.scratch.diverted().is_none();
         let deferred = self.deferred.take().filter(|it| is_replaying && it.is_reverse == is_reverse);
         // A second step of the same thread comes from `set scheduler-locking`, and gdb accepts any reply to that.
-        let is_first = |thread: &u32| deferred.as_ref().is_none_or(|it| it.stepper != *thread);
-        let stepper = self.stepping.filter(|_| is_alone).filter(is_first);
+        let is_second = deferred.as_ref().is_some_and(|it| self.stepping == Some(it.stepper));
+        let stepper = if is_alone && !is_second { self.stepping } else { None };
         let before = stepper.and_then(|thread| self.registers_of(thread));
         let reply = if let Some(deferred) = deferred {
-            self.stepping = None;
-            self.step_range = [0; 2];
-            self.is_reverse = false;
+            self.forget_request();
             deferred.reply
         } else {
             self.breakpoints.arm(&mut self.timeline.traps);
-            if let Some(registers) = before.as_ref().filter(|_| is_replaying) {
-                self.breakpoints.arm_removed(registers.place()[0], &mut self.timeline.traps);
+            if let Some(registers) = before.as_ref()
+                && is_replaying
+            {
+                self.breakpoints.arm_removed(registers.pc(), &mut self.timeline.traps);
             }
             self.move_process(interrupt)?
         };
         let Some(stopped) = stopped_thread(reply) else { return Ok(reply) };
         self.focus = stepper.unwrap_or(stopped);
-        let Some((stepper, mut registers)) = stepper.filter(|&it| it != stopped).zip(before) else { return Ok(reply) };
-        // At the old address, or at that of another instruction, gdb might see a breakpoint and count a hit.
-        registers.set_pc(registers.place()[0].wrapping_add(1));
+        let (Some(stepper), Some(mut registers)) = (stepper, before) else { return Ok(reply) };
+        if stepper == stopped {
+            return Ok(reply);
+        }
+        // At the old address, or at that of another instruction, gdb might see a breakpoint and count a hit. So it sees the
+        // next byte, until it resumes the process.
+        registers.set_pc(registers.pc().wrapping_add(1));
         self.deferred = Some(Deferred { reply, is_reverse, stepper, registers });
         Ok(StopReason::SignalWithThread { tid: tid_of(stepper), signal: Signal::SIGTRAP })
     }
