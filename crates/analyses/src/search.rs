@@ -2,6 +2,7 @@
 //!
 //! Each process is searched on its own. `docs/internals/search.md` describes the design.
 
+mod explore;
 mod failure;
 mod frontier;
 mod process;
@@ -190,9 +191,9 @@ impl Search<'_> {
         if let Some(deadline) = self.deadline {
             replayer = replayer.until(deadline);
         }
-        match process.filter(|_| self.are_processes_separate) {
-            Some(number) => replayer.debugging(number),
-            None => Ok(replayer),
+        match process {
+            Some(number) if self.are_processes_separate => replayer.debugging(number),
+            _ => Ok(replayer),
         }
     }
 

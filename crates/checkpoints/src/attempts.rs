@@ -42,7 +42,7 @@ pub struct Attempts<'a> {
     /// The most memory that checkpoints may take.
     budget: u64,
     pass: Option<Pass<'a>>,
-    holds: BTreeSet<[u64; 8]>,
+    holds: BTreeSet<Hold>,
 }
 
 impl<'a> Attempts<'a> {
@@ -56,7 +56,7 @@ impl<'a> Attempts<'a> {
     /// `is_over`.
     pub fn run(
         &mut self,
-        holds: &BTreeSet<[u64; 8]>,
+        holds: &BTreeSet<Hold>,
         near: u64,
         is_over: &dyn Fn() -> bool,
     ) -> Result<Option<Attempt>, EngineError> {
@@ -67,7 +67,7 @@ impl<'a> Attempts<'a> {
         };
         let pass = self.pass.insert(pass);
         self.holds.clone_from(holds);
-        pass.shared.control().search.holds.set(holds.iter().copied());
+        pass.shared.control().search.holds.set(holds.iter().map(Hold::row));
         pass.shared.control().search.mode.store(mode::TRIES, Relaxed);
         // The next holds tend to lie a little before this one.
         let goal = near.checked_sub(now).filter(|&distance| distance > NEAR_TICKS).map(|distance| near - distance / 8);
@@ -101,9 +101,9 @@ impl<'a> Attempts<'a> {
     }
 
     /// Restores the last checkpoint before any hold that has changed. Returns the pass and its clock.
-    fn go_back(&mut self, holds: &BTreeSet<[u64; 8]>) -> Result<Option<(Pass<'a>, u64)>, EngineError> {
+    fn go_back(&mut self, holds: &BTreeSet<Hold>) -> Result<Option<(Pass<'a>, u64)>, EngineError> {
         let Some(mut pass) = self.pass.take() else { return Ok(None) };
-        let changed: Vec<_> = holds.symmetric_difference(&self.holds).map(|&row| Hold::of(row).access).collect();
+        let changed: Vec<_> = holds.symmetric_difference(&self.holds).map(|hold| hold.access).collect();
         pass.checkpoints.retain(|checkpoint: &Checkpoint| {
             changed.iter().all(|access| checkpoint.reached.get(access.thread as usize) < Some(&access.step(false)))
         });

@@ -3,9 +3,9 @@
 //! The file is derived. Its checksum covers its contents and the recording, so it fits no other trace.
 
 use relive_order::hash::ByteChecksum;
-use relive_trace::control::search::{HOLDS_MAX, SITES_MAX, Search};
+use relive_trace::control::search::{HOLDS_MAX, Hold, SITES_MAX, Search};
 use relive_trace::recording::Recording;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::collections::BTreeSet;
 use std::fs;
 use std::io::{self, Write};
@@ -60,8 +60,17 @@ pub struct Solution {
     pub is_complete: bool,
     /// The races that the search knows.
     pub races: BTreeSet<Race>,
-    /// The [rows](relive_trace::control::search::Hold::row) of the holds.
-    pub holds: BTreeSet<[u64; 8]>,
+    /// The accesses that wait.
+    #[serde(serialize_with = "write_rows", deserialize_with = "read_rows")]
+    pub holds: BTreeSet<Hold>,
+}
+
+fn write_rows<S: Serializer>(holds: &BTreeSet<Hold>, serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.collect_seq(holds.iter().map(Hold::row))
+}
+
+fn read_rows<'de, D: Deserializer<'de>>(deserializer: D) -> Result<BTreeSet<Hold>, D::Error> {
+    Ok(Vec::deserialize(deserializer)?.into_iter().map(Hold::of).collect())
 }
 
 /// Why a stored solution is ignored.
@@ -142,6 +151,6 @@ impl Solution {
     pub fn install(&self, search: &Search, mode: u32) {
         search.mode.store(mode, Relaxed);
         search.sites.set(self.sites());
-        search.holds.set(self.holds.iter().copied());
+        search.holds.set(self.holds.iter().map(Hold::row));
     }
 }

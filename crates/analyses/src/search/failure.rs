@@ -72,8 +72,14 @@ impl Failure {
         thread.and_then(|it| self.records.get(&it).copied()).unwrap_or_else(|| self.records.values().sum())
     }
 
-    /// The thread that differs, and where.
-    pub(super) fn place(&self) -> (Option<u32>, u64) {
-        (self.thread, self.records_of(self.thread))
+    pub(super) fn place(&self) -> Place {
+        Place { thread: self.thread, records: self.records_of(self.thread) }
     }
+}
+
+/// The thread that differs, and after how many of its records. If that is unknown, the records of all threads count.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(super) struct Place {
+    pub(super) thread: Option<u32>,
+    pub(super) records: u64,
 }

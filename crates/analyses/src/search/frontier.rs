@@ -4,7 +4,7 @@
 //! the product of the weights on its path, and the cheapest one is tried. An attempt that gets further than all before it
 //! starts below their costs, so the search goes on from there, and returns to the others if that does not help.
 
-use super::failure::Failure;
+use super::failure::{Failure, Place};
 use super::proposals::{self, Proposal};
 use relive_order::hash::CHECK_INTERVAL;
 use relive_trace::control::search::{HOLDS_MAX, Hold, Until};
@@ -12,8 +12,8 @@ use std::cmp::Reverse;
 use std::collections::{BTreeSet, BinaryHeap, HashMap, HashSet};
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 
-/// The rows of some holds.
-pub(super) type Holds = BTreeSet<[u64; 8]>;
+/// The holds of one attempt.
+pub(super) type Holds = BTreeSet<Hold>;
 
 /// The factor by which the proposals of a new best attempt are preferred to those of the last one.
 const PROGRESS_FACTOR: u32 = 32;
@@ -21,12 +21,19 @@ const PROGRESS_FACTOR: u32 = 32;
 const NO_EFFECT: u32 = 4;
 /// The weight of a hold that makes a thread fail earlier.
 const HARMFUL: u32 = 16;
+/// The weight of a hold that only moves the last one's access a step further, after that has brought progress. Each such
+/// step would be progress too, and would keep the search from a hold that makes them all at once.
+const CREEPING: u32 = 4;
+/// Progress divides the number of each hold's misses by this, because a hold may help on the new path.
+const FORGIVENESS: u32 = 2;
 /// The numbers of proposals that are kept for a best attempt, and for another one.
 const KEPT_OF_BEST: usize = 2048;
 const KEPT_OF_OTHER: usize = 48;
 
+/// The logarithm of `weight`, in millionths.
 fn cost(weight: u32) -> i64 {
-    (f64::from(weight).ln() * 1e6) as i64
+    const MILLION: f64 = 1e6;
+    (f64::from(weight).ln() * MILLION) as i64
 }
 
 /// A proposal in the tree.
@@ -37,13 +44,13 @@ pub(super) struct Choice {
     cost: i64,
     /// How many accesses in a row the same access has been moved past.
     moves: u32,
-    /// How many misses of its hold the cost includes.
-    misses: u32,
+    /// How many misses of its hold the cost includes. `None` if they do not count, as for a further move.
+    misses: Option<u32>,
 }
 
 struct Node {
     choice: Option<Choice>,
-    place: (Option<u32>, u64),
+    place: Place,
     /// The untried ones, with the cheapest last.
     choices: Vec<Choice>,
 }
@@ -57,11 +64,12 @@ pub(super) struct Frontier {
     queue: BinaryHeap<(Reverse<i64>, usize)>,
     /// Hashes of the sets of holds that were tried.
     tried: HashSet<u64>,
-    outcomes: HashSet<(u64, (Option<u32>, u64))>,
+    /// The checksum and the place of each failure.
+    outcomes: HashSet<(u64, Place)>,
     /// The most records that each thread, and all together, have replayed in a best attempt.
     reached: HashMap<Option<u32>, u64>,
     /// How often each hold has failed to help.
-    misses: HashMap<[u64; 8], u32>,
+    misses: HashMap<Hold, u32>,
     best_cost: i64,
 }
 
@@ -82,12 +90,12 @@ impl Frontier {
         let place = failure.place();
         let unhelpful = choice.filter(|choice| !self.is_progress(choice, failure));
         if let Some(last) = unhelpful {
-            *self.misses.entry(last.proposal.hold.row()).or_default() += 1;
+            *self.misses.entry(last.proposal.hold).or_default() += 1;
         }
         if !self.outcomes.insert((failure.checksum, place)) {
             return false;
         }
-        let is_harmful = Some(&place.1) < self.reached.get(&place.0);
+        let is_harmful = Some(&place.records) < self.reached.get(&place.thread);
         let base = match unhelpful {
             Some(last) if self.nodes[last.parent].place == place => last.cost + cost(NO_EFFECT),
             Some(last) if is_harmful => last.cost + cost(HARMFUL),
@@ -97,7 +105,7 @@ impl Frontier {
                     let most = self.reached.entry(thread).or_default();
                     *most = failure.records_of(thread).max(*most);
                 }
-                self.misses.values_mut().for_each(|count| *count /= 2);
+                self.misses.values_mut().for_each(|count| *count /= FORGIVENESS);
                 self.best_cost -= cost(PROGRESS_FACTOR);
                 self.best_cost
             }
@@ -109,13 +117,12 @@ impl Frontier {
             // A checksum does not say how far to move, so n steps in one direction weigh only n times as much as one.
             Some(last) => {
                 let moves = last.moves + 1;
-                Choice { proposal, parent, cost: last.cost + cost(moves) - cost(last.moves), moves, misses: u32::MAX }
+                Choice { proposal, parent, cost: last.cost + cost(moves) - cost(last.moves), moves, misses: None }
             }
-            // Each step would be progress, and would keep the search from a hold that makes them all at once.
             None if choice.is_some_and(|last| continues(last.proposal.hold, proposal.hold)) => {
-                Choice { proposal, parent, cost: base + cost(NO_EFFECT * proposal.weight), moves: 1, misses: 0 }
+                Choice { proposal, parent, cost: base + cost(CREEPING * proposal.weight), moves: 1, misses: Some(0) }
             }
-            None => Choice { proposal, parent, cost: base + cost(proposal.weight), moves: 1, misses: 0 },
+            None => Choice { proposal, parent, cost: base + cost(proposal.weight), moves: 1, misses: Some(0) },
         };
         let mut choices: Vec<_> = proposals::of(failure).into_iter().map(weigh).collect();
         choices.sort_by_key(|choice| choice.cost);
@@ -129,10 +136,10 @@ impl Frontier {
 
     /// Whether the thread that has failed in the parent has now come further than ever.
     fn is_progress(&self, choice: &Choice, failure: &Failure) -> bool {
-        let (thread, records) = self.nodes[choice.parent].place;
+        let Place { thread, records } = self.nodes[choice.parent].place;
         let reached = |thread| self.reached.get(&thread).copied().unwrap_or(0);
         // A wrong path may count up to one check hash too many records.
-        let is_setback = failure.place().1 + CHECK_INTERVAL < reached(failure.thread);
+        let is_setback = failure.place().records + CHECK_INTERVAL < reached(failure.thread);
         failure.records_of(thread) > records.max(reached(thread)) && !is_setback
     }
 
@@ -142,15 +149,15 @@ impl Frontier {
             let (_, index) = self.queue.pop()?;
             let choices = &mut self.nodes[index].choices;
             let mut choice = choices.pop()?;
-            let misses = self.misses.get(&choice.proposal.hold.row()).copied().unwrap_or(0);
-            let is_postponed = misses > choice.misses;
-            if is_postponed {
-                choice.cost += cost(1 + misses) - cost(1 + choice.misses);
-                choice.misses = misses;
+            let misses = self.misses.get(&choice.proposal.hold).copied().unwrap_or(0);
+            let outdated = choice.misses.filter(|&counted| counted < misses);
+            if let Some(counted) = outdated {
+                choice.cost += cost(1 + misses) - cost(1 + counted);
+                choice.misses = Some(misses);
                 choices.insert(choices.partition_point(|other| other.cost > choice.cost), choice);
             }
             self.queue.extend(choices.last().map(|next| (Reverse(next.cost), index)));
-            if is_postponed {
+            if outdated.is_some() {
                 continue;
             }
             let holds = self.holds(choice);
@@ -164,17 +171,19 @@ impl Frontier {
 
     fn holds(&self, last: Choice) -> Holds {
         let path: Vec<_> = std::iter::successors(Some(last), |choice| self.nodes[choice.parent].choice).collect();
-        let mut holds: HashMap<_, _> = self.first_holds.iter().map(|&row| (Hold::of(row).access, row)).collect();
+        let mut holds: HashMap<_, _> = self.first_holds.iter().map(|&hold| (hold.access, hold)).collect();
         for choice in path.iter().rev() {
             let hold = choice.proposal.hold;
-            if let Some(replaced) = self.nodes[choice.parent].choice.filter(|_| choice.moves > 1) {
+            if let Some(replaced) = self.nodes[choice.parent].choice
+                && choice.moves > 1
+            {
                 holds.remove(&replaced.proposal.hold.access);
             }
             // The awaited access may have been held for this one.
             if let Until::Made(awaited) = hold.until {
                 holds.remove(&awaited);
             }
-            holds.insert(hold.access, hold.row());
+            holds.insert(hold.access, hold);
         }
         holds.into_values().collect()
     }

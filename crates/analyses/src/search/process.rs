@@ -1,7 +1,8 @@
 //! The search in one process. It alternates between attempts and the race detector, because new paths have new races.
 
+use super::explore::{Explored, Oracle, explore};
 use super::failure::{self, Failure};
-use super::frontier::{Choice, Frontier, Holds};
+use super::frontier::Holds;
 use super::{Search, SearchError, Verdict, sites};
 use relive_checkpoints::attempts::{Attempt, Attempts};
 use relive_trace::control::search::Hold;
@@ -10,8 +11,8 @@ use std::collections::BTreeSet;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
-/// After this many attempts without progress, dense races end the search.
-const DENSE_ATTEMPTS: u64 = 8;
+/// Needless holds are dropped for at most this fraction of the time that is left. The last replay needs time too.
+const DROPPING_SHARE: u32 = 4;
 
 /// When the race detector has last run.
 #[derive(Default)]
@@ -29,67 +30,106 @@ enum Detected {
     Interrupted,
 }
 
+/// Why the attempts end before the frontier does.
+enum End {
+    NewSites,
+    Interrupted,
+    Error(SearchError),
+}
+
+impl From<SearchError> for End {
+    fn from(error: SearchError) -> Self {
+        Self::Error(error)
+    }
+}
+
+impl Detected {
+    fn may_go_on(self) -> Result<(), End> {
+        match self {
+            Self::NewSites => Err(End::NewSites),
+            Self::Interrupted => Err(End::Interrupted),
+            Self::Nothing => Ok(()),
+        }
+    }
+}
+
+/// The oracle of a real search: the replays of one process with one set of racing instructions.
+struct Replays<'a, 's> {
+    search: &'a mut Search<'s>,
+    process: &'a Process,
+    attempts: Attempts<'a>,
+    detection: &'a mut Detection,
+    last_attempt: Option<Attempt>,
+    last_progress: Instant,
+}
+
+impl Oracle for Replays<'_, '_> {
+    type End = End;
+
+    fn attempt(&mut self, holds: &Holds, near: u64) -> Result<Option<Failure>, End> {
+        let attempt = self.search.attempt(&mut self.attempts, holds, near)?.ok_or(End::Interrupted)?;
+        let attempt = self.last_attempt.insert(attempt);
+        Ok((!failure::agrees(attempt, self.process)).then(|| Failure::of(attempt, self.process)))
+    }
+
+    fn keep(&mut self, holds: Holds) {
+        let attempt = self.last_attempt.as_ref().expect("an attempt comes before it is kept");
+        self.search.keep(self.process, attempt, holds);
+        self.last_progress = Instant::now();
+    }
+
+    fn after_failure(&mut self, is_last: bool) -> Result<(), End> {
+        if is_last || self.last_progress.elapsed() > self.detection.patience {
+            self.search.detect(self.process, self.detection)?.may_go_on()?;
+        }
+        Ok(())
+    }
+}
+
+impl Replays<'_, '_> {
+    /// Tries holds until there is a verdict, or the detector finds further racing instructions.
+    fn until_verdict(&mut self) -> Result<Verdict, End> {
+        let start = Instant::now();
+        match explore(self.search.solution.holds.clone(), self)? {
+            Explored::SolvedBefore => Ok(Verdict::Solved),
+            Explored::Solved => {
+                self.search.drop_needless_holds(self.process, &mut self.attempts, start.elapsed())?;
+                Ok(Verdict::Solved)
+            }
+            Explored::Dense => Ok(Verdict::Dense),
+            Explored::Exhausted => {
+                // A thread on a wrong path can keep another one from the access that would show their race.
+                for &thread in self.process.threads.iter().rev() {
+                    self.search.find_sites(self.process, Some(thread))?.may_go_on()?;
+                }
+                Ok(Verdict::Exhausted)
+            }
+        }
+    }
+}
+
 impl Search<'_> {
     pub(super) fn solve(&mut self, process: &Process) -> Result<Verdict, SearchError> {
         let mut detection = Detection::default();
         loop {
             // Checkpoints have the racing instructions in their translated code, so new ones need a new start.
             let replayer = self.replayer(Some(process.index))?;
-            let mut attempts = Attempts::new(&replayer, self.blocked, process.index, self.checkpoint_bytes);
-            if let Some(verdict) = self.explore(process, &mut attempts, &mut detection)? {
-                return Ok(verdict);
+            let attempts = Attempts::new(&replayer, self.blocked, process.index, self.checkpoint_bytes);
+            let mut replays = Replays {
+                search: self,
+                process,
+                attempts,
+                detection: &mut detection,
+                last_attempt: None,
+                last_progress: Instant::now(),
+            };
+            match replays.until_verdict() {
+                Ok(verdict) => return Ok(verdict),
+                Err(End::NewSites) => {}
+                Err(End::Interrupted) => return Ok(Verdict::Stopped),
+                Err(End::Error(error)) => return Err(error),
             }
         }
-    }
-
-    /// Tries holds until there is a verdict, or the detector finds further racing instructions.
-    fn explore(
-        &mut self,
-        process: &Process,
-        attempts: &mut Attempts<'_>,
-        detection: &mut Detection,
-    ) -> Result<Option<Verdict>, SearchError> {
-        let start = Instant::now();
-        let mut frontier = Frontier::new(self.solution.holds.clone());
-        let mut next = Some((None, self.solution.holds.clone()));
-        let mut last_progress = (start, self.status.attempts);
-        while let Some((choice, holds)) = next {
-            let near = choice.map_or(0, |it: Choice| it.proposal.clock);
-            let Some(attempt) = self.attempt(attempts, &holds, near)? else { return Ok(Some(Verdict::Stopped)) };
-            if failure::agrees(&attempt, process) {
-                self.keep(process, &attempt, holds);
-                if choice.is_some() {
-                    self.drop_needless_holds(process, attempts, start.elapsed())?;
-                }
-                return Ok(Some(Verdict::Solved));
-            }
-            let failure = Failure::of(&attempt, process);
-            let is_best = frontier.add(choice, &failure);
-            log::debug!("{choice:x?} fails at {:?}; best: {is_best}", failure.place());
-            if is_best {
-                self.keep(process, &attempt, holds);
-                last_progress = (Instant::now(), self.status.attempts);
-            } else if failure.is_dense && self.status.attempts - last_progress.1 >= DENSE_ATTEMPTS {
-                return Ok(Some(Verdict::Dense));
-            }
-            next = frontier.next().map(|(choice, holds)| (Some(choice), holds));
-            if next.is_none() || last_progress.0.elapsed() > detection.patience {
-                match self.detect(process, detection)? {
-                    Detected::NewSites => return Ok(None),
-                    Detected::Interrupted => return Ok(Some(Verdict::Stopped)),
-                    Detected::Nothing => {}
-                }
-            }
-        }
-        // A thread on a wrong path can keep another one from the access that would show their race.
-        for &thread in process.threads.iter().rev() {
-            match self.find_sites(process, Some(thread))? {
-                Detected::NewSites => return Ok(None),
-                Detected::Interrupted => return Ok(Some(Verdict::Stopped)),
-                Detected::Nothing => {}
-            }
-        }
-        Ok(Some(Verdict::Exhausted))
     }
 
     fn attempt(
@@ -156,14 +196,12 @@ impl Search<'_> {
         time: Duration,
     ) -> Result<(), SearchError> {
         let start = Instant::now();
-        // The last replay needs time too.
-        let time = self.deadline.map_or(time, |deadline| time.min(deadline.saturating_duration_since(start) / 4));
-        let site = |row: &[u64; 8]| {
-            Some(Hold::of(*row).access).filter(|it| process.threads.contains(&it.thread)).map(|it| it.ip)
-        };
+        let time =
+            self.deadline.map_or(time, |deadline| time.min(deadline.saturating_duration_since(start) / DROPPING_SHARE));
+        let site = |hold: &Hold| process.threads.contains(&hold.access.thread).then_some(hold.access.ip);
         let sites: BTreeSet<u64> = self.solution.holds.iter().filter_map(site).collect();
         for ip in sites.into_iter().take_while(|_| start.elapsed() < time) {
-            let fewer: Holds = self.solution.holds.iter().copied().filter(|row| site(row) != Some(ip)).collect();
+            let fewer: Holds = self.solution.holds.iter().copied().filter(|hold| site(hold) != Some(ip)).collect();
             if fewer.is_empty() {
                 break;
             }

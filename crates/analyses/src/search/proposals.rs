@@ -6,6 +6,14 @@ use std::collections::HashMap;
 
 /// The factor by which a proposal weighs more if it does not involve the thread that has diverged.
 const OTHER_THREAD: u32 = 4;
+/// The weight of the newest proposal. The first one of each older group weighs one more.
+const NEWEST_GROUP: u32 = 2;
+/// What a proposal weighs more if the access that it waits for has not been seen.
+const UNSEEN_PARTNER: u32 = 1;
+/// The factor by which it weighs more if it swaps only two accesses, and not all between two events.
+const SINGLE_SWAP: u32 = 2;
+/// The divisor of its weight if it slows down a writer that has run ahead. One such hold replaces many others.
+const WRITER_AHEAD: u32 = 4;
 /// Up to this many accesses are moved as a whole.
 const SEGMENT_ACCESSES_MAX: u64 = 16;
 
@@ -22,15 +30,27 @@ pub(super) struct Proposal {
 /// Weighs proposals that come with the newest first. One weighs more for each earlier one with the same instructions, so
 /// that a frequent race does not bury a rare one.
 #[derive(Default)]
-struct Scale(HashMap<[u64; 3], (u32, u32)>);
+struct Scale(HashMap<Group, Seen>);
+
+/// The proposals with the same instructions. The second is 0 if it is unknown.
+#[derive(PartialEq, Eq, Hash)]
+struct Group {
+    instructions: [u64; 2],
+    involves_diverged: bool,
+}
+
+struct Seen {
+    /// The number of groups with a newer proposal.
+    rank: u32,
+    proposals: u32,
+}
 
 impl Scale {
     fn weigh(&mut self, instructions: [u64; 2], involves_diverged: bool) -> u32 {
-        let kinds = self.0.len() as u32;
-        let key = [instructions[0], instructions[1], involves_diverged.into()];
-        let (kind, count) = self.0.entry(key).or_insert((kinds, 0));
-        *count += 1;
-        *count * (2 + *kind) * if involves_diverged { 1 } else { OTHER_THREAD }
+        let rank = self.0.len() as u32;
+        let seen = self.0.entry(Group { instructions, involves_diverged }).or_insert(Seen { rank, proposals: 0 });
+        seen.proposals += 1;
+        seen.proposals * (NEWEST_GROUP + seen.rank) * if involves_diverged { 1 } else { OTHER_THREAD }
     }
 }
 
@@ -62,7 +82,7 @@ pub(super) fn of(failure: &Failure) -> Vec<Proposal> {
     // An access may have come too early for one that has not happened yet.
     let mut scale = Scale::default();
     for logged in &failure.recent {
-        propose(logged, Until::Conflict, 1 + scale.weigh([logged.access.ip, 0], has_diverged(logged)));
+        propose(logged, Until::Conflict, UNSEEN_PARTNER + scale.weigh([logged.access.ip, 0], has_diverged(logged)));
     }
     let mut scale = Scale::default();
     if let Some(last) = failure.recent.iter().find(|logged| failure.is_overtaken && has_diverged(logged)) {
@@ -80,7 +100,7 @@ pub(super) fn of(failure: &Failure) -> Vec<Proposal> {
         }
         // A writer that has run ahead now waits with each write until the reader needs it.
         if second.is_write && has_diverged(first) && is_repeated(second) {
-            propose(second, Until::IdleEachTime, weight / 4);
+            propose(second, Until::IdleEachTime, weight / WRITER_AHEAD);
         }
         // Most often the threads have made all their accesses between two events in the other order.
         if let [Some([start, _]), Some([_, end])] =
@@ -89,7 +109,7 @@ pub(super) fn of(failure: &Failure) -> Vec<Proposal> {
         {
             propose(start, Until::Made(end.access), weight);
         }
-        propose(first, Until::Made(second.access), 2 * weight);
+        propose(first, Until::Made(second.access), SINGLE_SWAP * weight);
     }
     all
 }

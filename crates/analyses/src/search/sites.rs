@@ -6,7 +6,7 @@ use relive_findings::raw::{RawReport, RawStack};
 use relive_findings::{frames, locate};
 use relive_session::replay::{ReplayError, Replayer};
 use relive_store::solution::{Race, Site, Solution};
-use relive_trace::control::search::{Hold, Until};
+use relive_trace::control::search::Until;
 use relive_trace::recording::Recording;
 use std::collections::BTreeSet;
 
@@ -54,7 +54,7 @@ pub(super) fn places(solution: &Solution, recording: &Recording) -> [Vec<[String
         places
     };
     let mut reordered = BTreeSet::new();
-    for hold in solution.holds.iter().copied().map(Hold::of) {
+    for hold in &solution.holds {
         let process = recording.process_of(hold.access.thread).map(|process| process.index);
         let races = || solution.races.iter().filter(|race| Some(race.process) == process);
         let site = |ip| races().flat_map(|race| &race.sites).find(|site| site.starts().any(|start| start == ip));

@@ -155,7 +155,7 @@ fn an_interrupted_search_keeps_its_progress() {
     let site = built("search/setting");
     let recorded = diverging(&site, "./p");
     let script = "RELIVE_LOG=debug relive replay --search t 2> log &
-        until grep -qs 'Some(Choice' log; do kill -0 $! || exit; sleep 0.01; done; kill $!; wait $!";
+        until grep -qs 'attempt with [1-9][0-9]* holds' log; do kill -0 $! || exit; sleep 0.01; done; kill $!; wait $!";
     site.run(script).expect_code(125);
     expect(
         &site.run("cat log t/solution.json").text(),

@@ -160,7 +160,7 @@ pub enum Until {
 }
 
 /// Makes a thread wait before an access.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Hold {
     /// The access.
     pub access: Access,
@@ -168,27 +168,48 @@ pub struct Hold {
     pub until: Until,
 }
 
+/// Holds are in the order of their rows, in which the runtime looks them up.
+impl Ord for Hold {
+    fn cmp(&self, other: &Self) -> core::cmp::Ordering {
+        self.row().cmp(&other.row())
+    }
+}
+
+impl PartialOrd for Hold {
+    fn partial_cmp(&self, other: &Self) -> Option<core::cmp::Ordering> {
+        Some(self.cmp(other))
+    }
+}
+
 impl Hold {
+    // A hold that awaits no access has one of these in place of that access's address.
+    const IDLE: u64 = 0;
+    const CONFLICT: u64 = 1;
+    const IDLE_EACH_TIME: u64 = 2;
+
     /// Its row in the control block and in a stored solution.
     pub fn row(&self) -> [u64; 8] {
-        let until = match self.until {
-            Until::Idle => [0; 4],
-            Until::Conflict => [0, 0, 0, 1],
-            Until::IdleEachTime => [0, 0, 0, 2],
-            Until::Made(other) => other.words(),
+        let awaited = match self.until {
+            Until::Idle => Access { ip: Self::IDLE, ..Access::default() },
+            Until::Conflict => Access { ip: Self::CONFLICT, ..Access::default() },
+            Until::IdleEachTime => Access { ip: Self::IDLE_EACH_TIME, ..Access::default() },
+            Until::Made(awaited) => awaited,
         };
-        core::array::from_fn(|index| [self.access.words(), until][index / 4][index % 4])
+        let [thread, events, number, ip] = self.access.words();
+        [thread, events, number, ip, awaited.thread.into(), awaited.events, awaited.number, awaited.ip]
     }
 
     /// The inverse of [`Self::row`].
     pub fn of(row: [u64; 8]) -> Self {
-        let until = match row[7] {
-            0 => Until::Idle,
-            1 => Until::Conflict,
-            2 => Until::IdleEachTime,
-            _ => Until::Made(Access::of(&row[4..])),
+        let (access, awaited) = row.split_at(row.len() / 2);
+        let awaited = Access::of(awaited);
+        let until = match awaited.ip {
+            Self::IDLE => Until::Idle,
+            Self::CONFLICT => Until::Conflict,
+            Self::IDLE_EACH_TIME => Until::IdleEachTime,
+            _ => Until::Made(awaited),
         };
-        Self { access: Access::of(&row), until }
+        Self { access: Access::of(access), until }
     }
 }
 
