@@ -5,6 +5,7 @@
 #include <stdlib.h>
 #include <sys/mman.h>
 #include <sys/resource.h>
+#include <sys/shm.h>
 #include <sys/syscall.h>
 #include <sys/wait.h>
 #include <unistd.h>
@@ -20,6 +21,13 @@ static int is_locked(const void *address) {
 
 static char *fresh(size_t length) { return mmap(0, length, PROT_READ | PROT_WRITE, MAP_PRIVATE | MAP_ANONYMOUS, -1, 0); }
 
+static void *segment(size_t length) {
+    int id = shmget(IPC_PRIVATE, length, 0600);
+    void *start = shmat(id, NULL, 0);
+    shmctl(id, IPC_RMID, NULL);
+    return start;
+}
+
 static int error_of(int flags) { return mlockall(flags) ? errno : 0; }
 
 static void future(int flags) {
@@ -30,6 +38,7 @@ static void future(int flags) {
     printf("future %d: mapping %d, present %d, break %d, ", error, is_locked(small), is_present & 1, is_locked(more + PAGE));
     printf("too much %d", fresh(16 * MIB) == MAP_FAILED && errno == EAGAIN);
     printf(" %d, ", sbrk(16 * MIB) == (void *)-1);
+    printf("segment %d %d, ", is_locked(segment(PAGE)), segment(16 * MIB) == (void *)-1);
     int status;
     if (fork() == 0) _exit(is_locked(fresh(PAGE)));
     wait(&status);

@@ -83,8 +83,8 @@ fn mlockall_locks_the_memory_of_the_program() {
     }
     let expected = "too large 1, locked 0\n\
                     current 0: data 1, heap 1, stack 1, later 0\n\
-                    future 0: mapping 1, present 1, break 1, too much 1 1, child 0, afterwards 0\n\
-                    future 0: mapping 1, present 0, break 1, too much 1 1, child 0, afterwards 0\n\
+                    future 0: mapping 1, present 1, break 1, too much 1 1, segment 1 1, child 0, afterwards 0\n\
+                    future 0: mapping 1, present 0, break 1, too much 1 1, segment 1 1, child 0, afterwards 0\n\
                     forbidden 1, invalid 1\n";
     check("locked_memory", &[], expected);
 }

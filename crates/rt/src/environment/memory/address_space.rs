@@ -16,7 +16,7 @@ use relive_sys::linux::constants::{
     MAP_ANONYMOUS, MAP_FIXED, MAP_FIXED_NOREPLACE, MAP_TYPE, MREMAP_DONTUNMAP, MREMAP_FIXED, MREMAP_MAYMOVE, PAGE,
     SHM_REMAP,
 };
-use relive_sys::linux::syscall::number::{BRK, MMAP, MREMAP, MUNMAP, SHMAT};
+use relive_sys::linux::syscall::number::{BRK, MMAP, MREMAP, MUNMAP, SHMAT, SHMDT};
 use relive_sys::linux::syscall::{self, syscall6};
 
 const HUGE_PAGE: usize = 2 << 20;
@@ -263,8 +263,22 @@ impl AddressSpace {
     /// # Safety
     /// The arguments must be valid for the system call.
     pub(crate) unsafe fn attach(&mut self, arguments: &[usize; 6], bytes: usize) -> isize {
-        let [_, address, flags, ..] = *arguments;
         let bytes = bytes.next_multiple_of(PAGE);
+        // SAFETY: guaranteed by the caller. A segment that may not be locked is detached before the program sees it.
+        unsafe {
+            let result = self.attach_anywhere(arguments, bytes);
+            let start = result as usize;
+            if result > 0 && !locking::lock_new(&(start..start + bytes)) {
+                call(SHMDT, &[start, 0, 0, 0, 0, 0]);
+                self.give(start, bytes);
+                return EAGAIN;
+            }
+            result
+        }
+    }
+
+    unsafe fn attach_anywhere(&mut self, arguments: &[usize; 6], bytes: usize) -> isize {
+        let [_, address, flags, ..] = *arguments;
         // SAFETY: guaranteed by the caller, for each call.
         unsafe {
             if !self.chooses_addresses || address != 0 || flags & SHM_REMAP != 0 || bytes == 0 {
