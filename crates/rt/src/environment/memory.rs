@@ -33,6 +33,7 @@ use address_space::AddressSpace;
 use relive_order::Kind;
 use relive_patch::handover::Handover;
 use relive_patch::syscalls::program_call;
+use relive_sys::image::address_map::{OWN, SCRATCH};
 use relive_sys::linux::constants::{
     MAP_ANONYMOUS, MAP_FIXED, MAP_FIXED_NOREPLACE, MAP_PRIVATE, MAP_SHARED, MAP_TYPE, PAGE, PATH_MAX, PROT_EXEC,
     PROT_READ, PROT_WRITE,
@@ -379,4 +380,9 @@ pub(super) unsafe fn map_at(address: usize, length: usize, protection: usize, fl
     if found != address as isize {
         replayed::address_mismatch(address, found);
     }
+}
+
+/// Whether the mapping at `start` lies where the fixed address map keeps the runtime's library and data.
+pub fn is_runtime_mapping(start: usize) -> bool {
+    control::has_environment() && (OWN.contains(&start) || (SCRATCH..relive_heap::RANGE.start).contains(&start))
 }
