@@ -120,8 +120,7 @@ unsafe extern "C" fn before_handler(frame: *mut Frame) -> usize {
             return 0;
         }
         let visibility = change_visibility(is_mpi_library, info);
-        if decide(number as u32, info, &mut *(context as *mut Context), visibility & SUSPENDED != 0) == Arrival::Return
-        {
+        if decide(info, &mut *(context as *mut Context), visibility & SUSPENDED != 0) == Arrival::Return {
             restore_visibility(visibility);
             return 0;
         }
@@ -257,11 +256,11 @@ pub(crate) fn leave_frames(target: usize) {
     tls::set::<{ tls::FRAMES }>(top.addr());
 }
 
-unsafe fn decide(number: u32, info: &mut Info, context: &mut Context, in_mpi: bool) -> Arrival {
+unsafe fn decide(info: &mut Info, context: &mut Context, in_mpi: bool) -> Arrival {
     relive_rt::tools::dbi::counting::in_handler(info, context, is_fault(info));
     let Some(thread) = thread::current_if_known() else { return Arrival::Run };
     let mode = mode();
-    if thread.signals.take_self_sent(number) || positioned::arrived(thread, info) {
+    if thread.signals.take_self_sent(info) || positioned::arrived(thread, info) {
         return Arrival::Run;
     }
     if is_fault(info) {

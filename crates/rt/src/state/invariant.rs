@@ -25,6 +25,7 @@ pub(crate) enum Invariant {
     TaskHasRun,
     TaskIsLive,
     SignalHasArrived,
+    DeferredSignalHasTimer,
 }
 
 impl Invariant {
@@ -41,6 +42,7 @@ impl Invariant {
             Self::TaskHasRun => "only a thread that has a run makes a system call or gets a signal",
             Self::TaskIsLive => "the state of a thread that runs is not free",
             Self::SignalHasArrived => "a thread stops for a signal only if it has one",
+            Self::DeferredSignalHasTimer => "the deferral timer runs for the oldest deferred signal",
         }
     }
 }

@@ -7,7 +7,7 @@ use crate::real::{self, Object};
 use core::ffi::c_int;
 use relive_order::Kind;
 use relive_rt::gate::imposed;
-use relive_rt::gate::{record, replay};
+use relive_rt::gate::{record, replay, signals};
 use relive_rt::state::thread;
 use relive_rt::{Mode, mode};
 use relive_sys::front;
@@ -31,7 +31,7 @@ fn change(pc: usize, effect: impl FnOnce() -> c_int) -> c_int {
             record::without_object(Kind::LibcCall);
             let result = effect();
             // Pending signals that were unblocked must be handled before the call returns.
-            record::deliver_deferred_signals();
+            signals::deliver_before_return();
             result
         }
         Mode::Replay => {
@@ -47,7 +47,7 @@ fn change(pc: usize, effect: impl FnOnce() -> c_int) -> c_int {
             } else {
                 replay::leave(Kind::LibcCall, &[], false);
             }
-            replay::deliver_due();
+            signals::deliver_before_return();
             result
         }
     }

@@ -9,7 +9,7 @@ use crate::real::{self, Object, errno, set_errno};
 use core::ffi::c_int;
 use relive_order::Kind;
 use relive_rt::environment::dispatch::{self, passthrough};
-use relive_rt::gate::signals::deferred;
+use relive_rt::gate::signals::{self, deferred};
 use relive_rt::gate::steering::steering;
 use relive_rt::gate::{kernel_clock, record, replay};
 use relive_rt::state::object_clock::{self, Internal, internal};
@@ -52,7 +52,7 @@ fn send(number: c_int, target: Target, pc: usize, effect: impl FnOnce() -> c_int
             }
             wait_if_stopped(number);
             // A signal that the process sends to itself must be handled before the call returns.
-            record::deliver_deferred_signals();
+            signals::deliver_before_return();
             error
         }
         Mode::Replay => {
@@ -74,7 +74,7 @@ fn send(number: c_int, target: Target, pc: usize, effect: impl FnOnce() -> c_int
             let error =
                 replay::failure_of_last(Kind::Kill).unwrap_or(if control::has_environment() { 0 } else { error });
             wait_if_stopped(number);
-            replay::deliver_due();
+            signals::deliver_before_return();
             error
         }
     }

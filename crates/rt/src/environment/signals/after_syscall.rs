@@ -73,7 +73,7 @@ pub(super) fn mask_changed(unblocked: u64) {
     thread.signals.unblockings.set(thread.signals.unblockings.get() % AtReturn::UNBLOCKINGS_MAX + 1);
     let count = thread.signals.unblockings.get();
     match control::mode() {
-        Mode::Record if has_deferred() && thread.signals.has_any_of(unblocked) => {
+        Mode::Record if thread.signals.has_any_of(unblocked) => {
             deferred::deliver_at_return(thread, count);
         }
         Mode::Replay => signals::replay::deliver_at_return(count),

@@ -8,6 +8,7 @@
 
 use super::pending;
 use super::{MASK_BYTES, after_syscall, reserved_mask};
+use crate::gate::signals::deferred;
 use crate::state::control::{self, Mode, has_environment};
 use crate::state::signal_masks::{Masks, own};
 pub use crate::state::signal_masks::{blocked, is_blocked};
@@ -108,8 +109,9 @@ pub fn enter_handler(number: u32, blocks_itself: bool, context: &mut Context) {
 pub fn leave_handler(context: &mut Context) {
     let mask = context.mask;
     context.mask = super::without_reserved(mask);
-    if let Some(masks) = own() {
-        masks.returns.fetch_add(1, Ordering::Relaxed);
+    if let Some(thread) = thread::current_if_known() {
+        thread.masks.returns.fetch_add(1, Ordering::Relaxed);
+        deferred::handler_returned(thread);
     }
     store_and_release(mask);
 }

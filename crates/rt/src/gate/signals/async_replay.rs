@@ -7,7 +7,7 @@
 //!
 //! Only live state is compared. After an interceptor, caller-saved registers and unused parts of the stack hold
 //! leftovers of the runtime, which differ between recording and replay. The launcher finds the live registers and
-//! memory by analysing the code from that instruction on (`crates/session/src/service/liveness.rs`).
+//! memory by analysing the code from that instruction on (`crates/binaries/src/liveness.rs`).
 //!
 //! A full comparison calls a handler and takes microseconds. So the breakpoint's stub first compares registers, in
 //! nanoseconds, and any other value that has once rejected a hit is added to the stub's checks.

@@ -20,53 +20,48 @@
 //! returns (`crates/rt/src/environment/signals/after_syscall.rs`).
 //!
 //! In a replay no signal is sent by the program: handlers run where the trace says.
+//!
+//! `deferred/machine.rs` has the states of a thread's deferred signals.
 
 mod at_return;
-mod backlog;
-mod timeout;
+mod kernel;
+mod machine;
+mod sent;
+mod waiting;
 
 use super::{siginfo, snapshot};
 use crate::gate::{divergence, kernel_clock, record, replay, schedule};
 use crate::state::cell::OnlyCells;
 use crate::state::object_clock::{self, Internal, internal};
 use crate::state::thread::Thread;
-use crate::state::{control, signal_masks, slow_path};
+use crate::state::{control, slow_path};
 use crate::stream::writer;
 use crate::upcalls;
 pub use at_return::AtReturn;
-use backlog::Backlog;
 use core::cell::Cell;
-use core::sync::atomic::{Ordering, compiler_fence};
+use kernel::{Deferral, change};
+pub use machine::DEFER_TIMEOUT_MS;
+use machine::Place;
 use relive_order::Kind;
 use relive_patch::syscalls::program_call::is_program_syscall;
 use relive_sys::abi::tls;
 use relive_sys::linux::constants;
 use relive_sys::linux::constants::SI_TIMER;
-use relive_sys::linux::signal::{
-    Context, Info, Interrupted, SI_MESGQ, SI_QUEUE, bit, block, queue, queue_to_process, take_pending, unblock,
-};
+use relive_sys::linux::signal::{Context, Info, Interrupted, SI_MESGQ, SI_QUEUE, bit, block, queue, unblock};
 use relive_trace::control::cause;
 use relive_trace::record::{IN_USER_CODE, RETURNS, Record};
-pub use timeout::DEFER_TIMEOUT_MS;
-use timeout::Timeout;
-
-const PENDING: usize = 16;
+use sent::Sent;
 
 /// A thread's deferred signals and related state.
 ///
-/// The thread and the runtime's handlers on that thread both use it, never in parallel. A handler only appends, so the
-/// interrupted code sees its changes as a whole.
+/// The thread and the runtime's handlers on that thread both use it, never in parallel.
 #[derive(Debug)]
 pub struct Deferred {
-    pending: [Cell<Option<Info>>; PENDING],
-    backlog: Backlog,
-    /// The mask of signals that the thread left to other threads, and blocks until its next operation.
-    left_to_others: Cell<u64>,
-    /// The signal that the thread is currently sending to itself.
-    sending: Cell<Option<u32>>,
+    deferral: Deferral,
+    /// The signal that the thread is sending to itself at an operation.
+    sending: Sent,
     /// At the serial level: the signal that the scheduler has sent the thread at its last stop.
-    pub(super) positioned: Cell<Option<Info>>,
-    timeout: Timeout,
+    pub(super) positioned: Sent,
     /// No signal is delivered just before the event with this number (counted from 1). 0 means no such event.
     held_until: Cell<u64>,
     /// The number of handlers run so far.
@@ -96,18 +91,15 @@ pub struct Deferred {
     pub(crate) spawn_defaults: Cell<(u32, u64)>,
 }
 
-// SAFETY: each field is a cell, or consists of cells.
+// SAFETY: each field is a cell, or consists of cells. Only `kernel::change` borrows the machine, and replaces nothing.
 unsafe impl OnlyCells for Deferred {}
 
 impl Deferred {
     /// The initial state, with no deferred signals.
     pub const NONE: Self = Self {
-        pending: [const { Cell::new(None) }; PENDING],
-        backlog: Backlog::EMPTY,
-        left_to_others: Cell::new(0),
-        sending: Cell::new(None),
-        positioned: Cell::new(None),
-        timeout: Timeout::stopped(),
+        deferral: Deferral::EMPTY,
+        sending: Sent::NONE,
+        positioned: Sent::NONE,
         held_until: Cell::new(0),
         delivered: Cell::new(0),
         restarts: Cell::new(false),
@@ -123,28 +115,25 @@ impl Deferred {
         spawn_defaults: Cell::new((0, 0)),
     };
 
-    fn pending(&self) -> impl Iterator<Item = Option<Info>> {
-        self.pending.iter().map(Cell::get)
+    /// Whether a signal in `mask` may be deferred.
+    pub(crate) fn has_any_of(&self, mask: u64) -> bool {
+        self.deferral.numbers() & mask != 0
     }
 
-    /// Whether a signal in `mask` is deferred.
-    pub(crate) fn has_any_of(&self, mask: u64) -> bool {
-        self.pending().flatten().any(|info| mask & bit(info.number as u32) != 0)
+    /// Whether a deferred signal is to be delivered at the thread's next tick.
+    pub(super) fn is_due(&self) -> bool {
+        self.deferral.is_due()
     }
 
     /// Whether the runtime is sending this signal to the thread in order to run its handler.
     pub(crate) fn is_sending(&self, number: u32) -> bool {
-        self.sending.get() == Some(number) || self.positioned.get().is_some_and(|info| info.number as u32 == number)
+        self.sending.number() == Some(number) || self.positioned.number() == Some(number)
     }
 
     /// Returns whether this is the signal that [`deliver_pending`] or [`replay()`] has just sent, and if so clears that
     /// mark.
-    pub fn take_self_sent(&self, number: u32) -> bool {
-        let ours = self.sending.get() == Some(number);
-        if ours {
-            self.sending.set(None);
-        }
-        ours
+    pub fn take_self_sent(&self, info: &mut Info) -> bool {
+        self.sending.take(info)
     }
 }
 
@@ -157,13 +146,10 @@ pub enum Arrival {
     Return,
 }
 
-/// The first real-time signal. The kernel queues these, and merges pending instances of lower ones.
-const FIRST_QUEUED: i32 = 32;
-
 /// Decides whether to handle or defer a signal that arrived during a recording. `now` is true if the thread is blocked
 /// in an interceptor. `inside` is true if the signal interrupted the runtime, where nothing may be recorded.
 pub fn on_arrival(thread: &Thread, info: &mut Info, context: &mut Context, now: bool, inside: bool) -> Arrival {
-    if thread.signals.timeout.has_sent(info) {
+    if thread.signals.deferral.is_from_timer(info) {
         return on_timeout(thread, info, context, inside);
     }
     // A system call that starts again may block for ever, and a thread makes no tick meanwhile.
@@ -184,28 +170,19 @@ pub fn on_arrival(thread: &Thread, info: &mut Info, context: &mut Context, now: 
             return Arrival::Return;
         }
     }
-    let same = |p: Option<Info>| p.is_some_and(|p| p.number == info.number);
-    if info.number >= FIRST_QUEUED || !thread.signals.pending().any(same) {
-        // As in the kernel, a standard signal that is already pending is not queued again.
-        if let Some(free) = thread.signals.pending.iter().find(|p| p.get().is_none()) {
-            free.set(Some(*info));
-        } else if !(is_program_syscall(context.pc()) && info.code != SI_TIMER && thread.signals.backlog.push(info)) {
-            // A timer's signals may arrive faster than deferred ones are handled.
-            record_delivery(thread, info);
-            return Arrival::Run;
-        }
-    }
-    if is_program_syscall(context.pc()) && may_come_from_call(info) {
+    let is_in_call = is_program_syscall(context.pc());
+    if is_in_call && may_come_from_call(info) {
         thread.signals.raised_by_call.set(true);
         count_send(thread);
     }
-    compiler_fence(Ordering::SeqCst);
-    slow_path::raise(slow_path::SIGNAL);
-    thread.signals.timeout.start(thread.tid.get(), info.number);
-    if thread.serial.is_on() {
-        schedule::request_stop(thread);
-    }
-    Arrival::Return
+    // A timer's signals may arrive faster than deferred ones are handled.
+    let may_run = !inside && (info.code == SI_TIMER || !is_in_call && !thread.serial.is_on());
+    let Some(oldest) = change(thread, |machine, linux| machine.defer(linux, *info, may_run)) else {
+        return Arrival::Return;
+    };
+    *info = oldest;
+    record_delivery(thread, info);
+    Arrival::Run
 }
 
 /// Whether this signal may be a side effect of a system call that does not explicitly send signals.
@@ -226,92 +203,49 @@ pub fn count_send(thread: &Thread) {
     thread.signals.sends.set(thread.signals.sends.get().wrapping_add(1));
 }
 
-/// Requeues in the kernel a signal that the thread blocks. A process-directed signal goes back to the process if the
-/// thread may exit without unblocking it.
-fn give_back(thread: &Thread, info: &Info) {
-    // If the deferral timer's signal were pending, the kernel would merge this one into it, and no handler would run.
-    if info.number < FIRST_QUEUED
-        && let Some(earlier) = take_pending(info.number as u32)
-        && earlier.is_process_directed(control::pid())
-    {
-        queue_to_process(thread.tid.get(), &earlier);
-    }
-    let for_all = thread.finished.get() && info.is_process_directed(control::pid());
-    if !for_all || queue_to_process(thread.tid.get(), info) != 0 {
-        queue(control::pid(), thread.tid.get(), info);
-    }
-}
-
 /// Requeues a signal for the process, and blocks it in this thread both during the current handler, whose mask may not
 /// include it, and after the handler returns. Returns whether that succeeded.
 fn leave_to_others(thread: &Thread, info: &Info, context: &mut Context) -> bool {
-    if upcalls::without_reserved_signals(bit(info.number as u32)) == 0 {
-        return false;
+    let mask = upcalls::without_reserved_signals(bit(info.number as u32));
+    let is_left = mask != 0 && change(thread, |machine, linux| machine.leave_to_others(linux, info));
+    if is_left {
+        context.mask |= mask;
     }
-    block(info.number as u32);
-    if queue_to_process(thread.tid.get(), info) != 0 {
-        return false;
-    }
-    let bit = 1 << (info.number - 1);
-    context.mask |= bit;
-    thread.signals.left_to_others.set(thread.signals.left_to_others.get() | bit);
-    slow_path::raise(slow_path::SIGNAL);
-    true
-}
-
-/// At an operation, takes back the signals that the thread left to others and that are still pending.
-fn take_back(thread: &Thread) {
-    let left = thread.signals.left_to_others.replace(0);
-    for number in (1..=64).filter(|number| left >> (number - 1) & 1 != 0) {
-        let Some(free) = thread.signals.pending().position(|p| p.is_none()) else { break };
-        // The deferral timer may have fired meanwhile with the same signal number.
-        let of_program = |info: &Info| !thread.signals.timeout.has_sent(info);
-        let taken = take_pending(number).filter(of_program).or_else(|| take_pending(number));
-        thread.signals.pending[free].set(taken);
-    }
-    if left != 0 {
-        unblock(left);
-    }
+    is_left
 }
 
 /// Handles the deferral timeout: the thread has reached no operation, so the timer's signal is replaced by the deferred
 /// one.
 fn on_timeout(thread: &Thread, info: &mut Info, context: &Context, inside: bool) -> Arrival {
-    let number = info.number;
-    let Some(waiting) = thread.signals.pending().position(|p| p.is_some_and(|p| p.number == number)) else {
-        return Arrival::Return;
-    };
     // At the serial level the timer serves only a thread that is blocked. Any other reaches a tick.
     let awaits_tick = thread.serial.is_on() && !is_program_syscall(context.pc());
-    if inside || awaits_tick || thread.signals.is_creating_process.get() || thread.masks.is_changing() {
-        if thread.serial.is_on() {
-            schedule::request_stop(thread);
-        }
-        slow_path::raise(slow_path::SIGNAL);
-        thread.signals.timeout.set(DEFER_TIMEOUT_MS);
-        return Arrival::Return;
-    }
     // SAFETY: the kernel made the context.
-    let is_blocked = unsafe { context.system_call() }.is_some_and(|call| !call.finished);
-    if !is_blocked && thread.signals.timeout.extend() {
+    let is_blocked = || unsafe { context.system_call() }.is_some_and(|call| !call.finished);
+    let place = if inside || awaits_tick || thread.signals.is_creating_process.get() || thread.masks.is_changing() {
+        Place::Unfit
+    } else if is_blocked() {
+        Place::Blocked
+    } else {
+        Place::UserCode
+    };
+    let number = info.number as u32;
+    let Some(deferred) = change(thread, |machine, linux| machine.timer_expired(linux, number, place)) else {
         return Arrival::Return;
-    }
-    *info = thread.signals.pending[waiting].take().expect("the signal that was found is pending");
-    slow_path::clear(slow_path::SIGNAL);
-    thread.signals.timeout.stop();
+    };
+    *info = deferred;
     if thread.serial.is_on() {
         record_delivery(thread, info);
     } else {
         record_async_delivery(thread, info, context);
     }
-    if thread.signals.pending().all(|p| p.is_none()) {
-        thread.signals.pending[0].set(thread.signals.backlog.pop());
-    }
-    if let Some(other) = thread.signals.pending.iter().find_map(Cell::get) {
-        slow_path::raise(slow_path::SIGNAL);
-        thread.signals.timeout.start(thread.tid.get(), other.number);
-    }
     Arrival::Run
+}
+
+/// Called when a handler of the program has returned. The signals that waited behind it are due again.
+pub(crate) fn handler_returned(thread: &Thread) {
+    if thread.signals.has_any_of(u64::MAX) && !thread.signals.is_due() {
+        change(thread, |machine, _| machine.handler_returned());
+    }
 }
 
 /// Calls [`deliver_pending`] if any signal is deferred.
@@ -326,28 +260,13 @@ pub(super) fn take_deliverable(thread: &Thread) -> Option<Info> {
     if is_held(thread) || thread.masks.is_changing() {
         return None;
     }
-    let signals = &thread.signals;
-    let info = signals.pending.iter().find_map(Cell::take)?;
-    if signals.pending().all(|p| p.is_none()) {
-        signals.pending[0].set(signals.backlog.pop());
-    }
-    signals.timeout.stop();
-    match signals.pending.iter().find_map(Cell::get) {
-        Some(other) => thread.signals.timeout.start(thread.tid.get(), other.number),
-        None if signals.left_to_others.get() == 0 => slow_path::clear(slow_path::SIGNAL),
-        None => {}
-    }
-    if signal_masks::is_blocked(info.number as u32) {
-        give_back(thread, &info);
-        return None;
-    }
-    Some(info)
+    change(thread, |machine, linux| machine.take_at_tick(linux))
 }
 
 /// Whether no handler may run at present.
 fn is_held(thread: &Thread) -> bool {
     let signals = &thread.signals;
-    let is_sending = signals.sending.get().is_some() || signals.positioned.get().is_some();
+    let is_sending = signals.sending.number().is_some() || signals.positioned.number().is_some();
     is_sending || signals.is_creating_process.get() || signals.held_until.get() == thread.events() + 1
 }
 
@@ -378,8 +297,7 @@ fn deliver(thread: &Thread, call: Option<(u32, u32)>) {
         }
         let sends = thread.signals.sends.get();
         deliver_each(thread, call);
-        // A signal that a handler sent while it was blocked has arrived with the handler's return. Other new signals
-        // wait, because a fast timer could otherwise keep the thread here for ever.
+        // A signal that a handler sent while it was blocked has arrived with the handler's return.
         if thread.signals.sends.get() == sends || tls::get::<{ tls::SLOW_PATH }>() & slow_path::SIGNAL == 0 {
             return;
         }
@@ -387,23 +305,9 @@ fn deliver(thread: &Thread, call: Option<(u32, u32)>) {
 }
 
 fn deliver_each(thread: &Thread, call: Option<(u32, u32)>) {
-    slow_path::clear(slow_path::SIGNAL);
     thread.signals.raised_by_call.set(false);
-    thread.signals.timeout.stop();
-    take_back(thread);
-    for i in 0.. {
-        let next = if i < PENDING { thread.signals.pending[i].take() } else { thread.signals.backlog.pop() };
-        let Some(info) = next else {
-            if i < PENDING {
-                continue;
-            }
-            break;
-        };
-        if signal_masks::is_blocked(info.number as u32) {
-            // The program has blocked the signal meanwhile. The kernel keeps it pending until it is unblocked.
-            give_back(thread, &info);
-            continue;
-        }
+    for _ in 0..change(thread, |machine, linux| machine.begin_batch(linux)) {
+        let Some(info) = change(thread, |machine, linux| machine.take_in_batch(linux)) else { return };
         if let Some((delivered, unblockings)) = call {
             let result = AtReturn::new(info.number as u8, delivered, unblockings).encode();
             defer_past_next_event(thread);
@@ -413,6 +317,8 @@ fn deliver_each(thread: &Thread, call: Option<(u32, u32)>) {
         record_delivery(thread, &info);
         send(thread, &info);
     }
+    // No handler has run if the program has changed the signal's action.
+    handler_returned(thread);
 }
 
 /// Records that a handler is about to run.
@@ -448,11 +354,12 @@ fn record_delivery_with(thread: &Thread, info: &Info, how: u32) {
 
 /// Sends a signal to the calling thread. The handler runs before this function returns.
 fn send(thread: &Thread, info: &Info) {
-    thread.signals.sending.set(Some(info.number as u32));
-    compiler_fence(Ordering::SeqCst);
+    let number = info.number as u32;
+    block(number);
+    thread.signals.sending.set(info);
     queue(control::pid(), thread.tid.get(), info);
-    compiler_fence(Ordering::SeqCst);
-    thread.signals.sending.set(None);
+    unblock(bit(number));
+    thread.signals.sending.clear();
 }
 
 /// In a replay, runs the handler of a signal at the point where the recording ran it.
@@ -472,8 +379,7 @@ pub fn replay_here(thread: &Thread, number: u32) {
     let mut info = Info::from_us(number as i32, control::pid());
     replay_event(thread, &mut info);
     block(number);
-    thread.signals.sending.set(Some(number));
-    compiler_fence(Ordering::SeqCst);
+    thread.signals.sending.set(&info);
     queue(control::pid(), thread.tid.get(), &info);
 }
 

@@ -12,9 +12,9 @@ use crate::state::thread::Thread;
 use relive_order::Kind;
 use relive_sys::linux::signal::{Info, queue};
 
-/// Whether the thread has a deferred signal.
+/// Whether the thread has a deferred signal for its next tick.
 pub(crate) fn is_pending(thread: &Thread) -> bool {
-    thread.signals.has_any_of(u64::MAX)
+    thread.signals.is_due()
 }
 
 /// Takes the deferred signal whose handler can run at the thread's current stop. Runs natively.
@@ -22,22 +22,21 @@ pub(crate) fn take(thread: &Thread) -> Option<Info> {
     // A signal that the translator has deferred arrives first, and all others are blocked until then.
     // SAFETY: this runs natively in a translated thread.
     let is_free = is_pending(thread) && unsafe { relive_dbi::deferred_signal() }.is_none();
-    is_free.then(|| deferred::take_deliverable(thread)).flatten()
+    if is_free { deferred::take_deliverable(thread) } else { None }
 }
 
 /// Sends the thread a signal that arrives when it leaves its current stop. Runs natively.
 pub(crate) fn send(thread: &Thread, info: &Info) {
-    thread.signals.positioned.set(Some(*info));
+    thread.signals.positioned.set(info);
     queue(control::pid(), thread.tid.get(), info);
 }
 
 /// Returns whether this is the signal that [`send`] has sent. If so, records or replays its delivery, and puts the
 /// right `siginfo_t` into `info`.
 pub fn arrived(thread: &Thread, info: &mut Info) -> bool {
-    let Some(sent) = thread.signals.positioned.get().filter(|sent| sent.number == info.number) else { return false };
-    thread.signals.positioned.set(None);
-    // The kernel may have merged it with another instance.
-    *info = sent;
+    if !thread.signals.positioned.take(info) {
+        return false;
+    }
     if control::mode() == Mode::Replay {
         deferred::replay_event(thread, info);
         return true;
