@@ -430,6 +430,7 @@ impl<H: Host, T: Tool> Engine<H, T> {
                 area.show_trap_flag();
             }
             engine.serve(area);
+            crate::process::signals::order_deferred(area);
             if let Some(block) = block {
                 area.hide_trap_flag();
                 block.leave();

@@ -20,7 +20,8 @@
 
 pub(crate) mod emulation;
 mod mappings;
-mod signals;
+pub(crate) mod requeue;
+pub(crate) mod signals;
 mod syscalls;
 mod threads;
 

@@ -12,6 +12,7 @@ use crate::assembler::Operand;
 use crate::process::emulation::ThreadBlock;
 use crate::schedule::Progress;
 use core::mem::offset_of;
+use relive_sys::linux::signal::Info;
 
 /// Number of 64-bit slots that a tool has in each spill area.
 pub const TOOL_WORDS: usize = 72;
@@ -102,6 +103,8 @@ pub(crate) struct Area {
     /// Null unless the host stands in for the kernel.
     pub(crate) block: *const ThreadBlock,
     pub(crate) progress: Progress,
+    /// That signal's `siginfo_t`, with the number 0 once it is at the front of the kernel's queue.
+    pub(crate) requeued: Info,
     pub(crate) tool: [u64; TOOL_WORDS],
     pub(crate) vectors: Vectors,
 }

@@ -85,9 +85,18 @@ impl Outcome {
 fn a_signal_that_a_call_causes_is_handled_before_it_returns() {
     let guest = Guest::build("self_signals");
     guest.check(&[]).assert_lines(32, "): 1");
-    // The guest's volatile counters would make `auto` choose the serial level, which lacks the rule for queued signals.
-    guest.check_with(&["--level", "sync"], &["threaded"]).assert_lines(32, "): 1");
+    for level in ["--level=sync", "--level=serial"] {
+        guest.check_with(&[level], &["threaded"]).assert_lines(32, "): 1");
+    }
     guest.check_with(&["--order-only"], &["order-only"]).assert_lines(17, "): 1");
+}
+
+#[test]
+fn real_time_signals_keep_their_order() {
+    let guest = Guest::build("queued_in_order");
+    for level in ["--level=sync", "--level=serial", "--level=syscall"] {
+        guest.check_with(&[level], &[]).assert_lines(4, ": 0 misplaced");
+    }
 }
 
 #[test]

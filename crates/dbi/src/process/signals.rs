@@ -181,6 +181,7 @@ impl<H: Host, T: Tool> Engine<H, T> {
         // SAFETY: only this thread uses these fields, and the interrupted code reads them later.
         unsafe {
             ((*area).mask, (*area).deferred_signal, (*area).blocked) = (context.mask, number as u32, 1);
+            (*area).requeued = *info;
             if let Some(word) = (*area).progress.interrupt.load(Ordering::Relaxed).as_ref() {
                 word.fetch_add(1, Ordering::Release);
             }
@@ -300,6 +301,21 @@ impl<H: Host, T: Tool> Engine<H, T> {
         area.set_general(Gpr::RDX, context.addr() as u64);
         area.set_general(Gpr::RSP, frame);
         engine.arrive(area, handler, None, true);
+    }
+}
+
+/// Called when the thread is about to leave the translator. Makes sure that a signal which it has deferred comes first.
+///
+/// # Safety
+/// `area` is the calling thread's.
+#[inline]
+pub(crate) unsafe fn order_deferred(area: *mut Area) {
+    // SAFETY: guaranteed by the caller. With all signals blocked, no handler writes to the area.
+    unsafe {
+        if (&raw const (*area).blocked).read_volatile() != 0 {
+            super::requeue::move_to_front(&(&raw const (*area).requeued).read_volatile());
+            (*area).requeued.number = 0;
+        }
     }
 }
 

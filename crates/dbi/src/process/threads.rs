@@ -165,6 +165,7 @@ impl<H: Host, T: Tool> Engine<H, T> {
         }
         child.vectors.0.copy_from_slice(&area.vectors.0);
         (child.blocked, child.mask) = (1, mask);
+        child.requeued.number = 0;
         self.threads.fetch_add(1, Ordering::AcqRel);
         self.find(child, out.target, None);
         let child = core::ptr::from_mut(child);
