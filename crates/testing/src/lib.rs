@@ -24,6 +24,7 @@ pub mod runner;
 pub mod sandbox;
 pub mod seeds;
 pub mod site;
+pub mod stepping;
 pub mod stress;
 pub mod text;
 pub mod timed;

@@ -46,6 +46,7 @@ mod shared_memory;
 mod shared_output;
 mod signal_before_exit;
 mod stack_residue;
+mod stepping;
 mod symbols;
 mod syscall_level;
 mod syscalls;

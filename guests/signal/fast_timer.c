@@ -1,5 +1,5 @@
-// A fast timer interrupts a loop of one kind of call so often that a signal arrives at each instruction of the call. The
-// output depends on the round in which each handler ran. A call at which relive runs no handler is followed by a lock.
+// A fast timer interrupts a loop of one kind of call. The output depends on the round in which each handler ran.
+// A call at which relive runs no handler is followed by a lock.
 #include "../transcript.h"
 #include <semaphore.h>
 #include <signal.h>
