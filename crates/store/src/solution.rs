@@ -154,3 +154,20 @@ impl Solution {
         search.holds.set(self.holds.iter().map(Hold::row));
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::Solution;
+    use relive_trace::control::search::Until;
+
+    /// The checksum covers this text, so a solution of a release is valid only if it is written again byte for byte.
+    #[test]
+    fn holds_keep_the_rows_and_the_order_of_released_solutions() {
+        let rows = "[1,2,0,4096,0,0,0,0],[1,2,0,4096,0,0,0,1],[1,2,0,4096,0,0,0,2],[1,2,1,4100,2,7,3,4200]";
+        let text = format!(r#"{{"is_complete":true,"races":[],"holds":[{rows}]}}"#);
+        let solution: Solution = serde_json::from_str(&text).unwrap();
+        let kinds: Vec<Until> = solution.holds.iter().map(|hold| hold.until).collect();
+        assert!(matches!(kinds[..], [Until::Idle, Until::Conflict, Until::IdleEachTime, Until::Made(_)]));
+        assert_eq!(serde_json::to_string(&solution).unwrap(), text);
+    }
+}
