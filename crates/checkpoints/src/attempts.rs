@@ -3,7 +3,7 @@
 use crate::EngineError;
 use crate::checkpoint::Checkpoint;
 use crate::pass::trying::Tried;
-use crate::pass::{Event, Pass, Request};
+use crate::pass::{Event, NO_OUTPUT, Pass, Request};
 use relive_host::launch::signals::BlockedSignals;
 use relive_host::sampler::Sampler;
 use relive_service::control_block::ControlBlock;
@@ -16,13 +16,14 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
-const NO_OUTPUT: [u64; 2] = [u64::MAX; 2];
 const BUDGET_BYTES: u64 = 1 << 30;
 /// The process runs this long between two checkpoints, and at least [`COST_FACTOR`] times as long as the last one took.
 const INTERVAL: Duration = Duration::from_millis(20);
 const COST_FACTOR: u32 = 10;
 /// A new hold needs no checkpoint that is nearer than this many ticks.
 const NEAR_TICKS: u64 = 1 << 15;
+/// Its checkpoint lies before it by this fraction of the way there, because the next holds tend to lie a little earlier.
+const NEAR_SHARE: u64 = 8;
 
 /// An attempt that has ended.
 pub struct Attempt {
@@ -69,8 +70,10 @@ impl<'a> Attempts<'a> {
         self.holds.clone_from(holds);
         pass.shared.control().search.holds.set(holds.iter().map(Hold::row));
         pass.shared.control().search.mode.store(mode::TRIES, Relaxed);
-        // The next holds tend to lie a little before this one.
-        let goal = near.checked_sub(now).filter(|&distance| distance > NEAR_TICKS).map(|distance| near - distance / 8);
+        let goal = near
+            .checked_sub(now)
+            .filter(|&distance| distance > NEAR_TICKS)
+            .map(|distance| near - distance / NEAR_SHARE);
         let mut sampler = Sampler::new(Instant::now());
         let mut interval = INTERVAL;
         let mut crashed = None;

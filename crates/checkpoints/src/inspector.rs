@@ -3,6 +3,7 @@
 use crate::EngineError;
 use crate::memory::Memory;
 use crate::note::Note;
+use crate::pass::LastCall;
 pub use crate::timeline::history::{Hit, Sought};
 use crate::timeline::{Arrival, Place, Settings, Timeline};
 use crate::{CHECKPOINT_BYTES, auxv};
@@ -114,7 +115,7 @@ impl<'a> Inspector<'a> {
         };
         let arrival = self.timeline.run_out(breakpoints, &mut poll)?;
         let link = &shared.control().gdb;
-        let last_call = Moment { clock: link.last_call[0].load(Relaxed), ip: 0 };
+        let last_call = Moment { clock: LastCall::of(link).clock, ip: 0 };
         let finish = match arrival {
             Arrival::At(Stop { reason: Reason::Signal(number), .. }) => Finish::Signal(number),
             Arrival::Gone(outcome) => Finish::Over(last_call, Some(outcome)),

@@ -28,6 +28,9 @@ use std::time::Instant;
 /// How often a running replay is checked for its end, and the user for an interrupt.
 const POLL: futex::Timespec = futex::Timespec { tv_sec: 0, tv_nsec: 2_000_000 };
 
+/// With this much of standard output and standard error echoed before, a pass shows nothing.
+pub(crate) const NO_OUTPUT: [u64; 2] = [u64::MAX; 2];
+
 /// The breakpoints and watchpoints that the client has set.
 #[derive(Clone, Debug, Default)]
 pub struct Traps {
@@ -107,6 +110,19 @@ impl Request<'static> {
         event: None,
         hit: None,
     };
+}
+
+/// The last system call of the debugged process.
+pub(crate) struct LastCall {
+    pub(crate) clock: u64,
+    pub(crate) thread: u32,
+}
+
+impl LastCall {
+    pub(crate) fn of(link: &Link) -> Self {
+        let [clock, thread] = link.last_call.each_ref().map(|word| word.load(Relaxed));
+        Self { clock, thread: thread as u32 }
+    }
 }
 
 /// How a request has ended.
@@ -222,9 +238,9 @@ impl<'a> Pass<'a> {
         link.stepper.store(request.stepper.map_or(0, |it| it.thread + 1), Relaxed);
         link.steps_from.store(request.stepper.map_or(0, |it| it.from_clock), Relaxed);
         link.step_frames.store(request.stepper.map_or(0, |it| it.frames), Relaxed);
-        for (words, wanted) in [(&link.event, request.event), (&link.hit, request.hit)] {
-            words[0].store(wanted.map_or(0, |(thread, _)| u64::from(thread) + 1), Relaxed);
-            words[1].store(wanted.map_or(0, |(_, count)| count), Relaxed);
+        for ([thread, count], wanted) in [(&link.event, request.event), (&link.hit, request.hit)] {
+            thread.store(wanted.map_or(0, |(thread, _)| u64::from(thread) + 1), Relaxed);
+            count.store(wanted.map_or(0, |(_, count)| count), Relaxed);
         }
         link.breakpoints.set(request.traps.breakpoints.iter().copied());
         link.intercepted.set(request.traps.intercepted.iter().copied());

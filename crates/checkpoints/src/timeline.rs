@@ -7,7 +7,7 @@ mod places;
 use crate::EngineError;
 use crate::checkpoint::Checkpoint;
 use crate::note::Note;
-use crate::pass::{Event, Pass, Request, Stepper, Traps, skip_output};
+use crate::pass::{Event, LastCall, NO_OUTPUT, Pass, Request, Stepper, Traps, skip_output};
 pub use backward::ANY_DEPTH;
 pub use places::Place;
 use relive_host::launch::signals::BlockedSignals;
@@ -16,7 +16,6 @@ use relive_service::control_block::ControlBlock;
 use relive_session::replay::Replayer;
 use relive_trace::control::debugger::{Link, Moment, Reason, Stop, command};
 use rustix::process::Signal;
-use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
 /// The process runs at least this long between two checkpoints, and at least [`COST_FACTOR`] times as long as the last
@@ -121,7 +120,7 @@ impl<'a> Timeline<'a> {
             start: Moment::START,
             is_dirty: false,
             is_trial: false,
-            echoed: [if shows_output { 0 } else { u64::MAX }; 2],
+            echoed: if shows_output { [0; 2] } else { NO_OUTPUT },
             interval,
             until_checkpoint: interval,
         };
@@ -269,9 +268,9 @@ impl<'a> Timeline<'a> {
             Event::Halted(stop) => Arrival::At(stop),
             Event::Stuck(note) => {
                 notify(note);
-                let [clock, thread] = pass.link().last_call.each_ref().map(|word| word.load(Relaxed));
+                let LastCall { clock, thread } = LastCall::of(pass.link());
                 let at = Moment::after(clock);
-                Arrival::End(Stop { at, thread: thread as u32, reason: Reason::Limit, access: None })
+                Arrival::End(Stop { at, thread, reason: Reason::Limit, access: None })
             }
             Event::Ended(outcome, note) => {
                 note.into_iter().for_each(notify);
@@ -313,7 +312,7 @@ impl<'a> Timeline<'a> {
     pub fn run_dirty(&mut self, request: &Request<'_>, interrupt: Interrupt<'_>) -> Result<Option<Stop>, EngineError> {
         self.mark_dirty()?;
         // The user sees the replay's output when the replay itself gets there.
-        self.pass.iter().for_each(|pass| skip_output(&pass.shared, [u64::MAX; 2]));
+        self.pass.iter().for_each(|pass| skip_output(&pass.shared, NO_OUTPUT));
         let now = self.now;
         let arrival = self.run(request, interrupt)?;
         self.now = now;

@@ -19,14 +19,20 @@ use std::time::{Duration, Instant};
 const PAUSE_TIMEOUT: Duration = Duration::from_millis(100);
 const ANSWER_POLL: Duration = Duration::from_micros(200);
 
+/// The id under which a process's parent knows it, and its present one.
+#[derive(Clone, Copy, Default)]
+struct Pids {
+    first_pid: u32,
+    pid: u32,
+}
+
 /// The other processes pause as long as this exists.
 struct Pause<'a>(&'a CopiedProcesses);
 
 impl<'a> Pause<'a> {
-    /// `pids` has the first and the present id of each process.
-    fn begin(table: &'a CopiedProcesses, pids: &[[u32; 2]]) -> Self {
+    fn begin(table: &'a CopiedProcesses, pids: &[Pids]) -> Self {
         for (index, entry) in table.entries.iter().enumerate() {
-            let [first_pid, pid] = pids.get(index).copied().unwrap_or_default();
+            let Pids { first_pid, pid } = pids.get(index).copied().unwrap_or_default();
             entry.first_pid.store(first_pid, Release);
             entry.pid.store(pid, Release);
             entry.answer.store(0, Release);
@@ -106,7 +112,8 @@ impl Pass<'_> {
         let block = Arc::clone(&self.shared);
         let table = &block.control().gdb.processes;
         let first_pid = |pid| table.find(pid).map_or(pid, |entry| entry.first_pid.load(Acquire));
-        let _pause = Pause::begin(table, &pids.iter().map(|&pid| [first_pid(pid), pid]).collect::<Vec<_>>());
+        let _pause =
+            Pause::begin(table, &pids.iter().map(|&pid| Pids { first_pid: first_pid(pid), pid }).collect::<Vec<_>>());
         let processes = self.freeze(&table.entries[..pids.len()])?;
         ensure(self.halted_at == halted_at, "taking a checkpoint has moved the process")?;
         if processes.len() == pids.len() && (pids.len() == 1 || self.copied_pids() == Some(pids)) {
@@ -153,7 +160,8 @@ impl Pass<'_> {
         let block = Arc::clone(&self.shared);
         let link = &block.control().gdb;
         link.state.store(RUNNING, Relaxed);
-        let pids: Vec<_> = checkpoint.processes.iter().map(|it| [it.first_pid, it.pid]).collect();
+        let pids: Vec<_> =
+            checkpoint.processes.iter().map(|it| Pids { first_pid: it.first_pid, pid: it.pid }).collect();
         let _pause = Pause::begin(&link.processes, &pids);
         for (index, (frozen, entry)) in checkpoint.processes.iter().zip(&link.processes.entries).enumerate() {
             let Some(pid) = copy(link, frozen) else { return Ok(false) };

@@ -17,6 +17,8 @@ const GROWTH: u64 = 4;
 const STRETCH_TICKS_MAX: u64 = 1 << 24;
 /// A hit is slow. A scan that has had this many skips to the second half of what is left.
 const HITS_MAX: u64 = 2000;
+/// The strides in which the death of a process is approached.
+const STRIDE_TICKS: [u64; 4] = [1 << 20, 1 << 12, 1 << 6, 1];
 
 /// What a search looks for.
 #[derive(Clone, Debug, Default)]
@@ -101,7 +103,7 @@ impl Timeline<'_> {
     /// strides, and the control block keeps the last step of the process.
     pub(crate) fn go_before_death(&mut self, interrupt: Interrupt<'_>) -> Result<(), EngineError> {
         self.rewind(false, |_| true)?;
-        for stride in [1 << 20, 1 << 12, 1 << 6, 1] {
+        for stride in STRIDE_TICKS {
             let mut alive = self.moment();
             loop {
                 let limit = Moment { clock: alive.clock + stride, ip: 0 };

@@ -2,7 +2,7 @@
 
 use super::{Arrival, Interrupt, Timeline};
 use crate::EngineError;
-use crate::pass::{Request, Traps, skip_output};
+use crate::pass::{LastCall, NO_OUTPUT, Request, Traps, skip_output};
 use crate::race_stops::RaceStops;
 use relive_trace::control;
 use relive_trace::control::debugger::{Moment, Reason, Stop};
@@ -76,7 +76,7 @@ impl Timeline<'_> {
 
     /// Makes every later run halt at the two accesses of `race`, and starts such a run.
     pub fn halt_at(&mut self, race: &RaceStops, interrupt: Interrupt<'_>) -> Result<(), EngineError> {
-        self.echoed = [u64::MAX; 2];
+        self.echoed = NO_OUTPUT;
         self.pass.iter().for_each(|pass| skip_output(&pass.shared, self.echoed));
         self.is_trial = true;
         let mut found = Vec::new();
@@ -98,7 +98,7 @@ impl Timeline<'_> {
 
     /// Goes back to the tick in which the process has made its last system call.
     fn go_before_exit(&mut self, interrupt: Interrupt<'_>) -> Result<Arrival, EngineError> {
-        let clock = self.link().map_or(0, |link| link.last_call[0].load(Relaxed));
+        let clock = self.link().map_or(0, |link| LastCall::of(link).clock);
         let limit = Moment { clock, ip: 0 };
         self.rewind(false, |it| it.stop.at <= limit)?;
         self.scan(&Request { limit, ..Request::FREE }, interrupt)?;

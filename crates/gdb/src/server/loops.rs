@@ -3,6 +3,7 @@
 //! For `next` gdb asks for one step for each part of the line, and backwards for each instruction. Once it has gone round a
 //! loop in that way without stopping, it would do the same in each further round. So one step then covers all of them.
 
+use super::registers::Place;
 use std::ops::Range;
 
 /// A longer loop is left to gdb.
@@ -15,7 +16,7 @@ pub(super) struct Steps {
     /// Whether the user steps backwards by lines. The protocol does not say so, but `commands.gdb` does.
     pub(super) are_of_lines: bool,
     /// The instruction pointer and the stack pointer at the start of each, and the addresses that it passed.
-    taken: Vec<([u64; 2], Range<u64>)>,
+    taken: Vec<(Place, Range<u64>)>,
 }
 
 impl Steps {
@@ -24,7 +25,7 @@ impl Steps {
     }
 
     /// Notes a step from `place` through `range`. If one has begun there before, returns the addresses of that round.
-    pub(super) fn closes_loop(&mut self, place: [u64; 2], range: Range<u64>) -> Option<Range<u64>> {
+    pub(super) fn closes_loop(&mut self, place: Place, range: Range<u64>) -> Option<Range<u64>> {
         let earlier = self.taken.iter().position(|(start, _)| *start == place);
         let round = self.taken.split_off(earlier.unwrap_or(self.taken.len()));
         if self.taken.len() == STEPS_MAX {

@@ -51,6 +51,13 @@ pub(super) struct RegisterFile {
     bytes: Vec<Option<u8>>,
 }
 
+/// The instruction pointer and the stack pointer of a thread.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Place {
+    pub(super) pc: u64,
+    pub(super) stack: u64,
+}
+
 impl RegisterFile {
     fn known(&self, start: usize, bytes: usize) -> Vec<u8> {
         (start..start + bytes).map(|index| self.bytes.get(index).copied().flatten().unwrap_or(0)).collect()
@@ -60,9 +67,8 @@ impl RegisterFile {
         self.known(start, 8).iter().rfold(0, |word, &byte| word << 8 | u64::from(byte))
     }
 
-    /// The instruction pointer and the stack pointer.
-    pub(super) fn place(&self) -> [u64; 2] {
-        [self.word(PACKET_RIP), self.word(PACKET_RSP)]
+    pub(super) fn place(&self) -> Place {
+        Place { pc: self.word(PACKET_RIP), stack: self.word(PACKET_RSP) }
     }
 
     /// Drops the upper halves of the AVX registers.

@@ -125,7 +125,8 @@ impl Debuggee<'_> {
         registers::write_vectors(memory, vectors, &registers)?;
         // gdb lets a function return to a breakpoint on the stack, which is not executable. The program's entry point
         // is, and never runs again.
-        let (landing, [_, slot]) = (auxv::entry_point(&auxv)?, registers.place());
+        let landing = auxv::entry_point(&auxv)?;
+        let slot = registers.place().stack;
         let is_gdbs =
             |target: &u64| self.timeline.traps.breakpoints.contains(target) && target.wrapping_sub(slot) < 1 << 20;
         if let Some(target) = memory.words(slot).map(|[target]| target).filter(is_gdbs) {

@@ -248,7 +248,8 @@ impl<'a> Debuggee<'a> {
             return None;
         };
         let place = self.registers_of(thread)?.place();
-        let passed = if self.is_reverse { place[0]..place[0].saturating_add(1) } else { asked[0]..asked[1] };
+        let [start, end] = asked;
+        let passed = if self.is_reverse { place.pc..place.pc.saturating_add(1) } else { start..end };
         let round = self.steps.closes_loop(place, passed)?;
         self.symbolizer.move_to(self.live_tid()?);
         self.symbolizer.is_one_line(round.clone()).then_some([round.start, round.end])
