@@ -9,6 +9,7 @@ mod functions;
 mod layers;
 mod references;
 mod sources;
+mod timeouts;
 mod words;
 
 use crate::run::{self, Failure, Outcome};
@@ -67,6 +68,8 @@ fn check() -> Outcome<Findings> {
     let name_of = |path: &PathBuf| path.strip_prefix(root).unwrap_or(path).to_string_lossy().into_owned();
     let names: Vec<String> = files(root)?.iter().map(name_of).collect();
     findings.files = names.len();
+    let timeouts = run::read(&root.join(timeouts::PAGE))?;
+    let timeouts = timeouts::Page::parse(&timeouts);
     for name in &names {
         let path = root.join(name);
         let [is_rust, is_document] = ["rs", "md"].map(|kind| path.extension().is_some_and(|e| e == kind));
@@ -80,6 +83,7 @@ fn check() -> Outcome<Findings> {
                 sources::check(name, &text, &mut findings);
                 functions::check(name, &text, &mut findings);
                 layers::check(name, &text, &mut findings);
+                timeouts.check(name, &text, &mut findings);
             }
         } else if name.ends_with("known_failures.tsv") {
             documents::check_known_failures(name, &run::read(&path)?, &mut findings);
