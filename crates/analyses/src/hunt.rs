@@ -25,7 +25,7 @@ use knowledge::Knowledge;
 use relive_host::launch::signals::BlockedSignals;
 use relive_host::launch::supervise::Outcome;
 use relive_trace::manifest::Chaos;
-use relive_trace::script::Turn;
+use relive_trace::script::ThreadRun;
 pub use runners::NoTest;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 pub use shrink::{Pair, RUNS_MAX, Shrunk, shrink};
@@ -67,8 +67,8 @@ pub struct HuntOptions<'a> {
     pub fails_on_races: bool,
     /// Files that hide races.
     pub suppressions: &'a [PathBuf],
-    /// Each run logs its turns, so that [`shrink`] can start from the failed one.
-    pub logs_turns: bool,
+    /// Each run logs its thread runs, so that [`shrink`] can start from the failed one.
+    pub logs_thread_runs: bool,
 }
 
 /// How a run failed.
@@ -100,7 +100,7 @@ pub struct Found {
     /// The files with its standard output and standard error. The latter ends with the output of the check.
     pub output: [PathBuf; 2],
     /// `None` if they were not logged, or were too many.
-    turns: Option<Vec<Turn>>,
+    thread_runs: Option<Vec<ThreadRun>>,
 }
 
 /// What the runs that passed have shown.

@@ -18,7 +18,7 @@ pub fn lowered(arrival: u64) -> u64 {
     (HIGH - 1).saturating_sub(arrival)
 }
 
-/// The priority of a thread whose next turn has this index in a script.
+/// The priority of a thread whose next run has this index in a script.
 pub fn scripted(index: usize) -> u64 {
     SIGNALLED - 1 - index as u64
 }

@@ -8,7 +8,7 @@ const FIRST_LIMIT: u64 = 1 << 12;
 const DOUBLINGS_MAX: u64 = 9;
 /// The longest slice: about a millisecond of a tight loop, and a hundred times the cost of a switch.
 pub(crate) const LENGTH_MAX: u64 = FIRST_LIMIT << DOUBLINGS_MAX;
-/// A script must be able to join several slices into one turn.
+/// A script must be able to join several slices into one run.
 pub(crate) const SCRIPTED_LENGTH: u64 = 8 * LENGTH_MAX;
 
 /// Draws the length of a slice whose limit has doubled this many times.

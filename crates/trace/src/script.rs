@@ -1,30 +1,30 @@
 //! The file through which `relive hunt --why` gives a recording a schedule to follow, and learns the one that it had.
 //!
-//! Both are lists of [`Turn`]s. Unlike the positions of a trace, they keep their meaning when an earlier switch is removed.
+//! Both are lists of [`ThreadRun`]s. Unlike the positions of a trace, they keep their meaning when an earlier switch is removed.
 //! The file is never stored, so its layout may change freely. `docs/internals/shrinking.md` describes its use.
 
 use crate::control::scheduler::MEMBERS;
 use core::sync::atomic::AtomicU64;
 
-/// The most turns of a script or a log.
-pub const TURNS_MAX: usize = 1 << 18;
-/// The number of words in a [`Turn`].
-pub const TURN_WORDS: usize = 13;
+/// The most runs of a script or a log.
+pub const THREAD_RUNS_MAX: usize = 1 << 18;
+/// The number of words in a [`ThreadRun`].
+pub const THREAD_RUN_WORDS: usize = 13;
 
 /// The layout of the file.
 #[derive(Debug)]
 #[repr(C)]
 pub struct ScriptFile {
-    /// The number of turns in `script`.
+    /// The number of runs in `script`.
     pub script_length: AtomicU64,
-    /// The number of turns that the recording has had. It may exceed [`TURNS_MAX`].
+    /// The number of runs that the recording has had. It may exceed [`THREAD_RUNS_MAX`].
     pub log_length: AtomicU64,
     /// For each member of the run queue: the monotonic time until which the other threads wait for it to wake up.
     pub awaited_until_ns: [AtomicU64; MEMBERS],
-    /// The turns to follow.
-    pub script: [[AtomicU64; TURN_WORDS]; TURNS_MAX],
-    /// The turns of the recording, in the order in which they began.
-    pub log: [[AtomicU64; TURN_WORDS]; TURNS_MAX],
+    /// The runs to follow.
+    pub script: [[AtomicU64; THREAD_RUN_WORDS]; THREAD_RUNS_MAX],
+    /// The runs of the recording, in the order in which they began.
+    pub log: [[AtomicU64; THREAD_RUN_WORDS]; THREAD_RUNS_MAX],
 }
 
 /// Where a thread is preempted, counted from its last synchronisation.
@@ -40,9 +40,9 @@ pub struct Preemption {
     pub ip: u64,
 }
 
-/// A period in which one thread runs.
+/// A thread's time as the holder. A hunt calls each execution of the program a run too.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Turn {
+pub struct ThreadRun {
     /// A hash of `process_key` and of the thread's path in its process, which is the same in every recording.
     pub thread_key: u64,
     /// A hash of the program's arguments and of the forks since its start.
@@ -55,17 +55,17 @@ pub struct Turn {
     pub process: u32,
     /// Whether the process shares memory, and thus its scheduler.
     pub is_shared: bool,
-    /// The ticket of the run in which the turn ends.
+    /// Its ticket; that of the last one if several runs of the thread were joined.
     pub ticket: u64,
-    /// The ticks from the start of that run to the end of the turn.
+    /// The ticks of the run with that ticket.
     pub run_ticks: u64,
     /// The anchors and the ticks of the [position](crate::schedule::Position) at which it ends.
     pub end: [u64; 2],
 }
 
-impl Turn {
-    /// The turn as it is in the file.
-    pub fn encode(&self) -> [u64; TURN_WORDS] {
+impl ThreadRun {
+    /// The run as it is in the file.
+    pub fn encode(&self) -> [u64; THREAD_RUN_WORDS] {
         let Preemption { site, hit, ticks, ip } = self.preemption.unwrap_or_default();
         let Self { thread_key, process_key, waited_ns, process, is_shared, ticket, run_ticks, end, .. } = *self;
         [
@@ -86,7 +86,7 @@ impl Turn {
     }
 
     /// The inverse of [`Self::encode`]. All words are valid.
-    pub fn decode(words: [u64; TURN_WORDS]) -> Self {
+    pub fn decode(words: [u64; THREAD_RUN_WORDS]) -> Self {
         let [thread_key, process_key, site, hit, ticks, ip, waited_ns, process, is_shared, ticket, run_ticks, end @ ..] =
             words;
         let preemption = (ip != 0).then_some(Preemption { site, hit, ticks, ip });

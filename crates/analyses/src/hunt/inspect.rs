@@ -9,7 +9,7 @@ use relive_store::event_log::EventLogs;
 use relive_timeline::BuildError;
 use relive_timeline::interleaving::{self, Comparison, Steps};
 use relive_trace::control::scheduler::{INSPECTED_RANGES, INSPECTED_SWITCHES};
-use relive_trace::script::Turn;
+use relive_trace::script::ThreadRun;
 use std::io;
 use std::ops::Range;
 use std::path::Path;
@@ -31,14 +31,20 @@ pub enum InspectError {
     Log(#[from] BuildError),
 }
 
-fn end_of(turn: &Turn) -> [u64; 5] {
-    [turn.ticket, turn.run_ticks, turn.end[0], turn.end[1], turn.preemption.map_or(0, |at| at.ip)]
+fn end_of(thread_run: &ThreadRun) -> [u64; 5] {
+    [
+        thread_run.ticket,
+        thread_run.run_ticks,
+        thread_run.end[0],
+        thread_run.end[1],
+        thread_run.preemption.map_or(0, |at| at.ip),
+    ]
 }
 
 /// What to inspect in each run, and the index of the decisive switch among those.
 fn inspections(pair: &Pair) -> ([Inspection; 2], usize) {
-    let runs = [&pair.failing.turns, &pair.passing.turns];
-    let common = runs.map(|turns| turns[pair.last_common]);
+    let runs = [&pair.failing.thread_runs, &pair.passing.thread_runs];
+    let common = runs.map(|thread_runs| thread_runs[pair.last_common]);
     let mut indices = preemptions(runs[0]);
     indices.retain(|&index| index != pair.last_common && runs[0][index].process == common[0].process);
     indices.sort_by_key(|index| index.abs_diff(pair.last_common));
@@ -46,11 +52,12 @@ fn inspections(pair: &Pair) -> ([Inspection; 2], usize) {
     let (mut before, mut after): (Vec<_>, Vec<_>) = indices.into_iter().partition(|&index| index < pair.last_common);
     before.sort_unstable();
     after.sort_unstable();
-    let earlier =
-        std::cmp::min_by_key(common[0], common[1], |turn| (turn.preemption.is_none(), turn.end, end_of(turn)[4]));
+    let earlier = std::cmp::min_by_key(common[0], common[1], |thread_run| {
+        (thread_run.preemption.is_none(), thread_run.end, end_of(thread_run)[4])
+    });
     let mut both = [0, 1].map(|run| {
         let mut switches: Vec<_> = before.iter().map(|&index| end_of(&runs[run][index])).collect();
-        switches.push(end_of(&Turn { ticket: common[run].ticket, ..earlier }));
+        switches.push(end_of(&ThreadRun { ticket: common[run].ticket, ..earlier }));
         Inspection { process: common[run].process, switches, ranges: Vec::new() }
     });
     both[0].switches.extend(after.iter().map(|&index| end_of(&runs[0][index])));

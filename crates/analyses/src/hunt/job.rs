@@ -13,7 +13,7 @@ use relive_trace::bytes::read_file_header;
 use relive_trace::job::{is_job, rank_folder, ranks_in};
 use relive_trace::layout::{FileHeader, end, stop};
 use relive_trace::manifest::{self, Chaos, FileEntry, Hang, Manifest, State};
-use relive_trace::script::Turn;
+use relive_trace::script::ThreadRun;
 use rustix::process::Signal;
 use std::fs::{self, File};
 use std::io::{self, Read};
@@ -35,7 +35,7 @@ pub(super) struct RunPlan<'a> {
     /// What its recorder is told, apart from the path of the script.
     pub(super) plan: Plan,
     pub(super) timeout: Duration,
-    pub(super) script: &'a [Turn],
+    pub(super) script: &'a [ThreadRun],
 }
 
 /// What the race detector looks for.
@@ -109,7 +109,7 @@ impl Job {
         let RunPlan { run, seed, .. } = *plan;
         let folder = plan.folder.clone();
         fs::create_dir(&folder)?;
-        let script = options.logs_turns.then(|| Script::new(plan.script)).transpose()?;
+        let script = options.logs_thread_runs.then(|| Script::new(plan.script)).transpose()?;
         let mut command = Command::new(options.relive);
         command.args(["record", "--quiet", "--chaos", "--output"]).arg(folder.join(TRACE));
         command.arg(format!("--seed={seed}")).arg(format!("--timeout={}ms", plan.timeout.as_millis()));
@@ -202,8 +202,8 @@ impl Job {
             .map_err(|cause| HuntError::Findings { run: self.run, cause })
     }
 
-    /// The turns of the run, if it has logged them all.
-    pub(super) fn turns(&self) -> io::Result<Option<Vec<Turn>>> {
+    /// The thread runs of the run, if it has logged them all.
+    pub(super) fn thread_runs(&self) -> io::Result<Option<Vec<ThreadRun>>> {
         self.script.as_ref().map_or(Ok(None), Script::logged)
     }
 
@@ -214,7 +214,7 @@ impl Job {
             chaos: self.chaos.clone(),
             trace: self.folder.join(TRACE),
             output: OUTPUT.map(|name| self.folder.join(name)),
-            turns: self.turns()?,
+            thread_runs: self.thread_runs()?,
         })
     }
 

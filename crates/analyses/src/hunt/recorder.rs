@@ -65,7 +65,7 @@ impl<'a> Recorder<'a> {
                 Progress::Busy | Progress::Analysed(..) => {}
             }
         };
-        Ok(Observed { verdict, log: job.turns()?, files: Files(Some(plan.folder)) })
+        Ok(Observed { verdict, log: job.thread_runs()?, files: Files(Some(plan.folder)) })
     }
 
     fn judge(&self, failure: Failure, trace: &Path) -> Verdict {

@@ -1,6 +1,6 @@
 //! The launcher's side of a [script file](relive_trace::script).
 
-use relive_trace::script::{ScriptFile, TURN_WORDS, TURNS_MAX, Turn};
+use relive_trace::script::{ScriptFile, THREAD_RUN_WORDS, THREAD_RUNS_MAX, ThreadRun};
 use rustix::fs::{MemfdFlags, memfd_create};
 use std::fs::File;
 use std::io;
@@ -13,12 +13,12 @@ use std::os::unix::fs::FileExt;
 pub(super) struct Script(File);
 
 impl Script {
-    pub(super) fn new(turns: &[Turn]) -> io::Result<Self> {
+    pub(super) fn new(thread_runs: &[ThreadRun]) -> io::Result<Self> {
         let file = File::from(memfd_create("relive-script", MemfdFlags::CLOEXEC)?);
         file.set_len(size_of::<ScriptFile>() as u64)?;
-        let bytes: Vec<u8> = turns.iter().flat_map(Turn::encode).flat_map(u64::to_le_bytes).collect();
+        let bytes: Vec<u8> = thread_runs.iter().flat_map(ThreadRun::encode).flat_map(u64::to_le_bytes).collect();
         file.write_all_at(&bytes, offset_of!(ScriptFile, script) as u64)?;
-        file.write_all_at(&turns.len().to_le_bytes(), offset_of!(ScriptFile, script_length) as u64)?;
+        file.write_all_at(&thread_runs.len().to_le_bytes(), offset_of!(ScriptFile, script_length) as u64)?;
         Ok(Self(file))
     }
 
@@ -27,16 +27,16 @@ impl Script {
         format!("/proc/{}/fd/{}", std::process::id(), self.0.as_raw_fd())
     }
 
-    /// The turns that the run has had. `None` if they were too many.
-    pub(super) fn logged(&self) -> io::Result<Option<Vec<Turn>>> {
+    /// The thread runs that the run has had. `None` if they were too many.
+    pub(super) fn logged(&self) -> io::Result<Option<Vec<ThreadRun>>> {
         let mut length = [0; 8];
         self.0.read_exact_at(&mut length, offset_of!(ScriptFile, log_length) as u64)?;
         let length = usize::from_le_bytes(length);
-        if length > TURNS_MAX {
+        if length > THREAD_RUNS_MAX {
             return Ok(None);
         }
-        let mut turns = vec![[[0; 8]; TURN_WORDS]; length];
-        self.0.read_exact_at(turns.as_flattened_mut().as_flattened_mut(), offset_of!(ScriptFile, log) as u64)?;
-        Ok(Some(turns.into_iter().map(|words| Turn::decode(words.map(u64::from_le_bytes))).collect()))
+        let mut thread_runs = vec![[[0; 8]; THREAD_RUN_WORDS]; length];
+        self.0.read_exact_at(thread_runs.as_flattened_mut().as_flattened_mut(), offset_of!(ScriptFile, log) as u64)?;
+        Ok(Some(thread_runs.into_iter().map(|words| ThreadRun::decode(words.map(u64::from_le_bytes))).collect()))
     }
 }

@@ -1,14 +1,14 @@
 //! Shrinks a failing schedule to the preemptions that matter, and finds a passing one that differs in one switch.
 //!
 //! A replay cannot try another schedule, so each trial is a new recording that follows a script. The next script is always
-//! made from the turns that a trial really had. `docs/internals/shrinking.md` has the steps.
+//! made from the thread runs that a trial really had. `docs/internals/shrinking.md` has the steps.
 
 use super::edits::{self, continued, postponed, preemptions};
 use super::job::{OUTPUT, TRACE};
 use super::recorder::Recorder;
 use super::trials::{Schedule, Stop, Trial, Trials, Verdict};
 use super::{Found, HuntError, HuntOptions, Summary};
-use relive_trace::script::Turn;
+use relive_trace::script::ThreadRun;
 use std::path::PathBuf;
 use std::rc::Rc;
 use std::time::Duration;
@@ -35,7 +35,7 @@ const TRIAL_MARGIN: Duration = Duration::from_secs(2);
 pub struct Pair {
     pub(super) failing: Rc<Trial>,
     pub(super) passing: Rc<Trial>,
-    /// The index of the turn after which, or in which, they differ.
+    /// The index of the thread run after which, or in which, they differ.
     pub(super) last_common: usize,
     /// The preemptions of the hunt's run.
     pub preemptions_before: usize,
@@ -56,7 +56,7 @@ impl Pair {
 
     /// The number of preemptions in the failing run.
     pub fn preemptions(&self) -> usize {
-        preemptions(&self.failing.turns).len()
+        preemptions(&self.failing.thread_runs).len()
     }
 }
 
@@ -69,7 +69,7 @@ pub enum Shrunk {
     AlwaysFails,
     /// The same schedule gave different results.
     DoesNotRepeat,
-    /// The run had too many turns for a script.
+    /// The run had too many thread runs for a script.
     TooLong,
     /// The user ended the search with this signal.
     Interrupted(i32),
@@ -85,7 +85,7 @@ pub fn shrink(
     summary: &Summary,
     on_run: &mut dyn FnMut(),
 ) -> Result<Shrunk, HuntError> {
-    let Some(log) = &found.turns else { return Ok(Shrunk::TooLong) };
+    let Some(log) = &found.thread_runs else { return Ok(Shrunk::TooLong) };
     let ample = summary.longest_run * TRIAL_FACTOR + TRIAL_MARGIN;
     let timeout = if summary.passed == 0 { options.timeout } else { options.timeout.min(ample) };
     let recorder = Recorder::new(options, found, timeout)?;
@@ -97,9 +97,9 @@ pub fn shrink(
     }
 }
 
-fn search(trials: &mut Trials<'_>, log: &[Turn]) -> Result<Shrunk, Stop> {
+fn search(trials: &mut Trials<'_>, log: &[ThreadRun]) -> Result<Shrunk, Stop> {
     let Some(repeated) = repeat(trials, log)? else { return Ok(Shrunk::DoesNotRepeat) };
-    let preemptions_before = preemptions(&repeated.turns).len();
+    let preemptions_before = preemptions(&repeated.thread_runs).len();
     let plain = trials.follow(&[])?;
     let mut failing = if plain.verdict == Verdict::Fails { Rc::clone(&plain) } else { minimise(trials, repeated)? };
     let is_minimal = trials.count < EDITING_RUNS_MAX;
@@ -115,12 +115,12 @@ fn search(trials: &mut Trials<'_>, log: &[Turn]) -> Result<Shrunk, Stop> {
         let Some(random) = passing_at_random(trials)? else { return Ok(Shrunk::AlwaysFails) };
         minimise(trials, random)?
     };
-    let Some(last_common) = edits::last_common(&failing.turns, &passing.turns) else {
+    let Some(last_common) = edits::last_common(&failing.thread_runs, &passing.thread_runs) else {
         return Ok(Shrunk::DoesNotRepeat);
     };
     let mut surprises = 0;
     for trial in [&failing, &passing].repeat(CONFIRMATIONS) {
-        surprises += usize::from(trials.follow(&trial.turns)?.verdict != trial.verdict);
+        surprises += usize::from(trials.follow(&trial.thread_runs)?.verdict != trial.verdict);
     }
     if surprises > 1 {
         return Ok(Shrunk::DoesNotRepeat);
@@ -128,17 +128,21 @@ fn search(trials: &mut Trials<'_>, log: &[Turn]) -> Result<Shrunk, Stop> {
     Ok(Shrunk::Pair(Pair { failing, passing, last_common, preemptions_before, is_minimal }))
 }
 
-/// Finds the scheduler whose turns alone bring the failure about, and makes it the one under study.
-fn repeat(trials: &mut Trials<'_>, log: &[Turn]) -> Result<Option<Rc<Trial>>, Stop> {
+/// Finds the scheduler whose thread runs alone bring the failure about, and makes it the one under study.
+fn repeat(trials: &mut Trials<'_>, log: &[ThreadRun]) -> Result<Option<Rc<Trial>>, Stop> {
     const ATTEMPTS: usize = 3;
     let mut domains: Vec<_> = edits::by_domain(log).into_iter().collect();
-    domains.retain(|(_, turns)| turns.iter().any(|turn| turn.thread_key != turns[0].thread_key));
-    domains.sort_by_key(|(_, turns)| turns.iter().map(|turn| turn.process.abs_diff(trials.failed_process)).min());
+    domains.retain(|(_, thread_runs)| {
+        thread_runs.iter().any(|thread_run| thread_run.thread_key != thread_runs[0].thread_key)
+    });
+    domains.sort_by_key(|(_, thread_runs)| {
+        thread_runs.iter().map(|thread_run| thread_run.process.abs_diff(trials.failed_process)).min()
+    });
     domains.resize_with(domains.len().clamp(1, DOMAINS_MAX), Default::default);
-    for (domain, turns) in domains {
+    for (domain, thread_runs) in domains {
         trials.domain = domain;
         for _ in 0..ATTEMPTS {
-            let trial = trials.follow(&turns)?;
+            let trial = trials.follow(&thread_runs)?;
             if trial.verdict == Verdict::Fails {
                 return Ok(Some(trial));
             }
@@ -154,7 +158,7 @@ fn passing_at_random(trials: &mut Trials<'_>) -> Result<Option<Rc<Trial>>, Stop>
             return Ok(Some(trial));
         }
         // A program with one thread has one schedule.
-        if trial.turns.is_empty() && trials.count > 2 * CONFIRMATIONS as u64 {
+        if trial.thread_runs.is_empty() && trials.count > 2 * CONFIRMATIONS as u64 {
             break;
         }
     }
@@ -162,14 +166,14 @@ fn passing_at_random(trials: &mut Trials<'_>) -> Result<Option<Rc<Trial>>, Stop>
 }
 
 /// Bisects for a prefix of the schedule that keeps its verdict, which the empty one does not. Also returns the run of the
-/// prefix with one turn less, unless that is empty.
+/// prefix with one thread run less, unless that is empty.
 fn shortest_prefix(trials: &mut Trials<'_>, mut best: Rc<Trial>) -> Result<(Rc<Trial>, Option<Rc<Trial>>), Stop> {
-    let turns = best.turns.clone();
-    let mut lengths = 0..turns.len();
+    let thread_runs = best.thread_runs.clone();
+    let mut lengths = 0..thread_runs.len();
     let mut shorter = None;
     while lengths.len() > 1 {
         let middle = lengths.start.midpoint(lengths.end);
-        let trial = trials.follow(&turns[..middle])?;
+        let trial = trials.follow(&thread_runs[..middle])?;
         if trial.verdict == best.verdict {
             lengths.end = middle;
             best = trial;
@@ -182,10 +186,11 @@ fn shortest_prefix(trials: &mut Trials<'_>, mut best: Rc<Trial>) -> Result<(Rc<T
 }
 
 /// Replaces `best` by the run of the first script that keeps its verdict with fewer preemptions.
-fn improve(trials: &mut Trials<'_>, best: &mut Rc<Trial>, scripts: &[Vec<Turn>]) -> Result<bool, Stop> {
+fn improve(trials: &mut Trials<'_>, best: &mut Rc<Trial>, scripts: &[Vec<ThreadRun>]) -> Result<bool, Stop> {
     for script in scripts.iter().take(EDITING_RUNS_MAX.saturating_sub(trials.count) as usize) {
         let trial = trials.follow(script)?;
-        if trial.verdict == best.verdict && preemptions(&trial.turns).len() < preemptions(&best.turns).len() {
+        if trial.verdict == best.verdict && preemptions(&trial.thread_runs).len() < preemptions(&best.thread_runs).len()
+        {
             *best = trial;
             return Ok(true);
         }
@@ -198,15 +203,15 @@ fn minimise(trials: &mut Trials<'_>, start: Rc<Trial>) -> Result<Rc<Trial>, Stop
     let (mut best, _) = shortest_prefix(trials, start)?;
     // Most bugs need only the last few preemptions of that prefix.
     for kept in 1..=LAST_PREEMPTIONS {
-        let all = preemptions(&best.turns);
+        let all = preemptions(&best.thread_runs);
         let Some(first @ 1..) = all.len().checked_sub(kept) else { break };
-        let alone = all[first..].iter().map(|&index| best.turns[index]).collect();
-        let scripts = [continued(&best.turns, &all[..first]), best.turns[all[first]..].to_vec(), alone];
+        let alone = all[first..].iter().map(|&index| best.thread_runs[index]).collect();
+        let scripts = [continued(&best.thread_runs, &all[..first]), best.thread_runs[all[first]..].to_vec(), alone];
         improve(trials, &mut best, &scripts)?;
     }
     let mut size = usize::MAX;
     loop {
-        size = (size.min(preemptions(&best.turns).len()) / 2).max(1);
+        size = (size.min(preemptions(&best.thread_runs).len()) / 2).max(1);
         let has_improved = remove_groups(trials, &mut best, size)?;
         if size == 1 && !has_improved {
             return Ok(best);
@@ -219,9 +224,9 @@ fn remove_groups(trials: &mut Trials<'_>, best: &mut Rc<Trial>, size: usize) -> 
     let mut has_improved = false;
     let mut index = 0;
     while trials.count < EDITING_RUNS_MAX
-        && let Some(group) = preemptions(&best.turns).chunks(size).nth(index)
+        && let Some(group) = preemptions(&best.thread_runs).chunks(size).nth(index)
     {
-        let scripts = [continued(&best.turns, group), postponed(&best.turns, group)];
+        let scripts = [continued(&best.thread_runs, group), postponed(&best.thread_runs, group)];
         if improve(trials, best, &scripts)? {
             has_improved = true;
         } else {
@@ -234,8 +239,8 @@ fn remove_groups(trials: &mut Trials<'_>, best: &mut Rc<Trial>, size: usize) -> 
 /// A run that passes because it lacks one of the last preemptions of `run`.
 fn without_one_preemption(trials: &mut Trials<'_>, run: &Trial) -> Result<Option<Rc<Trial>>, Stop> {
     for edit in [continued, postponed] {
-        for &index in preemptions(&run.turns).iter().rev().take(LAST_PREEMPTIONS) {
-            let trial = trials.follow(&edit(&run.turns, &[index]))?;
+        for &index in preemptions(&run.thread_runs).iter().rev().take(LAST_PREEMPTIONS) {
+            let trial = trials.follow(&edit(&run.thread_runs, &[index]))?;
             if trial.verdict == Verdict::Passes {
                 return Ok(Some(trial));
             }

@@ -2,7 +2,7 @@
 
 use super::HuntError;
 use super::edits::{self, Domain};
-use relive_trace::script::Turn;
+use relive_trace::script::ThreadRun;
 use std::fs;
 use std::path::PathBuf;
 use std::rc::Rc;
@@ -18,8 +18,8 @@ pub(super) enum Verdict {
 #[derive(Debug)]
 pub(super) struct Trial {
     pub(super) verdict: Verdict,
-    /// The turns of the scheduler under study.
-    pub(super) turns: Vec<Turn>,
+    /// The thread runs of the scheduler under study.
+    pub(super) thread_runs: Vec<ThreadRun>,
     pub(super) files: Files,
 }
 
@@ -58,7 +58,7 @@ impl<E: Into<HuntError>> From<E> for Stop {
 /// The schedule that a trial is to have.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Schedule<'a> {
-    Script(&'a [Turn]),
+    Script(&'a [ThreadRun]),
     /// One of the hunt's strategies chooses it.
     Random,
 }
@@ -66,8 +66,8 @@ pub(super) enum Schedule<'a> {
 /// What a run has shown.
 pub(super) struct Observed {
     pub(super) verdict: Verdict,
-    /// The turns of all its schedulers. `None` if they were too many.
-    pub(super) log: Option<Vec<Turn>>,
+    /// The thread runs of all its schedulers. `None` if they were too many.
+    pub(super) log: Option<Vec<ThreadRun>>,
     pub(super) files: Files,
 }
 
@@ -88,7 +88,7 @@ impl<'a> Trials<'a> {
         Self { oracle, failed_process, domain: None, count: 0 }
     }
 
-    pub(super) fn follow(&mut self, script: &[Turn]) -> Result<Rc<Trial>, Stop> {
+    pub(super) fn follow(&mut self, script: &[ThreadRun]) -> Result<Rc<Trial>, Stop> {
         self.run(Schedule::Script(script))
     }
 
@@ -101,20 +101,22 @@ impl<'a> Trials<'a> {
         let Observed { verdict, log, files } = (self.oracle)(self.count, schedule)?;
         // Nothing can be built on a run whose schedule is unknown.
         let verdict = if log.is_some() { verdict } else { Verdict::FailsDifferently };
-        let turns = edits::by_domain(&log.unwrap_or_default()).remove(&self.domain).unwrap_or_default();
-        let size = |turns: &[Turn]| format!("{} turns, {} preemptions", turns.len(), edits::preemptions(turns).len());
+        let thread_runs = edits::by_domain(&log.unwrap_or_default()).remove(&self.domain).unwrap_or_default();
+        let size = |thread_runs: &[ThreadRun]| {
+            format!("{} thread runs, {} preemptions", thread_runs.len(), edits::preemptions(thread_runs).len())
+        };
         log::debug!(
             "trial {}: {verdict:?} with {}; its script has {}",
             self.count,
-            size(&turns),
+            size(&thread_runs),
             size(schedule.script())
         );
-        Ok(Rc::new(Trial { verdict, turns, files }))
+        Ok(Rc::new(Trial { verdict, thread_runs, files }))
     }
 }
 
 impl<'a> Schedule<'a> {
-    pub(super) fn script(self) -> &'a [Turn] {
+    pub(super) fn script(self) -> &'a [ThreadRun] {
         match self {
             Self::Script(script) => script,
             Self::Random => &[],

@@ -179,7 +179,7 @@ fn hunt_in(scratch: &Path, named: Option<&Path>, options: &HuntArgs) -> Result<u
         check: options.check.as_deref(),
         fails_on_races: options.races,
         suppressions: &options.suppressions,
-        logs_turns: options.why,
+        logs_thread_runs: options.why,
     };
     let bar = bar(runs, options.quiet);
     let start = Instant::now();

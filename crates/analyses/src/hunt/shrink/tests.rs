@@ -4,11 +4,11 @@ use super::{RUNS_MAX, Shrunk, search};
 use crate::hunt::edits::preemptions;
 use crate::hunt::trials::{Files, Observed, Schedule, Stop, Trials, Verdict};
 use relive_strategy::random::output;
-use relive_trace::script::{Preemption, Turn};
+use relive_trace::script::{Preemption, ThreadRun};
 
 const THREADS: usize = 3;
 const STEPS: usize = 12;
-/// The key of the main thread. It has the first turn, in which it starts the others.
+/// The key of the main thread. It has the first thread run, in which it starts the others.
 const MAIN: u64 = THREADS as u64;
 const SEEDS: u64 = 20;
 
@@ -18,41 +18,41 @@ type Times = [Vec<usize>; THREADS];
 type Bug = fn(&Times) -> bool;
 
 /// Follows `script`, whose preemptions name the next step, and then runs each thread to its end.
-fn execute(script: &[Turn]) -> (Times, Vec<Turn>) {
+fn execute(script: &[ThreadRun]) -> (Times, Vec<ThreadRun>) {
     let mut times = Times::default();
-    let mut log = vec![Turn { thread_key: MAIN, ..Turn::default() }];
+    let mut log = vec![ThreadRun { thread_key: MAIN, ..ThreadRun::default() }];
     let mut now = 0;
-    let rest = (0..THREADS as u64).map(|thread_key| Turn { thread_key, ..Turn::default() });
-    for turn in script.iter().copied().filter(|turn| turn.thread_key != MAIN).chain(rest) {
-        let done = &mut times[turn.thread_key as usize];
+    let rest = (0..THREADS as u64).map(|thread_key| ThreadRun { thread_key, ..ThreadRun::default() });
+    for thread_run in script.iter().copied().filter(|thread_run| thread_run.thread_key != MAIN).chain(rest) {
+        let done = &mut times[thread_run.thread_key as usize];
         if done.len() == STEPS {
             continue;
         }
-        let preemption = turn.preemption.filter(|at| at.ip as usize > done.len());
+        let preemption = thread_run.preemption.filter(|at| at.ip as usize > done.len());
         while done.len() < preemption.map_or(STEPS, |at| at.ip as usize) {
             done.push(now);
             now += 1;
         }
-        log.push(Turn { preemption, ..turn });
+        log.push(ThreadRun { preemption, ..thread_run });
     }
     (times, log)
 }
 
 /// A schedule that may switch after every step.
-fn random_script(seed: u64) -> Vec<Turn> {
+fn random_script(seed: u64) -> Vec<ThreadRun> {
     let mut steps = [0; THREADS];
-    let turn = |index: usize| {
+    let thread_run = |index: usize| {
         let thread_key = output(output(seed) ^ index as u64) % THREADS as u64;
         let next = &mut steps[thread_key as usize];
         *next += 1;
         let preemption = (*next < STEPS as u64).then_some(Preemption { ip: *next, ..Preemption::default() });
-        Turn { thread_key, preemption, ..Turn::default() }
+        ThreadRun { thread_key, preemption, ..ThreadRun::default() }
     };
-    (0..THREADS * STEPS).map(turn).collect()
+    (0..THREADS * STEPS).map(thread_run).collect()
 }
 
 /// The logs of the first random runs that fail.
-fn failing_logs(bug: Bug) -> impl Iterator<Item = Vec<Turn>> {
+fn failing_logs(bug: Bug) -> impl Iterator<Item = Vec<ThreadRun>> {
     (0..)
         .map(|seed| execute(&random_script(seed)))
         .filter(move |(times, _)| bug(times))
@@ -61,7 +61,7 @@ fn failing_logs(bug: Bug) -> impl Iterator<Item = Vec<Turn>> {
 }
 
 /// Shrinks `log` with an oracle that also gets the number of the trial.
-fn shrink_with(log: &[Turn], fails: impl Fn(u64, &Times) -> Result<bool, Stop>) -> Result<Shrunk, Stop> {
+fn shrink_with(log: &[ThreadRun], fails: impl Fn(u64, &Times) -> Result<bool, Stop>) -> Result<Shrunk, Stop> {
     let mut oracle = |run, schedule: Schedule<'_>| {
         assert!(run <= RUNS_MAX);
         let (times, log) = match schedule {
@@ -80,10 +80,10 @@ fn check(bug: Bug, needed: usize) {
         let Ok(Shrunk::Pair(pair)) = shrink_with(&log, |_, times| Ok(bug(times))) else {
             panic!("no pair for {log:?}")
         };
-        assert!(bug(&execute(&pair.failing.turns).0) && !bug(&execute(&pair.passing.turns).0));
-        assert_eq!(preemptions(&pair.failing.turns).len(), needed, "{:?}", pair.failing.turns);
+        assert!(bug(&execute(&pair.failing.thread_runs).0) && !bug(&execute(&pair.passing.thread_runs).0));
+        assert_eq!(preemptions(&pair.failing.thread_runs).len(), needed, "{:?}", pair.failing.thread_runs);
         assert!(pair.is_minimal && pair.preemptions_before > needed);
-        assert_eq!(pair.failing.turns[..pair.last_common], pair.passing.turns[..pair.last_common]);
+        assert_eq!(pair.failing.thread_runs[..pair.last_common], pair.passing.thread_runs[..pair.last_common]);
     }
 }
 

@@ -285,7 +285,7 @@ fn record_syscall(thread: &Thread, number: usize, arguments: &[usize; 6], pc: us
         }
         _ if is_syscall_level() || is_program_syscall(pc) => {
             recording::charge_syscall(thread);
-            // Without a rival, ending the run costs less than finding out whether the call blocks. But the turns
+            // Without a rival, ending the run costs less than finding out whether the call blocks. But the switches
             // of an adversarial run must not depend on when a rival wakes up.
             blocking::may_block(number, arguments)
                 && !((policy::is_chaotic() || recording::has_rival(thread)) && blocking::is_prompt(number, arguments))

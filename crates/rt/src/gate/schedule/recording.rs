@@ -176,7 +176,7 @@ pub(super) fn end_run(thread: &Thread, state: queue::State, prepare: impl FnOnce
     queue::domain().clock.fetch_max(thread.clock_base(), Relaxed);
     queue.end_run(thread.serial.recording.member.get(), state, |queue| {
         prepare(queue);
-        script::turn_ends(thread);
+        script::run_ends(thread);
     });
 }
 
@@ -211,7 +211,7 @@ pub(super) fn await_run(thread: &Thread, deadline: Option<Deadline>) -> Wake {
         has_woken_itself |= !still_waits && polled.found != queue::State::Runnable;
         if polled.has_run {
             progress.interrupt.store(null_mut(), Relaxed);
-            script::turn_begins(thread, has_woken_itself);
+            script::run_begins(thread, has_woken_itself);
             return wake;
         }
         let poll = (queue.needs_timeout() || script::is_followed()).then_some(HOLDER_POLL_NS);

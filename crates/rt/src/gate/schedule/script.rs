@@ -1,6 +1,6 @@
-//! Logs the turns of a recording for `relive hunt --why`, and makes the threads follow a script of such turns.
+//! Logs the runs of a recording for `relive hunt --why`, and makes the threads follow a script of such runs.
 //!
-//! A thread's priority is the place of its next turn in the script. A logged schedule thus repeats exactly, and an edited one
+//! A thread's priority is the place of its next run in the script. A logged schedule thus repeats exactly, and an edited one
 //! is followed as closely as the program allows. Everything here runs natively.
 
 use super::queue::{self, Members};
@@ -15,9 +15,9 @@ use relive_dbi::{Context, Gpr};
 use relive_strategy::{priority, random};
 use relive_sys::linux::{clock, syscall};
 use relive_trace::control::scheduler::{Member, strategy};
-use relive_trace::script::{Preemption, ScriptFile, Turn};
+use relive_trace::script::{Preemption, ScriptFile, ThreadRun};
 
-/// How much longer than twice its logged wait the other threads wait for a thread whose turn it is.
+/// How much longer than twice its logged wait the other threads wait for a thread whose run it is.
 const PATIENCE_NS: u64 = 50_000_000;
 const SITES: usize = 1 << 20;
 
@@ -38,13 +38,13 @@ pub(super) struct State {
     stack_base: Cell<u64>,
     /// Its last site, the hits of that, and its ticks then.
     site: Cell<(u64, u64, u64)>,
-    /// The index of its current or next turn in the script.
+    /// The index of its current or next run in the script.
     next: Cell<Option<usize>>,
-    /// The index of its next turn with a preemption. After an edit the thread may get there without the waits before it.
+    /// The index of its next run with a preemption. After an edit the thread may get there without the waits before it.
     next_preempted: Cell<Option<usize>>,
     /// It has reached that preemption.
     is_due: Cell<bool>,
-    /// The index of its last turn in the log.
+    /// The index of its last run in the log.
     logged: Cell<usize>,
     /// Where it is being preempted.
     preemption: Cell<Option<Preemption>>,
@@ -67,17 +67,17 @@ impl State {
         waited_ns: Cell::new(0),
     };
 
-    fn turn(&self) -> Option<Turn> {
+    fn run(&self) -> Option<ThreadRun> {
         scripted(self.next.get()?)
     }
 
-    /// Finds the thread's first turn from index `start` on.
+    /// Finds the thread's first run from index `start` on.
     fn seek(&self, file: &ScriptFile, start: usize) {
         let length = file.script.len().min(file.script_length.load(Relaxed) as usize);
         let mut own = (start..length).filter(|&index| file.script[index][0].load(Relaxed) == self.key.get()).peekable();
         self.next.set(own.peek().copied());
         if self.is_due.take() || start == 0 {
-            self.next_preempted.set(own.find(|&index| scripted(index).is_some_and(|turn| turn.preemption.is_some())));
+            self.next_preempted.set(own.find(|&index| scripted(index).is_some_and(|run| run.preemption.is_some())));
         }
     }
 
@@ -100,8 +100,8 @@ fn file() -> Option<&'static ScriptFile> {
     unsafe { FILE.load(Relaxed).as_ref() }
 }
 
-fn scripted(index: usize) -> Option<Turn> {
-    Some(Turn::decode(file()?.script[index].each_ref().map(|word| word.load(Relaxed))))
+fn scripted(index: usize) -> Option<ThreadRun> {
+    Some(ThreadRun::decode(file()?.script[index].each_ref().map(|word| word.load(Relaxed))))
 }
 
 /// The file, if it holds a script for this recording.
@@ -127,7 +127,7 @@ pub(super) fn extend_process_key(word: u64) {
     PROCESS_KEY.store(mix(PROCESS_KEY.load(Relaxed), word), Relaxed);
 }
 
-/// Maps the file. If that fails, the process logs no turns, and the launcher finds that its schedule does not repeat.
+/// Maps the file. If that fails, the process logs no runs, and the launcher finds that its schedule does not repeat.
 fn open() -> Option<()> {
     let path = policy::chaos().script_path.each_ref().map(|byte| byte.load(Relaxed));
     if path[0] == 0 {
@@ -198,7 +198,7 @@ pub(super) fn preempts(thread: &Thread, ip: u64) {
 fn log(file: &ScriptFile, thread: &Thread, ticket: u64, run_ticks: u64) {
     let state = &thread.serial.recording.script;
     let Some(words) = file.log.get(state.logged.get()) else { return };
-    let turn = Turn {
+    let run = ThreadRun {
         thread_key: state.key.get(),
         process_key: PROCESS_KEY.load(Relaxed),
         preemption: state.preemption.get(),
@@ -209,13 +209,13 @@ fn log(file: &ScriptFile, thread: &Thread, ticket: u64, run_ticks: u64) {
         ticket,
         run_ticks,
     };
-    for (word, value) in words.iter().zip(turn.encode()) {
+    for (word, value) in words.iter().zip(run.encode()) {
         word.store(value, Relaxed);
     }
 }
 
-/// Called when the thread has become the holder. The turn is logged now, because a crash may end it.
-pub(super) fn turn_begins(thread: &Thread, has_woken_itself: bool) {
+/// Called when the thread has become the holder. The run is logged now, because a crash may end it.
+pub(super) fn run_begins(thread: &Thread, has_woken_itself: bool) {
     let Some(file) = file() else { return };
     let state = &thread.serial.recording.script;
     let is_last = file.log_length.load(Relaxed) as usize == state.logged.get().wrapping_add(1);
@@ -229,7 +229,7 @@ pub(super) fn turn_begins(thread: &Thread, has_woken_itself: bool) {
 }
 
 /// Called under the queue's lock when the thread has its new state, before the next holder is chosen.
-pub(super) fn turn_ends(thread: &Thread) {
+pub(super) fn run_ends(thread: &Thread) {
     let Some(file) = file() else { return };
     let recording = &thread.serial.recording;
     let state = &recording.script;
@@ -243,7 +243,7 @@ pub(super) fn turn_ends(thread: &Thread) {
     if !is_followed() {
         return;
     }
-    let is_complete = state.is_due.get() || state.turn().is_some_and(|turn| turn.preemption.is_none());
+    let is_complete = state.is_due.get() || state.run().is_some_and(|run| run.preemption.is_none());
     let ended = if state.is_due.get() { &state.next_preempted } else { &state.next };
     if is_complete && let Some(index) = ended.get() {
         state.seek(file, index + 1);
@@ -256,8 +256,8 @@ pub(super) fn turn_ends(thread: &Thread) {
         _ => priority::lowered(arrival),
     };
     own.priority.store(priority, Relaxed);
-    let until = match state.turn() {
-        Some(Turn { waited_ns: waited @ 1.., .. }) => state.blocked_since_ns.get() + 2 * waited + PATIENCE_NS,
+    let until = match state.run() {
+        Some(ThreadRun { waited_ns: waited @ 1.., .. }) => state.blocked_since_ns.get() + 2 * waited + PATIENCE_NS,
         _ => 0,
     };
     file.awaited_until_ns[recording.member.get() as usize].store(until, Relaxed);
