@@ -317,7 +317,8 @@ impl Detector {
                 None
             }
             Edge::Release | Edge::ReleaseEither => {
-                known = clocks.release(me, key).filter(|_| exact);
+                let released = clocks.release(me, key);
+                known = if exact { released } else { None };
                 None
             }
             Edge::AcquireRelease => {
