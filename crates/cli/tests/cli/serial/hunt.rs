@@ -72,7 +72,7 @@ fn correct_programs_pass_and_leave_no_trace() {
 #[test]
 fn a_check_judges_the_output_of_each_run() {
     let sandbox = with_guest("serial/racy.c");
-    let found = shell(&sandbox, "$RELIVE hunt --check 'grep -qx 3000000' -- ./program lost");
+    let found = shell(&sandbox, "$RELIVE hunt --seed 1 --check 'grep -qx 3000000' -- ./program lost");
     assert_eq!(found.status, Some(66), "{}", found.stderr);
     assert!(found.stderr.contains("failed: the check exited with 1"), "{}", found.stderr);
     assert!(found.stderr.ends_with("to replay it: relive replay SANDBOX/traces/program-1"), "{}", found.stderr);
