@@ -24,6 +24,7 @@ use relive_accesses::{
 use relive_dbi::{Context, Engine, Error, RemoteToolMemory};
 use relive_patch::atomics::original;
 use relive_race::{Line, StickyRead, split_lines};
+use relive_rt::environment::memory::is_runtime_mapping;
 use relive_rt::tools::dbi::{engine, map};
 use relive_sys::image::address_map::STUB_AREA;
 use relive_sys::linux::maps;
@@ -181,10 +182,12 @@ pub(super) unsafe fn begin(dispatched: bool) -> Result<(), Error> {
         *CONSTANTS.lock() = Constants::mapped();
     }
     maps::each(|range| {
-        // The patch stubs hold no program data, and the heap starts at the same shadow address.
+        // The runtime's mappings and the patch stubs hold no program data. Their shadow coincides with that of the heap
+        // and the main stack, each access to which would take the slow path.
+        let is_own = STUB_AREA.contains(&range.start) || is_runtime_mapping(range.start);
         // The bitmaps of variables would claim a quarter of the window.
         let is_bitmap = atomics::get().is_some_and(|atomics| range.contains(&(atomics.bitmap as usize)));
-        if !STUB_AREA.contains(&range.start) && !is_bitmap {
+        if !is_own && !is_bitmap {
             TABLES.cover(&(range.start as u64..range.end as u64));
         }
     });
