@@ -179,6 +179,7 @@ pub(super) fn block_all(task: &Task, unwanted: u64) {
         signal::queue_to_process(syscall::gettid(), &info);
     } else {
         signal::queue(syscall::getpid(), syscall::gettid(), &info);
+        relive_dbi::move_to_front(&info);
     }
 }
 
