@@ -68,8 +68,8 @@ pub use process::requeue::move_to_front;
 pub use register::{Gpr, GprSet};
 pub use routine::RoutineWriter;
 pub use schedule::{
-    BUDGET_MAX, Cause, MemoryOperand, Pace, PointKind, Progress, Scheduler, SyscallAction, deferred_signal,
-    leave_lsl_alone, operand_address,
+    BUDGET_MAX, Cause, MemoryOperand, Pace, PointKind, Progress, Scheduler, SyscallAction, blocks_signals,
+    deferred_signal, leave_lsl_alone, operand_address,
 };
 pub use thread::Thread;
 pub use tool::{Access, AccessKind, DecodedBlock, Note, Plain, Site, Tool, Treatment};

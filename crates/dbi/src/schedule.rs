@@ -212,6 +212,15 @@ pub unsafe fn deferred_signal() -> Option<u32> {
     }
 }
 
+/// Whether the translator blocks all signals of this thread until the program continues.
+///
+/// # Safety
+/// As for [`Progress::current`].
+pub unsafe fn blocks_signals() -> bool {
+    // SAFETY: guaranteed by the caller. The read is volatile because a signal handler writes this field.
+    unsafe { (&raw const (*context_switch::area()).blocked).read_volatile() != 0 }
+}
+
 /// The memory operand of an instruction.
 #[derive(Clone, Copy, Debug)]
 pub struct MemoryOperand(Instruction);

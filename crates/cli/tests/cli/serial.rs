@@ -1,6 +1,7 @@
 //! Tests the serial level, the automatic choice of a level, and `relive hunt`.
 
 mod auto;
+mod chaos;
 mod commands;
 mod hunt;
 mod invariants;

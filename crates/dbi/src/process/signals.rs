@@ -142,7 +142,9 @@ impl<H: Host, T: Tool> Engine<H, T> {
         let frame = area.context.general[usize::from(Gpr::RSP.number())];
         // A signal that arrives from here on must wait until the kernel has restored the frame's mask.
         block_all_signals();
-        area.blocked = 0;
+        // The scheduler may stop the thread before then, and must not take this mask for the program's.
+        area.blocked = 1;
+        area.deferred_signal = 0;
         // SAFETY: guaranteed by the caller.
         let context = unsafe { &mut *(frame as *mut signal::Context) };
         area.context = read_ucontext(context);
@@ -151,6 +153,7 @@ impl<H: Host, T: Tool> Engine<H, T> {
         let info = unsafe { &*((frame + UCONTEXT_BYTES) as *const Info) };
         self.host.scheduler().inspect(|scheduler| scheduler.handles(&area.progress, info.number as u32, true));
         self.arrive(area, ip, None, info.code > 0 && is_fault(info.number));
+        area.blocked = 0;
         context.set_pc(kernel_boundary::go());
         // SAFETY: the frame was built by the kernel, and the spill area holds the state to continue with.
         unsafe { kernel_boundary::return_from_signal(frame) }

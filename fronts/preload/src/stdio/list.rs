@@ -15,7 +15,7 @@ use crate::libc_state::multithreaded_mode;
 use relive_order::Kind;
 use relive_rt::environment::memory::malloc::{self, Arenas};
 use relive_rt::gate::imposed;
-use relive_rt::gate::{record, replay};
+use relive_rt::gate::{record, replay, schedule};
 use relive_rt::state::object_clock::{Internal, internal};
 use relive_rt::state::thread;
 use relive_rt::{Mode, mode};
@@ -154,7 +154,8 @@ pub(crate) fn forking() -> bool {
     enter(0);
     // libc's `fork` is about to lock the arenas, which another thread may need to finish its call.
     malloc::enter(|| Arenas::ALL);
-    if mode() == Mode::Replay {
+    // A thread that follows a schedule must reach libc's locks before it switches, and leave them contended as recorded.
+    if mode() == Mode::Replay && !thread::current_if_known().is_some_and(schedule::replays_run) {
         // libc opens and closes its own streams at unknown times. Wait for the fork's turn before libc takes the lock,
         // or such a thread could wait for the fork while the fork waits for it.
         replay::await_next();

@@ -66,6 +66,15 @@ pub(super) fn is_in_libc_retry_loop(address: usize) -> bool {
     }
 }
 
+/// Whether a thread that has left its start routine may hold its `exit_lock` at `address`, just after libc's
+/// compare-and-swap. A recording must not switch there: `pthread_kill` would contend for that lock, and its replay does not
+/// take it.
+pub(super) fn may_hold_exit_lock(address: usize) -> bool {
+    const HELD_BYTES: usize = 48;
+    let libc = load(&LIBC);
+    libc.contains(&address) && is_in_libc_retry_loop(address.saturating_sub(HELD_BYTES).max(libc.start))
+}
+
 /// Whether `address` is in one of the libc functions that read shared state without a lock. The race detector does not look
 /// inside libc, so no report names their instructions. The range may include a neighbouring function, which does no harm.
 pub(super) fn reads_unlocked_state(address: usize) -> bool {

@@ -336,7 +336,9 @@ pub(super) fn stop(thread: &Thread, context: &mut Context, cause: Cause) -> Pace
     if is_scripted || is_spinning {
         decision = Decision::Yield;
     }
-    if decision != Decision::Continue && code::is_in_libc_retry_loop(ip as usize) {
+    let must_go_on =
+        || code::is_in_libc_retry_loop(ip as usize) || thread.finished.get() && code::may_hold_exit_lock(ip as usize);
+    if decision != Decision::Continue && must_go_on() {
         decision = thread.serial.recording.follow(Planned { decision, steps: 1 });
     }
     // A thread that acts on a cancellation reaches the unwinder by another path than in a replay.
