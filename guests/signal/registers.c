@@ -38,14 +38,13 @@ static void look(int number, siginfo_t *info, void *context)
     sem_post(&answered);
 }
 
-static void pass(void)
-{
-    must(pthread_mutex_lock(&mutex));
-    must(pthread_mutex_unlock(&mutex));
-}
-
 static int is_done(void)
 {
+    static int has_begun;
+    // No signal is sent before the registers hold their values, whatever the schedule.
+    if (!has_begun)
+        must(sem_post(&answered));
+    has_begun = 1;
     must(pthread_mutex_lock(&mutex));
     int now = done;
     must(pthread_mutex_unlock(&mutex));
@@ -54,17 +53,15 @@ static int is_done(void)
 
 static void *worker(void *argument)
 {
-    char here;
-    top = &here;
-    while (!is_done())
-        __asm__ volatile("movabs %[value], %%rbx\n lea 1(%%rbx), %%r12\n lea 2(%%rbx), %%r13\n lea 3(%%rbx), %%r14\n"
-                         "lea 4(%%rbx), %%r15\n push %%rbp\n mov %%rsp, %%rbp\n sub $256, %%rsp\n and $-16, %%rsp\n"
-                         "push %%rdi\n push %%rsi\n push $200\n push $0\n movl $1, (%%rsi)\n"
-                         "1: call *24(%%rsp)\n decl 8(%%rsp)\n jnz 1b\n mov 16(%%rsp), %%rsi\n movl $0, (%%rsi)\n"
-                         "mov %%rbp, %%rsp\n pop %%rbp"
-                         :
-                         : [value] "i"(VALUE), "D"(pass), "S"(&holds)
-                         : "rbx", "r12", "r13", "r14", "r15", "rax", "rcx", "rdx", "r8", "r9", "r10", "r11", "memory", "cc");
+    top = __builtin_frame_address(0);
+    __asm__ volatile("movabs %[value], %%rbx\n lea 1(%%rbx), %%r12\n lea 2(%%rbx), %%r13\n lea 3(%%rbx), %%r14\n"
+                     "lea 4(%%rbx), %%r15\n push %%rbp\n mov %%rsp, %%rbp\n sub $256, %%rsp\n and $-16, %%rsp\n"
+                     "push %%rdi\n push %%rsi\n push $0\n push $0\n movl $1, (%%rsi)\n"
+                     "1: call *24(%%rsp)\n test %%eax, %%eax\n jz 1b\n mov 16(%%rsp), %%rsi\n movl $0, (%%rsi)\n"
+                     "mov %%rbp, %%rsp\n pop %%rbp"
+                     :
+                     : [value] "i"(VALUE), "D"(is_done), "S"(&holds)
+                     : "rbx", "r12", "r13", "r14", "r15", "rax", "rcx", "rdx", "r8", "r9", "r10", "r11", "memory", "cc");
     return argument;
 }
 
@@ -77,6 +74,7 @@ int main(int argc, char **argv)
     must(sigaction(SIGUSR1, &action, NULL));
     must(sem_init(&answered, 0, 0));
     must(pthread_create(&thread, NULL, worker, NULL));
+    must(sem_wait(&answered));
     for (int i = 0; i < signals; i++) {
         must(pthread_kill(thread, SIGUSR1));
         while (sem_wait(&answered) != 0) {
@@ -86,6 +84,6 @@ int main(int argc, char **argv)
     done = 1;
     must(pthread_mutex_unlock(&mutex));
     must(pthread_join(thread, NULL));
-    printf("missed %d, shown %s\n", missed, shown > signals / 2 ? "often" : "seldom");
+    printf("missed %d, shown %d\n", missed, shown);
     return 0;
 }
