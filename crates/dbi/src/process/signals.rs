@@ -142,6 +142,8 @@ impl<H: Host, T: Tool> Engine<H, T> {
         let frame = area.context.general[usize::from(Gpr::RSP.number())];
         // A signal that arrives from here on must wait until the kernel has restored the frame's mask.
         block_all_signals();
+        // SAFETY: the area is this thread's.
+        unsafe { order_deferred(area) };
         // The scheduler may stop the thread before then, and must not take this mask for the program's.
         area.blocked = 1;
         area.deferred_signal = 0;

@@ -260,7 +260,12 @@ pub(super) fn take_deliverable(thread: &Thread) -> Option<Info> {
     if is_held(thread) || thread.masks.is_changing() {
         return None;
     }
-    change(thread, |machine, linux| machine.take_at_tick(linux))
+    change(thread, |machine, linux| {
+        // The translator's mask is not the program's. A signal that went back to the kernel because of it would come
+        // after a later one, or arrive again before the next instruction, without end.
+        // SAFETY: a stop runs natively in a translated thread.
+        if unsafe { relive_dbi::blocks_signals() } { None } else { machine.take_at_tick(linux) }
+    })
 }
 
 /// Whether no handler may run at present.

@@ -19,11 +19,7 @@ pub(crate) fn is_pending(thread: &Thread) -> bool {
 
 /// Takes the deferred signal whose handler can run at the thread's current stop. Runs natively.
 pub(crate) fn take(thread: &Thread) -> Option<Info> {
-    // A signal that the translator has deferred arrives first. And one that was given back to the kernel because of the
-    // translator's mask would arrive again before the next instruction, without end.
-    // SAFETY: this runs natively in a translated thread.
-    let is_free = is_pending(thread) && !unsafe { relive_dbi::blocks_signals() };
-    if is_free { deferred::take_deliverable(thread) } else { None }
+    if is_pending(thread) { deferred::take_deliverable(thread) } else { None }
 }
 
 /// Sends the thread a signal that arrives when it leaves its current stop. Runs natively.
