@@ -34,6 +34,13 @@ pub struct Step {
     pub is_in_call: bool,
 }
 
+impl Step {
+    /// Whether the thread is at the entry of a system call.
+    pub fn is_entry(self) -> bool {
+        matches!(self.place, Place::Entry(_))
+    }
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 enum Place {
     Before(u64),

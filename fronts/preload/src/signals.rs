@@ -277,7 +277,9 @@ unsafe fn decide(info: &mut Info, context: &mut Context, in_mpi: bool) -> Arriva
     // SAFETY: the kernel passed this context. It is not examined in the runtime's code, where re-sending a signal
     // leaves registers that look like a system call.
     let call = if inside { None } else { unsafe { context.system_call() } };
-    if mode == Mode::Off || is_sent_here(info, thread, call) || recurs_in_replay(info, thread, pc, call) {
+    // SAFETY: as above.
+    let sending_call = call.or_else(|| unsafe { call_below(context) });
+    if mode == Mode::Off || is_sent_here(info, thread, sending_call) || recurs_in_replay(info, thread, pc, call) {
         return Arrival::Run;
     }
     if mode == Mode::Replay {
@@ -293,6 +295,22 @@ unsafe fn decide(info: &mut Info, context: &mut Context, in_mpi: bool) -> Arriva
     // operation of its own. A call that the runtime makes for the program is excluded, because it may block forever.
     let at_call = control::has_environment() && call.is_some_and(|c| !c.finished) && !is_program_syscall(context.pc());
     deferred::on_arrival(thread, info, context, now, inside || at_call)
+}
+
+/// If the kernel has delivered another signal just before this one, the program's system call that both have interrupted.
+///
+/// # Safety
+/// The kernel must have made the context.
+unsafe fn call_below(context: &Context) -> Option<Interrupted> {
+    const CONTEXT_ARGUMENT: usize = 2;
+    let mut context = context;
+    // SAFETY: at a handler's first instruction, its third argument is the context that the kernel has made for it.
+    unsafe {
+        while context.pc() == on_signal as *const () as usize {
+            context = &*(context.argument(CONTEXT_ARGUMENT) as *const Context);
+        }
+        if is_program_syscall(context.pc()) { context.system_call() } else { None }
+    }
 }
 
 /// Whether the signal is a fault of the current instruction. The kernel gives those a positive `si_code`.

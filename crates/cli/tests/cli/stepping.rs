@@ -56,6 +56,13 @@ fn one_signal(trials: &mut Trials, samples: usize) -> Result<(), Ended> {
     trials.sample(&[], &steps, Signal::First, if is_plain_lock { usize::MAX } else { samples })
 }
 
+/// Takes the entries of system calls, and the steps just before them.
+fn at_system_calls(trials: &mut Trials, samples: usize) -> Result<(), Ended> {
+    let steps = trials.steps_of_call()?;
+    let near: Vec<Step> = steps.windows(2).filter(|pair| pair[1].is_entry()).flatten().copied().collect();
+    trials.sample(&[], &near, Signal::First, samples)
+}
+
 /// The second signal comes while the first is deferred, delivered or handled.
 fn two_signals(trials: &mut Trials, samples: usize) -> Result<(), Ended> {
     let call = trials.steps_of_call()?;
@@ -135,6 +142,13 @@ fn a_parallel_recording_takes_a_signal_in_every_kind_of_call() {
 #[test(full)]
 fn a_parallel_recording_takes_a_second_signal_during_a_delivery() {
     check(Some("--level=sync"), two_signals, 100, &["mutex", "contended_semaphore"]);
+}
+
+#[test(full)]
+fn a_signal_arrives_at_the_entry_of_each_system_call() {
+    for level in ["--level=sync", "--level=serial"] {
+        check(Some(level), at_system_calls, usize::MAX, &["raise", "kill", "contended_mutex"]);
+    }
 }
 
 #[test(full)]

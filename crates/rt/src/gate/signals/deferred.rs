@@ -46,8 +46,9 @@ use relive_order::Kind;
 use relive_patch::syscalls::program_call::is_program_syscall;
 use relive_sys::abi::tls;
 use relive_sys::linux::constants;
-use relive_sys::linux::constants::SI_TIMER;
+use relive_sys::linux::constants::{SI_TIMER, futex};
 use relive_sys::linux::signal::{Context, Info, Interrupted, SI_MESGQ, SI_QUEUE, bit, block, queue, unblock};
+use relive_sys::linux::syscall::number::FUTEX;
 use relive_trace::control::cause;
 use relive_trace::record::{IN_USER_CODE, RETURNS, Record};
 use sent::Sent;
@@ -153,7 +154,6 @@ pub fn on_arrival(thread: &Thread, info: &mut Info, context: &mut Context, now: 
         return on_timeout(thread, info, context, inside);
     }
     // A system call that starts again may block for ever, and a thread makes no tick meanwhile.
-    let may_wait = |call: Interrupted| !call.finished && call.number.is_none_or(|it| schedule::may_wait(it as usize));
     // SAFETY: the kernel made the context.
     let restarts = || is_program_syscall(context.pc()) && unsafe { context.system_call() }.is_some_and(may_wait);
     if (now || thread.serial.is_on() && restarts()) && !thread.signals.is_creating_process.get() {
@@ -183,6 +183,20 @@ pub fn on_arrival(thread: &Thread, info: &mut Info, context: &mut Context, now: 
     *info = oldest;
     record_delivery(thread, info);
     Arrival::Run
+}
+
+/// Whether an interrupted system call may wait when it is made. A futex call that only wakes does not: it follows the
+/// event of an unlock, where a replay runs no handler.
+fn may_wait(call: Interrupted) -> bool {
+    const WAITS: [usize; 5] =
+        [futex::WAIT, futex::WAIT_BITSET, futex::WAIT_REQUEUE_PI, futex::LOCK_PI, futex::LOCK_PI2];
+    let command = call.arguments[1] as u32 as usize & !(futex::PRIVATE_FLAG | futex::CLOCK_REALTIME);
+    match call.number {
+        _ if call.finished => false,
+        Some(number) if number as usize == FUTEX => WAITS.contains(&command),
+        Some(number) => schedule::may_wait(number as usize),
+        None => true,
+    }
 }
 
 /// Whether this signal may be a side effect of a system call that does not explicitly send signals.
