@@ -32,7 +32,7 @@ pub(super) struct RunPlan<'a> {
     pub(super) run: u64,
     pub(super) folder: PathBuf,
     pub(super) seed: u64,
-    /// What its recorder is told, apart from the path of the script.
+    /// The plan for its recorder, without the path of the script.
     pub(super) plan: Plan,
     pub(super) timeout: Duration,
     pub(super) script: &'a [ThreadRun],

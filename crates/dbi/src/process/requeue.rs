@@ -1,7 +1,7 @@
 //! Keeps the order of real-time signals when one of them has gone back to the kernel.
 //!
 //! The kernel only appends to a thread's queue, so a signal that is queued again lands behind later instances. Moving it
-//! to the front takes a pass over the queue, which is exact if nobody sends another instance meanwhile. A scheduler
+//! to the front takes a pass over the queue, which is exact if no further instance is sent meanwhile. A scheduler
 //! therefore makes that pass when the thread's turn has come, and not when the signal arrives.
 
 use relive_sys::linux::signal::{self, Info};

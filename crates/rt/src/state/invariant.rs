@@ -29,7 +29,7 @@ pub(crate) enum Invariant {
 }
 
 impl Invariant {
-    /// What holds, as the user is told. At most [`relive_trace::control::invariant::STATEMENT_BYTES_MAX`] bytes are kept.
+    /// The text in messages. At most [`relive_trace::control::invariant::STATEMENT_BYTES_MAX`] bytes are kept.
     const fn statement(self) -> &'static str {
         match self {
             Self::OneHolder => "only the holder of a domain runs",

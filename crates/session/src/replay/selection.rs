@@ -79,7 +79,7 @@ impl Selection {
         self.chosen.is_some() && self.only.is_none()
     }
 
-    /// The image that runs without the others, apart from its ancestors.
+    /// The only image that runs, except for its ancestors.
     pub fn only(&self) -> Option<u32> {
         self.only
     }

@@ -119,7 +119,7 @@ pub(super) struct Newcomer {
 pub(in crate::gate::schedule) struct Poll {
     /// It has a signal, or its timeout has expired.
     pub(in crate::gate::schedule) ends_wait: bool,
-    /// Nobody has rung for a while, which is worth a look at `/proc`.
+    /// The thread has slept until its timeout, so it checks `/proc` for a dead holder.
     pub(in crate::gate::schedule) has_slept_long: bool,
 }
 

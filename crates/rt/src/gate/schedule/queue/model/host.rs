@@ -17,7 +17,7 @@ pub(super) struct Step<'a> {
     choice: usize,
     /// The most members among which it had to choose.
     pub(super) choices: Cell<usize>,
-    /// The state, apart from the words below.
+    /// The state, except for the fields below.
     world: Cell<World>,
     /// The states before each store, if the thread may be killed.
     pub(super) interrupted: RefCell<Vec<World>>,
