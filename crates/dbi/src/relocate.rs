@@ -120,6 +120,8 @@ fn clear_upper(bytes: &mut [u8]) {
         0x40..=0x4F => bytes[prefixes] &= !3,
         // VEX and EVEX store these bits inverted.
         0xC4 | 0x62 => bytes[prefixes + 1] |= 0x60,
+        // So does XOP. Its number of the opcode map is at least 8, which tells it from `pop`.
+        0x8F if bytes[prefixes + 1] & 0x18 != 0 => bytes[prefixes + 1] |= 0x60,
         _ => {}
     }
 }
@@ -153,7 +155,7 @@ mod tests {
 
     #[test]
     fn rip_relative_operands_are_rewritten_in_every_encoding() {
-        let cases: [&[u8]; 9] = [
+        let cases: [&[u8]; 11] = [
             &[0x8A, 0x25, 1, 2, 3, 4],                            // mov ah, [rip]
             &[0x8B, 0x05, 1, 2, 3, 4],                            // mov eax, [rip]
             &[0x4F, 0x8B, 0x3D, 1, 2, 3, 4],                      // mov r15, [rip], with ignored REX bits set
@@ -161,6 +163,8 @@ mod tests {
             &[0xF3, 0x0F, 0x10, 0x0D, 1, 2, 3, 4],                // movss xmm1, [rip]
             &[0xC5, 0xFD, 0x6F, 0x05, 1, 2, 3, 4],                // vmovdqa ymm0, [rip]
             &[0xC4, 0x82, 0x7D, 0x18, 0x05, 1, 2, 3, 4],          // vbroadcastss ymm0, [rip], with ignored bits
+            &[0x8F, 0x88, 0x78, 0xC0, 0x05, 1, 2, 3, 4, 7],       // vprotb xmm0, [rip], 7, with ignored bits
+            &[0x8F, 0x05, 1, 2, 3, 4],                            // pop [rip]
             &[0x62, 0xD1, 0x7D, 0x48, 0x6F, 0x05, 1, 2, 3, 4],    // vmovdqa32 zmm0, [rip]
             &[0x62, 0xF3, 0x7D, 0x48, 0x25, 0x05, 1, 2, 3, 4, 7], // vpternlogd zmm0, zmm0, [rip], 7
         ];
