@@ -1,8 +1,10 @@
 // Three threads run one io_context. Each link sends numbers through a socket pair, and a strand adds them up.
+// The argument is the last number.
 #include <utility>
 
 #include <boost/asio.hpp>
 #include <cstdio>
+#include <cstdlib>
 #include <memory>
 #include <thread>
 
@@ -10,6 +12,7 @@ namespace asio = boost::asio;
 
 static asio::io_context context;
 static auto strand = asio::make_strand(context);
+static long last;
 static long sum;
 
 struct Link : std::enable_shared_from_this<Link> {
@@ -19,7 +22,7 @@ struct Link : std::enable_shared_from_this<Link> {
 
     void send()
     {
-        if (++number > 3000)
+        if (++number > last)
             return;
         asio::async_write(sender, asio::buffer(&number, sizeof number),
                           [self = shared_from_this()](auto, auto) { self->receive(); });
@@ -35,8 +38,9 @@ struct Link : std::enable_shared_from_this<Link> {
     }
 };
 
-int main()
+int main(int argc, char **argv)
 {
+    last = argc > 1 ? std::atol(argv[1]) : 3000;
     for (int index = 0; index < 4; index++) {
         auto link = std::make_shared<Link>();
         asio::local::connect_pair(link->sender, link->receiver);

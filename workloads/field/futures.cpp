@@ -1,6 +1,8 @@
 // A pool of threads that runs packaged tasks, while the main thread waits for their futures.
+// The argument is the number of tasks.
 #include <condition_variable>
 #include <cstdio>
+#include <cstdlib>
 #include <future>
 #include <queue>
 #include <thread>
@@ -40,13 +42,15 @@ static long divisors(long number)
     return count;
 }
 
-int main()
+int main(int argc, char **argv)
 {
+    const long count = argc > 1 ? std::atol(argv[1]) : 2000;
     std::vector<std::future<void>> workers;
     for (int index = 0; index < 3; index++)
         workers.push_back(std::async(std::launch::async, work));
     std::vector<std::future<long>> results;
-    for (long number = 40000; number < 42000; number++) {
+    for (long index = 0; index < count; index++) {
+        long number = 40000 + index % 2000;
         std::packaged_task<long()> task([number] { return divisors(number); });
         results.push_back(task.get_future());
         submit(std::move(task));

@@ -1,4 +1,5 @@
 # Starts the server on the cluster in ./data, loads it with pgbench, and stops it.
+# The argument is the number of transactions for each client.
 set -e
 export PGHOST=127.0.0.1 PGUSER=postgres
 # An earlier run may have been killed.
@@ -10,6 +11,6 @@ until bin/pg_isready -q; do
     sleep 0.05
 done
 bin/pgbench --initialize --quiet
-bin/pgbench --client=3 --transactions=50
+bin/pgbench --client=3 --transactions="${1:-50}"
 kill -INT $server
 wait $server

@@ -1,5 +1,7 @@
 // Fills, sorts and adds up a vector with oneTBB, and counts its values in a concurrent hash map.
+// The argument is the size of the vector.
 #include <cstdio>
+#include <cstdlib>
 #include <numeric>
 #include <tbb/concurrent_hash_map.h>
 #include <tbb/parallel_for.h>
@@ -7,9 +9,9 @@
 #include <tbb/parallel_sort.h>
 #include <vector>
 
-int main()
+int main(int argc, char **argv)
 {
-    const long size = 1000000;
+    const long size = argc > 1 ? std::atol(argv[1]) : 1000000;
     std::vector<long> values(size);
     tbb::parallel_for(0L, size, [&](long index) { values[index] = index * index % 100003; });
     tbb::parallel_sort(values);

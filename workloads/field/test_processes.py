@@ -1,18 +1,25 @@
-"""Tests that use multiprocessing: a forked pool, and shared memory in new programs."""
+"""Tests that use multiprocessing: a forked pool, and shared memory in new programs.
+
+$SCALE multiplies their work.
+"""
 
 import math
 import multiprocessing
+import os
+
+SCALE = int(os.environ.get("SCALE", "1"))
 
 
 def count(counter):
-    for _ in range(200):
+    for _ in range(200 * SCALE):
         with counter.get_lock():
             counter.value += 1
 
 
 def test_pool():
     with multiprocessing.get_context("fork").Pool(2) as pool:
-        assert sum(pool.imap_unordered(math.isqrt, range(100))) == 615
+        numbers = list(range(100)) * SCALE
+        assert sum(pool.imap_unordered(math.isqrt, numbers)) == 615 * SCALE
 
 
 def test_shared_counter():
@@ -23,4 +30,4 @@ def test_shared_counter():
         worker.start()
     for worker in workers:
         worker.join()
-    assert counter.value == 400
+    assert counter.value == 400 * SCALE

@@ -1,9 +1,12 @@
-//! `cargo xtask field`: tries relive on real software as a new user would, and writes `bench/field.md`.
+//! `cargo xtask field`: tries relive on real software as a new user would, and writes `bench/field.md`. With
+//! `--costs` it only measures recording and replay, and writes `bench/costs.md`.
 //!
 //! The command installs and builds the workloads, and then starts itself again in a network namespace with only
-//! loopback. What relive gets wrong is a row of the table. Only a workload that fails natively is an error.
+//! loopback. What relive gets wrong is a row of the table. In the field test, a workload that fails natively is an error.
 
 mod checks;
+mod costs;
+mod options;
 mod report;
 mod step;
 mod workload;
@@ -11,32 +14,15 @@ mod workload;
 use crate::bench::machine::Machine;
 use crate::run::{self, Failure, Outcome, at};
 use crate::setup;
-use std::path::{Path, PathBuf};
+use options::{INSIDE, Options, Task, USAGE};
+use std::path::Path;
 use std::process::Command;
-use workload::Workload;
+use workload::{Size, Workload};
 
-const USAGE: &str = "\
-usage: cargo xtask field [--relive FILE] [--recordings N] [NAME…]
-
-Runs the workloads of workloads/field/workloads.toml, or the named ones, and installs their Debian packages. A run of
-all workloads writes bench/field.md. Each step's output and the trace stay in target/field/NAME/run.
-
-  --relive FILE    try this binary instead of a release build
-  --recordings N   only record and replay, N times, each time with an empty cache
-";
 const REPORT: &str = "bench/field.md";
-/// The option with which the command starts itself in the namespace.
-const INSIDE: &str = "--inside-namespace";
+const COSTS_REPORT: &str = "bench/costs.md";
 /// Brings up loopback, and then gives up the rights of root: some workloads refuse to run with them.
 const ENTER: &str = r#"PATH=$PATH:/usr/sbin ip link set lo up && exec unshare --map-user=65534 --map-group=65534 "$@""#;
-
-#[derive(Default)]
-struct Options {
-    relive: Option<PathBuf>,
-    recordings: Option<u32>,
-    names: Vec<String>,
-    is_inside: bool,
-}
 
 /// Runs `cargo xtask field` with these arguments.
 pub(crate) fn command(args: &[String]) -> Outcome {
@@ -44,27 +30,34 @@ pub(crate) fn command(args: &[String]) -> Outcome {
         print!("{USAGE}");
         return Ok(());
     }
-    let options = parse(args).ok_or_else(|| Failure::Other(format!("field: wrong arguments\n{}", USAGE.trim_end())))?;
+    let options = Options::parse(args);
+    let options = options.ok_or_else(|| Failure::Other(format!("field: wrong arguments\n{}", USAGE.trim_end())))?;
     let workloads = workload::select(&options.names)?;
     let target = run::target_folder()?;
-    let relive = match &options.relive {
-        Some(file) => file.canonicalize().map_err(at(file))?,
-        None => target.join("release/relive"),
-    };
     let folder = target.join("field");
+    if options.prints_commands {
+        print_commands(&workloads, &options.sizes(), &folder);
+        return Ok(());
+    }
+    let absolute = |file: &Path| file.canonicalize().map_err(at(file));
+    let relive = options.relive.as_deref().map_or_else(|| Ok(target.join("release/relive")), absolute)?;
+    let baseline = options.baseline.as_deref().map(absolute).transpose()?;
     if options.is_inside {
-        if let Some(count) = options.recordings {
-            return record_all(&workloads, count, &relive, &folder);
-        }
-        let report = try_all(&workloads, &relive, &folder)?;
-        print!("\n{report}");
-        if options.names.is_empty() && options.relive.is_none() {
-            let path = run::root().join(REPORT);
+        let (path, report) = match options.task {
+            Task::Recordings(count) => return record_all(&workloads, count, &relive, &folder),
+            Task::Costs => {
+                let plan = costs::Plan { folder, relive, baseline, runs: options.runs.unwrap_or(1) };
+                (COSTS_REPORT, costs::measure_all(&workloads, &options.sizes(), &plan)?)
+            }
+            Task::Test => (REPORT, try_all(&workloads, &relive, &folder)?),
+        };
+        if options.is_whole_run() {
+            let path = run::root().join(path);
             std::fs::write(&path, report).map_err(at(&path))?;
         }
         return Ok(());
     }
-    prepare(&workloads, &folder)?;
+    prepare(&workloads, &options, &folder)?;
     if options.relive.is_none() {
         run::step(&mut run::cargo(&["build", "--quiet", "--release", "--package", "relive"]))?;
     }
@@ -72,19 +65,15 @@ pub(crate) fn command(args: &[String]) -> Outcome {
     run::step(in_namespace().arg(xtask).args(["field", INSIDE]).args(args))
 }
 
-fn parse(args: &[String]) -> Option<Options> {
-    let mut options = Options::default();
-    let mut args = args.iter();
-    while let Some(arg) = args.next() {
-        match arg.as_str() {
-            "--recordings" => options.recordings = Some(args.next()?.parse().ok()?),
-            "--relive" => options.relive = Some(args.next()?.into()),
-            INSIDE => options.is_inside = true,
-            _ if arg.starts_with('-') => return None,
-            _ => options.names.push(arg.clone()),
+/// Prints the shell commands with which a developer can run the workloads without this program.
+fn print_commands(workloads: &[Workload], sizes: &[Size], folder: &Path) {
+    println!("export SOURCES='{}' PATH='{}'", workload::sources().display(), workload::search_path());
+    for workload in workloads {
+        println!("\n# {}\ncd '{}'", workload.name, folder.join(&workload.name).join("work").display());
+        for &size in sizes {
+            println!("{} # {}", workload.in_size(size).command, size.name());
         }
     }
-    Some(options)
 }
 
 /// Runs its further arguments as an ordinary user without a network. Their System V objects end with them.
@@ -94,7 +83,12 @@ fn in_namespace() -> Command {
     command
 }
 
-fn prepare(workloads: &[Workload], folder: &Path) -> Outcome {
+fn prepare(workloads: &[Workload], options: &Options, folder: &Path) -> Outcome {
+    let largest = if options.sizes().contains(&Size::Long) { Size::Long } else { Size::Short };
+    let mut workloads: Vec<Workload> = workloads.iter().map(|workload| workload.in_size(largest)).collect();
+    if options.reuses_builds {
+        workloads.retain(|workload| !workload.is_built(&folder.join(&workload.name)));
+    }
     let mut packages = vec!["g++", "gdb", "iproute2"];
     packages.extend(workloads.iter().flat_map(|workload| &workload.packages).map(String::as_str));
     packages.sort_unstable();
@@ -111,8 +105,9 @@ fn record_all(workloads: &[Workload], count: u32, relive: &Path, folder: &Path) 
     for workload in workloads {
         for _ in 0..count {
             let steps = step::Steps::new(&folder.join(&workload.name), relive)?;
-            match checks::try_recording(workload, &steps)? {
-                Ok(level) => println!("{}: replays at level {level}", workload.name),
+            let (_, expected) = checks::run_natively(workload, &steps)?;
+            match checks::try_recording(workload, &steps, &expected)? {
+                Ok(replayed) => println!("{}: replays at level {}", workload.name, replayed.level),
                 Err(fault) => {
                     println!("{}: {}: {}", workload.name, fault.kind, fault.detail);
                     // The next recording would replace the trace.
@@ -124,7 +119,7 @@ fn record_all(workloads: &[Workload], count: u32, relive: &Path, folder: &Path) 
     Ok(())
 }
 
-/// Tries each workload, and returns the report.
+/// Tries each workload, and prints and returns the report.
 fn try_all(workloads: &[Workload], relive: &Path, folder: &Path) -> Outcome<String> {
     let machine = Machine::describe();
     let mut rows = Vec::new();
@@ -134,5 +129,7 @@ fn try_all(workloads: &[Workload], relive: &Path, folder: &Path) -> Outcome<Stri
         println!("{}", report::line(&row));
         rows.push(row);
     }
-    Ok(report::page(&machine, &rows))
+    let page = report::page(&machine, &rows);
+    print!("\n{page}");
+    Ok(page)
 }

@@ -38,7 +38,8 @@ usage: cargo xtask COMMAND
            dist --check also installs and tries both, and `cargo install --git`
   distros  run the tests on glibc 2.34, Debian 13 and Debian unstable; distros --help says more
   released replay traces and packs that the earlier releases record; run it before a change of the trace format
-  field    try relive on real software, and write bench/field.md; field --help says more
+  field    try relive on real software, and write bench/field.md; field --costs measures what
+           recording and replaying it cost; field --help says more
   bench    measure what recording and replaying cost; bench --help says more
   soak     record memcached under load for ten minutes: memory stays flat, the trace is valid
   stress   record and replay the guests under load, with random stops; stress --help says more

@@ -1,19 +1,18 @@
 //! What the field test does with one workload, and how it judges each step.
 
-use super::step::{Ended, Steps};
+use super::step::{Ended, Steps, Times};
 use super::workload::Workload;
 use crate::run::{Failure, Outcome};
 use serde_json::Value;
 use std::time::Duration;
 
-/// The limit of a native run, a recording and a replay. A step that reaches its limit has failed.
-pub(super) const RUN_LIMIT: Duration = Duration::from_mins(1);
 /// The limit of an analysis is this time, plus [`BUDGET_FACTOR`] times the CPU time of the native run.
 pub(super) const BUDGET_BASE: Duration = Duration::from_secs(10);
 pub(super) const BUDGET_FACTOR: f64 = 30.0;
 pub(super) const HUNT: &str = "hunt --time 2s";
 /// The exit status of an analysis that found something.
 const FOUND: i32 = 66;
+const TIMEOUT: &str = "timeout";
 const TRACE: &str = "\"$RUN\"/trace";
 /// Goes to the end of the process, and then back by one instruction.
 const GDB_COMMANDS: [&str; 5] = ["starti", "goto end", "print $pc", "reverse-stepi", "print $pc"];
@@ -51,10 +50,27 @@ pub(super) struct Recording {
     pub(super) analyses: [(&'static str, Verdict); 4],
 }
 
+/// A recording that behaved as the native run, and replayed.
+pub(super) struct Replayed {
+    pub(super) level: String,
+    pub(super) record: Times,
+    pub(super) replay: Times,
+}
+
+impl Fault {
+    pub(super) fn is_timeout(&self) -> bool {
+        self.kind == TIMEOUT
+    }
+
+    fn differs_when_recorded() -> Self {
+        Self { kind: "differs when recorded", detail: "the result is not that of the native run".to_owned() }
+    }
+}
+
 /// Runs all steps of `workload`.
 pub(super) fn try_workload<'w>(workload: &'w Workload, steps: &Steps) -> Outcome<Row<'w>> {
     let (native, expected) = run_natively(workload, steps)?;
-    let row = |result, recording| Row { workload, native_cpu_seconds: native.cpu_seconds, result, recording };
+    let row = |result, recording| Row { workload, native_cpu_seconds: native.times.cpu, result, recording };
     let recorded = record(workload, steps)?;
     if recorded.status != Some(0) {
         let kind = if steps.path("trace").exists() { "fails when recorded" } else { "refused" };
@@ -62,16 +78,16 @@ pub(super) fn try_workload<'w>(workload: &'w Workload, steps: &Steps) -> Outcome
     }
     let is_unchanged = result_of(workload, steps, "record")? == expected;
     // Replays and analyses add files to the trace.
-    let size = steps.run("size", &format!("du -s -B1 {TRACE} | cut -f1"), RUN_LIMIT)?;
+    let size = steps.run("size", &format!("du -s -B1 {TRACE} | cut -f1"), workload.size.limit())?;
     let bytes = json(&size).as_u64().ok_or_else(|| Failure::Other(format!("field: {}", size.stderr)))?;
     let rank = workload.rank.map(|rank| format!("--rank {rank}")).unwrap_or_default();
     let level = level(workload, steps);
     let result = if is_unchanged {
-        replay(workload, steps, &recorded, &expected)?
+        replay(workload, steps, &recorded, &expected)?.map(|_| "replays".to_owned())
     } else {
-        Err(Fault { kind: "differs when recorded", detail: "the result is not that of the native run".to_owned() })
+        Err(Fault::differs_when_recorded())
     };
-    let budget = BUDGET_BASE + Duration::from_secs_f64(BUDGET_FACTOR * native.cpu_seconds);
+    let budget = BUDGET_BASE + Duration::from_secs_f64(BUDGET_FACTOR * native.times.cpu);
     let gdb = GDB_COMMANDS.map(|command| format!("--gdb-command '{command}'")).join(" ");
     let process = workload.process.as_ref().map(|process| format!("--process {process}")).unwrap_or_default();
     let debug = format!("replay {rank} {process} {TRACE} --gdb --gdb-batch {gdb}");
@@ -82,7 +98,7 @@ pub(super) fn try_workload<'w>(workload: &'w Workload, steps: &Steps) -> Outcome
         // The hunt comes last, because its runs may change files that the trace refers to.
         ("hunt", judge_hunt(&relive(steps, "hunt", &format!("{HUNT} --json -- {}", workload.command), budget)?)),
     ];
-    Ok(row(result, Some(Recording { level, cpu_seconds: recorded.cpu_seconds, bytes, analyses })))
+    Ok(row(result, Some(Recording { level, cpu_seconds: recorded.times.cpu, bytes, analyses })))
 }
 
 fn relive(steps: &Steps, name: &str, arguments: &str, limit: Duration) -> Outcome<Ended> {
@@ -102,7 +118,9 @@ fn level(workload: &Workload, steps: &Steps) -> String {
     let rank = workload.rank.map(|rank| format!("rank-{rank}")).unwrap_or_default();
     let bytes = std::fs::read(steps.path("trace").join(rank).join("manifest.json")).unwrap_or_default();
     let Ok(manifest) = serde_json::from_slice::<Value>(&bytes) else { return "unknown".to_owned() };
-    if relive(steps, "ps", &format!("ps {TRACE}"), RUN_LIMIT).is_ok_and(|listed| names_syscall_level(&listed)) {
+    if relive(steps, "ps", &format!("ps {TRACE}"), workload.size.limit())
+        .is_ok_and(|listed| names_syscall_level(&listed))
+    {
         return "syscall".to_owned();
     }
     // A manifest names only the other levels.
@@ -111,11 +129,11 @@ fn level(workload: &Workload, steps: &Steps) -> String {
 }
 
 /// Returns a native run and its result. A run before it fills the page cache, and shows that the result does not vary.
-fn run_natively(workload: &Workload, steps: &Steps) -> Outcome<(Ended, Vec<u8>)> {
+pub(super) fn run_natively(workload: &Workload, steps: &Steps) -> Outcome<(Ended, Vec<u8>)> {
     let line = format!("exec {}", workload.command);
-    steps.run("warm-up", &line, RUN_LIMIT)?;
+    steps.run("warm-up", &line, workload.size.limit())?;
     let first = result_of(workload, steps, "warm-up")?;
-    let native = steps.run("native", &line, RUN_LIMIT)?;
+    let native = steps.run("native", &line, workload.size.limit())?;
     let problem = if native.status != Some(0) {
         "fails"
     } else if first.is_empty() {
@@ -129,35 +147,48 @@ fn run_natively(workload: &Workload, steps: &Steps) -> Outcome<(Ended, Vec<u8>)>
     Err(Failure::Other(format!("field: {} {problem} without relive; see {}", workload.name, output.display())))
 }
 
+/// Returns the times and the result of a single native run.
+pub(super) fn run_natively_once(workload: &Workload, steps: &Steps) -> Outcome<Result<(Times, Vec<u8>), Fault>> {
+    let native = steps.run("native", &format!("exec {}", workload.command), workload.size.limit())?;
+    if native.status != Some(0) {
+        return Ok(Err(Fault { kind: "fails natively", detail: fault("fails", &native).detail }));
+    }
+    let result = result_of(workload, steps, "native")?;
+    if result.is_empty() {
+        return Ok(Err(Fault { kind: "fails natively", detail: "the run has no result".to_owned() }));
+    }
+    Ok(Ok((native.times, result)))
+}
+
 /// The part of a step's output that is the same in every run.
 fn result_of(workload: &Workload, steps: &Steps, name: &str) -> Outcome<Vec<u8>> {
     let line = format!("({}) < \"$RUN\"/{name}.out", workload.result.as_deref().unwrap_or("cat"));
-    Ok(steps.run("result", &line, RUN_LIMIT)?.stdout)
+    Ok(steps.run("result", &line, workload.size.limit())?.stdout)
 }
 
-fn replay(workload: &Workload, steps: &Steps, recorded: &Ended, expected: &[u8]) -> Outcome<Verdict> {
-    let replayed = relive(steps, "replay", &format!("replay {TRACE}"), RUN_LIMIT)?;
+fn replay(workload: &Workload, steps: &Steps, recorded: &Ended, expected: &[u8]) -> Outcome<Result<Times, Fault>> {
+    let replayed = relive(steps, "replay", &format!("replay {TRACE}"), workload.size.limit())?;
     let verdict = if replayed.stderr.contains("the recording ends here") {
         Err(fault("ends early", &replayed))
     } else if replayed.status != Some(0) {
         Err(fault("does not replay", &replayed))
-    } else if lines(workload, &replayed) != lines(workload, recorded)
-        || result_of(workload, steps, "replay")? != expected
-    {
+    } else if !has_same_output(workload, &replayed, recorded) || result_of(workload, steps, "replay")? != expected {
         Err(Fault { kind: "differs silently", detail: "the replay exits with 0, but has other output".to_owned() })
     } else {
-        Ok("replays".to_owned())
+        Ok(replayed.times)
     };
     Ok(verdict)
 }
 
-/// The lines of the standard output. Those of an MPI job are sorted, because the launcher, which is not recorded, decides
-/// how the lines of different ranks interleave.
-fn lines<'e>(workload: &Workload, ended: &'e Ended) -> Vec<&'e [u8]> {
+/// The lines of an MPI job may come in any order, because the launcher, which is not recorded, decides how the lines of
+/// different ranks interleave.
+fn has_same_output(workload: &Workload, one: &Ended, other: &Ended) -> bool {
+    one.stdout == other.stdout || workload.rank.is_some() && sorted_lines(one) == sorted_lines(other)
+}
+
+fn sorted_lines(ended: &Ended) -> Vec<&[u8]> {
     let mut lines: Vec<_> = ended.stdout.split(|&byte| byte == b'\n').collect();
-    if workload.rank.is_some() {
-        lines.sort_unstable();
-    }
+    lines.sort_unstable();
     lines
 }
 
@@ -166,9 +197,9 @@ fn judge_analysis(ended: &Ended) -> Verdict {
         return Err(Fault { kind: "refused", detail: "the syscall level shows no races".to_owned() });
     }
     match ended.status {
-        Some(0) => Ok(format!("none, {:.1} s", ended.wall_seconds)),
-        Some(FOUND) => Ok(format!("found, {:.1} s", ended.wall_seconds)),
-        Some(125) if ended.stdout.starts_with(b"undecided; ") => Ok(format!("undecided, {:.1} s", ended.wall_seconds)),
+        Some(0) => Ok(format!("none, {:.1} s", ended.times.wall)),
+        Some(FOUND) => Ok(format!("found, {:.1} s", ended.times.wall)),
+        Some(125) if ended.stdout.starts_with(b"undecided; ") => Ok(format!("undecided, {:.1} s", ended.times.wall)),
         _ => Err(fault("fails", ended)),
     }
 }
@@ -176,7 +207,7 @@ fn judge_analysis(ended: &Ended) -> Verdict {
 fn judge_hunt(ended: &Ended) -> Verdict {
     let result = json(ended);
     match (ended.status, result["passed"].as_u64()) {
-        (Some(0), Some(runs @ 1..)) => Ok(format!("{runs} in {:.1} s", ended.wall_seconds)),
+        (Some(0), Some(runs @ 1..)) => Ok(format!("{runs} in {:.1} s", ended.times.wall)),
         (Some(0), _) => Err(Fault { kind: "no run", detail: "the hunt ends before its first run".to_owned() }),
         // These programs are not known to be flaky, so the cause is more likely in relive.
         (Some(FOUND), _) => {
@@ -193,7 +224,7 @@ fn judge_gdb(ended: &Ended) -> Verdict {
     let value = |name: &str| text.lines().find_map(|line| line.strip_prefix(name));
     let has_moved = value("$2 = ").is_some() && value("$2 = ") != value("$1 = ");
     if ended.status == Some(0) && has_moved && !ended.stderr.contains(" diverged") && !text.contains(" diverged") {
-        return Ok(format!("{:.1} s", ended.wall_seconds));
+        return Ok(format!("{:.1} s", ended.times.wall));
     }
     Err(fault("fails", ended))
 }
@@ -201,7 +232,7 @@ fn judge_gdb(ended: &Ended) -> Verdict {
 /// Describes a failed step with the line of its output that is most likely to name the cause.
 fn fault(kind: &'static str, ended: &Ended) -> Fault {
     let Some(status) = ended.status else {
-        return Fault { kind: "timeout", detail: format!("no answer in {:.0} s", ended.wall_seconds) };
+        return Fault { kind: TIMEOUT, detail: format!("no answer in {:.0} s", ended.times.wall) };
     };
     let is_cause = |line: &&str| CAUSES.iter().any(|words| line.contains(words));
     let is_message = |line: &&str| !line.trim().is_empty() && !line.starts_with("relive: recorded to ");
@@ -210,18 +241,21 @@ fn fault(kind: &'static str, ended: &Ended) -> Fault {
     Fault { kind, detail: format!("status {status}: {}", line.unwrap_or("no message").trim_start_matches("relive: ")) }
 }
 
-/// Only records and replays. The text of a success is the level.
-pub(super) fn try_recording(workload: &Workload, steps: &Steps) -> Outcome<Verdict> {
-    let (_, expected) = run_natively(workload, steps)?;
+/// Only records and replays. `expected` is the result of a native run.
+pub(super) fn try_recording(workload: &Workload, steps: &Steps, expected: &[u8]) -> Outcome<Result<Replayed, Fault>> {
     let recorded = record(workload, steps)?;
     if recorded.status != Some(0) {
         return Ok(Err(fault("fails when recorded", &recorded)));
     }
-    Ok(replay(workload, steps, &recorded, &expected)?.map(|_| level(workload, steps)))
+    if result_of(workload, steps, "record")? != expected {
+        return Ok(Err(Fault::differs_when_recorded()));
+    }
+    let replayed = replay(workload, steps, &recorded, expected)?;
+    Ok(replayed.map(|replay| Replayed { level: level(workload, steps), record: recorded.times, replay }))
 }
 
 fn record(workload: &Workload, steps: &Steps) -> Outcome<Ended> {
-    relive(steps, "record", &format!("record -o {TRACE} -- {}", workload.command), RUN_LIMIT)
+    relive(steps, "record", &format!("record -o {TRACE} -- {}", workload.command), workload.size.limit())
 }
 
 #[cfg(test)]

@@ -1,6 +1,7 @@
 //! Writes the results of the field test as Markdown.
 
-use super::checks::{BUDGET_BASE, BUDGET_FACTOR, Fault, HUNT, RUN_LIMIT, Row, Verdict};
+use super::checks::{BUDGET_BASE, BUDGET_FACTOR, Fault, HUNT, Row, Verdict};
+use super::workload::Size;
 use crate::bench::machine::Machine;
 
 /// A longer message is cut off. The whole of it is in the step's output.
@@ -9,6 +10,7 @@ const DETAIL_CHARS_MAX: usize = 200;
 /// The whole report.
 pub(super) fn page(machine: &Machine, rows: &[Row]) -> String {
     let Machine { processors, processor, kernel, tools, revision, .. } = machine;
+    let limit = Size::Short.limit();
     let total = rows.len();
     let replayed = rows.iter().filter(|row| row.result.is_ok()).count();
     let flawless = rows.iter().filter(|row| faults(row).is_empty()).count();
@@ -40,7 +42,7 @@ loopback. The runs are short, so the ratios of CPU time include relive's start-u
 
 | column | what is required |
 |---|---|
-| result | The recorded run has the exit status and the result of the native one. Its first replay reaches the end, with the same standard output; the lines of an MPI job may come in another order. Each gets {RUN_LIMIT:?}. |
+| result | The recorded run has the exit status and the result of the native one. Its first replay reaches the end, with the same standard output; the lines of an MPI job may come in another order. Each gets {limit:?}. |
 | `races`, `locks` | The command says that it found something, or none, or that possible races are undecided. Whether a finding is real is not checked. |
 | gdb | gdb goes to the end of the first process, or of the process or rank that the workload names, and steps back by one instruction. |
 | `hunt` | `relive {HUNT}` makes at least one run, and none fails. The cell has the number of runs. |
@@ -92,7 +94,7 @@ fn faults<'r>(row: &'r Row) -> Vec<(&'static str, &'r Fault)> {
 }
 
 /// A message as a code span, in which nothing that a program printed can become markup.
-fn as_code(message: &str) -> String {
+pub(super) fn as_code(message: &str) -> String {
     let mut text = message.replace('`', "'").replace(char::is_control, " ");
     if let Some((end, _)) = text.char_indices().nth(DETAIL_CHARS_MAX) {
         text.replace_range(end.., "…");

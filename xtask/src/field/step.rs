@@ -12,9 +12,8 @@ use std::fs::{self, File};
 use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
+use std::sync::mpsc;
 use std::time::{Duration, Instant};
-
-const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Where the commands of one workload run. They can use `$RELIVE`, and `$RUN` for the folder of their output.
 pub(super) struct Steps {
@@ -33,17 +32,28 @@ pub(super) struct Ended {
     /// Standard output and error as text, without the paths of this machine.
     pub(super) report: String,
     pub(super) stderr: String,
-    pub(super) wall_seconds: f64,
+    pub(super) times: Times,
+}
+
+/// What a command took, in seconds.
+#[derive(Clone, Copy)]
+pub(super) struct Times {
+    pub(super) wall: f64,
     /// User and system time of all its processes.
-    pub(super) cpu_seconds: f64,
+    pub(super) cpu: f64,
 }
 
 impl Steps {
     /// Prepares a run of the workload that is built in `folder`.
     pub(super) fn new(folder: &Path, relive: &Path) -> Outcome<Self> {
+        Self::named("run", folder, relive)
+    }
+
+    /// The same with `folder/name` as `$RUN`.
+    pub(super) fn named(name: &str, folder: &Path, relive: &Path) -> Outcome<Self> {
         // Servers and MPI launchers leave their process group, but they cannot escape a subreaper.
         nix::sys::prctl::set_child_subreaper(true).map_err(|errno| Failure::Other(format!("prctl: {errno}")))?;
-        let run = folder.join("run");
+        let run = folder.join(name);
         run::recreate(&run)?;
         run::recreate(&run.join("home"))?;
         let temporary = tempfile::tempdir().map_err(at(&std::env::temp_dir()))?;
@@ -55,6 +65,14 @@ impl Steps {
         self.run.join(name)
     }
 
+    /// Removes the trace, and the cache with which it shares its largest files.
+    pub(super) fn remove_trace(&self) -> Outcome {
+        for folder in ["trace", "home"].map(|name| self.path(name)).iter().filter(|folder| folder.exists()) {
+            fs::remove_dir_all(folder).map_err(at(folder))?;
+        }
+        Ok(())
+    }
+
     /// Runs the shell command `line`. Its output stays in `$RUN/NAME.out` and `$RUN/NAME.err`.
     pub(super) fn run(&self, name: &str, line: &str, limit: Duration) -> Outcome<Ended> {
         let stdout = self.path(&format!("{name}.out"));
@@ -64,8 +82,8 @@ impl Steps {
         shell.stderr(File::create(&stderr).map_err(at(&stderr))?);
         let cpu_before = children_seconds();
         let started = Instant::now();
-        let status = shell.spawn().and_then(|child| wait(child, started + limit));
-        let wall_seconds = started.elapsed().as_secs_f64();
+        let status = shell.spawn().and_then(|child| wait(child, limit));
+        let wall = started.elapsed().as_secs_f64();
         end_descendants();
         let printed = fs::read(&stdout).map_err(at(&stdout))?;
         Ok(Ended {
@@ -73,8 +91,7 @@ impl Steps {
             report: self.without_paths(&printed),
             stdout: printed,
             stderr: self.without_paths(&fs::read(&stderr).map_err(at(&stderr))?),
-            wall_seconds,
-            cpu_seconds: children_seconds() - cpu_before,
+            times: Times { wall, cpu: children_seconds() - cpu_before },
         })
     }
 
@@ -105,14 +122,13 @@ fn cargo_home() -> PathBuf {
         .map_or_else(|| std::env::home_dir().unwrap_or_default().join(".cargo"), PathBuf::from)
 }
 
-fn wait(mut child: Child, deadline: Instant) -> std::io::Result<Option<i32>> {
-    while Instant::now() < deadline {
-        if let Some(status) = child.try_wait()? {
-            return Ok(status.code().or(status.signal().map(|signal| 128 + signal)));
-        }
-        std::thread::sleep(POLL_INTERVAL);
-    }
-    Ok(None)
+/// A thread does the waiting, because polling would round up the wall time of a short run.
+fn wait(mut child: Child, limit: Duration) -> std::io::Result<Option<i32>> {
+    let (sender, receiver) = mpsc::channel();
+    std::thread::spawn(move || sender.send(child.wait()));
+    let Ok(status) = receiver.recv_timeout(limit) else { return Ok(None) };
+    let status = status?;
+    Ok(status.code().or(status.signal().map(|signal| 128 + signal)))
 }
 
 /// Kills and reaps children until there is none. The children of each become ours.

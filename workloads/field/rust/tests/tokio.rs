@@ -1,15 +1,20 @@
-//! Ordinary tests that use tokio's multi-threaded runtime.
+//! Ordinary tests that use tokio's multi-threaded runtime. `$SCALE` multiplies their work.
 
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::Runtime;
 
+fn scale() -> u64 {
+    std::env::var("SCALE").map_or(1, |text| text.parse().unwrap())
+}
+
 #[test]
 fn tasks_send_through_a_channel() {
+    let tasks = 2000 * scale();
     let runtime = Runtime::new().unwrap();
     let (sender, mut receiver) = tokio::sync::mpsc::channel(4);
-    for number in 0..2000 {
+    for number in 0..tasks {
         let sender = sender.clone();
         runtime.spawn(async move {
             tokio::time::sleep(Duration::from_millis(number % 5)).await;
@@ -17,7 +22,7 @@ fn tasks_send_through_a_channel() {
         });
     }
     drop(sender);
-    assert_eq!(std::iter::from_fn(|| receiver.blocking_recv()).sum::<u64>(), 1_999_000);
+    assert_eq!(std::iter::from_fn(|| receiver.blocking_recv()).sum::<u64>(), tasks * (tasks - 1) / 2);
 }
 
 #[test]
@@ -27,7 +32,7 @@ fn a_server_echoes() {
         let mut client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
         let (mut reader, mut writer) = listener.accept().await.unwrap().0.into_split();
         tokio::spawn(async move { tokio::io::copy(&mut reader, &mut writer).await });
-        for number in 0..1000 {
+        for number in 0..1000 * scale() as u32 {
             client.write_u32(number).await.unwrap();
             assert_eq!(client.read_u32().await.unwrap(), number);
         }
