@@ -23,6 +23,11 @@ impl Arena {
         Self { next: start, left: bytes }
     }
 
+    /// Skips to the next multiple of `to`. Returns `None` if the arena is exhausted.
+    pub(crate) fn align(&mut self, to: usize) -> Option<()> {
+        self.array::<u8>(self.next.as_ptr().align_offset(to)).map(drop)
+    }
+
     /// Allocates an empty array with room for `capacity` elements. Returns `None` if the arena is exhausted.
     pub(crate) fn array<T: Copy>(&mut self, capacity: usize) -> Option<Array<T>> {
         let gap = self.next.as_ptr().align_offset(align_of::<T>());
@@ -64,6 +69,11 @@ impl<T: Copy> Array<T> {
         unsafe { self.start.add(self.length).write(element) };
         self.length += 1;
         Ok((self.length - 1) as u32)
+    }
+
+    /// The number of elements that still fit.
+    pub(crate) fn room(&self) -> usize {
+        self.capacity - self.length
     }
 
     /// Drops the elements from index `length` on.

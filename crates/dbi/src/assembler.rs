@@ -161,6 +161,31 @@ impl<'a> Assembler<'a> {
         at
     }
 
+    /// Appends a word of data, and returns its address.
+    pub(crate) fn literal(&mut self, word: u64) -> u64 {
+        let address = self.here();
+        self.bytes(&word.to_le_bytes());
+        address
+    }
+
+    /// Appends the displacement from rip to `address` that ends an instruction.
+    pub(crate) fn refer_to(&mut self, address: u64) {
+        let distance = address.wrapping_sub(self.here() + 4) as i64;
+        self.bytes(&i32::try_from(distance).expect("the cache is smaller than 2 GiB").to_le_bytes());
+    }
+
+    /// `jmp [rip]` and its operand, which reach any address.
+    pub(crate) fn jump_far(&mut self, target: u64) {
+        self.bytes(&[0xFF, 0x25, 0, 0, 0, 0]);
+        self.literal(target);
+    }
+
+    /// `sub dword [at], 1`.
+    pub(crate) fn decrement(&mut self, at: Operand) {
+        self.with_memory(false, &[0x83], 5, at);
+        self.bytes(&[1]);
+    }
+
     /// Overwrites the four bytes at `offset`.
     pub(crate) fn patch(&mut self, offset: usize, value: i32) {
         if let Some(destination) = self.code.get_mut(offset..offset + 4).filter(|_| !self.full) {
@@ -168,7 +193,8 @@ impl<'a> Assembler<'a> {
         }
     }
 
-    /// Emits an instruction with a register operand and a memory operand. `opcode` may have several bytes.
+    /// Emits an instruction with a register operand and a memory operand. `opcode` may have several bytes. The
+    /// register is not a byte register, which might need an empty REX prefix.
     fn with_memory(&mut self, wide: bool, opcode: &[u8], register: u8, operand: Operand) {
         if operand.gs_relative {
             self.bytes(&[0x65]);
@@ -176,8 +202,7 @@ impl<'a> Assembler<'a> {
         let base = operand.base.map_or(0, Gpr::high);
         let index = operand.index.map_or(0, |(index, _)| index.high());
         let rex = 0x40 | u8::from(wide) << 3 | (register >> 3) << 2 | index << 1 | base;
-        // Without a REX prefix, byte registers 4 to 7 would mean ah to bh, which no caller wants.
-        if rex != 0x40 || register >= 4 {
+        if rex != 0x40 {
             self.bytes(&[rex]);
         }
         self.bytes(opcode);
@@ -227,11 +252,6 @@ impl<'a> Assembler<'a> {
         self.with_memory(true, &[0x8B], to.number(), from);
     }
 
-    /// `movzx to, byte [from]`, which leaves the flags alone.
-    pub(crate) fn load_byte(&mut self, to: Gpr, from: Operand) {
-        self.with_memory(false, &[0x0F, 0xB6], to.number(), from);
-    }
-
     /// `mov [to], from`, 64 bits.
     pub fn store(&mut self, to: Operand, from: Gpr) {
         self.with_memory(true, &[0x89], from.number(), to);
@@ -273,11 +293,6 @@ impl<'a> Assembler<'a> {
             self.bytes(&[0x48 | to.high(), 0xB8 | to.low()]);
             self.bytes(&value.to_le_bytes());
         }
-    }
-
-    /// `movzx to, from` with the low 16 bits of `from`.
-    pub(crate) fn low_word(&mut self, to: Gpr, from: Gpr) {
-        self.with_registers(false, &[0x0F, 0xB7], to, from);
     }
 
     /// `not register`, which leaves the flags alone.
@@ -336,9 +351,9 @@ impl<'a> Assembler<'a> {
         self.bytes(&[0x9F, 0x0F, 0x90, 0xC0]);
     }
 
-    /// `add al, 127; sahf`: restores the flags that [`Self::flags_to_rax`] saved.
+    /// `cmp al, -127; sahf`: restores the flags that [`Self::flags_to_rax`] saved, and leaves rax alone.
     pub(crate) fn flags_from_rax(&mut self) {
-        self.bytes(&[0x04, 0x7F, 0x9E]);
+        self.bytes(&[0x3C, 0x81, 0x9E]);
     }
 
     /// Emits a jump to a known address in the cache.

@@ -5,7 +5,6 @@
 //! longer stretch. A block has a single entry: a branch into its middle starts a new block.
 
 use crate::error::{Error, Refusal};
-use crate::host::Host;
 use crate::relocate::before_rex;
 use iced_x86::{
     Code, Decoder, DecoderOptions, FlowControl, Instruction, InstructionInfoFactory, Mnemonic, OpAccess, OpKind,
@@ -14,6 +13,8 @@ use iced_x86::{
 
 /// Maximum number of instructions in a block.
 pub(crate) const INSTRUCTIONS_MAX: usize = 64;
+/// Maximum size of a block in the program.
+pub(crate) const SOURCE_BYTES: usize = 256;
 /// Maximum size of a self-checking block, unless it is a single instruction. Code after a branch is often not reached,
 /// so comparing more would be wasted.
 pub(crate) const CHECKED_BYTES: u64 = 64;
@@ -44,50 +45,66 @@ pub enum Flow {
 }
 
 /// The instructions of a block.
+#[derive(Clone, Copy)]
 pub(crate) struct Block {
     pub(crate) start: u64,
-    bytes: [u8; INSTRUCTIONS_MAX * INSTRUCTION_BYTES_MAX],
+    bytes: [u8; SOURCE_BYTES],
     instructions: [Instruction; INSTRUCTIONS_MAX],
     flows: [Flow; INSTRUCTIONS_MAX],
     count: usize,
 }
 
 impl Block {
-    /// Decodes the block that starts at `start`.
-    pub(crate) fn read(host: &impl Host, start: u64) -> Result<Self, Error> {
-        let mut block = Self {
-            start,
-            bytes: [0; INSTRUCTIONS_MAX * INSTRUCTION_BYTES_MAX],
+    /// Memory for a block.
+    pub(crate) fn new() -> Self {
+        Self {
+            start: 0,
+            bytes: [0; SOURCE_BYTES],
             instructions: [Instruction::default(); INSTRUCTIONS_MAX],
             flows: [Flow::Next; INSTRUCTIONS_MAX],
             count: 0,
-        };
-        let length = host.read(start, &mut block.bytes).min(INSTRUCTIONS_MAX * INSTRUCTION_BYTES_MAX);
+        }
+    }
+
+    #[cfg(test)]
+    pub(crate) fn read(host: &impl crate::host::Host, start: u64) -> Result<Self, Error> {
+        let mut block = Self::new();
+        block.decode(start, |into| host.read(start, into))?;
+        Ok(block)
+    }
+
+    /// Replaces the block with the one at `start`. `read` copies the code there, and returns how much it could.
+    pub(crate) fn decode(&mut self, start: u64, read: impl FnOnce(&mut [u8]) -> usize) -> Result<(), Error> {
+        self.start = start;
+        self.count = 0;
+        let length = read(&mut self.bytes).min(SOURCE_BYTES);
         if length == 0 {
             return Err(Error::Unreadable { ip: start });
         }
-        let mut decoder = Decoder::with_ip(64, &block.bytes[..length], start, DecoderOptions::NONE);
-        while block.count < INSTRUCTIONS_MAX && decoder.can_decode() {
-            let instruction = decoder.decode();
+        self.bytes[length..].fill(0);
+        let mut decoder = Decoder::with_ip(64, &self.bytes[..length], start, DecoderOptions::NONE);
+        while self.count < INSTRUCTIONS_MAX && decoder.can_decode() {
+            let instruction = &mut self.instructions[self.count];
+            decoder.decode_out(instruction);
             let at = (instruction.ip() - start) as usize;
-            let short = is_short_branch(&instruction, &block.bytes[at..at + instruction.len()]);
-            let flow = match if short { Err(Refusal::ShortOperand) } else { flow(&instruction) } {
+            let short = is_short_branch(instruction, &self.bytes[at..at + instruction.len()]);
+            let flow = match if short { Err(Refusal::ShortOperand) } else { flow(instruction) } {
                 Ok(flow) => flow,
                 // End the block here. The refused instruction may never be reached.
-                Err(_) if block.count > 0 => break,
+                Err(_) if self.count > 0 => break,
                 // The instruction runs into unreadable memory. Run natively, it raises the correct fault.
                 Err(Refusal::Invalid) if length < INSTRUCTION_BYTES_MAX => {
                     return Err(Error::NotExecutable { ip: start });
                 }
                 Err(why) => return Err(Error::Refused { ip: start, why }),
             };
-            (block.instructions[block.count], block.flows[block.count]) = (instruction, flow);
-            block.count += 1;
+            self.flows[self.count] = flow;
+            self.count += 1;
             if ends(flow) {
                 break;
             }
         }
-        Ok(block)
+        Ok(())
     }
 
     /// Drops the second half of the instructions. Returns `false` if there is only one.
@@ -163,6 +180,12 @@ fn writes(instruction: &Instruction, factory: &mut InstructionInfoFactory) -> bo
     })
 }
 
+/// Whether the instruction has a `lock` prefix, or is an `xchg` with memory.
+pub(crate) fn is_locked(instruction: &Instruction) -> bool {
+    let is_exchange = instruction.mnemonic() == Mnemonic::Xchg;
+    instruction.has_lock_prefix() || is_exchange && instruction.op_kinds().any(|kind| kind == OpKind::Memory)
+}
+
 /// Whether an instruction with this control flow ends a block.
 fn ends(flow: Flow) -> bool {
     matches!(flow, Flow::Jump(_) | Flow::Call(_) | Flow::IndirectJump | Flow::IndirectCall | Flow::Return(_))
@@ -196,13 +219,16 @@ pub(crate) fn flow(instruction: &Instruction) -> Result<Flow, Refusal> {
 /// Whether a branch has an operand-size prefix (0x66), which makes it a 16-bit branch on some processors and is ignored
 /// on others. With REX.W all processors ignore the prefix; compilers use that to pad calls to `__tls_get_addr`.
 fn is_short_branch(instruction: &Instruction, bytes: &[u8]) -> bool {
+    let flow = instruction.flow_control();
+    if matches!(
+        flow,
+        FlowControl::Next | FlowControl::Interrupt | FlowControl::Exception | FlowControl::XbeginXabortXend
+    ) {
+        return false;
+    }
     let prefixes = before_rex(bytes);
     let wide = bytes.get(prefixes).is_some_and(|b| b & 0xF8 == 0x48);
-    let branch = !matches!(
-        instruction.flow_control(),
-        FlowControl::Next | FlowControl::Interrupt | FlowControl::Exception | FlowControl::XbeginXabortXend
-    );
-    branch && !wide && bytes[..prefixes].contains(&0x66)
+    !wide && bytes[..prefixes].contains(&0x66)
 }
 
 fn refusal(instruction: &Instruction) -> Option<Refusal> {

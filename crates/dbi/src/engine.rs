@@ -4,7 +4,7 @@
 //! passed to the host or the tool. One lock protects the cache. That is enough because code is translated once, after
 //! which threads rarely enter the dispatcher.
 
-use crate::cache::{Cache, Memory};
+use crate::cache::{Cache, Memory, Sources};
 use crate::clean_call::{CleanCall, XsaveLayout};
 use crate::context_switch::kernel_boundary::SYSCALL_RETURNED;
 use crate::context_switch::{self, kernel_boundary};
@@ -15,13 +15,12 @@ use crate::memory::{RemoteToolMemory, ToolMemory};
 use crate::process::emulation::Kernel;
 use crate::process::emulation::interrupts::FAULTED;
 use crate::process::{Process, SYSCALL_BYTES};
-use crate::register::GprSet;
 use crate::routine::{CLEAN_CALL, CLEAN_CALL_GENERAL, CLEAN_CALL_LIGHT, CLEAN_CALL_SSE};
 use crate::schedule::Scheduler;
 use crate::spill_area::{AREA_BYTES, Area, Context};
-use crate::stubs::INDIRECT;
+use crate::stubs::{INDIRECT, INDIRECT_GUARDED};
 use crate::tool::Tool;
-use crate::translate::{BlockExit, ExitKind};
+use crate::translate::{BlockExit, ExitKind, Prologue};
 use core::ops::Range;
 use core::ptr::NonNull;
 use core::sync::atomic::{AtomicUsize, Ordering};
@@ -42,6 +41,17 @@ pub struct Engine<H, T> {
     /// Whether the whole process is translated, so that system calls are intercepted.
     is_whole_process: bool,
     pub(crate) process: Process,
+}
+
+/// How a thread has come to an address of the program.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Arrival {
+    /// The dispatcher sends it there.
+    Dispatcher,
+    /// Through the exit with this number.
+    Exit(u32),
+    /// By an indirect branch, which has found no pad of this kind.
+    Lookup(Prologue),
 }
 
 /// Statistics of the code cache.
@@ -70,7 +80,7 @@ impl<H: Host, T: Tool> Engine<H, T> {
         let vector_mask = context_switch::vector_mask().ok_or(Error::NoVectorState)?;
         let start = memory.code.as_ptr().addr() as u64;
         // SAFETY: guaranteed by the caller.
-        let cache = unsafe { Cache::new(memory, &tool)? };
+        let cache = unsafe { Cache::new(memory, &host, &tool)? };
         let resume = cache.stubs.resume;
         // The decoder builds its tables on first use, which must not happen in a signal handler.
         let _tables = iced_x86::Decoder::new(64, &[0x90], iced_x86::DecoderOptions::NONE).decode();
@@ -248,23 +258,17 @@ impl<H: Host, T: Tool> Engine<H, T> {
         ip == context_switch::returned() || self.host.is_outside(ip)
     }
 
-    /// Sets the spill area's target so that the thread continues at the program address `ip`. `from` is the exit that
-    /// the thread took, or [`INDIRECT`]. Returns whether the scheduler counts that code.
-    pub(crate) fn find(&self, area: &mut Area, ip: u64, from: Option<u32>) -> bool {
+    fn sources(&self) -> Sources<'_, EngineHost<'_, H, T>, T> {
+        Sources { host: EngineHost(self), tool: &self.tool, is_whole_process: self.is_whole_process }
+    }
+
+    /// Sets the target of the calling thread's spill area so that it continues at the program address `ip`. Returns
+    /// whether its ticks count there.
+    pub(crate) fn find(&self, area: &mut Area, ip: u64, from: Arrival) -> bool {
         area.context.ip = ip;
-        let found = {
-            let mut cache = self.cache.lock();
-            let emptied = cache.emptied;
-            let mut found = self.translated(&mut cache, ip, from);
-            // If this is the only thread, no thread is in the cache now, so it can be emptied.
-            let full = matches!(found, Err(Error::CodeFull | Error::DataFull));
-            if full && self.threads.load(Ordering::Acquire) == 1 && emptied == cache.emptied {
-                // SAFETY: there is no other thread, and this thread's target is looked up afresh below.
-                unsafe { cache.empty() };
-                found = self.translated(&mut cache, ip, None);
-            }
-            found
-        };
+        let found = self.with_room(|cache, was_emptied| {
+            self.translated(cache, ip, if was_emptied { Arrival::Dispatcher } else { from })
+        });
         let (target, is_counted) = found.unwrap_or_else(|why| {
             self.host.lost(ip, why);
             (ip, false)
@@ -278,30 +282,39 @@ impl<H: Host, T: Tool> Engine<H, T> {
 
     /// Like [`Self::find`], for a block of only the instruction at `ip`. Returns `false` if there can be none.
     pub(crate) fn find_step(&self, area: &mut Area, ip: u64) -> bool {
-        let found = self.cache.lock().step(&EngineHost(self), &self.tool, ip);
+        let found = self.with_room(|cache, _| cache.step(&self.sources(), ip));
         found.map(|step| area.target = step.body).is_ok()
+    }
+
+    /// Runs `add`, which finds the calling thread's next block. If the cache is full and can be emptied, does so and runs
+    /// `add` again with `true`.
+    fn with_room<R>(&self, add: impl Fn(&mut Cache, bool) -> Result<R, Error>) -> Result<R, Error> {
+        let mut cache = self.cache.lock();
+        let found = add(&mut cache, false);
+        if matches!(found, Err(Error::CodeFull | Error::DataFull)) && self.threads.load(Ordering::Acquire) == 1 {
+            // SAFETY: there is no other thread, and this one continues in the block that is found afterwards.
+            unsafe { cache.empty() };
+            return add(&mut cache, true);
+        }
+        found
     }
 
     /// Returns the address, in the cache or in native code, at which a thread continues for `ip`, and whether that code
     /// is counted.
-    fn translated(&self, cache: &mut Cache, ip: u64, from: Option<u32>) -> Result<(u64, bool), Error> {
+    fn translated(&self, cache: &mut Cache, ip: u64, from: Arrival) -> Result<(u64, bool), Error> {
         if self.is_outside(ip) {
-            if from == Some(INDIRECT) {
-                let routine = cache.native_stub(ip)?;
-                cache.table.insert(ip, routine);
+            if let Arrival::Lookup(prologue) = from {
+                cache.add_native_pad(ip, prologue)?;
             }
             return Ok((ip, false));
         }
-        let entry_points = match from {
-            None | Some(INDIRECT) => {
-                cache.block(&EngineHost(self), &self.tool, self.is_whole_process, ip, GprSet::NONE)?
-            }
-            Some(exit) => cache.follow(&EngineHost(self), &self.tool, self.is_whole_process, exit)?,
+        let (sources, is_suspended) = (&self.sources(), self.is_suspended());
+        let entry = match from {
+            Arrival::Dispatcher => cache.enter(sources, ip, is_suspended)?,
+            Arrival::Exit(exit) => cache.follow(sources, exit, is_suspended)?,
+            Arrival::Lookup(prologue) => cache.look_up(sources, ip, prologue, is_suspended)?,
         };
-        if from == Some(INDIRECT) {
-            cache.table.insert(ip, entry_points.entry);
-        }
-        Ok((entry_points.body, entry_points.is_counted))
+        Ok((entry.body, entry.is_counted))
     }
 
     /// The dispatcher: handles the exit that is recorded in the thread's spill area.
@@ -311,9 +324,9 @@ impl<H: Host, T: Tool> Engine<H, T> {
             // SAFETY: the area belongs to the calling thread.
             return self.tool.quick_call(&unsafe { ToolMemory::new(NonNull::from(area).cast(), self.tool.reserve()) });
         }
-        if area.exit == INDIRECT {
-            let ip = area.target;
-            return self.arrive(area, ip, Some(INDIRECT), true);
+        if matches!(area.exit, INDIRECT | INDIRECT_GUARDED) {
+            let prologue = if area.exit == INDIRECT { Prologue::Pad } else { Prologue::GuardedPad };
+            return self.arrive(area, area.target, Arrival::Lookup(prologue), true);
         }
         if area.exit == FAULTED {
             return self.serve_fault(area);
@@ -353,7 +366,7 @@ impl<H: Host, T: Tool> Engine<H, T> {
             ExitKind::Point(back) => self.reach_point(area, out.ip, in_block(back)),
             ExitKind::Event(back) => self.event(area, &out, in_block(back)),
             ExitKind::SystemCall(back) => self.system_call(area, &out, in_block(back)),
-            ExitKind::Block(_) | ExitKind::Native => self.arrive(area, out.target, Some(number), out.ticks),
+            ExitKind::Block(_) | ExitKind::Native => self.arrive(area, out.target, Arrival::Exit(number), out.ticks),
         }
     }
 
@@ -368,10 +381,10 @@ impl<H: Host, T: Tool> Engine<H, T> {
         }
         match self.host.event(&mut area.context) {
             EventAction::Execute => area.target = back,
-            EventAction::Skip => _ = self.find(area, out.target, None),
+            EventAction::Skip => _ = self.find(area, out.target, Arrival::Dispatcher),
             EventAction::Resume => {
                 let ip = area.context.ip;
-                self.find(area, ip, None);
+                self.find(area, ip, Arrival::Dispatcher);
             }
             EventAction::Leave => area.target = area.context.ip,
         }
@@ -392,7 +405,7 @@ impl<H: Host, T: Tool> Engine<H, T> {
             }
         }
         area.context = context;
-        self.arrive(area, context.ip, None, false);
+        self.arrive(area, context.ip, Arrival::Dispatcher, false);
     }
 
     /// Makes a clean call to the tool.
@@ -445,6 +458,11 @@ struct EngineHost<'a, H, T>(&'a Engine<H, T>);
 impl<H: Host, T: Tool> Host for EngineHost<'_, H, T> {
     fn read(&self, address: u64, into: &mut [u8]) -> usize {
         self.0.host.read(address, into)
+    }
+
+    unsafe fn read_directly(&self, address: u64, into: &mut [u8]) -> usize {
+        // SAFETY: guaranteed by the caller.
+        unsafe { self.0.host.read_directly(address, into) }
     }
 
     fn is_outside(&self, address: u64) -> bool {

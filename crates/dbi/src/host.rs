@@ -32,6 +32,16 @@ pub trait Host: Sync {
     /// of bytes copied, which is less than `into.len()` if the rest is unreadable.
     fn read(&self, address: u64, into: &mut [u8]) -> usize;
 
+    /// Like [`Self::read`], for a host that has not changed the code.
+    ///
+    /// # Safety
+    /// All of the range is mapped and readable.
+    unsafe fn read_directly(&self, address: u64, into: &mut [u8]) -> usize {
+        // SAFETY: guaranteed by the caller. If another thread writes there meanwhile, the block checks itself.
+        unsafe { core::ptr::copy_nonoverlapping(address as *const u8, into.as_mut_ptr(), into.len()) };
+        into.len()
+    }
+
     /// Whether the code at `address` runs natively. The program jumps there with all of its registers, and comes back
     /// through [`Engine::resume`](crate::Engine::resume) or another [`Thread::enter`](crate::Thread::enter).
     fn is_outside(&self, address: u64) -> bool;

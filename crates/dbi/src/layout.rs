@@ -22,8 +22,17 @@ pub(crate) enum CodeKind {
     Fixed,
     /// Generated code that is not writable now. It changes only with its mapping, and the same bytes often come back.
     Generated,
-    /// Code that may be modified at any time.
+    /// Code that the process may modify at any time, through this mapping alone.
     Writable,
+    /// Code that may also change through another mapping, or whose mapping is changing.
+    Shared,
+}
+
+impl CodeKind {
+    /// Whether its blocks must check themselves.
+    pub(crate) fn needs_check(self) -> bool {
+        matches!(self, Self::Writable | Self::Shared)
+    }
 }
 
 /// The protection and backing of a mapping. All non-executable mappings are [`Self::NONE`].
@@ -51,6 +60,8 @@ impl Rights {
 pub(crate) struct Layout {
     /// Whether the mappings are tracked. If not, all code outside `shared` counts as [`CodeKind::Fixed`].
     pub(crate) known: bool,
+    /// Whether the program has used protection keys, which may forbid a thread to read generated code.
+    pub(crate) has_keys: bool,
     code: Ranges,
     /// Ranges that may also be mapped elsewhere.
     shared: Ranges,
@@ -65,7 +76,14 @@ impl Layout {
 
     pub(crate) fn new(arena: &mut Arena) -> Option<Self> {
         let (code, shared) = (Ranges::new(arena, RANGES_MAX)?, Ranges::new(arena, RANGES_MAX)?);
-        Some(Self { known: false, code, shared, changing: [const { 0..0 }; TRACKED_CALLS_MAX], untracked_changes: 0 })
+        Some(Self {
+            known: false,
+            has_keys: false,
+            code,
+            shared,
+            changing: [const { 0..0 }; TRACKED_CALLS_MAX],
+            untracked_changes: 0,
+        })
     }
 
     /// Records a new mapping of `range`.
@@ -111,14 +129,19 @@ impl Layout {
         }
     }
 
+    /// Whether code of this kind that the kernel has read for the translator is readable until its next flush.
+    pub(crate) fn stays_readable(&self, kind: CodeKind) -> bool {
+        self.known && kind != CodeKind::Shared && (kind == CodeKind::Fixed || !self.has_keys)
+    }
+
     /// Returns the kind of code at `address` and the address up to which that holds, or `None` if it is not executable.
     pub(crate) fn code_kind(&self, address: u64) -> Option<(CodeKind, u64)> {
         if self.overflowed() {
-            return Some((CodeKind::Writable, u64::MAX));
+            return Some((CodeKind::Shared, u64::MAX));
         }
         let ((rights, end), (shared, shared_end)) = (self.code.at(address), self.shared.at(address));
         if !self.known {
-            return Some((if shared == 0 { CodeKind::Fixed } else { CodeKind::Writable }, shared_end));
+            return Some((if shared == 0 { CodeKind::Fixed } else { CodeKind::Shared }, shared_end));
         }
         let until = end.min(shared_end);
         if rights & Rights::EXECUTE == 0 {
@@ -126,7 +149,9 @@ impl Layout {
         }
         let changing =
             self.untracked_changes > 0 || self.changing.iter().any(|range| range.start < until && range.end > address);
-        Some(if shared != 0 || changing || rights & Rights::WRITE != 0 {
+        Some(if shared != 0 || changing {
+            (CodeKind::Shared, until)
+        } else if rights & Rights::WRITE != 0 {
             (CodeKind::Writable, until)
         } else if rights & Rights::FILE != 0 {
             (CodeKind::Fixed, until)

@@ -26,6 +26,7 @@ mod clean_call;
 mod cold;
 mod context_switch;
 mod decode;
+mod displacement;
 mod effective_address;
 mod engine;
 mod error;

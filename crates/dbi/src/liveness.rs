@@ -139,6 +139,23 @@ impl Liveness {
     }
 }
 
+/// Whether the arithmetic flags may be read from the start of the block on. It looks no further than the first branch.
+pub(crate) fn are_flags_live(block: &Block) -> bool {
+    let mut open = FLAGS;
+    for (instruction, &flow) in block.instructions().iter().zip(block.flows()) {
+        if flow != Flow::Next || instruction.rflags_read() & open != 0 {
+            return true;
+        }
+        if writes_flags_always(instruction) {
+            open &= !flags_set_by(instruction);
+        }
+        if open == 0 {
+            return false;
+        }
+    }
+    true
+}
+
 /// Returns the successors of an instruction. `beyond` gives the liveness at a target outside the block, if known.
 fn successors(block: &Block, flow: Flow, beyond: impl FnOnce(u64) -> Option<Live>) -> Successors {
     let within = |target| block.instructions().iter().position(|i| i.ip() == target);

@@ -29,7 +29,7 @@ pub(crate) use syscalls::SYSCALL_BYTES;
 pub use syscalls::native;
 
 use crate::context_switch::{self, kernel_boundary};
-use crate::engine::Engine;
+use crate::engine::{Arrival, Engine};
 use crate::error::Error;
 use crate::host::Host;
 use crate::spill_area::Area;
@@ -122,7 +122,7 @@ impl<H: Host, T: Tool> Engine<H, T> {
         // SAFETY: as in `serve_area`.
         let (area, engine) = unsafe { (&mut *area, &*(*area).engine.cast::<Self>()) };
         let ip = area.context.ip;
-        engine.find(area, ip, None);
+        engine.find(area, ip, Arrival::Dispatcher);
     }
 
     /// Returns a spill area for a new thread, reusing that of an exited thread if possible.

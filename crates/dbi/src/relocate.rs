@@ -12,11 +12,34 @@
 use crate::decode::{Block, INSTRUCTION_BYTES_MAX};
 use crate::liveness::Liveness;
 use crate::register::{Gpr, GprSet};
+use crate::translate::BLOCK_BYTES;
 use crate::writer::Writer;
 use iced_x86::{Code, Decoder, DecoderOptions, Instruction, Register};
 
-/// Emits a relocated copy of the block's instruction `index`.
-pub(crate) fn copy(w: &mut Writer<'_>, block: &Block, live: &Liveness, index: usize) {
+/// Whether [`copy`] may need a register for the instruction, in a block whose code is at the address `code`.
+pub(crate) fn needs_liveness(instruction: &Instruction, code: u64, keeps_dead_values: bool) -> bool {
+    if !instruction.is_ip_rel_memory_operand() {
+        return false;
+    }
+    let target = instruction.ip_rel_memory_address();
+    let is_near = target.abs_diff(code) < (1 << 31) - BLOCK_BYTES as u64;
+    let is_low = i32::try_from(target).is_ok() && instruction.len() < INSTRUCTION_BYTES_MAX;
+    let has_own_code =
+        matches!(instruction.code(), Code::Lea_r64_m | Code::Lea_r32_m | Code::Call_rm64 | Code::Jmp_rm64);
+    !(is_near || is_low || has_own_code || !keeps_dead_values && loaded_register(instruction).is_some())
+}
+
+/// The register that the instruction only overwrites, if it is a load and that register can hold the address first.
+fn loaded_register(instruction: &Instruction) -> Option<Gpr> {
+    use Code::{Mov_r32_rm32, Mov_r64_rm64, Movsxd_r64_rm32, Movzx_r32_rm8, Movzx_r32_rm16};
+    if !matches!(instruction.code(), Mov_r64_rm64 | Mov_r32_rm32 | Movsxd_r64_rm32 | Movzx_r32_rm8 | Movzx_r32_rm16) {
+        return None;
+    }
+    Gpr::containing(instruction.op0_register()).filter(|&to| to.low() != Gpr::RSP.low() && to != Gpr::RBP)
+}
+
+/// Emits a relocated copy of the block's instruction `index`. `live` may be `None` unless it [`needs_liveness`].
+pub(crate) fn copy(w: &mut Writer<'_>, block: &Block, live: Option<&Liveness>, index: usize) {
     let instruction = &block.instructions()[index];
     let bytes = block.bytes_of(instruction);
     if !instruction.is_ip_rel_memory_operand() {
@@ -42,6 +65,16 @@ pub(crate) fn copy(w: &mut Writer<'_>, block: &Block, live: &Liveness, index: us
         let mut longer = [0; INSTRUCTION_BYTES_MAX];
         return w.code.bytes(point_absolutely(bytes, at, absolute, &mut longer));
     }
+    let base = match live {
+        Some(live) => borrow_base(w, instruction, bytes, live, index),
+        None => loaded_register(instruction).expect("any other instruction needs liveness"),
+    };
+    w.code.constant(base, target);
+    w.code.bytes(point_at(bytes, at, base, &mut [0; INSTRUCTION_BYTES_MAX]));
+}
+
+/// Returns a register that can hold the address of the instruction's operand, and spills it if necessary.
+fn borrow_base(w: &mut Writer<'_>, instruction: &Instruction, bytes: &[u8], live: &Liveness, index: usize) -> Gpr {
     // rsp and r12 would need a SIB byte.
     let bases =
         || (0..base_register_count(instruction, bytes)).map(Gpr::numbered).filter(|r| r.low() != Gpr::RSP.low());
@@ -55,8 +88,7 @@ pub(crate) fn copy(w: &mut Writer<'_>, block: &Block, live: &Liveness, index: us
         let spilled = w.spill(base);
         assert!(spilled, "a spill must succeed after all registers were restored");
     }
-    w.code.constant(base, target);
-    w.code.bytes(point_at(bytes, at, base, &mut [0; INSTRUCTION_BYTES_MAX]));
+    base
 }
 
 /// Returns how many registers the instruction can use as its base: 16 if it can have the prefix bit for r8 to r15,

@@ -7,12 +7,20 @@
 //! blocks begin or which of them are cached.
 //!
 //! A thread stops at the tick that exhausts its budget. From there it can step to any later instruction.
+//!
+//! Only uncounted code changes the [suspend word](Scheduler::suspend_word), so a tick need not test it. Counted code is
+//! translated a second time for threads that reach it while the word is set, and a *guard* on each way from uncounted
+//! code chooses between the two.
 
 mod dispatch;
+mod progress;
+
+pub use progress::{BUDGET_MAX, Progress};
 
 use crate::context_switch;
-use crate::spill_area::{CONTEXT, Context, PROGRESS, VECTORS};
-use core::sync::atomic::{AtomicBool, AtomicPtr, AtomicU32, AtomicU64, AtomicUsize, Ordering::Relaxed};
+use crate::host::Host;
+use crate::spill_area::Context;
+use core::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use iced_x86::{Decoder, DecoderOptions, Instruction, Mnemonic, OpKind};
 
 static EMULATES_LSL: AtomicBool = AtomicBool::new(true);
@@ -32,6 +40,7 @@ pub trait Scheduler: Sync {
     fn counts(&self, address: u64) -> bool;
 
     /// The offset from the thread pointer of a word that suspends counting while it is not zero, if there is one.
+    /// Counted code must not change it.
     fn suspend_word(&self) -> Option<i32>;
 
     /// Whether a thread calls [`Self::stop`] before every execution of the counted instruction at `address`.
@@ -93,7 +102,8 @@ pub enum Cause {
 pub enum Pace {
     /// Until its budget is exhausted.
     Run,
-    /// Until the next counted instruction. A signal may cause a second stop at the same one.
+    /// Until the next counted instruction, which after an indirect branch needs a budget of 0. A signal or a change of the
+    /// code may cause a second stop at the same instruction.
     Step,
 }
 
@@ -110,90 +120,44 @@ pub enum SyscallAction {
     Resume,
 }
 
-/// The largest budget. A scheduler that wants more renews it at each stop.
-pub const BUDGET_MAX: u32 = 1 << 30;
-
-/// A thread's tick counter. It is part of the spill area, which is never freed.
-#[derive(Debug)]
-#[repr(C)]
-pub struct Progress {
-    /// The low half is the budget, which each tick decrements. The high half is the number of ticks at which the budget
-    /// reaches zero, modulo 2^32. They share a word so that a signal handler never sees only one of them changed.
-    counter: AtomicU64,
-    /// The number of ticks at the last [`Self::renew`].
-    epoch: AtomicU64,
-    /// If not 0, the number of the tick at which the thread stops whatever its budget is.
-    ceiling: AtomicU64,
-    /// For the scheduler's own use.
-    pub owner: AtomicUsize,
-    /// Null, or a futex word that is incremented when a signal interrupts the translator in this thread.
-    pub interrupt: AtomicPtr<AtomicU32>,
+/// What a block is to the scheduler.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Role {
+    Uncounted,
+    Counted,
+    /// A translation of counted code for threads in which counting is suspended.
+    Suspended,
 }
 
-impl Progress {
-    /// The calling thread's counter.
-    ///
-    /// # Safety
-    /// The thread belongs to a translated process and runs natively, as in a [`native`](crate::native) call.
-    pub unsafe fn current() -> &'static Self {
-        // SAFETY: guaranteed by the caller; spill areas of a translated process are never freed.
-        unsafe { &(*context_switch::area()).progress }
-    }
+/// What is known at an exit about the thread's suspend word.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Mode {
+    Counting,
+    Suspended,
+    Unknown,
+}
 
-    /// The number of ticks so far.
-    #[inline]
-    pub fn ticks(&self) -> u64 {
-        let (counter, epoch) = (self.counter.load(Relaxed), self.epoch.load(Relaxed));
-        let low = ((counter >> 32) as u32).wrapping_sub(counter as u32);
-        epoch + u64::from(low.wrapping_sub(epoch as u32))
-    }
-
-    /// The number of ticks that the thread may still make without stopping.
-    #[inline]
-    pub fn budget(&self) -> u32 {
-        (self.counter.load(Relaxed) as i32).max(0) as u32
-    }
-
-    /// Makes the thread stop at the tick that follows `budget` further ones, or after [`BUDGET_MAX`] of them.
-    #[inline]
-    pub fn allow(&self, budget: u64) {
-        let below_ceiling = self.ceiling.load(Relaxed).wrapping_sub(1).saturating_sub(self.ticks());
-        let budget = budget.min(below_ceiling).min(BUDGET_MAX.into()) as u32;
-        let limit = (self.ticks() as u32).wrapping_add(budget);
-        self.counter.store(u64::from(limit) << 32 | u64::from(budget), Relaxed);
-    }
-
-    /// Like [`Self::allow`]. Every stop must call this, so that the count does not wrap around unnoticed.
-    pub fn renew(&self, budget: u64) {
-        self.epoch.store(self.ticks(), Relaxed);
-        self.allow(budget);
-    }
-
-    /// Makes the thread stop no later than at tick number `tick`, or at every tick if it is past that. This holds for
-    /// all later budgets too. It is meant for a debugger, which must not interfere with the scheduler.
-    pub fn stop_by(&self, tick: u64) {
-        self.ceiling.store(tick.max(1), Relaxed);
-        if !self.is_due() {
-            self.allow(self.budget().into());
+impl Role {
+    pub(crate) fn of(is_counted: bool, is_suspended: bool) -> Self {
+        match (is_counted, is_suspended) {
+            (false, _) => Self::Uncounted,
+            (true, false) => Self::Counted,
+            (true, true) => Self::Suspended,
         }
     }
 
-    /// The addresses of the thread's [`Context`] and of its `xsave` image. They hold its registers while it runs a
-    /// method of the scheduler.
-    pub fn register_addresses(&self) -> [u64; 2] {
-        [CONTEXT, VECTORS].map(|offset| (core::ptr::from_ref(self).addr() - PROGRESS + offset) as u64)
+    /// What a block of this role knows at its exits.
+    pub(crate) fn mode(self, host: &impl Host) -> Mode {
+        match self {
+            Self::Suspended => Mode::Suspended,
+            Self::Uncounted if has_suspend_word(host) => Mode::Unknown,
+            _ => Mode::Counting,
+        }
     }
+}
 
-    /// Counts one tick.
-    pub fn tick(&self) {
-        let next = |counter: u64| Some(counter & !0xFFFF_FFFF | u64::from((counter as u32).wrapping_sub(1)));
-        let _ = self.counter.fetch_update(Relaxed, Relaxed, next);
-    }
-
-    /// Whether a tick has exceeded the budget.
-    fn is_due(&self) -> bool {
-        (self.counter.load(Relaxed) as u32).cast_signed() < 0
-    }
+pub(crate) fn has_suspend_word(host: &impl Host) -> bool {
+    host.scheduler().is_some_and(|scheduler| scheduler.suspend_word().is_some())
 }
 
 /// The signal that has interrupted the translator in this thread, and that arrives when the program continues.
@@ -260,31 +224,3 @@ pub fn operand_address(context: &Context) -> Option<u64> {
 /// `mov rax, 15; syscall`: libc's signal restorer. Beside a translated host it is not counted, because it also follows handlers that run in
 /// only one of two executions.
 pub(crate) const RESTORER: [u8; 9] = [0x48, 0xC7, 0xC0, 0x0F, 0, 0, 0, 0x0F, 0x05];
-
-#[cfg(test)]
-mod tests {
-    use super::{BUDGET_MAX, Progress};
-
-    #[test]
-    fn the_count_survives_changes_of_the_budget_and_passes_32_bits() {
-        let start = u64::from(u32::MAX) - 2;
-        let progress = Progress {
-            counter: (start << 32).into(),
-            epoch: start.into(),
-            ceiling: 0.into(),
-            owner: 0.into(),
-            interrupt: core::ptr::null_mut::<core::sync::atomic::AtomicU32>().into(),
-        };
-        progress.allow(u64::MAX);
-        assert_eq!((progress.ticks(), progress.budget()), (start, BUDGET_MAX));
-        progress.allow(4);
-        for made in 1..=5 {
-            assert!(!progress.is_due());
-            progress.tick();
-            assert_eq!(progress.ticks(), start + made);
-        }
-        assert!(progress.is_due());
-        progress.renew(0);
-        assert_eq!((progress.ticks(), progress.is_due()), (start + 5, false));
-    }
-}

@@ -61,8 +61,6 @@ pub(crate) struct Area {
     pub(crate) flags_rax: u64,
     /// Spill slots, indexed by register number.
     pub(crate) spills: [u64; 16],
-    /// Slots for rcx, r10 and r11 during an indirect branch lookup.
-    pub(crate) lookup: [u64; 3],
     /// The address in the block to which the current tool routine returns.
     pub(crate) back: u64,
     /// The block's register values while a tool routine uses those registers.
@@ -122,9 +120,6 @@ pub(crate) const VECTOR_MASK: usize = offset_of!(Area, vector_mask);
 pub(crate) const FLAGS: usize = offset_of!(Area, flags);
 pub(crate) const FLAGS_RAX: usize = offset_of!(Area, flags_rax);
 pub(crate) const SPILL: usize = offset_of!(Area, spills);
-pub(crate) const LOOKUP_RCX: usize = offset_of!(Area, lookup);
-pub(crate) const LOOKUP_R10: usize = LOOKUP_RCX + 8;
-pub(crate) const LOOKUP_R11: usize = LOOKUP_RCX + 16;
 pub(crate) const BACK: usize = offset_of!(Area, back);
 pub(crate) const ROUTINE_SAVED: usize = offset_of!(Area, routine_saved);
 pub(crate) const AFTER: usize = offset_of!(Area, after);

@@ -12,54 +12,71 @@ use crate::spill_area::{Area, Context};
 const ARITHMETIC: u64 = 0x8D5;
 const OVERFLOW: u64 = 0x800;
 
-/// Which of the program's values are in the spill area instead of their registers.
+/// Where the address of the program's next instruction is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Place {
+    /// The mark's `ip` is its offset in the block.
+    Instruction,
+    /// The same, at the start of unchanged copies. The offset grows with that in the cache.
+    Copies,
+    /// The last instruction has completed, and the mark's `ip` is the number of an exit of the block.
+    Exit,
+    /// In rcx, after an indirect branch.
+    Rcx,
+    /// In the spill area's `target`.
+    Target,
+}
+
+/// Which of the program's values are not in their registers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[expect(clippy::struct_excessive_bools, reason = "independent facts about one point of a block")]
 pub(crate) struct State {
     /// The registers that are in their spill slots.
     pub(crate) spilled: GprSet,
-    /// Bits 0, 1 and 2: rcx, r10 and r11 are in the slots for indirect branch lookup.
-    pub(crate) lookup: u8,
     /// The arithmetic flags are in the area.
     pub(crate) flags: bool,
     /// rax is in the area while it is used to save or restore the flags.
     pub(crate) flags_rax: bool,
-    /// The instruction has completed, and the mark's `ip` is the number of an exit of the block.
-    pub(crate) exit: bool,
+    /// The arithmetic flags are in rax, which is spilled.
+    pub(crate) flags_in_rax: bool,
+    pub(crate) place: Place,
     /// The thread has taken a branch that ticks, and the tick is still to be made.
     pub(crate) ticks: bool,
     /// The correction to add to rsp.
     pub(crate) stack: i32,
 }
 
-/// rcx is in the area.
-pub(crate) const RCX: u8 = 1;
-/// r10 is in the area.
-pub(crate) const R10: u8 = 2;
-/// r11 is in the area.
-pub(crate) const R11: u8 = 4;
-
 impl State {
     /// All registers and flags hold the program's values.
-    pub(crate) const EXACT: Self =
-        Self { spilled: GprSet::NONE, lookup: 0, flags: false, flags_rax: false, exit: false, ticks: false, stack: 0 };
+    pub(crate) const EXACT: Self = Self {
+        spilled: GprSet::NONE,
+        flags: false,
+        flags_rax: false,
+        flags_in_rax: false,
+        place: Place::Instruction,
+        ticks: false,
+        stack: 0,
+    };
 
-    /// Converts `context` from the raw registers to the program's registers.
-    pub(crate) fn restore(&self, context: &mut Context, area: &Area) {
+    /// Converts `context` from the raw registers to the program's registers. `ip` is the address that the mark names.
+    pub(crate) fn restore(&self, context: &mut Context, area: &Area, ip: u64) {
         let general = &mut context.general;
+        context.ip = match self.place {
+            Place::Rcx => general[usize::from(Gpr::RCX.number())],
+            Place::Target => area.target,
+            Place::Instruction | Place::Copies | Place::Exit => ip,
+        };
         if self.flags {
             context.flags = context.flags & !ARITHMETIC | saved_flags(area.flags);
+        }
+        if self.flags_in_rax {
+            context.flags = context.flags & !ARITHMETIC | saved_flags(general[usize::from(Gpr::RAX.number())]);
         }
         if self.flags_rax {
             general[usize::from(Gpr::RAX.number())] = area.flags_rax;
         }
         for number in self.spilled.registers().map(|register| usize::from(register.number())) {
             general[number] = area.spills[number];
-        }
-        for (bit, register) in [Gpr::RCX, Gpr::R10, Gpr::R11].into_iter().enumerate() {
-            if self.lookup >> bit & 1 != 0 {
-                general[usize::from(register.number())] = area.lookup[bit];
-            }
         }
         let stack = &mut general[usize::from(Gpr::RSP.number())];
         *stack = stack.wrapping_add_signed(i64::from(self.stack));
@@ -77,7 +94,7 @@ fn saved_flags(rax: u64) -> u64 {
 pub(crate) struct Mark {
     /// Offset in the block's translated code.
     pub(crate) offset: u16,
-    /// Offset in the block's original code, or an exit number if `state.exit` is set.
+    /// Offset in the block's original code, or what else `state.place` says.
     pub(crate) ip: u16,
     pub(crate) state: State,
 }

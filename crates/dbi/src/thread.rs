@@ -1,7 +1,7 @@
 //! Attaches a single thread to an engine, so that it can run translated code.
 
 use crate::context_switch;
-use crate::engine::Engine;
+use crate::engine::{Arrival, Engine};
 use crate::error::Error;
 use crate::host::Host;
 use crate::memory::ToolMemory;
@@ -51,7 +51,7 @@ impl<'e, H: Host, T: Tool> Thread<'e, H, T> {
         // SAFETY: the area is this thread's.
         let area = unsafe { self.area.as_mut() };
         area.context = *context;
-        self.engine.find(area, context.ip, None);
+        self.engine.find(area, context.ip, Arrival::Dispatcher);
         // SAFETY: the spill area is attached and fully initialised.
         unsafe { context_switch::go() }
     }
@@ -63,7 +63,7 @@ impl<'e, H: Host, T: Tool> Thread<'e, H, T> {
     /// or unwind past this call.
     pub unsafe fn call(&mut self, address: usize, arguments: [u64; 6]) -> u64 {
         // SAFETY: the area is this thread's.
-        self.engine.find(unsafe { self.area.as_mut() }, address as u64, None);
+        self.engine.find(unsafe { self.area.as_mut() }, address as u64, Arrival::Dispatcher);
         // SAFETY: the spill area is attached and fully initialised, and the caller vouches for the function.
         unsafe { context_switch::call(&arguments) }
     }

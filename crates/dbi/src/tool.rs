@@ -10,10 +10,18 @@ use crate::inserter::Inserter;
 use crate::memory::{Reserve, ToolMemory};
 use crate::register::{Gpr, GprSet};
 use crate::routine::RoutineWriter;
-use iced_x86::{Code, Instruction, InstructionInfoFactory, Mnemonic, OpAccess, OpKind, UsedMemory};
+use core::ops::Range;
+use iced_x86::{Code, Instruction, InstructionInfoFactory, OpAccess, UsedMemory};
 
 /// An instrumentation tool: decides which code is inserted before each instruction.
 pub trait Tool: Sync {
+    /// Whether the tool would insert no code into a block at these addresses, and ask for no event. Such a block
+    /// is translated faster.
+    fn skips(&self, block: &Range<u64>) -> bool {
+        let _ = block;
+        false
+    }
+
     /// Inserts code before the instruction. Runs under the cache lock, so it must not wait for a thread that runs
     /// translated code.
     fn instrument(&self, site: &Site<'_>, insert: &mut Inserter<'_, '_>) {
@@ -73,7 +81,11 @@ pub trait Tool: Sync {
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Plain;
 
-impl Tool for Plain {}
+impl Tool for Plain {
+    fn skips(&self, _block: &Range<u64>) -> bool {
+        true
+    }
+}
 
 /// How an instruction is executed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -176,9 +188,7 @@ impl<'a> Site<'a> {
 
     /// Whether the instruction is an atomic read-modify-write: it has a `lock` prefix or is an `xchg` with memory.
     pub fn is_locked(&self) -> bool {
-        let exchange = self.instruction.mnemonic() == Mnemonic::Xchg
-            && (0..self.instruction.op_count()).any(|n| self.instruction.op_kind(n) == OpKind::Memory);
-        self.instruction.has_lock_prefix() || exchange
+        crate::decode::is_locked(self.instruction)
     }
 
     /// The instruction's memory accesses, including implicit ones (stack and string operands).

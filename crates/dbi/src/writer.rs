@@ -8,7 +8,7 @@ use crate::assembler::{Assembler, Condition, Operand};
 use crate::cold::{ColdBuffer, ColdPath, Origin};
 use crate::register::{Gpr, GprSet};
 use crate::spill_area::{FLAGS, FLAGS_RAX, SPILL, SPILLS_MAX};
-use crate::state::{Mark, State};
+use crate::state::{Mark, Place, State};
 
 pub(crate) struct Writer<'a> {
     pub(crate) code: Assembler<'a>,
@@ -55,6 +55,16 @@ impl<'a> Writer<'a> {
         self.mark();
     }
 
+    /// Emits the instructions at offset `ip` in the original block unchanged.
+    pub(crate) fn copy_run(&mut self, ip: u16, instructions: &[u8]) {
+        if !instructions.is_empty() {
+            self.state.place = Place::Copies;
+            self.at_instruction(ip);
+            self.state.place = Place::Instruction;
+            self.code.bytes(instructions);
+        }
+    }
+
     /// Records the current state for the code that follows.
     pub(crate) fn mark(&mut self) {
         let mark = Mark { offset: self.code.offset() as u16, ip: self.ip, state: self.state };
@@ -67,7 +77,7 @@ impl<'a> Writer<'a> {
     /// Records that the instruction is complete and that the following code leads to the block's exit `exit`.
     pub(crate) fn mark_exit(&mut self, exit: u16) {
         let (ip, state) = (self.ip, self.state);
-        (self.ip, self.state.exit) = (exit, true);
+        (self.ip, self.state.place) = (exit, Place::Exit);
         self.mark();
         (self.ip, self.state) = (ip, state);
     }
@@ -131,7 +141,7 @@ impl<'a> Writer<'a> {
     /// Emits the reloads of a restore stub: all registers that `state` has spilled at the block's exit `exit`.
     pub(crate) fn unspill_at_exit(&mut self, exit: u16, state: State) {
         (self.ip, self.state) = (exit, state);
-        self.state.exit = true;
+        self.state.place = Place::Exit;
         self.mark();
         self.unspill(GprSet::ALL, true);
     }
@@ -166,6 +176,23 @@ impl<'a> Writer<'a> {
         self.code.flags_from_rax();
         self.drop_flags();
         self.release_rax(rax_is_free);
+    }
+
+    /// Saves the arithmetic flags in rax, which is spilled.
+    pub(crate) fn move_flags_to_rax(&mut self) {
+        self.code.flags_to_rax();
+        self.state.flags_in_rax = true;
+        self.mark();
+    }
+
+    /// Undoes [`Self::move_flags_to_rax`]. Unless the flags `are_live`, it only frees rax.
+    pub(crate) fn move_flags_from_rax(&mut self, are_live: bool) {
+        self.mark();
+        if are_live {
+            self.code.flags_from_rax();
+        }
+        self.state.flags_in_rax = false;
+        self.mark();
     }
 
     /// Records that the saved flags are no longer needed.

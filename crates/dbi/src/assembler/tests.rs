@@ -92,7 +92,7 @@ fn constants_in_each_size() {
 fn remaining_instructions_decode_as_named() {
     let all = decoded(|a| {
         a.copy(Gpr::R9, Gpr::RSP);
-        a.low_word(Gpr::RSI, Gpr::R8);
+        a.decrement(Operand::area(8));
         a.not(Gpr::R12);
         a.shift_right(Gpr::RBP, 3);
         a.add_to(Operand::area(8), -1);
@@ -110,7 +110,7 @@ fn remaining_instructions_decode_as_named() {
         text,
         [
             C::Mov_r64_rm64,
-            C::Movzx_r32_rm16,
+            C::Sub_rm32_imm8,
             C::Not_rm64,
             C::Shr_rm64_imm8,
             C::Add_rm64_imm8,
@@ -122,12 +122,11 @@ fn remaining_instructions_decode_as_named() {
             C::Jmp_rm64,
             C::Lahf,
             C::Seto_rm8,
-            C::Add_AL_imm8,
+            C::Cmp_AL_imm8,
             C::Sahf
         ]
     );
     assert_eq!((all[0].op0_register(), all[0].op1_register()), (Register::R9, Register::RSP));
-    assert_eq!((all[1].op0_register(), all[1].op1_register()), (Register::ESI, Register::R8W));
     assert_eq!((all[2].op0_register(), all[3].op0_register()), (Register::R12, Register::RBP));
     assert_eq!((all[8].op0_register(), all[9].op0_register()), (Register::RCX, Register::R10));
 }

@@ -4,10 +4,8 @@
 use super::{Cache, Fragment, NONE};
 use crate::arena::{Arena, Array};
 use crate::spill_area::{Area, Context};
-use crate::state::{Mark, State};
+use crate::state::{Place, State};
 use crate::translate::ExitKind;
-use core::ops::Range;
-use relive_sys::linux::constants;
 
 /// Multiplier for Fibonacci hashing: odd, and close to 2^64 divided by the golden ratio (Knuth, *The Art of Computer
 /// Programming* 3, 6.4).
@@ -18,6 +16,11 @@ const SLOTS_MIN: usize = 1024;
 const FREE: u32 = 0;
 /// A slot whose block was removed.
 const TOMBSTONE: u32 = u32::MAX;
+
+/// Maps `address` to a number below `count`, which is a power of two.
+pub(crate) fn hash(address: u64, count: usize) -> usize {
+    (address.wrapping_mul(HASH_MULTIPLIER) >> (u64::BITS - count.ilog2())) as usize
+}
 
 /// Hash table from start address to block, with open addressing. A slot holds a block number plus one.
 ///
@@ -55,7 +58,7 @@ impl Index {
     /// The probe sequence for `start`.
     fn probes(&self, start: u64) -> impl Iterator<Item = usize> + use<> {
         let slot_count = self.slot_count;
-        let first = (start.wrapping_mul(HASH_MULTIPLIER) >> (u64::BITS - slot_count.ilog2())) as usize;
+        let first = hash(start, slot_count);
         (0..slot_count).map(move |n| slot_count | (first + n) & (slot_count - 1))
     }
 
@@ -97,35 +100,6 @@ impl Index {
         if let Some(at) = found {
             self.all[at] = TOMBSTONE;
         }
-    }
-}
-
-/// A filter of the pages from which code may have been translated: one bit for each page number modulo 65536. It keeps
-/// flushes cheap, because programs unmap memory all the time and it is rarely code.
-#[derive(Debug)]
-pub(super) struct Pages([u64; PAGE_WORDS]);
-
-const PAGE_WORDS: usize = 1024;
-const PAGE: u64 = constants::PAGE as u64;
-
-impl Pages {
-    pub(super) const NONE: Self = Self([0; PAGE_WORDS]);
-
-    fn of(range: &Range<u64>) -> impl Iterator<Item = (usize, u64)> + use<> {
-        let all = range.start / PAGE..range.end.div_ceil(PAGE).max(range.start / PAGE + 1);
-        // After this many pages, every bit has been produced.
-        all.take(PAGE_WORDS * 64).map(|page| (page as usize / 64 % PAGE_WORDS, 1 << (page % 64)))
-    }
-
-    pub(super) fn add(&mut self, range: &Range<u64>) {
-        for (word, bit) in Self::of(range) {
-            self.0[word] |= bit;
-        }
-    }
-
-    /// Whether a block may overlap `range`. There are false positives but no false negatives.
-    pub(super) fn may_overlap(&self, range: &Range<u64>) -> bool {
-        Self::of(range).any(|(word, bit)| self.0[word] & bit != 0)
     }
 }
 
@@ -173,7 +147,7 @@ impl Cache {
 
     /// Returns the cache address of the block that `exit` belongs to.
     pub(crate) fn code_of(&self, exit: u32) -> u64 {
-        self.address() + u64::from(self.fragments[self.exits[exit as usize].fragment as usize].code)
+        self.space.address() + u64::from(self.fragments[self.exits[exit as usize].fragment as usize].code)
     }
 
     /// Converts `context` from the processor's state at a cache address to the program's state. Returns whether the
@@ -183,40 +157,53 @@ impl Cache {
             return Some(ticks);
         }
         self.stubs.routines.restore(context, area);
-        let at = u32::try_from(context.ip.checked_sub(self.address())?).ok()?;
-        let known = *self.recent.slot(at);
-        if at != EMPTY_MEMO.at && known.at == at {
-            known.state.restore(context, area);
-            context.ip = known.ip;
-            return Some(known.state.ticks);
+        let at = u32::try_from(context.ip.checked_sub(self.space.address())?).ok()?;
+        let mut known = *self.recent.slot(at);
+        if at == EMPTY_MEMO.at || known.at != at {
+            known = self.state_at(at)?;
+            *self.recent.slot(at) = known;
         }
-        let past = self.fragments.partition_point(|fragment| fragment.code <= at);
-        let fragment = past.checked_sub(1).map(|n| &self.fragments[n]).filter(|p| at < p.code + p.length)?;
-        let offset = at - fragment.code;
-        let exits = &self.exits[fragment.first_exit as usize..][..fragment.exit_count as usize];
-        // In an exit stub the registers hold the program's values, and the exit is already decided.
-        let exit = exits.iter().rev().find(|exit| exit.out.stub <= offset).map(|exit| exit.out);
-        let offset = match exit.map(|out| (out, out.kind)) {
-            // The exceptions: the self-check and the tick may have spilled rax and the flags.
-            Some((_, ExitKind::Changed(at) | ExitKind::Stop(at))) => at - 1,
-            Some((out, way)) => {
-                let done = matches!(way, ExitKind::Block(_) | ExitKind::Native);
-                context.ip = if done { out.target } else { out.ip };
-                return Some(out.ticks);
-            }
-            None => offset,
+        known.state.restore(context, area, known.ip);
+        Some(known.state.ticks)
+    }
+
+    /// The state at the cache offset `at`, in a block or an exit stub.
+    fn state_at(&self, at: u32) -> Option<RestoreMemo> {
+        let Some(exit) = self.space.exit_at(at).and_then(|number| self.exits.get(number)) else {
+            let number = self.fragments.partition_point(|fragment| fragment.code <= at).checked_sub(1)?;
+            let fragment = &self.fragments[number];
+            return self.state_in(fragment, at - fragment.code, at);
         };
-        let marks = &self.marks[fragment.first_mark as usize..][..fragment.mark_count as usize];
-        let Mark { ip, mut state, .. } =
-            marks[marks.partition_point(|mark| u32::from(mark.offset) <= offset).checked_sub(1)?];
-        state.restore(context, area);
-        context.ip = fragment.start + u64::from(ip);
-        if state.exit {
-            let taken = exits.get(usize::from(ip)).map(|exit| (exit.out.target, exit.out.ticks));
-            (context.ip, state.ticks) = taken.unwrap_or((fragment.start, false));
+        // In an exit stub the registers hold the program's values, and the exit is already decided.
+        let ip = match exit.out.kind {
+            // The exceptions: the self-check and the tick may have spilled registers and the flags.
+            ExitKind::Changed(end) | ExitKind::Stop(end) => {
+                return self.state_in(&self.fragments[exit.fragment as usize], end - 1, at);
+            }
+            ExitKind::Block(_) | ExitKind::Native => exit.out.target,
+            _ => exit.out.ip,
+        };
+        Some(RestoreMemo { at, state: State { ticks: exit.out.ticks, ..State::EXACT }, ip })
+    }
+
+    /// The state at `offset` in a block, as a result for the cache offset `at`.
+    fn state_in(&self, fragment: &Fragment, offset: u32, at: u32) -> Option<RestoreMemo> {
+        if offset >= fragment.length.into() {
+            return None;
         }
-        *self.recent.slot(at) = RestoreMemo { at, state, ip: context.ip };
-        Some(state.ticks)
+        let marks = &self.marks[fragment.first_mark as usize..][..fragment.mark_count.into()];
+        let mark = marks[marks.partition_point(|mark| u32::from(mark.offset) <= offset).checked_sub(1)?];
+        let mut found = RestoreMemo { at, state: mark.state, ip: fragment.start + u64::from(mark.ip) };
+        match mark.state.place {
+            Place::Copies => found.ip += u64::from(offset - u32::from(mark.offset)),
+            Place::Exit => {
+                let out = self.exits[fragment.first_exit as usize + usize::from(mark.ip)].out;
+                found.ip = out.target;
+                found.state.ticks = out.ticks;
+            }
+            Place::Instruction | Place::Rcx | Place::Target => {}
+        }
+        Some(found)
     }
 }
 

@@ -1,32 +1,40 @@
-//! Links exits to their target blocks, unlinks them, and flushes blocks.
-//!
-//! This is the only code that modifies instructions which other threads may be executing.
+//! Makes blocks reachable and unreachable: links exits to their targets, unlinks them, and flushes blocks.
 
-use super::{Cache, NONE, Role};
+use super::pages::Lists;
+use super::{Cache, NONE, Wanted};
+use crate::decode::SOURCE_BYTES;
+use crate::displacement::Displacement;
+use crate::lookup::Table;
 use crate::register::GprSet;
-use crate::translate::ExitKind;
+use crate::schedule::{Mode, Role};
+use crate::translate::{ExitKind, Prologue};
 use core::ops::Range;
-use core::sync::atomic::{AtomicU64, Ordering};
 
 impl Cache {
-    /// Makes `exit` jump directly to block `to`, bypassing the dispatcher.
+    /// Makes `exit` jump directly to block `to`, bypassing the dispatcher, if that is right each time it is taken.
     pub(super) fn link(&mut self, exit: u32, to: u32) {
         let leaving = self.exits[exit as usize];
-        let destination = self.fragments[to as usize];
-        let handoff = leaving.out.handoff;
-        let (at, entry_offset) = match leaving.out.kind {
-            ExitKind::Block(at) if leaving.out.ticks && destination.role == Role::Counted => (at, destination.tick),
-            ExitKind::Block(_) if handoff.spilled == destination.spilled => {
-                (u32::from(handoff.at), destination.spilled_entry)
-            }
-            ExitKind::Block(at) => (at, destination.body),
-            _ => return,
-        };
         let source = &self.fragments[leaving.fragment as usize];
-        if leaving.to != NONE || source.flushed || source.role == Role::Step {
+        let destination = &self.fragments[to as usize];
+        let ExitKind::Block(at) = leaving.out.kind else { return };
+        if leaving.to != NONE || source.flushed || source.is_step {
             return;
         }
-        self.retarget(exit, at, destination.code + entry_offset);
+        let enters_body = match destination.role {
+            Role::Uncounted => true,
+            Role::Counted => leaving.out.mode == Mode::Counting && !leaving.out.ticks,
+            Role::Suspended => leaving.out.mode == Mode::Suspended,
+        };
+        let handoff = leaving.out.handoff;
+        let (at, entry) = match Wanted::by(&leaving.out).prologue {
+            _ if enters_body && handoff.spilled == destination.spilled => {
+                (handoff.at.into(), destination.spilled_entry)
+            }
+            _ if enters_body => (at, destination.body),
+            prologue if prologue != Prologue::None && prologue == destination.prologue => (at, 0),
+            _ => return,
+        };
+        self.retarget(exit, at, destination.code + u32::from(entry));
         let first = core::mem::replace(&mut self.fragments[to as usize].first_linked, exit);
         let linked = &mut self.exits[exit as usize];
         (linked.to, linked.next) = (to, first);
@@ -34,15 +42,8 @@ impl Cache {
 
     /// Points the exit's jump, whose displacement is at offset `at` in its block, to cache offset `to`.
     fn retarget(&self, exit: u32, at: u32, to: u32) {
-        let from = self.fragments[self.exits[exit as usize].fragment as usize].code + at;
-        let within = (self.code.as_ptr().addr() + from as usize) % 8;
-        assert!(within <= 4, "a linkable displacement must lie within one aligned word");
-        // SAFETY: the word is aligned and lies within a block, since blocks start and end on word boundaries. Running
-        // threads fetch it atomically, and it is written only under the cache lock.
-        let word = unsafe { AtomicU64::from_ptr(self.code.as_ptr().add(from as usize - within).cast()) };
-        let mut bytes = word.load(Ordering::Relaxed).to_le_bytes();
-        bytes[within..within + 4].copy_from_slice(&to.wrapping_sub(from + 4).to_le_bytes());
-        word.store(u64::from_le_bytes(bytes), Ordering::Release);
+        // SAFETY: the displacement lies in a block, whose code is written only under the cache lock.
+        unsafe { Displacement::at(self.code_of(exit) + u64::from(at)) }.aim(self.space.address() + u64::from(to));
     }
 
     /// Sends `exit` back to the dispatcher.
@@ -50,12 +51,27 @@ impl Cache {
         let out = self.exits[exit as usize].out;
         let code = self.fragments[self.exits[exit as usize].fragment as usize].code;
         if let ExitKind::Block(at) = out.kind {
-            self.retarget(exit, at, code + out.stub);
+            self.retarget(exit, at, self.space.stub_of(exit));
         }
         if out.handoff.spilled != GprSet::NONE {
             self.retarget(exit, u32::from(out.handoff.at), code + u32::from(out.handoff.restore_stub));
         }
         self.exits[exit as usize].to = NONE;
+    }
+
+    fn table_for(&mut self, prologue: Prologue) -> &mut Table {
+        if prologue.is_guarded() { &mut self.tables.guarded } else { &mut self.tables.plain }
+    }
+
+    /// Lets indirect branches reach block `number`, if it has a pad.
+    pub(super) fn add_pad(&mut self, number: u32) {
+        let fragment = self.fragments[number as usize];
+        if fragment.prologue.is_pad() && !fragment.is_in_table {
+            self.fragments[number as usize].is_in_table = true;
+            let pad = self.space.address() + u64::from(fragment.code);
+            // SAFETY: the block starts with a pad, which is in no chain, and `self` is behind the cache lock.
+            unsafe { self.table_for(fragment.prologue).insert(fragment.start, pad) };
+        }
     }
 
     /// Makes every block that has an instruction in `range` unreachable. Returns the number of such blocks.
@@ -64,23 +80,27 @@ impl Cache {
     /// continues to those targets, and flushing a target unlinks these exits like any others. They are not linked again
     /// unless the block is reused (see `versions`).
     pub(crate) fn flush(&mut self, range: &Range<u64>) -> usize {
-        let mut count = 0;
-        // The filter lets every large range pass, and a garbage collector unmaps such ranges all the time.
-        let is_data = self.layout.known && !self.layout.concerns(range);
-        if is_data || !self.pages.may_overlap(range) {
+        // A garbage collector unmaps large ranges of data all the time.
+        if self.layout.known && !self.layout.concerns(range) {
             return 0;
         }
-        for number in 0..self.fragments.len() {
-            let fragment = self.fragments[number];
-            if fragment.start >= range.end || fragment.end <= range.start {
-                continue;
-            }
-            if fragment.suspended {
-                count += 1;
-                self.flush_suspended(number as u32);
-            } else if !fragment.flushed {
-                count += 1;
-                self.retire(number as u32);
+        self.readable.forget(range);
+        let mut count = 0;
+        for list in Lists::of(&(range.start.saturating_sub(SOURCE_BYTES as u64)..range.end)) {
+            let mut number = self.lists.take(list);
+            while number != NONE {
+                let fragment = &mut self.fragments[number as usize];
+                let next = fragment.next_in_page;
+                fragment.is_listed = false;
+                if fragment.flushed && !fragment.is_of_other_view {
+                    // Its self-check has flushed it.
+                } else if fragment.start < range.end && range.start < fragment.end {
+                    count += 1;
+                    self.retire(number);
+                } else {
+                    self.lists.add(number, fragment);
+                }
+                number = next;
             }
         }
         count
@@ -88,8 +108,18 @@ impl Cache {
 
     /// Makes a block unreachable because its code changes, and remembers it for reuse.
     pub(super) fn retire(&mut self, number: u32) {
-        self.make_unreachable(number);
+        if !core::mem::take(&mut self.fragments[number as usize].is_of_other_view) {
+            self.make_unreachable(number);
+        }
         self.remember_version(number);
+    }
+
+    /// Lets the dispatcher find a block. It adds links and the pad as threads need them.
+    pub(super) fn make_reachable(&mut self, number: u32) {
+        let fragment = &mut self.fragments[number as usize];
+        fragment.flushed = false;
+        self.lists.add(number, fragment);
+        self.index.insert(number, &self.fragments);
     }
 
     /// Makes a block unreachable: removes it from the index and the lookup table, and unlinks the exits that lead to
@@ -97,7 +127,10 @@ impl Cache {
     pub(super) fn make_unreachable(&mut self, number: u32) {
         let fragment = self.fragments[number as usize];
         self.index.remove(number, &self.fragments);
-        self.table.remove(fragment.start);
+        if fragment.is_in_table {
+            let pad = self.space.address() + u64::from(fragment.code);
+            self.table_for(fragment.prologue).remove(fragment.start, pad);
+        }
         let mut exit = fragment.first_linked;
         while exit != NONE {
             let next = self.exits[exit as usize].next;
@@ -105,6 +138,8 @@ impl Cache {
             exit = next;
         }
         let gone = &mut self.fragments[number as usize];
-        (gone.first_linked, gone.flushed) = (NONE, true);
+        gone.first_linked = NONE;
+        gone.flushed = true;
+        gone.is_in_table = false;
     }
 }

@@ -1,50 +1,40 @@
-//! Stubs that lead from the lookup table to code that runs natively.
+//! Pads that lead from a lookup table to code that runs natively.
 
-use super::{Cache, Fragment, NONE, Role, writable};
+use super::{Cache, Fragment, Room};
 use crate::error::Error;
 use crate::register::GprSet;
+use crate::stubs;
+use crate::translate::Prologue;
+use crate::writer::Writer;
 
 impl Cache {
-    /// Emits a stub through which indirect branches reach the native code at `address` with all of the program's
-    /// registers. Returns the stub's address.
-    pub(crate) fn native_stub(&mut self, address: u64) -> Result<u64, Error> {
-        let code = self.next_code_offset()?;
-        // SAFETY: as in `Cache::block`.
-        let assembler = unsafe { writable(self.code, code, self.capacity) };
-        let mut w = crate::writer::Writer::new(assembler, &mut self.marks);
-        crate::stubs::entry(&mut w);
-        // jmp [rip + 0]
-        w.code.bytes(&[0xFF, 0x25, 0, 0, 0, 0]);
-        w.code.bytes(&address.to_le_bytes());
-        if w.code.is_full() {
-            return Err(Error::CodeFull);
-        }
-        let (length, mark_count) = (w.code.offset() as u32, w.mark_count() as u32);
-        let first_mark = self.marks.len() as u32 - mark_count;
+    /// Adds a pad through which indirect branches reach the native code at `address` with all of the program's
+    /// registers. `prologue` chooses the table.
+    pub(crate) fn add_native_pad(&mut self, address: u64, prologue: Prologue) -> Result<(), Error> {
+        // SAFETY: no other room is in use, since the caller holds the cache lock.
+        let Room { code, mut literals, .. } = unsafe { self.space.room(self.exits.len()) }?;
+        let first_mark = self.marks.len();
+        let mut w = Writer::new(code, &mut self.marks);
+        stubs::pad(&mut w, &mut literals, address);
+        w.move_flags_from_rax(true);
+        w.unspill(GprSet::ALL, true);
+        w.code.jump_far(address);
+        let is_whole = !w.code.is_full() && !w.is_data_full();
         let new = Fragment {
-            start: address,
-            end: address,
-            code: code as u32,
-            length,
-            tick: length,
-            body: length,
-            spilled: GprSet::NONE,
-            spilled_entry: length,
-            first_exit: 0,
-            exit_count: 0,
-            first_mark,
-            mark_count,
-            first_linked: NONE,
-            source: NONE,
-            older: NONE,
+            prologue,
+            length: w.code.offset() as u16,
+            first_mark: first_mark as u32,
+            mark_count: w.mark_count() as u16,
             flushed: true,
-            checked: false,
-            role: Role::Uncounted,
-            view: self.view,
-            suspended: false,
+            ..Fragment::new(address..address, self.space.next_block())
         };
-        self.fragments.push(new).map_err(|_| Error::DataFull)?;
-        self.used = code + length as usize;
-        Ok(self.address() + code as u64)
+        let number = if is_whole { self.fragments.push(new).ok() } else { None };
+        let Some(number) = number else {
+            self.marks.truncate(first_mark);
+            return Err(Error::CodeFull);
+        };
+        self.space.commit(new.length.into(), literals.offset());
+        self.add_pad(number);
+        Ok(())
     }
 }

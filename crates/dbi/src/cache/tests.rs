@@ -1,14 +1,15 @@
 //! Tests of the cache that translate random and hand-written bytes. The translated code is never executed, because it
 //! could do anything.
 
-use super::{Cache, Memory, data_bytes};
+use super::{Cache, EntryPoint, Memory, Sources, data_bytes};
 use crate::decode::Flow;
 use crate::error::Error;
 use crate::host::Host;
 use crate::inserter::Inserter;
-use crate::register::{Gpr, GprSet};
+use crate::register::Gpr;
 use crate::spill_area::{Area, Context};
 use crate::tool::{Plain, Site, Tool, Treatment};
+use crate::translate::Prologue;
 use iced_x86::{Decoder, DecoderOptions, Instruction};
 use proptest::prelude::*;
 use proptest::test_runner::{Config, TestRunner};
@@ -67,17 +68,26 @@ fn memory() -> Memory {
     Memory { code, code_bytes: CODE_BYTES, data: words(data_bytes).cast(), data_bytes }
 }
 
-/// Decodes the entry and body of the last block. Also returns the number of bytes that are not valid instructions.
+fn new_cache() -> Cache {
+    // SAFETY: the memory is never freed.
+    unsafe { Cache::new(memory(), &Bytes { start: 0, bytes: Vec::new() }, &Plain) }.expect("a cache")
+}
+
+/// Translates the host's bytes as the target of an indirect branch.
+fn look_up(cache: &mut Cache, host: Bytes, tool: &impl Tool) -> Result<EntryPoint, Error> {
+    let start = host.start;
+    cache.look_up(&Sources { host, tool, is_whole_process: false }, start, Prologue::Pad, false)
+}
+
+/// Decodes the last block. Also returns the number of bytes that are not valid instructions.
 fn body(cache: &Cache) -> (Vec<Instruction>, usize) {
     let fragment = cache.fragments.last().expect("a block");
-    let exits = &cache.exits[fragment.first_exit as usize..][..fragment.exit_count as usize];
-    let end = exits.first().map_or(fragment.length, |exit| exit.out.stub);
+    let start = cache.space.address() + u64::from(fragment.code);
     // SAFETY: the block's code is in the cache's memory, and nothing writes to it meanwhile.
-    let code = unsafe { NonNull::slice_from_raw_parts(cache.code.add(fragment.code as usize), end as usize).as_ref() };
-    let all = Decoder::with_ip(64, code, cache.address() + u64::from(fragment.code), DecoderOptions::NONE).into_iter();
+    let code = unsafe { std::slice::from_raw_parts(start as *const u8, fragment.length.into()) };
+    let all = Decoder::with_ip(64, code, start, DecoderOptions::NONE).into_iter();
     let valid: Vec<Instruction> = all.take_while(|i| !i.is_invalid()).collect();
-    // If the block has no exits, its literal pool directly follows the body.
-    let left = if exits.is_empty() { 0 } else { code.len() - valid.iter().map(Instruction::len).sum::<usize>() };
+    let left = code.len() - valid.iter().map(Instruction::len).sum::<usize>();
     (valid, left)
 }
 
@@ -87,15 +97,14 @@ fn restored(cache: &mut Cache) -> [Vec<Option<Context>>; 3] {
     // SAFETY: `Area` holds only integers, pointers and a `bool`, for all of which zero is valid.
     let mut area: Area = unsafe { std::mem::MaybeUninit::zeroed().assume_init() };
     area.spills = std::array::from_fn(|word| 100 + word as u64);
-    area.lookup = [7, 8, 9];
     let fragment = cache.fragments.last().expect("a block");
-    let offsets = fragment.code..fragment.code + fragment.length;
+    let offsets = fragment.code..fragment.code + u32::from(fragment.length);
     [false, false, true].map(|anew| {
         if anew {
             cache.recent.clear();
         }
         let of = |at: u32| {
-            let mut context = Context { ip: cache.address() + u64::from(at), ..Context::default() };
+            let mut context = Context { ip: cache.space.address() + u64::from(at), ..Context::default() };
             cache.restore(&mut context, &area).map(|_| context)
         };
         offsets.clone().map(of).collect()
@@ -104,33 +113,32 @@ fn restored(cache: &mut Cache) -> [Vec<Option<Context>>; 3] {
 
 #[test]
 fn random_bytes_become_valid_code_or_an_error() {
-    // SAFETY: the memory is never freed.
-    let cache = RefCell::new(unsafe { Cache::new(memory(), &Plain) }.expect("a cache"));
+    let cache = RefCell::new(new_cache());
     let translated = RefCell::new(0);
     let bytes = proptest::collection::vec(any::<u8>(), 1..120);
     // Do not shrink: a failed case leaves the cache in a state that would break smaller inputs too.
     let config = Config { cases: 4000, failure_persistence: None, max_shrink_iters: 0, ..Config::default() };
     let check = |(bytes, far): (Vec<u8>, bool)| {
         let mut cache = cache.borrow_mut();
-        let start = if far { 0x1000 } else { cache.address() + (1 << 28) };
+        let start = if far { 0x1000 } else { cache.space.address() + (1 << 28) };
         let host = Bytes { start, bytes };
-        let before = (cache.used, cache.fragments.len(), cache.exits.len(), cache.marks.len());
-        match cache.block(&host, &Everything, false, start, GprSet::NONE) {
-            Ok(entry_points) => {
+        let before = (cache.used(), cache.fragments.len(), cache.exits.len(), cache.marks.len());
+        match look_up(&mut cache, host, &Everything) {
+            Ok(entry) => {
                 *translated.borrow_mut() += 1;
-                prop_assert!(entry_points.entry >= cache.address() && entry_points.body > entry_points.entry);
+                prop_assert!(entry.body > cache.space.address() + u64::from(cache.fragments.last().unwrap().code));
                 let (body, left) = body(&cache);
                 prop_assert!(body.len() > 1 && left == 0, "{} bytes are not valid code", left);
                 let marks = &cache.marks[before.3..];
                 prop_assert!(marks.windows(2).all(|m| m[0].offset < m[1].offset), "marks are in order");
-                prop_assert!(cache.used <= CODE_BYTES);
+                prop_assert!(cache.used() <= CODE_BYTES);
                 let [once, again, anew] = restored(&mut cache);
                 prop_assert!(once == again && once == anew, "memoised states match computed states");
                 prop_assert!(once[0].is_some());
                 prop_assert_eq!(cache.flush(&(start..start + 1)), 1);
             }
             Err(Error::CodeFull | Error::DataFull) => {
-                let after = (cache.used, cache.fragments.len(), cache.exits.len(), cache.marks.len());
+                let after = (cache.used(), cache.fragments.len(), cache.exits.len(), cache.marks.len());
                 prop_assert_eq!(before, after, "a failed translation leaves the cache unchanged");
                 // SAFETY: no thread has ever run in this cache.
                 unsafe { cache.empty() };
@@ -150,12 +158,11 @@ fn random_bytes_become_valid_code_or_an_error() {
 
 #[test]
 fn emptying_the_cache_clears_memoised_states() {
-    // SAFETY: the memory is never freed.
-    let mut cache = unsafe { Cache::new(memory(), &Plain) }.expect("a cache");
+    let mut cache = new_cache();
     for start in [0x1000, 0x2000] {
         // mov rax, rbx; ret. Both iterations put the same code at the same cache offsets.
         let host = Bytes { start, bytes: vec![0x48, 0x89, 0xD8, 0xC3] };
-        cache.block(&host, &Plain, false, start, GprSet::NONE).expect("there is room");
+        look_up(&mut cache, host, &Plain).expect("there is room");
         let [once, again, anew] = restored(&mut cache);
         assert!(once.iter().flatten().any(|context| context.ip == start));
         assert_eq!([&once, &again], [&anew, &anew]);
@@ -166,8 +173,7 @@ fn emptying_the_cache_clears_memoised_states() {
 
 #[test]
 fn a_nearly_full_cache_translates_or_reports_full() {
-    // SAFETY: the memory is never freed.
-    let mut cache = unsafe { Cache::new(memory(), &Plain) }.expect("a cache");
+    let mut cache = new_cache();
     // ret; call; jrcxz; jmp rax; jmp [rip]; and a comparison with a branch.
     let programs: [&[u8]; 6] = [
         &[0xC3],
@@ -181,15 +187,17 @@ fn a_nearly_full_cache_translates_or_reports_full() {
     for left in 0..700 {
         for (number, bytes) in programs.into_iter().enumerate() {
             let start = 0x1000 + 0x100 * number as u64;
-            cache.used = CODE_BYTES - left;
-            let done = cache.block(&Bytes { start, bytes: bytes.to_vec() }, &Everything, false, start, GprSet::NONE);
+            cache.space.blocks_end += cache.space.left(0) - left;
+            let done = look_up(&mut cache, Bytes { start, bytes: bytes.to_vec() }, &Everything);
             outcomes[usize::from(done.is_ok())] += 1;
             assert!(done.is_ok() || done == Err(Error::CodeFull), "{left} bytes: {done:?}");
             // SAFETY: no thread has ever run in this cache.
             unsafe { cache.empty() };
         }
-        cache.used = CODE_BYTES - left;
-        assert!(cache.native_stub(0x1000).is_ok() || left < 64, "{left} bytes");
+        cache.space.blocks_end += cache.space.left(0) - left;
+        assert!(cache.add_native_pad(0x1000, Prologue::Pad).is_ok() || left < 80, "{left} bytes");
+        // SAFETY: as above.
+        unsafe { cache.empty() };
     }
     assert!(outcomes[0] > 600 && outcomes[1] > 1200, "{outcomes:?}");
 }

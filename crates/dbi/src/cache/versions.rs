@@ -3,9 +3,8 @@
 //! JIT compilers rewrite a page many times with few changes, or toggle one word between two values. Without reuse,
 //! every change would cause a new translation, and the cache never reclaims that space.
 
-use super::{Cache, NONE, Role};
+use super::{Cache, Fragment, NONE};
 use crate::decode::Block;
-use crate::register::GprSet;
 
 /// Maximum number of flushed versions that are remembered for one start address.
 const VERSIONS_MAX: usize = 16;
@@ -37,15 +36,15 @@ impl Cache {
 
     /// Finds a flushed block with the same program bytes and translation parameters, makes it reachable again and
     /// returns it.
-    pub(super) fn reuse_version(&mut self, block: &Block, checked: bool, spilled: GprSet, role: Role) -> Option<u32> {
+    pub(super) fn reuse_version(&mut self, block: &Block, new: &Fragment) -> Option<u32> {
         let newest = self.old.find(block.start, &self.fragments)?;
         let (mut newer, mut number) = (NONE, newest);
         while number != NONE {
             let fragment = self.fragments[number as usize];
             let source = &self.sources[fragment.source as usize..][..(fragment.end - fragment.start) as usize];
-            let is_alike = (fragment.checked, fragment.view, fragment.end, fragment.spilled, fragment.role)
-                == (checked, self.view, block.end(), spilled, role);
-            if is_alike && source == block.bytes(fragment.start, fragment.end) {
+            let parameters =
+                |of: &Fragment| (of.end, of.checked, of.view, of.spilled, of.role, of.prologue, of.is_step);
+            if parameters(&fragment) == parameters(new) && source == block.bytes(fragment.start, fragment.end) {
                 break;
             }
             (newer, number) = (number, fragment.older);
@@ -59,10 +58,8 @@ impl Cache {
         } else {
             self.fragments[newer as usize].older = fragment.older;
         }
-        let back = &mut self.fragments[number as usize];
-        (back.older, back.flushed) = (NONE, false);
-        self.index.insert(number, &self.fragments);
-        self.pages.add(&(fragment.start..fragment.end));
+        self.fragments[number as usize].older = NONE;
+        self.make_reachable(number);
         Some(number)
     }
 

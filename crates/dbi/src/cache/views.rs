@@ -19,7 +19,7 @@ impl Cache {
             }
             if varies(fragment.start) {
                 self.make_unreachable(number);
-                self.fragments[number as usize].suspended = true;
+                self.fragments[number as usize].is_of_other_view = true;
                 count += 1;
             } else {
                 // The block is the same in every view.
@@ -29,17 +29,11 @@ impl Cache {
         // Resume only after suspending, because the index finds only one of two blocks with the same start address.
         for number in 0..self.fragments.len() as u32 {
             let fragment = &mut self.fragments[number as usize];
-            if fragment.suspended && fragment.view == view {
-                (fragment.suspended, fragment.flushed) = (false, false);
-                self.index.insert(number, &self.fragments);
+            if fragment.is_of_other_view && fragment.view == view {
+                fragment.is_of_other_view = false;
+                self.make_reachable(number);
             }
         }
         count
-    }
-
-    /// Flushes a suspended block because its code changes.
-    pub(super) fn flush_suspended(&mut self, number: u32) {
-        self.fragments[number as usize].suspended = false;
-        self.remember_version(number);
     }
 }

@@ -8,7 +8,7 @@ pub(crate) mod interrupts;
 pub(crate) mod trap_flag;
 
 use crate::context_switch::{self, kernel_boundary};
-use crate::engine::Engine;
+use crate::engine::{Arrival, Engine};
 use crate::error::Error;
 use crate::host::Host;
 use crate::spill_area::{Area, Context};
@@ -224,6 +224,6 @@ impl<H: Host, T: Tool> Engine<H, T> {
         // The host reaches the area through gs too.
         let area = core::hint::black_box(area);
         method(self.host.kernel().expect("the host stands in for the kernel"), &mut area.context);
-        self.arrive(area, area.context.ip, None, ticks);
+        self.arrive(area, area.context.ip, Arrival::Dispatcher, ticks);
     }
 }

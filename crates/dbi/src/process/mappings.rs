@@ -96,6 +96,7 @@ impl MappingCall {
         let (given, [changed, _]) = (pages(self.arguments[0], bytes), &self.changes);
         let (execute, write) = (third & PROT_EXEC != 0, third & PROT_WRITE != 0);
         let failed = (-4095..0).contains(&result);
+        layout.has_keys |= self.number == PKEY_MPROTECT;
         match self.number {
             MPROTECT | PKEY_MPROTECT if !failed => layout.protect(changed, Rights::new(execute, write, false)),
             // The call may have failed after changing part of the range.

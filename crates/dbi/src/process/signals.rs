@@ -17,7 +17,7 @@
 
 use super::{Process, SIGNALS};
 use crate::context_switch::kernel_boundary::{self, Location};
-use crate::engine::Engine;
+use crate::engine::{Arrival, Engine};
 use crate::host::{Host, read_own_memory, write_own_memory};
 use crate::register::Gpr;
 use crate::spill_area::{Area, Context};
@@ -154,7 +154,7 @@ impl<H: Host, T: Tool> Engine<H, T> {
         // SAFETY: the kernel puts the `siginfo_t` after the `ucontext_t`.
         let info = unsafe { &*((frame + UCONTEXT_BYTES) as *const Info) };
         self.host.scheduler().inspect(|scheduler| scheduler.handles(&area.progress, info.number as u32, true));
-        self.arrive(area, ip, None, info.code > 0 && is_fault(info.number));
+        self.arrive(area, ip, Arrival::Dispatcher, info.code > 0 && is_fault(info.number));
         area.blocked = 0;
         context.set_pc(kernel_boundary::go());
         // SAFETY: the frame was built by the kernel, and the spill area holds the state to continue with.
@@ -305,7 +305,7 @@ impl<H: Host, T: Tool> Engine<H, T> {
         area.set_general(Gpr::RSI, info.addr() as u64);
         area.set_general(Gpr::RDX, context.addr() as u64);
         area.set_general(Gpr::RSP, frame);
-        engine.arrive(area, handler, None, true);
+        engine.arrive(area, handler, Arrival::Dispatcher, true);
     }
 }
 

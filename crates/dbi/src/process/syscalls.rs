@@ -5,7 +5,7 @@
 //! before or after its call.
 
 use crate::context_switch::kernel_boundary;
-use crate::engine::Engine;
+use crate::engine::{Arrival, Engine};
 use crate::host::Host;
 use crate::process::mappings::PKEY_MPROTECT;
 use crate::register::Gpr;
@@ -105,6 +105,6 @@ impl<H: Host, T: Tool> Engine<H, T> {
         // `syscall` leaves the return address in rcx and the flags in r11.
         area.set_general(Gpr::RCX, out.target);
         area.set_general(Gpr::R11, area.context.flags);
-        self.find(area, out.target, None);
+        self.find(area, out.target, Arrival::Dispatcher);
     }
 }

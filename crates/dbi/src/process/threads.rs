@@ -8,7 +8,7 @@ use crate::context_switch::kernel_boundary;
 use crate::engine::Engine;
 use crate::host::{Host, read_own_memory};
 use crate::register::Gpr;
-use crate::spill_area::Area;
+use crate::spill_area::{Area, Context};
 use crate::tool::Tool;
 use crate::translate::BlockExit;
 use core::ptr::NonNull;
@@ -156,7 +156,7 @@ impl<H: Host, T: Tool> Engine<H, T> {
     }
 
     fn clone_into(&self, area: &Area, out: &BlockExit, request: &CloneRequest, child: &mut Area, mask: u64) -> i64 {
-        child.context = area.context;
+        child.context = Context { ip: out.target, ..area.context };
         child.set_general(Gpr::RAX, 0);
         child.set_general(Gpr::RCX, out.target);
         child.set_general(Gpr::R11, area.context.flags);
@@ -167,7 +167,6 @@ impl<H: Host, T: Tool> Engine<H, T> {
         (child.blocked, child.mask) = (1, mask);
         child.requeued.number = 0;
         self.threads.fetch_add(1, Ordering::AcqRel);
-        self.find(child, out.target, None);
         let child = core::ptr::from_mut(child);
         // SAFETY: spill areas are never freed.
         let progress = unsafe { &(*child).progress };

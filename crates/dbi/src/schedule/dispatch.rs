@@ -2,7 +2,7 @@
 
 use super::{Cause, Pace, RESTORER, Scheduler, SyscallAction};
 use crate::context_switch::kernel_boundary;
-use crate::engine::Engine;
+use crate::engine::{Arrival, Engine};
 use crate::host::Host;
 use crate::spill_area::Area;
 use crate::tool::Tool;
@@ -22,15 +22,19 @@ fn is_counting(scheduler: &dyn Scheduler) -> bool {
 }
 
 impl<H: Host, T: Tool> Engine<H, T> {
+    /// Whether counting is suspended in the calling thread.
+    pub(crate) fn is_suspended(&self) -> bool {
+        self.host.scheduler().is_some_and(|scheduler| !is_counting(scheduler))
+    }
+
     /// Like [`Self::find`], but first makes a tick if `ticks` is set, and stops the thread if that is due.
-    pub(crate) fn arrive(&self, area: &mut Area, ip: u64, from: Option<u32>, ticks: bool) {
+    pub(crate) fn arrive(&self, area: &mut Area, ip: u64, from: Arrival, ticks: bool) {
+        area.progress.settle();
         if core::mem::take(&mut area.is_trap_due) {
             return self.raise_trap(area, ip, ticks);
         }
         let is_counted = self.find(area, ip, from);
-        let Some(scheduler) = self.host.scheduler().filter(|&scheduler| is_counted && is_counting(scheduler)) else {
-            return;
-        };
+        let (Some(scheduler), true) = (self.host.scheduler(), is_counted) else { return };
         if ticks {
             area.progress.tick();
         }
@@ -67,7 +71,7 @@ impl<H: Host, T: Tool> Engine<H, T> {
         let ip = area.context.ip;
         // A single step has no points, so it also takes a thread past the one that it has just reached.
         if !(area.is_stepping || cause == Cause::Point) || !self.find_step(area, ip) {
-            self.find(area, ip, None);
+            self.find(area, ip, Arrival::Dispatcher);
         }
     }
 
@@ -81,7 +85,7 @@ impl<H: Host, T: Tool> Engine<H, T> {
                 area.target = kernel_boundary::kernel();
             }
             SyscallAction::Return(result) => self.complete_syscall(area, out, result),
-            SyscallAction::Resume => _ = self.find(area, area.context.ip, None),
+            SyscallAction::Resume => _ = self.find(area, area.context.ip, Arrival::Dispatcher),
         }
         true
     }
@@ -112,5 +116,7 @@ impl<H: Host, T: Tool> Engine<H, T> {
         if let Some(scheduler) = engine.host.scheduler() {
             scheduler.thread_starts(&area.progress);
         }
+        // The parent cannot do this, because the code depends on the new thread's suspend word.
+        engine.find(area, area.context.ip, Arrival::Dispatcher);
     }
 }

@@ -5,10 +5,13 @@
 //! reads aligned words, so that an atomic update of a word is seen atomically, and so that it does not fault in a
 //! program that has enabled alignment checks.
 
-use super::{ExitKind, Reference, Translation};
+use super::{ExitKind, Translation};
+use crate::assembler::Operand;
 use crate::decode::{Block, CHECKED_BYTES};
 use crate::host::Host;
-use crate::register::Gpr;
+use crate::register::{Gpr, GprSet};
+use crate::spill_area::FLAGS;
+use crate::state::State;
 use crate::tool::Tool;
 
 /// Number of bytes per comparison.
@@ -39,24 +42,19 @@ fn parts(block: &Block) -> impl Iterator<Item = Part> + '_ {
 }
 
 impl<H: Host, T: Tool> Translation<'_, '_, H, T> {
-    fn free_rax_and_flags(&mut self) {
-        assert!(self.w.spill(Gpr::RAX), "a self-checking block must start without spills");
-        self.w.save_flags(true);
-    }
-
-    /// Emits a tick that leaves the flags saved for the self-check. An interpreter makes both for each bytecode.
-    pub(super) fn tick_before_check(&mut self, suspend_word: Option<i32>) {
-        let at_entry = self.w.state;
-        self.free_rax_and_flags();
-        self.tick(suspend_word, true);
+    /// Ends a prologue with a jump into the self-check, which needs rax and the flags too.
+    pub(super) fn enter_check(&mut self) {
+        self.w.code.store(Operand::area(FLAGS), Gpr::RAX);
+        self.w.unspill(GprSet::ALL.without(Gpr::RAX), true);
         self.into_check = Some(self.w.code.jump_short());
-        self.w.state = at_entry;
+        self.w.state = State::EXACT;
     }
 
     /// Emits the self-check. It leaves rax and the flags spilled.
     pub(super) fn check(&mut self) {
         let block = self.block;
-        self.free_rax_and_flags();
+        assert!(self.w.spill(Gpr::RAX), "a self-checking block must start without spills");
+        self.w.save_flags(true);
         if let Some(jump) = self.into_check.take() {
             self.w.code.bind(jump);
         }
@@ -75,6 +73,15 @@ impl<H: Host, T: Tool> Translation<'_, '_, H, T> {
         }
     }
 
+    /// Emits the words that the comparisons refer to.
+    pub(super) fn emit_expected_bytes(&mut self) {
+        self.w.code.align(WORD as usize, 0);
+        for (part, at) in parts(self.block).zip(self.compared.map(usize::from)) {
+            self.w.code.patch(at, self.w.code.offset().wrapping_sub(at + 4) as i32);
+            self.w.code.literal(part.expected);
+        }
+    }
+
     /// Emits code that sets ZF if the part is unchanged. Clobbers rax.
     fn compare(&mut self, number: usize, part: &Part) {
         let code = &mut self.w.code;
@@ -84,7 +91,7 @@ impl<H: Host, T: Tool> Translation<'_, '_, H, T> {
         let whole = part.below + part.above == 0;
         // cmp or xor rax, [rip + expected]
         code.bytes(&[0x48, if whole { 0x3B } else { 0x33 }, 0x05, 0, 0, 0, 0]);
-        self.compared[number] = Some(Reference { at: code.offset() - 4, word: part.expected });
+        self.compared[number] = (code.offset() - 4) as u16;
         if part.above > 0 {
             code.shift_left(Gpr::RAX, part.above);
         }

@@ -1,31 +1,38 @@
 //! Translates single instructions. This is the only place that turns the program's branches into branches in the cache.
 
-use super::tick::is_nondeterministic;
-use super::{ExitKind, Reference, Translation};
+use super::body::is_nondeterministic;
+use super::{ExitKind, Translation};
+use crate::assembler::Operand;
+use crate::context_switch::kernel_boundary::native_call;
 use crate::decode::Flow;
 use crate::host::Host;
 use crate::liveness::Liveness;
 use crate::register::Gpr;
 use crate::relocate::{before_rex, copy, opcode_offset};
+use crate::schedule::{Mode, Role};
+use crate::spill_area::{LEAVE_LIGHT, TARGET};
 use crate::stubs;
-use crate::tool::{Site, Tool, Treatment};
+use crate::tool::{Tool, Treatment};
 use iced_x86::{Code, Instruction, OpKind, Register};
 
 const UD2: [u8; 2] = [0x0F, 0x0B];
 
 impl<H: Host, T: Tool> Translation<'_, '_, H, T> {
     /// Emits the equivalent of the block's instruction `index`.
-    pub(super) fn instruction(&mut self, site: &Site<'_>, treatment: Treatment, live: &Liveness, index: usize) {
-        let instruction = site.instruction;
+    pub(super) fn instruction(&mut self, index: usize, treatment: Treatment, live: Option<&Liveness>) {
+        let instruction = &self.block.instructions()[index];
         let (ip, next) = (instruction.ip(), instruction.next_ip());
         if treatment == Treatment::Event {
             self.call_out(ExitKind::Event, ip, next);
         }
-        if self.params.whole_process && site.is_system_call() {
+        if self.params.whole_process && instruction.code() == Code::Syscall {
+            if ip == native_call() {
+                return self.call_natively(next);
+            }
             self.call_out(ExitKind::SystemCall, ip, next);
         }
-        match site.flow {
-            Flow::Next if self.params.counted_by.is_some() && is_nondeterministic(instruction) => {
+        match self.block.flows()[index] {
+            Flow::Next if self.params.role != Role::Uncounted && is_nondeterministic(instruction) => {
                 self.w.code.bytes(&UD2);
             }
             Flow::Next => copy(&mut self.w, self.block, live, index),
@@ -73,6 +80,18 @@ impl<H: Host, T: Tool> Translation<'_, '_, H, T> {
         self.add_exit(kind(back), ip, next);
     }
 
+    /// Translates the `syscall` of [`native`](crate::native), which bypasses the dispatcher. It may change rcx.
+    fn call_natively(&mut self, next: u64) {
+        // lea rcx, [rip + the code that follows]
+        self.w.code.bytes(&[0x48, 0x8D, 0x0D, 0, 0, 0, 0]);
+        let from = self.w.code.offset();
+        self.w.code.store(Operand::area(TARGET), Gpr::RCX);
+        self.w.code.jump_through(Operand::area(LEAVE_LIGHT));
+        self.w.code.patch(from - 4, (self.w.code.offset() - from) as i32);
+        self.w.at_instruction((next - self.block.start) as u16);
+        self.w.code.constant(Gpr::RCX, next);
+    }
+
     /// Translates `jrcxz` or `loop`. They reach only 127 bytes, so the copy branches to a near jump, which the
     /// fall-through path skips.
     fn counted(&mut self, instruction: &Instruction, target: u64) {
@@ -90,15 +109,22 @@ impl<H: Host, T: Tool> Translation<'_, '_, H, T> {
 
     /// Pushes the program's return address.
     fn push(&mut self, address: u64) {
-        // push [rip + word]
-        self.w.code.bytes(&[0xFF, 0x35, 0, 0, 0, 0]);
-        self.pushed = Some(Reference { at: self.w.code.offset() - 4, word: address });
+        if let Ok(short) = i32::try_from(address) {
+            // push short
+            self.w.code.bytes(&[0x68]);
+            self.w.code.bytes(&short.to_le_bytes());
+        } else {
+            // push [rip + literal]
+            self.w.code.bytes(&[0xFF, 0x35]);
+            self.w.code.refer_to(self.literals.literal(address));
+        }
         self.w.state.stack += 8;
         self.w.mark();
     }
 
     fn look_up(&mut self) {
-        stubs::branch(&mut self.w, self.params.table, self.params.stubs.miss);
+        let tables = self.params.tables;
+        stubs::branch(&mut self.w, if self.mode == Mode::Counting { tables.plain } else { tables.guarded });
     }
 
     /// Loads the target of an indirect jump or call into rcx.

@@ -7,6 +7,7 @@
 use super::{ExitKind, Translation};
 use crate::host::Host;
 use crate::register::GprSet;
+use crate::schedule::Role;
 use crate::state::State;
 use crate::tool::Tool;
 
@@ -36,7 +37,7 @@ impl<H: Host, T: Tool> Translation<'_, '_, H, T> {
     pub(super) fn branch_out(&mut self, operation: &[u8], ip: u64, target: u64) {
         let at = self.w.code.linkable_branch(operation);
         let number = self.add_exit(ExitKind::Block(at), ip, target);
-        let may_tick = target <= ip || self.params.counted_by.is_none();
+        let may_tick = target <= ip || self.params.role == Role::Uncounted;
         self.exits[usize::from(number)].ticks = may_tick && self.params.host.scheduler().is_some();
         self.exits[usize::from(number)].handoff =
             SpillHandoff { spilled: self.w.spilled(), at: at as u16, restore_stub: 0 };

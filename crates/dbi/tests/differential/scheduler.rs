@@ -126,7 +126,7 @@ impl Scheduler for RandomHost {
             Order::Run(budget) => (budget, Pace::Run),
             Order::Step => (0, Pace::Step),
         };
-        progress.renew(budget);
+        progress.allow(budget);
         pace
     }
 

@@ -18,8 +18,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, OnceLock};
 
 /// The smallest cache that an engine accepts.
-const SMALL_CACHE_BYTES: usize = 256 << 10;
-const LARGE_CACHE_BYTES: usize = 32 << 20;
+const CACHE_BYTES: usize = 256 << 10;
 /// An interrupted run ends if it takes more than this many instructions for each native one.
 const GROWTH_MAX: usize = 200;
 
@@ -35,11 +34,6 @@ pub(crate) struct Setup {
 }
 
 impl Setup {
-    fn cache_bytes(self) -> usize {
-        // The engine does not empty a full cache for a step, so such a step goes too far.
-        if self.steps { LARGE_CACHE_BYTES } else { SMALL_CACHE_BYTES }
-    }
-
     pub(crate) fn is_watched(self, address: u64) -> bool {
         self.watches.is_some_and(|step| slot_number(address).is_multiple_of(step))
     }
@@ -85,11 +79,10 @@ impl<T: Tool> Translator<T> {
     pub(crate) fn new(setup: Setup, tool: T) -> Self {
         const FAR: u64 = 0x3000_0000_0000;
         static OFFSET: AtomicU64 = AtomicU64::new(1 << 24);
-        let code_bytes = setup.cache_bytes();
-        let address = setup.near.map_or(FAR, |bank| bank.0) + OFFSET.fetch_add(code_bytes as u64, Ordering::Relaxed);
-        let cache = map(address, code_bytes, EXECUTABLE);
-        let data_bytes = data_bytes(code_bytes);
-        let memory = Memory { code: cache, code_bytes, data: map(0, data_bytes, WRITABLE), data_bytes };
+        let address = setup.near.map_or(FAR, |bank| bank.0) + OFFSET.fetch_add(CACHE_BYTES as u64, Ordering::Relaxed);
+        let cache = map(address, CACHE_BYTES, EXECUTABLE);
+        let data_bytes = data_bytes(CACHE_BYTES);
+        let memory = Memory { code: cache, code_bytes: CACHE_BYTES, data: map(0, data_bytes, WRITABLE), data_bytes };
         let host = RandomHost {
             counting: setup.counting,
             steps: setup.steps,
@@ -124,7 +117,7 @@ impl<T: Tool> Translator<T> {
         };
         let mut random = Random(seed);
         let budget = if disturbance.stops { random.below(4) } else { BUDGET_MAX.into() };
-        progress().renew(budget);
+        progress().allow(budget);
         let host = self.engine.host();
         *host.script.lock().unwrap() =
             Script { random, code: program.code.clone(), orders: vec![Order::Run(budget)], stops: Vec::new() };
@@ -170,9 +163,8 @@ impl<T: Tool> Watcher<'_, T> {
     fn close_cache(&mut self, is_closed: bool) {
         if std::mem::replace(&mut self.is_cache_closed, is_closed) != is_closed {
             let protection = if is_closed { WRITABLE } else { EXECUTABLE };
-            let bytes = self.translator.setup.cache_bytes();
             // SAFETY: the mapping belongs to the translator, and only its execution is affected.
-            assert_eq!(unsafe { libc::mprotect(self.translator.cache.as_ptr().cast(), bytes, protection) }, 0);
+            assert_eq!(unsafe { libc::mprotect(self.translator.cache.as_ptr().cast(), CACHE_BYTES, protection) }, 0);
         }
     }
 

@@ -18,14 +18,14 @@ fn changed_code_runs_as_it_is_after_a_flush() {
     let range = callee.range();
     for value in [7, 1000, 3] {
         returns(callee, 0, value);
-        assert_eq!(engine.flush(&range), usize::from(value != 7));
+        assert_eq!(engine.flush(&range), if value == 7 { 0 } else { 2 });
         for _ in 0..3 {
             assert_eq!(call(&mut thread, caller, [0; 6]), u64::from(value) * 3);
         }
     }
     assert_eq!(engine.flush(&(0..0)), 0);
-    // Six blocks: the callee, the tail jump, the start of the caller, and the code after each of its three calls.
-    assert_eq!(engine.flush(&(0..u64::MAX)), 6);
+    // The callee without a pad and with one, the tail jump, the start of the caller, and the code after each of its calls.
+    assert_eq!(engine.flush(&(0..u64::MAX)), 7);
     returns(callee, 0, 5);
     assert_eq!(call(&mut thread, caller, [0; 6]), 15);
 }
@@ -82,7 +82,7 @@ fn a_new_view_retranslates_the_blocks_that_vary() {
         assert_eq!(call(&mut thread, caller, [0; 6]), 21);
         let without_callee = thread.tool_words()[0];
         assert!(without_callee > 10, "{without_callee}");
-        assert_eq!(engine.set_view(2, |start| start == callee.0 as u64), 1);
+        assert_eq!(engine.set_view(2, |start| start == callee.0 as u64), 2);
         for value in [7, 9] {
             returns(callee, 0, value);
             engine.flush(&callee.range());
@@ -108,7 +108,7 @@ fn returning_to_a_view_reuses_its_blocks() {
         for round in 0..4 {
             for view in [0, 1] {
                 let suspended = set_view(view);
-                assert_eq!(suspended, if round == 0 && view == 0 { 0 } else { 6 });
+                assert_eq!(suspended, if round == 0 && view == 0 { 0 } else { 7 });
                 assert_eq!(call(&mut thread, caller, [0; 6]), 21);
                 counted.push(thread.tool_words()[0]);
             }

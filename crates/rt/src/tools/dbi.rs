@@ -15,13 +15,12 @@ use crate::state::{allocator, log};
 use crate::stream::unsupported;
 use core::ops::Range;
 use core::ptr::NonNull;
-use core::sync::atomic::{AtomicBool, AtomicPtr, AtomicU64, AtomicUsize, Ordering};
+use core::sync::atomic::{AtomicBool, AtomicPtr, AtomicU64, Ordering};
 use relive_dbi::{
     AREA_BYTES, Emulator, Engine, Error, Host, Kernel, Memory, Plain, Reserve, Scheduler, Tool, data_bytes,
     read_own_memory,
 };
 use relive_sys::linux::constants::MADV_HUGEPAGE;
-use relive_sys::linux::signal::is_own_code;
 use relive_sys::linux::syscall::number::MPROTECT;
 use relive_sys::linux::syscall::{self, syscall6};
 use relive_trace::control::flag;
@@ -43,8 +42,6 @@ static KERNEL: AtomicPtr<&'static dyn Kernel> = AtomicPtr::new(core::ptr::null_m
 static WATCHING: AtomicPtr<Engine<Process, WatchTool>> = AtomicPtr::new(core::ptr::null_mut());
 /// The engine of a process without a tool.
 static PLAIN: AtomicPtr<Engine<Process, Plain>> = AtomicPtr::new(core::ptr::null_mut());
-/// The start and end of libc's code.
-pub(crate) static LIBC: [AtomicUsize; 2] = [const { AtomicUsize::new(0) }; 2];
 static IS_TRANSLATED: AtomicBool = AtomicBool::new(false);
 
 /// This process as the translator's host.
@@ -53,18 +50,7 @@ pub struct Process;
 
 impl Host for Process {
     fn read(&self, address: u64, into: &mut [u8]) -> usize {
-        // Most code that a short program runs is relive's or libc's, and a read through the kernel is a tenth of a block's
-        // translation time.
-        let start = address as usize;
-        let end = start.saturating_add(into.len());
-        let is_of_libc = LIBC[0].load(Ordering::Relaxed) <= start && end <= LIBC[1].load(Ordering::Relaxed);
-        if !(is_of_libc || is_own_code(start) && is_own_code(end)) {
-            return read_own_memory(address, into);
-        }
-        // SAFETY: both ends lie in libc's code or in the first segments of relive's library, which are contiguous,
-        // readable and never unmapped.
-        into.copy_from_slice(unsafe { core::slice::from_raw_parts(start as *const u8, into.len()) });
-        into.len()
+        read_own_memory(address, into)
     }
 
     fn is_outside(&self, _address: u64) -> bool {
@@ -125,10 +111,11 @@ fn memory() -> Option<Memory> {
     let code = map(CODE_BYTES)?;
     // SAFETY: this changes the protection of the new mapping only.
     let executable = unsafe { syscall6(MPROTECT, code.as_ptr().addr(), CODE_BYTES, READ_WRITE_EXECUTE, 0, 0, 0) == 0 };
-    // Hot blocks lie far apart in a large program. A small one does not get as far as the first huge page.
+    // Hot blocks lie far apart in a large program. A small one does not get as far as the first huge page. The upper
+    // half has what rarely runs.
     let rest = code.as_ptr().addr() + SMALL_PAGES_BYTES;
     // SAFETY: the advice changes no contents.
-    unsafe { syscall6(syscall::number::MADVISE, rest, CODE_BYTES - SMALL_PAGES_BYTES, MADV_HUGEPAGE, 0, 0, 0) };
+    unsafe { syscall6(syscall::number::MADVISE, rest, CODE_BYTES / 2, MADV_HUGEPAGE, 0, 0, 0) };
     let data_bytes = data_bytes(CODE_BYTES);
     let data = map(data_bytes)?;
     executable.then_some(Memory { code, code_bytes: CODE_BYTES, data, data_bytes })

@@ -4,7 +4,7 @@
 //! it runs single steps, and the dispatcher raises `SIGTRAP` after each. The host sees the flag in the thread's context.
 
 use super::interrupts::Fault;
-use crate::engine::Engine;
+use crate::engine::{Arrival, Engine};
 use crate::host::{Host, read_own_memory, write_own_memory};
 use crate::register::Gpr;
 use crate::spill_area::{Area, Context};
@@ -68,7 +68,7 @@ impl<H: Host, T: Tool> Engine<H, T> {
             [other] => return matches!(other, PUSHF | POPF),
         };
         area.context.general[usize::from(Gpr::RSP.number())] = moved;
-        self.arrive(area, out.target, None, false);
+        self.arrive(area, out.target, Arrival::Dispatcher, false);
         true
     }
 

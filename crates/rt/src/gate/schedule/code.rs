@@ -5,7 +5,6 @@
 //! code of the vDSO.
 
 use crate::state::level::is_syscall_level;
-use crate::tools::dbi::LIBC;
 use core::ffi::c_char;
 use core::ops::Range;
 use core::sync::atomic::{AtomicUsize, Ordering::Relaxed};
@@ -15,6 +14,9 @@ use relive_sys::linux::signal::is_own_code;
 
 /// The start and end of the code of the dynamic loader, the unwinder and the vDSO.
 static UNCOUNTED: [[AtomicUsize; 2]; 3] = [const { [const { AtomicUsize::new(0) }; 2] }; 3];
+
+/// The start and end of libc's code.
+static LIBC: [AtomicUsize; 2] = [const { AtomicUsize::new(0) }; 2];
 
 fn note([start, end]: &[AtomicUsize; 2], range: &Range<usize>) {
     if start.compare_exchange(0, range.start, Relaxed, Relaxed).is_ok() {

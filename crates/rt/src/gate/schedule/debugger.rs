@@ -312,7 +312,7 @@ pub(super) fn stop(runner: &Progress, context: &mut Context, schedule: impl FnOn
 
 fn divert(runner: &Progress, context: &mut Context, diverted: Context) -> Pace {
     *context = diverted;
-    runner.renew(u64::MAX);
+    runner.allow(u64::MAX);
     plan(runner)
 }
 

@@ -242,7 +242,7 @@ fn stop_once(progress: &Progress, context: &mut Context, cause: Cause) -> Pace {
         Some(thread) if driven::is_driven() => recording::stop_driven(thread, context, cause),
         Some(thread) => recording::stop(thread, context, cause),
         None => {
-            progress.renew(u64::MAX);
+            progress.allow(u64::MAX);
             Pace::Run
         }
     };

@@ -134,7 +134,7 @@ fn set_budget(thread: &Thread) {
     let (progress, state) = (thread.serial.progress(), &thread.serial.recording);
     let is_wanted = state.is_at_point.get() || state.steps_left.get() > 0 || positioned::is_pending(thread);
     let scripted = state.script.step_from().saturating_sub(progress.ticks() + 1);
-    progress.renew(if is_wanted {
+    progress.allow(if is_wanted {
         0
     } else {
         state.slice.get().left(progress.ticks()).min(CHECK_INTERVAL).min(scripted)

@@ -217,7 +217,7 @@ pub(super) fn resume(thread: &Thread) -> Option<Wake> {
     thread.serial.replaying.held.set(Some(turn));
     thread.serial.replaying.ticket.set(ticket);
     advance(thread);
-    thread.serial.progress().renew(u64::MAX);
+    thread.serial.progress().allow(u64::MAX);
     set_budget(&thread.serial);
     Some(wake)
 }
@@ -335,7 +335,7 @@ pub(super) fn before_end(thread: &Thread, context: &mut Context) -> SyscallActio
 
 /// Handles a stop before the instruction at `context.ip`.
 pub(super) fn stop(thread: &Thread, context: &mut Context) -> Pace {
-    thread.serial.progress().renew(u64::MAX);
+    thread.serial.progress().allow(u64::MAX);
     if thread.serial.replaying.is_cancelling.get() {
         return Pace::Run;
     }

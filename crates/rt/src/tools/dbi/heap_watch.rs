@@ -44,6 +44,11 @@ pub(crate) fn take_allocation() -> Option<[u64; 2]> {
     Some(ALLOCATED.each_ref().map(|word| word.swap(0, Relaxed))).filter(|&[block, _]| block != 0)
 }
 
+/// Whether [`instrument`] has nothing for this block.
+pub(super) fn skips(block: &core::ops::Range<u64>) -> bool {
+    ADDRESS.load(Relaxed) == 0 && !block.contains(&MALLOC.load(Relaxed))
+}
+
 pub(super) fn instrument(site: &Site<'_>, insert: &mut Inserter<'_, '_>) {
     // This is needed even without an address, because a scan may start while a thread waits inside `malloc`.
     if site.ip() == MALLOC.load(Relaxed) {

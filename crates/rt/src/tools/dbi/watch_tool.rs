@@ -113,6 +113,10 @@ fn accessed_range(call: &mut CleanCall<'_>, shape: u32) -> Range<u64> {
 }
 
 impl Tool for WatchTool {
+    fn skips(&self, block: &Range<u64>) -> bool {
+        WATCHES.get().next().is_none() && heap_watch::skips(block)
+    }
+
     fn instrument(&self, site: &Site<'_>, insert: &mut Inserter<'_, '_>) {
         heap_watch::instrument(site, insert);
         for access in site.accesses() {

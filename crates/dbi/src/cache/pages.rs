@@ -1,0 +1,92 @@
+//! What the cache knows about the program's pages: which blocks start in each, and which can be read directly.
+
+use super::{Fragment, NONE};
+use crate::arena::{Arena, Array};
+use core::ops::Range;
+use relive_sys::linux::constants;
+
+const PAGE: u64 = constants::PAGE as u64;
+
+/// The numbers of the pages that `range` touches.
+fn numbers(range: &Range<u64>) -> Range<u64> {
+    range.start / PAGE..range.end.div_ceil(PAGE)
+}
+
+/// Lists of blocks by the page in which they start, so that a flush visits few others. Distant pages share a list.
+#[derive(Debug)]
+pub(super) struct Lists {
+    /// The number of each list's first block, plus one. [`Fragment::next_in_page`] leads to the others.
+    first: Array<u32>,
+}
+
+impl Lists {
+    const COUNT: usize = 1 << 16;
+    pub(super) const BYTES: usize = Self::COUNT * size_of::<u32>();
+
+    pub(super) fn new(arena: &mut Arena) -> Option<Self> {
+        let mut first = arena.array(Self::COUNT)?;
+        first.adopt_zeroed(0);
+        Some(Self { first })
+    }
+
+    pub(super) fn clear(&mut self) {
+        self.first.fill(0);
+    }
+
+    /// The lists that hold the blocks which start in `range`.
+    pub(super) fn of(range: &Range<u64>) -> impl Iterator<Item = usize> + use<> {
+        numbers(range).take(Self::COUNT).map(|page| page as usize % Self::COUNT)
+    }
+
+    /// Adds block `number` to its list, unless it is there.
+    pub(super) fn add(&mut self, number: u32, fragment: &mut Fragment) {
+        if !core::mem::replace(&mut fragment.is_listed, true) {
+            let first = &mut self.first[(fragment.start / PAGE) as usize % Self::COUNT];
+            fragment.next_in_page = core::mem::replace(first, number + 1).wrapping_sub(1);
+        }
+    }
+
+    /// Empties a list, and returns its first block, or `NONE`.
+    pub(super) fn take(&mut self, list: usize) -> u32 {
+        // An empty list is not written to, so that its page stays untouched.
+        if self.first[list] == 0 { NONE } else { core::mem::take(&mut self.first[list]) - 1 }
+    }
+}
+
+/// Pages that the host has read since their mapping last changed. A read through the kernel cannot fault, but takes as
+/// long as the rest of a block's translation.
+#[derive(Debug)]
+pub(super) struct Readable {
+    /// A direct-mapped table of page numbers, each plus one.
+    pages: Array<u64>,
+}
+
+impl Readable {
+    const COUNT: usize = 1 << 13;
+    pub(super) const BYTES: usize = Self::COUNT * size_of::<u64>();
+
+    pub(super) fn new(arena: &mut Arena) -> Option<Self> {
+        let mut pages = arena.array(Self::COUNT)?;
+        pages.adopt_zeroed(0);
+        Some(Self { pages })
+    }
+
+    pub(super) fn covers(&self, range: &Range<u64>) -> bool {
+        numbers(range).all(|page| self.pages[page as usize % Self::COUNT] == page + 1)
+    }
+
+    pub(super) fn add(&mut self, range: &Range<u64>) {
+        for page in numbers(range) {
+            self.pages[page as usize % Self::COUNT] = page + 1;
+        }
+    }
+
+    pub(super) fn forget(&mut self, range: &Range<u64>) {
+        for page in numbers(range).take(Self::COUNT) {
+            let slot = &mut self.pages[page as usize % Self::COUNT];
+            if numbers(range).contains(&slot.wrapping_sub(1)) {
+                *slot = 0;
+            }
+        }
+    }
+}
