@@ -1,7 +1,8 @@
 // Threads die while they own a robust mutex. Whoever comes next gets EOWNERDEAD
 // and must also be ordered after the last thing the dead owner did. With the word
 // `lost`, the one that inherits it does not repair it: later ones get ENOTRECOVERABLE. With
-// `waiting`, those who come next wait in a condition with it, one after the other.
+// `waiting`, those who come next wait in a condition with it, one after the other. With `queued`, they
+// all begin to wait for it while it has another owner than the one whose death they see.
 #include "../transcript.h"
 
 static pthread_mutex_t mutex;
@@ -85,7 +86,31 @@ static void wait_in_turn(int threads)
     must_be(pthread_mutex_lock(&mutex) == EOWNERDEAD);
 }
 
-// THREADS ROUNDS repaired|lost|waiting
+static void *heir(void *argument)
+{
+    stumble();
+    int error = pthread_mutex_lock(&mutex);
+    must_be(error == (transcript.effects == 0 ? 0 : EOWNERDEAD));
+    note(&transcript, (intptr_t)argument);
+    if (error == EOWNERDEAD)
+        must(pthread_mutex_consistent(&mutex));
+    return NULL;
+}
+
+static void queue_up(int threads)
+{
+    pthread_t ids[MOST_THREADS];
+    must(pthread_mutex_lock(&mutex));
+    for (intptr_t who = 0; who < threads; who++)
+        must(pthread_create(&ids[who], NULL, heir, (void *)who));
+    for (int round = 0; round < threads; round++)
+        usleep(1000);
+    must(pthread_mutex_unlock(&mutex));
+    for (int who = 0; who < threads; who++)
+        must(pthread_join(ids[who], NULL));
+}
+
+// THREADS ROUNDS repaired|lost|waiting|queued
 int main(int argc, char **argv)
 {
     int threads = number(argc, argv, 1, 4);
@@ -97,6 +122,11 @@ int main(int argc, char **argv)
     must(pthread_mutex_init(&mutex, &attributes));
     if (is(word(argc, argv, 3, "repaired"), "waiting")) {
         wait_in_turn(threads);
+        show("order", &transcript);
+        return 0;
+    }
+    if (is(word(argc, argv, 3, "repaired"), "queued")) {
+        queue_up(threads);
         show("order", &transcript);
         return 0;
     }

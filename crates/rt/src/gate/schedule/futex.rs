@@ -13,8 +13,8 @@ use relive_dbi::SyscallAction;
 use relive_sys::linux::clock::Deadline;
 use relive_sys::linux::constants::SA_RESTART;
 use relive_sys::linux::constants::futex::{
-    BITSET_MATCH_ANY, CLOCK_REALTIME, CMP_REQUEUE, LOCK_PI, LOCK_PI2, PRIVATE_FLAG, REQUEUE, TID_MASK, WAIT,
-    WAIT_BITSET, WAIT_REQUEUE_PI, WAKE, WAKE_BITSET, WAKE_OP,
+    BITSET_MATCH_ANY, CLOCK_REALTIME, CMP_REQUEUE, LOCK_PI, LOCK_PI2, OWNER_DIED, PRIVATE_FLAG, REQUEUE, TID_MASK,
+    WAIT, WAIT_BITSET, WAIT_REQUEUE_PI, WAITERS, WAKE, WAKE_BITSET, WAKE_OP,
 };
 use relive_sys::linux::constants::neg_errno::{EAGAIN, EINTR, ETIMEDOUT};
 use relive_sys::linux::syscall::number::{FUTEX, FUTEX_REQUEUE, FUTEX_WAKE};
@@ -145,14 +145,17 @@ pub(super) fn wait(thread: &Thread, wait: &Wait) -> SyscallAction {
 }
 
 /// Wakes the threads that the kernel would wake when thread `tid` exits: those that join it, and those that wait for a
-/// robust mutex that it holds. The latter expect its id in the futex. In a replay they may expect its recorded id, so there
-/// all waiting threads are woken.
+/// robust mutex that it holds. Such a futex may have had another owner when the wait began, so its present value counts: it
+/// has the thread's id, or is marked already. In a replay it may have the recorded id, so there all waiting threads are woken.
 pub(super) fn wake_at_exit(queue: &mut Locked, tid: u32) {
     let exit_word = thread_copy::tid_address().map(|address| address as u64);
+    let is_abandoned = |word: u32| word & TID_MASK == tid || word & (OWNER_DIED | TID_MASK) == OWNER_DIED;
+    let waits_for_its_mutex = |member: &Member| {
+        member.expected.load(Relaxed) & WAITERS != 0
+            && value_at(member.address.load(Relaxed) as usize).is_some_and(is_abandoned)
+    };
     let is_meant = |member: &Member| {
-        super::is_driven()
-            || Some(member.address.load(Relaxed)) == exit_word
-            || member.expected.load(Relaxed) & TID_MASK == tid
+        super::is_driven() || Some(member.address.load(Relaxed)) == exit_word || waits_for_its_mutex(member)
     };
     queue.wake(usize::MAX, |member| member.address.load(Relaxed) != 0 && is_meant(member));
 }
