@@ -74,7 +74,7 @@ fn enter() {
         }
         Mode::Replay => {
             replay::enter(Kind::LibcEnter, pc);
-            LOCK.acquire();
+            replay::after_last_holder(|| LOCK.acquire());
             replay::leave(Kind::LibcEnter, &[internal(Internal::AtExit)], false);
         }
     }
@@ -123,7 +123,7 @@ fn registration(pc: usize, effect: impl FnOnce() -> c_int) -> c_int {
         }
         Mode::Replay => {
             replay::enter(Kind::LibcCall, pc);
-            lock();
+            replay::after_last_holder(lock);
             replay::leave(Kind::LibcCall, &[cell], false);
         }
     }

@@ -116,7 +116,7 @@ impl State {
                     Action::Writes(environ_address(), size_of::<usize>()).report();
                 }
                 replay::enter(Kind::LibcCall, pc);
-                self.lock.acquire();
+                replay::after_last_holder(|| self.lock.acquire());
                 replay::leave(Kind::LibcCall, &[internal(self.object)], false);
                 let result = effect();
                 self.lock.release();

@@ -420,6 +420,17 @@ pub fn set_blocked(blocked: bool, pc: usize) {
     slot.state.store(if blocked { state::BLOCKED } else { state::RUNNING }, Ordering::Release);
 }
 
+/// Runs `lock`, which takes one of the runtime's locks for the event that the thread has entered. The last holder may still
+/// wait for the turn of a later event. The thread therefore counts as blocked, so that no catch-up waits long for it.
+#[inline]
+pub fn after_last_holder<R>(lock: impl FnOnce() -> R) -> R {
+    let slot = replaying_thread().replay.slot();
+    slot.state.store(state::BLOCKED, Ordering::Release);
+    let guard = lock();
+    slot.state.store(state::RUNNING, Ordering::Release);
+    guard
+}
+
 impl Replay {
     /// Publishes the kind and call site of the current operation, for reports.
     #[inline(always)]

@@ -36,7 +36,7 @@ const MAP_NORESERVE: usize = 0x4000;
 pub(super) unsafe fn replay(number: usize, arguments: &[usize; 6]) -> isize {
     let taken = replayed::take(number);
     replay::enter(Kind::LibcCall, 0);
-    let mut space = SPACE.lock_unordered();
+    let mut space = replay::after_last_holder(|| SPACE.lock_unordered());
     if number == MMAP && is_shared_file(arguments, &taken) {
         replay::leave(Kind::LibcCall, &[internal(Internal::Memory)], false);
         replay::enter(Kind::LibcCall, 0);

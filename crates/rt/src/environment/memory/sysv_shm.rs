@@ -203,7 +203,7 @@ unsafe fn detach(thread: &Thread, arguments: &[usize; 6]) -> isize {
 unsafe fn replay_attach(arguments: &[usize; 6]) -> isize {
     let taken = replayed::take(SHMAT);
     replay::enter(Kind::LibcCall, 0);
-    let mut space = memory::space();
+    let mut space = replay::after_last_holder(memory::space);
     replay::leave(Kind::LibcCall, &[internal(Internal::Memory)], false);
     if taken.result > 0 {
         single_replay::check_attachment();
@@ -257,7 +257,7 @@ unsafe fn map(space: &mut AddressSpace, arguments: &[usize; 6], address: usize, 
 unsafe fn replay_detach(arguments: &[usize; 6]) -> isize {
     let taken = replayed::take(SHMDT);
     replay::enter(Kind::LibcCall, 0);
-    let mut space = memory::space();
+    let mut space = replay::after_last_holder(memory::space);
     if taken.result == 0
         && let Some(bytes) = space.attached.take(arguments[0])
     {

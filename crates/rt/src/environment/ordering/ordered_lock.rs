@@ -38,7 +38,7 @@ impl<T> Ordered<T> {
             }
             Mode::Replay => {
                 replay::enter_independent(Kind::LibcCall, 0);
-                let guard = self.lock.lock();
+                let guard = replay::after_last_holder(|| self.lock.lock());
                 replay::leave(Kind::LibcCall, &[cell], false);
                 guard
             }
@@ -92,7 +92,7 @@ pub(crate) fn hold_both<A, B>(
         }
         Mode::Replay => {
             replay::enter_independent(Kind::LibcCall, 0);
-            let held = (first.lock.lock(), second.lock.lock());
+            let held = replay::after_last_holder(|| (first.lock.lock(), second.lock.lock()));
             replay::leave(Kind::LibcCall, &cells, false);
             held
         }

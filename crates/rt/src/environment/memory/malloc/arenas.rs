@@ -126,9 +126,7 @@ impl Arenas {
         // No signal handler may run from here on.
         thread::current().malloc.inside.set(Some(Self::NONE));
         // The previous call has taken its event, but may still be running.
-        for arena in self.each() {
-            core::mem::forget(arena.lock.lock());
-        }
+        replay::after_last_holder(|| self.each().for_each(|arena| core::mem::forget(arena.lock.lock())));
         if is_single {
             return replay::leave(Kind::LibcCall, &[&first.object], false);
         }
