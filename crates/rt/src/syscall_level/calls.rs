@@ -2,7 +2,7 @@
 
 use super::memory::{Outcome, load, store};
 use super::task::Task;
-use super::{R11, RAX, RCX, RSP, actions, cloning, delivery, exiting, frame, futex, is_replay, seccomp, sharing};
+use super::{R11, RAX, RCX, RSP, actions, cloning, delivery, exiting, frame, futex, is_replay, seccomp, sharing, vdso};
 use crate::environment::dispatch;
 use crate::environment::ordering::io;
 use crate::gate::kernel_clock;
@@ -43,6 +43,8 @@ pub(super) fn handle(task: &Task, context: &mut Context) {
     }
     task.check_run();
     task.state.waiting_mask.set(None);
+    let is_of_vdso = vdso::answers(context.ip, number, &arguments);
+    task.state.vdso_return_slot.set(if is_of_vdso { Some(context.general[RSP] as usize) } else { None });
     if !seccomp::allows(task, context, number, &arguments) {
         return;
     }

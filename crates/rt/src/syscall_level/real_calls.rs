@@ -1,7 +1,7 @@
 //! Makes the system calls that the lower layers leave to the kernel, and tells the scheduler and the translator.
 
 use super::task::{BUFFER_BYTES, Task};
-use super::{actions, is_replay, seccomp};
+use super::{actions, is_replay, seccomp, vdso};
 use crate::environment::dispatch::program_memory::Program;
 use crate::gate::schedule::{self, direct};
 use crate::state::{checked_memory, vfork_child};
@@ -31,6 +31,10 @@ pub(super) unsafe fn make(number: usize, arguments: &[usize; 6]) -> isize {
             dbi::emulator().copy_process(number, &core::array::from_fn(|index| arguments[index]))
         } else if may_block || is_exec || relive_calls::row(number).mask.is_some() {
             task.block.interruptible_call(number, staged.as_ref().map_or(arguments, |staged| &staged.arguments))
+        } else if let Some(slot) = task.state.vdso_return_slot.get()
+            && let Some(result) = vdso::read_clock(number, arguments, slot)
+        {
+            result
         } else {
             plain_call(number, arguments)
         }

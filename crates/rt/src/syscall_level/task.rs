@@ -46,6 +46,8 @@ pub(super) struct State {
     pub(super) waiting_mask: Cell<Option<u64>>,
     /// The signal that its last `tgkill` has sent to itself, or 0.
     pub(super) raised: Cell<u32>,
+    /// The address of the return address, if the current system call is one that the kernel's vDSO would answer.
+    pub(super) vdso_return_slot: Cell<Option<usize>>,
     pub(super) stack: Cell<AlternateStack>,
     /// `None` for the actions of the process.
     pub(super) actions: Cell<Option<&'static Actions>>,

@@ -2,10 +2,16 @@
 //!
 //! The kernel's would read clocks that no record holds, and differs between machines. Without any, libc would make the
 //! calls itself, and a seccomp filter would see calls that natively never reach it.
+//!
+//! A recording answers most of those calls from the kernel's vDSO after all, and writes the same records.
 
 use super::Image;
+use crate::state::checked_memory;
 use core::ops::Range;
+use core::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use relive_patch::handover::AT_HANDOVER;
+use relive_patch::nondet::tsc_trap;
+use relive_patch::vdso::Vdso;
 use relive_sys::image::address_map::VDSO;
 use relive_sys::linux::constants::{AT_NULL, AT_SYSINFO_EHDR, MAP_ANONYMOUS, MAP_FIXED_NOREPLACE, PROT_EXEC};
 use relive_sys::linux::syscall::number::{CLOCK_GETTIME, MMAP, MPROTECT};
@@ -15,6 +21,9 @@ const BYTES: usize = 4096;
 /// Above the kernel's vDSO.
 const PAGE: Range<usize> = VDSO + (1 << 20)..VDSO + (1 << 20) + BYTES;
 const CLOCK_GETRES: usize = 229;
+
+/// The address of `clock_gettime` in the kernel's vDSO, or 0.
+static KERNEL_CLOCK_GETTIME: AtomicUsize = AtomicUsize::new(0);
 
 // An ELF file with one segment, a hash table with one bucket, and one FDE for functions that have no frame.
 core::arch::global_asm!(
@@ -90,6 +99,7 @@ pub(super) unsafe fn install(image: &Image) -> bool {
             return false;
         }
         core::ptr::copy_nonoverlapping(start, PAGE.start as *mut u8, end.addr() - start.addr());
+        find_kernel_clock();
         let mut entry = image.auxiliary.cast_mut();
         while (*entry)[0] != AT_NULL {
             if (*entry)[0] == AT_HANDOVER {
@@ -99,6 +109,30 @@ pub(super) unsafe fn install(image: &Image) -> bool {
         }
         syscall6(MPROTECT, PAGE.start, BYTES, PROT_READ | PROT_EXEC, 0, 0, 0) == 0
     }
+}
+
+fn find_kernel_clock() {
+    let mut magic = [0; 4];
+    if checked_memory::read(VDSO, &mut magic) && magic == *b"\x7FELF" {
+        // SAFETY: the starter has moved the kernel's vDSO there, and puts nothing else in its place.
+        KERNEL_CLOCK_GETTIME.store(unsafe { Vdso::at(VDSO) }.find(b"__vdso_clock_gettime").unwrap_or(0), Relaxed);
+    }
+}
+
+/// Makes a `clock_gettime` without entering the kernel, if its result goes to the page of `return_slot`. The call of the
+/// program's vDSO has just written to that slot, so the write cannot fault.
+pub(super) fn read_clock(number: usize, arguments: &[usize; 6], return_slot: usize) -> Option<isize> {
+    const TIMESPEC_BYTES: usize = 16;
+    let [clock, into, ..] = *arguments;
+    let function = KERNEL_CLOCK_GETTIME.load(Relaxed);
+    let is_writable = into / BYTES == return_slot / BYTES && into % BYTES <= BYTES - TIMESPEC_BYTES;
+    if number != CLOCK_GETTIME || !is_writable || function == 0 || tsc_trap::is_on() {
+        return None;
+    }
+    // SAFETY: the function has this signature, and its output is writable.
+    let result =
+        unsafe { core::mem::transmute::<usize, unsafe extern "C" fn(usize, usize) -> i32>(function)(clock, into) };
+    Some(result as isize)
 }
 
 /// Whether the kernel's vDSO would answer the call at `ip` by itself. It passes on the clocks of CPU time and of alarms.
