@@ -50,7 +50,7 @@ pub use hooks::install;
 pub use perturbation::wakes_spuriously;
 pub(crate) use policy::has_option;
 pub(crate) use recording::{request_point, request_stop};
-pub(crate) use replaying::{before_call, before_event, give_up_run};
+pub(crate) use replaying::{before_call, before_event, before_record_free_event, give_up_run};
 pub use replaying::{cancellation_begins, cancellation_unwound};
 pub use starting::before_library_threads;
 pub use starting::image_starts;

@@ -109,11 +109,13 @@ fn enter_on(kind: Kind, pc: usize, early: EarlyEntry<'_>) {
     let r = &replaying_thread().replay;
     let is_at_once = r.is_wait_free()
         || matches!(early, EarlyEntry::Next(_) | EarlyEntry::Owned) && r.has_turn_without_waiting(kind, early);
-    if is_at_once && !(schedule::is_anchor(kind) && r.is_serial.get()) {
-        r.publish_location(kind, pc);
-    } else {
-        enter_slow(kind, pc, early);
+    if !is_at_once {
+        return enter_slow(kind, pc, early);
     }
+    if schedule::is_anchor(kind) && r.is_serial.get() {
+        schedule::before_record_free_event(replaying_thread(), kind);
+    }
+    replaying_thread().replay.publish_location(kind, pc);
 }
 
 #[inline(never)]

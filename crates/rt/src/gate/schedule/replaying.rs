@@ -112,6 +112,7 @@ fn advance(thread: &Thread) {
 }
 
 /// Sets the budget so that the thread stops at the tick of its next entry, or for a wait at the one after.
+#[inline]
 pub(super) fn set_budget(serial: &Serial) {
     let Some(entry) = serial.replaying.next.get() else { return };
     let Some(at) = entry.position().filter(|at| at.anchors <= serial.anchors.get()) else { return };
@@ -262,12 +263,28 @@ pub(crate) fn before_event(thread: &Thread, kind: Kind, pc: usize, is_final: boo
     if thread.serial.is_on() && thread.serial.replaying.entered.get() <= thread.replay.events() {
         switch_inside(thread, matches!(kind, Kind::Deliver | Kind::ThreadExit), Some(kind), pc);
         if is_final {
-            thread.serial.replaying.entered.set(thread.replay.events() + 1);
-            if is_anchor(kind) {
-                thread.serial.anchor();
-                set_budget(&thread.serial);
-            }
+            count_event(thread, kind);
         }
+    }
+}
+
+/// Like a final [`before_event`], for a record-free event. No switch precedes such an event.
+#[inline(always)]
+pub(crate) fn before_record_free_event(thread: &Thread, kind: Kind) {
+    if debugger::is_on() {
+        debugger::before_event(thread);
+    }
+    if thread.serial.is_on() && thread.serial.replaying.entered.get() <= thread.replay.events() {
+        count_event(thread, kind);
+    }
+}
+
+#[inline(always)]
+fn count_event(thread: &Thread, kind: Kind) {
+    thread.serial.replaying.entered.set(thread.replay.events() + 1);
+    if is_anchor(kind) {
+        thread.serial.anchor();
+        set_budget(&thread.serial);
     }
 }
 
