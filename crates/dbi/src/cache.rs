@@ -35,9 +35,12 @@ use crate::tool::Tool;
 use crate::translate::{BLOCK_BYTES, BlockExit, Buffers, Prologue};
 use core::ops::Range;
 use core::ptr::NonNull;
-use find::{Index, Recent};
+use find::{BLOCKS_MAX, Index, Recent};
 use iced_x86::{Decoder, DecoderOptions, InstructionInfoFactory};
 use pages::{Lists, Readable};
+use relive_sys::linux::constants::{MADV_HUGEPAGE, PAGE};
+use relive_sys::linux::syscall::number::MADVISE;
+use relive_sys::linux::syscall::syscall6;
 use space::Space;
 use variants::Wanted;
 
@@ -183,6 +186,8 @@ pub(crate) struct EntryPoint {
 
 pub(crate) struct Cache {
     space: Space,
+    /// The addresses of the data memory.
+    data: Range<usize>,
     /// The number of marks that belong to the shared stubs.
     routine_marks: usize,
     fragments: Array<Fragment>,
@@ -247,9 +252,10 @@ impl Cache {
         let room = unsafe { space.room(0) }.ok()?;
         let stubs = Stubs::write(room.code, &mut marks, resumed.address(), tool)?;
         space.start_blocks_at(stubs.routines.end());
-        let blocks = capacity / BLOCK_BYTES_MIN;
+        let blocks = (capacity / BLOCK_BYTES_MIN).min(BLOCKS_MAX);
         let mut cache = Self {
             space,
+            data: memory.data.addr().get()..memory.data.addr().get() + memory.data_bytes,
             routine_marks: marks.len(),
             fragments: arena.array(blocks)?,
             exits: arena.array(capacity / EXIT_STUB_BYTES)?,
@@ -279,6 +285,13 @@ impl Cache {
         if self.has_guards {
             self.tables.guarded.clear(self.stubs.miss.guarded);
         }
+    }
+
+    /// Called when the program has turned out to be large. A small one would only waste time on clearing huge pages.
+    fn use_huge_pages(&self) {
+        let start = self.data.start.next_multiple_of(PAGE);
+        // SAFETY: the advice changes no contents.
+        unsafe { syscall6(MADVISE, start, (self.data.end - start) / PAGE * PAGE, MADV_HUGEPAGE, 0, 0, 0) };
     }
 
     /// Bytes of code written so far.

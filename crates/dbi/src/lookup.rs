@@ -38,6 +38,8 @@ impl Table {
     /// Makes every slot lead to the stub `miss`. No thread may be in the cache.
     pub(crate) fn clear(&mut self, miss: u64) {
         self.miss = miss;
+        // SAFETY: the table is writable memory, whose contents this does not change.
+        unsafe { relive_sys::linux::syscall::prefault(self.address() as usize, TABLE_BYTES) };
         self.slots.fill_up(miss);
     }
 

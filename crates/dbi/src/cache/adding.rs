@@ -11,6 +11,9 @@ use crate::stubs::{self, PerTable};
 use crate::tool::Tool;
 use crate::translate::{BLOCK_BYTES, ExitKind, Outputs, Parameters, Translated, translate};
 
+/// The number of blocks from which on a program counts as large.
+const MANY_BLOCKS: u32 = 20_000;
+
 /// What the cache needs from the engine to translate.
 pub(crate) struct Sources<'a, H, T> {
     pub(crate) host: H,
@@ -157,6 +160,9 @@ impl Cache {
             ..new
         };
         let number = self.fragments.push(new).expect("there is room for the block");
+        if number == MANY_BLOCKS {
+            self.use_huge_pages();
+        }
         self.space.commit(done.length.into(), done.literal_bytes);
         for &out in &self.buffers[0].exits[..done.exit_count] {
             let exit = Exit { out, fragment: number, to: NONE, next: NONE, taken: 0 };

@@ -1,7 +1,7 @@
 //! Block lookup: by start address in the program, and by address in the cache. The second kind recovers the program's
 //! registers for signals and clean calls.
 
-use super::{Cache, Fragment, NONE};
+use super::{Cache, Fragment};
 use crate::arena::{Arena, Array};
 use crate::spill_area::{Area, Context};
 use crate::state::{Place, State};
@@ -16,13 +16,18 @@ const SLOTS_MIN: usize = 1024;
 const FREE: u32 = 0;
 /// A slot whose block was removed.
 const TOMBSTONE: u32 = u32::MAX;
+/// The bits of a slot that hold a block number plus one.
+const NUMBER_BITS: u32 = 24;
+/// The most blocks that an index can hold.
+pub(super) const BLOCKS_MAX: usize = (1 << NUMBER_BITS) - 2;
 
 /// Maps `address` to a number below `count`, which is a power of two.
 pub(crate) fn hash(address: u64, count: usize) -> usize {
     (address.wrapping_mul(HASH_MULTIPLIER) >> (u64::BITS - count.ilog2())) as usize
 }
 
-/// Hash table from start address to block, with open addressing. A slot holds a block number plus one.
+/// Hash table from start address to block, with open addressing. A slot holds a block number plus one, and above it
+/// further bits of the hash. They spare most probes a look at the block, which is rarely in the processor's caches.
 ///
 /// The table doubles when it is half full. Sizing it for a full cache from the start would touch a new page every few
 /// blocks. A table of n slots occupies `all[n..2 * n]`.
@@ -62,10 +67,20 @@ impl Index {
         (0..slot_count).map(move |n| slot_count | (first + n) & (slot_count - 1))
     }
 
+    /// What the slot of block `number` holds.
+    fn slot_for(number: u32, start: u64) -> u32 {
+        (start.wrapping_mul(HASH_MULTIPLIER) as u32) & (u32::MAX << NUMBER_BITS) | (number + 1)
+    }
+
+    fn number_in(slot: u32) -> u32 {
+        (slot & ((1 << NUMBER_BITS) - 1)) - 1
+    }
+
     /// All blocks that begin at `start`.
     pub(super) fn all(&self, start: u64, fragments: &[Fragment]) -> impl Iterator<Item = u32> {
         let used = self.probes(start).map(|at| self.all[at]).take_while(|&slot| slot != FREE);
-        let blocks = used.filter(|&slot| slot != TOMBSTONE).map(|slot| slot - 1);
+        let tag = Self::slot_for(0, start) >> NUMBER_BITS;
+        let blocks = used.filter(move |&slot| slot != TOMBSTONE && slot >> NUMBER_BITS == tag).map(Self::number_in);
         blocks.filter(move |&block| fragments[block as usize].start == start)
     }
 
@@ -80,7 +95,7 @@ impl Index {
         let mut probes = self.probes(fragments[block as usize].start);
         let at = probes.find(|&at| matches!(self.all[at], FREE | TOMBSTONE)).expect("the index is at most half full");
         self.used += usize::from(self.all[at] == FREE);
-        self.all[at] = block + 1;
+        self.all[at] = Self::slot_for(block, fragments[block as usize].start);
     }
 
     #[cold]
@@ -89,14 +104,15 @@ impl Index {
         (self.slot_count, self.used) = (2 * self.slot_count, 0);
         for at in before {
             if !matches!(self.all[at], FREE | TOMBSTONE) {
-                self.insert(self.all[at] - 1, fragments);
+                self.insert(Self::number_in(self.all[at]), fragments);
             }
         }
     }
 
     pub(super) fn remove(&mut self, block: u32, fragments: &[Fragment]) {
         let start = fragments[block as usize].start;
-        let found = self.probes(start).take_while(|&at| self.all[at] != FREE).find(|&at| self.all[at] == block + 1);
+        let slot = Self::slot_for(block, start);
+        let found = self.probes(start).take_while(|&at| self.all[at] != FREE).find(|&at| self.all[at] == slot);
         if let Some(at) = found {
             self.all[at] = TOMBSTONE;
         }
@@ -206,5 +222,3 @@ impl Cache {
         Some(found)
     }
 }
-
-const _: () = assert!(NONE == TOMBSTONE, "no block number plus one may equal the tombstone");

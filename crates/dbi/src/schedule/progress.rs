@@ -58,6 +58,8 @@ pub struct Progress {
     shares: [Share; SHARES],
     /// The number of the last tick that the thread makes without a stop. It also supplies the upper bits of the count.
     limit: AtomicU64,
+    /// After this tick, the thread stops as soon as a share runs out.
+    earliest: AtomicU64,
     /// If not 0, the number of the tick at which the thread stops whatever its budget is.
     ceiling: AtomicU64,
     /// For the scheduler's own use.
@@ -98,10 +100,22 @@ impl Progress {
     /// Makes the thread stop at the tick that follows `budget` further ones, or after [`BUDGET_MAX`] of them. Every stop
     /// must call this.
     pub fn allow(&self, budget: u64) {
+        self.allow_between(budget, budget);
+    }
+
+    /// Like [`Self::allow`] with a budget from `least` to `most`. An exact stop takes about twenty trips through the
+    /// dispatcher, and one that may be a few times later only takes one.
+    pub fn allow_between(&self, least: u64, most: u64) {
         let now = self.ticks();
         let below_ceiling = self.ceiling.load(Relaxed).wrapping_sub(1).saturating_sub(now);
-        self.limit.store(now + budget.min(below_ceiling).min(BUDGET_MAX.into()), Relaxed);
-        self.divide(None);
+        let budget = most.min(below_ceiling).min(BUDGET_MAX.into());
+        let before = self.limit.load(Relaxed);
+        self.earliest.store(now + least.min(budget), Relaxed);
+        self.limit.store(now + budget, Relaxed);
+        // A scheduler may extend the budget a little at each system call. The shares can stay as they are then.
+        if budget == 0 || !(now + budget / 2..=now + budget).contains(&before) {
+            self.divide(None);
+        }
     }
 
     /// Divides the budget among the shares. One that is `overdrawn` gets more than half, since it is in most use.
@@ -123,10 +137,12 @@ impl Progress {
 
     /// Must follow a tick that may have overdrawn its share, before the thread makes another one.
     pub(crate) fn settle(&self) {
-        let overdrawn = self.shares.iter().position(Share::is_overdrawn);
-        if overdrawn.is_some() {
-            self.divide(overdrawn);
+        let Some(overdrawn) = self.shares.iter().position(Share::is_overdrawn) else { return };
+        let now = self.ticks();
+        if now > self.earliest.load(Relaxed) {
+            self.limit.fetch_min(now - 1, Relaxed);
         }
+        self.divide(Some(overdrawn));
     }
 
     /// Makes the thread stop no later than at tick number `tick`, or at every tick if it is past that. This holds for
@@ -177,6 +193,16 @@ mod tests {
         assert!(progress.is_due());
         progress.allow(0);
         assert_eq!((progress.ticks(), progress.is_due()), (start + 5, false));
+    }
+
+    #[test]
+    fn a_stop_within_a_range_takes_one_overdraft() {
+        let progress = Progress::default();
+        progress.allow_between(100, 1000);
+        while !progress.is_due() {
+            progress.tick();
+        }
+        assert_eq!(progress.ticks(), 1000 / SHARES as u64 + 1);
     }
 
     proptest! {

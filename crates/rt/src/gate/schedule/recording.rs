@@ -25,7 +25,7 @@ const PAUSES_PER_YIELD: u32 = 8;
 const TICKS_PER_SYSCALL: u64 = 500;
 /// The ticks by which a point shortens the slice.
 const TICKS_PER_POINT: u64 = 50;
-/// A thread checks this often whether it keeps a woken thread waiting. Such a thread tends to block again soon.
+/// A thread checks about this often whether it keeps a woken thread waiting. Such a thread tends to block again soon.
 const CHECK_INTERVAL: u64 = 1 << 15;
 /// For this many ticks a thread in one of libc's own signal handlers is not preempted.
 const HANDLER_TICKS_MAX: u64 = 1 << 20;
@@ -134,11 +134,13 @@ fn set_budget(thread: &Thread) {
     let (progress, state) = (thread.serial.progress(), &thread.serial.recording);
     let is_wanted = state.is_at_point.get() || state.steps_left.get() > 0 || positioned::is_pending(thread);
     let scripted = state.script.step_from().saturating_sub(progress.ticks() + 1);
-    progress.allow(if is_wanted {
-        0
+    let left = if is_wanted { 0 } else { state.slice.get().left(progress.ticks()).min(scripted) };
+    if policy::is_chaotic() || driven::is_driven() {
+        // Each stop shortens the slice, so only exact ones let a seed keep its decisions.
+        progress.allow(left.min(CHECK_INTERVAL));
     } else {
-        state.slice.get().left(progress.ticks()).min(CHECK_INTERVAL).min(scripted)
-    });
+        progress.allow_between(left.min(CHECK_INTERVAL / 2), left.min(2 * CHECK_INTERVAL));
+    }
     if has_arrived_signal() {
         request_stop(thread);
     }
