@@ -21,7 +21,7 @@ mod report;
 mod search;
 mod segments;
 mod serial;
-mod statistics;
+pub(crate) mod statistics;
 mod timeline;
 
 use crate::run;

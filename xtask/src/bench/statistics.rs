@@ -19,7 +19,7 @@ pub(super) struct Estimate {
 }
 
 /// Returns the median, or NaN for an empty slice.
-pub(super) fn median(values: &[f64]) -> f64 {
+pub(crate) fn median(values: &[f64]) -> f64 {
     let sorted = sorted(values);
     match sorted.len() {
         0 => f64::NAN,

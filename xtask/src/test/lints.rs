@@ -29,8 +29,11 @@ pub(super) fn rust() -> Outcome {
         let flags = ["--edition=2024", "--emit=metadata", "--out-dir=target/lockfree", "-Dwarnings", source];
         run::step(Command::new("clippy-driver").args(flags).current_dir(run::root()))?;
     }
-    let field = ["clippy", "--quiet", "--locked", "--tests", "--manifest-path=workloads/field/rust/Cargo.toml"];
-    run::step(run::cargo(&field).args(["--target-dir=target", "--", "-D", "warnings"]))
+    for manifest in ["workloads/field/rust/Cargo.toml", "workloads/field/resolver/Cargo.toml"] {
+        let mut clippy = run::cargo(&["clippy", "--quiet", "--locked", "--tests", "--manifest-path", manifest]);
+        run::step(clippy.args(["--target-dir=target", "--", "-D", "warnings"]))?;
+    }
+    Ok(())
 }
 
 /// Checks the lints and the format of [`PYTHON_FILES`], and the types of [`PYTHON_SOURCE`].

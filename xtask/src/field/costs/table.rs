@@ -138,10 +138,8 @@ fn figure(row: &Row, series: &Series, (_, ratio): Ratio) -> Option<f64> {
 }
 
 fn median(values: impl Iterator<Item = f64>) -> Option<f64> {
-    let mut values: Vec<f64> = values.collect();
-    values.sort_by(f64::total_cmp);
-    let upper = *values.get(values.len() / 2)?;
-    Some(f64::midpoint(values[(values.len() - 1) / 2], upper))
+    let values: Vec<f64> = values.collect();
+    if values.is_empty() { None } else { Some(crate::bench::statistics::median(&values)) }
 }
 
 fn number(value: Option<f64>) -> String {
