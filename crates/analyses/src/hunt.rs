@@ -1,15 +1,17 @@
 //! `relive hunt`: records a program again and again under adversarial schedules, until a run fails.
 //!
-//! Each run is a `relive record --chaos` process, so runs can go in parallel and none can disturb the next. Passing runs
-//! teach later ones how many scheduling points to expect. A few of them also go through the race detector, whose
-//! reports name the instructions at which a preemption matters most.
+//! A `relive record --chaos` process makes one run at a time, so runs can go in parallel and none can disturb the next.
+//! Passing runs teach later ones how many scheduling points to expect. A few of them also go through the race
+//! detector, whose reports name the instructions at which a preemption matters most.
 
 mod budget;
 mod edits;
+mod files;
 mod findings;
 mod inspect;
 mod job;
 mod knowledge;
+mod launchers;
 mod recorder;
 mod runners;
 mod script;
@@ -17,11 +19,14 @@ mod shrink;
 mod trials;
 
 use budget::Budget;
+use files::RunFiles;
 use findings::Conclusion;
 pub use findings::Findings;
 pub use inspect::{InspectError, compare};
 use job::{Analysis, Job, Progress, RunPlan};
 use knowledge::Knowledge;
+use launchers::Launchers;
+pub use launchers::{Request, Requests};
 use relive_host::launch::signals::BlockedSignals;
 use relive_host::launch::supervise::Outcome;
 use relive_trace::manifest::Chaos;
@@ -177,6 +182,7 @@ pub fn hunt(options: &HuntOptions<'_>, on_passed: &mut dyn FnMut()) -> Result<(H
     let blocked = BlockedSignals::new()?;
     let mut hunt = Hunt {
         options,
+        launchers: Launchers::default(),
         blocked,
         knowledge: Knowledge::default(),
         budget: Budget::new(options),
@@ -188,7 +194,7 @@ pub fn hunt(options: &HuntOptions<'_>, on_passed: &mut dyn FnMut()) -> Result<(H
 
 /// Waits until one of `jobs` may have advanced. Returns the signal with which the user has ended the hunt, if any.
 fn wait(jobs: &[Job], blocked: &BlockedSignals) -> Option<i32> {
-    let sources = jobs.iter().map(Job::descriptor).chain([blocked.descriptor()]);
+    let sources = jobs.iter().filter_map(Job::descriptor).chain([blocked.descriptor()]);
     let mut sources: Vec<PollFd<'_>> = sources.map(|fd| PollFd::from_borrowed_fd(fd, PollFlags::IN)).collect();
     // After any error the jobs are simply looked at again.
     let _ = poll(&mut sources, Some(&TICK));
@@ -198,6 +204,7 @@ fn wait(jobs: &[Job], blocked: &BlockedSignals) -> Option<i32> {
 
 struct Hunt<'a> {
     options: &'a HuntOptions<'a>,
+    launchers: Launchers,
     blocked: BlockedSignals,
     knowledge: Knowledge,
     budget: Budget,
@@ -212,7 +219,7 @@ impl Hunt<'_> {
             while jobs.len() < self.options.jobs && started < self.options.runs && !self.budget.time_left().is_zero() {
                 started += 1;
                 let plan = self.plan(started);
-                jobs.push(Job::start(self.options, &plan, &self.blocked)?);
+                jobs.push(Job::start(self.options, &plan, &mut self.launchers, &self.blocked)?);
             }
             if jobs.is_empty() {
                 return Ok(Hunted::Nothing);
@@ -222,7 +229,7 @@ impl Hunt<'_> {
             }
             for index in (0..jobs.len()).rev() {
                 let job = &mut jobs[index];
-                let progress = job.advance(self.options, &self.blocked)?;
+                let progress = job.advance(self.options, &mut self.launchers, &self.blocked)?;
                 job.check_verdict(&progress)?;
                 let next = match progress {
                     Progress::Busy => continue,
@@ -256,7 +263,7 @@ impl Hunt<'_> {
         let plan = steered.unwrap_or_else(|| self.knowledge.plan(seed));
         RunPlan {
             run,
-            folder: self.options.scratch.join(run.to_string()),
+            files: RunFiles(self.options.scratch.join(run.to_string())),
             seed,
             plan,
             timeout: self.options.timeout,

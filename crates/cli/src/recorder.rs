@@ -14,7 +14,7 @@ use relive_host::program::{Program, final_obstacle};
 use relive_service::level::Choice;
 use relive_service::limits::{Limit, Limits};
 use relive_session::mpi::Member;
-use relive_session::record::{RecordError, RecordOptions, Recorded, record, record_rank};
+use relive_session::record::{Memory, RecordError, RecordOptions, Recorded, folder_bytes, record, record_rank};
 use relive_store::Store;
 use relive_trace::manifest::SyscallLevel;
 use relive_trace::manifest::{Hang, Level};
@@ -25,32 +25,48 @@ const SAVE_CONTEXT: &str = "save the learned accesses";
 
 /// Records the program into a new trace folder. Returns the folder and the program's exit status.
 pub(crate) fn record_to_folder(options: &RecordArgs) -> Result<(PathBuf, u8)> {
-    let find = if syscall_level_of(options) == SyscallLevel::Never { Program::find } else { Program::find_any };
-    let program = find(&options.program).map_err(with_exit_code)?;
     let create = || match &options.output {
         Some(folder) => create_named(folder),
         None => Ok(Store::from_environment()?.create(&options.program[0])?),
     };
-    let (folder, recorded) = record_into(
-        options,
-        &program,
-        if options.level == args::Level::Syscall { None } else { mpi::singleton(&program) }.as_ref(),
-        create,
-    )?;
+    let (folder, recorded) = record_and_report(options, None, create)?;
+    Ok((folder, recorded.outcome.exit_status()))
+}
+
+/// Records one run of a hunt into the new folder `trace`. That lies in the hunt's own folder, and so needs no lock.
+pub(crate) fn record_run(options: &RecordArgs, trace: &Path, memory: &Memory) -> Result<Recorded> {
+    let create = || {
+        let created = private_folder::create(trace).and_then(|()| fs::canonicalize(trace));
+        created.with_context(|| format!("create trace folder {}", trace.display()))
+    };
+    Ok(record_and_report(options, Some(memory), create)?.1)
+}
+
+fn record_and_report(
+    options: &RecordArgs,
+    memory: Option<&Memory>,
+    create: impl FnOnce() -> Result<PathBuf>,
+) -> Result<(PathBuf, Recorded)> {
+    let find = if syscall_level_of(options) == SyscallLevel::Never { Program::find } else { Program::find_any };
+    let program = find(&options.program).map_err(with_exit_code)?;
+    let member = if options.level == args::Level::Syscall { None } else { mpi::singleton(&program) };
+    let (folder, recorded) = record_into(options, &program, member.as_ref(), memory, create)?;
     if recorded.syscall_level_images > 0 && options.level != args::Level::Syscall && !options.quiet {
         message::say(
             "level syscall for what is static, musl or Go, or goes below pthreads; `relive ps` lists the processes",
         );
     }
     report(&recorded, &folder, options.quiet);
-    Ok((folder, recorded.outcome.exit_status()))
+    Ok((folder, recorded))
 }
 
-/// Records `program`, as the MPI rank `member` if there is one, into the folder that `create` makes.
+/// Records `program`, as the MPI rank `member` if there is one, into the folder that `create` makes. `memory` is
+/// that of a launcher which records many runs.
 pub(crate) fn record_into(
     options: &RecordArgs,
     program: &Program,
     member: Option<&Member>,
+    memory: Option<&Memory>,
     create: impl FnOnce() -> Result<PathBuf>,
 ) -> Result<(PathBuf, Recorded)> {
     let is_order_of_rank = member.is_some() && options.order_only;
@@ -65,6 +81,7 @@ pub(crate) fn record_into(
     };
     let folder = create()?;
     let once = |ordered_accesses: &OrderedAccesses| {
+        let empty = Memory::default();
         let options_of_session = RecordOptions {
             program,
             runtime: &runtime,
@@ -85,6 +102,7 @@ pub(crate) fn record_into(
             redacted: &options.redact_env,
             limits: Limits { duration: options.duration, bytes: options.max_size },
             wait: options.wait,
+            memory: memory.unwrap_or(&empty),
         };
         let reached = &mut |limit| report_limit(limit, options);
         let recorded = match member {
@@ -220,7 +238,7 @@ fn report(recorded: &Recorded, folder: &Path, quiet: bool) {
              free space, or `relive pack` it to another disk",
         );
     }
-    let size = output::bytes(recorded.bytes);
+    let size = output::bytes(folder_bytes(folder));
     let processes = match recorded.files {
         1 => String::new(),
         count => format!("{count} processes, "),

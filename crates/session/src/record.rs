@@ -5,15 +5,18 @@
 
 mod chaos;
 mod closing;
+mod memory;
 pub(crate) mod schedule_log;
 mod startup;
 mod waiting;
 
 pub use chaos::{Chaos, Plan, Steering, random_seed};
 pub(crate) use closing::{Cut, finish, hidden_warnings};
+pub use memory::Memory;
 
 use crate::mpi::NestedJob;
 use crate::mpi::{Keeper, Member};
+use memory::Libraries;
 use relive_binaries::ordered_accesses::{Declared, OrderedAccesses};
 use relive_host::cpu_features::{self, BelowLevel, CpuLevel};
 use relive_host::launch::signals::BlockedSignals;
@@ -81,6 +84,9 @@ pub struct RecordOptions<'a> {
     pub limits: Limits,
     /// Record until all processes have ended, not only the first.
     pub wait: bool,
+    /// What the launcher's earlier recordings have found. After the first of them a trace may lack the checksums of its
+    /// copies, so whoever keeps it calls [`FileStore::take_in`].
+    pub memory: &'a Memory,
 }
 
 /// A finished recording.
@@ -94,8 +100,6 @@ pub struct Recorded {
     pub files: usize,
     /// How many accesses from the `--learn` lists lie in code that the program loaded, and so were ordered.
     pub ordered: usize,
-    /// The size of the trace in bytes.
-    pub bytes: u64,
     /// How many processes outlived their recording.
     pub stopped: usize,
     /// The error that prevented closing the trace, if any.
@@ -104,6 +108,8 @@ pub struct Recorded {
     pub left_running: usize,
     /// The IDs and names of those processes.
     pub cut_off: Vec<CutOff>,
+    /// Some process may still run and name this launcher's control block, so the launcher must not record again.
+    pub may_have_left_processes: bool,
     /// How many processes ran without a data file.
     pub lost: u32,
     /// The trace has no copy of some program or library, usually for lack of space.
@@ -246,7 +252,7 @@ fn record_as(
     member: Option<&Member>,
     reached: &mut dyn FnMut(Limit),
 ) -> Result<Recorded, RecordError> {
-    let RecordOptions { program, runtime, folder, level, .. } = *options;
+    let RecordOptions { program, runtime, folder, level, memory, .. } = *options;
     startup::check_machine(options)?;
     let blocked = BlockedSignals::new().map_err(RecordError::Session)?;
     let variables = startup::variables(options, member.is_some());
@@ -274,14 +280,9 @@ fn record_as(
     };
     let started = started.map_err(|cause| RecordError::Start { path: program.path.clone(), cause })?;
     let watched = SupervisedChild::new(started.child).map_err(RecordError::Session)?;
-    // Describe the libraries on another thread while the program runs, before the program can end and be rebuilt.
     let mut session = Session::new(&shared, &service, options);
-    let (libraries, outcome) = thread::scope(|scope| {
-        let libraries =
-            member.is_none().then(|| scope.spawn(|| binary_id::libraries(&program.loader, &program.executable)));
-        let outcome = session.wait(&watched, &blocked, reached);
-        (libraries.and_then(|thread| thread.join().ok()), outcome)
-    });
+    let mut wait = || session.wait(&watched, &blocked, reached);
+    let outcome = if member.is_some() || memory.knows_libraries() { wait() } else { listing_libraries(options, wait) };
     let outcome = outcome.map_err(RecordError::Session)?;
     session.job.map_or(Ok(()), Err)?;
     let (mut cut, hang) = (session.cut, session.hang);
@@ -297,7 +298,7 @@ fn record_as(
     startup::check_level(program, manifest.level)?;
     startup::check_started(&shared, folder, (program, runtime), outcome)?;
     scan_cache.save(&shared);
-    manifest.libraries.extend(libraries.into_iter().flatten());
+    manifest.libraries.extend(memory.libraries());
     if let Some(rank) = &mut manifest.mpi {
         rank.terminated = blocked.last().and(blocked.termination_signal()).is_some();
     }
@@ -305,31 +306,46 @@ fn record_as(
     manifest.accesses = met.to_manifest();
     manifest.fixed_layout = started.fixed_layout;
     let finished = printed.map_or(Ok(()), Keeper::finish).and(finish(&shared, folder, manifest, outcome, &cut));
-    let damaged = FileStore::of(folder, runtime.cache()).take_in(folder);
     let seed = options.chaos.map(|chaos| chaos.seed);
     let mut closed = summary(&shared, folder, outcome, finished);
-    closed.hidden_warnings.extend(damaged.iter().map(ToString::to_string));
+    if memory.takes_turn_to_file() {
+        let damaged = FileStore::of(folder, runtime.cache()).take_in(folder);
+        closed.hidden_warnings.extend(damaged.iter().map(ToString::to_string));
+    }
     Ok(Recorded { ordered: met.count(), left_running: cut_off.len(), cut_off, choice, hang, seed, ..closed })
+}
+
+/// Describes the libraries on another thread during `wait`, before the program can end and be rebuilt.
+fn listing_libraries<T>(options: &RecordOptions<'_>, wait: impl FnOnce() -> T) -> T {
+    let program = options.program;
+    thread::scope(|scope| {
+        let libraries = scope.spawn(|| Libraries::of(program));
+        let waited = wait();
+        options.memory.set_libraries(libraries.join().ok());
+        waited
+    })
 }
 
 /// Describes a trace that has been closed.
 fn summary(shared: &ControlBlock, folder: &Path, outcome: Outcome, finished: io::Result<Vec<FileEntry>>) -> Recorded {
-    let (files, bytes, incomplete) = match finished {
-        Ok(entries) => (entries.len(), folder_bytes(folder), None),
-        Err(cause) => (0, 0, Some(RecordError::Trace { path: folder.to_owned(), cause })),
+    let (files, incomplete) = match finished {
+        Ok(entries) => (entries.len(), None),
+        Err(cause) => (0, Some(RecordError::Trace { path: folder.to_owned(), cause })),
     };
-    log::debug!("the recording ended: {outcome:?}; {files} data files, {bytes} bytes");
+    log::debug!("the recording ended: {outcome:?}; {files} data files, {} bytes", folder_bytes(folder));
+    let lost = shared.control().children.lost.load(Relaxed);
     Recorded {
         syscall_level_images: shared.control().scheduler.syscall_level_images.load(Relaxed),
         outcome,
         files,
         ordered: 0,
-        bytes,
         stopped: (0..files as u32).filter(|&process| stopped_early(folder, process)).count(),
         incomplete,
         left_running: 0,
         cut_off: Vec::new(),
-        lost: shared.control().children.lost.load(Relaxed),
+        // Cutting off a process counts as a limit.
+        may_have_left_processes: lost > 0 || limits::is_reached(shared.control()),
+        lost,
         lacks_copies: shared.control().children.failed_copies.load(Relaxed) > 0,
         hidden_warnings: hidden_warnings(shared),
         unordered_waits: shared.control().unordered_waits.load(Relaxed),
@@ -392,12 +408,12 @@ fn begin_manifest(
     variables: Vec<(OsString, OsString)>,
 ) -> Result<Manifest, RecordError> {
     let RecordOptions { program, version, redacted, .. } = *options;
-    let own = binary_id::describe(&launch::absolute(&program.executable)).map_err(RecordError::Session)?;
+    let own = options.memory.executable(program).map_err(RecordError::Session)?;
     let command = program.command.iter().cloned().map(Text::from).collect();
     let folder = std::env::current_dir().map_err(RecordError::Folder)?;
     let mut manifest = Manifest::new(version, own, command, Text::from(folder));
     redact::store(redacted, variables, &mut manifest);
-    manifest.host = binary_id::host();
+    manifest.host = options.memory.host();
     manifest.started_ms = now_ms();
     manifest.environment_recorded = options.environment;
     manifest.syscall_level = options.syscall_level;
@@ -415,7 +431,7 @@ pub(crate) fn now_ms() -> u64 {
 }
 
 /// Returns the total size of the data files, inputs files and saved copies in `folder` that no other trace has.
-fn folder_bytes(folder: &Path) -> u64 {
+pub fn folder_bytes(folder: &Path) -> u64 {
     let entries = std::fs::read_dir(folder).into_iter().flatten().flatten();
     let counted = entries.filter(|entry| {
         let name = entry.file_name();

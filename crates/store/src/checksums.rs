@@ -23,8 +23,9 @@ pub fn of(files: &[(PathBuf, u64)]) -> io::Result<Vec<u64>> {
         taken.map(|number| Ok((number, checksum(File::open(&files[number].0)?)?))).collect()
     };
     let total_bytes: u64 = files.iter().map(|(_, bytes)| bytes).sum();
-    let processors = thread::available_parallelism().map_or(1, usize::from);
-    let helpers = processors.min(files.len()).min((total_bytes / BYTES_PER_THREAD_MIN) as usize).saturating_sub(1);
+    let useful = files.len().min((total_bytes / BYTES_PER_THREAD_MIN) as usize);
+    // Counting the processors reads three files of the cgroup.
+    let helpers = if useful > 1 { useful.min(thread::available_parallelism().map_or(1, usize::from)) - 1 } else { 0 };
     let mut sums = thread::scope(|scope| -> io::Result<Vec<(usize, u64)>> {
         let others: Vec<_> = (0..helpers).map(|_| scope.spawn(work)).collect();
         let mut sums = work()?;

@@ -1,6 +1,8 @@
-//! One run of a hunt: a recording, then the user's check, then perhaps a race analysis. Each stage is a child process.
+//! One run of a hunt: a recording, then the user's check, then perhaps a race analysis. A child process does each stage.
 
+use super::files::RunFiles;
 use super::findings::Findings;
+use super::launchers::{GRACE, Launcher, Launchers, Reply, Request};
 use super::script::Script;
 use super::{Failure, Found, HuntError, HuntOptions, NoTest};
 use relive_host::launch::signals::BlockedSignals;
@@ -18,19 +20,15 @@ use rustix::process::Signal;
 use std::fs::{self, File};
 use std::io::{self, Read};
 use std::os::fd::BorrowedFd;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
-
-pub(super) const TRACE: &str = "trace";
-pub(super) const OUTPUT: [&str; 2] = ["stdout", "stderr"];
-const RACES: &str = "races.json";
 
 /// What a run is to be.
 #[derive(Debug)]
 pub(super) struct RunPlan<'a> {
     pub(super) run: u64,
-    pub(super) folder: PathBuf,
+    pub(super) files: RunFiles,
     pub(super) seed: u64,
     /// The plan for its recorder, without the path of the script.
     pub(super) plan: Plan,
@@ -66,10 +64,10 @@ pub(super) enum Progress {
 #[derive(Debug)]
 pub(super) struct Job {
     pub(super) run: u64,
-    folder: PathBuf,
+    files: RunFiles,
     stage: Stage,
-    child: SupervisedChild,
-    is_running: bool,
+    /// `None` between stages.
+    worker: Option<Worker>,
     was_cut_short: bool,
     started: Instant,
     /// When the current stage is ended. A recording has its own timeout.
@@ -78,8 +76,12 @@ pub(super) struct Job {
     script: Option<Script>,
 }
 
-fn spawn(command: &mut Command, blocked: &BlockedSignals) -> io::Result<SupervisedChild> {
-    SupervisedChild::new(blocked.with_original_state(|| command.spawn())?)
+/// The process that does a job's current stage.
+#[derive(Debug)]
+enum Worker {
+    Launcher(Launcher),
+    /// The check, or an analysis.
+    Other(SupervisedChild),
 }
 
 /// How the run in `trace` ended, and its strategy. `None` if the trace is incomplete.
@@ -105,53 +107,75 @@ fn is_partial(folder: &Path) -> bool {
 
 impl Job {
     /// Starts the recording.
-    pub(super) fn start(options: &HuntOptions<'_>, plan: &RunPlan<'_>, blocked: &BlockedSignals) -> io::Result<Self> {
-        let RunPlan { run, seed, .. } = *plan;
-        let folder = plan.folder.clone();
-        fs::create_dir(&folder)?;
+    pub(super) fn start(
+        options: &HuntOptions<'_>,
+        plan: &RunPlan<'_>,
+        launchers: &mut Launchers,
+        blocked: &BlockedSignals,
+    ) -> io::Result<Self> {
+        let RunPlan { run, seed, timeout, .. } = *plan;
         let script = options.logs_thread_runs.then(|| Script::new(plan.script)).transpose()?;
-        let mut command = Command::new(options.relive);
-        command.args(["record", "--quiet", "--chaos", "--output"]).arg(folder.join(TRACE));
-        command.arg(format!("--seed={seed}")).arg(format!("--timeout={}ms", plan.timeout.as_millis()));
-        command.arg(Plan { script: script.as_ref().map(Script::path), ..plan.plan.clone() }.option()?);
-        command.args(options.record_options).arg("--").args(options.command);
-        // The recorder's standard error is kept as the program's, and is searched for the recorder's last message.
-        command.env_remove(relive_host::ENV_LOG);
+        let request = Request {
+            trace: plan.files.trace().into(),
+            output: plan.files.output().map(Into::into),
+            seed,
+            timeout,
+            plan: Plan { script: script.as_ref().map(Script::path), ..plan.plan.clone() },
+        };
         log::debug!("run {run} has seed {seed}");
-        let [stdout, stderr] = OUTPUT.map(|name| File::create(folder.join(name)));
-        let child = spawn(command.stdin(Stdio::null()).stdout(stdout?).stderr(stderr?), blocked)?;
-        let (stage, started) = (Stage::Record, Instant::now());
+        let launcher = launchers.start(options, &request, blocked)?;
         Ok(Self {
             run,
-            folder,
-            stage,
-            child,
-            is_running: true,
+            files: plan.files.clone(),
+            stage: Stage::Record,
+            worker: Some(Worker::Launcher(launcher)),
             was_cut_short: false,
-            started,
+            started: Instant::now(),
             deadline: None,
             chaos: Chaos::default(),
             script,
         })
     }
 
-    /// Readable once the current stage has ended.
-    pub(super) fn descriptor(&self) -> BorrowedFd<'_> {
-        self.child.descriptor()
+    /// Readable once the current stage may have ended.
+    pub(super) fn descriptor(&self) -> Option<BorrowedFd<'_>> {
+        self.worker.as_ref().map(|worker| match worker {
+            Worker::Launcher(launcher) => launcher.descriptor(),
+            Worker::Other(child) => child.descriptor(),
+        })
+    }
+
+    /// How the current stage has ended, if it has. A launcher that can make another run goes back to `launchers`.
+    fn poll(&mut self, launchers: &mut Launchers) -> io::Result<Option<Outcome>> {
+        let reply = match &mut self.worker {
+            Some(Worker::Launcher(launcher)) => launcher.reply()?,
+            Some(Worker::Other(child)) => child.try_wait()?.map_or(Reply::Busy, Reply::Ended),
+            None => unreachable!("a job is dropped or gets a new stage when its last one has ended"),
+        };
+        Ok(match reply {
+            Reply::Busy if self.deadline.is_some_and(|deadline| Instant::now() >= deadline) => Some(self.end()),
+            Reply::Busy => None,
+            Reply::Done => {
+                if let Some(Worker::Launcher(launcher)) = self.worker.take() {
+                    launchers.keep(launcher);
+                }
+                Some(Outcome::Exited(0))
+            }
+            Reply::Ended(outcome) => {
+                self.worker = None;
+                Some(outcome)
+            }
+        })
     }
 
     /// Starts the next stage if the current one has ended.
     pub(super) fn advance(
         &mut self,
         options: &HuntOptions<'_>,
+        launchers: &mut Launchers,
         blocked: &BlockedSignals,
     ) -> Result<Progress, HuntError> {
-        let outcome = match self.child.try_wait()? {
-            Some(outcome) => outcome,
-            None if self.deadline.is_some_and(|deadline| Instant::now() >= deadline) => self.end(),
-            None => return Ok(Progress::Busy),
-        };
-        self.is_running = false;
+        let Some(outcome) = self.poll(launchers)? else { return Ok(Progress::Busy) };
         let failure = match self.stage {
             Stage::Record => self.judge_recording(outcome)?,
             Stage::Check => (outcome != Outcome::Exited(0)).then_some(Failure::Check(outcome)),
@@ -174,9 +198,9 @@ impl Job {
         time: Duration,
         blocked: &BlockedSignals,
     ) -> io::Result<()> {
-        self.child = spawn(command, blocked)?;
+        let child = blocked.with_original_state(|| command.spawn())?;
+        self.worker = Some(Worker::Other(SupervisedChild::new(child)?));
         self.stage = stage;
-        self.is_running = true;
         self.was_cut_short = false;
         self.deadline = Instant::now().checked_add(time);
         Ok(())
@@ -193,12 +217,12 @@ impl Job {
     }
 
     pub(super) fn is_mpi_job(&self) -> bool {
-        is_job(&self.folder.join(TRACE))
+        is_job(&self.files.trace())
     }
 
     /// The result of the analysis that has ended with `outcome`.
     fn findings(&self, outcome: Outcome) -> Result<Findings, HuntError> {
-        Findings::read(&fs::read(self.folder.join(RACES))?, outcome)
+        Findings::read(&fs::read(self.files.races())?, outcome)
             .map_err(|cause| HuntError::Findings { run: self.run, cause })
     }
 
@@ -212,15 +236,15 @@ impl Job {
             run: self.run,
             failure,
             chaos: self.chaos.clone(),
-            trace: self.folder.join(TRACE),
-            output: OUTPUT.map(|name| self.folder.join(name)),
+            trace: self.files.trace(),
+            output: self.files.output(),
             thread_runs: self.thread_runs()?,
         })
     }
 
     /// Reads how the program ended from the manifest, because the recorder's exit status may be its own.
     fn judge_recording(&mut self, recorder: Outcome) -> Result<Option<Failure>, HuntError> {
-        let Some((outcome, chaos)) = read_ending(&self.folder.join(TRACE)) else {
+        let Some((outcome, chaos)) = read_ending(&self.files.trace()) else {
             let message = self.own_lines()?.pop();
             let message = message.unwrap_or_else(|| "record a run: the recorder ended without a trace".to_owned());
             return Err(HuntError::Record { status: recorder.exit_status(), message });
@@ -237,7 +261,8 @@ impl Job {
 
     /// The lines that the recorder and the runtime have printed.
     pub(super) fn own_lines(&self) -> io::Result<Vec<String>> {
-        let said = fs::read(self.folder.join(OUTPUT[1]))?;
+        let [_, stderr] = self.files.output();
+        let said = fs::read(stderr)?;
         let said = String::from_utf8_lossy(&said);
         Ok(said.lines().filter_map(|line| Some(line.strip_prefix("relive: ")?.to_owned())).collect())
     }
@@ -250,9 +275,9 @@ impl Job {
             Progress::Failed(Failure::Ended(outcome @ Outcome::Exited(_))) => outcome.exit_status(),
             _ => return Ok(()),
         };
-        let trace = self.folder.join(TRACE);
+        let trace = self.files.trace();
         let by_command = Manifest::read(&trace).ok().and_then(|manifest| NoTest::in_manifest(&manifest, status));
-        if let Some(no_test) = NoTest::in_output(&OUTPUT.map(|name| self.folder.join(name)), status)?.or(by_command) {
+        if let Some(no_test) = NoTest::in_output(&self.files.output(), status)?.or(by_command) {
             return Err(HuntError::NoTest(no_test));
         }
         let ranks = ranks_in(&trace).into_iter().map(|rank| rank_folder(&trace, rank));
@@ -267,9 +292,10 @@ impl Job {
 
     /// The user's check, which reads the program's standard output.
     fn check(&self, script: &Path) -> io::Result<Command> {
-        let said = File::options().append(true).open(self.folder.join(OUTPUT[1]))?;
+        let [stdout, stderr] = self.files.output();
+        let said = File::options().append(true).open(stderr)?;
         let mut command = Command::new("/bin/sh");
-        command.arg("-c").arg(script).stdin(File::open(self.folder.join(OUTPUT[0]))?);
+        command.arg("-c").arg(script).stdin(File::open(stdout)?);
         command.stdout(said.try_clone()?).stderr(said);
         Ok(command)
     }
@@ -284,42 +310,49 @@ impl Job {
     ) -> io::Result<()> {
         let scope = if analysis == Analysis::Races { "--for-hunt=races" } else { "--for-hunt=candidates" };
         let mut command = Command::new(options.relive);
-        command.args(["races", "--quiet", scope]).arg(self.folder.join(TRACE));
+        command.args(["races", "--quiet", scope]).arg(self.files.trace());
         for file in options.suppressions {
             command.arg("--suppressions").arg(file);
         }
-        command.stdin(Stdio::null()).stdout(File::create(self.folder.join(RACES))?).stderr(Stdio::null());
+        command.stdin(Stdio::null()).stdout(File::create(self.files.races())?).stderr(Stdio::null());
         self.started = Instant::now();
         self.begin(Stage::Analysis(analysis), &mut command, time, blocked)
     }
 
     /// Kills the current stage with all that it has started. relive itself gets the chance to remove its files.
     fn end(&mut self) -> Outcome {
-        const GRACE: Duration = Duration::from_secs(2);
         self.was_cut_short = true;
-        let pid = self.child.pid();
-        procfs::signal(pid, if self.stage == Stage::Check { Signal::STOP } else { Signal::TERM });
-        for (other, _) in procfs::descendants(pid, &[]) {
-            procfs::signal(other, Signal::KILL);
+        match self.worker.take() {
+            // Dropping the launcher waits for it.
+            Some(Worker::Launcher(launcher)) => kill_descendants(launcher.pid(), Signal::TERM),
+            Some(Worker::Other(check)) if self.stage == Stage::Check => {
+                kill_descendants(check.pid(), Signal::STOP);
+                check.kill();
+            }
+            Some(Worker::Other(analysis)) => {
+                kill_descendants(analysis.pid(), Signal::TERM);
+                analysis.kill_after(GRACE);
+            }
+            None => {}
         }
-        let deadline = Instant::now() + if self.stage == Stage::Check { Duration::ZERO } else { GRACE };
-        while Instant::now() < deadline && procfs::alive(pid) {
-            std::thread::sleep(Duration::from_millis(1));
-        }
-        self.child.kill();
         Outcome::Killed(Signal::KILL.as_raw())
     }
 
     pub(super) fn remove_files(self) {
-        // The caller removes the whole scratch folder later, and reports it if that fails.
-        let _ = fs::remove_dir_all(&self.folder);
+        self.files.remove();
+    }
+}
+
+/// Sends `signal` to the process `pid`, and kills all that it has started.
+fn kill_descendants(pid: u32, signal: Signal) {
+    procfs::signal(pid, signal);
+    for (other, _) in procfs::descendants(pid, &[]) {
+        procfs::signal(other, Signal::KILL);
     }
 }
 
 impl Drop for Job {
     fn drop(&mut self) {
-        if self.is_running {
-            self.end();
-        }
+        self.end();
     }
 }

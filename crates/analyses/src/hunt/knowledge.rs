@@ -117,6 +117,6 @@ mod tests {
         known.add_candidates(&[race([u64::MAX, 1])]);
         let plan = known.next_candidate(Duration::from_micros(1234)).unwrap();
         assert_eq!(plan.accesses, [u64::MAX; 2]);
-        assert_eq!(plan.option().unwrap().strip_prefix("--plan=").unwrap().parse::<Plan>().unwrap(), plan);
+        assert_eq!(serde_json::from_slice::<Plan>(&serde_json::to_vec(&plan).unwrap()).unwrap(), plan);
     }
 }

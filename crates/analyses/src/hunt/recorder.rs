@@ -1,6 +1,8 @@
 //! The oracle of a real shrinking: records the program under a given schedule, and compares its failure with the hunt's.
 
-use super::job::{Job, Progress, RunPlan, TRACE};
+use super::files::RunFiles;
+use super::job::{Job, Progress, RunPlan};
+use super::launchers::Launchers;
 use super::trials::{Files, Observed, Schedule, Stop, Verdict};
 use super::{Failure, Found, HuntOptions, wait};
 use relive_host::launch::signals::BlockedSignals;
@@ -29,6 +31,7 @@ pub(super) struct Recorder<'a> {
     found: &'a Found,
     signature: Signature,
     timeout: Duration,
+    launchers: Launchers,
     blocked: BlockedSignals,
     /// The number of the process that failed in the hunt's run.
     pub(super) failed_process: u32,
@@ -37,35 +40,43 @@ pub(super) struct Recorder<'a> {
 impl<'a> Recorder<'a> {
     pub(super) fn new(options: &'a HuntOptions<'a>, found: &'a Found, timeout: Duration) -> io::Result<Self> {
         let (failed_process, signature) = signature(&found.trace).unwrap_or_default();
-        Ok(Self { options, found, signature, timeout, blocked: BlockedSignals::new()?, failed_process })
+        Ok(Self {
+            options,
+            found,
+            signature,
+            timeout,
+            launchers: Launchers::default(),
+            blocked: BlockedSignals::new()?,
+            failed_process,
+        })
     }
 
     /// Makes trial number `run`.
-    pub(super) fn record(&self, run: u64, schedule: Schedule<'_>) -> Result<Observed, Stop> {
+    pub(super) fn record(&mut self, run: u64, schedule: Schedule<'_>) -> Result<Observed, Stop> {
         let steering = match schedule {
             Schedule::Script(_) => Steering::Script,
             Schedule::Random => Steering::OtherSeed(self.options.seed.wrapping_add(run - 1)),
         };
         let plan = RunPlan {
             run,
-            folder: self.options.scratch.join(format!("trial-{run}")),
+            files: RunFiles(self.options.scratch.join(format!("trial-{run}"))),
             seed: self.found.chaos.seed,
             plan: Plan { steering, ..Plan::default() },
             timeout: self.timeout,
             script: schedule.script(),
         };
-        let mut job = Job::start(self.options, &plan, &self.blocked)?;
+        let mut job = Job::start(self.options, &plan, &mut self.launchers, &self.blocked)?;
         let verdict = loop {
             if let Some(signal) = wait(std::slice::from_ref(&job), &self.blocked) {
                 return Err(Stop::Interrupted(signal));
             }
-            match job.advance(self.options, &self.blocked)? {
-                Progress::Failed(failure) => break self.judge(failure, &plan.folder.join(TRACE)),
+            match job.advance(self.options, &mut self.launchers, &self.blocked)? {
+                Progress::Failed(failure) => break self.judge(failure, &plan.files.trace()),
                 Progress::Passed => break Verdict::Passes,
                 Progress::Busy | Progress::Analysed(..) => {}
             }
         };
-        Ok(Observed { verdict, log: job.thread_runs()?, files: Files(Some(plan.folder)) })
+        Ok(Observed { verdict, log: job.thread_runs()?, files: Files(Some(plan.files)) })
     }
 
     fn judge(&self, failure: Failure, trace: &Path) -> Verdict {

@@ -4,7 +4,6 @@
 //! made from the thread runs that a trial really had. `docs/internals/shrinking.md` has the steps.
 
 use super::edits::{self, continued, postponed, preemptions};
-use super::job::{OUTPUT, TRACE};
 use super::recorder::Recorder;
 use super::trials::{Schedule, Stop, Trial, Trials, Verdict};
 use super::{Found, HuntError, HuntOptions, Summary};
@@ -46,12 +45,12 @@ pub struct Pair {
 impl Pair {
     /// The failing and the passing trace.
     pub fn traces(&self) -> [PathBuf; 2] {
-        [&self.failing, &self.passing].map(|trial| trial.files.path(TRACE))
+        [&self.failing, &self.passing].map(|trial| trial.files.paths().trace())
     }
 
     /// The output of the failing run, as in [`Found::output`].
     pub fn output(&self) -> [PathBuf; 2] {
-        OUTPUT.map(|name| self.failing.files.path(name))
+        self.failing.files.paths().output()
     }
 
     /// The number of preemptions in the failing run.
@@ -88,9 +87,10 @@ pub fn shrink(
     let Some(log) = &found.thread_runs else { return Ok(Shrunk::TooLong) };
     let ample = summary.longest_run * TRIAL_FACTOR + TRIAL_MARGIN;
     let timeout = if summary.passed == 0 { options.timeout } else { options.timeout.min(ample) };
-    let recorder = Recorder::new(options, found, timeout)?;
+    let mut recorder = Recorder::new(options, found, timeout)?;
+    let failed_process = recorder.failed_process;
     let mut oracle = |run, schedule: Schedule<'_>| recorder.record(run, schedule).inspect(|_| on_run());
-    match search(&mut Trials::new(&mut oracle, recorder.failed_process), log) {
+    match search(&mut Trials::new(&mut oracle, failed_process), log) {
         Ok(shrunk) => Ok(shrunk),
         Err(Stop::Interrupted(signal)) => Ok(Shrunk::Interrupted(signal)),
         Err(Stop::Error(error)) => Err(error),

@@ -2,9 +2,8 @@
 
 use super::HuntError;
 use super::edits::{self, Domain};
+use super::files::RunFiles;
 use relive_trace::script::ThreadRun;
-use std::fs;
-use std::path::PathBuf;
 use std::rc::Rc;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -23,21 +22,20 @@ pub(super) struct Trial {
     pub(super) files: Files,
 }
 
-/// The folder of a run. Dropping it removes that. A model has none.
+/// The files of a trial. Dropping it removes them. A model has none.
 #[derive(Debug, Default)]
-pub(super) struct Files(pub(super) Option<PathBuf>);
+pub(super) struct Files(pub(super) Option<RunFiles>);
 
 impl Files {
-    pub(super) fn path(&self, name: &str) -> PathBuf {
-        self.0.clone().unwrap_or_default().join(name)
+    pub(super) fn paths(&self) -> RunFiles {
+        self.0.clone().unwrap_or_default()
     }
 }
 
 impl Drop for Files {
     fn drop(&mut self) {
-        if let Some(folder) = &self.0 {
-            // The caller removes the whole scratch folder later, and reports it if that fails.
-            let _ = fs::remove_dir_all(folder);
+        if let Some(files) = &self.0 {
+            files.remove();
         }
     }
 }

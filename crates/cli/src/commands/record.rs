@@ -1,5 +1,6 @@
 //! `relive record`: runs a program, an MPI job or a part of the library level, and writes its trace.
 
+mod hunted;
 mod job;
 mod library;
 
@@ -12,6 +13,9 @@ use std::path::Path;
 
 /// Records the program and returns its exit status, or that of the `--then` analysis if the program succeeded.
 pub(super) fn run(options: &RecordArgs) -> Result<u8> {
+    if options.chaos.is_for_hunt {
+        return hunted::run(options);
+    }
     if options.level == Level::Library && !options.chaos.is_on {
         return library::run(options);
     }

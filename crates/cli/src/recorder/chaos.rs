@@ -1,6 +1,7 @@
 //! The options of `relive record --chaos`, which makes one run of the kind that `relive hunt` repeats.
 
 use clap::Args;
+use relive_analyses::hunt::Request;
 use relive_session::record::{Chaos, Plan, random_seed};
 use std::time::Duration;
 
@@ -22,14 +23,21 @@ pub(crate) struct ChaosArgs {
     /// With --chaos, end some waits on condition variables and futexes without a wake-up
     #[arg(long, requires = "chaos")]
     spurious_wakeups: bool,
-    /// What a hunt has planned for this run
-    #[arg(long, hide = true, requires = "chaos")]
-    plan: Option<Plan>,
+    /// Make the runs that a hunt asks for on the standard input
+    #[arg(long = "for-hunt", hide = true, requires = "chaos")]
+    pub(crate) is_for_hunt: bool,
+    #[arg(skip)]
+    plan: Plan,
 }
 
 impl ChaosArgs {
     pub(crate) fn has_seed(&self) -> bool {
         self.seed.is_some()
+    }
+
+    /// These options, with what a hunt has chosen for one run.
+    pub(crate) fn for_run(&self, request: &Request) -> Self {
+        Self { seed: Some(request.seed), timeout: Some(request.timeout), plan: request.plan.clone(), ..*self }
     }
 
     /// The parameters of the run, if it is to be adversarial.
@@ -38,7 +46,7 @@ impl ChaosArgs {
             seed: self.seed.unwrap_or_else(random_seed),
             timeout: self.timeout,
             wakes_spuriously: self.spurious_wakeups,
-            plan: self.plan.clone().unwrap_or_default(),
+            plan: self.plan.clone(),
         })
     }
 }

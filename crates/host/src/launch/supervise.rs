@@ -82,8 +82,7 @@ impl SupervisedChild {
         alarm: Option<BorrowedFd<'_>>,
         timeout: Option<Duration>,
     ) -> io::Result<Woken> {
-        let timeout =
-            timeout.map(|time| Timespec { tv_sec: time.as_secs() as i64, tv_nsec: time.subsec_nanos().into() });
+        let timeout = timeout.map(timespec);
         loop {
             let mut sources = vec![
                 PollFd::from_borrowed_fd(self.descriptor.as_fd(), PollFlags::IN),
@@ -136,6 +135,14 @@ impl SupervisedChild {
         }
     }
 
+    /// Like [`Self::kill`], but first gives the process `grace` to end by itself.
+    pub fn kill_after(&self, grace: Duration) {
+        let mut source = [PollFd::new(&self.descriptor, PollFlags::IN)];
+        // After an error the process is killed at once.
+        let _ = poll(&mut source, Some(&timespec(grace)));
+        self.kill();
+    }
+
     fn send(&self, number: i32) {
         if let Some(signal) = Signal::from_named_raw(number) {
             let _ = rustix::process::kill_process(self.pid, signal);
@@ -154,6 +161,10 @@ impl SupervisedChild {
             }
         }
     }
+}
+
+fn timespec(time: Duration) -> Timespec {
+    Timespec { tv_sec: time.as_secs() as i64, tv_nsec: time.subsec_nanos().into() }
 }
 
 #[cfg(test)]

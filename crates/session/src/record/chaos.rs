@@ -9,7 +9,6 @@ use relive_trace::control::scheduler::{Scheduler, option, strategy};
 use relive_trace::manifest::{self, Hang};
 use serde::{Deserialize, Serialize};
 use std::hash::{BuildHasher, RandomState};
-use std::str::FromStr;
 use std::sync::atomic::Ordering::{Acquire, Relaxed};
 use std::time::{Duration, Instant};
 
@@ -52,7 +51,7 @@ pub struct Chaos {
     pub plan: Plan,
 }
 
-/// What a hunt tells the recorder of one run, in the hidden option `--plan`.
+/// What a hunt tells the launcher about the schedule of one run.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Plan {
@@ -64,24 +63,6 @@ pub struct Plan {
     pub steering: Steering,
     /// The path of a [script file](relive_trace::script), in which the run logs its turns.
     pub script: Option<String>,
-}
-
-impl Plan {
-    /// The option of `relive record` that carries the plan.
-    ///
-    /// # Errors
-    /// If it cannot be written as JSON.
-    pub fn option(&self) -> serde_json::Result<String> {
-        Ok(format!("--plan={}", serde_json::to_string(self)?))
-    }
-}
-
-impl FromStr for Plan {
-    type Err = serde_json::Error;
-
-    fn from_str(text: &str) -> serde_json::Result<Self> {
-        serde_json::from_str(text)
-    }
 }
 
 /// What chooses the schedule of an adversarial run. The seed always chooses the rest, such as whether `free` poisons.

@@ -13,6 +13,7 @@ use relive_host::launch::supervise::Outcome;
 use relive_session::replay::{Allow, Replayer};
 use relive_store::Store;
 use relive_store::failure::{describe_process, failed_process};
+use relive_store::file_store::FileStore;
 use relive_timeline::locks::Report;
 use relive_timeline::printable;
 use relive_trace::job::is_job;
@@ -26,8 +27,16 @@ use std::path::{Path, PathBuf};
 /// The name of the passing run's trace in the folder of the failing one.
 pub(super) const PASSING: &str = "passing";
 
+/// Lists the checksums of the saved copies in `trace`. The launchers leave that out for most runs.
+fn file_copies(trace: &Path) {
+    if let Ok(cache) = embedded::cache_folder() {
+        FileStore::of(trace, &cache).take_in(trace).iter().for_each(message::say);
+    }
+}
+
 /// Moves `trace` to its final folder, and returns that.
 fn keep(trace: &Path, named: Option<&Path>, options: &HuntArgs) -> Result<PathBuf> {
+    file_copies(trace);
     let folder = match named {
         Some(folder) => folder.to_owned(),
         None => Store::from_environment()?.create(&options.program[0])?,
@@ -117,6 +126,7 @@ pub(super) fn keep_and_report(
 ) -> Result<Value> {
     let (folder, output) = if let Some((Shrunk::Pair(pair), _)) = shrunk {
         let [failing, passing] = pair.traces();
+        file_copies(&passing);
         fs::rename(passing, failing.join(PASSING)).context("move the trace of the passing run")?;
         (keep(&failing, named, options)?, pair.output())
     } else {

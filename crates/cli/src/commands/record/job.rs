@@ -116,7 +116,7 @@ fn rank(options: &RecordArgs, member: &Member) -> Result<u8> {
     if options.job.is_none() && member.rank == 0 && !options.quiet {
         message::say(format_args!("recording {} to {}", output::counted(member.size.into(), "rank"), job.display()));
     }
-    let recorded = record_into(&of_rank, &program, Some(member), || Ok(folder))?.1;
+    let recorded = record_into(&of_rank, &program, Some(member), None, || Ok(folder))?.1;
     if member.rank == 0 && !options.quiet {
         recorded.choice.iter().for_each(report_choice);
     }

@@ -1,0 +1,34 @@
+//! Names the files of one run in a hunt's scratch folder.
+//!
+//! The traces of all runs lie side by side, so they share their saved copies even if the cache is on another mount.
+
+use std::fs;
+use std::path::PathBuf;
+
+/// The files of a run: paths that differ from this one in their extension.
+#[derive(Clone, Debug, Default)]
+pub(super) struct RunFiles(pub(super) PathBuf);
+
+impl RunFiles {
+    pub(super) fn trace(&self) -> PathBuf {
+        self.0.with_extension("trace")
+    }
+
+    /// The standard output and the standard error.
+    pub(super) fn output(&self) -> [PathBuf; 2] {
+        ["stdout", "stderr"].map(|name| self.0.with_extension(name))
+    }
+
+    /// What the race analysis has printed.
+    pub(super) fn races(&self) -> PathBuf {
+        self.0.with_extension("races")
+    }
+
+    /// Ignores errors: the hunt's caller removes the whole scratch folder later, and reports it if that fails.
+    pub(super) fn remove(&self) {
+        let _ = fs::remove_dir_all(self.trace());
+        for file in self.output().into_iter().chain([self.races()]) {
+            let _ = fs::remove_file(file);
+        }
+    }
+}
