@@ -11,7 +11,7 @@ pub(crate) use in_memory::{is_in_memory, remove_links};
 
 use anyhow::{Context, Result, anyhow, bail};
 use relive_host::file_limit;
-use relive_host::launch::{Runtime, loading};
+use relive_host::launch::{Runtime, loading, prelink};
 use relive_host::private_folder;
 use std::env;
 use std::fs::{self, File, OpenOptions, Permissions};
@@ -30,18 +30,25 @@ struct Embedded {
     content: &'static [u8],
     /// The file's name in the cache, which includes its content hash.
     name: &'static str,
+    /// The starter maps it at a fixed address, for which its copy in the cache is prelinked.
+    is_prelinked: bool,
 }
 
 static LIBRARY: Embedded = Embedded {
     content: include_bytes!(env!("RELIVE_PRELOAD_FILE")),
     name: concat!("preload-", env!("RELIVE_PRELOAD_HASH"), ".so"),
+    is_prelinked: true,
 };
-static STARTER: Embedded =
-    Embedded { content: include_bytes!(env!("RELIVE_START_FILE")), name: concat!("start-", env!("RELIVE_START_HASH")) };
+static STARTER: Embedded = Embedded {
+    content: include_bytes!(env!("RELIVE_START_FILE")),
+    name: concat!("start-", env!("RELIVE_START_HASH")),
+    is_prelinked: false,
+};
 
 static LIBRARY_LEVEL: Embedded = Embedded {
     content: include_bytes!(env!("RELIVE_LIBRARY_FILE")),
     name: concat!("library-", env!("RELIVE_LIBRARY_HASH"), ".so"),
+    is_prelinked: false,
 };
 
 /// Returns the path of the runtime for `--level library`, unpacking it if necessary.
@@ -189,6 +196,7 @@ impl Embedded {
     fn unpack(&self, folder: &Path, path: &Path) -> Result<()> {
         private_folder::create_all(folder)?;
         let fresh = folder.join(format!(".{}.{}", self.name, std::process::id()));
+        let prelinked = if self.is_prelinked { prelink::prelinked(self.content) } else { None };
         let written = OpenOptions::new()
             .write(true)
             .create(true)
@@ -196,7 +204,7 @@ impl Embedded {
             .mode(0o700)
             .open(&fresh)
             .and_then(|mut file| {
-                file.write_all(self.content)?;
+                file.write_all(prelinked.as_deref().unwrap_or(self.content))?;
                 // The umask may have cleared some bits.
                 file.set_permissions(Permissions::from_mode(UNPACKED_MODE))?;
                 file.set_modified(self.artificial_mtime())?;

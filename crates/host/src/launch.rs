@@ -6,6 +6,7 @@
 pub mod gdb;
 pub mod inherited;
 pub mod loading;
+pub mod prelink;
 pub mod run_dbi;
 pub mod signals;
 pub mod starter;

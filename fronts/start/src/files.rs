@@ -8,7 +8,7 @@
 //! after it get their recorded addresses, whatever its size in this version of relive.
 
 use crate::saved_files::{self, Entry};
-use crate::scratch;
+use crate::{runtime, scratch};
 use core::cell::{Cell, RefCell};
 use core::ffi::CStr;
 use core::mem::offset_of;
@@ -18,7 +18,7 @@ use relive_sys::linux::constants::MAP_FIXED_NOREPLACE;
 use relive_sys::linux::constants::PATH_MAX;
 use relive_sys::linux::constants::neg_errno::{EACCES, ENOENT};
 use relive_sys::linux::fd_passing;
-use relive_sys::linux::syscall::number::{FSTAT, MMAP, NEWFSTATAT, OPEN, OPENAT};
+use relive_sys::linux::syscall::number::{CLOSE, FSTAT, MMAP, NEWFSTATAT, OPEN, OPENAT};
 use relive_sys::linux::syscall::{self, syscall6};
 use relive_trace::control::{
     AUXV_ENTRIES_MAX, CONTROL_MAGIC, Control, ENV_CONTROL, ENV_LINK, FOLDER_BYTES_MAX, flag, mode,
@@ -38,8 +38,10 @@ struct Files {
     root_bytes: Cell<usize>,
     /// The path of relive's library: the first entry of `LD_PRELOAD`.
     library: Cell<&'static [u8]>,
-    /// That library's descriptor while the loader has it open.
+    /// That library's descriptor, until the loader reserves its addresses.
     own: Cell<usize>,
+    /// The same from then on, until the loader closes it.
+    own_mapped: Cell<usize>,
     /// The descriptor that the loader opened last, with what the recording found there.
     last: Cell<Option<(usize, Entry)>>,
     /// That file is the loader's cache.
@@ -63,6 +65,7 @@ static FILES: SingleThreaded = SingleThreaded(Files {
     root_bytes: Cell::new(0),
     library: Cell::new(&[]),
     own: Cell::new(NONE),
+    own_mapped: Cell::new(NONE),
     last: Cell::new(None),
     is_last_cache: Cell::new(false),
     control: Cell::new(b"\0"),
@@ -388,5 +391,27 @@ pub(crate) fn map_own_library(arguments: &[usize; 6]) -> Option<isize> {
     }
     files().own.set(NONE);
     // SAFETY: this is a new mapping in a range that is reserved for it.
-    Some(unsafe { syscall6(MMAP, OWN.start, length, protection, flags | MAP_FIXED_NOREPLACE, fd, offset) })
+    let found = unsafe { syscall6(MMAP, OWN.start, length, protection, flags | MAP_FIXED_NOREPLACE, fd, offset) };
+    files().own_mapped.set(if found == OWN.start as isize { fd } else { NONE });
+    Some(found)
+}
+
+/// Notes that a system call of the loader has failed to map memory. If that was a part of relive's library,
+/// the loader gives it up.
+pub(crate) fn mapping_failed() {
+    files().own_mapped.set(NONE);
+}
+
+/// Performs a `close` of the loader. It closes a library after mapping it, and before relocating it.
+///
+/// # Safety
+/// The requirements of the system call itself apply.
+pub(crate) unsafe fn close(fd: usize) -> isize {
+    // SAFETY: guaranteed by the caller; the loader has mapped all segments of relive's library at its address.
+    unsafe {
+        if files().own_mapped.replace(NONE) == fd {
+            runtime::skip_prelinked();
+        }
+        syscall6(CLOSE, fd, 0, 0, 0, 0, 0)
+    }
 }

@@ -15,8 +15,10 @@ use relive_sys::linux::maps;
 use relive_sys::linux::syscall::number::{MREMAP, PRCTL};
 use relive_sys::linux::syscall::{self, syscall6};
 
-/// The temporary address of the vDSO until the kernel's stack is unmapped.
+/// The temporary address of a vDSO that the kernel has put within [`NEAR_BYTES`] of its fixed address, where its parts
+/// would be in each other's way.
 const PARKED: usize = SCRATCH + (1 << 40);
+const NEAR_BYTES: usize = 16 << 20;
 /// The maximum number of `[vdso]` and `[vvar]` mappings. They are few, and each has only a few pages.
 const PARTS: usize = 8;
 
@@ -42,9 +44,13 @@ pub(crate) unsafe fn take_down(passed: &mut Passed) {
     let at = |base: usize, start: usize| base.wrapping_add(start).wrapping_sub(vdso);
     // SAFETY: nothing uses the vDSO before the loader runs, and the caller guarantees that the stack is unused.
     unsafe {
-        let parked = vdso != 0 && parts.iter().all(|&(start, length)| shift(start, length, at(PARKED, start)));
         syscall::munmap(stack.0, stack.1 - stack.0);
-        let moved = parked && parts.iter().all(|&(start, length)| shift(at(PARKED, start), length, at(VDSO, start)));
+        let shift_all = |from, to| parts.iter().all(|&(start, length)| shift(at(from, start), length, at(to, start)));
+        let moved = match vdso {
+            0 => false,
+            _ if vdso.abs_diff(VDSO) < NEAR_BYTES => shift_all(vdso, PARKED) && shift_all(PARKED, VDSO),
+            _ => shift_all(vdso, VDSO),
+        };
         set_vdso(passed.auxiliary, moved);
     }
 }

@@ -1,6 +1,7 @@
-//! Loads relive's library for the syscall level, where no dynamic loader knows about it.
+//! Loads relive's library for the syscall level, where no dynamic loader knows about it. Its imports stay null, because
+//! that level calls no function of libc.
 //!
-//! Its imports stay null, because that level calls no function of libc.
+//! At every level, skips the relocations that the launcher has applied in the library's file.
 
 use crate::arguments::Passed;
 use crate::scratch::Scratch;
@@ -15,8 +16,12 @@ const AT_HWCAP2: usize = 26;
 const HWCAP2_FSGSBASE: usize = 2;
 const PT_DYNAMIC: u32 = 2;
 const DT_SYMTAB: usize = 6;
+const DT_RELA: usize = 7;
+const DT_RELASZ: usize = 8;
+/// The number of relative relocations, with which `DT_RELA` begins.
+const DT_RELACOUNT: usize = 0x6FFF_FFF9;
 /// `DT_RELA` with `DT_RELASZ`, and `DT_JMPREL` with `DT_PLTRELSZ`.
-const RELOCATIONS: [[usize; 2]; 2] = [[7, 8], [23, 2]];
+const RELOCATIONS: [[usize; 2]; 2] = [[DT_RELA, DT_RELASZ], [23, 2]];
 const DT_RELR: usize = 36;
 const R_ABSOLUTE: u32 = 1;
 const R_GLOB_DAT: u32 = 6;
@@ -47,10 +52,47 @@ pub(crate) fn load(passed: &Passed, scratch: &mut Scratch) -> Entry {
     syscall::close(fd);
     // SAFETY: this is the library that was built with the starter, and it has just been mapped.
     unsafe {
-        for dynamic in elf.segments(head).filter(|segment| segment.kind == PT_DYNAMIC) {
-            relocate(core::slice::from_raw_parts((OWN.start + dynamic.address) as *const _, dynamic.in_file / 16));
-        }
+        skip_prelinked();
+        relocate(&*dynamic_section());
         core::mem::transmute::<usize, Entry>(mapped.entry)
+    }
+}
+
+/// The entries of the library's dynamic section, each a tag and a value.
+///
+/// # Safety
+/// The library must be mapped.
+unsafe fn dynamic_section() -> *mut [[usize; 2]] {
+    // SAFETY: the library begins with its headers.
+    let head = unsafe { core::slice::from_raw_parts(OWN.start as *const u8, HEAD_BYTES) };
+    let found = Elf::read(head).and_then(|elf| elf.segments(head).find(|segment| segment.kind == PT_DYNAMIC));
+    let Some(segment) = found else { fail(NAME, "it is damaged", 0) };
+    core::ptr::slice_from_raw_parts_mut((OWN.start + segment.address) as *mut _, segment.in_file / 16)
+}
+
+/// Removes the relative relocations from the library's dynamic section if its file has them applied; see
+/// `relive_host::launch::prelink`. Repeating them would copy fifty pages.
+///
+/// # Safety
+/// The library must be mapped, and not relocated yet.
+pub(crate) unsafe fn skip_prelinked() {
+    // SAFETY: the section is writable until the relocation ends, and no other code runs meanwhile.
+    let dynamic = unsafe { &mut *dynamic_section() };
+    let index = |wanted: usize| dynamic.iter().position(|[tag, _]| *tag == wanted);
+    let [Some(table), Some(size), Some(count)] = [DT_RELA, DT_RELASZ, DT_RELACOUNT].map(index) else { return };
+    let bytes = dynamic[count][1] * size_of::<[usize; 3]>();
+    // glibc's loader adds the library's address to this entry.
+    let given = dynamic[table][1];
+    let first = if OWN.contains(&given) { given } else { OWN.start + given };
+    // SAFETY: the table has an entry, which names a word of the library.
+    let is_applied = || unsafe {
+        let [place, _, addend] = *(first as *const [usize; 3]);
+        ((OWN.start + place) as *const usize).read_unaligned() == OWN.start.wrapping_add(addend)
+    };
+    if bytes > 0 && is_applied() {
+        dynamic[table][1] += bytes;
+        dynamic[size][1] -= bytes;
+        dynamic[count][1] = 0;
     }
 }
 

@@ -14,8 +14,8 @@ use relive_sys::linux::constants::{
 };
 use relive_sys::linux::signal::{Context, Info};
 use relive_sys::linux::syscall::number::{
-    ACCESS, BRK, CLONE, CLONE3, EXECVE, EXECVEAT, FACCESSAT, FACCESSAT2, FORK, FSTAT, GETRANDOM, GETRLIMIT, LSTAT,
-    MMAP, NEWFSTATAT, OPEN, OPENAT, PRLIMIT64, READLINK, READLINKAT, RSEQ, RT_SIGRETURN, STAT, STATX, VFORK,
+    ACCESS, BRK, CLONE, CLONE3, CLOSE, EXECVE, EXECVEAT, FACCESSAT, FACCESSAT2, FORK, FSTAT, GETRANDOM, GETRLIMIT,
+    LSTAT, MMAP, NEWFSTATAT, OPEN, OPENAT, PRLIMIT64, READLINK, READLINKAT, RSEQ, RT_SIGRETURN, STAT, STATX, VFORK,
 };
 use relive_sys::linux::syscall::syscall6;
 use relive_sys::linux::syscall_dispatch::{self, SYS_USER_DISPATCH};
@@ -58,6 +58,7 @@ unsafe fn call(number: usize, arguments: [usize; 6], handover: &mut Handover) ->
     unsafe {
         match number {
             OPEN | ACCESS | STAT | LSTAT => files::by_name(number, 0, arguments, handover),
+            CLOSE => files::close(first),
             FSTAT => files::by_descriptor(arguments),
             OPENAT | FACCESSAT | FACCESSAT2 | NEWFSTATAT | STATX => files::by_name(number, 1, arguments, handover),
             MMAP => {
@@ -67,6 +68,9 @@ unsafe fn call(number: usize, arguments: [usize; 6], handover: &mut Handover) ->
                 } else {
                     map(arguments, handover)
                 };
+                if at < 0 {
+                    files::mapping_failed();
+                }
                 if at > 0 && third & PROT_EXEC != 0 && fourth & (MAP_ANONYMOUS | MAP_SHARED) == 0 {
                     nondet::mapped(handover.patched_sites, at as usize..at as usize + second, fifth as u32, sixth);
                 }

@@ -44,6 +44,7 @@ mod setups;
 mod shared_files;
 mod shared_memory;
 mod shared_output;
+mod short_runs;
 mod signal_before_exit;
 mod stack_residue;
 mod stepping;

@@ -10,6 +10,7 @@ use core::ops::Range;
 use core::sync::atomic::Ordering;
 use relive_patch::analysis::functions::Found;
 use relive_patch::syscalls::{self, Handlers, Query, Site, Sites};
+use relive_sys::image::address_map::STARTER;
 use relive_sys::linux::syscall;
 
 /// Patches the system calls in `range`, which maps the file `fd` from `offset`, into jumps. `known` reports whether an
@@ -23,6 +24,10 @@ pub(crate) unsafe fn patch_syscalls(
     offset: usize,
     known: impl FnMut(Query, usize) -> Found,
 ) {
+    // The starter's code does not run again.
+    if (STARTER..syscall::RUNTIME_AREA.start).contains(&range.start) {
+        return;
+    }
     let key = fd.and_then(syscall::file_stat).map(|stat| stat.range_key(range.len(), offset));
     let handlers = Handlers { cancellable: cancellation::on_site, ordinary: crate::environment::dispatch::on_site };
     // SAFETY: guaranteed by the caller.

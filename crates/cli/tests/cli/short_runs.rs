@@ -1,0 +1,59 @@
+//! What makes short runs cheap: the launchers that a hunt reuses, and the prelinked runtime.
+
+use relive_testing::sandbox::Sandbox;
+
+#[test]
+fn one_launcher_makes_all_runs_and_each_has_its_own_output() {
+    let run = Sandbox::new().shell(
+        r"$RELIVE hunt -q -o found -- sh -c 'echo $PPID >> parents; n=$(wc -l < parents)
+               echo out $n $(readlink /proc/$$/fd/0); echo err $n >&2; [ $n -lt 3 ]'
+           echo $? $(uniq parents | wc -l)",
+    );
+    assert_eq!(run.stdout, "out 3 /dev/null\n66 1\n", "{}", run.stderr);
+    assert!(run.stderr.starts_with("err 3\nrelive: run 3 failed"), "{}", run.stderr);
+}
+
+#[test]
+fn a_process_that_outlives_its_run_cannot_join_the_next() {
+    // The first run leaves a process that executes a program during the second run.
+    let run = Sandbox::new().shell(
+        r#"mkfifo go done
+           $RELIVE hunt -q -o found -- sh -c 'echo $PPID >> parents
+               if [ -e again ]; then echo > go; read line < done; exit 3; fi
+               : > again; (read line < go; exec sh -c "echo > done") &'
+           echo $? $(uniq parents | wc -l) $(ls found/*.trace | wc -l)
+           $RELIVE replay found; echo $?"#,
+    );
+    assert_eq!(run.stdout, "66 2 1\n3\n", "{}", run.stderr);
+}
+
+#[test]
+fn the_kept_trace_describes_a_program_that_was_replaced_during_the_hunt() {
+    let run = Sandbox::new().shell(
+        "cp /bin/true program
+         $RELIVE hunt -q -o found --check 'cp /bin/false program' -- ./program; echo $?
+         grep -c ' program.kept' found/copies.list; grep -c 'libc.so.6\"' found/manifest.json
+         rm program; $RELIVE replay found; echo $?",
+    );
+    assert_eq!(run.stdout, "66\n1\n1\n1\n", "{}", run.stderr);
+    assert!(run.stderr.starts_with("relive: run 2 failed"), "{}", run.stderr);
+}
+
+#[test]
+fn the_loader_relocates_the_runtime_only_where_the_starter_has_not_placed_it() {
+    let sandbox = Sandbox::new();
+    let source = r#"
+        #include <link.h>
+        #include <stdio.h>
+        #include <string.h>
+        int main(void) {
+            for (struct link_map *map = _r_debug.r_map; map; map = map->l_next)
+                for (ElfW(Dyn) *entry = map->l_ld; entry->d_tag; entry++)
+                    if (strstr(map->l_name, "/preload-") && entry->d_tag == DT_RELACOUNT)
+                        puts(entry->d_un.d_val ? "relocated" : "prelinked");
+        }"#;
+    sandbox.build("program", source);
+    let run =
+        sandbox.shell("$RELIVE record -q ./program && $RELIVE replay && $RELIVE record -q --order-only ./program");
+    assert_eq!(run.stdout, "prelinked\nprelinked\nrelocated\n", "{}", run.stderr);
+}
