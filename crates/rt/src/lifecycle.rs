@@ -5,6 +5,7 @@
 //! in between would leave the child's events in the trace without their cause.
 
 mod cloning;
+mod derived;
 mod ending;
 mod finishing;
 mod starting;
@@ -36,13 +37,6 @@ pub use ending::{
 };
 pub use finishing::thread_finished;
 pub use starting::{exit_unless_replayed, start};
-
-fn open_derived_stream(thread: &Thread) {
-    if control::has_flag(flag::DERIVE_ORDER) {
-        let start = control::plan().thread(thread.index.get()).start_clock;
-        writer::open_stream(thread, start);
-    }
-}
 
 /// The index of the recorded thread that is child `number` of `parent`. Reports a divergence if there is none.
 fn child_in_plan(parent: u32, number: u32, pc: Option<usize>) -> u32 {
@@ -125,7 +119,7 @@ pub fn before_create(pc: usize) -> Creation {
             // SAFETY: no other thread knows the child's state yet.
             unsafe {
                 begin_replay(&*child, index);
-                open_derived_stream(&*child);
+                derived::open_for_child(thread, &*child);
             }
             Operation { kind: Kind::Create, object: index as usize, pc, details: Details::default }.completed();
             // As in the recording, the creation's own effects, such as mapping a stack, come after the event.
@@ -456,7 +450,7 @@ fn init_fork_child_slow(thread: &Thread, fork_child: ForkChildId) {
         Mode::Replay => {
             replay::turn::reset_after_fork();
             begin_replay(thread, fork_child.index);
-            open_derived_stream(thread);
+            derived::open_for_first(thread);
             enter_replay(thread);
             observers().process_starts(thread);
         }

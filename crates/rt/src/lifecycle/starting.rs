@@ -1,6 +1,6 @@
 //! The start of a process image: it attaches to the session and adopts its first thread.
 
-use super::{begin_replay, child_process_in_plan, enter_replay, open_derived_stream};
+use super::{begin_replay, child_process_in_plan, derived, enter_replay};
 use crate::gate::observer::observers;
 use crate::gate::steering::steering;
 use crate::state::control::mode_of_session::SessionMode;
@@ -83,7 +83,7 @@ fn start_replaying(link: Option<ParentLink>) {
         thread::announce(state, tls::thread_pointer());
         begin_replay(&*state, index);
         chunk::start_file(index);
-        open_derived_stream(&*state);
+        derived::open_for_first(&*state);
         enter_replay(&*state);
         observers().process_starts(&*state);
     }

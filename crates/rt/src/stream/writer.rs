@@ -21,7 +21,42 @@ const _: () = assert!(RECORD_BYTES_MAX as u32 + CALL_BYTES_MAX + CHUNK_HEADER_BY
 
 /// Gives a thread its first chunk, or a scratch chunk if the recording has stopped. Returns `false` if it gets neither.
 pub(crate) fn open_stream(thread: &Thread, start_clock: u64) -> bool {
-    let seed = ChunkHeader {
+    let seed = first_header(thread, start_clock);
+    // A fork child has inherited its parent's dependencies, which belong to another stream.
+    thread.lock_deps.clear();
+    thread.header.set(chunk::allocate(&seed).unwrap_or_else(|| scratch(&seed)));
+    !thread.header.get().is_null()
+}
+
+/// In a replay, gives a process's first thread a *placeholder*: a header outside the file, with a magic of 0 and no room.
+/// Most processes have one thread that never waits, and so need no file for their derived order.
+pub(crate) fn open_stream_later(thread: &Thread, start_clock: u64) {
+    let Some(block) = arena::allocate(CHUNK_HEADER_BYTES as usize) else {
+        open_stream(thread, start_clock);
+        return;
+    };
+    let header = block.cast::<ChunkHeader>();
+    // SAFETY: the arena returned memory of that size, aligned to 64.
+    unsafe { header.write(ChunkHeader { size: CHUNK_HEADER_BYTES, ..first_header(thread, start_clock) }) };
+    thread.lock_deps.clear();
+    thread.header.set(header);
+}
+
+/// In a replay, replaces the thread's placeholder by its first chunk, if it has one.
+pub(crate) fn replace_placeholder(thread: &Thread) {
+    // SAFETY: the pointer is null or the thread's own current header.
+    let Some(&header) = (unsafe { thread.header.get().as_ref() }) else { return };
+    if is_placeholder(&header) {
+        thread.header.set(chunk::allocate(&ChunkHeader { size: CHUNK_SIZES[0], ..header }).unwrap_or(null_mut()));
+    }
+}
+
+fn is_placeholder(header: &ChunkHeader) -> bool {
+    header.size == CHUNK_HEADER_BYTES
+}
+
+fn first_header(thread: &Thread, start_clock: u64) -> ChunkHeader {
+    ChunkHeader {
         magic: 0,
         size: CHUNK_SIZES[0],
         thread: thread.index.get(),
@@ -37,11 +72,7 @@ pub(crate) fn open_stream(thread: &Thread, start_clock: u64) -> bool {
         parent: thread.parent.get(),
         child_number: thread.child_number.get(),
         start_clock,
-    };
-    // A fork child has inherited its parent's dependencies, which belong to another stream.
-    thread.lock_deps.clear();
-    thread.header.set(chunk::allocate(&seed).unwrap_or_else(|| scratch(&seed)));
-    !thread.header.get().is_null()
+    }
 }
 
 /// Allocates a scratch chunk outside the trace, marked by a magic of 0. A thread that can no longer record still needs
@@ -252,6 +283,10 @@ fn make_room(thread: &Thread, bytes: u32) -> bool {
         return true;
     }
     let full = *h;
+    if is_placeholder(&full) {
+        replace_placeholder(thread);
+        return !thread.header.get().is_null() && make_room(thread, bytes);
+    }
     if full.magic == 0 {
         // SAFETY: this is the thread's own scratch chunk, whose records are never read.
         unsafe { (*thread.header.get()).used = 0 };

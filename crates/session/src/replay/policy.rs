@@ -5,6 +5,7 @@
 
 use relive_host::private_folder;
 use relive_host::procfs;
+use relive_store::data_file;
 use relive_trace::control::flag;
 use relive_trace::derived::{DerivedError, DerivedOrder};
 use relive_trace::recording::Recording;
@@ -116,6 +117,10 @@ impl Policy {
         }
         let mut files = order_files(folder).map_err(SaveOrderError::Write)?;
         files.sort_unstable();
+        for file in &files {
+            // Most of each file is a reserved megabyte of zeros, which would be read and checked.
+            data_file::truncate_to_used(file).map_err(SaveOrderError::Write)?;
+        }
         let order = DerivedOrder::from_wait_files(recording, files.iter().map(PathBuf::as_path))?;
         log::debug!("saving the derived order");
         order.write(trace).map_err(SaveOrderError::Write)
