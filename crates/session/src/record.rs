@@ -87,6 +87,8 @@ pub struct RecordOptions<'a> {
     /// What the launcher's earlier recordings have found. After the first of them a trace may lack the checksums of its
     /// copies, so whoever keeps it calls [`FileStore::take_in`].
     pub memory: &'a Memory,
+    /// Nobody reads the trace unless it is completed, so it needs no manifest until then.
+    pub is_provisional: bool,
 }
 
 /// A finished recording.
@@ -223,7 +225,10 @@ fn begin(
         io::ErrorKind::AlreadyExists => RecordError::FolderInUse(folder.to_owned()),
         _ => trace_error(cause),
     })?;
-    manifest.write(folder).map_err(trace_error)?;
+    // Replacing a file makes ext4 write the new one to disk at once, and its removal then waits for that.
+    if !options.is_provisional {
+        manifest.write(folder).map_err(trace_error)?;
+    }
     let setup = Setup {
         mode: mode::RECORD,
         flags: flags_of(options) | if manifest.mpi.is_some() { flag::MPI } else { 0 },

@@ -12,7 +12,7 @@ use relive_session::mpi::JobTrace;
 use relive_session::record::Plan;
 use relive_store::data_file::Series;
 use relive_trace::bytes::read_file_header;
-use relive_trace::job::{is_job, rank_folder, ranks_in};
+use relive_trace::job::{rank_folder, ranks_in};
 use relive_trace::layout::{FileHeader, end, stop};
 use relive_trace::manifest::{self, Chaos, FileEntry, Hang, Manifest, State};
 use relive_trace::script::ThreadRun;
@@ -73,6 +73,8 @@ pub(super) struct Job {
     /// When the current stage is ended. A recording has its own timeout.
     deadline: Option<Instant>,
     pub(super) chaos: Chaos,
+    /// That of the finished recording. An MPI job has one for each rank instead.
+    manifest: Option<Manifest>,
     script: Option<Script>,
 }
 
@@ -84,18 +86,8 @@ enum Worker {
     Other(SupervisedChild),
 }
 
-/// How the run in `trace` ended, and its strategy. `None` if the trace is incomplete.
-fn read_ending(trace: &Path) -> Option<(manifest::Outcome, Chaos)> {
-    if is_job(trace) {
-        return JobTrace::open(trace).ok()?.ending_under_chaos();
-    }
-    let manifest = Manifest::read(trace).ok().filter(|it| it.state == State::Complete)?;
-    manifest.outcome.zip(manifest.chaos)
-}
-
 /// Whether the trace in `folder` lacks a process, or the end of one that did not outlive the first.
-fn is_partial(folder: &Path) -> bool {
-    let Ok(manifest) = Manifest::read(folder) else { return false };
+fn is_partial(folder: &Path, manifest: &Manifest) -> bool {
     let has_stopped = |file: &FileEntry| {
         let mut head = [0; size_of::<FileHeader>()];
         let read = File::open(Series::Recorded.path(folder, file.process)).and_then(|mut it| it.read_exact(&mut head));
@@ -133,6 +125,7 @@ impl Job {
             started: Instant::now(),
             deadline: None,
             chaos: Chaos::default(),
+            manifest: None,
             script,
         })
     }
@@ -216,8 +209,9 @@ impl Job {
         self.was_cut_short
     }
 
+    /// Whether the finished recording is that of an MPI job.
     pub(super) fn is_mpi_job(&self) -> bool {
-        is_job(&self.files.trace())
+        self.manifest.is_none()
     }
 
     /// The result of the analysis that has ended with `outcome`.
@@ -242,9 +236,30 @@ impl Job {
         })
     }
 
+    /// How the run ended, and its strategy. `None` if the trace is incomplete.
+    fn read_ending(&mut self) -> Option<(manifest::Outcome, Chaos)> {
+        let trace = self.files.trace();
+        self.manifest = Manifest::read(&trace).ok();
+        match &self.manifest {
+            Some(manifest) if manifest.state == State::Complete => manifest.outcome.zip(manifest.chaos.clone()),
+            Some(_) => None,
+            None => JobTrace::open(&trace).ok()?.ending_under_chaos(),
+        }
+    }
+
+    /// Whether the finished recording, or that of a rank, lacks a part of the run.
+    fn is_partial(&self) -> bool {
+        let trace = self.files.trace();
+        if let Some(manifest) = &self.manifest {
+            return is_partial(&trace, manifest);
+        }
+        let mut ranks = ranks_in(&trace).into_iter().map(|rank| rank_folder(&trace, rank));
+        ranks.any(|folder| Manifest::read(&folder).is_ok_and(|manifest| is_partial(&folder, &manifest)))
+    }
+
     /// Reads how the program ended from the manifest, because the recorder's exit status may be its own.
     fn judge_recording(&mut self, recorder: Outcome) -> Result<Option<Failure>, HuntError> {
-        let Some((outcome, chaos)) = read_ending(&self.files.trace()) else {
+        let Some((outcome, chaos)) = self.read_ending() else {
             let message = self.own_lines()?.pop();
             let message = message.unwrap_or_else(|| "record a run: the recorder ended without a trace".to_owned());
             return Err(HuntError::Record { status: recorder.exit_status(), message });
@@ -275,13 +290,11 @@ impl Job {
             Progress::Failed(Failure::Ended(outcome @ Outcome::Exited(_))) => outcome.exit_status(),
             _ => return Ok(()),
         };
-        let trace = self.files.trace();
-        let by_command = Manifest::read(&trace).ok().and_then(|manifest| NoTest::in_manifest(&manifest, status));
+        let by_command = self.manifest.as_ref().and_then(|manifest| NoTest::in_manifest(manifest, status));
         if let Some(no_test) = NoTest::in_output(&self.files.output(), status)?.or(by_command) {
             return Err(HuntError::NoTest(no_test));
         }
-        let ranks = ranks_in(&trace).into_iter().map(|rank| rank_folder(&trace, rank));
-        if matches!(progress, Progress::Passed) && ranks.chain([trace.clone()]).any(|folder| is_partial(&folder)) {
+        if matches!(progress, Progress::Passed) && self.is_partial() {
             let mut said = self.own_lines()?;
             let line = said.iter().position(|line| line.starts_with("recording ")).map(|at| said.remove(at));
             let why = line.or(said.pop()).unwrap_or_else(|| "`relive record --chaos` shows why".to_owned());
