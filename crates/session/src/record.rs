@@ -85,7 +85,7 @@ pub struct RecordOptions<'a> {
     /// Record until all processes have ended, not only the first.
     pub wait: bool,
     /// What the launcher's earlier recordings have found. After the first of them a trace may lack the checksums of its
-    /// copies, so whoever keeps it calls [`FileStore::take_in`].
+    /// copies, so a caller that keeps it calls [`FileStore::take_in`].
     pub memory: &'a Memory,
     /// Nobody reads the trace unless it is completed, so it needs no manifest until then.
     pub is_provisional: bool,
