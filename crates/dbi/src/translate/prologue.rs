@@ -13,7 +13,7 @@ use super::{ExitKind, Translation};
 use crate::assembler::{Condition, Forward, Operand};
 use crate::host::Host;
 use crate::register::{Gpr, GprSet};
-use crate::schedule::{Mode, Progress, Role};
+use crate::schedule::{Mode, Progress, Role, Scheduler};
 use crate::spill_area::PROGRESS;
 use crate::state::State;
 use crate::stubs;
@@ -81,7 +81,7 @@ impl<H: Host, T: Tool> Translation<'_, '_, H, T> {
     }
 
     fn guard(&mut self, are_flags_live: bool) {
-        let word = self.params.host.scheduler().and_then(|scheduler| scheduler.suspend_word());
+        let word = self.params.host.scheduler().and_then(Scheduler::suspend_word);
         // cmp qword fs:[word], 0
         self.w.code.bytes(&[0x64, 0x48, 0x83, 0x3C, 0x25]);
         self.w.code.bytes(&word.expect("only a scheduler with a suspend word has guards").to_le_bytes());
