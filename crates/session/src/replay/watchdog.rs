@@ -227,7 +227,14 @@ impl Watchdog {
 
     /// Polls the threads once and returns the verdict.
     pub fn poll(&mut self, slots: &[TurnSlot], kernel: &impl Kernel, now: Instant) -> Verdict {
-        let sample = self.sampler.sample(records(slots), now);
+        let before = records(slots);
+        let verdict = self.judge(slots, before, kernel, now);
+        // The launcher may lose its CPU between two slots. What it has read is a snapshot only if no thread has gone on.
+        if records(slots) == before { verdict } else { Verdict::Going }
+    }
+
+    fn judge(&mut self, slots: &[TurnSlot], records: u64, kernel: &impl Kernel, now: Instant) -> Verdict {
+        let sample = self.sampler.sample(records, now);
         self.leave_out(sample.pause);
         let complete = self.complete(slots);
         if sample.has_progressed {
@@ -385,10 +392,11 @@ impl Watchdog {
         slots.iter().any(|slot| {
             let (pid, tid) = (slot.pid.load(Relaxed), slot.tid.load(Relaxed));
             let runnable = || kernel.state(pid, tid).is_some_and(|state| state.is_runnable());
+            let is_stopped = || kernel.state(pid, tid).is_some_and(|state| state.letter == 'T');
             match slot.state.load(Acquire) {
                 turn::RUNNING => tid == 0 && still < THREAD_START_MAX,
-                // A thread that polls its condition may see it satisfied as soon as it gets a CPU.
-                turn::WAITING => runnable() || still < WAKING_MAX && self.may_go(slots, slot),
+                // A thread that polls its condition may see it satisfied as soon as it gets a CPU, or is continued.
+                turn::WAITING => runnable() || still < WAKING_MAX && (self.may_go(slots, slot) || is_stopped()),
                 turn::BLOCKED | turn::SUSPENDED => runnable(),
                 _ => false,
             }

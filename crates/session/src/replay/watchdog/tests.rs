@@ -2,7 +2,7 @@
 
 use super::{
     BLOCKED_MAX, DETECTOR_FACTOR, FUTEX, KNOWN_STUCK_TIMEOUT, Kernel, OUTSIDE_MIN, SLEEP_POLL_FACTOR, Stuck,
-    THREAD_START_MAX, TICK, Verdict, Watchdog,
+    THREAD_START_MAX, TICK, Verdict, WAKING_MAX, Watchdog,
 };
 use relive_host::procfs::{SystemCall, ThreadState};
 use relive_service::control_block::{ControlBlock, Setup};
@@ -142,6 +142,41 @@ fn progress_postpones_the_verdict() {
         harness.slot(0).events.fetch_add(1, Relaxed);
     });
     assert_eq!(verdict, Verdict::Going);
+}
+
+#[test]
+fn progress_during_a_poll_postpones_the_verdict() {
+    /// Lets the thread complete an event whenever the watchdog asks about it.
+    struct Overtaking<'a>(&'a TurnSlot);
+
+    impl Kernel for Overtaking<'_> {
+        fn state(&self, _: u32, _: u32) -> Option<ThreadState> {
+            self.0.events.fetch_add(1, Relaxed);
+            Some(ThreadState { letter: 'S', ticks: 0 })
+        }
+
+        fn call(&self, _: u32, _: u32) -> Option<SystemCall> {
+            None
+        }
+    }
+
+    let all_wait = [(turn::WAITING, 1, 500), (turn::WAITING, 2, 5)];
+    let harness = || Harness::new(&all_wait, BRIEF).waits(0, 1, 900).waits(1, 0, 900);
+    let (_, stuck_after) = harness().watch(LONG, |_| ());
+    let mut harness = harness();
+    assert_eq!(harness.watch(stuck_after, |_| ()).0, Verdict::Going);
+    let turns = harness.shared.turns();
+    assert_eq!(harness.watch.poll(turns, &Overtaking(&turns[0]), harness.now), Verdict::Going);
+}
+
+#[test]
+fn a_stopped_thread_is_given_time_to_check_its_condition() {
+    let mut harness =
+        Harness::new(&[(turn::WAITING, 1, 5), (turn::WAITING, 2, 5)], BRIEF).waits(0, 1, 9).waits(1, 0, 9);
+    harness.kernel.threads.borrow_mut().get_mut(&2).unwrap().letter = 'T';
+    let (verdict, after) = harness.watch(LONG, |_| ());
+    assert_eq!(verdict, Verdict::Stuck(Stuck::AllWait { thread: 0 }));
+    assert!(after >= WAKING_MAX);
 }
 
 #[test]
