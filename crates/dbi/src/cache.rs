@@ -10,6 +10,7 @@ mod find;
 mod link;
 mod native;
 mod pages;
+mod protection;
 mod space;
 #[cfg(test)]
 mod tests;
@@ -19,6 +20,7 @@ mod views;
 
 pub(crate) use adding::Sources;
 pub(crate) use find::hash;
+pub(crate) use protection::page_of;
 pub(crate) use space::Room;
 
 use crate::arena::{Arena, Array};
@@ -38,6 +40,7 @@ use core::ptr::NonNull;
 use find::{BLOCKS_MAX, Index, Recent};
 use iced_x86::{Decoder, DecoderOptions, InstructionInfoFactory};
 use pages::{Lists, Readable};
+use protection::Heats;
 use relive_sys::linux::constants::{MADV_HUGEPAGE, PAGE};
 use relive_sys::linux::syscall::number::MADVISE;
 use relive_sys::linux::syscall::syscall6;
@@ -80,6 +83,7 @@ pub const fn data_bytes(code_bytes: usize) -> usize {
         + Recent::BYTES
         + Lists::BYTES
         + Readable::BYTES
+        + Heats::BYTES
         + size_of::<Buffers>()
         + size_of::<Block>()
         + code_bytes / SOURCE_SHARE
@@ -203,6 +207,9 @@ pub(crate) struct Cache {
     pub(crate) layout: Layout,
     lists: Lists,
     readable: Readable,
+    heats: Heats,
+    /// How many times protected pages have been made writable again.
+    pub(crate) openings: u64,
     tables: PerTable<Table>,
     /// Whether the scheduler has a suspend word. Otherwise the table of guarded pads is never touched.
     has_guards: bool,
@@ -267,6 +274,8 @@ impl Cache {
             layout: Layout::new(arena)?,
             lists,
             readable,
+            heats: Heats::new(arena)?,
+            openings: 0,
             tables,
             has_guards,
             stubs,

@@ -14,6 +14,7 @@ use crate::layout::Rights;
 use crate::memory::{RemoteToolMemory, ToolMemory};
 use crate::process::emulation::Kernel;
 use crate::process::emulation::interrupts::FAULTED;
+use crate::process::protection::{Protector, REOPENED};
 use crate::process::{Process, SYSCALL_BYTES};
 use crate::routine::{CLEAN_CALL, CLEAN_CALL_GENERAL, CLEAN_CALL_LIGHT, CLEAN_CALL_SSE};
 use crate::schedule::Scheduler;
@@ -331,6 +332,9 @@ impl<H: Host, T: Tool> Engine<H, T> {
         if area.exit == FAULTED {
             return self.serve_fault(area);
         }
+        if area.exit == REOPENED {
+            return self.repeat_write(area);
+        }
         if area.exit == SYSCALL_RETURNED {
             // A signal may arrive before the thread is back in the cache, and then finds this context.
             area.context.ip += SYSCALL_BYTES;
@@ -363,6 +367,7 @@ impl<H: Host, T: Tool> Engine<H, T> {
             }
             ExitKind::Changed(at) => self.restart_block(area, in_block(at) - 1, Some(number)),
             ExitKind::Stop(at) => self.restart_block(area, in_block(at) - 1, None),
+            ExitKind::Report(at) => self.report_check(area, in_block(at) - 1),
             ExitKind::Point(back) => self.reach_point(area, out.ip, in_block(back)),
             ExitKind::Event(back) => self.event(area, &out, in_block(back)),
             ExitKind::SystemCall(back) => self.system_call(area, &out, in_block(back)),
@@ -408,6 +413,16 @@ impl<H: Host, T: Tool> Engine<H, T> {
         self.arrive(area, context.ip, Arrival::Dispatcher, false);
     }
 
+    /// Handles a self-check that left the cache at address `pc` to report itself. The scheduler sees nothing of that.
+    fn report_check(&self, area: &mut Area, pc: u64) {
+        area.context.ip = pc;
+        let mut context = area.context;
+        assert!(self.cache.lock().restore(&mut context, area).is_some(), "no register state recorded for a report");
+        area.context = context;
+        self.count_checks(area, context.ip);
+        self.find(area, context.ip, Arrival::Dispatcher);
+    }
+
     /// Makes a clean call to the tool.
     fn clean_call(&self, area: &mut Area, context: Context) {
         let (is_counted, is_stepping) = (self.is_counted_now(context.ip), area.is_stepping);
@@ -443,6 +458,7 @@ impl<H: Host, T: Tool> Engine<H, T> {
                 area.show_trap_flag();
             }
             engine.serve(area);
+            engine.update_signal_stack(area);
             crate::process::signals::order_deferred(area);
             if let Some(block) = block {
                 area.hide_trap_flag();
@@ -475,5 +491,9 @@ impl<H: Host, T: Tool> Host for EngineHost<'_, H, T> {
 
     fn kernel(&self) -> Option<&dyn Kernel> {
         self.0.host.kernel()
+    }
+
+    fn protector(&self) -> Option<&dyn Protector> {
+        self.0.host.protector()
     }
 }

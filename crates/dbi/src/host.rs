@@ -6,6 +6,7 @@
 use crate::error::Error;
 use crate::memory::Reserve;
 use crate::process::emulation::Kernel;
+use crate::process::protection::Protector;
 use crate::schedule::Scheduler;
 use crate::spill_area::Context;
 use core::ops::Range;
@@ -53,6 +54,11 @@ pub trait Host: Sync {
 
     /// What stands in for the kernel, if the host does. The answer must never change.
     fn kernel(&self) -> Option<&dyn Kernel> {
+        None
+    }
+
+    /// What lets the translator write-protect hot generated code, if it may. The answer must never change.
+    fn protector(&self) -> Option<&dyn Protector> {
         None
     }
 

@@ -2,9 +2,9 @@
 //!
 //! Code that is not writable through any mapping changes only through system calls, which the translator intercepts
 //! (see [`crate::process`]). All other code is translated into self-checking blocks, which compare the program's bytes
-//! before they run (see `crates/dbi/src/translate/check.rs`). No page is write-protected. The check detects writes by
-//! the program, by the kernel on its behalf, through another mapping of the same file and by other processes, and is
-//! invisible to all of them.
+//! before they run (see `crates/dbi/src/translate/check.rs`). The check detects writes by the program, by the kernel on
+//! its behalf, through another mapping of the same file and by other processes, and is invisible to all of them. Only
+//! hot pages of private memory are write-protected instead (see `crates/dbi/src/process/protection.rs`).
 
 use crate::arena::Arena;
 use crate::ranges::Ranges;
@@ -63,8 +63,10 @@ pub(crate) struct Layout {
     /// Whether the program has used protection keys, which may forbid a thread to read generated code.
     pub(crate) has_keys: bool,
     code: Ranges,
-    /// Ranges that may also be mapped elsewhere.
+    /// Ranges that may also be mapped elsewhere, and writable code to which the kernel may write.
     shared: Ranges,
+    /// Pages of writable code that the translator has write-protected.
+    pub(crate) protected: Ranges,
     /// The ranges that system calls in progress are changing. An empty range is a free slot.
     changing: [Range<u64>; TRACKED_CALLS_MAX],
     /// Number of calls in progress that found no free slot in `changing`.
@@ -72,7 +74,7 @@ pub(crate) struct Layout {
 }
 
 impl Layout {
-    pub(crate) const BYTES: usize = 2 * Ranges::bytes(RANGES_MAX);
+    pub(crate) const BYTES: usize = 3 * Ranges::bytes(RANGES_MAX);
 
     pub(crate) fn new(arena: &mut Arena) -> Option<Self> {
         let (code, shared) = (Ranges::new(arena, RANGES_MAX)?, Ranges::new(arena, RANGES_MAX)?);
@@ -81,6 +83,7 @@ impl Layout {
             has_keys: false,
             code,
             shared,
+            protected: Ranges::new(arena, RANGES_MAX)?,
             changing: [const { 0..0 }; TRACKED_CALLS_MAX],
             untracked_changes: 0,
         })
@@ -100,6 +103,28 @@ impl Layout {
     /// Returns the rights at `address`, and whether that memory may also be mapped elsewhere.
     pub(crate) fn mapped(&self, address: u64) -> (Rights, bool) {
         (Rights(self.code.at(address).0), self.shared.at(address).0 != 0)
+    }
+
+    /// Whether the program has made the memory at `address` writable and executable.
+    pub(crate) fn is_writable_code(&self, address: u64) -> bool {
+        self.code.at(address).0 & Rights::WRITE != 0
+    }
+
+    /// Whether it has done so for any memory.
+    pub(crate) fn has_writable_code(&self) -> bool {
+        let next = |code: &Range<u64>| self.code.first_in(&(code.end..u64::MAX));
+        core::iter::successors(next(&(0..0)), next).any(|code| self.is_writable_code(code.start))
+    }
+
+    /// Records that the kernel may write to `range` at any time.
+    pub(crate) fn share_writable_code(&mut self, range: &Range<u64>) {
+        let mut from = range.start;
+        while let Some(code) = self.code.first_in(&(from..range.end)) {
+            if self.is_writable_code(code.start) {
+                self.shared.set(&(code.start.max(from)..code.end.min(range.end)), 1);
+            }
+            from = code.end;
+        }
     }
 
     /// Whether `range` may contain executable or shared memory.
@@ -152,7 +177,8 @@ impl Layout {
         Some(if shared != 0 || changing {
             (CodeKind::Shared, until)
         } else if rights & Rights::WRITE != 0 {
-            (CodeKind::Writable, until)
+            let (is_protected, protection_end) = self.protected.at(address);
+            (if is_protected == 0 { CodeKind::Writable } else { CodeKind::Generated }, until.min(protection_end))
         } else if rights & Rights::FILE != 0 {
             (CodeKind::Fixed, until)
         } else {

@@ -20,6 +20,7 @@
 
 pub(crate) mod emulation;
 mod mappings;
+pub(crate) mod protection;
 pub(crate) mod requeue;
 pub(crate) mod signals;
 mod syscalls;
@@ -52,6 +53,7 @@ pub(crate) struct Process {
     has_handlers: AtomicBool,
     /// The list of all spill areas.
     areas: Lock<Areas>,
+    protection: protection::Protection,
 }
 
 pub(crate) struct Areas(*mut Area);
@@ -60,12 +62,13 @@ pub(crate) struct Areas(*mut Area);
 unsafe impl Send for Areas {}
 
 impl Process {
-    pub(crate) const fn new() -> Self {
+    pub(crate) fn new() -> Self {
         Self {
             handlers: [const { AtomicUsize::new(0) }; SIGNALS],
             wants_siginfo: AtomicU64::new(0),
             has_handlers: AtomicBool::new(false),
             areas: Lock::new(Areas(core::ptr::null_mut())),
+            protection: protection::Protection::default(),
         }
     }
 }
@@ -84,6 +87,7 @@ impl<H: Host, T: Tool> Engine<H, T> {
     pub unsafe fn begin(&'static self, dispatched: bool) -> Result<(), Error> {
         self.attach_caller(dispatched)?;
         self.interpose_handlers();
+        self.check_existing_stack();
         self.load_mappings();
         // SAFETY: the spill area is attached and fully initialised.
         unsafe { kernel_boundary::begin(Self::begin_area) };

@@ -57,6 +57,17 @@ impl Ranges {
         self.entries.get(self.first_ending_after(range.start)).is_some_and(|entry| entry.start < range.end)
     }
 
+    /// The first stretch of one nonzero value that overlaps `range`.
+    pub(crate) fn first_in(&self, range: &Range<u64>) -> Option<Range<u64>> {
+        let entry = self.entries.get(self.first_ending_after(range.start))?;
+        if entry.start < range.end && !range.is_empty() { Some(entry.start..entry.end) } else { None }
+    }
+
+    /// The number of such stretches.
+    pub(crate) fn count(&self) -> usize {
+        self.entries.len()
+    }
+
     /// Sets all of `range` to `value`.
     pub(crate) fn set(&mut self, range: &Range<u64>, value: u8) {
         if range.is_empty() {

@@ -23,7 +23,9 @@ pub(crate) const ROUTINE_REGISTERS_MAX: usize = 6;
 /// Size of the `xsave` image, up to and including the sixteen upper AVX-512 registers.
 const VECTOR_BYTES: usize = 4096;
 /// Size of the per-thread translator stack, on which translation and the host's and tool's hooks run.
-pub const STACK_BYTES: usize = 128 * 1024;
+pub const STACK_BYTES: usize = 128 * 1024 + SIGNAL_STACK_BYTES;
+/// Size of its low end, which is kept for the faults of writes to protected code.
+pub(crate) const SIGNAL_STACK_BYTES: usize = 64 * 1024;
 /// Size of a thread's spill area plus its translator stack. The memory must be zeroed and aligned to 64 bytes.
 pub const AREA_BYTES: usize = size_of::<Area>() + STACK_BYTES;
 
@@ -100,6 +102,12 @@ pub(crate) struct Area {
     pub(crate) start_thread: usize,
     /// Null unless the host stands in for the kernel.
     pub(crate) block: *const ThreadBlock,
+    /// Whether the kernel has the low end of the translator stack as the thread's alternate signal stack.
+    pub(crate) has_signal_stack: bool,
+    /// The number of self-checks until the thread reports one.
+    pub(crate) checks_left: i32,
+    /// The cache's number of openings when the thread last repeated a write that had faulted.
+    pub(crate) openings_seen: u64,
     pub(crate) progress: Progress,
     /// That signal's `siginfo_t`, with the number 0 once it is at the front of the kernel's queue.
     pub(crate) requeued: Info,
@@ -132,6 +140,7 @@ pub(crate) const RESUME: usize = offset_of!(Area, resume);
 pub(crate) const TID: usize = offset_of!(Area, tid);
 pub(crate) const ENDING: usize = offset_of!(Area, ending);
 pub(crate) const START_THREAD: usize = offset_of!(Area, start_thread);
+pub(crate) const CHECKS_LEFT: usize = offset_of!(Area, checks_left);
 pub(crate) const PROGRESS: usize = offset_of!(Area, progress);
 pub(crate) const CONTEXT: usize = offset_of!(Area, context);
 pub(crate) const VECTORS: usize = offset_of!(Area, vectors);

@@ -44,8 +44,8 @@ use prologue::FailedGuard;
 use restore_stubs::SpillHandoff;
 
 /// Maximum number of exits of a block: each instruction may call out and then branch, and the guard, the tick, the
-/// self-check and the end of the block have one each.
-pub(crate) const EXITS_MAX: usize = 3 * INSTRUCTIONS_MAX + 4;
+/// report, the self-check and the end of the block have one each.
+pub(crate) const EXITS_MAX: usize = 3 * INSTRUCTIONS_MAX + 5;
 /// Size limit of a translated block, because marks hold 16-bit offsets.
 pub(crate) const BLOCK_BYTES: usize = 1 << 16;
 
@@ -60,6 +60,8 @@ pub(crate) struct Parameters<'a, H, T> {
     pub(crate) whole_process: bool,
     /// Whether the block must check that its code is unchanged before it runs.
     pub(crate) checked: bool,
+    /// Whether it also counts those checks, so that its page is protected when it is hot.
+    pub(crate) reports_checks: bool,
     /// Whether any change to the block's page flushes it permanently.
     pub(crate) fixed: bool,
     /// The registers that this variant expects to be spilled on entry.
@@ -85,6 +87,8 @@ pub(crate) enum ExitKind {
     SystemCall(u32),
     /// To retranslation after a failed self-check. The jump ends at this offset, where some registers are spilled.
     Changed(u32),
+    /// To the dispatcher, to report one of many self-checks. The jump ends at this offset.
+    Report(u32),
     /// To the dispatcher, after a tick has overdrawn its share of the budget. The jump ends at this offset.
     Stop(u32),
     /// To the scheduler, before one of its points. It may resume at this offset.
@@ -237,6 +241,7 @@ impl<H: Host, T: Tool> Translation<'_, '_, H, T> {
                 | ExitKind::CleanCall(at)
                 | ExitKind::SystemCall(at)
                 | ExitKind::Stop(at)
+                | ExitKind::Report(at)
                 | ExitKind::Point(at)
                 | ExitKind::Changed(at) => at,
                 ExitKind::Native => unreachable!("an exit becomes native only here"),

@@ -18,6 +18,7 @@ pub mod object_clock;
 pub mod opaque;
 pub mod parent_link;
 pub mod path;
+pub(crate) mod program_memory;
 pub mod replay_options;
 pub(crate) mod reserved_fds;
 pub mod shared_mappings;

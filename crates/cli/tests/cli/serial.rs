@@ -3,6 +3,7 @@
 mod auto;
 mod chaos;
 mod commands;
+mod hot_code;
 mod hunt;
 mod invariants;
 mod log;

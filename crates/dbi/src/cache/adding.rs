@@ -116,6 +116,7 @@ impl Cache {
             tables: PerTable { plain: self.tables.plain.address(), guarded: self.tables.guarded.address() },
             whole_process: sources.is_whole_process || is_step,
             checked: new.checked,
+            reports_checks: kind == CodeKind::Writable && !is_step && host.protector().is_some(),
             fixed: sources.is_whole_process && kind == CodeKind::Fixed,
             spilled: new.spilled,
             role,

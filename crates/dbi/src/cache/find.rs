@@ -193,7 +193,7 @@ impl Cache {
         // In an exit stub the registers hold the program's values, and the exit is already decided.
         let ip = match exit.out.kind {
             // The exceptions: the self-check and the tick may have spilled registers and the flags.
-            ExitKind::Changed(end) | ExitKind::Stop(end) => {
+            ExitKind::Changed(end) | ExitKind::Report(end) | ExitKind::Stop(end) => {
                 return self.state_in(&self.fragments[exit.fragment as usize], end - 1, at);
             }
             ExitKind::Block(_) | ExitKind::Native => exit.out.target,

@@ -156,6 +156,9 @@ impl<H: Host, T: Tool> Engine<H, T> {
             layout.map(&range, Rights::new(execute, write, !name.is_empty()), deleted || shared == Some(b's'));
         });
         layout.known = known && personality & READ_IMPLIES_EXEC == 0;
+        if layout.has_writable_code() {
+            self.process.protection.note_writable_code();
+        }
     }
 
     /// Whether the memory at `address` is executable.
@@ -183,6 +186,7 @@ impl<H: Host, T: Tool> Engine<H, T> {
         let (slots, before) = {
             let mut cache = self.cache.lock();
             for range in &call.changes {
+                cache.open(range);
                 cache.flush(range);
                 self.host.remaps(range);
             }
@@ -197,6 +201,9 @@ impl<H: Host, T: Tool> Engine<H, T> {
         let result = unsafe { syscall6(number, first, second, third, fourth, fifth, sixth) } as i64;
         let mut cache = self.cache.lock();
         call.update_layout(&mut cache.layout, result, before);
+        if call.maps() && call.arguments[2] & PROT_WRITE != 0 && call.arguments[2] & PROT_EXEC != 0 {
+            self.process.protection.note_writable_code();
+        }
         for slot in slots {
             cache.layout.end_change(slot);
         }

@@ -15,6 +15,7 @@
 //! `relive_dbi_load` restores the program's mask as soon as the program's stack pointer is back, so that the kernel
 //! builds the frame on the right stack.
 
+use super::protection::signal_stack;
 use super::{Process, SIGNALS};
 use crate::context_switch::kernel_boundary::{self, Location};
 use crate::engine::{Arrival, Engine};
@@ -29,7 +30,7 @@ use relive_sys::linux::syscall::number::RT_SIGACTION;
 use relive_sys::linux::syscall::{self, syscall6};
 
 /// Words in the kernel's `struct sigaction`: handler, flags, restorer, mask.
-const ACTION_WORDS: usize = 4;
+pub(super) const ACTION_WORDS: usize = 4;
 const MASK_BYTES: u64 = 8;
 /// The size of the kernel's `struct ucontext`.
 const UCONTEXT_BYTES: u64 = 304;
@@ -75,6 +76,7 @@ impl<H: Host, T: Tool> Engine<H, T> {
                 ours = fatal_action(&ours);
             } else {
                 self.process.set_handler(number, handler, flags);
+                self.note_handler(number, flags, mask as u64);
                 ours = [kernel_boundary::signal(), flags | SA_SIGINFO, restorer, mask];
             }
             // SAFETY: the kernel reads the action.
@@ -101,7 +103,13 @@ impl<H: Host, T: Tool> Engine<H, T> {
             }
         }
         let (previous, previous_flags) = self.process.handler_and_flags(number as usize);
+        let is_segv = number == u64::from(constants::SIGSEGV);
+        let hidden_flags = if is_segv { self.added_fault_flags() } else { 0 };
         if wanted[0] > SIG_IGN {
+            self.note_handler(number as usize, wanted[1], wanted[3] as u64);
+            if is_segv {
+                wanted[1] = self.fault_flags_for_kernel(wanted[1]);
+            }
             // Record the handler before the first signal can arrive. A stale entry is harmless: it is not read while
             // the signal has no handler.
             self.process.set_handler(number as usize, wanted[0], wanted[1]);
@@ -118,7 +126,7 @@ impl<H: Host, T: Tool> Engine<H, T> {
         }
         if old != 0 {
             if before[0] == kernel_boundary::signal() {
-                before = [previous, before[1] & !SA_SIGINFO | previous_flags, before[2], before[3]];
+                before = [previous, before[1] & !(SA_SIGINFO | hidden_flags) | previous_flags, before[2], before[3]];
             } else if before[0] == kernel_boundary::fatal() {
                 before = default_action(&before);
             }
@@ -157,12 +165,13 @@ impl<H: Host, T: Tool> Engine<H, T> {
         self.arrive(area, ip, Arrival::Dispatcher, info.code > 0 && is_fault(info.number));
         area.blocked = 0;
         context.set_pc(kernel_boundary::go());
-        // SAFETY: the frame was built by the kernel, and the spill area holds the state to continue with.
-        unsafe { kernel_boundary::return_from_signal(frame) }
+        let resumed = signal_stack::keep(context, area);
+        // SAFETY: this is a copy of a frame that the kernel built, and the spill area holds the state to continue with.
+        unsafe { kernel_boundary::return_from_signal((&raw const resumed).expose_provenance() as u64) }
     }
 
-    /// Returns whether the signal can be delivered now. If it interrupted the translator, queues it again, blocks all
-    /// signals and returns `false`.
+    /// Returns whether the signal is for the program, and can be delivered now. If it interrupted the translator, queues it
+    /// again and blocks all signals.
     pub(crate) unsafe extern "C" fn arrived(
         number: i32,
         info: *const Info,
@@ -171,8 +180,13 @@ impl<H: Host, T: Tool> Engine<H, T> {
     ) -> bool {
         // SAFETY: both point into the frame that the kernel built for this handler.
         let (info, context) = unsafe { (&*info, &mut *context) };
+        // SAFETY: the area is this thread's, and points to its engine.
+        if unsafe { &*(*area).engine.cast::<Self>() }.repeats_write(info, context, area) {
+            return false;
+        }
         if kernel_boundary::locate(context.pc() as u64) != Location::Translator {
-            return true;
+            // SAFETY: the area is this thread's.
+            return !unsafe { signal_stack::raise_again(info, context, area) };
         }
         if info.code > 0 && is_fault(number) {
             // The translator itself faulted. Restore the default action, so that the process dies at the faulting
@@ -297,6 +311,10 @@ impl<H: Host, T: Tool> Engine<H, T> {
             engine.rewrite_frame(number, &mut *info, &mut *context);
             (&mut *area, engine)
         };
+        // SAFETY: as above.
+        signal_stack::hide(unsafe { &mut *context }, area);
+        engine.update_signal_stack(area);
+        engine.before_handler(number);
         engine.report_syscall(area, true);
         engine.host.scheduler().inspect(|scheduler| scheduler.handles(&area.progress, number as u32, false));
         let handler = engine.process.handlers[number as usize].load(Ordering::Acquire) as u64;
@@ -321,6 +339,20 @@ pub(crate) unsafe fn order_deferred(area: *mut Area) {
             super::requeue::move_to_front(&(&raw const (*area).requeued).read_volatile());
             (*area).requeued.number = 0;
         }
+    }
+}
+
+/// Called in a handler that returns without running the program's. A signal that has interrupted that handler is pending,
+/// and arrives by itself when the kernel restores the frame's mask. All signals are blocked until then.
+///
+/// # Safety
+/// `area` is the calling thread's.
+pub(super) unsafe fn cancel_deferral(area: *mut Area) {
+    block_all_signals();
+    // SAFETY: guaranteed by the caller. With all signals blocked, no other handler writes to the area.
+    unsafe {
+        order_deferred(area);
+        (&raw mut (*area).blocked).write_volatile(0);
     }
 }
 

@@ -16,7 +16,7 @@ use relive_sys::linux::constants::{self, neg_errno};
 use relive_sys::linux::signal::is_own_code;
 use relive_sys::linux::syscall::number::{
     ARCH_PRCTL, CLONE, CLONE3, EXIT, EXIT_GROUP, FORK, MMAP, MPROTECT, MREMAP, MUNMAP, PRCTL, RT_SIGACTION,
-    RT_SIGRETURN, SHMAT, VFORK,
+    RT_SIGRETURN, SHMAT, SIGALTSTACK, VFORK,
 };
 
 const ARCH_SET_GS: u64 = constants::ARCH_SET_GS as u64;
@@ -67,11 +67,17 @@ impl<H: Host, T: Tool> Engine<H, T> {
             return;
         }
         area.after = copy + SYSCALL_BYTES;
+        self.open_outputs(area.context.general[0] as usize, area);
         if self.schedule_syscall(area, out) {
             return;
         }
         let number = area.context.general[0] as usize;
         match number {
+            SIGALTSTACK => {
+                if let Some(result) = self.alternate_stack(area) {
+                    return self.complete_syscall(area, out, result);
+                }
+            }
             RT_SIGACTION => {
                 if let Some(result) = self.action(area) {
                     return self.complete_syscall(area, out, result);

@@ -68,6 +68,7 @@ impl<H: Host, T: Tool> Engine<H, T> {
     /// Calls the scheduler, and then looks the code up afresh, because other threads may have changed it meanwhile.
     fn stop(&self, area: &mut Area, scheduler: &dyn Scheduler, cause: Cause) {
         area.is_stepping = scheduler.stop(&area.progress, &mut area.context, cause) == Pace::Step;
+        self.after_stop(area);
         let ip = area.context.ip;
         // A single step has no points, so it also takes a thread past the one that it has just reached.
         if !(area.is_stepping || cause == Cause::Point) || !self.find_step(area, ip) {

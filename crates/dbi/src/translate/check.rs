@@ -10,7 +10,7 @@ use crate::assembler::Operand;
 use crate::decode::{Block, CHECKED_BYTES};
 use crate::host::Host;
 use crate::register::{Gpr, GprSet};
-use crate::spill_area::FLAGS;
+use crate::spill_area::{CHECKS_LEFT, FLAGS};
 use crate::state::State;
 use crate::tool::Tool;
 
@@ -57,6 +57,12 @@ impl<H: Host, T: Tool> Translation<'_, '_, H, T> {
         self.w.save_flags(true);
         if let Some(jump) = self.into_check.take() {
             self.w.code.bind(jump);
+        }
+        if self.params.reports_checks {
+            self.w.code.decrement(Operand::area(CHECKS_LEFT));
+            // js
+            self.w.code.bytes(&[0x0F, 0x88, 0, 0, 0, 0]);
+            self.add_exit(ExitKind::Report(self.w.code.offset() as u32), block.start, block.start);
         }
         let mut leave = None;
         for (number, part) in parts(block).enumerate() {

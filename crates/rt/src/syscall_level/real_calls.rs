@@ -2,8 +2,8 @@
 
 use super::task::{BUFFER_BYTES, Task};
 use super::{actions, is_replay, seccomp, vdso};
-use crate::environment::dispatch::program_memory::Program;
 use crate::gate::schedule::{self, direct};
+use crate::state::program_memory::Program;
 use crate::state::{checked_memory, vfork_child};
 use crate::tools::dbi;
 use relive_calls::{Bytes, Output, Resolved, When};

@@ -7,6 +7,7 @@
 
 pub mod counting;
 pub(crate) mod heap_watch;
+mod protector;
 pub(crate) mod watch_tool;
 
 use crate::state::control::{self, Mode};
@@ -17,7 +18,7 @@ use core::ops::Range;
 use core::ptr::NonNull;
 use core::sync::atomic::{AtomicBool, AtomicPtr, AtomicU64, Ordering};
 use relive_dbi::{
-    AREA_BYTES, Emulator, Engine, Error, Host, Kernel, Memory, Plain, Reserve, Scheduler, Tool, data_bytes,
+    AREA_BYTES, Emulator, Engine, Error, Host, Kernel, Memory, Plain, Protector, Reserve, Scheduler, Tool, data_bytes,
     read_own_memory,
 };
 use relive_sys::linux::constants::MADV_HUGEPAGE;
@@ -65,6 +66,13 @@ impl Host for Process {
     fn kernel(&self) -> Option<&dyn Kernel> {
         // SAFETY: the pointer is null or was made from a reference that lives for ever.
         unsafe { KERNEL.load(Ordering::Relaxed).as_ref() }.copied()
+    }
+
+    fn protector(&self) -> Option<&dyn Protector> {
+        // A debugger's checkpoints copy each thread's alternate stack, and at the syscall level the host makes its calls
+        // natively.
+        let is_serial = self.scheduler().is_some() && self.kernel().is_none() && !control::has_gdb_server();
+        if is_serial { Some(&protector::Serial) } else { None }
     }
 
     fn thread_memory(&self, reserve: Reserve) -> Option<NonNull<u8>> {

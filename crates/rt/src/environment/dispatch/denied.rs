@@ -3,8 +3,8 @@
 //! Their results follow from their arguments, so they have no records. The recorded program behaves differently from a
 //! native run here, so the user is warned.
 
-use super::program_memory::Program;
 use crate::state::control::{self, Mode};
+use crate::state::program_memory::Program;
 use crate::state::thread::Thread;
 use crate::state::{checked_memory, log};
 use crate::stream::writer;

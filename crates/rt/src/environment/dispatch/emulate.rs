@@ -3,7 +3,6 @@
 //!
 //! Nearly all calls that are not executed again in replay come here.
 
-use super::program_memory::Program;
 use super::{denied, output_size};
 use crate::environment::code::jit;
 use crate::environment::files::proc_exe;
@@ -17,6 +16,7 @@ use crate::gate::operation::{Action, are_accesses_wanted};
 use crate::gate::replay::{self, syscalls as replayed};
 use crate::gate::schedule;
 use crate::state::control::{self, Mode};
+use crate::state::program_memory::Program;
 use crate::state::reserved_fds;
 use crate::state::thread::Thread;
 use crate::stream::writer;

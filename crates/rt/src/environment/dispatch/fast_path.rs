@@ -184,7 +184,7 @@ unsafe extern "C" fn record_on_runtime_stack(
 #[cfg(test)]
 mod tests {
     use super::{Class, ROWS, is_plain_command};
-    use crate::environment::dispatch::program_memory::Program;
+    use crate::state::program_memory::Program;
     use relive_calls::{NUMBERS_END, Resolved};
     use relive_sys::linux::syscall::number::{
         CLOSE, EXIT_GROUP, FCNTL, FORK, GETPID, MMAP, MQ_TIMEDSEND, NEWFSTATAT, PPOLL, READ, RT_SIGACTION, SEMOP,

@@ -4,13 +4,13 @@
 //! These calls are not recorded, and replay does not match them against the trace. In replay, those that would be
 //! emulated get a made-up result.
 
-use super::program_memory::Program;
 use super::program_pid;
 use crate::environment::memory::{self, heap};
 use crate::environment::output::prints;
 use crate::environment::process::{self, exec, single_replay};
 use crate::environment::signals::pending;
 use crate::state::control::{self, Mode, has_environment};
+use crate::state::program_memory::Program;
 use crate::state::thread;
 use relive_calls::Resolved;
 use relive_patch::syscalls::cancellable::{self, SIGCANCEL};
