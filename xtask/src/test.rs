@@ -76,8 +76,8 @@ fn rest(tally: &mut Tally) -> Result<(), Box<dyn Error>> {
         // No other test needs a release build: the code that runs inside programs is optimised in every profile.
         stage("release build and installation", || dist::run(dist::Goal::CheckedPackages))?;
         stage("builds of earlier releases", released::build_all)?;
+        stage("interleavings", || tally.run(&mut interleavings()))?;
     }
-    stage("interleavings", || tally.run(&mut interleavings()))?;
     stage("examples in documentation", || tally.run(&mut run::cargo(&["test", "--doc", "--no-fail-fast"])))?;
     stage("other builds of glibc", || downloads.test())?;
     let mut tests = run::cargo(&["test", "--no-fail-fast"]);

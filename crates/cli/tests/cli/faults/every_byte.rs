@@ -41,7 +41,7 @@ fn with_changes(good: &[u8], mut visit: impl FnMut(&[u8], &str)) {
     }
 }
 
-#[test(full)]
+#[test(long)]
 fn no_change_of_a_finished_trace_goes_unnoticed() {
     let sample = SampleTrace::finished();
     let copy = sample.copy();
