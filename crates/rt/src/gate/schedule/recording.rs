@@ -27,6 +27,8 @@ const TICKS_PER_SYSCALL: u64 = 500;
 const TICKS_PER_POINT: u64 = 50;
 /// A thread checks about this often whether it keeps a woken thread waiting. Such a thread tends to block again soon.
 const CHECK_INTERVAL: u64 = 1 << 15;
+/// A slice that may end this many times later takes only one trip through the dispatcher.
+const LATE_END_FACTOR: u64 = 8;
 /// For this many ticks a thread in one of libc's own signal handlers is not preempted.
 const HANDLER_TICKS_MAX: u64 = 1 << 20;
 
@@ -54,6 +56,8 @@ pub(super) struct State {
     pauses: Cell<u32>,
     /// How often it has reached a named access.
     hits: Cell<u64>,
+    /// No other thread could run when its last slice of this run ended.
+    is_alone: Cell<bool>,
     /// Its next stop is a point.
     is_at_point: Cell<bool>,
     /// It is in one of libc's own signal handlers, which a replay does not run.
@@ -85,6 +89,7 @@ impl State {
         postponed: Cell::new(Decision::Yield),
         pauses: Cell::new(0),
         hits: Cell::new(0),
+        is_alone: Cell::new(false),
         is_at_point: Cell::new(false),
         is_unrepeatable: Cell::new(false),
         handler_start: Cell::new(None),
@@ -139,7 +144,9 @@ fn set_budget(thread: &Thread) {
         // Each stop shortens the slice, so only exact ones let a seed keep its decisions.
         progress.allow(left.min(CHECK_INTERVAL));
     } else {
-        progress.allow_between(left.min(CHECK_INTERVAL / 2), left.min(2 * CHECK_INTERVAL));
+        // The slices of a thread without a rival stay short, and nobody gains from their exact ends.
+        let most = if state.is_alone.get() { left.saturating_mul(LATE_END_FACTOR) } else { left };
+        progress.allow_between(left.min(CHECK_INTERVAL / 2), most.min(2 * CHECK_INTERVAL));
     }
     if has_arrived_signal() {
         request_stop(thread);
@@ -243,6 +250,7 @@ pub(super) fn resume(thread: &Thread, wake: Wake) {
     thread.join_clock(domain.clock.load(Relaxed));
     thread.serial.run_start.set(thread.serial.progress().ticks());
     state.steps_left.set(0);
+    state.is_alone.set(false);
     start_slice(thread);
 }
 
@@ -429,7 +437,8 @@ fn decide_when_due(thread: &Thread, context: &Context) -> Decision {
             state.is_unrepeatable.get()
                 & state.handler_start.get().is_some_and(|start| now - start < HANDLER_TICKS_MAX),
         );
-        if !state.is_unrepeatable.get() && has_rival(thread) {
+        state.is_alone.set(!has_rival(thread));
+        if !state.is_unrepeatable.get() && !state.is_alone.get() {
             thread.serial.recording.follow(policy::at_slice_end());
         }
         start_slice(thread);
