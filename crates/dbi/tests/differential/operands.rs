@@ -128,7 +128,7 @@ impl Aimed {
         let mut rest = self.target(access.segment(), bank, random).wrapping_sub(access.displacement());
         let base = number(access.base());
         // The index of `xlat` is a byte, which the margin covers.
-        let index = number(access.index()).filter(|_| access.index() != Register::AL);
+        let index = if access.index() == Register::AL { None } else { number(access.index()) };
         let scale = u64::from(access.scale());
         let (solved, factor) = match (base, index) {
             (None, None) => return,

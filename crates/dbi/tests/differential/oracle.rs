@@ -55,7 +55,7 @@ impl Stepper<'_> {
     /// Notes a step, and returns its context with the trap flag.
     fn step(&mut self, frame: &Frame, is_from_handler: bool) -> Context {
         let ip = frame.context.ip;
-        let last = self.steps.last().filter(|_| !is_from_handler).map(|step| &step.instruction);
+        let last = if is_from_handler { None } else { self.steps.last().map(|step| &step.instruction) };
         let is_repetition = last.is_some_and(|last| last.is_string_instruction() && last.ip() == ip);
         let is_arrival = last.is_none_or(|last| is_indirect(last) || ip <= last.ip() || !is_counted(last.ip()));
         let is_counted = is_counted(ip) && SUSPEND_WORD.get() == 0;
