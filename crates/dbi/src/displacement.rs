@@ -16,7 +16,7 @@ pub(crate) struct Displacement {
 
 impl Displacement {
     /// # Safety
-    /// The word around `address` lies in the cache, and nobody else writes to it while the result exists.
+    /// The word around `address` lies in the cache, and no other thread writes to it while the result exists.
     pub(crate) unsafe fn at(address: u64) -> Self {
         let within = address as usize % 8;
         assert!(within <= 4, "a linkable displacement must lie within one aligned word");

@@ -87,7 +87,7 @@ pub struct RecordOptions<'a> {
     /// What the launcher's earlier recordings have found. After the first of them a trace may lack the checksums of its
     /// copies, so a caller that keeps it calls [`FileStore::take_in`].
     pub memory: &'a Memory,
-    /// Nobody reads the trace unless it is completed, so it needs no manifest until then.
+    /// The trace is read only once it is completed, so it needs no manifest until then.
     pub is_provisional: bool,
 }
 

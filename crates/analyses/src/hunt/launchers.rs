@@ -19,7 +19,7 @@ use std::os::unix::net::UnixStream;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-/// How long a relive process that is told to end may take to remove its files. It is then killed.
+/// How long a relive process may take to remove its files after a request to exit. It is then killed.
 pub(super) const GRACE: Duration = Duration::from_secs(2);
 
 /// One run.

@@ -144,7 +144,7 @@ fn set_budget(thread: &Thread) {
         // Each stop shortens the slice, so only exact ones let a seed keep its decisions.
         progress.allow(left.min(CHECK_INTERVAL));
     } else {
-        // The slices of a thread without a rival stay short, and nobody gains from their exact ends.
+        // The slices of a thread without a rival stay short, and need not end at an exact tick.
         let most = if state.is_alone.get() { left.saturating_mul(LATE_END_FACTOR) } else { left };
         progress.allow_between(left.min(CHECK_INTERVAL / 2), most.min(2 * CHECK_INTERVAL));
     }
