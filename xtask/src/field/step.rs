@@ -6,7 +6,7 @@ use super::workload;
 use crate::bench::measure::children_seconds;
 use crate::run::{self, Failure, Outcome, at};
 use nix::sys::signal::{Signal, kill};
-use nix::sys::wait::waitpid;
+use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
 use nix::unistd::Pid;
 use std::fs::{self, File};
 use std::os::unix::process::ExitStatusExt;
@@ -132,14 +132,19 @@ fn wait(mut child: Child, limit: Duration) -> std::io::Result<Option<i32>> {
 }
 
 /// Kills and reaps children until there is none. The children of each become ours.
+///
+/// The wait must not block. The thread of [`wait`] can reap the shell first, and an orphan that was not ours when we
+/// listed the children would then be waited for without having been killed.
 fn end_descendants() {
     loop {
         for child in run::children_of(std::process::id()) {
             // It fails only if the child has ended meanwhile.
             let _ = kill(Pid::from_raw(child.cast_signed()), Signal::SIGKILL);
         }
-        if waitpid(None, None).is_err() {
-            return;
+        match waitpid(None, Some(WaitPidFlag::WNOHANG)) {
+            Ok(WaitStatus::StillAlive) => std::thread::sleep(Duration::from_millis(1)),
+            Ok(_) => {}
+            Err(_) => return,
         }
     }
 }
@@ -158,6 +163,11 @@ mod tests {
         let ended = steps.run("daemon", "setsid sleep 6000 & printf /proc/$!", Duration::from_mins(1)).unwrap();
         assert_eq!(ended.status, Some(0));
         assert!(!Path::new(str::from_utf8(&ended.stdout).unwrap()).exists());
-        assert_eq!(steps.run("hang", "sleep 6000", Duration::from_millis(50)).unwrap().status, None);
+        // Each round leaves a chain of orphans, while another thread waits for the shell.
+        for _ in 0..20 {
+            let ended = steps.run("hang", "(sleep 6000; true); true", Duration::from_millis(10)).unwrap();
+            assert_eq!(ended.status, None);
+            assert_eq!(crate::run::children_of(std::process::id()), []);
+        }
     }
 }
