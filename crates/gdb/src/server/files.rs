@@ -9,6 +9,7 @@ use gdbstub::target::ext::host_io::{
     HostIoOpenOps, HostIoPread, HostIoPreadOps,
 };
 use relive_host::maps::Mapping;
+use relive_sys::image::address_map::CODE_CACHE;
 use relive_sys::linux::syscall::RUNTIME_AREA;
 use std::ffi::OsStr;
 use std::fs;
@@ -25,7 +26,8 @@ fn without_runtime(text: &[u8]) -> Vec<u8> {
     let mut is_kept = true;
     let keeps = |line: &&[u8]| {
         if let Some(mapping) = Mapping::parse(line) {
-            is_kept = !RUNTIME_AREA.contains(&(mapping.range.start as usize));
+            let start = mapping.range.start as usize;
+            is_kept = !RUNTIME_AREA.contains(&start) && !CODE_CACHE.contains(&start);
         }
         is_kept
     };

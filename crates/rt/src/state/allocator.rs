@@ -34,6 +34,16 @@ pub(crate) fn around_fork(fork: impl FnOnce()) {
     drop(blocks);
 }
 
+/// Carves further blocks from the `bytes` bytes at `start`.
+///
+/// # Safety
+/// That memory is writable, and nothing else ever uses it.
+pub(crate) unsafe fn continue_in(start: usize, bytes: usize) {
+    let mut blocks = BLOCKS.lock();
+    blocks.next = start;
+    blocks.end = start + bytes;
+}
+
 /// Resets the lock in a fork child, and abandons the chunk from which another thread may have been carving a block.
 ///
 /// # Safety

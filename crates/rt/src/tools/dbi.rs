@@ -7,6 +7,7 @@
 
 pub mod counting;
 pub(crate) mod heap_watch;
+mod memory;
 mod protector;
 pub(crate) mod watch_tool;
 
@@ -18,20 +19,12 @@ use core::ops::Range;
 use core::ptr::NonNull;
 use core::sync::atomic::{AtomicBool, AtomicPtr, AtomicU64, Ordering};
 use relive_dbi::{
-    AREA_BYTES, Emulator, Engine, Error, Host, Kernel, Memory, Plain, Protector, Reserve, Scheduler, Tool, data_bytes,
-    read_own_memory,
+    AREA_BYTES, Emulator, Engine, Error, Host, Kernel, Plain, Protector, Reserve, Scheduler, Tool, read_own_memory,
 };
-use relive_sys::linux::constants::MADV_HUGEPAGE;
-use relive_sys::linux::syscall::number::MPROTECT;
-use relive_sys::linux::syscall::{self, syscall6};
 use relive_trace::control::flag;
 use watch_tool::WatchTool;
 
-/// The size of the code cache, enough for large programs. Only the part in use is touched.
-const CODE_BYTES: usize = 256 << 20;
-/// The part of the code cache that has no huge pages.
-const SMALL_PAGES_BYTES: usize = 1 << 20;
-const READ_WRITE_EXECUTE: usize = 7;
+pub use memory::map;
 
 /// How often code had to run natively, and how often a thread was found outside the translator.
 static LOST: AtomicU64 = AtomicU64::new(0);
@@ -106,27 +99,6 @@ impl Host for Process {
 /// Returns how often code ran natively, and how often a thread was found to have left the translator.
 pub fn not_translated() -> [u64; 2] {
     [LOST.load(Ordering::Relaxed), ESCAPED.load(Ordering::Relaxed)]
-}
-
-/// Maps zeroed private memory.
-pub fn map(bytes: usize) -> Option<NonNull<u8>> {
-    let at = syscall::mmap(bytes, syscall::MAP_PRIVATE_ANONYMOUS, -1, 0);
-    if at < 0 { None } else { NonNull::new(at as *mut u8) }
-}
-
-/// Maps the engine's code cache and data.
-fn memory() -> Option<Memory> {
-    let code = map(CODE_BYTES)?;
-    // SAFETY: this changes the protection of the new mapping only.
-    let executable = unsafe { syscall6(MPROTECT, code.as_ptr().addr(), CODE_BYTES, READ_WRITE_EXECUTE, 0, 0, 0) == 0 };
-    // Hot blocks lie far apart in a large program. A small one does not get as far as the first huge page. The upper
-    // half has what rarely runs.
-    let rest = code.as_ptr().addr() + SMALL_PAGES_BYTES;
-    // SAFETY: the advice changes no contents.
-    unsafe { syscall6(syscall::number::MADVISE, rest, CODE_BYTES / 2, MADV_HUGEPAGE, 0, 0, 0) };
-    let data_bytes = data_bytes(CODE_BYTES);
-    let data = map(data_bytes)?;
-    executable.then_some(Memory { code, code_bytes: CODE_BYTES, data, data_bytes })
 }
 
 /// True if this process is to be translated. The session decides, or the environment if there is no session.
@@ -238,7 +210,7 @@ pub fn engine<H: Host, T: Tool>(host: H, tool: T) -> Result<&'static Engine<H, T
     let storage = map(size_of::<Engine<H, T>>()).ok_or(Error::Memory)?.cast::<Engine<H, T>>();
     // SAFETY: the mappings are new and nothing else uses them.
     unsafe {
-        let engine = Engine::new(memory().ok_or(Error::Memory)?, host, tool)?;
+        let engine = Engine::new(memory::for_engine().ok_or(Error::Memory)?, host, tool)?;
         storage.write(engine.whole_process());
         Ok(storage.as_ref())
     }

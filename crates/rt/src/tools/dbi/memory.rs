@@ -1,0 +1,70 @@
+//! Maps the translator's memory.
+
+use crate::state::allocator;
+use core::ptr::NonNull;
+use relive_dbi::{Memory, data_bytes};
+use relive_sys::image::address_map::{CODE_CACHE, OWN};
+use relive_sys::linux::constants::{MADV_HUGEPAGE, MAP_FIXED_NOREPLACE};
+use relive_sys::linux::syscall::number::{MADVISE, MMAP, MPROTECT};
+use relive_sys::linux::syscall::{self, MAP_PRIVATE_ANONYMOUS, syscall6};
+
+/// The size of the code cache, enough for large programs. Only the part in use is touched.
+const CODE_BYTES: usize = CODE_CACHE.end - CODE_CACHE.start;
+/// The part of the code cache that has no huge pages. Clearing one takes as long as a hundred page faults.
+const SMALL_PAGES_BYTES: usize = 1 << 20;
+/// Room for the tables that the decoder allocates.
+const DECODER_BYTES: usize = 1 << 20;
+const HUGE_PAGE: usize = 2 << 20;
+const READ_WRITE: usize = 3;
+const READ_WRITE_EXECUTE: usize = 7;
+
+/// Maps zeroed private memory.
+pub fn map(bytes: usize) -> Option<NonNull<u8>> {
+    let at = syscall::mmap(bytes, MAP_PRIVATE_ANONYMOUS, -1, 0);
+    if at < 0 { None } else { NonNull::new(at as *mut u8) }
+}
+
+/// Like [`map`], at the start of a huge page.
+fn map_aligned(bytes: usize) -> Option<NonNull<u8>> {
+    let start = map(bytes + HUGE_PAGE)?;
+    // SAFETY: the mapping has room for the gap.
+    Some(unsafe { start.add(start.align_offset(HUGE_PAGE)) })
+}
+
+/// Maps [`CODE_CACHE`], if the process has the fixed address map and that range is free.
+fn map_near_libraries() -> Option<NonNull<u8>> {
+    if !OWN.contains(&(map_near_libraries as *const ()).addr()) {
+        return None;
+    }
+    let flags = MAP_PRIVATE_ANONYMOUS as usize | MAP_FIXED_NOREPLACE;
+    // SAFETY: a new mapping, at a free address or not at all, aliases nothing.
+    let at = unsafe { syscall6(MMAP, CODE_CACHE.start, CODE_BYTES, READ_WRITE, flags, usize::MAX, 0) };
+    if at < 0 { None } else { NonNull::new(at as *mut u8) }
+}
+
+fn use_huge_pages(start: usize, bytes: usize) {
+    // SAFETY: the advice changes no contents.
+    unsafe { syscall6(MADVISE, start, bytes, MADV_HUGEPAGE, 0, 0, 0) };
+}
+
+/// Maps the engine's code cache and data.
+pub(super) fn for_engine() -> Option<Memory> {
+    let code = map_near_libraries().or_else(|| map(CODE_BYTES))?;
+    // SAFETY: this changes the protection of the new mapping only.
+    if unsafe { syscall6(MPROTECT, code.addr().get(), CODE_BYTES, READ_WRITE_EXECUTE, 0, 0, 0) } != 0 {
+        return None;
+    }
+    // Hot blocks lie far apart in a large program. A small one does not get as far as the first huge page. The upper
+    // half has what rarely runs.
+    use_huge_pages(code.addr().get() + SMALL_PAGES_BYTES, CODE_BYTES / 2);
+    let data_bytes = data_bytes(CODE_BYTES);
+    let decoder = map_aligned(DECODER_BYTES + data_bytes)?;
+    // The data begins with the lookup tables. These and the decoder's fill one huge page, whatever the program is.
+    use_huge_pages(decoder.addr().get(), HUGE_PAGE);
+    // SAFETY: the mapping is new, and the allocator and the engine get separate parts of it.
+    let data = unsafe {
+        allocator::continue_in(decoder.addr().get(), DECODER_BYTES);
+        decoder.add(DECODER_BYTES)
+    };
+    Some(Memory { code, code_bytes: CODE_BYTES, data, data_bytes })
+}
