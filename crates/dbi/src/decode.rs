@@ -51,8 +51,12 @@ pub(crate) struct Block {
     bytes: [u8; SOURCE_BYTES],
     instructions: [Instruction; INSTRUCTIONS_MAX],
     flows: [Flow; INSTRUCTIONS_MAX],
+    /// A bit for each instruction that [`is_ordinary`].
+    ordinary: u64,
     count: usize,
 }
+
+const _: () = assert!(INSTRUCTIONS_MAX <= u64::BITS as usize);
 
 impl Block {
     /// Memory for a block.
@@ -62,6 +66,7 @@ impl Block {
             bytes: [0; SOURCE_BYTES],
             instructions: [Instruction::default(); INSTRUCTIONS_MAX],
             flows: [Flow::Next; INSTRUCTIONS_MAX],
+            ordinary: 0,
             count: 0,
         }
     }
@@ -77,6 +82,7 @@ impl Block {
     pub(crate) fn decode(&mut self, start: u64, read: impl FnOnce(&mut [u8]) -> usize) -> Result<(), Error> {
         self.start = start;
         self.count = 0;
+        self.ordinary = 0;
         let length = read(&mut self.bytes).min(SOURCE_BYTES);
         if length == 0 {
             return Err(Error::Unreadable { ip: start });
@@ -86,6 +92,12 @@ impl Block {
         while self.count < INSTRUCTIONS_MAX && decoder.can_decode() {
             let instruction = &mut self.instructions[self.count];
             decoder.decode_out(instruction);
+            if is_ordinary(instruction) {
+                self.flows[self.count] = Flow::Next;
+                self.ordinary |= 1 << self.count;
+                self.count += 1;
+                continue;
+            }
             let at = (instruction.ip() - start) as usize;
             let short = is_short_branch(instruction, &self.bytes[at..at + instruction.len()]);
             let flow = match if short { Err(Refusal::ShortOperand) } else { flow(instruction) } {
@@ -158,6 +170,17 @@ impl Block {
         &self.flows[..self.count]
     }
 
+    /// The indices of the instructions, in ascending order. Those that [`is_ordinary`] are left out, unless `has_all`.
+    pub(crate) fn indices(&self, has_all: bool) -> impl Iterator<Item = usize> + use<> {
+        let count = self.count;
+        let mut rest = if has_all { u64::MAX } else { !self.ordinary };
+        core::iter::from_fn(move || {
+            let index = rest.trailing_zeros() as usize;
+            rest &= rest.wrapping_sub(1);
+            (index < count).then_some(index)
+        })
+    }
+
     /// The instruction's bytes in the program.
     pub(crate) fn bytes_of(&self, instruction: &Instruction) -> &[u8] {
         let at = (instruction.ip() - self.start) as usize;
@@ -168,6 +191,25 @@ impl Block {
     pub(crate) fn end(&self) -> u64 {
         self.instructions().last().map_or(self.start, Instruction::next_ip)
     }
+}
+
+/// Whether the instruction is of a common kind that runs unchanged at any address, does not branch and is not atomic. This
+/// test spares most instructions all others.
+#[inline(always)]
+fn is_ordinary(instruction: &Instruction) -> bool {
+    use Mnemonic::{
+        Add, And, Cmp, Dec, Imul, Inc, Lea, Mov, Movaps, Movdqa, Movdqu, Movq, Movsxd, Movups, Movzx, Nop, Or, Pop,
+        Push, Pxor, Sar, Shl, Shr, Sub, Test, Xor, Xorps,
+    };
+    let is_common = matches!(instruction.mnemonic(), Mov | Movzx | Movsxd | Lea | Push | Pop | Nop)
+        || matches!(instruction.mnemonic(), Add | Sub | Inc | Dec | Imul | Cmp | Test)
+        || matches!(instruction.mnemonic(), And | Or | Xor | Shl | Shr | Sar)
+        || matches!(instruction.mnemonic(), Movaps | Movups | Movdqa | Movdqu | Movq | Pxor | Xorps);
+    is_common
+        && !instruction.has_lock_prefix()
+        && !instruction.is_ip_rel_memory_operand()
+        && ![instruction.segment_prefix(), instruction.op0_register(), instruction.op1_register()]
+            .contains(&Register::GS)
 }
 
 /// Whether the instruction writes to memory outside the current stack frame.

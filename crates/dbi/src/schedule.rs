@@ -49,6 +49,11 @@ pub trait Scheduler: Sync {
     /// Like [`Self::is_point`], for an instruction of any kind, counted or not.
     fn is_breakpoint(&self, address: u64) -> bool;
 
+    /// Whether there may be a breakpoint, or a point of the kind [`PointKind::Access`]. If not, translation is faster.
+    fn names_instructions(&self) -> bool {
+        true
+    }
+
     /// Called before the counted instruction at `context.ip`. The thread continues with `context`.
     fn stop(&self, progress: &Progress, context: &mut Context, cause: Cause) -> Pace;
 

@@ -1,7 +1,7 @@
 //! Adds a block to the cache: reads and decodes the program's code, translates it, and registers the result.
 
 use super::{Cache, EntryPoint, Exit, Fragment, NONE, Wanted};
-use crate::decode::{Block, SOURCE_BYTES};
+use crate::decode::{Block, Flow, SOURCE_BYTES};
 use crate::error::Error;
 use crate::host::Host;
 use crate::layout::CodeKind;
@@ -47,9 +47,20 @@ impl Cache {
         let mut decoded = self.decoded.take().expect("one block is translated at a time");
         let block = &mut decoded[0];
         let kind = self.decode(&sources.host, block, wanted.start, is_step);
+        self.prefetch_successors(block);
         let number = kind.and_then(|kind| self.add(sources, block, kind, wanted, is_step));
         self.decoded = Some(decoded);
         number
+    }
+
+    /// Prepares the look-ups that link the block's exits, and that of the code to which its call returns.
+    fn prefetch_successors(&self, block: &Block) {
+        self.index.prefetch(block.end());
+        for index in block.indices(false) {
+            if let Flow::Conditional(target) | Flow::Jump(target) | Flow::Call(target) = block.flows()[index] {
+                self.index.prefetch(target);
+            }
+        }
     }
 
     /// Decodes the block at `start`. Returns whether its code can change, and ends the block where the answer differs.

@@ -6,6 +6,7 @@ use crate::arena::{Arena, Array};
 use crate::spill_area::{Area, Context};
 use crate::state::{Place, State};
 use crate::translate::ExitKind;
+use core::arch::x86_64::{_MM_HINT_T0, _mm_prefetch};
 
 /// Multiplier for Fibonacci hashing: odd, and close to 2^64 divided by the golden ratio (Knuth, *The Art of Computer
 /// Programming* 3, 6.4).
@@ -82,6 +83,13 @@ impl Index {
         let tag = Self::slot_for(0, start) >> NUMBER_BITS;
         let blocks = used.filter(move |&slot| slot != TOMBSTONE && slot >> NUMBER_BITS == tag).map(Self::number_in);
         blocks.filter(move |&block| fragments[block as usize].start == start)
+    }
+
+    /// Starts loading the first slot for `start`. In a large program it is rarely in the processor's caches.
+    pub(super) fn prefetch(&self, start: u64) {
+        let slot = &raw const self.all[self.slot_count | hash(start, self.slot_count)];
+        // SAFETY: a prefetch has no effect on memory.
+        unsafe { _mm_prefetch::<_MM_HINT_T0>(slot.cast()) };
     }
 
     pub(super) fn find(&self, start: u64, fragments: &[Fragment]) -> Option<u32> {

@@ -1,6 +1,6 @@
 //! Tests of where blocks end and which instructions are refused.
 
-use super::{Block, Flow, Flow as F, INSTRUCTIONS_MAX, flow};
+use super::{Block, Flow, Flow as F, INSTRUCTIONS_MAX, flow, is_locked};
 use crate::error::{Error, Refusal};
 use crate::host::Host;
 use proptest::prelude::*;
@@ -106,7 +106,13 @@ proptest! {
                 let count = block.instructions().len();
                 prop_assert!((1..=INSTRUCTIONS_MAX).contains(&count));
                 let mut ip = START;
-                for instruction in block.instructions() {
+                prop_assert!(block.indices(true).eq(0..count));
+                for (index, instruction) in block.instructions().iter().enumerate() {
+                    prop_assert_eq!(flow(instruction), Ok(block.flows()[index]));
+                    let is_special = block.flows()[index] != Flow::Next
+                        || is_locked(instruction)
+                        || instruction.is_ip_rel_memory_operand();
+                    prop_assert!(!is_special || block.indices(false).any(|other| other == index));
                     prop_assert_eq!(instruction.ip(), ip);
                     let at = (ip - START) as usize;
                     prop_assert_eq!(block.bytes_of(instruction), &bytes[at..at + instruction.len()]);

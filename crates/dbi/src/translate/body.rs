@@ -10,7 +10,7 @@ use crate::inserter::Inserter;
 use crate::liveness::{Liveness, Page};
 use crate::register::GprSet;
 use crate::relocate::needs_liveness;
-use crate::schedule::{PointKind, Role};
+use crate::schedule::{PointKind, Role, Scheduler};
 use crate::tool::{DecodedBlock, Note, Site, Tool, Treatment};
 use iced_x86::{Instruction, InstructionInfoFactory, InstructionInfoOptions, Mnemonic};
 
@@ -20,9 +20,9 @@ impl<H: Host, T: Tool> Translation<'_, '_, H, T> {
         let tool = self.params.tool;
         let keeps_dead_values = tool.keeps_dead_values();
         let code = self.w.code.here();
-        let borrows = |instruction| needs_liveness(instruction, code, keeps_dead_values);
+        let borrows = |index: usize| needs_liveness(&self.block.instructions()[index], code, keeps_dead_values);
         let is_skipped = tool.skips(&(self.block.start..self.block.end()));
-        if is_skipped && self.w.spilled() == GprSet::NONE && !self.block.instructions().iter().any(borrows) {
+        if is_skipped && self.w.spilled() == GprSet::NONE && !self.block.indices(false).any(borrows) {
             self.copy_all(factory);
         } else {
             self.instrument_all(factory);
@@ -38,7 +38,9 @@ impl<H: Host, T: Tool> Translation<'_, '_, H, T> {
     fn copy_all(&mut self, factory: &mut InstructionInfoFactory) {
         let block = self.block;
         let mut run_start = block.start;
-        for (index, (instruction, &flow)) in block.instructions().iter().zip(block.flows()).enumerate() {
+        for index in block.indices(self.params.host.scheduler().is_some_and(Scheduler::names_instructions)) {
+            let instruction = &block.instructions()[index];
+            let flow = block.flows()[index];
             let is_point = self.is_point(instruction, flow, factory);
             let is_emulated = self.is_emulated(instruction);
             let is_changed = instruction.is_ip_rel_memory_operand() || is_nondeterministic(instruction);

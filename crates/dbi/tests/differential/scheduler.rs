@@ -113,6 +113,10 @@ impl Scheduler for RandomHost {
         false
     }
 
+    fn names_instructions(&self) -> bool {
+        self.steps
+    }
+
     fn stop(&self, progress: &Progress, context: &mut Context, cause: Cause) -> Pace {
         let mut script = self.script.lock().unwrap();
         script.stops.push(Stop { context: *context, ticks: progress.ticks(), cause });

@@ -73,6 +73,11 @@ pub(super) fn is_site(address: u64) -> bool {
     search().sites.find(&[address]).is_some()
 }
 
+/// Whether [`is_site`] holds for any address.
+pub(super) fn has_sites() -> bool {
+    search().sites.all().next().is_some()
+}
+
 /// Called in a fork child, which has none of the held threads.
 pub(super) fn forked() {
     if is_on() {

@@ -24,7 +24,7 @@ use relive_sys::linux::syscall::number::{
 };
 use relive_sys::linux::{procfs, syscall};
 use relive_trace::control::flag;
-use relive_trace::control::scheduler::{MEMBERS, strategy};
+use relive_trace::control::scheduler::{MEMBERS, option, strategy};
 use relive_trace::schedule::Entry;
 
 /// The signals with which libc cancels a thread, and changes the credentials of all threads.
@@ -88,6 +88,10 @@ impl Scheduler for Hooks {
         debugger::is_breakpoint(address)
             || (is_delayed || holds::is_site(address) || inspection::is_breakpoint(address))
                 && code::is_counted(address as usize)
+    }
+
+    fn names_instructions(&self) -> bool {
+        control::has_gdb_server() || policy::names_any() || holds::has_sites() || policy::has_option(option::INSPECTS)
     }
 
     fn stop(&self, progress: &Progress, context: &mut Context, cause: Cause) -> Pace {

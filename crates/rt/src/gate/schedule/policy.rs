@@ -42,6 +42,11 @@ pub(super) fn is_named(address: u64) -> bool {
     chaos().accesses.iter().map(|access| access.load(Relaxed)).take_while(|&it| it != 0).any(|it| it == address)
 }
 
+/// Whether [`is_named`] may hold for any address.
+pub(super) fn names_any() -> bool {
+    has_strategy(strategy::ACCESSES) || chaos().accesses[0].load(Relaxed) != 0
+}
+
 fn kind() -> Kind {
     if is_driven() {
         return Kind::Driven;
