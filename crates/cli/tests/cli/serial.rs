@@ -7,6 +7,7 @@ mod hot_code;
 mod hunt;
 mod invariants;
 mod log;
+mod pipes;
 mod programs;
 mod stops;
 mod ticks;

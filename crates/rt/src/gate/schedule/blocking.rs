@@ -5,8 +5,8 @@
 
 use crate::upcalls;
 use relive_calls::Blocking;
-use relive_sys::linux::syscall::number::{NEWFSTATAT, WRITE};
-use relive_sys::linux::syscall::{self, syscall6};
+use relive_sys::linux::syscall::number::{NEWFSTATAT, PREADV2, PWRITEV2, READ, WRITE};
+use relive_sys::linux::syscall::{self, EPIPE, syscall6};
 
 const AT_FDCWD: usize = -100isize as usize;
 /// A pipe that is writable has room for this many bytes.
@@ -38,6 +38,28 @@ pub(super) fn is_prompt(number: usize, arguments: &[usize; 6]) -> bool {
         Some(Blocking::OnDevice) => is_regular(),
         _ => false,
     }
+}
+
+/// Makes a `read` or `write` on a pipe, if it needs no wait, and returns its result.
+///
+/// Asking first would not do, because another process may take the data or the room meanwhile. Linux allows the flag for
+/// pipes since version 6.4.
+pub(super) fn try_on_pipe(number: usize, &[fd, buffer, bytes, ..]: &[usize; 6]) -> Option<isize> {
+    const RWF_NOWAIT: usize = 8;
+    let vectored = match number {
+        READ => PREADV2,
+        // A longer one could be cut short.
+        WRITE if bytes <= PIPE_BUF => PWRITEV2,
+        _ => return None,
+    };
+    if !syscall::file_stat(fd as u32)?.is_pipe() {
+        return None;
+    }
+    let vector = [buffer, bytes];
+    // SAFETY: the program's own call. The offset -1 stands for none.
+    let result = unsafe { syscall6(vectored, fd, vector.as_ptr().addr(), 1, usize::MAX, 0, RWF_NOWAIT) };
+    // After any other error the original call gives the right one. It would raise a second `SIGPIPE`, though.
+    (result >= 0 || result == EPIPE).then_some(result)
 }
 
 /// Whether the path names something other than a regular file or a folder. Opening a FIFO or a terminal may block.

@@ -289,10 +289,19 @@ fn record_syscall(thread: &Thread, number: usize, arguments: &[usize; 6], pc: us
         }
         _ if is_syscall_level() || is_program_syscall(pc) => {
             recording::charge_syscall(thread);
+            if !blocking::may_block(number, arguments) {
+                return SyscallAction::Execute;
+            }
             // Without a rival, ending the run costs less than finding out whether the call blocks. But the switches
-            // of an adversarial run must not depend on when a rival wakes up.
-            blocking::may_block(number, arguments)
-                && !((policy::is_chaotic() || recording::has_rival(thread)) && blocking::is_prompt(number, arguments))
+            // of an adversarial run must not depend on when a rival wakes up, or on what a pipe holds.
+            let has_rival = !policy::is_chaotic() && recording::has_rival(thread);
+            if (has_rival || policy::is_chaotic()) && blocking::is_prompt(number, arguments) {
+                return SyscallAction::Execute;
+            }
+            if has_rival && let Some(result) = blocking::try_on_pipe(number, arguments) {
+                return SyscallAction::Return(result as i64);
+            }
+            true
         }
         _ => false,
     };

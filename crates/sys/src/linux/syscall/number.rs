@@ -144,6 +144,7 @@ pub const EXECVEAT: usize = general::__NR_execveat as usize;
 pub const MEMBARRIER: usize = general::__NR_membarrier as usize;
 pub const COPY_FILE_RANGE: usize = general::__NR_copy_file_range as usize;
 pub const FALLOCATE: usize = general::__NR_fallocate as usize;
+pub const PREADV2: usize = general::__NR_preadv2 as usize;
 pub const PWRITEV2: usize = general::__NR_pwritev2 as usize;
 pub const STATX: usize = general::__NR_statx as usize;
 pub const RSEQ: usize = general::__NR_rseq as usize;

@@ -140,6 +140,12 @@ impl Stat {
         self.mode & TYPE == REGULAR
     }
 
+    /// Whether the file is a pipe or a FIFO.
+    pub fn is_pipe(&self) -> bool {
+        const FIFO: u32 = 0o010_000;
+        self.mode & TYPE == FIFO
+    }
+
     /// Whether the file is `/dev/zero`, whose mappings are anonymous memory.
     pub fn is_dev_zero(&self) -> bool {
         const CHARACTERS: u32 = 0o020_000;
