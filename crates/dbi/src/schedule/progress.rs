@@ -84,7 +84,7 @@ impl Progress {
     }
 
     /// The number of ticks so far.
-    #[inline]
+    #[inline(always)]
     pub fn ticks(&self) -> u64 {
         let low = self.shares.iter().fold(0u32, |sum, share| sum.wrapping_add(Share::ticks_in(share.0.load(Relaxed))));
         let limit = self.limit.load(Relaxed);

@@ -142,7 +142,7 @@ pub fn shared_joining_no_signals(clock: &AtomicU64, also: u64, kind: Kind) {
 
 /// Records an event that comes after the clock value `clock`, and runs no deferred signal handlers. The caller updates
 /// the objects, whose locks it holds.
-#[inline]
+#[inline(always)]
 pub(crate) fn after_no_signals(mut clock: u64, kind: Kind) {
     let Some(thread) = recorder_no_signals(clock) else { return };
     thread.tally[kind.family() as usize].set(thread.tally[kind.family() as usize].get() + 1);
@@ -282,7 +282,7 @@ fn recorder(clock: u64) -> Option<&'static Thread> {
 
 /// Returns the calling thread, if it records. The fast path is closed from a fork until the end of the fork handlers,
 /// so a child gets here, and gets its own chunk, before it could write into its parent's.
-#[inline]
+#[inline(always)]
 fn recorder_no_signals(clock: u64) -> Option<&'static Thread> {
     let Some(thread) = thread::current_if_known() else {
         crate::stream::unsupported::on_foreign_thread(clock);

@@ -48,6 +48,7 @@ pub use end::{busy, failed};
 pub(crate) use end::{has_records_left, park};
 use enter::DepCoverage;
 pub use enter::{await_next, enter, enter_at, enter_holding, enter_independent, enter_with_dependency};
+pub(crate) use fast_path::try_locked_event;
 pub use fast_path::{leave_mutex, try_fast_path};
 use relive_order::{CheckHash, Kind};
 use relive_trace::control::{TurnSlot, flag, turn as state};

@@ -150,6 +150,7 @@ impl Serial {
     }
 
     /// Starts counting ticks afresh, so that a difference between recording and replay does not outlast an operation.
+    #[inline(always)]
     fn anchor(&self) {
         self.anchors.set(self.anchors.get() + 1);
         self.base.set(self.progress().ticks());

@@ -45,13 +45,26 @@ impl<T> Lock<T> {
     }
 
     /// Acquires the lock. The caller must block signals first if a handler might take the lock too.
+    #[inline]
     pub fn lock(&self) -> Guard<'_, T> {
-        if self.state.compare_exchange(FREE, HELD, Ordering::Acquire, Ordering::Relaxed).is_err() && !self.spin() {
+        self.try_lock().unwrap_or_else(|| self.lock_contended())
+    }
+
+    #[cold]
+    fn lock_contended(&self) -> Guard<'_, T> {
+        if !self.spin() {
             while self.state.swap(CONTENDED, Ordering::Acquire) != FREE {
                 futex_wait(&self.state, CONTENDED, None);
             }
         }
         Guard { lock: self, value: PhantomData }
+    }
+
+    /// Acquires the lock if it is free.
+    #[inline]
+    pub fn try_lock(&self) -> Option<Guard<'_, T>> {
+        self.state.compare_exchange(FREE, HELD, Ordering::Acquire, Ordering::Relaxed).ok()?;
+        Some(Guard { lock: self, value: PhantomData })
     }
 
     /// Spins briefly before the caller sleeps, since critical sections are shorter than a sleep. Returns whether it got

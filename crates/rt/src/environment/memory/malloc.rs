@@ -141,7 +141,7 @@ fn caller() -> Option<&'static Thread> {
 }
 
 /// Enters the allocator, as an event on `arenas` if the process has had threads. Returns whether [`leave`] must follow.
-#[inline]
+#[inline(always)]
 pub fn enter(arenas: impl FnOnce() -> Arenas) -> bool {
     let Some(thread) = caller().filter(|thread| is_used() && !thread.passthrough.get()) else { return false };
     let locked = if arenas::are_ordered(thread) { arenas() } else { Arenas::NONE };
@@ -154,14 +154,14 @@ pub fn enter(arenas: impl FnOnce() -> Arenas) -> bool {
 }
 
 /// Leaves the allocator, if the calling thread is inside. Returns whether it was.
-#[inline]
+#[inline(always)]
 pub fn leave() -> bool {
     Action::LeavesAllocator.report();
     leave_after_fork()
 }
 
 /// Like [`leave`], without a call of the race detector, which does not know a fork child yet.
-#[inline]
+#[inline(always)]
 pub fn leave_after_fork() -> bool {
     let Some(locked) = thread::current_if_known().and_then(|thread| thread.malloc.inside.get()) else { return false };
     if locked != Arenas::NONE {
@@ -173,7 +173,7 @@ pub fn leave_after_fork() -> bool {
 }
 
 /// Runs one of the allocator's functions between [`enter`] and [`leave`].
-#[inline]
+#[inline(always)]
 pub fn ordered<R>(arenas: impl FnOnce() -> Arenas, function: impl FnOnce() -> R) -> R {
     let has_entered = enter(arenas);
     let result = function();
@@ -189,7 +189,7 @@ pub fn unordered<R>(function: impl FnOnce() -> R) -> R {
 }
 
 /// The calling thread's cache, once its layout is known. Opens the fast path if nothing needs to see the calls.
-#[inline]
+#[inline(always)]
 fn known_tcache() -> Option<Tcache> {
     let thread = caller()?;
     let tcache = thread.malloc.tcache.get()?;
@@ -203,7 +203,7 @@ fn known_tcache() -> Option<Tcache> {
 }
 
 /// `malloc`, of which `function` runs the original.
-#[inline]
+#[inline(always)]
 pub fn allocate_cached(size: usize, function: impl FnOnce() -> *mut u8) -> *mut u8 {
     // The race detector closes the fast path, and must not cause an event by that.
     // SAFETY: the cache is the calling thread's.
@@ -212,7 +212,7 @@ pub fn allocate_cached(size: usize, function: impl FnOnce() -> *mut u8) -> *mut 
 }
 
 /// Runs an original function that allocates `size` bytes with this alignment.
-#[inline]
+#[inline(always)]
 pub fn allocate(size: usize, align: usize, function: impl FnOnce() -> *mut u8) -> *mut u8 {
     report_allocated(ordered(|| Arenas::to_allocate(size.saturating_add(align)), function), size)
 }
@@ -221,6 +221,7 @@ pub fn allocate(size: usize, align: usize, function: impl FnOnce() -> *mut u8) -
 ///
 /// # Safety
 /// As for `realloc`; `block` must not be null.
+#[inline(always)]
 pub unsafe fn reallocate(block: *mut u8, size: usize, function: impl FnOnce() -> *mut u8) -> *mut u8 {
     // Another thread may get the old block before this one has learnt whether it moved.
     report_freed(block);
@@ -235,7 +236,7 @@ pub unsafe fn reallocate(block: *mut u8, size: usize, function: impl FnOnce() ->
 ///
 /// # Safety
 /// As for `free`; `block` must not be null.
-#[inline]
+#[inline(always)]
 pub unsafe fn free(block: *mut u8) {
     // SAFETY: guaranteed by the caller.
     unsafe {
@@ -250,7 +251,7 @@ pub unsafe fn free(block: *mut u8) {
     }
 }
 
-#[inline]
+#[inline(always)]
 unsafe fn release(block: *mut u8) {
     // SAFETY: `start` was given the original `free`, and the caller passes its argument.
     unsafe {
@@ -259,13 +260,20 @@ unsafe fn release(block: *mut u8) {
             Some(tcache) if tcache.put(block) => {}
             Some(_) => ordered(|| Arenas::of_block(block), || original(block)),
             None if caller().is_none() => original(block),
-            None => {
-                // `free` may create the cache, in the thread's own arena.
-                let arenas = || Arenas::of_block(block).and(Arenas::to_allocate(0));
-                let found = ordered(arenas, || Tcache::observe(block, || original(block)));
-                thread::current().malloc.tcache.set(found);
-            }
+            None => release_and_observe(block, original),
         }
+    }
+}
+
+/// Frees a block with the `original` function, and tries to learn the layout of the thread's cache from that.
+#[cold]
+unsafe fn release_and_observe(block: *mut u8, original: unsafe extern "C" fn(*mut u8)) {
+    // SAFETY: the caller passes the argument of `free`.
+    unsafe {
+        // `free` may create the cache, in the thread's own arena.
+        let arenas = || Arenas::of_block(block).and(Arenas::to_allocate(0));
+        let found = ordered(arenas, || Tcache::observe(block, || original(block)));
+        thread::current().malloc.tcache.set(found);
     }
 }
 
@@ -273,7 +281,7 @@ unsafe fn release(block: *mut u8) {
 ///
 /// # Safety
 /// As for `free`; `block` must not be null.
-#[inline]
+#[inline(always)]
 pub unsafe fn defer_free(block: *mut u8) -> bool {
     let Some(thread) = caller() else { return false };
     if thread.malloc.reserved.take_back(block) {
@@ -325,7 +333,7 @@ pub fn thread_exits(function: impl FnOnce()) {
     heap::set_defer_frees(true);
 }
 
-#[inline]
+#[inline(always)]
 fn report_allocated(block: *mut u8, size: usize) -> *mut u8 {
     if are_accesses_wanted() && !block.is_null() && caller().is_some() {
         // SAFETY: glibc has returned the block.
@@ -334,7 +342,7 @@ fn report_allocated(block: *mut u8, size: usize) -> *mut u8 {
     block
 }
 
-#[inline]
+#[inline(always)]
 fn report_freed(block: *mut u8) {
     if caller().is_some() && (are_accesses_wanted() || has_option(option::INSPECTS)) {
         // SAFETY: glibc is about to read the same header.

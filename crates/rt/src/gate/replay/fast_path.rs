@@ -1,11 +1,12 @@
-//! The replay fast path: a record-free event on a mutex with an embedded clock.
+//! The replay fast path: a record-free event on a mutex with an embedded clock, or on glibc's arenas.
 //!
 //! In a program with many events, nearly all take this path. It makes almost no function calls, because each return is
 //! a table look-up under translation.
 
 use super::enter::EarlyEntry;
 use super::{Policy, Replay, leave_slow, replaying_thread, turn};
-use crate::gate::operation::report_mutex;
+use crate::gate::operation::{are_accesses_wanted, report_mutex};
+use crate::gate::schedule;
 use crate::state::control::{self, Mode};
 use crate::state::object_clock::{ObjectClock, pack_event};
 use crate::state::thread::{self, Thread};
@@ -37,6 +38,51 @@ pub fn try_fast_path(kind: Kind, pc: usize, object: &ObjectClock, effect: impl F
     goes
 }
 
+/// Replays a whole event on `objects` that the runtime's locks guard, if it needs no wait. `try_lock` takes those locks,
+/// which the caller then holds.
+///
+/// Returns `false`, with nothing done, if the event must wait or be reported, or if `try_lock` returns `false`.
+#[inline(always)]
+pub(crate) fn try_locked_event<'a>(
+    kind: Kind,
+    pc: usize,
+    objects: impl Iterator<Item = &'a ObjectClock> + Clone,
+    try_lock: impl FnOnce() -> bool,
+) -> bool {
+    let thread = thread::current();
+    let r = &thread.replay;
+    let early = || {
+        let mut objects = objects.clone();
+        match (objects.next(), objects.next()) {
+            (Some(only), None) => EarlyEntry::Next(only),
+            _ => EarlyEntry::Independent,
+        }
+    };
+    let is_wait_free = r.is_wait_free();
+    let goes = thread.forking.get().is_none()
+        && !are_accesses_wanted()
+        && (is_wait_free || r.has_turn_without_waiting(kind, early()))
+        && try_lock();
+    if !goes {
+        return false;
+    }
+    if r.is_serial.get() {
+        schedule::before_record_free_event(thread, kind);
+    }
+    r.publish_location(kind, pc);
+    if is_wait_free {
+        r.step_wait_free(kind);
+        return true;
+    }
+    let time = r.next_time.get();
+    for object in objects {
+        turn::overtaking::check(kind, &[object], time);
+        thread.update(object, time.max(object.clock.load(Ordering::Relaxed)));
+    }
+    thread.complete_record_free(kind);
+    true
+}
+
 /// Like [`leave`](super::leave), for an event on a mutex.
 #[inline(always)]
 pub fn leave_mutex(kind: Kind, object: &ObjectClock, exact: bool) {
@@ -66,16 +112,27 @@ impl Thread {
     /// Completes a record-free event in timestamp order that has no timed wait next to it.
     #[inline(always)]
     fn step(&self, kind: Kind, object: &ObjectClock) {
+        let time = self.replay.next_time.get();
+        self.check_clock(kind, object, time);
+        self.update(object, time);
+        self.complete_record_free(kind);
+    }
+
+    /// Makes the next event the last one of `object`, at which no other thread has the turn, and sets its clock.
+    #[inline(always)]
+    fn update(&self, object: &ObjectClock, clock: u64) {
+        if self.replay.policy.get() == Policy::Deriving {
+            self.derive_wait(object.last_accessor());
+            object.set_last_accessor(pack_event(self.index.get(), self.replay.events.get() + 1));
+        }
+        object.clock.store(clock, Ordering::Release);
+    }
+
+    /// The end of [`Self::step`], after the objects have been updated.
+    #[inline(always)]
+    fn complete_record_free(&self, kind: Kind) {
         let r = &self.replay;
         let (time, events, is_deriving) = (r.next_time.get(), r.events.get() + 1, r.policy.get() == Policy::Deriving);
-        self.check_clock(kind, object, time);
-        if is_deriving {
-            // No other thread has the turn at this mutex.
-            self.derive_wait(object.last_accessor());
-            object.set_last_accessor(pack_event(self.index.get(), events));
-        }
-        object.clock.store(time, Ordering::Release);
-        let r = &self.replay;
         r.hash.set(r.hash.get().then(kind));
         r.clock.set(time);
         r.next_time.set(time + 1);

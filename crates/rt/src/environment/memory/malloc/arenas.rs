@@ -32,6 +32,13 @@ pub(super) fn are_ordered(thread: &Thread) -> bool {
     schedule::has_had_threads() && control::mode() != Mode::Off
 }
 
+/// The address to which the allocator's function returns.
+#[inline(always)]
+fn call_site() -> usize {
+    // SAFETY: the thread has left the program's stack there, and has not returned.
+    program_stack_pointer().map_or(0, |left| unsafe { CallerRegisters::at(left) }.return_address)
+}
+
 impl Arenas {
     /// All arenas, and the state that they share.
     pub const ALL: Self = Self(u32::MAX);
@@ -54,7 +61,7 @@ impl Arenas {
     }
 
     /// The arenas from which the calling thread may get `bytes` bytes.
-    #[inline]
+    #[inline(always)]
     pub(super) fn to_allocate(bytes: usize) -> Self {
         // A request that no heap can hold may well fail, and glibc then tries another arena.
         if bytes >= HEAP_BYTES / 2 || GLIBC.has_huge_heaps.load(Relaxed) {
@@ -67,7 +74,7 @@ impl Arenas {
     ///
     /// # Safety
     /// `block` must be an argument of `free` other than null.
-    #[inline]
+    #[inline(always)]
     pub(super) unsafe fn of_block(block: *const u8) -> Self {
         if !block.addr().is_multiple_of(ALIGN) || GLIBC.has_huge_heaps.load(Relaxed) {
             return Self::ALL;
@@ -85,7 +92,7 @@ impl Arenas {
         }
     }
 
-    fn each(self) -> impl Iterator<Item = &'static ArenaLock> {
+    fn each(self) -> impl Iterator<Item = &'static ArenaLock> + Clone {
         let mut rest = self.0;
         core::iter::from_fn(move || {
             let arena = ARENAS.get(rest.trailing_zeros() as usize)?;
@@ -98,11 +105,16 @@ impl Arenas {
         &ARENAS[self.0.trailing_zeros() as usize]
     }
 
-    /// Takes the locks, as one event.
-    #[inline]
+    /// Takes the locks, as one event. The usual case makes no call, because each return is a table look-up under
+    /// translation.
+    #[inline(always)]
     pub(super) fn lock(self) {
         if control::mode() == Mode::Replay {
-            return self.replay_lock();
+            let objects = self.each().map(|arena| &arena.object);
+            if !replay::try_locked_event(Kind::LibcCall, call_site(), objects, || self.try_lock()) {
+                self.replay_lock();
+            }
+            return;
         }
         let mut clock = 0;
         for arena in self.each() {
@@ -112,10 +124,28 @@ impl Arenas {
         record::after_no_signals(clock, Kind::LibcCall);
     }
 
+    /// In a replay, takes all the locks if they are free, and otherwise none.
+    #[inline(always)]
+    fn try_lock(self) -> bool {
+        let inside = &thread::current().malloc.inside;
+        // No signal handler may run while the thread has a lock.
+        inside.set(Some(Self::NONE));
+        let mut rest = self;
+        while rest != Self::NONE {
+            let Some(guard) = rest.first().lock.try_lock() else {
+                Self(self.0 ^ rest.0).unlock();
+                inside.set(None);
+                return false;
+            };
+            core::mem::forget(guard);
+            rest.0 &= rest.0 - 1;
+        }
+        true
+    }
+
     #[inline(never)]
     fn replay_lock(self) {
-        // SAFETY: the thread has left the program's stack there, and has not returned.
-        let pc = program_stack_pointer().map_or(0, |left| unsafe { CallerRegisters::at(left) }.return_address);
+        let pc = call_site();
         let first = self.first();
         let is_single = self.0.is_power_of_two();
         if is_single && !are_accesses_wanted() {
@@ -138,7 +168,7 @@ impl Arenas {
     }
 
     /// Releases the locks. The next call comes after the events that this one has taken, such as those of `mmap`.
-    #[inline]
+    #[inline(always)]
     pub(super) fn unlock(self) {
         let clock = (control::mode() == Mode::Record).then(|| thread::current().clock_base());
         for arena in self.each() {
