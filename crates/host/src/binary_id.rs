@@ -18,12 +18,20 @@ use std::process::{Command, Stdio};
 /// # Errors
 /// Any I/O error from reading the file.
 pub fn describe(path: &Path) -> io::Result<Binary> {
+    describe_with(path, |_| None)
+}
+
+/// Like [`describe`], but reads the whole file only if its checksum is not `known`.
+///
+/// # Errors
+/// Any I/O error from reading the file.
+pub fn describe_with(path: &Path, known: impl FnOnce(&File) -> Option<u64>) -> io::Result<Binary> {
     let file = File::open(path)?;
     let bytes = file.metadata()?.len();
     let build_id = build_id(&file);
     (&file).rewind()?;
-    let checksum = Some(format!("{:016x}", checksum(&file)?));
-    Ok(Binary { path: Text::from(path), build_id, bytes, checksum })
+    let sum = known(&file).map_or_else(|| checksum(&file), Ok)?;
+    Ok(Binary { path: Text::from(path), build_id, bytes, checksum: Some(format!("{sum:016x}")) })
 }
 
 /// Whether the file at the recorded path is still the file that was recorded.

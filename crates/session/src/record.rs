@@ -323,8 +323,9 @@ fn record_as(
 /// Describes the libraries on another thread during `wait`, before the program can end and be rebuilt.
 fn listing_libraries<T>(options: &RecordOptions<'_>, wait: impl FnOnce() -> T) -> T {
     let program = options.program;
+    let store = FileStore::of(options.folder, options.runtime.cache());
     thread::scope(|scope| {
-        let libraries = scope.spawn(|| Libraries::of(program));
+        let libraries = scope.spawn(|| Libraries::of(program, &store));
         let waited = wait();
         options.memory.set_libraries(libraries.join().ok());
         waited
@@ -413,7 +414,8 @@ fn begin_manifest(
     variables: Vec<(OsString, OsString)>,
 ) -> Result<Manifest, RecordError> {
     let RecordOptions { program, version, redacted, .. } = *options;
-    let own = options.memory.executable(program).map_err(RecordError::Session)?;
+    let store = FileStore::of(options.folder, options.runtime.cache());
+    let own = options.memory.executable(program, &store).map_err(RecordError::Session)?;
     let command = program.command.iter().cloned().map(Text::from).collect();
     let folder = std::env::current_dir().map_err(RecordError::Folder)?;
     let mut manifest = Manifest::new(version, own, command, Text::from(folder));

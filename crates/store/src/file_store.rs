@@ -17,12 +17,14 @@ use relive_host::private_folder;
 use relive_sys::linux::copy_file::SEAL_NANOSECONDS;
 #[cfg(doc)]
 use relive_sys::linux::syscall::Stat;
+use relive_sys::linux::syscall::file_stat;
 use relive_trace::reader::checksum;
 use relive_trace::saved_files::is_name;
 use rustix::fs::{AtFlags, CWD, StatxFlags, statx};
 use std::collections::BTreeMap;
 use std::fs::{self, File, Metadata, Permissions};
 use std::io::{self, BufRead, BufReader, Read};
+use std::os::fd::AsRawFd;
 use std::os::unix::fs::{MetadataExt, PermissionsExt, symlink};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -85,6 +87,15 @@ impl FileStore {
             Some((entry.metadata().ok()?.ino(), u64::from_str_radix(sum, 16).ok()?))
         };
         self.entries().iter().filter_map(content).collect()
+    }
+
+    /// The checksum of `original`, if the store has a copy of its present version. That spares reading it.
+    pub fn checksum_of(&self, original: &File) -> Option<u64> {
+        let stat = file_stat(original.as_raw_fd().cast_unsigned())?;
+        let name = fs::read_link(self.folder.join(format!("{:016x}", stat.key()))).ok()?;
+        let (sum, bytes) = name.to_str()?.strip_prefix(CONTENT_PREFIX)?.split_once('-')?;
+        let is_trusted = bytes.parse() == Ok(stat.size) && self.is_private();
+        if is_trusted { u64::from_str_radix(sum, 16).ok() } else { None }
     }
 
     /// Lists the checksums of the copies in the new recording `trace`, files those that it has made by their content,

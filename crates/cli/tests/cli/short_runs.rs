@@ -57,3 +57,18 @@ fn the_loader_relocates_the_runtime_only_where_the_starter_has_not_placed_it() {
         sandbox.shell("$RELIVE record -q ./program && $RELIVE replay && $RELIVE record -q --order-only ./program");
     assert_eq!(run.stdout, "prelinked\nprelinked\nrelocated\n", "{}", run.stderr);
 }
+
+#[test]
+fn a_checksum_comes_from_the_store_only_while_the_file_is_unchanged() {
+    let sandbox = Sandbox::new();
+    let checksum = |change: &str, trace: &str| {
+        let run =
+            sandbox.shell(&format!("{change}; $RELIVE record -q -o {trace} ./program; cat {trace}/manifest.json"));
+        let manifest: serde_json::Value = serde_json::from_str(&run.stdout).expect(&run.stderr);
+        manifest["program"]["checksum"].as_str().unwrap().to_owned()
+    };
+    let read = checksum("cp /bin/true program; printf a >> program; touch -r /bin/true program", "first");
+    assert_eq!(checksum(":", "second"), read);
+    let change = "truncate -s -1 program; printf b >> program; touch -r /bin/true program";
+    assert_ne!(checksum(change, "third"), read);
+}

@@ -6,6 +6,7 @@
 use relive_host::binary_id;
 use relive_host::launch;
 use relive_host::program::Program;
+use relive_store::file_store::FileStore;
 use relive_trace::manifest::{Binary, Host};
 use std::cell::{Cell, OnceCell, RefCell};
 use std::os::unix::fs::MetadataExt;
@@ -53,10 +54,10 @@ struct Described {
 }
 
 impl Described {
-    fn of(path: &Path) -> io::Result<Self> {
+    fn of(path: &Path, store: &FileStore) -> io::Result<Self> {
         // The version comes first, so that a change while the file is read outdates the description.
         let version = Version::of(path)?;
-        Ok(Self { binary: binary_id::describe(path)?, version })
+        Ok(Self { binary: binary_id::describe_with(path, |file| store.checksum_of(file))?, version })
     }
 
     fn is_current(&self) -> bool {
@@ -70,9 +71,9 @@ pub(super) struct Libraries(Vec<Described>);
 
 impl Libraries {
     /// Runs the loader, and reads each library.
-    pub(super) fn of(program: &Program) -> Self {
+    pub(super) fn of(program: &Program, store: &FileStore) -> Self {
         let paths = binary_id::library_paths(&program.loader, &program.executable);
-        Self(paths.iter().filter_map(|path| Described::of(path).ok()).collect())
+        Self(paths.iter().filter_map(|path| Described::of(path, store).ok()).collect())
     }
 }
 
@@ -82,7 +83,7 @@ impl Memory {
     }
 
     /// Describes the executable of `program`. The libraries of another one are forgotten.
-    pub(super) fn executable(&self, program: &Program) -> io::Result<Binary> {
+    pub(super) fn executable(&self, program: &Program, store: &FileStore) -> io::Result<Binary> {
         let path = launch::absolute(&program.executable);
         if let Some(known) = &*self.program.borrow()
             && known.binary.path.as_path() == path
@@ -91,7 +92,7 @@ impl Memory {
             return Ok(known.binary.clone());
         }
         self.libraries.take();
-        let described = Described::of(&path)?;
+        let described = Described::of(&path, store)?;
         Ok(self.program.borrow_mut().insert(described).binary.clone())
     }
 
@@ -120,7 +121,7 @@ impl Memory {
 
 #[cfg(test)]
 mod tests {
-    use super::{Described, Libraries, Memory};
+    use super::{Described, FileStore, Libraries, Memory};
     use relive_host::program::Program;
     use std::fs;
 
@@ -133,16 +134,17 @@ mod tests {
         fs::write(&library, "one").unwrap();
         let program = Program { executable: executable.clone(), ..Program::find(&["true".into()]).unwrap() };
         let memory = Memory::default();
-        let list = || memory.set_libraries(Some(Libraries(vec![Described::of(&library).unwrap()])));
-        assert_eq!(memory.executable(&program).unwrap().bytes, 3);
+        let store = FileStore::of(folder.path(), folder.path());
+        let list = || memory.set_libraries(Some(Libraries(vec![Described::of(&library, &store).unwrap()])));
+        assert_eq!(memory.executable(&program, &store).unwrap().bytes, 3);
         list();
-        assert_eq!(memory.executable(&program).unwrap().bytes, 3);
+        assert_eq!(memory.executable(&program, &store).unwrap().bytes, 3);
         assert!(memory.knows_libraries());
         fs::write(&library, "three").unwrap();
         assert!(!memory.knows_libraries());
         list();
         fs::write(&executable, "three").unwrap();
-        assert_eq!(memory.executable(&program).unwrap().bytes, 5);
+        assert_eq!(memory.executable(&program, &store).unwrap().bytes, 5);
         assert!(!memory.knows_libraries(), "another program may load other libraries");
     }
 }
