@@ -9,8 +9,7 @@ use gdbstub::target::ext::host_io::{
     HostIoOpenOps, HostIoPread, HostIoPreadOps,
 };
 use relive_host::maps::Mapping;
-use relive_sys::image::address_map::CODE_CACHE;
-use relive_sys::linux::syscall::RUNTIME_AREA;
+use relive_sys::linux::syscall::{CODE_CACHE, RUNTIME_AREA};
 use std::ffi::OsStr;
 use std::fs;
 use std::os::unix::ffi::OsStrExt;

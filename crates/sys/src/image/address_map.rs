@@ -4,6 +4,7 @@
 //! over.
 
 use crate::linux::constants::PAGE;
+use crate::linux::syscall::CODE_CACHE;
 use core::ops::Range;
 
 /// The link address of the stage-0 loader.
@@ -35,9 +36,6 @@ pub const WIDE: Range<usize> = 0x6000_0000_0000..0x7800_0000_0000;
 pub const LOW: Range<usize> = 0x4000_0000..0x8000_0000;
 /// Stubs, within jump range of the program's mappings.
 pub const STUB_AREA: Range<usize> = 0x7FE0_0000_0000..0x7FE0_4000_0000;
-/// The translator's code cache, where a rip-relative operand reaches the runtime and most libraries. The stubs fill their
-/// area from its start, and take far less than what lies before this part.
-pub const CODE_CACHE: Range<usize> = STUB_AREA.start + 0x1000_0000..STUB_AREA.start + 0x2000_0000;
 /// The vDSO. Its data pages precede it.
 pub const VDSO: usize = 0x7FE1_0000_0000;
 /// The upper end of the main thread's stack.
@@ -53,6 +51,8 @@ const _: () = assert!(
         && STARTER < 0x2000_0000_0000
 );
 const _: () = assert!(BREAK.end < WIDE.start && WIDE.end < AREA.start);
+// The stubs fill their area from its start, and take far less than what lies before the code cache.
+const _: () = assert!(STUB_AREA.start < CODE_CACHE.start && CODE_CACHE.end < STUB_AREA.end);
 const _: () = assert!(OWN.end < VDSO && VDSO < STACK_END - STACK_MAX);
 
 /// The auxiliary vector entries that are recorded, because they depend on the processor, kernel or user and are not

@@ -4,7 +4,6 @@
 //! A process-shared object may have a different address in each process, so [`identity`] names it by device, inode and
 //! offset.
 
-use crate::image::address_map::CODE_CACHE;
 use crate::linux::constants::PATH_MAX;
 use crate::linux::syscall;
 use core::ops::Range;
@@ -118,7 +117,7 @@ pub fn each_file_of_code(mut visit: impl FnMut(Range<usize>, usize, &[u8])) -> b
     each_line(fd as u32, |text| {
         let (range, rights, offset, name) = fields(text)?;
         let mut path = [0; PATH_MAX];
-        let is_own = syscall::RUNTIME_AREA.contains(&range.start) || CODE_CACHE.contains(&range.start);
+        let is_own = syscall::RUNTIME_AREA.contains(&range.start) || syscall::CODE_CACHE.contains(&range.start);
         is_writable |= rights.get(1..3) == Some(b"wx") && !is_own;
         if rights == b"r-xp" && name.first() == Some(&b'/') && name.len() < PATH_MAX {
             path[..name.len()].copy_from_slice(name);

@@ -191,6 +191,10 @@ static NEXT: AtomicUsize = AtomicUsize::new(RUNTIME_AREA.start);
 /// same addresses in recording and replay, although the runtime maps more in one of them.
 pub const RUNTIME_AREA: core::ops::Range<usize> = 0x2000_0000_0000..0x4000_0000_0000;
 
+/// The translator's code cache in a process with the fixed address map. From there a rip-relative operand reaches the
+/// runtime and most libraries.
+pub const CODE_CACHE: core::ops::Range<usize> = 0x7FE0_1000_0000..0x7FE0_2000_0000;
+
 /// Maps readable and writable memory in [`RUNTIME_AREA`]; returns the address or a negative errno.
 ///
 /// Large anonymous mappings (shadow memory, tables indexed by address) are sparse, so they get `MADV_NOHUGEPAGE`. With

@@ -3,10 +3,10 @@
 use crate::state::allocator;
 use core::ptr::NonNull;
 use relive_dbi::{Memory, data_bytes};
-use relive_sys::image::address_map::{CODE_CACHE, OWN};
+use relive_sys::image::address_map::OWN;
 use relive_sys::linux::constants::{MADV_HUGEPAGE, MAP_FIXED_NOREPLACE};
 use relive_sys::linux::syscall::number::{MADVISE, MMAP, MPROTECT};
-use relive_sys::linux::syscall::{self, MAP_PRIVATE_ANONYMOUS, syscall6};
+use relive_sys::linux::syscall::{self, CODE_CACHE, MAP_PRIVATE_ANONYMOUS, syscall6};
 
 /// The size of the code cache, enough for large programs. Only the part in use is touched.
 const CODE_BYTES: usize = CODE_CACHE.end - CODE_CACHE.start;
