@@ -167,7 +167,7 @@ mod tests {
         for _ in 0..20 {
             let ended = steps.run("hang", "(sleep 6000; true); true", Duration::from_millis(10)).unwrap();
             assert_eq!(ended.status, None);
-            assert_eq!(crate::run::children_of(std::process::id()), []);
+            assert!(crate::run::children_of(std::process::id()).is_empty());
         }
     }
 }
