@@ -200,10 +200,10 @@ impl<H: Host, T: Tool> Engine<H, T> {
         Usage { code_bytes: cache.used(), blocks: cache.block_count(), emptied: cache.emptied }
     }
 
-    /// Discards the translations of `range`, whose code is about to change or be unmapped. Returns the number of
-    /// flushed blocks. A thread that is inside one of them runs it to its end.
+    /// Discards the translations of `range`, whose code is about to change, be unmapped or be translated differently.
+    /// Returns the number of flushed blocks. A thread that is inside one of them runs it to its end.
     pub fn flush(&self, range: &Range<u64>) -> usize {
-        self.cache.lock().flush(range)
+        self.cache.lock().flush_for_good(range)
     }
 
     /// Switches the tool to `view`, an arbitrary number for one way of instrumenting the program. Blocks of other views

@@ -5,6 +5,7 @@
 
 use super::{Cache, Fragment, NONE};
 use crate::decode::Block;
+use core::ops::Range;
 
 /// Maximum number of flushed versions that are remembered for one start address.
 const VERSIONS_MAX: usize = 16;
@@ -32,6 +33,13 @@ impl Cache {
         }
         self.fragments[number as usize].older = newest.unwrap_or(NONE);
         self.old.insert(number, &self.fragments);
+    }
+
+    /// Like [`Self::flush`], for a caller that may want other code for the same bytes, such as a breakpoint's.
+    pub(crate) fn flush_for_good(&mut self, range: &Range<u64>) -> usize {
+        let count = self.flush(range);
+        self.old.clear();
+        count
     }
 
     /// Finds a flushed block with the same program bytes and translation parameters, makes it reachable again and

@@ -170,3 +170,15 @@ fn a_race_of_a_parallel_recording_can_be_left_backwards() {
     expect(&second, &["the second access of race 1"]);
     expect(&back, &["Breakpoint 1, main"]);
 }
+
+#[test]
+fn breakpoints_and_watchpoints_work_in_generated_code_that_has_already_run() {
+    let sandbox = recorded("debugger/generated.c", SERIAL);
+    let [.., hit, count] = debug(&sandbox, ["break between", "run", "break *increment", "continue", "print counter"]);
+    expect(&hit, &["Breakpoint 2"]);
+    expect(&count, &["= 1"]);
+    let [.., changed, place] =
+        debug(&sandbox, ["break between", "run", "watch counter", "continue", "print $pc - (long)increment"]);
+    expect(&changed, &["Old value = 1", "New value = 2"]);
+    expect(&place, &["0x2"]);
+}
