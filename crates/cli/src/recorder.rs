@@ -103,7 +103,7 @@ pub(crate) fn record_into(
             limits: Limits { duration: options.duration, bytes: options.max_size },
             wait: options.wait,
             memory: memory.unwrap_or(&empty),
-            is_provisional: options.chaos.is_for_hunt,
+            is_for_hunt: options.chaos.is_for_hunt,
         };
         let reached = &mut |limit| report_limit(limit, options);
         let recorded = match member {

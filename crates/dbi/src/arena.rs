@@ -5,7 +5,7 @@
 //! typed error. Memory that is reserved but not committed costs nothing until it is touched.
 
 use core::marker::PhantomData;
-use core::ops::{Deref, DerefMut};
+use core::ops::{Deref, DerefMut, Range};
 use core::ptr::NonNull;
 
 /// A bump allocator over a range of memory. Nothing is ever freed.
@@ -74,6 +74,19 @@ impl<T: Copy> Array<T> {
     /// The number of elements that still fit.
     pub(crate) fn room(&self) -> usize {
         self.capacity - self.length
+    }
+
+    /// The addresses of the first `length` elements, written or not. Returns `None` if they exceed the capacity.
+    pub(crate) fn addresses(&self, length: usize) -> Option<Range<usize>> {
+        let start = self.start.as_ptr().expose_provenance();
+        (length <= self.capacity).then(|| start..start + length * size_of::<T>())
+    }
+
+    /// # Safety
+    /// The first `length` elements have been written at their [`Self::addresses`].
+    pub(crate) unsafe fn set_length(&mut self, length: usize) {
+        assert!(length <= self.capacity, "an array cannot exceed its capacity");
+        self.length = length;
     }
 
     /// Drops the elements from index `length` on.

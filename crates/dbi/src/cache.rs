@@ -11,6 +11,7 @@ mod link;
 mod native;
 mod pages;
 mod protection;
+mod saved;
 mod space;
 #[cfg(test)]
 mod tests;

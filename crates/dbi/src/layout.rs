@@ -112,8 +112,13 @@ impl Layout {
 
     /// Whether it has done so for any memory.
     pub(crate) fn has_writable_code(&self) -> bool {
+        self.code_ranges().any(|code| self.is_writable_code(code.start))
+    }
+
+    /// The executable ranges, in ascending order.
+    pub(crate) fn code_ranges(&self) -> impl Iterator<Item = Range<u64>> {
         let next = |code: &Range<u64>| self.code.first_in(&(code.end..u64::MAX));
-        core::iter::successors(next(&(0..0)), next).any(|code| self.is_writable_code(code.start))
+        core::iter::successors(next(&(0..0)), next)
     }
 
     /// Records that the kernel may write to `range` at any time.

@@ -33,6 +33,7 @@ use crate::context_switch::{self, kernel_boundary};
 use crate::engine::{Arrival, Engine};
 use crate::error::Error;
 use crate::host::Host;
+use crate::schedule::Scheduler;
 use crate::spill_area::Area;
 use crate::tool::Tool;
 use core::ptr::NonNull;
@@ -89,6 +90,7 @@ impl<H: Host, T: Tool> Engine<H, T> {
         self.interpose_handlers();
         self.check_existing_stack();
         self.load_mappings();
+        self.load_cache();
         // SAFETY: the spill area is attached and fully initialised.
         unsafe { kernel_boundary::begin(Self::begin_area) };
         Ok(())
@@ -109,6 +111,26 @@ impl<H: Host, T: Tool> Engine<H, T> {
         // SAFETY: the spill area is attached and fully initialised.
         unsafe { kernel_boundary::begin(Self::begin_area) };
         Ok(())
+    }
+
+    /// Starts with the cache of an earlier process, if the host has one. Nothing has been translated yet.
+    fn load_cache(&self) {
+        let mut cache = self.cache.lock();
+        // The suspend word's offset depends on the thread-local variables of the program.
+        let suspend_word = self.host.scheduler().and_then(Scheduler::suspend_word).unwrap_or(0);
+        let key = syscall::combine_key(cache.key(), suspend_word.cast_unsigned().into());
+        if let Some(fd) = self.host.open_saved_cache(key) {
+            // SAFETY: no thread has entered the cache, and the host vouches for the file.
+            unsafe { cache.load(&self.host, fd) };
+            syscall::close(fd);
+        }
+    }
+
+    /// Writes the cache to the empty file `fd`, for [`Host::open_saved_cache`]. Returns `false` if that fails or would take more
+    /// than `bytes_max` bytes, or if the scheduler has chosen instructions of its own, which another run would not.
+    pub fn save_cache(&self, fd: u32, bytes_max: usize) -> bool {
+        let has_named = self.host.scheduler().is_some_and(|scheduler| scheduler.names_instructions(&(0..u64::MAX)));
+        !has_named && self.cache.lock().save(&self.host, fd, bytes_max)
     }
 
     fn attach_caller(&self, dispatched: bool) -> Result<(), Error> {

@@ -20,6 +20,7 @@ pub use progress::{BUDGET_MAX, Progress};
 use crate::context_switch;
 use crate::host::Host;
 use crate::spill_area::Context;
+use core::ops::Range;
 use core::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use iced_x86::{Decoder, DecoderOptions, Instruction, Mnemonic, OpKind};
 
@@ -49,8 +50,9 @@ pub trait Scheduler: Sync {
     /// Like [`Self::is_point`], for an instruction of any kind, counted or not.
     fn is_breakpoint(&self, address: u64) -> bool;
 
-    /// Whether there may be a breakpoint, or a point of the kind [`PointKind::Access`]. If not, translation is faster.
-    fn names_instructions(&self) -> bool {
+    /// Whether `code` may have a breakpoint, or a point of the kind [`PointKind::Access`]. If not, translation is faster.
+    fn names_instructions(&self, code: &Range<u64>) -> bool {
+        let _ = code;
         true
     }
 

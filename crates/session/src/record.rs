@@ -87,8 +87,9 @@ pub struct RecordOptions<'a> {
     /// What the launcher's earlier recordings have found. After the first of them a trace may lack the checksums of its
     /// copies, so a caller that keeps it calls [`FileStore::take_in`].
     pub memory: &'a Memory,
-    /// The trace is read only once it is completed, so it needs no manifest until then.
-    pub is_provisional: bool,
+    /// The trace is one run of a hunt, and lies in the hunt's private folder. It is read only once it is completed, so it
+    /// needs no manifest until then.
+    pub is_for_hunt: bool,
 }
 
 /// A finished recording.
@@ -226,7 +227,7 @@ fn begin(
         _ => trace_error(cause),
     })?;
     // Replacing a file makes ext4 write the new one to disk at once, and its removal then waits for that.
-    if !options.is_provisional {
+    if !options.is_for_hunt {
         manifest.write(folder).map_err(trace_error)?;
     }
     let setup = Setup {
@@ -247,6 +248,7 @@ fn begin(
     }
     shared.control().scheduler.chaos.seed.store(random_seed(), Relaxed);
     options.chaos.inspect(|chaos| chaos.install(shared.control(), manifest.mpi.is_some()));
+    shared.control().scheduler.chaos.is_hunt.store((options.is_for_hunt && manifest.mpi.is_none()).into(), Relaxed);
     limits::start(shared.control(), &limits);
     shared.control().rank.number.store(manifest.mpi.as_ref().map_or(0, |rank| rank.rank), Relaxed);
     Ok(shared)

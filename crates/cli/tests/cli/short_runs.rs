@@ -72,3 +72,37 @@ fn a_checksum_comes_from_the_store_only_while_the_file_is_unchanged() {
     let change = "truncate -s -1 program; printf b >> program; touch -r /bin/true program";
     assert_ne!(checksum(change, "third"), read);
 }
+
+#[test]
+fn the_runs_of_a_hunt_share_their_code_only_while_it_is_the_same() {
+    let sandbox = Sandbox::new();
+    for (name, result) in [("first", 1), ("second", 2)] {
+        let source = format!(
+            r#"#include <pthread.h>
+               #include <stdio.h>
+               static void *work(void *unused) {{ return (void *){result}; }}
+               int main(void) {{
+                   pthread_t thread;
+                   void *result;
+                   pthread_create(&thread, 0, work, 0);
+                   pthread_join(thread, &result);
+                   fprintf(fopen("results", "a"), "%ld", (long)result);
+               }}"#
+        );
+        sandbox.build(name, &source);
+    }
+    for level in ["serial", "syscall"] {
+        // The runs alternate between two programs that differ in one instruction. The first hunt fills relive's cache.
+        let run = sandbox.shell(&format!(
+            r#"ln -sf first program
+               check='ls -i {level}/.hunt.*/code-* >> files
+                   if [ $(readlink program) = first ]; then ln -sf second program; else ln -sf first program; fi'
+               for hunt in 1 2; do
+                   rm -f files results
+                   $RELIVE hunt -q -n 6 -j 1 --seed 1 --level {level} -o {level} --check "$check" -- ./program
+               done
+               echo $(cat results) $(wc -l < files) $(uniq files | wc -l)"#
+        ));
+        assert_eq!(run.stdout, "121212 6 1\n", "{level}: {}", run.stderr);
+    }
+}

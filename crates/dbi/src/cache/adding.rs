@@ -12,7 +12,7 @@ use crate::tool::Tool;
 use crate::translate::{BLOCK_BYTES, ExitKind, Outputs, Parameters, Translated, translate};
 
 /// The number of blocks from which on a program counts as large.
-const MANY_BLOCKS: u32 = 20_000;
+pub(super) const MANY_BLOCKS: u32 = 20_000;
 
 /// What the cache needs from the engine to translate.
 pub(crate) struct Sources<'a, H, T> {
@@ -67,19 +67,8 @@ impl Cache {
     fn decode(&mut self, host: &impl Host, block: &mut Block, start: u64, is_step: bool) -> Result<CodeKind, Error> {
         let nothing = Error::NotExecutable { ip: start };
         let (mut kind, until) = self.layout.code_kind(start).ok_or(nothing)?;
-        let window = start..start.saturating_add(SOURCE_BYTES as u64);
-        let stays_readable = window.end <= until && self.layout.stays_readable(kind);
-        block.decode(start, |into| {
-            if stays_readable && self.readable.covers(&window) {
-                // SAFETY: the host has read these pages, and a change of their mapping makes the cache forget that first.
-                return unsafe { host.read_directly(start, into) };
-            }
-            let length = host.read(start, into);
-            if stays_readable {
-                self.readable.add(&(start..start + length as u64));
-            }
-            length
-        })?;
+        let stays_readable = start.saturating_add(SOURCE_BYTES as u64) <= until && self.layout.stays_readable(kind);
+        block.decode(start, |into| self.readable.read(host, start, into, stays_readable))?;
         if is_step {
             block.keep_first();
         }
@@ -159,7 +148,8 @@ impl Cache {
         if self.exits.room() < done.exit_count || self.fragments.room() == 0 {
             return Err(Error::DataFull);
         }
-        let source = if kind == CodeKind::Fixed { NONE } else { self.save_source(block).ok_or(Error::DataFull)? };
+        let bytes = block.bytes(block.start, block.end());
+        let source = if kind == CodeKind::Fixed { NONE } else { self.save_source(bytes).ok_or(Error::DataFull)? };
         let new = Fragment {
             end: block.end(),
             length: done.length,

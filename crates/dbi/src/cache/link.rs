@@ -59,6 +59,16 @@ impl Cache {
         self.exits[exit as usize].to = NONE;
     }
 
+    /// Sends all exits that are linked to block `number` back to the dispatcher.
+    pub(super) fn unlink_arrivals(&mut self, number: u32) {
+        let mut exit = core::mem::replace(&mut self.fragments[number as usize].first_linked, NONE);
+        while exit != NONE {
+            let next = self.exits[exit as usize].next;
+            self.unlink(exit);
+            exit = next;
+        }
+    }
+
     fn table_for(&mut self, prologue: Prologue) -> &mut Table {
         if prologue.is_guarded() { &mut self.tables.guarded } else { &mut self.tables.plain }
     }
@@ -131,14 +141,8 @@ impl Cache {
             let pad = self.space.address() + u64::from(fragment.code);
             self.table_for(fragment.prologue).remove(fragment.start, pad);
         }
-        let mut exit = fragment.first_linked;
-        while exit != NONE {
-            let next = self.exits[exit as usize].next;
-            self.unlink(exit);
-            exit = next;
-        }
+        self.unlink_arrivals(number);
         let gone = &mut self.fragments[number as usize];
-        gone.first_linked = NONE;
         gone.flushed = true;
         gone.is_in_table = false;
     }

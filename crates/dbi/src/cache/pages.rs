@@ -2,6 +2,7 @@
 
 use super::{Fragment, NONE};
 use crate::arena::{Arena, Array};
+use crate::host::Host;
 use core::ops::Range;
 use relive_sys::linux::constants;
 
@@ -71,14 +72,25 @@ impl Readable {
         Some(Self { pages })
     }
 
-    pub(super) fn covers(&self, range: &Range<u64>) -> bool {
-        numbers(range).all(|page| self.pages[page as usize % Self::COUNT] == page + 1)
-    }
-
-    pub(super) fn add(&mut self, range: &Range<u64>) {
-        for page in numbers(range) {
+    /// Like [`Host::read`]. `stays_readable` says that the range does so until it is forgotten, once the host has read it.
+    #[inline]
+    pub(super) fn read(&mut self, host: &impl Host, start: u64, into: &mut [u8], stays_readable: bool) -> usize {
+        if !stays_readable {
+            return host.read(start, into);
+        }
+        if numbers(&(start..start + into.len() as u64)).all(|page| self.pages[page as usize % Self::COUNT] == page + 1)
+        {
+            // SAFETY: the host has read these pages, and a change of their mapping makes the cache forget that first.
+            return unsafe { host.read_directly(start, into) };
+        }
+        let length = host.read(start, into);
+        if length == 0 {
+            return 0;
+        }
+        for page in numbers(&(start..start + length as u64)) {
             self.pages[page as usize % Self::COUNT] = page + 1;
         }
+        length
     }
 
     pub(super) fn forget(&mut self, range: &Range<u64>) {

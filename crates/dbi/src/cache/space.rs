@@ -11,6 +11,7 @@ use crate::assembler::Assembler;
 use crate::error::Error;
 use crate::stubs::EXIT_STUB_BYTES;
 use crate::translate::{BLOCK_BYTES, EXITS_MAX};
+use core::ops::Range;
 use core::ptr::NonNull;
 
 /// The literals get the size of the memory divided by this.
@@ -28,7 +29,7 @@ pub(super) struct Space {
     pub(super) blocks_end: usize,
     /// Offset of the first literal. The stub of exit 0 ends here.
     literals_start: usize,
-    literals_end: usize,
+    pub(super) literals_end: usize,
 }
 
 /// The free memory for one block.
@@ -66,6 +67,16 @@ impl Space {
     /// Bytes in use, if there are this many exits.
     pub(super) fn used(&self, exits: usize) -> usize {
         self.blocks_end + exits * EXIT_STUB_BYTES + self.literals_end - self.literals_start
+    }
+
+    /// The addresses of the blocks, and those of the exit stubs and literals, for these ends and this number of exits. Returns
+    /// `None` if they do not fit.
+    pub(super) fn parts(&self, blocks_end: usize, exits: usize, literals_end: usize) -> Option<[Range<usize>; 2]> {
+        let stubs_start = self.literals_start.checked_sub(exits.checked_mul(EXIT_STUB_BYTES)?)?;
+        let at = |offset: usize| self.memory.as_ptr().expose_provenance() + offset;
+        [self.blocks_start, blocks_end, stubs_start, self.literals_start, literals_end, self.capacity]
+            .is_sorted()
+            .then(|| [at(self.blocks_start)..at(blocks_end), at(stubs_start)..at(literals_end)])
     }
 
     /// The offset of the stub of an exit.

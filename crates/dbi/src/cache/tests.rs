@@ -201,3 +201,31 @@ fn a_nearly_full_cache_translates_or_reports_full() {
     }
     assert!(outcomes[0] > 600 && outcomes[1] > 1200, "{outcomes:?}");
 }
+
+#[test]
+fn a_saved_block_is_used_again_only_for_the_same_bytes() {
+    // mov eax, value; ret
+    let code = |value: u8| Bytes { start: 0x1000, bytes: vec![0xB8, value, 0, 0, 0, 0xC3] };
+    let mut cache = new_cache();
+    let saved = look_up(&mut cache, code(1), &Plain).expect("a block");
+    // SAFETY: the name is a C string.
+    let fd = unsafe { libc::memfd_create(c"cache".as_ptr(), 0) };
+    assert!(!cache.save(&code(1), fd as u32, 100), "the file would be too large");
+    assert!(cache.save(&code(1), fd as u32, usize::MAX));
+    for (value, blocks) in [(1, 1), (2, 2)] {
+        // SAFETY: no thread runs in the cache, which has written the file itself.
+        unsafe {
+            cache.empty();
+            assert!(cache.load(&code(value), fd as u32));
+        }
+        let found = look_up(&mut cache, code(value), &Plain).expect("a block");
+        assert_eq!((found == saved, cache.block_count()), (value == 1, blocks));
+    }
+    // SAFETY: as above.
+    unsafe {
+        cache.empty();
+        assert_eq!(libc::ftruncate(fd, 100), 0);
+        assert!(!cache.load(&code(1), fd as u32));
+    }
+    assert_eq!(cache.block_count(), 0);
+}

@@ -79,10 +79,10 @@ impl Cache {
         }
     }
 
-    /// Saves the block's program bytes and returns their index in `sources`, or `None` if that array is full.
-    pub(super) fn save_source(&mut self, block: &Block) -> Option<u32> {
+    /// Saves a block's program bytes and returns their index in `sources`, or `None` if that array is full.
+    pub(super) fn save_source(&mut self, bytes: &[u8]) -> Option<u32> {
         let first = self.sources.len();
-        for &byte in block.bytes(block.start, block.end()) {
+        for &byte in bytes {
             if self.sources.push(byte).is_err() {
                 self.sources.truncate(first);
                 return None;

@@ -147,6 +147,7 @@ impl<H: Host, T: Tool> Emulator for Engine<H, T> {
             return why;
         }
         self.load_mappings();
+        self.load_cache();
         // SAFETY: the area has just been attached, and its `xsave` image describes the initial state.
         unsafe {
             let area = &mut *context_switch::area();

@@ -10,7 +10,7 @@ use crate::inserter::Inserter;
 use crate::liveness::{Liveness, Page};
 use crate::register::GprSet;
 use crate::relocate::needs_liveness;
-use crate::schedule::{PointKind, Role, Scheduler};
+use crate::schedule::{PointKind, Role};
 use crate::tool::{DecodedBlock, Note, Site, Tool, Treatment};
 use iced_x86::{Instruction, InstructionInfoFactory, InstructionInfoOptions, Mnemonic};
 
@@ -38,7 +38,9 @@ impl<H: Host, T: Tool> Translation<'_, '_, H, T> {
     fn copy_all(&mut self, factory: &mut InstructionInfoFactory) {
         let block = self.block;
         let mut run_start = block.start;
-        for index in block.indices(self.params.host.scheduler().is_some_and(Scheduler::names_instructions)) {
+        let scheduler = self.params.host.scheduler();
+        let has_named = scheduler.is_some_and(|scheduler| scheduler.names_instructions(&(block.start..block.end())));
+        for index in block.indices(has_named) {
             let instruction = &block.instructions()[index];
             let flow = block.flows()[index];
             let is_point = self.is_point(instruction, flow, factory);

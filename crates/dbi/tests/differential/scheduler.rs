@@ -113,7 +113,7 @@ impl Scheduler for RandomHost {
         false
     }
 
-    fn names_instructions(&self) -> bool {
+    fn names_instructions(&self, _code: &std::ops::Range<u64>) -> bool {
         self.steps
     }
 

@@ -33,6 +33,7 @@ pub(super) fn exit(task: &Task, context: &Context, number: usize) -> ! {
         leave_image();
         lifecycle::exiting(code, context.ip as usize);
         lifecycle::ended();
+        dbi::process_ends();
     }
     // SAFETY: the call has no pointers.
     unsafe { dispatch::call(EXIT_GROUP, [code as usize, 0, 0, 0, 0, 0]) };

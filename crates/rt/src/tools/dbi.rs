@@ -9,6 +9,7 @@ pub mod counting;
 pub(crate) mod heap_watch;
 mod memory;
 mod protector;
+mod saved;
 pub(crate) mod watch_tool;
 
 use crate::state::control::{self, Mode};
@@ -72,6 +73,14 @@ impl Host for Process {
         let start = map(reserve.before + AREA_BYTES + reserve.after)?;
         // SAFETY: the offset is within the mapping, whose parts are multiples of 64 bytes.
         Some(unsafe { start.add(reserve.before) })
+    }
+
+    fn open_saved_cache(&self, key: u64) -> Option<u32> {
+        saved::open(key)
+    }
+
+    fn process_ends(&self) {
+        process_ends();
     }
 
     fn around_fork(&self, fork: &mut dyn FnMut()) {
@@ -194,6 +203,14 @@ pub(crate) fn flush(range: &Range<u64>) {
     unsafe { WATCHING.load(Ordering::Relaxed).as_ref() }.inspect(|engine| _ = engine.flush(range));
     // SAFETY: as above.
     unsafe { PLAIN.load(Ordering::Relaxed).as_ref() }.inspect(|engine| _ = engine.flush(range));
+}
+
+/// Called natively just before the process exits.
+pub(crate) fn process_ends() {
+    // SAFETY: the pointer is null, or the engine lives for ever.
+    if let Some(engine) = unsafe { PLAIN.load(Ordering::Relaxed).as_ref() } {
+        saved::save(engine);
+    }
 }
 
 /// The number of threads in the process that the gdb server debugs.

@@ -77,16 +77,17 @@ pub(super) fn may_hold_exit_lock(address: usize) -> bool {
     libc.contains(&address) && is_in_libc_retry_loop(address.saturating_sub(HELD_BYTES).max(libc.start))
 }
 
-/// Whether `address` is in one of the libc functions that read shared state without a lock. The race detector does not look
+/// Whether `code` overlaps one of the libc functions that read shared state without a lock. The race detector does not look
 /// inside libc, so no report names their instructions. The range may include a neighbouring function, which does no harm.
-pub(super) fn reads_unlocked_state(address: usize) -> bool {
-    const FUNCTION_BYTES: usize = 256;
+pub(super) fn reads_unlocked_state(code: &Range<u64>) -> bool {
+    const FUNCTION_BYTES: u64 = 256;
     unsafe extern "C" {
         fn getenv(name: *const c_char) -> *mut c_char;
         fn strtok_r(text: *mut c_char, separators: *const c_char, state: *mut *mut c_char) -> *mut c_char;
     }
     // `strtok` passes its own state to `strtok_r`.
-    [getenv as *const (), strtok_r as *const ()].iter().any(|start| address.wrapping_sub(start.addr()) < FUNCTION_BYTES)
+    let starts = [getenv as *const (), strtok_r as *const ()].map(|start| start.addr() as u64);
+    starts.iter().any(|&start| start < code.end && code.start < start + FUNCTION_BYTES)
 }
 
 /// Reads the bytes of the instruction before which a thread has stopped. The caller must not read beyond its end.

@@ -12,7 +12,7 @@ use crate::state::level::is_syscall_level;
 use crate::state::thread::Thread;
 use crate::state::{control, log, opaque};
 use crate::tools::dbi;
-use core::ops::RangeInclusive;
+use core::ops::{Range, RangeInclusive};
 use core::sync::atomic::Ordering::Relaxed;
 use relive_dbi::{Cause, Context, Gpr, Pace, PointKind, Progress, Scheduler, SyscallAction};
 use relive_patch::syscalls::program_call::is_program_syscall;
@@ -90,8 +90,11 @@ impl Scheduler for Hooks {
                 && code::is_counted(address as usize)
     }
 
-    fn names_instructions(&self) -> bool {
-        control::has_gdb_server() || policy::names_any() || holds::has_sites() || policy::has_option(option::INSPECTS)
+    fn names_instructions(&self, code: &Range<u64>) -> bool {
+        control::has_gdb_server()
+            || policy::names_any(code)
+            || holds::has_sites()
+            || policy::has_option(option::INSPECTS)
     }
 
     fn stop(&self, progress: &Progress, context: &mut Context, cause: Cause) -> Pace {

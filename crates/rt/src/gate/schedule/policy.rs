@@ -7,6 +7,7 @@
 use super::queue::Members;
 use super::{code, is_driven, script};
 use crate::state::control;
+use core::ops::Range;
 use core::sync::atomic::Ordering::Relaxed;
 use relive_dbi::{Context, Gpr};
 use relive_strategy::{Candidate, Kind, Parameters, Planned, Policy, Slice, priority};
@@ -36,15 +37,15 @@ pub(crate) fn has_option(bits: u32) -> bool {
 
 /// Whether the launcher has named the instruction at `address`, or it reads libc's unlocked state.
 pub(super) fn is_named(address: u64) -> bool {
-    if has_strategy(strategy::ACCESSES) && code::reads_unlocked_state(address as usize) {
-        return true;
-    }
-    chaos().accesses.iter().map(|access| access.load(Relaxed)).take_while(|&it| it != 0).any(|it| it == address)
+    names_any(&(address..address + 1))
 }
 
-/// Whether [`is_named`] may hold for any address.
-pub(super) fn names_any() -> bool {
-    has_strategy(strategy::ACCESSES) || chaos().accesses[0].load(Relaxed) != 0
+/// Whether [`is_named`] holds for any address in `range`.
+pub(super) fn names_any(range: &Range<u64>) -> bool {
+    if has_strategy(strategy::ACCESSES) && code::reads_unlocked_state(range) {
+        return true;
+    }
+    chaos().accesses.iter().map(|access| access.load(Relaxed)).take_while(|&it| it != 0).any(|it| range.contains(&it))
 }
 
 fn kind() -> Kind {

@@ -1,0 +1,167 @@
+//! Writes the cache to a file, and reads it back in a later run of the same program.
+//!
+//! The file has the cache's memory as it is, so it suits only an engine with the same code at the same addresses. It also has
+//! the program's bytes for each block. A block that is read back stays unreachable unless the program has those bytes there
+//! again.
+
+use super::adding::MANY_BLOCKS;
+use super::{Cache, Fragment, NONE};
+use crate::decode::SOURCE_BYTES;
+use crate::host::Host;
+use crate::schedule::Role;
+use core::ops::Range;
+use relive_sys::linux::syscall::{self, combine_key};
+
+/// The start of the file. The memory that [`Cache::parts`] lists follows it.
+#[derive(Clone, Copy, Debug, Default)]
+#[repr(C)]
+struct Sizes {
+    blocks_end: usize,
+    literals_end: usize,
+    fragments: usize,
+    exits: usize,
+    marks: usize,
+    sources: usize,
+}
+
+fn addresses_of(sizes: *const Sizes) -> Range<usize> {
+    sizes.addr()..sizes.addr() + size_of::<Sizes>()
+}
+
+/// Reads or writes each of `parts` in turn, from `offset` in the file on. Returns whether all were transferred whole.
+///
+/// # Safety
+/// `call` is `pread64` or `pwrite64`, and may use that memory.
+unsafe fn transfer(call: usize, fd: u32, parts: &[Range<usize>], mut offset: usize) -> bool {
+    parts.iter().all(|part| {
+        // SAFETY: guaranteed by the caller.
+        let done = unsafe { syscall::syscall6(call, fd as usize, part.start, part.len(), offset, 0, 0) };
+        offset += part.len();
+        done.cast_unsigned() == part.len()
+    })
+}
+
+impl Cache {
+    /// A hash of the addresses that translated code depends on, and of where the program has code at present.
+    pub(crate) fn key(&self) -> u64 {
+        let own = [self.space.address(), self.tables.plain.address(), self.stubs.routines.end()];
+        let program = self.layout.code_ranges().flat_map(|range| [range.start, range.end]);
+        own.into_iter().chain(program).fold(0, combine_key)
+    }
+
+    fn sizes(&self) -> Sizes {
+        Sizes {
+            blocks_end: self.space.blocks_end,
+            literals_end: self.space.literals_end,
+            fragments: self.fragments.len(),
+            exits: self.exits.len(),
+            marks: self.marks.len(),
+            sources: self.sources.len(),
+        }
+    }
+
+    /// The addresses of all that a cache of these sizes has in use, or `None` if this one has less room.
+    fn parts(&self, sizes: &Sizes) -> Option<[Range<usize>; 6]> {
+        let [blocks, stubs_and_literals] = self.space.parts(sizes.blocks_end, sizes.exits, sizes.literals_end)?;
+        Some([
+            blocks,
+            stubs_and_literals,
+            self.fragments.addresses(sizes.fragments)?,
+            self.exits.addresses(sizes.exits)?,
+            self.marks.addresses(sizes.marks)?,
+            self.sources.addresses(sizes.sources)?,
+        ])
+    }
+
+    /// Writes the cache to the empty file `fd`, if that takes at most `bytes_max` bytes. Returns whether it has.
+    pub(crate) fn save(&mut self, host: &impl Host, fd: u32, bytes_max: usize) -> bool {
+        for number in 0..self.fragments.len() {
+            let fragment = self.fragments[number];
+            if fragment.source == NONE && !fragment.flushed {
+                let mut buffer = [0; SOURCE_BYTES];
+                let source = self.unchanging_bytes(host, &fragment, &mut buffer);
+                self.fragments[number].source = source.and_then(|bytes| self.save_source(bytes)).unwrap_or(NONE);
+            }
+        }
+        let sizes = self.sizes();
+        let parts = self.parts(&sizes).expect("a cache has room for what it holds");
+        let bytes = size_of::<Sizes>() + parts.iter().map(Range::len).sum::<usize>();
+        // SAFETY: the calls only read the cache's memory, which nothing changes while the caller holds its lock.
+        bytes <= bytes_max
+            && unsafe {
+                transfer(syscall::number::PWRITE64, fd, &[addresses_of(&raw const sizes)], 0)
+                    && transfer(syscall::number::PWRITE64, fd, &parts, size_of::<Sizes>())
+            }
+    }
+
+    /// Fills the empty cache from the file `fd`. Returns whether the file was whole.
+    ///
+    /// # Safety
+    /// No thread is in the cache. The file was [saved](Self::save) by a cache with the same [key](Self::key), whose host and
+    /// tool would have translated the same bytes in the same way, unless this scheduler names an instruction in them.
+    pub(crate) unsafe fn load(&mut self, host: &impl Host, fd: u32) -> bool {
+        assert!(self.fragments.is_empty(), "only an empty cache can be loaded");
+        let mut sizes = Sizes::default();
+        // SAFETY: any bytes are valid sizes.
+        let has_sizes = unsafe { transfer(syscall::number::PREAD64, fd, &[addresses_of(&raw mut sizes)], 0) };
+        let (true, Some(parts)) = (has_sizes, self.parts(&sizes)) else { return false };
+        if sizes.fragments >= MANY_BLOCKS as usize {
+            self.use_huge_pages();
+        }
+        // SAFETY: the parts are the cache's own memory. The caller guarantees that the file has valid elements for them, and
+        // the same marks for the shared stubs.
+        unsafe {
+            if !transfer(syscall::number::PREAD64, fd, &parts, size_of::<Sizes>()) {
+                return false;
+            }
+            self.fragments.set_length(sizes.fragments);
+            self.exits.set_length(sizes.exits);
+            self.marks.set_length(sizes.marks);
+            self.sources.set_length(sizes.sources);
+        }
+        self.space.blocks_end = sizes.blocks_end;
+        self.space.literals_end = sizes.literals_end;
+        for number in 0..sizes.fragments as u32 {
+            self.adopt(host, number);
+        }
+        true
+    }
+
+    /// Makes a loaded block reachable if it is still right. Otherwise it takes away the links that lead there.
+    fn adopt(&mut self, host: &impl Host, number: u32) {
+        let saved = self.fragments[number as usize];
+        self.fragments[number as usize] =
+            Fragment { flushed: true, is_listed: false, is_in_table: false, older: NONE, ..saved };
+        if !self.is_still_right(host, &saved) {
+            return self.unlink_arrivals(number);
+        }
+        self.make_reachable(number);
+        if saved.is_in_table {
+            self.add_pad(number);
+        }
+    }
+
+    fn is_still_right(&mut self, host: &impl Host, saved: &Fragment) -> bool {
+        if saved.flushed || saved.checked || saved.source == NONE {
+            return false;
+        }
+        let range = saved.start..saved.end;
+        let has_same_role = host.scheduler().is_none_or(|scheduler| {
+            scheduler.counts(saved.start) == (saved.role != Role::Uncounted) && !scheduler.names_instructions(&range)
+        });
+        let mut buffer = [0; SOURCE_BYTES];
+        let now = self.unchanging_bytes(host, saved, &mut buffer);
+        has_same_role && now.is_some_and(|now| self.sources[saved.source as usize..].starts_with(now))
+    }
+
+    /// The program's bytes at the addresses of a block, if they can change only with their mapping.
+    fn unchanging_bytes<'a>(&mut self, host: &impl Host, of: &Fragment, buffer: &'a mut [u8]) -> Option<&'a [u8]> {
+        let (kind, until) = self.layout.code_kind(of.start)?;
+        let bytes = &mut buffer[..(of.end - of.start) as usize];
+        if kind.needs_check() || of.end > until {
+            return None;
+        }
+        let length = self.readable.read(host, of.start, bytes, self.layout.stays_readable(kind));
+        (length == bytes.len()).then_some(bytes)
+    }
+}
