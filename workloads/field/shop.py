@@ -61,4 +61,6 @@ def best_customers(batch):
 
 with ThreadPoolExecutor(3) as pool:
     rankings = pool.map(best_customers, range(int(sys.argv[1])))
-    print(sum(cents for ranking in rankings for _, cents in ranking), sum(sold.values()))
+    print(
+        sum(cents for ranking in rankings for _, cents in ranking), sum(sold.values())
+    )
