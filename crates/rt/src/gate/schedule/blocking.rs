@@ -30,12 +30,12 @@ pub(super) fn is_prompt(number: usize, arguments: &[usize; 6]) -> bool {
         let is_print = number == WRITE && arguments[2] <= PIPE_BUF && upcalls::echo_target(arguments[0]).is_some();
         is_print && syscall::is_writable(fd, 0) == Ok(true)
     };
-    let is_regular = || syscall::file_stat(fd).is_some_and(|file| file.is_regular());
+    let is_prompt_file = || syscall::file_stat(fd).is_some_and(|file| never_waits(file.mode, file.device));
     match relive_calls::row(number).blocking {
         Some(Blocking::OnPath) => !is_special(AT_FDCWD, arguments[0]),
         Some(Blocking::OnPathAt) => !is_special(arguments[0], arguments[1]),
-        Some(Blocking::OnDescriptor) => !syscall::is_blocking(fd) || is_regular() || is_short_print(),
-        Some(Blocking::OnDevice) => is_regular(),
+        Some(Blocking::OnDescriptor) => !syscall::is_blocking(fd) || is_prompt_file() || is_short_print(),
+        Some(Blocking::OnDevice) => syscall::file_stat(fd).is_some_and(|file| file.is_regular()),
         _ => false,
     }
 }
@@ -62,12 +62,20 @@ pub(super) fn try_on_pipe(number: usize, &[fd, buffer, bytes, ..]: &[usize; 6]) 
     (result >= 0 || result == EPIPE).then_some(result)
 }
 
-/// Whether the path names something other than a regular file or a folder. Opening a FIFO or a terminal may block.
+/// Whether a file with this mode and device number is a regular file, a folder, or a device like `/dev/null`.
+fn never_waits(mode: u32, device: u64) -> bool {
+    const TYPE: u32 = 0o170_000;
+    const REGULAR_AND_FOLDER: [u32; 2] = [0o100_000, 0o040_000];
+    const CHARACTERS: u32 = 0o020_000;
+    /// `null`, `zero`, `full`, `random` and `urandom`.
+    const PROMPT_DEVICES: [u64; 5] = [0x103, 0x105, 0x107, 0x108, 0x109];
+    REGULAR_AND_FOLDER.contains(&(mode & TYPE)) || mode & TYPE == CHARACTERS && PROMPT_DEVICES.contains(&device)
+}
+
+/// Whether the path names a file whose opening may block, as that of a FIFO or a terminal does.
 fn is_special(folder: usize, path: usize) -> bool {
-    const TYPE: u64 = 0o170_000;
-    const REGULAR_AND_FOLDER: [u64; 2] = [0o100_000, 0o040_000];
     let mut stat = [0u64; 18];
     // SAFETY: the kernel checks the program's path, and fills at most a `struct stat`.
     let result = unsafe { syscall6(NEWFSTATAT, folder, path, stat.as_mut_ptr().addr(), 0, 0, 0) };
-    result == 0 && !REGULAR_AND_FOLDER.contains(&(stat[3] & TYPE))
+    result == 0 && !never_waits(stat[3] as u32, stat[5])
 }
