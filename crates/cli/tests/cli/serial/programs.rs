@@ -62,6 +62,14 @@ fn spinning_on_a_plain_flag() {
 }
 
 #[test]
+fn pthread_create_waits_for_the_programs_own_allocator() {
+    let sandbox = with_guest("serial/own_allocator.c");
+    for command in ["./program", "./program yields"] {
+        check_until(&sandbox, SERIAL, command, |seen| seen.iter().any(|(_, output)| output != "0 waits\n"));
+    }
+}
+
+#[test]
 fn generated_code_that_reads_the_time_and_random_numbers() {
     check(&with_guest("serial/racy.c"), SERIAL, "./program generated", 2);
 }

@@ -11,7 +11,7 @@ use relive_sys::abi::tls;
 use relive_sys::interpose::runtime_stack;
 use relive_sys::linux::syscall::number::{FUTEX, SCHED_YIELD};
 use relive_sys::linux::syscall_dispatch::CLEAR_REGISTERS;
-use relive_trace::layout::CLEARED_REGISTERS_SINCE;
+use relive_trace::layout::{CLEARED_REGISTERS_SINCE, WAITS_IN_CREATION_SINCE};
 
 const CLONE_SETTLS: usize = 0x8_0000;
 /// Upper bound on the runtime's use of a new thread's stack: a quarter of the minimum stack size.
@@ -25,11 +25,12 @@ pub fn note_wrapper() {
     IS_WRAPPED.store(true, Relaxed);
 }
 
-/// Whether a replay may leave out this system call, because it belongs to a thread creation, which may fail. A wrapper's
-/// waits for its locks do not count, since the context switches there must be replayed.
+/// Whether a replay may leave out this system call, because it belongs to a thread creation, which may fail. Waits for
+/// the locks of a wrapper or of the program's own `malloc` do not count: the context switches there must be replayed.
 pub(crate) fn may_skip(thread: &Thread, number: usize) -> bool {
-    let is_wait_of_wrapper = matches!(number, FUTEX | SCHED_YIELD) && IS_WRAPPED.load(Relaxed);
-    !thread.newborn.get().is_null() && !is_wait_of_wrapper
+    let keeps_waits = || IS_WRAPPED.load(Relaxed) || control::format_is_at_least(WAITS_IN_CREATION_SINCE);
+    let is_creating = !thread.newborn.get().is_null();
+    is_creating && !(matches!(number, FUTEX | SCHED_YIELD) && keeps_waits())
 }
 
 /// The argument for the thread that `clone` creates with these flags and this thread pointer.
