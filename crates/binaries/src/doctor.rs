@@ -14,6 +14,7 @@ pub use host::{Check, State, check_host, check_runtime};
 pub use module::{Language, Module, Role};
 pub use verdict::{Level, Verdict};
 
+use crate::ordered_accesses::declared::{self, FileAtomics, Incomplete};
 use relive_host::program::{Program, ProgramError};
 use search::Search;
 use serde::Serialize;
@@ -58,6 +59,10 @@ pub struct ProgramReport {
     pub modules: Vec<Module>,
     /// Libraries that were not found.
     pub missing: Vec<String>,
+    /// Whether `--level atomics` knows all atomic accesses of the program and its libraries.
+    pub atomics_complete: bool,
+    /// The files whose atomic accesses it does not all know.
+    pub incomplete: Vec<Incomplete>,
     /// The conclusions, most serious first. Never empty.
     pub verdicts: Vec<Verdict>,
 }
@@ -99,14 +104,23 @@ pub fn check_program(name: &OsString) -> Result<ProgramReport, DoctorError> {
             None => missing.push(name),
         }
     }
-    let verdicts = if lacks_glibc {
+    let has_level = !lacks_glibc && not_recordable.is_none() && modules[0].language != Some(Language::Go);
+    let examined = if has_level { &modules[..] } else { &[] };
+    let paths = examined.iter().map(|module| Path::new(&module.path));
+    let atomics: Vec<(&Path, FileAtomics)> = paths.filter_map(|path| Some((path, FileAtomics::of(path)?))).collect();
+    let incomplete = declared::incomplete(atomics.iter().map(|(path, found)| (*path, found)));
+    let atomics_complete = atomics.len() == modules.len() && incomplete.is_empty() && missing.is_empty();
+    let mut verdicts = if lacks_glibc {
         vec![verdict::without_glibc()]
     } else {
-        verdict::verdicts_for(not_recordable, &modules, &missing)
+        let certain = atomics.first().map_or(0, |(_, found)| found.certain);
+        verdict::verdicts_for(not_recordable, &modules, &missing, certain as u64)
     };
+    verdicts.extend(verdict::of_atomics_level(atomics_complete, &incomplete));
+    verdicts.sort_by_key(|verdict| std::cmp::Reverse(verdict.level));
     let program = path.to_string_lossy().into_owned();
     let not_recordable = not_recordable.map(str::to_owned);
-    Ok(ProgramReport { program, not_recordable, modules, missing, verdicts })
+    Ok(ProgramReport { program, not_recordable, modules, missing, atomics_complete, incomplete, verdicts })
 }
 
 /// Finds and reads the library `name` that the module `by` needs. Like the dynamic loader, skips candidates that are

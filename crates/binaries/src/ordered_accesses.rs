@@ -11,12 +11,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 mod builds;
-pub(crate) mod declared;
+pub mod declared;
 mod lists;
 pub mod openmp;
 
 pub use declared::Declared;
-pub(crate) use declared::count as declared;
 pub use lists::{AccessLists, ListError, LoadedAccesses};
 
 /// A set of instructions whose accesses are to be ordered. Each is a pair of its file's

@@ -249,7 +249,7 @@ fn unseen_programs(recording: &Recording, folder: &Path) -> Result<Vec<RawUnobse
 /// Suggests another level if `program` has plain accesses to atomic or volatile variables, which the sync level does
 /// not order. At every level, data that a volatile flag publishes races unless the flag is annotated.
 fn suggest_level(program: &Path) -> Result<()> {
-    let count = Declared::of(&embedded::runtime()?).count_in(program);
+    let count = Declared::of(&embedded::runtime()?).in_file(program).map_or(0, |found| found.certain);
     if count > 0 {
         message::say(format_args!(
             "debug information shows plain accesses to atomic or volatile variables ({count}), which this recording \

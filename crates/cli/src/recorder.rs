@@ -8,7 +8,8 @@ use crate::exit::{ExitWith, NOT_EXECUTABLE, with_exit_code};
 use crate::{embedded, message, missing, mpi, output};
 use anyhow::{Context, Result, anyhow, bail};
 use args::RecordArgs;
-use relive_binaries::ordered_accesses::{AccessLists, OrderedAccesses};
+use relive_binaries::ordered_accesses::declared::Incomplete;
+use relive_binaries::ordered_accesses::{AccessLists, Declared, OrderedAccesses};
 use relive_host::private_folder;
 use relive_host::program::{Program, final_obstacle};
 use relive_service::level::Choice;
@@ -255,6 +256,7 @@ fn report(recorded: &Recorded, folder: &Path, quiet: bool) {
         None => {}
     }
     recorded.choice.iter().for_each(report_choice);
+    recorded.partly_known.as_deref().inspect(|files| report_atomics(files));
     let seed = recorded.seed.map_or(String::new(), |seed| format!(", seed {seed}"));
     message::say(format_args!("recorded to {} ({processes}{size}{seed}{rest})", folder.display()));
     if recorded.unordered_waits > 0 {
@@ -266,10 +268,27 @@ fn report(recorded: &Recorded, folder: &Path, quiet: bool) {
     }
 }
 
+/// Says whether a recording at the atomics level has ordered all atomic accesses.
+fn report_atomics(partly_known: &[Incomplete]) {
+    let Some(first) = partly_known.first() else {
+        return message::say("all atomic accesses are known, so this recording replays unless the program has a data race");
+    };
+    let others = match partly_known.len() - 1 {
+        0 => String::new(),
+        count => format!(" ({}; `relive doctor` lists them)", output::counted(count as u64, "more file")),
+    };
+    let line = format!("some atomic accesses may be unknown: {first}{others}");
+    message::say(line.replace(char::is_control, " "));
+}
+
 /// Says which level `--level auto` has chosen, why, and how to choose the other.
 pub(crate) fn report_choice(choice: &Choice) {
     let name = choice.program.file_name().unwrap_or_default().to_string_lossy().replace(char::is_control, " ");
+    let is_complete = || embedded::runtime().is_ok_and(|runtime| Declared::of(&runtime).are_complete(&choice.for_atomics));
     message::say(match &choice.serial {
+        Some(reason) if !choice.for_atomics.is_empty() && is_complete() => format!(
+            "level serial, because {name} {reason}; if it has no data races, --level atomics records it in parallel"
+        ),
         Some(reason) => format!("level serial, because {name} {reason}; --level sync runs its threads in parallel"),
         None => {
             format!("level sync, because {name} synchronises through pthread calls; data races need --level serial")

@@ -4,6 +4,7 @@
 //! *file address* is an address as the ELF file states it, without the load bias.
 
 mod atomics;
+mod debug_info;
 mod dwarf;
 pub(crate) mod elf;
 mod flags;
@@ -17,32 +18,24 @@ mod units;
 mod variables;
 
 use crate::raw::{RawModule, RawStack};
-pub use atomics::{AtomicCode, AtomicRange, Merged, is_atomic_operation};
+pub use atomics::{AtomicRange, is_atomic_operation};
+pub use debug_info::{AtomicName, DebugInfo, LineRow, LineTable};
 use elf::{Image, ImageError, Symbol};
 pub use flags::shared_flag;
 pub use scalar::{Scalar, ScalarKind};
 use std::borrow::Cow;
 use std::cell::{Cell, OnceCell, RefCell};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use typing::Units;
-pub(crate) use units::{CompiledFile, Language, SourceUnit};
+pub use units::Language;
+pub(crate) use units::{CompiledFile, SourceUnit};
 use variables::{StorageClass, Variable};
 
 /// The folder in which distributions install separate debug information.
 pub const DEBUG_ROOT: &str = "/usr/lib/debug";
-
-/// Finds the accesses to shared variables that the debug information of the file at `path` declares. Returns the code
-/// that comes from atomic functions, and the file addresses of the accesses that count because of their type. `roots`
-/// are searched for separate debug information; `None` if there is none.
-pub fn shared_code(path: &Path, roots: &[PathBuf]) -> Option<(AtomicCode, BTreeSet<u64>)> {
-    let debug = elf::debug(path, roots)?;
-    let entries = debug.entries();
-    let bytes = std::fs::read(path).unwrap_or_default();
-    Some((atomics::atomic_code(&entries), typed::accesses(&typing::typing(&entries, path, Units::C), &bytes)))
-}
 
 /// Calls `visit` with each compilation unit of the file at `path` that is in C, C++ or Rust.
 pub(crate) fn source_units(path: &Path, roots: &[PathBuf], mut visit: impl FnMut(&SourceUnit)) {

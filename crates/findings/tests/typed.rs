@@ -4,7 +4,7 @@
 #[macro_use]
 extern crate relive_testing;
 
-use relive_findings::names::shared_code;
+use relive_findings::names::DebugInfo;
 use relive_testing::needs;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -20,7 +20,8 @@ fn shared_lines(compiler: &str, flags: &[&str]) -> BTreeSet<usize> {
     let mut command = Command::new(compiler);
     let status = command.args(["-g", "-shared"]).args(flags).arg("-o").arg(&library).arg(source).status();
     assert!(status.unwrap().success(), "{compiler} {flags:?}");
-    let (_, typed) = shared_code(&library, &[]).expect("debug information");
+    let debug = DebugInfo::open(&library, &[]).expect("debug information");
+    let typed = debug.typed_accesses(&library, &std::fs::read(&library).unwrap());
     let loader = addr2line::Loader::new(&library).unwrap();
     let line = |address: &u64| loader.find_location(*address).unwrap()?.line;
     typed.iter().filter_map(line).map(|line| line as usize).collect()

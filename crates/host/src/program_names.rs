@@ -39,6 +39,12 @@ pub enum Kind {
     /// Its atomics and futex calls belong to functions that relive intercepts, or its callers show by their imports that
     /// they reach them.
     SystemLibrary,
+    /// A part of glibc.
+    Glibc,
+    /// The runtime library of C++, of Fortran or of the compiler.
+    LanguageLibrary,
+    /// It schedules the program's threads or tasks, or performs its atomic operations, and does little else.
+    ThreadLibrary,
 }
 
 /// How a file's name is compared with the listed ones.
@@ -101,6 +107,21 @@ const fn row(kind: Kind) -> Row {
             Form::Prefix,
             "libc.so libc- ld-linux ld-2 libpthread libstdc++ libc++ libgcc_s",
             "its code does not count for the choice of the level",
+        ),
+        Kind::Glibc => (
+            Form::Prefix,
+            "libc.so libc-2 ld-linux ld-2 libm.so libmvec.so libpthread libdl.so librt.so libresolv.so libutil.so libnss_",
+            "the atomics level orders its functions, not its accesses",
+        ),
+        Kind::LanguageLibrary => (
+            Form::Prefix,
+            "libstdc++ libc++ libgcc_s libgfortran libquadmath libunwind.so",
+            "the atomics level needs no debug information for it",
+        ),
+        Kind::ThreadLibrary => (
+            Form::Prefix,
+            "libgomp libomp.so libomp- libomp5 libiomp5 libtbb libatomic.so",
+            "the atomics level may order all its accesses",
         ),
     };
     Row { form, names, effect }

@@ -24,6 +24,7 @@ pub mod effects;
 pub mod encoding;
 pub mod hops;
 mod lock;
+mod routines;
 mod sites;
 pub mod spins;
 mod stubs;
@@ -33,9 +34,10 @@ mod tests;
 pub use access::{Access, Operand};
 pub use encoding::{decode_sites, encode_sites};
 pub use lock::AtomicInsnLock;
+pub use routines::{Hooks, QuickHandler};
 pub use sites::{Site, at, drop_unsafe_windows, find, find_counter_reads, join};
 pub use stubs::{
-    code, copy_of, forget, instruction_pc, is_ordered, operand, original, patch_sites, spins, stub_for_trap,
+    code, copy_of, forget, instruction_pc, is_ordered, only_reads, operand, original, patch_sites, spins, stub_for_trap,
 };
 
 /// Which instructions become `ud2`.

@@ -12,7 +12,7 @@ use core::ops::Range;
 use core::sync::atomic::Ordering::Relaxed;
 use relive_patch::analysis::functions::{CodeAnalysis, File};
 use relive_patch::atomics::effects::{counter_read_length, replace_counter};
-use relive_patch::atomics::{self, Site, Traps, hops};
+use relive_patch::atomics::{self, Hooks, Site, Traps, hops};
 use relive_patch::rewrite::saved_regs::SavedRegisters;
 use relive_rt::environment::code::atomics::{ordered, sites};
 use relive_rt::state::control;
@@ -84,7 +84,7 @@ fn patch_mapping(range: &Range<usize>, file: &File, offset: usize, wanted: Atomi
         patch_hops(&hops, range.start, code);
     }
     // SAFETY: the module is new, so at most its constructors have run. The loader's section excludes other callers.
-    let patched = unsafe { atomics::patch_sites(range.start, code, &found, sites::traps(), [before, after]) };
+    let patched = unsafe { atomics::patch_sites(range.start, code, &found, sites::traps(), Hooks::Full([before, after])) };
     is_whole &= patched.jumps == found.len();
     match control::control_block().rank.unseen_atomics.swap(unseen::NONE, Relaxed) {
         unseen::NONE if wanted == Atomics::Constructs && !is_whole => unseen::NOT_PATCHED,
@@ -133,7 +133,7 @@ fn patch_hops(all: &[Hop], start: usize, code: &[u8]) {
     let sites: Vec<Site> = all.iter().map(|hop| hop.site).collect();
     // SAFETY: as for the other sites. No trap stays, and each has padding of its own.
     unsafe {
-        let traps = atomics::patch_sites(start, code, &sites, Traps::IfNeeded, [before, after]).traps;
+        let traps = atomics::patch_sites(start, code, &sites, Traps::IfNeeded, Hooks::Full([before, after])).traps;
         let replaced =
             all.iter().filter_map(|hop| hops::replace_trap(start + hop.site.offset as usize, start + hop.padding));
         assert_eq!(replaced.count(), traps, "what could be made a trap can be made a jump");

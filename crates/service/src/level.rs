@@ -68,6 +68,13 @@ pub enum Reason {
     Diverged,
 }
 
+impl Reason {
+    /// Whether the atomics level could order what this reason is about.
+    fn is_atomics(&self) -> bool {
+        matches!(self, Self::Rust | Self::OpenMp | Self::Futexes | Self::Atomics | Self::Futures | Self::SharedFlag(_))
+    }
+}
+
 impl fmt::Display for Reason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
@@ -98,6 +105,14 @@ pub struct Choice {
     pub program: PathBuf,
     /// `None` for the sync level.
     pub serial: Option<Reason>,
+    /// The process's code files, if it is serial only because of synchronisation that the atomics level orders.
+    pub for_atomics: Vec<PathBuf>,
+}
+
+impl Choice {
+    fn new(program: PathBuf, serial: Option<Reason>) -> Self {
+        Self { program, serial, for_atomics: Vec::new() }
+    }
 }
 
 /// The programs whose parallel recordings have diverged. Each has an empty file in the user's cache.
@@ -161,16 +176,16 @@ impl Chooser {
         let has_threads = kind == answer::FIRST_THREAD;
         let mut choice = if is_rank { choose_for_rank(&files) } else { self.choose(&files, has_threads) };
         if kind == answer::SHARED_MEMORY && !is_rank {
-            choice = Some(Choice {
-                program: files.first().cloned().unwrap_or_default(),
-                serial: Some(Reason::SharedMemory),
-            });
+            choice = Some(Choice::new(files.first().cloned().unwrap_or_default(), Some(Reason::SharedMemory)));
         }
         if let Some(choice) = choice.as_mut().filter(|choice| is_git_grep(&choice.program, pid)) {
             choice.serial = Some(Reason::KnownRace);
         }
+        if let Some(choice) = choice.as_mut().filter(|it| !is_rank && it.serial.as_ref().is_some_and(Reason::is_atomics)) {
+            choice.for_atomics = files;
+        }
         let is_serial = choice.as_ref().is_some_and(|choice| choice.serial.is_some());
-        if let Some(Choice { program, serial }) = &choice {
+        if let Some(Choice { program, serial, .. }) = &choice {
             match serial {
                 Some(reason) => log::debug!("level serial for pid {pid}, because {} {reason}", program.display()),
                 None => log::debug!("level sync for pid {pid}, {}", program.display()),
@@ -201,13 +216,13 @@ impl Chooser {
     fn choose(&self, files: &[PathBuf], has_threads: bool) -> Option<Choice> {
         let program = files.first()?.clone();
         if DivergedPrograms::of(&self.runtime).file(&program).exists() {
-            return Some(Choice { program, serial: Some(Reason::Diverged) });
+            return Some(Choice::new(program, Some(Reason::Diverged)));
         }
         if !has_threads {
             return None;
         }
         if let Some(reason) = reason_by_name(&program, files) {
-            return Some(Choice { program, serial: Some(reason) });
+            return Some(Choice::new(program, Some(reason)));
         }
         let mut known = self.files.lock().ok()?;
         let own: Vec<_> =
@@ -218,7 +233,7 @@ impl Chooser {
         let serial = by_code.or_else(|| {
             own.iter().find_map(|file| flags::shared_in(file, self.runtime.cache())).map(Reason::SharedFlag)
         });
-        Some(Choice { program, serial })
+        Some(Choice::new(program, serial))
     }
 }
 
@@ -231,7 +246,7 @@ fn choose_for_rank(files: &[PathBuf]) -> Option<Choice> {
         Reason::Python => Reason::PythonRank,
         reason => reason,
     };
-    Some(Choice { program, serial: Some(reason) })
+    Some(Choice::new(program, Some(reason)))
 }
 
 /// A path and a modification time, because a build may replace a binary during the recording.

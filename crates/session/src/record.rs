@@ -17,6 +17,7 @@ pub use memory::Memory;
 use crate::mpi::NestedJob;
 use crate::mpi::{Keeper, Member};
 use memory::Libraries;
+use relive_binaries::ordered_accesses::declared::Incomplete;
 use relive_binaries::ordered_accesses::{Declared, OrderedAccesses};
 use relive_host::cpu_features::{self, BelowLevel, CpuLevel};
 use relive_host::launch::signals::BlockedSignals;
@@ -123,6 +124,8 @@ pub struct Recorded {
     pub unordered_waits: u64,
     /// The level that was chosen for the program's threads.
     pub choice: Option<Choice>,
+    /// At the atomics level, the files whose atomic accesses are not all known.
+    pub partly_known: Option<Vec<Incomplete>>,
     /// Why the launcher killed the program, if it did.
     pub hang: Option<Hang>,
     /// The seed of an adversarial schedule.
@@ -270,7 +273,7 @@ fn record_as(
     let is_order_of_rank = member.is_some() && !options.environment;
     let printed = if is_order_of_rank { Keeper::start(&shared, folder).map_err(RecordError::Session)? } else { None };
     let scan_cache = scan_cache::ScanCache::load(runtime, &shared);
-    let service = Service::start(Arc::clone(&shared), folder.to_owned(), Series::Recorded, declared)
+    let service = Service::start(Arc::clone(&shared), folder.to_owned(), Series::Recorded, declared.clone())
         .map_err(RecordError::Session)?;
     service.choose_levels(runtime);
     if member.is_none() && options.chooses_level {
@@ -319,6 +322,7 @@ fn record_as(
         let damaged = FileStore::of(folder, runtime.cache()).take_in(folder);
         closed.hidden_warnings.extend(damaged.iter().map(ToString::to_string));
     }
+    closed.partly_known = declared.as_ref().map(Declared::incomplete);
     Ok(Recorded { ordered: met.count(), left_running: cut_off.len(), cut_off, choice, hang, seed, ..closed })
 }
 
@@ -358,6 +362,7 @@ fn summary(shared: &ControlBlock, folder: &Path, outcome: Outcome, finished: io:
         hidden_warnings: hidden_warnings(shared),
         unordered_waits: shared.control().unordered_waits.load(Relaxed),
         choice: None,
+        partly_known: None,
         hang: None,
         seed: None,
     }
@@ -366,7 +371,8 @@ fn summary(shared: &ControlBlock, folder: &Path, outcome: Outcome, finished: io:
 /// Returns the plain accesses to order: those from the `--learn` lists plus the DWARF-declared ones.
 fn ordered(options: &RecordOptions<'_>, declared: Option<&Declared>) -> OrderedAccesses {
     let mut accesses = options.accesses.clone();
-    accesses.declare(declared.map(|declared| declared.in_program(options.program)).unwrap_or_default());
+    let files = declared.map(|declared| declared.in_program(options.program)).unwrap_or_default();
+    accesses.declare(files.into_iter().map(|file| (file.key, file.offsets)));
     accesses
 }
 

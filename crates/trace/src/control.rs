@@ -80,7 +80,7 @@ pub mod mode {
 }
 
 /// Maximum number of instructions in [`Accesses`].
-pub const ACCESSES_MAX: usize = 1 << 16;
+pub const ACCESSES_MAX: usize = 1 << 18;
 
 /// The header of the control block.
 #[derive(Debug)]

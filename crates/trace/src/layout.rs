@@ -76,6 +76,8 @@ pub const OUTPUT_FIELDS_SINCE: u32 = 18;
 pub const REDACTED_CHECKSUMS_SINCE: u32 = 18;
 /// The first version in which every `futex` call of the program inside `pthread_create` is an anchor.
 pub const WAITS_IN_CREATION_SINCE: u32 = 18;
+/// The first version whose atomics level lets threads read a cache line concurrently, and patches every listed access.
+pub const SHARED_READS_SINCE: u32 = 18;
 /// The versions that can be read: the released ones, and the current one. Version 16 added MPI logs, the library level
 /// and schedules. The `*_SINCE` constants describe the other changes.
 pub const READABLE: [u32; 4] = [14, 16, 17, FORMAT_VERSION];

@@ -3,7 +3,7 @@
 //! All wording and all severity levels are decided here.
 
 use super::module::{Language, Module, Role};
-use crate::ordered_accesses::declared;
+use crate::ordered_accesses::declared::Incomplete;
 use relive_host::program::GO_ADVICE;
 use relive_symbols::{Symbol, Treatment};
 use serde::Serialize;
@@ -39,8 +39,9 @@ pub struct Verdict {
 /// How many symbol names a line lists before it says "and N more".
 const NAMES_SHOWN: usize = 6;
 
-/// Returns all verdicts, most serious first.
-pub(super) fn verdicts_for(not_recordable: Option<&str>, modules: &[Module], missing: &[String]) -> Vec<Verdict> {
+/// Returns the verdicts about the code. `plain` is the number of the program's loads and stores that are atomic or
+/// volatile.
+pub(super) fn verdicts_for(not_recordable: Option<&str>, modules: &[Module], missing: &[String], plain: u64) -> Vec<Verdict> {
     let mut verdicts = Vec::new();
     let mut say = |level, about, text: String| verdicts.push(Verdict { level, about, text });
     if let Some(why) = not_recordable {
@@ -54,11 +55,21 @@ pub(super) fn verdicts_for(not_recordable: Option<&str>, modules: &[Module], mis
     }
     // A Go program runs at the syscall level anyway.
     if modules.first().is_none_or(|program| program.language != Some(Language::Go)) {
-        of_atomics(modules, &mut say);
+        of_atomics(modules, plain, &mut say);
     }
     of_imports(modules, &mut say);
-    verdicts.sort_by_key(|verdict| std::cmp::Reverse(verdict.level));
     verdicts
+}
+
+/// Says whether the threads can be recorded in parallel.
+pub(super) fn of_atomics_level(is_complete: bool, incomplete: &[Incomplete]) -> Vec<Verdict> {
+    if is_complete {
+        let text = "all atomic accesses are known: without data races it replays from --level atomics, which runs its \
+                    threads in parallel";
+        return vec![Verdict { level: Level::Fine, about: "atomics-complete", text: text.to_owned() }];
+    }
+    let text = |file| format!("--level atomics may miss atomic accesses: {file}");
+    incomplete.iter().map(|file| Verdict { level: Level::Note, about: "atomics-incomplete", text: text(file) }).collect()
 }
 
 pub(super) fn without_glibc() -> Verdict {
@@ -100,24 +111,23 @@ fn of_module(module: &Module, say: &mut impl FnMut(Level, &'static str, String))
         let whose =
             if module.language == Some(Language::Rust) { " (the locks of Rust's standard library)" } else { "" };
         let text = format!(
-            "{name} calls futex directly in {}{whose}: its threads need the serial level",
+            "{name} calls futex directly in {}{whose}: its threads need --level serial or atomics",
             places(code.futexes)
         );
         say(Level::Warning, "futex", text);
     }
 }
 
-fn of_atomics(modules: &[Module], say: &mut impl FnMut(Level, &'static str, String)) {
-    const ORDERED: &str = "threads that synchronise through them need --level serial";
+fn of_atomics(modules: &[Module], plain: u64, say: &mut impl FnMut(Level, &'static str, String)) {
+    const ORDERED: &str = "threads that synchronise through them need --level serial or atomics";
     let atomics = |module: &Module| module.code.locked + module.code.exchanges;
     let having = |role| modules.iter().filter(move |module| module.role == role && atomics(module) > 0);
     for module in modules.iter().filter(|module| module.role == Role::Program) {
         let (name, locked, exchanges) = (file_name(&module.path), module.code.locked, module.code.exchanges);
         let what = counted(atomics(module), "atomic instruction");
         let what = format!("{what} ({locked} with a lock prefix, {exchanges} exchanges)");
-        let plain_accesses = declared(Path::new(&module.path))
-            .filter(|count| *count > 0)
-            .map(|count| format!("{} that debug information calls atomic or volatile", counted(count, "plain access")));
+        let plain_accesses = (plain > 0)
+            .then(|| format!("{} that debug information calls atomic or volatile", counted(plain, "plain access")));
         let text = match (atomics(module), plain_accesses) {
             (0, None) => continue,
             (0, Some(plain_accesses)) => format!("{name} has {plain_accesses}: {ORDERED}"),

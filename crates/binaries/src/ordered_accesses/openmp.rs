@@ -7,7 +7,8 @@
 mod constructs;
 
 use addr2line::Loader;
-use constructs::{Moves, Sources};
+use constructs::Moves;
+pub(super) use constructs::{Constructs, read as read_source};
 use iced_x86::{Decoder, DecoderOptions, FlowControl, Instruction, InstructionInfoFactory, OpAccess, Register};
 use object::{Object, ObjectSegment, ObjectSymbol, SymbolKind};
 use relive_trace::accesses::key;
@@ -36,7 +37,7 @@ impl AtomicMoves {
     pub fn find(path: &Path) -> Option<Self> {
         let (bytes, built) = (fs::read(path).ok()?, path.metadata().ok()?.modified().ok()?);
         let binary = Binary::parse(&bytes)?;
-        let (mut sources, mut offsets) = (Sources::new(built), BTreeSet::new());
+        let (mut sources, mut offsets) = (Constructs::new(built), BTreeSet::new());
         let mut regions = binary.regions();
         let (mut has_lines, mut has_constructs) = (false, false);
         let loader = Loader::new(path).ok();

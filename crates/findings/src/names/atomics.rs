@@ -5,9 +5,6 @@
 //! Read-modify-write operations count too, because one that changes nothing, like adding 0, can become a load. C
 //! libraries have their own such functions, which are recognised by name: `atomic_load_zu`, `pg_atomic_read_u32`.
 //!
-//! When a compiler merges several instructions into one, it attributes the result to line 0 of the function that they
-//! were inlined into. Such code is reported too, if its function has other atomic accesses.
-//!
 //! A whole file is analysed at once, before it runs.
 
 use super::demangle;
@@ -25,70 +22,33 @@ pub struct AtomicRange {
     pub inlined: bool,
 }
 
-/// Code that the compiler merged from several source lines, in a function that has atomic accesses.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Merged {
-    /// The file addresses of the merged code.
-    pub range: Range<u64>,
-    /// The file addresses of the enclosing function.
-    pub function: Range<u64>,
-}
-
-/// The atomic accesses that a file's debug information reveals.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct AtomicCode {
-    /// Code that accesses atomic variables.
-    pub accesses: Vec<AtomicRange>,
-    /// Code that may do so.
-    pub merged: Vec<Merged>,
-}
-
-/// Finds the atomic code in a file's debug information.
-pub(super) fn atomic_code(entries: &Entries<'_>) -> AtomicCode {
+/// Finds the code of atomic operations in a file's debug information.
+pub(super) fn atomic_code(entries: &Entries<'_>) -> Vec<AtomicRange> {
     let mut known = HashMap::new();
-    let mut found = AtomicCode::default();
+    let mut found = Vec::new();
     for unit in entries.unit_starts() {
-        let (mut functions, before) = (Vec::new(), found.accesses.len());
         entries.each_code(unit, |Code { entry, origin, inlined }| {
             let is_one = match origin {
                 Some(origin) => *known.entry(origin).or_insert_with(|| is_atomic(entries, entry)),
                 None => is_atomic(entries, entry),
             };
-            if is_one || !inlined {
-                let ranges = entries.ranges(entry);
-                found.accesses.extend(
-                    ranges.iter().filter(|_| is_one).map(|range| AtomicRange { range: range.clone(), inlined }),
-                );
-                functions.extend(ranges.into_iter().filter(|_| !inlined));
+            if is_one {
+                found.extend(entries.ranges(entry).into_iter().map(|range| AtomicRange { range, inlined }));
             }
         });
-        let mut starts: Vec<u64> = found.accesses[before..].iter().map(|access| access.range.start).collect();
-        if !starts.is_empty() {
-            starts.sort_unstable();
-            let first_from = |address| starts.partition_point(|start| *start < address);
-            functions.retain(|function| first_from(function.start) < first_from(function.end));
-            functions.sort_unstable_by_key(|function| function.start);
-            found.merged.extend(merged(entries, unit, &functions));
-        }
     }
     found
-}
-
-/// The line 0 code within `functions` of a unit. `functions` must be sorted.
-fn merged(entries: &Entries<'_>, unit: usize, functions: &[Range<u64>]) -> Vec<Merged> {
-    let within = |range: Range<u64>| {
-        let before = functions.partition_point(|function| function.start <= range.start);
-        let function = functions[..before].last().filter(|function| range.end <= function.end)?;
-        Some(Merged { range, function: function.clone() })
-    };
-    entries.lineless(unit).into_iter().filter_map(within).collect()
 }
 
 /// Whether a function is an atomic operation or is treated as one.
 fn is_atomic<'a>(entries: &Entries<'a>, entry: &Entry<'a>) -> bool {
     match entries.linkage_name(entry) {
         Some(symbol) => synchronises(&plain(&demangle(&symbol))),
-        None => entries.name(entry).is_some_and(|name| c_operation(&name).is_some()),
+        // With line tables only, Rust's functions have no symbol either, but a name such as `atomic_load<usize>`.
+        None => entries.name(entry).is_some_and(|name| {
+            let name = name.split('<').next().unwrap_or_default();
+            c_operation(name).is_some() || matches!(name, "read_volatile" | "write_volatile")
+        }),
     }
 }
 
@@ -157,7 +117,7 @@ fn synchronises(name: &str) -> bool {
 mod tests {
     use super::{is_atomic_operation, synchronises};
     use crate::frames::plain;
-    use crate::names::{demangle, elf, shared_code};
+    use crate::names::{DebugInfo, demangle, elf};
     use object::{Object, ObjectSection};
     use std::path::Path;
     use std::sync::atomic::{AtomicU32, Ordering};
@@ -197,6 +157,13 @@ mod tests {
         assert!(names.into_iter().all(synchronises), "but it is ordered");
     }
 
+    fn read_all(path: &Path) -> Option<usize> {
+        let debug = DebugInfo::open(path, &[])?;
+        let tables = debug.line_tables();
+        let names = tables.first().map_or(0, |table| debug.atomic_names(table.unit).len());
+        Some(names + debug.atomic_operations().len() + debug.typed_accesses(path, &std::fs::read(path).ok()?).len())
+    }
+
     #[test]
     fn damaged_debug_information_does_not_panic() {
         let whole = std::fs::read(std::env::current_exe().expect("a path")).expect("its bytes");
@@ -214,11 +181,11 @@ mod tests {
                 let from = (start + size * part / 8) as usize;
                 damaged[from..=from + (size / 64) as usize].fill(byte);
                 std::fs::write(&path, &damaged).expect("room");
-                assert!(shared_code(&path, &[]).is_some());
+                assert!(read_all(&path).is_some());
             }
         }
         std::fs::write(&path, &whole[..whole.len() / 2]).expect("room");
-        let _ = shared_code(&path, &[]);
+        let _ = read_all(&path);
         std::fs::remove_file(&path).expect("it was there");
     }
 
@@ -231,8 +198,8 @@ mod tests {
     fn atomic_accesses_of_this_program_are_found() {
         assert_eq!(loads(&AtomicU32::new(3)), 3);
         let path = std::env::current_exe().expect("a path");
-        let pieces = shared_code(&path, &[]).expect("debug information").0.accesses;
+        let pieces = DebugInfo::open(&path, &[]).expect("debug information").atomic_operations();
         assert!(!pieces.is_empty() && pieces.iter().all(|access| access.range.start < access.range.end));
-        assert!(shared_code(Path::new("/nowhere"), &[]).is_none());
+        assert!(DebugInfo::open(Path::new("/nowhere"), &[]).is_none());
     }
 }

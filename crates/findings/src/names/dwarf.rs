@@ -263,20 +263,6 @@ impl<'a> Entries<'a> {
         }
     }
 
-    /// The code ranges that the line table of the unit at `start` attributes to line 0.
-    pub(super) fn lineless(&self, start: usize) -> Vec<Range<u64>> {
-        let mut found = Vec::new();
-        let program = self.unit(false, start).and_then(|unit| unit.line_program.clone());
-        let Some(mut rows) = program.map(gimli::IncompleteLineProgram::rows) else { return found };
-        let mut begun = None;
-        while let Ok(Some((_, row))) = rows.next_row() {
-            let address = row.address();
-            found.extend(begun.filter(|begin| *begin < address).map(|begin| begin..address));
-            begun = (row.line().is_none() && !row.end_sequence()).then_some(address);
-        }
-        found
-    }
-
     /// The code ranges of a function or block.
     pub(super) fn ranges(&self, entry: &Entry<'a>) -> Vec<Range<u64>> {
         let mut all = Vec::new();

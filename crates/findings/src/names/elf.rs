@@ -132,13 +132,18 @@ impl Image {
 
 /// The debug information of the file at `path`, found as for an [`Image`].
 pub(super) fn debug(path: &Path, roots: &[PathBuf]) -> Option<Debug> {
-    let found = with_elf(path, |elf| {
+    let found = debug_file(path, roots)?;
+    Debug::open(&found, supplement(&found, roots).as_deref())
+}
+
+/// The file that has the debug information of the file at `path`.
+pub(super) fn debug_file(path: &Path, roots: &[PathBuf]) -> Option<PathBuf> {
+    with_elf(path, |elf| {
         if has_debug(elf) {
             return Some(path.to_owned());
         }
         separate_debug_file(path, elf, elf.build_id().ok().flatten().unwrap_or_default(), roots)
-    })??;
-    Debug::open(&found, supplement(&found, roots).as_deref())
+    })?
 }
 
 /// The size of the `PT_TLS` segment of the file at `path`.

@@ -1,17 +1,21 @@
 //! Reads what a compilation unit says about its source files, so that [`crate::sources`] can recognise them.
 
-use super::dwarf::{Debug, Slice};
+use super::dwarf::{Debug, Entry, Slice};
 use gimli::{AttributeValue, ColumnType, FileEntry, LineProgramHeader, UnitRef};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 use std::path::PathBuf;
 
+/// The language of a compilation unit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Language {
+pub enum Language {
+    /// C.
     C,
+    /// C++.
     Cpp,
+    /// Rust.
     Rust,
-    /// Fortran, assembly and the rest, whose source is not analysed.
+    /// Fortran, assembly and the rest, whose source a race report does not analyse.
     Other,
 }
 
@@ -48,11 +52,7 @@ pub(super) fn read(debug: &Debug, offset: usize) -> Option<SourceUnit> {
     let root = entries.root(offset)?;
     let unit = root.unit.unit_ref(&entries.dwarf);
     let producer = root.value(gimli::DW_AT_producer).and_then(|value| unit.attr_string(value).ok());
-    let language = match root.value(gimli::DW_AT_language) {
-        Some(AttributeValue::Language(language)) => language_of(language),
-        // The skeleton that `-gsplit-dwarf` leaves has none.
-        _ => Language::Cpp,
-    };
+    let language = language(&root);
     let mut positions: BTreeMap<u64, Vec<(u32, u32)>> = BTreeMap::new();
     let mut add = |file, line: Option<u64>, column: u64| {
         if let Some(line) = line.filter(|&line| line > 0 && language != Language::Other) {
@@ -85,6 +85,15 @@ pub(super) fn read(debug: &Debug, offset: usize) -> Option<SourceUnit> {
     Some(SourceUnit { offset, language, is_from_gcc: producer.is_some_and(|it| it.starts_with(b"GNU")), folder, files })
 }
 
+/// The language of the unit whose root entry is `root`.
+pub(super) fn language(root: &Entry<'_>) -> Language {
+    match root.value(gimli::DW_AT_language) {
+        Some(AttributeValue::Language(language)) => language_of(language),
+        // The skeleton that `-gsplit-dwarf` leaves has none.
+        _ => Language::Cpp,
+    }
+}
+
 fn language_of(language: gimli::DwLang) -> Language {
     match language {
         gimli::DW_LANG_C | gimli::DW_LANG_C89 | gimli::DW_LANG_C99 | gimli::DW_LANG_C11 | gimli::DW_LANG_C17 => {
@@ -97,7 +106,7 @@ fn language_of(language: gimli::DwLang) -> Language {
 }
 
 /// Spells a file's path as addr2line does.
-fn path_of<'a>(
+pub(super) fn path_of<'a>(
     unit: UnitRef<'_, Slice<'a>>,
     header: &LineProgramHeader<Slice<'a>>,
     file: &FileEntry<Slice<'a>>,

@@ -83,6 +83,18 @@ impl Instruction {
         (found.length <= MAX_INSTRUCTION_BYTES.min(code.len())).then_some(found)
     }
 
+    /// The offset of the byte after the ModR/M byte in `code`, which is this instruction. `None` for rare opcode maps.
+    pub(crate) fn after_modrm(&self, code: &[u8]) -> Option<usize> {
+        let before_modrm = match (self.map, code[self.opcode_at]) {
+            (0, _) => 1,
+            (1, _) => 2,
+            (0x11, 0xC5) => 3,
+            (0x11, 0xC4) => 4,
+            _ => return None,
+        };
+        Some(self.opcode_at + before_modrm + 1)
+    }
+
     /// Decodes a `0F …` opcode. Returns the size of the immediate, and whether a ModR/M byte follows.
     fn two_bytes(&mut self, code: &[u8], at: &mut usize, second: u8) -> Option<(usize, bool)> {
         if matches!(second, 0x38 | 0x3A) {

@@ -7,6 +7,10 @@ use crate::analysis::decode::Instruction;
 pub(super) const NO_REGISTER: u8 = 16;
 const RSP: u8 = 4;
 const LOCK: u8 = 0xF0;
+/// The opcode map `0F` with a vector prefix, and the first bytes of two such prefixes.
+const VEX_0F: u8 = 0x11;
+const LONG_VEX: u8 = 0xC4;
+const EVEX: u8 = 0x62;
 /// Prefixes that are not supported: the `gs` segment, which programs do not use, and 32-bit addressing.
 const UNSUPPORTED_PREFIXES: [u8; 2] = [0x65, 0x67];
 /// The `fs` segment prefix, for thread-local storage. Other threads may reach such memory by its address.
@@ -24,6 +28,8 @@ pub struct Operand {
     pub(super) relative: bool,
     /// Whether the thread pointer is added (`fs` prefix).
     thread_local: bool,
+    /// Whether the instruction is known not to write it.
+    pub(super) is_only_read: bool,
 }
 
 /// An instruction with one memory operand that can be relocated to a stub.
@@ -36,14 +42,15 @@ pub struct Access {
 }
 
 impl Access {
-    /// Decodes the instruction at the start of `code`. `None` unless it accesses memory, has a legacy one-byte or `0F`
-    /// opcode, and is neither a call nor a jump.
+    /// Decodes the instruction at the start of `code`. `None` unless it accesses memory, has a one-byte or `0F` opcode
+    /// or is a move with a VEX prefix, and is neither a call nor a jump.
     pub fn at(code: &[u8]) -> Option<Self> {
         let (found, modrm) = with_memory(code)?;
         let part = modrm >> 3 & 7;
         let names_memory = match (found.map, found.opcode) {
             (0, 0x8D | 0x8F) | (1, 0x00 | 0x01 | 0x0D | 0x18..=0x1F | 0xAE) => false,
             (0, 0xFF) => matches!(part, 0 | 1 | 6),
+            (VEX_0F, 0x10 | 0x11 | 0x28 | 0x29 | 0x6E | 0x6F | 0x7E | 0x7F | 0xD6) => code[found.opcode_at] != EVEX,
             (map, _) => map < 2,
         };
         let operand = Operand::of(&found, code, modrm).filter(|_| names_memory)?;
@@ -60,6 +67,7 @@ impl Access {
             scale: 1,
             relative: false,
             thread_local: false,
+            is_only_read: false,
         };
         Some(Self { length, operand })
     }
@@ -84,6 +92,20 @@ fn with_memory(code: &[u8]) -> Option<(Instruction, u8)> {
     let modrm = found.modrm.filter(|modrm| modrm >> 6 != 3)?;
     let is_unsupported = code[..found.opcode_at].iter().any(|prefix| UNSUPPORTED_PREFIXES.contains(prefix));
     (!is_unsupported).then_some((found, modrm))
+}
+
+/// Whether the instruction is one of the common ones that read their memory operand and do not write it.
+fn only_reads(found: &Instruction, modrm: u8) -> bool {
+    let part = modrm >> 3 & 7;
+    match (found.map, found.opcode) {
+        (0, 0x38 | 0x39 | 0x63 | 0x69 | 0x6B | 0x84 | 0x85 | 0x8A | 0x8B) => true,
+        (0, 0x80 | 0x81 | 0x83) => part == 7,
+        (0, 0xF6 | 0xF7) => !matches!(part, 2 | 3),
+        (0, opcode) => opcode < 0x40 && matches!(opcode & 7, 2 | 3),
+        (1 | VEX_0F, 0x10 | 0x28 | 0x40..=0x4F | 0x6E | 0x6F | 0xAF | 0xB6 | 0xB7 | 0xBE | 0xBF) => true,
+        (1, 0x7E) => found.repeat == 0xF3,
+        _ => false,
+    }
 }
 
 /// Whether the instruction is `xchg`, which is atomic without a prefix.
@@ -115,16 +137,19 @@ fn is_fence(found: &Instruction, code: &[u8], modrm: u8, operand: &Operand) -> b
 impl Operand {
     fn of(found: &Instruction, code: &[u8], modrm: u8) -> Option<Self> {
         let (mode, rest) = (modrm >> 6, modrm & 7);
-        let mut at = found.opcode_at + if found.map == 0 { 2 } else { 3 };
+        let mut at = found.after_modrm(code)?;
+        // A VEX prefix holds the bits of REX inverted.
+        let rex = if found.map == VEX_0F && code[found.opcode_at] == LONG_VEX { !code[found.opcode_at + 1] >> 5 } else { found.rex };
         let thread_local = code[..found.opcode_at].contains(&FS_PREFIX);
-        let base = rest | (found.rex & 1) << 3;
-        let mut operand = Self { displacement: 0, base, index: NO_REGISTER, scale: 1, relative: false, thread_local };
+        let base = rest | (rex & 1) << 3;
+        let is_only_read = only_reads(found, modrm);
+        let mut operand = Self { displacement: 0, base, index: NO_REGISTER, scale: 1, relative: false, thread_local, is_only_read };
         let mut bare = rest == 5;
         if rest == RSP {
             let byte = *code.get(at)?;
             at += 1;
-            let index = byte >> 3 & 7 | (found.rex & 2) << 2;
-            operand.base = byte & 7 | (found.rex & 1) << 3;
+            let index = byte >> 3 & 7 | (rex & 2) << 2;
+            operand.base = byte & 7 | (rex & 1) << 3;
             operand.scale = 1 << (byte >> 6);
             operand.index = if index == RSP { NO_REGISTER } else { index };
             bare = byte & 7 == 5;
@@ -144,6 +169,7 @@ impl Operand {
 
     /// Computes the effective address, reading registers through `register`. A RIP-relative displacement must have been
     /// made absolute already.
+    #[inline(always)]
     pub(super) fn address(&self, register: impl Fn(usize) -> u64) -> usize {
         let value = |number: u8| if number == NO_REGISTER { 0 } else { register(usize::from(number)) };
         let index = value(self.index).wrapping_mul(u64::from(self.scale));
@@ -194,6 +220,29 @@ mod tests {
 
     proptest! {
         #![proptest_config(ProptestConfig::with_cases(4000))]
+        #[test]
+        fn another_decoder_agrees_on_plain_accesses(
+            prefix in prop::sample::select(vec![
+                vec![], vec![0x4B], vec![0x0F], vec![0xF3, 0x0F], vec![0x66, 0x41, 0x0F],
+                vec![0xC5, 0xFB], vec![0xC5, 0xF9], vec![0xC4, 0x81, 0x7A], vec![0xC4, 0xC1, 0xF9],
+            ]),
+            rest in prop::collection::vec(any::<u8>(), 12),
+        ) {
+            let code = [prefix, rest].concat();
+            let found = Decoder::with_ip(64, &code, 0, DecoderOptions::NONE).decode();
+            let mut factory = iced_x86::InstructionInfoFactory::new();
+            let is_usual = !found.is_invalid() && !found.is_stack_instruction() && !found.has_segment_prefix();
+            if let (Some(access), [used], true) = (Access::at(&code), factory.info(&found).used_memory(), is_usual) {
+                let end = if access.operand.relative { access.length } else { 0 };
+                let address = access.operand.address(|number| number as u64 * 1_000_000).wrapping_add(end);
+                let value = |register: Register, _, _| {
+                    Some(if register.is_segment_register() { 0 } else { register.number() as u64 * 1_000_000 })
+                };
+                prop_assert_eq!((access.length, Some(address as u64)), (found.len(), used.virtual_address(0, value)));
+                prop_assert!(!access.operand.is_only_read || used.access() == iced_x86::OpAccess::Read, "{:x?}", code);
+            }
+        }
+
         #[test]
         fn another_decoder_agrees(
             rex in prop::option::of(0x40u8..0x50),

@@ -13,7 +13,9 @@ const WINDOW_BITS: u32 = 5;
 const WINDOW: [u32; 2] = [LENGTH_BITS, LENGTH_BITS + WINDOW_BITS];
 const COVERED: u32 = WINDOW[1] + WINDOW_BITS;
 const SPINS: u32 = COVERED + 1;
-const DISTANCE: u32 = SPINS + 1;
+/// With this bit the site has no window, and the two fields for that hold its hop.
+const HOP: u32 = SPINS + 1;
+const DISTANCE: u32 = HOP + 1;
 /// The largest distance that one word can encode.
 const MAX_DISTANCE: u32 = u32::MAX >> DISTANCE;
 
@@ -30,7 +32,10 @@ pub fn encode_sites(sites: &[Site], mut emit: impl FnMut(u32)) -> bool {
         if before.max(after) >> WINDOW_BITS != 0 || u32::from(site.length) >> LENGTH_BITS != 0 {
             return false;
         }
-        let window = before << WINDOW[0] | after << WINDOW[1];
+        let window = match site.hop {
+            0 => before << WINDOW[0] | after << WINDOW[1],
+            hop => u32::from(hop as u8) << WINDOW[0] | 1 << HOP,
+        };
         let kind = u32::from(site.covered) << COVERED | u32::from(site.spins) << SPINS;
         emit(u32::from(site.length) | window | kind | (site.offset - at) << DISTANCE);
         at = site.offset;
@@ -49,10 +54,12 @@ pub fn decode_sites(words: impl Iterator<Item = u32>, code: &[u8], mut visit: im
         if length == 0 {
             continue;
         }
+        let has_hop = word >> HOP & 1 != 0;
         let site = Site {
             offset,
             length,
-            window: WINDOW.map(|lowest| part(word, lowest, WINDOW_BITS)),
+            hop: if has_hop { part(word, WINDOW[0], u8::BITS) as i8 } else { 0 },
+            window: if has_hop { [0; 2] } else { WINDOW.map(|lowest| part(word, lowest, WINDOW_BITS)) },
             other_window: [0; 2],
             covered: word >> COVERED & 1 != 0,
             spins: word >> SPINS & 1 != 0,
@@ -102,6 +109,7 @@ mod tests {
             other_window: [0; 2],
             covered,
             spins: index == 3,
+            hop: if index == 3 { -100 } else { 0 },
         };
         let all = [
             site(0, [0, 8], false),
@@ -124,7 +132,7 @@ mod tests {
     fn sites_that_overflow_a_field_are_not_encoded() {
         for (length, window) in [(4, [32, 4]), (4, [0, 40]), (16, [0, 16])] {
             assert_eq!(
-                words(&[Site { offset: 0, length, window, other_window: [0; 2], covered: false, spins: false }]),
+                words(&[Site { offset: 0, length, window, other_window: [0; 2], covered: false, spins: false, hop: 0 }]),
                 None
             );
         }

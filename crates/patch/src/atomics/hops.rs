@@ -1,15 +1,16 @@
-//! Leads to a stub from an instruction that has no patch window, where no handler for traps can be installed.
+//! Leads to a stub from an instruction that has no patch window. A trap would take a hundred times as long.
 //!
-//! The instruction becomes a jump of two bytes to the padding after a nearby `ret`, which holds the jump to the stub.
-//! That serves above all a function that only reads or writes a variable, and is shorter than one long jump.
+//! The instruction becomes a jump of two bytes, a *hop*, to nearby room for the jump to the stub. That room is the
+//! padding after a `ret`, or the rest of another patch window.
 
 use super::sites::Site;
-use super::stubs::stub_for_trap;
+use super::stubs::{has_jump, stub_for_trap};
 use crate::analysis::decode::Instruction;
 use crate::analysis::functions::{CodeAnalysis, Found};
 use crate::rewrite::window::JUMP_BYTES;
 use crate::rewrite::window::relocate::{Code, Relocation};
 use crate::syscalls::protect;
+use core::ops::Range;
 
 const RET: u8 = 0xC3;
 const SHORT_JUMP: u8 = 0xEB;
@@ -57,11 +58,86 @@ pub fn padding_near(
     places.find(|&place| reach.contains(&place) && is_free(place))
 }
 
+/// The offset to which the hop of `site` leads.
+fn target(site: &Site) -> usize {
+    (site.offset as usize + SHORT_JUMP_BYTES).wrapping_add_signed(site.hop.into())
+}
+
+/// The bytes that the jump to the stubs of `chain` replaces.
+fn window_of(chain: &[Site]) -> Range<usize> {
+    let end = if chain[0].window[1] == 0 { 0 } else { chain[chain.len() - 1].end() };
+    chain[0].start()..end
+}
+
+/// Gives a hop to each site without a window that has room in reach. `code` starts at `offset` of its file.
+pub fn assign(code: &[u8], offset: usize, known: &mut CodeAnalysis<'_>, sites: &mut [Site]) {
+    /// More sites than can lie within the reach of a hop.
+    const NEIGHBOURS: usize = 2 * (i8::MAX as usize + 1) / SHORT_JUMP_BYTES;
+    for index in 0..sites.len() {
+        let site = sites[index];
+        if site.window[1] != 0 {
+            continue;
+        }
+        let first = (0..=index.saturating_sub(NEIGHBOURS)).rfind(|&first| !sites[first].covered).unwrap_or(0);
+        let near = &sites[first..sites.len().min(index + NEIGHBOURS)];
+        let hop = |room: usize| i8::try_from(room as isize - (site.offset as usize + SHORT_JUMP_BYTES) as isize).ok();
+        let is_free = |room: usize| {
+            hop(room).is_some_and(|hop| hop != 0)
+                && near.iter().all(|other| other.hop == 0 || target(other).abs_diff(room) >= JUMP_BYTES)
+        };
+        let windows = || near.chunk_by(|_, next| next.covered).map(window_of);
+        let rests = windows().flat_map(|it| (it.start + JUMP_BYTES..(it.end + 1).saturating_sub(JUMP_BYTES)).step_by(JUMP_BYTES));
+        let is_spare = |room: usize| is_free(room) && windows().all(|it| room + JUMP_BYTES <= it.start || it.end <= room);
+        let room = rests.into_iter().find(|&room| is_free(room)).or_else(|| padding_near(code, offset, known, site, is_spare));
+        sites[index].hop = room.and_then(hop).unwrap_or(0);
+    }
+}
+
+/// Replaces the traps of those `sites` that have a hop, and returns their number. `code` is mapped at `at`.
+///
+/// # Safety
+/// As for [`super::patch_sites`], which must just have patched the same sites.
+pub unsafe fn replace_traps(at: usize, code: &[u8], sites: &[Site]) -> usize {
+    // SAFETY: guaranteed by the caller.
+    if sites.iter().all(|site| site.hop == 0) || unsafe { protect(at, at + code.len(), true) } != 0 {
+        return 0;
+    }
+    let mut replaced = 0;
+    for site in sites.iter().filter(|site| site.hop != 0) {
+        let before = &sites[..sites.partition_point(|other| other.start() <= target(site))];
+        let window = before.chunk_by(|_, next| next.covered).next_back().map(|chain| (chain[0], window_of(chain)));
+        // A window whose stubs did not fit has got traps instead of its jump, so its other bytes still run.
+        let is_used = window.is_some_and(|(first, window)| {
+            window.contains(&target(site)) && !has_jump(at + first.offset as usize)
+        });
+        // SAFETY: the code is writable, and nothing runs the room.
+        replaced += usize::from(!is_used && unsafe { write_hop(at + site.offset as usize, at + target(site)) }.is_some());
+    }
+    // SAFETY: guaranteed by the caller.
+    unsafe { protect(at, at + code.len(), false) };
+    replaced
+}
+
+/// # Safety
+/// The trap at `pc` and the jump's bytes at `room` must be writable, and no thread may run them.
+unsafe fn write_hop(pc: usize, room: usize) -> Option<()> {
+    let mut long = Code::at(room, JUMP_BYTES);
+    let mut short = Code::at(pc, SHORT_JUMP_BYTES);
+    long.jump(stub_for_trap(pc)?)?;
+    short.put(&[SHORT_JUMP, room.wrapping_sub(pc + SHORT_JUMP_BYTES) as u8])?;
+    // SAFETY: guaranteed by the caller.
+    unsafe {
+        long.write();
+        short.write();
+    }
+    Some(())
+}
+
 /// How many bytes at the start of `code` only pad it up to an aligned address. No branch leads into those.
 fn padding_bytes(code: &[u8], offset: usize) -> usize {
     let (mut at, mut aligned) = (0, 0);
     while let Some(found) = code.get(at..).and_then(Instruction::at) {
-        let is_nop = matches!((found.map, found.opcode, found.rex), (0, 0x90, 0) | (1, 0x1F, _));
+        let is_nop = matches!((found.map, found.opcode, found.rex), (0, 0x90 | 0xCC, 0) | (1, 0x1F, _));
         // The next function may begin with `nop`.
         if !is_nop || (offset + at).is_multiple_of(2 * ALIGNMENT) {
             break;
@@ -79,18 +155,14 @@ fn padding_bytes(code: &[u8], offset: usize) -> usize {
 /// # Safety
 /// As for [`super::patch_sites`]. [`padding_near`] must have chosen `padding` for this instruction.
 pub unsafe fn replace_trap(pc: usize, padding: usize) -> Option<()> {
-    let (mut long, mut short) = (Code::at(padding, JUMP_BYTES), Code::at(pc, SHORT_JUMP_BYTES));
-    long.jump(stub_for_trap(pc)?)?;
-    short.put(&[SHORT_JUMP, padding.wrapping_sub(pc + SHORT_JUMP_BYTES) as u8])?;
     let (start, end) = (pc.min(padding), (pc + SHORT_JUMP_BYTES).max(padding + JUMP_BYTES));
     // SAFETY: guaranteed by the caller; the code is writable while it is patched.
     unsafe {
         (protect(start, end, true) == 0).then_some(())?;
-        long.write();
-        short.write();
+        let written = write_hop(pc, padding);
         protect(start, end, false);
+        written
     }
-    Some(())
 }
 
 #[cfg(test)]

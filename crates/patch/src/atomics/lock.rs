@@ -36,7 +36,7 @@ impl<T> AtomicInsnLock<T> {
     pub fn take(&self) -> *mut T {
         const SPINS_PER_YIELD: u32 = 1000;
         let mut spins = 0u32;
-        while self.state.compare_exchange_weak(FREE, TAKEN, Ordering::Acquire, Ordering::Relaxed).is_err() {
+        while self.is_taken() || self.try_take().is_none() {
             spins = spins.wrapping_add(1);
             if spins.is_multiple_of(SPINS_PER_YIELD) {
                 syscall::sched_yield();
@@ -44,6 +44,12 @@ impl<T> AtomicInsnLock<T> {
             core::hint::spin_loop();
         }
         self.value.get()
+    }
+
+    /// Like [`AtomicInsnLock::take`], but returns `None` if the lock is held.
+    #[inline(always)]
+    pub fn try_take(&self) -> Option<*mut T> {
+        (self.state.swap(TAKEN, Ordering::Acquire) == FREE).then_some(self.value.get())
     }
 
     /// Like [`AtomicInsnLock::take`], for a lock in memory shared between processes. The lock word holds the owner's

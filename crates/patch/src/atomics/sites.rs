@@ -33,11 +33,13 @@ pub struct Site {
     pub covered: bool,
     /// Whether the instruction is the load of a spin loop.
     pub spins: bool,
+    /// For a site without a window: the displacement of a short jump to room for a long one, or 0.
+    pub hop: i8,
 }
 
 impl Site {
     fn new(place: usize, length: usize, window: [u8; 2]) -> Self {
-        Self { offset: place as u32, length: length as u8, window, other_window: [0; 2], covered: false, spins: false }
+        Self { offset: place as u32, length: length as u8, window, other_window: [0; 2], covered: false, spins: false, hop: 0 }
     }
 
     /// This site without a patch window.
@@ -62,7 +64,7 @@ impl Site {
     }
 
     /// The start of the patch window, or of the instruction if there is no window.
-    fn start(self) -> usize {
+    pub(super) fn start(self) -> usize {
         self.offset as usize - usize::from(self.window[0])
     }
 

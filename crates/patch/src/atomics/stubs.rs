@@ -4,17 +4,16 @@
 //! handler can look them up without a lock while other threads map libraries.
 
 use super::access::{Access, Operand};
+use super::routines::Hooks;
 use super::sites::{Site, TRAP_BYTES};
 use super::{PatchCounts, Traps};
 use crate::analysis::decode::Instruction;
-use crate::rewrite::saved_regs::{self, Handler, RED_ZONE, SavedRegisters};
+use crate::rewrite::saved_regs::{RED_ZONE, SavedRegisters};
 use crate::rewrite::window::JUMP_BYTES;
 use crate::rewrite::window::relocate::Code;
 use crate::syscalls::{map_near, protect, reaches};
-use core::arch::global_asm;
 use core::ops::Range;
-use core::sync::atomic::{AtomicIsize, AtomicPtr, AtomicUsize, Ordering};
-use relive_sys::abi::tls;
+use core::sync::atomic::{AtomicUsize, Ordering};
 use relive_sys::linux::constants::PAGE;
 
 const STUB_BYTES: usize = 128;
@@ -50,76 +49,6 @@ struct StubHeader {
 }
 
 const _: () = assert!(size_of::<StubHeader>() == 32);
-
-/// Offset from the thread pointer of the word that points to the held lock. The stage-0 loader links the routine too,
-/// but has no TLS.
-static SLOT: AtomicIsize = AtomicIsize::new(0);
-
-#[repr(transparent)]
-struct Target(AtomicPtr<()>);
-
-static ENTER: Target = Target(AtomicPtr::new(core::ptr::null_mut()));
-static LEAVE: Target = Target(AtomicPtr::new(core::ptr::null_mut()));
-
-global_asm!(saved_regs::routine!("relive_atomic_enter"), handler = sym ENTER);
-global_asm!(saved_regs::routine!("relive_atomic_leave_whole"), handler = sym LEAVE);
-// In a recording the thread holds a lock, and only has to release it, which changes no flags. In a replay there is no
-// lock. The routine then switches to the runtime stack (`relive_sys::interpose::runtime_stack`) before it saves
-// registers, because a replay must not write to the program's stack where the recording did not. The top of the runtime
-// stack holds rax and the program's stack pointer.
-global_asm!(
-    saved_regs::begins!("relive_atomic_leave"),
-    "push rcx",
-    ".cfi_adjust_cfa_offset 8",
-    "mov rcx, qword ptr [rip + {slot}]",
-    "mov rcx, qword ptr fs:[rcx]",
-    "jrcxz 2f",
-    "mov dword ptr [rcx], 0",
-    "pop rcx",
-    ".cfi_adjust_cfa_offset -8",
-    "ret",
-    "2:",
-    ".cfi_adjust_cfa_offset 8",
-    "mov rcx, qword ptr [rip + {slot}]",
-    "mov rcx, qword ptr fs:[rcx + {outer}]",
-    "jrcxz 3f",
-    "4:",
-    "pop rcx",
-    ".cfi_adjust_cfa_offset -8",
-    "jmp relive_atomic_leave_whole",
-    "3:",
-    ".cfi_adjust_cfa_offset 8",
-    "mov rcx, qword ptr [rip + {slot}]",
-    "mov rcx, qword ptr fs:[rcx + {top}]",
-    "jrcxz 4b",
-    "mov qword ptr [rcx - 8], rsp",
-    "mov qword ptr [rcx - 16], rax",
-    "mov rax, qword ptr [rip + {slot}]",
-    "mov qword ptr fs:[rax + {outer}], rsp",
-    "lea rsp, [rcx - 16]",
-    // The CFA is 16 bytes above the address stored at rsp + 8.
-    ".cfi_escape 0x0f, 0x05, 0x77, 0x08, 0x06, 0x23, 0x10",
-    "mov rax, qword ptr [rsp]",
-    "call relive_atomic_leave_whole",
-    "mov rax, qword ptr [rip + {slot}]",
-    "mov rsp, qword ptr [rcx - 8]",
-    ".cfi_def_cfa rsp, 16",
-    "mov qword ptr fs:[rax + {outer}], 0",
-    "mov rax, qword ptr [rcx - 16]",
-    "pop rcx",
-    ".cfi_adjust_cfa_offset -8",
-    "ret",
-    ".cfi_endproc",
-    ".size relive_atomic_leave, . - relive_atomic_leave",
-    slot = sym SLOT,
-    outer = const tls::OUTER as isize - tls::ATOMIC_LOCK as isize,
-    top = const tls::TOP as isize - tls::ATOMIC_LOCK as isize,
-);
-
-unsafe extern "C" {
-    fn relive_atomic_enter();
-    fn relive_atomic_leave();
-}
 
 /// The address range of a patched mapping, and that of its stubs.
 #[derive(Debug)]
@@ -164,6 +93,7 @@ pub fn forget(gone: &Range<usize>) {
 
 /// # Safety
 /// The argument must be the address of a stub.
+#[inline(always)]
 unsafe fn head(stub: usize) -> &'static StubHeader {
     // SAFETY: guaranteed by the caller; stubs are never unmapped and their headers never change.
     unsafe { &*(stub as *const StubHeader) }
@@ -195,6 +125,11 @@ fn before(pc: usize) -> Option<(usize, &'static StubHeader)> {
 /// The stub code at which a thread resumes after the `ud2` at `pc`.
 pub fn stub_for_trap(pc: usize) -> Option<usize> {
     before(pc).filter(|(_, head)| head.pc == pc && head.window[1] == 0).map(|(stub, _)| stub + CODE_OFFSET)
+}
+
+/// Whether a jump leads to the stub of the instruction at `pc`.
+pub(super) fn has_jump(pc: usize) -> bool {
+    before(pc).is_some_and(|(_, head)| head.pc == pc && head.window[1] != 0)
 }
 
 /// Steps through a stub's relocated instructions.
@@ -297,10 +232,18 @@ pub fn copy_of(pc: usize) -> Option<usize> {
 }
 
 /// The address that the calling stub's instruction accesses.
+#[inline(always)]
 pub fn operand(saved: &SavedRegisters) -> usize {
     // SAFETY: only stubs call the routines.
     let head = unsafe { head(saved.return_address() & !(STUB_BYTES - 1)) };
     head.operand.address(|number| saved.general(number))
+}
+
+/// Whether the calling stub's instruction only reads its operand.
+#[inline(always)]
+pub fn only_reads(saved: &SavedRegisters) -> bool {
+    // SAFETY: as above.
+    unsafe { head(saved.return_address() & !(STUB_BYTES - 1)) }.operand.is_only_read
 }
 
 /// The bytes of the calling stub's instruction, as relocated after the enter call.
@@ -314,12 +257,14 @@ pub fn code(saved: &SavedRegisters) -> &'static [u8] {
 }
 
 /// Whether the calling stub's instruction is the load of a spin loop.
+#[inline(always)]
 pub fn spins(saved: &SavedRegisters) -> bool {
     // SAFETY: as above.
     unsafe { head(saved.return_address() & !(STUB_BYTES - 1)) }.spins
 }
 
 /// The original address of the calling stub's instruction.
+#[inline(always)]
 pub fn instruction_pc(saved: &SavedRegisters) -> usize {
     // SAFETY: as above.
     unsafe { head(saved.return_address() & !(STUB_BYTES - 1)) }.pc
@@ -329,14 +274,12 @@ pub fn instruction_pc(saved: &SavedRegisters) -> usize {
 ///
 /// # Safety
 /// The range must be a private, executable mapping of `code` that no thread is running. Calls must not overlap.
-pub unsafe fn patch_sites(at: usize, code: &[u8], sites: &[Site], traps: Traps, handlers: [Handler; 2]) -> PatchCounts {
+pub unsafe fn patch_sites(at: usize, code: &[u8], sites: &[Site], traps: Traps, hooks: Hooks) -> PatchCounts {
     let mut counts = PatchCounts::default();
     if sites.is_empty() {
         return counts;
     }
-    SLOT.store(tls::offset::<{ tls::ATOMIC_LOCK }>(), Ordering::Relaxed);
-    ENTER.0.store(handlers[0] as *mut (), Ordering::Release);
-    LEAVE.0.store(handlers[1] as *mut (), Ordering::Release);
+    let routines = hooks.install();
     let end = at + code.len();
     let bytes = (sites.len() * STUB_BYTES).next_multiple_of(PAGE);
     let Some(stubs) = map_near(at, end, bytes) else { return counts };
@@ -348,7 +291,7 @@ pub unsafe fn patch_sites(at: usize, code: &[u8], sites: &[Site], traps: Traps, 
         }
         for chain in sites.chunk_by(|_, next| next.covered) {
             let wants_jump = traps != Traps::Always && chain[0].window[1] != 0;
-            let made = if wants_jump && write_chain(chain, at, code, next).is_some() {
+            let made = if wants_jump && write_chain(chain, at, code, next, routines).is_some() {
                 counts.jumps += chain.len();
                 chain.len()
             } else if traps == Traps::Never {
@@ -357,7 +300,7 @@ pub unsafe fn patch_sites(at: usize, code: &[u8], sites: &[Site], traps: Traps, 
                 let mut made = 0;
                 for trap in chain.iter().map(|site| site.as_trap()) {
                     let stub = next + made * STUB_BYTES;
-                    let is_patched = is_as_in_file(&trap, at, code) && write(&trap, None, at, code, stub).is_some();
+                    let is_patched = is_as_in_file(&trap, at, code) && write(&trap, None, at, code, stub, routines).is_some();
                     counts.breakpoints += usize::from(!is_patched && is_breakpoint(at + trap.offset as usize));
                     made += usize::from(is_patched);
                 }
@@ -398,13 +341,13 @@ unsafe fn is_breakpoint(address: usize) -> bool {
 ///
 /// # Safety
 /// As for [`write()`].
-unsafe fn write_chain(chain: &[Site], start: usize, code: &[u8], stubs: usize) -> Option<()> {
+unsafe fn write_chain(chain: &[Site], start: usize, code: &[u8], stubs: usize, routines: [usize; 2]) -> Option<()> {
     for (index, site) in chain.iter().enumerate().rev() {
         let next = chain.get(index + 1).map(|next| next.offset as usize);
         // SAFETY: guaranteed by the caller; the first site's jump is written last.
         unsafe {
             is_as_in_file(site, start, code).then_some(())?;
-            write(site, next, start, code, stubs + index * STUB_BYTES)?;
+            write(site, next, start, code, stubs + index * STUB_BYTES, routines)?;
         }
     }
     Some(())
@@ -415,7 +358,7 @@ unsafe fn write_chain(chain: &[Site], start: usize, code: &[u8], stubs: usize) -
 ///
 /// # Safety
 /// The caller must be allowed to write the stub, and the site in the code at `start`.
-unsafe fn write(site: &Site, next: Option<usize>, start: usize, code: &[u8], stub: usize) -> Option<()> {
+unsafe fn write(site: &Site, next: Option<usize>, start: usize, code: &[u8], stub: usize, routines: [usize; 2]) -> Option<()> {
     let offset = site.offset as usize;
     let [before, after] = site.window.map(usize::from);
     let instruction_end = offset + usize::from(site.length);
@@ -427,9 +370,9 @@ unsafe fn write(site: &Site, next: Option<usize>, start: usize, code: &[u8], stu
     let mut written = Code::at(stub + CODE_OFFSET, ROUTINES_OFFSET - CODE_OFFSET);
     written.relocate(&code[offset - before..offset], start + offset - before)?;
     let first = written.address();
-    call(&mut written, relive_atomic_enter as *const () as usize, stub + ROUTINES_OFFSET)?;
+    call(&mut written, routines[0], stub + ROUTINES_OFFSET)?;
     written.relocate_access(&code[offset..instruction_end], start + offset)?;
-    call(&mut written, relive_atomic_leave as *const () as usize, stub + ROUTINES_OFFSET + 8)?;
+    call(&mut written, routines[1], stub + ROUTINES_OFFSET + 8)?;
     let between = written.address() - first;
     written.relocate(&code[instruction_end..end], start + instruction_end)?;
     written.jump(if next.is_some() { stub + STUB_BYTES + CODE_OFFSET } else { start + end })?;
@@ -455,8 +398,7 @@ unsafe fn write(site: &Site, next: Option<usize>, start: usize, code: &[u8], stu
     // SAFETY: guaranteed by the caller.
     unsafe {
         (stub as *mut StubHeader).write(head);
-        ((stub + ROUTINES_OFFSET) as *mut [usize; 2])
-            .write([relive_atomic_enter as *const () as usize, relive_atomic_leave as *const () as usize]);
+        ((stub + ROUTINES_OFFSET) as *mut [usize; 2]).write(routines);
         written.write();
         jump.write();
     }

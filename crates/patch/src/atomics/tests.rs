@@ -30,13 +30,13 @@ fn patched(code: &[u8], sites: &[Site], traps: bool) -> (usize, PatchCounts) {
         core::ptr::copy_nonoverlapping(code.as_ptr(), page as *mut u8, code.len());
         let shown = core::slice::from_raw_parts(page as *const u8, 4096).to_vec();
         let patched =
-            patch_sites(page, &shown, sites, if traps { Traps::Always } else { Traps::IfNeeded }, [enter, leave]);
+            patch_sites(page, &shown, sites, if traps { Traps::Always } else { Traps::IfNeeded }, super::Hooks::Full([enter, leave]));
         (page, patched)
     }
 }
 
 fn site(offset: u32, length: u8, window: [u8; 2]) -> Site {
-    Site { offset, length, window, other_window: [0; 2], covered: false, spins: false }
+    Site { offset, length, window, other_window: [0; 2], covered: false, spins: false, hop: 0 }
 }
 
 /// Runs `run` and returns the calls that it caused. Tests take turns, because they share the log.

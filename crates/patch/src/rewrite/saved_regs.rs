@@ -19,11 +19,13 @@ const RSP: usize = 4;
 
 impl SavedRegisters {
     /// The return address into the stub.
+    #[inline(always)]
     pub(crate) fn return_address(&self) -> usize {
         self.return_address
     }
 
     /// The program's value of a general-purpose register, by its number in instruction encodings.
+    #[inline(always)]
     pub(crate) fn general(&self, number: usize) -> u64 {
         match number & 15 {
             RSP => (core::ptr::from_ref(self).addr() + size_of::<Self>() + RED_ZONE) as u64,

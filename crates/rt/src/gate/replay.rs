@@ -15,6 +15,7 @@
 //! Locks do not block in a replay, because the turn implies that the lock is free. Results that the order does not
 //! determine are read from the stream.
 
+mod atomic;
 mod checks;
 mod creation;
 pub mod cursor;
@@ -41,6 +42,7 @@ use crate::state::control;
 use crate::state::object_clock::{ObjectClock, pack_event};
 use crate::state::thread::{self, Thread};
 use crate::upcalls;
+pub(crate) use atomic::{derive_waits_for, leave_quickly, may_leave_quickly, try_enter_atomic};
 use core::cell::Cell;
 use core::sync::atomic::Ordering;
 use cursor::Cursor;
@@ -240,6 +242,11 @@ impl Replay {
     /// Invalidates the `safe` timestamp before the thread creates a child, whose first event may be earlier.
     pub fn expect_child(&self) {
         self.safe.set(0);
+    }
+
+    /// Whether this replay needs no clocks, because an earlier one has derived the order.
+    pub(crate) fn follows_derived_order(&self) -> bool {
+        self.policy.get() == Policy::Derived
     }
 
     /// Whether the thread has a schedule.

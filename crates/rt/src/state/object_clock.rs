@@ -204,6 +204,7 @@ pub fn note_shared_mapping() {
 }
 
 /// The number of process-shared mappings that the runtime has seen being created.
+#[inline(always)]
 pub fn shared_mapping_count() -> u64 {
     SHARED_MAPPINGS.load(Ordering::Acquire)
 }

@@ -20,6 +20,8 @@ const RANGES_MAX: usize = 256;
 
 /// For each shared mapping: its start, its end, and the value to add to an address to get the file offset.
 static RANGES: [[AtomicU64; 3]; RANGES_MAX] = [const { [const { AtomicU64::new(0) }; 3] }; RANGES_MAX];
+/// The start and the end of a range that contains them all.
+static SPAN: [AtomicU64; 2] = [const { AtomicU64::new(0) }; 2];
 static COUNT: AtomicUsize = AtomicUsize::new(0);
 /// The value of the shared-mapping change counter when `RANGES` was last filled.
 static KNOWN: AtomicU64 = AtomicU64::new(0);
@@ -33,6 +35,13 @@ pub(crate) fn shared_offset(address: usize) -> Option<u64> {
         refresh();
     }
     if COUNT.load(Ordering::Relaxed) == 0 { None } else { find(address as u64) }
+}
+
+/// Whether `address` is private as far as that shows without a call.
+#[inline(always)]
+pub(crate) fn is_known_private(address: usize) -> bool {
+    let is_current = object_clock::shared_mapping_count() == KNOWN.load(Ordering::Acquire);
+    is_current && !(SPAN[0].load(Ordering::Relaxed)..SPAN[1].load(Ordering::Relaxed)).contains(&(address as u64))
 }
 
 fn find(address: u64) -> Option<u64> {
@@ -79,6 +88,11 @@ fn refresh() {
         }
     });
     COUNT.store(count, Ordering::Relaxed);
+    let start = RANGES[..count].first().map_or(0, |[start, ..]| start.load(Ordering::Relaxed));
+    let end = RANGES[..count].last().map_or(0, |[_, end, _]| end.load(Ordering::Relaxed));
+    // An old start with a new end, or the reverse, still contains each mapping that has stayed.
+    SPAN[0].store(start, Ordering::Relaxed);
+    SPAN[1].store(end, Ordering::Relaxed);
     KNOWN.store(mappings, Ordering::Release);
     VERSION.store(version + 2, Ordering::Release);
 }

@@ -39,6 +39,7 @@ pub use local::Local;
 use local::Locals;
 pub(crate) use parts::{AtomicState, Provisional};
 pub use parts::{Cancellation, Stack, Unused};
+pub(crate) use peer::is_any_reading;
 pub use peer::{Peer, clock_of, clock_of_all, each, handle_of, tls_owner};
 use registry::{REGISTRY, Registry, bucket};
 use relive_order::kind::Family;

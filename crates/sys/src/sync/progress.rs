@@ -38,9 +38,11 @@ impl Progress<'_> {
     }
 
     /// Wakes all sleepers, whatever they wait for. Each then rechecks the progress and calls its `next_sleep`.
+    ///
+    /// This convention preserves the most registers, so that a caller's fast path need not save them.
     #[cold]
     #[inline(never)]
-    pub fn wake(&self) {
+    pub extern "win64" fn wake(&self) {
         self.wake_at.store(u64::MAX, Ordering::SeqCst);
         self.sequence.fetch_add(1, Ordering::SeqCst);
         futex_wake(self.sequence, i32::MAX as u32);

@@ -16,7 +16,7 @@ const STATEMENT_LINES_MAX: usize = 16;
 
 /// Which plain moves a construct has.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Moves {
+pub(crate) struct Moves {
     pub(super) loads: bool,
     pub(super) stores: bool,
 }
@@ -27,8 +27,8 @@ impl Moves {
     }
 }
 
-/// The source files of one binary.
-pub(super) struct Sources {
+/// The constructs in the source files of one binary.
+pub(crate) struct Constructs {
     built: SystemTime,
     /// By file and line.
     constructs: HashMap<String, BTreeMap<u32, Moves>>,
@@ -38,8 +38,8 @@ pub(super) struct Sources {
     unseen: u32,
 }
 
-impl Sources {
-    pub(super) fn new(built: SystemTime) -> Self {
+impl Constructs {
+    pub(crate) fn new(built: SystemTime) -> Self {
         let (constructs, macros, headers) = Default::default();
         Self { built, constructs, macros, headers, unseen: unseen::NONE }
     }
@@ -51,11 +51,16 @@ impl Sources {
 
     /// The moves of the construct on this line, if it has one.
     pub(super) fn moves_at(&mut self, file: &str, line: u32) -> Option<Moves> {
+        self.lines(file).get(&line).copied()
+    }
+
+    /// The lines of `file` that have a construct.
+    pub(crate) fn lines(&mut self, file: &str) -> &BTreeMap<u32, Moves> {
         if !self.constructs.contains_key(file) {
             let found = self.search_file(Path::new(file));
             self.constructs.insert(file.to_owned(), found);
         }
-        self.constructs[file].get(&line).copied()
+        &self.constructs[file]
     }
 
     fn search_file(&mut self, path: &Path) -> BTreeMap<u32, Moves> {
@@ -90,7 +95,8 @@ impl Sources {
     }
 }
 
-fn read(path: &Path) -> Option<String> {
+/// The text of a source file.
+pub(crate) fn read(path: &Path) -> Option<String> {
     path.metadata().ok().filter(|file| file.is_file() && file.len() <= FILE_BYTES_MAX)?;
     Some(String::from_utf8_lossy(&fs::read(path).ok()?).into_owned())
 }

@@ -113,7 +113,7 @@ impl Code {
     pub(crate) fn relocate_access(&mut self, code: &[u8], from: usize) -> Option<()> {
         let found = Instruction::at(code)?;
         if found.rip_relative {
-            self.relocate_rip_relative(code, from, found.opcode_at + if found.map == 0 { 2 } else { 3 })
+            self.relocate_rip_relative(code, from, found.after_modrm(code)?)
         } else {
             self.put(code)
         }

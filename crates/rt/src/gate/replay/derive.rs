@@ -3,7 +3,7 @@
 //! Both happen only in a replay by timestamps. The derived order stores, for each event, the event of another thread
 //! that preceded it on its object.
 
-use super::{KNOWN, Policy};
+use super::{KNOWN, Policy, Replay};
 use crate::gate::divergence::{self, DivergenceInfo};
 use crate::state::object_clock::{ObjectClock, unpack_event};
 use crate::state::thread::Thread;
@@ -78,12 +78,19 @@ impl Thread {
         if other == self.index.get() {
             return;
         }
-        let known = &self.replay.known[other as usize % KNOWN];
-        let (known_thread, known_events) = known.get();
-        if known_thread == other && known_events >= events {
+        if self.replay.has_derived_wait(other, events) {
             return;
         }
-        known.set((other, events));
+        self.replay.known[other as usize % KNOWN].set((other, events));
         writer::append(self, Record::Wait { thread: other, events });
+    }
+}
+
+impl Replay {
+    /// Whether a stored wait is known to imply that thread `other` has completed `events` events.
+    #[inline(always)]
+    pub(super) fn has_derived_wait(&self, other: u32, events: u64) -> bool {
+        let (known_thread, known_events) = self.known[other as usize % KNOWN].get();
+        known_thread == other && known_events >= events
     }
 }

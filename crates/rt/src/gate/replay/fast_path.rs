@@ -162,7 +162,7 @@ impl Replay {
 
     /// Completes the event if it is wait-free under the derived order, and returns whether it was.
     #[inline(always)]
-    pub(super) fn try_leave_wait_free(&self, kind: Kind) -> bool {
+    pub(crate) fn try_leave_wait_free(&self, kind: Kind) -> bool {
         let is_wait_free = self.is_wait_free();
         if is_wait_free {
             self.step_wait_free(kind);

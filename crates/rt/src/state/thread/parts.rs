@@ -1,7 +1,7 @@
 //! The small records that a thread's state holds for higher layers.
 
 use core::cell::Cell;
-use core::sync::atomic::{AtomicBool, Ordering};
+use core::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use relive_heap::Cache;
 use relive_trace::layout::ChunkHeader;
 
@@ -70,8 +70,10 @@ pub struct Unused {
 pub(crate) struct AtomicState {
     /// The number of consecutive loads in a spin loop, and the thread's event count at the last one.
     pub(crate) spins: Cell<(u32, u64)>,
-    /// In replay: the object that the instruction modifies.
-    pub(crate) object: Cell<Option<usize>>,
+    /// In a recording: one more than the index of the shared line that the thread is reading, or 0.
+    pub(crate) reading: AtomicU32,
+    /// In a replay: the address that the instruction accesses, and whether it only reads.
+    pub(crate) replayed: Cell<Option<(usize, bool)>>,
     /// For the race detector: the instruction's address, its bytes, and the address of its operand.
     pub(crate) access: Cell<Option<(usize, &'static [u8], usize)>>,
     /// The futex word that the thread is waiting on or waking.

@@ -110,6 +110,16 @@ pub fn tls_owner(address: usize) -> Option<u32> {
     found
 }
 
+/// Whether a thread of this process has announced this value as the line that it reads.
+pub(crate) fn is_any_reading(line: u32) -> bool {
+    let mut is_reading = false;
+    each(|t| {
+        is_reading |= t.0.ordered_operation.reading.load(Ordering::SeqCst) == line;
+        !is_reading
+    });
+    is_reading
+}
+
 /// The largest clock of any thread of this process, including those that have ended.
 pub fn clock_of_all() -> u64 {
     let mut clock = FORGOTTEN.load(Ordering::Acquire);

@@ -1,0 +1,103 @@
+//! An executable or library as the search for atomic accesses needs it: its functions, and which data can change.
+
+use addr2line::gimli::{self, BaseAddresses, CieOrFde, EhFrame, UnwindSection};
+use object::elf::{PF_W, PT_GNU_RELRO, PT_LOAD};
+use object::read::elf::{ElfFile64, ProgramHeader};
+use object::{LittleEndian, Object, ObjectSection, ObjectSymbol, SectionKind, SymbolKind};
+use std::collections::BTreeSet;
+use std::ops::Range;
+
+/// A parsed ELF file. Addresses are those that the file states.
+pub(super) struct Binary<'a> {
+    pub(super) bytes: &'a [u8],
+    elf: ElfFile64<'a, LittleEndian>,
+    /// The data that is writable, and the part of it that the loader protects after relocating it.
+    writable: Vec<Range<u64>>,
+    protected: Vec<Range<u64>>,
+}
+
+/// The code of a function, or what lies between two functions.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Code<'a> {
+    pub(super) address: u64,
+    /// Its offset in the file.
+    pub(super) offset: u64,
+    pub(super) bytes: &'a [u8],
+}
+
+impl<'a> Binary<'a> {
+    pub(super) fn parse(bytes: &'a [u8]) -> Option<Self> {
+        let elf = ElfFile64::<LittleEndian>::parse(bytes).ok()?;
+        let segments = |kind: u32, flags: u32| -> Vec<Range<u64>> {
+            let headers = elf.elf_program_headers().iter();
+            let wanted = headers.filter(|it| it.p_type(LittleEndian) == kind && it.p_flags(LittleEndian) & flags == flags);
+            wanted.map(|it| span(it.p_vaddr(LittleEndian), it.p_memsz(LittleEndian))).collect()
+        };
+        let writable = segments(PT_LOAD, PF_W);
+        let mut protected = segments(PT_GNU_RELRO, 0);
+        protected.extend(elf.section_by_name(".got.plt").map(|section| span(section.address(), section.size())));
+        Some(Self { bytes, elf, writable, protected })
+    }
+
+    /// Whether the program can change the data at `address`.
+    pub(super) fn is_variable(&self, address: u64) -> bool {
+        let has = |ranges: &[Range<u64>]| ranges.iter().any(|range| range.contains(&address));
+        has(&self.writable) && !has(&self.protected)
+    }
+
+    pub(super) fn build_id(&self) -> Option<&'a [u8]> {
+        self.elf.build_id().ok()?
+    }
+
+    /// Whether the file says where its code is. A file may lack section headers.
+    pub(super) fn has_sections(&self) -> bool {
+        self.elf.section_by_name(".text").is_some()
+    }
+
+    /// The functions that have a symbol, with their addresses.
+    pub(super) fn symbols(&self) -> impl Iterator<Item = (&'a str, u64)> {
+        let all = self.elf.symbols().chain(self.elf.dynamic_symbols());
+        let functions = all.filter(|symbol| symbol.kind() == SymbolKind::Text && symbol.is_definition());
+        functions.filter_map(|symbol| Some((symbol.name().ok()?, symbol.address())))
+    }
+
+    /// All code but the procedure linkage table, cut wherever the unwind table says that a function begins or ends.
+    pub(super) fn functions(&self) -> Vec<Code<'a>> {
+        let boundaries = self.function_boundaries();
+        let mut functions = Vec::new();
+        for section in self.elf.sections().filter(|section| section.kind() == SectionKind::Text) {
+            let is_linkage = section.name().is_ok_and(|name| name.contains("plt"));
+            let (Ok(bytes), Some((offset, _)), false) = (section.data(), section.file_range(), is_linkage) else {
+                continue;
+            };
+            let whole = span(section.address(), bytes.len() as u64);
+            let mut start = whole.start;
+            for &end in boundaries.range(whole.clone()).chain([&whole.end]).filter(|&&end| end > whole.start) {
+                let within = (start - whole.start) as usize..(end - whole.start) as usize;
+                functions.push(Code { address: start, offset: offset + within.start as u64, bytes: &bytes[within] });
+                start = end;
+            }
+        }
+        functions
+    }
+
+    fn function_boundaries(&self) -> BTreeSet<u64> {
+        let mut boundaries = BTreeSet::new();
+        let Some(section) = self.elf.section_by_name(".eh_frame") else { return boundaries };
+        let table = EhFrame::new(section.data().unwrap_or_default(), gimli::LittleEndian);
+        let bases = BaseAddresses::default().set_eh_frame(section.address());
+        let mut entries = table.entries(&bases);
+        while let Ok(Some(entry)) = entries.next() {
+            if let CieOrFde::Fde(partial) = entry
+                && let Ok(function) = partial.parse(EhFrame::cie_from_offset)
+            {
+                boundaries.extend([function.initial_address(), function.end_address()]);
+            }
+        }
+        boundaries
+    }
+}
+
+fn span(start: u64, bytes: u64) -> Range<u64> {
+    start..start.saturating_add(bytes)
+}

@@ -1,0 +1,288 @@
+//! Takes the event of an ordered instruction.
+//!
+//! As for every event, the timestamp is taken while the effect is exclusive. In a recording the first hook takes the
+//! line's lock, or announces a load of a shared line, and the stub undoes that after the instruction. In a replay the
+//! first hook waits for the turn, and the second completes the event.
+//!
+//! Some programs take an event every few nanoseconds, so each hook has a fast path that makes no call.
+
+use super::lines::{self, LINE_BYTES, Line};
+use crate::environment::dispatch::active_thread;
+use crate::gate::observer::Interest;
+use crate::gate::operation::{Action, are_accesses_wanted};
+use crate::gate::{record, replay};
+use crate::state::control::{self, Mode};
+use crate::state::object_clock::{self, ObjectClock};
+use crate::state::{opaque, shared_mappings};
+use crate::state::thread::{self, Thread};
+use core::sync::atomic::Ordering::{Acquire, Relaxed, Release, SeqCst};
+use core::sync::atomic::{AtomicU32, AtomicU64};
+use relive_order::{Family, Kind};
+use relive_patch::atomics::{self, Hooks};
+use relive_patch::rewrite::saved_regs::SavedRegisters;
+use relive_sys::abi::tls;
+use relive_sys::interpose::runtime_stack;
+use relive_sys::linux::syscall;
+
+pub(super) fn of_format(is_current: bool) -> Hooks {
+    if is_current { Hooks::Quick([enter, leave]) } else { Hooks::Full([enter_as_released, leave_as_released]) }
+}
+
+unsafe extern "C" fn enter_as_released(saved: *mut SavedRegisters) {
+    // SAFETY: the stub passes the registers that it saved.
+    runtime_stack::with(|| before_instruction(unsafe { &*saved }));
+}
+
+unsafe extern "C" fn leave_as_released(_: *mut SavedRegisters) {
+    complete();
+}
+
+unsafe extern "win64" fn enter(saved: *const SavedRegisters) {
+    // SAFETY: the stub passes the registers that it saved.
+    let saved = unsafe { &*saved };
+    if !try_enter(saved) {
+        enter_slowly(saved);
+    }
+}
+
+#[inline(never)]
+extern "win64" fn enter_slowly(saved: &SavedRegisters) {
+    before_instruction(saved);
+}
+
+/// The hook after the instruction, for when the thread has no lock to release.
+unsafe extern "win64" fn leave(_: *const SavedRegisters) {
+    let Some(thread) = thread::current_if_known() else { return };
+    let Some((address, is_load)) = thread.ordered_operation.replayed.get() else { return };
+    let (_, line) = lines::at(lines::index_of(address));
+    let is_done = shared_mappings::is_known_private(address)
+        && !are_accesses_wanted()
+        && (thread.replay.try_leave_wait_free(Kind::Atomic) || try_leave(thread, line, is_load));
+    if is_done { thread.ordered_operation.replayed.set(None) } else { leave_slowly() }
+}
+
+#[inline(never)]
+extern "win64" fn leave_slowly() {
+    complete();
+}
+
+#[inline(always)]
+fn try_enter(saved: &SavedRegisters) -> bool {
+    let address = atomics::operand(saved);
+    let Some(thread) = thread::current_if_known() else { return false };
+    if thread.passthrough.get() || !shared_mappings::is_known_private(address) {
+        return false;
+    }
+    let is_load = atomics::only_reads(saved);
+    let index = lines::index_of(address);
+    let (lock, line) = lines::at(index);
+    if control::process_mode() == Mode::Replay {
+        let has_turn = replay::try_enter_atomic(thread, atomics::instruction_pc(saved), &line.clock);
+        if has_turn {
+            thread.ordered_operation.replayed.set(Some((address, is_load)));
+        }
+        return has_turn;
+    }
+    if atomics::spins(saved) || control::process_mode() != Mode::Record || opaque::is_on() {
+        return false;
+    }
+    if line.is_shared() {
+        return is_load && try_shared_load(thread, index, line);
+    }
+    let Some(held) = lock.try_take() else { return false };
+    // SAFETY: the line's lock is held until the instruction has run, or is released here.
+    unsafe {
+        if line.is_shared() || !record::try_locked(&raw mut (*held).clock, Kind::Atomic) {
+            lock.free();
+            return false;
+        }
+    }
+    line.note(thread.index.get(), is_load);
+    hold(thread, core::ptr::from_ref(lock).addr());
+    true
+}
+
+/// Counts a recorded event, and makes the stub clear the 32-bit word at `word` after the instruction.
+#[inline(always)]
+fn hold(thread: &Thread, word: usize) {
+    thread.tally[Family::Atomic as usize].update(|count| count + 1);
+    tls::set::<{ tls::ATOMIC_LOCK }>(word);
+}
+
+/// What a load of a shared line records on, since it must leave the line's own clock as it is.
+#[inline(always)]
+fn copy_of(clock: &ObjectClock) -> ObjectClock {
+    ObjectClock { clock: AtomicU64::new(clock.clock.load(Acquire)), last: AtomicU64::new(clock.last.load(Acquire)) }
+}
+
+/// Records a load of the shared line with this `index`, unless it needs a record. A writer waits meanwhile, and may hold
+/// locks that the writing of a record needs.
+#[inline(always)]
+fn try_shared_load(thread: &Thread, index: usize, line: &Line) -> bool {
+    let reading = &thread.ordered_operation.reading;
+    reading.swap(index as u32 + 1, SeqCst);
+    // SAFETY: no other thread knows the copy.
+    let is_recorded = line.is_shared() && unsafe { record::try_locked(&mut copy_of(&line.clock), Kind::Atomic) };
+    if is_recorded {
+        hold(thread, reading.as_ptr().addr());
+    } else {
+        reading.store(0, Release);
+    }
+    is_recorded
+}
+
+fn before_instruction(saved: &SavedRegisters) {
+    if atomics::spins(saved) && control::mode() == Mode::Record {
+        back_off();
+    }
+    let (address, pc) = (atomics::operand(saved), atomics::instruction_pc(saved));
+    begin(address, atomics::only_reads(saved), pc);
+    if Interest::OrderedAccesses.is_declared()
+        && let Some(thread) = active_thread()
+    {
+        thread.ordered_operation.access.set(Some((pc, atomics::code(saved), address)));
+    }
+}
+
+/// Backs off in a spin loop that polls for another thread's store. After many rounds the thread pauses, so that the
+/// other thread can take the object's lock, and finally yields the CPU.
+fn back_off() {
+    const SPINS_PER_PAUSE: u32 = 16;
+    const SPINS_BEFORE_YIELD: u32 = 1024;
+    let Some(thread) = active_thread() else { return };
+    let (times, events) = thread.ordered_operation.spins.get();
+    let now = thread.events();
+    let times = if now == events + 1 { times.saturating_add(1) } else { 0 };
+    thread.ordered_operation.spins.set((times, now));
+    for _ in 0..(times / SPINS_PER_PAUSE).min(SPINS_PER_PAUSE) {
+        core::hint::spin_loop();
+    }
+    if times > SPINS_BEFORE_YIELD {
+        syscall::sched_yield();
+    }
+}
+
+/// Begins an event on the line of `address`.
+pub(super) fn begin(address: usize, is_load: bool, pc: usize) {
+    tls::set::<{ tls::ATOMIC_LOCK }>(0);
+    let Some(thread) = active_thread() else { return };
+    if control::mode() == Mode::Replay {
+        match replayed_line(address) {
+            Ok(line) => replay::enter_at(Kind::Atomic, pc, &line.clock),
+            Err(_) => replay::enter_with_dependency(Kind::Atomic, pc),
+        }
+        // A signal handler may have run ordered instructions meanwhile.
+        tls::set::<{ tls::ATOMIC_LOCK }>(0);
+        return thread.ordered_operation.replayed.set(Some((address, is_load)));
+    }
+    if record::header().is_null() {
+        record::before_event();
+    }
+    if let Some(lock) = lines::among_processes(address) {
+        // SAFETY: the object's lock is held until the instruction has run.
+        unsafe { record::locked_no_signals(lock.take_among_processes(thread.tid.get()), Kind::Atomic) };
+        return hold(thread, core::ptr::from_ref(lock).addr());
+    }
+    let index = lines::index_of(address);
+    let (lock, line) = lines::at(index);
+    if is_load && line.is_shared() && try_shared_load(thread, index, line) {
+        return;
+    }
+    let held = lock.take();
+    if is_load && line.is_shared() {
+        // SAFETY: no other thread knows the copy.
+        unsafe { record::locked_no_signals(&mut copy_of(&line.clock), Kind::Atomic) };
+    } else {
+        if line.is_shared() {
+            follow_all_loads(thread, index, line);
+        }
+        // SAFETY: the line's lock is held until the instruction has run.
+        unsafe { record::locked_no_signals(&raw mut (*held).clock, Kind::Atomic) };
+        line.note(thread.index.get(), is_load);
+    }
+    hold(thread, core::ptr::from_ref(lock).addr());
+}
+
+/// Ends the sharing of a line whose lock the thread holds, and makes its next event follow all loads of that line.
+#[cold]
+fn follow_all_loads(thread: &Thread, index: usize, line: &Line) {
+    const SPINS_PER_YIELD: u32 = 64;
+    line.end_sharing();
+    let mut spins = 0;
+    while thread::is_any_reading(index as u32 + 1) {
+        spins += 1;
+        if spins % SPINS_PER_YIELD == 0 {
+            syscall::sched_yield();
+        }
+    }
+    // With one more the event has a clock jump that the line's clock does not explain, so a replay waits for all threads.
+    thread.join_clock(thread::clock_of_all().max(thread.clock_base()).max(line.clock.clock.load(Relaxed)) + 1);
+}
+
+/// The line of `address` in a replay, if that follows the recording's table. Otherwise the clock to use instead.
+///
+/// Objects must share a clock exactly if they did in the recording. Otherwise a replay could reach unrelated objects in
+/// another order, and would save that order as the derived order.
+fn replayed_line(address: usize) -> Result<&'static Line, &'static ObjectClock> {
+    if let Some(exact) = object_clock::exact_clock_at(address & !(LINE_BYTES - 1)) {
+        Err(exact)
+    } else if let Some(lock) = lines::among_processes(address) {
+        // SAFETY: these locks are only taken during recording.
+        Err(unsafe { lock.unguarded() })
+    } else if lines::may_share() {
+        Ok(lines::at(lines::index_of(address)).1)
+    } else {
+        Err(lines::released_clock(address))
+    }
+}
+
+/// Completes the event that [`begin`] began, after its instruction.
+pub(super) fn complete() {
+    // SAFETY: the pointer is null, or leads to a line's lock or to the thread's announcement. Neither is ever freed.
+    if let Some(word) = unsafe { (tls::get::<{ tls::ATOMIC_LOCK }>() as *const AtomicU32).as_ref() } {
+        tls::set::<{ tls::ATOMIC_LOCK }>(0);
+        return word.store(0, Release);
+    }
+    let Some(thread) = thread::current_if_known() else { return };
+    let Some((address, is_load)) = thread.ordered_operation.replayed.take() else { return };
+    // The thread still has the turn.
+    if let Some((pc, code, address)) = thread.ordered_operation.access.take() {
+        Action::OrderedAccess(pc, code, address).report();
+    }
+    let line = match replayed_line(address) {
+        Ok(line) if !thread.replay.follows_derived_order() => line,
+        Ok(Line { clock, .. }) | Err(clock) => return replay::leave(Kind::Atomic, &[clock], false),
+    };
+    if line.is_shared() && is_load {
+        line.readers.fetch_or(bit_of(thread), Relaxed);
+        return replay::leave_untouched(Kind::Atomic, &line.clock);
+    }
+    if line.is_shared() {
+        replay::derive_waits_for(line.readers.swap(0, Relaxed));
+    }
+    line.note(thread.index.get(), is_load);
+    replay::leave(Kind::Atomic, &[&line.clock], false);
+}
+
+#[inline(always)]
+fn bit_of(thread: &Thread) -> u64 {
+    1 << (thread.index.get() % u64::BITS)
+}
+
+/// The fast path of [`complete`] in a replay by timestamps.
+#[inline(always)]
+fn try_leave(thread: &Thread, line: &Line, is_load: bool) -> bool {
+    if !replay::may_leave_quickly(thread, &line.clock) {
+        return false;
+    }
+    if line.is_shared() {
+        let is_known = is_load && line.readers.load(Relaxed) & bit_of(thread) != 0;
+        if is_known {
+            replay::leave_quickly(thread, None);
+        }
+        return is_known;
+    }
+    line.note(thread.index.get(), is_load);
+    replay::leave_quickly(thread, Some(&line.clock));
+    true
+}
