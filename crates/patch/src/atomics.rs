@@ -35,7 +35,7 @@ pub use access::{Access, Operand};
 pub use encoding::{decode_sites, encode_sites};
 pub use lock::AtomicInsnLock;
 pub use routines::{Hooks, QuickHandler};
-pub use sites::{Site, at, drop_unsafe_windows, find, find_counter_reads, join};
+pub use sites::{Site, at, drop_unsafe_windows, each_atomic, find, find_counter_reads, join};
 pub use stubs::{
     code, copy_of, forget, instruction_pc, is_ordered, only_reads, operand, original, patch_sites, spins, stub_for_trap,
 };

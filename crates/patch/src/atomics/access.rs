@@ -60,16 +60,7 @@ impl Access {
     /// Decodes an instruction that can run in a stub: a memory access, or a read of the time stamp counter.
     pub(super) fn of_site(code: &[u8]) -> Option<Self> {
         let Some(length) = counter_read_length(code) else { return Self::at(code) };
-        let operand = Operand {
-            displacement: 0,
-            base: NO_REGISTER,
-            index: NO_REGISTER,
-            scale: 1,
-            relative: false,
-            thread_local: false,
-            is_only_read: false,
-        };
-        Some(Self { length, operand })
+        Some(Self { length, operand: Operand::NONE })
     }
 
     /// Decodes an atomic read-modify-write: an instruction with a `lock` prefix, or `xchg` with memory. `None` for all
@@ -135,6 +126,16 @@ fn is_fence(found: &Instruction, code: &[u8], modrm: u8, operand: &Operand) -> b
 }
 
 impl Operand {
+    pub(super) const NONE: Self = Self {
+        displacement: 0,
+        base: NO_REGISTER,
+        index: NO_REGISTER,
+        scale: 1,
+        relative: false,
+        thread_local: false,
+        is_only_read: false,
+    };
+
     fn of(found: &Instruction, code: &[u8], modrm: u8) -> Option<Self> {
         let (mode, rest) = (modrm >> 6, modrm & 7);
         let mut at = found.after_modrm(code)?;

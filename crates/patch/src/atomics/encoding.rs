@@ -1,8 +1,8 @@
 //! The compact encoding of atomic sites for the scan cache, which spares the next process that maps the same code the
 //! scan.
 //!
-//! Each 32-bit word holds the fields of one [`Site`] and its distance from the previous site. Filler words of length 0
-//! bridge a distance that is too large for one word.
+//! Each 32-bit word holds the fields of one [`Site`] and its distance from the previous site. Filler words, which have
+//! neither a length nor a window, bridge a distance that is too large for one word.
 
 use super::access::Access;
 use super::sites::Site;
@@ -51,7 +51,7 @@ pub fn decode_sites(words: impl Iterator<Item = u32>, code: &[u8], mut visit: im
         let Some(next) = offset.checked_add(word >> DISTANCE) else { return false };
         offset = next;
         let length = part(word, 0, LENGTH_BITS);
-        if length == 0 {
+        if length == 0 && part(word, WINDOW[1], WINDOW_BITS) == 0 {
             continue;
         }
         let has_hop = word >> HOP & 1 != 0;
@@ -66,7 +66,7 @@ pub fn decode_sites(words: impl Iterator<Item = u32>, code: &[u8], mut visit: im
         };
         let access = code.get(offset as usize..).and_then(Access::of_site);
         let fits = usize::from(site.window[0]) <= offset as usize && site.end() <= code.len();
-        if !fits || access.is_none_or(|access| access.length != usize::from(length)) {
+        if !fits || length > 0 && access.is_none_or(|access| access.length != usize::from(length)) {
             return false;
         }
         visit(site);

@@ -64,33 +64,9 @@ fn target(site: &Site) -> usize {
 }
 
 /// The bytes that the jump to the stubs of `chain` replaces.
-fn window_of(chain: &[Site]) -> Range<usize> {
+pub fn window_of(chain: &[Site]) -> Range<usize> {
     let end = if chain[0].window[1] == 0 { 0 } else { chain[chain.len() - 1].end() };
     chain[0].start()..end
-}
-
-/// Gives a hop to each site without a window that has room in reach. `code` starts at `offset` of its file.
-pub fn assign(code: &[u8], offset: usize, known: &mut CodeAnalysis<'_>, sites: &mut [Site]) {
-    /// More sites than can lie within the reach of a hop.
-    const NEIGHBOURS: usize = 2 * (i8::MAX as usize + 1) / SHORT_JUMP_BYTES;
-    for index in 0..sites.len() {
-        let site = sites[index];
-        if site.window[1] != 0 {
-            continue;
-        }
-        let first = (0..=index.saturating_sub(NEIGHBOURS)).rfind(|&first| !sites[first].covered).unwrap_or(0);
-        let near = &sites[first..sites.len().min(index + NEIGHBOURS)];
-        let hop = |room: usize| i8::try_from(room as isize - (site.offset as usize + SHORT_JUMP_BYTES) as isize).ok();
-        let is_free = |room: usize| {
-            hop(room).is_some_and(|hop| hop != 0)
-                && near.iter().all(|other| other.hop == 0 || target(other).abs_diff(room) >= JUMP_BYTES)
-        };
-        let windows = || near.chunk_by(|_, next| next.covered).map(window_of);
-        let rests = windows().flat_map(|it| (it.start + JUMP_BYTES..(it.end + 1).saturating_sub(JUMP_BYTES)).step_by(JUMP_BYTES));
-        let is_spare = |room: usize| is_free(room) && windows().all(|it| room + JUMP_BYTES <= it.start || it.end <= room);
-        let room = rests.into_iter().find(|&room| is_free(room)).or_else(|| padding_near(code, offset, known, site, is_spare));
-        sites[index].hop = room.and_then(hop).unwrap_or(0);
-    }
 }
 
 /// Replaces the traps of those `sites` that have a hop, and returns their number. `code` is mapped at `at`.
@@ -106,10 +82,12 @@ pub unsafe fn replace_traps(at: usize, code: &[u8], sites: &[Site]) -> usize {
     for site in sites.iter().filter(|site| site.hop != 0) {
         let before = &sites[..sites.partition_point(|other| other.start() <= target(site))];
         let window = before.chunk_by(|_, next| next.covered).next_back().map(|chain| (chain[0], window_of(chain)));
-        // A window whose stubs did not fit has got traps instead of its jump, so its other bytes still run.
-        let is_used = window.is_some_and(|(first, window)| {
-            window.contains(&target(site)) && !has_jump(at + first.offset as usize)
-        });
+        let is_used = match window.filter(|(_, window)| window.contains(&target(site))) {
+            // A window whose stubs did not fit has got traps instead of its jump, so its other bytes still run.
+            Some((first, _)) => !has_jump(at + first.offset as usize),
+            // SAFETY: the room lies in the mapping. The patch of a system call may have taken the padding.
+            None => (unsafe { *((at + target(site)) as *const [u8; JUMP_BYTES]) }) != code[target(site)..][..JUMP_BYTES],
+        };
         // SAFETY: the code is writable, and nothing runs the room.
         replaced += usize::from(!is_used && unsafe { write_hop(at + site.offset as usize, at + target(site)) }.is_some());
     }

@@ -22,7 +22,7 @@ pub(super) const TRAP_BYTES: usize = 2;
 pub struct Site {
     /// The instruction's offset in the code.
     pub offset: u32,
-    /// The instruction's length in bytes.
+    /// The instruction's length in bytes; 0 for a window that only makes room for a hop.
     pub length: u8,
     /// The patch window: bytes before the instruction, and bytes from its start. Zero if there is none.
     pub window: [u8; 2],
@@ -38,7 +38,8 @@ pub struct Site {
 }
 
 impl Site {
-    fn new(place: usize, length: usize, window: [u8; 2]) -> Self {
+    /// The site of the instruction at the offset `place`.
+    pub fn new(place: usize, length: usize, window: [u8; 2]) -> Self {
         Self { offset: place as u32, length: length as u8, window, other_window: [0; 2], covered: false, spins: false, hop: 0 }
     }
 
@@ -89,6 +90,11 @@ impl Site {
 /// on.
 pub fn find(code: &[u8], offset: usize, known: &mut CodeAnalysis<'_>, mut visit: impl FnMut(Site)) {
     let mut finder = SiteFinder::new();
+    each_atomic(code, offset, known, |known, place, length| visit(finder.site(code, offset, known, place, length)));
+}
+
+/// Like [`find`], but gives only the offset and the length of each.
+pub fn each_atomic<'a>(code: &[u8], offset: usize, known: &mut CodeAnalysis<'a>, mut visit: impl FnMut(&CodeAnalysis<'a>, usize, usize)) {
     let mut last = None;
     each_candidate(code, |opcode| {
         // `xchg` has no prefix, so half of the matching bytes are false hits. Skip it outside known functions: such
@@ -101,7 +107,7 @@ pub fn find(code: &[u8], offset: usize, known: &mut CodeAnalysis<'_>, mut visit:
         let Some(place) = start.checked_sub(offset).filter(|&place| last != Some(place)) else { return };
         let Some(locked) = Access::atomic_rmw_at(&code[place..]) else { return };
         last = Some(place);
-        visit(finder.site(code, offset, known, place, locked.length));
+        visit(known, place, locked.length);
     });
 }
 

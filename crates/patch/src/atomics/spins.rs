@@ -13,7 +13,7 @@ use crate::analysis::decode::Instruction;
 const LOOP_BYTES: usize = 64;
 
 /// Whether the load at `offset` is in a spin loop. Its function runs from `start` to the end of `code`.
-pub(super) fn spins(code: &[u8], start: usize, offset: usize) -> bool {
+pub fn spins(code: &[u8], start: usize, offset: usize) -> bool {
     let Some(load) = Instruction::at(&code[offset..]) else { return false };
     if !loads(&load) {
         return false;

@@ -220,7 +220,7 @@ pub fn copy_of(pc: usize) -> Option<usize> {
     let mapping = before(pc).into_iter().chain(before(pc + JUMP_BYTES));
     let takes = |head: &StubHeader| {
         let start = head.pc - usize::from(head.window[0]);
-        head.window[1] != 0 && (start + 1..start + JUMP_BYTES).contains(&pc)
+        head.window[1] != 0 && (start + 1..head.pc + usize::from(head.window[1])).contains(&pc)
     };
     let (stub, head) = mapping.into_iter().find(|(_, head)| takes(head))?;
     let mut found = 0;
@@ -292,13 +292,13 @@ pub unsafe fn patch_sites(at: usize, code: &[u8], sites: &[Site], traps: Traps, 
         for chain in sites.chunk_by(|_, next| next.covered) {
             let wants_jump = traps != Traps::Always && chain[0].window[1] != 0;
             let made = if wants_jump && write_chain(chain, at, code, next, routines).is_some() {
-                counts.jumps += chain.len();
+                counts.jumps += chain.iter().filter(|site| site.length > 0).count();
                 chain.len()
             } else if traps == Traps::Never {
                 0
             } else {
                 let mut made = 0;
-                for trap in chain.iter().map(|site| site.as_trap()) {
+                for trap in chain.iter().filter(|site| site.length > 0).map(|site| site.as_trap()) {
                     let stub = next + made * STUB_BYTES;
                     let is_patched = is_as_in_file(&trap, at, code) && write(&trap, None, at, code, stub, routines).is_some();
                     counts.breakpoints += usize::from(!is_patched && is_breakpoint(at + trap.offset as usize));
@@ -363,16 +363,18 @@ unsafe fn write(site: &Site, next: Option<usize>, start: usize, code: &[u8], stu
     let [before, after] = site.window.map(usize::from);
     let instruction_end = offset + usize::from(site.length);
     let end = next.unwrap_or(site.end());
-    let mut operand = Access::of_site(&code[offset..])?.operand;
+    let mut operand = if site.length == 0 { Operand::NONE } else { Access::of_site(&code[offset..])?.operand };
     if operand.relative {
         operand.displacement += (start + instruction_end) as i64;
     }
     let mut written = Code::at(stub + CODE_OFFSET, ROUTINES_OFFSET - CODE_OFFSET);
     written.relocate(&code[offset - before..offset], start + offset - before)?;
     let first = written.address();
-    call(&mut written, routines[0], stub + ROUTINES_OFFSET)?;
-    written.relocate_access(&code[offset..instruction_end], start + offset)?;
-    call(&mut written, routines[1], stub + ROUTINES_OFFSET + 8)?;
+    if site.length > 0 {
+        call(&mut written, routines[0], stub + ROUTINES_OFFSET)?;
+        written.relocate_access(&code[offset..instruction_end], start + offset)?;
+        call(&mut written, routines[1], stub + ROUTINES_OFFSET + 8)?;
+    }
     let between = written.address() - first;
     written.relocate(&code[instruction_end..end], start + instruction_end)?;
     written.jump(if next.is_some() { stub + STUB_BYTES + CODE_OFFSET } else { start + end })?;

@@ -73,6 +73,8 @@ impl<'a> Binary<'a> {
             let whole = span(section.address(), bytes.len() as u64);
             let mut start = whole.start;
             for &end in boundaries.range(whole.clone()).chain([&whole.end]).filter(|&&end| end > whole.start) {
+                // A linker may pad with zeros, which would decode as accesses.
+                start += bytes[(start - whole.start) as usize..(end - whole.start) as usize].iter().take_while(|&&byte| byte == 0).count() as u64;
                 let within = (start - whole.start) as usize..(end - whole.start) as usize;
                 functions.push(Code { address: start, offset: offset + within.start as u64, bytes: &bytes[within] });
                 start = end;

@@ -13,6 +13,7 @@
 mod declared;
 mod hooks;
 mod lines;
+mod plan;
 pub mod sites;
 
 use crate::state::{control, log, thread};
@@ -21,7 +22,7 @@ use core::ops::Range;
 use core::sync::atomic::Ordering;
 use relive_patch::analysis::decode::Instruction;
 use relive_patch::analysis::functions::{CodeAnalysis, File};
-use relive_patch::atomics::{self, Site, Traps, hops};
+use relive_patch::atomics::{self, Access, Site, Traps, hops};
 use relive_patch::nondet::is_libc;
 use relive_trace::accesses::key;
 use relive_trace::control::{ACCESSES_MAX, flag};
@@ -60,7 +61,8 @@ pub(crate) unsafe fn patch(range: &Range<usize>, file: &File, offset: usize) {
         if changed.traps > 0 { log::line(format_args!("TMP {} listed, {} sites, {changed:?} {h} hops", ordered.len(), sites.len())); }
     }
     let is_found = |&&at: &&usize| sites.binary_search_by_key(&at, |site| site.offset as usize).is_ok();
-    let missed = ordered.len() - ordered.iter().filter(is_found).count() + sites.len() - changed.jumps - changed.traps;
+    let unpatched = sites.iter().filter(|site| site.length > 0).count() - changed.jumps - changed.traps;
+    let missed = ordered.len() - ordered.iter().filter(is_found).count() + unpatched;
     if changed.breakpoints > 0 {
         log::line(format_args!(
             "breakpoints prevent the ordering of {} instructions; move those breakpoints to the next line",
@@ -77,22 +79,19 @@ pub(crate) unsafe fn patch(range: &Range<usize>, file: &File, offset: usize) {
 
 /// Finds the instructions to order in `code`, which starts at `offset` of its file, and how to patch each.
 fn find(code: &[u8], offset: usize, known: &mut CodeAnalysis<'_>, ordered: &[usize]) -> Vec<Site> {
-    let mut sites = with_windows(code, offset, known, ordered.iter().copied());
-    hops::separate_unreached(code, &mut sites);
-    hops::assign(code, offset, known, &mut sites);
-    sites
+    let mut wanted: Vec<usize> = ordered.iter().copied().filter(|&at| Access::at(&code[at..]).is_some()).collect();
+    atomics::each_atomic(code, offset, known, |_, at, _| wanted.push(at));
+    wanted.sort_unstable();
+    wanted.dedup();
+    plan::sites(code, offset, known, &wanted)
 }
 
 /// Like [`find`], for a trace whose recording has left out accesses with a VEX prefix, and some that follow a `ret`.
 fn find_as_released(code: &[u8], offset: usize, known: &mut CodeAnalysis<'_>, ordered: &[usize]) -> Vec<Site> {
     let has_no_vex = |&at: &usize| Instruction::at(&code[at..]).is_some_and(|found| found.map < 2);
-    with_windows(code, offset, known, ordered.iter().copied().filter(has_no_vex))
-}
-
-fn with_windows(code: &[u8], offset: usize, known: &mut CodeAnalysis<'_>, ordered: impl Iterator<Item = usize>) -> Vec<Site> {
     let mut sites: Vec<Site> = Vec::new();
     atomics::find(code, offset, known, |site| sites.push(site));
-    atomics::at(code, offset, known, ordered, |site| sites.push(site));
+    atomics::at(code, offset, known, ordered.iter().copied().filter(has_no_vex), |site| sites.push(site));
     sites::with_safe_windows(sites, code, offset, known)
 }
 

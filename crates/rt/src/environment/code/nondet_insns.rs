@@ -92,7 +92,6 @@ pub(crate) fn start(handover: Option<&Handover>) {
                     nondet::patch(places, &range, &file, offset, &SCAN_CACHE);
                 }
                 make_jumps(places, &range, &file, offset);
-                atomics::patch(&range, &file, offset);
             }
             drop(file);
             syscall::close(fd as u32);
@@ -103,14 +102,24 @@ pub(crate) fn start(handover: Option<&Handover>) {
     }
 }
 
-/// Turns traps into jumps, except under a debugger, whose breakpoints may lie in the patch windows.
+/// Patches the atomics, and turns traps into jumps, except under a debugger, whose breakpoints may lie in the windows.
 ///
 /// # Safety
 /// As for [`jumps::upgrade_traps`].
 unsafe fn make_jumps(places: &PatchedSites, range: &Range<usize>, file: &File, offset: usize) {
-    if !control::has_flag(flag::DEBUGGER) {
-        // SAFETY: guaranteed by the caller.
-        unsafe { jumps::upgrade_traps(places, range, file, offset, on_jump) };
+    // A window may take in an access that is to be ordered, unless that has been patched before.
+    let are_atomics_first = control::format_is_at_least(relive_trace::layout::SHARED_READS_SINCE);
+    // SAFETY: guaranteed by the caller.
+    unsafe {
+        if are_atomics_first {
+            atomics::patch(range, file, offset);
+        }
+        if !control::has_flag(flag::DEBUGGER) {
+            jumps::upgrade_traps(places, range, file, offset, on_jump);
+        }
+        if !are_atomics_first {
+            atomics::patch(range, file, offset);
+        }
     }
 }
 
@@ -133,7 +142,6 @@ pub(crate) unsafe fn mapped(range: &Range<usize>, fd: u32, offset: usize) {
         }
         super::syscall_sites::patch_syscalls(range, Some(fd), offset, known);
         make_jumps(places, range, &file, offset);
-        atomics::patch(range, &file, offset);
     }
 }
 
