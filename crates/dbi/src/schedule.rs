@@ -56,6 +56,12 @@ pub trait Scheduler: Sync {
         true
     }
 
+    /// Where a thread goes on after the `ud2` at `address`, if its handler would do nothing else.
+    fn after_trap(&self, address: u64) -> Option<u64> {
+        let _ = address;
+        None
+    }
+
     /// Called before the counted instruction at `context.ip`. The thread continues with `context`.
     fn stop(&self, progress: &Progress, context: &mut Context, cause: Cause) -> Pace;
 

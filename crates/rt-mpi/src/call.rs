@@ -84,7 +84,7 @@ pub(super) unsafe fn intercept(target: &'static Target, entered: &Entered) -> us
         };
         if target.is_counted {
             // Count the call, so that a replay runs a signal handler before the same call.
-            thread::current().count_call(false);
+            thread::current().count_call();
             if control::mode() == Mode::Replay { replay::deliver_due() } else { record::deliver_deferred_signals() }
         }
         if matches!(target.class(), Class::Init) {

@@ -37,7 +37,10 @@ pub(crate) fn answer(shared: &Arc<ControlBlock>, declared: Option<&Declared>, fo
             let asked = &own.control().declared;
             let open = PathBuf::from(format!("/proc/{pid}/fd/{}", asked.descriptor.load(Relaxed)));
             let found = match declared {
-                Some(declared) => declared.in_open_file(&open).map(|found| (found.key, found.offsets)),
+                Some(declared) => declared.in_open_file(&open).map(|found| {
+                    asked.has_gaps.fetch_or(found.gap.is_some().into(), Relaxed);
+                    (found.key, found.offsets)
+                }),
                 None => openmp_moves(own.control(), &open),
             };
             if let Some((key, offsets)) = found {

@@ -270,6 +270,8 @@ fn record_as(
     let declared = (level == Level::Atomics).then(|| Declared::of(runtime));
     let accesses = ordered(options, declared.as_ref());
     let shared = Arc::new(begin(options, &mut manifest, &accesses)?);
+    let has_gaps = declared.as_ref().is_some_and(|declared| !declared.incomplete().is_empty());
+    shared.control().declared.has_gaps.store(has_gaps.into(), Relaxed);
     let is_order_of_rank = member.is_some() && !options.environment;
     let printed = if is_order_of_rank { Keeper::start(&shared, folder).map_err(RecordError::Session)? } else { None };
     let scan_cache = scan_cache::ScanCache::load(runtime, &shared);

@@ -48,6 +48,7 @@ mod rank;
 mod selection;
 mod starting;
 pub mod watchdog;
+mod without_atomics;
 
 pub use ending::Ending;
 pub use error::ReplayError;

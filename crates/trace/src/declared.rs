@@ -35,6 +35,8 @@ pub struct DeclaredAccesses {
     pub pid: AtomicU32,
     /// That process's descriptor of the file.
     pub descriptor: AtomicU32,
+    /// Not 0 once a process has loaded a file whose atomic accesses are not all known.
+    pub has_gaps: AtomicU32,
     /// Number of entries in `files`.
     count: AtomicU32,
     /// Number of entries in `offsets`.
@@ -100,6 +102,7 @@ mod tests {
                 state: AtomicU32::new(0),
                 pid: AtomicU32::new(0),
                 descriptor: AtomicU32::new(0),
+                has_gaps: AtomicU32::new(0),
                 count: AtomicU32::new(0),
                 used: AtomicU32::new(0),
                 files: [const { [const { AtomicU64::new(0) }; 3] }; FILES],

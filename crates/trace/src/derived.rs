@@ -29,6 +29,8 @@ use twox_hash::XxHash3_64;
 pub const DERIVED: &str = "derived.order";
 /// Name of the file that marks a recording whose derived order led to a divergence. It holds the recording's digest.
 pub const INVALIDATED: &str = "derived.refuted";
+/// The file whose presence says that a replay has matched the recording only without its atomic events.
+pub const ATOMICS_REFUTED: &str = "atomics.refuted";
 /// First bytes of the file.
 pub const DERIVED_MAGIC: [u8; 8] = *b"RLVORDR\x01";
 const HEAD_BYTES: usize = 32;
@@ -146,6 +148,18 @@ impl DerivedOrder {
     pub fn invalidate(folder: &Path, recording: &Recording) {
         let _ = fs::remove_file(folder.join(DERIVED));
         let written = create_private(&folder.join(INVALIDATED));
+        let _ = written.and_then(|mut file| file.write_all(&recording.digest().to_le_bytes()));
+    }
+
+    /// Whether [`DerivedOrder::refute_atomics`] was called for this recording.
+    pub fn are_atomics_refuted(folder: &Path, recording: &Recording) -> bool {
+        fs::read(folder.join(ATOMICS_REFUTED)).is_ok_and(|digest| digest == recording.digest().to_le_bytes())
+    }
+
+    /// Notes that the recording replays only without its atomic events. If the trace is read-only, each replay has to
+    /// find this out again.
+    pub fn refute_atomics(folder: &Path, recording: &Recording) {
+        let written = create_private(&folder.join(ATOMICS_REFUTED));
         let _ = written.and_then(|mut file| file.write_all(&recording.digest().to_le_bytes()));
     }
 

@@ -15,7 +15,7 @@
 //! 0xC6         cancelled: varint steps, varint calls
 //! 0xC7         wait (derived order only): varint steps, varint thread, varint events
 //! 0xC8         stream: varint steps
-//! 0xC9         tally: varint steps, family, varint count
+//! 0xC9         tally: varint steps, family, varint count; atomics: varint steps, 0xFF, u16
 //! 0xCA         syscall: varint steps, varint number, zigzag result, varint bytes, the bytes
 //! 0xCB         syscall: varint steps, varint number, zigzag result, varint bytes, varint offset in the inputs file
 //! 0xCC         dependency: varint steps, varint gap
@@ -201,6 +201,11 @@ pub enum Record {
         /// Events, at least 1.
         count: u32,
     },
+    /// The next `count` events are ordered instructions or futex calls. The recorder updates the count in place.
+    Atomics {
+        /// How many. The recording may end before the last of them.
+        count: u16,
+    },
     /// The next event, a lock or an atomic instruction, depends on another thread's event that is too old to make the
     /// clock jump.
     Dependency {
@@ -287,6 +292,8 @@ const TAG_PRINT: u8 = 0xCE;
 const TAG_OLDER: u8 = 0xCF;
 const TAG_STREAM_COMPACT: u8 = 0xD0;
 const TAG_DEPENDENCY_COMPACT: u8 = 0xE0;
+/// What [`Record::Atomics`] has in place of the family of a tally.
+const NO_FAMILY: u8 = 0xFF;
 const STEPS_COMPACT_MAX: u64 = 15;
 const EXTRA_COMPACT_MAX: u64 = 12;
 const DEPENDENCY_STEPS_COMPACT_MAX: u64 = 7;
@@ -399,7 +406,7 @@ pub fn encode(steps: u64, record: Record) -> Encoded {
         Record::Cancelled { .. } => TAG_CANCELLED,
         Record::Wait { .. } => TAG_WAIT,
         Record::Stream => TAG_STREAM,
-        Record::Tally { .. } => TAG_TALLY,
+        Record::Tally { .. } | Record::Atomics { .. } => TAG_TALLY,
         Record::Dependency { .. } => TAG_DEPENDENCY,
         Record::DepsComplete => TAG_DEPS_COMPLETE,
         Record::Older { .. } | Record::DepsPartial => TAG_OLDER,
@@ -439,6 +446,7 @@ pub fn encode(steps: u64, record: Record) -> Encoded {
             e.byte(family as u8);
             e.varint(count as u64);
         }
+        Record::Atomics { count } => [NO_FAMILY].into_iter().chain(count.to_le_bytes()).for_each(|b| e.byte(b)),
         Record::Call { number, result, bytes, storage } => {
             e.varint(number as u64);
             e.varint(zigzag(result));

@@ -9,7 +9,7 @@ use crate::error::{Fault, Problem, ReadError};
 use crate::layout::fatal::CrashState;
 use crate::layout::fatal::FatalSignal;
 use crate::layout::{self, NONE, end, stop};
-use crate::manifest::{Manifest, State};
+use crate::manifest::{Level, Manifest, State};
 use crate::reader::DataFile;
 use crate::schedule::{Entries, Entry, FIRST_INSTRUCTION};
 use crate::stream::ThreadStream;
@@ -32,6 +32,7 @@ pub struct Recording {
     children: Vec<Vec<u32>>,
     cut: Option<u64>,
     has_dropped_schedules: bool,
+    has_dropped_atomics: bool,
 }
 
 /// A recorded process image.
@@ -136,7 +137,7 @@ impl Recording {
             }
         }
         let children = tree::build(&threads).map_err(fail)?;
-        let recording = Self { manifest, has_dropped_schedules: false, threads, processes, children, cut };
+        let recording = Self { manifest, has_dropped_schedules: false, has_dropped_atomics: false, threads, processes, children, cut };
         recording.check_exits().map_err(fail)?;
         Ok(recording)
     }
@@ -222,6 +223,29 @@ impl Recording {
     /// Whether [`Self::drop_schedules`] has changed the recording.
     pub fn has_dropped_schedules(&self) -> bool {
         self.has_dropped_schedules
+    }
+
+    /// Whether the recording says which of its events are atomic, and still has them.
+    pub fn can_drop_atomics(&self) -> bool {
+        self.manifest.level == Level::Atomics && !self.has_dropped_atomics && self.threads().any(ThreadStream::marks_atomics)
+    }
+
+    /// Forgets those events. What remains is what the sync level would have recorded of the same run.
+    pub fn drop_atomics(&mut self) {
+        if self.can_drop_atomics() {
+            self.has_dropped_atomics = true;
+            self.threads.iter_mut().flatten().for_each(ThreadStream::drop_atomics);
+        }
+    }
+
+    /// Whether [`Self::drop_atomics`] has changed the recording.
+    pub fn has_dropped_atomics(&self) -> bool {
+        self.has_dropped_atomics
+    }
+
+    /// Whether a part of the recorded order has been dropped, which the timestamps still reflect.
+    pub fn is_reduced(&self) -> bool {
+        self.has_dropped_schedules || self.has_dropped_atomics
     }
 
     /// Events over all threads.

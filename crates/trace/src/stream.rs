@@ -3,6 +3,8 @@
 //! The stream stores only what can't be computed. Events and timestamps are computed on demand, because a recording can
 //! have hundreds of millions of events in a few bytes per hundred.
 
+mod without_atomics;
+
 use crate::record::{Decoder, Record};
 
 /// One thread of a recording.

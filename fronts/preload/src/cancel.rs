@@ -79,7 +79,7 @@ pub(crate) unsafe fn enter(frame: *mut Frame, unwound: unsafe extern "C" fn(*mut
             return false;
         }
         let Some(thread) = thread::current_if_known() else { return false };
-        let count = thread.count_call(false);
+        let count = thread.count_call();
         (*frame).scratch[COUNT] = count as usize | (thread.events() as usize) << EVENTS_BIT;
         (*frame).scratch[HANDLED] = thread.signals.delivered.get() as usize;
         if mode == Mode::Replay {

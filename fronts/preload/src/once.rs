@@ -40,7 +40,7 @@ unsafe extern "C" fn before(frame: *mut Frame) -> usize {
     }
     // Count every call, even if the initialisation is done. Unlike C++ guards, libc has no inline fast path that could
     // skip a call.
-    let number = thread::current_if_known().map_or(0, |t| t.count_call(true));
+    let number = thread::current_if_known().map_or(0, thread::Thread::count_once_call);
     Action::CallsOnce.report();
     // SAFETY: `frame` is the trampoline's live frame, and its first argument is the program's control word.
     unsafe {

@@ -267,7 +267,7 @@ unsafe fn decide(info: &mut Info, context: &mut Context, in_mpi: bool) -> Arriva
         if mode != Mode::Off {
             // The handler may do the same on every fault, so the call count is needed to distinguish signals that
             // arrive in it.
-            thread.count_call(false);
+            thread.count_call();
         }
         return Arrival::Run;
     }

@@ -88,6 +88,8 @@ enum RecordKind {
     Older,
     /// The number of events on objects of one kind
     Tally,
+    /// The next events are ordered instructions or futex calls
+    Atomics,
     /// A system call
     Call,
     /// The thread's process came under the serial scheduler
@@ -120,6 +122,7 @@ impl RecordKind {
             Record::DepsPartial => Self::DepsPartial,
             Record::Older { .. } => Self::Older,
             Record::Tally { .. } => Self::Tally,
+            Record::Atomics { .. } => Self::Atomics,
             Record::Call { .. } => Self::Call,
         }
     }
@@ -141,6 +144,7 @@ impl RecordKind {
             Self::DepsPartial => "untold",
             Self::Older => "older",
             Self::Tally => "tally",
+            Self::Atomics => "atomics",
             Self::Call => "call",
             Self::Start => "start",
             Self::Resume => "resume",
@@ -332,6 +336,7 @@ fn record_fields(record: &Record) -> Fields {
         Record::Stream | Record::DepsComplete | Record::DepsPartial => Vec::new(),
         Record::Print(print) => vec![("which", print.name().into())],
         Record::Dependency { gap } | Record::Older { gap } => vec![("gap", gap.into())],
+        Record::Atomics { count } => vec![("count", count.into())],
         Record::Tally { family, count } => vec![("family", family.name().into()), ("count", count.into())],
         Record::Call { number, result, bytes, .. } => {
             let known = relive_calls::find(number.into()).map(|call| call.name).or_else(|| name_of(number));

@@ -200,6 +200,7 @@ fn thread(
             | Record::DepsPartial
             | Record::Older { .. }
             | Record::Tally { .. }
+            | Record::Atomics { .. }
             | Record::Call { .. } => {}
         }
     }

@@ -69,6 +69,7 @@ impl Cache {
         let (mut kind, until) = self.layout.code_kind(start).ok_or(nothing)?;
         let stays_readable = start.saturating_add(SOURCE_BYTES as u64) <= until && self.layout.stays_readable(kind);
         block.decode(start, |into| self.readable.read(host, start, into, stays_readable))?;
+        block.jump_over_trap(|address| host.scheduler()?.after_trap(address));
         if is_step {
             block.keep_first();
         }

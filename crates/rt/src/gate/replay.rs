@@ -212,7 +212,7 @@ impl Replay {
         } else if control::has_flag(flag::WITHOUT_SCHEDULES) {
             Cursor::new(stream, |r| !cursor::is_order(r) && !syscalls::is_full_sleep(r) && !syscalls::is_futex(r))
         } else {
-            Cursor::new(stream, |r| !cursor::is_order(r) && !syscalls::is_full_sleep(r))
+            Cursor::new(stream, |r| !cursor::is_order(r) && !syscalls::is_full_sleep(r) && !matches!(r, Record::Atomics { .. }))
         };
         replay.derived = Cursor::new(plan.derived(recorded), |_| true);
         if control::has_flag(flag::ENVIRONMENT) && !replay.is_serial.get() {

@@ -25,7 +25,7 @@ pub fn deliver_before_return() {
         return;
     }
     // A signal that comes later waits for the next operation. Only this count keeps a replay from running it here.
-    thread.count_call(false);
+    thread.count_call();
     if control::mode() == Mode::Replay {
         replay::deliver_async();
     }

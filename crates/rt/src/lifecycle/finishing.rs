@@ -37,7 +37,7 @@ pub fn thread_finished() -> bool {
     mark_finished(thread);
     // Counting a call distinguishes later signals from those that interrupted the routine, even with no operation
     // between.
-    thread.count_call(false);
+    thread.count_call();
     // More signals may have arrived meanwhile, and there may be no next operation.
     match control::mode() {
         Mode::Record => deferred::deliver_if_deferred(thread),

@@ -53,6 +53,7 @@ pub fn mode() -> Mode {
 }
 
 /// The mode of this process, whether or not the calling thread takes part.
+#[inline]
 pub fn process_mode() -> Mode {
     match MODE.load(Ordering::Relaxed) {
         1 => Mode::Record,
@@ -73,6 +74,7 @@ pub fn control() -> Option<&'static Control> {
 }
 
 /// The control block of a process that is known to be part of a session.
+#[inline]
 pub fn control_block() -> &'static Control {
     control().expect("the process takes part in a session")
 }
@@ -121,6 +123,7 @@ pub fn event_log_path() -> Option<&'static [u8]> {
 }
 
 /// Whether the session's flags contain `bit` (see [`flag`]).
+#[inline]
 pub fn has_flag(bit: u32) -> bool {
     control_block().flags & bit != 0
 }

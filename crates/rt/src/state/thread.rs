@@ -107,7 +107,9 @@ pub struct Thread {
     /// Since the last event: cancellation points entered, sleeps that a replay skips, and faults that the program
     /// handles.
     pub calls: Cell<u32>,
-    /// The event number to which `once_calls` and `calls` belong.
+    /// The number of events, without atomic ones, to which `once_calls` belongs.
+    once_counted_at: Cell<u64>,
+    /// The event number to which `calls` belongs.
     pub counted_at: Cell<u64>,
     /// `pthread_self()`, 0 until known.
     pub handle: Shared<usize>,
@@ -207,21 +209,26 @@ impl Thread {
         unsafe { AtomicU64::from_ptr(&raw mut (*header).events) }.load(Ordering::Relaxed)
     }
 
-    /// Counts a call since the last event and returns the previous count. `once` selects the counter.
-    pub fn count_call(&self, once: bool) -> u32 {
-        let now = self.events();
-        if self.counted_at.get() != now {
-            self.once_calls.set(0);
+    /// Counts a call since the last event and returns the previous count.
+    pub fn count_call(&self) -> u32 {
+        if self.counted_at.replace(self.events()) != self.events() {
             self.calls.set(0);
-            self.counted_at.set(now);
         }
-        let counter = if once { &self.once_calls } else { &self.calls };
-        counter.replace(counter.get() + 1)
+        self.calls.replace(self.calls.get() + 1)
+    }
+
+    /// The same for a call of `pthread_once`. Atomic events do not restart the count, because a replay may drop them.
+    pub fn count_once_call(&self) -> u32 {
+        let now = self.events().wrapping_sub(self.ordered_operation.events.get());
+        if self.once_counted_at.replace(now) != now {
+            self.once_calls.set(0);
+        }
+        self.once_calls.replace(self.once_calls.get() + 1)
     }
 
     /// Carries `calls` calls, which were counted before the last event, over to the count after it.
     pub fn count_calls(&self, calls: u32) {
-        (0..calls).for_each(|_| _ = self.count_call(false));
+        (0..calls).for_each(|_| _ = self.count_call());
     }
 
     /// The number of calls counted since the last event.
@@ -300,6 +307,7 @@ pub fn allocate(index: u32, parent: u32, child_number: u32) -> Option<*const Thr
         once_calls: Cell::new(0),
         tally: [const { Cell::new(0) }; Family::ALL.len()],
         calls: Cell::new(0),
+        once_counted_at: Cell::new(0),
         counted_at: Cell::new(0),
         handle: Shared::new(0),
         signals: Replaceable::new(Deferred::NONE),

@@ -46,7 +46,7 @@ impl Policy {
     /// invalidated or the trace is not writable.
     pub fn choose(recording: &Recording, folder: &Path) -> Self {
         // The order that a replay with schedules derives lacks what only the schedules imply.
-        if recording.has_dropped_schedules() || DerivedOrder::is_invalidated(folder, recording) {
+        if recording.is_reduced() || DerivedOrder::is_invalidated(folder, recording) {
             log::debug!("no derived order is used: one has diverged, or the schedules were dropped");
             return Policy::Timestamps;
         }
@@ -74,7 +74,7 @@ impl Policy {
 
     /// Like [`Policy::choose`], but never derives an order, because a replay under a debugger may end anywhere.
     pub fn choose_without_deriving(recording: &Recording, folder: &Path) -> Self {
-        if recording.has_dropped_schedules() {
+        if recording.is_reduced() {
             return Policy::Timestamps;
         }
         DerivedOrder::read(folder, recording).map_or(Policy::Timestamps, |order| Policy::Derived(Box::new(order)))

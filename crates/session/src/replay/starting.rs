@@ -81,10 +81,11 @@ impl Replayer {
     fn own_flags(&self) -> u32 {
         let flags = [
             (flag::ENVIRONMENT, self.recording.manifest.environment_recorded),
-            (flag::ATOMICS, self.recording.manifest.level == Level::Atomics),
+            (flag::ATOMICS, self.recording.manifest.level == Level::Atomics && !self.recording.has_dropped_atomics()),
+            (flag::WITHOUT_ATOMICS, self.recording.has_dropped_atomics()),
             (self.recording.manifest.syscall_level.flags(), true),
             (flag::SERIAL, self.recording.is_serial()),
-            (flag::WITHOUT_SCHEDULES, self.recording.has_dropped_schedules()),
+            (flag::WITHOUT_SCHEDULES, self.recording.is_reduced()),
             (flag::MPI, self.recording.manifest.mpi.is_some()),
             (flag::GUIDED, self.recording.manifest.mpi.as_ref().is_some_and(|rank| rank.derived)),
             (flag::PACKED, self.packed.is_some()),

@@ -49,6 +49,7 @@ pub enum Word {
 pub const MARK_BIT: u32 = 63;
 const MARK: usize = 1 << MARK_BIT;
 
+#[inline(always)]
 const fn mark_of(word: usize) -> usize {
     if word == HEADER || word == SLOW_PATH || word == THREAD_CACHE { MARK } else { 0 }
 }

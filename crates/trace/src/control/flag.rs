@@ -28,8 +28,10 @@ pub const EACH_READ: u32 = 1 << 24;
 pub const OPENMP_CONSTRUCTS: u32 = 1 << 31;
 /// All code of the program runs under the translator.
 pub const TRANSLATED: u32 = 1 << 11;
-/// Replay: a serial trace is replayed in parallel, from its events alone.
+/// Replay: a trace of the serial or the atomics level is replayed at the sync level.
 pub const WITHOUT_SCHEDULES: u32 = 1 << 16;
+/// With [`WITHOUT_SCHEDULES`]: the atomic events of the trace were dropped, and the others have new numbers.
+pub const WITHOUT_ATOMICS: u32 = 1 << 15;
 /// Relaxed order: an event need not wait for smaller timestamps that can't affect it. Set only if a replay that
 /// diverges will be retried in strict timestamp order.
 pub const RELAXED_ORDER: u32 = 1 << 17;

@@ -1,7 +1,7 @@
 //! Decodes the records of a stream. The bytes are untrusted, so every field is checked.
 
 use super::{
-    CALL_BYTES_MAX, GAPS_COMPACT, Print, Record, Storage, TAG_CALL, TAG_CALL_INPUTS, TAG_CANCELLED, TAG_CLOCK_JUMP,
+    CALL_BYTES_MAX, GAPS_COMPACT, NO_FAMILY, Print, Record, Storage, TAG_CALL, TAG_CALL_INPUTS, TAG_CANCELLED, TAG_CLOCK_JUMP,
     TAG_DEPENDENCY, TAG_DEPENDENCY_COMPACT, TAG_DEPS_COMPLETE, TAG_HASH, TAG_OLDER, TAG_PRINT, TAG_RUN, TAG_SIGNAL,
     TAG_STREAM, TAG_STREAM_COMPACT, TAG_TALLY, TAG_VALUE, TAG_WAIT, TAG_WON,
 };
@@ -136,10 +136,13 @@ impl Reader<'_> {
                 0 => Record::DepsPartial,
                 gap => Record::Older { gap },
             },
-            TAG_TALLY => {
-                let family = *Family::ALL.get(self.byte()? as usize).ok_or(Malformed::Range)?;
-                Record::Tally { family, count: self.positive()? }
-            }
+            TAG_TALLY => match self.byte()? {
+                NO_FAMILY => Record::Atomics { count: u16::from_le_bytes([self.byte()?, self.byte()?]) },
+                code => {
+                    let family = *Family::ALL.get(code as usize).ok_or(Malformed::Range)?;
+                    Record::Tally { family, count: self.positive()? }
+                }
+            },
             TAG_CALL | TAG_CALL_INPUTS => {
                 let number = u16::try_from(self.varint()?).map_err(|_| Malformed::Range)?;
                 let (result, bytes) = (unzigzag(self.varint()?), self.narrow()?);

@@ -144,6 +144,7 @@ pub(crate) fn notes() -> impl Strategy<Value = Record> {
         (any::<u16>(), any::<i64>(), any::<u32>(), any::<u64>()).prop_map(|(number, result, bytes, offset)| {
             Record::Call { number, result, bytes, storage: Storage::Inputs(offset) }
         }),
+        any::<u16>().prop_map(|count| Record::Atomics { count }),
         (1..Family::ALL.len(), 1..=u32::MAX).prop_map(|(i, count)| Record::Tally { family: Family::ALL[i], count }),
     ]
 }

@@ -51,6 +51,7 @@ fn oracle_encode(steps: u64, record: Record) -> Vec<u8> {
         Record::DepsComplete => (205, Vec::new()),
         Record::DepsPartial => (207, vec![0]),
         Record::Older { gap } => (207, varint(gap.into())),
+        Record::Atomics { count } => (201, [&[255][..], &count.to_le_bytes()].concat()),
         Record::Tally { family, count } => (201, [vec![family as u8], varint(count.into())].concat()),
         Record::Call { number, result, bytes, storage: place } => {
             let fields = [varint(number.into()), zigzag(result), varint(bytes.into())].concat();

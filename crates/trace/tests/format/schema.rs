@@ -119,6 +119,7 @@ fn the_record_tags_are_as_published() {
         ("wait", Record::Wait { thread: 0, events: 0 }),
         ("stream", Record::Stream),
         ("tally", Record::Tally { family: Family::Once, count: 1 }),
+        ("atomics", Record::Atomics { count: 1 }),
         ("call", Record::Call { number: 0, result: 0, bytes: 0, storage: Storage::Stream }),
         ("call, apart", Record::Call { number: 0, result: 0, bytes: 0, storage: Storage::Inputs(0) }),
         ("behind", Record::Dependency { gap: 0 }),

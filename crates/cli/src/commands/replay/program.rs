@@ -50,6 +50,8 @@ pub(super) fn replay_and_check(folder: &Path, options: &ReplayArgs) -> Result<(u
     }
     report_unused_solution(&replayer, options);
     let replayer = if options.ptrace { replayer.without_schedules() } else { replayer };
+    // A race is named by the numbers of its events.
+    let replayer = if options.at_race.is_none() { replayer.as_last_matched() } else { replayer };
     if !options.quiet {
         missing::report_outdated(&replayer, !options.allow_rebuilt);
         if replayer.recording().has_dropped_schedules() {
@@ -109,8 +111,12 @@ fn matches_recording(ending: &Ending) -> bool {
     matches!(ending, Ending::AsRecorded(_) | Ending::RecordingEnds(_))
 }
 
-/// Replays once. If a replay in derived or relaxed order diverges, retries in strict timestamp order. Only
-/// the result of the retry is reported, unless the user has asked for `--verbose`.
+fn as_writer(tap: &mut Tap) -> &mut (dyn Write + Send) {
+    tap
+}
+
+/// Replays once. If a replay in derived or relaxed order diverges, retries in strict timestamp order, and then without
+/// atomic events. Only the result of the retry is reported, unless the user has asked for `--verbose`.
 fn replay_once(replayer: &Replayer, options: &ReplayArgs, output: Option<&mut Tap>) -> Result<Ending> {
     let rule = replayer.first_policy();
     let relaxed = replayer.is_relaxed(&rule);
@@ -146,7 +152,16 @@ fn replay_once(replayer: &Replayer, options: &ReplayArgs, output: Option<&mut Ta
         {
             tap.restart();
         }
-        replayed = replayer.run_again(&rule, &replayed, output.map(|tap| tap as &mut (dyn Write + Send)))?;
+        replayed = replayer.run_again(&rule, &replayed, output.as_deref_mut().map(as_writer))?;
+    }
+    if let Ending::Diverged(report) = &replayed.ending
+        && let Some(matched) = replayer.run_without_atomics(&replayed, output.map(as_writer))?
+    {
+        if options.verbose {
+            message::say(format_args!("the replay with atomic events diverged: {}", report.headline));
+            message::say("it was repeated without them, as at the sync level");
+        }
+        replayed = matched;
     }
     report_unsaved_order(&replayed, options);
     if let (true, (count @ 1.., checksum)) = (options.verbose, replayed.switches) {

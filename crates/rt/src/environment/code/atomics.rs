@@ -13,6 +13,7 @@
 mod declared;
 mod hooks;
 mod lines;
+mod marking;
 mod plan;
 pub mod sites;
 
@@ -52,13 +53,13 @@ pub(crate) unsafe fn patch(range: &Range<usize>, file: &File, offset: usize) {
     let find = if is_current { find } else { find_as_released };
     let sites = sites::cached(file, code, offset, variant, || find(code, offset, &mut known, &ordered));
     lines::choose_protocol(is_current);
+    // The gdb server must see each instruction at its own address. Its translator makes a jump of each trap.
+    let traps = if is_current && control::is_debugged() { Traps::Always } else { sites::traps() };
     // SAFETY: guaranteed by the caller.
-    let changed = unsafe { atomics::patch_sites(range.start, code, &sites, sites::traps(), hooks::of_format(is_current)) };
-    // A hop passes through another instruction's bytes, where a debugger would show the wrong line.
-    if sites::traps() == Traps::IfNeeded && !control::has_gdb_server() {
+    let changed = unsafe { atomics::patch_sites(range.start, code, &sites, traps, hooks::of_format(is_current)) };
+    if traps == Traps::IfNeeded {
         // SAFETY: guaranteed by the caller.
-        let h = unsafe { hops::replace_traps(range.start, code, &sites) };
-        if changed.traps > 0 { log::line(format_args!("TMP {} listed, {} sites, {changed:?} {h} hops", ordered.len(), sites.len())); }
+        unsafe { hops::replace_traps(range.start, code, &sites) };
     }
     let is_found = |&&at: &&usize| sites.binary_search_by_key(&at, |site| site.offset as usize).is_ok();
     let unpatched = sites.iter().filter(|site| site.length > 0).count() - changed.jumps - changed.traps;
@@ -157,5 +158,9 @@ pub(crate) unsafe fn reset_after_fork() {
     if are_ordered() {
         // SAFETY: guaranteed by the caller.
         unsafe { lines::reset_after_fork() };
+        if let Some(thread) = thread::current_if_known() {
+            thread.ordered_operation.mark.set(None);
+            thread.ordered_operation.events.set(0);
+        }
     }
 }

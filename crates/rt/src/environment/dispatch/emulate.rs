@@ -81,7 +81,7 @@ unsafe fn record_call(
         if result == 0 && row.is_sleep() {
             // Replay does not match sleeps one to one, but must still distinguish a signal before the sleep from one
             // after it.
-            thread.count_call(false);
+            thread.count_call();
         }
         result
     }
@@ -137,7 +137,7 @@ unsafe fn replay_call(
     let mut shape = *arguments;
     let count_index = output_size::count_argument(row, number, arguments);
     if row.is_sleep() && replayed::sleep(number) {
-        thread.count_call(false);
+        thread.count_call();
         return 0;
     }
     // SAFETY: guaranteed by the caller.
@@ -171,7 +171,7 @@ unsafe fn replay_call(
     // SAFETY: the path argument is still valid, as it was in the recording.
     unsafe { output::follow(number, arguments, result) };
     if result == 0 && row.is_sleep() {
-        thread.count_call(false);
+        thread.count_call();
     }
     if number == GETTID {
         thread.recorded_tid.set(result as u32);

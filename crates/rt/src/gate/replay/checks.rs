@@ -22,6 +22,11 @@ impl Replay {
                 Some(Record::Hash(_) | Record::Stream | Record::Print(_) | Record::Tally { .. }) => {
                     self.values.advance();
                 }
+                // Only a replay without atomic events reads these.
+                Some(Record::Atomics { count }) => {
+                    self.hash.set((0..count).fold(self.hash.get(), |hash, _| hash.then(Kind::Atomic)));
+                    self.values.advance();
+                }
                 found => match found.or_else(|| self.values.at(self.events.get() + 1)) {
                     Some(Record::Call { number: instruction::TSC_TRAP, .. }) => {
                         self.values.advance();

@@ -52,7 +52,9 @@ impl<'a> RecordedProgress<'a> {
     }
 
     fn others(self) -> impl Iterator<Item = (u32, u64)> {
-        self.others.iter().filter_map(|word| unpack_event(u64::from_le_bytes(*word)))
+        // The counts include the atomic events.
+        let others = if control::has_flag(relive_trace::control::flag::WITHOUT_ATOMICS) { &[] } else { self.others };
+        others.iter().filter_map(|word| unpack_event(u64::from_le_bytes(*word)))
     }
 }
 

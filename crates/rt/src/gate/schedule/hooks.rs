@@ -97,6 +97,12 @@ impl Scheduler for Hooks {
             || policy::has_option(option::INSPECTS)
     }
 
+    fn after_trap(&self, address: u64) -> Option<u64> {
+        // Such a jump may be a tick, which a recorded schedule does not have.
+        let is_wanted = control::has_flag(flag::ATOMICS) && control::is_debugged();
+        if is_wanted { relive_patch::atomics::stub_for_trap(address as usize).map(|stub| stub as u64) } else { None }
+    }
+
     fn stop(&self, progress: &Progress, context: &mut Context, cause: Cause) -> Pace {
         if cause == Cause::Point && !code::is_counted(context.ip as usize) {
             return debugger::uncounted::at_call(progress, context);

@@ -72,6 +72,10 @@ pub(crate) struct AtomicState {
     pub(crate) spins: Cell<(u32, u64)>,
     /// In a recording: one more than the index of the shared line that the thread is reading, or 0.
     pub(crate) reading: AtomicU32,
+    /// In a recording: the chunk of the last mark, the number of the event that would continue it, and its count.
+    pub(crate) mark: Cell<Option<(*mut ChunkHeader, u64, *mut u16)>>,
+    /// The number of such events so far. It stays 0 in released formats.
+    pub(crate) events: Cell<u64>,
     /// In a replay: the address that the instruction accesses, and whether it only reads.
     pub(crate) replayed: Cell<Option<(usize, bool)>>,
     /// For the race detector: the instruction's address, its bytes, and the address of its operand.

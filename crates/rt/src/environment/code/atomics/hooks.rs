@@ -7,6 +7,7 @@
 //! Some programs take an event every few nanoseconds, so each hook has a fast path that makes no call.
 
 use super::lines::{self, LINE_BYTES, Line};
+use super::marking;
 use crate::environment::dispatch::active_thread;
 use crate::gate::observer::Interest;
 use crate::gate::operation::{Action, are_accesses_wanted};
@@ -80,10 +81,11 @@ fn try_enter(saved: &SavedRegisters) -> bool {
         let has_turn = replay::try_enter_atomic(thread, atomics::instruction_pc(saved), &line.clock);
         if has_turn {
             thread.ordered_operation.replayed.set(Some((address, is_load)));
+            thread.ordered_operation.events.update(|count| count + 1);
         }
         return has_turn;
     }
-    if atomics::spins(saved) || control::process_mode() != Mode::Record || opaque::is_on() {
+    if atomics::spins(saved) || control::process_mode() != Mode::Record || opaque::is_on() || !marking::is_ready(thread) {
         return false;
     }
     if line.is_shared() {
@@ -106,6 +108,8 @@ fn try_enter(saved: &SavedRegisters) -> bool {
 #[inline(always)]
 fn hold(thread: &Thread, word: usize) {
     thread.tally[Family::Atomic as usize].update(|count| count + 1);
+    thread.ordered_operation.events.update(|count| count + 1);
+    marking::count(thread);
     tls::set::<{ tls::ATOMIC_LOCK }>(word);
 }
 
@@ -173,11 +177,13 @@ pub(super) fn begin(address: usize, is_load: bool, pc: usize) {
         }
         // A signal handler may have run ordered instructions meanwhile.
         tls::set::<{ tls::ATOMIC_LOCK }>(0);
+        thread.ordered_operation.events.update(|count| count + u64::from(lines::may_share()));
         return thread.ordered_operation.replayed.set(Some((address, is_load)));
     }
     if record::header().is_null() {
         record::before_event();
     }
+    marking::prepare(thread);
     if let Some(lock) = lines::among_processes(address) {
         // SAFETY: the object's lock is held until the instruction has run.
         unsafe { record::locked_no_signals(lock.take_among_processes(thread.tid.get()), Kind::Atomic) };
