@@ -14,9 +14,16 @@ fn setting(name: &str, otherwise: u64) -> u64 {
     std::env::var(name).ok().and_then(|value| value.parse().ok()).unwrap_or(otherwise)
 }
 
+/// The seeds of all parts. There are `cases`, unless the environment overrides that.
+pub fn all(cases: u64) -> Range<u64> {
+    let first = setting("RELIVE_RANDOM_FIRST", 0);
+    first..first + setting("RELIVE_RANDOM_CASES", cases)
+}
+
 /// The seeds of one part.
 fn seeds(part: u64, cases: u64) -> Range<u64> {
-    let (first, cases) = (setting("RELIVE_RANDOM_FIRST", 0), setting("RELIVE_RANDOM_CASES", cases));
+    let Range { start: first, end } = all(cases);
+    let cases = end - first;
     first + cases * part / PARTS..first + cases * (part + 1) / PARTS
 }
 

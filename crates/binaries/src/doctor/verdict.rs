@@ -111,7 +111,7 @@ fn of_module(module: &Module, say: &mut impl FnMut(Level, &'static str, String))
         let whose =
             if module.language == Some(Language::Rust) { " (the locks of Rust's standard library)" } else { "" };
         let text = format!(
-            "{name} calls futex directly in {}{whose}: its threads need --level serial or atomics",
+            "{name} calls futex directly in {}{whose}: its threads need the serial level",
             places(code.futexes)
         );
         say(Level::Warning, "futex", text);
@@ -119,7 +119,7 @@ fn of_module(module: &Module, say: &mut impl FnMut(Level, &'static str, String))
 }
 
 fn of_atomics(modules: &[Module], plain: u64, say: &mut impl FnMut(Level, &'static str, String)) {
-    const ORDERED: &str = "threads that synchronise through them need --level serial or atomics";
+    const ORDERED: &str = "threads that synchronise through them need --level serial";
     let atomics = |module: &Module| module.code.locked + module.code.exchanges;
     let having = |role| modules.iter().filter(move |module| module.role == role && atomics(module) > 0);
     for module in modules.iter().filter(|module| module.role == Role::Program) {

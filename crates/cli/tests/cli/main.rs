@@ -28,6 +28,7 @@ mod one_process;
 mod ordered_accesses;
 mod other_user;
 mod packed;
+mod parallel;
 mod quiet_replay;
 mod reading;
 mod real_programs;

@@ -419,6 +419,8 @@ fn recorder_warning(recorded: &Ended) -> Option<&str> {
     let harmless = |line: &str| {
         line.starts_with("relive: recorded to ")
             || line.starts_with("relive: level syscall ")
+            || line.starts_with("relive: all atomic accesses are known")
+            || line.starts_with("relive: some atomic accesses may be unknown")
             || line.contains(" is shared memory: ")
             || line.contains(" through direct futex calls, ")
     };

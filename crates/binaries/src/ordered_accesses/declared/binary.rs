@@ -4,7 +4,7 @@ use addr2line::gimli::{self, BaseAddresses, CieOrFde, EhFrame, UnwindSection};
 use object::elf::{PF_W, PT_GNU_RELRO, PT_LOAD};
 use object::read::elf::{ElfFile64, ProgramHeader};
 use object::{LittleEndian, Object, ObjectSection, ObjectSymbol, SectionKind, SymbolKind};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 /// A parsed ELF file. Addresses are those that the file states.
@@ -23,6 +23,8 @@ pub(super) struct Code<'a> {
     /// Its offset in the file.
     pub(super) offset: u64,
     pub(super) bytes: &'a [u8],
+    /// Whether the unwind table has it. If not, it may be padding or data.
+    pub(super) is_listed: bool,
 }
 
 impl<'a> Binary<'a> {
@@ -63,7 +65,8 @@ impl<'a> Binary<'a> {
 
     /// All code but the procedure linkage table, cut wherever the unwind table says that a function begins or ends.
     pub(super) fn functions(&self) -> Vec<Code<'a>> {
-        let boundaries = self.function_boundaries();
+        let listed = self.listed_functions();
+        let boundaries: BTreeSet<u64> = listed.iter().flat_map(|(&start, &end)| [start, end]).collect();
         let mut functions = Vec::new();
         for section in self.elf.sections().filter(|section| section.kind() == SectionKind::Text) {
             let is_linkage = section.name().is_ok_and(|name| name.contains("plt"));
@@ -76,16 +79,17 @@ impl<'a> Binary<'a> {
                 // A linker may pad with zeros, which would decode as accesses.
                 start += bytes[(start - whole.start) as usize..(end - whole.start) as usize].iter().take_while(|&&byte| byte == 0).count() as u64;
                 let within = (start - whole.start) as usize..(end - whole.start) as usize;
-                functions.push(Code { address: start, offset: offset + within.start as u64, bytes: &bytes[within] });
+                functions.push(Code { address: start, offset: offset + within.start as u64, bytes: &bytes[within], is_listed: listed.contains_key(&start) });
                 start = end;
             }
         }
         functions
     }
 
-    fn function_boundaries(&self) -> BTreeSet<u64> {
-        let mut boundaries = BTreeSet::new();
-        let Some(section) = self.elf.section_by_name(".eh_frame") else { return boundaries };
+    /// The start and the end of each function in the unwind table.
+    fn listed_functions(&self) -> BTreeMap<u64, u64> {
+        let mut listed = BTreeMap::new();
+        let Some(section) = self.elf.section_by_name(".eh_frame") else { return listed };
         let table = EhFrame::new(section.data().unwrap_or_default(), gimli::LittleEndian);
         let bases = BaseAddresses::default().set_eh_frame(section.address());
         let mut entries = table.entries(&bases);
@@ -93,10 +97,10 @@ impl<'a> Binary<'a> {
             if let CieOrFde::Fde(partial) = entry
                 && let Ok(function) = partial.parse(EhFrame::cie_from_offset)
             {
-                boundaries.extend([function.initial_address(), function.end_address()]);
+                listed.insert(function.initial_address(), function.end_address());
             }
         }
-        boundaries
+        listed
     }
 }
 

@@ -61,15 +61,11 @@ impl CSources {
             }
         }
         let builtins = sources.users.keys().filter(|word| is_builtin(word)).cloned();
-        sources.atomic_macros = sources.with_macros(builtins.chain(sources.atomic_macros.iter().cloned()).collect());
+        sources.atomic_macros = sources.with_macros(builtins.collect());
         sources
     }
 
     fn define(&mut self, name: &str, words: &[&str]) {
-        // As Linux's `READ_ONCE` does, a macro may make an access volatile by a cast.
-        if words.contains(&"volatile") && !words.iter().any(|word| word.trim_matches('_') == "asm") {
-            self.atomic_macros.insert(name.to_owned());
-        }
         for &word in words {
             self.users.entry(word.to_owned()).or_default().push(name.to_owned());
         }
@@ -167,13 +163,12 @@ mod tests {
                 head += queue->head; // marked
                 head += // marked
                     PEEK(p); // marked
-                head += ONCE(*p); // marked
                 head += IS_DONE; // marked
                 return head + done; // marked
             }";
         let folder = tempfile::tempdir().unwrap();
         let header = "#define GET(p) __atomic_load_n(p, 0)\n#define PEEK(p) GET(p)\n#define IS_DONE (done != 0)
-            #define ONCE(x) (*(volatile int *)&(x))\n#include \"get.h\"";
+            #include \"get.h\"";
         fs::write(folder.path().join("get.h"), header).unwrap();
         let file = folder.path().join("a.c");
         fs::write(&file, text).unwrap();

@@ -3,9 +3,12 @@
 use super::binary::Code;
 use iced_x86::{Decoder, DecoderOptions, Instruction, Mnemonic, OpKind, Register};
 use relive_patch::atomics::Access as Patchable;
+use std::ops::RangeInclusive;
 
 /// The widest access that can be atomic.
 const ATOMIC_BYTES_MAX: usize = 16;
+/// The first bytes of most x87 instructions, of which none is atomic.
+const X87_OPCODES: RangeInclusive<u8> = 0xD8..=0xDF;
 /// How far `push` may have moved the stack pointer when the address of a variable is taken as an argument.
 const PUSHED_BYTES_MAX: i64 = 64;
 
@@ -55,7 +58,10 @@ impl Escapes {
 impl<'a> Function<'a> {
     pub(super) fn decode(code: Code<'a>) -> Self {
         let decoder = Decoder::with_ip(u64::BITS, code.bytes, code.address, DecoderOptions::NONE);
-        let instructions: Vec<Instruction> = decoder.into_iter().collect();
+        let mut instructions: Vec<Instruction> = decoder.into_iter().collect();
+        if !code.is_listed && instructions.iter().any(Instruction::is_invalid) {
+            instructions.clear();
+        }
         let mut prologue = instructions.iter().skip_while(|it| it.mnemonic() == Mnemonic::Endbr64);
         let saves = prologue.next().is_some_and(|it| it.mnemonic() == Mnemonic::Push && is_rbp(it));
         let sets = prologue.next().is_some_and(|it| is_rbp(it) && copies_stack_pointer(it));
@@ -80,6 +86,9 @@ impl<'a> Function<'a> {
         let within = instruction.ip().wrapping_sub(self.code.address);
         let bytes = self.code.bytes.get(within as usize..)?;
         Patchable::at(bytes)?;
+        if X87_OPCODES.contains(&bytes[0]) {
+            return None;
+        }
         let is_locked = Patchable::atomic_rmw_at(bytes).is_some();
         let is_fence = instruction.has_lock_prefix() && !is_locked;
         let offset = self.code.offset + within;
@@ -151,7 +160,7 @@ pub(super) mod tests {
     use super::{Code, Function, Place, Register};
 
     pub(in super::super) fn function(bytes: &[u8]) -> Function<'_> {
-        Function::decode(Code { address: 0x1000, offset: 0, bytes })
+        Function::decode(Code { address: 0x1000, offset: 0, bytes, is_listed: true })
     }
 
     #[test]
