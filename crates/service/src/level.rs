@@ -60,6 +60,8 @@ pub enum Reason {
     Futures,
     /// The debug information of the program or a library has this `volatile` or atomic variable.
     SharedFlag(String),
+    /// The process has started a timer, and the debug information of its program has this `volatile` or atomic variable.
+    TimerFlag(String),
     /// The process has shared, writable memory, or calls functions that create it.
     SharedMemory,
     /// The program is known to have a data race that changes its run.
@@ -90,6 +92,9 @@ impl fmt::Display for Reason {
             Self::Futures => "uses C++ futures, atomic waits or shared pointers",
             Self::SharedFlag(name) => {
                 return write!(f, "has threads that can share the volatile or atomic variable {}", name.escape_debug());
+            }
+            Self::TimerFlag(name) => {
+                return write!(f, "has a timer, whose handler can set the volatile or atomic variable {}", name.escape_debug());
             }
             Self::SharedMemory => "uses shared memory",
             Self::KnownRace => "is known to have a data race",
@@ -167,7 +172,7 @@ impl Chooser {
         let (scheduler, is_rank) = (&control.scheduler, control.flags & flag::MPI != 0);
         let asked = scheduler.question.load(Acquire);
         let (pid, kind) = (asked >> answer::BITS, asked % (1 << answer::BITS));
-        if pid == 0 || !matches!(kind, answer::FIRST_THREAD | answer::NO_THREAD | answer::SHARED_MEMORY) {
+        if pid == 0 || !matches!(kind, answer::FIRST_THREAD | answer::NO_THREAD | answer::TIMER | answer::SHARED_MEMORY) {
             return;
         }
         let slots = control.processes.iter().filter(|slot| slot.state.load(Acquire) == IN_USE);
@@ -175,6 +180,9 @@ impl Chooser {
         let files = self.files_of(image.unwrap_or(u32::MAX), pid);
         let has_threads = kind == answer::FIRST_THREAD;
         let mut choice = if is_rank { choose_for_rank(&files) } else { self.choose(&files, has_threads) };
+        if kind == answer::TIMER && choice.is_none() && !is_rank {
+            choice = self.choose_for_timer(&files);
+        }
         if kind == answer::SHARED_MEMORY && !is_rank {
             choice = Some(Choice::new(files.first().cloned().unwrap_or_default(), Some(Reason::SharedMemory)));
         }
@@ -212,6 +220,14 @@ impl Chooser {
         files
     }
 
+    /// A loop may poll a flag that the timer's handler sets. The sync level would have to find the right round by comparing
+    /// registers, which makes a replay many times slower than its recording.
+    fn choose_for_timer(&self, files: &[PathBuf]) -> Option<Choice> {
+        let program = files.first()?;
+        let flag = flags::shared_in(program, true, self.runtime.cache())?;
+        Some(Choice::new(program.clone(), Some(Reason::TimerFlag(flag))))
+    }
+
     /// Chooses for a process whose executable is the first of `files`.
     fn choose(&self, files: &[PathBuf], has_threads: bool) -> Option<Choice> {
         let program = files.first()?.clone();
@@ -231,7 +247,7 @@ impl Chooser {
             own.iter().find_map(|file| known.entry(version(file)).or_insert_with(|| binary::reason_in(file)).clone());
         // Debug information takes longest to read, so it comes last.
         let serial = by_code.or_else(|| {
-            own.iter().find_map(|file| flags::shared_in(file, self.runtime.cache())).map(Reason::SharedFlag)
+            own.iter().find_map(|file| flags::shared_in(file, false, self.runtime.cache())).map(Reason::SharedFlag)
         });
         Some(Choice::new(program, serial))
     }

@@ -14,7 +14,7 @@ use relive_order::Kind;
 use relive_rt::gate::imposed;
 use relive_rt::gate::operation::{Action, Details, Operation, Wait};
 use relive_rt::gate::schedule;
-use relive_rt::gate::{self, record, replay};
+use relive_rt::gate::{record, replay};
 use relive_rt::state::object_clock::ObjectClock;
 use relive_rt::{Mode, mode};
 use relive_sys::front;
@@ -86,7 +86,11 @@ pub(crate) unsafe fn before_wait(frame: *mut Frame, real: &real::Real, deadline:
                 mutex::release(m, Kind::WaitRelease, pc, || real::mutex_unlock(m.cast()));
                 operation(condition, Kind::Wake, deadline.map_or(Wait::Forever, |_| Wait::MayFail), pc).requested();
                 let cancelled = cancel::enter(frame, unwound);
-                replay::enter(Kind::Wake, pc);
+                if Mutex::has_exact_clock(m) {
+                    replay::enter_waking(pc, Mutex::cell(m));
+                } else {
+                    replay::enter(Kind::Wake, pc);
+                }
                 let result = replay::value().map_or(0, |v| v as c_int);
                 let expired = deadline.filter(|_| result == ETIMEDOUT).map(|at| (*frame).args[at]);
                 operation(condition, Kind::Wake, expired.map_or(Wait::Forever, Wait::TimedOut), pc).completed();
@@ -160,7 +164,17 @@ trampoline!(
 /// Takes the event of a signal or broadcast, before its effect. In replay the real call has no effect, because no
 /// thread sleeps in the condition variable.
 fn notify(condition: Object, kind: Kind, pc: usize) {
-    gate::event(kind, pc, || cell(condition), || operation(condition, kind, Wait::Forever, pc).completed());
+    match mode() {
+        Mode::Off => {}
+        Mode::Record => record::conditions::notifies(cell(condition), kind),
+        Mode::Replay => {
+            // A waiter that the event wakes may destroy the condition variable.
+            let cell = cell(condition);
+            replay::enter_notifying(kind, pc, cell);
+            operation(condition, kind, Wait::Forever, pc).completed();
+            replay::leave(kind, &[cell], false);
+        }
+    }
     // A waiter may wake spuriously and free the condition variable, so the call's own edge does not protect that.
     Action::UsesObject(condition.addr()).report();
 }

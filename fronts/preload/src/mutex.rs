@@ -381,6 +381,8 @@ pub(crate) unsafe fn release(m: *mut Mutex, kind: Kind, pc: usize, effect: impl 
             // glibc lets any thread unlock a normal mutex, so check that this thread is the owner.
             if kind == Kind::Unlock && Mutex::has_exact_clock(m) && Mutex::is_own(m) {
                 replay::enter_holding(kind, pc);
+            } else if kind == Kind::WaitRelease && Mutex::has_exact_clock(m) && Mutex::is_own(m) {
+                replay::enter_waiting(pc);
             } else {
                 replay::enter(kind, pc);
             }
@@ -417,7 +419,7 @@ pub(crate) unsafe fn record_release(m: *mut Mutex, kind: Kind) {
 pub(crate) unsafe fn record_wake(m: *mut Mutex, condition: &ObjectClock) {
     if Mutex::has_inline_clock(m) {
         // SAFETY: the calling thread holds the mutex, which protects the clock.
-        unsafe { record::exclusive_and_shared(&raw mut (*m).clock, condition, Kind::Wake) };
+        unsafe { record::conditions::wakes((&raw mut (*m).clock).cast(), condition) };
         record::set_last_thread(Mutex::cell(m));
     } else {
         let clock = condition.clock.load(core::sync::atomic::Ordering::Acquire);

@@ -39,11 +39,12 @@ struct Function {
 }
 
 /// The name of such a variable in the ELF file at `path`. Debug information that a distribution has installed
-/// separately is not searched, so installing it changes no program's level.
-pub fn shared_flag(path: &Path) -> Option<String> {
+/// separately is not searched, so installing it changes no program's level. `has_handler` says that a signal
+/// handler shares variables too.
+pub fn shared_flag(path: &Path, has_handler: bool) -> Option<String> {
     let debug = elf::debug(path, &[])?;
     let entries = debug.entries();
-    let mut search = Search { entries: &entries, has_threads: creates_threads(path), indirect: None };
+    let mut search = Search { entries: &entries, has_threads: has_handler || creates_threads(path), indirect: None };
     entries.unit_starts().into_iter().find_map(|start| search.in_unit(start)).or(search.indirect)
 }
 
@@ -58,7 +59,7 @@ fn is_reserved(name: &str) -> bool {
 
 struct Search<'e, 'a> {
     entries: &'e Entries<'a>,
-    /// The file creates threads itself. If not, its `sig_atomic_t` is taken to be for a signal handler only.
+    /// The file creates threads itself, or handlers count. If not, its `sig_atomic_t` is taken to be for a signal handler only.
     has_threads: bool,
     /// The first pointer to a marked object. The name of the object itself tells the user more.
     indirect: Option<String>,

@@ -15,6 +15,7 @@
 //! signal) sets one of the thread's [`slow_path`] flags. That closes the fast path, which therefore needs only one
 //! test.
 
+pub mod conditions;
 mod lock_deps;
 
 use super::schedule;
@@ -26,10 +27,11 @@ use crate::state::thread::{self, Thread};
 use crate::stream::writer;
 use crate::upcalls;
 use core::sync::atomic::{AtomicU64, Ordering};
+pub(crate) use lock_deps::{locked_after_all, track};
 pub use lock_deps::{locked, locked_no_signals, set_last_thread, try_jump, try_locked, try_same_thread};
 use relive_order::hash::CHECK_INTERVAL;
 use relive_order::kind::Family;
-use relive_order::{CheckHash, Kind, stamp, stamp_two};
+use relive_order::{CheckHash, Kind, stamp};
 use relive_patch::nondet::tsc_trap;
 use relive_sys::abi::tls;
 use relive_trace::layout::ChunkHeader;
@@ -183,22 +185,6 @@ pub fn joining(join: u64, kind: Kind) {
     if let Some(thread) = recorder(join) {
         thread.join_clock(join);
         without_object(kind);
-    }
-}
-
-/// Records one event on two objects. The calling thread owns the first, and `other` may be touched concurrently.
-///
-/// # Safety
-/// As for [`exclusive`].
-pub unsafe fn exclusive_and_shared(clock: *mut u64, other: &ObjectClock, kind: Kind) {
-    // SAFETY: guaranteed by the caller.
-    unsafe {
-        if recorder(*clock).is_none() {
-            return;
-        }
-        *clock = stamp_two(0, *clock, other.clock.load(Ordering::Acquire)).time - 1;
-        exclusive(clock, kind);
-        other.clock.fetch_max(*clock, Ordering::AcqRel);
     }
 }
 

@@ -49,7 +49,8 @@ use cursor::Cursor;
 pub use end::{busy, failed};
 pub(crate) use end::{has_records_left, park};
 use enter::DepCoverage;
-pub use enter::{await_next, enter, enter_at, enter_holding, enter_independent, enter_with_dependency};
+pub(crate) use enter::enter_tracked;
+pub use enter::{await_next, enter, enter_at, enter_holding, enter_independent, enter_notifying, enter_waiting, enter_waking, enter_with_dependency};
 pub(crate) use fast_path::try_locked_event;
 pub use fast_path::{leave_mutex, try_fast_path};
 use relive_order::{CheckHash, Kind};
@@ -111,6 +112,10 @@ pub struct Replay {
     /// A thread creation timed out waiting for its turn, so later creations do not wait.
     create_timed_out: Cell<bool>,
     policy: Cell<Policy>,
+    /// Whether events may run as early as their objects allow; see the module `enter`.
+    is_eager: Cell<bool>,
+    /// The event number and the gap of the last [`Record::Older`].
+    older: Cell<(u64, u64)>,
     dep_coverage: Cell<DepCoverage>,
     /// The lock dependencies stored so far all have smaller timestamps than this.
     deps_until: Cell<u64>,
@@ -160,6 +165,8 @@ impl Replay {
             joined: Cell::new(false),
             create_timed_out: Cell::new(false),
             policy: Cell::new(Policy::Timestamps),
+            is_eager: Cell::new(false),
+            older: Cell::new((0, 0)),
             dep_coverage: Cell::new(DepCoverage::Complete),
             deps_until: Cell::new(0),
             record_free_until: Cell::new(0),
@@ -231,6 +238,8 @@ impl Replay {
         if replay.policy.get() != Policy::Derived {
             replay.order = Cursor::new(stream, cursor::is_order);
         }
+        let is_observed = control::has_flag(flag::DRIVEN | flag::RACES | flag::RACES_WATCHED) || replay.is_serial.get();
+        replay.is_eager.set(control::has_flag(flag::RELAXED_ORDER) && !is_observed);
         replay.stop.set(stops::DebuggerStop::of(index));
         replay.dep_coverage.set(DepCoverage::Complete);
         replay.compute_next_time();
@@ -285,6 +294,9 @@ impl Replay {
         while let Some(record @ (Record::DepsComplete | Record::DepsPartial | Record::Older { .. })) =
             self.order.at(self.events.get())
         {
+            if let Record::Older { gap } = record {
+                self.older.set((self.events.get(), gap));
+            }
             self.dep_coverage.set(self.dep_coverage.get().after(record));
             self.order.advance();
         }

@@ -20,17 +20,17 @@ const CACHED_FROM: Duration = Duration::from_millis(2);
 /// The cache is emptied when it has this many answers.
 const ANSWERS_MAX: usize = 4096;
 
-/// The name of such a variable in the file at `path`.
-pub(super) fn shared_in(path: &Path, cache: &Path) -> Option<String> {
+/// The name of such a variable in the file at `path`. `has_handler` says that a signal handler shares variables too.
+pub(super) fn shared_in(path: &Path, has_handler: bool, cache: &Path) -> Option<String> {
     let file = File::open(path).ok()?;
     let key = syscall::file_stat(file.as_raw_fd().cast_unsigned())?.key();
     let folder = cache.join(FOLDER);
-    let cached = folder.join(format!("{key:016x}"));
+    let cached = folder.join(format!("{key:016x}{}", if has_handler { "-handler" } else { "" }));
     if let Some(answer) = fs::read(&cached).ok().and_then(|text| serde_json::from_slice(&text).ok()) {
         return answer;
     }
     let start = Instant::now();
-    let answer = shared_flag(path);
+    let answer = shared_flag(path, has_handler);
     if start.elapsed() >= CACHED_FROM {
         // If this fails, the file is read again next time.
         let _ = save(answer.as_deref(), &folder, &cached);

@@ -226,7 +226,9 @@ pub mod answer {
     pub const BITS: u32 = 3;
     /// The question of a process that is about to create its first thread.
     pub const FIRST_THREAD: u32 = 0;
-    /// The question of a process that has another reason, such as a timer.
+    /// The question of a process that has started a timer.
+    pub const TIMER: u32 = 5;
+    /// The question of a process that has another reason, such as generated code.
     pub const NO_THREAD: u32 = 3;
     /// The question of a process that has mapped shared, writable memory.
     pub const SHARED_MEMORY: u32 = 4;

@@ -63,7 +63,7 @@ impl Mutex {
 
     /// Whether replay can compare this mutex's clock with the recording. It cannot if the clock is in shared memory,
     /// where another session may have left a value, or if other objects share the clock.
-    pub(super) fn has_exact_clock(m: *mut Mutex) -> bool {
+    pub(crate) fn has_exact_clock(m: *mut Mutex) -> bool {
         Self::has_inline_clock(m) && Self::kind_bits(m) & SHARED == 0
     }
 

@@ -180,7 +180,7 @@ unsafe fn try_dependency(object: *mut ObjectClock, kind: Kind) -> bool {
 /// As for [`super::exclusive`], for both words of the object's clock.
 pub unsafe fn locked(object: *mut ObjectClock, kind: Kind) {
     // SAFETY: guaranteed by the caller.
-    unsafe { locked_by(recorder, object, kind) };
+    unsafe { locked_by(recorder, object, kind, true) };
 }
 
 /// Like [`locked`], but runs no deferred signal handlers. For callers that hold a lock which a handler could need.
@@ -189,10 +189,30 @@ pub unsafe fn locked(object: *mut ObjectClock, kind: Kind) {
 /// As for [`locked`].
 pub unsafe fn locked_no_signals(object: *mut ObjectClock, kind: Kind) {
     // SAFETY: guaranteed by the caller.
-    unsafe { locked_by(recorder_no_signals, object, kind) };
+    unsafe { locked_by(recorder_no_signals, object, kind, true) };
 }
 
-unsafe fn locked_by(recorder: impl FnOnce(u64) -> Option<&'static Thread>, object: *mut ObjectClock, kind: Kind) {
+/// Like [`locked_no_signals`], for an event that a replay must not run before all events up to the clock value `latest`.
+///
+/// # Safety
+/// As for [`locked`].
+pub(crate) unsafe fn locked_after_all(object: *mut ObjectClock, latest: u64, kind: Kind) {
+    let thread = thread::current();
+    // SAFETY: guaranteed by the caller.
+    unsafe {
+        // With one more the event has a clock jump that the object's clock does not explain.
+        thread.join_clock(latest.max(thread.clock_base()).max(*(*object).clock.as_ptr()) + 1);
+        locked_by(recorder_no_signals, object, kind, false);
+    }
+}
+
+/// `needs_only_object` says that a replay may run the event as soon as it is the object's next one.
+unsafe fn locked_by(
+    recorder: impl FnOnce(u64) -> Option<&'static Thread>,
+    object: *mut ObjectClock,
+    kind: Kind,
+    needs_only_object: bool,
+) {
     // SAFETY: guaranteed by the caller.
     unsafe {
         if try_locked(object, kind) || try_jump(object, kind) || try_dependency(object, kind) {
@@ -203,8 +223,13 @@ unsafe fn locked_by(recorder: impl FnOnce(u64) -> Option<&'static Thread>, objec
         prepare(thread);
         let (base, own, last) =
             (thread.clock_base(), thread_tag(thread.index.get()), (*object).last.load(Ordering::Relaxed));
-        if last != own && *clock > thread.lock_deps.until(last) {
-            store_dependency(thread, kind, base, (last, *clock));
+        let has_joined = base > thread.clock();
+        if !needs_only_object {
+            thread.lock_deps.note(last, *clock);
+        } else if last != own && *clock > thread.lock_deps.until(last) {
+            store_dependency(thread, base, (last, *clock));
+        } else if has_joined {
+            store_object_clock(thread, base, *clock);
         }
         (*object).last.store(own, Ordering::Relaxed);
         let time = stamp(base, *clock).time;
@@ -215,11 +240,11 @@ unsafe fn locked_by(recorder: impl FnOnce(u64) -> Option<&'static Thread>, objec
 
 /// Stores, unless it may be omitted, that the next event depends on the event at `clock` of thread `last`. `base` is
 /// the clock from which the next event starts.
-fn store_dependency(thread: &Thread, kind: Kind, base: u64, (last, clock): (u64, u64)) {
+fn store_dependency(thread: &Thread, base: u64, (last, clock): (u64, u64)) {
     let (gap, jumps) = (base.saturating_sub(clock), base.max(clock) != thread.clock());
     let is_old = if jumps { gap > 0 } else { gap >= OMITTED_GAP_MIN };
     let omits_old = set_flags(thread, |flags| flags | if jumps { 0 } else { OLD_DEP_SEEN }) & DEPS_PARTIAL != 0;
-    if is_old && (omits_old || jumps && kind != Kind::Lock) {
+    if is_old && omits_old {
         return;
     }
     if !jumps {
@@ -229,6 +254,37 @@ fn store_dependency(thread: &Thread, kind: Kind, base: u64, (last, clock): (u64,
     }
     thread.lock_deps.note(last, clock);
     thread.lock_deps.old.set(thread.lock_deps.old.get() + u64::from(is_old));
+}
+
+/// Stores what a replay needs to know the `clock` of the next event's object. The event starts from the clock `base`. The
+/// serial level needs no such record, because its replay follows the schedule.
+pub(super) fn store_object_clock(thread: &Thread, base: u64, clock: u64) {
+    if thread.serial.is_on() || clock > base {
+        return;
+    }
+    if base == thread.clock() {
+        writer::append(thread, Record::Dependency { gap: base - clock });
+    } else if clock < base {
+        writer::append(thread, Record::Older { gap: base - clock });
+    }
+}
+
+/// Called before an event on an `object` whose lock the thread holds, if a replay uses `enter_tracked` for it.
+#[inline(always)]
+pub(crate) fn track(object: &ObjectClock) {
+    if thread::current_if_known().is_some_and(|it| object.last.load(Ordering::Relaxed) != thread_tag(it.index.get())) {
+        store_handover(object);
+    }
+}
+
+#[inline(never)]
+fn store_handover(object: &ObjectClock) {
+    let clock = object.clock.load(Ordering::Relaxed);
+    if let Some(thread) = recorder_no_signals(clock) {
+        prepare(thread);
+        store_object_clock(thread, thread.clock_base(), clock);
+    }
+    set_last_thread(object);
 }
 
 /// Changes the flags in the thread's current chunk and returns the new flags, or 0 if there is no chunk.

@@ -13,6 +13,11 @@
 //!   one (`Record::Dependency`, `Record::DepsPartial`), it waits until the other threads have passed that timestamp, or
 //!   until the object's clock shows that it is next.
 //!
+//! A first replay that nothing observes is *eager*, because a thread that computes for long would otherwise hold up all
+//! events with later timestamps. The events of condition variables and of glibc's arenas then wait only for their objects
+//! too, and so does a lock whose clock has jumped for another reason (`Record::Older`). A driven replay must not do that,
+//! because stored solutions depend on its schedule.
+//!
 //! In both orders, an event that followed another thread's timed wait does not run until that thread has left the wait
 //! (the module `timed_waits`).
 //!
@@ -37,6 +42,7 @@ use crate::upcalls;
 use core::sync::atomic::Ordering;
 use relive_order::Kind;
 use relive_trace::control::flag;
+use relive_trace::layout::EXACT_DEPENDENCIES_SINCE;
 use relive_trace::record::{OMITTED_GAP_MIN, Record};
 
 /// What may give an event its turn before all other threads have reached its timestamp.
@@ -77,6 +83,32 @@ pub fn enter_with_dependency(kind: Kind, pc: usize) {
 #[inline(always)]
 pub fn enter_holding(kind: Kind, pc: usize) {
     enter_on(kind, pc, EarlyEntry::Owned);
+}
+
+/// Like [`enter_holding`], for the release of a mutex at the start of a condition wait.
+#[inline]
+pub fn enter_waiting(pc: usize) {
+    let is_eager = replaying_thread().replay.is_eager.get();
+    enter_on(Kind::WaitRelease, pc, if is_eager { EarlyEntry::Owned } else { EarlyEntry::Never });
+}
+
+/// Like [`enter_at`], for the end of a condition wait. If the clock of the `mutex` explains its timestamp, the order on the
+/// mutex implies that on the condition variable.
+pub fn enter_waking(pc: usize, mutex: &ObjectClock) {
+    let is_eager = replaying_thread().replay.has_exact_dependencies();
+    enter_on(Kind::Wake, pc, if is_eager { EarlyEntry::Next(mutex) } else { EarlyEntry::Never });
+}
+
+/// Like [`enter`], for a signal or a broadcast on `condition`.
+pub fn enter_notifying(kind: Kind, pc: usize, condition: &ObjectClock) {
+    let r = &replaying_thread().replay;
+    enter_on(kind, pc, if r.has_exact_dependencies() { r.tracked(condition) } else { EarlyEntry::Never });
+}
+
+/// Like [`enter_at`], for an event that has a record if it follows another thread's on the `object`.
+#[inline(always)]
+pub(crate) fn enter_tracked(kind: Kind, pc: usize, object: &ObjectClock) {
+    enter_on(kind, pc, replaying_thread().replay.tracked(object));
 }
 
 /// Like [`enter`], for an event on the runtime's own state, or one that only releases.
@@ -192,6 +224,25 @@ impl DepCoverage {
 }
 
 impl Replay {
+    #[inline(always)]
+    fn has_exact_dependencies(&self) -> bool {
+        self.is_eager.get() && control::format_is_at_least(EXACT_DEPENDENCIES_SINCE)
+    }
+
+    /// See [`enter_tracked`].
+    #[inline(always)]
+    pub(super) fn tracked<'a>(&self, object: &'a ObjectClock) -> EarlyEntry<'a> {
+        let is_own = self.has_exact_dependencies() && self.order.at(self.events.get()).is_none();
+        if is_own { EarlyEntry::Owned } else { EarlyEntry::Next(object) }
+    }
+
+    /// By how much the next event's clock jumps further than its object's clock requires, if that may be used.
+    #[inline(always)]
+    fn excess_jump(&self) -> u64 {
+        let (event, gap) = self.older.get();
+        if event == self.events.get() && self.is_eager.get() { gap } else { 0 }
+    }
+
     /// A lower bound on this thread's clock minus the timestamp of the other thread's event on which the next event
     /// depends. Returns `u64::MAX` if there is no new dependency.
     #[inline(always)]
@@ -247,7 +298,7 @@ impl Replay {
             // Without a dependency the gap exceeds every timestamp, so the subtraction gives `None`.
             EarlyEntry::Dependency => time.checked_sub(self.gap(kind)).map(|old| (old, None)),
             EarlyEntry::Next(object) => match self.gap(kind) {
-                0 => Some((time, Some(ObjectTurn { clock: &object.clock, time }))),
+                0 => Some((time, Some(ObjectTurn { clock: &object.clock, time: time.saturating_sub(self.excess_jump()) }))),
                 u64::MAX => None,
                 // The dependency's timestamp is at most `time - 1 - gap`. If the object's clock is greater, its last
                 // event is this thread's own. If it is equal, the dependency has run. In both cases no other event can

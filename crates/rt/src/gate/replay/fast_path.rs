@@ -54,7 +54,7 @@ pub(crate) fn try_locked_event<'a>(
     let early = || {
         let mut objects = objects.clone();
         match (objects.next(), objects.next()) {
-            (Some(only), None) => EarlyEntry::Next(only),
+            (Some(only), None) => r.tracked(only),
             _ => EarlyEntry::Independent,
         }
     };

@@ -92,7 +92,7 @@ impl ObjectTurn<'_> {
     /// Whether the waiting event is the object's next one.
     #[inline]
     pub(crate) fn is_next(&self) -> bool {
-        self.clock.load(Ordering::Acquire) == self.time - 1
+        self.clock.load(Ordering::Acquire) == self.time.wrapping_sub(1)
     }
 }
 
@@ -411,7 +411,8 @@ fn wait_until(
     // Let the detector end its segment now, so that threads which wait for this thread's next release need not wait for
     // that.
     Action::Pauses.report();
-    if let Some(ended) = poll(FIRST_ROUNDS, slot, (polled, word), wanted, early) {
+    let is_far = oversubscribed::is_far(slot);
+    if let Some(ended) = poll(if is_far { 0 } else { FIRST_ROUNDS }, slot, (polled, word), wanted, early) {
         return ended;
     }
     Action::Waits.report();
@@ -433,7 +434,7 @@ fn announce_wait(own: &TurnSlot, other: u32, word: &AtomicU64, wanted: u64) {
 /// The rest of [`wait_until`] after the first rounds: spins longer, then sleeps.
 fn wait_long(slot: &TurnSlot, (polled, word): (&AtomicU64, &AtomicU64), wanted: u64, early: EarlyWake<'_>) -> bool {
     let ended = oversubscribed::while_polling(|is_one_of_many| {
-        let rounds = if is_one_of_many { 0 } else { ROUNDS - FIRST_ROUNDS };
+        let rounds = if is_one_of_many || oversubscribed::has_many_sleepers() { 0 } else { ROUNDS - FIRST_ROUNDS };
         if are_accesses_wanted() {
             poll_until_it_runs(rounds, slot, (polled, word), wanted, early)
         } else {

@@ -117,7 +117,7 @@ pub(crate) fn after_syscall(thread: &Thread, number: usize, arguments: &[usize; 
             if shared_mappings::has_shared_memory() {
                 launcher_wants_serial(answer::SHARED_MEMORY)
             } else {
-                is_first && launcher_wants_serial(answer::NO_THREAD)
+                is_first && launcher_wants_serial(if arms_timer(number) { answer::TIMER } else { answer::NO_THREAD })
             }
         };
         consider(thread, || control::has_flag(flag::SERIAL) || is_chosen());

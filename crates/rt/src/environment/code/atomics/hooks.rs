@@ -199,19 +199,23 @@ pub(super) fn begin(address: usize, is_load: bool, pc: usize) {
         // SAFETY: no other thread knows the copy.
         unsafe { record::locked_no_signals(&mut copy_of(&line.clock), Kind::Atomic) };
     } else {
-        if line.is_shared() {
-            follow_all_loads(thread, index, line);
-        }
         // SAFETY: the line's lock is held until the instruction has run.
-        unsafe { record::locked_no_signals(&raw mut (*held).clock, Kind::Atomic) };
+        unsafe {
+            if line.is_shared() {
+                end_sharing(index, line);
+                record::locked_after_all(&raw mut (*held).clock, thread::clock_of_all(), Kind::Atomic);
+            } else {
+                record::locked_no_signals(&raw mut (*held).clock, Kind::Atomic);
+            }
+        }
         line.note(thread.index.get(), is_load);
     }
     hold(thread, core::ptr::from_ref(lock).addr());
 }
 
-/// Ends the sharing of a line whose lock the thread holds, and makes its next event follow all loads of that line.
+/// Ends the sharing of a line whose lock the thread holds, and waits for the loads that have begun.
 #[cold]
-fn follow_all_loads(thread: &Thread, index: usize, line: &Line) {
+fn end_sharing(index: usize, line: &Line) {
     const SPINS_PER_YIELD: u32 = 64;
     line.end_sharing();
     let mut spins = 0;
@@ -221,8 +225,6 @@ fn follow_all_loads(thread: &Thread, index: usize, line: &Line) {
             syscall::sched_yield();
         }
     }
-    // With one more the event has a clock jump that the line's clock does not explain, so a replay waits for all threads.
-    thread.join_clock(thread::clock_of_all().max(thread.clock_base()).max(line.clock.clock.load(Relaxed)) + 1);
 }
 
 /// The line of `address` in a replay, if that follows the recording's table. Otherwise the clock to use instead.

@@ -121,6 +121,11 @@ impl Arenas {
             core::mem::forget(arena.lock.lock());
             clock = clock.max(arena.object.clock.load(Relaxed));
         }
+        if self.0.is_power_of_two() {
+            record::track(&self.first().object);
+        } else {
+            self.each().for_each(|arena| record::set_last_thread(&arena.object));
+        }
         record::after_no_signals(clock, Kind::LibcCall);
     }
 
@@ -149,7 +154,7 @@ impl Arenas {
         let first = self.first();
         let is_single = self.0.is_power_of_two();
         if is_single && !are_accesses_wanted() {
-            replay::enter_at(Kind::LibcCall, pc, &first.object);
+            replay::enter_tracked(Kind::LibcCall, pc, &first.object);
         } else {
             replay::enter_independent(Kind::LibcCall, pc);
         }

@@ -6,14 +6,14 @@
 //!
 //! - A thread waits first for its latest predecessor. By then most others have run too, and the turn passes with one
 //!   wake-up.
-//! - Only some threads spin.
+//! - Only some threads spin. While many sleep, a thread spins briefly, and only for one that runs.
 //! - The more sleepers there are, the less often each rechecks.
 //!
 //! None of this changes what a thread waits for, only how.
 
 use crate::state::control;
 use core::sync::atomic::{AtomicU32, Ordering};
-use relive_trace::control::flag;
+use relive_trace::control::{TurnSlot, flag, turn};
 
 /// Up to this many threads do not count as oversubscription.
 const FEW_THREADS: u32 = 16;
@@ -42,6 +42,17 @@ pub(super) fn latest_before<T: Copy>(
     }
     let earlier = threads.map(|thread| (next(thread), thread)).filter(|&(next, _)| next < time);
     earlier.max_by_key(|&(next, _)| next).map(|(_, thread)| thread)
+}
+
+/// Whether so many threads sleep that the next turn will probably go to one of them. Spinning would keep it from a
+/// processor.
+pub(super) fn has_many_sleepers() -> bool {
+    SLEEPING.load(Ordering::Relaxed) > FEW_THREADS.max(control::control_block().processors)
+}
+
+/// Whether a wait for the thread of `slot` will certainly outlast a brief spin.
+pub(super) fn is_far(slot: &TurnSlot) -> bool {
+    has_many_sleepers() && slot.state.load(Ordering::Relaxed) == turn::WAITING
 }
 
 /// Counts the calling thread as spinning during `poll`, whose argument is true if too many threads spin already.
