@@ -7,6 +7,7 @@ mod failure;
 mod frontier;
 mod process;
 mod proposals;
+mod rounds;
 mod sites;
 
 use relive_checkpoints::EngineError;

@@ -271,7 +271,9 @@ fn report(recorded: &Recorded, folder: &Path, quiet: bool) {
 /// Says whether a recording at the atomics level has ordered all atomic accesses.
 fn report_atomics(partly_known: &[Incomplete]) {
     let Some(first) = partly_known.first() else {
-        return message::say("all atomic accesses are known, so this recording replays unless the program has a data race");
+        return message::say(
+            "all atomic accesses are known, so this recording replays unless the program has a data race",
+        );
     };
     let others = match partly_known.len() - 1 {
         0 => String::new(),
@@ -284,7 +286,8 @@ fn report_atomics(partly_known: &[Incomplete]) {
 /// Says which level `--level auto` has chosen, why, and how to choose the other.
 pub(crate) fn report_choice(choice: &Choice) {
     let name = choice.program.file_name().unwrap_or_default().to_string_lossy().replace(char::is_control, " ");
-    let is_complete = || embedded::runtime().is_ok_and(|runtime| Declared::of(&runtime).are_complete(&choice.for_atomics));
+    let is_complete =
+        || embedded::runtime().is_ok_and(|runtime| Declared::of(&runtime).are_complete(&choice.for_atomics));
     message::say(match &choice.serial {
         Some(reason) if !choice.for_atomics.is_empty() && is_complete() => format!(
             "level serial, because {name} {reason}; if it has no data races, --level atomics records it in parallel"

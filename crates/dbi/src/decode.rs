@@ -128,7 +128,9 @@ impl Block {
 
     /// Ends the block at its first `ud2` with a jump, if `target` gives one for the address of that.
     pub(crate) fn jump_over_trap(&mut self, target: impl FnOnce(u64) -> Option<u64>) {
-        let Some(index) = self.indices(false).find(|&index| self.instructions[index].code() == Code::Ud2) else { return };
+        let Some(index) = self.indices(false).find(|&index| self.instructions[index].code() == Code::Ud2) else {
+            return;
+        };
         if let Some(target) = target(self.instructions[index].ip()) {
             self.flows[index] = Flow::Jump(target);
             self.count = index + 1;

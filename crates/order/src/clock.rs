@@ -24,16 +24,9 @@ pub const fn stamp(thread: u64, object: u64) -> Stamp {
     }
 }
 
-/// Computes one timestamp for an event on two objects. For example, a thread that wakes from a condition variable
-/// touches both the mutex and the condition variable.
-#[inline(always)]
-pub const fn stamp_two(thread: u64, first: u64, second: u64) -> Stamp {
-    stamp(thread, if first > second { first } else { second })
-}
-
 #[cfg(test)]
 mod tests {
-    use super::{Stamp, stamp, stamp_two};
+    use super::{Stamp, stamp};
     use proptest::prelude::*;
 
     #[test]
@@ -49,9 +42,9 @@ mod tests {
 
     proptest! {
         #[test]
-        fn timestamps_exceed_both_clocks_and_extra_explains_the_jump(t in 0..1u64 << 40, a in 0..1u64 << 40, b in 0..1u64 << 40) {
-            let s = stamp_two(t, a, b);
-            prop_assert_eq!(s.time, t.max(a).max(b) + 1);
+        fn timestamps_exceed_both_clocks_and_extra_explains_the_jump(t in 0..1u64 << 40, a in 0..1u64 << 40) {
+            let s = stamp(t, a);
+            prop_assert_eq!(s.time, t.max(a) + 1);
             prop_assert_eq!(s.time, t + 1 + s.jump);
         }
     }

@@ -24,7 +24,7 @@ pub mod kind;
 pub mod matrix;
 pub mod vector;
 
-pub use clock::{Stamp, stamp, stamp_two};
+pub use clock::{Stamp, stamp};
 pub use hash::{ByteChecksum, CheckHash};
 pub use kind::{Family, Kind};
 pub use matrix::Matrix;

@@ -24,6 +24,7 @@ pub mod effects;
 pub mod encoding;
 pub mod hops;
 mod lock;
+pub mod neighbour;
 mod routines;
 mod sites;
 pub mod spins;

@@ -84,7 +84,8 @@ fn patch_mapping(range: &Range<usize>, file: &File, offset: usize, wanted: Atomi
         patch_hops(&hops, range.start, code);
     }
     // SAFETY: the module is new, so at most its constructors have run. The loader's section excludes other callers.
-    let patched = unsafe { atomics::patch_sites(range.start, code, &found, sites::traps(), Hooks::Full([before, after])) };
+    let patched =
+        unsafe { atomics::patch_sites(range.start, code, &found, sites::traps(), Hooks::Full([before, after])) };
     is_whole &= patched.jumps == found.len();
     match control::control_block().rank.unseen_atomics.swap(unseen::NONE, Relaxed) {
         unseen::NONE if wanted == Atomics::Constructs && !is_whole => unseen::NOT_PATCHED,

@@ -94,7 +94,11 @@ impl fmt::Display for Reason {
                 return write!(f, "has threads that can share the volatile or atomic variable {}", name.escape_debug());
             }
             Self::TimerFlag(name) => {
-                return write!(f, "has a timer, whose handler can set the volatile or atomic variable {}", name.escape_debug());
+                return write!(
+                    f,
+                    "has a timer, whose handler can set the volatile or atomic variable {}",
+                    name.escape_debug()
+                );
             }
             Self::SharedMemory => "uses shared memory",
             Self::KnownRace => "is known to have a data race",
@@ -172,7 +176,8 @@ impl Chooser {
         let (scheduler, is_rank) = (&control.scheduler, control.flags & flag::MPI != 0);
         let asked = scheduler.question.load(Acquire);
         let (pid, kind) = (asked >> answer::BITS, asked % (1 << answer::BITS));
-        if pid == 0 || !matches!(kind, answer::FIRST_THREAD | answer::NO_THREAD | answer::TIMER | answer::SHARED_MEMORY) {
+        if pid == 0 || !matches!(kind, answer::FIRST_THREAD | answer::NO_THREAD | answer::TIMER | answer::SHARED_MEMORY)
+        {
             return;
         }
         let slots = control.processes.iter().filter(|slot| slot.state.load(Acquire) == IN_USE);
@@ -189,7 +194,9 @@ impl Chooser {
         if let Some(choice) = choice.as_mut().filter(|choice| is_git_grep(&choice.program, pid)) {
             choice.serial = Some(Reason::KnownRace);
         }
-        if let Some(choice) = choice.as_mut().filter(|it| !is_rank && it.serial.as_ref().is_some_and(Reason::is_atomics)) {
+        if let Some(choice) =
+            choice.as_mut().filter(|it| !is_rank && it.serial.as_ref().is_some_and(Reason::is_atomics))
+        {
             choice.for_atomics = files;
         }
         let is_serial = choice.as_ref().is_some_and(|choice| choice.serial.is_some());

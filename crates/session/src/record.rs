@@ -387,7 +387,7 @@ fn flags_of(options: &RecordOptions<'_>) -> u32 {
         Level::Serial => flag::SERIAL,
     };
     let quiet = if options.quiet { flag::QUIET } else { 0 };
-    common_flags() | environment | level | quiet | options.syscall_level.flags()
+    membarrier_flag() | environment | level | quiet | options.syscall_level.flags()
 }
 
 fn launch(
@@ -412,8 +412,8 @@ fn launch(
     started
 }
 
-/// Returns the control block flags that recording and replay share.
-pub(crate) fn common_flags() -> u32 {
+/// The flag of the control block that says whether `membarrier` works.
+pub(crate) fn membarrier_flag() -> u32 {
     let both = MembarrierQuery::GLOBAL_EXPEDITED | MembarrierQuery::REGISTER_GLOBAL_EXPEDITED;
     if membarrier_query().contains(both) { flag::MEMBARRIER } else { 0 }
 }

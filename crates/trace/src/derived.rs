@@ -15,7 +15,7 @@ use crate::error::ReadError;
 use crate::layout::{FORMAT_VERSION, READABLE, end};
 use crate::manifest::create_private;
 use crate::reader::{DataFile, Series};
-use crate::record::{Decoder, Record, TIMED_WAITS, encode};
+use crate::record::{Decoder, EVENTS_BEFORE, Record, TIMED_WAITS, encode};
 use crate::recording::Recording;
 use crate::stream::{TimeCursor, TimeIndex};
 use std::collections::BTreeSet;
@@ -88,6 +88,7 @@ impl DerivedOrder {
         recording: &Recording,
         files: impl IntoIterator<Item = &'p Path>,
     ) -> Result<Self, DerivedError> {
+        let times = time_indexes(recording);
         let mut waits = BTreeMap::new();
         for path in files {
             let file = DataFile::open(path, Series::Derived)?;
@@ -95,12 +96,12 @@ impl DerivedOrder {
                 return Err(DerivedError::Incomplete);
             }
             for thread in file.threads {
-                if waits.insert(thread.index, thread.stream).is_some() {
+                if waits.insert(thread.index, with_event_counts(&thread.stream, &times)?).is_some() {
                     return Err(DerivedError::Corrupt);
                 }
             }
         }
-        Self { digest: recording.digest(), waits }.checked(recording)
+        Self { digest: recording.digest(), waits }.checked_by(&times)
     }
 
     /// Builds an order from each thread's list of (own event number, other thread, its event count), sorted by event
@@ -247,11 +248,13 @@ impl DerivedOrder {
     }
 
     fn checked(self, recording: &Recording) -> Result<Self, DerivedError> {
-        let times: BTreeMap<u32, TimeIndex<'_>> =
-            recording.threads().map(|thread| (thread.index, thread.index())).collect();
+        self.checked_by(&time_indexes(recording))
+    }
+
+    fn checked_by(self, times: &TimeIndexes<'_>) -> Result<Self, DerivedError> {
         let mut equal = Vec::new();
         for (&index, stream) in &self.waits {
-            check_thread(index, stream, &times, &mut equal)?;
+            check_thread(index, stream, times, &mut equal)?;
         }
         equal.sort_unstable();
         for same_time in equal.chunk_by(|a, b| a.time == b.time) {
@@ -259,6 +262,32 @@ impl DerivedOrder {
         }
         Ok(self)
     }
+}
+
+type TimeIndexes<'a> = BTreeMap<u32, TimeIndex<'a>>;
+
+fn time_indexes(recording: &Recording) -> TimeIndexes<'_> {
+    recording.threads().map(|thread| (thread.index, thread.index())).collect()
+}
+
+/// Turns the waits for [`EVENTS_BEFORE`] a timestamp into waits for a number of events.
+fn with_event_counts(stream: &[u8], times: &TimeIndexes<'_>) -> Result<Vec<u8>, DerivedError> {
+    let mut counted = Vec::with_capacity(stream.len());
+    let mut decoder = Decoder::new(stream);
+    let mut distance = 0u64;
+    while let Some((steps, record)) = decoder.next_record().map_err(|_| DerivedError::Corrupt)? {
+        let Record::Wait { thread, mut events } = record else { return Err(DerivedError::Corrupt) };
+        distance = distance.checked_add(steps).ok_or(DerivedError::Corrupt)?;
+        if events & (TIMED_WAITS | EVENTS_BEFORE) == EVENTS_BEFORE {
+            let last_time = (events - EVENTS_BEFORE).saturating_sub(1);
+            events = times.get(&thread).ok_or(DerivedError::Corrupt)?.events_until(last_time);
+        }
+        if events > 0 {
+            counted
+                .extend_from_slice(encode(std::mem::take(&mut distance), Record::Wait { thread, events }).as_bytes());
+        }
+    }
+    Ok(counted)
 }
 
 /// A wait for an event with the same timestamp.
@@ -275,7 +304,7 @@ struct Equal {
 fn check_thread(
     thread: u32,
     stream: &[u8],
-    times: &BTreeMap<u32, TimeIndex<'_>>,
+    times: &TimeIndexes<'_>,
     equal: &mut Vec<Equal>,
 ) -> Result<(), DerivedError> {
     let mut own = times.get(&thread).map(TimeIndex::cursor);

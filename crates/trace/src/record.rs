@@ -49,6 +49,8 @@ pub const CALL_BYTES_MAX: u32 = 512;
 
 /// Flag in the `events` of [`Record::Wait`]: the number counts timed waits, not events.
 pub const TIMED_WAITS: u64 = 1 << 63;
+/// Another such flag, which only a replay's own files have: the number is a timestamp, and means all earlier events.
+pub const EVENTS_BEFORE: u64 = 1 << 62;
 
 /// Flag in the `calls` of [`Record::Signal`]: the handler interrupted user code between two intercepted calls.
 pub const IN_USER_CODE: u32 = 1 << 31;

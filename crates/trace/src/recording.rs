@@ -137,7 +137,15 @@ impl Recording {
             }
         }
         let children = tree::build(&threads).map_err(fail)?;
-        let recording = Self { manifest, has_dropped_schedules: false, has_dropped_atomics: false, threads, processes, children, cut };
+        let recording = Self {
+            manifest,
+            has_dropped_schedules: false,
+            has_dropped_atomics: false,
+            threads,
+            processes,
+            children,
+            cut,
+        };
         recording.check_exits().map_err(fail)?;
         Ok(recording)
     }
@@ -227,7 +235,9 @@ impl Recording {
 
     /// Whether the recording says which of its events are atomic, and still has them.
     pub fn can_drop_atomics(&self) -> bool {
-        self.manifest.level == Level::Atomics && !self.has_dropped_atomics && self.threads().any(ThreadStream::marks_atomics)
+        self.manifest.level == Level::Atomics
+            && !self.has_dropped_atomics
+            && self.threads().any(ThreadStream::marks_atomics)
     }
 
     /// Forgets those events. What remains is what the sync level would have recorded of the same run.

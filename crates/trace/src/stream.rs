@@ -22,6 +22,8 @@ pub struct ThreadStream {
     pub events: u64,
     /// Timestamp of its last event, or `start_clock`.
     pub clock: u64,
+    /// The check hash after its last event.
+    pub hash: u32,
     /// Whether the thread ended before its process did.
     pub finished: bool,
     /// Number of its chunks in the data file.

@@ -1,7 +1,8 @@
 //! What an attempt has shown: how far each thread came, and which racing accesses it made last.
 
 use relive_checkpoints::attempts::Attempt;
-use relive_trace::control::search::Logged;
+use relive_order::hash::CHECK_INTERVAL;
+use relive_trace::control::search::{Access, Logged};
 use relive_trace::control::{TurnSlot, cause, turn};
 use relive_trace::layout::fatal::CrashState;
 use relive_trace::recording::Process;
@@ -25,6 +26,8 @@ pub(super) struct Failure {
     /// Equal for attempts that have ordered their accesses alike.
     pub(super) checksum: u64,
     pub(super) is_dense: bool,
+    /// A check hash differs, so the thread has gone wrong at any event since the one before.
+    pub(super) is_at_check: bool,
     /// Another thread has used an object before the one that differs, and should have done so afterwards.
     pub(super) is_overtaken: bool,
     /// The last conflicts and the last accesses, each with the newest first.
@@ -53,6 +56,7 @@ impl Failure {
         let records = |slot: &TurnSlot| {
             slot.events.load(Relaxed) + slot.calls.load(Relaxed) + u64::from(slot.state.load(Relaxed) == turn::ENDED)
         };
+        let cause = attempt.shared.control().divergence.cause.load(Relaxed);
         let conflicts: Vec<_> = search.conflicts.all().map(Logged::of).collect();
         let mut recent: Vec<_> = search.recent.iter().flat_map(|log| log.all().rev()).map(Logged::of).collect();
         recent.sort_by_key(|logged| std::cmp::Reverse(logged.clock));
@@ -61,7 +65,8 @@ impl Failure {
             records: process.threads.iter().map(|&it| (it, records(&attempt.shared.turns()[it as usize]))).collect(),
             checksum: search.checksum.load(Relaxed),
             is_dense: search.dense_writes.load(Relaxed) > DENSE_WRITES,
-            is_overtaken: attempt.shared.control().divergence.cause.load(Relaxed) == cause::BUSY,
+            is_at_check: cause == cause::HASH,
+            is_overtaken: cause == cause::BUSY,
             conflicts: conflicts.as_chunks().0.iter().rev().copied().collect(),
             recent,
         }
@@ -70,6 +75,27 @@ impl Failure {
     /// The number of records of `thread`, or of all threads.
     pub(super) fn records_of(&self, thread: Option<u32>) -> u64 {
         thread.and_then(|it| self.records.get(&it).copied()).unwrap_or_else(|| self.records.values().sum())
+    }
+
+    /// The same without the records that a check hash has shown to hold a mistake. A check that was passed counts as one.
+    pub(super) fn verified_of(&self, thread: Option<u32>) -> u64 {
+        let records = self.records_of(thread);
+        let includes_diverged = thread.is_none() || thread == self.thread;
+        if !(self.is_at_check && includes_diverged) {
+            return records;
+        }
+        let passed = records.saturating_sub(CHECK_INTERVAL);
+        passed + u64::from(passed > 0)
+    }
+
+    /// Forgets all that a thread has done since it made `access`, and counts that as its place.
+    pub(super) fn end_thread_at(&mut self, access: Access, events: u64) {
+        let is_later = |logged: &Logged| logged.access.thread == access.thread && logged.access > access;
+        self.recent.retain(|logged| !is_later(logged));
+        self.conflicts.retain(|pair| !pair.iter().any(is_later));
+        self.records
+            .entry(access.thread)
+            .and_modify(|records| *records = records.saturating_sub(events - access.events));
     }
 
     pub(super) fn place(&self) -> Place {

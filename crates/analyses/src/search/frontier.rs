@@ -70,7 +70,16 @@ pub(super) struct Frontier {
     reached: HashMap<Option<u32>, u64>,
     /// How often each hold has failed to help.
     misses: HashMap<Hold, u32>,
+    /// How often a hold of each series has made a thread fail earlier. That counts as a miss of all its holds.
+    harms: HashMap<Series, u32>,
     best_cost: i64,
+}
+
+/// The holds that make one thread wait for the next conflict at one instruction, as in the rounds of a polling loop.
+type Series = (u32, u64);
+
+fn series(hold: Hold) -> Option<Series> {
+    (hold.until == Until::Conflict).then_some((hold.access.thread, hold.access.ip))
 }
 
 /// Whether `new` moves an access one step further in the direction in which `last` has moved it.
@@ -89,13 +98,16 @@ impl Frontier {
     pub(super) fn add(&mut self, choice: Option<Choice>, failure: &Failure) -> bool {
         let place = failure.place();
         let unhelpful = choice.filter(|choice| !self.is_progress(choice, failure));
+        let is_harmful = Some(&place.records) < self.reached.get(&place.thread);
         if let Some(last) = unhelpful {
             *self.misses.entry(last.proposal.hold).or_default() += 1;
+            if let Some(series) = series(last.proposal.hold).filter(|&(thread, _)| place.thread == Some(thread)) {
+                *self.harms.entry(series).or_default() += u32::from(is_harmful);
+            }
         }
         if !self.outcomes.insert((failure.checksum, place)) {
             return false;
         }
-        let is_harmful = Some(&place.records) < self.reached.get(&place.thread);
         let base = match unhelpful {
             Some(last) if self.nodes[last.parent].place == place => last.cost + cost(NO_EFFECT),
             Some(last) if is_harmful => last.cost + cost(HARMFUL),
@@ -106,6 +118,7 @@ impl Frontier {
                     *most = failure.records_of(thread).max(*most);
                 }
                 self.misses.values_mut().for_each(|count| *count /= FORGIVENESS);
+                self.harms.clear();
                 self.best_cost -= cost(PROGRESS_FACTOR);
                 self.best_cost
             }
@@ -134,13 +147,18 @@ impl Frontier {
         unhelpful.is_none()
     }
 
-    /// Whether the thread that has failed in the parent has now come further than ever.
+    /// Whether the thread that has failed in the parent, or one that it has made way for, has now come further than ever.
     fn is_progress(&self, choice: &Choice, failure: &Failure) -> bool {
         let Place { thread, records } = self.nodes[choice.parent].place;
         let reached = |thread| self.reached.get(&thread).copied().unwrap_or(0);
         // A wrong path may count up to one check hash too many records.
         let is_setback = failure.place().records + CHECK_INTERVAL < reached(failure.thread);
-        failure.records_of(thread) > records.max(reached(thread)) && !is_setback
+        let has_advanced = failure.verified_of(thread) > records.max(reached(thread));
+        // The thread may still be held at its place, while another one has come further and needs a hold too.
+        let has_made_way = failure.thread.is_some_and(|other| Some(other) != thread)
+            && failure.verified_of(thread) >= records.max(reached(thread))
+            && failure.verified_of(failure.thread) > reached(failure.thread);
+        (has_advanced || has_made_way) && !is_setback
     }
 
     /// The cheapest untried choice, and all its holds.
@@ -149,7 +167,8 @@ impl Frontier {
             let (_, index) = self.queue.pop()?;
             let choices = &mut self.nodes[index].choices;
             let mut choice = choices.pop()?;
-            let misses = self.misses.get(&choice.proposal.hold).copied().unwrap_or(0);
+            let harms = series(choice.proposal.hold).and_then(|series| self.harms.get(&series));
+            let misses = self.misses.get(&choice.proposal.hold).into_iter().chain(harms).sum();
             let outdated = choice.misses.filter(|&counted| counted < misses);
             if let Some(counted) = outdated {
                 choice.cost += cost(1 + misses) - cost(1 + counted);
@@ -179,9 +198,14 @@ impl Frontier {
             {
                 holds.remove(&replaced.proposal.hold.access);
             }
-            // The awaited access may have been held for this one.
-            if let Until::Made(awaited) = hold.until {
+            // The awaited access may have been held for this one. One that waits for all threads comes in any case.
+            if let Until::Made(awaited) = hold.until
+                && holds.get(&awaited).is_some_and(|other| other.until != Until::Idle)
+            {
                 holds.remove(&awaited);
+            }
+            if let Some(reader) = choice.proposal.frees {
+                holds.remove(&reader);
             }
             holds.insert(hold.access, hold);
         }

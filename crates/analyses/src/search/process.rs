@@ -3,6 +3,7 @@
 use super::explore::{Explored, Oracle, explore};
 use super::failure::{self, Failure};
 use super::frontier::Holds;
+use super::rounds::{History, Rounds};
 use super::{Search, SearchError, Verdict, sites};
 use relive_checkpoints::attempts::{Attempt, Attempts};
 use relive_trace::control::search::Hold;
@@ -59,6 +60,7 @@ struct Replays<'a, 's> {
     process: &'a Process,
     attempts: Attempts<'a>,
     detection: &'a mut Detection,
+    rounds: &'a mut Rounds,
     last_attempt: Option<Attempt>,
     last_progress: Instant,
 }
@@ -69,7 +71,12 @@ impl Oracle for Replays<'_, '_> {
     fn attempt(&mut self, holds: &Holds, near: u64) -> Result<Option<Failure>, End> {
         let attempt = self.search.attempt(&mut self.attempts, holds, near)?.ok_or(End::Interrupted)?;
         let attempt = self.last_attempt.insert(attempt);
-        Ok((!failure::agrees(attempt, self.process)).then(|| Failure::of(attempt, self.process)))
+        if failure::agrees(attempt, self.process) {
+            return Ok(None);
+        }
+        let mut failure = Failure::of(attempt, self.process);
+        self.rounds.locate(&mut failure, &History::all(attempt, self.process));
+        Ok(Some(failure))
     }
 
     fn keep(&mut self, holds: Holds) {
@@ -111,6 +118,7 @@ impl Replays<'_, '_> {
 impl Search<'_> {
     pub(super) fn solve(&mut self, process: &Process) -> Result<Verdict, SearchError> {
         let mut detection = Detection::default();
+        let mut rounds = Rounds::of(self.trace.recording(), process);
         loop {
             // Checkpoints have the racing instructions in their translated code, so new ones need a new start.
             let replayer = self.replayer(Some(process.index))?;
@@ -120,6 +128,7 @@ impl Search<'_> {
                 process,
                 attempts,
                 detection: &mut detection,
+                rounds: &mut rounds,
                 last_attempt: None,
                 last_progress: Instant::now(),
             };

@@ -1,7 +1,7 @@
 //! Proposes the holds that may repair a failed attempt.
 
 use super::failure::Failure;
-use relive_trace::control::search::{Hold, Logged, Until};
+use relive_trace::control::search::{Access, Hold, Logged, Until};
 use std::collections::HashMap;
 
 /// The factor by which a proposal weighs more if it does not involve the thread that has diverged.
@@ -21,6 +21,8 @@ const SEGMENT_ACCESSES_MAX: u64 = 16;
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Proposal {
     pub(super) hold: Hold,
+    /// An access that loses its own hold, which may have made it wait for this one.
+    pub(super) frees: Option<Access>,
     /// The clock of the process at the held access.
     pub(super) clock: u64,
     /// About one in this many such proposals is expected to help.
@@ -70,10 +72,11 @@ pub(super) fn of(failure: &Failure) -> Vec<Proposal> {
     let last_numbers: HashMap<_, _> = failure.recent.iter().rev().map(|it| (site(it), it.access.number)).collect();
     let is_repeated = |logged: &Logged| last_numbers.get(&site(logged)) > Some(&logged.access.number);
     let mut all = Vec::new();
-    let mut propose = |held: &Logged, until, weight| {
+    let mut propose = |held: &Logged, until, frees, weight| {
         if !held.is_latest {
             all.push(Proposal {
                 hold: Hold { access: held.access, until },
+                frees,
                 clock: held.clock,
                 weight: u32::max(weight, 1),
             });
@@ -82,12 +85,17 @@ pub(super) fn of(failure: &Failure) -> Vec<Proposal> {
     // An access may have come too early for one that has not happened yet.
     let mut scale = Scale::default();
     for logged in &failure.recent {
-        propose(logged, Until::Conflict, UNSEEN_PARTNER + scale.weigh([logged.access.ip, 0], has_diverged(logged)));
+        propose(
+            logged,
+            Until::Conflict,
+            None,
+            UNSEEN_PARTNER + scale.weigh([logged.access.ip, 0], has_diverged(logged)),
+        );
     }
     let mut scale = Scale::default();
     if let Some(last) = failure.recent.iter().find(|logged| failure.is_overtaken && has_diverged(logged)) {
         for logged in failure.recent.iter().filter(|logged| !has_diverged(logged)) {
-            propose(logged, Until::Made(last.access), scale.weigh([logged.access.ip, 0], true));
+            propose(logged, Until::Made(last.access), None, scale.weigh([logged.access.ip, 0], true));
         }
     }
     let segments = segments(failure);
@@ -96,20 +104,22 @@ pub(super) fn of(failure: &Failure) -> Vec<Proposal> {
         let weight = scale.weigh([first.access.ip, second.access.ip], has_diverged(first) || has_diverged(second));
         // If a thread polls the variable, it now runs on to the read at which it needs the write, and diverges there.
         if first.is_write {
-            propose(first, if is_repeated(first) { Until::IdleEachTime } else { Until::Idle }, weight);
+            let until = if is_repeated(first) { Until::IdleEachTime } else { Until::Idle };
+            propose(first, until, None, weight);
+            propose(first, until, Some(second.access), weight);
         }
         // A writer that has run ahead now waits with each write until the reader needs it.
         if second.is_write && has_diverged(first) && is_repeated(second) {
-            propose(second, Until::IdleEachTime, weight / WRITER_AHEAD);
+            propose(second, Until::IdleEachTime, None, weight / WRITER_AHEAD);
         }
         // Most often the threads have made all their accesses between two events in the other order.
         if let [Some([start, _]), Some([_, end])] =
             [first, second].map(|it| segments.get(&(it.access.thread, it.access.events)))
             && (1..SEGMENT_ACCESSES_MAX).contains(&(first.access.number + end.access.number))
         {
-            propose(start, Until::Made(end.access), weight);
+            propose(start, Until::Made(end.access), None, weight);
         }
-        propose(first, Until::Made(second.access), SINGLE_SWAP * weight);
+        propose(first, Until::Made(second.access), None, SINGLE_SWAP * weight);
     }
     all
 }

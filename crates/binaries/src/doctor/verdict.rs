@@ -41,7 +41,12 @@ const NAMES_SHOWN: usize = 6;
 
 /// Returns the verdicts about the code. `plain` is the number of the program's loads and stores that are atomic or
 /// volatile.
-pub(super) fn verdicts_for(not_recordable: Option<&str>, modules: &[Module], missing: &[String], plain: u64) -> Vec<Verdict> {
+pub(super) fn verdicts_for(
+    not_recordable: Option<&str>,
+    modules: &[Module],
+    missing: &[String],
+    plain: u64,
+) -> Vec<Verdict> {
     let mut verdicts = Vec::new();
     let mut say = |level, about, text: String| verdicts.push(Verdict { level, about, text });
     if let Some(why) = not_recordable {
@@ -69,7 +74,10 @@ pub(super) fn of_atomics_level(is_complete: bool, incomplete: &[Incomplete]) -> 
         return vec![Verdict { level: Level::Fine, about: "atomics-complete", text: text.to_owned() }];
     }
     let text = |file| format!("--level atomics may miss atomic accesses: {file}");
-    incomplete.iter().map(|file| Verdict { level: Level::Note, about: "atomics-incomplete", text: text(file) }).collect()
+    incomplete
+        .iter()
+        .map(|file| Verdict { level: Level::Note, about: "atomics-incomplete", text: text(file) })
+        .collect()
 }
 
 pub(super) fn without_glibc() -> Verdict {

@@ -206,7 +206,8 @@ mod tests {
     #[test]
     fn results_are_cached() {
         let folder = tempfile::tempdir().unwrap();
-        let declared = Declared { folder: folder.path().to_owned(), own: Vec::new(), loaded: std::sync::Arc::default() };
+        let declared =
+            Declared { folder: folder.path().to_owned(), own: Vec::new(), loaded: std::sync::Arc::default() };
         let library = fs::read_to_string("/proc/self/maps").unwrap();
         let library = Path::new(library.split_whitespace().find(|word| word.contains("libgcc_s")).unwrap());
         let found = declared.in_file(library).unwrap();

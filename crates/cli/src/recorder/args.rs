@@ -53,9 +53,9 @@ pub(crate) struct RecordArgs {
     /// sync: calls of synchronisation functions, such as those of pthreads, and communication between threads through
     /// the kernel.
     ///
-    /// atomics: as sync, plus every atomic read-modify-write instruction in the program and its libraries, and every
-    /// access to a variable that debug information declares atomic or volatile. Use it for locks and queues that are
-    /// built from atomics. Implies --environment.
+    /// atomics: as sync, plus every atomic operation of the program and its libraries. Use it to record Rust, C, C++ or
+    /// OpenMP in parallel, if the program has debug information and no data races. Implies --environment, and for an MPI
+    /// job --messages.
     ///
     /// serial: one thread runs at a time, and every context switch is recorded. Use it for programs with data
     /// races, atomics or custom locks. Implies --environment, and for an MPI job --messages.

@@ -35,7 +35,8 @@ fn records_and_replays(sandbox: &Sandbox, command: &str) -> Run {
     assert!(!recorded.stderr.contains("cannot be patched"), "{command}: {}", recorded.stderr);
     for _ in 0..2 {
         let replayed = sandbox.relive(["replay", "--verbose", "trace"]);
-        assert!(!replayed.stderr.contains("diverged"), "{command}: {}", replayed.stderr);
+        let has_failed = ["diverged", "was not saved"].iter().any(|words| replayed.stderr.contains(words));
+        assert!(!has_failed, "{command}: {}", replayed.stderr);
         assert_eq!((replayed.status, &replayed.stdout), (Some(0), &recorded.stdout), "{command}: {}", replayed.stderr);
     }
     recorded
@@ -60,36 +61,36 @@ fn replays_whatever_happened(build: &str, arguments: &str) -> Sandbox {
 
 #[test]
 fn openmp_with_libgomp() {
-    replays_whatever_happened("gcc -g -O2 -fopenmp $GUESTS/atomic/openmp.c", "2");
+    replays_whatever_happened("gcc -g -O2 -fopenmp $GUESTS/parallel/openmp.c", "2");
 }
 
 #[test(full)]
 fn openmp_with_libomp() {
     needs::program("clang").require();
-    replays_whatever_happened("clang -g -O2 -fopenmp $GUESTS/atomic/openmp.c", "2");
+    replays_whatever_happened("clang -g -O2 -fopenmp $GUESTS/parallel/openmp.c", "2");
 }
 
 #[test(full)]
 fn openmp_in_fortran() {
     needs::program("gfortran").require();
-    replays_whatever_happened("gfortran -g -O2 -fopenmp $GUESTS/atomic/openmp.f90", "");
+    replays_whatever_happened("gfortran -g -O2 -fopenmp $GUESTS/parallel/openmp.f90", "");
 }
 
 #[test(full)]
 fn waits_futures_and_shared_pointers_of_cpp() {
-    replays_whatever_happened("g++ -std=c++20 -g -O2 -pthread $GUESTS/atomic/waits.cpp", "");
+    replays_whatever_happened("g++ -std=c++20 -g -O2 -pthread $GUESTS/parallel/waits.cpp", "");
 }
 
 #[test]
 fn a_write_follows_the_concurrent_reads_of_its_line() {
-    replays_whatever_happened("gcc -g -O2 -pthread $GUESTS/atomic/readers.c", "");
+    replays_whatever_happened("gcc -g -O2 -pthread $GUESTS/parallel/readers.c", "");
 }
 
 #[test(full)]
 fn gdb_races_and_why_work_on_such_a_trace() {
     needs::GDB.require();
     let sandbox = Sandbox::new();
-    succeeds(&sandbox, "gcc -g -O2 -pthread $GUESTS/atomic/readers.c -o program");
+    succeeds(&sandbox, "gcc -g -O2 -pthread $GUESTS/parallel/readers.c -o program");
     let recorded = sandbox.relive(["record", "--level", "atomics", "-o", "trace", "./program", "abort"]);
     assert_eq!(recorded.status, Some(134), "{}", recorded.stderr);
     assert!(succeeds(&sandbox, "$RELIVE races trace 2>&1").stdout.contains("no data races"));
@@ -112,11 +113,13 @@ fn doctor_and_record_name_the_file_and_what_it_lacks() {
         succeeds(&sandbox, script);
         incomplete(&sandbox, "program")
     };
-    let build = "cp $GUESTS/atomic/readers.c .; gcc -O2 -pthread readers.c -o program";
+    let build = "cp $GUESTS/parallel/readers.c .; gcc -O2 -pthread readers.c -o program";
     assert_eq!(gaps_after(build), ["program debug-information"]);
     let recorded = succeeds(&sandbox, "$RELIVE record --level atomics sh -c ./program").stderr;
     assert!(recorded.contains("may be unknown: program has no debug information; build it with -g"), "{recorded}");
-    assert!(succeeds(&sandbox, "$RELIVE record ./program").stderr.contains("--level sync runs its threads in parallel"));
+    assert!(
+        succeeds(&sandbox, "$RELIVE record ./program").stderr.contains("--level sync runs its threads in parallel")
+    );
     assert_eq!(gaps_after(&format!("{build} -gdwarf-4")), ["program types"]);
     assert!(gaps_after(&format!("{build} -g")).is_empty());
     assert!(succeeds(&sandbox, "$RELIVE record ./program").stderr.contains("--level atomics records it in parallel"));
@@ -130,7 +133,7 @@ fn doctor_and_record_name_the_file_and_what_it_lacks() {
 fn a_library_without_debug_information_is_a_gap_even_if_it_is_linked_statically() {
     let sandbox = Sandbox::new();
     let library = "for n in $(seq 201); do echo \"int get$n(_Atomic int *it) { return it[$n]; }\"; done > get.c";
-    let build = "gcc -g -O2 -pthread $GUESTS/atomic/readers.c -o program";
+    let build = "gcc -g -O2 -pthread $GUESTS/parallel/readers.c -o program";
     succeeds(&sandbox, &format!("{library}; gcc -c -O2 -fPIC get.c; {build} get.o"));
     assert_eq!(incomplete(&sandbox, "program"), ["program lines"]);
     succeeds(&sandbox, &format!("gcc -shared get.o -o libget.so; {build} -Wl,--no-as-needed $PWD/libget.so"));
@@ -141,7 +144,7 @@ fn a_library_without_debug_information_is_a_gap_even_if_it_is_linked_statically(
 fn debuginfod_supplies_a_debug_file() {
     needs::program("debuginfod-find").require();
     let sandbox = Sandbox::new();
-    let publish = "gcc -g -O2 -pthread $GUESTS/atomic/readers.c -o program
+    let publish = "gcc -g -O2 -pthread $GUESTS/parallel/readers.c -o program
         folder=server/buildid/$(readelf -n program | sed -n 's/.*Build ID: //p'); mkdir -p $folder
         objcopy --only-keep-debug program $folder/debuginfo; strip program";
     succeeds(&sandbox, publish);
@@ -156,7 +159,7 @@ fn debuginfod_supplies_a_debug_file() {
 fn a_program_that_replays_at_the_sync_level_does_so_with_partly_known_atomics() {
     const TRIES: usize = 20;
     let sandbox = Sandbox::new();
-    succeeds(&sandbox, "gcc -O2 -pthread $GUESTS/atomic/partly_known.c -o program");
+    succeeds(&sandbox, "gcc -O2 -pthread $GUESTS/parallel/partly_known.c -o program");
     for _ in 0..TRIES {
         let recorded = succeeds(&sandbox, "rm -rf trace; $RELIVE record --level atomics -o trace ./program");
         let replayed = succeeds(&sandbox, "$RELIVE replay --verbose trace");
@@ -168,4 +171,13 @@ fn a_program_that_replays_at_the_sync_level_does_so_with_partly_known_atomics() 
         }
     }
     panic!("{TRIES} recordings replayed with their atomic events, so the retry is not tested");
+}
+
+#[test]
+fn a_loop_that_counts_until_a_timer_is_recorded_serially() {
+    let sandbox = Sandbox::new();
+    let recorded =
+        succeeds(&sandbox, "gcc -g -O2 $GUESTS/parallel/count_until_alarm.c; $RELIVE record -o trace ./a.out");
+    assert!(recorded.stderr.contains("level serial, because a.out has a timer"), "{}", recorded.stderr);
+    assert_eq!(succeeds(&sandbox, "$RELIVE replay trace").stdout, recorded.stdout);
 }

@@ -13,7 +13,11 @@ fn built(guest: &str) -> Site {
 
 /// Records `command` to `t` until its replay diverges. Returns that recording.
 fn diverging(site: &Site, command: &str) -> Ended {
-    let record = |_| site.run(&format!("rm -rf t; relive record -q --level sync -o t {command}"));
+    diverging_at("sync", site, command)
+}
+
+fn diverging_at(level: &str, site: &Site, command: &str) -> Ended {
+    let record = |_| site.run(&format!("rm -rf t; relive record -q --level {level} -o t {command}"));
     (0..100).map(record).find(|_| site.run("relive replay -q t").code == 125).expect("a race changes some replay")
 }
 
@@ -74,6 +78,14 @@ fn ten_changes_of_a_setting_are_found_in_a_child() {
     let recorded = diverging(&site, "sh -c './p | md5sum'");
     expect_same(&site, "relive replay --search t", &recorded);
     expect(&gdb(&site, "--process p", &["run"]), &["exited normally"]);
+}
+
+#[test(full)]
+fn a_trace_of_the_atomics_level_is_solved() {
+    let site = built("search/flag_among_atomics");
+    let recorded = diverging_at("atomics", &site, "./p");
+    expect(&expect_same(&site, "relive replay --search t", &recorded), &["relive: solved", "flag_among_atomics.c:"]);
+    expect_same(&site, "relive replay t", &recorded);
 }
 
 #[test(full)]

@@ -140,11 +140,16 @@ impl Operand {
         let (mode, rest) = (modrm >> 6, modrm & 7);
         let mut at = found.after_modrm(code)?;
         // A VEX prefix holds the bits of REX inverted.
-        let rex = if found.map == VEX_0F && code[found.opcode_at] == LONG_VEX { !code[found.opcode_at + 1] >> 5 } else { found.rex };
+        let rex = if found.map == VEX_0F && code[found.opcode_at] == LONG_VEX {
+            !code[found.opcode_at + 1] >> 5
+        } else {
+            found.rex
+        };
         let thread_local = code[..found.opcode_at].contains(&FS_PREFIX);
         let base = rest | (rex & 1) << 3;
         let is_only_read = only_reads(found, modrm);
-        let mut operand = Self { displacement: 0, base, index: NO_REGISTER, scale: 1, relative: false, thread_local, is_only_read };
+        let mut operand =
+            Self { displacement: 0, base, index: NO_REGISTER, scale: 1, relative: false, thread_local, is_only_read };
         let mut bare = rest == 5;
         if rest == RSP {
             let byte = *code.get(at)?;

@@ -132,7 +132,15 @@ mod tests {
     fn sites_that_overflow_a_field_are_not_encoded() {
         for (length, window) in [(4, [32, 4]), (4, [0, 40]), (16, [0, 16])] {
             assert_eq!(
-                words(&[Site { offset: 0, length, window, other_window: [0; 2], covered: false, spins: false, hop: 0 }]),
+                words(&[Site {
+                    offset: 0,
+                    length,
+                    window,
+                    other_window: [0; 2],
+                    covered: false,
+                    spins: false,
+                    hop: 0
+                }]),
                 None
             );
         }

@@ -82,14 +82,19 @@ pub unsafe fn replace_traps(at: usize, code: &[u8], sites: &[Site]) -> usize {
     for site in sites.iter().filter(|site| site.hop != 0) {
         let before = &sites[..sites.partition_point(|other| other.start() <= target(site))];
         let window = before.chunk_by(|_, next| next.covered).next_back().map(|chain| (chain[0], window_of(chain)));
-        let is_used = match window.filter(|(_, window)| window.contains(&target(site))) {
+        let is_used = if let Some((first, _)) = window.filter(|(_, window)| window.contains(&target(site))) {
             // A window whose stubs did not fit has got traps instead of its jump, so its other bytes still run.
-            Some((first, _)) => !has_jump(at + first.offset as usize),
-            // SAFETY: the room lies in the mapping. The patch of a system call may have taken the padding.
-            None => (unsafe { *((at + target(site)) as *const [u8; JUMP_BYTES]) }) != code[target(site)..][..JUMP_BYTES],
+            !has_jump(at + first.offset as usize)
+        } else {
+            // SAFETY: the room lies in the mapping.
+            let present = unsafe { *((at + target(site)) as *const [u8; JUMP_BYTES]) };
+            // The patch of a system call may have taken the padding.
+            present != code[target(site)..][..JUMP_BYTES]
         };
         // SAFETY: the code is writable, and nothing runs the room.
-        replaced += usize::from(!is_used && unsafe { write_hop(at + site.offset as usize, at + target(site)) }.is_some());
+        if !is_used && unsafe { write_hop(at + site.offset as usize, at + target(site)) }.is_some() {
+            replaced += 1;
+        }
     }
     // SAFETY: guaranteed by the caller.
     unsafe { protect(at, at + code.len(), false) };

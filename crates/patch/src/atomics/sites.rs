@@ -40,7 +40,15 @@ pub struct Site {
 impl Site {
     /// The site of the instruction at the offset `place`.
     pub fn new(place: usize, length: usize, window: [u8; 2]) -> Self {
-        Self { offset: place as u32, length: length as u8, window, other_window: [0; 2], covered: false, spins: false, hop: 0 }
+        Self {
+            offset: place as u32,
+            length: length as u8,
+            window,
+            other_window: [0; 2],
+            covered: false,
+            spins: false,
+            hop: 0,
+        }
     }
 
     /// This site without a patch window.
@@ -94,7 +102,12 @@ pub fn find(code: &[u8], offset: usize, known: &mut CodeAnalysis<'_>, mut visit:
 }
 
 /// Like [`find`], but gives only the offset and the length of each.
-pub fn each_atomic<'a>(code: &[u8], offset: usize, known: &mut CodeAnalysis<'a>, mut visit: impl FnMut(&CodeAnalysis<'a>, usize, usize)) {
+pub fn each_atomic<'a>(
+    code: &[u8],
+    offset: usize,
+    known: &mut CodeAnalysis<'a>,
+    mut visit: impl FnMut(&CodeAnalysis<'a>, usize, usize),
+) {
     let mut last = None;
     each_candidate(code, |opcode| {
         // `xchg` has no prefix, so half of the matching bytes are false hits. Skip it outside known functions: such

@@ -300,7 +300,8 @@ pub unsafe fn patch_sites(at: usize, code: &[u8], sites: &[Site], traps: Traps, 
                 let mut made = 0;
                 for trap in chain.iter().filter(|site| site.length > 0).map(|site| site.as_trap()) {
                     let stub = next + made * STUB_BYTES;
-                    let is_patched = is_as_in_file(&trap, at, code) && write(&trap, None, at, code, stub, routines).is_some();
+                    let is_patched =
+                        is_as_in_file(&trap, at, code) && write(&trap, None, at, code, stub, routines).is_some();
                     counts.breakpoints += usize::from(!is_patched && is_breakpoint(at + trap.offset as usize));
                     made += usize::from(is_patched);
                 }
@@ -358,7 +359,14 @@ unsafe fn write_chain(chain: &[Site], start: usize, code: &[u8], stubs: usize, r
 ///
 /// # Safety
 /// The caller must be allowed to write the stub, and the site in the code at `start`.
-unsafe fn write(site: &Site, next: Option<usize>, start: usize, code: &[u8], stub: usize, routines: [usize; 2]) -> Option<()> {
+unsafe fn write(
+    site: &Site,
+    next: Option<usize>,
+    start: usize,
+    code: &[u8],
+    stub: usize,
+    routines: [usize; 2],
+) -> Option<()> {
     let offset = site.offset as usize;
     let [before, after] = site.window.map(usize::from);
     let instruction_end = offset + usize::from(site.length);

@@ -29,8 +29,13 @@ fn patched(code: &[u8], sites: &[Site], traps: bool) -> (usize, PatchCounts) {
     unsafe {
         core::ptr::copy_nonoverlapping(code.as_ptr(), page as *mut u8, code.len());
         let shown = core::slice::from_raw_parts(page as *const u8, 4096).to_vec();
-        let patched =
-            patch_sites(page, &shown, sites, if traps { Traps::Always } else { Traps::IfNeeded }, super::Hooks::Full([enter, leave]));
+        let patched = patch_sites(
+            page,
+            &shown,
+            sites,
+            if traps { Traps::Always } else { Traps::IfNeeded },
+            super::Hooks::Full([enter, leave]),
+        );
         (page, patched)
     }
 }
@@ -113,7 +118,8 @@ fn under_a_debugger_all_are_traps() {
     let (at, _) = patched(&broken, &[], true);
     let shown = [&code[..], &[0; 4088]].concat();
     // SAFETY: the page was just mapped, and no thread runs it.
-    let done = unsafe { patch_sites(at, &shown, &[site(0, 5, [0, 5])], Traps::Always, super::Hooks::Full([enter, leave])) };
+    let done =
+        unsafe { patch_sites(at, &shown, &[site(0, 5, [0, 5])], Traps::Always, super::Hooks::Full([enter, leave])) };
     assert_eq!((done.jumps, done.traps, done.breakpoints), (0, 0, 1));
 }
 
@@ -155,7 +161,11 @@ fn traps_are_found_below_code_that_is_gone() {
         // SAFETY: the page is new, as large as the code, and not running.
         unsafe {
             core::ptr::copy_nonoverlapping(shown.as_ptr(), page as *mut u8, shown.len());
-            assert_eq!(patch_sites(page, &shown, &[site(0, 2, [0, 0])], Traps::Always, super::Hooks::Full([enter, leave])).traps, 1);
+            assert_eq!(
+                patch_sites(page, &shown, &[site(0, 2, [0, 0])], Traps::Always, super::Hooks::Full([enter, leave]))
+                    .traps,
+                1
+            );
         }
         page
     });

@@ -33,7 +33,7 @@ pub(super) fn construct(what: &str) {
         let rank = control::control_block().rank.number.load(Relaxed);
         log::line(format_args!(
             "rank {rank} uses OpenMP {what}, which an order trace does not order; if the replay diverges, record with \
-             --level serial"
+             --level atomics, or with --level serial if the job has data races"
         ));
     }
 }

@@ -50,7 +50,10 @@ pub use end::{busy, failed};
 pub(crate) use end::{has_records_left, park};
 use enter::DepCoverage;
 pub(crate) use enter::enter_tracked;
-pub use enter::{await_next, enter, enter_at, enter_holding, enter_independent, enter_notifying, enter_waiting, enter_waking, enter_with_dependency};
+pub use enter::{
+    await_next, enter, enter_at, enter_holding, enter_independent, enter_notifying, enter_waiting, enter_waking,
+    enter_with_dependency,
+};
 pub(crate) use fast_path::try_locked_event;
 pub use fast_path::{leave_mutex, try_fast_path};
 use relive_order::{CheckHash, Kind};
@@ -219,7 +222,9 @@ impl Replay {
         } else if control::has_flag(flag::WITHOUT_SCHEDULES) {
             Cursor::new(stream, |r| !cursor::is_order(r) && !syscalls::is_full_sleep(r) && !syscalls::is_futex(r))
         } else {
-            Cursor::new(stream, |r| !cursor::is_order(r) && !syscalls::is_full_sleep(r) && !matches!(r, Record::Atomics { .. }))
+            Cursor::new(stream, |r| {
+                !cursor::is_order(r) && !syscalls::is_full_sleep(r) && !matches!(r, Record::Atomics { .. })
+            })
         };
         replay.derived = Cursor::new(plan.derived(recorded), |_| true);
         if control::has_flag(flag::ENVIRONMENT) && !replay.is_serial.get() {
@@ -275,8 +280,15 @@ impl Replay {
     }
 
     /// The thread's turn slot, on which other threads wait.
+    #[inline(always)]
     pub fn slot(&self) -> &'static TurnSlot {
-        self.slot.get().expect("a thread in a replay has a slot")
+        /// With the usual convention, the hooks of ordered instructions would save ten registers for this call.
+        #[cold]
+        #[inline(never)]
+        extern "win64" fn missing() -> ! {
+            unreachable!("a thread in a replay has a slot")
+        }
+        self.slot.get().unwrap_or_else(|| missing())
     }
 
     /// Advances past the ordering record of the event just completed, and computes the next timestamp.
@@ -388,6 +400,7 @@ fn complete(thread: &Thread, kind: Kind) {
     let r = &thread.replay;
     let (time, is_record_free) = (r.next_time.get(), r.is_record_free());
     r.hash.set(r.hash.get().then(kind));
+    crate::gate::schedule::holds::note_event(thread, kind);
     if kind == Kind::Deliver {
         r.sites.set(Sites::Unknown);
     }

@@ -35,6 +35,7 @@ use core::cell::Cell;
 use relive_dbi::{Context, Progress};
 use relive_order::Kind;
 use relive_trace::control::debugger::ThreadView;
+use relive_trace::layout::SHARED_READS_SINCE;
 use relive_trace::schedule::Position;
 
 pub(crate) use blocking::may_wait;
@@ -237,4 +238,10 @@ fn natively<F: FnOnce()>(work: F) {
     }
     let mut work = Some(work);
     relive_dbi::native(call::<F>, (&raw mut work).addr());
+}
+
+/// Whether each instruction must run at its own address, for the gdb server's breakpoints or for the holds of a search.
+/// Ordered instructions then become traps, and the translator makes a jump of each.
+pub(crate) fn needs_own_addresses() -> bool {
+    control::is_debugged() || holds::are_followed() && control::format_is_at_least(SHARED_READS_SINCE)
 }

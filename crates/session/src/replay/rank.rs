@@ -6,7 +6,7 @@ use super::ending::{Ending, Run};
 use super::peers::Peers;
 use super::{Policy, ReplayError, Replayer, kill_all, processes_of};
 use crate::mpi::{self, Board, DERIVING, Extent, JobTrace, Member, Printed};
-use crate::record::{self, common_flags};
+use crate::record::{self, membarrier_flag};
 use relive_binaries::ordered_accesses::OrderedAccesses;
 use relive_host::launch::Launch;
 use relive_host::launch::signals::BlockedSignals;
@@ -201,7 +201,7 @@ impl Replayer {
         let level = if manifest.level == Level::Serial { flag::SERIAL } else { 0 };
         let shared = ControlBlock::new(&Setup {
             mode: mode::RECORD,
-            flags: common_flags() | flag::ENVIRONMENT | flag::MPI | flag::GUIDED | flag::QUIET | level,
+            flags: membarrier_flag() | flag::ENVIRONMENT | flag::MPI | flag::GUIDED | flag::QUIET | level,
             folder,
             source: folder,
             thread_count: self.recording.thread_count(),

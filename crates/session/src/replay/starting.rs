@@ -1,7 +1,7 @@
 //! Writes the plan of a replay into a new control block, and starts the program on it.
 
 use super::{Policy, ReplayError, Replayer, crashes, logging};
-use crate::record::common_flags;
+use crate::record::membarrier_flag;
 use relive_binaries::ordered_accesses::OrderedAccesses;
 use relive_host::cpuid;
 use relive_host::launch::Launch;
@@ -44,7 +44,7 @@ impl Replayer {
         let leaves = cpuid::from_text(&self.recording.manifest.cpuid);
         let shared = ControlBlock::new(&Setup {
             mode: mode::REPLAY,
-            flags: common_flags() | policy.flag() | flags | self.own_flags(),
+            flags: self.fence_flag() | policy.flag() | flags | self.own_flags(),
             folder: policy.folder(&self.folder),
             source: &self.folder,
             thread_count: self.recording.thread_count(),
@@ -76,6 +76,13 @@ impl Replayer {
         writer.flush()?;
         drop(writer);
         Ok(Arc::new(shared))
+    }
+
+    /// `membarrier` saves a fence at each event, and interrupts all processors at each sleep. A crowd of threads sleeps often.
+    fn fence_flag(&self) -> u32 {
+        const THREADS_PER_PROCESSOR_MAX: usize = 32;
+        let most = THREADS_PER_PROCESSOR_MAX * std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
+        if self.recording.processes().any(|process| process.threads.len() > most) { 0 } else { membarrier_flag() }
     }
 
     fn own_flags(&self) -> u32 {

@@ -4,7 +4,7 @@
 
 use super::TurnSlot;
 use crate::layout::fatal::STATE_WORDS;
-use core::sync::atomic::{AtomicU32, AtomicU64, Ordering::Relaxed};
+use core::sync::atomic::{AtomicU8, AtomicU32, AtomicU64, Ordering::Relaxed};
 
 /// The most racing instructions of a trace.
 pub const SITES_MAX: usize = 1024;
@@ -12,6 +12,8 @@ pub const SITES_MAX: usize = 1024;
 pub const HOLDS_MAX: usize = 4096;
 /// The number of [`Search::recent`] logs. Threads share one if their indices are equal modulo this.
 pub const THREAD_LOGS: usize = 16;
+/// How many kinds of events are logged for a thread: those of two check hashes.
+pub const LOGGED_KINDS: usize = 512;
 /// A process is stuck after this many [`Search::empty_runs`].
 pub const EMPTY_RUNS_MAX: u64 = 6000;
 
@@ -54,6 +56,8 @@ pub struct Search {
     pub conflicts: Rows<6, 4096>,
     /// The last [`Logged`] accesses of each thread.
     pub recent: [Rows<6, 512>; THREAD_LOGS],
+    /// The kinds of each thread's last events, by their numbers modulo [`LOGGED_KINDS`].
+    pub kinds: [[AtomicU8; LOGGED_KINDS]; THREAD_LOGS],
 }
 
 /// The last `COUNT` rows of a list. One thread at a time may use it.

@@ -187,6 +187,7 @@ impl Verifier {
             start_clock: header.start_clock,
             events: header.events,
             clock,
+            hash: self.header.hash,
             finished: header.flags & THREAD_FINISHED != 0,
             chunks: header.sequence + 1,
             stream: self.stream,

@@ -116,6 +116,7 @@ mod tests {
             start_clock: 0,
             events: 7,
             clock: 17,
+            hash: 0,
             finished: false,
             chunks: 1,
             stream: records.into_iter().flat_map(|(steps, record)| encode(steps, record).as_bytes().to_vec()).collect(),

@@ -6,7 +6,7 @@ use relive_order::Kind;
 use relive_trace::derived::{DERIVED, DerivedError, DerivedOrder};
 use relive_trace::layout::{FileHeader, NONE, end};
 use relive_trace::reader::{DataFile, Series};
-use relive_trace::record::{Record, TIMED_WAITS};
+use relive_trace::record::{EVENTS_BEFORE, Record, TIMED_WAITS};
 use relive_trace::recording::Recording;
 use relive_trace::stream::ThreadStream;
 use std::fs;
@@ -69,6 +69,25 @@ fn wait_files_become_an_order_that_reads_back() {
     let partial = DerivedOrder::from_wait_files(&recording, paths.iter().map(PathBuf::as_path));
     assert!(matches!(partial, Err(DerivedError::Incomplete)));
     assert_eq!(DerivedOrder::read(folder.path(), &recording).unwrap(), order);
+}
+
+#[test]
+fn a_wait_for_the_events_before_a_timestamp_becomes_a_count() {
+    let folder = tempfile::tempdir().unwrap();
+    let model = sample();
+    let recording = model.recording();
+    let counted = full_order(&recording);
+    let mut timed = counted.clone();
+    for (thread, waits) in &mut timed {
+        for (event, _, events) in waits.iter_mut() {
+            *events = EVENTS_BEFORE | recording.thread(*thread).unwrap().index().time(*event).unwrap();
+        }
+        // No event precedes the first timestamp.
+        waits.insert(0, (0, 0, EVENTS_BEFORE | 1));
+    }
+    let paths = write_wait_files(&model, &timed, folder.path());
+    let order = DerivedOrder::from_wait_files(&recording, paths.iter().map(PathBuf::as_path)).unwrap();
+    assert_eq!(order, DerivedOrder::from_waits(&recording, counted).unwrap());
 }
 
 #[test]

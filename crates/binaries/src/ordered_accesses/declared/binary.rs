@@ -32,7 +32,8 @@ impl<'a> Binary<'a> {
         let elf = ElfFile64::<LittleEndian>::parse(bytes).ok()?;
         let segments = |kind: u32, flags: u32| -> Vec<Range<u64>> {
             let headers = elf.elf_program_headers().iter();
-            let wanted = headers.filter(|it| it.p_type(LittleEndian) == kind && it.p_flags(LittleEndian) & flags == flags);
+            let wanted =
+                headers.filter(|it| it.p_type(LittleEndian) == kind && it.p_flags(LittleEndian) & flags == flags);
             wanted.map(|it| span(it.p_vaddr(LittleEndian), it.p_memsz(LittleEndian))).collect()
         };
         let writable = segments(PT_LOAD, PF_W);
@@ -77,9 +78,17 @@ impl<'a> Binary<'a> {
             let mut start = whole.start;
             for &end in boundaries.range(whole.clone()).chain([&whole.end]).filter(|&&end| end > whole.start) {
                 // A linker may pad with zeros, which would decode as accesses.
-                start += bytes[(start - whole.start) as usize..(end - whole.start) as usize].iter().take_while(|&&byte| byte == 0).count() as u64;
+                start += bytes[(start - whole.start) as usize..(end - whole.start) as usize]
+                    .iter()
+                    .take_while(|&&byte| byte == 0)
+                    .count() as u64;
                 let within = (start - whole.start) as usize..(end - whole.start) as usize;
-                functions.push(Code { address: start, offset: offset + within.start as u64, bytes: &bytes[within], is_listed: listed.contains_key(&start) });
+                functions.push(Code {
+                    address: start,
+                    offset: offset + within.start as u64,
+                    bytes: &bytes[within],
+                    is_listed: listed.contains_key(&start),
+                });
                 start = end;
             }
         }

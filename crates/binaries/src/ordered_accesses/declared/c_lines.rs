@@ -89,7 +89,8 @@ impl CSources {
         let Some(text) = self.texts.get(file) else { return lines };
         let mut scope = Scope::new(self, names);
         c_text::each_statement(text, |statement| {
-            let has_builtin = || statement.words.iter().any(|it| is_builtin(it.text) || self.atomic_macros.contains(it.text));
+            let has_builtin =
+                || statement.words.iter().any(|it| is_builtin(it.text) || self.atomic_macros.contains(it.text));
             if scope.is_named_in(statement) || has_builtin() {
                 lines.extend(statement.lines.clone());
             }

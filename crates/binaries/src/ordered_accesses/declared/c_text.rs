@@ -121,7 +121,8 @@ mod tests {
     fn shown(text: &str) -> String {
         let mut all = Vec::new();
         each_statement(text, |statement| {
-            let words = statement.words.iter().map(|word| format!("{}{}", ".".repeat(word.is_member.into()), word.text));
+            let words =
+                statement.words.iter().map(|word| format!("{}{}", ".".repeat(word.is_member.into()), word.text));
             if !statement.words.is_empty() {
                 all.push(format!("{:?} {}", statement.lines, words.collect::<Vec<_>>().join(" ")));
             }
@@ -138,8 +139,11 @@ mod tests {
     #[test]
     fn directives_name_headers_and_free_words() {
         let found = directives("# include <a/b.h>\nint x;\n#define GET(p) \\\n  load(p, N)\n#define M (p)\n");
-        let wanted =
-            [Directive::Include("a/b.h"), Directive::Define("GET", vec!["load", "N"]), Directive::Define("M", vec!["p"])];
+        let wanted = [
+            Directive::Include("a/b.h"),
+            Directive::Define("GET", vec!["load", "N"]),
+            Directive::Define("M", vec!["p"]),
+        ];
         assert_eq!(found, wanted);
     }
 

@@ -68,7 +68,8 @@ pub(super) fn has_debuginfod() -> bool {
 
 /// Whether the file lacks debug information for certain, which takes no look at its code.
 pub(super) fn is_users_and_stripped(path: &Path) -> bool {
-    let is_known = [Kind::Glibc, Kind::ThreadLibrary, Kind::LanguageLibrary].iter().any(|kind| kind.includes(name(path)));
+    let is_known =
+        [Kind::Glibc, Kind::ThreadLibrary, Kind::LanguageLibrary].iter().any(|kind| kind.includes(name(path)));
     !is_known && !is_of_distribution(path) && !has_debug_information(path)
 }
 
@@ -135,7 +136,6 @@ impl<'a> File<'a> {
     pub(super) fn gap(&self) -> Option<Gap> {
         let is_users = !is_of_distribution(self.path);
         match &self.origin {
-            Origin::NoAtomics | Origin::ThreadLibrary | Origin::LanguageLibrary => None,
             Origin::Stripped if is_users => Some(Gap::DebugInformation),
             Origin::Stripped => Some(Gap::DebugPackage),
             Origin::Debug(_, _, undescribed)
@@ -145,7 +145,7 @@ impl<'a> File<'a> {
             }
             // A distribution installs no sources with its debug information.
             Origin::Debug(debug, tables, _) if is_users => self.gap_in_sources(debug, tables),
-            Origin::Debug(..) => None,
+            Origin::Debug(..) | Origin::NoAtomics | Origin::ThreadLibrary | Origin::LanguageLibrary => None,
         }
     }
 

@@ -68,7 +68,9 @@ fn step(function: &Function<'_>, index: usize, holder: Holder) -> Step {
     let is_copy = instruction.op_count() == 2 && is_move(instruction.mnemonic());
     let is_written = match holder {
         Holder::Register(register) => writes(instruction, register),
-        Holder::Frame(slot) => is_copy && instruction.op0_kind() == OpKind::Memory && access.is_some_and(|it| it.place == slot),
+        Holder::Frame(slot) => {
+            is_copy && instruction.op0_kind() == OpKind::Memory && access.is_some_and(|it| it.place == slot)
+        }
     };
     match access {
         _ if !is_written => Step::From(holder),
@@ -76,7 +78,9 @@ fn step(function: &Function<'_>, index: usize, holder: Holder) -> Step {
             Step::From(Holder::Register(instruction.op1_register().full_register()))
         }
         // Only code without optimisation keeps values in a frame that `rbp` leads to.
-        Some(Access { place: slot @ Place::Frame(Register::RBP, _), .. }) if is_copy && Holder::Frame(slot) != holder => {
+        Some(Access { place: slot @ Place::Frame(Register::RBP, _), .. })
+            if is_copy && Holder::Frame(slot) != holder =>
+        {
             Step::From(Holder::Frame(slot))
         }
         Some(access) if is_copy && instruction.op1_kind() == OpKind::Memory => Step::Loads(access),
@@ -99,7 +103,9 @@ fn writes(instruction: &Instruction, register: Register) -> bool {
     }
     let mut factory = InstructionInfoFactory::new();
     let mut used = factory.info(instruction).used_registers().iter();
-    used.any(|it| it.register().full_register() == register && !matches!(it.access(), OpAccess::Read | OpAccess::CondRead))
+    used.any(|it| {
+        it.register().full_register() == register && !matches!(it.access(), OpAccess::Read | OpAccess::CondRead)
+    })
 }
 
 #[cfg(test)]

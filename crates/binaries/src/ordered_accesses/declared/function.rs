@@ -3,7 +3,7 @@
 use super::binary::Code;
 use iced_x86::{Decoder, DecoderOptions, Instruction, Mnemonic, OpKind, Register};
 use relive_patch::atomics::Access as Patchable;
-use std::ops::RangeInclusive;
+use std::ops::{Range, RangeInclusive};
 
 /// The widest access that can be atomic.
 const ATOMIC_BYTES_MAX: usize = 16;
@@ -72,6 +72,10 @@ impl<'a> Function<'a> {
         self.code.address
     }
 
+    pub(super) fn range(&self) -> Range<u64> {
+        self.code.address..self.code.address + self.code.bytes.len() as u64
+    }
+
     pub(super) fn accesses(&self) -> impl Iterator<Item = Access> {
         (0..self.instructions.len()).filter_map(|index| self.access(index))
     }
@@ -92,7 +96,13 @@ impl<'a> Function<'a> {
         let is_locked = Patchable::atomic_rmw_at(bytes).is_some();
         let is_fence = instruction.has_lock_prefix() && !is_locked;
         let offset = self.code.offset + within;
-        (!is_fence).then(|| Access { index, address: instruction.ip(), offset, place: self.place(instruction), is_locked })
+        (!is_fence).then(|| Access {
+            index,
+            address: instruction.ip(),
+            offset,
+            place: self.place(instruction),
+            is_locked,
+        })
     }
 
     fn place(&self, instruction: &Instruction) -> Place {
@@ -118,7 +128,9 @@ impl<'a> Function<'a> {
                         starts.push((base, distance));
                     }
                 }
-                Mnemonic::Mov if copies_stack_pointer(instruction) && !(self.has_frame_pointer && is_rbp(instruction)) => {
+                Mnemonic::Mov
+                    if copies_stack_pointer(instruction) && !(self.has_frame_pointer && is_rbp(instruction)) =>
+                {
                     starts.push((Register::RSP, 0));
                 }
                 Mnemonic::Sub if instruction.op0_register() == Register::RSP => has_frame = true,
@@ -136,7 +148,9 @@ impl<'a> Function<'a> {
     /// Whether LLVM may have made this instruction of an atomic load, a store, or a load and a store. It folds an
     /// atomic access into no other instruction.
     pub(super) fn has_atomic_form(&self, access: &Access) -> bool {
-        use Mnemonic::{Add, And, Dec, Inc, Mov, Movd, Movq, Movsd, Movss, Movsx, Movsxd, Movzx, Neg, Not, Or, Sub, Xor};
+        use Mnemonic::{
+            Add, And, Dec, Inc, Mov, Movd, Movq, Movsd, Movss, Movsx, Movsxd, Movzx, Neg, Not, Or, Sub, Xor,
+        };
         use Mnemonic::{Vmovd, Vmovq, Vmovsd, Vmovss};
         let instruction = &self.instructions[access.index];
         match instruction.mnemonic() {

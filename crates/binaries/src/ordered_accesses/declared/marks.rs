@@ -36,6 +36,11 @@ impl Ranges {
         self.0[..after].last().is_some_and(|range| address < range.end)
     }
 
+    pub(super) fn overlaps(&self, other: &Range<u64>) -> bool {
+        let before_end = self.0.partition_point(|range| range.start < other.end);
+        self.0[..before_end].last().is_some_and(|range| other.start < range.end)
+    }
+
     /// The code that has a row in one of the `tables`.
     pub(super) fn described_by(tables: &[LineTable]) -> Self {
         rows(tables).map(|(_, row)| row.code.clone()).collect()
@@ -53,6 +58,8 @@ pub(super) struct Marks {
     pub(super) statements: Ranges,
     /// It has no line, so LLVM may have merged it from several atomic accesses.
     pub(super) merged: Ranges,
+    /// It is not from those parts of Rust's `core` and `alloc` that have no atomics.
+    pub(super) may_synchronise: Ranges,
     /// The instructions that access a variable of an atomic or volatile type.
     pub(super) typed: BTreeSet<u64>,
 }
@@ -65,7 +72,8 @@ fn rows(tables: &[LineTable]) -> impl Iterator<Item = (&LineTable, &LineRow)> {
 pub(super) fn sources_of(table: &LineTable) -> BTreeSet<&Path> {
     let with_code: BTreeSet<usize> = table.rows.iter().filter(|row| row.line != 0).map(|row| row.file).collect();
     let is_wanted = |path: &&Path| {
-        let is_fortran = path.extension().is_some_and(|it| it.as_encoded_bytes().to_ascii_lowercase().starts_with(b"f"));
+        let is_fortran =
+            path.extension().is_some_and(|it| it.as_encoded_bytes().to_ascii_lowercase().starts_with(b"f"));
         match table.language {
             // Compilers invent names such as `<built-in>`. A split unit has no language, and counts as C++.
             Language::C | Language::Cpp => !path.to_string_lossy().ends_with('>') && !is_rust(path),
@@ -80,12 +88,21 @@ fn is_rust(path: &Path) -> bool {
     path.extension().is_some_and(|extension| extension == "rs")
 }
 
+fn is_rust_without_atomics(path: &Path) -> bool {
+    let path = path.to_string_lossy();
+    let module = ["library/core/src/", "library/alloc/src/"].iter().find_map(|folder| path.split_once(folder));
+    module.is_some_and(|(_, module)| !module.starts_with("sync") && !module.starts_with("task"))
+}
+
 impl Marks {
     /// The marks of the file at `path`, which has these `bytes`, this debug information and its line `tables`.
     pub(super) fn of(path: &Path, bytes: &[u8], debug: &DebugInfo, tables: &[LineTable]) -> Self {
         let named = debug.atomic_operations();
         let mut operations: Vec<Range<u64>> = named.iter().map(|it| it.range.clone()).collect();
+        let mut may_synchronise = operations.clone();
         for table in tables {
+            let is_plain: Vec<bool> = table.files.iter().map(|file| is_rust_without_atomics(file)).collect();
+            may_synchronise.extend(table.rows.iter().filter(|row| !is_plain[row.file]).map(|row| row.code.clone()));
             let is_atomics: Vec<bool> = table.files.iter().map(|file| file.ends_with(RUST_ATOMICS)).collect();
             let inside = table.rows.iter().filter(|row| is_atomics[row.file] && row.line != 0);
             operations.extend(inside.map(|row| row.code.clone()));
@@ -95,6 +112,7 @@ impl Marks {
             functions: named.into_iter().filter(|it| !it.inlined).map(|it| it.range).collect(),
             statements: statements(debug, tables).into_iter().collect(),
             merged: rows(tables).filter(|(_, row)| row.line == 0).map(|(_, row)| row.code.clone()).collect(),
+            may_synchronise: may_synchronise.into_iter().collect(),
             typed: debug.typed_accesses(path, bytes),
         }
     }
@@ -136,6 +154,10 @@ mod tests {
     #[test]
     fn ranges_may_overlap_and_come_in_any_order() {
         let ranges: Ranges = [20..22, 1..10, 3..4, 10..12].into_iter().collect();
-        assert_eq!([0, 1, 5, 11, 12, 21, 22].map(|at| ranges.contains(at)), [false, true, true, true, false, true, false]);
+        assert_eq!(
+            [0, 1, 5, 11, 12, 21, 22].map(|at| ranges.contains(at)),
+            [false, true, true, true, false, true, false]
+        );
+        assert_eq!([0..1, 0..2, 12..20, 11..30].map(|other| ranges.overlaps(&other)), [false, true, false, true]);
     }
 }

@@ -28,8 +28,16 @@ const LIBRARY_FUNCTIONS: [&str; 9] = [
 
 /// The crates, as symbols spell them, that Rust's standard library brings without line tables. They read debug
 /// information for a backtrace, or do arithmetic, and share nothing between threads.
-const STD_CRATES: [&str; 8] =
-    ["9addr2line", "5adler", "6adler2", "17compiler_builtins", "5gimli", "11miniz_oxide", "6object4read", "14rustc_demangle"];
+const STD_CRATES: [&str; 8] = [
+    "9addr2line",
+    "5adler",
+    "6adler2",
+    "17compiler_builtins",
+    "5gimli",
+    "11miniz_oxide",
+    "6object4read",
+    "14rustc_demangle",
+];
 
 /// What is known about a file, besides its code.
 #[derive(Debug)]
@@ -160,6 +168,7 @@ fn is_marked(binary: &Binary<'_>, function: &Function<'_>, escapes: &Escapes, ac
         };
     }
     marks.merged.contains(address)
+        && marks.may_synchronise.overlaps(&function.range())
         && function.has_atomic_form(access)
         && may_be_shared(binary, escapes, access, MERGED_REACH_BYTES)
 }

@@ -31,7 +31,7 @@ impl Moves {
 pub(crate) struct Constructs {
     built: SystemTime,
     /// By file and line.
-    constructs: HashMap<String, BTreeMap<u32, Moves>>,
+    by_file: HashMap<String, BTreeMap<u32, Moves>>,
     /// The macros that stand for a construct, and the headers that were searched for them.
     macros: HashMap<String, Moves>,
     headers: HashSet<PathBuf>,
@@ -40,8 +40,8 @@ pub(crate) struct Constructs {
 
 impl Constructs {
     pub(crate) fn new(built: SystemTime) -> Self {
-        let (constructs, macros, headers) = Default::default();
-        Self { built, constructs, macros, headers, unseen: unseen::NONE }
+        let (by_file, macros, headers) = Default::default();
+        Self { built, by_file, macros, headers, unseen: unseen::NONE }
     }
 
     /// Why a construct may have been missed so far.
@@ -56,11 +56,11 @@ impl Constructs {
 
     /// The lines of `file` that have a construct.
     pub(crate) fn lines(&mut self, file: &str) -> &BTreeMap<u32, Moves> {
-        if !self.constructs.contains_key(file) {
+        if !self.by_file.contains_key(file) {
             let found = self.search_file(Path::new(file));
-            self.constructs.insert(file.to_owned(), found);
+            self.by_file.insert(file.to_owned(), found);
         }
-        &self.constructs[file]
+        &self.by_file[file]
     }
 
     fn search_file(&mut self, path: &Path) -> BTreeMap<u32, Moves> {

@@ -37,8 +37,13 @@ fn constructs_of_clang_replay(mpi: Mpi) {
 fn tasks_and_races_replay_at_the_level_that_record_names(mpi: Mpi) {
     let site = site(mpi, "gcc", "-O1");
     let advised = site.run("relive record -q -o A -- $MPIRUN -n 2 ./guest tasks").expect_code(0);
-    expect_message(&advised, &["rank 0 uses OpenMP tasks", "--level serial"]);
+    expect_message(&advised, &["rank 0 uses OpenMP tasks", "--level atomics", "--level serial"]);
     for _ in 0..repetitions(1, RECORDINGS_LONG) {
+        let recorded = site.run("rm -rf T; relive record --level atomics -o T -- $MPIRUN -n 2 ./guest tasks");
+        for order in ["timestamps", "the derived order"] {
+            let replayed = site.run("relive replay T").expect_code(0);
+            assert_eq!((replayed.text(), messages(&replayed).len()), (recorded.text(), 0), "by {order}");
+        }
         let recorded = site.run("rm -rf T; relive record --level serial -o T -- $MPIRUN -n 2 ./guest tasks race");
         assert_eq!(site.run("relive replay T").expect_code(0).text(), recorded.expect_code(0).text());
     }

@@ -75,7 +75,9 @@ impl Generator {
         let (operation, operand) = [("add", 0), ("add", 3), ("or", 5), ("xor", 9), ("or", 0)][self.below(5)];
         let (variable, order) = (self.variable(number), self.order("acq_rel"));
         match self.dialect {
-            Dialect::C | Dialect::ImplicitC => format!("atomic_fetch_{operation}_explicit(&{variable}, {operand}, {order})"),
+            Dialect::C | Dialect::ImplicitC => {
+                format!("atomic_fetch_{operation}_explicit(&{variable}, {operand}, {order})")
+            }
             Dialect::Builtins => format!("__atomic_fetch_{operation}(&{variable}, {operand}, {order})"),
             Dialect::Cpp => format!("{variable}.fetch_{operation}({operand}, {order})"),
             Dialect::Rust => format!("({variable}.fetch_{operation}({operand}, {order}) as u64)"),
@@ -141,12 +143,14 @@ impl Generator {
         for (number, bits) in VARIABLES.iter().enumerate() {
             writeln!(text, "OF(uint{bits}_t) v{number};").unwrap();
         }
-        text += "};\nstatic uint64_t mix(uint64_t h, uint64_t value) { return (h ^ value) * 0x9E3779B97F4A7C15u + 1; }\n";
+        text +=
+            "};\nstatic uint64_t mix(uint64_t h, uint64_t value) { return (h ^ value) * 0x9E3779B97F4A7C15u + 1; }\n";
         writeln!(text, "static pthread_barrier_t start;").unwrap();
         for thread in 1..THREADS {
             let start = "struct shared *s = (struct shared *)argument;\npthread_barrier_wait(&start);";
             let rounds = self.rounds();
-            writeln!(text, "static void *run{thread}(void *argument) {{\nuint64_t h = {thread};\n{start}\n{rounds}").unwrap();
+            writeln!(text, "static void *run{thread}(void *argument) {{\nuint64_t h = {thread};\n{start}\n{rounds}")
+                .unwrap();
             text += "return (void *)h;\n}\n";
         }
         text += "int main(void) {\nuint64_t h = 0;\n";
@@ -174,14 +178,22 @@ impl Generator {
         for (number, bits) in VARIABLES.iter().enumerate() {
             writeln!(text, "v{number}: AtomicU{bits}::new(0),").unwrap();
         }
-        text += "};\nfn mix(h: u64, value: u64) -> u64 { (h ^ value).wrapping_mul(0x9E3779B97F4A7C15).wrapping_add(1) }\n";
+        text +=
+            "};\nfn mix(h: u64, value: u64) -> u64 { (h ^ value).wrapping_mul(0x9E3779B97F4A7C15).wrapping_add(1) }\n";
         text += "fn main() {\n";
-        text += ["static ALL: Shared = NEW;\nlet s = &ALL;\n", "let all = NEW;\nlet s = &all;\n", "let s = &*Box::leak(Box::new(NEW));\n"]
-            [self.below(3)];
+        text += [
+            "static ALL: Shared = NEW;\nlet s = &ALL;\n",
+            "let all = NEW;\nlet s = &all;\n",
+            "let s = &*Box::leak(Box::new(NEW));\n",
+        ][self.below(3)];
         writeln!(text, "let start = &std::sync::Barrier::new({THREADS});\nstd::thread::scope(|scope| {{").unwrap();
         for thread in 1..THREADS {
             let rounds = self.rounds();
-            writeln!(text, "let thread{thread} = scope.spawn(move || {{\nlet mut h = {thread}u64;\nstart.wait();\n{rounds}\nh }});").unwrap();
+            writeln!(
+                text,
+                "let thread{thread} = scope.spawn(move || {{\nlet mut h = {thread}u64;\nstart.wait();\n{rounds}\nh }});"
+            )
+            .unwrap();
         }
         writeln!(text, "let mut h = 0u64;\nstart.wait();\n{}", self.rounds()).unwrap();
         for thread in 1..THREADS {

@@ -17,6 +17,7 @@ mod marking;
 mod plan;
 pub mod sites;
 
+use crate::gate::schedule;
 use crate::state::{control, log, thread};
 use alloc::vec::Vec;
 use core::ops::Range;
@@ -53,8 +54,7 @@ pub(crate) unsafe fn patch(range: &Range<usize>, file: &File, offset: usize) {
     let find = if is_current { find } else { find_as_released };
     let sites = sites::cached(file, code, offset, variant, || find(code, offset, &mut known, &ordered));
     lines::choose_protocol(is_current);
-    // The gdb server must see each instruction at its own address. Its translator makes a jump of each trap.
-    let traps = if is_current && control::is_debugged() { Traps::Always } else { sites::traps() };
+    let traps = if is_current && schedule::needs_own_addresses() { Traps::Always } else { sites::traps() };
     // SAFETY: guaranteed by the caller.
     let changed = unsafe { atomics::patch_sites(range.start, code, &sites, traps, hooks::of_format(is_current)) };
     if traps == Traps::IfNeeded {

@@ -280,7 +280,10 @@ pub(crate) fn track(object: &ObjectClock) {
 #[inline(never)]
 fn store_handover(object: &ObjectClock) {
     let clock = object.clock.load(Ordering::Relaxed);
-    if let Some(thread) = recorder_no_signals(clock) {
+    // The first event on an object follows none.
+    if clock != 0
+        && let Some(thread) = recorder_no_signals(clock)
+    {
         prepare(thread);
         store_object_clock(thread, thread.clock_base(), clock);
     }

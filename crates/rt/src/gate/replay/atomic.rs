@@ -9,8 +9,10 @@ use crate::gate::schedule;
 use crate::state::control;
 use crate::state::object_clock::{ObjectClock, pack_event, unpack_event};
 use crate::state::thread::Thread;
+use crate::stream::writer;
 use core::sync::atomic::Ordering::{Acquire, Release};
 use relive_order::Kind;
+use relive_trace::record::{EVENTS_BEFORE, Record};
 
 /// Enters the event if it is record-free and has its turn. `object` is the clock that it had in the recording.
 #[inline(always)]
@@ -33,7 +35,7 @@ pub(crate) fn may_leave_quickly(thread: &Thread, object: &ObjectClock) -> bool {
     r.is_record_free_by_time()
         && r.is_clear_of_own_timed_waits()
         && r.order.position().is_none_or(|at| at > r.events.get() + 1)
-        && !schedule::holds::is_on()
+        && !schedule::holds::are_followed()
         && (r.policy.get() != Policy::Deriving || unpack_event(object.last_accessor()).is_none_or(is_implied))
 }
 
@@ -61,8 +63,8 @@ pub(crate) fn leave_quickly(thread: &Thread, object: Option<&ObjectClock>) {
     turn::publish(r.slot(), time + 1, events, false);
 }
 
-/// Stores in the derived order that the present event follows all that some threads have done so far. `threads` has a
-/// bit for their indexes modulo 64.
+/// Stores in the derived order that the present event follows the earlier events of some threads. `threads` has a
+/// bit for their indexes modulo 64. Their counts of events are of no use, because they may have run ahead.
 pub(crate) fn derive_waits_for(threads: u64) {
     let thread = replaying_thread();
     if thread.replay.policy.get() != Policy::Deriving {
@@ -71,9 +73,11 @@ pub(crate) fn derive_waits_for(threads: u64) {
     let created = control::control_block().created_below.load(Acquire);
     let first_ones = (0..u64::BITS).filter(|first| threads >> first & 1 != 0);
     for other in first_ones.flat_map(|first| (first..created).step_by(u64::BITS as usize)) {
-        let events = control::turns()[other as usize].events.load(Acquire);
-        if events > 0 && control::plan().thread(other).process == control::process() {
-            thread.derive_wait(pack_event(other, events));
+        if other != thread.index.get() && control::plan().thread(other).process == control::process() {
+            writer::append(
+                thread,
+                Record::Wait { thread: other, events: EVENTS_BEFORE | thread.replay.next_time.get() },
+            );
         }
     }
 }

@@ -298,7 +298,10 @@ impl Replay {
             // Without a dependency the gap exceeds every timestamp, so the subtraction gives `None`.
             EarlyEntry::Dependency => time.checked_sub(self.gap(kind)).map(|old| (old, None)),
             EarlyEntry::Next(object) => match self.gap(kind) {
-                0 => Some((time, Some(ObjectTurn { clock: &object.clock, time: time.saturating_sub(self.excess_jump()) }))),
+                0 => Some((
+                    time,
+                    Some(ObjectTurn { clock: &object.clock, time: time.saturating_sub(self.excess_jump()) }),
+                )),
                 u64::MAX => None,
                 // The dependency's timestamp is at most `time - 1 - gap`. If the object's clock is greater, its last
                 // event is this thread's own. If it is equal, the dependency has run. In both cases no other event can

@@ -7,6 +7,7 @@ use super::enter::EarlyEntry;
 use super::{Policy, Replay, leave_slow, replaying_thread, turn};
 use crate::gate::operation::{are_accesses_wanted, report_mutex};
 use crate::gate::schedule;
+use crate::gate::schedule::holds;
 use crate::state::control::{self, Mode};
 use crate::state::object_clock::{ObjectClock, pack_event};
 use crate::state::thread::{self, Thread};
@@ -134,6 +135,7 @@ impl Thread {
         let r = &self.replay;
         let (time, events, is_deriving) = (r.next_time.get(), r.events.get() + 1, r.policy.get() == Policy::Deriving);
         r.hash.set(r.hash.get().then(kind));
+        holds::note_event(self, kind);
         r.clock.set(time);
         r.next_time.set(time + 1);
         r.joined.set(false);

@@ -52,9 +52,7 @@ impl<'a> RecordedProgress<'a> {
     }
 
     fn others(self) -> impl Iterator<Item = (u32, u64)> {
-        // The counts include the atomic events.
-        let others = if control::has_flag(relive_trace::control::flag::WITHOUT_ATOMICS) { &[] } else { self.others };
-        others.iter().filter_map(|word| unpack_event(u64::from_le_bytes(*word)))
+        self.others.iter().filter_map(|word| unpack_event(u64::from_le_bytes(*word)))
     }
 }
 
@@ -383,7 +381,10 @@ pub(crate) fn end_counted() {
 fn catch_up() {
     let r = &replaying_thread().replay;
     if let Some(recorded_progress) = r.recorded_progress() {
-        turn::catch_up(r.slot(), || recorded_progress.others());
+        // The counts include the atomic events.
+        if !control::has_flag(flag::WITHOUT_ATOMICS) {
+            turn::catch_up(r.slot(), || recorded_progress.others());
+        }
         r.wait_state.joined_clock.set(recorded_progress.clock);
     }
     r.next_record();

@@ -13,8 +13,10 @@ use crate::state::control;
 use crate::state::thread::Thread;
 use core::sync::atomic::Ordering::Relaxed;
 use relive_dbi::{Context, MemoryOperand};
+use relive_order::Kind;
 use relive_sys::sync::lock::Lock;
-use relive_trace::control::search::{Access, Hold, Logged, SITES_MAX, Search, Until, mode};
+use relive_trace::control::search::{Access, Hold, LOGGED_KINDS, Logged, SITES_MAX, Search, THREAD_LOGS, Until, mode};
+use relive_trace::layout::SHARED_READS_SINCE;
 
 /// The most threads that are held at a time. A further one does not wait.
 const HELD_MAX: usize = 64;
@@ -58,8 +60,18 @@ pub(crate) fn are_followed() -> bool {
 }
 
 /// Whether this replay is an attempt of a search.
+#[inline(always)]
 pub(crate) fn is_attempt() -> bool {
     search().mode.load(Relaxed) == mode::TRIES
+}
+
+/// Called before `thread` counts an event.
+#[inline(always)]
+pub(crate) fn note_event(thread: &Thread, kind: Kind) {
+    if is_attempt() {
+        let log = &search().kinds[thread.index.get() as usize % THREAD_LOGS];
+        log[thread.replay.events() as usize % LOGGED_KINDS].store(kind as u8, Relaxed);
+    }
 }
 
 /// The most ticks in a slice of `thread`.
@@ -70,7 +82,13 @@ pub(super) fn slice_limit(thread: &Thread) -> u64 {
 
 /// Whether the instruction races in any process. A fork child inherits its parent's translations.
 pub(super) fn is_site(address: u64) -> bool {
-    search().sites.find(&[address]).is_some()
+    search().sites.find(&[address]).is_some() && !is_ordered(address)
+}
+
+/// Whether the instruction is an event of the atomics level, and so has its recorded order anyway. Solutions of released
+/// formats count such instructions.
+fn is_ordered(address: u64) -> bool {
+    control::format_is_at_least(SHARED_READS_SINCE) && relive_patch::atomics::stub_for_trap(address as usize).is_some()
 }
 
 /// Whether [`is_site`] holds for any address.
@@ -88,6 +106,9 @@ pub(super) fn forked() {
 /// What the next instruction does, if it is a racing one.
 fn effect(context: &Context) -> Option<Effect> {
     let (index, [.., group]) = search().sites.find(&[context.ip, control::process().into()])?;
+    if is_ordered(context.ip) {
+        return None;
+    }
     let operand = *OPERANDS.lock()[index].get_or_insert_with(|| MemoryOperand::at(context.ip));
     let address = operand.address(context).filter(|_| group == 0);
     Some(Effect { location: address.map_or(group, |it| it / GRAIN_BYTES), is_write: operand.may_be_written() })

@@ -99,7 +99,7 @@ impl Scheduler for Hooks {
 
     fn after_trap(&self, address: u64) -> Option<u64> {
         // Such a jump may be a tick, which a recorded schedule does not have.
-        let is_wanted = control::has_flag(flag::ATOMICS) && control::is_debugged();
+        let is_wanted = control::has_flag(flag::ATOMICS) && super::needs_own_addresses();
         if is_wanted { relive_patch::atomics::stub_for_trap(address as usize).map(|stub| stub as u64) } else { None }
     }
 

@@ -14,8 +14,8 @@ use crate::gate::operation::{Action, are_accesses_wanted};
 use crate::gate::{record, replay};
 use crate::state::control::{self, Mode};
 use crate::state::object_clock::{self, ObjectClock};
-use crate::state::{opaque, shared_mappings};
 use crate::state::thread::{self, Thread};
+use crate::state::{opaque, shared_mappings};
 use core::sync::atomic::Ordering::{Acquire, Relaxed, Release, SeqCst};
 use core::sync::atomic::{AtomicU32, AtomicU64};
 use relive_order::{Family, Kind};
@@ -85,7 +85,8 @@ fn try_enter(saved: &SavedRegisters) -> bool {
         }
         return has_turn;
     }
-    if atomics::spins(saved) || control::process_mode() != Mode::Record || opaque::is_on() || !marking::is_ready(thread) {
+    if atomics::spins(saved) || control::process_mode() != Mode::Record || opaque::is_on() || !marking::is_ready(thread)
+    {
         return false;
     }
     if line.is_shared() {

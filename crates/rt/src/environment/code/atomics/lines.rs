@@ -136,7 +136,8 @@ const _: () = {
 /// Call only in a fork child while it has one thread, which must not be inside an ordered instruction.
 pub(super) unsafe fn reset_after_fork() {
     // Write only to lines that were used, so that the other pages of the table stay unallocated.
-    for (lock, line) in (0..LINES).map(at).filter(|(lock, line)| lock.is_taken() || line.clock.clock.load(Relaxed) != 0) {
+    for (lock, line) in (0..LINES).map(at).filter(|(lock, line)| lock.is_taken() || line.clock.clock.load(Relaxed) != 0)
+    {
         // SAFETY: guaranteed by the caller.
         unsafe { lock.free() };
         line.note(0, false);

@@ -10,8 +10,8 @@ use alloc::vec::Vec;
 use core::ops::Range;
 use relive_patch::analysis::decode::Instruction;
 use relive_patch::analysis::functions::{CodeAnalysis, Found};
+use relive_patch::atomics::neighbour::{Movability, Neighbour, Role, SwitchTargets, each_far_target};
 use relive_patch::atomics::{Site, hops, spins};
-use relive_patch::rewrite::neighbour::{Movability, Neighbour, SwitchTargets, each_far_target};
 
 const JUMP_BYTES: usize = 5;
 const HOP_BYTES: usize = 2;
@@ -94,9 +94,10 @@ fn decode(code: &[u8], function: &Range<usize>, sites: &[usize]) -> Vec<Step> {
     let mut is_unreached = false;
     for index in 1..steps.len() {
         let before = steps[index - 1];
-        is_unreached = before.is.movability != Movability::Movable && !before.is_site || is_unreached && before.is.is_padding;
+        is_unreached = before.is.movability != Movability::Movable && !before.is_site
+            || is_unreached && before.is.role == Role::Padding;
         steps[index].is_entry = is_unreached;
-        if steps[index.saturating_sub(2)..index].iter().any(|step| step.is.is_system_call) {
+        if steps[index.saturating_sub(2)..index].iter().any(|step| step.is.role == Role::SystemCall) {
             steps[index].is.movability = Movability::Fixed;
         }
     }
@@ -115,7 +116,7 @@ fn decode(code: &[u8], function: &Range<usize>, sites: &[usize]) -> Vec<Step> {
 }
 
 fn mark_switch_targets(steps: &mut [Step], known: &CodeAnalysis<'_>, offset: usize, function: &Range<usize>) {
-    let is_switch = |pair: &[Step]| pair[1].is.is_indirect_jump && !pair[0].is.ends_frame;
+    let is_switch = |pair: &[Step]| pair[1].is.role == Role::IndirectJump && pair[0].is.role != Role::EndsFrame;
     if !steps.windows(2).any(is_switch) {
         return;
     }
@@ -174,7 +175,9 @@ fn windows_in(run: &[Step]) -> Vec<Range<usize>> {
 
 /// Adds the sites of a window. One that has none gets a site without an instruction.
 fn take(window: &mut [Step], sites: &mut Vec<Site>) {
-    window.iter_mut().for_each(|step| step.is_taken = true);
+    for step in window.iter_mut() {
+        step.is_taken = true;
+    }
     let start = window[0].at;
     let end = start + bytes(window);
     let mut own = window.iter().filter(|step| step.is_site).peekable();
@@ -201,7 +204,8 @@ fn assign_hops(
     for site in short {
         let from = site.offset as usize + HOP_BYTES;
         let hop_to = |room: usize| i8::try_from(room as isize - from as isize).ok().filter(|&hop| hop != 0);
-        let is_free = |room: usize| hop_to(room).is_some() && rooms.iter().all(|used| used.abs_diff(room) >= JUMP_BYTES);
+        let is_free =
+            |room: usize| hop_to(room).is_some() && rooms.iter().all(|used| used.abs_diff(room) >= JUMP_BYTES);
         let room = rest_of_window(sites, &is_free)
             .or_else(|| evict(steps, sites, &is_free))
             .or_else(|| padding(site, &|room| is_free(room) && !is_in_window(steps, room)));
@@ -225,10 +229,11 @@ fn rest_of_window(sites: &[Site], is_free: &dyn Fn(usize) -> bool) -> Option<usi
 /// Makes a window that has room for a second jump, and returns that room.
 fn evict(steps: &mut [Step], sites: &mut Vec<Site>, is_free: &dyn Fn(usize) -> bool) -> Option<usize> {
     let is_spare = |step: &Step| {
-        !step.is_site && !step.is_taken && !step.is.is_padding && step.is.movability != Movability::Fixed
+        !step.is_site && !step.is_taken && step.is.role != Role::Padding && step.is.movability != Movability::Fixed
     };
     let window = (0..steps.len()).filter(|&first| is_free(steps[first].at + JUMP_BYTES)).find_map(|first| {
-        let end = (first + 1..=steps.len().min(first + EVICTED_MAX)).find(|&end| bytes(&steps[first..end]) >= 2 * JUMP_BYTES)?;
+        let end = (first + 1..=steps.len().min(first + EVICTED_MAX))
+            .find(|&end| bytes(&steps[first..end]) >= 2 * JUMP_BYTES)?;
         let window = &steps[first..end];
         (window.iter().all(is_spare) && window[1..].iter().all(|step| !step.is_entry)).then_some(first..end)
     })?;

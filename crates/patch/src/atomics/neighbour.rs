@@ -1,11 +1,11 @@
 //! What a planner of patch windows needs to know about the code around its sites.
 
-use super::window::relocate::Relocation;
-use super::window::tables::IndirectTargets;
 use crate::analysis::byte_scan::each_target;
 use crate::analysis::decode::Instruction;
 use crate::analysis::functions::CodeAnalysis;
 use crate::nondet::NondetInsn;
+use crate::rewrite::window::relocate::Relocation;
+use crate::rewrite::window::tables::IndirectTargets;
 use core::ops::Range;
 
 /// Whether a window can take an instruction in.
@@ -19,6 +19,37 @@ pub enum Movability {
     Fixed,
 }
 
+/// The instructions that tell a planner something about their surroundings.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Role {
+    /// It jumps to an address that it computes or loads, other than that of an imported function.
+    IndirectJump,
+    /// A `pop`, `leave` or `add rsp`, which precedes the jump of a tail call.
+    EndsFrame,
+    /// `nop` or `int3`.
+    Padding,
+    /// `syscall`, whose patch may take the next instructions.
+    SystemCall,
+    /// Any other.
+    Plain,
+}
+
+impl Role {
+    fn of(found: &Instruction) -> Self {
+        const ADD_TO_RSP: u8 = 0xC4;
+        let part = found.modrm.map(|modrm| modrm >> 3 & 7);
+        match (found.map, found.opcode) {
+            (0, 0xFF) if matches!(part, Some(4 | 5)) && !found.rip_relative => Self::IndirectJump,
+            (0, 0x58..=0x5F | 0xC9) => Self::EndsFrame,
+            (0, 0x81 | 0x83) if found.modrm == Some(ADD_TO_RSP) => Self::EndsFrame,
+            (0, 0x90 | 0xCC) if found.rex == 0 && found.repeat == 0 => Self::Padding,
+            (1, 0x1F) => Self::Padding,
+            (1, 0x05) => Self::SystemCall,
+            _ => Self::Plain,
+        }
+    }
+}
+
 /// An instruction near a site.
 #[derive(Clone, Copy, Debug)]
 pub struct Neighbour {
@@ -28,20 +59,13 @@ pub struct Neighbour {
     pub movability: Movability,
     /// For a direct jump, the distance of its target from its end.
     pub displacement: Option<isize>,
-    /// Whether it jumps to an address that it computes or loads, other than that of an imported function.
-    pub is_indirect_jump: bool,
-    /// Whether it is a `pop`, `leave` or `add rsp`, which precedes the jump of a tail call.
-    pub ends_frame: bool,
-    /// Whether it is `nop` or `int3`.
-    pub is_padding: bool,
-    /// Whether it is `syscall`, whose patch may take the next instructions.
-    pub is_system_call: bool,
+    /// What else matters about it.
+    pub role: Role,
 }
 
 impl Neighbour {
     /// Decodes the instruction at the start of `code`.
     pub fn at(code: &[u8]) -> Option<Self> {
-        const ADD_TO_RSP: u8 = 0xC4;
         let found = Instruction::at(code)?;
         let relocation = Relocation::of(&found, code);
         let displacement = match (relocation, found.map, found.opcode) {
@@ -58,19 +82,7 @@ impl Neighbour {
             Some(_) => Movability::Movable,
             None => Movability::Fixed,
         };
-        let part = found.modrm.map(|modrm| modrm >> 3 & 7);
-        Some(Self {
-            length: found.length,
-            movability,
-            displacement,
-            is_indirect_jump: matches!((found.map, found.opcode, part), (0, 0xFF, Some(4 | 5))) && !found.rip_relative,
-            ends_frame: matches!(
-                (found.map, found.opcode, found.modrm),
-                (0, 0x58..=0x5F | 0xC9, _) | (0, 0x81 | 0x83, Some(ADD_TO_RSP))
-            ),
-            is_padding: matches!((found.map, found.opcode, found.rex, found.repeat), (0, 0x90 | 0xCC, 0, 0) | (1, 0x1F, ..)),
-            is_system_call: (found.map, found.opcode) == (1, 0x05),
-        })
+        Some(Self { length: found.length, movability, displacement, role: Role::of(&found) })
     }
 }
 
