@@ -5,6 +5,7 @@
 // Times and counts are far below 2^52.
 #![allow(clippy::cast_precision_loss)]
 
+mod atomics;
 mod debugger;
 mod environment;
 mod hunt;
@@ -95,7 +96,7 @@ pub(crate) fn run(args: &[String]) -> Result<(), Box<dyn Error>> {
         Err(what) => return Err(format!("bench: {what}\n{}", options::USAGE).into()),
     };
     match options.subject {
-        Subject::Library => {}
+        Subject::Library | Subject::Atomics => {}
         Subject::Mpi | Subject::Search | Subject::Serial | Subject::Debugger | Subject::Timeline => setup::run()?,
         _ => setup::bench()?,
     }
@@ -111,6 +112,7 @@ pub(crate) fn run(args: &[String]) -> Result<(), Box<dyn Error>> {
             let measured = environment::measure(&paths, &options)?;
             return publish(&folder, "environment.md", &environment::markdown(&measured, &about));
         }
+        Subject::Atomics => return publish(&folder, "atomics.md", &atomics::measure(&paths, &options, &about)?),
         Subject::Hunt => return publish(&folder, "hunt.md", &hunt::measure(&paths, &options, &machine)?),
         Subject::Search => return publish(&folder, "search.md", &search::measure(&paths, &options, &about)?),
         Subject::Serial => return publish(&folder, "serial.md", &serial::measure(&paths, &options, &about)?),
@@ -187,7 +189,7 @@ fn prepare(target: &Path, options: &Options) -> Result<Paths, Box<dyn Error>> {
         return Ok(paths);
     }
     let sources = run::root().join("workloads");
-    for name in kernels::NAMES.iter().copied().chain(["lockmicro", "idle", "calls"]) {
+    for name in kernels::NAMES.iter().copied().chain(["lockmicro", "atomicmicro", "idle", "calls"]) {
         let mut cc = Command::new("cc");
         cc.args(["-O2", "-g", "-pthread", "-o"]).arg(paths.programs.join(name));
         run::step(cc.arg(sources.join(format!("{name}.c"))).arg("-lm"))?;

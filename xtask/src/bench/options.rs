@@ -8,7 +8,7 @@ pub(super) const USAGE: &str = "\
 usage: cargo xtask bench [--quick] [--small] [--threads 2,4] [--runs N] [--only NAME]
                          [--relive PATH]
                          [--debugger | --environment | --library | --mpi | --races | --racy | --segments
-                          | --hunt | --search | --serial | --timeline]
+                          | --atomics | --hunt | --search | --serial | --timeline]
 
   --quick       3 runs, 2 threads: a rough estimate with unreliable intervals
   --small       use small problem sizes, to test the benchmark itself
@@ -22,6 +22,7 @@ usage: cargo xtask bench [--quick] [--small] [--threads 2,4] [--runs N] [--only 
   --library     measure only the overhead of relive-sync and relive-rpc: 10 runs; --only takes locks,
                 layers, gauss, divide, search, iteration, master or strassen
   --environment measure only the overhead of recording the environment
+  --atomics     measure only atomic operations at the atomics level, in one thread and in several
   --debugger    measure only gdb's commands, forwards and backwards
   --serial      measure only the serial level; --only takes a name in bench/serial.md
   --hunt        measure only relive hunt and relive why, once; --only takes rates, why or guests
@@ -66,6 +67,8 @@ pub(super) enum Subject {
     Search,
     /// The serial level.
     Serial,
+    /// Single operations at the atomics level.
+    Atomics,
     /// The gdb server.
     Debugger,
     /// The timeline.
@@ -131,6 +134,7 @@ impl Options {
                 "--racy" => options.subject = Subject::Racy,
                 "--segments" => options.subject = Subject::Segments,
                 "--timeline" => options.subject = Subject::Timeline,
+                "--atomics" => options.subject = Subject::Atomics,
                 "--debugger" => options.subject = Subject::Debugger,
                 "--hunt" => options.subject = Subject::Hunt,
                 "--search" => options.subject = Subject::Search,
@@ -175,7 +179,7 @@ fn known(name: &str, subject: Subject) -> Result<(), String> {
         Subject::Hunt => hunt::PARTS.to_vec(),
         Subject::Search => search::PARTS.to_vec(),
         Subject::Serial => serial::PARTS.to_vec(),
-        Subject::Debugger | Subject::Timeline => Vec::new(),
+        Subject::Atomics | Subject::Debugger | Subject::Timeline => Vec::new(),
         Subject::Mpi => mpi::PARTS.to_vec(),
         Subject::Kernels | Subject::Environment => kernels::NAMES.to_vec(),
     };

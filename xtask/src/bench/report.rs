@@ -209,7 +209,7 @@ fn cell(estimate: Option<Estimate>) -> String {
     estimate.map_or("–".to_owned(), |e| format!("{:.3} [{:.3}, {:.3}]", e.median, e.low, e.high))
 }
 
-fn ns(estimate: Option<Estimate>) -> String {
+pub(super) fn ns(estimate: Option<Estimate>) -> String {
     estimate.map_or("–".to_owned(), |e| format!("{:.2} [{:.2}, {:.2}]", e.median, e.low, e.high))
 }
 

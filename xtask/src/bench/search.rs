@@ -10,7 +10,7 @@ use std::time::Duration;
 
 /// The names that `--only` takes.
 pub(super) const PARTS: &[&str] = &["guests", "length", "real"];
-const GUESTS: [&str; 8] = [
+const GUESTS: [&str; 9] = [
     "stop_flag",
     "cleared_pointer",
     "print_once",
@@ -18,6 +18,7 @@ const GUESTS: [&str; 8] = [
     "queue_length",
     "last_owner",
     "setting",
+    "setting_behind_rwlock",
     "use_after_free",
 ];
 /// A program is recorded at most this many times for each diverging recording that is wanted.
