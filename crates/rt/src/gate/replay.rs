@@ -379,8 +379,7 @@ fn leave_slow(kind: Kind, objects: &[&ObjectClock], exact: bool) {
     turn::overtaking::check(kind, objects, time);
     for (index, object) in objects.iter().enumerate() {
         if thread.replay.policy.get() == Policy::Deriving {
-            let before = object.swap_last_accessor(pack_event(thread.index.get(), thread.replay.events.get() + 1));
-            thread.derive_wait(before);
+            thread.derive_turn_at(object, time);
         }
         // Update the clock last, because a thread that waits for it may then proceed and destroy the object.
         if thread.replay.policy.get() != Policy::Derived {

@@ -5,14 +5,14 @@
 
 use super::{KNOWN, Policy, Replay};
 use crate::gate::divergence::{self, DivergenceInfo};
-use crate::state::object_clock::{ObjectClock, unpack_event};
+use crate::state::object_clock::{ObjectClock, pack_event, unpack_event};
 use crate::state::thread::Thread;
 use crate::state::{control, replay_options};
 use crate::stream::writer;
 use core::sync::atomic::Ordering;
 use relive_order::Kind;
 use relive_trace::control::{cause, flag};
-use relive_trace::record::{Record, TIMED_WAITS};
+use relive_trace::record::{EVENTS_BEFORE, Record, TIMED_WAITS};
 
 impl Thread {
     /// A cheap check that the event is on the right object. The object's clock must explain the recorded jump, and for
@@ -71,6 +71,21 @@ impl Thread {
         }
     }
 
+    /// Makes this event, at `time`, the last one of `object`, and stores its wait for the one before.
+    ///
+    /// In an eager replay a later event may have used the clock first, if the recording has shown that it does not need this
+    /// one. That event stays the last, and this one waits for the earlier events of its thread.
+    pub(super) fn derive_turn_at(&self, object: &ObjectClock, time: u64) {
+        let before = object.swap_last_accessor(pack_event(self.index.get(), self.replay.events.get() + 1));
+        match unpack_event(before).filter(|&(other, _)| self.replay.is_eager.get() && other != self.index.get()) {
+            Some((other, events)) if is_later(other, events, object, time) => {
+                object.set_last_accessor(before);
+                writer::append(self, Record::Wait { thread: other, events: EVENTS_BEFORE | time });
+            }
+            _ => self.derive_wait(before),
+        }
+    }
+
     /// Stores that this event waits for `before`, the object's last event, unless an earlier wait implies that.
     #[inline(always)]
     pub(super) fn derive_wait(&self, before: u64) {
@@ -84,6 +99,15 @@ impl Thread {
         self.replay.known[other as usize % KNOWN].set((other, events));
         writer::append(self, Record::Wait { thread: other, events });
     }
+}
+
+/// Whether the event with which thread `other` completes `events`, and which has used `object`, comes after `time`.
+fn is_later(other: u32, events: u64, object: &ObjectClock, time: u64) -> bool {
+    let slot = &control::turns()[other as usize];
+    // The thread sets the object's clock, then its count, and then its next timestamp.
+    let next = slot.awaited.next.load(Ordering::Acquire);
+    let is_in_progress = slot.awaited.published_events.load(Ordering::Acquire) < events;
+    is_in_progress && next > time || object.clock.load(Ordering::Acquire) > time
 }
 
 impl Replay {
