@@ -15,7 +15,8 @@ int main(void) {
         _exit(0);
     }
     while (!ended) {
-        dprintf(1, "waiting\n"); /* a signal that comes here is lost */
+        dprintf(1, "waiting\n");
+        usleep(100000); /* a signal that comes here is lost */
         select(0, NULL, NULL, NULL, NULL);
     }
     wait(NULL);
