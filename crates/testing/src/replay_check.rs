@@ -34,11 +34,11 @@ pub fn create_inputs(folder: &Path) {
 }
 
 /// Records `command` into `scratch/trace`, and then deletes its inputs.
-fn record(command: &[&str], scratch: &Path) -> Ended {
+fn record(level: &str, command: &[&str], scratch: &Path) -> Ended {
     let (here, trace) = (scratch.join("inputs"), scratch.join("trace"));
     create_inputs(&here);
     let mut record = Command::new(crate::binary());
-    record.args(["record", "-o"]).arg(&trace).arg("--").args(command).current_dir(&here);
+    record.args(["record", "--level", level, "-o"]).arg(&trace).arg("--").args(command).current_dir(&here);
     let recorded = run(&mut record, LIMIT);
     let said = recorded.stderr.lines().find(|line| line.contains("recording stopped") || line.contains("not recorded"));
     assert!(said.is_none(), "{}: {said:?}", recorded.line);
@@ -47,9 +47,9 @@ fn record(command: &[&str], scratch: &Path) -> Ended {
 }
 
 /// Records `command` once in the directory of its inputs, then replays it with `flags` and without the inputs.
-fn record_and_replay(command: &[&str], flags: &[&str], scratch: &Path) -> Ended {
+fn record_and_replay(level: &str, command: &[&str], flags: &[&str], scratch: &Path) -> Ended {
     let (here, trace) = (scratch.join("inputs"), scratch.join("trace"));
-    let recorded = record(command, scratch);
+    let recorded = record(level, command, scratch);
     for number in 1..=replay_count() {
         let mut replay = Command::new(crate::binary());
         // A larger environment would move the stack of a native process.
@@ -69,7 +69,7 @@ fn record_and_replay(command: &[&str], flags: &[&str], scratch: &Path) -> Ended 
 pub fn check(varies: bool, command: impl Fn(&Path) -> Vec<String>) -> String {
     let scratch = tempfile::tempdir().expect("a folder");
     let words = command(scratch.path());
-    let (printed, differ) = record_and_replay_repeatedly(varies, &[], &words, scratch.path());
+    let (printed, differ) = record_and_replay_repeatedly("auto", varies, &[], &words, scratch.path());
     assert!(!varies || differ, "{words:?} printed the same in all recordings");
     printed
 }
@@ -94,23 +94,31 @@ fn differ(recordings: &[Vec<u8>]) -> bool {
 
 /// Records and replays `words` a few times. Returns the output of the first recording, and whether another one
 /// differed. If `varies` is set, records again until one does.
-fn record_and_replay_repeatedly(varies: bool, flags: &[&str], words: &[String], scratch: &Path) -> (String, bool) {
+fn record_and_replay_repeatedly(
+    level: &str,
+    varies: bool,
+    flags: &[&str],
+    words: &[String],
+    scratch: &Path,
+) -> (String, bool) {
     let words: Vec<&str> = words.iter().map(String::as_str).collect();
-    let mut recordings: Vec<Vec<u8>> = (0..runs()).map(|_| record_and_replay(&words, flags, scratch).stdout).collect();
+    let mut recordings: Vec<Vec<u8>> =
+        (0..runs()).map(|_| record_and_replay(level, &words, flags, scratch).stdout).collect();
     // This one only has to show that the output varies, so it needs no replay.
     if varies && recordings.len() == 1 {
-        recordings.push(record(&words, scratch).stdout);
+        recordings.push(record(level, &words, scratch).stdout);
         std::fs::remove_dir_all(scratch.join("trace")).expect("a writable trace");
     }
     // On a busy machine fewer events than usual may occur, in the same way twice.
     while varies && !differ(&recordings) && recordings.len() < RECORDINGS_MAX {
-        recordings.push(record_and_replay(&words, flags, scratch).stdout);
+        recordings.push(record_and_replay(level, &words, flags, scratch).stdout);
     }
     assert!(!recordings[0].is_empty(), "{words:?} prints nothing");
     (String::from_utf8_lossy(&recordings[0]).into_owned(), differ(&recordings))
 }
 
-/// Records and replays a guest that receives asynchronous signals while it runs user code.
+/// Records and replays a guest that receives asynchronous signals while it runs user code. The level is sync, where a replay
+/// must find their places by the registers.
 ///
 /// The guest's last argument is its run length, which is halved unless `RELIVE_LONG=1` is set. The length is doubled
 /// while no two recordings differ, because on a fast machine the guest may finish before any signal arrives.
@@ -122,7 +130,7 @@ pub fn check_async_signals(flags: &[&str], name: &'static str, arguments: &'stat
     let first = if long() { rounds } else { rounds / 2 };
     let differ = (0..RUN_LENGTHS_MAX).any(|times| {
         let words = [before, &[(first << times).to_string()]].concat();
-        record_and_replay_repeatedly(true, flags, &words, scratch.path()).1
+        record_and_replay_repeatedly("sync", true, flags, &words, scratch.path()).1
     });
     assert!(differ, "{words:?} printed the same in all recordings");
 }

@@ -5,6 +5,9 @@
 
 use relive_testing::sandbox::Sandbox;
 
+/// By default the program would be serial, where a handler runs as soon as it does natively.
+const SYNC: &[&str] = &["--level", "sync"];
+
 const WAITS: &str = r#"
 #include <errno.h>
 #include <poll.h>
@@ -94,13 +97,13 @@ fn check(recording: &[&str], how: &[&str], expected: &str) {
 #[test(full)]
 fn a_signal_deferred_to_a_wait_interrupts_it() {
     for how in ["poll", "select", "epoll", "sleep", "usleep", "nanosleep", "clock_nanosleep", "read", "recv"] {
-        check(&[], &[how], "was woken");
+        check(SYNC, &[how], "was woken");
         check(&["--order-only"], &[how], "was woken");
     }
 }
 
 #[test(full)]
 fn a_deferred_signal_does_not_interrupt_a_restartable_call() {
-    check(&[], &["poll", "restarts"], "was woken");
-    check(&[], &["recv", "restarts"], "slept");
+    check(SYNC, &["poll", "restarts"], "was woken");
+    check(SYNC, &["recv", "restarts"], "slept");
 }

@@ -295,10 +295,11 @@ fn unordered_futex_waits_get_a_warning() {
     let warning = |options: &[&str]| {
         let run = sandbox.relive([&["record"], options, &["./waits"]].concat());
         assert_eq!(run.status, Some(0), "{run:?}");
-        run.stderr.lines().nth(1).map(str::to_owned)
+        run.stderr.lines().skip_while(|line| !line.starts_with("relive: recorded to ")).nth(1).map(str::to_owned)
     };
     let line = warning(&["--order-only"]);
     assert_snapshot!(line.as_deref().unwrap_or_default(), @"relive: the program's threads waited for each other 1 time through direct futex calls, which this level does not order; if the replay diverges, record with --level serial");
     assert_eq!(warning(&["--level", "sync"]), line);
-    assert_eq!((warning(&["--quiet"]), warning(&["--level", "atomics"])), (None, None));
+    assert_eq!(warning(&["--level", "atomics"]), None);
+    assert_eq!(sandbox.relive(["record", "--quiet", "./waits"]).stderr, "");
 }

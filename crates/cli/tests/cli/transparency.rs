@@ -181,7 +181,7 @@ fn a_page_past_the_end_of_its_file_raises_sigbus_in_a_replay() {
 #[test]
 fn a_loop_that_spins_until_two_timers_have_ticked_replays() {
     let ticks = repetitions(25, 50).to_string();
-    Guest::build("timer_spin").check(&[&ticks]).assert_lines(1, "done");
+    Guest::build("timer_spin").check_with(&["--level", "sync"], &[&ticks]).assert_lines(1, "done");
 }
 
 #[test(full)]

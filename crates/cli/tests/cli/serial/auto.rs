@@ -23,8 +23,8 @@ fn a_pthread_program_runs_in_parallel() {
 #[test(full)]
 fn a_rust_program_is_serial_even_behind_a_script_unless_the_user_says_otherwise() {
     let sandbox = with_guest("hunt/lock_table.rs");
-    let line =
-        "relive: level serial, because program has threads and Rust code; --level sync runs its threads in parallel";
+    let line = "relive: level serial, because program has threads and Rust code; if it has no data races, --level atomics \
+                records it in parallel";
     assert_eq!(record(&sandbox, "sh -c './program fixed; ./program fixed'"), (line.to_owned(), "serial".to_owned()));
     succeeds(&sandbox, "$RELIVE replay trace");
     for flag in ["--level sync", "--order-only"] {
