@@ -39,7 +39,7 @@ pub use crate::gate::signals::replay::{
 };
 use crate::state::cell::OnlyCells;
 use crate::state::control;
-use crate::state::object_clock::{ObjectClock, pack_event};
+use crate::state::object_clock::ObjectClock;
 use crate::state::thread::{self, Thread};
 use crate::upcalls;
 pub(crate) use atomic::{derive_waits_for, leave_quickly, may_leave_quickly, try_enter_atomic};

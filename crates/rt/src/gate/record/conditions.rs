@@ -5,7 +5,7 @@
 //! counts only while that is the clock's value.
 
 use super::lock_deps::store_object_clock;
-use super::{exclusive, finish, prepare, recorder};
+use super::{finish, prepare, recorder};
 use crate::gate::schedule;
 use crate::state::object_clock::{ObjectClock, pack_event, thread_tag, unpack_event};
 use crate::state::thread::Thread;
@@ -72,12 +72,13 @@ pub unsafe fn wakes(mutex: *mut ObjectClock, condition: &ObjectClock) {
         // A replay must wait for the signal too, so the mutex's clock must not explain the timestamp.
         base = base.max(unlocked + 1);
     }
+    // No handler may run from here on, or its event would get the record above.
+    let time = stamp(base, unlocked).time;
+    thread.tally[Kind::Wake.family() as usize].update(|count| count + 1);
+    finish(thread, time, Kind::Wake);
     // SAFETY: as above.
-    let time = unsafe {
-        *clock = base.max(unlocked);
-        exclusive(clock, Kind::Wake);
-        *clock
-    };
+    unsafe { *clock = time };
+    schedule::recorded_event(thread, Kind::Wake);
     condition.clock.fetch_max(time, AcqRel);
     last_event(condition).store(pack_event(thread.index.get(), time), Relaxed);
 }
