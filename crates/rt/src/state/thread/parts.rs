@@ -70,6 +70,8 @@ pub struct Unused {
 pub(crate) struct AtomicState {
     /// The number of consecutive loads in a spin loop, and the thread's event count at the last one.
     pub(crate) spins: Cell<(u32, u64)>,
+    /// The addresses of the last of those loads.
+    pub(crate) polled: Cell<[usize; 4]>,
     /// In a recording: one more than the index of the shared line that the thread is reading, or 0.
     pub(crate) reading: AtomicU32,
     /// In a recording: the chunk of the last mark, the number of the event that would continue it, and its count.

@@ -138,7 +138,7 @@ fn try_shared_load(thread: &Thread, index: usize, line: &Line) -> bool {
 
 fn before_instruction(saved: &SavedRegisters) {
     if atomics::spins(saved) && control::mode() == Mode::Record {
-        back_off();
+        back_off(atomics::operand(saved));
     }
     let (address, pc) = (atomics::operand(saved), atomics::instruction_pc(saved));
     begin(address, atomics::only_reads(saved), pc);
@@ -150,14 +150,17 @@ fn before_instruction(saved: &SavedRegisters) {
 }
 
 /// Backs off in a spin loop that polls for another thread's store. After many rounds the thread pauses, so that the
-/// other thread can take the object's lock, and finally yields the CPU.
-fn back_off() {
+/// other thread can take the object's lock, and finally yields the CPU. A loop that goes through an array of atomics
+/// has the same instructions, but does not come back to an `address`.
+fn back_off(address: usize) {
     const SPINS_PER_PAUSE: u32 = 16;
     const SPINS_BEFORE_YIELD: u32 = 1024;
     let Some(thread) = active_thread() else { return };
     let (times, events) = thread.ordered_operation.spins.get();
     let now = thread.events();
-    let times = if now == events + 1 { times.saturating_add(1) } else { 0 };
+    let polled = thread.ordered_operation.polled.get();
+    thread.ordered_operation.polled.set([address, polled[0], polled[1], polled[2]]);
+    let times = if now == events + 1 && polled.contains(&address) { times.saturating_add(1) } else { 0 };
     thread.ordered_operation.spins.set((times, now));
     for _ in 0..(times / SPINS_PER_PAUSE).min(SPINS_PER_PAUSE) {
         core::hint::spin_loop();
