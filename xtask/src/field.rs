@@ -7,6 +7,7 @@
 mod checks;
 mod costs;
 mod options;
+mod parallel;
 mod report;
 mod step;
 mod workload;
@@ -45,6 +46,7 @@ pub(crate) fn command(args: &[String]) -> Outcome {
     if options.is_inside {
         let (path, report) = match options.task {
             Task::Recordings(count) => return record_all(&workloads, count, &relive, &folder),
+            Task::Parallel => return parallel::try_all(&workloads, &relive, &folder),
             Task::Costs => {
                 let plan = costs::Plan { folder, relive, baseline, runs: options.runs.unwrap_or(1) };
                 (COSTS_REPORT, costs::measure_all(&workloads, &options.sizes(), &plan)?)
@@ -84,8 +86,11 @@ fn in_namespace() -> Command {
 }
 
 fn prepare(workloads: &[Workload], options: &Options, folder: &Path) -> Outcome {
-    let largest = if options.sizes().contains(&Size::Long) { Size::Long } else { Size::Short };
-    let mut workloads: Vec<Workload> = workloads.iter().map(|workload| workload.in_size(largest)).collect();
+    let in_largest_size = |workload: &Workload| {
+        let is_long = options.sizes().contains(&Size::Long) || workload.parallel && options.task != Task::Costs;
+        workload.in_size(if is_long { Size::Long } else { Size::Short })
+    };
+    let mut workloads: Vec<Workload> = workloads.iter().map(in_largest_size).collect();
     if options.reuses_builds {
         workloads.retain(|workload| !workload.is_built(&folder.join(&workload.name)));
     }
@@ -125,7 +130,10 @@ fn try_all(workloads: &[Workload], relive: &Path, folder: &Path) -> Outcome<Stri
     let mut rows = Vec::new();
     for workload in workloads {
         let steps = step::Steps::new(&folder.join(&workload.name), relive)?;
-        let row = checks::try_workload(workload, &steps)?;
+        let mut row = checks::try_workload(workload, &steps)?;
+        if workload.parallel {
+            row.parallel = Some(parallel::try_workload(workload, &folder.join(&workload.name), relive)?);
+        }
         println!("{}", report::line(&row));
         rows.push(row);
     }

@@ -1,5 +1,6 @@
 //! What the field test does with one workload, and how it judges each step.
 
+use super::parallel::Parallel;
 use super::step::{Ended, Steps, Times};
 use super::workload::Workload;
 use crate::run::{Failure, Outcome};
@@ -40,6 +41,7 @@ pub(super) struct Row<'w> {
     pub(super) result: Verdict,
     /// `None` if relive left no trace of a run that succeeded.
     pub(super) recording: Option<Recording>,
+    pub(super) parallel: Option<Parallel>,
 }
 
 pub(super) struct Recording {
@@ -70,8 +72,9 @@ impl Fault {
 /// Runs all steps of `workload`.
 pub(super) fn try_workload<'w>(workload: &'w Workload, steps: &Steps) -> Outcome<Row<'w>> {
     let (native, expected) = run_natively(workload, steps)?;
-    let row = |result, recording| Row { workload, native_cpu_seconds: native.times.cpu, result, recording };
-    let recorded = record(workload, steps)?;
+    let row =
+        |result, recording| Row { workload, native_cpu_seconds: native.times.cpu, result, recording, parallel: None };
+    let recorded = record(workload, steps, "")?;
     if recorded.status != Some(0) {
         let kind = if steps.path("trace").exists() { "fails when recorded" } else { "refused" };
         return Ok(row(Err(fault(kind, &recorded)), None));
@@ -101,11 +104,11 @@ pub(super) fn try_workload<'w>(workload: &'w Workload, steps: &Steps) -> Outcome
     Ok(row(result, Some(Recording { level, cpu_seconds: recorded.times.cpu, bytes, analyses })))
 }
 
-fn relive(steps: &Steps, name: &str, arguments: &str, limit: Duration) -> Outcome<Ended> {
+pub(super) fn relive(steps: &Steps, name: &str, arguments: &str, limit: Duration) -> Outcome<Ended> {
     steps.run(name, &format!("exec \"$RELIVE\" {arguments}"), limit)
 }
 
-fn json(ended: &Ended) -> Value {
+pub(super) fn json(ended: &Ended) -> Value {
     serde_json::from_slice(&ended.stdout).unwrap_or_default()
 }
 
@@ -243,7 +246,17 @@ fn fault(kind: &'static str, ended: &Ended) -> Fault {
 
 /// Only records and replays. `expected` is the result of a native run.
 pub(super) fn try_recording(workload: &Workload, steps: &Steps, expected: &[u8]) -> Outcome<Result<Replayed, Fault>> {
-    let recorded = record(workload, steps)?;
+    try_recording_with("", workload, steps, expected)
+}
+
+/// The same with `options` for `relive record`.
+pub(super) fn try_recording_with(
+    options: &str,
+    workload: &Workload,
+    steps: &Steps,
+    expected: &[u8],
+) -> Outcome<Result<Replayed, Fault>> {
+    let recorded = record(workload, steps, options)?;
     if recorded.status != Some(0) {
         return Ok(Err(fault("fails when recorded", &recorded)));
     }
@@ -254,8 +267,8 @@ pub(super) fn try_recording(workload: &Workload, steps: &Steps, expected: &[u8])
     Ok(replayed.map(|replay| Replayed { level: level(workload, steps), record: recorded.times, replay }))
 }
 
-fn record(workload: &Workload, steps: &Steps) -> Outcome<Ended> {
-    relive(steps, "record", &format!("record -o {TRACE} -- {}", workload.command), workload.size.limit())
+pub(super) fn record(workload: &Workload, steps: &Steps, options: &str) -> Outcome<Ended> {
+    relive(steps, "record", &format!("record {options} -o {TRACE} -- {}", workload.command), workload.size.limit())
 }
 
 #[cfg(test)]

@@ -4,7 +4,7 @@ use super::workload::Size;
 use std::path::PathBuf;
 
 pub(super) const USAGE: &str = "\
-usage: cargo xtask field [OPTION…] [--recordings N] [NAME…]
+usage: cargo xtask field [OPTION…] [--recordings N | --parallel] [NAME…]
        cargo xtask field [OPTION…] --costs [--baseline FILE] [--runs N] [--size short|long] [NAME…]
 
 Runs the workloads of workloads/field/workloads.toml, or the named ones, and installs their Debian packages. A run of
@@ -14,6 +14,7 @@ all workloads writes bench/field.md. Each step's output and the trace stay in ta
   --reuse          do not build a workload again, unless its build commands have changed
   --commands       only print the folder and the command of each workload
   --recordings N   only record and replay, N times, each time with an empty cache
+  --parallel       only try recordings with --level atomics
 
 With --costs, it measures the CPU and wall time of recording and replay, in a short and a long size. A run of all
 workloads in both sizes, without --relive and --baseline, writes bench/costs.md. Each step's output stays in
@@ -32,6 +33,7 @@ pub(super) enum Task {
     #[default]
     Test,
     Recordings(u32),
+    Parallel,
     Costs,
 }
 
@@ -58,6 +60,7 @@ impl Options {
                 "--recordings" if options.task == Task::Test => {
                     options.task = Task::Recordings(args.next()?.parse().ok()?);
                 }
+                "--parallel" if options.task == Task::Test => options.task = Task::Parallel,
                 "--costs" if options.task == Task::Test => options.task = Task::Costs,
                 "--relive" => options.relive = Some(args.next()?.into()),
                 "--baseline" => options.baseline = Some(args.next()?.into()),

@@ -1,6 +1,7 @@
 //! Writes the results of the field test as Markdown.
 
 use super::checks::{BUDGET_BASE, BUDGET_FACTOR, Fault, HUNT, Row, Verdict};
+use super::parallel::{self, RECORDINGS, TIMED_RUNS};
 use super::workload::Size;
 use crate::bench::machine::Machine;
 
@@ -22,6 +23,7 @@ pub(super) fn page(machine: &Machine, rows: &[Row]) -> String {
         }
     }
     let failures = if failures.is_empty() { "None.".to_owned() } else { failures.join("\n") };
+    let parallel = parallel::summary(rows.iter().filter_map(|row| row.parallel.as_ref()));
     format!(
         "# relive on real software
 
@@ -31,8 +33,10 @@ pub(super) fn page(machine: &Machine, rows: &[Row]) -> String {
 The first recording replays for {replayed} of {total} [workloads](../workloads/field/workloads.toml), and every step \
 succeeds for {flawless}.
 
-| workload | what it runs | native CPU time | result | level | recorded, over native | trace | `races` | `locks` | gdb | `hunt` |
-|---|---|---|---|---|---|---|---|---|---|---|
+{parallel}
+
+| workload | what it runs | native CPU time | result | level | recorded, over native | trace | `races` | `locks` | gdb | `hunt` | in parallel |
+|---|---|---|---|---|---|---|---|---|---|---|---|
 {table}
 
 ## Method
@@ -46,8 +50,9 @@ loopback. The runs are short, so the ratios of CPU time include relive's start-u
 | `races`, `locks` | The command says that it found something, or none, or that possible races are undecided. Whether a finding is real is not checked. |
 | gdb | gdb goes to the end of the first process, or of the process or rank that the workload names, and steps back by one instruction. |
 | `hunt` | `relive {HUNT}` makes at least one run, and none fails. The cell has the number of runs. |
+| in parallel | Rust, C++ and OpenMP programs are recorded {RECORDINGS} times with `--level atomics`, and the cell says how many of those replay. If `relive doctor` says that all atomic accesses are known, the program is called complete, and is recorded {RECORDINGS} more times while a thread for each processor spins. Then come the wall time of a recording and of its first replay, over the native one: in the workload's long size, with a filled cache, as medians of {TIMED_RUNS} runs. A program that is not complete is timed once, and without a replay. |
 
-Each of the last four gets {BUDGET_BASE:?} plus {BUDGET_FACTOR} times the native CPU time. The size of a trace is its space on disk.
+Each of `races`, `locks`, gdb and `hunt` gets {BUDGET_BASE:?} plus {BUDGET_FACTOR} times the native CPU time. The size of a trace is its space on disk.
 
 ## Failures
 
@@ -65,6 +70,7 @@ pub(super) fn line(row: &Row) -> String {
         cells.push(format!("{:.1}", recording.cpu_seconds / row.native_cpu_seconds));
         cells.push(size(recording.bytes));
         cells.extend(recording.analyses.iter().map(|(_, verdict)| cell(verdict)));
+        cells.push(row.parallel.as_ref().map(ToString::to_string).unwrap_or_default());
     }
     format!("| {} |", cells.join(" | "))
 }
@@ -90,7 +96,8 @@ fn faults<'r>(row: &'r Row) -> Vec<(&'static str, &'r Fault)> {
             verdicts.extend(recording.analyses.iter().map(|(name, verdict)| (*name, verdict)));
         }
     }
-    verdicts.into_iter().filter_map(|(name, verdict)| Some((name, verdict.as_ref().err()?))).collect()
+    let faults = verdicts.into_iter().filter_map(|(name, verdict)| Some((name, verdict.as_ref().err()?)));
+    faults.chain(row.parallel.iter().filter_map(|it| Some(("in parallel", it.broken_promise()?)))).collect()
 }
 
 /// A message as a code span, in which nothing that a program printed can become markup.

@@ -73,6 +73,12 @@ impl Steps {
         Ok(())
     }
 
+    /// Removes the trace, and keeps the cache.
+    pub(super) fn remove_only_trace(&self) -> Outcome {
+        let trace = self.path("trace");
+        if trace.exists() { fs::remove_dir_all(&trace).map_err(at(&trace)) } else { Ok(()) }
+    }
+
     /// Runs the shell command `line`. Its output stays in `$RUN/NAME.out` and `$RUN/NAME.err`.
     pub(super) fn run(&self, name: &str, line: &str, limit: Duration) -> Outcome<Ended> {
         let stdout = self.path(&format!("{name}.out"));

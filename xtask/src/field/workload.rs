@@ -24,6 +24,8 @@ pub(super) struct Workload {
     pub(super) result: Option<String>,
     pub(super) rank: Option<u32>,
     pub(super) process: Option<String>,
+    #[serde(default)]
+    pub(super) parallel: bool,
     pub(super) long: Long,
     /// The size that `command` and `result` belong to.
     #[serde(skip)]
