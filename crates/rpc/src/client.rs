@@ -112,6 +112,9 @@ where
             async { response.await.map(|response| response.map(Body::new)).map_err(into_status) }
         };
         let Some(task) = caller(self.own_task.as_ref()) else { return Box::pin(send(channel, request)) };
+        if task.history().is_at_drop() {
+            return Box::pin(std::future::pending());
+        }
         let call = Call::begin(task, RpcEvent::Request, request.uri().path());
         if call.task.is_replayed() && request.headers().contains_key(headers::TIMEOUT) {
             call.task.log(RpcEvent::Timed, &call.id);

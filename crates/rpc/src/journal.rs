@@ -6,12 +6,13 @@
 use crate::check::Fields;
 use crate::lock;
 use crate::plan::{Plan, paced_mark};
+use crate::task::Task;
 use relive_interface::{LogRpcEvent, Mode, Recorded, Rpc, RpcEvent, RpcExtension, Slice, Tape};
-use relive_tape::rpc::{Check, Encoder, Note, Record, RequestId};
-use std::collections::{BTreeMap, HashSet};
+use relive_tape::rpc::{Check, Encoder, Note, Record, RequestId, TaskId};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::fmt::Display;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Mutex, MutexGuard};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 use tokio::runtime::{Handle, RuntimeFlavor};
 
@@ -27,6 +28,8 @@ pub(crate) struct Journal {
     writer: Mutex<Writer>,
     /// Tasks that the replay has started and that must end before the processor does.
     background: AtomicUsize,
+    /// In a replay: the tasks of [`crate::spawn`] that are running.
+    pub(crate) spawned: Mutex<HashMap<TaskId, Arc<Task>>>,
 }
 
 pub(crate) struct Writer {
@@ -84,8 +87,7 @@ impl Journal {
         };
         let (name, event_log) = (name.to_owned().leak(), relive_interface::rpc_event_log());
         let extension = relive_interface::rpc_extension();
-        let journal =
-            Self { name, plan, runtime, extension, event_log, writer: Mutex::new(writer), background: 0.into() };
+        let journal = Self { name, plan, runtime, extension, event_log, writer: Mutex::new(writer), background: 0.into(), spawned: Mutex::default() };
         journal.event(extension.and(Some(&Record::Check(Check::Begin))));
         // Handlers and calls may outlive the `Processor`, and the tape lasts until the process ends.
         Some(Box::leak(Box::new(journal)))

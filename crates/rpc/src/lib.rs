@@ -75,6 +75,7 @@ mod plan;
 mod primitives;
 mod processor;
 mod remote;
+mod running;
 mod server;
 mod task;
 mod tracker;

@@ -89,6 +89,9 @@ impl<T: ?Sized> Mutex<T> {
         let Some(task) = self.recorded_task() else {
             return MutexGuard { value: self.value.lock().await, name: &self.name, holder: None };
         };
+        if task.history().is_at_drop() {
+            return std::future::pending().await;
+        }
         let mut attempt = Attempt(Call::begin(Arc::clone(&task), RpcEvent::LockRequest, &self.name));
         let call = &mut attempt.0;
         let value = if task.is_replayed() { self.replay(call).await } else { self.record(call).await };

@@ -71,6 +71,8 @@ pub(crate) struct Notes {
     pub(crate) cut_request: Option<Cut>,
     pub(crate) cancellation: Option<Cancellation>,
     pub(crate) has_panicked: bool,
+    /// For a spawned task that did not end: the number of beginnings and ends of its calls.
+    pub(crate) dropped_after: Option<u64>,
     /// The version of the mutex for each attempt to lock one that succeeded.
     pub(crate) versions: BTreeMap<u64, u64>,
     details: BTreeMap<u64, Details>,
@@ -100,7 +102,7 @@ impl Notes {
             }
             Note::Panicked => self.has_panicked = true,
             Note::Locked { request, version } => _ = self.versions.insert(request, version),
-            Note::Finished { .. } => {}
+            Note::Finished { events } => self.dropped_after = Some(events),
         }
     }
 }
@@ -127,7 +129,7 @@ impl Plan {
                             plan.admissions.entry(entry).or_default().push((request, method));
                         }
                     }
-                    Record::Note(_, Note::Finished { events }) => {
+                    Record::Note(task, Note::Finished { events }) if task.path.len() == 1 => {
                         plan.orderly.extend(recording.has_exited.then(|| recording.name.clone()));
                         plan.finished_at = plan.finished_at.or(is_own.then_some(events));
                     }

@@ -1,5 +1,6 @@
 //! The primitives whose results depend on timing: `spawn` with `test_spawn`, `timeout`, and `nondet`.
 
+use crate::running::Running;
 use crate::task::{Context, Task, main_journal, next};
 use crate::tracker::{self, Tracker};
 use relive_interface::{RpcEvent, Value};
@@ -46,6 +47,8 @@ pub fn nondet<T: Value>(source: impl FnOnce() -> T) -> T {
             return value;
         }
         Some(None) => format!("task {} calls nondet for another type than in the recording", task.id),
+        // The recording dropped the task before it came here, and the task can make no call with the value.
+        None if task.history().is_at_drop() => return source(),
         None => format!("task {} calls nondet more often than in the recording", task.id),
     };
     if !task.may_overrun() {
@@ -88,10 +91,11 @@ where
             tracker::step(1);
             let (child, number) = parent.spawned_child();
             parent.log(RpcEvent::Spawn, &child.id);
-            let (task, future) = (Arc::clone(&child), Context::Task(Arc::clone(&child)).scope(future));
+            let running = Running::new(Arc::clone(&child));
+            let future = Context::Task(Arc::clone(&child)).scope(future);
             let handle = tokio::spawn(async move {
                 let result = future.await;
-                task.log(RpcEvent::End, "");
+                running.end();
                 result
             });
             (handle, Some((parent, number, child)))

@@ -133,7 +133,11 @@ impl Drop for Processor {
         let Some(main) = &self.main else { return };
         match &main.journal.plan {
             None => main.journal.store(&main.record(Note::Finished { events: main.journal.events() })),
-            Some(plan) => plan.finished_at.into_iter().for_each(|events| main.journal.catch_up(events)),
+            Some(plan) => {
+                let Some(events) = plan.finished_at else { return };
+                main.journal.catch_up(events);
+                crate::running::catch_up(main.journal);
+            }
         }
     }
 }

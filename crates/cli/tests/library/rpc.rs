@@ -295,3 +295,19 @@ fn a_result_that_cannot_be_kept_back_is_a_divergence() {
     let replayed = site.run("rm gap_ms; printf 500 > slow_ms; relive replay T").expect_code(125);
     expect_message(&replayed, &["expired in the recording, but its future has a result already"]);
 }
+
+#[test(full)]
+fn a_task_that_outlives_the_main_task_makes_its_recorded_calls() {
+    let site = with_rust("polls").isolated();
+    let cases = [
+        // The call ends after the drop of the `Processor`, and would end after the process in the replay.
+        ("printf 20 > gap_ms; printf 500 > linger_ms", "printf 100 > gap_ms; printf 0 > linger_ms"),
+        // The task never comes to its call, but would in the replay.
+        ("printf 60000 > slow_ms", "printf 0 > slow_ms; printf 100 > main_ms"),
+    ];
+    for (recording, replay) in cases {
+        let recorded = site.run(&format!("rm -rf T *_ms; {recording}; $RECORD T ./program outlive")).expect_code(0);
+        site.run(replay).expect_code(0);
+        site.expect_replays(&recorded, 1);
+    }
+}

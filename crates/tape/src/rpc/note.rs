@@ -57,7 +57,8 @@ pub enum Note {
     Cancelled { point: Point, received: u64, has_read_all: bool, sent: Option<u64> },
     /// This handler has panicked.
     Panicked,
-    /// The main task has dropped its `Processor`, which had completed `events` events by then.
+    /// The main task has dropped its `Processor`, which had completed `events` events by then. For a spawned task:
+    /// the runtime has dropped it before its end, after `events` beginnings and ends of its calls.
     Finished { events: u64 },
     /// The task has locked a mutex that had been locked `version` times before. The attempt counts as call `request`.
     Locked { request: u64, version: u64 },

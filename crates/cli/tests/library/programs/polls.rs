@@ -86,6 +86,17 @@ pub(super) async fn run(case: &str) {
             grpc.client_streaming(request, path, Codec::default()).await.unwrap().into_inner()
         }
         "call" => persist(async { call(client, "Last", Request::new(String::new())).await.unwrap() }).await,
+        "outlive" => {
+            // The task's call ends after the drop of the `Processor` if `linger_ms` is long enough.
+            relive_rpc::spawn(async move {
+                pause("slow_ms").await;
+                call(client, "Last", Request::new(String::new())).await.unwrap();
+            });
+            pause("main_ms").await;
+            drop(processor);
+            pause("linger_ms").await;
+            String::new()
+        }
         _ => {
             let unordered = tokio::spawn(prices().fold(String::new(), |_, price| price));
             persist(async { unordered.await.unwrap() }).await
