@@ -87,7 +87,16 @@ impl Journal {
         };
         let (name, event_log) = (name.to_owned().leak(), relive_interface::rpc_event_log());
         let extension = relive_interface::rpc_extension();
-        let journal = Self { name, plan, runtime, extension, event_log, writer: Mutex::new(writer), background: 0.into(), spawned: Mutex::default() };
+        let journal = Self {
+            name,
+            plan,
+            runtime,
+            extension,
+            event_log,
+            writer: Mutex::new(writer),
+            background: 0.into(),
+            spawned: Mutex::default(),
+        };
         journal.event(extension.and(Some(&Record::Check(Check::Begin))));
         // Handlers and calls may outlive the `Processor`, and the tape lasts until the process ends.
         Some(Box::leak(Box::new(journal)))
