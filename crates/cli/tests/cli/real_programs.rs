@@ -94,7 +94,7 @@ fn lbzip2() {
     check("lbzip2", &["lbzip2", "-n", "4", "-1", "-c", "-k", "in"]);
 }
 
-#[test(full)]
+#[test(long)]
 fn pixz() {
     needs::program("pixz").require();
     check("pixz", &["sh", "-c", "exec pixz -t -p 4 -1 < in"]);
@@ -110,7 +110,7 @@ fn zstd() {
     check("zstd", &["zstd", "-q", "-T4", "-B1048576", "-9", "-c", "in"]);
 }
 
-#[test(full)]
+#[test(long)]
 fn plzip() {
     check("plzip", &["plzip", "-n", "4", "-1", "-B", "1MiB", "-c", "in"]);
 }
@@ -120,7 +120,7 @@ fn sort() {
     check("sort", &["sort", "--parallel=4", "-S", "256M", "in"]);
 }
 
-#[test(full)]
+#[test(long)]
 fn seven_zip() {
     check("7zz", &["7zz", "a", "-bd", "-tbzip2", "-mmt=4", "-mx=1", "-so", "-an", "in"]);
 }

@@ -113,7 +113,7 @@ fn memcached_replays_at_the_sync_level_without_its_maintenance_threads() {
 }
 
 /// Its maintenance threads read a clock in a plain variable, and the lengths of lists without their lock.
-#[test(full)]
+#[test(long)]
 fn memcached_never_differs_silently_at_the_sync_level() {
     check_memcached(Promise::SyncReplaysOrReports, &[]);
 }

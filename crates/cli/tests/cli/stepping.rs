@@ -134,7 +134,7 @@ fn a_parallel_recording_takes_a_signal_at_every_instruction() {
     check(Some("--level=sync"), one_signal, 30, FEW);
 }
 
-#[test(full)]
+#[test(long)]
 fn a_parallel_recording_takes_a_signal_in_every_kind_of_call() {
     check(Some("--level=sync"), one_signal, 20, &[]);
 }
@@ -144,7 +144,7 @@ fn a_parallel_recording_takes_a_second_signal_during_a_delivery() {
     check(Some("--level=sync"), two_signals, 100, &["mutex", "contended_semaphore"]);
 }
 
-#[test(full)]
+#[test(long)]
 fn a_signal_arrives_at_the_entry_of_each_system_call() {
     for level in ["--level=sync", "--level=serial"] {
         check(Some(level), at_system_calls, usize::MAX, &["raise", "kill", "contended_mutex"]);

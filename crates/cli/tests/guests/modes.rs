@@ -27,7 +27,8 @@ pub(crate) fn tests() -> Vec<Test> {
 /// another way; `RELIVE_LONG=1` adds all the rest.
 fn tier(guest: &Guest, mode: Mode) -> Tier {
     const MAIN: &[Mode] = &[Mode::Replay, Mode::Environment, Mode::Serial];
-    const VARIANTS: &[Mode] = &[Mode::Native, Mode::Dbi, Mode::Gdb, Mode::Chaos, Mode::Driven];
+    const VARIANTS: &[Mode] =
+        &[Mode::Native, Mode::Record, Mode::Syscall, Mode::Dbi, Mode::Gdb, Mode::Chaos, Mode::Driven];
     if mode == Mode::Atomics && guest.more_learn_runs > 0 {
         Tier::Long
     } else if mode == Mode::DebugInfoOnly || chosen(guest, MAIN) == Some(mode) {

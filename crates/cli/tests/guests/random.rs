@@ -53,7 +53,7 @@ fn replays_keep_the_order_fourth_part() {
     replays_keep_the_order(3);
 }
 
-#[test(full)]
+#[test(long)]
 fn gdb_finds_the_same_states_in_both_directions() {
     needs::GDB.require();
     let (interpreter, compared) = (trial::interpreter(), std::cell::Cell::new(0));
@@ -83,7 +83,7 @@ fn programs_with_data_races_and_atomics_replay_under_chaos() {
     racy_programs_replay([2, 3], Level::Chaos);
 }
 
-#[test(full)]
+#[test(long)]
 fn a_search_never_succeeds_with_other_output() {
     let interpreter = trial::interpreter();
     let wanted = if relive_testing::long() { 200 } else { 12 };
@@ -105,7 +105,7 @@ fn a_search_never_succeeds_with_other_output() {
 }
 
 /// A deterministic program would replay correctly without any recording, and so would prove nothing.
-#[test(full)]
+#[test(long)]
 fn many_programs_have_more_than_one_outcome() {
     let interpreter = trial::interpreter();
     let varies = |seed: &u64| {

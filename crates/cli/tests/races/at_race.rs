@@ -217,7 +217,7 @@ fn check_long(flags: &[&str], early: u32, before: &str, within: &str) {
     }
 }
 
-#[test(full)]
+#[test(long)]
 fn gdb_reaches_a_race_after_millions_of_iterations() {
     check_long(&[], 1_900_000, "", "");
 }
@@ -233,7 +233,7 @@ fn one_threads_breakpoint_does_not_stop_hit_counting_in_others() {
     check_long(&[], 300, "pthread_barrier_wait(&barrier)", "");
 }
 
-#[test(full)]
+#[test(long)]
 fn hit_counting_continues_across_syscalls_traps_and_handlers() {
     let within = "if (round == 5) { getppid(); __builtin_ia32_rdtsc(); if (!sigsetjmp(back, 1)) __asm__(\"ud2\"); }";
     check_long(&[], 1_900_000, "signal(SIGUSR2, handler); raise(SIGUSR2); usleep(10)", within);

@@ -6,22 +6,30 @@
 use crate::judge;
 use crate::table::{Case, Table};
 use relive_testing::runner::{Test, Tier, skip};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::OnceLock;
 
 /// The runs of a case are variants with the same races. Without `RELIVE_LONG=1`, one in this many is tested.
 const VARIANTS_PER_TEST: usize = 8;
+/// So are the cases of a program that has more than this, such as one for each string function: one in three is tested.
+const ALL_CASES_UP_TO: usize = 12;
 
 /// One test for each run of each case. The quick tier has the first one of each program.
 pub(crate) fn tests() -> Vec<Test> {
     let mut tests = Vec::new();
-    let mut programs = BTreeSet::new();
+    let mut counts = BTreeMap::new();
     for case in &Table::of_guests().cases {
+        let count = counts.entry(&case.guest).or_insert(0usize);
+        *count += 1;
+        let is_sampled = *count <= ALL_CASES_UP_TO || count.is_multiple_of(3);
         for (index, run) in case.runs.iter().enumerate() {
             let name = case.name(run);
-            let tier = if programs.insert(&case.guest) {
+            let tier = if *count == 1 && index == 0 {
                 Tier::Quick
-            } else if index % VARIANTS_PER_TEST == 0 || case.every_run || known_failures().contains_key(&*name) {
+            } else if is_sampled && index % VARIANTS_PER_TEST == 0
+                || case.every_run
+                || known_failures().contains_key(&*name)
+            {
                 Tier::Full
             } else {
                 Tier::Long

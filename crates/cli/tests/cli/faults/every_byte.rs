@@ -120,7 +120,7 @@ fn every_length_of_a_data_file_gives_a_prefix_or_an_error() {
     }
 }
 
-#[test(full)]
+#[test(long)]
 fn every_length_of_a_finished_trace_is_an_error() {
     let sample = SampleTrace::finished();
     let copy = sample.copy();

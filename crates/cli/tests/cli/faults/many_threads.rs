@@ -29,7 +29,7 @@ fn a_thousand_threads_alive_at_once() {
     check("crowd", &[ALIVE]);
 }
 
-#[test(full)]
+#[test(long)]
 fn very_many_threads_in_sequence() {
     check("parade", &[if relive_testing::long() { IN_SEQUENCE_LONG } else { IN_SEQUENCE }, "1000"]);
 }

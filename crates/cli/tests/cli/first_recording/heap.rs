@@ -36,7 +36,7 @@ fn ending(run: &Run) -> (Option<i32>, Option<String>) {
     (run.status, run.stderr.lines().find(is_of_glibc).map(str::to_owned))
 }
 
-#[test(full)]
+#[test(long)]
 fn random_heap_errors_end_as_they_do_natively() {
     let sandbox = sandbox_with("random_heap_error.c", "");
     let mut stable = 0;

@@ -91,7 +91,7 @@ fn threads_that_wait_for_each_others_openmp_locks_are_a_deadlock() {
     assert!(found.contains(&format!("openmp.c:{}", line_of("mpi/openmp.c", "/* deadlock */"))), "{found}");
 }
 
-#[test(full)]
+#[test(long)]
 fn a_race_between_openmp_threads_is_found_from_an_order_trace() {
     let place = format!("openmp.c:{} writes unguarded", line_of("mpi/openmp.c", "/* race */"));
     for compiler in ["gcc", "clang"] {

@@ -19,7 +19,7 @@ fn relive_runs_under_the_launcher(mpi: Mpi) {
 
 for_both!(relive_runs_under_the_launcher(full));
 
-#[test(full)]
+#[test(long)]
 fn a_job_of_several_programs_goes_into_the_store() {
     let site = Mpi::Mpich.site_with("mpi/receives.c");
     let recorded = site.run("relive record $MPIRUN -n 1 ./guest : -n 2 sh -c 'exec ./guest'").expect_code(0).text();
@@ -41,7 +41,7 @@ fn a_program_without_a_launcher_is_one_rank() {
     }
 }
 
-#[test(full)]
+#[test(long)]
 fn ranks_on_two_hosts_write_to_local_folders_that_are_joined() {
     let site = Mpi::Open.site_with("mpi/receives.c");
     let on_two_hosts = |line: &str| site.run(&format!("\"$GUESTS\"/mpi/two_hosts.sh {line}"));

@@ -109,18 +109,18 @@ fn fortran_with_open_mpi() {
     fortran(Mpi::Open, "mpif90.openmpi", ["", "-DF08"]);
 }
 
-#[test(full)]
+#[test(long)]
 fn fortran_with_mpich() {
     fortran(Mpi::Mpich, "mpif90.mpich", ["-DF08", ""]);
 }
 
-#[test(full)]
+#[test(long)]
 fn mpi4py() {
     needs::MPI4PY.require();
     check(&Mpi::Open.site(), "/usr/bin/python3 \"$GUESTS\"/mpi/workers.py");
 }
 
-#[test(full)]
+#[test(long)]
 fn numpy_with_its_threads_is_loaded_after_mpi_init() {
     needs::MPI4PY.require();
     needs::NUMPY.require();

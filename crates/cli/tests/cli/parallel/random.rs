@@ -53,7 +53,7 @@ fn cpp_from_clang() {
     check("clang++ -g -pthread -O", &[Dialect::Cpp]);
 }
 
-#[test(full)]
+#[test(long)]
 fn rust_with_line_tables() {
     check("rustc --edition 2021 -C overflow-checks=no -C debuginfo=line-tables-only -C opt-level=", &[Dialect::Rust]);
 }

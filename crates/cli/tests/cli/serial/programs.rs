@@ -114,7 +114,7 @@ fn java_threads_without_a_flag() {
     check(&sandbox, "", "java Threads 20000", 2);
 }
 
-#[test(full)]
+#[test(long)]
 fn node_with_a_worker_without_a_flag() {
     const SCRIPT: &str = "
         const { Worker, isMainThread, workerData } = require('worker_threads');

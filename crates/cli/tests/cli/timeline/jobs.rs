@@ -62,7 +62,7 @@ fn messages_follow_the_ranks_of_their_communicator(mpi: Mpi) {
     assert!(report["prediction"]["length_ns"].as_u64() > report["length_ns"].as_u64(), "{report}");
 }
 
-#[test(full)]
+#[test(long)]
 fn wildcard_receives_have_arrows_in_both_kinds_of_trace_and_on_the_page() {
     let site = Mpi::Mpich.site_with("timeline/ranks.c");
     for option in ["--messages", ""] {

@@ -74,7 +74,7 @@ fn a_deadlock_is_marked() {
     assert!(has(&seen["dark"]["colours"], "alarm") && seen["errors"] == json!([]), "{seen}");
 }
 
-#[test(full)]
+#[test(long)]
 fn a_long_run_is_summed_up_outside_a_window_of_single_events() {
     const NUMBERS_OF_EVENT: usize = 10;
     let site = recorded("pool.c", "50000 dense");

@@ -21,7 +21,7 @@ fn freed_memory_is_poisoned_in_some_runs_and_in_their_replays() {
     finds(&sandbox, "-n3 ./program poison", 1);
 }
 
-#[test(full)]
+#[test(long)]
 fn narrow_windows_are_found() {
     for (guest, status) in
         [("freed_job.c", 139), ("freed_session.c", 139), ("many_workers.c", 134), ("text_busy.rs", 101)]
