@@ -54,6 +54,8 @@ const EXIT_TIMEOUT: Duration = Duration::from_millis(900);
 const TRANSLATED_SLOWDOWN: u32 = 8;
 /// The slowdown that the watchdog allows under the race detector, and if threads stop at racing accesses.
 const DETECTOR_SLOWDOWN: u32 = 25;
+/// What the watchdog adds if the accesses around a switch are reported. Their cost does not depend on the run's length.
+const INSPECTION_TIME: Duration = Duration::from_secs(30);
 /// How long the other threads may keep running after a divergence during race analysis. Then the replay is ended
 /// anyway.
 const OTHER_THREADS_TIMEOUT: Duration = Duration::from_secs(10);
@@ -206,8 +208,9 @@ impl Run<'_> {
             _ => 1,
         };
         let have_calls = self.replayer.selection.have_calls(self.replayer.recording());
-        let watch = Watchdog::new(totals, self.duration() * slower, self.policy.is_derived(), Instant::now());
         let instrument = &self.replayer.instrument;
+        let extra = if instrument.inspection.is_some() { INSPECTION_TIME } else { Duration::ZERO };
+        let watch = Watchdog::new(totals, self.duration() * slower + extra, self.policy.is_derived(), Instant::now());
         watch.with_calls(have_calls).watching(instrument.watched).expecting(instrument.stuck_spin)
     }
 
