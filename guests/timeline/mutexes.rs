@@ -1,4 +1,4 @@
-//! A deadlock of Rust's mutexes, which are futex words and have no owner.
+//! A deadlock of Rust's mutexes, which are futex words and do not store their holder.
 use std::sync::{Barrier, Mutex};
 
 static LOCKS: [Mutex<u32>; 2] = [Mutex::new(0), Mutex::new(0)];

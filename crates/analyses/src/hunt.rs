@@ -5,6 +5,7 @@
 //! detector, whose reports name the instructions at which a preemption matters most.
 
 mod budget;
+mod differences;
 mod edits;
 mod files;
 mod findings;
@@ -17,6 +18,7 @@ mod runners;
 mod script;
 mod shrink;
 mod trials;
+mod visit;
 
 use budget::Budget;
 use files::RunFiles;
@@ -106,6 +108,8 @@ pub struct Found {
     pub output: [PathBuf; 2],
     /// `None` if they were not logged, or were too many.
     thread_runs: Option<Vec<ThreadRun>>,
+    /// The times and random words that it has read, each after its tag.
+    inputs: Vec<[u64; 2]>,
 }
 
 /// What the runs that passed have shown.
@@ -126,6 +130,12 @@ pub struct Summary {
     /// What relive has said during the first of them, such as that a program was not recorded.
     pub warnings: Vec<String>,
     longest_run: Duration,
+}
+
+impl Summary {
+    fn longest_run(&self) -> Option<Duration> {
+        Some(self.longest_run).filter(|time| !time.is_zero())
+    }
 }
 
 /// How a hunt ended.
@@ -260,7 +270,8 @@ impl Hunt<'_> {
         let delay = (self.budget.shortest_run() * 2 + DELAY_MIN)
             .min(self.options.timeout.saturating_sub(self.summary.longest_run) / 4);
         let steered = if run.is_multiple_of(2) { self.knowledge.next_candidate(delay) } else { None };
-        let plan = steered.unwrap_or_else(|| self.knowledge.plan(seed));
+        let mut plan = steered.unwrap_or_else(|| self.knowledge.plan(seed));
+        plan.longest_run = self.summary.longest_run();
         RunPlan {
             run,
             files: RunFiles(self.options.scratch.join(run.to_string())),
@@ -268,6 +279,7 @@ impl Hunt<'_> {
             plan,
             timeout: self.options.timeout,
             script: &[],
+            given: None,
         }
     }
 

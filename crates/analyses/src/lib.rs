@@ -2,7 +2,9 @@
 //! [`hunt`], which makes its own recordings.
 #![forbid(unsafe_code)]
 
+pub mod core_dump;
 pub mod hunt;
+pub mod logical;
 pub mod races;
 pub mod search;
 pub mod timeline;

@@ -58,7 +58,8 @@ pub fn logged_replay(replayer: &Replayer, logs: &EventLogs, races: Option<&Saved
         let member = members.get(&process.index);
         let name = member.map(|member| member.name()).unwrap_or_default();
         let forked_from = member.and_then(|it| if let Origin::Fork(parent) = it.origin { Some(parent) } else { None });
-        (process.index, source::Process { pid: process.pid, name, has_ended, forked_from })
+        let status = if let End::Exited { code, .. } = process.end { Some(code) } else { None };
+        (process.index, source::Process { pid: process.pid, name, has_ended, status, forked_from })
     });
     Ok(source::Replay {
         log: fs::read(logs.log(rank.unwrap_or(0)))?,

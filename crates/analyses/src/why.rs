@@ -4,6 +4,7 @@
 
 mod condition;
 mod follow;
+mod go;
 mod layout;
 mod naming;
 mod past;
@@ -11,6 +12,7 @@ mod report;
 mod start;
 mod value;
 
+use crate::logical::{self, LogicalError, Reader};
 use layout::Layout;
 use naming::Namer;
 use past::Past;
@@ -21,6 +23,7 @@ use relive_findings::Options;
 use relive_findings::names::lookup::LookupError;
 use relive_host::launch::signals::BlockedSignals;
 use relive_host::launch::supervise::Outcome;
+use relive_languages::{Language, exceptions};
 use relive_session::replay::Replayer;
 use relive_store::failure::FailedProcess;
 use relive_store::source_facts;
@@ -28,6 +31,10 @@ use relive_trace::control::debugger::Moment;
 use relive_trace::layout::fatal::is_crash_signal;
 pub use report::{Action, Chain, End, Explanation, Failure, Link, Site};
 use std::cell::RefCell;
+use std::fs::File;
+use std::os::unix::fs::FileExt;
+use std::sync::Arc;
+use std::time::Instant;
 
 /// The exit status of a Rust program or test that has panicked.
 const PANIC_STATUS: i32 = 101;
@@ -97,6 +104,8 @@ pub struct Question<'a> {
     pub process: &'a FailedProcess,
     /// The variable or address to follow, in place of the value that the failure suggests.
     pub value: Option<&'a str>,
+    /// No chain is followed beyond this time.
+    pub deadline: Option<Instant>,
     /// Is called many times a second.
     pub progress: &'a dyn Fn(Progress),
 }
@@ -115,10 +124,25 @@ pub fn explain(replayer: Replayer, question: &Question<'_>) -> Result<Explanatio
     if !replayer.recording().manifest.environment_recorded {
         return Err(WhyError::NeedsInputs);
     }
-    if replayer.recording().process_count() == 1 {
-        return explain_selected(&replayer, question);
+    let mut replayer = logical::for_process(replayer, question.process.number)?;
+    let output = Arc::new(tempfile::tempfile().map_err(EngineError::from)?);
+    if matches!(question.process.outcome, Some(Outcome::Exited(1..))) {
+        replayer.instrument_mut().output = Some(Arc::clone(&output));
     }
-    explain_selected(&replayer.debugging(question.process.number).map_err(EngineError::from)?, question)
+    let mut explanation = explain_selected(&replayer, question)?;
+    if let (Some(language), Failure::Exit) = (explanation.language, explanation.failure) {
+        explanation.exception = exceptions::last_printed(language, &end_of(&output).map_err(EngineError::from)?);
+    }
+    Ok(explanation)
+}
+
+/// The last of the text in `file`.
+fn end_of(file: &File) -> std::io::Result<String> {
+    const BYTES_MAX: u64 = 1 << 20;
+    let length = file.metadata()?.len();
+    let mut bytes = vec![0; length.min(BYTES_MAX) as usize];
+    file.read_exact_at(&mut bytes, length.saturating_sub(BYTES_MAX))?;
+    Ok(String::from_utf8_lossy(&bytes).into_owned())
 }
 
 fn explain_selected(replayer: &Replayer, question: &Question<'_>) -> Result<Explanation, WhyError> {
@@ -161,7 +185,13 @@ fn examine<'a>(
     let layout = Layout::new(replayer, inspector.mappings()?);
     let options =
         Options { sources: source_facts::open(replayer.folder(), replayer.recording()), ..Options::default() };
-    let namer = Namer::new(replayer.recording(), &layout, &options);
+    let (reader, mut notes) = match Reader::find(replayer, &mut inspector) {
+        Ok(reader) => (reader, Vec::new()),
+        Err(LogicalError::Engine(error)) => return Err(error.into()),
+        Err(unreadable) => (None, vec![unreadable.to_string()]),
+    };
+    let language = layout.language();
+    let namer = Namer::new(replayer.recording(), &layout, &options, reader);
     let past = &mut Past::new(inspector, layout);
     let start = match ending {
         Ending::Signal(signal) => {
@@ -169,6 +199,11 @@ fn examine<'a>(
             start::of_signal(past, &namer, step.ok_or(EngineError::Unrepeatable)?, &last, signal)?
         }
         Ending::UnhandledSignal(signal) => start::of_signal(past, &namer, last, &last, signal)?,
+        Ending::Other(Failure::Panic) if let Some(start) = go::of_fault(past, &namer, &last)? => start,
+        // Their lines and their variables are not those of the machine code that exits.
+        Ending::Other(failure) if matches!(language, Some(Language::Python | Language::Java)) => {
+            start::Start { failure, step: last, suspect: start::Suspect::Nothing }
+        }
         Ending::Other(failure) => start::without_signal(past, &namer, &last, failure, entry)?,
     };
     let site = namer.site(past, start.step.at)?;
@@ -177,15 +212,27 @@ fn examine<'a>(
     if let Some(text) = question.value {
         chains.push(value::chain(past, &namer, &start.step, text)?);
     } else if start.failure != Failure::Exit || has_threads {
-        for raw in start::chains(past, &start)? {
+        past.inspector.deadline = question.deadline;
+        let found = start::chains(past, &start);
+        let is_late = past.inspector.is_late();
+        past.inspector.deadline = None;
+        let found = match found {
+            Err(EngineError::Interrupted) if is_late => {
+                notes.push("the time was up before the value could be followed; `relive why` has no limit".to_owned());
+                Vec::new()
+            }
+            found => found?,
+        };
+        for raw in found {
             chains.push(namer.chain(past, &raw, None)?);
         }
     }
     let sites = chains.iter().flat_map(|chain| &chain.links).map(|link| &link.site).chain([&site]);
     let modules: Vec<&str> = sites.filter_map(|site| site.place.module.as_deref()).collect();
-    let mut notes = namer.symbols().advice();
-    notes.retain(|note| modules.iter().any(|it| note.starts_with(it)));
-    Ok(Explanation { arguments, failure: start.failure, site, chains, notes })
+    if start.failure != Failure::Exit || !matches!(language, Some(Language::Python | Language::Java)) {
+        notes.extend(namer.symbols().advice().into_iter().filter(|note| modules.iter().any(|it| note.starts_with(it))));
+    }
+    Ok(Explanation { arguments, language, failure: start.failure, site, exception: None, chains, notes })
 }
 
 /// Halts the process at its fatal signal, its last panic or its last system call.
@@ -198,15 +245,19 @@ fn replay_to_failure(
     let recorded = question.process.outcome;
     let layout = Layout::new(replayer, inspector.mappings()?);
     inspector.set_heap_functions(layout.heap_functions.unwrap_or_default())?;
-    let mut panics = Vec::new();
-    if recorded == Some(Outcome::Exited(PANIC_STATUS)) {
-        // Unlike `rust_panic`, this is not called again when a panic is passed on.
-        panics.extend(layout.functions(entry, |name| name.contains("panic_with_hook")).into_iter().map(|it| it.1));
-    }
+    let (breakpoints, marked) = match recorded {
+        Some(Outcome::Exited(status)) if let Some(of_go) = go::breakpoints(&layout, entry, status) => of_go,
+        Some(Outcome::Exited(PANIC_STATUS)) => {
+            // Unlike `rust_panic`, this is not called again when a panic is passed on.
+            let hooks = layout.functions(entry, |name| name.contains("panic_with_hook"));
+            (hooks.into_iter().map(|(_, address)| address).collect(), Failure::Panic)
+        }
+        _ => (Vec::new(), Failure::Exit),
+    };
     let threads = replayer.recording().process(question.process.number).map_or(&[][..], |process| &process.threads);
     let total = threads.iter().filter_map(|&thread| replayer.recording().thread(thread)).map(|it| it.events).sum();
     let progress = |events| (question.progress)(Progress::Replaying(events, total));
-    let (finish, panic) = inspector.finish(&panics, threads, &progress)?;
+    let (finish, hit) = inspector.finish(&breakpoints, threads, &progress)?;
     log::debug!("the replay has reached its end: {finish:?}");
     let has_crashed = matches!(recorded, Some(Outcome::Killed(signal)) if is_crash_signal(signal.cast_unsigned()));
     let (at, failure) = match finish {
@@ -218,7 +269,7 @@ fn replay_to_failure(
             return Ok(Ending::UnhandledSignal(signal.cast_unsigned()));
         }
         Finish::Over(at, outcome @ Some(Outcome::Exited(_))) if outcome == recorded => {
-            panic.map_or((at, Failure::Exit), |stop| (stop.at, Failure::Panic))
+            hit.map_or((at, Failure::Exit), |stop| (stop.at, marked))
         }
         Finish::Over(at, _) if !has_crashed && !matches!(recorded, Some(Outcome::Exited(_))) => {
             (at, Failure::Unfinished)

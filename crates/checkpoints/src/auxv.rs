@@ -2,6 +2,8 @@
 
 use crate::memory::Memory;
 
+/// The key of the address of the program's headers.
+pub const AT_PHDR: u64 = 3;
 const AT_ENTRY: u64 = 9;
 const AT_SYSINFO_EHDR: u64 = 33;
 /// A faulty program may have overwritten the end of the vector.

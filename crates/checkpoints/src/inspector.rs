@@ -1,13 +1,16 @@
 //! Lets `relive why` visit the moments of one process, and search its past.
 
 use crate::EngineError;
+use crate::halt::{self, Halt};
 use crate::memory::Memory;
 use crate::note::Note;
 use crate::pass::LastCall;
+use crate::threads::{Thread, leave_runtime};
 pub use crate::timeline::history::{Hit, Sought};
 use crate::timeline::{Arrival, Place, Settings, Timeline};
 use crate::{CHECKPOINT_BYTES, auxv};
 use iced_x86::{Decoder, DecoderOptions, Instruction};
+use relive_findings::locate::FileUnwinder;
 use relive_host::launch::signals::BlockedSignals;
 use relive_host::launch::supervise::Outcome;
 use relive_host::maps::{self, Mapping};
@@ -17,7 +20,7 @@ use relive_trace::control::debugger::{Claim, Moment, Reason, Stop};
 use std::collections::HashMap;
 use std::ffi::OsString;
 use std::sync::atomic::Ordering::Relaxed;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// The time between checkpoints. Each search and each link costs a run from one.
 const CHECKPOINT_INTERVAL: Duration = Duration::from_millis(30);
@@ -56,12 +59,16 @@ pub struct Inspector<'a> {
     blocked: &'a BlockedSignals,
     /// The memory of the halted process, once it has been opened.
     memory: Option<Memory>,
+    /// The call frame information of the runtime, once it has been read.
+    unwinder: Option<FileUnwinder>,
+    /// From this time on, each movement ends with [`EngineError::Interrupted`].
+    pub deadline: Option<Instant>,
     /// Is called during a search, with the clock value that it has gone back to.
     pub on_search: Box<dyn Fn(u64) + 'a>,
 }
 
-fn is_signalled(blocked: &BlockedSignals) -> bool {
-    blocked.last().and(blocked.termination_signal()).is_some()
+fn must_stop(blocked: &BlockedSignals, deadline: Option<Instant>) -> bool {
+    blocked.last().and(blocked.termination_signal()).is_some() || deadline.is_some_and(|it| Instant::now() >= it)
 }
 
 fn decode(memory: &Memory, address: u64) -> Instruction {
@@ -78,10 +85,14 @@ impl<'a> Inspector<'a> {
         image: u32,
         notify: &'a mut dyn FnMut(Note),
     ) -> Result<Self, EngineError> {
-        let settings = Settings { budget: CHECKPOINT_BYTES, interval: CHECKPOINT_INTERVAL, shows_output: false };
+        let settings = Settings {
+            budget: CHECKPOINT_BYTES,
+            interval: CHECKPOINT_INTERVAL,
+            shows_output: replayer.captures_output(),
+        };
         let timeline = Timeline::new(replayer, blocked, image, settings, notify)?;
         timeline.shared()?.control().gdb.ignores_dead_values.store(1, Relaxed);
-        Ok(Self { timeline, blocked, memory: None, on_search: Box::new(|_| {}) })
+        Ok(Self { timeline, blocked, memory: None, unwinder: None, deadline: None, on_search: Box::new(|_| {}) })
     }
 
     /// The arguments of the process. Call this before it runs.
@@ -111,7 +122,7 @@ impl<'a> Inspector<'a> {
         let shared = self.timeline.shared()?;
         let mut poll = || {
             progress(threads.iter().map(|&thread| shared.turns()[thread as usize].events.load(Relaxed)).sum());
-            is_signalled(self.blocked)
+            must_stop(self.blocked, self.deadline)
         };
         let arrival = self.timeline.run_out(breakpoints, &mut poll)?;
         let link = &shared.control().gdb;
@@ -124,17 +135,49 @@ impl<'a> Inspector<'a> {
         Ok((finish, link.last_hit.get()))
     }
 
+    /// Runs to the crash, the exit or the end of the recording, and halts where the process still has its state.
+    pub fn go_to_end(&mut self) -> Result<Moment, EngineError> {
+        match self.finish(&[], &[], &|_| {})?.0 {
+            Finish::Over(at, Some(_)) => Ok(self.go_to(at)?.at),
+            Finish::Over(at, None) => Ok(at),
+            Finish::Signal(_) => Ok(self.present()?.at),
+        }
+    }
+
     /// Goes to the moment `at`.
     pub fn go_to(&mut self, at: Moment) -> Result<Step, EngineError> {
         self.memory = None;
-        self.timeline.reach(at, &mut || is_signalled(self.blocked))?;
+        self.timeline.reach(at, &mut || must_stop(self.blocked, self.deadline))?;
         self.present()
+    }
+
+    /// Goes `ticks` further. Unlike [`Self::go_to`] this is cheap, because the process stays the same.
+    pub fn advance(&mut self, ticks: u64) -> Result<Step, EngineError> {
+        let at = Moment { clock: self.stop()?.at.clock + ticks, ip: 0 };
+        self.timeline.scan_to(at, &mut || must_stop(self.blocked, self.deadline))?;
+        self.present()
+    }
+
+    /// The ticket of the present thread run of a recorded schedule, and the clock value at its start.
+    pub fn run(&self) -> Result<(u64, u64), EngineError> {
+        let shared = self.timeline.shared()?;
+        let run = &shared.control().gdb.run;
+        Ok((run.ticket.load(Relaxed), run.start.load(Relaxed)))
+    }
+
+    /// The clock value at the start of the thread run with this `ticket`. Goes forward to it, unless it is the present one.
+    pub fn start_of_run(&mut self, ticket: u64) -> Result<u64, EngineError> {
+        if self.run()?.0 < ticket {
+            self.memory = None;
+            self.timeline.run_to_ticket(ticket, &mut || must_stop(self.blocked, self.deadline))?;
+        }
+        Ok(self.run()?.1)
     }
 
     /// Goes to the last instruction of a process that a signal has killed without a halt.
     pub fn go_before_death(&mut self) -> Result<(), EngineError> {
         self.memory = None;
-        self.timeline.go_before_death(&mut || is_signalled(self.blocked))
+        self.timeline.go_before_death(&mut || must_stop(self.blocked, self.deadline))
     }
 
     /// Goes to a moment in or just after the call that has created `thread`, unless that is the first of its process.
@@ -146,7 +189,7 @@ impl<'a> Inspector<'a> {
         let Some((parent, child)) = parent.zip(child) else { return Ok(None) };
         let place = Place::Event(parent.index, parent.index().events_until(child.start_clock));
         self.memory = None;
-        self.timeline.visit(place, &mut || is_signalled(self.blocked))?;
+        self.timeline.visit(place, &mut || must_stop(self.blocked, self.deadline))?;
         // The creator may not have run again before the failure.
         let at = self.stop()?.at;
         Ok(self.steps_before(parent.index, at, 1)?.pop())
@@ -170,7 +213,7 @@ impl<'a> Inspector<'a> {
         let shared = self.timeline.shared()?;
         let mut poll = || {
             (self.on_search)(shared.control().gdb.limit.get().clock);
-            is_signalled(self.blocked)
+            must_stop(self.blocked, self.deadline)
         };
         let hit = self.timeline.last_hit(sought, limit, &mut poll)?;
         log::debug!("a search back from clock {} ends at {:?}", limit.clock, hit.map(|hit| hit.stop.at.clock));
@@ -180,7 +223,8 @@ impl<'a> Inspector<'a> {
     /// The last steps of `thread` before `limit`, in order and without a gap. They cover at most about `ticks` ticks.
     pub fn steps_before(&mut self, thread: u32, limit: Moment, ticks: u64) -> Result<Vec<Step>, EngineError> {
         self.memory = None;
-        let count = self.timeline.log_steps(thread, limit, ticks, &mut || is_signalled(self.blocked))? as usize;
+        let count =
+            self.timeline.log_steps(thread, limit, ticks, &mut || must_stop(self.blocked, self.deadline))? as usize;
         let address = self.timeline.shared()?.control().gdb.step_log.address.load(Relaxed);
         let memory = self.memory()?;
         let mut bytes = vec![0; count.min(STEPS_MAX) * STEP_WORDS * 8];
@@ -211,6 +255,50 @@ impl<'a> Inspector<'a> {
         maps::of(self.tid()?).map_err(EngineError::Memory)
     }
 
+    /// The memory, the mappings and the threads of the halted process.
+    pub fn halt(&mut self) -> Result<Halt, EngineError> {
+        let shared = self.timeline.shared()?;
+        let link = &shared.control().gdb;
+        let stop = self.stop()?;
+        let tid = self.tid()?;
+        let mut mappings = self.mappings()?;
+        let memory = Memory::with_mappings(tid, mappings.clone()).map_err(EngineError::Memory)?;
+        mappings.retain(halt::is_of_program);
+        if self.unwinder.is_none() {
+            self.unwinder = FileUnwinder::open(&self.timeline.replayer.runtime().library);
+        }
+        let unwinder = self.unwinder.as_ref().ok_or(EngineError::Unrepeatable)?;
+        let [start, end] = link.runtime.each_ref().map(|word| word.load(Relaxed));
+        let thread = |(index, slot): (u32, &relive_trace::control::TurnSlot)| {
+            let view = memory.view_at(Some(slot.view.load(Relaxed)).filter(|&address| address != 0)?)?;
+            let mut context = memory.words(view.context)?;
+            let is_in_runtime = leave_runtime(&memory, &view, &mut context, &(start..end), unwinder)?;
+            Some(Thread {
+                index,
+                context,
+                fs_base: view.fs_base,
+                vectors: if is_in_runtime { 0 } else { view.vectors },
+            })
+        };
+        let mut threads: Vec<Thread> = (0..).zip(shared.turns()).filter_map(thread).collect();
+        threads.sort_by_key(|thread| thread.index != stop.thread);
+        let signal = if let Reason::Signal(number) = stop.reason { number } else { 0 };
+        Ok(Halt {
+            auxv: auxv::read(&memory, link.auxv.load(Relaxed)),
+            memory,
+            mappings,
+            threads,
+            signal,
+            tid,
+            runtime: start..end,
+        })
+    }
+
+    /// Whether the deadline has passed.
+    pub fn is_late(&self) -> bool {
+        self.deadline.is_some_and(|deadline| Instant::now() >= deadline)
+    }
+
     /// The locks that `thread` holds.
     pub fn locks(&self, thread: u32) -> Result<Vec<Claim>, EngineError> {
         Ok(self.timeline.shared()?.control().locks.get().filter(|claim| claim.thread == thread).collect())
@@ -225,7 +313,8 @@ impl<'a> Inspector<'a> {
         Ok(self.timeline.shared()?.turns()[self.stop()?.thread as usize].tid.load(Relaxed))
     }
 
-    fn memory(&mut self) -> Result<&Memory, EngineError> {
+    /// The memory of the halted process.
+    pub fn memory(&mut self) -> Result<&Memory, EngineError> {
         let memory = match self.memory.take() {
             Some(memory) => memory,
             None => Memory::open(self.tid()?).map_err(EngineError::Memory)?,

@@ -19,14 +19,18 @@ pub mod arguments;
 pub mod attempts;
 pub mod auxv;
 mod checkpoint;
+pub mod core_file;
 mod error;
+pub mod halt;
 pub mod inspector;
+pub mod link_map;
 pub mod memory;
 pub mod note;
 pub mod operands;
 pub mod pass;
 pub mod position;
 pub mod race_stops;
+pub mod threads;
 pub mod timeline;
 
 pub use error::EngineError;

@@ -18,7 +18,10 @@ pub struct Memory {
 impl Memory {
     /// Opens the memory of the process that has the live thread `tid`.
     pub fn open(tid: u32) -> io::Result<Self> {
-        let mut mappings = maps::of(tid)?;
+        Self::with_mappings(tid, maps::of(tid)?)
+    }
+
+    pub(crate) fn with_mappings(tid: u32, mut mappings: Vec<Mapping>) -> io::Result<Self> {
         mappings.retain(Mapping::is_file);
         Ok(Self { file: File::options().read(true).write(true).open(format!("/proc/{tid}/mem"))?, mappings })
     }
@@ -26,7 +29,7 @@ impl Memory {
     /// Fills a prefix of `into`, and returns its length.
     pub fn read(&self, address: u64, into: &mut [u8]) -> usize {
         let count = self.file.read_at(into, address).unwrap_or(0);
-        let end = address + count as u64;
+        let end = address.saturating_add(count as u64);
         for mapping in self.mappings.iter().filter(|it| it.is_text() && it.range.start < end && address < it.range.end)
         {
             let (from, to) = (address.max(mapping.range.start), end.min(mapping.range.end));

@@ -31,6 +31,8 @@ pub(crate) struct Request<'a> {
     /// The variable or address to follow.
     pub(crate) value: Option<&'a str>,
     pub(crate) allow: Allow,
+    /// No chain is followed beyond this time.
+    pub(crate) deadline: Option<std::time::Instant>,
     /// Show no progress bar.
     pub(crate) quiet: bool,
 }
@@ -93,8 +95,10 @@ pub(crate) fn find(folder: &Path, request: &Request<'_>) -> Result<Cause> {
         let style = ProgressStyle::with_template("{msg} {wide_bar} {elapsed}");
         bar.set_style(style.unwrap_or_else(|_| ProgressStyle::default_bar()));
         let progress = |progress| show(&bar, progress);
-        let explained =
-            why::explain(replayer, &Question { process: &process, value: request.value, progress: &progress });
+        let explained = why::explain(
+            replayer,
+            &Question { process: &process, value: request.value, deadline: request.deadline, progress: &progress },
+        );
         bar.finish_and_clear();
         if let Err(WhyError::Interrupted(signal)) = explained {
             return Err(ExitWith { code: exit::of_signal(signal), message: String::new() }.into());
@@ -104,9 +108,21 @@ pub(crate) fn find(folder: &Path, request: &Request<'_>) -> Result<Cause> {
         }
         let mut explanation = explained.with_context(fail)?;
         process.arguments = process.arguments.or(explanation.arguments.take());
-        Finding::Explained(Box::new(explanation))
+        match deadlock_behind(&explanation, &canonical, request)? {
+            Some(report) => Finding::Hang(Box::new(report)),
+            None => Finding::Explained(Box::new(explanation)),
+        }
     };
     Ok(Cause { trace: folder.to_owned(), process, has_others, finding })
+}
+
+/// Go's runtime ends a program whose goroutines are all asleep, and `go test` one that takes too long.
+fn deadlock_behind(explanation: &Explanation, folder: &Path, request: &Request<'_>) -> Result<Option<Report>> {
+    let is_by_runtime = explanation.failure == why::Failure::Panic && explanation.site.place.is_standard;
+    if !is_by_runtime || request.value.is_some() {
+        return Ok(None);
+    }
+    Ok(Some(blocked::report(folder, request.allow)?).filter(Report::has_deadlock))
 }
 
 /// Says why a recording that stopped early lacks the failure, and what to do.

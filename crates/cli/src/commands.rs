@@ -4,6 +4,7 @@
 //! are generated from these types.
 
 mod completions;
+mod core_file;
 mod critical_path;
 mod doctor;
 mod dump;
@@ -47,6 +48,8 @@ pub(crate) enum Command {
     Hunt(hunt::HuntArgs),
     /// Follow the bad value of a crash back to where it came from
     Why(why::WhyArgs),
+    /// Write a core file of a recorded process, at its end or at any position
+    Core(core_file::CoreArgs),
     /// Replay a recording
     Replay(replay::args::ReplayArgs),
     /// Find data races by replaying a recording
@@ -91,6 +94,7 @@ impl Command {
             Self::Record(_)
                 | Self::Hunt(_)
                 | Self::Why(_)
+                | Self::Core(_)
                 | Self::Replay(_)
                 | Self::Races(_)
                 | Self::Locks(_)
@@ -116,6 +120,7 @@ impl Command {
             Self::Record(options) => record::run(&options),
             Self::Hunt(options) => hunt::run(&options),
             Self::Why(options) => why::run(&options),
+            Self::Core(options) => core_file::run(&options),
             Self::Replay(options) => replay::run(&options.with_gdb_options()),
             Self::Races(options) => races::run(&options),
             Self::Locks(options) => locks::run(&options),

@@ -62,6 +62,12 @@ impl TimelineArgs {
     }
 
     fn build(&self, folder: &Path, marks_races: bool) -> Result<Timeline> {
+        let mut timeline = self.build_from_events(folder, marks_races)?;
+        blocked::add_logical_threads(&mut timeline, folder, self.allow());
+        Ok(timeline)
+    }
+
+    fn build_from_events(&self, folder: &Path, marks_races: bool) -> Result<Timeline> {
         let fail = || format!("build the timeline of {}", folder.display());
         let mut trace = Trace::open(folder, self.allow())?;
         trace.check().with_context(fail)?;

@@ -40,7 +40,7 @@ pub(crate) fn is_system_library(path: &str) -> bool {
 }
 
 /// Whether the file at `path` has Rust's standard library linked in, whose panic messages name its source files.
-pub(crate) fn has_rust(path: &Path) -> bool {
+pub fn has_rust(path: &Path) -> bool {
     const SOURCES: &[u8] = b"library/std/src/";
     let found = elf::with_elf(path, |file| {
         let constants = file.section_by_name(".rodata").and_then(|section| section.data().ok()).unwrap_or_default();

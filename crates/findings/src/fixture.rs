@@ -16,6 +16,7 @@ pub(crate) fn frame(function: &str, declared: u32, line: u32) -> Frame {
         offset: 0x1100 + u64::from(line),
         function_offset: Some(4),
         inlined: false,
+        is_standard: false,
     }
 }
 

@@ -8,6 +8,8 @@ const SYSTEM_MODULES: [&str; 10] =
     ["libc.so", "libc-", "ld-linux", "libpthread", "libstdc++", "libc++", "libgcc_s", "libatomic", "libm.so", "[vdso]"];
 /// Path prefixes of system headers and sources, whose inlined frames are less informative than their callers.
 const SYSTEM_FILES: [&str; 4] = ["/usr/include/", "/usr/lib/gcc/", "/rustc/", "/usr/src/"];
+/// Where the name of a lock ends and its private members begin, in glibc, libstdc++, libc++ and Rust's std.
+const PRIVATE_MEMBERS: [&str; 8] = [".__", "._M_", "._IO_", "._flags", ".inner.", ".futex", ".state.v", ".v.value"];
 
 /// Whether the frame's module is the C or C++ library, or the dynamic loader.
 pub fn is_system_module(frame: &Frame) -> bool {
@@ -18,14 +20,26 @@ pub fn is_system_module(frame: &Frame) -> bool {
 /// Whether the frame is in a system library, or inlined from one of its headers.
 pub fn is_system(frame: &Frame) -> bool {
     let file = frame.file.as_deref().unwrap_or_default();
-    is_system_module(frame)
+    frame.is_standard
+        || is_system_module(frame)
+        // rustc generates this function for `catch_unwind`, without a line.
+        || frame.function.as_deref() == Some("__rust_try")
         || SYSTEM_FILES.iter().any(|system| file.starts_with(system) || file.contains("/rustlib/src/"))
 }
 
-/// Whether the frame's source belongs to a package that Cargo, Conan, vcpkg or `CMake` has fetched.
+/// Whether the frame's source belongs to a package that Cargo, Conan, vcpkg, `CMake`, Go or pip has fetched.
 pub fn is_dependency(frame: &Frame) -> bool {
-    const FOLDERS: [&str; 6] =
-        ["/registry/src/", "/git/checkouts/", "/rust/deps/", "/.conan2/", "/vcpkg_installed/", "/_deps/"];
+    const FOLDERS: [&str; 9] = [
+        "/registry/src/",
+        "/git/checkouts/",
+        "/rust/deps/",
+        "/.conan2/",
+        "/vcpkg_installed/",
+        "/_deps/",
+        "/pkg/mod/",
+        "/site-packages/",
+        "/dist-packages/",
+    ];
     frame.file.as_deref().is_some_and(|file| FOLDERS.iter().any(|folder| file.contains(folder)))
 }
 
@@ -50,7 +64,7 @@ pub fn plain(name: &str) -> String {
     let mut previous = ' ';
     for (at, letter) in name.char_indices() {
         match letter {
-            // `(anonymous namespace)` and `operator()` are parts of names.
+            // `(anonymous namespace)`, `operator()` and the receiver in Go's `a.(*b).c` are parts of names.
             '(' if depth == 0 && at > start && !is_part(&name[..at], &name[at..]) => {
                 end = at;
                 break;
@@ -78,7 +92,7 @@ fn follows_operator(before: &str) -> bool {
 }
 
 fn is_part(before: &str, from: &str) -> bool {
-    from.starts_with("(anonymous namespace)") || before.ends_with("operator")
+    from.starts_with("(anonymous namespace)") || before.ends_with("operator") || before.ends_with('.')
 }
 
 /// The shortest form of a function name: no parameters or template arguments, followed by `()`.
@@ -86,8 +100,8 @@ pub fn short(name: &str) -> String {
     let plain = plain(name);
     let mut text = String::new();
     let mut depth = 0usize;
-    // `operator<` and `operator<<` are not templates. A name that begins with `<` (Rust) is kept whole.
-    let bare = !plain.contains("operator") && !plain.starts_with('<');
+    // `operator<` and `operator<<` are not templates, nor is Java's `a.<init>`. A name that begins with `<` (Rust) is kept whole.
+    let bare = !plain.contains("operator") && !plain.starts_with('<') && !plain.contains(".<");
     let mut previous = ' ';
     for letter in plain.chars() {
         match letter {
@@ -131,6 +145,25 @@ pub fn describe(frame: &Frame) -> String {
     }
 }
 
+/// Shortens the name of a lock's first word to that of the lock.
+pub fn without_private_members(name: &str) -> String {
+    let end = PRIVATE_MEMBERS.iter().filter_map(|member| name.find(member)).min().unwrap_or(name.len());
+    let name = &name[..end];
+    name.strip_prefix("_IO_2_1_").and_then(|stream| stream.split('_').next()).unwrap_or(name).to_owned()
+}
+
+/// The text of the frame's line, if its file can be read.
+pub fn source_line(frame: &Frame) -> Option<String> {
+    /// The limit keeps a wrong path, such as that of a device, from being read for ever.
+    const FILE_BYTES_MAX: u64 = 16 << 20;
+    const LINE_CHARACTERS_MAX: usize = 240;
+    let path = std::path::Path::new(frame.file.as_deref()?);
+    path.metadata().ok().filter(|file| file.is_file() && file.len() <= FILE_BYTES_MAX)?;
+    let bytes = std::fs::read(path).ok()?;
+    let line = bytes.split(|&byte| byte == b'\n').nth(frame.line?.checked_sub(1)? as usize)?;
+    Some(String::from_utf8_lossy(line).replace('\t', " ").trim().chars().take(LINE_CHARACTERS_MAX).collect())
+}
+
 #[cfg(test)]
 mod tests {
     use super::{describe, plain, short, user_frame};
@@ -144,6 +177,8 @@ mod tests {
             ("(anonymous namespace)::f(int)", "(anonymous namespace)::f", "(anonymous namespace)::f()"),
             ("x::operator()(int) const", "x::operator()", "x::operator()()"),
             ("a& a::operator<< <int>(int)", "a::operator<< <int>", "a::operator<< <int>()"),
+            ("main.(*client).send", "main.(*client).send", "main.(*client).send()"),
+            ("Bank.<init>", "Bank.<init>", "Bank.<init>()"),
             ("operator<<(int)", "operator<<", "operator<<()"),
             ("std::thread::spawn::<F, fn() -> T>", "std::thread::spawn::<F, fn() -> T>", "std::thread::spawn()"),
             ("<a::B as c::D>::e", "<a::B as c::D>::e", "<a::B as c::D>::e()"),

@@ -15,6 +15,7 @@ pub mod fingerprint;
 #[cfg(test)]
 mod fixture;
 pub mod frames;
+pub mod go;
 pub mod images;
 mod json;
 pub mod locate;

@@ -15,6 +15,7 @@ mod stubs;
 mod tables;
 mod unwind;
 
+use crate::go::GoTables;
 use crate::raw::{RawModule, RawReport, RawStack, StackSnapshot};
 pub(crate) use frames::Frames;
 use machine::{Origin, Registers};
@@ -94,7 +95,8 @@ impl Unwinder {
     pub fn functions(&self, pc: u64) -> Vec<Range<u64>> {
         let Some(module) = self.modules.with_code(pc) else { return Vec::new() };
         let placed = |address: u64| address.wrapping_add(module.raw.bias);
-        let all = module.tables().into_iter().flat_map(Tables::functions);
+        let of_go = module.go().and_then(|go| go.function_around(pc.wrapping_sub(module.raw.bias)));
+        let all = module.tables().into_iter().flat_map(Tables::functions).chain(of_go.map(|(_, code)| code));
         all.map(|range| placed(range.start)..placed(range.end)).collect()
     }
 
@@ -106,6 +108,11 @@ impl Unwinder {
     /// The whole module that contains `address`.
     pub fn module(&self, address: u64) -> Option<&RawModule> {
         self.modules.find(address).map(|module| &module.raw)
+    }
+
+    /// The tables of the Go program whose module contains `address`.
+    pub fn go_tables(&self, address: u64) -> Option<&GoTables> {
+        self.modules.find(address)?.go()
     }
 
     /// The callers of a snapshot's innermost frame, from the inside out, as far as they can be unwound.

@@ -8,6 +8,8 @@ mod debug_info;
 mod dwarf;
 pub(crate) mod elf;
 mod flags;
+mod frame;
+mod futures;
 mod locals;
 pub mod lookup;
 mod scalar;
@@ -22,8 +24,9 @@ pub use atomics::{AtomicRange, is_atomic_operation};
 pub use debug_info::{AtomicName, DebugInfo, LineRow, LineTable};
 use elf::{Image, ImageError, Symbol};
 pub use flags::shared_flag;
+use frame::Declarations;
+pub use frame::Frame;
 pub use scalar::{Scalar, ScalarKind};
-use std::borrow::Cow;
 use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -42,30 +45,6 @@ pub(crate) fn source_units(path: &Path, roots: &[PathBuf], mut visit: impl FnMut
     let Some(debug) = elf::debug(path, roots) else { return };
     let units = debug.entries().unit_starts().into_iter().filter_map(|offset| units::read(&debug, offset));
     units.filter(|unit| unit.language != Language::Other).for_each(|unit| visit(&unit));
-}
-
-/// One frame of a stack; an inlined function has one of its own.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Frame {
-    /// The function's name, demangled.
-    pub function: Option<String>,
-    /// The source file.
-    pub file: Option<String>,
-    /// The line in it.
-    pub line: Option<u32>,
-    /// The column.
-    pub column: Option<u32>,
-    /// The line at which the function is declared.
-    pub declared: Option<u32>,
-    /// The module's path; `None` if no module holds the address.
-    pub module: Option<String>,
-    /// The file address, as `addr2line` takes it: for a call, the return address minus one. If there is no module, the
-    /// address in the process.
-    pub offset: u64,
-    /// The byte offset from the start of the function, if a symbol table has the function.
-    pub function_offset: Option<u64>,
-    /// Whether the function is inlined into the next frame's function.
-    pub inlined: bool,
 }
 
 /// A global or thread-local variable, or unnamed data in a module.
@@ -239,7 +218,10 @@ impl Symbols {
         let Some(image) = self.image(module) else { return vec![unknown] };
         let symbol = image.function(offset);
         let base = Frame { function_offset: symbol.map(|symbol| offset - symbol.address), ..unknown };
-        let mut frames = debug_frames(image, &base, declarations);
+        let mut frames = frame::from_go_tables(image, &base);
+        if frames.is_empty() {
+            frames = frame::from_dwarf(image, &base, declarations);
+        }
         if frames.is_empty() {
             frames.push(base);
         }
@@ -401,46 +383,6 @@ fn named(found: Global, symbol: Option<&Symbol>, variable: Option<Variable>, bas
     Global { name: Some(name), path_len: path.len(), start, size: symbol.size, ..found }
 }
 
-/// Whether to look up the line on which each frame's function is declared.
-#[derive(Clone, Copy)]
-enum Declarations {
-    Read,
-    Skip,
-}
-
-/// Expands `base` into frames with source lines and inlined functions from the debug information.
-fn debug_frames(image: &Image, base: &Frame, declarations: Declarations) -> Vec<Frame> {
-    let mut frames: Vec<Frame> = Vec::new();
-    let Some(mut found) = image.loader.as_ref().and_then(|loader| loader.find_frames(base.offset).ok()) else {
-        return frames;
-    };
-    let entries = match declarations {
-        Declarations::Read => image.debug.as_ref().map(|debug| (debug.entries(), debug.unit_of(base.offset))),
-        Declarations::Skip => None,
-    };
-    while let Ok(Some(frame)) = found.next() {
-        let function = frame.function.and_then(|name| name.demangle().ok().map(Cow::into_owned));
-        let declared = entries.as_ref().and_then(|(entries, unit)| {
-            let entry = entries.at((*unit)?, frame.dw_die_offset?)?;
-            let (_, line) = entries.inherited(&entry, gimli::DW_AT_decl_line)?;
-            u32::try_from(line.udata_value()?).ok()
-        });
-        let place = frame.location.as_ref();
-        if let Some(outer) = frames.last_mut() {
-            outer.inlined = true;
-        }
-        frames.push(Frame {
-            function,
-            declared,
-            file: place.and_then(|place| place.file).map(str::to_owned),
-            line: place.and_then(|place| place.line).filter(|&line| line > 0),
-            column: place.and_then(|place| place.column).filter(|&column| column > 0),
-            ..base.clone()
-        });
-    }
-    frames
-}
-
 /// The advice for a module that has no line information.
 fn advise(module: &Module) -> Option<String> {
     let RawModule { build_id, .. } = &module.raw;
@@ -453,7 +395,7 @@ fn advise(module: &Module) -> Option<String> {
     match module.parsed.image.get()? {
         Err(ImageError::Missing) => Some(format!("{file} is gone: its functions have no names")),
         Err(ImageError::Changed) => Some(format!("{file} is not the file that ran{id}: its functions have no names")),
-        Ok(Image { loader: Some(_), .. }) => None,
+        Ok(Image { loader: Some(_), .. } | Image { go: Some(_), .. }) => None,
         Ok(image) => {
             let (what, lacks) =
                 if image.has_symbols { ("has no", "lines") } else { ("is stripped of its", "names and lines") };

@@ -57,6 +57,8 @@ pub struct Launch<'a> {
     pub control: &'a Path,
     /// Capture the program's standard output through a pipe.
     pub capture: bool,
+    /// The file that gets its standard output and standard error.
+    pub output: Option<&'a std::fs::File>,
     /// Discard the program's standard error.
     pub silent: bool,
     /// How the stage-0 loader should lay out the program; `None` to leave that to the kernel.
@@ -101,6 +103,9 @@ impl Launch<'_> {
         }
         if self.capture {
             command.stdout(Stdio::piped());
+        }
+        if let Some(file) = self.output {
+            command.stdout(file.try_clone()?).stderr(file.try_clone()?);
         }
         if self.silent {
             command.stderr(Stdio::null());
@@ -204,6 +209,7 @@ mod tests {
             control: Path::new("/c"),
             capture: true,
             silent: false,
+            output: None,
             start: None,
         };
         let mut started = started.start().unwrap();

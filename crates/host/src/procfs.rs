@@ -34,6 +34,12 @@ pub fn alive(pid: u32) -> bool {
     parse_stat(&format!("/proc/{pid}/stat")).is_some_and(|state| !matches!(state.letter, 'Z' | 'X'))
 }
 
+/// Whether there is a process with this id, even a zombie. Unlike [`alive`], this reads no file.
+pub fn exists(pid: u32) -> bool {
+    let pid = rustix::process::Pid::from_raw(pid.cast_signed());
+    pid.is_some_and(|pid| rustix::process::test_kill_process(pid).is_ok())
+}
+
 /// Whether the process runs and did not start before this one, as is true of every recorded process.
 pub fn runs_and_is_younger(pid: u32) -> bool {
     let start_time = |fields: &[String]| fields.get(19)?.parse::<u64>().ok();

@@ -15,24 +15,30 @@ use relive_rt::state::thread::Thread;
 /// The thread of the last instruction since the last inspected switch.
 static LAST_THREAD: AtomicU32 = AtomicU32::new(u32::MAX);
 
-fn log(record: Record<'_>, site: impl FnOnce(&Thread) -> u64) {
+/// The record of an instruction says where and when that was executed, and has r14, in which Go keeps its goroutine.
+fn log(record: Record<'_>, context: Option<&Context>, site: impl FnOnce(&Thread) -> u64) {
     let Some(thread) = logging_thread().filter(|thread| !LOG.of(thread).is_in_use()) else { return };
     let stamp = LOG.of(thread).stopwatch.pause();
-    append(thread, Record { stamp, site: site(thread), ..record });
+    let words = context.map(|context| {
+        let [ticket, ticks] = relive_rt::gate::schedule::position_in_run(thread);
+        [ticket, ticks, context.ip, context.general[14]].map(u64::to_le_bytes)
+    });
+    let payload = words.as_ref().map_or(&[][..], |words| words.as_flattened());
+    append(thread, Record { stamp, site: site(thread), payload, ..record });
 }
 
-fn log_access(op: Op, start: u64, bytes: u64, site: impl FnOnce(&Thread) -> u64) {
+fn log_access(op: Op, start: u64, bytes: u64, context: Option<&Context>, site: impl FnOnce(&Thread) -> u64) {
     let request = &control::control_block().scheduler.inspection;
     let count = request.range_count.load(Relaxed) as usize;
     let record = Record { object: start, key: bytes, ..Record::new(op) };
     if count == 0 {
-        return log(record, |_| 0);
+        return log(record, context, |_| 0);
     }
     let mut ranges = request.ranges.iter().take(count);
     if ranges.any(|[low, high]| start < high.load(Relaxed) && low.load(Relaxed) < start.saturating_add(bytes)) {
         let mut value = [0; 8];
         read_own_memory(start, &mut value[..bytes.min(8) as usize]);
-        log(Record { detail: u64::from_le_bytes(value), ..record }, site);
+        log(Record { detail: u64::from_le_bytes(value), ..record }, context, site);
     }
 }
 
@@ -42,7 +48,7 @@ pub(crate) fn executes(context: &Context) {
     if let Some(thread) = logging_thread()
         && LAST_THREAD.swap(thread.index.get(), Relaxed) != thread.index.get()
     {
-        log(Record::new(Op::Read), |_| 0);
+        log(Record::new(Op::Read), None, |_| 0);
     }
     let mut code = [0; 15];
     let length = read_own_memory(context.ip, &mut code);
@@ -63,7 +69,7 @@ pub(crate) fn executes(context: &Context) {
             _ => Op::Write,
         };
         if let Some(address) = memory.virtual_address(0, value_of) {
-            log_access(op, address, memory.memory_size().size().max(1) as u64, |thread| {
+            log_access(op, address, memory.memory_size().size().max(1) as u64, Some(context), |thread| {
                 sites::of_instruction(thread, context)
             });
         }
@@ -71,11 +77,11 @@ pub(crate) fn executes(context: &Context) {
 }
 
 pub(crate) fn frees(start: u64, bytes: u64) {
-    log_access(Op::Free, start, bytes, |thread| sites::of_call(thread, 0, Op::Syscall));
+    log_access(Op::Free, start, bytes, None, |thread| sites::of_call(thread, 0, Op::Syscall));
 }
 
 pub(crate) fn passes_switch(context: Option<&Context>) {
     LAST_THREAD.store(u32::MAX, Relaxed);
     let record = Record { detail: context.is_some().into(), ..Record::new(Op::Switch) };
-    log(record, |thread| context.map_or(0, |context| sites::of_instruction(thread, context)));
+    log(record, context, |thread| context.map_or(0, |context| sites::of_instruction(thread, context)));
 }

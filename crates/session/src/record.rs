@@ -6,6 +6,7 @@
 mod chaos;
 mod closing;
 mod memory;
+mod probe;
 pub(crate) mod schedule_log;
 mod startup;
 mod waiting;
@@ -217,6 +218,9 @@ fn begin(
     // If the dynamic loader is missing, let the kernel start the program, because it reports that error best.
     manifest.start =
         (environment && (program.is_static() || program.loader.exists())).then(|| starter::choose(&program.path));
+    if let (Some(start), Some(random)) = (&mut manifest.start, options.chaos.and_then(|it| it.plan.random.as_ref())) {
+        start.random.clone_from(random);
+    }
     log::debug!("recording {} to {}", program.path.display(), folder.display());
     log::debug!("level {:?}; automatic: {}; inputs: {environment}", options.level, options.chooses_level);
     let mut leaves = if environment { cpuid::read_leaves() } else { Vec::new() };
@@ -292,7 +296,7 @@ fn record_as(
     };
     let started = started.map_err(|cause| RecordError::Start { path: program.path.clone(), cause })?;
     let watched = SupervisedChild::new(started.child).map_err(RecordError::Session)?;
-    let mut session = Session::new(&shared, &service, options);
+    let mut session = Session::new(&shared, &service, options, &manifest);
     let mut wait = || session.wait(&watched, &blocked, reached);
     let outcome = if member.is_some() || memory.knows_libraries() { wait() } else { listing_libraries(options, wait) };
     let outcome = outcome.map_err(RecordError::Session)?;
@@ -399,8 +403,18 @@ fn launch(
 ) -> io::Result<launch::Started> {
     let RecordOptions { program, runtime, .. } = *options;
     let (path, command, library) = (&program.path, &program.command, &runtime.library);
-    let launch =
-        Launch { path, command, environment, folder: None, library, control, capture: false, silent: false, start };
+    let launch = Launch {
+        path,
+        command,
+        environment,
+        folder: None,
+        library,
+        control,
+        capture: false,
+        silent: false,
+        output: None,
+        start,
+    };
     let started = blocked.with_original_state(|| launch.start());
     let loader = if launch.start.is_some() { "starter" } else { "kernel" };
     match &started {

@@ -104,7 +104,12 @@ fn blamed<'a>(parent: &Node, children: &'a [Node]) -> Option<&'a Node> {
         return failed.find(|child| child.is_last || child.has_crashed() || child.status() == parent.status());
     }
     // Other programs kill their helpers in the normal course of things.
-    failed.find(|child| child.has_crashed() || child.is_last && matches!(child.outcome, Some(Outcome::Exited(_))))
+    // A runtime such as Go's adds threads at any time, so the status of the last child counts as a sign too.
+    let is_passed_on =
+        |child: &Node| children.last().is_some_and(|last| std::ptr::eq(last, child)) && child.outcome == parent.outcome;
+    failed.find(|child| {
+        child.has_crashed() || is_passed_on(child) || child.is_last && matches!(child.outcome, Some(Outcome::Exited(_)))
+    })
 }
 
 struct Tree<'a> {

@@ -150,6 +150,12 @@ pub const NEWER_DEBUGGERS: Need = probed(
 /// conda-forge's Go.
 pub const NEWER_GO: Need =
     probed("conda-forge's Go", "test -x target/go/conda/bin/go", Other("run `RELIVE_LONG=1 cargo xtask setup`"));
+/// Versions of logrus, log4j and dateutil with published bugs.
+pub const OLD_PACKAGES: Need = probed(
+    "logrus, log4j and dateutil",
+    "dpkg --status golang-github-sirupsen-logrus-dev liblog4j1.2-java && test -d target/dateutil",
+    Other("run `RELIVE_LONG=1 cargo xtask setup`"),
+);
 /// The builds of earlier releases.
 pub const RELEASES: Need = probed(
     "the earlier releases",

@@ -26,6 +26,6 @@ mod text;
 
 pub use build::{BuildError, EVENTS_MAX};
 pub use model::Timeline;
-pub use names::{frame_json, without_private_members};
+pub use names::{frame_json, shown_frames};
 pub use schedule::{Scales, Schedule};
 pub use text::printable;

@@ -2,15 +2,18 @@
 
 mod contention;
 pub(crate) mod deadlock;
+mod logical;
 mod order;
 mod sarif;
 mod text;
 
 use crate::model::{Class, Timeline};
 use crate::schedule::Schedule;
+pub use logical::{Awaited, Unfinished};
+use relive_findings::frames;
 use relive_findings::names::Frame;
 use serde::{Serialize, Serializer};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// What the locks and waits of a run show.
 #[derive(Debug, Default, Serialize)]
@@ -19,6 +22,8 @@ pub struct Report {
     partial: Vec<String>,
     /// The replay did not reach the end of the recording, so blocked threads are unknown.
     is_cut_short: bool,
+    /// There is no proof of a deadlock, but some threads may be in one.
+    is_undecided: bool,
     notes: Vec<String>,
     /// The threads that were blocked when the recording ended.
     blocked: Vec<Blocked>,
@@ -35,7 +40,7 @@ pub struct Report {
     contention: Vec<Contention>,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 struct Object {
     #[serde(rename = "type")]
     class: &'static str,
@@ -46,17 +51,22 @@ struct Object {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Stack(Vec<Frame>);
 
-#[derive(Debug, Serialize)]
+#[derive(Debug, Default, Serialize)]
 struct Blocked {
     thread: String,
     /// The number of its process, as `--process` takes it.
     process: Option<u32>,
     /// No thread that can still run can end the wait.
     deadlocked: bool,
+    /// It is not deadlocked only if some other thread does what it waits for, and nothing says that one will.
+    #[serde(skip)]
+    is_open: bool,
     object: Object,
     /// What the thread waits for, such as `waits for mutex B`.
     description: String,
     stack: Stack,
+    /// Where it was created, if it is a goroutine.
+    origin: Stack,
     holders: Vec<Holder>,
     /// The MPI ranks that it waits for.
     ranks: Vec<u32>,
@@ -134,18 +144,40 @@ impl Stack {
     fn of(timeline: &Timeline, event: u32) -> Self {
         Self(timeline.names.frames(timeline.event(event).site).to_vec())
     }
+
+    fn of_frames(frames: &[Frame]) -> Self {
+        Self(crate::names::shown_frames(frames.iter().cloned()))
+    }
 }
 
 impl Report {
     /// Reports only the threads that were blocked when the recording ended.
     pub fn of_blocked_threads(timeline: &Timeline) -> Self {
-        let (blocked, cycles) = deadlock::describe(timeline);
+        let liveness = deadlock::Liveness::of(timeline);
+        let (blocked, cycles) = deadlock::describe(timeline, &liveness);
         let (partial, is_cut_short) = (timeline.partial.clone(), timeline.is_cut_short);
         let mut report = Self { partial, is_cut_short, blocked, cycles, ..Self::default() };
         report.running = deadlock::running(timeline);
+        report.add_logical(timeline, &liveness);
+        report.put_idle_threads_last();
         report.has_deadlocked = timeline.has_deadlocked;
+        let has_doubt = report.blocked.iter().any(|it| it.is_open) || timeline.logical.values().any(Result::is_err);
+        report.is_undecided = has_doubt && !report.has_deadlock();
         report.advise(timeline);
         report
+    }
+
+    /// A thread counts as idle if it is in none of the user's own code, or waits for work at the same place as another.
+    fn put_idle_threads_last(&mut self) {
+        let mut waiters: BTreeMap<String, usize> = BTreeMap::new();
+        for blocked in self.blocked.iter().filter(|it| it.holders.is_empty() && it.ranks.is_empty()) {
+            *waiters.entry(blocked.stack.at()).or_default() += 1;
+        }
+        self.blocked.sort_by_cached_key(|it| {
+            let is_foreign = it.stack.0.iter().all(frames::is_dependency);
+            let is_idle = it.holders.is_empty() && (is_foreign || waiters.get(&it.stack.at()) > Some(&1));
+            (!it.deadlocked, is_idle && it.process.is_some() && it.ranks.is_empty())
+        });
     }
 
     /// Sets the notes to the advice on those files without symbols that the report shows, and to the MPI calls that
@@ -158,6 +190,7 @@ impl Report {
         let modules: BTreeSet<&str> = stacks.flat_map(|stack| &stack.0).filter_map(|it| it.module.as_deref()).collect();
         let is_shown = |note: &&String| modules.iter().any(|module| note.starts_with(module));
         self.notes = timeline.notes.iter().filter(is_shown).cloned().collect();
+        self.notes.extend(timeline.logical.values().filter_map(|it| it.clone().err()).map(crate::text::printable));
         if self.has_waiting_threads() {
             self.notes.extend(timeline.mismatch.clone());
         }
@@ -193,7 +226,25 @@ impl Report {
 
     /// Whether some thread is deadlocked.
     pub fn has_deadlock(&self) -> bool {
-        self.has_deadlocked || self.blocked.iter().any(|blocked| blocked.deadlocked)
+        self.has_deadlocked || self.has_stuck_threads()
+    }
+
+    /// Whether the report shows such a thread.
+    pub fn has_stuck_threads(&self) -> bool {
+        self.blocked.iter().any(|blocked| blocked.deadlocked)
+    }
+
+    /// Whether relive can neither show a deadlock nor rule one out.
+    pub fn is_undecided(&self) -> bool {
+        self.is_undecided
+    }
+
+    /// Whether threads wait for each other in a cycle, or a process has only deadlocked ones. A program may well go on
+    /// after it has left a few threads waiting for ever.
+    pub fn is_stuck(&self) -> bool {
+        let others = self.blocked.iter().filter(|it| !it.deadlocked).map(|it| it.process);
+        let live: BTreeSet<Option<u32>> = others.chain(self.running.iter().map(|it| it.process)).collect();
+        !self.cycles.is_empty() || self.blocked.iter().any(|it| !live.contains(&it.process))
     }
 
     /// The number of the first process with a deadlocked thread.

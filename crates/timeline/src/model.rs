@@ -5,6 +5,8 @@
 
 use crate::names::Names;
 use crate::source::Mark;
+use relive_languages::LogicalThread;
+use std::collections::BTreeMap;
 
 /// The index that refers to nothing.
 pub(crate) const NONE: u32 = u32::MAX;
@@ -26,6 +28,8 @@ pub struct Timeline {
     pub(crate) notes: Vec<String>,
     /// The first collective MPI operation in which the ranks differ in function or root.
     pub(crate) mismatch: Option<String>,
+    /// By process: its logical threads at the end, or why they are unknown.
+    pub(crate) logical: BTreeMap<u32, Result<Vec<LogicalThread>, String>>,
 }
 
 impl Timeline {
@@ -95,6 +99,8 @@ pub(crate) struct Group {
     pub(crate) forked_from: Option<u32>,
     pub(crate) is_processor: bool,
     pub(crate) has_ended: bool,
+    /// Its exit status, if it has exited.
+    pub(crate) status: Option<u32>,
     pub(crate) calls_mpi: bool,
     /// The track that ends in an MPI call, if the thread level forbids calls of other tracks until that returns.
     pub(crate) only_caller: Option<u32>,

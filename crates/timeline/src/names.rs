@@ -7,10 +7,11 @@ use crate::model::{Class, NONE, Object, Timeline};
 use crate::source::RecordedPaths;
 use crate::text::printable;
 use relive_eventlog::Record;
-use relive_findings::frames;
+use relive_findings::frames::{self, without_private_members};
 use relive_findings::locate::unwound;
 use relive_findings::names::{DEBUG_ROOT, Frame, Symbols, base_name};
 use relive_findings::raw::{RawModule, RawStack, StackSnapshot};
+use relive_languages::Language;
 use rustc_hash::FxHashMap;
 use std::cell::OnceCell;
 use std::collections::BTreeMap;
@@ -18,8 +19,6 @@ use std::path::Path;
 
 /// How many frames of the user's code a site keeps.
 const FRAMES_MAX: usize = 32;
-/// Where the name of a lock ends and its private members begin, in glibc, libstdc++, libc++ and Rust's std.
-const PRIVATE_MEMBERS: [&str; 8] = [".__", "._M_", "._IO_", "._flags", ".inner.", ".futex", ".state.v", ".v.value"];
 
 /// A line of source code, or else an offset in a module.
 pub(crate) struct Place {
@@ -32,17 +31,7 @@ pub(crate) struct Place {
 impl Place {
     /// The text of the line, if its file can be read.
     pub(crate) fn source(&self) -> Option<&str> {
-        /// The limit keeps a wrong path, such as that of a device, from being read for ever.
-        const FILE_BYTES_MAX: u64 = 16 << 20;
-        const LINE_CHARACTERS_MAX: usize = 240;
-        let read = || {
-            let (path, line) = (Path::new(self.frame.file.as_deref()?), self.frame.line?);
-            path.metadata().ok().filter(|file| file.is_file() && file.len() <= FILE_BYTES_MAX)?;
-            let bytes = std::fs::read(path).ok()?;
-            let line =
-                String::from_utf8_lossy(bytes.split(|&byte| byte == b'\n').nth(line as usize - 1)?).replace('\t', " ");
-            Some(printable(line.trim().chars().take(LINE_CHARACTERS_MAX).collect()))
-        };
+        let read = || frames::source_line(&self.frame).map(printable);
         self.source.get_or_init(read).as_deref()
     }
 }
@@ -69,6 +58,8 @@ pub(crate) struct Names {
     mappings: BTreeMap<u32, Vec<RawModule>>,
     symbols_of: FxHashMap<u32, usize>,
     symbols: Vec<Symbols>,
+    /// The modules of each of `symbols`.
+    modules: Vec<Vec<RawModule>>,
 }
 
 impl Names {
@@ -146,11 +137,28 @@ impl Names {
                 self.sites[index] = Site { stack, frames, place, ..self.sites[index] };
             }
             self.symbols.push(symbols);
+            self.modules.push(modules);
         }
         let mut advice: Vec<String> = self.symbols.iter().flat_map(Symbols::advice).map(printable).collect();
         advice.sort();
         advice.dedup();
         advice
+    }
+
+    /// The language of the runtime that `group` has mapped.
+    pub(crate) fn language(&self, group: u32) -> Option<Language> {
+        Language::of_modules(&self.modules[*self.symbols_of.get(&group)?]).map(|(language, _)| language)
+    }
+
+    /// The frames of the instruction at `address` in `group`.
+    pub(crate) fn positions(&self, group: u32, address: u64) -> Vec<Frame> {
+        self.symbols_of.get(&group).map(|&index| self.symbols[index].positions(address)).unwrap_or_default()
+    }
+
+    /// Whether `group` has waited in tokio's scheduler.
+    pub(crate) fn has_tokio(&self, group: u32) -> bool {
+        let mut frames = self.sites.iter().filter(|site| site.group == group).flat_map(|site| &site.frames);
+        frames.any(|frame| frame.function.as_ref().is_some_and(|name| name.starts_with("tokio::runtime::")))
     }
 
     fn intern(&mut self, frame: Frame, text: String) -> u32 {
@@ -220,7 +228,7 @@ impl Names {
     }
 }
 
-/// The frames of `stack` outside system libraries and their headers, from the first that has a line.
+/// The frames of `stack` that reports show.
 fn own_frames(stack: &RawStack, return_address: u64, modules: &[RawModule], symbols: &Symbols) -> Vec<Frame> {
     let is_own_module = |address: u64| {
         let module = modules.iter().find(|module| (module.start..module.end).contains(&address));
@@ -234,9 +242,15 @@ fn own_frames(stack: &RawStack, return_address: u64, modules: &[RawModule], symb
         addresses.push((return_address, true));
     }
     let all = addresses.into_iter().flat_map(|(address, is_call)| symbols.frames(address, is_call));
+    shown_frames(all)
+}
+
+/// The frames outside system libraries and their headers, with printable names. Frames without a line are left out only
+/// beyond the last one that has a line, where they just start the program or the thread.
+pub fn shown_frames(all: impl Iterator<Item = Frame>) -> Vec<Frame> {
     let mut own: Vec<Frame> = all.filter(|frame| !frames::is_system(frame)).collect();
-    if own.iter().any(|frame| frame.line.is_some()) {
-        own.retain(|frame| frame.line.is_some());
+    if let Some(last) = own.iter().rposition(|frame| frame.line.is_some()) {
+        own.truncate(last + 1);
     }
     own.truncate(FRAMES_MAX);
     for frame in &mut own {
@@ -251,13 +265,6 @@ fn own_frames(stack: &RawStack, return_address: u64, modules: &[RawModule], symb
 pub fn frame_json(frame: &Frame) -> serde_json::Value {
     let Frame { function, file, line, module, offset, .. } = frame;
     serde_json::json!({ "function": function, "file": file, "line": line, "module": module, "offset": format!("{offset:#x}") })
-}
-
-/// Shortens the name of a lock's first word to that of the lock.
-pub fn without_private_members(name: &str) -> String {
-    let end = PRIVATE_MEMBERS.iter().filter_map(|member| name.find(member)).min().unwrap_or(name.len());
-    let name = &name[..end];
-    name.strip_prefix("_IO_2_1_").and_then(|stream| stream.split('_').next()).unwrap_or(name).to_owned()
 }
 
 /// The expression for the object in a line such as `pthread_mutex_lock(&from->lock);`.

@@ -68,6 +68,8 @@ pub struct Process {
     pub name: String,
     /// It exited, crashed or called `execve`, so the end of the recording did not interrupt it.
     pub has_ended: bool,
+    /// Its exit status, if it has exited.
+    pub status: Option<u32>,
     /// The index of the image that created it with `fork`, if one did.
     pub forked_from: Option<u32>,
 }

@@ -8,6 +8,8 @@ use core::sync::atomic::AtomicU64;
 
 /// The most runs of a script or a log.
 pub const THREAD_RUNS_MAX: usize = 1 << 18;
+/// The most times and random words of a log.
+pub const INPUTS_MAX: usize = 1 << 20;
 /// The number of words in a [`ThreadRun`].
 pub const THREAD_RUN_WORDS: usize = 13;
 
@@ -25,6 +27,45 @@ pub struct ScriptFile {
     pub script: [[AtomicU64; THREAD_RUN_WORDS]; THREAD_RUNS_MAX],
     /// The runs of the recording, in the order in which they began.
     pub log: [[AtomicU64; THREAD_RUN_WORDS]; THREAD_RUNS_MAX],
+    /// The number of values that the recording has read from a [`source`]. It may exceed [`INPUTS_MAX`].
+    pub input_count: AtomicU64,
+    /// Those values, each after its [`source::tag`].
+    pub inputs: [[AtomicU64; 2]; INPUTS_MAX],
+    /// The key of the process that gets the values of `given` in place of real ones, or 0.
+    pub given_to: AtomicU64,
+    /// Seeds the random bytes beyond those.
+    pub given_seed: AtomicU64,
+    /// For each source, the index in `given` of its next value, and the end of its values.
+    pub given_ranges: [[AtomicU64; 2]; source::COUNT],
+    /// The values.
+    pub given: [AtomicU64; INPUTS_MAX],
+}
+
+/// The inputs that differ in every run. Those below [`source::CLOCKS`] are the clocks, by their ids, in nanoseconds.
+pub mod source {
+    /// `CLOCK_REALTIME`.
+    pub const REALTIME: usize = 0;
+    /// `CLOCK_MONOTONIC`.
+    pub const MONOTONIC: usize = 1;
+    /// The clocks of CPU time.
+    pub const CPU_CLOCKS: [usize; 2] = [2, 3];
+    /// `CLOCK_REALTIME_COARSE`, which `time` reads too.
+    pub const REALTIME_COARSE: usize = 5;
+    /// The clocks that only move at a tick of the kernel.
+    pub const COARSE_CLOCKS: [usize; 2] = [REALTIME_COARSE, 6];
+    /// The number of clocks.
+    pub const CLOCKS: usize = 8;
+    /// The time stamp counter.
+    pub const TIME_STAMP: usize = 8;
+    /// Eight random bytes.
+    pub const RANDOM: usize = 9;
+    /// The number of sources.
+    pub const COUNT: usize = 10;
+
+    /// Names a source of the process with this key.
+    pub const fn tag(process_key: u64, source: usize) -> u64 {
+        process_key << 4 | source as u64
+    }
 }
 
 /// Where a thread is preempted, counted from its last synchronisation.

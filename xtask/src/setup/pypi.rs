@@ -50,6 +50,15 @@ pub(super) fn install_mpi() -> Outcome {
     Ok(())
 }
 
+/// Installs a version of dateutil with a published race into `target/dateutil`, unless it is there.
+pub(super) fn install_old_dateutil() -> Outcome {
+    let folder = run::root().join("target/dateutil");
+    if folder.join("dateutil").exists() {
+        return Ok(());
+    }
+    run::step(pip()?.args(["python-dateutil==2.6.1", "six==1.17.0", "--target"]).arg(folder))
+}
+
 fn environment() -> PathBuf {
     run::root().join("target/python")
 }

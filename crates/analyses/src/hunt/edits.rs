@@ -26,6 +26,12 @@ pub(super) fn by_domain(log: &[ThreadRun]) -> BTreeMap<Domain, Vec<ThreadRun>> {
     domains
 }
 
+/// The key of the process in `log` that has several threads, and whose number is nearest to `process`.
+pub(super) fn nearest_process(log: &[ThreadRun], process: u32) -> Option<u64> {
+    let has_threads = log.iter().filter(|thread_run| thread_run.thread_key != thread_run.process_key);
+    has_threads.min_by_key(|thread_run| thread_run.process.abs_diff(process)).map(|thread_run| thread_run.process_key)
+}
+
 /// The indices of the thread runs that end with a preemption.
 pub(super) fn preemptions(thread_runs: &[ThreadRun]) -> Vec<usize> {
     (0..thread_runs.len()).filter(|&index| thread_runs[index].preemption.is_some()).collect()

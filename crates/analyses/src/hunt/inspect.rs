@@ -2,12 +2,15 @@
 
 use super::edits::preemptions;
 use super::shrink::Pair;
+use super::visit;
+use crate::logical::LogicalError;
 use crate::timeline::{collect_events, logged_replay};
 use relive_host::launch::Runtime;
+use relive_languages::Language;
 use relive_session::replay::{Allow, Ending, Inspection, ReplayError, Replayer};
 use relive_store::event_log::EventLogs;
 use relive_timeline::BuildError;
-use relive_timeline::interleaving::{self, Comparison, Steps};
+use relive_timeline::interleaving::{self, Comparison, Scope, Steps};
 use relive_trace::control::scheduler::{INSPECTED_RANGES, INSPECTED_SWITCHES};
 use relive_trace::script::ThreadRun;
 use std::io;
@@ -20,6 +23,9 @@ pub enum InspectError {
     /// A replay could not be started.
     #[error(transparent)]
     Replay(#[from] ReplayError),
+    /// A replay could not go to a step.
+    #[error(transparent)]
+    Engine(#[from] relive_checkpoints::EngineError),
     /// A replay diverged or was interrupted.
     #[error("a replay did not reach its end")]
     Unfinished,
@@ -69,10 +75,21 @@ fn steps(trace: &Path, runtime: &Runtime, inspection: Inspection) -> Result<Step
     let logs = EventLogs::create(trace)?;
     let process = inspection.process;
     replayer.instrument_mut().inspection = Some(inspection);
-    if !matches!(collect_events(&mut replayer, &logs)?, Ending::AsRecorded(_) | Ending::RecordingEnds(_)) {
+    let ending = collect_events(&mut replayer, &logs)?;
+    if !matches!(ending, Ending::AsRecorded(_) | Ending::RecordingEnds(_)) {
+        log::debug!("the replay of {} with an inspection has ended: {ending:?}", trace.display());
         return Err(InspectError::Unfinished);
     }
     Ok(Steps::read(&logged_replay(&replayer, &logs, None)?, process)?)
+}
+
+/// A runtime that relive does not know keeps its native steps. The report of the cause says so.
+fn unless_unknown<T: Default>(result: Result<T, LogicalError>) -> Result<T, InspectError> {
+    match result {
+        Err(LogicalError::Unreadable(_)) => Ok(T::default()),
+        Err(LogicalError::Engine(error)) => Err(error.into()),
+        Ok(value) => Ok(value),
+    }
 }
 
 /// Compares the runs of `pair`, whose traces are now in `traces`, and marks the decisive switch in the failing one.
@@ -88,11 +105,29 @@ pub fn compare(pair: &Pair, traces: [&Path; 2], runtime: &Runtime) -> Result<Com
         Ok([replay(0)?, replay(1)?])
     };
     let mut runs = replay_both(&[])?;
-    let ranges = interleaving::contested(&runs, decisive, INSPECTED_RANGES);
+    let language = runs[0].language();
+    let open = |run: usize| Replayer::open(traces[run], runtime, Allow::default());
+    let scopes = if language == Some(Language::Go) { &[Scope::Data, Scope::Synchronisation][..] } else { &[] };
+    let scope = scopes.iter().copied().find(|&scope| interleaving::by_goroutines(&mut runs, scope));
+    let ranges = interleaving::contested(&runs, if scope.is_some() { 0 } else { decisive }, INSPECTED_RANGES);
     if !ranges.is_empty() {
         runs = replay_both(&ranges)?;
     }
-    let comparison = Comparison::of(runs, decisive);
+    let is_by_goroutines = scope.is_some_and(|scope| interleaving::by_goroutines(&mut runs, scope));
+    let mut comparison = Comparison::of(&runs, if is_by_goroutines { 0 } else { decisive });
+    if language == Some(Language::Go) {
+        unless_unknown(visit::name_threads(open(0)?, inspections[0].process, &mut comparison.failing))?;
+        unless_unknown(visit::name_threads(open(1)?, inspections[1].process, &mut comparison.passing))?;
+    } else if language == Some(Language::Python) {
+        let lines = |run: usize| {
+            let [ticket, ticks, ..] = inspections[run].switches[decisive];
+            unless_unknown(visit::lines(open(run)?, inspections[run].process, ticket, ticks))
+        };
+        // If the lines are the same, the cause lies in native code.
+        if let Some(of_lines) = Comparison::of_lines(&[lines(0)?, lines(1)?]) {
+            comparison = Comparison { mark: comparison.mark, ..of_lines };
+        }
+    }
     if let Some(mark) = &comparison.mark {
         relive_store::decisive_switch::save(traces[0], mark)?;
     }

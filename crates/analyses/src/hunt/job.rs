@@ -3,7 +3,7 @@
 use super::files::RunFiles;
 use super::findings::Findings;
 use super::launchers::{GRACE, Launcher, Launchers, Reply, Request};
-use super::script::Script;
+use super::script::{Given, Script};
 use super::{Failure, Found, HuntError, HuntOptions, NoTest};
 use relive_host::launch::signals::BlockedSignals;
 use relive_host::launch::supervise::{Outcome, SupervisedChild};
@@ -34,6 +34,7 @@ pub(super) struct RunPlan<'a> {
     pub(super) plan: Plan,
     pub(super) timeout: Duration,
     pub(super) script: &'a [ThreadRun],
+    pub(super) given: Option<&'a Given>,
 }
 
 /// What the race detector looks for.
@@ -106,7 +107,7 @@ impl Job {
         blocked: &BlockedSignals,
     ) -> io::Result<Self> {
         let RunPlan { run, seed, timeout, .. } = *plan;
-        let script = options.logs_thread_runs.then(|| Script::new(plan.script)).transpose()?;
+        let script = options.logs_thread_runs.then(|| Script::new(plan.script, plan.given)).transpose()?;
         let request = Request {
             trace: plan.files.trace().into(),
             output: plan.files.output().map(Into::into),
@@ -233,6 +234,7 @@ impl Job {
             trace: self.files.trace(),
             output: self.files.output(),
             thread_runs: self.thread_runs()?,
+            inputs: self.script.as_ref().map_or(Ok(Vec::new()), Script::inputs)?,
         })
     }
 

@@ -3,34 +3,53 @@
 use super::files::RunFiles;
 use super::job::{Job, Progress, RunPlan};
 use super::launchers::Launchers;
+use super::script::Given;
 use super::trials::{Files, Observed, Schedule, Stop, Verdict};
-use super::{Failure, Found, HuntOptions, wait};
+use super::{Failure, Found, HuntOptions, Summary, edits, wait};
 use relive_host::launch::signals::BlockedSignals;
 use relive_host::launch::supervise::Outcome;
 use relive_session::record::{Plan, Steering};
 use relive_store::failure::failed_process;
+use relive_trace::manifest::Manifest;
 use relive_trace::recording::Recording;
+use std::ffi::OsString;
+use std::hash::{BuildHasher, RandomState};
 use std::io;
-use std::path::{Path, PathBuf};
-use std::time::Duration;
+use std::path::Path;
+use std::time::{Duration, Instant};
 
-/// What two failures must have in common besides their kind: the program, how it ended, and the instruction of its crash.
+/// A trial counts as hung after this many times the longest passing run, plus the margin. Many trials of a hang would
+/// otherwise take a minute each.
+const TRIAL_FACTOR: u32 = 10;
+const TRIAL_MARGIN: Duration = Duration::from_secs(2);
+/// A thread that is held back waits for as long as a run takes, within these limits.
+const DELAY_MIN: Duration = Duration::from_millis(20);
+const DELAY_MAX: Duration = Duration::from_millis(200);
+
+/// What two failures must have in common besides their kind: the program's name, how it ended, and the instruction of its
+/// crash. The program's folder may be a temporary one.
 #[derive(Debug, Default, PartialEq, Eq)]
-struct Signature(Option<PathBuf>, Option<Outcome>, Option<u64>);
+struct Signature(Option<OsString>, Option<Outcome>, Option<u64>);
 
 /// The number of the process that failed in `trace`, and how.
 fn signature(trace: &Path) -> Option<(u32, Signature)> {
     let recording = Recording::open(trace).ok()?;
     let failed = failed_process(&recording, trace)?;
     let crash = recording.processes().find(|process| process.index == failed.number)?.fatal_signal;
-    Some((failed.number, Signature(failed.program, failed.outcome, crash.map(|crash| crash.instruction))))
+    let name = failed.program.and_then(|path| path.file_name().map(OsString::from));
+    Some((failed.number, Signature(name, failed.outcome, crash.map(|crash| crash.instruction))))
 }
 
 pub(super) struct Recorder<'a> {
     options: &'a HuntOptions<'a>,
     found: &'a Found,
     signature: Signature,
+    /// What is the same in all trials.
+    plan: Plan,
+    given: Option<Given>,
     timeout: Duration,
+    /// No trial goes on beyond this time.
+    deadline: Option<Instant>,
     launchers: Launchers,
     blocked: BlockedSignals,
     /// The number of the process that failed in the hunt's run.
@@ -38,13 +57,26 @@ pub(super) struct Recorder<'a> {
 }
 
 impl<'a> Recorder<'a> {
-    pub(super) fn new(options: &'a HuntOptions<'a>, found: &'a Found, timeout: Duration) -> io::Result<Self> {
+    pub(super) fn new(
+        options: &'a HuntOptions<'a>,
+        found: &'a Found,
+        summary: &Summary,
+        deadline: Option<Instant>,
+    ) -> io::Result<Self> {
         let (failed_process, signature) = signature(&found.trace).unwrap_or_default();
+        let random = Manifest::read(&found.trace).ok().and_then(|manifest| Some(manifest.start?.random));
+        let nearest = edits::nearest_process(found.thread_runs.as_deref().unwrap_or_default(), failed_process);
+        let seed = RandomState::new().hash_one(0);
+        let longest_run = summary.longest_run();
         Ok(Self {
             options,
             found,
             signature,
-            timeout,
+            plan: Plan { random, longest_run, ..Plan::default() },
+            given: nearest.map(|process_key| Given::of(&found.inputs, process_key, seed)),
+            timeout: longest_run
+                .map_or(options.timeout, |longest| options.timeout.min(longest * TRIAL_FACTOR + TRIAL_MARGIN)),
+            deadline,
             launchers: Launchers::default(),
             blocked: BlockedSignals::new()?,
             failed_process,
@@ -53,7 +85,12 @@ impl<'a> Recorder<'a> {
 
     /// Makes trial number `run`.
     pub(super) fn record(&mut self, run: u64, schedule: Schedule<'_>) -> Result<Observed, Stop> {
+        let mut accesses = Vec::new();
         let steering = match schedule {
+            Schedule::Delay { ip, passing } => {
+                accesses.push(ip);
+                Steering::Delay { passing, time: self.plan.longest_run.unwrap_or_default().min(DELAY_MAX) + DELAY_MIN }
+            }
             Schedule::Script(_) => Steering::Script,
             Schedule::Random => Steering::OtherSeed(self.options.seed.wrapping_add(run - 1)),
         };
@@ -61,7 +98,8 @@ impl<'a> Recorder<'a> {
             run,
             files: RunFiles(self.options.scratch.join(format!("trial-{run}"))),
             seed: self.found.chaos.seed,
-            plan: Plan { steering, ..Plan::default() },
+            plan: Plan { accesses, steering, ..self.plan.clone() },
+            given: self.given.as_ref(),
             timeout: self.timeout,
             script: schedule.script(),
         };
@@ -69,6 +107,9 @@ impl<'a> Recorder<'a> {
         let verdict = loop {
             if let Some(signal) = wait(std::slice::from_ref(&job), &self.blocked) {
                 return Err(Stop::Interrupted(signal));
+            }
+            if self.deadline.is_some_and(|deadline| Instant::now() >= deadline) {
+                return Err(Stop::OutOfTime);
             }
             match job.advance(self.options, &mut self.launchers, &self.blocked)? {
                 Progress::Failed(failure) => break self.judge(failure, &plan.files.trace()),
@@ -80,7 +121,10 @@ impl<'a> Recorder<'a> {
     }
 
     fn judge(&self, failure: Failure, trace: &Path) -> Verdict {
-        let is_same = failure == self.found.failure && signature(trace).unwrap_or_default().1 == self.signature;
+        // Whether a deadlock is seen before the time limit depends on the machine.
+        let is_hang = |failure| matches!(failure, Failure::Deadlock | Failure::Timeout);
+        let is_same_kind = failure == self.found.failure || is_hang(failure) && is_hang(self.found.failure);
+        let is_same = is_same_kind && signature(trace).unwrap_or_default().1 == self.signature;
         if is_same { Verdict::Fails } else { Verdict::FailsDifferently }
     }
 }

@@ -3,14 +3,17 @@
 //! A replay cannot try another schedule, so each trial is a new recording that follows a script. The next script is always
 //! made from the thread runs that a trial really had. `docs/internals/shrinking.md` has the steps.
 
+use super::differences;
 use super::edits::{self, continued, postponed, preemptions};
 use super::recorder::Recorder;
 use super::trials::{Schedule, Stop, Trial, Trials, Verdict};
 use super::{Found, HuntError, HuntOptions, Summary};
+use relive_trace::recording::Recording;
 use relive_trace::script::ThreadRun;
+use std::path::Path;
 use std::path::PathBuf;
 use std::rc::Rc;
-use std::time::Duration;
+use std::time::Instant;
 
 /// The most recordings that shrinking makes.
 pub const RUNS_MAX: u64 = 300;
@@ -24,10 +27,6 @@ const RANDOM_RUNS: u64 = 24;
 const CONFIRMATIONS: usize = 4;
 /// This many of a schedule's last preemptions are tried on their own.
 const LAST_PREEMPTIONS: usize = 3;
-/// A trial counts as hung after this many times the longest passing run, plus the margin. Many trials of a hang would
-/// otherwise take a minute each.
-const TRIAL_FACTOR: u32 = 10;
-const TRIAL_MARGIN: Duration = Duration::from_secs(2);
 
 /// A failing and a passing run. Dropping it removes their files.
 #[derive(Debug)]
@@ -66,8 +65,10 @@ pub enum Shrunk {
     Pair(Pair),
     /// No schedule passed.
     AlwaysFails,
-    /// The same schedule gave different results.
-    DoesNotRepeat,
+    /// The same schedule gave different results. These inputs differed, as far as relive can see.
+    DoesNotRepeat(Vec<String>),
+    /// The time was up before a failing and a passing schedule were known.
+    OutOfTime,
     /// The run had too many thread runs for a script.
     TooLong,
     /// The user ended the search with this signal.
@@ -82,27 +83,61 @@ pub fn shrink(
     options: &HuntOptions<'_>,
     found: &Found,
     summary: &Summary,
+    deadline: Option<Instant>,
     on_run: &mut dyn FnMut(),
 ) -> Result<Shrunk, HuntError> {
     let Some(log) = &found.thread_runs else { return Ok(Shrunk::TooLong) };
-    let ample = summary.longest_run * TRIAL_FACTOR + TRIAL_MARGIN;
-    let timeout = if summary.passed == 0 { options.timeout } else { options.timeout.min(ample) };
-    let mut recorder = Recorder::new(options, found, timeout)?;
+    let mut recorder = Recorder::new(options, found, summary, deadline)?;
     let failed_process = recorder.failed_process;
     let mut oracle = |run, schedule: Schedule<'_>| recorder.record(run, schedule).inspect(|_| on_run());
-    match search(&mut Trials::new(&mut oracle, failed_process), log) {
+    let mut trials = Trials::new(&mut oracle, failed_process);
+    // The rest of the time is for the passing run and the confirmations.
+    let now = Instant::now();
+    trials.edits_until = deadline.map(|deadline| now + deadline.saturating_duration_since(now) * 2 / 3);
+    match search(&mut trials, log) {
+        Ok(Shrunk::DoesNotRepeat(_)) => {
+            Ok(Shrunk::DoesNotRepeat(inputs_behind(&trials, &found.trace, log).unwrap_or_default()))
+        }
         Ok(shrunk) => Ok(shrunk),
+        Err(Stop::OutOfTime) => Ok(unconfirmed(&trials, log).map_or(Shrunk::OutOfTime, Shrunk::Pair)),
         Err(Stop::Interrupted(signal)) => Ok(Shrunk::Interrupted(signal)),
         Err(Stop::Error(error)) => Err(error),
     }
 }
 
+/// The inputs that differ between the last surprising trial and its model. `trace` and `log` are those of the hunt's run.
+fn inputs_behind(trials: &Trials<'_>, trace: &Path, log: &[ThreadRun]) -> Option<Vec<String>> {
+    let (trial, model) = trials.surprise.as_ref()?;
+    let open = |trial: &Trial| Recording::open(&trial.files.paths().trace()).ok();
+    let process = |thread_runs: &[ThreadRun]| thread_runs.first().map_or(trials.failed_process, |it| it.process);
+    let (recording, number) = match model {
+        Some(model) => (open(model)?, process(&model.thread_runs)),
+        None => {
+            (Recording::open(trace).ok()?, process(&edits::by_domain(log).remove(&trials.domain).unwrap_or_default()))
+        }
+    };
+    Some(differences::between([(&recording, number), (&open(trial)?, process(&trial.thread_runs))]))
+}
+
+/// The best that the trials have shown so far.
+fn unconfirmed(trials: &Trials<'_>, log: &[ThreadRun]) -> Option<Pair> {
+    let (failing, passing) = trials.best_failing.clone().zip(trials.last_passing.clone())?;
+    let last_common = edits::last_common(&failing.thread_runs, &passing.thread_runs)?;
+    let preemptions_before = preemptions(edits::by_domain(log).get(&trials.domain)?).len();
+    Some(Pair { failing, passing, last_common, preemptions_before, is_minimal: false })
+}
+
+/// Whether there are runs and time left for another edit.
+fn may_edit(trials: &Trials<'_>) -> bool {
+    trials.count < EDITING_RUNS_MAX && trials.edits_until.is_none_or(|end| Instant::now() < end)
+}
+
 fn search(trials: &mut Trials<'_>, log: &[ThreadRun]) -> Result<Shrunk, Stop> {
-    let Some(repeated) = repeat(trials, log)? else { return Ok(Shrunk::DoesNotRepeat) };
+    let Some(repeated) = repeat(trials, log)? else { return Ok(Shrunk::DoesNotRepeat(Vec::new())) };
     let preemptions_before = preemptions(&repeated.thread_runs).len();
     let plain = trials.follow(&[])?;
     let mut failing = if plain.verdict == Verdict::Fails { Rc::clone(&plain) } else { minimise(trials, repeated)? };
-    let is_minimal = trials.count < EDITING_RUNS_MAX;
+    let is_minimal = may_edit(trials);
     let mut passing = without_one_preemption(trials, &failing)?;
     if passing.is_none() && plain.verdict == Verdict::Passes {
         let (shortest, shorter) = shortest_prefix(trials, Rc::clone(&failing))?;
@@ -116,14 +151,21 @@ fn search(trials: &mut Trials<'_>, log: &[ThreadRun]) -> Result<Shrunk, Stop> {
         minimise(trials, random)?
     };
     let Some(last_common) = edits::last_common(&failing.thread_runs, &passing.thread_runs) else {
-        return Ok(Shrunk::DoesNotRepeat);
+        return Ok(Shrunk::DoesNotRepeat(Vec::new()));
     };
     let mut surprises = 0;
     for trial in [&failing, &passing].repeat(CONFIRMATIONS) {
-        surprises += usize::from(trials.follow(&trial.thread_runs)?.verdict != trial.verdict);
+        let again = match trials.follow(&trial.thread_runs) {
+            Err(Stop::OutOfTime) => break,
+            again => again?,
+        };
+        if again.verdict != trial.verdict {
+            surprises += 1;
+            trials.surprise = Some((again, Some(Rc::clone(trial))));
+        }
     }
     if surprises > 1 {
-        return Ok(Shrunk::DoesNotRepeat);
+        return Ok(Shrunk::DoesNotRepeat(Vec::new()));
     }
     Ok(Shrunk::Pair(Pair { failing, passing, last_common, preemptions_before, is_minimal }))
 }
@@ -146,6 +188,7 @@ fn repeat(trials: &mut Trials<'_>, log: &[ThreadRun]) -> Result<Option<Rc<Trial>
             if trial.verdict == Verdict::Fails {
                 return Ok(Some(trial));
             }
+            trials.surprise = Some((trial, None));
         }
     }
     Ok(None)
@@ -187,7 +230,10 @@ fn shortest_prefix(trials: &mut Trials<'_>, mut best: Rc<Trial>) -> Result<(Rc<T
 
 /// Replaces `best` by the run of the first script that keeps its verdict with fewer preemptions.
 fn improve(trials: &mut Trials<'_>, best: &mut Rc<Trial>, scripts: &[Vec<ThreadRun>]) -> Result<bool, Stop> {
-    for script in scripts.iter().take(EDITING_RUNS_MAX.saturating_sub(trials.count) as usize) {
+    for script in scripts {
+        if !may_edit(trials) {
+            break;
+        }
         let trial = trials.follow(script)?;
         if trial.verdict == best.verdict && preemptions(&trial.thread_runs).len() < preemptions(&best.thread_runs).len()
         {
@@ -209,6 +255,7 @@ fn minimise(trials: &mut Trials<'_>, start: Rc<Trial>) -> Result<Rc<Trial>, Stop
         let scripts = [continued(&best.thread_runs, &all[..first]), best.thread_runs[all[first]..].to_vec(), alone];
         improve(trials, &mut best, &scripts)?;
     }
+    by_one_delay(trials, &mut best)?;
     let mut size = usize::MAX;
     loop {
         size = (size.min(preemptions(&best.thread_runs).len()) / 2).max(1);
@@ -219,11 +266,35 @@ fn minimise(trials: &mut Trials<'_>, start: Rc<Trial>) -> Result<Rc<Trial>, Stop
     }
 }
 
+/// Looks for a run with only one of the last preemptions of `best`, in whichever thread gets there first or second. In a
+/// runtime that hands work to its threads, as Go's does, an edit sends the same work to another thread.
+fn by_one_delay(trials: &mut Trials<'_>, best: &mut Rc<Trial>) -> Result<(), Stop> {
+    const PLACES_MAX: usize = 12;
+    let count = preemptions(&best.thread_runs).len();
+    let mut places = Vec::new();
+    for preemption in best.thread_runs.iter().rev().filter_map(|thread_run| thread_run.preemption) {
+        if places.len() < PLACES_MAX && !places.contains(&preemption.ip) {
+            places.push(preemption.ip);
+        }
+    }
+    for (passing, &ip) in [0, 1].into_iter().flat_map(|passing| places.iter().map(move |ip| (passing, ip))) {
+        if count <= LAST_PREEMPTIONS || !may_edit(trials) {
+            break;
+        }
+        let trial = trials.run(Schedule::Delay { ip, passing })?;
+        if trial.verdict == best.verdict && preemptions(&trial.thread_runs).len() < count {
+            *best = trial;
+            break;
+        }
+    }
+    Ok(())
+}
+
 /// Tries to remove each group of `size` consecutive preemptions. Returns whether any was removed.
 fn remove_groups(trials: &mut Trials<'_>, best: &mut Rc<Trial>, size: usize) -> Result<bool, Stop> {
     let mut has_improved = false;
     let mut index = 0;
-    while trials.count < EDITING_RUNS_MAX
+    while may_edit(trials)
         && let Some(group) = preemptions(&best.thread_runs).chunks(size).nth(index)
     {
         let scripts = [continued(&best.thread_runs, group), postponed(&best.thread_runs, group)];

@@ -5,6 +5,7 @@ use super::edits::{self, Domain};
 use super::files::RunFiles;
 use relive_trace::script::ThreadRun;
 use std::rc::Rc;
+use std::time::Instant;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Verdict {
@@ -44,6 +45,7 @@ impl Drop for Files {
 #[derive(Debug)]
 pub(super) enum Stop {
     Interrupted(i32),
+    OutOfTime,
     Error(HuntError),
 }
 
@@ -59,6 +61,11 @@ pub(super) enum Schedule<'a> {
     Script(&'a [ThreadRun]),
     /// One of the hunt's strategies chooses it.
     Random,
+    /// The threads take turns, and one is held back before the instruction at `ip`, after `passing` others have gone by.
+    Delay {
+        ip: u64,
+        passing: u32,
+    },
 }
 
 /// What a run has shown.
@@ -79,11 +86,27 @@ pub(super) struct Trials<'a> {
     /// The scheduler under study. The others follow an empty script.
     pub(super) domain: Domain,
     pub(super) count: u64,
+    /// No edit is tried after this time.
+    pub(super) edits_until: Option<Instant>,
+    /// The failing trial with the fewest preemptions so far, and the last passing one.
+    pub(super) best_failing: Option<Rc<Trial>>,
+    pub(super) last_passing: Option<Rc<Trial>>,
+    /// The last trial that has not ended like the run whose schedule it followed, and that run, unless it was the hunt's.
+    pub(super) surprise: Option<(Rc<Trial>, Option<Rc<Trial>>)>,
 }
 
 impl<'a> Trials<'a> {
     pub(super) fn new(oracle: Oracle<'a>, failed_process: u32) -> Self {
-        Self { oracle, failed_process, domain: None, count: 0 }
+        Self {
+            oracle,
+            failed_process,
+            domain: None,
+            count: 0,
+            edits_until: None,
+            best_failing: None,
+            last_passing: None,
+            surprise: None,
+        }
     }
 
     pub(super) fn follow(&mut self, script: &[ThreadRun]) -> Result<Rc<Trial>, Stop> {
@@ -94,7 +117,7 @@ impl<'a> Trials<'a> {
         self.run(Schedule::Random)
     }
 
-    fn run(&mut self, schedule: Schedule<'_>) -> Result<Rc<Trial>, Stop> {
+    pub(super) fn run(&mut self, schedule: Schedule<'_>) -> Result<Rc<Trial>, Stop> {
         self.count += 1;
         let Observed { verdict, log, files } = (self.oracle)(self.count, schedule)?;
         // Nothing can be built on a run whose schedule is unknown.
@@ -109,7 +132,20 @@ impl<'a> Trials<'a> {
             size(&thread_runs),
             size(schedule.script())
         );
-        Ok(Rc::new(Trial { verdict, thread_runs, files }))
+        let mut pairs = schedule.script().iter().zip(&thread_runs).enumerate();
+        let identity = |it: &ThreadRun| (it.thread_key, it.preemption, it.waited_ns > 0);
+        if let Some((index, (wanted, had))) = pairs.find(|(_, (wanted, had))| identity(wanted) != identity(had)) {
+            log::debug!("it has left its script at thread run {index}: {had:x?} in place of {wanted:x?}");
+        }
+        let trial = Rc::new(Trial { verdict, thread_runs, files });
+        let count = |trial: &Trial| edits::preemptions(&trial.thread_runs).len();
+        if verdict == Verdict::Passes {
+            self.last_passing = Some(Rc::clone(&trial));
+        } else if verdict == Verdict::Fails && self.best_failing.as_ref().is_none_or(|best| count(&trial) < count(best))
+        {
+            self.best_failing = Some(Rc::clone(&trial));
+        }
+        Ok(trial)
     }
 }
 
@@ -117,7 +153,7 @@ impl<'a> Schedule<'a> {
     pub(super) fn script(self) -> &'a [ThreadRun] {
         match self {
             Self::Script(script) => script,
-            Self::Random => &[],
+            Self::Random | Self::Delay { .. } => &[],
         }
     }
 }

@@ -65,7 +65,7 @@ pub(super) fn freed(past: &mut Past<'_>, free: &HeapCall) -> Result<RawChain, En
 
 /// Follows the value that `slot` has before `step`.
 pub(super) fn follow(past: &mut Past<'_>, step: &Step, slot: Slot, is_pointer: bool) -> Result<RawChain, EngineError> {
-    let mut follower = Follower { past, links: Vec::new(), is_pointer, crosses_threads: false };
+    let mut follower = Follower { past, links: Vec::new(), is_pointer, crosses_threads: false, whole: None };
     follower.past.steps_seen = 0;
     let mut next = Next::Value(Box::new(*step), slot);
     let mut writers = 0;
@@ -75,8 +75,10 @@ pub(super) fn follow(past: &mut Past<'_>, step: &Step, slot: Slot, is_pointer: b
         next = match next {
             Next::End(end) => break end,
             Next::Value(..) if shown >= LINKS_MAX || writers > WRITERS_MAX => break End::Limit,
-            Next::Value(step, slot) if slot.is_memory() => follower.through_memory(&step, slot)?,
-            Next::Value(step, slot) => follower.through_register(&step, slot)?,
+            Next::Value(step, slot) => match follower.through(&step, slot) {
+                Err(EngineError::Interrupted) if follower.past.inspector.is_late() => break End::Limit,
+                next => next?,
+            },
         };
     };
     Ok(RawChain { links: follower.links, end, is_pointer, crosses_threads: follower.crosses_threads })
@@ -143,9 +145,36 @@ struct Follower<'p, 'a> {
     /// The present value is an address, and not yet an index or another number from which that was computed.
     is_pointer: bool,
     crosses_threads: bool,
+    whole: Option<Whole>,
+}
+
+/// A value that was stored in parts. The chain follows the last part, until it finds where all of them came from.
+struct Whole {
+    /// The index of the link for the store of that part.
+    link: usize,
+    slot: Slot,
+    contents: Vec<u8>,
 }
 
 impl Follower<'_, '_> {
+    /// If `load` is a step of a loop that copies the whole value, returns all of its source instead of `slot`.
+    fn widened(&mut self, load: &Step, slot: Slot) -> Result<Slot, EngineError> {
+        let Some(whole) = &self.whole else { return Ok(slot) };
+        let part = self.links[whole.link].slot;
+        let source = Slot::memory(slot.start.wrapping_sub(part.start - whole.slot.start), whole.slot.size);
+        self.past.inspector.go_to(load.at)?;
+        if slot.size != part.size || self.past.inspector.read(source.start, source.size as usize)? != whole.contents {
+            return Ok(slot);
+        }
+        self.links[whole.link].slot = whole.slot;
+        self.whole = None;
+        Ok(source)
+    }
+
+    fn through(&mut self, user: &Step, slot: Slot) -> Result<Next, EngineError> {
+        if slot.is_memory() { self.through_memory(user, slot) } else { self.through_register(user, slot) }
+    }
+
     fn through_register(&mut self, user: &Step, slot: Slot) -> Result<Next, EngineError> {
         let (writer, value) = self.past.register_writer(user, slot)?;
         let link = |action, step: &Step| RawLink { value, ..RawLink::new(action, step.at, slot) };
@@ -183,6 +212,7 @@ impl Follower<'_, '_> {
     }
 
     fn through_memory(&mut self, load: &Step, slot: Slot) -> Result<Next, EngineError> {
+        let slot = self.widened(load, slot)?;
         let read = RawLink::new(Action::Read, load.at, slot);
         if self.past.layout.is_constant(slot.start) {
             // What matters about a table is how the program has chosen the entry.
@@ -193,14 +223,19 @@ impl Follower<'_, '_> {
         }
         let writer = self.past.memory_writer(load, slot)?;
         if let Writer::Instruction(store, part) = writer {
-            self.crosses_threads |= store.thread != load.thread;
+            let is_same_thread = self.past.layout.is_same_thread(&store, load);
+            self.crosses_threads |= !is_same_thread;
             let restores = matches!(load.instruction.mnemonic(), Mnemonic::Pop | Mnemonic::Leave | Mnemonic::Ret);
             if !restores || store.instruction.mnemonic() != Mnemonic::Push {
-                let is_local =
-                    !restores && store.thread == load.thread && self.past.layout.is_on_stack(load, slot.start);
+                let is_local = !restores && is_same_thread && self.past.layout.is_on_stack(load, slot.start);
                 self.links.push(RawLink { is_local, ..read });
                 self.links.push(RawLink { is_local, ..RawLink::new(Action::Stored, store.at, part) });
                 self.past.steps_seen = 0;
+                if part.size < slot.size && slot.size <= 8 && self.whole.is_none() {
+                    self.past.inspector.go_to(load.at)?;
+                    let contents = self.past.inspector.read(slot.start, slot.size as usize)?;
+                    self.whole = Some(Whole { link: self.links.len() - 1, slot, contents });
+                }
             }
             return self.through_instruction(&store, part);
         }

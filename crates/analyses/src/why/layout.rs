@@ -8,6 +8,7 @@ use relive_findings::locate::Unwinder;
 use relive_findings::names::base_name;
 use relive_findings::raw::RawModule;
 use relive_host::maps::Mapping;
+use relive_languages::Language;
 use relive_session::replay::Replayer;
 use relive_trace::control::debugger::history::{HEAP_FUNCTIONS, HeapFunction};
 use relive_trace::layout::GLIBC_HEAP_SINCE;
@@ -19,25 +20,34 @@ pub(super) struct Layout {
     /// The mappings of code from files.
     pub(super) code: Vec<RawModule>,
     pub(super) unwinder: Unwinder,
+    language: Option<Language>,
     /// The addresses of [`HEAP_FUNCTIONS`], if the process uses glibc's heap.
     pub(super) heap_functions: Option<[u64; HEAP_FUNCTIONS.len()]>,
 }
 
 impl Layout {
     pub(super) fn new(replayer: &Replayer, mappings: Vec<Mapping>) -> Self {
-        let recorded = replayer.recorded();
-        let module = |mapping: &Mapping| RawModule {
-            recorded: recorded.path(&mapping.path).map(|path| path.to_string_lossy().into_owned()),
-            ..mapping.module()
-        };
-        let code: Vec<RawModule> =
-            mappings.iter().filter(|it| it.is_file() && it.is_executable()).map(module).collect();
-        let mut layout = Self { mappings, unwinder: Unwinder::new(code.clone()), code, heap_functions: None };
+        let code = crate::logical::code_of(replayer, &mappings);
+        let language = Language::of_modules(&code).map(|(language, _)| language);
+        let mut layout = Self { mappings, language, unwinder: Unwinder::new(code.clone()), code, heap_functions: None };
         let manifest = &replayer.recording().manifest;
         if manifest.format >= GLIBC_HEAP_SINCE && manifest.mpi.is_none() {
             layout.heap_functions = layout.find_heap_functions();
         }
         layout
+    }
+
+    pub(super) fn language(&self) -> Option<Language> {
+        self.language
+    }
+
+    pub(super) fn is_go(&self) -> bool {
+        self.language == Some(Language::Go)
+    }
+
+    /// Whether one logical thread has made both steps. Go's code has its goroutine in r14.
+    pub(super) fn is_same_thread(&self, one: &Step, other: &Step) -> bool {
+        if self.is_go() { one.get(Register::R14) == other.get(Register::R14) } else { one.thread == other.thread }
     }
 
     fn find_heap_functions(&self) -> Option<[u64; HEAP_FUNCTIONS.len()]> {
@@ -113,7 +123,13 @@ impl Layout {
         const RED_ZONE: u64 = 128;
         /// Assumed for a stack that has been unmapped since.
         const STACK_BYTES: u64 = 1 << 20;
+        /// The stack of a goroutine lies in the heap, so only its innermost frame and the arguments above that count.
+        const GO_ARGUMENT_BYTES: u64 = 256;
         let top = step.get(Register::RSP);
+        if self.is_go() {
+            let frame = step.get(Register::RBP).clamp(top, top.saturating_add(STACK_BYTES));
+            return (top..frame.saturating_add(GO_ARGUMENT_BYTES)).contains(&address);
+        }
         let end = self.mapping(top).map_or(top.saturating_add(STACK_BYTES), |mapping| mapping.range.end);
         // A thread's stack ends below its thread pointer, and may have merged with the next mapping.
         let end = if step.fs_base > top { end.min(step.fs_base) } else { end };

@@ -4,6 +4,7 @@ use super::follow::{RawChain, RawLink};
 use super::layout::Layout;
 use super::past::{Past, word};
 use super::report::{Action, Chain, Link, Site};
+use crate::logical::Reader;
 use relive_checkpoints::EngineError;
 use relive_checkpoints::inspector::Step;
 use relive_checkpoints::position;
@@ -17,6 +18,7 @@ use relive_trace::recording::Recording;
 pub(super) struct Namer<'a> {
     recording: &'a Recording,
     classifier: Classifier<'a>,
+    reader: Option<Reader<'a>>,
 }
 
 /// A link with what its moment shows.
@@ -34,8 +36,13 @@ fn users_index(stack: &[Frame]) -> Option<usize> {
 }
 
 impl<'a> Namer<'a> {
-    pub(super) fn new(recording: &'a Recording, layout: &Layout, options: &'a Options) -> Self {
-        Self { recording, classifier: Classifier::new(&layout.code, options) }
+    pub(super) fn new(
+        recording: &'a Recording,
+        layout: &Layout,
+        options: &'a Options,
+        reader: Option<Reader<'a>>,
+    ) -> Self {
+        Self { recording, classifier: Classifier::new(&layout.code, options), reader }
     }
 
     pub(super) fn symbols(&self) -> &Symbols {
@@ -62,17 +69,25 @@ impl<'a> Namer<'a> {
         self.present_site(past, &step, &stack)
     }
 
-    fn present_site(&self, past: &Past<'_>, step: &Step, raw: &RawStack) -> Result<Site, EngineError> {
-        let (stack, _) = self.frames(raw);
+    fn present_site(&self, past: &mut Past<'_>, step: &Step, raw: &RawStack) -> Result<Site, EngineError> {
+        let thread = self.recording.name(step.thread);
+        let (logical_thread, stack) = match &self.reader {
+            Some(reader) if reader.has_own_frames() => {
+                reader.running(&mut past.inspector).map(|it| (it.name, it.stack))?
+            }
+            _ => (format!("thread {thread}"), self.frames(raw).0),
+        };
         let place = stack.get(users_index(&stack).unwrap_or(0)).cloned().unwrap_or_default();
+        let has_unit = place.module.is_some() && !past.layout.is_go();
         let lock_name = |address: u64| match self.variable(raw, address) {
-            Some((name, _)) => relive_timeline::without_private_members(&name),
+            Some((name, _)) => frames::without_private_members(&name),
             None => format!("{address:#x}"),
         };
         Ok(Site {
-            thread: self.recording.name(step.thread),
+            thread,
+            logical_thread,
             position: position::format(step.at),
-            source: self.classifier.source_line(&place),
+            source: if has_unit { self.classifier.source_line(&place) } else { frames::source_line(&place) },
             locks: past.inspector.locks(step.thread)?.iter().map(|claim| lock_name(claim.object)).collect(),
             stack,
             place,
@@ -98,6 +113,9 @@ impl<'a> Namer<'a> {
         let RawLink { action, slot, is_local, .. } = *raw;
         let (step, stack) = past.stack_at(raw.at)?;
         let site = self.present_site(past, &step, &stack)?;
+        // Go's runtime moves a stack when that grows.
+        let is_local =
+            is_local || site.stack.iter().any(|frame| frame.function.as_deref() == Some("runtime.copystack"));
         let mut named = None;
         let mut contents = Vec::new();
         if slot.is_memory() && !matches!(action, Action::Allocated | Action::Freed) {
@@ -111,7 +129,7 @@ impl<'a> Namer<'a> {
         let scalar = scalar.flatten().filter(|scalar| scalar.offset == 0 && scalar.size == slot.size);
         let address = slot.is_memory().then_some(slot.start);
         Ok(Visited {
-            link: Link { action, site, address, size: slot.size, variable, value: None, is_local },
+            link: Link { action, site, address, size: slot.size, variable, value: None, is_part: false, is_local },
             scalar,
             contents,
         })
@@ -171,6 +189,7 @@ fn share(read: &mut Visited, store: &mut Visited) {
     let offset = store.link.address.zip(read.link.address).and_then(|(part, whole)| part.checked_sub(whole));
     let part = offset.and_then(|offset| read.contents.get(offset as usize..)?.get(..store.link.size as usize));
     store.contents = part.unwrap_or_default().to_vec();
+    store.link.is_part = store.link.size < read.link.size && store.link.action == Action::Stored;
     if read.link.size == store.link.size {
         let (from, to) = if read.link.variable.is_some() { (read, store) } else { (store, read) };
         if to.link.variable.is_none() {

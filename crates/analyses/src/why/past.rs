@@ -127,7 +127,17 @@ impl<'a> Past<'a> {
         // The handler may execute the same instruction, as in `strlen`.
         let stack = self.layout.unwinder.callers(&snapshot).iter().rfind(|it| it.address == address).map(|it| it.stack);
         let sought = Sought { instructions: vec![address], stack, ..Sought::default() };
-        self.inspector.last_hit(&sought, step.at)?.map(|hit| self.inspector.go_to(hit.stop.at)).transpose()
+        // Go may have moved the stack since.
+        let sought = if self.layout.is_go() { Sought { stack: None, ..sought } } else { sought };
+        let mut limit = step.at;
+        while let Some(hit) = self.inspector.last_hit(&sought, limit)? {
+            let found = self.inspector.go_to(hit.stop.at)?;
+            if !self.layout.is_go() || self.layout.is_same_thread(&found, step) {
+                return Ok(Some(found));
+            }
+            limit = found.at;
+        }
+        Ok(None)
     }
 
     fn snapshot_at(&mut self, at: Moment) -> Result<(Step, StackSnapshot), EngineError> {

@@ -1,6 +1,8 @@
 //! The result of `relive why`. Its text is as the program's files have it, so it may contain control characters.
 
 use relive_findings::names::Frame;
+use relive_languages::Language;
+use relive_languages::exceptions::Exception;
 use serde::Serialize;
 use std::ffi::OsString;
 
@@ -9,6 +11,10 @@ use std::ffi::OsString;
 pub struct Explanation {
     /// The arguments of the process.
     pub arguments: Option<Vec<OsString>>,
+    /// The language of its runtime, if it has one.
+    pub language: Option<Language>,
+    /// The last exception that it has printed, if it is in Python or Java and has exited with an error.
+    pub exception: Option<Exception>,
     /// What went wrong.
     pub failure: Failure,
     /// Where and when.
@@ -55,8 +61,10 @@ pub enum Failure {
     CorruptHeap,
     /// The program called `abort`, as a failed assertion does.
     Abort,
-    /// A Rust program panicked.
+    /// A Rust or Go program panicked.
     Panic,
+    /// A Go test was marked as failed.
+    FailedTest,
     /// Another signal ended the process.
     Signal,
     /// The process exited.
@@ -70,6 +78,8 @@ pub enum Failure {
 pub struct Site {
     /// The thread's name, such as `0.1`.
     pub thread: String,
+    /// The logical thread, such as `goroutine 7` or `thread 0.1`.
+    pub logical_thread: String,
     /// The argument for gdb's `goto`.
     pub position: String,
     /// The frames, innermost first.
@@ -106,6 +116,8 @@ pub struct Link {
     pub variable: Option<String>,
     /// The value, formatted by its type.
     pub value: Option<String>,
+    /// It is a store of only a part of the value that the later link has read.
+    pub is_part: bool,
     /// The value only passed through the thread's own stack.
     pub is_local: bool,
 }

@@ -131,7 +131,7 @@ fn faulting_access(past: &Past<'_>, step: &Step) -> Option<(Access, u64)> {
 }
 
 /// Examines an instruction that may have faulted.
-fn of_fault(past: &mut Past<'_>, step: &Step, signal: u32) -> Result<Option<Start>, EngineError> {
+pub(super) fn of_fault(past: &mut Past<'_>, step: &Step, signal: u32) -> Result<Option<Start>, EngineError> {
     let start = |failure, suspect| Ok(Some(Start { failure, step: *step, suspect }));
     let faulting = faulting_access(past, step);
     if faulting.is_none() {
@@ -204,6 +204,9 @@ pub(super) fn chains(past: &mut Past<'_>, start: &Start) -> Result<Vec<RawChain>
         Suspect::Freed(call) => vec![freed(past, &call)?],
         Suspect::Headers(block) => return overwritten_header(past, step, block),
     };
+    if past.inspector.is_late() {
+        return Ok(chains);
+    }
     if let Some(first) = chains.first().filter(|chain| chain.end != End::Freed && start.failure != Failure::Exit) {
         let stale = stale_pointer(past, first)?;
         chains.extend(stale);

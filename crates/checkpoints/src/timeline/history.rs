@@ -90,6 +90,24 @@ impl Timeline<'_> {
         self.scan_all(&Request { limit: at, ..Request::FREE }, interrupt)
     }
 
+    /// Goes forward to `at` without a look at the checkpoints.
+    pub(crate) fn scan_to(&mut self, at: Moment, interrupt: Interrupt<'_>) -> Result<(), EngineError> {
+        self.scan_all(&Request { limit: at, ..Request::FREE }, interrupt)
+    }
+
+    /// Goes forward to the start of the thread run with this `ticket`.
+    pub(crate) fn run_to_ticket(&mut self, ticket: u64, interrupt: Interrupt<'_>) -> Result<(), EngineError> {
+        let shared = self.shared()?;
+        let wanted = &shared.control().gdb.run.wanted;
+        wanted.store(ticket + 1, Relaxed);
+        let arrival = self.run_out(&[], interrupt);
+        wanted.store(0, Relaxed);
+        match arrival? {
+            Arrival::At(Stop { reason: Reason::Limit, .. }) => Ok(()),
+            _ => Err(EngineError::Unrepeatable),
+        }
+    }
+
     /// Runs until the process crashes, exits or reaches the end of its recording, and notes the last of `breakpoints`.
     pub(crate) fn run_out(&mut self, breakpoints: &[u64], interrupt: Interrupt<'_>) -> Result<Arrival, EngineError> {
         let traps = &Traps { breakpoints: breakpoints.iter().copied().collect(), ..Traps::NONE };

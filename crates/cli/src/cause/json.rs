@@ -20,6 +20,7 @@ impl Cause {
                 "signal": if let Some(Outcome::Killed(it)) = process.outcome { Some(signals::name(it)) } else { None },
             },
             "failure": null,
+            "exception": null,
             "chains": [],
             "locks": null,
             "notes": [],
@@ -34,6 +35,11 @@ impl Cause {
             Finding::Explained(explanation) => {
                 if process.outcome != Some(Outcome::Exited(0)) {
                     all["failure"] = failure(explanation.failure, &explanation.site);
+                }
+                if let Some(exception) = &explanation.exception {
+                    let place = relive_findings::frames::user_frame(&exception.stack).map(frame_json);
+                    let stack: Value = exception.stack.iter().map(frame_json).collect();
+                    all["exception"] = json!({ "text": exception.text, "place": place, "stack": stack });
                 }
                 all["chains"] = explanation.chains.iter().map(chain).collect();
                 all["notes"] = json!(explanation.notes);
@@ -59,6 +65,7 @@ fn failure(failure: Failure, at: &Site) -> Value {
         Failure::CorruptHeap => ("corrupt_heap", None),
         Failure::Abort => ("abort", None),
         Failure::Panic => ("panic", None),
+        Failure::FailedTest => ("failed_test", None),
         Failure::Signal => ("signal", None),
         Failure::Exit => ("exit", None),
         Failure::Unfinished => ("unfinished", None),
@@ -72,6 +79,7 @@ fn failure(failure: Failure, at: &Site) -> Value {
 fn site(site: &Site) -> Value {
     json!({
         "thread": site.thread,
+        "logical_thread": site.logical_thread,
         "position": site.position,
         "place": frame_json(&site.place),
         "source": site.source,
@@ -91,6 +99,7 @@ fn link(link: &Link) -> Value {
     all["size"] = json!(Some(link.size).filter(|&size| size > 0));
     all["variable"] = json!(link.variable);
     all["value"] = json!(link.value);
+    all["is_part"] = json!(link.is_part);
     all["is_local"] = json!(link.is_local);
     all
 }

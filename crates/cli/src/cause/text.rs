@@ -6,6 +6,8 @@ use relive_analyses::why::{Action, Chain, End, Explanation, Failure, Link, Site}
 use relive_findings::frames;
 use relive_host::launch::signals;
 use relive_host::launch::supervise::Outcome;
+use relive_languages::Language;
+use relive_languages::exceptions::Exception;
 use relive_timeline::printable;
 use std::ffi::OsString;
 
@@ -42,7 +44,9 @@ impl Cause {
                 self.command(&["why", "--value", "NAME"])
             )),
             Finding::Hang(report) => {
-                if !report.has_deadlock() && !report.is_cut_short() {
+                if report.is_undecided() {
+                    lines.push("No crash: the program was killed, or its recording ends early.".into());
+                } else if !report.has_deadlock() && !report.is_cut_short() {
                     lines.push("No crash and no deadlock: the program was killed, or its recording ends early.".into());
                 }
                 lines.extend(report.blocked_text().lines().map(str::to_owned));
@@ -63,12 +67,17 @@ impl Cause {
             Some(Outcome::Exited(code)) => format!("Exit status {code}"),
             None => "End of the recording".to_owned(),
         };
+        if let Some(exception) = &explanation.exception {
+            return describe_exception(&ending, exception, detail, lines);
+        }
         lines.push(format!("{ending}: {}", sentence(site, &what_failed(*failure))));
         if detail == Detail::Full {
             lines.extend(source(site));
             let callers = site.stack.iter().skip_while(|&frame| *frame != site.place).skip(1);
-            let own = callers.filter(|it| !frames::is_system(it) && it.line.is_some() == site.place.line.is_some());
-            lines.extend(own.take(CALLERS_MAX).map(|frame| format!("    called from {}", frames::describe(frame))));
+            let own = relive_timeline::shown_frames(callers.cloned());
+            let has_lines = own.iter().any(|frame| frame.line.is_some());
+            let own = own.iter().take(if has_lines || site.place.line.is_none() { CALLERS_MAX } else { 0 });
+            lines.extend(own.map(|frame| format!("    called from {}", frames::describe(frame))));
         }
         for chain in chains {
             if detail == Detail::Full {
@@ -82,8 +91,12 @@ impl Cause {
         }
         let is_asked = chains.iter().flat_map(|chain| &chain.links).any(|link| link.action == Action::Held);
         let is_open = !is_asked && chains.iter().all(|chain| chain.end == End::Computed);
-        if is_open
-            || detail == Detail::Full && !is_asked && matches!(failure, Failure::Abort | Failure::Panic | Failure::Exit)
+        let has_variables = !matches!(explanation.language, Some(Language::Python | Language::Java));
+        if has_variables && is_open
+            || has_variables
+                && detail == Detail::Full
+                && !is_asked
+                && matches!(failure, Failure::Abort | Failure::Panic | Failure::Exit)
         {
             lines.push(format!("To follow a variable: {}", self.command(&["why", "--value", "NAME"])));
         }
@@ -92,6 +105,25 @@ impl Cause {
             let start = if self.has_others { "" } else { "`starti` and " };
             lines.push(format!("To stop at a [position]: {command}, then {start}`goto {}`", site.position));
         }
+    }
+}
+
+fn describe_exception(ending: &str, exception: &Exception, detail: Detail, lines: &mut Vec<String>) {
+    let own = relive_timeline::shown_frames(exception.stack.iter().cloned());
+    let Some(place) = own.iter().find(|it| !frames::is_dependency(it)).or(own.first()).or(exception.stack.first())
+    else {
+        return;
+    };
+    let text: String = exception.text.chars().take(SOURCE_CHARACTERS_MAX).collect();
+    lines.push(format!(
+        "{ending}: the last exception that the program printed was raised at {}",
+        frames::describe(place)
+    ));
+    lines.push(format!("    {text}"));
+    if detail == Detail::Full {
+        lines.extend(frames::source_line(place).zip(place.line).map(|(text, line)| format!("    {line:>4} | {text}")));
+        let callers = own.iter().skip_while(|&frame| frame != place).skip(1).take(CALLERS_MAX);
+        lines.extend(callers.map(|frame| format!("    called from {}", frames::describe(frame))));
     }
 }
 
@@ -108,6 +140,7 @@ fn what_failed(failure: Failure) -> String {
         Failure::CorruptHeap => "found the heap corrupted".to_owned(),
         Failure::Abort => "aborted".to_owned(),
         Failure::Panic => "panicked".to_owned(),
+        Failure::FailedTest => "failed the test".to_owned(),
         Failure::Signal => "got the signal".to_owned(),
         Failure::Exit => "exited".to_owned(),
         Failure::Unfinished => "ran last".to_owned(),
@@ -117,7 +150,7 @@ fn what_failed(failure: Failure) -> String {
 /// `thread 0.1 read NULL from cache[3] at use() a.c:65, holding lock  [812:401a2c]`
 fn sentence(site: &Site, what: &str) -> String {
     let locks = if site.locks.is_empty() { String::new() } else { format!(", holding {}", site.locks.join(" and ")) };
-    format!("thread {} {what} at {}{locks}  [{}]", site.thread, frames::describe(&site.place), site.position)
+    format!("{} {what} at {}{locks}  [{}]", site.logical_thread, frames::describe(&site.place), site.position)
 }
 
 fn source(site: &Site) -> Option<String> {
@@ -135,6 +168,7 @@ fn link_text(link: &Link) -> String {
         }
         Action::Held => return format!("{place} held {value}"),
         Action::Read => format!("read {value} from {place}"),
+        Action::Stored if link.is_part => format!("stored {value} in {size} of {place}"),
         Action::Stored => format!("stored {value} in {place}"),
         Action::Set if link.value.is_none() => "took a constant".to_owned(),
         Action::Set => format!("took the constant {value}"),
@@ -150,7 +184,8 @@ fn link_text(link: &Link) -> String {
 }
 
 fn is_same_line(one: &Site, other: &Site) -> bool {
-    one.thread == other.thread && frames::short_location(&one.place) == frames::short_location(&other.place)
+    one.logical_thread == other.logical_thread
+        && frames::short_location(&one.place) == frames::short_location(&other.place)
 }
 
 /// The links that say something. Of those on a thread's own stack, only assignments to the user's variables remain.

@@ -11,9 +11,10 @@ use crate::{embedded, message, mpi, output};
 use anyhow::{Context, Result, bail};
 use clap::Args;
 use clap::builder::RangedU64ValueParser;
+use explanation::Attempt;
 use indicatif::{ProgressBar, ProgressStyle};
 use relive_analyses::hunt::Found;
-use relive_analyses::hunt::{Failure, HuntError, HuntOptions, Hunted, RUNS_MAX, Shrunk, Summary, hunt, shrink};
+use relive_analyses::hunt::{Failure, HuntError, HuntOptions, Hunted, RUNS_MAX, Summary, hunt, shrink};
 use relive_host::cpu_features::CpuLevel;
 use relive_host::private_folder;
 use relive_host::procfs::remove_stale_folders;
@@ -48,7 +49,7 @@ pub(crate) struct HuntArgs {
     /// Stop after this many runs [default: 1000, or no limit with --time]
     #[arg(short = 'n', long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     runs: Option<u64>,
-    /// Start no run after this time, such as 90s or 10m
+    /// Start no run after this time, such as 90s or 10m; --why gets what is left, and at least a quarter of it
     #[arg(long, value_name = "TIME", value_parser = humantime::parse_duration)]
     time: Option<Duration>,
     /// Count a run as failed if it takes longer than this
@@ -193,7 +194,12 @@ fn hunt_in(scratch: &Path, named: Option<&Path>, options: &HuntArgs) -> Result<u
     let (status, failure) = match hunted {
         Hunted::Found(found) => {
             let is_shrunk = options.why && found.failure != Failure::Race;
-            let shrunk = is_shrunk.then(|| shrink_with_bar(&settings, &found, &summary, options.quiet)).flatten();
+            // A failure that comes late is still worth a short explanation.
+            let deadline = options
+                .time
+                .and_then(|time| Instant::now().checked_add(time.saturating_sub(start.elapsed()).max(time / 4)));
+            let shrunk =
+                is_shrunk.then(|| shrink_with_bar(&settings, &found, &summary, deadline, options.quiet)).flatten();
             (FOUND, report::keep_and_report(&found, shrunk.as_ref(), named, options)?)
         }
         Hunted::Interrupted(signal) => (exit::of_signal(signal), Value::Null),
@@ -225,17 +231,24 @@ fn hunt_in(scratch: &Path, named: Option<&Path>, options: &HuntArgs) -> Result<u
     Ok(status)
 }
 
-/// Returns the result and the number of runs. An error is only reported, because the hunt's own trace must not be lost.
-fn shrink_with_bar(settings: &HuntOptions<'_>, found: &Found, summary: &Summary, quiet: bool) -> Option<(Shrunk, u64)> {
+/// An error is only reported, because the hunt's own trace must not be lost.
+fn shrink_with_bar(
+    settings: &HuntOptions<'_>,
+    found: &Found,
+    summary: &Summary,
+    deadline: Option<Instant>,
+    quiet: bool,
+) -> Option<Attempt> {
     let style = ProgressStyle::with_template("shrinking the schedule {wide_bar} {pos} of at most {len} runs");
     let bar = bar(Some(RUNS_MAX), quiet).with_style(style.unwrap_or_else(|_| ProgressStyle::default_bar()));
     let mut runs = 0;
-    let shrunk = shrink(settings, found, summary, &mut || {
+    let shrunk = shrink(settings, found, summary, deadline, &mut || {
         runs += 1;
         bar.inc(1);
     });
     bar.finish_and_clear();
-    Some((shrunk.inspect_err(|error| message::say(format_args!("can't shrink the schedule: {error}"))).ok()?, runs))
+    let shrunk = shrunk.inspect_err(|error| message::say(format_args!("can't shrink the schedule: {error}"))).ok()?;
+    Some(Attempt { shrunk, runs, deadline })
 }
 
 fn mention_races(summary: &Summary, options: &HuntArgs) {

@@ -26,6 +26,9 @@ pub(crate) struct LocksArgs {
     /// The same as --format json
     #[arg(long, conflicts_with = "format")]
     json: bool,
+    /// Print nothing, and only say by the exit status whether the program, which may still be running, is stuck
+    #[arg(long, hide = true)]
+    for_hunt: bool,
 }
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
@@ -40,6 +43,10 @@ enum Format {
 
 /// Prints the report and returns the exit status.
 pub(super) fn run(options: &LocksArgs) -> Result<u8> {
+    if let (true, Some(folder)) = (options.for_hunt, &options.timeline.trace) {
+        let is_stuck = crate::timeline::blocked::report(folder, relive_session::replay::Allow::default())?.is_stuck();
+        return Ok(if is_stuck { FOUND } else { 0 });
+    }
     let loaded = options.timeline.load(false)?;
     let report = Report::new(&loaded.timeline, &loaded.schedule);
     match if options.json { Format::Json } else { options.format } {

@@ -57,7 +57,8 @@ pub(super) fn run(options: &WhyArgs) -> Result<u8> {
     let allow = Allow { processor: options.allow_processor, ..Allow::default() };
     let needs = Needs::SelfContained(JobReplayOptions { allow, quiet, verbose: false });
     let folder = open::select(open::find_to_replay(options.trace.as_deref())?, rank, needs)?;
-    let mut cause = cause::find(&folder, &Request { process, value: options.value.as_deref(), allow, quiet })?;
+    let mut cause =
+        cause::find(&folder, &Request { process, value: options.value.as_deref(), allow, deadline: None, quiet })?;
     if let (Some(named), None) = (&options.trace, rank) {
         cause.trace.clone_from(named);
     }

@@ -42,10 +42,12 @@ impl ChaosArgs {
 
     /// The parameters of the run, if it is to be adversarial.
     pub(crate) fn parameters(&self) -> Option<Chaos> {
+        let probe = std::env::current_exe().ok();
         self.is_on.then(|| Chaos {
             seed: self.seed.unwrap_or_else(random_seed),
             timeout: self.timeout,
             wakes_spuriously: self.spurious_wakeups,
+            probe: probe.map(|relive| vec![relive.into(), "locks".into(), "--for-hunt".into()]).unwrap_or_default(),
             plan: self.plan.clone(),
         })
     }

@@ -5,8 +5,9 @@
 use super::TimelineArgs;
 use super::trace::Trace;
 use crate::flags::OtherData;
-use crate::{message, output};
+use crate::{embedded, message, output};
 use anyhow::Result;
+use relive_analyses::logical;
 use relive_analyses::timeline::logged_replay;
 use relive_session::mpi::JobTrace;
 use relive_session::replay::{Allow, Replayer};
@@ -21,6 +22,8 @@ use std::path::Path;
 
 /// A plain replay logs its events only up to this number, because the log takes time and memory.
 const EVENTS_MAX: u64 = 20_000_000;
+/// The logical threads of at most this many processes are read, because each takes a replay.
+const PROCESSES_MAX: usize = 8;
 
 /// Whether the program may have been ended because it hung.
 fn may_have_hung(recording: &Recording) -> bool {
@@ -49,8 +52,31 @@ pub(crate) fn prepare_program(replayer: &mut Replayer) -> Option<EventLogs> {
 
 /// Reports on a replay that has reached the end of its recording.
 pub(crate) fn report_program(replayer: &Replayer, logs: &EventLogs) {
-    let build = || Ok(Timeline::build(Run { replays: vec![logged_replay(replayer, logs, None)?], ..Run::default() })?);
+    let build = || {
+        let mut timeline =
+            Timeline::build(Run { replays: vec![logged_replay(replayer, logs, None)?], ..Run::default() })?;
+        add_logical_threads(&mut timeline, replayer.folder(), replayer.allowed());
+        Ok(timeline)
+    };
     print(build());
+}
+
+/// Replays each process that may have hung once more, if its language has goroutines, tasks or frames of its own.
+pub(super) fn add_logical_threads(timeline: &mut Timeline, folder: &Path, allow: Allow) {
+    for process in timeline.unfinished().into_iter().take(PROCESSES_MAX) {
+        if process.is_parent && Report::of_blocked_threads(timeline).has_stuck_threads() {
+            break;
+        }
+        let read = || -> Result<_> {
+            let replayer = Replayer::open(&std::fs::canonicalize(folder)?, &embedded::runtime()?, allow)?;
+            // Without recorded inputs, another replay would have effects outside.
+            let has_inputs = replayer.recording().manifest.environment_recorded;
+            Ok(if has_inputs { logical::at_end(replayer, &process)? } else { None })
+        };
+        if let Some(threads) = read().map_err(|error| error.to_string()).transpose() {
+            timeline.set_logical(process.number, threads);
+        }
+    }
 }
 
 /// Reports on a replay of a whole job that has written `logs`.

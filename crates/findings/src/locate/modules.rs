@@ -4,6 +4,7 @@
 use super::signal;
 use super::tables::Tables;
 use crate::code::CodeFile;
+use crate::go::GoTables;
 use crate::names::current_path;
 use crate::names::elf::{self, Elf};
 use crate::raw::RawModule;
@@ -33,6 +34,7 @@ pub(super) struct Module {
     begins: bool,
     is_runtime: OnceCell<bool>,
     tables: OnceCell<Option<Tables>>,
+    go: OnceCell<Option<GoTables>>,
     contents: OnceCell<Option<CodeFile>>,
     /// Cached results of [`Module::undescribed`].
     undescribed: RefCell<HashMap<u64, Option<Undescribed>>>,
@@ -101,6 +103,7 @@ impl Module {
             file,
             begins,
             tables: OnceCell::new(),
+            go: OnceCell::new(),
             contents: OnceCell::new(),
             is_runtime: OnceCell::new(),
             undescribed: RefCell::default(),
@@ -123,6 +126,11 @@ impl Module {
     /// The module's call frame information, which is read on first use.
     pub(super) fn tables(&self) -> Option<&Tables> {
         self.tables.get_or_init(|| Tables::open(self.file.as_deref()?)).as_ref()
+    }
+
+    /// The tables of a Go program, which are read on first use.
+    pub(super) fn go(&self) -> Option<&GoTables> {
+        self.go.get_or_init(|| GoTables::open(self.file.as_deref()?)).as_ref()
     }
 
     /// Recognises the code at the file address `address` by its bytes, if it has no call frame information.

@@ -62,18 +62,34 @@ fn caller(modules: &Modules, registers: &Registers, exact: bool, memory: Memory<
     let own = registers.get(Registers::RIP)?;
     let lookup_pc = lookup_pc(own, exact);
     let module = modules.with_code(lookup_pc)?;
+    let address = lookup_pc.wrapping_sub(module.raw.bias);
+    if let Some(go) = module.go()
+        && let Some((name, _)) = go.function_around(address)
+    {
+        return of_go_function(name, go.frame_bytes(address)?, registers, memory);
+    }
     // Use the exact address: no call precedes this code, and the byte before may belong to another function.
     match module.undescribed(own.wrapping_sub(module.raw.bias)) {
         Some(Undescribed::SignalReturn) => return signal::interrupted_frame(registers, memory),
         Some(Undescribed::Clone) if exact => return leaf(registers, memory),
         _ => {}
     }
-    let address = lookup_pc.wrapping_sub(module.raw.bias);
     let tables = module.tables().and_then(|tables| Some((tables, tables.find(address)?)));
     match tables {
         Some((tables, entry)) => tables.caller(entry, address, registers, memory),
         None => by_frame_pointer(registers, memory),
     }
+}
+
+/// Unwinds a Go function, which preserves no registers.
+fn of_go_function(name: &str, frame_bytes: u64, registers: &Registers, memory: Memory<'_>) -> Option<Caller> {
+    let slot = registers.get(Registers::RSP)?.checked_add(frame_bytes)?;
+    let mut next = Registers::default();
+    next.set(Registers::RIP, Some(memory.word(slot)?));
+    next.set(Registers::RSP, Some(slot.checked_add(8)?));
+    // Go's signal handler makes it look as if the interrupted instruction had called these.
+    let interrupted = matches!(name, "runtime.sigpanic" | "runtime.asyncPreempt");
+    Some(Caller { registers: Some(next), slot: Some(slot), interrupted })
 }
 
 /// Unwinds a function that has pushed nothing since it was called.

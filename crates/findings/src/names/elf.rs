@@ -2,6 +2,7 @@
 //! works for a stripped file.
 
 use super::dwarf::Debug;
+use crate::go::GoTables;
 use object::read::elf::ProgramHeader;
 use object::{Object, ObjectSection, ObjectSymbol, ReadCache, StringTable, SymbolKind};
 use std::borrow::Cow;
@@ -23,6 +24,8 @@ pub(super) struct Image {
     pub(super) debug: Option<Debug>,
     /// Whether there is a full symbol table, not just the dynamic one.
     pub(super) has_symbols: bool,
+    /// The functions and lines of a Go program.
+    pub(super) go: Option<GoTables>,
 }
 
 /// Why a module's file can't be used.
@@ -107,6 +110,7 @@ impl Image {
             loader,
             debug,
             has_symbols: found.has_symtab,
+            go: GoTables::open(path),
         })
     }
 
@@ -118,6 +122,10 @@ impl Image {
     /// The thread-local object that contains this offset of the TLS block.
     pub(super) fn thread_local(&self, offset: u64) -> Option<&Symbol> {
         self.thread_locals.find(offset)
+    }
+
+    pub(super) fn all_functions(&self) -> &[Symbol] {
+        &self.functions.0
     }
 
     pub(super) fn objects(&self) -> &[Symbol] {

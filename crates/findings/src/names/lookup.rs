@@ -35,6 +35,9 @@ pub enum LookupError {
     /// Nothing has that name.
     #[error("no global, and no local of the failing thread, has that name; build with -g, or give an address")]
     Unknown,
+    /// The program has no names of variables.
+    #[error("the Go program has no symbols; build it with `go build` or `go test -c`, and without -ldflags=-s")]
+    StrippedGo,
     /// The variable has no location there.
     #[error("the variable is optimised out there; build with -O0, or name another one")]
     OptimisedOut,
@@ -57,9 +60,10 @@ fn split_name(text: &str) -> (&str, &str) {
     text.split_at(text.find(['.', '[', '-']).unwrap_or(text.len()))
 }
 
-/// Whether `name` is `qualified`, or its last components.
+/// Whether `name` is `qualified`, or its last components. Go separates those by slashes and a dot.
 pub(super) fn is_called(qualified: &str, name: &str) -> bool {
-    qualified.strip_suffix(name).is_some_and(|scope| scope.is_empty() || scope.ends_with("::"))
+    let is_scope = |scope: &str| scope.is_empty() || scope.ends_with("::") || scope.ends_with('/') || scope == "main.";
+    qualified.strip_suffix(name).is_some_and(is_scope)
 }
 
 impl Symbols {
@@ -80,8 +84,16 @@ impl Symbols {
         let local = (0..stack.slots.len()).find_map(|index| self.find_local(&query, stack, index, stack_pointer));
         let mut modules: Vec<&Module> = self.modules.iter().collect();
         modules.sort_by_key(|it| is_system_module(&Frame { module: Some(it.raw.path().into()), ..Frame::default() }));
-        let global = || modules.into_iter().find_map(|module| self.find_global(&query, module));
-        local.or_else(global).unwrap_or(Err(LookupError::Unknown))
+        let global = |query: &Query<'_>| modules.iter().find_map(|module| self.find_global(query, module));
+        // The name of a variable in Go begins with its package, as in `main.open`.
+        let of_package = || {
+            let (_, path) = split_name(path.strip_prefix('.')?);
+            global(&Query { name: text.strip_suffix(path)?, path, read })
+        };
+        let is_stripped_go = |module: &&Module| self.image(module).is_some_and(|it| it.go.is_some() && !it.has_symbols);
+        local.or_else(|| global(&query)).or_else(of_package).unwrap_or_else(|| {
+            Err(if modules.iter().any(is_stripped_go) { LookupError::StrippedGo } else { LookupError::Unknown })
+        })
     }
 
     fn find_local(
@@ -152,7 +164,11 @@ fn in_scope<'a>(entries: &Entries<'a>, scope: &Entry<'a>, pc: u64, name: &str) -
 }
 
 /// The location of a variable at `pc`, if it is a single operation.
-fn location<'a>(entries: &Entries<'a>, variable: &Entry<'a>, pc: u64) -> Option<Operation<super::dwarf::Slice<'a>>> {
+pub(super) fn location<'a>(
+    entries: &Entries<'a>,
+    variable: &Entry<'a>,
+    pc: u64,
+) -> Option<Operation<super::dwarf::Slice<'a>>> {
     let all = entries.locations(variable, variable.value(gimli::DW_AT_location)?);
     let (_, expression) = all.into_iter().find(|(range, _)| range.as_ref().is_none_or(|it| it.contains(&pc)))?;
     let mut operations = expression.operations(variable.unit.encoding());

@@ -4,44 +4,25 @@
 //! list names a file that has nothing else.
 
 use object::{Object, ObjectSection};
-use relive_checkpoints::auxv::value_of;
+use relive_checkpoints::auxv::{AT_PHDR, value_of};
+use relive_checkpoints::link_map::{self, Entry};
 use relive_checkpoints::memory::Memory;
 use std::fmt::Write as _;
 use std::io;
 use std::ops::Range;
 use std::path::Path;
 
-const AT_PHDR: u64 = 3;
-const AT_PHNUM: u64 = 5;
-const PT_DYNAMIC: u32 = 2;
-const PT_PHDR: u32 = 6;
-const DT_DEBUG: u64 = 21;
-/// Limits for lists that a faulty program may have overwritten.
-const DYNAMIC_WORDS_MAX: usize = 1024;
-const LIBRARIES_MAX: usize = 4096;
-
 /// The file of the program.
 pub(super) fn executable<'a>(memory: &'a Memory, auxv: &[[u64; 2]]) -> Option<&'a Path> {
     memory.file_at(value_of(auxv, AT_PHDR)?)
 }
 
-/// The address of the first `struct link_map`, which is the program's.
-fn first_link_map(memory: &Memory, auxv: &[[u64; 2]]) -> Option<u64> {
-    let table = value_of(auxv, AT_PHDR)?;
-    let headers = memory.words_up_to(table, usize::from(value_of(auxv, AT_PHNUM)? as u16) * 7);
-    let address_of = |kind| headers.as_chunks::<7>().0.iter().find(|it| it[0] as u32 == kind).map(|it| it[2]);
-    let dynamic = table.wrapping_sub(address_of(PT_PHDR)?).wrapping_add(address_of(PT_DYNAMIC)?);
-    let debug = value_of(memory.words_up_to(dynamic, DYNAMIC_WORDS_MAX).as_chunks().0, DT_DEBUG)?;
-    memory.words::<2>(debug).map(|[_, first]| first)
-}
-
 /// The answer to `qXfer:libraries-svr4:read`. `stand_in` replaces the library whose code is at `runtime`.
 pub(super) fn library_list(memory: &Memory, auxv: &[[u64; 2]], runtime: &Range<u64>, stand_in: &Path) -> String {
-    let first = first_link_map(memory, auxv).unwrap_or(0);
-    let entry = |address: u64| Some((address, memory.words::<4>(address)?));
-    let entries = std::iter::successors(entry(first), |(_, [.., next])| entry(*next));
+    let entries = link_map::entries(memory, auxv);
+    let first = entries.first().map_or(0, |entry| entry.address);
     let mut list = format!(r#"<library-list-svr4 version="1.0" main-lm="{first:#x}">"#);
-    for (address, [bias, _, dynamic, _]) in entries.skip(1).take(LIBRARIES_MAX) {
+    for Entry { address, bias, dynamic } in entries.into_iter().skip(1) {
         // The mapping names the file that the replay uses, which for a packed trace is not the recorded path.
         let Some(path) = (if bias == runtime.start { Some(stand_in) } else { memory.file_at(dynamic) }) else {
             continue;

@@ -1,13 +1,11 @@
 //! The registers of a thread as the program would have them, and their description for gdb.
-//!
-//! A thread that is inside the runtime is shown at the program's call, with the registers that a call preserves.
 
 use super::entries;
 use gdbstub::arch::{Arch, Registers};
 use iced_x86::Instruction;
 use relive_checkpoints::memory::Memory;
+use relive_checkpoints::threads::{RIP, leave_runtime};
 use relive_findings::locate::FileUnwinder;
-use relive_findings::raw::StackSnapshot;
 use relive_trace::control::debugger::ThreadView;
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -17,12 +15,8 @@ use std::sync::LazyLock;
 /// gdb's order of the general registers, with their numbers in the instruction encoding.
 const GENERAL: [(&str, usize); 8] =
     [("rax", 0), ("rbx", 3), ("rcx", 1), ("rdx", 2), ("rsi", 6), ("rdi", 7), ("rbp", 5), ("rsp", 4)];
-/// The indices in a context of the flags, and of the registers of a [`StackSnapshot`].
+/// The index of the flags in a context.
 const FLAGS: usize = 16;
-const RIP: usize = 17;
-const PRESERVED: [usize; 8] = [RIP, 4, 5, 3, 12, 13, 14, 15];
-/// The runtime's frames on the program's stack take fewer words than this.
-const STACK_WORDS: usize = 2048;
 /// Offsets in an `xsave` image.
 const MXCSR: usize = 24;
 const XMM: usize = 160;
@@ -169,17 +163,9 @@ pub(super) fn go_to_breakpoint(
 
 /// Reads a thread's registers.
 pub(super) fn read(memory: &Memory, view: &ThreadView, runtime: &Runtime<'_>) -> Option<RegisterFile> {
-    let (mut context, [outer]) = (memory.words::<18>(view.context)?, memory.words(view.outer)?);
+    let mut context = memory.words(view.context)?;
     go_to_breakpoint(&mut context, runtime.shown);
-    let is_in_runtime = outer != 0 || runtime.code.contains(&context[RIP]);
-    if is_in_runtime {
-        let registers = if outer == 0 { PRESERVED.map(|index| context[index]) } else { at_entry(memory, outer)? };
-        let snapshot = StackSnapshot { registers, words: memory.words_up_to(registers[1], STACK_WORDS) };
-        let (caller, is_exact) = runtime.unwinder.leave(&runtime.code, &snapshot).unwrap_or((registers, true));
-        context = [0; 18];
-        PRESERVED.into_iter().zip(caller).for_each(|(index, value)| context[index] = value);
-        context[RIP] -= if is_exact { 0 } else { call_bytes(memory, context[RIP]) };
-    }
+    let is_in_runtime = leave_runtime(memory, view, &mut context, &runtime.code, runtime.unwinder)?;
     let mut image = [0; XSAVE_BYTES];
     let has_vectors = !is_in_runtime && view.vectors != 0 && memory.read(view.vectors, &mut image) == XSAVE_BYTES;
     // `xsave` leaves out a component that is all zeroes.
@@ -218,24 +204,6 @@ fn x87(image: &[u8; XSAVE_BYTES]) -> Vec<u8> {
     let tags = (0..8).fold(0, |tags, physical| tags | tag(physical) << (2 * physical));
     let control = [half(0), half(2), tags, word(12), word(8), word(20), word(16), half(6)];
     (0..8).flat_map(register).copied().chain(control.into_iter().flat_map(u32::to_le_bytes)).collect()
-}
-
-/// The registers that a thread saved when it switched to the runtime stack, with the stack pointer `outer`.
-fn at_entry(memory: &Memory, outer: u64) -> Option<[u64; 8]> {
-    let [r15, r14, r13, r12, rbx, rbp, pc] = memory.words(outer.checked_sub(40)?)?;
-    Some([pc, outer + 16, rbp, rbx, r12, r13, r14, r15])
-}
-
-/// The length of the call that returns to `address`, or 0 if it has none of the usual forms. A return address may belong
-/// to the next line.
-fn call_bytes(memory: &Memory, address: u64) -> u64 {
-    let mut before = [0; 6];
-    memory.read(address.wrapping_sub(6), &mut before);
-    match before {
-        [0xFF, 0x15, ..] => 6,
-        [_, 0xE8, ..] => 5,
-        _ => 0,
-    }
 }
 
 /// Appends one `reg` element for each name.

@@ -172,6 +172,7 @@ mod tests {
             control: Path::new("/c"),
             capture: false,
             silent: false,
+            output: None,
             start: None,
         };
         let debugger = Debugger { commands: &["run".to_owned()], batch: true, options: &[] };

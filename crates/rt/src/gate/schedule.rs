@@ -7,6 +7,7 @@
 //! A thread's position is its number of anchors, and of ticks since the last anchor. Ticks are not counted in the
 //! runtime, nor in libc while the runtime has called it, because that code differs between recording and replay.
 
+mod arguments;
 mod blocking;
 mod code;
 mod debugger;
@@ -15,6 +16,7 @@ mod driven;
 mod futex;
 pub(crate) mod holds;
 mod hooks;
+pub(crate) mod inputs;
 mod inspection;
 mod log;
 pub mod outside;
@@ -48,6 +50,7 @@ pub(crate) use debugger::{allow_checkpoint, hold, signals::before_fatal_signal};
 pub use driven::leave_natively;
 pub(crate) use driven::{holding, is_driven, yield_to};
 pub use hooks::install;
+pub use inspection::position_in_run;
 pub use perturbation::wakes_spuriously;
 pub(crate) use policy::has_option;
 pub(crate) use recording::{request_point, request_stop};

@@ -1,6 +1,8 @@
 //! `--chaos`: the launcher's side of an adversarial schedule. It turns a seed into a strategy, and ends a run that
 //! deadlocks or takes too long.
 
+use super::probe::Probe;
+use relive_host::launch::signals::BlockedSignals;
 use relive_host::procfs;
 use relive_host::sampler::Sampler;
 use relive_trace::control::Control;
@@ -8,7 +10,9 @@ use relive_trace::control::rank::chaos::{DELAYS, MATCHES, UNBUFFERED};
 use relive_trace::control::scheduler::{Scheduler, option, strategy};
 use relive_trace::manifest::{self, Hang};
 use serde::{Deserialize, Serialize};
+use std::ffi::OsString;
 use std::hash::{BuildHasher, RandomState};
+use std::path::Path;
 use std::sync::atomic::Ordering::{Acquire, Relaxed};
 use std::time::{Duration, Instant};
 
@@ -16,6 +20,8 @@ use std::time::{Duration, Instant};
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(2);
 /// How long every thread must wait before that counts as a deadlock in a process that handles signals.
 const SIGNAL_GRACE: Duration = Duration::from_secs(1);
+/// The first probe comes after twice the time of the longest run that has passed, or else after this time.
+const FIRST_PROBE: Duration = Duration::from_millis(300);
 
 /// The strategies that successive seeds select, each with its number of changes. For priorities that number is the
 /// depth of PCT minus one. A bug of depth 1 needs no strategy of its own, because a deeper run finds it too.
@@ -47,6 +53,8 @@ pub struct Chaos {
     pub timeout: Option<Duration>,
     /// Some waits end without a wake-up.
     pub wakes_spuriously: bool,
+    /// The command that says whether the run of a trace is stuck, by exiting with 66. Empty if there is none.
+    pub probe: Vec<OsString>,
     /// What a hunt has planned for this run.
     pub plan: Plan,
 }
@@ -59,6 +67,10 @@ pub struct Plan {
     pub expected_points: Vec<(u8, u64)>,
     /// The addresses of instructions that raced in earlier runs.
     pub accesses: Vec<u64>,
+    /// The `AT_RANDOM` bytes of an earlier run, in hexadecimal, if this one is to have the same.
+    pub random: Option<String>,
+    /// How long the longest run has taken that has passed.
+    pub longest_run: Option<Duration>,
     /// What chooses the schedule.
     pub steering: Steering,
     /// The path of a [script file](relive_trace::script), in which the run logs its turns.
@@ -189,15 +201,18 @@ pub(super) struct HangWatch {
     deadline: Option<Instant>,
     /// Follows the scheduler's count of state changes while every thread of some process waits.
     waiting: Sampler<Option<u64>>,
+    probe: Probe,
 }
 
 impl HangWatch {
-    pub(super) fn start(chaos: &Chaos) -> Self {
+    pub(super) fn start(chaos: &Chaos, folder: &Path, manifest: &manifest::Manifest) -> Self {
         let now = Instant::now();
-        Self { deadline: chaos.timeout.and_then(|timeout| now.checked_add(timeout)), waiting: Sampler::new(now) }
+        let due = chaos.plan.longest_run.map_or(FIRST_PROBE, |longest| longest * 2);
+        let probe = Probe::new(&chaos.probe, folder, manifest, due);
+        Self { probe, deadline: chaos.timeout.and_then(|timeout| now.checked_add(timeout)), waiting: Sampler::new(now) }
     }
 
-    pub(super) fn poll(&mut self, scheduler: &Scheduler) -> Option<Hang> {
+    pub(super) fn poll(&mut self, scheduler: &Scheduler, blocked: &BlockedSignals) -> Option<Hang> {
         let now = Instant::now();
         let pid = scheduler.deadlock.load(Acquire);
         let changes = scheduler.arrivals.load(Relaxed);
@@ -205,7 +220,9 @@ impl HangWatch {
         let all_wait = pid != 0 && procfs::alive(pid);
         self.waiting.sample(all_wait.then_some(changes), now);
         let grace = if scheduler.may_be_signalled.load(Relaxed) == 0 { Duration::ZERO } else { SIGNAL_GRACE };
-        if all_wait && self.waiting.standstill(now) >= grace {
+        let is_stuck =
+            if all_wait { self.waiting.standstill(now) >= grace } else { self.probe.poll(scheduler, blocked) };
+        if is_stuck {
             return Some(Hang::Deadlock);
         }
         self.deadline.is_some_and(|deadline| now >= deadline).then_some(Hang::Timeout)

@@ -9,7 +9,7 @@ use relive_host::procfs;
 use relive_service::Service;
 use relive_service::control_block::ControlBlock;
 use relive_service::limits::{self, Limit, Limits};
-use relive_trace::manifest::Hang;
+use relive_trace::manifest::{Hang, Manifest};
 use rustix::process::Signal;
 use std::path::Path;
 use std::sync::atomic::Ordering::Acquire;
@@ -35,7 +35,12 @@ pub(super) struct Session<'a> {
 }
 
 impl<'a> Session<'a> {
-    pub(super) fn new(shared: &'a ControlBlock, service: &'a Service, options: &RecordOptions<'a>) -> Self {
+    pub(super) fn new(
+        shared: &'a ControlBlock,
+        service: &'a Service,
+        options: &RecordOptions<'a>,
+        manifest: &Manifest,
+    ) -> Self {
         let RecordOptions { folder, limits, wait, .. } = *options;
         Self {
             shared,
@@ -45,7 +50,7 @@ impl<'a> Session<'a> {
             waits_for_all: wait,
             reached: None,
             cut: Cut::default(),
-            hang_watch: options.chaos.map(HangWatch::start),
+            hang_watch: options.chaos.map(|chaos| HangWatch::start(chaos, folder, manifest)),
             hang: None,
             job: None,
         }
@@ -75,7 +80,7 @@ impl<'a> Session<'a> {
                 }
                 Woken::Alarm if self.end_at_job(watched) => continue,
                 Woken::Alarm => Limit::Bytes,
-                Woken::Tick if self.end_if_hung(watched) => continue,
+                Woken::Tick if self.end_if_hung(watched, blocked) => continue,
                 Woken::Tick if left(self, start).is_none_or(|left| !left.is_zero()) => continue,
                 // The duration counts from when the runtime has registered the first process.
                 Woken::Tick if self.shared.control().next_process.load(Acquire) == 0 => {
@@ -89,8 +94,8 @@ impl<'a> Session<'a> {
     }
 
     /// Under `--chaos`, kills all processes of a program that has deadlocked or has run for too long.
-    fn end_if_hung(&mut self, watched: &SupervisedChild) -> bool {
-        let hang = self.hang_watch.as_mut().and_then(|watch| watch.poll(&self.shared.control().scheduler));
+    fn end_if_hung(&mut self, watched: &SupervisedChild, blocked: &BlockedSignals) -> bool {
+        let hang = self.hang_watch.as_mut().and_then(|watch| watch.poll(&self.shared.control().scheduler, blocked));
         if hang.is_some() {
             (self.hang, self.hang_watch) = (hang, None);
             self.kill_all(watched);

@@ -31,6 +31,8 @@ pub struct Instrument {
     pub event_log: Option<PathBuf>,
     /// What that log has besides the events.
     pub inspection: Option<Inspection>,
+    /// The file that gets the program's standard output and standard error.
+    pub output: Option<std::sync::Arc<std::fs::File>>,
     /// The process images that the race detector leaves out.
     pub unanalysed: Vec<u32>,
 }

@@ -112,12 +112,22 @@ impl Replayer {
         // With recorded inputs, the runtime echoes the program's output itself and needs standard error for its own
         // messages.
         let silent = self.instrument.flags & flag::SILENT != 0 && !self.recording.manifest.environment_recorded;
-        let launch = Launch { capture, silent, ..self.launch(&control, &arguments, &environment) };
+        let launch = Launch {
+            capture,
+            silent,
+            output: self.instrument.output.as_deref(),
+            ..self.launch(&control, &arguments, &environment)
+        };
         // Replayed threads hand the turn to each other constantly, so ask for short time slices in case the machine is
         // busy.
         let _slices = ShortSlices::begin();
         let started = blocked.with_original_state(|| launch.start());
         Ok(started.map_err(|cause| ReplayError::Start { path: self.program.clone(), cause })?.child)
+    }
+
+    /// Whether the program's output goes to a file.
+    pub fn captures_output(&self) -> bool {
+        self.instrument.output.is_some()
     }
 
     /// How the program is started on the control block at the path `control`.
@@ -137,6 +147,7 @@ impl Replayer {
             control,
             capture: false,
             silent: false,
+            output: None,
             start: start.map(|start| Start::recorded(&self.runtime.starter, start)),
         }
     }

@@ -16,7 +16,8 @@ pub struct Deadline {
     nanoseconds: u64,
 }
 
-fn now(clock: usize) -> u64 {
+/// The time of the clock with this id, in nanoseconds.
+pub fn now(clock: usize) -> u64 {
     let mut time = [0u64; 2];
     // SAFETY: the kernel writes a `struct timespec`.
     unsafe { syscall6(CLOCK_GETTIME, clock, time.as_mut_ptr().addr(), 0, 0, 0, 0) };

@@ -31,6 +31,7 @@ impl Graph {
             notes: Vec::new(),
             has_deadlocked: false,
             mismatch: None,
+            logical: std::collections::BTreeMap::new(),
         };
         let (named, numbered) = (FxHashMap::default(), FxHashMap::default());
         Self { timeline, ticks_per_ms: 1, work: Vec::new(), named, numbered }

@@ -80,6 +80,7 @@ impl<'a, 'g> Threads<'a, 'g> {
                 process: Some(index),
                 forked_from: process.forked_from.and_then(|parent| groups.get(&parent).copied()),
                 has_ended: process.has_ended,
+                status: process.status,
                 ..Group::default()
             };
             groups.insert(index, graph.add_group(group));

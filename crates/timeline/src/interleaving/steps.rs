@@ -5,6 +5,7 @@ use crate::build::merge::Merge;
 use crate::names::Names;
 use crate::source::Replay;
 use relive_eventlog::Op;
+use relive_languages::Language;
 use std::collections::BTreeMap;
 use std::ops::Range;
 
@@ -12,12 +13,34 @@ use std::ops::Range;
 #[derive(Clone, Debug)]
 pub(super) struct Step {
     pub(super) thread: u32,
+    /// The thread again, or a number for its goroutine.
+    pub(super) actor: u32,
+    pub(super) at: Option<Instant>,
     pub(super) op: Op,
     /// Empty for a switch or a crash.
     pub(super) bytes: Range<u64>,
     pub(super) detail: u64,
     pub(super) site: u32,
     pub(super) events: u64,
+}
+
+/// When an instruction was executed, and what is known of it without a stack.
+#[derive(Clone, Copy, Debug)]
+pub struct Instant {
+    /// The ticket of its thread run.
+    pub ticket: u64,
+    /// The ticks since that began.
+    pub ticks: u64,
+    pub(super) ip: u64,
+    /// Its register r14.
+    pub(super) goroutine: u64,
+}
+
+impl Instant {
+    fn of(payload: &[u8]) -> Option<Self> {
+        let [ticket, ticks, ip, goroutine] = payload.as_chunks().0.first_chunk()?.map(u64::from_le_bytes);
+        Some(Self { ticket, ticks, ip, goroutine })
+    }
 }
 
 impl Step {
@@ -56,6 +79,7 @@ pub struct Steps {
     /// The indices of the switches.
     pub(super) switches: Vec<usize>,
     pub(super) names: Names,
+    pub(super) process: u32,
     pub(super) threads: BTreeMap<u32, String>,
     /// The operations that never completed.
     pub(super) blocked: Vec<usize>,
@@ -98,10 +122,33 @@ impl Steps {
                 _ => 1,
             };
             let bytes = record.object..record.object.saturating_add(size);
-            all.push(Step { thread, op: record.op, bytes, detail: record.detail, site, events: record.events });
+            all.push(Step {
+                thread,
+                actor: thread,
+                at: Instant::of(record.payload),
+                op: record.op,
+                bytes,
+                detail: record.detail,
+                site,
+                events: record.events,
+            });
         }
-        let switches = (0..all.len()).filter(|&index| all[index].op == Op::Switch).collect();
-        Ok(Self { all, switches, names, threads, blocked: requests.into_values().collect() })
+        names.resolve();
+        let mut steps = Self { all: Vec::new(), switches: Vec::new(), names, process, threads, blocked: Vec::new() };
+        steps.replace(all);
+        steps.blocked = requests.into_values().collect();
+        Ok(steps)
+    }
+
+    /// The language of the process's runtime.
+    pub fn language(&self) -> Option<Language> {
+        self.names.language(self.process)
+    }
+
+    pub(super) fn replace(&mut self, all: Vec<Step>) {
+        self.switches = (0..all.len()).filter(|&index| all[index].op == Op::Switch).collect();
+        self.blocked.clear();
+        self.all = all;
     }
 
     /// The steps after switch number `switch`.

@@ -1,6 +1,7 @@
 //! Finds the memory and the locks on which a delayed thread conflicts with the threads that overtake it.
 
 use super::steps::{Step, Steps};
+use relive_eventlog::Op;
 use rustc_hash::FxHashMap;
 use std::ops::Range;
 
@@ -11,7 +12,7 @@ const BYTES_MAX: usize = 4096;
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Window {
     switch: usize,
-    thread: u32,
+    actor: u32,
     /// The passing run has the opposite order from here on.
     is_decisive: bool,
 }
@@ -19,26 +20,19 @@ pub(super) struct Window {
 impl Window {
     /// The decisive window, and then the others.
     pub(super) fn all([failing, passing]: &[Steps; 2], decisive: usize) -> Vec<Self> {
-        let first = passing.after(decisive).first().map(|step| Self {
-            switch: decisive,
-            thread: step.thread,
-            is_decisive: true,
-        });
+        let first =
+            passing.after(decisive).first().map(|step| Self { switch: decisive, actor: step.actor, is_decisive: true });
         let others = failing.switches.iter().enumerate().rev().filter(|&(switch, _)| switch != decisive);
         first
             .into_iter()
-            .chain(others.map(|(switch, &index)| Self {
-                switch,
-                thread: failing.all[index].thread,
-                is_decisive: false,
-            }))
+            .chain(others.map(|(switch, &index)| Self { switch, actor: failing.all[index].actor, is_decisive: false }))
             .collect()
     }
 
     /// For each byte that another thread touches while this one is delayed: whether it changes the byte.
     fn overtaken(self, failing: &Steps) -> FxHashMap<u64, bool> {
         let mut bytes = FxHashMap::default();
-        for step in failing.after(self.switch).iter().take_while(|step| step.thread != self.thread) {
+        for step in failing.after(self.switch).iter().take_while(|step| step.actor != self.actor) {
             for address in step.bytes.clone().take(BYTES_MAX) {
                 *bytes.entry(address).or_default() |= step.changes();
             }
@@ -57,7 +51,7 @@ impl Window {
         let [failing, passing] = runs;
         let overtaken = self.overtaken(failing);
         let collect = |found: &mut Vec<Range<u64>>, run: &Steps, steps: &mut dyn Iterator<Item = &Step>| {
-            for step in steps.filter(|step| step.thread == self.thread && is_wanted(run, step)) {
+            for step in steps.filter(|step| step.actor == self.actor && is_wanted(run, step)) {
                 let conflicts =
                     |address: &u64| overtaken.get(address).is_some_and(|&changed| changed || step.changes());
                 if found.len() < count
@@ -94,7 +88,7 @@ impl Window {
         let is = |index: usize, is_own: bool, changes: bool| {
             let step = &run.all[index];
             step.touches(bytes)
-                && (step.thread == self.thread) == is_own
+                && (step.actor == self.actor) == is_own
                 && step.changes() == changes
                 && run.names.place(step.site).is_some()
         };
@@ -110,10 +104,35 @@ impl Window {
         [before, read, change].into_iter().chain(own).flatten().collect()
     }
 
-    /// Whether the thread changes `bytes` in either run.
-    pub(super) fn changes(self, runs: &[Steps; 2], bytes: &Range<u64>) -> bool {
-        runs.iter()
-            .flat_map(|run| &run.all)
-            .any(|step| step.thread == self.thread && step.changes() && step.touches(bytes))
+    /// The threads whose first read of `bytes` after the switch has another value in the other run.
+    fn misled(self, runs: &[Steps; 2], bytes: &Range<u64>) -> Vec<u32> {
+        let [failing, passing] = runs.each_ref().map(|run| {
+            let reads = run.after(self.switch).iter().rev().filter(|step| step.op == Op::Read && step.touches(bytes));
+            reads.map(|step| (step.actor, (step.bytes.clone(), step.detail))).collect::<FxHashMap<_, _>>()
+        });
+        let differs = |(actor, (place, value)): (u32, (Range<u64>, u64))| {
+            passing.get(&actor).is_some_and(|other| other.0 == place && other.1 != value).then_some(actor)
+        };
+        failing.into_iter().filter_map(differs).collect()
+    }
+
+    /// Whether the order of the accesses to `bytes` is seen to matter, because some thread reads another value.
+    pub(super) fn matters(self, runs: &[Steps; 2], bytes: &Range<u64>) -> bool {
+        !self.misled(runs, bytes).is_empty()
+    }
+
+    /// Whether the delayed thread itself reads another value.
+    pub(super) fn misleads(self, runs: &[Steps; 2], bytes: &Range<u64>) -> bool {
+        self.misled(runs, bytes).contains(&self.actor)
+    }
+
+    /// Whether the reads of other threads matter, because they miss a change that this thread was about to make.
+    pub(super) fn changes(self, [failing, passing]: &[Steps; 2], bytes: &Range<u64>) -> bool {
+        /// Of the thread's steps on the bytes, so many count as what it was about to do.
+        const NEAR: usize = 3;
+        [failing, passing].into_iter().any(|run| {
+            let own = run.after(self.switch).iter().filter(|step| step.actor == self.actor && step.touches(bytes));
+            own.take(NEAR).any(Step::changes)
+        })
     }
 }

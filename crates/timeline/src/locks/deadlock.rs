@@ -5,7 +5,7 @@
 
 use super::{Blocked, CycleStep, Holder, Object, Running, Stack};
 use crate::model::{Class, Fate, Need, Timeline};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 /// Which tracks can still run.
 pub(crate) struct Liveness<'a> {
@@ -100,21 +100,25 @@ impl<'a> Liveness<'a> {
             _ => None,
         }
     }
+}
 
-    fn cycles(&self) -> Vec<Vec<u32>> {
-        let mut walk_of: BTreeMap<u32, u32> = BTreeMap::new();
-        let mut cycles = Vec::new();
-        for start in (0..self.is_live.len() as u32).filter(|&track| self.is_deadlocked(track)) {
-            let (mut path, mut next) = (Vec::new(), Some(start));
-            while let Some(track) = next.filter(|track| !walk_of.contains_key(track)) {
-                walk_of.insert(track, start);
-                path.push(track);
-                next = self.awaited(track);
-            }
-            cycles.extend(path.iter().position(|&track| Some(track) == next).map(|first| path.split_off(first)));
+/// The cycles that `awaited` forms among the `deadlocked`.
+pub(super) fn cycles<T: Copy + Ord>(
+    deadlocked: impl Iterator<Item = T>,
+    awaited: impl Fn(T) -> Option<T>,
+) -> Vec<Vec<T>> {
+    let mut seen = BTreeSet::new();
+    let mut cycles = Vec::new();
+    for start in deadlocked {
+        let mut path = Vec::new();
+        let mut next = Some(start);
+        while let Some(member) = next.filter(|&member| seen.insert(member)) {
+            path.push(member);
+            next = awaited(member);
         }
-        cycles
+        cycles.extend(path.iter().position(|&member| Some(member) == next).map(|first| path.split_off(first)));
     }
+    cycles
 }
 
 /// The event in which a blocked track ends.
@@ -122,45 +126,55 @@ pub(crate) fn blocking_event(timeline: &Timeline, track: u32) -> u32 {
     *timeline.track(track).events.last().expect("a blocked track ends with its request")
 }
 
+/// Whether the report shows the logical threads of the process of `track` instead.
+pub(crate) fn is_replaced(timeline: &Timeline, track: u32) -> bool {
+    let process = timeline.groups[timeline.track(track).group as usize].process;
+    process.is_some_and(|process| matches!(timeline.logical.get(&process), Some(Ok(_))))
+}
+
 /// All blocked threads, the members of cycles first, and those cycles.
-pub(super) fn describe(timeline: &Timeline) -> (Vec<Blocked>, Vec<Vec<CycleStep>>) {
-    let liveness = Liveness::of(timeline);
-    let cycles = liveness.cycles();
+pub(super) fn describe(timeline: &Timeline, liveness: &Liveness<'_>) -> (Vec<Blocked>, Vec<Vec<CycleStep>>) {
+    let all = (0..timeline.tracks.len() as u32).filter(|&track| !is_replaced(timeline, track));
+    let cycles = cycles(all.clone().filter(|&track| liveness.is_deadlocked(track)), |track| liveness.awaited(track));
     let mut tracks: Vec<u32> = cycles.concat();
     let in_cycles: BTreeSet<u32> = tracks.iter().copied().collect();
-    tracks.extend((0..timeline.tracks.len() as u32).filter(|track| !in_cycles.contains(track)));
-    tracks.sort_by_key(|&track| !liveness.is_deadlocked(track));
-    let object = |track| Object::of(timeline, timeline.event(blocking_event(timeline, track)).object);
-    let step = |&track: &u32| CycleStep { thread: timeline.track_name(track), object: object(track) };
-    let blocked = tracks.into_iter().filter_map(|track| {
-        let Fate::Blocked(need) = &timeline.track(track).fate else { return None };
-        let deadlocked = liveness.is_deadlocked(track);
-        // The other threads of a process that has ended were simply not needed any more.
-        if !deadlocked && timeline.groups[timeline.track(track).group as usize].has_ended {
-            return None;
-        }
-        let holder = |&event: &u32| {
-            let track = timeline.event(event).track;
-            let has_ended = timeline.track(track).fate == Fate::Finished;
-            Holder { thread: timeline.track_name(track), has_ended, stack: Stack::of(timeline, event) }
-        };
-        Some(Blocked {
-            thread: timeline.track_name(track),
-            process: timeline.groups[timeline.track(track).group as usize].process,
-            deadlocked,
-            object: object(track),
-            description: what_it_waits_for(timeline, track, deadlocked),
-            stack: Stack::of(timeline, blocking_event(timeline, track)),
-            holders: match need {
-                Need::Unlocks(held) => held.iter().map(holder).collect(),
-                Need::Inherited(taken) => taken.iter().map(holder).collect(),
-                _ => Vec::new(),
-            },
-            is_fork_child: is_orphaned(timeline, track, need),
-            ranks: if let Need::AllRanks(ranks) | Need::AnyRank(ranks) = need { ranks.clone() } else { Vec::new() },
-        })
-    });
+    tracks.extend(all.filter(|track| !in_cycles.contains(track)));
+    // The other threads of a process that has ended were simply not needed any more.
+    tracks.retain(|&it| liveness.is_deadlocked(it) || !timeline.groups[timeline.track(it).group as usize].has_ended);
+    let step = |&track: &u32| CycleStep { thread: timeline.track_name(track), object: object_of(timeline, track) };
+    let blocked = tracks.into_iter().filter_map(|track| blocked(timeline, track, liveness.is_deadlocked(track)));
     (blocked.collect(), cycles.iter().map(|cycle| cycle.iter().map(step).collect()).collect())
+}
+
+fn object_of(timeline: &Timeline, track: u32) -> Object {
+    Object::of(timeline, timeline.event(blocking_event(timeline, track)).object)
+}
+
+/// Describes `track`, if it is blocked.
+pub(super) fn blocked(timeline: &Timeline, track: u32, deadlocked: bool) -> Option<Blocked> {
+    let Fate::Blocked(need) = &timeline.track(track).fate else { return None };
+    let holder = |&event: &u32| {
+        let track = timeline.event(event).track;
+        let has_ended = timeline.track(track).fate == Fate::Finished;
+        Holder { thread: timeline.track_name(track), has_ended, stack: Stack::of(timeline, event) }
+    };
+    Some(Blocked {
+        thread: timeline.track_name(track),
+        process: timeline.groups[timeline.track(track).group as usize].process,
+        deadlocked,
+        is_open: !deadlocked && matches!(need, Need::AnyThread { .. }),
+        object: object_of(timeline, track),
+        description: what_it_waits_for(timeline, track, deadlocked),
+        stack: Stack::of(timeline, blocking_event(timeline, track)),
+        origin: Stack::default(),
+        holders: match need {
+            Need::Unlocks(held) => held.iter().map(holder).collect(),
+            Need::Inherited(taken) => taken.iter().map(holder).collect(),
+            _ => Vec::new(),
+        },
+        is_fork_child: is_orphaned(timeline, track, need),
+        ranks: if let Need::AllRanks(ranks) | Need::AnyRank(ranks) = need { ranks.clone() } else { Vec::new() },
+    })
 }
 
 /// Whether `track` is in a fork child, and waits for a thread that only the parent has.
@@ -180,7 +194,7 @@ pub(super) fn running(timeline: &Timeline) -> Vec<Running> {
     let mut running = Vec::new();
     for (index, track) in (0..).zip(&timeline.tracks) {
         let group = &timeline.groups[track.group as usize];
-        let is_of_program = group.process.is_some() && group.rank.is_none();
+        let is_of_program = group.process.is_some() && group.rank.is_none() && !is_replaced(timeline, index);
         if track.fate == Fate::Runnable && is_of_program && !group.has_ended && !timeline.is_cut_short {
             let stack = track.events.iter().rev().map(|&it| Stack::of(timeline, it)).find(|it| !it.0.is_empty());
             let thread = timeline.track_name(index);

@@ -16,7 +16,7 @@ const FRAMES_PER_LINE: usize = 3;
 impl Stack {
     /// ` at f() a.c:3, called from g() a.c:9`; empty if the stack is unknown. Of the frames in other people's packages,
     /// it has only those that the user's code has called.
-    fn at(&self) -> String {
+    pub(super) fn at(&self) -> String {
         let has_own = !self.0.iter().all(frames::is_dependency);
         let mut shown = Vec::new();
         for (index, frame) in self.0.iter().enumerate() {
@@ -77,12 +77,19 @@ fn list<'a>(text: &mut String, all: impl Iterator<Item = &'a Blocked>) {
         if !blocked.stack.0.is_empty() {
             let _ = writeln!(text, "   {}", blocked.stack.at());
         }
+        if !blocked.origin.0.is_empty() {
+            let _ = writeln!(text, "    it was created{}", blocked.origin.at());
+        }
         if blocked.is_fork_child {
             text.push_str(
                 "    it is in a fork child, which has its parent's locks but not the threads that held them\n",
             );
         }
         for holder in &blocked.holders {
+            if holder.stack.0.is_empty() && !holder.has_ended && !blocked.is_fork_child {
+                let _ = writeln!(text, "    {} holds it", holder.thread);
+                continue;
+            }
             let verb = match holder.has_ended {
                 _ if blocked.is_fork_child => "held it at the fork, and took it",
                 true => "has ended without unlocking it, and took it",
@@ -107,7 +114,10 @@ impl Report {
 
     fn blocked_threads(&self) -> String {
         let mut text = String::new();
-        let (stuck, others): (Vec<&Blocked>, Vec<&Blocked>) = self.blocked.iter().partition(|it| it.deadlocked);
+        let (stuck, mut others): (Vec<&Blocked>, Vec<&Blocked>) = self.blocked.iter().partition(|it| it.deadlocked);
+        // Next to a deadlock, the idle threads of a test runner say nothing.
+        let is_elsewhere = |it: &Blocked| !stuck.is_empty() && stuck.iter().all(|stuck| stuck.process != it.process);
+        others.retain(|it| !(it.stack.0.is_empty() && is_elsewhere(it)));
         if !stuck.is_empty() {
             let _ = writeln!(text, "Deadlock: {} can never continue", counted(stuck.len(), "thread"));
             self.cycles.iter().for_each(|steps| _ = writeln!(text, "  cycle: {}", cycle(steps)));
@@ -118,6 +128,8 @@ impl Report {
         if !others.is_empty() {
             text.push_str(if self.has_deadlock() {
                 "Also blocked when the recording ended:\n"
+            } else if self.is_undecided {
+                "Blocked when the recording ended; relive can't tell whether another thread would end these waits:\n"
             } else {
                 "Blocked when the recording ended, but not deadlocked:\n"
             });
@@ -153,7 +165,11 @@ impl Report {
             let rows = table(["waited", "held", "waits", "locks", "lock", "longest waits at"], 4, rows);
             sections.push(format!("Most contended locks:\n{rows}{TIMES}\n"));
         }
-        let deadlock = if self.has_deadlock() { "A deadlock" } else { "No deadlock" };
+        let deadlock = match (self.has_deadlock(), self.is_undecided) {
+            (true, _) => "A deadlock",
+            (false, true) => "Undecided whether there is a deadlock",
+            (false, false) => "No deadlock",
+        };
         let inversions = match self.inversions.len() {
             0 if self.has_deadlock() => "no other lock-order inversion".to_owned(),
             0 => "no lock-order inversion".to_owned(),

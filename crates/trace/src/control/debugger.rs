@@ -390,6 +390,8 @@ pub struct Link {
     pub hit_count: AtomicU64,
     /// If not 0, it notes only the breakpoints at which the stack pointer has this value.
     pub hit_stack: AtomicU64,
+    /// The thread runs of a recorded schedule.
+    pub run: history::Run,
     /// If not 0, translated code need not keep the registers and flags that the program no longer uses.
     pub ignores_dead_values: AtomicU64,
     /// The log of its steps.

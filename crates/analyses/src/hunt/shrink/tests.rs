@@ -66,7 +66,7 @@ fn shrink_with(log: &[ThreadRun], fails: impl Fn(u64, &Times) -> Result<bool, St
         assert!(run <= RUNS_MAX);
         let (times, log) = match schedule {
             Schedule::Script(script) => execute(script),
-            Schedule::Random => execute(&random_script(run)),
+            Schedule::Random | Schedule::Delay { .. } => execute(&random_script(run)),
         };
         let verdict = if fails(run, &times)? { Verdict::Fails } else { Verdict::Passes };
         Ok(Observed { verdict, log: Some(log), files: Files::default() })
@@ -111,8 +111,8 @@ fn a_failure_of_the_plain_schedule_needs_none() {
 fn a_failure_that_does_not_depend_on_the_schedule_gets_no_pair() {
     let log = failing_logs(breaks_atomicity).next().unwrap();
     assert!(matches!(shrink_with(&log, |_, _| Ok(true)), Ok(Shrunk::AlwaysFails)));
-    assert!(matches!(shrink_with(&log, |_, _| Ok(false)), Ok(Shrunk::DoesNotRepeat)));
-    assert!(matches!(shrink_with(&log, |run, _| Ok(run % 3 == 1)), Ok(Shrunk::DoesNotRepeat)));
+    assert!(matches!(shrink_with(&log, |_, _| Ok(false)), Ok(Shrunk::DoesNotRepeat(_))));
+    assert!(matches!(shrink_with(&log, |run, _| Ok(run % 3 == 1)), Ok(Shrunk::DoesNotRepeat(_))));
 }
 
 #[test]

@@ -8,23 +8,41 @@ use relive_analyses::hunt::{Failure, Pair, Shrunk, compare};
 use relive_timeline::interleaving::{Comparison, Row};
 use serde_json::{Value, json};
 use std::path::Path;
+use std::time::{Duration, Instant};
 
 /// The width of the report in a log, and the least on a terminal.
 const LOG_COLUMNS: usize = 160;
 const COLUMNS_MIN: usize = 80;
 
+/// The chain of the bad value gets this much time even if shrinking has used it all.
+const CHAIN_TIME_MIN: Duration = Duration::from_secs(3);
+
+/// What has come of shrinking a schedule.
+pub(super) struct Attempt {
+    pub(super) shrunk: Shrunk,
+    /// The number of runs that it has taken.
+    pub(super) runs: u64,
+    pub(super) deadline: Option<Instant>,
+}
+
 /// Prints the report on the trace in `folder`, and returns it as JSON.
-pub(super) fn show(shrunk: &Shrunk, runs: u64, failure: Failure, folder: &Path, quiet: bool) -> Value {
+pub(super) fn show(attempt: &Attempt, failure: Failure, folder: &Path, quiet: bool) -> Value {
+    let &Attempt { ref shrunk, runs, deadline } = attempt;
     let (verdict, sentence) = match shrunk {
         Shrunk::Pair(pair) => ("depends-on-schedule", headline(pair)),
         Shrunk::AlwaysFails => {
             ("always-fails", "the failure does not depend on the schedule: no schedule passed".to_owned())
         }
-        Shrunk::DoesNotRepeat => (
+        Shrunk::DoesNotRepeat(inputs) if inputs.is_empty() => (
             "does-not-repeat",
-            "the failure does not repeat with its schedule: it also depends on input, time or other processes"
-                .to_owned(),
+            "relive could not make the failure happen again, and found no input that differed".to_owned(),
         ),
+        Shrunk::DoesNotRepeat(inputs) => {
+            ("does-not-repeat", format!("the failure does not repeat with its schedule: {}", inputs.join("; ")))
+        }
+        Shrunk::OutOfTime => {
+            ("out-of-time", "the time was up before the schedule was shrunk; give the hunt more --time".to_owned())
+        }
         Shrunk::TooLong => {
             ("too-long", "the run has too many context switches to shrink; hunt in a single test".to_owned())
         }
@@ -33,13 +51,15 @@ pub(super) fn show(shrunk: &Shrunk, runs: u64, failure: Failure, folder: &Path, 
         }
     };
     message::say(format_args!("{sentence} ({})", output::counted(runs, "more run")));
-    let mut report = json!({ "verdict": verdict, "runs": runs, "schedule": null, "cause": null });
+    let inputs = if let Shrunk::DoesNotRepeat(inputs) = shrunk { &inputs[..] } else { &[] };
+    let mut report = json!({ "verdict": verdict, "runs": runs, "inputs": inputs, "schedule": null, "cause": null });
     if let Shrunk::Pair(pair) = shrunk {
         report["schedule"] = show_schedules(pair, folder);
     }
     // A program that fails only its check has no failure in its trace.
     if !matches!(shrunk, Shrunk::Interrupted(_)) && !matches!(failure, Failure::Check(_)) {
-        match cause::find(folder, &Request { quiet, ..Request::default() }) {
+        let deadline = deadline.map(|deadline| deadline.max(Instant::now() + CHAIN_TIME_MIN));
+        match cause::find(folder, &Request { deadline, quiet, ..Request::default() }) {
             Ok(cause) => {
                 cause.lines(Detail::Compact).iter().for_each(message::say);
                 report["cause"] = cause.json();
@@ -89,6 +109,7 @@ fn step_text(row: &Row, room: usize) -> String {
     };
     match &row.source {
         _ if row.is_switch => format!("--- {} ---", row.action),
+        Some(source) if row.action == "executes" => source.clone(),
         Some(source) if source.chars().count() + note.chars().count() + 4 <= room => format!("{source}  [{note}]"),
         Some(source) => source.clone(),
         None => note,
@@ -96,11 +117,12 @@ fn step_text(row: &Row, room: usize) -> String {
 }
 
 fn column(title: &str, rows: &[Row], width: usize) -> Vec<String> {
-    let threads = rows.iter().map(|row| row.thread.len()).max().unwrap_or(0);
+    let thread = |row: &Row| row.logical_thread.trim_start_matches("thread ").to_owned();
+    let threads = rows.iter().map(|row| thread(row).len()).max().unwrap_or(0);
     let locations = rows.iter().map(|row| row.location.chars().count()).max().unwrap_or(0);
     let cell = |row: &Row| {
         let mark = if row.is_decisive { '>' } else { ' ' };
-        let start = format!("{mark} {:threads$} {:locations$} ", row.thread, row.location);
+        let start = format!("{mark} {:threads$} {:locations$} ", thread(row), row.location);
         let text = step_text(row, width.saturating_sub(start.chars().count()));
         let whole = start + &text;
         if whole.chars().count() <= width { whole } else { whole.chars().take(width - 1).chain(['…']).collect() }

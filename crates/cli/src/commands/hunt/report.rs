@@ -1,6 +1,7 @@
 //! Keeps the trace of a hunt's failed run, and says what failed and how to look at it.
 
-use super::{HuntArgs, explanation};
+use super::HuntArgs;
+use super::explanation::{self, Attempt};
 use crate::describe::why_it_ends;
 use crate::detector::{self, RacesFormat};
 use crate::timeline::blocked;
@@ -117,14 +118,14 @@ fn show_races(folder: &Path, options: &HuntArgs) -> Result<Value> {
     Ok(serde_json::from_str(&report.json())?)
 }
 
-/// Returns the failure's description for `--json`. `shrunk` comes with the number of runs that it has taken.
+/// Returns the failure's description for `--json`.
 pub(super) fn keep_and_report(
     found: &Found,
-    shrunk: Option<&(Shrunk, u64)>,
+    shrunk: Option<&Attempt>,
     named: Option<&Path>,
     options: &HuntArgs,
 ) -> Result<Value> {
-    let (folder, output) = if let Some((Shrunk::Pair(pair), _)) = shrunk {
+    let (folder, output) = if let Some(Attempt { shrunk: Shrunk::Pair(pair), .. }) = shrunk {
         let [failing, passing] = pair.traces();
         file_copies(&passing);
         fs::rename(passing, failing.join(PASSING)).context("move the trace of the passing run")?;
@@ -145,7 +146,7 @@ pub(super) fn keep_and_report(
         message::say(format_args!("the recording ends before the run did: {}", why_it_ends(&recording, None)));
     }
     let (number, process) = name_process(&folder, locks).unwrap_or_default();
-    let why = shrunk.map(|(shrunk, runs)| explanation::show(shrunk, *runs, found.failure, &folder, options.quiet));
+    let why = shrunk.map(|attempt| explanation::show(attempt, found.failure, &folder, options.quiet));
     match &replayed {
         Some(Ok(report)) if why.is_none() => report.blocked_text().lines().for_each(message::say),
         Some(Err(error)) => message::say(format_args!("can't tell where the threads wait: {error:#}")),

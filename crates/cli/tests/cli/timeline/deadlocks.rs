@@ -74,10 +74,10 @@ fn two_processes() {
 }
 
 #[test]
-fn threads_that_another_may_still_wake_are_not_deadlocked() {
+fn threads_that_another_may_still_wake_are_undecided() {
     let site = built("deadlocks.c");
     record_hang(&site, "--level sync -o T ./guest idle", 1, 0);
-    let parts = ["but not deadlocked", "system call pause", "thread 0.1 waits on semaphore tokens\n", "No deadlock"];
+    let parts = ["can't tell", "system call pause", "thread 0.1 waits on semaphore tokens\n", "Undecided"];
     expect_parts(&site.run("relive locks T").expect_code(0).text(), &parts);
 }
 
@@ -102,15 +102,13 @@ fn hunt_prints_the_report() {
 }
 
 #[test]
-fn rust_mutexes_are_futexes_that_no_thread_is_left_to_wake() {
+fn rust_mutexes_have_holders_and_cycles() {
     let site = Site::new();
     site.run("rustc -g -o guest \"$GUESTS\"/timeline/mutexes.rs").expect_code(0);
     let report = site.run("relive hunt -o T ./guest").expect_code(66).stderr;
     let line = at("mutexes.rs", "second lock");
-    expect_parts(
-        &report,
-        &["Deadlock: 2 threads", "futex mutexes::LOCKS[0], which no thread is left to wake", &line, "LOCKS[1]"],
-    );
+    expect_parts(&report, &["Deadlock: 2 threads", "cycle: thread 0 -> mutexes::LOCKS[0] -> thread 0.0", &line]);
+    assert!(!report.contains("__rust_try"), "{report}");
 }
 
 #[test]

@@ -11,6 +11,7 @@ use crate::environment::dispatch::active_thread;
 use crate::environment::ordering::timed_waits;
 use crate::gate::replay::{self, syscalls as replayed};
 use crate::gate::schedule;
+use crate::gate::schedule::inputs;
 use crate::gate::steering::steering;
 use crate::state::control::{self, Mode};
 use crate::stream::writer;
@@ -31,6 +32,7 @@ use relive_sys::linux::{maps, syscall};
 use relive_trace::control::{Control, flag};
 use relive_trace::layout::PROCESSOR_STATE_SINCE;
 use relive_trace::record::instruction;
+use relive_trace::script::source;
 
 /// The process's table of patched instructions; null if they are not patched.
 static PLACES: AtomicPtr<PatchedSites> = AtomicPtr::new(core::ptr::null_mut());
@@ -282,6 +284,11 @@ pub(crate) fn answer(found: &NondetInsn, pc: impl Fn() -> Option<usize>) -> Nond
     let mut answer = found.execute();
     if !matches!(found.kind, Kind::StateInUse | Kind::Limit) {
         answer.value = steering().counter(answer.value, &pc);
+    }
+    match found.kind {
+        Kind::Time | Kind::TimeAndPlace => answer.value = inputs::exchange(source::TIME_STAMP, answer.value),
+        Kind::Random | Kind::Seed => answer.value = inputs::exchange(source::RANDOM, answer.value),
+        _ => {}
     }
     let more = (&raw const answer.more).addr();
     // SAFETY: the data is a field of a local.

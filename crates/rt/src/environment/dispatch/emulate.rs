@@ -14,7 +14,7 @@ use crate::environment::{output, signals};
 use crate::gate::observer::observers;
 use crate::gate::operation::{Action, are_accesses_wanted};
 use crate::gate::replay::{self, syscalls as replayed};
-use crate::gate::schedule;
+use crate::gate::schedule::{self, inputs};
 use crate::state::control::{self, Mode};
 use crate::state::program_memory::Program;
 use crate::state::reserved_fds;
@@ -23,6 +23,26 @@ use crate::stream::writer;
 use relive_calls::{Before, Call, Output};
 use relive_patch::syscalls::program_call;
 use relive_sys::linux::syscall::number::{DUP2, DUP3, GETTID};
+
+/// Makes the call. In a hunt with `--why`, its times and random bytes are logged, or are those of the failed run.
+///
+/// # Safety
+/// The arguments must be valid for the system call.
+unsafe fn make_call(row: &Call, number: usize, arguments: &[usize; 6]) -> isize {
+    if !inputs::is_on() {
+        // SAFETY: guaranteed by the caller.
+        return unsafe { program_call::program_syscall(number, arguments) };
+    }
+    let mut given = *arguments;
+    let mut deadline = [0; 2];
+    let limit = inputs::Limit::of_call(row, &mut given, &mut deadline);
+    // SAFETY: as above; a new deadline lives until this function returns.
+    let result = unsafe { program_call::program_syscall(number, &given) };
+    if let (Some(limit), 0) = (limit, result) {
+        limit.expire();
+    }
+    inputs::after_call(number, arguments, result)
+}
 
 /// Makes the call and records its result and outputs.
 ///
@@ -53,7 +73,7 @@ unsafe fn record_call(
         }
         let result = answered
             .or_else(|| locking::answer(number, arguments))
-            .unwrap_or_else(|| proc_exe::fix_up(number, arguments, program_call::program_syscall(number, &given)));
+            .unwrap_or_else(|| proc_exe::fix_up(number, arguments, make_call(row, number, &given)));
         jit::hide_tsc_trap(number, arguments, result);
         let change = Change::of(number, arguments, result);
         let check = output::check(number, arguments, result);

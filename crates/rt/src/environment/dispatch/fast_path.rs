@@ -123,11 +123,12 @@ pub(crate) fn is_fast_path(number: usize, arguments: &[usize; 6]) -> bool {
         && recording().is_some_and(|thread| !thread.serial.is_on() && !thread.malloc.hides_call(number))
 }
 
-/// The calling thread's state, if it is recording and is neither forking nor in passthrough mode.
+/// The calling thread's state, if it is recording, is neither forking nor in passthrough mode, and no hunt wants its inputs.
 #[inline(always)]
 pub(crate) fn recording() -> Option<&'static thread::Thread> {
+    let is_plain = || control::mode() == Mode::Record && !schedule::inputs::is_on();
     thread::current_if_known()
-        .filter(|thread| thread.forking.get().is_none() && !thread.passthrough.get() && control::mode() == Mode::Record)
+        .filter(|thread| thread.forking.get().is_none() && !thread.passthrough.get() && is_plain())
 }
 
 /// Records a fast-path call that returned `result`. Returns the result for the program.

@@ -156,6 +156,18 @@ pub(super) fn run_begins(thread: &Thread, progress: &'static Progress) {
     plan(progress);
 }
 
+/// Called when a recorded run has begun. Ends the request here if it has asked for that run.
+pub(super) fn note_ticket(ticket: u64) {
+    let Some(runner) = runner() else { return };
+    let run = &link().run;
+    run.ticket.store(ticket, Relaxed);
+    run.start.store(clock(runner), Relaxed);
+    if run.wanted.load(Relaxed).wrapping_sub(1) <= ticket {
+        link().limit.set(Moment { clock: clock(runner), ip: 0 });
+        plan(runner);
+    }
+}
+
 /// Notes that the runner has run up to the clock value `now`. A backward step looks there.
 fn note_run(now: u64) {
     if now != RUN_START.load(Relaxed) && link().stepper.load(Relaxed) == RUNNER_INDEX.load(Relaxed) + 1 {

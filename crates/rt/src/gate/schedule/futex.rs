@@ -4,7 +4,9 @@
 //! wake-up, and a deadlock shows when the last thread waits. Futexes in shared memory stay with the kernel, because a
 //! process outside the recording may wake them.
 
+use super::inputs::Limit;
 use super::queue::{self, Locked, Queue, State};
+use super::script::{self, Ending};
 use super::{perturbation, position, recording};
 use crate::state::thread::Thread;
 use crate::state::{checked_memory, control, shared_mappings};
@@ -22,7 +24,10 @@ use relive_sys::linux::{action, syscall, thread_copy};
 use relive_trace::control::flag;
 use relive_trace::control::scheduler::Member;
 use relive_trace::schedule::{Entry, Wake};
+use relive_trace::script::source;
 
+/// In a trial, a wait that another thread is to end lasts this much longer than its limit.
+const WAKER_PATIENCE_NS: u64 = 200_000_000;
 const COMMAND: usize = 0x7F;
 /// The commands with priority inheritance that may block.
 const PI_WAITS: [usize; 3] = [LOCK_PI, WAIT_REQUEUE_PI, LOCK_PI2];
@@ -34,6 +39,8 @@ pub(super) struct Wait {
     expected: u32,
     bitset: u32,
     pub(super) deadline: Option<Deadline>,
+    /// In a trial, what counts in place of that.
+    limit: Option<Limit>,
 }
 
 impl Wait {
@@ -45,17 +52,21 @@ impl Wait {
             _ => return None,
         };
         let mut deadline = None;
+        let mut limit = None;
         if timeout != 0 {
             let mut time = [0; 16];
             checked_memory::read(timeout, &mut time).then_some(())?;
             let (is_absolute, is_realtime) = (operation & COMMAND == WAIT_BITSET, operation & CLOCK_REALTIME != 0);
             deadline = Some(Deadline::of_timespec(time, is_absolute, is_realtime)?);
+            let clock = if is_realtime { source::REALTIME } else { source::MONOTONIC };
+            limit = Limit::of_timespec(timeout, is_absolute.then_some(clock));
         }
         (bitset != 0 && address.is_multiple_of(4)).then_some(Self {
             address,
             expected: expected as u32,
             bitset,
             deadline,
+            limit,
         })
     }
 
@@ -118,7 +129,14 @@ pub(super) fn wait(thread: &Thread, wait: &Wait) -> SyscallAction {
         return SyscallAction::Execute;
     }
     let own = queue::member(thread.serial.recording.member.get());
-    let state = if perturbation::wakes_spuriously() {
+    let is_spurious = perturbation::wakes_spuriously();
+    let ending = match wait.limit {
+        Some(limit) if !is_spurious => script::begin_wait(thread, limit.length_ns),
+        _ => Ending::Unknown,
+    };
+    let extra_ns = if ending == Ending::IsWoken { WAKER_PATIENCE_NS } else { 0 };
+    let deadline = wait.limit.map(|limit| limit.deadline(extra_ns)).or(wait.deadline);
+    let state = if is_spurious || ending == Ending::Expires {
         State::Runnable
     } else if wait.deadline.is_some() {
         State::WaitingTimed
@@ -135,11 +153,15 @@ pub(super) fn wait(thread: &Thread, wait: &Wait) -> SyscallAction {
         }
     });
     let restarts = || signal().and_then(action::get).is_some_and(|[_, flags, ..]| flags & SA_RESTART != 0);
-    let wake = match recording::await_run(thread, wait.deadline) {
+    let wake = match recording::await_run(thread, deadline) {
+        _ if ending == Ending::Expires => Wake::TimedOut,
         // As in the kernel, a handler always ends a wait that has a timeout.
         Wake::Interrupted if wait.deadline.is_none() && restarts() => Wake::Restarted,
         wake => wake,
     };
+    if let (Wake::TimedOut, Some(limit)) = (wake, wait.limit) {
+        limit.expire();
+    }
     recording::resume(thread, wake);
     action_after(wake)
 }

@@ -160,7 +160,7 @@ impl Scheduler for Hooks {
             // An `execve` has failed.
             return starting::share(thread);
         }
-        if has_signal {
+        if has_signal && !script::has_next_run(thread) {
             policy::raise(own);
         }
         recording::continue_or_resume(thread, None);

@@ -74,6 +74,11 @@ pub(super) fn is_breakpoint(address: u64) -> bool {
     IS_NEAR.load(Relaxed) && next_switch().is_some_and(|[.., ip]| ip == address)
 }
 
+/// The ticket of the thread's run, and its ticks since that began.
+pub fn position_in_run(thread: &Thread) -> [u64; 2] {
+    [TICKET.load(Relaxed), thread.serial.progress().ticks().saturating_sub(thread.serial.run_start.get())]
+}
+
 /// Called when the thread begins the run with this ticket.
 pub(super) fn run_begins(thread: &Thread, ticket: u64) {
     if !is_on() {

@@ -209,7 +209,7 @@ pub(super) fn await_run(thread: &Thread, deadline: Option<Deadline>) -> Wake {
         if has_slept_long {
             queue::sharers::end_if_orphaned(&queue);
         }
-        if has_signal {
+        if has_signal && !script::has_next_run(thread) {
             policy::raise(own);
         }
         let polled = queue.poll(index, Poll { ends_wait, has_slept_long });

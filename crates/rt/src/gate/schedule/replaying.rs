@@ -213,6 +213,7 @@ pub(super) fn resume(thread: &Thread) -> Option<Wake> {
     queue::await_exit(&turn.exiting);
     debugger::run_begins(thread, thread.serial.progress());
     thread.serial.run_start.set(thread.serial.progress().ticks());
+    debugger::note_ticket(ticket);
     inspection::run_begins(thread, ticket);
     thread.replay.note_joined();
     thread.serial.replaying.held.set(Some(turn));

@@ -50,6 +50,8 @@ pub(super) struct State {
     preemption: Cell<Option<Preemption>>,
     blocked_since_ns: Cell<u64>,
     waited_ns: Cell<u64>,
+    /// The length of a wait that has expired at once, because the script says that it did expire.
+    skipped_ns: Cell<u64>,
 }
 
 impl State {
@@ -65,6 +67,7 @@ impl State {
         preemption: Cell::new(None),
         blocked_since_ns: Cell::new(0),
         waited_ns: Cell::new(0),
+        skipped_ns: Cell::new(0),
     };
 
     fn run(&self) -> Option<ThreadRun> {
@@ -95,7 +98,7 @@ impl State {
 }
 
 #[inline]
-fn file() -> Option<&'static ScriptFile> {
+pub(super) fn file() -> Option<&'static ScriptFile> {
     // SAFETY: the pointer is null, or a mapping of that size which is never removed.
     unsafe { FILE.load(Relaxed).as_ref() }
 }
@@ -127,6 +130,19 @@ pub(super) fn extend_process_key(word: u64) {
     PROCESS_KEY.store(mix(PROCESS_KEY.load(Relaxed), word), Relaxed);
 }
 
+/// Called at the start of a program, which may read a clock long before it has a second thread.
+pub(super) fn image_starts(thread: &Thread) {
+    if control::mode() != control::Mode::Record {
+        return;
+    }
+    open();
+    // At the syscall level the thread has begun its first run before the process had a key.
+    if thread.serial.is_on() {
+        added(thread, None);
+        run_begins(thread, false);
+    }
+}
+
 /// Maps the file. If that fails, the process logs no runs, and the launcher finds that its schedule does not repeat.
 fn open() -> Option<()> {
     let path = policy::chaos().script_path.each_ref().map(|byte| byte.load(Relaxed));
@@ -149,9 +165,6 @@ pub(super) fn added(thread: &Thread, creator: Option<&Thread>) {
         Some(creator) => mix(creator.serial.recording.script.key.get(), !u64::from(thread.child_number.get())),
         None => PROCESS_KEY.load(Relaxed),
     });
-    if creator.is_none() && file().is_none() {
-        open();
-    }
     if let Some(file) = followed_file() {
         state.seek(file, 0);
         let own = queue::member(thread.serial.recording.member.get());
@@ -184,6 +197,37 @@ pub(super) fn at_stop(thread: &Thread, context: &Context) -> bool {
         state.is_due.set(true);
     }
     state.is_due.get()
+}
+
+/// How the script says that a wait ends which the thread is about to begin.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Ending {
+    Expires,
+    IsWoken,
+    Unknown,
+}
+
+/// Looks up how the wait of `length_ns` ends. One that expires does so at once, and the script then keeps the thread back.
+pub(super) fn begin_wait(thread: &Thread, length_ns: u64) -> Ending {
+    let state = &thread.serial.recording.script;
+    let (Some(file), Some(index)) = (followed_file(), state.next.get()) else { return Ending::Unknown };
+    let length = file.script.len().min(file.script_length.load(Relaxed) as usize);
+    let following = (index + 1..length).find(|&later| file.script[later][0].load(Relaxed) == state.key.get());
+    match following.and_then(scripted) {
+        _ if state.run().is_none_or(|run| run.preemption.is_some()) => Ending::Unknown,
+        Some(ThreadRun { waited_ns: 0, .. }) => Ending::IsWoken,
+        // After an edit, that run may follow another wait than this one.
+        Some(run) if run.waited_ns >= length_ns / 2 => {
+            state.skipped_ns.set(run.waited_ns);
+            Ending::Expires
+        }
+        _ => Ending::Unknown,
+    }
+}
+
+/// Whether the script says when the thread runs next.
+pub(super) fn has_next_run(thread: &Thread) -> bool {
+    is_followed() && thread.serial.recording.script.next.get().is_some()
 }
 
 /// Called before the thread is preempted at `ip`. Under a script the end of a slice counts as a yield, since no edit removes it.
@@ -223,7 +267,8 @@ pub(super) fn run_begins(thread: &Thread, has_woken_itself: bool) {
     if !(was_preempted && is_last) {
         state.logged.set(file.log_length.fetch_add(1, Relaxed) as usize);
         let has_waited = has_woken_itself && !was_preempted;
-        state.waited_ns.set(if has_waited { clock::monotonic_ns() - state.blocked_since_ns.get() } else { 0 });
+        let waited_ns = if has_waited { clock::monotonic_ns() - state.blocked_since_ns.get() } else { 0 };
+        state.waited_ns.set(waited_ns.max(state.skipped_ns.take()));
     }
     log(file, thread, queue::domain().ticket.load(Relaxed), 0);
 }

@@ -59,8 +59,12 @@ pub fn image_starts<'a>(arguments: impl Iterator<Item = &'a CStr>) {
     for argument in arguments {
         Action::HasArgument(argument).report();
         if control::has_environment() && policy::is_chaotic() {
-            argument.to_bytes_with_nul().iter().for_each(|&byte| script::extend_process_key(byte.into()));
+            let parts = super::arguments::lasting_parts(argument.to_bytes());
+            parts.flat_map(|part| part.iter().chain(b"/")).for_each(|&byte| script::extend_process_key(byte.into()));
         }
+    }
+    if control::has_environment() && policy::is_chaotic() {
+        script::image_starts(crate::state::thread::current());
     }
     // Other processes may have run between the event of `execve` and the call. If this image's timestamps were lower
     // than theirs, a replay would make them wait for an image that starts only after their runs.

@@ -68,3 +68,15 @@ pub struct HeapWatch {
     /// The last hit: the block's address, its size or 0 if it was freed, and its address before a `realloc` or 0.
     pub found: [AtomicU64; 3],
 }
+
+/// The thread run that has begun last, and one at whose start the process is to halt.
+#[derive(Debug)]
+#[repr(C)]
+pub struct Run {
+    /// Its ticket.
+    pub ticket: AtomicU64,
+    /// The clock value at its start.
+    pub start: AtomicU64,
+    /// One more than the wanted ticket, or 0.
+    pub wanted: AtomicU64,
+}

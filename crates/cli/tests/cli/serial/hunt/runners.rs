@@ -46,8 +46,27 @@ fn pytest() {
     needs::program("pytest").require();
     let sandbox = Sandbox::new();
     succeeds(&sandbox, "cp \"$GUESTS\"/hunt/test_sleep.py .");
-    recipe(&sandbox, "pytest", "sleep", &["the program exited with 1"]);
+    recipe(&sandbox, "pytest", "sleep", &["the program exited with 1", "raised at test_sleep.py:"]);
     assert!(shell(&sandbox, "$RELIVE replay").stdout.contains("assert [] == [1]"));
+}
+
+#[test(long)]
+fn go_test() {
+    needs::program("go").require();
+    let sandbox = Sandbox::new();
+    let test =
+        r#"printf 'package main\nimport ("os"; "testing")\nfunc TestSale(*testing.T) { os.Args = nil; main() }'"#;
+    let source = "sed 's/len(os.Args) > 1/os.Args != nil/' \"$GUESTS\"/languages/oversold.go";
+    succeeds(&sandbox, &format!("echo 'module shop' >go.mod; {source} >oversold.go; {test} >sale_test.go"));
+    recipe(&sandbox, "go test", "Sale", &["shop.test", "goroutine", "oversold.go:23"]);
+}
+
+#[test(long)]
+fn java() {
+    needs::program("javac").require();
+    let sandbox = Sandbox::new();
+    succeeds(&sandbox, "javac -d . \"$GUESTS\"/languages/TwoOrders.java");
+    recipe(&sandbox, "java", "TwoOrders", &["cycle: thread \"main\""]);
 }
 
 #[track_caller]

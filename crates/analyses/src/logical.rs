@@ -1,0 +1,246 @@
+//! Connects a replay with `relive-languages`: the logical threads at the present moment, and at the end of a hang.
+
+use relive_checkpoints::EngineError;
+use relive_checkpoints::core_file::{self, Identity};
+use relive_checkpoints::halt::Halt;
+use relive_checkpoints::inspector::{Inspector, Sought, Step};
+use relive_checkpoints::memory::Memory;
+use relive_checkpoints::threads::{PRESERVED, Thread};
+use relive_findings::names::Frame;
+use relive_findings::raw::RawModule;
+use relive_host::launch::signals::BlockedSignals;
+use relive_host::maps::Mapping;
+use relive_languages::{Halted, Holder, Image, Language, LockWord, LogicalThread, NativeThread, Process, Region};
+use relive_languages::{Runtime, Unreadable, Wait};
+use relive_session::replay::Replayer;
+use relive_sys::linux::syscall::number::GETTID;
+use relive_timeline::locks::Unfinished;
+use relive_trace::control::debugger::{FIRST_FIXED_TID, Moment};
+use relive_trace::record::Record;
+use relive_trace::recording::Recording;
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::io;
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+/// The search for the holders of locks may take as long as the replay, plus this.
+const HOLDERS_MARGIN: Duration = Duration::from_secs(10);
+
+/// Why the logical threads of a process are unknown.
+#[derive(Debug, thiserror::Error)]
+pub enum LogicalError {
+    /// The replay has failed.
+    #[error("the threads of the program's language are unknown: {0}")]
+    Engine(#[from] EngineError),
+    /// The runtime cannot be read.
+    #[error(transparent)]
+    Unreadable(#[from] Unreadable),
+}
+
+/// Restricts the replay to what process `number` needs.
+pub(crate) fn for_process(replayer: Replayer, number: u32) -> Result<Replayer, EngineError> {
+    Ok(if replayer.recording().process_count() > 1 { replayer.debugging(number)? } else { replayer })
+}
+
+/// The mappings of code from files, with the paths that they had in the recording.
+pub(crate) fn code_of(replayer: &Replayer, mappings: &[Mapping]) -> Vec<RawModule> {
+    let recorded = replayer.recorded();
+    let module = |mapping: &Mapping| RawModule {
+        recorded: recorded.path(&mapping.path).map(|path| path.to_string_lossy().into_owned()),
+        ..mapping.module()
+    };
+    mappings.iter().filter(|it| it.is_file() && it.is_executable()).map(module).collect()
+}
+
+/// The ids that a core file gives to the threads of `halt`. Those that libc has in such a replay suit gdb. But `jhsdb` knows
+/// a thread by what `gettid` has returned to it.
+pub(crate) fn identity(recording: &Recording, halt: &Halt) -> Identity {
+    let has_java = halt.memory.file_named(relive_languages::JAVA_LIBRARY).is_some();
+    let asked = |index: u32| {
+        recording.thread(index)?.entries().find_map(|entry| match entry.record {
+            Record::Call { number, result, .. } if usize::from(number) == GETTID => result.try_into().ok(),
+            _ => None,
+        })
+    };
+    let id = |index: u32| if has_java { asked(index) } else { None }.unwrap_or(FIRST_FIXED_TID + index);
+    let process = halt.threads.first().and_then(|thread| recording.process_of(thread.index));
+    Identity {
+        command: String::new(),
+        thread_ids: halt.threads.iter().map(|thread| id(thread.index)).collect(),
+        pid: id(process.map_or(0, |process| process.main_thread)),
+    }
+}
+
+struct View<'a> {
+    recording: &'a Recording,
+    halt: &'a Halt,
+}
+
+impl Halted for View<'_> {
+    fn read(&self, address: u64, into: &mut [u8]) -> usize {
+        self.halt.memory.read(address, into)
+    }
+
+    fn regions(&self) -> Vec<Region> {
+        let data = self.halt.mappings.iter().filter(|it| it.is_readable() && !it.is_executable());
+        data.map(|it| Region { range: it.range.clone(), is_writable: it.is_writable() }).collect()
+    }
+
+    fn program(&self) -> Option<&Path> {
+        self.halt.program()
+    }
+
+    fn write_core(&self, path: &Path) -> io::Result<()> {
+        core_file::write(self.halt, &identity(self.recording, self.halt), &[], &File::create_new(path)?)
+    }
+}
+
+/// A process of which nothing has been looked up, because that takes longer than a few reads.
+struct OnlyMemory<'a>(&'a Memory);
+
+impl Halted for OnlyMemory<'_> {
+    fn read(&self, address: u64, into: &mut [u8]) -> usize {
+        self.0.read(address, into)
+    }
+}
+
+impl View<'_> {
+    fn native(&self, thread: &Thread) -> NativeThread {
+        NativeThread {
+            name: format!("thread {}", self.recording.name(thread.index)),
+            registers: PRESERVED.map(|index| thread.context[index]),
+            fs_base: thread.fs_base,
+            ..NativeThread::default()
+        }
+    }
+}
+
+/// Reads the logical threads of one process, at any of its moments.
+pub(crate) struct Reader<'a> {
+    recording: &'a Recording,
+    image: Image,
+    runtime: Runtime,
+}
+
+impl<'a> Reader<'a> {
+    /// Finds the runtime that the process has now. `None` if it has none.
+    pub(crate) fn find(replayer: &'a Replayer, inspector: &mut Inspector<'_>) -> Result<Option<Self>, LogicalError> {
+        let recording = replayer.recording();
+        let halt = inspector.halt()?;
+        let image = Image::new(code_of(replayer, &halt.mappings));
+        let process = Process { halted: &View { recording, halt: &halt }, image: &image, threads: &[] };
+        Ok(Runtime::find(&process)?.map(|runtime| Self { recording, image, runtime }))
+    }
+
+    /// Whether a thread's stack or name may differ from the native one.
+    pub(crate) fn has_own_frames(&self) -> bool {
+        matches!(self.runtime.language(), Language::Go | Language::Python)
+    }
+
+    /// The logical thread that runs at the present moment.
+    pub(crate) fn running(&self, inspector: &mut Inspector<'_>) -> Result<LogicalThread, EngineError> {
+        let halt = inspector.halt()?;
+        let view = View { recording: self.recording, halt: &halt };
+        let thread = view.native(halt.threads.first().ok_or(EngineError::Unrepeatable)?);
+        Ok(self.runtime.running_on(&Process { halted: &view, image: &self.image, threads: &[] }, &thread))
+    }
+
+    /// The user's line that the interpreter executes at `step`, which is the present.
+    pub(crate) fn interpreted_line(
+        &self,
+        inspector: &mut Inspector<'_>,
+        step: &Step,
+    ) -> Result<Option<Frame>, EngineError> {
+        let process = Process { halted: &OnlyMemory(inspector.memory()?), image: &self.image, threads: &[] };
+        Ok(self.runtime.interpreted_line(&process, &NativeThread { fs_base: step.fs_base, ..NativeThread::default() }))
+    }
+
+    fn all(&self, inspector: &mut Inspector<'_>, process: &Unfinished) -> Result<Vec<LogicalThread>, LogicalError> {
+        let mut halt = inspector.halt()?;
+        halt.threads.sort_by_key(|thread| thread.index);
+        let view = View { recording: self.recording, halt: &halt };
+        let mut threads: Vec<NativeThread> = halt.threads.iter().map(|thread| view.native(thread)).collect();
+        for thread in &mut threads {
+            let awaited = process.awaited.get(&thread.name);
+            thread.awaited = awaited.map(|awaited| awaited.address);
+            thread.is_timed = awaited.is_some_and(|awaited| awaited.is_timed);
+        }
+        Ok(self.runtime.threads(&Process { halted: &view, image: &self.image, threads: &threads })?)
+    }
+
+    /// The logical thread that has made the last write before `limit` that found the lock free.
+    fn holder(
+        &self,
+        inspector: &mut Inspector<'_>,
+        word: LockWord,
+        mut limit: Moment,
+    ) -> Result<Option<Holder>, EngineError> {
+        let sought = Sought { writes: Some(word.address..word.address + word.size), ..Sought::default() };
+        while let Some(hit) = inspector.last_hit(&sought, limit)? {
+            let before = match hit.stop.access {
+                Some(at) => Some(at),
+                None => inspector.steps_before(hit.stop.thread, hit.stop.at, 1)?.last().map(|step| step.at),
+            };
+            let Some(before) = before.filter(|&before| before < limit) else { break };
+            inspector.go_to(before)?;
+            if !word.is_held(&inspector.read(word.address, word.size as usize)?) {
+                let LogicalThread { name, stack, .. } = self.running(inspector)?;
+                return Ok(Some(Holder { thread: name, stack }));
+            }
+            limit = before;
+        }
+        Ok(None)
+    }
+
+    /// Fills in the holders that the runtime does not keep. One that is not found in time stays unknown.
+    fn add_holders(
+        &self,
+        inspector: &mut Inspector<'_>,
+        threads: &mut [LogicalThread],
+        end: Moment,
+    ) -> Result<(), EngineError> {
+        let mut holders = BTreeMap::new();
+        for thread in threads.iter_mut() {
+            let Wait::Lock(relive_languages::Lock { word: Some(word), .. }) = thread.wait else { continue };
+            if word.is_held(&inspector.read(word.address, word.size as usize)?) {
+                holders.insert(word, None);
+            } else {
+                thread.wait = Wait::Running;
+            }
+        }
+        for (&word, holder) in &mut holders {
+            *holder = match self.holder(inspector, word, end) {
+                Err(EngineError::Interrupted) => break,
+                found => found?,
+            };
+        }
+        for thread in threads {
+            if let Wait::Lock(lock) = &mut thread.wait
+                && let Some(word) = lock.word
+            {
+                lock.holder.clone_from(&holders[&word]);
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The logical threads of `process` where its recording ends. `None` if it has only native ones.
+///
+/// # Errors
+/// [`LogicalError`] if the replay fails, or relive cannot read the runtime.
+pub fn at_end(replayer: Replayer, process: &Unfinished) -> Result<Option<Vec<LogicalThread>>, LogicalError> {
+    let replayer = for_process(replayer, process.number)?;
+    let blocked = BlockedSignals::new().map_err(EngineError::from)?;
+    let started = Instant::now();
+    let mut ignore = |_| {};
+    let mut inspector = Inspector::start(&replayer, &blocked, process.number, &mut ignore)?;
+    let end = inspector.go_to_end()?;
+    let replayed = started.elapsed();
+    let Some(reader) = Reader::find(&replayer, &mut inspector)? else { return Ok(None) };
+    let mut threads = reader.all(&mut inspector, process)?;
+    inspector.deadline = Some(Instant::now() + replayed + HOLDERS_MARGIN);
+    reader.add_holders(&mut inspector, &mut threads, end)?;
+    Ok(Some(threads))
+}
