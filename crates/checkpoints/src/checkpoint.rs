@@ -5,6 +5,7 @@ use crate::error::ensure;
 use relive_host::launch::supervise::SupervisedChild;
 use relive_host::maps::{self, Mapping};
 use relive_service::control_block::{POOL_NAME, Snapshot};
+use relive_sys::image::address_map;
 use relive_sys::linux::syscall::RUNTIME_AREA;
 use relive_trace::control::debugger::{Moment, Stop};
 use relive_trace::control::search::Reached;
@@ -65,7 +66,9 @@ pub(crate) fn resident_bytes(tid: u32) -> u64 {
 /// stands in for shared files.
 pub(crate) fn has_uncopied_memory(tid: u32) -> bool {
     let is_uncopied = |mapping: &Mapping| {
-        let is_of_program = !RUNTIME_AREA.contains(&(mapping.range.start as usize));
+        let start = mapping.range.start as usize;
+        // At the syscall level the stage-0 loader's mapping of the control block stays.
+        let is_of_program = !RUNTIME_AREA.contains(&start) && start != address_map::CONTROL;
         mapping.is_shared()
             && mapping.is_writable()
             && is_of_program

@@ -62,7 +62,9 @@ fn a_go_panic_has_its_line_and_its_chain() {
     site.run(&format!("{HUNT} ./p")).expect_code(66);
     let at = place("late_add.go", "guilty");
     expect(&site, "relive why T", 66, &["goroutine 1 read from the bad address 0x0", &at, "NULL from main.answer"]);
-    expect(&site, "relive why --value main.answer T", 66, &["main.answer held NULL"]);
+    // Without checkpoints, each step back would replay the program from its start, and the `go` command above it.
+    let parts = ["main.answer held NULL", "restoring the checkpoint"];
+    expect(&site, "RELIVE_LOG=debug relive why --value main.answer T", 66, &parts);
 }
 
 #[test(full)]
