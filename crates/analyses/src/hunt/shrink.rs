@@ -21,8 +21,9 @@ pub const RUNS_MAX: u64 = 300;
 const EDITING_RUNS_MAX: u64 = 200;
 /// The most schedulers that are tried as the cause.
 const DOMAINS_MAX: usize = 4;
-/// If this many random schedules fail too, the failure does not depend on the schedule.
+/// So many random schedules are tried for one that passes, and more if a run of the hunt has passed.
 const RANDOM_RUNS: u64 = 24;
+const RANDOM_RUNS_AFTER_A_PASS: u64 = 96;
 /// Each of the two final schedules is repeated this often. One run in all may end otherwise.
 const CONFIRMATIONS: usize = 4;
 /// This many of a schedule's last preemptions are tried on their own.
@@ -63,7 +64,7 @@ impl Pair {
 pub enum Shrunk {
     /// The failure depends on the schedule.
     Pair(Pair),
-    /// No schedule passed.
+    /// No trial passed.
     AlwaysFails,
     /// The same schedule gave different results. These inputs differed, as far as relive can see.
     DoesNotRepeat(Vec<String>),
@@ -94,6 +95,7 @@ pub fn shrink(
     // The rest of the time is for the passing run and the confirmations.
     let now = Instant::now();
     trials.edits_until = deadline.map(|deadline| now + deadline.saturating_duration_since(now) * 2 / 3);
+    trials.can_pass = summary.passed > 0;
     match search(&mut trials, log) {
         Ok(Shrunk::DoesNotRepeat(_)) => {
             Ok(Shrunk::DoesNotRepeat(inputs_behind(&trials, &found.trace, log).unwrap_or_default()))
@@ -195,7 +197,7 @@ fn repeat(trials: &mut Trials<'_>, log: &[ThreadRun]) -> Result<Option<Rc<Trial>
 }
 
 fn passing_at_random(trials: &mut Trials<'_>) -> Result<Option<Rc<Trial>>, Stop> {
-    for _ in 0..RANDOM_RUNS {
+    for _ in 0..if trials.can_pass { RANDOM_RUNS_AFTER_A_PASS } else { RANDOM_RUNS } {
         let trial = trials.at_random()?;
         if trial.verdict == Verdict::Passes {
             return Ok(Some(trial));

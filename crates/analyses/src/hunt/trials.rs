@@ -88,6 +88,8 @@ pub(super) struct Trials<'a> {
     pub(super) count: u64,
     /// No edit is tried after this time.
     pub(super) edits_until: Option<Instant>,
+    /// Whether a run of the hunt has passed.
+    pub(super) can_pass: bool,
     /// The failing trial with the fewest preemptions so far, and the last passing one.
     pub(super) best_failing: Option<Rc<Trial>>,
     pub(super) last_passing: Option<Rc<Trial>>,
@@ -103,6 +105,7 @@ impl<'a> Trials<'a> {
             domain: None,
             count: 0,
             edits_until: None,
+            can_pass: false,
             best_failing: None,
             last_passing: None,
             surprise: None,

@@ -248,7 +248,7 @@ fn shrink_with_bar(
     });
     bar.finish_and_clear();
     let shrunk = shrunk.inspect_err(|error| message::say(format_args!("can't shrink the schedule: {error}"))).ok()?;
-    Some(Attempt { shrunk, runs, deadline })
+    Some(Attempt { shrunk, runs, deadline, has_passed: summary.passed > 0 })
 }
 
 fn mention_races(summary: &Summary, options: &HuntArgs) {

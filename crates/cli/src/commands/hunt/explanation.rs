@@ -23,15 +23,21 @@ pub(super) struct Attempt {
     /// The number of runs that it has taken.
     pub(super) runs: u64,
     pub(super) deadline: Option<Instant>,
+    /// Whether a run of the hunt has passed.
+    pub(super) has_passed: bool,
 }
 
 /// Prints the report on the trace in `folder`, and returns it as JSON.
 pub(super) fn show(attempt: &Attempt, failure: Failure, folder: &Path, quiet: bool) -> Value {
-    let &Attempt { ref shrunk, runs, deadline } = attempt;
+    let &Attempt { ref shrunk, runs, deadline, has_passed } = attempt;
     let (verdict, sentence) = match shrunk {
         Shrunk::Pair(pair) => ("depends-on-schedule", headline(pair)),
+        Shrunk::AlwaysFails if has_passed => (
+            "no-passing-trial",
+            "the hunt had a passing run, but no schedule passed with the inputs of the failing one".to_owned(),
+        ),
         Shrunk::AlwaysFails => {
-            ("always-fails", "the failure does not depend on the schedule: no schedule passed".to_owned())
+            ("always-fails", "no schedule passed, so the failure may not depend on the schedule".to_owned())
         }
         Shrunk::DoesNotRepeat(inputs) if inputs.is_empty() => (
             "does-not-repeat",

@@ -58,6 +58,7 @@ fn a_failure_with_another_cause_is_not_blamed_on_the_schedule() {
         ("false", "always-fails"),
         ("--check false ./program fixed", "always-fails"),
         ("--check '! mkdir once' ./program fixed", "does-not-repeat"),
+        ("-j 1 mkdir \"$PWD\"/first", "no-passing-trial"),
     ] {
         let (status, result) = hunt(&sandbox, &format!("--why {arguments}"));
         assert_eq!((status, &result["failure"]["why"]["verdict"]), (Some(66), &verdict.into()), "{result}");
