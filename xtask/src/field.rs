@@ -10,6 +10,7 @@ mod options;
 mod parallel;
 mod report;
 mod step;
+mod update;
 mod workload;
 
 use crate::bench::machine::Machine;
@@ -51,7 +52,12 @@ pub(crate) fn command(args: &[String]) -> Outcome {
                 let plan = costs::Plan { folder, relive, baseline, runs: options.runs.unwrap_or(1) };
                 (COSTS_REPORT, costs::measure_all(&workloads, &options.sizes(), &plan)?)
             }
-            Task::Test => (REPORT, try_all(&workloads, &relive, &folder)?),
+            Task::Update => return update_report(&try_all(&workloads, &relive, &folder)?),
+            Task::Test => {
+                let page = report::page(&Machine::describe(), &try_all(&workloads, &relive, &folder)?);
+                print!("\n{page}");
+                (REPORT, page)
+            }
         };
         if options.is_whole_run() {
             let path = run::root().join(path);
@@ -124,9 +130,8 @@ fn record_all(workloads: &[Workload], count: u32, relive: &Path, folder: &Path) 
     Ok(())
 }
 
-/// Tries each workload, and prints and returns the report.
-fn try_all(workloads: &[Workload], relive: &Path, folder: &Path) -> Outcome<String> {
-    let machine = Machine::describe();
+/// Tries each workload, and prints its row.
+fn try_all<'a>(workloads: &'a [Workload], relive: &Path, folder: &Path) -> Outcome<Vec<checks::Row<'a>>> {
     let mut rows = Vec::new();
     for workload in workloads {
         let steps = step::Steps::new(&folder.join(&workload.name), relive)?;
@@ -137,7 +142,17 @@ fn try_all(workloads: &[Workload], relive: &Path, folder: &Path) -> Outcome<Stri
         println!("{}", report::line(&row));
         rows.push(row);
     }
-    let page = report::page(&machine, &rows);
-    print!("\n{page}");
-    Ok(page)
+    Ok(rows)
+}
+
+fn update_report(rows: &[checks::Row]) -> Outcome {
+    let path = run::root().join(REPORT);
+    let measured = update::Measured {
+        revision: &Machine::describe().revision,
+        rows: rows.iter().map(report::line).collect(),
+        failures: report::failures(rows),
+    };
+    let page = update::page(&run::read(&path)?, &measured);
+    let page = page.ok_or_else(|| Failure::Other(format!("field: {REPORT} lacks such a row; run all workloads")))?;
+    std::fs::write(&path, page).map_err(at(&path))
 }

@@ -4,7 +4,7 @@ use super::workload::Size;
 use std::path::PathBuf;
 
 pub(super) const USAGE: &str = "\
-usage: cargo xtask field [OPTION…] [--recordings N | --parallel] [NAME…]
+usage: cargo xtask field [OPTION…] [--recordings N | --parallel | --update] [NAME…]
        cargo xtask field [OPTION…] --costs [--baseline FILE] [--runs N] [--size short|long] [NAME…]
 
 Runs the workloads of workloads/field/workloads.toml, or the named ones, and installs their Debian packages. A run of
@@ -15,6 +15,7 @@ all workloads writes bench/field.md. Each step's output and the trace stay in ta
   --commands       only print the folder and the command of each workload
   --recordings N   only record and replay, N times, each time with an empty cache
   --parallel       only try recordings with --level atomics
+  --update         replace the rows of the named workloads in bench/field.md, which then says so
 
 With --costs, it measures the CPU and wall time of recording and replay, in a short and a long size. A run of all
 workloads in both sizes, without --relive and --baseline, writes bench/costs.md. Each step's output stays in
@@ -34,6 +35,7 @@ pub(super) enum Task {
     Test,
     Recordings(u32),
     Parallel,
+    Update,
     Costs,
 }
 
@@ -61,6 +63,7 @@ impl Options {
                     options.task = Task::Recordings(args.next()?.parse().ok()?);
                 }
                 "--parallel" if options.task == Task::Test => options.task = Task::Parallel,
+                "--update" if options.task == Task::Test => options.task = Task::Update,
                 "--costs" if options.task == Task::Test => options.task = Task::Costs,
                 "--relive" => options.relive = Some(args.next()?.into()),
                 "--baseline" => options.baseline = Some(args.next()?.into()),
@@ -78,6 +81,9 @@ impl Options {
         }
         let needs_costs = options.baseline.is_some() || options.runs.is_some() || options.size.is_some();
         if needs_costs && options.task != Task::Costs || options.runs == Some(0) {
+            return None;
+        }
+        if options.task == Task::Update && (options.names.is_empty() || options.relive.is_some()) {
             return None;
         }
         Some(options)

@@ -27,6 +27,23 @@ pub(super) struct Parallel {
 }
 
 impl Parallel {
+    /// Reads a cell of the report back, apart from the text of a fault. `None` for an empty one.
+    pub(super) fn of_cell(cell: &str) -> Option<Self> {
+        let after = |label: &str| cell.split_once(label)?.1.split([' ', ';', ',']).next();
+        Some(Self {
+            is_complete: cell.starts_with("complete"),
+            idle: after("; ")?.parse().ok()?,
+            under_load: after("under load ").and_then(|count| count.parse().ok()),
+            first_fault: None,
+            record: after("recording ").and_then(|ratio| ratio.parse().ok()),
+            replay: after("replay ").and_then(|ratio| ratio.parse().ok()),
+        })
+    }
+
+    fn has_always_replayed(&self) -> bool {
+        self.first_fault.is_none() && self.idle == RECORDINGS && self.under_load == Some(RECORDINGS)
+    }
+
     /// Why a recording of a complete program has not replayed, if one has not.
     pub(super) fn broken_promise(&self) -> Option<&Fault> {
         if self.is_complete { self.first_fault.as_ref() } else { None }
@@ -142,7 +159,7 @@ pub(super) fn try_all(workloads: &[Workload], relive: &Path, folder: &Path) -> O
 /// Two sentences about the complete workloads.
 pub(super) fn summary<'a>(all: impl Iterator<Item = &'a Parallel>) -> String {
     let complete: Vec<_> = all.filter(|result| result.is_complete).collect();
-    let flawless = complete.iter().filter(|result| result.first_fault.is_none()).count();
+    let flawless = complete.iter().filter(|result| result.has_always_replayed()).count();
     let mean = |ratio: fn(&Parallel) -> Option<f64>| {
         let logarithms: Vec<f64> = complete.iter().filter_map(|result| ratio(result)).map(f64::ln).collect();
         (logarithms.iter().sum::<f64>() / f64::from(logarithms.len() as u32)).exp()

@@ -16,12 +16,8 @@ pub(super) fn page(machine: &Machine, rows: &[Row]) -> String {
     let replayed = rows.iter().filter(|row| row.result.is_ok()).count();
     let flawless = rows.iter().filter(|row| faults(row).is_empty()).count();
     let table = rows.iter().map(line).collect::<Vec<_>>().join("\n");
-    let mut failures = Vec::new();
-    for row in rows {
-        for (step, fault) in faults(row) {
-            failures.push(format!("- {}, {step}: {}", row.workload.name, as_code(&fault.detail)));
-        }
-    }
+    let totals = totals(replayed, total, flawless);
+    let failures = failures(rows);
     let failures = if failures.is_empty() { "None.".to_owned() } else { failures.join("\n") };
     let parallel = parallel::summary(rows.iter().filter_map(|row| row.parallel.as_ref()));
     format!(
@@ -30,8 +26,7 @@ pub(super) fn page(machine: &Machine, rows: &[Row]) -> String {
 {processors} × {processor}, Linux {kernel}, revision {revision}; one run of `cargo xtask field`.
 {tools}.
 
-The first recording replays for {replayed} of {total} [workloads](../workloads/field/workloads.toml), and every step \
-succeeds for {flawless}.
+{totals}
 
 {parallel}
 
@@ -59,6 +54,25 @@ Each of `races`, `locks`, gdb and `hunt` gets {BUDGET_BASE:?} plus {BUDGET_FACTO
 {failures}
 "
     )
+}
+
+/// The sentence that counts the workloads.
+pub(super) fn totals(replayed: usize, total: usize, flawless: usize) -> String {
+    format!(
+        "The first recording replays for {replayed} of {total} [workloads](../workloads/field/workloads.toml), and every \
+         step succeeds for {flawless}."
+    )
+}
+
+/// A line for each step that has failed.
+pub(super) fn failures(rows: &[Row]) -> Vec<String> {
+    let mut failures = Vec::new();
+    for row in rows {
+        for (step, fault) in faults(row) {
+            failures.push(format!("- {}, {step}: {}", row.workload.name, as_code(&fault.detail)));
+        }
+    }
+    failures
 }
 
 /// One row of the table.

@@ -1,0 +1,77 @@
+//! Replaces some rows of the stored report, because a run of all workloads takes more than an hour.
+
+use super::parallel::{self, Parallel};
+use super::report;
+
+const FAILURES: &str = "## Failures\n\n";
+
+/// The rows and the lines about their failures, as [`report`] writes them.
+pub(super) struct Measured<'a> {
+    pub(super) revision: &'a str,
+    pub(super) rows: Vec<String>,
+    pub(super) failures: Vec<String>,
+}
+
+fn cell(row: &str, index: usize) -> &str {
+    row.split('|').nth(index + 1).unwrap_or_default().trim()
+}
+
+fn is_about(failure: &str, row: &str) -> bool {
+    failure.starts_with(&format!("- {}, ", cell(row, 0)))
+}
+
+/// The report `stored` with the new rows, and with its totals counted again. `None` if it lacks one of those rows.
+pub(super) fn page(stored: &str, new: &Measured<'_>) -> Option<String> {
+    let (body, failures) = stored.split_once(FAILURES)?;
+    let is_kept = |line: &&str| line.starts_with("- ") && !new.rows.iter().any(|row| is_about(line, row));
+    let mut failures: Vec<&str> = failures.lines().filter(is_kept).collect();
+    failures.extend(new.failures.iter().map(String::as_str));
+
+    let mut paragraphs: Vec<String> = body.split("\n\n").map(str::to_owned).collect();
+    let [_, origin, totals, in_parallel, table, ..] = &mut paragraphs[..] else { return None };
+    let mut lines: Vec<&str> = table.lines().collect();
+    for row in &new.rows {
+        *lines.iter_mut().find(|line| cell(line, 0) == cell(row, 0))? = row;
+    }
+    let rows = lines.get(2..)?;
+    let replayed = rows.iter().filter(|row| !cell(row, 3).starts_with("**")).count();
+    let flawless = rows.iter().filter(|row| !failures.iter().any(|failure| is_about(failure, row))).count();
+    let cells: Vec<Parallel> = rows.iter().filter_map(|row| Parallel::of_cell(cell(row, 11))).collect();
+    let names: Vec<&str> = new.rows.iter().map(|row| cell(row, 0)).collect();
+    *origin += &format!("\nA later run, at revision {}, has replaced the rows {}.", new.revision, names.join(", "));
+    *totals = report::totals(replayed, rows.len(), flawless);
+    *in_parallel = parallel::summary(cells.iter());
+    *table = lines.join("\n");
+    let failures = if failures.is_empty() { "None.".to_owned() } else { failures.join("\n") };
+    Some(format!("{}{FAILURES}{failures}\n", paragraphs.join("\n\n")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Measured, page};
+
+    fn row(name: &str, result: &str, parallel: &str) -> String {
+        format!("| {name} | about | 1 s | {result} | serial | 2 | 1 kB | none | none | 1 s | 1 | {parallel} |")
+    }
+
+    #[test]
+    fn rows_are_replaced_and_totals_are_counted_again() {
+        let kept = row("a", "replays", "complete; 19 of 20, under load 20; recording 1.00, replay 2.00");
+        let old = row("ab", "**diverges**", "not complete; 20 of 20; recording 9.00");
+        let stored = format!(
+            "# T\n\norigin\n\ntotals\n\nparallel\n\n| workload |\n|---|\n{kept}\n{old}\n\n## Method\n\nM\n\n\
+             ## Failures\n\n- a, in parallel: x\n- ab, replay: y\n"
+        );
+        let fresh = row("ab", "replays", "complete; 20 of 20, under load 20; recording 4.00, replay 8.00");
+        let measured = |row| Measured { revision: "r", rows: vec![row], failures: Vec::new() };
+        let updated = page(&stored, &measured(fresh.clone())).unwrap();
+        let parts = ["revision r, has replaced the rows ab.", "2 of 2", "succeeds for 1.", "1 of the 2", "takes 2.00"];
+        for part in
+            parts.into_iter().chain(["replay 4.00.", &kept, &fresh, "M\n\n## Failures\n\n- a, in parallel: x\n"])
+        {
+            assert!(updated.contains(part), "{part}: {updated}");
+        }
+        assert!(!updated.contains("diverges") && !updated.contains("- ab"), "{updated}");
+        assert_eq!(page(&stored, &measured(row("new", "replays", ""))), None);
+    }
+}
