@@ -63,6 +63,7 @@ pub fn logged_replay(replayer: &Replayer, logs: &EventLogs, races: Option<&Saved
     });
     Ok(source::Replay {
         log: fs::read(logs.log(rank.unwrap_or(0)))?,
+        has_succeeded: recording.manifest.outcome == Some(relive_trace::manifest::Outcome::Exited(0)),
         rank,
         // Self-contained ranks are replayed one after the other.
         clock: if manifest.environment_recorded { None } else { logs.clock(rank.unwrap_or(0)) },

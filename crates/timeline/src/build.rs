@@ -70,6 +70,7 @@ impl Timeline {
                 graph.timeline.is_cut_short = true;
             }
             graph.timeline.has_deadlocked |= replay.has_deadlocked;
+            graph.timeline.has_succeeded |= replay.has_succeeded && replay.rank.is_none();
             graph.ticks_per_ms = ticks_per_ms;
             let mut threads = threads::Threads::new(&replay, &mut graph, &mut job);
             let mut processors = rpc::Processors::default();

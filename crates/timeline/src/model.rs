@@ -25,6 +25,7 @@ pub struct Timeline {
     pub(crate) is_cut_short: bool,
     /// See [`Replay::has_deadlocked`](crate::source::Replay::has_deadlocked).
     pub(crate) has_deadlocked: bool,
+    pub(crate) has_succeeded: bool,
     pub(crate) notes: Vec<String>,
     /// The first collective MPI operation in which the ranks differ in function or root.
     pub(crate) mismatch: Option<String>,

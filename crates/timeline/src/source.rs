@@ -40,6 +40,8 @@ pub struct Replay {
     pub marks: Vec<Mark>,
     /// The recorder ended the run because all threads of one process waited for each other.
     pub has_deadlocked: bool,
+    /// The first process has exited with 0.
+    pub has_succeeded: bool,
 }
 
 /// Maps the paths of a replay to those of the recording.

@@ -30,6 +30,7 @@ impl Graph {
             is_cut_short,
             notes: Vec::new(),
             has_deadlocked: false,
+            has_succeeded: false,
             mismatch: None,
             logical: std::collections::BTreeMap::new(),
         };

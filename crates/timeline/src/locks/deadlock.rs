@@ -30,7 +30,9 @@ impl<'a> Liveness<'a> {
 
     fn assuming(timeline: &'a Timeline, shares_objects: bool) -> Self {
         let (is_live, groups, ranks) = (vec![false; timeline.tracks.len()], BTreeSet::new(), BTreeSet::new());
-        let mut found = Self { timeline, is_live, groups, ranks, any_process: false, shares_objects };
+        // A program that has succeeded did not need the workers that still waited for it, and has often killed them.
+        let any_process = timeline.has_succeeded;
+        let mut found = Self { timeline, is_live, groups, ranks, any_process, shares_objects };
         let mut open: Vec<u32> = (0..timeline.tracks.len() as u32).collect();
         loop {
             let before = open.len();

@@ -92,6 +92,22 @@ fn cpp_locks_have_the_programs_lines_and_names_with_and_without_inputs() {
     }
 }
 
+/// As in Python's `Pool.terminate`.
+#[test]
+fn a_worker_that_its_parent_kills_on_the_way_to_success_is_not_deadlocked() {
+    let site = Site::new();
+    site.write(
+        "pool.c",
+        "#include <semaphore.h>\n#include <signal.h>\n#include <sys/mman.h>\n#include <sys/wait.h>\n#include <unistd.h>\n\
+        int main(void) { sem_t *s = mmap(0, 4096, 3, MAP_SHARED | MAP_ANONYMOUS, -1, 0); sem_init(s, 1, 0);\n\
+        int worker = fork(); if (!worker) return sem_wait(s);\n\
+        usleep(200000); kill(worker, SIGTERM); wait(0); }",
+    );
+    site.run("cc -g -pthread pool.c && relive record -o T ./a.out").expect_code(0);
+    let report = site.run("relive locks T").expect_code(0).text();
+    assert!(!report.contains("Deadlock:"), "{report}");
+}
+
 #[test]
 fn hunt_prints_the_report() {
     let site = built("deadlocks.c");
