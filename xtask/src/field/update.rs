@@ -38,7 +38,8 @@ pub(super) fn page(stored: &str, new: &Measured<'_>) -> Option<String> {
     let flawless = rows.iter().filter(|row| !failures.iter().any(|failure| is_about(failure, row))).count();
     let cells: Vec<Parallel> = rows.iter().filter_map(|row| Parallel::of_cell(cell(row, 11))).collect();
     let names: Vec<&str> = new.rows.iter().map(|row| cell(row, 0)).collect();
-    *origin += &format!("\nA later run, at revision {}, has replaced the rows {}.", new.revision, names.join(", "));
+    *origin =
+        format!("{origin}\nA later run, at revision {}, has replaced the rows {}.", new.revision, names.join(", "));
     *totals = report::totals(replayed, rows.len(), flawless);
     *in_parallel = parallel::summary(cells.iter());
     *table = lines.join("\n");
