@@ -75,7 +75,7 @@ const fn row(kind: Kind) -> Row {
     let (form, names, effect) = match kind {
         Kind::Runner => (
             Form::Exact,
-            "cargo cargo-nextest cmake ctest gmake make meson ninja prove timeout xargs",
+            "cargo cargo-nextest cmake ctest gmake go make meson ninja prove timeout xargs",
             "its failure or hang is blamed on its children",
         ),
         Kind::Shell => (Form::Exact, "bash dash ksh sh zsh", "its failure is blamed on a child with the same status"),

@@ -207,6 +207,7 @@ mod tests {
     #[test]
     fn a_child_is_blamed_if_its_parent_failed_because_of_it() {
         check(("ctest", Exited(8)), &[("a", Exited(1)), ("b", Exited(0))], Some("a"));
+        check(("go", Exited(1)), &[("a.test", Exited(2)), ("vet", Exited(0))], Some("a.test"));
         check(("cargo", Exited(101)), &[("rustc", Exited(1)), ("a", Exited(101))], Some("a"));
         check(("sh", Exited(3)), &[("a", Exited(3)), ("b", Exited(1)), ("rm", Exited(0))], Some("a"));
         check(("python3", Exited(1)), &[("a", Killed(11)), ("b", Exited(0))], Some("a"));

@@ -58,6 +58,7 @@ fn go_test() {
         r#"printf 'package main\nimport ("os"; "testing")\nfunc TestSale(*testing.T) { os.Args = nil; main() }'"#;
     let source = "sed 's/len(os.Args) > 1/os.Args != nil/' \"$GUESTS\"/languages/oversold.go";
     succeeds(&sandbox, &format!("echo 'module shop' >go.mod; {source} >oversold.go; {test} >sale_test.go"));
+    succeeds(&sandbox, "go test -run None .");
     recipe(&sandbox, "-- go test", "Sale", &["shop.test", "goroutine", "oversold.go:23"]);
 }
 
