@@ -210,7 +210,13 @@ fn frames_without_debug_information_are_shown() {
 fn trials_get_the_random_bytes_and_the_clock_of_the_failed_run() {
     let site = with("lucky.c", "");
     site.write("run.sh", "d=$(mktemp -d) && cp p $d && $d/p; status=$?; rm -r $d; exit $status");
-    expect(&site, &format!("{HUNT} --why sh run.sh"), 66, &["the failure needs 1 preemption"]);
+    // The update can be lost with one preemption or with two, and either is minimal for its run.
+    expect(
+        &site,
+        &format!("{HUNT} --why sh run.sh"),
+        66,
+        &["the failure needs ", "hits = hits + 1;", "the passing run: "],
+    );
     let difference = "does not repeat with its schedule: read() in thread 0 had another result";
     expect(&site, "touch seen; relive hunt --why -o U ./p seen", 66, &[difference]);
 }
