@@ -27,7 +27,7 @@ pub(super) struct Parallel {
 }
 
 impl Parallel {
-    /// Reads a cell of the report back, apart from the text of a fault. `None` for an empty one.
+    /// Parses a cell of the report, which lacks the text of a fault. `None` for an empty one.
     pub(super) fn of_cell(cell: &str) -> Option<Self> {
         let after = |label: &str| cell.split_once(label)?.1.split([' ', ';', ',']).next();
         Some(Self {
