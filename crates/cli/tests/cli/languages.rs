@@ -234,7 +234,8 @@ fn a_core_file_has_the_programs_state_at_any_position() {
     needs::program("gdb").require();
     let site = with("accessors.c", "");
     site.run("relive record -o T ./p copy").expect_code(134);
-    let gdb = "gdb -q -batch -ex 'thread apply all bt' -ex 'print shown' p";
+    // The path of the checkout may contain relive's name, as its frames would.
+    let gdb = "gdb -q -batch -iex 'set filename-display basename' -ex 'thread apply all bt' -ex 'print shown' p";
     expect(&site, &format!("relive core T && {gdb} core"), 0, &["signal SIGABRT", "in main", "$1 = 9"]);
     let why = site.json("relive why --json T; true");
     let links = why["chains"][0]["links"].as_array().unwrap();
