@@ -37,10 +37,12 @@ pub struct Engine<H, T> {
     resume: u64,
     /// Number of threads that may be in the cache.
     pub(crate) threads: AtomicUsize,
+    /// Number of those that have [released](Self::release_cache) it.
+    pub(crate) released: AtomicUsize,
     pub(crate) vector_mask: u32,
     xsave_layout: XsaveLayout,
     /// Whether the whole process is translated, so that system calls are intercepted.
-    is_whole_process: bool,
+    pub(crate) is_whole_process: bool,
     pub(crate) process: Process,
 }
 
@@ -93,6 +95,7 @@ impl<H: Host, T: Tool> Engine<H, T> {
             range,
             resume,
             threads: AtomicUsize::new(0),
+            released: AtomicUsize::new(0),
             vector_mask,
             is_whole_process: false,
             process: Process::new(),
@@ -124,6 +127,7 @@ impl<H: Host, T: Tool> Engine<H, T> {
         words.start_thread = Self::start_thread as *const () as usize;
         words.progress.allow(u64::MAX);
         words.resume = self.resume;
+        words.around_wait = Some(Self::around_wait);
         words.die = Self::die as *const () as usize;
         words.engine = core::ptr::from_ref(self).cast();
         words.vector_mask = self.vector_mask;
@@ -267,7 +271,7 @@ impl<H: Host, T: Tool> Engine<H, T> {
     /// whether its ticks count there.
     pub(crate) fn find(&self, area: &mut Area, ip: u64, from: Arrival) -> bool {
         area.context.ip = ip;
-        let found = self.with_room(|cache, was_emptied| {
+        let found = self.with_room(area, |cache, was_emptied| {
             self.translated(cache, ip, if was_emptied { Arrival::Dispatcher } else { from })
         });
         let (target, is_counted) = found.unwrap_or_else(|why| {
@@ -283,21 +287,8 @@ impl<H: Host, T: Tool> Engine<H, T> {
 
     /// Like [`Self::find`], for a block of only the instruction at `ip`. Returns `false` if there can be none.
     pub(crate) fn find_step(&self, area: &mut Area, ip: u64) -> bool {
-        let found = self.with_room(|cache, _| cache.step(&self.sources(), ip));
+        let found = self.with_room(area, |cache, _| cache.step(&self.sources(), ip));
         found.map(|step| area.target = step.body).is_ok()
-    }
-
-    /// Runs `add`, which finds the calling thread's next block. If the cache is full and can be emptied, does so and runs
-    /// `add` again with `true`.
-    fn with_room<R>(&self, add: impl Fn(&mut Cache, bool) -> Result<R, Error>) -> Result<R, Error> {
-        let mut cache = self.cache.lock();
-        let found = add(&mut cache, false);
-        if matches!(found, Err(Error::CodeFull | Error::DataFull)) && self.threads.load(Ordering::Acquire) == 1 {
-            // SAFETY: there is no other thread, and this one continues in the block that is found afterwards.
-            unsafe { cache.empty() };
-            return add(&mut cache, true);
-        }
-        found
     }
 
     /// Returns the address, in the cache or in native code, at which a thread continues for `ip`, and whether that code
@@ -339,6 +330,7 @@ impl<H: Host, T: Tool> Engine<H, T> {
             // A signal may arrive before the thread is back in the cache, and then finds this context.
             area.context.ip += SYSCALL_BYTES;
             area.target = self.report_syscall(area, false);
+            self.claim_cache(area, area.context.ip);
             return;
         }
         if area.exit == CLEAN_CALL_LIGHT {

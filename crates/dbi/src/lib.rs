@@ -38,6 +38,7 @@ mod lookup;
 mod memory;
 mod process;
 mod ranges;
+mod reclaim;
 mod register;
 mod relocate;
 mod routine;
@@ -67,6 +68,7 @@ pub use process::emulation::{Emulator, Kernel, ThreadBlock};
 pub use process::native;
 pub use process::protection::Protector;
 pub use process::requeue::move_to_front;
+pub use reclaim::outside_cache;
 pub use register::{Gpr, GprSet};
 pub use routine::RoutineWriter;
 pub use schedule::{

@@ -96,8 +96,15 @@ pub(crate) struct Area {
     pub(crate) is_trap_due: bool,
     /// The signal that made `blocked` nonzero, or 0.
     pub(crate) deferred_signal: u32,
-    /// While the scheduler waits for the end of a system call: the cache address after that call. Otherwise 0.
+    /// During a system call that returns through the dispatcher: the cache address after that call. Otherwise 0.
     pub(crate) reported_until: u64,
+    /// Whether the scheduler waits for the end of that call.
+    pub(crate) is_reported: bool,
+    /// Whether the thread has released the cache, and how often the cache had been emptied when it last had it.
+    pub(crate) has_released: bool,
+    pub(crate) emptied: u64,
+    /// The engine's part of [`outside_cache`](crate::outside_cache).
+    pub(crate) around_wait: Option<crate::reclaim::AroundWait>,
     /// Address of the function that a new thread runs first.
     pub(crate) start_thread: usize,
     /// Null unless the host stands in for the kernel.

@@ -4,6 +4,11 @@
 //! used. The entries are re-exports, so they cost nothing at run time and need no initialisation. None is on the inlined
 //! path of a mutex. Before adding one, try to move the item down or its caller up.
 
+// Calls from `tools`.
+
+/// The scheduler cannot control a thread that has left the translator.
+pub(crate) use crate::gate::schedule::leaving::leave_scheduler;
+
 // Calls from `gate`.
 
 /// Another library's fork handler can take an event before the runtime's handler has run.

@@ -224,6 +224,7 @@ impl<H: Host, T: Tool> Engine<H, T> {
     pub(crate) fn emulate(&self, area: &mut Area, ticks: bool, method: impl FnOnce(&dyn Kernel, &mut Context)) {
         // The host reaches the area through gs too.
         let area = core::hint::black_box(area);
+        self.release_cache(area);
         method(self.host.kernel().expect("the host stands in for the kernel"), &mut area.context);
         self.arrive(area, area.context.ip, Arrival::Dispatcher, ticks);
     }

@@ -15,7 +15,7 @@ use crate::translate::BlockExit;
 use relive_sys::linux::constants::{self, neg_errno};
 use relive_sys::linux::signal::is_own_code;
 use relive_sys::linux::syscall::number::{
-    ARCH_PRCTL, CLONE, CLONE3, EXIT, EXIT_GROUP, FORK, MMAP, MPROTECT, MREMAP, MUNMAP, PRCTL, RT_SIGACTION,
+    ARCH_PRCTL, CLONE, CLONE3, EXIT, EXIT_GROUP, FORK, FUTEX, MMAP, MPROTECT, MREMAP, MUNMAP, PRCTL, RT_SIGACTION,
     RT_SIGRETURN, SHMAT, SIGALTSTACK, VFORK,
 };
 
@@ -86,6 +86,8 @@ impl<H: Host, T: Tool> Engine<H, T> {
             // SAFETY: the program is returning from a signal handler, so rsp points to its frame.
             RT_SIGRETURN => unsafe { self.end_of_handler(area) },
             CLONE | CLONE3 | FORK | VFORK => {
+                // The parent of a `vfork` child waits.
+                self.release_cache(area);
                 let result = self.make_child(area, out, number);
                 return self.complete_syscall(area, out, result);
             }
@@ -100,6 +102,7 @@ impl<H: Host, T: Tool> Engine<H, T> {
                     return self.complete_syscall(area, out, result);
                 }
             }
+            _ if self.threads() > 1 && may_sleep(number, area.argument(1)) => return self.call_outside_cache(area),
             _ => {}
         }
         area.target = kernel_boundary::kernel();
@@ -113,4 +116,13 @@ impl<H: Host, T: Tool> Engine<H, T> {
         area.set_general(Gpr::R11, area.context.flags);
         self.find(area, out.target, Arrival::Dispatcher);
     }
+}
+
+/// Whether this is one of the calls in which idle threads stay. `second` is its second argument.
+fn may_sleep(number: usize, second: u64) -> bool {
+    /// `read`, `poll`, `select`, `pause`, `nanosleep`, `accept`, `recvfrom`, `recvmsg`, `wait4`, `rt_sigtimedwait`,
+    /// `rt_sigsuspend`, `clock_nanosleep`, `epoll_wait`, `waitid`, `pselect6`, `ppoll`, `epoll_pwait` and `accept4`.
+    const SLEEPS: [usize; 18] = [0, 7, 23, 34, 35, 43, 45, 47, 61, 128, 130, 230, 232, 247, 270, 271, 281, 288];
+    let is_wake = second as usize & !constants::futex::PRIVATE_FLAG == constants::futex::WAKE;
+    number == FUTEX && !is_wake || SLEEPS.contains(&number)
 }

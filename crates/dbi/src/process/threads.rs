@@ -135,6 +135,7 @@ impl<H: Host, T: Tool> Engine<H, T> {
             area.tid = syscall::gettid();
             area.dispatched = false;
             areas.retain_only(area);
+            self.released.store(area.has_released.into(), Ordering::Release);
             self.host.scheduler().inspect(|scheduler| scheduler.forked(&area.progress));
         }
         result
@@ -199,6 +200,7 @@ impl<H: Host, T: Tool> Engine<H, T> {
         block_all_signals();
         self.host.thread_ends(NonNull::from(&mut *area).cast());
         self.host.scheduler().inspect(|scheduler| scheduler.thread_ends(&area.progress));
+        drop(self.lock_claimed(area));
         self.threads.fetch_sub(1, Ordering::AcqRel);
     }
 }

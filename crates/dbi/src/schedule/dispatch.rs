@@ -67,6 +67,7 @@ impl<H: Host, T: Tool> Engine<H, T> {
 
     /// Calls the scheduler, and then looks the code up afresh, because other threads may have changed it meanwhile.
     fn stop(&self, area: &mut Area, scheduler: &dyn Scheduler, cause: Cause) {
+        self.release_cache(area);
         area.is_stepping = scheduler.stop(&area.progress, &mut area.context, cause) == Pace::Step;
         self.after_stop(area);
         let ip = area.context.ip;
@@ -79,11 +80,18 @@ impl<H: Host, T: Tool> Engine<H, T> {
     /// Offers the system call at exit `out` to the scheduler. Returns `false` if the call is still to be made.
     pub(crate) fn schedule_syscall(&self, area: &mut Area, out: &BlockExit) -> bool {
         let Some(scheduler) = self.host.scheduler() else { return false };
+        self.release_cache(area);
         match scheduler.before_syscall(&area.progress, &mut area.context) {
-            SyscallAction::Execute => return false,
+            SyscallAction::Execute => {
+                if self.claim_cache(area, out.target) {
+                    area.after = area.target;
+                    area.context.ip = out.ip;
+                }
+                return false;
+            }
             SyscallAction::Report => {
-                (area.reported_until, area.after) = (area.after, kernel_boundary::report());
-                area.target = kernel_boundary::kernel();
+                area.is_reported = true;
+                self.call_outside_cache(area);
             }
             SyscallAction::Return(result) => self.complete_syscall(area, out, result),
             SyscallAction::Resume => _ = self.find(area, area.context.ip, Arrival::Dispatcher),
@@ -91,11 +99,20 @@ impl<H: Host, T: Tool> Engine<H, T> {
         true
     }
 
+    /// Makes the thread's system call return through the dispatcher, and releases the cache until then.
+    pub(crate) fn call_outside_cache(&self, area: &mut Area) {
+        self.release_cache(area);
+        area.reported_until = core::mem::replace(&mut area.after, kernel_boundary::report());
+        area.target = kernel_boundary::kernel();
+    }
+
     /// Tells the scheduler that the thread is back from a system call, if it asked for that. Returns the cache address
     /// that follows the call.
     pub(crate) fn report_syscall(&self, area: &mut Area, has_signal: bool) -> u64 {
         let after = core::mem::take(&mut area.reported_until);
-        if let Some(scheduler) = self.host.scheduler().filter(|_| after != 0) {
+        if core::mem::take(&mut area.is_reported)
+            && let Some(scheduler) = self.host.scheduler()
+        {
             scheduler.after_syscall(&area.progress, has_signal);
         }
         after
@@ -115,6 +132,7 @@ impl<H: Host, T: Tool> Engine<H, T> {
             }
         }
         if let Some(scheduler) = engine.host.scheduler() {
+            engine.release_cache(area);
             scheduler.thread_starts(&area.progress);
         }
         // The parent cannot do this, because the code depends on the new thread's suspend word.

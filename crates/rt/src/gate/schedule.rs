@@ -18,6 +18,7 @@ pub(crate) mod holds;
 mod hooks;
 pub(crate) mod inputs;
 mod inspection;
+pub(crate) mod leaving;
 mod log;
 pub mod outside;
 mod perturbation;
@@ -234,7 +235,9 @@ pub fn replays_run(thread: &Thread) -> bool {
 fn natively<F: FnOnce()>(work: F) {
     extern "C" fn call<F: FnOnce()>(work: usize) {
         // SAFETY: the argument is the address of the local below, which outlives this call.
-        unsafe { (*(work as *mut Option<F>)).take() }.into_iter().for_each(|work| work());
+        let mut work = unsafe { (*(work as *mut Option<F>)).take() };
+        // SAFETY: this is the function of a native call.
+        unsafe { relive_dbi::outside_cache(&mut || work.take().into_iter().for_each(|work| work())) };
     }
     if is_syscall_level() {
         return work();

@@ -98,6 +98,10 @@ impl Host for Process {
         }
         if control::process_mode() == Mode::Record && self.scheduler().is_some() {
             unsupported::refuse("code that the serial level cannot translate", ip as usize);
+            // At the syscall level the thread's next system call brings it back.
+            if self.kernel().is_none() {
+                crate::upcalls::leave_scheduler();
+            }
         }
         if LOST.fetch_add(1, Ordering::Relaxed) == 0 {
             log::line(format_args!("{why}: code at {ip:#x} runs natively"));

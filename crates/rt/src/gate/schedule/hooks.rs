@@ -5,8 +5,8 @@ use super::debugger::{diversion, libc_ids};
 use super::futex::{self, Wait};
 use super::queue::{self, Queue, State};
 use super::{
-    blocking, code, debugger, driven, follows_schedule, holds, inspection, perturbation, policy, position, recording,
-    replaying, script, starting, stopping,
+    blocking, code, debugger, driven, follows_schedule, holds, inspection, leaving, perturbation, policy, position,
+    recording, replaying, script, starting, stopping,
 };
 use crate::state::level::is_syscall_level;
 use crate::state::thread::Thread;
@@ -46,6 +46,9 @@ pub fn install(auxiliary: *const [usize; 2]) {
 
 /// The state of the thread with this counter, if it is under the scheduler.
 pub(super) fn owner(progress: &Progress) -> Option<&'static Thread> {
+    if leaving::has_left() {
+        return None;
+    }
     // SAFETY: the word is 0 or the address of a thread state, which outlives its thread. Only that thread uses it, or
     // its creator before it exists.
     unsafe { (progress.owner.load(Relaxed) as *const Thread).as_ref() }

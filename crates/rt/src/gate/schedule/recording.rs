@@ -3,7 +3,7 @@
 //! Apart from the two requests, everything here runs natively in a hook of the translator.
 
 use super::queue::{self, Locked, Poll, Queue};
-use super::{code, debugger, direct, driven, holds, log, policy, position, script};
+use super::{code, debugger, direct, driven, holds, leaving, log, policy, position, script};
 use crate::gate::signals::positioned;
 use crate::state::cell::OnlyCells;
 use crate::state::invariant::{self, Invariant};
@@ -182,6 +182,9 @@ pub(super) fn end_run(thread: &Thread, state: queue::State, prepare: impl FnOnce
         holds::stalls::run_ends(thread);
     }
     let mut queue = Queue::lock(thread.tid.get());
+    if leaving::has_left() {
+        return;
+    }
     queue::domain().clock.fetch_max(thread.clock_base(), Relaxed);
     queue.end_run(thread.serial.recording.member.get(), state, |queue| {
         prepare(queue);
@@ -206,6 +209,10 @@ pub(super) fn await_run(thread: &Thread, deadline: Option<Deadline>) -> Wake {
         let left = deadline.map(Deadline::nanoseconds_left);
         let ends_wait = has_signal || left == Some(0);
         let mut queue = Queue::lock(thread.tid.get());
+        if leaving::has_left() {
+            progress.interrupt.store(null_mut(), Relaxed);
+            return wake;
+        }
         if has_slept_long {
             queue::sharers::end_if_orphaned(&queue);
         }
@@ -232,6 +239,9 @@ pub(super) fn await_run(thread: &Thread, deadline: Option<Deadline>) -> Wake {
 
 /// Begins a run of the thread, which has become the holder.
 pub(super) fn resume(thread: &Thread, wake: Wake) {
+    if leaving::has_left() {
+        return;
+    }
     let domain = queue::domain();
     queue::await_exit(&domain.exiting);
     debugger::run_begins(thread, thread.serial.progress());
@@ -269,7 +279,7 @@ pub(super) fn continue_or_resume(thread: &Thread, deadline: Option<Deadline>) {
     await_run(thread, deadline);
     let state = &thread.serial.recording;
     let last = Run { ticket: queue::domain().ticket.load(Relaxed).wrapping_sub(1), is_shared: queue::is_shared() };
-    if state.is_logged.get() && state.last_run.get() == Some(last) {
+    if state.is_logged.get() && state.last_run.get() == Some(last) && !leaving::has_left() {
         queue::await_exit(&queue::domain().exiting);
         log::retract(&thread.serial.recording.log);
     } else {

@@ -4,7 +4,9 @@
 //! interrupt it anywhere, or generated code. Each such occasion is a *trigger*, and a replay counts them.
 
 use super::queue::{self, Queue};
-use super::{debugger, driven, follows_schedule, log, natively, policy, position, recording, replaying, script};
+use super::{
+    debugger, driven, follows_schedule, leaving, log, natively, policy, position, recording, replaying, script,
+};
 use crate::gate::operation::Action;
 use crate::gate::replay;
 use crate::state::control::{self, Mode};
@@ -161,6 +163,9 @@ pub(super) fn begin_at_first_instruction(thread: &Thread, is_shared: bool) {
 
 /// Makes the only thread of a process begin its first run.
 fn begin(thread: &Thread, trigger: Option<u64>, is_shared: bool) {
+    if leaving::has_left() {
+        return;
+    }
     let mut has_run = true;
     natively(|| {
         // SAFETY: this runs natively in a translated thread.
@@ -245,7 +250,7 @@ pub(crate) fn forked(thread: &Thread, was_on: bool) {
 /// In a recording, moves a process that has shared memory into the shared domain. A replay follows the schedule.
 fn share_if_needed(thread: &Thread) {
     let is_needed = shared_mappings::has_shared_memory() && !queue::is_shared();
-    if is_needed && thread.serial.is_on() && control::mode() == Mode::Record {
+    if is_needed && thread.serial.is_on() && !leaving::has_left() && control::mode() == Mode::Record {
         natively(|| share(thread));
     }
 }
