@@ -29,6 +29,9 @@ pub enum CoreError {
     /// The user's position is not one of the process.
     #[error("the process has no such position; take one from `relive why`, or from `when` in gdb")]
     NoSuchMoment,
+    /// The trace has only a later part of the run.
+    #[error("that position lies before the first snapshot; record with a longer --keep-last")]
+    BeforeSnapshot,
     /// This signal has ended the replay.
     #[error("interrupted by signal {0}")]
     Interrupted(i32),
@@ -53,6 +56,9 @@ pub struct Written {
 /// Goes to `at`, or to the crash, the exit or the end of the recording.
 fn go(inspector: &mut Inspector<'_>, at: Option<Moment>) -> Result<Moment, CoreError> {
     if let Some(at) = at {
+        if inspector.first_snapshot().is_some_and(|first| at.clock < first.clock) {
+            return Err(CoreError::BeforeSnapshot);
+        }
         return match inspector.go_to(at) {
             Err(EngineError::Unrepeatable) => Err(CoreError::NoSuchMoment),
             reached => Ok(reached?.at),

@@ -46,7 +46,7 @@ pub trait Memory {
 ///
 /// There is one word for each output in the list. [`Bytes::Messages`] uses all the words.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Before([u64; Before::WORDS]);
+pub struct Before(pub [u64; Before::WORDS]);
 
 impl Before {
     /// The maximum length of a list of outputs.

@@ -115,7 +115,7 @@ impl<'a> Attempts<'a> {
     }
 
     fn start(&self, budget: u64) -> Result<(Pass<'a>, u64), EngineError> {
-        let mut pass = Pass::start(self.replayer, self.blocked, self.image, NO_OUTPUT)?;
+        let mut pass = Pass::start(self.replayer, self.blocked, self.image, NO_OUTPUT, None)?;
         let Event::Halted(stop) = pass.wait(&mut || false, &mut |_| {})? else {
             return Err(EngineError::NeverStarts(self.image));
         };

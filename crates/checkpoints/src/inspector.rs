@@ -119,6 +119,7 @@ impl<'a> Inspector<'a> {
         progress: &dyn Fn(u64),
     ) -> Result<(Finish, Option<Stop>), EngineError> {
         self.memory = None;
+        let has_skipped = self.timeline.skip_ahead()?;
         let shared = self.timeline.shared()?;
         let mut poll = || {
             progress(threads.iter().map(|&thread| shared.turns()[thread as usize].events.load(Relaxed)).sum());
@@ -132,7 +133,17 @@ impl<'a> Inspector<'a> {
             Arrival::Gone(outcome) => Finish::Over(last_call, Some(outcome)),
             _ => Finish::Over(last_call, None),
         };
-        Ok((finish, link.last_hit.get()))
+        let mut hit = link.last_hit.get();
+        if has_skipped && hit.is_none() && !breakpoints.is_empty() && matches!(finish, Finish::Over(..)) {
+            let sought = Sought { instructions: breakpoints.to_vec(), ..Sought::default() };
+            hit = self.timeline.last_hit(&sought, last_call, &mut poll)?.map(|hit| hit.stop);
+        }
+        Ok((finish, hit))
+    }
+
+    /// The first moment of the process in the trace, if it has run before that.
+    pub fn first_snapshot(&self) -> Option<Moment> {
+        self.timeline.lacks_start().then(|| self.timeline.first_moment())
     }
 
     /// Runs to the crash, the exit or the end of the recording, and halts where the process still has its state.
@@ -183,7 +194,7 @@ impl<'a> Inspector<'a> {
     /// Goes to a moment in or just after the call that has created `thread`, unless that is the first of its process.
     pub fn go_to_creation(&mut self, thread: u32) -> Result<Option<Step>, EngineError> {
         let recording = self.timeline.replayer.recording();
-        let child = recording.thread(thread);
+        let child = recording.thread(thread).filter(|child| child.restored_at().is_none());
         let parent = child.and_then(|child| recording.thread(child.parent?));
         let parent = parent.filter(|parent| recording.process_of(parent.index) == recording.process_of(thread));
         let Some((parent, child)) = parent.zip(child) else { return Ok(None) };

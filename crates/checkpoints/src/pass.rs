@@ -18,6 +18,7 @@ use relive_session::replay::{Ending, Policy, Replayer, kill_all, processes_of};
 use relive_store::data_file::Series;
 use relive_trace::control::debugger::{HALTED, Link, Moment, RUNNING, SYSCALL_WORDS, Stop, Watch, command};
 use relive_trace::control::{TurnSlot, claim, flag};
+use relive_trace::recording::Snapshot;
 use rustix::process::{getpid, set_child_subreaper};
 use rustix::thread::futex;
 use std::collections::BTreeSet;
@@ -145,6 +146,8 @@ pub(crate) struct Pass<'a> {
     /// The first process, or the copy of a checkpoint.
     root: SupervisedChild,
     has_ended: bool,
+    /// The time of the snapshot at which it has begun, or 0 for the start of the trace.
+    pub(crate) origin: u64,
     /// The moment of the last halt.
     halted_at: Moment,
     /// The other copies.
@@ -153,21 +156,22 @@ pub(crate) struct Pass<'a> {
 }
 
 impl<'a> Pass<'a> {
-    /// Starts a replay that halts at the first instruction of process `image`. It does not repeat the first `echoed`
-    /// bytes of standard output and standard error.
+    /// Starts a replay that halts at the first instruction of process `image`, or after the snapshot `origin`. It does
+    /// not repeat the first `echoed` bytes of standard output and standard error.
     pub(crate) fn start(
         replayer: &'a Replayer,
         blocked: &'a BlockedSignals,
         image: u32,
         echoed: [u64; 2],
+        origin: Option<&Snapshot>,
     ) -> Result<Self, EngineError> {
-        let shared = replayer.prepare(&Policy::Timestamps, flag::DRIVEN)?;
+        let shared = replayer.prepare_from(&Policy::Timestamps, flag::DRIVEN, origin)?;
         shared.control().gdb.process.store(image + 1, Relaxed);
         skip_output(&shared, echoed);
         // A frozen fork is a sibling of its process, and outlives that one's parent.
         set_child_subreaper(Some(getpid())).map_err(std::io::Error::from)?;
         let service = Service::start(Arc::clone(&shared), replayer.folder().to_owned(), Series::Derived, None)?;
-        let root = SupervisedChild::new(replayer.start(&shared, blocked, false)?)?;
+        let root = SupervisedChild::new(replayer.start_from(&shared, blocked, false, origin)?)?;
         log::debug!("a pass starts as pid {}, and halts in process {image}", root.pid());
         Ok(Self {
             replayer,
@@ -176,6 +180,7 @@ impl<'a> Pass<'a> {
             service,
             root,
             has_ended: false,
+            origin: origin.map_or(0, |snapshot| snapshot.mark.time),
             halted_at: Moment::START,
             copies: Vec::new(),
             checkpoints: Checkpoints::default(),
@@ -270,7 +275,7 @@ impl<'a> Pass<'a> {
     }
 
     /// Kills the processes, but not the checkpoints, and waits until none can write to the control block.
-    fn kill(&mut self) {
+    pub(crate) fn kill(&mut self) {
         let others = processes_of(&self.shared);
         let groups = self.groups(&others);
         kill_all(&self.shared);

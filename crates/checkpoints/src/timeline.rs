@@ -3,9 +3,9 @@
 mod backward;
 pub(crate) mod history;
 mod places;
+mod rewinding;
 
 use crate::EngineError;
-use crate::checkpoint::Checkpoint;
 use crate::note::Note;
 use crate::pass::{Event, LastCall, NO_OUTPUT, Pass, Request, Stepper, Traps, skip_output};
 pub use backward::ANY_DEPTH;
@@ -13,7 +13,7 @@ pub use places::Place;
 use relive_host::launch::signals::BlockedSignals;
 use relive_host::launch::supervise::Outcome;
 use relive_service::control_block::ControlBlock;
-use relive_session::replay::Replayer;
+use relive_session::replay::{Replayer, StatusLine};
 use relive_trace::control::debugger::{Link, Moment, Reason, Stop, command};
 use rustix::process::Signal;
 use std::time::{Duration, Instant};
@@ -69,6 +69,12 @@ pub struct Timeline<'a> {
     /// Further moments at which a forward run halts, in their order, with the message for each.
     pub halts: Vec<(Moment, String)>,
     pub(crate) pass: Option<Pass<'a>>,
+    /// The passes that have begun at other snapshots. Only their checkpoints live.
+    parked: Vec<Pass<'a>>,
+    /// The later snapshots of the process in the trace.
+    stored: Vec<rewinding::Stored<'a>>,
+    /// The [origin](Pass::origin) of the passes whose output the user sees.
+    shown_origin: u64,
     /// The present.
     pub now: Arrival,
     /// The moment of the first instruction.
@@ -116,6 +122,9 @@ impl<'a> Timeline<'a> {
             traps: Traps::default(),
             halts: Vec::new(),
             pass: None,
+            parked: Vec::new(),
+            stored: rewinding::Stored::all(replayer, image),
+            shown_origin: 0,
             now: Arrival::Gone(Outcome::Exited(0)),
             start: Moment::START,
             is_dirty: false,
@@ -124,7 +133,7 @@ impl<'a> Timeline<'a> {
             interval,
             until_checkpoint: interval,
         };
-        timeline.restart()?;
+        timeline.restart(None)?;
         Ok(timeline)
     }
 
@@ -151,6 +160,7 @@ impl<'a> Timeline<'a> {
     /// Kills the process.
     pub fn kill(&mut self) {
         self.pass = None;
+        self.parked.clear();
         self.now = Arrival::Gone(Outcome::Killed(Signal::KILL.as_raw()));
     }
 
@@ -159,28 +169,14 @@ impl<'a> Timeline<'a> {
         if !matches!(self.now, Arrival::Start(_)) || self.is_dirty {
             self.kill();
             self.echoed = [0; 2];
-            self.restart()?;
+            self.shown_origin = 0;
+            self.restart(None)?;
         }
         Ok(())
     }
 
-    fn restart(&mut self) -> Result<(), EngineError> {
-        (self.pass, self.is_dirty) = (None, false);
-        let mut pass = Pass::start(self.replayer, self.blocked, self.image, self.echoed)?;
-        match pass.wait(&mut || false, self.notify)? {
-            Event::Halted(stop) => (self.pass, self.now, self.start) = (Some(pass), Arrival::Start(stop), stop.at),
-            Event::Stuck(note) | Event::Ended(_, Some(note)) => {
-                (self.notify)(note);
-                return Err(EngineError::NeverStarts(self.image));
-            }
-            Event::Ended(_, None) => return Err(EngineError::NeverStarts(self.image)),
-        }
-        self.note_output();
-        self.checkpoint()
-    }
-
     fn note_output(&mut self) {
-        if let Some(echoed) = self.pass.as_ref().map(Pass::echoed)
+        if let Some(echoed) = self.pass.as_ref().filter(|pass| pass.origin == self.shown_origin).map(Pass::echoed)
             && !self.is_dirty
         {
             self.echoed = [0, 1].map(|stream| self.echoed[stream].max(echoed[stream]));
@@ -197,27 +193,10 @@ impl<'a> Timeline<'a> {
     fn checkpoint(&mut self) -> Result<(), EngineError> {
         let start = Instant::now();
         if let Some((stop, pass)) = self.live().zip(self.pass.as_mut()) {
-            pass.checkpoint(stop, self.budget)?;
+            pass.checkpoint(stop, self.budget / (1 + self.stored.len().min(rewinding::PARKED_MAX)) as u64)?;
         }
         self.until_checkpoint = self.interval.max(start.elapsed() * COST_FACTOR);
         Ok(())
-    }
-
-    /// Goes to the last checkpoint for which `is_early_enough` holds, or to the start. If the present `may_stay`, it
-    /// counts as a checkpoint.
-    fn rewind(&mut self, may_stay: bool, is_early_enough: impl Fn(&Checkpoint) -> bool) -> Result<(), EngineError> {
-        let stop = self.pass.as_ref().and_then(|pass| pass.checkpoints.last(is_early_enough)).map(|it| it.stop);
-        if may_stay && self.live().is_some_and(|now| stop.is_none_or(|stop| stop.at <= now.at)) {
-            return Ok(());
-        }
-        if let Some((stop, pass)) = stop.zip(self.pass.as_mut())
-            && pass.restore(stop.at, self.echoed)?
-        {
-            self.now = if stop.at == self.start { Arrival::Start(stop) } else { Arrival::At(stop) };
-            (self.is_dirty, self.until_checkpoint) = (false, self.until_checkpoint.max(self.interval));
-            return Ok(());
-        }
-        self.restart()
     }
 
     /// Carries out one request, and interrupts it for checkpoints. A scan with a limit reports no notes, because the
@@ -229,11 +208,14 @@ impl<'a> Timeline<'a> {
         }
         let is_open_ended = request.limit == Moment::NEVER && !request.is_scan && !self.is_dirty;
         let resumed = Instant::now();
+        let shared = self.shared()?;
+        let mut status_line = StatusLine::begin(self.replayer, &shared);
         loop {
             let progress = self.pass.as_ref().map(Pass::progress);
             let (start, mut is_wanted) = (Instant::now(), false);
             let allowed = if self.is_dirty { Duration::MAX } else { self.until_checkpoint };
             let mut halts = || {
+                status_line.update();
                 is_wanted = is_wanted || interrupt();
                 is_wanted || start.elapsed() > allowed
             };
@@ -355,7 +337,7 @@ impl<'a> Timeline<'a> {
 
     /// Goes to the moment of `stop`.
     fn go_to(&mut self, stop: Stop, interrupt: Interrupt<'_>) -> Result<Arrival, EngineError> {
-        self.rewind(self.now.stop().is_some_and(|now| now.at <= stop.at), |it| it.stop.at <= stop.at)?;
+        self.rewind(self.now.stop().is_some_and(|now| now.at <= stop.at), |it| it.at <= stop.at)?;
         if self.scan(&Request { limit: stop.at, ..Request::FREE }, interrupt)? && !matches!(self.now, Arrival::End(_)) {
             self.now = Arrival::At(stop);
         }

@@ -76,6 +76,7 @@ pub(crate) fn find(folder: &Path, request: &Request<'_>) -> Result<Cause> {
     let finding = if request.value.is_none() && process.outcome == Some(Outcome::Exited(0)) {
         Finding::NoFailure
     } else if request.value.is_none() && !has_ended_itself {
+        crate::missing::report_dropped(folder, "is unknown, such as where a lock was taken");
         let report = blocked::report(&canonical, request.allow)?;
         // Where the threads were when the recording stopped says nothing about a later hang.
         if let (Some(why), false) = (early_end, report.has_deadlock()) {

@@ -20,7 +20,9 @@ mod record;
 mod replay;
 mod rm;
 mod run;
+mod save;
 mod stats;
+mod trim;
 mod unpack;
 mod view;
 mod why;
@@ -68,6 +70,10 @@ pub(crate) enum Command {
     Stats(stats::StatsArgs),
     /// Print the records of a trace
     Dump(dump::DumpArgs),
+    /// Save what a running `record --keep-last` has; the program goes on
+    Save(save::SaveArgs),
+    /// Make a short trace from the end of a long one
+    Trim(trim::TrimArgs),
     /// Pack a trace and the programs it needs into one file
     Pack(pack::PackArgs),
     /// Extract a packed trace into a folder
@@ -102,6 +108,7 @@ impl Command {
                 | Self::View(_)
                 | Self::Export(_)
                 | Self::Run(_)
+                | Self::Trim(_)
         )
     }
 
@@ -130,6 +137,8 @@ impl Command {
             Self::Run(options) => run::run(&options),
             Self::Stats(options) => stats::run(&options),
             Self::Dump(options) => dump::run(&options),
+            Self::Save(options) => save::run(&options),
+            Self::Trim(options) => trim::run(&options),
             Self::Pack(options) => pack::run(&options),
             Self::Unpack(options) => unpack::run(&options),
             Self::Ps(options) => ps::run(&options),

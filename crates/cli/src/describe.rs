@@ -67,6 +67,9 @@ pub(crate) fn why_it_ends(recording: &Recording, outcome: Option<Outcome>) -> St
         }
         (Some(stop::NO_SPACE), _) => "the disk was full".to_owned(),
         (Some(stop::NO_LAUNCHER), _) => "the recorder was killed".to_owned(),
+        (Some(stop::CLOSED), None) if recording.manifest.outcome.is_none() => {
+            "it was saved while the program ran".to_owned()
+        }
         (Some(stop::CLOSED), _) | (None, Some(Outcome::Exited(_))) => {
             "a process was still running when the first process ended".to_owned()
         }

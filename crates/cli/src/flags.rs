@@ -30,6 +30,12 @@ pub(crate) fn size(text: &str) -> Result<u64, String> {
     if bytes < MAX_SIZE_MIN_BYTES { Err("it must be at least 64K".to_owned()) } else { Ok(bytes) }
 }
 
+/// Parses a time such as `90s`, which must not be zero.
+pub(crate) fn positive_time(text: &str) -> Result<std::time::Duration, String> {
+    let time = humantime::parse_duration(text).map_err(|error| error.to_string())?;
+    if time.is_zero() { Err("it must be more than zero".to_owned()) } else { Ok(time) }
+}
+
 #[cfg(test)]
 mod tests {
     use super::size;

@@ -27,6 +27,11 @@ fn flatten(text: &str) -> String {
     text.split(['\n', '\r']).map(str::trim).filter(|part| !part.is_empty()).collect::<Vec<_>>().join("; ")
 }
 
+/// Prints the text of the line that shows the progress of a replay.
+pub(crate) fn status(text: &str) {
+    let _ = std::io::stderr().write_all(text.as_bytes());
+}
+
 #[cfg(test)]
 mod tests {
     use super::flatten;

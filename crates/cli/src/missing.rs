@@ -3,7 +3,8 @@
 
 use crate::{message, output};
 use relive_session::replay::Replayer;
-use relive_trace::manifest::CutOff;
+use relive_trace::manifest::{CutOff, Manifest};
+use std::time::Duration;
 
 /// The maximum number of processes that a warning names.
 const NAMED_MAX: usize = 8;
@@ -44,6 +45,20 @@ pub(crate) fn warn_of_unrecorded(count: u64) {
             "unrecorded: {} from clients without relive-rpc's layer, or from tasks of tokio::spawn that share a client \
              or use a primitive; a replay may differ there; `relive dump` lists them",
             output::counted(count, "request")
+        ));
+    }
+}
+
+/// Says where the trace in `folder` begins, if that is at a snapshot. `rest` ends the sentence "what happened earlier".
+pub(crate) fn report_dropped(folder: &std::path::Path, rest: &str) {
+    let Ok(manifest) = Manifest::read(folder) else { return };
+    if manifest.dropped_us > 0 {
+        let start = Duration::from_micros(manifest.dropped_us).as_secs_f64();
+        let whole =
+            Duration::from_millis(manifest.ended_ms.unwrap_or(0).saturating_sub(manifest.started_ms)).as_secs_f64();
+        message::say(format_args!(
+            "the first snapshot is at {start:.1} s of {:.1} s; what happened earlier {rest}",
+            whole.max(start)
         ));
     }
 }

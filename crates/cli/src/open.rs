@@ -7,9 +7,10 @@ pub(crate) mod process;
 use crate::embedded;
 use crate::mpi::replay;
 use crate::progress::{advance, bar};
-use anyhow::{Result, bail};
+use anyhow::{Context, Result, bail};
 use relive_session::mpi::JobTrace;
 use relive_store::Store;
+use relive_store::ring::Ring;
 use relive_store::unpack::{PackedTrace, is_packed};
 use relive_trace::job;
 use std::path::{Path, PathBuf};
@@ -32,13 +33,29 @@ pub(crate) fn find(named: Option<&Path>) -> Result<PathBuf> {
             return Ok(folder?);
         }
     }
-    Ok(store?.resolve(named)?)
+    recovered(store?.resolve(named)?)
+}
+
+/// Completes a trace whose recorder was killed under `--keep-last`.
+fn recovered(folder: PathBuf) -> Result<PathBuf> {
+    let ring = Ring::of(&folder);
+    if ring.has_recorder() {
+        bail!(
+            "open trace {0}: it is being recorded with --keep-last; `relive save {0}` makes a trace of it",
+            folder.display()
+        );
+    }
+    if ring.exists() {
+        crate::message::say("the recorder did not finish this trace; completing it from its last segments");
+        ring.close(None).with_context(|| format!("complete trace {}", folder.display()))?;
+    }
+    Ok(folder)
 }
 
 /// Like [`find`], but a folder gets its canonical path, because the replayed program runs in another directory.
 pub(crate) fn find_to_replay(named: Option<&Path>) -> Result<PathBuf> {
     match named {
-        Some(folder) if folder.is_dir() => Ok(std::fs::canonicalize(folder)?),
+        Some(folder) if folder.is_dir() => recovered(std::fs::canonicalize(folder)?),
         named => find(named),
     }
 }

@@ -2,6 +2,7 @@
 
 pub(crate) mod args;
 mod chaos;
+mod flight;
 mod learn;
 
 use crate::exit::{ExitWith, NOT_EXECUTABLE, with_exit_code};
@@ -58,6 +59,9 @@ fn record_and_report(
         );
     }
     report(&recorded, &folder, options.quiet);
+    if options.keep_last.is_some() && !options.quiet {
+        missing::report_dropped(&folder, "was not kept");
+    }
     Ok((folder, recorded))
 }
 
@@ -102,6 +106,7 @@ pub(crate) fn record_into(
             quiet: options.quiet,
             redacted: &options.redact_env,
             limits: Limits { duration: options.duration, bytes: options.max_size },
+            flight: flight::options(options),
             wait: options.wait,
             memory: memory.unwrap_or(&empty),
             is_for_hunt: options.chaos.is_for_hunt,

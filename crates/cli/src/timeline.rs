@@ -57,6 +57,7 @@ impl TimelineArgs {
     /// Loads the timeline. `marks_races` runs the race detector unless the trace has its results.
     pub(crate) fn load(&self, marks_races: bool) -> Result<Loaded> {
         let folder = open::find_to_replay(self.trace.as_deref())?;
+        crate::missing::report_dropped(&folder, "is unknown, such as where a lock was taken");
         let timeline = self.build(&folder, marks_races)?;
         Ok(Loaded { schedule: Schedule::new(&timeline, &Scales::default()), folder, timeline })
     }

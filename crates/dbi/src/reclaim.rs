@@ -32,7 +32,10 @@ pub unsafe fn outside_cache(wait: &mut dyn FnMut()) {
     // SAFETY: a thread in a native call has a spill area, which its engine has prepared.
     unsafe {
         let area = context_switch::area();
-        (*area).around_wait.expect("the spill area is prepared")(area, wait);
+        match (*area).around_wait {
+            Some(around) => around(area, wait),
+            None => wait(),
+        }
     }
 }
 

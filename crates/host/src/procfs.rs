@@ -40,6 +40,12 @@ pub fn exists(pid: u32) -> bool {
     pid.is_some_and(|pid| rustix::process::test_kill_process(pid).is_ok())
 }
 
+/// Whether no process of any user has this id.
+pub fn is_gone(pid: u32) -> bool {
+    let pid = rustix::process::Pid::from_raw(pid.cast_signed());
+    pid.is_some_and(|pid| rustix::process::test_kill_process(pid) == Err(rustix::io::Errno::SRCH))
+}
+
 /// Whether the process runs and did not start before this one, as is true of every recorded process.
 pub fn runs_and_is_younger(pid: u32) -> bool {
     let start_time = |fields: &[String]| fields.get(19)?.parse::<u64>().ok();

@@ -8,6 +8,7 @@ mod cloning;
 mod derived;
 mod ending;
 mod finishing;
+pub(crate) mod restored;
 mod starting;
 
 use crate::gate::observer::observers;
@@ -416,6 +417,7 @@ fn init_fork_child_slow(thread: &Thread, fork_child: ForkChildId) {
     thread.parent.set(parent);
     thread.child_number.set(fork_child.child_number);
     thread.children.set(0);
+    thread.adopted.set(0);
     thread.header.set(core::ptr::null_mut());
     thread.stored.set(0);
     thread.joined.set(0);

@@ -5,5 +5,6 @@
 pub mod chunk;
 pub(crate) mod inputs_file;
 pub mod limit;
+pub(crate) mod snapshot_file;
 pub mod unsupported;
 pub mod writer;

@@ -15,15 +15,16 @@ mod memory;
 mod real_calls;
 mod seccomp;
 mod sharing;
+pub(crate) mod snapshot;
 mod suspension;
 mod task;
 mod vdso;
 
 use crate::environment::code::nondet_insns;
 use crate::environment::dispatch;
-use crate::gate::operation::Action;
+
 use crate::gate::replay::syscalls as replayed;
-use crate::gate::schedule::{self, direct};
+use crate::gate::schedule::direct;
 use crate::lifecycle;
 use crate::state::control::{self, Mode};
 use crate::state::parent_link::SessionVariables;
@@ -40,7 +41,7 @@ use relive_sys::abi::cpuid::Leaf;
 use relive_sys::linux::syscall::number::EXECVE;
 use relive_sys::linux::{signal, syscall, syscall_dispatch};
 use relive_trace::layout::{KERNEL_RULES_SINCE, end};
-use task::{Start, Task};
+use task::{Place, Start, Task};
 
 /// Indices in [`Context::general`].
 const RAX: usize = 0;
@@ -62,11 +63,16 @@ pub struct Image {
     pub first_instruction: usize,
 }
 
-/// Records or replays the program.
+/// Records or replays the program. `hide_runtime` takes this library out of the session's `LD_PRELOAD`.
 ///
 /// # Safety
 /// Call it once, in the only thread of a process in which only the starter has run. The kernel must allow `wrfsbase`.
-pub unsafe fn start(session: SessionVariables, handover: &'static Handover, image: &Image) -> ! {
+pub unsafe fn start(
+    session: SessionVariables,
+    handover: &'static Handover,
+    image: &Image,
+    hide_runtime: impl FnOnce(),
+) -> ! {
     // Without it, no code could be translated.
     if read_own_memory(image.stack.addr() as u64, &mut [0]) == 0 {
         fail("process_vm_readv is refused here; allow it in the seccomp profile of the container or service");
@@ -81,6 +87,8 @@ pub unsafe fn start(session: SessionVariables, handover: &'static Handover, imag
         if handover.needs_replay {
             lifecycle::exit_unless_replayed();
         }
+        let restored = snapshot::restore::begin(handover);
+        hide_runtime();
         if control::process_mode() == Mode::Off {
             syscall::set_signal_mask(mask);
             let [arguments, environment] = [1, *image.stack + 2].map(|index| image.stack.add(index).addr());
@@ -88,13 +96,20 @@ pub unsafe fn start(session: SessionVariables, handover: &'static Handover, imag
             fail("it cannot be executed");
         }
         control::control_block().scheduler.syscall_level_images.fetch_add(1, Relaxed);
-        dispatch::start_inputs(image.auxiliary, Some(handover));
-        if follows_kernel_rules() && !vdso::install(image) {
+        let auxiliary = restored.map_or(image.auxiliary, |process| process.auxv as *const _);
+        snapshot::note_auxv(auxiliary.addr());
+        dispatch::start_inputs(auxiliary, Some(handover));
+        if restored.is_none() && follows_kernel_rules() && !vdso::install(image) {
             fail("its vDSO cannot be mapped");
         }
         program_call::route_through(real_calls::make);
         if let Err(why) = dbi::create_emulator(&(&Emulation as &dyn Kernel)) {
             fail(why);
+        }
+        task.thread.set(thread::current());
+        if let Some(process) = restored {
+            let context = snapshot::restore::process(task, &process);
+            fail(dbi::emulator().start(&task.block, &context));
         }
         actions::inherit(task, mask, handover.signals);
         task.begin(dispatch::program_pid());
@@ -164,7 +179,10 @@ struct Emulation;
 
 impl Kernel for Emulation {
     fn system_call(&self, context: &mut Context) {
-        calls::handle(Task::current(), context);
+        let task = Task::current();
+        task.place.set(Place::Call { anchors: task.thread().serial.anchors() });
+        calls::handle(task, context);
+        task.place.set(Place::Program);
     }
 
     fn instruction(&self, context: &mut Context) {
@@ -193,15 +211,17 @@ impl Kernel for Emulation {
         match task.start.get() {
             Start::Image(image) => {
                 direct::image_begins(thread::current());
-                Action::StartsProgram(image.auxiliary.addr()).report();
+
                 // SAFETY: the stack begins with the number of arguments, and their addresses.
-                schedule::image_starts(unsafe {
+                snapshot::image_starts(unsafe {
                     (1..=*image.stack).map(|index| CStr::from_ptr(*image.stack.add(index) as *const _))
                 });
             }
             Start::Thread(state) => cloning::thread_starts(task, state),
+            Start::Restored(thread) => snapshot::restore::thread_starts(task, thread),
             Start::VforkChild(request) => cloning::vfork_child_starts(task, &request),
         }
         actions::apply_mask(task);
+        task.place.set(Place::Program);
     }
 }

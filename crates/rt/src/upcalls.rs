@@ -47,6 +47,12 @@ pub(crate) use crate::syscall_level::delivery::at_stop as deliver_signal;
 /// Only the gate sees that a thread of a killed process has reached its end.
 pub(crate) use crate::syscall_level::last_run_ends;
 
+/// The scheduler knows the moments for snapshots, but not what they hold.
+pub(crate) use crate::syscall_level::snapshot::{
+    can_take as can_take_snapshot, restore::finish as finish_restoring, take as take_snapshot,
+    writer::reap as reap_snapshot_writer,
+};
+
 // Calls from `lifecycle`.
 
 /// A fork child must release the environment's locks.

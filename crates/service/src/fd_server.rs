@@ -7,6 +7,7 @@
 use crate::control_block::ControlBlock;
 use relive_host::launch::Runtime;
 use relive_host::procfs;
+use relive_store::cutting::snapshot_path;
 use relive_store::data_file::Series;
 use relive_store::file_store::FileStore;
 use relive_sys::linux::copy_file::{self, Shared};
@@ -144,6 +145,11 @@ impl Files {
             FdRequest::Data(image) => writing().read(true).open(self.series.path(&self.folder, image)),
             FdRequest::Inputs(image) => {
                 writing().create(true).truncate(false).open(self.folder.join(inputs_name(image)))
+            }
+            FdRequest::Snapshot(segment) => writing().create_new(true).open(snapshot_path(&self.folder, segment)),
+            FdRequest::Spool => {
+                let spool = relive_trace::spool::spool().ok_or(io::ErrorKind::NotFound)?;
+                File::open(format!("/proc/self/fd/{}", spool.as_raw_fd()))
             }
             FdRequest::Opened => {
                 writing().append(true).create(true).open(self.folder.join(OPENED.trim_start_matches('/')))

@@ -7,6 +7,7 @@
 
 pub mod control_block;
 mod debug_info;
+mod disk_space;
 pub mod fd_server;
 pub mod level;
 pub mod limits;
@@ -54,6 +55,7 @@ struct Work {
     alarm: OwnedFd,
     declared: Option<Declared>,
     chooser: OnceLock<Chooser>,
+    disk_space: OnceLock<disk_space::DiskSpace>,
     /// Tells by its id whether a new process must not run.
     is_unwanted: OnceLock<fn(u32) -> bool>,
     unwanted: OnceLock<u32>,
@@ -81,6 +83,7 @@ impl Service {
             alarm,
             declared,
             chooser: OnceLock::new(),
+            disk_space: OnceLock::new(),
             is_unwanted: OnceLock::new(),
             unwanted: OnceLock::new(),
         });
@@ -92,6 +95,14 @@ impl Service {
     /// Makes the service answer the questions of `--level auto`.
     pub fn choose_levels(&self, runtime: &Runtime) {
         self.work.chooser.get_or_init(|| Chooser::new(runtime, &self.work.folder));
+    }
+
+    /// Makes the service free the reserved space of ended processes, and compress finished data if `compresses`.
+    pub fn save_space(&self, compresses: bool) {
+        match disk_space::DiskSpace::start(Arc::clone(&self.work.shared), self.work.folder.clone(), compresses) {
+            Ok(thread) => _ = self.work.disk_space.set(thread),
+            Err(error) => log::debug!("the trace is compressed only at its end: {error}"),
+        }
     }
 
     /// The level that `--level auto` has chosen, if any process has asked.
@@ -193,7 +204,10 @@ impl Work {
             self.unwanted.get_or_init(|| pid);
             return;
         }
-        let path = self.series.path(&self.folder, slot.process.load(Acquire));
+        // Without `/proc`, a process in a nested PID namespace gives an id that names no process here, or an older one.
+        let is_new = reserved == 0 && self.disk_space.get().is_some() && procfs::runs_and_is_younger(pid);
+        let file = slot.process.load(Acquire);
+        let path = self.series.path(&self.folder, file);
         match data_file::grow(&path, reserved, wanted) {
             Ok(()) => slot.reserved.store(wanted, Release),
             Err(error) => {
@@ -204,6 +218,9 @@ impl Work {
         }
         slot.reply.fetch_add(1, AcqRel);
         let _ = futex::wake(&slot.reply, futex::Flags::empty(), i32::MAX as u32);
+        if is_new && let Some(disk_space) = self.disk_space.get() {
+            disk_space.started(pid, file);
+        }
     }
 }
 

@@ -5,6 +5,8 @@
 
 mod chaos;
 mod closing;
+mod error;
+pub mod flight;
 mod memory;
 mod probe;
 pub(crate) mod schedule_log;
@@ -13,6 +15,7 @@ mod waiting;
 
 pub use chaos::{Chaos, Plan, Steering, random_seed};
 pub(crate) use closing::{Cut, finish, hidden_warnings};
+pub use error::RecordError;
 pub use memory::Memory;
 
 use crate::mpi::NestedJob;
@@ -20,13 +23,13 @@ use crate::mpi::{Keeper, Member};
 use memory::Libraries;
 use relive_binaries::ordered_accesses::declared::Incomplete;
 use relive_binaries::ordered_accesses::{Declared, OrderedAccesses};
-use relive_host::cpu_features::{self, BelowLevel, CpuLevel};
+use relive_host::cpu_features::{self, CpuLevel};
 use relive_host::launch::signals::BlockedSignals;
 use relive_host::launch::starter::{self, Start};
 use relive_host::launch::supervise::{Outcome, SupervisedChild};
 use relive_host::launch::{self, Launch, Runtime};
 use relive_host::program::Program;
-use relive_host::{binary_id, cpuid, file_limit};
+use relive_host::{binary_id, cpuid};
 use relive_service::control_block::{ControlBlock, Setup};
 use relive_service::fd_server::FdServer;
 use relive_service::level::Choice;
@@ -35,17 +38,17 @@ use relive_service::redact::{self, Pattern};
 use relive_service::{Service, scan_cache};
 use relive_store::data_file::{self, Series};
 use relive_store::file_store::{self, FileStore};
+use relive_store::ring::Ring;
 use relive_trace::bytes::read_file_header;
 use relive_trace::control::{flag, mode};
 use relive_trace::layout::{FileHeader, end};
 use relive_trace::manifest::SyscallLevel;
 use relive_trace::manifest::{CutOff, FileEntry, Hang, Level, Manifest, Text};
-use rustix::io::Errno;
 use rustix::thread::{MembarrierQuery, membarrier_query};
 use std::ffi::OsString;
 use std::fs::File;
 use std::io::{self, Read};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::thread;
@@ -84,6 +87,8 @@ pub struct RecordOptions<'a> {
     pub redacted: &'a [Pattern],
     /// The limits on duration and size.
     pub limits: Limits,
+    /// The marks, and how much of the run to keep. Keeping only the end needs [`SyscallLevel::Always`].
+    pub flight: flight::FlightOptions,
     /// Record until all processes have ended, not only the first.
     pub wait: bool,
     /// What the launcher's earlier recordings have found. After the first of them a trace may lack the checksums of its
@@ -133,58 +138,6 @@ pub struct Recorded {
     pub seed: Option<u64>,
 }
 
-/// Why a recording failed or is incomplete.
-#[derive(Debug, thiserror::Error)]
-pub enum RecordError {
-    /// The trace can't be prepared or closed.
-    #[error("write trace {}: {cause}; {}", path.display(), remedy(cause))]
-    Trace {
-        /// The file or folder.
-        path: PathBuf,
-        /// The I/O error.
-        cause: io::Error,
-    },
-    /// Another recorder has begun a trace in the same folder.
-    #[error("write trace {}: another recording is using this folder; name another one with -o", .0.display())]
-    FolderInUse(PathBuf),
-    /// The current directory cannot be determined.
-    #[error("record in the current folder: {0}; change to a folder that exists")]
-    Folder(io::Error),
-    /// The launcher cannot set up its own resources, such as the control block or its threads.
-    #[error("prepare the recording{}: {}", file_limit::remedy(.0), .0)]
-    Session(io::Error),
-    /// The processor lacks features of [`RecordOptions::cpu`].
-    #[error(transparent)]
-    BelowLevel(#[from] BelowLevel),
-    /// A restriction of this machine keeps the runtime from working.
-    #[error(transparent)]
-    Restricted(#[from] relive_host::restrictions::Restricted),
-    /// The program ran without the runtime.
-    #[error(transparent)]
-    NotLoaded(#[from] launch::loading::NotLoaded),
-    /// The program was killed before it could start an MPI job.
-    #[error(transparent)]
-    NestedJob(#[from] NestedJob),
-    /// The program could not be started.
-    #[error("start {}: {cause}", path.display())]
-    Start {
-        /// The program.
-        path: PathBuf,
-        /// The error from `fork` or `execve`.
-        cause: io::Error,
-    },
-}
-
-fn remedy(cause: &io::Error) -> &'static str {
-    match cause.kind() {
-        io::ErrorKind::NotFound => "the folder was removed or moved; record again",
-        io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => "free some space or name another folder with -o",
-        io::ErrorKind::FileTooLarge => "raise the limit on file size (ulimit -f)",
-        _ if Errno::from_io_error(cause) == Some(Errno::MFILE) => "raise the limit on open files (ulimit -n)",
-        _ => "name another folder with -o",
-    }
-}
-
 /// Runs the program and records it. `reached` is called if a limit ends the recording before the program ends.
 ///
 /// # Errors
@@ -206,9 +159,10 @@ pub fn record_rank(
     record_as(options, Some(member), reached)
 }
 
-/// Creates the first data file, the manifest and the control block.
+/// Creates the manifest, the control block, and the first data file in the folder `data`.
 fn begin(
     options: &RecordOptions<'_>,
+    data: &Path,
     manifest: &mut Manifest,
     accesses: &OrderedAccesses,
 ) -> Result<ControlBlock, RecordError> {
@@ -229,7 +183,7 @@ fn begin(
         cpu_features::restrict(&mut leaves, level)?;
     }
     manifest.cpuid = cpuid::to_text(&leaves);
-    data_file::create_first(&Series::Recorded.path(folder, 0)).map_err(|cause| match cause.kind() {
+    data_file::create_first(&Series::Recorded.path(data, 0)).map_err(|cause| match cause.kind() {
         io::ErrorKind::AlreadyExists => RecordError::FolderInUse(folder.to_owned()),
         _ => trace_error(cause),
     })?;
@@ -240,8 +194,8 @@ fn begin(
     let setup = Setup {
         mode: mode::RECORD,
         flags: flags_of(options) | if manifest.mpi.is_some() { flag::MPI } else { 0 },
-        folder,
-        source: folder,
+        folder: data,
+        source: data,
         thread_count: 0,
         plan_bytes: 0,
         races: None,
@@ -273,20 +227,19 @@ fn record_as(
     let mut manifest = begin_manifest(options, member, variables.clone().unwrap_or_else(launch::own_environment))?;
     let declared = (level == Level::Atomics).then(|| Declared::of(runtime));
     let accesses = ordered(options, declared.as_ref());
-    let shared = Arc::new(begin(options, &mut manifest, &accesses)?);
+    let ring = options.flight.keep_last.map(|_| Ring::of(folder));
+    let _lock = ring.as_ref().map(Ring::create).transpose().map_err(RecordError::Session)?;
+    let data = ring.as_ref().map_or(folder, Ring::folder);
+    let shared = Arc::new(begin(options, data, &mut manifest, &accesses)?);
     let has_gaps = declared.as_ref().is_some_and(|declared| !declared.incomplete().is_empty());
     shared.control().declared.has_gaps.store(has_gaps.into(), Relaxed);
     let is_order_of_rank = member.is_some() && !options.environment;
     let printed = if is_order_of_rank { Keeper::start(&shared, folder).map_err(RecordError::Session)? } else { None };
     let scan_cache = scan_cache::ScanCache::load(runtime, &shared);
-    let service = Service::start(Arc::clone(&shared), folder.to_owned(), Series::Recorded, declared.clone())
-        .map_err(RecordError::Session)?;
-    service.choose_levels(runtime);
-    if member.is_none() && options.chooses_level {
-        service.hold_back(NestedJob::is_started_by);
-    }
+    let service = serve(options, &shared, data, declared.clone(), member.is_some()).map_err(RecordError::Session)?;
+    let timer = flight::Timer::start(&shared, options).map_err(RecordError::Session)?;
     // A failure affects only processes that switch to another user.
-    let fd_server = FdServer::start(&shared, Series::Recorded, folder, runtime).ok();
+    let fd_server = FdServer::start(&shared, Series::Recorded, data, runtime).ok();
     let control = shared.path();
     let chosen = manifest.start.as_ref().map(|chosen| Start::recorded(&runtime.starter, chosen));
     let started = match launch(options, variables.as_deref(), &control, &blocked, chosen) {
@@ -296,23 +249,23 @@ fn record_as(
     };
     let started = started.map_err(|cause| RecordError::Start { path: program.path.clone(), cause })?;
     let watched = SupervisedChild::new(started.child).map_err(RecordError::Session)?;
-    let mut session = Session::new(&shared, &service, options, &manifest);
+    let mut session = Session::new(&shared, &service, options, data, &manifest);
     let mut wait = || session.wait(&watched, &blocked, reached);
     let outcome = if member.is_some() || memory.knows_libraries() { wait() } else { listing_libraries(options, wait) };
     let outcome = outcome.map_err(RecordError::Session)?;
     session.job.map_or(Ok(()), Err)?;
     let (mut cut, hang) = (session.cut, session.hang);
-    let cut_off = closing::close(&shared, folder, &mut cut);
+    let cut_off = closing::close(&shared, data, &mut cut);
     manifest.cut_off.clone_from(&cut_off);
     let choice = service.choice();
-    drop((service, fd_server));
+    drop((timer, service, fd_server));
     let syscall_level_images = shared.control().scheduler.syscall_level_images.load(Relaxed);
     if syscall_level_images > 0 || choice.as_ref().is_some_and(|choice| choice.serial.is_some()) {
         manifest.level = Level::Serial;
     }
     manifest.chaos = options.chaos.map(|chaos| chaos.described(shared.control(), hang));
     startup::check_level(program, manifest.level)?;
-    startup::check_started(&shared, folder, (program, runtime), outcome)?;
+    startup::check_started(&shared, data, (program, runtime), outcome)?;
     scan_cache.save(&shared);
     manifest.libraries.extend(memory.libraries());
     if let Some(rank) = &mut manifest.mpi {
@@ -330,6 +283,26 @@ fn record_as(
     }
     closed.partly_known = declared.as_ref().map(Declared::incomplete);
     Ok(Recorded { ordered: met.count(), left_running: cut_off.len(), cut_off, choice, hang, seed, ..closed })
+}
+
+/// Starts the thread that serves the recorded processes, whose files are in the folder `data`.
+fn serve(
+    options: &RecordOptions<'_>,
+    shared: &Arc<ControlBlock>,
+    data: &Path,
+    declared: Option<Declared>,
+    is_rank: bool,
+) -> io::Result<Service> {
+    let service = Service::start(Arc::clone(shared), data.to_owned(), Series::Recorded, declared)?;
+    service.choose_levels(options.runtime);
+    if !is_rank && options.chooses_level {
+        service.hold_back(NestedJob::is_started_by);
+    }
+    // Most runs of a hunt are short, and are deleted. So are the segments of a ring.
+    if !options.is_for_hunt {
+        service.save_space(options.flight.keep_last.is_none());
+    }
+    Ok(service)
 }
 
 /// Describes the libraries on another thread during `wait`, before the program can end and be rebuilt.
@@ -467,7 +440,7 @@ pub fn folder_bytes(folder: &Path) -> u64 {
     let counted = entries.filter(|entry| {
         let name = entry.file_name();
         let extension = Path::new(&name).extension().and_then(|extension| extension.to_str());
-        matches!(extension, Some("trace" | "inputs"))
+        matches!(extension, Some("trace" | "inputs" | "zst"))
     });
     counted.filter_map(|entry| entry.metadata().ok()).map(|metadata| metadata.len()).sum::<u64>()
         + file_store::unshared_bytes(folder)

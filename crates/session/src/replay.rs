@@ -46,7 +46,10 @@ mod processor;
 mod progress;
 mod rank;
 mod selection;
+mod snapshots;
 mod starting;
+mod status_line;
+pub mod trimming;
 pub mod watchdog;
 mod without_atomics;
 
@@ -59,6 +62,7 @@ pub use processes::{kill_all, processes_of};
 pub use progress::Progress;
 pub use rank::RankOptions;
 pub use selection::Selection;
+pub use status_line::StatusLine;
 
 /// An opened and verified trace, ready to be replayed any number of times.
 #[derive(Debug)]
@@ -66,6 +70,8 @@ pub struct Replayer {
     folder: PathBuf,
     runtime: Runtime,
     recording: Recording,
+    /// The contents of the inputs files that are compressed, by process.
+    inputs: Vec<relive_trace::spool::Bytes>,
     program: PathBuf,
     /// The program or a library differs from the recorded build.
     rebuilt: bool,
@@ -83,6 +89,8 @@ pub struct Replayer {
     /// The order of racing accesses that the replay follows, or why a stored one is ignored.
     solution: Result<Option<Solution>, Unusable>,
     progress: Progress,
+    /// Writes to the terminal; see [`Self::showing_progress`].
+    print_progress: Option<fn(&str)>,
     /// When a replay is ended as if the user had interrupted it.
     deadline: Option<Instant>,
     /// From then on a detection pass ends once it has found racing bytes, which leaves time to identify them.
@@ -129,6 +137,8 @@ pub struct Replayed {
     pub switches: (u64, u64),
     /// What an analysis of this replay has not seen: programs that were not recorded, and what timeouts cut off.
     pub gaps: Vec<RawUnobserved>,
+    /// Whether a process has not taken its snapshot for [`Instrument::cut`].
+    lacks_snapshot: bool,
 }
 
 impl Replayer {
@@ -175,6 +185,7 @@ impl Replayer {
         Ok(Self {
             folder: folder.to_owned(),
             runtime: runtime.clone(),
+            inputs: recording.expand_inputs(folder)?,
             recording,
             program,
             rebuilt,
@@ -186,6 +197,7 @@ impl Replayer {
             instrument: Instrument::default(),
             solution,
             progress: Progress::default(),
+            print_progress: None,
             deadline: None,
             half_time: None,
         })
@@ -330,9 +342,19 @@ impl Replayer {
         drop(service);
         policy.clean();
         let echoed = shared.control().output_bytes.each_ref().map(|bytes| bytes.load(Relaxed));
+        let lacks_snapshot = shared.control().flight.take_failure().is_some();
         let scheduler = &shared.control().scheduler;
         let switches = (scheduler.switches.load(Relaxed), scheduler.checksum.load(Relaxed));
-        Ok(Replayed { echoed, events, ending, nonfatal, derive_error, switches, gaps: gaps::of(&shared) })
+        Ok(Replayed {
+            echoed,
+            events,
+            ending,
+            nonfatal,
+            derive_error,
+            switches,
+            gaps: gaps::of(&shared),
+            lacks_snapshot,
+        })
     }
 
     /// Returns a handle for reading the progress of this trace's replays.
@@ -370,11 +392,12 @@ impl Replayer {
         self.packed.as_ref().map(Packed::root)
     }
 
-    /// How long the recording took.
+    /// How long the part of the run took that the trace has.
     pub fn duration(&self) -> Duration {
         let manifest = &self.recording.manifest;
         let ended = manifest.ended_ms.unwrap_or(manifest.started_ms);
         Duration::from_millis(ended.saturating_sub(manifest.started_ms))
+            .saturating_sub(Duration::from_micros(manifest.dropped_us))
     }
 }
 

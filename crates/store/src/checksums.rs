@@ -1,8 +1,8 @@
 //! Computes the checksums of a recording's files on up to one thread per CPU, because the program has ended and the
 //! user is waiting.
 
+use relive_trace::compressed::Contents;
 use relive_trace::reader::checksum;
-use std::fs::File;
 use std::io;
 use std::path::PathBuf;
 use std::sync::atomic::AtomicUsize;
@@ -20,7 +20,7 @@ pub fn of(files: &[(PathBuf, u64)]) -> io::Result<Vec<u64>> {
     let next = AtomicUsize::new(0);
     let work = || -> io::Result<Vec<(usize, u64)>> {
         let taken = std::iter::from_fn(|| Some(next.fetch_add(1, Relaxed)).filter(|&number| number < files.len()));
-        taken.map(|number| Ok((number, checksum(File::open(&files[number].0)?)?))).collect()
+        taken.map(|number| Ok((number, checksum(Contents::open(&files[number].0)?)?))).collect()
     };
     let total_bytes: u64 = files.iter().map(|(_, bytes)| bytes).sum();
     let useful = files.len().min((total_bytes / BYTES_PER_THREAD_MIN) as usize);

@@ -6,8 +6,9 @@
 
 use relive_host::file_limit;
 use relive_trace::bytes::{read_file_header, write_file_header};
+use relive_trace::compressed;
 use relive_trace::layout::{self, FILE_HEADER_BYTES, FileHeader, WINDOW_BYTES, end, stop};
-use rustix::fs::FallocateFlags;
+use rustix::fs::{FallocateFlags, SeekFrom, seek};
 use rustix::io::Errno;
 use std::fs::{File, OpenOptions, Permissions};
 use std::io::{self, ErrorKind};
@@ -106,6 +107,22 @@ pub fn truncate_to_used(path: &Path) -> io::Result<u64> {
     Ok(used)
 }
 
+/// Frees the disk space of `range`, which then reads as zeros. A file system without holes keeps both.
+pub(crate) fn punch_hole(file: &File, range: std::ops::Range<u64>) {
+    let flags = FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE;
+    let _ = rustix::fs::fallocate(file, flags, range.start, range.end.saturating_sub(range.start));
+}
+
+/// Frees the space that an ended process has reserved and not used. Its fork children may still have the file mapped.
+///
+/// # Errors
+/// Any I/O error.
+pub fn release_unused(path: &Path) -> io::Result<()> {
+    let file = OpenOptions::new().read(true).write(true).open(path)?;
+    punch_hole(&file, used_bytes(&file)?.next_multiple_of(FILE_HEADER_BYTES)..file.metadata()?.len());
+    Ok(())
+}
+
 /// Returns the largest timestamp in the data file of a process that has ended.
 ///
 /// # Errors
@@ -113,6 +130,22 @@ pub fn truncate_to_used(path: &Path) -> io::Result<u64> {
 pub fn latest_clock(path: &Path) -> io::Result<u64> {
     let file = File::open(path)?;
     Ok(layout::latest_clock(|at, head| file.read_exact_at(head, at).is_ok()))
+}
+
+/// Whether a chunk of a schedule lies in the first window of the file.
+pub(crate) fn has_schedule(path: &Path) -> bool {
+    let Ok(file) = File::open(path) else { return true };
+    let mut head = [0; layout::CHUNK_HEADER_BYTES as usize];
+    let mut at = FILE_HEADER_BYTES;
+    while file.read_exact_at(&mut head, at).is_ok()
+        && let Some(size) = layout::chunk_size(&head)
+    {
+        if head[offset_of!(layout::ChunkHeader, flags)] & layout::SCHEDULE_LOG != 0 {
+            return true;
+        }
+        at += size;
+    }
+    false
 }
 
 /// Whether the file exists but no process has written its header.
@@ -196,16 +229,38 @@ pub fn detach(path: &Path) -> io::Result<()> {
 pub fn detach_whole(path: &Path, is_whole: impl Fn(&Path) -> bool) -> io::Result<()> {
     const ATTEMPTS: u32 = 8;
     let copy = path.with_extension("copy");
-    let mut copied = std::fs::copy(path, &copy);
+    // `is_whole` needs the compressed parts too, if there are any.
+    let parts = compressed::path_of(&copy);
+    let _ = std::fs::hard_link(compressed::path_of(path), &parts);
+    let mut copied = copy_sparsely(path, &copy);
     for _ in 1..ATTEMPTS {
         if copied.is_err() || is_whole(&copy) {
             break;
         }
-        copied = std::fs::copy(path, &copy);
+        copied = copy_sparsely(path, &copy);
     }
-    copied.and_then(|_| std::fs::rename(&copy, path)).inspect_err(|_| {
+    let _ = std::fs::remove_file(parts);
+    copied.and_then(|()| std::fs::rename(&copy, path)).inspect_err(|_| {
         let _ = std::fs::remove_file(&copy);
     })
+}
+
+/// Copies a file without filling the holes that its compressed parts have left.
+fn copy_sparsely(path: &Path, copy: &Path) -> io::Result<()> {
+    let mut from = File::open(path)?;
+    let mut to = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(copy)?;
+    set_owner_permissions(&to)?;
+    let mut end = 0;
+    loop {
+        let start = match seek(&from, SeekFrom::Data(end)) {
+            Err(Errno::NXIO) => return to.set_len(from.metadata()?.len()),
+            found => found?,
+        };
+        end = seek(&from, SeekFrom::Hole(start))?;
+        seek(&from, SeekFrom::Start(start))?;
+        seek(&to, SeekFrom::Start(start))?;
+        io::copy(&mut io::Read::take(&mut from, end - start), &mut to)?;
+    }
 }
 
 /// Returns the offset at which the last chunk ends. Windows fill in order, so only the last non-empty window is walked.

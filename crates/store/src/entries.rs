@@ -70,7 +70,8 @@ fn describe(path: &Path, latest: Option<&Path>) -> Option<Entry> {
     let ranks: Vec<_> = job::ranks_in(path).into_iter().map(|rank| job::rank_folder(path, rank)).collect();
     let folders = if ranks.is_empty() { vec![path.to_owned()] } else { ranks };
     let first = library::manifests_in(path).pop().unwrap_or_else(|| folders[0].join(FIRST_FILE));
-    let mut changed = fs::metadata(first).ok()?.modified().ok()?;
+    let mut changed =
+        fs::metadata(first).or_else(|_| fs::metadata(crate::ring::Ring::of(path).folder())).ok()?.modified().ok()?;
     let mut bytes = 0;
     for file in folders.iter().flat_map(fs::read_dir).flatten().flatten() {
         let Ok(metadata) = file.metadata() else { continue };

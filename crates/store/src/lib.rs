@@ -5,6 +5,8 @@
 #![forbid(unsafe_code)]
 
 pub mod checksums;
+pub mod compression;
+pub mod cutting;
 pub mod data_file;
 pub mod decisive_switch;
 mod entries;
@@ -15,6 +17,7 @@ pub mod pack;
 pub mod packed;
 pub mod process_tree;
 pub mod recorded_paths;
+pub mod ring;
 pub mod saved_files;
 pub mod solution;
 pub mod source_facts;
@@ -195,6 +198,7 @@ const FIRST_FILE: &str = "p00000.trace";
 fn check(path: PathBuf) -> Result<PathBuf, StoreError> {
     let why = match fs::metadata(&path) {
         Ok(metadata) if !metadata.is_dir() => "a file, not a folder",
+        Ok(_) if ring::Ring::of(&path).exists() => return Ok(path),
         Ok(_) if !path.join(FIRST_FILE).is_file() && !job::is_job(&path) && !library::is_library(&path) => {
             "a folder without p00000.trace"
         }

@@ -5,6 +5,7 @@
 //! `waitid` calls of the parents.
 
 use relive_host::launch::supervise::Outcome;
+use relive_trace::compressed::Contents;
 use relive_trace::layout::{CUT_OFF_SINCE, NONE, stop};
 use relive_trace::manifest::CutOff;
 use relive_trace::record::{Record, Storage};
@@ -13,9 +14,8 @@ use relive_trace::stream::ThreadStream;
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::fmt;
-use std::fs::File;
 use std::os::unix::ffi::OsStringExt;
-use std::os::unix::fs::FileExt;
+
 use std::path::{Path, PathBuf};
 
 const EXECVE: u16 = 59;
@@ -93,6 +93,14 @@ pub fn members(recording: &Recording, folder: &Path) -> Vec<Member> {
             found.push(Member { index: process.index, origin: Origin::First, program });
             continue;
         };
+        if let Some(snapshot) = recording.restored_from(process.index) {
+            found.push(Member {
+                index: process.index,
+                origin: Origin::Child(parent.index),
+                program: Some(snapshot.program.clone()),
+            });
+            continue;
+        }
         let executed = started.get(&process.main_thread).map(|call| call.path(folder));
         let same_process = parent.pid == process.pid && successor(recording, parent.index) == Some(process.index);
         let origin = match executed {
@@ -238,12 +246,10 @@ impl ExecRecord<'_> {
     fn path(&self, folder: &Path) -> Option<PathBuf> {
         let bytes = match self.place {
             Storage::Stream => self.payload.to_vec(),
-            Storage::Inputs(offset) => {
-                let mut bytes = vec![0; self.bytes as usize];
-                let file = File::open(folder.join(inputs_name(self.process)));
-                file.and_then(|file| file.read_exact_at(&mut bytes, offset)).ok()?;
-                bytes
-            }
+            Storage::Inputs(offset) => Contents::open(&folder.join(inputs_name(self.process)))
+                .ok()?
+                .read_range(offset, self.bytes.into())
+                .ok()?,
         };
         Some(PathBuf::from(OsString::from_vec(bytes)))
     }
@@ -262,7 +268,7 @@ fn starts(recording: &Recording) -> BTreeMap<u32, ExecRecord<'_>> {
             }
             let mut attempts = attempts(process.index, thread);
             let times = thread.index();
-            for child in children {
+            for child in children.into_iter().filter(|child| child.restored_at().is_none()) {
                 if let Some(attempt) = attempts.remove(&times.events_until(child.start_clock)) {
                     found.insert(child.index, attempt);
                 }

@@ -7,6 +7,7 @@
 mod executable;
 
 pub use executable::Executable;
+pub(crate) use executable::describe_program;
 
 use crate::file_store::are_equal;
 use crate::pack::recorded_files;
@@ -226,8 +227,8 @@ impl ImageFiles {
     }
 
     /// Returns what each image found during the recording, and where it is now. A rebuilt program may need other
-    /// libraries too.
-    pub fn entries(&self, recording: &Recording, is_rebuilt: bool) -> Vec<Entry> {
+    /// libraries too. The launcher starts the image `started`.
+    pub fn entries(&self, recording: &Recording, is_rebuilt: bool, started: u32) -> Vec<Entry> {
         let has_all = recording.manifest.format >= ALL_SAVED_SINCE;
         let mut sources = BTreeMap::new();
         let mut entries = Vec::new();
@@ -235,8 +236,9 @@ impl ImageFiles {
             let first = recording.process(image).and_then(|process| recording.thread(process.main_thread));
             let Some(first) = first else { continue };
             let link = match first.parent {
-                Some(parent) if parent != NONE => link(parent, first.child_number),
-                _ => link(NONE, 0),
+                _ if image == started => link(NONE, 0),
+                Some(parent) => link(parent, first.child_number),
+                None => continue,
             };
             for (index, file) in files.iter().enumerate() {
                 let hash = hash_of(&file.path);

@@ -197,6 +197,7 @@ fn write_error(folder: &Path, cause: io::Error) -> UnpackError {
 /// Whether a file in a trace folder is part of the recording or derived from it. No other files are packed or unpacked.
 pub(crate) fn is_member(name: &str) -> bool {
     let numbered = |ending| {
+        let name = name.strip_suffix(relive_trace::compressed::SUFFIX).unwrap_or(name);
         let digits = name.strip_prefix('p').and_then(|rest| rest.strip_suffix(ending)).unwrap_or("");
         digits.len() >= 5 && digits.len() <= 10 && digits.bytes().all(|byte| byte.is_ascii_digit())
     };

@@ -90,6 +90,9 @@ structure!(PlanHeader, read_plan_header, write_plan_header, {
     process_count: u32,
     threads_offset: u64,
     processes_offset: u64,
+    spool_bytes: u64,
+    spool: u32,
+    first_thread: u32,
 });
 
 structure!(PlanThread, read_plan_thread, write_plan_thread, {
@@ -107,6 +110,7 @@ structure!(PlanThread, read_plan_thread, write_plan_thread, {
     sources_len: u64,
     mpi_offset: u64,
     mpi_len: u64,
+    schedule_offset: u64,
     schedule_len: u64,
     children_offset: u64,
     children_count: u64,
@@ -122,6 +126,10 @@ structure!(PlanProcess, read_plan_process, write_plan_process, {
     signal: u32,
     crash_thread: u32,
     crash_instruction: u64,
+    inputs_offset: u64,
+    inputs_len: u64,
+    snapshot_offset: u64,
+    snapshot_len: u64,
 });
 
 /// The payload capacity of a chunk in bytes.

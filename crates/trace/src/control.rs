@@ -14,11 +14,14 @@ use crate::declared::DeclaredAccesses;
 use crate::scan_cache::ScanTable;
 use crate::snapshot::LivenessQuery;
 use core::sync::atomic::{AtomicI32, AtomicU32, AtomicU64};
+pub use divergence::{Divergence, cause, claim};
 pub use shared::{SharedFile, SharedLine, SharedObject};
 
 pub mod children;
 pub mod debugger;
+mod divergence;
 pub mod flag;
+pub mod flight;
 pub mod invariant;
 pub mod rank;
 pub mod redaction;
@@ -77,6 +80,20 @@ pub mod mode {
     pub const REPLAY: u32 = 2;
     /// The recording reached its time or size limit, or an invariant is broken: stop recording silently.
     pub const LIMIT_REACHED: u32 = 3;
+}
+
+/// Values of [`Control::status_line`]: what the terminal's current line holds.
+pub mod status_line {
+    /// Nothing.
+    pub const EMPTY: u32 = 0;
+    /// The launcher is writing its progress there.
+    pub const DRAWING: u32 = 1;
+    /// The launcher's progress, which the program's next output replaces.
+    pub const PROGRESS: u32 = 2;
+    /// Output of the program.
+    pub const OUTPUT: u32 = 3;
+    /// The characters that erase the line.
+    pub const ERASE: &str = "\r\x1b[K";
 }
 
 /// Maximum number of instructions in [`Accesses`].
@@ -238,6 +255,12 @@ pub struct Control {
     pub expiries: timeout::Expiries,
     /// The first broken invariant of the runtime.
     pub broken: invariant::Broken,
+    /// The times at which the syscall level logs marks and takes snapshots.
+    pub flight: flight::Flight,
+    /// One of [`status_line`] (replay).
+    pub status_line: AtomicU32,
+    /// For each of the two outputs, 1 if it is a terminal on which the launcher may show its progress (replay).
+    pub terminals: [AtomicU32; 2],
     /// State that only the serial level uses.
     pub scheduler: scheduler::Scheduler,
     /// Under the gdb server: the locks that the debugged process holds.
@@ -305,6 +328,10 @@ pub struct ProcessSlot {
     pub reserved: AtomicU64,
     /// errno of a failed reservation, 0 if none.
     pub error: AtomicI32,
+    /// Futex: 1 while the child that writes a snapshot still has the program's descriptors.
+    pub is_forking: AtomicU32,
+    /// The low half is the number of windows of the inputs file that are complete. The high half is the file's index.
+    pub complete_inputs: AtomicU64,
 }
 
 /// Values of [`TurnSlot::state`].
@@ -406,88 +433,6 @@ pub struct TurnSlot {
     pub view: AtomicU64,
     /// Its last racing access; see [`search::Access::publish`].
     pub access: AtomicU64,
-}
-
-/// Values of [`Divergence::cause`].
-pub mod cause {
-    /// None so far.
-    pub const NONE: u32 = 0;
-    /// The check hash differs: one of the last 256 events was of another kind.
-    pub const HASH: u32 = 1;
-    /// The event's recorded clock jump does not match the object's recomputed clock.
-    pub const CLOCK: u32 = 2;
-    /// The thread goes on after its last recorded event although it ended in the recording.
-    pub const MORE_EVENTS: u32 = 3;
-    /// The thread ended with recorded events left.
-    pub const FEWER_EVENTS: u32 = 4;
-    /// A thread was created that the recording doesn't have.
-    pub const MORE_THREADS: u32 = 5;
-    /// The program skipped an operation that has a recorded result, or made one whose result is not recorded.
-    pub const VALUE: u32 = 6;
-    /// An object was not free although it was this thread's turn.
-    pub const BUSY: u32 = 7;
-    /// A call that succeeded in the recording failed in the replay, e.g. thread creation.
-    pub const FAILED: u32 = 8;
-    /// A stream of the plan is malformed.
-    pub const MALFORMED: u32 = 9;
-    /// The program made a different system call than recorded, or used incompatible arguments.
-    pub const CALL: u32 = 10;
-    /// Memory can't be mapped at its recorded address.
-    pub const ADDRESS: u32 = 11;
-    /// Not a divergence: the process shares memory with other processes, so it can't be replayed on its own.
-    pub const SHARED: u32 = 12;
-    /// The program wrote different bytes than in the recording.
-    pub const OUTPUT: u32 = 13;
-    /// Like [`OUTPUT`], for a write to a file; the replay goes on.
-    pub const NONFATAL_OUTPUT: u32 = 14;
-    /// A child was killed by the signal in `found`, but ended by itself in the recording.
-    pub const KILLED: u32 = 15;
-    /// An MPI call differs from the recorded one; [`crate::control::rank::Rank::text`] says how.
-    pub const MPI: u32 = 16;
-    /// A thread crashed with the signal in `found` at the instruction in `pc`, which is not the recorded crash.
-    pub const CRASH: u32 = 17;
-    /// A thread did not pass the point at which the serial scheduler switched it out, or blocked where it had not.
-    pub const SCHEDULE: u32 = 18;
-    /// Like [`OUTPUT`], in a trace with redacted variables; the replay goes on.
-    pub const REDACTED_OUTPUT: u32 = 19;
-    /// Not a divergence: [an invariant](super::Control::broken) of the runtime is broken.
-    pub const INVARIANT: u32 = 20;
-}
-
-/// Values of [`Divergence::claimed`].
-pub mod claim {
-    /// No thread has diverged.
-    pub const FREE: u32 = 0;
-    /// A thread is filling in the fields.
-    pub const BEGUN: u32 = 1;
-    /// The fields are complete.
-    pub const COMPLETE: u32 = 2;
-    /// The launcher has formatted the report, which requires the process to be alive.
-    pub const FORMATTED: u32 = 3;
-}
-
-/// The first divergence of a replay. The diverged process waits for the launcher's verdict.
-#[derive(Debug)]
-#[repr(C)]
-pub struct Divergence {
-    /// One of [`claim`].
-    pub claimed: AtomicU32,
-    /// One of [`cause`].
-    pub cause: AtomicU32,
-    /// Index of the thread that diverged.
-    pub thread: AtomicU32,
-    /// Kind of the operation that the program attempted (`order::Kind`).
-    pub did: AtomicU32,
-    /// The thread's event number.
-    pub event: AtomicU64,
-    /// What was recorded: the hash, clock or value.
-    pub expected: AtomicU64,
-    /// What the replay found instead.
-    pub found: AtomicU64,
-    /// The call site in the program.
-    pub pc: AtomicU64,
-    /// Address of the object.
-    pub object: AtomicU64,
 }
 
 const _: () = assert!(size_of::<TurnSlot>() == 256);

@@ -11,16 +11,19 @@
 //! checksum of all before u64 (XXH3)
 //! ```
 
+use crate::compressed::Contents;
 use crate::error::ReadError;
 use crate::layout::{FORMAT_VERSION, READABLE, end};
 use crate::manifest::create_private;
 use crate::reader::{DataFile, Series};
-use crate::record::{Decoder, EVENTS_BEFORE, Record, TIMED_WAITS, encode};
+use crate::record::{EVENTS_BEFORE, Record, TIMED_WAITS, encode};
 use crate::recording::Recording;
-use crate::stream::{TimeCursor, TimeIndex};
+use crate::stream::{Records, TimeCursor, TimeIndex};
+use relive_spool::{Bytes, Writer};
 use std::collections::BTreeSet;
 use std::collections::btree_map::{BTreeMap, Entry};
 use std::fs;
+use std::hash::Hasher;
 use std::io::{self, Write};
 use std::path::Path;
 use twox_hash::XxHash3_64;
@@ -40,7 +43,7 @@ const SUM_BYTES: usize = 8;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DerivedOrder {
     digest: u128,
-    waits: BTreeMap<u32, Vec<u8>>,
+    waits: BTreeMap<u32, Bytes>,
 }
 
 /// Why a derived order can't be used. The replay then follows the timestamps.
@@ -123,6 +126,7 @@ impl DerivedOrder {
                 at = event;
             }
         }
+        let waits = waits.into_iter().map(|(index, stream)| (index, stream.into())).collect();
         Self { digest: recording.digest(), waits }.checked(recording)
     }
 
@@ -131,8 +135,8 @@ impl DerivedOrder {
     /// # Errors
     /// [`DerivedError`]. No error is fatal: the replay can still follow the timestamps.
     pub fn read(folder: &Path, recording: &Recording) -> Result<Self, DerivedError> {
-        match fs::read(folder.join(DERIVED)) {
-            Ok(bytes) => Self::parse(&bytes, recording),
+        match Contents::open(&folder.join(DERIVED)).and_then(Contents::expand) {
+            Ok(bytes) => Self::from_bytes(&bytes, recording),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Err(DerivedError::Missing),
             Err(error) => Err(DerivedError::Io(error)),
         }
@@ -169,6 +173,10 @@ impl DerivedOrder {
     /// # Errors
     /// As [`DerivedOrder::read`].
     pub fn parse(bytes: &[u8], recording: &Recording) -> Result<Self, DerivedError> {
+        Self::from_bytes(&bytes.to_vec().into(), recording)
+    }
+
+    fn from_bytes(bytes: &Bytes, recording: &Recording) -> Result<Self, DerivedError> {
         let order = Self::decode(bytes)?;
         if order.digest != recording.digest() {
             return Err(DerivedError::OtherRecording);
@@ -176,10 +184,12 @@ impl DerivedOrder {
         order.checked(recording)
     }
 
-    fn decode(bytes: &[u8]) -> Result<Self, DerivedError> {
+    fn decode(bytes: &Bytes) -> Result<Self, DerivedError> {
         let corrupt = || DerivedError::Corrupt;
         let (body, sum) = bytes.split_last_chunk::<SUM_BYTES>().ok_or_else(corrupt)?;
-        if XxHash3_64::oneshot(body) != u64::from_le_bytes(*sum) {
+        let mut hash = XxHash3_64::new();
+        bytes.each_block_in(0..body.len(), |block| hash.write(block));
+        if hash.finish() != u64::from_le_bytes(*sum) {
             return Err(DerivedError::Corrupt);
         }
         let (head, mut rest) = body.split_first_chunk::<HEAD_BYTES>().ok_or_else(corrupt)?;
@@ -197,7 +207,10 @@ impl DerivedOrder {
             let (index, after) = rest.split_first_chunk::<4>().ok_or_else(corrupt)?;
             let (length, after) = after.split_first_chunk::<8>().ok_or_else(corrupt)?;
             let (stream, after) = after.split_at_checked(u64::from_le_bytes(*length) as usize).ok_or_else(corrupt)?;
-            if waits.insert(u32::from_le_bytes(*index), stream.to_vec()).is_some() {
+            let end = body.len() - after.len();
+            let mut copy = Writer::expecting(stream.len());
+            bytes.each_block_in(end - stream.len()..end, |block| copy.push(block));
+            if waits.insert(u32::from_le_bytes(*index), copy.finish()).is_some() {
                 return Err(DerivedError::Corrupt);
             }
             rest = after;
@@ -208,17 +221,26 @@ impl DerivedOrder {
     /// Encodes the order as the contents of its file.
     pub fn to_bytes(&self) -> Vec<u8> {
         let mut bytes = Vec::new();
-        bytes.extend_from_slice(&DERIVED_MAGIC);
-        bytes.extend_from_slice(&FORMAT_VERSION.to_le_bytes());
-        bytes.extend_from_slice(&(self.waits.len() as u32).to_le_bytes());
-        bytes.extend_from_slice(&self.digest.to_le_bytes());
-        for (index, stream) in &self.waits {
-            bytes.extend_from_slice(&index.to_le_bytes());
-            bytes.extend_from_slice(&(stream.len() as u64).to_le_bytes());
-            bytes.extend_from_slice(stream);
-        }
-        bytes.extend_from_slice(&XxHash3_64::oneshot(&bytes).to_le_bytes());
+        self.encode(&mut |part| bytes.extend_from_slice(part));
         bytes
+    }
+
+    fn encode(&self, write: &mut dyn FnMut(&[u8])) {
+        let mut hash = XxHash3_64::new();
+        let mut put = |part: &[u8]| {
+            hash.write(part);
+            write(part);
+        };
+        put(&DERIVED_MAGIC);
+        put(&FORMAT_VERSION.to_le_bytes());
+        put(&(self.waits.len() as u32).to_le_bytes());
+        put(&self.digest.to_le_bytes());
+        for (index, stream) in &self.waits {
+            put(&index.to_le_bytes());
+            put(&(stream.len() as u64).to_le_bytes());
+            stream.each_block(&mut put);
+        }
+        write(&hash.finish().to_le_bytes());
     }
 
     /// Writes the order into `folder`, atomically replacing an earlier one.
@@ -227,21 +249,28 @@ impl DerivedOrder {
     /// Any I/O error; the earlier order then stays.
     pub fn write(&self, folder: &Path) -> io::Result<()> {
         let temporary = folder.join(".derived.order.new");
-        create_private(&temporary)?.write_all(&self.to_bytes())?;
+        let mut file = io::BufWriter::new(create_private(&temporary)?);
+        let mut written = Ok(());
+        self.encode(&mut |part| {
+            if written.is_ok() {
+                written = file.write_all(part);
+            }
+        });
+        written.and_then(|()| file.flush())?;
         fs::rename(&temporary, folder.join(DERIVED)).inspect_err(|_| {
             let _ = fs::remove_file(&temporary);
         })
     }
 
     /// The encoded waits of a thread, as the plan stores them.
-    pub fn waits(&self, thread: u32) -> &[u8] {
-        self.waits.get(&thread).map_or(&[], Vec::as_slice)
+    pub fn waits(&self, thread: u32) -> &Bytes {
+        self.waits.get(&thread).unwrap_or(const { &Bytes::EMPTY })
     }
 
     /// Number of waits over all threads.
     pub fn count(&self) -> usize {
-        let count = |stream: &Vec<u8>| {
-            let mut decoder = Decoder::new(stream);
+        let count = |stream: &Bytes| {
+            let mut decoder = Records::new(stream);
             std::iter::from_fn(|| decoder.next_record().ok().flatten()).count()
         };
         self.waits.values().map(count).sum()
@@ -271,23 +300,24 @@ fn time_indexes(recording: &Recording) -> TimeIndexes<'_> {
 }
 
 /// Turns the waits for [`EVENTS_BEFORE`] a timestamp into waits for a number of events.
-fn with_event_counts(stream: &[u8], times: &TimeIndexes<'_>) -> Result<Vec<u8>, DerivedError> {
-    let mut counted = Vec::with_capacity(stream.len());
-    let mut decoder = Decoder::new(stream);
+fn with_event_counts(stream: &Bytes, times: &TimeIndexes<'_>) -> Result<Bytes, DerivedError> {
+    let mut counted = Writer::expecting(stream.len());
+    let mut cursors = BTreeMap::new();
+    let mut decoder = Records::new(stream);
     let mut distance = 0u64;
     while let Some((steps, record)) = decoder.next_record().map_err(|_| DerivedError::Corrupt)? {
         let Record::Wait { thread, mut events } = record else { return Err(DerivedError::Corrupt) };
         distance = distance.checked_add(steps).ok_or(DerivedError::Corrupt)?;
         if events & (TIMED_WAITS | EVENTS_BEFORE) == EVENTS_BEFORE {
             let last_time = (events - EVENTS_BEFORE).saturating_sub(1);
-            events = times.get(&thread).ok_or(DerivedError::Corrupt)?.events_until(last_time);
+            let index = times.get(&thread).ok_or(DerivedError::Corrupt)?;
+            events = cursors.entry(thread).or_insert_with(|| index.cursor()).events_until(last_time);
         }
         if events > 0 {
-            counted
-                .extend_from_slice(encode(std::mem::take(&mut distance), Record::Wait { thread, events }).as_bytes());
+            counted.push(encode(std::mem::take(&mut distance), Record::Wait { thread, events }).as_bytes());
         }
     }
-    Ok(counted)
+    Ok(counted.finish())
 }
 
 /// A wait for an event with the same timestamp.
@@ -303,13 +333,13 @@ struct Equal {
 /// latter kind are added to `equal`.
 fn check_thread(
     thread: u32,
-    stream: &[u8],
+    stream: &Bytes,
     times: &TimeIndexes<'_>,
     equal: &mut Vec<Equal>,
 ) -> Result<(), DerivedError> {
     let mut own = times.get(&thread).map(TimeIndex::cursor);
     let mut others: BTreeMap<u32, TimeCursor<'_>> = BTreeMap::new();
-    let mut decoder = Decoder::new(stream);
+    let mut decoder = Records::new(stream);
     let mut event = 0u64;
     while let Some((steps, record)) = decoder.next_record().map_err(|_| DerivedError::Corrupt)? {
         let Record::Wait { thread: other, events } = record else { return Err(DerivedError::Corrupt) };

@@ -173,6 +173,9 @@ pub enum Fault {
         /// The number of threads found.
         known: u32,
     },
+    /// The file cannot be decompressed or decoded.
+    #[error("{0}")]
+    Encoding(String),
     /// A JSON file is not a valid manifest.
     #[error("{0}")]
     Manifest(String),
@@ -192,8 +195,11 @@ impl ReadError {
     }
 
     pub(crate) fn io(file: &Path, error: io::Error) -> Self {
-        let problem =
-            if error.kind() == io::ErrorKind::UnexpectedEof { Problem::Truncated } else { Problem::Io(error) };
+        let problem = match error.kind() {
+            io::ErrorKind::UnexpectedEof => Problem::Truncated,
+            io::ErrorKind::InvalidData => Fault::Encoding(error.to_string()).into(),
+            _ => Problem::Io(error),
+        };
         Self::new(file, None, problem)
     }
 }

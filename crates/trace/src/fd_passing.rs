@@ -27,6 +27,10 @@ pub enum FdRequest {
     Data(u32),
     /// The inputs file of an image.
     Inputs(u32),
+    /// The snapshot at which a segment begins.
+    Snapshot(u32),
+    /// The launcher's spool, for reading.
+    Spool,
     /// `opened.list`, for appending.
     Opened,
     /// Asks the launcher to save the file that the requester has open as `descriptor`. The copy's label follows the
@@ -50,6 +54,8 @@ impl FdRequest {
             FdRequest::Inputs(image) => (5, image, 0),
             FdRequest::Opened => (6, 0, 0),
             FdRequest::SavedFile { descriptor, path } => (7, descriptor, path),
+            FdRequest::Snapshot(segment) => (8, segment, 0),
+            FdRequest::Spool => (9, 0, 0),
         };
         let mut bytes = [0; REQUEST_BYTES];
         bytes[..4].copy_from_slice(&what.to_le_bytes());
@@ -77,6 +83,8 @@ impl FdRequest {
             5 => FdRequest::Inputs(number),
             6 => FdRequest::Opened,
             7 => FdRequest::SavedFile { descriptor: number, path },
+            8 => FdRequest::Snapshot(number),
+            9 => FdRequest::Spool,
             _ => return None,
         };
         (wanted.to_bytes() == bytes).then_some(wanted)

@@ -80,6 +80,8 @@ pub const WAITS_IN_CREATION_SINCE: u32 = 18;
 pub const SHARED_READS_SINCE: u32 = 18;
 /// The first version that stores the dependencies of calls on one of glibc's arenas, and of condition variables.
 pub const EXACT_DEPENDENCIES_SINCE: u32 = 18;
+/// The first version whose syscall level has marks and snapshots, and whose long files are compressed.
+pub const MARKS_SINCE: u32 = 18;
 /// The versions that can be read: the released ones, and the current one. Version 16 added MPI logs, the library level
 /// and schedules. The `*_SINCE` constants describe the other changes.
 pub const READABLE: [u32; 4] = [14, 16, 17, FORMAT_VERSION];

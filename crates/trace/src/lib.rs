@@ -7,6 +7,7 @@
 //! - [`mpi`]: the log of a thread's MPI calls.
 //! - [`opened`]: the files that the recorded images were started from.
 //! - [`pattern`]: name patterns for redacting environment variables.
+//! - [`saved_process`]: the snapshot from which a replay restores a process.
 //! - [`plan`]: the verified trace, as the launcher passes it to the runtime of a replay.
 //! - [`crate::edge_sources`]: the unlocks at which the race detector must end a segment.
 //!
@@ -14,11 +15,13 @@
 //! parts that only the launcher and the reading commands use:
 //!
 //! - [`recording`]: a whole verified trace. [`reader`] reads one data file, and [`stream`] decodes a thread's events.
+//! - [`compressed`]: the contents of a file whose parts the recorder has compressed.
 //! - [`manifest`]: what was recorded, where, and how it ended.
 //! - [`job`]: the folder of an MPI job, with one trace for each rank.
 //! - [`library`]: the folder of a trace that was recorded at the library level.
 //! - [`derived`]: the per-object order that the first replay derives.
 //! - [`packed`]: a trace and its programs in one file.
+//! - [`writer`]: writes a data file from the parts of others.
 //! - [`plan_builder`]: builds the plan from a recording.
 //! - [`error`]: why a trace can't be read.
 #![cfg_attr(not(any(test, feature = "std")), no_std)]
@@ -27,6 +30,8 @@
 pub mod accesses;
 #[cfg(feature = "std")]
 pub mod bytes;
+#[cfg(feature = "std")]
+pub mod compressed;
 pub mod control;
 pub mod declared;
 #[cfg(feature = "std")]
@@ -57,9 +62,15 @@ pub mod record;
 #[cfg(feature = "std")]
 pub mod recording;
 pub mod saved_files;
+pub mod saved_process;
 pub mod scan_cache;
 pub mod schedule;
 pub mod script;
 pub mod snapshot;
 #[cfg(feature = "std")]
 pub mod stream;
+#[cfg(feature = "std")]
+pub mod writer;
+
+#[cfg(feature = "std")]
+pub use relive_spool as spool;

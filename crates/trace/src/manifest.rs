@@ -90,6 +90,12 @@ pub struct Manifest {
     /// The inputs files of the processes that have one; empty while unfinished.
     #[serde(default, skip_serializing_if = "is_default")]
     pub inputs: Vec<FileEntry>,
+    /// The snapshots, those of one process in the order of time. Added in format 18.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub snapshots: Vec<SnapshotEntry>,
+    /// The microseconds at the start of the run that the trace leaves out. Added in format 18.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub dropped_us: u64,
     /// The processes that were still running when the recording ended. Added in format 16.
     #[serde(default, skip_serializing_if = "is_default")]
     pub cut_off: Vec<CutOff>,
@@ -113,6 +119,18 @@ pub struct CutOff {
     pub pid: u32,
     /// Its name, as `ps` showed it.
     pub name: String,
+}
+
+/// Where the description of a snapshot lies.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct SnapshotEntry {
+    /// Index of the process image.
+    pub process: u32,
+    /// The offset in its inputs file.
+    pub offset: u64,
+    /// The length.
+    pub bytes: u64,
 }
 
 /// A recording with `--chaos`.
@@ -352,6 +370,8 @@ impl Manifest {
             outcome: None,
             files: Vec::new(),
             inputs: Vec::new(),
+            snapshots: Vec::new(),
+            dropped_us: 0,
             cut_off: Vec::new(),
             lost_processes: 0,
             expired: Vec::new(),

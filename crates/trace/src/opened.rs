@@ -24,7 +24,7 @@ pub const ROOT: &str = "/files";
 pub const NAMED: u8 = b'N';
 
 #[cfg(feature = "std")]
-pub use list::{Malformed, OpenedFile, by_image, parse};
+pub use list::{Malformed, OpenedFile, block, by_image, entries_of, parse};
 
 #[cfg(feature = "std")]
 mod list {
@@ -95,6 +95,20 @@ mod list {
             rest = after;
         }
         Ok(images)
+    }
+
+    /// The files in the entries of one block, up to the first that is malformed.
+    pub fn entries_of(entries: &[u8]) -> Vec<OpenedFile> {
+        std::iter::successors(entry(entries), |(_, rest)| entry(rest)).map(|(file, _)| file).collect()
+    }
+
+    /// The block of an image that has opened these `files`.
+    pub fn block(image: u32, files: &[OpenedFile]) -> Vec<u8> {
+        let encode = |file: &OpenedFile| {
+            [file.identity.map(u64::to_le_bytes).as_flattened(), file.path.as_os_str().as_bytes(), &[0]].concat()
+        };
+        let entries: Vec<u8> = files.iter().flat_map(encode).collect();
+        [[image, entries.len() as u32].map(u32::to_le_bytes).as_flattened(), &entries].concat()
     }
 
     fn words(bytes: &[u8]) -> Option<([u32; 2], &[u8])> {

@@ -8,13 +8,16 @@
 //! PlanHeader · PlanThread × thread_count · PlanProcess × process_count
 //!            · children (u32 thread indices) · streams
 //! ```
-//! All offsets count from the start of the plan.
+//! Offsets count from the start of the plan. Long streams stay in the launcher's spool instead; see [`IN_SPOOL`].
 
 use crate::layout::end;
 use crate::layout::fatal::FatalSignal;
 
 /// `PlanHeader::magic`.
 pub const PLAN_MAGIC: u64 = u64::from_le_bytes(*b"RLVPLAN\x01");
+
+/// Set in an offset that counts from the start of the spool, the launcher's temporary file for long streams.
+pub const IN_SPOOL: u64 = 1 << 63;
 
 /// The header of the plan.
 #[derive(Clone, Copy, Debug)]
@@ -30,6 +33,12 @@ pub struct PlanHeader {
     pub threads_offset: u64,
     /// Offset of the [`PlanProcess`]es.
     pub processes_offset: u64,
+    /// The size of the spool; 0 if there is none.
+    pub spool_bytes: u64,
+    /// The launcher's descriptor of the spool.
+    pub spool: u32,
+    /// The thread with which the process begins that the launcher starts.
+    pub first_thread: u32,
 }
 
 /// One recorded thread.
@@ -64,7 +73,9 @@ pub struct PlanThread {
     pub mpi_offset: u64,
     /// Bytes of its MPI log; 0 if it has none.
     pub mpi_len: u64,
-    /// Bytes of its [schedule](crate::schedule), which follows its MPI log; 0 if it has none.
+    /// Offset of its [schedule](crate::schedule).
+    pub schedule_offset: u64,
+    /// Bytes of its schedule; 0 if it has none.
     pub schedule_len: u64,
     /// Offset of its children: `children_count` thread indices by child number, `NONE` where a number has no thread.
     pub children_offset: u64,
@@ -106,6 +117,14 @@ pub struct PlanProcess {
     pub crash_thread: u32,
     /// The instruction at which it crashed, or 0.
     pub crash_instruction: u64,
+    /// Offset of the contents of its inputs file, if that is compressed.
+    pub inputs_offset: u64,
+    /// Bytes of those contents; 0 if the runtime reads the file.
+    pub inputs_len: u64,
+    /// Offset of the [description](crate::saved_process) of the snapshot from which it is restored.
+    pub snapshot_offset: u64,
+    /// Bytes of that description; 0 if it starts as it did in the recording.
+    pub snapshot_len: u64,
 }
 
 impl PlanProcess {
@@ -126,6 +145,6 @@ impl PlanProcess {
     }
 }
 
-const _: () = assert!(size_of::<PlanHeader>() == 32);
-const _: () = assert!(size_of::<PlanThread>() == 120);
-const _: () = assert!(size_of::<PlanProcess>() == 40);
+const _: () = assert!(size_of::<PlanHeader>() == 48);
+const _: () = assert!(size_of::<PlanThread>() == 128);
+const _: () = assert!(size_of::<PlanProcess>() == 72);

@@ -7,9 +7,12 @@ use crate::bytes::{write_plan_header, write_plan_process, write_plan_thread};
 use crate::derived::DerivedOrder;
 use crate::layout::{NONE, end};
 use crate::mpi;
-use crate::plan::{PLAN_MAGIC, PlanHeader, PlanProcess, PlanThread, role};
+use crate::plan::{IN_SPOOL, PLAN_MAGIC, PlanHeader, PlanProcess, PlanThread, role};
+use crate::recording::Snapshot;
 use crate::recording::{End, Recording};
-use crate::stream::ThreadStream;
+use relive_spool::Bytes;
+use std::os::fd::AsRawFd;
+
 use std::collections::BTreeMap;
 use std::io::{self, Write};
 
@@ -25,8 +28,35 @@ pub struct PlanBuilder<'a> {
     logs: BTreeMap<u32, Vec<u8>>,
     children_offset: u64,
     streams_offset: u64,
-    bytes: u64,
+    inputs: &'a [Bytes],
+    start: Option<&'a Snapshot>,
 }
+
+/// The tables of a plan, and the byte strings that follow the lists of children.
+#[derive(Default)]
+struct Layout<'a> {
+    threads: Vec<PlanThread>,
+    processes: Vec<PlanProcess>,
+    strings: Vec<&'a [u8]>,
+    end: u64,
+}
+
+impl<'a> Layout<'a> {
+    /// Appends a string, and returns its offset.
+    fn copy(&mut self, string: &'a [u8]) -> u64 {
+        let offset = self.end;
+        self.strings.push(string);
+        self.end += string.len() as u64;
+        offset
+    }
+
+    /// Like [`Self::copy`], but leaves a string in the spool.
+    fn place(&mut self, string: &'a Bytes) -> u64 {
+        string.spool_offset().map_or_else(|| self.copy(string), |offset| IN_SPOOL | offset)
+    }
+}
+
+static EMPTY: Bytes = Bytes::EMPTY;
 
 impl<'a> PlanBuilder<'a> {
     /// Lays out the plan that replays `recording`, by its derived order if one is given.
@@ -36,7 +66,7 @@ impl<'a> PlanBuilder<'a> {
         let children: usize = (0..recording.thread_count()).map(|thread| recording.children(thread).len()).sum();
         let children_offset = size_of::<PlanHeader>() as u64 + threads + processes;
         let streams_offset = children_offset + (children * size_of::<u32>()) as u64;
-        let mut plan = Self {
+        Self {
             recording,
             derived,
             unlocated_crashes: &[],
@@ -45,13 +75,21 @@ impl<'a> PlanBuilder<'a> {
             logs: mpi::write_plans(recording.threads()),
             children_offset,
             streams_offset,
-            bytes: streams_offset,
-        };
-        plan.bytes +=
-            recording.threads().map(|thread| (thread.stream.len() + thread.schedule.len()) as u64).sum::<u64>();
-        plan.bytes += recording.threads().map(|thread| plan.waits(thread).len() as u64).sum::<u64>();
-        plan.bytes += plan.logs.values().map(|log| log.len() as u64).sum::<u64>();
-        plan
+            inputs: &[],
+            start: None,
+        }
+    }
+
+    /// Sets the result of [`Recording::expand_inputs`].
+    #[must_use]
+    pub fn with_inputs(self, inputs: &'a [Bytes]) -> Self {
+        Self { inputs, ..self }
+    }
+
+    /// Makes the replay begin with the process of this snapshot, and not at the start of the trace.
+    #[must_use]
+    pub fn with_start(self, start: Option<&'a Snapshot>) -> Self {
+        Self { start, ..self }
     }
 
     /// Sets the [`role`] of each process image, by index. By default every image is replayed completely.
@@ -74,7 +112,7 @@ impl<'a> PlanBuilder<'a> {
 
     /// Bytes of the plan.
     pub fn bytes(&self) -> u64 {
-        self.bytes + self.recording.threads().map(|thread| self.sources(thread).len() as u64).sum::<u64>()
+        self.layout().end
     }
 
     /// Writes the plan, exactly [`PlanBuilder::bytes`] bytes.
@@ -84,81 +122,86 @@ impl<'a> PlanBuilder<'a> {
     pub fn write(&self, to: &mut impl Write) -> io::Result<()> {
         let threads_offset = size_of::<PlanHeader>() as u64;
         let thread_count = self.recording.thread_count();
+        let layout = self.layout();
+        let spool = relive_spool::spool();
         to.write_all(&write_plan_header(&PlanHeader {
             magic: PLAN_MAGIC,
+            spool_bytes: spool.as_ref().map(|file| file.metadata()).transpose()?.map_or(0, |found| found.len()),
+            spool: spool.map_or(0, |file| file.as_raw_fd() as u32),
+            first_thread: self.start.map_or(0, Snapshot::first_thread),
             thread_count,
             process_count: self.recording.process_count(),
             threads_offset,
             processes_offset: threads_offset + u64::from(thread_count) * size_of::<PlanThread>() as u64,
         }))?;
-        self.write_threads(to)?;
-        for index in 0..self.recording.process_count() {
-            to.write_all(&write_plan_process(&self.process(index)))?;
-        }
+        layout.threads.iter().try_for_each(|thread| to.write_all(&write_plan_thread(thread)))?;
+        layout.processes.iter().try_for_each(|process| to.write_all(&write_plan_process(process)))?;
         for index in 0..thread_count {
             for child in self.recording.children(index) {
                 to.write_all(&child.to_le_bytes())?;
             }
         }
-        for thread in self.recording.threads() {
-            to.write_all(&thread.stream)?;
-            to.write_all(self.waits(thread))?;
-            to.write_all(self.sources(thread))?;
-            to.write_all(self.log(thread.index))?;
-            to.write_all(&thread.schedule)?;
+        layout.strings.iter().try_for_each(|string| to.write_all(string))
+    }
+
+    fn layout(&self) -> Layout<'_> {
+        let mut layout = Layout { end: self.streams_offset, ..Layout::default() };
+        self.lay_out_threads(&mut layout);
+        for index in 0..self.recording.process_count() {
+            let inputs = self.inputs.get(index as usize).unwrap_or(&EMPTY);
+            let snapshot = match self.start {
+                Some(start) => (start.process == index).then_some(start),
+                None => self.recording.restored_from(index),
+            };
+            let description = snapshot.map_or(&[][..], |snapshot| &snapshot.description);
+            let process = PlanProcess {
+                inputs_offset: layout.place(inputs),
+                inputs_len: inputs.len() as u64,
+                snapshot_offset: layout.copy(description),
+                snapshot_len: description.len() as u64,
+                ..self.process(index)
+            };
+            layout.processes.push(process);
         }
-        Ok(())
+        layout
     }
 
-    fn waits(&self, thread: &ThreadStream) -> &'a [u8] {
-        self.derived.map_or(&[], |order| order.waits(thread.index))
-    }
-
-    fn sources(&self, thread: &ThreadStream) -> &'a [u8] {
-        self.sources.get(thread.index as usize).map_or(&[], Vec::as_slice)
-    }
-
-    fn log(&self, thread: u32) -> &[u8] {
-        self.logs.get(&thread).map_or(&[], Vec::as_slice)
-    }
-
-    fn write_threads(&self, to: &mut impl Write) -> io::Result<()> {
+    fn lay_out_threads<'s>(&'s self, layout: &mut Layout<'s>) {
         let mut process_of = vec![NONE; self.recording.thread_count() as usize];
         for process in self.recording.processes() {
             process.threads.iter().for_each(|&thread| process_of[thread as usize] = process.index);
         }
-        let (mut stream, mut children) = (self.streams_offset, self.children_offset);
-        for (index, process) in process_of.into_iter().enumerate() {
-            let children_count = self.recording.children(index as u32).len() as u64;
-            let thread = self.recording.thread(index as u32);
-            let stream_len = thread.map_or(0, |thread| thread.stream.len() as u64);
-            let derived_len = thread.map_or(0, |thread| self.waits(thread).len() as u64);
-            let sources_len = thread.map_or(0, |thread| self.sources(thread).len() as u64);
-            let schedule_len = thread.map_or(0, |thread| thread.schedule.len() as u64);
-            let mpi_len = self.log(index as u32).len() as u64;
-            to.write_all(&write_plan_thread(&PlanThread {
+        let mut children_offset = self.children_offset;
+        for (index, process) in (0..).zip(process_of) {
+            let thread = self.recording.thread(index);
+            let stream = thread.map_or(&EMPTY, |thread| &thread.stream);
+            let schedule = thread.map_or(&EMPTY, |thread| &thread.schedule);
+            let waits = self.derived.map_or(&EMPTY, |order| order.waits(index));
+            let sources = self.sources.get(index as usize).map_or(&[][..], Vec::as_slice);
+            let log = self.logs.get(&index).map_or(&[][..], Vec::as_slice);
+            let planned = PlanThread {
                 parent: thread.and_then(|thread| thread.parent).unwrap_or(NONE),
                 child_number: thread.map_or(0, |thread| thread.child_number),
                 process,
                 finished: thread.map_or(0, |thread| u32::from(thread.finished)),
                 events: thread.map_or(0, |thread| thread.events),
                 start_clock: thread.map_or(0, |thread| thread.start_clock),
-                stream_offset: stream,
-                stream_len,
-                derived_offset: stream + stream_len,
-                derived_len,
-                sources_offset: stream + stream_len + derived_len,
-                sources_len,
-                mpi_offset: stream + stream_len + derived_len + sources_len,
-                mpi_len,
-                schedule_len,
-                children_offset: children,
-                children_count,
-            }))?;
-            stream += stream_len + derived_len + sources_len + mpi_len + schedule_len;
-            children += children_count * size_of::<u32>() as u64;
+                stream_offset: layout.place(stream),
+                stream_len: stream.len() as u64,
+                derived_offset: layout.place(waits),
+                derived_len: waits.len() as u64,
+                sources_offset: layout.copy(sources),
+                sources_len: sources.len() as u64,
+                mpi_offset: layout.copy(log),
+                mpi_len: log.len() as u64,
+                schedule_offset: layout.place(schedule),
+                schedule_len: schedule.len() as u64,
+                children_offset,
+                children_count: self.recording.children(index).len() as u64,
+            };
+            children_offset += planned.children_count * size_of::<u32>() as u64;
+            layout.threads.push(planned);
         }
-        Ok(())
     }
 
     fn process(&self, index: u32) -> PlanProcess {
@@ -177,6 +220,10 @@ impl<'a> PlanBuilder<'a> {
             signal: fatal.map_or(0, |fatal| fatal.signal),
             crash_thread: fatal.map_or(NONE, |fatal| fatal.thread),
             crash_instruction: fatal.map_or(0, |fatal| fatal.instruction),
+            inputs_offset: 0,
+            inputs_len: 0,
+            snapshot_offset: 0,
+            snapshot_len: 0,
         };
         let Some(process) = process else { return absent };
         let plan = PlanProcess { main_thread: process.main_thread, pid: process.pid, ..absent };

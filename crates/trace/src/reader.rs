@@ -1,6 +1,6 @@
 //! Reads and verifies one data file, in whatever state the recorded process left it.
 //!
-//! The file is read one window at a time; only the threads' streams are kept in memory. The input is untrusted: sizes,
+//! The file is read one window at a time, and long streams go to the [`spool`](crate::spool). The input is untrusted: sizes,
 //! sequence numbers, clocks and hashes are checked against each other (see [`verify`]), and memory use grows only with
 //! the bytes actually read.
 //!
@@ -10,6 +10,7 @@
 mod verify;
 
 use crate::bytes::{capacity, read_chunk_header, read_fatal_signal, read_file_header};
+use crate::compressed::Contents;
 use crate::error::{Fault, Problem, ReadError};
 use crate::layout::fatal::CrashState;
 use crate::layout::fatal::{self, FatalSignal};
@@ -20,8 +21,8 @@ use crate::layout::{
 use crate::mpi::Log;
 use crate::schedule;
 use crate::stream::ThreadStream;
+use relive_spool::Writer;
 use std::collections::BTreeMap;
-use std::fs::File;
 use std::hash::Hasher;
 use std::io::{ErrorKind, Read};
 use std::path::Path;
@@ -84,7 +85,7 @@ impl DataFile {
     /// # Errors
     /// [`ReadError`]: what is wrong and where.
     pub fn open(path: &Path, series: Series) -> Result<Self, ReadError> {
-        let file = File::open(path).map_err(|error| ReadError::io(path, error))?;
+        let file = Contents::open(path).map_err(|error| ReadError::io(path, error))?;
         Self::read(file, path, series)
     }
 
@@ -130,7 +131,7 @@ struct Walk {
     series: Series,
     threads: BTreeMap<u32, Verifier>,
     /// By thread and chunk flag: how many chunks of its MPI log or schedule were read, and their payloads.
-    logs: BTreeMap<(u32, u8), (u32, Vec<u8>)>,
+    logs: BTreeMap<(u32, u8), (u32, Writer)>,
     /// End of the last chunk.
     used: u64,
     /// A window ended with room for another chunk, so only zeros may follow.
@@ -223,7 +224,7 @@ impl Walk {
             return Err(Fault::Sequence { thread, expected: *chunks, found: header.sequence });
         }
         *chunks += 1;
-        bytes.extend_from_slice(payload);
+        bytes.push(payload);
         Ok(())
     }
 
@@ -241,10 +242,14 @@ impl Walk {
         let end = self.used;
         let with_log = |verifier: Verifier| {
             let mut thread = verifier.finish()?;
-            let mut log = |kind| self.logs.remove(&(thread.index, kind)).map(|(_, bytes)| bytes);
-            thread.mpi = log(MPI_LOG).map(|bytes| Log::parse(thread.index, bytes)).transpose()?;
+            let mut log = |kind| self.logs.remove(&(thread.index, kind)).map(|(_, bytes)| bytes.finish());
+            thread.mpi = log(MPI_LOG).map(|bytes| Log::parse(thread.index, bytes.to_vec())).transpose()?;
             thread.schedule = log(SCHEDULE_LOG).unwrap_or_default();
-            if let Some(offset) = schedule::first_fault(&thread.schedule) {
+            let passed = |entry, read| {
+                thread.calls += u64::from(matches!(entry, schedule::Entry::Resume { .. }));
+                thread.schedule.passed(read);
+            };
+            if let Some(offset) = schedule::first_fault(&thread.schedule, passed) {
                 return Err(field("offset of a schedule entry", offset as u64));
             }
             Ok::<_, Fault>(thread)

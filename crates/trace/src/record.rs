@@ -86,6 +86,9 @@ pub const BUS_ERROR: u16 = 0xFFE1;
 pub const DELIVERY: u16 = 0xFFE2;
 /// At the syscall level: the result is a set of signals that a new image has inherited as blocked, or then as ignored.
 pub const INHERITED: u16 = 0xFFE3;
+/// The first record of a thread that is restored from a snapshot. Its steps are the events before that, and the result is
+/// their check hash.
+pub const RESTORED: u16 = 0xFFE4;
 
 /// Pseudo system call: the previous `mremap` extended a shared mapping over more of its file. The bytes are as for a new
 /// mapping of that part, and the result is its offset in the file. An event on the file follows.
@@ -103,6 +106,7 @@ pub fn name_of(number: u16) -> Option<&'static str> {
         RETURNS => Some("signal at return"),
         DELIVERY => Some("signal delivery"),
         INHERITED => Some("inherited signals"),
+        RESTORED => Some("snapshot"),
         BUS_ERROR => Some("bus error"),
         _ => instruction::name(number),
     }

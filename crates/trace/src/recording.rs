@@ -3,6 +3,7 @@
 //! Start with [`Recording::open`], then iterate over [`Recording::threads`] and their events.
 
 mod files;
+mod snapshots;
 mod tree;
 
 use crate::error::{Fault, Problem, ReadError};
@@ -14,6 +15,7 @@ use crate::reader::DataFile;
 use crate::schedule::{Entries, Entry, FIRST_INSTRUCTION};
 use crate::stream::ThreadStream;
 pub use files::inputs_name;
+pub use snapshots::Snapshot;
 use std::path::Path;
 use twox_hash::XxHash3_128;
 
@@ -30,6 +32,7 @@ pub struct Recording {
     processes: Vec<Option<Process>>,
     /// By thread: the indices of its children, by child number.
     children: Vec<Vec<u32>>,
+    snapshots: Vec<Snapshot>,
     cut: Option<u64>,
     has_dropped_schedules: bool,
     has_dropped_atomics: bool,
@@ -108,7 +111,9 @@ impl Recording {
         if found.first().is_none_or(|file| file.header.process != 0) {
             return Err(ReadError::new(folder, None, Problem::Empty));
         }
-        Self::assemble(manifest, found, folder)
+        let mut recording = Self::assemble(manifest, found, folder)?;
+        recording.read_snapshots(folder)?;
+        Ok(recording)
     }
 
     /// Combines the data files of one recording. `folder` is used in errors.
@@ -122,7 +127,7 @@ impl Recording {
         let mut threads = Vec::new();
         let known = files.iter().map(|file| file.threads.len() as u32).sum::<u32>();
         for file in files {
-            let mut process = process(&file);
+            let mut process = process_in(&file);
             // Without the environment, an exit may overtake a crash that another thread has already stored.
             let has_exited = matches!(manifest.outcome, Some(crate::manifest::Outcome::Exited(_)));
             if process.index == 0 && has_exited && matches!(process.end, End::Exited { .. }) {
@@ -141,6 +146,7 @@ impl Recording {
             manifest,
             has_dropped_schedules: false,
             has_dropped_atomics: false,
+            snapshots: Vec::new(),
             threads,
             processes,
             children,
@@ -148,6 +154,14 @@ impl Recording {
         };
         recording.check_exits().map_err(fail)?;
         Ok(recording)
+    }
+
+    /// The contents of the inputs files in `folder` that are compressed, by process. The others are left empty.
+    ///
+    /// # Errors
+    /// [`ReadError`] if one cannot be read.
+    pub fn expand_inputs(&self, folder: &Path) -> Result<Vec<relive_spool::Bytes>, ReadError> {
+        (0..self.process_count()).map(|process| files::expand_inputs(folder, process)).collect()
     }
 
     /// The recorded threads, by ascending index.
@@ -224,7 +238,7 @@ impl Recording {
     pub fn drop_schedules(&mut self) {
         self.has_dropped_schedules |= self.is_serial();
         for thread in self.threads.iter_mut().flatten() {
-            thread.schedule.clear();
+            thread.schedule.truncate(0);
         }
     }
 
@@ -284,7 +298,7 @@ impl Recording {
             for word in [thread.start_clock, thread.events, thread.stream.len() as u64] {
                 hash.write(&word.to_le_bytes());
             }
-            hash.write(&thread.stream);
+            thread.stream.each_block(|block| hash.write(block));
         }
         hash.finish_128()
     }
@@ -303,7 +317,8 @@ impl Recording {
     }
 }
 
-fn process(file: &DataFile) -> Process {
+/// The process image that has written a data file.
+pub fn process_in(file: &DataFile) -> Process {
     let header = &file.header;
     let thread = (header.exit_thread != NONE).then_some(header.exit_thread);
     Process {

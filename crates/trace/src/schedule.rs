@@ -17,6 +17,7 @@ const START: u8 = 1;
 const WAIT: u8 = 2;
 const PREEMPT: u8 = 3;
 const SIGNAL: u8 = 4;
+const MARK: u8 = 5;
 /// The first of eight codes: bit 2 is set for the shared scheduler, and bits 0 and 1 are the [`Wake`].
 const RESUME: u8 = 8;
 const SIGNAL_MAX: u8 = 64;
@@ -46,6 +47,24 @@ pub enum Wake {
     Restarted,
 }
 
+/// A moment between two runs, at which a trace can be cut. Times are microseconds since the start of the recording.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Mark {
+    /// The time of the process's previous mark.
+    pub since: u64,
+    /// The time of this one.
+    pub time: u64,
+    /// The value that the debugger's clock takes here, so that it does not depend on where a replay has begun.
+    pub clock: u64,
+}
+
+impl Mark {
+    /// Whether this is its process's first mark from the time `cut` on.
+    pub fn is_at(&self, cut: u64) -> bool {
+        self.since < cut && cut <= self.time
+    }
+}
+
 /// One entry of a schedule.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Entry {
@@ -70,13 +89,15 @@ pub enum Entry {
     Preempt(Position, u64),
     /// The thread received this signal before the instruction at this address.
     Signal(Position, u64, u8),
+    /// The thread's next run is the first of its process after this mark. Added in format 18.
+    Mark(Mark),
 }
 
 impl Entry {
     /// Where the thread was, for the entries that say so.
     pub fn position(&self) -> Option<Position> {
         match *self {
-            Self::Start { .. } | Self::Resume { .. } => None,
+            Self::Start { .. } | Self::Mark(_) | Self::Resume { .. } => None,
             Self::Wait(at) | Self::Preempt(at, _) | Self::Signal(at, ..) => Some(at),
         }
     }
@@ -86,6 +107,7 @@ impl Entry {
         let (code, fields): (u8, &[u64]) = match *self {
             Self::Start { trigger } => (START, &[trigger]),
             Self::Resume { ticket, is_shared, wake } => (RESUME | u8::from(is_shared) << 2 | wake as u8, &[ticket]),
+            Self::Mark(mark) => (MARK, &[mark.since, mark.time, mark.clock]),
             Self::Wait(at) => (WAIT, &[at.anchors, at.ticks, at.events]),
             Self::Preempt(at, ip) => (PREEMPT, &[at.anchors, at.ticks, at.events, ip]),
             Self::Signal(at, ip, number) => (SIGNAL, &[at.anchors, at.ticks, at.events, ip, number.into()]),
@@ -100,7 +122,7 @@ impl Entry {
 }
 
 /// Decodes a schedule. As an iterator it ends at the first malformed entry.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Copy, Debug, Default)]
 pub struct Entries<'a>(&'a [u8]);
 
 impl<'a> Entries<'a> {
@@ -114,6 +136,11 @@ impl<'a> Entries<'a> {
         self.0.len()
     }
 
+    /// Those bytes.
+    pub const fn rest(&self) -> &'a [u8] {
+        self.0
+    }
+
     fn position(&mut self) -> Result<Position, Malformed> {
         let [anchors, ticks, events] = [(); 3].map(|()| varint::read(&mut self.0));
         Ok(Position { anchors: anchors?, ticks: ticks?, events: events? })
@@ -124,6 +151,10 @@ impl<'a> Entries<'a> {
         const WAKES: [Wake; 4] = [Wake::Woken, Wake::TimedOut, Wake::Interrupted, Wake::Restarted];
         Some(match code {
             START => Entry::Start { trigger: varint::read(&mut self.0).ok()? },
+            MARK => {
+                let [since, time, clock] = [(); 3].map(|()| varint::read(&mut self.0).ok());
+                Entry::Mark(Mark { since: since?, time: time?, clock: clock? })
+            }
             WAIT => Entry::Wait(self.position().ok()?),
             PREEMPT => Entry::Preempt(self.position().ok()?, varint::read(&mut self.0).ok()?),
             SIGNAL => {
@@ -141,6 +172,7 @@ impl<'a> Entries<'a> {
     }
 }
 
+#[expect(clippy::copy_iterator, reason = "a copy is a bookmark, which the runtime keeps in a cell")]
 impl Iterator for Entries<'_> {
     type Item = Entry;
 
@@ -154,18 +186,20 @@ impl Iterator for Entries<'_> {
 }
 
 /// Checks a schedule: every entry decodes, runs begin and end in turn, and positions never go back. Returns the offset
-/// of the first entry that is wrong, if there is one.
-pub fn first_fault(bytes: &[u8]) -> Option<usize> {
+/// of the first entry that is wrong, if there is one. `passed` gets each entry with its offsets.
+pub fn first_fault(bytes: &[u8], mut passed: impl FnMut(Entry, core::ops::Range<usize>)) -> Option<usize> {
     let mut entries = Entries::new(bytes);
     let (mut is_running, mut reached) = (false, Position::default());
     loop {
         let offset = bytes.len() - entries.remaining();
         let Some(entry) = entries.next() else { return (offset < bytes.len()).then_some(offset) };
+        passed(entry, offset..bytes.len() - entries.remaining());
         let is_in_turn = match entry {
             Entry::Start { .. } => offset == 0,
             Entry::Resume { .. } => !core::mem::replace(&mut is_running, true),
             Entry::Wait(_) | Entry::Preempt(..) => core::mem::replace(&mut is_running, false),
             Entry::Signal(..) => is_running,
+            Entry::Mark(mark) => !is_running && mark.since < mark.time,
         };
         let at = entry.position().unwrap_or(reached);
         if !is_in_turn || at < reached || at.events < reached.events {
@@ -209,8 +243,8 @@ mod tests {
         ];
         let bytes = encoded(&entries);
         assert_eq!(Entries::new(&bytes).collect::<Vec<_>>(), entries);
-        assert_eq!(first_fault(&bytes), None);
-        assert_eq!(first_fault(&bytes[..bytes.len() - 1]), Some(bytes.len() - ENTRY_BYTES_MAX));
+        assert_eq!(first_fault(&bytes, |_, _| ()), None);
+        assert_eq!(first_fault(&bytes[..bytes.len() - 1], |_, _| ()), Some(bytes.len() - ENTRY_BYTES_MAX));
     }
 
     #[test]
@@ -227,7 +261,7 @@ mod tests {
         ];
         for entries in wrong {
             let last = encoded(&entries[..entries.len() - 1]).len();
-            assert_eq!(first_fault(&encoded(entries)), Some(last), "{entries:?}");
+            assert_eq!(first_fault(&encoded(entries), |_, _| ()), Some(last), "{entries:?}");
         }
     }
 }

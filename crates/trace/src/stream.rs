@@ -5,7 +5,9 @@
 
 mod without_atomics;
 
-use crate::record::{Decoder, Record};
+use crate::record::{Decoder, Malformed, RESTORED, Record};
+use crate::schedule;
+use relive_spool::Bytes;
 
 /// One thread of a recording.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -28,12 +30,14 @@ pub struct ThreadStream {
     pub finished: bool,
     /// Number of its chunks in the data file.
     pub chunks: u32,
+    /// Number of its system call records and of its runs.
+    pub calls: u64,
     /// All its records in sequence, including a failure run that was still open at the end.
-    pub stream: Vec<u8>,
+    pub stream: Bytes,
     /// Its MPI log, if it is a thread of an MPI rank and has called something that is logged.
     pub mpi: Option<crate::mpi::Log>,
     /// Its schedule ([`crate::schedule`]); empty unless it ran under the serial scheduler.
-    pub schedule: Vec<u8>,
+    pub schedule: Bytes,
 }
 
 /// A record with its position in the thread.
@@ -63,19 +67,37 @@ pub struct Event {
 impl ThreadStream {
     /// The stored records in order, each with its position.
     pub fn entries(&self) -> Entries<'_> {
-        Entries { decoder: Decoder::new(&self.stream), event: 0, clock: self.start_clock }
+        Entries { decoder: Records::new(&self.stream), event: 0, clock: self.start_clock }
     }
 
     /// The entries of its schedule.
-    pub fn schedule(&self) -> crate::schedule::Entries<'_> {
-        crate::schedule::Entries::new(&self.schedule)
+    pub fn schedule(&self) -> impl Iterator<Item = schedule::Entry> + Clone {
+        let mut entries = schedule::Entries::new(&self.schedule);
+        std::iter::from_fn(move || {
+            let start = self.schedule.len() - entries.remaining();
+            let entry = entries.next()?;
+            self.schedule.passed(start..self.schedule.len() - entries.remaining());
+            Some(entry)
+        })
     }
 
-    /// All events in order.
+    /// The number of its events that lie before the trace, if it is restored from a snapshot.
+    pub fn restored_at(&self) -> Option<u64> {
+        let first = self.entries().next()?;
+        matches!(first.record, Record::Call { number: RESTORED, .. }).then_some(first.event)
+    }
+
+    /// The number of its events that the trace has.
+    pub fn stored_events(&self) -> u64 {
+        self.events - self.restored_at().unwrap_or(0)
+    }
+
+    /// Those events in order.
     pub fn events(&self) -> Events<'_> {
         let mut entries = self.entries();
         let next = entries.next();
-        Events { entries, next, number: 0, clock: self.start_clock, total: self.events }
+        let number = self.restored_at().unwrap_or(0);
+        Events { entries, next, number, clock: self.start_clock + number, total: self.events }
     }
 
     /// The records after the last event, e.g. failures after which nothing succeeded.
@@ -93,14 +115,14 @@ impl ThreadStream {
     pub fn cut(&mut self, clock: u64) {
         // Even a thread that keeps all its events may have ended after the cut: the trace does not say when it ended.
         self.finished = false;
-        let kept = self.index().events_until(clock);
+        let kept = self.index().events_until(clock).max(self.restored_at().unwrap_or(0));
         if kept == self.events {
             return;
         }
         let mut entries = self.entries();
         let mut end;
         loop {
-            end = self.stream.len() - entries.decoder.remaining();
+            end = entries.offset();
             match entries.next() {
                 Some(entry) if entry.event < kept => {}
                 // These records belong to the earlier events.
@@ -119,10 +141,36 @@ impl ThreadStream {
     }
 }
 
+/// A [`Decoder`] that keeps only a small part of a long stream in memory.
+#[derive(Clone, Debug)]
+pub(crate) struct Records<'a> {
+    stream: &'a Bytes,
+    length: usize,
+    decoder: Decoder<'a>,
+}
+
+impl<'a> Records<'a> {
+    pub(crate) fn new(stream: &'a Bytes) -> Self {
+        Self { stream, length: stream.len(), decoder: Decoder::new(stream) }
+    }
+
+    fn offset(&self) -> usize {
+        self.length - self.decoder.remaining()
+    }
+
+    #[inline]
+    pub(crate) fn next_record(&mut self) -> Result<Option<(u64, Record)>, Malformed> {
+        let start = self.offset();
+        let next = self.decoder.next_record();
+        self.stream.passed(start..self.offset());
+        next
+    }
+}
+
 /// Iterator over the stored records of a thread.
 #[derive(Clone, Debug)]
 pub struct Entries<'a> {
-    decoder: Decoder<'a>,
+    decoder: Records<'a>,
     event: u64,
     clock: u64,
 }
@@ -130,7 +178,12 @@ pub struct Entries<'a> {
 impl<'a> Entries<'a> {
     /// The data of the record just returned, if it is a system call whose data is in the stream.
     pub fn payload(&self) -> &'a [u8] {
-        self.decoder.payload()
+        self.decoder.decoder.payload()
+    }
+
+    /// The offset in the stream at which the next record begins.
+    pub fn offset(&self) -> usize {
+        self.decoder.offset()
     }
 }
 
@@ -206,6 +259,34 @@ impl<'a> TimeCursor<'a> {
         Self { index, mark, event, clock, next, entries }
     }
 
+    fn move_to(&mut self, mark: usize) {
+        let left = self.entries.offset();
+        *self = Self::at_mark(self.index, mark);
+        self.index.thread.stream.passed(left..self.entries.offset().max(left));
+    }
+
+    /// As [`TimeIndex::has_time`].
+    pub fn has_time(&mut self, time: u64) -> bool {
+        time > 0 && self.events_until(time - 1) < self.events_until(time)
+    }
+
+    /// As [`TimeIndex::events_until`].
+    pub fn events_until(&mut self, clock: u64) -> u64 {
+        let marks = &self.index.marks;
+        if clock < self.clock || marks.get(self.mark + 1).is_some_and(|next| next.clock <= clock) {
+            let Some(mark) = marks.partition_point(|mark| mark.clock <= clock).checked_sub(1) else { return 0 };
+            self.move_to(mark);
+        }
+        while self.next.is_some() && self.entries.clock <= clock {
+            self.event = self.entries.event;
+            self.clock = self.entries.clock;
+            self.next = self.entries.next();
+        }
+        // Unit increments up to the next record. If that is a clock jump, its own event is later than `clock`.
+        let end = self.next.map_or(self.index.thread.events, |entry| entry.event);
+        self.event + (clock - self.clock).min(end.saturating_sub(self.event))
+    }
+
     /// As [`TimeIndex::time`].
     #[inline]
     pub fn time(&mut self, number: u64) -> Option<u64> {
@@ -214,7 +295,7 @@ impl<'a> TimeCursor<'a> {
         }
         let marks = &self.index.marks;
         if number < self.event || marks.get(self.mark + 1).is_some_and(|next| next.event <= number) {
-            *self = Self::at_mark(self.index, marks.partition_point(|mark| mark.event <= number) - 1);
+            self.move_to(marks.partition_point(|mark| mark.event <= number) - 1);
         }
         while let Some(entry) = self.next.filter(|entry| entry.event <= number) {
             match entry.record {
@@ -229,6 +310,8 @@ impl<'a> TimeCursor<'a> {
 
 /// Number of records between two marks of a [`TimeIndex`]. It trades memory against decoding time.
 const MARK_INTERVAL: usize = 64;
+/// The interval doubles whenever an index has this many marks.
+const MARKS_MAX: usize = 1 << 13;
 
 /// Maps a thread's event numbers to timestamps and back.
 #[derive(Clone, Debug)]
@@ -241,8 +324,13 @@ impl<'a> TimeIndex<'a> {
     fn new(thread: &'a ThreadStream) -> Self {
         let mut marks = Vec::new();
         let mut entries = thread.entries();
+        let mut interval = MARK_INTERVAL;
         for number in 0.. {
-            if number % MARK_INTERVAL == 0 {
+            if marks.len() == MARKS_MAX {
+                marks = marks.into_iter().step_by(2).collect();
+                interval *= 2;
+            }
+            if number & (interval - 1) == 0 {
                 marks.push(entries.clone());
             }
             if entries.next().is_none() {
@@ -264,26 +352,11 @@ impl<'a> TimeIndex<'a> {
 
     /// How many events have a timestamp of at most `clock`.
     pub fn events_until(&self, clock: u64) -> u64 {
-        let mark = self.marks.partition_point(|mark| mark.clock <= clock);
-        let Some(mark) = mark.checked_sub(1) else { return 0 };
-        let mut entries = self.marks[mark].clone();
-        loop {
-            let (event, reached) = (entries.event, entries.clock);
-            match entries.next() {
-                Some(_) if entries.clock <= clock => {}
-                next => {
-                    // Unit increments up to the next record. If that is a clock jump, its own event is later than
-                    // `clock`.
-                    let end = next.map_or(self.thread.events, |entry| entry.event);
-                    return event + (clock - reached).min(end.saturating_sub(event));
-                }
-            }
-        }
+        self.cursor().events_until(clock)
     }
 
     /// Whether some event has this timestamp.
     pub fn has_time(&self, time: u64) -> bool {
-        let count = self.events_until(time);
-        count > 0 && self.time(count - 1) == Some(time)
+        self.cursor().has_time(time)
     }
 }

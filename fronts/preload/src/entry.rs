@@ -136,9 +136,10 @@ unsafe extern "C" fn start_without_libc(stack: *const usize, first_instruction: 
         let handover = &*handover::handover(auxiliary).expect("the starter has left a handover");
         crate::processes::remember(handover.session.as_ptr(), true);
         let session = parent_link::read(handover.session.as_ptr());
-        hide(strings, handover.session);
         exec::set_raw_exec_hook(crate::processes::raw_exec);
-        syscall_level::start(session, handover, &Image { stack, auxiliary, first_instruction })
+        syscall_level::start(session, handover, &Image { stack, auxiliary, first_instruction }, || {
+            hide(strings, handover.session)
+        })
     }
 }
 

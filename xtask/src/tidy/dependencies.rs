@@ -24,7 +24,8 @@ struct Rule {
 /// runs there, too: of outside crates it has the decoder alone.
 const RULES: &[Rule] = &[
     Rule { package: "relive-order", workspace: &[], outside: Some(&[]) },
-    Rule { package: "relive-trace", workspace: &["relive-order", "relive-tape"], outside: Some(&[]) },
+    Rule { package: "relive-spool", workspace: &[], outside: None },
+    Rule { package: "relive-trace", workspace: &["relive-order", "relive-spool", "relive-tape"], outside: Some(&[]) },
     Rule { package: "relive-symbols", workspace: &[], outside: Some(&[]) },
     Rule { package: "relive-calls", workspace: &[], outside: Some(&[]) },
     Rule { package: "relive-mpi", workspace: &[], outside: Some(&[]) },

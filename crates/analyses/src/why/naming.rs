@@ -163,7 +163,8 @@ impl<'a> Namer<'a> {
             let value = value.map(|bits| self.text(bits, scalar.as_ref(), link.size, raw.is_pointer));
             links.push(Link { value, ..link });
         }
-        Ok(Chain { links, end: raw.end })
+        let is_dropped = raw.end == super::End::Initial && past.inspector.first_snapshot().is_some();
+        Ok(Chain { links, end: if is_dropped { super::End::Dropped } else { raw.end } })
     }
 
     fn text(&self, bits: u64, scalar: Option<&Scalar>, size: u64, is_pointer: bool) -> String {

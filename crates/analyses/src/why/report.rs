@@ -160,6 +160,8 @@ pub enum End {
     Outside,
     /// Nothing has written the memory since the process started.
     Initial,
+    /// Nothing has written it since the snapshot at which the trace begins.
+    Dropped,
     /// Nothing has written it since its block was allocated.
     Unwritten,
     /// The value is the address of a new block.

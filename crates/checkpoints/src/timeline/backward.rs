@@ -35,14 +35,14 @@ impl Timeline<'_> {
         let has_checkpoints = self.pass.as_ref().is_some_and(|pass| pass.checkpoints.count() > 0);
         if stepper.is_none() && has_checkpoints && limit > self.start {
             // Each hit costs a scan microseconds, and there may be millions. This leaves a checkpoint just before the last ones.
-            self.rewind(false, |it| it.stop.at < limit)?;
+            self.rewind(false, |it| it.at < limit)?;
             if !self.scan(&Request { limit, ..Request::FREE }, interrupt)? {
                 return Ok(Found::Interrupted);
             }
         }
         while limit > self.start {
             let from_clock = limit.clock.saturating_sub(window);
-            self.rewind(false, |it| it.stop.at < limit)?;
+            self.rewind(false, |it| it.at < limit)?;
             let begin = self.now.stop().map_or(self.start, |stop| stop.at);
             let stepper = stepper.map(|it| Stepper { from_clock, ..it });
             if !self.scan(&Request { limit, traps, stepper, ..Request::FREE }, interrupt)? {
@@ -101,7 +101,7 @@ impl Timeline<'_> {
 
     pub(super) fn go_to_start(&mut self) -> Result<Arrival, EngineError> {
         let start = self.start;
-        self.rewind(false, |it| it.stop.at == start)?;
+        self.rewind(false, |it| it.at == start)?;
         Ok(self.now)
     }
 }

@@ -86,7 +86,7 @@ impl Timeline<'_> {
     /// Goes to the moment `at`. An address of 0 stands for the first instruction at that clock value.
     pub(crate) fn reach(&mut self, at: Moment, interrupt: Interrupt<'_>) -> Result<(), EngineError> {
         let at = at.max(self.start);
-        self.rewind(self.moment() <= at, |it| it.stop.at <= at)?;
+        self.rewind(self.moment() <= at, |it| it.at <= at)?;
         self.scan_all(&Request { limit: at, ..Request::FREE }, interrupt)
     }
 
@@ -156,7 +156,7 @@ impl Timeline<'_> {
         while end > self.start && end.clock >= sought.since {
             let latest = Moment { clock: end.clock.saturating_sub(ticks), ..end };
             let start = self.start;
-            self.rewind(false, |it| it.stop.at < latest || it.stop.at == start)?;
+            self.rewind(false, |it| it.at < latest || it.at == start)?;
             let begin = self.moment();
             if begin.clock < sought.since {
                 self.reach(Moment { clock: sought.since, ip: 0 }, interrupt)?;
@@ -250,7 +250,7 @@ impl Timeline<'_> {
         interrupt: Interrupt<'_>,
     ) -> Result<u64, EngineError> {
         while limit > self.start {
-            self.rewind(false, |it| it.stop.at < limit)?;
+            self.rewind(false, |it| it.at < limit)?;
             let begin = self.moment();
             let shared = self.shared()?;
             let link = &shared.control().gdb;

@@ -39,7 +39,7 @@ impl Timeline<'_> {
         };
         let is_before =
             |events: &[Option<u64>]| event.is_none_or(|(thread, count)| events[thread as usize] < Some(count));
-        self.rewind(self.pass.as_ref().is_some_and(|pass| is_before(&pass.events())), |it| is_before(&it.events))?;
+        self.rewind(self.pass.as_ref().is_some_and(|pass| is_before(&pass.events())), |it| is_before(it.events))?;
         if self.pass.as_ref().is_some_and(|pass| !is_before(&pass.events())) {
             return Ok(self.now);
         }
@@ -100,7 +100,7 @@ impl Timeline<'_> {
     fn go_before_exit(&mut self, interrupt: Interrupt<'_>) -> Result<Arrival, EngineError> {
         let clock = self.link().map_or(0, |link| LastCall::of(link).clock);
         let limit = Moment { clock, ip: 0 };
-        self.rewind(false, |it| it.stop.at <= limit)?;
+        self.rewind(false, |it| it.at <= limit)?;
         self.scan(&Request { limit, ..Request::FREE }, interrupt)?;
         Ok(self.now)
     }

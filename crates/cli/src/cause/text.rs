@@ -231,6 +231,7 @@ fn describe(chain: &Chain, detail: Detail, compact_links: usize, lines: &mut Vec
         End::Computed => "The value was computed there from several inputs.",
         End::Outside => "The value came from the kernel, or from a function that relive intercepts.",
         End::Initial => "Nothing had written that memory since the process started.",
+        End::Dropped => "That memory was last written before the first snapshot; record with a longer --keep-last.",
         End::Unwritten => "Nothing had written that memory since it was allocated.",
         End::Allocation => "The value is an address in that block, or was computed from it.",
         End::Freed => "The block was used after it had been freed.",

@@ -102,6 +102,8 @@ enum RecordKind {
     Preempt,
     /// The serial scheduler delivered a signal before an instruction
     Interrupt,
+    /// A time at which the trace can be trimmed
+    Mark,
 }
 
 impl RecordKind {
@@ -151,6 +153,7 @@ impl RecordKind {
             Self::Block => "block",
             Self::Preempt => "preempt",
             Self::Interrupt => "interrupt",
+            Self::Mark => "mark",
         }
     }
 }

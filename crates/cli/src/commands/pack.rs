@@ -64,6 +64,7 @@ pub(super) fn run(options: &PackArgs) -> Result<u8> {
     if !options.quiet {
         let (before, after, files) = (bytes(done.before), bytes(done.after), counted(done.files as u64, "file"));
         message::say(format_args!("packed {}: {before} down to {after}, with {files} from this machine", to.display()));
+        crate::missing::report_dropped(&folder, "is not in the file");
     }
     Ok(0)
 }

@@ -127,6 +127,7 @@ fn cells(row: &Row) -> [String; 4] {
 pub(super) fn run(options: &PsArgs) -> Result<u8> {
     let folder = open::select(open::find_to_replay(options.trace.as_deref())?, options.rank, Needs::Recorded)?;
     let recording = Recording::open(&folder)?;
+    crate::missing::report_dropped(&folder, "is unknown, and so are the processes that have not run since");
     let mut rows = rows(&recording, &folder);
     let mut status = 0;
     // Without recorded inputs, a replay would have effects.

@@ -13,6 +13,11 @@ use std::path::Path;
 
 /// Records the program and returns its exit status, or that of the `--then` analysis if the program succeeded.
 pub(super) fn run(options: &RecordArgs) -> Result<u8> {
+    match (options.keep_last, options.level) {
+        (None, _) | (_, Level::Syscall) => {}
+        (Some(_), Level::Auto) => return run(&RecordArgs { level: Level::Syscall, ..options.clone() }),
+        (Some(_), _) => bail!("record: --keep-last needs the syscall level; leave out --level"),
+    }
     if options.chaos.is_for_hunt {
         return hunted::run(options);
     }

@@ -178,7 +178,7 @@ fn thread(
 ) -> ThreadStats {
     let bytes =
         (stream.stream.len() + stream.schedule.len()) as u64 + u64::from(stream.chunks) * u64::from(CHUNK_HEADER_BYTES);
-    let (index, events, finished) = (stream.index, stream.events, stream.finished);
+    let (index, events, finished) = (stream.index, stream.stored_events(), stream.finished);
     let mut stats = ThreadStats { name, index, process, events, bytes, finished, ..ThreadStats::default() };
     for entry in stream.entries() {
         match entry.record {
@@ -215,6 +215,10 @@ fn thread(
 /// Adds a thread's operations to `objects`, by kind of object. Returns how many were classified: those up to the last
 /// tally record.
 fn tally(stream: &ThreadStream, objects: &mut BTreeMap<&'static str, u64>) -> u64 {
+    // The tally of a restored thread includes events from before the trace.
+    if stream.restored_at().is_some() {
+        return 0;
+    }
     let (mut up_to, mut others) = (0, 0);
     for entry in stream.entries() {
         if let Record::Tally { family, count } = entry.record {
@@ -227,6 +231,7 @@ fn tally(stream: &ThreadStream, objects: &mut BTreeMap<&'static str, u64>) -> u6
     if others == 0 && stream.finished {
         up_to = stream.events;
     }
+
     let mutexes = up_to.saturating_sub(others);
     if mutexes > 0 {
         *objects.entry(Family::Mutex.name()).or_default() += mutexes;

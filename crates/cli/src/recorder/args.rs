@@ -1,7 +1,7 @@
 //! The flags of `relive record`. `relive races --live` fills them in for its own recording.
 
 use super::chaos::ChaosArgs;
-use crate::flags::size;
+use crate::flags::{positive_time, size};
 use clap::Args;
 use clap::builder::{OsStringValueParser, PossibleValuesParser, TypedValueParser};
 use relive_host::cpu_features::CpuLevel;
@@ -112,6 +112,18 @@ pub(crate) struct RecordArgs {
     /// Ctrl-C, --duration and --max-size end the wait.
     #[arg(long)]
     pub(crate) wait: bool,
+    /// Keep only the end of the run, at least this much, such as 60s; implies --level syscall
+    ///
+    /// The disk space stays bounded. The trace is written when the program ends, however it does. If a process crashes or
+    /// deadlocks and the program goes on, the last part is also saved beside the trace, as `relive save` does. The trace
+    /// begins at a snapshot, which holds all the program's memory.
+    #[arg(long, value_name = "TIME", value_parser = positive_time, conflicts_with_all = [
+        "order_only", "messages", "chaos", "part", "learn", "learnt", "redact_env", "duration", "max_size", "then",
+    ])]
+    pub(crate) keep_last: Option<Duration>,
+    /// The time between the moments at which a trace of the syscall level can be trimmed
+    #[arg(long, hide = true, value_parser = positive_time)]
+    pub(crate) mark_every: Option<Duration>,
     /// Stop recording after this time, such as 90s or 10m; the program keeps running
     #[arg(long, value_name = "TIME", value_parser = humantime::parse_duration)]
     pub(crate) duration: Option<Duration>,
@@ -151,6 +163,8 @@ impl RecordArgs {
             learnt: None,
             redact_env: Vec::new(),
             wait: false,
+            keep_last: None,
+            mark_every: None,
             duration: None,
             max_size: None,
             quiet,

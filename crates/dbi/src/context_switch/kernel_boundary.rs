@@ -239,6 +239,7 @@ unsafe extern "C" {
     fn relive_dbi_signal();
     fn relive_dbi_fatal();
     fn relive_dbi_return_from_signal(context: u64) -> !;
+    #[expect(improper_ctypes, reason = "the assembly reads no field that has a function of Rust")]
     fn relive_dbi_clone(number: usize, arguments: *const usize, child: *mut Area) -> isize;
     fn relive_dbi_exit(status: usize) -> !;
     fn relive_dbi_start_thread() -> !;

@@ -218,6 +218,9 @@ impl<'a> Debuggee<'a> {
         {
             self.say("a system call or another process has made this change");
         }
+        if matches!(arrival, Arrival::Start(_)) && self.timeline.lacks_start() {
+            self.say("this is the first snapshot; the trace does not have what happened before it");
+        }
         let at_edge = |stop: Stop, pos| {
             let thread = self.threads().find(|&it| it == stop.thread).or_else(|| self.threads().next());
             StopReason::ReplayLog { tid: thread.map(tid_of), pos }

@@ -15,6 +15,8 @@ mod pieces;
 mod replay;
 mod saved_data;
 pub(crate) mod shared_files;
+pub(crate) mod snapshot;
+mod sources;
 mod sysv_shm;
 pub mod thread_stacks;
 
@@ -42,6 +44,7 @@ use relive_sys::linux::syscall::number::{BRK, MADVISE, MMAP, MPROTECT, MREMAP, M
 use relive_sys::linux::syscall::{self, syscall6};
 use relive_sys::sync::lock::Guard;
 use relive_trace::opened::NAMED;
+use sources::Source;
 
 const MAP_SHARED_VALIDATE: usize = 3;
 /// The tag byte of an `mmap` record that is followed by the file's contents.
@@ -58,6 +61,7 @@ static SPACE: Ordered<AddressSpace> = Ordered::new(Internal::Memory, AddressSpac
 pub(super) fn start(handover: &Handover) {
     SPACE.lock_unordered().take_over(handover);
     main_stack::start(handover.stack);
+    snapshot::note_start();
 }
 
 /// The ordered lock of the address space, for callers that take it together with another lock.
@@ -91,7 +95,9 @@ pub(super) unsafe fn handle(thread: &Thread, number: usize, arguments: &[usize; 
     }
     if number == MADVISE {
         // SAFETY: guaranteed by the caller.
-        return unsafe { changes::advise(thread, arguments) };
+        let result = unsafe { changes::advise(thread, arguments) };
+        sources::follow(number, arguments, result);
+        return result;
     }
     if !matches!(number, MMAP | MUNMAP | BRK | MREMAP) {
         // These calls choose no address. A file mapping, limited by the file's access mode, is anonymous memory in
@@ -159,6 +165,7 @@ unsafe fn record(thread: &Thread, number: usize, arguments: &[usize; 6]) -> isiz
             && arguments[3] & MAP_ANONYMOUS == 0
             && syscall::file_stat(arguments[4] as u32).is_some_and(|it| it.is_dev_zero());
         let arguments = &if is_zeros { as_anonymous(arguments) } else { *arguments };
+        sources::follow(number, arguments, result);
         let grown = copies::hold(&mut space).follow(number, arguments, result);
         let grown_shared = copies::hold_shared(&mut space).follow(number, arguments, result);
         let mut file = None;
@@ -274,6 +281,7 @@ unsafe fn record_file(
             packed::save_binary(name, fd, &stat);
         }
         let (tag, identity) = ([NAMED], stat.version());
+        sources::add(result as usize, length, || Source::Binary(identity, name.into()));
         // SAFETY: all the recorded ranges are in local arrays.
         unsafe {
             writer::append_syscall(thread, MMAP, result, &|visit| {
@@ -287,13 +295,16 @@ unsafe fn record_file(
     if is_shared {
         if let Some(identity) = shared_files::identity(fd) {
             copies::hold_shared(space).add_shared(arguments, result as usize, identity, size);
+            sources::add(result as usize, length, || Source::Shared(identity));
         }
     } else {
         copies::hold(space).add(arguments, result as usize);
         changes::forget_descriptors();
+        sources::add(result as usize, length, || Source::Copy);
         if writer::is_recorded(thread)
             && let Some(reference) = saved_data::save(fd, offset, held)
         {
+            sources::add(result as usize, length, || Source::Saved(reference));
             // SAFETY: the recorded ranges are a constant and a local array.
             unsafe {
                 writer::append_syscall(thread, MMAP, result, &|visit| {

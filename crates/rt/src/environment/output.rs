@@ -10,6 +10,7 @@ mod order;
 mod passed;
 pub mod prints;
 mod redacted;
+mod status_line;
 mod writing;
 
 pub(super) use checksum::{check, compare, has_only_places};
@@ -50,11 +51,11 @@ pub(super) fn start() {
                 (INHERITED as u32..INHERITED_MAX).for_each(|fd| passed::record_descriptor(thread, fd));
             }
         }
-        Mode::Replay => {
+        Mode::Replay if !crate::gate::schedule::restoring::is_on() => {
             begin_with(replay::value().unwrap_or(0));
             passed::replay_descriptors();
         }
-        Mode::Off => {}
+        Mode::Replay | Mode::Off => {}
     }
 }
 
@@ -226,6 +227,7 @@ fn write_all(fd: u32, mut bytes: &[u8]) {
     if control::has_flag(hidden | flag::RACES | flag::RACES_WATCHED) {
         return;
     }
+    let _line = status_line::take(fd, bytes);
     let unread = &control::control_block().echo_errno;
     while !bytes.is_empty() && unread.load(Ordering::Relaxed) == 0 {
         match signal::write_unsignalled(fd, bytes) {

@@ -6,6 +6,7 @@
 mod children;
 pub mod exec;
 pub mod new_thread;
+pub(crate) mod restored;
 pub mod setxid;
 pub mod single_replay;
 pub mod vfork;

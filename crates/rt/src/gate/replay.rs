@@ -25,6 +25,7 @@ pub mod enter;
 mod fast_path;
 mod lookahead;
 mod results;
+mod saving;
 mod stops;
 pub mod syscalls;
 pub(crate) mod timed_waits;

@@ -20,12 +20,14 @@ pub(crate) mod inputs;
 mod inspection;
 pub(crate) mod leaving;
 mod log;
+pub(crate) mod marks;
 pub mod outside;
 mod perturbation;
 mod policy;
 mod queue;
 mod recording;
 mod replaying;
+pub(crate) mod restoring;
 mod script;
 mod starting;
 mod stopping;
@@ -35,6 +37,7 @@ use crate::state::control::{self, Mode};
 use crate::state::level::is_syscall_level;
 use crate::state::thread::{self, Thread};
 use core::cell::Cell;
+use relive_calls::Before;
 use relive_dbi::{Context, Progress};
 use relive_order::Kind;
 use relive_trace::control::debugger::ThreadView;
@@ -72,6 +75,10 @@ pub struct Serial {
     base: Cell<u64>,
     /// The number of ticks when its current run began.
     run_start: Cell<u64>,
+    /// The number of ticks that [`marks`] has counted.
+    counted: Cell<u64>,
+    /// At the syscall level: what its last emulated call has read from memory before it began.
+    pub(crate) call_sizes: Cell<Before>,
     /// The ticks and the address at its last stop.
     last_stop: Cell<(u64, u64)>,
     /// At the syscall level: its last stop has taken it to a signal handler.
@@ -109,6 +116,8 @@ impl Serial {
         anchors: Cell::new(0),
         base: Cell::new(0),
         run_start: Cell::new(0),
+        counted: Cell::new(0),
+        call_sizes: Cell::new(Before([0; _])),
         last_stop: Cell::new((0, 0)),
         stops_again: Cell::new(false),
         triggers: Cell::new(0),
@@ -139,13 +148,23 @@ impl Serial {
         self.progress.get().is_some() && !is_driven()
     }
 
+    /// The number of anchors so far.
+    pub(crate) fn anchors(&self) -> u64 {
+        self.anchors.get()
+    }
+
+    /// The addresses of the thread's registers and of its `xsave` image.
+    pub(crate) fn register_addresses(&self) -> [u64; 2] {
+        self.progress().register_addresses()
+    }
+
     fn progress(&self) -> &'static Progress {
         self.progress.get().expect("the thread is under the scheduler")
     }
 
     /// The number of ticks since the last anchor.
     fn ticks(&self) -> u64 {
-        self.progress().ticks() - self.base.get()
+        self.progress().ticks().wrapping_sub(self.base.get())
     }
 
     /// Whether this is the thread's first stop before this execution of the instruction. A point at a tick has two.

@@ -64,7 +64,7 @@ fn start_recording(link: Option<ParentLink>) {
 fn start_replaying(link: Option<ParentLink>) {
     control::set_mode(Mode::Replay);
     let index = match link {
-        None => 0,
+        None => control::plan().first_thread(),
         Some(link) => match child_process_in_plan(link.parent, link.child_number, 0) {
             NONE => {
                 // A parent sends `SIGSYS` to collect a child's races before it kills the child. This process has no

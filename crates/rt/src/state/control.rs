@@ -2,6 +2,8 @@
 //!
 //! Nearly every other module uses this one. Each new image, and each fork child, takes its own process slot here.
 
+pub(crate) mod plan;
+
 use super::launcher_fds;
 use crate::state::level::is_syscall_level;
 use crate::state::log;
@@ -9,6 +11,7 @@ use crate::state::opaque;
 use core::ffi::CStr;
 use core::sync::atomic::AtomicBool;
 use core::sync::atomic::{AtomicPtr, AtomicU8, AtomicU32, AtomicU64, Ordering};
+pub use plan::{Plan, plan};
 use relive_sys::abi::{tls, valgrind};
 use relive_sys::interpose::runtime_stack;
 use relive_sys::linux::identity::Identity;
@@ -17,7 +20,6 @@ use relive_sys::sync::fence;
 use relive_trace::control::timeout::Timeout;
 use relive_trace::control::{CONTROL_MAGIC, Control, IN_USE, ProcessSlot, TurnSlot, flag, mode};
 use relive_trace::layout::FORMAT_VERSION;
-use relive_trace::plan::{PLAN_MAGIC, PlanHeader, PlanProcess, PlanThread};
 
 /// Whether this process is recording, replaying or neither.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -34,6 +36,7 @@ pub enum Mode {
 static MODE: AtomicU8 = AtomicU8::new(Mode::Off as u8);
 static CONTROL: AtomicPtr<Control> = AtomicPtr::new(core::ptr::null_mut());
 static PROCESS: AtomicU32 = AtomicU32::new(0);
+static FILE: AtomicU32 = AtomicU32::new(0);
 static SLOT: AtomicU32 = AtomicU32::new(0);
 static IDENTITY: AtomicU64 = AtomicU64::new(0);
 static OUTER_PID: AtomicU32 = AtomicU32::new(0);
@@ -84,6 +87,32 @@ pub fn process() -> u32 {
     PROCESS.load(Ordering::Relaxed)
 }
 
+/// Index of the files that this image writes. It is that of the image until a snapshot begins a new segment.
+pub(crate) fn file() -> u32 {
+    FILE.load(Ordering::Relaxed)
+}
+
+/// Moves this image to a new slot, for the files with the index `file`. Returns whether a slot was free.
+pub(crate) fn change_file(file: u32) -> bool {
+    let Some(number) = free_slot(&control_block().processes) else { return false };
+    let before = process_slot();
+    use_slot(number, file);
+    release_slot(before);
+    true
+}
+
+/// Whether the launcher may ask this process for snapshots.
+#[inline]
+pub(crate) fn takes_snapshots() -> bool {
+    is_syscall_level() && control_block().flight.has_cuts.load(Ordering::Relaxed) != 0
+}
+
+/// Whether this process is recorded with marks, so that its trace can be cut.
+#[inline]
+pub(crate) fn logs_marks() -> bool {
+    is_syscall_level() && control_block().flight.now.load(Ordering::Relaxed) != 0
+}
+
 /// The process ID as of the last attach or fork. In a `vfork` child it differs from the kernel's.
 pub fn pid() -> u32 {
     identity().pid
@@ -102,6 +131,7 @@ pub fn outer_pid() -> u32 {
 /// Sets the image index, which a replay takes from the plan.
 pub fn set_process(index: u32) {
     PROCESS.store(index, Ordering::Relaxed);
+    FILE.store(index, Ordering::Relaxed);
     process_slot().process.store(index, Ordering::Relaxed);
 }
 
@@ -187,6 +217,13 @@ pub fn attach(path: &CStr, has_link: bool) -> Result<mode_of_session::SessionMod
         control_block().children.lost.fetch_add(1, Ordering::Relaxed);
         return Err(AttachError::Unannounced);
     }
+    if !plan::map_spool() {
+        log::line(format_args!(
+            "process {} can't map the trace; raise the limit on memory (ulimit -v)",
+            syscall::getpid()
+        ));
+        syscall::exit_group(125);
+    }
     enter_process(None)?;
     Ok(mode)
 }
@@ -250,6 +287,18 @@ pub fn enter_process(index: Option<u32>) -> Result<(), AttachError> {
     };
     let index = index.unwrap_or_else(|| control.next_process.fetch_add(1, Ordering::Relaxed));
     PROCESS.store(index, Ordering::Relaxed);
+    use_slot(number, index);
+    // At the end of a replay the launcher kills only the processes that were registered by then.
+    if is_over() {
+        syscall::exit_group(125);
+    }
+    Ok(())
+}
+
+/// Fills in the slot `number`, which this process has taken, for the files with this `index`.
+fn use_slot(number: usize, index: u32) {
+    let control = control_block();
+    FILE.store(index, Ordering::Relaxed);
     SLOT.store(number as u32, Ordering::Relaxed);
     let slot = &control.processes[number];
     slot.process.store(index, Ordering::Relaxed);
@@ -258,11 +307,6 @@ pub fn enter_process(index: Option<u32>) -> Result<(), AttachError> {
     let first = index == 0 && control.mode.load(Ordering::Relaxed) == mode::RECORD;
     slot.reserved.store(if first { relive_trace::layout::WINDOW_BYTES } else { 0 }, Ordering::Relaxed);
     slot.pid.store(outer_pid(), Ordering::SeqCst);
-    // At the end of a replay the launcher kills only the processes that were registered by then.
-    if is_over() {
-        syscall::exit_group(125);
-    }
-    Ok(())
 }
 
 /// Whether this is a replay that the launcher has ended. Its remaining processes must exit.
@@ -329,10 +373,12 @@ pub fn tag(pid: u32) -> u32 {
 /// kept, because the answer would reach its next owner. The launcher then frees it like that of a dead process.
 pub fn leave_process() {
     if control().is_some() {
-        let slot = process_slot();
-        if slot.wanted.load(Ordering::Relaxed) > slot.reserved.load(Ordering::Acquire) {
-            return;
-        }
+        release_slot(process_slot());
+    }
+}
+
+fn release_slot(slot: &ProcessSlot) {
+    if slot.wanted.load(Ordering::Relaxed) <= slot.reserved.load(Ordering::Acquire) {
         slot.pid.store(0, Ordering::Relaxed);
         slot.state.store(0, Ordering::Release);
     }
@@ -367,91 +413,6 @@ pub fn turns() -> &'static [TurnSlot] {
     unsafe {
         let first = core::ptr::from_ref(control).cast::<u8>().add(control.turns_offset as usize);
         core::slice::from_raw_parts(first.cast(), control.thread_count as usize)
-    }
-}
-
-/// A bounds-checked view of the replay plan, which the launcher has put into the control block.
-#[derive(Clone, Copy, Debug)]
-pub struct Plan {
-    bytes: &'static [u8],
-    header: PlanHeader,
-}
-
-/// The plan of this replay.
-///
-/// # Panics
-/// If the control block holds no plan, which is a bug and not bad input.
-pub fn plan() -> Plan {
-    let control = control_block();
-    let (offset, total) = (control.plan_offset as usize, control.total_bytes as usize);
-    assert!(offset + size_of::<PlanHeader>() <= total, "the control block holds a plan");
-    // SAFETY: inside the mapping, as just checked; the launcher doesn't write it while processes run.
-    let bytes =
-        unsafe { core::slice::from_raw_parts(core::ptr::from_ref(control).cast::<u8>().add(offset), total - offset) };
-    // SAFETY: the plan starts at a multiple of 64 and is large enough.
-    let header = unsafe { *bytes.as_ptr().cast::<PlanHeader>() };
-    assert!(header.magic == PLAN_MAGIC, "the plan starts with its magic");
-    Plan { bytes, header }
-}
-
-impl Plan {
-    fn table<T>(&self, offset: u64, count: u64) -> &'static [T] {
-        let bytes = &self.bytes[offset as usize..][..count as usize * size_of::<T>()];
-        assert!(bytes.as_ptr().addr().is_multiple_of(align_of::<T>()), "a table of the plan is aligned");
-        // SAFETY: in bounds and aligned as just checked; T is plain data of the plan's schema.
-        unsafe { core::slice::from_raw_parts(bytes.as_ptr().cast(), count as usize) }
-    }
-
-    /// The recorded thread with this index.
-    pub fn thread(&self, index: u32) -> &'static PlanThread {
-        &self.table(self.header.threads_offset, self.header.thread_count as u64)[index as usize]
-    }
-
-    /// All process images, by index.
-    pub fn processes(&self) -> &'static [PlanProcess] {
-        self.table(self.header.processes_offset, self.header.process_count as u64)
-    }
-
-    /// The recorded process image with this index.
-    pub fn process(&self, index: u32) -> &'static PlanProcess {
-        &self.processes()[index as usize]
-    }
-
-    /// How many process images there are.
-    pub fn process_count(&self) -> u32 {
-        self.header.process_count
-    }
-
-    /// The stream of a thread.
-    pub fn stream(&self, thread: &PlanThread) -> &'static [u8] {
-        &self.bytes[thread.stream_offset as usize..][..thread.stream_len as usize]
-    }
-
-    /// The derived order of a thread; empty if none is known.
-    pub fn derived(&self, thread: &PlanThread) -> &'static [u8] {
-        &self.bytes[thread.derived_offset as usize..][..thread.derived_len as usize]
-    }
-
-    /// The events of a thread at which the race detector must end a segment; empty if they are not known.
-    pub fn edge_sources(&self, thread: &PlanThread) -> &'static [u8] {
-        &self.bytes[thread.sources_offset as usize..][..thread.sources_len as usize]
-    }
-
-    /// The prepared MPI log of a thread; empty if it has none.
-    pub fn mpi_log(&self, thread: &PlanThread) -> &'static [u8] {
-        &self.bytes[thread.mpi_offset as usize..][..thread.mpi_len as usize]
-    }
-
-    /// The schedule of a thread; empty unless it ran under the serial scheduler.
-    pub fn schedule(&self, thread: &PlanThread) -> &'static [u8] {
-        &self.bytes[(thread.mpi_offset + thread.mpi_len) as usize..][..thread.schedule_len as usize]
-    }
-
-    /// The index of a thread's child, if the recording has one with this number.
-    pub fn child(&self, parent: u32, number: u32) -> Option<u32> {
-        let parent = self.thread(parent);
-        let children: &[u32] = self.table(parent.children_offset, parent.children_count);
-        children.get(number as usize).copied().filter(|&c| c != relive_trace::layout::NONE)
     }
 }
 

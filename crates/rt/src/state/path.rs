@@ -34,7 +34,13 @@ impl Path {
     /// The inputs file of this process image, in a recording and in its replays.
     pub fn inputs() -> Self {
         let control = control::control_block();
-        Self::new(&control.source[..control.source_len as usize], b"/p", control::process(), b".inputs\0")
+        Self::new(&control.source[..control.source_len as usize], b"/p", control::file(), b".inputs\0")
+    }
+
+    /// The snapshot at which the segment with the index `file` begins.
+    pub(crate) fn snapshot(file: u32) -> Self {
+        let control = control::control_block();
+        Self::new(&control.folder[..control.folder_len as usize], b"/p", file, b".snapshot\0")
     }
 
     /// The list of files that images were started from.
@@ -49,9 +55,14 @@ impl Path {
 
     /// The launcher's memory file that backs shared file mappings in a replay.
     pub fn pool() -> Self {
+        Self::of_launcher(control::control_block().pool)
+    }
+
+    /// The file that the launcher has open as `fd`.
+    pub(crate) fn of_launcher(fd: u32) -> Self {
         let control = control::control_block();
         let mut path = Self { bytes: [0; 4200], len: 0 };
-        for (part, number) in [(&b"/proc/"[..], control.launcher), (b"/fd/", control.pool)] {
+        for (part, number) in [(&b"/proc/"[..], control.launcher), (b"/fd/", fd)] {
             path.push(part);
             path.decimal(number, 1);
         }

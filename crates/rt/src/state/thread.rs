@@ -72,6 +72,8 @@ pub struct Thread {
     pub child_number: Cell<u32>,
     /// The number of children that the thread has created.
     pub children: Cell<u32>,
+    /// The value of `children` while the thread has created none. A trace that begins at a snapshot gives it others.
+    pub(crate) adopted: Cell<u32>,
     /// The kernel thread ID.
     pub tid: Shared<u32>,
     /// The ID that libc has for the thread. It differs from the kernel's only under the gdb server.
@@ -192,7 +194,7 @@ impl Thread {
 
     /// Whether the process has never had another thread, judging by this thread's history, on which a replay agrees.
     pub fn was_always_single_threaded(&self) -> bool {
-        self.children.get() == 0 && self.start.get() == [0; 2]
+        self.children.get() == self.adopted.get() && self.start.get() == [0; 2]
     }
 
     /// The number of events so far, in a recording or a replay.
@@ -290,6 +292,7 @@ pub fn allocate(index: u32, parent: u32, child_number: u32) -> Option<*const Thr
         parent: Cell::new(parent),
         child_number: Cell::new(child_number),
         children: Cell::new(0),
+        adopted: Cell::new(0),
         tid: Shared::new(0),
         libc_tid: Shared::new(0),
         forking: Cell::new(None),

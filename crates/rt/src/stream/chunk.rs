@@ -15,6 +15,7 @@ use crate::stream::limit;
 use core::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use relive_sys::linux::constants::neg_errno::ENOENT;
 use relive_sys::linux::constants::neg_errno::{self, EACCES};
+use relive_sys::linux::constants::{MAP_FIXED, PROT_READ};
 use relive_sys::linux::{spare_fds, syscall};
 use relive_sys::sync::lock::Lock;
 use relive_trace::control::mode;
@@ -148,7 +149,7 @@ impl Windows {
         let header = FileHeader {
             magic: FILE_MAGIC,
             version: FORMAT_VERSION,
-            process: control::process(),
+            process: control::file(),
             pid: control::pid(),
             main_thread: MAIN_THREAD.load(Ordering::Relaxed) as u32,
             end: end::LIVE,
@@ -224,12 +225,15 @@ pub fn is_lost() -> bool {
 /// Starts a new data file for this process image, whose first thread is `main_thread`.
 ///
 /// # Safety
-/// Call only at start-up, or in a fork child while it has one thread.
+/// Call only while no other thread of the process runs.
 pub unsafe fn start_file(main_thread: u32) {
     // SAFETY: guaranteed by the caller.
     unsafe { WINDOWS.reset_after_fork() };
     let mut w = WINDOWS.lock();
     MAIN_THREAD.store(main_thread as u64, Ordering::Relaxed);
+    if control::takes_snapshots() {
+        w.spans.iter().copied().take_while(|&span| span != 0).for_each(replace_by_zeros);
+    }
     // The parent's spans stay mapped in a child. Each costs 64 MiB of address space but no memory.
     w.spans = [0; SPANS_MAX];
     HEADER_PAGE.store(0, Ordering::Release);
@@ -239,6 +243,20 @@ pub unsafe fn start_file(main_thread: u32) {
     w.stopped = HAS_NO_FILE.load(Ordering::Relaxed);
     reserved_fds::close_all();
     inputs_file::start_file();
+}
+
+/// Lets go of a span of an earlier file, whose disk space the launcher can then free. The states of threads that have ended
+/// still point into it, so it stays readable.
+fn replace_by_zeros(span: usize) {
+    let flags = syscall::MAP_PRIVATE_ANONYMOUS as usize | MAP_FIXED;
+    // SAFETY: the span is the runtime's own mapping, to which no thread writes again.
+    unsafe { syscall::syscall6(syscall::number::MMAP, span, SPAN_BYTES as usize, PROT_READ, flags, usize::MAX, 0) };
+}
+
+/// Whether the recording of this process has ended early.
+pub(crate) fn has_stopped() -> bool {
+    let mut w = WINDOWS.lock();
+    w.stopped || w.file_header().is_none_or(|header| header.end == end::STOPPED) || limit::is_reached()
 }
 
 /// Stops the recording of this process for `reason`. `clock` is the last timestamp that the recording includes.
@@ -356,7 +374,7 @@ fn map(offset: u64) -> Result<usize, u32> {
 }
 
 fn open() -> Result<u32, u32> {
-    let (path, wanted) = (Path::data(control::process()), FdRequest::Data(control::process()));
+    let (path, wanted) = (Path::data(control::file()), FdRequest::Data(control::file()));
     // Only the launcher creates the file. A file created here would have no space, and writing to its mapping raises
     // SIGBUS.
     let fd = launcher_fds::open(path.as_bytes(), syscall::O_RDWR, wanted);

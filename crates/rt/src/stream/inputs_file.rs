@@ -12,11 +12,13 @@ use relive_sys::linux::constants::neg_errno;
 use relive_sys::linux::{spare_fds, syscall};
 use relive_sys::sync::lock::{Guard, Lock};
 use relive_trace::fd_passing::FdRequest;
-use relive_trace::layout::stop;
+use relive_trace::layout::{WINDOW_BYTES, stop};
 
 /// The file offset of the next append.
 static END: AtomicU64 = AtomicU64::new(0);
 
+/// The number of bytes whose appends are complete.
+static WRITTEN: AtomicU64 = AtomicU64::new(0);
 /// Marks the file size limit as not read yet. A real limit of 0 leaves no room for any file.
 const UNKNOWN: u64 = 0;
 static FILE_LIMIT: AtomicU64 = AtomicU64::new(UNKNOWN);
@@ -24,6 +26,7 @@ static FILE_LIMIT: AtomicU64 = AtomicU64::new(UNKNOWN);
 /// Starts a new inputs file. Each process image has its own.
 pub(crate) fn start_file() {
     END.store(0, Ordering::Relaxed);
+    WRITTEN.store(0, Ordering::Relaxed);
     if reserved_fds::applies()
         && let Ok(fd) = open()
     {
@@ -32,7 +35,7 @@ pub(crate) fn start_file() {
 }
 
 fn open() -> Result<u32, u32> {
-    let (path, wanted) = (Path::inputs(), FdRequest::Inputs(control::process()));
+    let (path, wanted) = (Path::inputs(), FdRequest::Inputs(control::file()));
     let mut fd = launcher_fds::open(path.as_bytes(), syscall::O_WRONLY, wanted);
     if fd < 0 {
         fd = launcher_fds::open(path.as_bytes(), syscall::O_WRITE_NEW, wanted);
@@ -74,7 +77,17 @@ pub(crate) unsafe fn append(total: u64, ranges: crate::stream::writer::Ranges<'_
         None => spare_fds::run(open_and_write).ok_or(stop::DESCRIPTORS)??,
     };
     drop(raised);
-    if complete { Ok(offset) } else { Err(stop::NO_SPACE) }
+    if !complete {
+        return Err(stop::NO_SPACE);
+    }
+    let written = WRITTEN.fetch_add(total, Ordering::SeqCst) + total;
+    // No other append is in progress then, so the launcher may compress all that lies before.
+    if written == END.load(Ordering::SeqCst) {
+        control::process_slot()
+            .complete_inputs
+            .store(u64::from(control::file()) << 32 | (written / WINDOW_BYTES), Ordering::Release);
+    }
+    Ok(offset)
 }
 
 /// The soft `RLIMIT_FSIZE`. It can be cached because the system calls that change it are intercepted.
@@ -149,15 +162,37 @@ unsafe fn write_all(fd: u32, address: usize, length: usize, offset: u64) -> bool
 
 /// The recorded inputs file of this process, opened for a replay.
 #[derive(Debug)]
-pub(crate) struct InputsReader(u32);
+pub(crate) enum InputsReader {
+    File(u32),
+    /// The launcher has decompressed the file.
+    Expanded(&'static [u8]),
+}
 
 impl InputsReader {
     /// Opens the file. Returns `None` if it is missing.
     #[inline(never)] // Inlined, its buffers would enlarge the stack frame of every system call.
     pub(crate) fn open() -> Option<Self> {
+        let plan = control::plan();
+        let expanded = plan.inputs(plan.process(control::process()));
+        if !expanded.is_empty() {
+            return Some(Self::Expanded(expanded));
+        }
         let path = Path::inputs();
         let fd = syscall::open(path.as_bytes(), syscall::O_RDONLY);
-        (fd >= 0).then_some(Self(fd as u32))
+        u32::try_from(fd).ok().map(Self::File)
+    }
+
+    fn read_at(&self, into: &mut [u8], offset: u64) -> isize {
+        match *self {
+            Self::File(fd) => syscall::read_at(fd, into, offset),
+            Self::Expanded(contents) => {
+                let rest = contents.get(offset as usize..).unwrap_or_default();
+                let part = &rest[..rest.len().min(into.len()).min(control::plan::BLOCK_BYTES)];
+                into[..part.len()].copy_from_slice(part);
+                control::plan::passed(part.as_ptr_range());
+                part.len() as isize
+            }
+        }
     }
 
     /// Reads `length` bytes at file offset `offset` into the program's memory. Returns whether all were read.
@@ -169,7 +204,7 @@ impl InputsReader {
         while done < length {
             // SAFETY: guaranteed by the caller.
             let rest = unsafe { core::slice::from_raw_parts_mut((address + done) as *mut u8, length - done) };
-            match syscall::read_at(self.0, rest, offset + done as u64) {
+            match self.read_at(rest, offset + done as u64) {
                 neg_errno::EINTR => {}
                 read if read > 0 => done += read as usize,
                 _ => return false,
@@ -181,6 +216,8 @@ impl InputsReader {
 
 impl Drop for InputsReader {
     fn drop(&mut self) {
-        syscall::close(self.0);
+        if let Self::File(fd) = *self {
+            syscall::close(fd);
+        }
     }
 }

@@ -14,7 +14,7 @@ use relive_order::Kind;
 use relive_order::kind::Family;
 use relive_sys::abi::tls;
 use relive_trace::layout::{CHUNK_HEADER_BYTES, CHUNK_SIZES, ChunkHeader, stop};
-use relive_trace::record::{CALL_BYTES_MAX, RECORD_BYTES_MAX, Record, Storage, encode, encode_call};
+use relive_trace::record::{CALL_BYTES_MAX, RECORD_BYTES_MAX, RESTORED, Record, Storage, encode, encode_call};
 
 /// Any record with its payload fits into a thread's second chunk, and so into all later ones.
 const _: () = assert!(RECORD_BYTES_MAX as u32 + CALL_BYTES_MAX + CHUNK_HEADER_BYTES <= CHUNK_SIZES[1]);
@@ -26,6 +26,28 @@ pub(crate) fn open_stream(thread: &Thread, start_clock: u64) -> bool {
     thread.lock_deps.clear();
     thread.header.set(chunk::allocate(&seed).unwrap_or_else(|| scratch(&seed)));
     !thread.header.get().is_null()
+}
+
+/// Ends the thread's stream in the present data file, and returns its last header. The thread must be between two runs.
+pub(crate) fn end_segment(thread: &Thread) -> ChunkHeader {
+    retract(thread);
+    // That state has its first chunk in this file.
+    thread.spare.set(null_mut());
+    // SAFETY: a thread that is recorded has a chunk.
+    unsafe { *thread.header.get() }
+}
+
+/// Continues such a stream in the new data file. The thread has to reopen its fast path before it runs.
+pub(crate) fn begin_segment(thread: &Thread, last: &ChunkHeader) {
+    let first = first_header(thread, last.clock - last.events);
+    let header = chunk::allocate(&first).unwrap_or_else(|| scratch(&first));
+    thread.header.set(header);
+    thread.stored.set(0);
+    // SAFETY: the chunk is new, and its thread does not run.
+    if let Some(header) = unsafe { header.as_mut() } {
+        *header = ChunkHeader { events: last.events, clock: last.clock, hash: last.hash, ..*header };
+    }
+    append(thread, Record::Call { number: RESTORED, result: last.hash.into(), bytes: 0, storage: Storage::Stream });
 }
 
 /// In a replay, gives a process's first thread a *placeholder*: a header outside the file, with a magic of 0 and no room.

@@ -156,10 +156,15 @@ pub(super) fn inherit(task: &Task, mask: u64, taken: Inherited) {
         OF_PROCESS.set(signal, Action { handler, ..Action::DEFAULT });
     }
     if is_replay() {
-        numbers(FAULT_SIGNALS).for_each(|signal| install(signal, Action::DEFAULT));
+        catch_faults();
     } else {
         numbers(taken.pending).for_each(|signal| _ = syscall::tgkill(syscall::getpid(), syscall::gettid(), signal));
     }
+}
+
+/// Gives the kernel the only handlers that a replay needs.
+pub(super) fn catch_faults() {
+    numbers(FAULT_SIGNALS).for_each(|signal| install(signal, Action::DEFAULT));
 }
 
 /// In a replay, gives the kernel what the next image inherits. An image at another level reads it from there.

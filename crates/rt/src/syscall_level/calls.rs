@@ -148,6 +148,7 @@ fn refuse(what: &str) -> Outcome {
 /// Records or replays a call as the other levels do.
 pub(super) fn pass_on(task: &Task, number: usize, arguments: &[usize; 6]) -> isize {
     let row = relive_calls::row(number);
+    super::snapshot::writer::before_call(number, arguments);
     // SAFETY: the program is responsible for its own arguments.
     let call = || unsafe { dispatch::call(number, *arguments) };
     let result = if row.order.is_none() || number == FUTEX {

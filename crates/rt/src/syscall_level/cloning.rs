@@ -29,7 +29,7 @@ const CHILD_SETTID: usize = 0x100_0000;
 const CLEAR_SIGHAND: usize = 1 << 32;
 const EMULATED: usize = SETTLS | PARENT_SETTID | CHILD_CLEARTID | CHILD_SETTID | CLEAR_SIGHAND;
 /// With `CLONE_FS` and `CLONE_FILES`. All descriptors of a replay are the runtime's.
-const REPLAYED_THREAD: usize = VM | SIGHAND | CLONE_THREAD | 0x600;
+pub(super) const REPLAYED_THREAD: usize = VM | SIGHAND | CLONE_THREAD | 0x600;
 
 /// The arguments of any of the four calls.
 #[derive(Clone, Copy, Default)]
@@ -150,6 +150,7 @@ fn create_thread(parent: &Task, context: &Context, request: &Request) -> isize {
         Creation::Unknown => return EAGAIN,
     };
     task.start.set(Start::Thread(state));
+    task.thread.set(state);
     task.block.program_fs.set(parent.block.program_fs.get());
     lifecycle::about_to_clone();
     let flags = if is_replay() { REPLAYED_THREAD } else { request.flags & !(EMULATED | CLONE_VFORK) };

@@ -3,7 +3,7 @@
 use super::memory::store;
 use super::task::Task;
 use super::{
-    RDI, actions, calls, delivery, follows_kernel_rules, from_ucontext, futex, is_replay, recorded, sharing,
+    RDI, actions, calls, delivery, follows_kernel_rules, from_ucontext, futex, is_replay, recorded, sharing, snapshot,
     suspension, to_ucontext,
 };
 use crate::environment::dispatch;
@@ -30,6 +30,7 @@ pub(super) fn exit(task: &Task, context: &Context, number: usize) -> ! {
         if task.state.is_process.get() || number != EXIT_GROUP && has_siblings(task) {
             end_thread(task);
         }
+        snapshot::process_ends(code != 0, false);
         leave_image();
         lifecycle::exiting(code, context.ip as usize);
         lifecycle::ended();
@@ -76,6 +77,7 @@ pub(super) fn execute(task: &Task, number: usize, arguments: &[usize; 6]) -> isi
     } else if leaves {
         leave_image();
     }
+    schedule::marks::bequeath(thread::current());
     let result = calls::pass_on(task, number, arguments);
     if leaves && result != RESTART && !is_replay() {
         log::line(format_args!(
@@ -151,6 +153,7 @@ pub(super) fn die(task: &Task, context: &mut Context, info: &Info) {
         let thread = thread::current();
         let is_fault = delivery::is_fault(info);
         let is_crash = is_crash_signal(signal) && (is_fault || task.state.raised.get() == signal);
+        snapshot::process_ends(true, is_crash);
         let instruction = if is_crash && is_fault { context.ip } else { 0 };
         fatal::prepare_death(
             FatalSignal { signal, thread: if is_crash { thread.index.get() } else { NONE }, instruction },

@@ -3,7 +3,7 @@
 //! A frame has the kernel's layout, but its bytes depend only on the program's registers. The kernel's also show which
 //! registers the processor happens to know to be zero, and their size depends on the machine.
 
-mod vectors;
+pub(super) mod vectors;
 
 use super::actions::{self, Action, AlternateStack};
 use super::memory::{Outcome, Plain, load, store};

@@ -72,6 +72,20 @@ pub(super) fn install(task: &Task, operation: u32, flags: u32, address: usize) -
     Ok(0)
 }
 
+/// The instructions of the task's filters, the newest first.
+pub(super) fn filters(task: &Task) -> Vec<&'static [u8]> {
+    core::iter::successors(task.state.filter.get(), |filter| filter.earlier)
+        .map(|filter| filter.code.as_flattened())
+        .collect()
+}
+
+/// Gives a restored task one of them again. Returns whether it is valid.
+pub(super) fn restore(task: &Task, code: &[u8]) -> bool {
+    let filter = Box::leak(Box::new(Filter { code: code.as_chunks().0.to_vec(), earlier: task.state.filter.get() }));
+    task.state.filter.set(Some(filter));
+    code.is_empty() || bpf::is_valid(&filter.code)
+}
+
 pub(super) fn warn_at_exec(task: &Task) {
     if task.state.filter.get().is_some() {
         log::line(format_args!(

@@ -7,10 +7,12 @@ use super::actions::{Actions, AlternateStack};
 use super::cloning::Request;
 use super::futex::inheritance::Waiting;
 use super::seccomp::Filter;
+use super::snapshot::restore::SavedThread;
 use crate::gate::schedule::direct::{self, Sharer};
 use crate::lifecycle::Child;
 use crate::state::invariant::{self, Invariant};
 use crate::state::level;
+use crate::state::thread::Thread;
 use crate::tools::dbi;
 use core::cell::Cell;
 use core::sync::atomic::{AtomicPtr, Ordering::Relaxed};
@@ -31,6 +33,19 @@ pub(super) enum Start {
     Image(Image),
     Thread(Child),
     VforkChild(Request),
+    Restored(SavedThread),
+}
+
+/// Where a thread is, for a snapshot.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Place {
+    /// Before its first tick.
+    Start,
+    Program,
+    /// In a system call, which it began after this many anchors.
+    Call {
+        anchors: u64,
+    },
 }
 
 /// The state of which a `vfork` child has its own copy.
@@ -76,6 +91,8 @@ pub(super) struct Task {
     pub(super) block: ThreadBlock,
     pub(super) state: State,
     pub(super) start: Cell<Start>,
+    pub(super) place: Cell<Place>,
+    pub(super) thread: Cell<*const Thread>,
     /// The futex with priority inheritance that it waits for.
     pub(super) waiting: Cell<Option<Waiting>>,
     /// In a recording, its process if that is not this one.
@@ -104,7 +121,16 @@ impl Task {
             };
             let start = Cell::new(Start::Thread(core::ptr::null()));
             let (waiting, sharer) = Default::default();
-            place.write(Self { block: ThreadBlock::default(), state: State::default(), start, waiting, sharer, next });
+            place.write(Self {
+                block: ThreadBlock::default(),
+                state: State::default(),
+                start,
+                place: Cell::new(Place::Start),
+                thread: Cell::default(),
+                waiting,
+                sharer,
+                next,
+            });
             Some(&*place)
         }
     }
@@ -132,6 +158,12 @@ impl Task {
     pub(super) fn live() -> impl Iterator<Item = &'static Self> {
         // SAFETY: tasks are never unmapped.
         all().map(|task| unsafe { &*task }).filter(|task| task.state.tid.get() != 0)
+    }
+
+    /// The runtime's state of a live task's thread.
+    pub(super) fn thread(&self) -> &'static Thread {
+        // SAFETY: the pointer is set before the task begins, and the state outlives its thread.
+        unsafe { &*self.thread.get() }
     }
 
     pub(super) fn address(&self) -> usize {

@@ -12,14 +12,13 @@ use core::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use relive_patch::handover::AT_HANDOVER;
 use relive_patch::nondet::tsc_trap;
 use relive_patch::vdso::Vdso;
-use relive_sys::image::address_map::VDSO;
+use relive_sys::image::address_map::{EMULATED_VDSO, VDSO};
 use relive_sys::linux::constants::{AT_NULL, AT_SYSINFO_EHDR, MAP_ANONYMOUS, MAP_FIXED_NOREPLACE, PROT_EXEC};
 use relive_sys::linux::syscall::number::{CLOCK_GETTIME, MMAP, MPROTECT};
 use relive_sys::linux::syscall::syscall6;
 
 const BYTES: usize = 4096;
-/// Above the kernel's vDSO.
-const PAGE: Range<usize> = VDSO + (1 << 20)..VDSO + (1 << 20) + BYTES;
+const PAGE: Range<usize> = EMULATED_VDSO..EMULATED_VDSO + BYTES;
 const CLOCK_GETRES: usize = 229;
 
 /// The address of `clock_gettime` in the kernel's vDSO, or 0.

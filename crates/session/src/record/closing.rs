@@ -9,7 +9,10 @@ use relive_host::procfs;
 use relive_service::control_block::ControlBlock;
 use relive_service::limits::{self, recording_now};
 use relive_store::checksums;
+use relive_store::compression;
+use relive_store::cutting::CutError;
 use relive_store::data_file::{self, Series};
+use relive_store::ring::Ring;
 use relive_trace::control::{IN_USE, mode};
 use relive_trace::manifest::{self, CutOff, FileEntry, Manifest, State};
 use relive_trace::reader::{self, DataFile};
@@ -83,7 +86,8 @@ pub(crate) fn hidden_warnings(shared: &ControlBlock) -> Vec<String> {
     kept.chain(more.map(|more| format!("{more} more processes are not recorded"))).collect()
 }
 
-/// Truncates the data files, computes their checksums and writes the final manifest.
+/// Truncates the data files, computes their checksums, compresses them and writes the final manifest. A ring
+/// becomes the trace instead.
 pub(crate) fn finish(
     shared: &ControlBlock,
     folder: &Path,
@@ -91,12 +95,24 @@ pub(crate) fn finish(
     outcome: Outcome,
     cut: &Cut,
 ) -> io::Result<Vec<FileEntry>> {
+    manifest.lost_processes = shared.control().children.lost.load(Acquire);
+    manifest.expired =
+        shared.control().expiries.all().map(|(wait, count)| (wait.awaited().to_owned(), count)).collect();
+    manifest.state = State::Complete;
+    manifest.ended_ms = Some(now_ms());
+    manifest.outcome = Some(match outcome {
+        Outcome::Exited(code) => manifest::Outcome::Exited(code as u8),
+        Outcome::Killed(signal) => manifest::Outcome::Killed(signal as u8),
+    });
+    let ring = Ring::of(folder);
+    let has_ring = ring.exists();
+    let folder = if has_ring { ring.folder() } else { folder };
     let running: Vec<u32> = recording_now(shared).collect();
     let (mut data, mut inputs) = (Vec::new(), Vec::new());
     let mut files = Vec::new();
     for process in 0..shared.control().next_process.load(Acquire).max(1) {
         let (path, inputs_path) = (Series::Recorded.path(folder, process), folder.join(inputs_name(process)));
-        if process > 0 && !path.exists() {
+        if (process > 0 || has_ring) && !path.exists() {
             continue;
         }
         if running.contains(&process) {
@@ -118,21 +134,22 @@ pub(crate) fn finish(
             Err(_) => {}
         }
     }
+    if has_ring {
+        ring.close(Some(manifest))
+            .map_err(|error| if let CutError::Io(cause) = error { cause } else { io::Error::other(error) })?;
+        return Ok(Manifest::read(ring.trace()).map_err(io::Error::other)?.files);
+    }
     let sums = checksums::of(&files)?;
     let entry = |(process, file): (u32, usize)| FileEntry::new(process, files[file].1, sums[file]);
     manifest.inputs.extend(inputs.into_iter().map(entry));
     let entries: Vec<_> = data.into_iter().map(entry).collect();
     manifest.files.clone_from(&entries);
-    manifest.lost_processes = shared.control().children.lost.load(Acquire);
-    manifest.expired =
-        shared.control().expiries.all().map(|(wait, count)| (wait.awaited().to_owned(), count)).collect();
-    manifest.state = State::Complete;
-    manifest.ended_ms = Some(now_ms());
-    manifest.outcome = Some(match outcome {
-        Outcome::Exited(code) => manifest::Outcome::Exited(code as u8),
-        Outcome::Killed(signal) => manifest::Outcome::Killed(signal as u8),
-    });
     manifest.write(folder)?;
+    for (path, _) in files.iter().filter(|&&(_, bytes)| bytes >= compression::BYTES_MIN) {
+        if let Err(error) = compression::finish(path) {
+            log::debug!("a part of {} stays uncompressed: {error}", path.display());
+        }
+    }
     schedule_log::write_recorded(folder);
     Ok(entries)
 }

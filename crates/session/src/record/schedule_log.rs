@@ -108,7 +108,7 @@ fn describe(run: &Run) -> String {
         Entry::Signal(at, ip, number) => {
             Some(format!("gets {} before {ip:#x} {}", signals::name(number.into()), place(at)))
         }
-        Entry::Start { .. } | Entry::Resume { .. } => None,
+        Entry::Mark(_) | Entry::Start { .. } | Entry::Resume { .. } => None,
     });
     std::iter::once(start.to_owned()).chain(rest).collect::<Vec<_>>().join("; ")
 }

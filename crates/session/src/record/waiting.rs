@@ -39,9 +39,10 @@ impl<'a> Session<'a> {
         shared: &'a ControlBlock,
         service: &'a Service,
         options: &RecordOptions<'a>,
+        folder: &'a Path,
         manifest: &Manifest,
     ) -> Self {
-        let RecordOptions { folder, limits, wait, .. } = *options;
+        let RecordOptions { limits, wait, .. } = *options;
         Self {
             shared,
             service,

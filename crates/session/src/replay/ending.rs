@@ -131,7 +131,9 @@ impl Run<'_> {
 
     fn supervise(&self) -> io::Result<Ending> {
         let mut watch = self.watch();
+        let mut status_line = super::StatusLine::begin(self.replayer, self.shared);
         loop {
+            status_line.update();
             let is_held = self.shared.control().rank.hold.load(Relaxed) != 0;
             let tick = if is_held && self.threads_with_mpi_calls_left().next().is_none() { POLL } else { TICK };
             let ending = match self.watched.wait(self.blocked, Some(self.service.alarm()), Some(tick))? {

@@ -33,6 +33,8 @@ pub struct Instrument {
     pub inspection: Option<Inspection>,
     /// The file that gets the program's standard output and standard error.
     pub output: Option<std::sync::Arc<std::fs::File>>,
+    /// The folder that gets a snapshot of each process, and the time of that cut.
+    pub cut: Option<(PathBuf, u64)>,
     /// The process images that the race detector leaves out.
     pub unanalysed: Vec<u32>,
 }

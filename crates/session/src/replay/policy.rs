@@ -45,6 +45,10 @@ impl Policy {
     /// Uses the trace's derived order if it has a valid one. Otherwise derives one, unless an earlier one was
     /// invalidated or the trace is not writable.
     pub fn choose(recording: &Recording, folder: &Path) -> Self {
+        // The events before a snapshot are missing, which a derived order would name.
+        if recording.manifest.dropped_us > 0 {
+            return Policy::Timestamps;
+        }
         // The order that a replay with schedules derives lacks what only the schedules imply.
         if recording.is_reduced() || DerivedOrder::is_invalidated(folder, recording) {
             log::debug!("no derived order is used: one has diverged, or the schedules were dropped");

@@ -9,7 +9,7 @@ use relive_store::process_tree;
 use relive_trace::manifest;
 use relive_trace::plan::role;
 use relive_trace::recording::{End, Process, Recording};
-use relive_trace::schedule::{Entries, Entry};
+use relive_trace::schedule::Entry;
 use std::path::Path;
 
 /// The most processes that an error message lists.
@@ -56,7 +56,7 @@ impl Selection {
     /// Selects all processes if the chosen one, or an ancestor, has shared memory with others under the scheduler.
     pub(super) fn with_sharers(self, recording: &Recording) -> Self {
         let is_shared = |entry| matches!(entry, Entry::Resume { is_shared: true, .. });
-        let threads = recording.threads().filter(|thread| Entries::new(&thread.schedule).any(is_shared));
+        let threads = recording.threads().filter(|thread| thread.schedule().any(is_shared));
         let sharers: Vec<&Process> = threads.filter_map(|thread| recording.process_of(thread.index)).collect();
         let of_first = sharers.first().map(|first| process_tree::images_from(recording, first.index));
         let is_needed = of_first.is_some_and(|images| sharers.iter().any(|process| !images.contains(&process.index)))

@@ -16,6 +16,7 @@ use relive_trace::control::{flag, mode, search};
 use relive_trace::edge_sources;
 use relive_trace::manifest::Level;
 use relive_trace::plan_builder::PlanBuilder;
+use relive_trace::recording::Snapshot;
 use std::ffi::OsString;
 use std::io::Write;
 use std::path::Path;
@@ -30,22 +31,36 @@ impl Replayer {
     /// # Errors
     /// [`ReplayError`] if this machine cannot run the replay, or a file has changed.
     pub fn prepare(&self, policy: &Policy, flags: u32) -> Result<Arc<ControlBlock>, ReplayError> {
+        self.prepare_from(policy, flags, None)
+    }
+
+    /// Like [`Self::prepare`], for a replay that may `start` at one of [`Self::later_snapshots`].
+    ///
+    /// # Errors
+    /// As [`Self::prepare`].
+    pub fn prepare_from(
+        &self,
+        policy: &Policy,
+        flags: u32,
+        start: Option<&Snapshot>,
+    ) -> Result<Arc<ControlBlock>, ReplayError> {
         logging::plan(self, policy, flags);
         self.check_images()?;
         let files = self.packed.as_ref().map_or(&[][..], Packed::identities);
-        let kept = self.images.entries(&self.recording, self.rebuilt);
+        let kept = self.images.entries(&self.recording, self.rebuilt, start.map_or(0, |start| start.process));
         let is_first_pass = self.instrument.flags & flag::RACES != 0;
         let sources = is_first_pass.then(|| edge_sources::find(&self.recording)).flatten().unwrap_or_default();
         let crashes = crashes::unlocated(&self.recording);
         let plan = PlanBuilder::new(&self.recording, policy.derived()).with_roles(self.selection.roles());
-        let plan = plan.with_sources(&sources).with_unlocated_crashes(&crashes);
+        let plan =
+            plan.with_sources(&sources).with_unlocated_crashes(&crashes).with_inputs(&self.inputs).with_start(start);
         let listed = files.iter().flatten().chain(kept.iter().flatten());
         let listed: Vec<u8> = listed.flat_map(|word| word.to_le_bytes()).collect();
         let leaves = cpuid::from_text(&self.recording.manifest.cpuid);
         let shared = ControlBlock::new(&Setup {
             mode: mode::REPLAY,
             flags: self.fence_flag() | policy.flag() | flags | self.own_flags(),
-            folder: policy.folder(&self.folder),
+            folder: self.instrument.cut.as_ref().map_or(policy.folder(&self.folder), |(folder, _)| folder),
             source: &self.folder,
             thread_count: self.recording.thread_count(),
             plan_bytes: plan.bytes() + listed.len() as u64,
@@ -63,6 +78,7 @@ impl Replayer {
             shared.set_event_log(path)?;
         }
         self.configure_checks(&shared);
+        self.configure_snapshots(&shared, start);
         self.configure_scheduler(&shared.control().scheduler);
         if let Ok(Some(solution)) = &self.solution {
             let mode = if self.instrument.serves_search { search::mode::DETECTS } else { search::mode::FOLLOWS };
@@ -108,11 +124,27 @@ impl Replayer {
     /// # Errors
     /// [`ReplayError::Start`] if it cannot be executed.
     pub fn start(&self, shared: &ControlBlock, blocked: &BlockedSignals, capture: bool) -> Result<Child, ReplayError> {
+        self.start_from(shared, blocked, capture, None)
+    }
+
+    /// Like [`Self::start`], after [`Self::prepare_from`].
+    ///
+    /// # Errors
+    /// As [`Self::start`].
+    pub fn start_from(
+        &self,
+        shared: &ControlBlock,
+        blocked: &BlockedSignals,
+        capture: bool,
+        start: Option<&Snapshot>,
+    ) -> Result<Child, ReplayError> {
+        self.note_terminals(shared);
         let (control, arguments, environment) = (shared.path(), self.arguments(), self.environment());
         // With recorded inputs, the runtime echoes the program's output itself and needs standard error for its own
         // messages.
         let silent = self.instrument.flags & flag::SILENT != 0 && !self.recording.manifest.environment_recorded;
         let launch = Launch {
+            path: start.map_or(&self.program, |start| &start.program),
             capture,
             silent,
             output: self.instrument.output.as_deref(),

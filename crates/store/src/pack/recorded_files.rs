@@ -3,14 +3,15 @@
 
 use relive_sys::linux::constants::PATH_MAX;
 use relive_sys::linux::syscall::number::{EXECVE, MMAP};
+use relive_trace::compressed::Contents;
 use relive_trace::opened::NAMED;
-use relive_trace::record::{Decoder, Record, Storage};
+use relive_trace::record::{Record, Storage};
 use relive_trace::recording::{Recording, inputs_name};
+use relive_trace::saved_process::{Backing, Item, Items, Mapping};
 use relive_trace::stream::ThreadStream;
 use std::ffi::OsStr;
-use std::fs::File;
 use std::os::unix::ffi::OsStrExt;
-use std::os::unix::fs::FileExt;
+
 use std::path::{Path, PathBuf};
 
 /// The size of the tag and file identity that precede the path in an `mmap` record.
@@ -22,6 +23,11 @@ type Library = (PathBuf, [u64; 3]);
 /// The libraries that were mapped while the recording ran.
 pub(crate) fn libraries(folder: &Path, recording: &Recording) -> Result<Vec<Library>, String> {
     let mut found = Vec::new();
+    for item in recording.snapshots().iter().flat_map(|snapshot| Items(&snapshot.description)) {
+        if let Item::Mapping(Mapping { backing: Backing::Binary(version, path), .. }) = item {
+            found.push((PathBuf::from(OsStr::from_bytes(path)), version));
+        }
+    }
     for thread in recording.threads() {
         let process = recording.process_of(thread.index).map_or(0, |process| process.index);
         let inputs = folder.join(inputs_name(process));
@@ -31,21 +37,22 @@ pub(crate) fn libraries(folder: &Path, recording: &Recording) -> Result<Vec<Libr
 }
 
 fn of_thread(thread: &ThreadStream, inputs: &Path, found: &mut Vec<Library>) -> Option<()> {
-    let mut decoder = Decoder::new(&thread.stream);
+    let mut entries = thread.entries();
     let mut file = None;
-    while let Ok(Some((_, record))) = decoder.next_record() {
-        let Record::Call { number, result: 1.., bytes, storage: place } = record else { continue };
+    while let Some(entry) = entries.next() {
+        let Record::Call { number, result: 1.., bytes, storage: place } = entry.record else { continue };
         let bytes = bytes as usize;
         // A payload that is longer than a path holds file contents.
         if usize::from(number) != MMAP || bytes <= PATH_OFFSET_BYTES || bytes > PATH_OFFSET_BYTES + PATH_MAX {
             continue;
         }
         match place {
-            Storage::Stream => found.extend(library(decoder.payload())),
+            Storage::Stream => found.extend(library(entries.payload())),
             Storage::Inputs(offset) => {
-                let mut content = vec![0; bytes];
-                let file = file.get_or_insert(File::open(inputs).ok()?);
-                file.read_exact_at(&mut content, offset).ok()?;
+                if file.is_none() {
+                    file = Contents::open(inputs).ok();
+                }
+                let content = file.as_mut()?.read_range(offset, bytes as u64).ok()?;
                 found.extend(library(&content));
             }
         }

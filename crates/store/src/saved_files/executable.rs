@@ -6,6 +6,7 @@
 use super::{SavedFiles, opened_files, version_of};
 use crate::packed;
 use relive_host::maps;
+use relive_trace::manifest::Binary;
 use relive_trace::opened::{FOUND_ONLY, OpenedFile};
 use std::fs::{self, File};
 use std::io::Read;
@@ -38,6 +39,14 @@ impl Executable {
             Some(Self { mapped: real.find(|path| code.contains(path))?, recorded: file.path.clone() })
         })
     }
+}
+
+/// Describes the program of an image of the trace in `folder` that has opened these `files`.
+pub(crate) fn describe_program(folder: &Path, files: &[OpenedFile]) -> Option<Binary> {
+    let saved = SavedFiles { folder: folder.to_owned(), ..SavedFiles::default() };
+    let file = files.iter().find(|file| file.identity != FOUND_ONLY && !is_script(file, &saved))?;
+    let found = places(file, &saved).iter().find_map(|place| relive_host::binary_id::describe(place).ok())?;
+    Some(Binary { path: file.path.clone().into(), ..found })
 }
 
 /// Where `file` may be now, the trace's own copies first.

@@ -38,6 +38,8 @@ pub const LOW: Range<usize> = 0x4000_0000..0x8000_0000;
 pub const STUB_AREA: Range<usize> = 0x7FE0_0000_0000..0x7FE0_4000_0000;
 /// The vDSO. Its data pages precede it.
 pub const VDSO: usize = 0x7FE1_0000_0000;
+/// The vDSO that a program gets at the syscall level.
+pub const EMULATED_VDSO: usize = VDSO + (1 << 20);
 /// The upper end of the main thread's stack.
 pub const STACK_END: usize = 0x7FFF_FFFF_E000;
 /// The maximum size of the main thread's stack.
@@ -156,6 +158,16 @@ impl Break {
     pub fn aligned(self) -> Self {
         const ALIGN: usize = 16 << 20;
         if self.now == self.start { Self::within(self.start.next_multiple_of(ALIGN), self.end) } else { self }
+    }
+
+    /// The lowest, the highest and the present value.
+    pub fn to_words(self) -> [u64; 3] {
+        [self.start, self.end, self.now].map(|address| address as u64)
+    }
+
+    /// The inverse of [`Self::to_words`].
+    pub fn from_words([start, end, now]: [u64; 3]) -> Self {
+        Self { start: start as usize, end: end as usize, now: now as usize }
     }
 
     /// The initial break.

@@ -4,6 +4,8 @@
 //! A process-shared object may have a different address in each process, so [`identity`] names it by device, inode and
 //! offset.
 
+pub mod described;
+
 use crate::linux::constants::PATH_MAX;
 use crate::linux::syscall;
 use core::ops::Range;

@@ -200,14 +200,18 @@ pub const CODE_CACHE: core::ops::Range<usize> = 0x7FE0_1000_0000..0x7FE0_2000_00
 /// Large anonymous mappings (shadow memory, tables indexed by address) are sparse, so they get `MADV_NOHUGEPAGE`. With
 /// transparent huge pages, each touch would cost two megabytes.
 pub fn mmap(len: usize, flags: u32, fd: i32, offset: u64) -> isize {
-    const READ_WRITE: usize = 3;
+    mmap_with(constants::PROT_READ | constants::PROT_WRITE, len, flags, fd, offset)
+}
+
+/// Like [`mmap`], with this protection.
+pub fn mmap_with(protection: usize, len: usize, flags: u32, fd: i32, offset: u64) -> isize {
     const HUGE_PAGE: usize = 2 << 20;
     loop {
         let at = NEXT.fetch_add(len.next_multiple_of(PAGE) + PAGE, Ordering::Relaxed);
         let flags = flags as usize | MAP_FIXED_NOREPLACE;
         // SAFETY: a new mapping, at a free address or not at all, aliases nothing.
         let found =
-            unsafe { syscall6(number::MMAP, at, len, READ_WRITE, flags, fd as isize as usize, offset as usize) };
+            unsafe { syscall6(number::MMAP, at, len, protection, flags, fd as isize as usize, offset as usize) };
         if found >= 0 && fd < 0 && len >= HUGE_PAGE {
             // SAFETY: the new mapping; the advice changes none of its bytes.
             unsafe { syscall3(number::MADVISE, found as usize, len, MADV_NOHUGEPAGE) };

@@ -130,6 +130,16 @@ pub struct Turn {
 }
 
 impl Turn {
+    /// A turn that is at ticket 0.
+    pub const fn first() -> Self {
+        Self {
+            ticket: AtomicU64::new(0),
+            holder: AtomicU32::new(0),
+            exiting: [const { AtomicU32::new(0) }; 2],
+            bells: [const { AtomicU32::new(0) }; BELLS],
+        }
+    }
+
     /// The recording ends inside the current run, so no later one can be replayed.
     pub const OVER: u64 = u64::MAX;
 }

@@ -6,16 +6,17 @@
 use super::{Series, field};
 use crate::error::Fault;
 use crate::layout::{ChunkHeader, NONE, THREAD_FINISHED};
-use crate::record::{Decoder, Record, encode};
+use crate::record::{Decoder, RESTORED, Record, encode};
 use crate::stream::ThreadStream;
 use relive_order::hash::CHECK_INTERVAL;
 use relive_order::{CheckHash, Kind};
+use relive_spool::{Bytes, Writer};
 
 /// The verification state of one thread while its chunks are read.
 pub(super) struct Verifier {
     series: Series,
     header: ChunkHeader,
-    stream: Vec<u8>,
+    stream: Writer,
     /// Event number after the last record.
     position: u64,
     /// The clock at `position`, including the unit increments.
@@ -23,6 +24,7 @@ pub(super) struct Verifier {
     /// Number of check hashes read.
     hashes: u64,
     last_hash: u32,
+    calls: u64,
     /// The last record, where it starts in the stream, and position and clock before it.
     last: Option<Last>,
 }
@@ -46,11 +48,12 @@ impl Verifier {
         let mut thread = Self {
             series,
             header,
-            stream: Vec::new(),
+            stream: Writer::default(),
             position: 0,
             clock: header.start_clock,
             hashes: 0,
             last_hash: 0,
+            calls: 0,
             last: None,
         };
         thread.decode(payload)?;
@@ -74,7 +77,7 @@ impl Verifier {
 
     fn decode(&mut self, payload: &[u8]) -> Result<(), Fault> {
         let thread = self.header.thread;
-        let base = self.stream.len();
+        let base = self.stream.position();
         let mut decoder = Decoder::new(payload);
         loop {
             let start = base + payload.len() - decoder.remaining();
@@ -82,7 +85,7 @@ impl Verifier {
             let Some((steps, record)) = next else { break };
             self.record(start, steps, record)?;
         }
-        self.stream.extend_from_slice(payload);
+        self.stream.push(payload);
         let ahead = self.position.saturating_sub(self.header.events);
         // A clock jump is stored before its event is counted. A kill in between leaves it as the very last record.
         if ahead > u64::from(self.pending().is_some()) { Err(self.misplaced()) } else { Ok(()) }
@@ -110,6 +113,11 @@ impl Verifier {
             (Series::Derived, Record::Wait { .. }) => return Ok(()),
             (Series::Derived, _) | (Series::Recorded, Record::Wait { .. }) => return Err(self.misplaced()),
             (Series::Recorded, Record::Hash(hash)) => return self.hash(hash),
+            (Series::Recorded, Record::Call { number: RESTORED, result, .. }) if start == 0 => {
+                self.hashes = position / CHECK_INTERVAL;
+                self.last_hash = result as u32;
+            }
+            (Series::Recorded, Record::Call { .. }) => self.calls += 1,
             (Series::Recorded, _) => {}
         }
         if self.hashes != position / CHECK_INTERVAL {
@@ -190,9 +198,10 @@ impl Verifier {
             hash: self.header.hash,
             finished: header.flags & THREAD_FINISHED != 0,
             chunks: header.sequence + 1,
-            stream: self.stream,
+            stream: self.stream.finish(),
+            calls: self.calls,
             mpi: None,
-            schedule: Vec::new(),
+            schedule: Bytes::EMPTY,
         })
     }
 
@@ -222,7 +231,7 @@ impl Verifier {
         let run = Record::Run { kind, result: header.run_result, count: header.run_count };
         let stored = self.last.is_some_and(|last| last.record == run && last.position == header.events);
         if !stored {
-            self.stream.extend_from_slice(encode(header.events - self.position, run).as_bytes());
+            self.stream.push(encode(header.events - self.position, run).as_bytes());
         }
         Ok(())
     }

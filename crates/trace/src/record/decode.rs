@@ -43,6 +43,11 @@ impl<'a> Decoder<'a> {
         self.rest.len()
     }
 
+    /// Those bytes.
+    pub const fn rest(&self) -> &'a [u8] {
+        self.rest
+    }
+
     /// The next record and its steps; `None` at the end of the stream.
     ///
     /// # Errors

@@ -1,10 +1,12 @@
 //! Finds the data and inputs files of a trace folder, and verifies their lengths and checksums against the manifest.
 
+use crate::compressed::{self, Contents};
 use crate::error::{Fault, Problem, ReadError};
 use crate::manifest::FileEntry;
 use crate::reader::{DataFile, Series, checksum};
+use relive_spool::Bytes;
 use std::collections::BTreeSet;
-use std::fs::{self, File};
+use std::fs;
 use std::path::{Path, PathBuf};
 
 /// Turns an empty file into `None`: any process but the first may have been killed before its first chunk.
@@ -26,7 +28,7 @@ pub(super) fn open_file(path: &Path, process: u32) -> Result<DataFile, ReadError
 
 pub(super) fn open_listed(folder: &Path, entry: &FileEntry) -> Result<DataFile, ReadError> {
     let path = folder.join(format!("p{:05}.trace", entry.process));
-    let found = fs::metadata(&path).map_err(|error| ReadError::io(&path, error))?.len();
+    let found = Contents::open(&path).map_err(|error| ReadError::io(&path, error))?.bytes();
     if found < entry.bytes {
         return Err(ReadError::new(&path, Some(found), Problem::Truncated));
     }
@@ -45,7 +47,7 @@ pub(super) fn open_listed(folder: &Path, entry: &FileEntry) -> Result<DataFile, 
                 Problem::NotATrace | Problem::Newer { .. } | Problem::Unreleased { .. } | Problem::Empty
             ) =>
         {
-            let bytes = File::open(&path).and_then(checksum).map_err(|error| ReadError::io(&path, error))?;
+            let bytes = Contents::open(&path).and_then(checksum).map_err(|error| ReadError::io(&path, error))?;
             Err(if same(bytes) { error } else { corrupt() })
         }
         Err(error) => Err(error),
@@ -55,18 +57,26 @@ pub(super) fn open_listed(folder: &Path, entry: &FileEntry) -> Result<DataFile, 
 /// Verifies the length and checksum of an inputs file.
 pub(super) fn check_inputs(folder: &Path, entry: &FileEntry) -> Result<(), ReadError> {
     let path = folder.join(inputs_name(entry.process));
-    let found = fs::metadata(&path).map_err(|error| ReadError::io(&path, error))?.len();
+    let found = Contents::open(&path).map_err(|error| ReadError::io(&path, error))?.bytes();
     if found < entry.bytes {
         return Err(ReadError::new(&path, Some(found), Problem::Truncated));
     }
     if found > entry.bytes {
         return Err(ReadError::new(&path, None, Fault::Length { expected: entry.bytes, found }.into()));
     }
-    let sum = File::open(&path).and_then(checksum).map_err(|error| ReadError::io(&path, error))?;
+    let sum = Contents::open(&path).and_then(checksum).map_err(|error| ReadError::io(&path, error))?;
     if FileEntry::new(entry.process, found, sum) != *entry {
         return Err(ReadError::new(&path, None, Fault::Checksum.into()));
     }
     Ok(())
+}
+
+pub(super) fn expand_inputs(folder: &Path, process: u32) -> Result<Bytes, ReadError> {
+    let path = folder.join(inputs_name(process));
+    if !compressed::path_of(&path).exists() {
+        return Ok(Bytes::EMPTY);
+    }
+    Contents::open(&path).and_then(Contents::expand).map_err(|error| ReadError::io(&path, error))
 }
 
 /// The name of a process's inputs file in the trace folder.

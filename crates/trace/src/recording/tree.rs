@@ -60,10 +60,11 @@ fn adopt(
 
 /// Checks that each child's start clock is the timestamp of one of its parent's events.
 fn check_births(threads: &[Option<ThreadStream>], parent: &ThreadStream, children: &[u32]) -> Result<(), Fault> {
-    let times = parent.index();
+    let index = parent.index();
+    let mut times = index.cursor();
     for &child in children {
         let Some(child) = threads.get(child as usize).and_then(Option::as_ref) else { continue };
-        if !is_phantom(child) && !times.has_time(child.start_clock) {
+        if !is_phantom(child) && child.restored_at().is_none() && !times.has_time(child.start_clock) {
             return Err(fault(child));
         }
     }

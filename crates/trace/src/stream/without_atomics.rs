@@ -10,7 +10,7 @@ const FUTEX: u16 = 202;
 /// The new stream so far.
 #[derive(Default)]
 struct Rewrite {
-    stream: Vec<u8>,
+    stream: relive_spool::Writer,
     /// The number of old events that have been passed, and the number at which the present atomic ones end.
     passed: u64,
     atomic_until: u64,
@@ -25,8 +25,8 @@ struct Rewrite {
 
 impl Rewrite {
     fn put(&mut self, record: Record, payload: &[u8]) {
-        self.stream.extend_from_slice(encode(self.kept - self.stored, record).as_bytes());
-        self.stream.extend_from_slice(payload);
+        self.stream.push(encode(self.kept - self.stored, record).as_bytes());
+        self.stream.push(payload);
         self.stored = self.kept + u64::from(matches!(record, Record::ClockJump { .. }));
     }
 
@@ -88,7 +88,7 @@ impl ThreadStream {
         new.pass_until(self.events);
         self.clock -= new.extra;
         self.events = new.kept;
-        self.stream = new.stream;
+        self.stream = new.stream.finish();
     }
 }
 
@@ -109,6 +109,8 @@ mod tests {
             (2, call(1)),
             (0, Record::Atomics { count: 9 }),
         ];
+        let stream: Vec<u8> =
+            records.into_iter().flat_map(|(steps, record)| encode(steps, record).as_bytes().to_vec()).collect();
         let mut thread = ThreadStream {
             index: 0,
             parent: None,
@@ -119,9 +121,10 @@ mod tests {
             hash: 0,
             finished: false,
             chunks: 1,
-            stream: records.into_iter().flat_map(|(steps, record)| encode(steps, record).as_bytes().to_vec()).collect(),
+            calls: 2,
+            stream: stream.into(),
             mpi: None,
-            schedule: Vec::new(),
+            schedule: Vec::new().into(),
         };
         assert!(thread.marks_atomics());
         thread.drop_atomics();

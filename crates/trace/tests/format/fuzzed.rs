@@ -181,7 +181,7 @@ pub(crate) fn schedule(input: &[u8]) {
         assert_eq!(schedule::Entries::new(&bytes[..size]).collect::<Vec<_>>(), [entry]);
     }
     let decoded = input.len() - entries.remaining();
-    assert!(schedule::first_fault(input).map_or(decoded == input.len(), |offset| offset <= decoded));
+    assert!(schedule::first_fault(input, |_, _| ()).map_or(decoded == input.len(), |offset| offset <= decoded));
 }
 
 /// The evaluation of a breakpoint's condition ends, and reads at most a word at a time.

@@ -32,8 +32,8 @@ fn every_table_and_stream_is_at_its_offset() {
         let thread = read_plan_thread(&plan[at..]).unwrap();
         let recorded = recording.thread(index).unwrap();
         let part = |offset: u64, length: u64| &plan[offset as usize..][..length as usize];
-        assert_eq!(part(thread.stream_offset, thread.stream_len), recorded.stream);
-        assert_eq!(part(thread.derived_offset, thread.derived_len), order.waits(index));
+        assert_eq!(part(thread.stream_offset, thread.stream_len), &recorded.stream[..]);
+        assert_eq!(part(thread.derived_offset, thread.derived_len), &order.waits(index)[..]);
         assert_eq!(part(thread.sources_offset, thread.sources_len), sources[index as usize]);
         let children: Vec<u8> = recording.children(index).iter().flat_map(|child| child.to_le_bytes()).collect();
         assert_eq!(part(thread.children_offset, thread.children_count * 4), children);

@@ -7,7 +7,7 @@ use relive_trace::stream::ThreadStream;
 /// The lines for the entries that lie within the recording. An entry without a position has that of the one before.
 pub(super) fn lines(thread: &ThreadStream) -> impl Iterator<Item = Line> + '_ {
     let index = (!thread.schedule.is_empty()).then(|| thread.index());
-    let mut event = 0;
+    let mut event = thread.restored_at().unwrap_or(0);
     thread.schedule().map_while(move |entry| {
         event = entry.position().map_or(event, |at| at.events);
         let clock = event.checked_sub(1).map_or(Some(thread.start_clock), |last| index.as_ref()?.time(last))?;
@@ -30,6 +30,7 @@ fn describe(entry: Entry) -> (RecordKind, Fields) {
             };
             (RecordKind::Resume, vec![("ticket", ticket.into()), ("shared", is_shared.into()), ("after", after.into())])
         }
+        Entry::Mark(mark) => (RecordKind::Mark, vec![("microseconds", mark.time.into())]),
         Entry::Wait(at) => (RecordKind::Block, place(at)),
         Entry::Preempt(at, ip) => (RecordKind::Preempt, before(at, ip)),
         Entry::Signal(at, ip, number) => {

@@ -28,7 +28,7 @@ pub(super) fn run(options: &RecordArgs) -> Result<Option<u8>> {
         let is_of_job =
             |folder: PathBuf| Manifest::read(&folder).is_ok_and(|it| it.mpi.is_some_and(|it| it.job == member.job));
         if options.level == Level::Syscall {
-            bail!("record the rank: the syscall level does not work for MPI; leave out --level");
+            bail!("record the rank: the syscall level does not work for MPI; leave out --level and --keep-last");
         }
         let has_rank =
             |folder: &Path| job::ranks_in(folder).into_iter().any(|rank| is_of_job(job::rank_folder(folder, rank)));
@@ -44,7 +44,7 @@ pub(super) fn run(options: &RecordArgs) -> Result<Option<u8>> {
     let program = Program::find_any(&options.program).map_err(with_exit_code)?;
     if let Some(launcher) = Launcher::of(&program)? {
         if options.level == Level::Syscall {
-            bail!("record the job: the syscall level does not work for MPI; leave out --level");
+            bail!("record the job: the syscall level does not work for MPI; leave out --level and --keep-last");
         }
         return record_with_launcher(launcher, options).map(Some);
     }

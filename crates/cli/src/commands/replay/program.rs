@@ -53,20 +53,18 @@ pub(super) fn replay_and_check(folder: &Path, options: &ReplayArgs) -> Result<(u
     // A race is named by the numbers of its events.
     let replayer = if options.at_race.is_none() { replayer.as_last_matched() } else { replayer };
     if !options.quiet {
-        missing::report_outdated(&replayer, !options.allow_rebuilt);
-        if replayer.recording().has_dropped_schedules() {
-            message::say(
-                "replaying the serial trace at the sync level, without its context switches; atomics and data races \
-                 may turn out differently",
-            );
-        }
+        report_differences(&replayer, options);
     }
+    let is_debugged = options.gdb || options.serve.is_some();
     let chosen = options.process.as_ref().map(|choice| process::resolve(choice, replayer.recording(), folder));
     let replayer = match chosen.transpose()? {
+        // Only a process that runs on its own can skip to its last snapshot.
+        None if is_debugged && !replayer.recording().snapshots().is_empty() => replayer.debugging(0)?,
         None => replayer,
-        Some(number) if options.gdb || options.serve.is_some() => replayer.debugging(number)?,
+        Some(number) if is_debugged => replayer.debugging(number)?,
         Some(number) => replayer.only(number)?,
     };
+    let replayer = if options.quiet { replayer } else { replayer.showing_progress(message::status) };
     let replayer = if options.dbi { replayer.translated() } else { replayer };
     let replayer = if options.serial { replayer.driven()? } else { replayer };
     if let Some(name) = &options.at_race {
@@ -95,6 +93,18 @@ pub(super) fn replay_and_check(folder: &Path, options: &ReplayArgs) -> Result<(u
             Ok((status, matches_recording(&ending)))
         }
         Some(count) => repeat(&replayer, options, count),
+    }
+}
+
+/// Says in which ways the replay will not be the recorded run.
+fn report_differences(replayer: &Replayer, options: &ReplayArgs) {
+    missing::report_dropped(replayer.folder(), "is not replayed");
+    missing::report_outdated(replayer, !options.allow_rebuilt);
+    if replayer.recording().has_dropped_schedules() {
+        message::say(
+            "replaying the serial trace at the sync level, without its context switches; atomics and data races \
+                 may turn out differently",
+        );
     }
 }
 

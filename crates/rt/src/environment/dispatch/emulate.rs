@@ -119,7 +119,12 @@ pub(crate) unsafe fn emulate(
     arguments: &[usize; 6],
     outputs: &[Output],
 ) -> isize {
-    let before = relive_calls::before(outputs, arguments, &Program);
+    let mut before = relive_calls::before(outputs, arguments, &Program);
+    if schedule::restoring::is_on() {
+        before = thread.serial.call_sizes.get();
+    } else if control::takes_snapshots() {
+        thread.serial.call_sizes.set(before);
+    }
     let is_anchor = thread.serial.is_on() && !replayed::reads_clock(number) && !new_thread::may_skip(thread, number);
     let stack_limit = main_stack::requested_limit(number, arguments);
     let result = if control::mode() == Mode::Record {

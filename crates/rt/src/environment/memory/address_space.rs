@@ -107,7 +107,7 @@ pub(crate) struct AddressSpace {
     high: Area,
     wide: Area,
     low: Area,
-    end_of_data: Break,
+    pub(super) end_of_data: Break,
     /// Whether anything has asked for the break.
     is_break_known: bool,
     /// The attached System V segments.

@@ -91,6 +91,7 @@ fn wrote(thread: &Thread, number: usize, arguments: &[usize; 6], bytes: usize) -
 
 /// Records the contents of `range`, up to the end of its file. The caller holds the address-space lock.
 pub(super) fn record_range(thread: &Thread, range: Range<usize>) {
+    super::sources::has_changed(&range);
     let end = readable_end(&range);
     for start in (range.start..end).step_by(RECORD_BYTES_MAX) {
         // SAFETY: the range was just found readable, and the lock keeps other threads from unmapping it.

@@ -33,7 +33,7 @@ pub(super) fn start(limit: usize) {
     }
 }
 
-fn real_limits() -> [usize; 2] {
+pub(super) fn real_limits() -> [usize; 2] {
     let mut limits = [0; 2];
     // SAFETY: without a new limit only the old one, two words, is written.
     unsafe { syscall6(PRLIMIT64, 0, RLIMIT_STACK, 0, limits.as_mut_ptr().addr(), 0, 0) };

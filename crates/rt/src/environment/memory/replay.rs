@@ -3,6 +3,7 @@
 //! None of the program's descriptors is real in replay, so a mapped file's contents come from the trace.
 
 use super::shared_files::{self, SHARED};
+use super::sources::{self, Source};
 use super::{
     IDENTITY_BYTES, Identity, SPACE, as_anonymous, flags_for_recorded_address, map_at, mapped_code, mapped_empty,
     pieces, replaced, saved_data,
@@ -27,7 +28,7 @@ use relive_trace::opened::NAMED;
 use relive_trace::record::GROWN;
 
 /// A mapped file may be larger than the memory.
-const MAP_NORESERVE: usize = 0x4000;
+pub(super) const MAP_NORESERVE: usize = 0x4000;
 
 /// Replays `mmap`, `munmap`, `mremap` or `brk`.
 ///
@@ -37,6 +38,7 @@ pub(super) unsafe fn replay(number: usize, arguments: &[usize; 6]) -> isize {
     let taken = replayed::take(number);
     replay::enter(Kind::LibcCall, 0);
     let mut space = replay::after_last_holder(|| SPACE.lock_unordered());
+    sources::follow(number, arguments, taken.result);
     if number == MMAP && is_shared_file(arguments, &taken) {
         replay::leave(Kind::LibcCall, &[internal(Internal::Memory)], false);
         replay::enter(Kind::LibcCall, 0);
@@ -194,13 +196,19 @@ unsafe fn replay_named(arguments: &[usize; 6], address: usize, mut filler: Fille
         let length_of_path = filler.left().min(PATH_MAX);
         filler.fill(path.as_mut_ptr().addr(), length_of_path);
         filler.finish(MMAP);
-        let Some(fd) = packed::open_binary(&path[..=length_of_path], recorded) else {
-            let name = core::str::from_utf8(&path[..length_of_path]).unwrap_or("a library");
-            log::line(format_args!("{name} is not the file that was mapped in the recording; restore it"));
-            replayed::diverge(MMAP);
-        };
+        let fd = open_binary(&path[..=length_of_path], recorded);
+        sources::add(address, length, || Source::Binary(recorded, path[..length_of_path].into()));
         map_at(address, length, protection, flags_for_recorded_address(flags), fd as usize, offset);
         mapped_code(arguments, address as isize, fd);
         syscall::close(fd);
     }
+}
+
+/// Opens the program or library that the recording mapped from the NUL-terminated `path`, or reports a divergence.
+pub(super) fn open_binary(path: &[u8], recorded: Identity) -> u32 {
+    packed::open_binary(path, recorded).unwrap_or_else(|| {
+        let name = core::str::from_utf8(&path[..path.len() - 1]).unwrap_or("a library");
+        log::line(format_args!("{name} is not the file that was mapped in the recording; restore it"));
+        replayed::diverge(MMAP)
+    })
 }

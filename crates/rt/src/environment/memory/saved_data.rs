@@ -92,6 +92,15 @@ pub(super) unsafe fn fill(address: usize, length: usize, offset: usize, filler: 
     let mut reference: Reference = [0; 4];
     // SAFETY: the destination is a local array of this size.
     unsafe { filler.fill(reference.as_mut_ptr().addr(), size_of::<Reference>()) };
+    // SAFETY: guaranteed by the caller.
+    unsafe { fill_from(reference, address, length, offset) };
+}
+
+/// Like [`fill`], from the copy that `reference` names.
+///
+/// # Safety
+/// As for [`fill`].
+pub(super) unsafe fn fill_from(reference: Reference, address: usize, length: usize, offset: usize) {
     let length = if control::format_is_at_least(WHOLE_PAGES_SINCE) { length.next_multiple_of(PAGE) } else { length };
     let held = (reference[1] as usize).saturating_sub(offset).min(length);
     // SAFETY: guaranteed by the caller.

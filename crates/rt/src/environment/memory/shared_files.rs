@@ -82,7 +82,7 @@ fn clock(identity: [u64; 2]) -> &'static ObjectClock {
 
 /// The key of a slot: the identity hashed into one word, so that a slot is claimed atomically. A process that is killed
 /// leaves no half-claimed slot, and a file never gets two slots.
-fn key(identity: [u64; 2]) -> u64 {
+pub(super) fn key(identity: [u64; 2]) -> u64 {
     identity.into_iter().fold(0, syscall::combine_key)
 }
 
@@ -94,11 +94,15 @@ fn find(identity: [u64; 2]) -> Option<(usize, &'static SharedFile)> {
 
 /// Finds or claims the slot of a file. The flag is `true` for a new slot. Returns `None` if all slots are taken.
 pub(crate) fn claim_slot(identity: [u64; 2]) -> Option<(usize, &'static SharedFile, bool)> {
-    let key = key(identity);
+    claim_key(key(identity), identity[1])
+}
+
+/// Like [`claim_slot`], for the file with this [`key`] and inode.
+pub(super) fn claim_key(key: u64, inode: u64) -> Option<(usize, &'static SharedFile, bool)> {
     for (index, file) in control::control_block().files.iter().enumerate() {
         let taken = file.key.compare_exchange(0, key, Ordering::AcqRel, Ordering::Acquire);
         if taken.is_ok() {
-            file.inode.store(identity[1], Ordering::Release);
+            file.inode.store(inode, Ordering::Release);
         }
         if taken.is_ok() || taken == Err(key) {
             return Some((index, file, taken.is_ok()));
@@ -212,7 +216,7 @@ pub(crate) unsafe fn move_to_pool(address: usize, length: usize, protection: usi
 }
 
 /// Maps `length` bytes of the slot `index`, from `offset` on, among the runtime's memory.
-fn map_pool(index: usize, offset: u64, length: usize) -> Option<usize> {
+pub(super) fn map_pool(index: usize, offset: u64, length: usize) -> Option<usize> {
     let pool = u32::try_from(syscall::open(crate::state::path::Path::pool().as_bytes(), syscall::O_RDWR)).ok()?;
     let mapped = syscall::mmap(length, syscall::MAP_SHARED, pool as i32, index as u64 * SLOT_BYTES + offset);
     syscall::close(pool);
@@ -233,29 +237,48 @@ fn while_busy(file: &SharedFile, work: impl FnOnce()) {
 /// # Safety
 /// The mapping at `address` must exist and be writable.
 unsafe fn fill_pieces(address: usize, mapped: &Range<u64>, (index, file): (usize, &SharedFile), filler: &mut Filler) {
+    fill_once(mapped, (index, file), |unfilled| {
+        while let Some(piece) = pieces::next(filler, (mapped.end - mapped.start) as usize) {
+            let piece = mapped.start + piece.start as u64..mapped.start + piece.end as u64;
+            let mut done = piece.start;
+            unfilled.each_in(&piece, |part| {
+                filler.skip((part.start - done) as usize);
+                // SAFETY: the part lies in the mapping, which the caller guarantees to be writable.
+                unsafe {
+                    filler.fill(address + (part.start - mapped.start) as usize, (part.end - part.start) as usize);
+                }
+                done = part.end;
+            });
+        }
+    });
+}
+
+/// The parts of a slot that no mapping has filled in.
+pub(super) struct Unfilled {
+    gaps: Option<Gaps>,
+    from: u64,
+}
+
+impl Unfilled {
+    /// Calls `visit` with those in `range`, in ascending order. The last one ends with the range, and may be empty.
+    pub(super) fn each_in(&mut self, range: &Range<u64>, mut visit: impl FnMut(Range<u64>)) {
+        if let Some(gaps) = &mut self.gaps {
+            gaps.each_in(range, &mut visit);
+        }
+        visit(self.from.clamp(range.start, range.end)..range.end);
+    }
+}
+
+/// Lets `fill` write to the offsets `mapped` of a slot, which count as filled from then on.
+pub(super) fn fill_once(mapped: &Range<u64>, (index, file): (usize, &SharedFile), fill: impl FnOnce(&mut Unfilled)) {
     if mapped.is_empty() {
         return;
     }
     while_busy(file, || {
         let filled = file.filled_until.fetch_max(mapped.end, Ordering::AcqRel);
-        let mut gaps = Gaps::of(index, filled < mapped.start);
-        while let Some(piece) = pieces::next(filler, (mapped.end - mapped.start) as usize) {
-            let piece = mapped.start + piece.start as u64..mapped.start + piece.end as u64;
-            let mut done = piece.start;
-            let mut fill = |part: Range<u64>| {
-                filler.skip((part.start - done) as usize);
-                // SAFETY: guaranteed by the caller; the part lies in a piece, and that in the mapping.
-                unsafe {
-                    filler.fill(address + (part.start - mapped.start) as usize, (part.end - part.start) as usize);
-                }
-                done = part.end;
-            };
-            if let Some(gaps) = &mut gaps {
-                gaps.each_in(&piece, &mut fill);
-            }
-            fill(filled.clamp(piece.start, piece.end)..piece.end);
-        }
-        match &mut gaps {
+        let mut unfilled = Unfilled { gaps: Gaps::of(index, filled < mapped.start), from: filled };
+        fill(&mut unfilled);
+        match &mut unfilled.gaps {
             Some(gaps) if filled < mapped.start => gaps.push(filled..mapped.start),
             Some(gaps) => gaps.remove(mapped),
             None => {}

@@ -46,8 +46,12 @@ impl Attached {
         Self { ranges: [(0, 0); ATTACHED_MAX], count: 0 }
     }
 
+    pub(super) fn all(&self) -> impl Iterator<Item = core::ops::Range<usize>> {
+        self.ranges[..self.count].iter().map(|&(start, bytes)| start..start + bytes)
+    }
+
     /// Returns `false` if the table is full.
-    fn add(&mut self, address: usize, bytes: usize) -> bool {
+    pub(super) fn add(&mut self, address: usize, bytes: usize) -> bool {
         // The new attachment has replaced any earlier one at this address.
         self.take(address);
         if self.count == ATTACHED_MAX {
@@ -140,7 +144,7 @@ unsafe fn attach(thread: &Thread, arguments: &[usize; 6]) -> isize {
     }
 }
 
-fn identity(id: usize) -> [u64; 2] {
+pub(super) fn identity(id: usize) -> [u64; 2] {
     [DEVICE, id as u32 as u64 + 1]
 }
 

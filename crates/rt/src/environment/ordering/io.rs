@@ -16,6 +16,7 @@ use super::{futex, ordered_lock};
 use crate::environment::output::fd_table;
 use crate::gate::kernel_clock;
 use crate::gate::operation::{Action, are_accesses_wanted};
+use crate::gate::schedule::restoring;
 use crate::state::control::{self, Mode};
 use crate::state::object_clock::{IoTarget, SyncDirection, clock_of_files, clocks_of_signals};
 use crate::state::{shared_mappings, thread};
@@ -318,7 +319,9 @@ pub(crate) fn around_instruction(
     if !sync.synchronises() {
         return call();
     }
-    sync.begins(arguments, pc);
+    if !restoring::is_on() {
+        sync.begins(arguments, pc);
+    }
     let result = call();
     if let Some(result) = result {
         sync.ended(result, pc);

@@ -8,6 +8,7 @@
 
 use super::ordered_lock;
 use crate::gate::kernel_clock;
+use crate::gate::schedule::restoring;
 use crate::state::object_clock::{self, ObjectClock, SyncDirection};
 use core::sync::atomic::{AtomicU64, Ordering};
 use relive_calls::{Call, Order};
@@ -49,7 +50,9 @@ pub(crate) fn in_order(row: &Call, number: usize, arguments: &[usize; 6], call: 
     let Some(kind) = kind_of(row) else { return call() };
     let id = if matches!(kind, IpcKind::PosixQueue) { 0 } else { arguments[0] };
     let cell = cell(kind, id);
-    ordered_lock::event(cell, SyncDirection::Release, 0);
+    if !restoring::is_on() {
+        ordered_lock::event(cell, SyncDirection::Release, 0);
+    }
     let result = call();
     // The call may have been unblocked by the exit of a process (`SEM_UNDO`).
     kernel_clock::may_have_waited();
@@ -81,7 +84,13 @@ fn takes_with_undo(number: usize, arguments: &[usize; 6]) -> bool {
     matches!(number, SEMOP | SEMTIMEDOP) && (0..count).any(|index| unsafe { flags(index).read() } & SEM_UNDO != 0)
 }
 
-fn remember(id: usize) {
+/// The ids of those sets.
+pub(crate) fn undo_sets() -> impl Iterator<Item = u32> {
+    UNDO_SETS.iter().filter_map(|slot| slot.load(Ordering::Acquire).checked_sub(1)).map(|id| id as u32)
+}
+
+/// Adds one.
+pub(crate) fn remember(id: usize) {
     let entry = u64::from(id as u32) + 1;
     for slot in &UNDO_SETS {
         let found = slot.compare_exchange(0, entry, Ordering::AcqRel, Ordering::Acquire);

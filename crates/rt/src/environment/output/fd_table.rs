@@ -10,7 +10,7 @@ use relive_sys::linux::syscall;
 use relive_sys::linux::syscall::number::{CLOSE, CLOSE_RANGE, DUP, DUP2, DUP3, FCNTL, PIDFD_OPEN, SIGNALFD, SIGNALFD4};
 
 /// Only descriptors below this number are tracked. Output written to a higher one is not echoed.
-const TRACKED_MAX: usize = 4096;
+pub(crate) const TRACKED_MAX: usize = 4096;
 
 /// For each descriptor, the launcher's descriptor (1 or 2) that echoes writes to it, or 0.
 static ECHO_TARGETS: [AtomicU8; TRACKED_MAX] = [const { AtomicU8::new(0) }; TRACKED_MAX];

@@ -2,7 +2,7 @@
 //!
 //! No event orders two processes that write to one terminal. So each write gets an output sequence number, from a word
 //! in the control block that also identifies the last writer. The number is recorded, after the write's record, only
-//! when the writer changes: a process that is the only writer has one such record.
+//! when the writer changes: a process that is the only writer has one such record. A trace that can be cut has them all.
 //!
 //! Replay echoes a write once all writes with smaller numbers have been echoed. This cannot deadlock: a new writer
 //! joins the previous writer's clock, so anything that the previous writer still waits for precedes the new writer's
@@ -30,7 +30,7 @@ pub(super) fn wrote(thread: &Thread) {
     let own = u64::from(thread.index.get()) + 1;
     let mut seen = control.last_output.load(Ordering::Acquire);
     loop {
-        let follows = seen >> OUTPUT_COUNT_BITS != own;
+        let follows = seen >> OUTPUT_COUNT_BITS != own || control::logs_marks();
         if follows {
             // The previous writer published its clock before it updated the word.
             thread.join_clock(control.output_clock.load(Ordering::Acquire));
@@ -57,7 +57,8 @@ pub(super) fn wrote(thread: &Thread) {
 /// The sequence number that the thread's next write will record, if the last write was another thread's.
 pub(super) fn next_number(thread: &Thread) -> Option<u64> {
     let last = control::control_block().last_output.load(Ordering::Acquire);
-    (last >> OUTPUT_COUNT_BITS != u64::from(thread.index.get()) + 1).then_some(last & ((1 << OUTPUT_COUNT_BITS) - 1))
+    (last >> OUTPUT_COUNT_BITS != u64::from(thread.index.get()) + 1 || control::logs_marks())
+        .then_some(last & ((1 << OUTPUT_COUNT_BITS) - 1))
 }
 
 /// Waits until all writes before the calling thread's current one have been echoed. Returns its sequence number.

@@ -4,6 +4,7 @@
 //! several cursors.
 
 use super::syscalls;
+use crate::state::control::plan;
 use core::cell::Cell;
 use relive_order::Kind;
 use relive_trace::record::{Decoder, Record};
@@ -57,6 +58,18 @@ impl Cursor {
         cursor
     }
 
+    /// Goes on with the `rest` of the stream, whose first steps count from the event number `stored`.
+    pub(super) fn seek(&self, rest: &'static [u8], stored: u64) {
+        self.decoder.set(Decoder::new(rest));
+        self.reached.set(stored);
+        self.advance();
+    }
+
+    /// The number of bytes that follow the current record, if there is one.
+    pub(super) fn bytes_after(&self) -> Option<usize> {
+        self.ahead.get().map(|_| self.decoder.get().remaining())
+    }
+
     /// The current record, if it is at event number `event`.
     #[inline]
     pub fn at(&self, event: u64) -> Option<Record> {
@@ -103,7 +116,7 @@ impl Cursor {
         loop {
             let mut decoder = self.decoder.get();
             let next = decoder.next_record();
-            self.decoder.set(decoder);
+            plan::passed(self.decoder.replace(decoder).rest().as_ptr()..decoder.rest().as_ptr());
             match next {
                 Ok(None) => return,
                 Err(_) => {

@@ -131,6 +131,14 @@ pub(super) fn now() -> u64 {
     runner().map_or(0, clock)
 }
 
+/// Sets the clock at the start of a run.
+pub(super) fn set_clock(now: u64) {
+    let Some(runner) = runner() else { return };
+    CLOCK_OFFSET.store(now.wrapping_sub(runner.ticks()), Relaxed);
+    RUN_START.store(now, Relaxed);
+    plan(runner);
+}
+
 /// Called in a thread whose run begins.
 pub(super) fn run_begins(thread: &Thread, progress: &'static Progress) {
     let Some(previous) = runner() else { return };
@@ -301,7 +309,8 @@ fn plan(runner: &Progress) -> Pace {
 pub(super) fn stop(runner: &Progress, context: &mut Context, schedule: impl FnOnce(&mut Context) -> Pace) -> Pace {
     let (ip, before) = (context.ip, clock(runner));
     libc_ids::await_rest();
-    if !is_starting_up(context)
+    if !super::restoring::is_on()
+        && !is_starting_up(context)
         && let Some(diverted) = arrive(Moment { clock: before, ip }, context, true)
     {
         return divert(runner, context, diverted);
@@ -353,7 +362,7 @@ fn is_starting_up(context: &Context) -> bool {
     }
     CALL.store(stack, Relaxed);
     // SAFETY: the stack pointer of the only thread is valid, and the thread is at its first instruction in a function.
-    own_code().contains(&unsafe { (stack as *const usize).read() })
+    !level::is_syscall_level() && own_code().contains(&unsafe { (stack as *const usize).read() })
 }
 
 /// Halts at the moment `at` if the request says so. Unless the thread `has_moved`, it has only been resumed there.

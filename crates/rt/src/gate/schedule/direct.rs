@@ -29,6 +29,7 @@ pub(crate) fn vectors_address() -> u64 {
 
 /// Brings the first thread of an image under the scheduler.
 pub(crate) fn image_begins(thread: &Thread) {
+    super::marks::inherit(thread);
     starting::begin_at_first_instruction(thread, false);
 }
 

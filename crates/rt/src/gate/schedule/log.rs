@@ -22,6 +22,12 @@ pub(super) struct Log {
 
 impl Log {
     pub(super) const EMPTY: Self = Self { chunk: Cell::new(null_mut()), chunks: Cell::new(0), last: Cell::new(0) };
+
+    /// Makes the next entry the first of a new data file.
+    pub(super) fn restart(&self) {
+        self.chunk.set(null_mut());
+        self.chunks.set(0);
+    }
 }
 
 /// Appends an entry, unless the thread's recording has stopped.

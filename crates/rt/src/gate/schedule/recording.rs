@@ -3,7 +3,7 @@
 //! Apart from the two requests, everything here runs natively in a hook of the translator.
 
 use super::queue::{self, Locked, Poll, Queue};
-use super::{code, debugger, direct, driven, holds, leaving, log, policy, position, script};
+use super::{code, debugger, direct, driven, holds, leaving, log, marks, policy, position, script};
 use crate::gate::signals::positioned;
 use crate::state::cell::OnlyCells;
 use crate::state::invariant::{self, Invariant};
@@ -157,7 +157,7 @@ pub(super) fn charge_syscall(thread: &Thread) {
     thread.serial.recording.charge(TICKS_PER_SYSCALL);
     set_budget(thread);
     // Each call renews the budget, so a loop of calls would never reach the next check.
-    if thread.serial.recording.delays_woken_thread(thread.serial.progress().ticks()) {
+    if thread.serial.recording.delays_woken_thread(thread.serial.progress().ticks()) || marks::is_due() {
         request_stop(thread);
     }
 }
@@ -178,6 +178,7 @@ pub(super) fn suspend(thread: &Thread, entry: Entry, state: queue::State, prepar
 
 /// Like [`suspend`], without an entry.
 pub(super) fn end_run(thread: &Thread, state: queue::State, prepare: impl FnOnce(&mut Locked)) {
+    marks::run_ends(thread);
     if holds::is_on() {
         holds::stalls::run_ends(thread);
     }
@@ -254,6 +255,7 @@ pub(super) fn resume(thread: &Thread, wake: Wake) {
     if let Some(last) = state.last_run.replace(Some(Run { ticket, is_shared })) {
         invariant::check(last.is_shared != is_shared || last.ticket < ticket, Invariant::TicketsGrow);
     }
+    marks::before_run(thread);
     log::append(thread, Entry::Resume { ticket, is_shared, wake });
     domain.ticket.store(ticket + 1, Relaxed);
     // Timestamp order then agrees with the order of the runs, so a replay never waits for an event of a later run.
@@ -279,7 +281,7 @@ pub(super) fn continue_or_resume(thread: &Thread, deadline: Option<Deadline>) {
     await_run(thread, deadline);
     let state = &thread.serial.recording;
     let last = Run { ticket: queue::domain().ticket.load(Relaxed).wrapping_sub(1), is_shared: queue::is_shared() };
-    if state.is_logged.get() && state.last_run.get() == Some(last) && !leaving::has_left() {
+    if state.is_logged.get() && state.last_run.get() == Some(last) && !leaving::has_left() && !marks::is_due() {
         queue::await_exit(&queue::domain().exiting);
         log::retract(&thread.serial.recording.log);
     } else {
@@ -355,6 +357,8 @@ pub(super) fn stop(thread: &Thread, context: &mut Context, cause: Cause) -> Pace
         if cause == Cause::Point { decide_at_point(thread, context) } else { decide_when_due(thread, context) };
     if is_scripted || is_spinning {
         decision = Decision::Yield;
+    } else if decision == Decision::Continue && cause == Cause::Due && marks::is_due() {
+        decision = Decision::Offer;
     }
     let must_go_on =
         || code::is_in_libc_retry_loop(ip as usize) || thread.finished.get() && code::may_hold_exit_lock(ip as usize);
@@ -367,7 +371,9 @@ pub(super) fn stop(thread: &Thread, context: &mut Context, cause: Cause) -> Pace
         if is_scripted || !is_spinning {
             script::preempts(thread, ip);
         }
+        let run = state.last_run.get();
         switch(thread, decision, Entry::Preempt(position(thread), ip));
+        marks::count((state.last_run.get() != run).into());
     }
     if !thread.serial.recording.is_unrepeatable.get()
         && let Some(signal) = positioned::take(thread)

@@ -5,7 +5,7 @@
 //! call record, and the first tick after the operation.
 
 use super::futex::{self, Wait};
-use super::{Serial, debugger, direct, driven, inspection, is_anchor, natively, position, queue};
+use super::{Serial, debugger, direct, driven, inspection, is_anchor, marks, natively, position, queue, restoring};
 use crate::gate::operation::Action;
 use crate::gate::signals::positioned;
 use crate::gate::{divergence, replay};
@@ -16,7 +16,7 @@ use crate::state::thread::Thread;
 use crate::state::{control, log};
 use core::cell::Cell;
 use core::sync::atomic::Ordering::{Acquire, Relaxed, Release, SeqCst};
-use core::sync::atomic::{AtomicU32, AtomicU64};
+
 use relive_dbi::{Context, Gpr, Pace, SyscallAction};
 use relive_order::Kind;
 use relive_sys::interpose::runtime_stack;
@@ -25,7 +25,7 @@ use relive_sys::linux::signal::Info;
 use relive_trace::control::scheduler::{BELLS, Turn};
 use relive_trace::control::{cause, turn};
 use relive_trace::layout::end;
-use relive_trace::schedule::{Entries, Entry, Wake};
+use relive_trace::schedule::{ENTRY_BYTES_MAX, Entries, Entry, Wake};
 
 /// How often a waiting thread checks that the launcher, and the holder of the shared turn, are alive.
 const POLL_NS: u64 = 20_000_000;
@@ -34,12 +34,7 @@ const LAUNCHER_POLL_NS: u64 = 1_000_000_000;
 const PROGRESS_TICKS: u64 = 1 << 20;
 
 /// The turn of this process while it shares no memory.
-static OWN: Turn = Turn {
-    ticket: AtomicU64::new(0),
-    holder: AtomicU32::new(0),
-    exiting: [const { AtomicU32::new(0) }; 2],
-    bells: [const { AtomicU32::new(0) }; BELLS],
-};
+pub(super) static OWN: Turn = Turn::first();
 
 /// A thread's position in its schedule.
 pub(super) struct State {
@@ -76,13 +71,32 @@ impl State {
         state
     }
 
+    /// The state of a restored thread that has the run `ticket` of `turn`. That run ends with `next`.
+    pub(super) fn restored(next: Entry, rest: Entries<'static>, turn: &'static Turn, ticket: u64) -> Self {
+        Self {
+            next: Cell::new(Some(next)),
+            rest: Cell::new(rest),
+            held: Cell::new(Some(turn)),
+            ticket: Cell::new(ticket),
+            ..Self::NEW
+        }
+    }
+
+    /// The length of the entries that the thread has not followed yet.
+    pub(super) fn bytes_left(&self) -> u64 {
+        let next = self.next.get().map_or(0, |entry| entry.encode(&mut [0; ENTRY_BYTES_MAX]));
+        (next + self.rest.get().remaining()) as u64
+    }
+
     pub(super) fn has_run(&self) -> bool {
         self.held.get().is_some()
     }
 
     fn advance(&self) {
         let mut rest = self.rest.take();
+        let start = rest.rest().as_ptr();
         self.next.set(rest.next());
+        control::plan::passed(start..rest.rest().as_ptr());
         self.rest.set(rest);
     }
 
@@ -179,7 +193,7 @@ pub(crate) fn give_up_run(thread: &Thread) {
 }
 
 /// Waits until `turn` is at `ticket`. Returns `false` if it never will be.
-fn await_ticket(thread: &Thread, turn: &Turn, ticket: u64, is_shared: bool) -> bool {
+pub(super) fn await_ticket(thread: &Thread, turn: &Turn, ticket: u64, is_shared: bool) -> bool {
     let bell = &turn.bells[ticket as usize % BELLS];
     loop {
         let rung = bell.load(SeqCst);
@@ -200,7 +214,10 @@ fn await_ticket(thread: &Thread, turn: &Turn, ticket: u64, is_shared: bool) -> b
 
 /// Waits for the thread's next run and begins it. Returns `None` if the recording has no further one.
 pub(super) fn resume(thread: &Thread) -> Option<Wake> {
-    let Some(Entry::Resume { ticket, is_shared, wake }) = thread.serial.replaying.next.get() else { return None };
+    let state = &thread.serial.replaying;
+    let mark = if let Some(Entry::Mark(mark)) = state.next.get() { Some(mark) } else { None };
+    let next = if mark.is_some() { state.rest.get().next() } else { state.next.get() };
+    let Some(Entry::Resume { ticket, is_shared, wake }) = next else { return None };
     let (turn, slot) = (if is_shared { &control::control_block().scheduler.turn } else { &OWN }, thread.replay.slot());
     let before = slot.state.swap(turn::SUSPENDED, Release);
     if !await_ticket(thread, turn, ticket, is_shared) {
@@ -211,7 +228,12 @@ pub(super) fn resume(thread: &Thread) -> Option<Wake> {
     // The watchdog counts a switch as progress.
     slot.calls.fetch_add(1, Relaxed);
     queue::await_exit(&turn.exiting);
+    restoring::await_others(thread);
     debugger::run_begins(thread, thread.serial.progress());
+    if let Some(mark) = mark {
+        marks::replay(mark);
+        state.advance();
+    }
     thread.serial.run_start.set(thread.serial.progress().ticks());
     debugger::note_ticket(ticket);
     inspection::run_begins(thread, ticket);

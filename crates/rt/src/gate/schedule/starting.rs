@@ -176,6 +176,7 @@ fn begin(thread: &Thread, trigger: Option<u64>, is_shared: bool) {
             return;
         }
         queue::reset(is_shared);
+        super::marks::reset_clock();
         policy::begin();
         let Some(member) = Queue::lock(thread.tid.get()).add_thread(thread.tid.get(), thread.index.get()) else {
             has_run = false;
@@ -222,6 +223,7 @@ pub(super) fn attach(thread: &Thread, progress: &'static Progress) {
     progress.owner.store(core::ptr::from_ref(thread).addr(), Relaxed);
     thread.serial.progress.set(Some(progress));
     thread.serial.base.set(progress.ticks());
+    thread.serial.counted.set(progress.ticks());
 }
 
 fn detach(thread: &Thread) {

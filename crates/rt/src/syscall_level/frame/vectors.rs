@@ -176,12 +176,36 @@ fn restore_resident(set: u32, frame: &[u8]) {
 /// Fills an empty image with the calling thread's state, and returns its size.
 pub(super) fn save(Image(frame): &mut Image) -> usize {
     let set = known() & VECTORS | save_resident(frame);
-    with_saved(|live| {
-        export(set & VECTORS, live, frame);
-        // The address of the last x87 instruction lies in the code cache, and is left out.
-        frame[..5].copy_from_slice(if live[IN_USE] & 1 == 0 { &INITIAL_X87 } else { &live[..5] });
-        put(frame, MXCSR, &[word(live, MXCSR) & 0xFFFF, 0xFFFF]);
-    });
+    with_saved(|live| finish(set, live, frame))
+}
+
+/// Like [`save`], for a snapshot of the thread whose image the translator has saved at `address`. The resident components of
+/// another thread are out of reach.
+///
+/// # Safety
+/// That thread must be between two runs.
+pub(in crate::syscall_level) unsafe fn of_thread(address: u64) -> alloc::vec::Vec<u8> {
+    let mut frame = alloc::vec![0; size_of::<Image>()];
+    // SAFETY: guaranteed by the caller.
+    let live = unsafe { core::slice::from_raw_parts(address as *const u8, AVX_512_END) };
+    let bytes = finish(known() & VECTORS, live, &mut frame);
+    frame.truncate(bytes);
+    frame
+}
+
+/// Gives the calling thread the result of [`of_thread`].
+pub(in crate::syscall_level) fn restore_from(saved: &[u8]) -> Outcome<()> {
+    let mut frame = saved.to_vec();
+    frame.resize(size_of::<Image>(), 0);
+    restore(frame.as_ptr().expose_provenance())
+}
+
+/// Completes a `frame` with the components `set`, and returns its size.
+fn finish(set: u32, live: &[u8], frame: &mut [u8]) -> usize {
+    export(set & VECTORS, live, frame);
+    // The address of the last x87 instruction lies in the code cache, and is left out.
+    frame[..5].copy_from_slice(if live[IN_USE] & 1 == 0 { &INITIAL_X87 } else { &live[..5] });
+    put(frame, MXCSR, &[word(live, MXCSR) & 0xFFFF, 0xFFFF]);
     let bytes = size_with(set);
     put(frame, SOFTWARE, &[MAGIC[0], bytes as u32 + 4, set, 0, bytes as u32]);
     put(frame, IN_USE, &[set]);

@@ -49,7 +49,11 @@ impl Name {
         self.bytes.as_ptr().expose_provenance() as u64
     }
 
-    fn set(&self, name: [u8; THREAD_NAME_BYTES]) {
+    pub(crate) fn get(&self) -> [u8; THREAD_NAME_BYTES] {
+        self.bytes.each_ref().map(|byte| byte.load(Relaxed))
+    }
+
+    pub(crate) fn set(&self, name: [u8; THREAD_NAME_BYTES]) {
         self.bytes.iter().zip(name).for_each(|(byte, new)| byte.store(new, Relaxed));
     }
 }
@@ -61,7 +65,7 @@ pub(super) fn begin(thread: &Thread) {
 
 /// Called in the thread that is about to create `child`.
 pub(super) fn inherit(parent: &Thread, child: &Thread) {
-    child.serial.name.set(parent.serial.name.bytes.each_ref().map(|byte| byte.load(Relaxed)));
+    child.serial.name.set(parent.serial.name.get());
     NEWEST.store(child.index.get(), Relaxed);
 }
 

@@ -74,7 +74,8 @@ pub(in crate::gate::schedule) fn at_call(progress: &Progress, context: &mut Cont
 /// Called before each system call of the program, and after it with its `result`.
 #[inline]
 pub(crate) fn at_syscall(thread: &Thread, number: usize, arguments: &[usize; 6], result: Option<isize>) {
-    if !is_on() && !control::has_flag(flag::DEBUGGER) || thread.vfork.is_running() {
+    let saves_names = control::process_mode() == control::Mode::Replay && control::takes_snapshots();
+    if !is_on() && !control::has_flag(flag::DEBUGGER) && !saves_names || thread.vfork.is_running() {
         return;
     }
     if let Some(result @ 0..) = result {

@@ -1,0 +1,132 @@
+//! What a snapshot has to know about the program's mappings, and `/proc` does not say: where a replay finds their files, and
+//! which advice is in force. The tables stay empty in a session without snapshots.
+
+use super::Identity;
+use super::copies::pages;
+use super::saved_data::Reference;
+use crate::state::control;
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+use core::ops::Range;
+use relive_sys::linux::syscall::number::{MADVISE, MMAP, MREMAP, MUNMAP};
+use relive_sys::sync::lock::Lock;
+
+/// `MADV_DONTFORK` and `MADV_WIPEONFORK`.
+const FORK_ADVICE: [u8; 2] = [10, 18];
+/// With `MADV_GUARD_INSTALL`. The next number takes each of them back.
+const LASTING_ADVICE: [u8; 3] = [FORK_ADVICE[0], FORK_ADVICE[1], 102];
+
+/// Where a replay gets the contents of a mapped file.
+#[derive(Clone)]
+pub(super) enum Source {
+    /// The starter maps it.
+    Start,
+    Binary(Identity, Arc<[u8]>),
+    Saved(Reference),
+    /// The pool, in the slot of the file with this identity.
+    Shared([u64; 2]),
+    /// Only the trace has them.
+    Copy,
+}
+
+/// Values for ranges of addresses.
+struct Table<T>(Vec<(Range<usize>, T)>);
+
+/// Only the holder takes these locks.
+static FILES: Lock<Table<Source>> = Lock::new(Table(Vec::new()));
+static ADVICE: Lock<Table<u8>> = Lock::new(Table(Vec::new()));
+
+fn overlaps(one: &Range<usize>, other: &Range<usize>) -> bool {
+    one.start.max(other.start) < one.end.min(other.end)
+}
+
+impl<T: Clone> Table<T> {
+    /// Takes `range` out of the entries whose value `is_meant`.
+    fn remove(&mut self, range: &Range<usize>, is_meant: impl Fn(&T) -> bool) {
+        for index in (0..self.0.len()).rev() {
+            if overlaps(&self.0[index].0, range) && is_meant(&self.0[index].1) {
+                let (had, value) = self.0.swap_remove(index);
+                let rests = [had.start..range.start, range.end..had.end].into_iter().filter(|rest| !rest.is_empty());
+                self.0.extend(rests.map(|rest| (rest, value.clone())));
+            }
+        }
+    }
+
+    fn follow(&mut self, number: usize, arguments: &[usize; 6], result: usize) {
+        let given = pages(arguments[0], arguments[1]);
+        match number {
+            MMAP => self.remove(&pages(result, arguments[1]), |_| true),
+            MUNMAP => self.remove(&given, |_| true),
+            MREMAP => {
+                let now = pages(result, arguments[2]);
+                let covers = |(range, _): &&(Range<usize>, T)| range.contains(&given.start) && range.end >= given.end;
+                let moved: Vec<_> =
+                    self.0.iter().filter(covers).map(|(_, value)| (now.clone(), value.clone())).collect();
+                self.remove(&given, |_| true);
+                self.remove(&now, |_| true);
+                self.0.extend(moved);
+            }
+            _ => {}
+        }
+    }
+}
+
+/// Updates the tables after a system call on the address space.
+pub(super) fn follow(number: usize, arguments: &[usize; 6], result: isize) {
+    if !control::takes_snapshots() || result < 0 {
+        return;
+    }
+    let given = pages(arguments[0], arguments[1]);
+    let mut advised = ADVICE.lock();
+    if let (MADVISE, Ok(advice)) = (number, u8::try_from(arguments[2])) {
+        advised.remove(&given, |&had| had == advice & !1);
+        if LASTING_ADVICE.contains(&advice) && !given.is_empty() {
+            advised.0.push((given, advice));
+        }
+        return;
+    }
+    let mut files = FILES.lock();
+    if number == MREMAP {
+        files.remove(&given, |source| matches!(source, Source::Start));
+    }
+    files.follow(number, arguments, result as usize);
+    advised.follow(number, arguments, result as usize);
+}
+
+/// Notes the source of a new mapping.
+pub(super) fn add(start: usize, bytes: usize, source: impl FnOnce() -> Source) {
+    if control::takes_snapshots() {
+        let mut files = FILES.lock();
+        files.remove(&pages(start, bytes), |_| true);
+        files.0.push((pages(start, bytes), source()));
+    }
+}
+
+/// Notes that the file in `range` may now differ from its saved copy.
+pub(super) fn has_changed(range: &Range<usize>) {
+    if control::takes_snapshots() {
+        for (mapped, source) in &mut FILES.lock().0 {
+            if overlaps(mapped, range) && matches!(source, Source::Saved(_)) {
+                *source = Source::Copy;
+            }
+        }
+    }
+}
+
+/// The source of the kernel's mapping at `range`.
+pub(super) fn of(range: &Range<usize>) -> Option<Source> {
+    let files = FILES.lock();
+    let (mapped, source) = files.0.iter().find(|(mapped, _)| mapped.contains(&range.start))?;
+    // The kernel merges neighbours from one file, which may have changed between the two calls.
+    Some(if mapped.end < range.end && matches!(source, Source::Saved(_)) { Source::Copy } else { source.clone() })
+}
+
+/// All advice that is in force.
+pub(super) fn advice() -> Vec<(Range<usize>, u8)> {
+    ADVICE.lock().0.clone()
+}
+
+/// Whether a fork child lacks the contents of `range`.
+pub(super) fn is_lost_in_fork(range: &Range<usize>) -> bool {
+    ADVICE.lock().0.iter().any(|(advised, advice)| FORK_ADVICE.contains(advice) && overlaps(advised, range))
+}
