@@ -8,6 +8,7 @@ pub mod file_limit;
 pub mod launch;
 pub mod maps;
 pub mod nested;
+pub mod own_output;
 pub mod private_folder;
 pub mod procfs;
 pub mod program;

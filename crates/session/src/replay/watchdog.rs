@@ -5,7 +5,10 @@
 //! CPU time since then than the whole recording took, or slept throughout. A runnable thread that merely gets no CPU is
 //! never declared stuck.
 
-use relive_host::procfs::{self, SystemCall, ThreadState};
+mod kernel;
+
+pub use kernel::{Kernel, Proc};
+use relive_host::procfs::SystemCall;
 use relive_host::sampler::Sampler;
 use relive_sys::linux::syscall::number;
 use relive_trace::control::{TurnSlot, turn};
@@ -86,28 +89,6 @@ pub enum Stuck {
         /// The thread.
         thread: u32,
     },
-}
-
-/// The kernel's view of threads. This is a trait so that tests need no real processes.
-pub trait Kernel {
-    /// Returns the thread's state, or `None` if it is gone.
-    fn state(&self, pid: u32, tid: u32) -> Option<ThreadState>;
-    /// Returns the system call in which the thread is blocked.
-    fn call(&self, pid: u32, tid: u32) -> Option<SystemCall>;
-}
-
-/// The implementation of [`Kernel`] that reads `/proc`.
-#[derive(Clone, Copy, Debug)]
-pub struct Proc;
-
-impl Kernel for Proc {
-    fn state(&self, pid: u32, tid: u32) -> Option<ThreadState> {
-        procfs::thread_state(pid, tid)
-    }
-
-    fn call(&self, pid: u32, tid: u32) -> Option<SystemCall> {
-        procfs::system_call(pid, tid)
-    }
 }
 
 /// The watchdog of one replay.
@@ -237,7 +218,8 @@ impl Watchdog {
         let sample = self.sampler.sample(records, now);
         self.leave_out(sample.pause);
         let complete = self.complete(slots);
-        if sample.has_progressed {
+        if sample.has_progressed || kernel.is_output_full() {
+            self.sampler.restart(now);
             self.rest_since = None;
             self.running.fill(None);
             self.gone.fill(false);
