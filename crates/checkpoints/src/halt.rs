@@ -4,6 +4,7 @@ use crate::auxv::{self, Auxv};
 use crate::memory::Memory;
 use crate::threads::Thread;
 use relive_host::maps::Mapping;
+use relive_sys::image::address_map::SCRATCH;
 use relive_sys::linux::syscall::{CODE_CACHE, RUNTIME_AREA};
 use std::path::Path;
 
@@ -37,5 +38,5 @@ impl Halt {
 pub(crate) fn is_of_program(mapping: &Mapping) -> bool {
     let start = mapping.range.start as usize;
     let is_of_kernel = mapping.path.as_os_str().as_encoded_bytes().starts_with(b"[v");
-    !RUNTIME_AREA.contains(&start) && !CODE_CACHE.contains(&start) && !is_of_kernel
+    !(SCRATCH..RUNTIME_AREA.end).contains(&start) && !CODE_CACHE.contains(&start) && !is_of_kernel
 }

@@ -19,6 +19,7 @@ pub mod opaque;
 pub mod parent_link;
 pub mod path;
 pub(crate) mod program_memory;
+pub(crate) mod protection_keys;
 pub mod replay_options;
 pub(crate) mod reserved_fds;
 pub mod shared_mappings;

@@ -37,6 +37,8 @@ pub fn failed_process(recording: &Recording, folder: &Path) -> Option<FailedProc
     let mut at = tree.node(0)?;
     match at.outcome {
         Some(Outcome::Exited(0)) => return None,
+        // The run has gone on after the trace was saved, so nothing says that it hung.
+        None if recording.manifest.outcome.is_none() => at = tree.last_crashed().unwrap_or_else(|| tree.hung(at)),
         None => at = tree.hung(at),
         Some(_) => {
             while let Some(child) = blamed(&at, &tree.children(&at)) {
@@ -168,6 +170,10 @@ impl Tree<'_> {
     fn has_threads(&self, node: &Node) -> bool {
         let is_threaded = |image| self.recording.process(image).is_some_and(|process| process.threads.len() > 1);
         !Kind::Runner.includes(&node.name) && (is_threaded(node.image) || is_threaded(self.before_forks(node.image)))
+    }
+
+    fn last_crashed(&self) -> Option<Node> {
+        self.members.iter().rev().filter_map(|member| self.node(member.index)).find(Node::has_crashed)
     }
 
     /// The process for which a run that was ended from outside was waiting.

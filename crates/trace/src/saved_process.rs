@@ -199,4 +199,8 @@ pub enum Item<'a> {
     Program(&'a [u8]),
     /// The arguments with which the image was started, each ended by a zero.
     Arguments(&'a [u8]),
+    /// A bit for each allocated protection key.
+    Keys(u32),
+    /// A mapping, its `PROT_` bits and its protection key.
+    Key(Span, u8, u8),
 }

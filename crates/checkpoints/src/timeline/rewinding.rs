@@ -143,6 +143,7 @@ impl Timeline<'_> {
             }
             (Event::Halted(stop), Some(index)) => {
                 self.now = Arrival::At(stop);
+                log::debug!("starting at the snapshot of {origin} microseconds");
                 self.stored[index].at = stop.at;
                 self.stored[index].events = pass.events();
             }

@@ -105,6 +105,7 @@ pub(super) unsafe fn handle(thread: &Thread, number: usize, arguments: &[usize; 
         // SAFETY: guaranteed by the caller; the record has no data.
         unsafe {
             let mut result = program_call::program_syscall(number, arguments);
+            crate::state::protection_keys::follow(number, arguments[0], result);
             if control::mode() == Mode::Replay {
                 result = replayed::take(number).result;
             } else {
@@ -113,6 +114,7 @@ pub(super) unsafe fn handle(thread: &Thread, number: usize, arguments: &[usize; 
             if matches!(number, MPROTECT | PKEY_MPROTECT) && result == 0 {
                 let range = arguments[0]..arguments[0].saturating_add(arguments[1]);
                 jit::protection_changed(&range, arguments[2]);
+                sources::follow(number, arguments, result);
                 if control::mode() == Mode::Record && arguments[2] & PROT_WRITE != 0 {
                     copies::hold(&mut space()).may_be_written(&range);
                 }

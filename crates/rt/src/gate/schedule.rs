@@ -79,6 +79,8 @@ pub struct Serial {
     counted: Cell<u64>,
     /// At the syscall level: what its last emulated call has read from memory before it began.
     pub(crate) call_sizes: Cell<Before>,
+    /// Its PKRU at the end of its last run, if the program uses protection keys.
+    pub(crate) key_rights: Cell<Option<u32>>,
     /// The ticks and the address at its last stop.
     last_stop: Cell<(u64, u64)>,
     /// At the syscall level: its last stop has taken it to a signal handler.
@@ -118,6 +120,7 @@ impl Serial {
         run_start: Cell::new(0),
         counted: Cell::new(0),
         call_sizes: Cell::new(Before([0; _])),
+        key_rights: Cell::new(None),
         last_stop: Cell::new((0, 0)),
         stops_again: Cell::new(false),
         triggers: Cell::new(0),

@@ -151,6 +151,7 @@ fn create_thread(parent: &Task, context: &Context, request: &Request) -> isize {
     };
     task.start.set(Start::Thread(state));
     task.thread.set(state);
+    task.thread().serial.key_rights.set(crate::state::protection_keys::rights());
     task.block.program_fs.set(parent.block.program_fs.get());
     lifecycle::about_to_clone();
     let flags = if is_replay() { REPLAYED_THREAD } else { request.flags & !(EMULATED | CLONE_VFORK) };

@@ -14,8 +14,8 @@ use crate::environment::ordering::sysv_ipc;
 use crate::environment::output::fd_table;
 use crate::gate::operation::Action;
 use crate::gate::schedule::{self, direct, marks};
-use crate::state::control;
 use crate::state::path::Path;
+use crate::state::{control, protection_keys};
 use crate::stream::snapshot_file::SnapshotFile;
 use alloc::vec::Vec;
 use core::ffi::CStr;
@@ -85,7 +85,8 @@ pub(crate) fn can_take() -> bool {
 /// Takes the snapshot. A recording then goes on in a new segment.
 pub(crate) fn take(mark: Mark) -> Option<()> {
     let mask = syscall::block_signals();
-    let taken = take_with_signals_blocked(mark);
+    Task::current().thread().serial.key_rights.set(protection_keys::rights());
+    let taken = protection_keys::with_all_rights(|| take_with_signals_blocked(mark));
     syscall::set_signal_mask(mask);
     taken
 }
@@ -139,6 +140,9 @@ fn save_process(file: &mut SnapshotFile) {
             file.add(&Item::Output(descriptor as u32, output as u8));
         }
     }
+    if let set @ 1.. = protection_keys::allocated() {
+        file.add(&Item::Keys(set));
+    }
     sysv_ipc::undo_sets().for_each(|id| file.add(&Item::UndoSet(id)));
 }
 
@@ -180,7 +184,9 @@ fn save_thread(file: &mut SnapshotFile, task: &Task) {
     };
     let [_, image] = task.thread().serial.register_addresses();
     // SAFETY: the caller is the holder, and has not begun its run.
-    file.add(&Item::Thread(progress, saved, &unsafe { vectors::of_thread(image) }));
+    file.add(&Item::Thread(progress, saved, &unsafe {
+        vectors::of_thread(image, task.thread().serial.key_rights.get())
+    }));
     seccomp::filters(task).into_iter().rev().for_each(|code| file.add(&Item::Filter(code)));
 }
 

@@ -142,6 +142,8 @@ codes!(Item {
     11 => Opened(entries),
     12 => Program(path),
     13 => Arguments(words),
+    14 => Keys(set),
+    15 => Key(span, protection, key),
 });
 
 impl<'a> Field<'a> for Mapping<'a> {
@@ -215,7 +217,7 @@ pub fn first_fault(description: &[u8], file_bytes: u64) -> Option<usize> {
             Item::Filter(code) => has_thread && code.len().is_multiple_of(8),
             Item::Action(signal, _) => (1..=64).contains(&signal),
             Item::Output(_, output) => matches!(output, 1 | 2),
-            Item::Attachment(span) | Item::Advice(span, _) => is_valid(span),
+            Item::Attachment(span) | Item::Advice(span, _) | Item::Key(span, ..) => is_valid(span),
             Item::Mapping(Mapping { span, protection, offset, backing }) => {
                 mapped = span;
                 let has_file = if let Backing::Binary(_, path) = backing { is_path(path) } else { true };
@@ -226,7 +228,7 @@ pub fn first_fault(description: &[u8], file_bytes: u64) -> Option<usize> {
                 is_mapped && offset.saturating_add(span.bytes() as u64) <= file_bytes
             }
             Item::Program(path) => is_path(path),
-            Item::UndoSet(_) | Item::Opened(_) | Item::Arguments(_) => true,
+            Item::UndoSet(_) | Item::Opened(_) | Item::Arguments(_) | Item::Keys(_) => true,
         };
         if !is_right {
             return Some(at);

@@ -88,6 +88,9 @@ fn with_protection<R>(range: &Range<usize>, protection: usize, needed: usize, wo
 }
 
 fn save(file: &mut SnapshotFile, found: &Described) -> Option<()> {
+    if let Some(key) = sources::key_at(found.range.start) {
+        file.add(&Item::Key(found.range.clone().into(), found.protection as u8, key));
+    }
     let is_anonymous = found.inode == 0 && !found.is_shared;
     let source = if is_anonymous { None } else { sources::of(&found.range) };
     let backing = match &source {

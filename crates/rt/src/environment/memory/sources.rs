@@ -1,5 +1,5 @@
 //! What a snapshot has to know about the program's mappings, and `/proc` does not say: where a replay finds their files, and
-//! which advice is in force. The tables stay empty in a session without snapshots.
+//! which advice and protection keys they have. The tables stay empty in a session without snapshots.
 
 use super::Identity;
 use super::copies::pages;
@@ -8,7 +8,7 @@ use crate::state::control;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::ops::Range;
-use relive_sys::linux::syscall::number::{MADVISE, MMAP, MREMAP, MUNMAP};
+use relive_sys::linux::syscall::number::{MADVISE, MMAP, MREMAP, MUNMAP, PKEY_MPROTECT};
 use relive_sys::sync::lock::Lock;
 
 /// `MADV_DONTFORK` and `MADV_WIPEONFORK`.
@@ -34,6 +34,7 @@ struct Table<T>(Vec<(Range<usize>, T)>);
 
 /// Only the holder takes these locks.
 static FILES: Lock<Table<Source>> = Lock::new(Table(Vec::new()));
+static KEYS: Lock<Table<u8>> = Lock::new(Table(Vec::new()));
 static ADVICE: Lock<Table<u8>> = Lock::new(Table(Vec::new()));
 
 fn overlaps(one: &Range<usize>, other: &Range<usize>) -> bool {
@@ -77,6 +78,12 @@ pub(super) fn follow(number: usize, arguments: &[usize; 6], result: isize) {
         return;
     }
     let given = pages(arguments[0], arguments[1]);
+    let mut keys = KEYS.lock();
+    keys.follow(number, arguments, result as usize);
+    if let (PKEY_MPROTECT, Ok(key)) = (number, u8::try_from(arguments[3] as u32)) {
+        keys.remove(&given, |_| true);
+        keys.0.extend((key != 0 && !given.is_empty()).then(|| (given.clone(), key)));
+    }
     let mut advised = ADVICE.lock();
     if let (MADVISE, Ok(advice)) = (number, u8::try_from(arguments[2])) {
         advised.remove(&given, |&had| had == advice & !1);
@@ -124,6 +131,11 @@ pub(super) fn of(range: &Range<usize>) -> Option<Source> {
 /// All advice that is in force.
 pub(super) fn advice() -> Vec<(Range<usize>, u8)> {
     ADVICE.lock().0.clone()
+}
+
+/// The protection key of the mapping at `address`, unless it is the default one.
+pub(super) fn key_at(address: usize) -> Option<u8> {
+    KEYS.lock().0.iter().find(|(range, _)| range.contains(&address)).map(|&(_, key)| key)
 }
 
 /// Whether a fork child lacks the contents of `range`.

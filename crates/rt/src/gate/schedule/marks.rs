@@ -71,6 +71,7 @@ pub(super) fn run_ends(thread: &Thread) {
     if control::logs_marks() {
         let ticks = thread.serial.progress().ticks();
         count(ticks - thread.serial.counted.replace(ticks));
+        thread.serial.key_rights.set(crate::state::protection_keys::rights());
         // A trace may be cut before the thread's next record.
         writer::close_failure_run(thread);
     }
@@ -103,6 +104,8 @@ fn log_mark(thread: &Thread) {
     let now = flight().now.load(SeqCst);
     let cut = flight().cut.load(SeqCst);
     let mark = Mark { since: SEEN.load(Relaxed), time: now.max(cut), clock: CLOCK.load(Relaxed) };
+    // The next process of the shared domain must see the cut too, even if the launcher has lost its CPU in between.
+    flight().now.fetch_max(mark.time, SeqCst);
     upcalls::reap_snapshot_writer(false);
     if mark.is_at(cut) {
         // In the shared domain each run after the first snapshot of a cut must follow its own process's snapshot.

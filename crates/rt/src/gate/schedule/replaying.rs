@@ -163,6 +163,7 @@ pub(super) fn publish_holder(thread: &Thread) {
 
 /// Ends the thread's run, if it has one.
 pub(super) fn end_run(thread: &Thread) {
+    thread.serial.key_rights.set(crate::state::protection_keys::rights());
     if let Some(turn) = thread.serial.replaying.held.take() {
         let ticket = thread.serial.replaying.ticket.get();
         invariant::check(turn.ticket.load(Relaxed) == ticket, Invariant::TurnStays);

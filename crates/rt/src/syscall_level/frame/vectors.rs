@@ -180,15 +180,22 @@ pub(super) fn save(Image(frame): &mut Image) -> usize {
 }
 
 /// Like [`save`], for a snapshot of the thread whose image the translator has saved at `address`. The resident components of
-/// another thread are out of reach.
+/// another thread are out of reach, so the caller gives its PKRU.
 ///
 /// # Safety
 /// That thread must be between two runs.
-pub(in crate::syscall_level) unsafe fn of_thread(address: u64) -> alloc::vec::Vec<u8> {
+pub(in crate::syscall_level) unsafe fn of_thread(address: u64, key_rights: Option<u32>) -> alloc::vec::Vec<u8> {
     let mut frame = alloc::vec![0; size_of::<Image>()];
     // SAFETY: guaranteed by the caller.
     let live = unsafe { core::slice::from_raw_parts(address as *const u8, AVX_512_END) };
-    let bytes = finish(known() & VECTORS, live, &mut frame);
+    let mut set = known() & VECTORS;
+    if let Some(rights) = key_rights {
+        copy(&rights.to_le_bytes(), &mut frame[recorded_place(PKRU)]);
+        set |= known() & 1 << PKRU;
+    }
+    let bytes = finish(set, live, &mut frame);
+    // `xsavec` shows the program whether a component that is all zero counts as in use.
+    put(&mut frame, IN_USE, &[set & (word(live, IN_USE) | RESIDENT)]);
     frame.truncate(bytes);
     frame
 }
@@ -197,7 +204,9 @@ pub(in crate::syscall_level) unsafe fn of_thread(address: u64) -> alloc::vec::Ve
 pub(in crate::syscall_level) fn restore_from(saved: &[u8]) -> Outcome<()> {
     let mut frame = saved.to_vec();
     frame.resize(size_of::<Image>(), 0);
-    restore(frame.as_ptr().expose_provenance())
+    restore(frame.as_ptr().expose_provenance())?;
+    with_saved(|live| live[IN_USE] |= frame[IN_USE] & (known() & present() & VECTORS) as u8);
+    Ok(())
 }
 
 /// Completes a `frame` with the components `set`, and returns its size.

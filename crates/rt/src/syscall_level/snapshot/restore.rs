@@ -17,6 +17,7 @@ use crate::tools::dbi;
 use core::ffi::CStr;
 use relive_dbi::Context;
 use relive_patch::handover::Handover;
+use relive_sys::linux::syscall::number::PKEY_MPROTECT;
 use relive_trace::saved_process::{self, Item, Items, Process, Progress};
 
 /// A thread of the snapshot.
@@ -120,6 +121,9 @@ fn set_up(task: &Task, thread: SavedThread) -> Option<Context> {
 /// Called first in each restored thread, with all signals blocked. It creates the next one.
 pub(in crate::syscall_level) fn thread_starts(task: &Task, thread: SavedThread) {
     let saved = required(thread.decode(), "a thread");
+    if thread.number == 0 {
+        memory::keys(description(), |arguments, result| dbi::emulator().remapped(PKEY_MPROTECT, arguments, result));
+    }
     required(vectors::restore_from(saved.vectors).ok(), "its vector registers");
     restoring::first_run(task.thread(), &saved.progress, thread.number, saved.task.ip);
     // SAFETY: the state was made for this thread.

@@ -7,7 +7,7 @@ use super::{mappings, with_protection};
 use crate::environment::process::single_replay;
 use crate::state::path::Path;
 use crate::state::shared_mappings::{SLOT_BYTES, WAS_REQUESTED};
-use crate::state::{object_clock, thread};
+use crate::state::{object_clock, protection_keys, thread};
 use crate::stream::inputs_file::InputsReader;
 use alloc::vec::Vec;
 use core::ops::Range;
@@ -15,7 +15,7 @@ use core::sync::atomic::Ordering::Relaxed;
 use relive_patch::syscalls::program_call;
 use relive_sys::image::address_map::Break;
 use relive_sys::linux::constants::{MAP_ANONYMOUS, MAP_FIXED_NOREPLACE, MAP_PRIVATE, MAP_SHARED, PROT_WRITE};
-use relive_sys::linux::syscall::number::{MADVISE, MPROTECT};
+use relive_sys::linux::syscall::number::{MADVISE, MPROTECT, PKEY_MPROTECT};
 use relive_sys::linux::syscall::{self, syscall6};
 use relive_trace::saved_process::{Backing, Item, Items, Mapping, Process, Span};
 
@@ -165,4 +165,21 @@ pub(crate) fn the_rest(items: Items<'_>) -> Option<()> {
         }
     }
     is_whole.then_some(())
+}
+
+/// Gives the mappings their protection keys. `note` gets the arguments and the result of each `pkey_mprotect`.
+pub(crate) fn keys(items: Items<'_>, note: impl Fn(&[usize; 6], isize)) {
+    let Some(set) = { items }.find_map(|item| if let Item::Keys(set) = item { Some(set) } else { None }) else {
+        return;
+    };
+    protection_keys::restore(set, || {
+        for item in items {
+            let Item::Key(span, protection, key) = item else { continue };
+            let arguments = [span.start as usize, span.bytes(), protection.into(), key.into(), 0, 0];
+            // SAFETY: the range is one of the program's mappings, which has this protection already.
+            let result = unsafe { program_call::program_syscall(PKEY_MPROTECT, &arguments) };
+            sources::follow(PKEY_MPROTECT, &arguments, result);
+            note(&arguments, result);
+        }
+    });
 }
