@@ -12,6 +12,7 @@ mod hunt;
 mod isolated;
 mod kernels;
 mod library;
+mod long;
 pub(crate) mod machine;
 pub(crate) mod measure;
 mod micro;
@@ -97,7 +98,9 @@ pub(crate) fn run(args: &[String]) -> Result<(), Box<dyn Error>> {
     };
     match options.subject {
         Subject::Library | Subject::Atomics => {}
-        Subject::Mpi | Subject::Search | Subject::Serial | Subject::Debugger | Subject::Timeline => setup::run()?,
+        Subject::Long | Subject::Mpi | Subject::Search | Subject::Serial | Subject::Debugger | Subject::Timeline => {
+            setup::run()?;
+        }
         _ => setup::bench()?,
     }
     let target = target_folder()?;
@@ -113,6 +116,7 @@ pub(crate) fn run(args: &[String]) -> Result<(), Box<dyn Error>> {
             return publish(&folder, "environment.md", &environment::markdown(&measured, &about));
         }
         Subject::Atomics => return publish(&folder, "atomics.md", &atomics::measure(&paths, &options, &about)?),
+        Subject::Long => return publish(&folder, "long.md", &long::measure(&paths, &options, &about)?),
         Subject::Hunt => return publish(&folder, "hunt.md", &hunt::measure(&paths, &options, &machine)?),
         Subject::Search => return publish(&folder, "search.md", &search::measure(&paths, &options, &about)?),
         Subject::Serial => return publish(&folder, "serial.md", &serial::measure(&paths, &options, &about)?),
@@ -185,7 +189,7 @@ fn prepare(target: &Path, options: &Options) -> Result<Paths, Box<dyn Error>> {
     if options.relive.is_none() {
         run::step(&mut run::cargo(&["build", "--quiet", "--release", "--package", "relive"]))?;
     }
-    if matches!(options.subject, Subject::Library | Subject::Mpi) {
+    if matches!(options.subject, Subject::Library | Subject::Long | Subject::Mpi) {
         return Ok(paths);
     }
     let sources = run::root().join("workloads");

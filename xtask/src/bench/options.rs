@@ -1,6 +1,6 @@
 //! Parses the arguments of `cargo xtask bench`.
 
-use super::{hunt, kernels, library, mpi, races, search, serial};
+use super::{hunt, kernels, library, long, mpi, races, search, serial};
 use std::path::PathBuf;
 
 /// The help text.
@@ -8,7 +8,7 @@ pub(super) const USAGE: &str = "\
 usage: cargo xtask bench [--quick] [--small] [--threads 2,4] [--runs N] [--only NAME]
                          [--relive PATH]
                          [--debugger | --environment | --library | --mpi | --races | --racy | --segments
-                          | --atomics | --hunt | --search | --serial | --timeline]
+                          | --atomics | --hunt | --long | --search | --serial | --timeline]
 
   --quick       3 runs, 2 threads: a rough estimate with unreliable intervals
   --small       use small problem sizes, to test the benchmark itself
@@ -24,6 +24,7 @@ usage: cargo xtask bench [--quick] [--small] [--threads 2,4] [--runs N] [--only 
   --environment measure only the overhead of recording the environment
   --atomics     measure only atomic operations at the atomics level, in one thread and in several
   --debugger    measure only gdb's commands, forwards and backwards
+  --long        measure only long runs and record --keep-last: 3 runs; --only takes servers, pause or growth
   --serial      measure only the serial level; --only takes a name in bench/serial.md
   --hunt        measure only relive hunt and relive why, once; --only takes rates, why or guests
   --search      measure only relive replay --search, on --runs recordings of each program; --only takes guests, length or real
@@ -34,7 +35,7 @@ usage: cargo xtask bench [--quick] [--small] [--threads 2,4] [--runs N] [--only 
   --segments    count only what a segment-based race detector would store and compare:
                 small sizes, once each, written to bench/
 
-A full run (45 minutes; --races 30 to 70; --racy 20; --mpi 5; --library 8; --serial 15; --debugger 9; --timeline 6)
+A full run (45 minutes; --races 30 to 70; --racy 20; --mpi 5; --library 8; --serial 15; --debugger 9; --timeline 6; --long 6)
 is written to bench/. Any other run goes to bench/ in the target directory, where so-far.md also shows the results of a
 run in progress.
 ";
@@ -69,6 +70,8 @@ pub(super) enum Subject {
     Serial,
     /// Single operations at the atomics level.
     Atomics,
+    /// Long runs.
+    Long,
     /// The gdb server.
     Debugger,
     /// The timeline.
@@ -78,7 +81,11 @@ pub(super) enum Subject {
 impl Subject {
     /// The number of runs in a full benchmark.
     fn runs(self) -> usize {
-        if matches!(self, Self::Mpi | Self::Racy) { RUNS_FEWEST } else { RUNS }
+        match self {
+            Self::Long => RUNS_QUICK,
+            Self::Mpi | Self::Racy => RUNS_FEWEST,
+            _ => RUNS,
+        }
     }
 }
 
@@ -136,6 +143,7 @@ impl Options {
                 "--timeline" => options.subject = Subject::Timeline,
                 "--atomics" => options.subject = Subject::Atomics,
                 "--debugger" => options.subject = Subject::Debugger,
+                "--long" => options.subject = Subject::Long,
                 "--hunt" => options.subject = Subject::Hunt,
                 "--search" => options.subject = Subject::Search,
                 "--serial" => options.subject = Subject::Serial,
@@ -176,6 +184,7 @@ fn known(name: &str, subject: Subject) -> Result<(), String> {
         Subject::Races | Subject::Segments => races::names().collect(),
         Subject::Racy => races::racy::programs().map(|program| program.name).collect(),
         Subject::Library => library::PARTS.to_vec(),
+        Subject::Long => long::PARTS.to_vec(),
         Subject::Hunt => hunt::PARTS.to_vec(),
         Subject::Search => search::PARTS.to_vec(),
         Subject::Serial => serial::PARTS.to_vec(),

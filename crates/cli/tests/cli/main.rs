@@ -23,6 +23,7 @@ mod languages;
 mod learning;
 mod limits;
 mod lock_deps;
+mod long_runs;
 mod mpi;
 mod mpi_real_programs;
 mod one_process;

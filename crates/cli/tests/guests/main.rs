@@ -3,11 +3,12 @@
 #[macro_use]
 extern crate relive_testing;
 
+mod cuts;
 mod modes;
 mod platforms;
 mod random;
 mod stress;
 
 fn main() -> std::process::ExitCode {
-    run_tests!(modes::tests)
+    run_tests!(|| modes::tests().into_iter().chain(cuts::tests()).collect())
 }

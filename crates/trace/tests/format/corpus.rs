@@ -27,5 +27,7 @@ fn the_fuzzing_corpus_passes() {
     each("packed_head", fuzzed::packed_head);
     each("packed_index", fuzzed::packed_index);
     each("schedule", fuzzed::schedule);
+    each("snapshot", fuzzed::snapshot);
+    each("compressed", fuzzed::compressed);
     each("stream", fuzzed::stream);
 }

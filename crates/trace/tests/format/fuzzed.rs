@@ -2,6 +2,7 @@
 
 use crate::writer::{FileWriter, ThreadWriter, encode_entries};
 use relive_order::Kind;
+use relive_trace::compressed::{Contents, path_of};
 use relive_trace::derived::{DERIVED_MAGIC, DerivedOrder};
 use relive_trace::job::Job;
 use relive_trace::layout::{FORMAT_VERSION, NONE};
@@ -14,6 +15,7 @@ use relive_trace::plan_builder::PlanBuilder;
 use relive_trace::reader::{DataFile, Series};
 use relive_trace::record::{Decoder, Record, Storage, encode};
 use relive_trace::recording::Recording;
+use relive_trace::saved_process::{Item, Items};
 use relive_trace::schedule;
 use std::path::{Component, Path};
 use twox_hash::XxHash3_64;
@@ -199,4 +201,39 @@ pub(crate) fn condition(input: &[u8]) {
         }
     }
     evaluate(input, &Identity);
+}
+
+/// The description of a snapshot: its items survive a round trip. It is rejected, or it fits the golden recording.
+pub(crate) fn snapshot(input: &[u8]) {
+    const INPUTS_BYTES: u64 = 1 << 20;
+    for item in Items(input) {
+        let mut bytes: Vec<u8> = Vec::new();
+        item.encode(&mut bytes);
+        assert!(Items(&bytes).eq([item]));
+    }
+    let path = Path::new("fuzzed");
+    let file = DataFile::parse(include_bytes!("../golden/flight18/p00000.trace"), path, Series::Recorded)
+        .expect("a good file");
+    let mut recording = Recording::assemble(manifest_of_nothing(), vec![file], path).expect("a good recording");
+    if recording.add_snapshot(0, input.to_vec(), INPUTS_BYTES).is_err() {
+        return;
+    }
+    for item in Items(input) {
+        assert!(!matches!(item, Item::Pages(span, offset) if offset + span.bytes() as u64 > INPUTS_BYTES));
+    }
+    for thread in recording.threads() {
+        assert!(recording.snapshots()[0].events_of(&recording, thread.index) <= Some(thread.events));
+    }
+    plan(&recording, None);
+}
+
+/// The compressed parts of a file: rejected, or the contents are as long as they claim to be.
+pub(crate) fn compressed(input: &[u8]) {
+    let folder = tempfile::tempdir().expect("a folder");
+    let path = folder.path().join("file");
+    std::fs::write(&path, [7; 100]).and_then(|()| std::fs::write(path_of(&path), input)).expect("the files");
+    let Ok(mut contents) = Contents::open(&path) else { return };
+    if let Ok(bytes) = std::io::copy(&mut contents, &mut std::io::sink()) {
+        assert_eq!(bytes, contents.bytes());
+    }
 }

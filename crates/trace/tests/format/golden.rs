@@ -5,6 +5,7 @@
 
 use relive_trace::manifest::{Outcome, State, Text};
 use relive_trace::recording::{End, Recording};
+use relive_trace::saved_process::{Item, Items};
 use std::fmt::Write;
 use std::path::Path;
 
@@ -27,6 +28,14 @@ pub(crate) fn describe(recording: &Recording) -> String {
         }
         let sum = t.events().fold(0u64, |sum, event| sum.wrapping_mul(31).wrapping_add(event.time));
         writeln!(text, "  sum of timestamps {sum:016x}").unwrap();
+    }
+    for item in recording.snapshots().iter().flat_map(|snapshot| Items(&snapshot.description)) {
+        match item {
+            Item::Thread(progress, task, vectors) => {
+                writeln!(text, "{progress:x?} {task:x?} {}", vectors.len()).unwrap();
+            }
+            _ => writeln!(text, "{item:x?}").unwrap(),
+        }
     }
     writeln!(text, "digest {:032x}", recording.digest()).unwrap();
     text
@@ -70,6 +79,11 @@ fn a_recording_of_version_18_reads_as_ever() {
 fn a_recording_of_version_17_at_the_syscall_level_reads_as_ever() {
     check_environment("syscall17", 17);
     assert!(Recording::open(&Path::new(GOLDEN).join("syscall17")).unwrap().is_at_syscall_level(0));
+}
+
+#[test]
+fn a_recording_of_version_18_with_snapshots_reads_as_ever() {
+    check("flight18");
 }
 
 /// Checks facts about the recorded program that hold for any thread schedule.

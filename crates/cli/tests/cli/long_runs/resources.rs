@@ -1,0 +1,72 @@
+//! Tests that the code cache, the memory and the disk suffice for a long run.
+
+use super::{built, expect};
+use relive_testing::needs;
+use relive_testing::site::{Site, messages};
+use relive_testing::timed::TOOL_FAILED;
+
+fn expect_whole_run(site: &Site, words: &str, output: &str) {
+    for command in [&format!("rm -rf t; relive record -q -o t {words}"), "relive replay t"] {
+        let ended = site.run(command).expect_code(0);
+        assert_eq!((&*ended.text(), messages(&ended)), (output, vec![]), "{words}");
+    }
+}
+
+#[test(full)]
+fn a_process_with_threads_reclaims_its_code_cache() {
+    let site = built("much_code");
+    let levels = if relive_testing::long() { &["serial", "syscall", "atomics"][..] } else { &["serial"] };
+    for level in levels {
+        expect_whole_run(&site, &format!("--level {level} ./much_code"), "300\n");
+    }
+}
+
+#[test(long)]
+fn node_compiles_forty_thousand_patterns() {
+    needs::program("node").require();
+    expect_whole_run(&Site::new(), "node \"$GUESTS\"/long/many_patterns.js", "120000\n");
+}
+
+#[test]
+fn all_threads_go_on_when_the_translator_ends_the_recording() {
+    let site = built("untranslatable");
+    for level in ["serial", "syscall"] {
+        let command = format!("relive record --level {level} -o {level} ./untranslatable");
+        expect(&site, &command, &["4000\n", "the program goes on"]).expect_code(0);
+    }
+}
+
+#[test(full)]
+fn an_ended_process_gives_back_its_disk_space() {
+    let site = Site::new();
+    site.write("script", "for i in $(seq 60); do /bin/true; done; du -sk t | cut -f1");
+    let kib = |command| site.run(command).expect_code(0).text().trim().parse::<u64>().unwrap();
+    let during = kib("relive record -o t sh script");
+    let after = kib("du -sk t | cut -f1");
+    assert!(during < after + (15 << 10), "{during} KiB, and then {after}");
+}
+
+#[test(full)]
+fn a_trace_is_compressed_and_read_in_less_memory_than_its_size() {
+    let site = Site::new();
+    site.run("relive record -o t -- dd if=/dev/zero of=/dev/null bs=400 count=250000").expect_code(0);
+    assert!(site.run("du -sm t | cut -f1").text().trim().parse::<u64>().unwrap() < 25);
+    expect(&site, "ulimit -d 70000; relive replay t", &["250000+0 records out"]).expect_code(0);
+    site.run("ulimit -d 70000; relive stats t").expect_code(0);
+    site.run("printf changed | dd of=t/p00000.trace.zst bs=1 seek=5000 conv=notrunc").expect_code(0);
+    expect(&site, "relive replay t", &["p00000.trace"]).expect_code(TOOL_FAILED);
+}
+
+/// The replay waits for its reader until the terminal has shown the line. That wait is no divergence.
+#[test(full)]
+fn a_long_replay_shows_its_progress_on_a_terminal() {
+    needs::program("script").require();
+    let site = Site::new();
+    let recorded = site.run("relive record -o t seq 100000").expect_code(0);
+    site.write(
+        "slow",
+        "relive replay t | { until grep -q 'replaying, .* % after [3-9]' screen; do sleep 0.1; done; cat >out; }",
+    );
+    site.run("TERM=xterm script -qfc 'sh slow' screen").expect_code(0);
+    assert_eq!(site.run("cat out").stdout, recorded.stdout);
+}

@@ -1,0 +1,72 @@
+//! Tests `relive trim`, and the commands that read a trace with snapshots.
+
+use super::{built, expect, expect_end, gdb, start, stop};
+use relive_testing::site::{LIMIT, Site};
+use relive_testing::timed::TOOL_FAILED;
+
+#[test(full)]
+fn each_command_says_when_its_answer_precedes_the_first_snapshot() {
+    let site = built("steps");
+    let recorded = stop(&site, start(&site, "./steps early")).expect_code(139);
+    expect(&site, "relive pack t -o pack && rm -r t steps", &["first snapshot"]).expect_code(0);
+    expect_end(&site, "pack", &recorded);
+    expect(&site, "relive why pack", &["read NULL from early", "before the first snapshot"]);
+    expect(&site, "relive ps pack", &["./steps early", "SIGSEGV", "first snapshot"]).expect_code(0);
+    expect(&site, "relive core pack --at 1:1000", &["first snapshot"]).expect_code(TOOL_FAILED);
+    let commands = ["run", "watch early", "reverse-continue", "info threads", "continue", "print step"];
+    let last = format!("$1 = {}", recorded.text().lines().count());
+    expect(&site, &gdb("pack", &commands), &["first snapshot", "No more reverse-execution history", &last]);
+}
+
+#[test(full)]
+fn gdb_begins_at_the_last_snapshot_and_goes_back_beyond_it() {
+    let site = built("steps");
+    let recorded = stop(&site, start(&site, "./steps late"));
+    let manifest = site.json("cat t/manifest.json");
+    assert!(manifest["snapshots"].as_array().unwrap().len() > 1, "{manifest}");
+    let first = site.run("relive replay t").text().lines().nth(1).unwrap().to_owned();
+    let breakpoint = format!("break 19 if step == {first}");
+    let commands =
+        ["starti", "goto end", "print step", &breakpoint, "reverse-continue", "print step", "continue", "print step"];
+    let last = recorded.text().lines().count();
+    let answers = [format!("$1 = {last}\n"), format!("$2 = {first}\n"), format!("$3 = {last}\n")];
+    let debug = format!("RELIVE_LOG=debug {}", gdb("t", &commands));
+    expect(&site, &debug, &[&answers[0], &answers[1], &answers[2], "starting at the snapshot"]);
+}
+
+#[test]
+fn trim_makes_a_short_trace_and_leaves_the_original_alone() {
+    let site = built("steps");
+    let mut recorder = site.start("relive record --level syscall -o t ./steps late");
+    assert!(recorder.wait_until(LIMIT, |recorder| recorder.stdout_so_far().len() > 1000));
+    let recorded = stop(&site, recorder);
+    let before = site.run("cksum t/*").text();
+    site.run("relive trim --keep-last 200ms t -o short && relive trim --keep-last 50ms short -o shorter")
+        .expect_code(0);
+    expect(&site, "relive trim --keep-last 1s short -o t", &["t"]).expect_code(TOOL_FAILED);
+    site.run("relive trim --keep-last 1h t -o all").expect_code(0);
+    assert_eq!(site.run("cksum t/*; rm -r t").text(), before);
+    assert_eq!(site.run("relive replay all").text(), recorded.text());
+    expect_end(&site, "short", &recorded);
+    expect_end(&site, "shorter", &recorded);
+
+    site.run("printf changed | dd of=short/p00000.inputs bs=1 seek=20000 conv=notrunc").expect_code(0);
+    assert_eq!(expect(&site, "relive replay short", &["p00000.inputs"]).expect_code(TOOL_FAILED).text(), "");
+}
+
+#[test]
+fn trim_refuses_another_level() {
+    let site = Site::new();
+    let command = "relive record --level sync -o t true && relive trim --keep-last 1s t -o new";
+    expect(&site, command, &["--level syscall"]).expect_code(TOOL_FAILED);
+    assert!(!site.path("new").exists());
+}
+
+#[test(full)]
+fn protection_keys_and_the_rights_of_each_thread_are_restored() {
+    let site = built("keys");
+    let recorded = stop(&site, start(&site, "./keys")).expect_code(0);
+    site.run("relive trim --keep-last 30ms t -o short").expect_code(0);
+    expect_end(&site, "t", &recorded);
+    expect_end(&site, "short", &recorded);
+}

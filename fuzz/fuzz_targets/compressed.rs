@@ -1,0 +1,10 @@
+//! Fuzzes the reader of compressed files. The checks are in the included module `fuzzed`.
+#![no_main]
+#![allow(dead_code)]
+
+#[path = "../../crates/trace/tests/format/fuzzed.rs"]
+mod fuzzed;
+#[path = "../../crates/trace/tests/format/writer.rs"]
+mod writer;
+
+libfuzzer_sys::fuzz_target!(|input: &[u8]| fuzzed::compressed(input));
