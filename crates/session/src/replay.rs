@@ -327,14 +327,11 @@ impl Replayer {
         {
             ending = Ending::Interrupted(signal);
         }
-        let faithful = !matches!(
-            ending,
-            Ending::Diverged(_) | Ending::Interrupted(_) | Ending::SharesMemory { .. } | Ending::OutputClosed(_)
-        );
+
         // Conditional breakpoints for asynchronous signals compare memory in which only replays by timestamp keep the
         // mutex clocks. So do not save a derived order if one was set.
         let watched = shared.control().liveness.answered.load(Relaxed) > 0;
-        let derive_error = if faithful && !watched {
+        let derive_error = if is_faithful(&ending) && !watched {
             policy.save_order(&self.recording, &self.folder, service.refused()).err()
         } else {
             None
@@ -409,4 +406,12 @@ fn copy_output(mut from: ChildStdout, to: &mut (dyn Write + Send)) {
         taken = taken && to.write_all(&buffer[..count]).is_ok();
     }
     let _ = to.flush();
+}
+
+/// Whether the replay has followed the whole recording.
+fn is_faithful(ending: &Ending) -> bool {
+    !matches!(
+        ending,
+        Ending::Diverged(_) | Ending::Interrupted(_) | Ending::SharesMemory { .. } | Ending::OutputClosed(_)
+    )
 }

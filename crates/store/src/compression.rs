@@ -8,6 +8,7 @@ use relive_host::{file_limit, private_folder};
 use relive_trace::bytes::read_chunk_header;
 use relive_trace::compressed::{self, Contents, PART_BYTES};
 use relive_trace::layout::{CHUNK_HEADER_BYTES, FILE_HEADER_BYTES, MPI_LOG, SCHEDULE_LOG, WINDOW_BYTES, chunk_size};
+use rustix::process::{Resource, getrlimit};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io::{self, Write};
@@ -23,11 +24,19 @@ fn part(number: u64, length: u64) -> Range<u64> {
     (number * PART_BYTES).max(FILE_HEADER_BYTES)..((number + 1) * PART_BYTES).min(length)
 }
 
+/// Whether files have a maximum size. A replay expands all compressed files into one, which might then be too large.
+fn is_size_limited() -> bool {
+    getrlimit(Resource::Fsize).maximum.is_some()
+}
+
 /// Compresses the parts with these numbers of the file at `path`.
 ///
 /// # Errors
 /// Any I/O error. The contents are the same afterwards.
 pub fn compress(path: &Path, numbers: impl Iterator<Item = u64>) -> io::Result<()> {
+    if is_size_limited() {
+        return Ok(());
+    }
     let plain = File::options().read(true).write(true).open(path)?;
     let length = plain.metadata()?.len();
     let target = compressed::path_of(path);
@@ -58,7 +67,7 @@ pub fn compress(path: &Path, numbers: impl Iterator<Item = u64>) -> io::Result<(
 pub fn finish(path: &Path) -> io::Result<()> {
     let contents = Contents::open(path)?;
     let length = contents.bytes();
-    if length < BYTES_MIN {
+    if length < BYTES_MIN || is_size_limited() {
         return Ok(());
     }
     let numbers = 0..length.div_ceil(PART_BYTES);
