@@ -56,7 +56,7 @@ fn server_row(paths: &Paths, server: Server, runs: usize) -> Result<String, Box<
         kept.push(server::record(paths, server, KEEP, SECONDS)?.cpu);
         let commands = ["--gdb", "--gdb-batch", "--gdb-command=starti", "--gdb-command=goto end", "--gdb-command=bt"];
         let (printed, sample) = run(paths.replay().args(commands))?;
-        if !printed.contains("long/server.") {
+        if !printed.contains(" handle (") && !printed.contains("runtime.fatalpanic") {
             return Err(format!("gdb has not reached the crash: {printed}").into());
         }
         debugged.push(sample.wall);

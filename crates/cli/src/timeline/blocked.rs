@@ -20,7 +20,8 @@ use relive_trace::manifest::Outcome;
 use relive_trace::recording::Recording;
 use std::path::Path;
 
-/// A plain replay logs its events only up to this number, because the log takes time and memory.
+/// A plain replay logs its events only up to this number, because the log takes time and memory. The log has the system
+/// calls too.
 const EVENTS_MAX: u64 = 20_000_000;
 /// The logical threads of at most this many processes are read, because each takes a replay.
 const PROCESSES_MAX: usize = 8;
@@ -40,7 +41,7 @@ pub(crate) fn prepare_program(replayer: &mut Replayer) -> Option<EventLogs> {
     if !may_have_hung(recording) || recording.manifest.mpi.is_some() {
         return None;
     }
-    if recording.events() > EVENTS_MAX {
+    if recording.threads().map(|thread| thread.events.max(thread.calls)).sum::<u64>() > EVENTS_MAX {
         let command = output::command(["relive".as_ref(), "locks".as_ref(), replayer.folder().as_os_str()]);
         message::say(format_args!("the recording is long, so this replay looks for no deadlock; for that: {command}"));
         return None;
