@@ -13,7 +13,7 @@ const SOURCE: &str = "crates/timeline/page";
 const TESTS: &str = "crates/testing/readers";
 /// Scripts of the field test.
 const WORKLOADS: &str = "workloads/field";
-const GUESTS: &str = "guests/environment";
+const GUESTS: &str = "guests/**/*.cjs";
 
 fn folder() -> PathBuf {
     run::root().join("target/web")

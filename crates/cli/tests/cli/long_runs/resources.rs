@@ -24,7 +24,7 @@ fn a_process_with_threads_reclaims_its_code_cache() {
 #[test(long)]
 fn node_compiles_forty_thousand_patterns() {
     needs::program("node").require();
-    expect_whole_run(&Site::new(), "node \"$GUESTS\"/long/many_patterns.js", "120000\n");
+    expect_whole_run(&Site::new(), "node \"$GUESTS\"/long/many_patterns.cjs", "120000\n");
 }
 
 #[test]
