@@ -153,6 +153,6 @@ fn update_report(rows: &[checks::Row]) -> Outcome {
         failures: report::failures(rows),
     };
     let page = update::page(&run::read(&path)?, &measured);
-    let page = page.ok_or_else(|| Failure::Other(format!("field: {REPORT} lacks such a row; run all workloads")))?;
+    let page = page.ok_or_else(|| Failure::Other(format!("field: {REPORT} is damaged; run all workloads")))?;
     std::fs::write(&path, page).map_err(at(&path))
 }

@@ -1,4 +1,4 @@
-//! Replaces some rows of the stored report, because a run of all workloads takes more than an hour.
+//! Replaces or adds some rows of the stored report, because a run of all workloads takes more than an hour.
 
 use super::parallel::{self, Parallel};
 use super::report;
@@ -20,7 +20,7 @@ fn is_about(failure: &str, row: &str) -> bool {
     failure.starts_with(&format!("- {}, ", cell(row, 0)))
 }
 
-/// The report `stored` with the new rows, and with its totals counted again. `None` if it lacks one of those rows.
+/// The report `stored` with the new rows, and with its totals counted again. `None` if it is no such report.
 pub(super) fn page(stored: &str, new: &Measured<'_>) -> Option<String> {
     let (body, failures) = stored.split_once(FAILURES)?;
     let is_kept = |line: &&str| line.starts_with("- ") && !new.rows.iter().any(|row| is_about(line, row));
@@ -31,7 +31,10 @@ pub(super) fn page(stored: &str, new: &Measured<'_>) -> Option<String> {
     let [_, origin, totals, in_parallel, table, ..] = &mut paragraphs[..] else { return None };
     let mut lines: Vec<&str> = table.lines().collect();
     for row in &new.rows {
-        *lines.iter_mut().find(|line| cell(line, 0) == cell(row, 0))? = row;
+        match lines.iter_mut().find(|line| cell(line, 0) == cell(row, 0)) {
+            Some(line) => *line = row,
+            None => lines.push(row),
+        }
     }
     let rows = lines.get(2..)?;
     let replayed = rows.iter().filter(|row| !cell(row, 3).starts_with("**")).count();
@@ -73,6 +76,8 @@ mod tests {
             assert!(updated.contains(part), "{part}: {updated}");
         }
         assert!(!updated.contains("diverges") && !updated.contains("- ab"), "{updated}");
-        assert_eq!(page(&stored, &measured(row("new", "replays", ""))), None);
+        let new = row("new", "replays", "");
+        let longer = page(&stored, &measured(new.clone())).unwrap();
+        assert!(longer.contains(&format!("{old}\n{new}\n")) && longer.contains("2 of 3"), "{longer}");
     }
 }
