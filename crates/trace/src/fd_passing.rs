@@ -135,13 +135,15 @@ mod tests {
             FdRequest::Data(0),
             FdRequest::Data(u32::MAX),
             FdRequest::Inputs(258),
+            FdRequest::Snapshot(7),
+            FdRequest::Spool,
             FdRequest::Opened,
             FdRequest::SavedFile { descriptor: 3, path: u64::MAX - 1 },
         ];
         for wanted in all {
             assert_eq!(FdRequest::from_bytes(wanted.to_bytes()), Some(wanted));
         }
-        for (at, value) in [(0, 0), (0, 8), (1, 1), (4, 1), (15, 1)] {
+        for (at, value) in [(0, 0), (0, 10), (1, 1), (4, 1), (15, 1)] {
             let mut bytes = FdRequest::Control.to_bytes();
             bytes[at] = value;
             assert_eq!(FdRequest::from_bytes(bytes), None, "{bytes:?}");
