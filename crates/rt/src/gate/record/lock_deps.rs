@@ -285,7 +285,13 @@ fn store_handover(object: &ObjectClock) {
         && let Some(thread) = recorder_no_signals(clock)
     {
         prepare(thread);
-        store_object_clock(thread, thread.clock_base(), clock);
+        if thread.finished.get() && !thread.serial.is_on() {
+            // The event joins the clocks of all threads again, which would make a record wrong. With a clock jump that the
+            // object does not explain, a replay waits for the timestamp.
+            thread.join_clock(thread.clock_base().max(clock) + 1);
+        } else {
+            store_object_clock(thread, thread.clock_base(), clock);
+        }
     }
     set_last_thread(object);
 }
