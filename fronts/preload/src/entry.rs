@@ -138,7 +138,7 @@ unsafe extern "C" fn start_without_libc(stack: *const usize, first_instruction: 
         let session = parent_link::read(handover.session.as_ptr());
         exec::set_raw_exec_hook(crate::processes::raw_exec);
         syscall_level::start(session, handover, &Image { stack, auxiliary, first_instruction }, || {
-            hide(strings, handover.session)
+            hide(strings, handover.session);
         })
     }
 }
