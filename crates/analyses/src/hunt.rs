@@ -5,6 +5,7 @@
 //! detector, whose reports name the instructions at which a preemption matters most.
 
 mod budget;
+pub mod choices;
 mod differences;
 mod edits;
 mod files;

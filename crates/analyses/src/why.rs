@@ -9,6 +9,7 @@ mod layout;
 mod naming;
 mod past;
 mod report;
+mod sent;
 mod start;
 mod value;
 
@@ -29,7 +30,8 @@ use relive_store::failure::FailedProcess;
 use relive_store::source_facts;
 use relive_trace::control::debugger::Moment;
 use relive_trace::layout::fatal::is_crash_signal;
-pub use report::{Action, Chain, End, Explanation, Failure, Link, Site};
+pub use report::{Action, Chain, End, Explanation, Failure, Link, Received, Site};
+pub use sent::{Sent, follow_sent};
 use std::cell::RefCell;
 use std::fs::File;
 use std::os::unix::fs::FileExt;
@@ -102,6 +104,8 @@ pub enum Progress {
 pub struct Question<'a> {
     /// The process.
     pub process: &'a FailedProcess,
+    /// Its exit is a call of `MPI_Abort`.
+    pub aborts_job: bool,
     /// The variable or address to follow, in place of the value that the failure suggests.
     pub value: Option<&'a str>,
     /// No chain is followed beyond this time.
@@ -146,6 +150,16 @@ fn end_of(file: &File) -> std::io::Result<String> {
 }
 
 fn explain_selected(replayer: &Replayer, question: &Question<'_>) -> Result<Explanation, WhyError> {
+    inspect(replayer, question.process.number, question, |inspector, question| examine(replayer, inspector, question))
+}
+
+/// Runs `work` on a replay of `process`. A divergence or a signal takes the place of its result.
+fn inspect<T>(
+    replayer: &Replayer,
+    process: u32,
+    question: &Question<'_>,
+    work: impl for<'a> FnOnce(Inspector<'a>, &Question<'a>) -> Result<T, WhyError>,
+) -> Result<T, WhyError> {
     let blocked = BlockedSignals::new().map_err(EngineError::from)?;
     let divergence = RefCell::new(None);
     let mut notify = |note| {
@@ -153,8 +167,8 @@ fn explain_selected(replayer: &Replayer, question: &Question<'_>) -> Result<Expl
             divergence.replace(Some(report.headline));
         }
     };
-    let inspector = Inspector::start(replayer, &blocked, question.process.number, &mut notify);
-    let explained = inspector.map_err(WhyError::from).and_then(|it| examine(replayer, it, question));
+    let inspector = Inspector::start(replayer, &blocked, process, &mut notify);
+    let explained = inspector.map_err(WhyError::from).and_then(|it| work(it, question));
     if let Some(signal) = blocked.last().and(blocked.termination_signal()) {
         return Err(WhyError::Interrupted(signal));
     }
@@ -211,7 +225,7 @@ fn examine<'a>(
     let mut chains = Vec::new();
     if let Some(text) = question.value {
         chains.push(value::chain(past, &namer, &start.step, text)?);
-    } else if start.failure != Failure::Exit || has_threads {
+    } else if start.failure != Failure::Exit || has_threads || past.inspector.is_of_rank() {
         past.inspector.deadline = question.deadline;
         let found = start::chains(past, &start);
         let is_late = past.inspector.is_late();
@@ -269,7 +283,7 @@ fn replay_to_failure(
             return Ok(Ending::UnhandledSignal(signal.cast_unsigned()));
         }
         Finish::Over(at, outcome @ Some(Outcome::Exited(_))) if outcome == recorded => {
-            hit.map_or((at, Failure::Exit), |stop| (stop.at, marked))
+            hit.map_or((at, if question.aborts_job { Failure::Abort } else { Failure::Exit }), |stop| (stop.at, marked))
         }
         Finish::Over(at, _) if !has_crashed && !matches!(recorded, Some(Outcome::Exited(_))) => {
             (at, Failure::Unfinished)

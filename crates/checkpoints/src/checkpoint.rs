@@ -37,6 +37,7 @@ pub(crate) struct Checkpoint {
     pub(crate) shared: Snapshot,
     /// See [`Pass::events`](crate::pass::Pass::events).
     pub(crate) events: Vec<Option<u64>>,
+    pub(crate) mpi_steps: u64,
     /// How far each thread has come among its racing accesses.
     pub(crate) reached: Vec<Reached>,
     /// An upper bound of the memory that it takes.

@@ -162,6 +162,22 @@ impl<'a> Inspector<'a> {
         self.present()
     }
 
+    /// Goes to the MPI step with this number, and returns its moment.
+    pub fn go_to_mpi_step(&mut self, number: u64) -> Result<Moment, EngineError> {
+        self.memory = None;
+        match self.timeline.visit(Place::MpiStep(number), &mut || must_stop(self.blocked, self.deadline))? {
+            Arrival::At(Stop { at, reason: Reason::MpiStep, .. }) => Ok(at),
+            Arrival::At(Stop { reason: Reason::Interrupt, .. }) => Err(EngineError::Interrupted),
+            _ => Err(EngineError::Unrepeatable),
+        }
+    }
+
+    /// Goes to the moment `at`, and returns the number of MPI steps before it.
+    pub fn mpi_steps_at(&mut self, at: Moment) -> Result<u64, EngineError> {
+        self.go_to(at)?;
+        Ok(self.timeline.mpi_steps())
+    }
+
     /// Goes `ticks` further. Unlike [`Self::go_to`] this is cheap, because the process stays the same.
     pub fn advance(&mut self, ticks: u64) -> Result<Step, EngineError> {
         let at = Moment { clock: self.stop()?.at.clock + ticks, ip: 0 };
@@ -303,6 +319,12 @@ impl<'a> Inspector<'a> {
             tid,
             runtime: start..end,
         })
+    }
+
+    /// Whether the process belongs to an MPI job.
+    #[must_use]
+    pub fn is_of_rank(&self) -> bool {
+        self.timeline.replayer.recording().manifest.mpi.is_some()
     }
 
     /// Whether the deadline has passed.

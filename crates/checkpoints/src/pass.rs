@@ -98,6 +98,8 @@ pub struct Request<'a> {
     pub event: Option<(u32, u64)>,
     /// The only thread whose breakpoint hits count, and the number of the hit at which it halts.
     pub hit: Option<(u32, u64)>,
+    /// If not 0, the MPI step at which it halts too.
+    pub mpi_step: u64,
 }
 
 impl Request<'static> {
@@ -110,6 +112,7 @@ impl Request<'static> {
         stepper: None,
         event: None,
         hit: None,
+        mpi_step: 0,
     };
 }
 
@@ -239,6 +242,7 @@ impl<'a> Pass<'a> {
     pub(crate) fn resume(&self, request: &Request<'_>) -> Result<(), EngineError> {
         let link = self.link();
         link.limit.set(request.limit);
+        link.mpi_goal.store(request.mpi_step, Relaxed);
         link.is_scan.store(request.is_scan.into(), Relaxed);
         link.stepper.store(request.stepper.map_or(0, |it| it.thread + 1), Relaxed);
         link.steps_from.store(request.stepper.map_or(0, |it| it.from_clock), Relaxed);

@@ -68,6 +68,8 @@ pub struct Timeline<'a> {
     pub traps: Traps,
     /// Further moments at which a forward run halts, in their order, with the message for each.
     pub halts: Vec<(Moment, String)>,
+    /// If not 0, the MPI step at which a forward run halts.
+    pub mpi_goal: u64,
     pub(crate) pass: Option<Pass<'a>>,
     /// The passes that have begun at other snapshots. Only their checkpoints live.
     parked: Vec<Pass<'a>>,
@@ -121,6 +123,7 @@ impl<'a> Timeline<'a> {
             notify,
             traps: Traps::default(),
             halts: Vec::new(),
+            mpi_goal: 0,
             pass: None,
             parked: Vec::new(),
             stored: rewinding::Stored::all(replayer, image),
@@ -145,6 +148,12 @@ impl<'a> Timeline<'a> {
     /// The part of it through which the process is driven.
     pub fn link(&self) -> Option<&Link> {
         self.pass.as_ref().map(Pass::link)
+    }
+
+    /// The number of MPI steps that the process has made.
+    #[must_use]
+    pub fn mpi_steps(&self) -> u64 {
+        self.link().map_or(0, |link| link.mpi_steps.load(std::sync::atomic::Ordering::Relaxed))
     }
 
     /// The number of checkpoints.
@@ -277,7 +286,7 @@ impl<'a> Timeline<'a> {
         }
         let traps = self.traps.clone();
         let limit = self.next_halt().unwrap_or(Moment::NEVER);
-        self.run(&Request { limit, traps: &traps, stepper, ..Request::FREE }, interrupt)
+        self.run(&Request { limit, traps: &traps, stepper, mpi_step: self.mpi_goal, ..Request::FREE }, interrupt)
     }
 
     /// Prepares for a change that the replay does not make.

@@ -1,6 +1,7 @@
 //! Finds the cause of a trace's failure, for `relive why` and `relive hunt --why`. It shows a progress bar, and leaves
 //! the printing of the result to its caller.
 
+mod job;
 mod json;
 mod text;
 
@@ -28,6 +29,8 @@ pub(crate) use text::Detail;
 pub(crate) struct Request<'a> {
     /// The process, in place of the one in which the failure began.
     pub(crate) process: Option<&'a str>,
+    /// The rank of a job, in place of the one that failed first.
+    pub(crate) rank: Option<u32>,
     /// The variable or address to follow.
     pub(crate) value: Option<&'a str>,
     pub(crate) allow: Allow,
@@ -45,6 +48,8 @@ pub(crate) struct Cause {
     pub(crate) process: FailedProcess,
     /// The trace has other processes, so those commands need `--process`.
     has_others: bool,
+    /// The rank of that process, if `trace` is a job.
+    rank: Option<u32>,
     pub(crate) finding: Finding,
 }
 
@@ -59,6 +64,11 @@ pub(crate) enum Finding {
 
 /// Explains the failure of the trace in `folder`.
 pub(crate) fn find(folder: &Path, request: &Request<'_>) -> Result<Cause> {
+    if relive_trace::job::is_job(folder) { job::find(folder, request) } else { in_process(folder, request, None) }
+}
+
+/// Like [`find`], for the trace of one program or of one of the ranks of a `job`.
+fn in_process(folder: &Path, request: &Request<'_>, job: Option<&job::Start<'_>>) -> Result<Cause> {
     let fail = || format!("explain the failure in {}", folder.display());
     let canonical = std::fs::canonicalize(folder).with_context(fail)?;
     let replayer = Replayer::open(&canonical, &embedded::runtime()?, request.allow)?;
@@ -68,7 +78,10 @@ pub(crate) fn find(folder: &Path, request: &Request<'_>) -> Result<Cause> {
     let number = chosen.or_else(|| Some(failed_process(recording, &canonical)?.number)).unwrap_or(0);
     let missing = || format!("it has no process {number}; `relive ps` lists them");
     let mut process = describe_process(recording, &canonical, number).with_context(missing).with_context(fail)?;
+    // The launcher may have killed the recorder of a rank that has aborted.
+    process.outcome = job.and_then(job::Start::abort).or(process.outcome);
     let has_ended_itself = match process.outcome {
+        _ if job.is_some() => true,
         Some(Outcome::Killed(signal)) => is_crash_signal(signal.cast_unsigned()),
         outcome => outcome.is_some(),
     };
@@ -92,18 +105,7 @@ pub(crate) fn find(folder: &Path, request: &Request<'_>) -> Result<Cause> {
         }
         Finding::Hang(Box::new(report))
     } else {
-        let bar = if request.quiet { ProgressBar::hidden() } else { ProgressBar::new(1) };
-        let style = ProgressStyle::with_template("{msg} {wide_bar} {elapsed}");
-        bar.set_style(style.unwrap_or_else(|_| ProgressStyle::default_bar()));
-        let progress = |progress| show(&bar, progress);
-        let explained = why::explain(
-            replayer,
-            &Question { process: &process, value: request.value, deadline: request.deadline, progress: &progress },
-        );
-        bar.finish_and_clear();
-        if let Err(WhyError::Interrupted(signal)) = explained {
-            return Err(ExitWith { code: exit::of_signal(signal), message: String::new() }.into());
-        }
+        let explained = explain(replayer, &process, request, job)?;
         if let (Some(why), Err(WhyError::NotRepeated { .. })) = (early_end, &explained) {
             bail!("{}: {why}", fail());
         }
@@ -114,7 +116,34 @@ pub(crate) fn find(folder: &Path, request: &Request<'_>) -> Result<Cause> {
             None => Finding::Explained(Box::new(explanation)),
         }
     };
-    Ok(Cause { trace: folder.to_owned(), process, has_others, finding })
+    Ok(Cause { trace: folder.to_owned(), process, has_others, rank: None, finding })
+}
+
+/// Follows the failure of `process` under a progress bar. The outer error is an interruption.
+fn explain(
+    replayer: Replayer,
+    process: &FailedProcess,
+    request: &Request<'_>,
+    job: Option<&job::Start<'_>>,
+) -> Result<Result<Explanation, WhyError>> {
+    let bar = if request.quiet { ProgressBar::hidden() } else { ProgressBar::new(1) };
+    let style = ProgressStyle::with_template("{msg} {wide_bar} {elapsed}");
+    bar.set_style(style.unwrap_or_else(|_| ProgressStyle::default_bar()));
+    let progress = |progress| show(&bar, progress);
+    let aborts_job = job.and_then(job::Start::abort).is_some();
+    let question =
+        Question { process, aborts_job, value: request.value, deadline: request.deadline, progress: &progress };
+    let mut explained = why::explain(replayer, &question);
+    if let (Ok(explanation), Some(job)) = (&mut explained, job)
+        && let Err(interrupted) = job.cross_ranks(explanation, &question, &bar)
+    {
+        explained = Err(interrupted);
+    }
+    bar.finish_and_clear();
+    if let Err(WhyError::Interrupted(signal)) = explained {
+        return Err(ExitWith { code: exit::of_signal(signal), message: String::new() }.into());
+    }
+    Ok(explained)
 }
 
 /// Go's runtime ends a program whose goroutines are all asleep, and `go test` one that takes too long.
@@ -148,14 +177,23 @@ fn show(bar: &ProgressBar, progress: Progress) {
 
 impl Cause {
     fn debug_command(&self) -> String {
-        self.command(&["replay", "--gdb"])
+        match self.rank {
+            Some(_) if !self.has_others || self.crosses_ranks() => self.command_with(&["replay", "--gdb"], &[]),
+            _ => self.command(&["replay", "--gdb"]),
+        }
+    }
+
+    fn crosses_ranks(&self) -> bool {
+        let Finding::Explained(explanation) = &self.finding else { return false };
+        explanation.chains.iter().flat_map(|chain| &chain.links).any(|link| link.site.rank != explanation.site.rank)
     }
 
     /// A command of relive with `words`, for this trace and process.
     fn command(&self, words: &[&str]) -> String {
         let number = self.process.number.to_string();
         let process: &[&str] = if self.has_others { &["--process", &number] } else { &[] };
-        self.command_with(words, process)
+        let rank = self.rank.map(|rank| format!("--rank={rank}"));
+        self.command_with(words, &[process, rank.as_deref().as_slice()].concat())
     }
 
     fn command_with(&self, words: &[&str], process: &[&str]) -> String {

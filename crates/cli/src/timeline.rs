@@ -4,6 +4,7 @@
 
 pub(crate) mod blocked;
 pub(crate) mod file;
+pub(crate) mod ranks;
 mod trace;
 
 use crate::exit::{self, ExitWith, OWN_FAILURE};

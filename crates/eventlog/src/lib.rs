@@ -9,6 +9,7 @@
 pub mod file;
 mod op;
 mod record;
+pub mod regions;
 mod writer;
 
 pub use op::{Op, flag};

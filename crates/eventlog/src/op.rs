@@ -16,7 +16,8 @@ macro_rules! operations {
 }
 
 operations! {
-    /// The thread has started.
+    /// The thread has started. At the library level the payload is its name, `object` the id of its process's tape, and
+    /// `key` its `pthread_t`, which is also the `key` of a join there.
     Start,
     /// The thread has left its start routine.
     Finish,
@@ -111,6 +112,12 @@ operations! {
     MpiEpoch,
     /// The process has initialised MPI below `MPI_THREAD_MULTIPLE`, so its threads may only take turns to call it.
     MpiSerialized,
+    /// The MPI call has begun with the step `object`. If `key` is not 0, it has ended with that step.
+    MpiSteps,
+    /// The payload has the [`crate::regions`] of the MPI call that has begun with the step `object`.
+    MpiRegions,
+    /// Like [`Op::Site`], but the payload has the return addresses of the stack, innermost first.
+    Backtrace,
 }
 
 /// The bits in the `detail` of an operation that may wait.
@@ -127,6 +134,8 @@ pub mod flag {
     pub const ROBUST: u64 = 16;
     /// The futex wait has `FUTEX_PRIVATE_FLAG`, so no other process can end it.
     pub const PRIVATE: u64 = 32;
+    /// The lock is a shared object of the library level.
+    pub const SHARED_OBJECT: u64 = 64;
     /// The position of the value above the flags.
-    pub const VALUE_SHIFT: u32 = 6;
+    pub const VALUE_SHIFT: u32 = 7;
 }

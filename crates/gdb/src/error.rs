@@ -33,6 +33,9 @@ pub enum DebugError {
         "follow a fork: the server debugs one process; set follow-fork-mode parent, and choose the child with --process"
     )]
     Child,
+    /// A rank of the job could not be prepared.
+    #[error("{0}")]
+    Rank(String),
     /// gdb could not be started.
     #[error("start gdb: {0}; install gdb, or add it to $PATH")]
     Gdb(io::Error),

@@ -6,6 +6,7 @@ mod entries;
 mod files;
 mod forks;
 mod image;
+pub mod job;
 mod loops;
 mod monitor;
 mod packets;
@@ -19,8 +20,8 @@ mod thread_local;
 mod traps;
 
 use crate::DebugError;
-use connection::Ending;
 pub use connection::Listener;
+use connection::{Ending, Served};
 use object::Object;
 pub use peer::Users;
 use relive_checkpoints::CHECKPOINT_BYTES;
@@ -54,7 +55,7 @@ pub struct Server<'a> {
     pub stays_before_exec: bool,
 }
 
-impl Server<'_> {
+impl<'a> Server<'a> {
     /// Whether gdb should use the server, and not ptrace, with which it can also follow forks and stay across `execve`.
     ///
     /// A parallel recording of several processes does not repeat exactly, and the server debugs only the last program
@@ -103,26 +104,14 @@ impl Server<'_> {
         mut notify: impl FnMut(Note),
     ) -> Result<Outcome, DebugError> {
         let (blocked, folder) = (BlockedSignals::new()?, private_folder::temporary("relive-gdb-")?);
-        let names = [STAND_IN, "socket", "hide_runtime.py", "commands.gdb", "forks.gdb"];
-        let [stand_in, socket, filter, commands, forks] = names.map(|name| folder.path().join(name));
-        private_folder::write(&commands, include_str!("server/commands.gdb"))?;
-        private_folder::write(&forks, include_str!("server/forks.gdb"))?;
-        private_folder::write(&filter, include_str!("server/hide_runtime.py"))?;
-        // The temporary folder's path may be too long for a socket, or have a colon.
-        let listener = Listener::unix(&socket).or_else(|_| Listener::tcp("0"))?;
+        let stand_in = folder.path().join(STAND_IN);
+        let (mut command, listener) = gdb_command(folder.path(), include_str!("server/forks.gdb"))?;
         let mut debuggee = self.debuggee(&blocked, &stand_in, &mut notify)?;
         if let Some(race) = race {
             debuggee.timeline.halt_at(race, &mut || Ending { blocked: &blocked, gdb: None }.is_signalled())?;
             debuggee.refresh()?;
         }
-        let mut command = Command::new("gdb");
-        command
-            .args(["-q", "-iex", "set sysroot", "-ix"])
-            .arg(commands)
-            .arg("-x")
-            .arg(filter)
-            .args(debuggee.executable());
-        command.arg("-ex").arg(format!("target extended-remote {}", listener.address())).arg("-x").arg(forks);
+        command.args(debuggee.executable());
         // With `--process` the user may type `continue`, as after attaching, or `run`.
         let is_first = self.replayer.selection().chosen().is_none();
         if is_first {
@@ -152,8 +141,8 @@ impl Server<'_> {
 
     /// Replays up to the start of the selected process. If that process executes other programs, the last one is
     /// debugged: the earlier ones are wrappers.
-    fn debuggee<'a>(
-        &'a self,
+    fn debuggee(
+        self,
         blocked: &'a BlockedSignals,
         stand_in: &'a Path,
         notify: &'a mut dyn FnMut(Note),
@@ -162,7 +151,9 @@ impl Server<'_> {
             return Err(DebugError::NeedsInputs(self.replayer.folder().to_owned()));
         }
         let library = &self.replayer.runtime().library;
-        private_folder::write(stand_in, image::stand_in(&fs::read(library)?)?)?;
+        if !stand_in.exists() {
+            private_folder::write(stand_in, image::stand_in(&fs::read(library)?)?)?;
+        }
         let unwinder = FileUnwinder::open(library).ok_or_else(|| io::Error::other("the runtime is no ELF file"))?;
         let selected = self.replayer.selection().chosen().unwrap_or(0);
         let last = process_tree::images_from(self.replayer.recording(), selected).pop().unwrap_or(selected);
@@ -173,24 +164,39 @@ impl Server<'_> {
     }
 }
 
+/// A gdb that connects to the returned socket, and then runs `script`. Its files are written to `folder`.
+fn gdb_command(folder: &Path, script: &str) -> io::Result<(Command, Listener)> {
+    let [socket, filter, commands, last] =
+        ["socket", "hide_runtime.py", "commands.gdb", "last.gdb"].map(|name| folder.join(name));
+    private_folder::write(&commands, include_str!("server/commands.gdb"))?;
+    private_folder::write(&filter, include_str!("server/hide_runtime.py"))?;
+    private_folder::write(&last, script)?;
+    // The temporary folder's path may be too long for a socket, or have a colon.
+    let listener = Listener::unix(&socket).or_else(|_| Listener::tcp("0"))?;
+    let mut command = Command::new("gdb");
+    command.args(["-q", "-iex", "set sysroot", "-ix"]).arg(commands).arg("-x").arg(filter);
+    command.arg("-ex").arg(format!("target extended-remote {}", listener.address())).arg("-x").arg(last);
+    Ok((command, listener))
+}
+
 fn has_debug_info(program: &Path) -> bool {
     let bytes = fs::read(program).unwrap_or_default();
     object::File::parse(&*bytes).is_ok_and(|file| file.has_debug_symbols())
 }
 
-fn serve_one(
+fn serve_one<'a>(
     listener: &Listener,
     users: Users,
-    debuggee: &mut Debuggee<'_>,
+    debuggee: &mut impl Served<'a>,
     ending: &Ending<'_>,
 ) -> Result<(), DebugError> {
     listener.accept(users, ending)?.map_or(Ok(()), |socket| connection::serve(&socket, debuggee, ending))
 }
 
 /// Serves a debugger that relive has started, and returns its exit status.
-fn serve_child(
+fn serve_child<'a>(
     listener: &Listener,
-    mut debuggee: Debuggee<'_>,
+    mut debuggee: impl Served<'a>,
     blocked: &BlockedSignals,
     gdb: &SupervisedChild,
 ) -> Result<Outcome, DebugError> {

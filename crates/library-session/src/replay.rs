@@ -64,7 +64,7 @@ impl Replay<'_> {
         self.run_with(&Control::for_replay(self)?, output)
     }
 
-    /// Replays once without output, and writes the events of the RPC processors into `logs`.
+    /// Replays once without output, and writes the events into `logs`.
     ///
     /// # Errors
     /// As [`Replay::run`], or if the log cannot be created.

@@ -5,6 +5,7 @@ use super::datatype::{self, Layout, SAMPLED_BLOCKS};
 use super::library::{Helper, Library, has_option, out};
 use super::{log, role};
 use alloc::vec::Vec;
+use relive_eventlog::regions::Peers;
 use relive_mpi::{Abi, Amount, Argument, Buffer, Output, Ranks};
 use relive_trace::control::rank::option;
 
@@ -19,6 +20,8 @@ const SAMPLED_ELEMENTS: usize = 4;
 pub(super) struct Span {
     pub(super) address: usize,
     pub(super) count: usize,
+    pub(super) datatype: usize,
+    pub(super) peers: Peers,
     layout: Layout,
     is_checked: bool,
 }
@@ -66,7 +69,8 @@ impl Sample {
 }
 
 impl Span {
-    pub(super) const EMPTY: Self = Self { address: 0, count: 0, layout: Layout::EMPTY, is_checked: false };
+    pub(super) const EMPTY: Self =
+        Self { address: 0, count: 0, layout: Layout::EMPTY, datatype: 0, peers: Peers::Implied, is_checked: false };
 
     /// # Safety
     /// `datatype` must be valid unless `count` is 0.
@@ -74,7 +78,7 @@ impl Span {
     unsafe fn new(library: &Library, address: usize, count: i64, datatype: usize) -> Self {
         // SAFETY: guaranteed by the caller.
         let layout = if count > 0 { unsafe { datatype::layout(library, datatype) } } else { Layout::EMPTY };
-        Self { address, count: count.max(0) as usize, layout, is_checked: true }
+        Self { address, count: count.max(0) as usize, datatype, peers: Peers::Implied, layout, is_checked: true }
     }
 
     /// The buffer that these arguments of a call describe. The library must have accepted them.
@@ -82,6 +86,11 @@ impl Span {
     pub(super) unsafe fn of(call: &Call<'_>, address: Argument, count: Argument, datatype: Argument) -> Self {
         // SAFETY: guaranteed by the caller.
         unsafe { Self::new(call.library, call.word(address), call.count(count), call.handle(datatype)) }
+    }
+
+    /// The bytes of its data.
+    pub(super) fn bytes(&self) -> usize {
+        self.count * self.layout.size
     }
 
     /// This span without a checksum, for a buffer that the call may not fill.
@@ -191,8 +200,9 @@ pub(super) unsafe fn each_span(call: &Call<'_>, buffer: &Buffer, visit: &mut dyn
         if address == library.abi.in_place || !group.receives(call, buffer.ranks) {
             return;
         }
-        let mut span = |offset: isize, count, datatype| {
+        let mut span = |peers, offset: isize, count, datatype| {
             visit(Span {
+                peers,
                 is_checked: buffer.is_filled,
                 ..Span::new(library, address.wrapping_add_signed(offset), count, datatype)
             });
@@ -204,22 +214,29 @@ pub(super) unsafe fn each_span(call: &Call<'_>, buffer: &Buffer, visit: &mut dyn
         let is_of_neighbors = matches!(buffer.amount, Amount::VaryingPerNeighbor(..) | Amount::TypedPerNeighbor(..));
         let peers = || if is_of_neighbors { group.sources() } else { group.peers() } as usize;
         match buffer.amount {
-            Amount::One => span(0, 1, datatype),
-            Amount::Count(count) => span(0, call.count(count), datatype),
-            Amount::PerRank(count) => span(0, call.count(count) * group.peers(), datatype),
-            Amount::PerNeighbor(count) => span(0, call.count(count) * group.sources(), datatype),
-            Amount::Own(counts) => span(0, element(counts, group.ask(Helper::CommRank) as usize, is_large), datatype),
-            Amount::Partitions(parts, count) => span(0, i64::from(call.int(parts)) * call.word(count) as i64, datatype),
+            Amount::One => span(Peers::Implied, 0, 1, datatype),
+            Amount::Count(count) => span(Peers::Implied, 0, call.count(count), datatype),
+            Amount::PerRank(count) => {
+                span(Peers::Each(call.count(count) as u64), 0, call.count(count) * group.peers(), datatype)
+            }
+            Amount::PerNeighbor(count) => span(Peers::Implied, 0, call.count(count) * group.sources(), datatype),
+            Amount::Own(counts) => {
+                span(Peers::Implied, 0, element(counts, group.ask(Helper::CommRank) as usize, is_large), datatype)
+            }
+            Amount::Partitions(parts, count) => {
+                span(Peers::Implied, 0, i64::from(call.int(parts)) * call.word(count) as i64, datatype)
+            }
             Amount::Varying(counts, offsets) | Amount::VaryingPerNeighbor(counts, offsets) => {
                 for peer in (0..peers()).filter(|&peer| element(counts, peer, is_large) > 0) {
                     let offset = element(offsets, peer, is_large) as isize * datatype::layout(library, datatype).extent;
-                    span(offset, element(counts, peer, is_large), datatype);
+                    span(Peers::One(peer as u64), offset, element(counts, peer, is_large), datatype);
                 }
             }
             Amount::Typed(counts, offsets) | Amount::TypedPerNeighbor(counts, offsets) => {
                 for peer in 0..peers() {
                     let datatype = library.read_handle(library.element(call.word(buffer.datatype), peer));
                     span(
+                        Peers::One(peer as u64),
                         element(offsets, peer, is_large || is_of_neighbors) as isize,
                         element(counts, peer, is_large),
                         datatype,

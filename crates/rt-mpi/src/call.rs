@@ -9,7 +9,9 @@ use super::{
     Role, callbacks, chaos, complete, contained, datatype, divergence, lifecycle, logged, outputs, probe, receive,
     request_calls, role, send, turn_slot, windows,
 };
+use crate::{late_receive, regions, steps};
 use alloc::vec::Vec;
+use core::cell::Cell;
 use core::ffi::CStr;
 use core::fmt::Display;
 use core::ops::Range;
@@ -40,6 +42,11 @@ pub(super) struct Call<'a> {
     /// The addresses and the new bytes of what has changed in windows, oldest first.
     pub(super) changes: Vec<(usize, Vec<u8>)>,
     begun: Option<Begun>,
+    /// The numbers of its [`steps`], or 0 until they are counted.
+    pub(super) first_step: Cell<u64>,
+    pub(super) last_step: Cell<u64>,
+    /// What a self-contained trace says about its buffers or its new communicator; see [`regions`].
+    pub(super) description: Vec<u8>,
 }
 
 /// Set when this process has made a call that cannot be replayed. From then on calls only pass through.
@@ -62,26 +69,20 @@ fn takes_part() -> bool {
 /// The arguments must be valid for the function.
 #[inline]
 pub(super) unsafe fn intercept(target: &'static Target, entered: &Entered) -> usize {
-    let (given, library) = (&entered.arguments, target.library);
+    let given = &entered.arguments;
     // SAFETY: guaranteed by the caller.
     unsafe {
         if !takes_part() {
             // The other ranks wait in the barrier even if the recording of this one has ended.
             if !opaque::is_on() {
                 chaos::barrier(target, given);
+                if chaos::varies_matches() && thread::current_if_known().is_some() {
+                    return late_receive::around(&mut Call::new(target, entered), |call| call.real_word());
+                }
             }
             return target.result(library::invoke_on(target.real, given, 0));
         }
-        let call = &mut Call {
-            target,
-            library,
-            given,
-            arguments: *given,
-            pc: entered.pc,
-            written: Vec::new(),
-            changes: Vec::new(),
-            begun: None,
-        };
+        let call = &mut Call::new(target, entered);
         if target.is_counted {
             // Count the call, so that a replay runs a signal handler before the same call.
             thread::current().count_call();
@@ -99,7 +100,17 @@ pub(super) unsafe fn intercept(target: &'static Target, entered: &Entered) -> us
             sent.check(call);
         }
         let logged = logged::begin(call);
+        if target.packs {
+            steps::begin(call);
+        }
         let result = if role() == Role::ReplayContained { contained::restore(call) } else { call.run() };
+        steps::end(call);
+        if result as i32 == 0 {
+            if target.class() == Class::Init {
+                steps::note_thread_level(call);
+            }
+            regions::exchange(call);
+        }
         if let Some(logged) = logged {
             logged.end(call, result);
         }
@@ -138,7 +149,25 @@ pub(super) fn refuse(what: &dyn Display, why: &str, pc: usize) {
     unsupported::cut_here();
 }
 
-impl Call<'_> {
+impl<'a> Call<'a> {
+    #[inline(always)]
+    fn new(target: &'static Target, entered: &'a Entered) -> Self {
+        let given = &entered.arguments;
+        Self {
+            target,
+            library: target.library,
+            given,
+            arguments: *given,
+            pc: entered.pc,
+            written: Vec::new(),
+            changes: Vec::new(),
+            begun: None,
+            first_step: Cell::new(0),
+            last_step: Cell::new(0),
+            description: Vec::new(),
+        }
+    }
+
     /// Carries the call out on the real library.
     unsafe fn run(&mut self) -> usize {
         let is_test = self.target.flag.is_some();
@@ -159,7 +188,8 @@ impl Call<'_> {
                 windows::compare(self);
             }
             let before = if role().stores() { outputs::before(self) } else { Vec::new() };
-            let result = self.carry_out();
+            let result =
+                if chaos::varies_matches() { late_receive::around(self, Self::carry_out) } else { self.carry_out() };
             if is_test && self.begun.is_none() {
                 return result;
             }
@@ -225,6 +255,7 @@ impl Call<'_> {
     #[inline]
     fn begin(&mut self) {
         self.begun = Some(log::begin(self.signature(), self.pc));
+        steps::begin(self);
         if role().stores() {
             contained::order_before(self);
         } else {

@@ -9,6 +9,7 @@ use super::library::{self, Helper, out};
 use super::receive::Pattern;
 use super::target::Target;
 use super::{lifecycle, posting};
+use crate::library::Library;
 use core::sync::atomic::{AtomicU32, Ordering::Relaxed};
 use relive_mpi::Class;
 use relive_rt::state::control;
@@ -29,8 +30,13 @@ fn uses(bit: u32) -> bool {
     control::control_block().rank.chaos.load(Relaxed) & bit != 0
 }
 
+#[inline(always)]
+pub(super) fn varies_matches() -> bool {
+    uses(MATCHES)
+}
+
 /// A random number below `limit`. Each rank has its own sequence.
-fn random(limit: usize) -> usize {
+pub(super) fn random(limit: usize) -> usize {
     static DRAWS: AtomicU32 = AtomicU32::new(0);
     let control = control::control_block();
     let position = u64::from(control.rank.number.load(Relaxed)) << 32 | u64::from(DRAWS.fetch_add(1, Relaxed));
@@ -98,11 +104,10 @@ pub(super) unsafe fn barrier(target: &Target, given: &Arguments) {
 
 /// Chooses the source of a wildcard among those whose message has arrived. The messages of one source keep their order.
 #[inline]
-pub(super) fn source(call: &Call<'_>, pattern: &Pattern) -> Option<i32> {
-    let &Pattern { source, tag, communicator, .. } = pattern;
-    let library = call.library;
-    // Another thread could take the chosen message, and a non-blocking probe has already chosen one.
-    if !uses(MATCHES) || source != library.abi.any_source || posting::is_concurrent() || call.target.flag.is_some() {
+pub(super) fn source(library: &Library, pattern: &Pattern) -> Option<i32> {
+    let &Pattern { tag, communicator, .. } = pattern;
+    // Another thread could take the chosen message.
+    if !uses(MATCHES) || posting::is_concurrent() {
         return None;
     }
     may_delay();

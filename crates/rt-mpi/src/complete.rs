@@ -8,6 +8,7 @@ use super::library::{self, Helper};
 use super::requests::{self, Operation, Taken};
 use super::windows;
 use super::{chaos, divergence, log, per_thread, request_calls, role};
+use crate::choices;
 use alloc::vec::Vec;
 use relive_mpi::{Abi, Completion, Scope};
 use relive_trace::control::rank::likely;
@@ -42,7 +43,7 @@ impl Set {
         let (mut handles, mut statuses) = per_thread().scratch.take();
         handles.clear();
         if scope == Scope::One && completion == Completion::Query {
-            handles.push(call.handle(0));
+            handles.push(library.handle(call.arguments[0]));
         } else if array != 0 {
             // SAFETY: the program's array.
             handles.extend(
@@ -119,6 +120,9 @@ unsafe fn record(call: &mut Call<'_>, set: &Set) -> Option<i32> {
         }
         if matches!(set.scope, Scope::Any | Scope::Some) {
             let completed = set.completed(call);
+            if set.scope == Scope::Any && completed == 1 {
+                choices::count_completion();
+            }
             if set.scope == Scope::Some || completed == 0 {
                 log::append(&Entry::Index((completed > 0).then_some(completed as u32)));
             }
@@ -136,10 +140,17 @@ unsafe fn complete_random(call: &mut Call<'_>, set: &Set) -> Option<i32> {
     }
     // SAFETY: the arguments are valid, and the call writes its outputs.
     unsafe {
-        let index = chaos::request(call, &set.handles).filter(|_| set.scope == Scope::Any)?;
+        let given = choices::next_index().filter(|&index| index < set.count);
+        let index = given.or_else(|| chaos::request(call, &set.handles))?;
+        if set.scope != Scope::Any {
+            return None;
+        }
         call.arguments[..2].copy_from_slice(&[1, call.library.element(set.array, index)]);
         let error = call.real();
         call.arguments[..2].copy_from_slice(&call.given[..2]);
+        if call.target.flag.is_some_and(|flag| *call.pointer::<i32>(flag) == 0) {
+            return Some(error);
+        }
         // An inactive persistent request looks complete too.
         if set.completed(call) == 0 {
             return None;

@@ -12,6 +12,7 @@
 use super::call::{self, Call};
 use super::divergence::{self, Described, Named};
 use super::{Role, callbacks, lifecycle, per_thread, role, windows};
+use crate::steps;
 use alloc::vec;
 use alloc::vec::Vec;
 use core::cell::Cell;
@@ -49,13 +50,16 @@ fn fingerprint(call: &Call<'_>) -> u32 {
 
 /// Records or replays an event that orders calls which may send or wait, because the threads of a rank may pass data to
 /// each other in messages. These events are not happens-before edges for the race detector.
-fn order(call: &Call<'_>) {
+fn order(call: &Call<'_>, count_steps: fn(&Call<'_>)) {
     if !call.target.is_counted || thread::current().was_always_single_threaded() {
         return;
     }
     let object = internal(Internal::Mpi);
     if role() == Role::ReplayContained {
         replay::enter(Kind::Mpi, call.pc);
+        if steps::are_concurrent() {
+            count_steps(call);
+        }
         replay::leave(Kind::Mpi, &[object], false);
     } else {
         record::shared_no_signals(&object.clock, Kind::Mpi);
@@ -65,8 +69,16 @@ fn order(call: &Call<'_>) {
 /// The event before a call. A test has none, because a recording does not yet know whether it will fail.
 pub(super) fn order_before(call: &Call<'_>) {
     if call.target.flag.is_none() {
-        order(call);
+        order(call, steps::begin);
+        steps::begin(call);
     }
+}
+
+fn order_after(call: &Call<'_>) {
+    order(call, |call| {
+        steps::begin(call);
+        steps::end(call);
+    });
 }
 
 /// Stores the result of a call, and the ranges in [`Call::written`].
@@ -104,7 +116,7 @@ pub(super) unsafe fn store(call: &mut Call<'_>, result: usize) {
         }
         append(MPI, result, &head, &ranges);
     }
-    order(call);
+    order_after(call);
 }
 
 /// Appends a record with `head` and the bytes of `ranges`.
@@ -180,6 +192,9 @@ unsafe fn run_callbacks(call: &Call<'_>) -> bool {
 
 unsafe fn restore_result(call: &mut Call<'_>) -> usize {
     let taken = take(MPI);
+    if !steps::are_concurrent() {
+        steps::begin(call);
+    }
     let mut filler = taken.filler().as_new();
     let head = read(&mut filler, HEAD_BYTES);
     let word = |index: usize| head.as_chunks::<4>().0.get(index).map_or(0, |word| u32::from_le_bytes(*word));
@@ -202,6 +217,7 @@ unsafe fn restore_result(call: &mut Call<'_>) -> usize {
             windows::map(address..address + bytes);
         }
         Action::Writes(address, bytes).report();
+        schedule::at_restored_write(address as u64..(address + bytes) as u64);
         // SAFETY: the library wrote this range for the same call, with the same addresses.
         unsafe {
             match rest.split_off(..bytes) {
@@ -211,7 +227,7 @@ unsafe fn restore_result(call: &mut Call<'_>) -> usize {
         }
     }
     filler.finish(MPI.into());
-    order(call);
+    order_after(call);
     if call.target.class() == Class::Abort {
         lifecycle::exit_as_aborted(call.int(1));
     }

@@ -82,9 +82,9 @@ pub(super) unsafe fn layout(library: &Library, datatype: usize) -> Layout {
     {
         return found.clone();
     }
-    let most = if role().stores() { usize::MAX } else { SAMPLED_BLOCKS + 1 };
+    let detail = if role().stores() { Detail::All } else { Detail::Sample };
     // SAFETY: guaranteed by the caller.
-    let found = unsafe { decode(library, datatype, most) };
+    let found = unsafe { decode(library, datatype, detail) };
     per_thread().layouts.borrow_mut().0[index] = (datatype, generation, found.clone());
     found
 }
@@ -104,23 +104,50 @@ pub(super) unsafe fn measure(library: &Library, datatype: usize) -> Layout {
     layout
 }
 
-/// The layout with its first `most` blocks; the last of these may be incomplete.
+/// Which blocks of a datatype are wanted.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Detail {
+    /// Those that a checksum samples, and one more that may be incomplete.
+    Sample,
+    All,
+    /// Also those of a datatype without gaps, which may still permute its bytes.
+    MessageOrder,
+}
+
+/// Changes whenever a handle may have got another meaning.
+pub(super) fn generation() -> u64 {
+    GENERATION.load(Ordering::Acquire)
+}
+
+/// The layout whose blocks are in the order in which a message has them.
+///
+/// # Safety
+/// `datatype` must be a valid handle.
+pub(super) unsafe fn in_message_order(library: &Library, datatype: usize) -> Layout {
+    // SAFETY: the caller guarantees it.
+    unsafe { decode(library, datatype, Detail::MessageOrder) }
+}
+
 #[cold]
-unsafe fn decode(library: &Library, datatype: usize, most: usize) -> Layout {
+unsafe fn decode(library: &Library, datatype: usize, detail: Detail) -> Layout {
     // SAFETY: the caller passes a valid handle.
     let mut layout = unsafe { measure(library, datatype) };
     // SAFETY: as above.
-    let constructor = unsafe { Constructor::of(library, datatype, most) };
+    let constructor = unsafe { Constructor::of(library, datatype, detail) };
     layout.has_padding = match &constructor {
         Some(constructor) => constructor.children.iter().any(|child| child.has_padding),
         // SAFETY: as above.
         None => unsafe { is_long_double(library, datatype) },
     };
-    if layout.size == layout.hull.1 {
+    if layout.size == layout.hull.1 && (detail != Detail::MessageOrder || constructor.is_none()) {
         layout.is_bytes = constructor.map_or(layout.size == 1, |it| it.children.iter().any(|child| child.is_bytes));
         return layout;
     }
+    let most = if detail == Detail::Sample { SAMPLED_BLOCKS + 1 } else { usize::MAX };
     let blocks = constructor.and_then(|constructor| constructor.blocks(library, most));
+    if detail == Detail::MessageOrder && blocks.as_deref() == Some(&[layout.hull]) {
+        return layout;
+    }
     layout.gaps = Some(blocks.unwrap_or_default().into());
     layout
 }
@@ -161,7 +188,7 @@ unsafe fn envelope(library: &Library, datatype: usize) -> (Option<Combiner>, [us
 }
 
 impl Constructor {
-    unsafe fn of(library: &Library, datatype: usize, most: usize) -> Option<Self> {
+    unsafe fn of(library: &Library, datatype: usize, detail: Detail) -> Option<Self> {
         // SAFETY: the caller passes a valid handle, and each array has the length that the envelope asks for.
         unsafe {
             let (combiner, [ints, addresses, large, types]) = envelope(library, datatype);
@@ -183,7 +210,7 @@ impl Constructor {
             let child = |index| {
                 let address = library.element(handles_at, index);
                 let (handle, layout) =
-                    (library.read_handle(address), decode(library, library.read_handle(address), most));
+                    (library.read_handle(address), decode(library, library.read_handle(address), detail));
                 // With an unknown combiner the handle may be a predefined one, which must not be freed.
                 if envelope(library, handle).0.is_some_and(|combiner| combiner != Combiner::Named) {
                     library.call(Helper::TypeFree, [address]);

@@ -11,6 +11,7 @@
 use super::library::{self, Library};
 use super::target::Target;
 use super::{Role, call, callbacks, divergence, guide, instructions, is_hybrid_format, openmp, role, values};
+use crate::processors;
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -37,6 +38,8 @@ pub(super) enum Binding {
     Value(&'static values::Source, usize),
     /// The address of `omp_get_wtime` in LLVM's OpenMP runtime.
     OpenMpTime(usize),
+    /// A function of libc that tells about processors, and its address.
+    Processors(processors::Query, usize),
     /// The address of an interceptor, for calls that the order trace lacks.
     Unguided(usize),
     /// A function of the program that the library calls.
@@ -62,6 +65,7 @@ unsafe extern "C" fn dispatch(entered: &Entered) -> usize {
             &Binding::Unknown(name, real) => call::intercept_unknown(name, real, entered),
             &Binding::Value(source, real) => values::intercept(source, real, entered),
             &Binding::OpenMpTime(real) => values::openmp_time(real, entered),
+            &Binding::Processors(query, real) => processors::intercept(query, real, entered),
             &Binding::Unguided(real) => guide::unguided(|| stubs::call(real, &entered.arguments, 0).word),
             Binding::Callback(registered) => callbacks::run(registered, entered),
         }
@@ -277,14 +281,20 @@ fn intercept_library(module: &Module, library: &'static Library, stubs: &mut BTr
 fn intercept_values(module: &Module, stubs: &mut BTreeMap<usize, usize>) {
     let replacement = |symbol: &Symbol| {
         let source = values::find(symbol.name.to_bytes());
+        let query = processors::find(symbol.name.to_bytes());
         if source.is_none()
+            && query.is_none()
             && !(openmp::is_in_llvm(symbol.address) && symbol.name.to_bytes().starts_with(b"omp_get_wtime"))
         {
             return None;
         }
         // SAFETY: the module is loaded and relocated.
         let real = unsafe { symbol.function() }?;
-        let binding = source.map_or(Binding::OpenMpTime(real), |source| Binding::Value(source, real));
+        let binding = match (source, query) {
+            (Some(source), _) => Binding::Value(source, real),
+            (None, Some(query)) => Binding::Processors(query, real),
+            (None, None) => Binding::OpenMpTime(real),
+        };
         let stub = stubs.get(&real).copied().or_else(|| bind(binding))?;
         stubs.insert(real, stub);
         Some(stub)

@@ -23,15 +23,18 @@ mod buffers;
 mod call;
 mod callbacks;
 mod chaos;
+mod choices;
 mod complete;
 mod contained;
 mod datatype;
 mod divergence;
 mod exit_handlers;
+mod files;
 mod guide;
 mod hwloc;
 mod instructions;
 mod interpose;
+mod late_receive;
 mod library;
 mod lifecycle;
 mod log;
@@ -41,12 +44,15 @@ mod outputs;
 mod posting;
 mod printed;
 mod probe;
+mod processors;
 mod rank;
 mod receive;
+mod regions;
 mod request_calls;
 mod requests;
 mod send;
 mod sent;
+mod steps;
 mod target;
 mod values;
 mod windows;
@@ -136,6 +142,7 @@ fn start(hooks: &'static Hooks) {
     IS_HYBRID_FORMAT.store(job_is_at_least(HYBRID_RANKS_SINCE, option::BEFORE_HYBRID), Ordering::Relaxed);
     let orders_all = job_is_at_least(ALL_OPENMP_ATOMICS_SINCE, option::BEFORE_ALL_OPENMP_ATOMICS);
     ORDERS_ALL_ATOMICS.store(orders_all, Ordering::Relaxed);
+    processors::start();
     interpose::start();
 }
 
@@ -207,6 +214,7 @@ struct PerThread {
     guide: OnceCell<guide::Guide>,
     stack: library::Stack,
     layouts: RefCell<datatype::Cache>,
+    stored_types: RefCell<regions::StoredTypes>,
     /// Reused by completion calls for a copy of the handles, and for statuses that the program ignores.
     scratch: Cell<(Vec<usize>, Vec<u64>)>,
     /// For each predefined attribute, the address of a copy of the library's `int` on the program's heap, or 0.

@@ -27,7 +27,7 @@ macro_rules! helpers {
 helpers! {
     CartDimensions = "Cartdim_get", CommRank = "Comm_rank", CommRemoteSize = "Comm_remote_size", CommSize = "Comm_size",
     CommTestInter = "Comm_test_inter", DistGraphNeighbors = "Dist_graph_neighbors_count", GetCount = "Get_count",
-    GetStatus = "Request_get_status", GraphNeighbors = "Graph_neighbors_count", Improbe = "Improbe", Iprobe = "Iprobe",
+    GetStatus = "Request_get_status", GraphNeighbors = "Graph_neighbors_count", Ibarrier = "Ibarrier", Improbe = "Improbe", Iprobe = "Iprobe",
     Irecv = "Irecv", IrecvLarge = "Irecv_c", Isend = "Isend", IsendLarge = "Isend_c", Mprobe = "Mprobe", Pack = "Pack",
     PackSize = "Pack_size", Probe = "Probe", QueryThread = "Query_thread", RequestFree = "Request_free", Start = "Start",
     Test = "Test", Testall = "Testall", TestCancelled = "Test_cancelled", TopologyTest = "Topo_test",

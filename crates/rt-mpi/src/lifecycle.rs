@@ -156,10 +156,14 @@ pub(super) unsafe fn abort(call: &mut Call<'_>) -> i32 {
 }
 
 fn now_ms() -> u64 {
+    now_ns() / 1_000_000
+}
+
+pub(super) fn now_ns() -> u64 {
     let mut now = [0u64; 2];
     // SAFETY: the kernel writes a `timespec`.
     unsafe { syscall::syscall6(CLOCK_GETTIME, 0, out(&mut now), 0, 0, 0, 0) };
-    now[0] * 1000 + now[1] / 1_000_000
+    now[0] * 1_000_000_000 + now[1]
 }
 
 /// Called when the library writes `bytes` to a descriptor. After a fatal error MPICH asks Hydra in this way to end the

@@ -133,6 +133,11 @@ pub(super) fn add_untyped_data(words: impl Iterator<Item = u64>) {
     log.untyped_hash.set(words.fold(log.untyped_hash.get(), mix));
 }
 
+/// The number of the next wildcard post.
+pub(super) fn wildcards() -> u64 {
+    log().head.get().wildcards
+}
+
 /// Numbers a wildcard post. In a replay, also returns the message that it matched, if the recording knows.
 #[inline]
 pub(super) fn next_wildcard() -> (u64, Option<Envelope>) {

@@ -16,7 +16,8 @@ use relive_rt::state::thread;
 use relive_rt_eventlog::{self as event_log, append_note};
 
 /// The functions that create a communicator from the one in their first argument, and whether it has the same members.
-const CREATORS: [(&str, bool); 13] = [
+const CREATORS: [(&str, bool); 14] = [
+    ("Intercomm_merge", false),
     ("Comm_dup", true),
     ("Comm_dup_with_info", true),
     ("Comm_idup", true),
@@ -54,7 +55,10 @@ fn may_block(call: &Call<'_>) -> bool {
 /// The arguments must be valid for the function.
 #[inline]
 pub(super) unsafe fn begin(call: &Call<'_>) -> Option<Logged> {
-    let thread = event_log::logging_thread().filter(|_| call.target.is_counted)?;
+    let thread = event_log::logging_thread()?;
+    if !crate::steps::applies(call) {
+        return None;
+    }
     // SAFETY: guaranteed by the caller.
     unsafe {
         let mut logged = Logged { stamp: event_log::stopwatch(thread).pause(), before: (0, 0), awaited: awaited(call) };
@@ -103,11 +107,19 @@ impl Logged {
             }
             if has_succeeded {
                 self.describe_completions(call);
+                if !call.target.regroups && !call.description.is_empty() {
+                    let object = call.first_step.get();
+                    append_note(
+                        thread::current(),
+                        Record { object, payload: &call.description, ..Record::new(Op::MpiRegions) },
+                    );
+                }
                 describe_communicator(call);
                 describe_thread_level(call);
                 windows::describe_created(call);
             }
         }
+        note(Op::MpiSteps, call.first_step.get() as usize, call.last_step.get() as usize, 0);
         let record = Record { object: call.target.id.into(), detail: work + blocked, ..Record::new(Op::MpiCall) };
         event_log::log_completion(thread::current(), record, call.pc);
     }
@@ -139,6 +151,13 @@ impl Logged {
             Class::Complete(..) => self.awaited.iter().for_each(|&it| note(Op::MpiAwait, 0, it, 0)),
             Class::Init | Class::Finalize if !call.target.entry.function.name.starts_with("Session") => {
                 note(Op::MpiCommunicator, call.library.comm_world, 0, 0);
+                let payload = &relive_rt::state::control::control_block()
+                    .rank
+                    .number
+                    .load(core::sync::atomic::Ordering::Relaxed)
+                    .to_le_bytes();
+                let object = call.library.comm_self as u64;
+                append_note(thread::current(), Record { object, payload, ..Record::new(Op::MpiCommunicator) });
                 note(Op::MpiCollective, call.library.comm_world, 0, 0);
             }
             class => {
@@ -219,9 +238,8 @@ unsafe fn describe_communicator(call: &Call<'_>) {
     if is_copy {
         return note(Op::MpiCommunicator, created, call.handle(0), 0);
     }
-    // SAFETY: the handle is valid, unless it is null.
-    let members = (role() == Role::ReplayOrder).then(|| unsafe { world_ranks(call, created) }).flatten();
-    let payload: Vec<u8> = members.iter().flatten().flat_map(|rank| rank.to_le_bytes()).collect();
+    // SAFETY: the library has just created the communicator.
+    let payload = if role() == Role::ReplayOrder { unsafe { new_members(call) } } else { call.description.clone() };
     // No communicator has the handle `u64::MAX`, so one without known members becomes unknown.
     let record =
         Record { object: created as u64, key: u64::MAX, payload: &payload, ..Record::new(Op::MpiCommunicator) };
@@ -248,5 +266,28 @@ unsafe fn world_ranks(call: &Call<'_>, communicator: usize) -> Option<Vec<i32>> 
         library.call(Helper::GroupFree, [out(&mut group)]);
         library.call(Helper::GroupFree, [out(&mut world)]);
         Some(ranks)
+    }
+}
+
+/// Whether the function creates a communicator with other members than those of its first argument.
+pub(super) fn regroups(name: &str) -> bool {
+    CREATORS.contains(&(name, false))
+}
+
+/// The payload of [`Op::MpiCommunicator`] for the communicator that the call has created.
+///
+/// # Safety
+/// The library must have made the call successfully.
+pub(super) unsafe fn new_members(call: &Call<'_>) -> Vec<u8> {
+    let Some(&Output::Handle(at)) = call.target.entry.function.outputs.first() else { return Vec::new() };
+    // SAFETY: the call has stored a valid handle there.
+    let members = unsafe { world_ranks(call, call.library.read_handle(call.word(at))) };
+    members.iter().flatten().flat_map(|rank| rank.to_le_bytes()).collect()
+}
+
+/// Logs the first step of a call that may never return.
+pub(super) fn has_begun(call: &Call<'_>) {
+    if event_log::is_on() && may_block(call) {
+        note(Op::MpiSteps, call.first_step.get() as usize, 0, 0);
     }
 }

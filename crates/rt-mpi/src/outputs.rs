@@ -10,7 +10,7 @@ use relive_mpi::{Argument, Class, Output};
 /// Smaller addresses are constants such as `MPI_UNWEIGHTED`.
 const ADDRESS_MIN: usize = 4096;
 
-unsafe fn read(call: &Call<'_>, at: Argument, is_wide: bool) -> usize {
+pub(super) unsafe fn read(call: &Call<'_>, at: Argument, is_wide: bool) -> usize {
     // SAFETY: null, or the program's pointer to a number of this width.
     let number = unsafe {
         if is_wide {

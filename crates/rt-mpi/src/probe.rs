@@ -67,6 +67,11 @@ pub(super) unsafe fn probe(call: &mut Call<'_>, form: Form) -> i32 {
             }
             wait(call, &probe)
         } else {
+            if pattern.source == call.library.abi.any_source
+                && let Some(given) = crate::choices::next_source()
+            {
+                call.arguments[0] = given as usize;
+            }
             let mut error = 0;
             let found = posting::attempt(|| {
                 error = call.real();

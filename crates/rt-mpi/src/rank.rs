@@ -113,6 +113,13 @@ impl Steering for Rank {
         unsafe { values::has_read(fd, address, length, pc) };
     }
 
+    #[inline(always)]
+    fn uses_file(&self, fd: i32, path: usize, flags: u32) {
+        if role() == Role::RecordOrder {
+            crate::files::note(fd, path, flags);
+        }
+    }
+
     fn signal_target(&self, pid: i32) -> Option<i32> {
         values::signal_target(pid)
     }

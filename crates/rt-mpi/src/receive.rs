@@ -8,6 +8,7 @@ use super::call::Call;
 use super::library::{self, Helper, Library, Status, out};
 use super::requests::{self, Operation, Request};
 use super::{chaos, divergence, lifecycle, log, posting, request_calls, role};
+use crate::{choices, late_receive};
 use relive_mpi::{Argument, Form};
 use relive_rt::state::thread;
 use relive_trace::mpi::Envelope;
@@ -53,10 +54,14 @@ impl Pattern {
     pub(super) fn post(&mut self, call: &Call<'_>) -> [usize; 2] {
         let mut wanted = Envelope { source: self.source, tag: self.tag };
         if self.is_wildcard(call.library) {
+            let given = choices::next_source();
             let (number, recorded) = log::next_wildcard();
             if !role().follows() {
                 self.wildcard = Some((thread::current().index.get(), number));
-                wanted.source = chaos::source(call, self).unwrap_or(self.source);
+                // A non-blocking probe has already chosen a message.
+                if self.source == call.library.abi.any_source && call.target.flag.is_none() {
+                    wanted.source = given.or_else(|| chaos::source(call.library, self)).unwrap_or(self.source);
+                }
             }
             // A receive that was still pending when its process died stays a wildcard.
             if let Some(recorded) = recorded {
@@ -236,7 +241,11 @@ unsafe fn create(call: &mut Call<'_>, is_persistent: bool) -> i32 {
         let error = if is_persistent {
             call.real()
         } else {
+            let is_late = late_receive::is_chosen(call, &receive.pattern);
             let wanted = receive.post(call);
+            if is_late {
+                return late_receive::hold_back(call, receive);
+            }
             call.arguments[3..6].copy_from_slice(&wanted);
             posting::in_order(call, |call| call.real())
         };

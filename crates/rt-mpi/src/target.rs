@@ -16,6 +16,10 @@ pub(super) struct Target {
     pub(super) nonblocking: usize,
     /// Whether the log counts its calls.
     pub(super) is_counted: bool,
+    /// It is `MPI_Pack` or `MPI_Unpack`.
+    pub(super) packs: bool,
+    /// It creates a communicator with other members than those of its first argument.
+    pub(super) regroups: bool,
     /// For a test or a non-blocking probe, the argument in which it returns 0 when it fails.
     pub(super) flag: Option<Argument>,
     /// The buffer that it sends.
@@ -38,6 +42,8 @@ impl Target {
             real,
             nonblocking,
             is_counted: Self::counts(class),
+            packs: matches!(entry.function.name, "Pack" | "Unpack"),
+            regroups: crate::logged::regroups(entry.function.name),
             flag: Self::flag_of(class),
             sent: entry.function.sent(),
         }

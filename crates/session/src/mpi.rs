@@ -9,10 +9,12 @@
 
 mod board;
 mod error;
+pub mod files;
 mod launcher;
 mod member;
 mod nested;
 mod printed;
+pub(crate) mod processors;
 mod trace;
 
 pub use board::Board;

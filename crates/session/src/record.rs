@@ -13,7 +13,7 @@ pub(crate) mod schedule_log;
 mod startup;
 mod waiting;
 
-pub use chaos::{Chaos, Plan, Steering, random_seed};
+pub use chaos::{Chaos, Plan, Steering, job_seed_with_buffering, random_seed};
 pub(crate) use closing::{Cut, finish, hidden_warnings};
 pub use error::RecordError;
 pub use memory::Memory;
@@ -235,6 +235,10 @@ fn record_as(
     shared.control().declared.has_gaps.store(has_gaps.into(), Relaxed);
     let is_order_of_rank = member.is_some() && !options.environment;
     let printed = if is_order_of_rank { Keeper::start(&shared, folder).map_err(RecordError::Session)? } else { None };
+    let _files = member
+        .map(|member| startup::files_of_rank(options, member, &shared.control().rank))
+        .transpose()
+        .map_err(RecordError::Session)?;
     let scan_cache = scan_cache::ScanCache::load(runtime, &shared);
     let service = serve(options, &shared, data, declared.clone(), member.is_some()).map_err(RecordError::Session)?;
     let timer = flight::Timer::start(&shared, options).map_err(RecordError::Session)?;
@@ -423,6 +427,9 @@ fn begin_manifest(
     manifest.syscall_level = options.syscall_level;
     (manifest.level, manifest.level_chosen) = (options.level, options.chooses_level);
     manifest.mpi = member.map(Member::described);
+    if let (Some(rank), false) = (&mut manifest.mpi, options.environment) {
+        rank.processors = crate::mpi::processors::present();
+    }
     if member.is_some() {
         // List the libraries now, because the MPI launcher may kill this process together with the rank.
         manifest.libraries = binary_id::libraries(&program.loader, &program.executable);

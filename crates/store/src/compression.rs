@@ -18,6 +18,8 @@ use std::path::Path;
 
 /// A smaller file stays as it is. Its replay then starts sooner.
 pub const BYTES_MIN: u64 = 4 << 20;
+/// The same for the order trace of an MPI rank. A job has many of them, and takes long to start anyway.
+pub const RANK_BYTES_MIN: u64 = 32 << 10;
 
 /// The offsets of part `number` of a file of `length` bytes. The first page stays plain, because a data file's header changes.
 fn part(number: u64, length: u64) -> Range<u64> {
@@ -65,9 +67,17 @@ pub fn compress(path: &Path, numbers: impl Iterator<Item = u64>) -> io::Result<(
 /// # Errors
 /// As [`compress`].
 pub fn finish(path: &Path) -> io::Result<()> {
+    finish_from(path, BYTES_MIN)
+}
+
+/// Like [`finish`], for a file of at `least` so many bytes.
+///
+/// # Errors
+/// As [`compress`].
+pub fn finish_from(path: &Path, least: u64) -> io::Result<()> {
     let contents = Contents::open(path)?;
     let length = contents.bytes();
-    if length < BYTES_MIN || is_size_limited() {
+    if length < least || is_size_limited() {
         return Ok(());
     }
     let numbers = 0..length.div_ceil(PART_BYTES);

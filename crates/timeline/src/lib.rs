@@ -16,6 +16,7 @@ pub mod export;
 mod holds;
 pub mod interleaving;
 pub mod locks;
+pub mod messages;
 mod model;
 mod names;
 pub mod page;

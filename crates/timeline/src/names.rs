@@ -86,7 +86,10 @@ impl Names {
 
     pub(crate) fn define_site(&mut self, index: u32, record: &Record<'_>) {
         let words: Vec<u64> = record.payload.as_chunks().0.iter().map(|word| u64::from_le_bytes(*word)).collect();
-        if let (Some(site), Some((&registers, words))) = (self.sites.get_mut(index as usize), words.split_first_chunk())
+        if let (Some(site), relive_eventlog::Op::Backtrace) = (self.sites.get_mut(index as usize), record.op) {
+            site.stack.addresses = words;
+        } else if let (Some(site), Some((&registers, words))) =
+            (self.sites.get_mut(index as usize), words.split_first_chunk())
         {
             site.return_address = record.object;
             site.stack.snapshot = Some(StackSnapshot { registers, words: words.to_vec() });
@@ -124,14 +127,22 @@ impl Names {
             });
             self.symbols_of.insert(group, index);
         }
-        for (index, site) in self.sites.iter().enumerate().filter(|(_, site)| site.stack.snapshot.is_some()) {
+        for (index, site) in self
+            .sites
+            .iter()
+            .enumerate()
+            .filter(|(_, site)| site.stack.snapshot.is_some() || !site.stack.addresses.is_empty())
+        {
             self.symbols_of.get(&site.group).into_iter().for_each(|&at| distinct[at].1.push(index));
         }
         for (mappings, sites) in distinct {
             let (modules, stacks) =
                 unwound(&mappings, sites.iter().filter_map(|&it| self.sites[it].stack.snapshot.as_ref()));
             let symbols = Symbols::new(&modules, &[DEBUG_ROOT.into()], &[]);
-            for (index, stack) in sites.into_iter().zip(stacks) {
+            let mut stacks = stacks.into_iter();
+            for index in sites {
+                let logged = std::mem::take(&mut self.sites[index].stack);
+                let stack = if logged.snapshot.is_some() { stacks.next().unwrap_or_default() } else { logged };
                 let frames = own_frames(&stack, self.sites[index].return_address, &modules, &symbols);
                 let place = frames.first().map(|frame| self.intern(frame.clone(), frames::describe(frame)));
                 self.sites[index] = Site { stack, frames, place, ..self.sites[index] };
@@ -248,7 +259,7 @@ fn own_frames(stack: &RawStack, return_address: u64, modules: &[RawModule], symb
 /// The frames outside system libraries and their headers, with printable names. Frames without a line are left out only
 /// beyond the last one that has a line, where they just start the program or the thread.
 pub fn shown_frames(all: impl Iterator<Item = Frame>) -> Vec<Frame> {
-    let mut own: Vec<Frame> = all.filter(|frame| !frames::is_system(frame)).collect();
+    let mut own: Vec<Frame> = all.filter(|frame| !frames::is_system(frame) && !is_of_shared_objects(frame)).collect();
     if let Some(last) = own.iter().rposition(|frame| frame.line.is_some()) {
         own.truncate(last + 1);
     }
@@ -261,6 +272,12 @@ pub fn shown_frames(all: impl Iterator<Item = Frame>) -> Vec<Frame> {
     own
 }
 
+/// Whether the frame lies in `relive-sync` or `relive.h`.
+fn is_of_shared_objects(frame: &Frame) -> bool {
+    let function = frame.function.as_deref().unwrap_or_default().trim_start_matches('<');
+    function.starts_with("relive_sync::") || frame.file.as_deref().is_some_and(|file| base_name(file) == "relive.h")
+}
+
 /// A frame as JSON, with the keys of the race report.
 pub fn frame_json(frame: &Frame) -> serde_json::Value {
     let Frame { function, file, line, module, offset, .. } = frame;
@@ -269,8 +286,9 @@ pub fn frame_json(frame: &Frame) -> serde_json::Value {
 
 /// The expression for the object in a line such as `pthread_mutex_lock(&from->lock);`.
 fn argument_in(line: &str) -> Option<String> {
-    let call =
-        ["pthread_", "sem_", "mtx_", "cnd_", "lock_guard", "unique_lock"].iter().find_map(|name| line.find(name))?;
+    let call = ["pthread_", "sem_", "mtx_", "cnd_", "lock_guard", "unique_lock", "relive_"]
+        .iter()
+        .find_map(|name| line.find(name))?;
     let arguments = line[call..].split_once('(')?.1;
     let argument = arguments.split([',', ')']).next()?.trim().trim_start_matches('&');
     // An index says nothing about which element this is.

@@ -177,6 +177,21 @@ pub struct Rank {
     pub derived: bool,
     /// The rank was asked to terminate, as an MPI launcher does when another rank has failed.
     pub terminated: bool,
+    /// The processors that the rank of an order trace had.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub processors: Option<Processors>,
+}
+
+/// What a program can find out about the number of its processors.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Processors {
+    /// Those in its affinity mask.
+    pub allowed: Vec<u32>,
+    /// How many the host had online.
+    pub online: u32,
+    /// How many it had configured.
+    pub configured: u32,
 }
 
 /// What the addresses of a program depend on, besides arguments and environment.

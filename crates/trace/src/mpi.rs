@@ -12,6 +12,7 @@
 //! - [`Log`] (feature `std`): a log that was read from a data file.
 
 pub mod entry;
+pub mod files;
 #[cfg(feature = "std")]
 mod log;
 pub mod plan;

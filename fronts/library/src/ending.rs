@@ -63,6 +63,7 @@ extern "C" fn exit_step() {
 
 fn exit(status: u8) {
     let Some(process) = process::opened() else { return };
+    crate::event_log::ends(relive_eventlog::Op::Exit);
     if let Some(thread) = thread::current() {
         thread.end();
     }

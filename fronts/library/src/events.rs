@@ -1,6 +1,7 @@
 //! The functions of the interface for shared objects and values: one set that records, and one that replays.
 
 use crate::crew::State;
+use crate::event_log;
 use crate::thread::{self, Reader, Thread};
 use crate::{control, process, rpc};
 use core::fmt;
@@ -30,6 +31,21 @@ pub(crate) static REPLAY: Interface = Interface {
     value: replay_value,
     rpc: Some(&rpc::FUNCTIONS),
 };
+
+/// A replay that writes an event log.
+pub(crate) static LOGGED_REPLAY: Interface =
+    Interface { enter: logged_enter::<false>, exit: logged_exit, poll_enter: logged_enter::<true>, ..REPLAY };
+
+extern "C" fn logged_enter<const IS_POLL: bool>(object: &Object, access: Access) {
+    event_log::request(object, access);
+    enter_recorded(object, access, IS_POLL);
+    event_log::entered(object, access);
+}
+
+extern "C" fn logged_exit(object: &Object, access: Access) {
+    event_log::exits(object);
+    replay_exit(object, access);
+}
 
 #[inline]
 fn append(record: Record<'_>, extra_bytes: usize) {

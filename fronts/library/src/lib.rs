@@ -13,6 +13,7 @@
 mod control;
 mod crew;
 mod ending;
+mod event_log;
 mod events;
 mod libc;
 mod process;
@@ -37,7 +38,13 @@ pub extern "C" fn relive_interface(version: u32) -> *const Interface {
     }
     thread::set_up();
     process::start_program(control);
-    if control.is_replay() { &raw const events::REPLAY } else { &raw const events::RECORD }
+    if control.event_log().is_some() {
+        &raw const events::LOGGED_REPLAY
+    } else if control.is_replay() {
+        &raw const events::REPLAY
+    } else {
+        &raw const events::RECORD
+    }
 }
 
 #[panic_handler]

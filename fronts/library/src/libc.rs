@@ -21,6 +21,8 @@ pub(crate) struct SignalAction {
 unsafe extern "C" {
     pub(crate) static environ: *const *const c_char;
     pub(crate) fn dlsym(handle: isize, name: *const c_char) -> *mut c_void;
+    fn backtrace(addresses: *mut c_void, count: c_int) -> c_int;
+    pub(crate) safe fn pthread_self() -> u64;
     fn getenv(name: *const c_char) -> *const c_char;
     pub(crate) fn on_exit(handler: extern "C" fn(c_int, *mut c_void), argument: *mut c_void) -> c_int;
     pub(crate) fn pthread_atfork(
@@ -115,4 +117,22 @@ pub(crate) fn futex_wake_bits(word: &AtomicU32, bits: u32) {
     const WAKE_BITSET: usize = 10;
     // SAFETY: the kernel only uses the address as a key.
     unsafe { syscall6(number::FUTEX, word.as_ptr() as usize, WAKE_BITSET, i32::MAX as usize, 0, 0, bits as usize) };
+}
+
+/// The return addresses on the calling thread's stack, as far as they fit.
+pub(crate) fn return_addresses<const N: usize>(into: &mut [[u8; 8]; N]) -> &[[u8; 8]] {
+    let mut addresses = [0u64; N];
+    // SAFETY: there is room for this many pointers.
+    let count = unsafe { backtrace(addresses.as_mut_ptr().cast(), N as c_int) };
+    *into = addresses.map(u64::to_le_bytes);
+    &into[..count.max(0) as usize]
+}
+
+/// The CPU time of the calling thread.
+pub(crate) fn thread_time_ns() -> u64 {
+    let mut time = [0u64; 2];
+    let clock = relive_sys::linux::constants::CLOCK_THREAD_CPUTIME_ID as usize;
+    // SAFETY: the kernel writes one `timespec`.
+    unsafe { syscall6(number::CLOCK_GETTIME, clock, time.as_mut_ptr() as usize, 0, 0, 0, 0) };
+    time[0] * 1_000_000_000 + time[1]
 }

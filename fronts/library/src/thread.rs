@@ -4,12 +4,14 @@
 //! is therefore the same in a replay, and leads to the thread's tape.
 
 use crate::control::{self, Control, Slot};
+use crate::event_log;
 use crate::tape::{Mapped, Writer};
 use crate::text::Text;
 use crate::{libc, process};
 use core::cell::{Cell, RefCell};
 use core::ffi::{CStr, c_int, c_void};
 use core::sync::atomic::{AtomicPtr, AtomicU32, Ordering};
+use relive_eventlog::Op;
 use relive_sys::linux::syscall;
 use relive_tape::control::slot;
 use relive_tape::header::{Ending, Kind, NAME_BYTES};
@@ -44,6 +46,7 @@ pub(crate) struct Thread {
     /// The file that `reader` reads.
     file: Cell<Option<Mapped>>,
     pub(crate) name: Cell<Name>,
+    pub(crate) event_log: event_log::Slot,
     children: Cell<u64>,
     /// How often the key's destructor has run.
     destructions: Cell<u32>,
@@ -71,6 +74,7 @@ impl Thread {
             reader: Cell::new(None),
             file: Cell::new(None),
             name: Cell::new(name),
+            event_log: event_log::Slot::default(),
             children: Cell::new(0),
             destructions: Cell::new(0),
             start,
@@ -102,6 +106,7 @@ impl Thread {
     /// Counts a new thread or process.
     fn count_child(&self) {
         self.children.update(|children| children + 1);
+        event_log::creates(&self.name_of_last_child());
     }
 
     fn name_of_last_child(&self) -> Name {
@@ -176,6 +181,10 @@ unsafe extern "C" fn destroy(state: *mut c_void) {
             libc::pthread_setspecific(KEY.load(Ordering::Relaxed) - 1, state);
             return;
         }
+        // glibc has cleared the key, through which the log finds its thread.
+        libc::pthread_setspecific(KEY.load(Ordering::Relaxed) - 1, state);
+        event_log::ends(Op::Finish);
+        libc::pthread_setspecific(KEY.load(Ordering::Relaxed) - 1, core::ptr::null_mut());
         thread.end();
         thread.writer.take();
         if let Some(file) = thread.file.take() {
@@ -201,6 +210,7 @@ extern "C" fn in_forked_child() {
         }
         thread.reader.set(None);
         thread.is_open.set(false);
+        thread.event_log.reset();
         process::become_forked_child(thread.name.get());
     }
 }
@@ -211,6 +221,7 @@ unsafe extern "C" fn run(state: *mut c_void) -> *mut c_void {
     unsafe {
         libc::pthread_setspecific(KEY.load(Ordering::Relaxed) - 1, state);
         let (start, argument) = (*state.cast::<Thread>()).start.unwrap_unchecked();
+        event_log::starts();
         start(argument)
     }
 }
@@ -267,4 +278,15 @@ unsafe extern "C" fn thrd_create(id: *mut c_void, start: Start, argument: *mut c
         let real = core::mem::transmute::<*mut c_void, Real>(next(&REAL, c"thrd_create"));
         create(start, argument, |start, argument| real(id, start, argument))
     }
+}
+
+#[unsafe(no_mangle)]
+unsafe extern "C" fn pthread_join(id: u64, result: *mut c_void) -> c_int {
+    type Real = unsafe extern "C" fn(u64, *mut c_void) -> c_int;
+    static REAL: AtomicPtr<c_void> = AtomicPtr::new(core::ptr::null_mut());
+    event_log::joins(id, true);
+    // SAFETY: libc's function has this type, and gets the caller's arguments.
+    let error = unsafe { core::mem::transmute::<*mut c_void, Real>(next(&REAL, c"pthread_join"))(id, result) };
+    event_log::joins(if error == 0 { id } else { 0 }, false);
+    error
 }

@@ -10,7 +10,9 @@ use crate::variadic::{Call, entry, steps};
 use core::arch::naked_asm;
 use relive_rt::environment::ordering::io::{self, IoSync};
 use relive_rt::gate::kernel_clock;
+use relive_rt::gate::steering::steering;
 use relive_sys::detour;
+use relive_sys::linux::constants::open::{AT_FDCWD, O_CREAT, O_EXCL, O_PATH, O_TRUNC};
 
 /// Static data of an entry point.
 #[derive(Debug)]
@@ -34,6 +36,11 @@ unsafe extern "C" fn step(call: *mut Call<Operation>) -> usize {
             let io_sync = if io_sync == ON_FIRST { io_sync.on_descriptor(call.frame.args[0]) } else { io_sync };
             io_sync.before(call.frame.pc);
         }
+        if core::ptr::eq(call.subject.real, &raw const mkdir::REAL) {
+            steering().uses_file(AT_FDCWD, call.frame.args[0], O_CREAT | O_EXCL);
+        } else if core::ptr::eq(call.subject.real, &raw const rename::REAL) {
+            steering().uses_file(AT_FDCWD, call.frame.args[1], O_CREAT | O_TRUNC);
+        }
         if !call.subject.io_sync.only_observes() {
             kernel_clock::may_wake();
         }
@@ -46,10 +53,29 @@ unsafe extern "C" fn step(call: *mut Call<Operation>) -> usize {
     0
 }
 
+/// How the first arguments of a function name its file.
+#[derive(Clone, Copy)]
+enum File {
+    Open,
+    Path,
+    InFolder,
+}
+
+impl File {
+    #[inline(always)]
+    fn report(self, first: usize, second: usize) {
+        match self {
+            Self::Open => {}
+            Self::Path => steering().uses_file(AT_FDCWD, first, O_PATH),
+            Self::InFolder => steering().uses_file(first as i32, second, O_PATH),
+        }
+    }
+}
+
 /// Defines interceptors of functions that only observe the file system. When I/O is not ordered, they jump straight to
 /// libc, because the CPU would mispredict any additional return after the system call.
 macro_rules! looked {
-    ($($name:ident = $symbol:literal),* $(,)?) => {
+    ($($name:ident = $symbol:literal: $file:ident),* $(,)?) => {
         $(
             mod $name {
                 use super::*;
@@ -71,8 +97,14 @@ macro_rules! looked {
                 }
 
                 pub(super) unsafe extern "C" fn before(
-                    _: usize, _: usize, _: usize, _: usize, _: usize, _pc: usize,
+                    first: usize,
+                    second: usize,
+                    _: usize,
+                    _: usize,
+                    _: usize,
+                    _pc: usize,
                 ) -> usize {
+                    File::$file.report(first, second);
                     if io::is_ordered() { ordered as *const () as usize } else { REAL.address() }
                 }
             }
@@ -87,10 +119,12 @@ macro_rules! looked {
 
 #[rustfmt::skip]
 looked! {
-    stat = c"stat", stat64 = c"stat64", lstat = c"lstat", lstat64 = c"lstat64", fstat = c"fstat", fstat64 = c"fstat64",
-    fstatat = c"fstatat", fstatat64 = c"fstatat64", statx = c"statx", access = c"access", faccessat = c"faccessat",
-    euidaccess = c"euidaccess", eaccess = c"eaccess", readlink = c"readlink", readlinkat = c"readlinkat",
-    opendir = c"opendir",
+    stat = c"stat": Path, stat64 = c"stat64": Path, lstat = c"lstat": Path, lstat64 = c"lstat64": Path,
+    fstat = c"fstat": Open, fstat64 = c"fstat64": Open,
+    fstatat = c"fstatat": InFolder, fstatat64 = c"fstatat64": InFolder, statx = c"statx": InFolder,
+    access = c"access": Path, faccessat = c"faccessat": InFolder, euidaccess = c"euidaccess": Path,
+    eaccess = c"eaccess": Path, readlink = c"readlink": Path, readlinkat = c"readlinkat": InFolder,
+    opendir = c"opendir": Path,
 }
 
 const GIVE: IoSync = IoSync::RELEASES;

@@ -229,6 +229,7 @@ const RULES: &[Rule] = &[
     Rule {
         package: "relive-gdb",
         workspace: &[
+            "relive-timeline",
             "relive-order",
             "relive-trace",
             "relive-sys",

@@ -25,6 +25,8 @@ pub(super) struct RawLink {
     /// The value, if the slot is a register.
     pub(super) value: Option<u64>,
     pub(super) is_local: bool,
+    /// For [`Action::Received`]: a moment just after the write.
+    pub(super) after: Option<Moment>,
 }
 
 /// A chain without names.
@@ -40,7 +42,7 @@ pub(super) struct RawChain {
 
 impl RawLink {
     pub(super) fn new(action: Action, at: Moment, slot: Slot) -> Self {
-        Self { action, at, slot, value: None, is_local: false }
+        Self { action, at, slot, value: None, is_local: false, after: None }
     }
 
     fn of_heap(call: &HeapCall) -> Self {
@@ -243,7 +245,12 @@ impl Follower<'_, '_> {
         Ok(match writer {
             Writer::Heap(call) => self.through_heap(&call, slot)?,
             Writer::Outside(step) => {
-                self.links.push(RawLink::new(Action::Received, step.at, slot));
+                // The value of another rank matters as much as that of another thread.
+                self.crosses_threads |= self.past.inspector.is_of_rank();
+                self.links.push(RawLink {
+                    after: Some(self.past.written_by),
+                    ..RawLink::new(Action::Received, step.at, slot)
+                });
                 Next::End(End::Outside)
             }
             Writer::Nothing => Next::End(End::Initial),

@@ -84,6 +84,7 @@ impl<'a> Namer<'a> {
             None => format!("{address:#x}"),
         };
         Ok(Site {
+            rank: self.recording.manifest.mpi.as_ref().map(|it| it.rank),
             thread,
             logical_thread,
             position: position::format(step.at),
@@ -129,13 +130,24 @@ impl<'a> Namer<'a> {
         let scalar = scalar.flatten().filter(|scalar| scalar.offset == 0 && scalar.size == slot.size);
         let address = slot.is_memory().then_some(slot.start);
         Ok(Visited {
-            link: Link { action, site, address, size: slot.size, variable, value: None, is_part: false, is_local },
+            link: Link {
+                action,
+                site,
+                address,
+                size: slot.size,
+                variable,
+                mpi_function: None,
+                value: None,
+                is_part: false,
+                is_local,
+            },
             scalar,
             contents,
         })
     }
 
-    /// Describes `raw`. `asked` is the user's name for the value at its start, and that value's type.
+    /// Describes `raw`. `asked` is the user's name for the value at its start, and that value's type. With an
+    /// empty name the type is only a fallback.
     pub(super) fn chain(
         &self,
         past: &mut Past<'_>,
@@ -145,8 +157,12 @@ impl<'a> Namer<'a> {
         let mut visited = raw.links.iter().rev().map(|link| self.visit(past, link)).collect::<Result<Vec<_>, _>>()?;
         visited.reverse();
         if let Some((first, (name, scalar))) = visited.first_mut().zip(asked) {
-            first.link.variable = Some(name.to_owned());
-            first.scalar = scalar;
+            if name.is_empty() {
+                first.scalar = first.scalar.take().or(scalar);
+            } else {
+                first.link.variable = Some(name.to_owned());
+                first.scalar = scalar;
+            }
         }
         // The release of a block may lie between a store and its read.
         let mut accesses: Vec<&mut Visited> = visited.iter_mut().filter(|it| it.link.action != Action::Freed).collect();
@@ -157,6 +173,19 @@ impl<'a> Namer<'a> {
                 share(read, store);
             }
         }
+        let received = match raw.links.last().zip(visited.last()) {
+            Some((&RawLink { at, slot, after: Some(after), .. }, last)) if past.inspector.is_of_rank() => {
+                Some(super::Received {
+                    thread: past.inspector.go_to(at)?.thread,
+                    steps: [past.inspector.mpi_steps_at(at)?, past.inspector.mpi_steps_at(after)?],
+                    address: slot.start,
+                    contents: last.contents.clone(),
+                    scalar: last.scalar.clone(),
+                    is_pointer: raw.is_pointer,
+                })
+            }
+            _ => None,
+        };
         let mut links = Vec::new();
         for (Visited { link, scalar, contents }, raw_link) in visited.into_iter().zip(&raw.links) {
             let value = raw_link.value.or(word(&contents));
@@ -164,7 +193,7 @@ impl<'a> Namer<'a> {
             links.push(Link { value, ..link });
         }
         let is_dropped = raw.end == super::End::Initial && past.inspector.first_snapshot().is_some();
-        Ok(Chain { links, end: if is_dropped { super::End::Dropped } else { raw.end } })
+        Ok(Chain { links, received, end: if is_dropped { super::End::Dropped } else { raw.end } })
     }
 
     fn text(&self, bits: u64, scalar: Option<&Scalar>, size: u64, is_pointer: bool) -> String {

@@ -62,11 +62,20 @@ pub(super) struct Past<'a> {
     logged_until: Moment,
     /// The number of steps that searches for registers have looked at since the caller has cleared it.
     pub(super) steps_seen: usize,
+    /// The moment after the last write that [`Self::memory_writer`] has searched for.
+    pub(super) written_by: Moment,
 }
 
 impl<'a> Past<'a> {
     pub(super) fn new(inspector: Inspector<'a>, layout: Layout) -> Self {
-        Self { inspector, layout, log: Vec::new(), logged_until: Moment::START, steps_seen: 0 }
+        Self {
+            inspector,
+            layout,
+            log: Vec::new(),
+            logged_until: Moment::START,
+            steps_seen: 0,
+            written_by: Moment::START,
+        }
     }
 
     /// The last step of `thread` before the moment `at`.
@@ -172,6 +181,7 @@ impl<'a> Past<'a> {
             if let Some(call) = self.as_heap_call(hit)? {
                 return Ok(Writer::Heap(call));
             }
+            self.written_by = hit.stop.at;
             let Some(store) = self.step_before(hit.stop.thread, hit.stop.at)? else { return Ok(Writer::Unknown) };
             if self.layout.heap_function(store.at.ip).is_some() {
                 // The allocator keeps its lists in blocks that were freed earlier.

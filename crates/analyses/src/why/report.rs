@@ -76,6 +76,8 @@ pub enum Failure {
 /// One execution of one instruction.
 #[derive(Clone, Debug)]
 pub struct Site {
+    /// The rank, in an MPI job.
+    pub rank: Option<u32>,
     /// The thread's name, such as `0.1`.
     pub thread: String,
     /// The logical thread, such as `goroutine 7` or `thread 0.1`.
@@ -99,6 +101,23 @@ pub struct Chain {
     pub links: Vec<Link>,
     /// Why there are no more.
     pub end: End,
+    /// If an MPI call may have written the value in the last link: what is needed to go on in the sender.
+    pub received: Option<Received>,
+}
+
+/// A value that a rank has got from outside.
+#[derive(Clone, Debug)]
+pub struct Received {
+    /// The index of the thread.
+    pub thread: u32,
+    /// The rank's MPI steps before and after the write.
+    pub steps: [u64; 2],
+    /// The value's address.
+    pub address: u64,
+    /// The value.
+    pub contents: Vec<u8>,
+    pub(super) scalar: Option<relive_findings::names::Scalar>,
+    pub(super) is_pointer: bool,
 }
 
 /// Something that a thread did with the value.
@@ -116,6 +135,8 @@ pub struct Link {
     pub variable: Option<String>,
     /// The value, formatted by its type.
     pub value: Option<String>,
+    /// The MPI function that has sent or received it, without `MPI_`.
+    pub mpi_function: Option<&'static str>,
     /// It is a store of only a part of the value that the later link has read.
     pub is_part: bool,
     /// The value only passed through the thread's own stack.
@@ -142,6 +163,10 @@ pub enum Action {
     Returned,
     /// A system call or an intercepted function wrote it to memory.
     Received,
+    /// The thread passed it to an MPI call.
+    Sent,
+    /// It passed it to a reduction.
+    Contributed,
     /// The thread allocated the block.
     Allocated,
     /// It freed the block.
@@ -168,6 +193,10 @@ pub enum End {
     Allocation,
     /// The block had been freed.
     Freed,
+    /// A reduction has made it, and none of the contributions stands out.
+    Reduction,
+    /// It came from an MPI call, and could not be found in the sender.
+    Message,
     /// The chain is longer than relive follows.
     Limit,
 }

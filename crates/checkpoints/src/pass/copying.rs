@@ -7,6 +7,7 @@ use crate::error::ensure;
 use relive_host::launch::supervise::SupervisedChild;
 use relive_host::procfs;
 use relive_session::replay::processes_of;
+use relive_trace::control::debugger::Reason;
 use relive_trace::control::debugger::processes::{CopiedProcess, CopiedProcesses, PROCESSES_MAX};
 use relive_trace::control::debugger::{Link, Moment, NO_COPY, RUNNING, Stop, command};
 use relive_trace::control::{TurnSlot, turn};
@@ -89,7 +90,7 @@ impl Pass<'_> {
     /// Takes a checkpoint at `stop`, unless a process cannot be copied, or they are too large for `budget` bytes.
     pub(crate) fn checkpoint(&mut self, stop: Stop, budget: u64) -> Result<(), EngineError> {
         // A copy would not describe its system call again, and a new child may not be listed yet.
-        if stop.at.is_in_kernel() || self.checkpoints.has(stop.at) {
+        if stop.at.is_in_kernel() && stop.reason != Reason::MpiStep || self.checkpoints.has(stop.at) {
             return Ok(());
         }
         let halted_at = self.halted_at;
@@ -118,11 +119,13 @@ impl Pass<'_> {
         ensure(self.halted_at == halted_at, "taking a checkpoint has moved the process")?;
         if processes.len() == pids.len() && (pids.len() == 1 || self.copied_pids() == Some(pids)) {
             let shared = self.shared.snapshot()?;
+            let mpi_steps = self.link().mpi_steps.load(Relaxed);
             let bytes = bytes + shared.bytes();
             let reached = self.shared.turns().iter().map(TurnSlot::reached).collect();
-            return self
-                .checkpoints
-                .add(Checkpoint { stop, halted_at, processes, shared, events: self.events(), reached, bytes }, budget);
+            return self.checkpoints.add(
+                Checkpoint { stop, halted_at, processes, shared, events: self.events(), mpi_steps, reached, bytes },
+                budget,
+            );
         }
         log::debug!("no checkpoint at clock {}: another process has not paused", stop.at.clock);
         Ok(())

@@ -17,6 +17,8 @@ pub enum Place {
     End,
     /// The first instruction of a thread after it has completed this many events.
     Event(u32, u64),
+    /// The start or the end of an MPI call, by the number of that step.
+    MpiStep(u64),
     /// A stop that the user has named.
     Stop(Stop),
     /// A position that `relive why` has printed. If the replay has no such moment, the next one, or the end.
@@ -34,6 +36,7 @@ impl Timeline<'_> {
                 Ok(()) | Err(EngineError::Unrepeatable | EngineError::Interrupted) => return Ok(self.now),
                 Err(error) => return Err(error),
             },
+            Place::MpiStep(number) => return self.go_to_mpi_step(number, interrupt),
             Place::End => None,
             Place::Event(thread, count) => Some((thread, count)),
         };
@@ -44,6 +47,17 @@ impl Timeline<'_> {
             return Ok(self.now);
         }
         match self.run_past_libraries(&Request { event, ..Request::FREE }, interrupt)? {
+            Arrival::Gone(_) => self.go_before_exit(interrupt),
+            arrival => Ok(arrival),
+        }
+    }
+
+    fn go_to_mpi_step(&mut self, number: u64, interrupt: Interrupt<'_>) -> Result<Arrival, EngineError> {
+        if self.mpi_steps() == number && self.live().is_some_and(|stop| stop.reason == Reason::MpiStep) {
+            return Ok(self.now);
+        }
+        self.rewind(self.mpi_steps() < number, |it| it.mpi_steps < number)?;
+        match self.run_past_libraries(&Request { mpi_step: number, ..Request::FREE }, interrupt)? {
             Arrival::Gone(_) => self.go_before_exit(interrupt),
             arrival => Ok(arrival),
         }
@@ -97,7 +111,7 @@ impl Timeline<'_> {
     }
 
     /// Goes back to the tick in which the process has made its last system call.
-    fn go_before_exit(&mut self, interrupt: Interrupt<'_>) -> Result<Arrival, EngineError> {
+    pub fn go_before_exit(&mut self, interrupt: Interrupt<'_>) -> Result<Arrival, EngineError> {
         let clock = self.link().map_or(0, |link| LastCall::of(link).clock);
         let limit = Moment { clock, ip: 0 };
         self.rewind(false, |it| it.at <= limit)?;

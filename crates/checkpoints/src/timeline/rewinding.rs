@@ -18,6 +18,7 @@ pub(super) struct Candidate<'a> {
     pub(super) at: Moment,
     /// See [`Pass::events`].
     pub(super) events: &'a [Option<u64>],
+    pub(super) mpi_steps: u64,
 }
 
 /// A snapshot in the trace.
@@ -49,19 +50,23 @@ impl Timeline<'_> {
         is_early_enough: impl Fn(Candidate<'_>) -> bool,
     ) -> Result<(), EngineError> {
         let last_of = |pass: &Pass<'_>| {
-            let found =
-                pass.checkpoints.last(|it| is_early_enough(Candidate { at: it.stop.at, events: &it.events }))?;
+            let found = pass.checkpoints.last(|it| {
+                is_early_enough(Candidate { at: it.stop.at, events: &it.events, mpi_steps: it.mpi_steps })
+            })?;
             Some((pass.origin, found.stop))
         };
         let checkpoint = self.parked.iter().chain(&self.pass).filter_map(last_of).max_by_key(|(_, stop)| stop.at);
         let present = if may_stay { self.live().map(|now| now.at) } else { None };
         let nearest = present.max(checkpoint.map(|(_, stop)| stop.at));
-        let stored = self.stored.iter().rposition(|it| is_early_enough(Candidate { at: it.at, events: &it.events }));
+        let stored = self
+            .stored
+            .iter()
+            .rposition(|it| is_early_enough(Candidate { at: it.at, events: &it.events, mpi_steps: 0 }));
         if let Some(index) = stored.filter(|&index| Some(self.stored[index].at) > nearest) {
             self.restart(Some(index))?;
             let is_there = self.stored.get(index).is_some_and(|it| {
                 self.live().map(|now| now.at) == Some(it.at)
-                    && is_early_enough(Candidate { at: it.at, events: &it.events })
+                    && is_early_enough(Candidate { at: it.at, events: &it.events, mpi_steps: 0 })
             });
             return if is_there { Ok(()) } else { self.rewind(false, is_early_enough) };
         }

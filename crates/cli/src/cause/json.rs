@@ -78,6 +78,7 @@ fn failure(failure: Failure, at: &Site) -> Value {
 
 fn site(site: &Site) -> Value {
     json!({
+        "rank": site.rank,
         "thread": site.thread,
         "logical_thread": site.logical_thread,
         "position": site.position,
@@ -99,6 +100,7 @@ fn link(link: &Link) -> Value {
     all["size"] = json!(Some(link.size).filter(|&size| size > 0));
     all["variable"] = json!(link.variable);
     all["value"] = json!(link.value);
+    all["mpi_function"] = json!(link.mpi_function.map(|name| format!("MPI_{name}")));
     all["is_part"] = json!(link.is_part);
     all["is_local"] = json!(link.is_local);
     all

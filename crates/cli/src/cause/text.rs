@@ -102,7 +102,11 @@ impl Cause {
         }
         if detail == Detail::Full {
             let command = self.debug_command();
-            let start = if self.has_others { "" } else { "`starti` and " };
+            let start = match self.rank {
+                Some(rank) if !self.has_others || self.crosses_ranks() => &format!("`rank {rank}` and "),
+                _ if self.has_others => "",
+                _ => "`starti` and ",
+            };
             lines.push(format!("To stop at a [position]: {command}, then {start}`goto {}`", site.position));
         }
     }
@@ -150,7 +154,12 @@ fn what_failed(failure: Failure) -> String {
 /// `thread 0.1 read NULL from cache[3] at use() a.c:65, holding lock  [812:401a2c]`
 fn sentence(site: &Site, what: &str) -> String {
     let locks = if site.locks.is_empty() { String::new() } else { format!(", holding {}", site.locks.join(" and ")) };
-    format!("{} {what} at {}{locks}  [{}]", site.logical_thread, frames::describe(&site.place), site.position)
+    let who = match site.rank {
+        Some(rank) if site.logical_thread == "thread 0" => format!("rank {rank}"),
+        Some(rank) => format!("rank {rank}, {}", site.logical_thread),
+        None => site.logical_thread.clone(),
+    };
+    format!("{who} {what} at {}{locks}  [{}]", frames::describe(&site.place), site.position)
 }
 
 fn source(site: &Site) -> Option<String> {
@@ -162,6 +171,7 @@ fn link_text(link: &Link) -> String {
     let size = output::counted(link.size, "byte");
     let value = link.value.as_ref().unwrap_or(&size);
     let place = link.variable.clone().or(link.address.map(|address| format!("{address:#x}"))).unwrap_or_default();
+    let function = link.mpi_function.unwrap_or_default();
     let what = match link.action {
         Action::Held if link.value.is_none() => {
             return format!("{place} has {size}, of which these were written last:");
@@ -176,6 +186,9 @@ fn link_text(link: &Link) -> String {
         Action::Computed if link.value.is_none() => "computed the value".to_owned(),
         Action::Computed => format!("computed {value}"),
         Action::Returned => format!("got the result {value}"),
+        Action::Received if link.mpi_function.is_some() => format!("got {value} in {place} from MPI_{function}"),
+        Action::Sent => format!("passed {value} from {place} to MPI_{function}"),
+        Action::Contributed => format!("contributed {value} from {place}"),
         Action::Received => format!("made a call that stored {value} in {place}"),
         Action::Allocated => format!("allocated the block {place} of {size}"),
         Action::Freed => format!("freed the block {place}"),
@@ -184,7 +197,8 @@ fn link_text(link: &Link) -> String {
 }
 
 fn is_same_line(one: &Site, other: &Site) -> bool {
-    one.logical_thread == other.logical_thread
+    one.rank == other.rank
+        && one.logical_thread == other.logical_thread
         && frames::short_location(&one.place) == frames::short_location(&other.place)
 }
 
@@ -235,6 +249,8 @@ fn describe(chain: &Chain, detail: Detail, compact_links: usize, lines: &mut Vec
         End::Unwritten => "Nothing had written that memory since it was allocated.",
         End::Allocation => "The value is an address in that block, or was computed from it.",
         End::Freed => "The block was used after it had been freed.",
+        End::Reduction => "The reduction has combined these contributions.",
+        End::Message => "The value came from that MPI call.",
         End::Limit => "The value has an earlier history, which was not followed.",
     };
     lines.push(format!("  {end}"));

@@ -1,6 +1,7 @@
 //! `relive hunt`: records a program under adversarial schedules until it fails, and keeps the trace of that run.
 
 mod explanation;
+mod matches;
 mod report;
 
 use crate::detector::{self, ForHunt, Settings};
@@ -23,6 +24,7 @@ use relive_session::mpi::Launcher;
 use relive_session::record::random_seed;
 use relive_store::Store;
 use relive_store::file_store::FileStore;
+use report::Why;
 use serde_json::{Value, json};
 use std::ffi::OsString;
 use std::fs;
@@ -131,8 +133,8 @@ pub(super) fn run(options: &HuntArgs) -> Result<u8> {
         let path = output::word(program.path.as_os_str());
         bail!("hunt in {path}: it is an MPI program; give it a launcher, as in `mpirun -n 2 {path}`");
     }
-    if (options.why || options.races || options.spurious_wakeups) && Launcher::of(&program)?.is_some() {
-        bail!("hunt in an MPI job: --why, --races and --spurious-wakeups need the serial level; leave them out");
+    if (options.races || options.spurious_wakeups) && Launcher::of(&program)?.is_some() {
+        bail!("hunt in an MPI job: --races and --spurious-wakeups need the serial level; leave them out");
     }
     let is_unseen = program.lacks_glibc().is_some() || program.obstacle_to_environment(false).is_some();
     if options.races && (is_unseen || options.level.as_deref() == Some("syscall")) {
@@ -198,9 +200,14 @@ fn hunt_in(scratch: &Path, named: Option<&Path>, options: &HuntArgs) -> Result<u
             let deadline = options
                 .time
                 .and_then(|time| Instant::now().checked_add(time.saturating_sub(start.elapsed()).max(time / 4)));
-            let shrunk =
-                is_shrunk.then(|| shrink_with_bar(&settings, &found, &summary, deadline, options.quiet)).flatten();
-            (FOUND, report::keep_and_report(&found, shrunk.as_ref(), named, options)?)
+            let why = match (is_shrunk, relive_trace::job::is_job(&found.trace)) {
+                (false, _) => None,
+                (true, false) => {
+                    shrink_with_bar(&settings, &found, &summary, deadline, options.quiet).map(Why::Schedule)
+                }
+                (true, true) => matches::decide(&settings, &found, &summary, deadline, options.quiet).map(Why::Matches),
+            };
+            (FOUND, report::keep_and_report(&found, why.as_ref(), named, options)?)
         }
         Hunted::Interrupted(signal) => (exit::of_signal(signal), Value::Null),
         Hunted::Nothing if options.races && (summary.analysed == 0 || summary.undecided > 0) => {
@@ -219,14 +226,7 @@ fn hunt_in(scratch: &Path, named: Option<&Path>, options: &HuntArgs) -> Result<u
         summary.warnings.iter().for_each(|line| message::say(relive_timeline::printable(line.clone())));
     }
     if status == OWN_FAILURE || failure.is_null() && !options.quiet && !options.json {
-        let runs = output::counted(summary.passed, "run");
-        if options.races && summary.undecided > 0 {
-            message::say(format_args!("undecided: possible races in {} of {runs} ({seconds:.1} s)", summary.undecided));
-            summary.to_decide.iter().for_each(|line| message::say(relive_timeline::printable(line.clone())));
-        } else {
-            message::say(format_args!("no failure in {runs} ({seconds:.1} s)"));
-        }
-        mention_races(&summary, options);
+        report_no_failure(&summary, seconds, options);
     }
     Ok(status)
 }
@@ -249,6 +249,17 @@ fn shrink_with_bar(
     bar.finish_and_clear();
     let shrunk = shrunk.inspect_err(|error| message::say(format_args!("can't shrink the schedule: {error}"))).ok()?;
     Some(Attempt { shrunk, runs, deadline, has_passed: summary.passed > 0 })
+}
+
+fn report_no_failure(summary: &Summary, seconds: f64, options: &HuntArgs) {
+    let runs = output::counted(summary.passed, "run");
+    if options.races && summary.undecided > 0 {
+        message::say(format_args!("undecided: possible races in {} of {runs} ({seconds:.1} s)", summary.undecided));
+        summary.to_decide.iter().for_each(|line| message::say(relive_timeline::printable(line.clone())));
+    } else {
+        message::say(format_args!("no failure in {runs} ({seconds:.1} s)"));
+    }
+    mention_races(summary, options);
 }
 
 fn mention_races(summary: &Summary, options: &HuntArgs) {

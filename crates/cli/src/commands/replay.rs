@@ -1,9 +1,11 @@
 //! `relive replay`: finds the trace, and passes it to the module for its kind.
 
 pub(super) mod args;
+mod changed_files;
 mod debugging;
 mod divergence;
 mod job;
+mod job_debugging;
 mod library;
 mod program;
 mod search;
@@ -29,5 +31,5 @@ pub(super) fn run(options: &ReplayArgs) -> Result<u8> {
     if is_job(&folder) {
         return job::run(&folder, options);
     }
-    program::of_folder(&open::select(folder, options.rank, Needs::Recorded)?, options)
+    program::of_folder(&open::select(folder, options.rank.first().copied(), Needs::Recorded)?, options)
 }

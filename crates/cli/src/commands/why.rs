@@ -2,7 +2,7 @@
 
 use crate::cause::{self, Detail, Finding, Request};
 use crate::exit::OWN_FAILURE;
-use crate::mpi::replay::JobReplayOptions;
+
 use crate::open::{self, Needs};
 use crate::output;
 use anyhow::Result;
@@ -33,7 +33,7 @@ pub(crate) struct WhyArgs {
     /// Explain this process: a number from `relive ps`, or a program's name [default: the one in which the failure began]
     #[arg(long, value_name = "PROCESS")]
     process: Option<String>,
-    /// For an MPI job, explain this rank
+    /// For an MPI job, start in this rank [default: the one that failed first]
     #[arg(long, value_name = "N")]
     rank: Option<u32>,
     /// Print only the main links, each on one line
@@ -55,11 +55,13 @@ pub(super) fn run(options: &WhyArgs) -> Result<u8> {
     let WhyArgs { rank, quiet, .. } = *options;
     let process = options.process.as_deref();
     let allow = Allow { processor: options.allow_processor, ..Allow::default() };
-    let needs = Needs::SelfContained(JobReplayOptions { allow, quiet, verbose: false });
-    let folder = open::select(open::find_to_replay(options.trace.as_deref())?, rank, needs)?;
-    let mut cause =
-        cause::find(&folder, &Request { process, value: options.value.as_deref(), allow, deadline: None, quiet })?;
-    if let (Some(named), None) = (&options.trace, rank) {
+    let folder = open::find_to_replay(options.trace.as_deref())?;
+    let folder = if relive_trace::job::is_job(&folder) { folder } else { open::select(folder, rank, Needs::Recorded)? };
+    let mut cause = cause::find(
+        &folder,
+        &Request { process, rank, value: options.value.as_deref(), allow, deadline: None, quiet },
+    )?;
+    if let Some(named) = &options.trace {
         cause.trace.clone_from(named);
     }
     if options.json {

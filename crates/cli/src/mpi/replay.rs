@@ -4,6 +4,7 @@ use super::{fresh_name, own_command};
 use crate::exit::{self, ExitWith, OWN_FAILURE};
 use crate::{embedded, message, output};
 use anyhow::{Result, bail};
+use relive_session::mpi::files::UsedFiles;
 use relive_session::mpi::{Board, JobTrace, Launcher, Output, Ran, derived_folder, keep_unfinished};
 use relive_session::replay::{Allow, Replayer};
 use relive_store::event_log::EventLogs;
@@ -36,24 +37,52 @@ pub(crate) fn self_contained(trace: &JobTrace, rank: u32, how: JobReplayOptions)
         }
         return Ok(derived);
     }
+    derive(trace, &[rank], how)?;
+    Ok(derived)
+}
+
+/// Whether `rank` can replay alone.
+pub(crate) fn is_derived(trace: &JobTrace, rank: u32) -> bool {
+    trace
+        .rank_folder(rank)
+        .is_ok_and(|folder| trace.manifests()[rank as usize].environment_recorded || derived_folder(&folder).is_dir())
+}
+
+/// Makes `ranks` self-contained, with one replay of the job at most.
+pub(crate) fn derive(trace: &JobTrace, ranks: &[u32], how: JobReplayOptions) -> Result<()> {
+    let missing: Vec<u32> = ranks.iter().copied().filter(|&rank| !is_derived(trace, rank)).collect();
+    let folders = missing.iter().map(|&rank| trace.rank_folder(rank)).collect::<Result<Vec<_>, _>>()?;
+    let which = match missing[..] {
+        [] => return Ok(()),
+        [rank] => format!("rank {rank}"),
+        _ => format!("{} ranks", missing.len()),
+    };
     launcher(trace)?;
     if !how.quiet {
         message::say(format_args!(
-            "replaying the job once to make rank {rank} self-contained: it reads and writes its files again"
+            "replaying the job once to make {which} self-contained: it reads and writes its files again"
         ));
     }
-    replay_job(trace, Product::SelfContained(rank), how, Output::Hidden)?;
-    if !derived.is_dir() && trace.failed_in_call() == Some(rank) {
-        keep_unfinished(&recorded);
+    replay_for(trace, Product::SelfContained(&missing), how)?;
+    for (rank, recorded) in missing.into_iter().zip(folders) {
+        let derived = derived_folder(&recorded);
+        if !derived.is_dir() && trace.failed_in_call().is_some() {
+            keep_unfinished(&recorded);
+        }
+        if !derived.is_dir() {
+            bail!(
+                "replay {}: {} was not written on this host; copy it from the host of rank {rank}",
+                trace.folder().display(),
+                derived.display()
+            );
+        }
     }
-    if !derived.is_dir() {
-        bail!(
-            "replay {}: {} was not written on this host; copy it from the host of rank {rank}",
-            trace.folder().display(),
-            derived.display()
-        );
-    }
-    Ok(derived)
+    Ok(())
+}
+
+/// Replays the job only for its `product`. The user sees no output, and gets no new files.
+pub(crate) fn replay_for(trace: &JobTrace, product: Product<'_>, how: JobReplayOptions) -> Result<()> {
+    UsedFiles::of(trace, None).without_new_outputs(|| replay_job(trace, product, how, Output::Hidden))
 }
 
 /// The recorded MPI launcher. A job of one rank can run without it.
@@ -68,8 +97,8 @@ pub(crate) fn launcher(trace: &JobTrace) -> Result<Launcher> {
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Product<'a> {
     Nothing,
-    /// A self-contained trace of this rank.
-    SelfContained(u32),
+    /// A self-contained trace of each of these ranks.
+    SelfContained(&'a [u32]),
     EventLogs(&'a EventLogs),
 }
 
@@ -84,7 +113,9 @@ pub(crate) fn replay_job(trace: &JobTrace, product: Product<'_>, how: JobReplayO
     command.extend([trace.folder().into(), "--board".into(), board.folder().into()]);
     match product {
         Product::Nothing => {}
-        Product::SelfContained(rank) => command.push(OsString::from(format!("--rank={rank}"))),
+        Product::SelfContained(ranks) => {
+            command.extend(ranks.iter().map(|rank| OsString::from(format!("--rank={rank}"))))
+        }
         Product::EventLogs(logs) => command.extend(["--event-logs".into(), logs.folder().into()]),
     }
     let flags = [

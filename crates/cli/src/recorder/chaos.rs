@@ -26,6 +26,9 @@ pub(crate) struct ChaosArgs {
     /// Make the runs that a hunt asks for on the standard input
     #[arg(long = "for-hunt", hide = true, requires = "chaos")]
     pub(crate) is_for_hunt: bool,
+    /// The folder with the matches that each rank must repeat; a hunt passes it to the ranks
+    #[arg(long, hide = true, requires = "chaos")]
+    choices: Option<std::ffi::OsString>,
     #[arg(skip)]
     plan: Plan,
 }
@@ -37,7 +40,13 @@ impl ChaosArgs {
 
     /// These options, with what a hunt has chosen for one run.
     pub(crate) fn for_run(&self, request: &Request) -> Self {
-        Self { seed: Some(request.seed), timeout: Some(request.timeout), plan: request.plan.clone(), ..*self }
+        Self {
+            seed: Some(request.seed),
+            timeout: Some(request.timeout),
+            choices: request.plan.choices.clone(),
+            plan: request.plan.clone(),
+            ..*self
+        }
     }
 
     /// The parameters of the run, if it is to be adversarial.
@@ -48,7 +57,7 @@ impl ChaosArgs {
             timeout: self.timeout,
             wakes_spuriously: self.spurious_wakeups,
             probe: probe.map(|relive| vec![relive.into(), "locks".into(), "--for-hunt".into()]).unwrap_or_default(),
-            plan: self.plan.clone(),
+            plan: Plan { choices: self.choices.clone(), ..self.plan.clone() },
         })
     }
 }

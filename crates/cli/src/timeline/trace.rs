@@ -1,15 +1,15 @@
-//! The three kinds of trace that have a timeline: a program, an MPI job, and RPC processors.
+//! The three kinds of trace that have a timeline: a program, an MPI job, and the library level.
 
 use crate::exit::{ExitWith, OWN_FAILURE};
-use crate::mpi::replay::{JobReplayOptions, Product, replay_job};
+use crate::mpi::replay::{JobReplayOptions, Product, replay_for};
 use crate::{describe, detector, embedded, mpi, output};
 use anyhow::{Result, bail};
 use relive_analyses::timeline::{collect_events, logged_replay};
 use relive_library_session::{LibraryTrace, Replay, Verdict};
-use relive_session::mpi::{JobTrace, Output};
+use relive_session::mpi::JobTrace;
 use relive_session::replay::{Allow, Ending, Replayer};
 use relive_store::event_log::EventLogs;
-use relive_tape::header::Kind;
+use relive_tape::header::{self, Kind};
 use relive_timeline::source::{self, Run};
 use relive_timeline::{BuildError, EVENTS_MAX};
 use relive_trace::job;
@@ -21,7 +21,7 @@ use std::path::Path;
 pub(super) enum Trace {
     Program(Box<Replayer>),
     Job(Box<JobTrace>, Vec<Replayer>),
-    Processors(LibraryTrace),
+    Library(LibraryTrace),
 }
 
 /// How the replay for an event log has ended.
@@ -39,7 +39,7 @@ fn title(command: &[Text]) -> String {
 impl Trace {
     pub(super) fn open(folder: &Path, allow: Allow) -> Result<Self> {
         if is_library(folder) {
-            return Ok(Self::Processors(LibraryTrace::open(folder)?));
+            return Ok(Self::Library(LibraryTrace::open(folder)?));
         }
         let runtime = embedded::runtime()?;
         if !job::is_job(folder) {
@@ -58,7 +58,7 @@ impl Trace {
         match self {
             Self::Program(replayer) => std::slice::from_ref(replayer),
             Self::Job(_, ranks) => ranks,
-            Self::Processors(_) => &[],
+            Self::Library(_) => &[],
         }
     }
 
@@ -68,10 +68,7 @@ impl Trace {
             Self::Program(replayer) if replayer.recording().manifest.mpi.is_some() => {
                 bail!("it is one rank of an MPI job; name the job's folder")
             }
-            Self::Processors(trace) if trace.of_kind(Kind::Processor).next().is_none() => {
-                bail!("at the library level only RPC processors have one; record the program without --level library")
-            }
-            Self::Processors(trace) => Ok(trace.check_processors()?),
+            Self::Library(trace) => Ok(trace.check_processors()?),
             _ if self.replayers().iter().map(|it| it.recording().events()).sum::<u64>() > EVENTS_MAX as u64 => {
                 Err(BuildError::TooLarge.into())
             }
@@ -88,9 +85,7 @@ impl Trace {
     /// no answer for a command that wants them.
     pub(super) fn digest(&self, allow: Allow) -> u128 {
         let digest: u128 = match self {
-            Self::Processors(trace) => {
-                trace.tapes().iter().map(|tape| u128::from(tape.header.events) + (1 << 64)).sum()
-            }
+            Self::Library(trace) => trace.tapes().iter().map(|tape| u128::from(tape.header.events) + (1 << 64)).sum(),
             _ => self.replayers().iter().fold(0, |all, it| all.rotate_left(1) ^ it.recording().digest()),
         };
         if allow.other_data { !digest } else { digest }
@@ -112,7 +107,7 @@ impl Trace {
                 Ok(collected)
             }
             Self::Job(job, _) => collect_job(job, logs, allow),
-            Self::Processors(trace) => {
+            Self::Library(trace) => {
                 let runtime = embedded::library_level_runtime()?;
                 let replay = Replay {
                     trace,
@@ -144,9 +139,9 @@ impl Trace {
         let mut run = Run { is_cut_short: diverged.is_some(), ..Run::default() };
         run.partial.extend(diverged.map(|why| format!("the replay diverged: {why}")));
         run.partial.extend(logs.ends_early.iter().map(|why| format!("the recording ends early: {why}")));
-        if let Self::Processors(trace) = self {
+        if let Self::Library(trace) = self {
             run.title = trace.parts().iter().map(|part| title(&part.command)).collect::<Vec<_>>().join("; ");
-            run.replays.push(source::Replay { log: std::fs::read(logs.log(0))?, ..source::Replay::default() });
+            run.replays.push(library_replay(trace, std::fs::read(logs.log(0))?));
         }
         for (rank, replayer) in self.replayers().iter().enumerate() {
             let races = match races {
@@ -195,7 +190,7 @@ fn collect_job(job: &JobTrace, logs: &mut EventLogs, allow: Allow) -> Result<Col
         logs.ends_early = Some("the job was ended from outside".to_owned());
     }
     let how = JobReplayOptions { allow, quiet: true, verbose: false };
-    let Err(error) = replay_job(job, Product::EventLogs(logs), how, Output::Hidden) else {
+    let Err(error) = replay_for(job, Product::EventLogs(logs), how) else {
         return Ok(Collected::Whole);
     };
     match error.downcast_ref::<ExitWith>() {
@@ -203,4 +198,22 @@ fn collect_job(job: &JobTrace, logs: &mut EventLogs, allow: Allow) -> Result<Col
         Some(ExitWith { code: OWN_FAILURE, .. }) => Ok(Collected::Diverged("see the report of the rank".to_owned())),
         _ => Err(error),
     }
+}
+
+fn library_replay(trace: &LibraryTrace, log: Vec<u8>) -> source::Replay {
+    let mut replay = source::Replay { log, ..source::Replay::default() };
+    let mut numbers = std::collections::BTreeMap::new();
+    for tape in trace.of_kind(Kind::Process) {
+        let process = source::Process {
+            name: describe::command_of(tape).unwrap_or_else(|| "a forked child".to_owned()),
+            has_ended: tape.header.ending != header::Ending::Unknown,
+            status: if let header::Ending::Exited(code) = tape.header.ending { Some(code.into()) } else { None },
+            ..source::Process::default()
+        };
+        let number = trace.process_number(tape) as u32;
+        numbers.insert(tape.header.id, number);
+        replay.processes.insert(number, process);
+    }
+    replay.add_logged_threads(|id| numbers.get(&id).copied());
+    replay
 }

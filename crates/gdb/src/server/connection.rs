@@ -7,6 +7,7 @@ use super::target::Debuggee;
 use gdbstub::conn::Connection;
 use gdbstub::stub::state_machine::GdbStubStateMachine as State;
 use gdbstub::stub::{DisconnectReason, GdbStub, GdbStubError, MultiThreadStopReason};
+use relive_checkpoints::timeline::Interrupt;
 use relive_host::launch::signals::BlockedSignals;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::fs::Mode;
@@ -132,6 +133,32 @@ impl Ending<'_> {
     }
 }
 
+/// What a client debugs: one process, or the ranks of a job.
+pub(super) trait Served<'a> {
+    /// The process that the present packet, or the last stop, is about.
+    fn process(&mut self) -> &mut Debuggee<'a>;
+
+    /// The reply to the packet with this body, unless that is left to `gdbstub`.
+    fn reply_to(&mut self, body: &str, interrupt: Interrupt<'_>) -> Result<Option<Vec<u8>>, DebugError>;
+
+    /// Moves as the client has asked.
+    fn go(&mut self, interrupt: Interrupt<'_>) -> Result<MultiThreadStopReason<u64>, DebugError>;
+}
+
+impl<'a> Served<'a> for Debuggee<'a> {
+    fn process(&mut self) -> &mut Self {
+        self
+    }
+
+    fn reply_to(&mut self, body: &str, _: Interrupt<'_>) -> Result<Option<Vec<u8>>, DebugError> {
+        Ok(self.answer_extension(body))
+    }
+
+    fn go(&mut self, interrupt: Interrupt<'_>) -> Result<MultiThreadStopReason<u64>, DebugError> {
+        self.execute(interrupt)
+    }
+}
+
 /// The sending half of the socket.
 struct Sender<'a> {
     socket: &'a File,
@@ -175,16 +202,30 @@ fn next_byte(receiver: &mut BufReader<&File>, ending: &Ending<'_>) -> io::Result
 
 /// If `first` begins a packet that `gdbstub` does not know, takes the rest of it and returns the reply. A client writes a
 /// packet in one piece.
-fn answer_extension(first: u8, receiver: &mut BufReader<&File>, debuggee: &mut Debuggee<'_>) -> Option<Vec<u8>> {
+fn answer_extension<'a>(
+    first: u8,
+    receiver: &mut BufReader<&File>,
+    served: &mut impl Served<'a>,
+    ending: &Ending<'_>,
+) -> Result<Option<Vec<u8>>, DebugError> {
     const CHECKSUM_BYTES: usize = 3;
     if first != b'$' {
-        return None;
+        return Ok(None);
     }
     let rest = receiver.buffer();
-    let length = rest.iter().position(|&byte| byte == b'#').filter(|length| length + CHECKSUM_BYTES <= rest.len())?;
-    let reply = debuggee.answer_extension(str::from_utf8(&rest[..length]).ok()?)?;
-    receiver.consume(length + CHECKSUM_BYTES);
-    Some(reply)
+    let length = rest.iter().position(|&byte| byte == b'#').filter(|length| length + CHECKSUM_BYTES <= rest.len());
+    let body = length.and_then(|length| str::from_utf8(&rest[..length]).ok()).unwrap_or_default();
+    let reply = served.reply_to(body, &mut || ending.is_signalled())?;
+    if reply.is_some() {
+        receiver.consume(body.len() + CHECKSUM_BYTES);
+    }
+    Ok(reply)
+}
+
+/// The packets that print the lines which `debuggee` has for gdb's console.
+fn take_messages(debuggee: &mut Debuggee<'_>) -> Vec<u8> {
+    let encoded = |message: String| message.bytes().fold("O".to_owned(), |text, byte| format!("{text}{byte:02x}"));
+    debuggee.messages.drain(..).flat_map(|message| packet(encoded(message).as_bytes())).collect()
 }
 
 /// Whether the client has sent Ctrl-C or has gone. It sends nothing else while the process runs.
@@ -199,52 +240,56 @@ fn failure(error: GdbStubError<DebugError, io::Error>) -> DebugError {
 }
 
 /// Serves the client at `socket` until it leaves.
-pub(super) fn serve(socket: &File, debuggee: &mut Debuggee<'_>, ending: &Ending<'_>) -> Result<(), DebugError> {
+pub(super) fn serve<'a>(socket: &File, served: &mut impl Served<'a>, ending: &Ending<'_>) -> Result<(), DebugError> {
     const CTRL_C: u8 = 3;
     let mut receiver = BufReader::new(socket);
-    let sender = Sender { socket, pending: Vec::new(), is_lldb: false, features: debuggee.features(), event: None };
+    let sender =
+        Sender { socket, pending: Vec::new(), is_lldb: false, features: served.process().features(), event: None };
     let builder = GdbStub::builder(sender).packet_buffer_size(PACKET_BYTES);
     let stub = builder.build().map_err(|error| DebugError::Protocol(error.to_string()))?;
-    let mut state = stub.run_state_machine(debuggee).map_err(failure)?;
+    let mut state = stub.run_state_machine(served.process()).map_err(failure)?;
     loop {
         state = match state {
             State::Idle(mut idle) => {
                 // An acknowledgement is not flushed by itself.
                 idle.borrow_conn().flush()?;
                 let Some(byte) = next_byte(&mut receiver, ending)? else { return Ok(()) };
-                if let Some(reply) = answer_extension(byte, &mut receiver, debuggee) {
+                let is_command = receiver.buffer().starts_with(b"qRcmd,");
+                if let Some(reply) = answer_extension(byte, &mut receiver, served, ending)? {
                     idle.borrow_conn().pending.push(b'+');
+                    if is_command {
+                        idle.borrow_conn().pending.extend(take_messages(served.process()));
+                    }
                     idle.borrow_conn().pending.extend(packet(&reply));
                     Ok(idle.into())
                 } else {
                     if byte == b'$' {
-                        idle.borrow_conn().features = debuggee.features();
+                        idle.borrow_conn().features = served.process().features();
                     }
-                    idle.incoming_data(debuggee, byte)
+                    idle.incoming_data(served.process(), byte)
                 }
             }
             State::Running(mut running) => {
                 running.borrow_conn().flush()?;
-                let stop = debuggee.execute(&mut || is_interrupted(&receiver) || ending.is_signalled())?;
+                let stop = served.go(&mut || is_interrupted(&receiver) || ending.is_signalled())?;
                 if ending.is_signalled()
                     || is_interrupted(&receiver) && next_byte(&mut receiver, ending)? != Some(CTRL_C)
                 {
                     return Ok(());
                 }
-                for message in debuggee.messages.drain(..) {
-                    let text = message.bytes().fold("O".to_owned(), |text, byte| format!("{text}{byte:02x}"));
-                    running.borrow_conn().pending.extend(packet(text.as_bytes()));
-                }
-                running.borrow_conn().is_lldb = debuggee.client.is_lldb;
-                let (stop, event) = debuggee.forks.report(stop);
+                running.borrow_conn().pending.extend(take_messages(served.process()));
+                running.borrow_conn().is_lldb = served.process().client.is_lldb;
+                let (stop, event) = served.process().forks.report(stop);
                 running.borrow_conn().event = event;
-                running.report_stop(debuggee, stop)
+                running.report_stop(served.process(), stop)
             }
             // The process has halted already.
-            State::CtrlCInterrupt(late) => late.interrupt_handled(debuggee, None::<MultiThreadStopReason<u64>>),
+            State::CtrlCInterrupt(late) => late.interrupt_handled(served.process(), None::<MultiThreadStopReason<u64>>),
             State::Disconnected(over) => match over.get_reason() {
                 DisconnectReason::TargetExited(_) | DisconnectReason::TargetTerminated(_) => Ok(over.return_to_idle()),
-                DisconnectReason::Disconnect if debuggee.forks.is_child_followed() => return Err(DebugError::Child),
+                DisconnectReason::Disconnect if served.process().forks.is_child_followed() => {
+                    return Err(DebugError::Child);
+                }
                 DisconnectReason::Disconnect | DisconnectReason::Kill => return Ok(()),
             },
         }

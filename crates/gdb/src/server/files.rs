@@ -37,7 +37,7 @@ impl Debuggee<'_> {
     fn contents(&self, name: &[u8]) -> Option<Vec<u8>> {
         let path = Path::new(OsStr::from_bytes(name));
         let tid = self.timeline.control_block()?.turns()[self.threads().next()? as usize].tid.load(Relaxed);
-        let Some(own) = name.strip_prefix(b"/proc/1/") else {
+        let Some(own) = name.strip_prefix(format!("/proc/{}/", self.pid()).as_bytes()) else {
             let file = path.canonicalize().ok()?;
             return (path == self.stand_in || self.image()?.0.has_mapped(&file)).then(|| fs::read(file).ok())?;
         };

@@ -16,8 +16,8 @@ pub(super) struct Client {
     /// It has read the target description. A gdb without XML expects the registers of a processor without AVX.
     pub(super) has_description: bool,
     pub(super) parses_xml: bool,
-    /// What it expects before the id of a thread.
-    pub(super) process_prefix: &'static str,
+    /// It expects the id of the process before that of a thread.
+    pub(super) is_multiprocess: bool,
     pub(super) passed: Passed,
     pub(super) is_lldb: bool,
     /// The only thread that it wants to run backwards, if it has named one.
@@ -59,7 +59,7 @@ pub(super) fn quiet_library_stop(sent: Vec<u8>) -> Vec<u8> {
     }
 }
 
-fn number(text: &str) -> Option<u64> {
+pub(super) fn number(text: &str) -> Option<u64> {
     u64::from_str_radix(text, 16).ok()
 }
 
@@ -74,7 +74,7 @@ fn conditional_breakpoint(body: &str) -> Option<(u64, Vec<Vec<u8>>)> {
 }
 
 /// The reply to a `qXfer` packet. `part` is an offset into `all`, and a length.
-fn transferred(all: &[u8], part: &str) -> Option<Vec<u8>> {
+pub(super) fn transferred(all: &[u8], part: &str) -> Option<Vec<u8>> {
     const ESCAPE: u8 = b'}';
     let (offset, length) = part.split_once(',')?;
     let rest = all.get(number(offset)? as usize..)?;
@@ -104,12 +104,15 @@ impl Debuggee<'_> {
         self.client.has_description |= self.client.parses_xml && body.starts_with("qXfer:features:read");
         self.client.is_lldb |= body == "qHostInfo";
         if body.starts_with("qSupported") && body.contains("multiprocess+") {
-            self.client.process_prefix = "p1.";
+            self.client.is_multiprocess = true;
         }
         if let Some(thread) = body.strip_prefix("Hc").and_then(|id| id.rsplit('.').next()) {
             self.client.resumed_thread = number(thread).filter(|&tid| tid != 0);
         }
-        if let Some(reply) = self.forks.answer(body) {
+        // In a job, the other processes that gdb knows are ranks.
+        if self.rank.is_none()
+            && let Some(reply) = self.forks.answer(body)
+        {
             return Some(reply.to_vec());
         }
         let reply = if let Some(query) = Query::parse(body) {
@@ -119,7 +122,7 @@ impl Debuggee<'_> {
         } else if let Some(list) = body.strip_prefix("QPassSignals:") {
             self.client.passed.set(list).map(|()| b"OK".to_vec())
         } else if let Some(part) = body.strip_prefix("qXfer:threads:read::") {
-            transferred(self.thread_list().as_bytes(), part)
+            transferred(format!("<threads>{}</threads>", self.thread_list()).as_bytes(), part)
         } else {
             self.siginfo(body.strip_prefix("qXfer:siginfo:read::")?)
         };

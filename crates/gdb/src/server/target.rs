@@ -1,5 +1,6 @@
 //! The debugged process as gdb sees it, and the movements that gdb asks for.
 
+mod as_rank;
 mod requests;
 mod step_over;
 
@@ -13,6 +14,7 @@ use super::signals::signal_of;
 use super::thread_local::Query;
 use super::traps::Inserted;
 use super::{DebugError, image};
+pub(super) use as_rank::Motion;
 use gdbstub::common::{Signal, Tid};
 use gdbstub::stub::MultiThreadStopReason as StopReason;
 use gdbstub::target::ext::base::reverse_exec::ReplayLogPosition;
@@ -46,7 +48,9 @@ pub(super) struct Debuggee<'a> {
     /// The thread of the last stop, or of the last read since then.
     pub(super) focus: u32,
     /// To gdb there is no process, although one may wait at its start for the next `run`.
-    is_killed: bool,
+    pub(super) is_killed: bool,
+    /// Its rank, if gdb debugs a whole job.
+    pub(super) rank: Option<u32>,
     stepping: Option<u32>,
     /// gdb wants no other thread to run during its step forwards.
     is_scheduler_locked: bool,
@@ -106,6 +110,7 @@ impl<'a> Debuggee<'a> {
             steps: Steps::default(),
             symbolizer: Symbolizer::default(),
             is_killed: false,
+            rank: None,
             stepping: None,
             is_scheduler_locked: false,
             deferred: None,
@@ -202,6 +207,10 @@ impl<'a> Debuggee<'a> {
             None if is_reverse => self.timeline.backward(stepper, interrupt)?,
             None => self.timeline.forward(stepper, interrupt)?,
         };
+        if order.is_none() && !is_reverse && self.is_at_mpi_step(self.timeline.mpi_goal) {
+            // Another rank goes on, and gdb hears nothing of this.
+            return Ok(StopReason::DoneStep);
+        }
         self.refresh()?;
         self.focus = arrival.stop().map_or(0, |stop| stop.thread);
         let is_here = |at| !is_reverse && order.is_none() && arrival.stop().is_some_and(|stop| stop.at == at);
@@ -221,18 +230,22 @@ impl<'a> Debuggee<'a> {
         if matches!(arrival, Arrival::Start(_)) && self.timeline.lacks_start() {
             self.say("this is the first snapshot; the trace does not have what happened before it");
         }
+        Ok(self.reply_at(arrival, order.is_some()))
+    }
+
+    fn reply_at(&self, arrival: Arrival, is_ordered: bool) -> StopReason<u64> {
         let at_edge = |stop: Stop, pos| {
             let thread = self.threads().find(|&it| it == stop.thread).or_else(|| self.threads().next());
             StopReason::ReplayLog { tid: thread.map(tid_of), pos }
         };
-        Ok(match arrival {
-            Arrival::At(stop) | Arrival::Start(stop) if order.is_some() => quietly(stop.thread),
+        match arrival {
+            Arrival::At(stop) | Arrival::Start(stop) if is_ordered => quietly(stop.thread),
             Arrival::At(stop) => self.reply(stop),
             Arrival::Start(stop) => at_edge(stop, ReplayLogPosition::Begin),
             Arrival::End(stop) => at_edge(stop, ReplayLogPosition::End),
             Arrival::Gone(Outcome::Exited(code)) => StopReason::Exited(code as u8),
             Arrival::Gone(Outcome::Killed(signal)) => StopReason::Terminated(signal_of(signal.unsigned_abs())),
-        })
+        }
     }
 
     /// Chooses the signals and forks at which the coming movement halts.
@@ -326,7 +339,9 @@ impl<'a> Debuggee<'a> {
             Reason::Signal(number) | Reason::Handler(number) => with(signal_of(number)),
             Reason::Fork(child) => StopReason::Fork { cur_tid: tid, new_tid: child_tid(child) },
             Reason::Vfork(child) => StopReason::VFork { cur_tid: tid, new_tid: child_tid(child) },
-            Reason::Limit | Reason::Step | Reason::Watch(_) | Reason::Blocked | Reason::Exit => with(Signal::SIGTRAP),
+            Reason::Limit | Reason::Step | Reason::MpiStep | Reason::Watch(_) | Reason::Blocked | Reason::Exit => {
+                with(Signal::SIGTRAP)
+            }
         }
     }
 }

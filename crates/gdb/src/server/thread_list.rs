@@ -20,14 +20,18 @@ impl Debuggee<'_> {
     }
 
     pub(super) fn thread_list(&self) -> String {
-        let mut list = "<threads>".to_owned();
-        let process = self.client.process_prefix;
+        let mut list = String::new();
+        let process = if self.client.is_multiprocess { format!("p{:x}.", self.pid()) } else { String::new() };
         for thread in self.threads() {
-            let name =
-                self.thread_name(thread).map(|name| format!(r#" name="{}""#, escaped(&name))).unwrap_or_default();
+            let name = self
+                .rank
+                .map(|rank| format!("rank {rank}"))
+                .or_else(|| self.thread_name(thread))
+                .map(|name| format!(r#" name="{}""#, escaped(&name)))
+                .unwrap_or_default();
             let _ =
                 write!(list, r#"<thread id="{process}{:x}"{name}>{}</thread>"#, tid_of(thread), self.progress(thread));
         }
-        list + "</threads>"
+        list
     }
 }

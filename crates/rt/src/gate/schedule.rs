@@ -50,6 +50,7 @@ pub(crate) use debugger::locks;
 pub(crate) use debugger::names::Name as ThreadName;
 pub use debugger::signals::before_handler;
 pub(crate) use debugger::uncounted::{at_fork, at_syscall};
+pub use debugger::uncounted::{at_mpi_step, at_restored_write};
 pub(crate) use debugger::{allow_checkpoint, hold, signals::before_fatal_signal};
 pub use driven::leave_natively;
 pub(crate) use driven::{holding, is_driven, yield_to};

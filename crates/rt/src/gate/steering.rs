@@ -105,6 +105,9 @@ pub trait Steering: Sync {
     /// `path` must be a string if `fd` is not negative.
     unsafe fn opened(&self, _path: usize, _fd: i32) {}
 
+    /// The program is about to use the file at `path` in the folder `fd`, as `openat` does with these `flags`.
+    fn uses_file(&self, _fd: i32, _path: usize, _flags: u32) {}
+
     /// The program closes `fd`.
     fn closed(&self, _fd: i32) {}
 

@@ -109,7 +109,14 @@ impl Member {
 
     /// The description for a manifest.
     pub(crate) fn described(&self) -> Rank {
-        Rank { rank: self.rank, size: self.size, job: self.job.clone(), derived: false, terminated: false }
+        Rank {
+            rank: self.rank,
+            size: self.size,
+            job: self.job.clone(),
+            derived: false,
+            terminated: false,
+            processors: None,
+        }
     }
 
     /// How many ranks on this host share one processor, rounded up.

@@ -18,7 +18,7 @@ use rustix::fs::{MemfdFlags, memfd_create};
 use std::collections::{BTreeSet, HashMap};
 use std::fs::{self, File};
 use std::io::{self, Read, Seek, Write};
-use std::os::fd::AsRawFd;
+
 use std::path::Path;
 use std::sync::atomic::Ordering::Relaxed;
 use tempfile::NamedTempFile;
@@ -58,8 +58,7 @@ impl Printed {
         let create = || memfd_create("relive-output", MemfdFlags::CLOEXEC).map(File::from);
         let files = [create()?, create()?];
         for (file, shared) in files.iter().zip(&rank.output_copies) {
-            let path = format!("/proc/{}/fd/{}", std::process::id(), file.as_raw_fd());
-            shared.iter().zip(path.bytes()).for_each(|(to, byte)| to.store(byte, Relaxed));
+            super::files::share(file, shared);
         }
         for (descriptor, inode) in (1..).zip(&rank.output_inodes) {
             inode.store(file_stat(descriptor).map_or(0, |stat| stat.identity[1]), Relaxed);

@@ -75,6 +75,8 @@ pub struct Plan {
     pub steering: Steering,
     /// The path of a [script file](relive_trace::script), in which the run logs its turns.
     pub script: Option<String>,
+    /// The folder that has, under the number of each rank, the [choices](relive_trace::control::rank::choices) for it.
+    pub choices: Option<OsString>,
 }
 
 /// What chooses the schedule of an adversarial run. The seed always chooses the rest, such as whether `free` poisons.
@@ -94,6 +96,13 @@ pub enum Steering {
         /// For how long it sleeps.
         time: Duration,
     },
+}
+
+/// The seed with this `number` after `first` among those that leave a job's sends buffered.
+#[must_use]
+pub fn job_seed_with_buffering(first: u64, number: u64) -> u64 {
+    let is_buffered = |seed: &u64| JOB_STRATEGIES[(seed % JOB_STRATEGIES.len() as u64) as usize].0 & UNBUFFERED == 0;
+    (0..u64::MAX).map(|step| first.wrapping_add(step)).filter(is_buffered).nth(number as usize).unwrap_or(first)
 }
 
 /// A seed that differs from call to call. It is short enough to be typed, and to be exact as a JSON number.

@@ -145,8 +145,10 @@ pub(crate) fn finish(
     let entries: Vec<_> = data.into_iter().map(entry).collect();
     manifest.files.clone_from(&entries);
     manifest.write(folder)?;
-    for (path, _) in files.iter().filter(|&&(_, bytes)| bytes >= compression::BYTES_MIN) {
-        if let Err(error) = compression::finish(path) {
+    let is_order_of_rank = manifest.mpi.is_some() && !manifest.environment_recorded;
+    let least = if is_order_of_rank { compression::RANK_BYTES_MIN } else { compression::BYTES_MIN };
+    for (path, _) in files.iter().filter(|&&(_, bytes)| bytes >= least) {
+        if let Err(error) = compression::finish_from(path, least) {
             log::debug!("a part of {} stays uncompressed: {error}", path.display());
         }
     }

@@ -60,7 +60,8 @@ impl Replayer {
         let blocked = BlockedSignals::new()?;
         let peers = Peers::new(options.trace, options.member, options.board, options.derives);
         let (arguments, environment) = (self.arguments(), mpi::environment_for_replay(self.environment()));
-        let environment = if options.derives { mpi::without_memory_hooks(environment) } else { environment };
+        let mut environment = if options.derives { mpi::without_memory_hooks(environment) } else { environment };
+        mpi::processors::add_thread_count(&self.recording.manifest, &mut environment);
         let folder = self.folder.join(format!("{DERIVING}{}", std::process::id()));
         let failed = |cause| ReplayError::Derive { folder: self.folder.clone(), cause };
         let derived = options.derives.then(|| self.begin_derived(&folder, &environment, options.version));
@@ -70,6 +71,7 @@ impl Replayer {
             None => (self.prepare(&Policy::Timestamps, 0)?, Series::Derived),
         };
         configure(&shared, options);
+        mpi::processors::install(&self.recording.manifest, &shared.control().rank.processors);
         let checks_output =
             !self.rebuilt && !self.allow.other_data && self.recording.manifest.format >= SENT_DATA_SINCE;
         let printed = if checks_output { Printed::start(&shared.control().rank)? } else { None };

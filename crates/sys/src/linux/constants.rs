@@ -77,6 +77,15 @@ pub const O_APPEND: u32 = general::O_APPEND;
 pub const O_CLOEXEC: usize = general::O_CLOEXEC as usize;
 pub const AT_FDCWD: isize = general::AT_FDCWD as isize;
 pub const AT_EMPTY_PATH: usize = general::AT_EMPTY_PATH as usize;
+pub const CLOCK_THREAD_CPUTIME_ID: u32 = general::CLOCK_THREAD_CPUTIME_ID;
+
+/// The arguments of `openat` and the types of files, with the widths that they have in C.
+pub mod open {
+    pub use linux_raw_sys::general::{
+        AT_FDCWD, O_ACCMODE, O_APPEND, O_CREAT, O_EXCL, O_PATH, O_RDWR, O_TRUNC, O_WRONLY, S_IFMT, S_IFREG,
+    };
+}
+
 pub const F_GETFL: usize = general::F_GETFL as usize;
 pub const F_DUPFD_CLOEXEC: usize = general::F_DUPFD_CLOEXEC as usize;
 pub const X_OK: usize = general::X_OK as usize;

@@ -31,6 +31,7 @@ impl Locks {
             Op::Lock => Class::Mutex,
             Op::SpinLock => Class::SpinLock,
             Op::StreamLock => Class::Stream,
+            _ if step.has(flag::SHARED_OBJECT) => Class::SharedObject,
             _ => Class::RwLock,
         };
         let unused = || Lock { object: NONE, holders: Vec::new(), last_unlock: NONE, last_exclusive_unlock: NONE };
@@ -85,7 +86,7 @@ impl Locks {
             Op::ReadLock if timeline.event(holder.event).kind == Kind::ReadLock => false,
             // glibc refuses the writer of a reader-writer lock with `EDEADLK`.
             Op::ReadLock | Op::WriteLock if timeline.event(holder.event).kind == Kind::Lock => {
-                holder.track != step.track
+                holder.track != step.track || step.has(flag::SHARED_OBJECT)
             }
             _ if holder.track == step.track => !step.has(flag::REENTRANT),
             _ => !step.has(flag::ROBUST) || timeline.track(holder.track).fate != Fate::Finished,

@@ -4,14 +4,17 @@
 
 mod epochs;
 mod job;
+mod matches;
 
 use super::graph::Graph;
 use super::threads::Step;
+use crate::messages::{self, Chosen, Side};
 use crate::model::{Class, Event, Kind};
 use crate::source::Replay;
 use epochs::Epoch;
 pub(super) use job::Job;
 use job::{Call, Called, Moment, Part};
+pub(super) use matches::Matches;
 use relive_eventlog::Op;
 use relive_mpi::{Class as Function, Form, Start};
 use relive_trace::mpi::entry::{Decoder, Entry};
@@ -29,6 +32,8 @@ struct Operation {
     /// The class of the function that has described it.
     function: Function,
     name: &'static str,
+    /// The index of the call that has described it.
+    defined: usize,
 }
 
 #[derive(Default)]
@@ -52,7 +57,10 @@ struct Thread<'a> {
     recorded: Prepared<'a>,
     wildcards: u64,
     receives: u64,
+    completions: u64,
     open: Option<OpenCall>,
+    /// The calls in whose callbacks that one is made.
+    outer: Vec<OpenCall>,
 }
 
 pub(super) struct Rank<'a, 'j> {
@@ -85,7 +93,10 @@ impl<'a, 'j> Rank<'a, 'j> {
         if self.threads.iter().any(|(&other, thread)| other != writer && thread.open.is_some()) {
             self.serialized.remove(&step.group);
         }
+        let listed =
+            messages::Call { rank: self.number, thread: writer, name, begin: None, end: None, site: step.site };
         let call = Call {
+            index: self.job.matches.as_mut().map_or(0, |matches| matches.add_call(listed)),
             track: step.track,
             object: graph.numbered(Class::MpiFunction, id),
             // `MPI_Init` and `MPI_Init_thread` match each other.
@@ -104,7 +115,7 @@ impl<'a, 'j> Rank<'a, 'j> {
             .threads
             .entry(writer)
             .or_insert_with(|| Thread { recorded: recorded().unwrap_or_default(), ..Thread::default() });
-        thread.open = Some(OpenCall { call, function, awaited: Vec::new() });
+        thread.outer.extend(thread.open.replace(OpenCall { call, function, awaited: Vec::new() }));
     }
 
     pub(super) fn add_part(&mut self, graph: &mut Graph, writer: u32, step: &Step<'_>) {
@@ -124,6 +135,11 @@ impl<'a, 'j> Rank<'a, 'j> {
                         .begin_epoch_call(&mut open.call, Epoch { window, target, is_exclusive: record.detail != 0 });
                 }
             }
+            Op::MpiSteps => {
+                if let Some(matches) = &mut self.job.matches {
+                    matches.set_steps(open.call.index, record.object, record.key);
+                }
+            }
             Op::MpiAwait => open.awaited.push((record.key, false)),
             Op::MpiComplete => open.awaited.get_mut(record.detail as usize).into_iter().for_each(|it| it.1 = true),
             Op::MpiStart => {
@@ -135,7 +151,8 @@ impl<'a, 'j> Rank<'a, 'j> {
             op => {
                 let communicator = self.communicators.get(&(step.group, record.object)).copied();
                 let (peer, tag) = ((record.detail >> 32) as i32, record.detail as i32);
-                let operation = Operation { op, communicator, peer, tag, function, name: open.call.name };
+                let operation =
+                    Operation { op, communicator, peer, tag, function, name: open.call.name, defined: open.call.index };
                 if is_persistent(function) {
                     self.requests.insert(handle, [Request { persistent: Some(operation), parts: Vec::new() }].into());
                     return;
@@ -171,13 +188,28 @@ impl<'a, 'j> Rank<'a, 'j> {
     }
 
     pub(super) fn end(&mut self, graph: &mut Graph, writer: u32, step: &Step<'_>) {
-        let Some(mut open) = self.threads.get_mut(&writer).and_then(|thread| thread.open.take()) else { return };
+        let Some(thread) = self.threads.get_mut(&writer) else { return };
+        let Some(mut open) = thread.open.take() else { return };
+        thread.open = thread.outer.pop();
+        let first_completed = open.awaited.iter().position(|&(_, is_complete)| is_complete);
         for (handle, _) in open.awaited.into_iter().filter(|&(_, is_complete)| is_complete) {
             let Some(sharing) = self.requests.get_mut(&(step.group, handle)) else { continue };
             open.call
                 .parts
                 .extend(sharing.last_mut().into_iter().flat_map(|request| std::mem::take(&mut request.parts)));
             sharing.pop_if(|request| request.persistent.is_none());
+        }
+        if let Some(matches) = &mut self.job.matches {
+            matches.complete(open.call.index, &open.call.parts);
+            if let (Function::Complete(relive_mpi::Scope::Any, _), Some(index)) = (open.function, first_completed) {
+                matches.choose(
+                    open.call.index,
+                    Chosen::Completion(thread.completions),
+                    index as u32,
+                    open.call.parts.last().copied(),
+                );
+                thread.completions += 1;
+            }
         }
         self.job.complete(graph, open.call, step.record.stamp, step.record.detail);
     }
@@ -226,7 +258,8 @@ fn is_persistent(function: Function) -> bool {
 impl Thread<'_> {
     /// Starts an operation in the open call. Returns what its completion waits for, if that is known.
     fn start(&mut self, job: &mut Job, graph: &mut Graph, operation: Operation) -> Option<Part> {
-        let Operation { op, communicator, mut peer, mut tag, function, name } = operation;
+        let Operation { op, mut peer, mut tag, function, defined, .. } = operation;
+        let wildcard = self.wildcards;
         if op == Op::MpiReceive {
             if peer == Signature::ANY || tag == Signature::ANY && peer != Signature::NO_PROCESS {
                 self.recorded.matched(self.wildcards).into_iter().for_each(|it| (peer, tag) = (it.source, it.tag));
@@ -240,6 +273,22 @@ impl Thread<'_> {
             }
         }
         let call = &self.open.as_ref()?.call;
+        let part = Operation { peer, tag, ..operation }.start(job, graph, call);
+        if let Some(part) = part {
+            job.note_start(part, Side { defined, started: call.index, completed: None }, tag);
+        }
+        if peer != operation.peer
+            && let Some(matches) = &mut job.matches
+        {
+            matches.choose(call.index, Chosen::Match(wildcard), peer as u32, part);
+        }
+        part
+    }
+}
+
+impl Operation {
+    fn start(self, job: &mut Job, graph: &mut Graph, call: &Call) -> Option<Part> {
+        let Self { op, communicator, peer, tag, function, name, .. } = self;
         let communicator = job.known(communicator)?;
         let mut push = |kind| graph.push(call.track, Event::new(kind, call.object, call.site));
         match op {

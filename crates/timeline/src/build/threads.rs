@@ -59,6 +59,8 @@ pub(super) struct Threads<'a, 'g> {
     creations: FxHashMap<u32, u32>,
     /// Each join and the track that it waits for.
     joins: Vec<(u32, u32)>,
+    /// At the library level: the writer of each thread, by its group and its `pthread_t`.
+    handles: FxHashMap<(u32, u64), u32>,
     locks: Locks,
     waits: Waits,
     files: Files,
@@ -86,7 +88,12 @@ impl<'a, 'g> Threads<'a, 'g> {
             groups.insert(index, graph.add_group(group));
         }
         let mut threads = FxHashMap::default();
-        for (&index, thread) in &replay.threads {
+        let mut listed: Vec<_> = replay.threads.iter().collect();
+        // The indices of the library level are hashes.
+        if listed.first().is_some_and(|&(&index, _)| index >> 31 != 0) {
+            listed.sort_by_key(|(_, thread)| (thread.process, thread.name.len(), &thread.name));
+        }
+        for (&index, thread) in listed {
             let Some(&group) = groups.get(&thread.process) else { continue };
             let mut marks: Vec<_> = replay.marks.iter().filter(|access| access.thread == index).collect();
             marks.sort_by_key(|access| std::cmp::Reverse(access.events));
@@ -95,7 +102,19 @@ impl<'a, 'g> Threads<'a, 'g> {
         }
         let (creations, joins, rank) = (FxHashMap::default(), Vec::new(), Rank::new(replay, job));
         let (locks, waits, files) = (Locks::default(), Waits::default(), Files::default());
-        Self { graph, replay, by_index: threads, groups, creations, joins, locks, waits, files, rank }
+        Self {
+            graph,
+            replay,
+            by_index: threads,
+            groups,
+            creations,
+            joins,
+            handles: FxHashMap::default(),
+            locks,
+            waits,
+            files,
+            rank,
+        }
     }
 
     pub(super) fn add(&mut self, writer: u32, record: &Record<'a>) {
@@ -103,9 +122,9 @@ impl<'a, 'g> Threads<'a, 'g> {
         let (track, group, names) = (thread.track, thread.group, &mut self.graph.timeline.names);
         let step = Step { record: *record, track, group, site: names.site(group, record.site) };
         match record.op {
-            Op::Site => return names.define_site(step.site, record),
+            Op::Site | Op::Backtrace => return names.define_site(step.site, record),
             Op::Module => return names.add_module(group, record, self.replay.recorded_paths.as_deref()),
-            Op::Read | Op::Write | Op::Free | Op::Switch | Op::Argument => return,
+            Op::Read | Op::Write | Op::Free | Op::Switch | Op::Argument | Op::MpiRegions => return,
             Op::Name => return self.rename(record),
             Op::MpiSend
             | Op::MpiReceive
@@ -115,6 +134,7 @@ impl<'a, 'g> Threads<'a, 'g> {
             | Op::MpiComplete
             | Op::MpiCommunicator
             | Op::MpiEpoch
+            | Op::MpiSteps
             | Op::MpiSerialized => {
                 return self.rank.add_part(self.graph, writer, &step);
             }
@@ -160,6 +180,9 @@ impl<'a, 'g> Threads<'a, 'g> {
         let plain = |kind| Event::new(kind, NONE, step.site);
         match record.op {
             Op::Start => {
+                if record.key != 0 {
+                    self.handles.insert((step.group, record.key), writer);
+                }
                 let link = self.creations.get(&step.track).copied().unwrap_or(NONE);
                 graph.push(step.track, Event { link, ..plain(Kind::Start) });
             }
@@ -194,8 +217,13 @@ impl<'a, 'g> Threads<'a, 'g> {
         }
     }
 
+    /// The index of the thread that a creation or a join is about.
+    fn other_thread(&self, step: &Step<'_>) -> u32 {
+        self.handles.get(&(step.group, step.record.key)).copied().unwrap_or(step.record.object as u32)
+    }
+
     fn create_or_join(&mut self, step: &Step<'_>) {
-        let Some(other) = self.by_index.get(&(step.record.object as u32)) else { return };
+        let Some(other) = self.by_index.get(&self.other_thread(step)) else { return };
         let object = self.graph.numbered(Class::Thread, other.track.into());
         if step.record.op == Op::Join {
             return self
@@ -262,11 +290,12 @@ impl<'a, 'g> Threads<'a, 'g> {
 
     /// Ends a track whose last record is a request, unless the operation could complete at once.
     fn block(&mut self, step: &Step<'_>) {
+        let joined = self.other_thread(step);
         let (graph, record) = (&mut *self.graph, &step.record);
         let (object, need) = match record.op {
             Op::Syscall | Op::ChildSyscall => (graph.numbered(Class::Syscall, record.object), Some(Need::Outside)),
             Op::Join => {
-                let Some(other) = self.by_index.get(&(record.object as u32)) else { return };
+                let Some(other) = self.by_index.get(&joined) else { return };
                 let is_over = graph.timeline.track(other.track).fate == Fate::Finished;
                 (graph.numbered(Class::Thread, other.track.into()), (!is_over).then_some(Need::End(other.track)))
             }

@@ -40,8 +40,12 @@ fn is_named(name: &str, wanted: &str) -> bool {
 
 pub(super) fn of(timeline: &Timeline, changes: &[Change]) -> Result<Scales, UnknownObject> {
     const LISTED_MAX: usize = 12;
-    let is_held =
-        |class| matches!(class, Class::Mutex | Class::SpinLock | Class::Stream | Class::RwLock | Class::EntryPoint);
+    let is_held = |class| {
+        matches!(
+            class,
+            Class::Mutex | Class::SpinLock | Class::Stream | Class::RwLock | Class::SharedObject | Class::EntryPoint
+        )
+    };
     let of_classes = |accepts: fn(Class) -> bool| {
         (0..timeline.objects.len() as u32).filter(move |&it| accepts(timeline.object(it).class))
     };

@@ -147,6 +147,8 @@ pub enum Reason {
     Fork(u32),
     /// The same for a child that has shared its memory, and no longer does.
     Vfork(u32),
+    /// It has reached [`Link::mpi_goal`].
+    MpiStep,
 }
 
 /// A stop of the process, or one that a scan has passed.
@@ -190,6 +192,7 @@ impl SharedStop {
             11 => Reason::Handler(number),
             12 => Reason::Fork(number),
             13 => Reason::Vfork(number),
+            14 => Reason::MpiStep,
             _ => return None,
         };
         let access = Some(self.access.get()).filter(|&access| access != Moment::START);
@@ -212,6 +215,7 @@ impl SharedStop {
             Reason::Handler(number) => (11, number),
             Reason::Fork(child) => (12, child),
             Reason::Vfork(child) => (13, child),
+            Reason::MpiStep => (14, 0),
         };
         self.at.set(stop.at);
         self.access.set(stop.access.unwrap_or(Moment::START));
@@ -366,6 +370,10 @@ pub struct Link {
     pub event: [AtomicU64; 2],
     /// If given in the same way, only the breakpoint hits of this thread count, and it halts at the one with this number.
     pub hit: [AtomicU64; 2],
+    /// Its MPI steps so far: the start of each MPI call is one, and its end is another.
+    pub mpi_steps: AtomicU64,
+    /// If not 0, it halts at the MPI step with this number.
+    pub mpi_goal: AtomicU64,
     /// For [`command::DIVERT`]: a context as in [`ThreadView::context`], and the thread pointer.
     pub registers: [AtomicU64; 19],
     /// If not 0, the request is a *scan*: it passes breakpoints, watches and steps, and notes the last of them.

@@ -34,10 +34,49 @@ pub struct Rank {
     pub output_hashes: AtomicU32,
     /// In a recording: one of [`unseen`], for the last file about which the runtime has asked the launcher.
     pub unseen_atomics: AtomicU32,
+    /// In a recording: the terminated path of the [list of used files](crate::mpi::files), or zeros.
+    pub used_files: [AtomicU8; COPY_PATH_BYTES],
+    /// In a trial of `hunt --why`: the terminated path of the file with the rank's [`choices`], or zeros.
+    pub choices: [AtomicU8; COPY_PATH_BYTES],
+    /// The processors of the recording, if this replay has others.
+    pub processors: Processors,
     /// Bytes used of `text`.
     pub text_len: AtomicU32,
     /// What differed, for [`super::cause::MPI`].
     pub text: [AtomicU8; TEXT_BYTES],
+}
+
+/// Bytes of glibc's `cpu_set_t`.
+pub const MASK_BYTES: usize = 128;
+
+/// What a replay of an order trace tells the program about the processors.
+#[derive(Debug)]
+#[repr(C)]
+pub struct Processors {
+    /// How many were online; 0 if the program is to see the real ones.
+    pub online: AtomicU32,
+    /// How many were configured.
+    pub configured: AtomicU32,
+    /// The affinity mask with which the rank was started in the recording.
+    pub recorded_mask: [AtomicU8; MASK_BYTES],
+    /// The one with which it is started now.
+    pub real_mask: [AtomicU8; MASK_BYTES],
+}
+
+/// The file of the choices that the first thread of a rank must make. It has 32-bit words, each of which is a source or
+/// an index plus one. A zero, or the end of the file, leaves the choice free.
+pub mod choices {
+    /// The offset of the source of the wildcard with this number.
+    #[must_use]
+    pub const fn of_match(number: u64) -> u64 {
+        number * 8
+    }
+
+    /// The offset of the index of the request that `MPI_Waitany` or `MPI_Testany` completes with this number.
+    #[must_use]
+    pub const fn of_completion(number: u64) -> u64 {
+        number * 8 + 4
+    }
 }
 
 /// Bits of [`Rank::options`].

@@ -20,6 +20,7 @@ use relive_rt::state::{opaque, replay_options};
 use relive_rt::{Mode, mode};
 use relive_sys::detour;
 use relive_sys::interpose::trampoline::Frame;
+use relive_sys::linux::constants::open::AT_FDCWD;
 use relive_sys::trampoline;
 
 /// Slots of [`Frame::scratch`]: the flag bits defined below, and the call's I/O synchronisation.
@@ -113,6 +114,10 @@ pub(crate) unsafe fn before(frame: *mut Frame, real: &Real, info: &CancelPointIn
         (*frame).scratch[CARRIES] = carries.as_word();
         (*frame).scratch[ENDS] = usize::from(info.sleeps) | usize::from(info.call.reaps) << 1;
         (*frame).scratch[ENDS] |= usize::from(info.reads) * READS + (info.call.opens.unwrap_or(0) << FLAGS_SHIFT);
+        if let Some(flags) = info.call.opens {
+            let folder = if flags == 1 { AT_FDCWD } else { (*frame).args[0] as c_int };
+            steering().uses_file(folder, (*frame).args[flags - 1], (*frame).args[flags] as u32);
+        }
         if info.call.closes {
             steering().closed((*frame).args[0] as c_int);
         }

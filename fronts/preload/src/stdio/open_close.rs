@@ -7,14 +7,28 @@ use super::stream::{self, File};
 use super::{Operating, RUNNING, START, STREAM, WAITS, end, list, waiting, watch};
 use crate::libc_state::multithreaded_mode;
 use crate::processes::popen;
+use core::ffi::CStr;
 use relive_order::Kind;
 use relive_rt::Mode;
 use relive_rt::environment::ordering::io::{self, IoSync};
 use relive_rt::gate::kernel_clock;
 use relive_rt::gate::steering::steering;
+use relive_sys::linux::constants::open::{AT_FDCWD, O_APPEND, O_CREAT, O_EXCL, O_RDWR, O_TRUNC, O_WRONLY};
 
 /// Slot of [`crate::variadic::Call::own`]: nonzero if the stream being closed could block.
 const COULD_BLOCK: usize = 5;
+
+/// The flags with which `fopen` opens a file in this `mode`.
+fn flags_of(mode: &CStr) -> u32 {
+    let flags = |letter: &u8| match letter {
+        b'w' => O_WRONLY | O_CREAT | O_TRUNC,
+        b'a' => O_WRONLY | O_CREAT | O_APPEND,
+        b'+' => O_RDWR,
+        b'x' => O_EXCL,
+        _ => 0,
+    };
+    mode.to_bytes().iter().take_while(|&&letter| letter != b',').fold(0, |all, letter| all | flags(letter))
+}
 
 pub(super) fn opens(call: &mut Operating, by_name: bool) -> usize {
     let how = call.frame.args[1] as *const u8;
@@ -24,6 +38,10 @@ pub(super) fn opens(call: &mut Operating, by_name: bool) -> usize {
     if call.state == START {
         call.state = RUNNING;
         (call.own[STREAM], call.own[WAITS]) = (0, 0);
+        if by_name && !how.is_null() {
+            // SAFETY: as above.
+            steering().uses_file(AT_FDCWD, call.frame.args[0], flags_of(unsafe { CStr::from_ptr(how.cast()) }));
+        }
         io_sync.before(call.frame.pc);
         kernel_clock::may_wake();
         watch(call, core::ptr::null_mut());

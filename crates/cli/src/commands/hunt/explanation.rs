@@ -62,21 +62,26 @@ pub(super) fn show(attempt: &Attempt, failure: Failure, folder: &Path, quiet: bo
     if let Shrunk::Pair(pair) = shrunk {
         report["schedule"] = show_schedules(pair, folder);
     }
-    // A program that fails only its check has no failure in its trace.
-    if !matches!(shrunk, Shrunk::Interrupted(_)) && !matches!(failure, Failure::Check(_)) {
-        let deadline = deadline.map(|deadline| deadline.max(Instant::now() + CHAIN_TIME_MIN));
-        match cause::find(folder, &Request { deadline, quiet, ..Request::default() }) {
-            Ok(cause) => {
-                cause.lines(Detail::Compact).iter().for_each(message::say);
-                report["cause"] = cause.json();
-            }
-            Err(error) => message::error(&error),
-        }
+    if !matches!(shrunk, Shrunk::Interrupted(_)) {
+        report["cause"] = show_cause(failure, folder, deadline, quiet);
     }
     if let Shrunk::Pair(_) = shrunk {
         message::say(format_args!("the passing run: {}", output::command([folder.join(PASSING).as_os_str()])));
     }
     report
+}
+
+/// Prints where the bad value came from, and returns that as JSON.
+pub(super) fn show_cause(failure: Failure, folder: &Path, deadline: Option<Instant>, quiet: bool) -> Value {
+    // A program that fails only its check has no failure in its trace.
+    if matches!(failure, Failure::Check(_)) {
+        return Value::Null;
+    }
+    let deadline = deadline.map(|deadline| deadline.max(Instant::now() + CHAIN_TIME_MIN));
+    let found = cause::find(folder, &Request { deadline, quiet, ..Request::default() });
+    let Ok(cause) = found.inspect_err(message::error) else { return Value::Null };
+    cause.lines(Detail::Compact).iter().for_each(message::say);
+    cause.json()
 }
 
 fn headline(pair: &Pair) -> String {

@@ -2,6 +2,7 @@
 
 use super::HuntArgs;
 use super::explanation::{self, Attempt};
+use super::matches;
 use crate::describe::why_it_ends;
 use crate::detector::{self, RacesFormat};
 use crate::timeline::blocked;
@@ -11,6 +12,7 @@ use relive_analyses::hunt::{Failure, Found, Shrunk};
 use relive_checkpoints::arguments::arguments_of;
 use relive_host::launch::signals;
 use relive_host::launch::supervise::Outcome;
+use relive_session::mpi::JobTrace;
 use relive_session::replay::{Allow, Replayer};
 use relive_store::Store;
 use relive_store::failure::{describe_process, failed_process};
@@ -27,6 +29,12 @@ use std::path::{Path, PathBuf};
 
 /// The name of the passing run's trace in the folder of the failing one.
 pub(super) const PASSING: &str = "passing";
+
+/// What `--why` has found.
+pub(super) enum Why {
+    Schedule(Attempt),
+    Matches(Box<matches::Attempt>),
+}
 
 /// Lists the checksums of the saved copies in `trace`. The launchers leave that out for most runs.
 fn file_copies(trace: &Path) {
@@ -106,6 +114,13 @@ fn name_process(folder: &Path, locks: Option<&Report>) -> Option<(u32, Value)> {
     Some((number, json!({ "number": number, "arguments": arguments, "ending": ending })))
 }
 
+/// Names the rank that failed first, if `folder` holds a job that has one.
+fn name_rank(folder: &Path) -> Option<u32> {
+    let trace = JobTrace::open(folder).ok()?;
+    message::say(crate::describe::first_failure(&trace)?);
+    trace.failed_first().map(|(rank, _)| rank)
+}
+
 /// Whether a process had relive's heap, which is the one that poisons. At the syscall level none has.
 fn uses_own_heap(folder: &Path) -> bool {
     let replayer = embedded::runtime().ok().and_then(|runtime| Replayer::open(folder, &runtime, Allow::default()).ok());
@@ -121,11 +136,11 @@ fn show_races(folder: &Path, options: &HuntArgs) -> Result<Value> {
 /// Returns the failure's description for `--json`.
 pub(super) fn keep_and_report(
     found: &Found,
-    shrunk: Option<&Attempt>,
+    why: Option<&Why>,
     named: Option<&Path>,
     options: &HuntArgs,
 ) -> Result<Value> {
-    let (folder, output) = if let Some(Attempt { shrunk: Shrunk::Pair(pair), .. }) = shrunk {
+    let (folder, output) = if let Some(Why::Schedule(Attempt { shrunk: Shrunk::Pair(pair), .. })) = why {
         let [failing, passing] = pair.traces();
         file_copies(&passing);
         fs::rename(passing, failing.join(PASSING)).context("move the trace of the passing run")?;
@@ -146,7 +161,11 @@ pub(super) fn keep_and_report(
         message::say(format_args!("the recording ends before the run did: {}", why_it_ends(&recording, None)));
     }
     let (number, process) = name_process(&folder, locks).unwrap_or_default();
-    let why = shrunk.map(|attempt| explanation::show(attempt, found.failure, &folder, options.quiet));
+    let rank = name_rank(&folder);
+    let why = why.map(|why| match why {
+        Why::Schedule(attempt) => explanation::show(attempt, found.failure, &folder, options.quiet),
+        Why::Matches(attempt) => attempt.show(found.failure, &folder, options.quiet),
+    });
     match &replayed {
         Some(Ok(report)) if why.is_none() => report.blocked_text().lines().for_each(message::say),
         Some(Err(error)) => message::say(format_args!("can't tell where the threads wait: {error:#}")),
@@ -154,7 +173,7 @@ pub(super) fn keep_and_report(
     }
     let races = (found.failure == Failure::Race).then(|| show_races(&folder, options)).transpose()?;
     let debug = match number {
-        _ if is_job(&folder) => command(&["replay", "--gdb", "--rank", "0"], &folder),
+        _ if let Some(rank) = rank => command(&["replay", "--gdb", "--rank", &rank.to_string()], &folder),
         _ if races.is_some() => command(&["replay", "--gdb", "--at-race", "1"], &folder),
         0 => command(&["replay", "--gdb"], &folder),
         _ => command(&["replay", "--gdb", "--process", &number.to_string()], &folder),
@@ -164,7 +183,7 @@ pub(super) fn keep_and_report(
     message::say(format_args!("to replay it: {replay}"));
     Ok(json!({
         "run": run, "kind": kind, "description": what, "seed": seed, "strategy": strategy,
-        "trace": folder.to_string_lossy(), "replay": replay, "debug": debug, "process": process, "locks": locks,
+        "trace": folder.to_string_lossy(), "replay": replay, "debug": debug, "process": process, "rank": rank, "locks": locks,
         "races": races, "why": why,
     }))
 }

@@ -137,6 +137,9 @@ fn rank_command(options: &RecordArgs, folder: &Path, chaos: Option<&Chaos>) -> R
     if let Some(chaos) = chaos {
         add("--chaos", None);
         add("--seed", Some(chaos.seed.to_string().as_ref()));
+        if let Some(folder) = &chaos.plan.choices {
+            add("--choices", Some(folder));
+        }
     }
     if let Some(level) = options.cpu {
         add("--cpu", Some(level.name().as_ref()));

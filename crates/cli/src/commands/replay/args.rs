@@ -35,12 +35,12 @@ pub(crate) struct ReplayArgs {
     /// If the process of --process calls exec, debug it before that, and not in its last program
     #[arg(long, requires = "process", conflicts_with = "ptrace")]
     pub(crate) before_exec: bool,
-    /// For an MPI job, replay only this rank, without an MPI launcher
+    /// For an MPI job, replay only these ranks, such as 2 or 0,3, without an MPI launcher
     ///
     /// If the job was recorded without --messages, relive first replays the whole job once to derive a self-contained
     /// trace of the rank, and keeps that trace. Under an MPI launcher, relive only derives the trace.
-    #[arg(long, value_name = "N")]
-    pub(crate) rank: Option<u32>,
+    #[arg(long, value_name = "N", value_delimiter = ',')]
+    pub(crate) rank: Vec<u32>,
     /// For a trace recorded with --part, replay only this part; start the other parts separately
     #[arg(long, value_name = "NAME")]
     pub(crate) part: Option<String>,

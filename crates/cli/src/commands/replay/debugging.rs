@@ -111,7 +111,7 @@ pub(super) fn serve(replayer: &Replayer, address: &Path, options: &ReplayArgs) -
     Ok(if has_diverged { OWN_FAILURE } else { 0 })
 }
 
-fn report_note(replayer: &Replayer, note: Note, options: &ReplayArgs) {
+pub(super) fn report_note(replayer: &Replayer, note: Note, options: &ReplayArgs) {
     match note {
         Note::Diverged(report) => divergence::report(replayer, &report, options),
         Note::AtRace(line) => _ = crate::output::print(|out| writeln!(out, "relive: {line}")),

@@ -1,14 +1,17 @@
 //! `relive replay` of an MPI job: around the MPI launcher, or under it as one rank.
 
 use super::args::ReplayArgs;
-use super::{divergence, program};
+use super::{changed_files, job_debugging};
+use super::{program};
 use crate::describe::first_failure;
 use crate::exit::{self, OWN_FAILURE};
+use crate::mpi::replay::derive;
 use crate::mpi::replay::{JobReplayOptions, Product, launcher, replay_job, self_contained};
 use crate::mpi::{job_may_have_hung, reported_once};
 use crate::timeline::blocked;
 use crate::{embedded, message, output};
 use anyhow::{Result, bail};
+use relive_session::mpi::files::UsedFiles;
 use relive_session::mpi::{Board, JobTrace, Member, Output, derived_folder};
 use relive_session::replay::{Ending, RankOptions, Replayer};
 use relive_store::event_log::EventLogs;
@@ -25,17 +28,24 @@ pub(super) fn run(folder: &Path, options: &ReplayArgs) -> Result<u8> {
         let opened = check(options, true).and_then(|()| {
             let trace = JobTrace::open(folder)?;
             trace.check_size(&member)?;
-            options.rank.map(|rank| trace.rank_folder(rank)).transpose()?;
+            options.rank.iter().try_for_each(|&rank| trace.rank_folder(rank).map(drop))?;
             Ok(trace)
         });
         return under_launcher(&reported_once(&member, opened, || false)?, &member, options);
     }
     let trace = JobTrace::open(folder)?;
     let how = options.for_job();
-    if let Some(rank) = options.rank {
+    if let [rank] = options.rank[..] {
         return program::of_folder(&sparing_commands(options, || self_contained(&trace, rank, how))?, options);
     }
     check(options, false)?;
+    if options.gdb {
+        return job_debugging::run(trace, options);
+    }
+    if !options.rank.is_empty() {
+        derive(&trace, &options.rank, how)?;
+        return replay_ranks_separately(&trace, options.rank.iter().copied(), options);
+    }
     let reports_deadlock = job_may_have_hung(&trace) && !how.quiet && options.repeat.is_none();
     if trace.is_self_contained() {
         let status = replay_ranks_separately(&trace, 0..trace.size(), options)?;
@@ -49,7 +59,9 @@ pub(super) fn run(folder: &Path, options: &ReplayArgs) -> Result<u8> {
     let logs = reports_deadlock.then(|| EventLogs::create(folder).ok()).flatten();
     for number in 0..options.repeat.unwrap_or(1) {
         let output = if how.quiet || number > 0 { Output::Hidden } else { Output::Shown };
-        replay_job(&trace, logs.as_ref().map_or(Product::Nothing, Product::EventLogs), how, output)?;
+        let replay = || replay_job(&trace, logs.as_ref().map_or(Product::Nothing, Product::EventLogs), how, output);
+        let is_last = options.repeat.is_none_or(|count| number + 1 == count);
+        if is_last { replay()? } else { UsedFiles::of(&trace, None).without_new_outputs(replay)? }
     }
     if let Some(logs) = logs {
         blocked::report_job(folder, how.allow, &logs);
@@ -79,7 +91,9 @@ fn sparing_commands<T>(options: &ReplayArgs, replay: impl FnOnce() -> Result<T>)
 fn check(options: &ReplayArgs, is_rank: bool) -> Result<()> {
     let of_one_rank = [
         (options.lldb, "--lldb"),
-        (options.gdb, "--gdb"),
+        (options.gdb && is_rank, "--gdb"),
+        (options.ptrace, "--gdb --ptrace"),
+        (options.at_race.is_some(), "--gdb --at-race"),
         (options.serve.is_some(), "--serve"),
         (options.dbi, "--dbi"),
         (options.serial, "--serial"),
@@ -117,9 +131,10 @@ fn conclude(trace: &JobTrace, member: &Member, ending: &Ending) {
 }
 
 /// Replays self-contained ranks one after the other.
-fn replay_ranks_separately(trace: &JobTrace, ranks: std::ops::Range<u32>, options: &ReplayArgs) -> Result<u8> {
+fn replay_ranks_separately(trace: &JobTrace, ranks: impl Iterator<Item = u32>, options: &ReplayArgs) -> Result<u8> {
     for rank in ranks {
-        let (status, is_faithful) = program::replay_and_check(&trace.rank_folder(rank)?, options)?;
+        let (status, is_faithful) =
+            program::replay_and_check(&self_contained(trace, rank, options.for_job())?, options)?;
         if !is_faithful {
             return Ok(status);
         }
@@ -144,16 +159,17 @@ fn under_launcher(trace: &JobTrace, member: &Member, options: &ReplayArgs) -> Re
         trace,
         member,
         board: &board,
-        derives: options.rank == Some(member.rank) && !derived_folder(&folder).is_dir(),
+        derives: options.rank.contains(&member.rank) && !derived_folder(&folder).is_dir(),
         version: env!("CARGO_PKG_VERSION"),
     };
+    let changed = UsedFiles::of(trace, Some(member.rank)).changed();
     let replayed = embedded::runtime().and_then(|runtime| {
         let mut replayer = Replayer::open(&folder, &runtime, how.allow)?;
         if let Some(folder) = &options.event_logs {
             replayer.log_events(&EventLogs::at(folder.clone()));
         }
         Ok(replayer.run_rank(&rank, |ending| match ending {
-            Ending::Diverged(report) if board.fail() => divergence::report(&replayer, report, options),
+            Ending::Diverged(report) if board.fail() => changed_files::report(&replayer, report, &changed, options),
             Ending::AsRecorded(_) | Ending::RecordingEnds(_) if !options.quiet => conclude(trace, member, ending),
             _ => {}
         })?)

@@ -48,7 +48,7 @@ pub(super) fn run(folder: &Path, options: &ReplayArgs) -> Result<u8> {
 
 fn check(folder: &Path, options: &ReplayArgs) -> Result<()> {
     let flags = [
-        (options.rank.is_some(), "--rank"),
+        (!options.rank.is_empty(), "--rank"),
         (options.lldb, "--lldb"),
         (options.dbi, "--dbi"),
         (options.serial, "--serial"),

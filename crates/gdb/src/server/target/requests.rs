@@ -200,11 +200,12 @@ impl ReverseCont<Tid> for Debuggee<'_> {
 impl extended::ExtendedMode for Debuggee<'_> {
     fn run(&mut self, _: Option<&[u8]>, _: extended::Args<'_, '_>) -> TargetResult<Pid, Self> {
         self.restart().map_err(TargetError::Fatal)?;
-        Ok(Pid::MIN)
+        Ok(self.pid())
     }
 
     fn attach(&mut self, _: Pid) -> TargetResult<(), Self> {
-        Err(TargetError::Errno(EPERM))
+        // The job has started the rank already.
+        self.rank.map(drop).ok_or(TargetError::Errno(EPERM))
     }
 
     fn query_if_attached(&mut self, _: Pid) -> TargetResult<extended::AttachKind, Self> {
@@ -233,7 +234,7 @@ impl extended::ExtendedMode for Debuggee<'_> {
 
 impl extended::CurrentActivePid for Debuggee<'_> {
     fn current_active_pid(&mut self) -> Result<Pid, DebugError> {
-        Ok(Pid::MIN)
+        Ok(self.pid())
     }
 }
 

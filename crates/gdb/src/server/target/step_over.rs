@@ -38,10 +38,26 @@ fn stopped_thread(reply: StopReason<u64>) -> Option<u32> {
 
 impl Debuggee<'_> {
     /// Takes gdb's request as done, although the process has not moved.
-    fn forget_request(&mut self) {
+    pub(super) fn forget_request(&mut self) {
         self.stepping = None;
         self.step_range = [0; 2];
         self.is_reverse = false;
+    }
+
+    /// Tells gdb that `thread` has made a step, although the process has not moved.
+    pub(in super::super) fn feign_step(&mut self, thread: u32) -> StopReason<u64> {
+        let reply = StopReason::SignalWithThread { tid: tid_of(thread), signal: Signal::SIGTRAP };
+        if let Some(mut registers) = self.registers_of(thread) {
+            registers.set_pc(registers.pc().wrapping_add(1));
+            self.deferred =
+                Some(Deferred { reply: StopReason::DoneStep, is_reverse: false, stepper: thread, registers });
+        }
+        reply
+    }
+
+    /// Shows gdb the real registers again after [`Self::feign_step`].
+    pub(in super::super) fn end_feigned_step(&mut self) {
+        self.deferred.take_if(|it| it.reply == StopReason::DoneStep);
     }
 
     /// Runs the process as gdb has asked, and returns the reply.

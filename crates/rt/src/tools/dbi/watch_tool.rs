@@ -223,3 +223,14 @@ pub(crate) fn take_hit() -> Option<(u32, bool)> {
     let is_direct = IS_DIRECT.swap(false, Relaxed);
     hit.map(|index| (index, is_direct))
 }
+
+/// Notes a write to `range` that no instruction may show.
+pub(crate) fn note_write(range: &Range<u64>, progress: &Progress) {
+    for (number, watch) in (1..).zip(WATCHES.get()) {
+        if watch.on_equal_write && range.start < watch.address + u64::from(watch.bytes) && watch.address < range.end {
+            IS_DIRECT.store(false, Relaxed);
+            ACCESSED.store(number, Relaxed);
+            may_change(progress);
+        }
+    }
+}

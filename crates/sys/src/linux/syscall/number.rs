@@ -132,6 +132,7 @@ pub const PIPE2: usize = general::__NR_pipe2 as usize;
 pub const PWRITEV: usize = general::__NR_pwritev as usize;
 pub const RT_TGSIGQUEUEINFO: usize = general::__NR_rt_tgsigqueueinfo as usize;
 pub const PRLIMIT64: usize = general::__NR_prlimit64 as usize;
+pub const GETCWD: usize = general::__NR_getcwd as usize;
 pub const GETCPU: usize = general::__NR_getcpu as usize;
 pub const PROCESS_VM_READV: usize = general::__NR_process_vm_readv as usize;
 pub const PROCESS_VM_WRITEV: usize = general::__NR_process_vm_writev as usize;

@@ -7,7 +7,9 @@
 //! one it is [`ASSUMED_LATENCY_NS`]. Ranks that share a processor preempt each other, and that time is subtracted.
 
 use super::epochs::{Epoch, Epochs};
+use super::matches::Matches;
 use crate::build::graph::Graph;
+use crate::messages::Side;
 use crate::model::{Event, Kind, NONE, Need, Span};
 use relive_trace::mpi::Signature;
 use rustc_hash::FxHashMap;
@@ -39,6 +41,8 @@ pub(super) enum Part {
 
 /// An MPI call.
 pub(super) struct Call {
+    /// Its index in [`Job::matches`].
+    pub(super) index: usize,
     pub(super) track: u32,
     pub(super) object: u32,
     /// The function's name without `MPI_`.
@@ -146,7 +150,9 @@ pub(in crate::build) struct Job {
     unfinished: Vec<Call>,
     epochs: Epochs,
     /// How many operations were on communicators whose members are unknown.
-    unknown: u64,
+    pub(in crate::build) unknown: u64,
+    /// `None` if only a timeline is wanted.
+    pub(in crate::build) matches: Option<Matches>,
 }
 
 impl Job {
@@ -223,6 +229,21 @@ impl Job {
         });
         self.collectives[index].arrivals.push(Arrival { moment: call.start, event, rank: call.rank, called });
         Part::Collective(index as u32)
+    }
+
+    /// Passes a part that has just been started on to [`Self::matches`].
+    pub(super) fn note_start(&mut self, part: Part, side: Side, tag: i32) {
+        let Some(matches) = &mut self.matches else { return };
+        match part {
+            Part::Send { channel, .. } | Part::Receive { channel, .. } => {
+                matches.start_message(part, side, self.channels[channel as usize].ranks, tag)
+            }
+            Part::Collective(index) => {
+                let Collective { communicator, arrivals } = &self.collectives[index as usize];
+                matches.start_collective(index, side, &self.communicators[*communicator], arrivals[0].called.root);
+            }
+            Part::Unmatched { .. } => {}
+        }
     }
 
     /// `call` opens, flushes or closes an epoch of a window.

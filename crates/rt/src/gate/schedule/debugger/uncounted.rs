@@ -134,3 +134,26 @@ fn count_syscall(number: usize, arguments: &[usize; 6], result: Option<isize>) {
         plan(runner);
     });
 }
+
+/// Called at the start and at the end of each MPI call, with the number of that step.
+pub fn at_mpi_step(number: u64) {
+    let Some(runner) = runner() else { return };
+    let Some(at) = next_moment(runner) else { return };
+    link().mpi_steps.store(number, Relaxed);
+    if number == link().mpi_goal.load(Relaxed) {
+        link().limit.set(at);
+    }
+    if at == link().limit.get() {
+        natively(|| {
+            arrive(at, Reason::MpiStep, || false);
+            plan(runner);
+        });
+    }
+}
+
+/// Called when the runtime restores `range` from the trace. The kernel may do that, and with the bytes that are there.
+pub fn at_restored_write(range: core::ops::Range<u64>) {
+    if let Some(runner) = runner() {
+        crate::tools::dbi::watch_tool::note_write(&range, runner);
+    }
+}

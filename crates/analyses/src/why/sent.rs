@@ -1,0 +1,61 @@
+//! Goes on with a chain in the rank that has sent its value.
+
+use super::follow::{RawChain, RawLink, follow};
+use super::layout::Layout;
+use super::naming::Namer;
+use super::past::Past;
+use super::{Action, Chain, End, Options, Question, Received, WhyError, inspect};
+use crate::logical;
+use relive_checkpoints::EngineError;
+use relive_checkpoints::operands::Slot;
+use relive_session::replay::Replayer;
+use relive_store::source_facts;
+
+/// A value in the buffer of an MPI call.
+#[derive(Clone, Copy, Debug)]
+pub struct Sent<'a> {
+    /// The index of the calling thread.
+    pub thread: u32,
+    /// The MPI step at which the call begins.
+    pub step: u64,
+    /// The value's address.
+    pub address: u64,
+    /// What the receiver has got.
+    pub received: &'a Received,
+    /// Only the first link is wanted.
+    pub is_only_listed: bool,
+}
+
+/// Returns the chain of `sent`, which begins with an [`Action::Sent`], and the bytes of the value.
+///
+/// # Errors
+/// [`WhyError`] if the replay does not reach the call.
+pub fn follow_sent(replayer: Replayer, sent: &Sent<'_>, question: &Question<'_>) -> Result<(Chain, Vec<u8>), WhyError> {
+    let process = replayer.recording().process_of(sent.thread).map_or(0, |process| process.index);
+    let replayer = &logical::for_process(replayer, process)?;
+    inspect(replayer, process, question, |mut inspector, question| {
+        let layout = Layout::new(replayer, inspector.mappings()?);
+        inspector.set_heap_functions(layout.heap_functions.unwrap_or_default())?;
+        let at = inspector.go_to_mpi_step(sent.step)?;
+        let contents = inspector.read(sent.address, sent.received.contents.len())?;
+        let progress = question.progress;
+        inspector.on_search = Box::new(move |clock| progress(super::Progress::Searching(clock, at.clock)));
+        let layout = Layout::new(replayer, inspector.mappings()?);
+        let options =
+            Options { sources: source_facts::open(replayer.folder(), replayer.recording()), ..Options::default() };
+        let namer = Namer::new(replayer.recording(), &layout, &options, None);
+        let past = &mut Past::new(inspector, layout);
+        let call = past.step_before(sent.thread, at)?.ok_or(EngineError::Unrepeatable)?;
+        let slot = Slot::memory(sent.address, sent.received.contents.len() as u64);
+        let is_pointer = sent.received.is_pointer;
+        let mut raw = RawChain { links: Vec::new(), end: End::Limit, is_pointer, crosses_threads: false };
+        if !sent.is_only_listed {
+            past.inspector.deadline = question.deadline;
+            raw = follow(past, &call, slot, is_pointer)?;
+            past.inspector.deadline = None;
+        }
+        // The first link is the read of the buffer, unless the time was up.
+        raw.links.splice(..raw.links.len().min(1), [RawLink::new(Action::Sent, call.at, slot)]);
+        Ok((namer.chain(past, &raw, Some(("", sent.received.scalar.clone())))?, contents))
+    })
+}

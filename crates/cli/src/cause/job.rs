@@ -1,0 +1,178 @@
+//! Finds the cause of an MPI job's failure. A chain that ends at a receive goes on in the sender.
+
+use super::{Cause, Finding, Request, in_process};
+use crate::exit::ExitWith;
+use crate::mpi::replay::JobReplayOptions;
+use crate::timeline::blocked;
+use crate::timeline::ranks::Ranks;
+use anyhow::{Context, Result, bail};
+use indicatif::ProgressBar;
+use relive_analyses::why::{Action, Chain, End, Explanation, Question, Received, Sent, WhyError, follow_sent};
+use relive_host::launch::supervise::Outcome;
+use relive_session::mpi::JobTrace;
+use relive_store::failure::describe_process;
+use relive_timeline::messages::{Buffers, Messages, Origin, Source};
+use relive_trace::layout::MPI_BUFFERS_SINCE;
+use relive_trace::recording::Recording;
+use std::collections::BTreeMap;
+use std::path::Path;
+
+/// A chain ends after this many messages.
+const MESSAGES_MAX: usize = 16;
+/// A contribution stands out if it is this many times as large as all others together.
+const DOMINANCE: f64 = 10.0;
+
+/// The rank in which the explanation starts.
+pub(super) struct Start<'a> {
+    ranks: &'a Ranks,
+    rank: u32,
+}
+
+pub(super) fn find(folder: &Path, request: &Request<'_>) -> Result<Cause> {
+    let how = JobReplayOptions { allow: request.allow, quiet: request.quiet, verbose: false };
+    let ranks = &Ranks::new(JobTrace::open(&std::fs::canonicalize(folder)?)?, how);
+    let failed = ranks.trace.failed_first().map(|(rank, _)| rank);
+    let rank = request.rank.or(failed).unwrap_or(0);
+    let recorded = ranks.trace.rank_folder(rank)?;
+    let cause = if failed.is_some() || request.value.is_some() || request.process.is_some() {
+        in_process(&ranks.folder(rank)?, request, Some(&Start { ranks, rank }))?
+    } else {
+        let mut process =
+            describe_process(&Recording::open(&recorded)?, &recorded, 0).context("read the rank: it has no process")?;
+        let mut finding = Finding::NoFailure;
+        if ranks.trace.has_failed() {
+            process.outcome.take_if(|outcome| *outcome == Outcome::Exited(0));
+            finding = Finding::Hang(Box::new(blocked::report(ranks.trace.folder(), request.allow)?));
+        }
+        Cause { trace: recorded, process, has_others: false, rank: None, finding }
+    };
+    Ok(Cause { trace: folder.to_owned(), rank: Some(rank), ..cause })
+}
+
+/// The operation that has given `rank` the value.
+fn origin_of(messages: &Messages, rank: u32, buffers: &Buffers, received: &Received) -> Option<Origin> {
+    let origins = messages.origins(|index| is_writer(messages, index, rank, received));
+    origins.iter().find_map(|origin| messages.narrowed(origin, buffers, received.address))
+}
+
+fn is_writer(messages: &Messages, index: usize, rank: u32, received: &Received) -> bool {
+    let call = &messages.calls[index];
+    let [before, after] = received.steps;
+    call.rank == rank && call.thread == received.thread && call.begin <= Some(after) && call.end > Some(before)
+}
+
+/// The index of the only contribution that equals the result, or that outweighs the others.
+fn outstanding(contributions: &[(Chain, Vec<u8>)], result: &[u8]) -> Option<usize> {
+    let equal: Vec<usize> = (0..contributions.len()).filter(|&index| contributions[index].1 == result).collect();
+    if let [only] = equal[..] {
+        return Some(only);
+    }
+    let size = |(chain, _): &(Chain, Vec<u8>)| Some(chain.links.first()?.value.as_ref()?.parse::<f64>().ok()?.abs());
+    let sizes: Vec<f64> = contributions.iter().map(size).collect::<Option<_>>()?;
+    let largest = (0..sizes.len()).max_by(|&one, &other| sizes[one].total_cmp(&sizes[other]))?;
+    let others: f64 = sizes[..largest].iter().chain(&sizes[largest + 1..]).sum();
+    (equal.is_empty() && others.is_finite() && (sizes[largest].is_nan() || sizes[largest] > DOMINANCE * others))
+        .then_some(largest)
+}
+
+impl Start<'_> {
+    /// How the rank has ended, if it has called `MPI_Abort`.
+    pub(super) fn abort(&self) -> Option<Outcome> {
+        let (_, calls) = self.ranks.trace.failed_first().filter(|&(rank, _)| rank == self.rank)?;
+        calls.abort.map(|(code, _)| Outcome::Exited(code & 0xFF))
+    }
+
+    /// Extends the chains of `explanation`. Only an interruption is an error; any other one becomes a note.
+    pub(super) fn cross_ranks(
+        &self,
+        explanation: &mut Explanation,
+        question: &Question<'_>,
+        bar: &ProgressBar,
+    ) -> Result<(), WhyError> {
+        for chain in &mut explanation.chains {
+            for count in 0.. {
+                let Some(received) = chain.received.take() else { break };
+                if count == MESSAGES_MAX
+                    || question.deadline.is_some_and(|deadline| std::time::Instant::now() >= deadline)
+                {
+                    chain.end = End::Limit;
+                    break;
+                }
+                let Err(error) = self.cross(chain, &received, question, bar) else { continue };
+                match (error.downcast_ref(), error.downcast_ref()) {
+                    (Some(&WhyError::Interrupted(signal)), _) => return Err(WhyError::Interrupted(signal)),
+                    (_, Some(&ExitWith { code: code @ 129.., .. })) => {
+                        return Err(WhyError::Interrupted((code - 128).into()));
+                    }
+                    (_, Some(_)) => {
+                        explanation.notes.push("the sender could not be replayed; see the report above".to_owned())
+                    }
+                    _ => explanation.notes.push(format!("the value was not followed into its sender: {error:#}")),
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Adds the links of one sender to `chain`, whose last link has `received` the value.
+    fn cross(&self, chain: &mut Chain, received: &Received, question: &Question<'_>, bar: &ProgressBar) -> Result<()> {
+        let last = chain.links.last_mut().expect("a link has received the value");
+        let rank = last.site.rank.expect("the process is a rank");
+        let own = self.ranks.messages_of(&[rank])?;
+        let Some(call) = (0..own.calls.len()).find(|&index| is_writer(&own, index, rank, received)) else {
+            return Ok(());
+        };
+        last.mpi_function = Some(own.calls[call].name);
+        chain.end = End::Message;
+        let manifest = &self.ranks.trace.manifests()[rank as usize];
+        if manifest.environment_recorded && manifest.format < MPI_BUFFERS_SINCE {
+            bail!("an earlier release has recorded this trace without its datatypes; record it again");
+        }
+        let mut buffers = BTreeMap::from([(rank, self.ranks.buffers(rank)?)]);
+        let Some(origin) = origin_of(&own, rank, &buffers[&rank], received) else { return Ok(()) };
+        let mut ranks: Vec<u32> =
+            origin.sources.iter().map(|source| source.rank).filter(|&other| other != rank).collect();
+        ranks.push(rank);
+        let messages = bar.suspend(|| self.ranks.messages_of(&ranks))?;
+        for &other in &ranks[..ranks.len() - 1] {
+            buffers.insert(other, self.ranks.buffers(other)?);
+        }
+        let origin =
+            origin_of(&messages, rank, &buffers[&rank], received).context("the ranks do not agree on the operation")?;
+        let follow = |source: &Source, is_only_listed| -> Result<(Chain, Vec<u8>)> {
+            let unknown = || format!("the trace of rank {} does not describe its buffer", source.rank);
+            let address = messages.sent_address(&origin, source, |rank| buffers.get(&rank)).with_context(unknown)?;
+            let call = messages.calls[source.side.with_context(unknown)?.started];
+            let sent = Sent {
+                thread: call.thread,
+                step: call.begin.with_context(unknown)?,
+                address,
+                received,
+                is_only_listed,
+            };
+            let (mut chain, contents) = follow_sent(self.ranks.open(source.rank)?, &sent, question)?;
+            chain.links[0].mpi_function = Some(call.name);
+            if origin.is_reduction {
+                chain.links[0].action = Action::Contributed;
+            }
+            Ok((chain, contents))
+        };
+        let mut chosen = Some(0);
+        if origin.is_reduction {
+            let listed = origin.sources.iter().map(|source| follow(source, true)).collect::<Result<Vec<_>>>()?;
+            chosen = outstanding(&listed, &received.contents);
+            let others = listed.into_iter().enumerate().filter(|&(index, _)| Some(index) != chosen);
+            chain.links.extend(others.flat_map(|(_, (listed, _))| listed.links));
+            chain.end = End::Reduction;
+        }
+        let Some(source) = chosen.and_then(|index| origin.sources.get(index)) else { return Ok(()) };
+        let (rest, contents) = follow(source, false)?;
+        if !origin.is_reduction && contents != received.contents {
+            bail!("rank {} had other bytes in its buffer when the send began", source.rank);
+        }
+        chain.links.extend(rest.links);
+        chain.end = rest.end;
+        chain.received = rest.received;
+        Ok(())
+    }
+}
