@@ -42,7 +42,7 @@ fn effects(flags: u32) -> u32 {
     let writes = if flags & (O_ACCMODE | O_CREAT) == 0 { 0 } else { flag::WRITES };
     if flags & (O_PATH | O_EXCL) != 0 {
         writes | flag::LOOKS
-    } else if flags & O_TRUNC != 0 {
+    } else if flags & O_TRUNC != 0 || flags & (O_ACCMODE | O_APPEND) == O_WRONLY | O_APPEND {
         writes
     } else {
         writes | flag::LOOKS | flag::READS

@@ -163,6 +163,7 @@ impl Pass<'_> {
         let block = Arc::clone(&self.shared);
         let link = &block.control().gdb;
         link.state.store(RUNNING, Relaxed);
+        link.mpi_steps.store(checkpoint.mpi_steps, Relaxed);
         let pids: Vec<_> =
             checkpoint.processes.iter().map(|it| Pids { first_pid: it.first_pid, pid: it.pid }).collect();
         let _pause = Pause::begin(&link.processes, &pids);

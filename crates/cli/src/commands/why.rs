@@ -45,6 +45,8 @@ pub(crate) struct WhyArgs {
     /// Replay even if this CPU lacks features of the CPU that made the recording
     #[arg(long)]
     allow_processor: bool,
+    #[command(flatten)]
+    other_data: crate::flags::OtherData,
     /// Show no progress bar
     #[arg(short, long)]
     quiet: bool,
@@ -54,7 +56,7 @@ pub(crate) struct WhyArgs {
 pub(super) fn run(options: &WhyArgs) -> Result<u8> {
     let WhyArgs { rank, quiet, .. } = *options;
     let process = options.process.as_deref();
-    let allow = Allow { processor: options.allow_processor, ..Allow::default() };
+    let allow = Allow { processor: options.allow_processor, other_data: options.other_data.is_allowed, rebuilt: false };
     let folder = open::find_to_replay(options.trace.as_deref())?;
     let folder = if relive_trace::job::is_job(&folder) { folder } else { open::select(folder, rank, Needs::Recorded)? };
     let mut cause = cause::find(

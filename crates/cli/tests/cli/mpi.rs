@@ -1,13 +1,16 @@
 //! Tests MPI jobs under Open MPI and MPICH: order traces, failures, replay of a single rank, and bad input.
 
+mod across_ranks;
 mod applications;
 mod atomics;
 mod bad_input;
 mod deadlocks;
+mod debugging;
 mod failures;
 mod hunting;
 mod hybrid;
 mod launching;
 mod replays;
 mod single_rank;
+mod surroundings;
 mod verdicts;

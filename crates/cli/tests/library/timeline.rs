@@ -1,6 +1,6 @@
-//! The timeline of RPC processors.
+//! The timeline of RPC processors and of shared objects.
 
-use crate::site::{Recorder, expect_error, with_rust};
+use crate::site::{Recorder, with_rust};
 use relive_testing::readers;
 use serde_json::json;
 
@@ -24,8 +24,29 @@ fn each_request_and_reply_has_an_arrow() {
 }
 
 #[test]
-fn shared_objects_have_no_timeline_at_this_level() {
+fn shared_objects_have_a_history_graph() {
     let site = with_rust("gauss");
     site.record("./program").expect_code(0);
-    expect_error(site.run("relive view T"), &["only RPC processors have one", "without --level library"]);
+    let csv = site.run("relive export T --format csv -o -").expect_code(0).text();
+    assert!(csv.contains("read-lock") && csv.contains("gauss.rs"), "{csv}");
+    assert!(site.json("relive critical-path --json T")["length_ns"].as_u64() > Some(0));
+    site.run("relive locks T && relive view T && grep -q 'thread 0.1' T.html").expect_code(0);
+}
+
+#[test(full)]
+fn a_deadlock_of_shared_objects_is_explained() {
+    let site = with_rust("");
+    site.run("cc -g -pthread -I \"$REPOSITORY\"/crates/sync/include -o inversion \"$GUESTS\"/library/inversion.c")
+        .expect_code(0);
+    let place =
+        format!("take() inversion.c:{}", relive_testing::site::line_of("library/inversion.c", "the inner entry"));
+    for how in ["threads", "fork"] {
+        site.run(&format!(
+            "rm -rf T first second; $RECORD T -- ./inversion {how} >/dev/null 2>&1 & \
+until [ -e first -a -e second ]; do sleep 0.05; done; \
+child=$(pgrep -P $!); kill $(pgrep -P $child) $child; wait"
+        ));
+        let report = site.run("relive locks T").expect_code(66).text();
+        assert!(report.contains("cycle") && report.matches(&place).count() >= 2, "{report}");
+    }
 }

@@ -37,7 +37,7 @@ type Hashes = [u32; 2];
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Extent {
     All,
-    /// Further lines are allowed. A derived recording also sees the messages that libc writes by a system call.
+    /// Standard error may have further lines. A derived recording also sees what libc writes there by a system call.
     Recorded,
     /// The rank has ended itself while its other threads ran, so either run may have got further.
     StartOfBoth,
@@ -101,6 +101,7 @@ impl Printed {
                 let cause = format!("{} is damaged; restore it, or add --allow-other-data", path.display());
                 return Err(io::Error::new(io::ErrorKind::InvalidData, cause));
             }
+            let extent = if extent == Extent::Recorded && name == STREAMS[0].0 { Extent::All } else { extent };
             if let Some((index, what)) = compare(words.as_chunks().0, &read(copy)?, &varying, extent) {
                 return Ok(Some(format!("line {} of its {stream} {what}", index + 1)));
             }

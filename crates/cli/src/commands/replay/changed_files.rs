@@ -39,7 +39,7 @@ pub(super) fn report(replayer: &Replayer, report: &Report, changed: &[Changed], 
         ));
     }
     if report.remedy == Remedy::AllowOtherData {
-        message::say("to replay without this check, add --allow-other-data");
+        message::say("if the data has addresses or uninitialised bytes instead, add --allow-other-data");
     }
     message::say(format_args!("to make a trace that needs no files: {}", divergence::record_command(manifest, &[])));
 }

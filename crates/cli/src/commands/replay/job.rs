@@ -1,8 +1,8 @@
 //! `relive replay` of an MPI job: around the MPI launcher, or under it as one rank.
 
 use super::args::ReplayArgs;
+use super::program;
 use super::{changed_files, job_debugging};
-use super::{program};
 use crate::describe::first_failure;
 use crate::exit::{self, OWN_FAILURE};
 use crate::mpi::replay::derive;
