@@ -20,6 +20,7 @@ mod script;
 mod shrink;
 mod trials;
 mod visit;
+mod windows;
 
 use budget::Budget;
 use files::RunFiles;
@@ -271,7 +272,8 @@ impl Hunt<'_> {
         let delay = (self.budget.shortest_run() * 2 + DELAY_MIN)
             .min(self.options.timeout.saturating_sub(self.summary.longest_run) / 4);
         let steered = if run.is_multiple_of(2) { self.knowledge.next_candidate(delay) } else { None };
-        let mut plan = steered.unwrap_or_else(|| self.knowledge.plan(seed));
+        let mut plan =
+            steered.or_else(|| self.knowledge.next_order(seed, delay)).unwrap_or_else(|| self.knowledge.plan(seed));
         plan.longest_run = self.summary.longest_run();
         RunPlan {
             run,

@@ -2,6 +2,7 @@
 //!
 //! Reading order: `report`, `start`, `follow`, `past`. `docs/internals/why.md` describes the design.
 
+mod buffered;
 mod condition;
 mod follow;
 mod go;
@@ -14,6 +15,7 @@ mod start;
 mod value;
 
 use crate::logical::{self, LogicalError, Reader};
+pub use buffered::{Reordering, reordering};
 use layout::Layout;
 use naming::Namer;
 use past::Past;
@@ -150,15 +152,17 @@ fn end_of(file: &File) -> std::io::Result<String> {
 }
 
 fn explain_selected(replayer: &Replayer, question: &Question<'_>) -> Result<Explanation, WhyError> {
-    inspect(replayer, question.process.number, question, |inspector, question| examine(replayer, inspector, question))
+    inspect(replayer, question.process.number, question.progress, |inspector, progress| {
+        examine(replayer, inspector, question, progress)
+    })
 }
 
 /// Runs `work` on a replay of `process`. A divergence or a signal takes the place of its result.
 fn inspect<T>(
     replayer: &Replayer,
     process: u32,
-    question: &Question<'_>,
-    work: impl for<'a> FnOnce(Inspector<'a>, &Question<'a>) -> Result<T, WhyError>,
+    progress: &dyn Fn(Progress),
+    work: impl for<'a> FnOnce(Inspector<'a>, &'a dyn Fn(Progress)) -> Result<T, WhyError>,
 ) -> Result<T, WhyError> {
     let blocked = BlockedSignals::new().map_err(EngineError::from)?;
     let divergence = RefCell::new(None);
@@ -168,7 +172,7 @@ fn inspect<T>(
         }
     };
     let inspector = Inspector::start(replayer, &blocked, process, &mut notify);
-    let explained = inspector.map_err(WhyError::from).and_then(|it| work(it, question));
+    let explained = inspector.map_err(WhyError::from).and_then(|it| work(it, progress));
     if let Some(signal) = blocked.last().and(blocked.termination_signal()) {
         return Err(WhyError::Interrupted(signal));
     }
@@ -188,13 +192,14 @@ fn not_repeated(replayer: &Replayer, how: String) -> WhyError {
 fn examine<'a>(
     replayer: &Replayer,
     mut inspector: Inspector<'a>,
-    question: &Question<'a>,
+    question: &Question<'_>,
+    progress: &'a dyn Fn(Progress),
 ) -> Result<Explanation, WhyError> {
     let arguments = inspector.arguments();
     let entry = inspector.entry_point()?.unwrap_or(0);
     let ending = replay_to_failure(replayer, &mut inspector, question, entry)?;
     let last = inspector.present()?;
-    let progress = question.progress;
+
     inspector.on_search = Box::new(move |clock| progress(Progress::Searching(clock, last.at.clock)));
     let layout = Layout::new(replayer, inspector.mappings()?);
     let options =

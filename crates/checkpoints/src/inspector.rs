@@ -277,6 +277,12 @@ impl<'a> Inspector<'a> {
         Ok(bytes)
     }
 
+    /// The store buffers that the process has used last.
+    pub fn store_buffers(&mut self) -> Result<Vec<relive_trace::control::debugger::store_buffer::Buffer>, EngineError> {
+        let address = self.timeline.shared()?.control().gdb.store_buffers.load(Relaxed);
+        Ok(self.memory()?.store_buffers(address))
+    }
+
     /// The mappings of the halted process.
     pub fn mappings(&self) -> Result<Vec<Mapping>, EngineError> {
         maps::of(self.tid()?).map_err(EngineError::Memory)

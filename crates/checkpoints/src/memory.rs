@@ -2,6 +2,7 @@
 
 use relive_host::maps::{self, Mapping};
 use relive_trace::control::debugger::ThreadView;
+use relive_trace::control::debugger::store_buffer::{Buffer, Buffers};
 use std::fs::File;
 use std::io;
 use std::os::unix::ffi::OsStrExt;
@@ -16,6 +17,14 @@ pub struct Memory {
 }
 
 impl Memory {
+    /// The store buffers at `address` that have been used.
+    #[must_use]
+    pub fn store_buffers(&self, address: u64) -> Vec<Buffer> {
+        let mut bytes = vec![0; size_of::<Buffers>()];
+        self.read(address, &mut bytes);
+        bytes.as_chunks().0.iter().map(Buffer::read).filter(|buffer| buffer.store_count > 0).collect()
+    }
+
     /// Opens the memory of the process that has the live thread `tid`.
     pub fn open(tid: u32) -> io::Result<Self> {
         Self::with_mappings(tid, maps::of(tid)?)

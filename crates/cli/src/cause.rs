@@ -2,7 +2,7 @@
 //! the printing of the result to its caller.
 
 mod job;
-mod json;
+pub(crate) mod json;
 mod text;
 
 use crate::exit::{self, ExitWith};

@@ -36,6 +36,7 @@ mod layout;
 mod liveness;
 mod lookup;
 mod memory;
+pub mod ordering;
 mod process;
 mod ranges;
 mod reclaim;

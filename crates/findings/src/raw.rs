@@ -21,7 +21,7 @@ pub struct RawReport {
     /// The instructions that have created edges through synchronisation variables. For a search, also all that have touched
     /// racing bytes.
     pub synchronising: Vec<u64>,
-    /// For each cache line, the bytes to which a store was no race because it changed nothing.
+    /// For each cache line, the bytes to which an access was no race because it had no effect.
     pub harmless: BTreeMap<u64, u64>,
     /// The reports of processes that have different modules at the same addresses. They hold only modules, threads,
     /// races and instructions.

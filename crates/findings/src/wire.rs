@@ -34,7 +34,7 @@
 //! | 18 | `CONTENT` | length (at most 64), then the bytes as in `BUILD_ID`: the first contiguous racing bytes as the access read or wrote them, if it is too long for a value | `ACCESS`, at most once |
 //! | 19 | `MORE` | number of an earlier `RACE`, from 0; a cache line (address / 64); the mask of its bytes on which the same two instructions race | |
 //! | 20 | `SYNCHRONISES` | the address of an instruction that has created an edge through a synchronisation variable | |
-//! | 21 | `HARMLESS` | a cache line; the mask of its bytes to which a vtable pointer was stored unchanged | |
+//! | 21 | `HARMLESS` | a cache line; the mask of its bytes that an access without effect has touched | |
 //!
 //! Race kinds: 0 data, 1 with free, 2 use after free, 3 foreign unlock, 4 destroyed while locked. Certainty: 0 certain,
 //! 1 after the first, 2 possible atomic. Access kinds: 0 read, 1 write, 2 atomic read, 3 atomic write, 4 free, 5 use of a

@@ -150,6 +150,7 @@ impl Sink for Watcher {
         let content = match touch {
             // The first byte of a synchronisation object means nothing to the user.
             Touch::Read if is_own_code(ip as usize) => Content::Unknown,
+            Touch::Read if relive_dbi::ordering::discards_its_load(context) => Content::Discarded,
             _ if crate::is_hot(ip) => Content::Unknown,
             Touch::Read => Content::Memory,
             _ => Content::Stored(range.start, access.stored),

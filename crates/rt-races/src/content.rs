@@ -19,6 +19,8 @@ pub(crate) enum Content {
     Unknown,
     /// The access stands for the use of a synchronisation object, and has no value.
     Object,
+    /// The instruction drops the value: the compiler has moved the load out of a branch that is not taken.
+    Discarded,
     /// The value is in memory.
     Memory,
     /// The value follows from the operands of the instruction, whose access starts at the given address.
@@ -29,7 +31,7 @@ impl Content {
     /// Copies the accessed bytes from `address` on into `into`. Returns false if they are unknown.
     pub(super) fn at(&self, address: u64, into: &mut [u8]) -> bool {
         match self {
-            Self::Unknown | Self::Object => false,
+            Self::Unknown | Self::Object | Self::Discarded => false,
             Self::Memory => read_own_memory(address, into) == into.len(),
             Self::Stored(start, stored) => stored.at(address.wrapping_sub(*start), into),
         }

@@ -463,7 +463,9 @@ impl Detector {
         let is_checked = !self.openmp.is_inside(me);
         if counts && is_checked {
             self.touched_range(me, &access.range);
-            if let Some(chunk) = self.openmp.chunks(me).and_then(|chunks| chunks.running()) {
+            if let Some(chunk) =
+                self.openmp.chunks(me).and_then(|chunks| chunks.running(|| self.clocks.current(me).epoch()))
+            {
                 self.identify.lock().access_in_chunk(me, chunk, &self.clocks.current(me), access);
             }
         }

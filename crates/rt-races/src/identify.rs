@@ -342,6 +342,8 @@ impl IdentifyPass {
             self.may_become_variable(me, access);
             return match self.threads.get(&me).map_or(0, |info| info.repeated) {
                 REPEATED_MAX.. => Later::Pass,
+                // The next load of these bytes may be a real one.
+                _ if matches!(access.content, Content::Discarded) => Later::Report,
                 _ if is_checked && self.accesses > DETAILED_ACCESSES_MAX && atomics::get().is_some() => Later::Pass,
                 REPEATED_SKIP.. => Later::Skip,
                 _ if is_checked && is_hot(access.ip) => Later::Skip,
@@ -369,6 +371,9 @@ impl IdentifyPass {
     }
 
     fn check_and_save(&mut self, me: u32, clock: &Clock, access: &Access) {
+        if matches!(access.content, Content::Discarded) {
+            return self.report_harmless(&access.range);
+        }
         self.has_stack(me, access.general[RSP]);
         // The value is needed to tell whether such a store is harmless.
         let vtable = stores::stored_word(access).filter(|&word| self.stacks.may_be_in_module(word));

@@ -17,6 +17,7 @@ use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use chunks::Chunks;
+pub(crate) use chunks::Running;
 use core::ops::Range;
 use core::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use functions::Abi;
@@ -88,6 +89,8 @@ struct Calls {
     tasks: TaskStack,
     /// True if the task that Clang's code has allocated last is final.
     allocated_final: bool,
+    /// The stack pointer at its open call of `target`.
+    target_stack: Option<u64>,
     /// True if the program has last asked for teams of one thread.
     wants_one_thread: bool,
 }

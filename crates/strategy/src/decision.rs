@@ -32,3 +32,12 @@ impl Planned {
         Self { decision, steps }
     }
 }
+
+/// A search by single steps for stores that later loads pass.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Probe {
+    /// This many stores reach memory first.
+    pub passed_stores: u64,
+    /// The thread is preempted after this many loads, or before the next fence.
+    pub loads: u64,
+}

@@ -24,7 +24,7 @@ mod strategies;
 #[cfg(test)]
 mod tests;
 
-pub use decision::{Decision, Planned};
+pub use decision::{Decision, Planned, Probe};
 pub use policy::{Kind, Parameters, Policy};
 pub use runnable::Candidate;
 pub use slice::Slice;

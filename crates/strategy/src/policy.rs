@@ -1,6 +1,7 @@
 //! The scheduling policy of one process: a strategy, and what all strategies share. It numbers the points, and moves
 //! switches a few instructions away from them.
 
+use crate::Probe;
 use crate::change_points::ChangePoints;
 use crate::decision::{Decision, Planned};
 use crate::priority;
@@ -9,10 +10,12 @@ use crate::runnable::Candidate;
 use crate::slice::Slice;
 use crate::strategies::Strategy;
 use crate::strategies::delayed_access::DelayedAccess;
+use crate::strategies::delayed_stores::DelayedStores;
 use crate::strategies::driven::Driven;
 use crate::strategies::few_objects::FewObjects;
 use crate::strategies::hold_back::HoldBack;
 use crate::strategies::pct::Pct;
+use crate::strategies::race_order::RaceOrder;
 use crate::strategies::racing_accesses::RacingAccesses;
 use crate::strategies::round_robin::RoundRobin;
 use crate::strategies::scripted::Scripted;
@@ -48,6 +51,10 @@ pub enum Kind {
     FewObjects,
     /// Like [`Self::Uniform`], and after a change point all threads but one sleep often.
     SlowThreads,
+    /// Random priorities, lowered while a thread has buffered stores.
+    DelayedStores,
+    /// The named accesses are pairs, and the second of each waits for the first.
+    RaceOrder,
 }
 
 /// Everything that determines a policy.
@@ -69,6 +76,7 @@ pub struct Parameters {
 
 /// Holds any strategy in place, because the runtime has no heap for a `Box`.
 #[derive(Debug)]
+#[expect(clippy::large_enum_variant, reason = "a process has only one")]
 enum AnyStrategy {
     RoundRobin(RoundRobin),
     Driven(Driven),
@@ -81,6 +89,8 @@ enum AnyStrategy {
     Scripted(Scripted),
     FewObjects(FewObjects),
     SlowThreads(SlowThreads),
+    DelayedStores(DelayedStores),
+    RaceOrder(RaceOrder),
 }
 
 impl AnyStrategy {
@@ -101,6 +111,8 @@ impl AnyStrategy {
             Kind::DelayedAccess => {
                 Self::DelayedAccess(DelayedAccess { passing: Some(parameters.changes), delay_us: parameters.delay_us })
             }
+            Kind::DelayedStores => Self::DelayedStores(DelayedStores::new(random)),
+            Kind::RaceOrder => Self::RaceOrder(RaceOrder::new(random)),
             Kind::Scripted => Self::Scripted(Scripted),
             Kind::FewObjects => Self::FewObjects(FewObjects::new(random)),
             Kind::RacingAccesses => {
@@ -120,6 +132,8 @@ impl AnyStrategy {
             Self::HoldBack(strategy) => strategy,
             Self::DelayedAccess(strategy) => strategy,
             Self::Scripted(strategy) => strategy,
+            Self::DelayedStores(strategy) => strategy,
+            Self::RaceOrder(strategy) => strategy,
             Self::FewObjects(strategy) => strategy,
             Self::RacingAccesses(strategy) => strategy,
         }
@@ -208,6 +222,17 @@ impl Policy {
         // The window may as well open after the access as before it.
         let steps = if decision == Decision::Yield { self.random.below(2) } else { 0 };
         Planned::new(decision, steps)
+    }
+
+    /// Decides in place of [`Self::at_access`] if the named accesses are pairs. `named` has a bit for each place of the
+    /// access in the launcher's list.
+    pub fn at_pair(&mut self, named: u64) -> Option<Planned> {
+        self.strategy.get().at_pair(named)
+    }
+
+    /// Decides whether a thread that has stopped at `place` looks for stores to delay.
+    pub fn probe(&mut self, place: u64) -> Option<Probe> {
+        self.strategy.get().probe(&mut self.random, place)
     }
 
     fn at_point(&mut self) -> Decision {

@@ -15,12 +15,18 @@ pub struct Candidate {
 
 /// The ways to pick a candidate. Each gives `None` if no thread can run.
 pub(crate) trait Runnable {
+    fn best_by(&self, rank: &dyn Fn(&Candidate) -> (u8, u64)) -> Option<Candidate>;
+
     fn longest_waiting(&self) -> Option<Candidate>;
     fn highest_priority(&self) -> Option<Candidate>;
     fn at_random(&self, random: &mut Random) -> Option<Candidate>;
 }
 
 impl<I: Iterator<Item = Candidate> + Clone> Runnable for I {
+    fn best_by(&self, rank: &dyn Fn(&Candidate) -> (u8, u64)) -> Option<Candidate> {
+        self.clone().max_by_key(rank)
+    }
+
     fn longest_waiting(&self) -> Option<Candidate> {
         self.clone().min_by_key(|candidate| candidate.arrival)
     }

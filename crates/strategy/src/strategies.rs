@@ -1,10 +1,12 @@
 //! The trait of a scheduling strategy, and a module for each implementation. Only the policy calls them.
 
 pub(crate) mod delayed_access;
+pub(crate) mod delayed_stores;
 pub(crate) mod driven;
 pub(crate) mod few_objects;
 pub(crate) mod hold_back;
 pub(crate) mod pct;
+pub(crate) mod race_order;
 pub(crate) mod racing_accesses;
 pub(crate) mod round_robin;
 pub(crate) mod scripted;
@@ -38,6 +40,16 @@ pub(crate) trait Strategy {
 
     /// Decides when a thread reaches a named access for the `hits`-th time. `None` makes it a point like any other.
     fn at_access(&mut self, _random: &mut Random, _hits: u64) -> Option<Decision> {
+        None
+    }
+
+    /// Like [`Self::at_access`], and before it. `named` has a bit for each place of the access in the launcher's list.
+    fn at_pair(&mut self, _named: u64) -> Option<crate::Planned> {
+        None
+    }
+
+    /// Whether the thread looks for stores to delay, from the code that `place` identifies on.
+    fn probe(&mut self, _random: &mut Random, _place: u64) -> Option<crate::Probe> {
         None
     }
 

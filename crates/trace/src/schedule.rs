@@ -18,6 +18,7 @@ const WAIT: u8 = 2;
 const PREEMPT: u8 = 3;
 const SIGNAL: u8 = 4;
 const MARK: u8 = 5;
+const BUFFER: u8 = 6;
 /// The first of eight codes: bit 2 is set for the shared scheduler, and bits 0 and 1 are the [`Wake`].
 const RESUME: u8 = 8;
 const SIGNAL_MAX: u8 = 64;
@@ -91,6 +92,9 @@ pub enum Entry {
     Signal(Position, u64, u8),
     /// The thread's next run is the first of its process after this mark. Added in format 18.
     Mark(Mark),
+    /// The stores of the thread from the instruction at this address on stayed in its store buffer during the preemption
+    /// that follows. Added in format 18.
+    Buffer(Position, u64),
 }
 
 impl Entry {
@@ -98,7 +102,7 @@ impl Entry {
     pub fn position(&self) -> Option<Position> {
         match *self {
             Self::Start { .. } | Self::Mark(_) | Self::Resume { .. } => None,
-            Self::Wait(at) | Self::Preempt(at, _) | Self::Signal(at, ..) => Some(at),
+            Self::Wait(at) | Self::Preempt(at, _) | Self::Buffer(at, _) | Self::Signal(at, ..) => Some(at),
         }
     }
 
@@ -108,6 +112,7 @@ impl Entry {
             Self::Start { trigger } => (START, &[trigger]),
             Self::Resume { ticket, is_shared, wake } => (RESUME | u8::from(is_shared) << 2 | wake as u8, &[ticket]),
             Self::Mark(mark) => (MARK, &[mark.since, mark.time, mark.clock]),
+            Self::Buffer(at, ip) => (BUFFER, &[at.anchors, at.ticks, at.events, ip]),
             Self::Wait(at) => (WAIT, &[at.anchors, at.ticks, at.events]),
             Self::Preempt(at, ip) => (PREEMPT, &[at.anchors, at.ticks, at.events, ip]),
             Self::Signal(at, ip, number) => (SIGNAL, &[at.anchors, at.ticks, at.events, ip, number.into()]),
@@ -157,6 +162,7 @@ impl<'a> Entries<'a> {
             }
             WAIT => Entry::Wait(self.position().ok()?),
             PREEMPT => Entry::Preempt(self.position().ok()?, varint::read(&mut self.0).ok()?),
+            BUFFER => Entry::Buffer(self.position().ok()?, varint::read(&mut self.0).ok()?),
             SIGNAL => {
                 let (at, ip) = (self.position().ok()?, varint::read(&mut self.0).ok()?);
                 let number = u8::try_from(varint::read(&mut self.0).ok()?).ok();
@@ -199,6 +205,7 @@ pub fn first_fault(bytes: &[u8], mut passed: impl FnMut(Entry, core::ops::Range<
             Entry::Resume { .. } => !core::mem::replace(&mut is_running, true),
             Entry::Wait(_) | Entry::Preempt(..) => core::mem::replace(&mut is_running, false),
             Entry::Signal(..) => is_running,
+            Entry::Buffer(..) => is_running && matches!({ entries }.next(), None | Some(Entry::Preempt(..))),
             Entry::Mark(mark) => !is_running && mark.since < mark.time,
         };
         let at = entry.position().unwrap_or(reached);

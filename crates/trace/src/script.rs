@@ -11,7 +11,7 @@ pub const THREAD_RUNS_MAX: usize = 1 << 18;
 /// The most times and random words of a log.
 pub const INPUTS_MAX: usize = 1 << 20;
 /// The number of words in a [`ThreadRun`].
-pub const THREAD_RUN_WORDS: usize = 13;
+pub const THREAD_RUN_WORDS: usize = 19;
 
 /// The layout of the file.
 #[derive(Debug)]
@@ -81,6 +81,17 @@ pub struct Preemption {
     pub ip: u64,
 }
 
+/// The last instructions before a preemption, whose stores stay in the thread's store buffer.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Window {
+    /// The place of the first. In a script it decides where the thread is preempted.
+    pub start: Preemption,
+    /// Their number.
+    pub steps: u64,
+    /// The stores of this many of them reach memory all the same.
+    pub unbuffered: u64,
+}
+
 /// A thread's time as the holder. A hunt calls each execution of the program a run too.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ThreadRun {
@@ -90,6 +101,8 @@ pub struct ThreadRun {
     pub process_key: u64,
     /// `None` if the thread runs until it blocks, yields or ends.
     pub preemption: Option<Preemption>,
+    /// The stores that stay buffered during that preemption.
+    pub window: Option<Window>,
     /// For how long the thread has been blocked before, if the kernel or a timeout has woken it; otherwise 0.
     pub waited_ns: u64,
     /// The index of the process in this recording.
@@ -108,6 +121,7 @@ impl ThreadRun {
     /// The run as it is in the file.
     pub fn encode(&self) -> [u64; THREAD_RUN_WORDS] {
         let Preemption { site, hit, ticks, ip } = self.preemption.unwrap_or_default();
+        let Window { start, steps, unbuffered } = self.window.unwrap_or_default();
         let Self { thread_key, process_key, waited_ns, process, is_shared, ticket, run_ticks, end, .. } = *self;
         [
             thread_key,
@@ -123,11 +137,19 @@ impl ThreadRun {
             run_ticks,
             end[0],
             end[1],
+            start.site,
+            start.hit,
+            start.ticks,
+            start.ip,
+            steps,
+            unbuffered,
         ]
     }
 
     /// The inverse of [`Self::encode`]. All words are valid.
     pub fn decode(words: [u64; THREAD_RUN_WORDS]) -> Self {
+        let [words @ .., site, hit, ticks, ip, steps, unbuffered] = words;
+        let window = (ip != 0).then_some(Window { start: Preemption { site, hit, ticks, ip }, steps, unbuffered });
         let [thread_key, process_key, site, hit, ticks, ip, waited_ns, process, is_shared, ticket, run_ticks, end @ ..] =
             words;
         let preemption = (ip != 0).then_some(Preemption { site, hit, ticks, ip });
@@ -135,6 +157,7 @@ impl ThreadRun {
             thread_key,
             process_key,
             preemption,
+            window,
             waited_ns,
             process: process as u32,
             is_shared: is_shared != 0,

@@ -47,8 +47,10 @@ pub(super) fn continued(thread_runs: &[ThreadRun], removed: &[usize]) -> Vec<Thr
             script.push(*thread_run);
         }
         script[at].preemption = thread_run.preemption;
+        script[at].window = thread_run.window;
         if removed.binary_search(&index).is_ok() {
             script[at].preemption = None;
+            script[at].window = None;
             open.insert(thread_run.thread_key, at);
         }
     }
@@ -65,8 +67,10 @@ pub(super) fn postponed(thread_runs: &[ThreadRun], removed: &[usize]) -> Vec<Thr
 
 /// The index of the last thread run that two schedules begin alike. They differ in where it ends, or in which thread follows.
 pub(super) fn last_common(one: &[ThreadRun], other: &[ThreadRun]) -> Option<usize> {
-    let index =
-        one.iter().zip(other).position(|(a, b)| (a.thread_key, a.preemption) != (b.thread_key, b.preemption))?;
+    let index = one
+        .iter()
+        .zip(other)
+        .position(|(a, b)| (a.thread_key, a.preemption, a.window) != (b.thread_key, b.preemption, b.window))?;
     if one[index].thread_key == other[index].thread_key { Some(index) } else { index.checked_sub(1) }
 }
 

@@ -4,6 +4,7 @@ use super::findings::Race;
 use relive_session::record::{Plan, Steering};
 use relive_trace::control::scheduler::CHAOS_ACCESSES;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::hash::{DefaultHasher, Hasher};
 use std::time::Duration;
 
 /// A candidate is tried at the first arrival at its instruction, and at later ones up to this.
@@ -16,12 +17,16 @@ pub(super) struct Knowledge {
     points: BTreeMap<u8, u64>,
     /// The instructions of each race.
     races: Vec<[u64; 2]>,
+    /// How many runs have been steered to each order of two racing instructions.
+    orders: BTreeMap<[u64; 2], u32>,
     /// A sentence for each of those that is neither suppressed nor possibly atomic.
     pub(super) seen: Vec<String>,
     /// The instructions of each pair of accesses that only the order of unrelated critical sections has kept from racing.
     candidates: BTreeSet<[u64; 2]>,
     /// The delays that are left to try: how many arrivals pass first, and the possible addresses of the instruction.
     delays: VecDeque<(u32, [u64; 2])>,
+    /// The racing instructions before which no thread has slept yet.
+    sleeps: VecDeque<u64>,
 }
 
 impl Knowledge {
@@ -37,6 +42,11 @@ impl Knowledge {
             let pair = race.pair();
             if pair[0] != 0 && !self.races.contains(&pair) {
                 self.races.push(pair);
+                self.orders.extend([(pair, 0), ([pair[1], pair[0]], 0)]);
+                // No order of the runnable threads helps if the other one sleeps.
+                if race.counts {
+                    self.sleeps.extend(BTreeSet::from(pair));
+                }
                 if race.counts && !self.seen.contains(&race.summary) {
                     self.seen.push(race.summary.clone());
                 }
@@ -75,6 +85,36 @@ impl Knowledge {
             steering: Steering::Delay { passing, time: delay },
             ..Plan::default()
         })
+    }
+
+    /// The plan of the recording with this seed, if it is one of those that are steered to an order of known races. The
+    /// order that was tried least comes first. Once it has been tried, others join it at random.
+    pub(super) fn next_order(&mut self, seed: u64, delay: Duration) -> Option<Plan> {
+        if seed % 32 == 30
+            && let Some(address) = self.sleeps.pop_front()
+        {
+            return Some(Plan {
+                accesses: vec![address],
+                steering: Steering::Delay { passing: 0, time: delay },
+                ..Plan::default()
+            });
+        }
+        if !matches!(seed % 16, 5 | 10 | 12) {
+            return None;
+        }
+        let all: Vec<[u64; 2]> = self.orders.keys().copied().collect();
+        let (&first, tries) = self.orders.iter_mut().min_by_key(|(_, tries)| **tries)?;
+        let mut pairs = vec![first];
+        let mut random = DefaultHasher::new();
+        for _ in 0..*tries % 3 {
+            random.write_u64(seed);
+            let [one, other] = all[random.finish() as usize % all.len()];
+            if !pairs.contains(&[one, other]) && !pairs.contains(&[other, one]) {
+                pairs.push([one, other]);
+            }
+        }
+        *tries += 1;
+        Some(Plan { accesses: pairs.concat(), steering: Steering::RaceOrder, ..Plan::default() })
     }
 
     /// The plan that passes this knowledge to the recording with this seed. Half of the runs get a single race, so

@@ -7,6 +7,7 @@ use super::differences;
 use super::edits::{self, continued, postponed, preemptions};
 use super::recorder::Recorder;
 use super::trials::{Schedule, Stop, Trial, Trials, Verdict};
+use super::windows;
 use super::{Found, HuntError, HuntOptions, Summary};
 use relive_trace::recording::Recording;
 use relive_trace::script::ThreadRun;
@@ -19,6 +20,8 @@ use std::time::Instant;
 pub const RUNS_MAX: u64 = 300;
 /// No edit is tried after this many, so that the later steps have enough.
 const EDITING_RUNS_MAX: u64 = 200;
+/// The same for a run with buffered stores, whose windows are shrunk next.
+const EDITING_RUNS_WITH_WINDOWS: u64 = 130;
 /// The most schedulers that are tried as the cause.
 const DOMAINS_MAX: usize = 4;
 /// So many random schedules are tried for one that passes, and more if a run of the hunt has passed.
@@ -40,6 +43,8 @@ pub struct Pair {
     pub preemptions_before: usize,
     /// Whether each remaining preemption was removed on trial, and the failure with it.
     pub is_minimal: bool,
+    /// The passing run has the same preemptions, but no buffered stores.
+    pub needs_buffering: bool,
 }
 
 impl Pair {
@@ -51,6 +56,12 @@ impl Pair {
     /// The output of the failing run, as in [`Found::output`].
     pub fn output(&self) -> [PathBuf; 2] {
         self.failing.files.paths().output()
+    }
+
+    /// The process and the ticket of each thread run of the failing run that ends with buffered stores.
+    #[must_use]
+    pub fn buffering_runs(&self) -> Vec<(u32, u64)> {
+        self.failing.thread_runs.iter().filter(|it| it.window.is_some()).map(|it| (it.process, it.ticket)).collect()
     }
 
     /// The number of preemptions in the failing run.
@@ -126,12 +137,15 @@ fn unconfirmed(trials: &Trials<'_>, log: &[ThreadRun]) -> Option<Pair> {
     let (failing, passing) = trials.best_failing.clone().zip(trials.last_passing.clone())?;
     let last_common = edits::last_common(&failing.thread_runs, &passing.thread_runs)?;
     let preemptions_before = preemptions(edits::by_domain(log).get(&trials.domain)?).len();
-    Some(Pair { failing, passing, last_common, preemptions_before, is_minimal: false })
+    Some(Pair { failing, passing, last_common, preemptions_before, is_minimal: false, needs_buffering: false })
 }
 
 /// Whether there are runs and time left for another edit.
 fn may_edit(trials: &Trials<'_>) -> bool {
-    trials.count < EDITING_RUNS_MAX && trials.edits_until.is_none_or(|end| Instant::now() < end)
+    let has_windows =
+        trials.best_failing.as_ref().is_some_and(|it| it.thread_runs.iter().any(|run| run.window.is_some()));
+    let most = if has_windows { EDITING_RUNS_WITH_WINDOWS } else { EDITING_RUNS_MAX };
+    trials.count < most && trials.edits_until.is_none_or(|end| Instant::now() < end)
 }
 
 fn search(trials: &mut Trials<'_>, log: &[ThreadRun]) -> Result<Shrunk, Stop> {
@@ -140,7 +154,21 @@ fn search(trials: &mut Trials<'_>, log: &[ThreadRun]) -> Result<Shrunk, Stop> {
     let plain = trials.follow(&[])?;
     let mut failing = if plain.verdict == Verdict::Fails { Rc::clone(&plain) } else { minimise(trials, repeated)? };
     let is_minimal = may_edit(trials);
-    let mut passing = without_one_preemption(trials, &failing)?;
+    let mut passing = None;
+    if !windows::windows(&failing.thread_runs).is_empty() {
+        let thinned = windows::thin(trials, failing)?;
+        failing = windows::shrink(trials, thinned)?;
+        let fenced = windows::with_fences(trials, &failing)?;
+        match fenced.verdict {
+            Verdict::Fails => failing = fenced,
+            Verdict::Passes => passing = Some(fenced),
+            Verdict::FailsDifferently => {}
+        }
+    }
+    let needs_buffering = passing.is_some();
+    if passing.is_none() {
+        passing = without_one_preemption(trials, &failing)?;
+    }
     if passing.is_none() && plain.verdict == Verdict::Passes {
         let (shortest, shorter) = shortest_prefix(trials, Rc::clone(&failing))?;
         failing = shortest;
@@ -169,7 +197,7 @@ fn search(trials: &mut Trials<'_>, log: &[ThreadRun]) -> Result<Shrunk, Stop> {
     if surprises > 1 {
         return Ok(Shrunk::DoesNotRepeat(Vec::new()));
     }
-    Ok(Shrunk::Pair(Pair { failing, passing, last_common, preemptions_before, is_minimal }))
+    Ok(Shrunk::Pair(Pair { failing, passing, last_common, preemptions_before, is_minimal, needs_buffering }))
 }
 
 /// Finds the scheduler whose thread runs alone bring the failure about, and makes it the one under study.

@@ -1,6 +1,7 @@
 //! Answers three questions about the past of the replayed process: which step came before this one, which one last wrote
 //! a register, and what last happened to some memory.
 
+use super::buffered;
 use super::layout::Layout;
 use iced_x86::{Decoder, DecoderOptions, Instruction, InstructionInfoFactory, Mnemonic, Register};
 use relive_checkpoints::EngineError;
@@ -64,11 +65,15 @@ pub(super) struct Past<'a> {
     pub(super) steps_seen: usize,
     /// The moment after the last write that [`Self::memory_writer`] has searched for.
     pub(super) written_by: Moment,
+    /// Whether a thread of the process has had buffered stores.
+    pub(super) has_store_buffers: bool,
 }
 
 impl<'a> Past<'a> {
-    pub(super) fn new(inspector: Inspector<'a>, layout: Layout) -> Self {
+    pub(super) fn new(mut inspector: Inspector<'a>, layout: Layout) -> Self {
+        let has_store_buffers = inspector.store_buffers().is_ok_and(|used| !used.is_empty());
         Self {
+            has_store_buffers,
             inspector,
             layout,
             log: Vec::new(),
@@ -188,10 +193,11 @@ impl<'a> Past<'a> {
                 let freed = self.heap_call(slot.start, step.at, 0)?.filter(HeapCall::frees);
                 return Ok(freed.map_or(Writer::Outside(store), Writer::Heap));
             }
+            limit = store.at;
+            let Some(store) = buffered::visible_store(self, &store, step, slot)? else { continue };
             if !self.is_failed_exchange(&store)? {
                 return Ok(store.written(slot).map_or(Writer::Outside(store), |part| Writer::Instruction(store, part)));
             }
-            limit = store.at;
         }
         Ok(Writer::Nothing)
     }

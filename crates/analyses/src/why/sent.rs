@@ -33,12 +33,12 @@ pub struct Sent<'a> {
 pub fn follow_sent(replayer: Replayer, sent: &Sent<'_>, question: &Question<'_>) -> Result<(Chain, Vec<u8>), WhyError> {
     let process = replayer.recording().process_of(sent.thread).map_or(0, |process| process.index);
     let replayer = &logical::for_process(replayer, process)?;
-    inspect(replayer, process, question, |mut inspector, question| {
+    inspect(replayer, process, question.progress, |mut inspector, progress| {
         let layout = Layout::new(replayer, inspector.mappings()?);
         inspector.set_heap_functions(layout.heap_functions.unwrap_or_default())?;
         let at = inspector.go_to_mpi_step(sent.step)?;
         let contents = inspector.read(sent.address, sent.received.contents.len())?;
-        let progress = question.progress;
+
         inspector.on_search = Box::new(move |clock| progress(super::Progress::Searching(clock, at.clock)));
         let layout = Layout::new(replayer, inspector.mappings()?);
         let options =

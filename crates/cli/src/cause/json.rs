@@ -93,7 +93,7 @@ fn chain(chain: &Chain) -> Value {
     json!({ "links": chain.links.iter().map(link).collect::<Value>(), "end": chain.end })
 }
 
-fn link(link: &Link) -> Value {
+pub(crate) fn link(link: &Link) -> Value {
     let mut all = site(&link.site);
     all["kind"] = json!(link.action);
     all["address"] = hexadecimal(link.address);

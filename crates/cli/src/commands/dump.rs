@@ -104,6 +104,8 @@ enum RecordKind {
     Interrupt,
     /// A time at which the trace can be trimmed
     Mark,
+    /// The first of the stores that stay in the store buffer during a preemption
+    Buffer,
 }
 
 impl RecordKind {
@@ -154,6 +156,7 @@ impl RecordKind {
             Self::Preempt => "preempt",
             Self::Interrupt => "interrupt",
             Self::Mark => "mark",
+            Self::Buffer => "buffer",
         }
     }
 }

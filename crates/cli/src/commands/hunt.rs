@@ -1,6 +1,7 @@
 //! `relive hunt`: records a program under adversarial schedules until it fails, and keeps the trace of that run.
 
 mod explanation;
+mod fences;
 mod matches;
 mod report;
 

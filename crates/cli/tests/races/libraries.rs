@@ -153,6 +153,24 @@ fn chunks_that_one_thread_runs_are_concurrent() {
         racy(&site, construct, "weight");
     }
     racy(&built("gcc -fopenmp $G/omp_teams.c"), "", "arrivals");
+    racy(&built("gcc -fopenmp $G/omp_target_teams.c"), "", "visits");
+}
+
+#[test(full)]
+fn sections_race_unless_both_take_the_lock() {
+    let site = built("gcc -fopenmp $G/omp_sections.c");
+    for arguments in ["1", "0 heap", "1 heap"] {
+        racy(&site, arguments, "omp_sections.c:12");
+    }
+    clean(&site, "2");
+    clean(&site, "2 heap");
+}
+
+#[test]
+fn a_load_that_the_compiler_has_speculated_races_only_if_its_value_is_used() {
+    let site = built("gcc -O1 $G/speculated_load.c");
+    clean(&site, "");
+    racy(&site, "member", "discount");
 }
 
 #[test(full)]

@@ -46,6 +46,13 @@ document locks
 Show which thread holds or waits for which lock.
 end
 
+define stores
+  monitor stores
+end
+document stores
+Show the stores that each thread has made, and that the others cannot see yet. Only "relive hunt" delays stores.
+end
+
 define catch-up
   monitor catch-up
   continue

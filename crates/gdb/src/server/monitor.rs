@@ -24,6 +24,7 @@ when               show the event at which the replay is
 goto PLACE         at the next continue, go to PLACE: start, end, EVENT, THREAD EVENT, POSITION, or a checkpoint's name
 checkpoint [NAME]  give this point a name, or list the names
 locks              show which thread holds or waits for which lock
+stores             show the stores that each thread has made, and that the others cannot see yet
 catch-up           at the next continue, let the other threads run until they would have to wait for this one
 ";
 
@@ -131,6 +132,29 @@ impl Debuggee<'_> {
         Some(text).filter(|text| !text.is_empty())
     }
 
+    fn stores(&self) -> Option<String> {
+        let buffers = self.memory.as_ref()?.store_buffers(self.timeline.link()?.store_buffers.load(Relaxed));
+        let mut places = Symbolizer::of(self.live_tid()?);
+        let symbols = symbols_of(self.live_tid()?);
+        let mut text = String::new();
+        for buffer in buffers.iter().filter(|buffer| buffer.is_pending != 0) {
+            let _ = writeln!(
+                text,
+                "thread {} has buffered, oldest first:",
+                self.timeline.replayer.recording().name(buffer.thread as u32)
+            );
+            for store in buffer.stores() {
+                let value = store.contents().iter().rfold("0x".to_owned(), |text, byte| format!("{text}{byte:02x}"));
+                let name =
+                    symbols.global(store.address).and_then(|global| global.name).map(|name| format!(" <{name}>"));
+                let place = places.call_site(store.ip + 1).unwrap_or_else(|| format!("{:#x}", store.ip));
+                let _ =
+                    writeln!(text, "  {value} for {:#x}{}, stored at {place}", store.address, name.unwrap_or_default());
+            }
+        }
+        Some(text).filter(|text| !text.is_empty())
+    }
+
     fn checkpoint_list(&self) -> String {
         let count = self.timeline.checkpoint_count();
         let bytes = self.timeline.checkpoint_bytes();
@@ -160,6 +184,7 @@ impl Debuggee<'_> {
                 return Err("the syscall level shows no locks; `relive locks` lists the futex waits".into());
             }
             ["locks"] => return Ok(self.locks().unwrap_or_else(|| "no thread holds or waits for a lock\n".to_owned())),
+            ["stores"] => return Ok(self.stores().unwrap_or_else(|| "no thread has buffered stores\n".to_owned())),
             ["checkpoint"] => return Ok(self.checkpoint_list()),
             ["checkpoint", name] if matches!(name, "start" | "end") || name.parse::<u64>().is_ok() => {
                 return Err(format!("goto already has a meaning for {name}; choose another name"));

@@ -5,6 +5,7 @@ use super::IdentifyPass;
 use super::report_limit::RacingPair;
 use super::stacks::RSP;
 use crate::Access;
+use crate::openmp::Running;
 use alloc::collections::BTreeMap;
 use relive_race::{Clock, Epoch, Kind, Touch, split_lines};
 
@@ -25,18 +26,21 @@ struct First {
 }
 
 impl IdentifyPass {
-    /// Handles an access of the thread's chunk with this number.
-    pub(crate) fn access_in_chunk(&mut self, me: u32, chunk: u64, clock: &Clock, access: &Access) {
+    /// Handles an access of the thread's  running chunk.
+    pub(crate) fn access_in_chunk(&mut self, me: u32, chunk: Running, clock: &Clock, access: &Access) {
         let Some((line, bytes)) = split_lines(access.range.clone()).next() else { return };
         let bytes = bytes & self.chunks.bytes.get(&line).copied().unwrap_or(0);
-        if bytes == 0 || access.touch == Touch::Locked || self.blocks.of(access.range.start).is_some() {
+        if bytes == 0
+            || access.touch == Touch::Locked
+            || !chunk.is_section && self.blocks.of(access.range.start).is_some()
+        {
             return;
         }
         self.has_stack(me, access.general[RSP]);
         let writes = access.touch != Touch::Read;
         let key = |writes| (me, line, bytes.trailing_zeros(), writes);
-        let first = |writes| self.chunks.first.get(&key(writes)).copied().filter(|it| it.segment == clock.epoch());
-        let earlier = |writes| first(writes).filter(|first| first.chunk < chunk);
+        let first = |writes| self.chunks.first.get(&key(writes)).copied().filter(|it| it.segment == chunk.segment);
+        let earlier = |writes| first(writes).filter(|first| chunk.may_race_with(first.chunk));
         if let Some(older) = earlier(true).or(earlier(false).filter(|_| writes)) {
             let records = [older.record, self.record(me, clock, access)];
             let clocks = [clock.clone(), clock.clone()];
@@ -44,7 +48,7 @@ impl IdentifyPass {
             self.chunks.bytes.entry(line).and_modify(|left| *left &= !bytes);
         } else if first(writes).is_none() {
             let record = self.record(me, clock, access);
-            self.chunks.first.insert(key(writes), First { segment: clock.epoch(), chunk, record });
+            self.chunks.first.insert(key(writes), First { segment: chunk.segment, chunk: chunk.number, record });
         }
     }
 }

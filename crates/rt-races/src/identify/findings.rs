@@ -73,7 +73,7 @@ impl IdentifyPass {
         self.result_file.append(words);
     }
 
-    /// Reports that a store to `range` is no race, although the detection pass may have taken it for one.
+    /// Reports that an access to `range` is no race, although the detection pass may have taken it for one.
     pub(super) fn report_harmless(&mut self, range: &Range<u64>) {
         if self.harmless.insert(range.start) {
             let words = split_lines(range.clone()).flat_map(|(line, bytes)| [tag::HARMLESS, 2, line, bytes]);

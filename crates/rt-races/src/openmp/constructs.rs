@@ -12,10 +12,7 @@ use relive_trace::races::{OPENMP_ATOMIC, OPENMP_CRITICAL};
 impl<A: Analysis> Step<'_, A> {
     /// Handles a call. Returns the task that it creates, if any.
     pub(super) fn before(&mut self, function: Function, call: &Call) -> Option<Arc<Task>> {
-        if matches!(
-            function,
-            Function::OfThread | Function::Lock(_) | Function::TryLock(_) | Function::BeginSerialRegion
-        ) {
+        if matches!(function, Function::OfThread | Function::BeginSerialRegion) {
             self.chunks().depend_on_thread();
         }
         match function {
@@ -33,7 +30,14 @@ impl<A: Analysis> Step<'_, A> {
                 *self.chunks() = Chunks::below(call.stack);
                 self.requests.ends_single_threaded = true;
             }
+            Function::Lock(_) | Function::TryLock(_) => self.chunks().locks(),
+            // The variables of each team lie in the frame of the target region.
+            Function::NextTeam if call.arguments[3] as u8 != 0 => {
+                *self.chunks() = self.calls.target_stack.map(Chunks::below).unwrap_or_default();
+                self.requests.ends_single_threaded = true;
+            }
             Function::Target => {
+                self.calls.target_stack = Some(call.stack);
                 self.expect_body(call.arguments[1], Body::GccTask(0));
                 return Some(self.member().create_task(arguments::gcc_target(call)));
             }
@@ -75,7 +79,10 @@ impl<A: Analysis> Step<'_, A> {
         match function {
             Function::Parallel(abi) => self.member().join(arguments::region(abi, call)),
             Function::ParallelIf => self.member().join([call.arguments[2], 0]),
-            Function::Teams => *self.chunks() = Chunks::default(),
+            Function::NextTeam if result as u8 != 0 => self.chunks().advance(true),
+            Function::Teams | Function::NextTeam => *self.chunks() = Chunks::default(),
+            Function::Target => self.calls.target_stack = None,
+            Function::NextSection => self.chunks().advance_section(is_true),
             Function::NextChunk { is_bool } => self.chunks().advance(if is_bool { result as u8 != 0 } else { is_true }),
             Function::AllocateArray(count) if result != 0 => {
                 let bytes = call.arguments[count].saturating_mul(call.arguments[count + 1]);
@@ -113,15 +120,23 @@ impl<A: Analysis> Step<'_, A> {
         }
     }
 
+    fn epoch(&self) -> relive_race::Epoch {
+        self.analysis.clocks().current(self.me).epoch()
+    }
+
     fn lock(&mut self, object: Object, call: &Call) {
         let Some(key) = key(object, call) else { return self.member().take_turn() };
+        let before = self.epoch();
         self.analysis.clocks().acquire_in_place(self.me, key);
+        self.chunks().goes_on(before, self.epoch());
         self.analysis.set_held(key, true);
     }
 
     fn unlock(&mut self, object: Object, call: &Call) {
         let Some(key) = key(object, call) else { return self.member().pass_turn() };
+        let before = self.epoch();
         self.analysis.clocks().release(self.me, key);
+        self.chunks().goes_on(before, self.epoch());
         self.analysis.set_held(key, false);
     }
 

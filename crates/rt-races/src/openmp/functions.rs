@@ -37,6 +37,10 @@ pub(crate) enum Function {
     ParallelIf,
     /// GCC's `teams` on the host.
     Teams,
+    /// Starts the next of GCC's `teams` inside `target`. The thread runs them one after the other.
+    NextTeam,
+    /// Returns the number of the thread's next section, or 0.
+    NextSection,
     /// GCC's `target`, which is a task on the host.
     Target,
     /// The argument with this index is the size of later teams.
@@ -146,8 +150,9 @@ impl Function {
             "task_reduction_remap" => Self::OfThread,
             "alloc" => Self::Allocate(1),
             "teams_reg" => Self::Teams,
+            "teams4" => Self::NextTeam,
             "target_ext" => Self::Target,
-            "sections_start" | "sections2_start" | "sections_next" => Self::NextChunk { is_bool: false },
+            "sections_start" | "sections2_start" | "sections_next" => Self::NextSection,
             _ if name.starts_with("loop_") && (name.contains("dynamic") || name.contains("guided")) => {
                 Self::NextChunk { is_bool: true }
             }

@@ -11,6 +11,7 @@ mod arguments;
 mod blocking;
 mod code;
 mod debugger;
+mod delaying;
 pub(crate) mod direct;
 mod driven;
 mod futex;
@@ -31,6 +32,7 @@ pub(crate) mod restoring;
 mod script;
 mod starting;
 mod stopping;
+mod store_buffer;
 
 use crate::state::cell::{OnlyCells, Replaceable};
 use crate::state::control::{self, Mode};
@@ -52,6 +54,7 @@ pub use debugger::signals::before_handler;
 pub(crate) use debugger::uncounted::{at_fork, at_syscall};
 pub use debugger::uncounted::{at_mpi_step, at_restored_write};
 pub(crate) use debugger::{allow_checkpoint, hold, signals::before_fatal_signal};
+
 pub use driven::leave_natively;
 pub(crate) use driven::{holding, is_driven, yield_to};
 pub use hooks::install;

@@ -89,6 +89,8 @@ pub enum Steering {
     OtherSeed(u64),
     /// The script.
     Script,
+    /// [`Plan::accesses`] are pairs, and the second of each waits for the first.
+    RaceOrder,
     /// A thread sleeps before one of [`Plan::accesses`].
     Delay {
         /// How many arrivals there pass first.
@@ -120,6 +122,9 @@ impl Chaos {
         match (self.plan.steering, STRATEGIES[(seed % STRATEGIES.len() as u64) as usize]) {
             (Steering::Script, _) => (strategy::SCRIPT, 0),
             (Steering::Delay { passing, .. }, _) => (strategy::DELAYED_ACCESS, passing),
+            (Steering::RaceOrder, _) => (strategy::RACE_ORDER, 0),
+            // It switches at random too, so it finds most of what the runs that it replaces would find.
+            (_, (strategy::UNIFORM, _)) if seed % 32 != 0 => (strategy::DELAYED_STORES, (seed % 32 != 16).into()),
             // Without known races the strategy has only libc's unlocked state, so it needs fewer runs.
             (_, (strategy::ACCESSES, _)) if self.plan.accesses.is_empty() && seed % 32 != 2 => {
                 (strategy::FEW_OBJECTS, 0)
@@ -190,6 +195,8 @@ impl Chaos {
             (strategy::HOLD_BACK, _) => "holding back".to_owned(),
             (strategy::DELAYED_ACCESS, _) => "delayed access".to_owned(),
             (strategy::SCRIPT, _) => "script".to_owned(),
+            (strategy::DELAYED_STORES, _) => "delayed stores".to_owned(),
+            (strategy::RACE_ORDER, _) => "order of races".to_owned(),
             (strategy::FEW_OBJECTS, _) => "few objects".to_owned(),
             (_, changes) => format!("PCT depth {}", changes + 1),
         };

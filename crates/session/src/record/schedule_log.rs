@@ -108,6 +108,7 @@ fn describe(run: &Run) -> String {
         Entry::Signal(at, ip, number) => {
             Some(format!("gets {} before {ip:#x} {}", signals::name(number.into()), place(at)))
         }
+        Entry::Buffer(_, ip) => Some(format!("buffers its stores from {ip:#x} on")),
         Entry::Mark(_) | Entry::Start { .. } | Entry::Resume { .. } => None,
     });
     std::iter::once(start.to_owned()).chain(rest).collect::<Vec<_>>().join("; ")

@@ -8,6 +8,7 @@ pub mod conditions;
 pub mod history;
 mod locks;
 pub mod processes;
+pub mod store_buffer;
 
 use core::sync::atomic::{AtomicU32, AtomicU64, Ordering::Relaxed};
 pub use locks::{Claim, HELD_LOCKS_MAX, HeldLocks};
@@ -360,6 +361,8 @@ pub struct Link {
     pub pid: AtomicU32,
     /// The address of its auxiliary vector.
     pub auxv: AtomicU64,
+    /// The address of its [`store_buffer::Buffers`].
+    pub store_buffers: AtomicU64,
     /// The start and end of the runtime's code in it.
     pub runtime: [AtomicU64; 2],
     /// Its clock at the last system call, and the thread that made the call.

@@ -166,6 +166,10 @@ pub mod strategy {
     pub const FEW_OBJECTS: u32 = 8;
     /// Like [`UNIFORM`], and from a random point on all threads but one sleep often.
     pub const SLOW_THREADS: u32 = 9;
+    /// Threads are preempted while their last stores are still buffered.
+    pub const DELAYED_STORES: u32 = 10;
+    /// The named accesses are pairs, and the second of each waits for the first.
+    pub const RACE_ORDER: u32 = 11;
 }
 
 /// Bits of [`Chaos::options`].

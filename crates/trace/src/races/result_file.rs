@@ -51,6 +51,6 @@ pub mod tag {
     pub const MORE: u64 = 19;
     /// An instruction that has created an edge through a synchronisation variable.
     pub const SYNCHRONISES: u64 = 20;
-    /// Bytes to which a store has changed nothing.
+    /// Bytes that a store has left as they were, or that a `cmov` has loaded and dropped.
     pub const HARMLESS: u64 = 21;
 }

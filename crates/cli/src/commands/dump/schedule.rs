@@ -31,6 +31,7 @@ fn describe(entry: Entry) -> (RecordKind, Fields) {
             (RecordKind::Resume, vec![("ticket", ticket.into()), ("shared", is_shared.into()), ("after", after.into())])
         }
         Entry::Mark(mark) => (RecordKind::Mark, vec![("microseconds", mark.time.into())]),
+        Entry::Buffer(at, ip) => (RecordKind::Buffer, before(at, ip)),
         Entry::Wait(at) => (RecordKind::Block, place(at)),
         Entry::Preempt(at, ip) => (RecordKind::Preempt, before(at, ip)),
         Entry::Signal(at, ip, number) => {

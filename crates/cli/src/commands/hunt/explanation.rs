@@ -31,6 +31,9 @@ pub(super) struct Attempt {
 pub(super) fn show(attempt: &Attempt, failure: Failure, folder: &Path, quiet: bool) -> Value {
     let &Attempt { ref shrunk, runs, deadline, has_passed } = attempt;
     let (verdict, sentence) = match shrunk {
+        Shrunk::Pair(pair) if pair.needs_buffering => {
+            ("missing-fence", "the failure needs a load that passes an earlier store, as x86 allows".to_owned())
+        }
         Shrunk::Pair(pair) => ("depends-on-schedule", headline(pair)),
         Shrunk::AlwaysFails if has_passed => (
             "no-passing-trial",
@@ -61,6 +64,7 @@ pub(super) fn show(attempt: &Attempt, failure: Failure, folder: &Path, quiet: bo
     let mut report = json!({ "verdict": verdict, "runs": runs, "inputs": inputs, "schedule": null, "cause": null });
     if let Shrunk::Pair(pair) = shrunk {
         report["schedule"] = show_schedules(pair, folder);
+        report["reorderings"] = super::fences::show(pair, folder);
     }
     if !matches!(shrunk, Shrunk::Interrupted(_)) {
         report["cause"] = show_cause(failure, folder, deadline, quiet);
@@ -96,8 +100,9 @@ fn headline(pair: &Pair) -> String {
 fn show_schedules(pair: &Pair, folder: &Path) -> Value {
     let passing = folder.join(PASSING);
     let compared = || -> Result<Comparison> { Ok(compare(pair, [folder, &passing], &embedded::runtime()?)?) };
-    let comparison =
-        compared().inspect_err(|error| message::say(format_args!("can't compare the two runs: {error:#}"))).ok();
+    let complain = |error: &anyhow::Error| message::say(format_args!("can't compare the two runs: {error:#}"));
+    // The two runs have the same switches then.
+    let comparison = if pair.needs_buffering { None } else { compared().inspect_err(complain).ok() };
     let terminal = rustix::termios::tcgetwinsize(std::io::stderr());
     let columns = terminal.map_or(LOG_COLUMNS, |size| usize::from(size.ws_col).max(COLUMNS_MIN));
     if let Some(comparison) = &comparison {

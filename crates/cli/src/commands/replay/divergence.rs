@@ -15,7 +15,7 @@ use std::ffi::OsStr;
 use std::path::Path;
 
 /// The most lines about other threads without `--verbose`, including the one that says that there are more.
-const DETAILS_MAX: usize = 4;
+const DETAILS_MAX: usize = 3;
 
 /// Prints `report`, which a replay by `replayer` has produced.
 pub(super) fn report(replayer: &Replayer, report: &Report, options: &ReplayArgs) {
@@ -55,6 +55,13 @@ pub(super) fn report(replayer: &Replayer, report: &Report, options: &ReplayArgs)
     {
         let command = replay_command(replayer.folder(), &["--search"], options);
         message::say(format_args!("to search for the order of the races in this recording: {command}"));
+    }
+    if report.remedy == Remedy::RecordSerial && manifest.mpi.is_none() && !options.allow_rebuilt {
+        let words = ["relive", "hunt", "--why", "--"].map(OsStr::new).into_iter();
+        let command = output::command(words.chain(manifest.command.iter().map(|word| word.0.as_os_str())));
+        message::say(format_args!(
+            "to provoke a failure, also that of a missing fence, which the serial level hides: {command}"
+        ));
     }
     if is_automatic && remember(report, manifest).is_ok() {
         let command = record_command(manifest, &["--level", "serial"]);

@@ -1,5 +1,7 @@
 //! `relive hunt` and `relive record --chaos`.
 
+mod fences;
+mod litmus;
 mod runners;
 mod why;
 mod windows;

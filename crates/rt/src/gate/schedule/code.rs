@@ -53,6 +53,11 @@ pub(super) fn is_counted(address: usize) -> bool {
             && !UNCOUNTED.iter().any(|range| load(range).contains(&address))
 }
 
+/// The runtime reads and writes data of libc, and differently in a replay.
+pub(super) fn is_in_libc(address: usize) -> bool {
+    !is_syscall_level() && load(&LIBC).contains(&address)
+}
+
 /// Whether `address` may lie in one of libc's compare-and-swap loops. Some of them update a thread's cancellation flags.
 /// A recording must not switch there: `pthread_cancel` or `setuid` could make the loop repeat, and their replay does not
 /// touch those flags.

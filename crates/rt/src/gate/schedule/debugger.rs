@@ -75,6 +75,7 @@ pub(super) fn begin(thread: &Thread) {
     natively(|| {
         let (link, runtime) = (link(), own_code());
         link.auxv.store(AUXV.load(Relaxed), Relaxed);
+        link.store_buffers.store(super::store_buffer::address(), Relaxed);
         link.runtime[0].store(runtime.start as u64, Relaxed);
         link.runtime[1].store(runtime.end as u64, Relaxed);
         link.pid.store(control::remember_debugged_pid(), Relaxed);
@@ -195,6 +196,13 @@ fn note_last_write(now: u64) {
             reason: Reason::Watch(index),
             access: None,
         });
+    }
+}
+
+/// Keeps watchpoints from firing for what the scheduler itself has just written.
+pub(super) fn ignore_changes() {
+    if is_on() {
+        watch_tool::set(&link().watches);
     }
 }
 

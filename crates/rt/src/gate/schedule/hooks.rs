@@ -8,6 +8,7 @@ use super::{
     blocking, code, debugger, driven, follows_schedule, holds, inspection, leaving, perturbation, policy, position,
     recording, replaying, script, starting, stopping,
 };
+use super::{delaying, store_buffer};
 use crate::state::level::is_syscall_level;
 use crate::state::thread::Thread;
 use crate::state::{control, log, opaque};
@@ -81,13 +82,14 @@ impl Scheduler for Hooks {
             // A single step passes over a point, so a debugger would change the schedule.
             PointKind::Pause => !control::has_gdb_server(),
             PointKind::Atomic => policy::is_chaotic(),
-            PointKind::Access => policy::is_chaotic() && policy::is_named(address),
+            PointKind::Access => policy::is_chaotic() && policy::is_named(address) || delaying::is_point(address),
         }
     }
 
     fn is_breakpoint(&self, address: u64) -> bool {
         // The launcher may name the call of a lock, which is no access.
-        let is_delayed = policy::has_strategy(strategy::DELAYED_ACCESS) && policy::is_named(address);
+        let names_calls = policy::has_strategy(strategy::DELAYED_ACCESS) || policy::has_strategy(strategy::RACE_ORDER);
+        let is_delayed = names_calls && policy::is_named(address);
         debugger::is_breakpoint(address)
             || (is_delayed || holds::is_site(address) || inspection::is_breakpoint(address))
                 && code::is_counted(address as usize)
@@ -96,6 +98,7 @@ impl Scheduler for Hooks {
     fn names_instructions(&self, code: &Range<u64>) -> bool {
         control::has_gdb_server()
             || policy::names_any(code)
+            || delaying::has_points() && code::is_counted(code.start as usize) && !code::is_in_libc(code.start as usize)
             || holds::has_sites()
             || policy::has_option(option::INSPECTS)
     }
@@ -239,6 +242,7 @@ impl Scheduler for Hooks {
         // SAFETY: the translator calls this hook in a fork child, before its first instruction.
         unsafe { policy::reset_after_fork() };
         holds::forked();
+        store_buffer::forked();
         debugger::forked();
     }
 }

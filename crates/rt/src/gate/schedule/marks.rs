@@ -107,12 +107,17 @@ fn log_mark(thread: &Thread) {
     // The next process of the shared domain must see the cut too, even if the launcher has lost its CPU in between.
     flight().now.fetch_max(mark.time, SeqCst);
     upcalls::reap_snapshot_writer(false);
+    // In the shared domain each run after the first snapshot of a cut must follow its own process's snapshot.
+    if mark.is_at(cut)
+        && !queue::is_shared()
+        && mark.time - mark.since < POSTPONEMENT_MAX_US
+        && !upcalls::can_take_snapshot()
+    {
+        return;
+    }
+    // A snapshot has no store buffers, and `relive trim` may take one at any mark.
+    super::store_buffer::drain(None);
     if mark.is_at(cut) {
-        // In the shared domain each run after the first snapshot of a cut must follow its own process's snapshot.
-        let may_wait = !queue::is_shared() && mark.time - mark.since < POSTPONEMENT_MAX_US;
-        if may_wait && !upcalls::can_take_snapshot() {
-            return;
-        }
         take_snapshot(mark);
     }
     log::append(thread, Entry::Mark(mark));
@@ -130,6 +135,7 @@ fn take_snapshot(mark: Mark) {
 /// Called in a replay when the thread has got the run that follows `mark`.
 #[cold]
 pub(super) fn replay(mark: Mark) {
+    super::store_buffer::drain(None);
     let is_first = restoring::finish();
     debugger::set_clock(if is_first { mark.clock } else { mark.clock.max(debugger::now()) });
     if mark.is_at(flight().cut.load(Relaxed)) {

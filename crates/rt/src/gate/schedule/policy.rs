@@ -60,6 +60,8 @@ fn kind() -> Kind {
         strategy::ACCESSES => Kind::RacingAccesses,
         strategy::HOLD_BACK => Kind::HoldBack,
         strategy::DELAYED_ACCESS => Kind::DelayedAccess,
+        strategy::DELAYED_STORES => Kind::DelayedStores,
+        strategy::RACE_ORDER => Kind::RaceOrder,
         strategy::SCRIPT => Kind::Scripted,
         strategy::FEW_OBJECTS => Kind::FewObjects,
         _ => Kind::RoundRobin,
@@ -142,8 +144,14 @@ pub(super) fn at_synchronisation(member: u32, context: &Context) -> Planned {
     at_point(member, |policy| policy.at_synchronisation(place))
 }
 
-pub(super) fn at_access(member: u32, hits: u64) -> Planned {
-    at_point(member, |policy| policy.at_access(hits))
+pub(super) fn at_access(member: u32, address: u64, hits: u64) -> Planned {
+    let listed = chaos().accesses.iter().map(|access| access.load(Relaxed)).take_while(|&it| it != 0);
+    let named = listed.enumerate().fold(0, |all, (index, it)| all | u64::from(it == address) << index);
+    at_point(member, |policy| policy.at_pair(named).unwrap_or_else(|| policy.at_access(hits)))
+}
+
+pub(super) fn probe(place: u64) -> Option<relive_strategy::Probe> {
+    POLICY.lock().probe(place)
 }
 
 fn at_point(member: u32, decide: impl FnOnce(&mut Policy) -> Planned) -> Planned {

@@ -2,6 +2,9 @@
 //!
 //! Apart from the two requests, everything here runs natively in a hook of the translator.
 
+mod deciding;
+
+use super::delaying;
 use super::queue::{self, Locked, Poll, Queue};
 use super::{code, debugger, direct, driven, holds, leaving, log, marks, policy, position, script};
 use crate::gate::signals::positioned;
@@ -12,6 +15,7 @@ use crate::state::{control, level, slow_path};
 use core::cell::Cell;
 use core::ptr::null_mut;
 use core::sync::atomic::Ordering::{Acquire, Relaxed};
+use deciding::{decide_at_point, decide_when_due, delay_stores};
 use relive_dbi::{Cause, Context, Pace};
 use relive_strategy::{Decision, Planned, Slice};
 use relive_sys::linux::clock::Deadline;
@@ -44,6 +48,7 @@ struct Run {
 pub(super) struct State {
     pub(super) log: log::Log,
     pub(super) script: script::State,
+    pub(super) search: Cell<Option<delaying::Search>>,
     /// The number of its random choices in `perturbation.rs`.
     pub(super) draws: Cell<u64>,
     /// The thread's index in the queue.
@@ -81,6 +86,7 @@ impl State {
     pub(super) const NEW: Self = Self {
         log: log::Log::EMPTY,
         script: script::State::NEW,
+        search: Cell::new(None),
         draws: Cell::new(0),
         member: Cell::new(0),
         last_run: Cell::new(None),
@@ -349,9 +355,16 @@ pub(super) fn switch(thread: &Thread, decision: Decision, entry: Entry) {
 pub(super) fn stop(thread: &Thread, context: &mut Context, cause: Cause) -> Pace {
     let ip = context.ip;
     let state = &thread.serial.recording;
-    state.charge(TICKS_PER_POINT);
+    if state.search.get().is_none() {
+        state.charge(TICKS_PER_POINT);
+    }
     let is_new = thread.serial.is_new_stop(ip);
     let is_scripted = is_new && script::at_stop(thread, context);
+    if policy::is_chaotic()
+        && let Some(pace) = delay_stores(thread, context, is_new, is_scripted)
+    {
+        return pace;
+    }
     let is_spinning = is_new && code::is_pause(ip) && state.at_pause() == Decision::Yield;
     let mut decision =
         if cause == Cause::Point { decide_at_point(thread, context) } else { decide_when_due(thread, context) };
@@ -369,7 +382,7 @@ pub(super) fn stop(thread: &Thread, context: &mut Context, cause: Cause) -> Pace
     let may_unwind = cause == Cause::Point && thread.cancellation.sent.load(Relaxed) && !thread.ending.get();
     if decision != Decision::Continue && !thread.serial.recording.is_unrepeatable.get() && !may_unwind {
         if is_scripted || !is_spinning {
-            script::preempts(thread, ip);
+            script::preempts(thread, ip, None);
         }
         let run = state.last_run.get();
         switch(thread, decision, Entry::Preempt(position(thread), ip));
@@ -415,54 +428,4 @@ pub(super) fn has_used_half_slice(thread: &Thread) -> bool {
     let slice = thread.serial.recording.slice.get();
     let now = thread.serial.progress().ticks();
     slice.used(now) >= slice.left(now)
-}
-
-fn decide_at_synchronisation(thread: &Thread, context: &Context) -> Decision {
-    if !policy::counts_all_points() && !has_rival(thread) {
-        return Decision::Continue;
-    }
-    let state = &thread.serial.recording;
-    // These delays are limited, and one for which all other threads wait changes nothing.
-    if policy::slows_threads() && Queue::lock(thread.tid.get()).do_all_wait_for(state.member.get()) {
-        return Decision::Continue;
-    }
-    state.follow(policy::at_synchronisation(state.member.get(), context))
-}
-
-fn decide_at_point(thread: &Thread, context: &Context) -> Decision {
-    let state = &thread.serial.recording;
-    if code::is_pause(context.ip) {
-        return Decision::Continue;
-    }
-    if !policy::is_named(context.ip) {
-        return decide_at_synchronisation(thread, context);
-    }
-    state.hits.set(state.hits.get() + 1);
-    state.follow(policy::at_access(state.member.get(), state.hits.get()))
-}
-
-fn decide_when_due(thread: &Thread, context: &Context) -> Decision {
-    let (now, state) = (thread.serial.progress().ticks(), &thread.serial.recording);
-    if state.steps_left.get() > 0 {
-        return state.follow(Planned { decision: state.postponed.get(), steps: state.steps_left.get() - 1 });
-    }
-    let is_at_point = state.is_at_point.take();
-    if state.slice.get().is_over(now) || state.delays_woken_thread(now) {
-        // A handler that takes this long has been left by a jump, or spins on another thread.
-        state.is_unrepeatable.set(
-            state.is_unrepeatable.get()
-                & state.handler_start.get().is_some_and(|start| now - start < HANDLER_TICKS_MAX),
-        );
-        state.is_alone.set(!has_rival(thread));
-        if !state.is_unrepeatable.get() && !state.is_alone.get() {
-            thread.serial.recording.follow(policy::at_slice_end());
-        }
-        start_slice(thread);
-    }
-    let state = &thread.serial.recording;
-    if is_at_point && state.steps_left.get() == 0 {
-        decide_at_synchronisation(thread, context)
-    } else {
-        Decision::Continue
-    }
 }

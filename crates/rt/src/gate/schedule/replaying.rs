@@ -5,6 +5,7 @@
 //! call record, and the first tick after the operation.
 
 use super::futex::{self, Wait};
+use super::store_buffer;
 use super::{Serial, debugger, direct, driven, inspection, is_anchor, marks, natively, position, queue, restoring};
 use crate::gate::operation::Action;
 use crate::gate::signals::positioned;
@@ -48,6 +49,10 @@ pub(super) struct State {
     entered: Cell<u64>,
     /// The thread has begun to cancel itself, and makes ticks that the recording made before its last anchor.
     is_cancelling: Cell<bool>,
+    /// It steps through a window of buffered stores.
+    is_buffering: Cell<bool>,
+    /// The ticks and the address of its last step there. A thread can stop twice before one instruction.
+    noted: Cell<(u64, u64)>,
 }
 
 // SAFETY: each field is a cell.
@@ -61,6 +66,8 @@ impl State {
         ticket: Cell::new(0),
         entered: Cell::new(0),
         is_cancelling: Cell::new(false),
+        is_buffering: Cell::new(false),
+        noted: Cell::new((0, 0)),
     };
 
     /// The state at the start of recorded thread `index`.
@@ -236,6 +243,7 @@ pub(super) fn resume(thread: &Thread) -> Option<Wake> {
         state.advance();
     }
     thread.serial.run_start.set(thread.serial.progress().ticks());
+    store_buffer::drain(Some(thread));
     debugger::note_ticket(ticket);
     inspection::run_begins(thread, ticket);
     thread.replay.note_joined();
@@ -393,7 +401,17 @@ pub(super) fn stop(thread: &Thread, context: &mut Context) -> Pace {
                 leave_to(diverge, thread, context);
                 return Pace::Run;
             }
-            Entry::Preempt(_, ip) if ip == context.ip => {}
+            Entry::Preempt(_, ip) if ip == context.ip => {
+                if thread.serial.replaying.is_buffering.take() {
+                    store_buffer::hide(thread, thread.serial.replaying.ticket.get());
+                }
+            }
+            Entry::Buffer(_, ip) if ip == context.ip => {
+                advance(thread);
+                store_buffer::open();
+                thread.serial.replaying.is_buffering.set(thread.serial.replaying.next.get().is_some());
+                continue;
+            }
             Entry::Signal(_, ip, number) if ip == context.ip => {
                 advance(thread);
                 if is_syscall_level() {
@@ -403,10 +421,7 @@ pub(super) fn stop(thread: &Thread, context: &mut Context) -> Pace {
                 }
                 return Pace::Run;
             }
-            _ => {
-                thread.serial.progress().allow(0);
-                return Pace::Step;
-            }
+            _ => return step(thread, context),
         }
         debugger::preempts(thread, context);
         if switch(thread).is_none() {
@@ -414,9 +429,22 @@ pub(super) fn stop(thread: &Thread, context: &mut Context) -> Pace {
             return Pace::Run;
         }
     }
+    if thread.serial.replaying.is_buffering.get() {
+        return step(thread, context);
+    }
     note_recorded_ticks(thread);
     set_budget(&thread.serial);
     Pace::Run
+}
+
+fn step(thread: &Thread, context: &Context) -> Pace {
+    let state = &thread.serial.replaying;
+    let here = (thread.serial.progress().ticks(), context.ip);
+    if state.is_buffering.get() && state.noted.replace(here) != here {
+        store_buffer::Step::at(context).note();
+    }
+    thread.serial.progress().allow(0);
+    Pace::Step
 }
 
 /// Makes a thread call `function`, which never returns, in place of its next instruction. The function needs translated

@@ -15,6 +15,7 @@ use relive_dbi::{Context, Gpr};
 use relive_strategy::{priority, random};
 use relive_sys::linux::{clock, syscall};
 use relive_trace::control::scheduler::{Member, strategy};
+use relive_trace::script::Window;
 use relive_trace::script::{Preemption, ScriptFile, ThreadRun};
 
 /// How much longer than twice its logged wait the other threads wait for a thread whose run it is.
@@ -48,6 +49,7 @@ pub(super) struct State {
     logged: Cell<usize>,
     /// Where it is being preempted.
     preemption: Cell<Option<Preemption>>,
+    window: Cell<Option<Window>>,
     blocked_since_ns: Cell<u64>,
     waited_ns: Cell<u64>,
     /// The length of a wait that has expired at once, because the script says that it did expire.
@@ -65,6 +67,7 @@ impl State {
         is_due: Cell::new(false),
         logged: Cell::new(usize::MAX),
         preemption: Cell::new(None),
+        window: Cell::new(None),
         blocked_since_ns: Cell::new(0),
         waited_ns: Cell::new(0),
         skipped_ns: Cell::new(0),
@@ -86,7 +89,8 @@ impl State {
 
     /// The tick and the address of the thread's next preemption, if that comes before its next site.
     fn goal(&self) -> Option<(u64, u64)> {
-        let wanted = scripted(self.next_preempted.get()?)?.preemption?;
+        let run = scripted(self.next_preempted.get()?)?;
+        let wanted = run.window.map_or(run.preemption?, |window| window.start);
         let (site, hit, ticks) = self.site.get();
         ((wanted.site, wanted.hit) == (site, hit)).then_some((ticks + wanted.ticks, wanted.ip))
     }
@@ -231,12 +235,23 @@ pub(super) fn has_next_run(thread: &Thread) -> bool {
 }
 
 /// Called before the thread is preempted at `ip`. Under a script the end of a slice counts as a yield, since no edit removes it.
-pub(super) fn preempts(thread: &Thread, ip: u64) {
+pub(super) fn preempts(thread: &Thread, ip: u64, window: Option<Window>) {
     let state = &thread.serial.recording.script;
     if !is_followed() || state.is_due.get() {
-        let (site, hit, since) = state.site.get();
-        state.preemption.set(Some(Preemption { site, hit, ticks: thread.serial.progress().ticks() - since, ip }));
+        state.preemption.set(Some(place(thread, ip)));
+        state.window.set(window);
     }
+}
+
+/// Where the thread is, if it has stopped at `ip`.
+pub(super) fn place(thread: &Thread, ip: u64) -> Preemption {
+    let (site, hit, since) = thread.serial.recording.script.site.get();
+    Preemption { site, hit, ticks: thread.serial.progress().ticks() - since, ip }
+}
+
+/// The window of the preemption that is due, if it has one.
+pub(super) fn window(thread: &Thread) -> Option<Window> {
+    scripted(thread.serial.recording.script.next_preempted.get()?)?.window
 }
 
 fn log(file: &ScriptFile, thread: &Thread, ticket: u64, run_ticks: u64) {
@@ -246,6 +261,7 @@ fn log(file: &ScriptFile, thread: &Thread, ticket: u64, run_ticks: u64) {
         thread_key: state.key.get(),
         process_key: PROCESS_KEY.load(Relaxed),
         preemption: state.preemption.get(),
+        window: state.window.get(),
         waited_ns: state.waited_ns.get(),
         process: control::process(),
         is_shared: queue::is_shared(),
@@ -264,6 +280,7 @@ pub(super) fn run_begins(thread: &Thread, has_woken_itself: bool) {
     let state = &thread.serial.recording.script;
     let is_last = file.log_length.load(Relaxed) as usize == state.logged.get().wrapping_add(1);
     let was_preempted = state.preemption.take().is_some();
+    state.window.set(None);
     if !(was_preempted && is_last) {
         state.logged.set(file.log_length.fetch_add(1, Relaxed) as usize);
         let has_waited = has_woken_itself && !was_preempted;

@@ -136,6 +136,7 @@ pub const GETCWD: usize = general::__NR_getcwd as usize;
 pub const GETCPU: usize = general::__NR_getcpu as usize;
 pub const PROCESS_VM_READV: usize = general::__NR_process_vm_readv as usize;
 pub const PROCESS_VM_WRITEV: usize = general::__NR_process_vm_writev as usize;
+pub const SCHED_SETAFFINITY: usize = general::__NR_sched_setaffinity as usize;
 pub const SCHED_SETATTR: usize = general::__NR_sched_setattr as usize;
 pub const SCHED_GETATTR: usize = general::__NR_sched_getattr as usize;
 pub const RENAMEAT2: usize = general::__NR_renameat2 as usize;

@@ -93,3 +93,11 @@ fn a_hunt_for_races_that_analysed_nothing_is_no_success() {
     let run = shell(&Sandbox::new(), "$RELIVE hunt --races --time 100ms sleep 0.2");
     assert_eq!(run.status, Some(125), "{run:?}");
 }
+
+#[test(full)]
+fn runs_are_steered_to_the_other_order_of_a_race() {
+    let sandbox = with_guest("hunt/windows/orders.c");
+    for case in ["far", "many", "freed"] {
+        finds(&sandbox, &format!("./program {case}"), 134);
+    }
+}

@@ -74,6 +74,9 @@ pub(in crate::gate::schedule) fn at_call(progress: &Progress, context: &mut Cont
 /// Called before each system call of the program, and after it with its `result`.
 #[inline]
 pub(crate) fn at_syscall(thread: &Thread, number: usize, arguments: &[usize; 6], result: Option<isize>) {
+    if result.is_none() {
+        crate::gate::schedule::store_buffer::before_syscall(number);
+    }
     let saves_names = control::process_mode() == control::Mode::Replay && control::takes_snapshots();
     if !is_on() && !control::has_flag(flag::DEBUGGER) && !saves_names || thread.vfork.is_running() {
         return;

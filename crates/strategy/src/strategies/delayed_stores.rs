@@ -1,0 +1,68 @@
+//! Preempts threads just after a load has passed one of their stores, and lets the others run for a while.
+//!
+//! A thread finds such a place by single steps, which are slow. So it looks mostly where it has seldom looked, and the
+//! steps of a run grow only with its points.
+
+use super::Strategy;
+use crate::random::{self, Random};
+use crate::runnable::{Candidate, Runnable};
+use crate::{Decision, Probe, slice};
+
+/// The probes that a run may make at its start, and the occasions that pay for one more.
+const FIRST_PROBES: u64 = 300;
+const OCCASIONS_PER_PROBE: u64 = 16;
+/// The n-th occasion at a place is taken with the probability `EAGERNESS / (EAGERNESS + n)`.
+const EAGERNESS: u64 = 6;
+const PLACES: usize = 512;
+
+#[derive(Debug)]
+pub(crate) struct DelayedStores {
+    slice_doublings: u64,
+    points_per_yield: u64,
+    credit: u64,
+    occasions: [u16; PLACES],
+}
+
+impl DelayedStores {
+    pub(crate) fn new(random: &mut Random) -> Self {
+        Self {
+            slice_doublings: random.below(4),
+            points_per_yield: 4 << random.below(5),
+            credit: FIRST_PROBES * OCCASIONS_PER_PROBE,
+            occasions: [0; PLACES],
+        }
+    }
+}
+
+impl Strategy for DelayedStores {
+    fn choose(&mut self, _random: &mut Random, runnable: &dyn Runnable) -> Option<Candidate> {
+        runnable.highest_priority()
+    }
+
+    fn slice_length(&mut self, random: &mut Random) -> u64 {
+        slice::random_length(random, self.slice_doublings)
+    }
+
+    fn slice_ended(&mut self) {
+        // Short slices would make a long computation crawl.
+        if self.credit.is_multiple_of(64) {
+            self.slice_doublings += 1;
+        }
+    }
+
+    fn at_point(&mut self, random: &mut Random, point: u64) -> Decision {
+        if random.one_in(self.points_per_yield + point / 64) { Decision::Yield } else { Decision::Continue }
+    }
+
+    fn probe(&mut self, random: &mut Random, place: u64) -> Option<Probe> {
+        let occasions = &mut self.occasions[random::output(place) as usize % PLACES];
+        *occasions = occasions.saturating_add(1);
+        self.credit += 1;
+        if random.below(EAGERNESS + u64::from(*occasions)) >= EAGERNESS {
+            return None;
+        }
+        self.credit = self.credit.checked_sub(OCCASIONS_PER_PROBE)?;
+        let [stores, loads] = [3, 4].map(|doublings| 1 << random.below(doublings));
+        Some(Probe { passed_stores: random.below(stores), loads: 1 + random.below(2 * loads) })
+    }
+}
