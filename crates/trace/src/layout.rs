@@ -84,6 +84,8 @@ pub const EXACT_DEPENDENCIES_SINCE: u32 = 18;
 pub const MARKS_SINCE: u32 = 18;
 /// A self-contained rank stores the members of its communicators, and where each call's buffers lie.
 pub const MPI_BUFFERS_SINCE: u32 = 18;
+/// The first version in which `_Unwind_Backtrace` makes an anchor for each frame that it shows, and one at its end.
+pub const UNWINDER_ANCHORS_SINCE: u32 = 18;
 /// The versions that can be read: the released ones, and the current one. Version 16 added MPI logs, the library level
 /// and schedules. The `*_SINCE` constants describe the other changes.
 pub const READABLE: [u32; 4] = [14, 16, 17, FORMAT_VERSION];

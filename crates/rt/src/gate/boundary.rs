@@ -35,10 +35,13 @@ pub extern "C" fn enter_library() {
 pub extern "C" fn leave_library() {
     opaque::leave();
     outside::begin_run();
+    // The other ticks of `before_destructors` may come next.
+    schedule::unrepeatable_code_begins();
 }
 
 /// Runs before the destructors of each module of the program. The library leaves other lists of handlers in libc than a
 /// replay has, so the last module's `__cxa_finalize` may have made other ticks.
 pub extern "C" fn before_destructors() {
     runtime_stack::with(|| thread::current_if_known().map(schedule::anchor));
+    runtime_stack::with(schedule::unrepeatable_code_begins);
 }

@@ -211,7 +211,7 @@ pub(crate) fn recorded_event(thread: &Thread, kind: Kind) {
     if is_anchor(kind) && thread.serial.is_on() {
         thread.serial.anchor();
         if kind == Kind::ThreadExit {
-            recording::cancelled(thread);
+            recording::allow_preemption(thread);
         }
     }
 }
@@ -232,6 +232,29 @@ pub fn anchor(thread: &Thread) {
         before_call(thread);
     }
     completed_call(thread);
+}
+
+/// Called before code that makes other ticks in a replay. A recording does not preempt the thread for a while.
+pub fn unrepeatable_code_begins() {
+    if let Some(thread) = crate::state::thread::current_if_known().filter(|thread| thread.serial.is_on())
+        && !follows_schedule()
+    {
+        recording::skip_handler(thread, false);
+    }
+}
+
+/// Called when the unwinder returns to the program. It has called libc for each of the runtime's frames, whose number differs
+/// in a replay.
+pub fn unwinder_returns() {
+    let Some(thread) = crate::state::thread::current_if_known().filter(|thread| thread.serial.is_on()) else { return };
+    if control::format_is_at_least(relive_trace::layout::UNWINDER_ANCHORS_SINCE) {
+        thread.serial.anchor();
+        if follows_schedule() {
+            replaying::set_budget(&thread.serial);
+        } else {
+            recording::allow_preemption(thread);
+        }
+    }
 }
 
 /// Called when a signal handler of the program has returned. Its last instructions and those that it interrupted would

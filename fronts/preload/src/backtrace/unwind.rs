@@ -11,6 +11,7 @@ use crate::real::{Real, in_time};
 use crate::variadic::{Call, entry, steps};
 use core::ffi::{CStr, c_char, c_int, c_void};
 use relive_rt::gate::imposed;
+use relive_rt::gate::schedule;
 use relive_sys::image::real_symbol::{next_symbol, symbol_in};
 use relive_sys::interpose::trampoline::Frame;
 use relive_sys::trampoline;
@@ -59,6 +60,7 @@ unsafe extern "C" fn step(call: *mut Running) -> usize {
             call.frame.args[0] = see as *const () as usize;
             call.frame.args[1] = core::ptr::from_mut(call) as usize;
             call.state = state::SEEN;
+            schedule::unrepeatable_code_begins();
         }
         state::SEEN => {
             // SAFETY: the `Scan` was initialised in the previous step.
@@ -66,7 +68,10 @@ unsafe extern "C" fn step(call: *mut Running) -> usize {
             call.frame.args[0] = show as *const () as usize;
             call.state = state::SHOWN;
         }
-        _ => return 0,
+        _ => {
+            schedule::unwinder_returns();
+            return 0;
+        }
     }
     call.subject.real.address()
 }
@@ -108,12 +113,15 @@ unsafe extern "C" fn before_shown(frame: *mut Frame) -> usize {
         if !(*scan(call)).is_visible(pc, caller, hides_frames()) {
             return 0;
         }
+        schedule::unwinder_returns();
         (*frame).args[1] = call.own[ARGUMENT];
         call.own[FUNCTION]
     }
 }
 
 unsafe extern "C" fn after(frame: *mut Frame) -> usize {
+    schedule::unrepeatable_code_begins();
+
     // SAFETY: `frame` is the trampoline's live frame.
     unsafe { (*frame).result }
 }

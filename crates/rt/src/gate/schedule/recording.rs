@@ -65,7 +65,7 @@ pub(super) struct State {
     is_alone: Cell<bool>,
     /// Its next stop is a point.
     is_at_point: Cell<bool>,
-    /// It is in one of libc's own signal handlers, which a replay does not run.
+    /// It is in code that a replay does not run in the same way, such as one of libc's own signal handlers.
     is_unrepeatable: Cell<bool>,
     /// The number of ticks when such a handler started.
     handler_start: Cell<Option<u64>>,
@@ -324,8 +324,8 @@ pub(super) fn skip_handler(thread: &Thread, has_returned: bool) {
     }
 }
 
-/// Called when the thread's cancellation has been recorded. libc's handler, if it has acted on it, never returns.
-pub(super) fn cancelled(thread: &Thread) {
+/// Called at an anchor after unrepeatable code, such as libc's handler of a cancellation, which never returns.
+pub(super) fn allow_preemption(thread: &Thread) {
     thread.serial.recording.is_unrepeatable.set(false);
     thread.serial.recording.handler_start.set(None);
 }
