@@ -217,14 +217,14 @@ pub(super) unsafe fn each_span(call: &Call<'_>, buffer: &Buffer, visit: &mut dyn
             Amount::One => span(Peers::Implied, 0, 1, datatype),
             Amount::Count(count) => span(Peers::Implied, 0, call.count(count), datatype),
             Amount::PerRank(count) => {
-                span(Peers::Each(call.count(count) as u64), 0, call.count(count) * group.peers(), datatype)
+                span(Peers::Each(call.count(count) as u64), 0, call.count(count) * group.peers(), datatype);
             }
             Amount::PerNeighbor(count) => span(Peers::Implied, 0, call.count(count) * group.sources(), datatype),
             Amount::Own(counts) => {
-                span(Peers::Implied, 0, element(counts, group.ask(Helper::CommRank) as usize, is_large), datatype)
+                span(Peers::Implied, 0, element(counts, group.ask(Helper::CommRank) as usize, is_large), datatype);
             }
             Amount::Partitions(parts, count) => {
-                span(Peers::Implied, 0, i64::from(call.int(parts)) * call.word(count) as i64, datatype)
+                span(Peers::Implied, 0, i64::from(call.int(parts)) * call.word(count) as i64, datatype);
             }
             Amount::Varying(counts, offsets) | Amount::VaryingPerNeighbor(counts, offsets) => {
                 for peer in (0..peers()).filter(|&peer| element(counts, peer, is_large) > 0) {

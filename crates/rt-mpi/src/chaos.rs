@@ -136,10 +136,16 @@ pub(super) unsafe fn request(call: &Call<'_>, handles: &[usize]) -> Option<usize
     }
     may_delay();
     let library = call.library;
-    candidates(handles.len()).filter(|&index| handles[index] != library.request_null).find(|&index| {
-        let mut flag = 0i32;
-        // SAFETY: guaranteed by the caller.
-        unsafe { library.call(Helper::GetStatus, [handles[index], out(&mut flag), library.abi.status_ignore]) };
-        flag != 0
-    })
+    let is_fragile = |handle| {
+        library.query_ends_persistent_request() && crate::requests::change(handle, |it| it.is_persistent) != Some(false)
+    };
+    candidates(handles.len())
+        .filter(|&index| handles[index] != library.request_null)
+        .filter(|&index| !is_fragile(handles[index]))
+        .find(|&index| {
+            let mut flag = 0i32;
+            // SAFETY: guaranteed by the caller.
+            unsafe { library.call(Helper::GetStatus, [handles[index], out(&mut flag), library.abi.status_ignore]) };
+            flag != 0
+        })
 }

@@ -116,6 +116,12 @@ impl Library {
         self.functions.get(&name[..]).copied().unwrap_or(0)
     }
 
+    /// Whether `MPI_Request_get_status` may make a complete persistent request inactive. It does in MPICH 5, and the program's
+    /// own call would then get no status.
+    pub(super) fn query_ends_persistent_request(&self) -> bool {
+        self.family != Family::OpenMpi && self.function("Request_get_status_any", false) != 0
+    }
+
     pub(super) fn has(&self, helper: Helper) -> bool {
         self.helpers[helper as usize] != 0
     }

@@ -101,6 +101,11 @@ impl Pattern {
             |it: &Receive| it.pattern.communicator == self.communicator && it.pattern.accepts(found, library);
         for handle in requests::unresolved_before(posted, competes) {
             if let Some(mut taken) = requests::take(handle, u64::MAX) {
+                if taken.request.is_persistent && library.query_ends_persistent_request() {
+                    taken.put_back();
+                    continue;
+                }
+
                 // SAFETY: the table holds only requests that the program has not completed.
                 unsafe { log_outcome_if_known(library, handle, &mut taken.request) };
                 taken.put_back();

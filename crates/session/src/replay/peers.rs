@@ -95,6 +95,17 @@ impl<'a> Peers<'a> {
         self.fails_in_call() && run.shared.control().rank.hold.load(Acquire) == 0
     }
 
+    /// Whether this rank is in `MPI_Finalize`, which the rank that failed first never calls. Open MPI may have let that call
+    /// return in the recording, but only because the other rank had died.
+    fn finalizes_without_failed_rank(&self, turns: &[TurnSlot]) -> bool {
+        let finalizes = |slot: &TurnSlot| {
+            slot.state.load(Acquire) == turn::IN_MPI && function_name(slot.mpi_function.load(Relaxed)) == "MPI_Finalize"
+        };
+        !self.is_first()
+            && self.trace.failed_first().is_some_and(|(_, calls)| !calls.last.ends_with("inalize"))
+            && turns.iter().any(finalizes)
+    }
+
     /// Whether this rank may go on from its last MPI call.
     fn may_end(&self) -> bool {
         // Before a failing call, the other ranks may be waiting for something that the call does before it fails.
@@ -128,7 +139,7 @@ impl<'a> Peers<'a> {
         }
         let (turns, rank) = (run.shared.turns(), &run.shared.control().rank);
         let progress = records(turns);
-        let is_at_end = rank.reached_end.load(Acquire) != 0;
+        let is_at_end = rank.reached_end.load(Acquire) != 0 || self.finalizes_without_failed_rank(turns);
         let releases = is_at_end && rank.hold.load(Acquire) != 0 && self.may_end();
         if releases {
             rank.hold.store(0, Release);

@@ -2,6 +2,7 @@
 
 use relive_eventlog::file::{self, CHUNK_HEADER_BYTES, PAGE};
 use relive_timeline::export::{self, Format};
+use relive_timeline::messages::{Buffers, Messages, Order};
 use relive_timeline::source::{Process, Replay, Run, Thread};
 use relive_timeline::{Scales, Schedule, Timeline, critical_path, locks, page};
 
@@ -46,6 +47,19 @@ pub(crate) fn check(timeline: &Timeline) {
     page::write(timeline, &schedule, None, "", &mut std::io::sink()).unwrap();
 }
 
+/// Orders the MPI steps, and follows some bytes of each receive to their senders.
+fn follow(messages: &Messages, buffers: &[Buffers]) {
+    let _ = Order::of(messages, 0);
+    for origin in messages.origins(|_| true) {
+        let own = &buffers[messages.calls[origin.call].rank as usize];
+        for narrowed in [0, 9, 100].into_iter().filter_map(|address| messages.narrowed(&origin, own, address)) {
+            for source in &narrowed.sources {
+                let _ = messages.sent_address(&narrowed, source, |rank| buffers.get(rank as usize));
+            }
+        }
+    }
+}
+
 /// Takes `input` as the records of two threads in each of two ranks, separated by pairs of 0xFF.
 pub(crate) fn event_log(mut input: &[u8]) {
     let streams = [(); 4].map(|()| {
@@ -53,8 +67,15 @@ pub(crate) fn event_log(mut input: &[u8]) {
         input = rest.get(2..).unwrap_or_default();
         stream
     });
-    let replays = (0..).zip(streams.chunks(2)).map(|(rank, streams)| replay(streams, Some(rank))).collect();
-    if let Ok(timeline) = Timeline::build(Run { replays, ranks: 2, ..Run::default() }) {
+    let replays =
+        || -> Vec<Replay> { (0..).zip(streams.chunks(2)).map(|(rank, streams)| replay(streams, Some(rank))).collect() };
+    let buffers: Result<Vec<_>, _> = replays().iter().map(|replay| Buffers::read(&replay.log)).collect();
+    if let (Ok(messages), Ok(buffers)) =
+        (Messages::build(Run { replays: replays(), ranks: 2, ..Run::default() }), buffers)
+    {
+        follow(&messages, &buffers);
+    }
+    if let Ok(timeline) = Timeline::build(Run { replays: replays(), ranks: 2, ..Run::default() }) {
         check(&timeline);
     }
 }

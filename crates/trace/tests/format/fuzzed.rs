@@ -86,6 +86,10 @@ pub(crate) fn job(input: &[u8]) {
 
 /// An MPI log: rejected, or its entries survive a round trip, and its plan has the same head and entries.
 pub(crate) fn mpi_log(input: &[u8]) {
+    let mut rest = input;
+    let uses = std::iter::from_fn(|| mpi::files::Use::take(&mut rest));
+    assert!(input.starts_with(&uses.flat_map(|it| [&it.head(), it.path].concat()).collect::<Vec<u8>>()));
+
     let Ok(log) = Log::parse(0, input.to_vec()) else { return };
     let entries: Vec<_> = log.entries().collect();
     let again =

@@ -57,8 +57,9 @@ fn a_match_across_a_barrier_is_found_in_the_right_rank(mpi: Mpi) {
 
 fn the_decisive_match_and_completion_are_named(mpi: Mpi) {
     let site = mpi.site_with("mpi/crooked_barrier.c");
-    let choice = &found(&site, "relive hunt --why --json -n 200 --seed 1 -o T -- $MPIRUN -n 3 ./guest")["failure"]["why"]
-        ["choice"];
+    let hunted = site.run("relive hunt --why --json -n 200 --seed 1 -o T -- $MPIRUN -n 3 ./guest").expect_code(FOUND);
+    expect_message(&hunted, &["one match decides the failure"]);
+    let choice = &serde_json::from_str::<Value>(&hunted.text()).unwrap()["failure"]["why"]["choice"];
     for (call, rank, text) in [
         (&choice["call"], 1, "MPI_Irecv("),
         (&choice["failing"]["send"], 2, "MPI_Send("),

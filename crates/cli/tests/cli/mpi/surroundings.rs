@@ -8,7 +8,7 @@ fn a_file_of_the_recording_is_named_and_the_advice_works(mpi: Mpi) {
     site.run("relive record -o T -- $MPIRUN -n 2 ./guest && echo precious >run.log && cp run.log copy").expect_code(0);
     let diverged = site.run("relive replay --rank 0 T").expect_code(125);
     expect_message(&diverged, &["/run.log was created by the recording"]);
-    assert!(!diverged.stderr.contains("race"), "{}", diverged.stderr);
+    assert!(!diverged.stderr.contains("data race"), "{}", diverged.stderr);
     site.run("cmp copy run.log.1").expect_code(0);
     let advice = diverged.stderr.lines().find_map(|line| line.split_once("to move the new files away: ")).unwrap().1;
     let replayed = site.run(&format!("{advice}; relive replay --repeat 2 T && ls run.log")).expect_code(0);

@@ -236,7 +236,7 @@ impl Job {
         let Some(matches) = &mut self.matches else { return };
         match part {
             Part::Send { channel, .. } | Part::Receive { channel, .. } => {
-                matches.start_message(part, side, self.channels[channel as usize].ranks, tag)
+                matches.start_message(part, side, self.channels[channel as usize].ranks, tag);
             }
             Part::Collective(index) => {
                 let Collective { communicator, arrivals } = &self.collectives[index as usize];
