@@ -18,7 +18,10 @@ use relive_trace::control::debugger::store_buffer::Access;
 fn pending(past: &mut Past<'_>, at: Moment, slot: Slot) -> Result<Vec<Access>, EngineError> {
     past.inspector.go_to(at)?;
     let buffers = past.inspector.store_buffers()?;
-    let stores = buffers.iter().filter(|buffer| buffer.is_pending != 0).flat_map(|buffer| buffer.stores());
+    let stores = buffers
+        .iter()
+        .filter(|buffer| buffer.is_pending != 0)
+        .flat_map(relive_trace::control::debugger::store_buffer::Buffer::stores);
     Ok(stores.filter(|store| store.overlaps(slot.start, slot.size)).copied().collect())
 }
 

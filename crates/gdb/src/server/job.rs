@@ -83,6 +83,9 @@ impl JobServer<'_> {
     ///
     /// # Errors
     /// [`DebugError`] if gdb or one of the first ranks could not be started.
+    ///
+    /// # Panics
+    /// If a rank runs before its trace has been opened, which would be a bug.
     pub fn serve_gdb(&self, debugger: &Debugger<'_>, commands: File) -> Result<Outcome, DebugError> {
         let blocked = BlockedSignals::new()?;
         let folder = private_folder::temporary("relive-gdb-")?;

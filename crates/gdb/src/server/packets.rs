@@ -12,6 +12,7 @@ pub(super) const ERROR: &[u8] = b"E01";
 
 /// What a client's requests have shown about it.
 #[derive(Clone, Copy, Debug, Default)]
+#[expect(clippy::struct_excessive_bools, reason = "each is a separate ability of the client")]
 pub(super) struct Client {
     /// It has read the target description. A gdb without XML expects the registers of a processor without AVX.
     pub(super) has_description: bool,

@@ -124,7 +124,9 @@ impl Chaos {
             (Steering::Delay { passing, .. }, _) => (strategy::DELAYED_ACCESS, passing),
             (Steering::RaceOrder, _) => (strategy::RACE_ORDER, 0),
             // It switches at random too, so it finds most of what the runs that it replaces would find.
-            (_, (strategy::UNIFORM, _)) if seed % 32 != 0 => (strategy::DELAYED_STORES, (seed % 32 != 16).into()),
+            (_, (strategy::UNIFORM, _)) if !seed.is_multiple_of(32) => {
+                (strategy::DELAYED_STORES, (seed % 32 != 16).into())
+            }
             // Without known races the strategy has only libc's unlocked state, so it needs fewer runs.
             (_, (strategy::ACCESSES, _)) if self.plan.accesses.is_empty() && seed % 32 != 2 => {
                 (strategy::FEW_OBJECTS, 0)

@@ -20,6 +20,8 @@ pub(crate) struct DelayedStores {
     slice_doublings: u64,
     points_per_yield: u64,
     credit: u64,
+    /// The occasions that pass without a switch. The others need time to act on what they cannot see yet.
+    calm: u64,
     occasions: [u16; PLACES],
 }
 
@@ -29,6 +31,7 @@ impl DelayedStores {
             slice_doublings: random.below(4),
             points_per_yield: 4 << random.below(5),
             credit: FIRST_PROBES * OCCASIONS_PER_PROBE,
+            calm: 0,
             occasions: [0; PLACES],
         }
     }
@@ -51,17 +54,27 @@ impl Strategy for DelayedStores {
     }
 
     fn at_point(&mut self, random: &mut Random, point: u64) -> Decision {
-        if random.one_in(self.points_per_yield + point / 64) { Decision::Yield } else { Decision::Continue }
+        if self.calm == 0 && random.one_in(self.points_per_yield + point / 64) {
+            Decision::Yield
+        } else {
+            Decision::Continue
+        }
     }
 
     fn probe(&mut self, random: &mut Random, place: u64) -> Option<Probe> {
+        self.credit += 1;
+        if self.calm > 0 {
+            self.calm -= 1;
+            return None;
+        }
         let occasions = &mut self.occasions[random::output(place) as usize % PLACES];
         *occasions = occasions.saturating_add(1);
-        self.credit += 1;
+
         if random.below(EAGERNESS + u64::from(*occasions)) >= EAGERNESS {
             return None;
         }
         self.credit = self.credit.checked_sub(OCCASIONS_PER_PROBE)?;
+        self.calm = (1 << random.below(7)) - 1;
         let [stores, loads] = [3, 4].map(|doublings| 1 << random.below(doublings));
         Some(Probe { passed_stores: random.below(stores), loads: 1 + random.below(2 * loads) })
     }

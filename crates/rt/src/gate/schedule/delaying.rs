@@ -18,8 +18,8 @@ use relive_trace::script::{Preemption, Window};
 /// A probe makes this many steps to find a store, and as many after it. Unoptimised code needs most of them.
 const STEPS_MAX: u64 = 250;
 /// A store is a point until its visits add up to this. One with a rival counts as [`RIVAL_WEIGHT`].
-const VISITS_MAX: u8 = 64;
-const RIVAL_WEIGHT: u8 = 16;
+const VISITS_MAX: u8 = 128;
+const RIVAL_WEIGHT: u8 = 2;
 
 static VISITS: [AtomicU8; 1 << 16] = [const { AtomicU8::new(0) }; 1 << 16];
 
