@@ -50,3 +50,20 @@ jobs:
           name: stress-failures
           path: target/tmp/stress-failures
           retention-days: 14
+
+  hunt:
+    strategy:
+      fail-fast: false
+      matrix:
+        shard: [0, 1]
+    runs-on: ubuntu-latest
+    timeout-minutes: 30
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - run: cc -O2 -g -pthread -DFIXED -o deque guests/hunt/fences/deque.c
+      - uses: ./.github/actions/hunt
+        with:
+          command: ./deque 3000
+          time: 2m

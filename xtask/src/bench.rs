@@ -126,8 +126,7 @@ pub(crate) fn run(args: &[String]) -> Result<(), Box<dyn Error>> {
         Subject::Segments => return segments::run(&paths, &options, &machine, &run::root().join("bench")),
         Subject::Library => return library::run(&paths, &options, &machine, &folder, &target),
         Subject::Mpi => return mpi::run(&paths, &options, &machine, &folder),
-        Subject::Racy => return publish(&folder, "racy.md", &races::racy::measure(&paths, &options, &about, &target)?),
-        Subject::Races => return races::run(&paths, &options, machine, &folder, &target),
+        Subject::Races => return publish(&folder, "races.md", &races::measure(&paths, &options, &about, &target)?),
     }
     let mut measured = report::Report::new(machine, &options);
     for &threads in &options.threads {

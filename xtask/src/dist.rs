@@ -30,7 +30,7 @@ const DEB_TOOLS: &[(&str, &str)] = &[("dpkg-deb", "dpkg"), ("dpkg-shlibdeps", "d
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Error {
     /// The command line is wrong.
-    #[error("dist: the only arguments are --tarball (build no .deb) and --check (also install and try the packages)")]
+    #[error("dist: the only arguments are --oldest-glibc, and one of --tarball and --check; see `cargo xtask`")]
     Usage,
     /// A program is not installed.
     #[error("dist needs `{tool}`: install the package {package}")]
@@ -74,35 +74,69 @@ pub(crate) enum Goal {
 
 /// Runs `cargo xtask dist` with these arguments.
 pub(crate) fn command(args: &[String]) -> Result {
-    match args.iter().map(String::as_str).collect::<Vec<_>>()[..] {
-        [] => run(Goal::Packages),
-        ["--tarball"] => run(Goal::Tarball),
-        ["--check"] => run(Goal::CheckedPackages),
+    let (oldest, others): (Vec<&str>, Vec<&str>) =
+        args.iter().map(String::as_str).partition(|&arg| arg == "--oldest-glibc");
+    let glibc = if oldest.is_empty() { Glibc::System } else { Glibc::Oldest };
+    match others[..] {
+        [] => run(Goal::Packages, glibc),
+        ["--tarball"] => run(Goal::Tarball, glibc),
+        ["--check"] => run(Goal::CheckedPackages, glibc),
         _ => Err(Error::Usage),
     }
 }
 
+/// The glibc against which relive is built.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Glibc {
+    /// That of this machine.
+    System,
+    /// 2.34, so that the binary runs wherever relive is supported.
+    Oldest,
+}
+
+/// Builds the release binary, and returns its path.
+fn build(glibc: Glibc, target: &Path) -> Result<PathBuf> {
+    let mut cargo = run::cargo(&["build", "--release", "--locked", "--package", "relive"]);
+    let mut folder = target.to_owned();
+    if glibc == Glibc::Oldest {
+        let compiler = crate::distros::oldest_compiler(target)?;
+        folder.push("oldest-glibc");
+        cargo.env("CC", &compiler).env("CARGO_TARGET_X86_64_UNKNOWN_LINUX_GNU_LINKER", &compiler);
+    }
+    run::step(cargo.arg("--target-dir").arg(&folder))?;
+    Ok(folder.join("release/relive"))
+}
+
+/// Writes `SHA256SUMS` for the files in `folder`.
+fn write_checksums(folder: &Path) -> Result {
+    write(
+        &folder.join("SHA256SUMS"),
+        output_of(Command::new("sha256sum").args(files_under(folder)?).current_dir(folder))?,
+    )
+}
+
 /// Builds relive and packages it. Replaces everything in `target/dist`.
-pub(crate) fn run(goal: Goal) -> Result {
+pub(crate) fn run(goal: Goal, glibc: Glibc) -> Result {
     require(TARBALL_TOOLS)?;
     if goal != Goal::Tarball {
         require(DEB_TOOLS)?;
     }
     let metadata = metadata()?;
     let notices = notices::text(&metadata)?;
-    run::step(&mut run::cargo(&["build", "--release", "--locked", "--package", "relive"]))?;
+
     let target = metadata.target_directory.as_std_path();
-    // All crates have the workspace's version.
-    let contents = Contents { binary: target.join("release/relive"), version: env!("CARGO_PKG_VERSION"), notices };
+    // relive and xtask both have the workspace's version.
+    let contents = Contents { binary: build(glibc, target)?, version: env!("CARGO_PKG_VERSION"), notices };
     let folder = target.join("dist");
     recreate(&folder)?;
     let tarball = tarball(&contents, &folder)?;
     announce(&tarball)?;
     if goal == Goal::Tarball {
-        return Ok(());
+        return write_checksums(&folder);
     }
     let deb = deb::build(&contents, &folder)?;
     announce(&deb)?;
+    write_checksums(&folder)?;
     if goal == Goal::CheckedPackages {
         check::run(&tarball, &deb, &folder.join("check"))?;
     }

@@ -191,6 +191,13 @@ impl Downloads {
     }
 }
 
+/// Fetches the oldest supported glibc, and returns a C compiler whose programs need no newer one.
+pub(crate) fn oldest_compiler(target: &Path) -> Outcome<PathBuf> {
+    let folder = folder_of(target, Platform::Glibc234);
+    sysroot::fetch(&folder)?;
+    Ok(sysroot::compilers(&folder).join(sysroot::PORTABLE))
+}
+
 fn folder_of(target: &Path, platform: Platform) -> PathBuf {
     target.join("distros").join(platform.name())
 }

@@ -10,6 +10,7 @@ mod options;
 mod parallel;
 mod report;
 mod step;
+mod summary;
 mod update;
 mod workload;
 
@@ -34,7 +35,9 @@ pub(crate) fn command(args: &[String]) -> Outcome {
     }
     let options = Options::parse(args);
     let options = options.ok_or_else(|| Failure::Other(format!("field: wrong arguments\n{}", USAGE.trim_end())))?;
-    let workloads = workload::select(&options.names)?;
+    let is_summary = options.task == Task::Summary && options.names.is_empty();
+    let names = if is_summary { summary::WORKLOADS.map(String::from).to_vec() } else { options.names.clone() };
+    let workloads = workload::select(&names)?;
     let target = run::target_folder()?;
     let folder = target.join("field");
     if options.prints_commands {
@@ -52,6 +55,7 @@ pub(crate) fn command(args: &[String]) -> Outcome {
                 let plan = costs::Plan { folder, relive, baseline, runs: options.runs.unwrap_or(1) };
                 (COSTS_REPORT, costs::measure_all(&workloads, &options.sizes(), &plan)?)
             }
+            Task::Summary => return summary::run(&workloads, &options, &relive, &folder),
             Task::Update => return update_report(&try_all(&workloads, &relive, &folder)?),
             Task::Test => {
                 let page = report::page(&Machine::describe(), &try_all(&workloads, &relive, &folder)?);

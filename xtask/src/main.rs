@@ -35,7 +35,7 @@ usage: cargo xtask COMMAND
            setup --bench also what benchmarks compare with (xtask/packages_bench.txt)
   tidy     only check the project's own rules
   dist     build a .deb and a tarball under target/dist; dist --tarball builds only the tarball;
-           dist --check also installs and tries both, and `cargo install --git`
+           dist --check also installs and tries both, and `cargo install`; --oldest-glibc builds against glibc 2.34
   distros  run the tests on glibc 2.34, Debian 13 and Debian unstable; distros --help says more
   released replay traces and packs that the earlier releases record; run it before a change of the trace format
   field    try relive on real software, and write bench/field.md; field --costs measures what

@@ -69,12 +69,13 @@ fn rest(tally: &mut Tally) -> Result<(), Box<dyn Error>> {
     let downloads = distros::start_quick()?;
     stage("rustfmt and clippy", lints::rust)?;
     stage("ruff and mypy", lints::python)?;
+    stage("actionlint and shellcheck", lints::workflows)?;
     stage("eslint and tsc", setup::web::check)?;
     stage("dependencies", || lints::dependencies(tally))?;
     stage("cargo package", || libraries::check(if setup::is_long() { Depth::Compiled } else { Depth::Archives }))?;
     if setup::is_long() {
         // No other test needs a release build: the code that runs inside programs is optimised in every profile.
-        stage("release build and installation", || dist::run(dist::Goal::CheckedPackages))?;
+        stage("release build and installation", || dist::run(dist::Goal::CheckedPackages, dist::Glibc::System))?;
         stage("builds of earlier releases", released::build_all)?;
         stage("interleavings", || tally.run(&mut interleavings()))?;
     }

@@ -12,6 +12,8 @@ mod sources;
 mod timeouts;
 mod words;
 
+pub(crate) use documents::WORKFLOWS;
+
 use crate::run::{self, Failure, Outcome};
 use std::path::{Path, PathBuf};
 
@@ -89,7 +91,7 @@ fn check() -> Outcome<Findings> {
             documents::check_known_failures(name, &run::read(&path)?, &mut findings);
         }
     }
-    for workflow in documents::WORKFLOWS {
+    for workflow in WORKFLOWS {
         documents::check_workflow(workflow, &run::read(&root.join(workflow))?, &mut findings);
     }
     documents::check_map(&run::read(&root.join("ARCHITECTURE.md"))?, &crate_folders(&metadata, root), &mut findings);

@@ -40,8 +40,7 @@ pub(super) struct Measured {
     replay: Option<Estimate>,
     /// The size of the trace.
     trace_bytes: u64,
-    /// The error of the last failed run.
-    failure: Option<String>,
+
     /// The number of failed runs.
     failed: usize,
 }
@@ -139,7 +138,7 @@ fn one(paths: &Paths, case: &Case, options: &Options) -> Measured {
             }
             round.replayed
         });
-        failures.extend(counted.err());
+        failures.extend(counted.inspect_err(|error| eprintln!("{error}")).err());
     }
     Measured {
         name: case.name,
@@ -149,7 +148,7 @@ fn one(paths: &Paths, case: &Case, options: &Options) -> Measured {
         written: estimate(&written),
         replay: estimate(&replayed),
         trace_bytes,
-        failure: failures.last().map(|what| super::report::without_folders(what)),
+
         failed: failures.len(),
     }
 }
@@ -212,7 +211,8 @@ fn folder_bytes(folder: &Path) -> u64 {
 /// Formats the results as a Markdown table.
 pub(super) fn markdown(measured: &[Measured], machine: &str) -> String {
     let mut text = format!(
-        "# What recording the environment costs\n\n{machine}\n\nMedians of paired ratios with their intervals.\n\n\
+        "# What recording the environment costs\n\n{machine}\n\nPrograms are recorded at the sync level. Cells are \
+         medians of paired ratios, with their intervals.\n\n\
          | program | native | recorded | native and one write of the trace's size | replayed | trace |\n|---|---|---|---|---|---|\n"
     );
     let show = |estimate: &Option<Estimate>| match estimate {
@@ -226,8 +226,12 @@ pub(super) fn markdown(measured: &[Measured], machine: &str) -> String {
         let _ = writeln!(text, "| {} | {native} | {record} | {written} | {replay} | {trace:.1} MiB |", row.name);
     }
     for row in measured {
-        if let Some(failure) = &row.failure {
-            let _ = writeln!(text, "\n{}, failed runs (excluded): {}; last error: {failure}", row.name, row.failed);
+        if row.failed > 0 {
+            let _ = writeln!(
+                text,
+                "\n{}: the recording failed or the replay diverged in {} of the rounds.",
+                row.name, row.failed
+            );
         }
     }
     text

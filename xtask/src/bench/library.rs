@@ -1,7 +1,7 @@
 //! `cargo xtask bench --library`: what relive-sync and relive-rpc cost when not recording, recording and replaying.
 //!
 //! The programs are the examples of the two crates, in a release build. A measurement that fails is reported and does
-//! not stop the others. A target that is missed is shown in the table and is no failure.
+//! not stop the others.
 
 mod models;
 mod recorded;
@@ -19,15 +19,6 @@ use table::Row;
 
 /// The parts that `--only` can select.
 pub(super) const PARTS: [&str; 8] = ["locks", "layers", "gauss", "divide", "search", "iteration", "master", "strassen"];
-
-/// Targets, as ratios to the time without relive.
-const NOT_RECORDING_MAX: f64 = 1.05;
-const GAUSS_RECORD_MAX: f64 = 1.01;
-const GAUSS_REPLAY_MAX: f64 = 1.05;
-/// The target for the size of an access or a request in a trace.
-const BYTES_MAX: f64 = 4.0;
-/// What the checksums may add to a request.
-const CHECKSUM_BYTES: f64 = 2.0;
 
 /// What every measurement needs.
 struct Bench<'a> {
@@ -107,18 +98,18 @@ fn not_recording(program: &Program, figure: &str) -> Result<Row, String> {
         plain.push(measure::field(&printed, "plain_ns")? * 1e-9);
         relive.push(measure::field(&printed, "relive_ns")? * 1e-9);
     }
-    Ok(Row::ratio(program, figure, &relive, &plain, NOT_RECORDING_MAX))
+    Ok(Row::ratio(program, figure, &relive, &plain))
 }
 
 fn gauss(bench: &Bench, rows: &mut Vec<Row>) -> Result<(), String> {
     let size = if bench.options.small { "400" } else { "2000" };
     let program = Program::new(bench, "gauss", &[size, "2"]);
-    // A target of 1 % needs a narrower interval than the others.
+    // An overhead of about 1 % needs a narrower interval than the others.
     let rounds = program.rounds(2 * bench.options.runs, Replays::Every, "bytes_per_access")?;
     rows.extend([
-        Row::ratio(&program, "recording / plain", &rounds.record_seconds, &rounds.plain_seconds, GAUSS_RECORD_MAX),
-        Row::ratio(&program, "replay / plain", &rounds.replay_seconds, &rounds.plain_seconds, GAUSS_REPLAY_MAX),
-        Row::size(&program, "bytes per access", rounds.bytes, BYTES_MAX),
+        Row::ratio(&program, "recording / plain", &rounds.record_seconds, &rounds.plain_seconds),
+        Row::ratio(&program, "replay / plain", &rounds.replay_seconds, &rounds.plain_seconds),
+        Row::size(&program, "bytes per access", rounds.bytes),
     ]);
     Ok(())
 }

@@ -19,7 +19,7 @@ pub(crate) struct Machine {
     pub(crate) kernel: String,
     /// The versions of the C library and the compilers.
     pub(crate) tools: String,
-    /// The Git revision, followed by `+` if there are uncommitted changes.
+    /// The Git revision, followed by `+` if there are uncommitted changes outside `bench`.
     pub(crate) revision: String,
     /// The load average before the first measurement, which should be close to zero.
     pub(crate) load: String,
@@ -53,7 +53,7 @@ impl Machine {
 
 fn revision() -> Option<String> {
     let revision = printed("git", &["rev-parse", "--short=12", "HEAD"])?;
-    let changed = printed("git", &["status", "--porcelain", "--untracked-files=no"])?;
+    let changed = printed("git", &["status", "--porcelain", "--untracked-files=no", "--", ":!bench"])?;
     Some(if changed.is_empty() { revision } else { format!("{revision}+") })
 }
 

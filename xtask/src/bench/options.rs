@@ -7,7 +7,7 @@ use std::path::PathBuf;
 pub(super) const USAGE: &str = "\
 usage: cargo xtask bench [--quick] [--small] [--threads 2,4] [--runs N] [--only NAME]
                          [--relive PATH]
-                         [--debugger | --environment | --library | --mpi | --races | --racy | --segments
+                         [--debugger | --environment | --library | --mpi | --races  | --segments
                           | --atomics | --hunt | --long | --search | --serial | --timeline]
 
   --quick       3 runs, 2 threads: a rough estimate with unreliable intervals
@@ -29,15 +29,12 @@ usage: cargo xtask bench [--quick] [--small] [--threads 2,4] [--runs N] [--only 
   --hunt        measure only relive hunt and relive why, once; --only takes rates, why or guests
   --search      measure only relive replay --search, on --runs recordings of each program; --only takes guests, length or real
   --timeline    measure only the event log, the exports, the page and the predictions of critical-path
-  --races       compare only the race detector's overhead and findings with other tools:
-                2 threads unless --threads says otherwise; cargo xtask setup --bench installs them
-  --racy        compare only the race detector with ThreadSanitizer on race-free, racy and lock-free programs: 6 runs
+  --races       compare only the race detector's costs and findings with other tools: 2 threads, 6 runs
   --segments    count only what a segment-based race detector would store and compare:
                 small sizes, once each, written to bench/
 
-A full run (45 minutes; --races 30 to 70; --racy 20; --mpi 5; --library 8; --serial 15; --debugger 9; --timeline 6; --long 6)
-is written to bench/. Any other run goes to bench/ in the target directory, where so-far.md also shows the results of a
-run in progress.
+A run of a whole benchmark with at least 3 rounds is written to bench/. Any other run goes to bench/ in the target
+directory. Each benchmark takes between 1 and 45 minutes.
 ";
 
 const RUNS: usize = 10;
@@ -58,8 +55,7 @@ pub(super) enum Subject {
     Mpi,
     /// The race detector.
     Races,
-    /// The race detector, on programs with races.
-    Racy,
+
     /// The storage that a segment-based race detector would need.
     Segments,
     /// `relive hunt` and `relive why`.
@@ -83,7 +79,7 @@ impl Subject {
     fn runs(self) -> usize {
         match self {
             Self::Long => RUNS_QUICK,
-            Self::Mpi | Self::Racy => RUNS_FEWEST,
+            Self::Mpi | Self::Races => RUNS_FEWEST,
             _ => RUNS,
         }
     }
@@ -137,8 +133,8 @@ impl Options {
                 "--library" => options.subject = Subject::Library,
                 "--mpi" => options.subject = Subject::Mpi,
                 "--relive" => options.relive = Some(value()?.into()),
-                "--races" => options.subject = Subject::Races,
-                "--racy" => options.subject = Subject::Racy,
+                "--races" | "--racy" => options.subject = Subject::Races,
+
                 "--segments" => options.subject = Subject::Segments,
                 "--timeline" => options.subject = Subject::Timeline,
                 "--atomics" => options.subject = Subject::Atomics,
@@ -171,7 +167,7 @@ impl Options {
 
     /// Whether this is a full run, whose figures may be stored in the repository.
     pub(super) fn is_full_run(&self) -> bool {
-        !self.quick && !self.small && self.only.is_none() && self.relive.is_none() && self.runs >= self.subject.runs()
+        !self.quick && !self.small && self.only.is_none() && self.relive.is_none() && self.runs >= RUNS_QUICK
     }
 }
 
@@ -181,8 +177,8 @@ fn number(name: &str, text: &str) -> Result<usize, String> {
 
 fn known(name: &str, subject: Subject) -> Result<(), String> {
     let names: Vec<&str> = match subject {
-        Subject::Races | Subject::Segments => races::names().collect(),
-        Subject::Racy => races::racy::programs().map(|program| program.name).collect(),
+        Subject::Segments => races::names().collect(),
+        Subject::Races => races::programs().map(|program| program.name).collect(),
         Subject::Library => library::PARTS.to_vec(),
         Subject::Long => long::PARTS.to_vec(),
         Subject::Hunt => hunt::PARTS.to_vec(),
@@ -214,11 +210,11 @@ mod tests {
     }
 
     #[test]
-    fn only_default_settings_count_as_a_full_run() {
+    fn only_a_whole_benchmark_counts_as_a_full_run() {
         assert!(parse("").expect("valid").is_full_run());
         assert!(parse("--runs 12").expect("valid").is_full_run());
         assert!(parse("--mpi").expect("valid").is_full_run());
-        for part in ["--quick", "--small", "--runs 9", "--only fft", "--relive old", "--mpi --runs 5"] {
+        for part in ["--quick", "--small", "--runs 2", "--only fft", "--relive old"] {
             assert!(!parse(part).expect("valid").is_full_run(), "{part}");
         }
     }

@@ -35,8 +35,8 @@ struct Round {
     replayed: Sample,
 }
 
-/// Returns the command of the part `name`, and the project's target for its recording.
-fn case(paths: &Paths, name: &str, small: bool) -> (Vec<String>, &'static str) {
+/// Returns the command of the part `name`.
+fn case(paths: &Paths, name: &str, small: bool) -> Vec<String> {
     let (root, scratch) = (crate::run::root(), paths.scratch.display().to_string());
     let path = |relative: &str| root.join(relative).display().to_string();
     let (program, text) = (paths.programs.join(name).display().to_string(), format!("{scratch}/text"));
@@ -44,18 +44,16 @@ fn case(paths: &Paths, name: &str, small: bool) -> (Vec<String>, &'static str) {
     let words = |words: &[&str]| words.iter().map(|&word| word.to_owned()).collect::<Vec<_>>();
     let kernel = || words(&[&program, "-t", "2", "-s"][..3 + usize::from(small)]);
     match name {
-        "water_nsq" => (kernel(), "4"),
-        "lockmicro" => (words(&[&program, "-t", "2", "-m", "1024", "-n", &size(10_000_000)]), "4"),
-        "pigz" => (words(&["pigz", "-k", "-f", "-p2", &text]), "3"),
-        "python" => (words(&["/usr/bin/python3", &path("guests/serial/threads.py"), &size(2_000_000)]), "8"),
-        "java" => (words(&["java", "-cp", &scratch, "Threads", &size(5_000_000)]), "20"),
-        "gcc" => (words(&["gcc", "-O2", "-c", &path("workloads/lu.c"), "-o", &format!("{scratch}/o")]), "1.2"),
-        "find" => (words(&["find", "/usr", "-name", "nothing"]), "1.2"),
-        "fft_static" | "raytrace_static" => (kernel(), "1.3 of CPU time"),
-        "go_garbage" => (words(&[&program, "garbage", &size(2_000)]), "3 of CPU time"),
-        "go_http" => (words(&[&program, "http", &size(20_000)]), "4 of CPU time"),
-        "start_static" => (words(&["busybox", "true"]), "30 ms"),
-        _ => (kernel(), "2.4"),
+        "lockmicro" => words(&[&program, "-t", "2", "-m", "1024", "-n", &size(10_000_000)]),
+        "pigz" => words(&["pigz", "-k", "-f", "-p2", &text]),
+        "python" => words(&["/usr/bin/python3", &path("guests/serial/threads.py"), &size(2_000_000)]),
+        "java" => words(&["java", "-cp", &scratch, "Threads", &size(5_000_000)]),
+        "gcc" => words(&["gcc", "-O2", "-c", &path("workloads/lu.c"), "-o", &format!("{scratch}/o")]),
+        "find" => words(&["find", "/usr", "-name", "nothing"]),
+        "go_garbage" => words(&[&program, "garbage", &size(2_000)]),
+        "go_http" => words(&[&program, "http", &size(20_000)]),
+        "start_static" => words(&["busybox", "true"]),
+        _ => kernel(),
     }
 }
 
@@ -85,7 +83,7 @@ pub(super) fn measure(paths: &Paths, options: &Options, about: &str) -> Result<S
     std::fs::write(paths.scratch.join("text"), text)?;
     let mut report = format!(
         "# What the serial level costs\n\n{about}\n\nMedians of paired ratios to the native run, with their intervals.\n\n\
-         | program | native | recorded | target | recorded, CPU time | replayed |\n|---|---|---|---|---|---|\n"
+         | program | native | recorded | recorded, CPU time | replayed |\n|---|---|---|---|---|\n"
     );
     for &name in PARTS.iter().filter(|&name| options.only.as_ref().is_none_or(|only| only == name)) {
         eprintln!("{name}");
@@ -95,7 +93,7 @@ pub(super) fn measure(paths: &Paths, options: &Options, about: &str) -> Result<S
 }
 
 fn row(paths: &Paths, name: &str, options: &Options) -> Result<String, String> {
-    let (command, target) = case(paths, name, options.small);
+    let command = case(paths, name, options.small);
     let rounds = (0..options.runs).map(|number| round(paths, &command, number % 2 == 0));
     let rounds = rounds.collect::<Result<Vec<_>, _>>()?;
     let all = |value: fn(&Round) -> f64| rounds.iter().map(value).collect::<Vec<_>>();
@@ -105,12 +103,9 @@ fn row(paths: &Paths, name: &str, options: &Options) -> Result<String, String> {
         |it| it.recorded.cpu / it.native.cpu,
         |it| it.replayed.wall / it.native.wall,
     ];
-    for (column, ratio) in ratios.into_iter().enumerate() {
+    for ratio in ratios {
         let estimate = estimate(&all(ratio)).ok_or("no round was measured")?;
         let _ = write!(row, " {:.2} [{:.2}, {:.2}] |", estimate.median, estimate.low, estimate.high);
-        if column == 0 {
-            let _ = write!(row, " {target} |");
-        }
     }
     Ok(row + "\n")
 }

@@ -9,12 +9,12 @@ const ALPHA: f64 = 0.05;
 
 /// A median of paired ratios or differences, with its confidence interval.
 #[derive(Clone, Copy, Debug, PartialEq, serde::Serialize)]
-pub(super) struct Estimate {
+pub(crate) struct Estimate {
     /// The median.
-    pub(super) median: f64,
+    pub(crate) median: f64,
     /// The lower end of the interval.
     pub(super) low: f64,
-    /// The upper end of the interval, which is compared with targets.
+    /// The upper end of the interval.
     pub(super) high: f64,
 }
 
@@ -68,7 +68,7 @@ pub(super) fn ratios(values: &[f64], base: &[f64]) -> Vec<f64> {
 /// Returns the geometric mean of the medians of `series` with a bootstrap interval, or `None` if there are no values.
 ///
 /// Only each kernel's rounds are resampled. The kernels themselves are a fixed set and not a sample.
-pub(super) fn geometric(series: &[Vec<f64>]) -> Option<Estimate> {
+pub(crate) fn geometric(series: &[Vec<f64>]) -> Option<Estimate> {
     let series: Vec<&Vec<f64>> = series.iter().filter(|s| !s.is_empty()).collect();
     if series.is_empty() {
         return None;

@@ -11,8 +11,8 @@ use std::process::{Command, Output};
 
 /// A larger binary has debug information of its own, or that of the embedded runtimes is not compressed.
 const BINARY_BYTES_MAX: u64 = 20 << 20;
-/// The exit status of `relive races` when it finds a race.
-const FOUND_RACES: i32 = 66;
+/// The exit status of `relive races` and `relive hunt` when they find something.
+const FOUND: i32 = 66;
 /// The exit status of relive for a divergence or a failure of its own.
 const OWN_FAILURE: i32 = 125;
 
@@ -30,6 +30,16 @@ pub(super) fn run(tarball: &Path, deb: &Path, folder: &Path) -> Result {
     exercise(&root.join("usr"), folder)?;
     output_of(dpkg(&root).args(["--purge", "relive"]))?;
     expect(deb, files_under(&root)?.iter().all(|file| file.starts_with("var")), "purging leaves files")?;
+
+    let prefix = folder.join("readme");
+    let mut shell = Command::new("sh");
+    run::step(
+        shell
+            .args(["-c", "cargo install --locked --path crates/cli"])
+            .env("CARGO_INSTALL_ROOT", &prefix)
+            .current_dir(run::root()),
+    )?;
+    exercise(&prefix, folder)?;
 
     if !run::root().join(".git").exists() {
         println!("dist: this is not a git checkout, so `cargo install --git` is not checked");
@@ -79,9 +89,11 @@ fn exercise(prefix: &Path, folder: &Path) -> Result {
             expect(&binary, replayed == recorded, &format!("the replay of {demo} differs from the recording"))?;
         }
     }
+    let hunted = relive("hunt --why -o found -- ./eviction")?;
+    expect(&binary, hunted.status.code() == Some(FOUND), "the hunt of the README finds nothing")?;
     let names_tally = |output: &Output| String::from_utf8_lossy(&output.stdout).contains("tally.c:");
     let races = relive("races -q tally.trace")?;
-    expect(&binary, races.status.code() == Some(FOUND_RACES) && names_tally(&races), "no race is found in tally")?;
+    expect(&binary, races.status.code() == Some(FOUND) && names_tally(&races), "no race is found in tally")?;
     // The backtrace need not have a frame of the runtime with a line, so gdb is asked for one of its source files.
     let sources = "--gdb-command=info sources preload/src/mutex.rs";
     let debugged = relive_with("replay --gdb --gdb-batch --at-race 1 tally.trace", &["--gdb-command=bt", sources])?;

@@ -14,6 +14,8 @@ const CRATES: &[(&str, &[&str])] = &[
     ("relive-sync", &["README.md", "include/relive.h"]),
     ("relive-rpc", &["README.md"]),
 ];
+/// The version of each of them.
+const VERSION: &str = "0.1.1";
 const IN_EVERY_CRATE: &[&str] = &["LICENSE-MIT", "LICENSE-APACHE", "src/lib.rs"];
 
 /// How much [`check`] does.
@@ -32,7 +34,7 @@ pub(crate) fn check(depth: Depth) -> Result {
     run::step(cargo.args((depth == Depth::Archives).then_some("--no-verify")))?;
     let folder = run::target_folder()?.join("package");
     for (name, own_files) in CRATES {
-        let top = format!("{name}-{}", env!("CARGO_PKG_VERSION"));
+        let top = format!("{name}-{VERSION}");
         let package = folder.join(format!("{top}.crate"));
         let listed = output_of(Command::new("tar").arg("-tzf").arg(&package))?;
         let has = |file: &str| listed.lines().any(|line| line == format!("{top}/{file}"));

@@ -14,7 +14,7 @@ pub(super) const BINARY: &str = "bin/relive";
 /// The folder of the manual and the licences, relative to the prefix.
 pub(super) const DOC: &str = "share/doc/relive";
 /// The files and folders of the repository that go into [`DOC`]. They keep their paths, so that the manual's links and
-/// the tutorial's commands work there.
+/// the README's commands work there.
 const DOCUMENTS: &[&str] =
     &["README.md", "ARCHITECTURE.md", "SECURITY.md", "bench", "LICENSE-MIT", "LICENSE-APACHE", "docs", "guests/demo"];
 

@@ -11,16 +11,19 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
 const PACKAGES: [&str; 3] = ["sysroot_linux-64=2.34", "libgcc", "libstdcxx"];
-const COMPILERS: [&str; 4] = ["cc", "c++", "gcc", "g++"];
+/// The compiler whose programs use the loader and the libraries of the machine that runs them.
+pub(super) const PORTABLE: &str = "portable-cc";
+const COMPILERS: [&str; 5] = ["cc", "c++", "gcc", "g++", PORTABLE];
 
 /// It finds the environment and the real compiler from its own path, so that no path has to be quoted into it.
 const WRAPPER: &str = r#"#!/bin/sh
 platform=${0%/bin/*}
 sysroot=$platform/conda/x86_64-conda-linux-gnu/sysroot
+set -- --sysroot="$sysroot" -B"$sysroot/usr/lib64" -B"$sysroot/lib64" -B"$platform/conda/lib" \
+    -L"$platform/conda/lib" -L"$sysroot/usr/lib64" "$@"
+if [ "${0##*/}" = portable-cc ]; then exec gcc "$@"; fi
 PATH=${PATH#*:}
-exec "${0##*/}" --sysroot="$sysroot" -B"$sysroot/usr/lib64" -B"$sysroot/lib64" -B"$platform/conda/lib" \
-    -L"$platform/conda/lib" -L"$sysroot/usr/lib64" \
-    -Wl,--dynamic-linker="$sysroot/lib64/ld-linux-x86-64.so.2" \
+exec "${0##*/}" -Wl,--dynamic-linker="$sysroot/lib64/ld-linux-x86-64.so.2" \
     -Wl,--disable-new-dtags,-rpath,"$sysroot/lib64:$platform/conda/lib" "$@"
 "#;
 

@@ -6,6 +6,7 @@ use std::path::PathBuf;
 pub(super) const USAGE: &str = "\
 usage: cargo xtask field [OPTION…] [--recordings N | --parallel | --update] [NAME…]
        cargo xtask field [OPTION…] --costs [--baseline FILE] [--runs N] [--size short|long] [NAME…]
+       cargo xtask field [OPTION…] --summary [--runs N] [NAME…]
 
 Runs the workloads of workloads/field/workloads.toml, or the named ones, and installs their Debian packages. A run of
 all workloads writes bench/field.md. Each step's output and the trace stay in target/field/NAME/run.
@@ -24,6 +25,8 @@ target/field/NAME/SIZE-relive, and so does a trace that fails.
   --baseline FILE  also measure this binary, and show its figures in brackets
   --runs N         report the medians of N runs; the default is one run
   --size SIZE      measure only this size
+
+With --summary, it measures the four main uses on a few workloads, and writes bench/summary.md with the README's chart.
 ";
 /// The option with which the command starts itself in the namespace.
 pub(super) const INSIDE: &str = "--inside-namespace";
@@ -37,6 +40,7 @@ pub(super) enum Task {
     Parallel,
     Update,
     Costs,
+    Summary,
 }
 
 #[derive(Default)]
@@ -65,6 +69,7 @@ impl Options {
                 "--parallel" if options.task == Task::Test => options.task = Task::Parallel,
                 "--update" if options.task == Task::Test => options.task = Task::Update,
                 "--costs" if options.task == Task::Test => options.task = Task::Costs,
+                "--summary" if options.task == Task::Test => options.task = Task::Summary,
                 "--relive" => options.relive = Some(args.next()?.into()),
                 "--baseline" => options.baseline = Some(args.next()?.into()),
                 "--runs" => options.runs = Some(args.next()?.parse().ok()?),
@@ -79,7 +84,9 @@ impl Options {
                 _ => options.names.push(arg.clone()),
             }
         }
-        let needs_costs = options.baseline.is_some() || options.runs.is_some() || options.size.is_some();
+        let needs_costs = options.baseline.is_some()
+            || options.runs.is_some() && options.task != Task::Summary
+            || options.size.is_some();
         if needs_costs && options.task != Task::Costs || options.runs == Some(0) {
             return None;
         }
@@ -94,6 +101,7 @@ impl Options {
         match (self.task, self.size) {
             (Task::Costs, Some(size)) => vec![size],
             (Task::Costs, None) => Size::ALL.to_vec(),
+            (Task::Summary, _) => vec![Size::Long],
             _ => vec![Size::Short],
         }
     }

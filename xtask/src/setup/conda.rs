@@ -5,8 +5,8 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-/// This gdb has a debug adapter, and this lldb runs backwards.
-const TOOLS: [&str; 2] = ["gdb", "lldb=21"];
+/// This gdb has a debug adapter, and this lldb runs backwards. Debian has no actionlint.
+const TOOLS: [&str; 4] = ["gdb", "lldb=21", "actionlint", "shellcheck"];
 
 /// The program that installs conda packages, or what the developer has to do to get one.
 pub(crate) fn installer() -> Result<&'static str, String> {

@@ -30,7 +30,11 @@ pub(super) fn rust() -> Outcome {
         let flags = ["--edition=2024", "--emit=metadata", "--out-dir=target/lockfree", "-Dwarnings", source];
         run::step(Command::new("clippy-driver").args(flags).current_dir(run::root()))?;
     }
-    for manifest in ["workloads/field/rust/Cargo.toml", "workloads/field/resolver/Cargo.toml"] {
+    for manifest in [
+        "workloads/field/rust/Cargo.toml",
+        "workloads/field/resolver/Cargo.toml",
+        "guests/hunt/fences/crossbeam/Cargo.toml",
+    ] {
         let mut clippy = run::cargo(&["clippy", "--quiet", "--locked", "--tests", "--manifest-path", manifest]);
         run::step(clippy.args(["--target-dir=target", "--", "-D", "warnings"]))?;
     }
@@ -45,6 +49,20 @@ pub(super) fn python() -> Outcome {
         )?;
     }
     run::step(pypi::mypy().args(["--strict", "--cache-dir=/dev/null"]).args(PYTHON_SOURCE).current_dir(run::root()))
+}
+
+/// Checks the GitHub workflows, and the script of the action.
+pub(super) fn workflows() -> Outcome {
+    let [actionlint, shellcheck] =
+        ["actionlint", "shellcheck"].map(|name| run::root().join("target/tools/conda/bin").join(name));
+    run::step(
+        Command::new(actionlint)
+            .arg("-shellcheck")
+            .arg(&shellcheck)
+            .args(crate::tidy::WORKFLOWS)
+            .current_dir(run::root()),
+    )?;
+    run::step(Command::new(shellcheck).arg(".github/actions/hunt/hunt.sh").current_dir(run::root()))
 }
 
 /// Checks advisories and sources if cargo-deny is installed, and otherwise counts that check as skipped. It needs the

@@ -35,7 +35,8 @@ pub(super) fn check_known_failures(name: &str, text: &str, findings: &mut Findin
 }
 
 /// The GitHub workflows.
-pub(super) const WORKFLOWS: [&str; 2] = [".github/workflows/ci.yml", ".github/workflows/nightly.yml"];
+pub(crate) const WORKFLOWS: [&str; 3] =
+    [".github/workflows/ci.yml", ".github/workflows/release.yml", ".github/workflows/nightly.yml"];
 
 /// Checks that the workflow builds with `rust-version`. Only a build with that compiler shows that the version is true.
 pub(super) fn check_workflow(name: &str, text: &str, findings: &mut Findings) {

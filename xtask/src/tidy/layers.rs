@@ -21,7 +21,7 @@ const LAYERS: &[(&str, &[&str])] = &[
         "crates/cli",
         &[
             "main", "commands", "cause", "timeline", "recorder", "detector", "open", "mpi", "missing", "describe",
-            "embedded", "flags", "logging", "progress", "output", "message", "exit", "version",
+            "embedded", "flags", "logging", "progress", "output", "message", "exit", "help", "version",
         ],
     ),
 ];

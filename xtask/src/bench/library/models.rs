@@ -4,12 +4,11 @@
 //! The ratios refer to CPU time, summed over the four processes. Native runs calibrate them beforehand, and all
 //! measured runs then get the same arguments.
 
+use super::Bench;
 use super::recorded::{Program, Replays};
 use super::table::Row;
-use super::{BYTES_MAX, Bench, CHECKSUM_BYTES};
 use crate::bench::measure::{self, Sample};
 
-const RECORD_MAX: f64 = 1.05;
 const RATIOS: [(u32, u32); 3] = [(10, 1), (1, 1), (1, 10)];
 /// How long a plain run should take.
 const RUN_SECONDS: f64 = 0.9;
@@ -42,8 +41,8 @@ pub(super) fn measure(bench: &Bench, model: &str, rows: &mut Vec<Row>) -> Result
 
         let rounds = program.rounds(bench.options.runs, Replays::First, "bytes_per_request")?;
         rows.extend([
-            Row::ratio(&program, "recording / plain", &rounds.record_seconds, &rounds.plain_seconds, RECORD_MAX),
-            Row::size(&program, "bytes per request", rounds.bytes, BYTES_MAX + CHECKSUM_BYTES),
+            Row::ratio(&program, "recording / plain", &rounds.record_seconds, &rounds.plain_seconds),
+            Row::size(&program, "bytes per request", rounds.bytes),
         ]);
     }
     Ok(())

@@ -1,10 +1,10 @@
-//! Formats the results of the library benchmark as one Markdown table, with the targets beside them.
+//! Formats the results of the library benchmark as one Markdown table.
 
 use super::recorded::Program;
 use crate::bench::machine::Machine;
 use crate::bench::options::Options;
 use crate::bench::report::flat;
-use crate::bench::statistics::{Estimate, binomial, estimate, median, ratios};
+use crate::bench::statistics::{Estimate, estimate, median, ratios};
 use std::fmt::Write;
 
 /// One figure, with its value in each round.
@@ -15,22 +15,20 @@ pub(super) struct Row {
     values: Vec<f64>,
     /// For a ratio of times: the denominators.
     plain_seconds: Vec<f64>,
-    /// The largest value that meets the target.
-    target: f64,
 }
 
 impl Row {
     /// Each of `seconds` divided by the plain time of the same round.
-    pub(super) fn ratio(program: &Program, figure: &str, seconds: &[f64], plain: &[f64], target: f64) -> Self {
-        Self { plain_seconds: plain.to_vec(), ..Self::size(program, figure, ratios(seconds, plain), target) }
+    pub(super) fn ratio(program: &Program, figure: &str, seconds: &[f64], plain: &[f64]) -> Self {
+        Self { plain_seconds: plain.to_vec(), ..Self::size(program, figure, ratios(seconds, plain)) }
     }
 
-    pub(super) fn size(program: &Program, figure: &str, values: Vec<f64>, target: f64) -> Self {
-        Self { program: program.line(), figure: figure.to_owned(), values, plain_seconds: Vec::new(), target }
+    pub(super) fn size(program: &Program, figure: &str, values: Vec<f64>) -> Self {
+        Self { program: program.line(), figure: figure.to_owned(), values, plain_seconds: Vec::new() }
     }
 
     fn line(&self) -> Option<String> {
-        let Self { program, figure, values, plain_seconds, target } = self;
+        let Self { program, figure, values, plain_seconds } = self;
         let Estimate { median: value, low, high } = estimate(values)?;
         let plain = match median(plain_seconds) {
             _ if plain_seconds.is_empty() => String::new(),
@@ -38,20 +36,8 @@ impl Row {
             seconds if seconds < 1e-3 => format!("{:.1} µs", seconds * 1e6),
             seconds => format!("{seconds:.2} s"),
         };
-        let (rounds, verdict) = (values.len(), verdict(values, *target));
-        Some(format!(
-            "| `{program}` | {figure} | {rounds} | {plain} | {value:.3} [{low:.3}, {high:.3}] | {target} | {verdict} |\n"
-        ))
-    }
-}
-
-/// A target is met or missed only if the whole 95 % interval is on one side of it.
-fn verdict(values: &[f64], target: f64) -> &'static str {
-    match estimate(values).filter(|_| binomial(values.len()).1 >= 0.95) {
-        None => "too few rounds",
-        Some(Estimate { high, .. }) if high <= target => "met",
-        Some(Estimate { low, .. }) if low > target => "**missed**",
-        Some(_) => "undecided",
+        let rounds = values.len();
+        Some(format!("| `{program}` | {figure} | {rounds} | {plain} | {value:.3} [{low:.3}, {high:.3}] |\n"))
     }
 }
 
@@ -66,8 +52,8 @@ pub(super) fn markdown(rows: &[Row], failures: &[String], machine: &Machine, opt
          The programs are examples of relive-sync and relive-rpc. `lock_cost` and `layer_cost` are not recorded, and \
          time one access or call. The other times are those of the whole command. A ratio compares the runs of one \
          round. A value is the median of the rounds and, in brackets, its interval, which has at least 95 % from six \
-         rounds on. A target is undecided if it lies within the interval.\n\n\
-         | program | figure | rounds | plain | value | at most | target |\n|---|---|---|---|---|---|---|\n",
+         rounds on.\n\n\
+         | program | figure | rounds | plain | value |\n|---|---|---|---|---|\n",
         if options.is_full_run() { "" } else { warning },
         options.given,
     );
@@ -76,18 +62,4 @@ pub(super) fn markdown(rows: &[Row], failures: &[String], machine: &Machine, opt
         let _ = writeln!(text, "\nFAILED: {}", flat(failure));
     }
     text
-}
-
-#[cfg(test)]
-mod tests {
-    use super::verdict;
-
-    #[test]
-    fn a_verdict_needs_the_whole_interval() {
-        let values = [1.00, 1.01, 1.01, 1.02, 1.02, 1.04];
-        assert_eq!(verdict(&values, 1.05), "met");
-        assert_eq!(verdict(&values, 1.03), "undecided");
-        assert_eq!(verdict(&values, 0.99), "**missed**");
-        assert_eq!(verdict(&values[..5], 1.05), "too few rounds");
-    }
 }

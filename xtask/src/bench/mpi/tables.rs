@@ -1,4 +1,4 @@
-//! Formats the results of the MPI benchmark as Markdown tables, with the targets beside them.
+//! Formats the results of the MPI benchmark as Markdown tables.
 
 use super::job::RANKS;
 use super::{Results, Row, calls, memory, workloads};
@@ -13,8 +13,8 @@ pub(super) fn markdown(results: &Results, machine: &Machine, options: &Options) 
     let mut text = heading(machine, options);
     text += &table(
         "Workloads",
-        "Times are those of the whole command, as ratios to the native run of the same round. Targets: order \
-         recording at most 1.05, replay at most 1.25. Sizes are those of all ranks together.",
+        "Times are those of the whole command, as ratios to the native run of the same round. \
+         Sizes are those of all ranks together.",
         &["workload", "native s", "order recording", "replay", "`--messages`", "`--messages` MB", "MPI log bytes"],
         &results.workloads,
         workload_cells,
@@ -22,22 +22,21 @@ pub(super) fn markdown(results: &Results, machine: &Machine, options: &Options) 
     text += &table(
         "Receives",
         "Each rank receives messages from itself; the figures are for one rank. The added time includes the \
-         `MPI_Isend` and `MPI_Wait` of each message. Targets: at most 100 ns and 2 bytes for a wildcard receive, no \
-         bytes for a deterministic one.",
+         `MPI_Isend` and `MPI_Wait` of each message.",
         &["receive", "count", "added ns", "log bytes", "bytes per receive"],
         &results.receives,
         receive_cells,
     );
     text += &table(
         "Failed tests",
-        "Target: one record, so the log is only a few bytes longer than with a single failed test.",
+        "Consecutive failed tests are one record, so the log is only a few bytes longer than with a single failed test.",
         &["failed tests", "log bytes", "log bytes with one failed test"],
         &results.polls,
         poll_cells,
     );
     text += &table(
         "Peak resident memory",
-        "The largest rank and the largest recorder, as the run gets longer and as the job grows. Target: no growth.",
+        "The largest rank and the largest recorder, as the run gets longer and as the job grows.",
         &["ranks", "wildcard receives", "rank KiB", "recorder KiB"],
         &results.memory,
         memory_cells,

@@ -4,9 +4,7 @@ use super::cases::{self, Case};
 use super::tools::{Build, Peer, RACES};
 use crate::bench::Paths;
 use crate::bench::isolated::{self, RunResult};
-use crate::bench::report::{flat, without_folders};
 use crate::run::Outcome;
-use std::collections::BTreeSet;
 use std::fmt::Write;
 use std::path::Path;
 use std::process::Command;
@@ -21,7 +19,7 @@ const RUNS_MAX: usize = 3;
 pub(super) type Tool = Option<Peer>;
 
 /// The outcome of one run of a case.
-#[derive(Clone, Debug, PartialEq, Eq, serde::Serialize)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Verdict {
     /// Nothing was reported.
     Quiet,
@@ -30,17 +28,18 @@ pub(super) enum Verdict {
     /// There are reports, but none names a racing line.
     Elsewhere,
     /// The tool or the program under it failed.
-    Failed(String),
+    Failed,
 }
 
 impl Verdict {
     fn failed(why: &str) -> Self {
-        Self::Failed(without_folders(why))
+        eprintln!("  {why}");
+        Self::Failed
     }
 }
 
 /// The results of one case under one tool.
-#[derive(Debug, serde::Serialize)]
+#[derive(Debug)]
 pub(super) struct Finding {
     /// The tool.
     pub(super) tool: Tool,
@@ -154,20 +153,7 @@ pub(super) fn markdown(findings: &[Finding]) -> String {
     for tool in tools.filter(|tool| findings.iter().any(|f| f.tool == *tool)) {
         let _ = writeln!(text, "{}", finding_row(findings, tool));
     }
-    text + &failures(findings)
-}
-
-/// Lists the distinct reasons why runs failed.
-fn failures(findings: &[Finding]) -> String {
-    let mut reasons = BTreeSet::new();
-    for finding in findings {
-        for run in &finding.runs {
-            if let Verdict::Failed(why) = run {
-                reasons.insert(format!("- {}, {}: {}\n", tool_name(finding.tool), finding.case, flat(why)));
-            }
-        }
-    }
-    if reasons.is_empty() { String::new() } else { format!("\nFailed:\n\n{}", String::from_iter(reasons)) }
+    text
 }
 
 fn tool_name(tool: Tool) -> &'static str {
@@ -178,7 +164,7 @@ fn finding_row(findings: &[Finding], tool: Tool) -> String {
     let (racing, silent): (Vec<&Finding>, Vec<&Finding>) =
         findings.iter().filter(|f| f.tool == tool).partition(|f| f.races);
     let reported = |f: &Finding| f.count(|v| *v == Verdict::Reported);
-    let failed = |f: &Finding| f.count(|v| matches!(v, Verdict::Failed(_)));
+    let failed = |f: &Finding| f.count(|v| matches!(v, Verdict::Failed));
     let missed = |f: &Finding| f.runs.len() - reported(f) - failed(f);
     let found = racing.iter().filter(|f| reported(f) == f.runs.len()).count();
     let wrong = silent.iter().filter(|f| reported(f) > 0).count();

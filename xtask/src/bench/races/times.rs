@@ -6,7 +6,7 @@ use super::tools::{Build, Peer, RACES};
 use crate::bench::Paths;
 use crate::bench::isolated::{self, RunResult};
 use crate::bench::options::Options;
-use crate::bench::statistics::median;
+
 use crate::run;
 use std::error::Error;
 use std::fs;
@@ -16,11 +16,9 @@ use std::time::Duration;
 
 /// A run that takes longer is killed, and its time so far is reported as a lower bound.
 pub(super) const LIMIT: Duration = Duration::from_mins(4);
-/// The number of rounds in which Valgrind's tools run. They take most of the time and are usually far from the target.
-pub(super) const VALGRIND_ROUNDS: usize = 3;
-/// If Helgrind is less than this many times slower than relive in those rounds, the result is close to the target, so
-/// Helgrind runs in all rounds.
-pub(super) const HELGRIND_NEAR: f64 = 15.0;
+
+/// So many of [`PROGRAMS`] also run under Valgrind's tools.
+const VALGRIND_KERNELS: usize = 3;
 
 /// A kernel and the arguments for its two problem sizes.
 #[derive(Clone, Copy, Debug)]
@@ -31,8 +29,6 @@ pub(in crate::bench) struct Program {
     pub(super) normal: &'static str,
     /// Arguments for a twentieth to a tenth of a second, used with the slow tools.
     pub(super) small: &'static str,
-    /// The target: the maximum CPU time of `relive races`, as a multiple of the native time.
-    pub(super) target: Option<f64>,
     /// Additional compiler flags.
     pub(super) flags: &'static [&'static str],
     /// Whether the program has a race.
@@ -57,43 +53,50 @@ impl Program {
 }
 
 /// A program without a race.
-pub(super) const fn program(
-    name: &'static str,
-    normal: &'static str,
-    small: &'static str,
-    bar: Option<f64>,
-) -> Program {
-    Program { name, normal, small, target: bar, flags: &[], races: false }
+pub(super) const fn program(name: &'static str, normal: &'static str, small: &'static str) -> Program {
+    Program { name, normal, small, flags: &[], races: false }
 }
 
 /// Every kernel.
 pub(super) const PROGRAMS: &[Program] = &[
-    program("lu", "-n 1280 -r 2", "-n 768 -r 3", Some(4.0)),
-    program("radix", "-n 4194304 -r 12", "-n 1048576 -r 4", Some(6.0)),
-    program("hash", "-r 12", "-r 1", Some(10.0)),
-    program("cholesky", "-n 1600 -r 2", "-n 800 -r 4", None),
-    program("fft", "-n 18 -r 20", "-n 16 -r 40", None),
-    program("ocean", "-n 256 -r 4", "-n 128 -r 5", None),
-    program("raytrace", "-n 512 -r 7", "-n 256 -r 6", None),
-    program("water_nsq", "-n 10 -r 180", "-n 10 -r 40", None),
-    program("water_spatial", "-n 10 -r 80", "-n 10 -r 16", None),
-    program("mlem", "-n 192 -r 18", "-n 96 -r 24", None),
+    program("lu", "-n 1280 -r 2", "-n 768 -r 3"),
+    program("radix", "-n 4194304 -r 12", "-n 1048576 -r 4"),
+    program("hash", "-r 12", "-r 1"),
+    program("cholesky", "-n 1600 -r 2", "-n 800 -r 4"),
+    program("fft", "-n 18 -r 20", "-n 16 -r 40"),
+    program("ocean", "-n 256 -r 4", "-n 128 -r 5"),
+    program("raytrace", "-n 512 -r 7", "-n 256 -r 6"),
+    program("water_nsq", "-n 10 -r 180", "-n 10 -r 40"),
+    program("water_spatial", "-n 10 -r 80", "-n 10 -r 16"),
+    program("mlem", "-n 192 -r 18", "-n 96 -r 24"),
 ];
 
+const LOCK_FREE: [Program; 5] = [
+    program("handover", "-n 4000000", "-n 400000"),
+    program("ring", "-n 1000000", "-n 100000"),
+    program("stealing", "-n 4000000", "-n 400000"),
+    program("channels", "-n 400000", "-n 40000"),
+    program("ranges", "-n 20000000", "-n 2000000"),
+];
+
+/// The kernels without and with a race, an OpenMP program, and the lock-free programs.
+pub(in crate::bench) fn programs() -> impl Iterator<Item = Program> {
+    let racy = PROGRAMS.iter().map(|kernel| Program { flags: &["-DRACY"], races: true, ..*kernel });
+    let openmp = Program { flags: &["-fopenmp"], ..program("omp_loops", "-s", "-s") };
+    PROGRAMS.iter().copied().chain(racy).chain([openmp]).chain(LOCK_FREE)
+}
+
 /// How a kernel is run.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Mode {
     /// Without any tool.
     Native,
-    /// `relive run --dbi`: binary translation without instrumentation.
-    Empty,
-    /// `relive races` on a new recording.
+    /// `relive record`.
+    Record,
+    /// `relive races` on that recording.
     Races,
-    /// `relive races` on a recording that already has a derived order.
-    #[serde(rename = "RacesLearnt")]
-    RacesDerived,
-    /// `relive races --live`, which records and detects races in one run.
-    Live,
+    /// The sum of those two.
+    Both,
     /// Another tool.
     Peer(Peer),
     /// Without any tool, at the small size.
@@ -106,13 +109,10 @@ pub(super) enum Mode {
 
 impl Mode {
     /// The modes of one round, in order.
-    pub(super) const ROUND: [Self; 11] = [
+    const ROUND: [Self; 8] = [
         Self::Native,
-        Self::Empty,
+        Self::Record,
         Self::Races,
-        Self::RacesDerived,
-        Self::Live,
-        Self::Peer(Peer::TsanGcc),
         Self::Peer(Peer::TsanClang),
         Self::SmallNative,
         Self::SmallRaces,
@@ -120,13 +120,23 @@ impl Mode {
         Self::SmallPeer(Peer::Drd),
     ];
 
+    pub(super) const fn name(self) -> &'static str {
+        match self {
+            Self::Native | Self::SmallNative => "native",
+            Self::Record => "`record`",
+            Self::Races | Self::SmallRaces => "`races`",
+            Self::Both => "`record` and `races`",
+            Self::Peer(peer) | Self::SmallPeer(peer) => peer.name(),
+        }
+    }
+
     const fn is_small(self) -> bool {
         matches!(self, Self::SmallNative | Self::SmallRaces | Self::SmallPeer(_))
     }
 }
 
 /// The measurements of one run.
-#[derive(Clone, Copy, Debug, serde::Serialize)]
+#[derive(Clone, Copy, Debug)]
 pub(super) struct Run {
     /// How the kernel was run.
     pub(super) mode: Mode,
@@ -135,21 +145,16 @@ pub(super) struct Run {
     /// Peak resident memory.
     pub(super) peak_bytes: u64,
     /// Whether the run was killed at the time limit.
-    #[serde(rename = "cut")]
     pub(super) timed_out: bool,
 }
 
 /// The measurements of one kernel.
-#[derive(Debug, serde::Serialize)]
+#[derive(Debug)]
 pub(super) struct Kernel {
     /// The kernel's name.
     pub(super) name: &'static str,
     /// Whether it was built with a race.
-    #[serde(skip)]
     pub(super) races: bool,
-    /// See [`Program::target`].
-    #[serde(rename = "bar")]
-    pub(super) target: Option<f64>,
     /// The runs of each round.
     pub(super) rounds: Vec<Vec<Run>>,
     /// Failures, and races that were reported although the kernels have none.
@@ -183,38 +188,36 @@ pub(super) struct Bench<'a> {
     pub(super) paths: &'a Paths,
     /// The benchmark's options.
     pub(super) options: &'a Options,
-    /// The other tools that are installed.
-    pub(super) peers: &'a [Peer],
     /// The directory of the compiled programs.
     pub(super) built: &'a Path,
     /// The kernel.
     pub(super) program: &'a Program,
 }
 
-/// Runs one kernel in each of `modes`, `options.runs` times.
-pub(super) fn measure(bench: Bench<'_>, modes: &[Mode]) -> Kernel {
+/// Runs one kernel in each mode, `options.runs` times.
+pub(super) fn measure(bench: Bench<'_>) -> Kernel {
     let program = bench.program;
-    let mut kernel = Kernel {
-        name: program.name,
-        races: program.races,
-        target: program.target,
-        rounds: Vec::new(),
-        remarks: Vec::new(),
-    };
+    let mut kernel = Kernel { name: program.name, races: program.races, rounds: Vec::new(), remarks: Vec::new() };
     for round in 0..bench.options.runs {
         let mut runs = Vec::new();
-        let is_near = kernel.is_near_helgrind();
-        for mode in modes.iter().copied().filter(|mode| bench.takes_part(*mode, round, is_near)) {
+
+        for mode in Mode::ROUND.into_iter().filter(|mode| bench.takes_part(*mode, round)) {
             eprintln!("{}, round {} of {}: {mode:?}", program.name, round + 1, bench.options.runs);
             match bench.run(mode) {
                 Ok((run, remark)) => {
+                    if let Some(&Run { mode: Mode::Record, cpu, .. }) = runs.last().filter(|_| mode == Mode::Races) {
+                        runs.push(Run { mode: Mode::Both, cpu: cpu + run.cpu, ..run });
+                    }
                     runs.push(run);
                     kernel.remark(remark);
                 }
-                Err(why) => kernel.remark(Some(why)),
+                Err(why) => {
+                    eprintln!("  {why}");
+                    kernel.remark(Some(format!("a run of {} failed, and is left out", mode.name())));
+                }
             }
-            // The mode after `Races` reuses its recording.
-            if mode != Mode::Races {
+            // The mode after `Record` uses its recording.
+            if mode != Mode::Record {
                 bench.paths.remove_trace();
             }
         }
@@ -225,12 +228,6 @@ pub(super) fn measure(bench: Bench<'_>, modes: &[Mode]) -> Kernel {
 }
 
 impl Kernel {
-    /// Whether Helgrind was close to the target in the first [`VALGRIND_ROUNDS`] rounds.
-    fn is_near_helgrind(&self) -> bool {
-        let (ratios, _) = self.ratios(Mode::SmallPeer(Peer::Helgrind), Mode::SmallRaces, |run| run.cpu);
-        ratios.get(..VALGRIND_ROUNDS).is_some_and(|first| median(first) < HELGRIND_NEAR)
-    }
-
     /// Stores and prints a remark, unless it is a duplicate.
     fn remark(&mut self, remark: Option<String>) {
         if let Some(remark) = remark.filter(|remark| !self.remarks.contains(remark)) {
@@ -241,15 +238,12 @@ impl Kernel {
 }
 
 impl Bench<'_> {
-    fn takes_part(&self, mode: Mode, round: usize, is_near: bool) -> bool {
-        match mode {
-            Mode::Peer(peer) => self.peers.contains(&peer),
-            Mode::SmallPeer(peer) => {
-                self.peers.contains(&peer) && (round < VALGRIND_ROUNDS || is_near && peer == Peer::Helgrind)
-            }
-            Mode::SmallNative | Mode::SmallRaces => round < VALGRIND_ROUNDS || is_near,
-            _ => true,
-        }
+    fn takes_part(&self, mode: Mode, round: usize) -> bool {
+        // Valgrind's tools would take most of the time.
+        let is_compared = round == 0
+            && !self.program.races
+            && PROGRAMS[..VALGRIND_KERNELS].iter().any(|it| it.name == self.program.name);
+        is_compared || !mode.is_small()
     }
 
     /// Makes one run. Returns its measurements and a remark if anything was unexpected.
@@ -258,29 +252,18 @@ impl Bench<'_> {
         let program = Build::Plain.folder(self.built).join(self.program.name);
         let mut command = match mode {
             Mode::Native | Mode::SmallNative => Command::new(&program),
-            Mode::Empty => {
-                let mut command = self.paths.relive(&["run", "--dbi", "--"]);
-                command.arg(&program);
-                command
-            }
-            Mode::Live => {
-                let mut command = self.paths.relive(&["races", "--live", "--"]);
-                command.arg(&program);
-                command
-            }
-            Mode::Races | Mode::SmallRaces => {
-                self.record(&program, &arguments)?;
-                self.races_command()
-            }
-            Mode::RacesDerived => {
-                good(&isolated::run(self.paths.replay().arg("-q"), LIMIT)?, "replay")?;
+            Mode::Record => self.record_command(&program),
+            Mode::Races => self.races_command(),
+            Mode::Both => unreachable!("it is computed"),
+            Mode::SmallRaces => {
+                good(&isolated::run(self.record_command(&program).args(&arguments), LIMIT)?, "record")?;
                 self.races_command()
             }
             Mode::Peer(peer) | Mode::SmallPeer(peer) => {
                 peer.command(&peer.build().folder(self.built).join(self.program.name))
             }
         };
-        if !matches!(mode, Mode::Races | Mode::SmallRaces | Mode::RacesDerived) {
+        if !matches!(mode, Mode::Races | Mode::SmallRaces) {
             command.args(&arguments);
         }
         let ended = isolated::run(&command, LIMIT)?;
@@ -294,10 +277,10 @@ impl Bench<'_> {
         threads.split(' ').map(str::to_owned).collect()
     }
 
-    fn record(&self, program: &Path, arguments: &[String]) -> Result<(), String> {
+    fn record_command(&self, program: &Path) -> Command {
         let mut command = self.paths.relive(&["record", "-q", "--environment", "-o"]);
-        command.arg(self.paths.trace()).arg("--").arg(program).args(arguments);
-        good(&isolated::run(&command, LIMIT)?, "record")
+        command.arg(self.paths.trace()).arg("--").arg(program);
+        command
     }
 
     fn races_command(&self) -> Command {
@@ -317,12 +300,12 @@ fn judge(mode: Mode, ended: &RunResult) -> Result<Option<String>, String> {
         (Mode::Peer(peer) | Mode::SmallPeer(peer), Some(0 | RACES)) => {
             Ok(peer.reported(ended).then(|| format!("{} reports races where there are none", peer.name())))
         }
-        (Mode::Races | Mode::RacesDerived | Mode::SmallRaces | Mode::Live, Some(RACES)) => {
-            Ok(Some(format!("{mode:?}: reported races where there are none")))
+        (Mode::Races | Mode::SmallRaces, Some(RACES)) => {
+            Ok(Some(format!("{} reported races where there are none", mode.name())))
         }
-        (Mode::Races | Mode::RacesDerived | Mode::SmallRaces, Some(0)) => {
+        (Mode::Races | Mode::SmallRaces, Some(0)) => {
             let second = ended.stderr.contains("second replay");
-            Ok(second.then(|| format!("{mode:?}: took a second replay")))
+            Ok(second.then(|| format!("{} took a second replay", mode.name())))
         }
         (Mode::Peer(_) | Mode::SmallPeer(_), None) | (_, Some(0)) => Ok(None),
         _ => Err(format!("{mode:?}: {}", ended.summary())),
@@ -332,30 +315,8 @@ fn judge(mode: Mode, ended: &RunResult) -> Result<Option<String>, String> {
 /// Like [`judge`], for a program with a race.
 fn judge_racy(mode: Mode, ended: &RunResult) -> Result<Option<String>, String> {
     match (mode, ended.status) {
-        (Mode::Native, Some(0)) | (_, Some(RACES)) | (Mode::Peer(_), None) => Ok(None),
-        (_, Some(0)) => Ok(Some(format!("{mode:?}: missed the race"))),
+        (Mode::Native | Mode::Record, Some(0)) | (_, Some(RACES)) | (Mode::Peer(_), None) => Ok(None),
+        (_, Some(0)) => Ok(Some(format!("{} missed the race", mode.name()))),
         _ => Err(format!("{mode:?}: {}", ended.summary())),
     }
-}
-
-/// Returns the CPU time of `CPython` in each round, native and under the empty tool.
-pub(super) fn interpreter(paths: &Paths, options: &Options) -> Result<Vec<(f64, f64)>, String> {
-    let debian = Path::new("/usr/bin/python3");
-    let python = if debian.exists() { debian } else { Path::new("python3") };
-    let script = run::root().join("workloads/interpreter.py");
-    let rounds = if options.small { "5" } else { "40" };
-    let mut pairs = Vec::new();
-    for round in 0..options.runs {
-        eprintln!("CPython, round {} of {}", round + 1, options.runs);
-        let native = isolated::run(Command::new(python).arg(&script).arg(rounds), LIMIT)?;
-        good(&native, "python3")?;
-        let mut command = paths.relive(&["run", "--dbi", "--"]);
-        let empty = isolated::run(command.arg(python).arg(&script).arg(rounds), LIMIT)?;
-        good(&empty, "python3 under the empty tool")?;
-        if native.stdout != empty.stdout {
-            return Err("python3 printed different output under the empty tool".to_owned());
-        }
-        pairs.push((native.cpu, empty.cpu));
-    }
-    Ok(pairs)
 }

@@ -10,7 +10,7 @@ use std::process::Command;
 pub(super) const RACES: i32 = 66;
 
 /// A race detector other than relive.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Peer {
     /// gcc's `ThreadSanitizer`.
     TsanGcc,
