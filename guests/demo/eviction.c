@@ -1,4 +1,4 @@
-/* The tutorial's bug: a cache that is right at every single step and wrong as a
+/* The README's bug: a cache that is right at every single step and wrong as a
  * whole. A thread looks an entry up under the lock, lets the lock go, takes it
  * again and uses the entry. In between, rarely, another thread evicted it.
  *

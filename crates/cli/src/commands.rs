@@ -41,6 +41,11 @@ pub(crate) struct Arguments {
     pub(crate) command: Command,
 }
 
+/// The definition of the command line, with its help.
+pub(crate) fn definition() -> clap::Command {
+    crate::help::arrange(Arguments::command())
+}
+
 /// The commands of `relive`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
@@ -58,7 +63,7 @@ pub(crate) enum Command {
     Races(races::RacesArgs),
     /// Find deadlocks, lock-order inversions and contended locks in a recording
     Locks(locks::LocksArgs),
-    /// Show the chain of events that decided the run time, and predict the effect of changes
+    /// Show what decided the run time, and predict the effect of changes
     CriticalPath(critical_path::CriticalPathArgs),
     /// Write the timeline of a recording as one HTML page
     View(view::ViewArgs),
@@ -145,20 +150,38 @@ impl Command {
             Self::Ls(options) => ls::run(&options),
             Self::Rm(options) => rm::run(&options),
             Self::Doctor(options) => doctor::run(&options),
-            Self::Completions(options) => completions::run(&options, Arguments::command()),
-            Self::Man(options) => man::run(&options, Arguments::command()),
+            Self::Completions(options) => completions::run(&options, definition()),
+            Self::Man(options) => man::run(&options, definition()),
         }
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{Arguments, Command};
-    use clap::{CommandFactory, Parser};
+    use super::{Arguments, Command, definition};
+    use clap::Parser;
+
+    #[test]
+    fn the_help_of_each_command_ends_with_a_valid_example() {
+        for command in definition().get_subcommands() {
+            let help = command.get_after_help().unwrap().to_string();
+            let example = help.lines().last().unwrap().strip_prefix("Example: ").unwrap();
+            let words = example.split(' ').take_while(|word| !["|", ">"].contains(word));
+            assert_eq!(definition().try_get_matches_from(words).unwrap().subcommand_name(), Some(command.get_name()));
+        }
+    }
+
+    #[test]
+    fn expert_options_are_only_in_the_long_help() {
+        let mut replay = definition().find_subcommand("replay").unwrap().clone();
+        let short = replay.render_help().to_string();
+        assert!(short.contains("Debuggers:") && !short.contains("--ptrace"), "{short}");
+        assert!(replay.render_long_help().to_string().contains("--ptrace"));
+    }
 
     #[test]
     fn the_definitions_are_consistent() {
-        Arguments::command().debug_assert();
+        definition().debug_assert();
     }
 
     #[test]

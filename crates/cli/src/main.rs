@@ -11,6 +11,7 @@ mod detector;
 mod embedded;
 mod exit;
 mod flags;
+mod help;
 mod logging;
 mod message;
 mod missing;
@@ -22,7 +23,7 @@ mod recorder;
 mod timeline;
 mod version;
 
-use clap::{CommandFactory, FromArgMatches};
+use clap::FromArgMatches;
 use commands::{Arguments, Command};
 use relive_host::file_limit;
 use std::process::ExitCode;
@@ -65,7 +66,7 @@ fn main() -> ExitCode {
 /// Parses the command line. The full version is set only here, so that the man pages and completions, which are
 /// generated from [`Arguments`], do not change with the commit.
 fn parse() -> Result<Arguments, clap::Error> {
-    let mut command = Arguments::command().version(version::text());
+    let mut command = commands::definition().version(version::text());
     let mut matches = command.try_get_matches_from_mut(std::env::args_os())?;
     Arguments::from_arg_matches_mut(&mut matches).map_err(|error| error.format(&mut command))
 }

@@ -8,7 +8,7 @@ use std::sync::LazyLock;
 /// The commit that the build script found, or `unknown`.
 const COMMIT: &str = include_str!(concat!(env!("OUT_DIR"), "/commit"));
 
-/// Returns what follows the program's name, such as `0.1.0 (commit 0123456789ab, trace format 17)`.
+/// Returns what follows the program's name, such as `0.4.0 (commit 0123456789ab, trace format 18)`.
 pub(crate) fn text() -> &'static str {
     static TEXT: LazyLock<String> =
         LazyLock::new(|| format!("{} (commit {COMMIT}, trace format {FORMAT_VERSION})", env!("CARGO_PKG_VERSION")));

@@ -126,9 +126,9 @@ fn membarrier() -> Check {
     let works = supported.contains_command(MembarrierCommand::GlobalExpedited)
         && rustix::thread::membarrier(MembarrierCommand::RegisterGlobalExpedited).is_ok();
     if works {
-        check("membarrier", State::Fine, "replay needs no fences")
+        check("membarrier", State::Fine, "allowed, which makes parallel replays faster")
     } else {
-        check("membarrier", State::Lacking, "not allowed: replay uses fences, which are slower")
+        check("membarrier", State::Lacking, "not allowed: parallel replays are slower")
     }
 }
 
@@ -138,7 +138,7 @@ fn addresses() -> Check {
         personality(before)
     });
     match switched {
-        Ok(_) => check("addresses", State::Fine, "their randomisation can be switched off"),
+        Ok(_) => check("addresses", State::Fine, "address space randomisation can be switched off"),
         Err(error) => {
             let found = format!("personality: {error}; addresses differ between runs, which nothing depends on");
             check("addresses", State::Lacking, found)
@@ -148,7 +148,7 @@ fn addresses() -> Check {
 
 fn dispatch() -> Check {
     if relive_sys::linux::syscall_dispatch::is_supported() {
-        check("dispatch", State::Fine, "system calls can be handed over: inputs are recorded")
+        check("dispatch", State::Fine, "relive can intercept system calls, and so record inputs")
     } else {
         let found = "no Syscall User Dispatch: only `record --order-only` works, for programs that use glibc; use Linux \
                      5.11 or later";
@@ -165,7 +165,7 @@ fn patching() -> Check {
 
 fn translator() -> Check {
     match restrictions::check_translator() {
-        Ok(()) => check("translator", State::Fine, "can read the program's code"),
+        Ok(()) => check("translator", State::Fine, "relive can read the program's code, as `hunt` and `races` need"),
         Err(Restriction::ExecutableMemory(_)) => check("translator", State::Broken, "needs executable memory too"),
         Err(cause) => check("translator", State::Broken, cause.to_string()),
     }

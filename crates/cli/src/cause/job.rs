@@ -105,7 +105,7 @@ impl Start<'_> {
                         return Err(WhyError::Interrupted((code - 128).into()));
                     }
                     (_, Some(_)) => {
-                        explanation.notes.push("the sender could not be replayed; see the report above".to_owned())
+                        explanation.notes.push("the sender could not be replayed; see the report above".to_owned());
                     }
                     _ => explanation.notes.push(format!("the value was not followed into its sender: {error:#}")),
                 }

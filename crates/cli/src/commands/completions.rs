@@ -7,7 +7,6 @@ use clap_complete::Shell;
 
 /// Arguments of `relive completions`.
 #[derive(Debug, Args)]
-#[command(after_help = "Example: relive completions bash > ~/.local/share/bash-completion/completions/relive")]
 pub(crate) struct CompletionsArgs {
     /// The shell to print the script for
     shell: Shell,

@@ -101,7 +101,9 @@ fn modules(out: &mut dyn Write, modules: &[Module]) -> io::Result<()> {
         ("FUTEX", Align::Right),
     ];
     let rows: Vec<_> = modules.iter().filter(|module| module.role != Role::Glibc).map(row).collect();
-    output::columns(out, head, &rows)
+    output::columns(out, head, &rows)?;
+    writeln!(out, "ORDERED to UNORDERED count the imported functions, by how a recording treats their calls.")?;
+    writeln!(out, "LOCK to FUTEX count the atomic instructions and the direct system calls in the code.")
 }
 
 fn row(module: &Module) -> [String; 9] {
@@ -137,9 +139,6 @@ fn conclusion(report: &Report) -> (Style, &'static str) {
     let warned = |program: &ProgramReport| program.verdicts.iter().any(|verdict| verdict.level == Level::Warning);
     match &report.program {
         None => (GOOD, "programs can be recorded here"),
-        Some(program) if program.verdicts.iter().any(|verdict| verdict.about == "go") => {
-            (WARNING, "can be recorded only in part: relive does not support Go")
-        }
         Some(program) if warned(program) => {
             (WARNING, "can be recorded; a replay may end in a divergence report, for the reasons above")
         }

@@ -8,7 +8,6 @@ use std::path::PathBuf;
 
 /// Arguments of `relive man`.
 #[derive(Debug, Args)]
-#[command(after_help = "Example: relive man | man -l -")]
 pub(crate) struct ManArgs {
     /// Print the manual page of this command
     #[arg(value_name = "COMMAND")]

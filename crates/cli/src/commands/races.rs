@@ -31,7 +31,10 @@ pub(crate) struct RacesArgs {
     /// The format of the report
     #[arg(long, value_name = "FORMAT", default_value = "text")]
     format: RacesFormat,
-    /// Hide the races that match this suppressions file, in `ThreadSanitizer` syntax; may be repeated
+    /// The same as --format json
+    #[arg(long, conflicts_with = "format")]
+    json: bool,
+    /// Hide the races that match this suppressions file, in the thread sanitizer's syntax; may be repeated
     #[arg(long, value_name = "FILE")]
     suppressions: Vec<PathBuf>,
     /// Read from this file which accesses to treat as atomic and which races as harmless; may be repeated
@@ -100,6 +103,7 @@ pub(super) fn run(options: &RacesArgs) -> Result<u8> {
     let (report, saved) = detector::analyse_until_stopped(&folder, &settings)?;
     let text = match options.for_hunt {
         Some(_) => serde_json::to_string(&Findings::of(&report))?,
+        None if options.json => detector::format_report(&report, RacesFormat::Json, false)?,
         None => detector::format_report(&report, options.format, io::stdout().is_terminal())?,
     };
     output::print(|out| out.write_all(text.as_bytes()))?;

@@ -13,6 +13,12 @@ use std::path::Path;
 
 /// Records the program and returns its exit status, or that of the `--then` analysis if the program succeeded.
 pub(super) fn run(options: &RecordArgs) -> Result<u8> {
+    if options.program.first().and_then(|word| word.to_str()).is_some_and(asks_to_attach) {
+        bail!(
+            "record a running process: relive cannot attach, because it must load the program itself; start the program \
+             again with `relive record -- PROGRAM`, and add `--keep-last 60s` if it runs for long"
+        );
+    }
     match (options.keep_last, options.level) {
         (None, _) | (_, Level::Syscall) => {}
         (Some(_), Level::Auto) => return run(&RecordArgs { level: Level::Syscall, ..options.clone() }),
@@ -38,6 +44,11 @@ pub(super) fn run(options: &RecordArgs) -> Result<u8> {
             Ok(if status == 0 { found } else { status })
         }
     }
+}
+
+/// Whether `word` is an option with which gdb, strace or perf attach to a process.
+fn asks_to_attach(word: &str) -> bool {
+    matches!(word.trim_end_matches(|it: char| it.is_ascii_digit() || it == '='), "-p" | "--pid" | "--attach")
 }
 
 /// Looks for races in the new recording. The report goes to stderr, because stdout belongs to the program.

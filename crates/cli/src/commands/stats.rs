@@ -28,7 +28,8 @@ const THREADS_SHOWN: usize = 32;
 /// Arguments of `relive stats`.
 #[derive(Debug, Args)]
 #[command(after_help = "Contention is the share of a thread's operations at which its Lamport clock jumped, because \
-another thread had used the object in the meantime. Bytes include records and chunk headers. The process numbers are \
+another thread had used the object in the meantime. RESULTS counts the stored results of such operations, and FAILED \
+the attempts that failed, such as a trylock of a held lock. The process numbers are \
 those that `relive replay --process` takes.")]
 pub(crate) struct StatsArgs {
     /// The trace: a folder, a packed file, or a name in the trace folder [default: the latest]
@@ -49,6 +50,8 @@ struct Stats {
     trace: String,
     command: String,
     status: String,
+    /// How the threads ran, and whether the trace has the inputs.
+    recorded: String,
     operations: u64,
     bytes: u64,
     bytes_per_operation: f64,
@@ -156,6 +159,7 @@ fn gather(folder: &Path, recording: &Recording) -> Stats {
         trace: folder.to_string_lossy().into_owned(),
         command: output::command(recording.manifest.command.iter().map(Text::as_os_str)),
         status: status(&recording.manifest),
+        recorded: how_recorded(recording, &threads),
         operations,
         bytes,
         bytes_per_operation: share(bytes, operations),
@@ -168,6 +172,15 @@ fn gather(folder: &Path, recording: &Recording) -> Stats {
         failures,
         cut: recording.cut(),
     }
+}
+
+fn how_recorded(recording: &Recording, threads: &[ThreadStats]) -> String {
+    let how = match threads.iter().filter(|thread| thread.switches.is_some()).count() {
+        0 => "in parallel",
+        serial if serial == threads.len() => "one thread at a time",
+        _ => "one thread at a time in some processes",
+    };
+    format!("{how}, {} the inputs", if recording.manifest.environment_recorded { "with" } else { "without" })
 }
 
 fn thread(
@@ -253,28 +266,27 @@ fn print(out: &mut dyn Write, stats: &Stats, shown: usize) -> io::Result<()> {
     writeln!(out, "trace       {}", stats.trace)?;
     writeln!(out, "command     {}", stats.command)?;
     writeln!(out, "status      {}", stats.status)?;
-    writeln!(out, "operations  {}", stats.operations)?;
-    writeln!(out, "bytes       {} ({:.3} per operation)", stats.bytes, stats.bytes_per_operation)?;
-    writeln!(out, "on disk     {}", output::bytes(stats.disk_bytes))?;
-    writeln!(out, "contention  {:.1} %", stats.contention * 100.0)?;
+    writeln!(out, "recorded    {}", stats.recorded)?;
+    let mut kinds: Vec<String> = stats.objects.iter().map(|(object, count)| format!("{count} {object}")).collect();
+    if stats.objects_unknown > 0 || kinds.is_empty() {
+        kinds.push(format!("{} not counted by kind", stats.objects_unknown));
+    }
+    writeln!(out, "operations  {} that order threads: {}", stats.operations, kinds.join(", "))?;
+    writeln!(out, "contention  {:.1} % of them followed an operation of another thread", stats.contention * 100.0)?;
+    writeln!(
+        out,
+        "bytes       {} in the threads' records ({:.3} per operation)",
+        stats.bytes, stats.bytes_per_operation
+    )?;
+    writeln!(out, "on disk     {}, with any copies of programs and libraries", output::bytes(stats.disk_bytes))?;
     if let Some(switches) = stats.threads.iter().filter_map(|thread| thread.switches).reduce(|sum, more| sum + more) {
         writeln!(out, "switches    {switches}")?;
-    }
-    for (object, count) in &stats.objects {
-        writeln!(out, "on          {} of {object}", output::counted(*count, "operation"))?;
-    }
-    if stats.objects_unknown > 0 {
-        writeln!(
-            out,
-            "on          {} of threads that did not end",
-            output::counted(stats.objects_unknown, "operation")
-        )?;
     }
     for (kind, count) in &stats.failures {
         writeln!(out, "failed      {} of {kind}", output::counted(*count, "attempt"))?;
     }
     if let Some(cut) = stats.cut {
-        writeln!(out, "cut         at clock {cut}")?;
+        writeln!(out, "cut         at clock {cut}, where a process had to stop recording")?;
     }
     writeln!(out)?;
     print_threads(out, &stats.threads, shown)?;

@@ -114,7 +114,7 @@ pub(crate) fn replay_job(trace: &JobTrace, product: Product<'_>, how: JobReplayO
     match product {
         Product::Nothing => {}
         Product::SelfContained(ranks) => {
-            command.extend(ranks.iter().map(|rank| OsString::from(format!("--rank={rank}"))))
+            command.extend(ranks.iter().map(|rank| OsString::from(format!("--rank={rank}"))));
         }
         Product::EventLogs(logs) => command.extend(["--event-logs".into(), logs.folder().into()]),
     }

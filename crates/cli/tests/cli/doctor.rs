@@ -182,3 +182,10 @@ fn a_path_that_is_not_a_program_gives_a_one_line_error() {
         assert!(output.stdout.is_empty());
     }
 }
+
+#[test(full)]
+fn a_go_program_can_be_recorded() {
+    relive_testing::needs::program("go").require();
+    let run = relive_testing::sandbox::Sandbox::new().relive(["doctor", "go"]);
+    assert!(run.stdout.contains("made with Go") && run.stdout.ends_with("\ncan be recorded\n"), "{run:?}");
+}

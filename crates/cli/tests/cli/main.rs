@@ -24,6 +24,7 @@ mod learning;
 mod limits;
 mod lock_deps;
 mod long_runs;
+mod manual;
 mod mpi;
 mod mpi_real_programs;
 mod one_process;

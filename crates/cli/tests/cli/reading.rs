@@ -122,12 +122,11 @@ fn stats_counts() {
     trace       FOLDER/demo-1
     command     demo -n 'two words'
     status      exited 7
-    operations  309
-    bytes       293 (0.948 per operation)
-    on disk     SIZE
-    contention  1.0 %
-    on          2 operations of mutex
-    on          307 operations of threads that did not end
+    recorded    in parallel, without the inputs
+    operations  309 that order threads: 2 mutex, 307 not counted by kind
+    contention  1.0 % of them followed an operation of another thread
+    bytes       293 in the threads' records (0.948 per operation)
+    on disk     SIZE, with any copies of programs and libraries
     failed      3 attempts of lock
     failed      1000 attempts of sem-wait
 
@@ -305,14 +304,14 @@ fn every_command_is_in_the_completions_and_the_manual() {
     assert!(store.error(&["man", "nothing"]).contains("no such command"));
 }
 
-/// Every command that `relive --help` lists, except `help` itself.
+/// Every command that `relive --help` lists.
 fn commands(store: &Store) -> Vec<String> {
     let help = store.text(&["--help"]);
-    let list = help.lines().skip_while(|line| *line != "Commands:").skip(1).take_while(|line| !line.is_empty());
+    let list = help.lines().take_while(|line| *line != "Options:").filter(|line| line.starts_with("  "));
     // A description that wraps continues further to the right.
     let names = list.filter(|line| !line.starts_with("   ")).filter_map(|line| line.split_whitespace().next());
-    let mut names: Vec<String> = names.map(str::to_owned).collect();
-    assert_eq!(names.pop().as_deref(), Some("help"), "{help}");
+    let names: Vec<String> = names.map(str::to_owned).collect();
+    assert_eq!(names[..4], ["record", "replay", "hunt", "races"], "{help}");
     names
 }
 
@@ -337,4 +336,12 @@ fn the_command_line_reference_is_current() {
     }
     let found = fs::read_to_string(&path).unwrap_or_default();
     assert!(found == page, "docs/cli.md is stale: run RELIVE_WRITE_DOCS=1 cargo test --test cli reading::");
+}
+
+#[test]
+fn record_says_what_to_do_instead_of_attaching() {
+    for words in [&["record", "-p", "12"][..], &["record", "-o", "t", "-p12"], &["record", "--pid=12"]] {
+        let error = Store::empty().error(words);
+        assert!(error.contains("cannot attach") && error.contains("--keep-last"), "{error}");
+    }
 }

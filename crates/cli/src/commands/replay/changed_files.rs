@@ -18,7 +18,7 @@ pub(super) fn report(replayer: &Replayer, report: &Report, changed: &[Changed], 
     message::say(format_args!("replay {} diverged: rank {rank}, {}", replayer.folder().display(), report.headline));
     divergence::details(&report.thread_lines, options);
     message::say("likely cause: the job's files were not as the recording found them:");
-    let word = |file: &Changed| printable(output::word(file.path.as_os_str()).to_string());
+    let word = |file: &Changed| printable(output::word(file.path.as_os_str()));
     let line = |file: &Changed| {
         let what = match (file.change, file.is_output) {
             (Change::Created, true) => "was created by the recording; move it away",

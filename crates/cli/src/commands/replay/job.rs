@@ -145,7 +145,7 @@ fn replay_ranks_separately(trace: &JobTrace, ranks: impl Iterator<Item = u32>, o
 /// Replays one rank under an MPI launcher. With `--board`, the outer relive has already announced the job.
 fn under_launcher(trace: &JobTrace, member: &Member, options: &ReplayArgs) -> Result<u8> {
     if trace.is_self_contained() {
-        return replay_ranks_separately(trace, member.rank..member.rank + 1, options);
+        return replay_ranks_separately(trace, member.rank..member.rank.saturating_add(1), options);
     }
     let how =
         JobReplayOptions { quiet: options.quiet || options.board.is_some() || member.rank != 0, ..options.for_job() };

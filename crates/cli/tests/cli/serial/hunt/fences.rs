@@ -53,7 +53,7 @@ fn gdb_shows_the_buffered_stores_forwards_and_backwards() {
     reordering(&sandbox, "./program 30");
     let script = "break work\nrun\nwhile $_hit_bpnum == 1\nstores\nset $_hit_bpnum = 0\ncontinue\nend\necho backwards\\n\n\
                   reverse-continue\nwhile $_hit_bpnum == 1\nstores\nset $_hit_bpnum = 0\nreverse-continue\nend\n";
-std::fs::write(sandbox.path("script"), script).unwrap();
+    std::fs::write(sandbox.path("script"), script).unwrap();
     let shown = shell(&sandbox, "$RELIVE replay found --gdb --gdb-batch --gdb-command 'source script' 2>&1").stdout;
     let halves: Vec<bool> = shown.split("backwards").map(|half| half.contains("<bottom>, stored at")).collect();
     assert_eq!(halves, [true, true], "{shown}");

@@ -1,0 +1,132 @@
+//! Runs each command of the README and the task pages as it is printed, and the script of the GitHub action.
+//!
+//! Each line that a page shows below a command must be in its output, apart from numbers, blanks and what `…` leaves out.
+
+use relive_testing::sandbox::Sandbox;
+use relive_testing::{REPOSITORY, needs};
+use std::fmt::Write;
+use std::fs;
+
+/// These build relive, so no test of that build can run them. Each has the file that does.
+const BUILDS: [(&str, &str); 2] =
+    [("cargo xtask test", ".ci/run"), ("cargo install --locked --path crates/cli", "xtask/src/dist/check.rs")];
+
+const SET_UP: &str = r#"mkdir bin; ln -s "$RELIVE" bin/relive; export PATH="$PWD/bin:$PATH""#;
+
+fn read(name: &str) -> String {
+    fs::read_to_string(format!("{REPOSITORY}/{name}")).unwrap()
+}
+
+#[derive(Default)]
+struct Example<'a> {
+    command: &'a str,
+    input: String,
+    shown: Vec<&'a str>,
+}
+
+fn examples(page: &str) -> Vec<Example<'_>> {
+    let mut all: Vec<Example> = Vec::new();
+    for block in page.split("```").skip(1).step_by(2).filter(|block| !block.starts_with("yaml")) {
+        for line in block.strip_prefix("console\n").expect("only console blocks are run").lines() {
+            if let Some(command) = line.strip_prefix("$ ") {
+                all.push(Example { command, ..Example::default() });
+            } else if let Some(typed) = line.strip_prefix("(gdb) ") {
+                writeln!(all.last_mut().unwrap().input, "{typed}").unwrap();
+            } else {
+                all.last_mut().unwrap().shown.push(line);
+            }
+        }
+    }
+    all.retain(|it| !BUILDS.iter().any(|(build, file)| it.command.starts_with(build) && read(file).contains(build)));
+    all
+}
+
+fn letters(text: &str) -> String {
+    text.chars().filter(|&it| !it.is_ascii_digit() && !it.is_whitespace() && it != '.').collect()
+}
+
+/// Runs a page's commands in one shell, which `launcher` starts.
+fn follow(name: &str, launcher: &str) {
+    let page = read(name);
+    let examples = examples(&page);
+    assert!(examples.len() > 2, "{name}");
+    let sandbox = Sandbox::new();
+    let mut script = String::new();
+    for (number, Example { command, input, .. }) in examples.iter().enumerate() {
+        fs::write(sandbox.path(&format!("{number}.in")), input).unwrap();
+        writeln!(script, "{{ {command}\n}} <{number}.in >{number}.out 2>&1; echo $?").unwrap();
+    }
+    fs::write(sandbox.path("script"), script).unwrap();
+    let run = sandbox.shell(&format!("{SET_UP}; ln -s '{REPOSITORY}/guests' .; {launcher} sh script"));
+    assert_eq!(run.stdout.lines().count(), examples.len(), "{run:?}");
+    for ((number, example), status) in examples.iter().enumerate().zip(run.stdout.lines()) {
+        let output = fs::read_to_string(sandbox.path(&format!("{number}.out"))).unwrap();
+        let context = format!("{name}: `{}` exited with {status}:\n{output}", example.command);
+        assert!(status == "0" || !example.shown.is_empty() && ["66", "134", "139"].contains(&status), "{context}");
+        for part in example.shown.iter().flat_map(|line| line.split('…')) {
+            assert!(letters(&output).contains(&letters(part)), "no `{part}` in {context}");
+        }
+    }
+}
+
+const ON_LOOPBACK: &str =
+    r#"unshare --map-root-user --net sh -c 'PATH=$PATH:/usr/sbin ip link set lo up && exec "$@"' sh"#;
+
+#[test]
+fn readme() {
+    follow("README.md", "");
+}
+
+#[test(full)]
+fn flaky_test() {
+    follow("docs/tasks/flaky-test.md", "");
+}
+
+#[test(full)]
+fn crash() {
+    needs::GDB.require();
+    follow("docs/tasks/crash.md", "");
+}
+
+#[test(full)]
+fn data_races() {
+    needs::GDB.require();
+    follow("docs/tasks/data-races.md", "");
+}
+
+#[test(full)]
+fn server() {
+    needs::program("curl").require();
+    follow("docs/tasks/server.md", "no_proxy='*'");
+}
+
+#[test(full)]
+fn mpi_job() {
+    for need in [needs::GDB, needs::OPEN_MPI, needs::NAMESPACES, needs::program("ip")] {
+        need.require();
+    }
+    let settings = "OMPI_ALLOW_RUN_AS_ROOT=1 OMPI_ALLOW_RUN_AS_ROOT_CONFIRM=1 OMPI_MCA_rmaps_base_oversubscribe=1";
+    follow("docs/tasks/mpi-job.md", &format!("{settings} {ON_LOOPBACK}"));
+}
+
+#[test(full)]
+fn the_action_splits_the_seeds_and_leaves_a_pack_with_its_report() {
+    let sandbox = Sandbox::new();
+    let act = |shard: u32, command: &str| {
+        sandbox.shell(&format!(
+            "{SET_UP}; COMMAND='{command}' SHARD={shard} SEED=7 TIME=10m OPTIONS='-n 2' REDACT='*TOKEN*' CPU=x86-64-v2 \
+             A_TOKEN=swordfish RUNNER_TEMP=$PWD GITHUB_OUTPUT=outputs GITHUB_STEP_SUMMARY=summary \
+             bash '{REPOSITORY}/.github/actions/hunt/hunt.sh'"
+        ))
+    };
+    let in_results = |line: &str| sandbox.shell(&format!(". ./outputs && cd $folder && {line}")).stdout;
+    let seed = || serde_json::from_str::<serde_json::Value>(&in_results("cat result.json")).unwrap()["seed"].take();
+    assert_eq!(act(0, "true").status, Some(0));
+    assert_eq!((seed(), in_results("ls")), (7.into(), "report.txt\nresult.json\n".into()));
+    assert_eq!(act(1, "./missing").status, Some(127));
+    let failed = act(2, r#"sh -c "echo \<b\>; exit 3""#);
+    assert_eq!((failed.status, seed()), (Some(66), 2_000_000_007.into()), "{failed:?}");
+    assert_eq!(in_results("$RELIVE replay failure.relive; echo $?"), "<b>\n3\n");
+    assert_eq!(in_results("$RELIVE unpack failure.relive && grep -rl swordfish .; echo $?"), "1\n");
+    assert!(fs::read_to_string(sandbox.path("summary")).unwrap().contains("\n    <b>\n"));
+}
