@@ -235,10 +235,8 @@ fn record_as(
     shared.control().declared.has_gaps.store(has_gaps.into(), Relaxed);
     let is_order_of_rank = member.is_some() && !options.environment;
     let printed = if is_order_of_rank { Keeper::start(&shared, folder).map_err(RecordError::Session)? } else { None };
-    let _files = member
-        .map(|member| startup::files_of_rank(options, member, &shared.control().rank))
-        .transpose()
-        .map_err(RecordError::Session)?;
+    let files = member.map(|member| startup::files_of_rank(options, member, &shared.control().rank));
+    let _files = files.transpose().map_err(RecordError::Session)?;
     let scan_cache = scan_cache::ScanCache::load(runtime, &shared);
     let service = serve(options, &shared, data, declared.clone(), member.is_some()).map_err(RecordError::Session)?;
     let timer = flight::Timer::start(&shared, options).map_err(RecordError::Session)?;
@@ -279,14 +277,13 @@ fn record_as(
     manifest.accesses = met.to_manifest();
     manifest.fixed_layout = started.fixed_layout;
     let finished = printed.map_or(Ok(()), Keeper::finish).and(finish(&shared, folder, manifest, outcome, &cut));
-    let seed = options.chaos.map(|chaos| chaos.seed);
-    let mut closed = summary(&shared, folder, outcome, finished);
+    let mut closed = Recorded { seed: options.chaos.map(|it| it.seed), ..summary(&shared, folder, outcome, finished) };
     if memory.takes_turn_to_file() {
         let damaged = FileStore::of(folder, runtime.cache()).take_in(folder);
         closed.hidden_warnings.extend(damaged.iter().map(ToString::to_string));
     }
     closed.partly_known = declared.as_ref().map(Declared::incomplete);
-    Ok(Recorded { ordered: met.count(), left_running: cut_off.len(), cut_off, choice, hang, seed, ..closed })
+    Ok(Recorded { ordered: met.count(), left_running: cut_off.len(), cut_off, choice, hang, ..closed })
 }
 
 /// Starts the thread that serves the recorded processes, whose files are in the folder `data`.

@@ -28,5 +28,6 @@ fn main() {
         is_done.store(true, Ordering::Release);
         taken.extend(thief.join().unwrap());
     });
-    assert_eq!(taken.len(), JOBS as usize);
+    taken.sort_unstable();
+    assert!(taken.into_iter().eq(0..JOBS));
 }

@@ -51,8 +51,8 @@ fn gdb_shows_the_buffered_stores_forwards_and_backwards() {
     needs::GDB.require();
     let sandbox = built("deque", "");
     reordering(&sandbox, "./program 30");
-    let script = "break work\nrun\nwhile $_hit_bpnum == 1\nstores\nset $_hit_bpnum = 0\ncontinue\nend\necho backwards\\n\n\
-                  reverse-continue\nwhile $_hit_bpnum == 1\nstores\nset $_hit_bpnum = 0\nreverse-continue\nend\n";
+    let script = "break work\ncommands\nstores\ncontinue\nend\nrun\necho backwards\\n\n\
+                  commands 1\nstores\nreverse-continue\nend\nreverse-continue\n";
     std::fs::write(sandbox.path("script"), script).unwrap();
     let shown = shell(&sandbox, "$RELIVE replay found --gdb --gdb-batch --gdb-command 'source script' 2>&1").stdout;
     let halves: Vec<bool> = shown.split("backwards").map(|half| half.contains("<bottom>, stored at")).collect();
