@@ -102,6 +102,8 @@ impl UsedFiles {
                 _ if found.flags & flag::LOOKS == 0 => return None,
                 (None, Some(_)) => Change::Created,
                 (Some(_), None) => Change::Removed,
+                // A link into /proc, such as /etc/mtab, has no size and always a new time.
+                (Some([0, _]), Some([0, _])) => return None,
                 (then, now) if then != now && found.flags & flag::READS != 0 => Change::Modified,
                 _ => return None,
             };
@@ -132,5 +134,19 @@ impl UsedFiles {
             let _ = fs::remove_file(path).or_else(|_| fs::remove_dir(path));
         }
         result
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Found, UsedFiles, flag};
+
+    #[test]
+    fn a_file_of_the_kernel_has_not_changed() {
+        let changed = |bytes| {
+            let found = Found { version: Some([bytes, 1]), flags: flag::LOOKS | flag::READS };
+            UsedFiles([("/proc/mounts".into(), found)].into()).changed().len()
+        };
+        assert_eq!([changed(0), changed(1)], [0, 1]);
     }
 }
