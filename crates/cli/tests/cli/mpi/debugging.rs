@@ -16,7 +16,7 @@ fn recorded(mpi: Mpi, guest: &str, how: &str, status: i32) -> Site {
 /// gdb's output. An error ends the script.
 fn debug(site: &Site, options: &str, script: &str) -> String {
     site.write("script", script);
-    site.run(&format!("relive replay --gdb --gdb-batch {options} --gdb-command 'source script' T"))
+    site.run(&format!("relive replay --gdb --gdb-batch {options} --gdb-command 'source script' T >out 2>&1 && cat out || ! cat out >&2"))
         .expect_code(0)
         .text()
 }
