@@ -195,6 +195,7 @@ fn the_members_of_a_job_and_a_rank_are_as_published() {
     let job = Job::read(&std::path::Path::new(crate::golden::GOLDEN).join("job16")).unwrap();
     let job = Job { chaos: Some(Chaos::default()), ..job.unwrap() };
     assert_eq!(published("job.json"), members(serde_json::to_value(job).unwrap()));
-    let rank = Rank { rank: 0, size: 1, job: String::new(), derived: false, terminated: false, processors: None };
+    let processors = Some(relive_trace::manifest::Processors { allowed: vec![0], online: 1, configured: 1 });
+    let rank = Rank { rank: 0, size: 1, job: String::new(), derived: false, terminated: false, processors };
     assert_eq!(published("A rank's manifest"), members(serde_json::to_value(rank).unwrap()));
 }

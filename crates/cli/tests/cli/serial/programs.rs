@@ -146,7 +146,7 @@ fn cargo_test_without_a_flag() {
 
 #[test(full)]
 fn a_handler_that_walks_the_stack_is_preempted_at_the_same_instructions() {
-    let sandbox = with_guest("signal/traced_often.c");
+    let sandbox = with_guest("serial/traced_often.c");
     for _ in 0..repetitions(2, 60) {
         succeeds(&sandbox, "$RELIVE record --level serial ./program && $RELIVE replay");
     }
