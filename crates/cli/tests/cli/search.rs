@@ -54,6 +54,7 @@ fn a_divergence_advises_the_search_which_changes_no_recorded_file() {
     let recorded = diverging(&site, "./p");
     let advice = site.run("sha1sum t/p0* t/manifest.json > sums; relive replay t").stderr;
     assert!(advice.find("--search").expect(&advice) < advice.find("--level serial").expect(&advice));
+    assert!(advice.contains("relive hunt --why --"), "{advice}");
     let said = expect_same(&site, "relive replay --search t", &recorded);
     let [read, write] = ["!stop", "stop = 1"].map(|it| format!("stop_flag.c:{}", line_of("search/stop_flag.c", it)));
     expect(&said, &[&read, &write, "agrees with everything recorded", "may differ"]);

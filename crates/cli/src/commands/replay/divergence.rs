@@ -15,7 +15,7 @@ use std::ffi::OsStr;
 use std::path::Path;
 
 /// The most lines about other threads without `--verbose`, including the one that says that there are more.
-const DETAILS_MAX: usize = 3;
+const DETAILS_MAX: usize = 4;
 
 /// Prints `report`, which a replay by `replayer` has produced.
 pub(super) fn report(replayer: &Replayer, report: &Report, options: &ReplayArgs) {
@@ -26,7 +26,8 @@ pub(super) fn report(replayer: &Replayer, report: &Report, options: &ReplayArgs)
         return message::say(format_args!("replay {folder}: {rank}{headline}"));
     }
     message::say(format_args!("replay {folder} diverged: {rank}{headline}"));
-    details(&report.thread_lines, options);
+    let advises_hunt = report.remedy == Remedy::RecordSerial && manifest.mpi.is_none() && !options.allow_rebuilt;
+    details_within(DETAILS_MAX - usize::from(advises_hunt), &report.thread_lines, options);
     if replayer.lacks_loader_cache() {
         return message::say(format_args!(
             "likely cause: /etc/ld.so.cache has changed since the recording, and this trace has no copy of it{}",
@@ -56,7 +57,7 @@ pub(super) fn report(replayer: &Replayer, report: &Report, options: &ReplayArgs)
         let command = replay_command(replayer.folder(), &["--search"], options);
         message::say(format_args!("to search for the order of the races in this recording: {command}"));
     }
-    if report.remedy == Remedy::RecordSerial && manifest.mpi.is_none() && !options.allow_rebuilt {
+    if advises_hunt {
         let words = ["relive", "hunt", "--why", "--"].map(OsStr::new).into_iter();
         let command = output::command(words.chain(manifest.command.iter().map(|word| word.0.as_os_str())));
         message::say(format_args!(
@@ -90,8 +91,12 @@ fn remember(report: &Report, manifest: &Manifest) -> anyhow::Result<()> {
 
 /// Prints indented lines about the other threads or ranks: all with `--verbose`, otherwise the first few.
 pub(super) fn details(lines: &[String], options: &ReplayArgs) {
-    let is_cut = !options.verbose && lines.len() > DETAILS_MAX;
-    for line in &lines[..if is_cut { DETAILS_MAX - 1 } else { lines.len() }] {
+    details_within(DETAILS_MAX, lines, options);
+}
+
+fn details_within(most: usize, lines: &[String], options: &ReplayArgs) {
+    let is_cut = !options.verbose && lines.len() > most;
+    for line in &lines[..if is_cut { most - 1 } else { lines.len() }] {
         message::say(format_args!("  {line}"));
     }
     if is_cut {

@@ -90,7 +90,8 @@ fn the_last_words_of_a_rank_and_its_fields_are_compared(mpi: Mpi) {
         let replayed = site.run(&format!("touch file; relive replay {kind}")).expect_code(TOOL_FAILED);
         // The report may follow the rank's unfinished line.
         assert!(replayed.stderr.contains(report), "{}", replayed.stderr);
-        expect_message(&replayed, &["cause", "unknown", "--messages"]);
+        expect_message(&replayed, &["/file did not exist"]);
+        expect_message(&replayed, &["relive record --messages"]);
         assert!(!replayed.stderr.contains("threads") && !replayed.stderr.contains("data race"), "{}", replayed.stderr);
     }
 }
