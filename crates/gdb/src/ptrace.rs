@@ -44,7 +44,7 @@ pub fn debug(
     if let Some(process) = replayer.selection().only().filter(|&process| process > 0) {
         return debug_descendant(replayer, process, debugger, race, &mut notify);
     }
-    let policy = Policy::choose_without_deriving(replayer.recording(), replayer.folder());
+    let policy = policy(replayer);
     let blocked = BlockedSignals::new()?;
     let shared = replayer.prepare(&policy, flag::DEBUGGER)?;
     let script = script(&shared, race, "run")?;
@@ -73,7 +73,7 @@ fn debug_descendant(
     race: Option<&RaceStops>,
     notify: &mut dyn FnMut(Note),
 ) -> Result<Outcome, DebugError> {
-    let policy = Policy::choose_without_deriving(replayer.recording(), replayer.folder());
+    let policy = policy(replayer);
     let blocked = BlockedSignals::new()?;
     let shared = replayer.prepare(&policy, flag::DEBUGGER)?;
     let script = script(&shared, race, "continue")?;
@@ -97,6 +97,15 @@ fn debug_descendant(
     root.kill();
     kill_all(&shared);
     Ok(outcome)
+}
+
+/// A `vfork` child cannot wait for its turn, because gdb stops the other threads meanwhile. Only timestamp order allows
+/// that: in a derived order, later events rely on each wait.
+fn policy(replayer: &Replayer) -> Policy {
+    if replayer.recording().process_count() > 1 {
+        return Policy::Timestamps;
+    }
+    Policy::choose_without_deriving(replayer.recording(), replayer.folder())
 }
 
 fn first_thread(replayer: &Replayer, number: u32) -> u32 {

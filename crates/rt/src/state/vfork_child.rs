@@ -4,6 +4,8 @@ use super::{control, thread};
 use core::cell::Cell;
 use core::sync::atomic::{AtomicU32, Ordering};
 use relive_sys::linux::identity::Identity;
+use relive_sys::linux::procfs;
+use relive_trace::control::flag;
 
 /// The number of running `vfork` children. It keeps the test for one out of hot paths.
 static RUNNING: AtomicU32 = AtomicU32::new(0);
@@ -14,6 +16,7 @@ const LOW_DESCRIPTORS: usize = 64;
 #[derive(Debug)]
 pub struct VforkChild {
     is_running: Cell<bool>,
+    is_parent_traced: Cell<bool>,
     /// Who the child is. Its id is 0 until it runs.
     pub(crate) identity: Cell<Identity>,
     /// The id that the program sees.
@@ -25,7 +28,13 @@ pub struct VforkChild {
 impl Default for VforkChild {
     fn default() -> Self {
         let outputs = [const { Cell::new(0) }; _];
-        Self { is_running: Cell::new(false), identity: Cell::default(), recorded_pid: Cell::new(0), outputs }
+        Self {
+            is_running: Cell::new(false),
+            is_parent_traced: Cell::new(false),
+            identity: Cell::default(),
+            recorded_pid: Cell::new(0),
+            outputs,
+        }
     }
 }
 
@@ -35,6 +44,12 @@ impl VforkChild {
         self.is_running.get()
     }
 
+    /// Whether the child runs while gdb keeps the other threads of the parent stopped. gdb does that because it has taken
+    /// its breakpoints out of the shared memory.
+    pub(crate) fn runs_alone(&self) -> bool {
+        self.is_running() && self.is_parent_traced.get()
+    }
+
     /// The thread is about to create the child, which inherits `outputs`.
     pub(crate) fn begin(&self, outputs: [u8; LOW_DESCRIPTORS]) {
         self.identity.take();
@@ -42,6 +57,7 @@ impl VforkChild {
         for (cell, output) in self.outputs.iter().zip(outputs) {
             cell.set(output);
         }
+        self.is_parent_traced.set(control::has_flag(flag::DEBUGGER) && procfs::is_traced());
         self.is_running.set(true);
         RUNNING.fetch_add(1, Ordering::Relaxed);
     }

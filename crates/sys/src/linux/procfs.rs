@@ -80,6 +80,22 @@ pub fn is_stopped(tid: u32) -> bool {
     state(ALL, tid) == Some(b'T')
 }
 
+/// Whether a debugger is attached to the calling thread with ptrace.
+pub fn is_traced() -> bool {
+    const FIELD: &[u8] = b"\nTracerPid:\t";
+    let mut buffer = [0u8; 256];
+    let text = read_start(b"/proc/thread-self/status\0", &mut buffer);
+    text.windows(FIELD.len() + 1).any(|part| part.starts_with(FIELD) && !part.ends_with(b"0"))
+}
+
+/// The start of the file at `path`, which ends with a NUL. It is empty after an error.
+fn read_start<'a>(path: &[u8], buffer: &'a mut [u8]) -> &'a [u8] {
+    let Ok(fd) = u32::try_from(syscall::open(path, 0)) else { return &[] };
+    let got = syscall::read(fd, buffer);
+    syscall::close(fd);
+    &buffer[..usize::try_from(got).unwrap_or(0)]
+}
+
 fn is_over(state: u8) -> bool {
     matches!(state, b'Z' | b'X')
 }
@@ -137,14 +153,8 @@ fn state(folder: &[u8], tid: u32) -> Option<u8> {
     let zeros = path[digits..stat - 1].iter().take_while(|&&b| b == b'0').count();
     path.copy_within(digits + zeros.., digits);
     let end = stat + 6 - zeros;
-    let fd = syscall::open(&path[..end], 0);
-    if fd < 0 {
-        return None;
-    }
-    let mut text = [0u8; 256];
-    let got = syscall::read(fd as u32, &mut text);
-    syscall::close(fd as u32);
-    let text = &text[..usize::try_from(got).unwrap_or(0)];
+    let mut buffer = [0u8; 256];
+    let text = read_start(&path[..end], &mut buffer);
     // `tid (name) state …`; the name may hold brackets, the fields after it don't.
     let name_end = text.iter().rposition(|&b| b == b')');
     name_end.and_then(|at| text.get(at + 2)).copied()

@@ -1,6 +1,6 @@
 //! Choosing a process of a tree, and going backwards in it.
 
-use super::{PARALLEL, SERIAL, debug, debug_with, expect, recorded};
+use super::{PARALLEL, SERIAL, SYNC, debug, debug_with, expect, recorded};
 use relive_testing::needs;
 use relive_testing::sandbox::Sandbox;
 
@@ -130,4 +130,13 @@ fn java_has_checkpoints() {
     let [.., list, again] = debug(&sandbox, commands);
     expect_checkpoints(&list, 2);
     expect(&again, &["Breakpoint 1"]);
+}
+
+#[test(full)]
+fn a_vfork_child_does_not_wait_for_the_threads_that_gdb_has_stopped() {
+    for recorder in [SYNC, "$RELIVE record -q --order-only -o trace ./program"] {
+        let sandbox = recorded("debugger/vforks.c", &format!("{recorder} && $RELIVE replay trace"));
+        let [ran] = debug_with(&sandbox, "--ptrace", ["run"]);
+        expect(&ran, &["24 children succeeded", "exited normally"]);
+    }
 }

@@ -165,6 +165,11 @@ fn enter_slow(kind: Kind, pc: usize, early: EarlyEntry<'_>) {
     if r.policy.get() == Policy::Derived {
         return r.wait_by_derived_order();
     }
+    // A wait for stopped threads would never end. The results of the child's calls do not depend on them, and the parent
+    // and the new image each wait at their next event.
+    if thread.vfork.runs_alone() {
+        return;
+    }
     let may_be_held_up =
         schedule::is_driven() && !matches!(early, EarlyEntry::Never) && r.next_time.get() > r.safe.get();
     let is_relaxed = control::has_flag(flag::RELAXED_ORDER)
