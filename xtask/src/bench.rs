@@ -140,8 +140,8 @@ pub(crate) fn run(args: &[String]) -> Result<(), Box<dyn Error>> {
         measured.start = Some(micro::start(&paths, &options));
         measured.memory = Some(micro::memory(&paths, &options));
     }
-    println!("{}", report::markdown(&measured));
-    write(&measured, &folder, "threads")?;
+    write(&measured, &target.join("bench"), "threads")?;
+    publish(&folder, "threads.md", &report::markdown(&measured))?;
     match measured.failures() {
         0 => Ok(()),
         failures => Err(format!("bench: {failures} of the measurements failed, see above").into()),

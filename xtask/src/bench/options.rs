@@ -7,7 +7,7 @@ use std::path::PathBuf;
 pub(super) const USAGE: &str = "\
 usage: cargo xtask bench [--quick] [--small] [--threads 2,4] [--runs N] [--only NAME]
                          [--relive PATH]
-                         [--debugger | --environment | --library | --mpi | --races  | --segments
+                         [--debugger | --environment | --library | --mpi | --races | --segments
                           | --atomics | --hunt | --long | --search | --serial | --timeline]
 
   --quick       3 runs, 2 threads: a rough estimate with unreliable intervals
@@ -55,7 +55,6 @@ pub(super) enum Subject {
     Mpi,
     /// The race detector.
     Races,
-
     /// The storage that a segment-based race detector would need.
     Segments,
     /// `relive hunt` and `relive why`.
@@ -134,7 +133,6 @@ impl Options {
                 "--mpi" => options.subject = Subject::Mpi,
                 "--relive" => options.relive = Some(value()?.into()),
                 "--races" | "--racy" => options.subject = Subject::Races,
-
                 "--segments" => options.subject = Subject::Segments,
                 "--timeline" => options.subject = Subject::Timeline,
                 "--atomics" => options.subject = Subject::Atomics,
