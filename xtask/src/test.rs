@@ -9,6 +9,7 @@ mod tally;
 use crate::dist::libraries::{self, Depth};
 use crate::run::{self, Failure, Outcome};
 use crate::{dist, distros, released, setup};
+use cargo_metadata::MetadataCommand;
 use std::error::Error;
 use std::process::Command;
 use std::time::Instant;
@@ -19,12 +20,13 @@ usage: cargo xtask test [--full | --rest]
 
 Without an option it installs nothing, and skips each test whose prerequisite is missing.
 
-  --full   install what the tests need, and add the lints, the browser, other builds of glibc and the slower tests;
-           a missing prerequisite is a failure
+  --full   install what the tests need, and add the lints, the unit tests, the browser, other builds of glibc and
+           the slower tests; a missing prerequisite is a failure
   --rest   only what --full adds
 ";
 
-/// The test binaries that have tests beyond the quick tier.
+/// The test binaries that run `relive` itself. Only they have tests in the quick tier, because building the others takes
+/// minutes.
 const TIERED: [&str; 4] = ["--test=cli", "--test=guests", "--test=library", "--test=races"];
 
 /// Runs `cargo xtask test` with these arguments.
@@ -59,9 +61,9 @@ fn quick(tally: &mut Tally, variables: &[(&str, &str)]) -> Outcome {
             return Err(Failure::Other(format!("test: the programs under test are built with {compiler}; install it")));
         }
     }
-    stage("build", || run::step(&mut run::cargo(&["test", "--quiet", "--tests", "--no-run"])))?;
-    let mut tests = run::cargo(&["test", "--tests", "--no-fail-fast"]);
-    tests.env("RELIVE_TEST_TIER", "quick").envs(variables.iter().copied());
+    stage("build", || run::step(run::cargo(&["test", "--quiet", "--no-run"]).args(TIERED)))?;
+    let mut tests = run::cargo(&["test", "--no-fail-fast"]);
+    tests.args(TIERED).env("RELIVE_TEST_TIER", "quick").envs(variables.iter().copied());
     stage("quick tests", || tally.run(&mut tests))
 }
 
@@ -79,11 +81,27 @@ fn rest(tally: &mut Tally) -> Result<(), Box<dyn Error>> {
         stage("builds of earlier releases", released::build_all)?;
         stage("interleavings", || tally.run(&mut interleavings()))?;
     }
+    let mut of_crates = tests_of_crates()?;
+    stage("tests of the crates", || tally.run(&mut of_crates))?;
     stage("examples in documentation", || tally.run(&mut run::cargo(&["test", "--doc", "--no-fail-fast"])))?;
     stage("other builds of glibc", || downloads.test())?;
     let mut tests = run::cargo(&["test", "--no-fail-fast"]);
     tests.args(TIERED).envs([("RELIVE_TEST_TIER", "rest"), run::STRICT]);
     Ok(stage("remaining tests", || tally.run(&mut tests))?)
+}
+
+/// The command for all test binaries but [`TIERED`].
+fn tests_of_crates() -> Result<Command, cargo_metadata::Error> {
+    let metadata = MetadataCommand::new().manifest_path(run::root().join("Cargo.toml")).no_deps().exec()?;
+    let mut command = run::cargo(&["test", "--no-fail-fast", "--lib", "--bins"]);
+    command.envs([run::STRICT]);
+    for target in metadata.workspace_default_packages().iter().flat_map(|package| &package.targets) {
+        let option = format!("--test={}", target.name);
+        if target.is_test() && !TIERED.contains(&option.as_str()) {
+            command.arg(option);
+        }
+    }
+    Ok(command)
 }
 
 /// The loom tests of the runtime's lock and its sleep and wake-up protocol, over all interleavings with up to two

@@ -46,9 +46,8 @@ pub fn compress(path: &Path, numbers: impl Iterator<Item = u64>) -> io::Result<(
         Err(error) if error.kind() == io::ErrorKind::NotFound => private_folder::create_file(&target)?,
         opened => opened?,
     };
-    let mut bytes = Vec::new();
     for range in numbers.map(|number| part(number, length)).filter(|range| !range.is_empty()) {
-        bytes.resize((range.end - range.start) as usize, 0);
+        let mut bytes = vec![0; (range.end - range.start) as usize];
         plain.read_exact_at(&mut bytes, range.start)?;
         let frame = compressed::encode(range.start, &bytes)?;
         let before = frames.metadata()?.len();

@@ -254,7 +254,7 @@ fn debugged(trace: &Path, commands: &[&str]) -> Ended {
     run(gdb.arg(trace).current_dir("/").env("LONGER", "x".repeat(500)), LIMIT)
 }
 
-#[test]
+#[test(full)]
 fn gdb_breaks_steps_and_inspects_a_replay_with_recorded_inputs() {
     let scratch = tempfile::tempdir().expect("a folder");
     let (program, trace) = (guest(scratch.path(), "crowd"), scratch.path().join("trace"));
@@ -277,7 +277,7 @@ fn gdb_breaks_steps_and_inspects_a_replay_with_recorded_inputs() {
     }
 }
 
-#[test]
+#[test(full)]
 fn gdb_sees_the_addresses_of_the_recording() {
     let scratch = tempfile::tempdir().expect("a folder");
     let (program, trace) = (guest(scratch.path(), "addresses"), scratch.path().join("trace"));
@@ -297,7 +297,7 @@ fn gdb_sees_the_addresses_of_the_recording() {
     }
 }
 
-#[test]
+#[test(full)]
 fn gdb_runs_a_program_that_starts_other_programs() {
     let scratch = tempfile::tempdir().expect("a folder");
     let (trace, recorded) = start_everything(scratch.path());
@@ -308,7 +308,7 @@ fn gdb_runs_a_program_that_starts_other_programs() {
     assert_eq!(missing, None, "{said}\n{}", ended.stderr);
 }
 
-#[test]
+#[test(full)]
 fn gdb_sees_the_interpreter_of_a_script() {
     let scratch = tempfile::tempdir().expect("a folder");
     let (program, trace) = (guest(scratch.path(), "starts"), scratch.path().join("trace"));

@@ -88,22 +88,22 @@ fn a_hand_made_spin_lock_replays_and_guards_its_data() {
     check_no_races(&sandbox, DEFAULT, &[]);
 }
 
-#[test]
+#[test(full)]
 fn a_lock_free_queue_replays() {
     check_sync_level(&sandbox_with("queue"), &[]);
 }
 
-#[test]
+#[test(full)]
 fn polling_readers_replay() {
     check_sync_level(&sandbox_with("polling"), &["read"]);
 }
 
-#[test]
+#[test(full)]
 fn polling_writers_replay() {
     check_sync_level(&sandbox_with("polling"), &["write"]);
 }
 
-#[test]
+#[test(full)]
 fn observed_bytes_and_choices_replay() {
     check_sync_level(&sandbox_with("values"), &[]);
 }
@@ -118,7 +118,7 @@ fn observing_another_length_is_a_divergence() {
     assert!(replayed.stderr.contains("the recording has a different operation here"), "{replayed:?}");
 }
 
-#[test]
+#[test(full)]
 fn forked_processes_share_an_object() {
     check_sync_level(&sandbox_with("processes"), &["fork"]);
 }
@@ -128,12 +128,12 @@ fn separately_started_processes_share_an_object() {
     check_sync_level(&sandbox_with("processes"), &["exec"]);
 }
 
-#[test]
+#[test(full)]
 fn the_header_works_with_gcc() {
     check_header(["gcc -std=c99", "g++ -std=c++11 -x c++"]);
 }
 
-#[test]
+#[test(full)]
 fn the_header_works_with_clang() {
     needs::program("clang").require();
     check_header(["clang -std=c99", "clang++ -std=c++11 -x c++"]);

@@ -47,7 +47,7 @@ fn take_log(run: &mut Run) -> String {
     log
 }
 
-#[test]
+#[test(full)]
 fn the_log_does_not_change_a_replay() {
     let sandbox = sandbox();
     for record in [
@@ -90,7 +90,7 @@ fn the_log_lists_the_threads_of_a_divergence() {
     }
 }
 
-#[test]
+#[test(full)]
 fn the_log_shows_checkpoints_and_programs_that_are_judged_by_their_names() {
     let mut run = sandbox()
         .shell("$RELIVE record -q sh -c './locks; cp locks diff; ./diff; exit 3'; RELIVE_LOG=debug $RELIVE why");

@@ -34,7 +34,7 @@ fn a_replay_that_writes_other_bytes_diverges() {
     }
 }
 
-#[test]
+#[test(full)]
 fn a_replay_continues_after_a_positioned_file_write_of_other_bytes() {
     let scratch = tempfile::tempdir().expect("a folder");
     let trace = scratch.path().join("trace");
@@ -56,7 +56,7 @@ fn a_replay_continues_after_a_positioned_file_write_of_other_bytes() {
 }
 
 /// A replay may repeat a wait that timed out, but not a wait that returned an event: the event must not be seen twice.
-#[test]
+#[test(full)]
 fn a_poll_that_returned_an_event_is_not_repeated() {
     let scratch = tempfile::tempdir().expect("a folder");
     let trace = scratch.path().join("trace");
@@ -65,7 +65,7 @@ fn a_poll_that_returned_an_event_is_not_repeated() {
     assert!(replayed.stderr.contains("system call poll, but the recording has none, at "), "{}", replayed.stderr);
 }
 
-#[test]
+#[test(full)]
 fn gdb_stops_where_a_followed_child_writes_other_bytes() {
     needs::GDB.require();
     let scratch = tempfile::tempdir().expect("a folder");

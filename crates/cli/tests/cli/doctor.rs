@@ -93,7 +93,7 @@ fn a_static_program_gets_the_syscall_level() {
     assert!(report.to_string().contains("recorded at the syscall level"), "{report}");
 }
 
-#[test]
+#[test(full)]
 fn static_guards_inside_a_program_are_named_even_if_stripped() {
     const GUARD: &str = r#"
         #include <cstdio>

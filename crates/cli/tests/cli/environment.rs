@@ -34,7 +34,7 @@ fn processes_forked_while_threads_map_memory() {
     check(true, guest_with("forks_mapping", &["2", "200"]));
 }
 
-#[test]
+#[test(full)]
 fn threads_that_put_guard_pages_on_their_stacks() {
     check(true, guest_with("guarded_stacks", &["40"]));
 }
@@ -98,7 +98,7 @@ fn threads_that_trigger_lazy_init_of_name_services() {
     }
 }
 
-#[test]
+#[test(full)]
 fn processes_that_use_sysv_shared_memory() {
     check(true, guest_with("segments", &["4", "100"]));
 }
@@ -117,7 +117,7 @@ fn threads_that_take_turns_by_file_locks_and_lock_files() {
     }
 }
 
-#[test]
+#[test(full)]
 fn threads_that_take_turns_by_signals_that_they_wait_for() {
     for way in ["sigwait", "queued", "signalfd"] {
         check(true, turns("threads", way));
@@ -131,7 +131,7 @@ fn processes_that_take_turns_by_locks_and_pipes() {
     }
 }
 
-#[test]
+#[test(full)]
 fn processes_that_wake_each_other_by_signals() {
     for way in ["ring", "handled"] {
         check(false, turns("processes", way));
@@ -181,7 +181,7 @@ fn the_shared_memory_warning_is_printed_once() {
     }
 }
 
-#[test]
+#[test(full)]
 fn async_requests_served_by_libc_helper_threads() {
     check(true, guest_with("requests", &["3", "3"]));
 }
@@ -210,7 +210,7 @@ fn python_maps_a_file_to_write_to_it() {
     check(true, words(&["/usr/bin/python3", "-c", TEXT]));
 }
 
-#[test]
+#[test(full)]
 fn nondeterministic_instructions_return_their_recorded_values() {
     check(true, guest_with("outside", &["0"]));
     check(true, guest_with("outside", &["4"]));
@@ -221,7 +221,7 @@ fn nondeterministic_instructions_return_their_recorded_values() {
     }
 }
 
-#[test]
+#[test(full)]
 fn instructions_are_patched_without_symbols_or_an_eh_frame_header() {
     check(true, |scratch| {
         let program = guest::guest_with(scratch, "outside", &["-s", "-Wl,--no-eh-frame-hdr"]);
@@ -252,7 +252,7 @@ fn raw_calls(threads: &'static str) -> impl Fn(&Path) -> Vec<String> {
     }
 }
 
-#[test]
+#[test(full)]
 fn syscall_sites_of_a_dlopened_library_are_patched() {
     for threads in ["0", "4"] {
         let said = check(true, raw_calls(threads));
@@ -275,7 +275,7 @@ fn sort_of_a_file_that_is_gone() {
     check(false, words(&["sort", "--parallel=1", "large"]));
 }
 
-#[test]
+#[test(full)]
 fn a_shell_that_asks_for_the_time() {
     check(true, words(&["sh", "-c", "date +%N; echo $$; cat small | tr a-z A-Z; wc -c < large"]));
     // `sort` takes locks after its writes, which go to a pipe in the recording and to a file in the replay.
@@ -351,7 +351,7 @@ fn async_signals_replay_in_concurrent_threads() {
     }
 }
 
-#[test]
+#[test(full)]
 fn async_signals_replay_in_thread_destructors() {
     check_async_signals(&[], "async_signals_destructor", &["4"]);
 }
@@ -403,7 +403,7 @@ fn perl_counts_words() {
     check(true, words(&["perl", "-e", TEXT, "small", "large"]));
 }
 
-#[test]
+#[test(full)]
 fn find_tar_and_a_compressor() {
     needs::program("tar").require();
     needs::program("zstd").require();
@@ -418,14 +418,14 @@ fn find_tar_and_a_compressor() {
     );
 }
 
-#[test]
+#[test(full)]
 fn gcc_compiles_and_links() {
     const TEXT: &str =
         "printf 'int main(void){return 7;}' > p.c && gcc -O1 -v -o p p.c 2>&1 | grep -c /tmp/cc; md5sum < p; echo $$";
     check(true, words(&["sh", "-c", TEXT]));
 }
 
-#[test]
+#[test(full)]
 fn git_on_a_repository() {
     needs::program("git").require();
     let identity = "-c user.name=a -c user.email=b";
@@ -440,7 +440,7 @@ fn sqlite_keeps_a_table() {
     check(true, words(&["sqlite3", "file", TEXT]));
 }
 
-#[test]
+#[test(full)]
 fn memory_does_not_grow_with_the_trace() {
     /// Makes 20 MiB of small reads, whose data goes into the event stream. Only a few pages of the stream may stay
     /// resident in the program.

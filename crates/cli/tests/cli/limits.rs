@@ -235,7 +235,7 @@ int main(int argc, char **argv) {
 }
 "#;
 
-#[test]
+#[test(full)]
 fn an_unrecordable_syscall_ends_the_recording_and_its_replays() {
     let sandbox = Sandbox::new();
     sandbox.build("refused", REFUSED);

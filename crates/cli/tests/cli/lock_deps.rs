@@ -51,7 +51,7 @@ fn dependency_record_counts(count: &str, way: &str) -> [usize; 3] {
     ["behind", "untold", "own"].map(|kind| dump.lines().filter(|line| line.split(' ').nth(3) == Some(kind)).count())
 }
 
-#[test]
+#[test(full)]
 fn only_non_transitive_lock_dependencies_are_stored() {
     assert_eq!(dependency_record_counts("1000", "forwards"), [1000, 0, 0]);
     assert_eq!(dependency_record_counts("1000", "backwards"), [1, 0, 0]);

@@ -98,7 +98,7 @@ fn each_process_of_a_tree_replays_without_the_others() {
     assert!(deep >= 4, "the tree must have grandchildren: {all:?}");
 }
 
-#[test]
+#[test(full)]
 fn the_programs_of_a_pipeline() {
     let scratch = tempfile::tempdir().expect("a folder");
     let (here, trace) = (scratch.path().join("here"), scratch.path().join("trace"));
@@ -194,7 +194,7 @@ fn refusal(trace: &Path, number: u64, folder: &Path) -> String {
     refused.stderr.replace(folder.canonicalize().expect("the folder").to_str().expect("UTF-8"), "FOLDER")
 }
 
-#[test]
+#[test(full)]
 fn an_impossible_single_process_replay_is_refused_with_the_reason() {
     let scratch = tempfile::tempdir().expect("a folder");
     let (here, program) = (scratch.path(), guest(scratch.path(), "tree"));

@@ -58,7 +58,7 @@ fn assert_same_run(replayed: &Ended, recorded: &Ended) {
     assert_eq!(replayed.code, recorded.code, "{}\n{}", replayed.line, replayed.stderr);
 }
 
-#[test]
+#[test(full)]
 fn a_packed_trace_replays_without_the_programs_files() {
     let scratch = tempfile::tempdir().expect("a folder");
     let (file, recorded) = packed(scratch.path());
@@ -75,7 +75,7 @@ fn a_packed_trace_replays_without_the_programs_files() {
     assert_same_run(&run(&mut relive(&["replay", text(&again)]), LIMIT), &recorded);
 }
 
-#[test]
+#[test(full)]
 fn a_packed_trace_replays_in_a_root_without_libc() {
     needs::NAMESPACES.require();
     let scratch = tempfile::tempdir().expect("a folder");
@@ -99,7 +99,7 @@ fn reading_commands_take_a_packed_trace() {
 }
 
 /// gdb's `info proc mappings` shows which files the replayed process has mapped.
-#[test]
+#[test(full)]
 fn gdb_finds_symbols_in_a_packed_trace_and_no_host_file_is_mapped() {
     needs::GDB.require();
     let scratch = tempfile::tempdir().expect("a folder");
@@ -183,7 +183,7 @@ fn a_damaged_packed_trace_is_refused_before_anything_is_unpacked() {
     assert_snapshot!(replay(b"something else"), @"relive: read FOLDER/file.relive: not a packed trace; name a file that `relive pack` made");
 }
 
-#[test]
+#[test(full)]
 fn files_changed_after_unpacking_are_not_used() {
     let scratch = tempfile::tempdir().expect("a folder");
     let (file, recorded) = packed(scratch.path());

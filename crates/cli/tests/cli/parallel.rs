@@ -59,7 +59,7 @@ fn replays_whatever_happened(build: &str, arguments: &str) -> Sandbox {
     panic!("{TRIES} recordings printed the same, so replay is not tested");
 }
 
-#[test]
+#[test(full)]
 fn openmp_with_libgomp() {
     replays_whatever_happened("gcc -g -O2 -fopenmp $GUESTS/parallel/openmp.c", "2");
 }
@@ -129,7 +129,7 @@ fn doctor_and_record_name_the_file_and_what_it_lacks() {
     assert_eq!(gaps_after("rm readers.c"), ["program source"]);
 }
 
-#[test]
+#[test(full)]
 fn a_library_without_debug_information_is_a_gap_even_if_it_is_linked_statically() {
     let sandbox = Sandbox::new();
     let library = "for n in $(seq 201); do echo \"int get$n(_Atomic int *it) { return it[$n]; }\"; done > get.c";
@@ -155,7 +155,7 @@ fn debuginfod_supplies_a_debug_file() {
     assert_eq!(succeeds(&sandbox, "$RELIVE replay trace").stdout, recorded.stdout);
 }
 
-#[test]
+#[test(full)]
 fn a_program_that_replays_at_the_sync_level_does_so_with_partly_known_atomics() {
     const TRIES: usize = 20;
     let sandbox = Sandbox::new();

@@ -79,7 +79,7 @@ fn assert_same(expected: &Ended, got: &Ended, what: &str) {
     }
 }
 
-#[test]
+#[test(full)]
 fn pigz() {
     check("pigz", &["pigz", "-p", "4", "-c", "in"]);
 }
@@ -125,7 +125,7 @@ fn seven_zip() {
     check("7zz", &["7zz", "a", "-bd", "-tbzip2", "-mmt=4", "-mx=1", "-so", "-an", "in"]);
 }
 
-#[test]
+#[test(full)]
 fn pigz_decompress() {
     needs::program("pigz").require();
     check("pigz -d", &["sh", "-c", "pigz -c -p 4 in > in.gz && exec pigz -d -c in.gz"]);

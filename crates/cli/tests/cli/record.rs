@@ -31,7 +31,7 @@ fn one_line_says_where_the_trace_is_and_traces_are_numbered() {
     assert!(sandbox.path("here/manifest.json").is_file());
 }
 
-#[test]
+#[test(full)]
 fn an_unrecordable_program_is_refused_in_one_line_and_leaves_no_trace() {
     needs::STATIC_LIBC.require();
     let sandbox = Sandbox::new();

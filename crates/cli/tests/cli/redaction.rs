@@ -16,7 +16,7 @@ fn change_word(site: &Site, trace: &str) {
     manifest.write(&site.path(trace)).unwrap();
 }
 
-#[test]
+#[test(full)]
 fn other_output_is_a_divergence_although_variables_are_redacted() {
     let site = site();
     for (name, script) in [("shown", "echo $API_TOKEN $WORD"), ("stored", "echo $WORD >file"), ("unread", "echo $WORD")]

@@ -101,7 +101,7 @@ fn a_damaged_derived_order_is_derived_again() {
     assert_ne!(fs::read(&path).unwrap().len(), good.len() / 2);
 }
 
-#[test]
+#[test(full)]
 fn a_process_ends_as_it_did() {
     let sandbox = Sandbox::new();
     sandbox.build("ends", ENDS);
@@ -217,7 +217,7 @@ fn a_path_that_is_not_a_trace_is_refused_in_one_line() {
     ");
 }
 
-#[test]
+#[test(full)]
 fn gdb_stops_in_any_thread_and_does_not_change_the_execution() {
     needs::GDB.require();
     let sandbox = Sandbox::new();
@@ -238,7 +238,7 @@ fn gdb_stops_in_any_thread_and_does_not_change_the_execution() {
     }
 }
 
-#[test]
+#[test(full)]
 fn gdb_stops_where_the_recording_of_a_killed_process_ends() {
     needs::GDB.require();
     let sandbox = Sandbox::new();

@@ -47,7 +47,7 @@ int main(void) {
 "#;
 const EXPECTED_OUTPUT: &str = "2000 1\n";
 
-#[test]
+#[test(full)]
 fn a_program_with_address_sanitizer_is_recorded_and_replayed() {
     needs::SANITIZERS.require();
     let sandbox = Sandbox::new();
@@ -69,7 +69,7 @@ fn a_program_with_address_sanitizer_is_recorded_and_replayed() {
     }
 }
 
-#[test]
+#[test(full)]
 fn threads_that_start_and_exit_together_under_address_sanitizer_replay() {
     needs::SANITIZERS.require();
     let sandbox = Sandbox::new();
@@ -82,7 +82,7 @@ fn threads_that_start_and_exit_together_under_address_sanitizer_replay() {
     }
 }
 
-#[test]
+#[test(full)]
 fn an_address_sanitizer_error_ends_the_program_as_it_does_natively() {
     needs::SANITIZERS.require();
     let sandbox = Sandbox::new();

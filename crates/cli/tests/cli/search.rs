@@ -105,7 +105,7 @@ fn the_program_gets_the_signals_that_the_search_blocks() {
     expect_same(&site, "relive replay --search", &recorded);
 }
 
-#[test]
+#[test(full)]
 fn a_search_does_not_wait_for_the_parent_of_the_process() {
     let site = built("search/stop_flag");
     let recorded = site.run("relive record --level sync sh -c './p; true'").expect_code(0);

@@ -28,7 +28,7 @@ fn expect(run: &Run, status: i32, words: &[&str]) {
     }
 }
 
-#[test]
+#[test(full)]
 fn recorded_variables_reach_gdb_without_appearing_on_a_command_line() {
     const VALUE: &str = "hunter2 'ü' \"$x\" \\ #\nnext line";
     needs::GDB.require();

@@ -31,17 +31,17 @@ fn check(lines: &str, to: &str) {
     assert!(differ, "all recordings printed the same");
 }
 
-#[test]
+#[test(full)]
 fn lines_that_processes_write_at_once() {
     check("1000 12", "2>&1 | cat");
 }
 
-#[test]
+#[test(full)]
 fn lines_that_wait_for_a_reader() {
     check("100 3000", "2>&1 | { sleep 0.1; cat; }");
 }
 
-#[test]
+#[test(full)]
 fn lines_in_a_file() {
     check("1000 12", ">kept 2>&1; cat kept");
 }

@@ -73,7 +73,7 @@ fn a_checksum_comes_from_the_store_only_while_the_file_is_unchanged() {
     assert_ne!(checksum(change, "third"), read);
 }
 
-#[test]
+#[test(full)]
 fn the_runs_of_a_hunt_share_their_code_only_while_it_is_the_same() {
     let sandbox = Sandbox::new();
     for (name, result) in [("first", 1), ("second", 2)] {

@@ -15,7 +15,7 @@ fn each_operation_leaves_the_same_stack_residue_in_replay() {
 }
 
 /// Ruby's garbage collector keeps every object that a stack seems to point to, and the script prints the counts.
-#[test]
+#[test(full)]
 fn a_conservative_garbage_collector_replays() {
     const TEXT: &str = "class A; def initialize(x) @x = x end end; a = (1..3000).map { |i| A.new(i.to_s * 7) }\n\
         3.times { GC.start; a = a.select.with_index { |_, i| i % 3 > 0 } }; p ObjectSpace.count_objects, a.size\n\

@@ -53,7 +53,7 @@ fn back_after(commands: &[&str]) -> String {
     format!("relive replay t --gdb --gdb-batch {} --gdb-command reverse-continue", options.join(" "))
 }
 
-#[test]
+#[test(full)]
 fn a_racy_static_program_replays() {
     for compiler in ["gcc -static", "gcc -static-pie"] {
         always_replays(&built(compiler, "serial/racy.c"), "./p");
@@ -68,13 +68,13 @@ fn a_racy_musl_program_replays() {
     }
 }
 
-#[test]
+#[test(full)]
 fn a_busybox_pipeline_replays() {
     needs::program("busybox").require();
     always_replays(&Site::new(), "busybox sh -c 'head -c 99999 /dev/urandom | od | sort | gzip | md5sum; echo $$'");
 }
 
-#[test]
+#[test(full)]
 fn one_tree_mixes_levels() {
     needs::program("busybox").require();
     always_replays(&built("gcc -static", "serial/racy.c"), "sh -c './p | cat; busybox env /bin/date +%N; exec ./p'");

@@ -81,7 +81,7 @@ impl Outcome {
     }
 }
 
-#[test]
+#[test(full)]
 fn a_signal_that_a_call_causes_is_handled_before_it_returns() {
     let guest = Guest::build("self_signals");
     guest.check(&[]).assert_lines(32, "): 1");
@@ -105,7 +105,7 @@ fn a_fault_kills_the_process_if_its_signal_is_blocked() {
     assert_eq!(Guest::build("blocked_fault").check(&[]), expected);
 }
 
-#[test]
+#[test(full)]
 fn the_signals_that_the_runtime_needs_can_be_blocked_ignored_and_handled() {
     let guest = Guest::build("reserved_signals");
     for arguments in [&["4"][..], &["5"], &["31"], &["11", "generated"]] {
@@ -119,7 +119,7 @@ fn the_signals_that_the_runtime_needs_can_be_blocked_ignored_and_handled() {
     }
 }
 
-#[test]
+#[test(full)]
 fn a_signal_before_the_first_instruction_of_a_thread_changes_no_mask() {
     let guest = Guest::build("signal_to_new_thread");
     for number in ["4", "10"] {
@@ -135,7 +135,7 @@ fn a_blocked_sigsys_from_another_thread_does_not_collide_with_a_trapped_call() {
     }
 }
 
-#[test]
+#[test(full)]
 fn a_spawned_child_does_not_reset_the_fault_handlers_of_its_parent() {
     Guest::build("reserved_signals")
         .check(&["11"])
@@ -156,7 +156,7 @@ fn handled_stop_signals_replay() {
     assert_eq!(outcome.stdout.matches("handler of").count(), 24);
 }
 
-#[test]
+#[test(full)]
 fn nested_handlers_that_interrupt_sleeps_replay() {
     let guest = Guest::build("nested_sleeps");
     for way in ["nanosleep", "raw", "sleep", "poll"] {
@@ -178,7 +178,7 @@ fn a_page_past_the_end_of_its_file_raises_sigbus_in_a_replay() {
     assert_eq!(guest.check(&["fatal"]), Outcome { status: 128 + SIGBUS, stdout: "first byte: s\n".to_owned() });
 }
 
-#[test]
+#[test(full)]
 fn a_loop_that_spins_until_two_timers_have_ticked_replays() {
     let ticks = repetitions(25, 50).to_string();
     Guest::build("timer_spin").check_with(&["--level", "sync"], &[&ticks]).assert_lines(1, "done");

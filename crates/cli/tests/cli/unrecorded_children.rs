@@ -205,7 +205,7 @@ fn a_set_uid_program_that_changes_no_id_is_recorded() {
     assert_replays_report(&site, &recorded, "");
 }
 
-#[test]
+#[test(full)]
 fn valgrind_runs_once() {
     needs::program("valgrind").require();
     let site = Fixture::build();
@@ -231,7 +231,7 @@ fn a_clone_vm_process_ends_the_recording_without_harming_the_program() {
     }
 }
 
-#[test]
+#[test(full)]
 fn a_child_of_clone_changes_no_file_in_a_replay() {
     let site = Fixture::build();
     let marks = SHARES.replace("return argument != 0;", r#"return mkdir("made", 0700);"#);

@@ -189,7 +189,7 @@ fn a_run_without_a_failure_gets_one_line() {
     expect_marked_links(&site.json("relive why --json --value result T"), "crashes.c", "result");
 }
 
-#[test]
+#[test(full)]
 fn a_packed_trace_of_a_stripped_program_has_offsets() {
     let site = built("why/crashes.c", "-O1 -s");
     record(&site, "./guest freed");
@@ -199,7 +199,7 @@ fn a_packed_trace_of_a_stripped_program_has_offsets() {
     assert!(freed.is_some_and(|line| line.contains(" at guest+0x")) && text.contains("is stripped"), "{text}");
 }
 
-#[test]
+#[test(full)]
 fn the_process_that_failed_is_found_and_its_words_stay_text() {
     let site = built("why/crashes.c", "-g");
     site.write("script", "/bin/false; ./guest; ./guest divide '\u{1b}[2J'; status=$?; /bin/echo noise; exit $status");
@@ -230,7 +230,7 @@ fn a_failure_is_found_through_cargo_test() {
     }
 }
 
-#[test]
+#[test(full)]
 fn a_failure_is_found_through_ctest() {
     needs::program("ctest").require();
     let site = built("why/crashes.c", "-g");
@@ -239,7 +239,7 @@ fn a_failure_is_found_through_ctest() {
     expect_marked_links(&why(&site, "T"), "crashes.c", "thread");
 }
 
-#[test]
+#[test(full)]
 fn a_failure_after_the_size_limit_is_blamed_on_the_limit() {
     let site = built("why/after_limit.c", "-g");
     for arguments in ["", "hang"] {

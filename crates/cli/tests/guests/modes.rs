@@ -22,9 +22,9 @@ pub(crate) fn tests() -> Vec<Test> {
     tests
 }
 
-/// The quick tier runs each guest in one of the three main modes, and the full tier in the others, except that half of the
-/// guests leave out the replay without inputs. The full tier also runs it in one of the modes that repeat a main mode in
-/// another way; `RELIVE_LONG=1` adds all the rest.
+/// The quick tier runs a quarter of the guests, each in one of the three main modes. The full tier has all in those modes,
+/// except that half of the guests leave out the replay without inputs. It also runs each in one of the modes that repeat a
+/// main mode in another way; `RELIVE_LONG=1` adds all the rest.
 fn tier(guest: &Guest, mode: Mode) -> Tier {
     const MAIN: &[Mode] = &[Mode::Replay, Mode::Environment, Mode::Serial];
     const VARIANTS: &[Mode] =
@@ -32,7 +32,7 @@ fn tier(guest: &Guest, mode: Mode) -> Tier {
     if mode == Mode::Atomics && guest.more_learn_runs > 0 {
         Tier::Long
     } else if mode == Mode::DebugInfoOnly || chosen(guest, MAIN) == Some(mode) {
-        Tier::Quick
+        if guest.name.len() % 4 == 1 { Tier::Quick } else { Tier::Full }
     } else if mode == Mode::Replay && Mode::Environment.suits(guest) && guest.name.len().is_multiple_of(2) {
         Tier::Long
     } else if !VARIANTS.contains(&mode) || chosen(guest, VARIANTS) == Some(mode) {

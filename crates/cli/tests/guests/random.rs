@@ -33,17 +33,17 @@ fn replays_keep_the_order(part: u64) {
     });
 }
 
-#[test]
+#[test(full)]
 fn replays_keep_the_order_first_part() {
     replays_keep_the_order(0);
 }
 
-#[test]
+#[test(full)]
 fn replays_keep_the_order_second_part() {
     replays_keep_the_order(1);
 }
 
-#[test]
+#[test(full)]
 fn replays_keep_the_order_third_part() {
     replays_keep_the_order(2);
 }

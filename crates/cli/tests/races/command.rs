@@ -30,7 +30,7 @@ fn races(run: &Run) -> &str {
     &run.stdout
 }
 
-#[test]
+#[test(full)]
 fn races_live_records_and_analyses_in_one_command() {
     let sandbox = Sandbox::new();
     build_tally(&sandbox);
@@ -83,7 +83,7 @@ fn reports_say_where_threads_were_created_and_blocks_allocated() {
     assert!(!report.contains("called by __libc") && !report.contains("_start()"), "callers of main(): {text}");
 }
 
-#[test]
+#[test(full)]
 fn reports_show_the_racing_bytes_of_wide_accesses() {
     let sandbox = Sandbox::new();
     sandbox.build("wide", WIDE);
@@ -118,7 +118,7 @@ fn a_race_is_reported_even_if_replay_diverges_before_its_second_access() {
 }
 
 /// Only a program that unlocks another thread's mutex could make the relaxed order go wrong.
-#[test]
+#[test(full)]
 fn analysis_does_not_diverge_when_another_thread_unlocks_a_mutex() {
     let sandbox = Sandbox::new();
     sandbox.build("handed", FOREIGN_UNLOCK);
@@ -141,7 +141,7 @@ fn detection_is_redone_when_sticky_reads_are_inconclusive() {
     }
 }
 
-#[test]
+#[test(full)]
 fn reports_show_values_held_locks_and_stack_variables() {
     let sandbox = Sandbox::new();
     sandbox.build("held", TWO_LOCKS);
@@ -174,7 +174,7 @@ fn reports_show_rwlocks_and_the_callers_of_unoptimised_code() {
     assert_eq!(report.matches("#2 reader()").count(), 2, "{}", found.stdout);
 }
 
-#[test]
+#[test(full)]
 fn suppressed_races_are_counted_and_do_not_fail() {
     let sandbox = Sandbox::new();
     build_tally(&sandbox);
@@ -231,7 +231,7 @@ fn reports_show_thread_names_thread_locals_and_typed_values() {
     assert!(races(&sarif).contains("thread 0.1 \\\"helper\\\" writes"), "{}", sarif.stdout);
 }
 
-#[test]
+#[test(full)]
 fn reports_name_the_thread_locals_of_libraries() {
     let sandbox = Sandbox::new();
     let libraries = ["left", "right"].map(|name| {
@@ -251,7 +251,7 @@ fn reports_name_the_thread_locals_of_libraries() {
     }
 }
 
-#[test]
+#[test(full)]
 fn reports_on_stripped_programs_give_offsets_and_cannot_identify_atomics() {
     let sandbox = Sandbox::new();
     let program = sandbox.build("named", NAMED);
@@ -367,7 +367,7 @@ fn heap_fields_and_source_lines_can_be_annotated() {
     assert!(report.stdout.contains("nodes.c:8 writes"), "{}", report.stdout);
 }
 
-#[test]
+#[test(full)]
 fn reports_are_available_as_json_and_sarif() {
     let sandbox = Sandbox::new();
     build_tally(&sandbox);
@@ -409,7 +409,7 @@ fn files_have_their_recorded_names_wherever_a_replay_finds_them() {
     assert!(!text.contains("libc-call of 0x"), "libc-internal state has no address: {text}");
 }
 
-#[test]
+#[test(full)]
 fn a_terminated_analysis_leaves_no_temporary_files() {
     let sandbox = Sandbox::new();
     sandbox.build("long", "int main(void) { for (volatile long i = 0; i < 1000000000; i++); return 0; }");
@@ -441,7 +441,7 @@ fn analysis_reports_processes_that_outlived_the_first() {
     assert!(found.stderr.starts_with("relive: cut off when the first process ended: sleep"), "{}", found.stderr);
 }
 
-#[test]
+#[test(full)]
 fn a_closed_pipe_is_not_an_error_but_a_full_disk_is() {
     let sandbox = Sandbox::new();
     build_tally(&sandbox);
@@ -453,7 +453,7 @@ fn a_closed_pipe_is_not_an_error_but_a_full_disk_is() {
     assert!(full.stderr.starts_with("relive: write to stdout: No space left"), "{}", full.stderr);
 }
 
-#[test]
+#[test(full)]
 fn a_trace_that_cannot_be_analysed_is_refused_with_the_remedy() {
     let sandbox = Sandbox::new();
     let program = build_tally(&sandbox);

@@ -66,7 +66,7 @@ int main(void) {
 }
 ";
 
-#[test]
+#[test(full)]
 fn a_freed_block_is_not_typed_by_the_instruction_after_free() {
     let sandbox = Sandbox::new();
     sandbox.build("freed", FREED);

@@ -32,7 +32,7 @@ fn racy(site: &Site, arguments: &str, words: &str) -> String {
     text
 }
 
-#[test]
+#[test(full)]
 fn a_hand_over_through_an_atomic_needs_one_replay() {
     let site = built("g++ -O2 $L/handover.cpp");
     assert_eq!([clean(&site, ""), clean(&site, "--store 1")], [1, 1]);
@@ -117,7 +117,7 @@ fn a_descriptors_use_races_with_its_close() {
     clean(&site, "joined");
 }
 
-#[test]
+#[test(full)]
 fn a_plain_store_races_with_an_atomic_update() {
     racy(&built("gcc $G/plain_store.c"), "", "served = 0");
 }
@@ -141,7 +141,7 @@ fn relaxed_loads_and_stores_of_an_atomic_counter_are_never_a_certain_race() {
     assert!(stripped.text().starts_with("undecided; "), "{}", stripped.text());
 }
 
-#[test]
+#[test(full)]
 fn a_signal_after_the_unlock_races_with_free() {
     racy(&built("gcc $G/late_signal.c"), "", "pthread_cond_broadcast(call)");
 }
@@ -166,7 +166,7 @@ fn sections_race_unless_both_take_the_lock() {
     clean(&site, "2 heap");
 }
 
-#[test]
+#[test(full)]
 fn a_load_that_the_compiler_has_speculated_races_only_if_its_value_is_used() {
     let site = built("gcc -O1 $G/speculated_load.c");
     clean(&site, "");

@@ -21,7 +21,7 @@ fn races_are_those_of_the_oracle(part: u64) {
     });
 }
 
-#[test]
+#[test(full)]
 fn races_are_those_of_the_oracle_first_part() {
     races_are_those_of_the_oracle(0);
 }

@@ -71,7 +71,7 @@ fn an_edit_after_the_first_analysis_changes_nothing() {
     }
 }
 
-#[test]
+#[test(full)]
 fn an_edit_before_it_leaves_possible_races_with_the_reason() {
     for (source, races) in
         [("published.c", &["possible letter", "possible posted"][..]), ("relaxed.c", &["possible guest"])]
@@ -86,7 +86,7 @@ fn an_edit_before_it_leaves_possible_races_with_the_reason() {
     }
 }
 
-#[test]
+#[test(full)]
 fn the_line_table_shows_an_edit_between_compiling_and_linking() {
     let site = recorded("gcc -g -O1 -c published.c && sed -i 1d published.c && gcc published.o");
     let text = site.run("relive races T").text();
@@ -94,7 +94,7 @@ fn the_line_table_shows_an_edit_between_compiling_and_linking() {
     assert!(text.contains("possible: both accesses may be atomic") && !text.contains(" | "), "{text}");
 }
 
-#[test]
+#[test(full)]
 fn a_checksum_recognises_restored_source() {
     needs::CLANG.require();
     let site = recorded("clang -gdwarf-5 -O1 published.c");
@@ -115,7 +115,7 @@ fn a_race_that_no_source_could_explain_stands() {
     ended.expect_code(66);
 }
 
-#[test]
+#[test(full)]
 fn a_pack_needs_no_source_even_if_the_trace_was_never_analysed() {
     for (source, races) in variants(PROGRAMS) {
         let site = recorded(&format!("gcc -g -O1 {source}"));
@@ -139,7 +139,7 @@ fn facts_that_are_damaged_or_cannot_be_saved_do_not_stop_an_analysis() {
     }
 }
 
-#[test]
+#[test(full)]
 fn fences_in_a_header_order_relaxed_operations() {
     for flags in variants(["-O2 -DFUNCTIONS", "-O2", "-O0 -DFUNCTIONS"]) {
         expect(&recorded(&format!("gcc -g {flags} -Iinclude fenced.c")), "T", &[]);

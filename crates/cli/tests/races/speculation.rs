@@ -24,7 +24,7 @@ fn a_dead_frame_is_skipped_until_another_thread_accesses_it() {
     check(include_str!("../../../../guests/races/frames.c"), &[("lent", 0), ("gone_in_order", 1)]);
 }
 
-#[test]
+#[test(full)]
 fn constants_are_skipped_unless_they_are_made_writable() {
     check(include_str!("../../../../guests/races/constants.c"), &[("kept", 0), ("protected", 1)]);
 }
@@ -37,7 +37,7 @@ fn unlocks_are_skipped_unless_another_thread_needs_them() {
 
 /// The indicator is a call of `mbstowcs`, which the report lists as unobserved only if the accesses around it are
 /// checked.
-#[test]
+#[test(full)]
 fn a_quiescent_phase_is_skipped_in_timestamp_order_and_in_derived_order() {
     let sandbox = Sandbox::new();
     sandbox.build_with("pool", include_str!("../../../../guests/races/pool.c"), &[GUESTS]);

@@ -31,7 +31,7 @@ fn relive(arguments: &[&str], path: &Path) -> Ended {
     run(Command::new(RELIVE).args(arguments).arg(path), LIMIT)
 }
 
-#[test]
+#[test(full)]
 fn a_level_hides_other_features() {
     if !is_x86_feature_detected!("avx2") {
         skip("the processor is below x86-64-v3");
@@ -66,7 +66,7 @@ fn a_replay_gets_the_recorded_cpuid() {
 }
 
 /// Only AMD's processors before Zen had TBM and XOP.
-#[test]
+#[test(full)]
 fn a_lacking_feature_matters_only_if_the_trace_has_code_for_it() {
     const TBM_XOP_SSE4A: u32 = 1 << 21 | 1 << 11 | 1 << 6;
     if is_x86_feature_detected!("tbm") {

@@ -120,7 +120,7 @@ fn cut(rng: &mut Rng, bytes: &mut Vec<u8>) -> String {
     format!("cut to {length} of {before} bytes")
 }
 
-#[test]
+#[test(full)]
 fn a_changed_byte_is_found_or_harmless() {
     check_samples(&SampleTrace::finished(), 21, |rng, bytes| change_byte(rng, bytes));
 }
@@ -144,7 +144,7 @@ fn a_truncated_unfinished_trace_never_replays_wrongly() {
     check_samples(&SampleTrace::unfinished(), 24, cut);
 }
 
-#[test]
+#[test(full)]
 fn a_missing_trace_file_is_harmless_or_a_one_line_error() {
     let sample = SampleTrace::finished();
     for name in sample.files() {

@@ -77,7 +77,7 @@ fn no_change_of_the_derived_order_goes_unnoticed() {
     });
 }
 
-#[test]
+#[test(full)]
 fn any_change_of_an_unfinished_trace_can_be_read_or_refused() {
     let sample = SampleTrace::unfinished();
     let copy = sample.copy();

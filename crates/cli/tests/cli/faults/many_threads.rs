@@ -24,7 +24,7 @@ fn check(guest: &str, arguments: &[&str]) {
     }
 }
 
-#[test]
+#[test(full)]
 fn a_thousand_threads_alive_at_once() {
     check("crowd", &[ALIVE]);
 }

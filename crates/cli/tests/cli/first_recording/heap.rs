@@ -5,7 +5,7 @@ use relive_testing::sandbox::Run;
 
 const LEVELS: [&str; 2] = ["sync", "serial"];
 
-#[test]
+#[test(full)]
 fn common_heap_errors_crash_as_they_do_natively() {
     let sandbox = sandbox_with("heap_crashes.c", "");
     for (error, status) in [("twice", 134), ("walk", 139), ("inside", 134), ("large", 139)] {
@@ -74,7 +74,7 @@ fn threads_get_their_recorded_addresses_and_the_allocator_has_no_races() {
     }
 }
 
-#[test]
+#[test(full)]
 fn the_allocator_obeys_its_settings() {
     let sandbox = sandbox_with("busy_heap.c", "");
     let tuned = "GLIBC_TUNABLES=glibc.malloc.tcache_count=2:glibc.malloc.arena_max=2";

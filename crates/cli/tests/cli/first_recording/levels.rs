@@ -44,7 +44,7 @@ fn atomic_instructions_choose_the_serial_level_also_for_live_races() {
     }
 }
 
-#[test]
+#[test(full)]
 fn shared_memory_chooses_the_serial_level() {
     let recorded = record_and_replay(&sandbox_with("shared_tickets.c", ""), "auto", &["./p"]);
     assert!(recorded.stderr.contains("level serial, because p uses shared memory"), "{}", recorded.stderr);
@@ -52,7 +52,7 @@ fn shared_memory_chooses_the_serial_level() {
     check("shared_futex_before_threads.c", 0, "woken: 0\n");
 }
 
-#[test]
+#[test(full)]
 fn a_serial_trace_replays_with_an_added_print() {
     for flags in ["-fopenmp", "-fopenmp -no-pie"] {
         let sandbox = sandbox_with("added_print.c", flags);
@@ -68,7 +68,7 @@ fn a_serial_trace_replays_with_an_added_print() {
     }
 }
 
-#[test]
+#[test(full)]
 fn a_serial_trace_with_signals_replays_under_ptrace() {
     needs::GDB.require();
     let sandbox = sandbox_with("failed_create.c", "");
@@ -77,7 +77,7 @@ fn a_serial_trace_with_signals_replays_under_ptrace() {
     assert!(debugged.stdout.contains("500 jobs") && debugged.stdout.contains("exited normally"), "{}", debugged.stderr);
 }
 
-#[test]
+#[test(full)]
 fn failed_thread_creations_replay() {
     let sandbox = check("failed_create.c", 0, "500 jobs");
     for level in ["auto", "serial"] {
@@ -91,7 +91,7 @@ fn a_failed_spawn_replays_in_a_single_process() {
     assert_eq!(run(&sandbox, "relive replay --process 0").stdout, "error 2\n");
 }
 
-#[test]
+#[test(full)]
 fn processes_in_a_pid_namespace_replay() {
     needs::NAMESPACES.require();
     check("pid_namespace_crash.c", 0, "the sandbox died of signal 11\n");
@@ -110,7 +110,7 @@ fn a_new_thread_does_not_wait_for_a_whole_slice_of_system_calls() {
     assert!(calls < 50_000, "{calls} calls while 200 threads ran");
 }
 
-#[test]
+#[test(full)]
 fn children_of_a_process_with_shared_memory_exec() {
     check("exec_with_shared_memory.c", 0, "done\n");
 }

@@ -24,7 +24,7 @@ fn expect_refusal(sandbox: &Sandbox, restriction: &str, arguments: &str, cause: 
     refused.stdout
 }
 
-#[test]
+#[test(full)]
 fn hunt_record_replay_and_doctor_name_the_restriction() {
     let sandbox = sandbox();
     run(&sandbox, "relive record -o t ./p");

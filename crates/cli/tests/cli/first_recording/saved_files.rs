@@ -22,7 +22,7 @@ fn record_with_libraries() -> Sandbox {
 const REPLACE: &str = "rm build/p; sed s/42/43/ build/get.c | gcc -shared -fPIC -xc - -o build/new.so
     for old in lib/libget.so lib/plugin.so first/libget.so; do cp build/new.so build/$old; done";
 
-#[test]
+#[test(full)]
 fn a_trace_replays_and_packs_after_its_files_were_replaced_or_removed() {
     let sandbox = record_with_libraries();
     assert_eq!(run(&sandbox, "relive replay t").stderr, "");
@@ -36,7 +36,7 @@ fn a_trace_replays_and_packs_after_its_files_were_replaced_or_removed() {
     }
 }
 
-#[test]
+#[test(full)]
 fn gdb_shows_the_variables_of_the_saved_files() {
     needs::GDB.require();
     let sandbox = record_with_libraries();
@@ -49,7 +49,7 @@ fn gdb_shows_the_variables_of_the_saved_files() {
     }
 }
 
-#[test]
+#[test(full)]
 fn a_serial_trace_is_analysed_without_its_libc_and_its_working_directory() {
     let sandbox = Sandbox::new();
     build(&sandbox, "racy_counter.c", "");
@@ -85,7 +85,7 @@ int main(int count, char **words) {
 }
 "#;
 
-#[test]
+#[test(full)]
 fn a_mapped_file_takes_space_once_until_its_last_trace_goes() {
     let sandbox = Sandbox::new();
     sandbox.build("p", MAPS_A_FILE);

@@ -10,7 +10,7 @@ fn expect_serial(sandbox: &Sandbox, command: &[&str], program: &str, variable: &
     assert!(said.contains(&line), "{command:?}: {said}");
 }
 
-#[test]
+#[test(full)]
 fn a_volatile_or_atomic_flag_chooses_the_serial_level() {
     let sandbox = Sandbox::new();
     for flags in ["-DGLOBAL", "-DMEMBER -O2 -gz", "-DATOMIC -O2 -gdwarf-4", "-DLOCAL -O1"] {

@@ -27,7 +27,7 @@ fn a_replay_fails_if_the_recorder_was_killed() {
     assert!(replayed.stderr.contains("the recorder did not finish the trace"), "{}", replayed.stderr);
 }
 
-#[test]
+#[test(full)]
 fn of_two_recorders_with_one_folder_one_keeps_its_trace() {
     let script = "for round in $(seq 20); do
         relive record -q -o t$round echo kept & relive record -q -o t$round echo kept & wait; relive replay t$round

@@ -14,7 +14,7 @@ fn a_watchpoint_leads_from_a_crash_to_the_guilty_write() {
     expect(&again, &["received signal SIGSEGV", "cache[slot]->uses++;"]);
 }
 
-#[test]
+#[test(full)]
 fn a_watchpoint_undoes_a_system_call_and_then_reaches_the_start() {
     let sandbox = recorded("debugger/watched.c", &format!("echo text | {SERIAL}"));
     let [_, _, call, stack, start] =
@@ -46,7 +46,7 @@ fn a_deadlock_shows_where_each_thread_waits() {
     expect(&back, &["hit Breakpoint 1, execute ("]);
 }
 
-#[test]
+#[test(full)]
 fn a_rust_program_runs_backwards() {
     let sandbox = recorded("hunt/lock_table.rs", "$RELIVE record -q -o trace ./program fixed");
     let [.., back] = debug(

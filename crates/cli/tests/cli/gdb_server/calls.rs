@@ -24,7 +24,7 @@ fn a_called_function_may_allocate_and_print_and_the_replay_goes_on() {
     }
 }
 
-#[test]
+#[test(full)]
 fn a_call_that_cannot_return_is_undone() {
     let sandbox = recorded("debugger/locked.c", SERIAL);
     let commands = ["tbreak 12", "run", "call add(1)", "call (void)_exit(3)", "bt 1", "continue"];
@@ -35,7 +35,7 @@ fn a_call_that_cannot_return_is_undone() {
     expect(&end, &["exited normally"]);
 }
 
-#[test]
+#[test(full)]
 fn a_called_function_cannot_change_files() {
     let sandbox = recorded("debugger/locked.c", SERIAL);
     let [.., result] = debug(&sandbox, ["tbreak add", "run", r#"print (int)creat("made", 0600)"#]);
@@ -43,7 +43,7 @@ fn a_called_function_cannot_change_files() {
     assert!(!sandbox.path("made").exists());
 }
 
-#[test]
+#[test(full)]
 fn functions_can_be_called_at_a_crash_and_in_a_waiting_thread() {
     let sandbox = recorded("demo/eviction.c", HUNT);
     let own = "print (long)pthread_self() == $fs_base";

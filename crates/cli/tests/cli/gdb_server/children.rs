@@ -37,7 +37,7 @@ fn catches_each_child(recorder: &str, flags: &str) {
     assert!(!end.contains("relive:"), "{end}");
 }
 
-#[test]
+#[test(full)]
 fn forks_are_caught_in_both_directions() {
     catches_each_child(SYNC, "--process 0");
 }

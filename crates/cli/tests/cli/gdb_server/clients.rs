@@ -63,7 +63,7 @@ fn a_malformed_packet_is_an_error() {
     expect(&said, &["relive: talk to gdb: ", "packet"]);
 }
 
-#[test]
+#[test(full)]
 fn a_port_is_on_the_loopback_interface() {
     let sandbox = recorded("debugger/locked.c", SERIAL);
     let serve = SERVE.replace("--serve socket", "--serve 0");

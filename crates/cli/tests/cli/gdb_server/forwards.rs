@@ -18,7 +18,7 @@ fn gdb_sees_no_symbol_and_no_frame_of_relive() {
     }
 }
 
-#[test]
+#[test(full)]
 fn a_step_passes_over_an_intercepted_call() {
     for recorder in [PARALLEL, SERIAL] {
         let sandbox = recorded("debugger/locked.c", recorder);
@@ -41,7 +41,7 @@ fn a_second_run_repeats_the_first() {
     }
 }
 
-#[test]
+#[test(full)]
 fn a_breakpoint_has_a_condition_and_is_hit_once_for_each_call_of_a_parallel_recording() {
     let sandbox = recorded("debugger/locked.c", "$RELIVE record -q --level sync -o trace ./program");
     let [.., end, counts] =
@@ -58,7 +58,7 @@ fn the_program_behind_a_wrapper_and_a_selected_process_can_be_debugged() {
     expect(&debug_with(&sandbox, "--process 1", ["break work", "continue"])[1], &["hit Breakpoint 1, work ("]);
 }
 
-#[test]
+#[test(full)]
 fn watchpoints_see_system_calls_libc_and_reads_and_are_not_limited_to_four() {
     let sandbox = recorded("debugger/watched.c", &format!("echo text | {SERIAL}"));
     let [_, _, _, call, libc, read] =
@@ -72,7 +72,7 @@ fn watchpoints_see_system_calls_libc_and_reads_and_are_not_limited_to_four() {
     expect(&fifth, &["Hardware watchpoint 5: cells[4]", "New value = 5"]);
 }
 
-#[test]
+#[test(full)]
 fn a_loaded_library_gets_its_breakpoints_and_a_crash_stops_the_process() {
     let sandbox = recorded("debugger/watched.c", &format!("echo text | {SERIAL}"));
     let commands = [
@@ -94,7 +94,7 @@ fn a_loaded_library_gets_its_breakpoints_and_a_crash_stops_the_process() {
     expect(&end, &["terminated with signal SIGABRT"]);
 }
 
-#[test]
+#[test(full)]
 fn gdb_sees_the_original_code_and_its_changes_do_not_reach_the_replay() {
     let sandbox = recorded("debugger/locked.c", SERIAL);
     let commands = [
@@ -115,7 +115,7 @@ fn gdb_sees_the_original_code_and_its_changes_do_not_reach_the_replay() {
     expect(&end, &[&sandbox.relive(["replay", "trace"]).stdout, "exited normally"]);
 }
 
-#[test]
+#[test(full)]
 fn each_thread_has_its_own_thread_local_variables() {
     let sandbox = Sandbox::new();
     sandbox.build_with(
@@ -133,7 +133,7 @@ fn each_thread_has_its_own_thread_local_variables() {
     expect(&first, &[" = 3\n"]);
 }
 
-#[test]
+#[test(full)]
 fn an_early_exit_with_the_recorded_status_is_a_divergence() {
     needs::GDB.require();
     let sandbox = Sandbox::new();
@@ -163,7 +163,7 @@ fn a_core_file_has_the_threads_and_the_memory() {
     assert!(!read.stdout.contains("Thread 3"), "{read:?}");
 }
 
-#[test]
+#[test(full)]
 fn the_server_opens_no_file_that_the_process_has_not_mapped() {
     let sandbox = recorded("debugger/locked.c", SERIAL);
     let commands = ["remote get trace/manifest.json a", "remote get /proc/1/environ b", "remote put program c"];
@@ -173,7 +173,7 @@ fn the_server_opens_no_file_that_the_process_has_not_mapped() {
     expect(&written, &["Read-only file system"]);
 }
 
-#[test]
+#[test(full)]
 fn gdb_gets_its_own_options() {
     let sandbox = recorded("debugger/locked.c", SERIAL);
     let commands = r"printf '%s\n' '-break-insert add' -exec-run '-data-evaluate-expression total' -gdb-exit";
@@ -184,7 +184,7 @@ fn gdb_gets_its_own_options() {
     }
 }
 
-#[test]
+#[test(full)]
 fn with_ptrace_gdb_stops_in_a_function_that_relive_replaces() {
     let sandbox = recorded("debugger/locked.c", PARALLEL);
     let commands = ["set breakpoint pending on", "break pthread_join", "run", "bt"];

@@ -12,7 +12,7 @@ fn expect_checkpoints(list: &str, least: u32) {
     assert!(count >= least, "{list}");
 }
 
-#[test]
+#[test(full)]
 fn the_failed_child_of_a_runner_is_named_listed_and_debugged() {
     let sandbox = recorded("debugger/long_run.c", "$RELIVE record -q -o trace sh -c './program 2 \"a b\"; exit $?'");
     let said = sandbox.shell("$RELIVE replay trace --gdb --gdb-batch --gdb-command run").stderr;
@@ -27,7 +27,7 @@ fn the_failed_child_of_a_runner_is_named_listed_and_debugged() {
     expect(&refused.stderr, &["none runs other"]);
 }
 
-#[test]
+#[test(full)]
 fn a_child_does_not_trigger_the_watchpoint_of_its_parent() {
     let sandbox = recorded("debugger/forked_copy.c", SERIAL);
     let [.., write, _, end] =

@@ -32,7 +32,7 @@ fn py_bt_shows_the_python_frames() {
     expect(&stack, &["line 3, in give_up"]);
 }
 
-#[test]
+#[test(full)]
 fn the_scripts_are_private_whatever_the_umask() {
     let sandbox = recorded("debugger/locked.c", PARALLEL);
     let list = r#"shell find "$TMPDIR"/relive-gdb-* -printf "%y %m\n" | sort -u"#;
@@ -44,7 +44,7 @@ fn the_scripts_are_private_whatever_the_umask() {
     }
 }
 
-#[test]
+#[test(full)]
 fn the_server_takes_gdbservers_addresses_on_this_machine() {
     let sandbox = recorded("debugger/locked.c", PARALLEL);
     for address in ["localhost:0", ":0"] {

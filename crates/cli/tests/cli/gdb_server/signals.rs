@@ -44,7 +44,7 @@ fn stops_in_both_directions(recorder: &str) {
     expect(&end, &["handled 3\n", "exited normally"]);
 }
 
-#[test]
+#[test(full)]
 fn a_handled_signal_stops_a_parallel_recording() {
     stops_in_both_directions(SYNC);
 }
@@ -55,7 +55,7 @@ fn a_handled_signal_stops_a_serial_recording() {
     stops_in_both_directions(SYSCALL);
 }
 
-#[test]
+#[test(full)]
 fn handle_decides_which_signals_stop() {
     let sandbox = recorded("debugger/handled.c", SERIAL);
     let [_, _, _, passed, _, back] = debug(
@@ -74,7 +74,7 @@ fn handle_decides_which_signals_stop() {
     expect(&back, FAULT);
 }
 
-#[test]
+#[test(full)]
 fn a_signal_that_interrupts_a_wait_is_shown_at_the_programs_call() {
     let sandbox = recorded("debugger/woken.c", SYNC);
     let [_, _, stack, call, end] = debug(&sandbox, ["handle SIGALRM stop", "run", "bt", "print twice(21)", "continue"]);

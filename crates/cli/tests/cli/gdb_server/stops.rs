@@ -4,7 +4,7 @@ use super::{HUNT, PARALLEL, SERIAL, SYNC, debug, debug_with, expect, recorded};
 
 const PENDING: &str = "set breakpoint pending on";
 
-#[test]
+#[test(full)]
 fn a_breakpoint_on_an_intercepted_function_is_hit_once_for_each_call_in_both_directions() {
     for recorder in [PARALLEL, SERIAL] {
         let sandbox = recorded("debugger/locked.c", recorder);
@@ -33,7 +33,7 @@ fn a_breakpoint_on_an_intercepted_function_is_hit_once_for_each_call_in_both_dir
     }
 }
 
-#[test]
+#[test(full)]
 fn no_hit_is_lost_when_threads_switch_during_the_step_over_a_breakpoint() {
     for recorder in [PARALLEL, SERIAL] {
         let sandbox = recorded("debugger/meeting.c", recorder);
@@ -71,7 +71,7 @@ fn a_program_that_was_killed_in_an_endless_loop_stops_there_and_goes_back() {
     }
 }
 
-#[test]
+#[test(full)]
 fn exceptions_and_the_unwinder_can_be_caught() {
     let sandbox = recorded("debugger/thrown.cpp", PARALLEL);
     let [_, _, thrown, _, _, first, _, _, _, back, refused] = debug(
@@ -146,7 +146,7 @@ fn conditions_and_loops_within_a_line_need_few_packets() {
     }
 }
 
-#[test]
+#[test(full)]
 fn x87_registers_and_real_time_signals_are_shown() {
     let sandbox = recorded("debugger/rounds.c", PARALLEL);
     let [_, _, value, stack, signal] = debug(&sandbox, ["break half", "run", "finish", "info float", "continue"]);
@@ -155,7 +155,7 @@ fn x87_registers_and_real_time_signals_are_shown() {
     expect(&signal, &["SIG36"]);
 }
 
-#[test]
+#[test(full)]
 fn a_flag_that_is_set_against_the_timestamps_does_not_hang() {
     let sandbox = recorded("debugger/late_flag.c", "$RELIVE record -q --level sync -o trace ./program");
     let run = sandbox.relive(["replay", "trace", "--serial"]);
@@ -163,7 +163,7 @@ fn a_flag_that_is_set_against_the_timestamps_does_not_hang() {
     expect(&debug(&sandbox, ["run"])[0], &["exited normally"]);
 }
 
-#[test]
+#[test(full)]
 fn a_race_of_a_parallel_recording_can_be_left_backwards() {
     let sandbox = recorded("debugger/racing.c", "$RELIVE record -q --level sync -o trace ./program");
     let [second, _, back] = debug_with(&sandbox, "--at-race 1", ["continue", "break main", "reverse-continue"]);
@@ -171,7 +171,7 @@ fn a_race_of_a_parallel_recording_can_be_left_backwards() {
     expect(&back, &["Breakpoint 1, main"]);
 }
 
-#[test]
+#[test(full)]
 fn breakpoints_and_watchpoints_work_in_generated_code_that_has_already_run() {
     let sandbox = recorded("debugger/generated.c", SERIAL);
     let [.., hit, count] = debug(&sandbox, ["break between", "run", "break *increment", "continue", "print counter"]);

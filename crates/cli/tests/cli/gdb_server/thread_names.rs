@@ -30,7 +30,7 @@ fn has_the_names_of_each_moment(recorder: &str) {
     expect(&earlier, &[r#""program" (thread 0,"#]);
 }
 
-#[test]
+#[test(full)]
 fn threads_have_their_names() {
     has_the_names_of_each_moment(SERIAL);
 }
@@ -41,7 +41,7 @@ fn threads_have_their_names_at_the_other_levels() {
     has_the_names_of_each_moment(SYSCALL);
 }
 
-#[test]
+#[test(full)]
 fn threads_have_their_names_under_ptrace() {
     let sandbox = recorded("debugger/named.c", SYNC);
     let [_, _, threads] = debug_with(&sandbox, "--ptrace", ["break named.c:8", "run", "info threads"]);

@@ -46,7 +46,7 @@ fn locks_names_the_holders_and_waiters_of_a_deadlock() {
 /// `owners.c` handles this signal.
 const PASS: &str = "handle SIGUSR1 noprint";
 
-#[test]
+#[test(full)]
 fn catch_up_runs_another_thread_until_it_needs_this_one() {
     let sandbox = recorded("debugger/owners.c", SYNC);
     let commands = [PASS, "tbreak 20", "run", "catch-up", "thread apply 1 bt 1", "locks", "continue"];
@@ -59,7 +59,7 @@ fn catch_up_runs_another_thread_until_it_needs_this_one() {
 }
 
 /// A call takes a checkpoint, and the replay goes on in a copy of it.
-#[test]
+#[test(full)]
 fn restored_threads_keep_their_mutexes_and_get_their_signals() {
     for recorder in [SYNC, SERIAL] {
         let sandbox = recorded("debugger/owners.c", recorder);
@@ -74,7 +74,7 @@ fn restored_threads_keep_their_mutexes_and_get_their_signals() {
     }
 }
 
-#[test]
+#[test(full)]
 fn checkpoints_stay_within_their_memory_and_none_outlives_the_server() {
     let sandbox = recorded("debugger/long_run.c", &format!("{SERIAL} 300"));
     let commands = ["run", "checkpoint", "watch -l finished", "reverse-continue", "checkpoint"];
@@ -88,7 +88,7 @@ fn checkpoints_stay_within_their_memory_and_none_outlives_the_server() {
     assert_eq!(sandbox.shell(&format!("grep -ls '{}' /proc/[0-9]*/maps", program.display())).stdout, "");
 }
 
-#[test]
+#[test(full)]
 fn a_forked_process_goes_back_from_its_own_checkpoints() {
     let sandbox = recorded("debugger/locked.c", "$RELIVE record -q -o trace sh -c './program; true'");
     let commands =
@@ -98,7 +98,7 @@ fn a_forked_process_goes_back_from_its_own_checkpoints() {
     assert!(!list.starts_with("0 "), "{list}");
 }
 
-#[test]
+#[test(full)]
 fn a_serial_recording_stops_at_both_accesses_of_a_race_and_goes_back_from_there() {
     let sandbox = Sandbox::new();
     let source = "#include <pthread.h>

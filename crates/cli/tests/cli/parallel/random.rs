@@ -31,7 +31,7 @@ fn check(compile: &str, dialects: &[Dialect]) {
 
 const C: [Dialect; 3] = [Dialect::Builtins, Dialect::ImplicitC, Dialect::C];
 
-#[test]
+#[test(full)]
 fn c_from_gcc() {
     check("gcc -g -pthread -O", &C);
 }

@@ -245,7 +245,7 @@ fn a_divergence_in_relaxed_order_is_retried_in_timestamp_order() {
     assert_eq!(replays[2].stderr, "");
 }
 
-#[test]
+#[test(full)]
 fn a_retry_that_succeeds_is_silent() {
     let sandbox = Sandbox::new();
     sandbox.build("early", &(WAITS.to_owned() + EARLY));

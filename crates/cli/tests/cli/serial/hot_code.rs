@@ -17,12 +17,12 @@ fn check(ways: &[&str], rights: &str) {
     }
 }
 
-#[test]
+#[test(full)]
 fn a_page_is_protected_again_after_each_change() {
     check(&["store", "itself", "thread", "child", "moving", "stack", "faults"], PROTECTED_EACH_TIME);
 }
 
-#[test]
+#[test(full)]
 fn a_page_stays_writable_where_a_fault_could_not_be_hidden() {
     check(&["read", "message", "handler", "altstack"], PROTECTED_ONCE);
 }

@@ -53,7 +53,7 @@ fn rare_bugs_are_found_and_each_trace_replays_to_the_same_failure() {
     assert!(missed.len() <= repetitions(0, MISSES_MAX), "not found: {missed:?}");
 }
 
-#[test]
+#[test(full)]
 fn no_strategy_lets_a_polling_and_a_sleeping_thread_starve_the_others() {
     let sandbox = with_guest("thread/identity.c");
     let (status, result) = hunt(&sandbox, "-n 8 -- ./program 1");

@@ -116,13 +116,13 @@ fn assert_ends_only_the_recording(offset: usize, bytes: &[u8], statement: &str) 
     assert!(format!("{analysed:?}").contains("relive had an internal error"), "{analysed:?}");
 }
 
-#[test]
+#[test(full)]
 fn a_repeated_ticket_ends_the_recording_and_the_program_goes_on() {
     let ticket = offset_of!(Control, scheduler.shared.ticket);
     assert_ends_only_the_recording(ticket, &0u64.to_ne_bytes(), "the tickets of a domain grow");
 }
 
-#[test]
+#[test(full)]
 fn a_holder_that_waits_ends_the_recording_and_is_replaced() {
     let holder = offset_of!(Control, scheduler.shared.holder);
     let second_member = 2u32.to_ne_bytes();

@@ -93,14 +93,14 @@ fn parallel_sort() {
     check(&sandbox, SERIAL, "sort --parallel=4 -S 64M lines", 1);
 }
 
-#[test]
+#[test(full)]
 fn openmp_tasks_without_a_flag() {
     let sandbox = Sandbox::new();
     succeeds(&sandbox, "gcc -O1 -fopenmp \"$GUESTS/serial/tasks.c\" -o tasks");
     check(&sandbox, "", "./tasks", 2);
 }
 
-#[test]
+#[test(full)]
 fn python_threads_without_a_flag() {
     needs::PYTHON.require();
     check(&Sandbox::new(), "", "/usr/bin/python3 \"$GUESTS/serial/threads.py\" 50000", 2);

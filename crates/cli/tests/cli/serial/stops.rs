@@ -47,7 +47,7 @@ int main(int argc, char **argv)
 }
 "#;
 
-#[test]
+#[test(full)]
 fn a_stopped_child_does_not_hold_up_its_parent() {
     let sandbox = Sandbox::new();
     sandbox.build("program", PROGRAM);

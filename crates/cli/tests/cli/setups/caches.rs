@@ -55,7 +55,7 @@ fn each_path_that_the_loader_would_misread_is_avoided() {
 
 const NOEXEC_CACHE: &str = "mkdir cache; mount -t tmpfs -o noexec none cache";
 
-#[test]
+#[test(full)]
 fn a_noexec_cache_works() {
     needs::NAMESPACES.require();
     let packed =
@@ -63,7 +63,7 @@ fn a_noexec_cache_works() {
     everything_works("unshare -rm", &format!("{NOEXEC_CACHE}; {packed}"));
 }
 
-#[test]
+#[test(full)]
 fn it_works_where_every_temporary_folder_is_noexec_too() {
     needs::NAMESPACES.require();
     // The sandbox and relive itself may be under `/tmp`, so they get their own mounts first.

@@ -26,7 +26,7 @@ fn threads_below_the_pthread_interface_replay() {
     }
 }
 
-#[test]
+#[test(full)]
 fn rare_uses_of_descriptors_and_mappings_replay() {
     for name in ["borrowed_stdout", "descriptors", "exec_from_memory", "grow_library_mapping"] {
         runs_as_natively(&guest(name), "./p", &["", FORCED]);
@@ -42,7 +42,7 @@ fn all_futex_operations_replay() {
     }
 }
 
-#[test]
+#[test(full)]
 fn a_thread_id_in_a_futex_gets_the_advice_that_works() {
     for (name, command) in [("mutex_owner", "./p"), ("futex_operations", "./p pi")] {
         let site = guest(name);
@@ -68,7 +68,7 @@ fn a_seccomp_filter_takes_effect() {
     assert_eq!(recorded.text(), "18\n1102\n");
 }
 
-#[test]
+#[test(full)]
 fn signals_end_threads_and_processes_as_they_do_natively() {
     needs::NAMESPACES.require();
     for guest in

@@ -22,7 +22,7 @@ fn check(kind: &str, parts: &[&str]) {
     assert!(["blocked", "inversions", "partial"].iter().all(|key| report[key] == serde_json::json!([])), "{report}");
 }
 
-#[test]
+#[test(full)]
 fn two_mutexes() {
     let cycle = "cycle: thread 0.0 -> B -> thread 0.1 -> A -> thread 0.0";
     let first = ["thread 0.0 waits for mutex B", "@then B", "thread 0.1 holds it", "@first B"];
@@ -33,22 +33,22 @@ fn two_mutexes() {
     );
 }
 
-#[test]
+#[test(full)]
 fn a_rwlock_and_a_spin_lock() {
     check("rwlock", &["cycle", "spin lock spin", "@spins", "rwlock table", "@writes the table", "@reads the table"]);
 }
 
-#[test]
+#[test(full)]
 fn a_thread_with_itself() {
     check("self", &["cycle: thread 0.0 -> A -> thread 0.0", "@twice", "@once"]);
 }
 
-#[test]
+#[test(full)]
 fn a_mutex_whose_holder_has_ended() {
     check("abandoned", &["mutex A", "@abandoned", "thread 0.0 has ended without unlocking it", "@never unlocked"]);
 }
 
-#[test]
+#[test(full)]
 fn a_lost_wake_up() {
     check("condition", &["condition variable queue.filled, which no thread is left to signal", "@lost wake-up"]);
 }
@@ -58,17 +58,17 @@ fn a_semaphore() {
     check("semaphore", &["semaphore tokens, which no thread is left to post", "@no token"]);
 }
 
-#[test]
+#[test(full)]
 fn a_barrier() {
     check("barrier", &["barrier meeting, which no thread is left to reach", "@alone"]);
 }
 
-#[test]
+#[test(full)]
 fn a_join_with_a_lock_held() {
     check("join", &["cycle: thread 0.0 -> join -> thread 0.0.0 -> A -> thread 0.0", "@joins", "@held over the join"]);
 }
 
-#[test]
+#[test(full)]
 fn two_processes() {
     check("processes", &["cycle: thread 0 -> shared->locks[]@0x", "thread 0.0 holds it", "@of the other process"]);
 }
@@ -117,7 +117,7 @@ fn hunt_prints_the_report() {
     assert_eq!(result["failure"]["locks"]["cycles"][0][1]["object"]["name"], "A");
 }
 
-#[test]
+#[test(full)]
 fn rust_mutexes_have_holders_and_cycles() {
     let site = Site::new();
     site.run("rustc -g -o guest \"$GUESTS\"/timeline/mutexes.rs").expect_code(0);
@@ -143,7 +143,7 @@ fn a_stripped_program_has_offsets_and_advice_and_sarif_has_lines() {
     assert_eq!((&result["ruleId"], result["relatedLocations"].as_array().unwrap().len()), (&"deadlock".into(), 4));
 }
 
-#[test]
+#[test(full)]
 fn inversions_are_reported_unless_they_cannot_deadlock() {
     let site = recorded("inversions.c", "three");
     let [inner, outer] = ["inner", "outer"].map(|comment| at("inversions.c", comment));

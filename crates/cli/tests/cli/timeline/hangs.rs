@@ -37,7 +37,7 @@ fn a_fork_child_waits_for_an_inherited_mutex() {
     assert!(answer["process"]["number"] == 1 && answer["failure"]["kind"] == "deadlock", "{answer}");
 }
 
-#[test]
+#[test(full)]
 fn a_fork_child_waits_for_a_lock_of_libc() {
     expect_deadlock(&hunted("cc -pthread", "hangs.c", "./guest zone"), &["stamp()", "fork child"]);
 }

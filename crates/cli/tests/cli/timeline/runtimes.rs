@@ -20,7 +20,7 @@ fn the_smallest_stacks_without_a_runtime_stack() {
     assert_eq!(json(&site, "relive locks --json T", 0)["partial"], serde_json::json!([]));
 }
 
-#[test]
+#[test(full)]
 fn real_programs_replay_with_a_log_and_have_no_findings() {
     needs::program("pigz").require();
     needs::PYTHON.require();

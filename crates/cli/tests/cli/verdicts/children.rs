@@ -50,7 +50,7 @@ fn start_waiting(sandbox: &Sandbox, case: &str) -> std::process::Child {
     recorder
 }
 
-#[test]
+#[test(full)]
 fn wait_records_the_whole_tree() {
     let sandbox = sandbox_with("children");
     for case in ["late", "spawn"] {
@@ -64,7 +64,7 @@ fn wait_records_the_whole_tree() {
     }
 }
 
-#[test]
+#[test(full)]
 fn a_signal_ends_the_wait() {
     let sandbox = sandbox_with("children");
     let mut recorder = start_waiting(&sandbox, "late");

@@ -8,7 +8,7 @@ use relive_testing::timed;
 use std::io::{BufRead, BufReader};
 use std::process::Stdio;
 
-#[test]
+#[test(full)]
 fn a_crash_that_recurs_is_replayed() {
     let sandbox = sandbox_with("crashes");
     let cases = [
@@ -64,7 +64,7 @@ fn a_crash_that_does_not_recur_is_a_divergence() {
     }
 }
 
-#[test]
+#[test(full)]
 fn another_crash_is_a_divergence() {
     let sandbox = sandbox_with("crashes");
     let [fault, other_fault, abort, other_abort] =
@@ -75,7 +75,7 @@ fn another_crash_is_a_divergence() {
     assert_in_order(&steered(&sandbox, "other_thread", ""), &["thread 0.1 crashed", "but not in this replay"]);
 }
 
-#[test]
+#[test(full)]
 fn gdb_says_that_the_crash_did_not_recur() {
     needs::GDB.require();
     let sandbox = sandbox_with("crashes");
@@ -105,7 +105,7 @@ fn other_threads_finish_their_records_before_the_crash() {
     assert_eq!((replayed.status, replayed.stdout), (Some(139), recorded.stdout));
 }
 
-#[test]
+#[test(full)]
 fn a_crash_in_a_thread_of_a_child_replays() {
     let sandbox = sandbox_with("child_crash");
     for _ in 0..repetitions(10, 200) {

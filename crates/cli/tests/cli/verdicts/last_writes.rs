@@ -24,7 +24,7 @@ fn a_line_is_kept_when_its_reader_kills_the_writer() {
     check(&sandbox, "once 9", 137);
 }
 
-#[test]
+#[test(full)]
 fn every_line_is_kept_when_a_signal_ends_threads_that_write() {
     check(&sandbox_with("last_writes"), "flood 15", 143);
 }

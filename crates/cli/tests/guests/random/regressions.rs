@@ -23,20 +23,20 @@ fn readers_with_equal_timestamps() {
 }
 
 /// A thread that takes over the mutex of a joined thread must be ordered after that thread's destructors.
-#[test]
+#[test(full)]
 fn dead_owner_that_was_joined() {
     check_regression("I2{T0{T0{K0e0}C0}}");
 }
 
 /// The process exits during the destructors of a detached thread, which has already left its start routine.
-#[test]
+#[test(full)]
 fn destructors_cut_off_by_the_end() {
     check_regression("I6{d0{K0K1}}I2{L6{}}");
 }
 
 /// A thread in a fork child reuses the stack of a thread that was running destructors in the parent. glibc leaves the
 /// old thread-specific data in place.
-#[test]
+#[test(full)]
 fn data_of_a_stack_that_is_used_again() {
     check_regression("T0{K0K1}T0{K0K1}T0{K0K1}X0{T0{K0}T0{K0}T0{K0}}T0{K0K1}T0{K0K1}X0{T0{K0}T0{K0}T0{K0}}");
 }

@@ -29,7 +29,7 @@ void *count(void *unused) { table[3]++; return 0; }
 int main(void) { pthread_t other; pthread_create(&other, 0, count, 0); count(0); pthread_join(other, 0); }
 ";
 
-#[test]
+#[test(full)]
 fn sarif_paths_are_relative_to_the_repository_wherever_the_build_is() {
     let sandbox = Sandbox::new();
     sandbox.shell("mkdir -p project/.git project/src project/build outside; ln -s project link");

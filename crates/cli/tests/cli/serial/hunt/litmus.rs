@@ -170,7 +170,7 @@ fn litmus_tests_show_the_allowed_outcomes_and_no_other() {
     }
 }
 
-#[test]
+#[test(full)]
 fn random_programs_have_only_outcomes_of_the_model() {
     const STORES: [&str; 7] = ["x1", "x2", "y1", "y2", "z1", "w3", "w4"];
     const ANY: [&str; 12] = ["x?", "y?", "z?", "x?", "y?", "x5", "y5", "w6", "z2", "F", "L", "x!7"];
