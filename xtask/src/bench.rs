@@ -132,7 +132,7 @@ pub(crate) fn run(args: &[String]) -> Result<(), Box<dyn Error>> {
     for &threads in &options.threads {
         for name in options.chosen() {
             measured.kernels.push(kernels::measure(&paths, &options, name, threads));
-            write(&measured, &target.join("bench"), "so-far")?;
+            keep_figures("threads", &measured)?;
         }
     }
     if options.only.is_none() {
@@ -140,7 +140,7 @@ pub(crate) fn run(args: &[String]) -> Result<(), Box<dyn Error>> {
         measured.start = Some(micro::start(&paths, &options));
         measured.memory = Some(micro::memory(&paths, &options));
     }
-    write(&measured, &target.join("bench"), "threads")?;
+    keep_figures("threads", &measured)?;
     publish(&folder, "threads.md", &report::markdown(&measured))?;
     match measured.failures() {
         0 => Ok(()),
@@ -206,12 +206,9 @@ fn target_folder() -> Result<PathBuf, Box<dyn Error>> {
     Ok(metadata?.target_directory.into_std_path_buf())
 }
 
-/// Writes `NAME.md` and `NAME.json`.
-fn write(measured: &report::Report, folder: &Path, name: &str) -> Result<(), Box<dyn Error>> {
-    fs::create_dir_all(folder)?;
-    let text = folder.join(format!("{name}.md"));
-    fs::write(&text, report::markdown(measured))?;
-    fs::write(folder.join(format!("{name}.json")), serde_json::to_string_pretty(measured)? + "\n")?;
-    eprintln!("written to {}", text.display());
-    Ok(())
+/// Writes the raw figures of a report to `bench/NAME.json` in the target directory.
+fn keep_figures(name: &str, figures: &impl serde::Serialize) -> Result<(), Box<dyn Error>> {
+    let folder = target_folder()?.join("bench");
+    fs::create_dir_all(&folder)?;
+    Ok(fs::write(folder.join(format!("{name}.json")), serde_json::to_string_pretty(figures)? + "\n")?)
 }

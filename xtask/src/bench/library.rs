@@ -13,7 +13,6 @@ use super::{Paths, measure};
 use crate::run;
 use recorded::{Program, Replays};
 use std::error::Error;
-use std::fs;
 use std::path::Path;
 use table::Row;
 
@@ -54,13 +53,8 @@ pub(super) fn run(
         paths.remove_trace();
     }
     let text = table::markdown(&rows, &failures, machine, options);
-    println!("{text}");
-    fs::create_dir_all(folder)?;
-    let file = |extension| folder.join(format!("library.{extension}"));
-    let json = serde_json::json!({ "machine": machine, "rows": rows, "failures": failures });
-    fs::write(file("json"), serde_json::to_string_pretty(&json)? + "\n")?;
-    fs::write(file("md"), text)?;
-    eprintln!("written to {}", file("md").display());
+    super::keep_figures("library", &serde_json::json!({ "machine": machine, "rows": rows, "failures": failures }))?;
+    super::publish(folder, "library.md", &text)?;
     match failures.len() {
         0 => Ok(()),
         failures => Err(format!("bench: {failures} of the measurements failed, see above").into()),

@@ -14,7 +14,6 @@ use super::machine::Machine;
 use super::options::Options;
 use job::{IMPLEMENTATIONS, Implementation, Job};
 use std::error::Error;
-use std::fs;
 use std::path::Path;
 
 /// The parts that `--only` can select.
@@ -55,13 +54,8 @@ pub(super) fn run(paths: &Paths, options: &Options, machine: &Machine, folder: &
         *failure = super::report::without_folders(failure);
     }
     let text = tables::markdown(&results, machine, options);
-    println!("{text}");
-    fs::create_dir_all(folder)?;
-    let file = |extension| folder.join(format!("mpi.{extension}"));
-    let json = serde_json::json!({ "machine": machine, "results": results });
-    fs::write(file("json"), serde_json::to_string_pretty(&json)? + "\n")?;
-    fs::write(file("md"), text)?;
-    eprintln!("written to {}", file("md").display());
+    super::keep_figures("mpi", &serde_json::json!({ "machine": machine, "results": results }))?;
+    super::publish(folder, "mpi.md", &text)?;
     match results.failures.len() {
         0 => Ok(()),
         failures => Err(format!("bench: {failures} of the measurements failed, see above").into()),
