@@ -61,10 +61,21 @@ fn quick(tally: &mut Tally, variables: &[(&str, &str)]) -> Outcome {
             return Err(Failure::Other(format!("test: the programs under test are built with {compiler}; install it")));
         }
     }
-    stage("build", || run::step(run::cargo(&["test", "--quiet", "--no-run"]).args(TIERED)))?;
+    stage("build", build)?;
     let mut tests = run::cargo(&["test", "--no-fail-fast"]);
     tests.args(TIERED).env("RELIVE_TEST_TIER", "quick").envs(variables.iter().copied());
     stage("quick tests", || tally.run(&mut tests))
+}
+
+/// Builds the quick tier. The preloaded library keeps one core busy for minutes, and cargo would start its build script
+/// last. It is therefore built beside the rest, in the folder where `crates/cli/build.rs` then finds it up to date.
+fn build() -> Outcome {
+    let mut runtime = run::cargo(&["build", "--quiet", "--package=relive-preload", "--profile=runtime"]);
+    runtime.arg("--target-dir").arg(run::target_folder()?.join("embedded"));
+    runtime.env_remove("RUSTFLAGS").env_remove("CARGO_ENCODED_RUSTFLAGS");
+    let early = std::thread::spawn(move || run::step(&mut runtime));
+    let tests = run::step(run::cargo(&["test", "--quiet", "--no-run"]).args(TIERED));
+    early.join().expect("a build does not panic").and(tests)
 }
 
 fn rest(tally: &mut Tally) -> Result<(), Box<dyn Error>> {
