@@ -381,8 +381,8 @@ pub(crate) fn end_counted() {
 fn catch_up() {
     let r = &replaying_thread().replay;
     if let Some(recorded_progress) = r.recorded_progress() {
-        // The counts include the atomic events.
-        if !control::has_flag(flag::WITHOUT_ATOMICS) {
+        // The counts include the atomic events, and threads that gdb has stopped cannot catch up.
+        if !control::has_flag(flag::WITHOUT_ATOMICS) && !replaying_thread().vfork.runs_alone() {
             turn::catch_up(r.slot(), || recorded_progress.others());
         }
         r.wait_state.joined_clock.set(recorded_progress.clock);
