@@ -41,7 +41,11 @@ int main(void)
             write(1, line, sprintf(line, "%d %016lx\n", round, count_up(shared)));
             _exit(0);
         }
+        // On a slow machine the child would otherwise start after the stop, and every run would print the same.
+        unsigned long before = ANEW(shared->count);
         ANEW(shared->go) = 1;
+        while (ANEW(shared->count) == before)
+            usleep(10);
         for (int look = 0; look < LOOKS; look++)
             seen = seen * 31 + ANEW(shared->count);
         usleep(1000);
