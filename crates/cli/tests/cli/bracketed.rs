@@ -172,7 +172,7 @@ fn writes_without_the_right_bracket_race() {
     }
 }
 
-#[test]
+#[test(full)]
 fn gdb_stops_in_a_replay_and_continues_to_the_recorded_output() {
     needs::GDB.require();
     let sandbox = sandbox_with("spin_lock");

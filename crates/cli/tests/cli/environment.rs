@@ -14,7 +14,7 @@ use relive_testing::timed::run;
 use std::path::Path;
 use std::process::Command;
 
-#[test]
+#[test(full)]
 fn a_program_gets_its_recorded_inputs() {
     check(true, guest_with("world", &["."]));
 }
@@ -39,7 +39,7 @@ fn threads_that_put_guard_pages_on_their_stacks() {
     check(true, guest_with("guarded_stacks", &["40"]));
 }
 
-#[test]
+#[test(full)]
 fn processes_that_share_files() {
     check(true, guest_with("shared_files", &["4", "300"]));
 }
@@ -167,7 +167,7 @@ fn processes_that_write_in_turns() {
     check(false, words(&["sh", "-c", KILLED]));
 }
 
-#[test]
+#[test(full)]
 fn the_shared_memory_warning_is_printed_once() {
     const TEXT: &str = "import multiprocessing as m\np = m.Pool(2)\nprint(p.map(abs, [-1, -2]))\np.close()\np.join()";
     needs::PYTHON.require();
@@ -202,7 +202,7 @@ fn a_sysv_segment_that_existed_before_the_recording() {
     }
 }
 
-#[test]
+#[test(full)]
 fn python_maps_a_file_to_write_to_it() {
     const TEXT: &str = "import mmap, os\n\
         f = open('large', 'r+b'); m = mmap.mmap(f.fileno(), 0); print(m[:30], os.urandom(3))\n\
@@ -282,7 +282,7 @@ fn a_shell_that_asks_for_the_time() {
     check(true, words(&["sh", "-c", "sort -r large | tr a-z A-Z | tail -2; (date +%N; exit 5) | cat"]));
 }
 
-#[test]
+#[test(full)]
 fn output_through_dev_stdout_and_dev_fd_paths() {
     const TEXT: &str = "exec >> /dev/stdout 5>&1; echo a >> /dev/stdout; cat small >> /dev/fd/1; \
         echo b | tee -a /proc/self/fd/5; echo c > /dev/null; date +%N >> /proc/thread-self/fd/1; \
@@ -314,7 +314,7 @@ fn compressors_with_threads() {
     }
 }
 
-#[test]
+#[test(full)]
 fn python_hashes_addresses_and_starts_programs() {
     const TEXT: &str = "import os, random, subprocess, time\n\
         print(id(object()), hash('a'), random.random(), time.time_ns(), os.urandom(4))\n\
@@ -396,7 +396,7 @@ fn an_alarm_interrupts_python_at_the_recorded_point() {
     check(true, words(&["/usr/bin/python3", "-c", TEXT]));
 }
 
-#[test]
+#[test(full)]
 fn perl_counts_words() {
     const TEXT: &str =
         "$n{$_}++ for map { split } <>; print join(' ', map { \"$_ $n{$_}\" } (keys %n)[0..9]), \" $$ @{[{}]}\\n\"";

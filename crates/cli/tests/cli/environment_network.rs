@@ -75,14 +75,14 @@ fn check(arguments: &[&str], page: &[u8], up: bool, status: i32) -> ClientRun {
     ClientRun { recorded, copy }
 }
 
-#[test]
+#[test(full)]
 fn curl_shows_a_page_that_is_gone() {
     let page = text::text(300_000, 7);
     let client = check(&["-sS", "http://127.0.0.1:PORT/page"], &page, true, 0);
     assert!(client.recorded.stdout == page);
 }
 
-#[test]
+#[test(full)]
 fn curl_finds_the_server_by_its_name() {
     // curl resolves names in a separate thread. The format makes it print its timings too.
     let write_out = "%{time_namelookup} %{time_total} %{local_port} %{size_download}\n";
@@ -90,7 +90,7 @@ fn curl_finds_the_server_by_its_name() {
     assert!(client.recorded.text().starts_with("a page\n") && client.recorded.text().ends_with(" 7\n"));
 }
 
-#[test]
+#[test(full)]
 fn curl_writes_a_file_once() {
     let page = text::text(300_000, 8);
     let arguments = ["-sS", "-o", "copy", "-w", "%{http_code} %{time_total}\n", "http://127.0.0.1:PORT/page"];
@@ -98,7 +98,7 @@ fn curl_writes_a_file_once() {
     assert!(client.copy == Some(page) && client.recorded.text().starts_with("200 "));
 }
 
-#[test]
+#[test(full)]
 fn curl_is_refused() {
     /// curl's exit status when it cannot connect.
     const NOT_CONNECTED: i32 = 7;
@@ -106,7 +106,7 @@ fn curl_is_refused() {
     assert!(client.recorded.stderr.contains("Failed to connect"), "{}", client.recorded.stderr);
 }
 
-#[test]
+#[test(full)]
 fn curl_requests_a_missing_page() {
     /// curl's exit status under `--fail` for an HTTP status of 400 or more.
     const REFUSED: i32 = 22;

@@ -43,7 +43,7 @@ fn a_mapping_that_grows_shows_more_of_its_file() {
     check("grown", "");
 }
 
-#[test]
+#[test(full)]
 fn a_mapping_of_dev_zero_is_anonymous_memory() {
     check("zeros", "");
 }

@@ -43,7 +43,7 @@ fn check(signal: &str, status: i32) {
     drop(input);
 }
 
-#[test]
+#[test(full)]
 fn a_replay_ends_by_a_signal_that_its_program_handles() {
     check("TERM", 143);
     check("INT", 130);

@@ -190,7 +190,7 @@ fn a_file_size_limit_applies_to_the_program_but_not_to_the_trace() {
     }
 }
 
-#[test]
+#[test(full)]
 fn only_the_owner_can_access_a_trace_whatever_the_umask() {
     for mask in ["0", "0777"] {
         let sandbox = Sandbox::new();

@@ -57,7 +57,7 @@ fn only_non_transitive_lock_dependencies_are_stored() {
     assert_eq!(dependency_record_counts("1000", "backwards"), [1, 0, 0]);
 }
 
-#[test]
+#[test(full)]
 fn old_dependencies_are_omitted_while_there_are_too_many() {
     let [dependencies, partial_marks, complete_marks] = dependency_record_counts("30000", "forwards");
     assert!((4096..6000).contains(&dependencies), "{dependencies}");

@@ -81,7 +81,7 @@ fn waits_futures_and_shared_pointers_of_cpp() {
     replays_whatever_happened("g++ -std=c++20 -g -O2 -pthread $GUESTS/parallel/waits.cpp", "");
 }
 
-#[test]
+#[test(full)]
 fn a_write_follows_the_concurrent_reads_of_its_line() {
     replays_whatever_happened("gcc -g -O2 -pthread $GUESTS/parallel/readers.c", "");
 }
@@ -106,7 +106,7 @@ fn gdb_races_and_why_work_on_such_a_trace() {
     assert_eq!(shown.matches("received signal SIGABRT").count(), 2, "{shown}");
 }
 
-#[test]
+#[test(full)]
 fn doctor_and_record_name_the_file_and_what_it_lacks() {
     let sandbox = Sandbox::new();
     let gaps_after = |script: &str| {

@@ -30,7 +30,7 @@ fn recorded(options: &[&str]) -> Sandbox {
     sandbox
 }
 
-#[test]
+#[test(full)]
 fn a_quiet_replay_shows_nothing() {
     for options in [&["--order-only"][..], &[]] {
         let sandbox = recorded(options);

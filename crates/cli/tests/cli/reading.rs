@@ -282,7 +282,7 @@ fn colours_obey_no_color_and_stay_out_of_pipes() {
     assert!(!escapes(&[("CLICOLOR_FORCE", "1"), ("NO_COLOR", "1")]), "NO_COLOR is stronger");
 }
 
-#[test]
+#[test(full)]
 fn every_command_is_in_the_completions_and_the_manual() {
     let store = Store::empty();
     let commands = commands(&store);
@@ -315,7 +315,7 @@ fn commands(store: &Store) -> Vec<String> {
     names
 }
 
-#[test]
+#[test(full)]
 fn the_command_line_reference_is_current() {
     let store = Store::empty();
     let mut page = "# Command line\n\nMade from the definitions in `crates/cli/src`; to make it again, run\n\n\

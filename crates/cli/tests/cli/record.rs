@@ -164,7 +164,7 @@ fn a_trace_folder_that_vanishes_does_not_disturb_the_program() {
     assert_snapshot!(last, @"relive: write trace SANDBOX/t: No such file or directory (os error 2); the folder was removed or moved; record again");
 }
 
-#[test]
+#[test(full)]
 fn processes_that_outlive_the_first_are_named() {
     let sandbox = Sandbox::new();
     // The child is running, and being recorded, before its parent exits.
@@ -210,7 +210,7 @@ int main(void)
 
 /// A thread that the kernel wakes late leaves the barrier after others have already arrived again. A replay must not
 /// wait for those arrivals.
-#[test]
+#[test(full)]
 fn leaving_a_barrier_follows_its_own_generation_and_no_later_arrival() {
     let sandbox = Sandbox::new();
     sandbox.build_with("rounds", BARRIER, &[&format!("-DROUNDS={ROUNDS}")]);
@@ -247,7 +247,7 @@ fn timestamps(dump: &str, thread: &str) -> Vec<u64> {
 }
 
 /// A lock with a new dependency on another thread gets a record, however old the unlock is.
-#[test]
+#[test(full)]
 fn a_lock_records_its_dependency_on_another_thread() {
     let sandbox = Sandbox::new();
     let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/../../guests/lock");

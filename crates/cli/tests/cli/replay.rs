@@ -129,7 +129,7 @@ fn a_process_ends_as_it_did() {
     ");
 }
 
-#[test]
+#[test(full)]
 fn a_replay_stops_where_a_deadlocked_process_was_killed() {
     let sandbox = Sandbox::new();
     sandbox.build("ends", ENDS);
@@ -166,7 +166,7 @@ fn a_failure_to_echo_the_output_is_reported() {
     assert_eq!((closed.status, closed.stderr.as_str()), (Some(0), ""));
 }
 
-#[test]
+#[test(full)]
 fn a_rebuilt_program_is_replayed_only_on_request() {
     let sandbox = Sandbox::new();
     sandbox.build("order", ORDER);

@@ -39,7 +39,7 @@ fn check_tickets(how: &str) {
     check(&sandbox, how != "killed", &["./tickets", how]);
 }
 
-#[test]
+#[test(full)]
 fn atomics_are_ordered_in_inherited_memory() {
     check_tickets("inherited");
 }
@@ -64,7 +64,7 @@ fn atomics_are_ordered_in_sysv_shared_memory() {
     check_tickets("attached");
 }
 
-#[test]
+#[test(full)]
 fn a_process_killed_during_an_atomic_instruction_blocks_no_other() {
     check_tickets("killed");
 }

@@ -13,7 +13,7 @@ fn one_launcher_makes_all_runs_and_each_has_its_own_output() {
     assert!(run.stderr.starts_with("err 3\nrelive: run 3 failed"), "{}", run.stderr);
 }
 
-#[test]
+#[test(full)]
 fn a_process_that_outlives_its_run_cannot_join_the_next() {
     // The first run leaves a process that executes a program during the second run.
     let run = Sandbox::new().shell(

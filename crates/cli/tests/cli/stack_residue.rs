@@ -23,7 +23,7 @@ fn a_conservative_garbage_collector_replays() {
     check(true, words(&["ruby", "-e", TEXT]));
 }
 
-#[test]
+#[test(full)]
 fn the_same_words_of_a_whole_stack_are_zero_in_every_replay() {
     let site = Site::new();
     site.run("gcc -O1 -Wall -D_GNU_SOURCE -pthread -o scan \"$GUESTS\"/environment/scanned_stack.c").expect_code(0);

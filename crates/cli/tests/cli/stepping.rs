@@ -129,7 +129,7 @@ fn the_guest_takes_a_signal_at_every_instruction_natively() {
     check(None, one_signal, 5, &[]);
 }
 
-#[test]
+#[test(full)]
 fn a_parallel_recording_takes_a_signal_at_every_instruction() {
     check(Some("--level=sync"), one_signal, 30, FEW);
 }

@@ -60,7 +60,7 @@ fn a_racy_static_program_replays() {
     }
 }
 
-#[test]
+#[test(full)]
 fn a_racy_musl_program_replays() {
     needs::program("musl-gcc").require();
     for compiler in ["musl-gcc -static", "musl-gcc"] {

@@ -91,7 +91,7 @@ fn a_signal_that_a_call_causes_is_handled_before_it_returns() {
     guest.check_with(&["--order-only"], &["order-only"]).assert_lines(17, "): 1");
 }
 
-#[test]
+#[test(full)]
 fn real_time_signals_keep_their_order() {
     let guest = Guest::build("queued_in_order");
     for level in ["--level=sync", "--level=serial", "--level=syscall"] {
@@ -142,7 +142,7 @@ fn a_spawned_child_does_not_reset_the_fault_handlers_of_its_parent() {
         .assert_has(&["after a spawn: mask 0, pending 0, handler, sa_mask 0, handled 1"]);
 }
 
-#[test]
+#[test(full)]
 fn every_call_that_waits_for_a_signal_returns_after_its_handler() {
     let guest = Guest::build("signal_waits");
     guest.check(&[]).assert_lines(36, ": EINTR 1, handled 1,");
@@ -164,7 +164,7 @@ fn nested_handlers_that_interrupt_sleeps_replay() {
     }
 }
 
-#[test]
+#[test(full)]
 fn a_page_past_the_end_of_its_file_raises_sigbus_in_a_replay() {
     let guest = Guest::build("past_eof");
     for sharing in ["private", "shared"] {

@@ -158,7 +158,7 @@ fn a_go_program_runs_once() {
     assert_eq!(site.relive(&["record", "-q", "--order-only", "-o", "asked", "./go"]).expect_code(5).stderr, "");
 }
 
-#[test]
+#[test(full)]
 fn the_advice_for_a_go_program_names_no_option_that_fails_too() {
     let site = Fixture::build();
     fs::write(site.path("go.c"), GO).expect("a source");

@@ -14,7 +14,7 @@ const VARIANTS_PER_TEST: usize = 8;
 /// So are the cases of a program that has more than this, such as one for each string function: one in three is tested.
 const ALL_CASES_UP_TO: usize = 12;
 
-/// One test for each run of each case. The quick tier has the first one of each program.
+/// One test for each run of each case. The quick tier has the first one of half of the programs.
 pub(crate) fn tests() -> Vec<Test> {
     let mut tests = Vec::new();
     let mut counts = BTreeMap::new();
@@ -24,7 +24,7 @@ pub(crate) fn tests() -> Vec<Test> {
         let is_sampled = *count <= ALL_CASES_UP_TO || count.is_multiple_of(3);
         for (index, run) in case.runs.iter().enumerate() {
             let name = case.name(run);
-            let tier = if *count == 1 && index == 0 {
+            let tier = if *count == 1 && index == 0 && case.guest.len().is_multiple_of(2) {
                 Tier::Quick
             } else if is_sampled && index % VARIANTS_PER_TEST == 0
                 || case.every_run

@@ -63,7 +63,7 @@ fn record_then_races_analyses_the_new_recording() {
     assert_eq!((ordered.status, &*ordered.stderr), (Some(0), "no data races"));
 }
 
-#[test]
+#[test(full)]
 fn reports_say_where_threads_were_created_and_blocks_allocated() {
     let sandbox = Sandbox::new();
     sandbox.build("block", BLOCK);
@@ -160,7 +160,7 @@ fn reports_show_values_held_locks_and_stack_variables() {
     assert!(text.starts_with("1 data race\n") && report.contains("results.sum: 4 bytes at "), "{text}");
 }
 
-#[test]
+#[test(full)]
 fn reports_show_rwlocks_and_the_callers_of_unoptimised_code() {
     let sandbox = Sandbox::new();
     sandbox.build_with("readers", READERS, &["-O0"]);
@@ -188,7 +188,7 @@ fn suppressed_races_are_counted_and_do_not_fail() {
     assert!(wrong.stderr.starts_with("relive: ") && wrong.stderr.contains("known:1"), "{}", wrong.stderr);
 }
 
-#[test]
+#[test(full)]
 fn suppressing_one_variable_hides_no_other_race_on_the_same_lines() {
     let sandbox = Sandbox::new();
     sandbox.build("named", NAMED);
@@ -424,7 +424,7 @@ fn a_terminated_analysis_leaves_no_temporary_files() {
     assert!(std::fs::read_to_string(sandbox.path("report")).unwrap().contains("was stopped after"));
 }
 
-#[test]
+#[test(full)]
 fn analysis_reports_processes_that_outlived_the_first() {
     let sandbox = Sandbox::new();
     // On a busy machine the child could otherwise still be starting when it is cut off.
@@ -475,7 +475,7 @@ fn a_trace_that_cannot_be_analysed_is_refused_with_the_remedy() {
     }
 }
 
-#[test]
+#[test(full)]
 fn run_dbi_keeps_the_programs_behaviour_or_says_why_it_cannot_translate() {
     needs::STATIC_LIBC.require();
     let sandbox = Sandbox::new();

@@ -28,7 +28,7 @@ int main(void) {
 }
 "#;
 
-#[test]
+#[test(full)]
 fn a_mutex_on_the_heap_is_reported_by_its_own_address() {
     let sandbox = Sandbox::new();
     sandbox.build("heap", ON_THE_HEAP);

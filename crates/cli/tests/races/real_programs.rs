@@ -54,7 +54,7 @@ fn pbzip2() {
     check_compressor(&["pbzip2", "-p2", "-1", "-b1", "-c", "-k", "in"]);
 }
 
-#[test]
+#[test(full)]
 fn xz() {
     check_compressor(&["xz", "-T2", "-1", "--block-size=64KiB", "-c", "-k", "in"]);
 }
@@ -64,22 +64,22 @@ fn zstd() {
     check_compressor(&["zstd", "-q", "-T2", "-B131072", "-3", "-c", "in"]);
 }
 
-#[test]
+#[test(full)]
 fn cholesky() {
     check_kernel("cholesky", &[]);
 }
 
-#[test]
+#[test(full)]
 fn fft() {
     check_kernel("fft", &[]);
 }
 
-#[test]
+#[test(full)]
 fn lu() {
     check_kernel("lu", &[]);
 }
 
-#[test]
+#[test(full)]
 fn radix() {
     check_kernel("radix", &[]);
 }
@@ -89,7 +89,7 @@ fn ocean() {
     check_kernel("ocean", &["-r", "1"]);
 }
 
-#[test]
+#[test(full)]
 fn raytrace() {
     check_kernel("raytrace", &[]);
 }
@@ -99,7 +99,7 @@ fn water_nsq() {
     check_kernel("water_nsq", &["-r", "20"]);
 }
 
-#[test]
+#[test(full)]
 fn water_spatial() {
     check_kernel("water_spatial", &["-r", "20"]);
 }

@@ -104,7 +104,7 @@ fn a_checksum_recognises_restored_source() {
     expect(&site, "T", &[]);
 }
 
-#[test]
+#[test(full)]
 fn a_race_that_no_source_could_explain_stands() {
     let site = recorded("gcc -g -O1 -fno-builtin mixed.c && rm mixed.c");
     let ended = site.run("relive races -q T");
@@ -129,7 +129,7 @@ fn a_pack_needs_no_source_even_if_the_trace_was_never_analysed() {
     }
 }
 
-#[test]
+#[test(full)]
 fn facts_that_are_damaged_or_cannot_be_saved_do_not_stop_an_analysis() {
     let site = recorded("gcc -g -O1 relaxed.c");
     // Unlike a lack of permission, a folder in the file's place stops root too.

@@ -19,7 +19,7 @@ fn check(source: &str, cases: &[(&str, usize)]) {
     }
 }
 
-#[test]
+#[test(full)]
 fn a_dead_frame_is_skipped_until_another_thread_accesses_it() {
     check(include_str!("../../../../guests/races/frames.c"), &[("lent", 0), ("gone_in_order", 1)]);
 }

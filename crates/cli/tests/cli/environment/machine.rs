@@ -46,17 +46,17 @@ fn the_last_page_of_a_mapping_replays_whole() {
     check("mapped_pages", &["tails"], "aab uuv aab uuv \n");
 }
 
-#[test]
+#[test(full)]
 fn parts_of_a_shared_file_replay_in_any_order() {
     check("mapped_pages", &["windows"], "hdafegbcABCDEFGH bd\n");
 }
 
-#[test]
+#[test(full)]
 fn a_validated_mapping_is_shared() {
     check("mapped_pages", &["validated"], "the child answered 42, refused 1, ELF\n");
 }
 
-#[test]
+#[test(full)]
 fn the_holes_of_a_file_in_memory_are_not_recorded() {
     check("mapped_pages", &["sparse"], "xyz 0 at 5, locked 0\nxyz 0 at 5, locked 0\nxyz 0 at 5, locked 1\n");
 }
@@ -76,7 +76,7 @@ fn the_main_stack_follows_its_limit() {
     }
 }
 
-#[test]
+#[test(full)]
 fn mlockall_locks_the_memory_of_the_program() {
     if !may_set("-l 8192") {
         skip("the limit on locked memory is below 8 MiB");
@@ -89,7 +89,7 @@ fn mlockall_locks_the_memory_of_the_program() {
     check("locked_memory", &[], expected);
 }
 
-#[test]
+#[test(full)]
 fn aio_cancel_cancels_waiting_requests() {
     let expected = "not cancelled: - - - - -\ncancelled: - x - - -\nall done: a x - - -\nnot cancelled: a x - x x\n\
                     all done: a x b x x\na cancelled request returns -1\n";

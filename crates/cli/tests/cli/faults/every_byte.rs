@@ -102,7 +102,7 @@ fn any_change_of_an_unfinished_trace_can_be_read_or_refused() {
     assert!(read > 0 && refused > 0, "{read} read, {refused} refused: the changes did not reach the reader");
 }
 
-#[test]
+#[test(full)]
 fn every_length_of_a_data_file_gives_a_prefix_or_an_error() {
     let sample = SampleTrace::unfinished();
     let bytes = std::fs::read(sample.copy().join(DATA)).expect("the data file");

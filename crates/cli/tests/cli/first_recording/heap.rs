@@ -21,7 +21,7 @@ fn padding_absorbs_one_byte_too_many() {
     assert_eq!(record_and_replay(&sandbox, "auto", &["./p"]).stdout, "usable 24, neighbour 'intact'\n");
 }
 
-#[test]
+#[test(full)]
 fn the_handler_of_a_heap_error_may_wait_for_a_thread_that_allocates() {
     let sandbox = sandbox_with("heap_error_handler.c", "");
     for level in LEVELS {

@@ -103,7 +103,7 @@ fn processes_in_a_pid_namespace_replay() {
     assert_eq!(run(&sandbox, "relive replay nested").stdout, nested.stdout);
 }
 
-#[test]
+#[test(full)]
 fn a_new_thread_does_not_wait_for_a_whole_slice_of_system_calls() {
     let recorded = record_and_replay(&sandbox_with("serial_short_threads.c", ""), "serial", &["./p"]);
     let calls: u32 = recorded.stdout.trim().parse().unwrap();
@@ -120,7 +120,7 @@ fn waitid_reaps_a_killed_child() {
     check("waitid.c", 0, "owner died: 1\n");
 }
 
-#[test]
+#[test(full)]
 fn a_signal_interrupts_a_spin_lock() {
     check("signal_in_spin_lock.c", 3, "stuck\n");
 }

@@ -48,7 +48,7 @@ fn without_the_translator_only_a_parallel_program_is_recorded() {
     run(&sandbox, "./restricted readv \"$RELIVE\" record true; ./restricted readv \"$RELIVE\" replay");
 }
 
-#[test]
+#[test(full)]
 fn a_static_program_is_refused_before_it_runs() {
     needs::STATIC_LIBC.require();
     let sandbox = sandbox();
@@ -58,7 +58,7 @@ fn a_static_program_is_refused_before_it_runs() {
     }
 }
 
-#[test]
+#[test(full)]
 fn a_run_whose_recording_stops_is_no_pass() {
     let sandbox = Sandbox::new();
     let script = "ulimit -f 40000; \"$RELIVE\" hunt -n 2 -- dd if=/dev/urandom of=/dev/null bs=1M count=50 status=none";

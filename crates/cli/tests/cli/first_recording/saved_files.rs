@@ -62,7 +62,7 @@ fn a_serial_trace_is_analysed_without_its_libc_and_its_working_directory() {
     assert!(!found.stdout.contains("kept-"), "{}", found.stdout);
 }
 
-#[test]
+#[test(full)]
 fn another_loader_cache_changes_nothing_even_without_a_copy() {
     needs::NAMESPACES.require();
     let sandbox = Sandbox::new();

@@ -30,7 +30,7 @@ fn spin_locks_and_private_volatiles_stay_parallel() {
     assert!(said.contains("level sync, because p "), "{said}");
 }
 
-#[test]
+#[test(full)]
 fn names_like_relives_own_change_nothing() {
     let sandbox = sandbox_with("stop_flags.c", "-DGLOBAL");
     for name in ["start-server", "preload-0123456789abcdef.so", "libc-test"] {

@@ -5,7 +5,7 @@ use relive_testing::needs;
 use relive_testing::sandbox::Sandbox;
 use relive_trace::manifest::Manifest;
 
-#[test]
+#[test(full)]
 fn races_names_a_child_that_was_left_out() {
     needs::STATIC_LIBC.require();
     let sandbox = sandbox_with("racy_counter.c", "-static");
@@ -58,7 +58,7 @@ fn a_divergence_names_the_timeouts_of_its_recording() {
     assert!(report.contains("the recording's wait for other threads before a crash timed out 2 times"), "{report}");
 }
 
-#[test]
+#[test(full)]
 fn a_blank_in_a_path_leaves_the_names_in_reports() {
     let sandbox = sandbox_with("racy_counter.c", "");
     run(&sandbox, "mkdir 'my  project'; mv p 'my  project/a b'; relive record 'my  project/a b'");

@@ -127,7 +127,7 @@ int main() {
     assert!(replayed.stderr.contains(" at SANDBOX/spins.cc:6 (spin)\n"), "{}", replayed.stderr);
 }
 
-#[test]
+#[test(full)]
 fn a_divergence_in_derived_order_is_retried_in_timestamp_order() {
     let sandbox = Sandbox::new();
     sandbox.build("switch-program", SWITCH);

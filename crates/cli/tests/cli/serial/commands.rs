@@ -5,7 +5,7 @@ use serde_json::Value;
 
 const RECORD: &str = "$RELIVE record -q --level serial -o trace";
 
-#[test]
+#[test(full)]
 fn a_context_switch_hides_no_race_from_the_detector() {
     let sandbox = with_guest("demo/tally.c");
     succeeds(&sandbox, &format!("{RECORD} ./program"));
@@ -28,7 +28,7 @@ fn stats_and_dump_agree_on_the_context_switches() {
     assert!(succeeds(&sandbox, "$RELIVE stats trace").stdout.contains(&format!("switches    {switches}\n")));
 }
 
-#[test]
+#[test(full)]
 fn a_packed_trace_replays_without_the_program() {
     let sandbox = with_guest("serial/racy.c");
     let recorded = succeeds(&sandbox, &format!("{RECORD} ./program stack"));

@@ -83,7 +83,7 @@ fn a_check_judges_the_output_of_each_run() {
     assert_eq!(succeeds(&sandbox, "ls -A traces").stdout, "latest\nprogram-1\n");
 }
 
-#[test]
+#[test(full)]
 fn a_run_that_takes_too_long_has_failed() {
     let sandbox = Sandbox::new();
     let (status, result) = hunt(&sandbox, "--timeout 200ms -- sleep 600");

@@ -46,22 +46,22 @@ fn check_until(
     panic!("{TRIES} recordings of {command} had too few different results, so replay is not tested");
 }
 
-#[test]
+#[test(full)]
 fn a_lost_update() {
     check(&with_guest("serial/racy.c"), SERIAL, "./program lost", 2);
 }
 
-#[test]
+#[test(full)]
 fn a_lock_free_stack() {
     check(&with_guest("serial/racy.c"), SERIAL, "./program stack", 2);
 }
 
-#[test]
+#[test(full)]
 fn spinning_on_a_plain_flag() {
     check(&with_guest("serial/racy.c"), SERIAL, "./program flag", 2);
 }
 
-#[test]
+#[test(full)]
 fn pthread_create_waits_for_the_programs_own_allocator() {
     let sandbox = with_guest("serial/own_allocator.c");
     for command in ["./program", "./program yields"] {
@@ -69,7 +69,7 @@ fn pthread_create_waits_for_the_programs_own_allocator() {
     }
 }
 
-#[test]
+#[test(full)]
 fn generated_code_that_reads_the_time_and_random_numbers() {
     check(&with_guest("serial/racy.c"), SERIAL, "./program generated", 2);
 }

@@ -12,7 +12,7 @@ fn hunt_why_and_gdb_reach_the_guilty_write() {
     expect(&site, &back_after(&["run", "watch -l cache[slot]"]), 0, &["cache[slot] = NULL;"]);
 }
 
-#[test]
+#[test(full)]
 fn locks_and_view_show_futex_waits() {
     let site = built("gcc -static", "any_binary/deadlock.c");
     expect(&site, "relive hunt -o t ./p", 66, &["deadlock"]);
@@ -21,7 +21,7 @@ fn locks_and_view_show_futex_waits() {
     expect(&site, "relive stats t", 0, &["switches"]);
 }
 
-#[test]
+#[test(full)]
 fn races_never_calls_such_a_process_clean() {
     let site = built("gcc -static", "serial/racy.c");
     replays(&site, "./p");

@@ -51,7 +51,7 @@ fn a_thread_id_in_a_futex_gets_the_advice_that_works() {
     }
 }
 
-#[test]
+#[test(full)]
 fn what_no_level_records_is_named() {
     for (name, warning) in [("proc_mem_write", "another process's memory"), ("procmap_query", "PROCMAP_QUERY")] {
         let site = guest(name);

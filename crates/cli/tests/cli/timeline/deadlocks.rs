@@ -53,7 +53,7 @@ fn a_lost_wake_up() {
     check("condition", &["condition variable queue.filled, which no thread is left to signal", "@lost wake-up"]);
 }
 
-#[test]
+#[test(full)]
 fn a_semaphore() {
     check("semaphore", &["semaphore tokens, which no thread is left to post", "@no token"]);
 }
@@ -127,7 +127,7 @@ fn rust_mutexes_have_holders_and_cycles() {
     assert!(!report.contains("__rust_try"), "{report}");
 }
 
-#[test]
+#[test(full)]
 fn a_stripped_program_has_offsets_and_advice_and_sarif_has_lines() {
     let site = built("deadlocks.c");
     site.run("strip -o stripped guest").expect_code(0);

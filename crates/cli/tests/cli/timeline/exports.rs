@@ -26,7 +26,7 @@ fn arrows_between(decoded: &Value, from: &str, to: &str) -> usize {
     rows(decoded, "arrows").filter(|arrow| arrow[0] == from && arrow[2] == to).count()
 }
 
-#[test]
+#[test(full)]
 fn all_formats_have_the_same_slices_and_arrows() {
     let [csv, paje, perfetto] = decoded(&recorded("known.c", "chain"));
     assert_eq!(csv["tracks"], json!(["thread 0", "thread 0.0", "thread 0.1"]));

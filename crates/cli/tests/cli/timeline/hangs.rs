@@ -29,7 +29,7 @@ fn stacks_reach_through_a_lock_library() {
     expect_deadlock(&site, &[&at("hangs.c", "second"), "holds it", &at("hangs.c", "first")]);
 }
 
-#[test]
+#[test(full)]
 fn a_fork_child_waits_for_an_inherited_mutex() {
     let site = hunted("cc -pthread", "hangs.c", "./guest mutex");
     expect_deadlock(&site, &[&at("hangs.c", "child"), "fork child", "held it at the fork", &at("hangs.c", "held")]);

@@ -4,7 +4,7 @@ use super::{at, json, recorded};
 use relive_testing::needs;
 use relive_testing::site::Site;
 
-#[test]
+#[test(full)]
 fn stacks_whose_neighbours_become_guard_pages() {
     let site = recorded("stacks.c", "");
     let csv = site.run("relive export T --format csv -o -").expect_code(0).text();

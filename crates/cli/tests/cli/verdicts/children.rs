@@ -90,7 +90,7 @@ fn check(sandbox: &Sandbox, case: &str, expected: &str) {
     }
 }
 
-#[test]
+#[test(full)]
 fn a_process_without_free_descriptors_forks_and_executes() {
     let expected = " more descriptors\nchild read 4096\nfork: exit 0\nprogram\nexec: exit 0\n";
     check(&sandbox_with("children"), "descriptors", expected);

@@ -115,7 +115,7 @@ fn a_crash_in_a_thread_of_a_child_replays() {
     }
 }
 
-#[test]
+#[test(full)]
 fn a_fault_signal_from_another_process_is_no_crash() {
     let sandbox = sandbox_with("crashes");
     let mut recorder = sandbox.start(["record", "-q", "./crashes", "wait"], Stdio::null());
@@ -128,7 +128,7 @@ fn a_fault_signal_from_another_process_is_no_crash() {
     assert_eq!(replayed.stderr, "relive: the recording ends here: killed by SIGABRT");
 }
 
-#[test]
+#[test(full)]
 fn a_trace_that_ends_before_the_crash_does_not_claim_it() {
     let sandbox = sandbox_with("crashes");
     let recorded = relive(&sandbox, "record -q --max-size 2M ./crashes late");

@@ -29,7 +29,7 @@ fn every_line_is_kept_when_a_signal_ends_threads_that_write() {
     check(&sandbox_with("last_writes"), "flood 15", 143);
 }
 
-#[test]
+#[test(full)]
 fn every_line_is_kept_when_another_thread_ends_the_process() {
     let sandbox = sandbox_with("last_writes");
     check(&sandbox, "crash", 139);

@@ -8,7 +8,7 @@ use std::fs;
 
 const GOLDEN: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../trace/tests/golden/order14");
 
-#[test]
+#[test(full)]
 fn a_trace_of_format_14_replays_to_its_crash_or_diverges() {
     let sandbox = Sandbox::new();
     let read = |extension| fs::read_to_string(format!("{GOLDEN}.{extension}")).unwrap();
