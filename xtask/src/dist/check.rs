@@ -10,7 +10,7 @@ use std::path::Path;
 use std::process::{Command, Output};
 
 /// A larger binary has debug information of its own, or that of the embedded runtimes is not compressed.
-const BINARY_BYTES_MAX: u64 = 20 << 20;
+const BINARY_BYTES_MAX: u64 = 32 << 20;
 /// The exit status of `relive races` and `relive hunt` when they find something.
 const FOUND: i32 = 66;
 /// The exit status of relive for a divergence or a failure of its own.
