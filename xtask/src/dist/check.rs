@@ -94,10 +94,11 @@ fn exercise(prefix: &Path, folder: &Path) -> Result {
     let names_tally = |output: &Output| String::from_utf8_lossy(&output.stdout).contains("tally.c:");
     let races = relive("races -q tally.trace")?;
     expect(&binary, races.status.code() == Some(FOUND) && names_tally(&races), "no race is found in tally")?;
-    // The backtrace need not have a frame of the runtime with a line, so gdb is asked for one of its source files.
-    let sources = "--gdb-command=info sources preload/src/mutex.rs";
-    let debugged = relive_with("replay --gdb --gdb-batch --at-race 1 tally.trace", &["--gdb-command=bt", sources])?;
-    expect(&binary, names_tally(&debugged), "gdb does not stop at the race of tally")?;
+    let at_race = "replay --gdb --gdb-batch --at-race 1 tally.trace";
+    let stopped = relive_with(at_race, &["--gdb-command=bt"])?;
+    expect(&binary, names_tally(&stopped), "gdb does not stop at the race of tally")?;
+    // The server hides the runtime from gdb. With ptrace, gdb can be asked for one of its source files.
+    let debugged = relive_with(at_race, &["--ptrace", "--gdb-command=info sources preload/src/mutex.rs"])?;
     let has_lines = String::from_utf8_lossy(&debugged.stdout).contains("fronts/preload/src/mutex.rs");
     expect(&binary, has_lines, "gdb finds no line tables for the runtime's frames")?;
     println!("dist: {} ({} KiB) records, replays and finds races", binary.display(), bytes.div_ceil(1024));
