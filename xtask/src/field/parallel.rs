@@ -27,14 +27,14 @@ pub(super) struct Parallel {
 }
 
 impl Parallel {
-    /// Parses a cell of the report, which lacks the text of a fault. `None` for an empty one.
-    pub(super) fn of_cell(cell: &str) -> Option<Self> {
+    /// Parses a cell of the report, with its line in the list of failures. `None` for an empty cell.
+    pub(super) fn of_cell(cell: &str, failure: Option<&str>) -> Option<Self> {
         let after = |label: &str| cell.split_once(label)?.1.split([' ', ';', ',']).next();
         Some(Self {
             is_complete: cell.starts_with("complete"),
             idle: after("; ")?.parse().ok()?,
             under_load: after("under load ").and_then(|count| count.parse().ok()),
-            first_fault: None,
+            first_fault: failure.map(|line| Fault { kind: "fails", detail: line.to_owned() }),
             record: after("recording ").and_then(|ratio| ratio.parse().ok()),
             replay: after("replay ").and_then(|ratio| ratio.parse().ok()),
         })
@@ -156,7 +156,7 @@ pub(super) fn try_all(workloads: &[Workload], relive: &Path, folder: &Path) -> O
     Ok(())
 }
 
-/// Two sentences about the complete workloads.
+/// A paragraph about the complete workloads.
 pub(super) fn summary<'a>(all: impl Iterator<Item = &'a Parallel>) -> String {
     let complete: Vec<_> = all.filter(|result| result.is_complete).collect();
     let flawless = complete.iter().filter(|result| result.has_always_replayed()).count();
@@ -164,9 +164,14 @@ pub(super) fn summary<'a>(all: impl Iterator<Item = &'a Parallel>) -> String {
         let logarithms: Vec<f64> = complete.iter().filter_map(|result| ratio(result)).map(f64::ln).collect();
         (logarithms.iter().sum::<f64>() / f64::from(logarithms.len() as u32)).exp()
     };
+    // Those that ran out of time are the slowest, so the means look better without them.
+    let omitted = match complete.iter().filter(|result| result.replay.is_none()).count() {
+        0 => String::new(),
+        count => format!("\nThe means leave out {count} of them, whose timed runs all failed."),
+    };
     format!(
         "Every parallel recording replays for {flawless} of the {} workloads whose atomic accesses are all known. As a\n\
-         geometric mean, such a recording takes {:.2} times the native wall time, and its first replay {:.2}.",
+         geometric mean, such a recording takes {:.2} times the native wall time, and its first replay {:.2}.{omitted}",
         complete.len(),
         mean(|result| result.record),
         mean(|result| result.replay),

@@ -20,6 +20,13 @@ fn is_about(failure: &str, row: &str) -> bool {
     failure.starts_with(&format!("- {}, ", cell(row, 0)))
 }
 
+/// A cell does not show that a timed run has failed. Only the list of failures does.
+fn parallel_of(row: &str, failures: &[&str]) -> Option<Parallel> {
+    let start = format!("- {}, in parallel: ", cell(row, 0));
+    let failure = failures.iter().copied().find(|failure| failure.starts_with(&start));
+    Parallel::of_cell(cell(row, 11), failure)
+}
+
 /// The report `stored` with the new rows, and with its totals counted again. `None` if it is no such report.
 pub(super) fn page(stored: &str, new: &Measured<'_>) -> Option<String> {
     let (body, failures) = stored.split_once(FAILURES)?;
@@ -39,7 +46,7 @@ pub(super) fn page(stored: &str, new: &Measured<'_>) -> Option<String> {
     let rows = lines.get(2..)?;
     let replayed = rows.iter().filter(|row| !cell(row, 3).starts_with("**")).count();
     let flawless = rows.iter().filter(|row| !failures.iter().any(|failure| is_about(failure, row))).count();
-    let cells: Vec<Parallel> = rows.iter().filter_map(|row| Parallel::of_cell(cell(row, 11))).collect();
+    let cells: Vec<Parallel> = rows.iter().filter_map(|row| parallel_of(row, &failures)).collect();
     let names: Vec<&str> = new.rows.iter().map(|row| cell(row, 0)).collect();
     *origin =
         format!("{origin}\nA later run, at revision {}, has replaced the rows {}.", new.revision, names.join(", "));
@@ -56,6 +63,20 @@ mod tests {
 
     fn row(name: &str, result: &str, parallel: &str) -> String {
         format!("| {name} | about | 1 s | {result} | serial | 2 | 1 kB | none | none | 1 s | 1 | {parallel} |")
+    }
+
+    #[test]
+    fn a_failed_timed_run_stays_a_failure_and_the_means_say_that_they_lack_it() {
+        let slow = row("slow", "replays", "complete; 20 of 20, under load 20");
+        let stored = format!(
+            "# T\n\norigin\n\ntotals\n\nparallel\n\n| workload |\n|---|\n{slow}\n\n\
+             ## Failures\n\n- slow, in parallel: x\n"
+        );
+        let fresh = row("a", "replays", "complete; 20 of 20, under load 20; recording 4.00, replay 8.00");
+        let updated = page(&stored, &Measured { revision: "r", rows: vec![fresh], failures: Vec::new() }).unwrap();
+        for part in ["1 of the 2", "takes 4.00", "The means leave out 1 of them"] {
+            assert!(updated.contains(part), "{part}: {updated}");
+        }
     }
 
     #[test]
