@@ -2,12 +2,20 @@
 #include "twins.h"
 #include <valgrind/helgrind.h>
 
+#if UNDER_TSAN
+// Definitions here would replace those of ThreadSanitizer.
+void AnnotateHappensBefore(const char *file, int line, const volatile void *object);
+void AnnotateHappensAfter(const char *file, int line, const volatile void *object);
+void __tsan_release(void *object);
+void __tsan_acquire(void *object);
+#else
 #pragma GCC diagnostic ignored "-Wunused-parameter"
 #define EMPTY __attribute__((noipa))
 EMPTY void AnnotateHappensBefore(const char *file, int line, const volatile void *object) { }
 EMPTY void AnnotateHappensAfter(const char *file, int line, const volatile void *object) { }
 EMPTY void __tsan_release(void *object) { }
 EMPTY void __tsan_acquire(void *object) { }
+#endif
 
 static volatile int data, seen;
 static char objects[2];

@@ -79,16 +79,27 @@ static inline void each_unlock_counts(pthread_mutex_t *mutex)
     must(pthread_mutex_unlock(mutex));
 }
 
+// The benchmark also runs these programs under ThreadSanitizer.
+#ifndef __has_feature
+#define __has_feature(name) 0
+#endif
+#if defined(__SANITIZE_THREAD__) || __has_feature(thread_sanitizer)
+#define UNDER_TSAN 1
+#else
+#define UNDER_TSAN 0
+#endif
+
 // In one of two threads beside the main thread, waits until the other has ended, by nothing that orders the two. A fixed
 // sleep is too short on a busy machine.
-// The folder has two links and one for each thread. The last sleep lets a replay catch up with the other thread's end.
+// The folder has two links and one for each thread, and ThreadSanitizer has a thread of its own.
+// The last sleep lets a replay catch up with the other thread's end.
 static inline void outlive_the_other(void)
 {
     struct stat threads;
     do {
         must_be(stat("/proc/self/task", &threads) == 0);
         usleep(5000);
-    } while (threads.st_nlink > 4);
+    } while (threads.st_nlink > 4 + UNDER_TSAN);
 }
 
 static inline void post(sem_t *semaphore)

@@ -196,7 +196,37 @@ fn named(findings: &[&Finding], count: impl Fn(&Finding) -> usize) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::names;
+    use super::{Build, Command, LIMIT, Peer, cases, names};
+    use crate::bench::measure;
+    use std::path::{Path, PathBuf};
+
+    fn build_for_tsan(name: &str, folder: &Path) -> PathBuf {
+        let case = cases::chosen().unwrap().into_iter().find(|case| case.name() == name).unwrap();
+        case.build(Build::TsanGcc, folder).unwrap();
+        case.program(Build::TsanGcc, folder)
+    }
+
+    #[test]
+    fn the_programs_allow_for_the_thread_and_the_annotations_of_tsan() {
+        let folder = tempfile::tempdir().unwrap();
+        let program = build_for_tsan("annotated function same", folder.path());
+        for (object, status) in [("same", 0), ("other", 66)] {
+            // Older versions of TSan cannot start on a kernel that randomises many address bits.
+            let mut command = Command::new("setarch");
+            command.arg("-R").arg(&program).args(["function", object]);
+            let (output, _) = measure::run_for(&mut command, LIMIT).unwrap();
+            assert_eq!(output.status.code(), Some(status), "{output:?}");
+        }
+    }
+
+    #[test]
+    fn tsan_ignores_libraries_only_in_openmp_programs() {
+        let folder = tempfile::tempdir().unwrap();
+        for (name, ignores) in [("openmp parallel right", true), ("spin held", false)] {
+            let command = Peer::TsanGcc.command(&build_for_tsan(name, folder.path()));
+            assert_eq!(command.get_envs().any(|(variable, _)| variable == "TSAN_OPTIONS"), ignores, "{name}");
+        }
+    }
 
     #[test]
     fn a_line_number_does_not_match_a_longer_number() {

@@ -56,7 +56,7 @@ impl Peer {
             Self::TsanGcc | Self::TsanClang => {
                 let mut command = Command::new(program);
                 // OpenMP's runtime is not instrumented, and asks for this.
-                if program.file_name().is_some_and(|name| name.as_encoded_bytes().starts_with(b"omp")) {
+                if uses_openmp(program) {
                     command.env("TSAN_OPTIONS", "ignore_noninstrumented_modules=1");
                 }
                 command
@@ -84,6 +84,13 @@ impl Peer {
         };
         (!there).then(|| format!("{} is not installed: `cargo xtask setup --bench` installs it", self.name()))
     }
+}
+
+/// Whether `program` is linked with the OpenMP runtime of gcc or clang.
+fn uses_openmp(program: &Path) -> bool {
+    let Ok(output) = run::capture(Command::new("ldd").arg(program)) else { return false };
+    let libraries = String::from_utf8_lossy(&output.stdout);
+    libraries.contains("libgomp.so") || libraries.contains("libomp.so")
 }
 
 /// How a program is compiled.
