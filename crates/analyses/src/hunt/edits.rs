@@ -12,7 +12,11 @@ pub(super) fn by_domain(log: &[ThreadRun]) -> BTreeMap<Domain, Vec<ThreadRun>> {
         log.iter().filter(|thread_run| thread_run.is_shared).map(|thread_run| thread_run.process).collect();
     let last: BTreeMap<u64, u32> = log.iter().map(|thread_run| (thread_run.process_key, thread_run.process)).collect();
     let mut domains: BTreeMap<Domain, Vec<ThreadRun>> = BTreeMap::new();
+    let mut previous: BTreeMap<u64, &ThreadRun> = BTreeMap::new();
     for thread_run in log.iter().filter(|thread_run| last[&thread_run.process_key] == thread_run.process) {
+        if previous.insert(thread_run.thread_key, thread_run).is_some_and(|before| is_empty(thread_run, before)) {
+            continue;
+        }
         let thread_runs =
             domains.entry((!sharing.contains(&thread_run.process)).then_some(thread_run.process_key)).or_default();
         match thread_runs.last_mut() {
@@ -24,6 +28,13 @@ pub(super) fn by_domain(log: &[ThreadRun]) -> BTreeMap<Domain, Vec<ThreadRun>> {
         }
     }
     domains
+}
+
+/// Whether the thread has done nothing since its thread run `before`. A strategy can preempt a thread twice before one
+/// instruction. A script cannot, and would make the second preemption after that instruction.
+fn is_empty(thread_run: &ThreadRun, before: &ThreadRun) -> bool {
+    let drains_stores = before.window.is_some();
+    thread_run.preemption.is_some() && thread_run.preemption == before.preemption && !drains_stores
 }
 
 /// The key of the process in `log` that has several threads, and whose number is nearest to `process`.
@@ -77,7 +88,7 @@ pub(super) fn last_common(one: &[ThreadRun], other: &[ThreadRun]) -> Option<usiz
 #[cfg(test)]
 mod tests {
     use super::{ThreadRun, by_domain, continued, last_common, postponed};
-    use relive_trace::script::Preemption;
+    use relive_trace::script::{Preemption, Window};
 
     /// A letter is a thread, and a digit after it is where it is preempted.
     fn thread_runs(text: &str) -> Vec<ThreadRun> {
@@ -96,6 +107,16 @@ mod tests {
         assert_eq!(continued(&schedule, &[0, 2, 4]), thread_runs("a b1 b c"));
         assert_eq!(postponed(&schedule, &[0, 4]), thread_runs("b1 a2 b c"));
         assert_eq!(by_domain(&thread_runs("a2 b1 b b a3"))[&Some(0)], thread_runs("a2 b b a3"));
+    }
+
+    #[test]
+    fn a_thread_run_without_an_instruction_is_left_out() {
+        let script = |log: &[ThreadRun]| by_domain(log).remove(&Some(0)).unwrap();
+        assert_eq!(script(&thread_runs("a1 b1 a1 c a2 b")), thread_runs("a1 b1 c a2 b"));
+        assert_eq!(script(&thread_runs("a1 b1 a1 b2 a")), thread_runs("a1 b2 a"));
+        let mut draining = thread_runs("a1 b1 a1 c");
+        draining[0].window = Some(Window::default());
+        assert_eq!(script(&draining), draining);
     }
 
     #[test]

@@ -44,6 +44,16 @@ fn the_report_of_a_crash_ends_with_its_chain_and_fits_a_screen() {
     assert_eq!(shell(&sandbox, "$RELIVE pack found -o pack && $RELIVE replay pack").status, Some(139));
 }
 
+/// With this seed the failing run preempts a thread twice before one atomic instruction.
+#[test(full)]
+fn a_schedule_with_two_preemptions_at_one_place_is_shrunk() {
+    let sandbox = Sandbox::new();
+    succeeds(&sandbox, "g++ -O1 -g -pthread \"$GUESTS\"/hunt/seqlock_writers.cpp");
+    let report = shell(&sandbox, "$RELIVE hunt --why -n 9000 --seed 4001 -o found ./a.out").stderr;
+    assert!(report.contains("--- is preempted ---"), "{report}");
+    succeeds(&sandbox, "$RELIVE replay found/passing");
+}
+
 #[test(full)]
 fn a_stripped_program_has_module_offsets() {
     let report = shell(&with_guest("hunt/transfer.c"), "strip program; $RELIVE hunt --why --seed 1 ./program").stderr;
