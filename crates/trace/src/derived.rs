@@ -329,6 +329,13 @@ struct Equal {
     other: u32,
 }
 
+/// A thread for which another one waits.
+struct Awaited<'a> {
+    cursor: TimeCursor<'a>,
+    /// The number of its latest event that a checked wait names.
+    last: u64,
+}
+
 /// Checks that each wait of a thread leads from a recorded event to one with a smaller or equal timestamp. Waits of the
 /// latter kind are added to `equal`.
 fn check_thread(
@@ -338,7 +345,7 @@ fn check_thread(
     equal: &mut Vec<Equal>,
 ) -> Result<(), DerivedError> {
     let mut own = times.get(&thread).map(TimeIndex::cursor);
-    let mut others: BTreeMap<u32, TimeCursor<'_>> = BTreeMap::new();
+    let mut others: BTreeMap<u32, Awaited<'_>> = BTreeMap::new();
     let mut decoder = Records::new(stream);
     let mut event = 0u64;
     while let Some((steps, record)) = decoder.next_record().map_err(|_| DerivedError::Corrupt)? {
@@ -350,19 +357,25 @@ fn check_thread(
             continue;
         }
         let waiting = own.as_mut().and_then(|own| own.time(event));
-        let awaited = events.checked_sub(1).and_then(|last| {
-            let cursor = match others.entry(other) {
-                Entry::Occupied(known) => known.into_mut(),
-                Entry::Vacant(new) => new.insert(times.get(&other)?.cursor()),
-            };
-            cursor.time(last)
-        });
-        match (waiting, awaited) {
+        let contradiction = || DerivedError::Contradiction { thread, event, other };
+        let last = events.checked_sub(1).ok_or_else(contradiction)?;
+        let awaited = match others.entry(other) {
+            Entry::Occupied(known) => known.into_mut(),
+            Entry::Vacant(new) => {
+                new.insert(Awaited { cursor: times.get(&other).ok_or_else(contradiction)?.cursor(), last })
+            }
+        };
+        // An earlier wait implies this one. To move back, the cursor would decode thousands of records of a long stream.
+        if last < awaited.last && waiting.is_some() {
+            continue;
+        }
+        awaited.last = last;
+        match (waiting, awaited.cursor.time(last)) {
             (Some(time), Some(before)) if before < time => {}
             (Some(time), Some(same)) if same == time && other != thread => {
                 equal.push(Equal { time, thread, event, other });
             }
-            _ => return Err(DerivedError::Contradiction { thread, event, other }),
+            _ => return Err(contradiction()),
         }
     }
     Ok(())

@@ -91,6 +91,19 @@ fn a_wait_for_the_events_before_a_timestamp_becomes_a_count() {
 }
 
 #[test]
+fn a_wait_that_an_earlier_one_implies_must_name_recorded_events() {
+    let recording = sample().recording();
+    let order = full_order(&recording);
+    let waits = order.iter().flat_map(|(thread, waits)| waits.iter().map(move |wait| (*thread, *wait)));
+    let (thread, first @ (event, other, events)) = waits.max_by_key(|(_, wait)| wait.2).unwrap();
+    let is_accepted = |second| DerivedOrder::from_waits(&recording, [(thread, vec![first, second])]).is_ok();
+    assert!(is_accepted((event, other, events - 1)));
+    assert!(!is_accepted((event, other, 0)));
+    assert!(!is_accepted((recording.thread(thread).unwrap().events, other, events - 1)));
+    assert!(!is_accepted((event, other, recording.thread(other).unwrap().events + 1)));
+}
+
+#[test]
 fn no_changed_byte_and_no_other_length_is_accepted() {
     let recording = sample().recording();
     let order = DerivedOrder::from_waits(&recording, full_order(&recording)).unwrap();
