@@ -23,7 +23,7 @@ use core::mem::offset_of;
 /// First eight bytes of a data file.
 pub const FILE_MAGIC: [u8; 8] = *b"RELIVE\x1a\x01";
 /// The version of all formats that this crate stores. Any change to one of them increments it.
-pub const FORMAT_VERSION: u32 = 18;
+pub const FORMAT_VERSION: u32 = 19;
 /// The first version in which the program can block, ignore and handle the signals that the runtime reserves, and a
 /// signal that a thread causes is handled before the call returns.
 pub const MASKS_SINCE: u32 = 16;
@@ -88,7 +88,7 @@ pub const MPI_BUFFERS_SINCE: u32 = 18;
 pub const UNWINDER_ANCHORS_SINCE: u32 = 18;
 /// The versions that can be read: the released ones, and the current one. Version 16 added MPI logs, the library level
 /// and schedules. The `*_SINCE` constants describe the other changes.
-pub const READABLE: [u32; 4] = [14, 16, 17, FORMAT_VERSION];
+pub const READABLE: [u32; 5] = [14, 16, 17, 18, FORMAT_VERSION];
 /// Unit of mapping and of growth, in bytes. A chunk never crosses a multiple of it.
 pub const WINDOW_BYTES: u64 = 1 << 20;
 /// Bytes before the first chunk.
