@@ -9,7 +9,7 @@ use super::{
     Role, callbacks, chaos, complete, contained, datatype, divergence, lifecycle, logged, outputs, probe, receive,
     request_calls, role, send, turn_slot, windows,
 };
-use crate::{late_receive, regions, steps};
+use crate::{late_receive, pending, regions, steps};
 use alloc::vec::Vec;
 use core::cell::Cell;
 use core::ffi::CStr;
@@ -184,6 +184,7 @@ impl<'a> Call<'a> {
                 self.passed();
             } else if !is_test && self.target.is_counted {
                 self.begin();
+                pending::before_call(self);
                 chaos::before_call(self);
                 windows::compare(self);
             }

@@ -8,7 +8,7 @@ use super::library::{self, Helper};
 use super::requests::{self, Operation, Taken};
 use super::windows;
 use super::{chaos, divergence, log, per_thread, request_calls, role};
-use crate::choices;
+use crate::{choices, pending};
 use alloc::vec::Vec;
 use relive_mpi::{Abi, Completion, Scope};
 use relive_trace::control::rank::likely;
@@ -110,10 +110,14 @@ pub(super) unsafe fn complete(call: &mut Call<'_>, scope: Scope, completion: Com
 unsafe fn record(call: &mut Call<'_>, set: &Set) -> Option<i32> {
     // SAFETY: the arguments are valid, and the call writes its outputs.
     unsafe {
+        if set.completion == Completion::Wait {
+            pending::before_wait(call.library, &set.handles, set.scope);
+        }
         let error = complete_random(call, set).unwrap_or_else(|| call.real());
         if let Some(flag) = call.target.flag {
             if error == 0 && *call.pointer::<i32>(flag) == 0 {
                 call.failed();
+                pending::after_failed_test(call.library, &set.handles);
                 return None;
             }
             call.passed();

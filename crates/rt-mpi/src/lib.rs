@@ -41,6 +41,7 @@ mod log;
 mod logged;
 mod openmp;
 mod outputs;
+mod pending;
 mod posting;
 mod printed;
 mod probe;

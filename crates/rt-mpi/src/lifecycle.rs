@@ -6,6 +6,7 @@
 
 use super::call::Call;
 use super::library::{self, Helper, Library, out};
+use super::receive::UNUSED_TAG;
 use super::{Role, contained, divergence, hwloc, log, posting, printed, role, turn_slot, values};
 use alloc::string::String;
 use alloc::vec;
@@ -245,9 +246,10 @@ pub(super) fn park(pc: usize) -> ! {
 pub(super) fn make_progress() {
     if let Some(library) = library::get().filter(|_| has_world()) {
         let (abi, mut flag) = (library.abi, 0i32);
-        let any = [abi.any_source as usize, abi.any_tag as usize];
+        // MPICH makes no progress in a probe on `MPI_COMM_SELF`, nor in one that finds a message.
+        let probe = [abi.any_source as usize, UNUSED_TAG, library.comm_world, out(&mut flag), abi.status_ignore];
         // SAFETY: valid arguments. The calling thread is inside an MPI call of the program, so it may use MPI.
-        unsafe { library.call(Helper::Iprobe, [any[0], any[1], library.comm_self, out(&mut flag), abi.status_ignore]) };
+        unsafe { library.call(Helper::Iprobe, probe) };
     }
     pause();
 }

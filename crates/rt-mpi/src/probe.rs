@@ -6,7 +6,7 @@
 use super::call::Call;
 use super::library::{self, Helper, Status, out};
 use super::receive::Pattern;
-use super::{posting, role};
+use super::{pending, posting, role};
 use relive_mpi::{Class, Form};
 use relive_sys::linux::syscall;
 
@@ -35,7 +35,14 @@ impl Probe {
         let [source, tag, communicator] = self.arguments;
         // SAFETY: the program's arguments.
         unsafe {
+            let mut error = 0;
+            let mut flag = 0i32;
+            pending::poll(call.library, &[], || {
+                error = self.test(call, out(&mut flag));
+                error != 0 || flag != 0
+            });
             match self.message {
+                _ if error != 0 || flag != 0 => error,
                 _ if library::yields() => library::poll(|flag| self.test(call, flag)),
                 Some(message) => call.library.call(Helper::Mprobe, [source, tag, communicator, message, self.status]),
                 None => call.library.call(Helper::Probe, [source, tag, communicator, self.status]),
@@ -83,6 +90,7 @@ pub(super) unsafe fn probe(call: &mut Call<'_>, form: Form) -> i32 {
             });
             if !found {
                 call.failed();
+                pending::after_failed_test(call.library, &[]);
                 return 0;
             }
             pattern.post(call);

@@ -8,7 +8,7 @@ use super::call::Call;
 use super::library::{self, Helper, Library, Status, out};
 use super::requests::{self, Operation, Request};
 use super::{chaos, divergence, lifecycle, log, posting, request_calls, role};
-use crate::{choices, late_receive};
+use crate::{choices, late_receive, pending};
 use relive_mpi::{Argument, Form};
 use relive_rt::state::thread;
 use relive_trace::mpi::Envelope;
@@ -21,6 +21,8 @@ pub(super) type Positions = [Argument; 6];
 const OF_RECV: Positions = [0, 1, 2, 3, 4, 5];
 pub(super) const OF_SENDRECV: Positions = [5, 6, 7, 8, 9, 10];
 pub(super) const OF_REPLACE: Positions = [0, 1, 2, 5, 6, 7];
+/// The largest tag that every implementation allows.
+pub(super) const UNUSED_TAG: usize = 32767;
 
 /// The messages that a receive or a probe accepts.
 #[derive(Clone, Copy, Debug)]
@@ -76,7 +78,7 @@ impl Pattern {
 
     /// Logs the message in `status` if this is a wildcard.
     #[inline(always)]
-    unsafe fn resolve(&mut self, library: &Library, status: usize) -> Option<Envelope> {
+    pub(super) unsafe fn resolve(&mut self, library: &Library, status: usize) -> Option<Envelope> {
         // SAFETY: the library has filled the status.
         let found = unsafe { library.envelope(status) };
         if let (Some((owner, number)), Some(found)) = (self.wildcard.take(), found) {
@@ -99,18 +101,20 @@ impl Pattern {
         }
         let competes =
             |it: &Receive| it.pattern.communicator == self.communicator && it.pattern.accepts(found, library);
-        for handle in requests::unresolved_before(posted, competes) {
-            if let Some(mut taken) = requests::take(handle, u64::MAX) {
-                if taken.request.is_persistent && library.query_ends_persistent_request() {
-                    taken.put_back();
-                    continue;
-                }
+        log_known_outcomes(library, &requests::unresolved_before(posted, competes));
+    }
+}
 
-                // SAFETY: the table holds only requests that the program has not completed.
-                unsafe { log_outcome_if_known(library, handle, &mut taken.request) };
-                taken.put_back();
-            }
+/// Logs the outcome of each of these receives that has one. No other thread may complete them meanwhile.
+#[inline]
+pub(super) fn log_known_outcomes(library: &Library, handles: &[usize]) {
+    for &handle in handles {
+        let Some(mut taken) = requests::take(handle, u64::MAX) else { continue };
+        if !(taken.request.is_persistent && library.query_ends_persistent_request()) {
+            // SAFETY: the table holds only requests that the program has not completed.
+            unsafe { log_outcome_if_known(library, handle, &mut taken.request) };
         }
+        taken.put_back();
     }
 }
 
@@ -140,8 +144,6 @@ impl Receive {
     /// Numbers the post. Returns the source, tag and communicator to pass to the library.
     #[inline]
     pub(super) unsafe fn post(&mut self, call: &Call<'_>) -> [usize; 3] {
-        /// The largest tag that every implementation allows.
-        const UNUSED_TAG: usize = 32767;
         let [source, tag] = self.pattern.post(call);
         let (number, was_cancelled) = log::next_receive();
         (self.number, self.will_be_cancelled) = (Some((thread::current().index.get(), number)), was_cancelled);
@@ -193,13 +195,13 @@ pub(super) unsafe fn receive(call: &mut Call<'_>, form: Form) -> i32 {
         if form != Form::Blocking {
             return create(call, form == Form::Persistent);
         }
-        if !posting::is_concurrent() && !library::yields() {
-            return blocking(call, OF_RECV, |call| call.real());
+        if !posting::is_concurrent() && !library::yields() && !pending::has_any() {
+            return blocking(call, OF_RECV, |call, _| call.real());
         }
-        blocking(call, OF_RECV, |call| {
+        blocking(call, OF_RECV, |call, _| {
             let mut request = 0usize;
             match posting::in_order(call, |call| start(call, OF_RECV, &mut request)) {
-                0 => library.wait(out(&mut request), call.arguments[6]),
+                0 => pending::wait(library, &mut request, call.arguments[6]),
                 error => error,
             }
         })
@@ -208,14 +210,18 @@ pub(super) unsafe fn receive(call: &mut Call<'_>, form: Form) -> i32 {
 
 /// A blocking call with a receive at `positions`, which `carry_out` performs with [`Call::arguments`].
 #[inline]
-pub(super) unsafe fn blocking(call: &mut Call<'_>, at: Positions, carry_out: impl FnOnce(&mut Call<'_>) -> i32) -> i32 {
+pub(super) unsafe fn blocking(
+    call: &mut Call<'_>,
+    at: Positions,
+    carry_out: impl FnOnce(&mut Call<'_>, &mut Pattern) -> i32,
+) -> i32 {
     let mut pattern = Pattern::of(call, at[3]);
     [call.arguments[usize::from(at[3])], call.arguments[usize::from(at[4])]] = pattern.post(call);
     let mut own = Status::default();
     // SAFETY: the arguments are valid, and the library fills the status.
     unsafe {
         let status = call.status(at[5] + 1, &mut own);
-        let error = carry_out(call);
+        let error = carry_out(call, &mut pattern);
         // The call may have been made as `MPI_Irecv`, whose status lacks these values in MPICH 4.
         if error == 0 && pattern.source == call.library.abi.proc_null {
             (&mut *call.library.fields(status))[..2].copy_from_slice(&[pattern.source, call.library.abi.any_tag]);

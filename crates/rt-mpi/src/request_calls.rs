@@ -64,6 +64,7 @@ pub(super) unsafe fn create(call: &mut Call<'_>, request: Argument, start: Start
     // SAFETY: the arguments are valid for the function.
     unsafe {
         if call.target.entry.function.name == "Grequest_start" {
+            crate::pending::forbid_queries();
             callbacks::register(call, &[(0, Callback::QueryRequest), (1, Callback::ByValue), (2, Callback::ByValue)]);
         }
         let error = call.real();

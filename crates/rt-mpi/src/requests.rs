@@ -123,12 +123,27 @@ pub(super) fn change<R>(handle: usize, change: impl FnOnce(&mut Request) -> R) -
     TABLE.lock().requests.range_mut((handle, 0)..(handle, u64::MAX)).next_back().map(|(_, request)| change(request))
 }
 
+#[inline]
+pub(super) fn has_unresolved() -> bool {
+    UNRESOLVED.load(Ordering::Relaxed) != 0
+}
+
+/// The handles of all unresolved wildcard receives.
+pub(super) fn unresolved() -> Vec<usize> {
+    TABLE.lock().unresolved.values().map(|key| key.0).collect()
+}
+
+/// Whether `handles` has all of those.
+pub(super) fn are_all_unresolved_among(handles: &[usize]) -> bool {
+    TABLE.lock().unresolved.values().all(|key| handles.contains(&key.0))
+}
+
 /// The handles of the unresolved wildcard receives that were posted before `posted` and that `accept` a message.
 #[inline]
 pub(super) fn unresolved_before(posted: u64, accept: impl Fn(&Receive) -> bool) -> Vec<usize> {
     /// Bounds the cost of one completion when very many receives are pending.
     const EXAMINED_MAX: usize = 64;
-    if UNRESOLVED.load(Ordering::Relaxed) == 0 {
+    if !has_unresolved() {
         return Vec::new();
     }
     let table = TABLE.lock();

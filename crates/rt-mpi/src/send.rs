@@ -7,7 +7,7 @@ use super::call::{self, Call};
 use super::library::{self, Helper, out};
 use super::receive::{self, OF_REPLACE, Pattern, Positions};
 use super::requests::{Operation, Request};
-use super::{posting, request_calls};
+use super::{Role, pending, posting, request_calls, role};
 use alloc::vec;
 use alloc::vec::Vec;
 use relive_mpi::Form;
@@ -19,7 +19,7 @@ pub(super) unsafe fn send(call: &mut Call<'_>, form: Form) -> i32 {
     // SAFETY: the arguments are those of `MPI_Send`, or of `MPI_Isend`.
     unsafe {
         if form == Form::Blocking {
-            if !posting::is_concurrent() && !library::yields() {
+            if !posting::is_concurrent() && !library::yields() && !pending::has_any() {
                 return call.real();
             }
             let mut request = 0usize;
@@ -27,7 +27,7 @@ pub(super) unsafe fn send(call: &mut Call<'_>, form: Form) -> i32 {
             return match posting::in_order(call, |call| {
                 library::invoke(call.target.nonblocking, &call.arguments).word as i32
             }) {
-                0 => library.wait(out(&mut request), library.abi.status_ignore),
+                0 => pending::wait(library, &mut request, library.abi.status_ignore),
                 error => error,
             };
         }
@@ -46,8 +46,9 @@ pub(super) unsafe fn exchange(call: &mut Call<'_>, form: Form, at: Positions) ->
     // SAFETY: the arguments are those of these functions.
     unsafe {
         if form == Form::Blocking {
-            return receive::blocking(call, at, |call| {
-                if posting::is_concurrent() { in_parts(call, at) } else { call.real() }
+            return receive::blocking(call, at, |call, pattern| {
+                let logs_match = role() == Role::RecordOrder && pattern.is_wildcard(call.library) || pending::has_any();
+                if logs_match || posting::is_concurrent() { in_parts(call, at, pattern) } else { call.real() }
             });
         }
         if Pattern::of(call, at[3]).is_wildcard(call.library) {
@@ -65,7 +66,7 @@ pub(super) unsafe fn exchange(call: &mut Call<'_>, form: Form, at: Positions) ->
 }
 
 /// A blocking exchange as two posts and two waits.
-unsafe fn in_parts(call: &mut Call<'_>, at: Positions) -> i32 {
+unsafe fn in_parts(call: &mut Call<'_>, at: Positions, pattern: &mut Pattern) -> i32 {
     let library = call.library;
     let [mut buffer, mut count, mut datatype, destination, tag, ..] = *call.given;
     let (communicator, status) = (call.word(at[5]), call.arguments[usize::from(at[5]) + 1]);
@@ -97,8 +98,10 @@ unsafe fn in_parts(call: &mut Call<'_>, at: Positions) -> i32 {
             core::mem::forget(copy);
             return error;
         }
-        let received = library.wait(out(&mut receive), status);
-        let sent = library.wait(out(&mut send), library.abi.status_ignore);
+        let received = pending::wait(library, &mut receive, status);
+        // The send may never complete.
+        pattern.resolve(library, status);
+        let sent = pending::wait(library, &mut send, library.abi.status_ignore);
         if received == 0 { sent } else { received }
     }
 }
