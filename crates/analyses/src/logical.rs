@@ -1,5 +1,7 @@
 //! Connects a replay with `relive-languages`: the logical threads at the present moment, and at the end of a hang.
 
+mod holders;
+
 use relive_checkpoints::EngineError;
 use relive_checkpoints::core_file::{self, Identity};
 use relive_checkpoints::halt::Halt;
@@ -10,15 +12,14 @@ use relive_findings::names::Frame;
 use relive_findings::raw::RawModule;
 use relive_host::launch::signals::BlockedSignals;
 use relive_host::maps::Mapping;
-use relive_languages::{Halted, Holder, Image, Language, LockWord, LogicalThread, NativeThread, Process, Region};
-use relive_languages::{Runtime, Unreadable, Wait};
+use relive_languages::{Halted, Image, Language, LogicalThread, NativeThread, Process, Region};
+use relive_languages::{Runtime, Unreadable};
 use relive_session::replay::Replayer;
 use relive_sys::linux::syscall::number::GETTID;
 use relive_timeline::locks::Unfinished;
 use relive_trace::control::debugger::{FIRST_FIXED_TID, Moment};
 use relive_trace::record::Record;
 use relive_trace::recording::Recording;
-use std::collections::BTreeMap;
 use std::fs::File;
 use std::io;
 use std::path::Path;
@@ -156,73 +157,38 @@ impl<'a> Reader<'a> {
         Ok(self.runtime.interpreted_line(&process, &NativeThread { fs_base: step.fs_base, ..NativeThread::default() }))
     }
 
-    fn all(&self, inspector: &mut Inspector<'_>, process: &Unfinished) -> Result<Vec<LogicalThread>, LogicalError> {
+    /// All logical threads at the present moment. `last` has the native ones at the end, of which `process` has the waits.
+    fn all(
+        &self,
+        inspector: &mut Inspector<'_>,
+        process: &Unfinished,
+        last: &[Thread],
+    ) -> Result<Vec<LogicalThread>, LogicalError> {
         let mut halt = inspector.halt()?;
         halt.threads.sort_by_key(|thread| thread.index);
         let view = View { recording: self.recording, halt: &halt };
-        let mut threads: Vec<NativeThread> = halt.threads.iter().map(|thread| view.native(thread)).collect();
-        for thread in &mut threads {
-            let awaited = process.awaited.get(&thread.name);
-            thread.awaited = awaited.map(|awaited| awaited.address);
-            thread.is_timed = awaited.is_some_and(|awaited| awaited.is_timed);
+        let mut threads = Vec::new();
+        for (thread, id) in halt.threads.iter().zip(identity(self.recording, &halt).thread_ids) {
+            let mut native = NativeThread { id, ..view.native(thread) };
+            let stays = last.iter().any(|it| it.index == thread.index && view.native(it).registers == native.registers);
+            if stays && let Some(awaited) = process.awaited.get(&native.name) {
+                native.awaited = Some(awaited.address);
+                native.is_timed = awaited.is_timed;
+            }
+            threads.push(native);
         }
         Ok(self.runtime.threads(&Process { halted: &view, image: &self.image, threads: &threads })?)
     }
 
-    /// The logical thread that has made the last write before `limit` that found the lock free.
-    fn holder(
-        &self,
-        inspector: &mut Inspector<'_>,
-        word: LockWord,
-        mut limit: Moment,
-    ) -> Result<Option<Holder>, EngineError> {
-        let sought = Sought { writes: Some(word.address..word.address + word.size), ..Sought::default() };
-        while let Some(hit) = inspector.last_hit(&sought, limit)? {
-            let before = match hit.stop.access {
-                Some(at) => Some(at),
-                None => inspector.steps_before(hit.stop.thread, hit.stop.at, 1)?.last().map(|step| step.at),
-            };
-            let Some(before) = before.filter(|&before| before < limit) else { break };
-            inspector.go_to(before)?;
-            if !word.is_held(&inspector.read(word.address, word.size as usize)?) {
-                let LogicalThread { name, stack, .. } = self.running(inspector)?;
-                return Ok(Some(Holder { thread: name, stack }));
-            }
-            limit = before;
+    /// Goes back from the `end` of a process to before its runtime has destroyed threads and tasks. Returns that moment.
+    fn go_before_shutdown(&self, inspector: &mut Inspector<'_>, end: Moment) -> Result<Moment, EngineError> {
+        let process = Process { halted: &OnlyMemory(inspector.memory()?), image: &self.image, threads: &[] };
+        let instructions = self.runtime.shutdown_functions(&process);
+        if instructions.is_empty() {
+            return Ok(end);
         }
-        Ok(None)
-    }
-
-    /// Fills in the holders that the runtime does not keep. One that is not found in time stays unknown.
-    fn add_holders(
-        &self,
-        inspector: &mut Inspector<'_>,
-        threads: &mut [LogicalThread],
-        end: Moment,
-    ) -> Result<(), EngineError> {
-        let mut holders = BTreeMap::new();
-        for thread in threads.iter_mut() {
-            let Wait::Lock(relive_languages::Lock { word: Some(word), .. }) = thread.wait else { continue };
-            if word.is_held(&inspector.read(word.address, word.size as usize)?) {
-                holders.insert(word, None);
-            } else {
-                thread.wait = Wait::Running;
-            }
-        }
-        for (&word, holder) in &mut holders {
-            *holder = match self.holder(inspector, word, end) {
-                Err(EngineError::Interrupted) => break,
-                found => found?,
-            };
-        }
-        for thread in threads {
-            if let Wait::Lock(lock) = &mut thread.wait
-                && let Some(word) = lock.word
-            {
-                lock.holder.clone_from(&holders[&word]);
-            }
-        }
-        Ok(())
+        let hit = inspector.last_hit(&Sought { instructions, ..Sought::default() }, end)?;
+        Ok(inspector.go_to(hit.map_or(end, |hit| hit.stop.at))?.at)
     }
 }
 
@@ -236,10 +202,14 @@ pub fn at_end(replayer: Replayer, process: &Unfinished) -> Result<Option<Vec<Log
     let started = Instant::now();
     let mut ignore = |_| {};
     let mut inspector = Inspector::start(&replayer, &blocked, process.number, &mut ignore)?;
-    let end = inspector.go_to_end()?;
+    let mut end = inspector.go_to_end()?;
     let replayed = started.elapsed();
     let Some(reader) = Reader::find(&replayer, &mut inspector)? else { return Ok(None) };
-    let mut threads = reader.all(&mut inspector, process)?;
+    let last = inspector.halt()?.threads;
+    if process.has_ended {
+        end = reader.go_before_shutdown(&mut inspector, end)?;
+    }
+    let mut threads = reader.all(&mut inspector, process, &last)?;
     inspector.deadline = Some(Instant::now() + replayed + HOLDERS_MARGIN);
     reader.add_holders(&mut inspector, &mut threads, end)?;
     Ok(Some(threads))

@@ -53,17 +53,21 @@ pub fn logged_replay(replayer: &Replayer, logs: &EventLogs, races: Option<&Saved
     let members = process_tree::members(recording, replayer.folder());
     let members: BTreeMap<u32, &Member> = members.iter().map(|member| (member.index, member)).collect();
     let processes = recording.processes().map(|process| {
-        let has_ended = matches!(process.end, End::Exited { .. } | End::Executed { .. })
-            || process.fatal_signal.is_some_and(|fatal| fatal.is_crash());
+        let has_crashed = process.fatal_signal.is_some_and(|fatal| fatal.is_crash());
+        let has_ended = has_crashed || matches!(process.end, End::Exited { .. } | End::Executed { .. });
         let member = members.get(&process.index);
         let name = member.map(|member| member.name()).unwrap_or_default();
         let forked_from = member.and_then(|it| if let Origin::Fork(parent) = it.origin { Some(parent) } else { None });
-        let status = if let End::Exited { code, .. } = process.end { Some(code) } else { None };
-        (process.index, source::Process { pid: process.pid, name, has_ended, status, forked_from })
+        let has_failed = has_crashed || matches!(process.end, End::Exited { code: 1.., .. });
+        (process.index, source::Process { pid: process.pid, name, has_ended, has_failed, forked_from })
     });
     Ok(source::Replay {
         log: fs::read(logs.log(rank.unwrap_or(0)))?,
         has_succeeded: recording.manifest.outcome == Some(relive_trace::manifest::Outcome::Exited(0)),
+        gaps: source::Gaps {
+            lacks_syscalls: !manifest.environment_recorded && rank.is_none(),
+            lacks_processes: manifest.lost_processes > 0,
+        },
         rank,
         // Self-contained ranks are replayed one after the other.
         clock: if manifest.environment_recorded { None } else { logs.clock(rank.unwrap_or(0)) },

@@ -51,6 +51,8 @@ pub(crate) struct Cause {
     /// The rank of that process, if `trace` is a job.
     rank: Option<u32>,
     pub(crate) finding: Finding,
+    /// The waits that the process has left behind, if it has failed by itself.
+    left: Option<Report>,
 }
 
 #[derive(Debug)]
@@ -86,6 +88,9 @@ fn in_process(folder: &Path, request: &Request<'_>, job: Option<&job::Start<'_>>
         outcome => outcome.is_some(),
     };
     let early_end = recording.ends_early().then(|| early_end(recording));
+    let has_threads = recording.process(number).is_some_and(|process| process.threads.len() > 1);
+    let is_worth_a_look = has_threads && job.is_none() && !blocked::is_long(recording);
+    let mut left = None;
     let finding = if request.value.is_none() && process.outcome == Some(Outcome::Exited(0)) {
         Finding::NoFailure
     } else if request.value.is_none() && !has_ended_itself {
@@ -111,12 +116,15 @@ fn in_process(folder: &Path, request: &Request<'_>, job: Option<&job::Start<'_>>
         }
         let mut explanation = explained.with_context(fail)?;
         process.arguments = process.arguments.or(explanation.arguments.take());
-        match deadlock_behind(&explanation, &canonical, request)? {
-            Some(report) => Finding::Hang(Box::new(report)),
-            None => Finding::Explained(Box::new(explanation)),
+        match waits_behind(&explanation, is_worth_a_look, &canonical, request)? {
+            Some(report) if is_by_runtime(&explanation) && report.has_deadlock() => Finding::Hang(Box::new(report)),
+            report => {
+                left = report.filter(|report| report.has_left_waiters(number));
+                Finding::Explained(Box::new(explanation))
+            }
         }
     };
-    Ok(Cause { trace: folder.to_owned(), process, has_others, rank: None, finding })
+    Ok(Cause { trace: folder.to_owned(), process, has_others, rank: None, finding, left })
 }
 
 /// Follows the failure of `process` under a progress bar. The outer error is an interruption.
@@ -147,12 +155,28 @@ fn explain(
 }
 
 /// Go's runtime ends a program whose goroutines are all asleep, and `go test` one that takes too long.
-fn deadlock_behind(explanation: &Explanation, folder: &Path, request: &Request<'_>) -> Result<Option<Report>> {
-    let is_by_runtime = explanation.failure == why::Failure::Panic && explanation.site.place.is_standard;
-    if !is_by_runtime || request.value.is_some() {
+fn is_by_runtime(explanation: &Explanation) -> bool {
+    explanation.failure == why::Failure::Panic && explanation.site.place.is_standard
+}
+
+/// The waits at the end of the trace, if the failure may be that of a test which has given up waiting.
+fn waits_behind(
+    explanation: &Explanation,
+    is_worth_a_look: bool,
+    folder: &Path,
+    request: &Request<'_>,
+) -> Result<Option<Report>> {
+    if request.value.is_some() {
         return Ok(None);
     }
-    Ok(Some(blocked::report(folder, request.allow)?).filter(Report::has_deadlock))
+    if is_by_runtime(explanation) {
+        return blocked::report(folder, request.allow).map(Some);
+    }
+    let may_give_up =
+        matches!(explanation.failure, why::Failure::Exit | why::Failure::FailedTest | why::Failure::Panic);
+    let has_time = request.deadline.is_none_or(|deadline| std::time::Instant::now() < deadline);
+    // The explanation stands without this addition.
+    Ok(if is_worth_a_look && may_give_up && has_time { blocked::report(folder, request.allow).ok() } else { None })
 }
 
 /// Says why a recording that stopped early lacks the failure, and what to do.

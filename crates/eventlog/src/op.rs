@@ -79,7 +79,7 @@ operations! {
     MpiCollective,
     /// The persistent request `key` is started.
     MpiStart,
-    /// The call may complete the request `key`.
+    /// The call may complete the request `key`. `detail` is 1 for `MPI_REQUEST_NULL`.
     MpiAwait,
     /// The call has completed its awaited request number `detail`.
     MpiComplete,
@@ -118,6 +118,13 @@ operations! {
     MpiRegions,
     /// Like [`Op::Site`], but the payload has the return addresses of the stack, innermost first.
     Backtrace,
+    /// The next part of the MPI call has `object` elements. Each has `key` bytes, if that is not 0.
+    MpiSize,
+    /// A one-time initialisation. A request waits for its end. Otherwise the value in `detail` is 1 if the thread begins to
+    /// run it, and 0 if the thread has left it or its wait.
+    Once,
+    /// The program has installed a handler of the signal `object`.
+    Handler,
 }
 
 /// The bits in the `detail` of an operation that may wait.

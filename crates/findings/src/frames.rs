@@ -152,14 +152,19 @@ pub fn without_private_members(name: &str) -> String {
     name.strip_prefix("_IO_2_1_").and_then(|stream| stream.split('_').next()).unwrap_or(name).to_owned()
 }
 
-/// The text of the frame's line, if its file can be read.
-pub fn source_line(frame: &Frame) -> Option<String> {
+/// The contents of the frame's source file, if it can be read.
+pub fn source(frame: &Frame) -> Option<Vec<u8>> {
     /// The limit keeps a wrong path, such as that of a device, from being read for ever.
     const FILE_BYTES_MAX: u64 = 16 << 20;
-    const LINE_CHARACTERS_MAX: usize = 240;
     let path = std::path::Path::new(frame.file.as_deref()?);
     path.metadata().ok().filter(|file| file.is_file() && file.len() <= FILE_BYTES_MAX)?;
-    let bytes = std::fs::read(path).ok()?;
+    std::fs::read(path).ok()
+}
+
+/// The text of the frame's line, if its file can be read.
+pub fn source_line(frame: &Frame) -> Option<String> {
+    const LINE_CHARACTERS_MAX: usize = 240;
+    let bytes = source(frame)?;
     let line = bytes.split(|&byte| byte == b'\n').nth(frame.line?.checked_sub(1)? as usize)?;
     Some(String::from_utf8_lossy(line).replace('\t', " ").trim().chars().take(LINE_CHARACTERS_MAX).collect())
 }

@@ -2,24 +2,26 @@
 //! threads, goroutines or tasks that its source code speaks of.
 //!
 //! This crate only reads the memory and the registers that its caller gives it as a [`Process`]. That memory may be in
-//! any state, so every list has a limit, and a value that makes no sense is left out.
+//! any state, so every list has a limit, and what is cut off or makes no sense is reported as unknown.
 //! `docs/internals/languages.md` describes the design.
 #![forbid(unsafe_code)]
 
 pub mod exceptions;
 mod go;
 mod java;
+mod ownership;
 mod process;
 mod python;
 mod rust;
 mod thread;
 
 pub use java::LIBRARY as JAVA_LIBRARY;
+pub use ownership::settle_claims;
 pub use process::{Halted, Image, NativeThread, Process, Region};
 use relive_findings::names::base_name;
 use relive_findings::raw::RawModule;
 use std::path::Path;
-pub use thread::{Holder, Lock, LockWord, LogicalThread, Role, Wait};
+pub use thread::{Claim, Holder, Lock, LockState, LockWord, LogicalThread, Role, Wait};
 
 /// A language whose runtime has logical threads or frames of its own.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -102,6 +104,17 @@ impl Runtime {
             Reader::Python(_) => Language::Python,
             Reader::Rust => Language::Rust,
         }
+    }
+
+    /// The functions at whose last call a failing process still has the threads and tasks that its exit destroys.
+    pub fn shutdown_functions(&self, process: &Process<'_>) -> Vec<u64> {
+        let names: &[&str] = match self.0 {
+            Reader::Python(_) => &["Py_FinalizeEx"],
+            Reader::Rust => &["std::panicking::panic_with_hook", "std::panicking::rust_panic_with_hook"],
+            Reader::Go(_) | Reader::Java(_) => &[],
+        };
+        let Some((_, module)) = process.image.runtime_module() else { return Vec::new() };
+        names.iter().flat_map(|name| process.image.symbols.instances(module.start, name)).collect()
     }
 
     /// All logical threads. The holder of a lock is known only where the runtime keeps it.

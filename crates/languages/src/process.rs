@@ -52,6 +52,8 @@ pub struct Region {
 pub struct NativeThread {
     /// Such as `thread 0.1`.
     pub name: String,
+    /// Its id in a core file.
+    pub id: u32,
     /// The registers of a [`StackSnapshot`].
     pub registers: [u64; 8],
     /// The thread pointer.

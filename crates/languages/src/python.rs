@@ -10,8 +10,6 @@ use layout::Layout;
 use object::{Object, ObjectSymbol, ReadCache};
 use relive_findings::names::Frame;
 use relive_findings::raw::RawModule;
-use std::cell::RefCell;
-use std::collections::BTreeMap;
 use std::fs::File;
 use std::ops::Range;
 use std::path::Path;
@@ -35,8 +33,6 @@ pub(crate) struct Runtime {
     state: Range<u64>,
     /// The path of the interpreter's program or library.
     module: String,
-    /// The frames that [`Self::users_frame`] has seen, by the address of their bytecode.
-    known: RefCell<BTreeMap<u64, Option<Frame>>>,
 }
 
 /// The frames that one call of the interpreter from native code has now.
@@ -76,7 +72,7 @@ impl Runtime {
         let minor = version >> 16 & 0xff;
         let unknown = || Unreadable::Version(format!("this build of Python {}.{minor}", version >> 24));
         let layout = Layout::of(process, minor, state.start).ok_or_else(unknown)?;
-        Ok(Self { minor, layout, state, module: module.path().to_owned(), known: RefCell::default() })
+        Ok(Self { minor, layout, state, module: module.path().to_owned() })
     }
 
     /// The thread states of the newest interpreter, which is nearly always the only one.
@@ -190,10 +186,7 @@ impl Runtime {
     /// The innermost frame of `thread`, unless it belongs to the standard library.
     pub(crate) fn users_frame(&self, process: &Process<'_>, thread: &NativeThread) -> Option<Frame> {
         let frame = self.frames(process, self.state_of(process, thread)?).find(|&it| !self.is_marker(process, it))?;
-        let mut known = self.known.borrow_mut();
-        let found =
-            known.entry(process.word(frame, self.layout.instruction)?).or_insert_with(|| self.frame(process, frame));
-        found.as_ref().filter(|frame| !frame.is_standard).cloned()
+        self.frame(process, frame).filter(|frame| !frame.is_standard)
     }
 
     pub(crate) fn threads(&self, process: &Process<'_>) -> Vec<LogicalThread> {
@@ -202,6 +195,11 @@ impl Runtime {
             logical.wait = self.wait(process, thread, &logical.stack);
             logical
         };
-        process.threads.iter().map(describe).collect()
+        let mut all: Vec<LogicalThread> = process.threads.iter().map(describe).collect();
+        let mut files = all.iter().flat_map(|thread| &thread.stack).filter_map(|frame| frame.file.as_deref());
+        if files.any(|file| is_standard(file) && file.contains("/asyncio/")) {
+            all.push(LogicalThread::unread_tasks("relive does not read the tasks of asyncio"));
+        }
+        all
     }
 }

@@ -1,7 +1,7 @@
 //! Rust: the mutexes of the standard library, the thread of the test harness, and tokio's tasks.
 
-use crate::process::{NativeThread, Process, receiver};
-use crate::{Lock, LockWord, LogicalThread, Role, Wait};
+use crate::process::{NativeThread, Process, Region, receiver};
+use crate::{Lock, LockState, LockWord, LogicalThread, Role, Wait};
 use relive_findings::frames::is_system;
 use relive_findings::names::Frame;
 use relive_findings::raw::RawModule;
@@ -14,7 +14,7 @@ const TASK_ALIGNMENT: u64 = 64;
 /// Bits of that state.
 const IS_RUNNING_OR_NOTIFIED: u64 = 0b101;
 const IS_COMPLETE: u64 = 0b10;
-/// A larger mapping is a reservation or a file, and no heap with tasks.
+/// A larger mapping is not searched for tasks. It is nearly always a reservation or a file.
 const HEAP_BYTES_MAX: u64 = 1 << 32;
 
 fn has_frame(stack: &[Frame], is_wanted: impl Fn(&str) -> bool) -> bool {
@@ -27,8 +27,8 @@ pub(crate) fn wait(process: &Process<'_>, thread: &NativeThread, stack: &[Frame]
     match thread.awaited {
         Some(address) if has_frame(stack, |function| locks(function) && function.ends_with("lock_contended")) => {
             let name = process.name_of(address, stack, |line| receiver(line, &[".lock("]));
-            let word = Some(LockWord { address, size: 4, mask: u32::MAX, is_inverted: false });
-            Wait::Lock(Lock { class: "mutex", name, word, holder: None, may_be_signal: false })
+            let word = LockWord { address, size: 4, mask: u32::MAX, is_inverted: false };
+            Wait::Lock(Lock { class: "mutex", name, state: Some(LockState::Owned(word)), holders: Vec::new() })
         }
         _ => Wait::Native,
     }
@@ -44,6 +44,10 @@ fn at_await(name: String, stack: Vec<Frame>) -> LogicalThread {
     }
 }
 
+fn is_searched(region: &Region) -> bool {
+    region.range.end - region.range.start <= HEAP_BYTES_MAX
+}
+
 /// The tasks whose code is in `module`. tokio's own lists differ from version to version, so this looks for their vtables.
 fn tasks(process: &Process<'_>, module: &RawModule) -> Vec<LogicalThread> {
     let addresses_of = |regions: &[_], words: &[u64]| {
@@ -57,7 +61,7 @@ fn tasks(process: &Process<'_>, module: &RawModule) -> Vec<LogicalThread> {
     let symbols = &process.image.symbols;
     let vtables = addresses_of(&process.constants_of(module), &symbols.instances(module.start, POLL));
     let mut heap = process.halted.regions();
-    heap.retain(|region| region.is_writable && region.range.end - region.range.start <= HEAP_BYTES_MAX);
+    heap.retain(|region| region.is_writable && is_searched(region));
     let headers = addresses_of(&heap, &vtables).into_iter().map(|field| field.wrapping_sub(VTABLE));
     let read = |address, size: u64| process.number(address, 0, size.min(8) as usize);
     let task = |header: u64| {
@@ -100,6 +104,13 @@ fn describe(process: &Process<'_>, thread: &NativeThread) -> Vec<LogicalThread> 
 }
 
 pub(crate) fn threads(process: &Process<'_>) -> Vec<LogicalThread> {
-    let threads = process.threads.iter().flat_map(|thread| describe(process, thread));
-    threads.chain(process.image.modules.iter().flat_map(|module| tasks(process, module))).collect()
+    let mut all: Vec<LogicalThread> = process.threads.iter().flat_map(|thread| describe(process, thread)).collect();
+    let has_tokio = all.iter().any(|thread| has_frame(&thread.stack, |name| name.starts_with("tokio::runtime::")));
+    all.extend(process.image.modules.iter().flat_map(|module| tasks(process, module)));
+    if has_tokio && all.iter().all(|thread| thread.native.is_some()) {
+        all.push(LogicalThread::unread_tasks("relive has found none of tokio's tasks; it needs debug information"));
+    } else if has_tokio && process.halted.regions().iter().any(|region| region.is_writable && !is_searched(region)) {
+        all.push(LogicalThread::unread_tasks("relive does not look for tokio's tasks in mappings of over 4 GiB"));
+    }
+    all
 }

@@ -19,6 +19,18 @@ pub struct LogicalThread {
     pub wait: Wait,
 }
 
+impl LogicalThread {
+    /// Stands for the threads that a reader has left out. They may do anything. `why` is a note for the user.
+    pub(crate) fn unread(why: &str) -> Self {
+        Self { name: why.to_owned(), role: Role::Unread, wait: Wait::Unknown(String::new()), ..Self::default() }
+    }
+
+    /// Stands for the tasks that a reader has left out. They run only if one of the known threads does.
+    pub(crate) fn unread_tasks(why: &str) -> Self {
+        Self { wait: Wait::in_call(String::new()), ..Self::unread(why) }
+    }
+}
+
 /// What a logical thread is for.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Role {
@@ -29,6 +41,8 @@ pub enum Role {
     Housekeeping,
     /// It belongs to the runtime, and may end any wait when a timer expires or input arrives. Reports leave it out.
     Driver,
+    /// It stands for threads that could not be read, and its name says why.
+    Unread,
 }
 
 /// What a logical thread waits for.
@@ -39,8 +53,12 @@ pub enum Wait {
     Native,
     /// Nothing.
     Running,
-    /// A timer or input. The text says which, as in `sleeps`.
-    Outside(String),
+    /// Nothing, but it is ending its process.
+    Exits,
+    /// The expiry of a timer, at the latest. The text describes the wait, as in `sleeps`.
+    Timed(String),
+    /// Input, or something that the reader does not understand. The text describes the wait.
+    Unknown(String),
     /// An action of any other logical thread.
     Others {
         /// The type of the object, such as `channel`.
@@ -54,6 +72,13 @@ pub enum Wait {
     Lock(Lock),
 }
 
+impl Wait {
+    /// A wait for other threads in the function `name`.
+    pub(crate) fn in_call(name: String) -> Self {
+        Self::Others { class: "call", description: format!("waits in {name}()"), name }
+    }
+}
+
 /// A lock that a logical thread waits for.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Lock {
@@ -61,12 +86,28 @@ pub struct Lock {
     pub class: &'static str,
     /// The name of its variable, or an expression and its address.
     pub name: String,
-    /// Its state, if the runtime keeps no holder. The last write that has locked it then shows the holder.
-    pub word: Option<LockWord>,
-    /// Who holds it, if that is known.
-    pub holder: Option<Holder>,
-    /// Programs also wait for such a lock while they hold it, until another thread releases it.
-    pub may_be_signal: bool,
+    /// Its state, if the runtime keeps no holders. The last writes to it then show them.
+    pub state: Option<LockState>,
+    /// Those who hold it, as far as they are known.
+    pub holders: Vec<Holder>,
+}
+
+/// The memory whose history shows the holders of a lock.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum LockState {
+    /// The word of a lock that only its holder can release.
+    Owned(LockWord),
+    /// The word of a lock that any thread may release.
+    Unowned(LockWord),
+    /// The readers of one of Go's `RWMutex`es, for which a writer waits.
+    Readers {
+        /// The address of a 32-bit number. A reader adds one and later subtracts it. The writer has made it negative.
+        counter: u64,
+        /// How many readers came before the writer, and have not left.
+        count: u32,
+        /// The address of the mutex among writers, which this writer has taken.
+        writers: u64,
+    },
 }
 
 /// The memory that says whether a lock is held.
@@ -97,4 +138,24 @@ pub struct Holder {
     pub thread: String,
     /// Where it took the lock. Empty if that is unknown.
     pub stack: Vec<Frame>,
+    /// Whether the waiter depends on it.
+    pub claim: Claim,
+}
+
+/// How a thread stands in the way of a lock's waiter.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Claim {
+    /// It holds the lock, and no other thread can end the wait.
+    Owns,
+    /// It has taken the lock, but another thread may end the wait.
+    Took,
+    /// It waits to write-lock it, and will get it first.
+    IsAhead,
+}
+
+impl Holder {
+    /// A holder that the runtime names.
+    pub(crate) fn named(thread: String, claim: Claim) -> Self {
+        Self { thread, stack: Vec::new(), claim }
+    }
 }

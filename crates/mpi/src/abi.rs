@@ -123,6 +123,8 @@ pub struct Abi {
     pub comm_self: Constant,
     /// `MPI_COMM_NULL`.
     pub comm_null: Constant,
+    /// `MPI_DATATYPE_NULL`.
+    pub datatype_null: Constant,
     /// `MPI_REQUEST_NULL`.
     pub request_null: Constant,
     /// `MPI_BYTE`.
@@ -181,6 +183,7 @@ const OPEN_MPI: Abi = Abi {
     comm_world: Constant::Symbol("ompi_mpi_comm_world"),
     comm_self: Constant::Symbol("ompi_mpi_comm_self"),
     comm_null: Constant::Symbol("ompi_mpi_comm_null"),
+    datatype_null: Constant::Symbol("ompi_mpi_datatype_null"),
     request_null: Constant::Symbol("ompi_request_null"),
     byte: Constant::Symbol("ompi_mpi_byte"),
     packed: Constant::Symbol("ompi_mpi_packed"),
@@ -206,6 +209,7 @@ const MPICH: Abi = Abi {
     comm_world: Constant::Value(0x4400_0000),
     comm_self: Constant::Value(0x4400_0001),
     comm_null: Constant::Value(0x0400_0000),
+    datatype_null: Constant::Value(0x0C00_0000),
     request_null: Constant::Value(0x2C00_0000),
     byte: Constant::Value(0x4C00_010D),
     packed: Constant::Value(0x4C00_010F),
@@ -231,6 +235,7 @@ const STANDARD: Abi = Abi {
     comm_world: Constant::Value(0x101),
     comm_self: Constant::Value(0x102),
     comm_null: Constant::Value(0x100),
+    datatype_null: Constant::Value(0x200),
     request_null: Constant::Value(0x180),
     byte: Constant::Value(0x247),
     packed: Constant::Value(0x207),

@@ -42,6 +42,9 @@ impl Observer for EventLog {
             Action::HasArgument(text) if let Some(thread) = logging_thread() => {
                 crate::append_note(thread, Record { payload: text.to_bytes(), ..Record::new(Op::Argument) });
             }
+            Action::InstallsHandler(signal) if let Some(thread) = logging_thread() => {
+                crate::append_note(thread, Record { object: signal.into(), ..Record::new(Op::Handler) });
+            }
             Action::Finishes => crate::end_thread(Op::Finish),
             Action::Exits => crate::end_thread(Op::Exit),
             Action::Crashes(signal, context) => crate::crashed(signal, context),
@@ -85,6 +88,7 @@ fn logged_op(kind: Kind) -> Option<Op> {
         Kind::Depart => Op::Depart,
         Kind::Create => Op::Create,
         Kind::Join => Op::Join,
+        Kind::OnceDone => Op::Once,
         _ => return None,
     })
 }

@@ -3,6 +3,7 @@
 //! The records repeat the arguments: peers, tags, communicators and requests. The launcher matches sends with receives,
 //! and takes the sources of wildcards from the trace. So this works whether or not the library runs in the replay.
 
+mod sizes;
 mod windows;
 
 use super::call::Call;
@@ -137,18 +138,27 @@ impl Logged {
                 (call.library.canonical_peer(call.word(peer)), call.library.canonical_tag(call.word(tag)));
             note(op, call.handle(communicator), request, u64::from(peer as u32) << 32 | u64::from(tag as u32));
         };
+        let with_data = |op, [count, datatype, peer, tag, communicator]: [Argument; 5], request| {
+            if call.int(peer) != call.library.abi.proc_null {
+                // SAFETY: the program's arguments.
+                unsafe { sizes::describe(call, count, datatype) };
+            }
+            message(op, [peer, tag, communicator], request);
+        };
         match call.target.class() {
-            Class::Send { .. } => message(Op::MpiSend, [3, 4, 5], request(6)),
-            Class::Receive(_) => message(Op::MpiReceive, [3, 4, 5], request(6)),
+            Class::Send { .. } => with_data(Op::MpiSend, [1, 2, 3, 4, 5], request(6)),
+            Class::Receive(_) => with_data(Op::MpiReceive, [1, 2, 3, 4, 5], request(6)),
             Class::Probe(_) | Class::MatchedProbe(_) => message(Op::MpiReceive, [0, 1, 2], 0),
             class @ (Class::SendReceive(_) | Class::SendReceiveReplace(_)) => {
-                let [.., source, tag, communicator] =
+                let [_, count, datatype, source, tag, communicator] =
                     if matches!(class, Class::SendReceive(_)) { OF_SENDRECV } else { OF_REPLACE };
-                message(Op::MpiSend, [3, 4, communicator], request(communicator + 1));
-                message(Op::MpiReceive, [source, tag, communicator], request(communicator + 1));
+                with_data(Op::MpiSend, [1, 2, 3, 4, communicator], request(communicator + 1));
+                with_data(Op::MpiReceive, [count, datatype, source, tag, communicator], request(communicator + 1));
             }
             Class::Start | Class::StartAll => self.awaited.iter().for_each(|&it| note(Op::MpiStart, 0, it, 0)),
-            Class::Complete(..) => self.awaited.iter().for_each(|&it| note(Op::MpiAwait, 0, it, 0)),
+            Class::Complete(..) => {
+                self.awaited.iter().for_each(|&it| note(Op::MpiAwait, 0, it, (it == call.library.request_null).into()))
+            }
             Class::Init | Class::Finalize if !call.target.entry.function.name.starts_with("Session") => {
                 note(Op::MpiCommunicator, call.library.comm_world, 0, 0);
                 let payload = &relive_rt::state::control::control_block()
@@ -163,6 +173,8 @@ impl Logged {
             class => {
                 if let Some(communicator) = communicator_of_collective(call.target.entry.function.name, class) {
                     let request = if let Class::Request { request: at, .. } = class { request(at) } else { 0 };
+                    // SAFETY: the program's arguments.
+                    unsafe { sizes::describe_collective(call) };
                     note(Op::MpiCollective, call.handle(communicator), request, root_of(call));
                 }
                 // SAFETY: the program's arguments.

@@ -10,6 +10,7 @@ mod locks;
 pub(crate) mod merge;
 mod mpi;
 mod rpc;
+mod signals;
 mod threads;
 mod waits;
 
@@ -129,6 +130,8 @@ fn read(run: Run, job: &mut mpi::Job) -> Result<Graph, BuildError> {
         }
         graph.timeline.has_deadlocked |= replay.has_deadlocked;
         graph.timeline.has_succeeded |= replay.has_succeeded && replay.rank.is_none();
+        graph.timeline.gaps.lacks_syscalls |= replay.gaps.lacks_syscalls;
+        graph.timeline.gaps.lacks_processes |= replay.gaps.lacks_processes;
         graph.ticks_per_ms = ticks_per_ms;
         let mut threads = threads::Threads::new(&replay, &mut graph, job);
         let mut processors = rpc::Processors::default();

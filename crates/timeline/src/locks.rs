@@ -1,19 +1,27 @@
 //! The report of `relive locks`: deadlocks, lock-order inversions and contention, as text, JSON or SARIF.
 
+pub(crate) mod blocked;
 mod contention;
-pub(crate) mod deadlock;
 mod logical;
 mod order;
 mod sarif;
 mod text;
+mod transfers;
+mod verdict;
+mod waiters;
+mod wiring;
 
 use crate::model::{Class, Timeline};
 use crate::schedule::Schedule;
 pub use logical::{Awaited, Unfinished};
 use relive_findings::frames;
 use relive_findings::names::Frame;
+use relive_languages::{Claim, Role};
 use serde::{Serialize, Serializer};
 use std::collections::{BTreeMap, BTreeSet};
+use transfers::Transfer;
+pub use verdict::Verdict;
+use waiters::Waiters;
 
 /// What the locks and waits of a run show.
 #[derive(Debug, Default, Serialize)]
@@ -22,18 +30,21 @@ pub struct Report {
     partial: Vec<String>,
     /// The replay did not reach the end of the recording, so blocked threads are unknown.
     is_cut_short: bool,
-    /// There is no proof of a deadlock, but some threads may be in one.
+    verdict: Verdict,
+    /// Repeats the verdict, for the readers of the JSON that know only this key.
     is_undecided: bool,
     notes: Vec<String>,
     /// The threads that were blocked when the recording ended.
     blocked: Vec<Blocked>,
     /// The other threads that had not ended.
     running: Vec<Running>,
-    /// The recorder has seen a deadlock, whether or not the replay shows its threads.
-    #[serde(skip)]
-    has_deadlocked: bool,
     /// The cycles among those that are deadlocked. Each thread waits for the next, and the last for the first.
     cycles: Vec<Vec<CycleStep>>,
+    /// The cycles that some other thread may yet break. They are no findings.
+    possible_cycles: Vec<Vec<CycleStep>>,
+    /// If a rank was blocked in MPI: the receives without a message, and the messages without a receive.
+    pending_receives: Vec<Transfer>,
+    unreceived: Vec<Transfer>,
     inversions: Vec<Inversion>,
     /// Cycles with several steps in one thread. They are no findings.
     possible_inversions: Vec<Inversion>,
@@ -58,9 +69,8 @@ struct Blocked {
     process: Option<u32>,
     /// No thread that can still run can end the wait.
     deadlocked: bool,
-    /// It is not deadlocked only if some other thread does what it waits for, and nothing says that one will.
-    #[serde(skip)]
-    is_open: bool,
+    /// Its process has ended by itself meanwhile.
+    is_left: bool,
     object: Object,
     /// What the thread waits for, such as `waits for mutex B`.
     description: String,
@@ -86,6 +96,8 @@ struct Running {
 struct Holder {
     thread: String,
     has_ended: bool,
+    #[serde(serialize_with = "serialize_claim")]
+    claim: Claim,
     /// Where it took the lock.
     stack: Stack,
 }
@@ -123,6 +135,15 @@ struct Contention {
     stack: Stack,
 }
 
+#[expect(clippy::trivially_copy_pass_by_ref, reason = "serde passes a reference")]
+fn serialize_claim<S: Serializer>(claim: &Claim, serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.serialize_str(match claim {
+        Claim::Owns => "holds",
+        Claim::Took => "took",
+        Claim::IsAhead => "is_ahead",
+    })
+}
+
 impl Serialize for Stack {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         serializer.collect_seq(self.0.iter().map(crate::names::frame_json))
@@ -153,16 +174,22 @@ impl Stack {
 impl Report {
     /// Reports only the threads that were blocked when the recording ended.
     pub fn of_blocked_threads(timeline: &Timeline) -> Self {
-        let liveness = deadlock::Liveness::of(timeline);
-        let (blocked, cycles) = deadlock::describe(timeline, &liveness);
-        let (partial, is_cut_short) = (timeline.partial.clone(), timeline.is_cut_short);
-        let mut report = Self { partial, is_cut_short, blocked, cycles, ..Self::default() };
-        report.running = deadlock::running(timeline);
-        report.add_logical(timeline, &liveness);
+        let waiters = Waiters::of(timeline);
+        // The recorder has a proof of its own, whether or not the replay shows the threads.
+        let verdict = if timeline.has_deadlocked { Verdict::Deadlock } else { waiters.verdict() };
+        let mut report = Self {
+            partial: timeline.partial.clone(),
+            is_cut_short: timeline.is_cut_short,
+            verdict,
+            is_undecided: verdict == Verdict::Undecided,
+            ..Self::default()
+        };
+        waiters.describe(&mut report);
         report.put_idle_threads_last();
-        report.has_deadlocked = timeline.has_deadlocked;
-        let has_doubt = report.blocked.iter().any(|it| it.is_open) || timeline.logical.values().any(Result::is_err);
-        report.is_undecided = has_doubt && !report.has_deadlock();
+        if report.blocked.iter().any(|blocked| blocked.object.class == Class::MpiFunction.name()) {
+            report.pending_receives = transfers::of(timeline, false);
+            report.unreceived = transfers::of(timeline, true);
+        }
         report.advise(timeline);
         report
     }
@@ -180,8 +207,8 @@ impl Report {
         });
     }
 
-    /// Sets the notes to the advice on those files without symbols that the report shows, and to the MPI calls that
-    /// do not match.
+    /// Sets the notes to the advice on those files without symbols that the report shows, to what it could not read,
+    /// and to the MPI calls that do not match.
     fn advise(&mut self, timeline: &Timeline) {
         let holders =
             self.blocked.iter().flat_map(|it| it.holders.iter().map(|holder| &holder.stack).chain([&it.stack]));
@@ -190,7 +217,16 @@ impl Report {
         let modules: BTreeSet<&str> = stacks.flat_map(|stack| &stack.0).filter_map(|it| it.module.as_deref()).collect();
         let is_shown = |note: &&String| modules.iter().any(|module| note.starts_with(module));
         self.notes = timeline.notes.iter().filter(is_shown).cloned().collect();
-        self.notes.extend(timeline.logical.values().filter_map(|it| it.clone().err()).map(crate::text::printable));
+        let unread = timeline.logical.values().flatten().flatten().filter(|thread| thread.role == Role::Unread);
+        let mut gaps: BTreeSet<&str> = unread.map(|thread| thread.name.as_str()).collect();
+        gaps.extend(timeline.logical.values().filter_map(|threads| Some(threads.as_ref().err()?.as_str())));
+        if self.is_undecided && timeline.gaps.lacks_processes {
+            gaps.insert("some processes were not recorded");
+        }
+        if self.is_undecided && timeline.gaps.lacks_syscalls {
+            gaps.insert("the trace has no system calls, so a running thread may be blocked in one");
+        }
+        self.notes.extend(gaps.into_iter().map(|gap| crate::text::printable(gap.to_owned())));
         if self.has_waiting_threads() {
             self.notes.extend(timeline.mismatch.clone());
         }
@@ -226,7 +262,7 @@ impl Report {
 
     /// Whether some thread is deadlocked.
     pub fn has_deadlock(&self) -> bool {
-        self.has_deadlocked || self.has_stuck_threads()
+        self.verdict == Verdict::Deadlock
     }
 
     /// Whether the report shows such a thread.
@@ -244,7 +280,9 @@ impl Report {
     pub fn is_stuck(&self) -> bool {
         let others = self.blocked.iter().filter(|it| !it.deadlocked).map(|it| it.process);
         let live: BTreeSet<Option<u32>> = others.chain(self.running.iter().map(|it| it.process)).collect();
-        !self.cycles.is_empty() || self.blocked.iter().any(|it| !live.contains(&it.process))
+        let stuck: Vec<&Blocked> = self.blocked.iter().filter(|it| it.deadlocked && !it.is_left).collect();
+        let is_in_cycle = |blocked: &Blocked| self.cycles.iter().flatten().any(|step| step.thread == blocked.thread);
+        stuck.iter().any(|blocked| !live.contains(&blocked.process) || is_in_cycle(blocked))
     }
 
     /// The number of the first process with a deadlocked thread.
@@ -255,6 +293,13 @@ impl Report {
     /// Whether there is a deadlock or a lock-order inversion.
     pub fn has_findings(&self) -> bool {
         self.has_deadlock() || !self.inversions.is_empty()
+    }
+
+    /// Whether `process` has left a thread waiting for another one in the user's own code.
+    pub fn has_left_waiters(&self, process: u32) -> bool {
+        let is_own = |frame: &Frame| !frames::is_system(frame) && !frames::is_dependency(frame) && frame.line.is_some();
+        let mut left = self.blocked.iter().filter(|it| it.process == Some(process));
+        left.any(|it| it.deadlocked || it.object.class != Class::Syscall.name() && it.stack.0.iter().any(is_own))
     }
 
     /// Whether some thread was blocked on another, as opposed to a system call.

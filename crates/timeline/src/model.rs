@@ -4,7 +4,7 @@
 //! millions.
 
 use crate::names::Names;
-use crate::source::Mark;
+use crate::source::{Gaps, Mark};
 use relive_languages::LogicalThread;
 use std::collections::BTreeMap;
 
@@ -27,8 +27,11 @@ pub struct Timeline {
     pub(crate) has_deadlocked: bool,
     pub(crate) has_succeeded: bool,
     pub(crate) notes: Vec<String>,
-    /// The first collective MPI operation in which the ranks differ in function or root.
+    /// The first collective MPI operation in which the ranks differ in function, root or size.
     pub(crate) mismatch: Option<String>,
+    /// The sends and receives of MPI that had no partner at the end.
+    pub(crate) transfers: Vec<Transfer>,
+    pub(crate) gaps: Gaps,
     /// By process: its logical threads at the end, or why they are unknown.
     pub(crate) logical: BTreeMap<u32, Result<Vec<LogicalThread>, String>>,
 }
@@ -100,11 +103,17 @@ pub(crate) struct Group {
     pub(crate) forked_from: Option<u32>,
     pub(crate) is_processor: bool,
     pub(crate) has_ended: bool,
-    /// Its exit status, if it has exited.
-    pub(crate) status: Option<u32>,
-    pub(crate) calls_mpi: bool,
+    pub(crate) has_failed: bool,
+    pub(crate) signals: Signals,
     /// The track that ends in an MPI call, if the thread level forbids calls of other tracks until that returns.
     pub(crate) only_caller: Option<u32>,
+}
+
+/// Where a signal may come from whose handler ends a wait of a process.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Signals {
+    pub(crate) from_timer: bool,
+    pub(crate) from_process: bool,
 }
 
 /// A thread, or a series of RPC tasks that do not overlap.
@@ -116,6 +125,7 @@ pub(crate) struct Track {
     pub(crate) fate: Fate,
     /// It waits in a thread pool, without an event, until another track of its group needs it.
     pub(crate) is_idle: bool,
+    pub(crate) calls_mpi: bool,
 }
 
 /// The state of a track where the log ends.
@@ -134,20 +144,68 @@ pub(crate) enum Fate {
 pub(crate) enum Need {
     /// The unlock of a lock that was held at the `fork` which created the process. The event took it, if that is known.
     Inherited(Option<u32>),
-    /// A timeout, or something outside the program.
-    Outside,
+    /// Only time: the operation has a timeout, or does not block.
+    Time,
+    /// The end of a child process, whose own threads show whether it hangs.
+    Child,
+    /// Input, or something else that the log does not show.
+    Unknown,
     /// Each of these lock events must be followed by its unlock.
     Unlocks(Vec<u32>),
-    /// The end of this track.
+    /// The end of this track, or of the initialiser that it runs.
     End(u32),
     /// An action of one of these tracks of RPC tasks. The text says what the blocked task does.
     AnyTask(Vec<u32>, String),
     /// An action of any other thread of its process or, if the object is shared, of any process.
     AnyThread { is_shared: bool },
-    /// An action of each of these ranks.
-    AllRanks(Vec<u32>),
-    /// An action of one of these ranks.
-    AnyRank(Vec<u32>),
+    /// Actions of other ranks.
+    Ranks(Ranks),
+}
+
+/// The ranks that an MPI call waits for.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Ranks {
+    /// The call cannot return before one rank of each of these sets has acted.
+    pub(crate) required: Vec<Vec<u32>>,
+    /// Whether it needs these is up to the library, as with a send that may be buffered.
+    pub(crate) optional: Vec<u32>,
+    /// These have made their matching calls, but the library may need them to make another one to move the data.
+    pub(crate) partners: Vec<u32>,
+    /// It also waits for an operation that the log does not describe.
+    pub(crate) has_unknown: bool,
+}
+
+/// The amount of data in an MPI operation.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Size {
+    Bytes(u64),
+    /// The replay has no library that could measure the datatype.
+    Elements(u64),
+}
+
+impl std::fmt::Display for Size {
+    fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        out.write_str(&match *self {
+            Self::Bytes(count) => crate::text::counted(count as usize, "byte"),
+            Self::Elements(count) => crate::text::counted(count as usize, "element"),
+        })
+    }
+}
+
+/// An MPI send that no receive has matched, or a receive or probe that has no message.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Transfer {
+    pub(crate) is_send: bool,
+    /// The ranks in `MPI_COMM_WORLD`, and the tag. `None` is a wildcard.
+    pub(crate) source: Option<u32>,
+    pub(crate) destination: u32,
+    pub(crate) tag: Option<i32>,
+    /// The number of its communicator, which is 0 for `MPI_COMM_WORLD`.
+    pub(crate) communicator: usize,
+    pub(crate) size: Option<Size>,
+    /// The object of the function that has started it, and the site of that call.
+    pub(crate) function: u32,
+    pub(crate) site: u32,
 }
 
 /// A duration in nanoseconds, with seven significant digits.
@@ -289,6 +347,7 @@ pub(crate) enum Class {
     Futex,
     Semaphore,
     Barrier,
+    Initialiser,
     Thread,
     Signal,
     Syscall,
@@ -309,6 +368,7 @@ impl Class {
             Self::Futex => "futex",
             Self::Semaphore => "semaphore",
             Self::Barrier => "barrier",
+            Self::Initialiser => "initialiser",
             Self::Thread => "thread",
             Self::Signal => "signal",
             Self::Syscall => "system call",

@@ -6,7 +6,7 @@
 mod tracks;
 
 use crate::critical_path;
-use crate::locks::deadlock::{Liveness, blocking_event, is_replaced, what_it_waits_for};
+use crate::locks::blocked;
 use crate::model::{Kind, NONE, Timeline};
 use crate::schedule::Schedule;
 use crate::slices::end_of_picture;
@@ -60,23 +60,13 @@ fn marks(timeline: &Timeline, schedule: &Schedule, places: &mut Used) -> Vec<Val
         let text = format!("{} {text}", timeline.track_name(event.track));
         json!({ "type": kind, "track": event.track, "time": schedule.start(index), "text": text, "place": place, "awaited": awaited })
     };
-    let liveness = Liveness::of(timeline);
     let mut all = Vec::new();
-    for track in (0..timeline.tracks.len() as u32)
-        .filter(|&it| liveness.is_deadlocked(it) && !is_replaced(timeline, it))
-        .take(MARKS_MAX)
-    {
-        all.push(mark(
-            "deadlock",
-            blocking_event(timeline, track),
-            what_it_waits_for(timeline, track, true),
-            liveness.awaited(track),
-        ));
-    }
-    for stuck in crate::locks::Report::stuck_logical(timeline).into_iter().take(MARKS_MAX) {
+    for stuck in blocked::stuck(timeline, MARKS_MAX) {
         let mut marked = mark("deadlock", stuck.event, String::new(), stuck.awaited);
         marked["text"] = json!(stuck.text);
-        marked["place"] = json!(-1);
+        if !stuck.is_native {
+            marked["place"] = json!(-1);
+        }
         all.push(marked);
     }
     for (index, event) in (0..).zip(&timeline.events).filter(|(_, event)| event.kind == Kind::Crash).take(MARKS_MAX) {

@@ -42,6 +42,17 @@ pub struct Replay {
     pub has_deadlocked: bool,
     /// The first process has exited with 0.
     pub has_succeeded: bool,
+    /// What the trace lacks.
+    pub gaps: Gaps,
+}
+
+/// What a trace lacks that could matter in a hang.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Gaps {
+    /// It has no system calls, so a thread that seems to run may be blocked in one.
+    pub lacks_syscalls: bool,
+    /// Some processes were not recorded.
+    pub lacks_processes: bool,
 }
 
 /// Maps the paths of a replay to those of the recording.
@@ -70,8 +81,8 @@ pub struct Process {
     pub name: String,
     /// It exited, crashed or called `execve`, so the end of the recording did not interrupt it.
     pub has_ended: bool,
-    /// Its exit status, if it has exited.
-    pub status: Option<u32>,
+    /// It has crashed, or has exited with another status than 0.
+    pub has_failed: bool,
     /// The index of the image that created it with `fork`, if one did.
     pub forked_from: Option<u32>,
 }

@@ -44,7 +44,7 @@ pub(super) fn find(folder: &Path, request: &Request<'_>) -> Result<Cause> {
             process.outcome.take_if(|outcome| *outcome == Outcome::Exited(0));
             finding = Finding::Hang(Box::new(blocked::report(ranks.trace.folder(), request.allow)?));
         }
-        Cause { trace: recorded, process, has_others: false, rank: None, finding }
+        Cause { trace: recorded, process, has_others: false, rank: None, finding, left: None }
     };
     Ok(Cause { trace: folder.to_owned(), rank: Some(rank), ..cause })
 }

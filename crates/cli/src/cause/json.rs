@@ -22,7 +22,7 @@ impl Cause {
             "failure": null,
             "exception": null,
             "chains": [],
-            "locks": null,
+            "locks": self.left,
             "notes": [],
             "debug_command": self.debug_command(),
         });

@@ -44,7 +44,7 @@ impl Cause {
                 self.command(&["why", "--value", "NAME"])
             )),
             Finding::Hang(report) => {
-                if report.is_undecided() {
+                if report.is_undecided() && !report.is_cut_short() {
                     lines.push("No crash: the program was killed, or its recording ends early.".into());
                 } else if !report.has_deadlock() && !report.is_cut_short() {
                     lines.push("No crash and no deadlock: the program was killed, or its recording ends early.".into());
@@ -56,6 +56,15 @@ impl Cause {
                 }
             }
             Finding::Explained(explanation) => self.explain(explanation, detail, &mut lines),
+        }
+        if let Some(report) = &self.left {
+            let text = report.blocked_text();
+            if detail == Detail::Full {
+                lines.extend([""].into_iter().chain(text.lines()).map(str::to_owned));
+            } else {
+                let what = if report.has_deadlock() { "were deadlocked" } else { "still waited" };
+                lines.push(format!("Other threads {what} then; to see where: {}", self.command(&["why"])));
+            }
         }
         lines.into_iter().map(printable).collect()
     }

@@ -12,8 +12,9 @@ const FOUND: u8 = 66;
 /// Arguments of `relive locks`.
 #[derive(Debug, Args)]
 #[command(
-    after_help = "The exit status is 66 if there is a deadlock or a lock-order inversion, and 0 if there is none. \
-It is 125 if nothing was found but events are missing: the replay diverged, there was no room for the event log, or an \
+    after_help = "The exit status is 66 if there is a deadlock or a lock-order inversion, and 0 if none was found. \
+The report then says whether relive has ruled a deadlock out, or can't tell. \
+The status is 125 if nothing was found but events are missing: the replay diverged, there was no room for the event log, or an \
 MPI rank left no log on this host. It is also 125 if the trace can't be read or replayed, has no timeline or too many \
 events, or relive itself fails; and 128+S if signal S interrupted the replay."
 )]

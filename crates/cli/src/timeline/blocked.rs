@@ -16,7 +16,7 @@ use relive_timeline::Timeline;
 use relive_timeline::locks::Report;
 use relive_timeline::source::Run;
 use relive_trace::layout::fatal::is_crash_signal;
-use relive_trace::manifest::Outcome;
+use relive_trace::manifest::{Outcome, State};
 use relive_trace::recording::Recording;
 use std::path::Path;
 
@@ -35,14 +35,28 @@ fn may_have_hung(recording: &Recording) -> bool {
     }
 }
 
+/// Whether a command that was not asked about hangs leaves them out.
+pub(crate) fn is_long(recording: &Recording) -> bool {
+    recording.threads().map(|thread| thread.events.max(thread.calls)).sum::<u64>() > EVENTS_MAX
+}
+
+/// Whether `relive save` has made the trace while the program went on.
+fn is_saved(recording: &Recording) -> bool {
+    recording.manifest.outcome.is_none() && recording.manifest.state == State::Complete
+}
+
+fn locks_command(replayer: &Replayer) -> String {
+    output::command(["relive".as_ref(), "locks".as_ref(), replayer.folder().as_os_str()])
+}
+
 /// Makes the replay log its events if the program may have hung. Returns the logs for [`report_program`].
 pub(crate) fn prepare_program(replayer: &mut Replayer) -> Option<EventLogs> {
     let recording = replayer.recording();
     if !may_have_hung(recording) || recording.manifest.mpi.is_some() {
         return None;
     }
-    if recording.threads().map(|thread| thread.events.max(thread.calls)).sum::<u64>() > EVENTS_MAX {
-        let command = output::command(["relive".as_ref(), "locks".as_ref(), replayer.folder().as_os_str()]);
+    if is_long(recording) {
+        let command = locks_command(replayer);
         message::say(format_args!("the recording is long, so this replay looks for no deadlock; for that: {command}"));
         return None;
     }
@@ -53,19 +67,34 @@ pub(crate) fn prepare_program(replayer: &mut Replayer) -> Option<EventLogs> {
 
 /// Reports on a replay that has reached the end of its recording.
 pub(crate) fn report_program(replayer: &Replayer, logs: &EventLogs) {
-    let build = || {
-        let mut timeline =
-            Timeline::build(Run { replays: vec![logged_replay(replayer, logs, None)?], ..Run::default() })?;
-        add_logical_threads(&mut timeline, replayer.folder(), replayer.allowed());
-        Ok(timeline)
+    let build = || -> Result<Timeline> {
+        Ok(Timeline::build(Run { replays: vec![logged_replay(replayer, logs, None)?], ..Run::default() })?)
     };
-    print(build());
+    let mut timeline = build();
+    if let Ok(timeline) = &mut timeline {
+        // Nothing says that such a program has hung, and each of its processes would take another replay.
+        if is_saved(replayer.recording())
+            && !timeline.unfinished().is_empty()
+            && !Report::of_blocked_threads(timeline).has_deadlock()
+        {
+            return message::say(format_args!("to see where its threads waited: {}", locks_command(replayer)));
+        }
+        add_logical_threads(timeline, replayer.folder(), replayer.allowed());
+    }
+    print(timeline);
 }
 
 /// Replays each process that may have hung once more, if its language has goroutines, tasks or frames of its own.
 pub(super) fn add_logical_threads(timeline: &mut Timeline, folder: &Path, allow: Allow) {
-    for process in timeline.unfinished().into_iter().take(PROCESSES_MAX) {
-        if process.is_parent && Report::of_blocked_threads(timeline).has_stuck_threads() {
+    for (index, process) in timeline.unfinished().into_iter().enumerate() {
+        if index >= PROCESSES_MAX {
+            let why =
+                format!("beyond the first {PROCESSES_MAX} processes, relive shows only native threads and frames");
+            timeline.set_logical(process.number, Err(why));
+            continue;
+        }
+        let is_secondary = process.is_parent || process.has_ended && index > 0;
+        if is_secondary && Report::of_blocked_threads(timeline).has_stuck_threads() {
             break;
         }
         let read = || -> Result<_> {

@@ -207,7 +207,7 @@ fn library_replay(trace: &LibraryTrace, log: Vec<u8>) -> source::Replay {
         let process = source::Process {
             name: describe::command_of(tape).unwrap_or_else(|| "a forked child".to_owned()),
             has_ended: tape.header.ending != header::Ending::Unknown,
-            status: if let header::Ending::Exited(code) = tape.header.ending { Some(code.into()) } else { None },
+            has_failed: matches!(tape.header.ending, header::Ending::Exited(1..)),
             ..source::Process::default()
         };
         let number = trace.process_number(tape) as u32;

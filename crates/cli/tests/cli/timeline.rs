@@ -6,7 +6,9 @@ mod exports;
 mod hangs;
 mod jobs;
 mod page;
+mod random;
 mod runtimes;
+pub(crate) mod verdicts;
 
 use relive_testing::site;
 use relive_testing::site::{LIMIT, Site};

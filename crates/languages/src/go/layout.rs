@@ -36,6 +36,7 @@ pub(super) struct Waiter {
 #[derive(Debug)]
 pub(super) struct Processor {
     pub(super) status: u64,
+    pub(super) machine: u64,
     /// A slice whose elements have `timer_stride` bytes, and begin with a pointer to a timer.
     pub(super) timers: u64,
     pub(super) timer_stride: u64,
@@ -46,13 +47,22 @@ pub(super) struct Processor {
     pub(super) timer_status: Option<u64>,
 }
 
+/// Offsets in a native thread, the struct `m`. It begins with the goroutine on whose stack the scheduler runs.
+#[derive(Debug)]
+pub(super) struct Machine {
+    /// The user's goroutine.
+    pub(super) current: u64,
+    /// Where it has called the vDSO, while it is in there.
+    pub(super) vdso_sp: u64,
+    pub(super) vdso_pc: u64,
+}
+
 #[derive(Debug)]
 pub(super) struct Layout {
     pub(super) goroutine: Goroutine,
     pub(super) waiter: Waiter,
     pub(super) processor: Processor,
-    /// In a native thread, the struct `m`: the user's goroutine.
-    pub(super) current: u64,
+    pub(super) machine: Machine,
     /// The addresses of the slices `allgs` and `allp`.
     pub(super) goroutines: u64,
     pub(super) processors: u64,
@@ -64,6 +74,7 @@ impl Layout {
         let of_goroutine = Fields::having(process, &constants, "atomicstatus")?;
         let of_processor = Fields::having(process, &constants, "runnext")?;
         let of_waiter = of_goroutine.behind(process, "waiting")?;
+        let of_machine = of_goroutine.behind(process, "m")?;
         // Go 1.18 and older keep a flag in the lowest bit of an offset.
         if of_goroutine.offset("stackguard0")? != 16 {
             return None;
@@ -81,7 +92,11 @@ impl Layout {
                 next: of_waiter.offset("waitlink")?,
             },
             processor: Processor::of(process, &of_processor, &of_goroutine.behind(process, "timer")?)?,
-            current: of_goroutine.behind(process, "m")?.offset("curg")?,
+            machine: Machine {
+                current: of_machine.offset("curg")?,
+                vdso_sp: of_machine.offset("vdsoSP")?,
+                vdso_pc: of_machine.offset("vdsoPC")?,
+            },
             goroutine,
         })
     }
@@ -116,6 +131,7 @@ impl Processor {
         }
         Some(Self {
             status: fields.offset("status")?,
+            machine: fields.offset("m")?,
             timers,
             timer_stride: slice.element(process)?.size(process).filter(|size| (8..=64).contains(size))?,
             timer_when: timer.offset("when")?,

@@ -1,30 +1,22 @@
-//! What a parked goroutine waits for, and which timers may still wake one.
+//! What a parked goroutine waits for.
 //!
 //! The functions on its stack say why it is parked. Their names change less than the runtime's numbers for the reasons.
 
-use super::{Runtime, is_housekeeping, name};
+use super::timers::Timers;
+use super::{Runtime, name};
 use crate::process::{Process, receiver};
-use crate::{Lock, LockWord, LogicalThread, Wait};
+use crate::{Lock, LockState, LockWord, Wait};
 use relive_findings::names::Frame;
 
 /// The frame of the function that parks a goroutine on a semaphore lies within this many words.
 const NEARBY_WORDS: u64 = 64;
 const CHANNELS_MAX: usize = 256;
-const PROCESSOR_RUNS: u64 = 1;
-const TIMER_IS_STOPPED: u64 = 3;
-/// How far the state of a `Mutex`, and of the one inside an `RWMutex`, lies before the semaphore of its waiters.
-const STATE_BEFORE_SEMAPHORE: u64 = 4;
-const STATE_BEFORE_READERS: u64 = 12;
-
-/// The timers that have not expired.
-#[derive(Debug, Default)]
-pub(super) struct Timers {
-    /// The channels to which some of them will send.
-    channels: Vec<u64>,
-    /// The goroutines that the others will start.
-    pub(super) functions: Vec<LogicalThread>,
-    pub(super) is_scheduler_busy: bool,
-}
+/// Offsets in an `RWMutex`. It begins with a `Mutex`, which begins with its state.
+const MUTEX_SEMAPHORE: u64 = 4;
+const WRITER_SEMAPHORE: u64 = 8;
+const READER_SEMAPHORE: u64 = 12;
+const READER_COUNTER: u64 = 16;
+const READERS_AHEAD: u64 = 20;
 
 fn others(class: &'static str, verb: &str, name: String) -> Wait {
     Wait::Others { class, description: format!("waits {verb} {class} {name}").trim_end().to_owned(), name }
@@ -39,39 +31,6 @@ fn channel_in(line: &str) -> Option<&str> {
 }
 
 impl Runtime {
-    pub(super) fn timers(&self, process: &Process<'_>) -> Timers {
-        let offsets = &self.layout.processor;
-        let mut timers = Timers::default();
-        for processor in Self::pointers(process, self.layout.processors, 8) {
-            timers.is_scheduler_busy |= process.number(processor, offsets.status, 4) == Some(PROCESSOR_RUNS);
-            for timer in Self::pointers(process, processor.wrapping_add(offsets.timers), offsets.timer_stride) {
-                self.add_timer(process, timer, &mut timers);
-            }
-        }
-        timers
-    }
-
-    fn add_timer(&self, process: &Process<'_>, timer: u64, timers: &mut Timers) -> Option<()> {
-        let offsets = &self.layout.processor;
-        let status = offsets.timer_status.and_then(|status| process.number(timer, status, 4));
-        if process.word(timer, offsets.timer_when)? == 0 || status == Some(TIMER_IS_STOPPED) {
-            return None;
-        }
-        // A function value points to the address of its code.
-        let function_of = |value: u64| Some(self.function(process, process.word(value, 0)?));
-        let argument = process.word(timer, offsets.timer_argument)?;
-        match function_of(process.word(timer, offsets.timer_function)?)? {
-            "time.sendTime" => timers.channels.push(argument),
-            "time.goFunc" => {
-                let function = function_of(argument).filter(|function| !is_housekeeping(function))?;
-                let wait = Wait::Outside(format!("will call {function}()"));
-                timers.functions.push(LogicalThread { name: "a timer".to_owned(), wait, ..LogicalThread::default() });
-            }
-            _ => {}
-        }
-        Some(())
-    }
-
     fn channels(&self, process: &Process<'_>, goroutine: u64) -> Vec<u64> {
         let first = process.pointer(goroutine, self.layout.goroutine.waiting);
         let waiters = std::iter::successors(first, |&waiter| process.pointer(waiter, self.layout.waiter.next));
@@ -88,23 +47,18 @@ impl Runtime {
         words.into_iter().filter(is_waiter).find_map(|waiter| process.pointer(waiter, offsets.semaphore))
     }
 
-    fn mutex(&self, process: &Process<'_>, goroutine: u64, stack: &[Frame], distance: u64) -> Option<Wait> {
-        let address = self.semaphore(process, goroutine)?.checked_sub(distance)?;
+    /// The wait of `goroutine` on the semaphore at `offset` in a `Mutex` or an `RWMutex`.
+    fn mutex(&self, process: &Process<'_>, goroutine: u64, stack: &[Frame], offset: u64) -> Option<Wait> {
+        let address = self.semaphore(process, goroutine)?.checked_sub(offset)?;
         let name = process.name_of(address, stack, |line| receiver(line, &[".Lock(", ".RLock(", ".Do("]));
-        let private = [".state", ".mu", ".w", ".m"];
-        let name = private.iter().fold(name.as_str(), |name, part| {
-            // Each may also be the name of the user's own member.
-            let is_private = *part == ".state" || stack.iter().any(|frame| has_member(frame, part));
-            if is_private { name.strip_suffix(part).unwrap_or(name) } else { name }
-        });
-        let word = LockWord { address, size: 4, mask: 1, is_inverted: false };
-        Some(Wait::Lock(Lock {
-            class: "mutex",
-            name: name.to_owned(),
-            word: Some(word),
-            holder: None,
-            may_be_signal: false,
-        }))
+        let state = if offset == WRITER_SEMAPHORE {
+            let count = process.number(address, READERS_AHEAD, 4)? as u32;
+            LockState::Readers { counter: address + READER_COUNTER, count, writers: address }
+        } else {
+            LockState::Unowned(LockWord { address, size: 4, mask: 1, is_inverted: false })
+        };
+        let name = without_private_members(&name, stack).to_owned();
+        Some(Wait::Lock(Lock { class: "mutex", name, state: Some(state), holders: Vec::new() }))
     }
 
     /// What the parked `goroutine` with this `stack` waits for.
@@ -118,17 +72,19 @@ impl Runtime {
         };
         let inner = stack.iter().take_while(|frame| frame.is_standard).map(name);
         let called = || inner.clone().filter(|name| name.starts_with("sync.")).last().unwrap_or("an iterator");
-        let unknown = || Wait::Others {
-            class: "call",
-            name: called().to_owned(),
-            description: format!("waits in {}()", called()),
-        };
+        let in_call = || Wait::in_call(called().to_owned());
         if is_in("time.Sleep") {
-            Wait::Outside("sleeps".to_owned())
+            Wait::Timed("sleeps".to_owned())
+        } else if is_in("runtime.mallocgc") {
+            Wait::Timed("waits for the garbage collector".to_owned())
         } else if is_in("runtime.netpollblock") {
-            Wait::Outside("waits for input or output".to_owned())
+            Wait::Unknown("waits for input or output".to_owned())
         } else if channels.iter().any(|channel| timers.channels.contains(channel)) {
-            Wait::Outside("waits for a timer".to_owned())
+            Wait::Timed("waits for a timer".to_owned())
+        } else if channels.iter().any(|&channel| timers.may_be_sending_to(process, channel)) {
+            Wait::Unknown("waits on a channel that may be a timer's".to_owned())
+        } else if channels.len() == CHANNELS_MAX {
+            Wait::Unknown(format!("waits in a select of {CHANNELS_MAX} or more channels"))
         } else if is_in("runtime.chanrecv") {
             others("channel", "to receive from", channel())
         } else if is_in("runtime.chansend") {
@@ -137,28 +93,34 @@ impl Runtime {
             let addresses: Vec<String> = channels.iter().map(|address| format!("{address:#x}")).collect();
             others("select", "in", addresses.join(", "))
         } else if is_in("sync.(*Mutex).lockSlow") {
-            self.mutex(process, goroutine, stack, STATE_BEFORE_SEMAPHORE).unwrap_or_else(unknown)
+            self.mutex(process, goroutine, stack, MUTEX_SEMAPHORE).unwrap_or_else(in_call)
         } else if is_in("sync.(*RWMutex).RLock") {
-            self.mutex(process, goroutine, stack, STATE_BEFORE_READERS).unwrap_or_else(unknown)
-        } else if ["sync.(*RWMutex).Lock", "sync.(*WaitGroup).Wait", "sync.(*Cond).Wait", "runtime.coroswitch"]
-            .into_iter()
-            .any(is_in)
-        {
-            unknown()
+            self.mutex(process, goroutine, stack, READER_SEMAPHORE).unwrap_or_else(in_call)
+        } else if is_in("sync.(*RWMutex).Lock") {
+            self.mutex(process, goroutine, stack, WRITER_SEMAPHORE).unwrap_or_else(in_call)
+        } else if ["sync.(*WaitGroup).Wait", "sync.(*Cond).Wait", "runtime.coroswitch"].into_iter().any(is_in) {
+            in_call()
         } else {
-            // The garbage collector and its like wake such a goroutine.
-            Wait::Outside("waits in the runtime".to_owned())
+            Wait::Unknown("waits in the runtime".to_owned())
         }
     }
 }
 
-/// Whether `frame` is a method of a type of package `sync` that has a mutex as its member `part`.
-fn has_member(frame: &Frame, part: &str) -> bool {
-    match part {
-        ".mu" => name(frame).starts_with("internal/sync."),
-        ".w" => name(frame).starts_with("sync.(*RWMutex)"),
-        _ => name(frame).starts_with("sync.(*Once)"),
-    }
+/// The name of a mutex's state, without the members of package `sync`. The user's own members may have the same names, so
+/// the methods on the waiter's `stack` decide.
+fn without_private_members<'a>(state: &'a str, stack: &[Frame]) -> &'a str {
+    let is_in = |prefix: &str| stack.iter().take_while(|it| it.is_standard).any(|it| name(it).starts_with(prefix));
+    let members: &[&str] = if is_in("sync.(*RWMutex)") {
+        &[".w.mu", ".w"]
+    } else if is_in("sync.(*Once)") {
+        &[".m.mu", ".m"]
+    } else if is_in("internal/sync.") {
+        &[".mu"]
+    } else {
+        &[]
+    };
+    let mutex = state.strip_suffix(".state").unwrap_or(state);
+    members.iter().find_map(|member| mutex.strip_suffix(member)).unwrap_or(mutex)
 }
 
 #[cfg(test)]

@@ -2,8 +2,8 @@
 
 use super::Runtime;
 use crate::process::{NativeThread, Process, receiver};
-use crate::{Holder, Lock, LockWord, Wait, rust};
-use relive_findings::frames::is_system;
+use crate::{Claim, Holder, Lock, LockState, LockWord, Wait, rust};
+use relive_findings::frames::{is_system, source_line};
 use relive_findings::names::{Frame, base_name};
 
 /// How far the fields of the interpreter lock lie before the condition variable on which threads wait for it.
@@ -35,14 +35,8 @@ impl Runtime {
         if process.number(condition - LOCKED_BEFORE_CONDITION, 0, 4)? != 1 {
             return Some(Wait::Running);
         }
-        let holder = Some(Holder { thread: holder.name.clone(), stack: Vec::new() });
-        Some(Wait::Lock(Lock {
-            class: "interpreter lock",
-            name: "GIL".to_owned(),
-            word: None,
-            holder,
-            may_be_signal: false,
-        }))
+        let holders = vec![Holder::named(holder.name.clone(), Claim::Owns)];
+        Some(Wait::Lock(Lock { class: "interpreter lock", name: "GIL".to_owned(), state: None, holders }))
     }
 
     pub(super) fn wait(&self, process: &Process<'_>, thread: &NativeThread, stack: &[Frame]) -> Wait {
@@ -63,8 +57,15 @@ impl Runtime {
             let called = stack.iter().take_while(|frame| is_system(frame)).filter(|frame| is_python(frame));
             let called = called
                 .filter(|frame| !matches!(frame.function.as_deref(), Some("run" | "_bootstrap" | "_bootstrap_inner")));
-            let name = called.last().map(qualified).unwrap_or_default();
-            return Wait::Others { class: "call", description: format!("waits in {name}()"), name };
+            return Wait::in_call(called.last().map(qualified).unwrap_or_default());
+        }
+        // `SimpleQueue` is written in C, so it has no frame. Its lock only serves as a signal too.
+        if let Some(line) = source_line(innermost)
+            && !line.starts_with("with ")
+            && !line.contains(".acquire(")
+            && let Some(queue) = receiver(&line, &[".get("])
+        {
+            return Wait::in_call(format!("{queue}.get"));
         }
         // The record of a parked thread has the address of the mutex just before its semaphore.
         let parked_for = process.word(awaited.wrapping_sub(8), 0);
@@ -75,7 +76,7 @@ impl Runtime {
             _ => LockWord { address: awaited, size: 4, mask: u32::MAX, is_inverted: true },
         };
         let name = process.name_of(word.address, stack, lock_in);
-        Wait::Lock(Lock { class: "lock", name, word: Some(word), holder: None, may_be_signal: true })
+        Wait::Lock(Lock { class: "lock", name, state: Some(LockState::Unowned(word)), holders: Vec::new() })
     }
 }
 

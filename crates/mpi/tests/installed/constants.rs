@@ -46,6 +46,7 @@ fn expected(abi: &Abi) -> BTreeMap<String, String> {
         ("COMM_WORLD", abi.comm_world),
         ("COMM_SELF", abi.comm_self),
         ("COMM_NULL", abi.comm_null),
+        ("DATATYPE_NULL", abi.datatype_null),
         ("REQUEST_NULL", abi.request_null),
         ("BYTE", abi.byte),
         ("PACKED", abi.packed),

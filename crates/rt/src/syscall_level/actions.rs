@@ -6,7 +6,7 @@
 use super::memory::{Outcome, Plain, load_given, store_wanted};
 use super::task::Task;
 use super::{is_replay, recorded};
-use crate::gate::schedule;
+use crate::gate::{operation, schedule};
 use crate::state::arena;
 use crate::tools::dbi;
 use core::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
@@ -103,6 +103,9 @@ impl Actions {
         shared.restorer.store(new.restorer, Relaxed);
         shared.mask.store(new.mask, Relaxed);
         schedule::note_action(signal, new.handler);
+        if new.handler > SIG_IGN {
+            operation::Action::InstallsHandler(signal).report();
+        }
         if !is_replay() {
             install(signal, new);
         }

@@ -18,7 +18,7 @@ use std::time::{Duration, Instant};
 
 /// How often the launcher looks for a deadlock.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(2);
-/// How long every thread must wait before that counts as a deadlock in a process that handles signals.
+/// How long every thread must wait in a process that handles signals, before the probe decides whether one may come.
 const SIGNAL_GRACE: Duration = Duration::from_secs(1);
 /// The first probe comes after twice the time of the longest run that has passed, or else after this time.
 const FIRST_PROBE: Duration = Duration::from_millis(300);
@@ -237,9 +237,11 @@ impl HangWatch {
         // A process may end while all its threads wait, as when its parent kills it.
         let all_wait = pid != 0 && procfs::alive(pid);
         self.waiting.sample(all_wait.then_some(changes), now);
-        let grace = if scheduler.may_be_signalled.load(Relaxed) == 0 { Duration::ZERO } else { SIGNAL_GRACE };
-        let is_stuck =
-            if all_wait { self.waiting.standstill(now) >= grace } else { self.probe.poll(scheduler, blocked) };
+        let is_stuck = if all_wait && scheduler.may_be_signalled.load(Relaxed) == 0 {
+            true
+        } else {
+            (!all_wait || self.waiting.standstill(now) >= SIGNAL_GRACE) && self.probe.poll(scheduler, blocked)
+        };
         if is_stuck {
             return Some(Hang::Deadlock);
         }

@@ -32,6 +32,8 @@ impl Graph {
             has_deadlocked: false,
             has_succeeded: false,
             mismatch: None,
+            transfers: Vec::new(),
+            gaps: crate::source::Gaps::default(),
             logical: std::collections::BTreeMap::new(),
         };
         let (named, numbered) = (FxHashMap::default(), FxHashMap::default());
@@ -45,7 +47,14 @@ impl Graph {
 
     pub(super) fn add_track(&mut self, group: u32, name: String) -> u32 {
         let name = printable(name);
-        self.timeline.tracks.push(Track { name, group, events: Vec::new(), fate: Fate::Runnable, is_idle: false });
+        self.timeline.tracks.push(Track {
+            name,
+            group,
+            events: Vec::new(),
+            fate: Fate::Runnable,
+            is_idle: false,
+            calls_mpi: false,
+        });
         self.work.push(0);
         self.timeline.tracks.len() as u32 - 1
     }
@@ -110,6 +119,16 @@ impl Graph {
         if !self.timeline.is_cut_short && !matches!(self.timeline.track(track).fate, Fate::Blocked(_)) {
             self.push(track, Event::new(Kind::Blocked, object, site));
             self.timeline.tracks[track as usize].fate = Fate::Blocked(need);
+        }
+    }
+
+    /// Ends a track that repeats the test `function`, unless it waits for something else.
+    pub(super) fn poll(&mut self, track: u32, function: u32) {
+        let Track { fate, group, .. } = self.timeline.track(track);
+        let has_ended = self.timeline.groups[*group as usize].has_ended;
+        if matches!(fate, Fate::Runnable | Fate::Blocked(Need::Time)) && !has_ended {
+            self.timeline.tracks[track as usize].fate = Fate::Runnable;
+            self.block(track, (function, NONE), Need::Unknown);
         }
     }
 

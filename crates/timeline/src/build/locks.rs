@@ -78,8 +78,23 @@ impl Locks {
         }
     }
 
+    /// The mutex that the condition wait `step` has unlocked, if another track holds it now.
+    pub(super) fn need_after_wait(&self, timeline: &Timeline, step: &Step<'_>) -> Option<(u32, Need)> {
+        let unlock = timeline.event(*timeline.track(step.track).events.last()?);
+        if unlock.kind != Kind::Unlock {
+            return None;
+        }
+        let private = self.0.get(&(step.group, timeline.object(unlock.object).address));
+        let lock = private.into_iter().chain(self.0.values()).find(|lock| lock.object == unlock.object)?;
+        let holder = lock.holders.first()?;
+        // Whether the mutex is robust is not known here.
+        let is_owned =
+            !timeline.object(lock.object).is_passed_on && timeline.track(holder.track).fate != Fate::Finished;
+        Some((lock.object, if is_owned { Need::Unlocks(vec![holder.event]) } else { Need::Unknown }))
+    }
+
     /// The lock that the unfinished request `step` asks for, and what it waits for, if anything.
-    pub(super) fn need(&mut self, graph: &mut Graph, step: &Step<'_>) -> (u32, Option<Need>) {
+    pub(super) fn need(&mut self, graph: &mut Graph, step: &Step<'_>, all: &[Step<'_>]) -> (u32, Option<Need>) {
         let lock = self.find(graph, step);
         let timeline = &graph.timeline;
         let excludes = |holder: &&Holder| match step.record.op {
@@ -93,8 +108,13 @@ impl Locks {
         };
         let held: Vec<u32> = lock.holders.iter().filter(excludes).map(|holder| holder.event).collect();
         let object = lock.object;
+        let is_writer = |other: &Step<'_>| other.record.op == Op::WriteLock && other.identity() == step.identity();
         let need = match held[..] {
             [] if lock.holders.is_empty() && lock.last_unlock == NONE => self.inherited(timeline, step),
+            // The log does not say whether the lock prefers writers.
+            [] if step.record.op == Op::ReadLock && !lock.holders.is_empty() && all.iter().any(is_writer) => {
+                Some(Need::Unknown)
+            }
             [] => None,
             _ if timeline.object(lock.object).is_passed_on => Some(Need::AnyThread { is_shared: step.is_shared() }),
             _ => Some(Need::Unlocks(held)),

@@ -9,7 +9,7 @@ mod matches;
 use super::graph::Graph;
 use super::threads::Step;
 use crate::messages::{self, Chosen, Side};
-use crate::model::{Class, Event, Kind};
+use crate::model::{Class, Event, Kind, Size};
 use crate::source::Replay;
 use epochs::Epoch;
 pub(super) use job::Job;
@@ -29,6 +29,7 @@ struct Operation {
     communicator: Option<usize>,
     peer: i32,
     tag: i32,
+    size: Option<Size>,
     /// The class of the function that has described it.
     function: Function,
     name: &'static str,
@@ -49,6 +50,10 @@ struct OpenCall {
     function: Function,
     /// The handles of the requests that it may complete, and whether it has.
     awaited: Vec<(u64, bool)>,
+    /// The handle of `MPI_REQUEST_NULL`, if it is among them.
+    null: Option<u64>,
+    /// The size of the part that comes next.
+    size: Option<Size>,
 }
 
 /// The MPI state of a thread. Its wildcards and non-blocking receives are numbered as in the trace.
@@ -88,7 +93,7 @@ impl<'a, 'j> Rank<'a, 'j> {
         let id = step.record.object;
         let find = || relive_mpi::find_by_id(id as u32).map(|entry| (entry.function.class, entry.function.name));
         let Some((function, name)) = *self.functions.entry(id).or_insert_with(find) else { return };
-        graph.timeline.groups[step.group as usize].calls_mpi = true;
+        graph.timeline.tracks[step.track as usize].calls_mpi = true;
         // A program that ignores its thread level may do so again.
         if self.threads.iter().any(|(&other, thread)| other != writer && thread.open.is_some()) {
             self.serialized.remove(&step.group);
@@ -108,6 +113,7 @@ impl<'a, 'j> Rank<'a, 'j> {
             is_start_or_end: matches!(function, Function::Init | Function::Finalize),
             needs_all: !matches!(function, Function::Complete(relive_mpi::Scope::Any | relive_mpi::Scope::Some, _)),
             parts: Vec::new(),
+            has_unknown_parts: false,
             epoch: None,
         };
         let recorded = || self.replay.threads.get(&writer).and_then(|thread| Prepared::read(&thread.mpi));
@@ -115,7 +121,13 @@ impl<'a, 'j> Rank<'a, 'j> {
             .threads
             .entry(writer)
             .or_insert_with(|| Thread { recorded: recorded().unwrap_or_default(), ..Thread::default() });
-        thread.outer.extend(thread.open.replace(OpenCall { call, function, awaited: Vec::new() }));
+        thread.outer.extend(thread.open.replace(OpenCall {
+            call,
+            function,
+            awaited: Vec::new(),
+            null: None,
+            size: None,
+        }));
     }
 
     pub(super) fn add_part(&mut self, graph: &mut Graph, writer: u32, step: &Step<'_>) {
@@ -140,7 +152,14 @@ impl<'a, 'j> Rank<'a, 'j> {
                     matches.set_steps(open.call.index, record.object, record.key);
                 }
             }
-            Op::MpiAwait => open.awaited.push((record.key, false)),
+            Op::MpiSize if record.key == 0 && record.object > 0 => open.size = Some(Size::Elements(record.object)),
+            Op::MpiSize => open.size = Some(Size::Bytes(record.object.saturating_mul(record.key))),
+            Op::MpiAwait => {
+                open.awaited.push((record.key, false));
+                if record.detail != 0 {
+                    open.null = Some(record.key);
+                }
+            }
             Op::MpiComplete => open.awaited.get_mut(record.detail as usize).into_iter().for_each(|it| it.1 = true),
             Op::MpiStart => {
                 if let Some(request) = self.requests.get_mut(&handle).and_then(|all| all.last_mut()) {
@@ -151,8 +170,9 @@ impl<'a, 'j> Rank<'a, 'j> {
             op => {
                 let communicator = self.communicators.get(&(step.group, record.object)).copied();
                 let (peer, tag) = ((record.detail >> 32) as i32, record.detail as i32);
+                let Call { name, index: defined, .. } = open.call;
                 let operation =
-                    Operation { op, communicator, peer, tag, function, name: open.call.name, defined: open.call.index };
+                    Operation { op, communicator, peer, tag, size: open.size.take(), function, name, defined };
                 if is_persistent(function) {
                     self.requests.insert(handle, [Request { persistent: Some(operation), parts: Vec::new() }].into());
                     return;
@@ -214,19 +234,32 @@ impl<'a, 'j> Rank<'a, 'j> {
         self.job.complete(graph, open.call, step.record.stamp, step.record.detail);
     }
 
-    /// Passes on the calls that never returned.
-    pub(super) fn finish(self, graph: &mut Graph) {
+    /// Passes on the calls that never returned. `track_of` gives the track of a writer.
+    pub(super) fn finish(self, graph: &mut Graph, track_of: impl Fn(u32) -> Option<u32>) {
+        for (&writer, thread) in &self.threads {
+            // A test that fails has no record. A thread that ends with one may be waiting in a loop.
+            let head = thread.recorded.head;
+            if head.polling != 0
+                && head.ended_job_ms().is_none()
+                && let Some(track) = track_of(writer)
+            {
+                let function = graph.numbered(Class::MpiFunction, head.polling);
+                graph.poll(track, function);
+            }
+        }
         let mut unfinished: Vec<OpenCall> = self.threads.into_values().filter_map(|thread| thread.open).collect();
         unfinished.sort_by_key(|open| open.call.track);
-        for OpenCall { mut call, awaited, .. } in unfinished {
+        for OpenCall { mut call, awaited, null, .. } in unfinished {
             let group = graph.timeline.track(call.track).group;
             if self.serialized.contains(&group) {
                 graph.timeline.groups[group as usize].only_caller = Some(call.track);
             }
-            let is_awaited = |key: &(u32, u64)| awaited.iter().any(|&(handle, _)| handle == key.1);
-            let requests =
-                self.requests.iter().filter(|(key, _)| is_awaited(key)).filter_map(|(_, sharing)| sharing.last());
-            call.parts.extend(requests.flat_map(|request| &request.parts));
+            for (handle, _) in awaited.into_iter().filter(|&(handle, _)| Some(handle) != null) {
+                let request = self.requests.get(&(group, handle)).and_then(|sharing| sharing.last());
+                let parts = request.map_or(&[][..], |request| &request.parts);
+                call.has_unknown_parts |= parts.is_empty();
+                call.parts.extend(parts);
+            }
             self.job.leave_unfinished(call);
         }
     }
@@ -288,22 +321,24 @@ impl Thread<'_> {
 
 impl Operation {
     fn start(self, job: &mut Job, graph: &mut Graph, call: &Call) -> Option<Part> {
-        let Self { op, communicator, peer, tag, function, name, .. } = self;
+        let Self { op, communicator, peer, tag, size, function, name, .. } = self;
         let communicator = job.known(communicator)?;
         let mut push = |kind| graph.push(call.track, Event::new(kind, call.object, call.site));
         match op {
             Op::MpiCollective => {
                 let called = Called { name, root: (tag as u32).checked_sub(1) };
-                Some(job.arrive(call, communicator, push(Kind::Arrive), called))
+                Some(job.arrive(call, communicator, push(Kind::Arrive), called, size))
             }
             _ if peer == Signature::NO_PROCESS => None,
             Op::MpiSend => {
                 let is_synchronous = matches!(function, Function::Send { nonblocking: "Issend", .. });
-                job.send(call, (communicator, peer, tag), push(Kind::Send), is_synchronous)
+                job.send(call, (communicator, peer, tag), push(Kind::Send), is_synchronous, size)
             }
-            _ if peer == Signature::ANY || tag == Signature::ANY => Some(Part::Unmatched { communicator, peer, tag }),
-            _ if matches!(function, Function::Probe(_)) => job.receive(call, (communicator, peer, tag), None),
-            _ => job.receive(call, (communicator, peer, tag), Some(push(Kind::PostReceive))),
+            _ if peer == Signature::ANY || tag == Signature::ANY => {
+                Some(job.leave_unmatched(call, (communicator, peer, tag), size))
+            }
+            _ if matches!(function, Function::Probe(_)) => job.receive(call, (communicator, peer, tag), None, size),
+            _ => job.receive(call, (communicator, peer, tag), Some(push(Kind::PostReceive)), size),
         }
     }
 }

@@ -4,10 +4,12 @@ use super::files::Files;
 use super::graph::Graph;
 use super::locks::Locks;
 use super::mpi::{Job, Rank, waiting_in_openmp};
+use super::signals::Sources;
 use super::waits::Waits;
 use crate::model::{Class, Event, Fate, Group, Kind, NONE, Need, Span};
 use crate::source::{Mark, Replay};
 use crate::text::printable;
+use relive_calls::Blocking;
 use relive_eventlog::{Op, Record, flag};
 use rustc_hash::FxHashMap;
 use std::collections::BTreeMap;
@@ -61,6 +63,8 @@ pub(super) struct Threads<'a, 'g> {
     joins: Vec<(u32, u32)>,
     /// At the library level: the writer of each thread, by its group and its `pthread_t`.
     handles: FxHashMap<(u32, u64), u32>,
+    /// By group.
+    signals: FxHashMap<u32, Sources>,
     locks: Locks,
     waits: Waits,
     files: Files,
@@ -82,7 +86,7 @@ impl<'a, 'g> Threads<'a, 'g> {
                 process: Some(index),
                 forked_from: process.forked_from.and_then(|parent| groups.get(&parent).copied()),
                 has_ended: process.has_ended,
-                status: process.status,
+                has_failed: process.has_failed,
                 ..Group::default()
             };
             groups.insert(index, graph.add_group(group));
@@ -110,6 +114,7 @@ impl<'a, 'g> Threads<'a, 'g> {
             creations,
             joins,
             handles: FxHashMap::default(),
+            signals: FxHashMap::default(),
             locks,
             waits,
             files,
@@ -125,6 +130,7 @@ impl<'a, 'g> Threads<'a, 'g> {
             Op::Site | Op::Backtrace => return names.define_site(step.site, record),
             Op::Module => return names.add_module(group, record, self.replay.recorded_paths.as_deref()),
             Op::Read | Op::Write | Op::Free | Op::Switch | Op::Argument | Op::MpiRegions => return,
+            Op::Handler => return self.signals.entry(group).or_default().add(&step),
             Op::Name => return self.rename(record),
             Op::MpiSend
             | Op::MpiReceive
@@ -135,6 +141,7 @@ impl<'a, 'g> Threads<'a, 'g> {
             | Op::MpiCommunicator
             | Op::MpiEpoch
             | Op::MpiSteps
+            | Op::MpiSize
             | Op::MpiSerialized => {
                 return self.rank.add_part(self.graph, writer, &step);
             }
@@ -202,6 +209,7 @@ impl<'a, 'g> Threads<'a, 'g> {
                 let (object, cost) = (graph.numbered(Class::Syscall, record.object), graph.span(record.work));
                 let event = graph.push(step.track, Event { cost, object, ..plain(Kind::Syscall) });
                 self.files.add(step, event);
+                self.signals.entry(step.group).or_default().add(step);
             }
             Op::Sleep => {
                 let (object, cost) =
@@ -213,6 +221,7 @@ impl<'a, 'g> Threads<'a, 'g> {
                 graph.push(step.track, Event { cost, object, ..plain(Kind::Syscall) });
             }
             Op::MpiCall => self.rank.end(graph, writer, step),
+            Op::Once => self.waits.note_initialiser(step),
             _ => self.waits.complete(graph, step),
         }
     }
@@ -234,6 +243,10 @@ impl<'a, 'g> Threads<'a, 'g> {
         if other.group != step.group {
             self.files.inherit(step, other.group);
         }
+        if self.graph.timeline.groups[other.group as usize].forked_from == Some(step.group) {
+            let inherited = self.signals.entry(step.group).or_default().of_child();
+            self.signals.entry(other.group).or_insert(inherited);
+        }
     }
 
     pub(super) fn finish(mut self) {
@@ -245,7 +258,10 @@ impl<'a, 'g> Threads<'a, 'g> {
         let mut requests: Vec<Step<'_>> = self.by_index.values().filter_map(|thread| thread.request).collect();
         requests.sort_by_key(|step| step.track);
         for step in &requests {
-            self.block(step);
+            self.block(step, &requests);
+        }
+        for (&group, sources) in &self.signals {
+            self.graph.timeline.groups[group as usize].signals = sources.signals();
         }
         // A thread that never ran again has no event after its switch.
         for thread in self.by_index.values() {
@@ -259,7 +275,7 @@ impl<'a, 'g> Threads<'a, 'g> {
         if self.replay.rank.is_some() {
             self.mark_idle_threads();
         }
-        self.rank.finish(self.graph);
+        self.rank.finish(self.graph, |writer| self.by_index.get(&writer).map(|thread| thread.track));
     }
 
     /// The order trace of a rank has no events for the waits inside an OpenMP runtime and `OpenBLAS`.
@@ -289,23 +305,44 @@ impl<'a, 'g> Threads<'a, 'g> {
     }
 
     /// Ends a track whose last record is a request, unless the operation could complete at once.
-    fn block(&mut self, step: &Step<'_>) {
+    /// `all` has the last requests of all tracks.
+    fn block(&mut self, step: &Step<'_>, all: &[Step<'_>]) {
         let joined = self.other_thread(step);
         let (graph, record) = (&mut *self.graph, &step.record);
         let (object, need) = match record.op {
-            Op::Syscall | Op::ChildSyscall => (graph.numbered(Class::Syscall, record.object), Some(Need::Outside)),
+            Op::Syscall | Op::ChildSyscall => {
+                (graph.numbered(Class::Syscall, record.object), Some(need_of_syscall(record.object)))
+            }
             Op::Join => {
                 let Some(other) = self.by_index.get(&joined) else { return };
                 let is_over = graph.timeline.track(other.track).fate == Fate::Finished;
                 (graph.numbered(Class::Thread, other.track.into()), (!is_over).then_some(Need::End(other.track)))
             }
-            Op::Lock | Op::SpinLock | Op::StreamLock | Op::ReadLock | Op::WriteLock => self.locks.need(graph, step),
+            Op::Lock | Op::SpinLock | Op::StreamLock | Op::ReadLock | Op::WriteLock => {
+                self.locks.need(graph, step, all)
+            }
+            Op::Once => self.waits.need_of_initialiser(graph, step),
             Op::MpiCall => return,
             _ => self.waits.need(graph, step),
         };
-        if let Some(need) = need {
-            let may_fail = record.op != Op::Depart && step.has(flag::MAY_FAIL);
-            graph.block(step.track, (object, step.site), if may_fail { Need::Outside } else { need });
+        let may_fail = record.op != Op::Depart && step.has(flag::MAY_FAIL);
+        // After a signal or a timeout, the wait still needs its mutex.
+        if record.op == Op::ConditionWait
+            && (may_fail || need.is_none())
+            && let Some((mutex, need)) = self.locks.need_after_wait(&graph.timeline, step)
+        {
+            graph.block(step.track, (mutex, step.site), need);
+        } else if let Some(need) = need {
+            graph.block(step.track, (object, step.site), if may_fail { Need::Time } else { need });
         }
+    }
+}
+
+/// A call that waits for descriptors is unknown even with a timeout: it serves an event loop, whose tasks may hang.
+fn need_of_syscall(number: u64) -> Need {
+    match relive_calls::find(number as usize).map(|call| call.blocking) {
+        Some(None | Some(Blocking::ForTime)) => Need::Time,
+        Some(Some(Blocking::ForChild(_))) => Need::Child,
+        _ => Need::Unknown,
     }
 }

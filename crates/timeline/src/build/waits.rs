@@ -35,6 +35,8 @@ pub(super) struct Waits {
     since: FxHashMap<u32, u32>,
     /// By track: the generation at which it has arrived.
     arrived_at: FxHashMap<u32, usize>,
+    /// The track that runs each one-time initialiser.
+    initialisers: FxHashMap<(u32, u64), u32>,
 }
 
 fn find<'a>(
@@ -46,6 +48,7 @@ fn find<'a>(
         Op::ConditionWait | Op::Signal | Op::Broadcast => Class::Condition,
         Op::FutexWait | Op::FutexWake => Class::Futex,
         Op::SemaphoreWait | Op::Post => Class::Semaphore,
+        Op::Once => Class::Initialiser,
         _ => Class::Barrier,
     };
     objects.entry((class, step.identity())).or_insert_with(|| State {
@@ -115,6 +118,20 @@ impl Waits {
                 push(Kind::Depart, generation.map_or(NONE, |generation| generation.last_arrival), free);
             }
         }
+    }
+
+    pub(super) fn note_initialiser(&mut self, step: &Step<'_>) {
+        if step.value() == 1 {
+            self.initialisers.insert(step.identity(), step.track);
+        } else if self.initialisers.get(&step.identity()) == Some(&step.track) {
+            self.initialisers.remove(&step.identity());
+        }
+    }
+
+    /// Like [`Self::need`], for a one-time initialiser.
+    pub(super) fn need_of_initialiser(&mut self, graph: &mut Graph, step: &Step<'_>) -> (u32, Option<Need>) {
+        let object = find(&mut self.objects, graph, step).object;
+        (object, self.initialisers.get(&step.identity()).copied().map(Need::End))
     }
 
     /// The object that the unfinished request `step` waits on, and what it waits for, if anything.

@@ -73,7 +73,9 @@ impl Report {
                 let taken = |holder: &String| format!("{holder} takes {object}, for which {thread} waits");
                 stacks.extend(blocked.holders.iter().map(|holder| (&holder.stack, taken(&holder.thread))));
             }
-            let summary = self.cycles.first().map_or_else(|| stacks[0].1.clone(), |steps| text::cycle(steps));
+            let summary =
+                self.cycles.first().map(|steps| text::cycle(steps)).or_else(|| Some(stacks.first()?.1.clone()));
+            let summary = summary.unwrap_or_else(|| text::SEEN_BY_RECORDER.to_owned());
             results.push(result(0, &format!("Deadlock: {summary}"), &stacks, &places));
         }
         let certain = self.inversions.iter().map(|inversion| (1, inversion));
@@ -94,8 +96,14 @@ impl Report {
             ));
         }
         let notify = |level: &'static str| move |text: &String| json!({ "level": level, "message": { "text": text } });
-        let notifications: Vec<Value> =
-            self.partial.iter().map(notify("warning")).chain(self.notes.iter().map(notify("note"))).collect();
+        let undecided = self.is_undecided.then(|| "relive can't tell whether there is a deadlock".to_owned());
+        let notifications: Vec<Value> = self
+            .partial
+            .iter()
+            .chain(&undecided)
+            .map(notify("warning"))
+            .chain(self.notes.iter().map(notify("note")))
+            .collect();
         let invocation =
             json!({ "executionSuccessful": !self.is_cut_short, "toolExecutionNotifications": notifications });
         sarif::log(&RULES.map(rule), &invocation, &results, &places)

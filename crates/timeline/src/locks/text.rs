@@ -1,8 +1,9 @@
 //! The report of `relive locks` as text.
 
-use super::{Blocked, CycleStep, Inversion, Nesting, Report, Running, Stack};
+use super::{Blocked, CycleStep, Inversion, Nesting, Report, Running, Stack, Verdict, transfers};
 use crate::text::{TIMES, counted, duration, remarks, table};
 use relive_findings::frames;
+use relive_languages::Claim;
 use std::fmt::Write;
 
 /// How many threads that wait in the same way are named.
@@ -12,6 +13,8 @@ const RUNNING_MAX: usize = 8;
 /// How many frames of a stack are shown, and how many of them on one line.
 const FRAMES_MAX: usize = 12;
 const FRAMES_PER_LINE: usize = 3;
+/// Describes a deadlock whose threads the replay does not show.
+pub(super) const SEEN_BY_RECORDER: &str = "all threads of one process waited for each other when it was recorded";
 
 impl Stack {
     /// ` at f() a.c:3, called from g() a.c:9`; empty if the stack is unknown. Of the frames in other people's packages,
@@ -93,6 +96,8 @@ fn list<'a>(text: &mut String, all: impl Iterator<Item = &'a Blocked>) {
             let verb = match holder.has_ended {
                 _ if blocked.is_fork_child => "held it at the fork, and took it",
                 true => "has ended without unlocking it, and took it",
+                false if holder.claim == Claim::IsAhead => "is ahead of it, and waits to lock it for writing",
+                false if holder.claim == Claim::Took => "took it, but another thread may release it; that was",
                 false => "holds it, and took it",
             };
             let _ = writeln!(text, "    {} {verb}{}", holder.thread, holder.stack.at());
@@ -122,19 +127,25 @@ impl Report {
             let _ = writeln!(text, "Deadlock: {} can never continue", counted(stuck.len(), "thread"));
             self.cycles.iter().for_each(|steps| _ = writeln!(text, "  cycle: {}", cycle(steps)));
             list(&mut text, stuck.into_iter());
-        } else if self.has_deadlocked {
-            text.push_str("Deadlock: all threads of one process waited for each other when it was recorded\n");
+        } else if self.has_deadlock() {
+            let _ = writeln!(text, "Deadlock: {SEEN_BY_RECORDER}");
         }
         if !others.is_empty() {
-            text.push_str(if self.has_deadlock() {
-                "Also blocked when the recording ended:\n"
-            } else if self.is_undecided {
-                "Blocked when the recording ended; relive can't tell whether another thread would end these waits:\n"
-            } else {
-                "Blocked when the recording ended, but not deadlocked:\n"
-            });
+            let is_over = others.iter().all(|blocked| blocked.is_left);
+            let when = if is_over { "when the process ended" } else { "when the recording ended" };
+            let _ = match self.verdict {
+                Verdict::Deadlock => writeln!(text, "Also blocked {when}:"),
+                Verdict::Undecided => {
+                    writeln!(text, "Blocked {when}; relive can't tell whether these waits would end:")
+                }
+                Verdict::NoDeadlock if is_over => writeln!(text, "Still waiting {when}:"),
+                Verdict::NoDeadlock => writeln!(text, "Blocked {when}, but not deadlocked:"),
+            };
+            self.possible_cycles.iter().for_each(|steps| _ = writeln!(text, "  possible cycle: {}", cycle(steps)));
             list(&mut text, others.into_iter());
         }
+        transfers::list(&mut text, "Receives without a message", &self.pending_receives);
+        transfers::list(&mut text, "Messages that were not received", &self.unreceived);
         if !self.running.is_empty() {
             text.push_str("Running when the recording ended:\n");
         }
@@ -165,10 +176,10 @@ impl Report {
             let rows = table(["waited", "held", "waits", "locks", "lock", "longest waits at"], 4, rows);
             sections.push(format!("Most contended locks:\n{rows}{TIMES}\n"));
         }
-        let deadlock = match (self.has_deadlock(), self.is_undecided) {
-            (true, _) => "A deadlock",
-            (false, true) => "Undecided whether there is a deadlock",
-            (false, false) => "No deadlock",
+        let deadlock = match self.verdict {
+            Verdict::Deadlock => "A deadlock",
+            Verdict::Undecided => "Undecided whether there is a deadlock",
+            Verdict::NoDeadlock => "No deadlock",
         };
         let inversions = match self.inversions.len() {
             0 if self.has_deadlock() => "no other lock-order inversion".to_owned(),

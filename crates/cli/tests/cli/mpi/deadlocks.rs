@@ -1,9 +1,9 @@
 //! Tests `relive locks` on jobs that hang with idle threads, or in calls on windows and files.
 
+use crate::timeline::verdicts::record_hanging_job;
 use relive_testing::mpi::Mpi;
 use relive_testing::needs;
-use relive_testing::site::{LIMIT, Site};
-use std::time::Duration;
+use relive_testing::site::Site;
 
 const BOTH_RECEIVE: &str = "-> MPI_Recv -> rank 1, thread 0";
 
@@ -16,13 +16,7 @@ fn built(mpi: Mpi, compiler: &str) -> Site {
 
 /// Records a job until both ranks have printed their dots, and runs `locks` on it.
 fn locks(site: &Site, arguments: &str, code: i32) -> String {
-    /// Lets the other threads of the ranks come to rest.
-    const SETTLING: Duration = Duration::from_millis(300);
-    let mut running = site.start(&format!("rm -rf T; exec relive record -o T {arguments}"));
-    assert!(running.wait_until(LIMIT, |it| it.stdout_so_far().split(|&byte| byte == b'.').count() > 2));
-    std::thread::sleep(SETTLING);
-    site.run(&format!("kill -TERM {}", running.pid())).expect_code(0);
-    running.wait(LIMIT);
+    record_hanging_job(site, &format!("-o T {arguments}"), 2);
     site.run("relive locks T").expect_code(code).text()
 }
 
@@ -51,7 +45,7 @@ fn idle_threads_of_libomp_hide_no_deadlock() {
 #[test(long)]
 fn a_thread_that_may_still_send_is_no_deadlock() {
     let report = locks(&built(Mpi::Mpich, "gcc"), "-- $MPIRUN -n 2 ./guest busy", 0);
-    assert!(report.contains("not deadlocked"), "{report}");
+    assert!(report.contains("can't tell") && !report.contains("Deadlock"), "{report}");
 }
 
 #[test(long)]

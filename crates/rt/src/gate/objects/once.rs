@@ -16,7 +16,8 @@
 //!            inherits attempts that none of its threads will end
 //! ```
 
-use crate::gate::operation::{Action, report_event};
+use crate::gate::observer::{Interest, observers};
+use crate::gate::operation::{Action, Described, Details, report_event};
 use crate::gate::steering::steering;
 use crate::gate::{divergence, record, replay};
 use crate::state::control::{self, Mode, mode};
@@ -151,6 +152,7 @@ fn enter_replaying(thread: &Thread, word: &AtomicU32, key: &dyn Fn() -> u64, pc:
                 Action::FindsOnceDone(clock_of(word)).report();
             }
             replay::joined();
+            report(word, pc, Step::Runs);
             return Entered::Run;
         }
         wait(word, pc, |seen| seen & STATE == DONE);
@@ -178,13 +180,32 @@ fn wait(word: &AtomicU32, pc: usize, ready: impl Fn(u32) -> bool) -> u32 {
     if ready(seen) {
         return seen;
     }
+    report(word, pc, Step::Waits);
     replay::set_blocked(true, pc);
     while !ready(seen) {
         syscall::futex_wait(word, seen, Some(SLEEP_MS));
         seen = word.load(Ordering::Acquire);
     }
     replay::set_blocked(false, pc);
+    report(word, pc, Step::Leaves);
     seen
+}
+
+/// What a replayed thread does with an initialiser.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Step {
+    Waits,
+    Runs,
+    Leaves,
+}
+
+/// Tells the observers, so that the report of a hang knows who waits for whom.
+fn report(word: &AtomicU32, pc: usize, step: Step) {
+    if Interest::Operations.is_declared() {
+        let details = Details { count: (step == Step::Runs).into(), ..Details::default() };
+        let operation = Described { kind: Kind::OnceDone, object: word.as_ptr().addr(), pc, details };
+        if step == Step::Waits { observers().requested(&operation) } else { observers().completed(&operation) }
+    }
 }
 
 /// Ends the calling thread's attempt. `succeeded` is false after an exception, a cancellation or `pthread_exit`.
@@ -196,6 +217,7 @@ pub fn ended(word: &AtomicU32, succeeded: bool, pc: usize) {
         // The detector must see the release before the waiters proceed and acquire it. The event itself completes after
         // the store, as in the recording, and adds no further edge.
         report_event(Kind::OnceDone, &[object], false);
+        report(word, pc, Step::Leaves);
     } else {
         record::shared(&object.clock, Kind::OnceDone);
     }

@@ -3,7 +3,6 @@
 //! The log lacks the groups of `MPI_Win_post` and `MPI_Win_start`. So a call is known to wait only if all other members
 //! together have made too few of the calls that it needs.
 
-use crate::model::Need;
 use rustc_hash::FxHashMap;
 
 /// A call on a window.
@@ -58,8 +57,9 @@ impl Epochs {
         self.locks.iter_mut().filter(move |lock| lock.rank == rank && lock.on.overlaps(epoch))
     }
 
-    /// What a call that never returned waits for, if that is known. A library may defer a wait until the epoch ends.
-    pub(super) fn need(&self, rank: u32, name: &str, epoch: Epoch, members: &[u32]) -> Option<Need> {
+    /// The [required](crate::model::Ranks::required) ranks of a call that never returned, if they are known. A library may
+    /// defer a wait until the epoch ends.
+    pub(super) fn need(&self, rank: u32, name: &str, epoch: Epoch, members: &[u32]) -> Option<Vec<Vec<u32>>> {
         let (own, needed) = match name {
             "Win_start" | "Win_complete" => ("Win_start", "Win_post"),
             "Win_wait" => ("Win_wait", "Win_complete"),
@@ -69,18 +69,16 @@ impl Epochs {
         let count = |rank, name| self.counts.get(&(epoch.window, rank, name)).copied().unwrap_or(0);
         let others: Vec<u32> = members.iter().copied().filter(|&member| member != rank).collect();
         let made: u64 = others.iter().map(|&other| count(other, needed)).sum();
-        (made < count(rank, own) && !others.is_empty()).then_some(Need::AnyRank(others))
+        (made < count(rank, own) && !others.is_empty()).then(|| vec![others])
     }
 
-    fn holders(&self, rank: u32, epoch: Epoch) -> Option<Need> {
+    fn holders(&self, rank: u32, epoch: Epoch) -> Option<Vec<Vec<u32>>> {
         let wanted: Vec<Epoch> =
             self.locks.iter().filter(|lock| lock.rank == rank && lock.on.overlaps(epoch)).map(|lock| lock.on).collect();
         let excludes =
             |held: Epoch| wanted.iter().any(|it| it.overlaps(held) && (it.is_exclusive || held.is_exclusive));
         let held = self.locks.iter().filter(|lock| lock.rank != rank && lock.is_held && excludes(lock.on));
-        let mut ranks: Vec<u32> = held.map(|lock| lock.rank).collect();
-        ranks.sort_unstable();
-        ranks.dedup();
-        (!ranks.is_empty()).then_some(Need::AllRanks(ranks))
+        let ranks: Vec<Vec<u32>> = held.map(|lock| vec![lock.rank]).collect();
+        (!ranks.is_empty()).then_some(ranks)
     }
 }

@@ -6,13 +6,15 @@
 //! A call's cost is the time from the last thing that it waited for until it returned. That needs a common clock; without
 //! one it is [`ASSUMED_LATENCY_NS`]. Ranks that share a processor preempt each other, and that time is subtracted.
 
+mod unfinished;
+
 use super::epochs::{Epoch, Epochs};
 use super::matches::Matches;
 use crate::build::graph::Graph;
 use crate::messages::Side;
-use crate::model::{Event, Kind, NONE, Need, Span};
-use relive_trace::mpi::Signature;
+use crate::model::{Event, Kind, NONE, Size, Span, Transfer};
 use rustc_hash::FxHashMap;
+use std::collections::VecDeque;
 use std::fmt;
 use std::ops::Range;
 
@@ -35,8 +37,8 @@ pub(super) enum Part {
     Collective(u32),
     /// The send with this number in the channel.
     Receive { channel: u32, number: u32 },
-    /// A wildcard receive that never got a message.
-    Unmatched { communicator: usize, peer: i32, tag: i32 },
+    /// A wildcard whose message the trace lacks, by its index in [`Job::unmatched`].
+    Unmatched(usize),
 }
 
 /// An MPI call.
@@ -56,6 +58,8 @@ pub(super) struct Call {
     /// It returns when all of its parts are complete, as opposed to one.
     pub(super) needs_all: bool,
     pub(super) parts: Vec<Part>,
+    /// It waits for a request that `parts` lacks.
+    pub(super) has_unknown_parts: bool,
     pub(super) epoch: Option<Epoch>,
 }
 
@@ -73,8 +77,23 @@ struct Completed {
 struct Channel {
     /// The world ranks of the sender and the receiver.
     ranks: (u32, u32),
+    communicator: usize,
+    tag: i32,
+    /// The sizes of the last sends or receives, which have no partner yet.
+    surplus: VecDeque<Option<Size>>,
     sends: Vec<(Moment, u32)>,
     receives: Vec<(Moment, u32)>,
+}
+
+impl Channel {
+    /// Notes the size of the send or receive that has just been added.
+    fn note_size(&mut self, size: Option<Size>) {
+        if self.sends.len().abs_diff(self.receives.len()) > self.surplus.len() {
+            self.surplus.push_back(size);
+        } else {
+            self.surplus.pop_front();
+        }
+    }
 }
 
 /// What all ranks must have in common in a collective operation.
@@ -90,6 +109,7 @@ struct Arrival {
     event: u32,
     rank: u32,
     called: Called,
+    size: Option<Size>,
 }
 
 impl fmt::Display for Arrival {
@@ -108,8 +128,14 @@ impl Collective {
     /// Describes two calls that do not match, if there are any.
     fn mismatch(&self) -> Option<String> {
         let first = self.arrivals.first()?;
-        let other = self.arrivals.iter().find(|other| other.called != first.called)?;
-        Some(format!("{first} where {other}"))
+        if let Some(other) = self.arrivals.iter().find(|other| other.called != first.called) {
+            return Some(format!("{first} where {other}"));
+        }
+        // Different numbers of elements may well have the same size.
+        let mut sized = self.arrivals.iter().filter(|arrival| matches!(arrival.size, Some(Size::Bytes(_))));
+        let first = sized.next()?;
+        let other = sized.find(|other| other.size != first.size)?;
+        Some(format!("{first} for {} where {other} for {}", first.size?, other.size?))
     }
 }
 
@@ -148,6 +174,7 @@ pub(in crate::build) struct Job {
     parts: Vec<Part>,
     completed: Vec<Completed>,
     unfinished: Vec<Call>,
+    unmatched: Vec<Transfer>,
     epochs: Epochs,
     /// How many operations were on communicators whose members are unknown.
     pub(in crate::build) unknown: u64,
@@ -190,7 +217,14 @@ impl Job {
 
     fn channel(&mut self, communicator: usize, ranks: (u32, u32), tag: i32) -> u32 {
         *self.channel_of.entry((communicator, ranks, tag)).or_insert_with(|| {
-            self.channels.push(Channel { ranks, sends: Vec::new(), receives: Vec::new() });
+            self.channels.push(Channel {
+                ranks,
+                communicator,
+                tag,
+                surplus: VecDeque::new(),
+                sends: Vec::new(),
+                receives: Vec::new(),
+            });
             self.channels.len() as u32 - 1
         })
     }
@@ -206,28 +240,46 @@ impl Job {
         to: (usize, i32, i32),
         event: u32,
         is_synchronous: bool,
+        size: Option<Size>,
     ) -> Option<Part> {
         let channel = self.channel(to.0, (call.rank, self.world_rank(to.0, to.1)?), to.2);
-        let sends = &mut self.channels[channel as usize].sends;
-        sends.push((call.start, event));
-        Some(Part::Send { channel, number: sends.len() as u32 - 1, is_synchronous })
+        let state = &mut self.channels[channel as usize];
+        state.sends.push((call.start, event));
+        state.note_size(size);
+        Some(Part::Send { channel, number: state.sends.len() as u32 - 1, is_synchronous })
     }
 
     /// A probe has no `event`, and leaves the message to the next receive.
-    pub(super) fn receive(&mut self, call: &Call, from: (usize, i32, i32), event: Option<u32>) -> Option<Part> {
+    pub(super) fn receive(
+        &mut self,
+        call: &Call,
+        from: (usize, i32, i32),
+        event: Option<u32>,
+        size: Option<Size>,
+    ) -> Option<Part> {
         let channel = self.channel(from.0, (self.world_rank(from.0, from.1)?, call.rank), from.2);
-        let receives = &mut self.channels[channel as usize].receives;
-        let number = receives.len() as u32;
-        receives.extend(event.map(|event| (call.start, event)));
+        let state = &mut self.channels[channel as usize];
+        let number = state.receives.len() as u32;
+        if let Some(event) = event {
+            state.receives.push((call.start, event));
+            state.note_size(size);
+        }
         Some(Part::Receive { channel, number })
     }
 
-    pub(super) fn arrive(&mut self, call: &Call, communicator: usize, event: u32, called: Called) -> Part {
+    pub(super) fn arrive(
+        &mut self,
+        call: &Call,
+        communicator: usize,
+        event: u32,
+        called: Called,
+        size: Option<Size>,
+    ) -> Part {
         let index = self.sequences.entry(communicator).or_default().next(call.rank, || {
             self.collectives.push(Collective { communicator, arrivals: Vec::new() });
             self.collectives.len() - 1
         });
-        self.collectives[index].arrivals.push(Arrival { moment: call.start, event, rank: call.rank, called });
+        self.collectives[index].arrivals.push(Arrival { moment: call.start, event, rank: call.rank, called, size });
         Part::Collective(index as u32)
     }
 
@@ -242,7 +294,7 @@ impl Job {
                 let Collective { communicator, arrivals } = &self.collectives[index as usize];
                 matches.start_collective(index, side, &self.communicators[*communicator], arrivals[0].called.root);
             }
-            Part::Unmatched { .. } => {}
+            Part::Unmatched(_) => {}
         }
     }
 
@@ -315,9 +367,7 @@ impl Job {
                 self.unknown
             ));
         }
-        for call in &self.unfinished {
-            self.need(call).into_iter().for_each(|need| graph.block(call.track, (call.object, call.site), need));
-        }
+        self.describe_unfinished(graph);
     }
 
     /// Links the events of a call and sets its cost. Returns whether that cost was measured.
@@ -360,68 +410,7 @@ impl Job {
                 let &Arrival { moment, event, .. } = arrivals[..count].last()?;
                 Some((if is_timed { moment } else { Moment { clock: NONE, ..moment } }, event))
             }
-            Part::Unmatched { .. } => None,
+            Part::Unmatched(_) => None,
         }
-    }
-
-    /// What a call that never returned waits for, if anything.
-    fn need(&self, call: &Call) -> Option<Need> {
-        let needs: Vec<Option<Need>> = call.parts.iter().map(|&part| self.need_of_part(call.rank, part)).collect();
-        if needs.is_empty() {
-            let of_epoch = |it: Epoch| self.epochs.need(call.rank, call.name, it, &self.communicators[it.window]);
-            return call.epoch.and_then(of_epoch).or(Some(Need::Outside));
-        }
-        let (mut each, mut any) = (Vec::new(), Vec::new());
-        for need in needs {
-            match need {
-                Some(Need::AllRanks(ranks)) if call.needs_all => each.extend(ranks),
-                Some(Need::AllRanks(ranks) | Need::AnyRank(ranks)) => any.extend(ranks),
-                _ if call.needs_all => {}
-                _ => return None,
-            }
-        }
-        let (mut ranks, need): (_, fn(_) -> _) =
-            if each.is_empty() { (any, Need::AnyRank) } else { (each, Need::AllRanks) };
-        ranks.sort_unstable();
-        ranks.dedup();
-        (!ranks.is_empty()).then(|| need(ranks))
-    }
-
-    fn need_of_part(&self, rank: u32, part: Part) -> Option<Need> {
-        let ranks = match part {
-            Part::Receive { channel, number } => {
-                let channel = &self.channels[channel as usize];
-                (channel.sends.len() <= number as usize).then_some(channel.ranks.0).into_iter().collect()
-            }
-            Part::Send { channel, number, .. } => {
-                let channel = &self.channels[channel as usize];
-                (channel.receives.len() <= number as usize).then_some(channel.ranks.1).into_iter().collect()
-            }
-            Part::Collective(index) => {
-                let Collective { communicator, arrivals } = &self.collectives[index as usize];
-                let called_by = |rank| arrivals.iter().find(|it| it.rank == rank).map(|it| it.called);
-                let own = called_by(rank);
-                let is_missing = |&other: &u32| called_by(other) != own;
-                self.communicators[*communicator].iter().copied().filter(is_missing).collect()
-            }
-            Part::Unmatched { communicator, peer, tag } => {
-                return self.need_of_wildcard(rank, (communicator, peer, tag));
-            }
-        };
-        Some(ranks).filter(|ranks: &Vec<u32>| !ranks.is_empty()).map(Need::AllRanks)
-    }
-
-    /// A wildcard receive of `rank` waits unless a message that it accepts has not been received.
-    fn need_of_wildcard(&self, rank: u32, (communicator, peer, tag): (usize, i32, i32)) -> Option<Need> {
-        let source = self.world_rank(communicator, peer);
-        let has_message = self.channel_of.iter().any(|(&(on, (from, to), with), &index)| {
-            let Channel { sends, receives, .. } = &self.channels[index as usize];
-            let accepts = source.is_none_or(|source| source == from) && (tag == Signature::ANY || tag == with);
-            (on, to) == (communicator, rank) && accepts && sends.len() > receives.len()
-        });
-        (!has_message).then(|| match source {
-            Some(source) => Need::AllRanks(vec![source]),
-            None => Need::AnyRank(self.communicators[communicator].clone()),
-        })
     }
 }
