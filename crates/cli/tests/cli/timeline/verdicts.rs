@@ -69,6 +69,16 @@ fn a_hunt_waits_for_a_signal_only_if_a_timer_is_set() {
     expect_parts(&hunted.stderr, &["the program deadlocked", "semaphore rung"]);
 }
 
+/// This is how Ctrl-C or `timeout` ends a Java program that hangs.
+#[test]
+fn a_signal_for_a_handler_that_was_installed_during_the_wait_replays() {
+    let site = hanging("late_handler.c");
+    for level in ["sync", "serial"] {
+        site.run(&format!("relive record --level {level} -o {level} $GUEST")).expect_code(0);
+        assert_eq!(site.run(&format!("relive replay {level}")).expect_code(0).text(), "handled\n");
+    }
+}
+
 #[test(full)]
 fn another_goroutine_may_unlock_a_mutex() {
     let site = hanging("goroutines.go");

@@ -383,12 +383,14 @@ fn send(thread: &Thread, info: &Info) {
 
 /// In a replay, runs the handler of a signal at the point where the recording ran it.
 pub fn replay(thread: &Thread, number: u32) {
-    if !upcalls::has_signal_handler(number) {
-        // Without a handler the kernel would apply the signal's default action.
-        divergence::diverge_plain(cause::VALUE, thread.index.get(), Some(Kind::Deliver), thread.replay.events(), 0);
-    }
+    let event = thread.replay.events();
     let mut info = Info::from_us(number as i32, control::pid());
     replay_event(thread, &mut info);
+    // Another thread may install the handler just before this turn.
+    if !upcalls::has_signal_handler(number) {
+        // Without a handler the kernel would apply the signal's default action.
+        divergence::diverge_plain(cause::VALUE, thread.index.get(), Some(Kind::Deliver), event, 0);
+    }
     send(thread, &info);
 }
 
