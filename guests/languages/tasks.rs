@@ -24,3 +24,11 @@ async fn main() {
     });
     one.await.unwrap(); // joins
 }
+
+#[tokio::test]
+async fn gives_up() {
+    let task = tokio::spawn(async {
+        tokio::time::sleep(std::time::Duration::from_secs(3600)).await; // is slow
+    });
+    assert!(tokio::time::timeout(std::time::Duration::from_millis(10), task).await.is_ok());
+}

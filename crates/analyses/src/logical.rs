@@ -203,13 +203,22 @@ pub fn at_end(replayer: Replayer, process: &Unfinished) -> Result<Option<Vec<Log
     let mut ignore = |_| {};
     let mut inspector = Inspector::start(&replayer, &blocked, process.number, &mut ignore)?;
     let mut end = inspector.go_to_end()?;
+    // The replay may have passed the signal with which another process has killed this one.
+    if inspector.memory().is_err() {
+        inspector.go_to(end)?;
+    }
     let replayed = started.elapsed();
     let Some(reader) = Reader::find(&replayer, &mut inspector)? else { return Ok(None) };
     let last = inspector.halt()?.threads;
+    let very_end = end;
     if process.has_ended {
         end = reader.go_before_shutdown(&mut inspector, end)?;
     }
     let mut threads = reader.all(&mut inspector, process, &last)?;
+    if end < very_end {
+        // The thread that runs here may have finished by the end, so the events do not show that it goes on.
+        threads.push(LogicalThread::driver());
+    }
     inspector.deadline = Some(Instant::now() + replayed + HOLDERS_MARGIN);
     reader.add_holders(&mut inspector, &mut threads, end)?;
     Ok(Some(threads))

@@ -65,6 +65,21 @@ struct Calls {
 }
 
 impl Calls {
+    /// Whether `lines` take the lock again only in a block that has released it.
+    fn releases_before_each_take(&self, lines: &[Line<'_>]) -> bool {
+        let mut released_at = None;
+        for line in lines {
+            if line.code.contains(&self.takes) && released_at.take() != Some(line.indentation) {
+                return false;
+            }
+            released_at.take_if(|indentation| line.indentation < *indentation);
+            if line.code == self.releases {
+                released_at = Some(line.indentation);
+            }
+        }
+        true
+    }
+
     /// Whether each path from the line `now` through `block` has a release. The block's own statements have `indentation`.
     fn release_follows(&self, block: &[Line<'_>], indentation: usize, now: u32) -> bool {
         let mut may_be_skipped = false;
@@ -75,7 +90,7 @@ impl Calls {
                 return false;
             }
             if is_unconditional && line.code.strip_prefix("defer ") == Some(&self.releases) {
-                return !may_be_skipped && !mentions(&block[index..], &self.takes);
+                return !may_be_skipped && self.releases_before_each_take(&block[index..]);
             }
             if line.code == self.releases {
                 if previous.code == "finally:" && previous.indentation == indentation {
@@ -166,6 +181,7 @@ mod tests {
         for source in [
             " m.Lock() // why| defer m.Unlock()|| return here()",
             " s.m.RLock()| here()| if bad {|  s.m.RUnlock()|  return| }| s.m.RUnlock()",
+            " m.Lock()| defer m.Unlock()| if slow {|  m.Unlock()|  work()|  m.Lock()| }| here()",
             "with a, b:  # why| here()",
             "self.acquire()|try:| return here()|finally:| self.release()",
         ] {

@@ -2,7 +2,7 @@
 
 use crate::process::{NativeThread, Process, Region, receiver};
 use crate::{Lock, LockState, LockWord, LogicalThread, Role, Wait};
-use relive_findings::frames::is_system;
+use relive_findings::frames::{is_dependency, is_system};
 use relive_findings::names::Frame;
 use relive_findings::raw::RawModule;
 
@@ -90,7 +90,10 @@ fn describe(process: &Process<'_>, thread: &NativeThread) -> Vec<LogicalThread> 
     {
         logical.role = Role::Housekeeping;
     }
-    if !has_frame(&logical.stack, |function| function.starts_with("tokio::runtime::") && function.contains("::park")) {
+    // `block_on` also polls its future from inside tokio's module for parking.
+    let is_foreign = |frame: &&Frame| frame.file.is_none() || is_system(frame) || is_dependency(frame);
+    let foreign = &logical.stack[..logical.stack.iter().take_while(is_foreign).count()];
+    if !has_frame(foreign, |function| function.starts_with("tokio::runtime::") && function.contains("::park")) {
         return vec![logical];
     }
     let read = |address, size: u64| process.number(address, 0, size.min(8) as usize);
@@ -108,7 +111,9 @@ pub(crate) fn threads(process: &Process<'_>) -> Vec<LogicalThread> {
     let has_tokio = all.iter().any(|thread| has_frame(&thread.stack, |name| name.starts_with("tokio::runtime::")));
     all.extend(process.image.modules.iter().flat_map(|module| tasks(process, module)));
     if has_tokio && all.iter().all(|thread| thread.native.is_some()) {
-        all.push(LogicalThread::unread_tasks("relive has found none of tokio's tasks; it needs debug information"));
+        all.push(LogicalThread::unread_tasks(
+            "relive has found no tokio task; it misses dropped ones, and those without debug information",
+        ));
     } else if has_tokio && process.halted.regions().iter().any(|region| region.is_writable && !is_searched(region)) {
         all.push(LogicalThread::unread_tasks("relive does not look for tokio's tasks in mappings of over 4 GiB"));
     }

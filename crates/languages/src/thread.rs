@@ -20,6 +20,11 @@ pub struct LogicalThread {
 }
 
 impl LogicalThread {
+    /// Stands for a part of the runtime that is at work, and may end any wait.
+    pub fn driver() -> Self {
+        Self { role: Role::Driver, wait: Wait::Running, ..Self::default() }
+    }
+
     /// Stands for the threads that a reader has left out. They may do anything. `why` is a note for the user.
     pub(crate) fn unread(why: &str) -> Self {
         Self { name: why.to_owned(), role: Role::Unread, wait: Wait::Unknown(String::new()), ..Self::default() }

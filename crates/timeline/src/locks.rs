@@ -167,7 +167,8 @@ impl Stack {
     }
 
     fn of_frames(frames: &[Frame]) -> Self {
-        Self(crate::names::shown_frames(frames.iter().cloned()))
+        let own = crate::names::shown_frames(frames.iter().cloned());
+        Self(if own.is_empty() { crate::names::standard_frames(frames) } else { own })
     }
 }
 
@@ -201,7 +202,7 @@ impl Report {
             *waiters.entry(blocked.stack.at()).or_default() += 1;
         }
         self.blocked.sort_by_cached_key(|it| {
-            let is_foreign = it.stack.0.iter().all(frames::is_dependency);
+            let is_foreign = it.stack.0.iter().all(|frame| frames::is_dependency(frame) || frames::is_system(frame));
             let is_idle = it.holders.is_empty() && (is_foreign || waiters.get(&it.stack.at()) > Some(&1));
             (!it.deadlocked, is_idle && it.process.is_some() && it.ranks.is_empty())
         });

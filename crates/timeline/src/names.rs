@@ -259,7 +259,20 @@ fn own_frames(stack: &RawStack, return_address: u64, modules: &[RawModule], symb
 /// The frames outside system libraries and their headers, with printable names. Frames without a line are left out only
 /// beyond the last one that has a line, where they just start the program or the thread.
 pub fn shown_frames(all: impl Iterator<Item = Frame>) -> Vec<Frame> {
-    let mut own: Vec<Frame> = all.filter(|frame| !frames::is_system(frame) && !is_of_shared_objects(frame)).collect();
+    tidied(all.filter(|frame| !frames::is_system(frame) && !is_of_shared_objects(frame)).collect())
+}
+
+/// The frames in the standard library of Go, Python or Java, for a thread that has none of the user's.
+pub(crate) fn standard_frames(all: &[Frame]) -> Vec<Frame> {
+    let is_shown = |frame: &&Frame| {
+        let extension = frame.file.as_deref().and_then(|file| file.rsplit('.').next());
+        let is_plumbing = |function: &str| ["runtime.", "_bootstrap"].iter().any(|prefix| function.starts_with(prefix));
+        matches!(extension, Some("go" | "py" | "java")) && !frame.function.as_deref().is_some_and(is_plumbing)
+    };
+    tidied(all.iter().filter(is_shown).cloned().collect())
+}
+
+fn tidied(mut own: Vec<Frame>) -> Vec<Frame> {
     if let Some(last) = own.iter().rposition(|frame| frame.line.is_some()) {
         own.truncate(last + 1);
     }

@@ -111,6 +111,12 @@ fn each_tokio_task_has_its_await() {
     let line = |mark| format!("main.rs:{}", line_of("languages/tasks.rs", mark));
     let report = expect(&site, "relive hunt -n 1 --timeout 3s -o T target/debug/p", 66, &[&line("joins"), "task "]);
     assert_eq!(report.matches(&line("guilty")).count() + report.matches("likewise task").count(), 2, "{report}");
+    // The test's thread, which could have woken the task, has finished by the time of the exit.
+    site.run(
+        "cargo test --offline --no-run && cp $(ls -t $(find target/debug/deps -name 'p-*' -executable) | head -1) t",
+    )
+    .expect_code(0);
+    expect(&site, "relive record -o U ./t; relive locks U", 0, &["task ", &line("is slow"), "Undecided"]);
 }
 
 #[test(long)]

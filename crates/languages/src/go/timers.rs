@@ -5,7 +5,7 @@
 
 use super::{Runtime, is_housekeeping, name};
 use crate::process::Process;
-use crate::{LogicalThread, Role, Wait};
+use crate::{LogicalThread, Wait};
 use relive_findings::names::Frame;
 use std::collections::BTreeSet;
 
@@ -66,7 +66,7 @@ impl Runtime {
             let Some(machine) = self.busy_scheduler(process, processor) else { continue };
             timers.is_scheduler_busy = true;
             if has_starting_timers && may_start_goroutine(&self.scheduler_stack(process, machine).unwrap_or_default()) {
-                timers.functions.push(LogicalThread { role: Role::Driver, wait: Wait::Running, ..Default::default() });
+                timers.functions.push(LogicalThread::driver());
             }
         }
         if !is_whole {

@@ -60,7 +60,7 @@ impl Waiters<'_> {
 
     /// Of a process that has ended, a report has the threads that may have hung, and the goroutines and tasks that it left.
     fn is_listed(&self, index: usize) -> bool {
-        let is_left = matches!(self.wait(index), Wait::Others { .. } | Wait::Lock(_));
+        let is_left = matches!(self.wait(index), Wait::Others { .. } | Wait::Lock(_) | Wait::Timed(_));
         self.all[index].role() == Role::Program
             && (!self.group(index).has_ended || is_left || self.verdict_of(index) != Verdict::NoDeadlock)
     }

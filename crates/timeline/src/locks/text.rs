@@ -122,7 +122,7 @@ impl Report {
         let (stuck, mut others): (Vec<&Blocked>, Vec<&Blocked>) = self.blocked.iter().partition(|it| it.deadlocked);
         // Next to a deadlock, the idle threads of a test runner say nothing.
         let is_elsewhere = |it: &Blocked| !stuck.is_empty() && stuck.iter().all(|stuck| stuck.process != it.process);
-        others.retain(|it| !(it.stack.0.is_empty() && is_elsewhere(it)));
+        others.retain(|it| !(it.stack.0.iter().all(frames::is_system) && is_elsewhere(it)));
         if !stuck.is_empty() {
             let _ = writeln!(text, "Deadlock: {} can never continue", counted(stuck.len(), "thread"));
             self.cycles.iter().for_each(|steps| _ = writeln!(text, "  cycle: {}", cycle(steps)));
@@ -182,7 +182,9 @@ impl Report {
             Verdict::NoDeadlock => "No deadlock",
         };
         let inversions = match self.inversions.len() {
-            0 if self.has_deadlock() => "no other lock-order inversion".to_owned(),
+            0 if self.blocked.iter().any(|it| it.deadlocked && !it.holders.is_empty()) => {
+                "no other lock-order inversion".to_owned()
+            }
             0 => "no lock-order inversion".to_owned(),
             count => counted(count, "lock-order inversion"),
         };
