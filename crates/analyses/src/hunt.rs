@@ -35,6 +35,7 @@ use relive_host::launch::signals::BlockedSignals;
 use relive_host::launch::supervise::Outcome;
 use relive_trace::manifest::Chaos;
 use relive_trace::script::ThreadRun;
+use runners::KnownSigns;
 pub use runners::NoTest;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 pub use shrink::{Pair, RUNS_MAX, Shrunk, shrink};
@@ -72,6 +73,8 @@ pub struct HuntOptions<'a> {
     pub jobs: usize,
     /// A shell command that judges a run by its output.
     pub check: Option<&'a OsStr>,
+    /// A run counts even if its test runner says that it ran no test.
+    pub allows_no_tests: bool,
     /// Every run is analysed, and a data race is a failure.
     pub fails_on_races: bool,
     /// Files that hide races.
@@ -227,6 +230,7 @@ impl Hunt<'_> {
     fn run(&mut self, on_passed: &mut dyn FnMut()) -> Result<Hunted, HuntError> {
         let mut started = 0;
         let mut jobs: Vec<Job> = Vec::new();
+        let signs = KnownSigns::default();
         loop {
             while jobs.len() < self.options.jobs && started < self.options.runs && !self.budget.time_left().is_zero() {
                 started += 1;
@@ -242,7 +246,7 @@ impl Hunt<'_> {
             for index in (0..jobs.len()).rev() {
                 let job = &mut jobs[index];
                 let progress = job.advance(self.options, &mut self.launchers, &self.blocked)?;
-                job.check_verdict(&progress)?;
+                job.check_verdict(&progress, self.options, &signs)?;
                 let next = match progress {
                     Progress::Busy => continue,
                     Progress::Failed(failure) => return Ok(Hunted::Found(Box::new(job.found(failure)?))),

@@ -3,6 +3,7 @@
 use super::files::RunFiles;
 use super::findings::Findings;
 use super::launchers::{GRACE, Launcher, Launchers, Reply, Request};
+use super::runners::KnownSigns;
 use super::script::{Given, Script};
 use super::{Failure, Found, HuntError, HuntOptions, NoTest};
 use relive_host::launch::signals::BlockedSignals;
@@ -286,15 +287,22 @@ impl Job {
 
     /// Refuses a verdict that says nothing about the program: no test has run, or a passing run was not recorded to its
     /// end.
-    pub(super) fn check_verdict(&self, progress: &Progress) -> Result<(), HuntError> {
+    pub(super) fn check_verdict(
+        &self,
+        progress: &Progress,
+        options: &HuntOptions<'_>,
+        signs: &KnownSigns,
+    ) -> Result<(), HuntError> {
         let status = match *progress {
-            Progress::Passed | Progress::Failed(Failure::Check(_)) => 0,
+            Progress::Passed => 0,
             Progress::Failed(Failure::Ended(outcome @ Outcome::Exited(_))) => outcome.exit_status(),
             _ => return Ok(()),
         };
-        let by_command = self.manifest.as_ref().and_then(|manifest| NoTest::in_manifest(manifest, status));
-        if let Some(no_test) = NoTest::in_output(&self.files.output(), status)?.or(by_command) {
-            return Err(HuntError::NoTest(no_test));
+        if !options.allows_no_tests {
+            let by_processes = self.manifest.as_ref().and_then(|manifest| NoTest::in_manifest(manifest, status));
+            if let Some(no_test) = NoTest::in_output(&self.files, options.command, status, signs)?.or(by_processes) {
+                return Err(HuntError::NoTest(no_test));
+            }
         }
         if matches!(progress, Progress::Passed) && self.is_partial() {
             let mut said = self.own_lines()?;

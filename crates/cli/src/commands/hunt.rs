@@ -67,6 +67,9 @@ pub(crate) struct HuntArgs {
     /// Count a run as failed if this shell command fails; it reads the run's standard output
     #[arg(long, value_name = "COMMAND")]
     check: Option<OsString>,
+    /// Hunt even if a test runner says that it ran no test
+    #[arg(long)]
+    allow_no_tests: bool,
     /// Explain the failure: shrink its schedule, compare it with a passing one, and follow the bad value backwards
     ///
     /// This runs the program up to 300 more times. The passing run's trace is the folder `passing` in the failing one's.
@@ -181,6 +184,7 @@ fn hunt_in(scratch: &Path, named: Option<&Path>, options: &HuntArgs) -> Result<u
         seed: options.seed.unwrap_or_else(random_seed),
         jobs: options.jobs,
         check: options.check.as_deref(),
+        allows_no_tests: options.allow_no_tests,
         fails_on_races: options.races,
         suppressions: &options.suppressions,
         logs_thread_runs: options.why,

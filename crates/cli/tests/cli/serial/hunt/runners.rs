@@ -92,6 +92,39 @@ fn a_filter_that_matches_nothing_is_refused() {
     expect_no_test(&sandbox, "./tests Passes", "cargo test");
 }
 
+#[test]
+fn the_summary_of_a_runner_that_is_not_there_refuses_nothing() {
+    let lines = r"Total Tests: 12\nOk: 0\nstress test: collected 4000 results in 12 ms\nTests run: 0, Failures: 0\n";
+    succeeds(&Sandbox::new(), &format!("$RELIVE hunt -n 1 -- printf '{lines}%s' --gtest_list_tests"));
+}
+
+#[test(full)]
+fn a_flag_or_a_failed_check_overrides_the_refusal() {
+    needs::program("ctest").require();
+    let sandbox = Sandbox::new();
+    succeeds(&sandbox, "touch CTestTestfile.cmake; $RELIVE hunt -n 1 --allow-no-tests -- ctest");
+    assert_eq!(shell(&sandbox, "$RELIVE hunt -n 1 --check false -- ctest").status, Some(66));
+}
+
+#[test(full)]
+fn a_test_with_its_own_main_counts() {
+    let sandbox = Sandbox::new();
+    let script = "mkdir deps; rustc --test - -o deps/unit </dev/null; cp /bin/true deps/stress
+        $RELIVE hunt -n 1 -- sh -c 'deps/unit && deps/stress'";
+    succeeds(&sandbox, script);
+    expect_no_test(&sandbox, "sh -c 'deps/unit && /bin/true'", "cargo test");
+}
+
+#[test(full)]
+fn skipped_tests_are_refused_only_if_there_are_no_others() {
+    needs::PYTHON.require();
+    let sandbox = Sandbox::new();
+    succeeds(&sandbox, "cp \"$GUESTS\"/hunt/skipped_class.py .");
+    let unittest = "/usr/bin/python3 -m unittest";
+    succeeds(&sandbox, &format!("$RELIVE hunt -n 1 -- {unittest} -v skipped_class"));
+    expect_no_test(&sandbox, &format!("sh -c '{unittest} skipped_class.Gpu'"), "unittest");
+}
+
 /// It fails if the file `broken` exists, which Go's cache does not notice.
 const GO_TEST: &str = r#"package flaky
 import ("syscall"; "testing")
