@@ -114,7 +114,7 @@ pub fn check_program(name: &OsString) -> Result<ProgramReport, DoctorError> {
         vec![verdict::without_glibc()]
     } else {
         let certain = atomics.first().map_or(0, |(_, found)| found.certain);
-        verdict::verdicts_for(not_recordable, &modules, &missing, certain as u64)
+        verdict::verdicts_for(not_recordable, &modules, &missing, certain as u64, atomics_complete)
     };
     verdicts.extend(verdict::of_atomics_level(atomics_complete, &incomplete));
     verdicts.sort_by_key(|verdict| std::cmp::Reverse(verdict.level));

@@ -40,13 +40,15 @@ pub struct Verdict {
 const NAMES_SHOWN: usize = 6;
 
 /// Returns the verdicts about the code. `plain` is the number of the program's loads and stores that are atomic or
-/// volatile.
+/// volatile. `is_complete` says whether all atomic accesses are known, which decides the one level that is advised.
 pub(super) fn verdicts_for(
     not_recordable: Option<&str>,
     modules: &[Module],
     missing: &[String],
     plain: u64,
+    is_complete: bool,
 ) -> Vec<Verdict> {
+    let advised = if is_complete { "--level atomics" } else { "--level serial" };
     let mut verdicts = Vec::new();
     let mut say = |level, about, text: String| verdicts.push(Verdict { level, about, text });
     if let Some(why) = not_recordable {
@@ -56,11 +58,11 @@ pub(super) fn verdicts_for(
         say(Level::Warning, "missing", format!("library {name} was not found; set LD_LIBRARY_PATH as for a run"));
     }
     for module in modules.iter().filter(|module| matches!(module.role, Role::Program | Role::Library)) {
-        of_module(module, &mut say);
+        of_module(module, advised, &mut say);
     }
     // A Go program runs at the syscall level anyway.
     if modules.first().is_none_or(|program| program.language != Some(Language::Go)) {
-        of_atomics(modules, plain, &mut say);
+        of_atomics(modules, plain, advised, &mut say);
     }
     of_imports(modules, &mut say);
     verdicts
@@ -73,7 +75,7 @@ pub(super) fn of_atomics_level(is_complete: bool, incomplete: &[Incomplete]) -> 
                     threads in parallel";
         return vec![Verdict { level: Level::Fine, about: "atomics-complete", text: text.to_owned() }];
     }
-    let text = |file| format!("--level atomics may miss atomic accesses: {file}");
+    let text = |file| format!("some atomic accesses may be unknown: {file}");
     incomplete
         .iter()
         .map(|file| Verdict { level: Level::Note, about: "atomics-incomplete", text: text(file) })
@@ -85,7 +87,7 @@ pub(super) fn without_glibc() -> Verdict {
     Verdict { level: Level::Note, about: "syscall-level", text: text.to_owned() }
 }
 
-fn of_module(module: &Module, say: &mut impl FnMut(Level, &'static str, String)) {
+fn of_module(module: &Module, advised: &str, say: &mut impl FnMut(Level, &'static str, String)) {
     let name = file_name(&module.path);
     let code = &module.code;
     if module.language == Some(Language::Go) {
@@ -119,15 +121,15 @@ fn of_module(module: &Module, say: &mut impl FnMut(Level, &'static str, String))
         let whose =
             if module.language == Some(Language::Rust) { " (the locks of Rust's standard library)" } else { "" };
         let text = format!(
-            "{name} calls futex directly in {}{whose}: its threads need the serial level",
+            "{name} calls futex directly in {}{whose}: its threads are ordered by {advised}",
             places(code.futexes)
         );
         say(Level::Warning, "futex", text);
     }
 }
 
-fn of_atomics(modules: &[Module], plain: u64, say: &mut impl FnMut(Level, &'static str, String)) {
-    const ORDERED: &str = "threads that synchronise through them need --level serial";
+fn of_atomics(modules: &[Module], plain: u64, advised: &str, say: &mut impl FnMut(Level, &'static str, String)) {
+    let ordered = format!("threads that synchronise through them are ordered by {advised}");
     let atomics = |module: &Module| module.code.locked + module.code.exchanges;
     let having = |role| modules.iter().filter(move |module| module.role == role && atomics(module) > 0);
     for module in modules.iter().filter(|module| module.role == Role::Program) {
@@ -138,16 +140,16 @@ fn of_atomics(modules: &[Module], plain: u64, say: &mut impl FnMut(Level, &'stat
             .then(|| format!("{} that debug information calls atomic or volatile", counted(plain, "plain access")));
         let text = match (atomics(module), plain_accesses) {
             (0, None) => continue,
-            (0, Some(plain_accesses)) => format!("{name} has {plain_accesses}: {ORDERED}"),
-            (_, Some(plain_accesses)) => format!("{name} has {what}, and {plain_accesses}: {ORDERED}"),
-            (_, None) => format!("{name} has {what}: {ORDERED}"),
+            (0, Some(plain_accesses)) => format!("{name} has {plain_accesses}: {ordered}"),
+            (_, Some(plain_accesses)) => format!("{name} has {what}, and {plain_accesses}: {ordered}"),
+            (_, None) => format!("{name} has {what}: {ordered}"),
         };
         say(Level::Note, "atomics", text);
     }
     if let Some(most) = having(Role::Library).max_by_key(|module| atomics(module)) {
         let what = counted(having(Role::Library).map(atomics).sum(), "atomic instruction");
         let libraries = having(Role::Library).count();
-        let text = format!("{what} in libraries ({libraries}, most in {}): {ORDERED}", file_name(&most.path));
+        let text = format!("{what} in libraries ({libraries}, most in {}): {ordered}", file_name(&most.path));
         say(Level::Note, "atomics", text);
     }
 }

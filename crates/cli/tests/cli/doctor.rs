@@ -79,7 +79,7 @@ fn atomics_and_futexes_are_counted() {
         assert_eq!(verdicts(&report, "futex").len(), 1, "{report}");
         let (level, text) = verdicts(&report, "atomics")[0];
         assert_eq!(level, "note");
-        assert!(text.ends_with("threads that synchronise through them need --level serial"), "{text}");
+        assert!(text.ends_with("threads that synchronise through them are ordered by --level serial"), "{text}");
     }
 }
 
